@@ -145,7 +145,14 @@ export async function disruptNode(
 
   await verify?.();
   if (controlPlane?.stopsEtcd) await transferLeadership(controlPlane.context, node);
-  const { actions, commit, recover } = await begin(PERMIT);
+  return runAndCommit(context, node, await begin(PERMIT));
+}
+
+async function runAndCommit(
+  context: ActionContext,
+  node: string,
+  { actions, commit, recover }: StepActions,
+): Promise<StepOutcome> {
   try {
     for (const action of actions) {
       const pending = await runAction(context, node, action);
@@ -192,13 +199,15 @@ export async function runAction(
   await action.before?.();
   if (!action.isRepeatable) await run();
 
-  let tries = 0;
+  let hasTried = false;
   let hasFailed = false;
   const check = async (): Promise<CheckResult<Pending>> => {
     if (!isDone) {
       // the command may still be running on the node after the connection broke
-      const lacking = await retryable(node, run, tries++ ? ['unreachable', 'locked'] : ['unreachable']);
-      if (lacking) return lacking;
+      const codes = hasTried ? (['unreachable', 'locked'] as const) : (['unreachable'] as const);
+      hasTried = true;
+      const failure = await retryable(node, run, codes);
+      if (failure) return failure;
     }
 
     const seen = await retryable(node, action.isReady, ['unreachable', 'failed']);
@@ -228,7 +237,8 @@ export async function askGateProgram(
   const { status, stdout, stderr } = await runProgram([gate, node], { signal, opensKeys: true });
   if (signal.aborted) throw new BootstrapError('failed', 'interrupted');
   if (status === 0) return;
-  if (status === 126 || status === 127) throw new BootstrapError('usage', `--gate: ${gate} cannot be run`);
+  const cannotBeRun = status === 126 || status === 127;
+  if (cannotBeRun) throw new BootstrapError('usage', `--gate: ${gate} cannot be run`);
 
   const last = oneLine(`${stdout}\n${stderr}`.trim().split('\n').at(-1) ?? '', 400);
   const message = `${node} was not changed: ${gate} exited with status ${status}${last && `: ${last}`}`;

@@ -71,7 +71,7 @@ export async function drainNode(
   const reported = new Set<string>();
   let remaining: readonly string[] = [];
   let isBlocked = false;
-  let first: ReadonlySet<string> | undefined;
+  let initialUids: ReadonlySet<string> | undefined;
 
   /** @throws BootstrapError `refused` for pods that need `force` */
   const podsToEvict = async (): Promise<readonly Pod[]> => {
@@ -79,13 +79,13 @@ export async function drainNode(
     const losses = lossesOf(pods);
     if (!force) rejectLosses(node, losses);
 
-    const news = losses.filter((loss) => !reported.has(loss));
-    for (const loss of news) reported.add(loss);
-    if (news.length) onOverride?.(news);
+    const unreported = losses.filter((loss) => !reported.has(loss));
+    for (const loss of unreported) reported.add(loss);
+    if (unreported.length) onOverride?.(unreported);
     return pods;
   };
 
-  const look = async (): Promise<CheckResult> => {
+  const evictOnce = async (): Promise<CheckResult> => {
     const object = await readNodeObject(api, node, signal);
     if (!object) return { kind: 'good' };
     if (!object.spec?.unschedulable) {
@@ -95,21 +95,22 @@ export async function drainNode(
     }
 
     const all = await podsToEvict();
-    first ??= new Set(all.map(uidOf));
-    const isDue = (pod: Pod) => first?.has(uidOf(pod)) || !toleratesCordon(pod);
-    const pods = all.filter(isDue);
+    initialUids ??= new Set(all.map(uidOf));
+    const pods = all.filter((pod) => initialUids?.has(uidOf(pod)) || !toleratesCordon(pod));
+    const evictions = await mapConcurrent(pods, (pod) => evict(api, pod, signal));
+    const kept = evictions.filter((one) => one !== undefined);
+
     const isReporting = !hasStoppedReporting(object);
-    const kept = (await mapConcurrent(pods, (pod) => evict(api, pod, signal))).flatMap((one) => one ?? []);
     remaining = isReporting ? [] : kept.map(({ pod }) => pod);
     isBlocked = kept.some(({ byBudget }) => byBudget);
     if (!isReporting || !kept.length) return { kind: 'good' };
-    const isOver = kept.some(({ isPermanent }) => isPermanent);
-    return { kind: isOver ? 'failed' : 'pending', pending: kept.map(({ pod, why }) => `pod ${pod} ${why}`) };
+    const isHopeless = kept.some(({ isPermanent }) => isPermanent);
+    return { kind: isHopeless ? 'failed' : 'pending', pending: kept.map(({ pod, why }) => `pod ${pod} ${why}`) };
   };
 
   const began = performance.now();
   const options = { seconds, pauseMs, signal, onPending, watch: watchObjects(api, [podsOn(node)]) };
-  const pending = await waitFor<Pending>(() => look().catch(pendingIfSilent), options);
+  const pending = await waitFor<Pending>(() => evictOnce().catch(pendingIfSilent), options);
   if (pending.length) {
     const text = `${node} is not drained after ${secondsText((performance.now() - began) / 1000)}: ${pendingLine(pending)}`;
     throw new NotDrained(isBlocked ? 'refused' : 'failed', text, {
@@ -242,10 +243,11 @@ function toleratesCordon(pod: Pod): boolean {
 /** What is lost if the pod is evicted. Each entry starts with the pod's name. */
 function lossOf(pod: Pod): readonly string[] {
   const volumes = (pod.spec?.volumes ?? []).filter(({ emptyDir }) => emptyDir).map(({ name }) => name);
-  return [
-    ...(controllerOf(pod) === undefined ? [`${fullName(pod)} has no controller that would re-create it`] : []),
-    ...(volumes.length ? [`${fullName(pod)} loses its data in ${volumes.join(', ')} (emptyDir)`] : []),
-  ];
+
+  const losses: string[] = [];
+  if (controllerOf(pod) === undefined) losses.push(`${fullName(pod)} has no controller that would re-create it`);
+  if (volumes.length) losses.push(`${fullName(pod)} loses its data in ${volumes.join(', ')} (emptyDir)`);
+  return losses;
 }
 
 const lossesOf = (pods: readonly Pod[]): readonly string[] => pods.filter((pod) => !isTerminating(pod)).flatMap(lossOf);

@@ -63,23 +63,25 @@ export const rollBackUnwanted = ({ name, agent, keptPaths }: ManagedNode, permit
  */
 export async function withRetries<T>(node: string, act: () => Promise<T>): Promise<T> {
   let done: { readonly result: T } | undefined;
-  let last: BootstrapError | undefined;
+  let lastError: BootstrapError | undefined;
 
-  const look = async (): Promise<CheckResult> => {
+  const attempt = async (): Promise<CheckResult> => {
     try {
       done = { result: await act() };
       return { kind: 'good' };
     } catch (error) {
       if (!(error instanceof BootstrapError)) throw error;
-      const isPassing = error.code === 'unreachable' || (error.code === 'locked' && last?.code === 'unreachable');
-      last = error;
-      return { kind: isPassing ? 'pending' : 'failed', pending: [errorTextOn(node, error)] };
+      // the command may still be running on the node after the connection broke
+      const isOwnLock = error.code === 'locked' && lastError?.code === 'unreachable';
+      const isTemporary = error.code === 'unreachable' || isOwnLock;
+      lastError = error;
+      return { kind: isTemporary ? 'pending' : 'failed', pending: [errorTextOn(node, error)] };
     }
   };
 
   // cannot be interrupted, because it leaves the node in a consistent state
   const { signal } = new AbortController();
-  await waitFor(look, { seconds: COMMIT_RETRY_SECONDS, signal });
-  if (!done) throw last;
+  await waitFor(attempt, { seconds: COMMIT_RETRY_SECONDS, signal });
+  if (!done) throw lastError;
   return done.result;
 }

@@ -7,20 +7,22 @@ import { isBlamed, type Pending } from '../util/failed-check.ts';
 
 /** Maximum length of a log line in messages: etcd logs complete traces in one line. */
 const MAX_LINE = 400;
+const LOG_LINES = 5;
 
 /** The last log lines of the components listed in `pending`, except for those without any logs. */
 export async function lastLogLines(node: ManagedNode, pending: readonly Pending[]): Promise<string> {
   const { agent } = node;
   const pods = blamedPods(node, pending);
   const runtime = pods.length ? await runtimeOf(node) : undefined;
-  const blamed = [
-    ...(isBlamed('kubelet', pending) ? ['kubelet'] : []),
-    ...pods.filter((pod) => hasOwnLog(judgePod(pod, { runtime }))).map(({ component }) => component),
-  ];
+  const blamed = pods.filter((pod) => hasOwnLog(judgePod(pod, { runtime }))).map(({ component }) => component);
+  if (isBlamed('kubelet', pending)) blamed.unshift('kubelet');
 
-  const texts = await Promise.all(blamed.map(async (pod) => ({ pod, text: await agent.logs(pod, 5).catch(() => '') })));
-  const shown = texts.filter(({ text }) => text).map(({ pod, text }) => [`last lines of ${pod}:`, ...linesOf(text)]);
-  return shown.flat().join('\n');
+  const readLog = async (pod: string) => ({ pod, text: await agent.logs(pod, LOG_LINES).catch(() => '') });
+  const logs = await Promise.all(blamed.map(readLog));
+  return logs
+    .filter(({ text }) => text)
+    .flatMap(({ pod, text }) => [`last lines of ${pod}:`, ...linesOf(text)])
+    .join('\n');
 }
 
 export const blamedPods = ({ fileSet }: ManagedNode, pending: readonly Pending[]) =>

@@ -22,23 +22,34 @@ export function findRenewedPaths(changes: readonly FileChange[], newer: 'before'
   const rewritten = changes.filter((change) => change.kind === 'change' && change.rewritten);
   if (rewritten.some(({ path }) => isTrust(path))) return [];
 
-  const renewed = rewritten.flatMap(({ path, certificates }) => {
-    if (!certificates || !isOfPki(path)) return [];
-    const [fresh] = certificates[newer];
-    const [old] = certificates[newer === 'after' ? 'before' : 'after'];
-    if (!fresh || !old || fresh.notAfter < old.notAfter) return [];
-    if (!isDeepStrictEqual(identify(certificates.before), identify(certificates.after))) return [];
-    const pair = rewritten.filter((each) => [path, path.replace(/\.crt$/, '.key')].includes(each.path));
+  const renewed = rewritten
+    .filter((change) => isRenewedCertificate(change, newer))
+    .map(({ path }) => certificateAndKey(rewritten, path))
     // the process of the other revision may run as a different user
-    return pair.every(({ before, after }) => before?.owner === after?.owner && before?.mode === after?.mode)
-      ? pair
-      : [];
-  });
+    .filter((pair) => pair.every(keepsPermissions))
+    .flat();
 
   const movesApi = rewritten.some(({ path }) => path === ENDPOINTS_FILE || path === KUBELET_KUBECONFIG);
   const admin = renewed.length && !movesApi ? rewritten.filter(({ path }) => path === ADMIN_KUBECONFIG) : [];
   return [...renewed, ...admin].map(({ path }) => path);
 }
+
+function isRenewedCertificate({ path, certificates }: FileChange, newer: 'before' | 'after'): boolean {
+  if (!certificates || !isOfPki(path)) return false;
+
+  const [fresh] = certificates[newer];
+  const [old] = certificates[newer === 'after' ? 'before' : 'after'];
+  if (!fresh || !old || fresh.notAfter < old.notAfter) return false;
+  return isDeepStrictEqual(identify(certificates.before), identify(certificates.after));
+}
+
+function certificateAndKey(changes: readonly FileChange[], certificatePath: string): readonly FileChange[] {
+  const keyPath = certificatePath.replace(/\.crt$/, '.key');
+  return changes.filter(({ path }) => path === certificatePath || path === keyPath);
+}
+
+const keepsPermissions = ({ before, after }: FileChange): boolean =>
+  before?.owner === after?.owner && before?.mode === after?.mode;
 
 /** Whether the changes consist of these renewed files, and of the restarts that they need. */
 export const isOnlyRenewal = (changes: readonly FileChange[], renewed: readonly string[]): boolean =>
@@ -63,10 +74,12 @@ export function hasSameSettings(a: NodeFiles, b: NodeFiles, own: ReadonlySet<str
     const { path, content, effect } = file;
     const pod = effect.kind === 'manifest' && readManifest(content);
     if (pod) return withoutDigests(pod);
-    if (!isOfPki(path) || isTrust(path) || own.has(path)) return stateOf(file);
+
+    const isRenewable = isOfPki(path) && !isTrust(path) && !own.has(path);
+    if (!isRenewable) return stateOf(file);
     return path.endsWith('.crt') ? identify(factsIn(content)) : undefined;
   };
 
-  const [first, second] = [a, b].map(({ files }) => new Map(files.map((file) => [file.path, settingsOf(file)])));
-  return isDeepStrictEqual(first, second);
+  const settingsByPath = ({ files }: NodeFiles) => new Map(files.map((file) => [file.path, settingsOf(file)]));
+  return isDeepStrictEqual(settingsByPath(a), settingsByPath(b));
 }

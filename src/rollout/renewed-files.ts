@@ -50,7 +50,9 @@ export const userPaths = ({ node }: Pick<ManagedNode, 'node'>): ReadonlySet<stri
  */
 export async function currentFiles(node: ManagedNode): Promise<NodeFiles | undefined> {
   const facts = await node.agent.facts(factsRequest(node));
-  const revision = facts.current === undefined ? undefined : await revisionFiles(node.agent, facts.current);
+  if (facts.current === undefined) return undefined;
+
+  const revision = await revisionFiles(node.agent, facts.current);
   return revision && readFilesOf(node, facts, revision);
 }
 
@@ -73,17 +75,17 @@ async function readFilesOf(node: ManagedNode, facts: NodeFacts, revision: NodeFi
   const { files } = facts;
   // during a transaction the node has files of two revisions
   const isSettled = !unconfirmedIn(facts);
-  const open = revision.files.filter(({ sensitive }) => !sensitive).map(({ path }) => path);
-  const contents = await agent.read([...new Set([...RUNNING_PATHS, ...open])]);
+  const readable = revision.files.filter(({ sensitive }) => !sensitive).map(({ path }) => path);
+  const contents = await agent.read([...new Set([...RUNNING_PATHS, ...readable])]);
 
   const found = revision.files.map((file): NodeFile => {
     const now = files.get(file.path);
     const { mode, owner, sha256: digest } = isSettled && now?.type === 'file' ? now : stateOf(file);
     const content = [file.content, contents.get(file.path)].find((each) => each && sha256(each) === digest);
     const { path, effect } = file;
-    return content
-      ? { path, effect, mode, owner, content, sensitive: file.sensitive }
-      : { path, effect, mode, owner, content: Buffer.alloc(0), sha256: digest, sensitive: true };
+    if (content) return { path, effect, mode, owner, content, sensitive: file.sensitive };
+    // only the node has the content
+    return { path, effect, mode, owner, content: Buffer.alloc(0), sha256: digest, sensitive: true };
   });
   const kept = makeNodeFiles(node.name, revision.directories, found);
 
@@ -105,7 +107,8 @@ export function withCertificates(kept: NodeFiles, desired: NodeFiles, own: Reado
     const { path, mode, owner } = file;
     if (!isOfPki(path) || own.has(path)) return [];
     const next = fileAt(desired, path) ?? fileAt(desired, originalOf(path));
-    return next && stateOf(next).sha256 !== stateOf(file).sha256 ? [{ ...next, path, mode, owner }] : [];
+    if (!next || stateOf(next).sha256 === stateOf(file).sha256) return [];
+    return [{ ...next, path, mode, owner }];
   });
   const files = kept.files.map((file) => renewed.find(({ path }) => path === file.path) ?? file);
 
@@ -120,13 +123,17 @@ export function withCertificates(kept: NodeFiles, desired: NodeFiles, own: Reado
 
 /** Certificates, keys and admin.conf, and the endpoints, which are the reason for some names in the certificates. */
 export function isOfPki(path: string): boolean {
-  const isIn = [PKI, ETCD_PART, HAPROXY_DIR, POD_SERVER_CA].some((dir) => isWithin(path, dir));
-  return path === ADMIN_KUBECONFIG || path === ENDPOINTS_FILE || (isIn && /\.(crt|key|pub)$/.test(path));
+  const isInPkiDirectory = [PKI, ETCD_PART, HAPROXY_DIR, POD_SERVER_CA].some((dir) => isWithin(path, dir));
+  return path === ADMIN_KUBECONFIG || path === ENDPOINTS_FILE || (isInPkiDirectory && /\.(crt|key|pub)$/.test(path));
 }
 
 /** Whether a renewal may make this change. A manifest also changes if its pod must restart for a new certificate. */
-export const isRenewal = ({ kind, path, effect, rewritten, diff }: FileChange): boolean =>
-  kind !== 'remove' && (!rewritten || isOfPki(path) || (effect.kind === 'manifest' && diff === ''));
+export function isRenewal({ kind, path, effect, rewritten, diff }: FileChange): boolean {
+  if (kind === 'remove') return false;
+
+  const onlyRestartsPod = effect.kind === 'manifest' && diff === '';
+  return !rewritten || isOfPki(path) || onlyRestartsPod;
+}
 
 /** What each component sees of the PKI may be in a directory of its own (spec.leastPrivilege): the path of the same file in `PKI`. */
 export function originalOf(path: string): string {
@@ -157,7 +164,9 @@ export function asDesired(
   const nextPod = readManifest(next.content);
   if (!pod || !nextPod) return undefined;
   if (!sameJson(essence(withoutDigests(pod)), essence(withoutDigests(nextPod)))) return undefined;
-  return desiredInputs(manifest, files, desired) === undefined ? undefined : { ...manifest, content: next.content };
+
+  const hasDesiredInputs = desiredInputs(manifest, files, desired) !== undefined;
+  return hasDesiredInputs ? { ...manifest, content: next.content } : undefined;
 }
 
 /** The digest of the files that the desired pod reads at startup; undefined unless the node has exactly these files. */
@@ -172,7 +181,10 @@ const digestOf = (inputs: readonly NodeFile[]): string => inputsDigest(new Set(i
 
 function withInputs(manifest: NodeFile, digest: string): NodeFile {
   const pod = readManifest(manifest.content);
-  return pod ? { ...manifest, content: Buffer.from(emitYaml(stampPod(unstampedPod(pod), digest))) } : manifest;
+  if (!pod) return manifest;
+
+  const stamped = stampPod(unstampedPod(pod), digest);
+  return { ...manifest, content: Buffer.from(emitYaml(stamped)) };
 }
 
 export const withoutDigests = (pod: JsonMap): JsonMap => unstampedPod(stampPod(pod, ''));

@@ -49,11 +49,15 @@ export function rotatedFiles(
   subjects: readonly Subject[],
   own: ReadonlySet<string> = new Set(),
 ): NodeFiles {
-  const rotated = subjects
-    .flatMap((subject) => OPTIONAL_FILES[subject] ?? [])
-    .reduce((fileSet, optional) => withOptional(fileSet, desired, optional), withCertificates(kept, desired, own));
+  let rotated = withCertificates(kept, desired, own);
+  for (const subject of subjects) {
+    const optional = OPTIONAL_FILES[subject];
+    if (optional) rotated = withOptional(rotated, desired, optional);
+  }
+  if (!hasSameFiles(rotated, desired)) return rotated;
+
   // only the desired file set lists the pods that read each file
-  return hasSameFiles(rotated, desired) ? keepingFirstFlags(desired, fileAt(rotated, ETCD_MANIFEST)?.content) : rotated;
+  return keepingFirstFlags(desired, fileAt(rotated, ETCD_MANIFEST)?.content);
 }
 
 /** The paths of the CAs, keys and encryption settings that differ between two file sets of a node. */
@@ -70,18 +74,19 @@ export function differingTrust(a: NodeFiles, b: NodeFiles): readonly string[] {
 export const isTrust = (path: string): boolean =>
   path === ENCRYPTION_PROVIDERS || (isOfPki(path) && /[/-](ca|ca-bundle|sa)\.\w+$/.test(path));
 
+const hasFile = (fileSet: NodeFiles, path: string): boolean => fileAt(fileSet, path) !== undefined;
+
 function withOptional(fileSet: NodeFiles, desired: NodeFiles, optional: OptionalFiles): NodeFiles {
   const isOptional = ({ path }: NodeFile) => optional.paths.includes(originalOf(path));
-  const isAddedOrRemoved = optional.paths.some((path) => !fileAt(fileSet, path) !== !fileAt(desired, path));
+  const isAddedOrRemoved = optional.paths.some((path) => hasFile(fileSet, path) !== hasFile(desired, path));
   // the copies for a component (spec.leastPrivilege) stay where its manifest expects them
   const replaced = (file: NodeFile) => ({ ...(fileAt(desired, originalOf(file.path)) ?? file), path: file.path });
   const wanted = isAddedOrRemoved ? desired.files.filter(isOptional) : fileSet.files.filter(isOptional).map(replaced);
   const files = [...fileSet.files.filter((file) => !isOptional(file)), ...wanted];
 
-  const directories = desired.directories.filter(
-    ({ path }) =>
-      wanted.some((file) => isWithin(file.path, path)) && !fileSet.directories.some((each) => each.path === path),
-  );
+  const isNeeded = (directory: string) => wanted.some(({ path }) => isWithin(path, directory));
+  const exists = (directory: string) => fileSet.directories.some(({ path }) => path === directory);
+  const directories = desired.directories.filter(({ path }) => isNeeded(path) && !exists(path));
 
   const updated = files.map((file) =>
     file.path === manifestPath(optional.pod) ? withPodParts(file, files, desired, optional) : file,

@@ -39,11 +39,15 @@ export async function checkRuntime(onEvent: OnEvent, changing: NodeWithPlan): Pr
   const lines = await agent.checkRuntime(node.kubelet.criSocket);
   const { problems, unchecked } = runtimeFindings(lines);
   // the later problems usually follow from the first
-  let [problem] = problems;
-  if (unchecked.length && !problem) onEvent({ kind: 'unchecked', node: name, what: unchecked });
-  const { missing = [] } = problem ? {} : await agent.pull(startingImages(changing), node.kubelet.criSocket);
-  for (const [image, why] of missing) if (!needsCredentials(why)) problem ??= `cannot pull ${image}: ${why}`;
-  return problem ? { kind: 'failed', pending: blame('containerd', problem) } : { kind: 'good' };
+  const [problem] = problems;
+  if (problem) return { kind: 'failed', pending: blame('containerd', problem) };
+  if (unchecked.length) onEvent({ kind: 'unchecked', node: name, what: unchecked });
+
+  const { missing } = await agent.pull(startingImages(changing), node.kubelet.criSocket);
+  for (const [image, why] of missing) {
+    if (!needsCredentials(why)) return { kind: 'failed', pending: blame('containerd', `cannot pull ${image}: ${why}`) };
+  }
+  return { kind: 'good' };
 }
 
 /** An error of the container runtime, rather than one of crictl or of our script. */
@@ -69,9 +73,11 @@ export async function findStartProblem(
   images: readonly string[],
   testPodError = '',
 ): Promise<StartProblem | undefined> {
-  const { missing = [] } = images.length ? await agent.pull(images, kubelet.criSocket) : {};
-  for (const [image, why] of missing)
-    if (!needsCredentials(why)) return { image, text: `${image} is missing and cannot be pulled: ${why}` };
+  if (images.length) {
+    const { missing } = await agent.pull(images, kubelet.criSocket);
+    for (const [image, why] of missing)
+      if (!needsCredentials(why)) return { image, text: `${image} is missing and cannot be pulled: ${why}` };
+  }
 
   const lines = await agent.checkRuntime(kubelet.criSocket, 'sandbox');
   const line = lines('pod')[0]?.[0];
@@ -90,7 +96,10 @@ function describeSandboxError(line: string): StartProblem {
 
 /** @param lines the output of `do_check_runtime` (templates/node/parts/runtime.sh) */
 export function runtimeFindings(lines: Awaited<ReturnType<NodeAgent['checkRuntime']>>) {
-  const logins = (verdict: string) => lines('login').flatMap(([host = '', found]) => (found === verdict ? [host] : []));
+  const logins = (verdict: string) =>
+    lines('login')
+      .filter(([, found]) => found === verdict)
+      .map(([host = '']) => host);
   const pulls = lines('failed').flatMap(([check, image = '', line]) => {
     // then a denied pull only shows that the account has no access to the repository of the check
     const isAccepted = check === 'login' && logins('accepted').includes(registryOf(image));
@@ -134,5 +143,7 @@ export function pullProblem(check = '', image = '', line = ''): string | undefin
 
   const isExpected = needsCredentials(line) || (check !== 'pull' && HAS_RESPONDED.test(line));
   if (isExpected && !NO_CONNECTION.test(line)) return undefined;
-  return `cannot ${check === 'pull' ? `pull ${image}` : `connect to ${registry}`}: ${runtimeWords(line)}`;
+
+  const attempt = check === 'pull' ? `pull ${image}` : `connect to ${registry}`;
+  return `cannot ${attempt}: ${runtimeWords(line)}`;
 }

@@ -27,6 +27,7 @@ import { guardRenewals } from './renewals.ts';
 import { isOfPki } from './renewed-files.ts';
 import { changesRuntime, checkRuntime } from './runtime.ts';
 import type { PlannedNode } from './survey.ts';
+import type { StepOutcome } from './take-steps.ts';
 
 /** Seconds to wait for an unreachable node, which may have lost power. */
 const RECONNECT_TIMEOUT_SECONDS = 20;
@@ -154,53 +155,69 @@ export type StepWithPermit = RevisionStep & { readonly permit: Permit };
 export function buildRevisionActions(given: StepContext, checks: NodeChecks, step: StepWithPermit): StepActions {
   const confirmSeconds = given.confirmSeconds && given.confirmSeconds + getShutdownDelaySeconds(step);
   const context = { ...given, confirmSeconds };
-  const { onEvent, signal } = context;
-  const { node, revision } = step;
   const began = performance.now();
-  const uncordon = async () =>
-    (buildDrainAction(context, step) || step.plan.unfinished) && context.drains?.uncordon(node.name);
-  return {
-    actions: [
-      ...buildContainerdActions(context, checks, step),
-      ...listRestartScopes(step).map((scope) => buildActivationAction(context, checks, step, scope)),
-      ...(context.tests && step.hasBefore ? [buildTestAction(context.tests, node)] : []),
-    ],
-    commit: async () => {
-      const what = checks.unchecked?.() ?? [];
-      if (what.length) onEvent({ kind: 'unchecked', node: node.name, what });
-      try {
-        await commitStep(context, step, began);
-        await uncordon();
-        return { kind: 'done' };
-      } catch (error) {
-        // report it even if the user has interrupted the run
-        if (!(error instanceof BootstrapError)) throw error;
-        return { kind: 'failed', error };
-      }
-    },
-    recover: async (error) => {
-      if (signal.aborted && !(error instanceof NotReady))
-        return { kind: 'interrupted', isPlaced: true, confirmSeconds };
-      // another process holds the lock, or nothing was started: there is nothing to roll back
-      if (error instanceof BootstrapError && (error.code === 'locked' || error.code === 'refused'))
-        return { kind: 'failed', error };
-      if (error instanceof BootstrapError && error.code === 'unreachable')
-        return { kind: 'failed', error: buildUnreachableError(step, error, confirmSeconds) };
-      const pending = error instanceof NotReady ? error.pending : [errorCheck(node.name, error)];
-      const what = `revision ${revision} does not work on ${node.name}: ${pendingLine(pending)}`;
-      const rollback = await rollBackNode(context, checks, step, pending);
-      await uncordon();
-      const message = [what, ...rollback.lines].join('\n');
-      const timedOut = rollback.timedOut || anyTimedOut(pending);
-      const hint = step.plan.recorded
-        ? `its settings have not changed: \`bootstrap status\` shows what is wrong with ${node.name}`
-        : 'correct cluster.yaml and run `bootstrap apply` again';
-      return {
-        kind: 'failed',
-        error: new BootstrapError('failed', message, { hint: rollback.hint ?? hint, timedOut }),
-      };
-    },
+
+  const actions = [
+    ...buildContainerdActions(context, checks, step),
+    ...listRestartScopes(step).map((scope) => buildActivationAction(context, checks, step, scope)),
+  ];
+  if (context.tests && step.hasBefore) actions.push(buildTestAction(context.tests, step.node));
+
+  const commit = async (): Promise<StepOutcome> => {
+    const what = checks.unchecked?.() ?? [];
+    if (what.length) context.onEvent({ kind: 'unchecked', node: step.node.name, what });
+
+    try {
+      await commitStep(context, step, began);
+      await uncordonIfDrained(context, step);
+      return { kind: 'done' };
+    } catch (error) {
+      // report it even if the user has interrupted the run
+      if (!(error instanceof BootstrapError)) throw error;
+      return { kind: 'failed', error };
+    }
   };
+
+  return { actions, commit, recover: (error) => recoverStep(context, checks, step, error) };
+}
+
+/** An interrupted run may also have drained the node. */
+async function uncordonIfDrained({ drains }: StepContext, { node, plan }: RevisionStep): Promise<void> {
+  if (plan.staleState?.drains || plan.unfinished) await drains?.uncordon(node.name);
+}
+
+/** Decides whether the error of a step calls for a rollback, and carries it out. */
+async function recoverStep(
+  context: StepContext,
+  checks: NodeChecks,
+  step: StepWithPermit,
+  error: unknown,
+): Promise<StepOutcome> {
+  const { signal, confirmSeconds } = context;
+  const { node, revision } = step;
+
+  const isInterrupted = signal.aborted && !(error instanceof NotReady);
+  if (isInterrupted) return { kind: 'interrupted', isPlaced: true, confirmSeconds };
+  if (error instanceof BootstrapError) {
+    const hasNotBegun = error.code === 'locked' || error.code === 'refused';
+    if (hasNotBegun) return { kind: 'failed', error };
+    if (error.code === 'unreachable')
+      return { kind: 'failed', error: buildUnreachableError(step, error, confirmSeconds) };
+  }
+
+  const pending = error instanceof NotReady ? error.pending : [errorCheck(node.name, error)];
+  const what = `revision ${revision} does not work on ${node.name}: ${pendingLine(pending)}`;
+  // first, because a rollback deletes the containers and their logs
+  const evidence = [await lastLogLines(node, pending), await checks.complaints?.(pending)].filter(Boolean);
+  const rollback = await rollBackNode(context, checks, step, pending);
+  await uncordonIfDrained(context, step);
+
+  const message = [what, ...evidence, ...rollback.lines].join('\n');
+  const timedOut = rollback.timedOut || anyTimedOut(pending);
+  const hint = step.plan.recorded
+    ? `its settings have not changed: \`bootstrap status\` shows what is wrong with ${node.name}`
+    : 'correct cluster.yaml and run `bootstrap apply` again';
+  return { kind: 'failed', error: new BootstrapError('failed', message, { hint: rollback.hint ?? hint, timedOut }) };
 }
 
 /** Seconds for which a test is repeated while its node cannot be read. */
@@ -272,8 +289,10 @@ export async function replacesExistingFiles(
     return plan.changes.some(
       ({ effect, before }) => before !== undefined && (what === 'file' || effect.kind === 'manifest'),
     );
+
   const journal = await transactionJournal(node.agent);
-  return (what === 'file' ? /^(?:change|remove)\t/m : /^(?:change|remove)\tmanifest\t/m).test(journal);
+  const replacement = what === 'file' ? /^(?:change|remove)\t/m : /^(?:change|remove)\tmanifest\t/m;
+  return replacement.test(journal);
 }
 
 /** @throws BootstrapError `refused` if the node has changed since it was planned */
@@ -348,14 +367,17 @@ export function buildActivationAction(
 ): Action {
   const { node, plan, revision, isLearner, permit } = step;
   const { name, fileSet, agent } = node;
-  const later = scope === 'pods';
-  const stops = plan.pods.flatMap(({ pod, kind }) => (kind === 'stop' ? [`${pod}-${node.nodeName}`] : []));
+  const postponesKubelet = scope === 'pods';
+  const timeoutSeconds = postponesKubelet ? readySeconds / 2 : readySeconds;
+  const shutdownSeconds = scope === 'kubelet' ? 0 : getShutdownDelaySeconds(step);
+
+  const stops = plan.pods.filter(({ kind }) => kind === 'stop').map(({ pod }) => `${pod}-${node.nodeName}`);
   // the plan does not list what an earlier run has already activated
   const declared = fileSet.files.flatMap(({ effect }) => (effect.kind === 'manifest' ? [effect.pod] : []));
   const changed = plan.unfinished ? declared : startingPods(plan);
 
   return {
-    before: () => checks.begin({ stops, changed, heartbeat: !later && plan.kubelet !== 'none' }),
+    before: () => checks.begin({ stops, changed, heartbeat: !postponesKubelet && plan.kubelet !== 'none' }),
     run: async () => {
       // discarding its certificate also restarts the kubelet: once is enough
       const kubelet = plan.givesUpIdentity && plan.kubelet === 'restart' ? 'none' : plan.kubelet;
@@ -364,7 +386,7 @@ export function buildActivationAction(
 
       const { placed, removed } = await permit.use(agent).activate(revision, {
         kubelet,
-        later,
+        later: postponesKubelet,
         isLearner,
         confirmSeconds,
         ...(await buildJournalOptions(step)),
@@ -375,12 +397,12 @@ export function buildActivationAction(
       // the second action is only reported if it restarts the kubelet
       if (scope === 'kubelet' && plan.kubelet === 'none') return;
       const files = placed.length + removed.length;
-      onEvent({ kind: 'activated', node: name, files, kubelet: later ? 'none' : plan.kubelet });
+      onEvent({ kind: 'activated', node: name, files, kubelet: postponesKubelet ? 'none' : plan.kubelet });
     },
     isRepeatable: true,
     isReady: () => checks.isReady(),
-    seconds: (later ? readySeconds / 2 : readySeconds) + (scope === 'kubelet' ? 0 : getShutdownDelaySeconds(step)),
-    mayTimeOut: later,
+    seconds: timeoutSeconds + shutdownSeconds,
+    mayTimeOut: postponesKubelet,
     watch: checks.watch,
     monitor: (signal) => node.monitor(RECONNECT_TIMEOUT_SECONDS, signal),
   };
@@ -388,7 +410,7 @@ export function buildActivationAction(
 
 /**
  * Rolls back a failed revision, if possible.
- * @returns the last log lines of the failed components, what happened to the node, and whether the rollback timed out
+ * @returns what happened to the node, and whether the rollback timed out
  */
 async function rollBackNode(
   context: StepContext,
@@ -396,53 +418,70 @@ async function rollBackNode(
   step: StepWithPermit,
   pending: readonly Pending[],
 ): Promise<{ readonly lines: readonly string[]; readonly timedOut?: boolean; readonly hint?: string }> {
-  const { onEvent, signal, confirmSeconds } = context;
-  const { node, plan, hasBefore, wasActive } = step;
-  const { name } = node;
-  // a rollback deletes the containers and their logs
-  const words = [await lastLogLines(node, pending), (await checks.complaints?.(pending)) ?? ''].filter(Boolean);
-  if (!hasBefore)
-    return {
-      lines: [
-        ...words,
-        `${name} was not rolled back, because it has no working revision, and so that you can find the cause`,
-      ],
-    };
+  const { onEvent, confirmSeconds } = context;
+  const { name, agent } = step.node;
+  if (!step.hasBefore) {
+    const why = 'because it has no working revision, and so that you can find the cause';
+    return { lines: [`${name} was not rolled back, ${why}`] };
+  }
+
+  let keptFiles: readonly string[];
   try {
-    const kept = hasTestFailure(pending) ? await findRollbackBlocker(checks) : undefined;
-    // otherwise its timer would roll it back
-    if (kept !== undefined) await withRetries(name, () => node.agent.commit(step.revision, 'unproven'));
-    const why = kept ?? (await checks.mustKeep?.(pending));
-    if (why !== undefined) return { lines: [...words, `${name} was not rolled back: ${why}`] };
+    const why = await keepIfRollbackIsUnsafe(checks, step, pending);
+    if (why !== undefined) return { lines: [`${name} was not rolled back: ${why}`] };
+
     onEvent({ kind: 'rolling-back', node: name, why: pending.map(pendingText) });
     const code = hasTestFailure(pending) ? 'not-working' : 'not-ready';
     // again, because the cluster may have changed since the activation
     const guards = await step.findGuards?.();
-    const result = await withRetries(name, () =>
-      step.permit.use(node.agent).rollBack(pendingLine(pending), code, guards),
-    );
+    const result = await withRetries(name, () => step.permit.use(agent).rollBack(pendingLine(pending), code, guards));
     if (result.rejection !== undefined) {
       await keepStep(context, step, pending);
-      return { lines: [...words, `${name} was not rolled back: ${result.rejection}`], hint: FIX_FORWARD_HINT };
+      return { lines: [`${name} was not rolled back: ${result.rejection}`], hint: FIX_FORWARD_HINT };
     }
-    words.push(...describeKeptFiles(name, result.kept));
+    keptFiles = describeKeptFiles(name, result.kept);
   } catch (error) {
     if (!(error instanceof BootstrapError)) throw error;
-    const later = `it automatically rolls back within ${confirmSeconds} s, unless you run \`bootstrap apply\` before`;
-    const what = `${name} could not be rolled back: ${errorTextOn(name, error)}`;
-    return { lines: [...words, what, ...(confirmSeconds ? [later] : [])], timedOut: error.timedOut };
+    const lines = [`${name} could not be rolled back: ${errorTextOn(name, error)}`];
+    if (confirmSeconds)
+      lines.push(`it automatically rolls back within ${confirmSeconds} s, unless you run \`bootstrap apply\` before`);
+    return { lines, timedOut: error.timedOut };
   }
+
   context.tests?.onRolledBack(name);
+  return { lines: [...keptFiles, await verifyRollback(context, checks, step)] };
+}
+
+/** @returns why the node keeps its failed revision; undefined if it may be rolled back */
+async function keepIfRollbackIsUnsafe(
+  checks: NodeChecks,
+  { node, revision }: RevisionStep,
+  pending: readonly Pending[],
+): Promise<string | undefined> {
+  const blocker = hasTestFailure(pending) ? await findRollbackBlocker(checks) : undefined;
+  if (blocker === undefined) return checks.mustKeep?.(pending);
+
+  // otherwise its timer would roll it back
+  await withRetries(node.name, () => node.agent.commit(revision, 'unproven'));
+  return blocker;
+}
+
+/** Waits for a node that was rolled back, and describes its state. */
+async function verifyRollback(
+  { onEvent, signal }: StepContext,
+  checks: NodeChecks,
+  { node: { name }, plan, wasActive }: RevisionStep,
+): Promise<string> {
   const healthy = await isHealthyAfterRollback(checks, signal);
   onEvent({ kind: 'rolled-back', node: name, healthy });
-  // reverting does not restart a kubelet that another tool had set up (node.sh)
-  if (wasActive && plan.currentRevision === undefined && plan.kubelet === 'start') {
+
+  // reverting does not restart such a kubelet (node.sh)
+  const wasSetUpByOtherTool = wasActive && plan.currentRevision === undefined && plan.kubelet === 'start';
+  if (wasSetUpByOtherTool) {
     const restart = 'its kubelet reads them only at startup: run `systemctl restart kubelet` there';
-    return { lines: [...words, `${name} has its previous files again, but ${restart}`] };
+    return `${name} has its previous files again, but ${restart}`;
   }
-  return {
-    lines: [...words, healthy ? `${name} was rolled back, and is healthy` : describeUnhealthyRollback(name, signal)],
-  };
+  return healthy ? `${name} was rolled back, and is healthy` : describeUnhealthyRollback(name, signal);
 }
 
 /** The advice if a rollback would do harm. */
@@ -469,8 +508,9 @@ export async function isHealthyAfterRollback(
   signal: AbortSignal,
 ): Promise<boolean> {
   try {
-    return !(await waitFor(() => checks.isReadyAsBefore(), { seconds: ROLLBACK_TIMEOUT_SECONDS, pauseMs: 500, signal }))
-      .length;
+    const options = { seconds: ROLLBACK_TIMEOUT_SECONDS, pauseMs: 500, signal };
+    const pending = await waitFor(() => checks.isReadyAsBefore(), options);
+    return !pending.length;
   } catch {
     // its state is unknown, which is reported as not healthy
     return false;

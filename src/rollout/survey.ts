@@ -48,32 +48,23 @@ export async function survey(
   observer: Observer,
   state?: ClusterState,
 ): Promise<Survey> {
-  const found = new Map(
-    await Promise.all(
-      controlPlane.map(async (node) => {
-        const seen = await surveyNode(node, state);
-        const { etcdData, manifests } = seen.facts;
-        // without its address, a member cannot be recognized as dead
-        const isGone = etcdData.length > 0 && !manifests.includes(posix.basename(ETCD_MANIFEST));
-        const instead = isGone ? manifestsOf(node.fileSet).filter(({ path }) => path === ETCD_MANIFEST) : [];
-        observer.learn(node, [...fileTexts(COMPONENT_MANIFESTS, seen.contents), ...instead]);
-        return [node.name, seen] as const;
-      }),
-    ),
-  );
-  const view = await observer.cluster(state);
-  const situations = nodes.map((node): NodeSituation => {
-    const { facts = UNSEEN, expired = NONE_EXPIRED } = found.get(node) ?? {};
-    return { node, facts, expired };
+  const surveys = controlPlane.map(async (node) => {
+    const seen = await surveyNode(node, state);
+    observer.learn(node, manifestsToObserve(node, seen));
+    return [node.name, seen] as const;
   });
+  const found = new Map(await Promise.all(surveys));
+
+  const view = await observer.cluster(state);
   const { readyApis, etcd } = view;
-  const silent = hasOwnEtcd
-    ? controlPlane.filter(
-        ({ name }) => !etcd.answering.has(name) && !etcd.dead.has(name) && found.get(name)?.facts.current,
-      )
-    : [];
-  const areStuck = await Promise.all(silent.map(async (node) => isEtcdStuck(await readContainers(node))));
-  const stuck = new Set(silent.filter((_, i) => areStuck[i]).map(({ name }) => name));
+  const isSilent = ({ name }: ManagedNode) => !etcd.answering.has(name) && !etcd.dead.has(name);
+  const installed = controlPlane.filter(({ name }) => found.get(name)?.facts.current);
+  const stuck = await findStuckMembers(hasOwnEtcd ? installed.filter(isSilent) : []);
+
+  const situations = nodes.map((node): NodeSituation => {
+    const seen = found.get(node);
+    return { node, facts: seen?.facts ?? UNSEEN, expired: seen?.expired ?? NONE_EXPIRED };
+  });
   const situation: Situation = { nodes: situations, etcd: hasOwnEtcd ? { ...etcd, stuck } : undefined, readyApis };
   return {
     nodes: found,
@@ -82,6 +73,19 @@ export async function survey(
     situation,
     stuck,
   };
+}
+
+/** The desired etcd manifest stands in for a missing one: without its address, a member cannot be recognized as dead. */
+function manifestsToObserve({ fileSet }: ManagedNode, { facts, contents }: SurveyedNode) {
+  const installed = fileTexts(COMPONENT_MANIFESTS, contents);
+  const lacksEtcdManifest = facts.etcdData.length > 0 && !facts.manifests.includes(posix.basename(ETCD_MANIFEST));
+  if (!lacksEtcdManifest) return installed;
+  return [...installed, ...manifestsOf(fileSet).filter(({ path }) => path === ETCD_MANIFEST)];
+}
+
+async function findStuckMembers(nodes: readonly ManagedNode[]): Promise<ReadonlySet<string>> {
+  const areStuck = await Promise.all(nodes.map(async (node) => isEtcdStuck(await readContainers(node))));
+  return new Set(nodes.filter((_, i) => areStuck[i]).map(({ name }) => name));
 }
 
 /** The observed state of a control-plane node or worker. */
@@ -159,23 +163,29 @@ export function findBlockers(
   if (isUnprovisioned(facts)) return [];
 
   const { kubelet, disk, clock } = facts;
-  const bringsUnit = fileSet.files.some(({ path }) => path === KUBELET_UNIT);
-  const skew = Math.round((clock - now) / 1000);
-  const far = Math.abs(skew) > CLOCK_LIMIT_MS / 1000;
-  return [
-    ...(kubelet.active === 'absent' && !bringsUnit && !packages
-      ? ['kubelet.service does not exist: install the kubelet there, or set spec.packages, or spec.kubelet.installUnit']
-      : []),
-    ...(disk.writable ? [] : ['/var/lib/bootstrap cannot be written: is its file system read-only?']),
-    ...(disk.writable && disk.freeBytes < MIN_FREE_BYTES
-      ? [`only ${disk.freeBytes >> 20} MiB are free for /var/lib/bootstrap; ${MIN_FREE_BYTES >> 20} MiB are needed`]
-      : []),
-    ...(far
-      ? [
-          `its clock is ${Math.abs(skew)} s ${skew < 0 ? 'behind' : 'ahead of'} this machine's, and must be synchronized`,
-        ]
-      : []),
-  ];
+  const blockers: string[] = [];
+
+  const installsUnit = fileSet.files.some(({ path }) => path === KUBELET_UNIT);
+  if (kubelet.active === 'absent' && !installsUnit && !packages)
+    blockers.push(
+      'kubelet.service does not exist: install the kubelet there, or set spec.packages, or spec.kubelet.installUnit',
+    );
+
+  if (!disk.writable) {
+    blockers.push('/var/lib/bootstrap cannot be written: is its file system read-only?');
+  } else if (disk.freeBytes < MIN_FREE_BYTES) {
+    blockers.push(
+      `only ${disk.freeBytes >> 20} MiB are free for /var/lib/bootstrap; ${MIN_FREE_BYTES >> 20} MiB are needed`,
+    );
+  }
+
+  const skewSeconds = Math.round((clock - now) / 1000);
+  if (Math.abs(skewSeconds) > CLOCK_LIMIT_MS / 1000) {
+    const direction = skewSeconds < 0 ? 'behind' : 'ahead of';
+    blockers.push(`its clock is ${Math.abs(skewSeconds)} s ${direction} this machine's, and must be synchronized`);
+  }
+
+  return blockers;
 }
 
 export const currentRevisionFiles = async ({ node, plan: { currentRevision } }: PlannedNode) =>

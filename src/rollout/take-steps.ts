@@ -35,43 +35,54 @@ export async function runOrSkip<T>(node: string, skip: SkipNode | undefined, wor
  * @throws BootstrapError with the reason for each failed node, and the nodes that were not changed
  */
 export async function takeSteps(steps: readonly NodeStep[], signal: AbortSignal, atOnce = 1): Promise<void> {
-  const left = [...steps];
-  const ends = new Map<string, StepOutcome>();
-  const broken: unknown[] = [];
-  const isStopped = () => signal.aborted || broken.length > 0 || [...ends.values()].some(({ kind }) => kind !== 'done');
-  const takeNext = async (index = 0): Promise<boolean> => {
-    const next = isStopped() ? undefined : left.splice(index, 1)[0];
-    if (!next) return false;
+  const queue = [...steps];
+  const outcomes = new Map<string, StepOutcome>();
+  // thrown after the running steps have finished
+  const internalErrors: unknown[] = [];
+  const isStopped = () =>
+    signal.aborted || internalErrors.length > 0 || [...outcomes.values()].some(({ kind }) => kind !== 'done');
+
+  const take = async (step: NodeStep): Promise<void> => {
+    queue.splice(queue.indexOf(step), 1);
     try {
-      ends.set(next.node, await next.take());
+      outcomes.set(step.node, await step.take());
     } catch (error) {
-      if (signal.aborted) ends.set(next.node, { kind: 'interrupted', isPlaced: false, confirmSeconds: 0 });
-      else if (error instanceof BootstrapError) ends.set(next.node, { kind: 'failed', error });
-      // an internal error: the other nodes are finished anyway
-      else broken.push(error);
+      if (signal.aborted) outcomes.set(step.node, { kind: 'interrupted', isPlaced: false, confirmSeconds: 0 });
+      else if (error instanceof BootstrapError) outcomes.set(step.node, { kind: 'failed', error });
+      else internalErrors.push(error);
     }
-    return true;
   };
-  let alone = 0;
-  while (alone >= 0 && (await takeNext(alone))) alone = left.findIndex(({ isCanary }) => isCanary?.());
-  await Promise.all(
-    Array.from({ length: atOnce }, async () => {
-      while (await takeNext());
-    }),
-  );
-  if (broken.length) throw broken[0];
-  const untouched = left.map(({ node }) => node);
+
+  // the first step and the canaries
+  let alone = queue[0];
+  while (alone && !isStopped()) {
+    await take(alone);
+    alone = queue.find(({ isCanary }) => isCanary?.());
+  }
+
+  // all others
+  const takeRemaining = async (): Promise<void> => {
+    while (queue[0] && !isStopped()) await take(queue[0]);
+  };
+  await Promise.all(Array.from({ length: atOnce }, takeRemaining));
+
+  if (internalErrors.length) throw internalErrors[0];
   const names = steps.map(({ node }) => node);
-  const inOrder = mapInOrderOf(names, ends);
-  const failed = [...inOrder.values()].flatMap((end) => (end.kind === 'failed' ? [end.error] : []));
-  if (failed.length) throw failure(failed, untouched);
-  const under = [...inOrder].flatMap(([node, end]) => (end.kind === 'interrupted' ? [{ node, ...end }] : []));
-  if (!under.length && !untouched.length) return;
-  const others = under.filter(({ isPlaced }) => !isPlaced).map(({ node }) => node);
-  throw interrupted(
-    under.filter(({ isPlaced }) => isPlaced),
-    [...others, ...untouched],
-  );
+  const untouched = queue.map(({ node }) => node);
+  throwUnlessAllDone(mapInOrderOf(names, outcomes), untouched);
+}
+
+function throwUnlessAllDone(outcomes: ReadonlyMap<string, StepOutcome>, untouched: readonly string[]): void {
+  const steps = [...outcomes].map(([node, outcome]) => ({ node, ...outcome }));
+  const errors = steps.filter((step) => step.kind === 'failed').map(({ error }) => error);
+  if (errors.length) throw failure(errors, untouched);
+
+  const stopped = steps.filter((step) => step.kind === 'interrupted');
+  if (!stopped.length && !untouched.length) return;
+
+  const placed = stopped.filter(({ isPlaced }) => isPlaced);
+  const unchanged = stopped.filter(({ isPlaced }) => !isPlaced).map(({ node }) => node);
+  throw interrupted(placed, [...unchanged, ...untouched]);
 }
 
 function failure(errors: readonly BootstrapError[], untouched: readonly string[]): BootstrapError {

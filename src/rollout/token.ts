@@ -53,6 +53,9 @@ const SECRETS = PATHS.secrets.in('kube-system');
 const tokenPath = (id: string) => PATHS.secrets.named('kube-system', `bootstrap-token-${id}`);
 const TYPE = 'bootstrap.kubernetes.io/token';
 const ID = /^([a-z0-9]{6})(?:\.[a-z0-9]{16})?$/;
+const ID_LENGTH = 6;
+const SECRET_LENGTH = 16;
+const MAX_ATTEMPTS = 3;
 
 /**
  * Creates a bootstrap token, like `kubeadm token create`.
@@ -63,8 +66,8 @@ export async function createToken(api: ObjectApi, options: TokenOptions): Promis
   const expires = expiryOf(options);
 
   for (let attempt = 1; ; attempt++) {
-    const id = options.id ?? randomWord(6, random);
-    const secret = randomWord(16, random);
+    const id = options.id ?? randomWord(ID_LENGTH, random);
+    const secret = randomWord(SECRET_LENGTH, random);
     const body = secretOf(id, {
       'auth-extra-groups': TOKEN_GROUP,
       ...(description && { description }),
@@ -77,8 +80,10 @@ export async function createToken(api: ObjectApi, options: TokenOptions): Promis
     const answer = await requestWithRetry(api, 'POST', SECRETS, { body, query: { fieldManager: 'bootstrap' } }, RETRY);
     const made = { id, token: `${id}.${secret}`, expires, isNew: true };
     if (isSuccess(answer)) return made;
-    if (answer.status === 409 && (await exists(api, id, body))) return made;
-    if (answer.status === 409 && attempt < 3) continue;
+
+    const isIdTaken = answer.status === 409;
+    if (isIdTaken && (await exists(api, id, body))) return made;
+    if (isIdTaken && attempt < MAX_ATTEMPTS) continue;
     // without the kube-apiserver's message, which may quote the secret
     throw new BootstrapError('failed', `the apiserver does not accept a bootstrap token (${reasonOf(answer)})`);
   }
@@ -91,7 +96,7 @@ const expiryOf = ({ ttl, now }: TokenOptions) => (ttl > 0 ? isoSeconds(now.getTi
  * @throws BootstrapError `failed` if the kube-apiserver rejects it
  */
 export async function extendToken(api: ObjectApi, purpose: string, options: TokenOptions): Promise<CreatedToken> {
-  const id = randomWord(6, () => createHash('sha256').update(purpose).digest());
+  const id = randomWord(ID_LENGTH, () => createHash('sha256').update(purpose).digest());
   const path = tokenPath(id);
   const found = await readObject(api, path, `the bootstrap token ${id}`, RETRY);
   if (!found) return createToken(api, { ...options, id, description: purpose });

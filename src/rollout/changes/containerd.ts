@@ -22,6 +22,11 @@ export function containerdDirectories(contents: Iterable<readonly [path: string,
 
 /** Empty if both paths are the same directory. */
 export function describeMove(key: string, before = '', after = ''): readonly string[] {
-  const [from, to] = [before, after].map((path) => path.replace(/^\/var\/run\//, '/run/').replace(/\/+$/, ''));
-  return from === to ? [] : [`${key} would change from ${from || 'its default'} to ${to || 'its default'}`];
+  const from = normalizePath(before);
+  const to = normalizePath(after);
+  if (from === to) return [];
+  return [`${key} would change from ${from || 'its default'} to ${to || 'its default'}`];
 }
+
+/** /var/run is a link to /run. */
+const normalizePath = (path: string): string => path.replace(/^\/var\/run\//, '/run/').replace(/\/+$/, '');

@@ -36,18 +36,18 @@ const FIELD = 'spec.etcd.local.imageTag';
  */
 export const etcdVersions: Rule<ProcessChange> = (change) => {
   const steps = minorSteps(change, 'etcd');
-  return [...up(change, steps), ...down(change, steps)];
+  return [...unsupportedUpgrades(change, steps), ...unsupportedDowngrades(change, steps)];
 };
 
-function up(change: ProcessChange, steps: readonly MinorStep[]): readonly Rejection[] {
+function unsupportedUpgrades(change: ProcessChange, steps: readonly MinorStep[]): readonly Rejection[] {
   return sameSteps(steps.filter(({ minors }) => minors > 0)).flatMap(({ nodes, step: { from, to, minors } }) => {
     const needed = etcdNeededBefore(to);
-    const isLate = (release: Release) =>
+    const lacksNeededPatch = (release: Release) =>
       needed !== undefined && minorsBetween(release, needed) === 0 && isOlder(release, needed);
-    const late = [...releasesOf(change, 'etcd').values()].filter(isLate);
-    if (minors === 1 && !late.length) return [];
+    const outdated = [...releasesOf(change, 'etcd').values()].filter(lacksNeededPatch);
+    if (minors === 1 && !outdated.length) return [];
 
-    const [oldest = from] = late.sort((a, b) => a.patch - b.patch);
+    const [oldest = from] = outdated.sort((a, b) => a.patch - b.patch);
     const stops = etcdStopsBetween(minors > 1 ? from : oldest, to).map((tag) => `\`--set ${FIELD}=${tag}\``);
     const rule =
       minors > 1 || !needed
@@ -62,7 +62,7 @@ function up(change: ProcessChange, steps: readonly MinorStep[]): readonly Reject
 }
 
 /** A member older than the cluster version panics at startup (etcd, server/etcdserver/version/downgrade.go). */
-function down(change: ProcessChange, steps: readonly MinorStep[]): readonly Rejection[] {
+function unsupportedDowngrades(change: ProcessChange, steps: readonly MinorStep[]): readonly Rejection[] {
   const stranded = steps.filter((step) => step.minors < 0 && !mayReturn(change, step));
   return sameSteps(stranded).map(({ nodes, step: { from, to } }) => {
     const earlier = minorText({ ...from, minor: from.minor - 1 });
@@ -164,12 +164,11 @@ const onlyDecrypts = ({ ownKeys }: Running): boolean =>
  * emulated version, or with other encryption keys.
  */
 export function rewritesData(change: ProcessChange, plans: readonly Pick<NodePlan, 'changes'>[]): boolean {
-  const keys = change.controlPlane.flatMap(({ wanted }) => ownEncryption(wanted) ?? []);
-  return (
-    minorSteps(change, 'etcd').length + minorSteps(change, 'kube-apiserver').length > 0 ||
-    change.controlPlane.some(({ now, wanted }) => behaviourOf(now) !== behaviourOf(wanted)) ||
-    plans.some(({ changes }) => changes.some(({ path }) => keys.includes(path)))
-  );
+  const changesMinor = minorSteps(change, 'etcd').length + minorSteps(change, 'kube-apiserver').length > 0;
+  const changesEmulation = change.controlPlane.some(({ now, wanted }) => behaviourOf(now) !== behaviourOf(wanted));
+  const keyFiles = change.controlPlane.flatMap(({ wanted }) => ownEncryption(wanted) ?? []);
+  const changesKeys = plans.some(({ changes }) => changes.some(({ path }) => keyFiles.includes(path)));
+  return changesMinor || changesEmulation || changesKeys;
 }
 
 /** The path of the user's own EncryptionConfiguration. The one generated from spec.encryption is checked in more detail. */
@@ -184,9 +183,11 @@ const encryptionFile = (running: Pick<Running, 'processes'>): string | undefined
 /** Detects from the flag alone that spec.encryption is being added or removed, when the encryption keys cannot be read. */
 export const encryptionFlag: Rule<ProcessChange> = ({ controlPlane }) =>
   controlPlane.flatMap(({ node, now, wanted }): readonly Rejection[] => {
-    const [before, after] = [now, wanted].map((each) => encryptionFile(each) === ENCRYPTION_CONFIG);
-    if (before === after || !runsApiServer(now)) return [];
-    const what = after ? 'does not encrypt its data yet' : 'could no longer read its encrypted data';
+    const encryptsNow = encryptionFile(now) === ENCRYPTION_CONFIG;
+    const willEncrypt = encryptionFile(wanted) === ENCRYPTION_CONFIG;
+    if (encryptsNow === willEncrypt || !runsApiServer(now)) return [];
+
+    const what = willEncrypt ? 'does not encrypt its data yet' : 'could no longer read its encrypted data';
     return [{ field: 'spec.encryption', what: `${node}: kube-apiserver ${what}` }];
   });
 
@@ -199,7 +200,7 @@ function storeOf({ processes }: Running) {
     (name) => (etcd && etcdSetting(etcd, name)?.split(',')) ?? [],
   );
   const ports = new Set(own.map((url) => parseEtcdUrl(url)?.port));
-  const isBeside = (server: string) => {
+  const isOwnLoopback = (server: string) => {
     const url = parseEtcdUrl(server);
     return url !== undefined && /^(localhost$|127\.|::1$)/.test(url.host) && ports.has(url.port);
   };
@@ -208,7 +209,7 @@ function storeOf({ processes }: Running) {
   return {
     servers,
     /** It is the etcd member on the same node. */
-    isOwn: servers.some((server) => own.includes(server) || isBeside(server)),
+    isOwn: servers.some((server) => own.includes(server) || isOwnLoopback(server)),
     prefix: lastFlag(api.flags, 'etcd-prefix')?.value ?? '/registry',
     isEncrypted: ownEncryption({ processes }) !== undefined,
   };
@@ -229,29 +230,43 @@ export const dataDirectory: Rule<ProcessChange> = ({ controlPlane, etcd }) =>
     const before = now.processes.get('etcd');
     const after = wanted.processes.get('etcd');
     if (!after) return [];
+
     const to = etcdDataDir(after);
-    // without a manifest, the data is still in its directory
-    const from = before ? etcdDataDir(before) : etcdData.includes(to) ? to : etcdData[0];
-    // fixing a wrong data directory is allowed: no member writes to it, and the data is in the desired one
-    if (from === undefined || (etcdData.includes(to) && etcd.dead?.has(node))) return [];
-    if (from !== to) {
-      const start = `${node}: etcd stores its data in ${from}`;
-      const stay = `keep ${from}; to use another disk, copy the data there, mount it at ${from} and apply`;
-      const back = `to use that data, move ${MANIFESTS}/etcd.yaml away on all control-plane nodes, then apply`;
-      return [
-        etcdData.includes(to)
-          ? { field: DATA_DIR, what: `${start}; the data in ${to} is older, or from another cluster`, way: back }
-          : { field: DATA_DIR, what: `${start}; ${to} is empty`, way: stay },
-      ];
-    }
-    const log = before ? logDir(before) : '';
-    const newLog = logDir(after);
-    if (!before || log === newLog) return [];
-    const what = `${node}: etcd stores its write-ahead log in ${log || from}, not in ${newLog || from}`;
-    return [{ field: 'spec.etcd.local.extraArgs.wal-dir', what }];
+    const from = before ? etcdDataDir(before) : dataDirWithoutManifest(etcdData, to);
+    if (from === undefined) return [];
+
+    // allowed: no member writes to the wrong directory, and the data is in the desired one
+    const correctsWrongDirectory = etcdData.includes(to) && etcd.dead?.has(node);
+    if (correctsWrongDirectory) return [];
+
+    if (from !== to) return [movedData(node, from, to, etcdData)];
+    return before ? movedLog(node, before, after) : [];
   });
 
-const DATA_DIR = 'spec.etcd.local.dataDir';
+const dataDirWithoutManifest = (etcdData: readonly string[], desired: string): string | undefined =>
+  etcdData.includes(desired) ? desired : etcdData[0];
+
+function movedData(node: string, from: string, to: string, etcdData: readonly string[]): Rejection {
+  const field = 'spec.etcd.local.dataDir';
+  const start = `${node}: etcd stores its data in ${from}`;
+  if (etcdData.includes(to)) {
+    const way = `to use that data, move ${MANIFESTS}/etcd.yaml away on all control-plane nodes, then apply`;
+    return { field, what: `${start}; the data in ${to} is older, or from another cluster`, way };
+  }
+
+  const way = `keep ${from}; to use another disk, copy the data there, mount it at ${from} and apply`;
+  return { field, what: `${start}; ${to} is empty`, way };
+}
+
+function movedLog(node: string, before: Process, after: Process): readonly Rejection[] {
+  const from = logDir(before);
+  const to = logDir(after);
+  if (from === to) return [];
+
+  const dataDir = etcdDataDir(before);
+  const what = `${node}: etcd stores its write-ahead log in ${from || dataDir}, not in ${to || dataDir}`;
+  return [{ field: 'spec.etcd.local.extraArgs.wal-dir', what }];
+}
 
 /** On the host; '' if the write-ahead log is in the data directory. */
 function logDir(process: Process): string {
@@ -266,33 +281,72 @@ type EncryptionChange = Pick<ClusterChange, 'encryption' | 'running' | 'retired'
  * write and everything stored in etcd. The phases of a key rotation ensure this (src/pki/secrets/encryption.ts: writingsIn). The stored
  * data is checked in etcd itself, because an etcd restore or a node rollback may have brought back old encryption keys.
  */
-export const encryption: AskingRule<EncryptionChange> = async ({ encryption: wanted, running, retired, isStored }) => {
-  const living = [...running].filter(([, each]) => runsApiServer(each));
-  const found: string[] = [];
-  for (const [node, lists] of wanted) {
-    for (const [other, { encryption: present }] of living) {
-      for (const resource of new Set([...lists.keys(), ...present.keys()])) {
-        const then = providersOf(lists, resource);
-        const now = providersOf(present, resource);
-        const [writer = IDENTITY] = then;
-        const [last = IDENTITY] = now;
-        // this node has lost its files: it cannot decrypt what the others write until it has them again
-        const isWritten = living.some(([, each]) => providersOf(each.encryption, resource)[0] === writer);
-        // this node was restored from an old machine image: the current files fix it
-        if (!now.includes(writer) && !isWritten && !retired.has(last))
-          found.push(`${other} could not read ${resource} that ${node} writes (${writer})`);
-        const lost: string[] = [];
-        for (const provider of now.filter((each) => !then.includes(each))) {
-          if ((await isStored(resource, provider)) ?? !retired.has(provider)) lost.push(provider);
-          // nothing is encrypted with this provider yet, but it may be before the new files are installed
-          else if (provider === last && !retired.has(provider))
-            found.push(`${node} could not read ${resource} that ${other} writes (${provider})`);
-        }
-        if (lost.length) found.push(`${node} could not read ${resource} that are stored already (${lost.join(', ')})`);
+export const encryption: AskingRule<EncryptionChange> = async (change) => {
+  const apiServers = [...change.running].filter(([, each]) => runsApiServer(each));
+
+  const problems: string[] = [];
+  for (const [node, desiredLists] of change.encryption) {
+    for (const [other, { encryption: currentLists }] of apiServers) {
+      for (const resource of new Set([...desiredLists.keys(), ...currentLists.keys()])) {
+        const desired = providersOf(desiredLists, resource);
+        const current = providersOf(currentLists, resource);
+        const pair = { resource, node, desired, other, current };
+        problems.push(...unreadableByOther(change, pair), ...(await unreadableByUpdated(change, pair)));
       }
     }
   }
-  return [...new Set(found)].map((what) => ({ field: 'spec.encryption', what }));
+
+  return [...new Set(problems)].map((what) => ({ field: 'spec.encryption', what }));
 };
+
+/** The providers of a resource during a rollout: `node` has the desired ones, `other` still its current ones. The first one writes. */
+interface ProviderPair {
+  readonly resource: string;
+  readonly node: string;
+  readonly desired: readonly string[];
+  readonly other: string;
+  readonly current: readonly string[];
+}
+
+/** An API server with the old files must be able to read what the updated one writes. */
+function unreadableByOther(
+  { running, retired }: EncryptionChange,
+  { resource, node, desired, other, current }: ProviderPair,
+): readonly string[] {
+  const [newWriter = IDENTITY] = desired;
+  const [oldWriter = IDENTITY] = current;
+  if (current.includes(newWriter)) return [];
+
+  // `other` has lost its files: it cannot decrypt what the others write until it has them again
+  const isWrittenAlready = [...running.values()]
+    .filter(runsApiServer)
+    .some((each) => providersOf(each.encryption, resource)[0] === newWriter);
+  // `other` was restored from an old machine image: the current files fix it
+  const hasOutdatedFiles = retired.has(oldWriter);
+  if (isWrittenAlready || hasOutdatedFiles) return [];
+
+  return [`${other} could not read ${resource} that ${node} writes (${newWriter})`];
+}
+
+/** The updated API server must be able to read the stored data, and what the other one still writes. */
+async function unreadableByUpdated(
+  { retired, isStored }: EncryptionChange,
+  { resource, node, desired, other, current }: ProviderPair,
+): Promise<readonly string[]> {
+  const [oldWriter = IDENTITY] = current;
+  const dropped = current.filter((provider) => !desired.includes(provider));
+
+  const problems: string[] = [];
+  const lost: string[] = [];
+  for (const provider of dropped) {
+    const hasData = (await isStored(resource, provider)) ?? !retired.has(provider);
+    const mayStillWrite = provider === oldWriter && !retired.has(provider);
+    if (hasData) lost.push(provider);
+    else if (mayStillWrite) problems.push(`${node} could not read ${resource} that ${other} writes (${provider})`);
+  }
+
+  if (lost.length) problems.push(`${node} could not read ${resource} that are stored already (${lost.join(', ')})`);
+  return problems;
+}
 
 const providersOf = (lists: ProviderLists, resource: string) => lists.get(resource) ?? [IDENTITY];

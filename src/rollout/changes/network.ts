@@ -58,20 +58,20 @@ async function rejectEarlierSubnets({ controlPlane, api }: NetworkChange): Promi
     const to = readSubnets(wanted);
     const services = to.serviceSubnets.length ? serviceRejections(apiAddress(from.serviceSubnets), to) : [];
     if (!losesPodRanges(from, to)) return services;
+
     // the rollback may be what repairs the API
-    const nodes =
-      (await api()
-        .then((client) => client && listNodes(client))
-        .catch(unlessRejected)) ?? [];
+    const listing = api().then((client) => client && listNodes(client));
+    const nodes = (await listing.catch(unlessRejected)) ?? [];
+    const rejections = [...services, ...podRejections(nodes, to)];
+
     // the node's timer cannot check later which ranges these Nodes have got
     const waiting = hasServed ? nodes.filter(({ spec }) => !spec?.podCIDRs?.length).map(nameOf) : [];
-    const what = `${listed(waiting, 2)} may have got a pod range outside of ${to.podSubnets.join()}`;
     const isExhausted = waiting.length > 0 && waiting.length < nodes.length;
-    return [
-      ...services,
-      ...podRejections(nodes, to),
-      ...(isExhausted ? [{ field: 'spec.networking.podSubnet', what } as const] : []),
-    ];
+    if (isExhausted) {
+      const what = `${listed(waiting, 2)} may have got a pod range outside of ${to.podSubnets.join()}`;
+      rejections.push({ field: 'spec.networking.podSubnet', what });
+    }
+    return rejections;
   });
 
   return (await Promise.all(found)).find((rejections) => rejections.length) ?? [];
@@ -157,11 +157,11 @@ export async function networkRejections(
 
   const text = configMap?.data?.['ClusterConfiguration'];
   const before = below(text === undefined ? undefined : readManifest(text), 'networking');
-  const isOther = below(before, 'podSubnet') !== networking.podSubnets.join();
+  const changesPodSubnet = below(before, 'podSubnet') !== networking.podSubnets.join();
 
   return [
     ...serviceRejections(service?.spec?.clusterIP, networking),
-    ...(isOther && networking.podSubnets.length ? podRejections(await listNodes(api), networking) : []),
+    ...(changesPodSubnet && networking.podSubnets.length ? podRejections(await listNodes(api), networking) : []),
     ...domainRejections(below(before, 'dnsDomain'), networking),
     ...(await pluginRejections(api, networking)),
     ...(await vxlanRejections(api, networking)),
@@ -181,7 +181,8 @@ async function pluginRejections(api: ObjectApi, { plugin }: Networking): Promise
 
   const exists = async ([, namespace, name]: (typeof PLUGINS)[number]) =>
     isSuccess(await requestWithRetry(api, 'GET', PATHS.daemonSets.named(namespace, name), {}, retryFor(10)));
-  for (const each of PLUGINS.toSorted((a, b) => Number(b[0] === plugin) - Number(a[0] === plugin))) {
+  const desiredFirst = PLUGINS.toSorted(([a], [b]) => Number(b === plugin) - Number(a === plugin));
+  for (const each of desiredFirst) {
     if (await exists(each)) return otherPlugin(each, plugin);
   }
   return [];
@@ -279,9 +280,10 @@ function podRejections(nodes: readonly Node[], { podSubnets }: Subnets): readonl
 function isWithin(range: string, subnet: string): boolean {
   const inner = parseCidr(range);
   const outer = parseCidr(subnet);
-  return (
-    !('error' in inner || 'error' in outer) && inner.bits >= outer.bits && contains(outer, range.split('/')[0] ?? '')
-  );
+  if ('error' in inner || 'error' in outer) return false;
+
+  const [address = ''] = range.split('/');
+  return inner.bits >= outer.bits && contains(outer, address);
 }
 
 function domainRejections(
@@ -301,13 +303,11 @@ export const endpoints = ({ controlPlane }: Pick<ProcessChange, 'controlPlane'>)
     const known = now.reachable.endpoints;
     if (!known) return [];
 
-    const isGivenUp = (place: HostPort) =>
-      wanted.reachable.endpoints?.former.some((each) => each.dropped !== undefined && sameEndpoint(each, place)) ===
-      true;
-    const lost = [known.current, ...keptEndpoints(known)].filter(
-      (place) =>
-        isFor(now.reachable.names, place.host) && !isFor(wanted.reachable.names, place.host) && !isGivenUp(place),
-    );
+    const former = wanted.reachable.endpoints?.former ?? [];
+    const isDropped = (place: HostPort) =>
+      former.some((each) => each.dropped !== undefined && sameEndpoint(each, place));
+    const losesName = ({ host }: HostPort) => isFor(now.reachable.names, host) && !isFor(wanted.reachable.names, host);
+    const lost = [known.current, ...keptEndpoints(known)].filter((place) => losesName(place) && !isDropped(place));
     if (!lost.length) return [];
 
     const places = lost.map(formatHostPort).join(' and ');
@@ -327,27 +327,35 @@ export const heldAddress: Rule<ProcessChange> = ({ controlPlane, unseen, readyAp
   const hasMoved = controlPlane.every(({ now, wanted }) => addressOf(now) !== addressOf(wanted));
   // the virtual IP has stayed in the old network
   if (hasMoved && !readyApis.size && !unseen.length) return [];
+
+  const changing = controlPlane.find(({ now, wanted }) => now.held && !isHeldAsBefore(now.held, wanted.held));
+  const now = changing?.now.held;
+  const next = changing?.wanted.held;
+  if (!now) return [];
+
   const field = 'spec.loadBalancer';
-  const isKept = (now: HeldPlace, next: HeldPlace | undefined) =>
-    next !== undefined && (sameEndpoint(now, next) || (now.by === 'kube-vip' && now.host === next.host));
-  const [first] = controlPlane.flatMap(({ now: { held: now }, wanted: { held: next } }) =>
-    now && (now.by !== next?.by || !isKept(now, next)) ? [{ now, next }] : [],
-  );
-  if (!first) return [];
-  const { now, next } = first;
   const place = formatHostPort(now);
   // the user has removed it manually from one node, as the hint of the error recommends
-  const isTaken = controlPlane.some(({ now: { held } }) => !held || !sameEndpoint(held, now));
-  if (!isKept(now, next) && !isTaken) {
+  const isReleased = controlPlane.some(({ now: { held } }) => !held || !sameEndpoint(held, now));
+  if (!keepsResponding(now, next) && !isReleased) {
     const then = next === undefined ? 'nothing would respond there' : `it would use ${formatHostPort(next)}`;
     return [{ field, what: `clients connect to the API at ${place}, which ${now.by} provides; afterwards ${then}` }];
   }
+
   if (now.by === next?.by || !unseen.length) return [];
   const what = `${unseen.join(', ')} cannot be checked, and would return with ${now.by}, which takes ${place} from the other nodes`;
   const way =
     'wait until it is reachable. If it is permanently lost, remove it from the cluster file, and wipe its disk before it is connected to the network again';
   return [{ field, what, way }];
 };
+
+function keepsResponding(now: HeldPlace, next: HeldPlace | undefined): boolean {
+  if (!next) return false;
+  return sameEndpoint(now, next) || (now.by === 'kube-vip' && now.host === next.host);
+}
+
+const isHeldAsBefore = (now: HeldPlace, next: HeldPlace | undefined): boolean =>
+  now.by === next?.by && keepsResponding(now, next);
 
 /** kube-proxy will connect to an HAProxy on its own machine. */
 export const ownBalancers: AskingRule<NetworkChange> = async ({ controlPlane, networking, served, api }) => {
@@ -392,8 +400,9 @@ export async function balancerRejections(
 export const apiPort: AskingRule<ProcessChange> = async ({ controlPlane, running, endpointAnswers }) => {
   const moved = controlPlane.filter(({ now, wanted }) => runsApiServer(now) && portOf(now) !== portOf(wanted));
   const staying = [...running].filter(([name, now]) => runsApiServer(now) && !moved.some(({ node }) => node === name));
+  if (!moved.length || staying.length) return [];
   // if the endpoint does not respond anyway, there is nothing to lose, and this change may fix it
-  if (!moved.length || staying.length || (endpointAnswers && !(await endpointAnswers()))) return [];
+  if (endpointAnswers && !(await endpointAnswers())) return [];
 
   const ports = moved.map(({ node, now, wanted }) => `${node} from port ${portOf(now)} to ${portOf(wanted)}`);
   const what = `all API servers would change their port together (${ports.join(', ')}), and controlPlaneEndpoint would no longer lead to them`;

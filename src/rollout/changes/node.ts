@@ -22,7 +22,8 @@ const changed = (from: string | undefined, to: string | undefined) =>
 export const containerRuntime: Rule<ProcessChange> = ({ controlPlane, etcd, readyApis }) =>
   controlPlane.flatMap(({ node, now, wanted }) => {
     const other = otherRuntime(now, wanted);
-    if (!other || !(etcd.answering.has(node) || readyApis.has(node))) return [];
+    const isRunning = etcd.answering.has(node) || readyApis.has(node);
+    if (!other || !isRunning) return [];
 
     const what = `${node}: the control plane runs in ${other.from}, which ${other.to} does not manage`;
     return [{ field: 'spec.kubelet.criSocket', what }];

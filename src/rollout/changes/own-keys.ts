@@ -64,20 +64,29 @@ interface KeySource {
  * Adds `ownKeys` to a configuration.
  * @throws BootstrapError if the node cannot be read
  */
-export async function loadOwnKeys(running: Running, { agent, fileSet, revisions = [] }: KeySource): Promise<Running> {
+export async function loadOwnKeys(running: Running, source: KeySource): Promise<Running> {
   const path = findKeyFile(running);
   if (path === undefined) return running;
-  const file = fileSet?.files.find((each) => each.path === path);
-  if (file && !file.sha256) return { ...running, ownKeys: parseOwnKeys(file.content) };
-  const copies = file ? revisions.map(({ number }) => `${REVISIONS}/${number}/files${path}`) : [];
-  const found = await agent.read([path, ...copies]);
-  const content = file ? [...found.values()].find((each) => sha256(each) === file.sha256) : found.get(path);
+
+  const content = await readKeyFile(path, source);
   return { ...running, ownKeys: content && parseOwnKeys(content) };
 }
 
+async function readKeyFile(path: string, { agent, fileSet, revisions = [] }: KeySource): Promise<Buffer | undefined> {
+  const file = fileSet?.files.find((each) => each.path === path);
+  if (!file) return (await agent.read([path])).get(path);
+  if (!file.sha256) return file.content;
+
+  const copies = revisions.map(({ number }) => `${REVISIONS}/${number}/files${path}`);
+  const found = await agent.read([path, ...copies]);
+  return [...found.values()].find((each) => sha256(each) === file.sha256);
+}
+
 /** The most specific entry applies (k8s.io/apiserver, encryptionconfig: transformerFromOverrides). */
-const findKeys = (keys: OwnKeys, resource: string) =>
-  keys.get(resource) ?? keys.get(`*.${resource.split('.').slice(1).join('.')}`) ?? keys.get('*.*');
+function findKeys(keys: OwnKeys, resource: string): readonly OwnKey[] | undefined {
+  const group = resource.split('.').slice(1).join('.');
+  return keys.get(resource) ?? keys.get(`*.${group}`) ?? keys.get('*.*');
+}
 
 /**
  * The providers in the EncryptionConfiguration of a file set, whether it is generated or the user's. Empty if it has none.
@@ -106,9 +115,9 @@ interface LostKey {
 
 /** The keys that an API server has now, and would not have afterwards. Empty if one of the files is unknown. */
 export function findLostKeys(now: Running, wanted: Running): readonly LostKey[] {
-  const [before, after] = [now, wanted].map((each): OwnKeys | undefined =>
-    ownEncryption(each) ? each.ownKeys : new Map(),
-  );
+  const keysOf = (running: Running): OwnKeys | undefined => (ownEncryption(running) ? running.ownKeys : new Map());
+  const before = keysOf(now);
+  const after = keysOf(wanted);
   if (!before || !after || !runsApiServer(now)) return [];
 
   // etcd cannot be searched for a wildcard
@@ -152,9 +161,13 @@ async function isKeyNeeded(
 ): Promise<boolean> {
   const writesWithIt = (other: Running) =>
     findLostKeys(other, wanted).some((key) => key.isWriter && key.resource === resource && key.provider === provider);
-  if ([...running].some(([name, other]) => readyApis.has(name) && writesWithIt(other))) return true;
+  const isInUse = [...running].some(([name, other]) => readyApis.has(name) && writesWithIt(other));
+  if (isInUse) return true;
+
   // an API server with a mistyped key is not ready, and its correction must be possible. The node guards an unconfirmed revision itself
-  if (isReplaced && !readyApis.has(node) && (isRollback || !rollback)) return false;
+  const correctsMistypedKey = isReplaced && !readyApis.has(node);
+  const undoesConfirmedRevision = rollback !== undefined && !isRollback;
+  if (correctsMistypedKey && !undoesConfirmedRevision) return false;
 
   // a key that only decrypts may have encrypted in a revision between the two
   const mayHaveEncrypted = isWriter || (rollback !== undefined && !rollback.isSameRun);
@@ -167,7 +180,10 @@ async function isKeyNeeded(
  */
 export function findKeyFileToKeep(installed: Running, previous: Running): string | undefined {
   const lost = findLostKeys(installed, previous);
-  if (!lost.some(({ isWriter }) => isWriter) || lost.some(({ provider }) => provider.startsWith('kms:')))
-    return undefined;
-  return findKeyFile(installed) === findKeyFile(previous) ? findKeyFile(installed) : undefined;
+  const writesWithNewKey = lost.some(({ isWriter }) => isWriter);
+  const needsNewPlugin = lost.some(({ provider }) => provider.startsWith('kms:'));
+  if (!writesWithNewKey || needsNewPlugin) return undefined;
+
+  const path = findKeyFile(installed);
+  return path === findKeyFile(previous) ? path : undefined;
 }

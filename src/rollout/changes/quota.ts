@@ -8,15 +8,18 @@ import type { Running } from './running.ts';
 /** In bytes. A negative value disables it (etcd, server/storage/quota.go). */
 export function quotaOf({ processes }: Running): number {
   const etcd = processes.get('etcd');
-  const quota = Number(etcd && etcdSetting(etcd, 'quota-backend-bytes')) || DEFAULT_QUOTA;
+  const setting = etcd && etcdSetting(etcd, 'quota-backend-bytes');
+  const quota = Number(setting) || DEFAULT_QUOTA;
   return quota < 0 ? Number.POSITIVE_INFINITY : quota;
 }
 
 /** One member that exceeds its quota stops the writes of all. */
 export const etcdQuota: Rule = ({ controlPlane, etcd }) =>
   controlPlane.flatMap(({ node, now, wanted }) => {
-    const { dbSize = 0 } = etcd.members.find(({ endpointNode }) => endpointNode === node) ?? {};
-    return quotaOf(wanted) === quotaOf(now) ? [] : quotaRejections(node, wanted, dbSize);
+    if (quotaOf(wanted) === quotaOf(now)) return [];
+
+    const member = etcd.members.find(({ endpointNode }) => endpointNode === node);
+    return quotaRejections(node, wanted, member?.dbSize ?? 0);
   });
 
 /** @param dbSize of the node's member, in bytes */

@@ -18,11 +18,11 @@ import { noEtcdAlarms, readableObjects } from './upgrade.ts';
 import { versions } from './versions.ts';
 
 /** Applies a rule only to some of the nodes that change. */
-const forNodes =
-  (isProtected: (node: ControlPlaneNodeChange) => boolean) =>
-  <Change extends ProcessChange>(rule: Rule<Change> | AskingRule<Change>) =>
-  (change: Change) =>
-    rule({ ...change, controlPlane: change.controlPlane.filter(isProtected) });
+function forNodes(isProtected: (node: ControlPlaneNodeChange) => boolean) {
+  return function restrict<Change extends ProcessChange>(rule: Rule<Change> | AskingRule<Change>) {
+    return (change: Change) => rule({ ...change, controlPlane: change.controlPlane.filter(isProtected) });
+  };
+}
 
 /** For settings that clients and other nodes rely on only after the revision was confirmed. */
 const onceConfirmed = forNodes(({ isRollback }) => !isRollback);
@@ -96,13 +96,13 @@ export function summarizeRejections(rejections: readonly Rejection[]): readonly 
 export function rejectAll(rejections: readonly Rejection[]): void {
   if (!rejections.length) return;
 
-  const fields = [...new Set(rejections.map(({ field }) => field))].flatMap((field) => {
+  const lines: string[] = [];
+  for (const field of new Set(rejections.map(({ field }) => field))) {
     const ofField = rejections.filter((rejection) => rejection.field === field);
-    const ways = new Set(ofField.map((rejection) => insteadLines(insteadOf(rejection)).join('\n    ')));
-    return [
-      ...ofField.map(({ what }) => `  ${field.replace(/\[\]$/, '')}: ${what}`),
-      ...[...ways].map((text) => `    ${text}`),
-    ];
-  });
-  throw new RejectedChange(fields);
+    for (const { what } of ofField) lines.push(`  ${field.replace(/\[\]$/, '')}: ${what}`);
+
+    const alternatives = new Set(ofField.map((rejection) => insteadLines(insteadOf(rejection)).join('\n    ')));
+    for (const text of alternatives) lines.push(`    ${text}`);
+  }
+  throw new RejectedChange(lines);
 }

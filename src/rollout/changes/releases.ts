@@ -24,13 +24,14 @@ export function releasesOf(
   when: 'now' | 'then' = 'now',
 ): ReadonlyMap<string, Release> {
   const changing = when === 'then' ? change.controlPlane : [];
-  return new Map(
-    [...change.running.keys()].flatMap((node) => {
-      const then = changing.find((each) => each.node === node)?.wanted;
-      const release = then ? releaseIn(then, component) : releaseOn(change, node, component);
-      return release ? [[node, release] as const] : [];
-    }),
-  );
+
+  const releases = new Map<string, Release>();
+  for (const node of change.running.keys()) {
+    const wanted = changing.find((each) => each.node === node)?.wanted;
+    const release = wanted ? releaseIn(wanted, component) : releaseOn(change, node, component);
+    if (release) releases.set(node, release);
+  }
+  return releases;
 }
 
 /** A component on one control-plane node that changes its minor version. */
@@ -52,16 +53,18 @@ export function minorSteps(change: ProcessChange, component: PodComponent) {
   return change.controlPlane.flatMap(({ node, wanted, isRollback }) => {
     const from = releaseOn(change, node, component);
     const to = releaseIn(wanted, component);
+    if (!from || !to) return [];
+
     // negative for a downgrade
-    const minors = from && to ? minorsBetween(from, to) : 0;
-    return from && to && minors ? [{ node, isRollback, from, to, minors }] : [];
+    const minors = minorsBetween(from, to);
+    return minors ? [{ node, isRollback, from, to, minors }] : [];
   });
 }
 
 /** Control-plane nodes that run this component in this minor version or an older one. */
 export function nodesNotAbove(change: ProcessChange, component: PodComponent, release: Release): readonly string[] {
   const running = [...releasesOf(change, component)];
-  return running.flatMap(([node, found]) => (minorsBetween(found, release) >= 0 ? [node] : []));
+  return running.filter(([, found]) => minorsBetween(found, release) >= 0).map(([node]) => node);
 }
 
 /** Groups nodes with the same version change. */

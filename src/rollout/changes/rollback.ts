@@ -52,17 +52,21 @@ export async function judgeRollback(
   // an API server also serves if it cannot connect to its KMS plugin
   const addsPlugin = added.some((each) => each.startsWith('kms:'));
   const isOnlyKeys = rejections.every(({ field }) => field === 'spec.apiServer.extraArgs.encryption-provider-config');
+  const writesOnlyWithAdded = added.length === writers.length;
+  const reloadsSameFile = findKeyFile(now) === findKeyFile(previous) && reloadsKeys(previous);
 
   return {
     keyFile,
     rejections: rejections.map(({ what }) => what),
-    isInUse: writers.length > 0 && findKeyFile(now) === findKeyFile(previous) && reloadsKeys(previous),
-    etcdDecides: addsPlugin && isOnlyKeys && added.length === writers.length && storesLocally(now),
-    prefixes: [...new Set(added)].flatMap((each) =>
-      ['v1', 'v2'].map((version) => `k8s:enc:${each.replace(':', `:${version}:`)}:`),
-    ),
+    isInUse: writers.length > 0 && reloadsSameFile,
+    etcdDecides: addsPlugin && isOnlyKeys && writesOnlyWithAdded && storesLocally(now),
+    prefixes: [...new Set(added)].flatMap(storedPrefixes),
   };
 }
+
+/** How the values of a provider begin in etcd: `k8s:enc:aescbc:v1:key1:` for `aescbc:key1`. */
+const storedPrefixes = (provider: string): readonly string[] =>
+  ['v1', 'v2'].map((version) => `k8s:enc:${provider.replace(':', `:${version}:`)}:`);
 
 const storesLocally = (running: Running): boolean =>
   running.processes.has('etcd') && !apiServerFlag(running, 'etcd-servers-overrides');

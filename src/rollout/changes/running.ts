@@ -57,7 +57,8 @@ export function runningBy(contents: ReadonlyMap<string, Buffer>) {
   const processes = POD_COMPONENTS.flatMap((component) => {
     const manifest = manifestFor(files, component);
     const process = manifest && processOf(manifest.text, component);
-    return process === undefined || typeof process === 'string' ? [] : [[component, process] as const];
+    if (process === undefined || typeof process === 'string') return [];
+    return [[component, process] as const];
   });
 
   const read = (wanted: string) => {
@@ -156,5 +157,7 @@ export async function clusterChange(
     encryption: new Map(writers.map(({ name, fileSet }) => [name, runningWith(fileSet).encryption])),
     api: () => api(view),
   };
-  return changesApiServerMinor(change) ? { ...change, kubelets: await observer.kubelets() } : change;
+
+  if (!changesApiServerMinor(change)) return change;
+  return { ...change, kubelets: await observer.kubelets() };
 }

@@ -21,8 +21,9 @@ export const noEtcdAlarms: Rule = (change) => {
 /** Stored objects that the next minor version cannot read. */
 export const readableObjects: AskingRule = async (change) => {
   const next = targetMinor(change);
-  const api = next === undefined ? undefined : await change.api();
-  if (!api || next === undefined) return [];
+  if (next === undefined) return [];
+  const api = await change.api();
+  if (!api) return [];
 
   const stored = await unreadableObjects(api, next);
   return stored.map((resource) => ({
@@ -40,21 +41,29 @@ export async function upgradeFindings(
   const next = targetMinor(change);
   if (next === undefined) return { warnings: [], unknown: [] };
 
-  const clients = apis.flatMap((api) => api ?? []);
-  // each kube-apiserver only counts the requests it has received itself
-  const found = await Promise.all(clients.map((client) => removedApis(client, next)));
-  const silent = found.find((answer) => typeof answer === 'string');
-  const asked = [...new Set(found.flatMap((answer) => (typeof answer === 'string' ? [] : answer)))];
+  const clients = apis.filter((api) => api !== undefined);
+  const warnings: string[] = [];
+  const unknown: string[] = [];
+
+  // each kube-apiserver only counts the requests it has received itself. A string is the reason why a query has failed
+  const answers = await Promise.all(clients.map((client) => removedApis(client, next)));
+  const failure = answers.find((answer) => typeof answer === 'string');
+  if (failure !== undefined) unknown.push(`whether clients use APIs that 1.${next} no longer has: ${failure}`);
+
   const [client] = clients;
-  const dead = client ? await deadWebhooks(client).catch(seenIn) : [];
-  const names = typeof dead === 'string' ? [] : dead;
-  const used = `${listed(asked)}: 1.${next} no longer has it, and it was requested since an API server started`;
-  return {
-    warnings: names.map((name) => `the webhook ${name} does not respond: without it, pods and nodes cannot be changed`),
-    unknown: [
-      ...(silent === undefined ? [] : [`whether clients use APIs that 1.${next} no longer has: ${silent}`]),
-      ...(typeof dead === 'string' ? [`whether all webhooks respond: ${dead}`] : []),
-      ...(asked.length ? [`whether clients still need ${used}`] : []),
-    ],
-  };
+  const webhooks = client ? await deadWebhooks(client).catch(seenIn) : [];
+  if (typeof webhooks === 'string') {
+    unknown.push(`whether all webhooks respond: ${webhooks}`);
+  } else {
+    for (const name of webhooks)
+      warnings.push(`the webhook ${name} does not respond: without it, pods and nodes cannot be changed`);
+  }
+
+  const requested = [...new Set(answers.filter((answer) => typeof answer !== 'string').flat())];
+  if (requested.length) {
+    const why = `1.${next} no longer has it, and it was requested since an API server started`;
+    unknown.push(`whether clients still need ${listed(requested)}: ${why}`);
+  }
+
+  return { warnings, unknown };
 }

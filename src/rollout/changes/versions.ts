@@ -29,7 +29,12 @@ import {
 export const versions: Rule<ProcessChange> = (change) => {
   const steps = minorSteps(change, API_SERVER);
   // upgrades must not skip a minor version, and downgrades are limited to those that Kubernetes supports
-  const refused = [...skipped(steps), ...leapt(change), ...back(change, steps), ...relapse(change)];
+  const refused = [
+    ...skippedMinors(steps),
+    ...unfinishedEmulation(change),
+    ...unsupportedDowngrades(change, steps),
+    ...resumedEmulation(change),
+  ];
   // different Kubernetes steps also change the etcd image
   return refused.length ? refused : [...kubernetesSkew(change, steps), ...etcdVersions(change)];
 };
@@ -41,19 +46,17 @@ export const changesApiServerMinor = (change: ProcessChange): boolean =>
 /** What the rule could not check although it matters, as sentences. */
 export function unknownVersions(change: ProcessChange): readonly string[] {
   const { kubelets, unseen } = change;
-  return [
-    ...(['kube-apiserver', 'etcd'] as const).flatMap((component) => unnamed(change, component)),
-    ...(changesApiServerMinor(change) && typeof kubelets === 'string'
-      ? [`whether all kubelets support the new API servers: the Nodes cannot be listed (${kubelets})`]
-      : []),
-    ...(changesApiServerMinor(change) && unseen.length
-      ? [`which version ${listed(unseen)} runs: apiservers must be within one minor version`]
-      : []),
-  ];
+  const unknown = [...imagesWithoutVersion(change, 'kube-apiserver'), ...imagesWithoutVersion(change, 'etcd')];
+  if (!changesApiServerMinor(change)) return unknown;
+
+  if (typeof kubelets === 'string')
+    unknown.push(`whether all kubelets support the new API servers: the Nodes cannot be listed (${kubelets})`);
+  if (unseen.length) unknown.push(`which version ${listed(unseen)} runs: apiservers must be within one minor version`);
+  return unknown;
 }
 
 /** An image digest or a tag such as `latest` does not tell the version. */
-function unnamed(change: ProcessChange, component: PodComponent): readonly string[] {
+function imagesWithoutVersion(change: ProcessChange, component: PodComponent): readonly string[] {
   const nodes = change.controlPlane.filter(({ node, now, wanted }) => {
     const before = now.processes.get(component);
     const after = wanted.processes.get(component);
@@ -70,13 +73,17 @@ const FIELD = 'spec.kubernetesVersion';
 
 /** Version skew policy (kubernetes.io/releases/version-skew-policy). */
 function kubernetesSkew(change: ProcessChange, steps: readonly MinorStep[]): readonly Rejection[] {
-  const before = ends(releasesOf(change, API_SERVER));
-  const after = ends(releasesOf(change, API_SERVER, 'then'));
-  if (!steps.length || !before || !after) return beside(change);
-  return [...apart(change, before, after), ...kubelets(change, steps, before, after), ...beside(change)];
+  const before = rangeOf(releasesOf(change, API_SERVER));
+  const after = rangeOf(releasesOf(change, API_SERVER, 'then'));
+  if (!steps.length || !before || !after) return controllerSkew(change);
+  return [
+    ...apiServerSkew(change, before, after),
+    ...kubeletSkew(change, steps, before, after),
+    ...controllerSkew(change),
+  ];
 }
 
-function skipped(steps: readonly MinorStep[]): readonly Rejection[] {
+function skippedMinors(steps: readonly MinorStep[]): readonly Rejection[] {
   return sameSteps(steps.filter(({ minors }) => minors > 1)).map(({ nodes, step: { from, to } }) => ({
     field: FIELD,
     what: `${nodes}: ${API_SERVER} would be upgraded from ${releaseText(from)} to ${releaseText(to)}, but Kubernetes must be upgraded one minor version at a time`,
@@ -85,7 +92,7 @@ function skipped(steps: readonly MinorStep[]): readonly Rejection[] {
 }
 
 /** A kube-apiserver that emulates the previous minor version must first run without emulation. */
-function leapt({ controlPlane }: ProcessChange): readonly Rejection[] {
+function unfinishedEmulation({ controlPlane }: ProcessChange): readonly Rejection[] {
   const nodes = controlPlane.filter(({ now, wanted }) => {
     const from = releaseIn(now, API_SERVER);
     const to = releaseIn(wanted, API_SERVER);
@@ -112,13 +119,13 @@ function wayUp(from: Release, to: Release): string {
  * An older kube-apiserver may not understand everything that a newer one has stored. A downgrade is allowed while the cluster
  * still contains a kube-apiserver of the older minor version, or if the newer one has never served.
  */
-function back(change: ProcessChange, steps: readonly MinorStep[]): readonly Rejection[] {
+function unsupportedDowngrades(change: ProcessChange, steps: readonly MinorStep[]): readonly Rejection[] {
   const down = steps.filter(({ minors }) => minors < 0);
   const unused = minorSteps({ ...change, controlPlane: change.controlPlane.filter(leavesUnusedRevision) }, API_SERVER);
-  const returns = (to: Release) => unused.some((step) => step.minors < 0 && minorsBetween(step.to, to) >= 0);
-  const stranded = down.filter(
-    ({ to }) => !nodesNotAbove(change, API_SERVER, to).length && !returns(to) && !hasBehavedAs(change, to),
-  );
+  const stillRuns = (to: Release) => nodesNotAbove(change, API_SERVER, to).length > 0;
+  const undoesUnusedUpgrade = (to: Release) =>
+    unused.some((step) => step.minors < 0 && minorsBetween(step.to, to) >= 0);
+  const stranded = down.filter(({ to }) => !stillRuns(to) && !undoesUnusedUpgrade(to) && !hasBehavedAs(change, to));
 
   return sameSteps(stranded).map(({ nodes, step: { from, to } }) => ({
     field: FIELD,
@@ -134,14 +141,17 @@ function hasBehavedAs({ running, unseen }: ProcessChange, { minor }: Release): b
 }
 
 /** Emulation cannot be turned on again: without it, kube-apiserver may have stored objects that the older version does not understand. */
-function relapse({ controlPlane, running }: ProcessChange): readonly Rejection[] {
+function resumedEmulation({ controlPlane, running }: ProcessChange): readonly Rejection[] {
   const nodes = controlPlane.filter((node) => {
     const { now, wanted } = node;
-    const then = behaviourOf(wanted);
-    const isLower = then < (releaseIn(wanted, API_SERVER)?.minor ?? 0) && then < behaviourOf(now);
+    if (!runsApiServer(now) || leavesUnusedRevision(node)) return false;
+
+    const minor = behaviourOf(wanted);
+    const willEmulate = minor < (releaseIn(wanted, API_SERVER)?.minor ?? 0);
     // while the cluster contains a kube-apiserver of the older version, everything stored must be readable for it anyway
-    const isMixed = [...running.values()].some((each) => (releaseIn(each, API_SERVER)?.minor ?? then + 1) <= then);
-    return runsApiServer(now) && isLower && !leavesUnusedRevision(node) && !isMixed;
+    const releases = [...running.values()].map((each) => releaseIn(each, API_SERVER));
+    const isMixed = releases.some((release) => release !== undefined && release.minor <= minor);
+    return willEmulate && minor < behaviourOf(now) && !isMixed;
   });
   if (!nodes.length) return [];
 
@@ -149,18 +159,26 @@ function relapse({ controlPlane, running }: ProcessChange): readonly Rejection[]
   return [{ field: 'spec.upgrade', what }];
 }
 
-type Ends = readonly [oldest: Release, newest: Release];
+interface VersionRange {
+  readonly oldest: Release;
+  readonly newest: Release;
+}
 
-function ends(releases: ReadonlyMap<string, Release>): Ends | undefined {
+function rangeOf(releases: ReadonlyMap<string, Release>): VersionRange | undefined {
   const sorted = [...releases.values()].sort((a, b) => minorsBetween(b, a));
   const oldest = sorted[0];
   const newest = sorted.at(-1);
-  return oldest && newest && [oldest, newest];
+  return oldest && newest && { oldest, newest };
 }
 
 /** Control-plane nodes that are not updated and would be too far behind the others. */
-function apart(change: ProcessChange, before: Ends, [oldest, newest]: Ends): readonly Rejection[] {
-  if (minorsBetween(oldest, newest) <= Math.max(1, minorsBetween(...before))) return [];
+function apiServerSkew(
+  change: ProcessChange,
+  before: VersionRange,
+  { oldest, newest }: VersionRange,
+): readonly Rejection[] {
+  const allowedSkew = Math.max(1, minorsBetween(before.oldest, before.newest));
+  if (minorsBetween(oldest, newest) <= allowedSkew) return [];
 
   const then = releasesOf(change, API_SERVER, 'then');
   const left = [...then].filter(([, release]) => minorsBetween(release, newest) > 1).map(([node]) => node);
@@ -170,8 +188,13 @@ function apart(change: ProcessChange, before: Ends, [oldest, newest]: Ends): rea
   return [{ field: FIELD, what, way }];
 }
 
-function kubelets(change: ProcessChange, steps: readonly MinorStep[], before: Ends, after: Ends): readonly Rejection[] {
-  const [oldest, newest] = after;
+function kubeletSkew(
+  change: ProcessChange,
+  steps: readonly MinorStep[],
+  before: VersionRange,
+  after: VersionRange,
+): readonly Rejection[] {
+  const { oldest, newest } = after;
   const known = typeof change.kubelets === 'string' ? [] : (change.kubelets ?? []);
   const found = [...known].flatMap(([node, version]) => {
     const release = releaseOf(version);
@@ -184,12 +207,12 @@ function kubelets(change: ProcessChange, steps: readonly MinorStep[], before: En
 
     const versions = [...new Set(nodes.map(({ release }) => minorText(release)))].sort();
     const whose = `the kubelet of ${listed(nodes.map(({ node }) => node))} is ${listed(versions)}`;
-    const way = `first install and restart kubelet ${minorText(what === 'too new' ? apiServer : before[0])} there`;
+    const way = `first install and restart kubelet ${minorText(what === 'too new' ? apiServer : before.oldest)} there`;
     return [{ field: FIELD, what: `${whose}, ${why} ${API_SERVER} ${minorText(apiServer)}`, way }];
   };
 
   // continuing does not increase a version skew that already exists
-  const isRising = minorsBetween(before[1], newest) > 0;
+  const isRising = minorsBetween(before.newest, newest) > 0;
   const isFalling = steps.some(({ minors }) => minors < 0);
   return [
     ...(isRising ? reject('too old', newest, 'more than three minors older than') : []),
@@ -198,7 +221,7 @@ function kubelets(change: ProcessChange, steps: readonly MinorStep[], before: En
 }
 
 /** kube-controller-manager and kube-scheduler connect to the kube-apiserver on their own node. */
-function beside({ controlPlane }: ProcessChange): readonly Rejection[] {
+function controllerSkew({ controlPlane }: ProcessChange): readonly Rejection[] {
   return controlPlane.flatMap(({ node, now, wanted }) =>
     (['kube-controller-manager', 'kube-scheduler'] as const).flatMap((component) => {
       const skew = (running: typeof now) => {
@@ -236,14 +259,14 @@ export interface EmulationEnd {
 
 /** Undefined if the change does not end an emulation. */
 export function findEmulationEnd({ controlPlane, running }: ProcessChange): EmulationEnd | undefined {
-  const there = [...running].filter(([, each]) => runsApiServer(each));
-  const minor = Math.max(...there.map(([, each]) => behaviourOf(each)));
-  const isLeft = controlPlane.some(
+  const apiServers = [...running].filter(([, each]) => runsApiServer(each));
+  const minor = Math.max(...apiServers.map(([, each]) => behaviourOf(each)));
+  const endsEmulation = controlPlane.some(
     ({ wanted }) => releaseIn(wanted, API_SERVER)?.minor === minor + 1 && behaviourOf(wanted) === minor + 1,
   );
-  if (!isLeft) return undefined;
+  if (!endsEmulation) return undefined;
 
-  const old = there.flatMap(([node, each]) => {
+  const old = apiServers.flatMap(([node, each]) => {
     const release = releaseIn(each, API_SERVER);
     return release?.minor === minor ? [{ node, release }] : [];
   });

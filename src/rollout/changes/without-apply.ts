@@ -87,7 +87,8 @@ export function findEtcdSteps(comparison: FileComparison): readonly Rejection[] 
 /** Changes that a new machine can boot with, but that need more than new files on a running one. */
 export function findMachineSteps(comparison: FileComparison): readonly Rejection[] {
   const rules = [kubeletState, otherWorker, movedContainers, newEtcdUser];
-  return existingNodes(comparison).flatMap((each) => (each.isChosen ? rules.flatMap((rule) => rule(each)) : []));
+  const chosen = existingNodes(comparison).filter(({ isChosen }) => isChosen);
+  return chosen.flatMap((node) => rules.flatMap((rule) => rule(node)));
 }
 
 function etcdFlag(settings: NodeSettings | undefined, name: string): string | undefined {
@@ -99,14 +100,16 @@ const PEER_URLS = 'initial-advertise-peer-urls';
 
 const isSameNode = (one: string, other: string): boolean => one.toLowerCase() === other.toLowerCase();
 
+/** `nodes replace --user-data` has added its learner. */
+const isPreparedToJoin = (wanted: NodeSettings): boolean => etcdFlag(wanted, 'initial-cluster-state') === 'existing';
+
 function newMembers({ nodes, members, isInstalled }: FileComparison): readonly Rejection[] {
   if (!members.length) return [];
 
   const founders = nodes.flatMap(({ now }) => etcdFlag(now, 'initial-cluster')?.split(',') ?? []);
   const added = nodes.filter(({ node, now, wanted, isChosen }) => {
-    if (!wanted.processes.has('etcd') || now?.processes.has('etcd')) return false;
-    // `nodes replace --user-data` has added its learner
-    if (etcdFlag(wanted, 'initial-cluster-state') === 'existing') return false;
+    const getsEtcd = wanted.processes.has('etcd') && !now?.processes.has('etcd');
+    if (!getsEtcd || isPreparedToJoin(wanted)) return false;
 
     const isFounder = founders.some((entry) => entry.startsWith(`${etcdFlag(wanted, 'name')}=`));
     if (isChosen && now) return isInstalled || !isFounder;
@@ -130,7 +133,7 @@ function removedMembers({ nodes, members }: FileComparison): readonly Rejection[
 function movedMember({ node, now, wanted }: ExistingNode): readonly Rejection[] {
   const from = etcdFlag(now, PEER_URLS);
   const to = etcdFlag(wanted, PEER_URLS);
-  if (!from || !to || from === to || etcdFlag(wanted, 'initial-cluster-state') === 'existing') return [];
+  if (!from || !to || from === to || isPreparedToJoin(wanted)) return [];
 
   const what = `${node}: the other etcd members would still connect to ${from}, not to ${to}`;
   const way =
@@ -181,11 +184,14 @@ function movedContainers({ node, now, wanted }: ExistingNode): readonly Rejectio
     .map((move) => ({ field: 'spec.containerd', what: `${node}: ${move}, so containerd would lose its containers` }));
 }
 
+function etcdUserOf({ contents }: NodeSettings) {
+  const data = readManifest(contents.get(manifestPath('etcd')) ?? '');
+  return data && etcdOwner([{ component: 'etcd', data }]);
+}
+
 function newEtcdUser({ node, now, wanted }: ExistingNode): readonly Rejection[] {
-  const [from, to] = [now, wanted].map(({ contents }) => {
-    const data = readManifest(contents.get(manifestPath('etcd')) ?? '');
-    return data && etcdOwner([{ component: 'etcd', data }]);
-  });
+  const from = etcdUserOf(now);
+  const to = etcdUserOf(wanted);
   if (!from || !to || from === to || to === ROOT) return [];
 
   const what = `${node}: etcd would run as ${to}, and could not read its data, which belongs to ${from}`;

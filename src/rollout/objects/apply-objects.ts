@@ -57,9 +57,7 @@ export async function applyObjects(api: ObjectApi, wanted: ClusterObjects, optio
       const applied = await applyOne(api, object, retry);
       kept.push(...applied.kept);
       if (object.hasExactSubjects) rejectOtherSubjects(object, applied.object);
-      const fields = before ? differingFields(before, applied.object) : [];
-      const outcome = !before ? 'created' : fields.length ? 'changed' : 'unchanged';
-      done({ object: objectName(object), outcome });
+      done({ object: objectName(object), outcome: outcomeOf(before, applied.object) });
     });
   }
 
@@ -90,6 +88,11 @@ export async function applyObjects(api: ObjectApi, wanted: ClusterObjects, optio
   return { outcomes, kept, unregistered };
 }
 
+function outcomeOf(before: JsonMap | undefined, after: JsonMap): ObjectOutcome['outcome'] {
+  if (!before) return 'created';
+  return differingFields(before, after).length ? 'changed' : 'unchanged';
+}
+
 /**
  * Applies or deletes only those of bootstrap's own bindings that grant access to subjects which are not desired.
  * @returns the changes, with these subjects
@@ -105,11 +108,8 @@ export async function removeOtherSubjects(api: ObjectApi, wanted: ClusterObjects
   const changes = (await diffObjects(api, bindings, { retry })).changes.filter(({ removed }) => removed);
 
   const names = new Set(changes.map(({ object }) => object));
-  await applyObjects(
-    api,
-    only((each) => names.has(objectName(each))),
-    { retry },
-  );
+  const affected = only((each) => names.has(objectName(each)));
+  await applyObjects(api, affected, { retry });
   return changes;
 }
 

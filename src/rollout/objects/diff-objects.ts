@@ -62,19 +62,23 @@ export async function diffObjects(
     return [{ ...deletionOf(object), ...subjectChanges(object, live, undefined) }];
   });
 
-  const unregistered = new Set<string>();
   const registered = wanted.nodes.length ? await listNodes(retryingApi(api, retry)) : [];
-  const nodes = wanted.nodes.map((marks): readonly ObjectChange[] => {
+  const unregistered: string[] = [];
+  const nodeChanges: ObjectChange[] = [];
+  for (const marks of wanted.nodes) {
     const node = registered.find((each) => nameOf(each) === marks.node);
-    if (!node) unregistered.add(marks.node);
-    const change = node && compareMarks(node, marks).change;
-    return change ? [change] : [];
-  });
+    if (!node) {
+      unregistered.push(marks.node);
+      continue;
+    }
+    const { change } = compareMarks(node, marks);
+    if (change) nodeChanges.push(change);
+  }
 
   return {
-    changes: [...objects.flatMap(({ changes }) => changes), ...deletions.flat(), ...nodes.flat()],
+    changes: [...objects.flatMap(({ changes }) => changes), ...deletions.flat(), ...nodeChanges],
     kept: objects.flatMap(({ kept }) => kept),
-    unregistered: wanted.nodes.map(({ node }) => node).filter((node) => unregistered.has(node)),
+    unregistered,
   };
 }
 
@@ -101,10 +105,8 @@ export async function diffObject(
   if (onHidden) {
     const fields = fieldsToChange(live, object);
     // the subjects of another manager may be kept
-    return {
-      changes: changeTo(fields.some((field) => field.startsWith('subjects')) ? object.data : live, fields),
-      kept: [],
-    };
+    const changesSubjects = fields.some((field) => field.startsWith('subjects'));
+    return { changes: changeTo(changesSubjects ? object.data : live, fields), kept: [] };
   }
 
   const overrides = overridesHelm?.(live) ? 'helm' : undefined;

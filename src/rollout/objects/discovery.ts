@@ -27,24 +27,37 @@ const resourcesAt = async (api: ObjectApi, path: string) =>
  */
 export async function collectionOf(api: ObjectApi, resource: string): Promise<string | undefined> {
   const [name = '', ...rest] = resource.split('.');
-  const group = rest.join('.');
-  const versions = group ? ((await readDocument<ApiGroup>(api, `/apis/${group}`))?.versions ?? []) : [];
+
   // a version of a group may lack some of its resources
-  for (const path of group ? versions.map((each) => `/apis/${each.groupVersion ?? ''}`) : ['/api/v1']) {
+  for (const path of await versionPathsOf(api, rest.join('.'))) {
     const resources = await resourcesAt(api, path);
     if (resources.some((each) => each.name === name)) return `${path}/${name}`;
   }
   return undefined;
 }
 
+/** @param group '' for the core group */
+async function versionPathsOf(api: ObjectApi, group: string): Promise<readonly string[]> {
+  if (!group) return ['/api/v1'];
+
+  const document = await readDocument<ApiGroup>(api, `/apis/${group}`);
+  return (document?.versions ?? []).map((each) => `/apis/${each.groupVersion ?? ''}`);
+}
+
 /** The paths of all resources that can be listed, by their names in `kubectl api-resources`. Unavailable API groups are left out. */
 export async function listableResources(api: ObjectApi): Promise<ReadonlyMap<string, string>> {
-  const { groups = [] } = (await readDocument<{ readonly groups?: readonly ApiGroup[] }>(api, '/apis')) ?? {};
+  const document = await readDocument<{ readonly groups?: readonly ApiGroup[] }>(api, '/apis');
+  const groups = document?.groups ?? [];
   const versions = groups.flatMap(({ versions = [] }) => versions.map((each) => `/apis/${each.groupVersion}`));
+
   const found = await mapConcurrent(['/api/v1', ...versions], async (path) => {
-    const [, suffix] = /^\/apis\/([^/]+)/.exec(path) ?? [];
-    const resources = (await resourcesAt(api, path).catch(() => [])).filter(({ verbs }) => verbs?.includes('list'));
-    return resources.map(({ name }) => [[name, suffix].filter(Boolean).join('.'), `${path}/${name}`] as const);
+    const group = /^\/apis\/([^/]+)/.exec(path)?.[1];
+    const resources = await resourcesAt(api, path).catch(() => []);
+    const listable = resources.filter(({ verbs }) => verbs?.includes('list'));
+    return listable.map(({ name }) => {
+      const fullName = [name, group].filter(Boolean).join('.');
+      return [fullName, `${path}/${name}`] as const;
+    });
   });
 
   // the preferred version of a group comes first
@@ -62,6 +75,9 @@ export function openDiscovery(api: ObjectApi): Find {
   };
 }
 
+const MAX_RETRIES = 10;
+const RETRY_PAUSE_MS = 500;
+
 /** Resolves an object whose CustomResourceDefinition was just created: its kind appears in the API after a moment. */
 export async function resolveNewObject(
   api: ObjectApi,
@@ -69,11 +85,13 @@ export async function resolveNewObject(
   find: Find,
   signal: AbortSignal,
 ): Promise<ClusterObject | undefined> {
-  for (let i = 0, asked = find; ; i += 1, asked = openDiscovery(api)) {
-    const found = await resolveObject(object, asked);
-    if (found || i === 10) return found;
-    await pause(500, signal);
+  let found = await resolveObject(object, find);
+  for (let retries = 0; !found && retries < MAX_RETRIES; retries++) {
+    await pause(RETRY_PAUSE_MS, signal);
+    // not `find`, which has cached the old response
+    found = await resolveObject(object, openDiscovery(api));
   }
+  return found;
 }
 
 export async function resolveObject(object: AddonObject, find: Find): Promise<ClusterObject | undefined> {

@@ -38,44 +38,80 @@ interface Place {
   readonly keys: readonly Segment[];
 }
 
-function* differences(
-  live: Json | undefined,
-  wanted: Json,
-  owners: Owners,
-  { object, keys }: Place,
-): Generator<Place['keys']> {
-  const path = keys.map((key) => (typeof key === 'number' ? `[${key}]` : `.${key}`)).join('');
+/** The keys that lead to each field that would change. */
+type Differences = Generator<Place['keys']>;
+
+const placeBelow = ({ object, keys }: Place, key: Segment): Place => ({ object, keys: [...keys, key] });
+
+function* differences(live: Json | undefined, wanted: Json, owners: Owners, place: Place): Differences {
+  const path = place.keys.map((key) => (typeof key === 'number' ? `[${key}]` : `.${key}`)).join('');
   if (isStoredAs(live, wanted, path)) return;
-  const fields = [owners.own, ...owners.others.map((each) => each.fields)].filter(isMap);
-  const items = fields.flatMap((each) => Object.keys(each)).filter((key) => key.startsWith('k:'));
-  const isWhole = fields.some((each) => !Object.keys(each).length) || (isList(live) && !items.length);
-  const isTheirs = owners.others.some(({ manager }) => !isOverwritten(object, { field: path, manager }));
-  const areMaps = isMap(live) && isMap(wanted);
-  const areLists = isList(live) && isList(wanted);
-  if (isTheirs && live !== undefined && (isWhole || !(areMaps || areLists))) return;
-  const next = (field: string) => (isWhole ? WHOLE : ownersOf(owners, field));
-  const at = (key: Segment): Place => ({ object, keys: [...keys, key] });
-  if (areMaps) {
-    for (const [key, value] of Object.entries(wanted)) yield* differences(live[key], value, next(`f:${key}`), at(key));
-    // an empty struct consists of defaults only
-    const dropped = isWhole && !Object.keys(wanted).length ? [] : Object.keys(live).filter((key) => !(key in wanted));
-    for (const key of dropped) {
-      const { own, others } = next(`f:${key}`);
-      if (own && !others.length && !sameJson(DEFAULTS[key], live[key])) yield at(key).keys;
-    }
-  } else if (areLists) {
-    const ids = Object.keys(JSON.parse(items[0]?.slice(2) ?? '{}') as JsonMap);
-    const idOf = (item: Json) => JSON.stringify(ids.map((id) => below(item, id) ?? DEFAULTS[id] ?? null));
-    const ownersOfItem = (item: Json) =>
-      next(items.find((each) => idOf(JSON.parse(each.slice(2))) === idOf(item)) ?? '');
-    const names = new Set(wanted.map(idOf));
-    const ours = live.filter((item) => isWhole || names.has(idOf(item)) || !ownersOfItem(item).others.length);
-    if (ours.length !== wanted.length) yield keys;
-    else for (const [i, item] of wanted.entries()) yield* differences(ours[i], item, ownersOfItem(item), at(i));
-  } else {
-    yield keys;
+
+  const hasOtherOwner = owners.others.some(({ manager }) => !isOverwritten(place.object, { field: path, manager }));
+  const isTheirs = hasOtherOwner && live !== undefined;
+  if (isTheirs && isAtomic(live, owners)) return;
+
+  if (isMap(live) && isMap(wanted)) yield* mapDifferences(live, wanted, owners, place);
+  else if (isList(live) && isList(wanted)) yield* listDifferences(live, wanted, owners, place);
+  else if (!isTheirs) yield place.keys;
+}
+
+function* mapDifferences(live: JsonMap, wanted: JsonMap, owners: Owners, place: Place): Differences {
+  const isWhole = isAtomic(live, owners);
+  const ownersOfKey = (key: string) => (isWhole ? WHOLE : ownersOf(owners, `f:${key}`));
+
+  for (const [key, value] of Object.entries(wanted))
+    yield* differences(live[key], value, ownersOfKey(key), placeBelow(place, key));
+
+  // an empty struct consists of defaults only
+  if (isWhole && !Object.keys(wanted).length) return;
+
+  const dropped = Object.keys(live).filter((key) => !(key in wanted));
+  for (const key of dropped) {
+    const { own, others } = ownersOfKey(key);
+    const isOnlyOurs = own !== undefined && !others.length;
+    if (isOnlyOurs && !sameJson(DEFAULTS[key], live[key])) yield [...place.keys, key];
   }
 }
+
+function* listDifferences(live: readonly Json[], wanted: readonly Json[], owners: Owners, place: Place): Differences {
+  const isWhole = isAtomic(live, owners);
+  const itemKeys = itemKeysOf(owners);
+  const idFields = itemKeys[0] ? Object.keys(parseItemKey(itemKeys[0])) : [];
+  const idOf = (item: Json) => JSON.stringify(idFields.map((field) => below(item, field) ?? DEFAULTS[field] ?? null));
+
+  const ownersOfItem = (item: Json): Owners => {
+    const key = itemKeys.find((each) => idOf(parseItemKey(each)) === idOf(item));
+    return isWhole ? WHOLE : ownersOf(owners, key ?? '');
+  };
+
+  // items that only other managers have added are kept
+  const wantedIds = new Set(wanted.map(idOf));
+  const ours = live.filter((item) => isWhole || wantedIds.has(idOf(item)) || !ownersOfItem(item).others.length);
+  if (ours.length !== wanted.length) {
+    yield place.keys;
+    return;
+  }
+
+  for (const [i, item] of wanted.entries()) yield* differences(ours[i], item, ownersOfItem(item), placeBelow(place, i));
+}
+
+/** Whether a field can only be applied as a whole: its managers list nothing below it. */
+function isAtomic(live: Json, owners: Owners): boolean {
+  if (fieldSetsOf(owners).some((fields) => !Object.keys(fields).length)) return true;
+  return isList(live) && !itemKeysOf(owners).length;
+}
+
+const fieldSetsOf = ({ own, others }: Owners): readonly JsonMap[] =>
+  [own, ...others.map(({ fields }) => fields)].filter(isMap);
+
+/** The list items that have an owner, such as `k:{"name":"coredns"}`. */
+const itemKeysOf = (owners: Owners): readonly string[] =>
+  fieldSetsOf(owners)
+    .flatMap((fields) => Object.keys(fields))
+    .filter((key) => key.startsWith('k:'));
+
+const parseItemKey = (key: string) => JSON.parse(key.slice('k:'.length)) as JsonMap;
 
 function ownersOf({ own, others }: Owners, field: string): Owners {
   return {

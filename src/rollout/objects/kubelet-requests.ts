@@ -53,38 +53,44 @@ const isPending = ({ spec, status }: CertificateSigningRequest): boolean =>
 /** Usages that the signer accepts (pkg/apis/certificates/helpers.go: ValidateKubeletServingCSR). */
 const USAGES = ['digital signature,server auth', 'digital signature,key encipherment,server auth'];
 
-function problemOf(
-  object: CertificateSigningRequest,
-  nodes: readonly Node[],
-  { leaves }: Pick<PkiInventory, 'leaves'>,
-) {
+function problemOf(object: CertificateSigningRequest, nodes: readonly Node[], inventory: Pick<PkiInventory, 'leaves'>) {
   const user = object.spec?.username ?? '';
   const name = nodeIn(user);
   const node = nodes.find((each) => nameOf(each) === name);
   if (!node || !object.spec?.groups?.includes('system:nodes')) return `${user} is not a node of this cluster`;
 
-  if (!USAGES.includes([...(object.spec?.usages ?? [])].sort().join()))
-    return 'it requests other usages than a serving certificate';
-  const others = [
-    ...nodes.filter((each) => each !== node).flatMap(namesOf),
-    ...leaves.filter((leaf) => leafNode(leaf) !== name).flatMap((leaf) => [...leaf.dnsNames, ...leaf.addresses]),
-  ].map((each) => each.toLowerCase());
-  // clients accept API.example.com for api.example.com, and *.example.com for both
-  const isOwn = (each: string) => !others.includes(each) && !SERVICE.test(each);
-  const own = namesOf(node).filter(
-    (each) => isOwn(each.toLowerCase()) && (HOST_NAME.test(each) || canonicalAddress(each) !== undefined),
-  );
+  const usages = (object.spec.usages ?? []).toSorted().join();
+  if (!USAGES.includes(usages)) return 'it requests other usages than a serving certificate';
+
+  const allowed = exclusiveNamesOf(node, nodes, inventory);
   try {
     const { subject, names } = readSigningRequest(decodeBase64(object.spec?.request));
     if (!isNamed(subject, { commonName: user, organization: 'system:nodes' })) return 'it requests a different name';
-    const isHost = (each: string) => canonicalAddress(each) === undefined;
-    const allowed = { dnsNames: own.filter(isHost), addresses: own.filter((each) => !isHost(each)) };
+
     const { extra } = compareNames(names, allowed);
     return extra.length ? `it requests ${extra.join(', ')}, which does not belong to ${name} only` : undefined;
   } catch (error) {
     if (!(error instanceof PemError)) throw error;
     return `it ${error.message}`;
   }
+}
+
+/** The names and addresses of a Node that belong to no other node, certificate or Service. */
+function exclusiveNamesOf(node: Node, nodes: readonly Node[], { leaves }: Pick<PkiInventory, 'leaves'>) {
+  const ofOtherNodes = nodes.filter((each) => each !== node).flatMap(namesOf);
+  const ofOtherCertificates = leaves
+    .filter((leaf) => leafNode(leaf) !== nameOf(node))
+    .flatMap((leaf) => [...leaf.dnsNames, ...leaf.addresses]);
+  // clients accept API.example.com for api.example.com, and *.example.com for both
+  const taken = [...ofOtherNodes, ...ofOtherCertificates].map((name) => name.toLowerCase());
+  const isOwn = (name: string) => !taken.includes(name) && !SERVICE.test(name);
+  const own = namesOf(node).filter((name) => isOwn(name.toLowerCase()));
+
+  const isAddress = (name: string) => canonicalAddress(name) !== undefined;
+  return {
+    dnsNames: own.filter((name) => !isAddress(name) && HOST_NAME.test(name)),
+    addresses: own.filter(isAddress),
+  };
 }
 
 /** Names of Services, which never belong to a node, even if its status lists them. */

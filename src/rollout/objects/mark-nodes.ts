@@ -11,8 +11,8 @@ import type { ObjectChange } from '../plan/types.ts';
 
 /** The error for control-plane nodes that did not register in time. */
 export function notRegistered(nodes: readonly string[], seconds: number): BootstrapError {
-  const [are, have] = nodes.length === 1 ? ['the node', 'has'] : ['the nodes', 'have'];
-  const message = `${are} ${nodes.join(', ')} ${have} not registered within ${secondsText(seconds)}`;
+  const subject = nodes.length === 1 ? `the node ${nodes[0]} has` : `the nodes ${nodes.join(', ')} have`;
+  const message = `${subject} not registered within ${secondsText(seconds)}`;
   return new BootstrapError('failed', message, { hint: '`journalctl -u kubelet` on the node shows the reason' });
 }
 
@@ -26,7 +26,12 @@ type AnyTaint = Pick<NodeTaint, 'key' | 'value' | 'effect'>;
 
 /** As for `kubectl taint`: `key=value:NoSchedule`. */
 export const taintText = ({ key, value, effect }: AnyTaint): string => `${key}${value ? `=${value}` : ''}:${effect}`;
-const isSameKind = (a: AnyTaint, b: AnyTaint): boolean => a.key === b.key && a.effect === b.effect;
+const includesTaint = (taints: readonly AnyTaint[], taint: AnyTaint): boolean =>
+  taints.some((each) => taintText(each) === taintText(taint));
+
+/** Ignores the value. */
+const includesKind = (taints: readonly AnyTaint[], { key, effect }: AnyTaint): boolean =>
+  taints.some((each) => each.key === key && each.effect === effect);
 
 const labelText = ([key, value]: readonly [string, string]): string => `${key}=${value}`;
 
@@ -54,20 +59,18 @@ const isSetUp = (node: Node): boolean => Object.hasOwn(node.metadata?.labels ?? 
  *   the new ones that evict pods. `unknown`: they would evict pods, and only the machine shows whether it has registered with them
  */
 export function missingTaints(node: Node, { once, always, registered = [] }: NodeMarks) {
-  const has = node.spec?.taints ?? [];
+  const current = node.spec?.taints ?? [];
   const recorded = node.metadata?.annotations?.[RECORD];
   const record = parseJson(recorded ?? '');
   const isUnrecorded = (taint: AnyTaint) =>
     recorded === undefined || listAt(record, 'unknown').includes(taintText(taint));
-  const set = [
-    ...listAt(record, 'taints'),
-    ...(registered === 'unknown' ? [] : registered.filter(isUnrecorded).map(taintText)),
-  ];
+  const fromRegistration = registered === 'unknown' ? [] : registered.filter(isUnrecorded).map(taintText);
+  const setEarlier = [...listAt(record, 'taints'), ...fromRegistration];
 
-  const missing = always.taints.filter((taint) => !has.map(taintText).includes(taintText(taint)));
-  // one whose value was changed is still there, and gets its value back
-  const absent = missing.filter((taint) => !has.some((each) => isSameKind(each, taint)));
-  const removed = absent.filter((taint) => set.includes(taintText(taint)));
+  const missing = always.taints.filter((taint) => !includesTaint(current, taint));
+  // a taint whose value was changed is not absent, and gets its value back
+  const absent = missing.filter((taint) => !includesKind(current, taint));
+  const removed = absent.filter((taint) => setEarlier.includes(taintText(taint)));
   const unknown = absent.filter(
     (taint) => registered === 'unknown' && taint.effect === 'NoExecute' && isUnrecorded(taint),
   );
@@ -89,70 +92,92 @@ export function missingTaints(node: Node, { once, always, registered = [] }: Nod
  * @returns `change`: undefined if the labels and taints are right. `patch`: undefined if their record is right too
  */
 export function compareMarks(node: Node, marks: NodeMarks, mayEvict = true) {
-  const { node: name, once, always, previous } = marks;
-  const { removed: dropped, unknown, evicting } = missingTaints(node, marks);
-  const later = mayEvict ? unknown : [...unknown, ...evicting];
-  const hasLabels = node.metadata?.labels ?? {};
-  const hasTaints = node.spec?.taints ?? [];
-  const recorded = node.metadata?.annotations?.[RECORD];
-  const text = recordOf({ ...always, taints: always.taints.filter((taint) => !later.includes(taint)) }, unknown);
-  const record = text === NO_MARKS && !later.length ? undefined : text;
-  const earlier = [recorded, previous && recordOf(previous)].map((text) => parseJson(text ?? ''));
-  const wasSet = (list: keyof Marks, text: string) => earlier.some((each) => listAt(each, list).includes(text));
-  const isNew = !isSetUp(node);
+  const { removed, unknown, evicting } = missingTaints(node, marks);
+  const postponed = mayEvict ? unknown : [...unknown, ...evicting];
+  const labels = diffLabels(node, marks);
+  const taints = diffTaints(node, marks, [...removed, ...postponed]);
+  const change = describeChange(marks.node, labels, taints);
 
-  const wantedLabels = { ...(isNew && once.labels), ...always.labels };
-  const newLabels = Object.entries(wantedLabels).filter(([key, value]) => hasLabels[key] !== value);
-  const oldLabels = Object.entries(hasLabels).filter(([key, value]) =>
-    Object.hasOwn(wantedLabels, key)
-      ? wantedLabels[key] !== value
-      : !Object.hasOwn(once.labels, key) && wasSet('labels', labelText([key, value])),
-  );
+  const settledTaints = marks.always.taints.filter((taint) => !postponed.includes(taint));
+  const text = recordOf({ ...marks.always, taints: settledTaints }, unknown);
+  const record = text === NO_MARKS && !postponed.length ? undefined : text;
+  const changesRecord = record !== node.metadata?.annotations?.[RECORD];
+  if (!change && !changesRecord) return { change, patch: undefined };
 
-  const wantedTaints = [...(isNew ? once.taints : []), ...always.taints];
-  const newTaints = wantedTaints.filter(
-    (taint) =>
-      !hasTaints.map(taintText).includes(taintText(taint)) && !dropped.includes(taint) && !later.includes(taint),
-  );
-  const oldTaints = hasTaints.filter((taint) =>
-    wantedTaints.some((each) => isSameKind(each, taint))
-      ? newTaints.some((each) => isSameKind(each, taint))
-      : !once.taints.some((each) => isSameKind(each, taint)) && wasSet('taints', taintText(taint)),
-  );
-
-  const labels = Object.fromEntries([...oldLabels.map(([key]) => [key, null] as const), ...newLabels]);
-  const changesTaints = newTaints.length + oldTaints.length > 0;
-  const fields = [
-    ...Object.keys(labels).map((key) => childPath('metadata.labels', key)),
-    ...(changesTaints ? ['spec.taints'] : []),
-  ];
-  const added = namesOf(newLabels, newTaints);
-  const removed = namesOf(oldLabels, oldTaints);
-  const change: ObjectChange | undefined = fields.length
-    ? {
-        kind: 'change',
-        object: `Node ${name}`,
-        ref: { apiVersion: 'v1', kind: 'Node', name },
-        fields,
-        ...(added.length && { added }),
-        ...(removed.length && { removed }),
-      }
-    : undefined;
-  // the API replaces the list of taints, so the patch contains all of them
-  const taints = [
-    ...hasTaints.filter((taint) => !oldTaints.includes(taint)),
-    ...newTaints.map(({ key, effect, value }) => ({ key, effect, ...(value && { value }) })),
-  ];
   const version = node.metadata?.resourceVersion;
   const patch: JsonMap = {
     metadata: {
-      labels,
-      ...(record !== recorded && { annotations: { [RECORD]: record ?? null } }),
+      labels: labels.patch,
+      ...(changesRecord && { annotations: { [RECORD]: record ?? null } }),
       ...(version !== undefined && { resourceVersion: version }),
     },
-    ...(changesTaints && { spec: { taints } }),
+    ...(taints.isChanged && { spec: { taints: taints.patch } }),
   };
-  return { change, patch: change || record !== recorded ? patch : undefined };
+  return { change, patch };
+}
+
+/** The texts of the labels or taints that a Node has got from an earlier cluster file. */
+function earlierMarks(node: Node, { previous }: NodeMarks, list: keyof Marks) {
+  const records = [node.metadata?.annotations?.[RECORD], previous && recordOf(previous)];
+  return records.flatMap((text) => listAt(parseJson(text ?? ''), list));
+}
+
+function diffLabels(node: Node, marks: NodeMarks) {
+  const { once, always } = marks;
+  const current = node.metadata?.labels ?? {};
+  const wanted = isSetUp(node) ? always.labels : { ...once.labels, ...always.labels };
+  const earlier = earlierMarks(node, marks, 'labels');
+
+  const added = Object.entries(wanted).filter(([key, value]) => current[key] !== value);
+  const removed = Object.entries(current).filter(([key, value]) => {
+    if (Object.hasOwn(wanted, key)) return wanted[key] !== value;
+    return !Object.hasOwn(once.labels, key) && earlier.includes(labelText([key, value]));
+  });
+
+  const patch = Object.fromEntries([...removed.map(([key]) => [key, null] as const), ...added]);
+  return { added, removed, patch };
+}
+
+/** @param skipped desired taints that are not added now */
+function diffTaints(node: Node, marks: NodeMarks, skipped: readonly AnyTaint[]) {
+  const { once, always } = marks;
+  const current = node.spec?.taints ?? [];
+  const wanted = isSetUp(node) ? always.taints : [...once.taints, ...always.taints];
+  const earlier = earlierMarks(node, marks, 'taints');
+
+  const added = wanted.filter((taint) => !includesTaint(current, taint) && !skipped.includes(taint));
+  const removed = current.filter((taint) => {
+    if (includesKind(wanted, taint)) return includesKind(added, taint);
+    return !includesKind(once.taints, taint) && earlier.includes(taintText(taint));
+  });
+
+  // the API replaces the list of taints, so the patch contains all of them
+  const patch = [
+    ...current.filter((taint) => !removed.includes(taint)),
+    ...added.map(({ key, effect, value }) => ({ key, effect, ...(value && { value }) })),
+  ];
+  return { added, removed, patch, isChanged: added.length + removed.length > 0 };
+}
+
+function describeChange(
+  name: string,
+  labels: ReturnType<typeof diffLabels>,
+  taints: ReturnType<typeof diffTaints>,
+): ObjectChange | undefined {
+  const fields = Object.keys(labels.patch).map((key) => childPath('metadata.labels', key));
+  if (taints.isChanged) fields.push('spec.taints');
+  if (!fields.length) return undefined;
+
+  const added = namesOf(labels.added, taints.added);
+  const removed = namesOf(labels.removed, taints.removed);
+  return {
+    kind: 'change',
+    object: `Node ${name}`,
+    ref: { apiVersion: 'v1', kind: 'Node', name },
+    fields,
+    ...(added.length && { added }),
+    ...(removed.length && { removed }),
+  };
 }
 
 const namesOf = (labels: readonly (readonly [string, string])[], taints: readonly AnyTaint[]): readonly string[] => [

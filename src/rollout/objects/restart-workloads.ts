@@ -34,8 +34,10 @@ export async function restartWorkloads(
     unready.push(...outcomes.filter((outcome) => outcome !== 'restarted' && outcome !== 'gone'));
   };
 
-  const awaitRestarted = async (isMeant: (workload: Workload) => boolean) =>
-    unready.push(...(await waitForRollouts(api, restarted.filter(isMeant), options)));
+  const awaitRestarted = async (isSelected: (workload: Workload) => boolean) => {
+    const pending = await waitForRollouts(api, restarted.filter(isSelected), options);
+    unready.push(...pending);
+  };
 
   await restartAll(workloads.filter((each) => !isCoreDns(each)));
   // while kube-proxy restarts on a node, that node still sends DNS queries to the old CoreDNS pods
@@ -52,8 +54,8 @@ async function restart(api: ObjectApi, workload: Workload, since: number, retry:
   const found = await readObject(api, pathOf(workload), workloadLabel(workload), retry);
   if (!found) return 'gone';
 
-  const before = Date.parse(found.spec?.template?.metadata?.annotations?.[RESTARTED_AT] ?? '');
-  if (before >= since) return 'restarted';
+  const restartedAt = Date.parse(found.spec?.template?.metadata?.annotations?.[RESTARTED_AT] ?? '');
+  if (restartedAt >= since) return 'restarted';
 
   const metadata = { annotations: { [RESTARTED_AT]: isoSeconds(Date.now()) } };
   const answer = await patchObject(api, pathOf(workload), { spec: { template: { metadata } } }, retry);

@@ -69,37 +69,34 @@ export async function applyOne(
   const kept: KeptField[] = [];
   let body = object.data;
   let force = false;
-  for (let round = 1; ; round++) {
+  for (let attempt = 1; ; attempt++) {
     const query = { fieldManager: 'bootstrap', ...(dryRun && { dryRun: 'All' }), ...(force && { force: true }) };
-    const answer = await requestWithRetry(
-      api,
-      'PATCH',
-      objectPath(object),
-      { body, query, contentType: 'application/apply-patch+yaml' },
-      retry,
-      // a namespace that is still being created, or a concurrent change
-      (given) => isMissing(given) || (given.status === 409 && !conflictsIn(given).length),
-    );
+    const request = { body, query, contentType: 'application/apply-patch+yaml' };
+    const answer = await requestWithRetry(api, 'PATCH', objectPath(object), request, retry, isTemporary);
     if (isSuccess(answer) && isMap(answer.body)) return { object: answer.body, kept };
 
-    const conflicts = answer.status === 409 ? conflictsIn(answer) : [];
+    // leave out the fields of other managers first, and force only once all remaining conflicts may be overwritten
+    const conflicts = conflictsIn(answer);
     const others = conflicts.filter((conflict) => !isInherited(conflict));
-    const before = body;
-    for (const { field } of others) body = withoutField(body, field) ?? body;
+    const rejectedBody = body;
+    for (const conflict of others) {
+      body = withoutField(body, conflict.field) ?? body;
+      kept.push({ object: name, ...conflict, ...(isProtectedKind(object) && { isProtected: true }) });
+    }
     force = conflicts.length > 0 && !others.length;
-    if ((body === before && !force) || round === MAX_ATTEMPTS) throw applyError(name, object, answer);
-    kept.push(
-      ...others.map((conflict) => ({
-        object: name,
-        ...conflict,
-        ...(isProtectedKind(object) && { isProtected: true }),
-      })),
-    );
+
+    const canRetry = force || body !== rejectedBody;
+    if (!canRetry || attempt === MAX_ATTEMPTS) throw applyError(name, object, answer);
   }
 }
 
+/** A namespace that is still being created, or a concurrent change. */
+const isTemporary = (answer: ApiAnswer): boolean =>
+  isMissing(answer) || (answer.status === 409 && !conflictsIn(answer).length);
+
 /** Reads the conflicts of a server-side apply from `details.causes` of a 409 response. */
 function conflictsIn(answer: ApiAnswer): readonly Conflict[] {
+  if (answer.status !== 409) return [];
   return (bodyOf<ApiStatus>(answer)?.details?.causes ?? [])
     .filter(({ reason }) => reason === 'FieldManagerConflict')
     .map(({ field = '', message = '' }) => ({ field, manager: CONFLICT.exec(message)?.[1] ?? 'unknown' }));
@@ -156,12 +153,13 @@ function withoutItem(list: readonly Json[], path: string): Json | undefined {
 /** Selectors are `name="coredns"` or `containerPort=53,protocol="TCP"` for maps, `="a"` for items of a set, and `0` for an index. */
 function matches(item: Json, index: number, selector: string): boolean {
   if (/^\d+$/.test(selector)) return index === Number(selector);
+
   const pairs = [...selector.matchAll(/([^=,"]*)=("(?:[^"\\]|\\.)*"|[^,"]*)/g)];
-  return (
-    pairs.length > 0 &&
-    pairs.every(([, key = '', text = '']) => {
-      const wanted = parseJson(text);
-      return key === '' ? sameJson(item, wanted) : isMap(item) && sameJson(item[key], wanted);
-    })
-  );
+  if (!pairs.length) return false;
+
+  return pairs.every(([, key = '', text = '']) => {
+    const wanted = parseJson(text);
+    if (key === '') return sameJson(item, wanted);
+    return isMap(item) && sameJson(item[key], wanted);
+  });
 }

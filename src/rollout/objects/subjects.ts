@@ -6,7 +6,9 @@ import type { ObjectChange } from '../plan/types.ts';
 function subjectsOf(binding: JsonMap | undefined): readonly string[] {
   return listAt(binding, 'subjects').map((subject) => {
     const namespace = textAt(subject, 'namespace');
-    return `${textAt(subject, 'kind')} ${namespace && `${namespace}/`}${textAt(subject, 'name')}`;
+    const name = textAt(subject, 'name');
+    const fullName = namespace ? `${namespace}/${name}` : name;
+    return `${textAt(subject, 'kind')} ${fullName}`;
   });
 }
 

@@ -85,7 +85,8 @@ export async function forgetOldAuthentication(
   options: WaitOptions,
 ): Promise<readonly Pending[]> {
   const call = { signal: options.signal };
-  if (!unsettledAuthentication(await api.get(AUTHENTICATION_PATH, call), wanted, 'exactly').length) return [];
+  const configMap = await api.get(AUTHENTICATION_PATH, call);
+  if (!unsettledAuthentication(configMap, wanted, 'exactly').length) return [];
 
   await api.delete(AUTHENTICATION_PATH, call);
   return waitForAuthentication(api, wanted, options, 'exactly');

@@ -44,33 +44,41 @@ export function checkWorkerPods(seen: WorkerPodsInput) {
   const { kubelet, pods, stops, runtime } = seen;
   // the same pod may also come from a URL
   const judged = pods.map((pod) => ({ pod, verdict: judgePod(pod, { ...seen, via: 'file' }) }));
-  const why = runtime.problem === undefined ? 'crictl is not installed on the node' : `crictl: ${runtime.problem}`;
-  const isBlind = runtime.source === 'none';
+
+  const unready = judged.flatMap(({ pod, verdict }) =>
+    explainUnreadyPod(pod, verdict, runtime).flatMap((check) => blame(pod.component, check)),
+  );
+  const lingering = listLingeringPods(seen).flatMap((name) =>
+    blame(name, { code: 'lingering', text: 'the pod still runs, although its manifest was removed' }),
+  );
+
   return {
-    pending: [
-      ...blame('kubelet', kubelet),
-      ...judged.flatMap(({ pod, verdict }) =>
-        explainUnreadyPod(pod, verdict, runtime).flatMap((lack) => blame(pod.component, lack)),
-      ),
-      ...listLingeringPods(seen).flatMap((name) =>
-        blame(name, { code: 'lingering', text: 'the pod still runs, although its manifest was removed' }),
-      ),
-    ],
+    pending: [...blame('kubelet', kubelet), ...unready, ...lingering],
     hasFailed: judged.some(({ verdict }) => verdict.hasFailed),
     signature: JSON.stringify(
       judged.map(({ verdict: { pod, restarts } }) => [pod?.uid, restarts, pod?.containers.map(({ id }) => id)]),
     ),
-    unchecked: [
-      ...judged.flatMap(({ pod: { component }, verdict }) => {
-        if (isBlind) return [`${component}: it has written a log, but could not be checked (${why})`];
-        const containers = listUncheckedContainers(verdict, runtime).map(({ name }) => name);
-        return containers.map(
-          (name) => `${component}: the pod runs, but its container ${name} could not be checked (${why})`,
-        );
-      }),
-      ...(isBlind ? stops.map((name) => `${name}: whether it has terminated could not be checked (${why})`) : []),
-    ],
+    unchecked: describeUnchecked(judged, stops, runtime),
   };
+}
+
+function describeUnchecked(
+  judged: readonly { readonly pod: DesiredPod; readonly verdict: PodVerdict }[],
+  stops: readonly string[],
+  runtime: RuntimePods,
+): string[] {
+  const why = runtime.problem === undefined ? 'crictl is not installed on the node' : `crictl: ${runtime.problem}`;
+  if (runtime.source === 'none')
+    return [
+      ...judged.map(({ pod }) => `${pod.component}: it has written a log, but could not be checked (${why})`),
+      ...stops.map((name) => `${name}: whether it has terminated could not be checked (${why})`),
+    ];
+
+  return judged.flatMap(({ pod, verdict }) =>
+    listUncheckedContainers(verdict, runtime).map(
+      ({ name }) => `${pod.component}: the pod runs, but its container ${name} could not be checked (${why})`,
+    ),
+  );
 }
 
 /** Cgroups show that a pod runs, but not always which of its containers. */
@@ -99,21 +107,25 @@ function explainUnreadyPod(
   }
   if (!pod) return [{ code: 'starting', text: 'does not run yet' }];
 
-  const onTrust = listUncheckedContainers(verdict, runtime);
-  return [
-    ...(pod.ready ? [] : [{ code: 'starting', text: 'its sandbox is not up yet' } as const]),
-    ...lacking
-      .filter((each) => !onTrust.includes(each))
-      .map(({ name, state: is, restarts }): FailedCheck => {
-        if (!restarts) return { code: 'starting', text: `its container ${name} ${CONTAINER_STATE_TEXTS[is]}` };
-        const isOnly = containers.length === 1 && containers.includes(name);
-        return {
-          code: 'crashing',
-          text: `${isOnly ? '' : `its container ${name} `}crashes (${count(restarts, 'restart')})`,
-        };
-      }),
-    ...(hasOther ? [{ code: 'old-pod', text: 'its old pod has not terminated yet' } as const] : []),
-  ];
+  const unchecked = listUncheckedContainers(verdict, runtime);
+  const unready = lacking.filter((container) => !unchecked.includes(container));
+
+  const checks: FailedCheck[] = [];
+  if (!pod.ready) checks.push({ code: 'starting', text: 'its sandbox is not up yet' });
+  checks.push(...unready.map((container) => explainUnreadyContainer(container, containers)));
+  if (hasOther) checks.push({ code: 'old-pod', text: 'its old pod has not terminated yet' });
+  return checks;
+}
+
+function explainUnreadyContainer(
+  { name, state, restarts }: PodVerdict['lacking'][number],
+  containers: DesiredPod['containers'],
+): FailedCheck {
+  if (!restarts) return { code: 'starting', text: `its container ${name} ${CONTAINER_STATE_TEXTS[state]}` };
+
+  const isOnlyContainer = containers.length === 1 && containers.includes(name);
+  const crashes = `crashes (${count(restarts, 'restart')})`;
+  return { code: 'crashing', text: isOnlyContainer ? crashes : `its container ${name} ${crashes}` };
 }
 
 /** Pods that must disappear but still run. If their source is unknown, only pods that existed before the step count. */
@@ -152,6 +164,9 @@ export function createWorkerChecks(
   let trusted: readonly string[] = [];
   let renewals: HeartbeatTracker | undefined;
 
+  // the pods that ran before an earlier run activated its revision are unknown
+  const podsBefore = (): PodsBefore => (before && !isPlaced ? before : NO_PREVIOUS_PODS);
+
   const measureStability = (signature: string): ComponentUptime => {
     if (stable?.signature !== signature) stable = { signature, since: performance.now() };
     const kubelet = step.heartbeat ? ['kubelet'] : [];
@@ -163,7 +178,8 @@ export function createWorkerChecks(
     async begin(expectations) {
       step = expectations;
       stable = undefined;
-      renewals = step.heartbeat && (await hasKubeletHeartbeat(node, readLease)) ? trackHeartbeats() : undefined;
+      const expectsHeartbeats = step.heartbeat && (await hasKubeletHeartbeat(node, readLease));
+      renewals = expectsHeartbeats ? trackHeartbeats() : undefined;
 
       if (before || !hasPodChanges(step)) return;
       const [{ pods }, runs] = await Promise.all([agent.runtimePods(), agent.pods()]);
@@ -183,7 +199,7 @@ export function createWorkerChecks(
         stops,
         runtime,
         runs: runtime.source === 'none' ? await agent.pods() : [],
-        before: (isPlaced ? undefined : before) ?? NO_PREVIOUS_PODS,
+        before: podsBefore(),
       });
 
       trusted = unchecked;
@@ -200,21 +216,23 @@ export function createWorkerChecks(
       const kubelet = await kubeletProblem(node, await readKubeletHealthPort(node));
       const runtime = await agent.runtimePods();
 
-      // the pods that ran before an earlier run activated its revision are unknown
-      const known = runtime.source === 'none' || isPlaced ? [] : (before?.pods ?? []);
-      const runs = (pod: RuntimePod) => pod.ready && hasRunningContainer(pod);
-      const ran = known
-        .filter((pod) => pod.configSource !== 'http' && pod.configSource !== 'api' && runs(pod))
-        .map(({ namespace, name }) => podNameOf(namespace, name));
-      const failures = [
-        ...blame('kubelet', kubelet),
-        ...ran
-          .filter((name) => !instancesOf(runtime, name).some(runs))
-          .flatMap((name) => blame(name, { code: 'starting', text: 'does not run again yet' })),
-      ];
-      return judgeNode({ failures });
+      const stopped = listStoppedPods(podsBefore(), runtime).flatMap((name) =>
+        blame(name, { code: 'starting', text: 'does not run again yet' }),
+      );
+      return judgeNode({ failures: [...blame('kubelet', kubelet), ...stopped] });
     },
   };
+}
+
+/** The names of the pods from manifest files that ran before the step, and do not run now. */
+function listStoppedPods(before: PodsBefore, runtime: RuntimePods): readonly string[] {
+  if (runtime.source === 'none') return [];
+
+  const isRunning = (pod: RuntimePod) => pod.ready && hasRunningContainer(pod);
+  return before.pods
+    .filter((pod) => pod.configSource !== 'http' && pod.configSource !== 'api' && isRunning(pod))
+    .map(({ namespace, name }) => podNameOf(namespace, name))
+    .filter((name) => !instancesOf(runtime, name).some(isRunning));
 }
 
 /** A worker may be standalone, or cut off from the API already. Then a step cannot expect heartbeats from it. */

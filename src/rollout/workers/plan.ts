@@ -38,8 +38,10 @@ export interface WorkerPlanOptions {
  */
 export async function planWorkers(nodes: readonly WorkerNode[], options: WorkerPlanOptions) {
   const { skip, findObstacles } = options;
-  const obstaclesOf = (each: WorkerPlan) =>
-    nodeChanges(each.plan) ? [...obstaclesThere(each, options.now()), ...(findObstacles?.(each.plan) ?? [])] : [];
+  const obstaclesOf = (worker: WorkerPlan): readonly string[] => {
+    if (!nodeChanges(worker.plan)) return [];
+    return [...obstaclesOnNode(worker, options.now()), ...(findObstacles?.(worker.plan) ?? [])];
+  };
 
   const { found, unreachable } = await readReachable(nodes, (node) =>
     runOrSkip(node.name, skip, async () => {
@@ -51,7 +53,7 @@ export async function planWorkers(nodes: readonly WorkerNode[], options: WorkerP
   );
 
   const plans = found
-    .flatMap((each) => each ?? [])
+    .filter((each) => each !== undefined)
     .sort((a, b) => Number(hasActivationStarted(b.plan)) - Number(hasActivationStarted(a.plan)));
   const obstacles = skip ? [] : plans.flatMap((each) => obstaclesOf(each).map((what) => `${each.node.name}: ${what}`));
   return { plans, obstacles, unreachable };
@@ -67,63 +69,66 @@ export async function planWorker(node: WorkerNode, options: WorkerPlanOptions): 
   const { facts, running } = seen;
   const plan = planNodeChanges(node, seen, now(), diff);
 
-  const isAtWork = facts.kubelet.active === 'active';
-  const obstacles = isAtWork ? kubeletObstacles(running, runningWith(node.fileSet), plan, alone) : [];
+  const isKubeletActive = facts.kubelet.active === 'active';
+  const obstacles = isKubeletActive ? kubeletObstacles(running, runningWith(node.fileSet), plan, alone) : [];
   return { ...seen, node, plan, kubeletObstacles: obstacles };
 }
 
-function obstaclesThere({ node, facts, kubeletObstacles: ofKubelet }: WorkerPlan, now: number): readonly string[] {
+function obstaclesOnNode({ node, facts, kubeletObstacles: ofKubelet }: WorkerPlan, now: number): readonly string[] {
+  const obstacles = [...findBlockers(facts, node, now), ...ofKubelet];
+
   // the other members would wait for it forever, and the rollout of workers does not protect the quorum
   const isMember = facts.index.some(({ path }) => path === ETCD_MANIFEST) && facts.files.has(ETCD_MANIFEST);
-  const reset = `bootstrap reset --node ${node.name}`;
-  return [
-    ...findBlockers(facts, node, now),
-    ...ofKubelet,
-    ...(isMember
-      ? [`it has an etcd member: remove it from the cluster file, apply, run \`${reset}\`, and add it again`]
-      : []),
-  ];
+  if (isMember) {
+    const reset = `bootstrap reset --node ${node.name}`;
+    obstacles.push(`it has an etcd member: remove it from the cluster file, apply, run \`${reset}\`, and add it again`);
+  }
+  return obstacles;
 }
 
 /** Files with the kubelet's identity, container runtime and DNS settings. */
-const TELLING: readonly string[] = [KUBELET_CONFIG, KUBELET_KUBECONFIG];
+const KUBELET_SETTINGS: readonly string[] = [KUBELET_CONFIG, KUBELET_KUBECONFIG];
 
 /**
  * Changes that a running kubelet does not support.
  * @param alone the control-plane nodes are not checked, so the cluster's settings are unknown
  */
 function kubeletObstacles(now: Running, wanted: Running, { changes }: NodePlan, alone: boolean): readonly string[] {
-  const isTold = changes.some(
-    ({ path, before, after, rewritten }) => TELLING.includes(path) && before && after && rewritten,
+  const changesSettings = changes.some(
+    ({ path, before, after, rewritten }) => KUBELET_SETTINGS.includes(path) && before && after && rewritten,
   );
-  if (!isTold) return [];
+  if (!changesSettings) return [];
 
+  const obstacles: string[] = [];
   const name = otherNode(now, wanted);
+  if (name) obstacles.push(`this machine is the node ${name.from}: correct its \`ssh\` settings, or keep the name`);
+
   const runtime = otherRuntime(now, wanted);
-  const isOther = (field: string) =>
-    now.kubelet?.[field] !== undefined && !sameJson(now.kubelet[field], wanted.kubelet?.[field]);
-  return [
-    ...(name ? [`this machine is the node ${name.from}: correct its \`ssh\` settings, or keep the name`] : []),
-    ...(runtime
-      ? [`its pods run in ${runtime.from}: drain it, run \`systemctl stop kubelet\`, stop its containers, then apply`]
-      : []),
-    ...(alone && (isOther('clusterDNS') || isOther('clusterDomain'))
-      ? ['its DNS settings would change: leave --node out, so that the control-plane nodes are checked too']
-      : []),
-  ];
+  if (runtime)
+    obstacles.push(
+      `its pods run in ${runtime.from}: drain it, run \`systemctl stop kubelet\`, stop its containers, then apply`,
+    );
+
+  const changesDns = ['clusterDNS', 'clusterDomain'].some(
+    (field) => now.kubelet?.[field] !== undefined && !sameJson(now.kubelet[field], wanted.kubelet?.[field]),
+  );
+  if (alone && changesDns)
+    obstacles.push('its DNS settings would change: leave --node out, so that the control-plane nodes are checked too');
+
+  return obstacles;
 }
 
 /** How many workers are updated in parallel, like `maxUnavailable` of a DaemonSet. */
 export type MaxUnavailable = { readonly nodes: number } | { readonly percent: number };
 
-const AT_ONCE = 4;
-const PERCENT = 10;
+const DEFAULT_MIN_NODES = 4;
+const DEFAULT_PERCENT = 10;
 
 /**
  * @param all the number of workers to update.
  * @returns how many in parallel; by default a tenth, but at least four
  */
 export function atOnce(all: number, max: MaxUnavailable | undefined): number {
-  if (!max) return Math.max(AT_ONCE, Math.floor((all * PERCENT) / 100));
+  if (!max) return Math.max(DEFAULT_MIN_NODES, Math.floor((all * DEFAULT_PERCENT) / 100));
   return 'nodes' in max ? max.nodes : Math.max(1, Math.floor((all * max.percent) / 100));
 }

@@ -64,15 +64,15 @@ export async function rollOutWorkers(context: WorkerContext, plans: readonly Wor
   const isOneByOne = due.some(
     ({ plan }) => (restartsRuntime(plan) && plan.currentRevision !== undefined) || plan.staleState?.drains,
   );
-  const most = atOnce(due.length, context.maxUnavailable ?? (isOneByOne ? { nodes: 1 } : undefined));
-  context.onEvent({ kind: 'worker-order', nodes: due.map(({ node }) => node.name), atOnce: most });
+  const inParallel = atOnce(due.length, context.maxUnavailable ?? (isOneByOne ? { nodes: 1 } : undefined));
+  context.onEvent({ kind: 'worker-order', nodes: due.map(({ node }) => node.name), atOnce: inParallel });
 
   const steps = due.map((planned) => ({
     node: planned.node.name,
     isCanary: () => context.tests?.isCanary(planned.node.name),
     take: () => updateWorker(context, planned),
   }));
-  await takeSteps(steps, context.signal, most);
+  await takeSteps(steps, context.signal, inParallel);
 }
 
 async function updateWorker(context: WorkerContext, planned: WorkerPlan): Promise<StepOutcome> {
@@ -81,13 +81,15 @@ async function updateWorker(context: WorkerContext, planned: WorkerPlan): Promis
   await context.tests?.checkEarlierNodes(node.name);
 
   const outcome = await runOrSkip(node.name, skip, () => withNodeLocks([node], who, () => workOn(context, planned)));
-  if (!skip || outcome?.kind !== 'failed' || context.signal.aborted) return outcome ?? { kind: 'done' };
+  if (!outcome) return { kind: 'done' };
+  if (!skip || outcome.kind !== 'failed' || context.signal.aborted) return outcome;
+
   skip(node.name, outcome.error);
   return { kind: 'done' };
 }
 
 async function workOn(context: WorkerContext, planned: WorkerPlan): Promise<StepOutcome> {
-  const due = await settled(context, planned);
+  const due = await settleUnwantedRevision(context, planned);
   if (!due) return { kind: 'done' };
 
   await rejectLossOfAccess(due);
@@ -103,9 +105,8 @@ async function stageRevision(context: WorkerContext, due: WorkerPlan, permit: Pe
   const { node, plan } = due;
   const staged = await stageNodeRevision(context, due, context.deliver);
   const hasBefore = await replacesExistingFiles(staged, 'file');
-  const [readySeconds, confirmSeconds] = hasBefore
-    ? [context.readySeconds, context.confirmSeconds]
-    : [context.bootSeconds, 0];
+  const readySeconds = hasBefore ? context.readySeconds : context.bootSeconds;
+  const confirmSeconds = hasBefore ? context.confirmSeconds : 0;
 
   const settleMs = Math.min(context.settleMs ?? MIN_READY_MS, (readySeconds * 1000) / 4);
   const { wasActive } = staged;
@@ -122,7 +123,7 @@ async function stageRevision(context: WorkerContext, due: WorkerPlan, permit: Pe
  * Settles an unfinished revision that is no longer desired.
  * @returns what remains to be done; undefined if nothing does
  */
-async function settled(context: WorkerContext, planned: WorkerPlan): Promise<WorkerPlan | undefined> {
+async function settleUnwantedRevision(context: WorkerContext, planned: WorkerPlan): Promise<WorkerPlan | undefined> {
   const { node } = planned;
   const facts = await node.agent.facts(factsRequest(node));
   rejectStaleNodePlan(planned, facts);
@@ -164,10 +165,12 @@ async function rejectLossOfAccess({ node, plan }: WorkerPlan): Promise<void> {
   const wanted = node.fileSet.files.find(({ path }) => path === KUBELET_KUBECONFIG);
   if (!wanted || !plan.changes.some(({ path, before }) => path === KUBELET_KUBECONFIG && before)) return;
 
-  const now = serverIn((await node.agent.read([KUBELET_KUBECONFIG])).get(KUBELET_KUBECONFIG)?.toString() ?? '');
+  const installed = await node.agent.read([KUBELET_KUBECONFIG]);
+  const now = serverIn(installed.get(KUBELET_KUBECONFIG)?.toString() ?? '');
   const next = serverIn(wanted.content.toString());
+  if (!now || !next || sameEndpoint(now, next)) return;
   // the revision also installs the node's own HAProxy; the readiness checks verify the connection through it
-  if (!now || !next || sameEndpoint(now, next) || next.port === PORTS.ownBalancer) return;
+  if (next.port === PORTS.ownBalancer) return;
 
   const why = await node.reachesApi(next);
   if (why === undefined) return;
@@ -185,10 +188,10 @@ async function whyNotRunning(node: WorkerNode, pending: readonly Pending[]): Pro
   if (!blamed.length) return '';
 
   const { runtime, startErrors } = await readStartErrors(node, blamed).catch(() => NO_START_ERRORS);
-  return [
-    ...(runtime === undefined ? [] : [`the container runtime ${pendingText(runtime)}`]),
-    ...blamed.flatMap(({ component, name }) =>
-      startErrors.has(name) ? [`${component}: ${startErrors.get(name)}`] : [],
-    ),
-  ].join('\n');
+  const lines: string[] = [];
+  if (runtime !== undefined) lines.push(`the container runtime ${pendingText(runtime)}`);
+  for (const { component, name } of blamed) {
+    if (startErrors.has(name)) lines.push(`${component}: ${startErrors.get(name)}`);
+  }
+  return lines.join('\n');
 }
