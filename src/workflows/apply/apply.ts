@@ -47,17 +47,20 @@ export interface ApplyClusterRequest extends ApplyRequest, PlanClusterRequest {
 export async function applyCluster(run: Run, request: ApplyClusterRequest): Promise<ApplyResult> {
   const { space, loaded, kept, frozen = false, onKey, renewal } = request;
   const rendering = { onKey, renewal, dryRun: frozen };
+
   const onRendered = (rendered: RenderedDirectory) => {
     if (frozen) rejectUnsavedPkiFiles(rendered);
     request.showRendered(rendered);
     return rendered;
   };
+
   const check: ApplyRequest['check'] = (plan, final) => {
     if (!kept) return request.check?.(plan, final);
     rejectOutdatedPlan(kept, plan, computePlanDigest(loaded, final.fileSets));
     for (const { node, cause } of repairsNoLongerDue(kept.plan, plan))
       run.note(`the repair of \`${cause}\` is dropped: the problem is gone, or has changed`, node);
   };
+
   if (kept) await rejectUnplannedPkiChanges(space, loaded, rendering);
   return withChange(run, { ...request, rendering, onRendered }, async (opened, change) => {
     const renderWith = async (known: RenderDirectoryOptions) => {
@@ -66,6 +69,7 @@ export async function applyCluster(run: Run, request: ApplyClusterRequest): Prom
     };
     const state = newClusterState(opened.connections);
     const desired = await resolveDesiredState(run, request, { ...opened, renderWith }, state);
+
     // a saved plan has no repair that had failed before
     return runTasks(
       run,
@@ -92,10 +96,12 @@ export function planCluster(run: Run, request: PlanClusterRequest): Promise<Plan
     const desired: DesiredState = outdated
       ? { rendered, connections, endpoints: undefined }
       : await resolveDesiredState(run, request, opened, state);
+
     const tasks = outdated ? selectTasksForOutdatedDirectory(request.tasks(cluster)) : request.tasks(cluster);
     const planned = await planTasks(run, { ...request, ...desired, generations, state }, tasks);
     if (request.kept)
       rejectOutdatedPlan(request.kept, planned.plan, computePlanDigest(opened.loaded, desired.rendered.fileSets));
+
     for (const [node, error] of connections.unreachable)
       if (!planned.input.unreached.has(node))
         warn(`${node}: ${errorTextOn(node, error)}`, withSlowHint(error.timedOut));

@@ -65,6 +65,7 @@ export function pauseUntestedDaemonSet({ workloads }: ChangeProgress, object: Cl
   const change = [...workloads.values()].find(({ own }) => objectName(own) === objectName(object));
   const spec = below(object.data, 'spec');
   if (!change || change.isTested || object.kind !== 'DaemonSet' || !isMap(spec)) return object;
+
   const held = withEntries(spec, { updateStrategy: { type: 'OnDelete' } });
   return { ...object, data: withEntries(object.data, { spec: held }) };
 }

@@ -21,6 +21,7 @@ export function listDeliveredNodes(
     // a rollback installs other files than the rendered ones
     return (isUnchanged || revisions.has(name)) && installed && renewed && hasCertificatesOf(installed, renewed);
   };
+
   return rendered.undelivered.map(({ node }) => node).filter(isDelivered);
 }
 

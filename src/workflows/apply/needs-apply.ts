@@ -34,10 +34,12 @@ export async function compareKubeletConfig(
   { objects }: Plan,
 ): Promise<readonly Rejection[]> {
   if (!objects?.some(({ kind, object }) => kind === 'change' && object === KUBELET_CONFIG)) return [];
+
   const applied = await api.get(PATHS.configMaps.named('kube-system', 'kubelet-config'));
   const desired = clusterObjects(loaded.cluster, identities, loaded.context).objects.find(
     (each) => objectName(each) === KUBELET_CONFIG,
   );
+
   const setupIn = (configMap: Json | undefined) => ({ kubelet: readManifest(textAt(configMap, 'data', 'kubelet')) });
   return kubeletState({ node: 'on each node', now: setupIn(applied), wanted: setupIn(desired?.data) });
 }
@@ -54,6 +56,7 @@ export function listApplyOnlyChanges(
     wanted: readSettings(readerOf(wanted)),
     isChosen: chosen.has(wanted.node),
   }));
+
   const comparison = { nodes, members: etcdNodesIn(view), isInstalled: true };
   return [...findEtcdSteps(comparison), ...findMachineSteps(comparison)];
 }

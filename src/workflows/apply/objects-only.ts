@@ -53,9 +53,11 @@ export interface ObjectsPlan {
 export async function applyOnlyObjects(run: Run, request: ApplyObjectsRequest) {
   const { space, loaded, dryRun, seconds } = request;
   const { signal, warn } = run;
+
   // a dry run, so that the cluster directory does not change: machines may have been started with its current files
   const { rendered } = await run.step('rendering', () => renderInMemory({ space, loaded }));
   request.showRendered(rendered);
+
   const end = performance.now() + seconds * 1000;
   return withDirectApiChange(run, { ...request, rendered }, async (direct, record, objectLock) => {
     const api = rendered.identities.replacement ? withNewConnections(direct, signal) : direct;
@@ -63,6 +65,7 @@ export async function applyOnlyObjects(run: Run, request: ApplyObjectsRequest) {
     const trust = await withoutUnsavedGeneration(api, space, rendered.trust);
     const common = { space, loaded, rendered: { ...rendered, trust }, signal, warn, ...(!dryRun && { objectLock }) };
     const input = addApiReaders({ ...common, access: 'api', api, chosen: new Set() });
+
     const { plan, tasks } = await run.step('comparing the API objects', () =>
       planApiTasks(input, buildApiOnlyPhases(request.tasks, loaded.cluster)),
     );
@@ -73,12 +76,14 @@ export async function applyOnlyObjects(run: Run, request: ApplyObjectsRequest) {
     const isChange = hasObjectChanges(planned);
     if (dryRun || !isChange) run.onEvent({ kind: 'diagnostics', diagnostics: kept.map(keptWarning) });
     if (dryRun) return { planned, objects: [], unregistered: planned.unregistered };
+
     for (const { check } of tasks) check?.(plan);
     if (isChange) {
       request.show(planned);
       rejectBlockedPlan(tasks);
       await request.confirm();
     }
+
     const [objects, unregistered]: [string[], string[]] = [[], []];
     const context: ApiTaskContext = {
       ...{ run, signal, plan, readySeconds: seconds, gate: request.gate },
@@ -90,6 +95,7 @@ export async function applyOnlyObjects(run: Run, request: ApplyObjectsRequest) {
         onTimeout: (nodes) => unregistered.push(...nodes),
       },
     };
+
     let reportFailure: FailureReport | undefined;
     const onFailure = (report: FailureReport | undefined) => {
       reportFailure = report;
@@ -102,6 +108,7 @@ export async function applyOnlyObjects(run: Run, request: ApplyObjectsRequest) {
       const hint = 'applied objects are kept; run the same command again to resume';
       throw signal.aborted ? new BootstrapError('failed', 'interrupted', { hint }) : error;
     }
+
     // the command prints its result first, and then fails
     if (unregistered.length) await reportFailure?.(notRegistered(unregistered, seconds));
     return { planned, objects, unregistered };

@@ -6,6 +6,7 @@ export function rejectBlockedPlan(tasks: readonly PlanContribution[]): void {
   const { obstacles, failedChecks } = collectPlanBlockers(tasks);
   const all = [...obstacles, ...failedChecks];
   if (!all.length) return;
+
   const hint = obstacles.length ? {} : { hint: '`bootstrap apply --force` ignores them' };
   throw new BootstrapError(
     'refused',

@@ -129,6 +129,7 @@ export async function rejectHarmfulChanges(
     const etcdData = etcd ? [etcdDataDir(etcd)] : [];
     return [{ node: wanted.node, now, wanted: runningWith(wanted), etcdData, isRollback: false, isReady }];
   });
+
   const names = new Set(there.map(({ node }) => node));
   const change: ProcessChange = {
     controlPlane: there.filter(({ node }) => chosen.has(node)),
@@ -139,6 +140,7 @@ export async function rejectHarmfulChanges(
     kubelets: kubeletVersionsIn(view),
     readyApis: new Set(there.filter(({ isReady }) => isReady).map(({ node }) => node)),
   };
+
   const leaves = findEmulationEnd(change);
   const rejections = [...(await processRejections(change)), ...encryptionFlag(change), ...demotedNodes(change)];
   // `apply` would keep the emulation, and with it other versions
@@ -160,6 +162,7 @@ function planNodeFromApi(
     now: Date.now(),
     diff,
   });
+
   const certificates = wanted.files.flatMap((file): readonly FileChange[] => {
     const change = isKnown && file.content.length ? reissued.get(file.content.toString()) : undefined;
     if (!change) return [];
@@ -169,6 +172,7 @@ function planNodeFromApi(
     const what = { kind: 'change', rewritten: true, sensitive: false } as const;
     return [{ ...what, path, effect, before, after, certificates: change }];
   });
+
   return { ...plan, changes: [...plan.changes, ...certificates], currentRevision: undefined };
 }
 
@@ -187,6 +191,7 @@ function inferCurrentFiles(
     const content = rendered(node, file.path);
     return content ? [{ ...file, content }] : [];
   });
+
   const known = new Set(files.map(({ path }) => path));
   const removed = [...manifests].filter(([path]) => !known.has(path));
   return [...wanted, ...removed.map(([path, content]) => foundFile(path, content, manifestEffect('')))];
@@ -212,11 +217,13 @@ function findCertificateRenewals(
   const inventory = inventoryOf(space, cluster);
   const now = new Date();
   const { certificates } = listPki(inventory, store, { now });
+
   return new Map(
     certificates.flatMap(({ path, kind, state, facts }) => {
       const text = store.read(path.replace(/^pki\//, ''))?.text;
       const entry = inventory.leaves.find((leaf) => `pki/${leaf.path}.crt` === path);
       if (kind !== 'leaf' || state === 'ok' || !facts || !entry || text === undefined) return [];
+
       const sans = [...entry.dnsNames.map((name) => `DNS:${name}`), ...entry.addresses.map((each) => `IP:${each}`)];
       const after = { ...facts, sans, notAfter: now.getTime() + inventory.certValidity, fingerprint: '' };
       return [[text, { before: [facts], after: [after], at: now.getTime() }] as const];

@@ -46,6 +46,7 @@ export function planTasks(
 async function planPhases(cluster: NodePlanningInput, phases: readonly Phase[]): Promise<PlanWithTasks> {
   const { nodes, nodeTasks } = await planNodeUpdateTasks(cluster, phases);
   const input = buildTaskInput(cluster, nodes);
+
   const onPlanError = phases.find((each) => each.onPlanError)?.onPlanError;
   const tasks = await planTasksInOrder(phases, async (task) => {
     if ('planNodes' in task) return nodeTasks.get(task);
@@ -56,6 +57,7 @@ async function planPhases(cluster: NodePlanningInput, phases: readonly Phase[]):
       return onPlanError(input, task, error);
     }
   });
+
   return { plan: addPlanEntries(combineNodePlans(input), tasks), input, tasks, ...collectPlanBlockers(tasks) };
 }
 
@@ -67,6 +69,7 @@ async function planNodeUpdateTasks(cluster: NodePlanningInput, phases: readonly 
     nodeTasks.set(task, planned);
     nodes = { ...nodes, ...planned };
   }
+
   if (!nodes.controlPlane && !nodes.workers.length) rejectUnreachable([...nodes.unreached.values()]);
   return { nodes, nodeTasks };
 }
@@ -120,11 +123,13 @@ function buildTaskInput(cluster: NodePlanningInput, { controlPlane, api, workers
   const planned = inOrderOf(connections.names, [...(controlPlane?.nodes ?? []), ...workers], ({ node }) => node.name);
   const connected = [...connections.controlPlane, ...connections.workers];
   const machines = connected.filter(({ name }) => chosen.has(name) && !unreached.has(name));
+
   const surveyed = new Map([
     ...(controlPlane?.survey.nodes ?? []),
     ...workers.map((each) => [each.node.name, each] as const),
   ]);
   const unprovisioned = [...surveyed].filter(([name, { facts }]) => chosen.has(name) && isUnprovisioned(facts));
+
   return addClusterReaders({
     ...cluster,
     ...{ access: 'ssh', controlPlane, api, workers, unreached, machines, surveyed },

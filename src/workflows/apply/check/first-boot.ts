@@ -7,12 +7,14 @@ export const rejectPartialFirstBoot: Task = ({ loaded, chosen }) => ({
   check: ({ mode, nodes, expired }) => {
     const all = loaded.cluster.controlPlaneNodes;
     if (mode === 'rolling' || all.every(({ name }) => chosen.has(name)) || !nodes.some(nodeChanges)) return;
+
     if (mode === 'renewal') {
       const left = [...expired.keys()].filter((node) => !chosen.has(node));
       if (!left.length) return;
       const message = `certificates have also expired on ${left.join(', ')}: etcd needs all nodes for a quorum`;
       throw new BootstrapError('usage', message, { hint: 'leave --node out: all are renewed together' });
     }
+
     const message = `no control-plane node of this cluster is running: all ${all.length} must be started together`;
     throw new BootstrapError('usage', message, { hint: 'leave --node out', needsAllNodes: true });
   },

@@ -50,6 +50,7 @@ export const checkOidcIssuers = async ({
 async function findOidcDiscoveryError(node: Pick<NodeClient, 'reach'>, { url, ca }: Issuer, signal: AbortSignal) {
   const { host, hostname, port, pathname } = new URL(url);
   const address = hostname.replace(/^\[|\]$/g, '');
+
   try {
     const reach = await node.reach({ address, port: Number(port || 443) });
     const http = openHttp({
@@ -57,6 +58,7 @@ async function findOidcDiscoveryError(node: Pick<NodeClient, 'reach'>, { url, ca
       reach,
       tls: { server: { ca: ca ?? rootCertificates.join('\n'), identity: address } },
     });
+
     const path = `${pathname.replace(/\/$/, '')}/.well-known/openid-configuration`;
     const { status, text } = await http.request({
       method: 'GET',
@@ -67,6 +69,7 @@ async function findOidcDiscoveryError(node: Pick<NodeClient, 'reach'>, { url, ca
       signal,
     });
     if (status !== 200) return `${path} returns HTTP ${status}`;
+
     const named = textAt(parseJson(text), 'issuer');
     return named === url
       ? undefined

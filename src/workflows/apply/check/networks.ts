@@ -11,6 +11,7 @@ import { defineApiTask } from '../task.ts';
 /** Rejects changes of the cluster's networks. With SSH, the plan of the control-plane nodes does that, also without an API. */
 export const rejectChangedNetworks = defineApiTask(async (input) => {
   if (!input.api) return undefined;
+
   const { networking, loadBalancer } = input.loaded.cluster;
   // no node gets an HAProxy in this run
   const lacksBalancers = input.access === 'api' && loadBalancer.type === 'local';
@@ -24,6 +25,7 @@ export const rejectChangedNetworks = defineApiTask(async (input) => {
 /** Warns of IP ranges that the cluster has not adopted, also if there is nothing to do. */
 export const warnOfCidrMismatch = defineApiTask(async ({ access, api, loaded: { cluster }, warn }) => {
   if (!api) return undefined;
+
   // readers may not list ServiceCIDRs
   const checks = [podRangeWarnings, ...(access === 'read-only' ? [] : [serviceRangeWarnings])];
   const found = await Promise.all(checks.map((check) => check(api, cluster.networking).catch(ignoreProbeError)));

@@ -34,6 +34,7 @@ const CAPACITY_FIELDS =
 function mayLoseCapacity(node: NodeToUpdate): boolean {
   if (!hasSettingsChange(node)) return revertsKubeletEdit(node);
   if (listChangedKubeletFields(node).some((field) => CAPACITY_FIELDS.test(field))) return true;
+
   return node.plan.changes.some(({ kind, path, effect, diff }) => {
     if (effect.kind !== 'manifest') return path === KUBELET_DROP_IN;
     return kind === 'create' || diff === undefined || /^\+.*\b(cpu|memory|ephemeral-storage):/m.test(diff);
@@ -48,15 +49,18 @@ async function readShortages(
 ): Promise<readonly Shortage[]> {
   const [object, found] = await Promise.all([readNode(api, name, { signal }), listPodsOn(api, name, signal)]);
   if (!object) return [];
+
   const replaced = plan.pods.map(({ pod }) => nameOnNode(pod, name));
   const active = found.filter((pod) => !isFinished(pod) && !isTerminating(pod));
   const staying = listFittingPods(object, active).filter((pod) => {
     if (isMirrorPod(pod)) return !replaced.includes(podNameOf(namespaceOf(pod), nameOf(pod)));
     return !plan.staleState?.drains || controllerOf(pod)?.kind === 'DaemonSet';
   });
+
   const added = fileSet.files
     .filter(({ effect }) => effect.kind === 'manifest' && startingPods(plan).includes(effect.pod))
     .map(({ content }): Pod => readManifest(content) ?? {});
+
   const { kubelet, kubeletFlags } = kubeletSetupIn(fileSet);
   const settings = { config: kubelet, flag: (flag: string) => kubeletFlags?.get(flag)?.at(-1) };
   return findShortages(object, settings, staying, added);
@@ -76,18 +80,21 @@ function describeShortage(node: string, { resource, allocatable, requested, pods
 export const rejectLossOfPods: Task = async ({ changing, loaded, read, force, signal }) => {
   const due = changing.filter(mayLoseCapacity);
   if (!due.length || !loaded.cluster.controlPlaneNodes.length) return undefined;
+
   const api = await read.anyApi();
   const readNodeShortages = async (each: NodeToUpdate) => ({
     node: each.node.name,
     shortages: api && (await readShortages(api, each, signal).catch(unlessRejected)),
   });
   const results = await mapConcurrent(due, readNodeShortages);
+
   const unread = results.filter(({ shortages }) => !shortages).map(({ node }) => node);
   const warnings = unread.length
     ? [`not checked: whether the pods on ${listed(unread)} still fit, because the API does not list them`]
     : [];
   const nodes = results.filter(({ shortages }) => shortages?.length).map(({ node }) => node);
   if (!nodes.length) return { warnings };
+
   const rows = results.flatMap(({ node, shortages = [] }) => shortages.map((each) => describeShortage(node, each)));
   const summary = [`pods stop on ${listed(nodes)}${force ? '' : ', so this needs --force'}`];
   return {

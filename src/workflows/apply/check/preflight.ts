@@ -13,11 +13,13 @@ import type { PlannedTask, Task } from '../task.ts';
 export async function preflightTask(input: TaskInput, isAdvice: boolean): Promise<PlannedTask> {
   const { loaded, machines, newMachines, connections, signal } = input;
   const fresh = machines.filter(({ name }) => newMachines.has(name));
+
   // a machine that is unreachable from here does not prevent others from joining
   const connected = [...connections.controlPlane, ...connections.workers].map(({ node }) => node);
   // their ports are opened after these checks
   const closed = new Set((await input.read.closedFirewalls()).map(({ name }) => name));
   const reachable = connected.filter(({ name }) => !closed.has(name));
+
   const problems = await runPreflight(loaded.cluster, fresh, signal, reachable);
   const failed = problems.filter(({ severity }) => severity === 'error' && !isAdvice);
   return {
@@ -34,6 +36,7 @@ export const checkMirrors: Task = async ({ loaded: { cluster }, changing, newMac
     .filter(({ plan }) => plan.changes.some(({ path, after }) => after && isWithin(path, REGISTRY_HOSTS)))
     .map(({ node }) => node)
     .filter(({ name, node }) => !newMachines.has(name) && !managesContainerd(cluster, node));
+
   const found = await runPreflight(cluster, machines, signal, []);
   return { warnings: findingLines(found.filter(({ fix }) => fix === 'settings')) };
 };

@@ -65,8 +65,10 @@ export const rejectRolledBackChange: Task = async (input) => {
 export async function describeRollbackOfSameChange(facts: NodeFacts | undefined, { node, plan }: NodeToUpdate) {
   const { reverted, revisions = [] } = facts ?? {};
   if (!reverted || wasInterrupted(reverted)) return undefined;
+
   const message = `${node.name} has rolled back the same change at ${reverted.at}: ${reverted.why}`;
   if (revisions.some(({ number, digest }) => number === reverted.revision && digest === node.digest)) return message;
+
   if (plan.recorded || plan.changes.every(isRenewal)) return undefined;
   const failed = await revisionFiles(node.agent, reverted.revision);
   return failed && hasSameSettings(failed, node.fileSet, userPaths(node)) ? message : undefined;

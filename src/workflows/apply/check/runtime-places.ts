@@ -21,6 +21,7 @@ export async function findMovedContainerdDirs({
 }: Pick<ManagedNode, 'name' | 'agent' | 'fileSet'>): Promise<readonly Rejection[]> {
   const records = await agent.runtimePlaces();
   const found = (word: string, key: string) => records(word).findLast(([each]) => each === key)?.[1];
+
   const desired = containerdDirectories(fileSet.files.map(({ path, content }) => [path, content]));
   const moves = desired.flatMap(({ key, own }) => {
     // a removed setting returns to that of the machine

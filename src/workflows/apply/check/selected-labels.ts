@@ -12,6 +12,7 @@ import { defineApiTask } from '../task.ts';
 /** Whether a node with these labels meets the `nodeSelector` and the required node affinity of a pod. Pure. */
 function matchesNodeLabels({ spec }: Pod, labels: JsonMap): boolean {
   if (Object.entries(spec?.nodeSelector ?? {}).some(([key, value]) => labels[key] !== value)) return false;
+
   const terms = spec?.affinity?.nodeAffinity?.requiredDuringSchedulingIgnoredDuringExecution?.nodeSelectorTerms;
   if (!terms) return true;
   return terms.some(({ matchExpressions = [] }) =>
@@ -44,6 +45,7 @@ export const warnOfPodsThatNeedOldLabels = defineApiTask(async (input) => {
   });
   const api = changes.length ? (await readNodes(input, 0))?.api : undefined;
   if (!api) return undefined;
+
   const warnings = await mapConcurrent(changes, async ({ name, before, after }) => {
     const pods = (await listPodsOn(api, name, input.signal).catch(unlessRejected)) ?? [];
     const lost = pods.filter(

@@ -20,6 +20,7 @@ export const createUpgradeCheck =
     // a cluster that is down must be able to start again
     const isDown = input.controlPlane !== undefined && input.controlPlane.plan.mode !== 'rolling';
     if (isDown || !(isAhead || input.controlPlane?.isMinorUpgrade)) return undefined;
+
     const machines = input.machines.filter(({ name }) => !input.newMachines.has(name));
     return checkMachinesForUpgrade(isAhead ? { ...cluster, version: later } : cluster, { ...input, machines });
   };
@@ -40,6 +41,7 @@ export async function checkMachinesForUpgrade(
       ? []
       : [each],
   );
+
   const doubts = findingLines([...staying.flat(), ...failed]);
   const obstacles = [
     ...findingLines(failing),
@@ -53,6 +55,7 @@ export async function checkMachinesForUpgrade(
 async function willUpgradeContainerd(cluster: Cluster, machine: ManagedNode | undefined): Promise<boolean> {
   const { packages, bundle } = cluster;
   if (!packages || packages.containerdVersion || !machine?.packages) return false;
+
   return shouldInstallContainerd(cluster, packages, await machine.packages.installed(), {
     isBundled: bundle !== undefined,
   });

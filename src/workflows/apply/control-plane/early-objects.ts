@@ -20,10 +20,12 @@ const isFirstBoot = ({ controlPlane }: TaskInput): boolean => controlPlane?.plan
 /** Before the control-plane nodes. */
 export const startCreatingObjects: Task = (input) => {
   if (!isFirstBoot(input)) return undefined;
+
   // `due` ends the waits, but lets changes finish
   const due = new AbortController();
   const ended = new AbortController();
   let done: Promise<void> | undefined;
+
   return {
     run: async (context) => {
       const signal = AbortSignal.any([context.signal, ended.signal]);
@@ -32,11 +34,13 @@ export const startCreatingObjects: Task = (input) => {
       done = createObjectsOnceApiIsReady(input, { ...context, signal, run }, due.signal).catch((error: unknown) =>
         log('debug', `the API objects are created later: ${errorText(error)}`),
       );
+
       context.change.finishEarlyObjects = async () => {
         due.abort();
         await done;
       };
     },
+
     cleanUp: async () => {
       ended.abort();
       await done;
@@ -55,14 +59,17 @@ async function createObjectsOnceApiIsReady(input: TaskInput, context: ApiTaskCon
   const until = (what: string, works: () => Promise<boolean>) =>
     waitFor(async () => checkResult((await works()) ? [] : [what]), { seconds: Infinity, pauseMs: 300, signal });
   const runTask = async (task: ApiTask) => (await task(input))?.run?.(context);
+
   // the health checks of the nodes already poll the API servers
   await until('an API server', async () => clients.some((client) => client.wasApiReady()));
   // an external etcd may contain a cluster
   if (await (await readyApi(connections)).get(CLUSTER_INFO_PATH, { signal })) return;
+
   await runTask(applyKubeVipObjects);
   // flannel exits if it cannot connect there
   const { endpoint } = loaded.cluster;
   if (endpoint) await until('the endpoint', () => canReachEndpoint(clients, endpoint));
+
   await runTask(applyApiObjects);
   if (!(await awaitNetworkPods(input, { ...context, signal })).length) await runTask(createCoreDns);
 }

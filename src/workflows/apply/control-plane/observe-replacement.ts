@@ -44,6 +44,7 @@ export function withNewConnections(api: ApiClient, signal: AbortSignal): ApiClie
     const once = { ...options, seconds: options?.seconds ?? 5, fresh: true };
     const isRead = method === 'GET' || options?.query?.['dryRun'] !== undefined;
     if (!isRead) return api.request(method, path, once);
+
     // a watch has its own signal, which ends it before the command ends
     const retry = retryFor(scaled(60), options?.signal ?? signal);
     return requestWithRetry(api, method, path, once, { ...retry, isFinal: isWebhookFailure });
@@ -58,6 +59,7 @@ export async function observeReplacement(access: ReplacementAccess): Promise<Obs
   const own = desired.find((each) => each.node === node);
   const fileSet = fileSets.find((each) => each.node === node);
   if (!own || !fileSet) throw new Error(`${node} has no etcd member`);
+
   const objects = await lookThroughApi(api, { signal });
   const recorded = await readOpenReplacement(api, store);
   // last, so that the decision follows without a delay
@@ -66,6 +68,7 @@ export async function observeReplacement(access: ReplacementAccess): Promise<Obs
   const view = etcdView(reports.filter((report) => report.node !== node || report.serves));
   const leader = view.members.find((member) => member.leader && member.healthy)?.endpointNode;
   const peers = leader && (await connectedPeers(etcd.client(leader), { signal }).catch(ignoreProbeError));
+
   return {
     own,
     others: desired.filter((each) => each !== own),

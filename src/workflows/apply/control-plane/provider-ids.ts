@@ -28,19 +28,24 @@ export const updateProviderIds: Task = async ({
 }) => {
   if (!cluster.controlPlaneNodes.length || (!cluster.hasCloudProvider && !machines.some(({ node }) => node.providerID)))
     return undefined;
+
   const client = api ?? (await readyApi(connections, 0).catch(() => undefined));
   if (!client) return undefined;
+
   const objects = new Map((await listNodes(client, { signal })).map((each) => [nameOf(each), each]));
   const registered = machines.flatMap(({ name, nodeName, node: { providerID: wanted } }) => {
     const object = objects.get(nodeName);
     const facts = surveyed.get(name)?.facts;
     if (!object || !facts) return [];
+
     const isNew = facts.current === undefined && !facts.transaction && facts.kubelet.active !== 'active';
     const isWaiting = object.spec?.taints?.some(({ key }) => key === UNINITIALIZED) === true;
     return [{ name, nodeName, wanted, current: object.spec?.providerID, isNew, isWaiting }];
   });
+
   const running = registered.filter(({ isNew }) => !isNew);
   rejectAll(running.flatMap(({ name, current, wanted }) => findProviderIdChange(name, current, wanted)));
+
   const lacking = running
     .filter(({ wanted, current, isWaiting }) => !wanted && !current && !isWaiting)
     .map(({ name }) => name);
@@ -49,6 +54,7 @@ export const updateProviderIds: Task = async ({
     wanted && !current ? { name, nodeName, wanted } : [],
   );
   const warning = `${listed(lacking, 5)} registered without a cloud provider, so the cloud controller may not find the machines: set their providerID`;
+
   return {
     warnings: cluster.hasCloudProvider && lacking.length ? [warning] : [],
     objects: [

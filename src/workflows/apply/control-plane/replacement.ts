@@ -31,9 +31,11 @@ export const warnOfDownNodes = defineApiTask(async (input) => {
   const { controlPlaneNodes, etcd } = input.loaded.cluster;
   const objects = await listNodes(input.api, { signal: input.signal }).catch(ignoreProbeError);
   if (!objects) return undefined;
+
   // a cloud controller deletes the Node of a lost machine, and those of a new cluster may not exist yet
   const isNewCluster = !(await readApiRecord(input.api)).generations.length;
   const replacement = await readOpenReplacement(input.api, openPkiStore(input.space.dir));
+
   for (const { name } of controlPlaneNodes) {
     const object = objects.find((each) => nameOf(each) === name.toLowerCase());
     const isExpected = isNewCluster || name === replacement?.node;
@@ -52,6 +54,7 @@ async function findReplacement(input: ApiTaskInput) {
   const { identities } = input.rendered;
   const node = cluster.controlPlaneNodes.find(({ name }) => name === identities.replacement?.node)?.name;
   if (input.access !== 'api' || node === undefined || cluster.etcd.kind !== 'local') return undefined;
+
   const store = openPkiStore(input.space.dir);
   if (!(await readOpenReplacement(input.api, store))) return undefined;
 
@@ -63,6 +66,7 @@ async function findReplacement(input: ApiTaskInput) {
 export const promoteNewMember = defineApiTask(async (input) => {
   const replacement = await findReplacement(input);
   if (!replacement) return undefined;
+
   const { node, api, signal } = replacement;
   const run = (context: ApiTaskContext) =>
     withEtcdThroughApi(api, replacement, signal, (etcd) =>
@@ -73,6 +77,7 @@ export const promoteNewMember = defineApiTask(async (input) => {
         if (step.kind === 'wait') return step.reasons;
         if (step.kind === 'joined') return [];
         if (step.kind === 'not-prepared') throw notPreparedError(node, step.hasOldMember);
+
         await openApiWithObjectLock(input);
         // the leader rejects it until the learner has caught up
         await promoteMember(otherVoter(access, observed).client, step.member.id);
@@ -80,6 +85,7 @@ export const promoteNewMember = defineApiTask(async (input) => {
         return [];
       }),
     );
+
   return {
     notes: [`${node} is being replaced: its new machine becomes a voting etcd member`],
     when: alwaysRun,
@@ -92,6 +98,7 @@ export const finishReplacement = defineApiTask(async (input) => {
   const replacement = await findReplacement(input);
   const fileSet = replacement?.fileSets.find(({ node }) => node === replacement.node);
   if (!replacement || !fileSet) return undefined;
+
   const { node, api, store, signal } = replacement;
   const run = async (context: ApiTaskContext) => {
     await awaitNewMachine(context, node, async () => {
@@ -100,9 +107,11 @@ export const finishReplacement = defineApiTask(async (input) => {
       if (!objects.nodes.has(node.toLowerCase())) throw notReadyError(node, context, ['its kubelet to register']);
       return unhealthyComponents(objects, fileSet);
     });
+
     const outdated = outdatedPods(await lookThroughApi(api, { signal }), fileSet).map(
       (pod) => `the manifest of ${pod}`,
     );
+
     // a renewal changes no manifest
     const served = await withEtcdThroughApi(api, replacement, signal, (etcd) => etcd.servedFingerprint(node));
     const [issued] = factsIn(store.read(`nodes/${node}/etcd/server.crt`)?.text);
@@ -111,6 +120,7 @@ export const finishReplacement = defineApiTask(async (input) => {
         `not checked: whether ${node} serves its current certificates, because the port-forward to its etcd fails`,
       );
     else if (served !== issued?.fingerprint) outdated.push('the certificate of etcd');
+
     await endReplacement(api, store, retryFor(scaled(60), signal));
     if (outdated.length)
       throw new BootstrapError('failed', `${node} has joined, but its user-data was outdated: ${listed(outdated, 5)}`, {
@@ -118,6 +128,7 @@ export const finishReplacement = defineApiTask(async (input) => {
       });
     context.run.note('the new machine is healthy, and the replacement is finished', node);
   };
+
   return { when: alwaysRun, run: deferFailure(node, run) };
 });
 

@@ -24,6 +24,7 @@ export function createControlPlaneTask(own: Partial<RolloutRequest>): NodeUpdate
   return {
     planNodes: async (input) => {
       if (!isControlPlaneSelected(input)) return undefined;
+
       const request = { ...(await buildRolloutRequest(input)), ...own };
       const controlPlane = await planAll(request, input.connections.observer, input.state);
       return {
@@ -52,6 +53,7 @@ async function buildRolloutRequest(input: NodePlanningInput): Promise<RolloutReq
   const { controlPlane, workers, nodeClients } = connections;
   const { cluster } = loaded;
   const { retired = new Set<Provider>() } = rendered.identities.encryption ?? {};
+
   return {
     cluster: cluster.name,
     controlPlane,
@@ -80,6 +82,7 @@ export async function canReachEndpoint(
   endpoint: Cluster['endpoint'],
 ): Promise<boolean> {
   if (!endpoint) return false;
+
   const { host, port } = endpoint;
   for (const nodeClient of nodeClients) {
     try {

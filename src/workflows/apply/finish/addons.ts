@@ -49,6 +49,7 @@ interface AddonsComparison {
 export async function compareAddons(input: ApiTaskInput): Promise<AddonsComparison | undefined> {
   const builtin = input.read.desiredObjects()?.objects;
   if (!builtin || input.access === 'read-only') return undefined;
+
   const { api, loaded } = input;
   const warned = new Set<string>();
   const warn: DesiredAddons['warn'] = (what, hint) => {
@@ -56,12 +57,15 @@ export async function compareAddons(input: ApiTaskInput): Promise<AddonsComparis
     warned.add(what);
   };
   const desired = { ...(await loadDesiredAddons(loaded, builtin)), prunes: loaded.prunes, warn };
+
   for (const diagnostic of addonWarnings(desired.files)) warn(describeDiagnostic(diagnostic));
   const objects = [...builtin, ...[...desired.files, ...desired.charts].flatMap((each) => each.objects)];
   for (const { message, hint } of policiesWithoutEffect(loaded.cluster, objects)) warn(message, hint);
+
   const unchecked = desired.charts.filter(({ lacksHelm }) => lacksHelm).map(({ release }) => release);
   if (unchecked.length)
     warn(`not checked, because helm is not installed: the objects of the charts ${listed(unchecked, 5)}`, INSTALL_HELM);
+
   if (!api) checkChartsOffline(desired, { isNewCluster: input.controlPlane?.plan.mode === 'first-boot' });
   return { desired, plan: api && (await planAddons(api, desired, builtin)) };
 }
@@ -82,8 +86,10 @@ export const installAddons = defineApiTask(async (input) => {
     rejectSharedObjects(input.loaded.addons(), [], builtin);
     return { objects: await planAddonsAsReader(input.api, input.loaded, builtin, input) };
   }
+
   const planned = await input.read.addons();
   if (!planned) return undefined;
+
   const { desired, plan } = planned;
   const hasWork = desired.files.length + desired.charts.length + (plan?.changes.length ?? 0) > 0;
   return {
@@ -101,6 +107,7 @@ export const installAddons = defineApiTask(async (input) => {
 export const installCilium = defineApiTask(async (input) => {
   const planned = input.loaded.cluster.networking.plugin === 'cilium' ? await input.read.addons() : undefined;
   if (!planned) return undefined;
+
   return {
     step: 'Cilium',
     when: shouldApplyObjects,
@@ -112,12 +119,14 @@ export const installCilium = defineApiTask(async (input) => {
 export const installOnlyCilium = defineApiTask(async (input) => {
   const { loaded, warn } = input;
   if (loaded.cluster.networking.plugin !== 'cilium' || !(await hasHelm())) return undefined;
+
   const install = async (context: ApiTaskContext) => {
     const cilium = loaded.charts().filter(({ isCilium }) => isCilium);
     await storeCharts(cilium, loaded.cluster, false);
     const desired = { files: [], charts: await renderCharts(cilium, [], loaded.cluster), prunes: () => false, warn };
     await applyCilium(await lockAndPrepareAddonInstall(input, context, { desired, plan: undefined }));
   };
+
   const run = (context: ApiTaskContext) =>
     install(context).catch((error: unknown) => {
       if (context.signal.aborted || !(error instanceof BootstrapError)) throw error;
@@ -144,6 +153,7 @@ async function lockAndPrepareAddonInstall(
 ): Promise<AddonsRun> {
   const api = await openApiWithObjectLock(input);
   const { inventory, isOutdated } = await currentInventory(api, desired);
+
   const run: AddonsRun = {
     ...desired,
     ...{ api, inventory, plan, signal, seconds },
@@ -158,6 +168,7 @@ async function lockAndPrepareAddonInstall(
     onKept: (kept) => onEvent({ kind: 'diagnostics', diagnostics: kept.map(keptWarning) }),
     onHelmMissing: (release) => change.skippedCharts.add(release),
   };
+
   const released = plan?.released.filter((line) => inventory.objects.delete(line)) ?? [];
   if (isOutdated || released.length) await writeInventory(run);
   return run;

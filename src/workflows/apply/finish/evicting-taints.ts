@@ -19,6 +19,7 @@ import { readNodes } from './node-marks.ts';
 /** When these taints evict a pod: now, after its `tolerationSeconds`, or never. Static pods tolerate all. Pure. */
 export function predictEviction(pod: Pod, taints: readonly NodeTaint[]): 'now' | 'later' | undefined {
   if (isMirrorPod(pod) || isFinished(pod)) return undefined;
+
   const used = taints.map((taint) => pod.spec?.tolerations?.find((each) => tolerates(each, taint)));
   if (used.includes(undefined)) return 'now';
   return used.some((each) => each?.tolerationSeconds !== undefined) ? 'later' : undefined;
@@ -51,6 +52,7 @@ export const addNoExecuteTaints = defineApiTask(async (input) => {
   const { ofControlPlane, ofWorkers, nodes } = await input.read.marks();
   const all = [...ofControlPlane, ...ofWorkers.map(({ marks }) => marks)];
   if (!all.some(({ always }) => always.taints.some(({ effect }) => effect === 'NoExecute'))) return undefined;
+
   const planned = await listNewNoExecuteTaints(input, nodes);
   const { api } = (planned.length > 0 && (await readNodes(input, 0))) || {};
   const warnings = await mapConcurrent(planned, async (each) => {

@@ -32,6 +32,7 @@ import { alwaysRun, defineApiTask, definePhase, type PlannedTask, type Task } fr
 export const enableKubeletTlsVerification: Task = (input) => {
   const { unverified } = input;
   if (!unverified) return undefined;
+
   const what =
     'kube-apiserver will restart again to verify kubelet certificates, once all nodes have one from the cluster CA';
   return {
@@ -45,6 +46,7 @@ export const enableKubeletTlsVerification: Task = (input) => {
         ? await run.step('checking the certificates of kubelets', wait)
         : unverified.uncertified;
       warnOfMissingServingCerts(run, results.uncertified);
+
       if (!results.uncertified.size)
         await runMore(unverified.later, [
           definePhase('prepare', [prePullStaticPodImages]),
@@ -80,6 +82,7 @@ export function approveKubeletCsrs(input: ApiTaskInput): PlannedTask<ApiTaskCont
   const { cluster } = input.loaded;
   if (input.access === 'read-only') return undefined;
   if (input.access === 'ssh' && !input.connections.controlPlane.length) return undefined;
+
   return {
     step: 'approving certificates of kubelets',
     when: ({ objects = [] }) => cluster.common.kubelet.serverCertificates || objects.some((each) => each.isApproval),
@@ -93,6 +96,7 @@ export function approveKubeletCsrs(input: ApiTaskInput): PlannedTask<ApiTaskCont
 /** Like `approveKubeletCsrs`, and the plan shows the requests that exist already. */
 export const showAndApproveKubeletCsrs = defineApiTask(async (input) => {
   if (input.access === 'read-only') return undefined;
+
   const { api, loaded, rendered } = input;
   const requests = api ? await listPendingKubeletCsrs(api, loaded.cluster, rendered.identities) : [];
   const objects = requests
@@ -113,17 +117,20 @@ export const showAndApproveKubeletCsrs = defineApiTask(async (input) => {
 async function approveValidCsrs({ run, results }: ApiTaskContext, { loaded, rendered }: ApiTaskInput, api: ApiClient) {
   const { onEvent, signal, warn } = run;
   const requests = await listPendingKubeletCsrs(api, loaded.cluster, rendered.identities);
+
   const approved = requests.filter(({ problem }) => problem === undefined);
   for (const request of approved) {
     await approve(api, request, { signal });
     onEvent({ kind: 'object', object: requestName(request), what: 'approved' });
   }
+
   for (const { user, object, problem } of requests)
     if (problem !== undefined)
       warn(
         `CertificateSigningRequest ${nameOf(object)} of ${user} is not approved: ${problem}`,
         `\`kubectl describe csr ${nameOf(object)}\` shows it; \`kubectl certificate approve\` or \`deny\` decides`,
       );
+
   results.objects.push(...approved.map(requestName));
   results.approved.push(...approved.map(({ node }) => node));
 }
@@ -146,6 +153,7 @@ async function awaitServingCertificates(
     const pending = [...left].map(([node, why]) => `${node}: ${why}`);
     return [...left.keys()].every((node) => due.has(node)) ? checkResult(pending) : { kind: 'failed', pending };
   };
+
   await waitFor(look, { seconds: SERVING_CERT_TIMEOUT_SECONDS, signal, onPending: ([first = '']) => waiting(first) });
   return left;
 }

@@ -84,6 +84,7 @@ export const setLabelsAndTaints = defineApiTask(async (input) => {
   // with control-plane nodes, the plan shows that the API is unavailable
   if (!nodes && !input.controlPlane && ofWorkers.some(({ marks }) => hasLabelsOrTaints(marks.always)))
     input.warn('the labels and taints of workers were not checked, because the API is unavailable');
+
   const compare = (marks: NodeMarks) => {
     const node = nodes?.get(marks.node);
     return node && compareMarks(node, marks);
@@ -96,8 +97,10 @@ export const setLabelsAndTaints = defineApiTask(async (input) => {
     ...ofWorkers.filter(isDue).map(({ marks }) => marks),
     ...ofControlPlane.filter((marks) => compare(marks)?.patch && !compare(marks)?.change),
   ];
+
   const notes = describeSkippedTaints([...ofControlPlane, ...ofWorkers.map(({ marks }) => marks)], nodes);
   if (!due.length) return { notes };
+
   const objects = ofWorkers.flatMap(({ marks }) => compare(marks)?.change ?? []);
   return { objects, notes, when: alwaysRun, run: (context) => patchLabelsAndTaints(context, input, due) };
 });
@@ -111,6 +114,7 @@ export async function readNodes(input: ApiTaskInput, seconds?: number) {
     const all = await listNodes(api, { signal: input.signal });
     return { api, nodes: new Map(all.map((each) => [nameOf(each), each])) };
   };
+
   if (input.access !== 'ssh') return from(input.api);
   try {
     return await from((seconds === 0 && input.api) || (await readyApi(input.connections, seconds)));
@@ -134,6 +138,7 @@ async function patchLabelsAndTaints(
       nodes.map(({ node }) => node),
       'the API is unavailable',
     );
+
   const onWaiting = (names: readonly string[]) => run.waiting(`waiting for ${listed(names, 5)} to register`);
   const { changed, unregistered } = await applyAndReportObjects(run, api, { objects: [], nodes }, { onWaiting });
   results.objects.push(...changed);
@@ -152,6 +157,7 @@ async function readRegistrationTaints(worker: WorkerPlan, object: Node | undefin
     : contents.get(KUBELET_CONFIG);
   const taints = (config ? parseKubeletTaints(config) : []).filter(isMap);
   if (!taints.length || (object && hasRecord(object))) return [];
+
   const created = Date.parse(object?.metadata?.creationTimestamp ?? '');
   const earlier = facts.revisions.filter(({ number }) => number < (facts.current ?? 0));
   // the last one that was installed before the Node was created
@@ -174,6 +180,7 @@ function findRemovedLabelsAndTaints({ node: { fileSet }, contents }: WorkerPlan)
     const kept = read(after);
     return read(before).filter((each) => !kept.some((other) => sameJson(each, other)));
   };
+
   const labelsIn = (unit: Buffer) => /--node-labels=([^\s"]+)/.exec(unit.toString())?.[1]?.split(',') ?? [];
   return {
     labels: Object.fromEntries(removed(KUBELET_DROP_IN, labelsIn).map((label) => String(label).split('='))),

@@ -24,6 +24,7 @@ export function planRevisionDeletion(
     }),
   );
   if (!due.size) return undefined;
+
   const text = (numbers: readonly number[]) => `revision${numbers.length === 1 ? '' : 's'} ${numbers.join(', ')}`;
   return {
     step: 'deleting old revisions',
@@ -40,6 +41,7 @@ export function planRevisionDeletion(
       const remove = (nodes: readonly ManagedNode[]) =>
         Promise.all(nodes.map(({ name, agent }) => agent.forget(due.get(name) ?? [])));
       await remove(connections.controlPlane);
+
       // the control-plane nodes are locked already
       const workers = connections.workers.filter(({ name }) => due.has(name));
       await mapConcurrent(

@@ -16,6 +16,7 @@ export const publishPodsToExistingDir: Task = (input) => {
   const { space, loaded } = input;
   const root = serveFolder(input);
   if (!loaded.cluster.serve || existsSync(root)) return planStaticPodPublishing(input, input.chosen);
+
   const hint = 'mount the directory from which `bootstrap serve` serves static pods there';
   throw new BootstrapError('refused', `--frozen: ${space.show(root)} does not exist`, { hint });
 };
@@ -26,6 +27,7 @@ function planStaticPodPublishing(input: TaskInput, chosen: ReadonlySet<string>):
   const rows = changes.map(
     (change) => [`${describePodChanges(change)}, when the kubelet next loads its URL`, change.node] as const,
   );
+
   return {
     // the certificate of the server may have changed
     when: alwaysRun,

@@ -39,6 +39,7 @@ export const createNodeRemovalTask =
     const isWhole = allNodes(loaded.cluster).every(({ name }) => chosen.has(name));
     const names = api && isWhole ? await listRemovedNodes(api, rendered.former) : [];
     if (!names.length && !controlPlane?.members.leaving.length) return undefined;
+
     return {
       step: 'removing nodes from the cluster',
       ...(names.length && { part: describeNodeRemovals(names) }),
@@ -80,6 +81,7 @@ async function removeNodes(
   const { connections, controlPlane, force = false, loaded, willReset } = input;
   const { signal } = run;
   const api = await readyApi(connections);
+
   for (const node of nodes) {
     const drain = async (permit: Permit) => {
       const unended = await drainAndReport(run, api, node, { permit, seconds: times.readySeconds, force });
@@ -88,12 +90,14 @@ async function removeNodes(
     };
     await disruptNode(context, { node, drain, begin: only() });
   }
+
   for (const member of controlPlane?.members.leaving ?? []) {
     // `removeEtcdMember` checks the quorum
     const gate = nodes.includes(member.name) ? undefined : context.gate;
     const begin = only((permit) => removeMember(context, input, member, permit));
     await disruptNode({ ...context, gate }, { node: member.name || member.id, begin });
   }
+
   for (const node of nodes) {
     const object = await readNode(api, node).catch(() => undefined);
     await removeNodeObject(api, node, signal);
@@ -117,6 +121,7 @@ async function removeMember(
   const { run } = context;
   const node = member.healthy ? findEtcdMemberNode(input, member) : undefined;
   if (!node) return removeEtcdMember(context, member);
+
   const { name } = node;
   const cluster = { ...input.loaded.cluster, nodes: [], workers: [node] };
   const wanted = { cluster, machines: new Set([name]), needed: new Set<string>() };
@@ -128,6 +133,7 @@ async function removeMember(
       run.warn(what, '`bootstrap nodes remove` connects with the SSH settings of the removed node');
       return removeEtcdMember(context, member);
     }
+
     await withNodeLocks([{ agent }], run.who, async () => {
       await permit.use(agent).apiServer('stop');
       run.note('its API server was stopped', name);

@@ -58,10 +58,12 @@ export async function resetNetwork(
   const { signal } = run;
   const options = { seconds: WAIT_SECONDS, signal };
   const isFlannel = cluster.networking.plugin === 'flannel';
+
   // new pods must not get the CA of the snapshot
   await waitForRootCas(api, serverTrustOf(authorityOf(rendered.identities, 'kubernetes')), options);
   const objects = await registerNodes(run, api, connections, isFlannel, permit);
   if (isFlannel) await resetRanges(run, cluster, connections, objects, permit);
+
   // all at once: routes and rules stay while they restart, and a rolling update would stop at a node that is down
   const sets = ownWorkloads(cluster)
     .filter(({ kind }) => kind === 'DaemonSet')
@@ -75,11 +77,13 @@ export async function resetNetwork(
   };
   const onPending = ([first = '']: readonly string[]) => run.waiting(`waiting for ${first}`);
   await waitFor<Pending>(() => look().catch(pendingIfSilent), { ...options, pauseMs: 500, onPending });
+
   const dnsPods = await api.list(DNS_PODS.path, { query: { labelSelector: DNS_PODS.labelSelector }, signal });
   if (!cluster.dns.disabled && dnsPods.some(({ status }) => status?.phase === 'Running')) {
     const coreDns = { kind: 'Deployment', namespace: 'kube-system', name: 'coredns' } as const;
     await restartWorkloads(api, [coreDns], { ...options, since: Date.now() });
   }
+
   await annotateRecord(api, RESTORED, undefined, retryFor(scaled(30), signal));
 }
 
@@ -100,6 +104,7 @@ async function registerNodes(run: Run, api: ApiClient, connections: Connections,
     registersNode(fileSet),
   );
   let objects = await listNodes(api, { signal });
+
   const awaited = new Set<ManagedNode>();
   await mapConcurrent(
     machines,
@@ -113,6 +118,7 @@ async function registerNodes(run: Run, api: ApiClient, connections: Connections,
     },
     MACHINES_AT_ONCE,
   );
+
   const look = async () => {
     objects = await listNodes(api, { signal });
     const isMissing = (object: Node | undefined) => !object || (needsRanges && !object.spec?.podCIDRs?.length);
@@ -134,6 +140,7 @@ async function resetRanges(
   const machines = [...connections.controlPlane, ...connections.workers];
   const all = machines.map(({ node }) => node);
   const ranges = objects.flatMap(({ spec }) => spec?.podCIDRs ?? []);
+
   const reset = (node: ManagedNode) =>
     onNode(run, connections, node, async () => {
       const object = objectOf(objects, node);
@@ -161,12 +168,14 @@ async function rejectUnregistered(api: ApiClient, { controlPlane, workers, signa
   const missing = [...controlPlane, ...workers].filter(
     (node) => registersNode(node.fileSet) && !objectOf(objects, node),
   );
+
   const { found } = await readReachable(missing, async (node) => {
     const { current, kubelet } = await node.agent.facts(factsRequest(node));
     return current === undefined ? [] : [`${node.name} (its kubelet is ${kubelet.active})`];
   });
   const names = found.flat().join(', ');
   if (!names) return;
+
   throw new BootstrapError('failed', `etcd is restored, but these nodes have not registered: ${names}`, {
     hint: 'do not restore it again; `bootstrap status` shows what they need',
   });
@@ -177,6 +186,7 @@ export async function verifyNetwork(run: Run, { loaded: { cluster }, connections
   const api = await readyApi(connections);
   await rejectUnregistered(api, connections);
   if (await lacksNetwork(api, cluster)) return;
+
   const { signal } = run;
   let problems: readonly Problem[] = [];
   const look = async () => {
@@ -186,8 +196,10 @@ export async function verifyNetwork(run: Run, { loaded: { cluster }, connections
     return checkResult(problems.map(withSubject));
   };
   await waitFor<Pending>(() => look().catch(pendingIfSilent), { seconds: WAIT_SECONDS, signal, pauseMs: 1000 });
+
   const causes = problems.filter(({ causedBy }) => !causedBy);
   if (!causes.length) return;
+
   const lines = causes.flatMap((each) => [`  ${withSubject(each)}`, `    ${each.hint}`]);
   const message = ['etcd is restored, but pods cannot use the cluster:', ...lines].join('\n');
   if (connections.unreachable.size) return run.warn(message);
@@ -205,6 +217,7 @@ export async function isRestored({ loaded, chosen, read }: TaskInput): Promise<b
 /** After the API objects, which may name another endpoint than those of the snapshot. */
 export const resetRestoredNetwork: Task = async (input) => {
   if (!(await isRestored(input))) return undefined;
+
   const restarts = ownWorkloads(input.loaded.cluster).map(({ workload }) => workload);
   const what = 'the network of the nodes is reset to the restored objects';
   const part = {

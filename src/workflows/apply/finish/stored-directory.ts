@@ -27,10 +27,12 @@ const MAX_SECRET_BYTES = 1024 * 1024;
 /** Stores the user's files of the cluster directory in the API, from which `init --from-cluster` restores them. */
 export const storeDirectoryInSecret: Task = ({ space, loaded: { cluster }, connections }) => {
   if (!cluster.controlPlaneNodes.length) return undefined;
+
   const run = async () => {
     const files = ownFiles(space, cluster, MAX_SECRET_BYTES);
     const all = gzipSync(await packFiles(files));
     const packed = all.length < MAX_SECRET_BYTES ? all : gzipSync(await packFiles(files.slice(0, 1)));
+
     const { apiVersion, kind, ...metadata } = SECRET_REF;
     const object = { apiVersion, kind, metadata, data: { [SECRET_DATA_KEY]: packed.toString('base64') } };
     const store = (api: ApiClient) => api.apply(SECRET_PATH, object, 'bootstrap-directory');
@@ -53,6 +55,7 @@ export async function restoreFilesFromSecret(
 ): Promise<{ readonly text: string | undefined; readonly written: readonly string[] }> {
   const stored = (await api.get(SECRET_PATH))?.data?.[SECRET_DATA_KEY] ?? '';
   if (!stored) return { text: undefined, written: [] };
+
   const written: string[] = [];
   const files = await unpackFiles(
     gunzipSync(Buffer.from(stored, 'base64'), { maxOutputLength: 64 * MAX_SECRET_BYTES }),
@@ -64,9 +67,11 @@ export async function restoreFilesFromSecret(
       throw new BootstrapError('usage', `${show(path)} must be restored first`, {
         hint: 'leave --dry-run out, or try it with an empty directory: --dir',
       });
+
     await makeDirectory(dirname(path), 0o755);
     await writeFileAtomic(path, content, holdsKey(content.toString('latin1')) ? 0o600 : 0o644);
     written.push(path);
   }
+
   return { text: files.get(CLUSTER_FILE)?.toString(), written };
 }

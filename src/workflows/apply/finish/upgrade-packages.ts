@@ -44,12 +44,15 @@ export async function upgradePackages(
   const fleet = { controlPlane: all.controlPlane, nodes: loaded.cluster.controlPlaneNodes.map(({ name }) => name) };
   // with the flags that their etcd members were started with
   const connections = { ...all, ...(controlPlane && { controlPlane: controlPlane.controlPlane }) };
+
   const held = await findBlockedKubeletUpgrades(await readyApi(connections), changes);
   for (const [node, why] of held) run.warn(`the kubelet of ${node} is not upgraded: ${why}`);
+
   const readLease = (name: string) => readKubeletLease([...connections.nodeClients.values()], name);
   const onWorker = { settleMs: MIN_READY_MS, isPlaced: false, wasActive: true, readLease };
   const ready = changes.filter(({ node }) => !held.has(node));
   const tests = createNodeTests(context.change, planPackageTests(ready));
+
   const steps = ready.map((change) => {
     const asStarted = connections.controlPlane.find(({ name }) => name === change.node);
     const isOwn = asStarted !== undefined;
@@ -58,6 +61,7 @@ export async function upgradePackages(
       ? controlPlaneChecks(context.observer, node, { heartbeat: true })
       : createWorkerChecks(node, onWorker);
     const upgrade = { node, change, checks, tests, force, seconds: times.readySeconds, connections };
+
     // a kubelet of another minor version restarts all static pods, because their hashes change.
     // containerd is replaced below running containers, and a transfer of etcd's leadership can drop a write
     const stopsEtcd = change.programs.some(({ program }) => program === 'kubelet');
@@ -67,6 +71,7 @@ export async function upgradePackages(
       await tests.checkEarlierNodes(node.name);
       return disruptNode(context, { node: node.name, controlPlane: role, begin });
     };
+
     return {
       isOwn,
       isCanary: () => !isOwn && tests.isCanary(node.name),
@@ -74,8 +79,10 @@ export async function upgradePackages(
       take: isOwn ? work : () => withNodeLocks([node], run.who, work),
     };
   });
+
   const own = steps.filter(({ isOwn }) => isOwn);
   await takeSteps(own, run.signal);
+
   const workers = steps.filter(({ isOwn }) => !isOwn);
   // evicted pods need other nodes to run on
   const drains = changes.some((change) => change.drains) && !times.maxUnavailable;
@@ -98,6 +105,7 @@ export async function findBlockedKubeletUpgrades(
     const minor = behaviourOf({ processes: new Map([['kube-apiserver', process]]) });
     return [{ node: nodeNameOf(pod), minor }];
   });
+
   const held = new Map<string, string>();
   for (const { node, programs } of changes) {
     const to = programs.find(({ program }) => program === 'kubelet')?.to ?? '';
@@ -126,6 +134,7 @@ function buildUpgradeActions(run: Run, upgrade: NodeUpgrade): StepActions {
   const uncordon = async () => uncordonNode(await readyApi(connections), name, new AbortController().signal);
   const versionOf = async ({ program, to }: PackageVersionChange) =>
     (await packages?.installed())?.versions[program] ?? to;
+
   const draining: Action = {
     run: async () => {
       await drainAndReport(run, await readyApi(connections), name, { permit, seconds, force, forAWhile: true });
@@ -134,6 +143,7 @@ function buildUpgradeActions(run: Run, upgrade: NodeUpgrade): StepActions {
     isReady: async () => checkResult([]),
     seconds,
   };
+
   let installing: PackageVersionChange | undefined;
   let began = 0;
   const holdErrors: string[] = [];
@@ -159,15 +169,18 @@ function buildUpgradeActions(run: Run, upgrade: NodeUpgrade): StepActions {
       },
     };
   });
+
   const notHealthy = async ({ pending, message }: NotReady): Promise<BootstrapError> => {
     const timedOut = anyTimedOut(pending);
     if (!installing) return new BootstrapError('failed', `${name} does not become healthy: ${message}`, { timedOut });
+
     const what = `${name} does not become healthy with ${installing.program} ${await versionOf(installing)}: ${message}`;
     const logs = await lastLogLines(node, pending);
     const rollback = await rollBackPackage(run, upgrade, installing);
     const text = [what, logs, rollback.text, ...holdErrors].filter(Boolean).join('\n');
     return new BootstrapError('failed', text, { timedOut: timedOut || rollback.timedOut });
   };
+
   return {
     // without a program, an earlier run was interrupted before the node was healthy
     actions: [
@@ -234,6 +247,7 @@ async function rollBackPackage({ onEvent }: Run, upgrade: NodeUpgrade, change: P
   const { program, from } = change;
   const { name, packages } = upgrade.node;
   const run = async () => packages && upgrade.permit.use(packages).back(program);
+
   try {
     const action = { ...buildUpgradeReadinessChecks(upgrade, change), run, seconds: ROLLBACK_TIMEOUT_SECONDS };
     const left = await runAction({ onEvent, signal: new AbortController().signal }, name, action);

@@ -78,11 +78,13 @@ export const labelAndTaintControlPlane = defineApiTask(async (input) => {
   const desired = input.read.desiredObjects();
   const diff = await input.read.objectDiff();
   if (!desired) return undefined;
+
   const off = (input.controlPlane?.nodes ?? []).filter(
     ({ facts, plan }) => isTurnedOff(facts) && plan.kubelet === 'none',
   );
   const willRegister = ({ node }: { readonly node: string }) =>
     !diff?.unregistered.includes(node) || !off.some((each) => each.node.name === node);
+
   // a machine from user-data registers although none of its files change
   const awaitsNodes = input.access === 'api' || Boolean(input.controlPlane?.members.joining.length);
   return {
@@ -115,17 +117,20 @@ function planObjects(
     // the API was down during the plan, and its record must not be overwritten by an older one
     if (!isNew && !input.api)
       await rejectIfApiIsNewer(await openApiWithObjectLock(input), input, 'the API objects were not applied');
+
     // the mark is stored in this object. It is set before the others exist, so that it outlasts a failure of any later step
     const first = objects.filter((each) => isNew && objectPath(each) === GENERATIONS_PATH);
     if (isNew) {
       await applyObjectsWithLock(context, input, { objects: first, nodes: [] });
       await schedulePodNetworkCheck(await openApiWithObjectLock(input), retryFor(scaled(60), context.signal));
     }
+
     await applyObjectsWithLock(context, input, {
       ...desired,
       objects: objects.filter((each) => !first.includes(each)),
     });
   };
+
   return { step: 'API objects', objects: changes ?? 'unknown', when: shouldApplyObjects, run };
 }
 
@@ -162,6 +167,7 @@ async function applyObjectsWithLock(
     registration,
   );
   results.objects.push(...changed);
+
   if (!unregistered.length) return;
   if (!registration) throw notRegistered(unregistered, REGISTER_SECONDS);
   registration.onTimeout(unregistered);
@@ -183,6 +189,7 @@ export async function applyAndReportObjects(
       if (outcome !== 'unchanged') onEvent({ kind: 'object', object, what: outcome, isDetail });
     },
   });
+
   onEvent({ kind: 'diagnostics', diagnostics: kept.map(keptWarning) });
   return { unregistered, changed: outcomes.flatMap(({ object, outcome }) => (outcome === 'unchanged' ? [] : object)) };
 }

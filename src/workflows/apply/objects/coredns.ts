@@ -33,11 +33,13 @@ const findCoreDnsDeployment = (input: ApiTaskInput) =>
 export const createCoreDns = defineApiTask((input) => {
   const deployment = findCoreDnsDeployment(input);
   if (!deployment) return undefined;
+
   const planned = planApplyingObjects(input, listCoreDnsObjects(input));
   const run = async (context: ApiTaskContext) => {
     const retry = retryFor(scaled(60), context.signal);
     if (await readObject(await openApiWithObjectLock(input), objectPath(deployment), objectName(deployment), retry))
       return;
+
     await context.run.step('waiting for the network that CoreDNS needs', () => awaitNetworkPods(input, context));
     await planned.run?.(context);
   };
@@ -64,11 +66,13 @@ export async function awaitNetworkPods(input: ApiTaskInput, { run, signal, ready
 export const updateCoreDns = defineApiTask(async (input) => {
   const deployment = findCoreDnsDeployment(input);
   if (!deployment) return undefined;
+
   const planned = planApplyingObjects(input, listCoreDnsObjects(input));
   const changes = (await input.read.objectDiff())?.changes ?? [];
   const restarts = (name: string) =>
     changes.some(({ object, fields }) => object === name && fields.some((field) => field.startsWith('spec.template')));
   if (!restarts(objectName(deployment)) || !restarts(KUBE_PROXY_OBJECT_NAME)) return planned;
+
   const run = async (context: ApiTaskContext) => {
     await context.run.step('waiting for the rollout of kube-proxy', () => awaitKubeProxyRollout(input, context));
     await planned.run?.(context);

@@ -34,6 +34,7 @@ export const checkNewEndpointWithoutSsh = defineApiTask(async (input) => {
   if (input.access !== 'api') return undefined;
   const { cluster } = input.loaded;
   const changes = (await input.read.objectDiff())?.changes.filter(({ kind }) => kind === 'change') ?? [];
+
   // a change to the node's own HAProxy is checked by `rejectChangedNetworks`
   const movesProxy =
     cluster.loadBalancer.type !== 'local' &&
@@ -47,6 +48,7 @@ export const checkNewEndpointWithoutSsh = defineApiTask(async (input) => {
     const server = serverIn(info?.data?.['kubeconfig'] ?? '');
     if (server && formatHostPort(server) === formatHostPort(machinesPlace(cluster))) return undefined;
   }
+
   const run = async () => {
     if (hasKubeVip(cluster)) await pause(VIP_TAKEOVER_DELAY_MS, input.signal);
     await rejectUnknownEndpoint(cluster, input.signal);

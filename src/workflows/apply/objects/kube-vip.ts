@@ -37,8 +37,10 @@ export const removeKubeVipObjects = defineApiTask(async (input) => {
   } = input;
   // nodes that are not updated may still need them
   if (!api || hasKubeVip(cluster) || !cluster.controlPlaneNodes.every(({ name }) => chosen.has(name))) return undefined;
+
   const objects = await planRoleBindingDeletion(api);
   if (!objects.length) return undefined;
+
   const run = async ({ results, signal }: ApiTaskContext) => {
     const retry = retryFor(scaled(60), signal);
     results.objects.push(...(await deleteKubeVipRoleBinding(await openApiWithObjectLock(input), objects, retry)));

@@ -27,6 +27,7 @@ export const restartPodsWithOldCa: Task = async (input) => {
     )
   )
     return undefined;
+
   const authority = authorityOf(rendered.identities, 'kubernetes');
   const published = /certificate-authority-data: "?([^\s"]+)/.exec(
     (await api.get(CLUSTER_INFO_PATH))?.data?.['kubeconfig'] ?? '',
@@ -34,10 +35,12 @@ export const restartPodsWithOldCa: Task = async (input) => {
   // an earlier certificate of a renewed CA works until it expires
   const valid = certificatesIn(decodeBase64(published)).filter(({ notAfter }) => notAfter > Date.now());
   if (!published || shareAuthority(valid, certificatesIn(authority.certificate))) return undefined;
+
   const workloads = (input.read.desiredObjects()?.objects ?? []).flatMap(
     ({ kind, namespace = '', name }): Workload[] =>
       kind === 'Deployment' || kind === 'DaemonSet' ? [{ kind, namespace, name }] : [],
   );
+
   const run = async ({ run, signal }: TaskContext) => {
     const ready = await readyApi(connections);
     const options = { seconds: scaled(120), signal };
@@ -55,6 +58,7 @@ export const restartPodsWithOldCa: Task = async (input) => {
 export const restartPodsAfterCaExpiry: Task = (input) => {
   if (!input.changing.some(({ node }) => input.surveyed.get(node.name)?.expired.authorities?.includes('kubernetes')))
     return undefined;
+
   const run = async ({ run }: TaskContext) => {
     await resetNetwork(run, input, withoutGates('dead'));
     run.warn(

@@ -38,11 +38,13 @@ async function planGitCommitCheck(
     const why = stderr.toString().trim().split('\n')[0];
     return { warnings: [`the git commit is unknown, so applying an older one later is not detected: ${why}`] };
   }
+
   /** Undefined if the API does not work, which may be what this run fixes. */
   const inApi = async <T>(act: (api: ObjectApi) => Promise<T>) => {
     const api = input.access === 'ssh' ? await anyApi(input.connections) : input.api;
     return api && act(api).catch(ignoreProbeError);
   };
+
   const last = GIT_LOG_LINE_PATTERN.exec((await inApi((api) => recordAnnotation(api, 'commit'))) ?? '');
   if (last && !allowOlder && last[1] !== own[1]) {
     const isAncestor = async (a = '', b = '') => (await git('merge-base', '--is-ancestor', a, b)).status === 0;
@@ -51,6 +53,7 @@ async function planGitCommitCheck(
       Number(last[2]) > Number(own[2]) ? !(await isAncestor(last[1], 'HEAD')) : await isAncestor('HEAD', last[1]);
     if (isOlder) throw buildOlderCommitError(own, last);
   }
+
   let isRecorded = false;
   const record = async () => {
     if (isRecorded) return;

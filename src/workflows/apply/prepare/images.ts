@@ -33,6 +33,7 @@ export const prePullImages: Task = async (input) => {
   const isNew = await listMachinesWithoutPods(input);
   const bundle = cluster.bundle && openOfflineBundle(cluster.bundle.file);
   const needed = imagesByNode(usedImages(cluster, context, addons), bundle);
+
   // without Helm, any image of the bundle may belong to a chart, and must stay pinned
   const unknown = addons.some((each) => 'lacksHelm' in each) ? [...(bundle?.images.keys() ?? [])] : [];
   return planImagePulls(input, needed, isNew, bundle, (node) => [...new Set([...needed(node), ...unknown])]);
@@ -48,6 +49,7 @@ export const pullNetworkImages: Task = async (input) => {
   const isNew = await listMachinesWithoutPods(input);
   const machines = changing.filter(({ node }) => isNew.has(node.name));
   if (!machines.length || !hasApi(cluster)) return undefined;
+
   const objects = workloads(cluster, context);
   const isControlPlane = (name: string) => cluster.controlPlaneNodes.some((each) => each.name === name);
   const pull = ({ node: { name, agent, node } }: NodeToUpdate) => {
@@ -56,10 +58,12 @@ export const pullNetworkImages: Task = async (input) => {
     const images = [...new Set(own.flatMap(({ data }) => imagesIn(data)))];
     return images.length ? agent.pull(images, node.kubelet.criSocket).catch(() => undefined) : undefined;
   };
+
   // these pull after their files are installed: containerd may need its new settings, and the control plane should start first
   const isLater = (each: NodeToUpdate) => changesRuntime(each) || isControlPlane(each.node.name);
   const later = new Map(machines.filter(isLater).map((each) => [each.node.name, each]));
   const now = machines.filter((each) => !isLater(each));
+
   return {
     run: async () => void mapConcurrent(now, async (each) => pull(each), MACHINES_AT_ONCE),
     onNodes: () => ({
@@ -96,6 +100,7 @@ async function planImagePulls(
   };
   const looks = await mapConcurrent(bundle ? machines : starting.map(({ node }) => node), checkNode, MACHINES_AT_ONCE);
   const copies = looks.filter(({ copied }) => copied.length);
+
   return {
     step: 'pulling images',
     obstacles: looks.flatMap(({ node, look: { problem } }) =>
@@ -118,6 +123,7 @@ async function planImagePulls(
       const copyTo = async ({ node }: (typeof copies)[number]) =>
         copyImages(run, bundle, await checkNode(node), pinned);
       await mapConcurrent(copies, copyTo, MACHINES_AT_ONCE);
+
       const incomplete = new Set(looks.flatMap(({ node, look: { missing } }) => (missing.length ? node.name : [])));
       // containerd may need its new settings for that
       const ready = changing.filter((each) => !changesRuntime(each));
@@ -137,6 +143,7 @@ export async function ensureImages(run: Run, cluster: Cluster, node: ManagedNode
   const look = await node.agent.images(images.map(fullImageName), criSocket);
   const copied = look.missing.filter((image) => bundle?.has(image, look.architecture));
   await copyImages(run, bundle, { node, look, copied }, () => []);
+
   const { missing, problem } = await node.agent.pull(images, criSocket);
   const [first] = [...missing].map(([image, why]) => `${node.name}: ${image} is missing and cannot be pulled: ${why}`);
   if (first ?? problem) throw new BootstrapError('refused', first ?? describeUnresponsiveRuntime(node, problem ?? ''));
@@ -150,11 +157,13 @@ async function copyImages(
   needed: (node: string) => readonly string[],
 ): Promise<void> {
   if (!bundle || !node.packages || !copied.length) return;
+
   const files = bundle.blobs(copied, look.architecture);
   const total = bytesInWords(files.reduce((sum, { size }) => sum + size, 0));
   await node.packages.copy(files, (bytes) =>
     run.waiting(`${node.name}: copying images, ${bytesInWords(bytes)} of ${total}`),
   );
+
   run.waiting(`${node.name}: importing images`);
   await node.packages.importImages(bundle.index(copied), needed(node.name), node.node.kubelet.criSocket);
   run.note(`${count(copied.length, 'image')} imported (${total})`, node.name);
@@ -176,8 +185,10 @@ export async function pullImages(
     const { name, agent, node } = machine.node;
     const images = startingImages(machine);
     if (!images.length) return [];
+
     const { missing, problem } = await agent.pull(images, node.kubelet.criSocket);
     if (problem !== undefined) return [{ text: describeUnresponsiveRuntime(machine.node, problem) }];
+
     return [...missing].flatMap(([image, why]) => {
       const text = `${name}: ${image} is missing and cannot be pulled: ${why}`;
       const isDenied = needsCredentials(why);
@@ -186,8 +197,10 @@ export async function pullImages(
       return [];
     });
   });
+
   const failed = (await Promise.all(problems)).flat();
   if (!failed.length) return;
+
   const lines = failed.map(({ text }) => text);
   const isIPv6Only = machines.some(({ node }) => node.node.addresses.every((address) => familyOf(address) === 6));
   const hint =

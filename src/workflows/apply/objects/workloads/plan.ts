@@ -45,6 +45,7 @@ export async function writeRolloutAnnotation(api: ObjectApi, own: OwnWorkload, r
 function parseRollout(text: string): UnfinishedRollout | undefined {
   const data = parseJson(text);
   if (!isMap(data)) return undefined;
+
   return {
     digest: textAt(data, 'digest'),
     canary: textAt(data, 'canary'),
@@ -59,21 +60,25 @@ function parseRollout(text: string): UnfinishedRollout | undefined {
 export async function planWorkloads(input: ApiTaskInput): Promise<readonly WorkloadPlan[]> {
   const { changes } = (await input.read.objectDiff().catch(() => undefined)) ?? {};
   if (!changes) return [];
+
   const workloads = ownWorkloads(input.loaded.cluster);
   const reverted = await input.read.annotation(REVERTED_ANNOTATION);
   const records = await Promise.all(workloads.map((own) => input.read.annotation(getRolloutAnnotationKey(own))));
   const changesField = (object: string, start: string) =>
     changes.some((each) => each.object === object && each.fields.some((field) => field.startsWith(start)));
+
   return workloads.flatMap((own, i) => {
     const workload = objectName(own);
     const config = objectName({ ...own, kind: 'ConfigMap', name: own.config });
     if (changes.some(({ kind, object }) => kind === 'create' && object === workload)) return [];
+
     const objects =
       input.read.desiredObjects()?.objects.filter((each) => [workload, config].includes(objectName(each))) ?? [];
     const digest = sha256(jsonText(objects.map(({ data }) => data))).slice(0, 16);
     const unfinished = parseRollout(records[i] ?? '');
     const common = { own, objects, digest, unfinished, wasRolledBack: reverted.includes(digest) };
     if (unfinished?.digest === digest) return [{ ...unfinished, ...common }];
+
     const hasNewPods = changesField(workload, 'spec.template');
     const hasNewConfig = changesField(config, 'data');
     const needsRestart = own.workload === 'CoreDNS' && hasNewConfig && !hasNewPods;

@@ -84,20 +84,24 @@ async function pollRolloutUntilVerdict(
 ): Promise<CheckWithVerdict | undefined> {
   const { run, api, own, readySeconds } = job;
   let progress = 0;
+
   const readOutcome = async (): Promise<TestOutcome> => {
     const rollout = await readRollout(api, own);
     if (!rollout) return blockedOutcome('another client has deleted it');
     progress = Math.max(progress, rollout.live.status?.updatedNumberScheduled ?? 0);
     if (!isObserved(rollout.live))
       return { ...delayedOutcome('its controller has not acted'), seconds: FAILURE_GRACE_SECONDS };
+
     const lost = listUpdatedNodes(job, rollout).filter((node) => !isReady(node));
     return lost.length ? describeLostNodes(lost.map(nameOf), 'the Node is not ready') : judge(rollout);
   };
+
   const read = async (): Promise<readonly CheckOutcome[]> => {
     const outcome = await readOutcome().catch((error: unknown) => {
       if (error instanceof ProbeError) return delayedOutcome(error.message);
       throw error;
     });
+
     const { state, text } = outcome;
     const seconds = state === 'failed' ? FAILURE_GRACE_SECONDS : Math.max(MIN_START_TIMEOUT_SECONDS, readySeconds);
     return [
@@ -110,6 +114,7 @@ async function pollRolloutUntilVerdict(
       },
     ];
   };
+
   const facts = { workedBefore: true, isOnChangedNode: true, isPostponed: false, mustPass: true };
   const [check] = await awaitVerdicts({ run, limitFor: () => FAILURE_GRACE_SECONDS, describe: () => facts }, read);
   return check?.state === 'passed' ? undefined : check;
@@ -121,6 +126,7 @@ const UNSCHEDULABLE_PATTERN = /^not scheduled: .*(were unschedulable|Too many po
 async function testNewPod({ api, own, run: { signal } }: PodRolloutInput, pod: Pod): Promise<TestOutcome> {
   const error = await errorOf({ api, signal, settleMs: MIN_READY_MS }, pod);
   if (!error) return PASSED;
+
   const text = targetOf(pod) ? `its pod on ${targetOf(pod)}: ${error.why}` : error.why;
   if (error.isStarting || (own.kind === 'Deployment' && UNSCHEDULABLE_PATTERN.test(error.why)))
     return delayedOutcome(text);
@@ -143,6 +149,7 @@ async function testAdmission({ api, own, run: { signal } }: PodRolloutInput): Pr
 async function replacePod(job: PodRolloutInput, pod: Pod): Promise<TestOutcome> {
   const admission = await testAdmission(job);
   if (admission.state !== 'passed') return admission;
+
   if (!isTerminating(pod)) await job.api.delete(PATHS.pods.named(job.own.namespace, nameOf(pod)));
   return delayedOutcome(`its old pod on ${targetOf(pod)} is terminating`);
 }
@@ -187,6 +194,7 @@ export const awaitCanaryPod = (job: PodRolloutInput) =>
  */
 export async function awaitHeartbeats(job: PodRolloutInput, nodes: readonly string[]) {
   if (job.own.kind !== 'DaemonSet' || !nodes.length) return undefined;
+
   let first: ReadonlyMap<string, string | undefined> | undefined;
   return pollRolloutUntilVerdict(job, async (rollout) => {
     const updated = new Set(listUpdatedNodes(job, rollout).map(nameOf));
@@ -194,11 +202,13 @@ export async function awaitHeartbeats(job: PodRolloutInput, nodes: readonly stri
       (each) => updated.has(nameOf(each)) && nodes.includes(nameOf(each)),
     );
     first ??= new Map(leases.map((each) => [nameOf(each), each.spec?.renewTime]));
+
     const silent = leases.filter((value) => {
       const earlierRenewal = first?.get(nameOf(value)) ?? '';
       return judgeKubelet({ lease: { isKnown: true, value }, earlierRenewal }).kind === 'awaited';
     });
     if (!silent.length) return PASSED;
+
     const seconds = Math.max(FAILURE_GRACE_SECONDS, ...silent.map(({ spec }) => spec?.leaseDurationSeconds ?? 0));
     return { ...describeLostNodes(silent.map(nameOf), 'the kubelet sends no heartbeats'), seconds };
   });
@@ -220,21 +230,25 @@ async function advanceDaemonSetRollout(
   const { run, own, workingNodes } = job;
   const state = rolloutOf(own.kind, rollout.live);
   if (state.kind === 'good') return PASSED;
+
   const running = new Set([...listReadyNodes(rollout)].filter((node) => workingNodes.has(node)));
   const unready = rollout.current.filter((pod) => running.has(targetOf(pod)) && !isServing(pod)).slice(0, MAX_PODS);
   const failure = (await Promise.all(unready.map((pod) => testNewPod(job, pod)))).find(
     (each) => each.state === 'failed',
   );
   if (failure) return failure;
+
   const blocking = listBlockingNodes(rollout, running);
   if (!blocking.length && mayLeave()) {
     run.note(`${own.workload} ${state.pending[0]}. Its first new pods have passed, so Kubernetes replaces the others`);
     return PASSED;
   }
+
   const served = new Set([...rollout.current, ...rollout.outdated].filter(isServing).map(targetOf));
   const unserved = [...running].filter((node) => !served.has(node));
   if (unserved.length) return delayedOutcome(`it waits for its pod on ${listed(unserved)}`);
   if (!blocking.length) return delayedOutcome(`it ${state.pending[0]}`);
+
   const [next] = listWaitingPods(rollout);
   if (next) return replacePod(job, next);
   run.warn(`${own.workload} was updated on all running nodes, but not on ${listed(blocking, 5)}`);
@@ -244,12 +258,14 @@ async function advanceDaemonSetRollout(
 /** @returns undefined once all running nodes have the new pods, or will get them without help */
 export function awaitAllPods(job: PodRolloutInput) {
   if (job.own.kind === 'Deployment') return pollRolloutUntilVerdict(job, checkDeploymentRollout);
+
   const began = performance.now();
   let previous = 0;
   return pollRolloutUntilVerdict(job, (rollout) => {
     const updated = rollout.live.status?.updatedNumberScheduled ?? 0;
     const hasProgressed = updated > previous;
     previous = updated;
+
     // the last test needs the entire network
     const mayLeave = () =>
       hasProgressed && !job.splitsNetwork && performance.now() - began > DAEMON_SET_ROLLOUT_WAIT_SECONDS * 1000;

@@ -34,6 +34,7 @@ async function restoreObjects(
     const data = previous.find((each) => each['kind'] === object.kind);
     if (data) await applyOne(api, { ...object, data }, retryFor(scaled(60), signal));
   }
+
   // also the old pods, which may have reloaded the new Corefile
   if (needsRestart) await restartPods(api, own, signal);
 }
@@ -50,17 +51,20 @@ export async function rollBackWorkloads(
   if (!changes.length) return [];
   const { run, signal, change } = context;
   const names = listed(changes.map(({ own }) => own.workload));
+
   try {
     const api = await openApiWithObjectLock(input);
     change.hasRolledBack = true;
     change.revertedDigests.push(...changes.map(({ digest }) => digest));
     await annotateRecord(api, REVERTED_ANNOTATION, change.revertedDigests.join()).catch(unlessRejected);
+
     for (const each of changes) {
       await restoreObjects(api, each, signal);
       await writeRolloutAnnotation(api, each.own, undefined);
       change.workloads.delete(each.own);
       run.onEvent({ kind: 'object', object: objectName(each.own), what: 'rolled back' });
     }
+
     const pending = await Promise.all(changes.map((each) => awaitAllPods({ ...each, run, api, readySeconds: 0 })));
     const rest = pending.some(Boolean) ? '; not all pods are ready yet' : '';
     return [`${names} ${changes.length > 1 ? 'were' : 'was'} rolled back${rest}`];
@@ -95,6 +99,7 @@ function removeRestartAnnotation(template: ReturnType<typeof below>) {
   const metadata = below(template, 'metadata');
   const annotations = below(template, 'metadata', 'annotations');
   if (!isMap(template) || !isMap(metadata) || !isMap(annotations)) return template;
+
   const kept = withEntries(annotations, { 'kubectl.kubernetes.io/restartedAt': undefined });
   return withEntries(template, { metadata: withEntries(metadata, { annotations: kept }) });
 }
@@ -104,6 +109,7 @@ function addDefaultVxlanPort(data: ReturnType<typeof below>, desired: JsonMap) {
   const [old, next] = [data, below(desired, 'data')].map((each) => parseJson(textAt(each, 'net-conf.json')));
   const backend = below(old, 'Backend');
   if (!isMap(data) || !isMap(old) || !isMap(backend) || backend['Port'] || !below(next, 'Backend', 'Port')) return data;
+
   const config = withEntries(old, { Backend: withEntries(backend, { Port: PORTS.vxlan }) });
   return withEntries(data, { 'net-conf.json': jsonText(config) });
 }

@@ -30,6 +30,7 @@ function describeRestarts(planned: readonly WorkloadPlan[]): PlanPart | undefine
   const resumed = planned.filter(({ digest, unfinished }) => unfinished?.digest === digest);
   const shown = planned.filter((each) => each.needsRestart || resumed.includes(each));
   if (!shown.length) return undefined;
+
   const restarts = shown.map(({ own }) => own.workload);
   const rows = shown.map((each) =>
     resumed.includes(each)
@@ -63,6 +64,7 @@ async function awaitPodOnTestNode(
     const isAwaited = served.length > 0 && !tested.every((node) => served.includes(node) || !isStarting(node));
     return checkResult(isAwaited ? [`${own.workload} on ${listed(tested)}`] : []);
   };
+
   await waitFor(look, { seconds: CANARY_TIMEOUT_SECONDS, signal });
   return rollout;
 }
@@ -78,6 +80,7 @@ async function chooseCanaryAndRollbackTarget(
   const tested = change.test?.baseline.nodes.map((node) => node.toLowerCase()) ?? [];
   const rollout = await awaitPodOnTestNode(api, context, own, unfinished ? [] : tested);
   if (!rollout) return undefined;
+
   const { paused, updateStrategy } = rollout.live.spec ?? {};
   const isManual = paused || updateStrategy?.type === 'OnDelete';
   // if an earlier run has paused an untested change, keep that run's rollback target
@@ -87,17 +90,20 @@ async function chooseCanaryAndRollbackTarget(
     run.warn(`${own.workload} keeps its pods, because it ${state.pending[0]}`);
     return undefined;
   }
+
   const ready = listReadyNodes(rollout);
   const workingNodes = new Set(
     [resumed?.canary ?? '', ...listNodesWithReadyPod(rollout)].filter((node) => ready.has(node)),
   );
   const canary = [...tested, ...workingNodes].find((node) => workingNodes.has(node));
   if (canary === undefined) return undefined;
+
   // the interrupted run may have broken them
   for (const node of rollout.current.map(targetOf))
     if (resumed?.digest === digest && resumed.deadNodes?.includes(node) === false) workingNodes.add(node);
   const deadNodes =
     own.kind === 'DaemonSet' ? rollout.nodes.map(nameOf).filter((node) => !workingNodes.has(node)) : undefined;
+
   const previous = resumed?.previous ?? (await readObjectsForRollback(api, planned));
   return { ...planned, canary, workingNodes, deadNodes, previous, passedNodes: new Set(), isTested: false };
 }
@@ -106,6 +112,7 @@ async function chooseCanaryAndRollbackTarget(
 export const saveWorkloadsForRollback = defineApiTask(async (input) => {
   const planned = await input.read.workloads();
   if (!planned.length) return undefined;
+
   const run = async (context: ApiTaskContext) => {
     const api = await openApiWithObjectLock(input);
     for (const each of planned) {
@@ -123,6 +130,7 @@ export const saveWorkloadsForRollback = defineApiTask(async (input) => {
       if (change) context.change.workloads.set(own, change);
     }
   };
+
   const part = describeRestarts(planned);
   return { run, ...(part && { part }) };
 });
@@ -136,6 +144,7 @@ async function rollBackAndFail(
 ): Promise<never> {
   const { change } = context;
   const evidence = change.test ? await explainFailures(change.test, failures) : describeChecks(failures);
+
   const lost = failures.flatMap(({ step, peers = [] }) => (step ? [] : peers));
   // the rollback must not wait for them
   const workingNodes = new Set([...workload.workingNodes].filter((node) => !lost.includes(node)));
@@ -144,11 +153,13 @@ async function rollBackAndFail(
     change.failures.push(...failures);
     change.failedSteps.set(objectName(workload.own), change.workloads.has(workload.own) ? 'kept' : 'undone');
   }
+
   const message = [`the change breaks ${workload.own.workload}:`, ...evidence.map((line) => `  ${line}`), ...lines];
   if (lost.length)
     message.push(
       `a node that is cut off from the API cannot receive the rollback: reboot ${listed(lost, 5)} if it stays not ready`,
     );
+
   const { own } = workload;
   const hint =
     fixFor(evidence.join('\n'), workload.canary) ??
@@ -162,11 +173,13 @@ async function testNetworkOn(
   canary: string,
 ): Promise<readonly CheckWithVerdict[]> {
   if (!test) return [];
+
   // any node uses the new pod of CoreDNS, but only its own pod of a DaemonSet
   const node = [...test.baseline.nodes, ...test.changing].find(
     (name) => own.kind === 'Deployment' || name.toLowerCase() === canary,
   );
   if (node) return testNetworkChange(test, node);
+
   run.note(`not tested on ${canary}: its new pod of ${own.workload} runs, but the smoke test has not run there before`);
   return [];
 }
@@ -185,9 +198,11 @@ async function testCanaryOrRollBack(
   const job = { ...workload, canary, run, readySeconds, api: await openApiWithObjectLock(input) };
   const fail = (failures: readonly CheckWithVerdict[]) =>
     rollBackAndFail(input, context, { ...workload, canary }, failures);
+
   const pending = await awaitCanaryPod(job);
   if (pending?.verdict === 'roll-back') return fail([pending]);
   if (pending) return pending;
+
   const [failures, silence] = await Promise.all([
     testNetworkOn(context, workload, canary),
     // the kubelet of a control-plane node needs no network for its heartbeats
@@ -195,6 +210,7 @@ async function testCanaryOrRollBack(
   ]);
   if (silence?.verdict === 'roll-back') return fail([silence]);
   if (failures.length) return fail(failures);
+
   if (!silence) workload.passedNodes.add(canary);
   return silence;
 }
@@ -224,6 +240,7 @@ async function testWorkersAndRelease(
       if (pending && pending.state !== 'blocked') return void change.undelivered.push(pending.text);
     }
   }
+
   workload.isTested = true;
   for (const object of workload.objects.filter(({ kind }) => kind === 'DaemonSet'))
     await applyOne(await openApiWithObjectLock(input), object, retryFor(scaled(60), signal));
@@ -242,6 +259,7 @@ const createCanaryTestTask = (kind: OwnWorkload['kind']) =>
   defineApiTask(async (input) => {
     const planned = (await input.read.workloads()).filter(({ own }) => own.kind === kind);
     if (!planned.length) return undefined;
+
     const run = async (context: ApiTaskContext) => {
       for (const { own, needsRestart } of planned) {
         if (needsRestart) await restartPods(await openApiWithObjectLock(input), own, context.signal);
@@ -261,6 +279,7 @@ export const testNetworkPodsOnWorkers = defineApiTask(async (input) => {
     ({ own, splitsNetwork }) => own.kind === 'DaemonSet' && !splitsNetwork,
   );
   if (!planned.length) return undefined;
+
   const run = async (context: ApiTaskContext) => {
     for (const { own } of planned) {
       const workload = context.change.workloads.get(own);
@@ -273,9 +292,11 @@ export const testNetworkPodsOnWorkers = defineApiTask(async (input) => {
 /** Waits until the workloads that have passed their tests have replaced their other pods. */
 export const finishRollouts = defineApiTask(async (input) => {
   if (!(await input.read.workloads()).length) return undefined;
+
   const finishAll = async (context: ApiTaskContext) => {
     const { run, readySeconds, change } = context;
     const api = await openApiWithObjectLock(input);
+
     for (const workload of [...change.workloads.values()].filter(({ isTested }) => isTested)) {
       const job = { ...workload, run, api, readySeconds };
       const untested = groupWorkers(input, context, workload)
@@ -283,10 +304,12 @@ export const finishRollouts = defineApiTask(async (input) => {
         .filter((node) => !workload.passedNodes.has(node));
       const pending = (await awaitAllPods(job)) ?? (await awaitHeartbeats(job, untested));
       if (pending?.verdict === 'roll-back') await rollBackAndFail(input, context, workload, [pending]);
+
       if (change.test) markNetworkChanged(change.test, await readUpdatedNodes(job));
       if (pending) change.undelivered.push(pending.text);
       else await writeRolloutAnnotation(api, workload.own, undefined);
     }
+
     if (!change.undelivered.length) return;
     const message = ['the change has not reached all running nodes:', ...change.undelivered].join('\n  ');
     throw new BootstrapError('failed', message, { hint: 'once that is fixed, `bootstrap apply` finishes the rollout' });
