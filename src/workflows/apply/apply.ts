@@ -71,13 +71,8 @@ export async function applyCluster(run: Run, request: ApplyClusterRequest): Prom
     const desired = await resolveDesiredState(run, request, { ...opened, renderWith }, state);
 
     // a saved plan has no repair that had failed before
-    return runTasks(
-      run,
-      { ...request, state, check, retry: request.retry && !kept },
-      change,
-      desired,
-      request.tasks(opened.cluster),
-    );
+    const retry = request.retry && !kept;
+    return runTasks(run, { ...request, state, check, retry }, change, desired, request.tasks(opened.cluster));
   });
 }
 
@@ -86,7 +81,6 @@ export async function applyCluster(run: Run, request: ApplyClusterRequest): Prom
  * @returns also `isComplete`: false if the plan needs endpoints or certificates that are only on the nodes
  */
 export function planCluster(run: Run, request: PlanClusterRequest): Promise<PlanWithTasks & { isComplete: boolean }> {
-  const { warn } = run;
   const rendering = { dryRun: true, renewal: request.renewal };
   return withCluster(run, { ...request, rendering, onRendered: request.showRendered }, async (opened) => {
     const { cluster, rendered, connections } = opened;
@@ -102,16 +96,22 @@ export function planCluster(run: Run, request: PlanClusterRequest): Promise<Plan
     if (request.kept)
       rejectOutdatedPlan(request.kept, planned.plan, computePlanDigest(opened.loaded, desired.rendered.fileSets));
 
-    for (const [node, error] of connections.unreachable)
-      if (!planned.input.unreached.has(node))
-        warn(`${node}: ${errorTextOn(node, error)}`, withSlowHint(error.timedOut));
-    for (const obstacle of [...planned.obstacles, ...planned.failedChecks]) warn(obstacle);
-    const failing = planned.plan.problems.filter(({ causedBy }) => !causedBy).length;
-    if (failing) warn(`the cluster has ${count(failing, 'problem')} that this plan does not repair`);
+    warnOfPlan(run, planned, connections.unreachable);
     if (desired.unverified && !planChanges(planned.plan))
       warnOfMissingServingCerts(run, desired.unverified.uncertified);
     return { ...planned, isComplete: desired.rendered === rendered };
   });
+}
+
+/** Reports what would stop `apply`, and what it would not repair. */
+function warnOfPlan({ warn }: Run, planned: PlanWithTasks, unreachable: ReadonlyMap<string, BootstrapError>): void {
+  for (const [node, error] of unreachable) {
+    if (!planned.input.unreached.has(node)) warn(`${node}: ${errorTextOn(node, error)}`, withSlowHint(error.timedOut));
+  }
+  for (const obstacle of [...planned.obstacles, ...planned.failedChecks]) warn(obstacle);
+
+  const failing = planned.plan.problems.filter(({ causedBy }) => !causedBy).length;
+  if (failing) warn(`the cluster has ${count(failing, 'problem')} that this plan does not repair`);
 }
 
 async function resolveDesiredState(
@@ -121,7 +121,8 @@ async function resolveDesiredState(
   state: ClusterState,
 ): Promise<DesiredState> {
   const known = frozen ? await withNewerCertificates(opened) : opened;
-  return withoutEarlyChecks(opened.loaded, await resolveEndpoints(run, { ...known, chosen, drop, state }), state);
+  const desired = await resolveEndpoints(run, { ...known, chosen, drop, state });
+  return withoutEarlyChecks(opened.loaded, desired, state);
 }
 
 function rejectOutdatedPlan({ file, plan }: NonNullable<ApplyClusterRequest['kept']>, now: Plan, digest: string): void {
@@ -137,8 +138,10 @@ async function rejectUnplannedPkiChanges(
   loaded: CheckedCluster,
   options: RenderDirectoryOptions,
 ): Promise<void> {
-  const [first] = (await renderClusterDirectory(space, loaded, { ...options, dryRun: true })).pki;
+  const { pki: pkiChanges } = await renderClusterDirectory(space, loaded, { ...options, dryRun: true });
+  const [first] = pkiChanges;
   if (!first) return;
+
   const message = `the plan is out of date: ${first.path} would be reissued`;
   throw new BootstrapError('refused', message, { hint: 'run `bootstrap render`, then `bootstrap plan` again' });
 }

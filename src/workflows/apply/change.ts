@@ -63,8 +63,9 @@ export const createChangeProgress = (): ChangeProgress => ({
 /** Keeps a DaemonSet from replacing any pod itself, until its canaries have passed. */
 export function pauseUntestedDaemonSet({ workloads }: ChangeProgress, object: ClusterObject): ClusterObject {
   const change = [...workloads.values()].find(({ own }) => objectName(own) === objectName(object));
+  if (!change || change.isTested) return object;
   const spec = below(object.data, 'spec');
-  if (!change || change.isTested || object.kind !== 'DaemonSet' || !isMap(spec)) return object;
+  if (object.kind !== 'DaemonSet' || !isMap(spec)) return object;
 
   const held = withEntries(spec, { updateStrategy: { type: 'OnDelete' } });
   return { ...object, data: withEntries(object.data, { spec: held }) };

@@ -16,10 +16,12 @@ export function listDeliveredNodes(
   const connected = [...connections.controlPlane, ...connections.workers];
   const isDelivered = (name: string) => {
     const isUnchanged = allPlans(plan).some(({ node, changes }) => node === name && !changes.length);
+    if (!isUnchanged && !revisions.has(name)) return false;
+
     const installed = connected.find((node) => node.name === name)?.fileSet;
     const renewed = rendered.fileSets.find(({ node }) => node === name);
     // a rollback installs other files than the rendered ones
-    return (isUnchanged || revisions.has(name)) && installed && renewed && hasCertificatesOf(installed, renewed);
+    return installed && renewed && hasCertificatesOf(installed, renewed);
   };
 
   return rendered.undelivered.map(({ node }) => node).filter(isDelivered);
@@ -27,7 +29,9 @@ export function listDeliveredNodes(
 
 function hasCertificatesOf(installed: NodeFiles, renewed: NodeFiles): boolean {
   const contents = new Map(installed.files.map(({ path, content }) => [path, content]));
-  return renewed.files
-    .filter(({ path }) => isOfPki(path) && path.endsWith('.crt'))
-    .every(({ path, content }) => contents.get(path)?.equals(content) !== false);
+  const certificates = renewed.files.filter(({ path }) => isOfPki(path) && path.endsWith('.crt'));
+  return certificates.every(({ path, content }) => {
+    const onNode = contents.get(path);
+    return onNode === undefined || onNode.equals(content);
+  });
 }

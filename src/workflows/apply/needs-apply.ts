@@ -19,8 +19,10 @@ interface NodeInApi {
 }
 
 /** The nodes that have a mirror pod of etcd. */
-export const etcdNodesIn = ({ pods }: ApiView): readonly string[] =>
-  [...new Set([...pods.values()].map(nodeNameOf))].filter((node) => pods.has(`etcd-${node}`));
+export function etcdNodesIn({ pods }: ApiView): readonly string[] {
+  const nodes = new Set([...pods.values()].map(nodeNameOf));
+  return [...nodes].filter((node) => pods.has(`etcd-${node}`));
+}
 
 export const kubeletVersionsIn = ({ nodes }: ApiView): ReadonlyMap<string, string> =>
   new Map([...nodes].map(([name, node]) => [name, node.status?.nodeInfo?.kubeletVersion ?? '']));

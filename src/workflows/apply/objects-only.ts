@@ -16,6 +16,7 @@ import { BootstrapError } from '../../util/errors.ts';
 import { createChangeProgress } from './change.ts';
 import type { ApiTaskContext } from './context.ts';
 import { withNewConnections } from './control-plane/observe-replacement.ts';
+import type { ApiTaskInput } from './input.ts';
 import { rejectBlockedPlan } from './obstacles.ts';
 import { buildApiOnlyPhases } from './phases.ts';
 import { planApiTasks } from './plan.ts';
@@ -66,27 +67,28 @@ export async function applyOnlyObjects(run: Run, request: ApplyObjectsRequest) {
     const common = { space, loaded, rendered: { ...rendered, trust }, signal, warn, ...(!dryRun && { objectLock }) };
     const input = addApiReaders({ ...common, access: 'api', api, chosen: new Set() });
 
-    const { plan, tasks } = await run.step('comparing the API objects', () =>
-      planApiTasks(input, buildApiOnlyPhases(request.tasks, loaded.cluster)),
-    );
-    for (const warning of plan.warnings) warn(warning);
-    for (const note of plan.notes ?? []) run.note(note);
-    const { kept = [], unregistered: missing = [] } = (await input.read.objectDiff()) ?? {};
-    const planned = { changes: plan.objects ?? [], parts: plan.parts, unregistered: missing };
-    const isChange = hasObjectChanges(planned);
-    if (dryRun || !isChange) run.onEvent({ kind: 'diagnostics', diagnostics: kept.map(keptWarning) });
+    // plan
+    const { plan, tasks, planned } = await planAndReport(run, request, input);
     if (dryRun) return { planned, objects: [], unregistered: planned.unregistered };
 
+    // confirmation
     for (const { check } of tasks) check?.(plan);
+    const isChange = hasObjectChanges(planned);
     if (isChange) {
       request.show(planned);
       rejectBlockedPlan(tasks);
       await request.confirm();
     }
 
-    const [objects, unregistered]: [string[], string[]] = [[], []];
+    // changes
+    const objects: string[] = [];
+    const unregistered: string[] = [];
     const context: ApiTaskContext = {
-      ...{ run, signal, plan, readySeconds: seconds, gate: request.gate },
+      run,
+      signal,
+      plan,
+      readySeconds: seconds,
+      gate: request.gate,
       results: { revisions: new Map(), objects, approved: [] },
       change: createChangeProgress(),
       registration: {
@@ -101,18 +103,43 @@ export async function applyOnlyObjects(run: Run, request: ApplyObjectsRequest) {
       reportFailure = report;
     };
     const details = { changes: () => ({ objects: objects.length }), onFailure };
-    try {
+    await withResumeHint(signal, async () => {
       await runPreparationTasks(tasks, context);
-      await (isChange ? record(() => runChangeTasks(tasks, context), details) : runChangeTasks(tasks, context));
-    } catch (error) {
-      const hint = 'applied objects are kept; run the same command again to resume';
-      throw signal.aborted ? new BootstrapError('failed', 'interrupted', { hint }) : error;
-    }
+      if (isChange) await record(() => runChangeTasks(tasks, context), details);
+      else await runChangeTasks(tasks, context);
+    });
 
     // the command prints its result first, and then fails
     if (unregistered.length) await reportFailure?.(notRegistered(unregistered, seconds));
     return { planned, objects, unregistered };
   });
+}
+
+/** Plans the tasks, and reports their warnings. */
+async function planAndReport(run: Run, request: ApplyObjectsRequest, input: ApiTaskInput) {
+  const { plan, tasks } = await run.step('comparing the API objects', () =>
+    planApiTasks(input, buildApiOnlyPhases(request.tasks, request.loaded.cluster)),
+  );
+  for (const warning of plan.warnings) run.warn(warning);
+  for (const note of plan.notes ?? []) run.note(note);
+
+  const { kept = [], unregistered = [] } = (await input.read.objectDiff()) ?? {};
+  const planned = { changes: plan.objects ?? [], parts: plan.parts, unregistered };
+  // otherwise they are reported when the objects are applied
+  if (request.dryRun || !hasObjectChanges(planned))
+    run.onEvent({ kind: 'diagnostics', diagnostics: kept.map(keptWarning) });
+  return { plan, tasks, planned };
+}
+
+/** Replaces the error of work that the user has interrupted. */
+async function withResumeHint(signal: AbortSignal, work: () => Promise<void>): Promise<void> {
+  try {
+    await work();
+  } catch (error) {
+    if (!signal.aborted) throw error;
+    const hint = 'applied objects are kept; run the same command again to resume';
+    throw new BootstrapError('failed', 'interrupted', { hint });
+  }
 }
 
 /** A generation that only the API has would outdate every copy of the directory, once the edit that has caused it is undone. */

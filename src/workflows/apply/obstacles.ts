@@ -7,12 +7,9 @@ export function rejectBlockedPlan(tasks: readonly PlanContribution[]): void {
   const all = [...obstacles, ...failedChecks];
   if (!all.length) return;
 
-  const hint = obstacles.length ? {} : { hint: '`bootstrap apply --force` ignores them' };
-  throw new BootstrapError(
-    'refused',
-    ['these problems prevent the change, so nothing was changed:', ...all].join('\n  '),
-    hint,
-  );
+  const message = ['these problems prevent the change, so nothing was changed:', ...all].join('\n  ');
+  if (obstacles.length) throw new BootstrapError('refused', message);
+  throw new BootstrapError('refused', message, { hint: '`bootstrap apply --force` ignores them' });
 }
 
 export const collectPlanBlockers = (tasks: readonly PlanContribution[]) => ({

@@ -68,10 +68,7 @@ const DIFF_TASKS: readonly AnyTask[] = [
 ];
 
 /** With an outdated cluster directory, `plan` shows only the differences of the nodes and of these tasks. */
-export const selectTasksForOutdatedDirectory = (phases: readonly Phase[]): readonly Phase[] =>
-  phases.map(({ name, tasks }) =>
-    definePhase(
-      name,
-      tasks.filter((task) => 'planNodes' in task || DIFF_TASKS.includes(task)),
-    ),
-  );
+export function selectTasksForOutdatedDirectory(phases: readonly Phase[]): readonly Phase[] {
+  const showsDifferences = (task: AnyTask) => 'planNodes' in task || DIFF_TASKS.includes(task);
+  return phases.map(({ name, tasks }) => definePhase(name, tasks.filter(showsDifferences)));
+}

@@ -31,60 +31,74 @@ import { APPLY, buildApiOnlyPhases, selectTasksForOutdatedDirectory } from './ph
 import { planApiTasks } from './plan.ts';
 import { addApiReaders } from './readers.ts';
 
+type ApiPlanRequest = ReaderInput & { readonly chosen: ReadonlySet<string> };
+
 /** What `apply` would change, according to the API and the public parts of the cluster directory. */
-export function planThroughApi(run: Run, input: ReaderInput & { readonly chosen: ReadonlySet<string> }): Promise<Plan> {
+export function planThroughApi(run: Run, input: ApiPlanRequest): Promise<Plan> {
+  return withReader(run, input, (context) =>
+    run.step('comparing the cluster with the cluster file', () => compareCluster(run, input, context)),
+  );
+}
+
+async function compareCluster({ signal, warn }: Run, input: ApiPlanRequest, context: ReaderContext): Promise<Plan> {
   const { space, loaded, chosen } = input;
   const { cluster } = loaded;
-  return withReader(run, input, (context) =>
-    run.step('comparing the cluster with the cluster file', async (): Promise<Plan> => {
-      const { api, fileSets, outdated } = context;
-      const diff = await loadUnifiedDiff();
-      const reissued = findCertificateRenewals(input, context);
-      const nodesSeen = fileSets.map((fileSet) => buildNodeApiView(fileSet, context));
-      const plans = nodesSeen
-        .filter(({ wanted }) => chosen.has(wanted.node))
-        .map((seen) => planNodeFromApi(seen, reissued, diff));
-      const hidden: string[] = [];
-      const onHidden = (object: string) => void hidden.push(object);
-      // missing in git if keys are not encrypted
-      const knowsFormer = existsSync(join(space.dir, 'pki/nodes'));
-      const leaves = outdated ? undefined : await rejectHarmfulChanges(nodesSeen, chosen, context);
-      const former = knowsFormer ? removedNodeNames(space, cluster) : findRemovedControlPlaneNodes(cluster, context);
-      const removed = await listRemovedNodes(api, former);
-      const tasks = outdated ? selectTasksForOutdatedDirectory(APPLY(cluster)) : buildApiOnlyPhases(APPLY, cluster);
-      const { signal, warn } = run;
-      const access = { access: 'read-only', api, onHidden } as const;
-      const { plan } = await planApiTasks(
-        addApiReaders({ space, loaded, chosen, signal, warn, rendered: context, ...access }),
-        tasks,
-      );
-      const applyOnly = [
-        ...listApplyOnlyChanges(nodesSeen, chosen, context.view),
-        ...(await compareKubeletConfig(loaded, context, plan)),
-      ];
-      const isControlPlaneNode = ({ node }: NodePlan) => cluster.controlPlaneNodes.some(({ name }) => name === node);
-      return {
-        ...plan,
-        nodes: plans.filter(isControlPlaneNode),
-        workers: plans.filter((plan) => !isControlPlaneNode(plan)),
-        outdated,
-        needsApply: outdated ? [] : summarizeRejections(applyOnly),
-        parts: [...plan.parts, ...(removed.length ? [describeNodeRemovals(removed)] : [])],
-        unchecked: [
-          ...context.unseen,
-          `${UNCHECKED_FILES_TEXT}${fileSets.some(({ node }) => context.isRendered(node)) ? ': compared with the last rendered files in nodes/' : ''}`,
-          ...(knowsFormer ? [] : ['which workers would be removed: only a directory with pki/ lists previous workers']),
-          ...(cluster.charts.length
-            ? ['the objects of charts, and releases that were removed or changed by hand']
-            : []),
-          ...(cluster.packages ? ['versions of kubelets and container runtimes'] : []),
-          ...(cluster.encryption.length ? ['with which keys Secrets and other objects are encrypted'] : []),
-          ...(leaves ? [`flags with which \`apply\` keeps a downgrade to ${leaves.from} possible`] : []),
-          ...(hidden.length ? [listed(hidden, 4)] : []),
-        ],
-      };
-    }),
-  );
+  const { api, fileSets, outdated } = context;
+
+  // the files of the nodes
+  const diff = await loadUnifiedDiff();
+  const reissued = findCertificateRenewals(input, context);
+  const nodesSeen = fileSets.map((fileSet) => buildNodeApiView(fileSet, context));
+  const plans = nodesSeen
+    .filter(({ wanted }) => chosen.has(wanted.node))
+    .map((seen) => planNodeFromApi(seen, reissued, diff));
+  const emulationEnd = outdated ? undefined : await rejectHarmfulChanges(nodesSeen, chosen, context);
+
+  // removed nodes. Their folder is missing in git if keys are not encrypted
+  const knowsFormer = existsSync(join(space.dir, 'pki/nodes'));
+  const former = knowsFormer ? removedNodeNames(space, cluster) : findRemovedControlPlaneNodes(cluster, context);
+  const removed = await listRemovedNodes(api, former);
+
+  // API objects
+  const hidden: string[] = [];
+  const onHidden = (object: string) => void hidden.push(object);
+  const access = { access: 'read-only', api, onHidden } as const;
+  const tasks = outdated ? selectTasksForOutdatedDirectory(APPLY(cluster)) : buildApiOnlyPhases(APPLY, cluster);
+  const taskInput = addApiReaders({ space, loaded, chosen, signal, warn, rendered: context, ...access });
+  const { plan } = await planApiTasks(taskInput, tasks);
+
+  const applyOnly = [
+    ...listApplyOnlyChanges(nodesSeen, chosen, context.view),
+    ...(await compareKubeletConfig(loaded, context, plan)),
+  ];
+
+  const unchecked = listUnchecked(cluster, context, { knowsFormer });
+  if (emulationEnd) unchecked.push(`flags with which \`apply\` keeps a downgrade to ${emulationEnd.from} possible`);
+  if (hidden.length) unchecked.push(listed(hidden, 4));
+
+  const isControlPlaneNode = ({ node }: NodePlan) => cluster.controlPlaneNodes.some(({ name }) => name === node);
+  return {
+    ...plan,
+    nodes: plans.filter(isControlPlaneNode),
+    workers: plans.filter((plan) => !isControlPlaneNode(plan)),
+    outdated,
+    needsApply: outdated ? [] : summarizeRejections(applyOnly),
+    parts: removed.length ? [...plan.parts, describeNodeRemovals(removed)] : plan.parts,
+    unchecked,
+  };
+}
+
+/** The parts of a cluster that the API does not show. */
+function listUnchecked(cluster: Cluster, context: ReaderContext, { knowsFormer }: { knowsFormer: boolean }): string[] {
+  const isRendered = context.fileSets.some(({ node }) => context.isRendered(node));
+  const instead = isRendered ? ': compared with the last rendered files in nodes/' : '';
+
+  const unchecked = [...context.unseen, `${UNCHECKED_FILES_TEXT}${instead}`];
+  if (!knowsFormer) unchecked.push('which workers would be removed: only a directory with pki/ lists previous workers');
+  if (cluster.charts.length) unchecked.push('the objects of charts, and releases that were removed or changed by hand');
+  if (cluster.packages) unchecked.push('versions of kubelets and container runtimes');
+  if (cluster.encryption.length) unchecked.push('with which keys Secrets and other objects are encrypted');
+  return unchecked;
 }
 
 /** Control-plane nodes that bootstrap has set up and that are no longer in the cluster file. */
@@ -122,7 +136,7 @@ export async function rejectHarmfulChanges(
   chosen: ReadonlySet<string>,
   { view }: FileSources,
 ): Promise<EmulationEnd | undefined> {
-  const there = nodes.flatMap(({ wanted, files, isReady }) => {
+  const running = nodes.flatMap(({ wanted, files, isReady }) => {
     const now = runningBy(new Map(files.map(({ path, content }) => [path, content])));
     const etcd = now.processes.get('etcd');
     if (!now.processes.size) return [];
@@ -130,23 +144,23 @@ export async function rejectHarmfulChanges(
     return [{ node: wanted.node, now, wanted: runningWith(wanted), etcdData, isRollback: false, isReady }];
   });
 
-  const names = new Set(there.map(({ node }) => node));
+  const names = new Set(running.map(({ node }) => node));
   const change: ProcessChange = {
-    controlPlane: there.filter(({ node }) => chosen.has(node)),
-    running: new Map(there.map(({ node, now }) => [node, now])),
+    controlPlane: running.filter(({ node }) => chosen.has(node)),
+    running: new Map(running.map(({ node, now }) => [node, now])),
     unseen: [],
     // the API responds, so etcd has a quorum
     etcd: { answering: names, healthy: names },
     kubelets: kubeletVersionsIn(view),
-    readyApis: new Set(there.filter(({ isReady }) => isReady).map(({ node }) => node)),
+    readyApis: new Set(running.filter(({ isReady }) => isReady).map(({ node }) => node)),
   };
 
-  const leaves = findEmulationEnd(change);
+  const emulationEnd = findEmulationEnd(change);
   const rejections = [...(await processRejections(change)), ...encryptionFlag(change), ...demotedNodes(change)];
   // `apply` would keep the emulation, and with it other versions
-  const ignored = leaves ? versions(change).map(({ what }) => what) : [];
+  const ignored = emulationEnd ? versions(change).map(({ what }) => what) : [];
   rejectAll(rejections.filter(({ what }) => !ignored.includes(what)));
-  return leaves;
+  return emulationEnd;
 }
 
 function planNodeFromApi(
@@ -164,8 +178,10 @@ function planNodeFromApi(
   });
 
   const certificates = wanted.files.flatMap((file): readonly FileChange[] => {
-    const change = isKnown && file.content.length ? reissued.get(file.content.toString()) : undefined;
+    if (!isKnown || !file.content.length) return [];
+    const change = reissued.get(file.content.toString());
     if (!change) return [];
+
     const { path, effect } = file;
     const before = stateOf(file);
     const after = { ...stateOf(file), sha256: '' };
@@ -222,7 +238,8 @@ function findCertificateRenewals(
     certificates.flatMap(({ path, kind, state, facts }) => {
       const text = store.read(path.replace(/^pki\//, ''))?.text;
       const entry = inventory.leaves.find((leaf) => `pki/${leaf.path}.crt` === path);
-      if (kind !== 'leaf' || state === 'ok' || !facts || !entry || text === undefined) return [];
+      const isDue = kind === 'leaf' && state !== 'ok';
+      if (!isDue || !facts || !entry || text === undefined) return [];
 
       const sans = [...entry.dnsNames.map((name) => `DNS:${name}`), ...entry.addresses.map((each) => `IP:${each}`)];
       const after = { ...facts, sans, notAfter: now.getTime() + inventory.certValidity, fingerprint: '' };

@@ -132,7 +132,13 @@ function buildTaskInput(cluster: NodePlanningInput, { controlPlane, api, workers
 
   return addClusterReaders({
     ...cluster,
-    ...{ access: 'ssh', controlPlane, api, workers, unreached, machines, surveyed },
+    access: 'ssh',
+    controlPlane,
+    api,
+    workers,
+    unreached,
+    machines,
+    surveyed,
     changing: planned.filter(({ plan }) => nodeChanges(plan)),
     newMachines: new Set(unprovisioned.map(([name]) => name)),
   });

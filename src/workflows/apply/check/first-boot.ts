@@ -6,7 +6,8 @@ import type { Task } from '../task.ts';
 export const rejectPartialFirstBoot: Task = ({ loaded, chosen }) => ({
   check: ({ mode, nodes, expired }) => {
     const all = loaded.cluster.controlPlaneNodes;
-    if (mode === 'rolling' || all.every(({ name }) => chosen.has(name)) || !nodes.some(nodeChanges)) return;
+    const areAllChosen = all.every(({ name }) => chosen.has(name));
+    if (mode === 'rolling' || areAllChosen || !nodes.some(nodeChanges)) return;
 
     if (mode === 'renewal') {
       const left = [...expired.keys()].filter((node) => !chosen.has(node));

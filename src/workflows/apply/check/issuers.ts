@@ -15,33 +15,34 @@ import type { PlanContribution } from '../task.ts';
  * Checks that each control-plane node can reach the OIDC issuers. A running kube-apiserver ignores a changed authentication file while
  * one of its issuers does not respond. On a new node, it starts anyway: the issuer may run in this cluster.
  */
-export const checkOidcIssuers = async ({
-  loaded: { cluster },
-  connections,
-  changing,
-  surveyed,
-  force,
-  signal,
-}: Pick<
-  TaskInput,
-  'loaded' | 'connections' | 'changing' | 'surveyed' | 'force' | 'signal'
->): Promise<PlanContribution> => {
+export async function checkOidcIssuers(
+  input: Pick<TaskInput, 'loaded' | 'connections' | 'changing' | 'surveyed' | 'force' | 'signal'>,
+): Promise<PlanContribution> {
+  const { loaded, connections, changing, surveyed, force, signal } = input;
+
+  const changesRunningNode = (node: string): boolean => {
+    if (!surveyed.get(node)?.facts.current) return false;
+    const changes = changing.find((each) => each.node.name === node)?.plan.changes ?? [];
+    return changes.some(({ path }) => path === AUTHENTICATION_CONFIG);
+  };
+
   const checks = [...connections.nodeClients].flatMap(([node, client]) =>
-    cluster.access.oidc.map(async (issuer) => {
+    loaded.cluster.access.oidc.map(async (issuer) => {
       const why = await findOidcDiscoveryError(client, issuer, signal);
-      const changes = changing.find((each) => each.node.name === node)?.plan.changes ?? [];
-      const isChanged = changes.some(({ path }) => path === AUTHENTICATION_CONFIG) && surveyed.get(node)?.facts.current;
-      return why
-        ? [{ text: `${node}: the issuer ${issuer.url} cannot be used: ${why}`, blocks: isChanged && !force }]
-        : [];
+      return { node, issuer, why };
     }),
   );
-  const failed = (await Promise.all(checks)).flat();
-  return {
-    failedChecks: failed.flatMap(({ text, blocks }) => (blocks ? text : [])),
-    warnings: failed.flatMap(({ text, blocks }) => (blocks ? [] : text)),
-  };
-};
+
+  const failedChecks: string[] = [];
+  const warnings: string[] = [];
+  for (const { node, issuer, why } of await Promise.all(checks)) {
+    if (!why) continue;
+    const text = `${node}: the issuer ${issuer.url} cannot be used: ${why}`;
+    if (changesRunningNode(node) && !force) failedChecks.push(text);
+    else warnings.push(text);
+  }
+  return { failedChecks, warnings };
+}
 
 /**
  * https://openid.net/specs/openid-connect-discovery-1_0.html, section 4.
@@ -71,9 +72,8 @@ async function findOidcDiscoveryError(node: Pick<NodeClient, 'reach'>, { url, ca
     if (status !== 200) return `${path} returns HTTP ${status}`;
 
     const named = textAt(parseJson(text), 'issuer');
-    return named === url
-      ? undefined
-      : `it calls itself ${JSON.stringify(oneLine(named))}, which must be exactly the same`;
+    if (named === url) return undefined;
+    return `it calls itself ${JSON.stringify(oneLine(named))}, which must be exactly the same`;
   } catch (error) {
     if (!(error instanceof BootstrapError)) throw error;
     return withSlowHint(error.timedOut, error instanceof ProbeError ? error.seen : error.message);

@@ -13,12 +13,12 @@ export const rejectChangedNetworks = defineApiTask(async (input) => {
   if (!input.api) return undefined;
 
   const { networking, loadBalancer } = input.loaded.cluster;
+  const rejections = [...(await networkRejections(input.api, networking))];
   // no node gets an HAProxy in this run
   const lacksBalancers = input.access === 'api' && loadBalancer.type === 'local';
-  rejectAll([
-    ...(await networkRejections(input.api, networking)),
-    ...(lacksBalancers ? await balancerRejections(input.api, []) : []),
-  ]);
+  if (lacksBalancers) rejections.push(...(await balancerRejections(input.api, [])));
+
+  rejectAll(rejections);
   return undefined;
 });
 
@@ -27,7 +27,7 @@ export const warnOfCidrMismatch = defineApiTask(async ({ access, api, loaded: { 
   if (!api) return undefined;
 
   // readers may not list ServiceCIDRs
-  const checks = [podRangeWarnings, ...(access === 'read-only' ? [] : [serviceRangeWarnings])];
+  const checks = access === 'read-only' ? [podRangeWarnings] : [podRangeWarnings, serviceRangeWarnings];
   const found = await Promise.all(checks.map((check) => check(api, cluster.networking).catch(ignoreProbeError)));
   for (const text of found.flatMap((texts) => texts ?? [])) warn(text);
   return undefined;

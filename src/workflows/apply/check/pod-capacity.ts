@@ -30,6 +30,9 @@ import { hasSettingsChange, listChangedKubeletFields, revertsKubeletEdit } from 
 const CAPACITY_FIELDS =
   /Reserved$|^(reservedSystemCPUs|evictionHard|mergeDefaultEvictionSettings|maxPods|podsPerCore)$/;
 
+/** A line of a diff that adds or changes a request or a limit. */
+const NEW_RESOURCE_LINE = /^\+.*\b(cpu|memory|ephemeral-storage):/m;
+
 /** Whether the node may get smaller, or its static pods larger. Other changes need no reads. */
 function mayLoseCapacity(node: NodeToUpdate): boolean {
   if (!hasSettingsChange(node)) return revertsKubeletEdit(node);
@@ -37,7 +40,7 @@ function mayLoseCapacity(node: NodeToUpdate): boolean {
 
   return node.plan.changes.some(({ kind, path, effect, diff }) => {
     if (effect.kind !== 'manifest') return path === KUBELET_DROP_IN;
-    return kind === 'create' || diff === undefined || /^\+.*\b(cpu|memory|ephemeral-storage):/m.test(diff);
+    return kind === 'create' || diff === undefined || NEW_RESOURCE_LINE.test(diff);
   });
 }
 
@@ -68,7 +71,8 @@ async function readShortages(
 
 function formatAmount(resource: Resource, thousandths: number): string {
   if (resource === 'cpu') return `${thousandths}m`;
-  return resource === 'pods' ? String(thousandths / 1000) : `${Math.round(thousandths / 1000 / 2 ** 20)}Mi`;
+  const amount = thousandths / 1000;
+  return resource === 'pods' ? String(amount) : `${Math.round(amount / 2 ** 20)}Mi`;
 }
 
 function describeShortage(node: string, { resource, allocatable, requested, pods }: Shortage): string {

@@ -33,33 +33,34 @@ export const ROLLED_BACK_HINT = 'correct the cluster file. If you have fixed the
 
 /** A pipeline that retries would otherwise break the same node again each time. */
 export const rejectRolledBackChange: Task = async (input) => {
-  const repeated = await mapConcurrent(
-    input.changing,
-    (each) => describeRollbackOfSameChange(input.surveyed.get(each.node.name)?.facts, each),
-    MACHINES_AT_ONCE,
-  );
-  const workloads = (await input.read.workloads())
-    .filter(({ wasRolledBack }) => wasRolledBack)
-    .map(({ own }) => own.workload);
-  const runtimes = await listNodesThatRevertedContainerd(input);
-  const times = input.changing
-    .filter((_, i) => repeated[i])
-    .flatMap(({ node }) => input.surveyed.get(node.name)?.facts.reverted?.at ?? []);
-  if (![...repeated, ...workloads, ...runtimes].some(Boolean) || (await isChangeCorrected(input, times)))
-    return undefined;
-  const hint = ROLLED_BACK_HINT;
-  const check = () => {
-    if (workloads.length)
-      throw new BootstrapError('refused', `the same change of ${listed(workloads)} was rolled back before`, { hint });
-    if (runtimes.length)
-      throw new BootstrapError('refused', `the same change of containerd was rolled back on ${listed(runtimes)}`, {
-        hint,
-      });
-    const message = repeated.find(Boolean);
-    if (message) throw new BootstrapError('refused', message, { hint });
+  const { changing, surveyed } = input;
+  const factsOf = ({ node }: NodeToUpdate) => surveyed.get(node.name)?.facts;
+
+  // the rollbacks of revisions, of workloads, and of containerd
+  const describe = (node: NodeToUpdate) => describeRollbackOfSameChange(factsOf(node), node);
+  const nodeMessages = await mapConcurrent(changing, describe, MACHINES_AT_ONCE);
+  const plannedWorkloads = await input.read.workloads();
+  const workloads = plannedWorkloads.filter(({ wasRolledBack }) => wasRolledBack).map(({ own }) => own.workload);
+  const runtimeNodes = await listNodesThatRevertedContainerd(input);
+  const message = describeRepetition(workloads, runtimeNodes) ?? nodeMessages.find(Boolean);
+  if (!message) return undefined;
+
+  const repeating = changing.filter((_, i) => nodeMessages[i]);
+  const rollbackTimes = repeating.flatMap((node) => factsOf(node)?.reverted?.at ?? []);
+  if (await isChangeCorrected(input, rollbackTimes)) return undefined;
+
+  return {
+    check: () => {
+      throw new BootstrapError('refused', message, { hint: ROLLED_BACK_HINT });
+    },
   };
-  return { check };
 };
+
+function describeRepetition(workloads: readonly string[], runtimeNodes: readonly string[]): string | undefined {
+  if (workloads.length) return `the same change of ${listed(workloads)} was rolled back before`;
+  if (runtimeNodes.length) return `the same change of containerd was rolled back on ${listed(runtimeNodes)}`;
+  return undefined;
+}
 
 /** Undefined unless the node would get the settings that it has rolled back last, even with renewed certificates. */
 export async function describeRollbackOfSameChange(facts: NodeFacts | undefined, { node, plan }: NodeToUpdate) {
@@ -67,9 +68,12 @@ export async function describeRollbackOfSameChange(facts: NodeFacts | undefined,
   if (!reverted || wasInterrupted(reverted)) return undefined;
 
   const message = `${node.name} has rolled back the same change at ${reverted.at}: ${reverted.why}`;
-  if (revisions.some(({ number, digest }) => number === reverted.revision && digest === node.digest)) return message;
+  const hasSameFiles = revisions.some(({ number, digest }) => number === reverted.revision && digest === node.digest);
+  if (hasSameFiles) return message;
 
-  if (plan.recorded || plan.changes.every(isRenewal)) return undefined;
+  const keepsSettings = plan.recorded || plan.changes.every(isRenewal);
+  if (keepsSettings) return undefined;
+
   const failed = await revisionFiles(node.agent, reverted.revision);
   return failed && hasSameSettings(failed, node.fileSet, userPaths(node)) ? message : undefined;
 }

@@ -10,7 +10,8 @@ import type { Task } from '../task.ts';
 /** Rejects settings with which containerd would forget its containers. They would keep running next to new ones, also after a rollback. */
 export const rejectMovedContainerdDirs: Task = async ({ changing }) => {
   const restarting = changing.filter(({ plan }) => restartsRuntime(plan));
-  rejectAll((await mapConcurrent(restarting, ({ node }) => findMovedContainerdDirs(node))).flat());
+  const rejections = await mapConcurrent(restarting, ({ node }) => findMovedContainerdDirs(node));
+  rejectAll(rejections.flat());
   return undefined;
 };
 
@@ -20,14 +21,20 @@ export async function findMovedContainerdDirs({
   fileSet,
 }: Pick<ManagedNode, 'name' | 'agent' | 'fileSet'>): Promise<readonly Rejection[]> {
   const records = await agent.runtimePlaces();
-  const found = (word: string, key: string) => records(word).findLast(([each]) => each === key)?.[1];
+  const directoryIn = (source: 'running' | 'changed' | 'machine', key: string) => {
+    const [, directory] = records(source).findLast(([each]) => each === key) ?? [];
+    return directory;
+  };
 
   const desired = containerdDirectories(fileSet.files.map(({ path, content }) => [path, content]));
   const moves = desired.flatMap(({ key, own }) => {
     // a removed setting returns to that of the machine
-    if (own === undefined && found('changed', key) === undefined) return [];
-    return describeMove(key, found('running', key), own ?? found('machine', key));
+    if (own === undefined && directoryIn('changed', key) === undefined) return [];
+    return describeMove(key, directoryIn('running', key), own ?? directoryIn('machine', key));
   });
-  if (!moves.length || !(await agent.runtimePods()).pods.some(hasRunningContainer)) return [];
+  if (!moves.length) return [];
+
+  const { pods } = await agent.runtimePods();
+  if (!pods.some(hasRunningContainer)) return [];
   return moves.map((move) => ({ field: 'spec.containerd', what: `${name}: ${move}, while pods run there` }));
 }

@@ -37,13 +37,16 @@ export const warnOfPodsThatNeedOldLabels = defineApiTask(async (input) => {
   const { ofControlPlane, ofWorkers, nodes } = await input.read.marks();
   const changes = [...ofControlPlane, ...ofWorkers.map(({ marks }) => marks)].flatMap((marks) => {
     const node = nodes?.get(marks.node);
-    const patch = node && below(compareMarks(node, marks).patch, 'metadata', 'labels');
-    const before = node?.metadata?.labels ?? {};
-    return isMap(patch) && Object.keys(patch).length
-      ? [{ name: marks.node, before, after: { ...before, ...patch } }]
-      : [];
+    if (!node) return [];
+    const patch = below(compareMarks(node, marks).patch, 'metadata', 'labels');
+    if (!isMap(patch) || !Object.keys(patch).length) return [];
+
+    const before = node.metadata?.labels ?? {};
+    return [{ name: marks.node, before, after: { ...before, ...patch } }];
   });
-  const api = changes.length ? (await readNodes(input, 0))?.api : undefined;
+  if (!changes.length) return undefined;
+
+  const api = (await readNodes(input, 0))?.api;
   if (!api) return undefined;
 
   const warnings = await mapConcurrent(changes, async ({ name, before, after }) => {

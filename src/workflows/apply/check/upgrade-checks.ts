@@ -12,18 +12,21 @@ import type { PlannedTask, Task } from '../task.ts';
  * Checks the machines for a new minor version. Their kubelets get it only after `upgrade --finish`, when it cannot be undone.
  * @param later the last version of an upgrade in several steps, if this is an earlier step
  */
-export const createUpgradeCheck =
-  (later?: Cluster['version']): Task =>
-  (input) => {
-    const { cluster } = input.loaded;
-    const isAhead = later !== undefined && later.minor > cluster.version.minor;
+export function createUpgradeCheck(later?: Cluster['version']): Task {
+  return (input) => {
     // a cluster that is down must be able to start again
     const isDown = input.controlPlane !== undefined && input.controlPlane.plan.mode !== 'rolling';
-    if (isDown || !(isAhead || input.controlPlane?.isMinorUpgrade)) return undefined;
+    if (isDown) return undefined;
 
+    const { cluster } = input.loaded;
+    const hasMoreSteps = later !== undefined && later.minor > cluster.version.minor;
+    if (!hasMoreSteps && !input.controlPlane?.isMinorUpgrade) return undefined;
+
+    const target = hasMoreSteps ? { ...cluster, version: later } : cluster;
     const machines = input.machines.filter(({ name }) => !input.newMachines.has(name));
-    return checkMachinesForUpgrade(isAhead ? { ...cluster, version: later } : cluster, { ...input, machines });
+    return checkMachinesForUpgrade(target, { ...input, machines });
   };
+}
 
 export const checkUpgrade = createUpgradeCheck();
 
@@ -33,20 +36,16 @@ export async function checkMachinesForUpgrade(
 ): Promise<PlannedTask> {
   const { failed, reports } = await inspectAll(machines, buildLocalCheckOptions, signal);
   const { failing, unsupported } = upgradeProblems(cluster, reports);
-  const staying = await mapConcurrent(unsupported, async (each) =>
-    (await willUpgradeContainerd(
-      cluster,
-      machines.find(({ name }) => name === each.node),
-    ))
-      ? []
-      : [each],
-  );
 
-  const doubts = findingLines([...staying.flat(), ...failed]);
-  const obstacles = [
-    ...findingLines(failing),
-    ...(force ? [] : doubts.map((line) => `${line} (--force ignores this)`)),
-  ];
+  const getsUpgrade = await mapConcurrent(unsupported, ({ node }) => {
+    const machine = machines.find(({ name }) => name === node);
+    return willUpgradeContainerd(cluster, machine);
+  });
+  const stillUnsupported = unsupported.filter((_, i) => !getsUpgrade[i]);
+  const doubts = findingLines([...stillUnsupported, ...failed]);
+
+  const obstacles = [...findingLines(failing)];
+  if (!force) obstacles.push(...doubts.map((line) => `${line} (--force ignores this)`));
   // also if this step changes nothing: the next one would renew certificates in the cluster directory
   return { obstacles, warnings: force ? doubts : [], check: () => rejectBlockedPlan([{ obstacles }]) };
 }
@@ -56,9 +55,8 @@ async function willUpgradeContainerd(cluster: Cluster, machine: ManagedNode | un
   const { packages, bundle } = cluster;
   if (!packages || packages.containerdVersion || !machine?.packages) return false;
 
-  return shouldInstallContainerd(cluster, packages, await machine.packages.installed(), {
-    isBundled: bundle !== undefined,
-  });
+  const installed = await machine.packages.installed();
+  return shouldInstallContainerd(cluster, packages, installed, { isBundled: bundle !== undefined });
 }
 
 /** Without connections to other nodes, and without the disk test, which would disturb etcd. */

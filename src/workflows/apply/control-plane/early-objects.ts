@@ -21,28 +21,28 @@ const isFirstBoot = ({ controlPlane }: TaskInput): boolean => controlPlane?.plan
 export const startCreatingObjects: Task = (input) => {
   if (!isFirstBoot(input)) return undefined;
 
-  // `due` ends the waits, but lets changes finish
-  const due = new AbortController();
-  const ended = new AbortController();
+  // `stopWaiting` ends the waits, but lets changes finish
+  const stopWaiting = new AbortController();
+  const stopAll = new AbortController();
   let done: Promise<void> | undefined;
 
   return {
     run: async (context) => {
-      const signal = AbortSignal.any([context.signal, ended.signal]);
+      const signal = AbortSignal.any([context.signal, stopAll.signal]);
       // the progress line belongs to the nodes
       const run: ApiTaskContext['run'] = { ...context.run, signal, waiting: () => {}, step: (_, work) => work() };
-      done = createObjectsOnceApiIsReady(input, { ...context, signal, run }, due.signal).catch((error: unknown) =>
-        log('debug', `the API objects are created later: ${errorText(error)}`),
+      done = createObjectsOnceApiIsReady(input, { ...context, signal, run }, stopWaiting.signal).catch(
+        (error: unknown) => log('debug', `the API objects are created later: ${errorText(error)}`),
       );
 
       context.change.finishEarlyObjects = async () => {
-        due.abort();
+        stopWaiting.abort();
         await done;
       };
     },
 
     cleanUp: async () => {
-      ended.abort();
+      stopAll.abort();
       await done;
     },
   };
@@ -52,18 +52,26 @@ export const startCreatingObjects: Task = (input) => {
 export const finishCreatingObjects: Task = (input) =>
   isFirstBoot(input) ? { step: 'API objects', run: async ({ change }) => change.finishEarlyObjects?.() } : undefined;
 
-async function createObjectsOnceApiIsReady(input: TaskInput, context: ApiTaskContext, due: AbortSignal): Promise<void> {
+async function createObjectsOnceApiIsReady(
+  input: TaskInput,
+  context: ApiTaskContext,
+  stopWaiting: AbortSignal,
+): Promise<void> {
   const { connections, loaded } = input;
   const clients = [...connections.nodeClients.values()];
-  const signal = AbortSignal.any([context.signal, due]);
+  const signal = AbortSignal.any([context.signal, stopWaiting]);
   const until = (what: string, works: () => Promise<boolean>) =>
     waitFor(async () => checkResult((await works()) ? [] : [what]), { seconds: Infinity, pauseMs: 300, signal });
-  const runTask = async (task: ApiTask) => (await task(input))?.run?.(context);
+  const runTask = async (task: ApiTask) => {
+    const planned = await task(input);
+    await planned?.run?.(context);
+  };
 
   // the health checks of the nodes already poll the API servers
   await until('an API server', async () => clients.some((client) => client.wasApiReady()));
+  const api = await readyApi(connections);
   // an external etcd may contain a cluster
-  if (await (await readyApi(connections)).get(CLUSTER_INFO_PATH, { signal })) return;
+  if (await api.get(CLUSTER_INFO_PATH, { signal })) return;
 
   await runTask(applyKubeVipObjects);
   // flannel exits if it cannot connect there
@@ -71,5 +79,6 @@ async function createObjectsOnceApiIsReady(input: TaskInput, context: ApiTaskCon
   if (endpoint) await until('the endpoint', () => canReachEndpoint(clients, endpoint));
 
   await runTask(applyApiObjects);
-  if (!(await awaitNetworkPods(input, { ...context, signal })).length) await runTask(createCoreDns);
+  const startingPods = await awaitNetworkPods(input, { ...context, signal });
+  if (!startingPods.length) await runTask(createCoreDns);
 }

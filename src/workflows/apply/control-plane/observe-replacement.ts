@@ -66,24 +66,34 @@ export async function observeReplacement(access: ReplacementAccess): Promise<Obs
   const reports = await etcd.reports();
   // an old machine that is cut off from the others disagrees with them, which must not prevent its replacement
   const view = etcdView(reports.filter((report) => report.node !== node || report.serves));
-  const leader = view.members.find((member) => member.leader && member.healthy)?.endpointNode;
-  const peers = leader && (await connectedPeers(etcd.client(leader), { signal }).catch(ignoreProbeError));
+  const disconnected = await findDisconnectedMembers(access, view);
+
+  const withReadyApi = fileSets.filter((each) => hasReadyApiServer(objects, each));
+  const healthy = fileSets.filter((each) => !unhealthyComponents(objects, each).length);
 
   return {
     own,
     others: desired.filter((each) => each !== own),
     recorded,
     view,
-    disconnected: view.members.filter(({ id, leader }) => peers && !leader && !peers.has(id)).map(({ id }) => id),
-    readyApis: new Set(fileSets.filter((each) => hasReadyApiServer(objects, each)).map((fileSet) => fileSet.node)),
-    healthyNodes: new Set(
-      fileSets.filter((each) => !unhealthyComponents(objects, each).length).map((each) => each.node),
-    ),
+    disconnected,
+    readyApis: new Set(withReadyApi.map((each) => each.node)),
+    healthyNodes: new Set(healthy.map((each) => each.node)),
     hasOutdatedPods: outdatedPods(objects, fileSet).length > 0,
     fileSet,
     reports,
     objects,
   };
+}
+
+/** The IDs of the members to which the leader has no connection. Empty if that is unknown. */
+async function findDisconnectedMembers({ etcd, signal }: ReplacementAccess, { members }: ReplacementFacts['view']) {
+  const leaderNode = members.find(({ leader, healthy }) => leader && healthy)?.endpointNode;
+  if (!leaderNode) return [];
+
+  const peers = await connectedPeers(etcd.client(leaderNode), { signal }).catch(ignoreProbeError);
+  if (!peers) return [];
+  return members.filter(({ id, leader }) => !leader && !peers.has(id)).map(({ id }) => id);
 }
 
 /** `etcd: not ready yet` for each. */

@@ -18,38 +18,34 @@ import type { Task } from '../task.ts';
  * replaced machine is deleted first. The kubelet sets its own ID only when it creates the Node (pkg/kubelet/kubelet_node_status.go,
  * initialNode), so an existing Node without one gets it through the API.
  */
-export const updateProviderIds: Task = async ({
-  loaded: { cluster },
-  api,
-  machines,
-  surveyed,
-  connections,
-  signal,
-}) => {
-  if (!cluster.controlPlaneNodes.length || (!cluster.hasCloudProvider && !machines.some(({ node }) => node.providerID)))
-    return undefined;
+export const updateProviderIds: Task = async (input) => {
+  const { api, machines, surveyed, connections, signal } = input;
+  const { cluster } = input.loaded;
+  const usesProviderIds = cluster.hasCloudProvider || machines.some(({ node }) => node.providerID);
+  if (!cluster.controlPlaneNodes.length || !usesProviderIds) return undefined;
 
   const client = api ?? (await readyApi(connections, 0).catch(() => undefined));
   if (!client) return undefined;
 
-  const objects = new Map((await listNodes(client, { signal })).map((each) => [nameOf(each), each]));
+  const nodes = await listNodes(client, { signal });
+  const objects = new Map(nodes.map((each) => [nameOf(each), each]));
   const registered = machines.flatMap(({ name, nodeName, node: { providerID: wanted } }) => {
     const object = objects.get(nodeName);
     const facts = surveyed.get(name)?.facts;
     if (!object || !facts) return [];
 
-    const isNew = facts.current === undefined && !facts.transaction && facts.kubelet.active !== 'active';
-    const isWaiting = object.spec?.taints?.some(({ key }) => key === UNINITIALIZED) === true;
-    return [{ name, nodeName, wanted, current: object.spec?.providerID, isNew, isWaiting }];
+    const isNewMachine = facts.current === undefined && !facts.transaction && facts.kubelet.active !== 'active';
+    const awaitsCloud = object.spec?.taints?.some(({ key }) => key === UNINITIALIZED) === true;
+    return [{ name, nodeName, wanted, current: object.spec?.providerID, isNewMachine, awaitsCloud }];
   });
 
-  const running = registered.filter(({ isNew }) => !isNew);
+  const running = registered.filter(({ isNewMachine }) => !isNewMachine);
   rejectAll(running.flatMap(({ name, current, wanted }) => findProviderIdChange(name, current, wanted)));
 
   const lacking = running
-    .filter(({ wanted, current, isWaiting }) => !wanted && !current && !isWaiting)
+    .filter(({ wanted, current, awaitsCloud }) => !wanted && !current && !awaitsCloud)
     .map(({ name }) => name);
-  const replaced = registered.filter(({ isNew }) => isNew).map(({ name }) => name);
+  const replaced = registered.filter(({ isNewMachine }) => isNewMachine).map(({ name }) => name);
   const unset = running.flatMap(({ name, nodeName, wanted, current }) =>
     wanted && !current ? { name, nodeName, wanted } : [],
   );

@@ -38,8 +38,9 @@ export const warnOfDownNodes = defineApiTask(async (input) => {
 
   for (const { name } of controlPlaneNodes) {
     const object = objects.find((each) => nameOf(each) === name.toLowerCase());
-    const isExpected = isNewCluster || name === replacement?.node;
-    if (object ? hasStoppedReporting(object) : !isExpected)
+    const mayBeMissing = isNewCluster || name === replacement?.node;
+    const isDown = object ? hasStoppedReporting(object) : !mayBeMissing;
+    if (isDown)
       input.warn(
         `the control-plane node ${name} is down: its kubelet does not report to the API`,
         downNodeHint(name, { hasEtcdMember: etcd.kind === 'local' }),
@@ -108,9 +109,8 @@ export const finishReplacement = defineApiTask(async (input) => {
       return unhealthyComponents(objects, fileSet);
     });
 
-    const outdated = outdatedPods(await lookThroughApi(api, { signal }), fileSet).map(
-      (pod) => `the manifest of ${pod}`,
-    );
+    const objects = await lookThroughApi(api, { signal });
+    const outdated = outdatedPods(objects, fileSet).map((pod) => `the manifest of ${pod}`);
 
     // a renewal changes no manifest
     const served = await withEtcdThroughApi(api, replacement, signal, (etcd) => etcd.servedFingerprint(node));
@@ -147,10 +147,12 @@ function deferFailure(node: string, work: (context: ApiTaskContext) => Promise<v
 }
 
 export const failIfNotReplaced = defineApiTask(({ rendered }) => {
+  if (!rendered.identities.replacement) return undefined;
+
   const run = async ({ change }: ApiTaskContext) => {
     if (change.failedReplacement) throw change.failedReplacement.error;
   };
-  return rendered.identities.replacement && { when: alwaysRun, run };
+  return { when: alwaysRun, run };
 });
 
 /** Deletes the record of a replacement that another copy of the directory has finished. */
@@ -171,7 +173,8 @@ export const finishReplacementOverSsh: Task = async ({ space, loaded, rendered, 
 
   const run = async () => {
     const { etcd, readyApis } = await connections.observer.cluster();
-    if (!readyApis.size || !loaded.cluster.controlPlaneNodes.every(({ name }) => etcd.healthy.has(name))) return;
+    const hasAllMembers = loaded.cluster.controlPlaneNodes.every(({ name }) => etcd.healthy.has(name));
+    if (!readyApis.size || !hasAllMembers) return;
     await endReplacement(await readyApi(connections), openPkiStore(space.dir), retryFor(scaled(60), signal));
   };
   return { when: alwaysRun, run };

@@ -52,7 +52,7 @@ async function buildRolloutRequest(input: NodePlanningInput): Promise<RolloutReq
   const { loaded, chosen, rendered, connections, state, generations } = input;
   const { controlPlane, workers, nodeClients } = connections;
   const { cluster } = loaded;
-  const { retired = new Set<Provider>() } = rendered.identities.encryption ?? {};
+  const retired = rendered.identities.encryption?.retired ?? new Set<Provider>();
 
   return {
     cluster: cluster.name,
@@ -86,7 +86,8 @@ export async function canReachEndpoint(
   const { host, port } = endpoint;
   for (const nodeClient of nodeClients) {
     try {
-      await servedLeaf(`the API at ${host}`, { reach: await nodeClient.reach({ address: host, port }), name: host });
+      const reach = await nodeClient.reach({ address: host, port });
+      await servedLeaf(`the API at ${host}`, { reach, name: host });
       return true;
     } catch {
       // another control-plane node may be able to connect

@@ -35,7 +35,8 @@ import { alwaysRun, defineApiTask } from '../task.ts';
  */
 export async function loadDesiredAddons(loaded: OwnAddons, builtin: readonly ClusterObject[]) {
   rejectLocked(loaded);
-  const [files = [], charts] = [loaded.addons(), await loaded.renderCharts()];
+  const files = loaded.addons() ?? [];
+  const charts = await loaded.renderCharts();
   rejectSharedObjects(files, charts, builtin);
   return { files, charts };
 }
@@ -59,15 +60,17 @@ export async function compareAddons(input: ApiTaskInput): Promise<AddonsComparis
   const desired = { ...(await loadDesiredAddons(loaded, builtin)), prunes: loaded.prunes, warn };
 
   for (const diagnostic of addonWarnings(desired.files)) warn(describeDiagnostic(diagnostic));
-  const objects = [...builtin, ...[...desired.files, ...desired.charts].flatMap((each) => each.objects)];
+  const addonObjects = [...desired.files, ...desired.charts].flatMap((each) => each.objects);
+  const objects = [...builtin, ...addonObjects];
   for (const { message, hint } of policiesWithoutEffect(loaded.cluster, objects)) warn(message, hint);
 
   const unchecked = desired.charts.filter(({ lacksHelm }) => lacksHelm).map(({ release }) => release);
   if (unchecked.length)
     warn(`not checked, because helm is not installed: the objects of the charts ${listed(unchecked, 5)}`, INSTALL_HELM);
 
-  if (!api) checkChartsOffline(desired, { isNewCluster: input.controlPlane?.plan.mode === 'first-boot' });
-  return { desired, plan: api && (await planAddons(api, desired, builtin)) };
+  if (api) return { desired, plan: await planAddons(api, desired, builtin) };
+  checkChartsOffline(desired, { isNewCluster: input.controlPlane?.plan.mode === 'first-boot' });
+  return { desired, plan: undefined };
 }
 
 /** The charts of an existing cluster must not prevent the repair of its control plane. */
@@ -105,7 +108,8 @@ export const installAddons = defineApiTask(async (input) => {
 
 /** Workers need the pod network, and it needs the current API endpoint. Its changes are in the plan of `installAddons`. */
 export const installCilium = defineApiTask(async (input) => {
-  const planned = input.loaded.cluster.networking.plugin === 'cilium' ? await input.read.addons() : undefined;
+  if (input.loaded.cluster.networking.plugin !== 'cilium') return undefined;
+  const planned = await input.read.addons();
   if (!planned) return undefined;
 
   return {
@@ -156,7 +160,11 @@ async function lockAndPrepareAddonInstall(
 
   const run: AddonsRun = {
     ...desired,
-    ...{ api, inventory, plan, signal, seconds },
+    api,
+    inventory,
+    plan,
+    signal,
+    seconds,
     // webhooks among the addons respond only when their pods run
     retry: retryFor(seconds, signal),
     holdLock: api.holdLock,
@@ -169,7 +177,8 @@ async function lockAndPrepareAddonInstall(
     onHelmMissing: (release) => change.skippedCharts.add(release),
   };
 
-  const released = plan?.released.filter((line) => inventory.objects.delete(line)) ?? [];
+  const released = (plan?.released ?? []).filter((line) => inventory.objects.has(line));
+  for (const line of released) inventory.objects.delete(line);
   if (isOutdated || released.length) await writeInventory(run);
   return run;
 }

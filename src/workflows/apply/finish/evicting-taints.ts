@@ -35,75 +35,116 @@ async function listNewNoExecuteTaints(
   nodes: ReadonlyMap<string, Node> | undefined,
 ): Promise<readonly NodeTaintChange[]> {
   const { ofControlPlane, ofWorkers } = await input.read.marks();
-  return [...ofControlPlane, ...ofWorkers.map(({ marks }) => marks)].flatMap((marks) => {
+
+  const changes: NodeTaintChange[] = [];
+  for (const marks of [...ofControlPlane, ...ofWorkers.map((worker) => worker.marks)]) {
     const node = nodes?.get(marks.node);
-    const taints = node ? missingTaints(node, marks).evicting : [];
-    return taints.length
-      ? { marks, taints: taints.map(({ key, effect, value }) => ({ key, effect, value: value ?? '' })) }
-      : [];
-  });
+    if (!node) continue;
+    const { evicting } = missingTaints(node, marks);
+    const taints = evicting.map(({ key, effect, value }) => ({ key, effect, value: value ?? '' }));
+    if (taints.length) changes.push({ marks, taints });
+  }
+  return changes;
 }
 
-const predictPodEvictionsOnNode = async (api: ReadingApi, { marks, taints }: NodeTaintChange, signal: AbortSignal) =>
-  (await listPodsOn(api, marks.node, signal)).flatMap((pod) => predictEviction(pod, taints) ?? []);
+async function predictPodEvictionsOnNode(api: ReadingApi, { marks, taints }: NodeTaintChange, signal: AbortSignal) {
+  const pods = await listPodsOn(api, marks.node, signal);
+  return pods.map((pod) => predictEviction(pod, taints)).filter((when) => when !== undefined);
+}
 
 /** Adds new NoExecute taints, to one node at a time. The tasks before it have left them out. */
 export const addNoExecuteTaints = defineApiTask(async (input) => {
   const { ofControlPlane, ofWorkers, nodes } = await input.read.marks();
   const all = [...ofControlPlane, ...ofWorkers.map(({ marks }) => marks)];
-  if (!all.some(({ always }) => always.taints.some(({ effect }) => effect === 'NoExecute'))) return undefined;
+  const taints = all.flatMap(({ always }) => always.taints);
+  if (!taints.some(({ effect }) => effect === 'NoExecute')) return undefined;
 
   const planned = await listNewNoExecuteTaints(input, nodes);
-  const { api } = (planned.length > 0 && (await readNodes(input, 0))) || {};
-  const warnings = await mapConcurrent(planned, async (each) => {
-    const evicted = api && (await predictPodEvictionsOnNode(api, each, input.signal).catch(unlessRejected));
-    const pods = evicted ? count(evicted.length, 'pod') : 'the pods that do not tolerate it';
-    return `${each.marks.node}: the new taint ${listed(each.taints.map(taintText))} evicts ${pods}, regardless of PodDisruptionBudgets`;
-  });
-  return { warnings, run: (context) => addTaints(input, context, nodes && planned) };
+  const warnings = await describeEvictions(input, planned);
+  return { warnings, run: (context) => addTaints(input, context, planned) };
 });
 
-/** @param planned undefined if the plan was made without the API */
+async function describeEvictions(input: ApiTaskInput, planned: readonly NodeTaintChange[]): Promise<readonly string[]> {
+  if (!planned.length) return [];
+
+  const cluster = await readNodes(input, 0);
+  return mapConcurrent(planned, async (change) => {
+    const evicted =
+      cluster && (await predictPodEvictionsOnNode(cluster.api, change, input.signal).catch(unlessRejected));
+    const pods = evicted ? count(evicted.length, 'pod') : 'the pods that do not tolerate it';
+    return `${change.marks.node}: the new taint ${listed(change.taints.map(taintText))} evicts ${pods}, regardless of PodDisruptionBudgets`;
+  });
+}
+
+/** @param planned empty if the plan was made without the API */
 async function addTaints(
   input: ApiTaskInput,
   context: ApiTaskContext,
-  planned: readonly NodeTaintChange[] | undefined,
+  planned: readonly NodeTaintChange[],
 ): Promise<void> {
-  const { run, signal, results, readySeconds: seconds } = context;
-  const { api, nodes } = (await readNodes(input)) ?? {};
-  if (!api) return;
-  const taint = async (each: NodeTaintChange, permit: Permit) => {
-    const { node } = each.marks;
-    if ((await markNode(api, each.marks, retryFor(60, signal), permit)) !== 'changed') return;
-    if (!results.objects.includes(`Node ${node}`)) results.objects.push(`Node ${node}`);
-    run.note(`has the taint ${listed(each.taints.map(taintText))} now`, node);
-    const look = async () => {
-      const left = (await predictPodEvictionsOnNode(api, each, signal)).filter((when) => when === 'now').length;
-      return checkResult(left ? [count(left, 'pod')] : []);
-    };
-    const onPending = ([pods]: readonly string[]) => run.waiting(`${node}: waiting for ${pods} to be evicted`);
-    const [left] = each === due.at(-1) ? [] : await waitFor(look, { seconds, signal, pauseMs: 1000, onPending });
-    if (left === undefined) return;
-    const message = `${node} has its new taint, but still has ${left} to evict after ${secondsText(seconds)}`;
-    throw new BootstrapError('failed', message, {
-      timedOut: true,
-      hint: 'run the same command again to go on with the next node',
-    });
-  };
-  const found = await listNewNoExecuteTaints(input, nodes);
-  const isShown = ({ marks }: NodeTaintChange) => planned?.some((each) => each.marks === marks) === true;
-  const isHarmless = async (each: NodeTaintChange) => !(await predictPodEvictionsOnNode(api, each, signal)).length;
+  const { run, signal, gate } = context;
+  const cluster = await readNodes(input);
+  if (!cluster) return;
+  const { api, nodes } = cluster;
+
+  // pods are only evicted if the plan has shown it
+  const isShown = ({ marks }: NodeTaintChange) => planned.some((each) => each.marks === marks);
+  const isHarmless = async (change: NodeTaintChange) => !(await predictPodEvictionsOnNode(api, change, signal)).length;
   const due: NodeTaintChange[] = [];
-  for (const each of found)
-    if (isShown(each) || (await isHarmless(each))) due.push(each);
-    else
-      run.warn(
-        `${each.marks.node} did not get its new taint, which evicts pods`,
-        'run `bootstrap apply` again: its plan shows how many',
-      );
-  const step = (each: NodeTaintChange) => ({ node: each.marks.node, begin: only((permit) => taint(each, permit)) });
-  const steps = due
-    .map(step)
-    .map((each) => ({ node: each.node, take: () => disruptNode({ ...run, gate: context.gate }, each) }));
+  for (const change of await listNewNoExecuteTaints(input, nodes)) {
+    if (isShown(change) || (await isHarmless(change))) {
+      due.push(change);
+    } else {
+      const hint = 'run `bootstrap apply` again: its plan shows how many';
+      run.warn(`${change.marks.node} did not get its new taint, which evicts pods`, hint);
+    }
+  }
+
+  const steps = due.map((change) => {
+    const { node } = change.marks;
+    const isLast = change === due.at(-1);
+    const begin = only(async (permit) => {
+      const isChanged = await taintNode(api, context, change, permit);
+      if (isChanged && !isLast) await awaitEvictions(api, context, change);
+    });
+    return { node, take: () => disruptNode({ ...run, gate }, { node, begin }) };
+  });
   await takeSteps(steps, signal);
+}
+
+/** @returns whether the Node has changed */
+async function taintNode(
+  api: ReadingApi,
+  { run, signal, results }: ApiTaskContext,
+  { marks, taints }: NodeTaintChange,
+  permit: Permit,
+): Promise<boolean> {
+  const outcome = await markNode(api, marks, retryFor(60, signal), permit);
+  if (outcome !== 'changed') return false;
+
+  const object = `Node ${marks.node}`;
+  if (!results.objects.includes(object)) results.objects.push(object);
+  run.note(`has the taint ${listed(taints.map(taintText))} now`, marks.node);
+  return true;
+}
+
+/** @throws BootstrapError `failed` after the timeout */
+async function awaitEvictions(api: ReadingApi, context: ApiTaskContext, change: NodeTaintChange): Promise<void> {
+  const { run, signal, readySeconds: seconds } = context;
+  const { node } = change.marks;
+
+  const check = async () => {
+    const evictions = await predictPodEvictionsOnNode(api, change, signal);
+    const remaining = evictions.filter((when) => when === 'now').length;
+    return checkResult(remaining ? [count(remaining, 'pod')] : []);
+  };
+  const onPending = ([pods]: readonly string[]) => run.waiting(`${node}: waiting for ${pods} to be evicted`);
+  const [left] = await waitFor(check, { seconds, signal, pauseMs: 1000, onPending });
+  if (left === undefined) return;
+
+  const message = `${node} has its new taint, but still has ${left} to evict after ${secondsText(seconds)}`;
+  throw new BootstrapError('failed', message, {
+    timedOut: true,
+    hint: 'run the same command again to go on with the next node',
+  });
 }

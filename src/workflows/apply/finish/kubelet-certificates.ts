@@ -70,11 +70,8 @@ export async function listPendingKubeletCsrs(
   cluster: Cluster,
   pki: Pki,
 ): Promise<readonly KubeletRequest[]> {
-  return inOrderOf(
-    nodeNames(cluster),
-    await kubeletRequests(api, pkiInventory(cluster, pki.endpoints)),
-    ({ node }) => node,
-  );
+  const requests = await kubeletRequests(api, pkiInventory(cluster, pki.endpoints));
+  return inOrderOf(nodeNames(cluster), requests, ({ node }) => node);
 }
 
 /** Approves the serving certificates that kubelets request, without showing them in the plan. */
@@ -99,18 +96,16 @@ export const showAndApproveKubeletCsrs = defineApiTask(async (input) => {
 
   const { api, loaded, rendered } = input;
   const requests = api ? await listPendingKubeletCsrs(api, loaded.cluster, rendered.identities) : [];
-  const objects = requests
-    .filter(({ problem }) => problem === undefined)
-    .map(
-      (each): ObjectChange => ({
-        kind: 'change',
-        object: requestName(each),
-        ref: { kind: 'CertificateSigningRequest', name: nameOf(each.object) },
-        fields: ['status.conditions'],
-        isApproval: true,
-      }),
-    );
+  const objects = requests.filter(({ problem }) => problem === undefined).map(approvalOf);
   return { ...approveKubeletCsrs(input), objects };
+});
+
+const approvalOf = (request: KubeletRequest): ObjectChange => ({
+  kind: 'change',
+  object: requestName(request),
+  ref: { kind: 'CertificateSigningRequest', name: nameOf(request.object) },
+  fields: ['status.conditions'],
+  isApproval: true,
 });
 
 /** Approves valid certificate requests of kubelets and warns about the others. */
@@ -151,7 +146,8 @@ async function awaitServingCertificates(
   const look = async (): Promise<CheckResult> => {
     left = await findMissingServingCertificates(connections, trustedIn(rendered.identities));
     const pending = [...left].map(([node, why]) => `${node}: ${why}`);
-    return [...left.keys()].every((node) => due.has(node)) ? checkResult(pending) : { kind: 'failed', pending };
+    const isWorthWaiting = [...left.keys()].every((node) => due.has(node));
+    return isWorthWaiting ? checkResult(pending) : { kind: 'failed', pending };
   };
 
   await waitFor(look, { seconds: SERVING_CERT_TIMEOUT_SECONDS, signal, onPending: ([first = '']) => waiting(first) });

@@ -1,5 +1,5 @@
 import type { ReadingApi } from '../../../clients/api-client.ts';
-import type { Taint } from '../../../config/cluster.ts';
+import type { ClusterNode, Taint } from '../../../config/cluster.ts';
 import { listNodes } from '../../../health/state/node-objects.ts';
 import { nameOf, readManifest } from '../../../kubernetes/api/manifest.ts';
 import type { Node } from '../../../kubernetes/api/objects.ts';
@@ -27,26 +27,41 @@ export async function planLabelsAndTaints(input: ApiTaskInput) {
   const { cluster } = loaded;
   const isChosen = (name: string) =>
     cluster.controlPlaneNodes.length > 0 && (input.access === 'api' || input.chosen.has(name));
-  const plans = new Map(workers.map((each) => [each.node.name, each]));
-  const chosen = cluster.workers.filter(({ name }) => isChosen(name));
+  const chosenWorkers = cluster.workers.filter(({ name }) => isChosen(name));
   const ofControlPlane = nodeMarks(cluster).filter(({ node, always }) => isChosen(node) && hasLabelsOrTaints(always));
-  const { nodes } = ((chosen.length > 0 || ofControlPlane.length > 0) && (await readNodes(input, 0))) || {};
-  const ofWorkers = await mapConcurrent(chosen, async (node) => {
-    const worker = plans.get(node.name);
-    const own = workerMarks(node);
-    // a new kubelet registers during this run
-    const isStarting = worker?.plan.kubelet === 'start';
-    const registers = nodes ? !nodes.has(own.node) : worker?.plan.currentRevision === undefined;
-    const registered =
-      worker && (registers && isStarting ? node.taints : await readRegistrationTaints(worker, nodes?.get(own.node)));
-    const marks: NodeMarks = {
-      ...own,
-      registered: registered ?? 'unknown',
-      ...(worker && { previous: findRemovedLabelsAndTaints(worker) }),
-    };
-    return { marks, isStarting, changes: worker !== undefined && nodeChanges(worker.plan) };
-  });
+
+  const needsNodes = chosenWorkers.length > 0 || ofControlPlane.length > 0;
+  const nodes = needsNodes ? (await readNodes(input, 0))?.nodes : undefined;
+
+  const plans = new Map(workers.map((each) => [each.node.name, each]));
+  const ofWorkers = await mapConcurrent(chosenWorkers, (node) => planWorkerMarks(node, plans.get(node.name), nodes));
   return { ofWorkers, ofControlPlane, nodes };
+}
+
+interface WorkerMarks {
+  readonly marks: NodeMarks;
+  /** This run starts its kubelet. */
+  readonly isStarting: boolean;
+  /** This run changes its machine. */
+  readonly changes: boolean;
+}
+
+/** @param worker undefined if its machine was not read */
+async function planWorkerMarks(
+  node: ClusterNode,
+  worker: WorkerPlan | undefined,
+  nodes: ReadonlyMap<string, Node> | undefined,
+): Promise<WorkerMarks> {
+  const own = workerMarks(node);
+  if (!worker) return { marks: { ...own, registered: 'unknown' }, isStarting: false, changes: false };
+
+  const isStarting = worker.plan.kubelet === 'start';
+  const isUnregistered = nodes ? !nodes.has(own.node) : worker.plan.currentRevision === undefined;
+  const registersNow = isUnregistered && isStarting;
+  const registered = registersNow ? node.taints : await readRegistrationTaints(worker, nodes?.get(own.node));
+
+  const marks = { ...own, registered, previous: findRemovedLabelsAndTaints(worker) };
+  return { marks, isStarting, changes: nodeChanges(worker.plan) };
 }
 
 /** `w1, w2: the taint a:NoExecute was removed …` */
@@ -54,14 +69,15 @@ function describeSkippedTaints(
   all: readonly NodeMarks[],
   nodes: ReadonlyMap<string, Node> | undefined,
 ): readonly string[] {
-  const nodesByTaint = (kind: 'removed' | 'unknown') => [
-    ...groupByKey(
-      all.flatMap((marks) => {
-        const node = nodes?.get(marks.node);
-        return node ? missingTaints(node, marks)[kind].map((taint) => [taintText(taint), marks.node] as const) : [];
-      }),
-    ),
-  ];
+  const nodesByTaint = (kind: 'removed' | 'unknown') => {
+    const pairs = all.flatMap((marks) => {
+      const node = nodes?.get(marks.node);
+      const taints = node ? missingTaints(node, marks)[kind] : [];
+      return taints.map((taint) => [taintText(taint), marks.node] as const);
+    });
+    return [...groupByKey(pairs)];
+  };
+
   return [
     ...nodesByTaint('removed').map(
       ([taint, names]) => `the taint ${taint} was removed from ${listed(names)}, and is not added again`,
@@ -89,14 +105,15 @@ export const setLabelsAndTaints = defineApiTask(async (input) => {
     const node = nodes?.get(marks.node);
     return node && compareMarks(node, marks);
   };
-  const isDue = ({ marks, isStarting, changes }: (typeof ofWorkers)[number]) =>
-    compare(marks)?.patch !== undefined ||
-    (isStarting && hasLabelsOrTaints(marks.always)) ||
-    (!nodes && changes && [marks.always, marks.previous].some((each) => each && hasLabelsOrTaints(each)));
-  const due = [
-    ...ofWorkers.filter(isDue).map(({ marks }) => marks),
-    ...ofControlPlane.filter((marks) => compare(marks)?.patch && !compare(marks)?.change),
-  ];
+  const isDue = ({ marks, isStarting, changes }: WorkerMarks): boolean => {
+    if (compare(marks)?.patch) return true;
+    if (isStarting && hasLabelsOrTaints(marks.always)) return true;
+
+    const changesWithoutApi = changes && !nodes;
+    return changesWithoutApi && [marks.always, marks.previous].some((each) => each && hasLabelsOrTaints(each));
+  };
+  const lacksOnlyRecord = (marks: NodeMarks) => compare(marks)?.patch && !compare(marks)?.change;
+  const due = [...ofWorkers.filter(isDue).map(({ marks }) => marks), ...ofControlPlane.filter(lacksOnlyRecord)];
 
   const notes = describeSkippedTaints([...ofControlPlane, ...ofWorkers.map(({ marks }) => marks)], nodes);
   if (!due.length) return { notes };
@@ -117,7 +134,8 @@ export async function readNodes(input: ApiTaskInput, seconds?: number) {
 
   if (input.access !== 'ssh') return from(input.api);
   try {
-    return await from((seconds === 0 && input.api) || (await readyApi(input.connections, seconds)));
+    if (seconds === 0 && input.api) return await from(input.api);
+    return await from(await readyApi(input.connections, seconds));
   } catch (error) {
     if (input.signal.aborted || !(error instanceof BootstrapError)) throw error;
     return undefined;
@@ -130,14 +148,14 @@ async function patchLabelsAndTaints(
   input: ApiTaskInput,
   nodes: readonly NodeMarks[],
 ) {
-  const { api } = (await readNodes(input)) ?? {};
   const warn = (names: readonly string[], why: string) =>
     run.warn(`the labels and taints of ${listed(names, 5)} were not set: ${why}`, 'run `bootstrap apply` again later');
-  if (!api)
-    return warn(
-      nodes.map(({ node }) => node),
-      'the API is unavailable',
-    );
+
+  const api = (await readNodes(input))?.api;
+  if (!api) {
+    const names = nodes.map(({ node }) => node);
+    return warn(names, 'the API is unavailable');
+  }
 
   const onWaiting = (names: readonly string[]) => run.waiting(`waiting for ${listed(names, 5)} to register`);
   const { changed, unregistered } = await applyAndReportObjects(run, api, { objects: [], nodes }, { onWaiting });
@@ -162,13 +180,13 @@ async function readRegistrationTaints(worker: WorkerPlan, object: Node | undefin
   const earlier = facts.revisions.filter(({ number }) => number < (facts.current ?? 0));
   // the last one that was installed before the Node was created
   const first = facts.revisions.findLast(({ at }) => Date.parse(at) < created)?.number ?? 0;
-  const paths = earlier.flatMap(({ number }) =>
-    number >= first ? `${REVISIONS}/${number}/files${KUBELET_CONFIG}` : [],
-  );
-  const configs = paths.length ? [...(await node.agent.read(paths)).values()].map(parseKubeletTaints) : [];
-  return taints.filter((taint) =>
-    configs.every((all) => all.some((each) => sameJson(each, taint))),
-  ) as unknown as Taint[];
+  const sinceRegistration = earlier.filter(({ number }) => number >= first);
+  const paths = sinceRegistration.map(({ number }) => `${REVISIONS}/${number}/files${KUBELET_CONFIG}`);
+
+  const configs = paths.length ? await node.agent.read(paths) : new Map<string, Buffer>();
+  const earlierTaints = [...configs.values()].map(parseKubeletTaints);
+  const wasAlwaysSet = (taint: Json) => earlierTaints.every((list) => list.some((each) => sameJson(each, taint)));
+  return taints.filter(wasAlwaysSet) as unknown as Taint[];
 }
 
 /** What the plan removes from the kubelet's settings. Older versions of bootstrap, and user-data, leave no record on the Node. */

@@ -15,22 +15,24 @@ export function planRevisionDeletion(
   { rendered, surveyed, changing, connections }: TaskInput,
   skip?: SkipNode,
 ): PlannedTask | undefined {
-  const replaced = new Set(changing.map(({ node }) => node.name));
-  const due = new Map(
-    [...surveyed].flatMap(([name, { facts, contents }]) => {
-      const kept = facts.revisions.map(({ number }) => number).filter((n) => replaced.has(name) || n !== facts.current);
-      const found = revisionsWithRemovedTrust(contents, kept, rendered.trust.trust);
-      return found.length ? [[name, found] as const] : [];
-    }),
-  );
+  const updated = new Set(changing.map(({ node }) => node.name));
+  const due = new Map<string, readonly number[]>();
+  for (const [name, { facts, contents }] of surveyed) {
+    // the current revision may only be deleted if this run replaces it
+    const stored = facts.revisions.map(({ number }) => number);
+    const deletable = updated.has(name) ? stored : stored.filter((number) => number !== facts.current);
+    const untrusted = revisionsWithRemovedTrust(contents, deletable, rendered.trust.trust);
+    if (untrusted.length) due.set(name, untrusted);
+  }
   if (!due.size) return undefined;
 
   const text = (numbers: readonly number[]) => `revision${numbers.length === 1 ? '' : 's'} ${numbers.join(', ')}`;
+  const nodesByRevisions = groupByKey([...due].map(([node, numbers]) => [text(numbers), node]));
   return {
     step: 'deleting old revisions',
     part: {
       label: 'deletes',
-      rows: [...groupByKey([...due].map(([node, numbers]) => [text(numbers), node]))].map(
+      rows: [...nodesByRevisions].map(
         ([what, nodes]) => `${what} on ${nodes.join(', ')}: they contain a removed CA or key`,
       ),
       summary: [`old revisions deleted on ${count(due.size, 'node')}`],
@@ -44,11 +46,8 @@ export function planRevisionDeletion(
 
       // the control-plane nodes are locked already
       const workers = connections.workers.filter(({ name }) => due.has(name));
-      await mapConcurrent(
-        workers,
-        (node) => runOrSkip(node.name, skip, () => withNodeLocks([node], run.who, () => remove([node]))),
-        MACHINES_AT_ONCE,
-      );
+      const removeWithLock = (node: ManagedNode) => withNodeLocks([node], run.who, () => remove([node]));
+      await mapConcurrent(workers, (node) => runOrSkip(node.name, skip, () => removeWithLock(node)), MACHINES_AT_ONCE);
     },
   };
 }

@@ -6,10 +6,10 @@ import type { TaskInput } from '../input.ts';
 import { alwaysRun, type PlannedTask, type Task } from '../task.ts';
 
 /** Publishes static pods for the kubelets that poll `bootstrap serve`. */
-export const publishStaticPods: Task = (found) => planStaticPodPublishing(found, found.chosen);
+export const publishStaticPods: Task = (input) => planStaticPodPublishing(input, input.chosen);
 
 /** Only renews the certificate of `bootstrap serve`. */
-export const renewPodServerCertificate: Task = (found) => planStaticPodPublishing(found, new Set());
+export const renewPodServerCertificate: Task = (input) => planStaticPodPublishing(input, new Set());
 
 /** Like `publishStaticPods`, but does not create the folder. */
 export const publishPodsToExistingDir: Task = (input) => {
@@ -43,6 +43,8 @@ function planStaticPodPublishing(input: TaskInput, chosen: ReadonlySet<string>):
     }),
     run: () => write(chosen),
     // updated nodes poll the URL already
-    cleanUp: async ({ results }, outcome) => outcome === 'failed' && write(new Set(results.revisions.keys())),
+    cleanUp: async ({ results }, outcome) => {
+      if (outcome === 'failed') await write(new Set(results.revisions.keys()));
+    },
   };
 }

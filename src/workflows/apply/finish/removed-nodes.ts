@@ -36,8 +36,8 @@ export const createNodeRemovalTask =
   (removal: NodeRemovalOptions): Task =>
   async (input) => {
     const { api, controlPlane, loaded, chosen, rendered } = input;
-    const isWhole = allNodes(loaded.cluster).every(({ name }) => chosen.has(name));
-    const names = api && isWhole ? await listRemovedNodes(api, rendered.former) : [];
+    const areAllChosen = allNodes(loaded.cluster).every(({ name }) => chosen.has(name));
+    const names = api && areAllChosen ? await listRemovedNodes(api, rendered.former) : [];
     if (!names.length && !controlPlane?.members.leaving.length) return undefined;
 
     return {
@@ -84,9 +84,9 @@ async function removeNodes(
 
   for (const node of nodes) {
     const drain = async (permit: Permit) => {
-      const unended = await drainAndReport(run, api, node, { permit, seconds: times.readySeconds, force });
-      if (unended.length)
-        run.warn(`${node} does not respond, so these pods may still run there: ${unended.join(', ')}`);
+      const remaining = await drainAndReport(run, api, node, { permit, seconds: times.readySeconds, force });
+      if (remaining.length)
+        run.warn(`${node} does not respond, so these pods may still run there: ${remaining.join(', ')}`);
     };
     await disruptNode(context, { node, drain, begin: only() });
   }
@@ -102,12 +102,8 @@ async function removeNodes(
     const object = await readNode(api, node).catch(() => undefined);
     await removeNodeObject(api, node, signal);
     run.note('was drained, and its Node object was deleted', node);
-    if (!willReset)
-      run.warn(
-        ...buildCleanupWarning(node, object, {
-          hasKeepalived: loaded.cluster.loadBalancer.type === 'haproxy-keepalived',
-        }),
-      );
+    const hasKeepalived = loaded.cluster.loadBalancer.type === 'haproxy-keepalived';
+    if (!willReset) run.warn(...buildCleanupWarning(node, object, { hasKeepalived }));
   }
 }
 
@@ -152,16 +148,18 @@ function findEtcdMemberNode(
 ) {
   const [first] = loaded.cluster.controlPlaneNodes;
   const host = parseEtcdUrl(url)?.host;
-  const isIts = (node: ClusterNode) => node.name === name || node.addresses.some((address) => address === host);
+  const isMemberNode = (node: ClusterNode) => node.name === name || node.addresses.some((address) => address === host);
   if (!first || !host) return undefined;
-  return removed.find(isIts) ?? { ...first, name, transport: 'ssh' as const, ssh: { ...first.ssh, host } };
+  return removed.find(isMemberNode) ?? { ...first, name, transport: 'ssh' as const, ssh: { ...first.ssh, host } };
 }
 
 async function isEtcdMemberHost(agent: NodeAgent, { peerUrls }: EtcdMemberView): Promise<boolean> {
   const files = await agent.read([ETCD_MANIFEST]).catch(() => undefined);
   const process = processOf(String(files?.get(ETCD_MANIFEST) ?? ''), 'etcd');
-  const own = typeof process === 'string' ? undefined : etcdSetting(process, 'initial-advertise-peer-urls');
-  return peerUrls.some((url) => own?.split(',').includes(url));
+  if (typeof process === 'string') return false;
+
+  const ownUrls = etcdSetting(process, 'initial-advertise-peer-urls')?.split(',') ?? [];
+  return peerUrls.some((url) => ownUrls.includes(url));
 }
 
 /**
@@ -195,8 +193,8 @@ export function buildCleanupWarning(
   { hasKeepalived }: { hasKeepalived: boolean },
 ): readonly [what: string, hint: string] {
   const [address] = nodeAddresses(object, 'InternalIP');
-  const mayTake = hasKeepalived && CONTROL_PLANE_LABEL in (object?.metadata?.labels ?? {});
-  const also = mayTake ? ', and its keepalived may take the API address from the other nodes at any time' : '';
+  const mayTakeAddress = hasKeepalived && CONTROL_PLANE_LABEL in (object?.metadata?.labels ?? {});
+  const also = mayTakeAddress ? ', and its keepalived may take the API address from the other nodes at any time' : '';
   return [
     `if a kubelet still runs on ${node}, it registers the node again when it restarts${also}`,
     `\`bootstrap reset --node ${shellQuoted(node)}${address ? ` --address ${address}` : ''}\` cleans the machine`,

@@ -64,19 +64,7 @@ export async function resetNetwork(
   const objects = await registerNodes(run, api, connections, isFlannel, permit);
   if (isFlannel) await resetRanges(run, cluster, connections, objects, permit);
 
-  // all at once: routes and rules stay while they restart, and a rolling update would stop at a node that is down
-  const sets = ownWorkloads(cluster)
-    .filter(({ kind }) => kind === 'DaemonSet')
-    .map(({ pods }) => pods);
-  const deleted = (await Promise.all(sets.map((pods) => deletePods(permit, api, pods, () => true)))).flat().map(uidOf);
-  const look = async () => {
-    const ready = (await listNodes(api, { signal })).filter(isReady).map(nameOf);
-    const pods = await Promise.all(sets.map(({ path, labelSelector }) => api.list(path, { query: { labelSelector } })));
-    const old = pods.flat().filter((pod) => deleted.includes(uidOf(pod)) && ready.includes(nodeNameOf(pod)));
-    return checkResult(old.length ? old.map(nameOf) : await startingNetworkPods({ cluster, api, signal }));
-  };
-  const onPending = ([first = '']: readonly string[]) => run.waiting(`waiting for ${first}`);
-  await waitFor<Pending>(() => look().catch(pendingIfSilent), { ...options, pauseMs: 500, onPending });
+  await restartDaemonSets(run, api, cluster, permit);
 
   const dnsPods = await api.list(DNS_PODS.path, { query: { labelSelector: DNS_PODS.labelSelector }, signal });
   if (!cluster.dns.disabled && dnsPods.some(({ status }) => status?.phase === 'Running')) {
@@ -85,6 +73,31 @@ export async function resetNetwork(
   }
 
   await annotateRecord(api, RESTORED, undefined, retryFor(scaled(30), signal));
+}
+
+/** All pods at once: routes and rules stay while they restart, and a rolling update would stop at a node that is down. */
+async function restartDaemonSets(run: Run, api: ApiClient, cluster: Cluster, permit: Permit): Promise<void> {
+  const { signal } = run;
+  const sets = ownWorkloads(cluster)
+    .filter(({ kind }) => kind === 'DaemonSet')
+    .map(({ pods }) => pods);
+  const deleted = await Promise.all(sets.map((pods) => deletePods(permit, api, pods, () => true)));
+  const deletedUids = deleted.flat().map(uidOf);
+
+  const look = async () => {
+    const readyNodes = (await listNodes(api, { signal })).filter(isReady).map(nameOf);
+    const pods = await Promise.all(sets.map(({ path, labelSelector }) => api.list(path, { query: { labelSelector } })));
+    const old = pods.flat().filter((pod) => deletedUids.includes(uidOf(pod)) && readyNodes.includes(nodeNameOf(pod)));
+    if (old.length) return checkResult(old.map(nameOf));
+    return checkResult(await startingNetworkPods({ cluster, api, signal }));
+  };
+  const onPending = ([first = '']: readonly string[]) => run.waiting(`waiting for ${first}`);
+  await waitFor<Pending>(() => look().catch(pendingIfSilent), {
+    seconds: WAIT_SECONDS,
+    signal,
+    pauseMs: 500,
+    onPending,
+  });
 }
 
 /** Whether the user has yet to install one. */
@@ -106,18 +119,16 @@ async function registerNodes(run: Run, api: ApiClient, connections: Connections,
   let objects = await listNodes(api, { signal });
 
   const awaited = new Set<ManagedNode>();
-  await mapConcurrent(
-    machines,
-    async (node) => {
-      if (!objectOf(objects, node)) {
-        // a new machine is set up by `apply`
-        if ((await node.agent.kubelet().catch(() => '')) !== 'active') return;
-        await onNode(run, connections, node, () => permit.use(node.agent).restartProcesses([]));
-      }
-      awaited.add(node);
-    },
-    MACHINES_AT_ONCE,
-  );
+  const restartIfUnregistered = async (node: ManagedNode) => {
+    if (!objectOf(objects, node)) {
+      const kubeletState = await node.agent.kubelet().catch(() => '');
+      // a new machine is set up by `apply`
+      if (kubeletState !== 'active') return;
+      await onNode(run, connections, node, () => permit.use(node.agent).restartProcesses([]));
+    }
+    awaited.add(node);
+  };
+  await mapConcurrent(machines, restartIfUnregistered, MACHINES_AT_ONCE);
 
   const look = async () => {
     objects = await listNodes(api, { signal });
@@ -211,7 +222,8 @@ export const VERIFYING = 'checking that pods can use the cluster';
 
 /** Whether this run resets the network after a restore. */
 export async function isRestored({ loaded, chosen, read }: TaskInput): Promise<boolean> {
-  return allNodes(loaded.cluster).every(({ name }) => chosen.has(name)) && (await read.annotation(RESTORED)) !== '';
+  const areAllChosen = allNodes(loaded.cluster).every(({ name }) => chosen.has(name));
+  return areAllChosen && (await read.annotation(RESTORED)) !== '';
 }
 
 /** After the API objects, which may name another endpoint than those of the snapshot. */
@@ -231,5 +243,7 @@ export const resetRestoredNetwork: Task = async (input) => {
 };
 
 /** After the addons, which may contain the network plugin. */
-export const verifyRestoredNetwork: Task = async (input) =>
-  (await isRestored(input)) ? { step: VERIFYING, run: ({ run }) => verifyNetwork(run, input) } : undefined;
+export const verifyRestoredNetwork: Task = async (input) => {
+  if (!(await isRestored(input))) return undefined;
+  return { step: VERIFYING, run: ({ run }) => verifyNetwork(run, input) };
+};

@@ -23,6 +23,7 @@ const SECRET_DATA_KEY = 'directory.tar.gz';
 
 /** Maximum size of a Secret (pkg/apis/core: MaxSecretSize). */
 const MAX_SECRET_BYTES = 1024 * 1024;
+const MAX_UNPACKED_BYTES = 64 * MAX_SECRET_BYTES;
 
 /** Stores the user's files of the cluster directory in the API, from which `init --from-cluster` restores them. */
 export const storeDirectoryInSecret: Task = ({ space, loaded: { cluster }, connections }) => {
@@ -31,6 +32,7 @@ export const storeDirectoryInSecret: Task = ({ space, loaded: { cluster }, conne
   const run = async () => {
     const files = ownFiles(space, cluster, MAX_SECRET_BYTES);
     const all = gzipSync(await packFiles(files));
+    // if they do not fit, only the first one is stored: the cluster file
     const packed = all.length < MAX_SECRET_BYTES ? all : gzipSync(await packFiles(files.slice(0, 1)));
 
     const { apiVersion, kind, ...metadata } = SECRET_REF;
@@ -56,20 +58,22 @@ export async function restoreFilesFromSecret(
   const stored = (await api.get(SECRET_PATH))?.data?.[SECRET_DATA_KEY] ?? '';
   if (!stored) return { text: undefined, written: [] };
 
+  const archive = gunzipSync(Buffer.from(stored, 'base64'), { maxOutputLength: MAX_UNPACKED_BYTES });
+  const files = await unpackFiles(archive);
+
   const written: string[] = [];
-  const files = await unpackFiles(
-    gunzipSync(Buffer.from(stored, 'base64'), { maxOutputLength: 64 * MAX_SECRET_BYTES }),
-  );
   for (const [name, content] of files) {
     const path = join(dir, name);
-    if (!isOwn(name) || pathBelow(dir, path) === undefined || existsSync(path)) continue;
+    const isAllowed = isOwn(name) && pathBelow(dir, path) !== undefined;
+    if (!isAllowed || existsSync(path)) continue;
     if (dryRun)
       throw new BootstrapError('usage', `${show(path)} must be restored first`, {
         hint: 'leave --dry-run out, or try it with an empty directory: --dir',
       });
 
     await makeDirectory(dirname(path), 0o755);
-    await writeFileAtomic(path, content, holdsKey(content.toString('latin1')) ? 0o600 : 0o644);
+    const mode = holdsKey(content.toString('latin1')) ? 0o600 : 0o644;
+    await writeFileAtomic(path, content, mode);
     written.push(path);
   }
 

@@ -45,19 +45,19 @@ export async function upgradePackages(
   // with the flags that their etcd members were started with
   const connections = { ...all, ...(controlPlane && { controlPlane: controlPlane.controlPlane }) };
 
-  const held = await findBlockedKubeletUpgrades(await readyApi(connections), changes);
-  for (const [node, why] of held) run.warn(`the kubelet of ${node} is not upgraded: ${why}`);
+  const blocked = await findBlockedKubeletUpgrades(await readyApi(connections), changes);
+  for (const [node, why] of blocked) run.warn(`the kubelet of ${node} is not upgraded: ${why}`);
 
   const readLease = (name: string) => readKubeletLease([...connections.nodeClients.values()], name);
   const onWorker = { settleMs: MIN_READY_MS, isPlaced: false, wasActive: true, readLease };
-  const ready = changes.filter(({ node }) => !held.has(node));
+  const ready = changes.filter(({ node }) => !blocked.has(node));
   const tests = createNodeTests(context.change, planPackageTests(ready));
 
   const steps = ready.map((change) => {
     const asStarted = connections.controlPlane.find(({ name }) => name === change.node);
-    const isOwn = asStarted !== undefined;
+    const isControlPlane = asStarted !== undefined;
     const node = asStarted ?? change.machine;
-    const checks = isOwn
+    const checks = isControlPlane
       ? controlPlaneChecks(context.observer, node, { heartbeat: true })
       : createWorkerChecks(node, onWorker);
     const upgrade = { node, change, checks, tests, force, seconds: times.readySeconds, connections };
@@ -65,7 +65,7 @@ export async function upgradePackages(
     // a kubelet of another minor version restarts all static pods, because their hashes change.
     // containerd is replaced below running containers, and a transfer of etcd's leadership can drop a write
     const stopsEtcd = change.programs.some(({ program }) => program === 'kubelet');
-    const role = isOwn ? { ...fleet, context, stopsEtcd } : undefined;
+    const role = isControlPlane ? { ...fleet, context, stopsEtcd } : undefined;
     const begin = async (permit: Permit) => buildUpgradeActions(run, { ...upgrade, permit });
     const work = async () => {
       await tests.checkEarlierNodes(node.name);
@@ -73,21 +73,23 @@ export async function upgradePackages(
     };
 
     return {
-      isOwn,
-      isCanary: () => !isOwn && tests.isCanary(node.name),
+      isControlPlane,
+      isCanary: () => !isControlPlane && tests.isCanary(node.name),
       node: node.name,
-      take: isOwn ? work : () => withNodeLocks([node], run.who, work),
+      take: isControlPlane ? work : () => withNodeLocks([node], run.who, work),
     };
   });
 
-  const own = steps.filter(({ isOwn }) => isOwn);
-  await takeSteps(own, run.signal);
+  const controlPlaneSteps = steps.filter(({ isControlPlane }) => isControlPlane);
+  await takeSteps(controlPlaneSteps, run.signal);
 
-  const workers = steps.filter(({ isOwn }) => !isOwn);
+  const workers = steps.filter(({ isControlPlane }) => !isControlPlane);
   // evicted pods need other nodes to run on
   const drains = changes.some((change) => change.drains) && !times.maxUnavailable;
-  const most = drains ? Math.max(1, Math.floor(workers.length / 10)) : atOnce(workers.length, times.maxUnavailable);
-  if (workers.length) await takeSteps(workers, run.signal, most);
+  const inParallel = drains
+    ? Math.max(1, Math.floor(workers.length / 10))
+    : atOnce(workers.length, times.maxUnavailable);
+  if (workers.length) await takeSteps(workers, run.signal, inParallel);
 }
 
 /**
@@ -99,21 +101,22 @@ export async function findBlockedKubeletUpgrades(
   changes: readonly PackageChange[],
 ): Promise<ReadonlyMap<string, string>> {
   const query = { labelSelector: 'component=kube-apiserver' };
-  const apis = (await api.list(PATHS.pods.in('kube-system'), { query })).flatMap((pod) => {
+  const pods = await api.list(PATHS.pods.in('kube-system'), { query });
+  const apis = pods.flatMap((pod) => {
     const process = processOf(jsonText(pod), 'kube-apiserver');
     if (typeof process === 'string') return [];
     const minor = behaviourOf({ processes: new Map([['kube-apiserver', process]]) });
     return [{ node: nodeNameOf(pod), minor }];
   });
 
-  const held = new Map<string, string>();
+  const blocked = new Map<string, string>();
   for (const { node, programs } of changes) {
     const to = programs.find(({ program }) => program === 'kubelet')?.to ?? '';
     const older = apis.find(({ minor }) => minor < (releaseOf(to)?.minor ?? 0));
-    const why = `${to} would be newer than the apiserver of ${older?.node}, which behaves as 1.${older?.minor}`;
-    if (older) held.set(node, why);
+    if (!older) continue;
+    blocked.set(node, `${to} would be newer than the apiserver of ${older.node}, which behaves as 1.${older.minor}`);
   }
-  return held;
+  return blocked;
 }
 
 interface NodeUpgrade {
@@ -157,7 +160,8 @@ function buildUpgradeActions(run: Run, upgrade: NodeUpgrade): StepActions {
         await checks.before?.();
       },
       run: async () => {
-        [installing, began] = [each, performance.now()];
+        installing = each;
+        began = performance.now();
         run.waiting(`${name}: installing ${program} ${to}`);
         const holdError = packages && (await permit.use(packages).install(program));
         if (holdError) holdErrors.push(holdError);
@@ -181,15 +185,12 @@ function buildUpgradeActions(run: Run, upgrade: NodeUpgrade): StepActions {
     return new BootstrapError('failed', text, { timedOut: timedOut || rollback.timedOut });
   };
 
+  // without a program, an earlier run was interrupted before the node was healthy
+  const steps = installs.length ? installs : [buildUpgradeReadinessChecks(upgrade)];
+  const testedSteps = steps.flatMap((action) => [action, buildTestAction(upgrade.tests, node)]);
+
   return {
-    // without a program, an earlier run was interrupted before the node was healthy
-    actions: [
-      ...(change.drains ? [draining] : []),
-      ...(installs.length ? installs : [buildUpgradeReadinessChecks(upgrade)]).flatMap((action) => [
-        action,
-        buildTestAction(upgrade.tests, node),
-      ]),
-    ],
+    actions: change.drains ? [draining, ...testedSteps] : testedSteps,
     commit: async () => {
       await uncordon();
       if (holdErrors.length) throw new BootstrapError('failed', holdErrors.join('\n'), { node: name });
@@ -214,13 +215,11 @@ function buildUpgradeReadinessChecks(
   { node: { agent, fileSet }, checks, seconds, permit }: NodeUpgrade,
   change?: PackageVersionChange,
 ): Action {
-  const isOwn = (path: string) => fileSet.files.some((file) => file.path === path);
+  const isOnNode = (path: string) => fileSet.files.some((file) => file.path === path);
+  const manifests = change && willRecreateStaticPods(change) ? COMPONENT_MANIFESTS.filter(isOnNode) : [];
+
   return {
-    without: {
-      agent,
-      permit,
-      manifests: change && willRecreateStaticPods(change) ? COMPONENT_MANIFESTS.filter(isOwn) : [],
-    },
+    without: { agent, permit, manifests },
     before: () => checks.begin({ stops: [], changed: [], heartbeat: change?.program === 'kubelet' }),
     isReady: checks.isReady,
     watch: checks.watch,

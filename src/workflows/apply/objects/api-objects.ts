@@ -28,18 +28,21 @@ import { alwaysRun, defineApiTask, type PlannedTask, type Task } from '../task.t
 import { schedulePodNetworkCheck } from '../verify/pod-network.ts';
 
 export function buildDesiredObjects({ access, controlPlane, loaded, rendered }: ApiTaskInput) {
-  return access !== 'ssh' || controlPlane ? objectsOf(loaded, rendered) : undefined;
+  if (access === 'ssh' && !controlPlane) return undefined;
+  return objectsOf(loaded, rendered);
 }
 
 /** Undefined without an API server that responds. */
 export async function compareObjects(input: ApiTaskInput) {
   const desired = input.read.desiredObjects();
+  if (!desired || !input.api) return undefined;
+
   const options = {
     ...(input.access === 'read-only' && { onHidden: input.onHidden }),
     // the API server may just have started
     ...(input.access === 'api' && { retry: retryFor(30, input.signal) }),
   };
-  return desired && input.api && diffObjects(input.api, desired, options);
+  return diffObjects(input.api, desired, options);
 }
 
 /**
@@ -48,9 +51,11 @@ export async function compareObjects(input: ApiTaskInput) {
  */
 export const lockObjects = defineApiTask(async (input) => {
   if (input.access === 'read-only' || !input.api || !input.read.desiredObjects()) return undefined;
-  await input.objectLock?.hold(input.api, 0).catch(ignoreProbeError);
+  if (!input.objectLock) return undefined;
+
+  await input.objectLock.hold(input.api, 0).catch(ignoreProbeError);
   // the previous holder of the lock may have added a generation
-  if (input.objectLock) await rejectIfApiIsNewer(input.api, input);
+  await rejectIfApiIsNewer(input.api, input);
   return undefined;
 });
 
@@ -70,7 +75,10 @@ export const shouldApplyObjects = ({ objects, nodes }: Plan): boolean =>
 /** Everything that the cluster needs in the API. The plan includes the changes of `labelAndTaintControlPlane` and of CoreDNS. */
 export const applyApiObjects = defineApiTask(async (input) => {
   const desired = input.read.desiredObjects();
-  return desired && planObjects(input, { ...desired, nodes: [] }, (await input.read.objectDiff())?.changes);
+  if (!desired) return undefined;
+
+  const diff = await input.read.objectDiff();
+  return planObjects(input, { ...desired, nodes: [] }, diff?.changes);
 });
 
 /** Waits until the control-plane nodes have registered, and sets their labels and taints. */
@@ -79,11 +87,10 @@ export const labelAndTaintControlPlane = defineApiTask(async (input) => {
   const diff = await input.read.objectDiff();
   if (!desired) return undefined;
 
-  const off = (input.controlPlane?.nodes ?? []).filter(
-    ({ facts, plan }) => isTurnedOff(facts) && plan.kubelet === 'none',
-  );
-  const willRegister = ({ node }: { readonly node: string }) =>
-    !diff?.unregistered.includes(node) || !off.some((each) => each.node.name === node);
+  const stayingOff = (input.controlPlane?.nodes ?? [])
+    .filter(({ facts, plan }) => isTurnedOff(facts) && plan.kubelet === 'none')
+    .map(({ node }) => node.name);
+  const cannotRegister = (node: string) => diff?.unregistered.includes(node) && stayingOff.includes(node);
 
   // a machine from user-data registers although none of its files change
   const awaitsNodes = input.access === 'api' || Boolean(input.controlPlane?.members.joining.length);
@@ -92,7 +99,7 @@ export const labelAndTaintControlPlane = defineApiTask(async (input) => {
     when: awaitsNodes && diff?.unregistered.length ? alwaysRun : shouldApplyObjects,
     run: (context) => {
       const absent = context.change.failedReplacement?.node.toLowerCase();
-      const nodes = desired.nodes.filter(willRegister).filter(({ node }) => node.toLowerCase() !== absent);
+      const nodes = desired.nodes.filter(({ node }) => !cannotRegister(node) && node.toLowerCase() !== absent);
       return applyObjectsWithLock(context, input, { objects: [], nodes });
     },
   };
@@ -102,8 +109,11 @@ export const labelAndTaintControlPlane = defineApiTask(async (input) => {
 export const publishTrustedCasAndKeys: Task = async (input) => {
   const isClusterInfo = ({ kind, name }: ClusterObject) => kind === 'ConfigMap' && name === 'cluster-info';
   const objects = input.read.desiredObjects()?.objects.filter(isClusterInfo);
-  const desired = objects && { objects: [...objects, generationsObject(input.rendered.trust)], nodes: [] };
-  return desired && planObjects(input, desired, input.api && (await diffObjects(input.api, desired)).changes);
+  if (!objects) return undefined;
+
+  const desired = { objects: [...objects, generationsObject(input.rendered.trust)], nodes: [] };
+  const diff = input.api && (await diffObjects(input.api, desired));
+  return planObjects(input, desired, diff?.changes);
 };
 
 function planObjects(
@@ -119,16 +129,14 @@ function planObjects(
       await rejectIfApiIsNewer(await openApiWithObjectLock(input), input, 'the API objects were not applied');
 
     // the mark is stored in this object. It is set before the others exist, so that it outlasts a failure of any later step
-    const first = objects.filter((each) => isNew && objectPath(each) === GENERATIONS_PATH);
+    const first = isNew ? objects.filter((each) => objectPath(each) === GENERATIONS_PATH) : [];
     if (isNew) {
       await applyObjectsWithLock(context, input, { objects: first, nodes: [] });
       await schedulePodNetworkCheck(await openApiWithObjectLock(input), retryFor(scaled(60), context.signal));
     }
 
-    await applyObjectsWithLock(context, input, {
-      ...desired,
-      objects: objects.filter((each) => !first.includes(each)),
-    });
+    const others = objects.filter((each) => !first.includes(each));
+    await applyObjectsWithLock(context, input, { ...desired, objects: others });
   };
 
   return { step: 'API objects', objects: changes ?? 'unknown', when: shouldApplyObjects, run };
@@ -142,8 +150,11 @@ async function isNewCluster(input: ApiTaskInput): Promise<boolean> {
   if (input.access !== 'ssh') return false;
   const { controlPlane, connections } = input;
   if (controlPlane?.plan.mode === 'first-boot') return true;
+
   const retry = retryFor(scaled(60), connections.signal);
-  return !(await readObject(await readyApi(connections), CLUSTER_INFO_PATH, CLUSTER_INFO, retry));
+  const api = await readyApi(connections);
+  const clusterInfo = await readObject(api, CLUSTER_INFO_PATH, CLUSTER_INFO, retry);
+  return !clusterInfo;
 }
 
 export const planApplyingObjects = (
@@ -160,12 +171,8 @@ async function applyObjectsWithLock(
   given: ClusterObjects,
 ) {
   const desired = { ...given, objects: given.objects.map((object) => pauseUntestedDaemonSet(change, object)) };
-  const { changed, unregistered } = await applyAndReportObjects(
-    run,
-    await openApiWithObjectLock(input),
-    desired,
-    registration,
-  );
+  const api = await openApiWithObjectLock(input);
+  const { changed, unregistered } = await applyAndReportObjects(run, api, desired, registration);
   results.objects.push(...changed);
 
   if (!unregistered.length) return;
@@ -191,5 +198,6 @@ export async function applyAndReportObjects(
   });
 
   onEvent({ kind: 'diagnostics', diagnostics: kept.map(keptWarning) });
-  return { unregistered, changed: outcomes.flatMap(({ object, outcome }) => (outcome === 'unchanged' ? [] : object)) };
+  const changed = outcomes.filter(({ outcome }) => outcome !== 'unchanged').map(({ object }) => object);
+  return { unregistered, changed };
 }

@@ -37,8 +37,9 @@ export const createCoreDns = defineApiTask((input) => {
   const planned = planApplyingObjects(input, listCoreDnsObjects(input));
   const run = async (context: ApiTaskContext) => {
     const retry = retryFor(scaled(60), context.signal);
-    if (await readObject(await openApiWithObjectLock(input), objectPath(deployment), objectName(deployment), retry))
-      return;
+    const api = await openApiWithObjectLock(input);
+    const existing = await readObject(api, objectPath(deployment), objectName(deployment), retry);
+    if (existing) return;
 
     await context.run.step('waiting for the network that CoreDNS needs', () => awaitNetworkPods(input, context));
     await planned.run?.(context);
@@ -54,8 +55,10 @@ export async function awaitNetworkPods(input: ApiTaskInput, { run, signal, ready
     signal,
     pauseMs: 500,
     watch: watchObjects(request.api, [PROXY_PODS, FLANNEL_PODS]),
-    onPending: ([first, ...more]) =>
-      run.waiting(`CoreDNS waits for ${first}${more.length ? ` (+${more.length})` : ''}`),
+    onPending: ([first, ...others]) => {
+      const more = others.length ? ` (+${others.length})` : '';
+      run.waiting(`CoreDNS waits for ${first}${more}`);
+    },
   });
 }
 

@@ -7,6 +7,7 @@ import { serverIn } from '../../../render/credentials/kubeconfig.ts';
 import { apiPlace, machinesPlace } from '../../../render/view/common.ts';
 import { pause } from '../../../util/concurrency.ts';
 import { scaled } from '../../../util/timeouts.ts';
+import type { ApiTaskInput } from '../input.ts';
 import { defineApiTask, type Task } from '../task.ts';
 import { CLUSTER_INFO_PATH } from './api-objects.ts';
 
@@ -14,41 +15,24 @@ import { CLUSTER_INFO_PATH } from './api-objects.ts';
 const VIP_TIMEOUT_SECONDS = scaled(60);
 
 /** Checks the new endpoint before clients are configured to use it. */
-export const checkNewEndpoint: Task = ({ endpoints, loaded: { cluster }, rendered, connections, signal }) =>
-  hasClientsToMove(endpoints)
-    ? {
-        step: 'connecting to the new endpoint',
-        run: () => {
-          const seconds = holdsAddress(cluster) ? VIP_TIMEOUT_SECONDS : undefined;
-          const { nodeClients } = connections;
-          return rejectUnreachableEndpoint(apiPlace(cluster), nodeClients, rendered.identities, signal, seconds);
-        },
-      }
-    : undefined;
+export const checkNewEndpoint: Task = ({ endpoints, loaded: { cluster }, rendered, connections, signal }) => {
+  if (!hasClientsToMove(endpoints)) return undefined;
+
+  const run = () => {
+    const seconds = holdsAddress(cluster) ? VIP_TIMEOUT_SECONDS : undefined;
+    return rejectUnreachableEndpoint(apiPlace(cluster), connections.nodeClients, rendered.identities, signal, seconds);
+  };
+  return { step: 'connecting to the new endpoint', run };
+};
 
 /** Milliseconds for a control-plane node to take over the virtual IP address after kube-vip has got its permissions. */
 const VIP_TAKEOVER_DELAY_MS = 15_000;
 
 /** Like `checkNewEndpoint` without SSH: checks it from this machine. */
 export const checkNewEndpointWithoutSsh = defineApiTask(async (input) => {
-  if (input.access !== 'api') return undefined;
+  if (input.access !== 'api' || !(await publishesNewEndpoint(input))) return undefined;
+
   const { cluster } = input.loaded;
-  const changes = (await input.read.objectDiff())?.changes.filter(({ kind }) => kind === 'change') ?? [];
-
-  // a change to the node's own HAProxy is checked by `rejectChangedNetworks`
-  const movesProxy =
-    cluster.loadBalancer.type !== 'local' &&
-    changes.some(
-      ({ object, fields }) => object === PROXY_CONFIG && fields.some((field) => field.includes('kubeconfig.conf')),
-    );
-  if (!movesProxy) {
-    if (!changes.some(({ object }) => object === CLUSTER_INFO)) return undefined;
-    // cluster-info also changes with the CAs
-    const info = await input.api.get(CLUSTER_INFO_PATH, { signal: input.signal });
-    const server = serverIn(info?.data?.['kubeconfig'] ?? '');
-    if (server && formatHostPort(server) === formatHostPort(machinesPlace(cluster))) return undefined;
-  }
-
   const run = async () => {
     if (hasKubeVip(cluster)) await pause(VIP_TAKEOVER_DELAY_MS, input.signal);
     await rejectUnknownEndpoint(cluster, input.signal);
@@ -56,21 +40,43 @@ export const checkNewEndpointWithoutSsh = defineApiTask(async (input) => {
   return { step: 'connecting to the new endpoint', run };
 });
 
+/** Whether the plan sends kube-proxy or joining machines to a different endpoint. */
+async function publishesNewEndpoint({ api, loaded, read, signal }: ApiTaskInput & { access: 'api' }): Promise<boolean> {
+  const { cluster } = loaded;
+  const diff = await read.objectDiff();
+  const changes = diff?.changes.filter(({ kind }) => kind === 'change') ?? [];
+
+  const movesProxy = changes.some(
+    ({ object, fields }) => object === PROXY_CONFIG && fields.some((field) => field.includes('kubeconfig.conf')),
+  );
+  // a change to the node's own HAProxy is checked by `rejectChangedNetworks`
+  if (movesProxy && cluster.loadBalancer.type !== 'local') return true;
+  if (!changes.some(({ object }) => object === CLUSTER_INFO)) return false;
+
+  // cluster-info also changes with the CAs
+  const info = await api.get(CLUSTER_INFO_PATH, { signal });
+  const server = serverIn(info?.data?.['kubeconfig'] ?? '');
+  return !server || formatHostPort(server) !== formatHostPort(machinesPlace(cluster));
+}
+
 /** Waits until a control-plane node holds the virtual IP address: kube-vip needs its API objects first, keepalived a few seconds. */
-export const awaitVirtualIp: Task = ({ loaded: { cluster }, rendered, connections, signal }) =>
-  holdsAddress(cluster)
-    ? {
-        step: 'waiting for the address of the API',
-        run: async ({ run, results }) => {
-          if (!results.objects.length) return;
-          const { nodeClients } = connections;
-          const place = apiPlace(cluster);
-          const [why] = await endpointFailure(place, nodeClients, rendered.identities, signal, VIP_TIMEOUT_SECONDS);
-          if (why === undefined) return;
-          run.warn(
-            `the API does not respond at ${formatHostPort(place)} yet: ${why}`,
-            `see the log of ${hasKubeVip(cluster) ? 'kube-vip' : 'keepalived'} on the control-plane nodes (\`crictl logs\`)`,
-          );
-        },
-      }
-    : undefined;
+export const awaitVirtualIp: Task = ({ loaded: { cluster }, rendered, connections, signal }) => {
+  if (!holdsAddress(cluster)) return undefined;
+
+  return {
+    step: 'waiting for the address of the API',
+    run: async ({ run, results }) => {
+      if (!results.objects.length) return;
+
+      const { nodeClients } = connections;
+      const place = apiPlace(cluster);
+      const [why] = await endpointFailure(place, nodeClients, rendered.identities, signal, VIP_TIMEOUT_SECONDS);
+      if (why === undefined) return;
+
+      run.warn(
+        `the API does not respond at ${formatHostPort(place)} yet: ${why}`,
+        `see the log of ${hasKubeVip(cluster) ? 'kube-vip' : 'keepalived'} on the control-plane nodes (\`crictl logs\`)`,
+      );
+    },
+  };
+};

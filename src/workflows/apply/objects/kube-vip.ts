@@ -13,8 +13,11 @@ import { openApiWithObjectLock, planApplyingObjects } from './api-objects.ts';
 
 /** kube-vip needs these objects before it can take the address of the API. */
 export const applyKubeVipObjects = defineApiTask((input) => {
-  const desired = hasKubeVip(input.loaded.cluster) ? input.read.desiredObjects() : undefined;
-  return desired && { step: 'API objects for kube-vip', ...planApplyingObjects(input, kubeVipRights(desired.objects)) };
+  if (!hasKubeVip(input.loaded.cluster)) return undefined;
+  const desired = input.read.desiredObjects();
+  if (!desired) return undefined;
+
+  return { step: 'API objects for kube-vip', ...planApplyingObjects(input, kubeVipRights(desired.objects)) };
 });
 
 /**
@@ -22,28 +25,30 @@ export const applyKubeVipObjects = defineApiTask((input) => {
  * not later on all nodes at once.
  */
 export const grantKubeVipServiceAccess: Task = (input) => {
-  const all =
-    input.api && input.loaded.cluster.loadBalancer.services ? input.read.desiredObjects()?.objects : undefined;
-  const objects = all?.filter(({ kind, name }) => name.includes('kube-vip') && kind !== 'RoleBinding');
-  return objects && planApplyingObjects(input, objects);
+  if (!input.api || !input.loaded.cluster.loadBalancer.services) return undefined;
+  const desired = input.read.desiredObjects();
+  if (!desired) return undefined;
+
+  const objects = desired.objects.filter(({ kind, name }) => name.includes('kube-vip') && kind !== 'RoleBinding');
+  return planApplyingObjects(input, objects);
 };
 
 /** Removes the permissions of kube-vip when the cluster no longer uses it. */
 export const removeKubeVipObjects = defineApiTask(async (input) => {
-  const {
-    api,
-    loaded: { cluster },
-    chosen,
-  } = input;
+  const { api, chosen } = input;
+  const { cluster } = input.loaded;
+  if (!api || hasKubeVip(cluster)) return undefined;
   // nodes that are not updated may still need them
-  if (!api || hasKubeVip(cluster) || !cluster.controlPlaneNodes.every(({ name }) => chosen.has(name))) return undefined;
+  if (!cluster.controlPlaneNodes.every(({ name }) => chosen.has(name))) return undefined;
 
   const objects = await planRoleBindingDeletion(api);
   if (!objects.length) return undefined;
 
   const run = async ({ results, signal }: ApiTaskContext) => {
     const retry = retryFor(scaled(60), signal);
-    results.objects.push(...(await deleteKubeVipRoleBinding(await openApiWithObjectLock(input), objects, retry)));
+    const lockedApi = await openApiWithObjectLock(input);
+    const deleted = await deleteKubeVipRoleBinding(lockedApi, objects, retry);
+    results.objects.push(...deleted);
   };
   return { objects, run };
 });

@@ -19,27 +19,24 @@ import { CLUSTER_INFO_PATH } from './api-objects.ts';
  */
 export const restartPodsWithOldCa: Task = async (input) => {
   const { api, changing, rendered, connections } = input;
-  if (
-    !api ||
-    changing.length ||
-    !(await input.read.objectDiff())?.changes.some(
-      ({ ref }) => ref?.kind === 'ConfigMap' && ref.name === 'cluster-info',
-    )
-  )
-    return undefined;
+  if (!api || changing.length) return undefined;
+
+  const diff = await input.read.objectDiff();
+  const changesClusterInfo = diff?.changes.some(({ ref }) => ref?.kind === 'ConfigMap' && ref.name === 'cluster-info');
+  if (!changesClusterInfo) return undefined;
 
   const authority = authorityOf(rendered.identities, 'kubernetes');
-  const published = /certificate-authority-data: "?([^\s"]+)/.exec(
-    (await api.get(CLUSTER_INFO_PATH))?.data?.['kubeconfig'] ?? '',
-  )?.[1];
+  const clusterInfo = await api.get(CLUSTER_INFO_PATH);
+  const kubeconfig = clusterInfo?.data?.['kubeconfig'] ?? '';
+  const published = /certificate-authority-data: "?([^\s"]+)/.exec(kubeconfig)?.[1];
   // an earlier certificate of a renewed CA works until it expires
   const valid = certificatesIn(decodeBase64(published)).filter(({ notAfter }) => notAfter > Date.now());
   if (!published || shareAuthority(valid, certificatesIn(authority.certificate))) return undefined;
 
-  const workloads = (input.read.desiredObjects()?.objects ?? []).flatMap(
-    ({ kind, namespace = '', name }): Workload[] =>
-      kind === 'Deployment' || kind === 'DaemonSet' ? [{ kind, namespace, name }] : [],
-  );
+  const workloads: Workload[] = [];
+  for (const { kind, namespace = '', name } of input.read.desiredObjects()?.objects ?? []) {
+    if (kind === 'Deployment' || kind === 'DaemonSet') workloads.push({ kind, namespace, name });
+  }
 
   const run = async ({ run, signal }: TaskContext) => {
     const ready = await readyApi(connections);
@@ -56,8 +53,8 @@ export const restartPodsWithOldCa: Task = async (input) => {
 
 /** Pods read the CA only at startup, and reject the API servers once it has expired. After the workers, whose kubelets must work again. */
 export const restartPodsAfterCaExpiry: Task = (input) => {
-  if (!input.changing.some(({ node }) => input.surveyed.get(node.name)?.expired.authorities?.includes('kubernetes')))
-    return undefined;
+  const hasExpiredCa = (node: string) => input.surveyed.get(node)?.expired.authorities?.includes('kubernetes');
+  if (!input.changing.some(({ node }) => hasExpiredCa(node.name))) return undefined;
 
   const run = async ({ run }: TaskContext) => {
     await resetNetwork(run, input, withoutGates('dead'));

@@ -12,6 +12,20 @@ import { alwaysRun, defineApiTask, type PlannedTask, type Task } from '../task.t
 /** Hash and committer date in seconds, as in the output of `git log --format='%H %ct'`. */
 const GIT_LOG_LINE_PATTERN = /^([0-9a-f]{40,64}) (\d{1,12})$/;
 
+interface Commit {
+  /** As it is recorded in the API. */
+  readonly line: string;
+  readonly hash: string;
+  readonly seconds: number;
+}
+
+function parseCommit(line: string): Commit | undefined {
+  const [, hash, seconds] = GIT_LOG_LINE_PATTERN.exec(line) ?? [];
+  return hash ? { line, hash, seconds: Number(seconds) } : undefined;
+}
+
+const git = (dir: string, ...words: readonly string[]) => runProgram(['git', '-C', dir, ...words]);
+
 /**
  * For `--frozen`: rejects a commit that is older than the last applied one, for example because an old CI job was run again.
  * @param options.allowOlder only records it
@@ -23,18 +37,18 @@ export function createGitCommitTasks(options: { readonly allowOlder: boolean }):
     planned = await planGitCommitCheck(input, options);
     return planned;
   });
-  return [before, defineApiTask(() => ({ ...planned, warnings: [] }))];
+  const after = defineApiTask(() => ({ ...planned, warnings: [] }));
+  return [before, after];
 }
 
 async function planGitCommitCheck(
   input: ApiTaskInput,
   { allowOlder }: { readonly allowOlder: boolean },
 ): Promise<PlannedTask<ApiTaskContext>> {
-  const { space } = input;
-  const git = (...words: readonly string[]) => runProgram(['git', '-C', space.dir, ...words]);
-  const { stdout, stderr } = await git('log', '-1', '--format=%H %ct');
-  const own = GIT_LOG_LINE_PATTERN.exec(stdout.toString().trim());
-  if (!own) {
+  const { dir } = input.space;
+  const { stdout, stderr } = await git(dir, 'log', '-1', '--format=%H %ct');
+  const head = parseCommit(stdout.toString().trim());
+  if (!head) {
     const why = stderr.toString().trim().split('\n')[0];
     return { warnings: [`the git commit is unknown, so applying an older one later is not detected: ${why}`] };
   }
@@ -45,28 +59,32 @@ async function planGitCommitCheck(
     return api && act(api).catch(ignoreProbeError);
   };
 
-  const last = GIT_LOG_LINE_PATTERN.exec((await inApi((api) => recordAnnotation(api, 'commit'))) ?? '');
-  if (last && !allowOlder && last[1] !== own[1]) {
-    const isAncestor = async (a = '', b = '') => (await git('merge-base', '--is-ancestor', a, b)).status === 0;
-    // the dates decide only if the history does not, because the clocks of committers may differ
-    const isOlder =
-      Number(last[2]) > Number(own[2]) ? !(await isAncestor(last[1], 'HEAD')) : await isAncestor('HEAD', last[1]);
-    if (isOlder) throw buildOlderCommitError(own, last);
-  }
+  const recorded = await inApi((api) => recordAnnotation(api, 'commit'));
+  const last = parseCommit(recorded ?? '');
+  if (last && !allowOlder && (await isHeadOlder(dir, head, last))) throw buildOlderCommitError(head, last);
 
   let isRecorded = false;
   const record = async () => {
     if (isRecorded) return;
-    isRecorded = (await inApi((api) => annotateRecord(api, 'commit', own[0]))) !== undefined;
+    const result = await inApi((api) => annotateRecord(api, 'commit', head.line));
+    isRecorded = result !== undefined;
   };
   return { when: alwaysRun, run: record };
 }
 
-function buildOlderCommitError(own: RegExpExecArray, last: RegExpExecArray): BootstrapError {
-  const [mine, theirs] = [own, last].map(
-    ([, hash, time]) => `${hash?.slice(0, 12)} of ${isoSeconds(Number(time) * 1000)}`,
-  );
-  return new BootstrapError('refused', `commit ${mine} is older than ${theirs}, which was applied last`, {
+/** The dates decide only if the history does not, because the clocks of committers may differ. */
+async function isHeadOlder(dir: string, head: Commit, last: Commit): Promise<boolean> {
+  if (head.hash === last.hash) return false;
+
+  const isAncestor = async (a: string, b: string) => (await git(dir, 'merge-base', '--is-ancestor', a, b)).status === 0;
+  if (head.seconds < last.seconds) return !(await isAncestor(last.hash, 'HEAD'));
+  return isAncestor('HEAD', last.hash);
+}
+
+function buildOlderCommitError(head: Commit, last: Commit): BootstrapError {
+  const describe = ({ hash, seconds }: Commit) => `${hash.slice(0, 12)} of ${isoSeconds(seconds * 1000)}`;
+  const message = `commit ${describe(head)} is older than ${describe(last)}, which was applied last`;
+  return new BootstrapError('refused', message, {
     hint: 'to undo newer changes, commit the result of `git revert`, or add --allow-older',
   });
 }

@@ -30,13 +30,15 @@ async function listMachinesWithoutPods({ newMachines, read }: TaskInput): Promis
 export const prePullImages: Task = async (input) => {
   const { cluster, context } = input.loaded;
   const addons = await addonsOnNodes(input.loaded);
-  const isNew = await listMachinesWithoutPods(input);
+  const withoutPods = await listMachinesWithoutPods(input);
   const bundle = cluster.bundle && openOfflineBundle(cluster.bundle.file);
   const needed = imagesByNode(usedImages(cluster, context, addons), bundle);
 
   // without Helm, any image of the bundle may belong to a chart, and must stay pinned
-  const unknown = addons.some((each) => 'lacksHelm' in each) ? [...(bundle?.images.keys() ?? [])] : [];
-  return planImagePulls(input, needed, isNew, bundle, (node) => [...new Set([...needed(node), ...unknown])]);
+  const lacksHelm = addons.some((each) => 'lacksHelm' in each);
+  const unknown = lacksHelm && bundle ? [...bundle.images.keys()] : [];
+  const pinned = (node: string) => [...new Set([...needed(node), ...unknown])];
+  return planImagePulls(input, needed, withoutPods, bundle, pinned);
 };
 
 /**
@@ -46,8 +48,8 @@ export const prePullImages: Task = async (input) => {
 export const pullNetworkImages: Task = async (input) => {
   const { changing } = input;
   const { cluster, context } = input.loaded;
-  const isNew = await listMachinesWithoutPods(input);
-  const machines = changing.filter(({ node }) => isNew.has(node.name));
+  const withoutPods = await listMachinesWithoutPods(input);
+  const machines = changing.filter(({ node }) => withoutPods.has(node.name));
   if (!machines.length || !hasApi(cluster)) return undefined;
 
   const objects = workloads(cluster, context);
@@ -69,7 +71,9 @@ export const pullNetworkImages: Task = async (input) => {
     onNodes: () => ({
       afterActivation: async (name) => {
         const machine = later.get(name);
-        if (machine && later.delete(name)) void pull(machine);
+        if (!machine) return;
+        later.delete(name);
+        void pull(machine);
       },
     }),
   };
@@ -83,55 +87,67 @@ export const prePullStaticPodImages: Task = (input) => {
 };
 
 /**
- * @param isNew machines that run no pods yet.
+ * @param withoutPods machines that run no pods yet.
  * @param pinned images that the kubelet must not delete
  */
 async function planImagePulls(
   { changing, machines, loaded, force }: TaskInput,
   needed: (node: string) => readonly string[],
-  isNew: ReadonlySet<string>,
+  withoutPods: ReadonlySet<string>,
   bundle: OfflineBundle | undefined,
   pinned = needed,
 ): Promise<PlannedTask> {
-  const starting = changing.filter((each) => isNew.has(each.node.name) || startingImages(each).length);
+  const starting = changing.filter((each) => withoutPods.has(each.node.name) || startingImages(each).length);
   const checkNode = async (node: ManagedNode) => {
-    const look = await node.agent.images(needed(node.name), node.node.kubelet.criSocket, loaded.cluster);
-    return { node, look, copied: look.missing.filter((image) => bundle?.has(image, look.architecture)) };
+    const found = await node.agent.images(needed(node.name), node.node.kubelet.criSocket, loaded.cluster);
+    return { node, found, copied: found.missing.filter((image) => bundle?.has(image, found.architecture)) };
   };
-  const looks = await mapConcurrent(bundle ? machines : starting.map(({ node }) => node), checkNode, MACHINES_AT_ONCE);
-  const copies = looks.filter(({ copied }) => copied.length);
+  const checked = await mapConcurrent(
+    bundle ? machines : starting.map(({ node }) => node),
+    checkNode,
+    MACHINES_AT_ONCE,
+  );
+  const copies = checked.filter(({ copied }) => copied.length);
+
+  const obstacles: string[] = [];
+  for (const { node, found } of checked) {
+    if (found.problem !== undefined && !withoutPods.has(node.name))
+      obstacles.push(describeUnresponsiveRuntime(node, found.problem));
+  }
 
   return {
     step: 'pulling images',
-    obstacles: looks.flatMap(({ node, look: { problem } }) =>
-      problem === undefined || isNew.has(node.name) ? [] : [describeUnresponsiveRuntime(node, problem)],
-    ),
-    warnings: findingLines(looks.flatMap(({ node, look }) => unavailableImages(node.name, look, bundle))),
-    ...(copies.length && {
-      part: {
-        label: 'images',
-        rows: textsByName(
-          copies.map(({ node, copied }) => [`${count(copied.length, 'image')} from the bundle`, node.name]),
-        ),
-        summary: [`images on ${count(copies.length, 'node')}`],
-        done: `images copied to ${copies.map(({ node }) => node.name).join(', ')}`,
-        data: { images: copies.map(({ node, copied }) => ({ node: node.name, images: copied })) },
-      },
-    }),
+    obstacles,
+    warnings: findingLines(checked.flatMap(({ node, found }) => unavailableImages(node.name, found, bundle))),
+    ...(copies.length && { part: describeCopies(copies) }),
     run: async ({ run }) => {
       // again, because a container runtime may have been installed
-      const copyTo = async ({ node }: (typeof copies)[number]) =>
-        copyImages(run, bundle, await checkNode(node), pinned);
+      const copyTo = async ({ node }: ImageCopy) => copyImages(run, bundle, await checkNode(node), pinned);
       await mapConcurrent(copies, copyTo, MACHINES_AT_ONCE);
 
-      const incomplete = new Set(looks.flatMap(({ node, look: { missing } }) => (missing.length ? node.name : [])));
+      const incomplete = new Set(checked.filter(({ found }) => found.missing.length).map(({ node }) => node.name));
       // containerd may need its new settings for that
       const ready = changing.filter((each) => !changesRuntime(each));
-      const lacking = ready.filter(({ node: { name } }) => isNew.has(name) || incomplete.has(name));
+      const lacking = ready.filter(({ node: { name } }) => withoutPods.has(name) || incomplete.has(name));
       await pullImages(lacking, run.warn, (plan) => force || onlyRenews(plan) || onlyRestores(plan));
     },
   };
 }
+
+interface ImageCopy {
+  readonly node: ManagedNode;
+  readonly found: NodeImages;
+  /** The missing images that the bundle has. */
+  readonly copied: readonly string[];
+}
+
+const describeCopies = (copies: readonly ImageCopy[]) => ({
+  label: 'images',
+  rows: textsByName(copies.map(({ node, copied }) => [`${count(copied.length, 'image')} from the bundle`, node.name])),
+  summary: [`images on ${count(copies.length, 'node')}`],
+  done: `images copied to ${copies.map(({ node }) => node.name).join(', ')}`,
+  data: { images: copies.map(({ node, copied }) => ({ node: node.name, images: copied })) },
+});
 
 /**
  * Gets images onto a node, from the bundle or their registries.
@@ -140,25 +156,26 @@ async function planImagePulls(
 export async function ensureImages(run: Run, cluster: Cluster, node: ManagedNode, images: readonly string[]) {
   const bundle = cluster.bundle && openOfflineBundle(cluster.bundle.file);
   const { criSocket } = node.node.kubelet;
-  const look = await node.agent.images(images.map(fullImageName), criSocket);
-  const copied = look.missing.filter((image) => bundle?.has(image, look.architecture));
-  await copyImages(run, bundle, { node, look, copied }, () => []);
+  const found = await node.agent.images(images.map(fullImageName), criSocket);
+  const copied = found.missing.filter((image) => bundle?.has(image, found.architecture));
+  await copyImages(run, bundle, { node, found, copied }, () => []);
 
   const { missing, problem } = await node.agent.pull(images, criSocket);
   const [first] = [...missing].map(([image, why]) => `${node.name}: ${image} is missing and cannot be pulled: ${why}`);
-  if (first ?? problem) throw new BootstrapError('refused', first ?? describeUnresponsiveRuntime(node, problem ?? ''));
+  if (first) throw new BootstrapError('refused', first);
+  if (problem) throw new BootstrapError('refused', describeUnresponsiveRuntime(node, problem));
 }
 
 /** Copies images to a node and imports them. */
 async function copyImages(
   run: Run,
   bundle: OfflineBundle | undefined,
-  { node, look, copied }: { readonly node: ManagedNode; readonly look: NodeImages; readonly copied: readonly string[] },
+  { node, found, copied }: ImageCopy,
   needed: (node: string) => readonly string[],
 ): Promise<void> {
   if (!bundle || !node.packages || !copied.length) return;
 
-  const files = bundle.blobs(copied, look.architecture);
+  const files = bundle.blobs(copied, found.architecture);
   const total = bytesInWords(files.reduce((sum, { size }) => sum + size, 0));
   await node.packages.copy(files, (bytes) =>
     run.waiting(`${node.name}: copying images, ${bytesInWords(bytes)} of ${total}`),
@@ -192,7 +209,8 @@ export async function pullImages(
     return [...missing].flatMap(([image, why]) => {
       const text = `${name}: ${image} is missing and cannot be pulled: ${why}`;
       const isDenied = needsCredentials(why);
-      if (!isDenied && !proceeds(machine.plan) && !mayCure(machine.plan, image)) return [{ text, image }];
+      const isOnlyWarning = isDenied || proceeds(machine.plan) || mayCure(machine.plan, image);
+      if (!isOnlyWarning) return [{ text, image }];
       warn(isDenied ? `${text}; the kubelet may have credentials for it` : text);
       return [];
     });

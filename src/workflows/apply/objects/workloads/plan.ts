@@ -58,8 +58,9 @@ function parseRollout(text: string): UnfinishedRollout | undefined {
 
 /** The existing workloads whose pods the plan replaces. */
 export async function planWorkloads(input: ApiTaskInput): Promise<readonly WorkloadPlan[]> {
-  const { changes } = (await input.read.objectDiff().catch(() => undefined)) ?? {};
-  if (!changes) return [];
+  const diff = await input.read.objectDiff().catch(() => undefined);
+  if (!diff) return [];
+  const { changes } = diff;
 
   const workloads = ownWorkloads(input.loaded.cluster);
   const reverted = await input.read.annotation(REVERTED_ANNOTATION);
@@ -70,10 +71,11 @@ export async function planWorkloads(input: ApiTaskInput): Promise<readonly Workl
   return workloads.flatMap((own, i) => {
     const workload = objectName(own);
     const config = objectName({ ...own, kind: 'ConfigMap', name: own.config });
-    if (changes.some(({ kind, object }) => kind === 'create' && object === workload)) return [];
+    const isNew = changes.some(({ kind, object }) => kind === 'create' && object === workload);
+    if (isNew) return [];
 
-    const objects =
-      input.read.desiredObjects()?.objects.filter((each) => [workload, config].includes(objectName(each))) ?? [];
+    const desired = input.read.desiredObjects()?.objects ?? [];
+    const objects = desired.filter((each) => [workload, config].includes(objectName(each)));
     const digest = sha256(jsonText(objects.map(({ data }) => data))).slice(0, 16);
     const unfinished = parseRollout(records[i] ?? '');
     const common = { own, objects, digest, unfinished, wasRolledBack: reverted.includes(digest) };

@@ -104,15 +104,8 @@ async function pollRolloutUntilVerdict(
 
     const { state, text } = outcome;
     const seconds = state === 'failed' ? FAILURE_GRACE_SECONDS : Math.max(MIN_START_TIMEOUT_SECONDS, readySeconds);
-    return [
-      {
-        seconds,
-        ...outcome,
-        node: undefined,
-        key: `${own.name}/${progress}`,
-        text: `${own.workload}: ${text}`,
-      },
-    ];
+    const key = `${own.name}/${progress}`;
+    return [{ seconds, ...outcome, node: undefined, key, text: `${own.workload}: ${text}` }];
   };
 
   const facts = { workedBefore: true, isOnChangedNode: true, isPostponed: false, mustPass: true };
@@ -128,9 +121,8 @@ async function testNewPod({ api, own, run: { signal } }: PodRolloutInput, pod: P
   if (!error) return PASSED;
 
   const text = targetOf(pod) ? `its pod on ${targetOf(pod)}: ${error.why}` : error.why;
-  if (error.isStarting || (own.kind === 'Deployment' && UNSCHEDULABLE_PATTERN.test(error.why)))
-    return delayedOutcome(text);
-  return failedOutcome(text);
+  const waitsForNode = own.kind === 'Deployment' && UNSCHEDULABLE_PATTERN.test(error.why);
+  return error.isStarting || waitsForNode ? delayedOutcome(text) : failedOutcome(text);
 }
 
 /** One crash may be an accident. Later pods get more time, because a reboot of their node also restarts them. */
@@ -154,38 +146,56 @@ async function replacePod(job: PodRolloutInput, pod: Pod): Promise<TestOutcome> 
   return delayedOutcome(`its old pod on ${targetOf(pod)} is terminating`);
 }
 
-async function replaceOrTestCanaryPod(job: PodRolloutInput, rollout: Rollout): Promise<TestOutcome> {
-  const { own, canary } = job;
-  const ready = listReadyNodes(rollout);
-  const isDaemon = own.kind === 'DaemonSet';
-  if (isDaemon && !ready.has(canary)) return blockedOutcome(`${canary} is no longer ready`);
-  const old = isDaemon && rollout.outdated.find((pod) => targetOf(pod) === canary);
+async function replaceOrTestDaemonSetPod(job: PodRolloutInput, rollout: Rollout): Promise<TestOutcome> {
+  const { canary } = job;
+  if (!listReadyNodes(rollout).has(canary)) return blockedOutcome(`${canary} is no longer ready`);
+
+  const old = rollout.outdated.find((pod) => targetOf(pod) === canary);
   if (old) return replacePod(job, old);
-  const pods = rollout.current.filter((pod) => !isTerminating(pod) && (!isDaemon || targetOf(pod) === canary));
-  if (!pods.length) {
-    const admission = await testAdmission(job);
-    return admission.state === 'passed'
-      ? failedOutcome(`it has no new pod${isDaemon ? ` on ${canary}` : ''}`)
-      : admission;
-  }
-  const placed = pods.filter((pod) => isDaemon || !targetOf(pod) || ready.has(targetOf(pod)));
-  const outcomes = await Promise.all(placed.map((pod) => testCanaryPod(job, pod)));
+
+  const pods = rollout.current.filter((pod) => !isTerminating(pod) && targetOf(pod) === canary);
+  if (!pods.length) return explainMissingPod(job, `it has no new pod on ${canary}`);
+
+  const outcomes = await Promise.all(pods.map((pod) => testCanaryPod(job, pod)));
   const [first] = outcomes;
   // its old pod is gone, so the node must not be left waiting
-  if (isDaemon && first?.state === 'delayed')
+  if (first?.state === 'delayed')
     return { ...failedOutcome(first.text), seconds: Math.max(MIN_START_TIMEOUT_SECONDS, job.readySeconds) };
+  return decisiveOutcome(outcomes);
+}
+
+async function testDeploymentPods(job: PodRolloutInput, rollout: Rollout): Promise<TestOutcome> {
+  const pods = rollout.current.filter((pod) => !isTerminating(pod));
+  if (!pods.length) return explainMissingPod(job, 'it has no new pod');
+
+  const ready = listReadyNodes(rollout);
+  const testable = pods.filter((pod) => !targetOf(pod) || ready.has(targetOf(pod)));
+  return decisiveOutcome(await Promise.all(testable.map((pod) => testCanaryPod(job, pod))));
+}
+
+/** Fails with `text`, unless admission control is the reason. */
+async function explainMissingPod(job: PodRolloutInput, text: string): Promise<TestOutcome> {
+  const admission = await testAdmission(job);
+  return admission.state === 'passed' ? failedOutcome(text) : admission;
+}
+
+/** One pod that passes is enough. Otherwise, a failure counts more than a delay. */
+function decisiveOutcome(outcomes: readonly TestOutcome[]): TestOutcome {
+  const [first] = outcomes;
+  if (!first) return delayedOutcome('the nodes of its new pods are not ready');
+
   const findState = (state: TestOutcome['state']) => outcomes.find((each) => each.state === state);
-  return (
-    findState('passed') ?? findState('failed') ?? first ?? delayedOutcome('the nodes of its new pods are not ready')
-  );
+  return findState('passed') ?? findState('failed') ?? first;
 }
 
 /**
  * Replaces the pod of a DaemonSet on the canary.
  * @returns undefined once a new pod works
  */
-export const awaitCanaryPod = (job: PodRolloutInput) =>
-  pollRolloutUntilVerdict(job, (rollout) => replaceOrTestCanaryPod(job, rollout));
+export function awaitCanaryPod(job: PodRolloutInput) {
+  const judge = job.own.kind === 'DaemonSet' ? replaceOrTestDaemonSetPod : testDeploymentPods;
+  return pollRolloutUntilVerdict(job, (rollout) => judge(job, rollout));
+}
 
 /**
  * Waits for the next heartbeat of those of these nodes that have a new pod. A pod that cuts its node off stays ready in the API, and so does
@@ -195,16 +205,16 @@ export const awaitCanaryPod = (job: PodRolloutInput) =>
 export async function awaitHeartbeats(job: PodRolloutInput, nodes: readonly string[]) {
   if (job.own.kind !== 'DaemonSet' || !nodes.length) return undefined;
 
-  let first: ReadonlyMap<string, string | undefined> | undefined;
+  let firstRenewals: ReadonlyMap<string, string | undefined> | undefined;
   return pollRolloutUntilVerdict(job, async (rollout) => {
     const updated = new Set(listUpdatedNodes(job, rollout).map(nameOf));
     const leases = (await listKubeletLeases(job.api)).filter(
       (each) => updated.has(nameOf(each)) && nodes.includes(nameOf(each)),
     );
-    first ??= new Map(leases.map((each) => [nameOf(each), each.spec?.renewTime]));
+    firstRenewals ??= new Map(leases.map((each) => [nameOf(each), each.spec?.renewTime]));
 
     const silent = leases.filter((value) => {
-      const earlierRenewal = first?.get(nameOf(value)) ?? '';
+      const earlierRenewal = firstRenewals?.get(nameOf(value)) ?? '';
       return judgeKubelet({ lease: { isKnown: true, value }, earlierRenewal }).kind === 'awaited';
     });
     if (!silent.length) return PASSED;
@@ -233,9 +243,8 @@ async function advanceDaemonSetRollout(
 
   const running = new Set([...listReadyNodes(rollout)].filter((node) => workingNodes.has(node)));
   const unready = rollout.current.filter((pod) => running.has(targetOf(pod)) && !isServing(pod)).slice(0, MAX_PODS);
-  const failure = (await Promise.all(unready.map((pod) => testNewPod(job, pod)))).find(
-    (each) => each.state === 'failed',
-  );
+  const outcomes = await Promise.all(unready.map((pod) => testNewPod(job, pod)));
+  const failure = outcomes.find((each) => each.state === 'failed');
   if (failure) return failure;
 
   const blocking = listBlockingNodes(rollout, running);

@@ -84,12 +84,16 @@ export async function readObjectsForRollback(
 ): Promise<readonly JsonMap[]> {
   const found = objects.map(async (object) => {
     const old = await api.get(objectPath(object));
+    if (!old) return [];
+
     const spec = below(object.data, 'spec');
-    if (!old || (isMap(spec) && needsRestart)) return [];
-    const fields = isMap(spec)
-      ? { spec: withEntries(spec, { template: removeRestartAnnotation(below(old, 'spec', 'template')) }) }
-      : { data: addDefaultVxlanPort(below(old, 'data'), object.data) };
-    return [withEntries(object.data, fields)];
+    const isConfigMap = !isMap(spec);
+    if (isConfigMap) return [withEntries(object.data, { data: addDefaultVxlanPort(below(old, 'data'), object.data) })];
+    // only the ConfigMap changes
+    if (needsRestart) return [];
+
+    const template = removeRestartAnnotation(below(old, 'spec', 'template'));
+    return [withEntries(object.data, { spec: withEntries(spec, { template }) })];
   });
   return (await Promise.all(found)).flat();
 }
@@ -106,9 +110,13 @@ function removeRestartAnnotation(template: ReturnType<typeof below>) {
 
 /** Without a port in its configuration, flannel would keep the device with the new one. */
 function addDefaultVxlanPort(data: ReturnType<typeof below>, desired: JsonMap) {
-  const [old, next] = [data, below(desired, 'data')].map((each) => parseJson(textAt(each, 'net-conf.json')));
+  const old = parseJson(textAt(data, 'net-conf.json'));
   const backend = below(old, 'Backend');
-  if (!isMap(data) || !isMap(old) || !isMap(backend) || backend['Port'] || !below(next, 'Backend', 'Port')) return data;
+  if (!isMap(data) || !isMap(old) || !isMap(backend)) return data;
+
+  const next = parseJson(textAt(desired, 'data', 'net-conf.json'));
+  const addsPort = !backend['Port'] && below(next, 'Backend', 'Port');
+  if (!addsPort) return data;
 
   const config = withEntries(old, { Backend: withEntries(backend, { Port: PORTS.vxlan }) });
   return withEntries(data, { 'net-conf.json': jsonText(config) });

@@ -56,17 +56,32 @@ async function awaitPodOnTestNode(
   own: OwnWorkload,
   tested: readonly string[],
 ) {
+  const updated = tested.filter((node) => change.revisions.has(node));
+
   let rollout: Rollout | undefined;
   const look = async () => {
     rollout = await readRollout(api, own);
-    const served = rollout && own.kind === 'DaemonSet' && tested.length ? listNodesWithReadyPod(rollout) : [];
-    const isStarting = (node: string) => rollout && listReadyNodes(rollout).has(node) && change.revisions.has(node);
-    const isAwaited = served.length > 0 && !tested.every((node) => served.includes(node) || !isStarting(node));
+    const isAwaited = rollout && own.kind === 'DaemonSet' && lacksPodOn(rollout, updated);
     return checkResult(isAwaited ? [`${own.workload} on ${listed(tested)}`] : []);
   };
 
   await waitFor(look, { seconds: CANARY_TIMEOUT_SECONDS, signal });
   return rollout;
+}
+
+/** Whether a DaemonSet works somewhere, but not yet on one of these nodes, although that node is ready. */
+function lacksPodOn(rollout: Rollout, nodes: readonly string[]): boolean {
+  const served = listNodesWithReadyPod(rollout);
+  const ready = listReadyNodes(rollout);
+  return served.length > 0 && nodes.some((node) => ready.has(node) && !served.includes(node));
+}
+
+/** The nodes that worked before an interrupted run gave them a new pod, which may have broken them. */
+function listNodesOfInterruptedRun({ current }: Rollout, { digest, unfinished }: WorkloadPlan): readonly string[] {
+  if (unfinished?.digest !== digest || !unfinished.deadNodes) return [];
+
+  const { deadNodes } = unfinished;
+  return current.map(targetOf).filter((node) => !deadNodes.includes(node));
 }
 
 /** @returns undefined if it has no pod that could break, or if its users replace its pods themselves */
@@ -98,9 +113,7 @@ async function chooseCanaryAndRollbackTarget(
   const canary = [...tested, ...workingNodes].find((node) => workingNodes.has(node));
   if (canary === undefined) return undefined;
 
-  // the interrupted run may have broken them
-  for (const node of rollout.current.map(targetOf))
-    if (resumed?.digest === digest && resumed.deadNodes?.includes(node) === false) workingNodes.add(node);
+  for (const node of listNodesOfInterruptedRun(rollout, planned)) workingNodes.add(node);
   const deadNodes =
     own.kind === 'DaemonSet' ? rollout.nodes.map(nameOf).filter((node) => !workingNodes.has(node)) : undefined;
 
@@ -145,7 +158,7 @@ async function rollBackAndFail(
   const { change } = context;
   const evidence = change.test ? await explainFailures(change.test, failures) : describeChecks(failures);
 
-  const lost = failures.flatMap(({ step, peers = [] }) => (step ? [] : peers));
+  const lost = failures.filter(({ step }) => !step).flatMap(({ peers = [] }) => peers);
   // the rollback must not wait for them
   const workingNodes = new Set([...workload.workingNodes].filter((node) => !lost.includes(node)));
   const lines = await rollBackWorkloads(input, context, [{ ...workload, workingNodes }]);
@@ -237,7 +250,10 @@ async function testWorkersAndRelease(
       if (group.some((each) => workload.passedNodes.has(each))) break;
       const pending = await testCanaryOrRollBack(input, context, workload, node);
       // if the node has failed before it got the new pod, the next one takes its place
-      if (pending && pending.state !== 'blocked') return void change.undelivered.push(pending.text);
+      if (!pending || pending.state === 'blocked') continue;
+
+      change.undelivered.push(pending.text);
+      return;
     }
   }
 
@@ -275,9 +291,8 @@ export const testCoreDnsCanaryPod = createCanaryTestTask('Deployment');
 
 /** After the workers are updated: the new pods may need their new files, such as a list of kernel modules. */
 export const testNetworkPodsOnWorkers = defineApiTask(async (input) => {
-  const planned = (await input.read.workloads()).filter(
-    ({ own, splitsNetwork }) => own.kind === 'DaemonSet' && !splitsNetwork,
-  );
+  const workloads = await input.read.workloads();
+  const planned = workloads.filter(({ own, splitsNetwork }) => own.kind === 'DaemonSet' && !splitsNetwork);
   if (!planned.length) return undefined;
 
   const run = async (context: ApiTaskContext) => {
