@@ -58,6 +58,7 @@ export async function runTasks(
   const { generations, objectLock } = opened;
   const input = { ...request, ...desired, generations, objectLock };
   const planned = await planTasks(run, input, phases);
+
   const machines = new Set(planned.tasks.flatMap(({ affectedWorkers = [] }) => affectedWorkers));
   if (!machines.size) return carryOutPlan(run, request, opened, planned);
 
@@ -86,12 +87,14 @@ async function carryOutPlan(
       await handleApplyFailure(input, context, error);
       throw error;
     });
+
   const details = {
     changes: () => summarizeChanges(context),
     onFailure: input.connections.onFailure,
     ...(request.command && { command: request.command }),
   };
   const record = (work: () => Promise<void>) => (planChanges(plan) ? opened.record(work, details) : work());
+
   if (tasks.some(({ restartsEarly }) => restartsEarly)) await record(() => prepare().then(change));
   else await prepare().then(() => record(change));
 
@@ -109,6 +112,7 @@ function createContext(
   const { space, loaded, chosen, show, force, times } = request;
   const results: TaskResults = { revisions: new Map(), objects: [], approved: [] };
   const change = createChangeProgress();
+
   return {
     ...{ run, signal: run.signal, times, plan, results, change },
     observer: input.connections.observer,
@@ -146,6 +150,7 @@ async function runTasksInOrder<Context extends ApiTaskContext>(
   context: Context,
 ) {
   const due = tasks.filter(({ when = planChanges }) => when(context.plan));
+
   let outcome: 'done' | 'failed' = 'failed';
   try {
     for (const { step, run } of due) {
@@ -177,6 +182,7 @@ function summarizeChanges({ plan, change, results }: TaskContext) {
   const restarts = allPlans(plan)
     .flatMap(processChanges)
     .filter(({ kind }) => kind === 'restart');
+
   return {
     revisions: Object.fromEntries(mapInOrderOf(plan.fileOrder, change.revisions)),
     restarted: [...new Set([...restarts.map(({ what }) => what), ...listRestartedComponents(results.repairs)])],
@@ -190,6 +196,7 @@ async function confirmPlan(request: ApplyRequest, planned: PlanWithTasks): Promi
   request.check?.(plan, input.rendered);
   for (const { check } of planned.tasks) check?.(plan);
   if (!planChanges(plan)) return;
+
   request.show(plan, input.unreached);
   rejectBlockedPlan(planned.tasks);
   await request.confirm();

@@ -60,6 +60,7 @@ export async function listBackups(
 ) {
   const own = directory && (await renderInMemory(directory));
   const s3 = own && s3Of(own.loaded.cluster);
+
   const address = url ?? `s3://${s3?.bucket}/${s3?.prefix}`;
   const [, name = '', prefix = '', file] =
     /^s3:\/\/([^/]+)\/(.+?)(?:\/snapshots\/([^/]+\.age)|\/)?$/.exec(address) ?? [];
@@ -67,6 +68,7 @@ export async function listBackups(
     throw new BootstrapError('usage', `${address} is not an address such as s3://BUCKET/PREFIX`, {
       hint: 'the prefix is the name of the cluster, unless spec.etcd.backup.s3 sets one',
     });
+
   const bucket = bucketFor(name, s3, own?.rendered.identities.bucket?.login, run.signal);
   const objects = await run.step(`listing s3://${name}/${prefix}`, () => listObjects(bucket, `${prefix}/`));
   const all = objects.flatMap(({ key, bytes }): readonly Backup[] => {
@@ -74,6 +76,7 @@ export async function listBackups(
     const found = { key, url: `s3://${name}/${key}`, bytes, time: takenAt(key) };
     return origin && (kind === 'snapshots' || kind === 'directories') ? [{ kind, ...found, ...origin }] : [];
   });
+
   const chosen = all.find((each) => each.url === address);
   if (file && !chosen) throw new BootstrapError('usage', `${address} does not exist`);
   const id = chosen?.clusterId ?? (own && clusterIdOf(own.rendered));
@@ -94,6 +97,7 @@ function bucketFor(name: string, s3: S3Settings | undefined, own: SecretText | u
     throw new BucketDenied('usage', `there is no key for the bucket ${name}`, {
       hint: 'set AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, and AWS_ENDPOINT_URL unless it is at AWS',
     });
+
   const settings = s3?.bucket === name ? s3 : undefined;
   const region = settings?.region ?? env('REGION') ?? env('DEFAULT_REGION') ?? 'us-east-1';
   const given = env('ENDPOINT_URL_S3') ?? env('ENDPOINT_URL');
@@ -102,6 +106,7 @@ function bucketFor(name: string, s3: S3Settings | undefined, own: SecretText | u
   const endpoint = settings?.endpoint ?? given ?? `https://s3.${region}.amazonaws.com`;
   const ca = settings?.ca ?? (caFile && readTextFile(caFile, `AWS_CA_BUNDLE: ${caFile}`));
   const url = bucketUrl({ endpoint, bucket: name });
+
   return {
     url,
     region,
@@ -123,6 +128,7 @@ export function snapshotsAt(
   own?: Instance,
 ): ReturnType<typeof byInstance<Backup>> {
   if (chosen) return [[chosen]];
+
   const snapshots = backups.filter(({ kind }) => kind === 'snapshots');
   if (new Set(backups.map(({ clusterId }) => clusterId)).size > 1) {
     const clusters = [...groupByKey(snapshots.map((each) => [each.clusterId, each])).values()];
@@ -131,6 +137,7 @@ export function snapshotsAt(
       clusters.flatMap((each) => byInstance(each, undefined)),
     );
   }
+
   // an empty cluster must not hide the one that it has replaced
   const hasReplaced =
     own !== undefined && beganEmpty(own) && snapshots.some(({ instance }) => isEarlier(instance, own));
@@ -174,6 +181,7 @@ export async function downloadSnapshot(run: Run, own: ClusterDirectory, url: str
   const hasChoice = !listing.chosen && new Set(listing.backups.map(({ instance }) => instance)).size > 1;
   const snapshot = snapshotAt(listing, hasChoice ? await runningInstance(run, own) : undefined);
   if (!snapshot) throw noSnapshotAt(url);
+
   const file = await downloadTo(run, own.space.dir, listing.bucket, snapshot);
   run.note(`downloaded ${snapshot.url} to ${own.space.show(file)}`);
   return file;
@@ -186,6 +194,7 @@ export async function downloadSnapshot(run: Run, own: ClusterDirectory, url: str
 export async function downloadTo(run: Run, dir: string, bucket: Bucket, snapshot: Backup): Promise<string> {
   const file = join(dir, SNAPSHOT_FOLDERS[0], basename(snapshot.key));
   if (statSync(file, { throwIfNoEntry: false })?.size === snapshot.bytes) return file;
+
   await makeFolderOf(file, dir);
   const save = (body: AsyncIterable<Buffer>) =>
     streamFileAtomic(file, 0o600, async (write) => {
@@ -214,6 +223,7 @@ export async function pruneBackups(
   const { address, bucket, backups: all, keys } = await listBackups(run, own);
   const instances = new Set(all.map(({ instance }) => instance));
   if (!instances.size) return [];
+
   const running = await runningInstance(run, own);
   if (running === undefined && instances.size > 1)
     throw new BootstrapError(
@@ -223,12 +233,15 @@ export async function pruneBackups(
         hint: 'run this command where a running control-plane node can be reached',
       },
     );
+
   const backups = all.filter(({ instance }) => running === undefined || instance === running);
   if (backups.length < all.length)
     run.note(`${count(all.length - backups.length, 'backup')} of earlier clusters or drills will be kept`);
+
   const isNewest = (each: Backup) => backups.find(({ kind }) => kind === each.kind) === each;
   const old = backups.filter((each) => Date.parse(each.time) < before && !isNewest(each));
   if (!old.length || !(await confirm(old))) return old;
+
   const identities = old
     .filter(({ kind }) => kind === 'directories')
     .map(identityKeyOf)

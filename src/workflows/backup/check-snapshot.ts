@@ -41,6 +41,7 @@ async function verifyChecksum(pieces: AsyncIterable<Buffer>, shown: string, take
   const store = createHash('sha256');
   let last: Buffer = Buffer.alloc(0);
   let size = 0;
+
   try {
     for await (const piece of pieces) {
       const all = Buffer.concat([last, piece]);
@@ -54,6 +55,7 @@ async function verifyChecksum(pieces: AsyncIterable<Buffer>, shown: string, take
     if (error instanceof BootstrapError || error instanceof DamagedDatabase) throw error;
     throw new BootstrapError('usage', `${shown}: cannot be read: ${systemErrorReason(error)}`);
   }
+
   if (store.digest().equals(last)) return { size, sha256: whole.digest('hex') };
   throw new UnusableSnapshot(`${shown}: is not an etcd snapshot, or is damaged: it does not end with its SHA-256`);
 }
@@ -86,6 +88,7 @@ export function checkSnapshot(run: Run, own: RenderedCluster, file: string, show
     const snapshot = await readSnapshotFile(file, shown);
     const contents = await objectsIn(snapshot, shown);
     const newer = rejectOtherSnapshot(own, file, snapshot.sha256, contents);
+
     const lists = rendered.identities.encryption?.providers ?? new Map();
     const unread = await unreadable(loaded.cluster, rendered, snapshot, [lists]);
     await readAlso(inMemory(openPkiStore(space.dir)), unread);
@@ -142,15 +145,18 @@ export function rejectOtherCluster(
         : 'if you are sure that it is this one: --accept-unknown';
     throw new BootstrapError('refused', message, { hint });
   }
+
   const { kind } = compareGenerations(generations, known);
   if (kind === 'same' || kind === 'ahead') return undefined;
   if (kind === 'unrelated' && known[0]?.id !== generations[0]?.id)
     throw new UnusableSnapshot('the snapshot is from another cluster; nothing was changed');
+
   const mirrored = [...values.keys()].flatMap(
     (key) => /\/pods\/kube-system\/kube-apiserver-(.+)$/.exec(key)?.[1] ?? [],
   );
   const names = [...new Set([...loaded.cluster.controlPlaneNodes.map(({ name }) => name), ...mirrored])];
   if (hasOnlyOtherNodes(theirs, trust, names)) return theirs;
+
   const message = 'the snapshot has newer CAs or keys than this cluster directory, which is out of date';
   const hint = 'use cluster.yaml and pki/ from the directory that was used last, or an older snapshot';
   throw new BootstrapError('refused', message, { hint });

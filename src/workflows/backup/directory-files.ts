@@ -42,6 +42,7 @@ export function ownFiles(space: Workspace, cluster: Cluster, maxBytes: number): 
 export function backupFiles(space: Workspace, cluster: Cluster, maxBytes: number) {
   const { dir, trusted, show } = space;
   const common = commonDir(dir);
+
   // a link from a pull request must not add any file of this machine
   const isAllowed = ({ name, path }: Entry) => {
     if (name.startsWith(`pki${sep}`))
@@ -49,18 +50,21 @@ export function backupFiles(space: Workspace, cluster: Cluster, maxBytes: number
     const isInside = isOwnIn(dir, path) || (common !== undefined && pathBelow(common, path) !== undefined);
     return (isOwn(name) || name.startsWith(COMMON_FILES)) && (trusted || isInside);
   };
+
   // the templates of a common profile must not become those of the cluster's profile that hides it
   const isHidden = ({ name }: Entry) => {
     const [folder, profile, below] = name.split(sep);
     const isUsed = cluster.layers.some((each) => each.name === profile && dirname(each.folder.path) === common);
     return folder === 'profiles' && below && !isUsed && existsSync(join(dir, folder, `${profile}.yaml`));
   };
+
   const all = [
     ...(common ? entriesBelow(common, FOLDERS).filter((entry) => !isHidden(entry)) : []),
     // the record changes after the upload of a renewal, and a recovery installs all certificates
     ...entriesBelow(dir, [...FOLDERS, 'charts', 'pki']).filter(({ name }) => name !== join('pki', UNDELIVERED)),
     ...namedEntries(space, cluster),
   ];
+
   const kept = new Set(all.filter((entry) => isAllowed(entry) && statSync(entry.path).size < maxBytes));
   const names = new Set([CLUSTER_FILE, ...[...kept].map(({ name }) => name)]);
   const missing = all.filter(({ name, isOptional }: NamedEntry) => !names.has(name) && !isOptional);
@@ -86,6 +90,7 @@ function entriesBelow(dir: string, folders: readonly string[], above: readonly s
     const path = join(dir, name);
     if (!existsSync(path)) return [];
     if (!statSync(path).isDirectory()) return isFile(path) && !existsSync(`${path}.age`) ? [{ name, path }] : [];
+
     const real = realpathSync(path);
     const children = above.includes(real) ? [] : readdirSync(path).map((child) => join(name, child));
     return entriesBelow(dir, children, [...above, real]);
@@ -101,6 +106,7 @@ interface NamedEntry extends Entry {
 function namedEntries({ dir, clusterFile }: Workspace, { spec }: Cluster): readonly NamedEntry[] {
   const base = dirname(clusterFile);
   const common = join(dirname(dir), 'common', 'files', sep);
+
   return [...referencesIn(spec)].flatMap(([key, text]) => {
     const path = resolve(base, text);
     const isCommon = base === dir && path.startsWith(common);

@@ -46,6 +46,7 @@ export function directoryFor({ address, backups }: Listing, snapshot: Backup | u
     snapshot && all.find(({ instance }) => is(instance, snapshot.instance));
   const found = of((instance, wanted) => instance === wanted) ?? of(isEarlier) ?? all[0];
   if (found) return found;
+
   throw new BootstrapError('refused', `${address} has no copy of a cluster directory`, {
     hint: 'check the prefix, or run this command in a copy of the cluster directory',
   });
@@ -72,8 +73,10 @@ export async function downloadDirectory(
     await makeDirectory(dirname(identity), 0o700);
     await writeFileAtomic(identity, await readS3Object(bucket, identityKey, buffer), 0o600);
   }
+
   const encrypted = await run.step('downloading the cluster directory', () => readS3Object(bucket, copy.key, buffer));
   await writeFileAtomic(archive, encrypted, 0o600);
+
   const hint = 'delete it from the bucket, then run this command again to use the copy before it';
   const files = await unpack(archive).catch((cause: unknown) => {
     if (!(cause instanceof BootstrapError))
@@ -85,6 +88,7 @@ export async function downloadDirectory(
   });
   const text = files.get(CLUSTER_FILE);
   if (!text) throw new BootstrapError('refused', `${copy.url} contains no ${CLUSTER_FILE}`, { hint });
+
   const restored = [...files].flatMap(([name, content]) => {
     const path = placeOf(dir, name);
     return path === undefined ? [] : [{ path, content, mode: 0o600 }];
@@ -94,6 +98,7 @@ export async function downloadDirectory(
     throw new BootstrapError('refused', `${show(other.path)} differs from the file in ${copy.url}`, {
       hint: 'use an empty directory in an empty folder: --dir NEW/cluster',
     });
+
   for (const { path } of restored) await makeDirectory(dirname(path), 0o700);
   await writeFilesAtomic(restored.filter(({ path }) => !existsSync(path)));
   await writeGitignore(dir);

@@ -29,6 +29,7 @@ export async function fetchSnapshot(run: Run, { space, loaded }: ClusterDirector
   if (isS3Url(source)) return downloadSnapshot(run, { space, loaded }, source);
   const place = parseNodePath(source);
   if (!place) return resolve(source);
+
   const machines = new Set([nodeNamed(loaded.cluster, place.node).name]);
   const file = await withCluster(run, { space, loaded, machines, needed: machines }, async (opened) => {
     const [holder] = opened.connections.controlPlane;
@@ -36,6 +37,7 @@ export async function fetchSnapshot(run: Run, { space, loaded }: ClusterDirector
     const copy = place.path.endsWith(DATABASE) ? copyDatabase : copySnapshot;
     return run.step(`copying it from ${place.node}`, () => copy(opened, holder, place.path));
   });
+
   run.note(`copied ${source} to ${space.show(file)}`);
   return file;
 }
@@ -54,6 +56,7 @@ async function copySnapshot({ space: { dir } }: ConnectedCluster, { agent }: Man
 async function copyDatabase({ space, rendered, connections }: ConnectedCluster, node: ManagedNode, path: string) {
   const origin = originText({ clusterId: clusterIdOf(rendered), instance: (await instanceOn([node])) ?? '' });
   const file = fileNamed(space.dir, `${node.name}-database-${origin}-${timeInName(Date.now())}`);
+
   await refreshAll(connections);
   try {
     await readDatabase(connections, node, path, (produce, isSnapshot) =>

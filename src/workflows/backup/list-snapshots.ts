@@ -26,6 +26,7 @@ export async function listSnapshots(run: Reading, own: ClusterDirectory, connect
   const { space } = own;
   const { cluster } = own.loaded;
   const backup = cluster.etcd.kind === 'local' ? cluster.etcd.backup : undefined;
+
   const failures: BootstrapError[] = [];
   const failed = (error: unknown) => {
     if (run.signal.reason?.name === 'TimeoutError') failures.push(new BootstrapError('unreachable', 'timed out'));

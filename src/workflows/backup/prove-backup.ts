@@ -51,6 +51,7 @@ export async function proveBucket(
         ...choiceLines(groups, (each) => each.url),
       ].join('\n  '),
     );
+
   const proven: ProvenBackup[] = [];
   for (const [snapshot] of groups) {
     const temporary = makeRunDir(process.env['TMPDIR']);
@@ -75,8 +76,10 @@ async function provePair(
   const missing = await downloadDirectory(run, await open.workspace(dir), listing, copy);
   run.note(`checking ${snapshot.url} with ${copy.url}`);
   if (missing) throw incomplete(copy.url, missing);
+
   const own = await renderInMemory(await open.cluster(dir));
   rejectIncomplete(own, copy.url);
+
   const checked = await checkSnapshot(run, own, await downloadTo(run, dir, listing.bucket, snapshot), snapshot.url);
   return proofOf(own, checked, snapshot.url, copy.url);
 }

@@ -92,6 +92,7 @@ export async function takeSnapshot(run: Run, input: SnapshotInput): Promise<void
     run.note('etcd is external: no snapshot is taken');
     return;
   }
+
   await run.step('taking a snapshot of etcd', async () => {
     try {
       await saveAutomaticSnapshot(run, input);
@@ -199,6 +200,7 @@ function throughApi(etcd: EtcdThroughApi): SnapshotAccess {
       });
     }
   };
+
   return { ...etcd, verify, instance: async () => null };
 }
 
@@ -210,6 +212,7 @@ async function downloadSnapshot(
 ): Promise<SnapshotNote> {
   const { loaded, rendered } = input;
   const { cluster } = loaded;
+
   const source = sourceOf(await access.reports());
   if (!source.serves) run.warn('etcd has no quorum: the snapshot is from one member, and may lack the latest changes');
   const { status, node } = source;
@@ -217,6 +220,7 @@ async function downloadSnapshot(
   const { signal } = run;
   // a linearizable read: afterwards the member has all writes that were confirmed before
   if (source.serves) await etcdRead(etcd, { signal });
+
   const time = isoSeconds(Date.now());
   const hash = createHash('sha256');
   let bytes = 0;
@@ -230,8 +234,10 @@ async function downloadSnapshot(
     return readSnapshot(etcd, onPiece, { seconds: PIECE_SECONDS, signal });
   };
   await writeSnapshot(input.space.dir, file, download);
+
   const sha256 = hash.digest('hex');
   const tried = await access.verify(node, { read: () => readOpened(file), size: bytes, sha256 });
+
   const { identities, trust } = rendered;
   const note: SnapshotNote = {
     cluster: cluster.name,
@@ -281,6 +287,7 @@ export function sourceOf(reports: readonly MemberReport[]): Source {
     throw new BootstrapError('refused', `the data of all etcd members that respond is damaged (alarm ${CORRUPT})`, {
       hint: '`bootstrap recover` restores an earlier snapshot',
     });
+
   const isLeader = ({ status }: Source) => Number(status.leaderId === status.memberId);
   const serving = answering.filter(({ serves }) => serves).sort((a, b) => isLeader(a) - isLeader(b));
   const furthest = answering
@@ -310,6 +317,7 @@ async function tryOut(
 ): Promise<Verification> {
   const agent = controlPlane.find(({ name }) => name === node)?.agent;
   if (!agent) return { why: `${node} cannot be reached` };
+
   try {
     return { ...(await trySnapshot(run, agent, snapshot)), why: null };
   } catch (error) {

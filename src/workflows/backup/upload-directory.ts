@@ -51,6 +51,7 @@ export async function uploadDirectory(
   const nodes = connections.controlPlane;
   const facts = [...(await recordsOn(nodes)).values()];
   const { archive, missing } = await packDirectory(space, cluster, rendered.identities.bucket?.recipients ?? []);
+
   // the newest name must be the newest copy, whatever the clock of this machine says, and some buckets accept each name only once
   const earlier = facts.flatMap(({ directory, pendingDirectory }) => [
     directory?.time ?? 0,
@@ -59,6 +60,7 @@ export async function uploadDirectory(
   const time = Math.max(Date.now(), ...earlier.map((each) => each + 1000));
   const origin = originText({ clusterId: clusterIdOf(rendered), instance: instanceIn(facts) ?? '' });
   const name = `directory-${origin}-${timeInName(time)}`;
+
   const identity = join(space.dir, 'pki', OWN_IDENTITY);
   const files = [
     ...(existsSync(identity) ? [{ path: 'identity.age', content: readFileSync(identity) }] : []),
@@ -66,10 +68,12 @@ export async function uploadDirectory(
   ];
   const problem = await sendFiles(run, nodes, name, files);
   if (problem !== undefined && orFail) throw orFail(problem);
+
   const copy = { time, generation: rendered.trust.generations.at(-1)?.id ?? '', missing: oneLine(missing, 1000) };
   const pending = problem === undefined ? undefined : { name, files, problem };
   const notes = await Promise.allSettled(nodes.map(({ agent }) => agent.noteDirectory(copy, pending)));
   run.signal.throwIfAborted();
+
   const unrecorded = notes.flatMap((each) => (each.status === 'rejected' ? errorText(each.reason) : []));
   if (pending)
     run.warn(
@@ -78,11 +82,13 @@ export async function uploadDirectory(
         ? '`bootstrap apply` tries it again'
         : 'the nodes repeat it every five minutes, and upload no snapshots before it',
     );
+
   if (missing)
     run.warn(
       `the copy of the cluster directory for the bucket lacks ${missing}`,
       'a recovery needs these files: copy them into the cluster directory',
     );
+
   const fields = fieldsOfOptions(cluster.spec);
   if (fields.length)
     run.warn(

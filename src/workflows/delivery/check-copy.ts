@@ -139,6 +139,7 @@ function rejectMissingReports(nodes: readonly ComparedNode[], api: ApiFacts | un
   );
   const missing = nodes.filter(({ now, isChosen }) => !now && (isChosen || (startsEtcd && !api)));
   if (!missing.length) return;
+
   const message = `cannot read the files on ${listed(missing.map(({ node }) => node))}, so nothing was changed`;
   throw new BootstrapError('unreachable', message, {
     hint: 'check the connection. An installation needs all control-plane nodes, because any of them may already run the cluster',
@@ -166,6 +167,7 @@ function outdatedDirectory(
 function podsToAwait({ node, now, wanted, isChosen }: ComparedNode, api: ApiFacts | undefined) {
   // a new member, or one with renewed certificates among expired ones, becomes ready only after the others
   if (!isChosen || !now?.processes.size) return [];
+
   const installed = factsIn(now.contents.get(`${PKI}/apiserver.crt`)?.toString());
   const isExpired = installed.some(({ notAfter }) => notAfter < Date.now());
   const manifests = [...wanted.contents].filter(([path]) => path.startsWith(`${MANIFESTS}/`));

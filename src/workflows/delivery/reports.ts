@@ -14,6 +14,7 @@ export function parseReports(text: string): ReadonlyMap<string, NodeReport> {
   const reports = new Map<string, NodeReport>();
   const files = new Map<string, Buffer>();
   let pods: string[] = [];
+
   for (const line of text.split(/\r?\n/)) {
     const [kind, first = '', ...rest] = line.split(' ');
     if (kind === 'file') files.set(rest.join(' '), Buffer.from(first, 'base64'));

@@ -57,6 +57,7 @@ function takeKeptWarnings({ space, loaded }: RenderedCluster): readonly string[]
   const path = join(space.dir, FOR_USER_DATA);
   const kept = existsSync(path) ? parseJson(readFileSync(path, 'utf8')) : undefined;
   if (!kept || textAt(kept, 'input') !== loaded.input) return [];
+
   rmSync(path);
   return listAt(kept, 'warnings').map(String);
 }
@@ -81,6 +82,7 @@ function compareWithPrevious({ space, loaded, rendered }: RenderedCluster): File
       const change = changes.get(node + path);
       return change ? change.before : renderedFile(join(space.dir, 'nodes'), node, path);
     });
+
   const changed = new Set([...changes.keys()].map((path) => path.slice(0, path.indexOf('/'))));
   const names = new Set(allNodes(cluster).map(({ name }) => name));
   const removed = new Map(
@@ -96,6 +98,7 @@ function compareWithPrevious({ space, loaded, rendered }: RenderedCluster): File
       removed.delete(oldName);
       return { node, now: previousSettings(oldName), wanted, isChosen: changed.has(node) };
     });
+
   const previous = [...nodes.map(({ node, now }) => [node, now] as const), ...removed];
   return {
     nodes,
@@ -116,6 +119,7 @@ function upgrade(comparison: FileComparison, found: readonly Rejection[]): reado
   const field = 'spec.kubernetesVersion';
   const minor = targetMinor(asProcessChange(comparison));
   if (minor === undefined || found.some((each) => each.field === field)) return [];
+
   const what = `the first new machine would upgrade the stored data to 1.${minor}, without checks or a rollback`;
   return [{ field, what, way: 'run `bootstrap apply`: an upgrade needs SSH' }];
 }
@@ -130,6 +134,7 @@ function containerdRestarts({ rendered }: RenderedCluster, { nodes }: FileCompar
     .map(({ node }) => node)
     .filter((node) => existing.has(node));
   if (!names.length) return [];
+
   const what = `containerd on ${listed(names)} would keep running with the old ones`;
   return [{ field: 'the settings of containerd', what, way: 'run `bootstrap apply`, which restarts and checks it' }];
 }

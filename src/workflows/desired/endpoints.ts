@@ -57,6 +57,7 @@ export async function withNewerCertificates(opened: ConnectedCluster): Promise<C
   const nodes = [...connections.controlPlane, ...connections.workers];
   const certificates = await newerCertificates(cluster, nodes, openPkiStore(space.dir));
   if (!certificates.length) return opened;
+
   const renderWith: ConnectedCluster['renderWith'] = (known) => opened.renderWith({ certificates, ...known });
   const rendered = await renderWith({});
   return { ...opened, rendered, connections: withDesiredFiles(connections, rendered.fileSets), renderWith };
@@ -168,6 +169,7 @@ function rejectPartialChange(
     ([name, { names }]) => !chosen.has(name) && names.length && !isFor(names, host),
   );
   if (!left.length) return;
+
   const who = left.map(([name]) => name).join(', ');
   const message = `clients would connect to ${host}, but the certificate of ${who} is not valid for that name`;
   const hint = 'leave --node out: all control-plane nodes get a new certificate before clients are changed';

@@ -39,10 +39,13 @@ export async function withoutEarlyChecks(
   const { controlPlane } = connections;
   if (!cluster.checksKubelets || !controlPlane.some(({ fileSet }) => checksKubelets(runningWith(fileSet))))
     return resolved;
+
   const running = await Promise.all(controlPlane.map(({ agent }) => runningOn(agent)));
   if (!running.some(runsApiServer) || running.some(checksKubelets)) return resolved;
+
   const uncertified = await findMissingServingCertificates(connections, trustedIn(rendered.identities), state);
   if (!uncertified.size) return resolved;
+
   const { fileSets } = renderCluster({ ...cluster, checksKubelets: false }, rendered.identities, context);
   return {
     ...resolved,
@@ -76,6 +79,7 @@ export async function findMissingServingCertificates(
   const { signal } = connections;
   const api = await anyApi(connections, state);
   if (!api) return new Map(connections.controlPlane.map(({ name }) => [name, 'no apiserver responds']));
+
   const nodes = inOrderOf(connections.names, await listNodes(api, { signal }), nameOf);
   const found = await mapConcurrent(nodes, async (node) => {
     const place = kubeletPlace(node);

@@ -69,6 +69,7 @@ export async function defragmentMembers(
       run.note(`${bytesInWords(before)} before, ${bytesInWords(after)} now`, node);
       gains.push({ member: name, before, after });
     };
+
     const isLong = canSpare && dbSizeInUse >= LARGE_DATABASE_BYTES;
     await run.step(`defragmenting ${name}`, () => pauseMember(run, etcd, node, isLong, work));
   }
@@ -90,6 +91,7 @@ async function pauseMember(
   const times = { gateSeconds: GATE_SECONDS, readySeconds: START_SECONDS, confirmSeconds: 0 };
   const context: ApplyContext = { observer, signal, onEvent, ...times };
   const passGate = () => passDefragGate(context, look, node);
+
   const disrupt = (run: (permit: Permit) => Promise<void>, isReady: Action['isReady']) =>
     disruptNode(context, {
       node,
@@ -100,9 +102,11 @@ async function pauseMember(
         recover: (error) => Promise.reject(error instanceof NotReady ? apiServerNotReady(node, error) : error),
       }),
     });
+
   const managed = controlPlane.find(({ name }) => name === node);
   if (!isLong || !managed || ![...(await observer.cluster()).readyApis].some((other) => other !== node))
     return disrupt(work, async () => checkResult([]));
+
   const withoutApiServer = async (permit: Permit) => {
     try {
       note('its API server leaves service', node);
@@ -115,10 +119,12 @@ async function pauseMember(
     }
     await observer.refresh(managed);
   };
+
   const isReady = async () => {
     const failure = healthFailure(await clientOf(connections, node).health('kube-apiserver'));
     return checkResult(failure ? [prefixed('kube-apiserver', failure)] : []);
   };
+
   return withNodeLocks(controlPlane, who, () => disrupt(withoutApiServer, isReady));
 }
 
@@ -137,6 +143,7 @@ async function passDefragGate(context: ApplyContext, look: () => Promise<EtcdVie
       quorumChecks(reasonsNotToStop(withoutNoSpace(view), node, { acceptOutage: true }), view.slowNodes),
     );
   };
+
   const pending = await waitAtGate(context, node, safe);
   if (pending.length) throw unsafe(node, pending);
 }
@@ -170,6 +177,7 @@ export async function checkAlarms(
     ),
     ...(view.orphanedAlarms ?? []).map((each) => ({ ...each, member: 'a removed member', cause: undefined })),
   ];
+
   const asked = view.members.find(({ healthy }) => healthy)?.endpointNode;
   return Promise.all(
     found.map(async ({ member, memberId, alarm, cause }): Promise<Alarm> => {

@@ -66,15 +66,18 @@ export function onOneNode<T>(
     throw new BootstrapError('usage', 'the etcd of this cluster is external, so its nodes cannot open snapshots');
   if (name !== undefined && nodeNamed(cluster, name).role !== 'control-plane')
     throw new BootstrapError('usage', `${name} is not a control-plane node`);
+
   const needed = new Set(name === undefined ? [] : [name]);
   return withCluster(run, { ...directory, needed }, async (opened) => {
     const { connections } = opened;
     await refreshAll(connections);
     const reports = await etcdReports([...connections.nodeClients.keys()], connections.nodeClients, 'answers');
+
     const follower = reports.find(({ status, serves }) => serves && status?.leaderId !== status?.memberId);
     const { controlPlane, unreachable } = connections;
     const node = controlPlane.find((each) => each.name === (name ?? follower?.node)) ?? controlPlane[0];
     if (!node) throw [...unreachable.values()][0];
+
     return work({ ...opened, node, databaseBytes: Math.max(0, ...reports.map(({ status }) => status?.dbSize ?? 0)) });
   });
 }
@@ -99,6 +102,7 @@ export async function withOpenedSnapshot<T>(
   });
   const { images, files } = await filesFor(own, credentials, access);
   await run.step(`pulling images on ${name}`, () => ensureImages(run, own.loaded.cluster, node, images));
+
   const id = `open-${randomBytes(6).toString('hex')}`;
   const ended = new AbortController();
   const signal = AbortSignal.any([run.signal, ended.signal]);
@@ -106,19 +110,23 @@ export async function withOpenedSnapshot<T>(
   const keepOpen = async () => {
     for (; !signal.aborted; await pause(2000, signal)) await agent.opened('keep', id);
   };
+
   try {
     // containerd stores an image with a digest without its tag
     const names = images.map((image) => fullImageName(image).replace(/:[^:/@]+@/, '@'));
     await agent.open(id, ['path' in source ? source.path : String(source.size), String(PORT), ...names], files);
     void keepOpen().catch((error: unknown) => ended.abort(error));
+
     if ('read' in source) await agent.takeSnapshot({ ...source, sha256: id }, sentTo(run, name, source.size));
     await agent.opened('start', id, ...('url' in source ? [source.url] : []));
+
     const reach = () => clientOf(connections, name).reach({ address: '127.0.0.1', port: PORT });
     const { authority, client } = credentials;
     const tls = { identity: '127.0.0.1', ca: authority.bundle, cert: client.certificate, key: client.key };
     const opened = openApi({ ...tls, reach: await reach(), what: 'the apiserver on the snapshot' });
     api = opened;
     const notReady = await run.step(`starting etcd and kube-apiserver on ${name}`, () => awaitApi(opened, signal));
+
     const result = await work({ api, reach, credentials, notReady, signal });
     ended.signal.throwIfAborted();
     return result;
@@ -145,15 +153,18 @@ async function filesFor(
   };
   const etcd = settingsOf('etcd');
   const apiServer = settingsOf('kube-apiserver');
+
   const isReader = access === 'read';
   const encryption =
     isReader &&
     !encryptsItself(rendered) &&
     encryptionConfig(await readableEncryption(loaded.cluster.encryption, openPkiStore(space.dir)));
+
   const everything = { apiGroup: '*', namespace: '*', resource: '*', nonResourcePath: '*' };
   const rule = { user: SNAPSHOT_READER, readonly: true, ...everything };
   // with RBAC, the tokens of that time would have their rights again
   const policy = JSON.stringify({ apiVersion: 'abac.authorization.kubernetes.io/v1beta1', kind: 'Policy', spec: rule });
+
   const byFlag = Object.entries({
     'client-ca-file': authority.bundle,
     'tls-cert-file': server.certificate,
@@ -169,6 +180,7 @@ async function filesFor(
     'watch-cache': 'false',
     ...(isReader && { 'authorization-mode': 'ABAC' }),
   };
+
   const replaced = isReader ? [API_SERVER_REPLACED, ACCESS_FLAGS] : [API_SERVER_REPLACED];
   const files = [
     ...byFlag,
@@ -194,6 +206,7 @@ async function awaitApi(api: ApiClient, signal: AbortSignal): Promise<readonly s
     );
   const [silent] = await waitFor(responds, { seconds: scaled(START_SECONDS), pauseMs: 500, signal });
   if (silent) throw new BootstrapError('failed', silent);
+
   const isReady = async () => {
     const { status, text } = await ask();
     return checkResult(status === 200 ? [] : (text.match(/(?<=^\[-\])\S+/gm) ?? [`HTTP ${status}`]));

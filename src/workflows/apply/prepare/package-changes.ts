@@ -129,6 +129,7 @@ export function chooseKubeletVersion(
   const release = releaseOf(now);
   const target = (upgradedFrom ?? version).text.slice(1);
   if (!release || !upgradedFrom) return target;
+
   const isBoth = [upgradedFrom, version].every((each) => !skewOf('kubelet', release, { ...each, major: 1 }));
   return isBoth ? now : target;
 }

@@ -30,6 +30,7 @@ export const installPackagesOnlyIfMissing: Task = (input) =>
 export const upgradeInstalledPackages: Task = async (input) => {
   const changes = (await input.read.packages())?.changes.filter((change) => !isKubeletOrRuntimeMissing(change));
   if (!changes?.length) return undefined;
+
   return {
     step: 'kubelets and container runtimes',
     run: async (context) => {
@@ -48,19 +49,23 @@ async function planPackageDownloadAndInstall(
 ): Promise<PlannedTask | undefined> {
   const found = await input.read.packages();
   if (!found) return undefined;
+
   const { settings, obstacles, runtimes, api } = found;
   const { force, signal } = input;
   const { cluster } = input.loaded;
   const changes = found.changes.filter(isDue);
   if (!changes.length) return obstacles.length ? { obstacles } : undefined;
+
   const drained = await mapConcurrent(changes, async ({ node, drains }) => ({
     node,
     ...(drains && api ? await drainObstacles(api, node, signal) : { losses: [], held: [] }),
   }));
   const why = 'is drained for its new kubelet';
+
   const [preferred = ''] = settings.containerd.kind === 'repository' ? containerdChoices(cluster.version) : [];
   // a bundle has its own version
   const expected = ({ files }: PackageChange) => (files.length ? '' : preferred);
+
   return {
     obstacles: [
       ...obstacles,
@@ -88,6 +93,7 @@ async function planPackageDownloadAndInstall(
     },
     run: async ({ run }) => {
       await preparePackages(run, input, settings, changes);
+
       // the plan could not know which version the repositories of these machines have
       const unknown = changes.filter((change) => isKubeletOrRuntimeMissing(change) && runtimes.get(change.node) === '');
       const versions = await mapConcurrent(unknown, async ({ node, machine }) => {

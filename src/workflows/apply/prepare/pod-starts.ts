@@ -123,11 +123,13 @@ function planChecks(input: TaskInput, isRenewal: (plan: NodePlan) => boolean): P
     const restarts = await mapConcurrent(nodes, (each) => readNodeRestart(input, each), MACHINES_AT_ONCE);
     await rejectIfUnableToStart(context, input, restarts, outcome);
   };
+
   const isRolling = (controlPlane?.plan.mode ?? 'rolling') === 'rolling';
   // one node must not keep the others from their repair or renewal
   const hasUrgentWork = changing.some(
     ({ node, plan }) => plan.recorded || isRenewal(plan) || controlPlane?.plan.unhealthy.has(node.name),
   );
+
   return {
     run: async (context) => {
       if (force || !isRolling || context.change.repairs.planned.length || hasUrgentWork) return;

@@ -27,6 +27,7 @@ export async function planBucketTest(input: TaskInput, isAdvice: boolean): Promi
   const due = changing.filter(({ plan }) => plan.changes.some(({ path }) => path.startsWith(`${BUCKET_DIR}/`)));
   if (!s3 || !keys || !due.length) return undefined;
   await checkRecipients(keys.recipients);
+
   // a bucket that is down must not prevent the replacement of a machine
   const isNewSetting =
     controlPlane?.plan.mode === 'first-boot' || due.some(({ node }) => surveyed.get(node.name)?.facts.current);
@@ -56,6 +57,7 @@ export async function planBucketTest(input: TaskInput, isAdvice: boolean): Promi
     const hint = 'nothing was changed. Correct spec.etcd.backup.s3 or `bootstrap etcd login`; --force skips this test';
     throw new BootstrapError('refused', message, { hint, timedOut });
   };
+
   const missing = [
     ...(keys.login ? [] : [`pki/${BUCKET_LOGIN} is missing or invalid: run \`bootstrap etcd login\``]),
     ...(keys.recipients.length
@@ -73,6 +75,7 @@ async function installPrograms({ packages }: ManagedNode, { loaded: { cluster } 
   if (!packages || !cluster.packages) return;
   const { platform, canUpload } = await packages.installed();
   if (canUpload) return;
+
   const files = cluster.bundle ? openOfflineBundle(cluster.bundle.file).below(`packages/${platform}`) : [];
   const small = files.filter(({ path }) => !/\/(?:containerd|runc|kube|cri-tools)[^/]*$/.test(path));
   if (small.length) await packages.copy(small, () => undefined);
@@ -113,16 +116,19 @@ const LISTING_SECONDS = 10;
 /** Empty machines may replace a cluster whose data the user wants back. */
 export const checkForEarlierCluster: Task = async (input) => {
   if (input.controlPlane?.plan.mode !== 'first-boot' || input.loaded.cluster.etcd.kind !== 'local') return undefined;
+
   const signal = AbortSignal.any([input.signal, AbortSignal.timeout(scaled(LISTING_SECONDS) * 1000)]);
   const quiet = { signal, step: <T>(_: string, work: () => Promise<T>) => work() };
   const { snapshots, failures } = await listOwnSnapshots(quiet, input, input.connections);
   input.signal.throwIfAborted();
+
   const newest = snapshots.at(-1);
   const what = 'this creates a new, empty cluster';
   if (newest) {
     const found = `there are snapshots of an earlier one, such as ${newest.source}`;
     return { warnings: [`${what}, although ${found}. To get its data back, run \`bootstrap recover\` instead`] };
   }
+
   if (!failures.length || !s3Of(input.loaded.cluster)) return undefined;
   const unknown = 'The bucket could not be checked for snapshots of an earlier one';
   return {
@@ -134,6 +140,7 @@ export const checkForEarlierCluster: Task = async (input) => {
 function planUpload(input: TaskInput): PlannedTask | undefined {
   const { login, recipients = [] } = input.rendered.identities.bucket ?? {};
   if (!login || !recipients.length || !input.connections.controlPlane.length) return undefined;
+
   const run = async ({ run, change }: TaskContext) => {
     if (change.hasUploadedDirectory) return;
     change.hasUploadedDirectory = true;
@@ -149,6 +156,7 @@ export const uploadDirectoryAfterChange: Task = planUpload;
 export const uploadDirectoryBeforeChange: Task = async (input) => {
   const planned = planUpload(input);
   if (!planned) return undefined;
+
   const generation = input.rendered.trust.generations.at(-1)?.id;
   const isThere = [...(await recordsOn(input.connections.controlPlane, input.surveyed)).values()].some(
     ({ directory }) => directory?.generation === generation,

@@ -7,6 +7,7 @@ export const recordGeneration: Task = ({ connections, rendered: { trust }, gener
     const record = records.get(agent);
     return record && !isUpToDate(trust, record);
   });
+
   return {
     step: 'recording the generation on the nodes',
     when: alwaysRun,

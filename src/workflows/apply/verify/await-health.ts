@@ -44,6 +44,7 @@ function findUnhealthyComponents(
       node === undefined ? connections.nodeClients.has(name) : name === node,
     );
     if (!isChosen) return false;
+
     if (severity === 'error') return code === 'work' || cause === 'unreachable' || component !== undefined;
     const health = Object.entries(nodes.find((each) => each.node === node)?.health ?? {});
     return cause === 'starting' && health.some(([name, { ok }]) => name === component && !ok);
@@ -77,6 +78,7 @@ export async function awaitHealth(input: TaskInput, context: TaskContext): Promi
 function mayBeTransient({ change }: TaskContext, cause: Problem, firstSeen: Map<string, number>): boolean {
   const attempts = [...change.repairs.results.values()].filter(({ repair }) => repair.problem.key === cause.key);
   if (attempts.some(({ outcome }) => outcome === 'did-not-help' || outcome === 'skipped')) return false;
+
   const since = getOrCreate(firstSeen, buildProblemKey(cause), () => performance.now());
   return cause.isTransient || performance.now() - since < RECOVERY_TIMEOUT_SECONDS * 1000;
 }
@@ -90,6 +92,7 @@ export async function awaitRepairsAndRunFollowUps(
   const runFollowUps = await prepareFollowUpRepairRunner(input, context);
   const unrepaired = new Set(goal.unrepaired.map(buildProblemKey));
   const firstSeen = new Map<string, number>();
+
   let result: FinalHealth | undefined;
   const findAwaited = async () => {
     const observed = await runFullHealthCheck(input);
@@ -103,6 +106,7 @@ export async function awaitRepairsAndRunFollowUps(
       ...result.unhealthy,
     ];
   };
+
   while (!result) await pollProblems(context, findAwaited);
   return result;
 }

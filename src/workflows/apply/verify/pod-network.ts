@@ -53,6 +53,7 @@ export const awaitClusterReadyForPods: Task = (input) => ({
 /** Whether all nodes have taints, also those that are not in the cluster file; false if that is unknown. */
 async function hasNoSchedulableNode(cluster: Cluster, connections: Connections): Promise<boolean> {
   if (!cluster.controlPlaneNodes.length || cluster.workers.some(({ taints }) => isSchedulable(taints))) return false;
+
   const list = async () => listNodes(await readyApi(connections, 0), { signal: connections.signal });
   return list().then(
     (nodes) => !hasSchedulableNode(nodes),
@@ -72,19 +73,23 @@ async function awaitPodNetwork(
   const { cluster } = loaded;
   const isFirstBoot = plan.mode === 'first-boot';
   if (!cluster.controlPlaneNodes.length || !allNodes(cluster).every(({ name }) => chosen.has(name))) return false;
+
   const retry = retryFor(scaled(60), run.signal);
   const api = await readyApi(connections).catch((error: unknown) => {
     if (isFirstBoot || run.signal.aborted) throw error;
   });
   if (!api) return false;
+
   const isDue = isFirstBoot || (await recordAnnotation(api, PENDING_CHECK_ANNOTATION, retry).catch(ignoreProbeError));
   if (!isDue) return false;
+
   // a network that the user installs later is checked by `status`
   const isLater = cluster.networking.plugin === 'none' && !loaded.addons()?.length && !cluster.charts.length;
   if (isLater && (await isPodNetworkMissing(api, retry))) {
     await annotateRecord(api, PENDING_CHECK_ANNOTATION, undefined, retry);
     return true;
   }
+
   let problems: readonly Problem[] = [];
   const since = new Map<string, number>();
   const look = async (): Promise<CheckResult<Pending>> => {

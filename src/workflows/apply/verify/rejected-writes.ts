@@ -9,14 +9,17 @@ import { alwaysRun, isApiTask, type PlannedTask, type Task } from '../task.ts';
 export async function deferRejectedWriteError(input: TaskInput, task: Task, error: unknown): Promise<PlannedTask> {
   const isOfApi = isApiTask(task) || error === (await input.read.objectDiff().catch((its: unknown) => its));
   if (!isOfApi || !(error instanceof BootstrapError) || error.code !== 'failed') throw error;
+
   const rejection = (await input.read.problems()).find(
     ({ code, severity }) => code === 'admission' && severity === 'error',
   );
   if (!rejection) throw error;
+
   const message = `the API objects cannot be compared: ${rejection.what}`;
   const hasRepairs = input.changing.length > 0 || (await input.read.repairs()).length > 0;
   if (!hasRepairs || !input.changing.every(({ plan }) => plan.recorded))
     throw new BootstrapError('failed', message, { hint: rejection.hint, cause: error });
+
   const hint = `the repairs of the nodes may have fixed that: run \`bootstrap apply\` again. Otherwise, ${rejection.hint}`;
   return {
     objects: 'unknown',

@@ -55,12 +55,14 @@ async function findRemainingProblems(
   const before = await input.read.problems();
   const hasChanged = planChanges(context.plan);
   if (hasChanged || before.length) await failIfControlPlaneDown(input, context);
+
   const hasRepaired = hasChanged && before.length > 0;
   if (!hasRepaired && !goal.mustBeHealthy) {
     const isOutdated = before.some(({ code }) => code === 'smoke-test') || (hasChanged && (await hasRestarted(input)));
     if (!isOutdated) return before;
     return selectProblemsToReport((await runQuickHealthCheck(input)).problems);
   }
+
   if (goal.mustBeHealthy) await refreshAll(input.connections);
   const { problems, unhealthy } = await (hasRepaired
     ? awaitRepairsAndRunFollowUps(input, context, goal)
@@ -71,10 +73,12 @@ async function findRemainingProblems(
 
 async function runFinalHealthCheck(input: TaskInput, context: TaskContext, goal: HealthGoal): Promise<void> {
   if (context.plan.mode === 'first-boot' && !goal.mustBeHealthy) return;
+
   const problems = await findRemainingProblems(input, context, goal);
   context.results.problems = problems;
   for (const cause of selectRootCauses(problems)) context.run.warn(withSubject(cause), cause.hint);
   for (const text of (await input.read.health()).unknown) context.run.warn(`not checked: ${text}`);
+
   await finalizeRepairs(input, context, problems);
   rejectFailedRevisions(input, problems);
   if (!input.skipWorkChecks) rejectStalledRollouts(problems);
@@ -86,6 +90,7 @@ async function planFinalHealthCheck(
 ): Promise<PlannedTask> {
   const before = await input.read.problems();
   const unrepaired = before.filter((each) => !isRepairedByPlan(input, each));
+
   return {
     ...((mustBeHealthy || before.length > 0) && { step: 'checking the result' }),
     problems: unrepaired,
@@ -98,6 +103,7 @@ async function planFinalHealthCheck(
 /** The test of an earlier run may need a repair that otherwise comes after it, such as a restart of flannel. */
 export const finishRepairsIfTestIsPending: Task = async (input) => {
   if (!(await input.read.repairs()).length || !(await input.read.annotation(RECORD_ANNOTATION))) return undefined;
+
   const unrepaired = (await input.read.problems()).filter((each) => !isRepairedByPlan(input, each));
   return {
     step: 'finishing the repairs',
@@ -122,10 +128,12 @@ function rejectFailedRevisions({ surveyed, chosen, changing }: TaskInput, proble
   const failing = selectRootCauses(problems).filter(({ node = '', component, severity }) => {
     if (severity !== 'error' || !component || !chosen.has(node)) return false;
     if (changing.some((each) => each.node.name === node)) return false;
+
     const facts = surveyed.get(node)?.facts;
     return facts?.revisions.some(({ number, takenBack }) => number === facts.current && takenBack);
   });
   if (!failing.length) return;
+
   const message = ['a change that could not be rolled back still fails:', ...failing.map(withSubject)].join('\n  ');
   throw new BootstrapError('failed', message, { hint: 'correct cluster.yaml and run `bootstrap apply` again' });
 }

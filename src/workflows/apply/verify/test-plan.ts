@@ -78,6 +78,7 @@ export function listUnannouncedStops(
 ): readonly StopKind[] {
   const kinds: StopKind[] = overfullNodes.has(name) ? [] : ['displaced'];
   if (!restarted.some((each) => NODE_DAEMONS.includes(each))) return kinds;
+
   kinds.push('rejected');
   if (hasNewThresholds && !overfullNodes.has(name)) kinds.push('evicted');
   if (!drains && !repairs.planned.some(({ node }) => node === name)) kinds.push('recreated');
@@ -89,9 +90,11 @@ export function planTestsForReconfiguredNodes({ controlPlane, workers }: TaskInp
   const nodes = [...(controlPlane?.nodes ?? []), ...workers].filter(
     (each) => hasSettingsChange(each) || revertsKubeletEdit(each),
   );
+
   return nodes.flatMap((each) => {
     const restarted = listRestarts(each);
     if (!restarted.length) return [];
+
     const hasNewThresholds = hasEvictionThresholdChange(each);
     const kind = [
       restarted,
@@ -117,6 +120,7 @@ export function planPackageTests(changes: readonly PackageChange[]): readonly Pl
 export function planWorkloadTests(input: TaskInput, planned: readonly WorkloadPlan[]) {
   const { controlPlane, workers, newMachines, connections, chosen } = input;
   if (!planned.length) return [];
+
   const machines = (controlPlane?.nodes ?? [])
     .map(({ node }) => node)
     .filter(({ name }) => !controlPlane?.plan.unhealthy.has(name));
@@ -125,6 +129,7 @@ export function planWorkloadTests(input: TaskInput, planned: readonly WorkloadPl
     const others = [...connections.controlPlane, ...connections.workers].filter(({ name }) => !chosen.has(name));
     machines.push(...workers.map(({ node }) => node).filter(({ name }) => !newMachines.has(name)), ...others);
   }
+
   return machines.map((machine) => ({ machine, kind: 'workloads' }));
 }
 
@@ -141,6 +146,7 @@ function installsObjectFor(
     jsonText(data)
       .split(/\\n|[^\w.:-]/)
       .some((word) => values.includes(word));
+
   return objects.some(({ kind, object, ref, isApproval }) => {
     if (kind === 'delete' || isApproval || ref?.kind === 'Node' || SETTINGS_CONFIG_MAPS.includes(object)) return false;
     if (name.test(object) && !own.some((each) => objectName(each) === object)) return true;
@@ -175,13 +181,16 @@ export function listPostponedTestSteps(
   )
     steps.push('endpoint', 'token', 'dns', 'service', 'api-service');
   if (planned.some(({ splitsNetwork }) => splitsNetwork)) steps.push('webhooks', 'dns', 'dns-service', 'pod-network');
+
   const dnsSettings = nodes.flatMap(listNewDnsSettings);
   if (dnsSettings.length && installsObjectFor(input, plan, /dns/i, dnsSettings)) steps.push('dns', 'dns-service');
+
   if (changes('serverTLSBootstrap')) {
     const isApprovedAtEnd =
       input.loaded.cluster.common.kubelet.serverCertificates || plan.objects?.some(({ isApproval }) => isApproval);
     if (isApprovedAtEnd || installsObjectFor(input, plan, /approver|csr/i)) steps.push('log');
   }
+
   return steps;
 }
 

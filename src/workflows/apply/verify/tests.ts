@@ -58,30 +58,36 @@ export function createNodeTests(change: ChangeProgress, nodes: readonly PlannedT
       const { test } = change;
       const failures = test && byName.has(next) ? await testEarlierNodes(test, next) : [];
       if (!test || !failures.length) return;
+
       // workers that are updated in parallel find the same failure
       const lines = change.failures.length ? [] : [await describeRegressions(test, failures)];
       change.failures.push(...failures);
       throw new BootstrapError('failed', [...lines, `${next} was not changed`].join('\n'));
     },
+
     recordPods: async (name) => {
       const { test } = change;
       const node = byName.get(name);
       if (!test || !node) return;
+
       // the plan has announced that it is too small, so the test pod need not fit either
       if (change.overfullNodes.has(name))
         test.firstSights.set(name, { ...test.firstSights.get(name), allocatable: {} });
       await recordRunningPods(test, name, listUnannouncedStops(node, change));
     },
+
     test: async (name) => {
       const { test } = change;
       const node = byName.get(name);
       const failures = test && node ? await testNode(test, node) : [];
       if (!test || !failures.length) return [];
+
       change.failures.push(...failures);
       change.failedSteps.set(name, 'kept');
       const lines = await explainFailures(test, failures);
       return lines.map((line) => ({ code: 'not-working', text: line.replace(`${name}: `, '') }));
     },
+
     onRolledBack: (name) => {
       change.hasRolledBack = true;
       change.test?.runningPods.delete(name);
@@ -100,6 +106,7 @@ async function runBaselineTest(
   const { problems, unknown } = await (hasActed ? runQuickHealthCheck(input) : readKnownAndNewProblems(input));
   // etcd rejects writes while it is over its quota, so the smoke test cannot run
   if (problems.some(({ cause }) => cause === 'quota-exceeded')) return undefined;
+
   return beginTestSession(run, {
     ...input,
     ...request,
@@ -123,6 +130,7 @@ async function hasRecordedFailure(input: TaskInput): Promise<boolean> {
   const api = await input.read.anyApi();
   const record = api && (await readTestRecord(api).catch(unlessRejected));
   if (!record) return false;
+
   const digest = computeSettingsDigest(input);
   return record.failures.some(({ change }) => change === digest);
 }
@@ -142,15 +150,18 @@ async function listAffectedWorkers({ loaded, chosen, connections, api, read, sig
 /** Just before the first change: finds out what works. */
 export const testBeforeChange: Task = async (input) => {
   if (input.skipWorkChecks || !hasRunningApi(input)) return undefined;
+
   const workloads = await input.read.workloads();
   const upgrades = (await input.read.packages())?.changes.filter((each) => !isKubeletOrRuntimeMissing(each)) ?? [];
   const revisions = planTestsForReconfiguredNodes(input);
   const planned = [...planWorkloadTests(input, workloads), ...revisions, ...planPackageTests(upgrades)];
   if (!planned.length) return undefined;
+
   // until the network is reset, pods can fail on all nodes, and each further candidate would delay the recovery by a minute
   const candidates = listCanaryCandidates(planned, (await isRestored(input)) ? 1 : undefined);
   const nodes = [...new Set(candidates.flatMap((names) => names.slice(0, 1)))];
   const hasFailedBefore = await hasRecordedFailure(input);
+
   const run = async (context: TaskContext) => {
     const { plan, change } = context;
     const test = await runBaselineTest(input, context, {
@@ -160,6 +171,7 @@ export const testBeforeChange: Task = async (input) => {
     });
     if (!test && hasFailedBefore && !input.retry) throw buildUntestedChangeError();
     if (!test) return;
+
     const isInterrupted = [...input.changing.map((each) => each.plan), ...workloads].some((each) => each.unfinished);
     const options = { isFinishing: isInterrupted || !input.changing.length };
     if (!input.retry)
@@ -173,6 +185,7 @@ export const testBeforeChange: Task = async (input) => {
     change.test = test;
     change.previousSettings = await readSettingsConfigMaps(input, plan);
   };
+
   return {
     step: 'smoke test before the change',
     notes: [`a smoke test starts a pod on ${listed(nodes, 5)} before and after the change`],
@@ -188,6 +201,7 @@ async function repeatPendingSmokeTest(input: TaskInput, context: TaskContext) {
   const api = input.api && !input.changing.length ? input.api : await anyApi(input.connections);
   const record = api && (await readTestRecord(retryingApi(api, retryFor(scaled(30), context.signal))));
   if (!record) return undefined;
+
   if (input.skipWorkChecks) return void (await discardTestRecord(context.run, api));
   const test = await context.run.step('repeating the smoke test', () =>
     runBaselineTest(input, context, { candidates: [], changing: [], postponed: [] }),
@@ -206,15 +220,18 @@ export const testAfterChange: Task = (input) => ({
     const { run, change } = context;
     const test = change.test ?? (await repeatPendingSmokeTest(input, context));
     if (!test) return;
+
     const failures = await run.step('smoke test after the change', () => testCluster(test, 'end'));
     const broken = failures.filter(({ verdict }) => verdict === 'roll-back');
     if (broken.length) {
       change.failures.push(...broken);
       throw new BootstrapError('failed', await describeRegressions(test, broken));
     }
+
     change.test = undefined;
     failIfTestUnfinished(failures);
     await endTestSession(test, failures);
+
     const untested = new Set(test.elsewhere.failures.map(({ text }) => `${text} (this run is not connected there)`));
     if (!failures.length && !untested.size) return;
     const lines = ['this has failed since an earlier change:', ...describeChecks(failures), ...untested];

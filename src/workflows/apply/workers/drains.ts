@@ -34,15 +34,18 @@ export const drainForKubeletPolicyChange: Task = async (input) => {
   // an interrupted run may have drained them
   const resumed = changing.filter(({ plan }) => plan.unfinished).map(({ node }) => node.name);
   if ((!drained.length && !resumed.length) || !input.loaded.cluster.controlPlaneNodes.length) return undefined;
+
   const api = input.controlPlane ? input.api : await input.read.anyApi();
   if (!api)
     return {
       warnings: drained.map((node) => `${node} is not drained, because no API server is ready`),
       obstacles: listUndrainedMoves(input),
     };
+
   const losses = await mapConcurrent(force ? [] : drained, async (node) =>
     (await drainObstacles(api, node, signal)).losses.map((loss) => `${node}: ${loss}`),
   );
+
   return {
     check: () => {
       if (!losses.flat().length) return;

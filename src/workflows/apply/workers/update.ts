@@ -17,11 +17,13 @@ export function createWorkerUpdateTask({
       const { loaded, chosen, connections, rendered, generations } = input;
       const isChosen = (name: string) => chosen.has(name) && loaded.cluster.workers.some((node) => node.name === name);
       const away = new Map([...connections.unreachable, ...generations.unreachable].filter(([name]) => isChosen(name)));
+
       const options = { ...checks, diff: await loadUnifiedDiff(), now: Date.now };
       const { plans, obstacles, unreachable } = await planWorkers(
         connections.workers.filter(({ name }) => chosen.has(name) && !away.has(name)),
         { ...options, state: input.state, alone: !isControlPlaneSelected(input) },
       );
+
       const claimAndStage = async (node: ManagedNode) => {
         await node.agent.claim(rendered.trust.generations);
         return stageDesiredFiles(node);
@@ -32,6 +34,7 @@ export function createWorkerUpdateTask({
         readLease: (node: string) => readKubeletLease([...connections.nodeClients.values()], node),
         watch: connections.observer.watch,
       };
+
       return {
         workers: plans,
         unreached: mapInOrderOf(connections.names, [...away, ...unreachable]),
