@@ -95,8 +95,13 @@ async function carryOutPlan(
   };
   const record = (work: () => Promise<void>) => (planChanges(plan) ? opened.record(work, details) : work());
 
-  if (tasks.some(({ restartsEarly }) => restartsEarly)) await record(() => prepare().then(change));
-  else await prepare().then(() => record(change));
+  // the history entry begins before the first restart
+  if (tasks.some(({ restartsEarly }) => restartsEarly)) {
+    await record(() => prepare().then(change));
+  } else {
+    await prepare();
+    await record(change);
+  }
 
   const { results } = context;
   await input.rendered.markDelivered?.(listDeliveredNodes(input, plan, results.revisions));
@@ -114,15 +119,22 @@ function createContext(
   const change = createChangeProgress();
 
   return {
-    ...{ run, signal: run.signal, times, plan, results, change },
+    run,
+    signal: run.signal,
+    times,
+    plan,
+    results,
+    change,
     observer: input.connections.observer,
     gate: times.gate,
     gateSeconds: GATE_SECONDS,
     readySeconds: plan.mode === 'rolling' ? times.readySeconds : times.bootSeconds,
     confirmSeconds: times.confirmSeconds,
     onEvent: (event) => {
-      if (event.kind === 'committed')
-        for (const { revisions } of [change, results]) revisions.set(event.node, event.revision);
+      if (event.kind === 'committed') {
+        change.revisions.set(event.node, event.revision);
+        results.revisions.set(event.node, event.revision);
+      }
       if (event.kind === 'rolled-back') change.hasRolledBack = true;
       run.onEvent(event);
     },
@@ -155,7 +167,8 @@ async function runTasksInOrder<Context extends ApiTaskContext>(
   try {
     for (const { step, run } of due) {
       if (!run) continue;
-      await (step === undefined ? run(context) : context.run.step(step, () => run(context)));
+      if (step === undefined) await run(context);
+      else await context.run.step(step, () => run(context));
     }
     outcome = 'done';
   } finally {

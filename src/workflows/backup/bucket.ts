@@ -47,6 +47,20 @@ export const clusterIdOf = ({ trust }: Pick<RenderedCluster['rendered'], 'trust'
 
 const NAME = /^(snapshots|directories)\/[\w.-]+\.age$/;
 
+/** `s3://BUCKET/PREFIX`, optionally followed by `/snapshots/FILE`. */
+const ADDRESS = /^s3:\/\/([^/]+)\/(.+?)(?:\/snapshots\/([^/]+\.age)|\/)?$/;
+
+/** @throws BootstrapError `usage` if it is invalid */
+function parseAddress(address: string) {
+  const [, name = '', prefix = '', file] = ADDRESS.exec(address) ?? [];
+  const problem = FORMATS['bucket']?.(name) ?? FORMATS['bucket-prefix']?.(prefix);
+  if (problem)
+    throw new BootstrapError('usage', `${address} is not an address such as s3://BUCKET/PREFIX`, {
+      hint: 'the prefix is the name of the cluster, unless spec.etcd.backup.s3 sets one',
+    });
+  return { name, prefix, file };
+}
+
 /**
  * Lists the backups below a prefix, newest first.
  * @param url `s3://BUCKET/PREFIX`, or the URL of a snapshot. Default: the place in the cluster file
@@ -62,19 +76,16 @@ export async function listBackups(
   const s3 = own && s3Of(own.loaded.cluster);
 
   const address = url ?? `s3://${s3?.bucket}/${s3?.prefix}`;
-  const [, name = '', prefix = '', file] =
-    /^s3:\/\/([^/]+)\/(.+?)(?:\/snapshots\/([^/]+\.age)|\/)?$/.exec(address) ?? [];
-  if (FORMATS['bucket']?.(name) ?? FORMATS['bucket-prefix']?.(prefix))
-    throw new BootstrapError('usage', `${address} is not an address such as s3://BUCKET/PREFIX`, {
-      hint: 'the prefix is the name of the cluster, unless spec.etcd.backup.s3 sets one',
-    });
+  const { name, prefix, file } = parseAddress(address);
 
   const bucket = bucketFor(name, s3, own?.rendered.identities.bucket?.login, run.signal);
   const objects = await run.step(`listing s3://${name}/${prefix}`, () => listObjects(bucket, `${prefix}/`));
   const all = objects.flatMap(({ key, bytes }): readonly Backup[] => {
-    const [[, kind] = [], origin] = [NAME.exec(key.slice(prefix.length + 1)) ?? [], originIn(key)];
-    const found = { key, url: `s3://${name}/${key}`, bytes, time: takenAt(key) };
-    return origin && (kind === 'snapshots' || kind === 'directories') ? [{ kind, ...found, ...origin }] : [];
+    const kind = NAME.exec(key.slice(prefix.length + 1))?.[1];
+    if (kind !== 'snapshots' && kind !== 'directories') return [];
+    const origin = originIn(key);
+    if (!origin) return [];
+    return [{ kind, key, url: `s3://${name}/${key}`, bytes, time: takenAt(key), ...origin }];
   });
 
   const chosen = all.find((each) => each.url === address);
@@ -92,7 +103,9 @@ function bucketFor(name: string, s3: S3Settings | undefined, own: SecretText | u
   const id = env('ACCESS_KEY_ID');
   const secret = env('SECRET_ACCESS_KEY');
   const caFile = env('CA_BUNDLE');
-  const [accessKeyId, key] = id && secret ? [id, secret] : (own?.reveal().split(/:(.*)/s) ?? []);
+  // `ID:SECRET`, split at the first colon
+  const ownLogin = () => own?.reveal().split(/:(.*)/s) ?? [];
+  const [accessKeyId, key] = id && secret ? [id, secret] : ownLogin();
   if (!accessKeyId || !key)
     throw new BucketDenied('usage', `there is no key for the bucket ${name}`, {
       hint: 'set AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, and AWS_ENDPOINT_URL unless it is at AWS',
@@ -130,12 +143,11 @@ export function snapshotsAt(
   if (chosen) return [[chosen]];
 
   const snapshots = backups.filter(({ kind }) => kind === 'snapshots');
-  if (new Set(backups.map(({ clusterId }) => clusterId)).size > 1) {
+  const clusterIds = new Set(backups.map(({ clusterId }) => clusterId));
+  if (clusterIds.size > 1) {
     const clusters = [...groupByKey(snapshots.map((each) => [each.clusterId, each])).values()];
-    throw severalClusters(
-      address,
-      clusters.flatMap((each) => byInstance(each, undefined)),
-    );
+    const groups = clusters.flatMap((each) => byInstance(each, undefined));
+    throw severalClusters(address, groups);
   }
 
   // an empty cluster must not hide the one that it has replaced
@@ -225,14 +237,11 @@ export async function pruneBackups(
   if (!instances.size) return [];
 
   const running = await runningInstance(run, own);
-  if (running === undefined && instances.size > 1)
-    throw new BootstrapError(
-      'refused',
-      `${address} has backups of several clusters with this cluster directory, and no node tells which one this is`,
-      {
-        hint: 'run this command where a running control-plane node can be reached',
-      },
-    );
+  if (running === undefined && instances.size > 1) {
+    const message = `${address} has backups of several clusters with this cluster directory, and no node tells which one this is`;
+    const hint = 'run this command where a running control-plane node can be reached';
+    throw new BootstrapError('refused', message, { hint });
+  }
 
   const backups = all.filter(({ instance }) => running === undefined || instance === running);
   if (backups.length < all.length)
@@ -247,8 +256,8 @@ export async function pruneBackups(
     .map(identityKeyOf)
     .filter((key) => keys.includes(key));
   const deleted = [...old.map(({ key }) => key), ...identities];
-  const kept = await run.step('deleting', () => mapConcurrent(deleted, (key) => deleteS3Object(bucket, key)));
-  if (kept.includes(true))
+  const areVersioned = await run.step('deleting', () => mapConcurrent(deleted, (key) => deleteS3Object(bucket, key)));
+  if (areVersioned.includes(true))
     run.warn(
       'the bucket has versioning, so the deleted backups still use space as noncurrent versions',
       'give it a lifecycle rule with NoncurrentVersionExpiration, such as 30 days',

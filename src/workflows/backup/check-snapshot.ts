@@ -24,7 +24,8 @@ export class UnusableSnapshot extends BootstrapError {
 
 /** Reads a snapshot, which ends with the SHA-256 of everything before it. It may be encrypted, also by `age` itself. */
 export async function readSnapshotFile(file: string, shown: string): Promise<SnapshotFile> {
-  return { read: () => readOpened(file), ...(await verifyChecksum(readOpened(file), shown, async () => {})) };
+  const { size, sha256 } = await verifyChecksum(readOpened(file), shown, async () => {});
+  return { read: () => readOpened(file), size, sha256 };
 }
 
 /** Like `readSnapshotFile` and `objectsIn`, in one pass. */
@@ -36,18 +37,23 @@ export async function inspectSnapshot(pieces: AsyncIterable<Buffer>, shown: stri
   return { contents: await rejectIfEmpty(contents, shown), sha256 };
 }
 
+const CHECKSUM_BYTES = 32;
+
 async function verifyChecksum(pieces: AsyncIterable<Buffer>, shown: string, take: Take) {
-  const whole = createHash('sha256');
-  const store = createHash('sha256');
-  let last: Buffer = Buffer.alloc(0);
+  const fileHash = createHash('sha256');
+  const databaseHash = createHash('sha256');
+  // the last bytes so far, which are the checksum if nothing follows
+  let tail: Buffer = Buffer.alloc(0);
   let size = 0;
 
   try {
     for await (const piece of pieces) {
-      const all = Buffer.concat([last, piece]);
-      store.update(all.subarray(0, Math.max(0, all.length - 32)));
-      last = all.subarray(Math.max(0, all.length - 32));
-      whole.update(piece);
+      const unhashed = Buffer.concat([tail, piece]);
+      const tailStart = Math.max(0, unhashed.length - CHECKSUM_BYTES);
+      databaseHash.update(unhashed.subarray(0, tailStart));
+      tail = unhashed.subarray(tailStart);
+
+      fileHash.update(piece);
       size += piece.length;
       await take(piece);
     }
@@ -56,7 +62,7 @@ async function verifyChecksum(pieces: AsyncIterable<Buffer>, shown: string, take
     throw new BootstrapError('usage', `${shown}: cannot be read: ${systemErrorReason(error)}`);
   }
 
-  if (store.digest().equals(last)) return { size, sha256: whole.digest('hex') };
+  if (databaseHash.digest().equals(tail)) return { size, sha256: fileHash.digest('hex') };
   throw new UnusableSnapshot(`${shown}: is not an etcd snapshot, or is damaged: it does not end with its SHA-256`);
 }
 
@@ -137,7 +143,9 @@ export function rejectOtherCluster(
   const noted = note?.generation ? [{ id: note.generation, since: note.time, by: '', what: '' }] : [];
   const known = theirs.length ? theirs : noted;
   if (!known.length) {
-    if (acceptsUnknown === true || (namedId !== undefined && generations[0]?.id.startsWith(namedId))) return undefined;
+    const hasOwnIdInName = namedId !== undefined && generations[0]?.id.startsWith(namedId);
+    if (acceptsUnknown === true || hasOwnIdInName) return undefined;
+
     const message = 'neither the snapshot nor its metadata contains the cluster that it is from';
     const hint =
       acceptsUnknown === 'never'
@@ -147,14 +155,15 @@ export function rejectOtherCluster(
   }
 
   const { kind } = compareGenerations(generations, known);
-  if (kind === 'same' || kind === 'ahead') return undefined;
-  if (kind === 'unrelated' && known[0]?.id !== generations[0]?.id)
-    throw new UnusableSnapshot('the snapshot is from another cluster; nothing was changed');
+  const isDirectoryUpToDate = kind === 'same' || kind === 'ahead';
+  if (isDirectoryUpToDate) return undefined;
+  const isOtherCluster = kind === 'unrelated' && known[0]?.id !== generations[0]?.id;
+  if (isOtherCluster) throw new UnusableSnapshot('the snapshot is from another cluster; nothing was changed');
 
-  const mirrored = [...values.keys()].flatMap(
+  const nodesInSnapshot = [...values.keys()].flatMap(
     (key) => /\/pods\/kube-system\/kube-apiserver-(.+)$/.exec(key)?.[1] ?? [],
   );
-  const names = [...new Set([...loaded.cluster.controlPlaneNodes.map(({ name }) => name), ...mirrored])];
+  const names = [...new Set([...loaded.cluster.controlPlaneNodes.map(({ name }) => name), ...nodesInSnapshot])];
   if (hasOnlyOtherNodes(theirs, trust, names)) return theirs;
 
   const message = 'the snapshot has newer CAs or keys than this cluster directory, which is out of date';
@@ -172,8 +181,13 @@ function hasOnlyOtherNodes(
   names: readonly string[],
 ): boolean {
   const entries = names.slice(0, MOST_NODES).map(rosterEntry);
-  const rosters = Array.from({ length: 2 ** entries.length }, (_, bits) => entries.filter((_, i) => (bits >> i) & 1));
-  return rosters.some((roster) => endsWithState(theirs, new Set([...trust, ...roster])));
+  return subsetsOf(entries).some((roster) => endsWithState(theirs, new Set([...trust, ...roster])));
+}
+
+function subsetsOf<T>(items: readonly T[]): readonly (readonly T[])[] {
+  const subsets: T[][] = [[]];
+  for (const item of items) subsets.push(...subsets.map((subset) => [...subset, item]));
+  return subsets;
 }
 
 /** Reads generations from an object as stored in etcd: binary or JSON. */

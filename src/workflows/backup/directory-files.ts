@@ -16,8 +16,11 @@ export const COMMON_FILES = '.common/files/';
 const FOLDERS = ['profiles', 'templates', 'addons'];
 
 /** Whether a relative path is one of the user's files in a cluster directory, other than the cluster file. */
-export const isOwn = (path: string): boolean =>
-  !/^[./]/.test(normalize(path)) && !GENERATED_DIRS.includes(path.split(sep)[0] ?? '') && path !== CLUSTER_FILE;
+export function isOwn(path: string): boolean {
+  const isHiddenOrOutside = /^[./]/.test(normalize(path));
+  const [topFolder = ''] = path.split(sep);
+  return !isHiddenOrOutside && !GENERATED_DIRS.includes(topFolder) && path !== CLUSTER_FILE;
+}
 
 /** A file on this machine, and its name in a copy of the cluster directory. */
 interface Entry {
@@ -54,8 +57,9 @@ export function backupFiles(space: Workspace, cluster: Cluster, maxBytes: number
   // the templates of a common profile must not become those of the cluster's profile that hides it
   const isHidden = ({ name }: Entry) => {
     const [folder, profile, below] = name.split(sep);
+    if (folder !== 'profiles' || !below) return false;
     const isUsed = cluster.layers.some((each) => each.name === profile && dirname(each.folder.path) === common);
-    return folder === 'profiles' && below && !isUsed && existsSync(join(dir, folder, `${profile}.yaml`));
+    return !isUsed && existsSync(join(dir, folder, `${profile}.yaml`));
   };
 
   const all = [
@@ -71,15 +75,17 @@ export function backupFiles(space: Workspace, cluster: Cluster, maxBytes: number
   return { files: read(space, [...kept]), missing: [...new Set(missing.map(({ path }) => show(path)))] };
 }
 
-const isOwnIn = (dir: string, path: string): boolean => isOwn(pathBelow(dir, path) ?? '..');
+function isOwnIn(dir: string, path: string): boolean {
+  const name = pathBelow(dir, path);
+  return name !== undefined && isOwn(name);
+}
 
 /** Later entries replace earlier ones with the same name. */
 function read({ clusterFile }: Workspace, entries: readonly Entry[]): readonly TarFile[] {
-  const paths = [...new Map(entries.map(({ name, path }) => [name, path]))].sort(([a], [b]) => (a < b ? -1 : 1));
-  return [[CLUSTER_FILE, clusterFile] as const, ...paths].map(([name, path]) => ({
-    path: name,
-    content: readFileSync(path),
-  }));
+  const pathsByName = new Map(entries.map(({ name, path }) => [name, path]));
+  const sorted = [...pathsByName].sort(([a], [b]) => (a < b ? -1 : 1));
+  const all = [[CLUSTER_FILE, clusterFile] as const, ...sorted];
+  return all.map(([name, path]) => ({ path: name, content: readFileSync(path) }));
 }
 
 const isFile = (path: string): boolean => existsSync(path) && statSync(path).isFile();
@@ -92,7 +98,10 @@ function entriesBelow(dir: string, folders: readonly string[], above: readonly s
     if (!statSync(path).isDirectory()) return isFile(path) && !existsSync(`${path}.age`) ? [{ name, path }] : [];
 
     const real = realpathSync(path);
-    const children = above.includes(real) ? [] : readdirSync(path).map((child) => join(name, child));
+    const isLinkCycle = above.includes(real);
+    if (isLinkCycle) return [];
+
+    const children = readdirSync(path).map((child) => join(name, child));
     return entriesBelow(dir, children, [...above, real]);
   });
 }
@@ -106,12 +115,15 @@ interface NamedEntry extends Entry {
 function namedEntries({ dir, clusterFile }: Workspace, { spec }: Cluster): readonly NamedEntry[] {
   const base = dirname(clusterFile);
   const common = join(dirname(dir), 'common', 'files', sep);
+  const nameOf = (text: string, path: string): string => {
+    if (text.startsWith('/')) return text;
+    const isCommon = base === dir && path.startsWith(common);
+    return isCommon ? COMMON_FILES + relative(common, path) : relative(base, path);
+  };
 
   return [...referencesIn(spec)].flatMap(([key, text]) => {
     const path = resolve(base, text);
-    const isCommon = base === dir && path.startsWith(common);
-    const name = text.startsWith('/') ? text : isCommon ? COMMON_FILES + relative(common, path) : relative(base, path);
-    return isFile(path) ? [{ name, path, isOptional: key === 'configFile' }] : [];
+    return isFile(path) ? [{ name: nameOf(text, path), path, isOptional: key === 'configFile' }] : [];
   });
 }
 
@@ -119,5 +131,7 @@ function namedEntries({ dir, clusterFile }: Workspace, { spec }: Cluster): reado
 export function fieldsOfOptions(tree: Tree): readonly string[] {
   if (/\.(?:ssh|bundle)$/.test(tree.path)) return [];
   if (tree.kind === 'scalar') return tree.origin.kind === 'option' ? [tree.path] : [];
-  return (tree.kind === 'list' ? tree.items : [...tree.entries.values()]).flatMap(fieldsOfOptions);
+
+  const children = tree.kind === 'list' ? tree.items : [...tree.entries.values()];
+  return children.flatMap(fieldsOfOptions);
 }

@@ -31,8 +31,11 @@ const MISSING = '.missing';
 export async function packDirectory(space: Workspace, cluster: Cluster, recipients: readonly string[]) {
   const { files, missing: names } = backupFiles(space, cluster, MAX_BYTES);
   const missing = names.join(', ');
-  const tar = await packFiles([...files, ...(missing ? [{ path: MISSING, content: Buffer.from(missing) }] : [])]);
-  return { archive: Buffer.from(await (await encrypterFor(recipients)).encrypt(gzipSync(tar))), missing };
+  const tar = await packFiles(missing ? [...files, { path: MISSING, content: Buffer.from(missing) }] : files);
+
+  const encrypter = await encrypterFor(recipients);
+  const archive = Buffer.from(await encrypter.encrypt(gzipSync(tar)));
+  return { archive, missing };
 }
 
 /**
@@ -42,9 +45,9 @@ export async function packDirectory(space: Workspace, cluster: Cluster, recipien
  */
 export function directoryFor({ address, backups }: Listing, snapshot: Backup | undefined): Backup {
   const all = backups.filter(({ kind }) => kind === 'directories');
-  const of = (is: (instance: string, wanted: string) => boolean) =>
-    snapshot && all.find(({ instance }) => is(instance, snapshot.instance));
-  const found = of((instance, wanted) => instance === wanted) ?? of(isEarlier) ?? all[0];
+  const ofSameInstance = snapshot && all.find(({ instance }) => instance === snapshot.instance);
+  const ofEarlierInstance = snapshot && all.find(({ instance }) => isEarlier(instance, snapshot.instance));
+  const found = ofSameInstance ?? ofEarlierInstance ?? all[0];
   if (found) return found;
 
   throw new BootstrapError('refused', `${address} has no copy of a cluster directory`, {
@@ -60,21 +63,14 @@ export function directoryFor({ address, backups }: Listing, snapshot: Backup | u
 export async function downloadDirectory(
   run: Run,
   { dir, clusterFile, show }: Workspace,
-  { bucket, keys }: Listing,
+  listing: Listing,
   copy: Backup,
 ): Promise<string> {
-  const archive = join(dir, 'directory.tar.gz.age');
-  const identity = join(dir, 'pki', OWN_IDENTITY);
-  // earlier releases uploaded it under one name
-  const identityKey = [identityKeyOf(copy), `${dirname(copy.key)}/identity-${copy.clusterId}.age`].find((key) =>
-    keys.includes(key),
-  );
-  if (identityKey !== undefined && !existsSync(identity)) {
-    await makeDirectory(dirname(identity), 0o700);
-    await writeFileAtomic(identity, await readS3Object(bucket, identityKey, buffer), 0o600);
-  }
+  await downloadIdentity(dir, listing, copy);
 
-  const encrypted = await run.step('downloading the cluster directory', () => readS3Object(bucket, copy.key, buffer));
+  const archive = join(dir, 'directory.tar.gz.age');
+  const download = () => readS3Object(listing.bucket, copy.key, buffer);
+  const encrypted = await run.step('downloading the cluster directory', download);
   await writeFileAtomic(archive, encrypted, 0o600);
 
   const hint = 'delete it from the bucket, then run this command again to use the copy before it';
@@ -106,6 +102,18 @@ export async function downloadDirectory(
   return oneLine(files.get(MISSING)?.toString() ?? '', 1000);
 }
 
+/** The identity that decrypts a copy, if the bucket has one and the directory has none. */
+async function downloadIdentity(dir: string, { bucket, keys }: Listing, copy: Backup): Promise<void> {
+  const file = join(dir, 'pki', OWN_IDENTITY);
+  // earlier releases uploaded it under one name
+  const legacyKey = `${dirname(copy.key)}/identity-${copy.clusterId}.age`;
+  const key = [identityKeyOf(copy), legacyKey].find((each) => keys.includes(each));
+  if (key === undefined || existsSync(file)) return;
+
+  await makeDirectory(dirname(file), 0o700);
+  await writeFileAtomic(file, await readS3Object(bucket, key, buffer), 0o600);
+}
+
 async function unpack(archive: string): Promise<ReadonlyMap<string, Buffer>> {
   const packed = await buffer(readOpened(archive)).finally(() => removeFiles([archive]));
   return unpackFiles(gunzipSync(packed, { maxOutputLength: 2 * MAX_BYTES }));
@@ -114,8 +122,13 @@ async function unpack(archive: string): Promise<ReadonlyMap<string, Buffer>> {
 /** Where a file of an archive belongs; undefined if nowhere: everyone with the key of the nodes can upload an archive. */
 function placeOf(dir: string, name: string): string | undefined {
   if (normalize(name) !== name) return undefined;
-  const [folder, below] = name.startsWith(COMMON_FILES)
-    ? [join(dirname(dir), 'common/files'), name.slice(COMMON_FILES.length)]
-    : [dir, isOwn(name) || name.startsWith('pki/') ? name : '..'];
-  return pathBelow(folder, join(folder, below)) ? join(folder, below) : undefined;
+  if (name.startsWith(COMMON_FILES))
+    return placeInside(join(dirname(dir), 'common/files'), name.slice(COMMON_FILES.length));
+  if (isOwn(name) || name.startsWith('pki/')) return placeInside(dir, name);
+  return undefined;
+}
+
+function placeInside(folder: string, name: string): string | undefined {
+  const path = join(folder, name);
+  return pathBelow(folder, path) ? path : undefined;
 }

@@ -54,7 +54,8 @@ async function copySnapshot({ space: { dir } }: ConnectedCluster, { agent }: Man
 
 /** A snapshot is a database, followed by its SHA-256. */
 async function copyDatabase({ space, rendered, connections }: ConnectedCluster, node: ManagedNode, path: string) {
-  const origin = originText({ clusterId: clusterIdOf(rendered), instance: (await instanceOn([node])) ?? '' });
+  const instance = (await instanceOn([node])) ?? '';
+  const origin = originText({ clusterId: clusterIdOf(rendered), instance });
   const file = fileNamed(space.dir, `${node.name}-database-${origin}-${timeInName(Date.now())}`);
 
   await refreshAll(connections);
@@ -62,15 +63,17 @@ async function copyDatabase({ space, rendered, connections }: ConnectedCluster, 
     await readDatabase(connections, node, path, (produce, isSnapshot) =>
       writeSnapshot(space.dir, file, async (take) => {
         const hash = createHash('sha256');
-        await produce((piece) => take(piece).then(() => void hash.update(piece)));
+        await produce(async (piece) => {
+          await take(piece);
+          hash.update(piece);
+        });
         if (!isSnapshot) await take(hash.digest());
       }),
     );
     return file;
   } catch (error) {
     await removeFiles([file]);
-    throw error instanceof DamagedDatabase
-      ? new BootstrapError('refused', `${path}: ${error.message}`, { node: node.name })
-      : error;
+    if (!(error instanceof DamagedDatabase)) throw error;
+    throw new BootstrapError('refused', `${path}: ${error.message}`, { node: node.name });
   }
 }

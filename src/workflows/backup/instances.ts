@@ -23,20 +23,25 @@ export const isEarlier = (one: Instance, other: Instance): boolean => byStart(on
 
 /** `created empty at 2026-12-29 06:42 UTC`. */
 function instanceText(instance: Instance): string {
-  const time = startOf(instance).replace(/^(....)(..)(..)T(..)(..)..$/, '$1-$2-$3 $4:$5 UTC');
   if (!instance) return 'the first one';
+
+  const time = startOf(instance).replace(/^(....)(..)(..)T(..)(..)..$/, '$1-$2-$3 $4:$5 UTC');
   return beganEmpty(instance) ? `created empty at ${time}` : `recovered at ${time}, possibly in a drill`;
 }
 
 /** The instance according to these nodes; undefined if all of them are new. */
 export function instanceIn(nodes: readonly Pick<NodeFacts, 'instance' | 'current'>[]): Instance | undefined {
   const recorded = nodes.flatMap(({ instance }) => instance ?? []).sort(byStart);
-  return recorded.at(-1) ?? (nodes.some(({ current }) => current !== undefined) ? '' : undefined);
+  if (recorded.length) return recorded.at(-1);
+
+  const hasRun = nodes.some(({ current }) => current !== undefined);
+  return hasRun ? '' : undefined;
 }
 
 /** Like `instanceIn`; unreachable nodes are left out. */
 export async function instanceOn(nodes: readonly ManagedNode[]): Promise<Instance | undefined> {
-  return instanceIn((await readReachable(nodes, (node) => node.agent.facts(factsRequest(node)))).found);
+  const { found } = await readReachable(nodes, (node) => node.agent.facts(factsRequest(node)));
+  return instanceIn(found);
 }
 
 /** The cluster that a backup belongs to. */
@@ -65,29 +70,44 @@ interface Dated {
   readonly isLocal?: boolean;
 }
 
+/** The snapshots of one instance, newest first. */
+type Group<T> = readonly [newest: T, ...older: T[]];
+
 /**
  * Decides whose snapshots "the newest one" refers to. A newer instance does not win by being newer: it may be empty, or a drill.
  * @param own the instance that is meant, if it has snapshots
  * @returns the snapshots of each instance that remains, newest first. If there are several, the user must choose
  */
-export function byInstance<T extends Dated>(
-  snapshots: readonly T[],
-  own: Instance | undefined,
-): readonly (readonly [T, ...T[]])[] {
-  // of equal ones, the first is preferred
-  const sorted = snapshots.toSorted((a, b) => b.time.localeCompare(a.time));
-  const groups = [...groupByKey(sorted.map((each) => [each.instance, each])).values()]
-    .flatMap(([first, ...more]): readonly (readonly [T, ...T[]])[] => (first ? [[first, ...more]] : []))
-    .sort(([a], [b]) => byStart(a.instance, b.instance));
-  const mine = groups.find(([{ instance }]) => instance === own);
-  if (mine) return [mine];
-  // an earlier instance has outlived a drill
-  const left = groups.filter(([newest], i) => !groups.slice(0, i).some(([other]) => other.time > newest.time));
-  const last = left.at(-1);
-  // a drill uses a separate cluster directory
-  return last && !beganEmpty(last[0].instance) && last.some(({ isLocal }) => isLocal) ? [last] : left;
+export function byInstance<T extends Dated>(snapshots: readonly T[], own: Instance | undefined): readonly Group<T>[] {
+  const groups = groupByInstance(snapshots);
+  const ownGroup = groups.find(([newest]) => newest.instance === own);
+  if (ownGroup) return [ownGroup];
+
+  const candidates = groups.filter((group, i) => !wasOutlived(group, groups.slice(0, i)));
+  const latest = candidates.at(-1);
+  return latest && isRealRecovery(latest) ? [latest] : candidates;
 }
 
+/** In the order in which the instances began. */
+function groupByInstance<T extends Dated>(snapshots: readonly T[]): readonly Group<T>[] {
+  // of equal ones, the first is preferred
+  const newestFirst = snapshots.toSorted((a, b) => b.time.localeCompare(a.time));
+
+  const groups: Group<T>[] = [];
+  for (const [newest, ...older] of groupByKey(newestFirst.map((each) => [each.instance, each])).values()) {
+    if (newest) groups.push([newest, ...older]);
+  }
+  return groups.sort(([a], [b]) => byStart(a.instance, b.instance));
+}
+
+/** An instance was only a drill if an earlier one has a newer snapshot. */
+const wasOutlived = ([newest]: Group<Dated>, earlier: readonly Group<Dated>[]): boolean =>
+  earlier.some(([other]) => other.time > newest.time);
+
+/** A drill uses a separate cluster directory, so it has no local snapshots. */
+const isRealRecovery = (group: Group<Dated>): boolean =>
+  !beganEmpty(group[0].instance) && group.some(({ isLocal }) => isLocal);
+
 /** A line for each choice of `byInstance`. */
-export const choiceLines = <T extends Dated>(groups: readonly (readonly [T, ...T[]])[], text: (newest: T) => string) =>
+export const choiceLines = <T extends Dated>(groups: readonly Group<T>[], text: (newest: T) => string) =>
   groups.map(([newest]) => `${text(newest)} (${instanceText(newest.instance)})`);

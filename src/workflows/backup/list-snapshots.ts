@@ -23,54 +23,71 @@ export type ListedSnapshot = {
 
 /** The snapshots in the cluster directory, on the nodes and in the bucket, oldest first, and the places that could not be read. */
 export async function listSnapshots(run: Reading, own: ClusterDirectory, connected?: Connections) {
-  const { space } = own;
   const { cluster } = own.loaded;
   const backup = cluster.etcd.kind === 'local' ? cluster.etcd.backup : undefined;
 
   const failures: BootstrapError[] = [];
-  const failed = (error: unknown) => {
+  const recordFailure = (error: unknown) => {
     if (run.signal.reason?.name === 'TimeoutError') failures.push(new BootstrapError('unreachable', 'timed out'));
     else if (run.signal.aborted || !(error instanceof BootstrapError)) throw error;
     else failures.push(error);
     return [];
   };
-  const local = snapshotsIn(space.dir).map((file): ListedSnapshot => {
+
+  const listOnNodes = async ({ controlPlane, unreachable }: Connections, directory: string) => {
+    failures.push(...unreachable.values());
+    const lists = await Promise.all(controlPlane.map((node) => listOnNode(node, directory).catch(recordFailure)));
+    return lists.flat();
+  };
+  const connectAndList = (directory: string) => {
+    if (connected) return listOnNodes(connected, directory);
+    return withCluster(run, own, ({ connections }) => listOnNodes(connections, directory));
+  };
+
+  const local = listInDirectory(own);
+  const [onNodes, inBucket] = await Promise.all([
+    backup ? connectAndList(backup.directory) : [],
+    backup?.s3 ? listInBucket(run, own).catch(recordFailure) : [],
+  ]);
+  const snapshots = [...local, ...onNodes, ...inBucket].sort((a, b) => a.time.localeCompare(b.time));
+  return { snapshots, failures };
+}
+
+function listInDirectory({ space }: ClusterDirectory): readonly ListedSnapshot[] {
+  return snapshotsIn(space.dir).map((file) => {
     const note = readNote(file);
     const time = note?.time ?? takenAt(file);
     const instance = originOf(file, note)?.instance ?? '';
     return { time, bytes: statSync(file).size, place: 'directory', source: space.show(file), instance };
   });
-  const onNode = async ({ name, agent }: ManagedNode, directory: string): Promise<readonly ListedSnapshot[]> => {
-    const files = await agent.backups(directory).catch(failed);
-    return files.map(({ path, bytes }) => {
-      const instance = originIn(path)?.instance ?? '';
-      return { time: takenAt(path), bytes, place: 'node', source: `${name}:${path}`, instance };
-    });
-  };
-  const onConnected = async ({ controlPlane, unreachable }: Connections, directory: string) => {
-    failures.push(...unreachable.values());
-    return (await Promise.all(controlPlane.map((node) => onNode(node, directory)))).flat();
-  };
-  const onNodes = (directory: string) =>
-    connected
-      ? onConnected(connected, directory)
-      : withCluster(run, own, ({ connections }) => onConnected(connections, directory));
-  const inBucket = async () =>
-    (await listBackups(run, own)).backups.flatMap(({ kind, time, bytes, url, instance }): readonly ListedSnapshot[] =>
-      kind === 'snapshots' ? [{ time, bytes, place: 'bucket', source: url, instance }] : [],
-    );
-  const others = await Promise.all([
-    backup ? onNodes(backup.directory) : [],
-    backup?.s3 ? inBucket().catch(failed) : [],
-  ]);
-  return { snapshots: [...local, ...others.flat()].sort((a, b) => a.time.localeCompare(b.time)), failures };
+}
+
+async function listOnNode({ name, agent }: ManagedNode, directory: string): Promise<readonly ListedSnapshot[]> {
+  const files = await agent.backups(directory);
+  return files.map(({ path, bytes }) => {
+    const instance = originIn(path)?.instance ?? '';
+    return { time: takenAt(path), bytes, place: 'node', source: `${name}:${path}`, instance };
+  });
+}
+
+async function listInBucket(run: Reading, own: ClusterDirectory): Promise<readonly ListedSnapshot[]> {
+  const { backups } = await listBackups(run, own);
+  return backups
+    .filter(({ kind }) => kind === 'snapshots')
+    .map(({ time, bytes, url, instance }) => ({ time, bytes, place: 'bucket', source: url, instance }));
 }
 
 /** Like `listSnapshots`, without those that other clusters keep in a shared directory, and those that nodes could not verify. */
 export async function listOwnSnapshots(run: Reading, own: RenderedCluster, connected?: Connections) {
   const { snapshots, failures } = await listSnapshots(run, own, connected);
-  const id = clusterIdOf(own.rendered);
-  const isOwn = ({ place, source, time }: ListedSnapshot) =>
-    place !== 'node' || (time !== '' && (originIn(source)?.clusterId ?? id) === id);
+
+  const isOwn = ({ place, source, time }: ListedSnapshot): boolean => {
+    if (place !== 'node') return true;
+
+    const origin = originIn(source);
+    const isOfOtherCluster = origin !== undefined && origin.clusterId !== clusterIdOf(own.rendered);
+    const isVerified = time !== '';
+    return isVerified && !isOfOtherCluster;
+  };
   return { snapshots: snapshots.filter(isOwn), failures };
 }

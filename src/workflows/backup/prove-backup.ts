@@ -44,13 +44,10 @@ export async function proveBucket(
   const listing = await listBackups(run, own, url);
   const groups = snapshotsAt(listing);
   if (!groups.length) throw noSnapshotAt(url);
-  if (groups.length > 1)
-    run.warn(
-      [
-        `${url} has backups of several clusters, so a recovery needs the address of a snapshot:`,
-        ...choiceLines(groups, (each) => each.url),
-      ].join('\n  '),
-    );
+  if (groups.length > 1) {
+    const heading = `${url} has backups of several clusters, so a recovery needs the address of a snapshot:`;
+    run.warn([heading, ...choiceLines(groups, (each) => each.url)].join('\n  '));
+  }
 
   const proven: ProvenBackup[] = [];
   for (const [snapshot] of groups) {
@@ -80,7 +77,8 @@ async function provePair(
   const own = await renderInMemory(await open.cluster(dir));
   rejectIncomplete(own, copy.url);
 
-  const checked = await checkSnapshot(run, own, await downloadTo(run, dir, listing.bucket, snapshot), snapshot.url);
+  const file = await downloadTo(run, dir, listing.bucket, snapshot);
+  const checked = await checkSnapshot(run, own, file, snapshot.url);
   return proofOf(own, checked, snapshot.url, copy.url);
 }
 
@@ -104,9 +102,9 @@ export function proofOf(
   directory: string,
 ): ProvenBackup {
   const hasPlugin = rendered.identities.encryption?.settings.some(({ kms }) => kms);
-  const notChecked = [
-    ...(hasPlugin ? ['the keys of the KMS plugin'] : []),
-    ...(encryptsItself(rendered) ? ['the keys of your own EncryptionConfiguration'] : []),
-  ];
+  const notChecked: string[] = [];
+  if (hasPlugin) notChecked.push('the keys of the KMS plugin');
+  if (encryptsItself(rendered)) notChecked.push('the keys of your own EncryptionConfiguration');
+
   return { snapshot, directory, revision: contents.revision, keys: contents.values.size, notChecked };
 }

@@ -44,25 +44,31 @@ export async function sealSnapshots(
 ): Promise<SealedSnapshots> {
   // taking a snapshot needs no lock, and gives up after that time without data
   for (const folder of SNAPSHOT_FOLDERS) removeStaleTemps(join(dir, folder), 4 * PIECE_SECONDS);
-  const written: string[] = [];
-  const failed: Diagnostic[] = [];
   const files = snapshotsIn(dir);
   // the user may have created the directory
   if (files.length) await keepFolderOutOfGit(join(dir, SNAPSHOT_FOLDERS[0]));
-  for (const file of files) {
+
+  const reporter = { show, tell };
+  const written: string[] = [];
+  const convert = async (file: string): Promise<void> => {
     const target = file.replace(/\.age$/, '') + (recipients ? SEALED : '');
+    const isRenamed = target !== file;
+    const isSkipped = only === 'others' && !isRenamed && isAgeFile(file) === Boolean(recipients);
+    if (isSkipped) return;
+
+    if (isRenamed && existsSync(target)) {
+      await rejectDifferent(reporter, file, target);
+    } else {
+      await writeAndVerify(reporter, file, target, recipients);
+      written.push(target);
+    }
+    if (isRenamed) await removeFiles([file]);
+  };
+
+  const failed: Diagnostic[] = [];
+  for (const file of files) {
     try {
-      if (only === 'others' && target === file && isAgeFile(file) === Boolean(recipients)) continue;
-      if (target !== file && existsSync(target)) await rejectDifferent(file, target);
-      else {
-        const digest = await streamFileAtomic(target, 0o600, (write) =>
-          encrypting(write, recipients, (take) => digestOf(file, take)),
-        );
-        if (target !== file && (await digestOf(target)) !== digest)
-          throw new BootstrapError('failed', `${show(target)}: was not written correctly`);
-        written.push(target);
-      }
-      if (target !== file) await removeFiles([file]);
+      await convert(file);
     } catch (cause) {
       const error = convertFileError(cause);
       if (!(error instanceof BootstrapError)) throw error;
@@ -70,24 +76,49 @@ export async function sealSnapshots(
     }
   }
   return { written, failed };
+}
 
-  /** An interrupted run may have left both files, which are then identical. If they differ, one of them may be damaged. */
-  async function rejectDifferent(file: string, target: string): Promise<void> {
-    if ((await digestOf(file)) === (await digestOf(target))) return;
-    throw new BootstrapError('refused', `${show(file)} and ${show(target)} are two different snapshots`, {
-      hint: 'remove the damaged one: it may be incomplete',
-    });
-  }
+interface Reporter extends Pick<Workspace, 'show'> {
+  /** Reports progress. */
+  readonly tell: (what: string) => void;
+}
 
-  async function digestOf(file: string, take?: (piece: Buffer) => Promise<void>): Promise<string> {
-    const hash = createHash('sha256');
-    let bytes = 0;
-    for await (const piece of readOpened(file)) {
-      hash.update(piece);
-      bytes += piece.length;
-      tell(`${show(file)}: ${bytesInWords(bytes)}`);
-      await take?.(piece);
-    }
-    return hash.digest('hex');
+async function writeAndVerify(
+  reporter: Reporter,
+  file: string,
+  target: string,
+  recipients: readonly string[] | undefined,
+): Promise<void> {
+  const digest = await streamFileAtomic(target, 0o600, (write) =>
+    encrypting(write, recipients, (take) => digestOf(reporter, file, take)),
+  );
+  if (target !== file && (await digestOf(reporter, target)) !== digest)
+    throw new BootstrapError('failed', `${reporter.show(target)}: was not written correctly`);
+}
+
+/** An interrupted run may have left both files, which are then identical. If they differ, one of them may be damaged. */
+async function rejectDifferent(reporter: Reporter, file: string, target: string): Promise<void> {
+  if ((await digestOf(reporter, file)) === (await digestOf(reporter, target))) return;
+
+  const { show } = reporter;
+  throw new BootstrapError('refused', `${show(file)} and ${show(target)} are two different snapshots`, {
+    hint: 'remove the damaged one: it may be incomplete',
+  });
+}
+
+/** The SHA-256 of the decrypted content, which is also passed to `take`. */
+async function digestOf(
+  { show, tell }: Reporter,
+  file: string,
+  take?: (piece: Buffer) => Promise<void>,
+): Promise<string> {
+  const hash = createHash('sha256');
+  let bytes = 0;
+  for await (const piece of readOpened(file)) {
+    hash.update(piece);
+    bytes += piece.length;
+    tell(`${show(file)}: ${bytesInWords(bytes)}`);
+    await take?.(piece);
   }
+  return hash.digest('hex');
 }

@@ -137,8 +137,10 @@ export async function writeSnapshot(dir: string, file: string, produce: (take: T
 }
 
 /** The instance of a snapshot according to its metadata, or its cluster according to the name that a node has given it. */
-export const originOf = (file: string, note: SnapshotNote | undefined): Partial<BackupOrigin> | undefined =>
-  note && note.instance !== null ? { instance: note.instance ?? '' } : originIn(file);
+export function originOf(file: string, note: SnapshotNote | undefined): Partial<BackupOrigin> | undefined {
+  if (!note || note.instance === null) return originIn(file);
+  return { instance: note.instance ?? '' };
+}
 
 export const noteFile = (file: string): string => `${file.replace(ENDING, '')}.json`;
 
@@ -153,8 +155,11 @@ export function readNote(file: string): SnapshotNote | undefined {
 
 /** `24 MiB, revision 81234, 4711 keys; restored and counted`. */
 export function snapshotText({ bytes, revision, keys, proven, why }: SnapshotNote): string {
-  const what = [bytesInWords(bytes), `revision ${revision}`, ...(keys === null ? [] : [`${keys} keys`])].join(', ');
-  return `${what}; ${proven ? 'verified: it can be restored' : `not verified: ${why}`}`;
+  const facts = [bytesInWords(bytes), `revision ${revision}`];
+  if (keys !== null) facts.push(`${keys} keys`);
+
+  const verdict = proven ? 'verified: it can be restored' : `not verified: ${why}`;
+  return `${facts.join(', ')}; ${verdict}`;
 }
 
 /**
@@ -273,29 +278,33 @@ export async function makeFolderOf(file: string, dir: string): Promise<void> {
 
 type Source = MemberReport & { readonly status: NonNullable<MemberReport['status']> };
 
+/** The member ID of an alarm that etcd cannot attribute to one member. */
+const ANY_MEMBER = '0';
+
 /**
  * Selects the member for a snapshot: a follower, since the leader has more load. Without a quorum, the most up-to-date member.
  * @throws BootstrapError `unreachable` if no member responds; `refused` if all are damaged
  */
 export function sourceOf(reports: readonly MemberReport[]): Source {
-  const corrupt = reports.flatMap(({ alarms }) =>
-    alarms.flatMap((each) => (each.alarm === CORRUPT ? each.memberId : [])),
-  );
+  const alarms = reports.flatMap((report) => report.alarms).filter(({ alarm }) => alarm === CORRUPT);
+  const isDamaged = ({ status }: Source) =>
+    alarms.some(({ memberId }) => memberId === status.memberId || memberId === ANY_MEMBER);
   const responding = reports.filter((report): report is Source => report.status !== undefined);
-  const answering = responding.filter(({ status }) => !corrupt.includes(status.memberId) && !corrupt.includes('0'));
-  if (responding.length && !answering.length)
+  const intact = responding.filter((member) => !isDamaged(member));
+  if (responding.length && !intact.length)
     throw new BootstrapError('refused', `the data of all etcd members that respond is damaged (alarm ${CORRUPT})`, {
       hint: '`bootstrap recover` restores an earlier snapshot',
     });
 
-  const isLeader = ({ status }: Source) => Number(status.leaderId === status.memberId);
-  const serving = answering.filter(({ serves }) => serves).sort((a, b) => isLeader(a) - isLeader(b));
-  const furthest = answering
+  const serving = intact.filter(({ serves }) => serves);
+  const follower = serving.find(({ status }) => status.leaderId !== status.memberId);
+  const [mostUpToDate] = intact
     .filter(({ status }) => !status.isLearner)
     .sort((a, b) => b.status.raftAppliedIndex - a.status.raftAppliedIndex);
-  const source = serving[0] ?? furthest[0];
-  if (source) return source;
-  throw noMember(reports);
+
+  const source = follower ?? serving[0] ?? mostUpToDate;
+  if (!source) throw noMember(reports);
+  return source;
 }
 
 export function noMember(reports: readonly MemberReport[]): BootstrapError {
@@ -343,8 +352,10 @@ export const sentTo =
     run.waiting(`copying it to ${node}: ${bytesInWords(bytes)} of ${bytesInWords(size)}`);
 
 /** The time in the name of a snapshot or another backup, in ISO 8601; '' if there is none. */
-export const takenAt = (name: string): string =>
-  /-(\d{4}-\d\d-\d\dT\d{6}Z)\.(?:db|tar\.gz)(?:\.age)?$/.exec(name)?.[1]?.replace(/T(..)(..)/, 'T$1:$2:') ?? '';
+export function takenAt(name: string): string {
+  const [, withoutColons = ''] = /-(\d{4}-\d\d-\d\dT\d{6}Z)\.(?:db|tar\.gz)(?:\.age)?$/.exec(name) ?? [];
+  return withoutColons.replace(/T(..)(..)/, 'T$1:$2:');
+}
 
 async function removeOld(folder: string): Promise<void> {
   const all = readdirSync(folder).filter(takenAt);

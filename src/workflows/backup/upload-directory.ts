@@ -19,9 +19,9 @@ import { timeInName } from './snapshot.ts';
 
 /** Uploads through a node, with the settings that it has or will get. */
 export function upload({ agent, fileSet }: ManagedNode, name: string, data: Buffer, filter: 'encrypt' | 'cat') {
-  const settings = fileSet.files.flatMap(({ path, content }) =>
-    path.startsWith(`${BUCKET_DIR}/`) ? [{ path: path.slice(BUCKET_DIR.length + 1), content }] : [],
-  );
+  const settings = fileSet.files
+    .filter(({ path }) => path.startsWith(`${BUCKET_DIR}/`))
+    .map(({ path, content }) => ({ path: path.slice(BUCKET_DIR.length + 1), content }));
   return agent.upload(name, filter, [...settings, { path: 'data', content: data }]);
 }
 
@@ -33,9 +33,11 @@ export async function recordsOn(
   nodes: readonly ManagedNode[],
   known: ReadonlyMap<string, { readonly facts: NodeFacts }> = new Map(),
 ): Promise<ReadonlyMap<string, NodeFacts>> {
-  const read = async (node: ManagedNode) =>
-    [node.name, known.get(node.name)?.facts ?? (await node.agent.facts(factsRequest(node)))] as const;
-  return new Map((await readReachable(nodes, read)).found);
+  const { found } = await readReachable(nodes, async (node) => {
+    const facts = known.get(node.name)?.facts ?? (await node.agent.facts(factsRequest(node)));
+    return [node.name, facts] as const;
+  });
+  return new Map(found);
 }
 
 /**
@@ -52,20 +54,14 @@ export async function uploadDirectory(
   const facts = [...(await recordsOn(nodes)).values()];
   const { archive, missing } = await packDirectory(space, cluster, rendered.identities.bucket?.recipients ?? []);
 
-  // the newest name must be the newest copy, whatever the clock of this machine says, and some buckets accept each name only once
-  const earlier = facts.flatMap(({ directory, pendingDirectory }) => [
-    directory?.time ?? 0,
-    pendingDirectory?.time ?? 0,
-  ]);
-  const time = Math.max(Date.now(), ...earlier.map((each) => each + 1000));
+  const time = timeOfNextCopy(facts);
   const origin = originText({ clusterId: clusterIdOf(rendered), instance: instanceIn(facts) ?? '' });
   const name = `directory-${origin}-${timeInName(time)}`;
 
   const identity = join(space.dir, 'pki', OWN_IDENTITY);
-  const files = [
-    ...(existsSync(identity) ? [{ path: 'identity.age', content: readFileSync(identity) }] : []),
-    { path: 'tar.gz.age', content: archive },
-  ];
+  const files: TarFile[] = [];
+  if (existsSync(identity)) files.push({ path: 'identity.age', content: readFileSync(identity) });
+  files.push({ path: 'tar.gz.age', content: archive });
   const problem = await sendFiles(run, nodes, name, files);
   if (problem !== undefined && orFail) throw orFail(problem);
 
@@ -74,22 +70,32 @@ export async function uploadDirectory(
   const notes = await Promise.allSettled(nodes.map(({ agent }) => agent.noteDirectory(copy, pending)));
   run.signal.throwIfAborted();
 
-  const unrecorded = notes.flatMap((each) => (each.status === 'rejected' ? errorText(each.reason) : []));
-  if (pending)
-    run.warn(
-      [`the cluster directory was not uploaded: ${problem}`, ...unrecorded].join('\n  '),
-      unrecorded.length
-        ? '`bootstrap apply` tries it again'
-        : 'the nodes repeat it every five minutes, and upload no snapshots before it',
-    );
+  if (pending) {
+    const unrecorded = notes.filter((note) => note.status === 'rejected').map(({ reason }) => errorText(reason));
+    const hint = unrecorded.length
+      ? '`bootstrap apply` tries it again'
+      : 'the nodes repeat it every five minutes, and upload no snapshots before it';
+    run.warn([`the cluster directory was not uploaded: ${problem}`, ...unrecorded].join('\n  '), hint);
+  }
+  warnOfIncompleteCopy(run, missing, fieldsOfOptions(cluster.spec));
+}
 
+/** The newest name must be the newest copy, even if the clock of this machine is wrong. And some buckets accept each name only once. */
+function timeOfNextCopy(facts: readonly NodeFacts[]): number {
+  const earlier = facts.flatMap(({ directory, pendingDirectory }) => [
+    directory?.time ?? 0,
+    pendingDirectory?.time ?? 0,
+  ]);
+  return Math.max(Date.now(), ...earlier.map((time) => time + 1000));
+}
+
+function warnOfIncompleteCopy(run: Run, missing: string, fields: readonly string[]): void {
   if (missing)
     run.warn(
       `the copy of the cluster directory for the bucket lacks ${missing}`,
       'a recovery needs these files: copy them into the cluster directory',
     );
 
-  const fields = fieldsOfOptions(cluster.spec);
   if (fields.length)
     run.warn(
       `the copy of the cluster directory for the bucket lacks the options that set ${listed(fields, 5)}`,

@@ -64,7 +64,8 @@ export async function checkCopy(run: Run, request: CopyRequest) {
   const store = openPkiStore(request.space.dir);
   const reports = parseReports(request.reports);
   const nodes = compareNodes(request, reports);
-  const api = nodes.some(({ wanted }) => wanted.processes.size) ? await askApi(run, request) : undefined;
+  const hasControlPlane = nodes.some(({ wanted }) => wanted.processes.size);
+  const api = hasControlPlane ? await askApi(run, request) : undefined;
   rejectMissingReports(nodes, api);
 
   const comparison: FileComparison = {
@@ -114,8 +115,10 @@ function compareNodes(
 
 /** Without the API, an unreachable node counts as a member, so that it does not prevent a renewal on the others. */
 function listMembers(nodes: readonly ComparedNode[], api: ApiFacts | undefined): readonly string[] {
-  const withEtcd = nodes.filter(({ now }) => now?.processes.has('etcd') ?? !api).map(({ node }) => node.toLowerCase());
-  return [...new Set([...withEtcd, ...(api ? etcdNodesIn(api.view) : [])])];
+  const isMember = ({ now }: ComparedNode) => (now ? now.processes.has('etcd') : !api);
+  const fromFiles = nodes.filter(isMember).map(({ node }) => node.toLowerCase());
+  const fromApi = api ? etcdNodesIn(api.view) : [];
+  return [...new Set([...fromFiles, ...fromApi])];
 }
 
 /** Undefined if the API does not respond, as before an installation or with expired certificates. */
@@ -137,7 +140,8 @@ function rejectMissingReports(nodes: readonly ComparedNode[], api: ApiFacts | un
   const startsEtcd = nodes.some(
     ({ isChosen, now, wanted }) => isChosen && wanted.processes.has('etcd') && !now?.processes.has('etcd'),
   );
-  const missing = nodes.filter(({ now, isChosen }) => !now && (isChosen || (startsEtcd && !api)));
+  const needsAllReports = startsEtcd && !api;
+  const missing = nodes.filter(({ now, isChosen }) => !now && (isChosen || needsAllReports));
   if (!missing.length) return;
 
   const message = `cannot read the files on ${listed(missing.map(({ node }) => node))}, so nothing was changed`;
@@ -157,7 +161,10 @@ function outdatedDirectory(
 
   // copying updates no generations on a node, so only its CAs and keys show a manual rotation
   const records: GenerationRecord[] = ofNodes.map((record) => ({ ...record, generations: [] }));
-  if (generations.length) records.push(...ofNodes, ...(api ? [api.record] : []));
+  if (generations.length) {
+    records.push(...ofNodes);
+    if (api) records.push(api.record);
+  }
 
   const outdated = findOutdatedDirectory({ generations, trust }, records);
   if (!outdated) return [];

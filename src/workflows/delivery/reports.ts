@@ -16,12 +16,14 @@ export function parseReports(text: string): ReadonlyMap<string, NodeReport> {
   let pods: string[] = [];
 
   for (const line of text.split(/\r?\n/)) {
+    // `file BASE64 PATH`, `pod UID` or `end NODE EXIT_STATUS`
     const [kind, first = '', ...rest] = line.split(' ');
     if (kind === 'file') files.set(rest.join(' '), Buffer.from(first, 'base64'));
     if (kind === 'pod') pods.push(first);
     if (kind !== 'end') continue;
 
-    if (rest[0] === '0') {
+    const [exitStatus] = rest;
+    if (exitStatus === '0') {
       const settings = readSettings((path) => files.get(path));
       // only pods from the API have dashes in their UIDs
       const hasWorkloads = pods.some((uid) => uid.includes('-'));

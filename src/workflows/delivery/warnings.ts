@@ -94,7 +94,9 @@ function compareWithPrevious({ space, loaded, rendered }: RenderedCluster): File
     .map((fileSet) => {
       const { node } = fileSet;
       const wanted = readSettings(readerOf(fileSet));
-      const [oldName = node] = [...removed].find(([, settings]) => isSameMachine(settings, wanted)) ?? [];
+      // a removed node with the same address was only renamed
+      const renamed = [...removed].find(([, settings]) => isSameMachine(settings, wanted));
+      const oldName = renamed?.[0] ?? node;
       removed.delete(oldName);
       return { node, now: previousSettings(oldName), wanted, isChosen: changed.has(node) };
     });

@@ -68,46 +68,54 @@ export async function withNewerCertificates(opened: ConnectedCluster): Promise<C
  * it, even if this copy of the cluster directory does not list it.
  * @throws BootstrapError `refused` if a client would lose access
  */
-export function resolveEndpoints(
-  { signal, step }: Run,
-  {
-    cluster,
-    connections,
-    rendered,
-    renderWith,
-    chosen,
-    drop,
-    state = newClusterState(connections),
-  }: ResolveEndpointsInput,
+export function resolveEndpoints({ signal, step }: Run, input: ResolveEndpointsInput): Promise<DesiredState> {
+  const { state = newClusterState(input.connections) } = input;
+  return step('finding the clients of the API', () => renderForClients(input, state, signal));
+}
+
+async function renderForClients(
+  { cluster, connections, rendered, renderWith, chosen, drop }: ResolveEndpointsInput,
+  state: ClusterState,
+  signal: AbortSignal,
 ): Promise<DesiredState> {
-  return step('finding the clients of the API', async () => {
-    if (!connections.controlPlane.length) {
-      if (drop === undefined) return { rendered, connections, endpoints: undefined };
-      const message = '--drop-endpoint changes the certificates of control-plane nodes, but none is selected';
-      throw new BootstrapError('usage', message);
-    }
-    // in parallel, so that both share the same request to each node
-    const [controlPlane] = await Promise.all([
-      reachableAt(connections),
-      ...connections.controlPlane.map((node) => connections.observer.refresh(node)),
-    ]);
-    const hasRun = [...controlPlane.values()].some(({ names }) => names.length);
-    if (!hasRun && drop === undefined) return { rendered, connections, endpoints: undefined };
-    const known = knownTo(rendered, cluster);
-    rejectPartialChange(controlPlane, chosen, known.current);
-    const api = valueIfKnown(await state.readyApi());
-    const most = drop === undefined ? MOST_ASKED : undefined;
-    const seen = { controlPlane, clients: api && (await clientsOf(cluster, rendered, api, most, signal)) };
-    const now = new Date();
-    const presumed = seen.clients ? [] : await configuredEndpoints(connections);
-    const found = endpointsFound(known, seen, wantedNames(connections), now, presumed);
-    const settled = drop === undefined ? found : dropEndpoint(found, endpointReport(found, seen), drop, now);
-    const fresh = isDeepStrictEqual(settled, known) ? rendered : await renderWith({ endpoints: settled });
-    if ([...controlPlane.values()].some(({ names }) => isFor(names, known.current.host))) fresh.markApplied?.();
-    const changed = withDesiredFiles(connections, fresh.fileSets);
-    const endpoints = endpointReport(settled, seen, wantedNames(changed));
-    return { rendered: fresh, connections: changed, endpoints };
-  });
+  const unchanged = { rendered, connections, endpoints: undefined };
+  if (!connections.controlPlane.length) {
+    if (drop === undefined) return unchanged;
+    const message = '--drop-endpoint changes the certificates of control-plane nodes, but none is selected';
+    throw new BootstrapError('usage', message);
+  }
+
+  // in parallel, so that both share the same request to each node
+  const [controlPlane] = await Promise.all([
+    reachableAt(connections),
+    ...connections.controlPlane.map((node) => connections.observer.refresh(node)),
+  ]);
+  const hasRun = [...controlPlane.values()].some(({ names }) => names.length);
+  if (!hasRun && drop === undefined) return unchanged;
+
+  const known = knownTo(rendered, cluster);
+  rejectPartialChange(controlPlane, chosen, known.current);
+
+  // the clients
+  const api = valueIfKnown(await state.readyApi());
+  const maxWorkers = drop === undefined ? MOST_ASKED : undefined;
+  const clients = api && (await clientsOf(cluster, rendered, api, maxWorkers, signal));
+  const seen = { controlPlane, clients };
+
+  // the endpoints that they need
+  const now = new Date();
+  const presumed = clients ? [] : await configuredEndpoints(connections);
+  const found = endpointsFound(known, seen, wantedNames(connections), now, presumed);
+  const needed = drop === undefined ? found : dropEndpoint(found, endpointReport(found, seen), drop, now);
+
+  // the files for these endpoints
+  const fresh = isDeepStrictEqual(needed, known) ? rendered : await renderWith({ endpoints: needed });
+  const isCurrentServed = [...controlPlane.values()].some(({ names }) => isFor(names, known.current.host));
+  if (isCurrentServed) fresh.markApplied?.();
+
+  const changed = withDesiredFiles(connections, fresh.fileSets);
+  const endpoints = endpointReport(needed, seen, wantedNames(changed));
+  return { rendered: fresh, connections: changed, endpoints };
 }
 
 /** The endpoints in `admin.conf` of the control-plane nodes. While no API server responds, they are the only sign of what workers use. */

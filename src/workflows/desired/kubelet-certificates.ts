@@ -37,8 +37,8 @@ export async function withoutEarlyChecks(
 ): Promise<DesiredState> {
   const { connections, rendered } = resolved;
   const { controlPlane } = connections;
-  if (!cluster.checksKubelets || !controlPlane.some(({ fileSet }) => checksKubelets(runningWith(fileSet))))
-    return resolved;
+  const willVerify = cluster.checksKubelets && controlPlane.some(({ fileSet }) => checksKubelets(runningWith(fileSet)));
+  if (!willVerify) return resolved;
 
   const running = await Promise.all(controlPlane.map(({ agent }) => runningOn(agent)));
   if (!running.some(runsApiServer) || running.some(checksKubelets)) return resolved;
@@ -81,17 +81,27 @@ export async function findMissingServingCertificates(
   if (!api) return new Map(connections.controlPlane.map(({ name }) => [name, 'no apiserver responds']));
 
   const nodes = inOrderOf(connections.names, await listNodes(api, { signal }), nameOf);
-  const found = await mapConcurrent(nodes, async (node) => {
-    const place = kubeletPlace(node);
-    let why: string | undefined = 'it has no address';
-    for (const way of connections.waysTo(nameOf(node), place)) {
-      const rejection = await tlsProblem(way, ca, place, signal);
-      why = rejection?.seen;
-      if (!rejection?.isAway) break;
-    }
-    return [nameOf(node), why] as const;
-  });
-  return new Map(found.flatMap(([node, why]) => (why === undefined ? [] : [[node, why] as const])));
+  const found = await mapConcurrent(nodes, async (node) => ({
+    name: nameOf(node),
+    why: await findCertificateProblem(connections, node, ca),
+  }));
+
+  const missing = new Map<string, string>();
+  for (const { name, why } of found) if (why !== undefined) missing.set(name, why);
+  return missing;
+}
+
+/** Tries each connection to the kubelet, until one reaches it. */
+async function findCertificateProblem(connections: Connections, node: Node, ca: string): Promise<string | undefined> {
+  const place = kubeletPlace(node);
+  let why = 'it has no address';
+  for (const way of connections.waysTo(nameOf(node), place)) {
+    const problem = await tlsProblem(way, ca, place, connections.signal);
+    if (!problem) return undefined;
+    if (!problem.isUnreachable) return problem.seen;
+    why = problem.seen;
+  }
+  return why;
 }
 
 /** The address that kube-apiservers use (--kubelet-preferred-address-types). */
@@ -109,7 +119,7 @@ async function tlsProblem(way: () => Promise<Reach>, ca: string, { host }: HostP
   } catch (error) {
     if (!(error instanceof BootstrapError)) throw error;
     const seen = withSlowHint(error.timedOut, error instanceof ProbeError ? error.seen : error.message);
-    return { seen, isAway: error.code === 'unreachable' };
+    return { seen, isUnreachable: error.code === 'unreachable' };
   }
 }
 

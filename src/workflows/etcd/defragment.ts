@@ -49,17 +49,22 @@ export async function defragmentMembers(
 ): Promise<readonly DefragResult[]> {
   const { signal } = run;
   const all = (await etcd.look()).members;
-  const members = all.filter(({ endpointNode = '' }) => chosen.has(endpointNode));
+
+  const healthyNode = all.find(({ healthy }) => healthy)?.endpointNode;
+  // API servers compact the history with a write, which the alarm rejects
+  if (healthyNode !== undefined && all.some(({ alarms }) => alarms.includes(NO_SPACE)))
+    await run.step('compacting the history', async () =>
+      compact(await etcd.client(healthyNode), { signal, seconds: DEFRAGMENT_SECONDS }),
+    );
+
   // with fewer members all API servers wait anyway, and with an alarm all writes fail
   const canSpare = all.filter(({ voter }) => voter).length > 2 && all.every(({ alarms }) => !alarms.length);
-  const gains: DefragResult[] = [];
-  const asked = all.find(({ healthy }) => healthy)?.endpointNode;
-  // API servers compact the history with a write, which the alarm rejects
-  if (asked !== undefined && all.some(({ alarms }) => alarms.includes(NO_SPACE)))
-    await run.step('compacting the history', async () =>
-      compact(await etcd.client(asked), { signal, seconds: DEFRAGMENT_SECONDS }),
-    );
-  for (const member of members.toSorted((a, b) => Number(a.leader) - Number(b.leader))) {
+  const leaderLast = all
+    .filter(({ endpointNode = '' }) => chosen.has(endpointNode))
+    .toSorted((a, b) => Number(a.leader) - Number(b.leader));
+
+  const results: DefragResult[] = [];
+  for (const member of leaderLast) {
     const { name, endpointNode: node = name, dbSizeInUse = 0 } = member;
     const work = async () => {
       const client = await etcd.client(node);
@@ -67,13 +72,13 @@ export async function defragmentMembers(
       await defragmentMember(client, { signal, seconds: DEFRAGMENT_SECONDS });
       const { dbSize: after } = await endpointStatus(client, { signal });
       run.note(`${bytesInWords(before)} before, ${bytesInWords(after)} now`, node);
-      gains.push({ member: name, before, after });
+      results.push({ member: name, before, after });
     };
 
     const isLong = canSpare && dbSizeInUse >= LARGE_DATABASE_BYTES;
     await run.step(`defragmenting ${name}`, () => pauseMember(run, etcd, node, isLong, work));
   }
-  return gains;
+  return results;
 }
 
 /**
@@ -103,9 +108,13 @@ async function pauseMember(
       }),
     });
 
+  const hasOtherReadyApi = async () => {
+    const { readyApis } = await observer.cluster();
+    return [...readyApis].some((other) => other !== node);
+  };
   const managed = controlPlane.find(({ name }) => name === node);
-  if (!isLong || !managed || ![...(await observer.cluster()).readyApis].some((other) => other !== node))
-    return disrupt(work, async () => checkResult([]));
+  const stopsApiServer = isLong && managed && (await hasOtherReadyApi());
+  if (!stopsApiServer) return disrupt(work, async () => checkResult([]));
 
   const withoutApiServer = async (permit: Permit) => {
     try {
@@ -139,9 +148,8 @@ function apiServerNotReady(node: string, { message, pending }: NotReady): Bootst
 async function passDefragGate(context: ApplyContext, look: () => Promise<EtcdView>, node: string): Promise<void> {
   const safe = async () => {
     const view = await look();
-    return checkResult(
-      quorumChecks(reasonsNotToStop(withoutNoSpace(view), node, { acceptOutage: true }), view.slowNodes),
-    );
+    const reasons = reasonsNotToStop(withoutNoSpace(view), node, { acceptOutage: true });
+    return checkResult(quorumChecks(reasons, view.slowNodes));
   };
 
   const pending = await waitAtGate(context, node, safe);
@@ -166,23 +174,21 @@ export async function checkAlarms(
   isDisarmed: boolean,
 ): Promise<readonly Alarm[]> {
   const view = await look();
-  const found = [
-    ...view.members.flatMap((member) =>
-      member.alarms.map((alarm) => ({
-        member: member.name,
-        memberId: member.id,
-        alarm,
-        cause: causeOf(member, alarm),
-      })),
-    ),
-    ...(view.orphanedAlarms ?? []).map((each) => ({ ...each, member: 'a removed member', cause: undefined })),
-  ];
+  const ofMembers = view.members.flatMap((member) =>
+    member.alarms.map((alarm) => ({ member: member.name, memberId: member.id, alarm, cause: causeOf(member, alarm) })),
+  );
+  const orphaned = (view.orphanedAlarms ?? []).map((each) => ({
+    ...each,
+    member: 'a removed member',
+    cause: undefined,
+  }));
+  const found = [...ofMembers, ...orphaned];
 
-  const asked = view.members.find(({ healthy }) => healthy)?.endpointNode;
+  const healthyNode = view.members.find(({ healthy }) => healthy)?.endpointNode;
   return Promise.all(
     found.map(async ({ member, memberId, alarm, cause }): Promise<Alarm> => {
-      const disarmed = isDisarmed && cause === undefined && asked !== undefined;
-      if (disarmed) await disarm(await client(asked), { memberId, alarm }, { signal: run.signal });
+      const disarmed = isDisarmed && cause === undefined && healthyNode !== undefined;
+      if (disarmed) await disarm(await client(healthyNode), { memberId, alarm }, { signal: run.signal });
       return { member, alarm, cause, disarmed };
     }),
   );

@@ -31,6 +31,8 @@ const PORT = 6449;
 const START_SECONDS = 900;
 /** A kube-apiserver that cannot read some objects serves the others, but never becomes ready. */
 const READY_SECONDS = 30;
+/** The node deletes an opened snapshot unless it is regularly asked to keep it. */
+const KEEP_OPEN_INTERVAL_MS = 2000;
 
 /** Flags of kube-apiserver that could give other clients access. */
 const ACCESS_FLAGS = /^(?:authorization-.*|requestheader-.*|token-auth-file)$/;
@@ -75,10 +77,12 @@ export function onOneNode<T>(
 
     const follower = reports.find(({ status, serves }) => serves && status?.leaderId !== status?.memberId);
     const { controlPlane, unreachable } = connections;
-    const node = controlPlane.find((each) => each.name === (name ?? follower?.node)) ?? controlPlane[0];
+    const preferred = name ?? follower?.node;
+    const node = controlPlane.find((each) => each.name === preferred) ?? controlPlane[0];
     if (!node) throw [...unreachable.values()][0];
 
-    return work({ ...opened, node, databaseBytes: Math.max(0, ...reports.map(({ status }) => status?.dbSize ?? 0)) });
+    const databaseBytes = Math.max(0, ...reports.map(({ status }) => status?.dbSize ?? 0));
+    return work({ ...opened, node, databaseBytes });
   });
 }
 
@@ -108,17 +112,22 @@ export async function withOpenedSnapshot<T>(
   const signal = AbortSignal.any([run.signal, ended.signal]);
   let api: ApiClient | undefined;
   const keepOpen = async () => {
-    for (; !signal.aborted; await pause(2000, signal)) await agent.opened('keep', id);
+    while (!signal.aborted) {
+      await agent.opened('keep', id);
+      await pause(KEEP_OPEN_INTERVAL_MS, signal);
+    }
   };
 
   try {
     // containerd stores an image with a digest without its tag
     const names = images.map((image) => fullImageName(image).replace(/:[^:/@]+@/, '@'));
-    await agent.open(id, ['path' in source ? source.path : String(source.size), String(PORT), ...names], files);
+    const pathOrSize = 'path' in source ? source.path : String(source.size);
+    await agent.open(id, [pathOrSize, String(PORT), ...names], files);
     void keepOpen().catch((error: unknown) => ended.abort(error));
 
     if ('read' in source) await agent.takeSnapshot({ ...source, sha256: id }, sentTo(run, name, source.size));
-    await agent.opened('start', id, ...('url' in source ? [source.url] : []));
+    if ('url' in source) await agent.opened('start', id, source.url);
+    else await agent.opened('start', id);
 
     const reach = () => clientOf(connections, name).reach({ address: '127.0.0.1', port: PORT });
     const { authority, client } = credentials;
@@ -131,7 +140,8 @@ export async function withOpenedSnapshot<T>(
     ended.signal.throwIfAborted();
     return result;
   } catch (error) {
-    throw ended.signal.aborted && !run.signal.aborted ? ended.signal.reason : error;
+    const hasEndedOnNode = ended.signal.aborted && !run.signal.aborted;
+    throw hasEndedOnNode ? ended.signal.reason : error;
   } finally {
     ended.abort();
     api?.close();
@@ -155,16 +165,17 @@ async function filesFor(
   const apiServer = settingsOf('kube-apiserver');
 
   const isReader = access === 'read';
-  const encryption =
-    isReader &&
-    !encryptsItself(rendered) &&
-    encryptionConfig(await readableEncryption(loaded.cluster.encryption, openPkiStore(space.dir)));
+  const needsReadableKeys = isReader && !encryptsItself(rendered);
+  const encryption = needsReadableKeys
+    ? encryptionConfig(await readableEncryption(loaded.cluster.encryption, openPkiStore(space.dir)))
+    : undefined;
 
   const everything = { apiGroup: '*', namespace: '*', resource: '*', nonResourcePath: '*' };
   const rule = { user: SNAPSHOT_READER, readonly: true, ...everything };
   // with RBAC, the tokens of that time would have their rights again
   const policy = JSON.stringify({ apiVersion: 'abac.authorization.kubernetes.io/v1beta1', kind: 'Policy', spec: rule });
 
+  // each of these files is named after the flag that refers to it
   const byFlag = Object.entries({
     'client-ca-file': authority.bundle,
     'tls-cert-file': server.certificate,

@@ -10,55 +10,78 @@ import { nodesToUncordon } from '../../../rollout/drain.ts';
 import { mapConcurrent } from '../../../util/concurrency.ts';
 import type { TaskInput } from '../input.ts';
 
-/** Compares the installed packages with the cluster file. `runtimes`: the desired containerd version by node, '' if unknown */
+/**
+ * Compares the installed packages with the cluster file.
+ * @returns also `runtimes`: the desired containerd version by node, '' if unknown. `reverted`: the nodes that have rolled it back before
+ */
 export async function comparePackages({ read, machines, signal, loaded: { cluster } }: TaskInput) {
   const { packages: settings } = cluster;
   if (!settings) return undefined;
+
   const bundle = cluster.bundle && openOfflineBundle(cluster.bundle.file);
-  const lacking = new Map<string, string>();
+  const api = await read.anyApi();
+  const cordoned = api ? await nodesToUncordon(api, signal) : new Set<string>();
+
+  const obstaclesByNode = new Map<string, readonly string[]>();
   const runtimes = new Map<string, string>();
   const reverted = new Set<string>();
   const unheld = new Set<string>();
-  const api = await read.anyApi();
-  const cordoned = api ? await nodesToUncordon(api, signal) : new Set<string>();
+
+  const recordContainerd = ({ node, machine, programs }: PackageChange, installed: InstalledPrograms) => {
+    const containerd = programs.find(({ program }) => program === 'containerd');
+    if (containerd && containerd.to === installed.revertedContainerd) reverted.add(node);
+    if (usesContainerd(machine.node)) runtimes.set(node, containerd?.to ?? installed.versions.containerd);
+  };
+
   const all = await mapConcurrent(machines, async (machine): Promise<readonly PackageChange[]> => {
     const { name: node, packages: installer } = machine;
     const installed = await installer?.installed();
     if (!installed) return [];
     if (installed.hasOldHolds) unheld.add(node);
+
     const { platform } = installed;
     const files = bundle?.platforms.has(platform) ? bundle.below(`packages/${platform}`) : [];
     if (!files.length && settings.kubelet.kind === 'bundle') {
-      if (!installed.versions.kubelet || !installed.versions.containerd)
-        lacking.set(
-          node,
-          `${node}: the bundle has no packages for ${platform}: create it with \`bootstrap bundle create FILE --distribution IMAGE\``,
-        );
+      obstaclesByNode.set(node, obstaclesWithoutPackages(node, installed));
       return [];
     }
+
     const programs = listVersionChanges(cluster, settings, machine, installed, { isBundled: files.length > 0 });
     const isCordoned = cordoned.has(node.toLowerCase());
     if (!programs.length && !isCordoned) return [];
-    const runtime = programs.find(({ program }) => program === 'containerd')?.to ?? installed.versions.containerd;
-    if (programs.some(({ program, to }) => program === 'containerd' && to === installed.revertedContainerd))
-      reverted.add(node);
-    if (usesContainerd(machine.node)) runtimes.set(node, runtime);
-    return [
-      { node, machine, programs, drains: settings.drain && programs.some(isKubeletMinorChange), isCordoned, files },
-    ];
+
+    const drains = settings.drain && programs.some(isKubeletMinorChange);
+    const change = { node, machine, programs, drains, isCordoned, files };
+    recordContainerd(change, installed);
+    return [change];
   });
-  const obstacles = machines.flatMap(({ name }) => lacking.get(name) ?? []);
+
+  const obstacles = machines.flatMap(({ name }) => obstaclesByNode.get(name) ?? []);
   return { changes: all.flat(), settings, obstacles, runtimes, reverted, unheld, api };
+}
+
+/** A machine that has both programs needs no packages from the bundle. */
+function obstaclesWithoutPackages(node: string, { versions, platform }: InstalledPrograms): readonly string[] {
+  if (versions.kubelet && versions.containerd) return [];
+
+  const advice = 'create it with `bootstrap bundle create FILE --distribution IMAGE`';
+  return [`${node}: the bundle has no packages for ${platform}: ${advice}`];
 }
 
 /** The nodes that have rolled back the change of containerd that is planned for them. */
 export const listNodesThatRevertedContainerd = async (input: TaskInput): Promise<readonly string[]> => {
-  const { reverted } = (await input.read.packages()) ?? {};
-  return input.machines.map(({ name }) => name).filter((name) => reverted?.has(name));
+  const packages = await input.read.packages();
+  return input.machines.map(({ name }) => name).filter((name) => packages?.reverted.has(name));
 };
 
-/** A version change of a program on a machine. */
-export type PackageVersionChange = ReturnType<typeof listVersionChanges>[number];
+/** A version change of a program on a machine. The versions have no `v`. */
+export type PackageVersionChange = {
+  readonly program: 'containerd' | 'kubelet';
+  /** '' if it is not installed. */
+  readonly from: string;
+  /** '' if the node chooses. */
+  readonly to: string;
+};
 
 /** Changes of the kubelet and container runtime on a node (spec.packages). */
 export interface PackageChange {
@@ -83,17 +106,17 @@ function listVersionChanges(
   machine: ManagedNode,
   installed: InstalledPrograms,
   { isBundled }: { isBundled: boolean },
-) {
-  const { versions, stale } = installed;
-  const { kubelet, containerd } = versions;
+): readonly PackageVersionChange[] {
+  const { kubelet, containerd } = installed.versions;
+  const changes: PackageVersionChange[] = [];
+
+  if (usesContainerd(machine.node) && shouldInstallContainerd(cluster, settings, installed, { isBundled }))
+    changes.push({ program: 'containerd', from: containerd, to: settings.containerdVersion });
+
   const wanted = chooseKubeletVersion(cluster, kubelet);
-  // `from`: '' if it is not installed; `to`: '' = the node chooses; both without `v`
-  return [
-    ...(usesContainerd(machine.node) && shouldInstallContainerd(cluster, settings, installed, { isBundled })
-      ? [{ program: 'containerd' as const, from: containerd, to: settings.containerdVersion }]
-      : []),
-    ...(wanted !== kubelet || stale.has('kubelet') ? [{ program: 'kubelet' as const, from: kubelet, to: wanted }] : []),
-  ];
+  if (wanted !== kubelet || installed.stale.has('kubelet'))
+    changes.push({ program: 'kubelet', from: kubelet, to: wanted });
+  return changes;
 }
 
 /**
@@ -106,16 +129,22 @@ export function shouldInstallContainerd(
   { versions: { containerd: now, kubelet }, containerdPackage }: InstalledPrograms,
   { isBundled }: { isBundled: boolean },
 ): boolean {
+  if (!now) return true;
   // the package version may be more detailed than the program's
-  if (!now || (!isVersion(now, wanted) && !isVersion(wanted, now))) return true;
+  const hasDesiredVersion = isVersion(now, wanted) || isVersion(wanted, now);
+  if (!hasDesiredVersion) return true;
+
   if (origin.kind !== 'repository' || !containerdPackage) return false;
-  if (origin.name === 'containerd.io' && containerdPackage !== origin.name) return true;
+  const hasOtherPackage = origin.name === 'containerd.io' && containerdPackage !== origin.name;
+  if (hasOtherPackage) return true;
+
+  const mayChooseVersion = !wanted && !isBundled && origin.fallback?.apt;
+  if (!mayChooseVersion) return false;
+
   // earlier releases accepted the same versions for 1.37 as for 1.36, so such a node keeps its containerd until the next upgrade
   const minor = version.minor === 37 && releaseOf(kubelet)?.minor === 37 ? 36 : version.minor;
   const isKnown = `1.${minor}` in VERSIONS.containerd;
-  return (
-    !wanted && !isBundled && isKnown && Boolean(origin.fallback?.apt && unsupportedContainerd(now, { minor }, false))
-  );
+  return isKnown && Boolean(unsupportedContainerd(now, { minor }, false));
 }
 
 /**
@@ -130,8 +159,8 @@ export function chooseKubeletVersion(
   const target = (upgradedFrom ?? version).text.slice(1);
   if (!release || !upgradedFrom) return target;
 
-  const isBoth = [upgradedFrom, version].every((each) => !skewOf('kubelet', release, { ...each, major: 1 }));
-  return isBoth ? now : target;
+  const worksWithBoth = [upgradedFrom, version].every((each) => !skewOf('kubelet', release, { ...each, major: 1 }));
+  return worksWithBoth ? now : target;
 }
 
 /** Kubernetes supports a minor upgrade of the kubelet only on drained nodes. */

@@ -40,8 +40,11 @@ export const upgradeInstalledPackages: Task = async (input) => {
   };
 };
 
-const deleteCopiedPackages = (changes: readonly PackageChange[]) =>
-  mapConcurrent(changes, async ({ machine, files }) => files.length && machine.packages?.clear());
+async function deleteCopiedPackages(changes: readonly PackageChange[]): Promise<void> {
+  await mapConcurrent(changes, async ({ machine, files }) => {
+    if (files.length) await machine.packages?.clear();
+  });
+}
 
 async function planPackageDownloadAndInstall(
   input: TaskInput,
@@ -51,34 +54,22 @@ async function planPackageDownloadAndInstall(
   if (!found) return undefined;
 
   const { settings, obstacles, runtimes, api } = found;
-  const { force, signal } = input;
   const { cluster } = input.loaded;
   const changes = found.changes.filter(isDue);
   if (!changes.length) return obstacles.length ? { obstacles } : undefined;
 
-  const drained = await mapConcurrent(changes, async ({ node, drains }) => ({
-    node,
-    ...(drains && api ? await drainObstacles(api, node, signal) : { losses: [], held: [] }),
-  }));
-  const why = 'is drained for its new kubelet';
+  const draining = await checkDrains(input, api, changes);
+  const plannedRuntimes = changes.map(({ node }) => [node, runtimes.get(node) ?? ''] as const);
 
   const [preferred = ''] = settings.containerd.kind === 'repository' ? containerdChoices(cluster.version) : [];
   // a bundle has its own version
   const expected = ({ files }: PackageChange) => (files.length ? '' : preferred);
 
   return {
-    obstacles: [
-      ...obstacles,
-      ...drained.flatMap(({ node, losses }) =>
-        force ? [] : losses.map((loss) => `${node}: it ${why}: ${loss} (--force)`),
-      ),
-    ],
+    obstacles: [...obstacles, ...draining.obstacles],
     warnings: [
-      ...drained.flatMap(({ node, held }) => held.map((what) => `${node} ${why}, and just now ${what}`)),
-      ...listContainerdWarnings(
-        cluster,
-        changes.map(({ node }) => [node, runtimes.get(node) ?? '']),
-      ),
+      ...draining.warnings,
+      ...listContainerdWarnings(cluster, plannedRuntimes),
       ...checkContainerdUpgradePaths(changes, expected),
     ],
     step: 'kubelets and container runtimes',
@@ -105,12 +96,29 @@ async function planPackageDownloadAndInstall(
   };
 }
 
+/** Pods that a drain would lose are obstacles. Disruption budgets are only warnings, because they may allow the drain later. */
+async function checkDrains({ force, signal }: TaskInput, api: TaskInput['api'], changes: readonly PackageChange[]) {
+  if (!api) return { obstacles: [], warnings: [] };
+
+  const drained = changes.filter(({ drains }) => drains);
+  const found = await mapConcurrent(drained, async ({ node }) => ({
+    node,
+    ...(await drainObstacles(api, node, signal)),
+  }));
+
+  const why = 'is drained for its new kubelet';
+  const obstacles = found.flatMap(({ node, losses }) => losses.map((loss) => `${node}: it ${why}: ${loss} (--force)`));
+  const warnings = found.flatMap(({ node, held }) => held.map((what) => `${node} ${why}, and just now ${what}`));
+  return { obstacles: force ? [] : obstacles, warnings };
+}
+
 /** A warning for each containerd version that does not support the cluster's Kubernetes version, with its nodes. */
 export function listContainerdWarnings(
   cluster: Pick<Cluster, 'version' | 'bundle'>,
   versions: readonly (readonly [node: string, version: string])[],
 ): readonly string[] {
-  return [...groupByKey(versions.map(([node, version]) => [version, node]))].flatMap(([version, nodes]) => {
+  const nodesByVersion = groupByKey(versions.map(([node, version]) => [version, node]));
+  return [...nodesByVersion].flatMap(([version, nodes]) => {
     const found = unsupportedContainerd(version, cluster.version, cluster.bundle !== undefined);
     return found ? [`${listed(nodes)}: ${found.what}: ${found.hint}`] : [];
   });
@@ -131,13 +139,16 @@ function checkContainerdUpgradePaths(
 
 /** `kubelet 1.35.6 → 1.36.6, after draining`. */
 function describePackageChange({ programs, drains, isCordoned }: PackageChange, containerd: string): string {
-  const each = programs.map(({ program, from, to }) => {
-    if (!from) return `${program}${to && ` ${to}`} installed`;
-    return from === to
-      ? `${program} ${to} restarted`
-      : `${program} ${from} → ${to || (containerd ? `${containerd}, if available` : 'the newest version')}`;
+  const defaultVersion = containerd ? `${containerd}, if available` : 'the newest version';
+  const parts = programs.map(({ program, from, to }) => {
+    if (!from) return to ? `${program} ${to} installed` : `${program} installed`;
+    if (from === to) return `${program} ${to} restarted`;
+    return `${program} ${from} → ${to || defaultVersion}`;
   });
-  return [...each, ...(drains ? ['after draining'] : []), ...(isCordoned ? ['then uncordoned'] : [])].join(', ');
+
+  if (drains) parts.push('after draining');
+  if (isCordoned) parts.push('then uncordoned');
+  return parts.join(', ');
 }
 
 /**
@@ -154,35 +165,15 @@ async function preparePackages(
   const bare = changes.filter(isKubeletOrRuntimeMissing);
   // if control-plane nodes change too, they are upgraded first
   if (bare.length && !connections.controlPlane.length) {
-    const [held] = await findBlockedKubeletUpgrades(await readyApi(connections), bare);
-    if (held)
-      throw new BootstrapError('refused', `${held[0]}: ${held[1]}`, { hint: 'first `bootstrap apply` without --node' });
-  }
-  const others = new Map<string, string>();
-  await mapConcurrent(changes, async ({ machine: node, programs, files }) => {
-    // containerd is the larger part
-    const needed = files.filter(
-      ({ path }) =>
-        programs.some(({ program }) => program === 'containerd') || !/\/(?:containerd|runc)[^/]*$/.test(path),
-    );
-    const onSent = (bytes: number) => run.waiting(`${node.name}: copying packages, ${bytesInWords(bytes)}`);
-    if (programs.length && needed.length) await node.packages?.copy(needed, onSent);
-    for (const { program, to } of programs) {
-      run.waiting(`fetching ${program} ${to} on ${node.name}`);
-      const origin = packages[program];
-      const name = 'name' in origin ? origin.name : program;
-      const chosen = await node.packages?.prepare(program, to, files.length ? { kind: 'bundle', name } : origin);
-      if (chosen && chosen !== VERSIONS.defaultContainerd) others.set(node.name, chosen);
+    const [blocked] = await findBlockedKubeletUpgrades(await readyApi(connections), bare);
+    if (blocked) {
+      const [node, why] = blocked;
+      throw new BootstrapError('refused', `${node}: ${why}`, { hint: 'first `bootstrap apply` without --node' });
     }
-  });
-  for (const [chosen, nodes] of groupByKey(changes.map(({ node }) => [others.get(node), node] as const)))
-    if (chosen)
-      run.warn(
-        `${listed(nodes)}: containerd ${chosen} is installed instead of ${VERSIONS.defaultContainerd}, the version that is tested with bootstrap`,
-        'to choose a version, set spec.packages.containerd.version',
-      );
-  const moved = changes.filter(({ node }) => others.has(node));
-  for (const warning of checkContainerdUpgradePaths(moved, ({ node }) => others.get(node) ?? '')) run.warn(warning);
+  }
+
+  const untested = await downloadPackages(run, packages, changes);
+  warnOfUntestedContainerd(run, changes, untested);
 
   // the control-plane nodes are already locked
   const hosts = bare.map(({ machine }) => machine).filter((machine) => !connections.controlPlane.includes(machine));
@@ -197,4 +188,50 @@ async function preparePackages(
     }),
   );
   await deleteCopiedPackages(bare);
+}
+
+const CONTAINERD_PACKAGE = /\/(?:containerd|runc)[^/]*$/;
+
+/** @returns by node, the version of containerd that it has chosen instead of the default */
+async function downloadPackages(
+  run: Run,
+  packages: PackageSettings,
+  changes: readonly PackageChange[],
+): Promise<ReadonlyMap<string, string>> {
+  const untested = new Map<string, string>();
+  await mapConcurrent(changes, async ({ machine: node, programs, files }) => {
+    // containerd is the larger part
+    const getsContainerd = programs.some(({ program }) => program === 'containerd');
+    const needed = getsContainerd ? files : files.filter(({ path }) => !CONTAINERD_PACKAGE.test(path));
+    const onSent = (bytes: number) => run.waiting(`${node.name}: copying packages, ${bytesInWords(bytes)}`);
+    if (programs.length && needed.length) await node.packages?.copy(needed, onSent);
+
+    for (const { program, to } of programs) {
+      run.waiting(`fetching ${program} ${to} on ${node.name}`);
+      const origin = packages[program];
+      const source = files.length ? fromBundle(origin, program) : origin;
+      const chosen = await node.packages?.prepare(program, to, source);
+      if (chosen && chosen !== VERSIONS.defaultContainerd) untested.set(node.name, chosen);
+    }
+  });
+  return untested;
+}
+
+const fromBundle = (origin: PackageSettings['kubelet' | 'containerd'], program: string) =>
+  ({ kind: 'bundle', name: 'name' in origin ? origin.name : program }) as const;
+
+function warnOfUntestedContainerd(
+  run: Run,
+  changes: readonly PackageChange[],
+  untested: ReadonlyMap<string, string>,
+): void {
+  const affected = changes.filter(({ node }) => untested.has(node));
+  const versionOf = ({ node }: PackageChange) => untested.get(node) ?? '';
+
+  for (const [version, nodes] of groupByKey(affected.map((change) => [versionOf(change), change.node])))
+    run.warn(
+      `${listed(nodes)}: containerd ${version} is installed instead of ${VERSIONS.defaultContainerd}, the version that is tested with bootstrap`,
+      'to choose a version, set spec.packages.containerd.version',
+    );
+  for (const warning of checkContainerdUpgradePaths(affected, versionOf)) run.warn(warning);
 }

@@ -136,12 +136,10 @@ function planChecks(input: TaskInput, isRenewal: (plan: NodePlan) => boolean): P
       await check(context, due, 'nothing was changed');
     },
     onNodes: (context) => ({
-      checkPodStarts: (name) =>
-        check(
-          context,
-          due.filter(({ node }) => node.name === name),
-          `${name} was not changed`,
-        ),
+      checkPodStarts: (name) => {
+        const onlyThisNode = due.filter(({ node }) => node.name === name);
+        return check(context, onlyThisNode, `${name} was not changed`);
+      },
     }),
   };
 }

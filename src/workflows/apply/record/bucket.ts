@@ -31,44 +31,42 @@ export async function planBucketTest(input: TaskInput, isAdvice: boolean): Promi
   // a bucket that is down must not prevent the replacement of a machine
   const isNewSetting =
     controlPlane?.plan.mode === 'first-boot' || due.some(({ node }) => surveyed.get(node.name)?.facts.current);
-  const test = async (node: ManagedNode) => {
-    await installPrograms(node, input);
-    // some buckets accept each name only once
-    await upload(
-      node,
-      `test/${node.name}-${randomUUID()}.age`,
-      Buffer.from('bootstrap apply has tested this bucket.\n'),
-      'encrypt',
-    );
-  };
+
   const run = async ({ run }: TaskContext) => {
-    const errors = (
-      await mapConcurrent(due, ({ node }) =>
-        test(node).then(
-          () => [],
-          (error: unknown) => [error],
-        ),
-      )
-    ).flat();
-    const message = ['snapshots cannot be uploaded:', ...errors.map(errorText)].join('\n  ');
+    const results = await mapConcurrent(due, ({ node }) => tryUpload(node, input));
+    const errors = results.flat();
     if (!errors.length || run.signal.aborted) return;
+
+    const message = ['snapshots cannot be uploaded:', ...errors.map(errorText)].join('\n  ');
     const timedOut = errors.some(isTimeout);
     if (isAdvice || !isNewSetting) return run.warn(message, withSlowHint(timedOut));
     const hint = 'nothing was changed. Correct spec.etcd.backup.s3 or `bootstrap etcd login`; --force skips this test';
     throw new BootstrapError('refused', message, { hint, timedOut });
   };
 
-  const missing = [
-    ...(keys.login ? [] : [`pki/${BUCKET_LOGIN} is missing or invalid: run \`bootstrap etcd login\``]),
-    ...(keys.recipients.length
-      ? []
-      : ['no age recipient: set spec.etcd.backup.recipients, or run `bootstrap pki encrypt`']),
-  ];
+  const missing: string[] = [];
+  if (!keys.login) missing.push(`pki/${BUCKET_LOGIN} is missing or invalid: run \`bootstrap etcd login\``);
+  if (!keys.recipients.length)
+    missing.push('no age recipient: set spec.etcd.backup.recipients, or run `bootstrap pki encrypt`');
+
   return {
     step: 'testing the bucket',
     obstacles: missing.map((text) => `${s3.bucket}: ${text}`),
     run,
   };
+}
+
+/** @returns its error; empty if the upload works */
+async function tryUpload(node: ManagedNode, input: TaskInput): Promise<readonly unknown[]> {
+  try {
+    await installPrograms(node, input);
+    // some buckets accept each name only once
+    const name = `test/${node.name}-${randomUUID()}.age`;
+    await upload(node, name, Buffer.from('bootstrap apply has tested this bucket.\n'), 'encrypt');
+    return [];
+  } catch (error) {
+    return [error];
+  }
 }
 
 async function installPrograms({ packages }: ManagedNode, { loaded: { cluster } }: TaskInput): Promise<void> {
@@ -87,26 +85,28 @@ async function installPrograms({ packages }: ManagedNode, { loaded: { cluster } 
  * Records the instance of the cluster on control-plane nodes that lack it.
  * @param how the cluster begins, if it is new
  */
-export const instanceTask =
-  (how: 'created' | 'recovered'): Task =>
-  async (input) => {
-    const { controlPlane, connections, loaded } = input;
+export function instanceTask(how: 'created' | 'recovered'): Task {
+  return async ({ controlPlane, connections, loaded, surveyed }) => {
     if (!controlPlane || loaded.cluster.etcd.kind !== 'local') return undefined;
-    const facts = await recordsOn(input.connections.controlPlane, input.surveyed);
+
+    const facts = await recordsOn(connections.controlPlane, surveyed);
     const recorded = instanceIn([...facts.values()]);
+    const isNewCluster = recorded === undefined && controlPlane.plan.mode === 'first-boot';
     // a cluster from user-data uploads nothing before its first `apply`
-    const isFromUserData = [...facts.values()].every(({ revisions }) =>
-      revisions.every(({ by }) => by === BY_USER_DATA),
-    );
-    const isNew = recorded === undefined || (recorded === '' && isFromUserData && s3Of(loaded.cluster) !== undefined);
-    const begins = isNew && (controlPlane.plan.mode === 'first-boot' || recorded === '');
+    const revisions = [...facts.values()].flatMap((each) => each.revisions);
+    const isFromUserData = recorded === '' && revisions.every(({ by }) => by === BY_USER_DATA);
+    const beginsUploads = isFromUserData && s3Of(loaded.cluster) !== undefined;
+
     const run = async () => {
-      const instance = begins ? newInstance(how, Date.now()) : recorded;
+      const instance = isNewCluster || beginsUploads ? newInstance(how, Date.now()) : recorded;
+      if (!instance) return;
+
       const lacking = connections.controlPlane.filter(({ name }) => facts.get(name)?.instance !== instance);
-      if (instance) await Promise.all(lacking.map(({ agent }) => agent.setInstance(instance)));
+      await Promise.all(lacking.map(({ agent }) => agent.setInstance(instance)));
     };
     return { when: alwaysRun, run };
   };
+}
 
 export const recordInstance = instanceTask('created');
 
@@ -158,8 +158,7 @@ export const uploadDirectoryBeforeChange: Task = async (input) => {
   if (!planned) return undefined;
 
   const generation = input.rendered.trust.generations.at(-1)?.id;
-  const isThere = [...(await recordsOn(input.connections.controlPlane, input.surveyed)).values()].some(
-    ({ directory }) => directory?.generation === generation,
-  );
-  return isThere && !input.controlPlane?.endangersData ? undefined : planned;
+  const facts = await recordsOn(input.connections.controlPlane, input.surveyed);
+  const isUploaded = [...facts.values()].some(({ directory }) => directory?.generation === generation);
+  return isUploaded && !input.controlPlane?.endangersData ? undefined : planned;
 };

@@ -39,15 +39,19 @@ function findUnhealthyComponents(
   { machines, connections }: TaskInput,
   { problems, nodes }: HealthReport,
 ): readonly Problem[] {
-  return problems.filter(({ node, component, code, severity, cause }) => {
-    const isChosen = machines.some(({ name }) =>
-      node === undefined ? connections.nodeClients.has(name) : name === node,
-    );
-    if (!isChosen) return false;
+  // a problem without a node belongs to the control plane
+  const isChosen = (node: string | undefined): boolean => {
+    if (node === undefined) return machines.some(({ name }) => connections.nodeClients.has(name));
+    return machines.some(({ name }) => name === node);
+  };
 
+  return problems.filter(({ node, component, code, severity, cause }) => {
+    if (!isChosen(node)) return false;
     if (severity === 'error') return code === 'work' || cause === 'unreachable' || component !== undefined;
+    if (cause !== 'starting') return false;
+
     const health = Object.entries(nodes.find((each) => each.node === node)?.health ?? {});
-    return cause === 'starting' && health.some(([name, { ok }]) => name === component && !ok);
+    return health.some(([name, { ok }]) => name === component && !ok);
   });
 }
 
@@ -98,13 +102,16 @@ export async function awaitRepairsAndRunFollowUps(
     const observed = await runFullHealthCheck(input);
     const problems = selectProblemsToReport(observed.problems, { withTransient: true });
     const unexpected = problems.filter((each) => !unrepaired.has(buildProblemKey(each.causedBy ?? each)));
-    result = undefined;
-    if (await runFollowUps(observed.problems, unexpected)) return [];
-    result = { problems, unhealthy: goal.mustBeHealthy ? findUnhealthyComponents(input, observed) : [] };
-    return [
-      ...selectRootCauses(unexpected).filter((cause) => mayBeTransient(context, cause, firstSeen)),
-      ...result.unhealthy,
-    ];
+    if (await runFollowUps(observed.problems, unexpected)) {
+      // ends this wait without a result, so that a new one begins
+      result = undefined;
+      return [];
+    }
+
+    const unhealthy = goal.mustBeHealthy ? findUnhealthyComponents(input, observed) : [];
+    result = { problems, unhealthy };
+    const transient = selectRootCauses(unexpected).filter((cause) => mayBeTransient(context, cause, firstSeen));
+    return [...transient, ...unhealthy];
   };
 
   while (!result) await pollProblems(context, findAwaited);

@@ -1,3 +1,4 @@
+import type { ApiClient } from '../../../clients/api-client.ts';
 import {
   type ObjectApi,
   pendingIfSilent,
@@ -54,11 +55,12 @@ export const awaitClusterReadyForPods: Task = (input) => ({
 async function hasNoSchedulableNode(cluster: Cluster, connections: Connections): Promise<boolean> {
   if (!cluster.controlPlaneNodes.length || cluster.workers.some(({ taints }) => isSchedulable(taints))) return false;
 
-  const list = async () => listNodes(await readyApi(connections, 0), { signal: connections.signal });
-  return list().then(
-    (nodes) => !hasSchedulableNode(nodes),
-    () => false,
-  );
+  try {
+    const nodes = await listNodes(await readyApi(connections, 0), { signal: connections.signal });
+    return !hasSchedulableNode(nodes);
+  } catch {
+    return false;
+  }
 }
 
 /**
@@ -66,15 +68,15 @@ async function hasNoSchedulableNode(cluster: Cluster, connections: Connections):
  * @returns whether there is no pod network and the cluster file does not install one
  * @throws BootstrapError `failed` with each problem
  */
-async function awaitPodNetwork(
-  { run, times, plan }: TaskContext,
-  { loaded, chosen, connections }: TaskInput,
-): Promise<boolean> {
+async function awaitPodNetwork(context: TaskContext, input: TaskInput): Promise<boolean> {
+  const { run, plan } = context;
+  const { loaded, chosen, connections } = input;
   const { cluster } = loaded;
-  const isFirstBoot = plan.mode === 'first-boot';
-  if (!cluster.controlPlaneNodes.length || !allNodes(cluster).every(({ name }) => chosen.has(name))) return false;
+  const areAllChosen = allNodes(cluster).every(({ name }) => chosen.has(name));
+  if (!cluster.controlPlaneNodes.length || !areAllChosen) return false;
 
   const retry = retryFor(scaled(60), run.signal);
+  const isFirstBoot = plan.mode === 'first-boot';
   const api = await readyApi(connections).catch((error: unknown) => {
     if (isFirstBoot || run.signal.aborted) throw error;
   });
@@ -84,54 +86,81 @@ async function awaitPodNetwork(
   if (!isDue) return false;
 
   // a network that the user installs later is checked by `status`
-  const isLater = cluster.networking.plugin === 'none' && !loaded.addons()?.length && !cluster.charts.length;
-  if (isLater && (await isPodNetworkMissing(api, retry))) {
+  const installsNoNetwork = cluster.networking.plugin === 'none' && !loaded.addons()?.length && !cluster.charts.length;
+  if (installsNoNetwork && (await isPodNetworkMissing(api, retry))) {
     await annotateRecord(api, PENDING_CHECK_ANNOTATION, undefined, retry);
     return true;
   }
 
+  await run.step('waiting until pods can use the cluster', async () => {
+    await pollPodNetwork(context, input, api);
+    await annotateRecord(api, PENDING_CHECK_ANNOTATION, undefined, retry);
+  });
+  return false;
+}
+
+/** @throws BootstrapError `failed` with each problem */
+async function pollPodNetwork(
+  { run, times }: TaskContext,
+  { loaded, connections }: TaskInput,
+  api: ApiClient,
+): Promise<void> {
+  const { cluster } = loaded;
   let problems: readonly Problem[] = [];
-  const since = new Map<string, number>();
+  const firstSeen = new Map<string, number>();
+
   const look = async (): Promise<CheckResult<Pending>> => {
     const nodes = [...connections.controlPlane, ...connections.workers];
     const request = { cluster, api, settleMs: MIN_READY_MS, signal: run.signal };
     const found = await observePodNetwork(request, nodes).catch(pendingIfSilent);
     if ('kind' in found) return found;
+
     // diagnose each finding separately, so that a starting pod does not make a permanent error look transient
     problems = found.findings.filter(({ severity }) => severity === 'error').flatMap((each) => diagnose([each]));
     if (!problems.length) {
       if (found.unchecked.length) run.warn(`not checked: ${found.unchecked.join('; ')}`);
       return { kind: 'good' };
     }
-    const lasting = problems.filter(({ isTransient }) => !isTransient).map(({ code, node = '' }) => `${code} ${node}`);
-    for (const key of since.keys()) if (!lasting.includes(key)) since.delete(key);
-    for (const key of lasting) since.set(key, since.get(key) ?? performance.now());
-    const isOver = [...since.values()].some((time) => performance.now() - time > ERROR_GRACE_SECONDS * 1000);
-    return { kind: isOver ? 'failed' : 'pending', pending: problems.map(withSubject) };
+
+    trackLastingErrors(firstSeen, problems);
+    const isGraceOver = [...firstSeen.values()].some((time) => performance.now() - time > ERROR_GRACE_SECONDS * 1000);
+    return { kind: isGraceOver ? 'failed' : 'pending', pending: problems.map(withSubject) };
   };
-  await run.step('waiting until pods can use the cluster', async () => {
-    const pending = await waitFor(look, {
-      seconds: times.bootSeconds,
-      signal: run.signal,
-      pauseMs: 1000,
-      watch: watchObjects(api, [DNS_PODS]),
-      onPending: ([first = '', ...more]) => {
-        // log lines of pods that are starting would only be confusing
-        const what = first.replace(/: ".*"/, '');
-        const text = `pods cannot use the cluster yet: ${what}${more.length ? ` (+${more.length})` : ''}`;
-        run.onEvent({ kind: 'progress', text });
-      },
-    });
-    if (pending.length) {
-      const lines = problems.length
-        ? problems.flatMap((each) => [`  ${withSubject(each)}`, `    ${each.hint}`])
-        : pending.map(pendingText);
-      const problem = `the control plane of ${cluster.name} runs, but pods cannot use the cluster`;
-      const message = [`${problem}: ${count(problems.length, 'problem')}`, ...lines].join('\n');
-      const hint = 'fix this, then run `bootstrap apply` again: it repeats the check';
-      throw new BootstrapError('failed', message, { hint, timedOut: anyTimedOut(pending) });
-    }
-    await annotateRecord(api, PENDING_CHECK_ANNOTATION, undefined, retry);
+
+  const pending = await waitFor(look, {
+    seconds: times.bootSeconds,
+    signal: run.signal,
+    pauseMs: 1000,
+    watch: watchObjects(api, [DNS_PODS]),
+    onPending: (texts) => run.onEvent({ kind: 'progress', text: describeProgress(texts) }),
   });
-  return false;
+  if (pending.length) throw buildNetworkError(cluster, problems, pending);
+}
+
+/** @param firstSeen `performance.now()` for each error that is not transient; it is updated */
+function trackLastingErrors(firstSeen: Map<string, number>, problems: readonly Problem[]): void {
+  const lasting = problems.filter(({ isTransient }) => !isTransient).map(({ code, node = '' }) => `${code} ${node}`);
+  for (const key of firstSeen.keys()) if (!lasting.includes(key)) firstSeen.delete(key);
+  for (const key of lasting) if (!firstSeen.has(key)) firstSeen.set(key, performance.now());
+}
+
+function describeProgress([first = '', ...others]: readonly string[]): string {
+  // log lines of pods that are starting would only be confusing
+  const what = first.replace(/: ".*"/, '');
+  const more = others.length ? ` (+${others.length})` : '';
+  return `pods cannot use the cluster yet: ${what}${more}`;
+}
+
+function buildNetworkError(
+  cluster: Cluster,
+  problems: readonly Problem[],
+  pending: readonly Pending[],
+): BootstrapError {
+  const lines = problems.length
+    ? problems.flatMap((each) => [`  ${withSubject(each)}`, `    ${each.hint}`])
+    : pending.map(pendingText);
+  const problem = `the control plane of ${cluster.name} runs, but pods cannot use the cluster`;
+  const message = [`${problem}: ${count(problems.length, 'problem')}`, ...lines].join('\n');
+  const hint = 'fix this, then run `bootstrap apply` again: it repeats the check';
+  return new BootstrapError('failed', message, { hint, timedOut: anyTimedOut(pending) });
 }

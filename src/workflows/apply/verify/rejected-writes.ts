@@ -7,17 +7,17 @@ import { alwaysRun, isApiTask, type PlannedTask, type Task } from '../task.ts';
  * @throws BootstrapError `failed` with the cause if there is nothing to repair; `error` if it has another reason
  */
 export async function deferRejectedWriteError(input: TaskInput, task: Task, error: unknown): Promise<PlannedTask> {
-  const isOfApi = isApiTask(task) || error === (await input.read.objectDiff().catch((its: unknown) => its));
+  const isOfApi = isApiTask(task) || (await isErrorOfObjectDiff(input, error));
   if (!isOfApi || !(error instanceof BootstrapError) || error.code !== 'failed') throw error;
 
-  const rejection = (await input.read.problems()).find(
-    ({ code, severity }) => code === 'admission' && severity === 'error',
-  );
+  const problems = await input.read.problems();
+  const rejection = problems.find(({ code, severity }) => code === 'admission' && severity === 'error');
   if (!rejection) throw error;
 
   const message = `the API objects cannot be compared: ${rejection.what}`;
   const hasRepairs = input.changing.length > 0 || (await input.read.repairs()).length > 0;
-  if (!hasRepairs || !input.changing.every(({ plan }) => plan.recorded))
+  const changesSettings = input.changing.some(({ plan }) => !plan.recorded);
+  if (!hasRepairs || changesSettings)
     throw new BootstrapError('failed', message, { hint: rejection.hint, cause: error });
 
   const hint = `the repairs of the nodes may have fixed that: run \`bootstrap apply\` again. Otherwise, ${rejection.hint}`;
@@ -26,4 +26,14 @@ export async function deferRejectedWriteError(input: TaskInput, task: Task, erro
     when: alwaysRun,
     run: () => Promise.reject(new BootstrapError('failed', message, { hint })),
   };
+}
+
+/** The API objects are compared only once, so all tasks that use the result fail with the same error. */
+async function isErrorOfObjectDiff({ read }: TaskInput, error: unknown): Promise<boolean> {
+  try {
+    await read.objectDiff();
+    return false;
+  } catch (diffError) {
+    return diffError === error;
+  }
 }

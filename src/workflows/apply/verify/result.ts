@@ -21,10 +21,12 @@ import type { HealthGoal } from './await-health.ts';
 import { awaitHealth, awaitRepairsAndRunFollowUps } from './await-health.ts';
 import { planTestsForReconfiguredNodes } from './test-plan.ts';
 
-const willRaiseEtcdQuota = ({ controlPlane }: TaskInput): boolean =>
-  controlPlane?.nodes.some((node) =>
-    relievesAlarm(controlPlane.survey.view.etcd, node.running, runningWith(node.node.fileSet)),
-  ) === true;
+function willRaiseEtcdQuota({ controlPlane }: TaskInput): boolean {
+  if (!controlPlane) return false;
+
+  const { etcd } = controlPlane.survey.view;
+  return controlPlane.nodes.some(({ running, node }) => relievesAlarm(etcd, running, runningWith(node.fileSet)));
+}
 
 function isRepairedByPlan(input: TaskInput, problem: Problem): boolean {
   const { action, node, cause } = problem.causedBy ?? problem;
@@ -42,8 +44,11 @@ function findRolloutBlockers({ changing }: TaskInput, problems: readonly Problem
 
 /** New machines do not count, because they are still starting. */
 async function hasRestarted(input: TaskInput): Promise<boolean> {
-  if (planTestsForReconfiguredNodes(input).length || (await input.read.workloads()).length) return true;
-  return (await input.read.packages())?.changes.some((each) => !isKubeletOrRuntimeMissing(each)) === true;
+  if (planTestsForReconfiguredNodes(input).length) return true;
+  if ((await input.read.workloads()).length) return true;
+
+  const packages = await input.read.packages();
+  return packages?.changes.some((each) => !isKubeletOrRuntimeMissing(each)) === true;
 }
 
 /** The problems at the end. A run that has restarted nothing observes nothing again, unless it has repeated a test. */
@@ -58,15 +63,16 @@ async function findRemainingProblems(
 
   const hasRepaired = hasChanged && before.length > 0;
   if (!hasRepaired && !goal.mustBeHealthy) {
-    const isOutdated = before.some(({ code }) => code === 'smoke-test') || (hasChanged && (await hasRestarted(input)));
+    const hasRepeatedTest = before.some(({ code }) => code === 'smoke-test');
+    const isOutdated = hasRepeatedTest || (hasChanged && (await hasRestarted(input)));
     if (!isOutdated) return before;
     return selectProblemsToReport((await runQuickHealthCheck(input)).problems);
   }
 
   if (goal.mustBeHealthy) await refreshAll(input.connections);
-  const { problems, unhealthy } = await (hasRepaired
-    ? awaitRepairsAndRunFollowUps(input, context, goal)
-    : awaitHealth(input, context));
+  const { problems, unhealthy } = hasRepaired
+    ? await awaitRepairsAndRunFollowUps(input, context, goal)
+    : await awaitHealth(input, context);
   if (unhealthy.length) throw buildUnhealthyError(context, unhealthy);
   return problems;
 }
@@ -102,7 +108,10 @@ async function planFinalHealthCheck(
 
 /** The test of an earlier run may need a repair that otherwise comes after it, such as a restart of flannel. */
 export const finishRepairsIfTestIsPending: Task = async (input) => {
-  if (!(await input.read.repairs()).length || !(await input.read.annotation(RECORD_ANNOTATION))) return undefined;
+  const repairs = await input.read.repairs();
+  if (!repairs.length) return undefined;
+  const pendingTest = await input.read.annotation(RECORD_ANNOTATION);
+  if (!pendingTest) return undefined;
 
   const unrepaired = (await input.read.problems()).filter((each) => !isRepairedByPlan(input, each));
   return {

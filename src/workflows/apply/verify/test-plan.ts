@@ -35,27 +35,29 @@ export const revertsKubeletEdit = ({ plan }: NodeToUpdate): boolean =>
   plan.changes.some(({ path, before, diff }) => before && diff && [KUBELET_CONFIG, KUBELET_DROP_IN].includes(path));
 
 export function listChangedKubeletFields({ node, running }: NodeToUpdate): readonly string[] {
-  const configs = [running.kubelet, kubeletConfigIn(node.fileSet)] as const;
-  const fields = new Set(configs.flatMap((config) => (isMap(config) ? Object.keys(config) : [])));
-  return [...fields].filter((field) => !sameJson(below(configs[0], field), below(configs[1], field))).sort();
+  const now = running.kubelet;
+  const wanted = kubeletConfigIn(node.fileSet);
+  const fields = new Set([now, wanted].filter(isMap).flatMap((config) => Object.keys(config)));
+  return [...fields].filter((field) => !sameJson(below(now, field), below(wanted, field))).sort();
 }
 
 const hasKubeletFieldChange = (node: NodeToUpdate, fields: readonly string[]): boolean =>
   listChangedKubeletFields(node).some((field) => fields.includes(field));
 
+const EVICTION_FIELDS = [
+  'evictionHard',
+  'evictionSoft',
+  'evictionSoftGracePeriod',
+  'mergeDefaultEvictionSettings',
+  'enforceNodeAllocatable',
+  'kubeReserved',
+  'systemReserved',
+];
+const CHANGED_EVICTION_FLAG = /^[+-].*--(eviction|\w+-reserved)/m;
+
 const hasEvictionThresholdChange = (node: NodeToUpdate): boolean =>
-  hasKubeletFieldChange(node, [
-    'evictionHard',
-    'evictionSoft',
-    'evictionSoftGracePeriod',
-    'mergeDefaultEvictionSettings',
-    'enforceNodeAllocatable',
-    'kubeReserved',
-    'systemReserved',
-  ]) ||
-  node.plan.changes.some(
-    ({ path, diff = '' }) => path === KUBELET_DROP_IN && /^[+-].*--(eviction|\w+-reserved)/m.test(diff),
-  );
+  hasKubeletFieldChange(node, EVICTION_FIELDS) ||
+  node.plan.changes.some(({ path, diff = '' }) => path === KUBELET_DROP_IN && CHANGED_EVICTION_FLAG.test(diff));
 
 const NODE_DAEMONS = ['kubelet', 'containerd'];
 
@@ -148,8 +150,14 @@ function installsObjectFor(
       .some((word) => values.includes(word));
 
   return objects.some(({ kind, object, ref, isApproval }) => {
-    if (kind === 'delete' || isApproval || ref?.kind === 'Node' || SETTINGS_CONFIG_MAPS.includes(object)) return false;
-    if (name.test(object) && !own.some((each) => objectName(each) === object)) return true;
+    const installsNothing =
+      kind === 'delete' || isApproval || ref?.kind === 'Node' || SETTINGS_CONFIG_MAPS.includes(object);
+    if (installsNothing) return false;
+
+    const isBuiltIn = own.some((each) => objectName(each) === object);
+    if (name.test(object) && !isBuiltIn) return true;
+
+    // a Helm release has no reference
     if (!ref) return loaded.charts().some((chart) => releaseName(chart) === object && hasValue(chart.values));
     return desired.some((each) => each.kind === ref.kind && each.name === ref.name && hasValue(each.data));
   });
@@ -172,20 +180,18 @@ export function listPostponedTestSteps(
   planned: readonly WorkloadPlan[],
 ): readonly Step[] {
   const nodes = input.changing.filter(hasSettingsChange);
-  const changes = (...fields: readonly string[]) => nodes.some((node) => hasKubeletFieldChange(node, fields));
-  const pods = nodes.flatMap((node) => node.plan.pods);
   const steps: Step[] = [];
-  if (
-    hasClientsToMove(input.endpoints) ||
-    pods.some(({ pod, kind }) => LOAD_BALANCER_PODS.includes(pod) && kind !== 'restart')
-  )
+
+  const pods = nodes.flatMap((node) => node.plan.pods);
+  const changesLoadBalancer = pods.some(({ pod, kind }) => LOAD_BALANCER_PODS.includes(pod) && kind !== 'restart');
+  if (hasClientsToMove(input.endpoints) || changesLoadBalancer)
     steps.push('endpoint', 'token', 'dns', 'service', 'api-service');
   if (planned.some(({ splitsNetwork }) => splitsNetwork)) steps.push('webhooks', 'dns', 'dns-service', 'pod-network');
 
   const dnsSettings = nodes.flatMap(listNewDnsSettings);
   if (dnsSettings.length && installsObjectFor(input, plan, /dns/i, dnsSettings)) steps.push('dns', 'dns-service');
 
-  if (changes('serverTLSBootstrap')) {
+  if (nodes.some((node) => hasKubeletFieldChange(node, ['serverTLSBootstrap']))) {
     const isApprovedAtEnd =
       input.loaded.cluster.common.kubelet.serverCertificates || plan.objects?.some(({ isApproval }) => isApproval);
     if (isApprovedAtEnd || installsObjectFor(input, plan, /approver|csr/i)) steps.push('log');

@@ -56,8 +56,9 @@ export function createNodeTests(change: ChangeProgress, nodes: readonly PlannedT
     isCanary: (name) => byName.has(name) && change.test?.baseline.nodes.includes(name) === true,
     checkEarlierNodes: async (next) => {
       const { test } = change;
-      const failures = test && byName.has(next) ? await testEarlierNodes(test, next) : [];
-      if (!test || !failures.length) return;
+      if (!test || !byName.has(next)) return;
+      const failures = await testEarlierNodes(test, next);
+      if (!failures.length) return;
 
       // workers that are updated in parallel find the same failure
       const lines = change.failures.length ? [] : [await describeRegressions(test, failures)];
@@ -79,8 +80,9 @@ export function createNodeTests(change: ChangeProgress, nodes: readonly PlannedT
     test: async (name) => {
       const { test } = change;
       const node = byName.get(name);
-      const failures = test && node ? await testNode(test, node) : [];
-      if (!test || !failures.length) return [];
+      if (!test || !node) return [];
+      const failures = await testNode(test, node);
+      if (!failures.length) return [];
 
       change.failures.push(...failures);
       change.failedSteps.set(name, 'kept');
@@ -141,7 +143,9 @@ async function listAffectedWorkers({ loaded, chosen, connections, api, read, sig
   const others = loaded.cluster.workers.filter(
     ({ name, transport }) => transport !== 'local' && !chosen.has(name) && !findMachine(connections, name),
   );
-  if (!api || !others.length || !(await read.workloads()).some(({ own }) => own.kind === 'DaemonSet')) return [];
+  if (!api || !others.length) return [];
+  const workloads = await read.workloads();
+  if (!workloads.some(({ own }) => own.kind === 'DaemonSet')) return [];
 
   const ready = (await listNodes(api, { signal }).catch(unlessRejected))?.filter(isReady).map(nameOf);
   return others.map(({ name }) => name).filter((name) => ready?.includes(name.toLowerCase()));
@@ -158,7 +162,8 @@ export const testBeforeChange: Task = async (input) => {
   if (!planned.length) return undefined;
 
   // until the network is reset, pods can fail on all nodes, and each further candidate would delay the recovery by a minute
-  const candidates = listCanaryCandidates(planned, (await isRestored(input)) ? 1 : undefined);
+  const maxCandidates = (await isRestored(input)) ? 1 : undefined;
+  const candidates = listCanaryCandidates(planned, maxCandidates);
   const nodes = [...new Set(candidates.flatMap((names) => names.slice(0, 1)))];
   const hasFailedBefore = await hasRecordedFailure(input);
 
@@ -176,12 +181,12 @@ export const testBeforeChange: Task = async (input) => {
     const options = { isFinishing: isInterrupted || !input.changing.length };
     if (!input.retry)
       await rejectStillFailingChange(test, 'correct cluster.yaml, or add --retry to continue anyway', options);
-    if (
-      input.controlPlane?.nodes.some(
-        ({ facts, node, plan }) => !plan.recorded && undoesRecentChange(facts, node.digest),
-      )
-    )
-      test.existingToken.issued = undefined;
+
+    const undoesChange = input.controlPlane?.nodes.some(
+      ({ facts, node, plan }) => !plan.recorded && undoesRecentChange(facts, node.digest),
+    );
+    if (undoesChange) test.existingToken.issued = undefined;
+
     change.test = test;
     change.previousSettings = await readSettingsConfigMaps(input, plan);
   };
@@ -202,12 +207,17 @@ async function repeatPendingSmokeTest(input: TaskInput, context: TaskContext) {
   const record = api && (await readTestRecord(retryingApi(api, retryFor(scaled(30), context.signal))));
   if (!record) return undefined;
 
-  if (input.skipWorkChecks) return void (await discardTestRecord(context.run, api));
+  if (input.skipWorkChecks) {
+    await discardTestRecord(context.run, api);
+    return undefined;
+  }
+
   const test = await context.run.step('repeating the smoke test', () =>
     runBaselineTest(input, context, { candidates: [], changing: [], postponed: [] }),
   );
-  if (test || record.failures.length + record.passed.length === 0) return test;
-  throw buildUntestedChangeError();
+  const hasEarlierResults = record.failures.length + record.passed.length > 0;
+  if (!test && hasEarlierResults) throw buildUntestedChangeError();
+  return test;
 }
 
 /**

@@ -33,7 +33,8 @@ export const drainForKubeletPolicyChange: Task = async (input) => {
   const drained = changing.filter(({ plan }) => plan.staleState?.drains).map(({ node }) => node.name);
   // an interrupted run may have drained them
   const resumed = changing.filter(({ plan }) => plan.unfinished).map(({ node }) => node.name);
-  if ((!drained.length && !resumed.length) || !input.loaded.cluster.controlPlaneNodes.length) return undefined;
+  if (!drained.length && !resumed.length) return undefined;
+  if (!input.loaded.cluster.controlPlaneNodes.length) return undefined;
 
   const api = input.controlPlane ? input.api : await input.read.anyApi();
   if (!api)
@@ -42,22 +43,21 @@ export const drainForKubeletPolicyChange: Task = async (input) => {
       obstacles: listUndrainedMoves(input),
     };
 
-  const losses = await mapConcurrent(force ? [] : drained, async (node) =>
-    (await drainObstacles(api, node, signal)).losses.map((loss) => `${node}: ${loss}`),
-  );
+  const findLosses = async (node: string) => {
+    const obstacles = await drainObstacles(api, node, signal);
+    return obstacles.losses.map((loss) => `${node}: ${loss}`);
+  };
+  const losses = force ? [] : (await mapConcurrent(drained, findLosses)).flat();
 
   return {
     check: () => {
-      if (!losses.flat().length) return;
-      const message = [
-        'the new setting of the kubelet needs a drain, which would lose pods or data:',
-        ...losses.flat(),
-      ];
+      if (!losses.length) return;
+      const message = ['the new setting of the kubelet needs a drain, which would lose pods or data:', ...losses];
       throw new BootstrapError('refused', message.join('\n  '), {
         hint: 'move them first, or accept this with --force',
       });
     },
-    warnings: losses.flat(),
+    warnings: losses,
     onNodes: ({ run, times }): { drains: NodeDrainer } => ({
       drains: {
         evict: async (node, permit) => {

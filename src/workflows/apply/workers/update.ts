@@ -16,11 +16,13 @@ export function createWorkerUpdateTask({
     planNodes: async (input) => {
       const { loaded, chosen, connections, rendered, generations } = input;
       const isChosen = (name: string) => chosen.has(name) && loaded.cluster.workers.some((node) => node.name === name);
-      const away = new Map([...connections.unreachable, ...generations.unreachable].filter(([name]) => isChosen(name)));
+      const disconnected = new Map(
+        [...connections.unreachable, ...generations.unreachable].filter(([name]) => isChosen(name)),
+      );
 
       const options = { ...checks, diff: await loadUnifiedDiff(), now: Date.now };
       const { plans, obstacles, unreachable } = await planWorkers(
-        connections.workers.filter(({ name }) => chosen.has(name) && !away.has(name)),
+        connections.workers.filter(({ name }) => chosen.has(name) && !disconnected.has(name)),
         { ...options, state: input.state, alone: !isControlPlaneSelected(input) },
       );
 
@@ -28,7 +30,7 @@ export function createWorkerUpdateTask({
         await node.agent.claim(rendered.trust.generations);
         return stageDesiredFiles(node);
       };
-      const own = {
+      const rollout = {
         ...options,
         deliver: deliver ?? claimAndStage,
         readLease: (node: string) => readKubeletLease([...connections.nodeClients.values()], node),
@@ -37,11 +39,11 @@ export function createWorkerUpdateTask({
 
       return {
         workers: plans,
-        unreached: mapInOrderOf(connections.names, [...away, ...unreachable]),
+        unreached: mapInOrderOf(connections.names, [...disconnected, ...unreachable]),
         step: 'workers',
         obstacles,
         run: ({ run: { who }, signal, onEvent, times, tests, drains, checkPodStarts }) =>
-          rollOutWorkers({ ...own, ...times, who, signal, onEvent, tests, drains, checkPodStarts }, plans),
+          rollOutWorkers({ ...rollout, ...times, who, signal, onEvent, tests, drains, checkPodStarts }, plans),
       };
     },
   };
