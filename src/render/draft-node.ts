@@ -78,12 +78,14 @@ function draftParts(
 ): Omit<NodeDraft, 'pods'> & { readonly pods: readonly PatchedPod[] } {
   const { cluster, node } = input;
   const isControlPlaneNode = node.role === 'control-plane';
+
   const diagnostics: Diagnostic[] = [];
   const collect = <T>({ value, diagnostics: found }: Checked<T>): T => {
     diagnostics.push(...found);
     return value;
   };
   const plan = <T>(make: () => T): T | undefined => collect(attempt(() => ({ value: make(), diagnostics: [] })));
+
   const pods = isControlPlaneNode ? collect(planPods(input, signs)) : [];
   const kubelet = collect(attempt(() => planKubelet(input)));
   const unit = node.kubelet.installUnit
@@ -92,24 +94,28 @@ function draftParts(
   const kubeconfigs = plan(() => processKubeconfigs(input, cluster, node)) ?? [];
   const balancer = plan(() => planBalancer(input)) ?? NO_BALANCER;
   const policies = plan(() => policiesOf(input)) ?? [];
+
   const whole = pkiFiles(cluster, node);
   const documents = [...kubeconfigs, ...policies];
   const read = dataReader(new Map(documents.map(({ path, data }) => [path, data])), node.files);
   const pki = [...whole, ...pkiParts(pods, whole, read)];
   const runtime = plan(() => containerdFiles(input)) ?? [];
   const files = [...pki, ...configurationFiles(input, pods, documents, balancer.files, kubelet, unit), ...runtime];
+
   const listeners = [
     ...pods.flatMap((pod) => podListeners(input, pod)),
     ...(kubelet ? kubeletListeners(input, kubelet.config, kubelet.flags) : []),
     ...(hasApi(cluster) ? PROXY_LISTENERS : []),
     ...balancerListeners(input),
   ];
+
   const rendered = [
     ...files.map(({ path }) => path),
     ...pods.map(({ component }) => manifestPath(component)),
     ...balancer.pods.map(({ name }) => manifestPath(name)),
   ];
   const staticPods = collect(planStaticPods(input, rendered));
+
   const known = knownFiles(input, pki, documents);
   const ofOtherNodes = [...pods, kubelet].flatMap((process) => (process ? checkOtherNodes(input, process) : []));
   const ofSettings = [
@@ -118,6 +124,7 @@ function draftParts(
     ...checkReach(input, pods),
     ...checkPorts([...listeners, ...staticPodListeners(staticPods)]),
   ];
+
   const installed = signs ? rendered : rendered.filter((path) => path !== `${PKI}/ca.key`);
   return {
     input,
@@ -187,6 +194,7 @@ function configured({ node: { kubelet, patches: all }, catalogue }: NodeInput, f
   const settings = JSON.stringify([kubelet.config, patches]);
   const known = configurations.get(filled);
   if (known?.settings === settings) return known.result;
+
   const unpatched = catalogue.canonicalKubeletConfig(mergePatch(filled, kubelet.config)) as JsonMap;
   const { data: config, diagnostics } = applyPatches(unpatched, 'kubeletconfiguration', patches);
   const result = { config, unpatched, diagnostics };
@@ -207,12 +215,15 @@ const memory = new WeakMap<
 export function draftCluster(cluster: Cluster, context: RenderContext, signs: boolean): readonly NodeDraft[] {
   const known = memory.get(cluster);
   if (known && known.context === context && known.signs === signs) return known.plans;
+
   const plans = allNodes(narrowWorkers(cluster, context)).map((node) =>
     draftNode({ ...context, cluster, node }, signs),
   );
+
   // problems between nodes are reported with the first node
   const [first] = plans;
   if (first) plans[0] = { ...first, diagnostics: [...first.diagnostics, ...checkContradictions(cluster, plans)] };
+
   memory.set(cluster, { context, signs, plans });
   return plans;
 }

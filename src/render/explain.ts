@@ -61,13 +61,16 @@ export function explainFlag(
   function origin(use: FlagUse | undefined): FlagExplanation['origin'] {
     if (use?.at) return { kind: use.by === 'patch' ? 'patch' : 'user', at: use.at };
     if (use && template) return { kind: 'template', ...template };
+
     const removed = template && removedAt();
     if (removed) return { kind: 'removed', at: removed };
+
     const known = context.catalogue.find(component, flag);
     if (component === 'kubelet' && known?.replacedBy !== undefined) {
       const found = explainKubeletField(cluster, node, context, known.replacedBy.split('.'));
       if (found.value !== undefined) return { kind: 'field', field: known.replacedBy, ...found };
     }
+
     if (known || template) return { kind: 'unset' };
     const names = context.catalogue.flags(component).map((facts) => facts.name);
     return { kind: 'unknown', hint: didYouMean(flag, names) };
@@ -77,6 +80,7 @@ export function explainFlag(
     const arg = node[BLOCK_OF[component]].extraArgs.find((candidate) => candidate.name === flag);
     const patch = node.patches.findLast(({ target }) => target === component);
     if (arg || !patch) return arg?.at;
+
     const unpatched = draftNode({ ...context, cluster, node: { ...node, patches: [] } }, signs);
     return usesOf(unpatched, component, flag).length ? patch.at : undefined;
   }
@@ -99,6 +103,7 @@ function templateLine(
   const template = templates.get(name);
   const found = template?.flags[flag];
   if (!template || !found) return undefined;
+
   const fields = found.uses.flatMap((use) => sources[use] ?? []);
   const values = found.uses.flatMap((use) => placeOfValue({ cluster, node }, use) ?? []);
   return { file: template.file, line: found.line, from: [...locateSources(cluster, node, fields), ...values] };
@@ -130,13 +135,16 @@ export function explainKubeletField(
 ): KubeletFieldExplanation {
   const plan = draftCluster(cluster, context, true).find(({ input }) => input.node === node);
   const value = below(plan?.kubelet?.config, ...path);
+
   const patch = plan?.kubelet && patchOfField(node, plan.kubelet, path);
   if (patch) return { value, origin: { kind: 'patch', at: patch.at } };
+
   const full = ['kubelet', 'config', ...path];
   if (at(node.blocks, full)) {
     return { value, origin: { kind: value === undefined ? 'removed' : 'user', at: locate(node.blocks, full) } };
   }
   if (value !== undefined) return { value, origin: { kind: 'template' } };
+
   const [unknown] = context.catalogue.checkKubeletConfig(nest(path));
   if (!unknown) return { value, origin: { kind: 'unset' } };
   return { value, origin: { kind: 'unknown', message: unknown.message, hint: unknown.hint } };

@@ -59,9 +59,11 @@ export function nodeOutput(plan: NodeDraft, pki: Pki, known: KnownInputs = () =>
   const files = [...draftContents(plan, pki), ...userFiles(plan)];
   const documents = [...plan.kubeconfigs, ...plan.policies].map(({ path, data }) => [path, data] as const);
   const read = dataReader(new Map<string, Json>(documents), node.files);
+
   const own = stampStaticPods(plan.staticPods, node.files);
   const running = own.filter(({ via, isStopped }) => via === 'file' && !isStopped);
   const stopped = own.filter(({ via, isStopped }) => via === 'file' && isStopped);
+
   const starts = new Map<string, ReadonlySet<string>>([
     // an emulated older minor version reads files like that version
     ...plan.pods.map((pod) => [pod.component, podStartFiles(pod, cluster.upgradedFrom?.minor ?? minor, read)] as const),
@@ -73,6 +75,7 @@ export function nodeOutput(plan: NodeDraft, pki: Pki, known: KnownInputs = () =>
     // crypto/x509, SystemCertPool: all files in SSL_CERT_DIR are only read once
     ...(podUrl(cluster, node) ? [POD_SERVER_CA] : []),
   ]);
+
   const pods = [...plan.pods, ...plan.balancer.pods.map(({ name, data }) => ({ component: name, data }))];
   const manifests = [
     ...pods.map(({ component, data }) => {
@@ -85,6 +88,7 @@ export function nodeOutput(plan: NodeDraft, pki: Pki, known: KnownInputs = () =>
     ...files.map((file): NodeFile => ({ ...file, effect: file.effect ?? effectOf(file.path, starts, kubelet) })),
     ...stopped.map(({ pod, data }) => manifest(stoppedFile(pod), emitYaml(data))),
   ];
+
   return {
     fileSet: makeNodeFiles(node.name, directories(plan), [...withEffects, ...manifests]),
     served: own
@@ -111,6 +115,7 @@ function effectOf(
 ): FileEffect {
   const isDropIn = dirname(path) === dirname(KUBELET_DROP_IN) && path.endsWith('.conf');
   if (isDropIn || path === KUBELET_UNIT) return { kind: 'kubelet-unit' };
+
   const pods = [...starts].filter(([, files]) => isStartFile(files, path)).map(([pod]) => pod);
   const isForKubelet = isStartFile(kubelet, path);
   if (pods.length) return { kind: 'pods', pods, ...(isForKubelet && { kubelet: true }) };
@@ -122,6 +127,7 @@ function directories({ input: { cluster, node }, pods, staticPods, pkiFiles }: N
   const holds = (dir: string) => pkiFiles.some(({ path }) => isWithin(path, dir));
   const isStopped = staticPods.some((pod) => pod.isStopped && pod.via === 'file');
   const isEtcd = node.role === 'control-plane' && cluster.etcd.kind === 'local';
+
   return [
     directory(MANIFESTS, 0o700),
     ...(isStopped ? [directory(STOPPED_PODS, 0o700)] : []),
@@ -186,12 +192,14 @@ function startFiles(
   const values = valuesByName(flags);
   const found = new Set<string>();
   const reloaded = reloadsAuthorities ? [...RELOADED, AUTHORITY] : RELOADED;
+
   const add = (path: string) => {
     const file = onHost(mounts, path);
     if (found.has(file)) return;
     found.add(file);
     for (const other of filesNamedIn(read(file), reloaded)) add(resolve(dirname(path), other));
   };
+
   for (const [name, given] of values) {
     if (readsFileOnlyAtStart(component, name, minor, values))
       for (const path of given.flatMap((value) => pathsInFlag(component, name, value))) add(path);

@@ -39,6 +39,7 @@ export function usedImages(
       imagesIn(manifest).map((image) => ({ image, usedBy, node: node.name })),
     );
   });
+
   const objects = [...(hasApi(cluster) ? workloads(cluster, context) : []), ...addons.flatMap((each) => each.objects)];
   const known = [
     { image: pauseImage(cluster), usedBy: PAUSE },
@@ -46,6 +47,7 @@ export function usedImages(
     ...objects.flatMap((object) => imagesIn(object.data).map((image) => ({ image, usedBy: objectName(object) }))),
     ...cluster.extraImages.map((image) => ({ image, usedBy: 'spec.extraImages' })),
   ];
+
   const names = new Set(known.map(({ image }) => fullImageName(image)));
   const guessed = addons
     .flatMap((each) => each.objects)

@@ -55,6 +55,7 @@ export function configurationFiles(
   const unitMode = cluster.leastPrivilege ? 0o600 : 0o644;
   const user = userDeclaration(pods);
   const sysctls = Object.entries(node.sysctls).map((entry) => entry.join(' = '));
+
   return [
     ...(node.role === 'control-plane'
       ? [draftFile(ADMIN_KUBECONFIG, 0o600, (pki) => adminKubeconfig(input, pki), true)]

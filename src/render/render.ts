@@ -59,11 +59,13 @@ export function renderCluster(cluster: Cluster, pki: Pki, context: RenderContext
   // during a rotation, its phase determines the encryption, not the cluster file
   const present = pki.encryption ? encryptedBy(cluster, pki.encryption.settings) : cluster;
   const plans = draftCluster(ca?.chain ? withChainForPods(present) : present, context, signs);
+
   const found = plans.flatMap((plan) => plan.diagnostics);
   const diagnostics = uniqueDiagnostics(context.onlyCertificates ? asWarnings(found) : found);
   if (diagnostics.some((diagnostic) => diagnostic.severity === 'error')) {
     throw new BootstrapError('cluster-file', 'the cluster cannot be rendered', { diagnostics });
   }
+
   const nodes = plans.map((plan) => nodeOutput(plan, pki, known));
   const { replacement } = pki;
   return {
@@ -91,6 +93,7 @@ export function clusterKubeconfigs(
   sealedDir?: string,
 ): readonly ClusterFile[] {
   if (!hasApi(cluster)) return [];
+
   const authority = authorityOf(pki, 'kubernetes');
   return [
     { identity: 'admin', user: 'kubernetes-admin', pair: pki.admin },

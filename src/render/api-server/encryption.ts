@@ -11,6 +11,7 @@ import { type HostDir, isWithin } from '../view/common.ts';
  */
 export function encryptionConfig({ providers: lists, keys }: Encryption): string | undefined {
   if (!lists.size) return undefined;
+
   // the name of a KMS plugin must be unique
   const groups = new Map<string, { readonly resources: string[]; readonly providers: readonly Provider[] }>();
   for (const [resource, providers] of lists) {
@@ -18,12 +19,14 @@ export function encryptionConfig({ providers: lists, keys }: Encryption): string
     group.resources.push(resource);
     groups.set(providers.join(), group);
   }
+
   const provider = (text: Provider): Json => {
     if (text === IDENTITY) return { identity: {} };
     const [kind = '', name = '', ...endpoint] = text.split(':');
     if (kind === 'kms') return { kms: { apiVersion: 'v2', name, endpoint: endpoint.join(':') } };
     return { [kind]: { keys: [{ name, secret: keys.get(name)?.reveal() ?? '' }] } };
   };
+
   return emitYaml({
     apiVersion: 'apiserver.config.k8s.io/v1',
     kind: 'EncryptionConfiguration',

@@ -31,6 +31,7 @@ export const policyPath = (template: TemplateName): string => `${POLICIES}/${tem
  */
 export function policyTemplates({ role, apiServer, files }: ClusterNode): ReadonlyMap<string, TemplateName> {
   if (role !== 'control-plane') return new Map();
+
   const named = Object.entries(POLICY_TEMPLATES).flatMap(([flag, template]) => {
     const path = policyPath(template);
     const isOwn = argValue(apiServer.extraArgs, flag) === path && !files.some((file) => file.path === path);
@@ -51,6 +52,7 @@ export function policiesOf(input: NodeInput): readonly Policy[] {
     const message = `conflicts with your own authentication file on ${node.name}`;
     throw placedError(locate(cluster.spec, ['access', 'oidc']), message, 'add the issuers to that file, or remove it');
   }
+
   return [...templates].flatMap(([path, template]) => {
     const data = fillAndParse(input, template, viewOf(input));
     return hasIssuers && path === AUTHENTICATION_CONFIG ? withIssuers(cluster, data) : [{ path, data }];
@@ -61,6 +63,7 @@ function withIssuers({ access, spec }: Cluster, filled: JsonMap): readonly Polic
   // the issuers alone must not restrict anonymous requests, which load balancers may send
   const isForIssuers = at(spec, ['apiServer', 'extraArgs', 'authentication-config'])?.origin.kind === 'default';
   const data = withEntries(filled, { jwt: undefined, ...(isForIssuers && { anonymous: undefined }) });
+
   const jwt = access.oidc.map(({ url, clientId, ca, usernameClaim, groupsClaim, prefix }) => ({
     issuer: { url, audiences: [clientId], ...(ca && { certificateAuthority: ca }) },
     claimMappings: {
@@ -68,6 +71,7 @@ function withIssuers({ access, spec }: Cluster, filled: JsonMap): readonly Polic
       ...(groupsClaim && { groups: { claim: groupsClaim, prefix } }),
     },
   }));
+
   return [
     { path: AUTHENTICATION_CONFIG, data: withEntries(data, { jwt: [...listAt(filled, 'jwt'), ...jwt] }) },
     { path: AUTHENTICATION_AT_START, data },

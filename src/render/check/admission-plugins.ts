@@ -12,17 +12,21 @@ const itemsIn = (values: readonly string[]) =>
 /** A value of the flag replaces the default and those of profiles, so adding one plugin can turn others off. */
 export function checkAdmissionPlugins(input: NodeInput, { component, flags }: PlannedPod): readonly Diagnostic[] {
   if (component !== 'kube-apiserver') return [];
+
   const listedIn = (flag: string) => itemsIn(flags.flatMap(({ name, value = '' }) => (name === flag ? [value] : [])));
   const enabled = listedIn(FLAG);
   const decided = [...enabled, ...listedIn('disable-admission-plugins'), ...listedIn('admission-control')];
+
   const expected = new Map([['NodeRestriction', 'it keeps a kubelet from changing other nodes']]);
   for (const { name, spec } of input.cluster.layers) {
     const value = at(spec, ['apiServer', 'extraArgs', FLAG]);
     for (const plugin of itemsIn([asText(value) ?? '', ...asStrings(value)]))
       if (!expected.has(plugin)) expected.set(plugin, `of profile "${name}"`);
   }
+
   const dropped = [...expected].filter(([plugin]) => !decided.includes(plugin));
   if (!dropped.length) return [];
+
   const names = dropped.map(([plugin]) => plugin);
   const message = `--${FLAG} turns off ${dropped.map(([plugin, why]) => `${plugin} (${why})`).join(', ')}`;
   const hint = `set it to ${[...names, ...enabled].join()}. To turn a plugin off on purpose, list it in disable-admission-plugins`;

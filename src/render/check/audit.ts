@@ -62,6 +62,7 @@ export function auditNodeFiles(
     return [[component, { flags, text }] as const];
   });
   const subject: Subject = { fileSet, pods: new Map(pods), kubelet: kubeletIn(fileSet), proxy };
+
   const isControlPlane = wanted.files.some(({ path }) => COMPONENT_MANIFESTS.includes(path));
   return CIS_CHECKS.filter(({ on }) => isControlPlane || ['node', 'kubelet', 'kube-proxy'].includes(on)).map(
     (check) => ({ check, ...verdictOn(check, subject) }),
@@ -75,12 +76,14 @@ export function isKubeletUnit(path: string): boolean {
 
 function kubeletIn({ files }: NodeFiles) {
   if (!files.some(({ path }) => path === KUBELET_CONFIG)) return undefined;
+
   // systemd reads drop-ins in the order of their names, as sorted here, and uses the last command (systemd.unit(5))
   const units = files.filter(({ path }) => isKubeletUnit(path)).map(({ content }) => `${content}\n`);
   const commands = units.join('').matchAll(/^[ \t]*ExecStart[ \t]*=((?:.*\\\n)*.*)$/gm);
   const command = [...commands].at(-1)?.[1]?.replaceAll('\\\n', ' ') ?? '';
   const [program = 'its unit', ...words] = command.match(/"(?:[^"\\]|\\.)*"|\S+/g) ?? [];
   const flags = flagsIn(words.map(readSystemdWord));
+
   const file = files.find(({ path }) => path === lastFlag(flags, 'config')?.value);
   const config = file && readManifest(file.content);
   return {
@@ -106,6 +109,7 @@ function verdictOn(check: CisCheck, subject: Subject): AuditResult {
   const { on, op, path, manual } = check;
   if (op === 'review') return { verdict: 'review', found: 'must be checked manually' };
   if (path !== undefined) return verdictOnFiles(check, path, subject);
+
   const given = givenFor(check, subject);
   if (!given) return { verdict: 'none', found: `${on} does not run here` };
   const { found, isRight } = given;
@@ -163,6 +167,7 @@ function auditKubelet(check: CisCheck, kubelet: NonNullable<Subject['kubelet']>,
   const isFlag = field === undefined || names.some((name) => flags.get(name)?.some((each) => each.includes(gate)));
   const folder = isFlag ? '' : flags.get('config-dir')?.at(-1);
   const unread = kubelet.unread ?? (folder && `--config-dir=${folder}`);
+
   const given = (): Given => {
     if (check.serves && !serves) return { found: 'its server is disabled', isRight: true };
     if (isFlag) return auditFlags(check, flags, names);
@@ -171,6 +176,7 @@ function auditKubelet(check: CisCheck, kubelet: NonNullable<Subject['kubelet']>,
       ? auditField(check, config, field)
       : { found: 'its configuration cannot be read', isRight: undefined };
   };
+
   const { found, isRight } = given();
   if (!unread || !isRight) return { found, isRight };
   return { found: `${found}; ${unread} may override it, and is not read here`, isRight: undefined };
@@ -197,9 +203,11 @@ function auditField(check: CisCheck, config: Json | undefined, fields: string): 
     const values = items === undefined || items === '' ? undefined : Array.isArray(items) ? items : [items];
     return { text: values ? `${field}: ${values.join(',')}` : `${field} is not set`, values: values?.map(String) };
   });
+
   // the kubelet requests its own serving certificate
   if (fields.startsWith('tlsCertFile') && below(config, 'serverTLSBootstrap') === true)
     return { found: 'serverTLSBootstrap: true', isRight: true };
+
   return {
     found: found.map(({ text }) => text).join(', '),
     isRight: found.every(({ values }) => holds(check, values)),
@@ -212,6 +220,7 @@ const OPEN_PATHS = ['/livez', '/readyz', '/healthz', '/api/v1/namespaces/kube-pu
 /** An AuthenticationConfiguration can restrict anonymous requests to certain paths, unlike the flag. */
 function whoIsAnonymous(anonymous: Json | undefined): Given | undefined {
   if (anonymous === undefined) return undefined;
+
   const paths = listAt(anonymous, 'conditions').map((condition) => String(below(condition, 'path')));
   if (below(anonymous, 'enabled') !== true) return { found: 'anonymous requests are rejected', isRight: true };
   return {
@@ -228,6 +237,7 @@ function firstProvider(wanted: string, document: Json | undefined, file: string)
   const entry = entries.find((each) => listAt(each, 'resources').some((name) => COVERS_SECRETS.includes(String(name))));
   const provider = below(entry, 'providers', 0);
   const first = isMap(provider) ? (Object.keys(provider)[0] ?? '') : '';
+
   if (entries.length && !first) return { found: `${file} does not cover Secrets`, isRight: false };
   if (first) return { found: `${file} encrypts Secrets with ${first}`, isRight: wanted.split(',').includes(first) };
   return { found: file ? `${file} was not read, because it contains keys` : 'nothing is encrypted', isRight: false };
@@ -280,6 +290,7 @@ const OPERATIONS: Readonly<Record<string, Operation>> = {
 function holds({ op, value = '' }: CisCheck, given: readonly string[] | undefined): boolean {
   const last = given?.at(-1);
   const items = (given ?? []).flatMap((each) => each.split(',')).map((item) => item.trim());
+
   const operation = OPERATIONS[op.replace('unset-or-', '')];
   if (!operation) throw new Error(`a check of an unknown kind: ${op}`);
   return (op.startsWith('unset-or-') && last === undefined) || operation.holds(last, value, items);
@@ -292,11 +303,13 @@ function verdictOnFiles(check: CisCheck, path: string, { fileSet, pods, kubelet 
       kubelet?.flags.get('client-ca-file')?.at(-1) ?? textAt(kubelet?.config, 'authentication', 'x509', 'clientCAFile'),
   };
   const patterns = path.split(',').map((each) => patternOf(named[each] ?? each));
+
   // checks of many paths are about files: directories need execute permissions
   const directories = check.op === 'mode<=' && path.includes('*') ? [] : fileSet.directories;
   const places = [...fileSet.files, ...directories].filter((each) => patterns.some((one) => one.test(each.path)));
   if (!places.length && path.includes('*')) return { verdict: 'review', found: 'none of the checked files match' };
   if (!places.length) return { verdict: 'none', found: 'no such file exists' };
+
   const { op, value = '', manual } = check;
   const isMode = op === 'mode<=';
   const wrong = places.filter(({ mode, owner }) =>
@@ -305,6 +318,7 @@ function verdictOnFiles(check: CisCheck, path: string, { fileSet, pods, kubelet 
   const [first = { path: '', mode: 0, owner: '' }] = wrong.length ? wrong : places;
   const what = isMode ? `mode ${first.mode.toString(8).padStart(4, '0')}` : `owner ${first.owner}`;
   const others = wrong.length > 1 ? ` and ${wrong.length - 1} more` : '';
+
   // these files are unknown in a dry run, and on a node that has not had any pods yet
   const unseen = path.split(',').find((each) => {
     const pattern = patternOf(each);
@@ -334,6 +348,7 @@ export function remedyFor(
   current: readonly string[] = [],
 ): string {
   if (pass !== undefined) return pass;
+
   const setting = (field ?? flag)
     .split(',')
     .map((name) => settingOf(on, field !== undefined, name))

@@ -21,9 +21,11 @@ export function blameTemplates(
   check: (input: NodeInput) => readonly Diagnostic[],
 ): readonly Diagnostic[] {
   if (!diagnostics.length) return diagnostics;
+
   return [...input.templates.values()].reduce((found, template) => {
     const isUnplaced = ({ at }: Diagnostic) => at?.path.startsWith('spec') && !setFields(input.cluster).has(at.path);
     if (template.builtin || !found.some(isUnplaced)) return found;
+
     const templates = new Map(input.templates).set(template.name, originalOf(template));
     const anyway = new Set(check({ ...input, templates }).map(({ message, at }) => `${at?.path} ${message}`));
     return found.map((each) =>
@@ -52,6 +54,7 @@ function setFields(cluster: Cluster): ReadonlySet<string> {
     ...(tree.origin.kind === 'default' || tree.path === 'spec.kubernetesVersion' ? [] : [tree.path]),
     ...itemsOf(tree).flatMap(paths),
   ];
+
   const fields = fieldsOf.get(cluster) ?? new Set(paths(cluster.spec));
   fieldsOf.set(cluster, fields);
   return fields;
@@ -61,11 +64,14 @@ function setFields(cluster: Cluster): ReadonlySet<string> {
 function inTemplate(diagnostic: Diagnostic, template: Template): Diagnostic {
   const { file, text = '' } = template;
   const path = diagnostic.at?.path ?? '';
+
   const [, field] = /\.config\.(.+)$/.exec(path) ?? [];
   if (field)
     return { ...diagnostic, message: `${field}: ${diagnostic.message}`, at: placeOfField(template, parsePath(field)) };
+
   const [resources] = /resources\..+$/.exec(path) ?? [];
   if (resources) return { ...diagnostic, at: placeOfField(template, parsePath(`spec.containers[0].${resources}`)) };
+
   const word = /"([^"]+)"/.exec(diagnostic.message)?.[1];
   const index = word ? text.split('\n').findIndex((line) => line.includes(word)) : 0;
   return { ...diagnostic, at: templatePlace(file, Math.max(index, 0) + 1, 1) };
@@ -81,22 +87,27 @@ export function explainListPatches(
   diagnostics: readonly Diagnostic[],
 ): readonly Diagnostic[] {
   if (!diagnostics.some(({ severity }) => severity === 'error')) return diagnostics;
+
   const causes = new Map<Patch['at'] | undefined, Diagnostic>();
   // errors in a template have their own lines
   const templates = new Map(node.patches.map(({ template, at }) => [template?.file, at]));
   const causeOf = ({ at }: Diagnostic) => (at?.origin.kind === 'file' && templates.get(at.origin.place.file)) || at;
   const failed = new Set(diagnostics.filter(({ severity }) => severity === 'error').map(causeOf));
+
   for (const { at, type, target, patch } of node.patches) {
     const pod = pods.find(({ component }) => component === target)?.unpatched;
     if (!pod || type === 'json' || !failed.has(at)) continue;
+
     const list = ['containers', 'volumes'].find((name) =>
       isPartial(below(patch, 'spec', name), listAt(pod, 'spec', name)),
     );
     if (!list) continue;
+
     const message = `replaces the entire list spec.${list} of ${target}: unlike kubeadm's strategic merge patch, a merge patch does not merge lists`;
     const hint = `write it with \`type: json\` and \`patch: [${operations(pod, patch, '').join(', ')}]\``;
     causes.set(at, errorAt(at, message, hint));
   }
+
   return [...diagnostics.filter((each) => !causes.has(causeOf(each))), ...causes.values()];
 }
 
@@ -121,13 +132,16 @@ function operations(old: Json | undefined, patch: Json, path: string): readonly 
         : operations(below(old, key), value, `${path}/${key.replaceAll('~', '~0').replaceAll('/', '~1')}`),
     );
   }
+
   if (isList(old) && isList(patch) && patch.every(keyOf)) {
     return patch.flatMap((item) => {
       const index = old.findIndex((each) => keyOf(each) === keyOf(item));
       return operations(old[index], item, `${path}/${index < 0 ? '-' : index}`);
     });
   }
+
   if (patch === null) return old === undefined ? [] : [`{op: remove, path: ${path}}`];
+
   // environment variables can contain passwords
   const value = /\/env(?:\/|$)/.test(path) ? '…' : flowValue(maskedJson(patch));
   return [`{op: add, path: ${path}, value: ${value}}`];

@@ -35,6 +35,7 @@ export function clusterRules(input: NodeInput, component: Component, flags: read
       wanted.length > 0 &&
       !sameNetworks(value, wanted) &&
       `${value} does not match spec.networking.${field} (${wanted.join(',')}); set spec.networking.${field} and remove the flag`;
+
   /** A process can only listen on addresses of its node. */
   const bindable: FlagCheck = (value) => {
     const address = canonical(value);
@@ -42,6 +43,7 @@ export function clusterRules(input: NodeInput, component: Component, flags: read
     const problem = `${address} is not an address of ${node.name} (${shownAddresses}); write 0.0.0.0 for all addresses, or add it to spec.nodes[].addresses`;
     return !isKnown && onNode(problem);
   };
+
   /** The address to which requests of pods to the API are forwarded; it may be translated by NAT. */
   const advertised: FlagCheck = (value, _, flag) => {
     const names = [...addresses, ...[...node.apiServer.certSANs, cluster.endpoint?.host ?? ''].map(canonical)];
@@ -113,6 +115,7 @@ export function clusterRules(input: NodeInput, component: Component, flags: read
       }),
     },
   };
+
   const own = Object.entries(checks[component]).flatMap(([names, check]) =>
     names.split(' ').flatMap((flag) => (isOwn(flag) && lastFlag(flags, flag)?.value ? [[flag, check] as const] : [])),
   );
@@ -125,6 +128,7 @@ function sameNetworks(value: string, wanted: readonly string[]): boolean {
     const cidr = parseCidr(text.trim());
     return 'error' in cidr ? undefined : `${cidr.family} ${cidr.first}/${cidr.bits}`;
   };
+
   const given = value.split(',').map(key);
   return given.includes(undefined) || given.join() === wanted.map(key).join();
 }
@@ -132,12 +136,14 @@ function sameNetworks(value: string, wanted: readonly string[]): boolean {
 /** etcd does not start if --initial-cluster does not contain its own name. */
 function memberProblem(name: string, settings: Settings): ValueProblem {
   if (!settings.text('initial-cluster')) return undefined;
+
   const members = settings
     .text('initial-cluster')
     .split(',')
     .map((member) => member.trim());
   const own = members.filter((member) => member.startsWith(`${name}=`)).map((member) => member.slice(name.length + 1));
   if (!own.length) return `--initial-cluster has no member ${quote(name)}, so etcd does not start`;
+
   const keysOf = (urls: readonly string[]) => urls.map(urlKey).sort().join();
   return (
     keysOf(own) !== keysOf(settings.text('initial-advertise-peer-urls').split(',')) &&
@@ -158,15 +164,18 @@ export const anonymousProbes = (pod: PlannedPod): FlagRules => ({
   'cmd/kube-apiserver, observed with 1.36.2': {
     'anonymous-auth': (_, settings, flag) => {
       if (pod.component !== 'kube-apiserver') return undefined;
+
       const { data } = settings.file(settings.text('authentication-config')) ?? {};
       const anonymous = below(data, 'anonymous') ?? undefined;
       if (settings.has(flag) && anonymous !== undefined)
         return `--${flag} and "anonymous" in the file of --authentication-config cannot be used together; remove one of them`;
+
       const probes = probesOf(pod).filter((probe) => probe.kind === 'httpGet' && !probe.hasHeaders);
       const paths = [...new Set(probes.map((probe) => probe.path))];
       const refused = paths.filter((path) =>
         anonymous === undefined ? !settings.isOn(flag, true) : !allows(anonymous, path),
       );
+
       const { authenticationConfigVersion } = minorFacts(settings.minor);
       const conditions = paths.map((path) => `{path: ${path}}`).join(', ');
       const problem = `the kubelet's probes of ${refused.join(' and ')} would be rejected, so the kubelet would restart kube-apiserver repeatedly; allow only these paths, with --authentication-config and an AuthenticationConfiguration (${authenticationConfigVersion}): anonymous: {enabled: true, conditions: [${conditions}]}`;

@@ -37,6 +37,7 @@ interface Kubelet {
 export function* checkContradictions(cluster: Cluster, drafts: readonly NodeDraft[]): Generator<Diagnostic> {
   const pods = drafts.flatMap((draft) => draft.pods);
   if (!pods.length) return;
+
   const flagsOf = (name: PodComponent) => pods.filter(({ component }) => component === name).map(({ flags }) => flags);
   const managers = flagsOf('kube-controller-manager');
   const apiServers = flagsOf('kube-apiserver');
@@ -48,6 +49,7 @@ export function* checkContradictions(cluster: Cluster, drafts: readonly NodeDraf
       yield* checkPodRanges(cluster, flags, kubelet);
     }
   }
+
   for (const { input, pods: own } of drafts) for (const pod of own) yield* checkNodePortRange(input, pod);
   yield* checkKubeProxy(cluster);
 }
@@ -57,9 +59,11 @@ function* distinctKubelets(drafts: readonly NodeDraft[]): Generator<Kubelet> {
   const seen = new Map<JsonMap, string>();
   for (const { input, kubelet } of drafts) {
     if (!kubelet) continue;
+
     const ownFlags = jsonText(kubelet.flags.filter(({ by }) => by === 'user').map(({ name, value }) => [name, value]));
     if (seen.get(kubelet.config) === ownFlags) continue;
     seen.set(kubelet.config, ownFlags);
+
     yield {
       config: input.catalogue.withKubeletFlags(kubelet.config, valuesByName(kubelet.flags)),
       warn: (field, problem) =>
@@ -79,9 +83,11 @@ function* checkHeartbeat(manager: readonly FlagUse[], { config, warn }: Kubelet)
   const update = secondsOf(textAt(config, 'nodeStatusUpdateFrequency'));
   const report = secondsOf(textAt(config, 'nodeStatusReportFrequency')) || update || 300;
   const heartbeat = Math.min(renewal, Math.max(update || 10, report));
+
   const flag = lastFlag(manager, 'node-monitor-grace-period');
   const grace = (parseDuration(flag?.value ?? '') ?? 50_000) / 1000;
   if (grace > heartbeat) return;
+
   const problem = `kubelets send a heartbeat only every ${heartbeat}s, but --node-monitor-grace-period is ${grace}s, so healthy Nodes and their pods become NotReady; raise the grace period to ${heartbeat * 4}s, or lower spec.kubelet.config.nodeLeaseDurationSeconds`;
   yield flag?.at ? warningFrom(flag.at, problem) : warn('nodeLeaseDurationSeconds', problem);
 }
@@ -89,6 +95,7 @@ function* checkHeartbeat(manager: readonly FlagUse[], { config, warn }: Kubelet)
 function* checkDns(cluster: Cluster, { config, warn }: Kubelet): Generator<Diagnostic> {
   // a copied template that lacks these fields has its own warning
   if (cluster.dns.disabled || !('clusterDNS' in config || 'clusterDomain' in config)) return;
+
   const address = clusterDNS(cluster);
   const servers = listAt(config, 'clusterDNS').filter((server) => typeof server === 'string');
   // caches such as NodeLocal DNSCache forward to CoreDNS
@@ -99,6 +106,7 @@ function* checkDns(cluster: Cluster, { config, warn }: Kubelet): Generator<Diagn
       'clusterDNS',
       `lacks ${address}, the address of CoreDNS in spec.networking.serviceSubnet, so pods may not resolve Services; remove it, or set spec.dns.disabled if you run your own DNS`,
     );
+
   const { dnsDomain } = cluster.networking;
   if (textAt(config, 'clusterDomain').toLowerCase().replace(/\.$/, '') !== dnsDomain)
     yield warn(
@@ -119,16 +127,19 @@ function* checkKubeletAccess(apiServer: readonly FlagUse[], { config }: Kubelet)
 /** flannel uses the range that the controller-manager assigns to each Node. Other pod networks may assign their own. */
 function* checkPodRanges(cluster: Cluster, manager: readonly FlagUse[], kubelet: Kubelet): Generator<Diagnostic> {
   if (cluster.networking.plugin !== 'flannel') return;
+
   const allocates = lastFlag(manager, 'allocate-node-cidrs');
   if (allocates?.at && parseGoBool(allocates.value ?? '') === false) {
     const problem = `--${allocates.name}: flannel does not start on a Node without a pod range; remove the flag, or change spec.networking.plugin`;
     yield warningFrom(allocates.at, problem);
     return;
   }
+
   const subnet = cluster.networking.podSubnets.flatMap(cidrsIn).find(({ family }) => family === 4);
   const flag = lastFlag(manager, 'node-cidr-mask-size-ipv4') ?? lastFlag(manager, 'node-cidr-mask-size');
   const mask = Number(flag?.value) || 24;
   if (!subnet || mask < subnet.bits || mask > 30) return;
+
   const ranges = 2 ** (mask - subnet.bits);
   const nodes = cluster.controlPlaneNodes.length + cluster.workers.length;
   if (ranges < nodes)
@@ -136,10 +147,12 @@ function* checkPodRanges(cluster: Cluster, manager: readonly FlagUse[], kubelet:
       flag?.at ?? locate(cluster.spec, ['networking', 'podSubnet']),
       `${subnet.text} has a /${mask} range for only ${ranges} of ${nodes} nodes, so the others cannot run pods; use a larger spec.networking.podSubnet, or raise node-cidr-mask-size in spec.controllerManager.extraArgs`,
     );
+
   // pods on the host network need no address, which makes up for the three reserved ones
   const addresses = 2 ** (32 - mask);
   const maxPods = numberAt(kubelet.config, 'maxPods') || 110;
   if (maxPods <= addresses) return;
+
   const problem = `a node accepts ${maxPods} pods, but its /${mask} range has only ${addresses} addresses, so further pods do not start; lower spec.kubelet.config.maxPods`;
   yield flag?.at ? warningFrom(flag.at, problem) : kubelet.warn('maxPods', problem);
 }
@@ -151,6 +164,7 @@ function* checkNodePortRange({ cluster, node }: NodeInput, { flags }: PlannedPod
   if (cluster.etcd.kind === 'local') ports.unshift(PORTS.etcdClient, PORTS.etcdPeer);
   const included = ports.filter((port) => port >= Number(first) && port <= Number(last));
   if (!flag?.at || !included.length) return;
+
   yield warningFrom(
     flag.at,
     `--${flag.name} includes ports of the cluster's components (${included.join(', ')}), so a Service can take their traffic; start the range above ${Math.max(...included)}`,
@@ -163,14 +177,17 @@ const covers = (outer: Cidr, inner: Cidr): boolean =>
 function* checkKubeProxy(cluster: Cluster): Generator<Diagnostic> {
   const config = at(cluster.spec, ['proxy', 'config']);
   if (!config) return;
+
   const warn = (field: string, problem: string) => warningFrom(locate(config, [field]), problem);
   const text = (field: string) => asText(at(config, [field])) ?? '';
+
   if (cluster.proxy.disabled) {
     // flannel follows the mode
     if (entriesOf(config).some(([field]) => field !== 'mode'))
       yield warningFrom(config, 'has no effect with spec.proxy.disabled; remove it');
     return;
   }
+
   const nodes = allNodes(cluster);
   const ranges = asStrings(at(config, ['nodePortAddresses'])).flatMap(cidrsIn);
   const isServed = (address: string) => ranges.some((range) => contains(range, address));
@@ -179,6 +196,7 @@ function* checkKubeProxy(cluster: Cluster): Generator<Diagnostic> {
       'nodePortAddresses',
       'matches no address in spec.nodes, so NodePorts do not respond at these addresses; add the network of the nodes, or write [primary]',
     );
+
   const local = cidrsIn(text('clusterCIDR'));
   const outside = cluster.networking.podSubnets
     .flatMap(cidrsIn)
@@ -188,8 +206,10 @@ function* checkKubeProxy(cluster: Cluster): Generator<Diagnostic> {
       'clusterCIDR',
       `does not contain ${outside.text}, so kube-proxy treats the traffic of pods as external; remove it, and set spec.networking.podSubnet`,
     );
+
   if (text('hostnameOverride'))
     yield warn('hostnameOverride', 'has no effect, because each kube-proxy uses spec.nodes[].name; remove it');
+
   for (const field of ['bindAddress', 'healthzBindAddress', 'metricsBindAddress']) {
     const endpoint = parseEndpoint(text(field), PORTS.proxyHealth);
     const host = canonicalHost('error' in endpoint ? text(field) : endpoint.host);

@@ -68,6 +68,7 @@ function findingsOf(
 ): readonly Diagnostic[] {
   const known = memory.get(catalogue) ?? new Map<string, readonly Diagnostic[]>();
   memory.set(catalogue, known);
+
   const key = [component, emulated, name, ...values].join('\0');
   const findings = known.get(key) ?? catalogue.checkFlag(component, name, values, emulated);
   known.set(key, findings);

@@ -13,8 +13,10 @@ import { isWithin } from '../view/common.ts';
 export function checkIgnoredFiles({ node }: NodeInput, kubelet: PlannedKubelet): readonly Diagnostic[] {
   const files = node.files.filter(({ path }) => /kubelet|patches/.test(path));
   if (!files.length) return [];
+
   const texts = new Map(files.map(({ path, content }) => [path, content.toString()]));
   texts.set(KUBELET_DROP_IN, emitUnit(kubelet.dropIn));
+
   return files.flatMap(({ path, content, at }) => {
     const problem =
       findIgnoredArgs(content.toString(), execStartOf(texts))[0]?.problem ||

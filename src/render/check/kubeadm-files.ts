@@ -57,11 +57,13 @@ export function* checkKubeadmFiles({ cluster: { etcd }, node }: NodeInput, parts
   if (argValue(node.kubelet.extraArgs, 'bootstrap-kubeconfig')) installed.push(JOIN_CA, JOIN_KUBECONFIG);
   if (etcd.kind === 'external' && node.role === 'control-plane')
     installed.push(etcd.caFile, etcd.certFile, etcd.keyFile);
+
   function* checkInstalled(path: string, place: Located) {
     const advice = KUBEADM_FILES.get(path);
     if (advice && !installed.some((file) => isWithin(file, path)))
       yield warningFrom(place, `bootstrap does not install ${path} on ${node.role} nodes; ${advice}`);
   }
+
   for (const { component, data } of parts.pods) {
     const patch = node.patches.findLast(({ target }) => target === component);
     for (const volume of listAt(data, 'spec', 'volumes')) {
@@ -69,6 +71,7 @@ export function* checkKubeadmFiles({ cluster: { etcd }, node }: NodeInput, parts
       if (cause) yield* checkInstalled(normalPath(textAt(volume, 'hostPath', 'path')), cause.at);
     }
   }
+
   for (const { manifest, tree, hostPaths } of parts.staticPods) {
     for (const { path, at } of hostPaths) yield* checkInstalled(normalPath(path), at);
     for (const container of ['initContainers', 'containers'].flatMap((key) => listAt(manifest, 'spec', key))) {
@@ -86,6 +89,7 @@ export function* checkKubeadmFiles({ cluster: { etcd }, node }: NodeInput, parts
 function hostPathsUsedBy(pod: JsonMap, container: Json): ReadonlyMap<string, string> {
   const mounts = containerMounts(pod, container);
   const words = jsonText(['command', 'args', 'env'].map((key) => listAt(container, key)));
+
   const used = new Map<string, string>();
   for (const path of [...mounts.map(({ mountPath }) => mountPath), ...(words.match(/\/[\w./-]+/g) ?? [])]) {
     const mount = mountFor(mounts, path);
@@ -107,6 +111,7 @@ function* checkReferences(pod: JsonMap, container: Json, { path, data }: Process
     textAt(data, 'users', 0, 'user', 'client-certificate'),
   ].filter((file) => file && !mountFor(mounts, file));
   if (!missing.length) return;
+
   // the directory of the kubelet's CA file also contains the keys of the control plane
   const needed = new Set(missing.map((file) => (dirname(file) === PKI ? file : dirname(file))));
   yield warningFrom(

@@ -74,6 +74,7 @@ export function checkMounts(input: NodeInput, pod: PlannedPod): readonly Diagnos
     const flag = fileFlag(component, name);
     return at && flag?.access === 'read' && flag.form === 'path' && !flag.isOptional && /^[^/]/.test(value);
   });
+
   return [
     ...checkVolumes(input, pod, mountsOf(pod)),
     ...relative.map(({ name, value = '', at }) => errorAt(at, `--${name}: ${quote(value)} is not an absolute path`)),
@@ -105,6 +106,7 @@ export function checkDelivered(
 ): readonly Diagnostic[] {
   const brought = new Set([...rendered, ...input.node.files.map(({ path }) => normalPath(path))]);
   const theirs = [SSL_CERTS, ...input.cluster.hostCACertDirs.map(normalPath)];
+
   return pods.flatMap((pod) =>
     flagFiles(pod).flatMap(({ use, flag, mount, source }) => {
       if (!use.at || flag.access !== 'read' || flag.is !== 'file') return [];
@@ -150,10 +152,12 @@ function notMounted(input: NodeInput, { component }: PlannedPod, use: FlagUse, p
   const hintFor = (options: string) =>
     elsewhere(use, directory) ??
     `add to ${settingPath(component, 'extraVolumes')}: {name: ${name}, hostPath: ${directory}, mountPath: ${directory}, ${options}}`;
+
   if (access === 'write') {
     const message = `what ${component} writes to ${path} is lost when its container terminates, because no volume is mounted there`;
     return warningAt(at, message, hintFor('pathType: DirectoryOrCreate'));
   }
+
   const needsFile = access === 'read' && is !== 'directory' && !elsewhere(use, directory);
   return errorAt(
     at,

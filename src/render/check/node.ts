@@ -30,6 +30,7 @@ export function checkFiles(files: readonly NodeFile[], rendered: readonly string
     const reserved = RESERVED.find(([directory]) => isWithin(path, directory));
     const taken = rendered.find(conflicts);
     const earlier = files.slice(0, i).find((other) => conflicts(other.path))?.path;
+
     if (!isFilePath(path)) return errorAt(at, `${shown} is not an absolute file path`);
     if (reserved) return errorAt(at, `${shown}: ${reserved[1]}`);
     if (taken) {
@@ -73,10 +74,12 @@ function checkEtcd(input: NodeInput, pods: readonly PlannedPod[]): readonly Diag
   const { cluster, node } = input;
   const etcd = pods.find(({ component }) => component === 'etcd');
   if (!etcd) return [];
+
   const others = cluster.controlPlaneNodes.filter((other) => other !== node);
   const elsewhere = new Set(others.flatMap((member) => etcdClientURL(member, node).split(',')));
   const own = new Set<string>(['127.0.0.1', '::1', 'localhost', ...node.addresses, advertiseAddress(node)]);
   const listeners = podListeners(input, etcd);
+
   return CONNECTIONS.flatMap(([component, flag, listens, what]) => {
     const use = lastFlag(pods.find((pod) => pod.component === component)?.flags ?? [], flag);
     const heard = lastFlag(etcd.flags, listens);
@@ -85,6 +88,7 @@ function checkEtcd(input: NodeInput, pods: readonly PlannedPod[]): readonly Diag
       const isHeard = listeners.some((listener) => url && listener.who.includes(listens) && accepts(listener, url));
       return url && own.has(url.host) && !elsewhere.has(text) && !isHeard;
     });
+
     const changed = node.etcd.extraArgs.find((arg) => arg.name === listens)?.at;
     const at = use?.at ?? heard?.at ?? changed ?? placeOfFlag(input, component, use, flag);
     return unheard.map((url) =>
@@ -134,6 +138,7 @@ export function checkRuntimeSettings({ cluster, node }: NodeInput): readonly Dia
 /** Reports settings that have no effect on a worker, or without control-plane nodes. */
 export function checkWorker({ cluster, node }: NodeInput): readonly Diagnostic[] {
   if (node.role === 'control-plane') return [];
+
   const place = (...path: readonly string[]) => locate(cluster.spec, ['nodes', node.index, ...path]);
   const joins = hasApi(cluster);
   const others = joins ? [] : Object.keys(node.labels).filter((key) => !mayKubeletSetLabel(key));
@@ -180,6 +185,7 @@ export function checkDataDir({ cluster, node }: NodeInput): readonly Diagnostic[
   if (cluster.etcd.kind === 'external') return [];
   const path = normalPath(node.etcd.dataDir);
   if (!path.startsWith('/')) return [];
+
   const foreign = FOREIGN.find((dir) => isWithin(path, dir));
   const volatile = VOLATILE.find((dir) => isWithin(path, dir));
   const reasons = [

@@ -50,14 +50,17 @@ export function checkOtherNodes(input: NodeInput, process: PlannedPod | PlannedK
   const { component, flags } = process;
   const block = component === 'etcd' ? 'etcd.local' : BLOCK_OF[component];
   const diagnostics: Diagnostic[] = [];
+
   for (const [flag, effect] of Object.entries(FLAGS[component])) {
     const { at, value = '' } = lastFlag(flags, flag) ?? {};
     if (!at) continue;
     // a list of several members is the same for all nodes
     if (flag === 'etcd-servers' && valuesByName(flags).get(flag)?.join().includes(',')) continue;
+
     const found = checkValue(input, value, effect, `${block}.extraArgs`);
     if (found) diagnostics.push({ ...found, message: `--${flag}: ${found.message}`, at });
   }
+
   if (process.component !== 'kubelet') return diagnostics;
   for (const [field, flag, effect] of KUBELET_FIELDS) {
     // a flag overrides its field
@@ -79,6 +82,7 @@ function checkValue(
     const host = canonicalHost(parseEtcdUrl(item)?.host ?? item.trim());
     // avoids a search among thousands of workers for each of them
     if (/^(?:[0:.]*|127\.0\.0\.1|::1|localhost)$/.test(host) || hasHost(node, host)) continue;
+
     const owner = allNodes(cluster).find((other) => hasHost(other, host));
     if (!owner) continue;
     return {

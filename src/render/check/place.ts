@@ -24,14 +24,17 @@ export function placeOfFlag(
   flag = use?.name ?? '',
 ): Located {
   if (use?.at) return use.at;
+
   const removed = use ? undefined : removedAt(input, component, flag);
   if (removed) return removed;
+
   const { template: name, sources } = flagSources(component);
   const template = input.templates.get(name);
   const line = template?.flags[flag];
   const value = line?.uses.map((each) => placeOfValue(input, each)).at(-1);
   if (value) return value;
   if (template && !template.builtin && (line || !use)) return templatePlace(template.file, line?.line ?? 1, 1);
+
   const paths = (line?.uses ?? []).flatMap((view) => sources[view] ?? []);
   return (
     locateSources(input.cluster, input.node, paths)[0] ??
@@ -78,6 +81,7 @@ export function placedAtField(
     const message = `--${use.name}${inner && ` (${inner})`}: ${finding.message}`;
     return { ...finding, message, at: placeOfFlag(input, 'kubelet', use) };
   }
+
   const patch = patchOfField(node, kubelet, path);
   if (!patch) return { ...finding, at: locate(node.blocks, ['kubelet', 'config', ...path]) };
   return {

@@ -15,16 +15,19 @@ export function checkPodUrl(input: NodeInput, kubelet: PlannedKubelet): readonly
   const { cluster, node, catalogue } = input;
   const url = podUrl(cluster, node);
   if (!url) return [];
+
   const { authorization, ...fields } = url;
   const wanted = catalogue.canonicalKubeletConfig({
     ...fields,
     staticPodURLHeader: { Authorization: [authorization] },
   }) as typeof config;
+
   const placeOf = (field: string): Located => {
     const path = ['kubelet', 'config', field];
     const written = at(node.blocks, path) ? locate(node.blocks, path) : ofTemplate(input, 'kubelet/config.yaml');
     return patchOfField(node, kubelet, [field])?.at ?? written;
   };
+
   const others = Object.keys(wanted).filter((field) => !sameJson(config[field], wanted[field]));
   const isTrusted = [...dropIn.before, ...dropIn.after].some(
     (line) => line.startsWith('Environment=') && line.includes('SSL_CERT_DIR=') && line.includes(POD_SERVER_CA),

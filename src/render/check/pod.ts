@@ -30,9 +30,11 @@ export function checkRequests({ node }: NodeInput, { component, data }: PlannedP
   const requests = below(resources, 'requests');
   const limits = below(resources, 'limits');
   if (!isMap(requests) || !isMap(limits)) return [];
+
   return Object.entries(limits).flatMap(([name, limit]) => {
     const request = requests[name];
     if (compareQuantities(request, limit) !== 1) return [];
+
     const block = BLOCK_OF[component];
     const isOwn = at(node.blocks, [block, 'resources', 'requests', name]) !== undefined;
     const message = `${component}: the limit of ${name} is ${limit}, less than the ${request} that it requests`;
@@ -51,11 +53,14 @@ export function checkCover(input: NodeInput, pod: PlannedPod): readonly Diagnost
     const path = normalPath(mountPath);
     const at = placeOfVolume(input, pod, name);
     const what = `${pod.component}: the volume "${name}" at ${mountPath}`;
+
     if (isWithin(`${PROGRAMS}/${pod.component}`, path))
       return errorAt(at, `${what} hides the program ${PROGRAMS}/${pod.component} of the image`);
+
     const inner = [PKI, ETCD_PKI].filter((dir) => dir !== path && isWithin(dir, path) && hostPath !== path);
     const hidden = inner.find((dir) => mounts.some((mount) => mount.mountPath === dir)) ?? inner[0];
     if (!hidden || path === PKI) return [];
+
     const message = `${what} is ${hostPath ?? 'not a directory of the host'}, but ${hidden} is mounted inside of it: the runtime would create directories there`;
     return warningAt(at, message, `use a path next to ${KUBERNETES} or below it, not above`);
   });
@@ -71,10 +76,12 @@ export function checkSources(input: NodeInput, pod: PlannedPod): readonly Diagno
     `${KUBERNETES}/scheduler.conf`,
   ]);
   const own = new Set(node.files.map((file) => file.path));
+
   // one for each volume
   const diagnostics = new Map<string, Diagnostic>();
   for (const { use, path, mount, source } of flagFiles(pod)) {
     if (!mount?.hostPath || diagnostics.has(mount.name)) continue;
+
     const at = placeOfVolume(input, pod, mount.name);
     if ([PKI_PARTS, ETCD_PART].some((parts) => isWithin(source, parts))) {
       if (rendered.has(path)) continue;
@@ -102,14 +109,17 @@ export function blamePatches(
   check: (count: number) => readonly Diagnostic[],
 ): readonly Diagnostic[] {
   if (!diagnostics.length || !applied.length) return diagnostics;
+
   const steps = new Map<number, ReadonlySet<string>>();
   const isIn = (count: number, diagnostic: Diagnostic) => {
     const step = steps.get(count) ?? new Set(check(count).map(key));
     steps.set(count, step);
     return step.has(key(diagnostic));
   };
+
   return diagnostics.map((diagnostic) => {
     if (isIn(0, diagnostic)) return diagnostic;
+
     // binary search, because there can be thousands of patches
     let without = 0;
     let including = applied.length;
@@ -118,6 +128,7 @@ export function blamePatches(
       if (isIn(middle, diagnostic)) including = middle;
       else without = middle;
     }
+
     const patch = applied[without];
     return patch ? { ...diagnostic, at: placeInPatch(patch, diagnostic.field) } : diagnostic;
   });

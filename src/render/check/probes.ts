@@ -50,6 +50,7 @@ export function checkProbePorts(input: NodeInput, pod: PlannedPod): readonly Dia
   const port = lastFlag(pod.flags, 'secure-port')?.value;
   // the catalogue has already reported an invalid port
   if (!listeners.length && port !== undefined && !/^0+$/.test(port)) return [];
+
   const diagnostics = new Map<string, Diagnostic>();
   for (const probe of probesOf(pod)) {
     const problem = problemOf(input, probe, listeners);
@@ -61,8 +62,10 @@ export function checkProbePorts(input: NodeInput, pod: PlannedPod): readonly Dia
 function problemOf({ node }: NodeInput, probe: Probe, listeners: readonly Listener[]): string | undefined {
   const { port, host = node.addresses[0] } = probe;
   if (port === undefined) return 'its probes refer to a container port that does not exist';
+
   const scheme = probe.kind === 'httpGet' ? probe.scheme : undefined;
   if (listeners.some((listener) => accepts(listener, { host, port, scheme }))) return undefined;
+
   const places = listeners.map(
     (each) => `${each.scheme} ${formatHostPort({ host: each.address || '::', port: each.port })}`,
   );

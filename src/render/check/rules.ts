@@ -48,6 +48,7 @@ export function knownFiles(
   }
   for (const { path } of pki) files.set(path, () => pkiFile(path));
   for (const { path, data } of documents) files.set(path, () => ({ is: 'other', data }));
+
   const isDirectory = (path: string) => [...files.keys()].some((file) => path !== '' && file.startsWith(`${path}/`));
   return (path) => files.get(path)?.() ?? (isDirectory(path) ? { is: 'directory' } : undefined);
 }
@@ -80,6 +81,7 @@ export function checkKubeletRules(input: NodeInput, kubelet: PlannedKubelet, fil
   const clean = withoutFindings.get(cluster) ?? new Set<string>();
   withoutFindings.set(cluster, clean);
   const ofNode = checkProcess(input, kubelet, files, [clusterRules(input, 'kubelet', kubelet.flags)]);
+
   const flags = kubelet.flags.filter(({ name, at }) => at || !PER_NODE.has(name));
   const key = JSON.stringify([
     node.role,
@@ -88,6 +90,7 @@ export function checkKubeletRules(input: NodeInput, kubelet: PlannedKubelet, fil
     node.files.map(({ path, template, content }) => [path, template && String(content)]),
   ]);
   if (clean.has(key)) return ofNode;
+
   const diagnostics = findKubeletProblems(input, kubelet, files);
   if (!diagnostics.length) clean.add(key);
   return [...ofNode, ...diagnostics];
@@ -133,11 +136,13 @@ function checkProcess(
   const mounts = process.component === 'kubelet' ? [] : mountsOf(process);
   const values = valuesByName(flags);
   const emulated = emulatedMinor(values.get('emulated-version')?.at(-1));
+
   // the kubelet's configuration already contains those of its flag
   const gates =
     component === 'kubelet'
       ? new Map(Object.entries(config?.['featureGates'] ?? {}))
       : readGates(values.get('feature-gates') ?? []);
+
   const find = (path: string) => files(onHost(mounts, path));
   const settings = ruleSettingsOf({
     minor:
@@ -155,6 +160,7 @@ function checkProcess(
     controlPlane: cluster.controlPlaneNodes.length,
     isEtcdLocal: cluster.etcd.kind === 'local',
   });
+
   const found = [
     ...checkFlagRules(rules, settings),
     ...(config ? checkFieldRules([...FIELD_RULES, FIXED], settings) : []),

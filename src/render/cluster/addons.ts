@@ -72,6 +72,7 @@ function documentsIn(file: string, bytes: Buffer) {
     const { line, col: column } = lines.linePos(offset);
     return { path: '', origin: { kind: 'file', place: { file, line, column } } };
   };
+
   try {
     return { documents: [...dataDocuments(text)], at };
   } catch (error) {
@@ -99,11 +100,14 @@ export function addonWarnings(addons: readonly Addon[] = []): readonly Diagnosti
       ),
     ),
   );
+
   const isNamespaced = ({ apiVersion, kind }: AddonObject) =>
     BUILTIN.test(apiVersion) ? NAMESPACED.has(kind) : custom.has(`${apiVersion.split('/')[0]} ${kind}`);
+
   return addons.flatMap(({ name, objects, warnings }) => {
     const left = objects.filter((object) => object.namespace === undefined && isNamespaced(object));
     if (!left.length) return warnings;
+
     const names = listed(left.map((object) => `${object.kind} ${object.name}`));
     const message = `addons/${name}: without metadata.namespace, ${names} will be created in the namespace default`;
     return [...warnings, warningAt(undefined, message, 'set metadata.namespace')];
@@ -113,9 +117,11 @@ export function addonWarnings(addons: readonly Addon[] = []): readonly Diagnosti
 function objectsIn(value: Json, at: Located): readonly AddonObject[] {
   if (value === null) return [];
   if (!isMap(value)) throw unfit(errorAt(at, 'is not a Kubernetes object'));
+
   const apiVersion = textAt(value, 'apiVersion');
   const kind = textAt(value, 'kind');
   if (kind.endsWith('List') && 'items' in value) return listAt(value, 'items').flatMap((item) => objectsIn(item, at));
+
   const name = textAt(value, 'metadata', 'name');
   if (!apiVersion || !kind || !name) throw unfit(errorAt(at, 'an object needs apiVersion, kind and metadata.name'));
   return [{ apiVersion, kind, namespace: textAt(value, 'metadata', 'namespace') || undefined, name, data: value }];

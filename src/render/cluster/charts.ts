@@ -57,6 +57,7 @@ export function ciliumValues(cluster: Cluster): JsonMap {
   const { podSubnets } = cluster.networking;
   const hasIPv6 = podSubnets.some((range) => range.includes(':'));
   const lacksIPv4 = allNodes(cluster).some(({ addresses }) => addresses.every((address) => address.includes(':')));
+
   return {
     // the chart's own pool is 10.0.0.0/8, which contains the nodes of most clusters
     ipam: { mode: 'kubernetes' },

@@ -46,14 +46,17 @@ export function clusterObjects(
     // on workers that join with kubeadm, the kubelet itself must set the kernel parameters
     return withEntries(merged, { protectKernelDefaults: undefined });
   };
+
   const kubeVip = (services: boolean) =>
     hasKubeVip(cluster) ? withExactSubjects(make('cluster/kube-vip.yaml', kubeVipView(cluster, services))) : [];
+
   const { users, groups } = cluster.access.admins;
   const subjects = [
     ...users.map((name) => ({ kind: 'User', name })),
     ...groups.map((name) => ({ kind: 'Group', name })),
   ];
   const admins = withExactSubjects(make('cluster/admins.yaml', { subjects }));
+
   const objects = [
     ...make('cluster/access.yaml', {}),
     ...(subjects.length ? admins : []),
@@ -68,6 +71,7 @@ export function clusterObjects(
     ...workloads(cluster, context),
   ];
   checkUnique(objects);
+
   const unused = [
     ...(subjects.length ? [] : admins),
     ...monitoring(cluster, context).filter((each) => isDeletable(each) && !isMonitored(cluster, each)),
@@ -175,6 +179,7 @@ type Change = (data: JsonMap) => JsonMap;
 function parseObjects(text: string, template: Template, change: Change = (data) => data): readonly ClusterObject[] {
   const lines = text.split('\n');
   const starts = lines.flatMap((line, i) => (/^---\s*$/.test(line) ? [i] : []));
+
   return [0, ...starts.map((i) => i + 1)].flatMap((start, n) => {
     const body = lines.slice(start, starts[n] ?? lines.length);
     if (body.every((line) => /^\s*(?:#.*)?$/.test(line))) return [];
@@ -187,10 +192,12 @@ function parseObjects(text: string, template: Template, change: Change = (data) 
 function changeConfig(name: string, key: string, template: Template, change: (config: JsonMap) => Json): Change {
   return (object) => {
     if (object['kind'] !== 'ConfigMap' || below(object, 'metadata', 'name') !== name) return object;
+
     const data = object['data'];
     const config = below(data, key);
     if (!isMap(data) || !isMap(config))
       throw invalid(template, 1, `ConfigMap ${name} must have a map at data[${JSON.stringify(key)}]`);
+
     return withEntries(object, { data: withEntries(data, { [key]: change(config) }) });
   };
 }
@@ -207,12 +214,14 @@ function identified(data: JsonMap, template: Template, line: number): ClusterObj
     const value = below(data, ...path);
     return typeof value === 'string' && value !== '' ? value : undefined;
   };
+
   const apiVersion = text('apiVersion');
   const kind = text('kind');
   const name = text('metadata', 'name');
   if (apiVersion === undefined || kind === undefined || name === undefined) {
     throw invalid(template, line, 'an object needs apiVersion, kind and metadata.name');
   }
+
   const known = apiKind(apiVersion, kind);
   if (!known) {
     const version = apiVersionOf(kind);
@@ -221,11 +230,13 @@ function identified(data: JsonMap, template: Template, line: number): ClusterObj
       : (didYouMean(kind, API_KINDS) ?? `known: ${API_KINDS.join(', ')}`);
     throw invalid(template, line, `${kind} (${apiVersion}) is not a supported kind`, hint);
   }
+
   const namespace = text('metadata', 'namespace');
   if (known.namespaced !== (namespace !== undefined)) {
     const problem = known.namespaced ? 'needs metadata.namespace' : 'must not have a namespace';
     throw invalid(template, line, `${objectName({ kind, namespace, name })} ${problem}`);
   }
+
   return { apiVersion, kind, namespace, name, data };
 }
 

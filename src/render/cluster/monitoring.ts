@@ -12,6 +12,7 @@ const PREFIX = 'bootstrap-metrics';
 export function monitoringView(cluster: Cluster) {
   const [node] = cluster.controlPlaneNodes;
   if (!node) throw new Error('a cluster without control-plane nodes has no API');
+
   const proxy = (name: string, port: number, upstream: number) => ({
     name: `${PREFIX}-${name}`,
     // Go also accepts an IPv4 address in brackets
@@ -24,6 +25,7 @@ export function monitoringView(cluster: Cluster) {
   const proxyPort = /:(\d+)$/.exec(textAt(cluster.proxy.config, 'metricsBindAddress'))?.[1];
   const etcd = proxy('etcd', PORTS.etcdMetricsProxy, etcdProbe(node).port);
   const nodes = proxy('nodes', PORTS.nodeMetricsProxy, Number(proxyPort ?? PORTS.proxyMetrics));
+
   // all these pods are in the host network, so their addresses are those of the nodes
   const service = (job: string, port: number, daemonSet?: string) => ({
     name: `${PREFIX}-${job}`,
@@ -32,6 +34,7 @@ export function monitoringView(cluster: Cluster) {
     port,
     selector: daemonSet ? { 'k8s-app': daemonSet } : { component: job, tier: 'control-plane' },
   });
+
   return {
     proxies: [etcd, nodes],
     readers: (cluster.monitoring?.serviceAccounts ?? []).map((account) => {

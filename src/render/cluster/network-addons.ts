@@ -34,10 +34,12 @@ export function* checkNetworkAddons(
 ): Generator<Diagnostic> {
   const objects = files.flatMap(({ name, objects }) => objects.map((each) => ({ ...each, where: `addons/${name}` })));
   const workloads = objects.filter(({ kind }) => kind === 'DaemonSet' || kind === 'Deployment');
+
   const config = objects.find(({ kind, name }) => kind === 'ConfigMap' && name === 'cilium-config');
   const chart = charts.find((each) => each.isCilium || chartName(each) === 'cilium');
   const cilium = (key: string, ...value: readonly string[]): Json | undefined =>
     chart ? below(chart.values, ...value) : below(config?.data, 'data', key);
+
   // in this mode, Cilium adds its features to another plugin
   const isChained = (cilium('cni-chaining-mode', 'cni', 'chainingMode') ?? 'none') !== 'none';
   const plugins = [
@@ -54,6 +56,7 @@ export function* checkNetworkAddons(
     const message = `there are two network plugins: ${first.plugin} (${first.where}) and ${second.plugin} (${second.where})`;
     yield errorAt(undefined, message, 'keep one; for a plugin of your own, set spec.networking.plugin to none');
   }
+
   const isKnown = chart ? !chart.locked.length : config !== undefined;
   const isReplaced = /^(?:true|strict)$/.test(String(cilium('kube-proxy-replacement', 'kubeProxyReplacement')));
   if (proxy.disabled && isKnown && !isReplaced && !workloads.some(({ name }) => name === 'kube-proxy')) {
@@ -90,6 +93,7 @@ export function policiesWithoutEffect(
 ): readonly Diagnostic[] {
   const policies = objects.filter(({ kind }) => kind === 'NetworkPolicy');
   if (!policies.length || networking.networkPolicy) return [];
+
   const daemonSets = objects.filter(({ kind }) => kind === 'DaemonSet');
   const names = [...daemonSets.map(({ name }) => name), ...charts.map(chartName)];
   const images = daemonSets
@@ -97,6 +101,7 @@ export function policiesWithoutEffect(
     .map((container) => textAt(container, 'image'));
   const hasFlannel = networking.plugin === 'flannel' || names.some((name) => networkPluginOf(name) === 'flannel');
   if (!hasFlannel || [...names, ...images].some((name) => ENFORCERS.test(name))) return [];
+
   const message = `flannel does not enforce NetworkPolicies, so they block no traffic: ${listed(policies.map(objectName))}`;
   const hint =
     networking.plugin === 'flannel'

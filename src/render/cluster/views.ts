@@ -50,6 +50,7 @@ export function flannelView(cluster: Cluster) {
   const { networking, proxy } = cluster;
   const { podSubnets } = networking;
   const { host, port } = machinesPlace(cluster);
+
   const ipv4 = podSubnets.find((range) => !range.includes(':'));
   const ipv6 = podSubnets.find((range) => range.includes(':'));
   const network = {
@@ -59,6 +60,7 @@ export function flannelView(cluster: Cluster) {
     EnableNFTables: below(proxy.config, 'mode') === 'nftables',
     Backend: { Type: 'vxlan', ...(networking.vxlanPort !== undefined && { Port: networking.vxlanPort }) },
   };
+
   return {
     // without the API endpoint, flannel would have to wait for kube-proxy
     apiHost: host,
@@ -148,6 +150,7 @@ function etcd({ common, etcd: where, imageRepository, version }: Cluster): JsonM
     const { endpoints, caFile, certFile, keyFile } = where;
     return { external: { caFile, certFile, endpoints, keyFile } };
   }
+
   const { dataDir, serverCertSANs, peerCertSANs, ...own } = common.etcd;
   return {
     local: given({

@@ -41,6 +41,7 @@ export function processKubeconfigs(
 ): readonly ProcessKubeconfig[] {
   const isControlPlaneNode = node.role === 'control-plane';
   if (!isControlPlaneNode && !hasApi(cluster)) return [];
+
   const server = `https://${isControlPlaneNode ? localEndpoint(node) : formatHostPort(machinesPlace(cluster))}`;
   const make = (path: string, user: string, files: Pick<KubeconfigView, 'authority' | 'certificate' | 'key'>) => ({
     path,
@@ -51,12 +52,14 @@ export function processKubeconfigs(
     certificate: `${PKI}/${component}/client.crt`,
     key: `${PKI}/${component}/client.key`,
   });
+
   const kubelet = make(KUBELET_KUBECONFIG, `system:node:${node.name}`, {
     authority: `${PKI}/ca-bundle.crt`,
     certificate: KUBELET_CLIENT_CERTIFICATE,
     key: KUBELET_CLIENT_KEY,
   });
   if (!isControlPlaneNode) return [kubelet];
+
   return [
     make(`${KUBERNETES}/controller-manager.conf`, 'system:kube-controller-manager', own('controller-manager')),
     kubelet,
@@ -91,6 +94,7 @@ export function personKubeconfig(
     embedded: true,
     server: `https://${formatHostPort(place)}`,
   });
+
   return emitYaml(ask ? { ...data, users: [{ name: entry, user: { exec: credentialPlugin(ask) } }] } : data);
 }
 
@@ -112,6 +116,7 @@ export function oidcKubeconfig(cluster: Cluster, authority: Authority): string {
     const exec = { ...credentialPlugin(args), command: 'kubectl', installHint };
     return { name: `${prefix.slice(0, -1)}@${cluster.name}`, user: { exec } };
   });
+
   const server = `https://${formatHostPort(apiPlace(cluster))}`;
   return emitYaml({
     apiVersion: 'v1',

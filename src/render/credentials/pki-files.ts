@@ -46,6 +46,7 @@ export function pkiFiles(cluster: Cluster, node: ClusterNode): readonly DraftFil
     ...pair(component),
     bundle(`${PKI}/${component}/ca-bundle.crt`),
   ];
+
   const kubelet = [...pair('kubelet'), ...(node.kubelet.serverCertificates ? pair('kubelet-server') : [])];
   const others = [
     ...(podUrl(cluster, node) ? [bundle(POD_SERVER_BUNDLE)] : []),
@@ -54,6 +55,7 @@ export function pkiFiles(cluster: Cluster, node: ClusterNode): readonly DraftFil
       : []),
   ];
   if (node.role === 'worker') return hasApi(cluster) ? [bundle(`${PKI}/ca-bundle.crt`), ...kubelet, ...others] : others;
+
   return [
     ...authority(`${PKI}/ca`, 'kubernetes'),
     open(SERVER_TRUST_FILE, (pki) => {

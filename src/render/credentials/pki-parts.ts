@@ -22,9 +22,11 @@ export function pkiParts(
     const named = new Set(pod.flags.flatMap(({ name, value = '' }) => pathsInFlag(pod.component, name, value)));
     // not used by etcd itself, but by users who run etcdctl in that pod
     if (pod.component === 'etcd') named.add(`${ETCD_PKI}/ca.crt`);
+
     // the loop also processes files that are added while it runs
     for (const path of named)
       for (const other of filesNamedIn(read(onHost(mounts, path)))) named.add(resolve(dirname(path), other));
+
     return files
       .filter(({ path }) => named.has(path))
       .map((file) => ({ ...file, path: onHost(mounts, file.path) }))

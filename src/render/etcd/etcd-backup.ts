@@ -8,10 +8,12 @@ import { etcdClientURL } from '../view/common.ts';
 /** The systemd units that take etcd snapshots on a control-plane node, with their paths; empty if disabled. */
 export function backupUnits({ etcd }: Cluster, node: ClusterNode): readonly (readonly [path: string, text: string])[] {
   if (node.role !== 'control-plane' || etcd.kind !== 'local' || !etcd.backup) return [];
+
   const { schedule, keep, directory, command } = etcd.backup;
   // a snapshot needs only one address
   const [url = ''] = etcdClientURL(node, node).split(',');
   const own = '# Made by bootstrap; the next apply overwrites what is changed here.';
+
   const service = emitUnit({
     before: [
       own,
@@ -25,6 +27,7 @@ export function backupUnits({ etcd }: Cluster, node: ClusterNode): readonly (rea
     command: ['/bin/sh', `${NODE_STATE}/node.sh`, 'backup', url, node.name, directory, String(keep), ...command],
     after: [],
   });
+
   const timer = [
     own,
     '[Unit]',
@@ -35,6 +38,7 @@ export function backupUnits({ etcd }: Cluster, node: ClusterNode): readonly (rea
     'RandomizedDelaySec=15min',
     'Persistent=true',
   ];
+
   return [
     [BACKUP_SERVICE, service],
     [BACKUP_TIMER, `${timer.join('\n')}\n`],
@@ -46,11 +50,13 @@ export function bucketFiles(cluster: Cluster, node: ClusterNode): readonly (read
   const s3 = s3Of(cluster);
   const proxy = cluster.httpProxy;
   if (!s3 || node.role !== 'control-plane') return [];
+
   const { ca } = s3;
   const curl = {
     'aws-sigv4': `aws:amz:${s3.region}:s3`,
     ...(proxy && { proxy: proxy.url, noproxy: proxy.noProxy.join() }),
   };
+
   return [
     [`${BUCKET_DIR}/url`, () => `${bucketUrl(s3)}/${s3.prefix}\n`],
     [

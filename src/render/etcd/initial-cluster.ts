@@ -22,6 +22,7 @@ const PATH = manifestPath('etcd');
 export function keepingFirstFlags(fileSet: NodeFiles, now: Buffer | undefined): NodeFiles {
   const there = now && readManifest(now);
   if (!there) return fileSet;
+
   const essence = (pod: JsonMap) => unstampedPod(withFlags(pod, new Map()));
   return withEtcd(fileSet, (file, pod) => (sameJson(essence(pod), essence(there)) ? now : file.content));
 }

@@ -33,6 +33,7 @@ export function startFiles(
   replaced: readonly RegExp[],
 ): ReadonlyMap<string, Buffer | string> {
   const isKept = (flag: string) => !(flag in own) && !replaced.some((pattern) => pattern.test(flag));
+
   const copies = new Map<string, Buffer>();
   const placed = (value: string): string => {
     const path = value.startsWith('/') ? onHost(mounts, value) : value;
@@ -40,12 +41,14 @@ export function startFiles(
     if (file) copies.set(`files${path}`, file.content);
     return file ? `files${path}` : path;
   };
+
   const words = [
     ...flags.flatMap(({ name, value }) =>
       isKept(name) ? `--${name}${value === undefined ? '' : `=${placed(value)}`}` : [],
     ),
     ...Object.entries(own).map(([flag, value]) => `--${flag}=${value}`),
   ];
+
   // etcd also reads its flags from the environment
   const variables = [...env].filter(
     ([key]) =>

@@ -23,6 +23,7 @@ export function kubeVipPod(input: NodeInput): JsonMap | undefined {
   const { cluster, node } = input;
   const { endpoint, loadBalancer } = cluster;
   if (!endpoint || !hasKubeVip(cluster) || node.role !== 'control-plane') return undefined;
+
   const { bgp } = loadBalancer;
   const ready = formatHostPort({ host: advertiseAddress(node), port: securePort(node) });
   return fillAndParse(input, 'manifests/kube-vip.yaml', {

@@ -31,8 +31,10 @@ export function planBalancer(input: NodeInput): PlannedBalancer {
   const kubeVip = kubeVipPod(input);
   if (kubeVip) return { pods: [{ name: 'kube-vip', data: kubeVip, starts: KUBE_VIP_START_FILES }], files: new Map() };
   if (!runsHaproxy(cluster, node)) return { pods: [], files: new Map() };
+
   const fill = (name: 'haproxy.cfg' | 'keepalived.conf' | 'keepalived.sh' | 'check.sh', view: object) =>
     templateOf(input, `load-balancer/${name}`).fill(view, input);
+
   const health = healthPlace(node);
   const [place] = haproxyPlaces(input);
   const haproxy = {
@@ -44,6 +46,7 @@ export function planBalancer(input: NodeInput): PlannedBalancer {
     }),
     starts: new Set([HAPROXY_DIR]),
   };
+
   const config = fill('haproxy.cfg', {
     bind: formatHostPort(place),
     health: formatHostPort(health),
@@ -57,8 +60,10 @@ export function planBalancer(input: NodeInput): PlannedBalancer {
     })),
   });
   const files = new Map([[`${HAPROXY_DIR}/haproxy.cfg`, config]]);
+
   const { endpoint, loadBalancer } = cluster;
   if (!endpoint || loadBalancer.type === 'local') return { pods: [haproxy], files };
+
   const own = addressLike(endpoint.host, node);
   const view = {
     address: own,
@@ -78,6 +83,7 @@ export function planBalancer(input: NodeInput): PlannedBalancer {
     }),
     starts: new Set([KEEPALIVED_DIR]),
   };
+
   for (const name of ['keepalived.conf', 'keepalived.sh', 'check.sh'] as const)
     files.set(`${KEEPALIVED_DIR}/${name}`, fill(name, view));
   return { pods: [haproxy, keepalived], files };
@@ -102,6 +108,7 @@ export function haproxyPlaces({ cluster, node }: Pick<NodeInput, 'cluster' | 'no
 export function balancerListeners(input: NodeInput): readonly Listener[] {
   const { cluster, node } = input;
   if (!runsHaproxy(cluster, node)) return [];
+
   // a conflict with the API servers' port is reported by the checks of the cluster file
   const places = haproxyPlaces(input).filter(({ port }) => port !== cluster.common.apiServer.bindPort);
   return places.map(({ host, port }) => ({

@@ -22,11 +22,13 @@ export function containerdFiles(input: NodeInput): readonly DraftFile[] {
   const text = (path: string, content: string) => draftFile(path, 0o644, () => content);
   const hosts = hostFiles(cluster.registries).map(([path, content]) => text(`${REGISTRY_HOSTS}/${path}`, content));
   if (!isManaged && !proxy) return hosts;
+
   const unit = [
     '[Service]',
     ...(proxy ? [`Environment=HTTP_PROXY=${proxy.url} HTTPS_PROXY=${proxy.url} NO_PROXY=${proxy.noProxy.join()}`] : []),
     ...(isManaged ? ['ExecStart=', `ExecStart=/bin/sh ${CONTAINERD_DIR}/start.sh`] : []),
   ];
+
   const files = [
     ...hosts,
     text(CONTAINERD_DROP_IN, `${unit.join('\n')}\n`),
@@ -46,6 +48,7 @@ function settingsFiles(input: NodeInput): readonly DraftFile[] {
     ...(hosts.size + mirrors.size > 0 && { registry: { config_path: REGISTRY_HOSTS } }),
   };
   const hasLogins = [...hosts.values()].some(({ credentials }) => credentials);
+
   return [
     draftFile(`${CONTAINERD_DIR}/start.sh`, 0o644, () => script),
     draftFile(`${CONTAINERD_DIR}/10-bootstrap.toml`, 0o644, () => stringify({ plugins: { [CRI]: own } })),
@@ -111,6 +114,7 @@ function checksOf(cluster: Cluster): readonly string[] {
   const repositories = [cluster.imageRepository, ...[...mirrors.values()].flat().map((url) => url.replace('/v2', ''))];
   const prefixAt = (host: string) => repositories.find((each) => registryOf(each) === host) ?? host;
   const isPulled = cluster.httpProxy || hosts.has(registryOf(pause)) || mirrors.has(registryOf(pause));
+
   return [
     ...[...hosts].map(([host, { credentials }]) => `${credentials ? 'login' : 'connect'} ${prefixAt(host)}`),
     ...(isPulled && !cluster.bundle ? [`pull ${pause}`] : []),

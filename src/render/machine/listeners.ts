@@ -39,10 +39,12 @@ const ETCD_URLS = ['listen-client-urls', 'listen-client-http-urls', 'listen-peer
 /** The ports of a pod's process according to its flags. */
 export function podListeners(input: NodeInput, { component, flags }: PlannedPod): readonly Listener[] {
   if (component === 'etcd') return ETCD_URLS.flatMap((name) => etcdListeners(input, lastFlag(flags, name)));
+
   const use = lastFlag(flags, 'secure-port');
   const port = use?.value === undefined ? DEFAULT_PORT[component] : Number(use.value);
   // port 0 disables the server of the controller-manager and the scheduler
   if (!Number.isInteger(port) || port < 1 || port > 65535) return [];
+
   const address = lastFlag(flags, 'bind-address')?.value ?? '';
   const isChosen =
     use?.by === 'user' ||
@@ -67,6 +69,7 @@ function etcdListeners(input: NodeInput, use: FlagUse | undefined): readonly Lis
   return [...new Set(use.value.split(','))].flatMap((text) => {
     const url = parseEtcdUrl(text);
     if (url?.port === undefined) return [];
+
     return [
       {
         who: `etcd (--${use.name})`,
@@ -108,6 +111,7 @@ export function kubeletListeners(input: NodeInput, config: JsonMap, flags: reado
     const address = below(config, addressField) ?? defaultAddress;
     if (typeof port !== 'number' || typeof address !== 'string' || !Number.isInteger(port) || port < 1) return [];
     if (field === 'port' && !kubeletServes(config, flags)) return [];
+
     return {
       who: `kubelet (${field})`,
       field,

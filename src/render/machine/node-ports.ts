@@ -15,6 +15,7 @@ export function portsOf(cluster: Cluster, node: ClusterNode) {
     const places = placesIn(argValue(node.etcd.extraArgs, flag)?.split(',') ?? []);
     return places.length ? places : [at(port)];
   };
+
   const kubelet = at(kubeletPort(node));
   const listens = (flag: string, port: number) => etcdAt(flag, port).map((place) => place.port);
   const controllers = isControlPlane
@@ -32,6 +33,7 @@ export function portsOf(cluster: Cluster, node: ClusterNode) {
       ? [...listens('listen-client-urls', PORTS.etcdClient), ...listens('listen-peer-urls', PORTS.etcdPeer)]
       : []),
   ];
+
   const etcdClient = hasMember ? etcdAt('advertise-client-urls', PORTS.etcdClient) : [];
   const etcdPeer = hasMember ? etcdAt('initial-advertise-peer-urls', PORTS.etcdPeer) : [];
   return {
@@ -63,12 +65,14 @@ export function inboundTraffic(cluster: Cluster, node: ClusterNode): readonly st
   const { networking, monitoring, loadBalancer } = cluster;
   const { isControlPlane, hasMember, apiServer, etcd, kubelet, controllers } = portsOf(cluster, node);
   const hasKeepalived = isControlPlane && loadBalancer.type === 'haproxy-keepalived';
+
   const metrics = [PORTS.nodeMetricsProxy, ...controllers, ...(hasMember ? [PORTS.etcdMetricsProxy] : [])];
   const tcp = [
     ...[...apiServer, ...etcd, kubelet].map(({ port }) => port),
     ...(hasKeepalived ? [haproxyPlaces({ cluster, node })[0].port] : []),
     ...(monitoring ? metrics : []),
   ];
+
   return [
     ...tcp.map((port) => `port=${port}/tcp`),
     ...(networking.plugin === 'none' ? [] : [`port=${networking.vxlanPort ?? PORTS.vxlan}/udp`]),

@@ -22,6 +22,7 @@ export function parseUnit(text: string, template: Template): Unit {
   const lines = text.replace(/\n$/, '').split('\n');
   const first = lines.findLastIndex((line) => /^ExecStart=./.test(line));
   if (first < 0) throw invalid(template, 1, 'has no ExecStart= with a command');
+
   let last = first;
   while (lines[last]?.endsWith('\\')) last++;
   const words = lines.slice(first, last + 1).map((line) =>
@@ -30,8 +31,10 @@ export function parseUnit(text: string, template: Template): Unit {
       .replace(/\\$/, '')
       .trim(),
   );
+
   const crowded = words.findIndex((word) => !/^(?:"(?:[^"\\]|\\.)*"|[^\s"]*)$/.test(word));
   if (crowded >= 0) throw invalid(template, first + crowded + 1, 'has more than one word of its command on a line');
+
   return {
     before: lines.slice(0, first),
     after: lines.slice(last + 1),

@@ -22,6 +22,7 @@ export function podFlags(
   const flags = flagUses(wordsOf(containerOf(pod, component)), args);
   const patch = applied.at(-1);
   const before = new Set(patch && flagsIn(wordsOf(containerOf(unpatched, component))).map(flagText));
+
   return flags.map((flag) => ({
     ...flag,
     // in the programs of Kubernetes, underscores are the same as dashes (component-base/cli/flag, WordSepNormalizeFunc)

@@ -12,6 +12,7 @@ export function dataReader(
   return (path) => {
     const data = rendered.get(path);
     if (data !== undefined) return data;
+
     const file = files.find((candidate) => candidate.path === path);
     // parsing other files would take much longer than this test
     return file && NAMES_FILES.test(file.content.toString()) ? readManifest(file.content) : undefined;
@@ -42,6 +43,7 @@ export function filesNamedIn(data: Json | undefined, except: readonly string[] =
     const isFile = FILE_FIELDS.includes(key) && !except.includes(key);
     return isFile && typeof value === 'string' && value ? [value] : [];
   };
+
   // in an AdmissionConfiguration
   const plugins = listAt(data, 'plugins').map((plugin) => textAt(plugin, 'path'));
   return [...plugins.filter(Boolean), ...named(data)];

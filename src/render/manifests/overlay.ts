@@ -28,6 +28,7 @@ export function changeContainer(
   const mine = containerOf(pod, component);
   const spec = pod['spec'];
   if (!mine || !isMap(spec)) return pod;
+
   const containers = listAt(spec, 'containers').map((container) =>
     container === mine ? withEntries(mine, change(mine)) : container,
   );
@@ -37,6 +38,7 @@ export function changeContainer(
 /** Quantities in Kubernetes' canonical form; invalid ones are left for the schema to reject. */
 function canonicalResources(resources: Json): Json {
   if (!isMap(resources)) return resources;
+
   const changed = ['limits', 'requests'].flatMap((kind) => {
     const amounts = resources[kind];
     if (!isMap(amounts)) return [];

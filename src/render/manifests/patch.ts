@@ -18,6 +18,7 @@ export function applyPatches(data: JsonMap, target: PatchTarget, patches: readon
   let patched = data;
   // maps that earlier merge patches have copied can be changed, which is faster with thousands of patches
   const own = new Set<Json>();
+
   for (const patch of patches.filter((p) => p.target === target)) {
     try {
       const next = patch.type === 'json' ? jsonPatch(patched, patch.patch) : mergePatch(patched, patch.patch, own);
@@ -37,6 +38,7 @@ export function applyPatches(data: JsonMap, target: PatchTarget, patches: readon
       );
     }
   }
+
   return { data: patched, applied, diagnostics };
 }
 
@@ -49,6 +51,7 @@ export interface FieldDiagnostic extends Diagnostic {
 export function placeInPatch({ patch, placeOf, at }: Patch, field: readonly Segment[] | undefined): Located {
   if (!placeOf || !field) return at;
   if (!isList(patch)) return placeOf(field);
+
   const paths = patch.flatMap((operation, index) => {
     const steps = textAt(operation, 'path').split('/').slice(1).map(fastJsonPatch.unescapePathComponent);
     const matches = steps.every((step, i) => step === '-' || step === String(field[i]));
@@ -70,6 +73,7 @@ export class JsonPatchError extends Error {
  */
 export function jsonPatch(document: Json, patch: Json): Json {
   if (!isList(patch)) throw new JsonPatchError('a JSON patch is a list of operations');
+
   const patched = patch.reduce<Json>((current, operation, i) => {
     try {
       return apply(current, operation);
@@ -117,8 +121,10 @@ function apply(document: Json, operation: Json): Json {
   if (!isMap(operation)) throw new JsonPatchError('an operation is a map with "op" and "path"');
   const { op = null } = operation;
   readPointer(operation, 'path');
+
   const run = typeof op === 'string' && Object.hasOwn(OPERATIONS, op) ? OPERATIONS[op] : undefined;
   if (run) return run(document, operation);
+
   const known = Object.keys(OPERATIONS).join(', ');
   throw new JsonPatchError(`${JSON.stringify(op)} is not an operation; the operations are ${known}`);
 }
@@ -162,6 +168,7 @@ function stepInto(outer: Target, escaped: string): Target {
   const step = fastJsonPatch.unescapePathComponent(escaped);
   if (isMap(parent)) return { path, value: below(parent, step) };
   if (!isList(parent)) throw new JsonPatchError(`${outer.path || 'the root'} is not a map or a list`);
+
   if (!/^(?:-|0|[1-9]\d*)$/.test(step))
     throw new JsonPatchError(`${JSON.stringify(step)} in ${path} is not an index into a list`);
   if (Number(step) > parent.length)
@@ -177,9 +184,11 @@ const ORDINARY: PropertyDescriptor = { enumerable: true, configurable: true, wri
  */
 export function mergePatch(target: Json | undefined, patch: Json, own = new Set<Json>()): Json {
   if (!isMap(patch)) return patch;
+
   const merged: Record<string, Json> =
     isMap(target) && own.has(target) ? target : mapOf(isMap(target) ? Object.entries(target) : []);
   own.add(merged);
+
   for (const [key, value] of Object.entries(patch)) {
     if (value === null) delete merged[key];
     else {

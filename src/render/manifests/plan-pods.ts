@@ -35,6 +35,7 @@ export function planPods(input: NodeInput, signs: boolean): Checked<readonly Pat
   const components = POD_COMPONENTS.filter((component) => component !== 'etcd' || isLocal);
   const planned = components.map((component) => attempt(() => planPod(input, component, signs)));
   const idle = isLocal ? [] : input.node.patches.filter((patch) => patch.target === 'etcd');
+
   return {
     value: planned.flatMap(({ value }) => value ?? []),
     diagnostics: [
@@ -60,6 +61,7 @@ function planPod(input: NodeInput, component: PodComponent, signs: boolean): Che
   const filled = fillAndParse(input, `manifests/${component}.yaml`, VIEWS[component]({ ...input, signs }));
   const overlaid = overlayPod(filled, component, settings);
   const { data, applied, diagnostics } = applyPatches(overlaid, component, input.node.patches);
+
   const podOf = (pod: JsonMap, patches: readonly Patch[]): PlannedPod => ({
     component,
     data: pod,
@@ -72,9 +74,11 @@ function planPod(input: NodeInput, component: PodComponent, signs: boolean): Che
       return check(podOf(applyPatches(overlaid, component, patches).data, patches));
     });
   const pod = { ...own, unpatched: overlaid, blaming };
+
   const found = [...diagnostics, ...blaming((each) => checkSchema(input, each))];
   // other checks need a valid pod
   if (found.some((diagnostic) => diagnostic.severity === 'error')) return { value: pod, diagnostics: found };
+
   return {
     value: pod,
     diagnostics: [...found, ...blaming((each) => checkPod(input, each)), ...checkEnvs(input, component)],

@@ -19,6 +19,7 @@ export function checkSchema(input: NodeInput, { component, data }: PlannedPod): 
     field: parsePath(path),
   });
   if (data['kind'] !== 'Pod') return [problem('kind', ' must be "Pod"')];
+
   const containers = listAt(data, 'spec', 'containers');
   const index = Math.max(
     0,
@@ -90,6 +91,7 @@ function settingOf({ node, templates }: NodeInput, component: PodComponent, path
     .split(/[.[]/)
     .map((step) => SETTINGS[step])
     .find(Boolean);
+
   const place = setting === undefined ? undefined : [BLOCK_OF[component], setting];
   if (place && at(node.blocks, place)) return locate(node.blocks, place);
   return placeOfField(templateOf({ templates }, flagSources(component).template), parsePath(path));

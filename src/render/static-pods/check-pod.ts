@@ -44,11 +44,13 @@ function checkNames({ name, namespace, tree }: StaticPod, { node }: Where): read
     const message = `${quote(namespace)} is not a valid namespace name: use at most 63 lower-case letters, digits and "-"`;
     return [errorAt(locate(tree, ['metadata', 'namespace']), message)];
   }
+
   if (!isObjectName(name)) {
     const better = name.toLowerCase().replaceAll('_', '-');
     const message = `${quote(name)} is not a valid pod name: use at most 253 lower-case letters, digits, "-" and "."`;
     return [errorAt(nameAt, message, isObjectName(better) ? `write ${quote(better)}` : undefined)];
   }
+
   // pkg/kubelet/kuberuntime/helpers.go, BuildPodLogsDirectory: <namespace>_<name>-<node>_<32 digits>, at most NAME_MAX
   const longest = 255 - 35 - namespace.length - node.length;
   if (name.length > longest) {
@@ -56,6 +58,7 @@ function checkNames({ name, namespace, tree }: StaticPod, { node }: Where): read
     const hint = longest > 0 ? `shorten it to ${longest} characters or fewer` : 'shorten the namespace or node name';
     return [errorAt(nameAt, message, hint)];
   }
+
   const suffix = `-${node.toLowerCase()}`;
   if (!name.endsWith(suffix)) return [];
   const message = `the kubelet adds "${suffix}" to the name: the pod would be called ${name}${suffix}`;
@@ -104,9 +107,11 @@ function checkFields(tree: Tree, { minor }: Where): readonly Diagnostic[] {
       diagnostics.push(errorAt(place, `exists since 1.${addedIn}; the kubelet of 1.${minor} ignores it`, 'remove it'));
     if (type === 'ContainerPort' && name.endsWith('Port') && Number(asNumber(value)) > 65535)
       diagnostics.push(errorAt(value, `${asNumber(value)} is not a port: 1 to 65535`));
+
     const isSecretOfDriver = name === 'secretRef' && type.endsWith('VolumeSource');
     const [object, instead] = REFERENCES[`${type}.${name}`] ?? (isSecretOfDriver ? ['a Secret', ON_NODE] : []);
     if (!object || (value.kind !== 'map' && !isSetIn(value))) return;
+
     const effect = minor >= 34 ? `the kubelet of 1.${minor} rejects the pod` : 'the API server rejects the mirror pod';
     diagnostics.push(errorAt(place, `a static pod cannot use ${object}: ${effect}`, instead));
   });
@@ -165,6 +170,7 @@ function checkHostPaths({ hostPaths }: StaticPod): readonly Diagnostic[] {
         const message = `the kubelet would create this in ${MANIFESTS} and try to run it as a pod`;
         return [errorAt(place, message, 'use a directory such as /var/lib/<name of the pod>')];
       }
+
       if (isReadOnly) return [];
       return [warningAt(place, `the kubelet runs every file that the pod writes to ${MANIFESTS}`, 'mount it readOnly')];
     });
@@ -185,10 +191,12 @@ function checkPriority({ tree }: StaticPod): readonly Diagnostic[] {
   const wanted = PRIORITY_CLASSES.get(name);
   const given = asNumber(at(tree, ['spec', 'priority']));
   if (wanted === undefined || given === wanted) return [];
+
   if (given !== undefined) {
     const message = `is not the priority of ${name}, so the API server rejects the mirror pod`;
     return [warningAt(locateKey(tree, 'spec', 'priority'), message, `write priority: ${wanted}`)];
   }
+
   const message = 'the kubelet ignores the class of a static pod, and stops this pod among the first at shutdown';
   return [
     warningAt(
@@ -213,6 +221,7 @@ function checkLifetime(tree: Tree, { via, standsAlone, byMirror }: Where): reado
     [...PRIORITY_CLASSES].find(([, each]) => each === priority) ?? [...PRIORITY_CLASSES].at(-1) ?? [];
   const both = `priorityClassName: ${systemClass} and priority: ${systemPriority}`;
   const namespace = textIn(tree, 'metadata', 'namespace');
+
   const unsuitable: Readonly<Record<string, ValueProblem>> = {
     // pkg/kubelet/config/common.go, applyDefaults: the UID is a hash of the manifest only if it is not set
     'metadata.uid': 'the kubelet does not notice changes of the manifest if the UID is set',
@@ -232,6 +241,7 @@ function checkLifetime(tree: Tree, { via, standsAlone, byMirror }: Where): reado
       ? 'without an API server the kubelet ignores it'
       : 'a new cluster has no RuntimeClass to start with',
   };
+
   const withoutMirror: Readonly<Record<string, ValueProblem>> = {
     'spec.readinessGates': 'no controller sets these conditions, so the pod never becomes Ready',
     'spec.priorityClassName':
@@ -246,6 +256,7 @@ function checkLifetime(tree: Tree, { via, standsAlone, byMirror }: Where): reado
       isDnsLabel(namespace) &&
       `the API server rejects the mirror pod until the namespace ${quote(namespace)} exists; use one of ${NAMESPACES.join(', ')}`,
   };
+
   const report = (problems: Readonly<Record<string, ValueProblem>>, make: typeof errorFrom) =>
     Object.entries(problems).flatMap(([path, problem]) => {
       const steps = path.split('.');

@@ -76,6 +76,7 @@ function objectProblems(map: MapTree, type: string): readonly Diagnostic[] {
     const mustSay = field?.required && field.type === 'string' && name !== 'value';
     if (mustSay && value.kind === 'scalar' && value.value === '') diagnostics.push(errorAt(value, 'must not be empty'));
   }
+
   for (const { name, required } of fields.values()) {
     const value = map.entries.get(name);
     if (!required || (value && !isNull(value))) continue;
@@ -118,6 +119,7 @@ function scalarProblems(value: Tree, type: string): readonly Diagnostic[] {
   const [is = TEXT, accepts] = SCALARS[type] ?? [];
   if (value.kind !== 'scalar') return [wrong(value, is)];
   if (accepts) return accepts(value.value) ? [] : [wrong(value, is)];
+
   const words = type.slice('='.length).split('|');
   if (words.includes(String(value.value))) return [];
   const message = `${show(value)} is not one of ${words.filter(Boolean).join(', ')}`;

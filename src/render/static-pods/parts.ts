@@ -67,6 +67,7 @@ export function hostPortsOf(pod: Tree) {
         const field = numberIn(item, 'hostPort') ? 'hostPort' : 'containerPort';
         const port = numberIn(item, field);
         if (!port || (field === 'containerPort' && !onHost)) return [];
+
         const protocol = textIn(item, 'protocol');
         return [
           {
@@ -86,6 +87,7 @@ export function hostPathsOf(pod: Tree) {
   return volumesOf(pod).flatMap((volume) => {
     const path = textIn(volume, 'hostPath', 'path');
     if (!path) return [];
+
     const name = textIn(volume, 'name');
     return [
       {

@@ -22,6 +22,7 @@ export function planStaticPods({ cluster, node }: NodeInput, rendered: readonly 
   const read = node.staticPods.map(({ source, isStopped }) => ({ ...remembered(source), via: source.via, isStopped }));
   const pods = read.flatMap(({ pods: found, via, isStopped }) => found.map((pod) => ({ pod, via, isStopped })));
   if (!read.length) return { value: pods, diagnostics: [] };
+
   const where = { node: node.name, minor: cluster.version.minor, standsAlone: !hasApi(cluster) };
   // pods by URL, and pods on workers, are checked on the node itself
   const isShown = (via: Via) => node.role === 'control-plane' && via === 'file';
@@ -68,6 +69,7 @@ function remembered(source: StaticPodSource): ReadPods {
 function readSource({ from, name }: StaticPodSource): ReadPods {
   const read = from.kind === 'file' ? readPods(from) : readPodTrees([from.tree]);
   if (!name) return read;
+
   const [pod, second] = read.pods;
   if (second) {
     const problem = `${read.pods.length} pods are in this file, so "name" would give all of them the same name`;

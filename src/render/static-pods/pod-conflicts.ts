@@ -51,9 +51,11 @@ export function checkPodNames(
       pod,
     })),
   ];
+
   return residents.flatMap((mine, i) => {
     const other = residents.slice(0, i).find(({ key }) => key === mine.key);
     if (!other || !('pod' in mine)) return [];
+
     const once = mine.isStopped || other.isStopped ? 'when both are started, ' : '';
     const how =
       other.via === mine.via

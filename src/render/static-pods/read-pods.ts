@@ -23,11 +23,13 @@ export interface ReadPods {
 export function readPods(source: YamlSource): ReadPods {
   const { documents, diagnostics, warnings = [] } = readKubernetesYaml(source);
   if (diagnostics.length) return { pods: [], diagnostics };
+
   const trees = documents.filter((tree) => !isNull(tree));
   if (!trees.length) {
     const origin = { kind: 'file', place: { file: source.file, line: 1, column: 1 } } as const;
     return { pods: [], diagnostics: [errorAt({ path: '', origin }, 'contains no pod: the file is empty')] };
   }
+
   const found = readPodTrees(trees);
   return { pods: found.pods, diagnostics: uniqueDiagnostics([...warnings, ...found.diagnostics]) };
 }
@@ -44,6 +46,7 @@ export function readPodTrees(trees: readonly Tree[]): ReadPods {
 /** @param known from the list that contains the object: items of a PodList may omit these fields */
 function readObject(tree: Tree, known: { readonly apiVersion?: string; readonly kind?: string }): ReadPods {
   if (tree.kind !== 'map') return refused(errorAt(tree, `must be an object such as a Pod, not ${show(tree)}`));
+
   const object = {
     ...tree,
     entries: new Map([...Object.entries(known).map(([k, v]) => scalar(tree, k, v)), ...tree.entries]),
@@ -69,6 +72,7 @@ function readObject(tree: Tree, known: { readonly apiVersion?: string; readonly 
   if (known.kind && kind !== known.kind) {
     return refused(errorAt(locate(object, ['kind']), `a ${known.kind}List cannot contain a ${kind}`, 'use kind: List'));
   }
+
   const isAnyList = kind === 'List';
   const itemKind = kind.replace(/List$/, '');
   const itemVersion = isAnyList ? 'v1' : versionOf(itemKind);
@@ -76,9 +80,11 @@ function readObject(tree: Tree, known: { readonly apiVersion?: string; readonly 
     if (apiVersion !== itemVersion) return wrongVersion(object, kind, itemVersion);
     return readList(object, isAnyList ? {} : { apiVersion: itemVersion, kind: itemKind });
   }
+
   const wanted = versionOf(kind);
   if (!wanted) return refused(unknownKind(object, kind));
   if (apiVersion !== wanted) return wrongVersion(object, kind, wanted);
+
   const workload = WORKLOADS.get(kind);
   const typed = withTexts(object, kind) as MapTree;
   const problems = fieldProblems(typed, kind);
@@ -96,11 +102,13 @@ function readList(list: MapTree, known: { readonly apiVersion?: string; readonly
   const diagnostics = others.map((key) =>
     errorAt(locate(list, [key]), 'unknown field', didYouMean(key, ['items', 'metadata'])),
   );
+
   if (items?.kind !== 'list' || !items.items.length) {
     const problem =
       items?.kind === 'list' || !items || isNull(items) ? 'contains no pod' : `must be a list, not ${show(items)}`;
     return { pods: [], diagnostics: [...diagnostics, errorAt(locate(list, ['items']), problem)] };
   }
+
   const found = items.items.map((item) => readObject(item, known));
   return {
     pods: found.flatMap(({ pods }) => pods),
@@ -112,11 +120,13 @@ function readWorkload(object: MapTree, kind: string, workload: Splittable): Read
   const tree = asKubernetesReads(object);
   const problems = impossibleSettings(tree);
   if (problems.length) return { pods: [], diagnostics: problems };
+
   const pod = tree.kind === 'map' ? podOfTemplate(tree, workload) : undefined;
   if (!pod) {
     const isThere = at(tree, workload.template) !== undefined;
     return isThere ? { pods: [], diagnostics: [] } : refused(errorAt(locate(tree, workload.template), 'is missing'));
   }
+
   const found = readPod(pod, locate(tree, [...workload.template, 'spec']));
   return { pods: found.pods, diagnostics: [...lossOf(tree, kind), ...found.diagnostics] };
 }
@@ -149,6 +159,7 @@ function refused(diagnostic: Diagnostic): ReadPods {
 function readPod(object: MapTree, specAt: Located): ReadPods {
   const tree = asKubernetesReads(object);
   const name = textIn(tree, 'metadata', 'name');
+
   const diagnostics: Diagnostic[] = [];
   if (!name && !isSetIn(tree, 'metadata', 'name')) {
     // pkg/kubelet/config/common.go: "invalid pod: name is needed for the pod"
@@ -164,6 +175,7 @@ function readPod(object: MapTree, specAt: Located): ReadPods {
   const spec = at(tree, ['spec']);
   if (!spec) diagnostics.push(errorAt(specAt, 'is missing'));
   if (!name || spec?.kind !== 'map' || tree.kind !== 'map') return { pods: [], diagnostics };
+
   const entries = new Map(tree.entries);
   entries.delete('status');
   const kept: MapTree = { ...tree, entries };
@@ -193,6 +205,7 @@ function unknownKind(object: Tree, kind: string): Diagnostic {
       hint,
     );
   }
+
   const known = ['Pod', 'PodList', 'List', ...WORKLOADS.keys()];
   const hint = didYouMean(kind, known) ?? `a kubelet only runs Pods; these kinds can be converted: ${known.join(', ')}`;
   return errorAt(at, `${quote(kind)} cannot be run by a kubelet`, hint);

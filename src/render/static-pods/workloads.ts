@@ -28,11 +28,13 @@ export const WORKLOADS: ReadonlyMap<string, Splittable> = new Map<string, Splitt
 export function podOfTemplate(tree: MapTree, { template: path }: Splittable): MapTree | undefined {
   const template = at(tree, path);
   if (template?.kind !== 'map') return undefined;
+
   const metadata = at(tree, ['metadata']);
   const ofWorkload = pick(metadata, 'name', 'namespace');
   const ofTemplate = pick(at(template, ['metadata']), 'labels', 'annotations');
   const scalar = (key: string, value: string) => fromJson(value, key, at(tree, [key])?.origin ?? tree.origin);
   const { path: own, origin } = metadata ?? tree;
+
   const entries: (readonly [string, Tree])[] = [
     ['apiVersion', scalar('apiVersion', 'v1')],
     ['kind', scalar('kind', 'Pod')],
@@ -66,6 +68,7 @@ export function impossibleSettings(tree: Tree): readonly Diagnostic[] {
     const count = numberIn(tree, 'spec', field) ?? 1;
     return count !== 1 && `a static pod runs once on each of its nodes, not ${count} times; remove spec.${field}`;
   };
+
   const problems: Readonly<Record<string, ValueProblem>> = {
     replicas:
       numberIn(tree, 'spec', 'replicas') === 0 &&
@@ -77,6 +80,7 @@ export function impossibleSettings(tree: Tree): readonly Diagnostic[] {
     parallelism: runs('parallelism'),
     suspend: isTrueIn(tree, 'spec', 'suspend') && 'a static pod cannot be suspended; do not add it yet',
   };
+
   return Object.entries(problems).flatMap(([field, problem]) =>
     problem ? errorFrom(locate(tree, ['spec', field]), problem) : [],
   );

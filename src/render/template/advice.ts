@@ -27,6 +27,7 @@ function nameIn(tag: string): string {
 function argumentsOf(tag: string): readonly string[] {
   const [helper = '', ...words] = wordsOf(tag);
   if (!/^(?:yaml|word|flag)$/.test(helper) || !words.length || words.includes('|')) return [nameIn(tag)];
+
   const [first = '', ...rest] = words.map(translateName);
   if (helper !== 'flag') return [first, ...rest];
   return [first.startsWith('"') ? first.replace(/^"-*(.*)"$/, '"--$1="') : `"--" ${first} "="`, ...rest];
@@ -57,6 +58,7 @@ export function suggestInsertion(line: string, tag: string, kind: TemplateKind):
   if (kind === 'words' && wordsOf(tag)[0] === 'yaml')
     return `if this is the source of a YAML or JSON file, end its name with .yaml.hbs or .json.hbs; otherwise ${alone}`;
   if (kind !== 'yaml') return alone;
+
   const [, start = '', rest = ''] = /^ *((?:- +)*(?:(?:[\w./-]+|"[^"{]*"|\{\{[^{}]*\}\}): +)?)(.*)$/.exec(line) ?? [];
   if (!rest.includes(tag)) return alone;
   if (rest.startsWith('#')) return 'remove it from the comment, or write the comment as {{!-- … --}}';
@@ -64,6 +66,7 @@ export function suggestInsertion(line: string, tag: string, kind: TemplateKind):
     const item = rest.match(FLOW_ITEM)?.find((each) => each.includes(tag));
     return `put each item on its own line, and ${item ? suggestInsertion(item.trim(), tag, kind) : alone} there`;
   }
+
   const value = rest
     .replace(/ #[^}]*$/, '')
     .trim()
@@ -86,6 +89,7 @@ function suggestForHelm(line: string, tag: string, kind: TemplateKind, open: str
   const words = wordsOf(tag);
   const [first = '', second] = words;
   const name = nameIn(tag);
+
   if (first.startsWith('/*')) return 'write a comment as {{! text }}';
   if (first === 'end') return `write {{/${open.pop() ?? 'if'}}}`;
   if (first === 'else') return second ? `write {{else if ${name}}}` : 'write {{else}}';
@@ -97,11 +101,13 @@ function suggestForHelm(line: string, tag: string, kind: TemplateKind, open: str
     const compares = words.some((word) => /^(?:eq|ne|[lg][te]|and|or)$/.test(word));
     return `write {{#${block} ${name}}} on its own line${compares ? ', with a value that is true or false: there are no comparisons' : ''}`;
   }
+
   if (words.includes(':=')) return `there are no variables, so write ${name} where you need it`;
   if (/^(?:Release|Chart|Files|Template|Capabilities)\b/.test(name))
     return `add it to spec.values, and write {{${EMITTERS[kind][0]} values.NAME}}`;
   if (first === 'printf') return `join values and texts as in {{${EMITTERS[kind][0]} ${name} ":" values.OTHER}}`;
   if (first === 'flag') return `write {{flag ${second} ${name}}}`;
+
   const functions = words.filter((word) => /^[a-z]\w*$/.test(word) && word !== name);
   const isFormatting = functions.every((word) => /^(?:yaml|word|s?quote|toYaml|toJson|n?indent)$/.test(word));
   return `${suggestInsertion(line, tag, kind)}${isFormatting ? '' : `; ${NO_FUNCTIONS}`}`;

@@ -17,6 +17,7 @@ const runtime = Handlebars as unknown as Runtime;
 export function builtinTemplates(): TemplateSet {
   const instance = runtime.create();
   instance.registerHelper(HELPERS);
+
   return new Map(
     TEMPLATE_NAMES.map((name) => {
       const { file, spec, flags, digest }: CompiledTemplate = templates[name];
@@ -25,6 +26,7 @@ export function builtinTemplates(): TemplateSet {
         run ??= instance.template(spec);
         return run(view);
       };
+
       return [
         name,
         makeTemplate({

@@ -22,6 +22,7 @@ import { type Template, type TemplateName, templateOf, templatePlace } from './t
 export function checkUserTemplates(cluster: Cluster, context: RenderContext): readonly Diagnostic[] {
   const own = [...context.templates.values()].filter(({ builtin }) => !builtin);
   if (!own.length) return context.onlyCertificates ? [] : unusedValues(cluster, context, []);
+
   const { fillings, filled, errors, warnings, isComplete } = fillAll(own, cluster, context);
   const builtin = { templates: builtinTemplates() };
   const outdated = own.flatMap((template) => [
@@ -29,8 +30,10 @@ export function checkUserTemplates(cluster: Cluster, context: RenderContext): re
     ...(filled.has(template.name) ? checkOrigin(template) : []),
   ]);
   const found = [...outdated, ...warnings, ...own.flatMap((template) => template.warnings ?? [])];
+
   // after an error, other templates may not have been reached
   if (!isComplete || context.onlyCertificates) return [...found, ...errors];
+
   const used = own.filter(({ name }) => filled.has(name));
   const idle = own.filter((template) => !used.includes(template) && !template.isOptional);
   return [...found, ...idle.map(notRendered), ...unusedValues(cluster, context, used)];
@@ -59,6 +62,7 @@ export function fillAll(watched: readonly Template[], cluster: Cluster, context:
     templates.set(template.name, { ...template, fill });
   }
   const recording = { ...context, templates };
+
   const errorsOf = (fillObjects: () => unknown): readonly Diagnostic[] => {
     try {
       if (hasApi(cluster)) fillObjects();
@@ -70,6 +74,7 @@ export function fillAll(watched: readonly Template[], cluster: Cluster, context:
   };
   const draft = (nodes: Cluster['workers']) =>
     nodes.flatMap((node) => draftNode({ ...recording, cluster, node }, true).diagnostics);
+
   const ofNodes = draft([...cluster.controlPlaneNodes, ...cluster.workers.slice(0, 1)]);
   errorsOf(() => fillObjectTemplates(cluster, recording));
   const fillings = groupByKey(all);
@@ -83,6 +88,7 @@ export function fillAll(watched: readonly Template[], cluster: Cluster, context:
         ({ values }) => values.length,
       ),
     );
+
   const isComplete = ![...ofNodes, ...errors].some(({ severity }) => severity === 'error');
   return { fillings, filled: new Map(all), errors, warnings: uniqueDiagnostics(warnings.flat()), isComplete };
 }
@@ -112,6 +118,7 @@ function unusedValues({ spec }: Cluster, context: RenderContext, rendered: reado
   const inAny = namesIn([...context.templates.values()].flatMap(withReplaced));
   const inRendered = namesIn(rendered);
   const onNodes = namesIn(rendered.filter(({ name }) => isForNodes(name)));
+
   const findUnused = (tree: Tree | undefined, parent: string, own: typeof inAny): ReturnType<typeof valuesBelow> =>
     valuesBelow(tree, parent).flatMap(([name, value]) => {
       const isDefault = value.origin.kind === 'profile';
@@ -119,11 +126,13 @@ function unusedValues({ spec }: Cluster, context: RenderContext, rendered: reado
       if (used.has(name) || (isDefault && hasIdleSources)) return [];
       return parents.has(name) ? findUnused(value, name, own) : [[name, value] as const];
     });
+
   const owners = [...entriesOf(at(spec, ['nodeGroups'])).map(([, group]) => group), ...asList(at(spec, ['nodes']))];
   const unused = [
     ...findUnused(at(spec, ['values']), 'values', inRendered),
     ...owners.flatMap((owner) => findUnused(at(owner, ['values']), 'values', onNodes)),
   ];
+
   const warnings = unused.slice(0, MOST_UNUSED).map(([name, { path, origin }]) => {
     if (inRendered.used.has(name))
       return warningAt({ path, origin }, 'is only used by templates that belong to no node', `set spec.${name}`);

@@ -17,18 +17,22 @@ const LITERAL_FLAG = /^\s*(?:- )?--([a-z0-9][a-z0-9-]*)=/;
 export function parseTemplate(file: string, source: string, kind: TemplateKind) {
   const excess = findExcess(source);
   if (excess) throw invalid(file, [excess]);
+
   const reject = (problems: readonly TemplateProblem[]) => {
     const explained = findSyntaxProblems(source, kind);
     return invalid(file, explained.length ? explained : problems.slice(0, MOST_ERRORS));
   };
+
   let ast: hbs.AST.Program;
   try {
     ast = Handlebars.parseWithoutProcessing(source);
   } catch (error) {
     throw reject([parseProblem(error, kind)]);
   }
+
   const problems = lintTemplate(ast, source, kind);
   if (problems.length) throw reject(problems);
+
   // for a syntax tree, this only removes the whitespace around block tags
   Handlebars.parse(ast as unknown as string);
   const flags = flagLines(ast, source);
@@ -45,6 +49,7 @@ const MOST_ERRORS = 50;
  */
 export function compileTemplate(file: string, source: string, kind: TemplateKind) {
   const { ast, flags, names } = parseTemplate(file, source.replaceAll('\r\n', '\n'), kind);
+
   const warnings: Diagnostic[] = [];
   walk(ast, (node) => {
     if (node.type === 'ContentStatement') markLine(node as Content);
@@ -53,6 +58,7 @@ export function compileTemplate(file: string, source: string, kind: TemplateKind
     const place = templatePlace(file, loc.start.line, loc.start.column + 1);
     warnings.push(warningAt(place, 'the {{else}} of {{#each}} is never rendered', 'use {{#unless}} for an empty list'));
   });
+
   const instance = Handlebars.create();
   instance.registerHelper(HELPERS);
   return {
@@ -97,6 +103,7 @@ function parseProblem(error: unknown, kind: TemplateKind): TemplateProblem {
   const text = errorText(error);
   const [, onLine] = /on line (\d+)/.exec(text) ?? [];
   const [, atLine, atColumn] = / - (\d+):(\d+)$/.exec(text) ?? [];
+
   const forms = text.includes('../this')
     ? '.. for the item of the outer loop'
     : `{{${EMITTERS[kind][0]} values.NAME}}, {{#if values.NAME}} … {{else}} … {{/if}}, or \\{{ for the text "{{"`;
@@ -115,15 +122,19 @@ function parseProblem(error: unknown, kind: TemplateKind): TemplateProblem {
 function nameParams(program: hbs.AST.Program | undefined, loops: number): void {
   for (const node of program?.body ?? []) {
     if (node.type !== 'MustacheStatement' && node.type !== 'BlockStatement') continue;
+
     const call = node as hbs.AST.BlockStatement;
     const { loc, params } = call;
     const names = params.map((param) => (isPath(param) ? param.original : ''));
+
     for (const path of params.filter(isPath)) {
       const parts = path.parts.length ? ['item', path.parts.join('.')] : ['item'];
       Object.assign(path, path.depth > loops ? { depth: 0, parts: ['missing'] } : { parts });
     }
+
     const value = { type: 'StringLiteral', value: names.join('\n'), original: '', loc };
     call.hash = { type: 'Hash', pairs: [{ type: 'HashPair', key: 'of', value, loc }], loc };
+
     nameParams(call.program, loops + Number(nameOf(call.path) === 'each'));
     nameParams(call.inverse, loops);
   }
@@ -138,11 +149,13 @@ const isPath = (node: hbs.AST.Node): node is hbs.AST.PathExpression => node.type
 function usedNames(program: hbs.AST.Program | undefined, lists: readonly string[] = []): readonly string[] {
   return (program?.body ?? []).flatMap((node) => {
     if (node.type !== 'MustacheStatement' && node.type !== 'BlockStatement') return [];
+
     const { path, params, program: inner, inverse } = node as hbs.AST.BlockStatement;
     const names = params.filter(isPath).map(({ depth, parts }) => {
       const list = lists.at(-1 - depth);
       return [...(list === undefined ? [] : [`${list}[]`]), ...parts].join('.');
     });
+
     const within = nameOf(path) === 'each' ? [...lists, ...names] : lists;
     return [...names.filter((name) => !name.endsWith('[]')), ...usedNames(inner, within), ...usedNames(inverse, lists)];
   });

@@ -53,6 +53,7 @@ const exhausted = new WeakMap<Fillable, BootstrapError>();
 export function fillTemplate(template: Fillable, view: object, scope: Scope): Filled {
   const { file, builtin, isStrict = false } = template;
   if (exhausted.has(template)) throw exhausted.get(template);
+
   const names = builtin ? view : { ...sharedNames(scope), ...valuesOf(scope, template.names ?? []), ...view };
   const state: FillState = { isStrict, insertions: [], warnings: new Map(), steps: 0, size: 0 };
   try {
@@ -64,6 +65,7 @@ export function fillTemplate(template: Fillable, view: object, scope: Scope): Fi
     return { file, text: insertValues(template, text, state), lines, warnings: warnings() };
   } catch (error) {
     if (!(error instanceof FillError)) throw error;
+
     const { of, line, column } = error.argument;
     const message = `${of ? `"${of}"` : 'the text'} ${error.message}`;
     const failure = new BootstrapError(builtin ? 'internal' : 'cluster-file', `the template ${file} cannot be filled`, {
@@ -92,12 +94,14 @@ function insertValues({ kind, name, builtin }: Fillable, text: string, state: Fi
   let size = Buffer.byteLength(text) - state.insertions.length;
   checkSize(size, state.insertions.at(-1) ?? { value: '', of: '', line: 1, column: 1 });
   if (!state.insertions.length) return text;
+
   const quote = {
     yaml: () => quoteForYaml(state, builtin ? undefined : text),
     json: () => quoteForJson(state),
     systemd: () => quoteForSystemd(state),
     words: () => quoteForWords(state, name),
   }[kind]();
+
   const parts = `${text}\n`.split(SLOT);
   const filled = state.insertions.map((argument, i) => {
     const [before = '', after = ''] = parts.slice(i, i + 2);
@@ -115,13 +119,16 @@ function hintFor({ argument: { of }, reason }: FillError, view: object, scope: S
   const name = of.replace(/^(?:\.\.\/)+/, '');
   const place = placeOfValue(scope, name);
   if (reason !== 'missing') return place && `it is set at ${describeOrigin(place.origin)}`;
+
   const values = valuesOf(scope, [name, `values.${name}`, name.replace(/\.[^.]*$/, '')]);
   if (Object.hasOwn(view, name) || Object.hasOwn(values, name))
     return name === of ? `inside {{#each}}, write ../${of}` : 'write one "../" for each {{#each}} around it';
   if (Object.hasOwn(values, `values.${name}`)) return `write values.${name}`;
   if (NODE_NAMES.includes(name)) return 'this template belongs to the cluster, not to a node';
+
   const names = Object.keys(view);
   if (!place) return didYouMean(name, names) ?? `names in this template: ${listed(names, 100)}`;
+
   const siblings = Object.entries(values).flatMap(([parent, map]) =>
     isMap(map as Json) ? Object.keys(map as object).map((key) => `${parent}.${key}`) : [],
   );
@@ -149,6 +156,7 @@ const documents = new WeakMap<Filled, Tree | undefined>();
 export function placeInResult(filled: Filled, path: readonly Segment[]): Located {
   if (!documents.has(filled))
     documents.set(filled, readKubernetesYaml({ ...filled, origin: originIn(filled) }).documents[0]);
+
   let tree = documents.get(filled);
   let { origin } = templatePlace(filled.file, 1, 1);
   for (const segment of path) {

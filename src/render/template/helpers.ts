@@ -115,12 +115,14 @@ const helper = (run: (given: Arguments, context: Context, options: HelperOptions
     const options = values.pop() as HelperOptions;
     const { line, column } = options.loc.start;
     const given = options.hash.of.split('\n').map((of, i) => ({ value: values[i], of, line, column: column + 1 }));
+
     if (options.name === 'flag' && given[0] && values[0] === undefined)
       throw new FillError(given[0], `has no value; if it is the name of the flag, write {{flag "${given[0].of}" …}}`);
     for (const argument of given) {
       countStep(this.state, argument);
       if (argument.value === undefined) throw new FillError(argument, 'has no value', 'missing');
     }
+
     return run(given as unknown as Arguments, this, options);
   };
 
@@ -158,9 +160,11 @@ export const HELPERS = {
   each: helper(([list], { state }, { fn }) => {
     if (!Array.isArray(list.value))
       throw new FillError(list, 'is not a list; write its value as [a, b] or [{name: a}, {name: b}]');
+
     let text = '';
     for (const item of list.value) {
       if (item === null) throw new FillError(list, 'has an empty item');
+
       countStep(state, list);
       const before = state.size;
       // always a new object: Handlebars skips a level of `../` if an item equals that of the outer loop

@@ -25,11 +25,13 @@ export function checkImages(
     const image = (IMAGE.exec(line) ?? PATCHED_IMAGE.exec(line))?.[1];
     return image ? { image, ...splitImage(image), line: lines[i] ?? 1 } : [];
   });
+
   const desired = Object.entries(view).flatMap(([key, image]) =>
     /image$/i.test(key) && typeof image === 'string' ? { ...splitImage(image), form: `{{yaml ${key}}}` } : [],
   );
   // the component's image may have a different name
   const absent = desired.find(({ name }) => !used.some((each) => each.name === name));
+
   return used.flatMap(({ image, name, tag, line }, i) => {
     const ofKubernetes = { tag: version.text, form: `{{yaml imageRepository "/${name}:" kubernetesVersion}}` };
     const wanted =

@@ -22,9 +22,11 @@ const PATH = /^(?:this|(?:\.\.\/)*(?:\.\.|[A-Za-z][\w-]*|values(?:\.[A-Za-z][\w-
 export function lintTemplate(ast: hbs.AST.Program, source: string, kind: TemplateKind): Problems {
   const lines = source.split('\n');
   const textLines = findTextLines(kind === 'yaml' ? lines : []);
+
   const nodes: Node[] = [];
   walk(ast, (node) => nodes.push(node));
   const comments = nodes.filter((node) => node.type === 'CommentStatement');
+
   const problems = [
     ...nodes.flatMap((node) => lintNode(node, kind, lines, textLines)),
     ...lintBlockLines(lines, comments),
@@ -78,6 +80,7 @@ function lintEmitter(
     textLines.has(node.loc.start.line)
       ? OUTSIDE_OF_BLOCK
       : suggestInsertion(line, line.slice(node.loc.start.column, node.loc.end.column), kind);
+
   if (!node.escaped) return [at(node, `triple braces and "&" are not supported; ${advice()}`)];
   if (node.strip.open || node.strip.close) return [at(node, '"~" is not supported: it joins lines')];
   if (!emitters.includes(name)) {
@@ -85,6 +88,7 @@ function lintEmitter(
     return [at(node, `{{${name}}} does not quote its value${helpers}`, advice())];
   }
   if (node.loc.start.line !== node.loc.end.line) return [at(node, `{{${name}}} must be on one line`)];
+
   const problems = [...lintParams(node, name === 'flag' ? 2 : 1), ...(name === 'flag' ? lintFlagName(node) : [])];
   if (kind !== 'yaml' || isWholeValue(node, name, line)) return problems;
   return [
@@ -114,6 +118,7 @@ function isWholeValue({ loc }: Node, name: string, line: string): boolean {
 function lintBlock(node: hbs.AST.BlockStatement): Problems {
   const name = nameOf(node.path);
   if (!BLOCKS.includes(name)) return [at(node, `{{#${name}}} is unknown; the blocks are ${BLOCKS.join(', ')}`)];
+
   const strips = [node.openStrip, node.inverseStrip, node.closeStrip].some((strip) => strip?.open || strip?.close);
   return [
     ...(strips ? [at(node, '"~" is not supported: it joins lines')] : []),
@@ -129,6 +134,7 @@ function lintParams(node: hbs.AST.MustacheStatement | hbs.AST.BlockStatement, co
   const arity = count === 1 ? 'one value' : 'a name and a value';
   const isBlock = node.type === 'BlockStatement';
   const isJoined = !isBlock && node.params.slice(count - 1).some(({ type }) => type === 'StringLiteral');
+
   const start = `${isBlock ? '#' : ''}${name}${count > 1 ? ' "name"' : ''}`;
   const form = `write {{${start} values.NAME}}`;
   const joined = isBlock ? '' : `, or {{${start} values.A ":" values.B}} to join values with a text`;

@@ -37,10 +37,12 @@ export function checkOmissions(
 /** Warns if the template of a file, pod or patch records no origin, and lacks lines of the template that it replaces. */
 export function checkUnrecordedCopy({ file, text = '', replaces: original }: Version): readonly Diagnostic[] {
   if (!original || readOrigin(text)) return [];
+
   const own = new Set(linesOf(text));
   const all = linesOf(original.text ?? '').filter((line) => !line.startsWith('{{!'));
   const missing = all.filter((line) => !own.has(line)).length;
   if (!missing || missing === all.length) return [];
+
   // the lines are not quoted, because the file can be sensitive
   const message = `may be a copy of an earlier version: it records no origin, and lacks ${count(missing, 'line')} of ${original.file}`;
   const hint = `when the copy is up to date, add the line ${originComment(original.source, original.digest)}`;
@@ -64,6 +66,7 @@ function compareResults(template: Template, original: Template, { view, scope }:
   const missing = without(all, linesOf(template.fill(view, scope))).filter((line) => !line.startsWith('image: '));
   const comments = template.text?.match(/\{\{!.*?\}\}/gs)?.join() ?? '';
   const mentions = (text: string, name: string) => new RegExp(`\\b${name}\\b`).test(text);
+
   const omissions: Omissions = new Map();
   const explained = new Set<string>();
   for (const [name, value] of missing.length ? Object.entries(view) : []) {
@@ -74,10 +77,12 @@ function compareResults(template: Template, original: Template, { view, scope }:
     for (const line of lines) explained.add(line);
     if (lines.length && !mentions(comments, name)) omissions.set(name, lines);
   }
+
   for (const [flag, { uses }] of Object.entries(original.flags)) {
     const lines = missing.filter((line) => line.includes(`--${flag}=`));
     if (lines.length && !uses.length && !mentions(template.text ?? '', flag)) omissions.set(flag, lines);
   }
+
   const isCopy = missing.length < all.length * 0.75;
   return { omissions, changed: missing.filter((line) => isCopy && !explained.has(line) && !/^"?--/.test(line)) };
 }

@@ -44,6 +44,7 @@ export function checkOrigin(copy: Version): readonly Diagnostic[] {
   while (original && original.source !== recorded?.source) original = original.replaces;
   if (!recorded || !original) return [];
   if (recorded.digest === original.digest) return checkOrigin(original);
+
   const isBuiltin = original.source === 'built-in';
   const message = `its original, ${isBuiltin ? 'the built-in template' : original.file}, has changed since this copy was made`;
   const hint = `${isBuiltin ? `${showBuiltin(copy)}. Add` : 'add'} the changes to the copy, then replace this line with ${originComment(original.source, original.digest)}`;

@@ -24,6 +24,7 @@ export function fillAndParse(
 export function parseFilled(text: string, template: Template, linesBefore = 0): JsonMap {
   const last = parsed.get(template);
   if (last?.text === text) return last.data;
+
   const data = readBlockYaml(text) ?? parseWithLibrary(text, template, linesBefore);
   if (!isMap(data)) throw invalid(template, linesBefore + 1, 1, 'is not a map');
   parsed.set(template, { text, data });
@@ -45,12 +46,14 @@ function parseWithLibrary(text: string, template: Template, linesBefore: number)
     prettyErrors: false,
     lineCounter,
   });
+
   const reject = (offset: number | undefined, message: string): never => {
     const { line, col } = lineCounter.linePos(offset ?? 0);
     throw invalid(template, linesBefore + line, col, message);
   };
   const [problem] = [...document.errors, ...document.warnings];
   if (problem) reject(problem.pos[0], problem.message.split('\n')[0] ?? '');
+
   visit(document, {
     Alias: (_, { range }) => reject(range?.[0], 'contains an alias; write the value instead'),
     Map(_, { items }) {
@@ -61,6 +64,7 @@ function parseWithLibrary(text: string, template: Template, linesBefore: number)
       }
     },
   });
+
   return document.toJS() as Json;
 }
 

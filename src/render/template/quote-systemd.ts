@@ -76,6 +76,7 @@ export function quoteForSystemd(state: FillState): Quote {
     const [skipped = ''] = /^.*\n[A-Za-z[][^\n]*[^\\\n]\n/s.exec(before) ?? [];
     if (skipped) Object.assign(at, START);
     for (const char of before.slice(skipped.length)) advance(at, char);
+
     const isWord = !at.word.trim() && !at.quote && /^(?:\s|\\\n)/.test(after);
     const text = quoteSlot(state, { ...at, argument, isWord, after });
     for (const char of at.word.length < 200 ? text : SLOT) advance(at, char);
@@ -88,18 +89,22 @@ function quoteSlot(state: FillState, slot: Slot): string {
   const texts = textsOf(state, argument);
   if (texts.some((text) => /[\0\p{Noncharacter_Code_Point}]/u.test(text)))
     throw new FillError(argument, 'contains a character that systemd cannot read');
+
   if (slot.isComment) return systemdWord(texts.join(','));
   if (key === undefined) return quoteSetting(state, slot, texts.join(','));
+
   const open = COMMAND.test(key) ? /(?:%|\$\{?\w*)$/ : /%$/;
   if (slot.isEscaped || open.test(word.replace(/%%|\$\$/g, ' ')))
     throw new FillError(argument, 'would become part of a specifier, a variable or an escape; put a space before it');
   if (COMMAND.test(key)) return quoteArgument(slot, joinItems(state, argument));
+
   if (!texts.join('') && !word) {
     const problem = `is empty, which ${key}= does not take as a value; put the line inside {{#if ${argument.of}}}`;
     if (!isWord) throw new FillError(argument, problem);
     discourage(state, argument, problem);
     return '""';
   }
+
   const isOneVariable = ENVIRONMENT.test(key) && !texts.every((text) => text.includes('='));
   const isJoined = !isWord || isOneVariable || TEXT.test(key) || COMMA_LIST.test(key);
   const items = isJoined ? [joinItems(state, argument)] : texts;
@@ -129,6 +134,7 @@ function quoteArgument(slot: Slot, text: string): string {
       'has special characters, which a shell could run; insert it as a separate argument, without quotes',
     );
   if (!text && !word && !isWord) throw new FillError(argument, `is empty; put the line inside {{#if ${argument.of}}}`);
+
   const escaped = escapeText(slot, text);
   // the prefix ":" turns off the substitution of variables (systemd.service(5))
   return /^[-@+!]*:/.test(first ?? '') ? escaped : escaped.replaceAll('$', '$$$$');
@@ -143,14 +149,17 @@ function quoteVariable(slot: Slot, text: string): string {
 
 function quoteValue({ argument, key = '', isWord, quote, after }: Slot, text: string): string {
   if (PLAIN.test(UNITS.test(key) ? text.replace(/\\(?=x[\da-f]{2})/g, '') : text)) return text;
+
   const isLiteral = !/[\p{Cc}\\]|^[\s#;]|\s$/u.test(text);
   const escaped = text.replaceAll('%', '%%');
   if (TEXT.test(key) && isLiteral) return escaped;
   if (WORDS.test(key) && isLiteral && !/["']/.test(text) && (isWord || quote || !text.includes(' ')))
     return isWord ? `"${escaped}"` : escaped;
+
   // a "%" at the end of a line is not a specifier
   const isPercentage = /^[\d.]+%$/.test(text) && /^ *\n/.test(after);
   if (!WORDS.test(key) && isLiteral && (isPercentage || /^[\w@/:.,=+~*![\] -]*$/.test(text))) return text;
+
   throw new FillError(
     argument,
     `has characters that systemd would not read unchanged in ${key}=; remove quotes, backslashes, line breaks and other special characters`,

@@ -27,15 +27,18 @@ export type Quote = (argument: Argument, before: string, after: string) => strin
 export function quoteForYaml(state: FillState, text: string | undefined): Quote {
   const places = text === undefined ? [] : findYamlPlaces(text);
   let next = 0;
+
   return (argument, before, after) => {
     const place = places[next++];
     const value = plainValue(argument.value, (number) => readNumber(state, argument, number));
+
     const isQuoted = typeof value === 'string' || typeof value === 'object';
     const problem = `is inside a longer text, where its quotes would be kept; write the whole text as {{yaml "text " ${argument.of}}}`;
     if (isQuoted && place === 'scalar') throw new FillError(argument, problem);
     // a block can contain YAML, in which the quotes after a key or dash are right
     if (isQuoted && place === 'block' && !/[:-] $/.test(before) && !after.startsWith(':'))
       discourage(state, argument, `is inside a longer text, where its quotes would be kept; ${OUTSIDE_OF_BLOCK}`);
+
     try {
       return flowValue(value);
     } catch (error) {
@@ -90,11 +93,13 @@ export function quoteForWords(state: FillState, name: string): Quote {
   const punctuation = punctuationOf(name);
   const word = new RegExp(`^[\\p{L}\\p{N}${punctuation.replace(']', '\\]')}]+(?<!,)$`, 'u');
   const hasKeywords = /(?:haproxy\.cfg|keepalived\.conf|Corefile|\.sh)$/.test(name);
+
   let line = '';
   return (argument, before, after) => {
     line = (line + before).slice((line + before).lastIndexOf('\n') + 1);
     const start = line;
     line += SLOT;
+
     const texts = textsOf(state, argument);
     if (!texts.length || texts.includes(''))
       throw new FillError(argument, `is empty; put the line inside {{#if ${argument.of}}}`);
@@ -104,9 +109,11 @@ export function quoteForWords(state: FillState, name: string): Quote {
     }
     if (/(?:\\|\$\{?\w*)$/.test(start))
       throw new FillError(argument, 'would become part of a variable or an escape; put a space before it');
+
     const isZone = name.endsWith('Corefile') && start === '' && /^[^\n]*\{ *\n/.test(after);
     const isContinued = name.endsWith('.sh') && before.endsWith(`\\\n${start}`);
     if (hasKeywords && !start.trim() && !isZone && !isContinued) checkFirstWord(state, argument, texts);
+
     return /(?:^|\s)$/.test(start) && /^(?:\s|$)/.test(after) ? texts.join(' ') : joinList(state, argument, start);
   };
 }

@@ -45,6 +45,7 @@ export const sharedNamesOf = (template: string): readonly string[] => [
 function findValue({ cluster, node }: Scope, name: string): Tree | undefined {
   const [first, ...keys] = name.split('.');
   if (first !== 'values') return undefined;
+
   let layers = [at(cluster.spec, ['values']) ?? [], node?.values ?? []].flat();
   for (const key of keys) {
     const maps = layers.slice(layers.findLastIndex(({ kind }) => kind !== 'map') + 1);
@@ -61,6 +62,7 @@ function toValue(tree: Tree): unknown {
       ? new SpelledNumber(tree.value)
       : tree.value;
   if (converted.has(tree)) return converted.get(tree);
+
   const value =
     tree.kind === 'list'
       ? tree.items.map(toValue)

@@ -35,6 +35,7 @@ interface FilledSources {
 /** Fills the templates of `files`, `staticPods` and `patches` for each node. Entries with errors or an empty result are left out. */
 export async function fillSources(cluster: Cluster): Promise<FilledSources> {
   if (!cluster.sourceTemplates.length) return { cluster, names: [], diagnostics: [] };
+
   const { compiled, diagnostics } = await compileSources(cluster);
   const results = new Map<object, Map<string, readonly unknown[]>>();
   /** Nodes with the same values share the result, unless the template uses the names of a node. */
@@ -65,6 +66,7 @@ export async function fillSources(cluster: Cluster): Promise<FilledSources> {
     }
     return known.get(key) as readonly T[];
   };
+
   const toPatch = (patch: Patch, filled: Filled): Patch => {
     const tree = readPatch({ ...filled, origin: originIn(filled) });
     diagnostics.push([...checkNumbers(tree, true)]);
@@ -76,6 +78,7 @@ export async function fillSources(cluster: Cluster): Promise<FilledSources> {
       placeOf: (path) => placeInResult(filled, path),
     };
   };
+
   const fillNode = (node: ClusterNode): ClusterNode => ({
     ...node,
     files: node.files.flatMap((file) => fillEntry(file, node, toFile)),
@@ -84,6 +87,7 @@ export async function fillSources(cluster: Cluster): Promise<FilledSources> {
       fillEntry(pod.source, node, toPods).map((source) => ({ ...pod, source })),
     ),
   });
+
   return {
     cluster: {
       ...cluster,
@@ -100,6 +104,7 @@ async function compileSources({ sourceTemplates }: Cluster) {
   const { compileTemplate } = await import('./compile.ts');
   const compiled = new Map<SourceTemplate, Fillable | undefined>();
   const diagnostics: (readonly Diagnostic[])[] = [];
+
   for (const { template, path } of sourceTemplates) {
     const { file, text } = template;
     const kind = kindOf(template, path);
@@ -120,6 +125,7 @@ async function compileSources({ sourceTemplates }: Cluster) {
       compiled.set(template, undefined);
       errors = error.diagnostics;
     }
+
     if (!template.isFilled) compiled.delete(template);
     diagnostics.push(template.isFilled ? errors : reportUnfilled(template, errors));
   }
@@ -158,6 +164,7 @@ function toFile(file: NodeFile, filled: Filled, kind: TemplateKind): NodeFile {
   const { diagnostics = [] } = kind === 'yaml' ? readKubernetesYaml({ ...filled, origin: originIn(filled) }) : {};
   if (diagnostics.length)
     throw new BootstrapError('cluster-file', `the template ${filled.file} is invalid`, { diagnostics });
+
   const hasNewKey = !file.sensitive && filled.text.includes('PRIVATE KEY');
   return {
     ...file,

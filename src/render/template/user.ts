@@ -22,6 +22,7 @@ export interface UserTemplate {
  */
 export async function withUserTemplates(base: TemplateSet, sources: readonly UserTemplate[]): Promise<TemplateSet> {
   if (!sources.length) return base;
+
   const { compileTemplate } = await import('./compile.ts');
   const templates = new Map(base);
   const diagnostics = [];
@@ -33,6 +34,7 @@ export async function withUserTemplates(base: TemplateSet, sources: readonly Use
       diagnostics.push(errorAt(templatePlace(file, 1, 1), `unknown template "${given}"`, hint));
       continue;
     }
+
     try {
       const kind = templateKindOf(name);
       const compiled = compileTemplate(file, text, kind);
@@ -43,6 +45,7 @@ export async function withUserTemplates(base: TemplateSet, sources: readonly Use
       diagnostics.push(...error.diagnostics);
     }
   }
+
   if (diagnostics.length)
     throw new BootstrapError('cluster-file', 'there are errors in the templates', { diagnostics });
   return templates;

@@ -159,6 +159,7 @@ export function caCertDirs(cluster: Cluster): readonly HostDir[] {
   const paths = [...new Set(cluster.hostCACertDirs.map(normalPath))].filter(
     (path) => path !== SSL_CERTS && path !== PKI,
   );
+
   const names = new Set(TAKEN);
   return paths.map((path) => {
     const plain = path.slice(1).replaceAll('/', '-');
@@ -175,6 +176,7 @@ export function caCertDirs(cluster: Cluster): readonly HostDir[] {
  */
 export function etcdCertDirs(cluster: Cluster): readonly HostDir[] {
   if (cluster.etcd.kind === 'local') return [];
+
   const { caFile, certFile, keyFile } = cluster.etcd;
   const mounted = [SSL_CERTS, PKI, ...cluster.hostCACertDirs.map(normalPath)];
   const dirs = [...new Set([caFile, certFile, keyFile].filter(Boolean).map((file) => dirname(normalPath(file))))]
@@ -217,6 +219,7 @@ export function locateSources(
     const [root, full] = fieldOf(cluster, node, path);
     return at(root, full) ? [locate(root, full)] : [];
   };
+
   const set = sources.flatMap((source) =>
     'firstOf' in source ? source.firstOf.flatMap(setOf).slice(0, 1) : setOf(source),
   );

@@ -51,6 +51,7 @@ function apiServerView({ cluster, node }: ViewInput) {
   const { extraArgs } = node.apiServer;
   const port = securePort(node);
   const hostDirs = [...certDirs(cluster, node.apiServer), ...etcdCertDirs(cluster), ...policyDirs(node)];
+
   return {
     ...probeView(cluster, bindAddress(extraArgs, null) ?? advertiseAddress(node), port),
     image: `${cluster.imageRepository}/kube-apiserver:${cluster.version.text}`,
@@ -191,6 +192,7 @@ function controllerManagerView({ cluster, node, signs }: ViewInput) {
   const { extraArgs } = node.controllerManager;
   const port = portArg(extraArgs, 'secure-port', PORTS.controllerManager);
   const flexVolumeDir = argValue(extraArgs, FLEX_VOLUME.flag) ?? FLEX_VOLUME.path;
+
   return {
     ...probeView(cluster, bindAddress(extraArgs, listenAddress(cluster, node)), port),
     bindAddress: listenAddress(cluster, node),

@@ -42,6 +42,7 @@ export function kubeletDropInView(cluster: Cluster, node: ClusterNode) {
   const labels = Object.entries(node.labels).filter(([key]) => mayKubeletSetLabel(key));
   const { endpoint, loadBalancer } = cluster;
   const isChosen = loadBalancer.interface !== undefined || loadBalancer.bgp !== undefined;
+
   return {
     // the API address that kube-vip sets on this node
     balancerAddress:
