@@ -89,15 +89,18 @@ export function buildApi(what: string, request: ApiClient['request']): Omit<ApiC
     if (isSuccess(answer) && isMap(answer.body)) return answer;
     throw apiFailure(what, `${method} ${path}`, answer);
   };
+
   return {
     what,
     request,
+
     get: async <T extends JsonMap>(path: ApiPath<T>, options: CallOptions = {}) => {
       const answer = await request('GET', path, options);
       if (isSuccess(answer) && isMap(answer.body)) return bodyOf<T>(answer);
       if (isMissing(answer)) return undefined;
       throw apiFailure(what, `GET ${path}`, answer);
     },
+
     list: async <T extends JsonMap>(path: ApiPath<T>, options: ListOptions = {}) => {
       const found: T[] = [];
       let next: string | undefined;
@@ -108,17 +111,20 @@ export function buildApi(what: string, request: ApiClient['request']): Omit<ApiC
         const answer = await object('GET', path, { ...options, query });
         length += answer.text.length;
         if (length > MAX_COLLECTION_CHARACTERS) throw new ProbeError(what, 'answer', `its list of ${path} is too long`);
+
         const page = bodyOf<List<T>>(answer);
         found.push(...(page?.items ?? []));
         next = page?.metadata?.continue || undefined;
       } while (next);
       return found;
     },
+
     apply: async (path, body, fieldManager) => {
       // the content type is YAML, which includes JSON
       const contentType = 'application/apply-patch+yaml';
       return bodyOf(await object('PATCH', path, { contentType, query: { fieldManager }, body })) ?? {};
     },
+
     delete: async (path, options = {}) => {
       const answer = await request('DELETE', path, options);
       if (isSuccess(answer)) return true;
@@ -141,6 +147,7 @@ async function send(http: HttpClient, method: string, path: string, options: Api
   const kept: string[] = [];
   const given = Object.entries(query).filter(([, value]) => value !== undefined);
   const search = new URLSearchParams(given.map(([name, value]): [string, string] => [name, String(value)])).toString();
+
   const answer: HttpAnswer = await http.request({
     method,
     path: search ? `${path}?${search}` : path,
@@ -158,6 +165,7 @@ async function send(http: HttpClient, method: string, path: string, options: Api
         for await (const line of linesOf(pieces)) if (lines.test(line)) kept.push(line);
       }),
   });
+
   const text = answer.text || kept.join('\n');
   return { ...answer, text, body: parseJson(text) };
 }

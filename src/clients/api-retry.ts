@@ -59,6 +59,7 @@ export async function requestWithRetry(
 ): Promise<ApiAnswer> {
   const { seconds, signal, now, pause } = retry;
   const end = now() + seconds * 1000;
+
   for (let wait = FIRST_PAUSE_MS; ; wait = Math.min(wait * 2, LONGEST_PAUSE_MS)) {
     if (signal?.aborted) throw new BootstrapError('failed', 'interrupted');
     const left = () => end - now();
@@ -70,6 +71,7 @@ export async function requestWithRetry(
       const isPassing = error instanceof ProbeError && TEMPORARY_PROBLEMS.has(error.problem);
       if (!isPassing || left() <= 0) throw error;
     }
+
     await pause(Math.min(wait, Math.max(0, left())), signal);
   }
 }

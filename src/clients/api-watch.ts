@@ -31,6 +31,7 @@ export function watchObjects(
 ): Watch | undefined {
   const servers = 'request' in apis ? [{ api: async () => apis }] : apis;
   if (!servers.length || targets.length > MAX_WATCHES) return undefined;
+
   return (onChange, signal) => {
     setMaxListeners(0, signal);
     const working = new Set<Selection>();
@@ -41,18 +42,21 @@ export function watchObjects(
         return false;
       },
     };
+
     const watch = async (api: ObjectApi, selection: Selection) => {
       const { path, ...selectors } = selection;
       const options = { query: { ...selectors, limit: 1 }, metadataOnly: true, seconds: 5, signal };
       const resourceVersion = bodyOf<ApiObject>(await api.request('GET', path, options))?.metadata?.resourceVersion;
       // without it, the watch would begin with all existing objects
       if (!resourceVersion) return;
+
       working.add(selection);
       // an object may have changed since the last check
       onChange();
       const query = { ...selectors, watch: true, resourceVersion };
       await api.request('GET', path, { query, fresh: true, seconds: IDLE_SECONDS, signal, lines });
     };
+
     const keepWatching = async (selection: Selection) => {
       for (let tries = 0; !signal.aborted; tries++) {
         const api = servers[tries % servers.length]?.api();
@@ -61,6 +65,7 @@ export function watchObjects(
         await pause(Math.min(1000 * 2 ** tries, 10_000), signal);
       }
     };
+
     for (const target of targets) void keepWatching(typeof target === 'string' ? selectionOf(target) : target);
     return () => working.size === targets.length;
   };

@@ -85,6 +85,7 @@ export async function endpointStatus(etcd: HttpClient, options?: CallOptions): P
     isDowngrading: below(answer, 'downgradeInfo', 'enabled') === true,
     errors: stringsAt(answer, 'errors'),
   };
+
   if (status.memberId === '0') throw new ProbeError(etcd.what, 'answer', 'its response does not come from etcd');
   return status;
 }
@@ -147,6 +148,7 @@ export async function keysBelow(
     const answer = await call(etcd, 'kv/range', { ...range, key: from }, options);
     const page = listAt(answer, 'kvs').map((each) => textAt(each, 'key'));
     found.push(...page.map((key) => Buffer.from(key, 'base64').toString()));
+
     const last = page.at(-1);
     if (last === undefined || page.length < PAGE_KEYS) return found;
     from = Buffer.concat([Buffer.from(last, 'base64'), Buffer.alloc(1)]).toString('base64');
@@ -185,6 +187,7 @@ export async function keysHolding(
         },
       };
     });
+
     const answers = listAt(await call(etcd, 'kv/txn', { success }, options), 'responses');
     // protobuf's JSON omits false; both spellings occur
     const holds = (answer: Json | undefined) =>
@@ -263,12 +266,14 @@ export async function readSnapshot(
 ): Promise<void> {
   const hash = createHash('sha256');
   let last: Buffer = Buffer.alloc(0);
+
   await post(etcd, SNAPSHOT, {}, options, async (pieces) => {
     for await (const line of linesOf(pieces)) {
       if (!line) continue;
       const message = parseJson(line);
       const blob = below(message, 'result', 'blob');
       if (typeof blob !== 'string') throw callError(etcd, SNAPSHOT, below(message, 'error') ?? message);
+
       const piece = Buffer.from(blob, 'base64');
       const all = Buffer.concat([last, piece]);
       const end = Math.max(0, all.length - DIGEST_BYTES);
@@ -277,6 +282,7 @@ export async function readSnapshot(
       await take(piece);
     }
   });
+
   if (!hash.digest().equals(last))
     throw new ProbeError(etcd.what, 'answer', 'its snapshot is incomplete: it does not match its SHA-256');
 }

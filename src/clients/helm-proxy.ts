@@ -56,12 +56,14 @@ export async function startProxy(api: ApiClient, guard: HelmGuard | undefined) {
   async function handle(incoming: IncomingMessage, outgoing: ServerResponse): Promise<void> {
     const { url = '', method = '', headers } = incoming;
     if (!url.startsWith(`${prefix}/`)) return void outgoing.writeHead(403).end();
+
     const path = url.slice(prefix.length);
     const body = Buffer.concat(await incoming.toArray());
     const own = await intercept(method, path.replace(/\?.*/s, ''), body).catch(
       (error: Error) => [403, failure(403, 'Forbidden', error.message)] as const,
     );
     if (own) return void outgoing.writeHead(own[0], { 'content-type': 'application/json' }).end(jsonText(own[1]));
+
     const forwarded = request({ method, headers, path, createConnection: api.connect });
     forwarded.on('response', (answer) => {
       outgoing.writeHead(answer.statusCode ?? 502, answer.headers).flushHeaders();

@@ -43,6 +43,7 @@ export async function runHelm(
     KUBECACHEDIR: dir,
     KUBECONFIG: join(dir, 'none'),
   };
+
   try {
     // without the line break, Helm 4 drops values whose length is a multiple of 4096 (helm/helm#32506)
     const input = values && Buffer.from(`${flowValue(values)}\n`);
@@ -50,6 +51,7 @@ export async function runHelm(
     const options = { env, maxBytes: 256 * MEBIBYTE, ...(input && { input }), ...(signal && { signal }) };
     const { status, stdout, stderr } = await runProgram(words, options);
     if (status === 0) return stdout.toString();
+
     if (signal?.aborted) throw new BootstrapError('failed', 'interrupted');
     if (status === 127) throw new HelmMissing();
     throw new BootstrapError('failed', `${what}: ${errorIn(stderr.toString(), proxy?.url, secrets)}`);
@@ -131,6 +133,7 @@ export async function readRelease(
 ): Promise<HelmRelease | undefined> {
   const { data, metadata } = (revision && (await api.get<Secret>(revision.path))) ?? {};
   if (!data?.['release']) return undefined;
+
   try {
     return JSON.parse(gunzipSync(Buffer.from(decodeBase64(data['release']), 'base64')).toString()) as HelmRelease;
   } catch (cause) {

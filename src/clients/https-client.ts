@@ -69,18 +69,21 @@ export function openHttp(target: HttpTarget): HttpClient & Connectable {
   const settings = target.tls && tlsSettings(target.what, target.tls);
   const createConnection = () => connectTo(target.reach, settings);
   const agent = Object.assign(new Agent({ keepAlive: true, maxSockets: 4 }), { createConnection });
+
   const attempt = async (request: HttpRequest, fresh: boolean): Promise<HttpAnswer> => {
     const { method, path } = request;
     const options = { method, path, headers: headersFor(target, request) };
     // the connection decides about TLS, so the client for plain HTTP works for both
     return exchange(target, request, requestHttp({ ...options, ...(fresh ? { createConnection } : { agent }) }));
   };
+
   const send = (request: HttpRequest) =>
     attempt(request, request.fresh ?? false).catch((error: unknown) => {
       const isRepeatable = request.repeatable ?? request.method !== 'POST';
       if (error instanceof StaleConnection && isRepeatable) return attempt(request, true);
       throw error;
     });
+
   return {
     what: target.what,
     request: (request) =>
@@ -107,6 +110,7 @@ async function exchange(target: HttpTarget, request: HttpRequest, sent: ClientRe
   const { what, reach, tls } = target;
   const { signal, take } = request;
   const milliseconds = scaled(request.milliseconds);
+
   let ready = false;
   let connection: Socket | undefined;
   let answered = false;
@@ -122,15 +126,18 @@ async function exchange(target: HttpTarget, request: HttpRequest, sent: ClientRe
   });
   // the code that waits for the response gets the error
   sent.on('error', () => undefined);
+
   const answer = async (timer: NodeJS.Timeout): Promise<HttpAnswer> => {
     sent.end(request.body);
     const [response] = (await once(sent, 'response')) as [IncomingMessage];
     answered = true;
+
     const { statusCode: status = 0 } = response;
     if (!take || status !== 200) return { status, text: await read(what, response) };
     await take(piecesOf(response, timer));
     return { status, text: '' };
   };
+
   try {
     const late = () => new ProbeError(what, 'timeout', `no answer within ${Math.round(milliseconds / 100) / 10} s`);
     return await withTimeout(answer, milliseconds, late, signal);
@@ -139,6 +146,7 @@ async function exchange(target: HttpTarget, request: HttpRequest, sent: ClientRe
     signal?.throwIfAborted();
     // an error while processing the response is not the server's failure
     if (error instanceof BootstrapError) throw error;
+
     const bytesRead = connection ? rawBytes(connection) : 0;
     const { problem, seen } = failureOf(error, { reach, identity: tls?.server?.identity, ready, bytesRead });
     const isStale = sent.reusedSocket && problem === 'broken' && !answered;
@@ -154,6 +162,7 @@ async function withTimeout<T>(
   signal: AbortSignal | undefined,
 ): Promise<T> {
   signal?.throwIfAborted();
+
   let stop: (reason: unknown) => void = () => undefined;
   const stopped = new Promise<never>((_, reject) => {
     stop = reject;
@@ -161,6 +170,7 @@ async function withTimeout<T>(
   const onAbort = () => stop(signal?.reason);
   const timer = setTimeout(() => stop(late()), milliseconds);
   signal?.addEventListener('abort', onAbort);
+
   try {
     return await Promise.race([act(timer), stopped]);
   } finally {
@@ -264,6 +274,7 @@ const tcpSockets = new WeakMap<Socket, Socket>();
 function connectTo(reach: Reach, tls: ReturnType<typeof tlsSettings> | undefined): Socket {
   const socket = connectRaw({ ...reach });
   if (!tls) return socket;
+
   const { expected, ...options } = tls;
   const secured = connectTls({ ...options, socket });
   // the first listener, so no request has been sent yet
@@ -271,6 +282,7 @@ function connectTo(reach: Reach, tls: ReturnType<typeof tlsSettings> | undefined
     const error = expected && verifyServer(secured, expected);
     if (error) secured.destroy(error);
   });
+
   tcpSockets.set(secured, socket);
   socket.on('error', (error) => secured.destroy(error));
   return secured;
@@ -305,6 +317,7 @@ export async function servedCertificate(what: string, options: LeafOptions): Pro
   const { reach, name = '', client, signal } = options;
   const seconds = scaled(options.seconds ?? 5);
   const late = () => new ProbeError(what, 'timeout', `no TLS handshake within ${seconds} s`);
+
   const socket = connectTo(reach, tlsSettings(what, { server: undefined, ...(client && { client }) }, name));
   // errors after the handshake do not matter
   socket.on('error', () => undefined);
@@ -312,6 +325,7 @@ export async function servedCertificate(what: string, options: LeafOptions): Pro
     await once(socket, 'close');
     throw Object.assign(new Error('closed'), { code: 'ECONNRESET' });
   };
+
   try {
     await withTimeout(() => Promise.race([once(socket, 'secureConnect'), closed()]), seconds * 1000, late, signal);
     const certificate = socket instanceof TLSSocket ? socket.getPeerX509Certificate() : undefined;
@@ -321,6 +335,7 @@ export async function servedCertificate(what: string, options: LeafOptions): Pro
     signal?.throwIfAborted();
     if (error instanceof BootstrapError) throw error;
     if (error instanceof PemError) throw new ProbeError(what, 'tls', `its certificate ${error.message}`);
+
     const progress = { reach, identity: undefined, ready: false, bytesRead: rawBytes(socket) };
     const { problem, seen } = failureOf(error, progress);
     throw new ProbeError(what, problem, seen);

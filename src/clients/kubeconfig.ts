@@ -50,10 +50,12 @@ export function readKubeconfig(
   const read = readKubernetesYaml({ file: shown, text: readTextFile(file, shown) });
   const [diagnostic] = read.diagnostics;
   if (diagnostic) throw new BootstrapError('usage', describeDiagnostic(diagnostic), { hint });
+
   const config = read.documents[0] && toJson(read.documents[0]);
   const name = textAt(config, 'current-context');
   const context = entryOf(config, 'contexts', name);
   if (!context) throw fail(name ? `has no context ${JSON.stringify(name)}` : 'has no current-context');
+
   const cluster = entryOf(config, 'clusters', textAt(context, 'context', 'cluster'));
   const user = currentUser(config);
   const server = textAt(cluster, 'cluster', 'server');
@@ -61,21 +63,26 @@ export function readKubeconfig(
     const hint = 'remove proxy-url if this machine can connect directly, or run bootstrap on a machine that can';
     throw new BootstrapError('usage', `${shown}: proxy-url is not supported`, { hint });
   }
+
   const url = URL.canParse(server) ? new URL(server) : undefined;
   if (url?.protocol !== 'https:' || url.pathname !== '/')
     throw fail(`its server ${JSON.stringify(server)} must have the form https://HOST:PORT`);
+
   const pem = (entry: Json | undefined, block: string, field: string): string => {
     const data = textAt(entry, block, `${field}-data`);
     const path = textAt(entry, block, field);
     if (data) return Buffer.from(data, 'base64').toString('utf8');
     return path && readTextFile(resolve(dirname(file), path), path);
   };
+
   const ca = pem(cluster, 'cluster', 'certificate-authority');
   if (!ca) throw fail(`has no certificate-authority for ${server}`);
+
   const stored = credentialNameOf(user);
   const cert = stored ? readStored?.(`${stored}.crt`) : pem(user, 'user', 'client-certificate');
   const key = stored ? readStored?.(`${stored}.key`) : pem(user, 'user', 'client-key');
   if (!cert || !key) throw fail(`has no client certificate for ${server}`);
+
   const host = url.hostname.replace(/^\[|\]$/g, '');
   return {
     server,

@@ -36,6 +36,7 @@ export async function askKubelet(
     const path = `${PATHS.nodes.named(node)}/proxy/metrics`;
     const { status, text } = await api.request('GET', path, { seconds, ...(signal && { signal }) });
     if (status === 200) return parseKubeletMetrics(node, text, now);
+
     // pkg/kubelet/server/server.go, InstallAuthFilter; measured with 1.36.2
     if (status === 500 && text.startsWith('Authorization error')) return silent(CUT_OFF);
     return silent(status === 401 ? REFUSED : `it responds with ${status}`);
@@ -52,11 +53,13 @@ function parseKubeletMetrics(node: string, metrics: string, now: number): Kubele
     const number = Number(text);
     return text !== undefined && Number.isFinite(number) ? number : undefined;
   };
+
   const started = value('process_start_time_seconds');
   // the kubelet's certificate manager (pkg/kubelet/certificate): +Inf without a certificate
   const left = value('kubelet_certificate_manager_client_ttl_seconds');
   // client-go's metrics (component-base/metrics/prometheus/restclient) of all requests, also failed ones
   const requests = metrics.matchAll(/^rest_client_requests_total\{[^}]*\bhost="([^"]+)"/gm);
+
   return {
     ...NO_METRICS,
     node,

@@ -44,6 +44,7 @@ export async function forwardToPod(api: Connectable, target: PodPort, path: stri
       if (!client.destroyed) lastError = oneLine(why, 400);
       client.destroy();
     };
+
     const opened = new Set<number | undefined>();
     tunnel.on('message', (message: Buffer) => {
       const channel = message[0];
@@ -59,6 +60,7 @@ export async function forwardToPod(api: Connectable, target: PodPort, path: stri
     });
     tunnel.on('error', (error) => fail(error.message));
     tunnel.on('close', () => client.end());
+
     client.on('drain', () => tunnel.resume());
     client.on('error', () => client.destroy());
     client.on('close', () => {
@@ -66,6 +68,7 @@ export async function forwardToPod(api: Connectable, target: PodPort, path: stri
       tunnel.terminate();
     });
   });
+
   await once(server.listen(path), 'listening');
   return {
     lastError: () => lastError,

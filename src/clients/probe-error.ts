@@ -122,6 +122,7 @@ const UNREACHABLE_CODES = new Set([
 export function failureOf(error: unknown, progress: Progress): Failure {
   const code = error instanceof Error && 'code' in error && typeof error.code === 'string' ? error.code : '';
   const message = error instanceof Error ? error.message : '';
+
   const isForwarded = 'path' in progress.reach;
   if (code === 'ECONNREFUSED' && !isForwarded) return { problem: 'refused', seen: 'connection refused' };
   if (isForwarded && (code === 'ECONNREFUSED' || code === 'ENOENT')) {
@@ -129,6 +130,7 @@ export function failureOf(error: unknown, progress: Progress): Failure {
   }
   if (code === 'ETIMEDOUT') return { problem: 'timeout', seen: 'no response to the connection attempt' };
   if (UNREACHABLE_CODES.has(code)) return { problem: 'unreachable', seen: `cannot connect (${code})` };
+
   if (code === 'ERR_TLS_CERT_ALTNAME_INVALID') return { problem: 'wrong-name', seen: wrongName(error, progress) };
   const certificate = CERTIFICATE_ERRORS[code];
   if (certificate) return { problem: code === EXPIRED ? 'expired' : 'tls', seen: `${certificate} (${code})` };
@@ -137,6 +139,7 @@ export function failureOf(error: unknown, progress: Progress): Failure {
     const problem = words === OURS_EXPIRED ? 'expired' : 'tls';
     return { problem, seen: `${words} (${code === 'EPROTO' ? reasonOf(message) : code})` };
   }
+
   if (code.startsWith('HPE_')) return { problem: 'answer', seen: `its response is not HTTP (${code})` };
   return closedConnectionFailure(code, message, progress);
 }

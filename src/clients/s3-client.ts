@@ -33,6 +33,7 @@ export async function listObjects(bucket: Bucket, prefix: string) {
     const xml = await send(bucket, 'GET', `?list-type=2&prefix=${encodeURIComponent(prefix)}${page}`, text);
     if (!xml.includes('<ListBucketResult'))
       throw new BootstrapError('failed', `${bucket.url} does not respond like an S3 bucket`);
+
     for (const entry of xml.split('<Contents>').slice(1))
       objects.push({ key: field(entry, 'Key'), bytes: Number(field(entry, 'Size')) });
     next = field(xml, 'NextContinuationToken');
@@ -60,23 +61,28 @@ async function send<T>(bucket: Bucket, method: string, path: string, read: (body
     { service: 's3', region, method, host: url.host, path: url.pathname + url.search },
     { accessKeyId, secretAccessKey: secretAccessKey.reveal(), ...(sessionToken && { sessionToken }) },
   );
+
   const exchange = async () => {
     const options = { method, headers, ca, allowPartialTrustChain: true, signal, timeout: scaled(IDLE_SECONDS) * 1000 };
     const sent = (url.protocol === 'https:' ? requestHttps : requestHttp)(url, options);
     // the code that waits for the response or its body gets the error
     sent.on('error', () => undefined).on('timeout', () => sent.destroy(new Error('no response')));
+
     const [response] = (await once(sent.end(), 'response')) as [IncomingMessage];
     const { statusCode: status = 0 } = response;
     if (status < 300) return read(response);
+
     const xml = await text(response);
     const why = oneLine(`HTTP ${status} ${field(xml, 'Code')}: ${field(xml, 'Message')}`);
     const hint = 'set AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY to a key with this permission';
     const message = `${method} ${url.origin}${url.pathname}: ${why}`;
     if (status !== 403) throw new BootstrapError('failed', message);
+
     // a mistyped key and a wrong clock have other codes
     const isDenied = ['', 'AccessDenied'].includes(field(xml, 'Code'));
     throw new (isDenied ? BucketDenied : BootstrapError)('failed', message, { hint });
   };
+
   return logAction(`${method} ${url.href}`, exchange, () => 'done').catch((cause: unknown) => {
     signal.throwIfAborted();
     if (cause instanceof BootstrapError) throw cause;

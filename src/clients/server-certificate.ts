@@ -21,6 +21,7 @@ export function verifyServer(
 function isAcceptedByGo(der: Buffer | undefined, trusted: string): boolean {
   const [leaf] = der ? certificatesIn(pemOf('CERTIFICATE', der)) : [];
   if (!leaf || !isValidNow(leaf)) return false;
+
   const usages = ['serverAuth'] as const;
   const issues = [{ path: '', usages, dnsNames: [], addresses: [] }];
   return certificatesIn(trusted)

@@ -37,6 +37,7 @@ export async function mintToken(api: ObjectApi, options: CallOptions = {}): Prom
   const spec = { expirationSeconds: TOKEN_SECONDS };
   const body = { apiVersion: 'authentication.k8s.io/v1', kind: 'TokenRequest', spec };
   const answer = await api.request('POST', path, { ...options, body, fresh: true });
+
   const token = bodyOf<TokenRequest>(answer)?.status?.token;
   if (isSuccess(answer) && token) return new SecretToken(token);
   const message = `${api.what} does not issue a token for kube-system/default (${reasonOf(answer)})`;
@@ -63,6 +64,7 @@ export function resignToken(token: SecretToken, key: KeyObject, publicKey: KeyOb
   // RFC 7518 section 3.1: RS256, ES256, ES384 or ES512, as in kube-apiserver (pkg/serviceaccount/jwt.go)
   const alg = `${key.asymmetricKeyType === 'rsa' ? 'RS' : 'ES'}${digest.slice('sha'.length)}`;
   const header = Buffer.from(JSON.stringify({ alg, kid: keyIdOf(publicKey) })).toString('base64url');
+
   const signature = sign(digest, Buffer.from(`${header}.${claims}`), { key, dsaEncoding: 'ieee-p1363' });
   return new SecretToken(`${header}.${claims}.${signature.toString('base64url')}`);
 }

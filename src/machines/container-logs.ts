@@ -14,6 +14,7 @@ export function parseContainerLogs(output: string): readonly ContainerLog[] {
       begun.clear();
       continue;
     }
+
     if (line === '') continue;
     const [, time = '', stream, kind, text = ''] = LINE.exec(line) ?? [];
     if (stream !== 'stdout' && stream !== 'stderr') {

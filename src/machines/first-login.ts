@@ -31,6 +31,7 @@ const PAUSE_MS = 5000;
 export async function awaitLogins(nodes: readonly Machine[], options: LoginOptions): Promise<void> {
   const { seconds, acceptsNew, signal, onPending } = options;
   if (acceptsNew) nodes.forEach(rejectChosenRecord);
+
   const end = performance.now() + seconds * 1000;
   const dir = makeRunDir(process.env['XDG_RUNTIME_DIR']);
   try {
@@ -62,14 +63,17 @@ async function tryLogin({ name, ssh }: Machine, dir: string, options: LoginOptio
   const signal = AbortSignal.any([options.signal, AbortSignal.timeout(scaled(LOGIN_SECONDS) * 1000)]);
   const { status, stderr: printed } = await runProgram(words, { signal });
   const stderr = printed.toString('utf8');
+
   const [, file] = /Failed to add the host to the list of known hosts \((.*)\)/.exec(stderr) ?? [];
   if (file !== undefined)
     throw new BootstrapError('failed', `ssh cannot write its host key to ${file}`, {
       node: name,
       hint: 'create the directory of this file, or correct its permissions',
     });
+
   for (const [, host, type] of stderr.matchAll(/^Warning: Permanently added '(.+)' \((\w+)\)/gm))
     onRecorded(name, `${host} (${type})`);
+
   if (signal.aborted) return 'no login yet';
   return status === 255 && mayBeStarting(stderr) ? lastLine(stderr).replace(/^ssh: /, '') : undefined;
 }

@@ -188,6 +188,7 @@ type Fields = readonly string[];
  */
 export function parseFacts(output: string): NodeFacts {
   if (!output.endsWith('\nend\n')) throw new Error('the output is truncated');
+
   const hashes = new Map(
     [...output.matchAll(/^([0-9a-f]{64}) [ *]\.(\/[^\n]*)/gm)].map(([, hash = '', path = '']) => [path, hash]),
   );
@@ -218,6 +219,7 @@ export function parseFacts(output: string): NodeFacts {
   const failedRepairs = all('repair')
     .filter(([boot, revision]) => boot === bootId && revision === (current ?? '0'))
     .map(([, , action = '', problem = '', at = '']) => ({ action, problem, at }));
+
   return {
     hostname,
     clock: Number(BigInt(nanoseconds) / 1_000_000n),
@@ -280,10 +282,12 @@ function readStat(
   const bits = Number.parseInt(hex, 16);
   const sha256 = hashes.get(path);
   const isFile = (bits & TYPE_BITS) === REGULAR && sha256 !== undefined;
+
   const named = (name: string, id: string) => (name === 'UNKNOWN' ? id : name);
   const wanted = owners.get(path);
   const isWanted = !mayChown || wanted === `${uid}:${gid}`;
   const owner = isWanted ? (wanted ?? 'root:root') : `${named(user, uid)}:${named(group, gid)}`;
+
   return [path, { type: isFile ? 'file' : 'other', sha256: isFile ? sha256 : '', mode: bits & 0o7777, owner }];
 }
 

@@ -16,6 +16,7 @@ export async function withNodeLocks<T>(
   const held: NodeAgent[] = [];
   // starts with the first lock: with hundreds of nodes, the last one is acquired minutes later
   const timer = setInterval(() => void Promise.allSettled(held.map((agent) => agent.keepLock())), RENEWAL_MS);
+
   try {
     // sorted by name, so that two runs cannot deadlock
     for (const { agent } of nodes.toSorted((a, b) => (a.agent.node < b.agent.node ? -1 : 1))) {

@@ -37,6 +37,7 @@ function assembleNodeScript(packageDir: string): NodeScript {
   const parts = new Map([...text.matchAll(INCLUDE)].map(([, name = '']) => [name, String(readAsset(join(dir, name)))]));
   const withParts = (names: { has(name: string): boolean }) =>
     text.replace(INCLUDE, (_, name: string) => (names.has(name) ? (parts.get(name) ?? '') : ''));
+
   const reduceTo = (verb: string) => {
     const definition = `\ndo_${verb.replaceAll('-', '_')}() `;
     const needed = new Set([...parts.keys()].filter((name) => parts.get(name)?.includes(definition)));
@@ -47,6 +48,7 @@ function assembleNodeScript(packageDir: string): NodeScript {
     }
     return Buffer.from(withParts(needed).replace(/^ *#.*\n/gm, ''));
   };
+
   const reduced = new Map<string, Buffer>();
   return {
     complete: Buffer.from(withParts(parts)),
@@ -124,6 +126,7 @@ export async function runScript(
     () => transport.run(argv, { input, seconds, ...(signal && { signal }) }),
     (result) => `exit ${result.status}`,
   );
+
   const records = readRecords(stdout);
   if (status === 0 && REPORTS.includes(verb) && !records.has('end'))
     throw new BootstrapError('failed', `the output of ${name} ${verb} is incomplete`, { node: transport.node });
@@ -144,6 +147,7 @@ export function scriptError(
       timedOut: true,
       hint: 'run the same command again to resume',
     });
+
   const codes: Readonly<Record<number, ErrorCode>> = { 75: 'locked', 76: 'refused', 64: 'internal', 70: 'internal' };
   // indented, so that its lines are not mistaken for our own
   const text =
@@ -179,6 +183,7 @@ export async function sendInParts(
     await send(offset, part);
     offset += part.length;
   };
+
   let length = 0;
   for await (const piece of pieces) {
     held.push(piece);

@@ -142,6 +142,7 @@ export function openAgent(transport: Transport, options: AgentOptions): Complete
     const { argv, input } = scriptCommand(script.forVerb(verb), verb, args.map(oneLine), payload);
     const interruption = signal && !UNINTERRUPTIBLE.has(verb) && { signal };
     const options = { input, seconds: TIMEOUT_SECONDS[verb], maxBytes, ...interruption };
+
     const shown = args.filter((arg) => arg !== token).join(' ');
     return logAction(
       `${node}: node.sh ${verb} ${shown.slice(0, 100)}`.trimEnd(),
@@ -149,6 +150,7 @@ export function openAgent(transport: Transport, options: AgentOptions): Complete
       ({ status }) => `exit ${status}`,
     );
   };
+
   /** Like `run`, but throws an error if the verb fails. */
   const call = async (verb: Verb, args: readonly string[], payload?: Buffer, maxBytes?: number): Promise<Buffer> => {
     const outcome = await run(verb, args, payload, maxBytes);
@@ -172,6 +174,7 @@ export function openAgent(transport: Transport, options: AgentOptions): Complete
       throw new BootstrapError('failed', `invalid output of \`${verb}\` on the node: ${reason}`, { node, cause });
     }
   };
+
   /** Runs a verb that changes the node. It needs the lock, and renews it. */
   const change = async (verb: Verb, ...args: readonly string[]): Promise<void> => {
     await call(verb, [token, ...args]);
@@ -184,6 +187,7 @@ export function openAgent(transport: Transport, options: AgentOptions): Complete
     read: batchRequests(async (paths) =>
       ask('read', unpackNodeFiles, [], pathLines(node, paths), maxReadBytes(paths.length)),
     ),
+
     async lock(who) {
       const args = [token, String(LEASE_SECONDS), who];
       const first = await run('lock', args);
@@ -192,8 +196,10 @@ export function openAgent(transport: Transport, options: AgentOptions): Complete
       const outcome = held && holder.isDead(held.token) ? await run('lock', [...args, held.token]) : first;
       if (outcome.status !== 0) throw failure(node, 'lock', outcome);
     },
+
     unlock: () => change('unlock'),
     keepLock: () => change('keep'),
+
     async stage(fileSet, digest, by) {
       const tar = await packFiles([
         { path: 'index', content: Buffer.from(revisionIndex(fileSet, script.complete)) },
@@ -203,6 +209,7 @@ export function openAgent(transport: Transport, options: AgentOptions): Complete
       ]);
       return ask('stage', parseRevisionNumber, [token, digest, by], tar);
     },
+
     async activate(
       revision,
       { kubelet, later, isLearner, onlyRuntime, confirmSeconds, staleFiles = [], guards, keptPaths = [] },
@@ -215,45 +222,58 @@ export function openAgent(transport: Transport, options: AgentOptions): Complete
       const records = recordsIn(answer);
       return { placed: records('placed').flat(), removed: records('removed').flat() };
     },
+
     commit: (revision, how) => change('commit', String(revision), ...(how ? [how] : [])),
+
     async rollBack(why, code = 'not-ready', guards = {}) {
       const records = recordsIn(await call('revert', [token, code, why, ...formatGuards(guards)]));
       return { rejection: records('rejection')[0]?.[0], kept: records('kept').flat() };
     },
+
     async noteRollback(revision, why) {
       await call('note-rollback', [String(revision), why]);
     },
+
     async forgetRollback() {
       await call('forget-rollback', []);
     },
+
     async claim(generations) {
       await call('claim', [token], Buffer.from(generationsText(generations)));
     },
+
     async forget(revisions) {
       if (revisions.length) await change('forget', ...revisions.map(String));
     },
+
     kubelet: async () => String(await call('kubelet', [])).split('\t')[1] ?? 'unknown',
     kubeletIdentity: async () => String(await call('kubelet-identity', [])),
     renewKubelet: () => change('renew-kubelet'),
     restartKubeletWithout: (certificate) => change('renew-serving', certificate),
     restartPod: ({ namespace, name }, manifest) => change('restart-pod', namespace, name, manifest ?? ''),
+
     reboot: () =>
       change('reboot').catch((error: unknown) => {
         // the connection can break before the response arrives
         if (!(error instanceof BootstrapError) || error.code !== 'unreachable') throw error;
       }),
+
     remains: (etcdDataDir) => ask('remains', parseInstalledFiles, etcdDataDir === undefined ? [] : [etcdDataDir]),
     reset: (what, etcdDataDir) => change('reset', what, ...(etcdDataDir === undefined ? [] : [etcdDataDir])),
+
     async pods() {
       const records = recordsIn(await call('pods', []));
       return records('pod').map(([pod = '', uid = '', , restarts]) => ({ pod, uid, restarts: Number(restarts) }));
     },
+
     runtimePods: () => ask('runtime', (output) => parseRuntimePods(String(output))),
     ends: async (uids) => (uids.length ? ask('ends', (output) => parseEnds(String(output)), uids) : []),
+
     async images(images, endpoint, settings) {
       const args = [endpoint, ...(settings?.httpProxy ? ['proxy'] : settings ? registryUrls(settings.registries) : [])];
       return parseImages(await call('images', args, pathLines(node, images)));
     },
+
     pull: async (images, endpoint) => parsePull(await call('pull', [endpoint], pathLines(node, images))),
     podCas: async (old, fresh) => recordsIn(await call('pod-cas', [], pathLines(node, [old, fresh]))),
     checkRuntime: async (endpoint, scope = 'runtime') => recordsIn(await call(`check-${scope}`, [endpoint])),
@@ -264,17 +284,20 @@ export function openAgent(transport: Transport, options: AgentOptions): Complete
       recordsIn(await call('restart-processes', [token, node.toLowerCase(), ...pods]))('spared').flat(),
     startRuntime: (unit) => change('start-runtime', 'start', unit),
     restartRuntime: (unit) => change('start-runtime', 'restart', unit),
+
     async noteRepairs(failed) {
       await call(
         'note-repairs',
         failed.flatMap(({ action, problem, at }) => [action, problem, at]),
       );
     },
+
     resetPodNetwork: () => change('reset-pod-network'),
     removeRoutes: (kept) => change('remove-routes', ...kept),
     discardMember: async (...args) => String(await call('discard-member', [token, ...args])).trimEnd() || undefined,
     readPart: (path, offset, bytes) =>
       call('give-snapshot', [path, String(offset), String(bytes), 'optional'], undefined, bytes + MEBIBYTE),
+
     async *giveSnapshot(path) {
       for (let offset = 0; ; offset += PART_BYTES) {
         const part = await call('give-snapshot', [path, String(offset), String(PART_BYTES)]);
@@ -282,34 +305,44 @@ export function openAgent(transport: Transport, options: AgentOptions): Complete
         if (part.length < PART_BYTES) return;
       }
     },
+
     async takeSnapshot({ read, size, sha256 }, onSent) {
       await sendInParts(read(), async (offset, part) => {
         await call('take-snapshot', [sha256, String(offset), String(size)], part);
         onSent(offset + part.length);
       });
     },
+
     trySnapshot: (sha256) => ask('try-snapshot', parseTriedSnapshot, [sha256]),
+
     async backups(directory) {
       const records = recordsIn(await call('list-backups', [directory]));
       return records('snapshot').map(([bytes, path = '']) => ({ path, bytes: Number(bytes) }));
     },
+
     async upload(name, filter, files) {
       await call('upload', [name, filter], await packFiles(files));
     },
+
     async noteDirectory({ time, generation, missing }, pending) {
       const args = [String(Math.floor(time / 1000)), generation, missing];
       if (pending)
         await call('note-directory', [...args, pending.name, pending.problem], await packFiles(pending.files));
       else await call('note-directory', args);
     },
+
     setInstance: (instance) => change('instance', instance),
+
     async open(id, args, files) {
       await call('open', [id, ...args], await packFiles([...files, { path: SCRIPT_FILE, content: script.complete }]));
     },
+
     async opened(what, id, ...args) {
       await call(`${what}-open`, [id, ...args]);
     },
+
     awaitRestore: (sha256, time) => change('await-restore', sha256, time),
+
     prepareRestore(sha256, how) {
       const flags = [
         `--name=${how.member}`,
@@ -321,16 +354,19 @@ export function openAgent(transport: Transport, options: AgentOptions): Complete
       ];
       return change('prepare-restore', sha256, how.dataDir, how.time, ...flags);
     },
+
     beginRestore: () => change('begin-restore'),
     cancelRestore: () => change('cancel-restore'),
     placeRestored: async () => String(await call('place-restored', [token])).trimEnd() || undefined,
     moveManifests: (how, paths) => change('manifests', how, ...paths),
     apiServer: (what) => change('apiserver', what),
     endRestore: () => change('end-restore'),
+
     async logs(pod, lines, before) {
       const podName = pod === 'kubelet' || pod === 'journal' ? pod : `${pod}-${node.toLowerCase()}`;
       return cleanLog(String((await run('logs', [podName, String(lines), ...(before ? [before] : [])])).stdout));
     },
+
     async containerLogs(pod, { lines, previous = false, container = '', after = [] }) {
       // up to where each log was already read
       const read = after.map((log) => `container\t${log.container}\t${log.uid}\t${log.attempt}\t${log.size}\n`);
@@ -353,6 +389,7 @@ function parseInstalledFiles(output: Buffer): InstalledFiles | undefined {
   const records = recordsIn(output);
   if (!records('end').length) throw new Error('the output is truncated');
   if (!records('records').length && !records('data').length) return undefined;
+
   return {
     files: records('file').map(([, path = '']) => path),
     data: new Map(records('data').map(([path = '', size]) => [path, Number(size) * 1024])),
@@ -400,6 +437,7 @@ const lockOwner = ({ status, stdout }: CommandResult): LockFacts | undefined =>
 function failure(node: string, verb: Verb, outcome: CommandResult): BootstrapError {
   const held = lockOwner(outcome);
   if (!held) return scriptError(node, verb, TIMEOUT_SECONDS[verb], outcome);
+
   const { who, since, secondsLeft } = held;
   return new BootstrapError('locked', `another command is changing this node: ${who}, since ${since}`, {
     node,
@@ -423,6 +461,7 @@ export function thisHolder(): Holder {
   const { host: name, boot: id, namespace: pids } = thisMachine();
   const here = [name, id, pids].map(stripSeparators);
   const parts = [...here, String(process.pid), startTime(process.pid), randomBytes(6).toString('hex')];
+
   return {
     token: parts.join('~'),
     isDead(token: string): boolean {

@@ -47,19 +47,24 @@ function localTransport(node: string): Transport {
     asked ??= checkRoot(machine).then(({ sudo }) => openLink(words, sudo));
     return asked;
   };
+
   return {
     ...machine,
     connect: async () => void (await root()),
+
     async run(argv, options) {
       const signal = AbortSignal.any([closed.signal, ...(options.signal ? [options.signal] : [])]);
       const ran = await runOn(machine, await root(), argv, { ...options, signal });
       if (ran?.status !== undefined) return { status: ran.status, stdout: ran.stdout, stderr: ran.stderr };
+
       const ended = ran && (lastLine(ran.stderr) || `terminated (${ran.localStatus ?? 'by a signal'})`);
       const message = `cannot run ${argv[0] ?? ''} on this machine: ${ended ?? 'it does not finish'}`;
       throw new BootstrapError('unreachable', message, { node, timedOut: !ran });
     },
+
     forward: async (host, port) => ({ host, port }),
     monitor: async () => {},
+
     async close() {
       closed.abort(new BootstrapError('unreachable', 'the run has ended', { node }));
       (await asked?.catch(() => undefined))?.close();

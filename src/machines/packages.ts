@@ -99,6 +99,7 @@ export function openPackages(transport: Transport, { signal, ...scripts }: Scrip
     const options = verb === 'install' || verb === 'back' ? scripts : { ...scripts, signal };
     return runScript(transport, options, { name: 'packages.sh', verb, args, payload, seconds: TIMEOUT_SECONDS[verb] });
   };
+
   return {
     async installed() {
       const records = await call('look', []);
@@ -115,6 +116,7 @@ export function openPackages(transport: Transport, { signal, ...scripts }: Scrip
         ...(records.has('can-upload') && { canUpload: true }),
       };
     },
+
     async prepare(program, version, origin) {
       if (origin.kind === 'repository') {
         const { name, url, key, fallback } = origin;
@@ -126,10 +128,12 @@ export function openPackages(transport: Transport, { signal, ...scripts }: Scrip
         );
         return records.get('chosen')?.[0]?.[0];
       }
+
       if (origin.kind === 'bundle') {
         await call('prepare-repository', [program, version, origin.name, 'bundle']);
         return undefined;
       }
+
       const { kind, place, sha256 } = origin;
       if (kind === 'file')
         await sendInParts(createReadStream(place), (offset, part) =>
@@ -138,18 +142,22 @@ export function openPackages(transport: Transport, { signal, ...scripts }: Scrip
       await call('prepare-file', [program, version, sha256, kind === 'url' ? place : '']);
       return undefined;
     },
+
     async install(program, args) {
       const holdError = (await call('install', [program, ...(args ?? [])])).get('unheld')?.flat().join('\n');
       if (holdError && args) throw new BootstrapError('failed', holdError, { node: transport.node });
       return holdError;
     },
+
     installUploadPrograms: (fromBundle) => call('upload-programs', [fromBundle ? 'bundle' : '']),
     hold: () => call('hold', []),
     back: (program) => call('back', [program]),
     prepareMachine: (args) => call('ready', args),
+
     async copy(files, onSent) {
       const records = await call('copied', [], Buffer.from(files.map(({ path }) => `${path}\n`).join('')));
       const copied = new Map(records.get('copied')?.map(([path = '', size]) => [path, Number(size)]));
+
       let sent = 0;
       let [args, parts, length]: [string[], Buffer[], number] = [[], [], 0];
       const send = async () => {
@@ -158,6 +166,7 @@ export function openPackages(transport: Transport, { signal, ...scripts }: Scrip
         onSent(sent);
         [args, parts, length] = [[], [], 0];
       };
+
       for (const { path, size, read } of files) {
         // small files can have the same name in different bundles
         let offset = size < PART_BYTES ? 0 : Math.min(copied.get(path) ?? 0, size);
@@ -173,7 +182,9 @@ export function openPackages(transport: Transport, { signal, ...scripts }: Scrip
       }
       await send();
     },
+
     clear: () => call('clear', []),
+
     importImages(index, kept, endpoint) {
       const names = kept.map((image) => `${image}\n`).join('');
       return call('import', [endpoint], Buffer.concat([Buffer.from(`${names}\n`), index]));

@@ -39,6 +39,7 @@ export async function inspectMachine(
   const args = [socketPath(criSocket), name ?? '', ports.join(' '), peerList(peers), etcdDataDir ?? ''];
   const sent = Date.now();
   const lines = await runScript(transport, options, { name: 'preflight.sh', verb: 'look', args, seconds: 60 });
+
   // the clock is the first line, so that it is compared immediately
   const [seconds, nanoseconds] = lines.get('clock')?.[0] ?? [];
   const clock = Number(seconds) * 1000 + Number(nanoseconds) / 1e6;

@@ -45,6 +45,7 @@ export async function probeFrom(
   const args = [pods.join(','), ...paths];
   const records = await runScript(transport, options, { name: 'probe.sh', verb: 'probe', args, seconds: 60 });
   if (records.has('no-bash')) return undefined;
+
   const pod = records.get('pod')?.[0]?.[0];
   return targets.map((_, i) => {
     const [first = 'no result', second] = records.get(String(i))?.[0] ?? [];

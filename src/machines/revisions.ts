@@ -16,12 +16,14 @@ export async function revisionFiles(agent: NodeAgent, revision: number): Promise
   const base = `${REVISIONS}/${revision}`;
   const index = (await agent.read([`${base}/index`])).get(`${base}/index`);
   if (!index) return undefined;
+
   const lines = index.toString().split('\n');
   const entries = lines.flatMap((line) => readIndexLine(line) ?? []);
   const open = entries
     .filter((entry) => isOpen(entry) || entry.path === KUBELET_CONFIG)
     .map(({ path }) => `${base}/files${path}`);
   const contents = await agent.read(open);
+
   return makeNodeFiles(
     agent.node,
     lines.flatMap((line) => readDirectoryLine(line) ?? []),

@@ -31,8 +31,10 @@ export function openLink(words: (line: string) => readonly string[], sudo: boole
   const waiting = new Set<() => void>();
   let busy = 0;
   let isClosed = false;
+
   return {
     isBusy: () => busy > 0 && !idle.length,
+
     waitForShell: () =>
       new Promise((resolve) => {
         const wake = () => {
@@ -43,6 +45,7 @@ export function openLink(words: (line: string) => readonly string[], sudo: boole
         const timer = setTimeout(wake, WAIT_FOR_SHELL_MS);
         waiting.add(wake);
       }),
+
     async run(request, ending = request.signal) {
       for (;;) {
         const used = idle.pop();
@@ -55,6 +58,7 @@ export function openLink(words: (line: string) => readonly string[], sudo: boole
         } finally {
           busy--;
         }
+
         // a command that was terminated may have left processes that still write
         if (ran.status !== undefined && ran.status < 124 && !isClosed && !ending.aborted) idle.push(shell);
         else shell.close();
@@ -63,6 +67,7 @@ export function openLink(words: (line: string) => readonly string[], sudo: boole
         if (!used || ran.began || ending.aborted) return ran;
       }
     },
+
     runNow: (argv) => spawnNow(words(shellLine(argv, sudo)), 2000),
     close(): void {
       isClosed = true;
@@ -95,17 +100,20 @@ export async function runOn(
   options: RunOptions,
 ): Promise<ShellResult | undefined> {
   if (link.isBusy()) await link.waitForShell();
+
   const { input, signal, maxBytes = MEBIBYTE } = options;
   const seconds = scaled(options.seconds);
   const silent = AbortSignal.timeout((seconds + scaled(GRACE_SECONDS)) * 1000);
   const tooMuch = new AbortController();
   const interrupted = AbortSignal.any([silent, tooMuch.signal, ...(signal ? [signal] : [])]);
+
   const local = new AbortController();
   const entry: Running = { link };
   const interrupt = () =>
     void (silent.aborted ? Promise.resolve() : terminateOnNode(entry)).finally(() => local.abort());
   interrupted.addEventListener('abort', interrupt, { once: true });
   running.add(entry);
+
   const began = performance.now();
   try {
     signal?.throwIfAborted();
@@ -115,9 +123,11 @@ export async function runOn(
       { argv, input, seconds, signal: local.signal, maxBytes, onTooMuch, onPids },
       interrupted,
     );
+
     signal?.throwIfAborted();
     if (tooMuch.signal.aborted) throw outputTooLong(party, maxBytes);
     if (silent.aborted) return undefined;
+
     // `timeout -k` is killed together with a command that ignores SIGTERM
     const killed = ran.status === 137 && performance.now() - began >= seconds * 1000;
     return { ...ran, ...(killed && { status: 124 }) };
@@ -144,6 +154,7 @@ const killCommand = (pids: readonly string[]): readonly string[] => ['sh', '-c',
 async function terminateOnNode(entry: Running): Promise<void> {
   for (let tries = 0; !entry.pids && tries < 20; tries++) await new Promise((done) => setTimeout(done, 50));
   if (!entry.pids || !running.has(entry)) return;
+
   const ignored = { maxBytes: MEBIBYTE, onTooMuch: () => {}, onPids: () => {} };
   const seconds = scaled(3);
   const signal = AbortSignal.timeout(seconds * 1000);
@@ -195,6 +206,7 @@ export function parseRootCheck(
 ): { readonly sudo: boolean } | undefined {
   const start = stdout.indexOf(`${mark}\n`);
   if (start < 0) return undefined;
+
   const [way, user = '', ...said] = stdout.slice(start + mark.length + 1).split('\n');
   if (way === 'no') throw rootUnavailable(party, user, said.join('\n').trim().split('\n').at(-1) ?? '');
   return { sudo: way === 'sudo' };

@@ -68,6 +68,7 @@ async function start(words: readonly string[], { env, opensKeys, signal }: Progr
     // Ctrl-C on a terminal must not reach the program: the caller terminates it gracefully
     detached: true,
   });
+
   // zx formats a stack trace for each program, which takes milliseconds in the bundle
   const { stackTraceLimit } = Error;
   Error.stackTraceLimit = 0;
@@ -75,11 +76,13 @@ async function start(words: readonly string[], { env, opensKeys, signal }: Progr
   Error.stackTraceLimit = stackTraceLimit;
   // they would keep the secrets in the environment of this program until the next one starts
   Object.assign($, { env: {}, signal: undefined });
+
   const { child, pid } = ended;
   if (!child || pid === undefined) {
     const { cause, message } = await ended;
     throw cause ?? new Error(message);
   }
+
   groups.add(pid);
   child.once('close', () => groups.delete(pid));
   // zx would keep all output until the program exits: snapshots, and the keys that a shell reads from a node
@@ -100,9 +103,11 @@ export async function runProgram(words: readonly string[], options: ProgramOptio
   const { child, ended } = await start(words, { ...options, signal }, input ? 'pipe' : 'ignore');
   const output = collectOutput(child, maxBytes, () => full.abort());
   child.stdin?.end(input);
+
   const kill = () => killLater(child);
   if (signal.aborted) kill();
   signal.addEventListener('abort', kill);
+
   const { exitCode } = await ended;
   signal.removeEventListener('abort', kill);
   return { status: exitCode, ...output() };
@@ -140,10 +145,12 @@ export async function runLogin(words: readonly string[], loggedIn: RegExp, signa
     signalGroup(child.pid, 'SIGTERM');
     killLater(child);
   };
+
   const output = collectOutput(child, MEBIBYTE, terminate);
   const timer = setTimeout(() => child.stdin.end(), OPEN_INPUT_MS);
   if (signal.aborted) terminate();
   signal.addEventListener('abort', terminate);
+
   try {
     const isRunning = await new Promise<boolean>((resolve, reject) => {
       child.stdout.on('data', () => loggedIn.test(String(output().stdout)) && resolve(true));
@@ -171,6 +178,7 @@ function collectOutput(child: Record<'stdout' | 'stderr', Readable | null>, maxB
     });
     return chunks;
   };
+
   const stdout = collect(child.stdout);
   const stderr = collect(child.stderr);
   return () => ({ stdout: Buffer.concat(stdout), stderr: Buffer.concat(stderr) });

@@ -85,10 +85,12 @@ export interface PullResult {
 export function parseRuntimePods(text: string): RuntimePods {
   const lines = text.split('\n');
   if (lines.pop() !== '' || lines.pop() !== 'end') throw new Error('the output is truncated');
+
   const start = lines.findLastIndex((line) => line.startsWith('source\t'));
   if (start < 0) throw new Error("the output has no line 'source'");
   const [, source, problem] = (lines[start] ?? '').split('\t');
   const told = problem ? { problem: runtimeWords(problem) } : {};
+
   const rest = lines.slice(start + 1);
   if (source === 'crictl') return { source, pods: sortPods(parseCrictl(rest)), ...told };
   if (source === 'cgroup') return { source, pods: sortPods(parseCgroups(rest)), ...told };
@@ -137,6 +139,7 @@ export function parseEnds(text: string): readonly ContainerEnd[] {
       const status = below(JSON.parse(json) as Json, 'status');
       return [{ uid, status, finishedAt: Date.parse(textAt(status, 'finishedAt')) || 0 }];
     });
+
   return ended
     .sort((a, b) => b.finishedAt - a.finishedAt)
     .map(({ uid, status }) => ({
@@ -167,6 +170,7 @@ function parseCrictl(lines: readonly string[]): readonly RuntimePod[] {
   const start = lines.indexOf('pods');
   const middle = lines.indexOf('containers');
   if (start < 0 || middle < start) throw new Error('the output of crictl is incomplete');
+
   const sandboxes = itemsOf(lines.slice(start + 1, middle), 'items');
   const containers = itemsOf(lines.slice(middle + 1), 'containers');
   const podKey = (sandbox: JsonMap) =>
@@ -187,6 +191,7 @@ function podOf(sandbox: JsonMap, containers: readonly JsonMap[]): RuntimePod {
   const createdAt = createdTime(sandbox);
   const own = containers.filter((container) => textAt(container, 'podSandboxId') === id);
   const source = annotations['kubernetes.io/config.source'];
+
   return {
     namespace: textAt(sandbox, 'metadata', 'namespace'),
     name: textAt(sandbox, 'metadata', 'name'),

@@ -95,6 +95,7 @@ export function attachShell(child: Program, key: string): Shell {
     const pids = new RegExp(`${mark} pids (\\d+ \\d+)\\n`);
     const left = new Set([stdout, stderr]);
     let began = false;
+
     const collect = (stream: Readable) => {
       const chunks: Buffer[] = [];
       let bytes = 0;
@@ -118,10 +119,12 @@ export function attachShell(child: Program, key: string): Shell {
       });
       return chunks;
     };
+
     const out = collect(stdout);
     const error = collect(stderr);
     const size = input?.length ? [input.length, 1] : [1, 0];
     stdin.write(`${key} ${shellLine([mark, seconds, ...size, ...argv.map(encodeArgument)].map(String), false)}\n`);
+
     await new Promise<void>((resolve) => {
       onEnd = () => resolve();
       signal.addEventListener('abort', onEnd);
@@ -129,6 +132,7 @@ export function attachShell(child: Program, key: string): Shell {
     });
     signal.removeEventListener('abort', onEnd);
     for (const stream of [stdout, stderr]) stream.removeAllListeners('data');
+
     const text = Buffer.concat(error).toString('utf8');
     const between = (all: Buffer) => {
       const first = all.indexOf(`${mark}\n`);

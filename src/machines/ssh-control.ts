@@ -45,6 +45,7 @@ async function request(control: string, type: number, ...fields: readonly (numbe
     socket.destroy(new Error('ssh does not respond')),
   );
   socket.write(Buffer.concat([message(MUX.hello, MUX.version), message(type, 0, ...fields)]));
+
   let received = Buffer.alloc(0);
   for await (const chunk of socket as AsyncIterable<Buffer>) {
     received = Buffer.concat([received, chunk]);

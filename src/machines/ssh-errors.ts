@@ -93,12 +93,14 @@ const HINTS: readonly (readonly [said: RegExp, hint: string])[] = [
 export function connectError(party: RemoteMachine, ssh: SshSettings, said: string): BootstrapError {
   const text = said.replaceAll('\r', '').trim();
   const target = `${party.target}${ssh.jumpHost ? ` through ${targetOf(ssh.jumpHost)}` : ''}`;
+
   for (const { said: pattern, means } of KNOWN) {
     const found = pattern.exec(text);
     if (!found) continue;
     const { what, hint } = means(found, ssh, text);
     return unreachable(party, `cannot connect to ${target}: ${what}`, hint);
   }
+
   for (const [pattern, hint] of HINTS) {
     const line = text.split('\n').find((each) => pattern.test(each));
     if (!line) continue;
@@ -106,6 +108,7 @@ export function connectError(party: RemoteMachine, ssh: SshSettings, said: strin
     const timedOut = line.includes('banner exchange');
     return unreachable(party, `cannot connect to ${target}: ${line.trim().replace(/^ssh: /, '')}`, hint, timedOut);
   }
+
   const why = lastLine(text) || 'ssh printed no reason';
   return unreachable(party, `cannot connect to ${target}: ${why}`, `try: ${sshForPeople(ssh)}`);
 }

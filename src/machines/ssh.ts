@@ -74,6 +74,7 @@ export class SshTransport implements Transport {
     const connection = await this.#connected(options.signal);
     const ran = await runOn(this, connection.links.shared, argv, options);
     if (ran?.status !== undefined) return outcome(ran, ran.status);
+
     if (ran && isUnused(ran)) {
       // sshd is configured with fewer sessions than the default
       if (await connection.isAlive()) return this.#runAlone(connection, argv, options);
@@ -82,6 +83,7 @@ export class SshTransport implements Transport {
         return this.#run(argv, options, tries - 1);
       }
     }
+
     this.#forget(connection);
     throw this.#broken(ran, argv, options);
   }
@@ -99,6 +101,7 @@ export class SshTransport implements Transport {
       const why = lastLine(ran.stderr) || `status ${ran.localStatus}`;
       return unreachable(this, `${this.target} cannot run ${program}: ${why}`);
     }
+
     const how = ran ? 'the connection broke' : `nothing was received for more than ${scaled(seconds)} s`;
     const left = ran?.began === false ? '' : `; it may or may not have completed`;
     return unreachable(
@@ -112,6 +115,7 @@ export class SshTransport implements Transport {
   async forward(address: string, port: number): Promise<Reach> {
     const connection = await this.#connected();
     if (await connection.isWatchedAlive()) return { path: await connection.forward(address, port) };
+
     this.#forget(connection);
     const another = await this.#connected();
     return { path: await another.forward(address, port) };
@@ -122,13 +126,16 @@ export class SshTransport implements Transport {
     const began = performance.now();
     const left = () => Math.ceil(Math.max(began, this.#heardAt) + seconds * 1000 - performance.now());
     let last: BootstrapError | undefined;
+
     for (; !signal.aborted; await pause(1000, signal)) {
       await this.#keep();
       if (this.#connection) continue;
+
       await this.#connected(AbortSignal.timeout(Math.max(0, left()))).catch((error: unknown) => {
         if (error instanceof BootstrapError) last = error;
       });
       if (this.#connection || signal.aborted || left() > 0) continue;
+
       const error = unreachable(
         this,
         `no response for ${seconds} s${last ? `: ${last.text}` : ''}`,
@@ -160,6 +167,7 @@ export class SshTransport implements Transport {
     signal?.throwIfAborted();
     this.#closing.signal.throwIfAborted();
     if (this.#connection) return this.#connection;
+
     this.#connecting ??= SshConnection.open(this, this.#ssh, this.#dir, this.#closing.signal)
       .then((connection) => {
         this.#connection = connection;
@@ -248,12 +256,14 @@ class SshConnection {
     const seconds = scaled(LOGIN_SECONDS);
     const late = AbortSignal.timeout(seconds * 1000);
     const signal = AbortSignal.any([late, closing]);
+
     // the process that logs in becomes the first shell
     const command = masterSshCommand(ssh, this.#paths, rootCheckCommand(mark, shellCommand(key)));
     const ran = await runLogin(command, rootCheckPassed(mark), signal);
     const shell = ran.running && attachShell(ran.running, key);
     if (closing.aborted) shell?.close();
     closing.throwIfAborted();
+
     const answer = parseRootCheck(ran.stdout.toString('utf8'), mark, party);
     if (answer) {
       this.links = this.#links(answer.sudo, shell);
@@ -261,6 +271,7 @@ class SshConnection {
       this.#watch.resume().unref();
       return;
     }
+
     if (late.aborted)
       throw unreachable(party, `cannot connect to ${party.target}: no login within ${seconds} s`, undefined, true);
     const said = restoreConfigPlaces(`${this.#log()}\n${ran.stderr}`, this.#paths.config ?? '', ssh);
@@ -299,6 +310,7 @@ class SshConnection {
     const to = formatHostPort({ host: address, port });
     const known = this.#forwards.get(to);
     if (known) return known;
+
     const made = this.#forward(address, port, to);
     this.#forwards.set(to, made);
     made.catch(() => this.#forwards.delete(to));
@@ -336,6 +348,7 @@ class SshConnection {
     for (const link of Object.values(this.links)) link.close();
     this.#watch?.destroy();
     await stopSsh(this.#paths.control).catch(() => {});
+
     const sockets = await Promise.allSettled(this.#forwards.values());
     const files = sockets.flatMap((each) => (each.status === 'fulfilled' ? [each.value] : []));
     for (const file of [this.#paths.control, this.#paths.log, ...files])

@@ -96,11 +96,13 @@ export function openOfflineBundle(file: string): OfflineBundle {
       hint: 'create the file again with `bootstrap bundle create`',
     });
   };
+
   const index = parseDocument(read('index.json'), `${file}: index.json`);
   if (!index.manifests) throw damaged(`${file}: index.json`);
   const named = new Map(index.manifests.map((each) => [each.annotations?.[IMAGE_NAME] ?? '', each]));
   const chosen = (images: readonly string[]) => images.flatMap((image) => named.get(image) ?? []);
   const packages = [...files.keys()].flatMap((path) => /^packages\/([^/]+)\//.exec(path)?.[1] ?? []);
+
   return {
     file,
     images: new Map([...named].map(([name, { digest }]) => [name, digest])),
@@ -125,6 +127,7 @@ function entriesOf(file: string): readonly BundledFile[] {
     const bytes = Buffer.alloc(size);
     return bytes.subarray(0, readSync(descriptor, bytes, 0, size, position));
   };
+
   try {
     const descriptor = openSync(file, 'r');
     const entries: BundledFile[] = [];
@@ -135,6 +138,7 @@ function entriesOf(file: string): readonly BundledFile[] {
       if (header.length < BLOCK_BYTES)
         throw new BootstrapError('usage', `${file}: is incomplete`, { hint: 'copy it again' });
       if (header[0] === 0) return entries;
+
       const start = position + BLOCK_BYTES;
       const size = Number.parseInt(text(124, 136), 8);
       if (!(size >= 0)) throw damaged(`${file}: the tar header at byte ${position}`);

@@ -49,6 +49,7 @@ export function exportToKubeadm(run: Run, request: ExportRequest): Promise<Apply
   const { space, loaded, chosen, onKey } = request;
   const onRendered = ({ identities }: RenderedDirectory) => rejectUnsupported(loaded.cluster, identities);
   const opening = { space, loaded, needed: chosen, machines: chosen, rendering: { onKey }, onRendered };
+
   return withChange(run, opening, async (opened, change) => {
     const resolved = await resolveEndpoints(run, { ...opened, chosen, renderWith: async () => opened.rendered });
     const desired = await withoutEarlyChecks(loaded, resolved);
@@ -75,6 +76,7 @@ function kubeadmObjects(input: TaskInput): PlannedTask {
       const annotations = { 'kubeadm.alpha.kubernetes.io/cri-socket': kubelet.criSocket };
       await patchObject(api, PATHS.nodes.named(name), { metadata: { annotations } }, retryFor(30, run.signal));
     }
+
     const configs = objectsOf(loaded, rendered).objects.filter(({ name }) => name === 'kubeadm-config');
     const objects = configs.map((each) => completeConfig(each, loaded));
     results.objects.push(...(await applyAndReportObjects(run, api, { objects, nodes: [] })).changed);
@@ -114,6 +116,7 @@ export function kubeadmFiles(
     sensitive: true,
     effect: { kind: 'none' },
   });
+
   return fileSets.map((fileSet) => {
     const { node, files, directories } = fileSet;
     const { criSocket } = allNodes(cluster).find(({ name }) => name === node)?.kubelet ?? {};
@@ -122,6 +125,7 @@ export function kubeadmFiles(
       const ca = secret(`${PKI}/ca.crt`, authorityOf(pki, 'kubernetes').certificate);
       return makeNodeFiles(node, directories, [...files, flags, { ...ca, mode: 0o644, sensitive: false }]);
     }
+
     // kubeadm only renews certificates that are embedded
     const kubeconfigs = (['controller-manager', 'scheduler'] as const).map((component) => {
       const path = `${KUBERNETES}/${component}.conf`;
@@ -131,10 +135,12 @@ export function kubeadmFiles(
       const user = `system:kube-${component}`;
       return secret(path, personKubeconfig(context, cluster, user, authority, pair, place && { place }));
     });
+
     const keys = (['etcd', 'front-proxy'] as const).flatMap((name) => {
       const key = pki.authorities.get(name)?.key;
       return key ? [secret(`${PKI}/${AUTHORITY_PATHS[name]}.key`, key.reveal())] : [];
     });
+
     const added = [flags, ...kubeconfigs, ...keys];
     const kept = files.filter(({ path }) => !added.some((file) => file.path === path));
     return makeNodeFiles(node, directories, [...kept, ...added]);
@@ -162,6 +168,7 @@ export function completeConfig(
     const settings = below(config, block);
     return [[block, completeSettings(isMap(settings) ? settings : {}, pod)]];
   });
+
   const text = emitYaml(withEntries(config, Object.fromEntries(entries)));
   const data = below(object.data, 'data');
   return {
@@ -174,12 +181,14 @@ function completeSettings(settings: JsonMap, pod: PlannedPod): JsonMap {
   const names = (list: string) => new Set(listAt(settings, list).map((entry) => textAt(entry, 'name')));
   const args = names('extraArgs');
   const volumes = names('extraVolumes');
+
   const flags = pod.flags
     .filter(({ name }) => KEPT_FLAGS.has(name) && !args.has(name))
     .map(({ name, value = 'true' }) => ({ name, value }));
   const mounts = mountsOf(pod)
     .filter(({ name, hostPath }) => hostPath !== undefined && !volumes.has(name) && !isMountedByKubeadm(hostPath))
     .map(({ name, hostPath = '', mountPath, readOnly }): Json => ({ hostPath, mountPath, name, readOnly }));
+
   const extended = (list: string, more: readonly Json[]) =>
     more.length ? { [list]: [...listAt(settings, list), ...more] } : {};
   return withEntries(settings, { ...extended('extraArgs', flags), ...extended('extraVolumes', mounts) });
@@ -204,6 +213,7 @@ export function lostWithKubeadm(cluster: Cluster): readonly string[] {
     .filter(({ index }) => Object.values(BLOCK_OF).some((block) => at(spec, ['nodes', index, block])))
     .map(({ name }) => name);
   const has = (list: 'patches' | 'staticPods' | 'files') => nodes.some((node) => node[list].length > 0);
+
   const lost: readonly (readonly [boolean, string])[] = [
     [own.length > 0, `settings of single nodes (${own.join(', ')}): kubeadm uses the same for all`],
     [

@@ -55,6 +55,7 @@ export async function readManagedCluster(
 ) {
   const shown = space.show(space.clusterFile);
   const own = existsSync(space.clusterFile) ? readTextFile(space.clusterFile, shown) : undefined;
+
   const ask = async () => {
     const proxy = unusedProxy(readKubeconfig(kubeconfig, space.show(kubeconfig)).reach.host);
     if (proxy) run.warn(proxy);
@@ -73,10 +74,12 @@ export async function readManagedCluster(
     run.warn(`${shown} was not compared with the last applied one: ${error.message}`, withSlowHint(error.timedOut));
     return { text: undefined, written: [], generations: [] };
   });
+
   const text = own ?? applied;
   if (text === undefined) return undefined;
   if (applied !== undefined && !sameJson(parseManifest(text), parseManifest(applied)))
     run.warn(`${shown} differs from the last applied one`, '`bootstrap plan` shows the effects');
+
   const { cluster } = await loadUnchecked(space, { set: sets }, { text });
   const machines = new Set(allNodes(cluster).map(({ name }) => name));
   const needed = new Set(cluster.controlPlaneNodes.map(({ name }) => name));
@@ -86,6 +89,7 @@ export async function readManagedCluster(
     return run.step('reading certificates and keys from the nodes', () => readPkiOnNodes(cluster, agents, generations));
   });
   if (found) return { ...found, text };
+
   // kubeadm manages the cluster again, so what the API has is out of date
   await removeFiles(written);
   return undefined;
@@ -103,6 +107,7 @@ export async function readKubeadmCluster(run: Run, space: Workspace, kubeconfig:
   const input: KubeadmInput = { ...options, ...first, others, madeBy };
   const { text, diagnostics } = convertKubeadm(input);
   if (diagnostics.length) throw clusterFileError(first.file, diagnostics);
+
   // errors are checked only after the settings of the nodes were added
   const loaded = await loadUnchecked(space, { set: [], profile: [] }, { text });
   const nodes = await readControlPlane(run, space, loaded, found.kubelet, found.generations);
@@ -137,6 +142,7 @@ async function readKubeadmObjects(api: ApiClient) {
     const hint = 'write its cluster file by hand, and import its PKI with `bootstrap init --pki DIR`';
     throw new BootstrapError('refused', message, { hint });
   }
+
   const isControlPlane = (node: Node) => Object.hasOwn(node.metadata?.labels ?? {}, CONTROL_PLANE_LABEL);
   const left = [...(proxies ? [] : ['addon/kube-proxy']), ...(dns ? [] : ['addon/coredns'])];
   return {
@@ -169,6 +175,7 @@ function nodeDocument(node: Node, server: Pod | undefined, skipPhases: readonly 
   const second = addresses.find((each) => isAddress(each) && isAddress(host) && familyOf(each) !== familyOf(host));
   const criSocket = node.metadata?.annotations?.[SOCKET];
   const localAPIEndpoint = { advertiseAddress: host, bindPort: port };
+
   const document: Json = {
     apiVersion: 'kubeadm.k8s.io/v1beta4',
     kind: skipPhases ? 'InitConfiguration' : 'JoinConfiguration',

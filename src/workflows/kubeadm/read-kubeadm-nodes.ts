@@ -51,12 +51,14 @@ export function readControlPlane(
       const scripts = { packageDir: space.packageDir, signal: run.signal };
       const agents = new Map([...transports].map(([name, transport]) => [name, openAgent(transport, scripts)]));
       const managed = await readPkiOnNodes(cluster, [...agents.values()], generationsInApi);
+
       const nodes = await Promise.all(
         draftCluster(cluster, context, true).flatMap((draft) => {
           const agent = agents.get(draft.input.node.name);
           return agent ? [readNode(agent, draft, parseManifest(kubelet), managed !== undefined)] : [];
         }),
       );
+
       const found = new Map([...machines].map((name, i) => [name, nodes[i]?.files ?? new Map()]));
       if (!managed) rejectMixedClusters(found);
       return {
@@ -97,11 +99,13 @@ async function readNode(
       ...[...SHARED_FILES, ...LEAF_FILES].map((path) => `${PKI}/${path}`),
     ]),
   ]);
+
   const files = new Map([...contents].map(([path, content]) => [path, content.toString('utf8')]));
   const treeOf = (path: string): Tree | undefined => {
     const text = files.get(path) ?? started.files.get(path);
     return text === undefined ? undefined : readKubernetesYaml({ file: `${node.name}:${path}`, text }).documents[0];
   };
+
   const manifests = pods.flatMap((pod) => {
     const found = treeOf(manifestPath(pod.component));
     return found ? [manifestDifferences(pod, found, node, isManaged)] : [];
@@ -114,6 +118,7 @@ async function readNode(
     ...command.settings,
     ...hostnameOf(node, started.hostname),
   ];
+
   return {
     files,
     settings: isManaged
@@ -133,6 +138,7 @@ function encryptionOf({ name }: ClusterNode, files: ReadonlyMap<string, string>)
   const lists = [...readProviders(files.get(ENCRYPTION_PROVIDERS) ?? '')];
   const [kind] = lists.flatMap(([, [first = '']]) => (keyNameOf(first) === undefined ? [] : [first.split(':')[0]]));
   if (kind === undefined) return [];
+
   const at = atLine(`${name}:${ENCRYPTION_PROVIDERS}`, 1, 'providers');
   const resources = lists.flatMap(([resource, [first]]) => (first === IDENTITY ? [] : [resource]));
   return [
@@ -161,6 +167,7 @@ function versionOf(nodes: readonly NodeFound[], configured: string): readonly Pl
     }),
   );
   if (first === undefined || others.length || first === configured) return [];
+
   const origin = { kind: 'default', rule: 'what all apiservers run' } as const;
   const field = 'spec.kubernetesVersion';
   return [{ path: field, tree: { kind: 'scalar', path: field, origin, value: first, source: first } }];
@@ -248,6 +255,7 @@ export function manifestDifferences(
 ): Differences {
   const pod = toJson(found);
   if (!isMap(pod)) return { settings: [], left: [{ at: found, why: 'is not a Pod' }] };
+
   const container = containerOf(pod, component);
   const index = listAt(pod, 'spec', 'containers').indexOf(container ?? null);
   const here = (...rest: readonly Segment[]) => locate(found, ['spec', 'containers', index, ...rest]);
@@ -256,6 +264,7 @@ export function manifestDifferences(
   const block = component === 'etcd' ? ['etcd', 'local'] : [BLOCK_OF[component]];
   const setting = (path: readonly string[], value: Json, at: Located) => ({ path: [...block, ...path], value, at });
   const { resources } = container ?? {};
+
   const others = [
     ...differingKeys(container, wanted, COMPARED).map((key) => here(key)),
     ...differingKeys(below(pod, 'spec'), below(data, 'spec'), new Set(['containers', 'volumes']))
@@ -266,6 +275,7 @@ export function manifestDifferences(
       i === index ? [] : [locate(found, ['spec', 'containers', i])],
     ),
   ];
+
   return {
     settings: [
       ...flagDifferences(component, container, wanted, isManaged).map(([name, value, word]) =>
@@ -294,6 +304,7 @@ function flagDifferences(
   const words = listAt(found, 'command');
   const now = valuesByName(flagsIn(wordsOf(found)));
   const next = valuesByName(flagsIn(wordsOf(wanted)));
+
   return [...new Set([...now.keys(), ...next.keys()])].flatMap((name) => {
     const is = now.get(name);
     const would = next.get(name)?.map((value) => (isManaged ? value : asKubeadm(value)));
@@ -324,6 +335,7 @@ function volumeDifferences(component: PodComponent, found: JsonMap, data: JsonMa
   const types = new Map(
     listAt(found, 'spec', 'volumes').map((volume) => [textAt(volume, 'name'), textAt(volume, 'hostPath', 'type')]),
   );
+
   const more = mountsOf({ data: found, component }).filter(
     ({ mountPath, hostPath }) =>
       hostPath !== undefined &&
@@ -332,6 +344,7 @@ function volumeDifferences(component: PodComponent, found: JsonMap, data: JsonMa
       (onHost(planned, mountPath) !== hostPath || !mountFor(planned, mountPath)),
   );
   if (!more.length) return [];
+
   const entry = ({ name, hostPath, mountPath, readOnly, pathType }: Omit<ExtraVolume, 'at'>): Json => ({
     name,
     hostPath,
@@ -410,6 +423,7 @@ export function placeSettings(nodes: readonly (readonly FoundSetting[])[]): read
       others.every((other) => other.some((each) => key(each) === key(setting) && sameJson(each.value, setting.value))),
   );
   const isShared = new Set(shared.map(key));
+
   const placed = (prefix: string, { path, value, at }: FoundSetting): PlacedValue => ({
     path: path.reduce<string>(childPath, prefix),
     tree: fromJson(value, at.path, at.origin),

@@ -30,9 +30,11 @@ export async function readKubelet(agent: NodeAgent, { etcd }: ClusterNode) {
   const read = async (paths: readonly string[]) => {
     if (paths.length) for (const [path, content] of await agent.read(paths)) files.set(path, String(content));
   };
+
   const facts = await list(KUBELET_UNIT_PATHS);
   await read([...facts.files.keys()].filter((path) => path.includes('/system/kubelet.service')));
   await read(environmentFilesOf(files));
+
   const running = facts.kubeletCommand;
   const { configFile, configDir } = configPlaces(running ?? unitCommand(files));
   const inDir = configDir === undefined ? [] : [...(await list([`${configDir}/**`])).files.keys()];

@@ -56,6 +56,7 @@ export async function createBundle(run: Run, request: BundleRequest): Promise<re
   const out = resolve(request.out);
   const dir = join(dirname(out), `.${basename(out)}.partial`);
   mkdirSync(join(dir, 'images'), { recursive: true });
+
   const addons = await allAddons(loaded);
   const used = usedImages(loaded.cluster, loaded.context, addons);
   const isGuessed = new Map(used.map(({ image, isGuessed = false }) => [fullImageName(image), isGuessed]));
@@ -64,6 +65,7 @@ export async function createBundle(run: Run, request: BundleRequest): Promise<re
   );
   const roots = found.flat();
   const images = roots.map(({ annotations }) => annotations?.[IMAGE_NAME] ?? '');
+
   for (const addon of addons) {
     const name = 'release' in addon ? releaseName(addon) : `addons/${addon.name}`;
     const pulling = addon.objects.flatMap(({ data }) => containersIn(data)).filter(isAlwaysPulled);
@@ -73,15 +75,18 @@ export async function createBundle(run: Run, request: BundleRequest): Promise<re
         'set imagePullPolicy: IfNotPresent',
       );
   }
+
   writeFileSync(join(dir, 'index.json'), JSON.stringify({ schemaVersion: 2, mediaType: INDEX, manifests: roots }));
   writeFileSync(join(dir, 'oci-layout'), JSON.stringify({ imageLayoutVersion: '1.0.0' }));
   writeFileSync(join(dir, INSTALLER), readScript(join(space.packageDir, 'templates/node/packages.sh')));
+
   rmSync(join(dir, 'packages'), { recursive: true, force: true });
   for (const distribution of distributions)
     for (const architecture of architectures)
       await run.step(`downloading the packages of ${distribution} for ${architecture}`, () =>
         addPackages(run, dir, loaded.cluster, { distribution, architecture, packageDir: space.packageDir }),
       );
+
   const read = (path: string) => readFileSync(join(dir, path));
   const blobs = roots.flatMap((root) => architectures.flatMap((each) => blobsOf(root, each, read)));
   await run.step(`writing ${request.out}`, () => pack(run, dir, out, space.packageDir, [...new Set(blobs)]));
@@ -102,6 +107,7 @@ async function imageIn(run: Run, dir: string, image: string, architectures: read
       const { manifests }: { manifests: readonly Descriptor[] } = JSON.parse(
         readFileSync(join(own, 'index.json'), 'utf8'),
       );
+
       // if the image has only one architecture, skopeo copies that one
       const actual = manifests.map((each) => architectureOf(dir, each) ?? architecture);
       if (actual.includes(architecture))
@@ -110,6 +116,7 @@ async function imageIn(run: Run, dir: string, image: string, architectures: read
       return [];
     }),
   );
+
   const index = Buffer.from(JSON.stringify({ schemaVersion: 2, mediaType: INDEX, manifests: manifests.flat() }));
   const root = { mediaType: INDEX, digest: `sha256:${sha256(index)}`, size: index.length };
   writeFileSync(join(dir, blobPath(root)), index);
@@ -138,6 +145,7 @@ async function addPackages(
   const kubelet = packages?.kubelet.kind === 'repository' ? packages.kubelet : UPSTREAM;
   const containerd = packages && 'name' in packages.containerd ? packages.containerd.name : 'containerd';
   const repository = `${kubelet.url || UPSTREAM.url}/v1.${version.minor}`;
+
   const { aptRepository: apt, dnfRepository: dnf } = PUBLIC_PACKAGES.containerd;
   // the nodes never connect to these repositories, so the cluster file does not need to name them
   const own = packages?.containerd.kind === 'repository' ? packages.containerd.fallback : undefined;
@@ -147,6 +155,7 @@ async function addPackages(
     minimum: minimumContainerd(version),
     choices: containerdChoices(version),
   });
+
   const args = [
     'collect',
     containerd,
@@ -156,6 +165,7 @@ async function addPackages(
     ...fallback,
   ];
   const others = s3Of({ etcd }) ? ['age', 'curl', 'ca-certificates'] : [];
+
   const script = readScript(join(from.packageDir, 'templates/node/packages.sh'));
   const container = ['run', '--rm', '-i', '--platform', `linux/${from.architecture}`, from.distribution];
   // a shell, because the packages can be larger than a buffer
@@ -168,6 +178,7 @@ async function addPackages(
     throw new BootstrapError('failed', 'neither podman nor docker is installed, which provide the package managers', {
       hint: 'install one of them; or leave out --distribution if the machines already have containerd and the kubelet',
     });
+
   if (status === 0) await tar(run, ['-xf', file, '-C', dir]);
   rmSync(file, { force: true });
   const why = stderr.toString().trim();
@@ -184,6 +195,7 @@ async function pack(run: Run, dir: string, out: string, packageDir: string, blob
   const filter = (path: string) => !path.endsWith('.cache');
   if (isSea()) copyFileSync(process.execPath, program);
   else for (const name of PACKAGE) cpSync(join(packageDir, name), join(program, name), { recursive: true, filter });
+
   const others = readdirSync(dir, { recursive: true, encoding: 'utf8' }).filter(
     (path) => !/^(?:images|blobs|SHA256SUMS|files$|new$)/.test(path) && statSync(join(dir, path)).isFile(),
   );
@@ -193,6 +205,7 @@ async function pack(run: Run, dir: string, out: string, packageDir: string, blob
   ];
   writeFileSync(join(dir, CHECKSUMS_FILE), sums.map(([sum, path]) => `${sum}  ${path}\n`).join(''));
   writeFileSync(join(dir, 'files'), [CHECKSUMS_FILE, ...sums.map(([, path]) => path)].join('\n'));
+
   const file = join(dir, 'new');
   await tar(run, ['--format', 'ustar', '-cf', file, '-C', dir, '-T', join(dir, 'files')]);
   renameSync(file, out);

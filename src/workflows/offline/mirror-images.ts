@@ -36,6 +36,7 @@ export async function planMirror(
     return usedImages(loaded.cluster, loaded.context, await allAddons(loaded));
   };
   const originals = await imagesFrom('registry.k8s.io');
+
   const mirrors = new Map<string, string>();
   const kept = new Set<string>();
   // the certain ones come first, in the same order
@@ -44,6 +45,7 @@ export async function planMirror(
     // registries may delete images without a tag
     const name = fullImageName(image.replace(/(:[\w.-]+)@\w+:\w+$/, '$1'));
     if (from !== fullImageName(image)) return [{ from, to: name, isGuessed }];
+
     const host = registryOf(from);
     if (host === registryOf(registry)) return [];
     const isOurs = (url: string) =>
@@ -52,9 +54,11 @@ export async function planMirror(
       kept.add(host);
       return [];
     }
+
     mirrors.set(host, mirrorOf(registry, host));
     return [{ from, to: mirrorOf(registry, host) + name.slice(host.length), isGuessed }];
   });
+
   // a tag belongs to the image that is pulled by it; other digests are stored without it
   const sources = new Map<string, ImageCopy>();
   for (const copy of copies.toSorted((a, b) => Number(a.from.includes('@')) - Number(b.from.includes('@')))) {
@@ -106,6 +110,7 @@ export async function skopeoCopy(run: Run, from: string, to: string, options: re
     throw new BootstrapError('failed', 'skopeo is not installed, which copies images', {
       hint: 'install the package `skopeo` on this machine, and run the command again',
     });
+
   // its last log line: time="…" level=fatal msg="…"
   const why = stderr
     .toString()

@@ -25,6 +25,7 @@ export async function compareWithEarlierRendering(
   if (!rendered) return 'unknown';
   // releases that record API objects render the same bytes as this one
   if (recordedObjects(root).size && hasOtherFiles(root, rendered.placed)) return 'edited';
+
   let state: InputState = 'unchanged';
   for (const error of loaded.errors) {
     const without = await renderWithout(error, space, options, loaded, rendered.identities);

@@ -21,6 +21,7 @@ export async function rejectionOfEdit(
   loaded: CertifiableCluster,
 ): Promise<BootstrapError | undefined> {
   if (!loaded.errors.length) return undefined;
+
   const state = await inputState(space, options, loaded);
   if (state === 'unchanged') return undefined;
   // a pipeline whose checkout has no record must be able to commit renewed certificates, also those of its other clusters
@@ -32,6 +33,7 @@ async function inputState(space: Workspace, options: ClusterOptions, loaded: Cer
   const root = join(space.dir, 'nodes');
   rejectOutsidePaths(space, root);
   if (!wasRendered(root)) return 'unknown';
+
   const recorded = recordedInput(root);
   if (recorded === undefined) return compareWithEarlierRendering(space, options, loaded);
   return recorded === loaded.input ? 'unchanged' : 'edited';

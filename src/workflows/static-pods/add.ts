@@ -43,6 +43,7 @@ export function addPods(input: ChangeInput, manifest: Manifest, options: AddOpti
     const message = `--name ${options.name}: ${manifest.shown} contains ${count(read.pods.length, 'pod')}, which cannot all have the same name`;
     throw new BootstrapError('usage', message, { hint: 'use a separate file for each pod, or leave --name out' });
   }
+
   const rename = options.name === pod.name ? undefined : options.name;
   const names = read.pods.map((each) => podNameOf(each.namespace, rename ?? each.name));
   const parts = [pod.namespace, rename ?? pod.name];
@@ -50,6 +51,7 @@ export function addPods(input: ChangeInput, manifest: Manifest, options: AddOpti
   const copyName = parts.every(isObjectName) ? `${parts.join('_')}.yaml` : 'pod.yaml';
   const placed = placeManifest(input.space, manifest, copyName);
   if (!errors.length) rejectDifferentCopy(input, manifest, placed, pod, names);
+
   const { current } = input;
   const entries = podEntriesOf(input.space, input.cluster);
   const via = options.via ?? 'file';
@@ -62,6 +64,7 @@ export function addPods(input: ChangeInput, manifest: Manifest, options: AddOpti
   };
   const subject = `${names.join(', ')} ${second ? 'are' : 'is'}`;
   const explained = (entry: number) => (error: unknown) => addDiagnostics(error, manifest, current, entry);
+
   const same = entries.find((each) => each.file === placed.path && each.rename === rename && each.via === via);
   if (same) {
     const { written = [], index } = same;
@@ -75,6 +78,7 @@ export function addPods(input: ChangeInput, manifest: Manifest, options: AddOpti
       explained: explained(index),
     };
   }
+
   const entry: NewEntry = {
     source: placed.source,
     ...(rename !== undefined && { name: rename }),
@@ -124,6 +128,7 @@ function rejectDifferentCopy(
   names: readonly string[],
 ): void {
   if (!isCopy || !existsSync(path) || readFileSync(path).equals(manifest.bytes)) return;
+
   const other = podEntriesOf(space, cluster).find((each) => each.file === path);
   const [message, hint] = other
     ? [
@@ -148,6 +153,7 @@ function notAddedError({ shown, text }: Manifest, diagnostics: readonly Diagnost
  */
 function addDiagnostics(error: unknown, manifest: Manifest, current: CurrentFile, entry: number): unknown {
   if (!(error instanceof BootstrapError) || !error.diagnostics.length) return error;
+
   const diagnostics = error.diagnostics
     .map((diagnostic): Diagnostic => {
       const isNew = isIn(diagnostic.at, current.shown) && diagnostic.at?.path.startsWith(`spec.staticPods[${entry}]`);

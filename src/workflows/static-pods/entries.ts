@@ -52,6 +52,7 @@ export function podEntriesOf({ clusterFile, show }: Workspace, cluster: Cluster)
       staticPods.map(({ source }) => [source.at, { name, source }] as const),
     ),
   );
+
   return items.map((tree, index) => {
     const nodes = at(tree, ['nodes']);
     const stopped = at(tree, ['stopped']);
@@ -60,6 +61,7 @@ export function podEntriesOf({ clusterFile, show }: Workspace, cluster: Cluster)
     const mine = names.filter((name) => written?.includes(name) ?? true);
     const source = asText(at(tree, ['source']));
     const podsByNode = new Map(sources.get(tree)?.map((each) => [each.name, podNamesOf(each.source)]));
+
     return {
       index,
       at: tree,
@@ -99,18 +101,21 @@ export function findEntries(
   const all = bySource.length ? bySource : entries.filter(({ pods }) => pods.includes(podName));
   const nodesWithPod = ({ podsByNode }: Entry) =>
     [...podsByNode].flatMap(([node, pods]) => (bySource.length || pods.includes(podName) ? node : []));
+
   const on = [...new Set(all.flatMap(nodesWithPod))];
   const missing = nodes.filter((node) => !on.includes(node));
   if (missing.length) {
     const hint = `according to the cluster file, it runs on ${on.join(', ') || 'no node'}`;
     throw new BootstrapError('usage', `${podName} does not run on ${missing.join(', ')}`, { hint });
   }
+
   const found = all.flatMap((entry) => {
     const meant = nodesWithPod(entry).filter((node) => !nodes.length || nodes.includes(node));
     if (nodes.length && !meant.length) return [];
     const pods = [...new Set(meant.flatMap((node) => entry.podsByNode.get(node) ?? []))];
     return { ...entry, pods, selected: meant.length === entry.podsByNode.size ? entry.nodes : meant };
   });
+
   const shared = bySource.length ? undefined : found.find(({ pods }) => pods.length > 1);
   if (shared) throw sharedEntryError(shared, podName, verb);
   return { podName, entries: found, pods: [...new Set(found.flatMap(({ pods }) => pods))] };
@@ -132,6 +137,7 @@ function ownPod(cluster: Cluster, entries: readonly Entry[], name: string): stri
     throw new BootstrapError('usage', `${withoutNodeName} is part of the control plane, not a static pod of yours`, {
       hint: '`bootstrap pods list` shows your own',
     });
+
   if (!findPod(name, pods, [])) rejectPodOfProfile(cluster, name);
   // a node name suffix is not removed here: a user who enters one does not mean all nodes
   return podOfName(name, pods, []);
@@ -166,8 +172,10 @@ export function findPod(name: string, pods: readonly string[], nodes: readonly s
   const podName = name.replace(/^kube-system\//, '');
   const all = [...new Set(pods)];
   const bases = nodes.flatMap((node) => withoutNodeSuffix(podName, node) ?? []);
+
   for (const wanted of [podName, ...bases]) {
     if (all.includes(wanted)) return wanted;
+
     const found = all.filter((pod) => baseName(pod) === wanted);
     if (found.length > 1)
       throw new BootstrapError('usage', `${JSON.stringify(name)} is ambiguous: there are ${found.join(' and ')}`, {
@@ -185,6 +193,7 @@ export function findPod(name: string, pods: readonly string[], nodes: readonly s
 export function podOfName(name: string, pods: readonly string[], nodes: readonly string[]): string {
   const found = findPod(name, pods, nodes);
   if (found !== undefined) return found;
+
   const podName = name.replace(/^kube-system\//, '');
   const all = [...new Set(pods)];
   const near = nearest(baseName(podName), all.map(baseName));

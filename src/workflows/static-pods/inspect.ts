@@ -43,6 +43,7 @@ export function observeStaticPods(run: Run, context: PodsContext): Promise<Obser
   const published = readPublished(space.dir);
   // the API is available through any control-plane node
   const machines = new Set([...cluster.controlPlaneNodes.map(({ name }) => name), ...nodes]);
+
   return withCluster(run, { ...context, machines }, async ({ connections }) => {
     const { controlPlane, workers, unreachable } = connections;
     const reached = [...controlPlane, ...workers];
@@ -64,6 +65,7 @@ const podsByPath = ({ files }: NodeFiles): ReadonlyMap<string, string> =>
 export function readPublished(dir: string): ObservedPods['published'] {
   const root = join(dir, 'serve');
   if (!existsSync(join(root, INDEX))) return undefined;
+
   try {
     const { nodes } = parseIndex(readFileSync(join(root, INDEX), 'utf8'));
     return new Map(
@@ -124,15 +126,18 @@ export function readPodLogs(run: Run, context: PodsContext, request: PodLogsRequ
   const assigned = nodes.filter((node) => wanted.declared.some((pod) => pod.podName === meant && pod.node === node));
   // all selected nodes, unless it is known which of them should run the pod
   const machines = new Set(assigned.length ? assigned : nodes);
+
   return withCluster(run, { ...context, machines }, async ({ connections }) => {
     const { controlPlane, workers, unreachable } = connections;
     for (const [node, error] of unreachable)
       run.warn(`${node} cannot be reached: ${errorTextOn(node, error)}`, withSlowHint(error.timedOut));
     const reached = [...controlPlane, ...workers];
     if (!reached.length) return false;
+
     const known = [...declared, ...nodes.flatMap((node) => [...(wanted.manifests.get(node)?.values() ?? [])])];
     // only the container runtime lists static pods that are not in the cluster file
     const pod = findPod(name, known, nodes) ?? podOfName(name, [...known, ...(await runningPods(reached))], nodes);
+
     let found = await readAll(reached, pod, read);
     show({ pod, nodes: found });
     while (follow) {
@@ -140,6 +145,7 @@ export function readPodLogs(run: Run, context: PodsContext, request: PodLogsRequ
       run.signal.throwIfAborted();
       const since = await readAll(reached, pod, read, found);
       show({ pod, nodes: since });
+
       // a container that is being restarted has no logs for a moment
       const before = new Map(found.map(({ node, logs }) => [node, logs]));
       found = since.map(({ node, logs }) => ({ node, logs: logs.length ? logs : (before.get(node) ?? []) }));

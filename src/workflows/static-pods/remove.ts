@@ -18,6 +18,7 @@ export function removePod(
   const { podName, entries, pods } = findEntries({ cluster, entries: all }, name, 'remove', nodes);
   const left = (entry: FoundEntry) => entry.nodes.filter((node) => !entry.selected.includes(node));
   const gone = entries.filter((entry) => !left(entry).length);
+
   // in descending order, so that the other indexes stay valid
   const descending = entries.toSorted((a, b) => b.index - a.index);
   const text = descending.reduce((now, entry) => {
@@ -27,6 +28,7 @@ export function removePod(
       ? withFields('staticPods', file, entry.index, narrowEntry(entry, rest))
       : withoutEntry('staticPods', file, entry.index);
   }, current.text);
+
   const paths = gone.flatMap((entry) => copyOf(space, entry) ?? []);
   return {
     text,
@@ -80,12 +82,14 @@ export function setStopped(
 ): Change {
   const all = podEntriesOf(space, cluster);
   const { podName, entries, pods } = findEntries({ cluster, entries: all }, name, verb, nodes);
+
   const text = entries.reduce((now, entry) => {
     const stopped = stoppedAfter(entry, verb, entry.selected);
     if (stopped.length === entry.stopped.length) return now;
     const value = stoppedField(stopped, entry.nodes);
     return withFields('staticPods', { ...current, text: now }, entry.index, { stopped: value });
   }, current.text);
+
   const where = nodes.length ? ` on ${nodes.join(', ')}` : '';
   const { done, again, opposite } = VERBS[verb];
   return {
