@@ -63,7 +63,7 @@ export interface NodeDraft {
 }
 
 /**
- * Steps one to four for one node, and checks that need all of its parts.
+ * Fills, merges and checks the files of one node, and runs the checks that need all of its parts.
  * @param signs whether the key of the cluster CA is available
  */
 export function draftNode(input: NodeInput, signs: boolean): NodeDraft {
@@ -79,6 +79,7 @@ function draftParts(
   const { cluster, node } = input;
   const isControlPlaneNode = node.role === 'control-plane';
 
+  // an error in one part is recorded, and the other parts are still planned
   const diagnostics: Diagnostic[] = [];
   const collect = <T>({ value, diagnostics: found }: Checked<T>): T => {
     diagnostics.push(...found);
@@ -95,19 +96,12 @@ function draftParts(
   const balancer = plan(() => planBalancer(input)) ?? NO_BALANCER;
   const policies = plan(() => policiesOf(input)) ?? [];
 
-  const whole = pkiFiles(cluster, node);
+  const certificates = pkiFiles(cluster, node);
   const documents = [...kubeconfigs, ...policies];
   const read = dataReader(new Map(documents.map(({ path, data }) => [path, data])), node.files);
-  const pki = [...whole, ...pkiParts(pods, whole, read)];
+  const pki = [...certificates, ...pkiParts(pods, certificates, read)];
   const runtime = plan(() => containerdFiles(input)) ?? [];
   const files = [...pki, ...configurationFiles(input, pods, documents, balancer.files, kubelet, unit), ...runtime];
-
-  const listeners = [
-    ...pods.flatMap((pod) => podListeners(input, pod)),
-    ...(kubelet ? kubeletListeners(input, kubelet.config, kubelet.flags) : []),
-    ...(hasApi(cluster) ? PROXY_LISTENERS : []),
-    ...balancerListeners(input),
-  ];
 
   const rendered = [
     ...files.map(({ path }) => path),
@@ -116,8 +110,16 @@ function draftParts(
   ];
   const staticPods = collect(planStaticPods(input, rendered));
 
+  const listeners = [
+    ...pods.flatMap((pod) => podListeners(input, pod)),
+    ...(kubelet ? kubeletListeners(input, kubelet.config, kubelet.flags) : []),
+    ...(hasApi(cluster) ? PROXY_LISTENERS : []),
+    ...balancerListeners(input),
+  ];
+
   const known = knownFiles(input, pki, documents);
-  const ofOtherNodes = [...pods, kubelet].flatMap((process) => (process ? checkOtherNodes(input, process) : []));
+  const processes = kubelet ? [...pods, kubelet] : pods;
+  const ofOtherNodes = processes.flatMap((process) => checkOtherNodes(input, process));
   const ofSettings = [
     ...pods.flatMap((pod) => pod.blaming((each) => checkPodRules(input, each, known))),
     ...(kubelet ? [...checkKubeletRules(input, kubelet, known), ...checkIgnoredFiles(input, kubelet)] : []),
@@ -202,7 +204,7 @@ function configured({ node: { kubelet, patches: all }, catalogue }: NodeInput, f
   return result;
 }
 
-const memory = new WeakMap<
+const draftCache = new WeakMap<
   Cluster,
   { readonly context: RenderContext; readonly signs: boolean; readonly plans: readonly NodeDraft[] }
 >();
@@ -213,7 +215,7 @@ const memory = new WeakMap<
  * @param signs whether the key of the cluster CA is available
  */
 export function draftCluster(cluster: Cluster, context: RenderContext, signs: boolean): readonly NodeDraft[] {
-  const known = memory.get(cluster);
+  const known = draftCache.get(cluster);
   if (known && known.context === context && known.signs === signs) return known.plans;
 
   const plans = allNodes(narrowWorkers(cluster, context)).map((node) =>
@@ -224,6 +226,6 @@ export function draftCluster(cluster: Cluster, context: RenderContext, signs: bo
   const [first] = plans;
   if (first) plans[0] = { ...first, diagnostics: [...first.diagnostics, ...checkContradictions(cluster, plans)] };
 
-  memory.set(cluster, { context, signs, plans });
+  draftCache.set(cluster, { context, signs, plans });
   return plans;
 }

@@ -65,6 +65,10 @@ export function explainFlag(
     const removed = template && removedAt();
     if (removed) return { kind: 'removed', at: removed };
 
+    return originWithoutFlag();
+  }
+
+  function originWithoutFlag(): FlagExplanation['origin'] {
     const known = context.catalogue.find(component, flag);
     if (component === 'kubelet' && known?.replacedBy !== undefined) {
       const found = explainKubeletField(cluster, node, context, known.replacedBy.split('.'));
@@ -78,8 +82,10 @@ export function explainFlag(
 
   function removedAt(): Located | undefined {
     const arg = node[BLOCK_OF[component]].extraArgs.find((candidate) => candidate.name === flag);
+    if (arg) return arg.at;
+
     const patch = node.patches.findLast(({ target }) => target === component);
-    if (arg || !patch) return arg?.at;
+    if (!patch) return undefined;
 
     const unpatched = draftNode({ ...context, cluster, node: { ...node, patches: [] } }, signs);
     return usesOf(unpatched, component, flag).length ? patch.at : undefined;

@@ -52,7 +52,7 @@ interface NodeOutput {
 /** The digest of the files that a pod reads at startup, if known from other sources. */
 export type KnownInputs = (node: string, pod: string) => string | undefined;
 
-/** Steps five and six: adds certificates to a node's plan, and returns its files and the pods that are served by URL. */
+/** Adds certificates and digests to a node's plan, and returns its files and the pods that are served by URL. */
 export function nodeOutput(plan: NodeDraft, pki: Pki, known: KnownInputs = () => undefined): NodeOutput {
   const { cluster, node } = plan.input;
   const minor = cluster.version.minor;
@@ -60,10 +60,11 @@ export function nodeOutput(plan: NodeDraft, pki: Pki, known: KnownInputs = () =>
   const documents = [...plan.kubeconfigs, ...plan.policies].map(({ path, data }) => [path, data] as const);
   const read = dataReader(new Map<string, Json>(documents), node.files);
 
-  const own = stampStaticPods(plan.staticPods, node.files);
-  const running = own.filter(({ via, isStopped }) => via === 'file' && !isStopped);
-  const stopped = own.filter(({ via, isStopped }) => via === 'file' && isStopped);
+  const userPods = stampStaticPods(plan.staticPods, node.files);
+  const running = userPods.filter(({ via, isStopped }) => via === 'file' && !isStopped);
+  const stopped = userPods.filter(({ via, isStopped }) => via === 'file' && isStopped);
 
+  // the files that each process reads only at startup
   const starts = new Map<string, ReadonlySet<string>>([
     // an emulated older minor version reads files like that version
     ...plan.pods.map((pod) => [pod.component, podStartFiles(pod, cluster.upgradedFrom?.minor ?? minor, read)] as const),
@@ -91,7 +92,7 @@ export function nodeOutput(plan: NodeDraft, pki: Pki, known: KnownInputs = () =>
 
   return {
     fileSet: makeNodeFiles(node.name, directories(plan), [...withEffects, ...manifests]),
-    served: own
+    served: userPods
       .filter(({ via, isStopped }) => via === 'http' && !isStopped)
       .sort((a, b) => (a.podName < b.podName ? -1 : 1))
       .map(({ data }) => data),
@@ -201,8 +202,8 @@ function startFiles(
   };
 
   for (const [name, given] of values) {
-    if (readsFileOnlyAtStart(component, name, minor, values))
-      for (const path of given.flatMap((value) => pathsInFlag(component, name, value))) add(path);
+    if (!readsFileOnlyAtStart(component, name, minor, values)) continue;
+    for (const path of given.flatMap((value) => pathsInFlag(component, name, value))) add(path);
   }
   return found;
 }

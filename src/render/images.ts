@@ -7,7 +7,7 @@ import type { Addon } from './cluster/addons.ts';
 import { workloads } from './cluster/cluster-objects.ts';
 import { objectName } from './cluster/object.ts';
 import type { RenderContext } from './context.ts';
-import { draftCluster } from './draft-node.ts';
+import { draftCluster, type NodeDraft } from './draft-node.ts';
 import { pauseImage } from './machine/machine-options.ts';
 import { podNameOf } from './static-pods/static-pod.ts';
 import { hasApi } from './view/common.ts';
@@ -29,32 +29,30 @@ export function usedImages(
   context: RenderContext,
   addons: readonly Pick<Addon, 'objects'>[] = [],
 ): readonly UsedImage[] {
-  const own = draftCluster(cluster, context, true).flatMap(({ input: { node }, pods, balancer, staticPods }) => {
-    const manifests = [
-      ...pods.map(({ component, data }) => [component, data] as const),
-      ...balancer.pods.map(({ name, data }) => [name, data] as const),
-      ...staticPods.map(({ pod }) => [podNameOf(pod.namespace, pod.name), pod.manifest] as const),
-    ];
-    return manifests.flatMap(([usedBy, manifest]) =>
-      imagesIn(manifest).map((image) => ({ image, usedBy, node: node.name })),
-    );
-  });
-
-  const objects = [...(hasApi(cluster) ? workloads(cluster, context) : []), ...addons.flatMap((each) => each.objects)];
+  const addonObjects = addons.flatMap((each) => each.objects);
+  const ofNodes = draftCluster(cluster, context, true).flatMap(staticPodImages);
+  const objects = hasApi(cluster) ? [...workloads(cluster, context), ...addonObjects] : addonObjects;
   const known = [
     { image: pauseImage(cluster), usedBy: PAUSE },
-    ...own,
+    ...ofNodes,
     ...objects.flatMap((object) => imagesIn(object.data).map((image) => ({ image, usedBy: objectName(object) }))),
     ...cluster.extraImages.map((image) => ({ image, usedBy: 'spec.extraImages' })),
   ];
 
   const names = new Set(known.map(({ image }) => fullImageName(image)));
-  const guessed = addons
-    .flatMap((each) => each.objects)
-    .flatMap((object) =>
-      guessImages(object.data).map((image) => ({ image, usedBy: objectName(object), isGuessed: true })),
-    );
+  const guessed = addonObjects.flatMap((object) =>
+    guessImages(object.data).map((image) => ({ image, usedBy: objectName(object), isGuessed: true })),
+  );
   return [...known, ...guessed.filter(({ image }) => !names.has(fullImageName(image)))];
+}
+
+function staticPodImages({ input: { node }, pods, balancer, staticPods }: NodeDraft): readonly UsedImage[] {
+  const manifests = [
+    ...pods.map(({ component, data }) => ({ usedBy: component, data })),
+    ...balancer.pods.map(({ name, data }) => ({ usedBy: name, data })),
+    ...staticPods.map(({ pod }) => ({ usedBy: podNameOf(pod.namespace, pod.name), data: pod.manifest })),
+  ];
+  return manifests.flatMap(({ usedBy, data }) => imagesIn(data).map((image) => ({ image, usedBy, node: node.name })));
 }
 
 /** The full names of the images that each node needs. Guessed ones count only if the bundle shows that they exist. */
@@ -64,7 +62,8 @@ export function imagesByNode(
 ): (node: string) => readonly string[] {
   const existing = images.filter(({ image, isGuessed }) => !isGuessed || bundle?.images.has(fullImageName(image)));
   const byNode = groupByKey(existing.map(({ image, node }) => [node, fullImageName(image)]));
-  return (node) => [...new Set([...(byNode.get(undefined) ?? []), ...(byNode.get(node) ?? [])])];
+  const onAllNodes = byNode.get(undefined) ?? [];
+  return (node) => [...new Set([...onAllNodes, ...(byNode.get(node) ?? [])])];
 }
 
 /** The container runtime starts a pause container for each pod. */

@@ -56,22 +56,25 @@ export function configurationFiles(
   const user = userDeclaration(pods);
   const sysctls = Object.entries(node.sysctls).map((entry) => entry.join(' = '));
 
-  return [
-    ...(node.role === 'control-plane'
-      ? [draftFile(ADMIN_KUBECONFIG, 0o600, (pki) => adminKubeconfig(input, pki), true)]
-      : []),
-    ...documents.map(({ path, data }) => draftFile(path, 0o600, () => emitYaml(data))),
-    ...(kubelet
-      ? [kubeletConfig(input, kubelet.config), draftFile(KUBELET_DROP_IN, unitMode, () => emitUnit(kubelet.dropIn))]
-      : []),
+  const files: DraftFile[] = [];
+  if (node.role === 'control-plane')
+    files.push(draftFile(ADMIN_KUBECONFIG, 0o600, (pki) => adminKubeconfig(input, pki), true));
+  for (const { path, data } of documents) files.push(draftFile(path, 0o600, () => emitYaml(data)));
+  if (kubelet) {
+    files.push(kubeletConfig(input, kubelet.config));
+    files.push(draftFile(KUBELET_DROP_IN, unitMode, () => emitUnit(kubelet.dropIn)));
+  }
+
+  files.push(
     ...[...balancer].map(([path, text]) => draftFile(path, path.endsWith('.sh') ? 0o755 : 0o644, () => text)),
     ...listFile(SYSCTLS_FILE, sysctls),
     ...listFile(MODULES_FILE, node.kernelModules),
     ...backupUnits(cluster, node).map(([path, text]) => draftFile(path, 0o644, () => text)),
     ...bucketFiles(cluster, node).map(([path, text]) => draftFile(path, 0o600, text, path === BUCKET_LOGIN_FILE)),
-    ...(user === undefined ? [] : [draftFile(ETCD_USER_FILE, 0o644, () => user)]),
-    ...(unit === undefined ? [] : [draftFile(KUBELET_UNIT, unitMode, () => unit)]),
-  ];
+  );
+  if (user !== undefined) files.push(draftFile(ETCD_USER_FILE, 0o644, () => user));
+  if (unit !== undefined) files.push(draftFile(KUBELET_UNIT, unitMode, () => unit));
+  return files;
 }
 
 const listFile = (path: string, lines: readonly string[]): readonly DraftFile[] =>

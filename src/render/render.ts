@@ -37,15 +37,12 @@ export function checkCluster(cluster: Cluster, context: RenderContext, signs = t
 
 /** What can only be known when the processes run, such as whether a webhook responds, without duplicates. */
 export function notChecked(cluster: Cluster, context: RenderContext): readonly Diagnostic[] {
-  return uniqueDiagnostics(
-    draftCluster(cluster, context, true).flatMap(({ input, pods, kubelet, pkiFiles, kubeconfigs, policies }) =>
-      findUnknowns(
-        input,
-        [...pods, ...(kubelet ? [kubelet] : [])],
-        knownFiles(input, pkiFiles, [...kubeconfigs, ...policies]),
-      ),
-    ),
-  );
+  const drafts = draftCluster(cluster, context, true);
+  const unknowns = drafts.flatMap(({ input, pods, kubelet, pkiFiles, kubeconfigs, policies }) => {
+    const processes = kubelet ? [...pods, kubelet] : pods;
+    return findUnknowns(input, processes, knownFiles(input, pkiFiles, [...kubeconfigs, ...policies]));
+  });
+  return uniqueDiagnostics(unknowns);
 }
 
 /**
@@ -72,7 +69,9 @@ export function renderCluster(cluster: Cluster, pki: Pki, context: RenderContext
     fileSets: nodes.map(({ fileSet }) =>
       fileSet.node === replacement?.node ? joining(fileSet, replacement.initialCluster) : fileSet,
     ),
-    served: nodes.flatMap(({ fileSet: { node }, served: pods }) => (pods.length ? [{ node, pods }] : [])),
+    served: nodes
+      .filter(({ served }) => served.length)
+      .map(({ fileSet, served }) => ({ node: fileSet.node, pods: served })),
     warnings: diagnostics,
   };
 }

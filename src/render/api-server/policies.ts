@@ -32,12 +32,13 @@ export const policyPath = (template: TemplateName): string => `${POLICIES}/${tem
 export function policyTemplates({ role, apiServer, files }: ClusterNode): ReadonlyMap<string, TemplateName> {
   if (role !== 'control-plane') return new Map();
 
-  const named = Object.entries(POLICY_TEMPLATES).flatMap(([flag, template]) => {
+  const templates = new Map<string, TemplateName>();
+  for (const [flag, template] of Object.entries(POLICY_TEMPLATES)) {
     const path = policyPath(template);
-    const isOwn = argValue(apiServer.extraArgs, flag) === path && !files.some((file) => file.path === path);
-    return isOwn ? [[path, template] as const] : [];
-  });
-  return new Map(named);
+    const isReferenced = argValue(apiServer.extraArgs, flag) === path;
+    if (isReferenced && !files.some((file) => file.path === path)) templates.set(path, template);
+  }
+  return templates;
 }
 
 /**

@@ -29,11 +29,16 @@ export interface Audited {
 
 type Flags = ReadonlyMap<string, readonly string[]>;
 
+interface AuditedPod {
+  readonly flags: Flags;
+  /** Returns the content of the file that a flag refers to; '' if unknown. */
+  readonly text: (flag: string) => string;
+}
+
 /** The data that the checks use. */
 interface Subject {
   readonly fileSet: NodeFiles;
-  /** `text` returns the content of a file that a flag refers to; '' if unknown. */
-  readonly pods: ReadonlyMap<PodComponent, { readonly flags: Flags; readonly text: (flag: string) => string }>;
+  readonly pods: ReadonlyMap<PodComponent, AuditedPod>;
   readonly kubelet: ReturnType<typeof kubeletIn>;
   readonly proxy: ProxyConfig;
 }
@@ -50,23 +55,27 @@ export function auditNodeFiles(
   proxy: ProxyConfig,
   wanted: NodeFiles = fileSet,
 ): readonly Audited[] {
+  const subject: Subject = { fileSet, pods: podsIn(fileSet), kubelet: kubeletIn(fileSet), proxy };
+  const isControlPlane = wanted.files.some(({ path }) => COMPONENT_MANIFESTS.includes(path));
+  const checks = CIS_CHECKS.filter(({ on }) => isControlPlane || ['node', 'kubelet', 'kube-proxy'].includes(on));
+  return checks.map((check) => ({ check, ...verdictOn(check, subject) }));
+}
+
+function podsIn(fileSet: NodeFiles): Subject['pods'] {
   const contents = new Map(fileSet.files.map((file) => [file.path, file.content]));
-  const pods = POD_COMPONENTS.flatMap((component) => {
+  const pods = new Map<PodComponent, AuditedPod>();
+  for (const component of POD_COMPONENTS) {
     const data = readManifest(contents.get(manifestPath(component)) ?? '');
-    if (!data) return [];
+    if (!data) continue;
+
     const mounts = mountsOf({ component, data });
     const container = containerOf(data, component);
     const given = flagsIn(wordsOf(container));
     const flags = valuesByName(component === 'etcd' ? [...variables(container), ...given] : given);
     const text = (flag: string) => contents.get(onHost(mounts, flags.get(flag)?.at(-1) ?? ''))?.toString() ?? '';
-    return [[component, { flags, text }] as const];
-  });
-  const subject: Subject = { fileSet, pods: new Map(pods), kubelet: kubeletIn(fileSet), proxy };
-
-  const isControlPlane = wanted.files.some(({ path }) => COMPONENT_MANIFESTS.includes(path));
-  return CIS_CHECKS.filter(({ on }) => isControlPlane || ['node', 'kubelet', 'kube-proxy'].includes(on)).map(
-    (check) => ({ check, ...verdictOn(check, subject) }),
-  );
+    pods.set(component, { flags, text });
+  }
+  return pods;
 }
 
 /** Whether a file belongs to the kubelet's systemd unit or its drop-ins. */
@@ -113,7 +122,8 @@ function verdictOn(check: CisCheck, subject: Subject): AuditResult {
   const given = givenFor(check, subject);
   if (!given) return { verdict: 'none', found: `${on} does not run here` };
   const { found, isRight } = given;
-  return { verdict: isRight ? 'pass' : manual || isRight === undefined ? 'warn' : 'fail', found };
+  if (isRight) return { verdict: 'pass', found };
+  return { verdict: manual || isRight === undefined ? 'warn' : 'fail', found };
 }
 
 interface Given {
@@ -124,38 +134,65 @@ interface Given {
 
 /** The settings of a process, from flags or its configuration; undefined if it does not run here. */
 function givenFor(check: CisCheck, { fileSet, pods, kubelet, proxy }: Subject): Given | undefined {
-  const { on, op, flag = '', field, value = '' } = check;
-  const names = flag.split(',');
+  const { on, flag = '', field = '', value } = check;
   if (on === 'kube-proxy') {
     if (proxy === null) return { found: 'its configuration cannot be read', isRight: undefined };
-    return proxy === undefined ? undefined : auditField(check, proxy, field ?? '');
+    return proxy === undefined ? undefined : auditField(check, proxy, field);
   }
-  // checks with this value are about certificates, which contain the node name
-  const own = value === '$node' ? { ...check, value: fileSet.node } : check;
-  if (on === 'kubelet') return kubelet && auditKubelet(own, kubelet, names);
+
+  if (on === 'kubelet') {
+    // checks with this value are about certificates, which contain the node name
+    const checkOfNode = value === '$node' ? { ...check, value: fileSet.node } : check;
+    return kubelet && auditKubelet(checkOfNode, kubelet, flag.split(','));
+  }
+
   const pod = pods.get(on as PodComponent);
   if (!pod) return undefined;
-  const file = (name: string) => pod.flags.get(name)?.at(-1) ?? '';
-  const read = (name: string) => readManifest(pod.text(name));
-  if (op === 'first-provider') return firstProvider(value, read(flag), file(flag));
-  if (op === 'differs-from') {
-    const [own, others] = [pod.text(flag), pods.get('kube-apiserver')?.text(value) ?? ''].map(certificatesIn);
-    if (!own?.length || !others?.length)
-      return { found: `${flagText(flag, file(flag))} cannot be read`, isRight: undefined };
-    const isShared = shareAuthority(own, others);
-    return { found: `${file(flag)} contains ${isShared ? 'the cluster CA' : 'a separate CA'}`, isRight: !isShared };
-  }
-  // with one of these files, the corresponding flags are ignored
-  const [instead, inside] = CONFIGURED[`${on} ${flag}`] ?? (on === 'etcd' ? ['config-file'] : []);
-  if (instead && file(instead)) {
-    const document = inside && read(instead);
-    if (!document)
-      return { found: `--${instead}=${file(instead)} takes precedence, and is not read here`, isRight: undefined };
-    const types = listAt(document, inside).map((each) => textAt(each, 'type'));
-    return auditField(check, types.length ? { [inside]: types } : document, inside);
-  }
-  const anonymous = flag === 'anonymous-auth' ? read('authentication-config') : undefined;
-  return whoIsAnonymous(below(anonymous, 'anonymous')) ?? auditFlags(check, pod.flags, names);
+  if (check.op === 'differs-from') return auditSeparateAuthority(check, pod, pods.get('kube-apiserver'));
+  return auditPod(check, pod);
+}
+
+const pathInFlag = (pod: AuditedPod, flag: string): string => pod.flags.get(flag)?.at(-1) ?? '';
+
+/** The CA in the pod's flag must differ from the one in the API server's flag, whose name is `value`. */
+function auditSeparateAuthority(
+  { flag = '', value = '' }: CisCheck,
+  pod: AuditedPod,
+  apiServer: AuditedPod | undefined,
+): Given {
+  const path = pathInFlag(pod, flag);
+  const own = certificatesIn(pod.text(flag));
+  const ofApiServer = certificatesIn(apiServer?.text(value) ?? '');
+  if (!own.length || !ofApiServer.length)
+    return { found: `${flagText(flag, path)} cannot be read`, isRight: undefined };
+
+  const isShared = shareAuthority(own, ofApiServer);
+  return { found: `${path} contains ${isShared ? 'the cluster CA' : 'a separate CA'}`, isRight: !isShared };
+}
+
+function auditPod(check: CisCheck, pod: AuditedPod): Given {
+  const { op, flag = '', value = '' } = check;
+  if (op === 'first-provider') return firstProvider(value, readManifest(pod.text(flag)), pathInFlag(pod, flag));
+
+  const fromFile = auditOverridingFile(check, pod);
+  if (fromFile) return fromFile;
+
+  const authentication = flag === 'anonymous-auth' ? readManifest(pod.text('authentication-config')) : undefined;
+  return whoIsAnonymous(below(authentication, 'anonymous')) ?? auditFlags(check, pod.flags, flag.split(','));
+}
+
+/** Checks the configuration file that makes the process ignore the flag; undefined if the pod has none. */
+function auditOverridingFile(check: CisCheck, pod: AuditedPod): Given | undefined {
+  const { on, flag = '' } = check;
+  const [fileFlag, field] = CONFIGURED[`${on} ${flag}`] ?? (on === 'etcd' ? ['config-file'] : []);
+  const path = fileFlag && pathInFlag(pod, fileFlag);
+  if (!path) return undefined;
+
+  const document = field && readManifest(pod.text(fileFlag));
+  if (!document) return { found: `--${fileFlag}=${path} takes precedence, and is not read here`, isRight: undefined };
+
+  const types = listAt(document, field).map((each) => textAt(each, 'type'));
+  return auditField(check, types.length ? { [field]: types } : document, field);
 }
 
 /** The settings of a kubelet. If an unread part may override them, the check does not pass. */
@@ -172,9 +209,8 @@ function auditKubelet(check: CisCheck, kubelet: NonNullable<Subject['kubelet']>,
     if (check.serves && !serves) return { found: 'its server is disabled', isRight: true };
     if (isFlag) return auditFlags(check, flags, names);
     // a configuration that contains the token for the static pod server is not read from the node
-    return config
-      ? auditField(check, config, field)
-      : { found: 'its configuration cannot be read', isRight: undefined };
+    if (!config) return { found: 'its configuration cannot be read', isRight: undefined };
+    return auditField(check, config, field);
   };
 
   const { found, isRight } = given();
@@ -198,9 +234,7 @@ const flagText = (name: string, value: string | undefined) => (value ? `--${name
 /** The fields of a configuration, separated by commas. */
 function auditField(check: CisCheck, config: Json | undefined, fields: string): Given {
   const found = fields.split(',').map((field) => {
-    const value = below(config, ...field.split('.'));
-    const items = isMap(value) ? Object.entries(value).map(([name, item]) => `${name}=${item}`) : value;
-    const values = items === undefined || items === '' ? undefined : Array.isArray(items) ? items : [items];
+    const values = asFlagItems(below(config, ...field.split('.')));
     return { text: values ? `${field}: ${values.join(',')}` : `${field} is not set`, values: values?.map(String) };
   });
 
@@ -212,6 +246,13 @@ function auditField(check: CisCheck, config: Json | undefined, fields: string): 
     found: found.map(({ text }) => text).join(', '),
     isRight: found.every(({ values }) => holds(check, values)),
   };
+}
+
+/** The value of a field as the items of the equivalent flag; undefined if it is not set. */
+function asFlagItems(value: Json | undefined): readonly Json[] | undefined {
+  if (value === undefined || value === '') return undefined;
+  if (isMap(value)) return Object.entries(value).map(([name, item]) => `${name}=${item}`);
+  return Array.isArray(value) ? value : [value];
 }
 
 /** Paths that may be public: the probes, and what `kubeadm join` and load balancers need (templates/policy/authentication.yaml.hbs). */
@@ -317,16 +358,19 @@ function verdictOnFiles(check: CisCheck, path: string, { fileSet, pods, kubelet 
   );
   const [first = { path: '', mode: 0, owner: '' }] = wrong.length ? wrong : places;
   const what = isMode ? `mode ${first.mode.toString(8).padStart(4, '0')}` : `owner ${first.owner}`;
-  const others = wrong.length > 1 ? ` and ${wrong.length - 1} more` : '';
+  const found = `${what}: ${first.path}`;
+  if (wrong.length) {
+    const others = wrong.length > 1 ? ` and ${wrong.length - 1} more` : '';
+    return { verdict: manual ? 'warn' : 'fail', found: `${found}${others}` };
+  }
 
   // these files are unknown in a dry run, and on a node that has not had any pods yet
   const unseen = path.split(',').find((each) => {
     const pattern = patternOf(each);
     return each.includes('**') && !places.some((place) => pattern.test(place.path));
   });
-  if (!wrong.length && unseen !== undefined)
-    return { verdict: 'review', found: `${what}: ${first.path}; ${unseen} was not checked` };
-  return { verdict: wrong.length ? (manual ? 'warn' : 'fail') : 'pass', found: `${what}: ${first.path}${others}` };
+  if (unseen !== undefined) return { verdict: 'review', found: `${found}; ${unseen} was not checked` };
+  return { verdict: 'pass', found };
 }
 
 /** `*` matches any name that is not hidden, `**` any path. */

@@ -22,16 +22,19 @@ export function blameTemplates(
 ): readonly Diagnostic[] {
   if (!diagnostics.length) return diagnostics;
 
-  return [...input.templates.values()].reduce((found, template) => {
-    const isUnplaced = ({ at }: Diagnostic) => at?.path.startsWith('spec') && !setFields(input.cluster).has(at.path);
-    if (template.builtin || !found.some(isUnplaced)) return found;
+  const isUnplaced = ({ at }: Diagnostic) => at?.path.startsWith('spec') && !setFields(input.cluster).has(at.path);
+  const keyOfProblem = ({ at, message }: Diagnostic) => `${at?.path} ${message}`;
+
+  let found = diagnostics;
+  for (const template of input.templates.values()) {
+    if (template.builtin || !found.some(isUnplaced)) continue;
 
     const templates = new Map(input.templates).set(template.name, originalOf(template));
-    const anyway = new Set(check({ ...input, templates }).map(({ message, at }) => `${at?.path} ${message}`));
-    return found.map((each) =>
-      isUnplaced(each) && !anyway.has(`${each.at?.path} ${each.message}`) ? inTemplate(each, template) : each,
-    );
-  }, diagnostics);
+    const withOriginal = new Set(check({ ...input, templates }).map(keyOfProblem));
+    const isCausedByTemplate = (each: Diagnostic) => isUnplaced(each) && !withOriginal.has(keyOfProblem(each));
+    found = found.map((each) => (isCausedByTemplate(each) ? inTemplate(each, template) : each));
+  }
+  return found;
 }
 
 /** The causes, and the problems of other settings. A warning never hides an error. */
@@ -91,7 +94,10 @@ export function explainListPatches(
   const causes = new Map<Patch['at'] | undefined, Diagnostic>();
   // errors in a template have their own lines
   const templates = new Map(node.patches.map(({ template, at }) => [template?.file, at]));
-  const causeOf = ({ at }: Diagnostic) => (at?.origin.kind === 'file' && templates.get(at.origin.place.file)) || at;
+  const causeOf = ({ at }: Diagnostic) => {
+    if (at?.origin.kind !== 'file') return at;
+    return templates.get(at.origin.place.file) ?? at;
+  };
   const failed = new Set(diagnostics.filter(({ severity }) => severity === 'error').map(causeOf));
 
   for (const { at, type, target, patch } of node.patches) {
@@ -126,11 +132,9 @@ const keyOf = (item: Json): string => textAt(item, 'mountPath') || textAt(item, 
 function operations(old: Json | undefined, patch: Json, path: string): readonly string[] {
   if (isMap(old) && isMap(patch)) {
     if (patch['$patch'] === 'delete') return [`{op: remove, path: ${path}}`];
-    return Object.entries(patch).flatMap(([key, value]) =>
-      key.startsWith('$') || below(old, key) === value
-        ? []
-        : operations(below(old, key), value, `${path}/${key.replaceAll('~', '~0').replaceAll('/', '~1')}`),
-    );
+    return Object.entries(patch)
+      .filter(([key, value]) => !key.startsWith('$') && below(old, key) !== value)
+      .flatMap(([key, value]) => operations(below(old, key), value, `${path}/${escapePointer(key)}`));
   }
 
   if (isList(old) && isList(patch) && patch.every(keyOf)) {
@@ -146,3 +150,6 @@ function operations(old: Json | undefined, patch: Json, path: string): readonly 
   const value = /\/env(?:\/|$)/.test(path) ? '…' : flowValue(maskedJson(patch));
   return [`{op: add, path: ${path}, value: ${value}}`];
 }
+
+/** RFC 6901, section 3. */
+const escapePointer = (key: string): string => key.replaceAll('~', '~0').replaceAll('/', '~1');

@@ -23,103 +23,140 @@ const canonical = (address: string) => canonicalAddress(address.trim()) ?? addre
 
 /** The user's flags that conflict with a field of the cluster file, or with a rendered file that does not depend on them. */
 export function clusterRules(input: NodeInput, component: Component, flags: readonly FlagUse[]): FlagRules {
-  const { cluster, node } = input;
-  const { podSubnets, serviceSubnets } = cluster.networking;
-  const addresses = node.addresses.map(canonical);
-  const shownAddresses = node.addresses.join(', ');
-  const isOwn = (flag: string) => (lastFlag(flags, flag)?.by ?? 'template') !== 'template';
+  const checks: Record<string, FlagCheck> = {};
+  for (const [names, check] of Object.entries(CHECKS[component](input, flags))) {
+    for (const flag of names.split(' ')) {
+      if (isSetByUser(flags, flag) && lastFlag(flags, flag)?.value) checks[flag] = check;
+    }
+  }
+  return { 'the cluster file': checks };
+}
 
-  const network =
-    (wanted: readonly string[], field: string): FlagCheck =>
-    (value) =>
-      wanted.length > 0 &&
-      !sameNetworks(value, wanted) &&
-      `${value} does not match spec.networking.${field} (${wanted.join(',')}); set spec.networking.${field} and remove the flag`;
+/** By the names of their flags, separated by spaces. A check returns the problem, or a falsy value. */
+type FlagChecks = Readonly<Record<string, FlagCheck>>;
 
-  /** A process can only listen on addresses of its node. */
-  const bindable: FlagCheck = (value) => {
+const CHECKS: Readonly<Record<Component, (input: NodeInput, flags: readonly FlagUse[]) => FlagChecks>> = {
+  'kube-apiserver': apiServerChecks,
+  'kube-controller-manager': controllerManagerChecks,
+  'kube-scheduler': (input) => ({ 'bind-address': bindAddressCheck(input) }),
+  etcd: etcdChecks,
+  kubelet: kubeletChecks,
+};
+
+function isSetByUser(flags: readonly FlagUse[], flag: string): boolean {
+  const use = lastFlag(flags, flag);
+  return use !== undefined && use.by !== 'template';
+}
+
+function apiServerChecks({ cluster, node }: NodeInput, flags: readonly FlagUse[]): FlagChecks {
+  const { serviceSubnets } = cluster.networking;
+  return {
+    'service-cluster-ip-range': (value) =>
+      !sameNetworks(value, serviceSubnets) &&
+      `the certificate of kube-apiserver and the kubelet's clusterDNS follow spec.networking.serviceSubnet (${serviceSubnets.join(',')}), not this flag; set spec.networking.serviceSubnet`,
+
+    // the address to which requests of pods to the API are forwarded; it may be translated by NAT
+    'advertise-address': (value, _, flag) => {
+      const names = [...node.addresses, ...node.apiServer.certSANs, cluster.endpoint?.host ?? ''].map(canonical);
+      if (names.includes(canonical(value))) return undefined;
+      if (lastFlag(flags, flag)?.by === 'patch')
+        return `${value} is not in the certificate of kube-apiserver, because patches do not change the certificate; set the flag in spec.apiServer.extraArgs`;
+
+      const problem = `pods reach the API at ${value}, which is not an address of the node (${node.addresses.join(', ')}); make sure that they can connect to it, or set spec.nodes[].addresses and remove the flag`;
+      return { ...violation([], problem), isHarmless: true };
+    },
+  };
+}
+
+function controllerManagerChecks(input: NodeInput): FlagChecks {
+  const { podSubnets, serviceSubnets } = input.cluster.networking;
+  return {
+    'cluster-cidr': networkCheck(podSubnets, 'podSubnet'),
+    'service-cluster-ip-range': networkCheck(podSubnets.length ? serviceSubnets : [], 'serviceSubnet'),
+    'bind-address': bindAddressCheck(input),
+  };
+}
+
+function networkCheck(wanted: readonly string[], field: string): FlagCheck {
+  return (value) => {
+    if (!wanted.length || sameNetworks(value, wanted)) return undefined;
+    return `${value} does not match spec.networking.${field} (${wanted.join(',')}); set spec.networking.${field} and remove the flag`;
+  };
+}
+
+/** A process can only listen on addresses of its node. */
+function bindAddressCheck({ node }: NodeInput): FlagCheck {
+  return (value) => {
     const address = canonical(value);
-    const isKnown = isWildcard(address) || /^(127\.|::1$)/.test(address) || addresses.includes(address);
-    const problem = `${address} is not an address of ${node.name} (${shownAddresses}); write 0.0.0.0 for all addresses, or add it to spec.nodes[].addresses`;
-    return !isKnown && onNode(problem);
-  };
+    const isLoopback = /^(127\.|::1$)/.test(address);
+    if (isWildcard(address) || isLoopback || node.addresses.map(canonical).includes(address)) return undefined;
 
-  /** The address to which requests of pods to the API are forwarded; it may be translated by NAT. */
-  const advertised: FlagCheck = (value, _, flag) => {
-    const names = [...addresses, ...[...node.apiServer.certSANs, cluster.endpoint?.host ?? ''].map(canonical)];
-    if (names.includes(canonical(value))) return undefined;
-    if (lastFlag(flags, flag)?.by === 'patch')
-      return `${value} is not in the certificate of kube-apiserver, because patches do not change the certificate; set the flag in spec.apiServer.extraArgs`;
-    const problem = `pods reach the API at ${value}, which is not an address of the node (${shownAddresses}); make sure that they can connect to it, or set spec.nodes[].addresses and remove the flag`;
-    return { ...violation([], problem), isHarmless: true };
+    const problem = `${address} is not an address of ${node.name} (${node.addresses.join(', ')}); write 0.0.0.0 for all addresses, or add it to spec.nodes[].addresses`;
+    return onNode(problem);
   };
+}
 
-  const checks: Readonly<Record<Component, Readonly<Record<string, FlagCheck>>>> = {
-    'kube-apiserver': {
-      'service-cluster-ip-range': (value) =>
-        !sameNetworks(value, serviceSubnets) &&
-        `the certificate of kube-apiserver and the kubelet's clusterDNS follow spec.networking.serviceSubnet (${serviceSubnets.join(',')}), not this flag; set spec.networking.serviceSubnet`,
-      'advertise-address': advertised,
-    },
-    'kube-controller-manager': {
-      'cluster-cidr': network(podSubnets, 'podSubnet'),
-      'service-cluster-ip-range': network(podSubnets.length ? serviceSubnets : [], 'serviceSubnet'),
-      'bind-address': bindable,
-    },
-    'kube-scheduler': { 'bind-address': bindable },
-    etcd: {
-      // members with data ignore the flag
-      'initial-cluster-state': (state) =>
-        state === 'existing' &&
-        onNode(
-          'with existing, no member can create the cluster; remove it: members that join a cluster get this flag automatically',
-        ),
-      // containers have no journal socket, and may only lock little memory
-      'log-outputs': (value) =>
-        value === 'systemd/journal' &&
-        !node.etcd.extraVolumes.some(({ mountPath }) => isWithin(JOURNAL, mountPath)) &&
-        onNode(`etcd does not start without ${JOURNAL}; write stderr, or mount its directory`),
-      'memory-mlock': (_, settings, flag) =>
-        settings.isOn(flag) &&
-        !node.patches.some(({ target }) => target === 'etcd') &&
-        onNode('etcd does not start without the capability IPC_LOCK; remove it, or add it with a patch'),
-      name: memberProblem,
-      'initial-cluster': (_, settings) => !isOwn('name') && memberProblem(settings.text('name'), settings),
-      'data-dir': warns(
-        (path) =>
-          path !== node.etcd.dataDir &&
-          `the data volume is set by spec.etcd.local.dataDir (${node.etcd.dataDir}), not this flag; set spec.etcd.local.dataDir`,
+function etcdChecks({ node }: NodeInput, flags: readonly FlagUse[]): FlagChecks {
+  return {
+    // members with data ignore the flag
+    'initial-cluster-state': (state) =>
+      state === 'existing' &&
+      onNode(
+        'with existing, no member can create the cluster; remove it: members that join a cluster get this flag automatically',
       ),
-    },
-    kubelet: {
-      config: (path) =>
-        path !== KUBELET_CONFIG &&
-        `the rendered configuration is ${KUBELET_CONFIG}; set spec.kubelet.config, or patch kubeletconfiguration`,
-      kubeconfig: (path) => {
-        if (!hasApi(cluster))
-          return 'all nodes have "role: worker", so the kubelet runs without an API server; remove the flag, or add control-plane nodes';
-        return path !== KUBELET_KUBECONFIG && `the rendered kubeconfig is ${KUBELET_KUBECONFIG}`;
-      },
-      'manifest-url manifest-url-header http-check-frequency': (_, __, flag) =>
-        podUrl(cluster, node) &&
-        `--${flag} cannot be set, because ${node.name} gets pods by URL from spec.serve; remove it, or set "via: file" for the pods of this node`,
-      'hostname-override': (name) => {
-        const problem = hasApi(cluster)
-          ? `the kubelet authenticates as system:node:${node.name} and cannot register as ${quote(name)}`
-          : `everything else uses the node name ${node.name}`;
-        return name.toLowerCase() !== node.name && `${problem}; set the name in spec.nodes[].name`;
-      },
-      'node-ip': warns((value) => {
-        const other = value.split(',').find((text) => !addresses.includes(canonical(text)) && !/^[0:.]+$/.test(text));
-        return other && `${other} is not an address of the node (${shownAddresses}); set spec.nodes[].addresses`;
-      }),
-    },
-  };
 
-  const own = Object.entries(checks[component]).flatMap(([names, check]) =>
-    names.split(' ').flatMap((flag) => (isOwn(flag) && lastFlag(flags, flag)?.value ? [[flag, check] as const] : [])),
-  );
-  return { 'the cluster file': Object.fromEntries(own) };
+    // containers have no journal socket, and may only lock little memory
+    'log-outputs': (value) =>
+      value === 'systemd/journal' &&
+      !node.etcd.extraVolumes.some(({ mountPath }) => isWithin(JOURNAL, mountPath)) &&
+      onNode(`etcd does not start without ${JOURNAL}; write stderr, or mount its directory`),
+    'memory-mlock': (_, settings, flag) =>
+      settings.isOn(flag) &&
+      !node.patches.some(({ target }) => target === 'etcd') &&
+      onNode('etcd does not start without the capability IPC_LOCK; remove it, or add it with a patch'),
+
+    name: memberProblem,
+    'initial-cluster': (_, settings) => !isSetByUser(flags, 'name') && memberProblem(settings.text('name'), settings),
+
+    'data-dir': warns(
+      (path) =>
+        path !== node.etcd.dataDir &&
+        `the data volume is set by spec.etcd.local.dataDir (${node.etcd.dataDir}), not this flag; set spec.etcd.local.dataDir`,
+    ),
+  };
+}
+
+function kubeletChecks({ cluster, node }: NodeInput): FlagChecks {
+  return {
+    config: (path) =>
+      path !== KUBELET_CONFIG &&
+      `the rendered configuration is ${KUBELET_CONFIG}; set spec.kubelet.config, or patch kubeletconfiguration`,
+
+    kubeconfig: (path) => {
+      if (!hasApi(cluster))
+        return 'all nodes have "role: worker", so the kubelet runs without an API server; remove the flag, or add control-plane nodes';
+      return path !== KUBELET_KUBECONFIG && `the rendered kubeconfig is ${KUBELET_KUBECONFIG}`;
+    },
+
+    'manifest-url manifest-url-header http-check-frequency': (_, __, flag) =>
+      podUrl(cluster, node) &&
+      `--${flag} cannot be set, because ${node.name} gets pods by URL from spec.serve; remove it, or set "via: file" for the pods of this node`,
+
+    'hostname-override': (name) => {
+      const problem = hasApi(cluster)
+        ? `the kubelet authenticates as system:node:${node.name} and cannot register as ${quote(name)}`
+        : `everything else uses the node name ${node.name}`;
+      return name.toLowerCase() !== node.name && `${problem}; set the name in spec.nodes[].name`;
+    },
+
+    'node-ip': warns((value) => {
+      const addresses = node.addresses.map(canonical);
+      const other = value.split(',').find((text) => !addresses.includes(canonical(text)) && !/^[0:.]+$/.test(text));
+      return (
+        other && `${other} is not an address of the node (${node.addresses.join(', ')}); set spec.nodes[].addresses`
+      );
+    }),
+  };
 }
 
 /** Different notations of a network are equal; invalid ones are reported by the catalogue. */
@@ -145,10 +182,8 @@ function memberProblem(name: string, settings: Settings): ValueProblem {
   if (!own.length) return `--initial-cluster has no member ${quote(name)}, so etcd does not start`;
 
   const keysOf = (urls: readonly string[]) => urls.map(urlKey).sort().join();
-  return (
-    keysOf(own) !== keysOf(settings.text('initial-advertise-peer-urls').split(',')) &&
-    `--initial-cluster has ${quote(name)} with different URLs than --initial-advertise-peer-urls, so etcd does not start; every member needs a unique name`
-  );
+  if (keysOf(own) === keysOf(settings.text('initial-advertise-peer-urls').split(','))) return undefined;
+  return `--initial-cluster has ${quote(name)} with different URLs than --initial-advertise-peer-urls, so etcd does not start; every member needs a unique name`;
 }
 
 function urlKey(text: string): string {
@@ -175,13 +210,12 @@ export const anonymousProbes = (pod: PlannedPod): FlagRules => ({
       const refused = paths.filter((path) =>
         anonymous === undefined ? !settings.isOn(flag, true) : !allows(anonymous, path),
       );
+      if (!refused.length) return undefined;
 
       const { authenticationConfigVersion } = minorFacts(settings.minor);
       const conditions = paths.map((path) => `{path: ${path}}`).join(', ');
       const problem = `the kubelet's probes of ${refused.join(' and ')} would be rejected, so the kubelet would restart kube-apiserver repeatedly; allow only these paths, with --authentication-config and an AuthenticationConfiguration (${authenticationConfigVersion}): anonymous: {enabled: true, conditions: [${conditions}]}`;
-      return (
-        refused.length > 0 && { ...violation([], problem), flag: settings.has(flag) ? flag : 'authentication-config' }
-      );
+      return { ...violation([], problem), flag: settings.has(flag) ? flag : 'authentication-config' };
     },
   },
 });

@@ -50,7 +50,9 @@ export function* checkContradictions(cluster: Cluster, drafts: readonly NodeDraf
     }
   }
 
-  for (const { input, pods: own } of drafts) for (const pod of own) yield* checkNodePortRange(input, pod);
+  for (const draft of drafts) {
+    for (const pod of draft.pods) yield* checkNodePortRange(draft.input, pod);
+  }
   yield* checkKubeProxy(cluster);
 }
 
@@ -74,18 +76,23 @@ function* distinctKubelets(drafts: readonly NodeDraft[]): Generator<Kubelet> {
 
 const secondsOf = (duration: string): number => (parseDuration(duration) ?? 0) / 1000;
 
+const DEFAULT_SECONDS = { lease: 40, statusUpdate: 10, statusReport: 300 } as const;
+const DEFAULT_GRACE_PERIOD_MS = 50_000;
+const DEFAULT_NODE_MASK = 24;
+const DEFAULT_MAX_PODS = 110;
+
 /**
  * A kubelet renews its Lease after a quarter of its duration (pkg/kubelet/kubelet.go, nodeLeaseRenewIntervalFraction). A status
  * report also counts as a heartbeat (defaults: pkg/kubelet/apis/config/v1beta1/defaults.go).
  */
 function* checkHeartbeat(manager: readonly FlagUse[], { config, warn }: Kubelet): Generator<Diagnostic> {
-  const renewal = (numberAt(config, 'nodeLeaseDurationSeconds') || 40) / 4;
+  const renewal = (numberAt(config, 'nodeLeaseDurationSeconds') || DEFAULT_SECONDS.lease) / 4;
   const update = secondsOf(textAt(config, 'nodeStatusUpdateFrequency'));
-  const report = secondsOf(textAt(config, 'nodeStatusReportFrequency')) || update || 300;
-  const heartbeat = Math.min(renewal, Math.max(update || 10, report));
+  const report = secondsOf(textAt(config, 'nodeStatusReportFrequency')) || update || DEFAULT_SECONDS.statusReport;
+  const heartbeat = Math.min(renewal, Math.max(update || DEFAULT_SECONDS.statusUpdate, report));
 
   const flag = lastFlag(manager, 'node-monitor-grace-period');
-  const grace = (parseDuration(flag?.value ?? '') ?? 50_000) / 1000;
+  const grace = (parseDuration(flag?.value ?? '') ?? DEFAULT_GRACE_PERIOD_MS) / 1000;
   if (grace > heartbeat) return;
 
   const problem = `kubelets send a heartbeat only every ${heartbeat}s, but --node-monitor-grace-period is ${grace}s, so healthy Nodes and their pods become NotReady; raise the grace period to ${heartbeat * 4}s, or lower spec.kubelet.config.nodeLeaseDurationSeconds`;
@@ -117,7 +124,9 @@ function* checkDns(cluster: Cluster, { config, warn }: Kubelet): Generator<Diagn
 
 function* checkKubeletAccess(apiServer: readonly FlagUse[], { config }: Kubelet): Generator<Diagnostic> {
   const flag = lastFlag(apiServer, 'kubelet-certificate-authority');
-  if (!flag?.at || !flag.value || below(config, 'tlsCertFile') || below(config, 'serverTLSBootstrap')) return;
+  const hasSignedCertificate = below(config, 'tlsCertFile') || below(config, 'serverTLSBootstrap');
+  if (!flag?.at || !flag.value || hasSignedCertificate) return;
+
   yield warningFrom(
     flag.at,
     `--${flag.name}: kubelets serve self-signed certificates, so \`kubectl logs\` and \`kubectl exec\` fail; remove the flag, and set spec.kubelet.serverCertificates: true`,
@@ -137,7 +146,7 @@ function* checkPodRanges(cluster: Cluster, manager: readonly FlagUse[], kubelet:
 
   const subnet = cluster.networking.podSubnets.flatMap(cidrsIn).find(({ family }) => family === 4);
   const flag = lastFlag(manager, 'node-cidr-mask-size-ipv4') ?? lastFlag(manager, 'node-cidr-mask-size');
-  const mask = Number(flag?.value) || 24;
+  const mask = Number(flag?.value) || DEFAULT_NODE_MASK;
   if (!subnet || mask < subnet.bits || mask > 30) return;
 
   const ranges = 2 ** (mask - subnet.bits);
@@ -150,7 +159,7 @@ function* checkPodRanges(cluster: Cluster, manager: readonly FlagUse[], kubelet:
 
   // pods on the host network need no address, which makes up for the three reserved ones
   const addresses = 2 ** (32 - mask);
-  const maxPods = numberAt(kubelet.config, 'maxPods') || 110;
+  const maxPods = numberAt(kubelet.config, 'maxPods') || DEFAULT_MAX_PODS;
   if (maxPods <= addresses) return;
 
   const problem = `a node accepts ${maxPods} pods, but its /${mask} range has only ${addresses} addresses, so further pods do not start; lower spec.kubelet.config.maxPods`;

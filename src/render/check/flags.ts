@@ -20,35 +20,57 @@ export function checkFlags(
   args: readonly ExtraArg[],
 ): readonly Diagnostic[] {
   const catalogue = catalogueFor(input);
+  return [
+    ...checkValues(input, catalogue, component, flags),
+    ...args.flatMap((arg) => checkName(catalogue, component, arg)),
+    ...checkCharacters(input, component, flags),
+  ];
+}
+
+function checkValues(
+  input: NodeInput,
+  catalogue: Catalogue,
+  component: Component,
+  flags: readonly FlagUse[],
+): readonly Diagnostic[] {
   const values = valuesByName(flags);
   const emulated = emulatedMinor(values.get('emulated-version')?.at(-1));
+  // --runtime-config can enable APIs that the emulated version does not have yet
+  const forward = values.get('runtime-config-emulation-forward-compatible')?.at(-1) ?? '';
+
   const diagnostics: Diagnostic[] = [];
   for (const [name, given] of values) {
-    const use = lastFlag(flags, name);
-    // --runtime-config can enable APIs that the emulated version does not have yet
-    const forward = values.get('runtime-config-emulation-forward-compatible')?.at(-1) ?? '';
     const isForward = name === 'runtime-config' && parseGoBool(forward) === true;
     const findings = findingsOf(catalogue, component, name, given, isForward ? undefined : emulated);
+
+    const use = lastFlag(flags, name);
+    const isDefault = use?.by === 'template';
     // users cannot change a deprecated default
-    const told = use?.by === 'template' ? findings.filter((finding) => finding.severity === 'error') : findings;
-    if (!told.length) continue;
-    const at = use?.by === 'template' ? placeOfDefault(input, component, use) : placeOfFlag(input, component, use);
-    diagnostics.push(...told.map((finding) => ({ ...finding, at })));
-  }
-  for (const arg of args) {
-    const isName = FLAG_NAME.test(arg.name);
-    if (arg.values?.length && isName) continue;
-    const findings = catalogue.checkFlag(component, arg.name, []);
-    const told = findings.length || isName ? findings : [error(`${JSON.stringify(arg.name)} is not a valid flag name`)];
-    diagnostics.push(...told.map((finding) => ({ ...finding, at: arg.at })));
-  }
-  for (const use of flags) {
-    if (NOT_AN_ARGUMENT.test(use.value ?? '')) {
-      const at = placeOfFlag(input, component, use);
-      diagnostics.push(errorAt(at, `--${use.name} contains an invalid character (NUL, or half of a surrogate pair)`));
-    }
+    const reported = isDefault ? findings.filter((finding) => finding.severity === 'error') : findings;
+    if (!reported.length) continue;
+
+    const at = isDefault ? placeOfDefault(input, component, use) : placeOfFlag(input, component, use);
+    diagnostics.push(...reported.map((finding) => ({ ...finding, at })));
   }
   return diagnostics;
+}
+
+/** Checks an entry of `extraArgs` that does not become a flag: it removes one, or its name is invalid. */
+function checkName(catalogue: Catalogue, component: Component, { name, values, at }: ExtraArg): readonly Diagnostic[] {
+  const isValidName = FLAG_NAME.test(name);
+  if (isValidName && values?.length) return [];
+
+  const findings = catalogue.checkFlag(component, name, []);
+  if (!isValidName && !findings.length) return [{ ...error(`${JSON.stringify(name)} is not a valid flag name`), at }];
+  return findings.map((finding) => ({ ...finding, at }));
+}
+
+function checkCharacters(input: NodeInput, component: Component, flags: readonly FlagUse[]): readonly Diagnostic[] {
+  const invalid = flags.filter(({ value = '' }) => NOT_AN_ARGUMENT.test(value));
+  return invalid.map((use) => {
+    const at = placeOfFlag(input, component, use);
+    return errorAt(at, `--${use.name} contains an invalid character (NUL, or half of a surrogate pair)`);
+  });
 }
 
 /** Names that the shell and Go's flag parser cannot misinterpret. */
@@ -56,7 +78,7 @@ const FLAG_NAME = /^[A-Za-z0-9][A-Za-z0-9_.-]*$/;
 
 const NOT_AN_ARGUMENT = /\0|[\ud800-\udbff](?![\udc00-\udfff])|(?<![\ud800-\udbff])[\udc00-\udfff]/;
 
-const memory = new WeakMap<Catalogue, Map<string, readonly Diagnostic[]>>();
+const cache = new WeakMap<Catalogue, Map<string, readonly Diagnostic[]>>();
 
 /** Most flags are the same on every node, so each is only checked once. */
 function findingsOf(
@@ -66,8 +88,8 @@ function findingsOf(
   values: readonly string[],
   emulated: number | undefined,
 ): readonly Diagnostic[] {
-  const known = memory.get(catalogue) ?? new Map<string, readonly Diagnostic[]>();
-  memory.set(catalogue, known);
+  const known = cache.get(catalogue) ?? new Map<string, readonly Diagnostic[]>();
+  cache.set(catalogue, known);
 
   const key = [component, emulated, name, ...values].join('\0');
   const findings = known.get(key) ?? catalogue.checkFlag(component, name, values, emulated);

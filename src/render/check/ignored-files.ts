@@ -29,7 +29,10 @@ export function checkIgnoredFiles({ node }: NodeInput, kubelet: PlannedKubelet):
 function replacedCommand(path: string, texts: ReadonlyMap<string, string>): ValueProblem {
   const order = unitFilesIn(texts);
   const isEarlier = order.slice(0, order.indexOf(KUBELET_DROP_IN)).includes(path);
-  if (!isEarlier || !execStartOf(new Map([[path, texts.get(path) ?? '']])).includes(' --')) return undefined;
+  if (!isEarlier) return undefined;
+
+  const ownCommand = execStartOf(new Map([[path, texts.get(path) ?? '']]));
+  if (!ownCommand.includes(' --')) return undefined;
   return `the flags in ExecStart have no effect, because ${KUBELET_DROP_IN} replaces it; move them to spec.kubelet.extraArgs`;
 }
 

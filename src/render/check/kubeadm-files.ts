@@ -1,4 +1,5 @@
 import { dirname } from 'node:path/posix';
+import type { ClusterNode } from '../../config/cluster.ts';
 import { locate, type Tree } from '../../config/tree.ts';
 import { warningFrom } from '../../kubernetes/problem.ts';
 import type { Diagnostic, Located } from '../../util/errors.ts';
@@ -58,40 +59,53 @@ export function* checkKubeadmFiles({ cluster: { etcd }, node }: NodeInput, parts
   if (etcd.kind === 'external' && node.role === 'control-plane')
     installed.push(etcd.caFile, etcd.certFile, etcd.keyFile);
 
-  function* checkInstalled(path: string, place: Located) {
-    const advice = KUBEADM_FILES.get(path);
-    if (advice && !installed.some((file) => isWithin(file, path)))
-      yield warningFrom(place, `bootstrap does not install ${path} on ${node.role} nodes; ${advice}`);
-  }
+  for (const pod of parts.pods) yield* checkAddedVolumes(node, installed, pod);
+  for (const pod of parts.staticPods) yield* checkStaticPod(node, installed, pod, parts.kubeconfigs);
+}
 
-  for (const { component, data } of parts.pods) {
-    const patch = node.patches.findLast(({ target }) => target === component);
-    for (const volume of listAt(data, 'spec', 'volumes')) {
-      const cause = node[BLOCK_OF[component]].extraVolumes.find(({ name }) => name === textAt(volume, 'name')) ?? patch;
-      if (cause) yield* checkInstalled(normalPath(textAt(volume, 'hostPath', 'path')), cause.at);
+/** Checks the volumes of a control-plane pod that may come from `extraVolumes` or a patch. */
+function* checkAddedVolumes(node: ClusterNode, installed: readonly string[], { component, data }: PlannedPod) {
+  const patch = node.patches.findLast(({ target }) => target === component);
+  for (const volume of listAt(data, 'spec', 'volumes')) {
+    const cause = node[BLOCK_OF[component]].extraVolumes.find(({ name }) => name === textAt(volume, 'name')) ?? patch;
+    if (cause) yield* checkInstalled(node, installed, normalPath(textAt(volume, 'hostPath', 'path')), cause.at);
+  }
+}
+
+function* checkStaticPod(
+  node: ClusterNode,
+  installed: readonly string[],
+  { manifest, tree, hostPaths }: StaticPod,
+  kubeconfigs: readonly ProcessKubeconfig[],
+) {
+  for (const { path, at } of hostPaths) yield* checkInstalled(node, installed, normalPath(path), at);
+
+  const containers = ['initContainers', 'containers'].flatMap((key) => listAt(manifest, 'spec', key));
+  for (const container of containers) {
+    for (const [path, volume] of hostPathsUsedBy(manifest, container)) {
+      const place = placeOfHostPath(manifest, tree, volume);
+      yield* checkInstalled(node, installed, path, place);
+
+      const kubeconfig = kubeconfigs.find((each) => each.path === path);
+      if (kubeconfig) yield* checkReferences(manifest, container, kubeconfig, place);
     }
   }
+}
 
-  for (const { manifest, tree, hostPaths } of parts.staticPods) {
-    for (const { path, at } of hostPaths) yield* checkInstalled(normalPath(path), at);
-    for (const container of ['initContainers', 'containers'].flatMap((key) => listAt(manifest, 'spec', key))) {
-      for (const [path, volume] of hostPathsUsedBy(manifest, container)) {
-        const place = placeOfHostPath(manifest, tree, volume);
-        yield* checkInstalled(path, place);
-        const kubeconfig = parts.kubeconfigs.find((each) => each.path === path);
-        if (kubeconfig) yield* checkReferences(manifest, container, kubeconfig, place);
-      }
-    }
-  }
+function* checkInstalled(node: ClusterNode, installed: readonly string[], path: string, place: Located) {
+  const advice = KUBEADM_FILES.get(path);
+  if (advice && !installed.some((file) => isWithin(file, path)))
+    yield warningFrom(place, `bootstrap does not install ${path} on ${node.role} nodes; ${advice}`);
 }
 
 /** The paths on the host that a container mounts, or names in its command or environment, each with the name of its volume. */
 function hostPathsUsedBy(pod: JsonMap, container: Json): ReadonlyMap<string, string> {
   const mounts = containerMounts(pod, container);
   const words = jsonText(['command', 'args', 'env'].map((key) => listAt(container, key)));
+  const namedPaths = words.match(/\/[\w./-]+/g) ?? [];
 
   const used = new Map<string, string>();
-  for (const path of [...mounts.map(({ mountPath }) => mountPath), ...(words.match(/\/[\w./-]+/g) ?? [])]) {
+  for (const path of [...mounts.map(({ mountPath }) => mountPath), ...namedPaths]) {
     const mount = mountFor(mounts, path);
     if (mount?.hostPath) used.set(onHost(mounts, path), mount.name);
   }

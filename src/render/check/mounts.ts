@@ -50,10 +50,11 @@ export function mountFor(mounts: readonly Mount[], path: string): Mount | undefi
 /** The host path for a path in the container; the same path if it is not in a hostPath volume. */
 export function onHost(mounts: readonly Mount[], path: string): string {
   const mount = mountFor(mounts, path);
-  return mount?.hostPath === undefined
-    ? path
-    : normalPath(mount.hostPath + path.slice(normalPath(mount.mountPath).length));
+  if (mount?.hostPath === undefined) return path;
+  return normalPath(mount.hostPath + path.slice(normalPath(mount.mountPath).length));
 }
+
+export type FlagFile = ReturnType<typeof flagFiles>[number];
 
 /** The files in the flags of a pod: with their paths in the container and on the host. */
 export function flagFiles(pod: PlannedPod) {
@@ -68,31 +69,48 @@ export function flagFiles(pod: PlannedPod) {
 
 /** Checks that all files in flags are mounted in the container, and writable if the process writes them. */
 export function checkMounts(input: NodeInput, pod: PlannedPod): readonly Diagnostic[] {
-  const { component, flags } = pod;
-  const values = valuesByName(flags);
-  const relative = flags.filter(({ name, value = '', at }) => {
-    const flag = fileFlag(component, name);
-    return at && flag?.access === 'read' && flag.form === 'path' && !flag.isOptional && /^[^/]/.test(value);
-  });
-
+  const values = valuesByName(pod.flags);
   return [
     ...checkVolumes(input, pod, mountsOf(pod)),
-    ...relative.map(({ name, value = '', at }) => errorAt(at, `--${name}: ${quote(value)} is not an absolute path`)),
-    ...flagFiles(pod).flatMap(({ use, flag, path, mount }) => {
-      // created by the container runtime
-      if (['/dev', '/proc', '/sys'].some((dir) => isWithin(path, dir)) || (!mount && flag.isOptional)) return [];
-      if (!mount) return notMounted(input, pod, use, path);
-      const isReloaded =
-        flag.access === 'read' && !readsFileOnlyAtStart(component, use.name, input.cluster.version.minor, values);
-      if (isReloaded && mount.mountPath === path && flag.is !== 'directory')
-        return warningFrom(
-          placeOfVolume(input, pod, mount.name),
-          `${component} reloads ${path} when it changes, but would not see a new file, because the volume "${mount.name}" mounts only this file; ${elsewhere(use, dirname(path)) ?? `mount its directory: hostPath and mountPath ${dirname(path)}`}`,
-        );
-      const message = `${component} writes ${path}, but the volume "${mount.name}" is mounted read-only at ${mount.mountPath}`;
-      return flag.access === 'write' && mount.readOnly ? errorAt(placeOfFlag(input, component, use), message) : [];
-    }),
+    ...checkAbsolutePaths(pod),
+    ...flagFiles(pod).flatMap((file) => checkMount(input, pod, file, values) ?? []),
   ];
+}
+
+function checkAbsolutePaths({ component, flags }: PlannedPod): readonly Diagnostic[] {
+  const relative = flags.filter(({ name, value = '', at }) => {
+    const flag = fileFlag(component, name);
+    const isRequiredPath = flag?.access === 'read' && flag.form === 'path' && !flag.isOptional;
+    return at && isRequiredPath && /^[^/]/.test(value);
+  });
+  return relative.map(({ name, value = '', at }) => errorAt(at, `--${name}: ${quote(value)} is not an absolute path`));
+}
+
+const MOUNTED_BY_RUNTIME = ['/dev', '/proc', '/sys'];
+
+/** @param values of all flags of the pod */
+function checkMount(
+  input: NodeInput,
+  pod: PlannedPod,
+  { use, flag, path, mount }: FlagFile,
+  values: ReadonlyMap<string, readonly string[]>,
+): Diagnostic | undefined {
+  const { component } = pod;
+  if (MOUNTED_BY_RUNTIME.some((dir) => isWithin(path, dir))) return undefined;
+  if (!mount) return flag.isOptional ? undefined : notMounted(input, pod, use, path);
+
+  const isReloaded =
+    flag.access === 'read' && !readsFileOnlyAtStart(component, use.name, input.cluster.version.minor, values);
+  if (isReloaded && mount.mountPath === path && flag.is !== 'directory') {
+    const problem = `${component} reloads ${path} when it changes, but would not see a new file, because the volume "${mount.name}" mounts only this file`;
+    const hint =
+      separateDirectoryHint(use, dirname(path)) ?? `mount its directory: hostPath and mountPath ${dirname(path)}`;
+    return warningFrom(placeOfVolume(input, pod, mount.name), `${problem}; ${hint}`);
+  }
+
+  if (flag.access !== 'write' || !mount.readOnly) return undefined;
+  const message = `${component} writes ${path}, but the volume "${mount.name}" is mounted read-only at ${mount.mountPath}`;
+  return errorAt(placeOfFlag(input, component, use), message);
 }
 
 /**
@@ -104,27 +122,30 @@ export function checkDelivered(
   pods: readonly PlannedPod[],
   rendered: readonly string[],
 ): readonly Diagnostic[] {
-  const brought = new Set([...rendered, ...input.node.files.map(({ path }) => normalPath(path))]);
-  const theirs = [SSL_CERTS, ...input.cluster.hostCACertDirs.map(normalPath)];
+  const installed = new Set([...rendered, ...input.node.files.map(({ path }) => normalPath(path))]);
+  const systemDirs = [SSL_CERTS, ...input.cluster.hostCACertDirs.map(normalPath)];
+
+  const isMissing = ({ use, flag, mount, source }: FlagFile): boolean => {
+    if (!use.at || flag.access !== 'read' || flag.is !== 'file' || !mount?.hostPath) return false;
+    // before 1.36, a missing file is only logged
+    if (use.name === 'allow-metric-labels-manifest' && input.cluster.version.minor < 36) return false;
+    return !installed.has(source) && !systemDirs.some((dir) => isWithin(source, dir));
+  };
 
   return pods.flatMap((pod) =>
-    flagFiles(pod).flatMap(({ use, flag, mount, source }) => {
-      if (!use.at || flag.access !== 'read' || flag.is !== 'file') return [];
-      // before 1.36, a missing file is only logged
-      if (use.name === 'allow-metric-labels-manifest' && input.cluster.version.minor < 36) return [];
-      if (!mount?.hostPath || brought.has(source) || theirs.some((dir) => isWithin(source, dir))) return [];
-      // etcd reads revocation lists only when a client connects
-      const isLate = use.name.endsWith('-crl-file');
-      const effect = isLate ? 'rejects all connections' : 'does not start';
-      const message = `--${use.name}: ${pod.component} ${effect} without ${source}, which the cluster file does not install`;
-      const warning = warningAt(
-        use.at,
-        message,
-        `add to spec.files: ${delivery(source)}; or install it by other means`,
-      );
-      return isWithin(source, KUBERNETES) && !isLate ? { ...warning, dependsOnNode: true } : warning;
-    }),
+    flagFiles(pod)
+      .filter(isMissing)
+      .map((file) => notInstalled(pod, file)),
   );
+}
+
+function notInstalled(pod: PlannedPod, { use, source }: FlagFile): Diagnostic {
+  // etcd reads revocation lists only when a client connects
+  const isReadLate = use.name.endsWith('-crl-file');
+  const effect = isReadLate ? 'rejects all connections' : 'does not start';
+  const message = `--${use.name}: ${pod.component} ${effect} without ${source}, which the cluster file does not install`;
+  const warning = warningAt(use.at, message, `add to spec.files: ${delivery(source)}; or install it by other means`);
+  return isWithin(source, KUBERNETES) && !isReadLate ? { ...warning, dependsOnNode: true } : warning;
 }
 
 /** An entry of `spec.files` for a file next to the cluster file. */
@@ -142,15 +163,9 @@ function notMounted(input: NodeInput, { component }: PlannedPod, use: FlagUse, p
   const { access, is } = fileFlag(component, use.name) ?? {};
   const at = placeOfFlag(input, component, use);
   const directory = is === 'directory' ? path : dirname(path);
-  const name =
-    directory
-      .slice(1)
-      .toLowerCase()
-      .replace(/[^a-z0-9]+/g, '-')
-      .replace(/^-|-$/g, '')
-      .slice(0, 63) || 'files';
+  const name = volumeNameFor(directory);
   const hintFor = (options: string) =>
-    elsewhere(use, directory) ??
+    separateDirectoryHint(use, directory) ??
     `add to ${settingPath(component, 'extraVolumes')}: {name: ${name}, hostPath: ${directory}, mountPath: ${directory}, ${options}}`;
 
   if (access === 'write') {
@@ -158,16 +173,24 @@ function notMounted(input: NodeInput, { component }: PlannedPod, use: FlagUse, p
     return warningAt(at, message, hintFor('pathType: DirectoryOrCreate'));
   }
 
-  const needsFile = access === 'read' && is !== 'directory' && !elsewhere(use, directory);
-  return errorAt(
-    at,
-    `--${use.name}: no volume of ${component} is mounted at ${path}`,
-    `${hintFor('readOnly: true, pathType: Directory')}${needsFile ? `; and the file to spec.files: ${delivery(path)}` : ''}`,
-  );
+  const needsFile = access === 'read' && is !== 'directory' && !separateDirectoryHint(use, directory);
+  const volumeHint = hintFor('readOnly: true, pathType: Directory');
+  const hint = needsFile ? `${volumeHint}; and the file to spec.files: ${delivery(path)}` : volumeHint;
+  return errorAt(at, `--${use.name}: no volume of ${component} is mounted at ${path}`, hint);
+}
+
+/** A DNS label: `/etc/my_app` → `etc-my-app`. */
+function volumeNameFor(directory: string): string {
+  const name = directory
+    .slice(1)
+    .toLowerCase()
+    .replace(/[^a-z0-9]+/g, '-')
+    .replace(/^-|-$/g, '');
+  return name.slice(0, 63) || 'files';
 }
 
 /** A better path for a file in a directory that should not be mounted completely. */
-function elsewhere({ name }: FlagUse, directory: string): string | undefined {
+function separateDirectoryHint({ name }: FlagUse, directory: string): string | undefined {
   // with all of /etc/kubernetes, each process could read the keys and kubeconfigs of the others
   return isSystemDirectory(directory) || isWithin(PKI, directory)
     ? `move it to a separate directory, such as ${KUBERNETES}/${name}, and mount that`
@@ -179,15 +202,21 @@ function checkVolumes(input: NodeInput, pod: PlannedPod, mounts: readonly Mount[
   const { component, data } = pod;
   const own = new Set(input.node[BLOCK_OF[component]].extraVolumes.map(({ name }) => name));
   const volumes = new Set(listAt(data, 'spec', 'volumes').map((volume) => below(volume, 'name')));
-  return mounts.flatMap((mount, i) => {
-    const { name, mountPath } = mount;
+
+  const diagnostics: Diagnostic[] = [];
+  for (const [i, { name, mountPath }] of mounts.entries()) {
     const other = mounts.slice(0, i).find((each) => normalPath(each.mountPath) === normalPath(mountPath));
-    const [mine, theirs] = own.has(name) || !other ? [name, other?.name] : [other.name, name];
-    const twice = `${component}: the volumes "${other?.name}" and "${name}" are both mounted at ${mountPath}; to replace the other volume, use its name ("${theirs}") for yours`;
-    const missing = `${component}: the volume "${name}" for ${mountPath} does not exist`;
-    return [
-      ...(other ? [errorFrom(placeOfVolume(input, pod, mine), twice)] : []),
-      ...(volumes.has(name) ? [] : [errorAt(placeOfVolume(input, pod, name), missing)]),
-    ];
-  });
+    if (other) {
+      const added = own.has(name) ? name : other.name;
+      const existing = own.has(name) ? other.name : name;
+      const problem = `${component}: the volumes "${other.name}" and "${name}" are both mounted at ${mountPath}; to replace the other volume, use its name ("${existing}") for yours`;
+      diagnostics.push(errorFrom(placeOfVolume(input, pod, added), problem));
+    }
+
+    if (!volumes.has(name)) {
+      const message = `${component}: the volume "${name}" for ${mountPath} does not exist`;
+      diagnostics.push(errorAt(placeOfVolume(input, pod, name), message));
+    }
+  }
+  return diagnostics;
 }

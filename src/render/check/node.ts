@@ -17,32 +17,32 @@ import { placeOfFlag } from './place.ts';
 
 /** Directories in which the user's files would do harm. */
 const RESERVED = [
-  [MANIFESTS, `the kubelet runs every file in ${MANIFESTS} as a pod`],
-  [STOPPED_PODS, `${STOPPED_PODS} is reserved for stopped pods of spec.staticPods`],
-  [NODE_STATE, `${NODE_STATE} is reserved for the revisions of the node`],
+  { directory: MANIFESTS, reason: `the kubelet runs every file in ${MANIFESTS} as a pod` },
+  { directory: STOPPED_PODS, reason: `${STOPPED_PODS} is reserved for stopped pods of spec.staticPods` },
+  { directory: NODE_STATE, reason: `${NODE_STATE} is reserved for the revisions of the node` },
 ] as const;
 
 /** The user's files must not overwrite rendered ones, or be in the directory from which the kubelet runs pods. */
 export function checkFiles(files: readonly NodeFile[], rendered: readonly string[]): readonly Diagnostic[] {
   return files.flatMap(({ path, at }, i) => {
     const shown = JSON.stringify(path);
-    const conflicts = (other: string) => isWithin(path, other) || isWithin(other, path);
-    const reserved = RESERVED.find(([directory]) => isWithin(path, directory));
-    const taken = rendered.find(conflicts);
-    const earlier = files.slice(0, i).find((other) => conflicts(other.path))?.path;
-
     if (!isFilePath(path)) return errorAt(at, `${shown} is not an absolute file path`);
-    if (reserved) return errorAt(at, `${shown}: ${reserved[1]}`);
+
+    const reserved = RESERVED.find(({ directory }) => isWithin(path, directory));
+    if (reserved) return errorAt(at, `${shown}: ${reserved.reason}`);
+
+    const conflicts = (other: string) => isWithin(path, other) || isWithin(other, path);
+    const taken = rendered.find(conflicts);
     if (taken) {
       const is = path === taken ? 'is already a rendered file' : `and the rendered file ${taken} cannot both exist`;
       const hint = 'change the rendered file with settings or patches, or use a different path';
       return errorAt(at, `${shown} ${is}`, hint);
     }
+
+    const earlier = files.slice(0, i).find((other) => conflicts(other.path))?.path;
     if (!earlier) return [];
-    return errorAt(
-      at,
-      `${shown} ${path === earlier ? 'is listed twice for this node' : `and ${JSON.stringify(earlier)} cannot both exist`}`,
-    );
+    if (path === earlier) return errorAt(at, `${shown} is listed twice for this node`);
+    return errorAt(at, `${shown} and ${JSON.stringify(earlier)} cannot both exist`);
   });
 }
 
@@ -76,23 +76,23 @@ function checkEtcd(input: NodeInput, pods: readonly PlannedPod[]): readonly Diag
   if (!etcd) return [];
 
   const others = cluster.controlPlaneNodes.filter((other) => other !== node);
-  const elsewhere = new Set(others.flatMap((member) => etcdClientURL(member, node).split(',')));
+  const urlsOfOthers = new Set(others.flatMap((member) => etcdClientURL(member, node).split(',')));
   const own = new Set<string>(['127.0.0.1', '::1', 'localhost', ...node.addresses, advertiseAddress(node)]);
   const listeners = podListeners(input, etcd);
 
-  return CONNECTIONS.flatMap(([component, flag, listens, what]) => {
+  return CONNECTIONS.flatMap(([component, flag, listenFlag, what]) => {
     const use = lastFlag(pods.find((pod) => pod.component === component)?.flags ?? [], flag);
-    const heard = lastFlag(etcd.flags, listens);
-    const unheard = (use?.value?.split(',') ?? []).filter((text) => {
+    const listenUse = lastFlag(etcd.flags, listenFlag);
+    const unreachable = (use?.value?.split(',') ?? []).filter((text) => {
       const url = parseEtcdUrl(text);
-      const isHeard = listeners.some((listener) => url && listener.who.includes(listens) && accepts(listener, url));
-      return url && own.has(url.host) && !elsewhere.has(text) && !isHeard;
+      if (!url || !own.has(url.host) || urlsOfOthers.has(text)) return false;
+      return !listeners.some((listener) => listener.who.includes(listenFlag) && accepts(listener, url));
     });
 
-    const changed = node.etcd.extraArgs.find((arg) => arg.name === listens)?.at;
-    const at = use?.at ?? heard?.at ?? changed ?? placeOfFlag(input, component, use, flag);
-    return unheard.map((url) =>
-      errorAt(at, `${what} ${url}, but it listens for them at ${heard?.value ?? 'its default, localhost'}`),
+    const changed = node.etcd.extraArgs.find((arg) => arg.name === listenFlag)?.at;
+    const at = use?.at ?? listenUse?.at ?? changed ?? placeOfFlag(input, component, use, flag);
+    return unreachable.map((url) =>
+      errorAt(at, `${what} ${url}, but it listens for them at ${listenUse?.value ?? 'its default, localhost'}`),
     );
   });
 }
@@ -100,22 +100,34 @@ function checkEtcd(input: NodeInput, pods: readonly PlannedPod[]): readonly Diag
 /** Checks that no two processes and pods of a node listen on the same port of the host. */
 export function checkPorts(listeners: readonly Listener[]): readonly Diagnostic[] {
   return listeners.flatMap((second, i) =>
-    listeners.slice(0, i).flatMap((first) => {
-      const protocol = second.protocol ?? 'TCP';
-      const port = second.port;
-      if (port !== first.port || protocol !== (first.protocol ?? 'TCP')) return [];
-      if (!overlapping(first.address, second.address)) return [];
-      // the same URL twice in one flag is not a conflict, and the same port twice in one pod is reported with the pod
-      if (first.who === second.who && (first.address === second.address || first.component === 'static pod')) return [];
-      // report the port that the user has set
-      const [mine, theirs] = first.isChosen && !second.isChosen ? [first, second] : [second, first];
-      const message = `${mine.who}: port ${port}${protocol === 'TCP' ? '' : `/${protocol}`} is already used by ${theirs.who} on the same node`;
-      // kube-proxy may not exist, because some network plugins replace it
-      return [first, second].some(({ component }) => component === 'kube-proxy')
-        ? warningAt(mine.at, message)
-        : errorAt(mine.at, message);
-    }),
+    listeners
+      .slice(0, i)
+      .filter((first) => isPortConflict(first, second))
+      .map((first) => reportPortConflict(first, second)),
   );
+}
+
+const protocolOf = ({ protocol }: Listener) => protocol ?? 'TCP';
+
+function isPortConflict(first: Listener, second: Listener): boolean {
+  if (first.port !== second.port || protocolOf(first) !== protocolOf(second)) return false;
+  if (!overlapping(first.address, second.address)) return false;
+  if (first.who !== second.who) return true;
+  // the same URL twice in one flag is not a conflict, and the same port twice in one pod is reported with the pod
+  return first.address !== second.address && first.component !== 'static pod';
+}
+
+function reportPortConflict(first: Listener, second: Listener): Diagnostic {
+  // report the port that the user has set
+  const reported = first.isChosen && !second.isChosen ? first : second;
+  const other = reported === first ? second : first;
+  const protocol = protocolOf(reported);
+  const port = protocol === 'TCP' ? reported.port : `${reported.port}/${protocol}`;
+  const message = `${reported.who}: port ${port} is already used by ${other.who} on the same node`;
+
+  // kube-proxy may not exist, because some network plugins replace it
+  const isWithKubeProxy = first.component === 'kube-proxy' || second.component === 'kube-proxy';
+  return isWithKubeProxy ? warningAt(reported.at, message) : errorAt(reported.at, message);
 }
 
 /** The kubelet's rules check the labels that it sets itself; the API server rejects the others. */
@@ -129,8 +141,9 @@ export function checkLabels({ cluster, node }: NodeInput): readonly Diagnostic[]
 
 /** Reports settings for containerd on a node with a different container runtime. */
 export function checkRuntimeSettings({ cluster, node }: NodeInput): readonly Diagnostic[] {
-  if (usesContainerd(node) || !(cluster.registries.hosts.size || cluster.httpProxy || node.containerdConfigs.length))
-    return [];
+  const hasSettings = cluster.registries.hosts.size || cluster.httpProxy || node.containerdConfigs.length;
+  if (usesContainerd(node) || !hasSettings) return [];
+
   const message = 'is not containerd: configure registries and the proxy of this runtime yourself';
   return [warningAt(locate(node.blocks, ['kubelet', 'criSocket']), message)];
 }
@@ -140,21 +153,24 @@ export function checkWorker({ cluster, node }: NodeInput): readonly Diagnostic[]
   if (node.role === 'control-plane') return [];
 
   const place = (...path: readonly string[]) => locate(cluster.spec, ['nodes', node.index, ...path]);
-  const joins = hasApi(cluster);
-  const others = joins ? [] : Object.keys(node.labels).filter((key) => !mayKubeletSetLabel(key));
-  return [
-    ...others.map((key) => {
-      // plugin/pkg/admission/noderestriction: in the name spaces of Kubernetes, only the labels in well_known_labels.go
-      const message = `is not set on ${node.name}: kubelets must not set this label themselves`;
-      return warningAt(place('labels', key), message, 'remove it');
-    }),
-    ...(node.taints.length && !joins
-      ? [warningAt(place('taints'), 'have no effect: without control-plane nodes there is no scheduler', 'remove them')]
-      : []),
-    ...node.patches
-      .filter(({ target }) => target !== 'kubeletconfiguration')
-      .map(({ at, target }) => warningAt(at, `has no effect on ${node.name}, which does not run ${target}`)),
-  ];
+  const warnings: Diagnostic[] = [];
+  if (!hasApi(cluster)) {
+    // plugin/pkg/admission/noderestriction: in the name spaces of Kubernetes, only the labels in well_known_labels.go
+    const restrictedLabels = Object.keys(node.labels).filter((key) => !mayKubeletSetLabel(key));
+    const message = `is not set on ${node.name}: kubelets must not set this label themselves`;
+    for (const key of restrictedLabels) warnings.push(warningAt(place('labels', key), message, 'remove it'));
+
+    if (node.taints.length)
+      warnings.push(
+        warningAt(place('taints'), 'have no effect: without control-plane nodes there is no scheduler', 'remove them'),
+      );
+  }
+
+  for (const { at, target } of node.patches) {
+    if (target !== 'kubeletconfiguration')
+      warnings.push(warningAt(at, `has no effect on ${node.name}, which does not run ${target}`));
+  }
+  return warnings;
 }
 
 /** Warns about etcd versions with serious bugs if the cluster file selects one. */
@@ -186,16 +202,21 @@ export function checkDataDir({ cluster, node }: NodeInput): readonly Diagnostic[
   const path = normalPath(node.etcd.dataDir);
   if (!path.startsWith('/')) return [];
 
-  const foreign = FOREIGN.find((dir) => isWithin(path, dir));
-  const volatile = VOLATILE.find((dir) => isWithin(path, dir));
-  const reasons = [
-    foreign && `${foreign} belongs to ${foreign.startsWith('/var/lib/') ? 'another program' : 'the system'}`,
-    volatile && `${volatile} is deleted at every boot, or earlier`,
-    SHARED.includes(path) && `${path} is not only used by etcd`,
-  ].filter(Boolean);
-  if (!reasons.length) return [];
-  const problem = `${JSON.stringify(node.etcd.dataDir)} cannot be the data directory: ${reasons[0]}`;
+  const reason = whyNotForEtcd(path);
+  if (!reason) return [];
+
+  const problem = `${JSON.stringify(node.etcd.dataDir)} cannot be the data directory: ${reason}`;
   return [
     errorFrom(locate(node.blocks, ['etcd', 'dataDir']), `${problem}; use a separate directory such as /var/lib/etcd`),
   ];
+}
+
+function whyNotForEtcd(path: string): string | undefined {
+  const foreign = FOREIGN.find((dir) => isWithin(path, dir));
+  if (foreign) return `${foreign} belongs to ${foreign.startsWith('/var/lib/') ? 'another program' : 'the system'}`;
+
+  const volatile = VOLATILE.find((dir) => isWithin(path, dir));
+  if (volatile) return `${volatile} is deleted at every boot, or earlier`;
+
+  return SHARED.includes(path) ? `${path} is not only used by etcd` : undefined;
 }

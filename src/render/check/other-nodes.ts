@@ -47,7 +47,11 @@ const KUBELET_FIELDS = [
 
 /** Reports settings that identify a different node. They are common in files of kubeadm, which has one file for each node. */
 export function checkOtherNodes(input: NodeInput, process: PlannedPod | PlannedKubelet): readonly Diagnostic[] {
-  const { component, flags } = process;
+  const ofFlags = checkFlagValues(input, process);
+  return process.component === 'kubelet' ? [...ofFlags, ...checkKubeletFields(input, process)] : ofFlags;
+}
+
+function checkFlagValues(input: NodeInput, { component, flags }: PlannedPod | PlannedKubelet): readonly Diagnostic[] {
   const block = component === 'etcd' ? 'etcd.local' : BLOCK_OF[component];
   const diagnostics: Diagnostic[] = [];
 
@@ -61,15 +65,22 @@ export function checkOtherNodes(input: NodeInput, process: PlannedPod | PlannedK
     if (found) diagnostics.push({ ...found, message: `--${flag}: ${found.message}`, at });
   }
 
-  if (process.component !== 'kubelet') return diagnostics;
+  return diagnostics;
+}
+
+function checkKubeletFields(input: NodeInput, kubelet: PlannedKubelet): readonly Diagnostic[] {
+  const diagnostics: Diagnostic[] = [];
   for (const [field, flag, effect] of KUBELET_FIELDS) {
     // a flag overrides its field
-    if (lastFlag(flags, flag)) continue;
-    const found = checkValue(input, textAt(process.config, field), effect, 'kubelet.config');
-    if (found) diagnostics.push(placedAtField(input, process, { ...found, path: [field] }));
+    if (lastFlag(kubelet.flags, flag)) continue;
+
+    const found = checkValue(input, textAt(kubelet.config, field), effect, 'kubelet.config');
+    if (found) diagnostics.push(placedAtField(input, kubelet, { ...found, path: [field] }));
   }
   return diagnostics;
 }
+
+const WILDCARD_OR_LOOPBACK = /^(?:[0:.]*|127\.0\.0\.1|::1|localhost)$/;
 
 /** @param value a list of addresses or URLs */
 function checkValue(
@@ -81,7 +92,7 @@ function checkValue(
   for (const item of value.split(',')) {
     const host = canonicalHost(parseEtcdUrl(item)?.host ?? item.trim());
     // avoids a search among thousands of workers for each of them
-    if (/^(?:[0:.]*|127\.0\.0\.1|::1|localhost)$/.test(host) || hasHost(node, host)) continue;
+    if (WILDCARD_OR_LOOPBACK.test(host) || hasHost(node, host)) continue;
 
     const owner = allNodes(cluster).find((other) => hasHost(other, host));
     if (!owner) continue;

@@ -33,7 +33,9 @@ export function placeOfFlag(
   const line = template?.flags[flag];
   const value = line?.uses.map((each) => placeOfValue(input, each)).at(-1);
   if (value) return value;
-  if (template && !template.builtin && (line || !use)) return templatePlace(template.file, line?.line ?? 1, 1);
+
+  const isDecidedByTemplate = line !== undefined || use === undefined;
+  if (template && !template.builtin && isDecidedByTemplate) return templatePlace(template.file, line?.line ?? 1, 1);
 
   const paths = (line?.uses ?? []).flatMap((view) => sources[view] ?? []);
   return (
@@ -46,7 +48,10 @@ export function placeOfFlag(
 /** Where a missing default was removed: a user's flag without a value, or a patch. */
 function removedAt({ node, templates }: NodeInput, component: PodComponent | 'kubelet', flag: string) {
   const arg = node[BLOCK_OF[component]].extraArgs.find(({ name, values }) => name === flag && !values?.length);
-  if (arg || !templates.get(flagSources(component).template)?.flags[flag]) return arg?.at;
+  if (arg) return arg.at;
+
+  const hasDefault = templates.get(flagSources(component).template)?.flags[flag];
+  if (!hasDefault) return undefined;
   return node.patches.findLast(({ target }) => target === component)?.at;
 }
 
@@ -71,14 +76,17 @@ export function placedAtField(
 ): Diagnostic {
   const { catalogue, node } = input;
   const fieldOf = (name: string) => catalogue.find('kubelet', name)?.replacedBy?.split('.') ?? [''];
-  const use = kubelet.flags.findLast(
-    ({ name, value = '' }) =>
-      fieldOf(name).every((step, i) => step === path[i]) &&
-      (name !== 'feature-gates' || value.includes(String(path[1] ?? ''))),
-  );
+  const setsField = ({ name, value = '' }: FlagUse): boolean => {
+    if (!fieldOf(name).every((step, i) => step === path[i])) return false;
+    // this flag overrides only the gates that it names
+    return name !== 'feature-gates' || value.includes(String(path[1] ?? ''));
+  };
+
+  const use = kubelet.flags.findLast(setsField);
   if (use) {
     const inner = path.slice(fieldOf(use.name).length).join('.');
-    const message = `--${use.name}${inner && ` (${inner})`}: ${finding.message}`;
+    const flag = inner ? `--${use.name} (${inner})` : `--${use.name}`;
+    const message = `${flag}: ${finding.message}`;
     return { ...finding, message, at: placeOfFlag(input, 'kubelet', use) };
   }
 

@@ -11,7 +11,7 @@ import { patchOfField } from './place.ts';
 
 /** A kubelet polls only one URL. If it gets pods of spec.staticPods by URL, that is the URL of spec.serve. */
 export function checkPodUrl(input: NodeInput, kubelet: PlannedKubelet): readonly Diagnostic[] {
-  const { config, dropIn } = kubelet;
+  const { config } = kubelet;
   const { cluster, node, catalogue } = input;
   const url = podUrl(cluster, node);
   if (!url) return [];
@@ -28,22 +28,26 @@ export function checkPodUrl(input: NodeInput, kubelet: PlannedKubelet): readonly
     return patchOfField(node, kubelet, [field])?.at ?? written;
   };
 
-  const others = Object.keys(wanted).filter((field) => !sameJson(config[field], wanted[field]));
+  const overridden = Object.keys(wanted).filter((field) => !sameJson(config[field], wanted[field]));
+  const errors = overridden.map((field) => {
+    const problem = `${field} cannot be set, because ${node.name} gets pods by URL from spec.serve`;
+    const isFrequency = field === 'httpCheckFrequency';
+    const hint = isFrequency
+      ? 'set spec.serve.httpCheckFrequency'
+      : 'remove it, or set "via: file" for the pods of this node';
+    return errorAt(placeOf(field), problem, hint);
+  });
+  return [...errors, ...checkTrust(input, kubelet)];
+}
+
+function checkTrust(input: NodeInput, { dropIn }: PlannedKubelet): readonly Diagnostic[] {
   const isTrusted = [...dropIn.before, ...dropIn.after].some(
     (line) => line.startsWith('Environment=') && line.includes('SSL_CERT_DIR=') && line.includes(POD_SERVER_CA),
   );
-  const trustProblem = `does not set SSL_CERT_DIR with ${POD_SERVER_CA}, so the kubelet would not trust the static pod server; copy the lines about it from the built-in template`;
-  return [
-    ...others.map((field) => {
-      const problem = `${field} cannot be set, because ${node.name} gets pods by URL from spec.serve`;
-      const isFrequency = field === 'httpCheckFrequency';
-      const hint = isFrequency
-        ? 'set spec.serve.httpCheckFrequency'
-        : 'remove it, or set "via: file" for the pods of this node';
-      return errorAt(placeOf(field), problem, hint);
-    }),
-    ...(isTrusted ? [] : [errorFrom(ofTemplate(input, 'kubelet/20-bootstrap.conf'), trustProblem)]),
-  ];
+  if (isTrusted) return [];
+
+  const problem = `does not set SSL_CERT_DIR with ${POD_SERVER_CA}, so the kubelet would not trust the static pod server; copy the lines about it from the built-in template`;
+  return [errorFrom(ofTemplate(input, 'kubelet/20-bootstrap.conf'), problem)];
 }
 
 function ofTemplate(input: NodeInput, name: 'kubelet/config.yaml' | 'kubelet/20-bootstrap.conf'): Located {

@@ -9,7 +9,7 @@ import { pkiFiles } from '../credentials/pki-files.ts';
 import { BLOCK_OF, ETCD_PART, ETCD_PKI, KUBERNETES, PKI, PKI_PARTS, type PodComponent } from '../layout.ts';
 import { type FieldDiagnostic, placeInPatch } from '../manifests/patch.ts';
 import { isWithin, normalPath } from '../view/common.ts';
-import { flagFiles, mountsOf, placeOfVolume } from './mounts.ts';
+import { type FlagFile, flagFiles, type Mount, mountsOf, placeOfVolume } from './mounts.ts';
 import { placeOfFlag, settingPath } from './place.ts';
 
 /** If a variable is set twice, only the last value applies, so the others are mistakes. */
@@ -77,24 +77,36 @@ export function checkSources(input: NodeInput, pod: PlannedPod): readonly Diagno
   ]);
   const own = new Set(node.files.map((file) => file.path));
 
-  // one for each volume
-  const diagnostics = new Map<string, Diagnostic>();
-  for (const { use, path, mount, source } of flagFiles(pod)) {
-    if (!mount?.hostPath || diagnostics.has(mount.name)) continue;
-
-    const at = placeOfVolume(input, pod, mount.name);
-    if ([PKI_PARTS, ETCD_PART].some((parts) => isWithin(source, parts))) {
-      if (rendered.has(path)) continue;
+  const problemOf = ({ use, path, source }: FlagFile, mount: Mount): Diagnostic | undefined => {
+    const isInOwnPkiCopy = [PKI_PARTS, ETCD_PART].some((parts) => isWithin(source, parts));
+    if (isInOwnPkiCopy) {
+      if (rendered.has(path)) return undefined;
       const message = `${component} cannot read ${path} (--${use.name}): with spec.leastPrivilege, it only has access to the rendered files in ${PKI} that it needs`;
       const hint = `move the file to a separate directory, such as ${KUBERNETES}/${use.name}, and mount that with ${settingPath(component, 'extraVolumes')}`;
-      diagnostics.set(mount.name, errorAt(placeOfFlag(input, component, use), message, hint));
-    } else if (rendered.has(path) && source !== path && !rendered.has(source) && !own.has(source)) {
-      const message = `${component}: ${path} (--${use.name}) is rendered on the host at this path, but the volume "${mount.name}" mounts ${source} there, which is not rendered`;
-      diagnostics.set(mount.name, errorAt(at, message, `set its hostPath to ${mount.mountPath}`));
-    } else if (component === 'etcd' && use.name === 'data-dir' && path === node.etcd.dataDir && source !== path) {
-      const message = `etcd: its data would be in ${source}, but spec.etcd.local.dataDir is ${path}`;
-      diagnostics.set(mount.name, warningAt(at, message, `set spec.etcd.local.dataDir to ${source}`));
+      return errorAt(placeOfFlag(input, component, use), message, hint);
     }
+
+    const at = placeOfVolume(input, pod, mount.name);
+    const isSourceInstalled = rendered.has(source) || own.has(source);
+    if (rendered.has(path) && !isSourceInstalled) {
+      const message = `${component}: ${path} (--${use.name}) is rendered on the host at this path, but the volume "${mount.name}" mounts ${source} there, which is not rendered`;
+      return errorAt(at, message, `set its hostPath to ${mount.mountPath}`);
+    }
+
+    const isDataDir = component === 'etcd' && use.name === 'data-dir' && path === node.etcd.dataDir;
+    if (!isDataDir || source === path) return undefined;
+    const message = `etcd: its data would be in ${source}, but spec.etcd.local.dataDir is ${path}`;
+    return warningAt(at, message, `set spec.etcd.local.dataDir to ${source}`);
+  };
+
+  // one for each volume
+  const diagnostics = new Map<string, Diagnostic>();
+  for (const file of flagFiles(pod)) {
+    const { mount } = file;
+    if (!mount?.hostPath || diagnostics.has(mount.name)) continue;
+
+    const problem = problemOf(file, mount);
+    if (problem) diagnostics.set(mount.name, problem);
   }
   return [...diagnostics.values()];
 }
@@ -110,22 +122,22 @@ export function blamePatches(
 ): readonly Diagnostic[] {
   if (!diagnostics.length || !applied.length) return diagnostics;
 
-  const steps = new Map<number, ReadonlySet<string>>();
-  const isIn = (count: number, diagnostic: Diagnostic) => {
-    const step = steps.get(count) ?? new Set(check(count).map(key));
-    steps.set(count, step);
-    return step.has(key(diagnostic));
+  const errorsByCount = new Map<number, ReadonlySet<string>>();
+  const occursAfter = (count: number, diagnostic: Diagnostic) => {
+    const errors = errorsByCount.get(count) ?? new Set(check(count).map(key));
+    errorsByCount.set(count, errors);
+    return errors.has(key(diagnostic));
   };
 
   return diagnostics.map((diagnostic) => {
-    if (isIn(0, diagnostic)) return diagnostic;
+    if (occursAfter(0, diagnostic)) return diagnostic;
 
     // binary search, because there can be thousands of patches
     let without = 0;
     let including = applied.length;
     while (including - without > 1) {
       const middle = Math.floor((without + including) / 2);
-      if (isIn(middle, diagnostic)) including = middle;
+      if (occursAfter(middle, diagnostic)) including = middle;
       else without = middle;
     }
 

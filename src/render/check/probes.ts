@@ -9,6 +9,7 @@ import { BLOCK_OF } from '../layout.ts';
 import { accepts, type Listener, podListeners } from '../machine/listeners.ts';
 
 const PROBES = ['startupProbe', 'livenessProbe', 'readinessProbe'] as const;
+const NETWORK_ACTIONS = ['httpGet', 'tcpSocket'] as const;
 
 /** The target of a container's probe. */
 type Probe = ReturnType<typeof probesOf>[number];
@@ -16,23 +17,20 @@ type Probe = ReturnType<typeof probesOf>[number];
 export function probesOf({ data, component }: PlannedPod) {
   const container = containerOf(data, component);
   return PROBES.flatMap((name) => {
-    for (const kind of ['httpGet', 'tcpSocket'] as const) {
-      const action = below(container, name, kind);
-      if (!isMap(action)) continue;
-      return [
-        {
-          name,
-          kind,
-          port: portNumber(container, action),
-          /** Undefined = the pod's own address, which is that of the host. */
-          host: textAt(action, 'host') || undefined,
-          scheme: textAt(action, 'scheme') || 'HTTP',
-          path: textAt(action, 'path') || '/',
-          hasHeaders: listAt(action, 'httpHeaders').length > 0,
-        },
-      ];
-    }
-    return [];
+    const kind = NETWORK_ACTIONS.find((each) => isMap(below(container, name, each)));
+    const action = kind && below(container, name, kind);
+    if (!kind || !isMap(action)) return [];
+
+    return {
+      name,
+      kind,
+      port: portNumber(container, action),
+      /** Undefined = the pod's own address, which is that of the host. */
+      host: textAt(action, 'host') || undefined,
+      scheme: textAt(action, 'scheme') || 'HTTP',
+      path: textAt(action, 'path') || '/',
+      hasHeaders: listAt(action, 'httpHeaders').length > 0,
+    };
   });
 }
 
@@ -49,7 +47,8 @@ export function checkProbePorts(input: NodeInput, pod: PlannedPod): readonly Dia
   const listeners = podListeners(input, pod);
   const port = lastFlag(pod.flags, 'secure-port')?.value;
   // the catalogue has already reported an invalid port
-  if (!listeners.length && port !== undefined && !/^0+$/.test(port)) return [];
+  const isPortInvalid = !listeners.length && port !== undefined && !/^0+$/.test(port);
+  if (isPortInvalid) return [];
 
   const diagnostics = new Map<string, Diagnostic>();
   for (const probe of probesOf(pod)) {
@@ -69,8 +68,9 @@ function problemOf({ node }: NodeInput, probe: Probe, listeners: readonly Listen
   const places = listeners.map(
     (each) => `${each.scheme} ${formatHostPort({ host: each.address || '::', port: each.port })}`,
   );
-  const asked = `its probes connect to ${scheme ?? 'TCP'} ${formatHostPort({ host, port })}`;
-  return `${asked}, but it listens on ${[...new Set(places)].join(', ') || 'no port'}, so the kubelet would restart it repeatedly`;
+  const actual = [...new Set(places)].join(', ') || 'no port';
+  const probed = `${scheme ?? 'TCP'} ${formatHostPort({ host, port })}`;
+  return `its probes connect to ${probed}, but it listens on ${actual}, so the kubelet would restart it repeatedly`;
 }
 
 /** The user's flag for the port, or the last patch, or the version that selects the template. */

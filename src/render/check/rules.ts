@@ -1,4 +1,5 @@
 import type { Cluster } from '../../config/cluster.ts';
+import type { Segment } from '../../config/tree.ts';
 import { lastFlag, valuesByName } from '../../kubernetes/flags/command-line.ts';
 import { readGates } from '../../kubernetes/flags/gates.ts';
 import { readDocument } from '../../kubernetes/rules/documents.ts';
@@ -10,11 +11,11 @@ import {
   type FieldRules,
   type FlagRules,
 } from '../../kubernetes/rules/rule.ts';
-import { type KnownFile, ruleSettingsOf } from '../../kubernetes/rules/settings.ts';
+import { type KnownFile, ruleSettingsOf, type Settings } from '../../kubernetes/rules/settings.ts';
 import { unknownsOf } from '../../kubernetes/rules/unknowns.ts';
 import { etcdMinorFor } from '../../kubernetes/versions/facts.ts';
 import { emulatedMinor } from '../../kubernetes/versions/version.ts';
-import type { Diagnostic } from '../../util/errors.ts';
+import type { Diagnostic, Located } from '../../util/errors.ts';
 import type { JsonMap } from '../../util/json.ts';
 import { policyTemplates } from '../api-server/policies.ts';
 import type { NodeInput, PlannedPod } from '../context.ts';
@@ -22,10 +23,9 @@ import type { PlannedKubelet } from '../draft-node.ts';
 import { KUBERNETES, MANIFESTS } from '../layout.ts';
 import type { DraftFile } from '../node-files.ts';
 import { placeOfField } from '../template/fill.ts';
-import type { TemplateName } from '../template/template.ts';
 import { isWithin } from '../view/common.ts';
 import { anonymousProbes, clusterRules } from './cluster-rules.ts';
-import { mountFor, mountsOf, onHost } from './mounts.ts';
+import { type Mount, mountFor, mountsOf, onHost } from './mounts.ts';
 import { placedAtField, placeOfFlag } from './place.ts';
 
 /** The files of a node that flags can refer to: path on the host → what is known about it. */
@@ -56,7 +56,9 @@ export function knownFiles(
 function pkiFile(path: string): KnownFile {
   const [, pair = path, ending] = /^(.*)\.(crt|key|pub)$/.exec(path) ?? [];
   if (ending === 'pub') return { is: 'public key' };
-  return ending ? { is: ending === 'key' ? 'private key' : 'certificate', pair } : { is: 'other' };
+  if (ending === 'key') return { is: 'private key', pair };
+  if (ending === 'crt') return { is: 'certificate', pair };
+  return { is: 'other' };
 }
 
 /** Checks a control-plane pod as its program does when it starts. */
@@ -75,7 +77,7 @@ export const findUnknowns = (
 ): readonly Diagnostic[] =>
   processes.flatMap((process) => checkProcess(input, process, files, unknownsOf(process.component)));
 
-/** The same for the kubelet. Its flags override the fields of its configuration. */
+/** Checks the kubelet as it does itself when it starts. Its flags override the fields of its configuration. */
 export function checkKubeletRules(input: NodeInput, kubelet: PlannedKubelet, files: KnownFiles): readonly Diagnostic[] {
   const { cluster, node } = input;
   const clean = withoutFindings.get(cluster) ?? new Set<string>();
@@ -131,9 +133,31 @@ function checkProcess(
   rules: readonly FlagRules[],
   config?: JsonMap,
 ): readonly Diagnostic[] {
-  const { catalogue, cluster, node } = input;
   const { component, flags } = process;
   const mounts = process.component === 'kubelet' ? [] : mountsOf(process);
+  const settings = settingsOf(input, process, mounts, files, config);
+  const found = [
+    ...checkFlagRules(rules, settings),
+    ...(config ? checkFieldRules([...FIELD_RULES, FIXED], settings) : []),
+  ];
+
+  return found.map(({ flag, field, file = '', inFile = [], ...finding }) => {
+    if (process.component === 'kubelet' && field) return placedAtField(input, process, { ...finding, path: field });
+
+    const at =
+      placeInFile(input, onHost(mounts, file), inFile) ?? placeOfFlag(input, component, lastFlag(flags, flag), flag);
+    return { ...finding, at };
+  });
+}
+
+/** What the rules may know about a process. */
+function settingsOf(
+  { catalogue, cluster, node }: NodeInput,
+  { component, flags }: PlannedPod | PlannedKubelet,
+  mounts: readonly Mount[],
+  files: KnownFiles,
+  config: JsonMap | undefined,
+): Settings {
   const values = valuesByName(flags);
   const emulated = emulatedMinor(values.get('emulated-version')?.at(-1));
 
@@ -144,34 +168,32 @@ function checkProcess(
       : readGates(values.get('feature-gates') ?? []);
 
   const find = (path: string) => files(onHost(mounts, path));
-  const settings = ruleSettingsOf({
+  const isUnmounted = (path: string) => mountFor(mounts, path) === undefined;
+  const isMissing = (path: string) => {
+    if (find(path)) return false;
+    return isWithin(onHost(mounts, path), KUBERNETES) || (component !== 'kubelet' && isUnmounted(path));
+  };
+
+  return ruleSettingsOf({
     minor:
       component === 'etcd'
-        ? Number(etcdMinorFor(node.etcd.imageTag, cluster.version.minor).slice(2))
+        ? Number(etcdMinorFor(node.etcd.imageTag, cluster.version.minor).slice('3.'.length))
         : cluster.version.minor,
     flags: values,
     file: find,
-    isMissing: (path) =>
-      !find(path) &&
-      (isWithin(onHost(mounts, path), KUBERNETES) || (component !== 'kubelet' && mountFor(mounts, path) === undefined)),
-    isUnmounted: (path) => mountFor(mounts, path) === undefined,
+    isMissing,
+    isUnmounted,
     gate: (gate) => catalogue.isGateOn(component, gate, gates, emulated),
     config: config ?? {},
     controlPlane: cluster.controlPlaneNodes.length,
     isEtcdLocal: cluster.etcd.kind === 'local',
   });
+}
 
-  const found = [
-    ...checkFlagRules(rules, settings),
-    ...(config ? checkFieldRules([...FIELD_RULES, FIXED], settings) : []),
-  ];
-  return found.map(({ flag, field, file = '', inFile = [], ...finding }) => {
-    if (process.component === 'kubelet' && field) return placedAtField(input, process, { ...finding, path: field });
-    const template = input.templates.get(policyTemplates(node).get(onHost(mounts, file)) as TemplateName);
-    const at =
-      template && !template.builtin
-        ? placeOfField(template, inFile)
-        : node.files.find(({ path }) => path === onHost(mounts, file))?.placeOf?.(inFile);
-    return { ...finding, at: at || placeOfFlag(input, component, lastFlag(flags, flag), flag) };
-  });
+/** The place of a field in the user's template for the file at this path on the host. */
+function placeInFile({ node, templates }: NodeInput, path: string, field: readonly Segment[]): Located | undefined {
+  const name = policyTemplates(node).get(path);
+  const template = name && templates.get(name);
+  if (template && !template.builtin) return placeOfField(template, field);
+  return node.files.find((file) => file.path === path)?.placeOf?.(field);
 }

@@ -29,7 +29,7 @@ const HOOK = 'helm.sh/hook';
 export const isHook = ({ data }: AddonObject): boolean => textAt(data, 'metadata', 'annotations', HOOK) !== '';
 
 /** Excludes Helm hooks, except those for installation: the others test the chart or clean up after it. */
-function isMeant({ data }: AddonObject): boolean {
+function shouldApply({ data }: AddonObject): boolean {
   const hook = textAt(data, 'metadata', 'annotations', HOOK);
   return hook === '' || /install|upgrade/.test(hook);
 }
@@ -44,12 +44,15 @@ export const MAX_ADDON_BYTES = 32 << 20;
  */
 export function readAddon(name: string, file: string, bytes: Buffer): Addon {
   const { documents, at } = documentsIn(file, bytes);
-  const warnings = documents.flatMap(({ duplicates, ignored }) => [
-    ...duplicates.map(({ key, offset }) => duplicateKeyWarning(at(offset), key)),
-    ...(ignored === undefined ? [] : [ignoredTextWarning(at(ignored))]),
-  ]);
+
+  const warnings: Diagnostic[] = [];
+  for (const { duplicates, ignored } of documents) {
+    for (const { key, offset } of duplicates) warnings.push(duplicateKeyWarning(at(offset), key));
+    if (ignored !== undefined) warnings.push(ignoredTextWarning(at(ignored)));
+  }
   if (bytes.includes('{{')) warnings.push(...checkTagsInFile(file, bytes.toString()));
-  const objects = documents.flatMap(({ data, offset }) => objectsIn(data, at(offset))).filter(isMeant);
+
+  const objects = documents.flatMap(({ data, offset }) => objectsIn(data, at(offset))).filter(shouldApply);
   return { name, objects, warnings };
 }
 
@@ -60,8 +63,9 @@ export function readAddon(name: string, file: string, bytes: Buffer): Addon {
 export function readValues(file: string, bytes: Buffer): readonly JsonMap[] {
   const { documents, at } = documentsIn(file, bytes);
   return documents.flatMap(({ data, offset }) => {
-    if (data !== null && !isMap(data)) throw unfit(errorAt(at(offset), 'is not a map of values'));
-    return isMap(data) ? [data] : [];
+    if (data === null) return [];
+    if (!isMap(data)) throw invalidFile(errorAt(at(offset), 'is not a map of values'));
+    return [data];
   });
 }
 
@@ -76,7 +80,7 @@ function documentsIn(file: string, bytes: Buffer) {
   try {
     return { documents: [...dataDocuments(text)], at };
   } catch (error) {
-    throw error instanceof YAMLParseError ? unfit(syntaxProblem(error, at, text)) : error;
+    throw error instanceof YAMLParseError ? invalidFile(syntaxProblem(error, at, text)) : error;
   }
 }
 
@@ -92,23 +96,20 @@ const BUILTIN = /^(?:v1|(?:apps|autoscaling|batch|policy|[\w.]+\.k8s\.io)\/\w+)$
 /** Duplicate keys, and objects that the API creates in `default`, because their file does not contain a namespace. */
 export function addonWarnings(addons: readonly Addon[] = []): readonly Diagnostic[] {
   const custom = new Set(
-    addons.flatMap(({ objects }) =>
-      objects.flatMap(({ kind, data }) =>
-        kind === 'CustomResourceDefinition' && textAt(data, 'spec', 'scope') === 'Namespaced'
-          ? [`${textAt(data, 'spec', 'group')} ${textAt(data, 'spec', 'names', 'kind')}`]
-          : [],
-      ),
-    ),
+    addons
+      .flatMap(({ objects }) => objects.filter(isDefinition))
+      .filter(({ data }) => textAt(data, 'spec', 'scope') === 'Namespaced')
+      .map(({ data }) => `${textAt(data, 'spec', 'group')} ${textAt(data, 'spec', 'names', 'kind')}`),
   );
 
   const isNamespaced = ({ apiVersion, kind }: AddonObject) =>
     BUILTIN.test(apiVersion) ? NAMESPACED.has(kind) : custom.has(`${apiVersion.split('/')[0]} ${kind}`);
 
   return addons.flatMap(({ name, objects, warnings }) => {
-    const left = objects.filter((object) => object.namespace === undefined && isNamespaced(object));
-    if (!left.length) return warnings;
+    const withoutNamespace = objects.filter((object) => object.namespace === undefined && isNamespaced(object));
+    if (!withoutNamespace.length) return warnings;
 
-    const names = listed(left.map((object) => `${object.kind} ${object.name}`));
+    const names = listed(withoutNamespace.map((object) => `${object.kind} ${object.name}`));
     const message = `addons/${name}: without metadata.namespace, ${names} will be created in the namespace default`;
     return [...warnings, warningAt(undefined, message, 'set metadata.namespace')];
   });
@@ -116,18 +117,19 @@ export function addonWarnings(addons: readonly Addon[] = []): readonly Diagnosti
 
 function objectsIn(value: Json, at: Located): readonly AddonObject[] {
   if (value === null) return [];
-  if (!isMap(value)) throw unfit(errorAt(at, 'is not a Kubernetes object'));
+  if (!isMap(value)) throw invalidFile(errorAt(at, 'is not a Kubernetes object'));
 
   const apiVersion = textAt(value, 'apiVersion');
   const kind = textAt(value, 'kind');
   if (kind.endsWith('List') && 'items' in value) return listAt(value, 'items').flatMap((item) => objectsIn(item, at));
 
   const name = textAt(value, 'metadata', 'name');
-  if (!apiVersion || !kind || !name) throw unfit(errorAt(at, 'an object needs apiVersion, kind and metadata.name'));
+  if (!apiVersion || !kind || !name)
+    throw invalidFile(errorAt(at, 'an object needs apiVersion, kind and metadata.name'));
   return [{ apiVersion, kind, namespace: textAt(value, 'metadata', 'namespace') || undefined, name, data: value }];
 }
 
-function unfit(diagnostic: Diagnostic): BootstrapError {
+function invalidFile(diagnostic: Diagnostic): BootstrapError {
   const file = diagnostic.at?.origin.kind === 'file' ? diagnostic.at.origin.place.file : '';
   return new BootstrapError('cluster-file', `${file} cannot be applied`, { diagnostics: [diagnostic] });
 }

@@ -1,5 +1,6 @@
 import { allNodes, type Cluster } from '../../config/cluster.ts';
 import type { Chart } from '../../config/sections/charts.ts';
+import { familyOf } from '../../kubernetes/values/addresses.ts';
 import type { BootstrapError } from '../../util/errors.ts';
 import { isMap, type JsonMap, mapOf } from '../../util/json.ts';
 import { machinesPlace } from '../view/common.ts';
@@ -55,13 +56,13 @@ export function mergeValues(base: JsonMap, over: JsonMap): JsonMap {
 export function ciliumValues(cluster: Cluster): JsonMap {
   const { host, port } = machinesPlace(cluster);
   const { podSubnets } = cluster.networking;
-  const hasIPv6 = podSubnets.some((range) => range.includes(':'));
-  const lacksIPv4 = allNodes(cluster).some(({ addresses }) => addresses.every((address) => address.includes(':')));
+  const hasIPv6 = podSubnets.some((range) => familyOf(range) === 6);
+  const lacksIPv4 = allNodes(cluster).some(({ addresses }) => addresses.every((address) => familyOf(address) === 6));
 
   return {
     // the chart's own pool is 10.0.0.0/8, which contains the nodes of most clusters
     ipam: { mode: 'kubernetes' },
-    ipv4: { enabled: podSubnets.some((range) => !range.includes(':')) },
+    ipv4: { enabled: podSubnets.some((range) => familyOf(range) === 4) },
     ipv6: { enabled: hasIPv6 },
     // before 1.20, the tunnels between nodes use IPv4 by default
     ...(hasIPv6 && lacksIPv4 && { underlayProtocol: 'ipv6' }),

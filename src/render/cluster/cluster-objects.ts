@@ -39,7 +39,7 @@ export function clusterObjects(
   context: RenderContext,
 ): ClusterObjects {
   const make = objectsOf(cluster, context);
-  const kubelet = (config: JsonMap) => {
+  const withKubeletSettings = (config: JsonMap) => {
     const merged = context.catalogue.canonicalKubeletConfig(
       mergePatch(config, cluster.common.kubelet.config),
     ) as JsonMap;
@@ -62,8 +62,8 @@ export function clusterObjects(
     ...(subjects.length ? admins : []),
     ...withExactSubjects(make('cluster/readers.yaml', { readers: READERS })),
     ...make('cluster/kubeadm-config.yaml', kubeadmConfigView(cluster)),
-    ...make('cluster/kubelet-config.yaml', workerKubeletView(cluster), (of) =>
-      changeConfig('kubelet-config', 'kubelet', of, kubelet),
+    ...make('cluster/kubelet-config.yaml', workerKubeletView(cluster), (template) =>
+      changeConfig('kubelet-config', 'kubelet', template, withKubeletSettings),
     ),
     ...make('cluster/bootstrap-tokens.yaml', {}),
     ...make('cluster/cluster-info.yaml', clusterInfoView(cluster, pki)),
@@ -72,10 +72,11 @@ export function clusterObjects(
   ];
   checkUnique(objects);
 
+  const usedNames = new Set(objects.map(objectName));
   const unused = [
     ...(subjects.length ? [] : admins),
     ...monitoring(cluster, context).filter((each) => isDeletable(each) && !isMonitored(cluster, each)),
-    ...[...kubeVip(true), ...READER_BINDINGS].filter((each) => !objects.map(objectName).includes(objectName(each))),
+    ...[...kubeVip(true), ...READER_BINDINGS].filter((each) => !usedNames.has(objectName(each))),
   ].filter((each) => !isProtectedKind(each));
   return { objects: [...objects].sort((a, b) => applyRank(a) - applyRank(b)), nodes: nodeMarks(cluster), unused };
 }
@@ -97,27 +98,28 @@ export function fillObjectTemplates(cluster: Cluster, context: RenderContext): v
 /** CoreDNS, flannel, kube-router, kube-proxy and the objects for monitoring, unless they are disabled. */
 export function workloads(cluster: Cluster, context: RenderContext): readonly ClusterObject[] {
   const make = objectsOf(cluster, context);
-  const coreDns = () => {
+  const objects: ClusterObject[] = [];
+
+  if (!cluster.dns.disabled) {
     const corefile = templateOf(context, 'cluster/Corefile').fill(corefileView(cluster), { cluster });
+    const coreDns = make('cluster/coredns.yaml', coreDnsView(cluster, corefile));
     // CoreDNS reads the name servers of its kubelet's resolv.conf only at startup; it reloads the Corefile automatically
-    return restartedWith(make('cluster/coredns.yaml', coreDnsView(cluster, corefile)), resolvConfs(cluster));
-  };
-  const proxy = (config: JsonMap) => mergePatch(config, cluster.proxy.config);
-  return [
-    ...(cluster.dns.disabled ? [] : coreDns()),
-    ...(cluster.networking.plugin === 'flannel'
-      ? restartedWithConfig(make('cluster/flannel.yaml', flannelView(cluster)))
-      : []),
-    ...(cluster.networking.networkPolicy ? make('cluster/kube-router.yaml', kubeRouterView(cluster)) : []),
-    ...(cluster.proxy.disabled
-      ? []
-      : restartedWithConfig(
-          make('cluster/kube-proxy.yaml', kubeProxyView(cluster), (of) =>
-            changeConfig('kube-proxy', 'config.conf', of, proxy),
-          ),
-        )),
-    ...(cluster.monitoring ? monitoring(cluster, context).filter((each) => isMonitored(cluster, each)) : []),
-  ];
+    objects.push(...restartedWith(coreDns, resolvConfs(cluster)));
+  }
+
+  if (cluster.networking.plugin === 'flannel')
+    objects.push(...restartedWithConfig(make('cluster/flannel.yaml', flannelView(cluster))));
+  if (cluster.networking.networkPolicy) objects.push(...make('cluster/kube-router.yaml', kubeRouterView(cluster)));
+
+  if (!cluster.proxy.disabled) {
+    const kubeProxy = make('cluster/kube-proxy.yaml', kubeProxyView(cluster), (template) =>
+      changeConfig('kube-proxy', 'config.conf', template, (config) => mergePatch(config, cluster.proxy.config)),
+    );
+    objects.push(...restartedWithConfig(kubeProxy));
+  }
+
+  if (cluster.monitoring) objects.push(...monitoring(cluster, context).filter((each) => isMonitored(cluster, each)));
+  return objects;
 }
 
 const monitoring = (cluster: Cluster, context: RenderContext) =>
@@ -178,11 +180,14 @@ type Change = (data: JsonMap) => JsonMap;
  */
 function parseObjects(text: string, template: Template, change: Change = (data) => data): readonly ClusterObject[] {
   const lines = text.split('\n');
-  const starts = lines.flatMap((line, i) => (/^---\s*$/.test(line) ? [i] : []));
+  const separators = [...lines.keys()].filter((i) => /^---\s*$/.test(lines[i] ?? ''));
+  const starts = [0, ...separators.map((i) => i + 1)];
 
-  return [0, ...starts.map((i) => i + 1)].flatMap((start, n) => {
-    const body = lines.slice(start, starts[n] ?? lines.length);
-    if (body.every((line) => /^\s*(?:#.*)?$/.test(line))) return [];
+  return starts.flatMap((start, n) => {
+    const body = lines.slice(start, separators[n] ?? lines.length);
+    const hasOnlyComments = body.every((line) => /^\s*(?:#.*)?$/.test(line));
+    if (hasOnlyComments) return [];
+
     const data = parseFilled(body.join('\n'), template, start);
     return [identified(withTexts(change(data)), template, start + 1)];
   });

@@ -58,7 +58,8 @@ export function monitoringView(cluster: Cluster) {
 /** Whether this cluster needs an object of the template. */
 export function isMonitored({ monitoring, etcd, proxy }: Cluster, { name }: ClusterObject): boolean {
   if (name === `${PREFIX}-etcd` && etcd.kind !== 'local') return false;
-  return monitoring !== undefined && !(name === `${PREFIX}-kube-proxy` && proxy.disabled);
+  if (name === `${PREFIX}-kube-proxy` && proxy.disabled) return false;
+  return monitoring !== undefined;
 }
 
 /** Whether an unused object may be deleted. A custom template can also contain objects that others use, such as a Namespace. */

@@ -37,19 +37,21 @@ export function* checkNetworkAddons(
 
   const config = objects.find(({ kind, name }) => kind === 'ConfigMap' && name === 'cilium-config');
   const chart = charts.find((each) => each.isCilium || chartName(each) === 'cilium');
-  const cilium = (key: string, ...value: readonly string[]): Json | undefined =>
-    chart ? below(chart.values, ...value) : below(config?.data, 'data', key);
+  /** Reads a setting from the values of the chart, or else from the ConfigMap. */
+  const ciliumSetting = (configKey: string, ...valuePath: readonly string[]): Json | undefined =>
+    chart ? below(chart.values, ...valuePath) : below(config?.data, 'data', configKey);
 
   // in this mode, Cilium adds its features to another plugin
-  const isChained = (cilium('cni-chaining-mode', 'cni', 'chainingMode') ?? 'none') !== 'none';
-  const plugins = [
+  const isChained = (ciliumSetting('cni-chaining-mode', 'cni', 'chainingMode') ?? 'none') !== 'none';
+  const candidates = [
     ...(networking.plugin === 'flannel' ? [{ name: 'flannel', where: 'spec.networking.plugin' }] : []),
     ...charts.map((each) => ({ name: each === chart ? 'cilium' : chartName(each), where: each.at.path })),
     ...workloads,
-  ].flatMap(({ name, where }) => {
-    const plugin = networkPluginOf(name);
-    return !plugin || (plugin === 'Cilium' && isChained) ? [] : [{ plugin, where }];
-  });
+  ];
+  const plugins = candidates
+    .map(({ name, where }) => ({ plugin: networkPluginOf(name), where }))
+    .filter(({ plugin }) => (plugin === 'Cilium' ? !isChained : plugin !== undefined));
+
   const [first] = plugins;
   const second = plugins.find(({ plugin }) => plugin !== first?.plugin);
   if (first && second) {
@@ -57,9 +59,10 @@ export function* checkNetworkAddons(
     yield errorAt(undefined, message, 'keep one; for a plugin of your own, set spec.networking.plugin to none');
   }
 
-  const isKnown = chart ? !chart.locked.length : config !== undefined;
-  const isReplaced = /^(?:true|strict)$/.test(String(cilium('kube-proxy-replacement', 'kubeProxyReplacement')));
-  if (proxy.disabled && isKnown && !isReplaced && !workloads.some(({ name }) => name === 'kube-proxy')) {
+  const hasCiliumSettings = chart ? !chart.locked.length : config !== undefined;
+  const isReplaced = /^(?:true|strict)$/.test(String(ciliumSetting('kube-proxy-replacement', 'kubeProxyReplacement')));
+  const hasOwnKubeProxy = workloads.some(({ name }) => name === 'kube-proxy');
+  if (proxy.disabled && hasCiliumSettings && !isReplaced && !hasOwnKubeProxy) {
     const message = 'Services would not work: kube-proxy is disabled, and Cilium does not replace it';
     yield errorAt(locate(spec, ['proxy', 'disabled']), message, "set Cilium's value kubeProxyReplacement to true");
   }
@@ -68,12 +71,9 @@ export function* checkNetworkAddons(
 /** Only a warning: clusters whose Service proxy was installed by other means have always been accepted. */
 export function missingProxy({ networking, proxy, charts, spec }: Cluster, files: readonly Addon[]): Diagnostic[] {
   const names = [...files.flatMap(({ objects }) => objects.map(({ name }) => name)), ...charts.map(chartName)];
-  if (
-    networking.plugin !== 'flannel' ||
-    !proxy.disabled ||
-    names.some((name) => /kube-(proxy|router)|cilium/.test(name))
-  )
-    return [];
+  const hasProxyAddon = names.some((name) => /kube-(proxy|router)|cilium/.test(name));
+  if (networking.plugin !== 'flannel' || !proxy.disabled || hasProxyAddon) return [];
+
   const message = 'Services do not work without a Service proxy, and neither flannel nor an addon is one';
   return [warningAt(locate(spec, ['proxy', 'disabled']), message, 'remove it, unless you install one yourself')];
 }

@@ -55,7 +55,7 @@ export const isBinding = ({ kind }: Pick<ClusterObject, 'kind'>): boolean =>
 
 /** Such as `ConfigMap kube-system/kubeadm-config`. */
 export function objectName({ kind, namespace, name }: Omit<ClusterObject, 'data' | 'apiVersion'>): string {
-  return `${kind} ${namespace === undefined ? '' : `${namespace}/`}${name}`;
+  return namespace === undefined ? `${kind} ${name}` : `${kind} ${namespace}/${name}`;
 }
 
 /**

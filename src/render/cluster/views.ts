@@ -1,5 +1,5 @@
 import type { Cluster, ComponentSettings, ExtraArg, ExtraEnv, ExtraVolume } from '../../config/cluster.ts';
-import { formatHostPort } from '../../kubernetes/values/addresses.ts';
+import { familyOf, formatHostPort } from '../../kubernetes/values/addresses.ts';
 import { canonicalDuration } from '../../kubernetes/values/duration.ts';
 import { etcdImageTag, minorFacts } from '../../kubernetes/versions/facts.ts';
 import type { Pki } from '../../pki/pki.ts';
@@ -51,8 +51,8 @@ export function flannelView(cluster: Cluster) {
   const { podSubnets } = networking;
   const { host, port } = machinesPlace(cluster);
 
-  const ipv4 = podSubnets.find((range) => !range.includes(':'));
-  const ipv6 = podSubnets.find((range) => range.includes(':'));
+  const ipv4 = podSubnets.find((range) => familyOf(range) === 4);
+  const ipv6 = podSubnets.find((range) => familyOf(range) === 6);
   const network = {
     ...(ipv4 !== undefined && { Network: ipv4 }),
     ...(ipv4 === undefined && { EnableIPv4: false }),
@@ -77,8 +77,8 @@ export function flannelView(cluster: Cluster) {
 export function kubeRouterView(cluster: Cluster) {
   const { podSubnets, serviceSubnets } = cluster.networking;
   const { host, port } = machinesPlace(cluster);
-  const hasIPv4 = podSubnets.some((range) => !range.includes(':'));
-  const hasIPv6 = podSubnets.some((range) => range.includes(':'));
+  const hasIPv4 = podSubnets.some((range) => familyOf(range) === 4);
+  const hasIPv6 = podSubnets.some((range) => familyOf(range) === 6);
 
   return {
     apiHost: host,
@@ -88,7 +88,7 @@ export function kubeRouterView(cluster: Cluster) {
     healthPort: PORTS.kubeRouterHealth,
     image: defaultImage(cluster, 'kube-router'),
     // it does not start with a range of a disabled family (pkg/svcip/validator.go)
-    serviceSubnet: serviceSubnets.filter((range) => (range.includes(':') ? hasIPv6 : hasIPv4)).join(','),
+    serviceSubnet: serviceSubnets.filter((range) => (familyOf(range) === 6 ? hasIPv6 : hasIPv4)).join(','),
   };
 }
 
@@ -110,38 +110,39 @@ export function clusterInfoView(cluster: Cluster, pki: Pick<Pki, 'authorities'>)
 }
 
 /**
- * The content of the ConfigMap kubeadm-config: this cluster in the format kubeadm.k8s.io/v1beta4. Leaves out what the format does not support: settings of single nodes, `resources`, and removed defaults. Tags and
- * repositories of images are only included if they differ from the default, because `kubeadm upgrade` would keep them.
+ * The content of the ConfigMap kubeadm-config: this cluster in the format kubeadm.k8s.io/v1beta4. Leaves out what the format does
+ * not support: settings of single nodes, `resources`, and removed defaults. Tags and repositories of images are only included if
+ * they differ from the default, because `kubeadm upgrade` would keep them.
  */
 export function kubeadmConfigView(cluster: Cluster) {
   const { common, endpoint, networking, pki, version } = cluster;
   return {
     algorithm: pki.algorithm,
-    apiServer: given({ ...component(common.apiServer), certSANs: filled(common.apiServer.certSANs) }),
+    apiServer: withoutUndefined({ ...component(common.apiServer), certSANs: unlessEmpty(common.apiServer.certSANs) }),
     caValidity: hours(pki.caValidityHours),
     certValidity: hours(pki.certValidityHours),
     clusterName: cluster.name,
-    controllerManager: given(component(common.controllerManager)),
+    controllerManager: withoutUndefined(component(common.controllerManager)),
     dns: dns(cluster),
     endpoint: endpoint ? formatHostPort(endpoint) : null,
     etcd: etcd(cluster),
     imageRepository: cluster.imageRepository,
-    networking: given({
+    networking: withoutUndefined({
       dnsDomain: networking.dnsDomain,
       podSubnet: networking.podSubnets.join(',') || undefined,
       serviceSubnet: networking.serviceSubnets.join(','),
     }),
-    proxy: given({ disabled: cluster.proxy.disabled || undefined }),
-    scheduler: given(component(common.scheduler)),
+    proxy: withoutUndefined({ disabled: cluster.proxy.disabled || undefined }),
+    scheduler: withoutUndefined(component(common.scheduler)),
     version: version.text,
   };
 }
 
 function dns({ dns: { disabled, imageRepository, imageTag }, imageRepository: usual, version }: Cluster): JsonMap {
-  return given({
+  return withoutUndefined({
     disabled: disabled || undefined,
-    imageRepository: unless(usual, imageRepository),
-    imageTag: unless(minorFacts(version.minor).coreDnsTag, imageTag),
+    imageRepository: unlessDefault(usual, imageRepository),
+    imageTag: unlessDefault(minorFacts(version.minor).coreDnsTag, imageTag),
   });
 }
 
@@ -153,45 +154,57 @@ function etcd({ common, etcd: where, imageRepository, version }: Cluster): JsonM
 
   const { dataDir, serverCertSANs, peerCertSANs, ...own } = common.etcd;
   return {
-    local: given({
+    local: withoutUndefined({
       dataDir,
       extraArgs: args(own.extraArgs),
       extraEnvs: envs(own.extraEnvs),
-      imageRepository: unless(imageRepository, own.imageRepository),
-      imageTag: unless(etcdImageTag(version.minor), own.imageTag),
-      peerCertSANs: filled(peerCertSANs),
-      serverCertSANs: filled(serverCertSANs),
+      imageRepository: unlessDefault(imageRepository, own.imageRepository),
+      imageTag: unlessDefault(etcdImageTag(version.minor), own.imageTag),
+      peerCertSANs: unlessEmpty(peerCertSANs),
+      serverCertSANs: unlessEmpty(serverCertSANs),
     }),
   };
 }
 
-type Given = Readonly<Record<string, Json | undefined>>;
+type OptionalFields = Readonly<Record<string, Json | undefined>>;
 
-function component({ extraArgs, extraEnvs, extraVolumes }: ComponentSettings): Given {
-  return { extraArgs: args(extraArgs), extraEnvs: envs(extraEnvs), extraVolumes: filled(extraVolumes.map(volume)) };
+function component({ extraArgs, extraEnvs, extraVolumes }: ComponentSettings): OptionalFields {
+  return {
+    extraArgs: args(extraArgs),
+    extraEnvs: envs(extraEnvs),
+    extraVolumes: unlessEmpty(extraVolumes.map(volume)),
+  };
 }
 
 function args(extraArgs: readonly ExtraArg[]): Json | undefined {
-  return filled(extraArgs.flatMap(({ name, values }) => (values ?? []).map((value) => ({ name, value }))));
+  return unlessEmpty(extraArgs.flatMap(({ name, values }) => (values ?? []).map((value) => ({ name, value }))));
 }
 
 function envs(extraEnvs: readonly ExtraEnv[]): Json | undefined {
-  return filled(extraEnvs.map(({ name, value, valueFrom }) => given({ name, value: value || undefined, valueFrom })));
+  return unlessEmpty(
+    extraEnvs.map(({ name, value, valueFrom }) => withoutUndefined({ name, value: value || undefined, valueFrom })),
+  );
 }
 
 function volume({ name, hostPath, mountPath, readOnly, pathType }: ExtraVolume): Json {
-  return given({ hostPath, mountPath, name, pathType: pathType || undefined, readOnly: readOnly || undefined });
+  return withoutUndefined({
+    hostPath,
+    mountPath,
+    name,
+    pathType: pathType || undefined,
+    readOnly: readOnly || undefined,
+  });
 }
 
-function given(entries: Given): JsonMap {
+function withoutUndefined(entries: OptionalFields): JsonMap {
   return withEntries({}, entries);
 }
 
-function filled(list: readonly Json[]): Json | undefined {
+function unlessEmpty(list: readonly Json[]): Json | undefined {
   return list.length ? list : undefined;
 }
 
-function unless(usual: string, text: string): string | undefined {
+function unlessDefault(usual: string, text: string): string | undefined {
   return text === usual ? undefined : text;
 }
 

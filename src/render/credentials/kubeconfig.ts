@@ -95,7 +95,8 @@ export function personKubeconfig(
     server: `https://${formatHostPort(place)}`,
   });
 
-  return emitYaml(ask ? { ...data, users: [{ name: entry, user: { exec: credentialPlugin(ask) } }] } : data);
+  if (!ask) return emitYaml(data);
+  return emitYaml({ ...data, users: [{ name: entry, user: { exec: credentialPlugin(ask) } }] });
 }
 
 interface PersonOptions {
@@ -144,8 +145,10 @@ function credentialPlugin(args: readonly string[]): JsonMap {
 /** The server in a kubeconfig. */
 export function serverIn(kubeconfig: string): HostPort | undefined {
   const text = /^\s*server: "?https:\/\/([^\s"/]+)/m.exec(kubeconfig)?.[1];
-  const found = text === undefined ? undefined : parseEndpoint(text.toLowerCase(), 443);
-  return found && !('error' in found) ? found : undefined;
+  if (text === undefined) return undefined;
+
+  const endpoint = parseEndpoint(text.toLowerCase(), 443);
+  return 'error' in endpoint ? undefined : endpoint;
 }
 
 /** A CA that must exist. */

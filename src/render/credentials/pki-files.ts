@@ -38,43 +38,39 @@ export function withChainForPods(cluster: Cluster): Cluster {
  */
 export function pkiFiles(cluster: Cluster, node: ClusterNode): readonly DraftFile[] {
   const pair = (leaf: NodeLeaf): readonly DraftFile[] => [
-    open(`${leafPath(leaf)}.crt`, (pki) => keyPairOf(pki, node.name, leaf).certificate),
-    secret(`${leafPath(leaf)}.key`, (pki) => keyPairOf(pki, node.name, leaf).key.reveal()),
+    publicFile(`${leafPath(leaf)}.crt`, (pki) => keyPairOf(pki, node.name, leaf).certificate),
+    secretFile(`${leafPath(leaf)}.key`, (pki) => keyPairOf(pki, node.name, leaf).key.reveal()),
   ];
-  const bundle = (path: string) => open(path, (pki) => authorityOf(pki, 'kubernetes').bundle);
+  const bundle = (path: string) => publicFile(path, (pki) => authorityOf(pki, 'kubernetes').bundle);
   const client = (component: 'controller-manager' | 'scheduler' | 'kube-vip'): readonly DraftFile[] => [
     ...pair(component),
     bundle(`${PKI}/${component}/ca-bundle.crt`),
   ];
 
   const kubelet = [...pair('kubelet'), ...(node.kubelet.serverCertificates ? pair('kubelet-server') : [])];
-  const others = [
-    ...(podUrl(cluster, node) ? [bundle(POD_SERVER_BUNDLE)] : []),
-    ...(runsHaproxy(cluster, node)
-      ? [open(`${HAPROXY_DIR}/ca-bundle.crt`, (pki) => withTrustAnchors(authorityOf(pki, 'kubernetes').bundle))]
-      : []),
-  ];
+  const others: DraftFile[] = [];
+  if (podUrl(cluster, node)) others.push(bundle(POD_SERVER_BUNDLE));
+  if (runsHaproxy(cluster, node))
+    others.push(
+      publicFile(`${HAPROXY_DIR}/ca-bundle.crt`, (pki) => withTrustAnchors(authorityOf(pki, 'kubernetes').bundle)),
+    );
+
   if (node.role === 'worker') return hasApi(cluster) ? [bundle(`${PKI}/ca-bundle.crt`), ...kubelet, ...others] : others;
 
   return [
     ...authority(`${PKI}/ca`, 'kubernetes'),
-    open(SERVER_TRUST_FILE, (pki) => {
+    publicFile(SERVER_TRUST_FILE, (pki) => {
       const ca = authorityOf(pki, 'kubernetes');
       return ca.chain && serverTrustOf(ca);
     }),
-    secret(`${PKI}/ca.key`, (pki) => authorityOf(pki, 'kubernetes').key?.reveal()),
+    secretFile(`${PKI}/ca.key`, (pki) => authorityOf(pki, 'kubernetes').key?.reveal()),
     ...authority(`${PKI}/front-proxy-ca`, 'front-proxy'),
-    secret(`${PKI}/sa.key`, (pki) => pki.serviceAccount.key.reveal()),
-    open(`${PKI}/sa.pub`, (pki) => pki.serviceAccount.publicKeys),
+    secretFile(`${PKI}/sa.key`, (pki) => pki.serviceAccount.key.reveal()),
+    publicFile(`${PKI}/sa.pub`, (pki) => pki.serviceAccount.publicKeys),
     ...pair('apiserver'),
     // so that `apply` with an older copy of the cluster directory removes no endpoint from the certificates
-    open(ENDPOINTS_FILE, ({ endpoints }) => endpoints && endpointsText(endpoints)),
-    ...(cluster.encryption.length
-      ? [
-          secret(ENCRYPTION_CONFIG, ({ encryption }) => encryption && encryptionConfig(encryption)),
-          open(ENCRYPTION_PROVIDERS, ({ encryption }) => encryption && providersText(encryption.providers)),
-        ]
-      : []),
+    publicFile(ENDPOINTS_FILE, ({ endpoints }) => endpoints && endpointsText(endpoints)),
+    ...(cluster.encryption.length ? encryptionFiles() : []),
     ...pair('apiserver-kubelet-client'),
     ...pair('front-proxy-client'),
     ...client('controller-manager'),
@@ -94,6 +90,11 @@ export function pkiFiles(cluster: Cluster, node: ClusterNode): readonly DraftFil
   ];
 }
 
+const encryptionFiles = (): readonly DraftFile[] => [
+  secretFile(ENCRYPTION_CONFIG, ({ encryption }) => encryption && encryptionConfig(encryption)),
+  publicFile(ENCRYPTION_PROVIDERS, ({ encryption }) => encryption && providersText(encryption.providers)),
+];
+
 /** The path of a certificate and its key on the node, without extension. `admin` is only in a kubeconfig. */
 export function leafPath(leaf: NodeLeaf): string {
   if (leaf === 'kubelet-server') return `${PKI}/kubelet/server`;
@@ -103,10 +104,10 @@ export function leafPath(leaf: NodeLeaf): string {
 /** The certificate that signs, and the bundle of all trusted ones. */
 function authority(path: string, name: 'kubernetes' | 'etcd' | 'front-proxy'): readonly DraftFile[] {
   return [
-    open(`${path}.crt`, (pki) => authorityOf(pki, name).certificate),
-    open(`${path}-bundle.crt`, (pki) => authorityOf(pki, name).bundle),
+    publicFile(`${path}.crt`, (pki) => authorityOf(pki, name).certificate),
+    publicFile(`${path}-bundle.crt`, (pki) => authorityOf(pki, name).bundle),
   ];
 }
 
-const open = (path: string, content: DraftFile['content']) => draftFile(path, 0o644, content);
-const secret = (path: string, content: DraftFile['content']) => draftFile(path, 0o600, content, true);
+const publicFile = (path: string, content: DraftFile['content']) => draftFile(path, 0o644, content);
+const secretFile = (path: string, content: DraftFile['content']) => draftFile(path, 0o600, content, true);

@@ -1,6 +1,6 @@
 import { dirname, resolve } from 'node:path/posix';
 import { pathsInFlag } from '../../kubernetes/flags/file-flags.ts';
-import { mountsOf, onHost } from '../check/mounts.ts';
+import { type Mount, mountsOf, onHost } from '../check/mounts.ts';
 import type { PlannedPod } from '../context.ts';
 import { etcdOwner } from '../etcd/etcd-user.ts';
 import { ETCD_PART, ETCD_PKI, PKI_PARTS } from '../layout.ts';
@@ -19,20 +19,25 @@ export function pkiParts(
 ): readonly DraftFile[] {
   return pods.flatMap((pod) => {
     const mounts = mountsOf(pod);
-    const named = new Set(pod.flags.flatMap(({ name, value = '' }) => pathsInFlag(pod.component, name, value)));
-    // not used by etcd itself, but by users who run etcdctl in that pod
-    if (pod.component === 'etcd') named.add(`${ETCD_PKI}/ca.crt`);
-
-    // the loop also processes files that are added while it runs
-    for (const path of named)
-      for (const other of filesNamedIn(read(onHost(mounts, path)))) named.add(resolve(dirname(path), other));
-
+    const needed = pathsUsedBy(pod, mounts, read);
     return files
-      .filter(({ path }) => named.has(path))
+      .filter(({ path }) => needed.has(path))
       .map((file) => ({ ...file, path: onHost(mounts, file.path) }))
-      .flatMap((file) => {
-        if (isWithin(file.path, ETCD_PART)) return [{ ...file, owner: etcdOwner(pods) }];
-        return isWithin(file.path, PKI_PARTS) ? [file] : [];
-      });
+      .filter(({ path }) => isWithin(path, ETCD_PART) || isWithin(path, PKI_PARTS))
+      .map((file) => (isWithin(file.path, ETCD_PART) ? { ...file, owner: etcdOwner(pods) } : file));
   });
+}
+
+/** The paths in the container that the flags of a pod refer to, directly or through other files. */
+function pathsUsedBy(pod: PlannedPod, mounts: readonly Mount[], read: ReadData): ReadonlySet<string> {
+  const named = new Set(pod.flags.flatMap(({ name, value = '' }) => pathsInFlag(pod.component, name, value)));
+  // not used by etcd itself, but by users who run etcdctl in that pod
+  if (pod.component === 'etcd') named.add(`${ETCD_PKI}/ca.crt`);
+
+  // the loop also processes files that are added while it runs
+  for (const path of named) {
+    const document = read(onHost(mounts, path));
+    for (const other of filesNamedIn(document)) named.add(resolve(dirname(path), other));
+  }
+  return named;
 }

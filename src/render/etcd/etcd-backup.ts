@@ -12,11 +12,11 @@ export function backupUnits({ etcd }: Cluster, node: ClusterNode): readonly (rea
   const { schedule, keep, directory, command } = etcd.backup;
   // a snapshot needs only one address
   const [url = ''] = etcdClientURL(node, node).split(',');
-  const own = '# Made by bootstrap; the next apply overwrites what is changed here.';
+  const header = '# Made by bootstrap; the next apply overwrites what is changed here.';
 
   const service = emitUnit({
     before: [
-      own,
+      header,
       '[Unit]',
       'Description=Takes a snapshot of etcd, and tests it',
       // systemd expands variables only in commands
@@ -29,7 +29,7 @@ export function backupUnits({ etcd }: Cluster, node: ClusterNode): readonly (rea
   });
 
   const timer = [
-    own,
+    header,
     '[Unit]',
     'Description=When a snapshot of etcd is taken',
     '[Timer]',
@@ -56,16 +56,11 @@ export function bucketFiles(cluster: Cluster, node: ClusterNode): readonly (read
     'aws-sigv4': `aws:amz:${s3.region}:s3`,
     ...(proxy && { proxy: proxy.url, noproxy: proxy.noProxy.join() }),
   };
+  const curlrc = Object.entries(curl).map(([option, value]) => `${option} = "${value}"\n`);
 
   return [
     [`${BUCKET_DIR}/url`, () => `${bucketUrl(s3)}/${s3.prefix}\n`],
-    [
-      `${BUCKET_DIR}/curlrc`,
-      () =>
-        Object.entries(curl)
-          .map(([option, value]) => `${option} = "${value}"\n`)
-          .join(''),
-    ],
+    [`${BUCKET_DIR}/curlrc`, () => curlrc.join('')],
     [BUCKET_LOGIN_FILE, ({ bucket }) => `user = "${bucket?.login?.reveal() ?? ''}"\n`],
     [`${BUCKET_DIR}/recipients.txt`, ({ bucket }) => `${bucket?.recipients.join('\n') ?? ''}\n`],
     ...(ca ? [[`${BUCKET_DIR}/ca.crt`, () => ca] as const] : []),

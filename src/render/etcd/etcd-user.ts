@@ -12,15 +12,18 @@ import { ETCD_USER_FILE } from '../layout.ts';
  */
 export const ETCD_USER = 232;
 
+const FIRST_UNPRIVILEGED_PORT = 1024;
+
 /** Whether etcd listens on a port below 1024, which needs a capability that only root has. */
 export function hasLowPort({ etcd }: ClusterNode): boolean {
   return etcd.extraArgs
     .filter(({ name }) => name.startsWith('listen-'))
     .flatMap(({ values }) => values?.at(-1)?.split(',') ?? [])
-    .some((url) => (parseEtcdUrl(url)?.port ?? 1024) < 1024);
+    .map((url) => parseEtcdUrl(url)?.port)
+    .some((port) => port !== undefined && port < FIRST_UNPRIVILEGED_PORT);
 }
 
-/** Whether etcd runs as that user: not if it uses files that only the user of bootstrap knows, which may belong to root. */
+/** Whether etcd runs as `ETCD_USER`. It does not if it has custom volumes or a WAL directory, which may belong to root. */
 export function isRootless({ leastPrivilege }: Cluster, node: ClusterNode): boolean {
   const { extraArgs, extraVolumes } = node.etcd;
   const hasOwnPlaces = extraVolumes.length > 0 || extraArgs.some(({ name }) => name === 'wal-dir');
@@ -33,13 +36,12 @@ export function isRootless({ leastPrivilege }: Cluster, node: ClusterNode): bool
  */
 export function etcdOwner(pods: readonly Pick<PlannedPod, 'component' | 'data'>[]): string {
   const pod = pods.find(({ component }) => component === 'etcd');
-  const [user, group] = ['runAsUser', 'runAsGroup'].map(
-    (field) =>
-      below(containerOf(pod?.data ?? {}, 'etcd'), 'securityContext', field) ??
-      below(pod?.data, 'spec', 'securityContext', field) ??
-      0,
-  );
-  return user === 0 ? 'root:root' : `${user}:${group}`;
+  const container = containerOf(pod?.data ?? {}, 'etcd');
+  const idIn = (field: string) =>
+    below(container, 'securityContext', field) ?? below(pod?.data, 'spec', 'securityContext', field) ?? 0;
+
+  const user = idIn('runAsUser');
+  return user === 0 ? 'root:root' : `${user}:${idIn('runAsGroup')}`;
 }
 
 /** The sysusers.d entry that names this user on the machine; undefined for root. */

@@ -19,12 +19,15 @@ export const ONLY_AT_FIRST: ReadonlySet<string> = new Set([
 const PATH = manifestPath('etcd');
 
 /** Keeps the node's current etcd manifest if it only differs in flags that its member ignores. */
-export function keepingFirstFlags(fileSet: NodeFiles, now: Buffer | undefined): NodeFiles {
-  const there = now && readManifest(now);
-  if (!there) return fileSet;
+export function keepingFirstFlags(fileSet: NodeFiles, currentManifest: Buffer | undefined): NodeFiles {
+  const currentPod = currentManifest && readManifest(currentManifest);
+  if (!currentPod) return fileSet;
 
-  const essence = (pod: JsonMap) => unstampedPod(withFlags(pod, new Map()));
-  return withEtcd(fileSet, (file, pod) => (sameJson(essence(pod), essence(there)) ? now : file.content));
+  const withoutFirstFlags = (pod: JsonMap) => unstampedPod(withFlags(pod, new Map()));
+  return changeEtcdManifest(fileSet, (file, pod) => {
+    const isEquivalent = sameJson(withoutFirstFlags(pod), withoutFirstFlags(currentPod));
+    return isEquivalent ? currentManifest : file.content;
+  });
 }
 
 /**
@@ -36,10 +39,10 @@ export function joining(fileSet: NodeFiles, members: readonly string[]): NodeFil
     ['initial-cluster', members.join(',')],
     ['initial-cluster-state', 'existing'],
   ]);
-  return withEtcd(fileSet, (_, pod) => Buffer.from(emitYaml(restampPod(withFlags(pod, flags)))));
+  return changeEtcdManifest(fileSet, (_, pod) => Buffer.from(emitYaml(restampPod(withFlags(pod, flags)))));
 }
 
-function withEtcd(fileSet: NodeFiles, content: (file: NodeFile, pod: JsonMap) => Buffer): NodeFiles {
+function changeEtcdManifest(fileSet: NodeFiles, content: (file: NodeFile, pod: JsonMap) => Buffer): NodeFiles {
   const files = fileSet.files.map((file) => {
     const pod = file.path === PATH ? readManifest(file.content) : undefined;
     return pod ? { ...file, content: content(file, pod) } : file;

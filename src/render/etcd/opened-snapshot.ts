@@ -35,34 +35,33 @@ export function startFiles(
   const isKept = (flag: string) => !(flag in own) && !replaced.some((pattern) => pattern.test(flag));
 
   const copies = new Map<string, Buffer>();
-  const placed = (value: string): string => {
+  /** If the value is the path of a known file, copies the file and returns the path of the copy. */
+  const relocate = (value: string): string => {
     const path = value.startsWith('/') ? onHost(mounts, value) : value;
     const file = files.find((each) => each.path === path && !each.sha256);
-    if (file) copies.set(`files${path}`, file.content);
-    return file ? `files${path}` : path;
+    if (!file) return path;
+
+    copies.set(`files${path}`, file.content);
+    return `files${path}`;
   };
 
+  const keptFlags = flags.filter((flag) => isKept(flag.name));
   const words = [
-    ...flags.flatMap(({ name, value }) =>
-      isKept(name) ? `--${name}${value === undefined ? '' : `=${placed(value)}`}` : [],
-    ),
+    ...keptFlags.map(({ name, value }) => (value === undefined ? `--${name}` : `--${name}=${relocate(value)}`)),
     ...Object.entries(own).map(([flag, value]) => `--${flag}=${value}`),
   ];
 
   // etcd also reads its flags from the environment
-  const variables = [...env].filter(
-    ([key]) =>
-      /^\w+$/.test(key) &&
-      isKept(
-        key
-          .replace(/^ETCD_/, '')
-          .replaceAll('_', '-')
-          .toLowerCase(),
-      ),
-  );
+  const variables = [...env].filter(([key]) => /^\w+$/.test(key) && isKept(flagOfVariable(key)));
   const lines = variables.map(([key, value]) => `export ${key}=${posixQuoted(value)}\n`);
-  return new Map<string, Buffer | string>([
-    ...copies,
-    [`${name}.sh`, `${lines.join('')}exec "$1" ${words.map(posixQuoted).join(' ')}\n`],
-  ]);
+
+  const script = `${lines.join('')}exec "$1" ${words.map(posixQuoted).join(' ')}\n`;
+  return new Map<string, Buffer | string>([...copies, [`${name}.sh`, script]]);
 }
+
+/** `ETCD_DATA_DIR` → `data-dir`. */
+const flagOfVariable = (key: string): string =>
+  key
+    .replace(/^ETCD_/, '')
+    .replaceAll('_', '-')
+    .toLowerCase();

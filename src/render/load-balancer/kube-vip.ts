@@ -26,17 +26,19 @@ export function kubeVipPod(input: NodeInput): JsonMap | undefined {
 
   const { bgp } = loadBalancer;
   const ready = formatHostPort({ host: advertiseAddress(node), port: securePort(node) });
+  // kube-vip's format is address:AS:password:multihop
+  const bgpPeers = bgp?.peers.map((peer) => `${formatHostPort({ host: peer.address, port: peer.as })}::false`);
+
   return fillAndParse(input, 'manifests/kube-vip.yaml', {
     address: endpoint.host,
     port: String(endpoint.port),
     services: String(loadBalancer.services === true),
     hasServices: loadBalancer.services === true,
-    subnet: endpoint.host.includes(':') ? '128' : '32',
+    subnet: familyOf(endpoint.host) === 6 ? '128' : '32',
     // with BGP, every node has the address and must not respond to ARP requests for it
     interface: loadBalancer.interface ?? (bgp ? 'lo' : null),
     bgpSystem: String(bgp?.as),
-    bgpPeers:
-      bgp?.peers.map((peer) => `${formatHostPort({ host: peer.address, port: peer.as })}::false`).join(',') ?? null,
+    bgpPeers: bgpPeers?.join(',') ?? null,
     routerId: node.addresses.find((address) => familyOf(address) === 4) ?? '',
     health: `https://${ready}/readyz`,
     node: node.name.toLowerCase(),

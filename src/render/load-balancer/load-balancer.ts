@@ -32,9 +32,15 @@ export function planBalancer(input: NodeInput): PlannedBalancer {
   if (kubeVip) return { pods: [{ name: 'kube-vip', data: kubeVip, starts: KUBE_VIP_START_FILES }], files: new Map() };
   if (!runsHaproxy(cluster, node)) return { pods: [], files: new Map() };
 
-  const fill = (name: 'haproxy.cfg' | 'keepalived.conf' | 'keepalived.sh' | 'check.sh', view: object) =>
-    templateOf(input, `load-balancer/${name}`).fill(view, input);
+  const haproxy = planHaproxy(input);
+  if (!cluster.endpoint || cluster.loadBalancer.type === 'local') return haproxy;
 
+  const keepalived = planKeepalived(input, cluster.endpoint);
+  return { pods: [...haproxy.pods, ...keepalived.pods], files: new Map([...haproxy.files, ...keepalived.files]) };
+}
+
+function planHaproxy(input: NodeInput): PlannedBalancer {
+  const { cluster, node } = input;
   const health = healthPlace(node);
   const [place] = haproxyPlaces(input);
   const haproxy = {
@@ -47,7 +53,7 @@ export function planBalancer(input: NodeInput): PlannedBalancer {
     starts: new Set([HAPROXY_DIR]),
   };
 
-  const config = fill('haproxy.cfg', {
+  const view = {
     bind: formatHostPort(place),
     health: formatHostPort(health),
     // as a value, so that a copy of the template without this check gets a warning
@@ -58,23 +64,14 @@ export function planBalancer(input: NodeInput): PlannedBalancer {
       name: each.name,
       place: formatHostPort({ host: advertiseAddress(each), port: securePort(each) }),
     })),
-  });
-  const files = new Map([[`${HAPROXY_DIR}/haproxy.cfg`, config]]);
-
-  const { endpoint, loadBalancer } = cluster;
-  if (!endpoint || loadBalancer.type === 'local') return { pods: [haproxy], files };
-
-  const own = addressLike(endpoint.host, node);
-  const view = {
-    address: own,
-    interface: loadBalancer.interface ?? null,
-    health: `http://${formatHostPort(health)}/readyz`,
-    held: `${endpoint.host}/${endpoint.host.includes(':') ? 128 : 32}`,
-    node: node.name,
-    peers: cluster.controlPlaneNodes.filter((each) => each !== node).map((each) => addressLike(endpoint.host, each)),
-    // clusters in the same network, and other users of VRRP, should have different IDs
-    router: (addressBytes(endpoint.host).at(-1) ?? 0) || 255,
   };
+  const config = templateOf(input, 'load-balancer/haproxy.cfg').fill(view, input);
+  return { pods: [haproxy], files: new Map([[`${HAPROXY_DIR}/haproxy.cfg`, config]]) };
+}
+
+function planKeepalived(input: NodeInput, endpoint: HostPort): PlannedBalancer {
+  const { cluster, node } = input;
+  const { loadBalancer } = cluster;
   const keepalived = {
     name: 'keepalived',
     data: fillAndParse(input, 'manifests/keepalived.yaml', {
@@ -84,9 +81,20 @@ export function planBalancer(input: NodeInput): PlannedBalancer {
     starts: new Set([KEEPALIVED_DIR]),
   };
 
+  const view = {
+    address: addressLike(endpoint.host, node),
+    interface: loadBalancer.interface ?? null,
+    health: `http://${formatHostPort(healthPlace(node))}/readyz`,
+    held: `${endpoint.host}/${familyOf(endpoint.host) === 6 ? 128 : 32}`,
+    node: node.name,
+    peers: cluster.controlPlaneNodes.filter((each) => each !== node).map((each) => addressLike(endpoint.host, each)),
+    // clusters in the same network, and other users of VRRP, should have different IDs
+    router: addressBytes(endpoint.host).at(-1) || 255,
+  };
+  const files = new Map<string, string>();
   for (const name of ['keepalived.conf', 'keepalived.sh', 'check.sh'] as const)
-    files.set(`${KEEPALIVED_DIR}/${name}`, fill(name, view));
-  return { pods: [haproxy, keepalived], files };
+    files.set(`${KEEPALIVED_DIR}/${name}`, templateOf(input, `load-balancer/${name}`).fill(view, input));
+  return { pods: [keepalived], files };
 }
 
 /** The node's address of the same family as the API address; validation ensures that it exists. */

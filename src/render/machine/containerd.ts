@@ -23,11 +23,9 @@ export function containerdFiles(input: NodeInput): readonly DraftFile[] {
   const hosts = hostFiles(cluster.registries).map(([path, content]) => text(`${REGISTRY_HOSTS}/${path}`, content));
   if (!isManaged && !proxy) return hosts;
 
-  const unit = [
-    '[Service]',
-    ...(proxy ? [`Environment=HTTP_PROXY=${proxy.url} HTTPS_PROXY=${proxy.url} NO_PROXY=${proxy.noProxy.join()}`] : []),
-    ...(isManaged ? ['ExecStart=', `ExecStart=/bin/sh ${CONTAINERD_DIR}/start.sh`] : []),
-  ];
+  const unit = ['[Service]'];
+  if (proxy) unit.push(`Environment=HTTP_PROXY=${proxy.url} HTTPS_PROXY=${proxy.url} NO_PROXY=${proxy.noProxy.join()}`);
+  if (isManaged) unit.push('ExecStart=', `ExecStart=/bin/sh ${CONTAINERD_DIR}/start.sh`);
 
   const files = [
     ...hosts,
@@ -63,23 +61,30 @@ function settingsFiles(input: NodeInput): readonly DraftFile[] {
 /** https://github.com/containerd/containerd/blob/main/docs/hosts.md */
 function hostFiles(registries: Registries): readonly (readonly [path: string, text: string])[] {
   const { mirrors, hosts } = registries;
+  const files: [path: string, text: string][] = [];
+  for (const name of new Set([...mirrors.keys(), ...hosts.keys()])) {
+    files.push([`${name}/hosts.toml`, hostsToml(registries, name)]);
+    const ca = hosts.get(name)?.ca;
+    if (ca) files.push([`${name}/ca.crt`, ca]);
+  }
+  return files;
+}
+
+function hostsToml(registries: Registries, name: string): string {
+  const { mirrors, hosts } = registries;
   const ca = (host: string) => (hosts.get(host)?.ca ? [`ca = "${REGISTRY_HOSTS}/${host}/ca.crt"`] : []);
-  return [...new Set([...mirrors.keys(), ...hosts.keys()])].flatMap((name) => {
-    const own = hosts.get(name);
-    const lines = [
-      ...(own?.isPlain ? [`server = "http://${name}"`] : ca(name)),
-      ...[...new Set(mirrors.get(name))].flatMap((mirror) => [
-        `[host."${urlOf(registries, mirror)}"]`,
-        'capabilities = ["pull", "resolve"]',
-        // for a host without a path, containerd adds /v2 itself
-        ...(mirror.includes('/') ? ['override_path = true'] : []),
-        ...ca(registryOf(mirror)),
-      ]),
-      // containerd 1 ignores a file without this table
-      ...(mirrors.has(name) ? [] : ['[host]']),
-    ];
-    return [[`${name}/hosts.toml`, `${lines.join('\n')}\n`], ...(own?.ca ? [[`${name}/ca.crt`, own.ca] as const] : [])];
-  });
+
+  const lines = hosts.get(name)?.isPlain ? [`server = "http://${name}"`] : ca(name);
+  for (const mirror of new Set(mirrors.get(name))) {
+    lines.push(`[host."${urlOf(registries, mirror)}"]`, 'capabilities = ["pull", "resolve"]');
+    // for a host without a path, containerd adds /v2 itself
+    if (mirror.includes('/')) lines.push('override_path = true');
+    lines.push(...ca(registryOf(mirror)));
+  }
+
+  // containerd 1 ignores a file without this table
+  if (!mirrors.has(name)) lines.push('[host]');
+  return `${lines.join('\n')}\n`;
 }
 
 /** The host that containerd connects to. */
@@ -87,9 +92,10 @@ const serverOf = (host: string): string => (host === 'docker.io' ? 'registry-1.d
 
 /** Unlike a header in hosts.toml, this also works with registries that issue tokens. Commands without keys render empty logins. */
 function loginsText({ hosts }: Registries, { logins }: Pki): string {
-  const configs = [...hosts].flatMap(([host, { credentials }]) => {
-    const auth = Buffer.from(logins?.get(asText(credentials) ?? '')?.reveal() ?? '').toString('base64');
-    return credentials ? [[serverOf(host), { auth: { auth } }]] : [];
+  const hostsWithLogin = [...hosts].filter(([, { credentials }]) => credentials);
+  const configs = hostsWithLogin.map(([host, { credentials }]) => {
+    const login = logins?.get(asText(credentials) ?? '')?.reveal() ?? '';
+    return [serverOf(host), { auth: { auth: Buffer.from(login).toString('base64') } }];
   });
   return stringify({ plugins: { [CRI]: { registry: { configs: Object.fromEntries(configs) } } } });
 }
@@ -110,15 +116,15 @@ export function loginsIn(text: string, { hosts }: Registries): readonly (readonl
  */
 function checksOf(cluster: Cluster): readonly string[] {
   const { hosts, mirrors } = cluster.registries;
-  const pause = pauseImage(cluster);
-  const repositories = [cluster.imageRepository, ...[...mirrors.values()].flat().map((url) => url.replace('/v2', ''))];
+  const mirrorRepositories = [...mirrors.values()].flat().map((url) => url.replace('/v2', ''));
+  const repositories = [cluster.imageRepository, ...mirrorRepositories];
   const prefixAt = (host: string) => repositories.find((each) => registryOf(each) === host) ?? host;
-  const isPulled = cluster.httpProxy || hosts.has(registryOf(pause)) || mirrors.has(registryOf(pause));
+  const checks = [...hosts].map(([host, { credentials }]) => `${credentials ? 'login' : 'connect'} ${prefixAt(host)}`);
 
-  return [
-    ...[...hosts].map(([host, { credentials }]) => `${credentials ? 'login' : 'connect'} ${prefixAt(host)}`),
-    ...(isPulled && !cluster.bundle ? [`pull ${pause}`] : []),
-  ];
+  const pause = pauseImage(cluster);
+  const isPulled = cluster.httpProxy || hosts.has(registryOf(pause)) || mirrors.has(registryOf(pause));
+  if (isPulled && !cluster.bundle) checks.push(`pull ${pause}`);
+  return checks;
 }
 
 /** The line with which a script on a node begins to use the proxy; '' without one. apt reads only these lower-case names. */

@@ -96,16 +96,22 @@ export function kubeletServes(config: JsonMap, flags: readonly Flag[]): boolean 
   return use ? parseGoBool(use.value ?? 'true') !== false : config['enableServer'] !== false;
 }
 
-/** Field with a port of the kubelet, its flag and default; field with the address, and its default. */
+/** The fields and flags that set the kubelet's ports and addresses. Port 0 disables a server. */
 const KUBELET_PORTS = [
-  ['port', 'port', PORTS.kubelet, 'address', '0.0.0.0'],
-  ['healthzPort', 'healthz-port', PORTS.kubeletHealth, 'healthzBindAddress', '127.0.0.1'],
-  ['readOnlyPort', 'read-only-port', 0, 'address', '0.0.0.0'],
+  { field: 'port', flag: 'port', defaultPort: PORTS.kubelet, addressField: 'address', defaultAddress: '0.0.0.0' },
+  {
+    field: 'healthzPort',
+    flag: 'healthz-port',
+    defaultPort: PORTS.kubeletHealth,
+    addressField: 'healthzBindAddress',
+    defaultAddress: '127.0.0.1',
+  },
+  { field: 'readOnlyPort', flag: 'read-only-port', defaultPort: 0, addressField: 'address', defaultAddress: '0.0.0.0' },
 ] as const;
 
 /** The ports of the kubelet; flags take precedence over the configuration. */
 export function kubeletListeners(input: NodeInput, config: JsonMap, flags: readonly FlagUse[]): readonly Listener[] {
-  return KUBELET_PORTS.flatMap(([field, flag, defaultPort, addressField, defaultAddress]) => {
+  return KUBELET_PORTS.flatMap(({ field, flag, defaultPort, addressField, defaultAddress }) => {
     const use = lastFlag(flags, flag);
     const port = use?.value === undefined ? (below(config, field) ?? defaultPort) : Number(use.value);
     const address = below(config, addressField) ?? defaultAddress;
@@ -127,9 +133,9 @@ export function kubeletListeners(input: NodeInput, config: JsonMap, flags: reado
 
 /** A kube-proxy with default settings, which will run on every node. */
 export const PROXY_LISTENERS: readonly Listener[] = [
-  ['metrics', PORTS.proxyMetrics, '127.0.0.1'] as const,
-  ['health', PORTS.proxyHealth, ''] as const,
-].map(([what, port, address]) => ({
+  { what: 'metrics', port: PORTS.proxyMetrics, address: '127.0.0.1' },
+  { what: 'health', port: PORTS.proxyHealth, address: '' },
+].map(({ what, port, address }) => ({
   who: `kube-proxy (${what})`,
   component: 'kube-proxy',
   address,
@@ -155,10 +161,9 @@ export function accepts(
   { address, port, scheme }: Listener,
   to: { readonly host: string; readonly port: number | undefined; readonly scheme: string | undefined },
 ): boolean {
+  if (port !== to.port) return false;
+  if (to.scheme !== undefined && to.scheme.toUpperCase() !== scheme) return false;
+
   const isLocal = [address, to.host].every((host) => /^(?:localhost|127\.0\.0\.1|::1)$/.test(host));
-  return (
-    port === to.port &&
-    (to.scheme === undefined || to.scheme.toUpperCase() === scheme) &&
-    (isLocal || overlapping(address, to.host))
-  );
+  return isLocal || overlapping(address, to.host);
 }

@@ -34,16 +34,17 @@ export const firewalldArguments = (cluster: Cluster, node: ClusterNode): readonl
 export function prepareArguments(cluster: Cluster, node: ClusterNode, disablesSwap: boolean): readonly string[] {
   const { packages } = cluster;
   const isManaged = managesContainerd(cluster, node);
-  return [
-    ...(needsBridgeFilter(cluster) ? [] : ['no-bridge']),
-    ...(disablesSwap ? ['swap'] : []),
-    ...(cgroupDriver(node) === 'cgroupfs' ? ['cgroupfs'] : []),
-    ...(usesContainerd(node) ? [] : ['other-runtime']),
-    ...(!isManaged && cluster.registries.mirrors.size ? ['mirrors'] : []),
-    ...(!isManaged && hasOwnPause(cluster) ? [`pause=${pauseImage(cluster)}`] : []),
-    ...(packages?.permissiveSelinux ? ['permissive'] : []),
-    ...(packages?.openFirewalld ? firewalldArguments(cluster, node) : []),
-  ];
+
+  const args: string[] = [];
+  if (!needsBridgeFilter(cluster)) args.push('no-bridge');
+  if (disablesSwap) args.push('swap');
+  if (cgroupDriver(node) === 'cgroupfs') args.push('cgroupfs');
+  if (!usesContainerd(node)) args.push('other-runtime');
+  if (!isManaged && cluster.registries.mirrors.size) args.push('mirrors');
+  if (!isManaged && hasOwnPause(cluster)) args.push(`pause=${pauseImage(cluster)}`);
+  if (packages?.permissiveSelinux) args.push('permissive');
+  if (packages?.openFirewalld) args.push(...firewalldArguments(cluster, node));
+  return args;
 }
 
 /** bootstrap does not manage other container runtimes. */

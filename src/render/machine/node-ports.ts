@@ -24,15 +24,13 @@ export function portsOf(cluster: Cluster, node: ClusterNode) {
         portArg(node.scheduler.extraArgs, 'secure-port', PORTS.scheduler),
       ]
     : [];
-  const own = [
-    kubelet.port,
-    ...(cluster.networking.networkPolicy ? [PORTS.kubeRouterHealth] : []),
-    ...(runsHaproxy(cluster, node) ? haproxyPlaces({ cluster, node }).map(({ port }) => port) : []),
-    ...(isControlPlane ? [securePort(node), ...controllers] : []),
-    ...(hasMember
-      ? [...listens('listen-client-urls', PORTS.etcdClient), ...listens('listen-peer-urls', PORTS.etcdPeer)]
-      : []),
-  ];
+
+  const own = [kubelet.port];
+  if (cluster.networking.networkPolicy) own.push(PORTS.kubeRouterHealth);
+  if (runsHaproxy(cluster, node)) own.push(...haproxyPlaces({ cluster, node }).map(({ port }) => port));
+  if (isControlPlane) own.push(securePort(node), ...controllers);
+  if (hasMember)
+    own.push(...listens('listen-client-urls', PORTS.etcdClient), ...listens('listen-peer-urls', PORTS.etcdPeer));
 
   const etcdClient = hasMember ? etcdAt('advertise-client-urls', PORTS.etcdClient) : [];
   const etcdPeer = hasMember ? etcdAt('initial-advertise-peer-urls', PORTS.etcdPeer) : [];
@@ -66,16 +64,16 @@ export function inboundTraffic(cluster: Cluster, node: ClusterNode): readonly st
   const { isControlPlane, hasMember, apiServer, etcd, kubelet, controllers } = portsOf(cluster, node);
   const hasKeepalived = isControlPlane && loadBalancer.type === 'haproxy-keepalived';
 
-  const metrics = [PORTS.nodeMetricsProxy, ...controllers, ...(hasMember ? [PORTS.etcdMetricsProxy] : [])];
-  const tcp = [
-    ...[...apiServer, ...etcd, kubelet].map(({ port }) => port),
-    ...(hasKeepalived ? [haproxyPlaces({ cluster, node })[0].port] : []),
-    ...(monitoring ? metrics : []),
-  ];
+  const tcp = [...apiServer, ...etcd, kubelet].map(({ port }) => port);
+  if (hasKeepalived) {
+    const [forClients] = haproxyPlaces({ cluster, node });
+    tcp.push(forClients.port);
+  }
+  if (monitoring) tcp.push(PORTS.nodeMetricsProxy, ...controllers);
+  if (monitoring && hasMember) tcp.push(PORTS.etcdMetricsProxy);
 
-  return [
-    ...tcp.map((port) => `port=${port}/tcp`),
-    ...(networking.plugin === 'none' ? [] : [`port=${networking.vxlanPort ?? PORTS.vxlan}/udp`]),
-    ...(hasKeepalived ? ['protocol=vrrp'] : []),
-  ];
+  const traffic = tcp.map((port) => `port=${port}/tcp`);
+  if (networking.plugin !== 'none') traffic.push(`port=${networking.vxlanPort ?? PORTS.vxlan}/udp`);
+  if (hasKeepalived) traffic.push('protocol=vrrp');
+  return traffic;
 }

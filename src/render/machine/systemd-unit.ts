@@ -14,6 +14,9 @@ export interface Unit {
   readonly command: readonly string[];
 }
 
+/** A quoted text, or a word without quotes and spaces. */
+const ONE_WORD = /^(?:"(?:[^"\\]|\\.)*"|[^\s"]*)$/;
+
 /**
  * Parses a filled unit template, which must have one word of the command on each line.
  * @throws BootstrapError with the template if it has no command, or several words on a line
@@ -32,7 +35,7 @@ export function parseUnit(text: string, template: Template): Unit {
       .trim(),
   );
 
-  const crowded = words.findIndex((word) => !/^(?:"(?:[^"\\]|\\.)*"|[^\s"]*)$/.test(word));
+  const crowded = words.findIndex((word) => !ONE_WORD.test(word));
   if (crowded >= 0) throw invalid(template, first + crowded + 1, 'has more than one word of its command on a line');
 
   return {
@@ -54,5 +57,6 @@ export function overlayUnit(unit: Unit, args: readonly ExtraArg[]): Unit {
 }
 
 export function emitUnit({ before, after, command }: Unit): string {
-  return `${[...before, `ExecStart=${command.map(systemdWord).join(' \\\n    ')}`, ...after].join('\n')}\n`;
+  const execStart = `ExecStart=${command.map(systemdWord).join(' \\\n    ')}`;
+  return `${[...before, execStart, ...after].join('\n')}\n`;
 }

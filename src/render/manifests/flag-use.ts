@@ -21,21 +21,21 @@ export function podFlags(
 ): readonly FlagUse[] {
   const flags = flagUses(wordsOf(containerOf(pod, component)), args);
   const patch = applied.at(-1);
-  const before = new Set(patch && flagsIn(wordsOf(containerOf(unpatched, component))).map(flagText));
+  const beforePatches = new Set(patch ? flagsIn(wordsOf(containerOf(unpatched, component))).map(flagText) : []);
 
-  return flags.map((flag) => ({
-    ...flag,
+  return flags.map((flag) => {
     // in the programs of Kubernetes, underscores are the same as dashes (component-base/cli/flag, WordSepNormalizeFunc)
-    name: component === 'etcd' ? flag.name : flag.name.replaceAll('_', '-'),
-    ...(patch && !before.has(flagText(flag)) && { by: 'patch', at: patch.at }),
-  }));
+    const name = component === 'etcd' ? flag.name : flag.name.replaceAll('_', '-');
+    if (patch && !beforePatches.has(flagText(flag))) return { ...flag, name, by: 'patch', at: patch.at };
+    return { ...flag, name };
+  });
 }
 
 /** The flags of a command before patches. */
 export function flagUses(words: readonly Json[], args: readonly ExtraArg[]): readonly FlagUse[] {
-  const users = new Map(args.flatMap((arg) => asArguments([arg]).map((text) => [text, arg.at] as const)));
+  const placesOfUserFlags = new Map(args.flatMap((arg) => asArguments([arg]).map((text) => [text, arg.at] as const)));
   return flagsIn(words).map((flag) => {
-    const at = users.get(flagText(flag));
+    const at = placesOfUserFlags.get(flagText(flag));
     return { ...flag, by: at ? 'user' : 'template', at };
   });
 }
@@ -61,7 +61,8 @@ export function overlayCommand<T extends Json>(
 /** The effective value of a user's flag, which is the last one; null = removed, undefined = not set. */
 export function argValue(args: readonly ExtraArg[], name: string): string | null | undefined {
   const arg = args.find((a) => a.name === name);
-  return arg && (arg.values?.at(-1) ?? null);
+  if (!arg) return undefined;
+  return arg.values?.at(-1) ?? null;
 }
 
 /** The port in a flag; `fallback` if it is not set, removed, or invalid (which the catalogue reports). */

@@ -5,18 +5,18 @@ import { below, isList, isMap, type Json, type JsonMap, listAt, mapOf, withEntri
 import { overlayCommand } from './flag-use.ts';
 import { mergePatch } from './patch.ts';
 
-/** Third step: merges the user's flags, environment, volumes and resources into the pod of the template. */
+/** Merges the user's flags, environment, volumes and resources into the pod of the template. */
 export function overlayPod(pod: JsonMap, component: string, settings: ComponentSettings): JsonMap {
-  return changeContainer(withVolumes(pod, settings.extraVolumes), component, (container) => ({
-    ...(settings.extraArgs.length && { command: overlayCommand(listAt(container, 'command'), settings.extraArgs) }),
-    ...(settings.extraEnvs.length && { env: overlayEnv(container['env'], settings.extraEnvs) }),
-    ...(settings.extraVolumes.length && {
-      volumeMounts: overlayMounts(container['volumeMounts'], settings.extraVolumes),
-    }),
-    ...(settings.resources !== undefined && {
-      resources: canonicalResources(mergePatch(container['resources'], settings.resources)),
-    }),
-  }));
+  const { extraArgs, extraEnvs, extraVolumes, resources } = settings;
+  return changeContainer(withVolumes(pod, extraVolumes), component, (container) => {
+    const changed: Record<string, Json> = {};
+    if (extraArgs.length) changed['command'] = overlayCommand(listAt(container, 'command'), extraArgs);
+    if (extraEnvs.length) changed['env'] = overlayEnv(container['env'], extraEnvs);
+    if (extraVolumes.length) changed['volumeMounts'] = overlayMounts(container['volumeMounts'], extraVolumes);
+    if (resources !== undefined)
+      changed['resources'] = canonicalResources(mergePatch(container['resources'], resources));
+    return changed;
+  });
 }
 
 /** A copy of the pod in which the component's container has the fields that `change` returns. */
@@ -39,15 +39,13 @@ export function changeContainer(
 function canonicalResources(resources: Json): Json {
   if (!isMap(resources)) return resources;
 
-  const changed = ['limits', 'requests'].flatMap((kind) => {
+  const changed: Record<string, Json> = {};
+  for (const kind of ['limits', 'requests']) {
     const amounts = resources[kind];
-    if (!isMap(amounts)) return [];
-    const written = Object.entries(amounts).map(
-      ([name, amount]) => [name, canonicalQuantity(amount) ?? amount] as const,
-    );
-    return [[kind, mapOf(written)] as const];
-  });
-  return withEntries(resources, Object.fromEntries(changed));
+    if (!isMap(amounts)) continue;
+    changed[kind] = mapOf(Object.entries(amounts).map(([name, amount]) => [name, canonicalQuantity(amount) ?? amount]));
+  }
+  return withEntries(resources, changed);
 }
 
 /** By name; the last one of each name applies. */
@@ -77,5 +75,5 @@ function withVolumes(pod: JsonMap, volumes: readonly ExtraVolume[]): JsonMap {
 /** Sorted by name; the last one of each name applies. */
 function byName(items: readonly Json[]): readonly Json[] {
   const named = new Map(items.map((item) => [String(below(item, 'name') ?? ''), item]));
-  return [...named].sort(([a], [b]) => (a < b ? -1 : a > b ? 1 : 0)).map(([, item]) => item);
+  return [...named].sort(([a], [b]) => (a < b ? -1 : 1)).map(([, item]) => item);
 }

@@ -30,12 +30,8 @@ export function applyPatches(data: JsonMap, target: PatchTarget, patches: readon
       applied.push(patch);
     } catch (error) {
       if (!(error instanceof JsonPatchError)) throw error;
-      diagnostics.push(
-        errorAt(
-          patch.placeOf?.([error.operation - 1]) ?? patch.at,
-          `operation ${error.operation} on ${target}: ${error.message}`,
-        ),
-      );
+      const place = patch.placeOf?.([error.operation - 1]) ?? patch.at;
+      diagnostics.push(errorAt(place, `operation ${error.operation} on ${target}: ${error.message}`));
     }
   }
 
@@ -74,20 +70,22 @@ export class JsonPatchError extends Error {
 export function jsonPatch(document: Json, patch: Json): Json {
   if (!isList(patch)) throw new JsonPatchError('a JSON patch is a list of operations');
 
-  const patched = patch.reduce<Json>((current, operation, i) => {
+  let patched = bareCopy(document);
+  for (const [i, operation] of patch.entries()) {
     try {
-      return apply(current, operation);
+      patched = apply(patched, operation);
     } catch (error) {
       if (error instanceof JsonPatchError) error.operation = i + 1;
       throw error;
     }
-  }, bareCopy(document));
+  }
   return structuredClone(patched);
 }
 
 /** A copy whose maps have no prototype, so that `__proto__` is an ordinary key. The library's copies fail for long integers. */
 function bareCopy(value: Json): Json {
-  if (!isMap(value)) return isList(value) ? value.map(bareCopy) : value;
+  if (isList(value)) return value.map(bareCopy);
+  if (!isMap(value)) return value;
   return Object.setPrototypeOf(mapOf(Object.entries(value).map(([key, item]) => [key, bareCopy(item)])), null);
 }
 
@@ -185,8 +183,8 @@ const ORDINARY: PropertyDescriptor = { enumerable: true, configurable: true, wri
 export function mergePatch(target: Json | undefined, patch: Json, own = new Set<Json>()): Json {
   if (!isMap(patch)) return patch;
 
-  const merged: Record<string, Json> =
-    isMap(target) && own.has(target) ? target : mapOf(isMap(target) ? Object.entries(target) : []);
+  const base = isMap(target) ? target : {};
+  const merged: Record<string, Json> = own.has(base) ? base : mapOf(Object.entries(base));
   own.add(merged);
 
   for (const [key, value] of Object.entries(patch)) {

@@ -23,24 +23,25 @@ export interface Checked<T> {
 /** A pod whose errors can be traced back to the patch that causes them. */
 export interface PatchedPod extends PlannedPod {
   readonly unpatched: JsonMap;
+  /** Runs a check on the pod, and reports each error at the patch that causes it. */
   readonly blaming: (check: (pod: PlannedPod) => readonly Diagnostic[]) => readonly Diagnostic[];
 }
 
 /**
- * The control-plane pods of one node: filled, parsed, merged and checked (steps one to four).
+ * The control-plane pods of one node: filled, parsed, merged and checked.
  * @param signs whether the key of the cluster CA is available
  */
 export function planPods(input: NodeInput, signs: boolean): Checked<readonly PatchedPod[]> {
   const isLocal = input.cluster.etcd.kind === 'local';
   const components = POD_COMPONENTS.filter((component) => component !== 'etcd' || isLocal);
   const planned = components.map((component) => attempt(() => planPod(input, component, signs)));
-  const idle = isLocal ? [] : input.node.patches.filter((patch) => patch.target === 'etcd');
+  const unusedPatches = isLocal ? [] : input.node.patches.filter((patch) => patch.target === 'etcd');
 
   return {
     value: planned.flatMap(({ value }) => value ?? []),
     diagnostics: [
       ...planned.flatMap(({ diagnostics }) => diagnostics),
-      ...idle.map((patch) => warningAt(patch.at, 'has no effect, because etcd is external')),
+      ...unusedPatches.map((patch) => warningAt(patch.at, 'has no effect, because etcd is external')),
     ],
   };
 }
@@ -67,13 +68,13 @@ function planPod(input: NodeInput, component: PodComponent, signs: boolean): Che
     data: pod,
     flags: podFlags(pod, component, settings.extraArgs, patches, overlaid),
   });
-  const own = podOf(data, applied);
+  const patched = podOf(data, applied);
   const blaming: PatchedPod['blaming'] = (check) =>
-    blamePatches(check(own), applied, (count) => {
+    blamePatches(check(patched), applied, (count) => {
       const patches = applied.slice(0, count);
       return check(podOf(applyPatches(overlaid, component, patches).data, patches));
     });
-  const pod = { ...own, unpatched: overlaid, blaming };
+  const pod = { ...patched, unpatched: overlaid, blaming };
 
   const found = [...diagnostics, ...blaming((each) => checkSchema(input, each))];
   // other checks need a valid pod

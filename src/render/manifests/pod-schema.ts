@@ -20,39 +20,34 @@ export function checkSchema(input: NodeInput, { component, data }: PlannedPod): 
   });
   if (data['kind'] !== 'Pod') return [problem('kind', ' must be "Pod"')];
 
-  const containers = listAt(data, 'spec', 'containers');
-  const index = Math.max(
-    0,
-    containers.findIndex((container) => below(container, 'name') === component),
+  const schemaProblems = isCustomized(input, component) ? podProblems(input, data) : [];
+  const problems = schemaProblems.map(({ at: place, message, hint }) =>
+    problem(place?.path ?? '', `: ${message}`, hint),
   );
-  const identity = [
-    ['metadata.name', below(data, 'metadata', 'name'), component],
-    ['metadata.namespace', below(data, 'metadata', 'namespace'), 'kube-system'],
-    [
-      'spec.hostNetwork',
-      below(data, 'spec', 'hostNetwork'),
-      true,
-      ': the components of a control-plane node use the host network to connect to each other',
-    ],
-    [`spec.containers[${index}].name`, below(containers[index], 'name'), component],
-  ] as const;
+
+  const containers = listAt(data, 'spec', 'containers');
+  const found = containers.findIndex((container) => below(container, 'name') === component);
+  const index = found < 0 ? 0 : found;
+
+  const mustStay = (path: string, value: unknown, wanted: string | boolean, why = '') => {
+    if (value !== wanted) problems.push(problem(path, ` must stay ${JSON.stringify(wanted)}${why}`));
+  };
+  mustStay('metadata.name', below(data, 'metadata', 'name'), component);
+  mustStay('metadata.namespace', below(data, 'metadata', 'namespace'), 'kube-system');
+  mustStay(
+    'spec.hostNetwork',
+    below(data, 'spec', 'hostNetwork'),
+    true,
+    ': the components of a control-plane node use the host network to connect to each other',
+  );
+  mustStay(`spec.containers[${index}].name`, below(containers[index], 'name'), component);
+
   const program = below(containers[index], 'command', 0);
-  return [
-    ...(isCustomized(input, component) ? podProblems(input, data) : []).map(({ at: place, message, hint }) =>
-      problem(place?.path ?? '', `: ${message}`, hint),
-    ),
-    ...identity.flatMap(([path, value, wanted, why = '']) =>
-      value === wanted ? [] : [problem(path, ` must stay ${JSON.stringify(wanted)}${why}`)],
-    ),
-    ...(typeof program === 'string' && basename(program) === component
-      ? []
-      : [
-          problem(
-            `spec.containers[${index}].command[0]`,
-            ` must be ${component}, the program to which the flags after it belong`,
-          ),
-        ]),
-  ];
+  if (typeof program !== 'string' || basename(program) !== component) {
+    const message = ` must be ${component}, the program to which the flags after it belong`;
+    problems.push(problem(`spec.containers[${index}].command[0]`, message));
+  }
+  return problems;
 }
 
 /** The templates of this program make valid pods (test/render/manifests/pod-schema.test.ts); checking those would only take time. */

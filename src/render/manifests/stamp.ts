@@ -26,7 +26,7 @@ export function isStartFile(starts: ReadonlySet<string>, path: string): boolean 
 }
 
 /**
- * Fifth step: adds the digest of its files to the pod, so that the kubelet restarts it if they change; and the digest of the manifest,
+ * Adds the digest of its files to the pod, so that the kubelet restarts it if they change; and the digest of the manifest,
  * which distinguishes the running pod from the previous one.
  * @param identity the part of the pod that the second digest is for
  */
@@ -46,7 +46,7 @@ export function withSortedKeys(value: Json): Json {
   );
 }
 
-/** Removes the digests. */
+/** Removes the digest of the manifest. */
 export function unstampedPod(pod: JsonMap): JsonMap {
   return annotated(pod, MANIFEST_DIGEST, undefined);
 }

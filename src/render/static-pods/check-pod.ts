@@ -37,6 +37,10 @@ export function checkPod(pod: StaticPod, where: Where): readonly Diagnostic[] {
   ]);
 }
 
+const NAME_MAX = 255;
+/** The three separators and the UID in the name of a pod's log directory. */
+const LOG_DIRECTORY_OVERHEAD = 3 + 32;
+
 /** pkg/apis/core/validation; the file name of the manifest consists of both names. */
 function checkNames({ name, namespace, tree }: StaticPod, { node }: Where): readonly Diagnostic[] {
   const nameAt = locate(tree, ['metadata', 'name']);
@@ -52,7 +56,7 @@ function checkNames({ name, namespace, tree }: StaticPod, { node }: Where): read
   }
 
   // pkg/kubelet/kuberuntime/helpers.go, BuildPodLogsDirectory: <namespace>_<name>-<node>_<32 digits>, at most NAME_MAX
-  const longest = 255 - 35 - namespace.length - node.length;
+  const longest = NAME_MAX - LOG_DIRECTORY_OVERHEAD - namespace.length - node.length;
   if (name.length > longest) {
     const message = `the name has ${name.length} characters; with the namespace and "-${node}", which the kubelet adds, it is too long for a log directory`;
     const hint = longest > 0 ? `shorten it to ${longest} characters or fewer` : 'shorten the namespace or node name';
@@ -132,31 +136,43 @@ function checkContainers({ tree, ports }: StaticPod): readonly Diagnostic[] {
   const containers = containersOf(tree).map((container) => container.tree);
   const volumes = volumesOf(tree);
   const names = volumes.map((volume) => textIn(volume, 'name'));
-  const keyOf = ({ port, protocol, hostIP }: (typeof ports)[number]) => `${protocol} ${hostIP} ${port}`;
-  const keys = ports.map(keyOf);
+
   return [
     ...(containers.length ? [] : [errorAt(locateKey(tree, 'spec', 'containers'), 'a pod needs a container')]),
     ...duplicates(containers, 'name', (name) => `two containers of this pod are called ${name}`),
     ...duplicates(volumes, 'name', (name) => `two volumes are called ${name}`),
-    ...ports
-      .filter((port, i) => keys.indexOf(keyOf(port)) < i)
-      .map(({ port, protocol, at: place }) =>
-        errorAt(place, `the pod uses host port ${port}/${protocol} twice; the kubelet rejects it`),
-      ),
-    ...containers.flatMap((container) => {
-      const mounts = asList(at(container, ['volumeMounts']));
-      return [
-        ...(isSetIn(container, 'image') ? [] : [errorAt(locate(container, ['image']), 'a container needs an image')]),
-        ...duplicates(mounts, 'mountPath', (path) => `two volumes are mounted at ${path}`),
-        ...mounts.flatMap((mount) => {
-          const name = textIn(mount, 'name');
-          if (!name || names.includes(name)) return [];
-          const others = names.length ? `available: ${names.join(', ')}` : 'add it to spec.volumes';
-          const message = `the pod has no volume ${quote(name)}`;
-          return [errorAt(locate(mount, ['name']), message, didYouMean(name, names) ?? others)];
-        }),
-      ];
-    }),
+    ...checkHostPorts(ports),
+    ...containers.flatMap((container) => checkContainer(container, names)),
+  ];
+}
+
+function checkHostPorts(ports: StaticPod['ports']): readonly Diagnostic[] {
+  const keyOf = ({ port, protocol, hostIP }: (typeof ports)[number]) => `${protocol} ${hostIP} ${port}`;
+  const keys = ports.map(keyOf);
+  return ports
+    .filter((port, i) => keys.indexOf(keyOf(port)) < i)
+    .map(({ port, protocol, at: place }) =>
+      errorAt(place, `the pod uses host port ${port}/${protocol} twice; the kubelet rejects it`),
+    );
+}
+
+function checkContainer(container: Tree, volumes: readonly string[]): readonly Diagnostic[] {
+  const errors: Diagnostic[] = [];
+  if (!isSetIn(container, 'image')) errors.push(errorAt(locate(container, ['image']), 'a container needs an image'));
+
+  const mounts = asList(at(container, ['volumeMounts']));
+  const unknownVolumes = mounts.flatMap((mount) => {
+    const name = textIn(mount, 'name');
+    if (!name || volumes.includes(name)) return [];
+
+    const others = volumes.length ? `available: ${volumes.join(', ')}` : 'add it to spec.volumes';
+    const message = `the pod has no volume ${quote(name)}`;
+    return errorAt(locate(mount, ['name']), message, didYouMean(name, volumes) ?? others);
+  });
+  return [
+    ...errors,
+    ...duplicates(mounts, 'mountPath', (path) => `two volumes are mounted at ${path}`),
+    ...unknownVolumes,
   ];
 }
 
@@ -214,15 +230,27 @@ const MIRROR = 'kubernetes.io/config.mirror';
 
 /** Pods that the kubelet accepts, but that never become Ready, are not updated or have no mirror pod. */
 function checkLifetime(tree: Tree, { via, standsAlone, byMirror }: Where): readonly Diagnostic[] {
-  const priorityClass = textIn(tree, 'spec', 'priorityClassName');
-  const hasOwnClass = !PRIORITY_CLASSES.has(priorityClass);
-  const priority = numberIn(tree, 'spec', 'priority');
-  const [systemClass, systemPriority] =
-    [...PRIORITY_CLASSES].find(([, each]) => each === priority) ?? [...PRIORITY_CLASSES].at(-1) ?? [];
-  const both = `priorityClassName: ${systemClass} and priority: ${systemPriority}`;
-  const namespace = textIn(tree, 'metadata', 'namespace');
+  const errors = reportIfSet(tree, unsuitableFields(tree, standsAlone), errorFrom);
+  if (standsAlone) return errors;
 
-  const unsuitable: Readonly<Record<string, ValueProblem>> = {
+  // without a mirror pod `apply` fails on control-plane nodes; elsewhere only kubectl does not show the pod
+  const ofMirror = reportIfSet(tree, mirrorPodProblems(tree), byMirror ? errorFrom : warningFrom);
+  return [...errors, ...ofMirror, ...checkToleration(tree, via)];
+}
+
+/** By the path of a field: the problem that the pod has if it sets this field. */
+type ProblemsByField = Readonly<Record<string, ValueProblem>>;
+
+function reportIfSet(tree: Tree, problems: ProblemsByField, make: typeof errorFrom): readonly Diagnostic[] {
+  return Object.entries(problems).flatMap(([path, problem]) => {
+    const steps = path.split('.');
+    if (!problem || !isSetIn(tree, ...steps)) return [];
+    return make(locateKey(tree, ...steps), problem.includes('; ') ? problem : `${problem}; remove it`);
+  });
+}
+
+function unsuitableFields(tree: Tree, standsAlone: boolean | undefined): ProblemsByField {
+  return {
     // pkg/kubelet/config/common.go, applyDefaults: the UID is a hash of the manifest only if it is not set
     'metadata.uid': 'the kubelet does not notice changes of the manifest if the UID is set',
     'metadata.resourceVersion': 'the API server rejects the mirror pod',
@@ -241,40 +269,42 @@ function checkLifetime(tree: Tree, { via, standsAlone, byMirror }: Where): reado
       ? 'without an API server the kubelet ignores it'
       : 'a new cluster has no RuntimeClass to start with',
   };
+}
 
-  const withoutMirror: Readonly<Record<string, ValueProblem>> = {
+function mirrorPodProblems(tree: Tree): ProblemsByField {
+  const namespace = textIn(tree, 'metadata', 'namespace');
+  const priorityClass = textIn(tree, 'spec', 'priorityClassName');
+  const hasOwnClass = !PRIORITY_CLASSES.has(priorityClass);
+  const priority = numberIn(tree, 'spec', 'priority');
+
+  const classes = [...PRIORITY_CLASSES];
+  const [systemClass, systemPriority] = classes.find(([, each]) => each === priority) ?? classes.at(-1) ?? [];
+  const suggestion = `priorityClassName: ${systemClass} and priority: ${systemPriority}`;
+
+  return {
     'spec.readinessGates': 'no controller sets these conditions, so the pod never becomes Ready',
     'spec.priorityClassName':
       hasOwnClass &&
-      `a new cluster has no PriorityClass ${quote(priorityClass)}, so its API server rejects the mirror pod; remove it, or write ${both}`,
+      `a new cluster has no PriorityClass ${quote(priorityClass)}, so its API server rejects the mirror pod; remove it, or write ${suggestion}`,
     'spec.priority':
       hasOwnClass &&
       priority !== 0 &&
-      `the API server rejects the mirror pod: a priority needs a PriorityClass; write ${both}`,
+      `the API server rejects the mirror pod: a priority needs a PriorityClass; write ${suggestion}`,
     'metadata.namespace':
       !NAMESPACES.includes(namespace) &&
       isDnsLabel(namespace) &&
       `the API server rejects the mirror pod until the namespace ${quote(namespace)} exists; use one of ${NAMESPACES.join(', ')}`,
   };
+}
 
-  const report = (problems: Readonly<Record<string, ValueProblem>>, make: typeof errorFrom) =>
-    Object.entries(problems).flatMap(([path, problem]) => {
-      const steps = path.split('.');
-      if (!problem || !isSetIn(tree, ...steps)) return [];
-      return make(locateKey(tree, ...steps), problem.includes('; ') ? problem : `${problem}; remove it`);
-    });
-  const toleration =
-    'the kubelet adds no toleration to pods from a URL: while the node is not ready, the API server deletes the mirror pod; add {operator: Exists, effect: NoExecute}';
+/** pkg/kubelet/config/common.go, applyDefaults: only pods from files get it; pkg/controller/tainteviction deletes the mirror. */
+function checkToleration(tree: Tree, via: Via): readonly Diagnostic[] {
   const tolerations = asList(at(tree, ['spec', 'tolerations']));
-  return [
-    ...report(unsuitable, errorFrom),
-    // without a mirror pod `apply` fails on control-plane nodes; elsewhere only kubectl does not show the pod
-    ...(standsAlone ? [] : report(withoutMirror, byMirror ? errorFrom : warningFrom)),
-    // pkg/kubelet/config/common.go, applyDefaults: only pods from files get it; pkg/controller/tainteviction deletes the mirror
-    ...(via === 'http' && !standsAlone && !tolerations.some(toleratesNoExecute)
-      ? [warningFrom(locateKey(tree, 'spec', 'tolerations'), toleration)]
-      : []),
-  ];
+  if (via !== 'http' || tolerations.some(toleratesNoExecute)) return [];
+
+  const problem =
+    'the kubelet adds no toleration to pods from a URL: while the node is not ready, the API server deletes the mirror pod; add {operator: Exists, effect: NoExecute}';
+  return [warningFrom(locateKey(tree, 'spec', 'tolerations'), problem)];
 }
 
 function toleratesNoExecute(toleration: Tree): boolean {

@@ -16,21 +16,27 @@ const HOMES: Readonly<Record<string, string>> = {
   SecurityContext: 'the securityContext of a container',
 };
 
+/** `T` for the type of a list, `[]T`, or of a map, `{}T`. */
+const itemTypeOf = (type: string): string | undefined => /^(?:\[\]|\{\})(.*)/.exec(type)?.[1];
+
 /** Calls `visit` for every known field of the document. */
 export function eachField(
   tree: Tree,
   type: string,
   visit: (value: Tree, field: PodField, type: string, parent: Tree) => void,
 ): void {
-  const ofItem = /^(?:\[\]|\{\})(.*)/.exec(type)?.[1];
-  if (ofItem !== undefined) for (const item of itemsOf(tree)) eachField(item, ofItem, visit);
-  else if (tree.kind === 'map') {
-    for (const [name, value] of tree.entries) {
-      const field = fieldsOf(type).get(name);
-      if (!field) continue;
-      visit(value, field, type, tree);
-      eachField(value, field.type, visit);
-    }
+  const ofItem = itemTypeOf(type);
+  if (ofItem !== undefined) {
+    for (const item of itemsOf(tree)) eachField(item, ofItem, visit);
+    return;
+  }
+
+  if (tree.kind !== 'map') return;
+  for (const [name, value] of tree.entries) {
+    const field = fieldsOf(type).get(name);
+    if (!field) continue;
+    visit(value, field, type, tree);
+    eachField(value, field.type, visit);
   }
 }
 
@@ -40,7 +46,8 @@ export function withTexts(tree: Tree, type: string): Tree {
     const isText = type === 'string' || (type === 'int-or-string' && typeof tree.value === 'boolean');
     return isText ? wordAsText(tree) : tree;
   }
-  const ofItem = /^(?:\[\]|\{\})(.*)/.exec(type)?.[1];
+
+  const ofItem = itemTypeOf(type);
   return mapValues(tree, (value, name) => withTexts(value, ofItem ?? fieldsOf(type).get(String(name))?.type ?? 'any'));
 }
 
@@ -53,7 +60,9 @@ export function fieldProblems(value: Tree, type: string): readonly Diagnostic[] 
   if (type.startsWith('=') || SCALARS[type]) return scalarProblems(value, type);
   if (type.startsWith('[]') && value.kind !== 'list') return [wrong(value, 'a list', 'begin each entry with "- "')];
   if (!type.startsWith('[]') && value.kind !== 'map') return [wrong(value, 'a map')];
-  if (/^\W/.test(type)) return itemsOf(value).flatMap((item) => fieldProblems(item, type.slice(2)));
+
+  const ofItem = itemTypeOf(type);
+  if (ofItem !== undefined) return itemsOf(value).flatMap((item) => fieldProblems(item, ofItem));
   return value.kind === 'map' ? objectProblems(value, type) : [];
 }
 
@@ -73,8 +82,9 @@ function objectProblems(map: MapTree, type: string): readonly Diagnostic[] {
     if (!field) diagnostics.push(unknown(map, name, type));
     else if (!isNull(value)) diagnostics.push(...fieldProblems(value, field.type));
     // `value` may be empty; other required strings may not
-    const mustSay = field?.required && field.type === 'string' && name !== 'value';
-    if (mustSay && value.kind === 'scalar' && value.value === '') diagnostics.push(errorAt(value, 'must not be empty'));
+    const needsText = field?.required && field.type === 'string' && name !== 'value';
+    if (needsText && value.kind === 'scalar' && value.value === '')
+      diagnostics.push(errorAt(value, 'must not be empty'));
   }
 
   for (const { name, required } of fields.values()) {
@@ -86,14 +96,19 @@ function objectProblems(map: MapTree, type: string): readonly Diagnostic[] {
 }
 
 function unknown(map: MapTree, name: string, type: string): Diagnostic {
-  const known = [...fieldsOf(type).keys()];
-  const home = Object.keys(HOMES).find((candidate) => candidate !== type && fieldsOf(candidate).has(name));
-  const hint =
-    (home && `it is a field of ${HOMES[home]}`) ??
-    didYouMean(name, known) ??
-    (known.length <= 12 ? `fields here: ${known.join(', ')}` : undefined);
   const at = { path: childPath(map.path, name), origin: map.keys?.get(name) ?? map.origin };
-  return errorAt(at, 'unknown field; the kubelet would silently ignore it', hint);
+  return errorAt(at, 'unknown field; the kubelet would silently ignore it', hintForUnknown(name, type));
+}
+
+const MOST_LISTED_FIELDS = 12;
+
+function hintForUnknown(name: string, type: string): string | undefined {
+  const home = Object.keys(HOMES).find((candidate) => candidate !== type && fieldsOf(candidate).has(name));
+  if (home) return `it is a field of ${HOMES[home]}`;
+
+  const known = [...fieldsOf(type).keys()];
+  const allFields = known.length <= MOST_LISTED_FIELDS ? `fields here: ${known.join(', ')}` : undefined;
+  return didYouMean(name, known) ?? allFields;
 }
 
 type Value = ScalarTree['value'];
@@ -120,6 +135,7 @@ function scalarProblems(value: Tree, type: string): readonly Diagnostic[] {
   if (value.kind !== 'scalar') return [wrong(value, is)];
   if (accepts) return accepts(value.value) ? [] : [wrong(value, is)];
 
+  // the type lists its values: `=Always|Never`
   const words = type.slice('='.length).split('|');
   if (words.includes(String(value.value))) return [];
   const message = `${show(value)} is not one of ${words.filter(Boolean).join(', ')}`;

@@ -60,26 +60,23 @@ export function locateKey(tree: Tree, ...path: readonly Segment[]): Located {
  */
 export function hostPortsOf(pod: Tree) {
   const onHost = isTrueIn(pod, 'spec', 'hostNetwork');
-  return containersOf(pod)
-    .filter(({ stays, list }) => stays && list !== 'ephemeralContainers')
-    .flatMap(({ tree }) =>
-      asList(at(tree, ['ports'])).flatMap((item) => {
-        const field = numberIn(item, 'hostPort') ? 'hostPort' : 'containerPort';
-        const port = numberIn(item, field);
-        if (!port || (field === 'containerPort' && !onHost)) return [];
+  const containers = containersOf(pod).filter(({ stays, list }) => stays && list !== 'ephemeralContainers');
+  const ports = containers.flatMap(({ tree }) => asList(at(tree, ['ports'])));
 
-        const protocol = textIn(item, 'protocol');
-        return [
-          {
-            port,
-            protocol: protocol === 'UDP' || protocol === 'SCTP' ? protocol : 'TCP',
-            /** '' = all addresses. */
-            hostIP: textIn(item, 'hostIP'),
-            at: locate(item, [field]),
-          } as const,
-        ];
-      }),
-    );
+  return ports.flatMap((item) => {
+    const field = numberIn(item, 'hostPort') ? 'hostPort' : 'containerPort';
+    const port = numberIn(item, field);
+    if (!port || (field === 'containerPort' && !onHost)) return [];
+
+    const protocol = textIn(item, 'protocol');
+    return {
+      port,
+      protocol: protocol === 'UDP' || protocol === 'SCTP' ? protocol : 'TCP',
+      /** '' = all addresses. */
+      hostIP: textIn(item, 'hostIP'),
+      at: locate(item, [field]),
+    } as const;
+  });
 }
 
 export function hostPathsOf(pod: Tree) {

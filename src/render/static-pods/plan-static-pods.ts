@@ -12,23 +12,23 @@ import { type ReadPods, readPods, readPodTrees } from './read-pods.ts';
 import { type PlannedStaticPod, podNameOf, type StaticPod, type Via } from './static-pod.ts';
 
 /** All nodes share the same source objects, so each is only parsed once. */
-const memory = new WeakMap<StaticPodSource, ReadPods>();
+const cache = new WeakMap<StaticPodSource, ReadPods>();
 
 /**
  * The user's pods of one node, and their errors. Stopped pods are checked too, because starting them only moves their file.
  * @param rendered paths of bootstrap's own files
  */
 export function planStaticPods({ cluster, node }: NodeInput, rendered: readonly string[]) {
-  const read = node.staticPods.map(({ source, isStopped }) => ({ ...remembered(source), via: source.via, isStopped }));
+  const read = node.staticPods.map(({ source, isStopped }) => ({ ...readCached(source), via: source.via, isStopped }));
   const pods = read.flatMap(({ pods: found, via, isStopped }) => found.map((pod) => ({ pod, via, isStopped })));
   if (!read.length) return { value: pods, diagnostics: [] };
 
   const where = { node: node.name, minor: cluster.version.minor, standsAlone: !hasApi(cluster) };
   // pods by URL, and pods on workers, are checked on the node itself
-  const isShown = (via: Via) => node.role === 'control-plane' && via === 'file';
+  const isCheckedByMirror = (via: Via) => node.role === 'control-plane' && via === 'file';
   const diagnostics = [
     ...read.flatMap((one) => one.diagnostics),
-    ...pods.flatMap(({ pod, via }) => checkPod(pod, { ...where, via, byMirror: isShown(via) })),
+    ...pods.flatMap(({ pod, via }) => checkPod(pod, { ...where, via, byMirror: isCheckedByMirror(via) })),
     ...pods.flatMap(({ pod }) => checkReplaced(pod, rendered)),
     ...checkPodNames(node, pods),
   ];
@@ -41,14 +41,17 @@ export function planStaticPods({ cluster, node }: NodeInput, rendered: readonly 
  */
 function startFilesOf(pod: StaticPod, files: readonly NodeFile[]): ReadonlySet<string> {
   const mounts = mountsOf(pod);
-  return new Set(files.flatMap(({ path }) => (mounts.some((mount) => isWithin(path, mount.path)) ? [path] : [])));
+  const mounted = files.filter(({ path }) => mounts.some((mount) => isWithin(path, mount.path)));
+  return new Set(mounted.map(({ path }) => path));
 }
 
 /** If a file is mounted directly and then replaced, the container keeps seeing the old one. */
 function checkReplaced(pod: StaticPod, rendered: readonly string[]): readonly Diagnostic[] {
   const problem = (path: string) =>
     `the container will not see a new ${path}, because only this file is mounted; mount its directory instead`;
-  return mountsOf(pod).flatMap(({ path, at }) => (rendered.includes(path) ? warningFrom(at, problem(path)) : []));
+  return mountsOf(pod)
+    .filter(({ path }) => rendered.includes(path))
+    .map(({ path, at }) => warningFrom(at, problem(path)));
 }
 
 function mountsOf({ hostPaths }: StaticPod): StaticPod['hostPaths'] {
@@ -57,12 +60,12 @@ function mountsOf({ hostPaths }: StaticPod): StaticPod['hostPaths'] {
 
 /** The pods of an entry of `spec.staticPods` that was checked before. */
 export function podsOfSource(source: StaticPodSource): readonly StaticPod[] {
-  return remembered(source).pods;
+  return readCached(source).pods;
 }
 
-function remembered(source: StaticPodSource): ReadPods {
-  const known = memory.get(source) ?? readSource(source);
-  memory.set(source, known);
+function readCached(source: StaticPodSource): ReadPods {
+  const known = cache.get(source) ?? readSource(source);
+  cache.set(source, known);
   return known;
 }
 

@@ -9,7 +9,8 @@ import type { PlannedStaticPod, StaticPod } from './static-pod.ts';
 /** `the pod default/web (web.yaml:4)`. */
 function described({ namespace, name, tree }: StaticPod): string {
   const { origin } = locate(tree, ['metadata', 'name']);
-  return `the pod ${namespace}/${name}${'place' in origin ? ` (${origin.place.file}:${origin.place.line})` : ''}`;
+  const place = 'place' in origin ? ` (${origin.place.file}:${origin.place.line})` : '';
+  return `the pod ${namespace}/${name}${place}`;
 }
 
 /** The host ports of the user's running pods. */
@@ -38,23 +39,25 @@ export function checkPodNames(
   { name: node, role }: Pick<ClusterNode, 'name' | 'role'>,
   pods: readonly PlannedStaticPod[],
 ): readonly Diagnostic[] {
-  const residents = [
-    ...(role === 'control-plane' ? POD_COMPONENTS : []).map(
-      (name) =>
-        ({ key: `kube-system/${name}`, who: `the control plane's ${name}`, via: 'file', isStopped: false }) as const,
-    ),
-    ...pods.map(({ pod, via, isStopped }) => ({
-      key: `${pod.namespace}/${pod.name}`,
-      who: described(pod),
-      via,
-      isStopped,
-      pod,
-    })),
-  ];
+  const components = role === 'control-plane' ? POD_COMPONENTS : [];
+  const controlPlanePods = components.map((name) => ({
+    key: `kube-system/${name}`,
+    who: `the control plane's ${name}`,
+    via: 'file',
+    isStopped: false,
+  }));
+  const userPods = pods.map(({ pod, via, isStopped }) => ({
+    key: `${pod.namespace}/${pod.name}`,
+    who: described(pod),
+    via,
+    isStopped,
+    pod,
+  }));
 
-  return residents.flatMap((mine, i) => {
-    const other = residents.slice(0, i).find(({ key }) => key === mine.key);
-    if (!other || !('pod' in mine)) return [];
+  return userPods.flatMap((mine, i) => {
+    const earlier = [...controlPlanePods, ...userPods.slice(0, i)];
+    const other = earlier.find(({ key }) => key === mine.key);
+    if (!other) return [];
 
     const once = mine.isStopped || other.isStopped ? 'when both are started, ' : '';
     const how =

@@ -47,28 +47,11 @@ export function readPodTrees(trees: readonly Tree[]): ReadPods {
 function readObject(tree: Tree, known: { readonly apiVersion?: string; readonly kind?: string }): ReadPods {
   if (tree.kind !== 'map') return refused(errorAt(tree, `must be an object such as a Pod, not ${show(tree)}`));
 
-  const object = {
-    ...tree,
-    entries: new Map([...Object.entries(known).map(([k, v]) => scalar(tree, k, v)), ...tree.entries]),
-  };
+  const inherited = Object.entries(known).map(([key, value]) => scalar(tree, key, value));
+  const object = { ...tree, entries: new Map([...inherited, ...tree.entries]) };
   const apiVersion = textIn(object, 'apiVersion');
   const kind = textIn(object, 'kind');
-  const missing = (['apiVersion', 'kind'] as const).filter((field) => !textIn(object, field));
-  if (missing.length) {
-    const hint =
-      kind || !at(tree, ['spec', 'containers']) ? undefined : 'a Pod begins with "apiVersion: v1" and "kind: Pod"';
-    return {
-      pods: [],
-      diagnostics: missing.map((field) => {
-        const value = at(object, [field]);
-        return errorAt(
-          locate(object, [field]),
-          value && !isNull(value) ? `must be a text, not ${show(value)}` : 'is missing',
-          hint,
-        );
-      }),
-    };
-  }
+  if (!apiVersion || !kind) return { pods: [], diagnostics: missingTypeErrors(object) };
   if (known.kind && kind !== known.kind) {
     return refused(errorAt(locate(object, ['kind']), `a ${known.kind}List cannot contain a ${kind}`, 'use kind: List'));
   }
@@ -85,11 +68,27 @@ function readObject(tree: Tree, known: { readonly apiVersion?: string; readonly 
   if (!wanted) return refused(unknownKind(object, kind));
   if (apiVersion !== wanted) return wrongVersion(object, kind, wanted);
 
+  return readPodOrWorkload(object, kind);
+}
+
+function missingTypeErrors(object: MapTree): readonly Diagnostic[] {
+  const looksLikePod = !textIn(object, 'kind') && at(object, ['spec', 'containers']) !== undefined;
+  const hint = looksLikePod ? 'a Pod begins with "apiVersion: v1" and "kind: Pod"' : undefined;
+
+  const missing = (['apiVersion', 'kind'] as const).filter((field) => !textIn(object, field));
+  return missing.map((field) => {
+    const value = at(object, [field]);
+    const message = value && !isNull(value) ? `must be a text, not ${show(value)}` : 'is missing';
+    return errorAt(locate(object, [field]), message, hint);
+  });
+}
+
+function readPodOrWorkload(object: MapTree, kind: string): ReadPods {
   const workload = WORKLOADS.get(kind);
   const typed = withTexts(object, kind) as MapTree;
   const problems = fieldProblems(typed, kind);
   const found = workload ? readWorkload(typed, kind, workload) : readPod(typed, locate(object, ['spec']));
-  return certain(object, { pods: found.pods, diagnostics: [...problems, ...found.diagnostics] });
+  return requirePodOrError(object, { pods: found.pods, diagnostics: [...problems, ...found.diagnostics] });
 }
 
 function scalar(parent: Tree, key: string, value: string): readonly [string, Tree] {
@@ -104,8 +103,8 @@ function readList(list: MapTree, known: { readonly apiVersion?: string; readonly
   );
 
   if (items?.kind !== 'list' || !items.items.length) {
-    const problem =
-      items?.kind === 'list' || !items || isNull(items) ? 'contains no pod' : `must be a list, not ${show(items)}`;
+    const isEmpty = items?.kind === 'list' || !items || isNull(items);
+    const problem = isEmpty ? 'contains no pod' : `must be a list, not ${show(items)}`;
     return { pods: [], diagnostics: [...diagnostics, errorAt(locate(list, ['items']), problem)] };
   }
 
@@ -132,7 +131,7 @@ function readWorkload(object: MapTree, kind: string, workload: Splittable): Read
 }
 
 /** Ensures that no object is silently ignored. */
-function certain(object: Tree, found: ReadPods): ReadPods {
+function requirePodOrError(object: Tree, found: ReadPods): ReadPods {
   if (found.pods.length || found.diagnostics.some(({ severity }) => severity === 'error')) return found;
   return { pods: [], diagnostics: [...found.diagnostics, errorAt(object, 'cannot be converted to a pod')] };
 }

@@ -73,8 +73,9 @@ export function podOfFile(path: string): string {
  * sigs.k8s.io/yaml; `defaultMode: 0644` is 420, not 644).
  */
 export function asKubernetesReads(tree: Tree): Tree {
-  if (tree.kind !== 'scalar')
-    return mapValues(tree, (value) => (tree.kind === 'map' && isNull(value) ? undefined : asKubernetesReads(value)));
-  if (typeof tree.value !== 'number' || !/^[-+]?0[0-7]+$/.test(tree.source)) return tree;
-  return { ...tree, value: Number.parseInt(tree.source, 8) };
+  if (tree.kind === 'map') return mapValues(tree, (value) => (isNull(value) ? undefined : asKubernetesReads(value)));
+  if (tree.kind === 'list') return mapValues(tree, asKubernetesReads);
+
+  const isOctal = typeof tree.value === 'number' && /^[-+]?0[0-7]+$/.test(tree.source);
+  return isOctal ? { ...tree, value: Number.parseInt(tree.source, 8) } : tree;
 }

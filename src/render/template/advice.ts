@@ -1,6 +1,6 @@
 import { nearest } from '../../util/text.ts';
 import { EMITTERS } from './helpers.ts';
-import { problemAt, TAGS, type TemplateProblem } from './limits.ts';
+import { COMMENT_TAG, problemAt, TAGS, type TemplateProblem } from './limits.ts';
 import type { TemplateKind } from './template.ts';
 
 /** Converts a name of Helm, Jinja or plain Handlebars. */
@@ -39,15 +39,24 @@ const FLOW_ITEM = /(?:\{\{[^{}]*\}\}|"(?:\{\{[^{}]*\}\}|[^"{])*"|'[^']*'|[^,[\]{
 export const OUTSIDE_OF_BLOCK =
   'the text below | or > cannot contain values, so pass the value in an environment variable, or move the text to its own template in spec.files';
 
+const BLANK_OR_BLOCK_TAG = /^\s*(?:$|\{\{(?:[#/!]|else))/;
+/** `key: |` or `- >-`. */
+const BLOCK_SCALAR_HEADER = /[:-] [|>][-+\d]{0,2}(?: +#.*| *)$/;
+const YAML_ITEM_OR_KEY = /^ *(?:-|\S+:) /;
+
 /** The numbers of the lines in block scalars, except for those that look like YAML, where a value can be inserted. */
 export function findTextLines(lines: readonly string[]): ReadonlySet<number> {
   const found = new Set<number>();
-  let parent = Number.POSITIVE_INFINITY;
+  let headerIndent = Number.POSITIVE_INFINITY;
   for (const [i, line] of lines.entries()) {
-    if (/^\s*(?:$|\{\{(?:[#/!]|else))/.test(line)) continue;
-    if (line.search(/\S/) <= parent)
-      parent = /[:-] [|>][-+\d]{0,2}(?: +#.*| *)$/.test(line) ? line.search(/[^ -]|- [|>]/) : Number.POSITIVE_INFINITY;
-    else if (line.includes('{{') && !/^ *(?:-|\S+:) /.test(line)) found.add(i + 1);
+    if (BLANK_OR_BLOCK_TAG.test(line)) continue;
+
+    const isInBlock = line.search(/\S/) > headerIndent;
+    if (!isInBlock) {
+      headerIndent = BLOCK_SCALAR_HEADER.test(line) ? line.search(/[^ -]|- [|>]/) : Number.POSITIVE_INFINITY;
+    } else if (line.includes('{{') && !YAML_ITEM_OR_KEY.test(line)) {
+      found.add(i + 1);
+    }
   }
   return found;
 }
@@ -59,32 +68,46 @@ export function suggestInsertion(line: string, tag: string, kind: TemplateKind):
     return `if this is the source of a YAML or JSON file, end its name with .yaml.hbs or .json.hbs; otherwise ${alone}`;
   if (kind !== 'yaml') return alone;
 
+  // `start` has the dashes and the key
   const [, start = '', rest = ''] = /^ *((?:- +)*(?:(?:[\w./-]+|"[^"{]*"|\{\{[^{}]*\}\}): +)?)(.*)$/.exec(line) ?? [];
   if (!rest.includes(tag)) return alone;
   if (rest.startsWith('#')) return 'remove it from the comment, or write the comment as {{!-- … --}}';
-  if (/^(?:\[|\{(?!\{))/.test(rest)) {
+  const isFlowCollection = /^(?:\[|\{(?!\{))/.test(rest);
+  if (isFlowCollection) {
     const item = rest.match(FLOW_ITEM)?.find((each) => each.includes(tag));
     return `put each item on its own line, and ${item ? suggestInsertion(item.trim(), tag, kind) : alone} there`;
   }
 
+  return suggestWholeValue(start, rest);
+}
+
+const TRAILING_COMMENT = / #[^}]*$/;
+
+/** One tag that replaces `rest`, the value in a line of YAML. */
+function suggestWholeValue(start: string, rest: string): string {
   const value = rest
-    .replace(/ #[^}]*$/, '')
+    .replace(TRAILING_COMMENT, '')
     .trim()
     .replace(/^(["'])(.*)\1$/, '$2');
-  const [prefix = '', flag] = (/^(?:- +)*$/.test(start) && /^--([a-z0-9][a-z0-9-]*)=/.exec(value)) || [];
-  const parts = value
-    .slice(prefix.length)
-    .split(/(\{\{[^{}]*\}\}|\{\{\{[^{}]*\}\}\})/)
-    .flatMap((part, i, all) => {
-      if (i % 2) return argumentsOf(part);
-      return part || (i > 0 && i < all.length - 1) ? `"${part.replaceAll('"', '\\"')}"` : [];
-    });
+  const hasKey = !/^(?:- +)*$/.test(start);
+  const flagMatch = hasKey ? null : /^--([a-z0-9][a-z0-9-]*)=/.exec(value);
+  const [prefix = '', flag] = flagMatch ?? [];
+
+  const textsAndTags = value.slice(prefix.length).split(/(\{\{[^{}]*\}\}|\{\{\{[^{}]*\}\}\})/);
+  const parts = textsAndTags.flatMap((part, i) => {
+    const isTag = i % 2 === 1;
+    if (isTag) return argumentsOf(part);
+    const isBetweenTags = i > 0 && i < textsAndTags.length - 1;
+    return part || isBetweenTags ? `"${part.replaceAll('"', '\\"')}"` : [];
+  });
+
   const form = flag ? `- {{flag "${flag}" ${parts.join(' ')}}}` : `{{yaml ${parts.join(' ')}}}`;
-  return `write ${form}${/ #[^}]*$/.test(rest) ? ', and move the comment to its own line' : ''}`;
+  return TRAILING_COMMENT.test(rest) ? `write ${form}, and move the comment to its own line` : `write ${form}`;
 }
 
 const NO_FUNCTIONS = 'there are no functions or pipes, so put the finished value or its default in spec.values';
 
+/** @param open the names of the blocks that were suggested and are not closed yet; it is updated */
 function suggestForHelm(line: string, tag: string, kind: TemplateKind, open: string[]): string {
   const words = wordsOf(tag);
   const [first = '', second] = words;
@@ -95,12 +118,7 @@ function suggestForHelm(line: string, tag: string, kind: TemplateKind, open: str
   if (first === 'else') return second ? `write {{else if ${name}}}` : 'write {{else}}';
   if (/^(?:include|template|define|block|tpl)$/.test(first))
     return 'a template cannot include others, so write the text here';
-  if (/^(?:if|unless|with|range|each)$/.test(first)) {
-    const block = /range|each/.test(first) ? 'each' : second === 'not' || first === 'unless' ? 'unless' : 'if';
-    open.push(block);
-    const compares = words.some((word) => /^(?:eq|ne|[lg][te]|and|or)$/.test(word));
-    return `write {{#${block} ${name}}} on its own line${compares ? ', with a value that is true or false: there are no comparisons' : ''}`;
-  }
+  if (/^(?:if|unless|with|range|each)$/.test(first)) return suggestBlock(words, name, open);
 
   if (words.includes(':=')) return `there are no variables, so write ${name} where you need it`;
   if (/^(?:Release|Chart|Files|Template|Capabilities)\b/.test(name))
@@ -113,6 +131,22 @@ function suggestForHelm(line: string, tag: string, kind: TemplateKind, open: str
   return `${suggestInsertion(line, tag, kind)}${isFormatting ? '' : `; ${NO_FUNCTIONS}`}`;
 }
 
+function suggestBlock(words: readonly string[], name: string, open: string[]): string {
+  const block = blockFor(words);
+  open.push(block);
+
+  const compares = words.some((word) => /^(?:eq|ne|[lg][te]|and|or)$/.test(word));
+  return `write {{#${block} ${name}}} on its own line${compares ? ', with a value that is true or false: there are no comparisons' : ''}`;
+}
+
+function blockFor([first, second]: readonly string[]): string {
+  if (first === 'range' || first === 'each') return 'each';
+  return first === 'unless' || second === 'not' ? 'unless' : 'if';
+}
+
+const MOST_PROBLEMS = 20;
+
+/** What only Helm has: `{{-` and `-}}`, its comments and keywords, names that begin with `$` or `.`, and pipes. */
 const HELM =
   /^\{\{-|\s-\}\}$|^\{\{\s*(?:\/\*|(?:if|with|range|end|include|template|define)\b)|[\s{(](?:\$|\.(?![./]))|^(?!.* as \|).*\|/;
 
@@ -121,27 +155,38 @@ export function findSyntaxProblems(source: string, kind: TemplateKind): readonly
   const problems: TemplateProblem[] = [];
   const ofHelm: string[] = [];
   const open: { readonly name: string; readonly index: number }[] = [];
-  for (const { 0: tag, index } of source.matchAll(TAGS)) {
-    if (problems.length >= 20) break;
-    if (/^\{\{~?!/.test(tag)) continue;
-    const report = (message: string) => problems.push(problemAt(source, index, message));
-    const bare = tag.replace(/"(?:\\"|[^"])*"|'[^']*'/g, '""');
-    const [, sign, name = ''] = /^\{\{~?([#^/])[>*]?\s*(\w+)/.exec(tag) ?? [];
-    if (!tag.endsWith('}}') || bare.includes('{{', 3))
-      report('this tag is not closed; end it with }}, or write \\{{ for the text "{{"');
-    else if (HELM.test(bare)) {
+
+  const problemOf = (tag: string, index: number): string | undefined => {
+    const withoutTexts = tag.replace(/"(?:\\"|[^"])*"|'[^']*'/g, '""');
+    if (!tag.endsWith('}}') || withoutTexts.includes('{{', 3))
+      return 'this tag is not closed; end it with }}, or write \\{{ for the text "{{"';
+    if (HELM.test(withoutTexts)) {
       const [line = ''] = source.slice(source.lastIndexOf('\n', index) + 1).split('\n', 1);
-      report(`this is the syntax of Helm; ${suggestForHelm(line, tag, kind, ofHelm)}`);
-    } else if (sign === '/') {
-      const block = open.pop();
-      if (block?.name !== name && !problems.length)
-        report(
-          block
-            ? `${tag} does not close {{#${block.name}}}; write {{/${block.name}}}`
-            : `${tag} closes no block; remove it`,
-        );
-    } else if (sign) open.push({ name, index });
+      return `this is the syntax of Helm; ${suggestForHelm(line, tag, kind, ofHelm)}`;
+    }
+
+    const [, sign, name = ''] = /^\{\{~?([#^/])[>*]?\s*(\w+)/.exec(tag) ?? [];
+    if (!sign) return undefined;
+    if (sign !== '/') {
+      open.push({ name, index });
+      return undefined;
+    }
+
+    const block = open.pop();
+    // after another problem, the open blocks may be wrong
+    if (block?.name === name || problems.length) return undefined;
+    if (!block) return `${tag} closes no block; remove it`;
+    return `${tag} does not close {{#${block.name}}}; write {{/${block.name}}}`;
+  };
+
+  for (const { 0: tag, index } of source.matchAll(TAGS)) {
+    if (problems.length >= MOST_PROBLEMS) break;
+    if (COMMENT_TAG.test(tag)) continue;
+
+    const message = problemOf(tag, index);
+    if (message) problems.push(problemAt(source, index, message));
   }
+
   if (problems.length) return problems;
   return open.map(({ name, index }) =>
     problemAt(source, index, `{{#${name}}} is not closed; add a line with {{/${name}}}`),

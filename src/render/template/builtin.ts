@@ -22,24 +22,23 @@ export function builtinTemplates(): TemplateSet {
     TEMPLATE_NAMES.map((name) => {
       const { file, spec, flags, digest }: CompiledTemplate = templates[name];
       let run: ((view: object) => string) | undefined;
-      const lazily = (view: object) => {
+      const runLazily = (view: object) => {
         run ??= instance.template(spec);
         return run(view);
       };
 
-      return [
+      const kind = templateKindOf(name);
+      const template = makeTemplate({
         name,
-        makeTemplate({
-          name,
-          file,
-          builtin: true,
-          source: 'built-in',
-          digest,
-          flags,
-          kind: templateKindOf(name),
-          run: lazily,
-        }),
-      ];
+        file,
+        builtin: true,
+        source: 'built-in',
+        digest,
+        flags,
+        kind,
+        run: runLazily,
+      });
+      return [name, template];
     }),
   );
 }

@@ -79,18 +79,19 @@ export function fillAll(watched: readonly Template[], cluster: Cluster, context:
   errorsOf(() => fillObjectTemplates(cluster, recording));
   const fillings = groupByKey(all);
   const errors = errorsOf(() => clusterObjects(cluster, ANY_CA, recording));
+
   // workers can differ in their unit, container runtime and values
-  if (watched.some(({ name }) => /^(?:kubelet|containerd)\//.test(name) && !fillings.has(name)))
-    draft(cluster.workers.slice(1));
-  else
-    draft(
-      [...new Map(cluster.workers.map((node) => [node.values.at(-1), node])).values()].filter(
-        ({ values }) => values.length,
-      ),
-    );
+  const mayBeOnOtherWorkers = watched.some(({ name }) => /^(?:kubelet|containerd)\//.test(name) && !fillings.has(name));
+  draft(mayBeOnOtherWorkers ? cluster.workers.slice(1) : workersWithOwnValues(cluster));
 
   const isComplete = ![...ofNodes, ...errors].some(({ severity }) => severity === 'error');
   return { fillings, filled: new Map(all), errors, warnings: uniqueDiagnostics(warnings.flat()), isComplete };
+}
+
+/** One worker for each group or node that overrides `spec.values`. */
+function workersWithOwnValues({ workers }: Cluster): Cluster['workers'] {
+  const byLastOverride = new Map(workers.map((node) => [node.values.at(-1), node]));
+  return [...byLastOverride.values()].filter(({ values }) => values.length);
 }
 
 function notRendered({ file, name }: Template): Diagnostic {

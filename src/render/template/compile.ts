@@ -135,7 +135,7 @@ function nameParams(program: hbs.AST.Program | undefined, loops: number): void {
     const value = { type: 'StringLiteral', value: names.join('\n'), original: '', loc };
     call.hash = { type: 'Hash', pairs: [{ type: 'HashPair', key: 'of', value, loc }], loc };
 
-    nameParams(call.program, loops + Number(nameOf(call.path) === 'each'));
+    nameParams(call.program, nameOf(call.path) === 'each' ? loops + 1 : loops);
     nameParams(call.inverse, loops);
   }
 }
@@ -153,7 +153,7 @@ function usedNames(program: hbs.AST.Program | undefined, lists: readonly string[
     const { path, params, program: inner, inverse } = node as hbs.AST.BlockStatement;
     const names = params.filter(isPath).map(({ depth, parts }) => {
       const list = lists.at(-1 - depth);
-      return [...(list === undefined ? [] : [`${list}[]`]), ...parts].join('.');
+      return (list === undefined ? parts : [`${list}[]`, ...parts]).join('.');
     });
 
     const within = nameOf(path) === 'each' ? [...lists, ...names] : lists;
@@ -168,19 +168,27 @@ function flagLines(ast: hbs.AST.Program, source: string): Readonly<Record<string
   const add = (name: string, line: number, uses: readonly string[]) => {
     found[name] ??= { line, uses: [...new Set(uses)] };
   };
+
+  const addLiteralFlags = (node: hbs.AST.Node, around: readonly string[]) => {
+    for (let line = node.loc.start.line; line <= node.loc.end.line; line++) {
+      const name = LITERAL_FLAG.exec(lines[line - 1] ?? '')?.[1];
+      if (name) add(name, line, around);
+    }
+  };
+
+  const addFlagTag = ({ path, params, loc }: hbs.AST.MustacheStatement, around: readonly string[]) => {
+    const [name, ...values] = params;
+    if ((path as hbs.AST.PathExpression).original === 'flag' && name?.type === 'StringLiteral') {
+      add((name as hbs.AST.StringLiteral).value, loc.start.line, [...around, ...values.flatMap(namesIn)]);
+    }
+  };
+
   const visit = (program: hbs.AST.Program | undefined, around: readonly string[]): void => {
     for (const node of program?.body ?? []) {
       if (node.type === 'ContentStatement') {
-        for (let line = node.loc.start.line; line <= node.loc.end.line; line++) {
-          const name = LITERAL_FLAG.exec(lines[line - 1] ?? '')?.[1];
-          if (name) add(name, line, around);
-        }
+        addLiteralFlags(node, around);
       } else if (node.type === 'MustacheStatement') {
-        const { path, params, loc } = node as hbs.AST.MustacheStatement;
-        const [name, ...values] = params;
-        if ((path as hbs.AST.PathExpression).original === 'flag' && name?.type === 'StringLiteral') {
-          add((name as hbs.AST.StringLiteral).value, loc.start.line, [...around, ...values.flatMap(namesIn)]);
-        }
+        addFlagTag(node as hbs.AST.MustacheStatement, around);
       } else if (node.type === 'BlockStatement') {
         const block = node as hbs.AST.BlockStatement;
         const inner = [...around, ...namesIn(block.params[0])];
@@ -189,6 +197,7 @@ function flagLines(ast: hbs.AST.Program, source: string): Readonly<Record<string
       }
     }
   };
+
   visit(ast, []);
   return found;
 }

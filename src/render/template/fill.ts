@@ -12,7 +12,7 @@ import {
 import { isMap, type Json } from '../../util/json.ts';
 import { didYouMean, listed } from '../../util/text.ts';
 import { type Context, checkSize, FillError, type FillState, LINE_MARKS, SLOT } from './helpers.ts';
-import { quoteForJson, quoteForWords, quoteForYaml } from './quote.ts';
+import { type Quote, quoteForJson, quoteForWords, quoteForYaml } from './quote.ts';
 import { quoteForSystemd } from './quote-systemd.ts';
 import { NODE_NAMES, placeOfValue, type Scope, sharedNames, valuesOf } from './scope.ts';
 import { type Filled, type Template, type TemplateKind, templatePlace } from './template.ts';
@@ -58,16 +58,18 @@ export function fillTemplate(template: Fillable, view: object, scope: Scope): Fi
   const state: FillState = { isStrict, insertions: [], warnings: new Map(), steps: 0, size: 0 };
   try {
     const { text, lines } = readLineMarks(template.run({ item: names, state }));
-    const warnings = () =>
-      [...state.warnings.values()].map(([{ of, line, column }, problem]) =>
-        warningAt(templatePlace(file, line, column), `"${of}" ${problem}`),
-      );
-    return { file, text: insertValues(template, text, state), lines, warnings: warnings() };
+    const quoted = insertValues(template, text, state);
+    // not earlier, because quoting adds warnings
+    const warnings = [...state.warnings.values()].map(([{ of, line, column }, problem]) =>
+      warningAt(templatePlace(file, line, column), `"${of}" ${problem}`),
+    );
+    return { file, text: quoted, lines, warnings };
   } catch (error) {
     if (!(error instanceof FillError)) throw error;
 
     const { of, line, column } = error.argument;
-    const message = `${of ? `"${of}"` : 'the text'} ${error.message}`;
+    const subject = of ? `"${of}"` : 'the text';
+    const message = `${subject} ${error.message}`;
     const failure = new BootstrapError(builtin ? 'internal' : 'cluster-file', `the template ${file} cannot be filled`, {
       diagnostics: [errorAt(templatePlace(file, line, column), message, hintFor(error, names, scope))],
     });
@@ -77,6 +79,7 @@ export function fillTemplate(template: Fillable, view: object, scope: Scope): Fi
 }
 
 function readLineMarks(marked: string): Pick<Filled, 'text' | 'lines'> {
+  // line numbers and texts alternate in `parts`
   const [start = '', ...parts] = marked.split(LINE_MARKS);
   const texts = [start];
   const lines = [1];
@@ -84,32 +87,46 @@ function readLineMarks(marked: string): Pick<Filled, 'text' | 'lines'> {
     let line = Number(parts[i]);
     const text = parts[i + 1] ?? '';
     lines[lines.length - 1] = line;
-    for (let end = text.indexOf('\n'); end >= 0; end = text.indexOf('\n', end + 1)) lines.push(++line);
+    for (let end = text.indexOf('\n'); end >= 0; end = text.indexOf('\n', end + 1)) {
+      line++;
+      lines.push(line);
+    }
     texts.push(text);
   }
   return { text: texts.join(''), lines };
 }
 
-function insertValues({ kind, name, builtin }: Fillable, text: string, state: FillState): string {
+function quotingFor({ kind, name, builtin }: Fillable, text: string, state: FillState): Quote {
+  switch (kind) {
+    case 'yaml':
+      return quoteForYaml(state, builtin ? undefined : text);
+    case 'json':
+      return quoteForJson(state);
+    case 'systemd':
+      return quoteForSystemd(state);
+    case 'words':
+      return quoteForWords(state, name);
+  }
+}
+
+const LONE_SURROGATE = /\p{Cs}/u;
+
+function insertValues(template: Fillable, text: string, state: FillState): string {
   let size = Buffer.byteLength(text) - state.insertions.length;
   checkSize(size, state.insertions.at(-1) ?? { value: '', of: '', line: 1, column: 1 });
   if (!state.insertions.length) return text;
 
-  const quote = {
-    yaml: () => quoteForYaml(state, builtin ? undefined : text),
-    json: () => quoteForJson(state),
-    systemd: () => quoteForSystemd(state),
-    words: () => quoteForWords(state, name),
-  }[kind]();
-
+  const quote = quotingFor(template, text, state);
+  // with this temporary line break, a value in the last line is quoted like any other
   const parts = `${text}\n`.split(SLOT);
   const filled = state.insertions.map((argument, i) => {
     const [before = '', after = ''] = parts.slice(i, i + 2);
-    if (argument.of.includes('values.') && typeof argument.value === 'string' && /\p{Cs}/u.test(argument.value))
+    if (argument.of.includes('values.') && typeof argument.value === 'string' && LONE_SURROGATE.test(argument.value))
       throw new FillError(argument, 'is not valid Unicode text');
+
     const value = quote(argument, before, after);
     size += Buffer.byteLength(value);
-    if (!builtin) checkSize(size, argument);
+    if (!template.builtin) checkSize(size, argument);
     return value + after;
   });
   return (parts[0] + filled.join('')).slice(0, -1);
@@ -129,13 +146,11 @@ function hintFor({ argument: { of }, reason }: FillError, view: object, scope: S
   const names = Object.keys(view);
   if (!place) return didYouMean(name, names) ?? `names in this template: ${listed(names, 100)}`;
 
-  const siblings = Object.entries(values).flatMap(([parent, map]) =>
-    isMap(map as Json) ? Object.keys(map as object).map((key) => `${parent}.${key}`) : [],
-  );
-  const similar = didYouMean(
-    name,
-    siblings.filter((each) => each !== name),
-  );
+  const siblings = Object.entries(values)
+    .filter(([, value]) => isMap(value as Json))
+    .flatMap(([parent, map]) => Object.keys(map as object).map((key) => `${parent}.${key}`))
+    .filter((each) => each !== name);
+  const similar = didYouMean(name, siblings);
   return [`set spec.${name} in the cluster file or in a profile`, similar].filter(Boolean).join(', or ');
 }
 

@@ -101,7 +101,8 @@ interface HelperOptions {
 type Arguments = readonly [Argument, ...Argument[]];
 
 function countStep(state: FillState, argument: Argument): void {
-  if (++state.steps <= LIMITS.steps) return;
+  state.steps++;
+  if (state.steps <= LIMITS.steps) return;
   throw new FillError(
     argument,
     `makes the template exceed the limit of ${LIMITS.steps} evaluated tags and loop items`,
@@ -150,13 +151,16 @@ const emit = helper((given, { state }) => insert(state, given.length > 1 ? joinT
 export const HELPERS = {
   yaml: emit,
   word: emit,
+
   flag: helper(([name, first = name, ...rest], { state }) => {
     if (typeof name.value !== 'string' || !FLAG_NAME.test(name.value))
       throw new FillError(name, 'is not a flag name; write a name without dashes in front, such as "v"');
     return insert(state, joinTexts(state, `--${name.value}=`, [first, ...rest]));
   }),
-  if: helper(([test], context, { fn, inverse }) => (isTrue(context.state, test) ? fn : inverse)(context)),
-  unless: helper(([test], context, { fn, inverse }) => (isTrue(context.state, test) ? inverse : fn)(context)),
+
+  if: helper(([test], context, { fn, inverse }) => (isTrue(context.state, test) ? fn(context) : inverse(context))),
+  unless: helper(([test], context, { fn, inverse }) => (isTrue(context.state, test) ? inverse(context) : fn(context))),
+
   each: helper(([list], { state }, { fn }) => {
     if (!Array.isArray(list.value))
       throw new FillError(list, 'is not a list; write its value as [a, b] or [{name: a}, {name: b}]');

@@ -2,15 +2,21 @@ import type { Cluster } from '../../config/cluster.ts';
 import { type Diagnostic, warningAt } from '../../util/errors.ts';
 import { type Filled, templatePlace } from './template.ts';
 
+/** The value of the key `image`, in block or flow style. */
 const IMAGE = /(?:^ *(?:- )?|[{,] *)"?image"?: +["']?([^\s"',}]+)/;
 /** In a JSON patch, the key is `value`. */
 const PATCHED_IMAGE = /(?:^ *(?:- )?|[{,] *)"?value"?: +["']?((?:[\w.:-]+\/)*kube-[a-z0-9-]+:v?\d+\.[^\s"',}]+)/;
 const COMPONENT = /^(?:kube-(?:apiserver|controller-manager|scheduler|proxy))(?:-[a-z0-9]+)?$/;
 
 function splitImage(image: string) {
-  const [name = '', tag = ''] = (image.split('@')[0]?.split('/').at(-1) ?? '').split(':');
+  const [withoutDigest = ''] = image.split('@');
+  const nameAndTag = withoutDigest.split('/').at(-1) ?? '';
+  const [name = '', tag = ''] = nameAndTag.split(':');
   return { name, tag };
 }
+
+/** `v3.6.4-0` → `3.6.4`. */
+const releaseOf = (tag: string) => tag.replace(/^v|[-+_].*/g, '');
 
 /**
  * Warns about images in a template of the user that do not follow the cluster's versions.
@@ -26,18 +32,24 @@ export function checkImages(
     return image ? { image, ...splitImage(image), line: lines[i] ?? 1 } : [];
   });
 
-  const desired = Object.entries(view).flatMap(([key, image]) =>
-    /image$/i.test(key) && typeof image === 'string' ? { ...splitImage(image), form: `{{yaml ${key}}}` } : [],
-  );
-  // the component's image may have a different name
+  const desired = Object.entries(view)
+    .filter(([key, image]) => /image$/i.test(key) && typeof image === 'string')
+    .map(([key, image]) => ({ ...splitImage(image), form: `{{yaml ${key}}}` }));
   const absent = desired.find(({ name }) => !used.some((each) => each.name === name));
 
+  const desiredFor = (name: string, isFirst: boolean) => {
+    const sameName = desired.find((each) => each.name === name);
+    if (sameName) return sameName;
+    // the component's image may have a different name
+    if (isFirst && absent) return absent;
+    if (!COMPONENT.test(name)) return undefined;
+    return { tag: version.text, form: `{{yaml imageRepository "/${name}:" kubernetesVersion}}` };
+  };
+
   return used.flatMap(({ image, name, tag, line }, i) => {
-    const ofKubernetes = { tag: version.text, form: `{{yaml imageRepository "/${name}:" kubernetesVersion}}` };
-    const wanted =
-      desired.find((each) => each.name === name) || (i === 0 && absent) || (COMPONENT.test(name) && ofKubernetes);
-    const release = (each: string) => each.replace(/^v|[-+_].*/g, '');
-    if (!wanted || release(tag) === release(wanted.tag)) return [];
+    const wanted = desiredFor(name, i === 0);
+    if (!wanted || releaseOf(tag) === releaseOf(wanted.tag)) return [];
+
     const message = `the image ${image} does not have the cluster's version, ${wanted.tag}`;
     return warningAt(templatePlace(file, line, 1), message, `write ${wanted.form}, which follows upgrades`);
   });

@@ -24,6 +24,12 @@ export interface TemplateProblem {
 /** The tags of a template without its parser. A tag that is not closed ends with the text. */
 export const TAGS = /(?<!(?<!\\)\\)\{\{(?:~?!--.*?(?:--~?\}\}|$)|~?!.*?(?:\}\}|$)|(?:"[^"\n]{0,200}"|.)*?(?:\}\}|$))/gs;
 
+export const COMMENT_TAG = /^\{\{~?!/;
+const OPENING_TAG = /^\{\{~?(?:#|\^\s*\w)/;
+const ELSE_IF_TAG = /^\{\{~?\s*else\s+\w/;
+const CLOSING_TAG = /^\{\{~?\//;
+const WORDS_IN_TAG = /"[^"]*"|'[^']*'|[^\s"'({}]{1,100}|\(/g;
+
 export function problemAt(source: string, offset: number, message: string): TemplateProblem {
   const lines = source.slice(0, offset).split('\n');
   return { line: lines.length, column: (lines.at(-1)?.length ?? 0) + 1, message };
@@ -31,29 +37,51 @@ export function problemAt(source: string, offset: number, message: string): Temp
 
 /** The first limit that the text exceeds. This runs before the parser, which would need too much time or memory. */
 export function findExcess(source: string): TemplateProblem | undefined {
-  const excess = (offset: number, what: string, hint: string) =>
-    problemAt(source, offset, `exceeds the limit of ${what}; ${hint}`);
+  return findExcessInText(source) ?? findExcessInTags(source);
+}
+
+const excess = (source: string, offset: number, what: string, hint: string) =>
+  problemAt(source, offset, `exceeds the limit of ${what}; ${hint}`);
+
+function findExcessInText(source: string): TemplateProblem | undefined {
   for (const { 0: blanks, index } of source.matchAll(/\s{2,}/g))
-    if (blanks.length > LIMITS.blanks) return excess(index, `${LIMITS.blanks} blanks in a row`, 'remove some');
+    if (blanks.length > LIMITS.blanks) return excess(source, index, `${LIMITS.blanks} blanks in a row`, 'remove some');
+
   for (const { 0: line, index } of source.matchAll(/[^\n]+/g))
     if (line.length > LIMITS.line && line.includes('{{'))
-      return excess(index, `${LIMITS.line} characters in a line with a tag`, 'move long texts to spec.values');
+      return excess(source, index, `${LIMITS.line} characters in a line with a tag`, 'move long texts to spec.values');
+
   let tags = 0;
-  for (const { index } of source.matchAll(/\{\{/g))
-    if (++tags > LIMITS.tags) return excess(index, `${LIMITS.tags} tags`, 'use {{#each}} with a list in spec.values');
+  for (const { index } of source.matchAll(/\{\{/g)) {
+    tags++;
+    if (tags > LIMITS.tags)
+      return excess(source, index, `${LIMITS.tags} tags`, 'use {{#each}} with a list in spec.values');
+  }
+  return undefined;
+}
+
+function findExcessInTags(source: string): TemplateProblem | undefined {
   /** The depth before each open block. */
   const open: number[] = [];
   let depth = 0;
   let words = 0;
   for (const { 0: tag, index } of source.matchAll(TAGS)) {
-    if (/^\{\{~?!/.test(tag)) continue;
-    if (/^\{\{~?(?:#|\^\s*\w)/.test(tag)) open.push(depth++);
-    else if (/^\{\{~?\s*else\s+\w/.test(tag)) depth++;
-    else if (/^\{\{~?\//.test(tag)) depth = open.pop() ?? 0;
-    if (depth > LIMITS.depth) return excess(index, `${LIMITS.depth} nested blocks`, 'close some blocks first');
-    words += (tag.match(/"[^"]*"|'[^']*'|[^\s"'({}]{1,100}|\(/g)?.length ?? 1) - 1;
+    if (COMMENT_TAG.test(tag)) continue;
+
+    if (OPENING_TAG.test(tag)) {
+      open.push(depth);
+      depth++;
+    } else if (ELSE_IF_TAG.test(tag)) {
+      depth++;
+    } else if (CLOSING_TAG.test(tag)) {
+      depth = open.pop() ?? 0;
+    }
+    if (depth > LIMITS.depth) return excess(source, index, `${LIMITS.depth} nested blocks`, 'close some blocks first');
+
+    // the first word is the helper
+    words += (tag.match(WORDS_IN_TAG)?.length ?? 1) - 1;
     if (words > LIMITS.arguments)
-      return excess(index, `${LIMITS.arguments} arguments in all tags`, 'split the template');
+      return excess(source, index, `${LIMITS.arguments} arguments in all tags`, 'split the template');
   }
   return undefined;
 }

@@ -109,24 +109,25 @@ function lintFlagName({ params: [name, value] }: hbs.AST.MustacheStatement): Pro
 function isWholeValue({ loc }: Node, name: string, line: string): boolean {
   const before = line.slice(0, loc.start.column);
   const after = line.slice(loc.end.column);
-  if (name === 'flag') return LIST_ITEM.test(before) && after.trim() === '';
-  return (
-    YAML_BEFORE.test(before) && (after.trim() === '' || (/^ *(?:- )*$/.test(before) && YAML_AFTER_KEY.test(after)))
-  );
+  const endsLine = after.trim() === '';
+  if (name === 'flag') return LIST_ITEM.test(before) && endsLine;
+
+  const isKey = /^ *(?:- )*$/.test(before) && YAML_AFTER_KEY.test(after);
+  return YAML_BEFORE.test(before) && (endsLine || isKey);
 }
 
 function lintBlock(node: hbs.AST.BlockStatement): Problems {
   const name = nameOf(node.path);
   if (!BLOCKS.includes(name)) return [at(node, `{{#${name}}} is unknown; the blocks are ${BLOCKS.join(', ')}`)];
 
+  const problems: TemplateProblem[] = [];
   const strips = [node.openStrip, node.inverseStrip, node.closeStrip].some((strip) => strip?.open || strip?.close);
-  return [
-    ...(strips ? [at(node, '"~" is not supported: it joins lines')] : []),
-    ...(node.program?.blockParams?.length
-      ? [at(node, '"as |name|" is not supported', 'write this for the item, or the name of one of its fields')]
-      : []),
-    ...lintParams(node, 1),
-  ];
+  if (strips) problems.push(at(node, '"~" is not supported: it joins lines'));
+  if (node.program?.blockParams?.length)
+    problems.push(
+      at(node, '"as |name|" is not supported', 'write this for the item, or the name of one of its fields'),
+    );
+  return [...problems, ...lintParams(node, 1)];
 }
 
 function lintParams(node: hbs.AST.MustacheStatement | hbs.AST.BlockStatement, count: number): Problems {
@@ -138,15 +139,17 @@ function lintParams(node: hbs.AST.MustacheStatement | hbs.AST.BlockStatement, co
   const start = `${isBlock ? '#' : ''}${name}${count > 1 ? ' "name"' : ''}`;
   const form = `write {{${start} values.NAME}}`;
   const joined = isBlock ? '' : `, or {{${start} values.A ":" values.B}} to join values with a text`;
-  return [
-    ...(node.params.length === count || isJoined ? [] : [at(node, `{{${name}}} takes ${arity}`, form + joined)]),
-    ...(node.hash?.pairs.length ? [at(node, `{{${name}}} takes no options`, form)] : []),
-    ...node.params.flatMap((param) => {
-      if (param.type === 'SubExpression') return [at(param, 'a helper cannot be used inside another', form)];
-      const isName = param.type !== 'PathExpression' || PATH.test(nameOf(param));
-      return isName ? [] : [at(param, `"${nameOf(param)}" is not a name`, suggestName(nameOf(param)))];
-    }),
-  ];
+
+  const problems: TemplateProblem[] = [];
+  if (node.params.length !== count && !isJoined) problems.push(at(node, `{{${name}}} takes ${arity}`, form + joined));
+  if (node.hash?.pairs.length) problems.push(at(node, `{{${name}}} takes no options`, form));
+  return [...problems, ...node.params.flatMap((param) => lintParam(param, form))];
+}
+
+function lintParam(param: Node, form: string): Problems {
+  if (param.type === 'SubExpression') return [at(param, 'a helper cannot be used inside another', form)];
+  const isName = param.type !== 'PathExpression' || PATH.test(nameOf(param));
+  return isName ? [] : [at(param, `"${nameOf(param)}" is not a name`, suggestName(nameOf(param)))];
 }
 
 /** Block tags on the same line as text would add or remove blank lines. */

@@ -28,10 +28,11 @@ export function checkOmissions(
   const omissions: Omissions = new Map(compared.flatMap((each) => [...each.omissions]));
   const changed = [...new Set(compared.flatMap((each) => each.changed))];
   const isUnrecorded = !readOrigin(template.text ?? '') && changed.length > 0;
-  return [
-    ...(omissions.size ? [warningFor(template, omissions)] : []),
-    ...(isUnrecorded ? [reportUnrecorded(template, original, changed)] : []),
-  ];
+
+  const warnings: Diagnostic[] = [];
+  if (omissions.size) warnings.push(warningFor(template, omissions));
+  if (isUnrecorded) warnings.push(reportUnrecorded(template, original, changed));
+  return warnings;
 }
 
 /** Warns if the template of a file, pod or patch records no origin, and lacks lines of the template that it replaces. */
@@ -51,29 +52,37 @@ export function checkUnrecordedCopy({ file, text = '', replaces: original }: Ver
 
 /** Without a recorded origin, a change by the user looks the same as a later change of the original. */
 function reportUnrecorded(template: Template, { source, digest }: Template, lines: readonly string[]): Diagnostic {
-  const message = `may be a copy of an earlier version: it records no origin, and lacks these lines of the built-in template: ${listed(
-    lines.map((line) => `\`${line}\``),
-    MOST_LINES,
-  )}`;
+  const quoted = lines.map((line) => `\`${line}\``);
+  const message = `may be a copy of an earlier version: it records no origin, and lacks these lines of the built-in template: ${listed(quoted, MOST_LINES)}`;
   const hint = `${showBuiltin(template)}. When the copy is up to date, add the line ${originComment(source, digest)}`;
   return warningAt(templatePlace(template.file, 1, 1), message, hint);
 }
+
+/** A template that lacks this share of the original's lines was written from scratch. */
+const REWRITTEN_SHARE = 0.75;
+
+const mentions = (text: string, name: string) => new RegExp(`\\b${name}\\b`).test(text);
 
 /** @returns `changed`: the missing lines that belong to no ignored name and to no flag */
 function compareResults(template: Template, original: Template, { view, scope }: Filling) {
   const all = linesOf(original.fill(view, scope));
   // images have their own check
   const missing = without(all, linesOf(template.fill(view, scope))).filter((line) => !line.startsWith('image: '));
-  const comments = template.text?.match(/\{\{!.*?\}\}/gs)?.join() ?? '';
-  const mentions = (text: string, name: string) => new RegExp(`\\b${name}\\b`).test(text);
-
   const omissions: Omissions = new Map();
+  if (!missing.length) return { omissions, changed: [] };
+
+  // a line belongs to a name if a different value changes it
+  const missingLinesOf = (name: string, value: unknown) => {
+    const withOtherValue = unlessInvalid(() => original.fill({ ...view, [name]: otherValue(value) }, scope));
+    const affected = new Set(withOtherValue === undefined ? [] : without(all, linesOf(withOtherValue)));
+    return missing.filter((line) => affected.has(line));
+  };
+
+  const comments = template.text?.match(/\{\{!.*?\}\}/gs)?.join() ?? '';
+  const ignored = Object.entries(view).filter(([name]) => !template.names?.includes(name));
   const explained = new Set<string>();
-  for (const [name, value] of missing.length ? Object.entries(view) : []) {
-    if (template.names?.includes(name)) continue;
-    const anyway = unlessInvalid(() => original.fill({ ...view, [name]: otherValue(value) }, scope));
-    const affected = new Set(anyway === undefined ? [] : without(all, linesOf(anyway)));
-    const lines = missing.filter((line) => affected.has(line));
+  for (const [name, value] of ignored) {
+    const lines = missingLinesOf(name, value);
     for (const line of lines) explained.add(line);
     if (lines.length && !mentions(comments, name)) omissions.set(name, lines);
   }
@@ -83,8 +92,9 @@ function compareResults(template: Template, original: Template, { view, scope }:
     if (lines.length && !uses.length && !mentions(template.text ?? '', flag)) omissions.set(flag, lines);
   }
 
-  const isCopy = missing.length < all.length * 0.75;
-  return { omissions, changed: missing.filter((line) => isCopy && !explained.has(line) && !/^"?--/.test(line)) };
+  const isCopy = missing.length < all.length * REWRITTEN_SHARE;
+  const changed = isCopy ? missing.filter((line) => !explained.has(line) && !/^"?--/.test(line)) : [];
+  return { omissions, changed };
 }
 
 /** Each of the others removes only one equal line: `- get` in one rule does not replace it in another. */

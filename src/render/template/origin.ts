@@ -47,7 +47,8 @@ export function checkOrigin(copy: Version): readonly Diagnostic[] {
 
   const isBuiltin = original.source === 'built-in';
   const message = `its original, ${isBuiltin ? 'the built-in template' : original.file}, has changed since this copy was made`;
-  const hint = `${isBuiltin ? `${showBuiltin(copy)}. Add` : 'add'} the changes to the copy, then replace this line with ${originComment(original.source, original.digest)}`;
+  const update = `the changes to the copy, then replace this line with ${originComment(original.source, original.digest)}`;
+  const hint = isBuiltin ? `${showBuiltin(copy)}. Add ${update}` : `add ${update}`;
   return [warningAt(templatePlace(copy.file, recorded.line, 1), message, hint)];
 }
 

@@ -7,7 +7,7 @@ import { placeOfLine } from './fill.ts';
 import type { Scope } from './scope.ts';
 import { type Template, type TemplateName, templateOf } from './template.ts';
 
-/** The first two steps: fills the template with the values of `view`, and parses it. */
+/** Fills the template with the values of `view`, and parses it. */
 export function fillAndParse(
   input: Pick<RenderContext, 'templates'> & Scope,
   name: TemplateName,
@@ -18,7 +18,7 @@ export function fillAndParse(
 }
 
 /**
- * Second step: parses the filled template. It must be one document with a map, without duplicate keys, aliases and tags.
+ * Parses the filled template. It must be one document with a map, without duplicate keys, aliases and tags.
  * @throws BootstrapError with the template if it is invalid
  */
 export function parseFilled(text: string, template: Template, linesBefore = 0): JsonMap {

@@ -43,21 +43,44 @@ const START: Position = {
 
 /** Follows the syntax of systemd.syntax(7), in which comments can be between continued lines. */
 function advance(at: Position, char: string): void {
-  const { isEscaped } = at;
-  const isBlank = /\s/.test(char);
   if (at.isComment || (at.isLineStart && '#;'.includes(char))) {
     at.isComment = char !== '\n';
     return;
   }
-  at.isLineStart = char === '\n' || (at.isLineStart && isBlank);
-  at.isEscaped = char === '\\' && !isEscaped;
+
+  const followsBackslash = at.isEscaped;
+  at.isLineStart = char === '\n' || (at.isLineStart && isBlank(char));
+  at.isEscaped = char === '\\' && !followsBackslash;
   if (at.isEscaped) return;
-  if (char === '\n' && !isEscaped) Object.assign(at, START);
-  else if (at.key === undefined && char === '=') Object.assign(at, { key: at.word.trim(), word: '' });
-  else if (at.key === undefined || (isEscaped && char !== '\n')) at.word += char;
-  else if (char === at.quote || (!at.quote && `"'`.includes(char))) at.quote = at.quote ? '' : char;
-  else if (at.quote || !isBlank) at.word += char;
-  else if (at.word) Object.assign(at, { first: at.first ?? at.word, word: '' });
+
+  if (char === '\n' && !followsBackslash) Object.assign(at, START);
+  else if (at.key === undefined) advanceInKey(at, char);
+  else if (followsBackslash && char !== '\n') at.word += char;
+  else advanceInValue(at, char);
+}
+
+const isBlank = (char: string): boolean => /\s/.test(char);
+
+function advanceInKey(at: Position, char: string): void {
+  if (char === '=') {
+    at.key = at.word.trim();
+    at.word = '';
+  } else {
+    at.word += char;
+  }
+}
+
+function advanceInValue(at: Position, char: string): void {
+  if (char === at.quote) {
+    at.quote = '';
+  } else if (!at.quote && `"'`.includes(char)) {
+    at.quote = char;
+  } else if (at.quote || !isBlank(char)) {
+    at.word += char;
+  } else if (at.word) {
+    at.first ??= at.word;
+    at.word = '';
+  }
 }
 
 /** A value at its place. */
@@ -67,6 +90,9 @@ interface Slot extends Position {
   readonly isWord: boolean;
   readonly after: string;
 }
+
+/** In a longer word, one character stands for each further value, because the word is searched again at each slot. */
+const LONGEST_TRACKED_WORD = 200;
 
 /** Quotes values for a unit or drop-in, as the parser of their setting needs it. */
 export function quoteForSystemd(state: FillState): Quote {
@@ -79,7 +105,7 @@ export function quoteForSystemd(state: FillState): Quote {
 
     const isWord = !at.word.trim() && !at.quote && /^(?:\s|\\\n)/.test(after);
     const text = quoteSlot(state, { ...at, argument, isWord, after });
-    for (const char of at.word.length < 200 ? text : SLOT) advance(at, char);
+    for (const char of at.word.length < LONGEST_TRACKED_WORD ? text : SLOT) advance(at, char);
     return text;
   };
 }
@@ -143,7 +169,8 @@ function quoteArgument(slot: Slot, text: string): string {
 function quoteVariable(slot: Slot, text: string): string {
   const { argument, key, word, after } = slot;
   const isName = after.startsWith('=') && !word.includes('=');
-  if ((isName ? /^[A-Za-z_]\w*$/ : /^[A-Za-z_]\w*=/).test(word + text)) return escapeText(slot, text);
+  const validForm = isName ? /^[A-Za-z_]\w*$/ : /^[A-Za-z_]\w*=/;
+  if (validForm.test(word + text)) return escapeText(slot, text);
   throw new FillError(argument, `does not set a variable; write ${key}=NAME={{word ${argument.of}}}`);
 }
 
@@ -153,8 +180,9 @@ function quoteValue({ argument, key = '', isWord, quote, after }: Slot, text: st
   const isLiteral = !/[\p{Cc}\\]|^[\s#;]|\s$/u.test(text);
   const escaped = text.replaceAll('%', '%%');
   if (TEXT.test(key) && isLiteral) return escaped;
-  if (WORDS.test(key) && isLiteral && !/["']/.test(text) && (isWord || quote || !text.includes(' ')))
-    return isWord ? `"${escaped}"` : escaped;
+
+  const staysOneWord = !/["']/.test(text) && (isWord || quote || !text.includes(' '));
+  if (WORDS.test(key) && isLiteral && staysOneWord) return isWord ? `"${escaped}"` : escaped;
 
   // a "%" at the end of a line is not a specifier
   const isPercentage = /^[\d.]+%$/.test(text) && /^ *\n/.test(after);

@@ -36,7 +36,8 @@ export function quoteForYaml(state: FillState, text: string | undefined): Quote 
     const problem = `is inside a longer text, where its quotes would be kept; write the whole text as {{yaml "text " ${argument.of}}}`;
     if (isQuoted && place === 'scalar') throw new FillError(argument, problem);
     // a block can contain YAML, in which the quotes after a key or dash are right
-    if (isQuoted && place === 'block' && !/[:-] $/.test(before) && !after.startsWith(':'))
+    const looksLikeYaml = /[:-] $/.test(before) || after.startsWith(':');
+    if (isQuoted && place === 'block' && !looksLikeYaml)
       discourage(state, argument, `is inside a longer text, where its quotes would be kept; ${OUTSIDE_OF_BLOCK}`);
 
     try {
@@ -55,7 +56,9 @@ export function quoteForJson(state: FillState): Quote {
   return (argument, before, after) => {
     const bare = before.replace(/\\(?:u\w{4}|[^u])/g, '');
     if (bare.includes('\\')) throw new FillError(argument, 'would become part of an escape; put a space before it');
-    if (bare.split('"').length % 2 === 0) isInString = !isInString;
+
+    const quotes = bare.split('"').length - 1;
+    if (quotes % 2 === 1) isInString = !isInString;
     return isInString ? flowValue(joinItems(state, argument)).slice(1, -1) : quoteValue(argument, before, after);
   };
 }
@@ -73,8 +76,10 @@ function findYamlPlaces(text: string): readonly ('value' | 'block' | 'scalar')[]
   let isBlock = false;
   let isContent = false;
   for (const token of new Lexer().lex(text.replaceAll(SLOT, `"${SLOT}"`))) {
-    const place = token === `"${SLOT}"` ? 'value' : isBlock ? 'block' : 'scalar';
+    const scalarKind = isBlock ? 'block' : 'scalar';
+    const place = token === `"${SLOT}"` ? 'value' : scalarKind;
     for (let i = token.indexOf(SLOT); i >= 0; i = token.indexOf(SLOT, i + 1)) places.push(place);
+
     isBlock = !isContent && (isBlock || /^[|>]/.test(token));
     // the lexer puts this character before the content of a plain or block scalar
     isContent = token === '\x1f';
@@ -114,7 +119,8 @@ export function quoteForWords(state: FillState, name: string): Quote {
     const isContinued = name.endsWith('.sh') && before.endsWith(`\\\n${start}`);
     if (hasKeywords && !start.trim() && !isZone && !isContinued) checkFirstWord(state, argument, texts);
 
-    return /(?:^|\s)$/.test(start) && /^(?:\s|$)/.test(after) ? texts.join(' ') : joinList(state, argument, start);
+    const isSeparateWord = /(?:^|\s)$/.test(start) && /^(?:\s|$)/.test(after);
+    return isSeparateWord ? texts.join(' ') : joinList(state, argument, start);
   };
 }
 

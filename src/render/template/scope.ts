@@ -48,6 +48,7 @@ function findValue({ cluster, node }: Scope, name: string): Tree | undefined {
 
   let layers = [at(cluster.spec, ['values']) ?? [], node?.values ?? []].flat();
   for (const key of keys) {
+    // a value that is not a map replaces the layers before it
     const maps = layers.slice(layers.findLastIndex(({ kind }) => kind !== 'map') + 1);
     layers = maps.flatMap((map) => child(map, key) ?? []);
   }
@@ -57,10 +58,10 @@ function findValue({ cluster, node }: Scope, name: string): Tree | undefined {
 const converted = new WeakMap<Tree, unknown>();
 
 function toValue(tree: Tree): unknown {
-  if (tree.kind === 'scalar')
-    return typeof tree.value === 'number' && String(tree.value) !== tree.source
-      ? new SpelledNumber(tree.value)
-      : tree.value;
+  if (tree.kind === 'scalar') {
+    if (typeof tree.value === 'number' && String(tree.value) !== tree.source) return new SpelledNumber(tree.value);
+    return tree.value;
+  }
   if (converted.has(tree)) return converted.get(tree);
 
   const value =
@@ -73,12 +74,12 @@ function toValue(tree: Tree): unknown {
 
 /** The values with these names, after the overrides of the node and its group. An empty value counts as missing. */
 export function valuesOf(scope: Scope, names: readonly string[]): Readonly<Record<string, unknown>> {
-  return Object.fromEntries(
-    names.flatMap((name) => {
-      const tree = findValue(scope, name);
-      return tree && !isNull(tree) ? [[name, toValue(tree)]] : [];
-    }),
-  );
+  const values: Record<string, unknown> = {};
+  for (const name of names) {
+    const tree = findValue(scope, name);
+    if (tree && !isNull(tree)) values[name] = toValue(tree);
+  }
+  return values;
 }
 
 /** The values in a map, by their names in templates. Keys with dots, such as those of labels, are only inserted with their map. */

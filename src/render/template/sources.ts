@@ -20,8 +20,9 @@ const UNIT = /\/systemd\/.*\.(?:service|socket|timer|(?:auto)?mount|path|slice|s
 
 /** @param path of a file on the node; undefined for pods and patches */
 function kindOf({ file }: SourceTemplate, path: string | undefined): TemplateKind {
-  if (path !== undefined && (/\.(?:json|conflist)$/.test(path) || file.endsWith('.json.hbs'))) return 'json';
-  if (path === undefined || /\.ya?ml$/.test(path) || /\.ya?ml\.hbs$/.test(file)) return 'yaml';
+  if (path === undefined) return 'yaml';
+  if (/\.(?:json|conflist)$/.test(path) || file.endsWith('.json.hbs')) return 'json';
+  if (/\.ya?ml$/.test(path) || /\.ya?ml\.hbs$/.test(file)) return 'yaml';
   return UNIT.test(path) ? 'systemd' : 'words';
 }
 
@@ -38,7 +39,21 @@ export async function fillSources(cluster: Cluster): Promise<FilledSources> {
 
   const { compiled, diagnostics } = await compileSources(cluster);
   const results = new Map<object, Map<string, readonly unknown[]>>();
-  /** Nodes with the same values share the result, unless the template uses the names of a node. */
+
+  /** Records the problems of the template. Returns no entry after an error, or if the result is empty. */
+  const tryFill = <T>(template: Fillable, node: ClusterNode, toEntry: (filled: Filled) => T): readonly T[] => {
+    try {
+      const filled = fillTemplate(template, {}, { cluster, node });
+      diagnostics.push(filled.warnings);
+      if (template.kind === 'yaml') diagnostics.push(checkImages(filled, cluster));
+      return hasContent(filled, template.kind) ? [toEntry(filled)] : [];
+    } catch (error) {
+      if (!(error instanceof BootstrapError)) throw error;
+      diagnostics.push(diagnosticsOf(error));
+      return [];
+    }
+  };
+
   const fillEntry = <T extends { readonly template?: SourceTemplate | undefined }>(
     entry: T,
     node: ClusterNode,
@@ -47,23 +62,15 @@ export async function fillSources(cluster: Cluster): Promise<FilledSources> {
     if (!entry.template || !compiled.has(entry.template)) return [entry];
     const template = compiled.get(entry.template);
     if (!template) return [];
-    const isPerNode = NODE_NAMES.some((name) => name !== 'isControlPlane' && template.names?.includes(name));
-    const key = isPerNode
-      ? node.name
-      : [node.role, ...node.values.map(({ path, origin }) => path + JSON.stringify(origin))].join();
+
     const known = results.get(entry) ?? new Map<string, readonly T[]>();
     results.set(entry, known);
-    if (known.has(key)) return known.get(key) as readonly T[];
-    known.set(key, []);
-    try {
-      const filled = fillTemplate(template, {}, { cluster, node });
-      diagnostics.push(filled.warnings, template.kind === 'yaml' ? checkImages(filled, cluster) : []);
-      const content = template.kind === 'yaml' ? /^(?:---[ \t]|(?!---))[ \t]*[^\s#]/m : /\S/;
-      if (content.test(filled.text)) known.set(key, [convert(entry, filled, template.kind)]);
-    } catch (error) {
-      if (!(error instanceof BootstrapError)) throw error;
-      diagnostics.push(diagnosticsOf(error));
-    }
+    const key = cacheKey(template, node);
+    if (!known.has(key))
+      known.set(
+        key,
+        tryFill(template, node, (filled) => convert(entry, filled, template.kind)),
+      );
     return known.get(key) as readonly T[];
   };
 
@@ -97,6 +104,19 @@ export async function fillSources(cluster: Cluster): Promise<FilledSources> {
     names: [...compiled.values()].flatMap((template) => template?.names ?? []),
     diagnostics: uniqueDiagnostics(diagnostics.flat()),
   };
+}
+
+/** Nodes with the same values share the result, unless the template uses the names of a node. */
+function cacheKey(template: Fillable, node: ClusterNode): string {
+  const isPerNode = NODE_NAMES.some((name) => name !== 'isControlPlane' && template.names?.includes(name));
+  if (isPerNode) return node.name;
+  return [node.role, ...node.values.map(({ path, origin }) => path + JSON.stringify(origin))].join();
+}
+
+/** In YAML, comments and `---` do not count. */
+function hasContent({ text }: Filled, kind: TemplateKind): boolean {
+  const content = kind === 'yaml' ? /^(?:---[ \t]|(?!---))[ \t]*[^\s#]/m : /\S/;
+  return content.test(text);
 }
 
 /** @returns `compiled`: undefined for an invalid template, and no entry for a file that is not a template for bootstrap */
@@ -134,14 +154,11 @@ async function compileSources({ sourceTemplates }: Cluster) {
 
 function reportUnfilled({ file, text }: SourceTemplate, [first]: readonly Diagnostic[]): readonly Diagnostic[] {
   if (!text.includes('{{')) return [];
-  const message = `is installed unchanged, because it inserts no variable of bootstrap with {{yaml}}, {{flag}} or {{word}}${first ? `: ${first.message}` : ''}`;
-  return [
-    warningAt(
-      first?.at ?? templatePlace(file, 1, 1),
-      message,
-      'to fill it, move it to templates/; otherwise remove .hbs from its name',
-    ),
-  ];
+
+  const reason = first ? `: ${first.message}` : '';
+  const message = `is installed unchanged, because it inserts no variable of bootstrap with {{yaml}}, {{flag}} or {{word}}${reason}`;
+  const hint = 'to fill it, move it to templates/; otherwise remove .hbs from its name';
+  return [warningAt(first?.at ?? templatePlace(file, 1, 1), message, hint)];
 }
 
 function checkJson({ file, text, lines }: Filled): void {
@@ -159,11 +176,15 @@ function checkJson({ file, text, lines }: Filled): void {
   }
 }
 
-function toFile(file: NodeFile, filled: Filled, kind: TemplateKind): NodeFile {
-  if (kind === 'json') checkJson(filled);
-  const { diagnostics = [] } = kind === 'yaml' ? readKubernetesYaml({ ...filled, origin: originIn(filled) }) : {};
+function checkYaml(filled: Filled): void {
+  const { diagnostics } = readKubernetesYaml({ ...filled, origin: originIn(filled) });
   if (diagnostics.length)
     throw new BootstrapError('cluster-file', `the template ${filled.file} is invalid`, { diagnostics });
+}
+
+function toFile(file: NodeFile, filled: Filled, kind: TemplateKind): NodeFile {
+  if (kind === 'json') checkJson(filled);
+  if (kind === 'yaml') checkYaml(filled);
 
   const hasNewKey = !file.sensitive && filled.text.includes('PRIVATE KEY');
   return {

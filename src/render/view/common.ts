@@ -232,7 +232,9 @@ export function locateUnset(
   node: ClusterNode,
   [source]: readonly FieldSource[],
 ): Located | undefined {
-  const path = source && ('firstOf' in source ? source.firstOf[0] : source);
+  if (!source) return undefined;
+
+  const path = 'firstOf' in source ? source.firstOf[0] : source;
   return path && locate(...fieldOf(cluster, node, path));
 }
 

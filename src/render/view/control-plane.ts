@@ -75,23 +75,31 @@ function apiServerView({ cluster, node }: ViewInput) {
   };
 }
 
+const DEFAULT_GRACE_PERIOD_SECONDS = 30;
+
 /** After the delay, open requests have the same time to finish as without one. */
 function shutdownView({ loadBalancer }: Cluster, { apiServer: { extraArgs } }: ClusterNode) {
   const own = argValue(extraArgs, SHUTDOWN_DELAY);
-  const seconds = Math.ceil((parseDuration(own === undefined ? loadBalancer.shutdownDelay : (own ?? '')) ?? 0) / 1000);
+  // null means that the user has removed the flag
+  const delay = own === undefined ? loadBalancer.shutdownDelay : own;
+  const delayMs = parseDuration(delay ?? '') ?? 0;
+  const seconds = Math.ceil(delayMs / 1000);
+
   return {
     shutdownDelay: parseDuration(loadBalancer.shutdownDelay) ? loadBalancer.shutdownDelay : null,
     // also by the user's own flag: then the pod needs more than the default 30 seconds
     isShutdownDelayed: seconds > 0,
-    terminationGracePeriodSeconds: seconds + 30,
+    terminationGracePeriodSeconds: seconds + DEFAULT_GRACE_PERIOD_SECONDS,
   };
 }
 
 /** The directory with the certificates and keys of a component; with those of an external etcd, the directory with all of them. */
 function pkiDir({ leastPrivilege, etcd }: Cluster, component: PodComponent): string {
-  const isForeign =
+  if (!leastPrivilege) return PKI;
+
+  const hasExternalEtcdFiles =
     etcd.kind === 'external' && [etcd.caFile, etcd.certFile, etcd.keyFile].some((file) => isWithin(file, PKI));
-  return leastPrivilege && !(isForeign && component === 'kube-apiserver') ? `${PKI_PARTS}/${component}` : PKI;
+  return hasExternalEtcdFiles && component === 'kube-apiserver' ? PKI : `${PKI_PARTS}/${component}`;
 }
 
 /** Whether the user has mounted a volume there. */
@@ -108,8 +116,10 @@ function policyDirs(node: ClusterNode): readonly HostDir[] {
 /** If the container has a writable root file system, no volume is required, so the user decides. */
 function auditLogDir({ leastPrivilege }: Cluster, node: ClusterNode): string | null {
   const file = argValue(node.apiServer.extraArgs, 'audit-log-path') ?? '';
+  if (!leastPrivilege || !file.startsWith('/')) return null;
+
   const path = dirname(normalPath(file));
-  return leastPrivilege && file.startsWith('/') && path !== '/' && !isMounted(node.apiServer, path) ? path : null;
+  return path === '/' || isMounted(node.apiServer, path) ? null : path;
 }
 
 /**

@@ -7,7 +7,7 @@ import { argValue } from '../manifests/flag-use.ts';
 import { hasApi, type ViewInput, type ViewSources } from './common.ts';
 
 export function kubeletConfigView({ cluster, node }: Pick<ViewInput, 'cluster' | 'node'>, dropIn: string) {
-  const joinsHere = node.role === 'worker' && hasApi(cluster);
+  const isJoinedWorker = node.role === 'worker' && hasApi(cluster);
   return {
     clusterDNS: clusterDNS(cluster),
     clusterDomain: cluster.networking.dnsDomain,
@@ -19,7 +19,7 @@ export function kubeletConfigView({ cluster, node }: Pick<ViewInput, 'cluster' |
     // a drop-in from a template of the user may not create this link
     resolvConf: dropIn.includes(RESOLV_CONF) ? RESOLV_CONF : null,
     // so that no pod is scheduled before `apply` sets them through the API
-    taints: joinsHere ? node.taints.map((taint) => ({ ...taint, value: taint.value ?? null })) : [],
+    taints: isJoinedWorker ? node.taints.map((taint) => ({ ...taint, value: taint.value ?? null })) : [],
     ...(podUrl(cluster, node) ?? { authorization: null, httpCheckFrequency: null, staticPodURL: null }),
   };
 }
@@ -41,12 +41,12 @@ export const apiServiceAddress = ({ networking }: Cluster): string => serviceAdd
 export function kubeletDropInView(cluster: Cluster, node: ClusterNode) {
   const labels = Object.entries(node.labels).filter(([key]) => mayKubeletSetLabel(key));
   const { endpoint, loadBalancer } = cluster;
-  const isChosen = loadBalancer.interface !== undefined || loadBalancer.bgp !== undefined;
+  const isInterfaceKnown = loadBalancer.interface !== undefined || loadBalancer.bgp !== undefined;
+  const runsKubeVip = hasKubeVip(cluster) && node.role === 'control-plane';
 
   return {
     // the API address that kube-vip sets on this node
-    balancerAddress:
-      hasKubeVip(cluster) && node.role === 'control-plane' && !isChosen ? (endpoint?.host ?? null) : null,
+    balancerAddress: runsKubeVip && !isInterfaceKnown && endpoint ? endpoint.host : null,
     balancerFamily: endpoint?.host.includes(':') ? '-6' : '-4',
     // packets between pods
     forwards: hasApi(cluster) && cluster.networking.plugin === 'flannel',
