@@ -84,7 +84,7 @@ export function openApi({ reach, identity, ca, cert, key, what = 'the apiserver'
 
 /** The methods of a client that sends all its requests with this function. */
 export function buildApi(what: string, request: ApiClient['request']): Omit<ApiClient, 'connect' | 'close'> {
-  const object = async (method: string, path: string, options: ApiRequest) => {
+  const requestObject = async (method: string, path: string, options: ApiRequest) => {
     const answer = await request(method, path, options);
     if (isSuccess(answer) && isMap(answer.body)) return answer;
     throw apiFailure(what, `${method} ${path}`, answer);
@@ -108,7 +108,7 @@ export function buildApi(what: string, request: ApiClient['request']): Omit<ApiC
       do {
         const limit = path === PATHS.nodes.all ? NODES_PAGE_ITEMS : PAGE_ITEMS;
         const query = { limit, ...options.query, continue: next };
-        const answer = await object('GET', path, { ...options, query });
+        const answer = await requestObject('GET', path, { ...options, query });
         length += answer.text.length;
         if (length > MAX_COLLECTION_CHARACTERS) throw new ProbeError(what, 'answer', `its list of ${path} is too long`);
 
@@ -122,7 +122,7 @@ export function buildApi(what: string, request: ApiClient['request']): Omit<ApiC
     apply: async (path, body, fieldManager) => {
       // the content type is YAML, which includes JSON
       const contentType = 'application/apply-patch+yaml';
-      return bodyOf(await object('PATCH', path, { contentType, query: { fieldManager }, body })) ?? {};
+      return bodyOf(await requestObject('PATCH', path, { contentType, query: { fieldManager }, body })) ?? {};
     },
 
     delete: async (path, options = {}) => {
@@ -144,9 +144,16 @@ const ACCEPT_METADATA = 'application/json;as=PartialObjectMetadataList;g=meta.k8
 
 async function send(http: HttpClient, method: string, path: string, options: ApiRequest): Promise<ApiAnswer> {
   const { query = {}, body, contentType = 'application/json', seconds = 15, signal, fresh, lines } = options;
-  const kept: string[] = [];
   const given = Object.entries(query).filter(([, value]) => value !== undefined);
   const search = new URLSearchParams(given.map(([name, value]): [string, string] => [name, String(value)])).toString();
+
+  const kept: string[] = [];
+  let take: ((pieces: AsyncIterable<Buffer>) => Promise<void>) | undefined;
+  if (lines) {
+    take = async (pieces) => {
+      for await (const line of linesOf(pieces)) if (lines.test(line)) kept.push(line);
+    };
+  }
 
   const answer: HttpAnswer = await http.request({
     method,
@@ -159,11 +166,7 @@ async function send(http: HttpClient, method: string, path: string, options: Api
     milliseconds: seconds * 1000,
     signal,
     fresh,
-    take:
-      lines &&
-      (async (pieces) => {
-        for await (const line of linesOf(pieces)) if (lines.test(line)) kept.push(line);
-      }),
+    take,
   });
 
   const text = answer.text || kept.join('\n');
@@ -197,6 +200,8 @@ export function messageOf(answer: ApiAnswer): string {
 
 export function apiFailure(what: string, call: string, answer: ApiAnswer): ProbeError {
   if (isSuccess(answer)) return new ProbeError(what, 'answer', `its response to ${call} is not a JSON object`);
-  const said = messageOf(answer);
-  return new ProbeError(what, 'http', `it responds to ${call} with ${answer.status}${said && `: ${said}`}`);
+
+  const message = messageOf(answer);
+  const details = message ? `: ${message}` : '';
+  return new ProbeError(what, 'http', `it responds to ${call} with ${answer.status}${details}`);
 }

@@ -59,22 +59,28 @@ export async function requestWithRetry(
 ): Promise<ApiAnswer> {
   const { seconds, signal, now, pause } = retry;
   const end = now() + seconds * 1000;
+  const remainingMs = () => end - now();
+  const shouldRetry = (answer: ApiAnswer) => (isTemporaryStatus(answer) || again(answer)) && !retry.isFinal?.(answer);
 
   for (let wait = FIRST_PAUSE_MS; ; wait = Math.min(wait * 2, LONGEST_PAUSE_MS)) {
     if (signal?.aborted) throw new BootstrapError('failed', 'interrupted');
-    const left = () => end - now();
+
     try {
       const answer = await api.request(method, path, { ...request, ...(signal && { signal }) });
-      const isPassing = answer.status === 429 || (answer.status >= 500 && !isMistyped(answer)) || again(answer);
-      if (!isPassing || retry.isFinal?.(answer) || left() <= 0) return answer;
+      if (!shouldRetry(answer) || remainingMs() <= 0) return answer;
     } catch (error) {
-      const isPassing = error instanceof ProbeError && TEMPORARY_PROBLEMS.has(error.problem);
-      if (!isPassing || left() <= 0) throw error;
+      if (!isTemporaryError(error) || remainingMs() <= 0) throw error;
     }
 
-    await pause(Math.min(wait, Math.max(0, left())), signal);
+    await pause(Math.min(wait, Math.max(0, remainingMs())), signal);
   }
 }
+
+const isTemporaryStatus = (answer: ApiAnswer): boolean =>
+  answer.status === 429 || (answer.status >= 500 && !isMistyped(answer));
+
+const isTemporaryError = (error: unknown): boolean =>
+  error instanceof ProbeError && TEMPORARY_PROBLEMS.has(error.problem);
 
 /** A client that retries like {@link requestWithRetry}. */
 export const retryingApi = (api: ObjectApi, retry: RetryOptions): ReadingApi =>
@@ -82,10 +88,8 @@ export const retryingApi = (api: ObjectApi, retry: RetryOptions): ReadingApi =>
 
 /** For an object that does not match its schema, the API server always responds with 500 (apimachinery, managedfields). */
 function isMistyped(answer: ApiAnswer): boolean {
-  return (
-    answer.status === 500 &&
-    bodyOf<ApiStatus>(answer)?.message?.includes('failed to create typed patch object') === true
-  );
+  const message = bodyOf<ApiStatus>(answer)?.message ?? '';
+  return answer.status === 500 && message.includes('failed to create typed patch object');
 }
 
 /**
@@ -102,6 +106,7 @@ export async function readObject<T extends JsonMap = JsonMap>(
   const answer = await requestWithRetry(api, 'GET', path, {}, retry);
   if (isMissing(answer)) return undefined;
   if (isSuccess(answer) && isMap(answer.body)) return bodyOf<T>(answer);
+  // the server's message may quote a Secret
   if (path.includes('/secrets/'))
     throw new BootstrapError('failed', `the apiserver does not return ${name} (${reasonOf(answer)})`);
   throw rejection(answer, `return ${name}`);

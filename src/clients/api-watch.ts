@@ -19,6 +19,10 @@ const MAX_WATCHES = 16;
 /** A watch without events is started again after this time. */
 const IDLE_SECONDS = 60;
 
+/** Pauses before a watch is started again. The pause doubles each time, up to the longest. */
+const FIRST_PAUSE_MS = 1000;
+const LONGEST_PAUSE_MS = 10_000;
+
 /**
  * Watches objects for `waitFor`. Events only trigger its check, which reads the objects itself: a watch that fails or misses an event
  * causes a delay, never a wrong result.
@@ -35,7 +39,7 @@ export function watchObjects(
   return (onChange, signal) => {
     setMaxListeners(0, signal);
     const working = new Set<Selection>();
-    // each line is an event
+    // the client tests each line of the response, and each line is an event; none is kept
     const lines = {
       test() {
         onChange();
@@ -46,7 +50,8 @@ export function watchObjects(
     const watch = async (api: ObjectApi, selection: Selection) => {
       const { path, ...selectors } = selection;
       const options = { query: { ...selectors, limit: 1 }, metadataOnly: true, seconds: 5, signal };
-      const resourceVersion = bodyOf<ApiObject>(await api.request('GET', path, options))?.metadata?.resourceVersion;
+      const list = await api.request('GET', path, options);
+      const resourceVersion = bodyOf<ApiObject>(list)?.metadata?.resourceVersion;
       // without it, the watch would begin with all existing objects
       if (!resourceVersion) return;
 
@@ -61,8 +66,10 @@ export function watchObjects(
       for (let tries = 0; !signal.aborted; tries++) {
         const api = servers[tries % servers.length]?.api();
         await api?.then((client) => watch(client, selection)).catch(() => undefined);
-        if (working.delete(selection)) onChange();
-        await pause(Math.min(1000 * 2 ** tries, 10_000), signal);
+
+        const wasWorking = working.delete(selection);
+        if (wasWorking) onChange();
+        await pause(Math.min(FIRST_PAUSE_MS * 2 ** tries, LONGEST_PAUSE_MS), signal);
       }
     };
 

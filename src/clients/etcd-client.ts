@@ -133,24 +133,26 @@ export async function connectedPeers(
 }
 
 const base64 = (text: string): string => Buffer.from(text).toString('base64');
-/** The end of the key range with this prefix. */
-const rangeEnd = (beginning: string): string =>
-  `${beginning.slice(0, -1)}${String.fromCharCode(beginning.charCodeAt(beginning.length - 1) + 1)}`;
 
-export async function keysBelow(
-  etcd: HttpClient,
-  beginning: string,
-  options?: CallOptions,
-): Promise<readonly string[]> {
-  const range = { range_end: base64(rangeEnd(beginning)), keys_only: true, limit: PAGE_KEYS };
+/** The end of the key range with this prefix. */
+function rangeEnd(prefix: string): string {
+  const lastCode = prefix.charCodeAt(prefix.length - 1);
+  return prefix.slice(0, -1) + String.fromCharCode(lastCode + 1);
+}
+
+export async function keysBelow(etcd: HttpClient, prefix: string, options?: CallOptions): Promise<readonly string[]> {
+  const range = { range_end: base64(rangeEnd(prefix)), keys_only: true, limit: PAGE_KEYS };
   const found: string[] = [];
-  for (let from = base64(beginning); ; ) {
+
+  let from = base64(prefix);
+  for (;;) {
     const answer = await call(etcd, 'kv/range', { ...range, key: from }, options);
     const page = listAt(answer, 'kvs').map((each) => textAt(each, 'key'));
     found.push(...page.map((key) => Buffer.from(key, 'base64').toString()));
 
     const last = page.at(-1);
     if (last === undefined || page.length < PAGE_KEYS) return found;
+    // the next possible key is the last one with a zero byte
     from = Buffer.concat([Buffer.from(last, 'base64'), Buffer.alloc(1)]).toString('base64');
   }
 }
@@ -164,38 +166,41 @@ export async function contentOf(etcd: HttpClient, key: string, options?: CallOpt
 }
 
 /**
- * The keys whose value begins with `beginning`. etcd compares them, so the values are not transferred.
- * @param beginning must end with an ASCII character
+ * The keys whose value begins with `prefix`. etcd compares them, so the values are not transferred.
+ * @param prefix must end with an ASCII character
  */
 export async function keysHolding(
   etcd: HttpClient,
   keys: readonly string[],
-  beginning: string,
+  prefix: string,
   options?: CallOptions,
 ): Promise<readonly string[]> {
   const found: string[] = [];
   for (let i = 0; i < keys.length; i += TRANSACTION_KEYS) {
-    const some = keys.slice(i, i + TRANSACTION_KEYS);
-    const success = some.map((name) => {
-      const compared = { key: base64(name), target: 'VALUE' };
-      return {
-        request_txn: {
-          compare: [
-            { ...compared, result: 'GREATER', value: base64(beginning) },
-            { ...compared, result: 'LESS', value: base64(rangeEnd(beginning)) },
-          ],
-        },
-      };
-    });
-
+    const batch = keys.slice(i, i + TRANSACTION_KEYS);
+    const success = batch.map((key) => prefixComparison(key, prefix));
     const answers = listAt(await call(etcd, 'kv/txn', { success }, options), 'responses');
-    // protobuf's JSON omits false; both spellings occur
-    const holds = (answer: Json | undefined) =>
-      (below(answer, 'response_txn', 'succeeded') ?? below(answer, 'responseTxn', 'succeeded')) === true;
-    found.push(...some.filter((_, at) => holds(answers[at])));
+    found.push(...batch.filter((_, index) => hasSucceeded(answers[index])));
   }
   return found;
 }
+
+/** A nested transaction that succeeds if the value of the key has this prefix. */
+function prefixComparison(key: string, prefix: string): Json {
+  const compared = { key: base64(key), target: 'VALUE' };
+  return {
+    request_txn: {
+      compare: [
+        { ...compared, result: 'GREATER', value: base64(prefix) },
+        { ...compared, result: 'LESS', value: base64(rangeEnd(prefix)) },
+      ],
+    },
+  };
+}
+
+/** Protobuf's JSON omits false; both spellings occur. */
+const hasSucceeded = (answer: Json | undefined): boolean =>
+  (below(answer, 'response_txn', 'succeeded') ?? below(answer, 'responseTxn', 'succeeded')) === true;
 
 /** etcd's --max-txn-ops is 128 by default. */
 const TRANSACTION_KEYS = 100;
@@ -265,6 +270,7 @@ export async function readSnapshot(
   options: CallOptions = {},
 ): Promise<void> {
   const hash = createHash('sha256');
+  // the last bytes are not hashed yet, because they may be the digest
   let last: Buffer = Buffer.alloc(0);
 
   await post(etcd, SNAPSHOT, {}, options, async (pieces) => {

@@ -19,8 +19,16 @@ export interface HelmGuard {
   readonly hidden?: readonly string[];
 }
 
-const failure = (code: number, reason: string, message: string) =>
-  ({ apiVersion: 'v1', kind: 'Status', status: 'Failure', code, reason, message }) as const;
+/** A response of the proxy itself, to a request that must not reach the API. */
+interface OwnResponse {
+  readonly status: number;
+  readonly body: Json;
+}
+
+const failure = (code: number, reason: string, message: string): OwnResponse => ({
+  status: code,
+  body: { apiVersion: 'v1', kind: 'Status', status: 'Failure', code, reason, message },
+});
 
 const NOT_FOUND = failure(404, 'NotFound', 'not found');
 
@@ -36,33 +44,52 @@ export async function startProxy(api: ApiClient, guard: HelmGuard | undefined) {
   const prefix = `/${randomBytes(24).toString('hex')}`;
   const hidden = new Set(guard?.hidden?.map(decodeURIComponent));
 
-  /** @returns the response for Helm, if the request must not reach the API */
-  async function intercept(method: string, path: string, body: Buffer): Promise<readonly [number, Json] | undefined> {
-    if (method === 'GET') return hidden.has(decodeURIComponent(path)) ? [404, NOT_FOUND] : undefined;
-    if (!guard) return [403, failure(403, 'Forbidden', 'nothing is changed in a dry run')];
+  /** @returns undefined if the request may be forwarded */
+  async function intercept(method: string, path: string, body: Buffer): Promise<OwnResponse | undefined> {
+    if (method === 'GET') return hidden.has(decodeURIComponent(path)) ? NOT_FOUND : undefined;
+    if (!guard) return failure(403, 'Forbidden', 'nothing is changed in a dry run');
+
     await guard.beforeChange();
-    if (method === 'DELETE') {
-      const live = await api.get(path);
-      if (live && !(await guard.keeps(live))) return undefined;
-      if (live) hidden.add(decodeURIComponent(path));
-      return [404, NOT_FOUND];
-    }
-    if (method !== 'POST' || !hidden.size) return undefined;
+    if (method === 'DELETE') return interceptDelete(path, guard);
+    if (method === 'POST' && hidden.size) return interceptCreate(path, body);
+    return undefined;
+  }
+
+  async function interceptDelete(path: string, guard: HelmGuard): Promise<OwnResponse | undefined> {
+    const live = await api.get(path);
+    if (!live) return NOT_FOUND;
+    if (!(await guard.keeps(live))) return undefined;
+
+    hidden.add(decodeURIComponent(path));
+    return NOT_FOUND;
+  }
+
+  async function interceptCreate(path: string, body: Buffer): Promise<OwnResponse | undefined> {
     const name = textAt(parseJson(body.toString()), 'metadata', 'name');
-    const live = hidden.delete(`${path}/${name}`) ? await api.get(`${path}/${encodeURIComponent(name)}`) : undefined;
-    return live && [201, live];
+    const wasHidden = hidden.delete(`${path}/${name}`);
+    if (!wasHidden) return undefined;
+
+    const live = await api.get(`${path}/${encodeURIComponent(name)}`);
+    return live && { status: 201, body: live };
   }
 
   async function handle(incoming: IncomingMessage, outgoing: ServerResponse): Promise<void> {
     const { url = '', method = '', headers } = incoming;
-    if (!url.startsWith(`${prefix}/`)) return void outgoing.writeHead(403).end();
+    if (!url.startsWith(`${prefix}/`)) {
+      outgoing.writeHead(403).end();
+      return;
+    }
 
     const path = url.slice(prefix.length);
     const body = Buffer.concat(await incoming.toArray());
-    const own = await intercept(method, path.replace(/\?.*/s, ''), body).catch(
-      (error: Error) => [403, failure(403, 'Forbidden', error.message)] as const,
+    const pathWithoutQuery = path.replace(/\?.*/s, '');
+    const own = await intercept(method, pathWithoutQuery, body).catch((error: Error) =>
+      failure(403, 'Forbidden', error.message),
     );
-    if (own) return void outgoing.writeHead(own[0], { 'content-type': 'application/json' }).end(jsonText(own[1]));
+    if (own) {
+      outgoing.writeHead(own.status, { 'content-type': 'application/json' }).end(jsonText(own.body));
+      return;
+    }
 
     const forwarded = request({ method, headers, path, createConnection: api.connect });
     forwarded.on('response', (answer) => {

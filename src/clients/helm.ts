@@ -1,7 +1,7 @@
 import { join } from 'node:path';
 import { gunzipSync } from 'node:zlib';
 import { decodeBase64, PATHS, type Secret } from '../kubernetes/api/objects.ts';
-import { MEBIBYTE, makeRunDir, removeRunDir, runProgram } from '../machines/run-program.ts';
+import { MEBIBYTE, makeRunDir, PROGRAM_STATUS, removeRunDir, runProgram } from '../machines/run-program.ts';
 import { BootstrapError } from '../util/errors.ts';
 import type { JsonMap } from '../util/json.ts';
 import { withoutSecrets } from '../util/secret.ts';
@@ -53,7 +53,7 @@ export async function runHelm(
     if (status === 0) return stdout.toString();
 
     if (signal?.aborted) throw new BootstrapError('failed', 'interrupted');
-    if (status === 127) throw new HelmMissing();
+    if (status === PROGRAM_STATUS.notFound) throw new HelmMissing();
     throw new BootstrapError('failed', `${what}: ${errorIn(stderr.toString(), proxy?.url, secrets)}`);
   } finally {
     proxy?.close();
@@ -70,7 +70,11 @@ export class HelmMissing extends BootstrapError {
 }
 
 let version: Promise<string> | undefined;
-const helmVersion = () => (version ??= runHelm(['version', '--short'], { what: 'helm version' }));
+
+function helmVersion(): Promise<string> {
+  version ??= runHelm(['version', '--short'], { what: 'helm version' });
+  return version;
+}
 
 export const hasHelm = (): Promise<boolean> =>
   helmVersion().then(
@@ -131,11 +135,15 @@ export async function readRelease(
   api: ApiClient,
   revision: StoredRevision | undefined,
 ): Promise<HelmRelease | undefined> {
-  const { data, metadata } = (revision && (await api.get<Secret>(revision.path))) ?? {};
+  if (!revision) return undefined;
+
+  const { data, metadata } = (await api.get<Secret>(revision.path)) ?? {};
   if (!data?.['release']) return undefined;
 
   try {
-    return JSON.parse(gunzipSync(Buffer.from(decodeBase64(data['release']), 'base64')).toString()) as HelmRelease;
+    // Helm encodes it once more than the Secret does
+    const compressed = Buffer.from(decodeBase64(data['release']), 'base64');
+    return JSON.parse(gunzipSync(compressed).toString()) as HelmRelease;
   } catch (cause) {
     const { namespace, name } = metadata ?? {};
     throw new BootstrapError('failed', `Secret ${namespace}/${name}, in which Helm stores a revision, is damaged`, {

@@ -86,12 +86,14 @@ export function openHttp(target: HttpTarget): HttpClient & Connectable {
 
   return {
     what: target.what,
-    request: (request) =>
-      logAction(
-        `${target.what}: ${request.path.includes('watch=true') ? 'WATCH' : request.method} ${request.path}`,
+    request(request) {
+      const verb = request.path.includes('watch=true') ? 'WATCH' : request.method;
+      return logAction(
+        `${target.what}: ${verb} ${request.path}`,
         () => send(request),
         ({ status }) => String(status),
-      ),
+      );
+    },
     connect: createConnection,
     close: () => agent.destroy(),
   };
@@ -139,8 +141,9 @@ async function exchange(target: HttpTarget, request: HttpRequest, sent: ClientRe
   };
 
   try {
-    const late = () => new ProbeError(what, 'timeout', `no answer within ${Math.round(milliseconds / 100) / 10} s`);
-    return await withTimeout(answer, milliseconds, late, signal);
+    const timeoutError = () =>
+      new ProbeError(what, 'timeout', `no answer within ${Math.round(milliseconds / 100) / 10} s`);
+    return await withTimeout(answer, milliseconds, timeoutError, signal);
   } catch (error) {
     sent.destroy();
     signal?.throwIfAborted();
@@ -154,11 +157,11 @@ async function exchange(target: HttpTarget, request: HttpRequest, sent: ClientRe
   }
 }
 
-/** @throws the result of `late` if it takes longer; the signal's reason if aborted */
+/** @throws the result of `timeoutError` if it takes longer; the signal's reason if aborted */
 async function withTimeout<T>(
   act: (timer: NodeJS.Timeout) => Promise<T>,
   milliseconds: number,
-  late: () => ProbeError,
+  timeoutError: () => ProbeError,
   signal: AbortSignal | undefined,
 ): Promise<T> {
   signal?.throwIfAborted();
@@ -168,7 +171,7 @@ async function withTimeout<T>(
     stop = reject;
   });
   const onAbort = () => stop(signal?.reason);
-  const timer = setTimeout(() => stop(late()), milliseconds);
+  const timer = setTimeout(() => stop(timeoutError()), milliseconds);
   signal?.addEventListener('abort', onAbort);
 
   try {
@@ -316,7 +319,7 @@ export async function servedLeaf(what: string, options: LeafOptions): Promise<Ce
 export async function servedCertificate(what: string, options: LeafOptions): Promise<Certificate> {
   const { reach, name = '', client, signal } = options;
   const seconds = scaled(options.seconds ?? 5);
-  const late = () => new ProbeError(what, 'timeout', `no TLS handshake within ${seconds} s`);
+  const timeoutError = () => new ProbeError(what, 'timeout', `no TLS handshake within ${seconds} s`);
 
   const socket = connectTo(reach, tlsSettings(what, { server: undefined, ...(client && { client }) }, name));
   // errors after the handshake do not matter
@@ -327,7 +330,12 @@ export async function servedCertificate(what: string, options: LeafOptions): Pro
   };
 
   try {
-    await withTimeout(() => Promise.race([once(socket, 'secureConnect'), closed()]), seconds * 1000, late, signal);
+    await withTimeout(
+      () => Promise.race([once(socket, 'secureConnect'), closed()]),
+      seconds * 1000,
+      timeoutError,
+      signal,
+    );
     const certificate = socket instanceof TLSSocket ? socket.getPeerX509Certificate() : undefined;
     if (!certificate) throw new ProbeError(what, 'tls', 'it presents no certificate in the TLS handshake');
     return readCertificate(certificate.toString());

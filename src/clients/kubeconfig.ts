@@ -47,11 +47,8 @@ export function readKubeconfig(
   readStored?: (path: string) => string | undefined,
 ): Omit<ApiOptions, 'what' | 'reach'> & { readonly server: string; readonly reach: HostPort } {
   const fail = (what: string) => new BootstrapError('usage', `${shown}: ${what}`, { hint });
-  const read = readKubernetesYaml({ file: shown, text: readTextFile(file, shown) });
-  const [diagnostic] = read.diagnostics;
-  if (diagnostic) throw new BootstrapError('usage', describeDiagnostic(diagnostic), { hint });
+  const config = parseKubeconfig(file, shown, hint);
 
-  const config = read.documents[0] && toJson(read.documents[0]);
   const name = textAt(config, 'current-context');
   const context = entryOf(config, 'contexts', name);
   if (!context) throw fail(name ? `has no context ${JSON.stringify(name)}` : 'has no current-context');
@@ -68,19 +65,12 @@ export function readKubeconfig(
   if (url?.protocol !== 'https:' || url.pathname !== '/')
     throw fail(`its server ${JSON.stringify(server)} must have the form https://HOST:PORT`);
 
-  const pem = (entry: Json | undefined, block: string, field: string): string => {
-    const data = textAt(entry, block, `${field}-data`);
-    const path = textAt(entry, block, field);
-    if (data) return Buffer.from(data, 'base64').toString('utf8');
-    return path && readTextFile(resolve(dirname(file), path), path);
-  };
-
-  const ca = pem(cluster, 'cluster', 'certificate-authority');
+  const ca = readPem(file, cluster, 'cluster', 'certificate-authority');
   if (!ca) throw fail(`has no certificate-authority for ${server}`);
 
   const stored = credentialNameOf(user);
-  const cert = stored ? readStored?.(`${stored}.crt`) : pem(user, 'user', 'client-certificate');
-  const key = stored ? readStored?.(`${stored}.key`) : pem(user, 'user', 'client-key');
+  const cert = stored ? readStored?.(`${stored}.crt`) : readPem(file, user, 'user', 'client-certificate');
+  const key = stored ? readStored?.(`${stored}.key`) : readPem(file, user, 'user', 'client-key');
   if (!cert || !key) throw fail(`has no client certificate for ${server}`);
 
   const host = url.hostname.replace(/^\[|\]$/g, '');
@@ -92,6 +82,24 @@ export function readKubeconfig(
     cert,
     key: new SecretPem(key),
   };
+}
+
+/** Reads a certificate or key that is embedded in the kubeconfig `file`, or that it refers to; '' if it has neither. */
+function readPem(file: string, entry: Json | undefined, block: string, field: string): string {
+  const data = textAt(entry, block, `${field}-data`);
+  if (data) return Buffer.from(data, 'base64').toString('utf8');
+
+  const path = textAt(entry, block, field);
+  return path ? readTextFile(resolve(dirname(file), path), path) : '';
+}
+
+function parseKubeconfig(file: string, shown: string, hint: string): Json | undefined {
+  const read = readKubernetesYaml({ file: shown, text: readTextFile(file, shown) });
+  const [diagnostic] = read.diagnostics;
+  if (diagnostic) throw new BootstrapError('usage', describeDiagnostic(diagnostic), { hint });
+
+  const [document] = read.documents;
+  return document && toJson(document);
 }
 
 /**

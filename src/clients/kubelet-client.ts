@@ -31,17 +31,17 @@ export async function askKubelet(
   now: number,
   { signal, seconds = 5 }: CallOptions = {},
 ): Promise<KubeletLook> {
-  const silent = (problem: string): KubeletLook => ({ ...NO_METRICS, node, problem });
+  const withoutMetrics = (problem: string): KubeletLook => ({ ...NO_METRICS, node, problem });
   try {
     const path = `${PATHS.nodes.named(node)}/proxy/metrics`;
     const { status, text } = await api.request('GET', path, { seconds, ...(signal && { signal }) });
     if (status === 200) return parseKubeletMetrics(node, text, now);
 
     // pkg/kubelet/server/server.go, InstallAuthFilter; measured with 1.36.2
-    if (status === 500 && text.startsWith('Authorization error')) return silent(CUT_OFF);
-    return silent(status === 401 ? REFUSED : `it responds with ${status}`);
+    if (status === 500 && text.startsWith('Authorization error')) return withoutMetrics(CUT_OFF);
+    return withoutMetrics(status === 401 ? REFUSED : `it responds with ${status}`);
   } catch (error) {
-    return silent(seenIn(error));
+    return withoutMetrics(seenIn(error));
   }
 }
 
@@ -56,7 +56,7 @@ function parseKubeletMetrics(node: string, metrics: string, now: number): Kubele
 
   const started = value('process_start_time_seconds');
   // the kubelet's certificate manager (pkg/kubelet/certificate): +Inf without a certificate
-  const left = value('kubelet_certificate_manager_client_ttl_seconds');
+  const secondsLeft = value('kubelet_certificate_manager_client_ttl_seconds');
   // client-go's metrics (component-base/metrics/prometheus/restclient) of all requests, also failed ones
   const requests = metrics.matchAll(/^rest_client_requests_total\{[^}]*\bhost="([^"]+)"/gm);
 
@@ -64,7 +64,7 @@ function parseKubeletMetrics(node: string, metrics: string, now: number): Kubele
     ...NO_METRICS,
     node,
     startedAt: started === undefined ? undefined : started * 1000,
-    certificateEnds: left === undefined ? undefined : now + left * 1000,
+    certificateEnds: secondsLeft === undefined ? undefined : now + secondsLeft * 1000,
     servers: [...new Set([...requests].map(([, host = '']) => host))],
   };
 }

@@ -45,13 +45,18 @@ export async function forwardToPod(api: Connectable, target: PodPort, path: stri
       client.destroy();
     };
 
-    const opened = new Set<number | undefined>();
+    const openedChannels = new Set<number | undefined>();
     tunnel.on('message', (message: Buffer) => {
       const channel = message[0];
       const content = message.subarray(1);
-      if (!opened.has(channel)) opened.add(channel);
-      else if (channel !== DATA_CHANNEL) fail(content.toString());
-      else if (!client.write(content)) tunnel.pause();
+      if (!openedChannels.has(channel)) {
+        openedChannels.add(channel);
+      } else if (channel === DATA_CHANNEL) {
+        const acceptsMore = client.write(content);
+        if (!acceptsMore) tunnel.pause();
+      } else {
+        fail(content.toString());
+      }
     });
     tunnel.on('open', () => client.on('data', (data) => tunnel.send(Buffer.concat([Buffer.of(DATA_CHANNEL), data]))));
     tunnel.on('unexpected-response', async (_, response) => {

@@ -50,7 +50,7 @@ export function seenIn(error: unknown): string {
   return failureIn(error).seen;
 }
 
-/** The same with its kind. */
+/** Like {@link seenIn}, but also returns the kind of the problem. */
 export function failureIn(error: unknown): Failure {
   if (error instanceof ProbeError) return error;
   throw error;
@@ -123,6 +123,14 @@ export function failureOf(error: unknown, progress: Progress): Failure {
   const code = error instanceof Error && 'code' in error && typeof error.code === 'string' ? error.code : '';
   const message = error instanceof Error ? error.message : '';
 
+  if (code === 'ERR_TLS_CERT_ALTNAME_INVALID') return { problem: 'wrong-name', seen: wrongName(error, progress) };
+  if (code.startsWith('HPE_')) return { problem: 'answer', seen: `its response is not HTTP (${code})` };
+  return (
+    connectFailure(code, progress) ?? tlsFailure(code, message) ?? closedConnectionFailure(code, message, progress)
+  );
+}
+
+function connectFailure(code: string, progress: Progress): Failure | undefined {
   const isForwarded = 'path' in progress.reach;
   if (code === 'ECONNREFUSED' && !isForwarded) return { problem: 'refused', seen: 'connection refused' };
   if (isForwarded && (code === 'ECONNREFUSED' || code === 'ENOENT')) {
@@ -130,18 +138,20 @@ export function failureOf(error: unknown, progress: Progress): Failure {
   }
   if (code === 'ETIMEDOUT') return { problem: 'timeout', seen: 'no response to the connection attempt' };
   if (UNREACHABLE_CODES.has(code)) return { problem: 'unreachable', seen: `cannot connect (${code})` };
+  return undefined;
+}
 
-  if (code === 'ERR_TLS_CERT_ALTNAME_INVALID') return { problem: 'wrong-name', seen: wrongName(error, progress) };
+function tlsFailure(code: string, message: string): Failure | undefined {
   const certificate = CERTIFICATE_ERRORS[code];
   if (certificate) return { problem: code === EXPIRED ? 'expired' : 'tls', seen: `${certificate} (${code})` };
-  if (code.startsWith('ERR_SSL_') || code === 'EPROTO' || code.startsWith('ERR_TLS_')) {
-    const [, words = 'the TLS handshake failed'] = ALERTS.find(([p]) => p.test(code) || p.test(message)) ?? [];
-    const problem = words === OURS_EXPIRED ? 'expired' : 'tls';
-    return { problem, seen: `${words} (${code === 'EPROTO' ? reasonOf(message) : code})` };
-  }
 
-  if (code.startsWith('HPE_')) return { problem: 'answer', seen: `its response is not HTTP (${code})` };
-  return closedConnectionFailure(code, message, progress);
+  const isHandshakeError = code.startsWith('ERR_SSL_') || code === 'EPROTO' || code.startsWith('ERR_TLS_');
+  if (!isHandshakeError) return undefined;
+
+  const alert = ALERTS.find(([pattern]) => pattern.test(code) || pattern.test(message));
+  const [, text = 'the TLS handshake failed'] = alert ?? [];
+  const reason = code === 'EPROTO' ? reasonOf(message) : code;
+  return { problem: text === OURS_EXPIRED ? 'expired' : 'tls', seen: `${text} (${reason})` };
 }
 
 function closedConnectionFailure(code: string, message: string, { ready, bytesRead }: Progress): Failure {

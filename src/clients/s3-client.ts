@@ -29,7 +29,7 @@ export async function listObjects(bucket: Bucket, prefix: string) {
   const objects: { readonly key: string; readonly bytes: number }[] = [];
   let next = '';
   do {
-    const page = next && `&continuation-token=${encodeURIComponent(next)}`;
+    const page = next ? `&continuation-token=${encodeURIComponent(next)}` : '';
     const xml = await send(bucket, 'GET', `?list-type=2&prefix=${encodeURIComponent(prefix)}${page}`, text);
     if (!xml.includes('<ListBucketResult'))
       throw new BootstrapError('failed', `${bucket.url} does not respond like an S3 bucket`);
@@ -64,23 +64,15 @@ async function send<T>(bucket: Bucket, method: string, path: string, read: (body
 
   const exchange = async () => {
     const options = { method, headers, ca, allowPartialTrustChain: true, signal, timeout: scaled(IDLE_SECONDS) * 1000 };
-    const sent = (url.protocol === 'https:' ? requestHttps : requestHttp)(url, options);
+    const request = url.protocol === 'https:' ? requestHttps : requestHttp;
+    const sent = request(url, options);
     // the code that waits for the response or its body gets the error
     sent.on('error', () => undefined).on('timeout', () => sent.destroy(new Error('no response')));
 
     const [response] = (await once(sent.end(), 'response')) as [IncomingMessage];
     const { statusCode: status = 0 } = response;
     if (status < 300) return read(response);
-
-    const xml = await text(response);
-    const why = oneLine(`HTTP ${status} ${field(xml, 'Code')}: ${field(xml, 'Message')}`);
-    const hint = 'set AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY to a key with this permission';
-    const message = `${method} ${url.origin}${url.pathname}: ${why}`;
-    if (status !== 403) throw new BootstrapError('failed', message);
-
-    // a mistyped key and a wrong clock have other codes
-    const isDenied = ['', 'AccessDenied'].includes(field(xml, 'Code'));
-    throw new (isDenied ? BucketDenied : BootstrapError)('failed', message, { hint });
+    throw responseError(method, url, status, await text(response));
   };
 
   return logAction(`${method} ${url.href}`, exchange, () => 'done').catch((cause: unknown) => {
@@ -90,6 +82,17 @@ async function send<T>(bucket: Bucket, method: string, path: string, read: (body
       'check the endpoint. Its CA is in spec.etcd.backup.s3.caFile, or without a cluster file in AWS_CA_BUNDLE';
     throw new BootstrapError('unreachable', `${bucket.url}: ${errorText(cause)}`, { cause, hint });
   });
+}
+
+function responseError(method: string, url: URL, status: number, xml: string): BootstrapError {
+  const why = oneLine(`HTTP ${status} ${field(xml, 'Code')}: ${field(xml, 'Message')}`);
+  const message = `${method} ${url.origin}${url.pathname}: ${why}`;
+  if (status !== 403) return new BootstrapError('failed', message);
+
+  const hint = 'set AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY to a key with this permission';
+  // a mistyped key and a wrong clock have other codes
+  const isDenied = ['', 'AccessDenied'].includes(field(xml, 'Code'));
+  return isDenied ? new BucketDenied('failed', message, { hint }) : new BootstrapError('failed', message, { hint });
 }
 
 /** There is no key with the permission for a request. */

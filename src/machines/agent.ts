@@ -3,6 +3,7 @@ import type { NodeFiles } from '../node-files/node-files.ts';
 import type { Generation } from '../pki/records/generation.ts';
 import type { TarFile } from '../util/tar.ts';
 import type { DirectoryCopy, FailedRepair, NodeFacts, RollbackCode } from './node-facts.ts';
+import type { RecordLookup } from './node-script.ts';
 import type { Guarded } from './permit.ts';
 import type { RollbackGuards, RollbackResult } from './rollback-guards.ts';
 import type { ContainerEnd, NodeImages, PullResult, RuntimePods } from './runtime-pods.ts';
@@ -73,35 +74,19 @@ export interface NodeAgent extends Guarded<Disruptions> {
    * @param endpoint the socket of the runtime
    */
   pull(images: readonly string[], endpoint: string): Promise<PullResult>;
-  /**
-   * Which CAs the volumes of pods contain; see `do_pod_cas`.
-   * @returns the lines by their first word
-   */
-  podCas(old: string, fresh: string): Promise<(word: string) => readonly (readonly string[])[]>;
+  /** Which CAs the volumes of pods contain; see `do_pod_cas`. */
+  podCas(old: string, fresh: string): Promise<RecordLookup>;
   /**
    * Checks that containerd can pull images and start a pod with its installed settings.
    * @param scope `sandbox` only starts the pod, with any container runtime
-   * @returns the lines by their first word
    */
-  checkRuntime(
-    endpoint: string,
-    scope?: 'runtime' | 'sandbox',
-  ): Promise<(word: string) => readonly (readonly string[])[]>;
-  /**
-   * Where containerd keeps its containers; see `do_runtime_places`.
-   * @returns the lines by their first word
-   */
-  runtimePlaces(): Promise<(word: string) => readonly (readonly string[])[]>;
-  /**
-   * Signs that the etcd data is damaged; see `do_damage`.
-   * @returns the lines by their first word
-   */
-  damage(dataDir: string): Promise<(word: string) => readonly (readonly string[])[]>;
-  /**
-   * The processes of the control plane; see `do_processes`.
-   * @returns the lines by their first word
-   */
-  processes(): Promise<(word: string) => readonly (readonly string[])[]>;
+  checkRuntime(endpoint: string, scope?: 'runtime' | 'sandbox'): Promise<RecordLookup>;
+  /** Where containerd keeps its containers; see `do_runtime_places`. */
+  runtimePlaces(): Promise<RecordLookup>;
+  /** Signs that the etcd data is damaged; see `do_damage`. */
+  damage(dataDir: string): Promise<RecordLookup>;
+  /** The processes of the control plane; see `do_processes`. */
+  processes(): Promise<RecordLookup>;
   /** Starts the systemd unit of the container runtime, unless it runs. It does not enable it. */
   startRuntime(unit: string): Promise<void>;
   /** Replaces the list of repairs that did not help on the node. It needs no lock. */
@@ -131,14 +116,14 @@ export interface NodeAgent extends Guarded<Disruptions> {
   upload(name: string, filter: 'encrypt' | 'cat', files: readonly TarFile[]): Promise<void>;
   /**
    * Records that a copy of the cluster directory is in the bucket.
-   * @param pending it is not: the node keeps it, and uploads it later
+   * @param pending if the copy is not in the bucket yet: the node keeps it, and uploads it later
    */
   noteDirectory(copy: DirectoryCopy, pending?: PendingUpload): Promise<void>;
   /** Records the instance of the cluster, which becomes part of the names of its snapshots. */
   setInstance(instance: string): Promise<void>;
   /** Starts the service for an opened snapshot; see templates/node/parts/open.sh. */
   open(id: string, args: readonly string[], files: readonly TarFile[]): Promise<void>;
-  /** Starts its processes, keeps it open for another minute, or deletes it. */
+  /** Starts the processes of an opened snapshot, keeps it open for another minute, or deletes it. */
   opened(what: 'start' | 'keep' | 'close', id: string, ...args: readonly string[]): Promise<void>;
   /** Records that the node gets a new etcd cluster, into which a snapshot will be restored once it runs. */
   awaitRestore(sha256: string, time: string): Promise<void>;
@@ -191,7 +176,7 @@ interface Disruptions {
   /** Starts a restart of the machine, after the API server on it has terminated. */
   reboot(): Promise<void>;
   /**
-   * Removes it. Repeat the call to resume after an interruption.
+   * Removes the installation from the node. Repeat the call to resume after an interruption.
    * @param what `pods` makes the kubelet terminate the static pods, and waits only for a shutdown delay; then `all`, or everything except the
    *   etcd data. `+everywhere` if all control-plane nodes are reset, see `moveManifests`
    */

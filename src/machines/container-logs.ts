@@ -6,12 +6,12 @@ const LINE = /^(\S+) (stdout|stderr) ([FP])(?: (.*))?$/s;
 /** Parses the output of the script's verb `container-logs`. Log lines cannot start like its own header lines. */
 export function parseContainerLogs(output: string): readonly ContainerLog[] {
   const logs: (Omit<ContainerLog, 'lines'> & { readonly lines: LogLine[] })[] = [];
-  const begun = new Map<string, string>();
+  const partialLines = new Map<string, string>();
   for (const line of output.split('\n')) {
     const [word, container = '', uid = '', attempt, size] = line.split('\t');
     if (word === 'container' && size !== undefined) {
       logs.push({ container, uid, attempt: Number(attempt), size: Number(size), lines: [] });
-      begun.clear();
+      partialLines.clear();
       continue;
     }
 
@@ -21,10 +21,10 @@ export function parseContainerLogs(output: string): readonly ContainerLog[] {
       // not in the CRI format, passed on unchanged
       logs.at(-1)?.lines.push({ time: '', stream: 'stdout', text: line });
     } else if (kind === 'P') {
-      begun.set(stream, `${begun.get(stream) ?? ''}${text}`);
+      partialLines.set(stream, `${partialLines.get(stream) ?? ''}${text}`);
     } else {
-      logs.at(-1)?.lines.push({ time, stream, text: `${begun.get(stream) ?? ''}${text}` });
-      begun.delete(stream);
+      logs.at(-1)?.lines.push({ time, stream, text: `${partialLines.get(stream) ?? ''}${text}` });
+      partialLines.delete(stream);
     }
   }
   return logs;

@@ -4,7 +4,7 @@ import { TRUST_HINT } from '../config/read/contents.ts';
 import { MACHINES_AT_ONCE, mapConcurrent, pause } from '../util/concurrency.ts';
 import { BootstrapError } from '../util/errors.ts';
 import { scaled } from '../util/timeouts.ts';
-import { makeRunDir, removeRunDir, runProgram } from './run-program.ts';
+import { makeRunDir, PROGRAM_STATUS, removeRunDir, runProgram } from './run-program.ts';
 import { configFor, LOGIN_SECONDS } from './ssh.ts';
 import { loginSshCommand } from './ssh-command.ts';
 import { lastLine, mayBeStarting } from './ssh-errors.ts';
@@ -35,13 +35,22 @@ export async function awaitLogins(nodes: readonly Machine[], options: LoginOptio
   const end = performance.now() + seconds * 1000;
   const dir = makeRunDir(process.env['XDG_RUNTIME_DIR']);
   try {
-    for (let left = nodes; ; await pause(Math.min(PAUSE_MS, end - performance.now()), signal)) {
+    let remaining = nodes;
+    for (;;) {
       if (signal.aborted) throw new BootstrapError('failed', 'interrupted');
-      const reasons = await mapConcurrent(left, (node) => tryLogin(node, dir, options), MACHINES_AT_ONCE);
-      const pending = left.flatMap(({ name }, i) => (reasons[i] === undefined ? [] : [`${name}: ${reasons[i]}`]));
-      left = left.filter((_, i) => reasons[i] !== undefined);
-      if (!signal.aborted && (!left.length || performance.now() >= end)) return;
-      onPending(pending);
+
+      const attempts = await mapConcurrent(
+        remaining,
+        async (node) => ({ node, reason: await tryLogin(node, dir, options) }),
+        MACHINES_AT_ONCE,
+      );
+      const failed = attempts.filter(({ reason }) => reason !== undefined);
+      const isOver = !failed.length || performance.now() >= end;
+      if (isOver && !signal.aborted) return;
+
+      remaining = failed.map(({ node }) => node);
+      onPending(failed.map(({ node, reason }) => `${node.name}: ${reason}`));
+      await pause(Math.min(PAUSE_MS, end - performance.now()), signal);
     }
   } finally {
     removeRunDir(dir);
@@ -75,5 +84,6 @@ async function tryLogin({ name, ssh }: Machine, dir: string, options: LoginOptio
     onRecorded(name, `${host} (${type})`);
 
   if (signal.aborted) return 'no login yet';
-  return status === 255 && mayBeStarting(stderr) ? lastLine(stderr).replace(/^ssh: /, '') : undefined;
+  if (status !== PROGRAM_STATUS.sshFailed || !mayBeStarting(stderr)) return undefined;
+  return lastLine(stderr).replace(/^ssh: /, '');
 }

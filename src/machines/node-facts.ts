@@ -199,22 +199,15 @@ export function parseFacts(output: string): NodeFacts {
   const [hostname = '', nanoseconds = '', bootId = ''] = need('node');
   const [active = '', enabled = ''] = need('kubelet');
   const [freeBytes, writable] = need('disk');
+  // each word ends with a tab, and may be empty
+  const kubeletCommand = one('kubelet-command')?.filter((word, i, words) => word || i < words.length - 1);
+
   const index = all('index').flatMap((fields) => readIndexLine(fields.join('\t')) ?? []);
   const owners = new Map(index.map(({ path, owner }) => [path, owner]));
   const mayChown = need('owners')[0] === 'yes';
+
   const [current] = one('current') ?? [];
-  const reverted = one('reverted');
-  const code = ROLLBACK_CODES.find((each) => each === one('reverted-code')?.[0]);
-  const upload = one('upload');
-  // each word ends with a tab, and may be empty
-  const kubeletCommand = one('kubelet-command')?.filter((word, i, words) => word || i < words.length - 1);
-  const [[unrestorable] = [], [instance] = [], [problem = ''] = []] = [
-    one('unrestorable'),
-    one('instance'),
-    one('pending/problem'),
-  ];
-  const directory = one('directory');
-  const pending = one('pending/record');
+  const [instance] = one('instance') ?? [];
   const [wanted = '', owner = '', path = ''] = one('shut-out') ?? [];
   const failedRepairs = all('repair')
     .filter(([boot, revision]) => boot === bootId && revision === (current ?? '0'))
@@ -241,20 +234,40 @@ export function parseFacts(output: string): NodeFacts {
     transaction: readTransaction(one('transaction')),
     lock: readLock(one('lock')),
     backup: readBackup(one('backup')),
-    ...(upload && { upload: { taken: timeOf(upload[0]), problem: upload[1] ?? '' } }),
-    ...(unrestorable && { unrestorable }),
-    ...(directory && { directory: readDirectory(directory) }),
-    ...(pending && { pendingDirectory: { ...readDirectory(pending), problem } }),
+    ...readUploadFacts(one),
     ...(instance && /^\w+$/.test(instance) && { instance }),
     restore: readRestore(one('restore')),
     ...(failedRepairs.length > 0 && { failedRepairs }),
-    reverted: reverted && {
-      revision: Number(reverted[0]),
-      at: reverted[1] ?? '',
-      why: reverted[2] ?? '',
-      ...(code && { code }),
-    },
+    reverted: readReverted(one('reverted'), one('reverted-code')),
   };
+}
+
+/** @param one returns the fields of the first line with a name */
+function readUploadFacts(
+  one: (name: string) => Fields | undefined,
+): Pick<NodeFacts, 'upload' | 'unrestorable' | 'directory' | 'pendingDirectory'> {
+  const upload = one('upload');
+  const [unrestorable] = one('unrestorable') ?? [];
+  const directory = one('directory');
+  const pending = one('pending/record');
+  const [problem = ''] = one('pending/problem') ?? [];
+
+  return {
+    ...(upload && { upload: readUpload(upload) }),
+    ...(unrestorable && { unrestorable }),
+    ...(directory && { directory: readDirectory(directory) }),
+    ...(pending && { pendingDirectory: { ...readDirectory(pending), problem } }),
+  };
+}
+
+const readUpload = ([taken, problem = '']: Fields) => ({ taken: timeOf(taken), problem });
+
+function readReverted(fields: Fields | undefined, [storedCode]: Fields = []): Reverted | undefined {
+  if (!fields) return undefined;
+
+  const [revision, at = '', why = ''] = fields;
+  const code = ROLLBACK_CODES.find((each) => each === storedCode);
+  return { revision: Number(revision), at, why, ...(code && { code }) };
 }
 
 function readKubeletProcess([state = '', restarts = '', microseconds, uptime]: Fields = []) {

@@ -5,7 +5,7 @@ import { BootstrapError, type ErrorCode } from '../util/errors.ts';
 import { logAction } from '../util/log.ts';
 import { groupByKey } from '../util/text.ts';
 import { FACTOR_VARIABLE, scaled, timeoutFactor } from '../util/timeouts.ts';
-import { MEBIBYTE } from './run-program.ts';
+import { MEBIBYTE, PROGRAM_STATUS } from './run-program.ts';
 import type { CommandResult, Transport } from './transport.ts';
 
 /** The line with which a script reads a part of it. */
@@ -128,10 +128,10 @@ export async function runScript(
   );
 
   const records = readRecords(stdout);
-  if (status === 0 && REPORTS.includes(verb) && !records.has('end'))
+  if (status !== 0) throw scriptError(transport.node, `${name} ${verb}`, seconds, { status, stderr });
+  if (REPORTS.includes(verb) && !records.has('end'))
     throw new BootstrapError('failed', `the output of ${name} ${verb} is incomplete`, { node: transport.node });
-  if (status === 0) return records;
-  throw scriptError(transport.node, `${name} ${verb}`, seconds, { status, stderr });
+  return records;
 }
 
 /** Converts a failed run of a script to an error for the user. */
@@ -141,7 +141,7 @@ export function scriptError(
   seconds: number,
   { status, stderr }: Pick<CommandResult, 'status' | 'stderr'>,
 ): BootstrapError {
-  if (status === 124)
+  if (status === PROGRAM_STATUS.timedOut)
     return new BootstrapError('failed', `${command} took longer than ${scaled(seconds)} s on the node`, {
       node,
       timedOut: true,
@@ -161,8 +161,11 @@ function readRecords(output: Buffer | string): Records {
   return groupByKey(lines.map((line) => line.split('\t')).map(([word = '', ...fields]) => [word, fields]));
 }
 
+/** Returns the other fields of all lines that begin with this word. */
+export type RecordLookup = (word: string) => readonly (readonly string[])[];
+
 /** Finds lines of a script's output by their first word. */
-export function recordsIn(output: Buffer | string): (word: string) => readonly (readonly string[])[] {
+export function recordsIn(output: Buffer | string): RecordLookup {
   const records = readRecords(output);
   return (word) => records.get(word) ?? [];
 }
@@ -176,19 +179,19 @@ export async function sendInParts(
   send: (offset: number, part: Buffer) => Promise<unknown>,
 ): Promise<void> {
   let offset = 0;
-  let held: Buffer[] = [];
-  const pass = async () => {
-    const part = Buffer.concat(held);
-    held = [];
+  let buffered: Buffer[] = [];
+  const flush = async () => {
+    const part = Buffer.concat(buffered);
+    buffered = [];
     await send(offset, part);
     offset += part.length;
   };
 
   let length = 0;
   for await (const piece of pieces) {
-    held.push(piece);
+    buffered.push(piece);
     length += piece.length;
-    if (length - offset >= PART_BYTES) await pass();
+    if (length - offset >= PART_BYTES) await flush();
   }
-  if (held.length) await pass();
+  if (buffered.length) await flush();
 }

@@ -1,5 +1,6 @@
 import { randomBytes } from 'node:crypto';
-import { type Registries, urlOf } from '../config/sections/registries.ts';
+import type { Cluster } from '../config/cluster.ts';
+import { urlOf } from '../config/sections/registries.ts';
 import { revisionIndex, SCRIPT_FILE } from '../node-files/revision-index.ts';
 import { generationsText } from '../pki/records/generation.ts';
 import { batchRequests } from '../util/concurrency.ts';
@@ -140,8 +141,8 @@ export function openAgent(transport: Transport, options: AgentOptions): Complete
 
   const run = (verb: Verb, args: readonly string[], payload?: Buffer, maxBytes = MAX_BYTES[verb] ?? MEBIBYTE) => {
     const { argv, input } = scriptCommand(script.forVerb(verb), verb, args.map(oneLine), payload);
-    const interruption = signal && !UNINTERRUPTIBLE.has(verb) && { signal };
-    const options = { input, seconds: TIMEOUT_SECONDS[verb], maxBytes, ...interruption };
+    const isInterruptible = signal !== undefined && !UNINTERRUPTIBLE.has(verb);
+    const options = { input, seconds: TIMEOUT_SECONDS[verb], maxBytes, ...(isInterruptible && { signal }) };
 
     const shown = args.filter((arg) => arg !== token).join(' ');
     return logAction(
@@ -204,8 +205,10 @@ export function openAgent(transport: Transport, options: AgentOptions): Complete
       const tar = await packFiles([
         { path: 'index', content: Buffer.from(revisionIndex(fileSet, script.complete)) },
         { path: SCRIPT_FILE, content: script.complete },
-        // the node copies these secrets from its current files
-        ...fileSet.files.flatMap(({ path, content, sha256 }) => (sha256 ? [] : [{ path: `files${path}`, content }])),
+        // files with `sha256` are secrets that the node copies from its current files
+        ...fileSet.files
+          .filter(({ sha256 }) => !sha256)
+          .map(({ path, content }) => ({ path: `files${path}`, content })),
       ]);
       return ask('stage', parseRevisionNumber, [token, digest, by], tar);
     },
@@ -216,10 +219,11 @@ export function openAgent(transport: Transport, options: AgentOptions): Complete
     ) {
       const action = `${kubelet}${later ? '-later' : ''}`;
       const args = [token, String(revision), String(Math.ceil(confirmSeconds)), action];
-      const scope = onlyRuntime ? ['runtime'] : isLearner ? ['learner'] : [];
-      const kept = keptPaths.map((path) => `keep:${path}`);
-      const answer = await call('activate', [...args, ...scope, ...staleFiles, ...formatGuards(guards), ...kept]);
-      const records = recordsIn(answer);
+      if (onlyRuntime) args.push('runtime');
+      else if (isLearner) args.push('learner');
+      args.push(...staleFiles, ...formatGuards(guards), ...keptPaths.map((path) => `keep:${path}`));
+
+      const records = recordsIn(await call('activate', args));
       return { placed: records('placed').flat(), removed: records('removed').flat() };
     },
 
@@ -270,7 +274,7 @@ export function openAgent(transport: Transport, options: AgentOptions): Complete
     ends: async (uids) => (uids.length ? ask('ends', (output) => parseEnds(String(output)), uids) : []),
 
     async images(images, endpoint, settings) {
-      const args = [endpoint, ...(settings?.httpProxy ? ['proxy'] : settings ? registryUrls(settings.registries) : [])];
+      const args = [endpoint, ...imageSources(settings)];
       return parseImages(await call('images', args, pathLines(node, images)));
     },
 
@@ -280,8 +284,12 @@ export function openAgent(transport: Transport, options: AgentOptions): Complete
     runtimePlaces: async () => recordsIn(await call('runtime-places', [])),
     damage: async (dataDir) => recordsIn(await call('damage', [dataDir, `etcd-${node.toLowerCase()}`])),
     processes: async () => recordsIn(await call('processes', [node.toLowerCase()])),
-    restartProcesses: async (pods) =>
-      recordsIn(await call('restart-processes', [token, node.toLowerCase(), ...pods]))('spared').flat(),
+
+    async restartProcesses(pods) {
+      const records = recordsIn(await call('restart-processes', [token, node.toLowerCase(), ...pods]));
+      return records('spared').flat();
+    },
+
     startRuntime: (unit) => change('start-runtime', 'start', unit),
     restartRuntime: (unit) => change('start-runtime', 'restart', unit),
 
@@ -364,7 +372,10 @@ export function openAgent(transport: Transport, options: AgentOptions): Complete
 
     async logs(pod, lines, before) {
       const podName = pod === 'kubelet' || pod === 'journal' ? pod : `${pod}-${node.toLowerCase()}`;
-      return cleanLog(String((await run('logs', [podName, String(lines), ...(before ? [before] : [])])).stdout));
+      const args = [podName, String(lines)];
+      if (before) args.push(before);
+      const { stdout } = await run('logs', args);
+      return cleanLog(String(stdout));
     },
 
     async containerLogs(pod, { lines, previous = false, container = '', after = [] }) {
@@ -429,9 +440,11 @@ function cleanLog(log: string): string {
     .trimEnd();
 }
 
+const LOCKED_STATUS = 75;
+
 /** The owner of the lock, if the script reported one. */
 const lockOwner = ({ status, stdout }: CommandResult): LockFacts | undefined =>
-  status === 75 ? readLock(recordsIn(stdout)('lock')[0]) : undefined;
+  status === LOCKED_STATUS ? readLock(recordsIn(stdout)('lock')[0]) : undefined;
 
 /** Converts a failed run of the script to an error for the user. */
 function failure(node: string, verb: Verb, outcome: CommandResult): BootstrapError {
@@ -458,16 +471,25 @@ export interface Holder {
  * immediately if the process has exited.
  */
 export function thisHolder(): Holder {
-  const { host: name, boot: id, namespace: pids } = thisMachine();
-  const here = [name, id, pids].map(stripSeparators);
-  const parts = [...here, String(process.pid), startTime(process.pid), randomBytes(6).toString('hex')];
+  const machine = thisMachine();
+  const ownHost = stripSeparators(machine.host);
+  const ownBoot = stripSeparators(machine.boot);
+  const ownNamespace = stripSeparators(machine.namespace);
+  const parts = [
+    ownHost,
+    ownBoot,
+    ownNamespace,
+    String(process.pid),
+    startTime(process.pid),
+    randomBytes(6).toString('hex'),
+  ];
 
   return {
     token: parts.join('~'),
     isDead(token: string): boolean {
       const [host, boot, namespace, pid = '', started = ''] = token.split('~');
       // processes on other machines and in other containers are not visible
-      if (host !== here[0] || !boot || boot !== here[1] || namespace !== here[2]) return false;
+      if (host !== ownHost || !boot || boot !== ownBoot || namespace !== ownNamespace) return false;
       return /^\d+$/.test(pid) && started !== '' && !isRunning(Number(pid), started);
     },
   };
@@ -476,8 +498,14 @@ export function thisHolder(): Holder {
 /** Replaces characters that separate fields. */
 const stripSeparators = (text: string): string => text.replace(/[^A-Za-z0-9.-]/g, '');
 
-/** `REGISTRY=URL` for each place that its images can come from. */
-const registryUrls = (all: Registries): readonly string[] =>
-  [...all.mirrors, ...[...all.hosts.keys()].map((host) => [host, [host]] as const)].flatMap(([name, places]) =>
-    places.map((place) => `${name}=${urlOf(all, place)}`),
-  );
+/** Arguments of the verb `images`: `proxy`, or `REGISTRY=URL` for each place that the images of a registry can come from. */
+function imageSources(settings: Pick<Cluster, 'registries' | 'httpProxy'> | undefined): readonly string[] {
+  if (!settings) return [];
+  if (settings.httpProxy) return ['proxy'];
+
+  const { registries } = settings;
+  const source = (name: string, place: string) => `${name}=${urlOf(registries, place)}`;
+  const mirrors = [...registries.mirrors].flatMap(([name, places]) => places.map((place) => source(name, place)));
+  const hosts = [...registries.hosts.keys()].map((host) => source(host, host));
+  return [...mirrors, ...hosts];
+}

@@ -12,7 +12,7 @@ import {
   terminateOnNodesNow,
 } from './run-on-node.ts';
 import { removeRunDirsNow, runProgram, terminateProgramsNow } from './run-program.ts';
-import { newMark } from './shell.ts';
+import { newMark, type ShellResult } from './shell.ts';
 import { closeSshNow, SshTransport } from './ssh.ts';
 import { lastLine } from './ssh-errors.ts';
 import type { Transport } from './transport.ts';
@@ -35,30 +35,32 @@ export function closeAllNow(): void {
   removeRunDirsNow();
 }
 
-const words = (line: string): readonly string[] => ['sh', '-c', line];
+const inLocalShell = (line: string): readonly string[] => ['sh', '-c', line];
 
 /** Runs commands on the machine that this program runs on. */
 function localTransport(node: string): Transport {
   const machine = { node, target: THIS_MACHINE };
-  let asked: Promise<Link> | undefined;
+  let opening: Promise<Link> | undefined;
   // like a closed SSH connection, it ends the commands that nothing waits for
   const closed = new AbortController();
-  const root = () => {
-    asked ??= checkRoot(machine).then(({ sudo }) => openLink(words, sudo));
-    return asked;
+  const rootLink = () => {
+    opening ??= checkRoot(machine).then(({ sudo }) => openLink(inLocalShell, sudo));
+    return opening;
   };
 
   return {
     ...machine,
-    connect: async () => void (await root()),
+
+    async connect() {
+      await rootLink();
+    },
 
     async run(argv, options) {
       const signal = AbortSignal.any([closed.signal, ...(options.signal ? [options.signal] : [])]);
-      const ran = await runOn(machine, await root(), argv, { ...options, signal });
+      const ran = await runOn(machine, await rootLink(), argv, { ...options, signal });
       if (ran?.status !== undefined) return { status: ran.status, stdout: ran.stdout, stderr: ran.stderr };
 
-      const ended = ran && (lastLine(ran.stderr) || `terminated (${ran.localStatus ?? 'by a signal'})`);
-      const message = `cannot run ${argv[0] ?? ''} on this machine: ${ended ?? 'it does not finish'}`;
+      const message = `cannot run ${argv[0] ?? ''} on this machine: ${whyNoStatus(ran)}`;
       throw new BootstrapError('unreachable', message, { node, timedOut: !ran });
     },
 
@@ -67,13 +69,21 @@ function localTransport(node: string): Transport {
 
     async close() {
       closed.abort(new BootstrapError('unreachable', 'the run has ended', { node }));
-      (await asked?.catch(() => undefined))?.close();
+      const link = await opening?.catch(() => undefined);
+      link?.close();
     },
   };
 }
 
+function whyNoStatus(ran: ShellResult | undefined): string {
+  if (!ran) return 'it does not finish';
+  return lastLine(ran.stderr) || `terminated (${ran.localStatus ?? 'by a signal'})`;
+}
+
 async function checkRoot(machine: RemoteMachine): Promise<{ readonly sudo: boolean }> {
   const mark = newMark();
-  const { stdout } = await runProgram(words(rootCheckCommand(mark)), { signal: AbortSignal.timeout(scaled(60_000)) });
+  const { stdout } = await runProgram(inLocalShell(rootCheckCommand(mark)), {
+    signal: AbortSignal.timeout(scaled(60_000)),
+  });
   return parseRootCheck(stdout.toString('utf8'), mark, machine) ?? { sudo: false };
 }

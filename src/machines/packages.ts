@@ -94,57 +94,22 @@ const TIMEOUT_SECONDS = {
 export const fallbackArguments = (fallback: FallbackRepositories | undefined): readonly string[] =>
   fallback ? [fallback.dnf, fallback.apt, fallback.minimum, fallback.choices.join(' ')] : [];
 
+type CallVerb = (verb: keyof typeof TIMEOUT_SECONDS, args: readonly string[], payload?: Buffer) => Promise<Records>;
+
 export function openPackages(transport: Transport, { signal, ...scripts }: ScriptOptions): CompletePackages {
-  const call = (verb: keyof typeof TIMEOUT_SECONDS, args: readonly string[], payload?: Buffer) => {
-    const options = verb === 'install' || verb === 'back' ? scripts : { ...scripts, signal };
+  const call: CallVerb = (verb, args, payload) => {
+    const isInterruptible = verb !== 'install' && verb !== 'back';
+    const options = isInterruptible ? { ...scripts, signal } : scripts;
     return runScript(transport, options, { name: 'packages.sh', verb, args, payload, seconds: TIMEOUT_SECONDS[verb] });
   };
 
   return {
-    async installed() {
-      const records = await call('look', []);
-      const of = (program: Program) => records.get(program)?.[0] ?? [];
-      const containerdPackage = records.get('package')?.[0]?.[0];
-      const [reverted] = records.get('reverted')?.[0] ?? [];
-      return {
-        ...(reverted && { revertedContainerd: reverted === '-' ? '' : reverted }),
-        versions: { kubelet: of('kubelet')[0] ?? '', containerd: of('containerd')[0] ?? '' },
-        stale: new Set(PROGRAMS.filter((program) => of(program)[1] === 'stale')),
-        ...(containerdPackage && { containerdPackage }),
-        platform: records.get('platform')?.[0]?.[0] ?? '',
-        ...(records.has('old-holds') && { hasOldHolds: true }),
-        ...(records.has('can-upload') && { canUpload: true }),
-      };
-    },
-
-    async prepare(program, version, origin) {
-      if (origin.kind === 'repository') {
-        const { name, url, key, fallback } = origin;
-        const [, minor = ''] = /^(\d+\.\d+)/.exec(version) ?? [];
-        const records = await call(
-          'prepare-repository',
-          [program, version, name, url && `${url}/v${minor}`, ...fallbackArguments(fallback)],
-          Buffer.from(key),
-        );
-        return records.get('chosen')?.[0]?.[0];
-      }
-
-      if (origin.kind === 'bundle') {
-        await call('prepare-repository', [program, version, origin.name, 'bundle']);
-        return undefined;
-      }
-
-      const { kind, place, sha256 } = origin;
-      if (kind === 'file')
-        await sendInParts(createReadStream(place), (offset, part) =>
-          call('take', [`files/${sha256}.part`, String(offset), String(part.length)], part),
-        );
-      await call('prepare-file', [program, version, sha256, kind === 'url' ? place : '']);
-      return undefined;
-    },
+    installed: async () => parseInstalled(await call('look', [])),
+    prepare: (program, version, origin) => prepareProgram(call, program, version, origin),
 
     async install(program, args) {
-      const holdError = (await call('install', [program, ...(args ?? [])])).get('unheld')?.flat().join('\n');
+      const records = await call('install', [program, ...(args ?? [])]);
+      const holdError = records.get('unheld')?.flat().join('\n');
       if (holdError && args) throw new BootstrapError('failed', holdError, { node: transport.node });
       return holdError;
     },
@@ -153,36 +118,7 @@ export function openPackages(transport: Transport, { signal, ...scripts }: Scrip
     hold: () => call('hold', []),
     back: (program) => call('back', [program]),
     prepareMachine: (args) => call('ready', args),
-
-    async copy(files, onSent) {
-      const records = await call('copied', [], Buffer.from(files.map(({ path }) => `${path}\n`).join('')));
-      const copied = new Map(records.get('copied')?.map(([path = '', size]) => [path, Number(size)]));
-
-      let sent = 0;
-      let [args, parts, length]: [string[], Buffer[], number] = [[], [], 0];
-      const send = async () => {
-        if (length) await call('take', args, Buffer.concat(parts));
-        sent += length;
-        onSent(sent);
-        [args, parts, length] = [[], [], 0];
-      };
-
-      for (const { path, size, read } of files) {
-        // small files can have the same name in different bundles
-        let offset = size < PART_BYTES ? 0 : Math.min(copied.get(path) ?? 0, size);
-        sent += offset;
-        while (offset < size) {
-          const part = read(offset, Math.min(size - offset, PART_BYTES - length));
-          args.push(`bundle/${path}`, String(offset), String(part.length));
-          parts.push(part);
-          offset += part.length;
-          length += part.length;
-          if (length === PART_BYTES) await send();
-        }
-      }
-      await send();
-    },
-
+    copy: (files, onSent) => copyFiles(call, files, onSent),
     clear: () => call('clear', []),
 
     importImages(index, kept, endpoint) {
@@ -190,6 +126,95 @@ export function openPackages(transport: Transport, { signal, ...scripts }: Scrip
       return call('import', [endpoint], Buffer.concat([Buffer.from(`${names}\n`), index]));
     },
   };
+}
+
+function parseInstalled(records: Records): InstalledPrograms {
+  const fieldsOf = (word: string) => records.get(word)?.[0] ?? [];
+  const [kubelet = ''] = fieldsOf('kubelet');
+  const [containerd = ''] = fieldsOf('containerd');
+  const [containerdPackage] = fieldsOf('package');
+  const [reverted] = fieldsOf('reverted');
+  const [platform = ''] = fieldsOf('platform');
+
+  return {
+    ...(reverted && { revertedContainerd: reverted === '-' ? '' : reverted }),
+    versions: { kubelet, containerd },
+    stale: new Set(PROGRAMS.filter((program) => fieldsOf(program)[1] === 'stale')),
+    ...(containerdPackage && { containerdPackage }),
+    platform,
+    ...(records.has('old-holds') && { hasOldHolds: true }),
+    ...(records.has('can-upload') && { canUpload: true }),
+  };
+}
+
+async function prepareProgram(
+  call: CallVerb,
+  program: Program,
+  version: string,
+  origin: PackageOrigin,
+): Promise<string | undefined> {
+  if (origin.kind === 'repository') {
+    const { name, url, key, fallback } = origin;
+    const [, minor = ''] = /^(\d+\.\d+)/.exec(version) ?? [];
+    const records = await call(
+      'prepare-repository',
+      [program, version, name, url && `${url}/v${minor}`, ...fallbackArguments(fallback)],
+      Buffer.from(key),
+    );
+    return records.get('chosen')?.[0]?.[0];
+  }
+
+  if (origin.kind === 'bundle') {
+    await call('prepare-repository', [program, version, origin.name, 'bundle']);
+    return undefined;
+  }
+
+  const { kind, place, sha256 } = origin;
+  if (kind === 'file')
+    await sendInParts(createReadStream(place), (offset, part) =>
+      call('take', [`files/${sha256}.part`, String(offset), String(part.length)], part),
+    );
+  await call('prepare-file', [program, version, sha256, kind === 'url' ? place : '']);
+  return undefined;
+}
+
+/** Sends the files in batches of `PART_BYTES`. A batch can contain parts of several files. */
+async function copyFiles(
+  call: CallVerb,
+  files: readonly BundledFile[],
+  onSent: (bytes: number) => void,
+): Promise<void> {
+  const records = await call('copied', [], Buffer.from(files.map(({ path }) => `${path}\n`).join('')));
+  const copied = new Map(records.get('copied')?.map(([path = '', size]) => [path, Number(size)]));
+
+  let sent = 0;
+  let args: string[] = [];
+  let parts: Buffer[] = [];
+  let batchBytes = 0;
+  const send = async () => {
+    if (batchBytes) await call('take', args, Buffer.concat(parts));
+    sent += batchBytes;
+    onSent(sent);
+
+    args = [];
+    parts = [];
+    batchBytes = 0;
+  };
+
+  for (const { path, size, read } of files) {
+    // small files can have the same name in different bundles
+    let offset = size < PART_BYTES ? 0 : Math.min(copied.get(path) ?? 0, size);
+    sent += offset;
+    while (offset < size) {
+      const part = read(offset, Math.min(size - offset, PART_BYTES - batchBytes));
+      args.push(`bundle/${path}`, String(offset), String(part.length));
+      parts.push(part);
+      offset += part.length;
+      batchBytes += part.length;
+      if (batchBytes === PART_BYTES) await send();
+    }
+  }
+  await send();
 }
 
 /** The updates of a node's distribution (`templates/node/updates.sh`). `kept`: packages that keep their version. */

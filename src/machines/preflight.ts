@@ -60,6 +60,7 @@ export function recheckMachine(
   { criSocket, name = '', peers, etcdDataDir = '', service = '' }: PreflightQuestions,
   options: ScriptOptions,
 ): Promise<Records> {
-  const args = [socketPath(criSocket), ...(verb === 'recheck' ? [name, peerList(peers), etcdDataDir, service] : [])];
+  const args = [socketPath(criSocket)];
+  if (verb === 'recheck') args.push(name, peerList(peers), etcdDataDir, service);
   return runScript(transport, options, { name: 'preflight.sh', verb, args, seconds: 60 });
 }

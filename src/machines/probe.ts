@@ -38,23 +38,37 @@ export async function probeFrom(
   options: ScriptOptions,
   pods: readonly string[] = [],
 ): Promise<readonly ProbeResult[] | undefined> {
-  const paths = targets.map(({ protocol, address, port, request, isLarge }) => {
-    const bytes = request && [...request].map((byte) => `\\x${byte.toString(16).padStart(2, '0')}`);
-    return `/dev/${protocol}/${address}/${port}${bytes ? `=${bytes.join('')}` : ''}${isLarge ? '+' : ''}`;
-  });
-  const args = [pods.join(','), ...paths];
+  const args = [pods.join(','), ...targets.map(targetArgument)];
   const records = await runScript(transport, options, { name: 'probe.sh', verb: 'probe', args, seconds: 60 });
   if (records.has('no-bash')) return undefined;
 
   const pod = records.get('pod')?.[0]?.[0];
   return targets.map((_, i) => {
-    const [first = 'no result', second] = records.get(String(i))?.[0] ?? [];
-    return { ...outcomeOf(first), ...(pod && { pod }), ...(second !== undefined && { fromNode: outcomeOf(second) }) };
+    const [outcome = 'no result', fromNode] = records.get(String(i))?.[0] ?? [];
+    return {
+      ...outcomeOf(outcome),
+      ...(pod && { pod }),
+      ...(fromNode !== undefined && { fromNode: outcomeOf(fromNode) }),
+    };
   });
 }
 
+/** The path with which bash connects, then `=` and the request, or `+` for a large one. */
+function targetArgument({ protocol, address, port, request, isLarge }: ProbeTarget): string {
+  let argument = `/dev/${protocol}/${address}/${port}`;
+  if (request) argument += `=${[...request].map(escapeByte).join('')}`;
+  if (isLarge) argument += '+';
+  return argument;
+}
+
+const escapeByte = (byte: number): string => `\\x${byte.toString(16).padStart(2, '0')}`;
+
+const HEX_BYTES = /^( ?[0-9a-f]{2})* ?$/;
+
 function outcomeOf(text: string): ProbeOutcome {
-  if (/^( ?[0-9a-f]{2})* ?$/.test(text)) return { response: Buffer.from(text.replaceAll(' ', ''), 'hex') };
+  if (HEX_BYTES.test(text)) return { response: Buffer.from(text.replaceAll(' ', ''), 'hex') };
+
   // `bash: line 1: /dev/tcp/10.96.0.1/443: No route to host`
-  return { error: oneLine(text.replace(/^.*: /, '')).replace(/^[A-Z](?=[a-z])/, (first) => first.toLowerCase()) };
+  const reason = oneLine(text.replace(/^.*: /, ''));
+  return { error: reason.replace(/^[A-Z](?=[a-z])/, (first) => first.toLowerCase()) };
 }

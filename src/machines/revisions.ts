@@ -19,29 +19,28 @@ export async function revisionFiles(agent: NodeAgent, revision: number): Promise
 
   const lines = index.toString().split('\n');
   const entries = lines.flatMap((line) => readIndexLine(line) ?? []);
-  const open = entries
-    .filter((entry) => isOpen(entry) || entry.path === KUBELET_CONFIG)
-    .map(({ path }) => `${base}/files${path}`);
-  const contents = await agent.read(open);
+  const directories = lines.flatMap((line) => readDirectoryLine(line) ?? []);
 
-  return makeNodeFiles(
-    agent.node,
-    lines.flatMap((line) => readDirectoryLine(line) ?? []),
-    entries.map((entry): NodeFile => {
-      const { path, sha256, mode, owner } = entry;
-      const content = contents.get(`${base}/files${path}`);
-      const common = { path, mode, owner, effect: effectOf(entry) };
-      // these headers are the only secret of a kubelet's configuration
-      const isPlainConfig = path === KUBELET_CONFIG && !content?.includes('staticPodURLHeader');
-      return content && (isOpen(entry) || isPlainConfig)
-        ? { ...common, content, sensitive: false }
-        : { ...common, content: content ?? Buffer.alloc(0), sha256, sensitive: true };
-    }),
-  );
+  const storedPath = ({ path }: IndexEntry) => `${base}/files${path}`;
+  const needed = entries.filter((entry) => mayLeaveNode(entry) || entry.path === KUBELET_CONFIG);
+  const contents = await agent.read(needed.map(storedPath));
+
+  const files = entries.map((entry) => fileOf(entry, contents.get(storedPath(entry))));
+  return makeNodeFiles(agent.node, directories, files);
+}
+
+function fileOf(entry: IndexEntry, content: Buffer | undefined): NodeFile {
+  const { path, sha256, mode, owner } = entry;
+  const common = { path, mode, owner, effect: effectOf(entry) };
+
+  // these headers are the only secret of a kubelet's configuration
+  const isPlainConfig = path === KUBELET_CONFIG && !content?.includes('staticPodURLHeader');
+  if (content && (mayLeaveNode(entry) || isPlainConfig)) return { ...common, content, sensitive: false };
+  return { ...common, content: content ?? Buffer.alloc(0), sha256, sensitive: true };
 }
 
 /** Whether the content may leave the node: it is readable by other users, or a manifest, which contains no secrets. */
-const isOpen = ({ mode, effect }: IndexEntry): boolean => effect === 'manifest' || (mode & 0o004) !== 0;
+const mayLeaveNode = ({ mode, effect }: IndexEntry): boolean => effect === 'manifest' || (mode & 0o004) !== 0;
 
 function effectOf({ effect, path }: IndexEntry): FileEffect {
   switch (effect) {
@@ -61,8 +60,8 @@ function effectOf({ effect, path }: IndexEntry): FileEffect {
 }
 
 /** One line for each step of activating a revision (templates/node/node.sh). */
-const PATH = '/var/lib/bootstrap/transaction/changes';
+const JOURNAL = '/var/lib/bootstrap/transaction/changes';
 
 /** '' if no revision is being activated. */
 export const transactionJournal = async (agent: Pick<NodeAgent, 'read'>): Promise<string> =>
-  (await agent.read([PATH])).get(PATH)?.toString() ?? '';
+  (await agent.read([JOURNAL])).get(JOURNAL)?.toString() ?? '';

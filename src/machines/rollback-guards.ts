@@ -24,6 +24,11 @@ export interface RollbackResult {
   readonly kept: readonly string[];
 }
 
-/** The arguments `NAME:VALUE` for the script on the node. */
-export const formatGuards = (guards: RollbackGuards = {}): readonly string[] =>
-  Object.entries(guards).flatMap(([name, values]) => [values || []].flat().map((value) => `${name}:${value}`));
+/** The arguments `NAME:VALUE` for the script on the node: one for each item of a list, and none for a guard that is off. */
+export function formatGuards(guards: RollbackGuards = {}): readonly string[] {
+  const active = Object.entries(guards).filter(([, value]) => value);
+  return active.flatMap(([name, value]) => {
+    const items = Array.isArray(value) ? value : [value];
+    return items.map((item) => `${name}:${item}`);
+  });
+}

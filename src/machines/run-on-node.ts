@@ -1,6 +1,6 @@
 import { BootstrapError } from '../util/errors.ts';
 import { scaled } from '../util/timeouts.ts';
-import { MEBIBYTE, spawnNow } from './run-program.ts';
+import { MEBIBYTE, PROGRAM_STATUS, spawnNow } from './run-program.ts';
 import { openShell, type Shell, type ShellRequest, type ShellResult, shellLine } from './shell.ts';
 import type { RunOptions } from './transport.ts';
 
@@ -60,11 +60,15 @@ export function openLink(words: (line: string) => readonly string[], sudo: boole
         }
 
         // a command that was terminated may have left processes that still write
-        if (ran.status !== undefined && ran.status < 124 && !isClosed && !ending.aborted) idle.push(shell);
+        const hasExitedNormally = ran.status !== undefined && ran.status < PROGRAM_STATUS.timedOut;
+        if (hasExitedNormally && !isClosed && !ending.aborted) idle.push(shell);
         else shell.close();
-        [...waiting][0]?.();
-        // otherwise the shell has exited while it was idle
-        if (!used || ran.began || ending.aborted) return ran;
+
+        const [wakeNext] = waiting;
+        wakeNext?.();
+
+        const hasDiedWhileIdle = used !== undefined && !ran.began;
+        if (!hasDiedWhileIdle || ending.aborted) return ran;
       }
     },
 
@@ -109,15 +113,19 @@ export async function runOn(
 
   const local = new AbortController();
   const entry: Running = { link };
-  const interrupt = () =>
-    void (silent.aborted ? Promise.resolve() : terminateOnNode(entry)).finally(() => local.abort());
+  const interrupt = () => {
+    const terminated = silent.aborted ? Promise.resolve() : terminateOnNode(entry);
+    void terminated.finally(() => local.abort());
+  };
   interrupted.addEventListener('abort', interrupt, { once: true });
   running.add(entry);
 
   const began = performance.now();
   try {
     signal?.throwIfAborted();
-    const onPids = (pids: readonly string[]) => Object.assign(entry, { pids });
+    const onPids = (pids: readonly string[]) => {
+      entry.pids = pids;
+    };
     const onTooMuch = () => tooMuch.abort();
     const ran = await link.run(
       { argv, input, seconds, signal: local.signal, maxBytes, onTooMuch, onPids },
@@ -129,8 +137,8 @@ export async function runOn(
     if (silent.aborted) return undefined;
 
     // `timeout -k` is killed together with a command that ignores SIGTERM
-    const killed = ran.status === 137 && performance.now() - began >= seconds * 1000;
-    return { ...ran, ...(killed && { status: 124 }) };
+    const killed = ran.status === PROGRAM_STATUS.killed && performance.now() - began >= seconds * 1000;
+    return killed ? { ...ran, status: PROGRAM_STATUS.timedOut } : ran;
   } finally {
     running.delete(entry);
     interrupted.removeEventListener('abort', interrupt);
@@ -152,6 +160,7 @@ function outputTooLong({ node, target }: RemoteMachine, maxBytes: number): Boots
 const killCommand = (pids: readonly string[]): readonly string[] => ['sh', '-c', 'kill -TERM "$@"', 'sh', ...pids];
 
 async function terminateOnNode(entry: Running): Promise<void> {
+  // waits up to a second for the process IDs of a command that has just started
   for (let tries = 0; !entry.pids && tries < 20; tries++) await new Promise((done) => setTimeout(done, 50));
   if (!entry.pids || !running.has(entry)) return;
 

@@ -25,6 +25,9 @@ interface ProgramResult {
 
 export const MEBIBYTE = 1024 * 1024;
 
+/** Exit statuses with a fixed meaning: of `timeout`, of a shell, and of ssh. */
+export const PROGRAM_STATUS = { timedOut: 124, notFound: 127, killed: 137, sshFailed: 255 } as const;
+
 /** Any POSIX shell works; ssh also uses it to run a ProxyCommand. */
 const SHELL = '/bin/sh';
 
@@ -153,7 +156,9 @@ export async function runLogin(words: readonly string[], loggedIn: RegExp, signa
 
   try {
     const isRunning = await new Promise<boolean>((resolve, reject) => {
-      child.stdout.on('data', () => loggedIn.test(String(output().stdout)) && resolve(true));
+      child.stdout.on('data', () => {
+        if (loggedIn.test(String(output().stdout))) resolve(true);
+      });
       child.once('close', () => resolve(false)).once('error', reject);
     });
     return { status: child.exitCode, ...output(), running: isRunning ? child : undefined };
@@ -207,24 +212,26 @@ export function spawnNow([program = '', ...words]: readonly string[], millisecon
  * for the directory, whose file names have at most ten characters.
  */
 const MAX_DIR_BYTES = 70;
+/** What `mkdtemp` appends. */
+const RANDOM_SUFFIX_BYTES = 6;
 
 /** Directories created by this process and not removed yet. */
-const mine = new Set<string>();
+const runDirs = new Set<string>();
 
 /**
  * Creates a private directory with a short path for the connections of this run; remove it with `removeRunDir`.
  * @param runtimeDir XDG_RUNTIME_DIR
  */
 export function makeRunDir(runtimeDir: string | undefined): string {
-  const parents = [...(runtimeDir?.startsWith('/') ? [runtimeDir] : []), '/tmp'];
+  const parents = runtimeDir?.startsWith('/') ? [runtimeDir, '/tmp'] : ['/tmp'];
   let failure: unknown;
   for (const parent of parents) {
     const prefix = join(parent, `bootstrap-${process.pid}-`);
-    if (Buffer.byteLength(prefix) + 6 > MAX_DIR_BYTES) continue;
+    if (Buffer.byteLength(prefix) + RANDOM_SUFFIX_BYTES > MAX_DIR_BYTES) continue;
     try {
       const dir = mkdtempSync(prefix);
       chmodSync(dir, 0o700);
-      mine.add(dir);
+      runDirs.add(dir);
       return dir;
     } catch (error) {
       failure = error;
@@ -235,10 +242,10 @@ export function makeRunDir(runtimeDir: string | undefined): string {
 
 /** Removes the directory and its content, if it exists. */
 export function removeRunDir(dir: string): void {
-  mine.delete(dir);
+  runDirs.delete(dir);
   rmSync(dir, { recursive: true, force: true });
 }
 
 export function removeRunDirsNow(): void {
-  for (const dir of mine) removeRunDir(dir);
+  for (const dir of runDirs) removeRunDir(dir);
 }

@@ -1,6 +1,6 @@
 import { below, isMap, type Json, type JsonMap, listAt, numberAt, textAt, textsAt } from '../util/json.ts';
 import { compareTexts, groupByKey, oneLine } from '../util/text.ts';
-import { recordsIn } from './node-script.ts';
+import { type RecordLookup, recordsIn } from './node-script.ts';
 
 /** The pods on a node according to its container runtime. Works without an API server and with a stopped kubelet. */
 export interface RuntimePods {
@@ -89,12 +89,12 @@ export function parseRuntimePods(text: string): RuntimePods {
   const start = lines.findLastIndex((line) => line.startsWith('source\t'));
   if (start < 0) throw new Error("the output has no line 'source'");
   const [, source, problem] = (lines[start] ?? '').split('\t');
-  const told = problem ? { problem: runtimeWords(problem) } : {};
+  const reported = problem ? { problem: runtimeWords(problem) } : {};
 
   const rest = lines.slice(start + 1);
-  if (source === 'crictl') return { source, pods: sortPods(parseCrictl(rest)), ...told };
-  if (source === 'cgroup') return { source, pods: sortPods(parseCgroups(rest)), ...told };
-  return { source: 'none', pods: [], ...told };
+  if (source === 'crictl') return { source, pods: sortPods(parseCrictl(rest)), ...reported };
+  if (source === 'cgroup') return { source, pods: sortPods(parseCgroups(rest)), ...reported };
+  return { source: 'none', pods: [], ...reported };
 }
 
 /** The names of architectures in images, by their names in the kernel. */
@@ -103,7 +103,7 @@ const ARCHITECTURES: Readonly<Record<string, string>> = { x86_64: 'amd64', aarch
 /** Parses the output of the script's verb `images`. */
 export function parseImages(output: Buffer): NodeImages {
   const records = recordsIn(output);
-  const [[machine = ''] = []] = records('architecture');
+  const [machine = ''] = records('architecture')[0] ?? [];
   return {
     missing: records('missing').flat(),
     unreachable: new Set(records('unreachable').flat()),
@@ -121,7 +121,7 @@ export function parsePull(output: Buffer): PullResult {
   return { missing: new Map(missing.sort(([a], [b]) => compareTexts(a, b))), ...readRuntimeProblem(records) };
 }
 
-function readRuntimeProblem(records: ReturnType<typeof recordsIn>): { readonly problem?: string } {
+function readRuntimeProblem(records: RecordLookup): { readonly problem?: string } {
   const problem = records('runtime')[0]?.[0];
   return problem === undefined ? {} : { problem: runtimeWords(problem) };
 }
@@ -157,7 +157,8 @@ export function parseEnds(text: string): readonly ContainerEnd[] {
  */
 export function runtimeWords(line: string): string {
   const [, logged] = /\bmsg="((?:[^"\\]|\\.)*)"/.exec(line) ?? [];
-  const text = (logged?.replaceAll('\\"', '"') ?? line.replace(/^[A-Z]+\[\d+\]\s*/, ''))
+  const message = logged?.replaceAll('\\"', '"') ?? line.replace(/^[A-Z]+\[\d+\]\s*/, '');
+  const text = message
     .replace(/^.*\brpc error: code = \w+ desc = /, '')
     .replace(/^(?:pulling image: )?(?:failed to [^:"]*(?:"[^"]*")?: )+/, '')
     .replace(/unable to retrieve OCI runtime error \(.*?\): /, '')

@@ -1,7 +1,7 @@
 import { randomBytes } from 'node:crypto';
 import type { Readable } from 'node:stream';
 import { posixQuoted } from '../util/posix-quote.ts';
-import { type Program, startProgram } from './run-program.ts';
+import { PROGRAM_STATUS, type Program, startProgram } from './run-program.ts';
 
 /** A random word that cannot appear in other output. */
 export const newMark = (): string => `bootstrap-${randomBytes(8).toString('hex')}`;
@@ -87,14 +87,26 @@ export function attachShell(child: Program, key: string): Shell {
     localStatus ??= status;
     onEnd();
   };
-  child.on('close', ended).on('error', () => ended(127));
+  child.on('close', ended).on('error', () => ended(PROGRAM_STATUS.notFound));
 
   async function run({ argv, input, seconds, signal, maxBytes, onTooMuch, onPids }: ShellRequest) {
     const mark = newMark();
     const end = new RegExp(`${mark} end (\\d+)\\n`);
     const pids = new RegExp(`${mark} pids (\\d+ \\d+)\\n`);
-    const left = new Set([stdout, stderr]);
+    const unfinished = new Set([stdout, stderr]);
     let began = false;
+
+    const acknowledgeStart = (stream: Readable, tail: string) => {
+      if (began || stream !== stdout || !tail.includes(`${mark}\n`)) return;
+      began = true;
+      stdin.write('\n');
+      if (input) stdin.write(input);
+    };
+
+    const finish = (stream: Readable) => {
+      const wasUnfinished = unfinished.delete(stream);
+      if (wasUnfinished && !unfinished.size) onEnd();
+    };
 
     const collect = (stream: Readable) => {
       const chunks: Buffer[] = [];
@@ -105,25 +117,27 @@ export function attachShell(child: Program, key: string): Shell {
         bytes += chunk.length;
         // a mark can be split between two chunks
         tail = tail.slice(-2 * mark.length) + chunk.toString('latin1');
-        if (!began && stream === stdout && tail.includes(`${mark}\n`)) {
-          began = true;
-          stdin.write('\n');
-          if (input) stdin.write(input);
-        }
+
+        acknowledgeStart(stream, tail);
         const found = pids.exec(tail)?.[1];
         if (found) onPids(found.split(' '));
+
         if (bytes > maxBytes) {
           stream.destroy();
           onTooMuch();
-        } else if (end.test(tail) && left.delete(stream) && !left.size) onEnd();
+        } else if (end.test(tail)) {
+          finish(stream);
+        }
       });
       return chunks;
     };
 
     const out = collect(stdout);
     const error = collect(stderr);
+    // the block size and the number of blocks for `dd`
     const size = input?.length ? [input.length, 1] : [1, 0];
-    stdin.write(`${key} ${shellLine([mark, seconds, ...size, ...argv.map(encodeArgument)].map(String), false)}\n`);
+    const words = [mark, seconds, ...size, ...argv.map(encodeArgument)].map(String);
+    stdin.write(`${key} ${shellLine(words, false)}\n`);
 
     await new Promise<void>((resolve) => {
       onEnd = () => resolve();
@@ -134,16 +148,11 @@ export function attachShell(child: Program, key: string): Shell {
     for (const stream of [stdout, stderr]) stream.removeAllListeners('data');
 
     const text = Buffer.concat(error).toString('utf8');
-    const between = (all: Buffer) => {
-      const first = all.indexOf(`${mark}\n`);
-      const last = all.lastIndexOf(`${mark} end `);
-      return all.subarray(first < 0 ? 0 : first + mark.length + 1, last < 0 ? undefined : last);
-    };
     return {
       began,
-      status: left.size ? undefined : Number(end.exec(text)?.[1]),
-      stdout: between(Buffer.concat(out)),
-      stderr: String(between(Buffer.from(text.replace(pids, '')))).replace(/\n+$/, ''),
+      status: unfinished.size ? undefined : Number(end.exec(text)?.[1]),
+      stdout: betweenMarks(mark, Buffer.concat(out)),
+      stderr: String(betweenMarks(mark, Buffer.from(text.replace(pids, '')))).replace(/\n+$/, ''),
       localStatus,
     };
   }
@@ -155,4 +164,11 @@ export function attachShell(child: Program, key: string): Shell {
       child.kill();
     },
   };
+}
+
+/** The output of the command. If a mark is missing, nothing is cut off at that end. */
+function betweenMarks(mark: string, all: Buffer): Buffer {
+  const first = all.indexOf(`${mark}\n`);
+  const last = all.lastIndexOf(`${mark} end `);
+  return all.subarray(first < 0 ? 0 : first + mark.length + 1, last < 0 ? undefined : last);
 }

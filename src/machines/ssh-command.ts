@@ -72,11 +72,11 @@ function connectCommand(ssh: SshSettings, words: readonly string[], sharing: rea
 /** `ssh -J` would pass on neither the key nor the options that prevent prompts and unknown host keys. */
 function jump({ jumpHost, configFile, identityFile }: SshSettings, common: readonly string[]): readonly string[] {
   if (!jumpHost) return [];
-  const words = [
-    ...['ssh', ...settings({ ...jumpHost, configFile, identityFile: undefined }, absolute)],
-    ...(identityFile === undefined ? [] : ['-i', absolute(identityFile)]),
-    ...[...common, ...asOptions(...NOT_SHARED)],
-  ];
+
+  const words = ['ssh', ...settings({ ...jumpHost, configFile, identityFile: undefined }, absolute)];
+  if (identityFile !== undefined) words.push('-i', absolute(identityFile));
+  words.push(...common, ...asOptions(...NOT_SHARED));
+
   const escaped = (word: string) => shellQuoted(word).replaceAll('%', '%%');
   return [`ProxyCommand=${words.map(escaped).join(' ')} -W '[%h]:%p' -- ${escaped(jumpHost.host)}`];
 }
@@ -102,18 +102,21 @@ export function sshForPeople(ssh: SshSettings, ...options: readonly string[]): s
 
 /** `ubuntu@203.0.113.5:2222` */
 export function targetOf({ user, host, port }: Pick<SshSettings, 'user' | 'host' | 'port'>): string {
-  const at = port !== undefined && host.includes(':') ? `[${host}]` : host;
-  return `${user === undefined ? '' : `${user}@`}${at}${port === undefined ? '' : `:${port}`}`;
+  const login = user === undefined ? '' : `${user}@`;
+  if (port === undefined) return `${login}${host}`;
+
+  const address = host.includes(':') ? `[${host}]` : host;
+  return `${login}${address}:${port}`;
 }
 
 function settings({ configFile, port, user, identityFile }: SshSettings, path: (path: string) => string) {
-  return [
-    ...(configFile === undefined ? [] : ['-F', path(configFile)]),
-    ...(port === undefined ? [] : ['-p', String(port)]),
-    ...(user === undefined ? [] : ['-l', user]),
-    // an agent with many keys would exceed the number of attempts that sshd allows
-    ...(identityFile === undefined ? [] : ['-i', path(identityFile), ...asOptions('IdentitiesOnly=yes')]),
-  ];
+  const words: string[] = [];
+  if (configFile !== undefined) words.push('-F', path(configFile));
+  if (port !== undefined) words.push('-p', String(port));
+  if (user !== undefined) words.push('-l', user);
+  // an agent with many keys would exceed the number of attempts that sshd allows
+  if (identityFile !== undefined) words.push('-i', path(identityFile), ...asOptions('IdentitiesOnly=yes'));
+  return words;
 }
 
 /** Expands a path for `ssh -F`. For -i, ssh does this itself. */

@@ -10,6 +10,11 @@ const SOCKET_PATH = 0xfffffffe;
 
 const TIMEOUT_MS = 5000;
 
+/** A response has four bytes each for its length, type, request ID and the length of the reason for a failure. */
+const LENGTH_BYTES = 4;
+const TYPE_OFFSET = 4;
+const REASON_OFFSET = 16;
+
 /**
  * Makes the ssh process forward a new socket to a port.
  * @throws Error with the reason
@@ -49,19 +54,24 @@ async function request(control: string, type: number, ...fields: readonly (numbe
   let received = Buffer.alloc(0);
   for await (const chunk of socket as AsyncIterable<Buffer>) {
     received = Buffer.concat([received, chunk]);
-    // its own hello comes first; the response has its length, type, request ID and, after a failure, the reason
-    const response = received.subarray(received.length < 4 ? 0 : 4 + received.readUInt32BE());
-    if (response.length < 4 || response.length < 4 + response.readUInt32BE()) continue;
-    if (response.readUInt32BE(4) === MUX.ok) return;
-    throw new Error(String(response.subarray(16)));
+    // its own hello comes first
+    const response = received.subarray(firstMessageBytes(received));
+    if (response.length < firstMessageBytes(response)) continue;
+
+    if (response.readUInt32BE(TYPE_OFFSET) === MUX.ok) return;
+    throw new Error(String(response.subarray(REASON_OFFSET)));
   }
   throw new Error('ssh has exited');
 }
 
-const message = (...fields: readonly (number | string)[]): Buffer =>
-  prefixLength(
-    Buffer.concat(fields.map((each) => (typeof each === 'number' ? uint(each) : prefixLength(Buffer.from(each))))),
-  );
+/** How many bytes the first message needs, as far as it has been received. */
+const firstMessageBytes = (bytes: Buffer): number =>
+  bytes.length < LENGTH_BYTES ? LENGTH_BYTES : LENGTH_BYTES + bytes.readUInt32BE();
+
+function message(...fields: readonly (number | string)[]): Buffer {
+  const encoded = fields.map((each) => (typeof each === 'number' ? uint(each) : prefixLength(Buffer.from(each))));
+  return prefixLength(Buffer.concat(encoded));
+}
 
 const prefixLength = (bytes: Buffer): Buffer => Buffer.concat([uint(bytes.length), bytes]);
 

@@ -92,7 +92,7 @@ const HINTS: readonly (readonly [said: RegExp, hint: string])[] = [
 
 export function connectError(party: RemoteMachine, ssh: SshSettings, said: string): BootstrapError {
   const text = said.replaceAll('\r', '').trim();
-  const target = `${party.target}${ssh.jumpHost ? ` through ${targetOf(ssh.jumpHost)}` : ''}`;
+  const target = ssh.jumpHost ? `${party.target} through ${targetOf(ssh.jumpHost)}` : party.target;
 
   for (const { said: pattern, means } of KNOWN) {
     const found = pattern.exec(text);
@@ -113,11 +113,11 @@ export function connectError(party: RemoteMachine, ssh: SshSettings, said: strin
   return unreachable(party, `cannot connect to ${target}: ${why}`, `try: ${sshForPeople(ssh)}`);
 }
 
+const PERMANENT_ERRORS =
+  /Host key verification failed|UNPROTECTED PRIVATE KEY FILE|not accessible|administratively prohibited| line \d+: |user config file/;
+
 /** Whether a machine that is starting can cause this error. cloud-init creates the user and its keys while sshd may already run. */
-export const mayBeStarting = (said: string): boolean =>
-  !/Host key verification failed|UNPROTECTED PRIVATE KEY FILE|not accessible|administratively prohibited| line \d+: |user config file/.test(
-    said,
-  );
+export const mayBeStarting = (said: string): boolean => !PERMANENT_ERRORS.test(said);
 
 export const unreachable = ({ node }: RemoteMachine, what: string, hint?: string, timedOut = false): BootstrapError =>
   new BootstrapError('unreachable', what, { node, timedOut, ...(hint !== undefined && { hint }) });

@@ -15,7 +15,7 @@ import {
   rootCheckPassed,
   runOn,
 } from './run-on-node.ts';
-import { runLogin, spawnNow } from './run-program.ts';
+import { PROGRAM_STATUS, runLogin, spawnNow } from './run-program.ts';
 import { attachShell, newMark, type Shell, type ShellResult, shellCommand } from './shell.ts';
 import {
   directSshCommand,
@@ -58,7 +58,7 @@ export class SshTransport implements Transport {
     this.target = targetOf(ssh);
     this.#ssh = ssh;
     this.#dir = dir;
-    this.#beat = setInterval(() => void this.#keep(), HEARTBEAT_MS).unref();
+    this.#beat = setInterval(() => void this.#forgetIfDead(), HEARTBEAT_MS).unref();
     open.add(this);
   }
 
@@ -75,7 +75,7 @@ export class SshTransport implements Transport {
     const ran = await runOn(this, connection.links.shared, argv, options);
     if (ran?.status !== undefined) return outcome(ran, ran.status);
 
-    if (ran && isUnused(ran)) {
+    if (ran && wasNeverSent(ran)) {
       // sshd is configured with fewer sessions than the default
       if (await connection.isAlive()) return this.#runAlone(connection, argv, options);
       if (tries > 1) {
@@ -91,25 +91,23 @@ export class SshTransport implements Transport {
   async #runAlone(connection: SshConnection, argv: readonly string[], options: RunOptions): Promise<CommandResult> {
     const ran = await runOn(this, connection.links.direct, argv, options);
     if (ran?.status !== undefined) return outcome(ran, ran.status);
-    if (ran?.began === false && ran.localStatus === 255) throw connectError(this, this.#ssh, ran.stderr);
+    if (ran?.began === false && ran.localStatus === PROGRAM_STATUS.sshFailed)
+      throw connectError(this, this.#ssh, ran.stderr);
     throw this.#broken(ran, argv, options);
   }
 
   /** @param ran undefined if nothing was received */
   #broken(ran: ShellResult | undefined, [program = '']: readonly string[], { seconds }: RunOptions): BootstrapError {
-    if (ran && !ran.began && ran.localStatus !== 255) {
+    if (ran && !ran.began && ran.localStatus !== PROGRAM_STATUS.sshFailed) {
       const why = lastLine(ran.stderr) || `status ${ran.localStatus}`;
       return unreachable(this, `${this.target} cannot run ${program}: ${why}`);
     }
 
     const how = ran ? 'the connection broke' : `nothing was received for more than ${scaled(seconds)} s`;
-    const left = ran?.began === false ? '' : `; it may or may not have completed`;
-    return unreachable(
-      this,
-      `${how} while ${program} ran on ${this.target}${left}`,
-      'run the same command again',
-      !ran,
-    );
+    const uncertainty = ran?.began === false ? '' : '; it may or may not have completed';
+    const message = `${how} while ${program} ran on ${this.target}${uncertainty}`;
+    const timedOut = !ran;
+    return unreachable(this, message, 'run the same command again', timedOut);
   }
 
   async forward(address: string, port: number): Promise<Reach> {
@@ -124,24 +122,20 @@ export class SshTransport implements Transport {
   async monitor(timeout: number, signal: AbortSignal): Promise<void> {
     const seconds = scaled(timeout);
     const began = performance.now();
-    const left = () => Math.ceil(Math.max(began, this.#heardAt) + seconds * 1000 - performance.now());
+    const remainingMs = () => Math.ceil(Math.max(began, this.#heardAt) + seconds * 1000 - performance.now());
     let last: BootstrapError | undefined;
 
     for (; !signal.aborted; await pause(1000, signal)) {
-      await this.#keep();
+      await this.#forgetIfDead();
       if (this.#connection) continue;
 
-      await this.#connected(AbortSignal.timeout(Math.max(0, left()))).catch((error: unknown) => {
+      await this.#connected(AbortSignal.timeout(Math.max(0, remainingMs()))).catch((error: unknown) => {
         if (error instanceof BootstrapError) last = error;
       });
-      if (this.#connection || signal.aborted || left() > 0) continue;
+      if (this.#connection || signal.aborted || remainingMs() > 0) continue;
 
-      const error = unreachable(
-        this,
-        `no response for ${seconds} s${last ? `: ${last.text}` : ''}`,
-        undefined,
-        last?.timedOut,
-      );
+      const reason = last ? `: ${last.text}` : '';
+      const error = unreachable(this, `no response for ${seconds} s${reason}`, undefined, last?.timedOut);
       this.#closing.abort(error);
       throw error;
     }
@@ -182,12 +176,13 @@ export class SshTransport implements Transport {
   #forget(connection: SshConnection): void {
     if (this.#connection === connection) {
       this.#connection = undefined;
-      this.#heardAt = performance.now() - (connection.hasTimedOut() ? scaled(KEEPALIVE_SECONDS) * 1000 : 0);
+      const silentMs = connection.hasTimedOut() ? scaled(KEEPALIVE_SECONDS) * 1000 : 0;
+      this.#heardAt = performance.now() - silentMs;
     }
     void connection.exit();
   }
 
-  async #keep(): Promise<void> {
+  async #forgetIfDead(): Promise<void> {
     const connection = this.#connection;
     if (connection && !(await connection.isAlive())) this.#forget(connection);
   }
@@ -200,8 +195,8 @@ export function closeSshNow(): void {
 const outcome = ({ stdout, stderr }: ShellResult, status: number): CommandResult => ({ status, stdout, stderr });
 
 /** Whether the command was never sent: there was no connection, or it had no free session. */
-const isUnused = ({ began, localStatus, stderr }: ShellResult): boolean =>
-  !began && localStatus === 255 && stderr.includes(NO_CONNECTION);
+const wasNeverSent = ({ began, localStatus, stderr }: ShellResult): boolean =>
+  !began && localStatus === PROGRAM_STATUS.sshFailed && stderr.includes(NO_CONNECTION);
 
 function unlessAborted<T>(promise: Promise<T>, signal: AbortSignal): Promise<T> {
   return new Promise((resolve, reject) => {
@@ -214,6 +209,7 @@ function unlessAborted<T>(promise: Promise<T>, signal: AbortSignal): Promise<T> 
 /** Longer than ConnectTimeout, because the user may have to touch a hardware key. */
 export const LOGIN_SECONDS = 60;
 
+/** Gives each socket of this process its own name. */
 let count = 0;
 
 /** An ssh process in the background that other ssh processes share, with its forwarded ports. */
@@ -275,7 +271,8 @@ class SshConnection {
     if (late.aborted)
       throw unreachable(party, `cannot connect to ${party.target}: no login within ${seconds} s`, undefined, true);
     const said = restoreConfigPlaces(`${this.#log()}\n${ran.stderr}`, this.#paths.config ?? '', ssh);
-    if (ran.status === 255 || ran.status === 127) throw connectError(party, ssh, said);
+    if (ran.status === PROGRAM_STATUS.sshFailed || ran.status === PROGRAM_STATUS.notFound)
+      throw connectError(party, ssh, said);
     const why = lastLine(`${ran.stdout}\n${ran.stderr}`) || `status ${ran.status}`;
     throw unreachable(party, `${party.target} allows logging in, but not running commands: ${why}`);
   }
@@ -350,7 +347,7 @@ class SshConnection {
     await stopSsh(this.#paths.control).catch(() => {});
 
     const sockets = await Promise.allSettled(this.#forwards.values());
-    const files = sockets.flatMap((each) => (each.status === 'fulfilled' ? [each.value] : []));
+    const files = sockets.filter((each) => each.status === 'fulfilled').map(({ value }) => value);
     for (const file of [this.#paths.control, this.#paths.log, ...files])
       await new Promise((removed) => unlink(file, removed));
   }

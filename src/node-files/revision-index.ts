@@ -34,9 +34,10 @@ export function revisionIndex(fileSet: NodeFiles, script?: Buffer): string {
       effectWord(effect),
       path,
     ]),
-    ...(script ? [['s', sha256(script), '700', '-', '-', SCRIPT_FILE]] : []),
   ];
-  for (const line of lines) if (line[0] !== 's') checkLine(fileSet.node, line);
+  for (const line of lines) checkLine(fileSet.node, line);
+
+  if (script) lines.push(['s', sha256(script), '700', '-', '-', SCRIPT_FILE]);
   return `${lines.map((line) => line.join('\t')).join('\n')}\nend\n`;
 }
 
@@ -82,12 +83,14 @@ export function inPlacingOrder(files: readonly NodeFile[]): readonly NodeFile[] 
   );
 }
 
+const RANK = { pki: 0, kubeconfig: 1, other: 2, kubelet: 3, manifest: 4 } as const;
+
 function rank({ path, effect }: NodeFile): number {
-  if (effect.kind === 'manifest') return 4;
-  if (/\.(crt|key|pem|pub)$/.test(path)) return 0;
-  if (effect.kind === 'kubelet-unit') return 3;
-  if (/^\/etc\/kubernetes\/[^/]+\.conf$/.test(path)) return 1;
-  return effect.kind === 'kubelet' || path.startsWith('/var/lib/kubelet/') ? 3 : 2;
+  if (effect.kind === 'manifest') return RANK.manifest;
+  if (/\.(crt|key|pem|pub)$/.test(path)) return RANK.pki;
+  if (effect.kind === 'kubelet-unit') return RANK.kubelet;
+  if (/^\/etc\/kubernetes\/[^/]+\.conf$/.test(path)) return RANK.kubeconfig;
+  return effect.kind === 'kubelet' || path.startsWith('/var/lib/kubelet/') ? RANK.kubelet : RANK.other;
 }
 
 export function isFilePath(path: string): boolean {

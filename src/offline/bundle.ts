@@ -59,15 +59,15 @@ interface Document {
 function parseDocument(content: Buffer, name: string): Document {
   const document = parseJson(content.toString());
   if (!isMap(document)) throw damaged(name);
+
   const { manifests = [], config, layers = [] } = document;
-  const isValid = [manifests, config === undefined ? [] : [config], layers].every(
-    (list) => isList(list) && list.every(isDescriptor),
-  );
-  if (!isValid) throw damaged(name);
+  if (!isDescriptorList(manifests) || !isDescriptorList(layers)) throw damaged(name);
+  if (config !== undefined && !isDescriptor(config)) throw damaged(name);
   return document as Document;
 }
 
 const isDescriptor = (value: Json): boolean => typeof below(value, 'digest') === 'string';
+const isDescriptorList = (value: Json): boolean => isList(value) && value.every(isDescriptor);
 
 const damaged = (name: string) =>
   new BootstrapError('usage', `${name} is damaged`, {
@@ -79,11 +79,8 @@ export function blobsOf(root: Descriptor, architecture: string, read: (path: str
   const path = blobPath(root);
   const { manifests = [], config, layers = [] } = parseDocument(read(path), `${path} in the bundle`);
   const own = manifests.filter(({ platform }) => platform?.architecture === architecture);
-  return [
-    path,
-    ...own.flatMap((each) => blobsOf(each, architecture, read)),
-    ...[...(config ? [config] : []), ...layers].map(blobPath),
-  ];
+  const contents = config ? [config, ...layers] : layers;
+  return [path, ...own.flatMap((each) => blobsOf(each, architecture, read)), ...contents.map(blobPath)];
 }
 
 /** @throws BootstrapError if the file is missing or damaged, or was not created by `bundle create` */
@@ -121,37 +118,47 @@ export function openOfflineBundle(file: string): OfflineBundle {
 
 const BLOCK_BYTES = 512;
 
+/** Where the fields of a ustar header start and end. */
+const HEADER_FIELDS = { name: [0, 100], size: [124, 136], type: [156, 157], prefix: [345, 500] } as const;
+
+function headerField(header: Buffer, field: keyof typeof HEADER_FIELDS): string {
+  const [start, end] = HEADER_FIELDS[field];
+  return header.toString('utf8', start, end).replace(/\0.*/s, '');
+}
+
 /** The files in a tar. Reads only their headers, because the file can have several gigabytes. */
 function entriesOf(file: string): readonly BundledFile[] {
-  const readAt = (descriptor: number, position: number, size: number) => {
-    const bytes = Buffer.alloc(size);
-    return bytes.subarray(0, readSync(descriptor, bytes, 0, size, position));
-  };
-
   try {
-    const descriptor = openSync(file, 'r');
-    const entries: BundledFile[] = [];
-    for (let position = 0; ; ) {
-      const header = readAt(descriptor, position, BLOCK_BYTES);
-      const text = (from: number, to: number) => header.toString('utf8', from, to).replace(/\0.*/s, '');
-      if (!entries.length && text(0, 100) !== CHECKSUMS_FILE) throw notBundle(file);
-      if (header.length < BLOCK_BYTES)
-        throw new BootstrapError('usage', `${file}: is incomplete`, { hint: 'copy it again' });
-      if (header[0] === 0) return entries;
-
-      const start = position + BLOCK_BYTES;
-      const size = Number.parseInt(text(124, 136), 8);
-      if (!(size >= 0)) throw damaged(`${file}: the tar header at byte ${position}`);
-      const path = [text(345, 500), text(0, 100)].filter(Boolean).join('/');
-      const isFile = ['', '0'].includes(text(156, 157));
-      if (isFile) entries.push({ path, size, read: (offset, length) => readAt(descriptor, start + offset, length) });
-      position = start + Math.ceil(size / BLOCK_BYTES) * BLOCK_BYTES;
-    }
+    return readHeaders(file, openSync(file, 'r'));
   } catch (error) {
     if (error instanceof BootstrapError) throw error;
     throw new BootstrapError('usage', `${file}: ${systemErrorReason(error)}`, {
       hint: 'create it on a machine with internet access: `bootstrap bundle create`',
     });
+  }
+}
+
+function readHeaders(file: string, descriptor: number): readonly BundledFile[] {
+  const readAt = (position: number, size: number) => {
+    const bytes = Buffer.alloc(size);
+    return bytes.subarray(0, readSync(descriptor, bytes, 0, size, position));
+  };
+
+  const entries: BundledFile[] = [];
+  for (let position = 0; ; ) {
+    const header = readAt(position, BLOCK_BYTES);
+    if (!entries.length && headerField(header, 'name') !== CHECKSUMS_FILE) throw notBundle(file);
+    if (header.length < BLOCK_BYTES)
+      throw new BootstrapError('usage', `${file}: is incomplete`, { hint: 'copy it again' });
+    if (header[0] === 0) return entries;
+
+    const start = position + BLOCK_BYTES;
+    const size = Number.parseInt(headerField(header, 'size'), 8);
+    if (Number.isNaN(size) || size < 0) throw damaged(`${file}: the tar header at byte ${position}`);
+    const path = [headerField(header, 'prefix'), headerField(header, 'name')].filter(Boolean).join('/');
+    const isFile = ['', '0'].includes(headerField(header, 'type'));
+    if (isFile) entries.push({ path, size, read: (offset, length) => readAt(start + offset, length) });
+    position = start + Math.ceil(size / BLOCK_BYTES) * BLOCK_BYTES;
   }
 }
 

@@ -85,7 +85,6 @@ function kubeadmObjects(input: TaskInput): PlannedTask {
 }
 
 function rejectUnsupported({ upgradedFrom, leastPrivilege }: Cluster, { authorities }: Pki): void {
-  const several = [...authorities].find(([, { bundle }]) => bundle.split('-----BEGIN').length > 2);
   const reject = (what: string, hint: string) => new BootstrapError('refused', what, { hint });
   if (upgradedFrom) throw reject('an upgrade is not finished', 'first run `bootstrap upgrade --finish`');
   if (leastPrivilege)
@@ -93,11 +92,15 @@ function rejectUnsupported({ upgradedFrom, leastPrivilege }: Cluster, { authorit
       'with spec.leastPrivilege, components use copies of the certificates, which kubeadm does not renew',
       'set `leastPrivilege: false` in the cluster file and run `bootstrap apply` first',
     );
-  if (several)
-    throw reject(
-      `the cluster trusts several certificates of the CA ${several[0]}, but kubeadm supports only one`,
-      'first finish the rotation: `bootstrap certs rotate-ca all --apply`',
-    );
+
+  for (const [name, { bundle }] of authorities) {
+    const certificates = bundle.split('-----BEGIN').length - 1;
+    if (certificates > 1)
+      throw reject(
+        `the cluster trusts several certificates of the CA ${name}, but kubeadm supports only one`,
+        'first finish the rotation: `bootstrap certs rotate-ca all --apply`',
+      );
+  }
 }
 
 /** Read by `kubeadm upgrade` (cmd/kubeadm/app/phases/upgrade/postupgrade.go). */
@@ -162,14 +165,15 @@ export function completeConfig(
 ): ClusterObject {
   const config = readManifest(textAt(object.data, 'data', 'ClusterConfiguration')) ?? {};
   const [first] = draftCluster(cluster, context, true);
-  const entries = (first?.pods ?? []).flatMap((pod): readonly (readonly [string, Json])[] => {
-    if (pod.component === 'etcd') return [];
+  const blocks: Record<string, Json> = {};
+  for (const pod of first?.pods ?? []) {
+    if (pod.component === 'etcd') continue;
     const block = BLOCK_OF[pod.component];
     const settings = below(config, block);
-    return [[block, completeSettings(isMap(settings) ? settings : {}, pod)]];
-  });
+    blocks[block] = completeSettings(isMap(settings) ? settings : {}, pod);
+  }
 
-  const text = emitYaml(withEntries(config, Object.fromEntries(entries)));
+  const text = emitYaml(withEntries(config, blocks));
   const data = below(object.data, 'data');
   return {
     ...object,
@@ -214,18 +218,17 @@ export function lostWithKubeadm(cluster: Cluster): readonly string[] {
     .map(({ name }) => name);
   const has = (list: 'patches' | 'staticPods' | 'files') => nodes.some((node) => node[list].length > 0);
 
-  const lost: readonly (readonly [boolean, string])[] = [
-    [own.length > 0, `settings of single nodes (${own.join(', ')}): kubeadm uses the same for all`],
-    [
-      cluster.common.kubelet.serverCertificates,
-      'certificates of kubelets: approve their requests with `kubectl certificate approve`',
-    ],
-    [has('patches'), 'spec.patches: use `kubeadm upgrade --patches`'],
-    [has('files') || has('staticPods'), 'spec.files and spec.staticPods: the files stay, but you change them yourself'],
-    [loadBalancer.type !== 'external', `spec.loadBalancer: ${loadBalancer.type} keeps its list of nodes`],
-    [etcd.kind === 'local' && etcd.backup !== undefined, 'spec.etcd.backup: scheduled etcd snapshots'],
-    [!!cluster.monitoring, 'spec.monitoring: set bind-address of the controller-manager and the scheduler yourself'],
-    [true, 'health checks and rollback of changes, CA rotation, etcd restore, and renewals without restarts'],
-  ];
-  return lost.flatMap(([isLost, text]) => (isLost ? [text] : []));
+  const lost: string[] = [];
+  if (own.length) lost.push(`settings of single nodes (${own.join(', ')}): kubeadm uses the same for all`);
+  if (cluster.common.kubelet.serverCertificates)
+    lost.push('certificates of kubelets: approve their requests with `kubectl certificate approve`');
+  if (has('patches')) lost.push('spec.patches: use `kubeadm upgrade --patches`');
+  if (has('files') || has('staticPods'))
+    lost.push('spec.files and spec.staticPods: the files stay, but you change them yourself');
+  if (loadBalancer.type !== 'external') lost.push(`spec.loadBalancer: ${loadBalancer.type} keeps its list of nodes`);
+  if (etcd.kind === 'local' && etcd.backup !== undefined) lost.push('spec.etcd.backup: scheduled etcd snapshots');
+  if (cluster.monitoring)
+    lost.push('spec.monitoring: set bind-address of the controller-manager and the scheduler yourself');
+  lost.push('health checks and rollback of changes, CA rotation, etcd restore, and renewals without restarts');
+  return lost;
 }

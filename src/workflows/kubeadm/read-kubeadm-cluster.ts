@@ -56,7 +56,7 @@ export async function readManagedCluster(
   const shown = space.show(space.clusterFile);
   const own = existsSync(space.clusterFile) ? readTextFile(space.clusterFile, shown) : undefined;
 
-  const ask = async () => {
+  const readFromApi = async () => {
     const proxy = unusedProxy(readKubeconfig(kubeconfig, space.show(kubeconfig)).reach.host);
     if (proxy) run.warn(proxy);
     return queryCluster(run, space, kubeconfig, async (api) => ({
@@ -64,16 +64,14 @@ export async function readManagedCluster(
       generations: (await readApiRecord(api)).generations,
     }));
   };
-  const {
-    text: applied,
-    written,
-    generations,
-  } = await ask().catch((error: unknown) => {
-    // the keys are on the nodes
+
+  const fromApi = await readFromApi().catch((error: unknown) => {
+    // with a cluster file, the API is optional: the keys are on the nodes
     if (own === undefined || !(error instanceof BootstrapError || error instanceof ProbeError)) throw error;
     run.warn(`${shown} was not compared with the last applied one: ${error.message}`, withSlowHint(error.timedOut));
     return { text: undefined, written: [], generations: [] };
   });
+  const { text: applied, written, generations } = fromApi;
 
   const text = own ?? applied;
   if (text === undefined) return undefined;
@@ -128,7 +126,7 @@ async function readKubeadmObjects(api: ApiClient) {
     file: `ConfigMap kube-system/${name}`,
     text: (await api.get(PATHS.configMaps.named('kube-system', name)))?.data?.[key] ?? '',
   });
-  const [cluster, kubelet, proxy, nodes, servers, proxies, dns] = await Promise.all([
+  const [cluster, kubelet, proxyConfig, nodes, apiServers, kubeProxy, coreDns] = await Promise.all([
     configMap('kubeadm-config', 'ClusterConfiguration'),
     configMap('kubelet-config', 'kubelet'),
     configMap('kube-proxy', 'config.conf'),
@@ -143,19 +141,22 @@ async function readKubeadmObjects(api: ApiClient) {
     throw new BootstrapError('refused', message, { hint });
   }
 
+  const skipPhases: string[] = [];
+  if (!kubeProxy) skipPhases.push('addon/kube-proxy');
+  if (!coreDns) skipPhases.push('addon/coredns');
+
   const isControlPlane = (node: Node) => Object.hasOwn(node.metadata?.labels ?? {}, CONTROL_PLANE_LABEL);
-  const left = [...(proxies ? [] : ['addon/kube-proxy']), ...(dns ? [] : ['addon/coredns'])];
+  const nodeDocuments = nodes.filter(isControlPlane).map((node, i): Source => {
+    const server = apiServers.find((pod) => nodeNameOf(pod) === nameOf(node));
+    // cluster-wide settings are only in the first document
+    return { file: `Node ${nameOf(node)}`, text: nodeDocument(node, server, i === 0 ? skipPhases : undefined) };
+  });
+  const componentConfigs = kubeProxy ? [kubelet, proxyConfig] : [kubelet];
+
   return {
     cluster,
     /** The other documents of kubeadm's configuration. */
-    others: [
-      ...nodes.filter(isControlPlane).map((node, i): Source => {
-        const server = servers.find((pod) => nodeNameOf(pod) === nameOf(node));
-        // cluster-wide settings are only in the first document
-        return { file: `Node ${nameOf(node)}`, text: nodeDocument(node, server, i === 0 ? left : undefined) };
-      }),
-      ...[kubelet, ...(proxies ? [proxy] : [])].filter(({ text }) => text),
-    ],
+    others: [...nodeDocuments, ...componentConfigs.filter(({ text }) => text)],
     kubelet: kubelet.text,
     generations: (await readApiRecord(api)).generations,
     /** Workers, which the cluster file does not contain. */
@@ -172,7 +173,7 @@ function nodeDocument(node: Node, server: Pod | undefined, skipPhases: readonly 
   const addresses = nodeAddresses(node, 'InternalIP');
   const advertised = parseEndpoint(server?.metadata?.annotations?.[ADVERTISED] ?? '', 6443);
   const { host, port } = 'error' in advertised ? { host: addresses[0] ?? '', port: 6443 } : advertised;
-  const second = addresses.find((each) => isAddress(each) && isAddress(host) && familyOf(each) !== familyOf(host));
+  const otherFamily = addresses.find((each) => isAddress(each) && isAddress(host) && familyOf(each) !== familyOf(host));
   const criSocket = node.metadata?.annotations?.[SOCKET];
   const localAPIEndpoint = { advertiseAddress: host, bindPort: port };
 
@@ -183,7 +184,7 @@ function nodeDocument(node: Node, server: Pod | undefined, skipPhases: readonly 
       name: nameOf(node),
       ...(criSocket !== undefined && { criSocket }),
       ...taintsOf(node),
-      ...(second !== undefined && { kubeletExtraArgs: [{ name: 'node-ip', value: `${host},${second}` }] }),
+      ...(otherFamily !== undefined && { kubeletExtraArgs: [{ name: 'node-ip', value: `${host},${otherFamily}` }] }),
     },
     ...(skipPhases ? { localAPIEndpoint, skipPhases } : { controlPlane: { localAPIEndpoint } }),
   };

@@ -1,5 +1,6 @@
 import { posix } from 'node:path';
 import type { ClusterNode } from '../../config/cluster.ts';
+import type { NotCarried } from '../../config/from-kubeadm/sort-fields.ts';
 import { parseManifest } from '../../kubernetes/api/manifest.ts';
 import type { Catalogue } from '../../kubernetes/catalogue.ts';
 import { type Flag, flagsIn, lastFlag, valuesByName } from '../../kubernetes/flags/command-line.ts';
@@ -13,7 +14,8 @@ import {
 import type { NodeAgent } from '../../machines/agent.ts';
 import { KUBELET_CONFIG, KUBELET_DROP_IN, MANIFESTS } from '../../render/layout.ts';
 import type { Located } from '../../util/errors.ts';
-import { type Json, sameJson, textAt } from '../../util/json.ts';
+import { sameJson, textAt } from '../../util/json.ts';
+import type { FoundSetting } from './differences.ts';
 
 /** How the kubelet of a node was started. */
 interface FoundKubelet {
@@ -28,7 +30,8 @@ export async function readKubelet(agent: NodeAgent, { etcd }: ClusterNode) {
   const files = new Map<string, string>();
   const list = (paths: readonly string[]) => agent.facts({ paths, etcdDataDir: etcd.dataDir, manifestsDir: MANIFESTS });
   const read = async (paths: readonly string[]) => {
-    if (paths.length) for (const [path, content] of await agent.read(paths)) files.set(path, String(content));
+    if (!paths.length) return;
+    for (const [path, content] of await agent.read(paths)) files.set(path, String(content));
   };
 
   const facts = await list(KUBELET_UNIT_PATHS);
@@ -81,73 +84,110 @@ const HAVE_FIELDS = ['container-runtime-endpoint', 'hostname-override'];
 /** /var/run is a link to /run. */
 const socketPath = (socket: string): string => socket.replace(/^unix:\/\//, '').replace(/^\/var\/run\//, '/run/');
 
+/** A node's kubelet, with the command of its process, or of its unit if it does not run. */
+interface StartedKubelet {
+  readonly node: ClusterNode;
+  readonly files: FoundKubelet['files'];
+  readonly command: readonly string[];
+  readonly flags: ReadonlyMap<string, readonly string[]>;
+}
+
 /** The cluster file settings that keep the kubelet's flags and CRI socket, and what they cannot keep. Pure. */
 export function kubeletDifferences({ running, files }: FoundKubelet, node: ClusterNode, catalogue: Catalogue) {
   const configured = unitCommand(files);
   const command = running ?? configured;
-  const flags = valuesByName(kubeletFlags(command));
-  const unitFiles = unitFilesIn(files);
-  const placeOf = (path: string, text: RegExp, candidates = [...unitFiles, ...environmentFilesOf(files)]): Located => {
-    const places = candidates.flatMap((file) =>
-      (files.get(file) ?? '')
-        .split('\n')
-        .flatMap((line, i) => (text.test(line) && !/^\s*[#;]/.test(line) ? [{ file, line: i + 1 }] : [])),
-    );
-    const place = places.at(-1);
-    return place
-      ? { path, origin: { kind: 'file', place: { file: `${node.name}:${place.file}`, line: place.line, column: 1 } } }
-      : { path, origin: { kind: 'default', rule: `the command line of the kubelet on ${node.name}` } };
-  };
-  const flagPlace = (name: string) => placeOf(name, new RegExp(`-${name.replace(/\W/g, '.')}(?![a-z_-])`));
-  const setting = (path: readonly string[], value: Json, at: Located) => ({ path: ['kubelet', ...path], value, at });
+  const kubelet: StartedKubelet = { node, files, command, flags: valuesByName(kubeletFlags(command)) };
 
-  const extraArgs = [...flags].flatMap(([name, values]) => {
+  return {
+    settings: [...extraArgsOf(kubelet, catalogue), ...criSocketOf(kubelet)],
+    left: [...flagsNotCarried(kubelet, configured), ...commandNotCarried(kubelet)],
+  };
+}
+
+function extraArgsOf(kubelet: StartedKubelet, catalogue: Catalogue): readonly FoundSetting[] {
+  const { node, flags } = kubelet;
+  return [...flags].flatMap(([name, values]) => {
     const last = values.at(-1) ?? '';
     if (NOT_CARRIED.has(name) || HAVE_FIELDS.includes(name)) return [];
     if (name === 'node-ip' && last === node.addresses.join()) return [];
+
     // the kubelet merges repeated lists and maps; of other flags, it uses the last
     const addsUp = REPEATABLE.has(catalogue.find('kubelet', name)?.type ?? '');
-    return [setting(['extraArgs', name], values.length > 1 && addsUp ? values : last, flagPlace(name))];
+    const value = values.length > 1 && addsUp ? values : last;
+    return { path: ['kubelet', 'extraArgs', name], value, at: flagPlace(kubelet, name) };
   });
+}
 
+/** The flag overrides the drop-ins, which override the configuration file. */
+function criSocketOf(kubelet: StartedKubelet): readonly FoundSetting[] {
+  const { node, files, command, flags } = kubelet;
   const { configFile, configDir } = configPlaces(command);
   const field = 'containerRuntimeEndpoint';
+  const flag = 'container-runtime-endpoint';
   const sockets = [
     ...[configFile, ...dropInsOf(configDir, [...files.keys()])].map((file) => ({
       value: textAt(parseManifest(files.get(file) ?? ''), field),
-      at: placeOf(field, new RegExp(field), [file]),
+      at: placeOf(kubelet, field, new RegExp(field), [file]),
     })),
-    { value: flags.get('container-runtime-endpoint')?.at(-1) ?? '', at: flagPlace('container-runtime-endpoint') },
+    { value: flags.get(flag)?.at(-1) ?? '', at: flagPlace(kubelet, flag) },
   ];
-  const socket = sockets.findLast(({ value }) => value);
-  const isOtherSocket = socket && socketPath(socket.value) !== socketPath(node.kubelet.criSocket);
 
-  const [program = PROGRAM] = command;
-  const overriding = unitFiles.filter(
+  const socket = sockets.findLast(({ value }) => value);
+  if (!socket || socketPath(socket.value) === socketPath(node.kubelet.criSocket)) return [];
+  return [{ path: ['kubelet', 'criSocket'], value: socket.value.replace(/^\//, 'unix:///'), at: socket.at }];
+}
+
+/** @param configured the command in the unit */
+function flagsNotCarried(kubelet: StartedKubelet, configured: readonly string[]): readonly NotCarried[] {
+  const { flags } = kubelet;
+  const left: NotCarried[] = [];
+  for (const [name, [why, usual]] of NOT_CARRIED) {
+    if (flags.has(name) && flags.get(name)?.at(-1) !== usual) left.push({ at: flagPlace(kubelet, name), why });
+  }
+
+  for (const [name, values] of valuesByName(kubeletFlags(configured))) {
+    if (sameJson(values, flags.get(name))) continue;
+    const why = 'the running kubelet does not have this value; to use it, add it to extraArgs';
+    left.push({ at: flagPlace(kubelet, name), why });
+  }
+  return left;
+}
+
+const EXEC_START = /^\s*ExecStart\s*=/;
+
+function commandNotCarried(kubelet: StartedKubelet): readonly NotCarried[] {
+  const left: NotCarried[] = [];
+  const [program = PROGRAM] = kubelet.command;
+  if (![PROGRAM, '/bin/kubelet', 'kubelet'].includes(program))
+    left.push({ at: placeOf(kubelet, 'ExecStart', EXEC_START), why: `bootstrap starts ${PROGRAM}, not ${program}` });
+
+  const laterDropIns = unitFilesIn(kubelet.files).filter(
     (path) => path.endsWith('.conf') && posix.basename(path) > posix.basename(KUBELET_DROP_IN),
   );
-  const override = placeOf('ExecStart', /^\s*ExecStart\s*=/, overriding);
-  const left = [
-    ...[...NOT_CARRIED].flatMap(([name, [why, usual]]) =>
-      flags.has(name) && flags.get(name)?.at(-1) !== usual ? [{ at: flagPlace(name), why }] : [],
-    ),
-    ...[...valuesByName(kubeletFlags(configured))].flatMap(([name, values]) =>
-      sameJson(values, flags.get(name))
-        ? []
-        : [
-            {
-              at: flagPlace(name),
-              why: 'the running kubelet does not have this value; to use it, add it to extraArgs',
-            },
-          ],
-    ),
-    ...([PROGRAM, '/bin/kubelet', 'kubelet'].includes(program)
-      ? []
-      : [{ at: placeOf('ExecStart', /^\s*ExecStart\s*=/), why: `bootstrap starts ${PROGRAM}, not ${program}` }]),
-    ...(override.origin.kind === 'file'
-      ? [{ at: override, why: `it overrides ${KUBELET_DROP_IN}; remove it from this file before the first apply` }]
-      : []),
-  ];
-  const criSocket = isOtherSocket ? [setting(['criSocket'], socket.value.replace(/^\//, 'unix:///'), socket.at)] : [];
-  return { settings: [...extraArgs, ...criSocket], left };
+  const override = placeOf(kubelet, 'ExecStart', EXEC_START, laterDropIns);
+  if (override.origin.kind === 'file')
+    left.push({
+      at: override,
+      why: `it overrides ${KUBELET_DROP_IN}; remove it from this file before the first apply`,
+    });
+  return left;
+}
+
+const flagPlace = (kubelet: StartedKubelet, name: string): Located =>
+  placeOf(kubelet, name, new RegExp(`-${name.replace(/\W/g, '.')}(?![a-z_-])`));
+
+/** The last line in the candidate files that matches and is not a comment; otherwise the command line. */
+function placeOf(
+  { node, files }: StartedKubelet,
+  path: string,
+  pattern: RegExp,
+  candidates = [...unitFilesIn(files), ...environmentFilesOf(files)],
+): Located {
+  for (const file of candidates.toReversed()) {
+    const lines = (files.get(file) ?? '').split('\n');
+    const index = lines.findLastIndex((line) => pattern.test(line) && !/^\s*[#;]/.test(line));
+    if (index >= 0)
+      return { path, origin: { kind: 'file', place: { file: `${node.name}:${file}`, line: index + 1, column: 1 } } };
+  }
+  return { path, origin: { kind: 'default', rule: `the command line of the kubelet on ${node.name}` } };
 }

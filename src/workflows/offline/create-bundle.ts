@@ -17,7 +17,7 @@ import { containersIn, fullImageName } from '../../kubernetes/api/manifest.ts';
 import { containerdChoices, minimumContainerd } from '../../kubernetes/versions/containerd-releases.ts';
 import { readScript } from '../../machines/node-script.ts';
 import { fallbackArguments } from '../../machines/packages.ts';
-import { runProgram } from '../../machines/run-program.ts';
+import { PROGRAM_STATUS, runProgram } from '../../machines/run-program.ts';
 import { blobPath, blobsOf, CHECKSUMS_FILE, type Descriptor, IMAGE_NAME } from '../../offline/bundle.ts';
 import type { ClusterDirectory } from '../../operation/cluster-directory.ts';
 import { allAddons } from '../../operation/load-addons.ts';
@@ -61,20 +61,11 @@ export async function createBundle(run: Run, request: BundleRequest): Promise<re
   const used = usedImages(loaded.cluster, loaded.context, addons);
   const isGuessed = new Map(used.map(({ image, isGuessed = false }) => [fullImageName(image), isGuessed]));
   const found = await mapConcurrent([...isGuessed.keys()].sort(), (image) =>
-    imageIn(run, dir, image, architectures).catch(skipIfGuessed(run, isGuessed.get(image) === true)),
+    downloadImage(run, dir, image, architectures).catch(skipIfGuessed(run, isGuessed.get(image) === true)),
   );
   const roots = found.flat();
   const images = roots.map(({ annotations }) => annotations?.[IMAGE_NAME] ?? '');
-
-  for (const addon of addons) {
-    const name = 'release' in addon ? releaseName(addon) : `addons/${addon.name}`;
-    const pulling = addon.objects.flatMap(({ data }) => containersIn(data)).filter(isAlwaysPulled);
-    for (const image of new Set(pulling.map((each) => textAt(each, 'image'))))
-      run.warn(
-        `${name}: ${image} is pulled at each start, so it needs a registry`,
-        'set imagePullPolicy: IfNotPresent',
-      );
-  }
+  warnIfAlwaysPulled(run, addons);
 
   writeFileSync(join(dir, 'index.json'), JSON.stringify({ schemaVersion: 2, mediaType: INDEX, manifests: roots }));
   writeFileSync(join(dir, 'oci-layout'), JSON.stringify({ imageLayoutVersion: '1.0.0' }));
@@ -98,7 +89,12 @@ export async function createBundle(run: Run, request: BundleRequest): Promise<re
  * Downloads an image for several architectures.
  * @returns its index
  */
-async function imageIn(run: Run, dir: string, image: string, architectures: readonly string[]): Promise<Descriptor> {
+async function downloadImage(
+  run: Run,
+  dir: string,
+  image: string,
+  architectures: readonly string[],
+): Promise<Descriptor> {
   const manifests = await mapConcurrent(architectures, (architecture) =>
     run.step(`copying ${image} for ${architecture}`, async () => {
       const own = join(dir, 'images', sha256(`${architecture} ${image}`));
@@ -126,7 +122,20 @@ async function imageIn(run: Run, dir: string, image: string, architectures: read
 
 function architectureOf(dir: string, manifest: Descriptor): string | undefined {
   const read = (digest: string) => parseJson(readFileSync(join(dir, blobPath({ ...manifest, digest })), 'utf8'));
-  return textAt(read(textAt(read(manifest.digest), 'config', 'digest')), 'architecture') || undefined;
+  const configDigest = textAt(read(manifest.digest), 'config', 'digest');
+  return textAt(read(configDigest), 'architecture') || undefined;
+}
+
+function warnIfAlwaysPulled(run: Run, addons: Awaited<ReturnType<typeof allAddons>>): void {
+  for (const addon of addons) {
+    const name = 'release' in addon ? releaseName(addon) : `addons/${addon.name}`;
+    const pulling = addon.objects.flatMap(({ data }) => containersIn(data)).filter(isAlwaysPulled);
+    for (const image of new Set(pulling.map((each) => textAt(each, 'image'))))
+      run.warn(
+        `${name}: ${image} is pulled at each start, so it needs a registry`,
+        'set imagePullPolicy: IfNotPresent',
+      );
+  }
 }
 
 /** Without a policy, the kubelet pulls images with the tag `latest` or without a tag. */
@@ -139,12 +148,40 @@ function isAlwaysPulled(container: Json): boolean {
 async function addPackages(
   run: Run,
   dir: string,
-  { packages, version, etcd }: Pick<Cluster, 'packages' | 'version' | 'etcd'>,
+  cluster: Pick<Cluster, 'packages' | 'version' | 'etcd'>,
   from: { readonly distribution: string; readonly architecture: string; readonly packageDir: string },
 ): Promise<void> {
+  const { packages } = cluster;
   const kubelet = packages?.kubelet.kind === 'repository' ? packages.kubelet : UPSTREAM;
+  const args = collectArguments(cluster, kubelet.url || UPSTREAM.url);
+
+  const script = readScript(join(from.packageDir, 'templates/node/packages.sh'));
+  const container = ['run', '--rm', '-i', '--platform', `linux/${from.architecture}`, from.distribution];
+  // a shell, because the packages can be larger than a buffer
+  const line =
+    'out=$1; shift; for e in podman docker; do ! command -v $e >/dev/null || exec $e "$@" >"$out"; done; exit 127';
+  const file = join(dir, 'packages.tar');
+  const command = ['sh', '-c', line, 'sh', file, ...container, 'sh', '-c', script, 'packages.sh', ...args];
+  const { status, stderr } = await runProgram(command, { input: Buffer.from(kubelet.key), signal: run.signal });
+  if (status === PROGRAM_STATUS.notFound && !stderr.length)
+    throw new BootstrapError('failed', 'neither podman nor docker is installed, which provide the package managers', {
+      hint: 'install one of them; or leave out --distribution if the machines already have containerd and the kubelet',
+    });
+
+  if (status === 0) await tar(run, ['-xf', file, '-C', dir]);
+  rmSync(file, { force: true });
+  const why = stderr.toString().trim();
+  if (status !== 0)
+    throw new BootstrapError('failed', `${from.distribution}: the packages cannot be downloaded: ${why}`);
+}
+
+/** The verb of packages.sh that downloads the packages, and its arguments. */
+function collectArguments(
+  { packages, version, etcd }: Pick<Cluster, 'packages' | 'version' | 'etcd'>,
+  kubeletUrl: string,
+): readonly string[] {
   const containerd = packages && 'name' in packages.containerd ? packages.containerd.name : 'containerd';
-  const repository = `${kubelet.url || UPSTREAM.url}/v1.${version.minor}`;
+  const repository = `${kubeletUrl}/v1.${version.minor}`;
 
   const { aptRepository: apt, dnfRepository: dnf } = PUBLIC_PACKAGES.containerd;
   // the nodes never connect to these repositories, so the cluster file does not need to name them
@@ -164,26 +201,8 @@ async function addPackages(
     repository,
     ...fallback,
   ];
-  const others = s3Of({ etcd }) ? ['age', 'curl', 'ca-certificates'] : [];
-
-  const script = readScript(join(from.packageDir, 'templates/node/packages.sh'));
-  const container = ['run', '--rm', '-i', '--platform', `linux/${from.architecture}`, from.distribution];
-  // a shell, because the packages can be larger than a buffer
-  const line =
-    'out=$1; shift; for e in podman docker; do ! command -v $e >/dev/null || exec $e "$@" >"$out"; done; exit 127';
-  const file = join(dir, 'packages.tar');
-  const command = ['sh', '-c', line, 'sh', file, ...container, 'sh', '-c', script, 'packages.sh', ...args, ...others];
-  const { status, stderr } = await runProgram(command, { input: Buffer.from(kubelet.key), signal: run.signal });
-  if (status === 127 && !stderr.length)
-    throw new BootstrapError('failed', 'neither podman nor docker is installed, which provide the package managers', {
-      hint: 'install one of them; or leave out --distribution if the machines already have containerd and the kubelet',
-    });
-
-  if (status === 0) await tar(run, ['-xf', file, '-C', dir]);
-  rmSync(file, { force: true });
-  const why = stderr.toString().trim();
-  if (status !== 0)
-    throw new BootstrapError('failed', `${from.distribution}: the packages cannot be downloaded: ${why}`);
+  if (s3Of({ etcd })) args.push('age', 'curl', 'ca-certificates');
+  return args;
 }
 
 const UPSTREAM = { url: PUBLIC_PACKAGES.repository, key: '' };
@@ -200,11 +219,11 @@ async function pack(run: Run, dir: string, out: string, packageDir: string, blob
     (path) => !/^(?:images|blobs|SHA256SUMS|files$|new$)/.test(path) && statSync(join(dir, path)).isFile(),
   );
   const sums = [
-    ...others.map((path) => [sha256(readFileSync(join(dir, path))), path]),
-    ...blobs.map((path) => [basename(path), path]),
+    ...others.map((path) => ({ sum: sha256(readFileSync(join(dir, path))), path })),
+    ...blobs.map((path) => ({ sum: basename(path), path })),
   ];
-  writeFileSync(join(dir, CHECKSUMS_FILE), sums.map(([sum, path]) => `${sum}  ${path}\n`).join(''));
-  writeFileSync(join(dir, 'files'), [CHECKSUMS_FILE, ...sums.map(([, path]) => path)].join('\n'));
+  writeFileSync(join(dir, CHECKSUMS_FILE), sums.map(({ sum, path }) => `${sum}  ${path}\n`).join(''));
+  writeFileSync(join(dir, 'files'), [CHECKSUMS_FILE, ...sums.map(({ path }) => path)].join('\n'));
 
   const file = join(dir, 'new');
   await tar(run, ['--format', 'ustar', '-cf', file, '-C', dir, '-T', join(dir, 'files')]);

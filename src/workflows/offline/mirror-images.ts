@@ -1,6 +1,6 @@
 import type { Cluster } from '../../config/cluster.ts';
 import { fullImageName, registryOf } from '../../kubernetes/api/manifest.ts';
-import { runProgram } from '../../machines/run-program.ts';
+import { PROGRAM_STATUS, runProgram } from '../../machines/run-program.ts';
 import { allAddons } from '../../operation/load-addons.ts';
 import { type ClusterOptions, loadChecked, type Workspace } from '../../operation/load-cluster.ts';
 import type { Run } from '../../operation/run.ts';
@@ -36,15 +36,17 @@ export async function planMirror(
     return usedImages(loaded.cluster, loaded.context, await allAddons(loaded));
   };
   const originals = await imagesFrom('registry.k8s.io');
+  const mirrored = await imagesFrom(registry);
 
   const mirrors = new Map<string, string>();
   const kept = new Set<string>();
-  // the certain ones come first, in the same order
-  const copies = (await imagesFrom(registry)).flatMap(({ image, isGuessed = false }, i): readonly ImageCopy[] => {
+  const copies = mirrored.flatMap(({ image, isGuessed = false }, i): readonly ImageCopy[] => {
+    // both lists begin with the images that are not guessed, in the same order
     const from = fullImageName(isGuessed ? image : (originals[i]?.image ?? image));
     // registries may delete images without a tag
     const name = fullImageName(image.replace(/(:[\w.-]+)@\w+:\w+$/, '$1'));
-    if (from !== fullImageName(image)) return [{ from, to: name, isGuessed }];
+    const followsImageRepository = from !== fullImageName(image);
+    if (followsImageRepository) return [{ from, to: name, isGuessed }];
 
     const host = registryOf(from);
     if (host === registryOf(registry)) return [];
@@ -59,14 +61,23 @@ export async function planMirror(
     return [{ from, to: mirrorOf(registry, host) + name.slice(host.length), isGuessed }];
   });
 
-  // a tag belongs to the image that is pulled by it; other digests are stored without it
-  const sources = new Map<string, ImageCopy>();
-  for (const copy of copies.toSorted((a, b) => Number(a.from.includes('@')) - Number(b.from.includes('@')))) {
-    const isTaken = copy.from.includes('@') && (sources.get(copy.to)?.from ?? copy.from) !== copy.from;
-    const to = isTaken ? copy.to.replace(/:[\w.-]+$/, '') + copy.from.replace(/^[^@]*/, '') : copy.to;
-    sources.set(to, { ...copy, to });
+  return { copies: withUniqueTargets(copies), registryMirrors: Object.fromEntries(mirrors), kept: [...kept] };
+}
+
+/** A tag belongs to the image that is pulled by it; other digests are stored without it. */
+function withUniqueTargets(copies: readonly ImageCopy[]): readonly ImageCopy[] {
+  const byTag = copies.filter(({ from }) => !from.includes('@'));
+  const byDigest = copies.filter(({ from }) => from.includes('@'));
+
+  const targets = new Map(byTag.map((copy) => [copy.to, copy]));
+  for (const copy of byDigest) {
+    const owner = targets.get(copy.to);
+    const isTagTaken = owner !== undefined && owner.from !== copy.from;
+    const digest = copy.from.slice(copy.from.indexOf('@'));
+    const to = isTagTaken ? copy.to.replace(/:[\w.-]+$/, '') + digest : copy.to;
+    targets.set(to, { ...copy, to });
   }
-  return { copies: [...sources.values()], registryMirrors: Object.fromEntries(mirrors), kept: [...kept] };
+  return [...targets.values()];
 }
 
 /** The path of a repository must not contain the colon of a port. */
@@ -106,7 +117,7 @@ export async function skopeoCopy(run: Run, from: string, to: string, options: re
   const command = ['skopeo', 'copy', '--quiet', '--retry-times', '3', ...options, `docker://${from}`, to];
   const { status, stderr } = await runProgram(command, { signal: run.signal });
   if (status === 0) return;
-  if (status === 127)
+  if (status === PROGRAM_STATUS.notFound)
     throw new BootstrapError('failed', 'skopeo is not installed, which copies images', {
       hint: 'install the package `skopeo` on this machine, and run the command again',
     });

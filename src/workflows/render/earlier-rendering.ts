@@ -72,11 +72,15 @@ function findAddedLines(
   return fileSets.flatMap(({ node, files }) => {
     const others = without.find((each) => each.node === node)?.files ?? [];
     return files.flatMap(({ path, content }) => {
-      const anyway = new Set(linesOf(others.find((file) => file.path === path)?.content.toString()));
-      const added = linesOf(content.toString()).filter((line) => !anyway.has(line));
-      const stored = added.length ? readStored(join(root, node, path)) : undefined;
-      const present = new Set(linesOf(stored?.text));
-      return stored ? added.map((line) => present.has(line)) : [];
+      const linesWithoutValue = new Set(linesOf(others.find((file) => file.path === path)?.content.toString()));
+      const added = linesOf(content.toString()).filter((line) => !linesWithoutValue.has(line));
+      if (!added.length) return [];
+
+      const stored = readStored(join(root, node, path));
+      if (!stored) return [];
+
+      const present = new Set(linesOf(stored.text));
+      return added.map((line) => present.has(line));
     });
   });
 }

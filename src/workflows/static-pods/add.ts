@@ -14,7 +14,7 @@ import { shellQuoted } from '../../util/posix-quote.ts';
 import { count } from '../../util/text.ts';
 import type { Change, ChangeInput, CurrentFile } from '../change-cluster-file.ts';
 import { COPIES } from '../change-cluster-file.ts';
-import { placeOf, podEntriesOf } from './entries.ts';
+import { type Entry, placeOf, podEntriesOf } from './entries.ts';
 
 export interface Manifest {
   /** Its name in messages. */
@@ -35,65 +35,93 @@ interface AddOptions {
 
 /** Adds an entry for the pods of a manifest. A manifest outside of the cluster directory is copied into it. */
 export function addPods(input: ChangeInput, manifest: Manifest, options: AddOptions): Change {
-  const read = readPods({ file: manifest.shown, text: manifest.text });
-  const [pod, second] = read.pods;
-  const errors = read.diagnostics.filter(({ severity }) => severity === 'error');
-  if (!pod) throw notAddedError(manifest, errors);
-  if (second && options.name !== undefined) {
-    const message = `--name ${options.name}: ${manifest.shown} contains ${count(read.pods.length, 'pod')}, which cannot all have the same name`;
-    throw new BootstrapError('usage', message, { hint: 'use a separate file for each pod, or leave --name out' });
-  }
-
+  const { pod, pods, errors } = readManifestPods(manifest, options);
   const rename = options.name === pod.name ? undefined : options.name;
-  const names = read.pods.map((each) => podNameOf(each.namespace, rename ?? each.name));
-  const parts = [pod.namespace, rename ?? pod.name];
-  // invalid pod names are reported later, but must never become part of a path
-  const copyName = parts.every(isObjectName) ? `${parts.join('_')}.yaml` : 'pod.yaml';
-  const placed = placeManifest(input.space, manifest, copyName);
+  const nameOf = (each: StaticPod) => rename ?? each.name;
+  const names = pods.map((each) => podNameOf(each.namespace, nameOf(each)));
+  const placed = placeManifest(input.space, manifest, copyNameOf(pod.namespace, nameOf(pod)));
   if (!errors.length) rejectDifferentCopy(input, manifest, placed, pod, names);
 
   const { current } = input;
   const entries = podEntriesOf(input.space, input.cluster);
   const via = options.via ?? 'file';
   const wanted = wantedNodes(input, options.node);
+  const hasSeveral = pods.length > 1;
   const common = {
     nodes: wanted,
     sources: new Map([[placed.path, { file: manifest.shown, text: manifest.text }]]),
     data: { pods: names, source: placed.source, via, nodes: wanted ?? null },
-    undo: `bootstrap pods remove ${shellQuoted(second ? placed.source : names.join())}${nodeOptions(wanted)}`,
+    undo: `bootstrap pods remove ${shellQuoted(hasSeveral ? placed.source : names.join())}${nodeOptions(wanted)}`,
   };
-  const subject = `${names.join(', ')} ${second ? 'are' : 'is'}`;
+  const subject = `${names.join(', ')} ${hasSeveral ? 'are' : 'is'}`;
   const explained = (entry: number) => (error: unknown) => addDiagnostics(error, manifest, current, entry);
 
   const same = entries.find((each) => each.file === placed.path && each.rename === rename && each.via === via);
+  if (same && coversNodes(same, wanted))
+    return { ...common, text: current.text, said: `${subject} there already (${placeOf(same)})` };
   if (same) {
     const { written = [], index } = same;
-    const missing = wanted ? wanted.some((node) => !same.nodes.includes(node)) : same.written !== undefined;
-    if (!missing) return { ...common, text: current.text, said: `${subject} there already (${placeOf(same)})` };
     const nodes = wanted && [...written, ...wanted.filter((node) => !written.includes(node))];
     return {
       ...common,
       text: withFields('staticPods', current, index, { nodes }),
-      said: `${subject} for ${nodes ? nodes.join(', ') : 'all nodes'} (${placeOf(same)})`,
+      said: `${subject} for ${nodes?.join(', ') ?? 'all nodes'} (${placeOf(same)})`,
       explained: explained(index),
     };
   }
 
-  const entry: NewEntry = {
-    source: placed.source,
-    ...(rename !== undefined && { name: rename }),
-    ...(wanted && { nodes: wanted }),
-    ...(via === 'http' && { via }),
-  };
+  const entry = newEntry(placed.source, rename, wanted, via);
   const isMissing = placed.isCopy && !existsSync(placed.path);
-  const how = `${via === 'http' ? ' by URL' : ''}${wanted ? ` for ${wanted.join(', ')}` : ''}`;
+  const how = via === 'http' ? ' by URL' : '';
+  const where = wanted ? ` for ${wanted.join(', ')}` : '';
   return {
     ...common,
     text: withEntry('staticPods', current, entry),
     // the manifest may contain secrets
     ...(isMissing && { files: [{ path: placed.path, content: manifest.bytes, mode: 0o600 }] }),
-    said: `${subject} added${how}\n  manifest: ${placed.source}`,
+    said: `${subject} added${how}${where}\n  manifest: ${placed.source}`,
     explained: explained(entries.length),
+  };
+}
+
+/**
+ * @returns `pod`: the first one
+ * @throws BootstrapError if the manifest has no pod, or several for one `--name`
+ */
+function readManifestPods(manifest: Manifest, options: AddOptions) {
+  const read = readPods({ file: manifest.shown, text: manifest.text });
+  const [pod, second] = read.pods;
+  const errors = read.diagnostics.filter(({ severity }) => severity === 'error');
+  if (!pod) throw notAddedError(manifest, errors);
+
+  if (second && options.name !== undefined) {
+    const message = `--name ${options.name}: ${manifest.shown} contains ${count(read.pods.length, 'pod')}, which cannot all have the same name`;
+    throw new BootstrapError('usage', message, { hint: 'use a separate file for each pod, or leave --name out' });
+  }
+  return { pod, pods: read.pods, errors };
+}
+
+/** Invalid pod names are reported later, but must never become part of a path. */
+const copyNameOf = (namespace: string, name: string): string =>
+  isObjectName(namespace) && isObjectName(name) ? `${namespace}_${name}.yaml` : 'pod.yaml';
+
+/** @param wanted undefined = all nodes, including future ones */
+function coversNodes(entry: Entry, wanted: readonly string[] | undefined): boolean {
+  return wanted ? wanted.every((node) => entry.nodes.includes(node)) : entry.written === undefined;
+}
+
+/** Leaves out the fields that have their default. */
+function newEntry(
+  source: string,
+  rename: string | undefined,
+  wanted: readonly string[] | undefined,
+  via: Entry['via'],
+): NewEntry {
+  return {
+    source,
+    ...(rename !== undefined && { name: rename }),
+    ...(wanted && { nodes: wanted }),
+    ...(via === 'http' && { via }),
   };
 }
 
@@ -105,9 +133,9 @@ export function addPods(input: ChangeInput, manifest: Manifest, options: AddOpti
 function placeManifest({ dir, clusterFile }: Workspace, { path }: Manifest, name: string) {
   const base = dirname(clusterFile);
   const own = path === undefined ? undefined : pathBelow(dir, path);
-  const inside = own === undefined || GENERATED_DIRS.includes(own.split(sep)[0] ?? '') ? undefined : join(dir, own);
-  const target = inside ?? join(dir, COPIES, name);
-  return { path: target, source: relative(base, target), isCopy: inside === undefined };
+  const isCopy = own === undefined || GENERATED_DIRS.includes(own.split(sep)[0] ?? '');
+  const target = isCopy ? join(dir, COPIES, name) : join(dir, own);
+  return { path: target, source: relative(base, target), isCopy };
 }
 
 /** The nodes of `--node` without duplicates, in the order of the cluster file; undefined = all. */
@@ -129,14 +157,19 @@ function rejectDifferentCopy(
 ): void {
   if (!isCopy || !existsSync(path) || readFileSync(path).equals(manifest.bytes)) return;
 
+  const conflict = (message: string, hint: string) =>
+    notAddedError(manifest, [errorAt(locate(pod.tree, ['metadata', 'name']), message, hint)]);
+
   const other = podEntriesOf(space, cluster).find((each) => each.file === path);
-  const [message, hint] = other
-    ? [
-        `${names[0]} already exists: ${placeOf(other)} uses ${space.show(path)}, whose content is different`,
-        'to change that pod, edit that file and run `bootstrap apply`; to add another pod, use --name',
-      ]
-    : [`${space.show(path)} already exists with another content`, 'remove it if it is no longer needed, or use --name'];
-  throw notAddedError(manifest, [errorAt(locate(pod.tree, ['metadata', 'name']), message, hint)]);
+  if (!other)
+    throw conflict(
+      `${space.show(path)} already exists with another content`,
+      'remove it if it is no longer needed, or use --name',
+    );
+  throw conflict(
+    `${names[0]} already exists: ${placeOf(other)} uses ${space.show(path)}, whose content is different`,
+    'to change that pod, edit that file and run `bootstrap apply`; to add another pod, use --name',
+  );
 }
 
 function notAddedError({ shown, text }: Manifest, diagnostics: readonly Diagnostic[], cause?: unknown): BootstrapError {

@@ -58,7 +58,7 @@ export function podEntriesOf({ clusterFile, show }: Workspace, cluster: Cluster)
     const stopped = at(tree, ['stopped']);
     const written = nodes && asStrings(nodes);
     const writtenStopped = stopped?.kind === 'list' ? asStrings(stopped) : stopped && asBoolean(stopped);
-    const mine = names.filter((name) => written?.includes(name) ?? true);
+    const assigned = names.filter((name) => !written || written.includes(name));
     const source = asText(at(tree, ['source']));
     const podsByNode = new Map(sources.get(tree)?.map((each) => [each.name, podNamesOf(each.source)]));
 
@@ -69,9 +69,9 @@ export function podEntriesOf({ clusterFile, show }: Workspace, cluster: Cluster)
       file: source === undefined ? undefined : resolve(dirname(clusterFile), source),
       rename: asText(at(tree, ['name'])),
       via: asText(at(tree, ['via'])) === 'http' ? 'http' : 'file',
-      nodes: mine,
+      nodes: assigned,
       written,
-      stopped: mine.filter((name) =>
+      stopped: assigned.filter((name) =>
         typeof writtenStopped === 'object' ? writtenStopped.includes(name) : writtenStopped === true,
       ),
       writtenStopped,
@@ -97,15 +97,16 @@ export function findEntries(
   nodes: readonly string[],
 ): { readonly podName: string; readonly entries: readonly FoundEntry[]; readonly pods: readonly string[] } {
   const bySource = entries.filter(({ source }) => source === name);
-  const podName = bySource.length ? name : ownPod(cluster, entries, name);
-  const all = bySource.length ? bySource : entries.filter(({ pods }) => pods.includes(podName));
+  const isSource = bySource.length > 0;
+  const podName = isSource ? name : ownPod(cluster, entries, name);
+  const all = isSource ? bySource : entries.filter(({ pods }) => pods.includes(podName));
   const nodesWithPod = ({ podsByNode }: Entry) =>
-    [...podsByNode].flatMap(([node, pods]) => (bySource.length || pods.includes(podName) ? node : []));
+    [...podsByNode].filter(([, pods]) => isSource || pods.includes(podName)).map(([node]) => node);
 
-  const on = [...new Set(all.flatMap(nodesWithPod))];
-  const missing = nodes.filter((node) => !on.includes(node));
+  const runsOn = [...new Set(all.flatMap(nodesWithPod))];
+  const missing = nodes.filter((node) => !runsOn.includes(node));
   if (missing.length) {
-    const hint = `according to the cluster file, it runs on ${on.join(', ') || 'no node'}`;
+    const hint = `according to the cluster file, it runs on ${runsOn.join(', ') || 'no node'}`;
     throw new BootstrapError('usage', `${podName} does not run on ${missing.join(', ')}`, { hint });
   }
 
@@ -116,7 +117,7 @@ export function findEntries(
     return { ...entry, pods, selected: meant.length === entry.podsByNode.size ? entry.nodes : meant };
   });
 
-  const shared = bySource.length ? undefined : found.find(({ pods }) => pods.length > 1);
+  const shared = isSource ? undefined : found.find(({ pods }) => pods.length > 1);
   if (shared) throw sharedEntryError(shared, podName, verb);
   return { podName, entries: found, pods: [...new Set(found.flatMap(({ pods }) => pods))] };
 }
@@ -132,9 +133,9 @@ function rejectPodOfProfile(cluster: Cluster, name: string): void {
 
 function ownPod(cluster: Cluster, entries: readonly Entry[], name: string): string {
   const pods = entries.flatMap((entry) => entry.pods);
-  const withoutNodeName = name.replace(/^kube-system\//, '');
-  if (!pods.includes(withoutNodeName) && COMPONENTS.some((component) => component === withoutNodeName))
-    throw new BootstrapError('usage', `${withoutNodeName} is part of the control plane, not a static pod of yours`, {
+  const podName = name.replace(/^kube-system\//, '');
+  if (!pods.includes(podName) && COMPONENTS.some((component) => component === podName))
+    throw new BootstrapError('usage', `${podName} is part of the control plane, not a static pod of yours`, {
       hint: '`bootstrap pods list` shows your own',
     });
 

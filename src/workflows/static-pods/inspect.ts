@@ -58,8 +58,13 @@ async function apiOf(connections: Connections, cluster: Cluster): Promise<Observ
   return readyApi(connections).catch((error: unknown) => ({ why: errorText(error) }));
 }
 
-const podsByPath = ({ files }: NodeFiles): ReadonlyMap<string, string> =>
-  new Map(files.flatMap(({ path, effect }) => (effect.kind === 'manifest' ? [[path, effect.pod] as const] : [])));
+function podsByPath({ files }: NodeFiles): ReadonlyMap<string, string> {
+  const pods = new Map<string, string>();
+  for (const { path, effect } of files) {
+    if (effect.kind === 'manifest') pods.set(path, effect.pod);
+  }
+  return pods;
+}
 
 /** The pods that `bootstrap serve` publishes from the cluster directory; undefined if there are none. */
 export function readPublished(dir: string): ObservedPods['published'] {
@@ -68,11 +73,8 @@ export function readPublished(dir: string): ObservedPods['published'] {
 
   try {
     const { nodes } = parseIndex(readFileSync(join(root, INDEX), 'utf8'));
-    return new Map(
-      Object.entries(nodes).flatMap(([node, { list }]) =>
-        list ? [[node, podsIn(readFileSync(join(root, listFile(node)), 'utf8'))] as const] : [],
-      ),
-    );
+    const withList = Object.entries(nodes).filter(([, { list }]) => list);
+    return new Map(withList.map(([node]) => [node, podsIn(readFileSync(join(root, listFile(node)), 'utf8'))]));
   } catch {
     return undefined;
   }
@@ -81,12 +83,12 @@ export function readPublished(dir: string): ObservedPods['published'] {
 /** Digests by pod, from a PodList. */
 function podsIn(text: string): ReadonlyMap<string, string> {
   const items = listAt(JSON.parse(text) as Json, 'items').filter(isMap);
-  return new Map(
-    items.flatMap((manifest) => {
-      const { pod, digest = '' } = manifestPod(manifest);
-      return pod === undefined ? [] : [[pod, digest] as const];
-    }),
-  );
+  const digests = new Map<string, string>();
+  for (const manifest of items) {
+    const { pod, digest = '' } = manifestPod(manifest);
+    if (pod !== undefined) digests.set(pod, digest);
+  }
+  return digests;
 }
 
 export interface PodLogsRequest extends Omit<ContainerLogsOptions, 'after'> {
@@ -134,7 +136,8 @@ export function readPodLogs(run: Run, context: PodsContext, request: PodLogsRequ
     const reached = [...controlPlane, ...workers];
     if (!reached.length) return false;
 
-    const known = [...declared, ...nodes.flatMap((node) => [...(wanted.manifests.get(node)?.values() ?? [])])];
+    const rendered = nodes.flatMap((node) => [...(wanted.manifests.get(node)?.values() ?? [])]);
+    const known = [...declared, ...rendered];
     // only the container runtime lists static pods that are not in the cluster file
     const pod = findPod(name, known, nodes) ?? podOfName(name, [...known, ...(await runningPods(reached))], nodes);
 
@@ -175,7 +178,8 @@ function readAll(
   return Promise.all(
     reached.map(async ({ name, agent }) => {
       const after = before.find(({ node }) => node === name)?.logs ?? [];
-      return { node: name, logs: await agent.containerLogs(pod, { ...options, ...(before.length && { after }) }) };
+      const logs = await agent.containerLogs(pod, before.length ? { ...options, after } : options);
+      return { node: name, logs };
     }),
   );
 }

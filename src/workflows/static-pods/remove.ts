@@ -16,20 +16,21 @@ export function removePod(
 ): Change {
   const all = podEntriesOf(space, cluster);
   const { podName, entries, pods } = findEntries({ cluster, entries: all }, name, 'remove', nodes);
-  const left = (entry: FoundEntry) => entry.nodes.filter((node) => !entry.selected.includes(node));
-  const gone = entries.filter((entry) => !left(entry).length);
+  const remainingNodes = (entry: FoundEntry) => entry.nodes.filter((node) => !entry.selected.includes(node));
+  const deleted = entries.filter((entry) => !remainingNodes(entry).length);
 
   // in descending order, so that the other indexes stay valid
   const descending = entries.toSorted((a, b) => b.index - a.index);
-  const text = descending.reduce((now, entry) => {
-    const file = { ...current, text: now };
-    const rest = left(entry);
-    return rest.length
+  let { text } = current;
+  for (const entry of descending) {
+    const file = { ...current, text };
+    const rest = remainingNodes(entry);
+    text = rest.length
       ? withFields('staticPods', file, entry.index, narrowEntry(entry, rest))
       : withoutEntry('staticPods', file, entry.index);
-  }, current.text);
+  }
 
-  const paths = gone.flatMap((entry) => copyOf(space, entry) ?? []);
+  const paths = deleted.flatMap((entry) => copyOf(space, entry) ?? []);
   return {
     text,
     said: `${podName} is removed${nodes.length ? ` from ${nodes.join(', ')}` : ''}`,
@@ -53,8 +54,10 @@ function narrowEntry({ written, writtenStopped }: Entry, rest: readonly string[]
 }
 
 /** The value of `stopped` in an entry for these nodes. */
-const stoppedField = (stopped: readonly string[], nodes: readonly string[]) =>
-  stopped.length === nodes.length ? true : stopped.length ? stopped : undefined;
+function stoppedField(stopped: readonly string[], nodes: readonly string[]) {
+  if (stopped.length === nodes.length) return true;
+  return stopped.length ? stopped : undefined;
+}
 
 /** The copy that `pods add` has created for an entry. The user's own files have other names. */
 function copyOf({ dir }: Workspace, { file, pods }: Entry): string | undefined {
@@ -83,12 +86,14 @@ export function setStopped(
   const all = podEntriesOf(space, cluster);
   const { podName, entries, pods } = findEntries({ cluster, entries: all }, name, verb, nodes);
 
-  const text = entries.reduce((now, entry) => {
+  let { text } = current;
+  for (const entry of entries) {
     const stopped = stoppedAfter(entry, verb, entry.selected);
-    if (stopped.length === entry.stopped.length) return now;
+    if (stopped.length === entry.stopped.length) continue;
+
     const value = stoppedField(stopped, entry.nodes);
-    return withFields('staticPods', { ...current, text: now }, entry.index, { stopped: value });
-  }, current.text);
+    text = withFields('staticPods', { ...current, text }, entry.index, { stopped: value });
+  }
 
   const where = nodes.length ? ` on ${nodes.join(', ')}` : '';
   const { done, again, opposite } = VERBS[verb];

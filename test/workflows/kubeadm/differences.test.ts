@@ -15,7 +15,7 @@ import {
   kubeletConfigDifferences,
   manifestDifferences,
   placeSettings,
-} from '../../../src/workflows/kubeadm/read-kubeadm-nodes.ts';
+} from '../../../src/workflows/kubeadm/differences.ts';
 import { clusterOf, file } from '../../support/spec.ts';
 
 /** Manifests that `kubeadm init` of 1.36.2 has written for a node with all defaults. */
