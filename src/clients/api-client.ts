@@ -27,7 +27,7 @@ export interface ApiRequest {
   readonly signal?: AbortSignal | undefined;
   /** Use a new connection. */
   readonly fresh?: boolean;
-  /** For locks and polls: send it, even if the client of a `ClusterState` has a response already. */
+  /** For locks and polls: send the request, even if the client of a `ClusterState` has a response already. */
   readonly readAgain?: boolean;
   /** Request only the metadata of objects; not every server supports this. */
   readonly metadataOnly?: boolean;

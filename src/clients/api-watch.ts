@@ -52,7 +52,7 @@ export function watchObjects(
       const options = { query: { ...selectors, limit: 1 }, metadataOnly: true, seconds: 5, signal };
       const list = await api.request('GET', path, options);
       const resourceVersion = bodyOf<ApiObject>(list)?.metadata?.resourceVersion;
-      // without it, the watch would begin with all existing objects
+      // without a resource version, the watch would begin with all existing objects
       if (!resourceVersion) return;
 
       working.add(selection);

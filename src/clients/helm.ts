@@ -113,7 +113,7 @@ export interface StoredRevision {
   readonly number: number;
   /** Such as `deployed`, `failed` or `pending-upgrade`. */
   readonly status: string;
-  /** Of its Secret in the API. */
+  /** The API path of the Secret that stores the revision. */
   readonly path: string;
 }
 
@@ -141,7 +141,7 @@ export async function readRelease(
   if (!data?.['release']) return undefined;
 
   try {
-    // Helm encodes it once more than the Secret does
+    // the release has two layers of base64: one from Helm, and one from the Secret
     const compressed = Buffer.from(decodeBase64(data['release']), 'base64');
     return JSON.parse(gunzipSync(compressed).toString()) as HelmRelease;
   } catch (cause) {

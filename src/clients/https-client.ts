@@ -182,6 +182,7 @@ async function withTimeout<T>(
   }
 }
 
+/** Sockets that have finished connecting, including their TLS handshake. */
 const connected = new WeakSet<Socket>();
 
 /** The body in pieces; each one restarts the timeout. */
@@ -237,7 +238,7 @@ function tlsSettings(what: string, { server, client }: ClientTls, name = server?
   const id = sha256(JSON.stringify([server?.ca, client?.certificate, client?.key.reveal()]));
   return {
     secureContext: contexts(id, () => secureContext(what, server?.ca, client)),
-    // `connectTo` rejects the server
+    // `connectTo` verifies the server instead
     rejectUnauthorized: false,
     expected: server,
     // RFC 6066 section 3: an IP address is not a server name
@@ -247,7 +248,7 @@ function tlsSettings(what: string, { server, client }: ClientTls, name = server?
   };
 }
 
-/** Creating one takes longer than a request. */
+/** TLS contexts are cached, because creating one takes longer than a request. */
 const contexts = newCache<SecureContext>();
 
 /** By default Node prefers P-384, which doubles the time of each connection. FIPS does not support X25519. */
@@ -280,7 +281,7 @@ function connectTo(reach: Reach, tls: ReturnType<typeof tlsSettings> | undefined
 
   const { expected, ...options } = tls;
   const secured = connectTls({ ...options, socket });
-  // the first listener, so no request has been sent yet
+  // this listener runs first, so the server is verified before any request is sent
   secured.once('secureConnect', () => {
     const error = expected && verifyServer(secured, expected);
     if (error) secured.destroy(error);

@@ -27,7 +27,7 @@ export type ProbeProblem =
   | 'answer'
   | 'http';
 
-/** A server has responded. */
+/** The problems that prove that a server has responded. */
 const RESPONDED: ReadonlySet<ProbeProblem> = new Set(['tls', 'wrong-name', 'expired', 'answer', 'http']);
 
 export class ProbeError extends BootstrapError {
@@ -64,6 +64,7 @@ export function ignoreProbeError(error: unknown): undefined {
   if (!(error instanceof ProbeError)) throw error;
 }
 
+/** How far a connection had got when it failed. */
 interface Progress {
   readonly reach: Reach;
   /** The name or address that the server's certificate must be valid for. */
@@ -119,6 +120,7 @@ const UNREACHABLE_CODES = new Set([
   'EADDRNOTAVAIL',
 ]);
 
+/** Classifies an error of a socket, of TLS or of the HTTP parser. */
 export function failureOf(error: unknown, progress: Progress): Failure {
   const code = error instanceof Error && 'code' in error && typeof error.code === 'string' ? error.code : '';
   const message = error instanceof Error ? error.message : '';

@@ -98,5 +98,6 @@ function responseError(method: string, url: URL, status: number, xml: string): B
 /** There is no key with the permission for a request. */
 export class BucketDenied extends BootstrapError {}
 
+/** The text of the first XML element with this name; '' if there is none. */
 const field = (xml: string, name: string): string =>
   new RegExp(`<${name}>([^<]*)<`).exec(xml)?.[1]?.replaceAll('&amp;', '&') ?? '';

@@ -18,6 +18,7 @@ export function verifyServer(
   return Object.assign(new Error('the certificate is not trusted'), { code: String(socket.authorizationError) });
 }
 
+/** Whether one of the trusted CAs has directly issued this server certificate, and both are valid by the rules of Go. */
 function isAcceptedByGo(der: Buffer | undefined, trusted: string): boolean {
   const [leaf] = der ? certificatesIn(pemOf('CERTIFICATE', der)) : [];
   if (!leaf || !isValidNow(leaf)) return false;

@@ -8,7 +8,7 @@ export interface NodeFacts {
   readonly clock: number;
   /** Changes when the machine restarts. */
   readonly bootId: string;
-  /** The package manager says so, or a newer kernel is installed. */
+  /** The package manager requests a reboot, or a newer kernel is installed. */
   readonly needsReboot: boolean;
   /**
    * `systemctl is-active`: active, inactive, failed, activating, …; `absent` without a unit, `unknown` without systemd. And
@@ -53,7 +53,7 @@ export interface NodeFacts {
   readonly restore: RestoreFacts | undefined;
   /** The last revision that the node rolled back automatically, until a different one is committed. */
   readonly reverted: Reverted | undefined;
-  /** Those since the last boot and the last revision; left out if there are none. */
+  /** Failed repairs since the last boot and the last revision; left out if there are none. */
   readonly failedRepairs?: readonly FailedRepair[];
 }
 
@@ -69,7 +69,7 @@ export interface FailedRepair {
 export interface KubeletProcess {
   /** It has exited, and systemd is about to restart it. */
   readonly isWaiting: boolean;
-  /** By systemd, since it was last started or restarted on request. */
+  /** Automatic restarts by systemd since the kubelet was last started or restarted on request. */
   readonly restarts: number;
   /** Since the last process started. */
   readonly seconds: number;

@@ -8,7 +8,7 @@ import { FACTOR_VARIABLE, scaled, timeoutFactor } from '../util/timeouts.ts';
 import { MEBIBYTE, PROGRAM_STATUS } from './run-program.ts';
 import type { CommandResult, Transport } from './transport.ts';
 
-/** The line with which a script reads a part of it. */
+/** A line with which a script sources another file: `. "${0%/*}/parts/guards.sh"`. */
 const INCLUDE = /^\. "\$\{0%\/\*\}\/(.+)"\n/gm;
 
 /** Reads a script and inserts the files that it sources. */

@@ -495,7 +495,7 @@ export function thisHolder(): Holder {
   };
 }
 
-/** Replaces characters that separate fields. */
+/** Removes characters that could separate fields. */
 const stripSeparators = (text: string): string => text.replace(/[^A-Za-z0-9.-]/g, '');
 
 /** Arguments of the verb `images`: `proxy`, or `REGISTRY=URL` for each place that the images of a registry can come from. */

@@ -41,7 +41,7 @@ const inLocalShell = (line: string): readonly string[] => ['sh', '-c', line];
 function localTransport(node: string): Transport {
   const machine = { node, target: THIS_MACHINE };
   let opening: Promise<Link> | undefined;
-  // like a closed SSH connection, it ends the commands that nothing waits for
+  // closing the transport terminates its running commands, as closing an SSH connection does
   const closed = new AbortController();
   const rootLink = () => {
     opening ??= checkRoot(machine).then(({ sudo }) => openLink(inLocalShell, sudo));

@@ -71,7 +71,7 @@ export interface InstalledPrograms {
   readonly platform: string;
   /** An earlier release has set up dnf, which does not hold containerd. */
   readonly hasOldHolds?: boolean;
-  /** It has age and curl. */
+  /** The node has age and curl. */
   readonly canUpload?: boolean;
 }
 

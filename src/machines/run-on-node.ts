@@ -200,11 +200,11 @@ export const ROOT_CHECK = [
 export const rootCheckCommand = (mark: string, next: readonly string[] = []): string =>
   shellLine(['sh', '-c', ROOT_CHECK, 'sh', mark, ...next], false);
 
-/** Matches its output if commands can run as root. */
+/** Matches the output of `rootCheckCommand` if commands can run as root. */
 export const rootCheckPassed = (mark: string): RegExp => new RegExp(`${mark}\\n(?:root|sudo)\\n`);
 
 /**
- * Parses its output: whether sudo is needed.
+ * Parses the output of `rootCheckCommand`: whether sudo is needed.
  * @returns undefined if the output is not from this command
  * @throws BootstrapError `unreachable` if commands cannot run as root
  */

@@ -77,7 +77,7 @@ async function start(words: readonly string[], { env, opensKeys, signal }: Progr
   Error.stackTraceLimit = 0;
   const ended = $`${words}`;
   Error.stackTraceLimit = stackTraceLimit;
-  // they would keep the secrets in the environment of this program until the next one starts
+  // otherwise zx's global options would keep the secrets in this environment until the next program starts
   Object.assign($, { env: {}, signal: undefined });
 
   const { child, pid } = ended;

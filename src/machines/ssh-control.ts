@@ -54,7 +54,7 @@ async function request(control: string, type: number, ...fields: readonly (numbe
   let received = Buffer.alloc(0);
   for await (const chunk of socket as AsyncIterable<Buffer>) {
     received = Buffer.concat([received, chunk]);
-    // its own hello comes first
+    // ssh sends its hello message before the response
     const response = received.subarray(firstMessageBytes(received));
     if (response.length < firstMessageBytes(response)) continue;
 

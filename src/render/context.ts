@@ -33,7 +33,7 @@ export interface NodeInput extends RenderContext {
   readonly node: ClusterNode;
 }
 
-/** Errors in valid documents, with which a component would not start or not work. */
+/** Marks problems as errors in the settings of a component: with `keepsSettings`, they become warnings. */
 export function inSettings(
   { keepsSettings }: RenderContext,
   diagnostics: readonly Diagnostic[],

@@ -99,7 +99,7 @@ export function nodeOutput(plan: NodeDraft, pki: Pki, known: KnownInputs = () =>
   };
 }
 
-/** A manifest of a pod; without one, it is only stored. */
+/** A manifest file. Without `pod`, the file is only stored, and a change restarts nothing. */
 const manifest = (path: string, text: string, pod?: string): NodeFile => ({
   path,
   content: Buffer.from(text),
@@ -142,7 +142,7 @@ const PKI_DIRECTORIES = [
   PKI,
   `${PKI}/controller-manager`,
   dirname(ENCRYPTION_CONFIG),
-  // a restrictive umask must not lock out its user
+  // a restrictive umask must not lock out the user of etcd
   ETCD_PART,
   ETCD_PKI,
   dirname(KUBELET_CLIENT_CERTIFICATE),
@@ -182,6 +182,7 @@ function kubeletStartFiles(flags: readonly FlagUse[], minor: number, read: ReadD
   return startFiles('kubelet', flags, minor, read, [], false);
 }
 
+/** The host paths of the files in flags that are read only at startup, and of the files that these refer to. */
 function startFiles(
   component: Component,
   flags: readonly FlagUse[],

@@ -7,9 +7,9 @@ export const ETCD_PKI = `${PKI}/etcd`;
 export const API_SERVER_CERTIFICATE = `${PKI}/apiserver.crt`;
 /** The certificates and keys that each control-plane component needs, with spec.leastPrivilege. */
 export const PKI_PARTS = `${PKI}/for`;
-/** The same for an etcd that does not run as root: files in `PKI` belong to root. */
+/** The certificates and keys of an etcd that does not run as root: files in `PKI` belong to root. */
 export const ETCD_PART = `${KUBERNETES}/etcd`;
-/** Declares that user, so that it has a name on the machine (sysusers.d(5)). */
+/** Declares the user of etcd, so that it has a name on the machine (sysusers.d(5)). */
 export const ETCD_USER_FILE = '/etc/sysusers.d/etcd.conf';
 /** Files for flags of kube-apiserver, rendered from templates/policy. */
 export const POLICIES = `${KUBERNETES}/policy`;

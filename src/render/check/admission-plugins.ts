@@ -9,7 +9,7 @@ const FLAG = 'enable-admission-plugins';
 const itemsIn = (values: readonly string[]) =>
   values.flatMap((value) => value.split(',').map((item) => item.trim())).filter(Boolean);
 
-/** A value of the flag replaces the default and those of profiles, so adding one plugin can turn others off. */
+/** Warns if --enable-admission-plugins turns plugins off by accident: its value replaces the lists of the default and of profiles. */
 export function checkAdmissionPlugins(input: NodeInput, { component, flags }: PlannedPod): readonly Diagnostic[] {
   if (component !== 'kube-apiserver') return [];
 

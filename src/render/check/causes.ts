@@ -63,7 +63,7 @@ function setFields(cluster: Cluster): ReadonlySet<string> {
   return fields;
 }
 
-/** At the field, or at the first line with a name that the message quotes. */
+/** Moves a diagnostic into the template: to its field, or else to the first line with a name that the message quotes. */
 function inTemplate(diagnostic: Diagnostic, template: Template): Diagnostic {
   const { file, text = '' } = template;
   const path = diagnostic.at?.path ?? '';

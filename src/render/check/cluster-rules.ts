@@ -16,7 +16,7 @@ import { probesOf } from './probes.ts';
 
 const JOURNAL = '/run/systemd/journal/socket';
 
-/** Only the node can show whether it is an error. */
+/** A problem that may or may not be an error, depending on the machine. */
 const onNode = (problem: string): Violation => ({ ...violation([], problem), dependsOnNode: true });
 
 const canonical = (address: string) => canonicalAddress(address.trim()) ?? address.trim();

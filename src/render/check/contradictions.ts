@@ -56,7 +56,7 @@ export function* checkContradictions(cluster: Cluster, drafts: readonly NodeDraf
   yield* checkKubeProxy(cluster);
 }
 
-/** Thousands of workers can have the same settings. */
+/** The kubelets to check. Repeated settings are skipped, because thousands of workers can have the same. */
 function* distinctKubelets(drafts: readonly NodeDraft[]): Generator<Kubelet> {
   const seen = new Map<JsonMap, string>();
   for (const { input, kubelet } of drafts) {

@@ -161,7 +161,7 @@ function settingsOf(
   const values = valuesByName(flags);
   const emulated = emulatedMinor(values.get('emulated-version')?.at(-1));
 
-  // the kubelet's configuration already contains those of its flag
+  // the kubelet's configuration already contains the gates from --feature-gates
   const gates =
     component === 'kubelet'
       ? new Map(Object.entries(config?.['featureGates'] ?? {}))

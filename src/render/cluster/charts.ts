@@ -14,7 +14,7 @@ export interface LoadedChart extends Chart {
   readonly isStored: boolean;
   /** SHA-256 of the archive and the values. */
   readonly digest: string;
-  /** The same without encrypted values, for users who cannot decrypt them. */
+  /** Like `digest`, but without encrypted values, for users who cannot decrypt them. */
   readonly publicDigest: string;
   /** Like `publicDigest`, but also changes with the encrypted files. */
   readonly sourceDigest: string;
@@ -29,7 +29,7 @@ export interface LoadedChart extends Chart {
 /** A chart with the objects that Helm renders without a cluster. */
 export interface RenderedChart extends LoadedChart {
   readonly objects: readonly AddonObject[];
-  /** Those of its directories `crds/`, which are not part of the release. */
+  /** The objects in its directories `crds/`, which are not part of the release. */
   readonly definitions: readonly AddonObject[];
   /** Why it has no objects. If it needs a cluster, it may still work there. */
   readonly failure?: BootstrapError;

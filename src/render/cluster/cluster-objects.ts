@@ -129,7 +129,7 @@ const monitoring = (cluster: Cluster, context: RenderContext) =>
 const withExactSubjects = (objects: readonly ClusterObject[]): readonly ClusterObject[] =>
   objects.map((each) => (isBinding(each) ? { ...each, hasExactSubjects: true } : each));
 
-/** They are deleted if the user's template disables read-only access. */
+/** These bindings are deleted if the user's template disables read-only access. */
 const READER_BINDINGS = withExactSubjects(
   [
     { kind: 'ClusterRoleBinding', namespace: undefined },
@@ -207,6 +207,7 @@ function changeConfig(name: string, key: string, template: Template, change: (co
   };
 }
 
+/** Converts the maps in the `data` of a ConfigMap to YAML text. */
 function withTexts(object: JsonMap): JsonMap {
   const data = object['data'];
   if (object['kind'] !== 'ConfigMap' || !isMap(data)) return object;
@@ -214,6 +215,7 @@ function withTexts(object: JsonMap): JsonMap {
   return withEntries(object, { data: mapOf(texts) });
 }
 
+/** Reads and validates the kind, name and namespace of an object. */
 function identified(data: JsonMap, template: Template, line: number): ClusterObject {
   const text = (...path: readonly string[]) => {
     const value = below(data, ...path);

@@ -12,7 +12,7 @@ export const KUBE_VIP_MANIFEST = `${MANIFESTS}/kube-vip.yaml`;
 /** The API endpoint and credentials of kube-vip. */
 export const KUBE_VIP_KUBECONFIG = `${KUBERNETES}/kube-vip.conf`;
 
-/** Files that it reads only at startup; it reloads certificates automatically. */
+/** Files that kube-vip reads only at startup; it reloads certificates automatically. */
 export const KUBE_VIP_START_FILES: ReadonlySet<string> = new Set([
   KUBE_VIP_KUBECONFIG,
   `${PKI}/kube-vip/ca-bundle.crt`,

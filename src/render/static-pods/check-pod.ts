@@ -297,7 +297,7 @@ function mirrorPodProblems(tree: Tree): ProblemsByField {
   };
 }
 
-/** pkg/kubelet/config/common.go, applyDefaults: only pods from files get it; pkg/controller/tainteviction deletes the mirror. */
+/** pkg/kubelet/config/common.go, applyDefaults: only pods from files get a toleration; pkg/controller/tainteviction deletes the mirror. */
 function checkToleration(tree: Tree, via: Via): readonly Diagnostic[] {
   const tolerations = asList(at(tree, ['spec', 'tolerations']));
   if (via !== 'http' || tolerations.some(toleratesNoExecute)) return [];

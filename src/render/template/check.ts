@@ -102,7 +102,7 @@ function notRendered({ file, name }: Template): Diagnostic {
   return warningAt(templatePlace(file, 1, 1), 'is not used, because this cluster does not render it', hint);
 }
 
-/** Each warning searches all names for a similar one. */
+/** The number of warnings is limited, because each searches all names for a similar one. */
 const MOST_UNUSED = 20;
 
 /**

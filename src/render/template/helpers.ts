@@ -25,6 +25,7 @@ export const LINE_MARKS = /\udfff(\d+);/gu;
 /** An argument of a tag, with its name and place in the template; line and column count from 1. */
 export interface Argument {
   readonly value: unknown;
+  /** The name in the tag, such as `values.level`; '' for a literal. */
   readonly of: string;
   readonly line: number;
   readonly column: number;
@@ -182,7 +183,7 @@ export const HELPERS = {
 };
 
 /**
- * The check of the cluster file warns about such a number.
+ * The value of a number such as `1.10`. There is no warning here, because the check of the cluster file has one.
  * @throws FillError in a strict template
  */
 export function readNumber({ isStrict }: FillState, argument: Argument, { value }: SpelledNumber): number {

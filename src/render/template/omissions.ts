@@ -97,7 +97,7 @@ function compareResults(template: Template, original: Template, { view, scope }:
   return { omissions, changed };
 }
 
-/** Each of the others removes only one equal line: `- get` in one rule does not replace it in another. */
+/** Subtracts `others` from `lines`. Each removes only one equal line: `- get` in one rule does not replace it in another. */
 function without(lines: readonly string[], others: readonly string[]): readonly string[] {
   const left = [...others];
   return lines.filter((line) => {

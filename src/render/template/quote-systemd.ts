@@ -41,7 +41,7 @@ const START: Position = {
   isEscaped: false,
 };
 
-/** Follows the syntax of systemd.syntax(7), in which comments can be between continued lines. */
+/** Moves the position past one character. This follows systemd.syntax(7), in which comments can be between continued lines. */
 function advance(at: Position, char: string): void {
   if (at.isComment || (at.isLineStart && '#;'.includes(char))) {
     at.isComment = char !== '\n';

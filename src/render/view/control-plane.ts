@@ -58,7 +58,7 @@ function apiServerView({ cluster, node }: ViewInput) {
     advertiseAddress: advertiseAddress(node),
     checksKubelets: cluster.checksKubelets,
     ...etcdOf(cluster, node),
-    // null if it needs no volume, or the user has mounted one
+    // null if the audit log needs no volume, or the user has mounted one
     auditLogDir: auditLogDir(cluster, node),
     encryptionConfig: cluster.encryption.length ? ENCRYPTION_CONFIG : '',
     hostDirs: [...hostDirs, ...socketDirs(cluster, [PKI, SSL_CERTS, ...hostDirs.map(({ path }) => path)])],
@@ -67,7 +67,7 @@ function apiServerView({ cluster, node }: ViewInput) {
     securePort: port,
     serviceAccountIssuer: `https://kubernetes.default.svc.${cluster.networking.dnsDomain}`,
     serviceSubnets: cluster.networking.serviceSubnets,
-    // it cannot be combined with authorization-config (as in kubeadm)
+    // --authorization-mode cannot be combined with --authorization-config (as in kubeadm)
     setsAuthorizationMode: !argValue(extraArgs, 'authorization-config'),
     ...shutdownView(cluster, node),
     // users' copies of earlier templates add NET_BIND_SERVICE only if this is set, but the image always needs it
@@ -87,7 +87,7 @@ function shutdownView({ loadBalancer }: Cluster, { apiServer: { extraArgs } }: C
 
   return {
     shutdownDelay: parseDuration(loadBalancer.shutdownDelay) ? loadBalancer.shutdownDelay : null,
-    // also by the user's own flag: then the pod needs more than the default 30 seconds
+    // with a delay, including one from the user's own flag, the pod needs more than the default 30 seconds
     isShutdownDelayed: seconds > 0,
     terminationGracePeriodSeconds: seconds + DEFAULT_GRACE_PERIOD_SECONDS,
   };
@@ -123,7 +123,7 @@ function auditLogDir({ leastPrivilege }: Cluster, node: ClusterNode): string | n
 }
 
 /**
- * Only the member of the same node, as with kubeadm. etcd's client uses all listed members in turn, and each of its connections notices a
+ * An API server uses only its local member, as with kubeadm. etcd's client uses all listed members in turn, and each of its connections notices a
  * dead one separately, so one failed machine would make writes fail on all others (kubernetes/kubernetes#128812).
  */
 function etcdOf({ etcd }: ViewInput['cluster'], node: ClusterNode) {
@@ -270,7 +270,7 @@ function etcdView({ cluster, node }: ViewInput) {
     clientURL: clientURL(advertiseAddress(node)),
     dataDir: node.etcd.dataDir,
     initialCluster: cluster.controlPlaneNodes.flatMap(memberURLs).join(','),
-    // two settings have different names
+    // two settings have different names in etcd 3.5
     isEtcd35: etcdMinorFor(node.etcd.imageTag, cluster.version.minor) === '3.5',
     listenClientURLs: [clientURL(loopback(node)), clientURL(advertiseAddress(node))],
     memberName: node.name,

@@ -18,7 +18,7 @@ export function kubeletConfigView({ cluster, node }: Pick<ViewInput, 'cluster' |
     isJoined: hasApi(cluster),
     // a drop-in from a template of the user may not create this link
     resolvConf: dropIn.includes(RESOLV_CONF) ? RESOLV_CONF : null,
-    // so that no pod is scheduled before `apply` sets them through the API
+    // a worker registers with its taints, so that no pod is scheduled before `apply` sets them through the API
     taints: isJoinedWorker ? node.taints.map((taint) => ({ ...taint, value: taint.value ?? null })) : [],
     ...(podUrl(cluster, node) ?? { authorization: null, httpCheckFrequency: null, staticPodURL: null }),
   };
@@ -48,14 +48,14 @@ export function kubeletDropInView(cluster: Cluster, node: ClusterNode) {
     // the API address that kube-vip sets on this node
     balancerAddress: runsKubeVip && !isInterfaceKnown && endpoint ? endpoint.host : null,
     balancerFamily: endpoint?.host.includes(':') ? '-6' : '-4',
-    // packets between pods
+    // whether the node must forward packets between pods
     forwards: hasApi(cluster) && cluster.networking.plugin === 'flannel',
     // clouds change the machine's own host name, and the kubelet's certificate is valid for one name only
     hostname: node.name,
     isJoined: hasApi(cluster),
     nodeIPs: node.addresses.map((address) => canonicalAddress(address) ?? address),
     nodeLabels: labels.map(([key, value]) => `${key}=${value}`).sort(),
-    // whether it exits if kernel parameters are wrong, instead of setting them
+    // whether the kubelet exits if kernel parameters are wrong, instead of setting them
     protectsKernel: below(node.kubelet.config, 'protectKernelDefaults') === true,
     pollsServer: podUrl(cluster, node) !== undefined,
   };

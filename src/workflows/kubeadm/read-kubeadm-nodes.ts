@@ -189,6 +189,7 @@ function rejectMixedClusters(nodes: ReadonlyMap<string, ReadonlyMap<string, stri
   }
 }
 
+/** The PKI in the files of these nodes. Each shared file is taken from the first node that has it. */
 function pkiOf(nodes: ReadonlyMap<string, ReadonlyMap<string, string>>): PkiSource {
   const holder = (file: string) => [...nodes].find(([, files]) => files.has(`${PKI}/${file}`));
   const [first = ''] = nodes.keys();

@@ -45,7 +45,7 @@ export async function readKubelet(agent: NodeAgent, { etcd }: ClusterNode) {
   return { running, files, configFile, hostname: facts.hostname };
 }
 
-/** Also reads what else the kubelet accepts: `-v 4`, `-v4`, a negative number as the next word, and `_` for `-` in names. */
+/** Parses the flags of a kubelet, including `-v 4`, `-v4`, a negative number as the next word, and `_` for `-` in names. */
 function kubeletFlags(command: readonly string[]): readonly Flag[] {
   const words = command.map((word, i) => {
     const next = command[i + 1] ?? '';

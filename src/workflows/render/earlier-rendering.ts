@@ -14,7 +14,10 @@ import type { CertifiableCluster } from '../certs/load.ts';
 /** Whether the input was edited since `nodes/` was rendered. */
 export type InputState = 'unchanged' | 'edited' | 'unknown';
 
-/** For a directory of a release that kept no record of its input: `nodes/` must contain each value that has an error. */
+/**
+ * Detects edits in a directory of a release that kept no record of its input. The input counts as unchanged only if `nodes/` already
+ * contains each value that has an error.
+ */
 export async function compareWithEarlierRendering(
   space: Workspace,
   options: ClusterOptions,
@@ -36,7 +39,7 @@ export async function compareWithEarlierRendering(
   return state;
 }
 
-/** Ignores what depends on `pki/`: certificates, their digests, and registry logins. */
+/** Whether `nodes/` differs from these files. Ignores what depends on `pki/`: certificates, their digests, and registry logins. */
 function hasOtherFiles(root: string, fileSets: readonly NodeFiles[]): boolean {
   const { changes } = planDirectory(root, fileSets, new Set(fileSets.map(({ node }) => node)));
   return changes.some(({ path, before, after }) => {

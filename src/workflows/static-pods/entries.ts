@@ -131,6 +131,7 @@ function rejectPodOfProfile(cluster: Cluster, name: string): void {
   }
 }
 
+/** Resolves a name to a pod of these entries. Pods of the control plane and of profiles are rejected. */
 function ownPod(cluster: Cluster, entries: readonly Entry[], name: string): string {
   const pods = entries.flatMap((entry) => entry.pods);
   const podName = name.replace(/^kube-system\//, '');
