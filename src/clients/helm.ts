@@ -87,11 +87,15 @@ export async function clientSide(): Promise<readonly string[]> {
   return /^v?3\./.test(await helmVersion()) ? [] : ['--server-side=false'];
 }
 
+const TEXT_AROUND_ERROR = /^(?:.*?\n)??Error: (?:[A-Z]+ FAILED: )?|Use --debug flag[^\n]*/gs;
+
+const QUOTED_OBJECT = /Invalid value: "(?:\{|map\[)(?:[^"\\]|\\.)*"/g;
+
 /** Helm's error without its warnings, and without the objects that the API server quotes if it rejects a patch. */
 function errorIn(stderr: string, url: string | undefined, secrets: readonly string[]): string {
   const text = (url ? stderr.replaceAll(url, '') : stderr)
-    .replace(/^(?:.*?\n)??Error: (?:[A-Z]+ FAILED: )?|Use --debug flag[^\n]*/gs, '')
-    .replace(/Invalid value: "(?:\{|map\[)(?:[^"\\]|\\.)*"/g, 'Invalid value');
+    .replace(TEXT_AROUND_ERROR, '')
+    .replace(QUOTED_OBJECT, 'Invalid value');
   return oneLine(withoutSecrets(text, secrets), 1000);
 }
 

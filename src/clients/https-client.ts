@@ -196,16 +196,16 @@ async function* piecesOf(answer: IncomingMessage, timer: NodeJS.Timeout): AsyncG
 /** The lines of a response. A line of an etcd snapshot is long, so its pieces are only joined once. */
 export async function* linesOf(pieces: AsyncIterable<Buffer>): AsyncGenerator<string> {
   const decoder = new TextDecoder();
-  let begun: string[] = [];
+  let partialLine: string[] = [];
   for await (const piece of pieces) {
     const [first = '', ...more] = decoder.decode(piece, { stream: true }).split('\n');
-    begun.push(first);
+    partialLine.push(first);
     for (const next of more) {
-      yield begun.join('');
-      begun = [next];
+      yield partialLine.join('');
+      partialLine = [next];
     }
   }
-  yield begun.join('');
+  yield partialLine.join('');
 }
 
 /** @throws ProbeError if the body is too long */

@@ -216,15 +216,15 @@ export function parseRootCheck(
   const start = stdout.indexOf(`${mark}\n`);
   if (start < 0) return undefined;
 
-  const [way, user = '', ...said] = stdout.slice(start + mark.length + 1).split('\n');
-  if (way === 'no') throw rootUnavailable(party, user, said.join('\n').trim().split('\n').at(-1) ?? '');
+  const [way, user = '', ...sudoOutput] = stdout.slice(start + mark.length + 1).split('\n');
+  if (way === 'no') throw rootUnavailable(party, user, sudoOutput.join('\n').trim().split('\n').at(-1) ?? '');
   return { sudo: way === 'sudo' };
 }
 
-function rootUnavailable({ node, target }: RemoteMachine, user: string, said: string): BootstrapError {
+function rootUnavailable({ node, target }: RemoteMachine, user: string, sudoError: string): BootstrapError {
   const asRoot = target === THIS_MACHINE ? 'run bootstrap as root' : 'log in as root (spec.nodes[].ssh.user)';
   const rules = `'Defaults:${user} !requiretty' '${user} ALL=(root) NOPASSWD: ALL'`;
-  return new BootstrapError('unreachable', `${user} at ${target} is not root, and sudo fails: ${said}`, {
+  return new BootstrapError('unreachable', `${user} at ${target} is not root, and sudo fails: ${sudoError}`, {
     node,
     hint: `on ${node}, as root: printf '%s\\n' ${rules} > /etc/sudoers.d/90-bootstrap; or ${asRoot}`,
   });

@@ -7,7 +7,7 @@ import { absolute, sshForPeople, targetOf } from './ssh-command.ts';
 
 /** A known error message of ssh, its meaning and a solution. */
 interface KnownError {
-  readonly said: RegExp;
+  readonly pattern: RegExp;
   readonly means: (
     found: RegExpExecArray,
     ssh: SshSettings,
@@ -21,7 +21,7 @@ export const ALLOW_FORWARDING =
 /** Errors that need an explanation. The first match is used. The texts are those of OpenSSH 7.6 to 10. */
 const KNOWN: readonly KnownError[] = [
   {
-    said: /Host key for (\S+) has changed and you have requested strict checking/,
+    pattern: /Host key for (\S+) has changed and you have requested strict checking/,
     means: ([, name = ''], _, text) => {
       const file = /Offending .*? key in (.+):\d+/.exec(text)?.[1] ?? '~/.ssh/known_hosts';
       const fingerprint = /SHA256:[\w+/=]+/.exec(text)?.[0];
@@ -32,32 +32,32 @@ const KNOWN: readonly KnownError[] = [
     },
   },
   {
-    said: /No (\S+) host key is known for (\S+) and you have requested strict checking/,
+    pattern: /No (\S+) host key is known for (\S+) and you have requested strict checking/,
     means: ([, kind = '', name = ''], ssh) => ({
       what: `its host key (${kind}) is not in known_hosts yet, as ${name}`,
       hint: `${sshForPeople(ssh, 'StrictHostKeyChecking=ask')} shows its fingerprint and accepts it if you answer yes; to compare it, run on the machine: ssh-keygen -lf /etc/ssh/ssh_host_${kind.toLowerCase()}_key.pub. For machines that you have just created: --accept-new-host-keys with a command that changes nodes, such as \`bootstrap apply\``,
     }),
   },
   {
-    said: /Host key verification failed|REVOKED HOST KEY/i,
+    pattern: /Host key verification failed|REVOKED HOST KEY/i,
     means: (_, ssh) => ({ what: 'its host key is not accepted', hint: `for details, run: ${sshForPeople(ssh)}` }),
   },
   {
-    said: /UNPROTECTED PRIVATE KEY FILE[\s\S]*?Permissions (\d+) for '(.*)' are too open/,
+    pattern: /UNPROTECTED PRIVATE KEY FILE[\s\S]*?Permissions (\d+) for '(.*)' are too open/,
     means: ([, mode = '', file = '']) => ({
       what: `ssh rejects the key ${file}, because other users can read it (${mode})`,
       hint: `chmod 600 ${shellQuoted(file)}`,
     }),
   },
   {
-    said: /open failed: administratively prohibited/,
+    pattern: /open failed: administratively prohibited/,
     means: (_, { jumpHost }) => ({
       what: `the jump host${jumpHost ? ` ${jumpHost.host}` : ''} does not allow TCP forwarding`,
       hint: `on the jump host: ${ALLOW_FORWARDING}`,
     }),
   },
   {
-    said: /Permission denied \(([^)]*)\)/,
+    pattern: /Permission denied \(([^)]*)\)/,
     means: ([, methods = ''], ssh) => {
       const file = ssh.identityFile;
       if (file !== undefined && !existsSync(absolute(file)))
@@ -71,7 +71,7 @@ const KNOWN: readonly KnownError[] = [
 ];
 
 /** For errors whose own text is clear: what to check. */
-const HINTS: readonly (readonly [said: RegExp, hint: string])[] = [
+const HINTS: readonly (readonly [pattern: RegExp, hint: string])[] = [
   [/Too many authentication failures/, 'set the right key with spec.ssh.identityFile'],
   [/Could not resolve hostname/, 'check spec.nodes[].ssh.host, and Host in ssh_config'],
   [
@@ -90,11 +90,11 @@ const HINTS: readonly (readonly [said: RegExp, hint: string])[] = [
   [/ssh: (?:command )?not found/, 'install the OpenSSH client on this machine'],
 ];
 
-export function connectError(party: RemoteMachine, ssh: SshSettings, said: string): BootstrapError {
-  const text = said.replaceAll('\r', '').trim();
+export function connectError(party: RemoteMachine, ssh: SshSettings, output: string): BootstrapError {
+  const text = output.replaceAll('\r', '').trim();
   const target = ssh.jumpHost ? `${party.target} through ${targetOf(ssh.jumpHost)}` : party.target;
 
-  for (const { said: pattern, means } of KNOWN) {
+  for (const { pattern, means } of KNOWN) {
     const found = pattern.exec(text);
     if (!found) continue;
     const { what, hint } = means(found, ssh, text);
@@ -117,7 +117,7 @@ const PERMANENT_ERRORS =
   /Host key verification failed|UNPROTECTED PRIVATE KEY FILE|not accessible|administratively prohibited| line \d+: |user config file/;
 
 /** Whether a machine that is starting can cause this error. cloud-init creates the user and its keys while sshd may already run. */
-export const mayBeStarting = (said: string): boolean => !PERMANENT_ERRORS.test(said);
+export const mayBeStarting = (output: string): boolean => !PERMANENT_ERRORS.test(output);
 
 export const unreachable = ({ node }: RemoteMachine, what: string, hint?: string, timedOut = false): BootstrapError =>
   new BootstrapError('unreachable', what, { node, timedOut, ...(hint !== undefined && { hint }) });

@@ -250,8 +250,8 @@ class SshConnection {
     const mark = newMark();
     const key = newMark();
     const seconds = scaled(LOGIN_SECONDS);
-    const late = AbortSignal.timeout(seconds * 1000);
-    const signal = AbortSignal.any([late, closing]);
+    const timeout = AbortSignal.timeout(seconds * 1000);
+    const signal = AbortSignal.any([timeout, closing]);
 
     // the process that logs in becomes the first shell
     const command = masterSshCommand(ssh, this.#paths, rootCheckCommand(mark, shellCommand(key)));
@@ -268,11 +268,11 @@ class SshConnection {
       return;
     }
 
-    if (late.aborted)
+    if (timeout.aborted)
       throw unreachable(party, `cannot connect to ${party.target}: no login within ${seconds} s`, undefined, true);
-    const said = restoreConfigPlaces(`${this.#log()}\n${ran.stderr}`, this.#paths.config ?? '', ssh);
+    const output = restoreConfigPlaces(`${this.#log()}\n${ran.stderr}`, this.#paths.config ?? '', ssh);
     if (ran.status === PROGRAM_STATUS.sshFailed || ran.status === PROGRAM_STATUS.notFound)
-      throw connectError(party, ssh, said);
+      throw connectError(party, ssh, output);
     const why = lastLine(`${ran.stdout}\n${ran.stderr}`) || `status ${ran.status}`;
     throw unreachable(party, `${party.target} allows logging in, but not running commands: ${why}`);
   }
@@ -330,8 +330,8 @@ class SshConnection {
   async #mayForward(path: string, to: string): Promise<void> {
     const before = this.#log().length;
     await tryConnect(path, 'close');
-    const said = this.#log().slice(before);
-    if (/administratively prohibited/.test(said))
+    const output = this.#log().slice(before);
+    if (/administratively prohibited/.test(output))
       throw unreachable(
         this.#party,
         `sshd at ${this.#party.target} does not allow port forwarding (AllowTcpForwarding, or PermitOpen without ${to})`,
@@ -381,9 +381,9 @@ export function configFor({ config, configFile }: SshSettings, copy: string, acc
 }
 
 /** Replaces the path and line of the copy in messages by those of the original file. */
-function restoreConfigPlaces(said: string, copy: string, { config, configFile }: SshSettings): string {
-  if (config === undefined || configFile === undefined) return said;
-  const [before, ...parts] = said.split(copy);
+function restoreConfigPlaces(output: string, copy: string, { config, configFile }: SshSettings): string {
+  if (config === undefined || configFile === undefined) return output;
+  const [before, ...parts] = output.split(copy);
   const moved = parts.map((part) => part.replace(/^(:? line )(\d+)/, (_, word, n) => `${word}${n - FIRST.length}`));
   return [before, ...moved].join(configFile);
 }

@@ -78,9 +78,9 @@ const damaged = (name: string) =>
 export function blobsOf(root: Descriptor, architecture: string, read: (path: string) => Buffer): readonly string[] {
   const path = blobPath(root);
   const { manifests = [], config, layers = [] } = parseDocument(read(path), `${path} in the bundle`);
-  const own = manifests.filter(({ platform }) => platform?.architecture === architecture);
+  const forArchitecture = manifests.filter(({ platform }) => platform?.architecture === architecture);
   const contents = config ? [config, ...layers] : layers;
-  return [path, ...own.flatMap((each) => blobsOf(each, architecture, read)), ...contents.map(blobPath)];
+  return [path, ...forArchitecture.flatMap((each) => blobsOf(each, architecture, read)), ...contents.map(blobPath)];
 }
 
 /** @throws BootstrapError if the file is missing or damaged, or was not created by `bundle create` */

@@ -83,14 +83,19 @@ export function isKubeletUnit(path: string): boolean {
   return path === KUBELET_UNIT || (path.startsWith(`${KUBELET_UNIT}.d/`) && path.endsWith('.conf'));
 }
 
+/** The command of a unit, including its continued lines. */
+const EXEC_START = /^[ \t]*ExecStart[ \t]*=((?:.*\\\n)*.*)$/gm;
+
+const COMMAND_WORD = /"(?:[^"\\]|\\.)*"|\S+/g;
+
 function kubeletIn({ files }: NodeFiles) {
   if (!files.some(({ path }) => path === KUBELET_CONFIG)) return undefined;
 
   // systemd reads drop-ins in the order of their names, as sorted here, and uses the last command (systemd.unit(5))
   const units = files.filter(({ path }) => isKubeletUnit(path)).map(({ content }) => `${content}\n`);
-  const commands = units.join('').matchAll(/^[ \t]*ExecStart[ \t]*=((?:.*\\\n)*.*)$/gm);
+  const commands = units.join('').matchAll(EXEC_START);
   const command = [...commands].at(-1)?.[1]?.replaceAll('\\\n', ' ') ?? '';
-  const [program = 'its unit', ...words] = command.match(/"(?:[^"\\]|\\.)*"|\S+/g) ?? [];
+  const [program = 'its unit', ...words] = command.match(COMMAND_WORD) ?? [];
   const flags = flagsIn(words.map(readSystemdWord));
 
   const file = files.find(({ path }) => path === lastFlag(flags, 'config')?.value);

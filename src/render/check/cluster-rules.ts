@@ -178,11 +178,13 @@ function memberProblem(name: string, settings: Settings): ValueProblem {
     .text('initial-cluster')
     .split(',')
     .map((member) => member.trim());
-  const own = members.filter((member) => member.startsWith(`${name}=`)).map((member) => member.slice(name.length + 1));
-  if (!own.length) return `--initial-cluster has no member ${quote(name)}, so etcd does not start`;
+  const peerUrls = members
+    .filter((member) => member.startsWith(`${name}=`))
+    .map((member) => member.slice(name.length + 1));
+  if (!peerUrls.length) return `--initial-cluster has no member ${quote(name)}, so etcd does not start`;
 
   const keysOf = (urls: readonly string[]) => urls.map(urlKey).sort().join();
-  if (keysOf(own) === keysOf(settings.text('initial-advertise-peer-urls').split(','))) return undefined;
+  if (keysOf(peerUrls) === keysOf(settings.text('initial-advertise-peer-urls').split(','))) return undefined;
   return `--initial-cluster has ${quote(name)} with different URLs than --initial-advertise-peer-urls, so etcd does not start; every member needs a unique name`;
 }
 

@@ -200,15 +200,15 @@ function separateDirectoryHint({ name }: FlagUse, directory: string): string | u
 /** Errors for which the kubelet rejects the pod: a path with two mounts, or a mount without its volume. */
 function checkVolumes(input: NodeInput, pod: PlannedPod, mounts: readonly Mount[]): readonly Diagnostic[] {
   const { component, data } = pod;
-  const own = new Set(input.node[BLOCK_OF[component]].extraVolumes.map(({ name }) => name));
+  const userVolumes = new Set(input.node[BLOCK_OF[component]].extraVolumes.map(({ name }) => name));
   const volumes = new Set(listAt(data, 'spec', 'volumes').map((volume) => below(volume, 'name')));
 
   const diagnostics: Diagnostic[] = [];
   for (const [i, { name, mountPath }] of mounts.entries()) {
     const other = mounts.slice(0, i).find((each) => normalPath(each.mountPath) === normalPath(mountPath));
     if (other) {
-      const added = own.has(name) ? name : other.name;
-      const existing = own.has(name) ? other.name : name;
+      const added = userVolumes.has(name) ? name : other.name;
+      const existing = userVolumes.has(name) ? other.name : name;
       const problem = `${component}: the volumes "${other.name}" and "${name}" are both mounted at ${mountPath}; to replace the other volume, use its name ("${existing}") for yours`;
       diagnostics.push(errorFrom(placeOfVolume(input, pod, added), problem));
     }

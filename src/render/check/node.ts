@@ -77,7 +77,7 @@ function checkEtcd(input: NodeInput, pods: readonly PlannedPod[]): readonly Diag
 
   const others = cluster.controlPlaneNodes.filter((other) => other !== node);
   const urlsOfOthers = new Set(others.flatMap((member) => etcdClientURL(member, node).split(',')));
-  const own = new Set<string>(['127.0.0.1', '::1', 'localhost', ...node.addresses, advertiseAddress(node)]);
+  const localHosts = new Set<string>(['127.0.0.1', '::1', 'localhost', ...node.addresses, advertiseAddress(node)]);
   const listeners = podListeners(input, etcd);
 
   return CONNECTIONS.flatMap(([component, flag, listenFlag, what]) => {
@@ -85,7 +85,7 @@ function checkEtcd(input: NodeInput, pods: readonly PlannedPod[]): readonly Diag
     const listenUse = lastFlag(etcd.flags, listenFlag);
     const unreachable = (use?.value?.split(',') ?? []).filter((text) => {
       const url = parseEtcdUrl(text);
-      if (!url || !own.has(url.host) || urlsOfOthers.has(text)) return false;
+      if (!url || !localHosts.has(url.host) || urlsOfOthers.has(text)) return false;
       return !listeners.some((listener) => listener.who.includes(listenFlag) && accepts(listener, url));
     });
 

@@ -36,10 +36,10 @@ export function checkRequests({ node }: NodeInput, { component, data }: PlannedP
     if (compareQuantities(request, limit) !== 1) return [];
 
     const block = BLOCK_OF[component];
-    const isOwn = at(node.blocks, [block, 'resources', 'requests', name]) !== undefined;
+    const isRequestSetByUser = at(node.blocks, [block, 'resources', 'requests', name]) !== undefined;
     const message = `${component}: the limit of ${name} is ${limit}, less than the ${request} that it requests`;
     const place = locate(node.blocks, [block, 'resources', 'limits', name]);
-    return errorAt(place, message, isOwn ? undefined : `also set requests.${name}`);
+    return errorAt(place, message, isRequestSetByUser ? undefined : `also set requests.${name}`);
   });
 }
 
@@ -75,7 +75,7 @@ export function checkSources(input: NodeInput, pod: PlannedPod): readonly Diagno
     `${KUBERNETES}/controller-manager.conf`,
     `${KUBERNETES}/scheduler.conf`,
   ]);
-  const own = new Set(node.files.map((file) => file.path));
+  const userFiles = new Set(node.files.map((file) => file.path));
 
   const problemOf = ({ use, path, source }: FlagFile, mount: Mount): Diagnostic | undefined => {
     const isInOwnPkiCopy = [PKI_PARTS, ETCD_PART].some((parts) => isWithin(source, parts));
@@ -87,7 +87,7 @@ export function checkSources(input: NodeInput, pod: PlannedPod): readonly Diagno
     }
 
     const at = placeOfVolume(input, pod, mount.name);
-    const isSourceInstalled = rendered.has(source) || own.has(source);
+    const isSourceInstalled = rendered.has(source) || userFiles.has(source);
     if (rendered.has(path) && !isSourceInstalled) {
       const message = `${component}: ${path} (--${use.name}) is rendered on the host at this path, but the volume "${mount.name}" mounts ${source} there, which is not rendered`;
       return errorAt(at, message, `set its hostPath to ${mount.mountPath}`);

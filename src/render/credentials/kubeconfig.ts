@@ -47,7 +47,7 @@ export function processKubeconfigs(
     path,
     data: fill(context, cluster, { ...named(cluster, user), ...files, embedded: false, server }),
   });
-  const own = (component: string) => ({
+  const filesOf = (component: string) => ({
     authority: `${PKI}/${component}/ca-bundle.crt`,
     certificate: `${PKI}/${component}/client.crt`,
     key: `${PKI}/${component}/client.key`,
@@ -61,11 +61,11 @@ export function processKubeconfigs(
   if (!isControlPlaneNode) return [kubelet];
 
   return [
-    make(`${KUBERNETES}/controller-manager.conf`, 'system:kube-controller-manager', own('controller-manager')),
+    make(`${KUBERNETES}/controller-manager.conf`, 'system:kube-controller-manager', filesOf('controller-manager')),
     kubelet,
-    make(`${KUBERNETES}/scheduler.conf`, 'system:kube-scheduler', own('scheduler')),
+    make(`${KUBERNETES}/scheduler.conf`, 'system:kube-scheduler', filesOf('scheduler')),
     // uses the local API server, because the address that kube-vip will hold does not work yet
-    ...(hasKubeVip(cluster) ? [make(KUBE_VIP_KUBECONFIG, kubeVipUser(node), own('kube-vip'))] : []),
+    ...(hasKubeVip(cluster) ? [make(KUBE_VIP_KUBECONFIG, kubeVipUser(node), filesOf('kube-vip'))] : []),
   ];
 }
 

@@ -41,7 +41,7 @@ function settingsFiles(input: NodeInput): readonly DraftFile[] {
   const { cluster, node } = input;
   const { hosts, mirrors } = cluster.registries;
   const script = templateOf(input, 'containerd/start.sh').fill({}, input);
-  const own = {
+  const criSettings = {
     ...(hasOwnPause(cluster) && { sandbox_image: pauseImage(cluster) }),
     ...(hosts.size + mirrors.size > 0 && { registry: { config_path: REGISTRY_HOSTS } }),
   };
@@ -49,7 +49,7 @@ function settingsFiles(input: NodeInput): readonly DraftFile[] {
 
   return [
     draftFile(`${CONTAINERD_DIR}/start.sh`, 0o644, () => script),
-    draftFile(`${CONTAINERD_DIR}/10-bootstrap.toml`, 0o644, () => stringify({ plugins: { [CRI]: own } })),
+    draftFile(`${CONTAINERD_DIR}/10-bootstrap.toml`, 0o644, () => stringify({ plugins: { [CRI]: criSettings } })),
     ...(hasLogins ? [draftFile(CONTAINERD_LOGINS, 0o600, (pki) => loginsText(cluster.registries, pki), true)] : []),
     ...node.containerdConfigs.map((text, i) => {
       const isSecret = /password|authorization|token|\bauth\b/i.test(text);

@@ -25,12 +25,12 @@ export function changeContainer(
   component: string,
   change: (container: JsonMap) => Readonly<Record<string, Json | undefined>>,
 ): JsonMap {
-  const mine = containerOf(pod, component);
+  const target = containerOf(pod, component);
   const spec = pod['spec'];
-  if (!mine || !isMap(spec)) return pod;
+  if (!target || !isMap(spec)) return pod;
 
   const containers = listAt(spec, 'containers').map((container) =>
-    container === mine ? withEntries(mine, change(mine)) : container,
+    container === target ? withEntries(target, change(target)) : container,
   );
   return withEntries(pod, { spec: withEntries(spec, { containers }) });
 }
@@ -50,26 +50,26 @@ function canonicalResources(resources: Json): Json {
 
 /** By name; the last one of each name applies. */
 function overlayEnv(env: Json | undefined, extra: readonly ExtraEnv[]): Json {
-  const own = extra.map(({ name, value, valueFrom }) => ({
+  const added = extra.map(({ name, value, valueFrom }) => ({
     name,
     // Kubernetes omits empty values too
     ...(value && { value }),
     ...(valueFrom !== undefined && { valueFrom }),
   }));
-  return byName([...(isList(env) ? env : []), ...own]);
+  return byName([...(isList(env) ? env : []), ...added]);
 }
 
 function overlayMounts(mounts: Json | undefined, volumes: readonly ExtraVolume[]): Json {
-  const own = volumes.map(({ name, mountPath, readOnly }) => ({ mountPath, name, ...(readOnly && { readOnly }) }));
-  return byName([...(isList(mounts) ? mounts : []), ...own]);
+  const added = volumes.map(({ name, mountPath, readOnly }) => ({ mountPath, name, ...(readOnly && { readOnly }) }));
+  return byName([...(isList(mounts) ? mounts : []), ...added]);
 }
 
 /** A volume replaces an existing one of the same name, as in kubeadm. */
 function withVolumes(pod: JsonMap, volumes: readonly ExtraVolume[]): JsonMap {
   const spec = pod['spec'];
   if (!volumes.length || !isMap(spec)) return pod;
-  const own = volumes.map(({ name, hostPath, pathType }) => ({ hostPath: { path: hostPath, type: pathType }, name }));
-  return withEntries(pod, { spec: withEntries(spec, { volumes: byName([...listAt(spec, 'volumes'), ...own]) }) });
+  const added = volumes.map(({ name, hostPath, pathType }) => ({ hostPath: { path: hostPath, type: pathType }, name }));
+  return withEntries(pod, { spec: withEntries(spec, { volumes: byName([...listAt(spec, 'volumes'), ...added]) }) });
 }
 
 /** Sorted by name; the last one of each name applies. */

@@ -33,12 +33,15 @@ export function podOfTemplate(tree: MapTree, { template: path }: Splittable): Ma
   const ofWorkload = pick(metadata, 'name', 'namespace');
   const ofTemplate = pick(at(template, ['metadata']), 'labels', 'annotations');
   const scalar = (key: string, value: string) => fromJson(value, key, at(tree, [key])?.origin ?? tree.origin);
-  const { path: own, origin } = metadata ?? tree;
+  const { path: metadataPath, origin } = metadata ?? tree;
 
   const entries: (readonly [string, Tree])[] = [
     ['apiVersion', scalar('apiVersion', 'v1')],
     ['kind', scalar('kind', 'Pod')],
-    ['metadata', { kind: 'map', path: own || 'metadata', origin, entries: new Map([...ofWorkload, ...ofTemplate]) }],
+    [
+      'metadata',
+      { kind: 'map', path: metadataPath || 'metadata', origin, entries: new Map([...ofWorkload, ...ofTemplate]) },
+    ],
   ];
   const spec = at(template, ['spec']);
   if (spec) entries.push(['spec', spec]);

@@ -61,6 +61,8 @@ export function findTextLines(lines: readonly string[]): ReadonlySet<number> {
   return found;
 }
 
+const YAML_LINE = /^ *((?:- +)*(?:(?:[\w./-]+|"[^"{]*"|\{\{[^{}]*\}\}): +)?)(.*)$/;
+
 /** The right form for a tag that inserts a value. In YAML, it includes the text around the tag. */
 export function suggestInsertion(line: string, tag: string, kind: TemplateKind): string {
   const alone = `write {{${EMITTERS[kind][0]} ${argumentsOf(tag).join(' ')}}}`;
@@ -69,7 +71,7 @@ export function suggestInsertion(line: string, tag: string, kind: TemplateKind):
   if (kind !== 'yaml') return alone;
 
   // `start` has the dashes and the key
-  const [, start = '', rest = ''] = /^ *((?:- +)*(?:(?:[\w./-]+|"[^"{]*"|\{\{[^{}]*\}\}): +)?)(.*)$/.exec(line) ?? [];
+  const [, start = '', rest = ''] = YAML_LINE.exec(line) ?? [];
   if (!rest.includes(tag)) return alone;
   if (rest.startsWith('#')) return 'remove it from the comment, or write the comment as {{!-- … --}}';
   const isFlowCollection = /^(?:\[|\{(?!\{))/.test(rest);

@@ -20,22 +20,22 @@ import { type Template, type TemplateName, templateOf, templatePlace } from './t
  * @returns also the errors in templates of API objects, which rendering the nodes does not find
  */
 export function checkUserTemplates(cluster: Cluster, context: RenderContext): readonly Diagnostic[] {
-  const own = [...context.templates.values()].filter(({ builtin }) => !builtin);
-  if (!own.length) return context.onlyCertificates ? [] : unusedValues(cluster, context, []);
+  const userTemplates = [...context.templates.values()].filter(({ builtin }) => !builtin);
+  if (!userTemplates.length) return context.onlyCertificates ? [] : unusedValues(cluster, context, []);
 
-  const { fillings, filled, errors, warnings, isComplete } = fillAll(own, cluster, context);
+  const { fillings, filled, errors, warnings, isComplete } = fillAll(userTemplates, cluster, context);
   const builtin = { templates: builtinTemplates() };
-  const outdated = own.flatMap((template) => [
+  const outdated = userTemplates.flatMap((template) => [
     ...checkOmissions(template, templateOf(builtin, template.name), fillings.get(template.name) ?? []),
     ...(filled.has(template.name) ? checkOrigin(template) : []),
   ]);
-  const found = [...outdated, ...warnings, ...own.flatMap((template) => template.warnings ?? [])];
+  const found = [...outdated, ...warnings, ...userTemplates.flatMap((template) => template.warnings ?? [])];
 
   // after an error, other templates may not have been reached
   if (!isComplete || context.onlyCertificates) return [...found, ...errors];
 
-  const used = own.filter(({ name }) => filled.has(name));
-  const idle = own.filter((template) => !used.includes(template) && !template.isOptional);
+  const used = userTemplates.filter(({ name }) => filled.has(name));
+  const idle = userTemplates.filter((template) => !used.includes(template) && !template.isOptional);
   return [...found, ...idle.map(notRendered), ...unusedValues(cluster, context, used)];
 }
 
@@ -48,12 +48,12 @@ const ANY_CA = { authorities: new Map([['kubernetes', { bundle: '' } as Authorit
  * each template that was filled at all; `errors`: of the API objects
  */
 export function fillAll(watched: readonly Template[], cluster: Cluster, context: RenderContext) {
-  const all: (readonly [TemplateName, Filling])[] = [];
+  const recorded: (readonly [TemplateName, Filling])[] = [];
   const warnings: (readonly Diagnostic[])[] = [];
   const templates = new Map(context.templates);
   for (const template of watched) {
     const fill: Template['fill'] = (view, scope) => {
-      all.push([template.name, { view, scope }]);
+      recorded.push([template.name, { view, scope }]);
       const text = template.fill(view, scope);
       const result = template.lastResult();
       if (result) warnings.push(result.warnings, checkImages(result, cluster, view));
@@ -77,7 +77,7 @@ export function fillAll(watched: readonly Template[], cluster: Cluster, context:
 
   const ofNodes = draft([...cluster.controlPlaneNodes, ...cluster.workers.slice(0, 1)]);
   errorsOf(() => fillObjectTemplates(cluster, recording));
-  const fillings = groupByKey(all);
+  const fillings = groupByKey(recorded);
   const errors = errorsOf(() => clusterObjects(cluster, ANY_CA, recording));
 
   // workers can differ in their unit, container runtime and values
@@ -85,7 +85,7 @@ export function fillAll(watched: readonly Template[], cluster: Cluster, context:
   draft(mayBeOnOtherWorkers ? cluster.workers.slice(1) : workersWithOwnValues(cluster));
 
   const isComplete = ![...ofNodes, ...errors].some(({ severity }) => severity === 'error');
-  return { fillings, filled: new Map(all), errors, warnings: uniqueDiagnostics(warnings.flat()), isComplete };
+  return { fillings, filled: new Map(recorded), errors, warnings: uniqueDiagnostics(warnings.flat()), isComplete };
 }
 
 /** One worker for each group or node that overrides `spec.values`. */
@@ -120,12 +120,12 @@ function unusedValues({ spec }: Cluster, context: RenderContext, rendered: reado
   const inRendered = namesIn(rendered);
   const onNodes = namesIn(rendered.filter(({ name }) => isForNodes(name)));
 
-  const findUnused = (tree: Tree | undefined, parent: string, own: typeof inAny): ReturnType<typeof valuesBelow> =>
+  const findUnused = (tree: Tree | undefined, parent: string, inScope: typeof inAny): ReturnType<typeof valuesBelow> =>
     valuesBelow(tree, parent).flatMap(([name, value]) => {
       const isDefault = value.origin.kind === 'profile';
-      const { used, parents } = isDefault ? inAny : own;
+      const { used, parents } = isDefault ? inAny : inScope;
       if (used.has(name) || (isDefault && hasIdleSources)) return [];
-      return parents.has(name) ? findUnused(value, name, own) : [[name, value] as const];
+      return parents.has(name) ? findUnused(value, name, inScope) : [[name, value] as const];
     });
 
   const owners = [...entriesOf(at(spec, ['nodeGroups'])).map(([, group]) => group), ...asList(at(spec, ['nodes']))];

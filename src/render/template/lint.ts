@@ -152,13 +152,17 @@ function lintParam(param: Node, form: string): Problems {
   return isName ? [] : [at(param, `"${nameOf(param)}" is not a name`, suggestName(nameOf(param)))];
 }
 
+const BLOCK_TAG_START = /(?<!\\)\{\{~?(?:[#/^]|\s*else\b)/;
+
+const ONLY_ONE_TAG = /^\s*\{\{[^{}]*\}\}\s*$/;
+
 /** Block tags on the same line as text would add or remove blank lines. */
 function lintBlockLines(lines: readonly string[], comments: readonly Node[]): Problems {
   const inComment = new Uint8Array(lines.length);
   for (const { loc } of comments) inComment.fill(1, loc.start.line - 1, loc.end.line);
   return lines.flatMap((line, i) => {
-    const column = line.search(/(?<!\\)\{\{~?(?:[#/^]|\s*else\b)/);
-    if (inComment[i] || column < 0 || /^\s*\{\{[^{}]*\}\}\s*$/.test(line)) return [];
+    const column = line.search(BLOCK_TAG_START);
+    if (inComment[i] || column < 0 || ONLY_ONE_TAG.test(line)) return [];
     return [{ line: i + 1, column: column + 1, message: 'a block tag must stand alone on its line' }];
   });
 }

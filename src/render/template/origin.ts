@@ -4,9 +4,11 @@ import { templatePlace } from './template.ts';
 
 const ORIGIN = /^\{\{! origin: (built-in|common|profile \S+) ([0-9a-f]+) \}\}\r?(?:\n|$)/m;
 
+const TEMPLATE_COMMENT = /^\{\{!.*?(?:\}\}\n?|$(?!.))/gms;
+
 /** Identifies a version of a template. Comments for the reader of the template do not count. */
 export function digestOf(text: string): string {
-  const content = text.replace(/^\{\{!.*?(?:\}\}\n?|$(?!.))/gms, '').trimEnd();
+  const content = text.replace(TEMPLATE_COMMENT, '').trimEnd();
   return createHash('sha256').update(content).digest('hex').slice(0, 12);
 }
 

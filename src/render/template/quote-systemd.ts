@@ -94,12 +94,15 @@ interface Slot extends Position {
 /** In a longer word, one character stands for each further value, because the word is searched again at each slot. */
 const LONGEST_TRACKED_WORD = 200;
 
+/** The text up to the last line that has a setting or section header and is not continued. */
+const COMPLETE_SETTINGS = /^.*\n[A-Za-z[][^\n]*[^\\\n]\n/s;
+
 /** Quotes values for a unit or drop-in, as the parser of their setting needs it. */
 export function quoteForSystemd(state: FillState): Quote {
   const at = { ...START };
   return (argument, before, after) => {
     // only the last setting matters
-    const [skipped = ''] = /^.*\n[A-Za-z[][^\n]*[^\\\n]\n/s.exec(before) ?? [];
+    const [skipped = ''] = COMPLETE_SETTINGS.exec(before) ?? [];
     if (skipped) Object.assign(at, START);
     for (const char of before.slice(skipped.length)) advance(at, char);
 
@@ -119,8 +122,8 @@ function quoteSlot(state: FillState, slot: Slot): string {
   if (slot.isComment) return systemdWord(texts.join(','));
   if (key === undefined) return quoteSetting(state, slot, texts.join(','));
 
-  const open = COMMAND.test(key) ? /(?:%|\$\{?\w*)$/ : /%$/;
-  if (slot.isEscaped || open.test(word.replace(/%%|\$\$/g, ' ')))
+  const openExpansion = COMMAND.test(key) ? /(?:%|\$\{?\w*)$/ : /%$/;
+  if (slot.isEscaped || openExpansion.test(word.replace(/%%|\$\$/g, ' ')))
     throw new FillError(argument, 'would become part of a specifier, a variable or an escape; put a space before it');
   if (COMMAND.test(key)) return quoteArgument(slot, joinItems(state, argument));
 

@@ -54,10 +54,11 @@ export function quoteForJson(state: FillState): Quote {
   const quoteValue = quoteForYaml(state, undefined);
   let isInString = false;
   return (argument, before, after) => {
-    const bare = before.replace(/\\(?:u\w{4}|[^u])/g, '');
-    if (bare.includes('\\')) throw new FillError(argument, 'would become part of an escape; put a space before it');
+    const withoutEscapes = before.replace(/\\(?:u\w{4}|[^u])/g, '');
+    if (withoutEscapes.includes('\\'))
+      throw new FillError(argument, 'would become part of an escape; put a space before it');
 
-    const quotes = bare.split('"').length - 1;
+    const quotes = withoutEscapes.split('"').length - 1;
     if (quotes % 2 === 1) isInString = !isInString;
     return isInString ? flowValue(joinItems(state, argument)).slice(1, -1) : quoteValue(argument, before, after);
   };
@@ -93,6 +94,8 @@ function punctuationOf(name: string): string {
   return name.endsWith('Corefile') ? '_.:/[]@%+=,*-' : '_.:/[]@%+=,-';
 }
 
+const OPEN_ESCAPE_OR_VARIABLE = /(?:\\|\$\{?\w*)$/;
+
 /** For HAProxy, CoreDNS, keepalived, scripts and unknown formats: accepts only values that need no quotes. */
 export function quoteForWords(state: FillState, name: string): Quote {
   const punctuation = punctuationOf(name);
@@ -112,7 +115,7 @@ export function quoteForWords(state: FillState, name: string): Quote {
       const hint = `use letters, digits and ${punctuation} only, and a list for several words`;
       throw new FillError(argument, `is not a single word without special characters; ${hint}`);
     }
-    if (/(?:\\|\$\{?\w*)$/.test(start))
+    if (OPEN_ESCAPE_OR_VARIABLE.test(start))
       throw new FillError(argument, 'would become part of a variable or an escape; put a space before it');
 
     const isZone = name.endsWith('Corefile') && start === '' && /^[^\n]*\{ *\n/.test(after);
@@ -124,9 +127,11 @@ export function quoteForWords(state: FillState, name: string): Quote {
   };
 }
 
+const ADDRESS_OR_CIDR = /^(?=.*[.:])[\da-f.:/]+$/i;
+
 /** The first word of a line is a keyword, unless it is an address in a block of addresses. */
 function checkFirstWord(state: FillState, argument: Argument, [text = '', second]: readonly string[]): void {
-  if (second === undefined && /^(?=.*[.:])[\da-f.:/]+$/i.test(text)) return;
+  if (second === undefined && ADDRESS_OR_CIDR.test(text)) return;
   const problem = `would be the keyword of its line; write the keyword in the template: KEYWORD {{word ${argument.of}}}`;
   if (second !== undefined || !/^[A-Za-z0-9[][\w.:/[\]-]*$/.test(text)) throw new FillError(argument, problem);
   discourage(state, argument, problem);

@@ -213,13 +213,14 @@ const isMountedByKubeadm = (path: string): boolean =>
 /** What the cluster file configures and kubeadm does not manage, as text. */
 export function lostWithKubeadm(cluster: Cluster): readonly string[] {
   const { controlPlaneNodes: nodes, loadBalancer, etcd, spec } = cluster;
-  const own = nodes
+  const customizedNodes = nodes
     .filter(({ index }) => Object.values(BLOCK_OF).some((block) => at(spec, ['nodes', index, block])))
     .map(({ name }) => name);
   const has = (list: 'patches' | 'staticPods' | 'files') => nodes.some((node) => node[list].length > 0);
 
   const lost: string[] = [];
-  if (own.length) lost.push(`settings of single nodes (${own.join(', ')}): kubeadm uses the same for all`);
+  if (customizedNodes.length)
+    lost.push(`settings of single nodes (${customizedNodes.join(', ')}): kubeadm uses the same for all`);
   if (cluster.common.kubelet.serverCertificates)
     lost.push('certificates of kubelets: approve their requests with `kubectl certificate approve`');
   if (has('patches')) lost.push('spec.patches: use `kubeadm upgrade --patches`');

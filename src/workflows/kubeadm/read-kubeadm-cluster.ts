@@ -54,7 +54,7 @@ export async function readManagedCluster(
   { sets, dryRun }: { readonly sets: readonly string[]; readonly dryRun: boolean },
 ) {
   const shown = space.show(space.clusterFile);
-  const own = existsSync(space.clusterFile) ? readTextFile(space.clusterFile, shown) : undefined;
+  const localText = existsSync(space.clusterFile) ? readTextFile(space.clusterFile, shown) : undefined;
 
   const readFromApi = async () => {
     const proxy = unusedProxy(readKubeconfig(kubeconfig, space.show(kubeconfig)).reach.host);
@@ -67,13 +67,13 @@ export async function readManagedCluster(
 
   const fromApi = await readFromApi().catch((error: unknown) => {
     // with a cluster file, the API is optional: the keys are on the nodes
-    if (own === undefined || !(error instanceof BootstrapError || error instanceof ProbeError)) throw error;
+    if (localText === undefined || !(error instanceof BootstrapError || error instanceof ProbeError)) throw error;
     run.warn(`${shown} was not compared with the last applied one: ${error.message}`, withSlowHint(error.timedOut));
     return { text: undefined, written: [], generations: [] };
   });
   const { text: applied, written, generations } = fromApi;
 
-  const text = own ?? applied;
+  const text = localText ?? applied;
   if (text === undefined) return undefined;
   if (applied !== undefined && !sameJson(parseManifest(text), parseManifest(applied)))
     run.warn(`${shown} differs from the last applied one`, '`bootstrap plan` shows the effects');
@@ -193,10 +193,10 @@ function nodeDocument(node: Node, server: Pod | undefined, skipPhases: readonly 
 
 /** The user's taints; left out if there are only the default ones. */
 function taintsOf(node: Node): { readonly taints?: Json } {
-  const own = (node.spec?.taints ?? [])
+  const permanent = (node.spec?.taints ?? [])
     .map(({ key = '', value, effect = '' }) => ({ key, ...(value && { value }), effect }))
     .filter(({ key }) => !TEMPORARY_TAINT.test(key));
-  const [first] = own;
-  const isUsual = own.length === 1 && first?.key === CONTROL_PLANE_LABEL && first.effect === 'NoSchedule';
-  return isUsual && !('value' in first) ? {} : { taints: own };
+  const [first] = permanent;
+  const isUsual = permanent.length === 1 && first?.key === CONTROL_PLANE_LABEL && first.effect === 'NoSchedule';
+  return isUsual && !('value' in first) ? {} : { taints: permanent };
 }

@@ -97,11 +97,11 @@ async function downloadImage(
 ): Promise<Descriptor> {
   const manifests = await mapConcurrent(architectures, (architecture) =>
     run.step(`copying ${image} for ${architecture}`, async () => {
-      const own = join(dir, 'images', sha256(`${architecture} ${image}`));
+      const layoutDir = join(dir, 'images', sha256(`${architecture} ${image}`));
       const options = ['--override-os', 'linux', '--override-arch', architecture];
-      await skopeoCopy(run, image, `oci:${own}`, [...options, '--dest-shared-blob-dir', join(dir, 'blobs')]);
+      await skopeoCopy(run, image, `oci:${layoutDir}`, [...options, '--dest-shared-blob-dir', join(dir, 'blobs')]);
       const { manifests }: { manifests: readonly Descriptor[] } = JSON.parse(
-        readFileSync(join(own, 'index.json'), 'utf8'),
+        readFileSync(join(layoutDir, 'index.json'), 'utf8'),
       );
 
       // if the image has only one architecture, skopeo copies that one
@@ -185,10 +185,10 @@ function collectArguments(
 
   const { aptRepository: apt, dnfRepository: dnf } = PUBLIC_PACKAGES.containerd;
   // the nodes never connect to these repositories, so the cluster file does not need to name them
-  const own = packages?.containerd.kind === 'repository' ? packages.containerd.fallback : undefined;
+  const configured = packages?.containerd.kind === 'repository' ? packages.containerd.fallback : undefined;
   const fallback = fallbackArguments({
-    dnf: own?.dnf || dnf,
-    apt: own?.apt || apt,
+    dnf: configured?.dnf || dnf,
+    apt: configured?.apt || apt,
     minimum: minimumContainerd(version),
     choices: containerdChoices(version),
   });

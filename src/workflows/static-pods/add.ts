@@ -132,9 +132,9 @@ function newEntry(
  */
 function placeManifest({ dir, clusterFile }: Workspace, { path }: Manifest, name: string) {
   const base = dirname(clusterFile);
-  const own = path === undefined ? undefined : pathBelow(dir, path);
-  const isCopy = own === undefined || GENERATED_DIRS.includes(own.split(sep)[0] ?? '');
-  const target = isCopy ? join(dir, COPIES, name) : join(dir, own);
+  const pathInDir = path === undefined ? undefined : pathBelow(dir, path);
+  const isCopy = pathInDir === undefined || GENERATED_DIRS.includes(pathInDir.split(sep)[0] ?? '');
+  const target = isCopy ? join(dir, COPIES, name) : join(dir, pathInDir);
   return { path: target, source: relative(base, target), isCopy };
 }
 
