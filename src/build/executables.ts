@@ -7,7 +7,7 @@ import { options } from './build.ts';
 import { signProgram, withoutSignature } from './mach-o.ts';
 
 /**
- * Platform → the npm package with its Node.js, and the package's checksum. Of the long-term support releases on npm, the newest that needs
+ * Platform → the npm package with its Node.js, and the package's checksum. Each is the newest LTS release on npm that needs
  * only glibc and libstdc++ on Linux; later ones also need libatomic.
  */
 const PACKAGES: Readonly<Record<string, { readonly node: string; readonly checksum: string }>> = {

@@ -98,7 +98,7 @@ for (const [platform, architecture] of [
   write(`helm-${architecture}.tar.gz`, helm);
 
   if (hasDebian) {
-    // ssh only runs for users with an entry
+    // ssh only runs for users with an entry in /etc/passwd
     const users = {
       'etc/passwd': 'root:x:0:0:root:/root:/bin/sh\nbootstrap:x:1000:1000::/home/bootstrap:/bin/sh\n',
       'etc/group': 'root:x:0:\nbootstrap:x:1000:\n',

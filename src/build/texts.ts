@@ -4,7 +4,7 @@ import { join } from 'node:path';
 
 /** A manual page for each command, from its help text: `bootstrap-certs-renew.1`. */
 export async function manualPages(version: string, date: string): Promise<Readonly<Record<string, string>>> {
-  // does not exist before the build
+  // imported here, because the build generates this file
   const { HELP } = await import('../generated/help.ts');
   return Object.fromEntries(
     Object.entries(HELP).map(([command, help]) => {

@@ -192,7 +192,7 @@ function noProxy(spec: Tree, endpoint: ReturnType<typeof parseEndpoint>, nodes: 
   const own = asStrings(at(spec, ['httpProxy', 'noProxy'])).map((host) => host.replace(/^\*/, ''));
   const networking = (field: string) => asText(at(spec, ['networking', field]));
 
-  // a new node in one of the user's subnets restarts nothing on the others
+  // nodes in the user's subnets are not listed, so adding such a node restarts nothing on the others
   const isCovered = (address: string) => own.flatMap(cidrsIn).some((subnet) => contains(subnet, address));
   const uncovered = nodes.filter(({ addresses }) => !addresses.every(isCovered));
 

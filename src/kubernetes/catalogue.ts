@@ -49,7 +49,7 @@ export interface Catalogue {
 
 type Data = typeof import('./data.ts');
 
-/** The data starts here, so what an API server that emulates an older version supports is not known exactly. */
+/** The oldest minor version with data. If an API server emulates an older one, its features are not known exactly. */
 const [OLDEST] = KNOWN_MINORS;
 
 const loaded = new Map<number, Catalogue>();

@@ -27,6 +27,7 @@ export function readOwnYaml(text: string): Json | undefined {
   return data !== undefined && emitYaml(data) === text ? data : undefined;
 }
 
+/** Thrown for syntax outside of the supported subset. */
 class GiveUp extends Error {}
 
 interface Line {
@@ -242,6 +243,7 @@ function isItem(line: Line): boolean {
   return line.text.startsWith('- ') || line.text === '-';
 }
 
+/** The value of an unquoted scalar, if all versions of YAML read it in the same way. */
 function unambiguous(source: string): Json {
   if (INTEGER.test(source)) return Number(source);
   if (source === 'true' || source === 'false') return source === 'true';

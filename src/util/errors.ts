@@ -67,7 +67,7 @@ export type Origin =
   | { readonly kind: 'profile'; readonly profile: string; readonly place: Place }
   /** An option of the command line, as the user would write it: `--set spec.x=1`. */
   | { readonly kind: 'option'; readonly text: string }
-  /** A default; the rule says in words how it comes about. */
+  /** A default; `rule` explains it to the user. */
   | { readonly kind: 'default'; readonly rule: string };
 
 /** The path of a value in its document (`spec.nodes[1].addresses[0]`) and its origin. */
@@ -131,7 +131,7 @@ export function warning(message: string, hint?: string): Diagnostic {
   return warningAt(undefined, message, hint);
 }
 
-/** `cluster.yaml:12:9`, `--set spec.x=1`, or the rule of a default value. */
+/** `cluster.yaml:12:9`, `--set spec.x=1`, or `default`. */
 export function describeOrigin(origin: Origin): string {
   if (origin.kind === 'default') return 'default';
   if (origin.kind === 'option') return origin.text;
@@ -180,7 +180,7 @@ export function systemErrorReason(error: unknown): string {
   return /^[A-Z0-9_]+: (.+?), \w+(?: '|$)/.exec(error.message)?.[1] ?? error.message;
 }
 
-/** For `catch`: ignores the errors of the API. */
+/** For `catch`: ignores a BootstrapError, such as a rejected API request, and rethrows all other errors. */
 export function unlessRejected(error: unknown): undefined {
   if (!(error instanceof BootstrapError)) throw error;
 }

@@ -1,4 +1,4 @@
-/** A JSON object. Objects created here have no prototype, so that any key, such as `__proto__`, is safe. */
+/** A JSON object. It can inherit names such as `constructor`, so use `below` to read a key that comes from a user. */
 export type JsonMap = { readonly [key: string]: Json };
 
 export function isMap(value: Json | undefined): value is JsonMap {
@@ -9,6 +9,7 @@ export function isList(value: Json | undefined): value is readonly Json[] {
   return Array.isArray(value);
 }
 
+/** Every key becomes an own property, including `__proto__`. */
 export function mapOf(entries: Iterable<readonly [string, Json]>): JsonMap {
   return Object.fromEntries(entries);
 }

@@ -176,7 +176,7 @@ function removeAbandonedLock(path: string, own: string): void {
   const left = other ? remainingMs(other, modifiedMs(own) - modifiedMs(path)) : 0;
   if (other && left) throw lockedError(path, other, left);
 
-  // its holder may have just released it, and the next one must not lose it
+  // read the lock again: its holder may have just released it, and the lock of the next holder must not be removed
   const isAbandoned = lstatSync(path, { throwIfNoEntry: false }) && isDeepStrictEqual(readHolder(path), other);
   if (isAbandoned) moveAway(path, other);
 }
@@ -281,7 +281,7 @@ function moveAway(path: string, dead: Holder | undefined): void {
     try {
       linkSync(aside, path);
     } catch {
-      // a third command has it by now
+      // a third command has acquired the lock in the meantime
     }
   }
   discard(aside);
@@ -329,7 +329,7 @@ export function isRunning(pid: number, started = ''): boolean {
   return !hasEnded(stat) && (started === '' || started === stat[START_TIME]);
 }
 
-/** The fields from the third one on; undefined if the process cannot be inspected. */
+/** The fields of /proc/PID/stat from the third one on; undefined if the process cannot be inspected. */
 function readStat(pid: number): readonly string[] | undefined {
   try {
     // the program name in parentheses can contain any character

@@ -8,6 +8,6 @@ export function inOrderOf<T>(names: Iterable<string>, items: Iterable<T>, nameOf
   return [...items].sort((a, b) => position(a) - position(b));
 }
 
-/** Like `inOrderOf`, for the keys of a map. One that is filled by concurrent work has the order of completion. */
+/** Like `inOrderOf`, for the keys of a map. A map that is filled by concurrent work has the order of completion. */
 export const mapInOrderOf = <V>(names: Iterable<string>, entries: Iterable<readonly [string, V]>): Map<string, V> =>
   new Map(inOrderOf(names, entries, ([name]) => name));

@@ -21,7 +21,7 @@ export const checkResult = <T extends Pending = string>(pending: readonly T[]): 
 
 /**
  * Starts to report changes, until the signal is aborted.
- * @returns whether that works at the moment
+ * @returns a function that returns whether the watch currently works
  */
 export type Watch = (onChange: () => void, signal: AbortSignal) => () => boolean;
 

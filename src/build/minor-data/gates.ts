@@ -2,6 +2,7 @@ import { groupByKey } from '../../util/text.ts';
 import { expectAll, type Programs } from './programs.ts';
 import type { Table } from './tables.ts';
 
+/** The flag that sets these gates. */
 const setting = (gates: readonly (readonly [string, boolean])[]) =>
   `--feature-gates=${gates.map(([name, on]) => `${name}=${on}`).join()}`;
 

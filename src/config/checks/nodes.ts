@@ -71,7 +71,7 @@ function* checkAddresses(node: Tree, first: Tree | undefined): Generator<Diagnos
   for (const tree of addresses) {
     const text = asText(tree) ?? '';
     const why = isAddress(text) ? unusableAddress(text) : undefined;
-    // kubeadm's and etcd's rule
+    // kubeadm and etcd have the same rule
     if (why) yield errorAt(tree, `${JSON.stringify(text)} is ${why}; other nodes cannot connect to it`);
   }
 

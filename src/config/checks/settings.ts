@@ -51,7 +51,7 @@ export function* checkSettings(spec: MapTree): Generator<Diagnostic> {
   yield* checkAccess(spec);
 }
 
-/** Only a warning, because a registry of the user may have such tags. */
+/** The version of a package is only a warning, because a registry of the user may have such tags. */
 function* checkVersion(spec: MapTree): Generator<Diagnostic> {
   const tree = at(spec, ['kubernetesVersion']);
   const problem = packageVersionProblem(asText(tree) ?? '');

@@ -145,6 +145,7 @@ function externalOrigin(tree: Tree): Origin | undefined {
   return itemsOf(tree).map(externalOrigin).find(Boolean);
 }
 
+/** The error for a list that comes from a profile or an option. */
 function elsewhere(list: List, origin: Origin, clusterFile: string): BootstrapError {
   if (origin.kind === 'profile') {
     const append =
@@ -187,7 +188,7 @@ function edited({ shown, text }: ClusterFileText, edits: readonly Edit[], byHand
   });
 }
 
-/** Makes the same change in parsed data. */
+/** Makes one edit in parsed data, like `withValue` does in the text. */
 function changed(data: Json | undefined, path: readonly Segment[], value: Json | undefined): Json | undefined {
   const [segment, ...rest] = path;
   if (segment === undefined) return value;
@@ -212,6 +213,7 @@ function meaning(text: string): Json | undefined {
   }
 }
 
+/** Makes one edit in the text. If a comment would be lost, the text is unchanged, and `edited` rejects the result. */
 function withValue(text: string, [path, value]: Edit): string {
   const parent = path.slice(0, -1);
   const key = path.at(-1);
@@ -334,6 +336,7 @@ const spliced = (text: string, start: number, end: number, put = '') => text.sli
 
 const listItem = (fields: readonly string[]) => fields.map((field, i) => `${i ? ' ' : '-'} ${field}`);
 
+/** Formats each field as `key: value`, in the style of the file `text`. */
 function fieldsOf(value: JsonMap, text: string): readonly string[] {
   return Object.entries(value).map(([key, item]) => `${inline(key, text)}: ${inline(item, text)}`);
 }

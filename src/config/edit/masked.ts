@@ -116,6 +116,7 @@ function secretsOf(text: string): readonly Secret[] | undefined {
   return diagnostics.length ? undefined : documents.flatMap((document) => [...secretsIn(document)]);
 }
 
+/** Replaces each secret in the text by its placeholder. */
 function without(text: string, secrets: readonly Secret[], word: (secret: Secret) => string): string {
   const replacements = secrets.flatMap((secret) => {
     if (!secret.scalar.range) return [];

@@ -100,7 +100,10 @@ function* checkOverride(base: Tree | undefined, over: Tree | undefined): Generat
   if (over) yield* checkAppends(base, over);
 }
 
-/** Flags, configuration fields and values do not start as empty lists, and their built-in values are not known here. */
+/**
+ * Reports `append` without an earlier list in flags, configuration fields and values. These do not start as empty lists, and their
+ * built-in values are not known here.
+ */
 function* checkAppends(base: Tree | undefined, over: Tree): Generator<Diagnostic> {
   if (base?.kind === 'list') return;
 

@@ -37,7 +37,7 @@ export interface Profile {
   readonly text: string;
 }
 
-/** Such a name cannot be a path, and is safe in a completion script. */
+/** The name of a profile. It cannot be a path, and is safe in a completion script. */
 const NAME = /^[A-Za-z0-9][A-Za-z0-9._-]*$/;
 
 /** Names of all available profiles, sorted. */

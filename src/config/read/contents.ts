@@ -32,7 +32,7 @@ export interface SourceFinder {
   readonly plainFile: (source: Tree) => string;
 }
 
-/** YAML cannot have a line that starts with a tag. */
+/** Whether a YAML source is a template. A line that starts with `{{#` or `{{!` is enough, because YAML cannot have one. */
 const isYamlTemplate = (text: string): boolean => isOwnTemplate(text) || /^\{\{[#!]/m.test(text);
 
 /** Which files the cluster file may refer to. */
@@ -379,7 +379,7 @@ export function readPatch(source: YamlSource): Tree {
   return withFileModes(tree);
 }
 
-/** For things that a shared cluster file must not decide on its own. */
+/** The hint for settings that a shared cluster file must not decide on its own. */
 export const TRUST_HINT = 'allow it with --trust-cluster-file, if you trust everyone who can edit the cluster file';
 
 export const OUTSIDE = 'is outside of the cluster directory';

@@ -54,7 +54,7 @@ export interface YamlResult {
   readonly warnings?: readonly Diagnostic[];
 }
 
-/** The last file. Most commands read the cluster file more than once. */
+/** Caches the last parsed file. Most commands read the cluster file more than once. */
 let last: { readonly source: YamlSource; readonly result: YamlResult } | undefined;
 
 /** Parses YAML 1.2 into trees. Never throws on invalid input: returns problems with their positions. */
@@ -73,7 +73,7 @@ export function readKubernetesYaml(source: YamlSource): YamlResult {
 /** Plain values that Kubernetes reads as a boolean or a number, but YAML 1.2 as a text: `on`, `1_000`, `0b1`. */
 const TEXT_IN_YAML_12 = /^(?:y|yes|on|n|no|off)$|_|^[-+]?0b|^[-+]0[ox]/i;
 
-/** For a field that must be a text: such a value as it is written. */
+/** For a field that must be a text: keeps a value such as `on` or `1_000` as it is written. */
 export function wordAsText(tree: Tree): Tree {
   return tree.kind === 'scalar' && TEXT_IN_YAML_12.test(tree.source) ? { ...tree, value: tree.source } : tree;
 }

@@ -18,7 +18,7 @@ const OWN_TAG = new RegExp(
 /** Grafana's dashboards and Argo CD's ApplicationSets fill tags that look like ours. */
 const FOR_OTHER_PROGRAM = /legendFormat|\bApplicationSets?\b/i;
 
-/** Also those of Ansible and cloud-init. No component fills tags in its flags. */
+/** Any template tag, including those of Ansible and cloud-init. No component fills tags in its flags. */
 const ANY_TAG = /\{\{\s{0,9}[A-Za-z][^{}]{0,200}\}\}/;
 
 export const USE_TEMPLATE = 'to fill them, use a "source" whose name ends in .hbs';
@@ -29,7 +29,7 @@ export const hasOwnTags = (text: string): boolean => findTag(text) >= 0;
 const findTag = (text: string): number =>
   text.includes('{{') && !FOR_OTHER_PROGRAM.test(text) ? text.search(OWN_TAG) : -1;
 
-/** The text is not quoted, because it can be a secret. */
+/** The warning does not quote the text, because it can be a secret. */
 export const unfilledTags = (place: Located, hint: string): Diagnostic =>
   warningAt(place, 'has template tags, but is installed unchanged', hint);
 

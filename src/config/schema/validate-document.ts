@@ -79,7 +79,7 @@ interface SchemaError {
   readonly params: Readonly<Record<string, unknown>>;
 }
 
-/** For fields that other programs have. */
+/** Hints for unknown fields that users know from other programs. */
 const HINTS: ReadonlyMap<string, string> = new Map([
   [
     'featureGates',

@@ -13,7 +13,7 @@ export interface Issuer {
   readonly clientId: string;
   readonly usernameClaim: string;
   readonly groupsClaim: string | undefined;
-  /** Of its users and groups in Kubernetes, with the colon. */
+  /** The prefix of the issuer's users and groups in Kubernetes, with the colon. */
   readonly prefix: string;
   /** In addition to `openid`. */
   readonly scopes: readonly string[];
@@ -46,7 +46,7 @@ export function buildAccess(spec: Tree, cas: ReadonlyMap<string, string>): Acces
   return { oidc, admins: { users: names('users'), groups: names('groups') } };
 }
 
-/** The cluster file has no field for it, because it is shared and the API server does not need it. */
+/** The cluster file has no field for the client secret, because it is shared and the API server does not need it. */
 export const CLIENT_SECRET_HINT =
   'add `--oidc-client-secret=SECRET` to the args in the kubeconfig that `bootstrap kubeconfig --oidc` writes';
 

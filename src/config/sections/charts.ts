@@ -38,7 +38,7 @@ export interface Chart {
   readonly isInstalledOnce: boolean;
   /** Its `crds/` is not applied. */
   readonly skipsDefinitions: boolean;
-  /** It is installed before the workers are updated, with values from the cluster file. */
+  /** Cilium is installed before the workers are updated, with values from the cluster file. */
   readonly isCilium: boolean;
   readonly at: Tree;
 }
@@ -94,7 +94,7 @@ export function withHelmValues(spec: MapTree): MapTree {
   }, spec);
 }
 
-/** JSON has no `.inf` and `.nan`. */
+/** The value in YAML 1.1. `.inf` and `.nan` stay texts, because JSON has no such numbers. */
 const helmValue = ({ value, inYaml11 = value, source }: ScalarTree) =>
   typeof inYaml11 === 'number' && !Number.isFinite(inYaml11) ? source : inYaml11;
 

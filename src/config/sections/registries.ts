@@ -118,13 +118,13 @@ export function readCaFile(text: string, place: Tree): string {
 
 /**
  * Reads the user's settings for containerd.
- * @returns them with one key per line, as templates/containerd/start.sh needs them
+ * @returns the settings with one key per line, as templates/containerd/start.sh needs them
  * @throws BootstrapError with the place of an error
  */
 export function readContainerdConfig(text: string, place: Tree): string {
   const file = asText(place) ?? '';
   try {
-    // the names of the plugins tell the version
+    // `version` is dropped: it follows from the names of the plugins
     const { version: _, ...settings } = parse(text, { integersAsBigInt: true });
     if ('imports' in settings) throw placedError(place, `${file} has imports`, 'copy their settings into this file');
 

@@ -24,7 +24,7 @@ export function parseManifest(content: string | Buffer): JsonMap | string {
   });
 }
 
-/** Each check of a node reads its manifests again. */
+/** Cached, because each check of a node reads its manifests again. */
 const parsed = newCache<JsonMap | string>();
 
 /** Parses a manifest; undefined if it is invalid. */

@@ -27,7 +27,7 @@ const bool: Check = (value) => {
   return 'is not a boolean; write true or false';
 };
 
-/** Programs accept it, but it is probably a mistake. */
+/** Programs accept a negative duration, but it is probably a mistake. */
 export const NEGATIVE = 'is negative';
 
 const duration: Check = (value) => {
@@ -56,7 +56,7 @@ const pairs =
     return wrong !== undefined && `contains ${quote(wrong.trim())}, which is not ${form}`;
   };
 
-/** With any value that strconv.ParseBool accepts. */
+/** `Name=true` or `component:Name=true`, with any value that strconv.ParseBool accepts. */
 const GATE = /^(?:[^:=]*:)?[^=]+=\s*(?:1|t|T|TRUE|true|True|0|f|F|FALSE|false|False)$/;
 
 const portRange: Check = (value) => {

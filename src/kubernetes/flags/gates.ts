@@ -49,7 +49,7 @@ export function checkGates(
   return [...findings, ...checkNeeds(behavior, data.featureGates, needs, gates)];
 }
 
-/** If a gate is locked, the program exits unless it has its default. */
+/** Parses `GA on locked`. The program exits if a locked gate is set to a value other than its default. */
 function stateOf(text: string) {
   const [stage = '', on, locked] = text.split(' ');
   return { stage, on: on === 'on', locked: locked !== undefined };

@@ -43,7 +43,7 @@ function computeEvictionThreshold(settings: KubeletSettings, signal: string, cap
   const defaults = !given || below(settings.config, 'mergeDefaultEvictionSettings') ? EVICTION_DEFAULTS : {};
   const threshold = String(below(given, signal) ?? defaults[signal] ?? 0);
   if (!threshold.endsWith('%')) return thousandthsOf(threshold);
-  // 100% turns it off, like 0%
+  // 100% turns the threshold off, like 0%
   return (capacity * (Number.parseFloat(threshold) % 100)) / 100;
 }
 
@@ -153,7 +153,7 @@ function listRejectedPods(pods: readonly Pod[], resource: Resource, available: n
   return rejected;
 }
 
-/** The pods that fit into what the Node reports now. A change takes nothing from the others. */
+/** The pods that fit into what the Node reports now. The others do not fit even without a change. */
 export function listFittingPods({ status }: Node, pods: readonly Pod[]): readonly Pod[] {
   const rejected = RESOURCES.flatMap((resource) =>
     listRejectedPods(pods, resource, thousandthsOf(status?.allocatable?.[resource]) || Infinity),

@@ -256,7 +256,7 @@ function checkForm(form: string, value: string): ValueProblem {
   return accepts && !accepts(value) && `is not ${is}; write it like ${like}`;
 }
 
-/** Negative values and values without `%` are not a number. */
+/** The number in a percentage; NaN for negative values and values without `%`. */
 const share = (value: string) => {
   const percent = value.endsWith('%') ? (parseGoFloat(value.replace(/%+$/, '')) ?? -1) : -1;
   return percent < 0 ? Number.NaN : percent;

@@ -1,6 +1,6 @@
 import { type Json, listAt, textAt } from '../../util/json.ts';
 
-/** Settings with which a leader runs, but leaves ordinary pods without its work. For the cluster file, and for running processes. */
+/** Finds settings with which the scheduler or controller manager runs, but ignores ordinary workloads. */
 
 /** A single profile without a name is the default one (pkg/scheduler/apis/config/v1/defaults.go). */
 export function lacksDefaultProfile(config: Json | undefined): boolean {
@@ -30,6 +30,6 @@ export function isControllerEnabled(words: readonly string[], names: readonly st
   return own === undefined ? words.includes('*') : !own.startsWith('-');
 }
 
-/** The names of those of `CONTROLLERS` that do not run. */
+/** The names of the `CONTROLLERS` that do not run. */
 export const listDisabledControllers = (words: readonly string[]): readonly string[] =>
   CONTROLLERS.map(({ name }) => name).filter((name) => !isControllerEnabled(words, [name, `${name}-controller`]));

@@ -13,7 +13,7 @@ import type { KnownFile, Settings } from './settings.ts';
 export interface Reading {
   /** Kinds that it accepts, as in data/documents.json. Equal names in different groups are written with the group. */
   readonly kinds: readonly string[];
-  /** Beyond the types of its fields. */
+  /** Checks in addition to those for the types of its fields. */
   readonly checks: FieldChecks;
   /** Unknown fields and duplicate keys are ignored. */
   readonly isLenient?: boolean;
@@ -81,7 +81,7 @@ export function checkData(reading: Reading, data: Json | undefined, settings: Se
   return [...found, ...checkFields(reading.checks, data, settings)];
 }
 
-/** Thousands of nodes can have the same file. */
+/** Cached, because thousands of nodes can have the same file. */
 const parsed = newCache<Parsed>();
 
 function parseOnce(text: string, isLenient: boolean): Parsed {

@@ -38,7 +38,7 @@ const RENAMED = `compact-hash-check-time corrupt-check-time compaction-batch-lim
   peer-skip-client-san-verification enable-distributed-tracing distributed-tracing-address
   distributed-tracing-service-name distributed-tracing-instance-id distributed-tracing-sampling-rate`;
 
-/** Only one of them can tell a new member how to find the others. */
+/** Only one of these flags can tell a new member how to find the others. */
 const BOOTSTRAP = ['initial-cluster', 'discovery', 'discovery-srv', 'discovery-endpoints'];
 
 /** github.com/natefinch/lumberjack, Logger. */
@@ -64,6 +64,7 @@ const samplingRate: FlagCheck = (_, settings, flag) => {
   return isOn && (rate < 0 || rate > 1e6) && `${rate} is not between 0 and 1000000`;
 };
 
+/** By the place in the source of etcd that has the rule, then by flag. */
 export const ETCD_RULES: FlagRules = {
   [REQUIRED]: {
     name: required('etcd does not start: its default name is not in --initial-cluster'),

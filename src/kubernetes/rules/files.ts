@@ -57,7 +57,7 @@ const reading =
     return file ? checkFile(how, file, settings) : [];
   };
 
-/** Since 1.34, it can be a directory, whose files are not checked. */
+/** Since 1.34, the path can be a directory, whose files are not checked. */
 const credentialProviders: FileCheck = (path, settings) =>
   settings.minor >= 34 && settings.file(path)?.is === 'directory' ? [] : reading(CREDENTIAL_PROVIDERS)(path, settings);
 

@@ -116,6 +116,7 @@ const leadershipTimes: FlagCheck = (_, settings) => {
 
 const ADDRESS_TYPES = ['Hostname', 'InternalDNS', 'InternalIP', 'ExternalDNS', 'ExternalIP'];
 
+/** By the place in the source of Kubernetes that has the rule, then by flag. */
 export const API_SERVER_RULES: FlagRules = {
   [REQUIRED]: {
     'etcd-servers service-account-issuer': required('kube-apiserver does not start without it'),

@@ -14,6 +14,7 @@ const SIGNERS = ['kube-apiserver-client', 'kubelet-client', 'kubelet-serving', '
   (name) => [`cluster-signing-${name}-cert-file`, `cluster-signing-${name}-key-file`] as const,
 );
 
+/** By the place in the source of Kubernetes that has the rule, then by flag. */
 export const CONTROLLER_MANAGER_RULES: FlagRules = {
   'staging/src/k8s.io/controller-manager/app/helper.go, IsControllerEnabled': {
     controllers: warns((_, settings) => {

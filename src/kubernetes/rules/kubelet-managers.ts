@@ -155,7 +155,7 @@ function memoryManagerViolation(settings: Settings, config: JsonMap): Violation 
   );
 }
 
-/** Of memory.available; `0` if there is none. */
+/** The hard eviction threshold for memory.available; `0` if there is none. */
 function evictionThreshold(settings: Settings, config: JsonMap): string {
   const own = config['evictionHard'] ?? undefined;
   const isMerged = config['mergeDefaultEvictionSettings'] === true && !settings.has('eviction-hard');

@@ -7,13 +7,13 @@ import { eachItem, type FlagRules, notNegative, REQUIRED, required } from './rul
 import type { Settings } from './settings.ts';
 import { clientBurst } from './shared.ts';
 
-/** In the file of the kubelet, the same value means the default. */
+/** Rejects a flag that is empty or 0. Only in the kubelet's configuration file do these values mean the default. */
 const notEmpty = (value: string, settings: Settings, flag: string) =>
   settings.has(flag) && /^(|0[a-z\u00b5]*)$/.test(value) && 'must not be empty or 0; remove it to use the default';
 
 const CREDENTIALS = ['image-credential-provider-config', 'image-credential-provider-bin-dir'] as const;
 
-/** Without the value of a taint. */
+/** `key=value:effect` → `key:effect`. */
 const taintKey = (taint: string) => taint.replace(/(=[^:]*)?:/, ':');
 
 /** Rules for flags of the kubelet beyond the fields of its configuration that they override. */

@@ -196,7 +196,7 @@ export const KUBELET_FIELDS: FieldRules = {
         'AlwaysAllow: every client of the kubelet can run commands in its pods',
     ),
   },
-  // both are errors of the client, which does not exist without a kubeconfig
+  // webhook authentication and authorization need an API client, which does not exist without a kubeconfig
   'cmd/kubelet/app/auth.go, BuildAuth': {
     '': (_, settings, config) => {
       if (settings.has('kubeconfig')) return [];

@@ -8,7 +8,7 @@ type Content = 'certificate' | 'private key' | 'public key';
 const PARSERS: Readonly<Record<Content, (pem: string) => unknown>> = {
   certificate: (pem) => new X509Certificate(pem),
   'private key': createPrivateKey,
-  // also those of certificates and private keys
+  // also accepts certificates and private keys, which contain a public key
   'public key': createPublicKey,
 };
 

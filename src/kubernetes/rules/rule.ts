@@ -162,6 +162,7 @@ export const required =
   (_, settings, flag) =>
     !settings.all(flag).some(Boolean) && isNeeded(settings) && `--${flag} is missing: ${why}`;
 
+/** The source of the `required` rules, as a key of `FlagRules`: they were found by experiment. */
 export const REQUIRED = 'started without the flag: Kubernetes 1.36.2, etcd 3.6.8';
 
 /** Flags without which this one is rejected. */

@@ -15,7 +15,7 @@ export interface KnownFile {
 
 /** What is known about a process and its node. */
 export interface Known {
-  /** Of Kubernetes, or of etcd for etcd. */
+  /** The minor version of Kubernetes; for etcd, its own. */
   readonly minor: number;
   /** All flags, including the defaults of the templates: name → values. */
   readonly flags: ReadonlyMap<string, readonly string[]>;

@@ -14,7 +14,7 @@ const NANOSECONDS: Readonly<Record<string, bigint>> = {
 const DURATION = /^[+-]?(?:0|(?:(?:\d+(?:\.\d*)?|\.\d+)(?:ns|us|\u00b5s|\u03bcs|ms|s|m|h))+)$/;
 const PART = /(\d*)\.?(\d*)(ns|us|\u00b5s|\u03bcs|ms|s|m|h)/g;
 
-/** It counts in 64 bits: about 292 years. */
+/** Go counts nanoseconds in 64 bits: about 292 years. */
 const MOST = 2n ** 63n - 1n;
 
 /** time.ParseDuration. */

@@ -10,7 +10,7 @@ const REFERENCE = new RegExp(`^(?:${HOST}/)?${PART}(?:/${PART})*(?:${TAG})?(?:${
 /** With a registry and a version, so that it is unlikely to be anything else. */
 const COMPLETE = new RegExp(String.raw`^${HOST}(?:/${PART})+(?::(?:latest|[\w.-]*\d[\w.-]*)(?:${DIGEST})?|${DIGEST})$`);
 
-/** The patterns take longer than linear time. */
+/** Limits the input, because the patterns take longer than linear time. */
 const MAX_LENGTH = 512;
 
 export const isImageReference = (text: string): boolean => text.length <= MAX_LENGTH && REFERENCE.test(text);

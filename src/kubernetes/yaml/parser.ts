@@ -14,7 +14,7 @@ export interface YamlDocument {
 /** Go allows 10,000 levels, which would overflow the stack here. */
 export const MAX_NESTING = 1000;
 export const TOO_DEEP = `is nested more than ${MAX_NESTING} levels deep`;
-/** Without its name, which may be the rest of a password. */
+/** The message omits the alias's name, which may be the rest of a password. */
 export const NO_ANCHOR = 'no anchor before this alias (write a text that starts with "*" in quotes)';
 
 /**
