@@ -40,7 +40,7 @@ const TOKEN =
 /** Operators with a value on both sides. */
 const BINARY = words('|| && == != < <= > >= in + - * / % ? : ,');
 const COMPARISONS = words('|| && == != < <= > >= in');
-const CLOSING: Readonly<Record<string, string>> = { '(': ')', '[': ']', '{': '}' };
+const CLOSING: ReadonlyMap<string, string> = new Map(Object.entries({ '(': ')', '[': ']', '{': '}' }));
 const CLOSING_BRACKETS = words(') ] }');
 const NAME = /^(?:(?!(?:in|true|false|null)$)[A-Za-z_]\w*|`.*`)$/;
 
@@ -64,11 +64,12 @@ function syntaxProblem(tokens: readonly string[]): ValueProblem {
   const open: string[] = [];
   let needsValue = true;
   for (const [i, token] of tokens.entries()) {
-    if (CLOSING[token]) open.push(CLOSING[token]);
+    const closing = CLOSING.get(token);
+    if (closing) open.push(closing);
     const isMismatched = CLOSING_BRACKETS.has(token) && open.pop() !== token;
     if (isMismatched || !isAllowedAt(tokens, i, needsValue)) return `unexpected ${quote(token)}`;
 
-    if (token !== '!') needsValue = Boolean(CLOSING[token]) || token === '.' || BINARY.has(token);
+    if (token !== '!') needsValue = CLOSING.has(token) || token === '.' || BINARY.has(token);
   }
   return (needsValue || open.length > 0) && 'it is incomplete';
 }
@@ -79,9 +80,9 @@ function isAllowedAt(tokens: readonly string[], i: number, needsValue: boolean):
   const token = tokens[i] ?? '';
   const after = tokens[i + 1] ?? '';
 
-  if (CLOSING[token]) return true;
+  if (CLOSING.has(token)) return true;
   // an empty list, or a comma after the last item
-  if (CLOSING_BRACKETS.has(token)) return !needsValue || Boolean(CLOSING[before]) || before === ',';
+  if (CLOSING_BRACKETS.has(token)) return !needsValue || CLOSING.has(before) || before === ',';
   if (token === '.') return NAME.test(after) || after === '?';
   // an optional field or item, as in `claims.?email`
   if (token === '?' && ['.', '[', '{', ','].includes(before)) return true;
@@ -175,7 +176,7 @@ function outerTokens(tokens: readonly string[]): readonly string[] {
   for (const token of tokens) {
     if (CLOSING_BRACKETS.has(token)) depth--;
     if (depth === 0) outer.push(token);
-    if (CLOSING[token]) depth++;
+    if (CLOSING.has(token)) depth++;
   }
   return outer;
 }

@@ -8,6 +8,8 @@ const check = (expression: string) => {
 
 it.each([
   'claims.hd == "a"',
+  'claims.constructor == "a"',
+  'has(claims.toString) && claims.__proto__ == claims.valueOf',
   'claims.?email_verified.orValue(true) == true',
   "dyn(claims.groups).all(g, g.startsWith('a')) && size(claims.aud) > 0",
   "claims['a.b'] in ['c', 'd',]",
