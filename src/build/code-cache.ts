@@ -16,7 +16,7 @@ export async function writeCodeCache(outdir: string): Promise<void> {
   try {
     const nodes = [1, 2, 3].flatMap((i) => ['--node', `cp${i}=10.0.0.1${i}`]);
     await main(['init', '--dir', dir, '--profile', 'ha', '--endpoint', 'api.example.com', ...nodes]);
-    if (process.exitCode) throw new Error(`the built program does not work:\n${quiet.said()}`);
+    if (process.exitCode) throw new Error(`the built program does not work:\n${quiet.captured()}`);
 
     await main(['render', '--dir', dir]);
     await main(['config', 'validate', '--dir', dir]);
@@ -31,18 +31,18 @@ export async function writeCodeCache(outdir: string): Promise<void> {
 }
 
 /** Captures the output. */
-function silence(): { said(): string; end(): void } {
+function silence(): { captured(): string; end(): void } {
   const streams = [process.stdout, process.stderr].map((stream) => ({ stream, write: stream.write }));
-  const said: string[] = [];
+  const captured: string[] = [];
   for (const { stream } of streams) {
     stream.write = (chunk: string | Uint8Array) => {
-      said.push(String(chunk));
+      captured.push(String(chunk));
       return true;
     };
   }
 
   return {
-    said: () => said.join(''),
+    captured: () => captured.join(''),
     end: () => {
       for (const { stream, write } of streams) stream.write = write;
     },

@@ -122,9 +122,9 @@ export async function buildExecutables(root: string, out: string): Promise<Reado
   /** The data of an executable, in the format of all Node.js 24. Only the one for this platform gets the compiled code. */
   const blobFor = (platform: string): string => {
     const output = join(cache, `${platform}.blob`);
-    const own = platform === host ? { 'dist/main.cache': compiled } : {};
+    const codeCache = platform === host ? { 'dist/main.cache': compiled } : {};
     // Node.js stores this path in the executable
-    const config = { main: ENTRY, output, disableExperimentalSEAWarning: true, assets: { ...assets, ...own } };
+    const config = { main: ENTRY, output, disableExperimentalSEAWarning: true, assets: { ...assets, ...codeCache } };
     writeFileSync(`${output}.json`, JSON.stringify(config));
     execFileSync(node, ['--experimental-sea-config', `${output}.json`], { cwd: cache, stdio: 'pipe' });
     return output;

@@ -113,9 +113,9 @@ function makeCatalogue(data: Data, minor: number, etcdMinor: EtcdMinor, made: Ma
     isGateOn(name, gate, gates, emulated = minor) {
       const histories = kubernetes.featureGates;
       const version = Math.max(emulated, OLDEST);
-      const fate = availabilityIn({ major: 1, minor: version }, histories, gate);
+      const availability = availabilityIn({ major: 1, minor: version }, histories, gate);
       // the behavior of a removed gate stays as it was in its last version
-      const last = fate.kind === 'removed' ? Number(fate.in.replace(/^.*\./, '')) - 1 : version;
+      const last = availability.kind === 'removed' ? Number(availability.in.replace(/^.*\./, '')) - 1 : version;
       return isGateOn({ name, major: 1, minor: last }, histories, gates, gate) ?? false;
     },
 

@@ -69,12 +69,12 @@ export async function waitFor<T extends Pending = string>(
 
       changed = new AbortController();
       const began = performance.now();
-      const seen = await look();
-      if (seen.kind === 'good') return [];
+      const checked = await look();
+      if (checked.kind === 'good') return [];
 
-      progress.report(seen.pending.map(pendingText));
+      progress.report(checked.pending.map(pendingText));
       const now = performance.now();
-      if (seen.kind === 'failed' || now >= end) return seen.pending;
+      if (checked.kind === 'failed' || now >= end) return checked.pending;
 
       isWatching ??= watch?.(wake, ended.signal);
       const polling = pollingPause(now - progress.lastChange(), pauseMs);

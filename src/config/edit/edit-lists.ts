@@ -60,14 +60,14 @@ type Edit = readonly [path: readonly Segment[], value: Json | undefined];
 export function withEntry<L extends List>(list: L, file: ClusterFileText, entry: NewEntry<L>): string {
   const added = { ...entry } as JsonMap;
   const path = pathOfList(list, file);
-  const index = listAt(meaning(file.text), ...path).length;
+  const index = listAt(dataOf(file.text), ...path).length;
   const byHand = `add \`- {${fieldsOf(added, '').join(', ')}}\` to spec.${list} in an editor`;
   return edited(file, [[[...path, index], added]], byHand);
 }
 
 /** The path of a list, with `append` or `replace` if the file has it. */
 function pathOfList(list: string, { text }: ClusterFileText): readonly string[] {
-  const forms = LIST_FORMS.filter((form) => text.includes(form) && below(meaning(text), 'spec', list, form));
+  const forms = LIST_FORMS.filter((form) => text.includes(form) && below(dataOf(text), 'spec', list, form));
   return ['spec', list, ...forms];
 }
 
@@ -78,7 +78,7 @@ const hasListForm = (path: readonly Segment[]): boolean => path.length > 2;
 export function withoutEntry(list: List, file: ClusterFileText, index: number): string {
   const path = pathOfList(list, file);
   // without an empty `replace`, the entries of profiles would return
-  const keepsForm = hasListForm(path) && listAt(meaning(file.text), ...path).length === 1;
+  const keepsForm = hasListForm(path) && listAt(dataOf(file.text), ...path).length === 1;
   const edit: Edit = keepsForm ? [path, []] : [[...path, index], undefined];
   return edited(file, [edit]);
 }
@@ -96,7 +96,7 @@ export function withFields(list: List, file: ClusterFileText, index: number, fie
 export function withImages(file: ClusterFileText, current: readonly string[], added: readonly string[]): string {
   if (!added.length) return file.text;
   const path = pathOfList('extraImages', file);
-  const kept = hasListForm(path) ? listAt(meaning(file.text), ...path) : current;
+  const kept = hasListForm(path) ? listAt(dataOf(file.text), ...path) : current;
   return edited(file, [[path, [...kept, ...added]]]);
 }
 
@@ -173,9 +173,9 @@ function edited({ shown, text }: ClusterFileText, edits: readonly Edit[], byHand
   const written = edits.reduce(withValue, text + end);
   const result = written.slice(0, written.length - end.length);
 
-  const wanted = edits.reduce((data, [path, value]) => changed(data, path, value), meaning(text));
+  const wanted = edits.reduce((data, [path, value]) => changed(data, path, value), dataOf(text));
   // compared as JSON, which omits undefined fields
-  if (isDeepStrictEqual(meaning(result), JSON.parse(JSON.stringify(wanted ?? null)))) return result;
+  if (isDeepStrictEqual(dataOf(result), JSON.parse(JSON.stringify(wanted ?? null)))) return result;
 
   const [lastPath] = edits.at(-1) ?? [];
   const field = String(lastPath?.[1]);
@@ -205,7 +205,7 @@ function changed(data: Json | undefined, path: readonly Segment[], value: Json |
 }
 
 /** The parsed data; undefined if the text is not valid YAML. */
-function meaning(text: string): Json | undefined {
+function dataOf(text: string): Json | undefined {
   try {
     return parse(text, { merge: true, logLevel: 'error' }) as Json;
   } catch {

@@ -118,14 +118,16 @@ function settleComponentConfigs(
   const socket = config.get('containerRuntimeEndpoint');
   config.delete('containerRuntimeEndpoint');
   // kubeadm overwrites it with the criSocket of the node, if set
-  const own = [init, ...joins].flatMap((node) => asText(at(node?.tree, ['nodeRegistration', 'criSocket'])) || []);
-  if (socket && own.some((each) => each !== asText(socket)))
+  const nodeSockets = [init, ...joins].flatMap(
+    (node) => asText(at(node?.tree, ['nodeRegistration', 'criSocket'])) || [],
+  );
+  if (socket && nodeSockets.some((each) => each !== asText(socket)))
     outcome.notCarried.push({ at: withoutValue(socket), why: 'nodeRegistration.criSocket overrides it' });
 
   const proxied = proxy && proxyConfig(proxy, context, outcome);
   const placed: PlacedValue[] = [];
   if (kubelet && config.size) placed.push({ path: 'spec.kubelet.config', tree: { ...kubelet, entries: config } });
-  if (socket && !own.length) placed.push({ path: 'spec.kubelet.criSocket', tree: socket });
+  if (socket && !nodeSockets.length) placed.push({ path: 'spec.kubelet.criSocket', tree: socket });
   if (proxied?.entries.size) placed.push({ path: 'spec.proxy.config', tree: proxied });
   return placed;
 }

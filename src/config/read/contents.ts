@@ -19,7 +19,7 @@ const MAX_FILE_BYTES = 1024 * 1024;
 /** Policies and configurations of Kubernetes; all other files can have any encoding. */
 const POLICY = /^\/etc\/kubernetes\/.*\.(?:ya?ml|json|conf)$/;
 
-const NOTHING = '/dev/null';
+const EMPTY_FILE = '/dev/null';
 
 /** Contents of files that are not written to disk yet, by absolute path, each with its name for messages. */
 export type GivenSources = ReadonlyMap<string, { readonly file: string; readonly text: string }>;
@@ -195,7 +195,7 @@ function readSshConfigs(spec: Tree, reading: Reading): SpecContents['sshConfigs'
 
     return attempt(name, reading, () => {
       // without this, ssh would read the user's own configuration
-      if (text === NOTHING) return [text, ''] as const;
+      if (text === EMPTY_FILE) return [text, ''] as const;
 
       const path = referencedPath(name, reading);
       const config = readTextFile(path, text);

@@ -216,7 +216,8 @@ function* checkChartValues(chart: Chart): Generator<Diagnostic> {
   if (values) yield* checkValues(values);
 
   for (const file of chart.valuesFiles) {
-    if (/^(?!charts\/).*\.age$/.test(asText(file) ?? ''))
+    const isEncryptedOutsideCharts = /^(?!charts\/).*\.age$/.test(asText(file) ?? '');
+    if (isEncryptedOutsideCharts)
       yield errorAt(file, 'an encrypted file must be in charts/, where `bootstrap pki rekey` finds it');
   }
 }

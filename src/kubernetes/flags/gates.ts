@@ -88,10 +88,10 @@ export function isGateOn(
   gates: ReadonlyMap<string, boolean>,
   name: string,
 ): boolean | undefined {
-  const fate = availabilityIn(program, histories, name);
-  if (fate.kind !== 'there') return undefined;
+  const availability = availabilityIn(program, histories, name);
+  if (availability.kind !== 'there') return undefined;
 
-  const { stage, on, locked } = stateOf(fate.is);
+  const { stage, on, locked } = stateOf(availability.is);
   if (locked) return on;
   if (gates.has(name)) return gates.get(name);
   if (stage === 'alpha') return gates.get('AllAlpha') ?? on;

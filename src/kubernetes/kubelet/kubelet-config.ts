@@ -169,17 +169,17 @@ export function fieldTree(
     const steps = path.split('.').map((step) => step.replace(/\[\]$/, ''));
     const name = steps.pop() ?? '';
     const parent = steps.reduce<KubeletField | undefined>((at, step) => at?.children.get(step), root);
-    const fate = availabilityIn(version, histories, path);
-    if (fate.kind === 'removed') continue;
+    const availability = availabilityIn(version, histories, path);
+    if (availability.kind === 'removed') continue;
 
     const limit = limits[path] ?? '';
     parent?.children.set(name, {
       kind,
       path,
-      type: fate.kind === 'there' ? fate.is : '',
+      type: availability.kind === 'there' ? availability.is : '',
       limits: limit.replace(/^!/, ''),
-      isRequired: fate.kind === 'there' && limit.startsWith('!'),
-      ...(fate.kind === 'later' && { comesWith: fate.from }),
+      isRequired: availability.kind === 'there' && limit.startsWith('!'),
+      ...(availability.kind === 'later' && { comesWith: availability.from }),
       children: new Map(),
     });
   }

@@ -7,8 +7,7 @@ import { checkAdmission } from './admission.ts';
 import { checkFile, form, type Reading, unique } from './documents.ts';
 import { API_SERVER_FILES } from './documents-apiserver.ts';
 import { kubeconfigIn } from './kubeconfig.ts';
-import type { FlagCheck } from './rule.ts';
-import { type FieldCheck, type FlagRules, nested, type Path, type Problems } from './rule.ts';
+import { type FieldCheck, type FlagCheck, type FlagRules, nested, type Path, type Problems } from './rule.ts';
 import { SCHEDULER } from './scheduler-config.ts';
 import type { Settings } from './settings.ts';
 

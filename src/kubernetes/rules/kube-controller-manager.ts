@@ -1,6 +1,5 @@
 import { listed } from '../../util/text.ts';
-import type { Family } from '../values/addresses.ts';
-import { type Cidr, parseCidr } from '../values/addresses.ts';
+import { type Cidr, type Family, parseCidr } from '../values/addresses.ts';
 import { isControllerEnabled, listDisabledControllers } from './disabled-work.ts';
 import { holds, isKeyOf, keyPair } from './pem.ts';
 import { atFlag, type FlagRules, REQUIRED, required, type Violation, warns, within } from './rule.ts';

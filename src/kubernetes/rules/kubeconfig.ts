@@ -73,7 +73,7 @@ export function hasCertificates(pem: string): boolean {
 }
 
 /** Whether a field with base64 is empty or contains valid certificates. */
-const isEmbedded = (map: Json | undefined, name: string) => {
+const isEmptyOrCertificates = (map: Json | undefined, name: string) => {
   const data = textAt(map, name);
   return data === '' || hasCertificates(Buffer.from(data, 'base64').toString());
 };
@@ -89,7 +89,7 @@ function clusterProblems(cluster: Json | undefined): Problems {
       'has a proxy-url that is not supported; use http, https or socks5',
     !has('server') && 'has no server',
     ...nested(['server'], [findUrlMistake(textAt(cluster, 'server'))]),
-    !isEmbedded(cluster, 'certificate-authority-data') &&
+    !isEmptyOrCertificates(cluster, 'certificate-authority-data') &&
       'has certificate-authority-data without valid certificates; use PEM in base64',
     below(cluster, 'insecure-skip-tls-verify') === true &&
       (file || data) &&
@@ -110,7 +110,7 @@ function userProblems(user: Json | undefined): readonly ValueProblem[] {
       !hasFileOrData('client-key') &&
       'has a client certificate without its key; add client-key',
     /^(?:gcp|azure)$/.test(textAt(user, 'auth-provider', 'name')) && 'has an auth-provider that was removed; use exec',
-    !isEmbedded(user, 'client-certificate-data') && 'has client-certificate-data without valid certificates',
+    !isEmptyOrCertificates(user, 'client-certificate-data') && 'has client-certificate-data without valid certificates',
     has('token') && (has('username') || has('password')) && 'has both a token and a password; remove one of them',
     !has('as') && (has('as-uid') || listAt(user, 'as-groups').length > 0) && 'has as-groups or as-uid without as',
     ...execProblems(below(user, 'exec')),

@@ -139,8 +139,8 @@ export const eachItem =
   (_, settings, flag) => {
     const items = settings.list(flag);
     return items.map((item) => {
-      const is = problem(item, settings, items);
-      return is && `${quote(item)} ${is}`;
+      const found = problem(item, settings, items);
+      return found && `${quote(item)} ${found}`;
     });
   };
 

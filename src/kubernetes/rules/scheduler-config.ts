@@ -4,8 +4,7 @@ import type { ValueProblem } from '../problem.ts';
 import { isLabelValue, isQualifiedName } from '../values/names.ts';
 import { checkData, form, gated, isSet, type Reading, unique } from './documents.ts';
 import { checkKubeconfig, missing } from './kubeconfig.ts';
-import type { Problems } from './rule.ts';
-import { type FieldCheck, type FieldChecks, nested, valuesAt, violation } from './rule.ts';
+import { type FieldCheck, type FieldChecks, nested, type Problems, valuesAt, violation } from './rule.ts';
 
 const FILTER = 'preFilter filter';
 const SCORE = 'preScore score';
