@@ -50,6 +50,7 @@ export interface Io extends Required<TextOptions> {
 
 type IoOptions = Pick<CommonOptions, 'quiet' | 'verbose' | 'color' | 'output' | 'dir' | 'file' | 'profile'>;
 
+/** The parts of `process` that the output depends on. */
 type Place = Pick<NodeJS.Process, 'stdin' | 'stdout' | 'stderr' | 'env' | 'argv'>;
 
 /** Replaces ESC in our own colour codes until they are printed. Random, so that no other text can contain it. */
@@ -150,8 +151,9 @@ export async function readStdin(limit = MAX_INPUT_BYTES): Promise<Buffer> {
 }
 
 /**
+ * Handles SIGINT, SIGTERM and SIGHUP.
  * @param end called with the exit status that shells use for the signal.
- * @returns a function that stops this
+ * @returns a function that removes the handlers
  */
 export function onSignal(end: (status: number) => void): () => void {
   const handlers = (['SIGINT', 'SIGTERM', 'SIGHUP'] as const).map((signal) => {
@@ -166,7 +168,7 @@ export function onSignal(end: (status: number) => void): () => void {
 
 /**
  * Limits repeated messages.
- * @returns a function that returns whether this time has passed since the last one with the key
+ * @returns a function that returns whether the next message with this key is due
  */
 export function atMostEvery(milliseconds: number): (key: string) => boolean {
   const said = new Map<string, number>();

@@ -25,6 +25,7 @@ export async function storeLogin(options: CommonOptions, command: string, login:
   const io = processIo(options);
   const space = workspace(options);
   const { file: path, name, user, secret, isValid = () => true } = login;
+  // throws if the cluster file cannot be read
   readCurrent(space);
   await unlock(io, space);
 

@@ -19,10 +19,12 @@ export const hasSshOptions = ({ waitForSsh, acceptNewHostKeys = false }: SshOpti
 const waitSeconds = ({ waitForSsh = '0s' }: SshOptions): number => parseTime('--wait-for-ssh', waitForSsh) / 1000;
 
 /**
- * @param unless why the command connects to no machine, such as `need --apply`.
+ * Rejects invalid SSH options.
+ * @param unless set if the command connects to no machine: the end of the error message, such as `need --apply`
  * @throws BootstrapError `usage`
  */
 export function checkSshOptions(options: SshOptions, unless?: string | false): void {
+  // called only to reject an invalid time
   waitSeconds(options);
   if (unless && hasSshOptions(options))
     throw new BootstrapError('usage', `--wait-for-ssh and --accept-new-host-keys ${unless}`, {

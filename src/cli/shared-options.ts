@@ -43,7 +43,7 @@ export const DRY_RUN = { '--dry-run': 'show what would change, change nothing' }
 
 export const YES = { '-y, --yes': 'do not ask for confirmation' } as const;
 
-/** So that scripts can pass it to every command that changes nodes. */
+/** A `--yes` without effect, so that scripts can pass it to every command that changes nodes. */
 export const NEVER_ASKS = { '-y, --yes': 'has no effect: this command does not ask for confirmation' } as const;
 
 export const BUNDLE = {
@@ -82,7 +82,7 @@ export const CONTROL_PLANE_ROLLOUT = {
   '--gate <program>': 'program to run with the name of each node before changing it; if it fails, stop',
 } as const;
 
-/** Also for workers. */
+/** Options of commands that change workers as well as control-plane nodes. */
 export const ROLLOUT = {
   ...CONTROL_PLANE_ROLLOUT,
   '--max-unavailable <number>':

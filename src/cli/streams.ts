@@ -33,7 +33,7 @@ export function endOnClosedStreams(status: () => number = () => 0): void {
 
 function onWriteError(name: StreamName, error: NodeJS.ErrnoException, status: () => number): void {
   const isLoss = !isClosedPipe(error) || (name === 'stdout' && mustBeComplete);
-  // the result may still have a reader
+  // a closed stderr does not end the command, because stdout may still have a reader
   if (!isLoss && name === 'stderr') return;
 
   if (isLoss) reportLoss(name, error);

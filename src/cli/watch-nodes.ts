@@ -10,7 +10,10 @@ import { reportRenewal, warnOfUndelivered } from './output/undelivered-text.ts';
 
 type WatchOptions = CommonOptions & { readonly apply?: boolean; readonly renewBefore?: string };
 
-/** A command may write `nodes/` several times, undo that, or fail half way. So outdated user-data and undelivered certificates are named once, when it has ended. */
+/**
+ * Tracks what a command writes to `nodes/`, to report outdated user-data and undelivered certificates once, at its end. Until then, the
+ * command may write the files several times, undo that, or fail half way.
+ */
 export function watchNodes(command: string, options: WatchOptions) {
   let rendered: Workspace | undefined;
   let written: Workspace | undefined;
@@ -36,7 +39,7 @@ export function watchNodes(command: string, options: WatchOptions) {
     },
 
     async warnOfOutdatedUserData(): Promise<void> {
-      // without loading the workflow, which most clusters do not need
+      // return before the import, which most clusters do not need
       if (!written || !existsSync(join(written.dir, 'user-data'))) return;
 
       const { findOutdatedUserData } = await import('../workflows/user-data/outdated.ts');

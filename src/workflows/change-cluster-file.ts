@@ -94,6 +94,7 @@ export async function checkChange(
 ): Promise<CheckedChange> {
   const current = readCurrent(space);
   const { cluster, errors } = await loadBeforeChange(space, options, current);
+  // throws if --node names an unknown node
   chosenNodes(cluster, options.node);
 
   const change = await decide({ space, cluster, current });

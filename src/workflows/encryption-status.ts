@@ -137,7 +137,7 @@ export async function unreadable(
   snapshot: SnapshotFile,
   present: readonly ProviderLists[],
 ): Promise<readonly ResourceEncryption[]> {
-  // the user's own file defines what they can decrypt
+  // the user's own EncryptionConfiguration defines what the API servers can decrypt
   if (encryptsItself({ fileSets })) return [];
 
   const known = [...present.flatMap((lists) => [...lists.keys()]), ...(identities.encryption?.resources ?? [])];
@@ -180,7 +180,7 @@ export async function keepReading(
 }
 
 /**
- * Configures kube-apiservers to decrypt it from the next `apply` on, if they cannot yet.
+ * Rejects data that the kube-apiservers cannot decrypt, and configures them to decrypt it from the next `apply` on.
  * @param where the location of the encrypted data
  * @param present the provider lists of the control-plane nodes
  * @throws BootstrapError `refused` if there is undecryptable data; `failed` if its key is missing in the cluster directory

@@ -45,6 +45,7 @@ export async function apply(options: ApplyOptions, planFile?: string): Promise<n
 async function applySavedPlan(opened: OpenedCluster, options: ApplyOptions, file: string): Promise<number> {
   const kept = { file, plan: await readPlanDocument(readPlanFile(file, opened.cluster), file) };
   const node = options.node ?? kept.plan.nodes.map((each) => each.node);
+  // prune only the objects that the saved plan deletes
   const deleted = kept.plan.objects?.filter(({ kind }) => kind === 'delete').map(({ object }) => object);
   const loaded = { ...opened.loaded, prunes: (object: string) => deleted?.includes(object) === true };
 

@@ -78,6 +78,7 @@ export async function recover(options: RecoverOptions): Promise<number> {
   );
 }
 
+/** Selects the user's age identities for later decryption. */
 async function selectIdentities(io: Io, space: Workspace): Promise<Workspace> {
   await unlockCopies(io, space, []);
   return space;

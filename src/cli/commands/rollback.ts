@@ -19,6 +19,7 @@ import { openCluster } from '../workspace.ts';
 
 /** `rollback`: returns nodes to a revision stored on them, with the same health checks as `apply`. */
 export async function rollback(options: OptionsOf<typeof ROLLBACK_OPTIONS>): Promise<number> {
+  // reject invalid options before reading any files
   rolloutTimes(options);
   const to = revisionNumber(options.to);
   const opened = await openCluster(options, 'keep');

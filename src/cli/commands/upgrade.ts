@@ -151,7 +151,7 @@ async function isResumed(cluster: Cluster, options: UpgradeOptions, command: str
     const { entries } = await withRun(opened.io, { command: 'bootstrap upgrade' }, (run) => readHistory(run, opened));
     return isLastCommandUnfinished(entries, command);
   } catch (error) {
-    // without the history, the error names `apply`, which resumes too
+    // without the history, the command fails with a hint to run `apply`, which also resumes the upgrade
     if (error instanceof BootstrapError && error.code === 'unreachable') return false;
     throw error;
   }

@@ -72,13 +72,13 @@ function hooksOf({ ttl = '7d' }: UserDataOptions, io: Io): UserDataHooks {
       const hasRenewed = saved?.pki.some(({ kind }) => kind !== 'created');
       if (hasRenewed) reportRenewal(io, rendered.undelivered);
       else warnOfUndelivered(io, rendered.undelivered);
-      // now, because this run may still fail, and the next one finds no change
+      // report these now, because this run may still fail, and the next one finds no change
       reportDiagnostics(needsApply, io);
     },
     async tokenFor(group, source) {
       const seconds = parseTime('--ttl', ttl) / 1000;
       const token = await withRun(io, { command: COMMAND }, (run) => extendGroupToken(run, source, group, seconds));
-      // now, because this run may still fail, and the next one only extends the token
+      // report a new token now, because this run may still fail, and the next one only extends the token
       if (token.isNew) io.err(wrap(newTokenText(token, group), io, '', 2).join('\n'));
       return token;
     },

@@ -2,7 +2,7 @@ import { existsSync, realpathSync } from 'node:fs';
 import { join, resolve } from 'node:path';
 import { isSea } from 'node:sea';
 
-/** Not in comments of printed files, such as profiles. */
+/** The path of a page of the manual, except in `#` comments of printed files such as profiles. */
 const PAGE = /(?<![\w/.-])docs\/(?=(?:guides|reference)\/)(?<!^[ +-]*#.*)[\w/-]+\.md/gm;
 
 /**

@@ -229,7 +229,7 @@ function restartSummaries(nodes: readonly NodePlan[], hasMore: boolean): readonl
   return [...texts, texts.length ? 'nothing stops' : 'nothing restarts'];
 }
 
-/** Every cluster has both, including those of kubeadm. */
+/** Every running cluster has these objects, including kubeadm's. A plan that creates both is for a new cluster. */
 const FIRST_OBJECTS = ['ConfigMap kube-public/cluster-info', 'ConfigMap kube-system/kubeadm-config'];
 
 /** Leaves out the objects that a new cluster gets, and the first labels and taints of its nodes. */

@@ -6,7 +6,7 @@ import { severityLines, wrap } from './format.ts';
 interface ShownProblem extends Omit<ClusterProblem, 'severity'> {
   /** Undefined if all problems are equally severe. */
   readonly severity?: ClusterProblem['severity'];
-  /** Its subject; a problem of a node has neither. */
+  /** The component or pod that has the problem; a problem of the whole node has neither. */
   readonly component?: string | undefined;
   readonly pod?: string | undefined;
   /** Set for a consequence. */
@@ -19,7 +19,7 @@ type ProblemGroup = ShownProblem & { readonly nodes: readonly string[]; readonly
 /** Maximum number of different problems in the text; -o json has all. */
 const MAX_PROBLEMS = 20;
 
-/** The same for the consequences of one cause. */
+/** Maximum number of consequences in the text for one cause. */
 const MAX_CONSEQUENCES = 6;
 
 /** In a hint for several nodes, the placeholder for their `--node` options. */

@@ -97,7 +97,7 @@ export function deliverySteps(
   return lines;
 }
 
-/** With encrypted keys, `nodes/` has certificates without their keys, which would break the nodes. */
+/** Suggests copying `nodes/` only if it is complete. Encrypted keys are missing there, so a copy would break the nodes. */
 export function ownToolsStep({ placed, fileSets }: RenderedDirectory): readonly string[] {
   const isComplete = placed.every(({ files }, i) => files.length === fileSets[i]?.files.length);
   return isComplete ? ['  Or deliver nodes/ with your own tools: see docs/guides/deliver-files.md'] : [];

@@ -3,7 +3,7 @@ import type { Io } from '../io.ts';
 const printed = new WeakMap<Io, Set<string>>();
 
 /**
- * Whether a message is due, which it is only once without `--verbose`. Commands such as `recover` and the rotations render and plan
+ * Whether to print a message: only the first time, or always with `--verbose`. Commands such as `recover` and the rotations render and plan
  * several times, and find the same warnings each time.
  * @param key the message, with anything else that makes it new
  */

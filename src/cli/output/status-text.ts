@@ -64,7 +64,7 @@ function topicLines(status: Status, io: TextOptions): readonly string[] {
   return lines;
 }
 
-/** Not a problem: after automatic updates, `status` would fail for weeks. */
+/** Pending reboots do not count as problems: otherwise `status` would fail for weeks after automatic updates. */
 function rebootLines(nodes: readonly NodeStatus[], { clusterFlags }: TextOptions): readonly string[] {
   const due = nodes.filter(({ needsReboot }) => needsReboot).map(({ node }) => node);
   const text = `pending on ${listed(due, 9)}: \`bootstrap nodes reboot --all --if-needed\``;

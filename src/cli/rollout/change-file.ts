@@ -37,6 +37,7 @@ export async function changeFile(
 ): Promise<number> {
   const io = processIo(options);
   const { apply: willApply = true, dryRun } = options;
+  // reject invalid options before reading any files
   if (willApply) rolloutTimes(options);
   checkSshOptions(options, !willApply && 'cannot be used with --no-apply');
   if (willApply && !dryRun) rejectIfCannotAsk(io, { yes: options.yes });

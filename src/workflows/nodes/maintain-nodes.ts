@@ -131,7 +131,10 @@ export function withMaintenance<T>(
   );
 }
 
-/** Commands without SSH cannot see the locks on the nodes. For them, this lock is the only one, so it must succeed. */
+/**
+ * Takes the lock in the API, because commands without SSH cannot see the locks on the nodes. If this command has no SSH either, this is
+ * its only lock, so API errors are not ignored.
+ */
 async function holdObjectLock(
   opened: Pick<ConnectedCluster, 'space' | 'rendered' | 'connections'>,
   lock: ObjectLock,

@@ -38,7 +38,7 @@ import { asRead, readCurrent } from '../change-cluster-file.ts';
 export interface FoundOnNode extends InstalledFiles {
   /** Running pods from any source, which stop with the kubelet: `kube-system/etcd-cp1`. */
   readonly pods: readonly string[];
-  /** Without it, only the kubelet can stop pods. */
+  /** Without crictl, only the kubelet can stop pods. */
   readonly hasCrictl: boolean;
   /** Why the machine should not be reset: the cluster needs the node, or it belongs to another cluster. */
   readonly needs: readonly string[];
@@ -170,6 +170,7 @@ const dataDirOf = ({ fileSet, node }: ManagedNode): string | undefined =>
   fileSet.files.some(({ path }) => path === ETCD_MANIFEST) ? node.etcd.dataDir : undefined;
 
 /**
+ * Finds what is installed on a machine, and checks that the machine may be reset.
  * @returns undefined if there is nothing to remove.
  * @throws BootstrapError `refused`
  */

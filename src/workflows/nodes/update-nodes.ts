@@ -41,7 +41,7 @@ export interface UpdateRequest extends MaintenanceRequest {
 export interface PendingUpdate {
   readonly node: string;
   readonly packages: readonly string[];
-  /** After the packages are installed, it may need one anyway. */
+  /** A reboot is due already. Even if this is false, the new packages may require one. */
   readonly reboots: boolean;
   /** An interrupted run has left it cordoned. */
   readonly isCordoned: boolean;
@@ -168,7 +168,7 @@ async function findPending(
   return { node: name, packages, reboots, isCordoned: cordoned.has(node.nodeName) };
 }
 
-/** Their versions belong to the cluster file, or to the user. */
+/** The packages that are not updated, because the cluster file or the user chooses their versions. */
 function keptPackages({ loaded }: UpdateRequest): readonly string[] {
   const { packages } = loaded.cluster;
   const own = [packages?.kubelet, packages?.containerd].flatMap((origin) =>

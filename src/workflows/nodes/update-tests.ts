@@ -22,17 +22,17 @@ import {
 import type { ClusterUnderTest } from '../smoke-test/smoke-test.ts';
 import { findClusterProblems } from '../status/observe-health.ts';
 
-/** Updates and reboots cannot be rolled back, so a failed test stops the command, and is recorded. */
+/** Smoke tests for `nodes update` and `nodes reboot`. These cannot be rolled back, so a failed test stops the command, and is recorded. */
 export interface UpdateTests {
   isCanary(node: string): boolean;
   /**
-   * While the node is still cordoned.
+   * Tests an updated node while it is still cordoned.
    * @throws BootstrapError `failed`
    */
   testNode(machine: ManagedNode): Promise<void>;
   /** @throws BootstrapError `failed` */
   testAll(): Promise<void>;
-  /** After a different failure, so that a run weeks later is not compared with today. Never throws. */
+  /** Ends the session after an error outside the tests, so that a run weeks later does not use today's baseline. Never throws. */
   abandon(): Promise<void>;
 }
 

@@ -7,6 +7,7 @@ import type { RollbackTarget } from '../apply/rollback/earlier-revisions.ts';
 
 type Directory = Pick<Workspace, 'dir'>;
 
+/** Records the target revisions during a rollback, so that a resumed run does not step back a second time. */
 const fileIn = ({ dir }: Directory) => join(dir, 'nodes', '.rollback.json');
 
 /** By node; empty if no rollback was interrupted. */

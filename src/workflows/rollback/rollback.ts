@@ -110,7 +110,7 @@ const warnOfOlderChanges: Task = async ({ changing, surveyed, read }) => {
 };
 
 /**
- * All stored revisions have the old addresses.
+ * Rejects the rollback of a cluster whose addresses have changed: all stored revisions have the old ones.
  * @throws BootstrapError `refused`
  */
 async function rejectNewAddresses({

@@ -61,7 +61,7 @@ type IsSkipped = (resource: string) => boolean;
 
 /**
  * The copy cannot reach any pod, so its webhooks and aggregated APIs are deleted.
- * @returns `texts`: what cannot be tested therefore
+ * @returns `texts`: what the rehearsal cannot test for this reason
  */
 async function disconnectPods(api: ApiClient) {
   /** The names of the objects that have this field. */

@@ -192,7 +192,7 @@ function noDowngrade({ from }: EmulationEnd, but: string): BootstrapError {
   return new BootstrapError('refused', message, { hint });
 }
 
-/** The first steps of an upgrade over several minors, and its undoing. */
+/** The tasks of `apply` without package updates: for the versions in between, and for `--undo`. */
 export const WITHOUT_PACKAGES = editTasks(
   APPLY,
   removeTask(downloadAndInstallPackages),

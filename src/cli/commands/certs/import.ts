@@ -117,7 +117,7 @@ function givenFiles(path: string, { authorities }: PkiInventory): readonly Given
     .sort();
   if (found.length) return found.map((file) => given(file, false));
 
-  // reading it fails with the command that converts it
+  // a PKCS #7 file cannot be imported, but its error shows the command that converts it
   const pkcs7 = all.find((file) => /\.p7[bc]$/.test(file));
   if (pkcs7) return [given(pkcs7, true)];
   throw new BootstrapError('usage', `${path}: contains no certificates (*.crt, *.pem, *.cer)`);

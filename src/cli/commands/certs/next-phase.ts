@@ -33,7 +33,7 @@ export async function runNextPhase(
   io: Io,
   { yes, rollback }: NextPhaseOptions,
 ): Promise<number> {
-  // the phase trust fixes the choice of the new CAs
+  // ask now: the new CAs cannot be changed after the phase `trust` has begun
   if (isNotDeployed(from) && !rollback && warnAboutNewAuthorities(run).length)
     await confirm(io, 'Continue despite these warnings?', { yes });
 
@@ -91,7 +91,7 @@ async function confirmDelivery(
   await confirm(io, `Have you finished all steps of the phase ${phase}?${deletion}`, { yes });
 }
 
-/** Whether the old keys are still trusted depends on the user's delivery. */
+/** Mentions only the cluster directory: which keys the nodes trust depends on the user's delivery. */
 const finishedText = (journal: Journal): string =>
   isRollback(journal)
     ? 'The rollback is finished. The new keys were deleted from the cluster directory.'

@@ -38,7 +38,7 @@ export interface Overview extends CertificateInventory, Pick<Io, 'clusterFlags'>
   readonly now: Date;
   /** `--expires-within` in milliseconds, if it is set. */
   readonly within: number | undefined;
-  /** That option or its default, as text. */
+  /** `--expires-within` or its default, as text. */
   readonly expiresWithin: string;
   readonly live: LiveView | undefined;
 }
@@ -61,7 +61,7 @@ export async function collectOverview(
   const isReader = kubeconfig !== undefined;
   const chosen = chosenNodes(cluster, options.node);
 
-  // the cluster directory
+  // list the certificates in the cluster directory
   const inventory = inventoryOf(space, cluster);
   const stored = openPkiStore(space.dir);
   const store = isReader ? withoutKeys(stored) : stored;
@@ -80,7 +80,7 @@ export async function collectOverview(
   const common = { ...found, space, cluster, now, within, expiresWithin: soon, clusterFlags: io.clusterFlags };
   if (!options.live && !isReader) return { io, found: { ...common, live: undefined } };
 
-  // the nodes
+  // compare them with the certificates on the nodes
   if (needsKeys(space, kubeconfig)) await unlock(io, space);
   const nodes = allNodes(cluster)
     .map(({ name }) => name)

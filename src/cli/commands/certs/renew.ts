@@ -28,6 +28,7 @@ export type RenewOptions = OptionsOf<typeof CERTS_RENEW_OPTIONS>;
 
 /** `certs renew`: renews certificates and renders all files that contain them; `--apply` installs these on the nodes. */
 export async function certsRenew(options: RenewOptions, ...given: readonly string[]): Promise<number> {
+  // reject invalid options before reading any files
   rolloutTimes(options);
   checkSshOptions(options, !options.apply && 'need --apply');
   const names = given.includes('all') ? [] : given;

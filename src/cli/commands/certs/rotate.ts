@@ -51,8 +51,10 @@ export function rotateEncryption(options: RotationOptions): Promise<number> {
   return runRotation(options, () => ['encryption']);
 }
 
+/** Selects the CAs or keys to rotate. */
 type Chosen = (cluster: Cluster, journal: Journal | undefined) => readonly Subject[];
 
+/** Shows, begins, resumes or rolls back a rotation, depending on the options. */
 async function runRotation(options: RotationOptions, chosen: Chosen): Promise<number> {
   const io = processIo(options);
   const space = workspace(options);
@@ -164,7 +166,7 @@ async function rotateOverSsh(
   }
 }
 
-/** A prepared rotation blocks other ones, although its command has failed. */
+/** After a failure, reports a rotation that is still prepared, because it blocks other rotations. */
 function notePrepared(journal: Journal | undefined, io: Io): void {
   if (!journal || !isNotDeployed(journal)) return;
   io.progress('');
@@ -176,6 +178,7 @@ type RotationOptions = Partial<
 >;
 
 /**
+ * How long each phase waits for processes to reload their files.
  * Servers check their files every minute, etcd at each handshake. client-go checks every five minutes, but reads the
  * client certificate again for each new connection (client-go, transport/transport.go). Each phase restarts processes
  * that use older certificates or CAs.

@@ -3,6 +3,7 @@ import type { OptionsOf } from '../../command-parts.ts';
 import type { ETCD_ALARMS_OPTIONS } from '../../definitions/etcd.ts';
 import { onEtcd } from './connect.ts';
 
+/** `etcd alarms`: lists the alarms; `--disarm` clears those whose cause is fixed. */
 export function etcdAlarms(options: OptionsOf<typeof ETCD_ALARMS_OPTIONS>): Promise<number> {
   const { disarm = false } = options;
   return onEtcd(options, 'etcd alarms', { isChange: disarm, fallsBackToApi: true }, async (run, etcd, { io }) => {

@@ -12,6 +12,7 @@ import { confirm, consentFor } from '../../rollout/rollout-request.ts';
 import { withRun } from '../../run.ts';
 import { openCluster } from '../../workspace.ts';
 
+/** `etcd snapshots`: lists the snapshots in the cluster directory, on the nodes and in the bucket. */
 export async function etcdSnapshots(options: CommonOptions): Promise<number> {
   const opened = await openCluster(options, 'keep');
   const { io } = opened;
@@ -33,6 +34,7 @@ export async function etcdSnapshots(options: CommonOptions): Promise<number> {
   return failures.length ? EXIT_STATUS.unreachable : 0;
 }
 
+/** `etcd prune`: deletes old backups from the bucket. */
 export async function etcdPrune(options: OptionsOf<typeof ETCD_PRUNE_OPTIONS>): Promise<number> {
   const before = Date.now() - parseTime('--older-than', options.olderThan);
   const opened = await openCluster(options, 'keep');
@@ -58,6 +60,7 @@ function summary(backups: readonly Backup[]): string {
   return `${count(backups.length, 'backup')} (${bytesInWords(size)})`;
 }
 
+/** `etcd login`: stores the access key of the bucket. */
 export function etcdLogin(options: OptionsOf<typeof ETCD_LOGIN_OPTIONS>): Promise<number> {
   // curl takes the first colon for the end of the ID
   if (options.accessKeyId.includes(':'))

@@ -5,6 +5,7 @@ import type { NodeOptions, OptionsOf } from '../../command-parts.ts';
 import type { ETCD_DEFRAG_OPTIONS } from '../../definitions/etcd.ts';
 import { onEtcd } from './connect.ts';
 
+/** `etcd defrag`: releases the free space in the databases of the members. */
 export function etcdDefrag(options: OptionsOf<typeof ETCD_DEFRAG_OPTIONS>): Promise<number> {
   if (options.dryRun) return showFreeSpace(options);
   return onEtcd(options, 'etcd defrag', { isChange: true }, async (run, etcd, { io, cluster }) => {

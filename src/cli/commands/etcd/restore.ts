@@ -10,6 +10,7 @@ import { confirm, consentFor, rejectIfCannotAsk } from '../../rollout/rollout-re
 import { withRun } from '../../run.ts';
 import { openCluster } from '../../workspace.ts';
 
+/** `etcd restore`: restores a snapshot on all control-plane nodes. */
 export async function etcdRestore(options: OptionsOf<typeof ETCD_RESTORE_OPTIONS>, source = ''): Promise<number> {
   const { io, space, loaded, cluster } = await openCluster(options);
   if (cluster.etcd.kind === 'external') {
@@ -48,7 +49,10 @@ export async function etcdRestore(options: OptionsOf<typeof ETCD_RESTORE_OPTIONS
   return 0;
 }
 
-/** @param others a line for each other candidate */
+/**
+ * What the user confirms before a restore: the state that returns, and what is lost.
+ * @param others a line for each snapshot or database that was not chosen
+ */
 export function restoreSummary(
   { time, revision, keys, living, isServed, lostNodes = [] }: RestorePoint,
   nodes: readonly string[],

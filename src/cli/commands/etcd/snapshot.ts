@@ -8,6 +8,7 @@ import { processIo } from '../../io.ts';
 import { workspace } from '../../workspace.ts';
 import { onEtcd } from './connect.ts';
 
+/** `etcd snapshot`: saves a snapshot to a file, or with `--out -` to stdout. */
 export async function etcdSnapshot(options: OptionsOf<typeof ETCD_SNAPSHOT_OPTIONS>): Promise<number> {
   const { out } = options;
   const isPiped = out === '-';

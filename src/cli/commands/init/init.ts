@@ -57,6 +57,7 @@ function checkApplyOptions(options: InitOptions): void {
     throw new BootstrapError('usage', '--force needs --apply', {
       hint: '`init` never overwrites a cluster file or keys',
     });
+  // called only to reject invalid timeouts
   rolloutTimes(options);
 }
 

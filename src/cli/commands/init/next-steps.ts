@@ -29,7 +29,7 @@ export function settingsToReview(result: InitResult, { columns }: TextOptions): 
   return notes.length ? ['', ...notes.flatMap((note) => wrap(note, columns))] : [];
 }
 
-/** An IP address as the endpoint is easily taken for a virtual one that the nodes will hold. */
+/** Reminds the user to provide a load balancer: an endpoint IP address is easily mistaken for a virtual one that the nodes hold. */
 export function balancerNote(result: InitResult): readonly string[] {
   if (!isNewCluster(result)) return [];
   const { endpoint, loadBalancer, controlPlaneNodes: nodes } = result.loaded.cluster;
@@ -70,7 +70,7 @@ function afterRestore(lost: readonly AuthorityName[], flags: string): readonly s
   return steps;
 }
 
-/** These need no machine. */
+/** The steps that need no machine. */
 function editingSteps({ space, loaded }: InitResult, flags: string, verbose = false): readonly string[] {
   const [node] = loaded.cluster.controlPlaneNodes;
   if (!node) return [`  Add a pod: bootstrap pods add FILE --no-apply${flags}`];

@@ -17,7 +17,7 @@ export function withPatch(version: string | undefined): string | undefined {
 }
 
 /**
- * Prompts for the options that are not given and have no default. One choice offers the other questions.
+ * Prompts for the options that are not given and have no default. If the user chooses `custom`, also prompts for those with a default.
  * @param missing returns how many control-plane nodes these profiles need in addition
  * @throws Interrupted on Ctrl-C
  */
@@ -64,7 +64,10 @@ export async function askForOptions(
 const INSTALL_PACKAGES =
   'Install containerd and the kubelet? On Red Hat, this opens firewalld and makes SELinux permissive.';
 
-/** The first error that an answer adds. Errors that later answers resolve, such as too few nodes, concern neither its field nor its value. */
+/**
+ * The first new error about the field or the value of an answer. Other errors, such as too few nodes, are ignored: later answers may
+ * resolve them.
+ */
 function addedError(
   errorsOf: AnswerCheck,
   soFar: InitOptions,

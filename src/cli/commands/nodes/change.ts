@@ -155,7 +155,7 @@ export async function remove(options: RemoveOptions, ...names: readonly string[]
       targets = change.removed;
       return change;
     };
-    // only the number of nodes: with a repeated name or address, the wrong machine could be removed
+    // tolerate only errors in the number of nodes: with a repeated name or address, the wrong machine could be removed
     const mayResolve = ({ at }: Diagnostic) => at?.path === 'spec.nodes';
     return changeFile({ ...options, mayResolve }, 'nodes remove', decide, carryOut);
   }

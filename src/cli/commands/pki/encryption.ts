@@ -167,7 +167,7 @@ function rejectWrongDirectory({ dir, clusterFile, show }: Workspace): void {
   });
 }
 
-/** Prepares all these commands. Errors in the cluster file are reported before any key is changed. */
+/** The common start of `pki encrypt`, `rekey` and `decrypt`. Errors in the cluster file are reported before any key is changed. */
 async function opened(options: EncryptOptions) {
   const io = processIo(options);
   const space = workspace(options);
@@ -268,7 +268,7 @@ function report(
     ],
   );
 
-  // also for several clusters, whose commands print data
+  // data output, as in a run for several clusters, has no text, so the advice is printed as warnings
   const warnings = io.isData ? advice.map((text) => warningAt(undefined, text)) : [];
   reportDiagnostics([...warnings, ...after.failed], io);
   return after.failed.length ? 1 : 0;

@@ -22,7 +22,7 @@ import { serveUnit } from './unit.ts';
 /** Milliseconds for pending responses when the server stops. */
 const GRACE_MS = 10_000;
 
-/** The file descriptor. */
+/** The file descriptor of stdout. */
 const STDOUT = 1;
 
 /** `serve`: serves each node its list of static pods until a signal stops it. */
@@ -45,7 +45,7 @@ async function serveUntilStopped(options: ServeOptions, io: Io): Promise<number>
   await openKey();
 
   const writer = logWriter(STDOUT, (why) => io.warn(`dropping lines of the access log: ${why}`));
-  // kubelets that do not trust our certificate are not in the access log, but any client can cause failures
+  // failed TLS handshakes are not in the access log, so they get a warning; only one a minute, because any client can cause them
   const isDue = atMostEvery(60_000);
   const metrics = serveMetrics(new Date());
 
@@ -131,7 +131,7 @@ async function serveMetricsAt(
   };
 }
 
-/** SIGHUP checks for new files immediately. */
+/** Resolves at SIGTERM or SIGINT. SIGHUP checks for new files immediately. */
 function untilStopped({ look }: DirectoryWatcher): Promise<void> {
   return new Promise((stopped) => {
     process.on('SIGHUP', look);

@@ -16,7 +16,7 @@ type Observed = Pick<ObservedReplacement, 'own' | 'others' | 'objects' | 'fileSe
 
 /**
  * With `loadBalancer.type: local`, a worker knows only the API servers from the time when it got its files.
- * @throws BootstrapError `refused` if working nodes may permanently lose the last of these
+ * @throws BootstrapError `refused` if working nodes may permanently lose the last API server that they know
  */
 export function checkWorkerBalancers(
   { warn }: Pick<Run, 'warn'>,
@@ -36,7 +36,10 @@ export function checkWorkerBalancers(
   warn(message, update);
 }
 
-/** The API shows only a digest of the settings. Those of a control-plane node have at least its own address. */
+/**
+ * The workers whose HAProxy may know only the replaced API server. The API shows only a digest of their settings. A worker is safe with
+ * the desired digest, or with that of another control-plane node, whose settings list at least that node's own address.
+ */
 function findDependentWorkers({ own, others, objects, fileSet }: Observed): readonly string[] {
   const working = [desiredDigest(fileSet), ...others.map(({ node }) => runningDigest(objects, node))];
   const controlPlane = [own, ...others].map(({ node }) => node.toLowerCase());

@@ -296,6 +296,7 @@ async function changeMembers(run: Run, preparation: Preparation, plan: Replaceme
 }
 
 /**
+ * Deletes the Node object and the remaining pods of the old machine.
  * The new machine registers with its own provider ID, and the old mirror pods must not count as its own. The old kubelet cannot create
  * them again, because its API server has no etcd.
  */

@@ -178,7 +178,7 @@ class Host {
     return Object.fromEntries(evaluated);
   }
 
-  /** Kubespray's have the form `key=value:NoSchedule`. */
+  /** Kubespray's taints have the form `key=value:NoSchedule`. */
   #taints(): readonly Taint[] {
     const taints = below(this.#variables, 'node_taints');
     if (!isList(taints)) return [];

@@ -36,7 +36,7 @@ const SERVERS = /^servers?$/i;
 /**
  * Rejects a guess about the control-plane nodes, which get the key of the CA.
  * @param candidates the machines of each group, output or role that matches `LIKELY_CONTROL_PLANE`
- * @param hint how to state it in this format
+ * @param hint how to mark the control-plane nodes in this file format
  */
 export function rejectGuess(
   candidates: readonly (readonly [name: string, machines: readonly string[]])[],
