@@ -52,9 +52,9 @@ export async function runForEach(
     return mapConcurrent(
       dirs,
       async (dir): Promise<Outcome> => {
-        const own = words.map((word) => word.replaceAll('{dir}', () => dir));
+        const args = words.map((word) => word.replaceAll('{dir}', () => dir));
         const [program, ...script] = ownProgram();
-        const argv = [program, ...process.execArgv, ...script, ...own, `--output=${format}`, `--dir=${dir}`];
+        const argv = [program, ...process.execArgv, ...script, ...args, `--output=${format}`, `--dir=${dir}`];
         const ran = await runProgram(argv, { opensKeys: true, signal: run.signal, maxBytes: 64 * MEBIBYTE });
         if (run.signal.aborted) throw new BootstrapError('failed', 'interrupted');
         done += 1;

@@ -171,11 +171,11 @@ export function onSignal(end: (status: number) => void): () => void {
  * @returns a function that returns whether the next message with this key is due
  */
 export function atMostEvery(milliseconds: number): (key: string) => boolean {
-  const said = new Map<string, number>();
+  const lastShownAt = new Map<string, number>();
   return (key) => {
     const now = performance.now();
-    if (now - (said.get(key) ?? -Infinity) < milliseconds) return false;
-    said.set(key, now);
+    if (now - (lastShownAt.get(key) ?? -Infinity) < milliseconds) return false;
+    lastShownAt.set(key, now);
     return true;
   };
 }

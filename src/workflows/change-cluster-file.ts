@@ -172,7 +172,7 @@ export async function applyChange(run: Run, request: ApplyClusterRequest, change
     }
 
     if (change.isEdit) await renderAgain(request.space, change);
-    throw error instanceof BootstrapError ? withoutApply(error, change) : error;
+    throw error instanceof BootstrapError ? withNoApplyHint(error, change) : error;
   }
 }
 
@@ -206,7 +206,7 @@ async function renderAgain(space: Workspace, { options }: CheckedChange): Promis
 }
 
 /** A single node cannot be applied before the first boot, or while it is unreachable. Then only the cluster file can be changed. */
-function withoutApply(error: BootstrapError, { isEdit, current }: CheckedChange): BootstrapError {
+function withNoApplyHint(error: BootstrapError, { isEdit, current }: CheckedChange): BootstrapError {
   const isUnreachableForEdit = error.code === 'unreachable' && isEdit;
   if (!error.needsAllNodes && !isUnreachableForEdit) return error;
 
@@ -258,9 +258,10 @@ async function writeCurrent(
   text: string,
   files: readonly AtomicFile[],
 ): Promise<void> {
-  if (!existsSync(clusterFile) || !readFileSync(clusterFile).equals(current.bytes)) throw moved(current.shown);
+  if (!existsSync(clusterFile) || !readFileSync(clusterFile).equals(current.bytes))
+    throw concurrentChangeError(current.shown);
   for (const { path, content } of files) {
-    if (existsSync(path) && !readFileSync(path).equals(Buffer.from(content))) throw moved(path);
+    if (existsSync(path) && !readFileSync(path).equals(Buffer.from(content))) throw concurrentChangeError(path);
     await makeDirectory(dirname(path), 0o755);
   }
 
@@ -274,7 +275,7 @@ async function writeCurrent(
   if (written.uid !== uid || written.gid !== gid) chownSync(path, uid, gid);
 }
 
-function moved(what: string): BootstrapError {
+function concurrentChangeError(what: string): BootstrapError {
   return new BootstrapError('locked', `${what} was changed by another process in the meantime; nothing was written`, {
     hint: 'run the command again',
   });

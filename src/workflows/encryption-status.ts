@@ -75,8 +75,8 @@ export function stillStored(
   { nodeClients }: Pick<Connections, 'nodeClients'>,
   cluster: Cluster,
 ): ClusterChange['isStored'] {
-  const looked = new Map<string, Promise<readonly Provider[] | undefined>>();
-  const look = async (resource: string): Promise<readonly Provider[] | undefined> => {
+  const providersByResource = new Map<string, Promise<readonly Provider[] | undefined>>();
+  const readProvidersOf = async (resource: string): Promise<readonly Provider[] | undefined> => {
     if (cluster.etcd.kind === 'external') return undefined;
     try {
       const etcd = await servingEtcd(nodeClients);
@@ -88,7 +88,7 @@ export function stillStored(
   };
 
   return async (resource, provider) => {
-    const providers = await getOrCreate(looked, resource, () => look(resource));
+    const providers = await getOrCreate(providersByResource, resource, () => readProvidersOf(resource));
     return providers?.some((stored) => isStoredBy(stored, provider));
   };
 }

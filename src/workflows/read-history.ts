@@ -56,7 +56,7 @@ export function readHistory(run: Run, request: OpenRequest) {
   return withCluster(run, request, async ({ connections }) => {
     await refreshAll(connections);
     const inApi = firstAnswer(apisOf(connections), (api) => api.get(GENERATIONS_PATH, { seconds: 5 }));
-    const [object, { found, unreachable }] = await Promise.all([
+    const [recordOrError, { found, unreachable }] = await Promise.all([
       inApi.catch((error: unknown) => (error instanceof Error ? error : new Error(String(error)))),
       readReachable(connections.controlPlane, async (node) => {
         const { revisions } = await node.agent.facts(factsRequest(node));
@@ -64,12 +64,12 @@ export function readHistory(run: Run, request: OpenRequest) {
       }),
     ]);
 
-    const isSilent = object instanceof Error;
-    if (isSilent && !found.length)
+    const isApiDown = recordOrError instanceof Error;
+    if (isApiDown && !found.length)
       rejectUnreachable([...connections.unreachable.values(), ...unreachable.values()], 'control-plane nodes');
     return {
-      entries: withRevisions(isSilent ? [] : historyIn(object), found.flat()),
-      silent: isSilent ? object.message : undefined,
+      entries: withRevisions(isApiDown ? [] : historyIn(recordOrError), found.flat()),
+      silent: isApiDown ? recordOrError.message : undefined,
       unreachable: [...connections.unreachable.keys(), ...unreachable.keys()],
     };
   });

@@ -28,16 +28,16 @@ export async function validate(options: CommonOptions): Promise<number> {
     return EXIT_STATUS[found.code];
   }
 
-  const open = notChecked(found.cluster, found.context);
+  const unchecked = notChecked(found.cluster, found.context);
   if (!io.isData) {
     reportDiagnostics(found.warnings, io);
-    for (const each of open) io.note(`${io.color.dim('not checked:')} ${describeDiagnostic(each)}`);
+    for (const each of unchecked) io.note(`${io.color.dim('not checked:')} ${describeDiagnostic(each)}`);
   }
 
   const data = {
     valid: true,
     faults: found.warnings.map(diagnosticData),
-    notChecked: open.map(({ message, at }) => ({ message, ...(at && placeData(at)) })),
+    notChecked: unchecked.map(({ message, at }) => ({ message, ...(at && placeData(at)) })),
   };
   io.result(data, () => `${space.show(space.clusterFile)} is valid: ${describe(found.cluster)}`);
   return 0;

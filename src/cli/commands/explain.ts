@@ -45,7 +45,7 @@ export function words(origin: Origin): string {
   return origin.kind === 'default' ? `default: ${origin.rule}` : describeOrigin(origin);
 }
 
-const from = ({ path, origin }: Located): JsonMap => ({ path, source: words(origin) });
+const sourceData = ({ path, origin }: Located): JsonMap => ({ path, source: words(origin) });
 
 const shown = (value: Json): string => (typeof value === 'string' ? value : JSON.stringify(value));
 
@@ -84,15 +84,15 @@ async function explainValue(space: Workspace, cluster: Cluster, path: string, be
 
   if (!tree) {
     const isKubeletField = below[0] === 'kubelet' && below[1] === 'config' && below.length > 2;
-    const said = isKubeletField
+    const unsetText = isKubeletField
       ? await kubeletDefault(space, cluster, path, below.slice(2))
       : 'is not set, and has no default';
-    return { data: { path, set: false, description }, lines: [`${path} ${said}`, ...described] };
+    return { data: { path, set: false, description }, lines: [`${path} ${unsetText}`, ...described] };
   }
 
   const leaves = leavesOf(tree);
   const value = toJson(tree);
-  const data = { path, set: true, value, description, from: leaves.map(from) };
+  const data = { path, set: true, value, description, from: leaves.map(sourceData) };
   if (tree.kind !== 'scalar' && leaves.length > 1)
     return { data, lines: leaves.map((leaf) => `${leaf.path} = ${shown(toJson(leaf))}\n  ${words(leaf.origin)}`) };
   return { data, lines: [`${path} = ${shown(value)}`, `  ${words((leaves[0] ?? tree).origin)}`, ...described] };
@@ -180,7 +180,7 @@ function flagExplanation(node: string, found: FlagExplanation): Explanation {
       from: origin.kind,
       ...(isField && { field: origin.field, value: origin.value ?? null }),
       ...(line && { template: line }),
-      sources: places.map(from),
+      sources: places.map(sourceData),
     },
     lines: [...valueLines(found), `  ${reason}`, ...places.map((at) => `  ${at.path}: ${words(at.origin)}`)],
   };

@@ -69,8 +69,8 @@ export async function collectImages(options: OptionsOf<typeof IMAGES_COLLECT_OPT
     usedImages(cluster, loaded.context, await allAddons(loaded)).map(({ image }) => fullImageName(image)),
   );
   // static pods are in the cluster file, perhaps already with a newer version
-  const own = pods.filter(({ metadata }) => !metadata?.annotations?.['kubernetes.io/config.mirror']);
-  const running = new Set(own.flatMap((pod) => imagesIn(pod as Json).map(fullImageName)));
+  const nonStatic = pods.filter(({ metadata }) => !metadata?.annotations?.['kubernetes.io/config.mirror']);
+  const running = new Set(nonStatic.flatMap((pod) => imagesIn(pod as Json).map(fullImageName)));
   const images = [...running].filter((image) => !known.has(image) && isImageReference(image)).sort();
 
   return changeFile({ ...options, apply: false }, 'images collect', ({ current }) => ({

@@ -104,7 +104,7 @@ export async function planOpened(opened: OpenedCluster, options: PlanOptions, wo
   );
 
   if (out !== undefined) {
-    if (!found.isComplete) throw cannotKeep();
+    if (!found.isComplete) throw cannotSaveError();
     const clusterDigest = computePlanDigest(loaded, found.input.rendered.fileSets);
     const origin = { clusterDigest, at: new Date().toISOString(), by: thisUser() };
     await writeFileAtomic(resolve(out), planDocument(found.plan, origin), 0o600);
@@ -116,7 +116,7 @@ export async function planOpened(opened: OpenedCluster, options: PlanOptions, wo
 }
 
 /** Old endpoints found in the cluster are only written to the cluster directory by `apply`. */
-function cannotKeep(): BootstrapError {
+function cannotSaveError(): BootstrapError {
   const what =
     'the cluster has old API endpoints that this cluster directory does not list, so this plan cannot be saved';
   return new BootstrapError('refused', what, {

@@ -2,7 +2,7 @@ import { mergeFindings, type PreflightFinding } from '../../health/preflight/che
 import { chosenNodes } from '../../operation/nodes.ts';
 import { EXIT_STATUS } from '../../util/errors.ts';
 import { count } from '../../util/text.ts';
-import { preflight as lookAhead } from '../../workflows/preflight.ts';
+import { preflight as checkMachines } from '../../workflows/preflight.ts';
 import type { OptionsOf } from '../command-parts.ts';
 import type { PREFLIGHT_OPTIONS } from '../definitions/create.ts';
 import type { Io } from '../io.ts';
@@ -29,7 +29,7 @@ export async function preflight(options: OptionsOf<typeof PREFLIGHT_OPTIONS>): P
     await confirm(io, 'Fix these problems?', consent);
   };
   const request = { space, loaded, chosen, confirm: options.fix ? confirmFixes : undefined };
-  const found = await withRun(io, { command: 'bootstrap preflight' }, (run) => lookAhead(run, request));
+  const found = await withRun(io, { command: 'bootstrap preflight' }, (run) => checkMachines(run, request));
 
   io.progress('');
   const errors = found.filter(({ severity }) => severity === 'error').length;

@@ -109,10 +109,10 @@ async function prove(io: Io, space: Workspace, options: RecoverOptions): Promise
   const opened = isS3Url(from) && !existsSync(space.clusterFile) ? undefined : await openCluster(options, 'keep');
   const backups = await withRun(io, { command: COMMAND }, async (run): Promise<readonly ProvenBackup[]> => {
     if (!opened || isS3Url(from)) return proveBucket(run, opened, from, opener);
-    const own = await renderInMemory(opened);
+    const rendered = await renderInMemory(opened);
     const shown = space.show(space.dir) || '.';
-    rejectIncomplete(own, 'the cluster directory');
-    return [proofOf(own, await fetchChecked(run, own, from), from, shown)];
+    rejectIncomplete(rendered, 'the cluster directory');
+    return [proofOf(rendered, await fetchChecked(run, rendered, from), from, shown)];
   });
 
   io.result({ dryRun: true, backups }, () =>

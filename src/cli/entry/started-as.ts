@@ -24,8 +24,8 @@ export function startedAs({ argv: [, script = ''], env }: Place): string {
   const found = paths.map((folder) => join(folder, name)).find((path) => existsSync(path));
   if (found !== undefined && realPath(found) === program) return name;
 
-  const near = relative(process.cwd(), script);
-  const path = shellQuoted(near.length < script.length ? near : script);
+  const relativePath = relative(process.cwd(), script);
+  const path = shellQuoted(relativePath.length < script.length ? relativePath : script);
   if (isLink) return path.includes('/') ? path : `./${path}`;
   return `node ${path}`;
 }

@@ -61,7 +61,7 @@ function section(group: readonly NodePlan[], isThroughApi: boolean, shown: Map<s
     ...driftTexts(plan, io.verbose).flatMap(warn),
     ...unmanagedTexts(plan).flatMap(warn),
     ...newFileCountLines(counted, group.length > 1, io),
-    ...listed.flatMap((change) => oneFile(group, plan, change, shown, io)),
+    ...listed.flatMap((change) => fileLines(group, plan, change, shown, io)),
     ...restartTexts(plan).flatMap(say),
   ];
 }
@@ -116,7 +116,7 @@ function newFileCountLines(changes: readonly FileChange[], onEach: boolean, { co
   ];
 }
 
-function oneFile(
+function fileLines(
   group: readonly NodePlan[],
   { node, pods }: NodePlan,
   change: FileChange,
@@ -211,9 +211,9 @@ function podText({ pod, kind, why, shutdownDelay }: PodChange): string {
 function fileText(change: FileChange, pods: readonly PodChange[], verbose: boolean) {
   const content = contentWords(change);
   /** On the same line as the path. */
-  const words = [...content, ...stateWords(change), ...laterWords(change, pods)];
+  const words = [...content, ...stateWords(change), ...nextStartWords(change, pods)];
   /** A diff or a certificate, in the lines below. */
-  const below = belowOf(change, verbose);
+  const below = detailLines(change, verbose);
   const compared = below.filter((line) => /^[+-]/.test(line));
   /** The content cannot be shown; its fingerprint follows the first word. */
   const opaque = content[0] === SECRET || content[0] === OPAQUE;
@@ -244,7 +244,7 @@ function stateWords({ before, after }: FileChange): readonly string[] {
 }
 
 /** If a manually changed file is restored, the digest does not change, so the pods that read it are not restarted. */
-function laterWords({ kind, effect, rewritten }: FileChange, pods: readonly PodChange[]): readonly string[] {
+function nextStartWords({ kind, effect, rewritten }: FileChange, pods: readonly PodChange[]): readonly string[] {
   if (!rewritten || kind !== 'change' || effect.kind !== 'pods') return [];
   const later = effect.pods.filter((pod) => !pods.some((change) => change.pod === pod));
   if (!later.length) return [];
@@ -253,19 +253,19 @@ function laterWords({ kind, effect, rewritten }: FileChange, pods: readonly PodC
   ];
 }
 
-function belowOf({ kind, diff, certificates }: FileChange, verbose: boolean): readonly string[] {
+function detailLines({ kind, diff, certificates }: FileChange, verbose: boolean): readonly string[] {
   if (certificates) return verbose ? certificateLines(certificates) : [];
   return diff && (kind === 'change' || verbose) ? diff.trimEnd().split('\n') : [];
 }
 
 /** Fingerprints of a file on some nodes: one if all have the same, otherwise one for each node. */
 function fingerprintWords(path: string, nodes: readonly NodePlan[]): readonly string[] {
-  const each = nodes.flatMap(({ node, changes }) => {
+  const byNode = nodes.flatMap(({ node, changes }) => {
     const change = changes.find((one) => one.path === path);
     return change?.rewritten ? [{ node, words: fingerprints(change) }] : [];
   });
-  const different = [...new Set(each.map(({ words }) => words))];
-  return different.length < 2 ? different : each.map(({ node, words }) => `${node} ${words}`);
+  const different = [...new Set(byNode.map(({ words }) => words))];
+  return different.length < 2 ? different : byNode.map(({ node, words }) => `${node} ${words}`);
 }
 
 function fingerprints({ before, after }: FileChange): string {

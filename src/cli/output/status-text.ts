@@ -73,9 +73,9 @@ function rebootLines(nodes: readonly NodeStatus[], { clusterFlags }: TextOptions
 
 /** Reports that only this machine cannot connect to the API. */
 function localEndpointLines({ cluster, looks }: Status): readonly string[] {
-  const isAway = ({ failed, tries }: Status['looks'][number]) => failed.length === tries;
+  const alwaysFailed = ({ failed, tries }: Status['looks'][number]) => failed.length === tries;
   const here = looks.find(({ from }) => from === undefined);
-  if (!here || !isAway(here) || looks.every(isAway)) return [];
+  if (!here || !alwaysFailed(here) || looks.every(alwaysFailed)) return [];
   const why = oneLine(here.failed[0]?.seen ?? '');
   return [`${cluster.endpoint ?? ''} responds to the nodes, but not to this machine: ${why}`];
 }

@@ -22,8 +22,8 @@ export async function objectsAlone(options: ApplyOptions, tasks: PhaseListBuilde
   const seconds = dryRun && options.timeout === undefined ? 0 : bootSeconds(options);
   const { io, space, loaded, cluster } = await openCluster(options);
 
-  const sayOfApi = waitingLine(io);
-  const sayOfNodes = waitingLine(io);
+  const showApiWait = waitingLine(io);
+  const showNodeWait = waitingLine(io);
   const locked = dryRun || options.frozen ? undefined : space;
   const { planned, ...applied } = await withRun(io, { command: 'bootstrap apply --objects', locked }, (run) =>
     applyOnlyObjects(run, {
@@ -43,9 +43,9 @@ export async function objectsAlone(options: ApplyOptions, tasks: PhaseListBuilde
       waitingForApi: (seen, left) => {
         // report a missing terminal before waiting, not after 15 minutes
         if (!dryRun) rejectIfCannotAsk(io, { yes });
-        sayOfApi(waitingForApi(seen, left));
+        showApiWait(waitingForApi(seen, left));
       },
-      waitingForNodes: (nodes) => sayOfNodes(`waiting for ${nodes.join(', ')} to register`),
+      waitingForNodes: (nodes) => showNodeWait(`waiting for ${nodes.join(', ')} to register`),
       show: (found) => io.note(plannedText(found, { ...io, isApplying: true })),
       confirm: () => confirm(io, 'Continue?', { yes }),
     }),

@@ -215,10 +215,11 @@ export function warnAboutSkipped(io: Io, unreached: ReadonlyMap<string, Bootstra
 export function exitStatusWithSkipped(io: Io, unreached: ReadonlyMap<string, BootstrapError>, status: number): number {
   const [first, ...more] = unreached;
   if (!first) return status;
+  const [firstNode, firstError] = first;
 
   const message = more.length
     ? [`${unreached.size} nodes were skipped because they are unreachable:`, ...reasons(unreached)].join('\n  ')
-    : `${first[0]} was skipped because it is unreachable: ${errorTextOn(...first)}`;
+    : `${firstNode} was skipped because it is unreachable: ${errorTextOn(firstNode, firstError)}`;
   const hint = 'once this is fixed, run the same command again';
   const timedOut = [...unreached.values()].some(isTimeout);
   reportError(new BootstrapError('unreachable', message, { hint, timedOut }), io);

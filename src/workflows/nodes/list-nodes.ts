@@ -54,10 +54,10 @@ async function readNodes(run: Run, { cluster, connections }: ConnectedCluster): 
   const isApiDown = typeof found === 'string';
   const objects = new Map(isApiDown ? [] : found.map((object) => [nameOf(object), object]));
   const members = new Map(etcd.members.map((member) => [member.endpointNode ?? member.name, member]));
-  const own = allNodes(cluster);
-  const known = new Set(own.map(({ name }) => name.toLowerCase()));
+  const declared = allNodes(cluster);
+  const known = new Set(declared.map(({ name }) => name.toLowerCase()));
   const others = [...objects.keys(), ...members.keys()].filter((name) => name && !known.has(name.toLowerCase()));
-  const names = [...own.map(({ name }) => name), ...new Set(others)];
+  const names = [...declared.map(({ name }) => name), ...new Set(others)];
 
   return {
     nodes: names.map((name) => {
@@ -65,7 +65,7 @@ async function readNodes(run: Run, { cluster, connections }: ConnectedCluster): 
       const member = members.get(name);
       return {
         name,
-        node: own.find((node) => node.name === name),
+        node: declared.find((node) => node.name === name),
         api: object && stateOf(object),
         etcd: member && (member.learner ? 'learner' : 'voter'),
       };

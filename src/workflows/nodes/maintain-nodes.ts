@@ -41,12 +41,12 @@ export function drainNodes(run: Run, request: MaintenanceRequest): Promise<reado
     for (const node of nodes) await rejectUnknownNode(api, node, run.signal);
     if (!force) await rejectLossesOn(api, nodes, run.signal);
 
-    const unended: string[] = [];
+    const remainingPods: string[] = [];
     const cordoned: Record<string, boolean> = {};
     const drainOne = (node: string): Change => ({
       drain: async (permit) => {
         cordoned[node.toLowerCase()] = true;
-        unended.push(...(await drainAndReport(run, api, node, { permit, seconds, force })));
+        remainingPods.push(...(await drainAndReport(run, api, node, { permit, seconds, force })));
         run.note('is drained', node);
       },
       begin: only(),
@@ -56,7 +56,7 @@ export function drainNodes(run: Run, request: MaintenanceRequest): Promise<reado
       for (const node of nodes) await run.step(`draining ${node}`, () => disrupt(node, drainOne(node)));
     };
     await record(drainAll, { changes: () => ({ cordoned }) });
-    return unended;
+    return remainingPods;
   });
 }
 

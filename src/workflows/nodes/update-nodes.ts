@@ -171,10 +171,10 @@ async function findPending(
 /** The packages that are not updated, because the cluster file or the user chooses their versions. */
 function keptPackages({ loaded }: UpdateRequest): readonly string[] {
   const { packages } = loaded.cluster;
-  const own = [packages?.kubelet, packages?.containerd].flatMap((origin) =>
+  const configured = [packages?.kubelet, packages?.containerd].flatMap((origin) =>
     origin && 'name' in origin ? origin.name : [],
   );
-  return [...new Set(['kubelet', 'containerd', 'containerd.io', ...own])];
+  return [...new Set(['kubelet', 'containerd', 'containerd.io', ...configured])];
 }
 
 interface ClusterUpdate {

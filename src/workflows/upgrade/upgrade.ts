@@ -67,12 +67,12 @@ const DAY_MS = 86_400_000;
  */
 export function renewalOnUpgrade(space: Workspace, cluster: Cluster): Renewal {
   const { leaves, certValidity } = inventoryOf(space, cluster);
-  const own = leaves.filter(({ use }) => {
+  const renewed = leaves.filter(({ use }) => {
     const isOfKubelet = use.kind === 'node' && use.leaf.startsWith('kubelet');
     return use.kind !== 'serve' && !isOfKubelet;
   });
   const within = Math.max(certValidity - DAY_MS, certValidity / 2);
-  return { paths: new Set(own.map(({ path }) => path)), named: false, within, keepKeys: false };
+  return { paths: new Set(renewed.map(({ path }) => path)), named: false, within, keepKeys: false };
 }
 
 /**

@@ -92,14 +92,14 @@ interface ToSign extends Pick<LeafRequest, 'issuer'> {
 
 function groupByIssuer(requests: readonly LeafRequest[], inventory: PkiInventory, pki: string): readonly ToSign[] {
   return inventory.authorities.flatMap(({ name, path }) => {
-    const own = requests.filter(({ entry }) => entry.authority === name);
-    const [first] = own;
+    const ofAuthority = requests.filter(({ entry }) => entry.authority === name);
+    const [first] = ofAuthority;
     if (!first) return [];
 
     const { issuer } = first;
     const validity = Math.min(inventory.certValidity, issuer.notAfter - Date.now());
     const days = Math.max(1, daysLeft(validity, 0));
-    return [{ issuer, file: join(pki, `${path}.crt`), requests: own, days }];
+    return [{ issuer, file: join(pki, `${path}.crt`), requests: ofAuthority, days }];
   });
 }
 

@@ -73,9 +73,9 @@ export async function collectOverview(
   const certificates = listed.certificates
     .filter(({ node }) => node === undefined || chosen.has(node))
     .map((row) => (isReader ? row : withCopy(row, cluster, space.dir)));
-  const signs = store.read('ca.key') !== undefined;
-  const own = certificateInventory(cluster, context, inventory, { ...listed, certificates }, signs);
-  const found = { ...own, rows: [...own.rows, ...externalEtcdRows(cluster, chosen, { now, within })] };
+  const hasCaKey = store.read('ca.key') !== undefined;
+  const managed = certificateInventory(cluster, context, inventory, { ...listed, certificates }, hasCaKey);
+  const found = { ...managed, rows: [...managed.rows, ...externalEtcdRows(cluster, chosen, { now, within })] };
   const soon = expiresWithin ?? timeOption(renewalWindow(inventory.certValidity));
   const common = { ...found, space, cluster, now, within, expiresWithin: soon, clusterFlags: io.clusterFlags };
   if (!options.live && !isReader) return { io, found: { ...common, live: undefined } };

@@ -126,8 +126,8 @@ async function renewAndInstall(selection: Selection, options: RenewOptions): Pro
 
 /** @returns the exit status of their errors; 1 if these differ */
 function reportFailedWorkers(io: Io, failed: ReadonlyMap<string, BootstrapError>): number {
-  const [first = 'failed', other] = new Set([...failed.values()].map(({ code }) => code));
-  const code = other ? 'failed' : first;
+  const [firstCode = 'failed', otherCode] = new Set([...failed.values()].map(({ code }) => code));
+  const code = otherCode ? 'failed' : firstCode;
   const reasons = [...failed].map(([node, error]) => `${node}: ${errorTextOn(node, error)}`);
   const message = [`the renewal failed on ${count(failed.size, 'worker')}:`, ...reasons].join('\n  ');
   const hint = 'once this is fixed, run the same command again';

@@ -85,8 +85,10 @@ export async function certsSchedule(options: CertsScheduleOptions): Promise<numb
   return 0;
 }
 
+const PRINTABLE_LINE = /^[\x20-\x7e]*\S[\x20-\x7e]*$/;
+
 function checkOptions({ onCalendar, prometheus }: CertsScheduleOptions): void {
-  if (onCalendar !== undefined && !/^[\x20-\x7e]*\S[\x20-\x7e]*$/.test(onCalendar)) {
+  if (onCalendar !== undefined && !PRINTABLE_LINE.test(onCalendar)) {
     const what = `--on-calendar ${JSON.stringify(onCalendar)}`;
     throw new BootstrapError('usage', `${what} is not a valid time: see systemd.time(7)`);
   }
@@ -206,23 +208,23 @@ function unitsFor(jobs: readonly Job[], cluster: string, user: string) {
 function service({ description, argv: [program, ...words], variables }: Job, user: string): string {
   const settings = Object.entries(variables).map(([name, value]) => `Environment=${unitWord(`${name}=${value}`)}\n`);
   return `[Unit]
-Description=${specifiers(description)}
+Description=${escapeSpecifiers(description)}
 Wants=network-online.target
 After=network-online.target
 
 [Service]
 Type=oneshot
-User=${specifiers(user)}
+User=${escapeSpecifiers(user)}
 ${settings.join('')}ExecStart=${[unitWord(program), ...words.map(systemdWord)].join(' ')}
 `;
 }
 
 function timer({ description, often, onCalendar }: Job): string {
   return `[Unit]
-Description=${specifiers(description)}
+Description=${escapeSpecifiers(description)}
 
 [Timer]
-OnCalendar=${specifiers(onCalendar ?? often)}
+OnCalendar=${escapeSpecifiers(onCalendar ?? often)}
 RandomizedDelaySec=${often === 'daily' && onCalendar === undefined ? '6h' : '10min'}
 Persistent=true
 
@@ -232,4 +234,4 @@ WantedBy=timers.target
 }
 
 /** In a unit, % begins a specifier. */
-const specifiers = (text: string): string => text.replaceAll('%', '%%');
+const escapeSpecifiers = (text: string): string => text.replaceAll('%', '%%');

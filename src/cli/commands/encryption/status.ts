@@ -21,8 +21,8 @@ export function encryptionStatus(options: CommonOptions): Promise<number> {
       );
 
       // with a custom encryption configuration, the provider for new objects is unknown
-      const isOwn = encryptsItself(rendered);
-      const rows = found.map((each) => ({ ...each, isPresent: isOwn ? null : each.isPresent }));
+      const hasCustomConfig = encryptsItself(rendered);
+      const rows = found.map((each) => ({ ...each, isPresent: hasCustomConfig ? null : each.isPresent }));
       const journal = readJournal(openPlainStore(space.dir));
       const rotation = journal?.encryption ? journal : undefined;
       const stored = rows.map((each) => ({ ...each, objects: each.objects.length }));
@@ -30,10 +30,10 @@ export function encryptionStatus(options: CommonOptions): Promise<number> {
         table(['RESOURCE', 'OBJECTS', 'STORED WITH', ''], rows.map(row)),
       );
 
-      const isOld = rows.some(({ isPresent }) => isPresent === false);
+      const needsRewrite = rows.some(({ isPresent }) => isPresent === false);
       if (rotation) io.note(rotationText(rotation, io));
-      else if (isOld) io.note(`\`bootstrap encryption rotate --apply\` rewrites them`);
-      return isOld || rotation ? EXIT_STATUS.difference : 0;
+      else if (needsRewrite) io.note(`\`bootstrap encryption rotate --apply\` rewrites them`);
+      return needsRewrite || rotation ? EXIT_STATUS.difference : 0;
     },
   );
 }

@@ -37,8 +37,8 @@ export async function etcdOpen(options: OptionsOf<typeof ETCD_OPEN_OPTIONS>, sna
     const isSnapshotOnNode = path && !path.endsWith(DATABASE);
     const source = isSnapshotOnNode ? { path } : await read(await fetchSnapshot(run, opened, snapshot));
 
-    await onOneNode(run, opened, name, (own) =>
-      withOpenedSnapshot(run, own, source, 'read', (each) => serveUntilStopped(opened, each, own.node.name)),
+    await onOneNode(run, opened, name, (onNode) =>
+      withOpenedSnapshot(run, onNode, source, 'read', (served) => serveUntilStopped(opened, served, onNode.node.name)),
     );
   });
   return 0;

@@ -31,8 +31,8 @@ type ReplaceOptions = OptionsOf<typeof NODES_REPLACE_OPTIONS>;
 type RemoveOptions = OptionsOf<typeof NODES_REMOVE_OPTIONS>;
 
 export function add(options: OptionsOf<typeof NODES_ADD_OPTIONS>, ...described: readonly string[]): Promise<number> {
-  const { nodes, diagnostics: ofForm } = readNodes(described);
-  const diagnostics = [...ofForm, ...nodeFaults(nodes)];
+  const { nodes, diagnostics: syntaxErrors } = readNodes(described);
+  const diagnostics = [...syntaxErrors, ...nodeFaults(nodes)];
   if (diagnostics.length)
     throw new BootstrapError('usage', `${count(diagnostics.length, 'error')} in the node arguments`, { diagnostics });
   if (options.group !== undefined && options.role === undefined)
@@ -196,13 +196,13 @@ async function resetMachines(
       });
       run.note(found.size ? 'was reset' : 'nothing to remove', name);
     } catch (error) {
-      throw withRest(error, targets.slice(done));
+      throw withResetHint(error, targets.slice(done));
     }
   }
 }
 
 /** Adds the commands that reset these machines after the nodes are no longer in the cluster file. */
-function withRest(error: unknown, nodes: readonly ClusterNode[]): unknown {
+function withResetHint(error: unknown, nodes: readonly ClusterNode[]): unknown {
   const commands = nodes.map((node) => `\`${restOfRemoval(node, true)}\``);
   const rest = `to reset the machines later: ${commands.join(', then ')}`;
 

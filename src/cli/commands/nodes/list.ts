@@ -29,8 +29,8 @@ export async function list(options: CommonOptions): Promise<number> {
   return isUnreachable ? EXIT_STATUS.unreachable : 0;
 }
 
-function row({ name, node, api, etcd }: ListedNode, file: string, isKnown: boolean): readonly string[] {
-  const state = api?.state ?? (isKnown ? 'not in the API' : 'unknown');
+function row({ name, node, api, etcd }: ListedNode, file: string, isApiAvailable: boolean): readonly string[] {
+  const state = api?.state ?? (isApiAvailable ? 'not in the API' : 'unknown');
   return [
     name,
     node?.role ?? '-',

@@ -30,9 +30,9 @@ export async function drain(
       hint: 'take down one at a time: the cluster needs the others',
     });
 
-  const unended = await withRollout(opened, 'bootstrap nodes drain', false, (run) => drainNodes(run, request));
-  if (unended.length)
-    opened.io.warn(`the kubelet does not respond, so these pods may still run: ${unended.join(', ')}`);
+  const remainingPods = await withRollout(opened, 'bootstrap nodes drain', false, (run) => drainNodes(run, request));
+  if (remainingPods.length)
+    opened.io.warn(`the kubelet does not respond, so these pods may still run: ${remainingPods.join(', ')}`);
   opened.io.result({ nodes: request.nodes }, () => `${request.nodes.join(', ')} drained`);
   opened.io.note(`when the maintenance is finished, run \`bootstrap nodes uncordon ${request.nodes.join(' ')}\``);
   return 0;

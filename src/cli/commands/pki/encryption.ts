@@ -203,13 +203,15 @@ async function opened(options: EncryptOptions) {
       await openCopies(root, [join(served, KEY + SEALED)], sealing).catch(() => {});
 
       const addons = name === 'rekey' ? sealedAddonFiles(space.dir) : [];
-      const closed = await openAddonFiles(addons);
+      const undecryptable = await openAddonFiles(addons);
 
       const done = await changeKeys(root);
 
       await rekeyAddonFiles(addons, readRecipients(root) ?? []);
       reportDiagnostics(
-        closed.map((file) => warningAt(undefined, `${space.show(file)} cannot be decrypted, and keeps its recipients`)),
+        undecryptable.map((file) =>
+          warningAt(undefined, `${space.show(file)} cannot be decrypted, and keeps its recipients`),
+        ),
         io,
       );
       await sealServedKey(served, readRecipients(root));

@@ -29,7 +29,7 @@ export async function logs(options: PodsLogsOptions, name: string): Promise<numb
     // with --follow, only the first call decides this
     if (isFound !== undefined) return;
     isFound = found.nodes.some((each) => each.logs.length);
-    if (!isFound) nothingThere(io, found, options);
+    if (!isFound) reportNoLogs(io, found, options);
   };
 
   const isReached = await withRun(io, { command: 'bootstrap pods logs' }, (run) =>
@@ -48,7 +48,7 @@ function print(io: Io, found: readonly NodeLogs[]): void {
   }
 }
 
-function nothingThere(io: Io, { pod, nodes }: PodLogs, { previous, container }: PodsLogsOptions): void {
+function reportNoLogs(io: Io, { pod, nodes }: PodLogs, { previous, container }: PodsLogsOptions): void {
   const where = nodes.length > 3 ? `${nodes.length} nodes` : nodes.map(({ node }) => node).join(', ');
   const subject = container ? `${pod}, container ${container},` : pod;
   const what = previous ? `no logs of a previous run of ${pod} on ${where}` : `no logs of ${subject} on ${where}`;
@@ -68,9 +68,12 @@ export function linePrefix(all: readonly NodeLogs[], node: string, container: st
   return names.length ? `${names.join(' ')}: ` : '';
 }
 
+const ANSI_ESCAPE = /\x1b\[[0-9;?]*[ -/]*[@-~]/g;
+const CONTROLS_EXCEPT_TAB = /[^\P{Cc}\t]+/gu;
+
 /** Removes colours and control characters from a log line. */
 export function plainText(text: string): string {
-  return text.replace(/\x1b\[[0-9;?]*[ -/]*[@-~]/g, '').replace(/[^\P{Cc}\t]+/gu, ' ');
+  return text.replace(ANSI_ESCAPE, '').replace(CONTROLS_EXCEPT_TAB, ' ');
 }
 
 function logData({ pod, nodes }: PodLogs): Json {
