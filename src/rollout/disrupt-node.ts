@@ -12,6 +12,7 @@ import type { ApplyContext } from './control-plane/observer.ts';
 import type { StepContext } from './step.ts';
 import type { StepOutcome } from './take-steps.ts';
 
+/** Unlocks the operations that stop or restart something. Only `disruptNode` and `withoutGates` hand it out. */
 const PERMIT = {
   use(guarded: Guarded<unknown>) {
     markChanged();
@@ -165,6 +166,7 @@ async function runAndCommit(
   return commit();
 }
 
+/** An error handler that adds to the hint of a refusal that the node is still cordoned. */
 const staysCordoned =
   (node: string) =>
   (error: unknown): never => {

@@ -79,7 +79,7 @@ export async function withRetries<T>(node: string, act: () => Promise<T>): Promi
     }
   };
 
-  // cannot be interrupted, because it leaves the node in a consistent state
+  // this signal is never aborted: the operation must finish, so that the node is in a consistent state
   const { signal } = new AbortController();
   await waitFor(attempt, { seconds: COMMIT_RETRY_SECONDS, signal });
   if (!done) throw lastError;

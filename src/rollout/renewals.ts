@@ -10,7 +10,7 @@ import type { FileChange } from './plan/types.ts';
 import { isOfPki, isRenewal, withoutDigests } from './renewed-files.ts';
 import { isTrust } from './rotated-files.ts';
 
-/** What a renewal does not change. */
+/** The fields of a certificate chain that a renewal does not change. */
 const identify = (chain: readonly CertificateFacts[]) =>
   chain.map(({ subject, sans, issuer, algorithm }) => ({ subject, sans, issuer, algorithm }));
 

@@ -64,7 +64,7 @@ export async function deliveredFiles(node: ManagedNode): Promise<NodeFiles | und
   const facts = await node.agent.facts(factsRequest(node));
   if (facts.files.get(KUBELET_KUBECONFIG)?.type !== 'file') return undefined;
 
-  // a phase can add these, and then also changes the flags that refer to them
+  // missing certificates and keys are left out: a rotation phase that adds them also changes the flags that refer to them
   const files = node.fileSet.files.filter(({ path }) => !isOfPki(path) || facts.files.get(path)?.type === 'file');
   return readFilesOf(node, facts, { ...node.fileSet, files });
 }
@@ -135,7 +135,7 @@ export function isRenewal({ kind, path, effect, rewritten, diff }: FileChange): 
   return !rewritten || isOfPki(path) || onlyRestartsPod;
 }
 
-/** What each component sees of the PKI may be in a directory of its own (spec.leastPrivilege): the path of the same file in `PKI`. */
+/** With spec.leastPrivilege, each component has its own copies of PKI files. Returns the path of the original in `PKI`. */
 export function originalOf(path: string): string {
   return isWithin(path, ETCD_PART)
     ? path.replace(ETCD_PART, ETCD_PKI)

@@ -71,11 +71,13 @@ export function differingTrust(a: NodeFiles, b: NodeFiles): readonly string[] {
   return [...paths].filter((path) => digestIn(a, path) !== digestIn(b, path));
 }
 
+/** Whether a file belongs to a CA or the service account key, or lists the encryption providers. */
 export const isTrust = (path: string): boolean =>
   path === ENCRYPTION_PROVIDERS || (isOfPki(path) && /[/-](ca|ca-bundle|sa)\.\w+$/.test(path));
 
 const hasFile = (fileSet: NodeFiles, path: string): boolean => fileAt(fileSet, path) !== undefined;
 
+/** Adds, replaces or removes the optional files as in the desired file set, and updates the pod that uses them. */
 function withOptional(fileSet: NodeFiles, desired: NodeFiles, optional: OptionalFiles): NodeFiles {
   const isOptional = ({ path }: NodeFile) => optional.paths.includes(originalOf(path));
   const isAddedOrRemoved = optional.paths.some((path) => hasFile(fileSet, path) !== hasFile(desired, path));

@@ -21,7 +21,7 @@ const NO_CONNECTION = /failed to do request|dial tcp|x509: |": (?:Forbidden|Prox
 
 /** Whether the registry itself has denied a pull. The kubelet may have its own credentials for it; crictl has none. */
 export function needsCredentials(error: string): boolean {
-  // they can contain the same words, like aws-iam-authenticator
+  // image names and URLs can contain the same words, like aws-iam-authenticator
   const withoutNames = error.replace(/\S*\/\S*/g, '');
   return IS_DENIED.test(withoutNames) && !NO_CONNECTION.test(error);
 }
@@ -101,7 +101,7 @@ export function runtimeFindings(lines: Awaited<ReturnType<NodeAgent['checkRuntim
       .filter(([, found]) => found === verdict)
       .map(([host = '']) => host);
   const pulls = lines('failed').flatMap(([check, image = '', line]) => {
-    // then a denied pull only shows that the account has no access to the repository of the check
+    // if the registry has accepted the login, a denied pull only shows that the account has no access to the repository of the check
     const isAccepted = check === 'login' && logins('accepted').includes(registryOf(image));
     return pullProblem(isAccepted ? 'connect' : check, image, line) ?? [];
   });
@@ -133,8 +133,9 @@ const REJECTS_LOGIN = /failed to fetch \w+ token.*\b40[013]\b/;
 const GUESSED = /^[^/]+\/library\/bootstrap:/;
 
 /**
+ * The problem that a failed pull shows; undefined if the failure is expected.
  * @param check `pull`, or `connect` and `login`, which always fail.
- * @param line the last one of crictl
+ * @param line the last line that crictl has printed
  */
 export function pullProblem(check = '', image = '', line = ''): string | undefined {
   const registry = `the registry ${registryOf(image)}`;

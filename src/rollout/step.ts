@@ -153,6 +153,7 @@ export type StepWithPermit = RevisionStep & { readonly permit: Permit };
 
 /** Activates a revision, and commits it once the node is ready. A failed revision is rolled back if there is a previous one. */
 export function buildRevisionActions(given: StepContext, checks: NodeChecks, step: StepWithPermit): StepActions {
+  // 0 means no automatic rollback, and must stay 0
   const confirmSeconds = given.confirmSeconds && given.confirmSeconds + getShutdownDelaySeconds(step);
   const context = { ...given, confirmSeconds };
   const began = performance.now();
@@ -199,6 +200,7 @@ async function recoverStep(
   const isInterrupted = signal.aborted && !(error instanceof NotReady);
   if (isInterrupted) return { kind: 'interrupted', isPlaced: true, confirmSeconds };
   if (error instanceof BootstrapError) {
+    // another process holds the lock, or nothing was started: there is nothing to roll back
     const hasNotBegun = error.code === 'locked' || error.code === 'refused';
     if (hasNotBegun) return { kind: 'failed', error };
     if (error.code === 'unreachable')
@@ -461,7 +463,7 @@ async function keepIfRollbackIsUnsafe(
   const blocker = hasTestFailure(pending) ? await findRollbackBlocker(checks) : undefined;
   if (blocker === undefined) return checks.mustKeep?.(pending);
 
-  // otherwise its timer would roll it back
+  // without a commit, the node's timer would roll the revision back
   await withRetries(node.name, () => node.agent.commit(revision, 'unproven'));
   return blocker;
 }

@@ -5,6 +5,7 @@ import type { Survey, Surveyed } from '../survey.ts';
 
 type Nodes = Pick<Surveyed, 'controlPlane' | 'nodes'>;
 
+/** Observes whether the etcd members have new addresses. */
 export const surveyMove = ({ controlPlane, nodes }: Nodes, found: Survey): Promise<Move | undefined> =>
   observeMove(controlPlane, (name) => found.nodes.get(name)?.facts, found.view.etcd.members, nodes.length);
 

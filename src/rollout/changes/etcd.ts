@@ -73,6 +73,7 @@ function unsupportedDowngrades(change: ProcessChange, steps: readonly MinorStep[
   });
 }
 
+/** Whether a member may be downgraded to this minor version. */
 function mayReturn(change: ProcessChange, { to, isRollback }: MinorStep): boolean {
   if (mayStart(change.etcd, releasesOf(change, 'etcd'), to)) return true;
   // if no member responds, the manifests on the nodes decide; a downgrade cannot make such a cluster worse
@@ -103,7 +104,7 @@ export const etcdMembership: Rule = ({ etcd, workers }) =>
       what: `${name} is a control-plane node with an etcd member (ID ${BigInt(id).toString(16)})`,
     }));
 
-/** Detects the same from the manifests alone, if the etcd members cannot be listed. */
+/** Like `etcdMembership`, but from the manifests alone, if the etcd members cannot be listed. */
 export const demotedNodes: Rule<ProcessChange> = ({ controlPlane }) =>
   controlPlane
     .filter(({ now, wanted }) => now.processes.has('etcd') && !wanted.processes.size)
@@ -208,7 +209,7 @@ function storeOf({ processes }: Running) {
   const servers = (valuesByName(api.flags).get('etcd-servers') ?? []).flatMap((value) => value.split(','));
   return {
     servers,
-    /** It is the etcd member on the same node. */
+    /** The API server uses the etcd member on its own node. */
     isOwn: servers.some((server) => own.includes(server) || isOwnLoopback(server)),
     prefix: lastFlag(api.flags, 'etcd-prefix')?.value ?? '/registry',
     isEncrypted: ownEncryption({ processes }) !== undefined,

@@ -335,7 +335,7 @@ export const heldAddress: Rule<ProcessChange> = ({ controlPlane, unseen, readyAp
 
   const field = 'spec.loadBalancer';
   const place = formatHostPort(now);
-  // the user has removed it manually from one node, as the hint of the error recommends
+  // the user has removed the load balancer manually from one node, as the hint of the error recommends
   const isReleased = controlPlane.some(({ now: { held } }) => !held || !sameEndpoint(held, now));
   if (!keepsResponding(now, next) && !isReleased) {
     const then = next === undefined ? 'nothing would respond there' : `it would use ${formatHostPort(next)}`;

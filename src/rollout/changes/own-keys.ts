@@ -120,7 +120,7 @@ export function findLostKeys(now: Running, wanted: Running): readonly LostKey[] 
   const after = keysOf(wanted);
   if (!before || !after || !runsApiServer(now)) return [];
 
-  // etcd cannot be searched for a wildcard
+  // Secrets and ConfigMaps are always checked, because etcd cannot be searched for a wildcard
   const resources = new Set(['secrets', 'configmaps', ...before.keys(), ...after.keys()]);
   return [...resources].flatMap((resource) =>
     (findKeys(before, resource) ?? UNENCRYPTED).flatMap(({ provider, digest }, i) => {

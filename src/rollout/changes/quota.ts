@@ -5,7 +5,7 @@ import type { ClusterView } from '../control-plane/observer.ts';
 import type { Rejection, Rule } from './rejection.ts';
 import type { Running } from './running.ts';
 
-/** In bytes. A negative value disables it (etcd, server/storage/quota.go). */
+/** The quota of etcd in bytes. A negative setting disables the quota (etcd, server/storage/quota.go). */
 export function quotaOf({ processes }: Running): number {
   const etcd = processes.get('etcd');
   const setting = etcd && etcdSetting(etcd, 'quota-backend-bytes');

@@ -35,7 +35,7 @@ export const versions: Rule<ProcessChange> = (change) => {
     ...unsupportedDowngrades(change, steps),
     ...resumedEmulation(change),
   ];
-  // different Kubernetes steps also change the etcd image
+  // etcd is checked only for valid Kubernetes versions, because correcting them also changes the etcd image
   return refused.length ? refused : [...kubernetesSkew(change, steps), ...etcdVersions(change)];
 };
 

@@ -100,9 +100,10 @@ const PEER_URLS = 'initial-advertise-peer-urls';
 
 const isSameNode = (one: string, other: string): boolean => one.toLowerCase() === other.toLowerCase();
 
-/** `nodes replace --user-data` has added its learner. */
+/** Whether `nodes replace --user-data` has added an etcd learner for this node. */
 const isPreparedToJoin = (wanted: NodeSettings): boolean => etcdFlag(wanted, 'initial-cluster-state') === 'existing';
 
+/** Rejects nodes that would start etcd, although the existing members do not expect them. */
 function newMembers({ nodes, members, isInstalled }: FileComparison): readonly Rejection[] {
   if (!members.length) return [];
 

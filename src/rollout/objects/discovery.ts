@@ -60,7 +60,7 @@ export async function listableResources(api: ObjectApi): Promise<ReadonlyMap<str
     });
   });
 
-  // the preferred version of a group comes first
+  // reversed, because the preferred version of a group comes first, and the last entry of a Map wins
   return new Map(found.flat().toReversed());
 }
 

@@ -45,7 +45,7 @@ const recordOf = ({ labels, taints }: Marks, unknown: readonly AnyTaint[] = []):
 
 const NO_MARKS = recordOf({ labels: {}, taints: [] });
 
-/** Whether its record shows for all taints if they were set. */
+/** Whether the Node has a record of its labels and taints, in which no taint is unknown. */
 export function hasRecord(node: Node): boolean {
   const recorded = node.metadata?.annotations?.[RECORD];
   return recorded !== undefined && !listAt(parseJson(recorded), 'unknown').length;

@@ -77,7 +77,7 @@ export async function planWorker(node: WorkerNode, options: WorkerPlanOptions): 
 function obstaclesOnNode({ node, facts, kubeletObstacles: ofKubelet }: WorkerPlan, now: number): readonly string[] {
   const obstacles = [...findBlockers(facts, node, now), ...ofKubelet];
 
-  // the other members would wait for it forever, and the rollout of workers does not protect the quorum
+  // an etcd member must not become a worker: the others would wait for it forever, and this rollout does not protect the quorum
   const isMember = facts.index.some(({ path }) => path === ETCD_MANIFEST) && facts.files.has(ETCD_MANIFEST);
   if (isMember) {
     const reset = `bootstrap reset --node ${node.name}`;

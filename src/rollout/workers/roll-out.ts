@@ -144,7 +144,7 @@ async function settleUnwantedRevision(context: WorkerContext, planned: WorkerPla
   const fresh = await planWorker(node, context);
   if (nodeChanges(fresh.plan)) return fresh;
 
-  // it now has the desired files, and no later step checks them
+  // the rollback has restored the desired files, and no later step checks them
   const healthy =
     facts.kubelet.active !== 'active' ||
     (await isHealthyAfterRollback({ isReadyAsBefore: checks.isReady }, context.signal));

@@ -29,7 +29,7 @@ export interface PlanRequest {
   readonly retry?: boolean | undefined;
 }
 
-/** The input for planning a `NodesTask`. */
+/** The input for planning a `NodeUpdateTask`. */
 export interface NodePlanningInput extends PlanRequest, DesiredState, Pick<Run, 'signal' | 'warn'> {
   readonly generations: Generations;
   /** What the plan has read. It ends with the plan. */

@@ -5,8 +5,8 @@ import { isOfPki } from '../../rollout/renewed-files.ts';
 import type { DesiredState } from '../desired/endpoints.ts';
 
 /**
- * The nodes with undelivered certificates that have them after a successful run.
- * @param revisions the committed ones, by node
+ * The nodes that lacked their renewed certificates before this successful run, and have them now.
+ * @param revisions the committed revisions, by node
  */
 export function listDeliveredNodes(
   { rendered, connections }: DesiredState,

@@ -14,7 +14,7 @@ import { type Json, textAt } from '../../util/json.ts';
 
 interface NodeInApi {
   readonly wanted: NodeFiles;
-  /** The current ones, as far as they are known. */
+  /** Its current files, as far as they are known. */
   readonly files: readonly NodeFile[];
 }
 
@@ -29,7 +29,7 @@ export const kubeletVersionsIn = ({ nodes }: ApiView): ReadonlyMap<string, strin
 
 const KUBELET_CONFIG = 'ConfigMap kube-system/kubelet-config';
 
-/** `nodes/` may already have the new kubelet settings. The API has the cluster-wide ones that were last applied. */
+/** Finds new kubelet settings that need a drain. It compares with the API, because `nodes/` may already have the new settings. */
 export async function compareKubeletConfig(
   loaded: CheckedCluster,
   { api, identities }: ReaderContext,

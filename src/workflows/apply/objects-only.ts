@@ -125,7 +125,7 @@ async function planAndReport(run: Run, request: ApplyObjectsRequest, input: ApiT
 
   const { kept = [], unregistered = [] } = (await input.read.objectDiff()) ?? {};
   const planned = { changes: plan.objects ?? [], parts: plan.parts, unregistered };
-  // otherwise they are reported when the objects are applied
+  // otherwise the kept fields are reported when the objects are applied
   if (request.dryRun || !hasObjectChanges(planned))
     run.onEvent({ kind: 'diagnostics', diagnostics: kept.map(keptWarning) });
   return { plan, tasks, planned };

@@ -30,7 +30,7 @@ export interface ApiReaders {
   marks(): ReturnType<typeof planLabelsAndTaints>;
 }
 
-/** The same for tasks that have machines. */
+/** The additional readers for tasks that are connected to the machines. */
 export interface ClusterReaders extends ApiReaders {
   /** Also for a run without control-plane nodes; undefined if no API server is ready. */
   anyApi(): Promise<ApiClient | undefined>;

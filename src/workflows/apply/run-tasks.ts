@@ -190,7 +190,7 @@ export const runChangeTasks = <Context extends ApiTaskContext>(
     context,
   );
 
-/** For the history. */
+/** What the run has changed, for its history entry. */
 function summarizeChanges({ plan, change, results }: TaskContext) {
   const restarts = allPlans(plan)
     .flatMap(processChanges)

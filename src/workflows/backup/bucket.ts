@@ -97,7 +97,7 @@ export async function listBackups(
   return { address, bucket, chosen, backups, keys: objects.map(({ key }) => key) };
 }
 
-/** The variables of the AWS CLI replace the key of the nodes, which usually cannot read, and a missing cluster file. */
+/** The variables of the AWS CLI override the key of the nodes, which usually cannot read. They also fill in for a missing cluster file. */
 function bucketFor(name: string, s3: S3Settings | undefined, own: SecretText | undefined, signal: AbortSignal): Bucket {
   const env = (key: string) => process.env[`AWS_${key}`] || undefined;
   const id = env('ACCESS_KEY_ID');

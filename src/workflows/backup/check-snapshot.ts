@@ -126,6 +126,7 @@ interface OwnCluster {
 }
 
 /**
+ * Checks that a snapshot belongs to this cluster directory, by comparing their generations.
  * @param acceptsUnknown `never` for commands without that option
  * @param namedId the ID of its cluster according to its name, for an identity that is encrypted
  * @returns the generations of the snapshot, if they differ from those of the directory only by other control-plane nodes
@@ -171,7 +172,7 @@ export function rejectOtherCluster(
   throw new BootstrapError('refused', message, { hint });
 }
 
-/** More than any cluster has. */
+/** More control-plane nodes than any cluster has. It limits the number of subsets. */
 const MOST_NODES = 14;
 
 /** The ID of a generation is a hash of the keys and the control-plane nodes, so this tries the own keys with each set of these nodes. */

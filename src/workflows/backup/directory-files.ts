@@ -64,7 +64,7 @@ export function backupFiles(space: Workspace, cluster: Cluster, maxBytes: number
 
   const all = [
     ...(common ? entriesBelow(common, FOLDERS).filter((entry) => !isHidden(entry)) : []),
-    // the record changes after the upload of a renewal, and a recovery installs all certificates
+    // the record of undelivered certificates changes after the upload of a renewal, and a recovery installs all certificates
     ...entriesBelow(dir, [...FOLDERS, 'charts', 'pki']).filter(({ name }) => name !== join('pki', UNDELIVERED)),
     ...namedEntries(space, cluster),
   ];

@@ -18,7 +18,7 @@ import { type Backup, identityKeyOf, type Listing } from './bucket.ts';
 import { backupFiles, CLUSTER_FILE, COMMON_FILES, isOwn } from './directory-files.ts';
 import { isEarlier } from './instances.ts';
 
-/** Without the bundle, and far more than the charts and keys of any cluster. */
+/** Larger files, such as the bundle, are left out. This is far more than the charts and keys of any cluster. */
 const MAX_BYTES = 256 * 2 ** 20;
 
 /** In an archive, the names of the files that it lacks. */

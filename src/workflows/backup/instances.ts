@@ -55,6 +55,7 @@ export interface BackupOrigin {
 export const originText = ({ instance, clusterId }: BackupOrigin): string =>
   [instance, clusterId].filter(Boolean).join('-');
 
+/** The end of a backup's name: `[-INSTANCE]-CLUSTER_ID-TIME.db`, or `.tar.gz`, and optionally `.age`. */
 const NAME = /(?:-((?:created|recovered)\d{8}T\d{6}))?-([0-9a-f]{8})-[\dT-]{17}Z\.(?:db|tar\.gz)(?:\.age)?$/;
 
 export function originIn(name: string): BackupOrigin | undefined {
@@ -90,7 +91,7 @@ export function byInstance<T extends Dated>(snapshots: readonly T[], own: Instan
 
 /** In the order in which the instances began. */
 function groupByInstance<T extends Dated>(snapshots: readonly T[]): readonly Group<T>[] {
-  // of equal ones, the first is preferred
+  // snapshots with the same time keep their order, so the first is preferred
   const newestFirst = snapshots.toSorted((a, b) => b.time.localeCompare(a.time));
 
   const groups: Group<T>[] = [];

@@ -84,7 +84,7 @@ async function provePair(
 
 /** @throws BootstrapError if the directory lacks keys, addons or values of charts */
 export function rejectIncomplete({ loaded, rendered }: RenderedCluster, shown: string): void {
-  // rendering would create them
+  // `unsaved` lists the files that rendering would have to create or update
   if (rendered.unsaved.length)
     throw incomplete(shown, `keys, or has other ones than it has recorded (${listed(rendered.unsaved, 5)})`);
   rejectLocked(loaded);

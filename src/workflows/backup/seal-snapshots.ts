@@ -42,7 +42,7 @@ export async function sealSnapshots(
   recipients: readonly string[] | undefined,
   { only, tell }: { readonly only: 'others' | 'all'; readonly tell: (what: string) => void },
 ): Promise<SealedSnapshots> {
-  // taking a snapshot needs no lock, and gives up after that time without data
+  // newer temporary files may belong to a snapshot in progress, which needs no lock and gives up if it gets no data
   for (const folder of SNAPSHOT_FOLDERS) removeStaleTemps(join(dir, folder), 4 * PIECE_SECONDS);
   const files = snapshotsIn(dir);
   // the user may have created the directory

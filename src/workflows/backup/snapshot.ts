@@ -153,7 +153,7 @@ export function readNote(file: string): SnapshotNote | undefined {
   }
 }
 
-/** `24 MiB, revision 81234, 4711 keys; restored and counted`. */
+/** `24 MiB, revision 81234, 4711 keys; verified: it can be restored`. */
 export function snapshotText({ bytes, revision, keys, proven, why }: SnapshotNote): string {
   const facts = [bytesInWords(bytes), `revision ${revision}`];
   if (keys !== null) facts.push(`${keys} keys`);

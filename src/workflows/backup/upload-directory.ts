@@ -104,7 +104,7 @@ function warnOfIncompleteCopy(run: Run, missing: string, fields: readonly string
 }
 
 /**
- * One other node is enough to rule out a problem of the first.
+ * Uploads the files through the first node, and the rest through the second if that fails. Two nodes rule out a problem of one.
  * @returns the error, if both fail
  */
 async function sendFiles(run: Run, nodes: readonly ManagedNode[], name: string, files: readonly TarFile[]) {

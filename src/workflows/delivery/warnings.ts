@@ -126,7 +126,7 @@ function upgrade(comparison: FileComparison, found: readonly Rejection[]): reado
   return [{ field, what, way: 'run `bootstrap apply`: an upgrade needs SSH' }];
 }
 
-/** Copying these files does no harm, so the recipes accept them. */
+/** New settings of containerd need a restart. Copying them does no harm, so the recipes accept them. */
 function containerdRestarts({ rendered }: RenderedCluster, { nodes }: FileComparison): readonly Rejection[] {
   const rewritten = rendered.nodes.changes.filter(({ before, after }) => after && !before?.equals(after));
   const paths = new Set(rewritten.map(({ path }) => path));

@@ -127,7 +127,7 @@ async function configuredEndpoints({ controlPlane }: Connections): Promise<reado
 const wantedNames = ({ controlPlane }: Connections): ReadonlyMap<string, readonly string[]> =>
   new Map(controlPlane.map(({ name, fileSet }) => [name, runningWith(fileSet).reachable.names]));
 
-/** Undefined if the API does not show them. Callers that need them report the reason. */
+/** The clients of the API; undefined if the API does not show them. Callers that need them report the reason. */
 async function clientsOf(
   { controlPlaneNodes: nodes, proxy }: Cluster,
   { former }: RenderedDirectory,

@@ -57,7 +57,7 @@ export async function defragmentMembers(
       compact(await etcd.client(healthyNode), { signal, seconds: DEFRAGMENT_SECONDS }),
     );
 
-  // with fewer members all API servers wait anyway, and with an alarm all writes fail
+  // stopping an API server is useless with fewer than three members, when all wait anyway, or with an alarm, when all writes fail
   const canSpare = all.filter(({ voter }) => voter).length > 2 && all.every(({ alarms }) => !alarms.length);
   const leaderLast = all
     .filter(({ endpointNode = '' }) => chosen.has(endpointNode))
@@ -120,7 +120,7 @@ async function pauseMember(
     try {
       note('its API server leaves service', node);
       await permit.use(managed.agent).apiServer('stop');
-      // stopping it can take long
+      // checked again, because stopping the API server can take long
       await passGate();
       await work();
     } finally {

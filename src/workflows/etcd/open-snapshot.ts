@@ -172,7 +172,7 @@ async function filesFor(
 
   const everything = { apiGroup: '*', namespace: '*', resource: '*', nonResourcePath: '*' };
   const rule = { user: SNAPSHOT_READER, readonly: true, ...everything };
-  // with RBAC, the tokens of that time would have their rights again
+  // with RBAC, tokens from the time of the snapshot would have their rights again
   const policy = JSON.stringify({ apiVersion: 'abac.authorization.kubernetes.io/v1beta1', kind: 'Policy', spec: rule });
 
   // each of these files is named after the flag that refers to it
@@ -187,7 +187,7 @@ async function filesFor(
     ...Object.fromEntries(byFlag.map(([flag]) => [flag, flag])),
     'etcd-servers': 'http://127.0.0.1:2379',
     'bind-address': '127.0.0.1',
-    // it would keep all objects in memory
+    // the cache would keep all objects in memory
     'watch-cache': 'false',
     ...(isReader && { 'authorization-mode': 'ABAC' }),
   };

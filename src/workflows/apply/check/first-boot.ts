@@ -2,7 +2,7 @@ import { nodeChanges } from '../../../rollout/plan/has-changes.ts';
 import { BootstrapError } from '../../../util/errors.ts';
 import type { Task } from '../task.ts';
 
-/** The initial etcd members need each other: a single one would wait for the others until the timeout. */
+/** Rejects `--node` if the etcd members must start together: a single one would wait for the others until the timeout. */
 export const rejectPartialFirstBoot: Task = ({ loaded, chosen }) => ({
   check: ({ mode, nodes, expired }) => {
     const all = loaded.cluster.controlPlaneNodes;

@@ -16,7 +16,7 @@ export async function preflightTask(input: TaskInput, isAdvice: boolean): Promis
 
   // a machine that is unreachable from here does not prevent others from joining
   const connected = [...connections.controlPlane, ...connections.workers].map(({ node }) => node);
-  // their ports are opened after these checks
+  // nodes with a closed firewall are left out, because their ports are opened only after these checks
   const closed = new Set((await input.read.closedFirewalls()).map(({ name }) => name));
   const reachable = connected.filter(({ name }) => !closed.has(name));
 

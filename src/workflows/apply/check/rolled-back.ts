@@ -31,7 +31,7 @@ export const wasInterrupted = ({ code, why }: Pick<Reverted, 'code' | 'why'>): b
 
 export const ROLLED_BACK_HINT = 'correct the cluster file. If you have fixed the cause elsewhere, add --retry';
 
-/** A pipeline that retries would otherwise break the same node again each time. */
+/** Rejects a change that was rolled back before. A pipeline that retries would otherwise break the same node each time. */
 export const rejectRolledBackChange: Task = async (input) => {
   const { changing, surveyed } = input;
   const factsOf = ({ node }: NodeToUpdate) => surveyed.get(node.name)?.facts;

@@ -28,7 +28,7 @@ export async function findMovedContainerdDirs({
 
   const desired = containerdDirectories(fileSet.files.map(({ path, content }) => [path, content]));
   const moves = desired.flatMap(({ key, own }) => {
-    // a removed setting returns to that of the machine
+    // a setting that is removed from the cluster file returns to the machine's own value
     if (own === undefined && directoryIn('changed', key) === undefined) return [];
     return describeMove(key, directoryIn('running', key), own ?? directoryIn('machine', key));
   });

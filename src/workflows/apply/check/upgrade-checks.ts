@@ -46,7 +46,7 @@ export async function checkMachinesForUpgrade(
 
   const obstacles = [...findingLines(failing)];
   if (!force) obstacles.push(...doubts.map((line) => `${line} (--force ignores this)`));
-  // also if this step changes nothing: the next one would renew certificates in the cluster directory
+  // `check` also fails if this upgrade step changes nothing: the next step would renew certificates in the cluster directory
   return { obstacles, warnings: force ? doubts : [], check: () => rejectBlockedPlan([{ obstacles }]) };
 }
 

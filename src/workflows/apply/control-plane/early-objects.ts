@@ -17,7 +17,7 @@ import { canReachEndpoint } from './update.ts';
 
 const isFirstBoot = ({ controlPlane }: TaskInput): boolean => controlPlane?.plan.mode === 'first-boot';
 
-/** Before the control-plane nodes. */
+/** Starts the background work, before the control-plane nodes are installed. */
 export const startCreatingObjects: Task = (input) => {
   if (!isFirstBoot(input)) return undefined;
 
@@ -48,7 +48,7 @@ export const startCreatingObjects: Task = (input) => {
   };
 };
 
-/** After the control-plane nodes. */
+/** Waits for the background work, after the control-plane nodes are installed. */
 export const finishCreatingObjects: Task = (input) =>
   isFirstBoot(input) ? { step: 'API objects', run: async ({ change }) => change.finishEarlyObjects?.() } : undefined;
 
@@ -74,7 +74,7 @@ async function createObjectsOnceApiIsReady(
   if (await api.get(CLUSTER_INFO_PATH, { signal })) return;
 
   await runTask(applyKubeVipObjects);
-  // flannel exits if it cannot connect there
+  // flannel exits if it cannot connect to the endpoint
   const { endpoint } = loaded.cluster;
   if (endpoint) await until('the endpoint', () => canReachEndpoint(clients, endpoint));
 

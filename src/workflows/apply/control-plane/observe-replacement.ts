@@ -35,7 +35,7 @@ export interface ObservedReplacement extends ReplacementFacts {
   readonly fileSet: NodeFiles;
 }
 
-/** Another API server would respond in the same way (k8s.io/apiserver, ErrCallingWebhook). */
+/** A failed webhook is not retried: another API server would respond in the same way (k8s.io/apiserver, ErrCallingWebhook). */
 const isWebhookFailure = (answer: ApiAnswer): boolean => messageOf(answer).includes('failed calling webhook');
 
 /** The endpoint may still lead to the API server of the old machine, which has no etcd. So reads are retried, and no connection is reused. */
@@ -96,7 +96,7 @@ async function findDisconnectedMembers({ etcd, signal }: ReplacementAccess, { me
   return members.filter(({ id, leader }) => !leader && !peers.has(id)).map(({ id }) => id);
 }
 
-/** `etcd: not ready yet` for each. */
+/** A line for each unhealthy component of a node, such as `etcd: not ready yet`. */
 export function unhealthyComponents(objects: ApiView, fileSet: NodeFiles): readonly string[] {
   return componentsOf(nodeThroughApi(objects, fileSet), { kind: 'none' }, Date.now())
     .filter(({ state }) => state !== 'ok')

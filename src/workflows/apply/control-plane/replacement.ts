@@ -25,7 +25,7 @@ import { openApiWithObjectLock } from '../objects/api-objects.ts';
 import { alwaysRun, defineApiTask, type Task } from '../task.ts';
 import { observeReplacement, otherVoter, outdatedPods, unhealthyComponents } from './observe-replacement.ts';
 
-/** With SSH, the plan reports these nodes. */
+/** Warns of control-plane nodes that are down. With SSH, the plan reports them instead. */
 export const warnOfDownNodes = defineApiTask(async (input) => {
   if (input.access !== 'api') return undefined;
   const { controlPlaneNodes, etcd } = input.loaded.cluster;
@@ -80,7 +80,7 @@ export const promoteNewMember = defineApiTask(async (input) => {
         if (step.kind === 'not-prepared') throw notPreparedError(node, step.hasOldMember);
 
         await openApiWithObjectLock(input);
-        // the leader rejects it until the learner has caught up
+        // the leader rejects the promotion until the learner has caught up
         await promoteMember(otherVoter(access, observed).client, step.member.id);
         context.run.onEvent({ kind: 'member', node, state: 'voter' });
         return [];
@@ -104,7 +104,7 @@ export const finishReplacement = defineApiTask(async (input) => {
   const run = async (context: ApiTaskContext) => {
     await awaitNewMachine(context, node, async () => {
       const objects = await lookThroughApi(api, { signal });
-      // an earlier task has waited for it
+      // an earlier task has already waited for the Node to register
       if (!objects.nodes.has(node.toLowerCase())) throw notReadyError(node, context, ['its kubelet to register']);
       return unhealthyComponents(objects, fileSet);
     });
@@ -112,7 +112,7 @@ export const finishReplacement = defineApiTask(async (input) => {
     const objects = await lookThroughApi(api, { signal });
     const outdated = outdatedPods(objects, fileSet).map((pod) => `the manifest of ${pod}`);
 
-    // a renewal changes no manifest
+    // the certificate is compared too, because a renewal changes no manifest
     const served = await withEtcdThroughApi(api, replacement, signal, (etcd) => etcd.servedFingerprint(node));
     const [issued] = factsIn(store.read(`nodes/${node}/etcd/server.crt`)?.text);
     if (!served)
@@ -132,7 +132,7 @@ export const finishReplacement = defineApiTask(async (input) => {
   return { when: alwaysRun, run: deferFailure(node, run) };
 });
 
-/** A machine that never joins must not keep addons and serving certificates from the other nodes. */
+/** Keeps an error for `failIfNotReplaced`, so that the other nodes get addons and serving certificates even if the machine never joins. */
 function deferFailure(node: string, work: (context: ApiTaskContext) => Promise<void>) {
   return async (context: ApiTaskContext): Promise<void> => {
     if (context.change.failedReplacement) return;

@@ -64,7 +64,7 @@ async function planWorkerMarks(
   return { marks, isStarting, changes: nodeChanges(worker.plan) };
 }
 
-/** `w1, w2: the taint a:NoExecute was removed …` */
+/** A note for each taint of the cluster file that is not added, with its nodes. */
 function describeSkippedTaints(
   all: readonly NodeMarks[],
   nodes: ReadonlyMap<string, Node> | undefined,
@@ -178,7 +178,7 @@ async function readRegistrationTaints(worker: WorkerPlan, object: Node | undefin
 
   const created = Date.parse(object?.metadata?.creationTimestamp ?? '');
   const earlier = facts.revisions.filter(({ number }) => number < (facts.current ?? 0));
-  // the last one that was installed before the Node was created
+  // the last revision that was installed before the Node was created
   const first = facts.revisions.findLast(({ at }) => Date.parse(at) < created)?.number ?? 0;
   const sinceRegistration = earlier.filter(({ number }) => number >= first);
   const paths = sinceRegistration.map(({ number }) => `${REVISIONS}/${number}/files${KUBELET_CONFIG}`);

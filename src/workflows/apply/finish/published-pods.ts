@@ -42,7 +42,7 @@ function planStaticPodPublishing(input: TaskInput, chosen: ReadonlySet<string>):
       },
     }),
     run: () => write(chosen),
-    // updated nodes poll the URL already
+    // after a failure, the nodes that were updated still get their pods, because they poll the URL already
     cleanUp: async ({ results }, outcome) => {
       if (outcome === 'failed') await write(new Set(results.revisions.keys()));
     },

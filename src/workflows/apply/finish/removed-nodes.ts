@@ -92,7 +92,7 @@ async function removeNodes(
   }
 
   for (const member of controlPlane?.members.leaving ?? []) {
-    // `removeEtcdMember` checks the quorum
+    // the `--gate` program has already run for the drained nodes. `removeEtcdMember` checks the quorum
     const gate = nodes.includes(member.name) ? undefined : context.gate;
     const begin = only((permit) => removeMember(context, input, member, permit));
     await disruptNode({ ...context, gate }, { node: member.name || member.id, begin });

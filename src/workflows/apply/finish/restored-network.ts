@@ -100,7 +100,7 @@ async function restartDaemonSets(run: Run, api: ApiClient, cluster: Cluster, per
   });
 }
 
-/** Whether the user has yet to install one. */
+/** Whether the user must still install a pod network. */
 const lacksNetwork = async (api: ApiClient, { networking }: Cluster): Promise<boolean> =>
   networking.plugin === 'none' && withoutPodNetwork(await listNodes(api)).length > 0;
 
@@ -173,7 +173,7 @@ async function onNode(run: Run, { controlPlane }: Connections, node: ManagedNode
   }
 }
 
-/** Machines without a revision have never been nodes. */
+/** Fails if a machine has no Node. Machines without a revision are ignored: they have never been nodes. */
 async function rejectUnregistered(api: ApiClient, { controlPlane, workers, signal }: Connections): Promise<void> {
   const objects = await listNodes(api, { signal });
   const missing = [...controlPlane, ...workers].filter(

@@ -42,7 +42,7 @@ export async function upgradePackages(
 ): Promise<void> {
   const { run, times } = context;
   const fleet = { controlPlane: all.controlPlane, nodes: loaded.cluster.controlPlaneNodes.map(({ name }) => name) };
-  // with the flags that their etcd members were started with
+  // the control-plane nodes of the plan have the flags that their etcd members were started with
   const connections = { ...all, ...(controlPlane && { controlPlane: controlPlane.controlPlane }) };
 
   const blocked = await findBlockedKubeletUpgrades(await readyApi(connections), changes);
@@ -202,7 +202,7 @@ function buildUpgradeActions(run: Run, upgrade: NodeUpgrade): StepActions {
       if (run.signal.aborted) return { kind: 'interrupted', isPlaced: true, confirmSeconds: 0 };
       if (!(error instanceof BootstrapError) || error.code === 'unreachable') throw error;
 
-      // the installed version is one that worked before
+      // the node is uncordoned, because the installed version is one that worked before
       throw await readyApi(connections)
         .then((api) => uncordonAfterFailure(api, name, error))
         .catch(() => error);

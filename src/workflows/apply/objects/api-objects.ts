@@ -68,7 +68,7 @@ export async function openApiWithObjectLock(input: ApiTaskInput): Promise<Locked
   return lockedApi(input.objectLock, input.access === 'ssh' ? await readyApi(input.connections) : input.api);
 }
 
-/** Not if nothing differs, or if no API server responds and no control-plane node changes. */
+/** Objects are applied if one differs. If no API server responds, they are applied if a control-plane node changes. */
 export const shouldApplyObjects = ({ objects, nodes }: Plan): boolean =>
   objects ? objects.length > 0 : nodes.some(nodeChanges);
 
@@ -128,7 +128,7 @@ function planObjects(
     if (!isNew && !input.api)
       await rejectIfApiIsNewer(await openApiWithObjectLock(input), input, 'the API objects were not applied');
 
-    // the mark is stored in this object. It is set before the others exist, so that it outlasts a failure of any later step
+    // the pending check of the pod network is recorded in this object first, so that it outlasts a failure of any later step
     const first = isNew ? objects.filter((each) => objectPath(each) === GENERATIONS_PATH) : [];
     if (isNew) {
       await applyObjectsWithLock(context, input, { objects: first, nodes: [] });

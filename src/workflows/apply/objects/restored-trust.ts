@@ -15,7 +15,7 @@ import { CLUSTER_INFO_PATH } from './api-objects.ts';
 
 /**
  * After the restore of a snapshot from before a CA rotation, pods can start with the old kube-root-ca.crt before it is replaced, and
- * most never read it again. This runs before cluster-info is updated, which is how it knows.
+ * most never read it again. This task detects that by the old CA in cluster-info, so it runs before cluster-info is updated.
  */
 export const restartPodsWithOldCa: Task = async (input) => {
   const { api, changing, rendered, connections } = input;

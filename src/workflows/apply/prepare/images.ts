@@ -126,7 +126,7 @@ async function planImagePulls(
       await mapConcurrent(copies, copyTo, MACHINES_AT_ONCE);
 
       const incomplete = new Set(checked.filter(({ found }) => found.missing.length).map(({ node }) => node.name));
-      // containerd may need its new settings for that
+      // nodes with new containerd settings pull later, because a pull may need these settings
       const ready = changing.filter((each) => !changesRuntime(each));
       const lacking = ready.filter(({ node: { name } }) => withoutPods.has(name) || incomplete.has(name));
       await pullImages(lacking, run.warn, (plan) => force || onlyRenews(plan) || onlyRestores(plan));

@@ -200,7 +200,7 @@ async function downloadPackages(
 ): Promise<ReadonlyMap<string, string>> {
   const untested = new Map<string, string>();
   await mapConcurrent(changes, async ({ machine: node, programs, files }) => {
-    // containerd is the larger part
+    // the packages of containerd are large, so they are copied only if it is installed
     const getsContainerd = programs.some(({ program }) => program === 'containerd');
     const needed = getsContainerd ? files : files.filter(({ path }) => !CONTAINERD_PACKAGE.test(path));
     const onSent = (bytes: number) => run.waiting(`${node.name}: copying packages, ${bytesInWords(bytes)}`);

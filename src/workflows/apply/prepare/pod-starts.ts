@@ -146,7 +146,7 @@ function planChecks(input: TaskInput, isRenewal: (plan: NodePlan) => boolean): P
 
 export const checkThatPodsCanStart: Task = (input) => planChecks(input, onlyRenews);
 
-/** A phase changes the same files as a renewal, but it can wait, and cannot succeed on such a node. */
+/** A rotation phase changes the same files as a renewal, but it can wait, and cannot succeed on a node that cannot start pods. */
 export const checkPodStartsForRotation: Task = (input) => planChecks(input, () => false);
 
 /** For a recovery, which must not stop half way. */

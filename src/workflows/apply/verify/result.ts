@@ -34,7 +34,7 @@ function isRepairedByPlan(input: TaskInput, problem: Problem): boolean {
   return action !== undefined && (node === undefined || input.chosen.has(node));
 }
 
-/** A change would fail on these nodes, and be blamed for it. */
+/** Nodes with the problem `runtime-lost` must not change: the change would fail there, and be blamed for it. */
 function findRolloutBlockers({ changing }: TaskInput, problems: readonly Problem[]): readonly string[] {
   const lost = problems.filter(
     ({ cause, node }) => cause === 'runtime-lost' && changing.some((each) => each.node.name === node),
@@ -42,7 +42,7 @@ function findRolloutBlockers({ changing }: TaskInput, problems: readonly Problem
   return lost.map((each) => `${withSubject(each)}; ${each.hint}`);
 }
 
-/** New machines do not count, because they are still starting. */
+/** Whether the run has restarted anything. New machines do not count, because they are still starting. */
 async function hasRestarted(input: TaskInput): Promise<boolean> {
   if (planTestsForReconfiguredNodes(input).length) return true;
   if ((await input.read.workloads()).length) return true;
@@ -126,7 +126,7 @@ export const finishRepairsIfTestIsPending: Task = async (input) => {
  */
 export const checkRemainingProblems: Task = (input) => planFinalHealthCheck(input, { mustBeHealthy: false });
 
-/** The same for a command that repairs. */
+/** Like `checkRemainingProblems`, but fails unless the chosen nodes are healthy. For commands that repair. */
 export const verifyClusterHealthy: Task = (input) => planFinalHealthCheck(input, { mustBeHealthy: true });
 
 export const requireHealthyClusterAtEnd = (tasks: PhaseListBuilder): PhaseListBuilder =>

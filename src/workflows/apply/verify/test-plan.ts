@@ -61,7 +61,7 @@ const hasEvictionThresholdChange = (node: NodeToUpdate): boolean =>
 
 const NODE_DAEMONS = ['kubelet', 'containerd'];
 
-/** Without the user's static pods. */
+/** The processes that change on a node, without the user's static pods. */
 function listRestarts({ node, plan }: NodeToUpdate): readonly string[] {
   // the plan does not list what an interrupted run has installed
   if (plan.unfinished) return node.node.role === 'worker' ? NODE_DAEMONS : [...NODE_DAEMONS, ...POD_COMPONENTS];
@@ -110,7 +110,7 @@ export function planTestsForReconfiguredNodes({ controlPlane, workers }: TaskInp
   });
 }
 
-/** The same for new packages. */
+/** The tests for nodes that get new packages. */
 export function planPackageTests(changes: readonly PackageChange[]): readonly PlannedTest[] {
   return changes.map(({ machine, programs, drains }) => {
     const restarted = programs.map(({ program }) => program);
@@ -200,7 +200,7 @@ export function listPostponedTestSteps(
   return steps;
 }
 
-/** The same for all runs with the same settings, also after a renewal of certificates that restarts nothing. */
+/** A digest that is equal for all runs with the same settings, also after a renewal of certificates that restarts nothing. */
 export function computeSettingsDigest({ loaded: { cluster, context }, rendered }: TaskInput): string {
   const files = rendered.fileSets.flatMap((each) => each.files.filter(({ path }) => !isOfPki(path)));
   const objects = workloads(cluster, context).map(({ data }) => data);

@@ -71,7 +71,7 @@ export function createNodeTests(change: ChangeProgress, nodes: readonly PlannedT
       const node = byName.get(name);
       if (!test || !node) return;
 
-      // the plan has announced that it is too small, so the test pod need not fit either
+      // the plan has announced that the node is too small, so the test pod need not fit either
       if (change.overfullNodes.has(name))
         test.firstSights.set(name, { ...test.firstSights.get(name), allocatable: {} });
       await recordRunningPods(test, name, listUnannouncedStops(node, change));
@@ -139,7 +139,7 @@ async function hasRecordedFailure(input: TaskInput): Promise<boolean> {
 
 /** The running workers that get a new kube-proxy or flannel, although `--node` leaves them out. */
 async function listAffectedWorkers({ loaded, chosen, connections, api, read, signal }: TaskInput) {
-  // this machine is only used with the consent of the user
+  // a worker with `transport: local` is this machine, which is only used if the user selects it
   const others = loaded.cluster.workers.filter(
     ({ name, transport }) => transport !== 'local' && !chosen.has(name) && !findMachine(connections, name),
   );

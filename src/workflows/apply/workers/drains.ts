@@ -8,7 +8,7 @@ import { drainAndReport } from '../finish/removed-nodes.ts';
 import type { TaskInput } from '../input.ts';
 import type { Task } from '../task.ts';
 
-/** It also runs after an interruption, and does not hide the result of the change. */
+/** Uncordons a node, also after an interruption. A failure is only a warning, so that it does not hide the result of the change. */
 async function uncordonOrWarn(run: Run, connections: Connections, node: string): Promise<void> {
   try {
     await uncordonNode(await readyApi(connections), node, new AbortController().signal);
@@ -31,7 +31,7 @@ function listUndrainedMoves({ changing, controlPlane, force }: TaskInput): reado
 export const drainForKubeletPolicyChange: Task = async (input) => {
   const { changing, connections, force = false, signal } = input;
   const drained = changing.filter(({ plan }) => plan.staleState?.drains).map(({ node }) => node.name);
-  // an interrupted run may have drained them
+  // an interrupted run may have drained these nodes
   const resumed = changing.filter(({ plan }) => plan.unfinished).map(({ node }) => node.name);
   if (!drained.length && !resumed.length) return undefined;
   if (!input.loaded.cluster.controlPlaneNodes.length) return undefined;
@@ -68,7 +68,7 @@ export const drainForKubeletPolicyChange: Task = async (input) => {
         uncordon: (node) => uncordonOrWarn(run, connections, node),
       },
     }),
-    // if their revision is no longer desired, they have no step
+    // if the revision of an interrupted run is no longer desired, no step uncordons its node
     run: async ({ run }) => {
       for (const node of resumed) await uncordonOrWarn(run, connections, node);
     },

@@ -17,7 +17,7 @@ export function listPendingNodes(rollout: Rollout, isDone: (pod: Pod) => boolean
 
   const done = new Set(current.filter(isDone).map(targetOf));
   const withPod = new Set([...current, ...outdated].map(targetOf));
-  // it need not run on every node
+  // the DaemonSet need not run on every node, so nodes without a pod count only while pods are missing
   const lacksPods = withPod.size < (live.status?.desiredNumberScheduled ?? 0);
   return ready.filter((node) => !done.has(node) && (withPod.has(node) || lacksPods));
 }

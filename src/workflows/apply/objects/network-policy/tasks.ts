@@ -92,7 +92,7 @@ export const removePolicyEnforcement = defineApiTask(async (input) => {
  * @throws BootstrapError `failed` if a ready node keeps its rules
  */
 async function awaitCleanup(api: ApiClient, context: ApiTaskContext): Promise<boolean> {
-  // a missing image may be the reason for turning it off
+  // a missing image may be the reason for turning kube-router off
   const isDone = (pod: Pod) => isServing(pod) || lacksImage(pod);
   const { rollout, failures } = await awaitKubeRouterPods(api, context, isDone);
   if (failures.length) {

@@ -24,13 +24,13 @@ export interface WorkloadPlan {
 export interface UnfinishedRollout extends Pick<WorkloadPlan, 'digest' | 'needsRestart' | 'splitsNetwork'> {
   /** The node that gets the first new pod. */
   readonly canary: string;
-  /** The nodes on which it did not work before. Earlier releases did not record them. */
+  /** The nodes on which the workload did not work before. Earlier releases did not record them. */
   readonly deadNodes: readonly string[] | undefined;
   /** The objects that a rollback applies. */
   readonly previous: readonly JsonMap[];
 }
 
-/** These annotate the ConfigMap `kube-system/bootstrap`. This one has the digests of the changes that were rolled back last. */
+/** An annotation of the ConfigMap `kube-system/bootstrap` with the digests of the changes that were rolled back last. */
 export const REVERTED_ANNOTATION = 'reverted';
 const getRolloutAnnotationKey = ({ name }: OwnWorkload): string => `rollout-${name}`;
 

@@ -61,7 +61,7 @@ function listUpdatedNodes({ own, workingNodes }: PodRolloutInput, { nodes, curre
   return nodes.filter((node) => updated.has(nameOf(node)) && workingNodes.has(nameOf(node)) && !isLeaving(node));
 }
 
-/** The names of these nodes; all that worked before if the API does not show them. */
+/** The names of the nodes with a new pod. If the API does not show them: all nodes that worked before. */
 export async function readUpdatedNodes(job: PodRolloutInput): Promise<Iterable<string>> {
   if (job.own.kind !== 'DaemonSet') return [];
   const rollout = await readRollout(job.api, job.own).catch(ignoreProbeError);
@@ -75,7 +75,7 @@ const describeLostNodes = (nodes: readonly string[], what: string): TestOutcome 
 });
 
 /**
- * The time starts again whenever another pod is replaced.
+ * Judges the rollout until it passes or times out. The timeout starts again whenever another pod is replaced.
  * @returns the check that ends the wait
  */
 async function pollRolloutUntilVerdict(
@@ -131,13 +131,13 @@ async function testCanaryPod(job: PodRolloutInput, pod: Pod): Promise<TestOutcom
   return outcome.state === 'failed' && mirrorPodOf(pod).restarts > 1 ? { ...outcome, seconds: 0 } : outcome;
 }
 
-/** Someone may lift their policy or quota in time. */
+/** Whether a new pod would be admitted. A blocking policy or quota is only a delay, because its owner may lift it in time. */
 async function testAdmission({ api, own, run: { signal } }: PodRolloutInput): Promise<TestOutcome> {
   const outcome = await testWorkloadAdmission({ api, otherApis: [], signal }, own);
   return outcome.state === 'blocked' ? delayedOutcome(outcome.text) : outcome;
 }
 
-/** Only deletes it if its successor would be admitted. */
+/** Deletes an old pod, but only if its successor would be admitted. */
 async function replacePod(job: PodRolloutInput, pod: Pod): Promise<TestOutcome> {
   const admission = await testAdmission(job);
   if (admission.state !== 'passed') return admission;

@@ -16,7 +16,7 @@ import { openApiWithObjectLock } from '../api-objects.ts';
 import { REVERTED_ANNOTATION, type WorkloadPlan, writeRolloutAnnotation } from './plan.ts';
 import { awaitAllPods } from './pods.ts';
 
-/** As `kubectl rollout restart` does it. */
+/** Restarts the pods of a workload, like `kubectl rollout restart`. */
 export async function restartPods(api: ApiClient, own: OwnWorkload, signal: AbortSignal): Promise<void> {
   const annotations = { 'kubectl.kubernetes.io/restartedAt': isoSeconds(Date.now()) };
   const patch = { spec: { template: { metadata: { annotations } } } };
@@ -35,7 +35,7 @@ async function restoreObjects(
     if (data) await applyOne(api, { ...object, data }, retryFor(scaled(60), signal));
   }
 
-  // also the old pods, which may have reloaded the new Corefile
+  // the old pods restart too, because they may have reloaded the new Corefile
   if (needsRestart) await restartPods(api, own, signal);
 }
 
@@ -98,7 +98,7 @@ export async function readObjectsForRollback(
   return (await Promise.all(found)).flat();
 }
 
-/** That annotation belongs to whoever has restarted the pods. */
+/** The annotation `restartedAt` belongs to the client that has restarted the pods, so a rollback does not apply it. */
 function removeRestartAnnotation(template: ReturnType<typeof below>) {
   const metadata = below(template, 'metadata');
   const annotations = below(template, 'metadata', 'annotations');
@@ -108,7 +108,7 @@ function removeRestartAnnotation(template: ReturnType<typeof below>) {
   return withEntries(template, { metadata: withEntries(metadata, { annotations: kept }) });
 }
 
-/** Without a port in its configuration, flannel would keep the device with the new one. */
+/** Adds the default port to flannel's previous configuration. Without a port, flannel would keep the device that has the new port. */
 function addDefaultVxlanPort(data: ReturnType<typeof below>, desired: JsonMap) {
   const old = parseJson(textAt(data, 'net-conf.json'));
   const backend = below(old, 'Backend');

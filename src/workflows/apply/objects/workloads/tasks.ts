@@ -159,7 +159,7 @@ async function rollBackAndFail(
   const evidence = change.test ? await explainFailures(change.test, failures) : describeChecks(failures);
 
   const lost = failures.filter(({ step }) => !step).flatMap(({ peers = [] }) => peers);
-  // the rollback must not wait for them
+  // the rollback must not wait for nodes that are cut off
   const workingNodes = new Set([...workload.workingNodes].filter((node) => !lost.includes(node)));
   const lines = await rollBackWorkloads(input, context, [{ ...workload, workingNodes }]);
   if (failures.some(({ step }) => step)) {
@@ -270,7 +270,7 @@ async function testFirstPod(input: ApiTaskInput, context: ApiTaskContext, worklo
   else if (workload.splitsNetwork) await testWorkersAndRelease(input, context, workload);
 }
 
-/** After the objects of this kind have changed. */
+/** A task that tests the first new pod of each workload of this kind, after its objects have changed. */
 const createCanaryTestTask = (kind: OwnWorkload['kind']) =>
   defineApiTask(async (input) => {
     const planned = (await input.read.workloads()).filter(({ own }) => own.kind === kind);
