@@ -212,9 +212,9 @@ export async function runAction(
       if (failure) return failure;
     }
 
-    const seen = await retryable(node, action.isReady, ['unreachable', 'failed']);
-    hasFailed = seen.kind === 'failed';
-    return seen;
+    const readinessResult = await retryable(node, action.isReady, ['unreachable', 'failed']);
+    hasFailed = readinessResult.kind === 'failed';
+    return readinessResult;
   };
 
   const ended = new AbortController();

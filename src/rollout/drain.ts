@@ -291,8 +291,8 @@ async function evict(api: ApiClient, pod: Pod, signal: AbortSignal, isDryRun = f
   const budget = causes.find((cause) => cause.reason === 'DisruptionBudget');
   if (budget) {
     const owner = `PodDisruptionBudget ${namespace}/$1`;
-    const said = (budget.message ?? '').replace(/^The disruption budget (\S+)/, owner);
-    return { ...kept, why: `must not be evicted: ${said}`, byBudget: true };
+    const budgetMessage = (budget.message ?? '').replace(/^The disruption budget (\S+)/, owner);
+    return { ...kept, why: `must not be evicted: ${budgetMessage}`, byBudget: true };
   }
 
   const isTemporary =

@@ -192,25 +192,27 @@ export const encryptionFlag: Rule<ProcessChange> = ({ controlPlane }) =>
     return [{ field: 'spec.encryption', what: `${node}: kube-apiserver ${what}` }];
   });
 
+const LOOPBACK_HOST = /^(localhost$|127\.|::1$)/;
+
 function storeOf({ processes }: Running) {
   const api = processes.get('kube-apiserver');
   if (!api) return undefined;
 
   const etcd = processes.get('etcd');
-  const own = ['listen-client-urls', 'advertise-client-urls'].flatMap(
+  const memberUrls = ['listen-client-urls', 'advertise-client-urls'].flatMap(
     (name) => (etcd && etcdSetting(etcd, name)?.split(',')) ?? [],
   );
-  const ports = new Set(own.map((url) => parseEtcdUrl(url)?.port));
+  const ports = new Set(memberUrls.map((url) => parseEtcdUrl(url)?.port));
   const isOwnLoopback = (server: string) => {
     const url = parseEtcdUrl(server);
-    return url !== undefined && /^(localhost$|127\.|::1$)/.test(url.host) && ports.has(url.port);
+    return url !== undefined && LOOPBACK_HOST.test(url.host) && ports.has(url.port);
   };
 
   const servers = (valuesByName(api.flags).get('etcd-servers') ?? []).flatMap((value) => value.split(','));
   return {
     servers,
     /** The API server uses the etcd member on its own node. */
-    isOwn: servers.some((server) => own.includes(server) || isOwnLoopback(server)),
+    isOwn: servers.some((server) => memberUrls.includes(server) || isOwnLoopback(server)),
     prefix: lastFlag(api.flags, 'etcd-prefix')?.value ?? '/registry',
     isEncrypted: ownEncryption({ processes }) !== undefined,
   };

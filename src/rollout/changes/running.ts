@@ -120,14 +120,14 @@ export function runningWith({ files }: NodeFiles): Running {
 /** Compares the running cluster with the desired one. A cluster that has never started has no restrictions. */
 export async function clusterChange(
   request: Pick<RolloutRequest, 'nodes' | 'chosen' | (keyof RolloutRequest & keyof ClusterChange)>,
-  { running, nodes: seen, situation, view }: Survey,
+  { running, nodes: surveyedNodes, situation, view }: Survey,
   observer: Pick<Observer, 'kubelets'>,
 ): Promise<ClusterChange> {
   const { controlPlane, nodes, chosen, api } = request;
   const compared = controlPlane.map(
     async ({ name: node, fileSet, digest, agent }): Promise<readonly ControlPlaneNodeChange[]> => {
       const now = running.get(node);
-      const found = seen.get(node)?.facts;
+      const found = surveyedNodes.get(node)?.facts;
       if (!now || !found || !chosen.has(node)) return [];
 
       const { current, revisions, etcdData } = found;
@@ -150,7 +150,7 @@ export async function clusterChange(
     ...request,
     controlPlane: isNew ? [] : changes,
     running,
-    unseen: nodes.filter((node) => !seen.has(node)),
+    unseen: nodes.filter((node) => !surveyedNodes.has(node)),
     etcd: view.etcd,
     kubelets: undefined,
     readyApis: view.readyApis,

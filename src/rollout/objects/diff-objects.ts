@@ -147,8 +147,11 @@ export const differingFields = (before: JsonMap, after: JsonMap): readonly strin
 
 function withoutServerFields(object: JsonMap): JsonMap {
   const metadata = object['metadata'];
-  const taken = Object.fromEntries(SERVER_FIELDS.map((name) => [name, undefined]));
-  return withEntries(object, { status: undefined, ...(isMap(metadata) && { metadata: withEntries(metadata, taken) }) });
+  const removals = Object.fromEntries(SERVER_FIELDS.map((name) => [name, undefined]));
+  return withEntries(object, {
+    status: undefined,
+    ...(isMap(metadata) && { metadata: withEntries(metadata, removals) }),
+  });
 }
 
 function* fields(a: Json | undefined, b: Json | undefined, path: string): Generator<string> {

@@ -105,12 +105,12 @@ function conflictsIn(answer: ApiAnswer): readonly Conflict[] {
 const CONFLICT = /conflict with "((?:[^"\\]|\\.)*)"/;
 
 function applyError(name: string, { kind }: ClusterObject, answer: ApiAnswer): BootstrapError {
-  const said = kind === 'Secret' ? '' : messageOf(answer);
-  const isImmutable = answer.status === 422 && /immutable|cannot change roleRef/.test(said);
+  const apiMessage = kind === 'Secret' ? '' : messageOf(answer);
+  const isImmutable = answer.status === 422 && /immutable|cannot change roleRef/.test(apiMessage);
   const hint = isProtectedKind({ kind })
     ? 'this field is immutable: restore its value. Deleting the object would delete its data'
     : 'this field is immutable: delete the object and run `bootstrap apply` again';
-  const message = `the apiserver does not accept ${name} (${reasonOf(answer)})${said && `: ${said}`}`;
+  const message = `the apiserver does not accept ${name} (${reasonOf(answer)})${apiMessage && `: ${apiMessage}`}`;
   return new BootstrapError('failed', message, isImmutable ? { hint } : {});
 }
 
@@ -137,8 +137,11 @@ function without(value: Json | undefined, path: string): Json | undefined {
   return isList(value) ? withoutItem(value, path) : undefined;
 }
 
+/** `[name="coredns"]` at the start of a path. Quoted text may contain brackets. */
+const LEADING_SELECTOR = /^\[((?:"(?:[^"\\]|\\.)*"|[^\]"])*)\]/;
+
 function withoutItem(list: readonly Json[], path: string): Json | undefined {
-  const selector = /^\[((?:"(?:[^"\\]|\\.)*"|[^\]"])*)\]/.exec(path);
+  const selector = LEADING_SELECTOR.exec(path);
   if (!selector) return undefined;
 
   const index = list.findIndex((item, i) => matches(item, i, selector[1] ?? ''));
@@ -150,11 +153,13 @@ function withoutItem(list: readonly Json[], path: string): Json | undefined {
   return left && list.with(index, left);
 }
 
+const KEY_AND_VALUE = /([^=,"]*)=("(?:[^"\\]|\\.)*"|[^,"]*)/g;
+
 /** Selectors are `name="coredns"` or `containerPort=53,protocol="TCP"` for maps, `="a"` for items of a set, and `0` for an index. */
 function matches(item: Json, index: number, selector: string): boolean {
   if (/^\d+$/.test(selector)) return index === Number(selector);
 
-  const pairs = [...selector.matchAll(/([^=,"]*)=("(?:[^"\\]|\\.)*"|[^,"]*)/g)];
+  const pairs = [...selector.matchAll(KEY_AND_VALUE)];
   if (!pairs.length) return false;
 
   return pairs.every(([, key = '', text = '']) => {

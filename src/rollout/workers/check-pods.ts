@@ -130,9 +130,11 @@ function explainUnreadyContainer(
 
 /** Pods that must disappear but still run. If their source is unknown, only pods that existed before the step count. */
 function listLingeringPods({ stops, runtime, before }: WorkerPodsInput): readonly string[] {
-  const isMeant = ({ configSource, uid }: RuntimePod) =>
+  const isFromManifest = ({ configSource, uid }: RuntimePod) =>
     configSource === 'file' || (configSource === undefined && before.pods.some((pod) => pod.uid === uid));
-  return stops.filter((name) => instancesOf(runtime, name).some((pod) => hasRunningContainer(pod) && isMeant(pod)));
+  return stops.filter((name) =>
+    instancesOf(runtime, name).some((pod) => hasRunningContainer(pod) && isFromManifest(pod)),
+  );
 }
 
 interface WorkerCheckOptions {
@@ -161,7 +163,7 @@ export function createWorkerChecks(
   let before: PodsBefore | undefined;
   let step: StepExpectations = { stops: [], changed: [], heartbeat: false };
   let stable: { readonly signature: string; readonly since: number } | undefined;
-  let trusted: readonly string[] = [];
+  let lastUnchecked: readonly string[] = [];
   let renewals: HeartbeatTracker | undefined;
 
   // the pods that ran before an earlier run activated its revision are unknown
@@ -202,13 +204,13 @@ export function createWorkerChecks(
         before: podsBefore(),
       });
 
-      trusted = unchecked;
+      lastUnchecked = unchecked;
       if (pending.length) stable = undefined;
       const stability = pending.length ? undefined : measureStability(signature);
       return judgeNode({ failures: pending, isCrashLoop: hasFailed, heartbeat, stability });
     },
 
-    unchecked: () => trusted,
+    unchecked: () => lastUnchecked,
 
     async isReadyAsBefore() {
       if (!wasActive) return { kind: 'good' };

@@ -40,8 +40,11 @@ export const APPLY: PhaseListBuilder = ({ loadBalancer }) => [
 /** Adds the checks that `apply --objects` and `plan --kubeconfig` need instead of those on the nodes. */
 export function buildApiOnlyPhases(tasks: PhaseListBuilder, cluster: Cluster): readonly Phase[] {
   // kube-vip takes a new address only after it has got its permissions
-  const place = hasKubeVip(cluster) ? checkNewEndpoint : prePullImages;
-  const edits = [insertAfter(lockObjects, rejectChangedNetworks), replaceTask(place, checkNewEndpointWithoutSsh)];
+  const replacedTask = hasKubeVip(cluster) ? checkNewEndpoint : prePullImages;
+  const edits = [
+    insertAfter(lockObjects, rejectChangedNetworks),
+    replaceTask(replacedTask, checkNewEndpointWithoutSsh),
+  ];
   return editTasks(tasks, ...edits)(cluster);
 }
 

@@ -113,10 +113,10 @@ function bucketFor(name: string, s3: S3Settings | undefined, own: SecretText | u
 
   const settings = s3?.bucket === name ? s3 : undefined;
   const region = settings?.region ?? env('REGION') ?? env('DEFAULT_REGION') ?? 'us-east-1';
-  const given = env('ENDPOINT_URL_S3') ?? env('ENDPOINT_URL');
-  const invalid = given && FORMATS['s3-endpoint']?.(given);
+  const endpointFromEnv = env('ENDPOINT_URL_S3') ?? env('ENDPOINT_URL');
+  const invalid = endpointFromEnv && FORMATS['s3-endpoint']?.(endpointFromEnv);
   if (invalid) throw new BootstrapError('usage', `AWS_ENDPOINT_URL ${invalid}`);
-  const endpoint = settings?.endpoint ?? given ?? `https://s3.${region}.amazonaws.com`;
+  const endpoint = settings?.endpoint ?? endpointFromEnv ?? `https://s3.${region}.amazonaws.com`;
   const ca = settings?.ca ?? (caFile && readTextFile(caFile, `AWS_CA_BUNDLE: ${caFile}`));
   const url = bucketUrl({ endpoint, bucket: name });
 

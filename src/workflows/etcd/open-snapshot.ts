@@ -204,6 +204,9 @@ async function filesFor(
   };
 }
 
+/** In the output of /readyz, such as `etcd` in `[-]etcd failed`. */
+const FAILED_CHECK_NAME = /(?<=^\[-\])\S+/gm;
+
 /**
  * @returns the checks that still fail.
  * @throws BootstrapError if it does not respond at all
@@ -220,7 +223,7 @@ async function awaitApi(api: ApiClient, signal: AbortSignal): Promise<readonly s
 
   const isReady = async () => {
     const { status, text } = await ask();
-    return checkResult(status === 200 ? [] : (text.match(/(?<=^\[-\])\S+/gm) ?? [`HTTP ${status}`]));
+    return checkResult(status === 200 ? [] : (text.match(FAILED_CHECK_NAME) ?? [`HTTP ${status}`]));
   };
   return waitFor(isReady, { seconds: scaled(READY_SECONDS), pauseMs: 300, signal });
 }

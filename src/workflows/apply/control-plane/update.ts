@@ -18,14 +18,14 @@ export const stageDesiredFiles = ({ agent, fileSet, digest }: ManagedNode): Prom
 
 /**
  * Updates the control-plane nodes and the etcd members.
- * @param own what differs from `apply`
+ * @param overrides what differs from `apply`
  */
-export function createControlPlaneTask(own: Partial<RolloutRequest>): NodeUpdateTask {
+export function createControlPlaneTask(overrides: Partial<RolloutRequest>): NodeUpdateTask {
   return {
     planNodes: async (input) => {
       if (!isControlPlaneSelected(input)) return undefined;
 
-      const request = { ...(await buildRolloutRequest(input)), ...own };
+      const request = { ...(await buildRolloutRequest(input)), ...overrides };
       const controlPlane = await planAll(request, input.connections.observer, input.state);
       return {
         controlPlane,

@@ -52,15 +52,15 @@ async function planWorkerMarks(
   worker: WorkerPlan | undefined,
   nodes: ReadonlyMap<string, Node> | undefined,
 ): Promise<WorkerMarks> {
-  const own = workerMarks(node);
-  if (!worker) return { marks: { ...own, registered: 'unknown' }, isStarting: false, changes: false };
+  const desiredMarks = workerMarks(node);
+  if (!worker) return { marks: { ...desiredMarks, registered: 'unknown' }, isStarting: false, changes: false };
 
   const isStarting = worker.plan.kubelet === 'start';
-  const isUnregistered = nodes ? !nodes.has(own.node) : worker.plan.currentRevision === undefined;
+  const isUnregistered = nodes ? !nodes.has(desiredMarks.node) : worker.plan.currentRevision === undefined;
   const registersNow = isUnregistered && isStarting;
-  const registered = registersNow ? node.taints : await readRegistrationTaints(worker, nodes?.get(own.node));
+  const registered = registersNow ? node.taints : await readRegistrationTaints(worker, nodes?.get(desiredMarks.node));
 
-  const marks = { ...own, registered, previous: findRemovedLabelsAndTaints(worker) };
+  const marks = { ...desiredMarks, registered, previous: findRemovedLabelsAndTaints(worker) };
   return { marks, isStarting, changes: nodeChanges(worker.plan) };
 }
 

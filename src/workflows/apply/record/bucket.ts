@@ -69,16 +69,19 @@ async function tryUpload(node: ManagedNode, input: TaskInput): Promise<readonly 
   }
 }
 
+/** The packages of a bundle that uploads do not need. */
+const NODE_PACKAGE = /\/(?:containerd|runc|kube|cri-tools)[^/]*$/;
+
 async function installPrograms({ packages }: ManagedNode, { loaded: { cluster } }: TaskInput): Promise<void> {
   if (!packages || !cluster.packages) return;
   const { platform, canUpload } = await packages.installed();
   if (canUpload) return;
 
   const files = cluster.bundle ? openOfflineBundle(cluster.bundle.file).below(`packages/${platform}`) : [];
-  const small = files.filter(({ path }) => !/\/(?:containerd|runc|kube|cri-tools)[^/]*$/.test(path));
-  if (small.length) await packages.copy(small, () => undefined);
-  await packages.installUploadPrograms(small.length > 0);
-  if (small.length) await packages.clear();
+  const uploadPackages = files.filter(({ path }) => !NODE_PACKAGE.test(path));
+  if (uploadPackages.length) await packages.copy(uploadPackages, () => undefined);
+  await packages.installUploadPrograms(uploadPackages.length > 0);
+  if (uploadPackages.length) await packages.clear();
 }
 
 /**

@@ -162,7 +162,8 @@ async function rollBackAndFail(
   // the rollback must not wait for nodes that are cut off
   const workingNodes = new Set([...workload.workingNodes].filter((node) => !lost.includes(node)));
   const lines = await rollBackWorkloads(input, context, [{ ...workload, workingNodes }]);
-  if (failures.some(({ step }) => step)) {
+  const hasFailedSmokeTest = failures.some(({ step }) => step);
+  if (hasFailedSmokeTest) {
     change.failures.push(...failures);
     change.failedSteps.set(objectName(workload.own), change.workloads.has(workload.own) ? 'kept' : 'undone');
   }
