@@ -186,7 +186,7 @@ interface Made extends Pick<PkiParts, 'serviceAccount' | 'tokens'> {
 }
 
 interface NewFiles {
-  /** With tokens. */
+  /** Private keys and tokens. */
   readonly keys: PkiFile[];
   readonly certificates: PkiFile[];
   readonly changes: PkiChange[];
@@ -277,7 +277,7 @@ function leafWarnings({ leaf, reasons }: LeafVerdict, store: PkiStore): readonly
   return fixable.map(({ text }) => warning(`${store.shown(`${leaf.entry.path}.crt`)}: ${text}`, hint));
 }
 
-/** The service account key is never replaced automatically. */
+/** Warns if the service account key does not have the configured algorithm: it is never replaced automatically. */
 function serviceAccountAdvice(key: SecretPem, { serviceAccountAlgorithm: wanted }: PkiInventory, store: PkiStore) {
   const algorithm = keyAlgorithm(privateKey(key));
   if (algorithm === wanted) return [];
@@ -285,7 +285,7 @@ function serviceAccountAdvice(key: SecretPem, { serviceAccountAlgorithm: wanted 
   return [warning(text, `set it to ${algorithm}, or rotate the key`)];
 }
 
-/** etcd gives full access to every client with a certificate of a CA that it trusts. */
+/** Warns if etcd trusts the cluster CA: etcd gives full access to every client with a certificate of a CA that it trusts. */
 function sharedAdvice({ authorities }: ParsedPki, store: PkiStore): readonly Diagnostic[] {
   const cluster = authorities.get('kubernetes');
   const etcd = authorities.get('etcd');
@@ -295,6 +295,7 @@ function sharedAdvice({ authorities }: ParsedPki, store: PkiStore): readonly Dia
   return [warning(`${store.shown(`${etcd.entry.path}.crt`)}: ${text}`, hint)];
 }
 
+/** Warns if a CA expires soon, or keeps its algorithm while its certificates get another one. */
 function authorityAdvice(
   { entry, certificate, key }: CertifiedAuthority,
   inventory: PkiInventory,

@@ -147,7 +147,7 @@ function selectTrusted(
 ): readonly Certificate[] {
   const bundleFile = `${entry.path}-bundle.crt`;
   const listed = certificatesIn(source.read(bundleFile) ?? store.read(bundleFile)?.text ?? '');
-  // only a cluster that exists has tokens to keep valid
+  // the service account key is imported to keep tokens valid, which only an existing cluster has
   const isExistingCluster = given.serviceAccount.key !== undefined;
   if (isExistingCluster) return bundle;
 

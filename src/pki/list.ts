@@ -98,9 +98,9 @@ function leafRow(entry: LeafEntry, listing: Listing): ListedCertificate {
   if (!certificate) return { rejections: [], ...row, ...unreadableCondition(damage) };
 
   const problems = leafMismatches({ ...leaf, isLocked }, ca, { algorithm, certValidity, now, renewBefore: 0 })
-    // reported as `time`
+    // the field `time` reports the validity period
     .filter(({ kind }) => kind !== 'life')
-    // the old and the new CA have the same name
+    // the usual text would not distinguish the old and the new CA, which have the same name
     .map(({ kind, text }) =>
       kind === 'issuer' && isRotating ? `was issued by the ${issuerOf(certificate).issuer}` : text,
     );
@@ -261,7 +261,7 @@ function listAuthorities(entry: AuthorityEntry, store: PkiStore): readonly Liste
     return roles.length ? roles : ['prepared'];
   };
 
-  // during a rotation, the store returns other files for these paths
+  // the file on disk: during a rotation, the overlay also returns the new CA for `file` and `bundleFile`
   const realFileOf = (certificate: Certificate): string => {
     if (hasCertificate(fresh, certificate)) return newFile;
     return hasCertificate(own, certificate) || certificate === old ? file : bundleFile;

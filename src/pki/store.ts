@@ -56,7 +56,7 @@ export function readRecipients(root: string): readonly string[] | undefined {
   if (text === undefined) return undefined;
 
   const found = recipientsIn(text);
-  // checked, because suggested commands contain them, and anyone may have edited the file
+  // the recipients are validated, because suggested commands contain them, and anyone may have edited the file
   const other = found.find((line) => !/^age1[0-9a-z]+$/.test(line));
   if (other !== undefined) {
     throw new BootstrapError('refused', `${file}: ${JSON.stringify(other)} is not an age recipient`, {
@@ -81,7 +81,7 @@ export async function filesToWrite(
   return files.map(({ path, content }) => {
     if (!(content instanceof Secret)) return { path, content, mode: 0o644 };
 
-    // they are in the order of the secret files
+    // the encrypted texts are in the order of the secret files
     const sealed = sealedTexts.shift();
     if (sealed === undefined) return { path, content: content.reveal(), mode: 0o600 };
     return { path: path + SEALED, content: sealed, mode: 0o600 };
@@ -225,7 +225,7 @@ export function withoutKeys(store: PkiStore): PkiStore {
 export function readAsItIs(file: string): StoredFile | undefined {
   let descriptor: number;
   try {
-    // much faster than a failed open; new clusters have no files yet
+    // lstat is much faster than a failed open; new clusters have no files yet
     if (!lstatSync(file, { throwIfNoEntry: false })) return undefined;
     // non-blocking, because opening a named pipe would wait for a writer
     descriptor = openSync(file, constants.O_RDONLY | constants.O_NONBLOCK);

@@ -167,7 +167,7 @@ class PkiReader {
     const key = this.#signingKey(keyFile);
     const certificate = findSigner(own, key);
     const listed = this.#certificates(bundleFile);
-    // another order would restart the processes that read it
+    // a bundle file is used unchanged, because another order would restart the processes that read it
     const bundle = listed.length && !isImported ? listed : uniqueCertificates([...listed, ...own]);
     const chain = entry.name === 'kubernetes' ? findIssuers(bundle, this.#certificates(CHAIN)) : [];
     const authority = { entry, certificate, key, bundle, hasBundleFile: listed.length > 0, chain };
@@ -230,7 +230,7 @@ class PkiReader {
     return new SecretPem(readable(stored.text));
   }
 
-  /** The key of a CA or for tokens; undefined if it is missing or damaged. */
+  /** The key of a CA, or the service account key; undefined if it is missing or damaged. */
   #signingKey(file: string): SecretPem | undefined {
     const pem = this.#secret(file);
     const key = pem && this.#parsed(file, () => privateKey(pem));

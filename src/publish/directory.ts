@@ -32,7 +32,7 @@ export const DELIVERY = '.delivery';
 /** `cp1/etc/kubernetes/…` → SHA-256 of the rendered content; {@link OBJECT} and the name of an API object → its text. */
 type Index = Readonly<Record<string, string>>;
 
-/** No node has such names. */
+/** The keys of the index that are not files begin like this. No node has such a name. */
 const OBJECT = 'api:';
 const INPUT = 'input:';
 
@@ -232,7 +232,7 @@ export async function writeDirectory(
   const umask = process.umask();
   for (const fileSet of fileSets) if (changedNodes.has(fileSet.node)) makeDirectories(root, fileSet, umask);
 
-  // before they are written, so that the next run recognizes the files of an interrupted one
+  // new files are recorded before they are written, so that the next run recognizes the files of an interrupted one
   await recordNewFiles(root, plan);
   await writeFilesAtomic(writesInOrder(root, fileSets, plan), { durable: false });
 

@@ -158,6 +158,7 @@ function setField(document: Document, key: string, value: Json, present: JsonMap
   }
 }
 
+/** Matches a YAML alias, `*name`, outside of comments. */
 const ALIAS = /^[^#\n]*[\s[,]\*\w/m;
 
 /** What identifies a cluster. After a CA rotation, the server is the same; after a change of the endpoint, the CA. */
@@ -168,6 +169,7 @@ const differences = (a: Json | undefined, b: Json | undefined): readonly string[
     .filter(([key]) => textAt(a, 'cluster', key) !== textAt(b, 'cluster', key))
     .map(([, word]) => word);
 
+/** Rejects the merge if it would replace an entry of another cluster: one that differs in both its server and its CA. */
 function rejectOtherCluster(file: string, present: JsonMap, added: JsonMap): void {
   const [ours] = entriesOf(added, 'cluster');
   const isOther = (name: string) => {

@@ -9,16 +9,16 @@ import { readOpened } from './keys.ts';
 
 /** The user's encrypted manifests and values files. Unlike a key, one that cannot be decrypted only prevents applying addons. */
 
-/** The folders of the cluster directory that can contain them. */
+/** The folders of the cluster directory that can contain encrypted addon files. */
 export const ADDON_FOLDERS: readonly string[] = ['addons', 'charts'];
 
-/** Their content by path, only in the memory of this process. */
+/** The decrypted content of each file by its path, only in the memory of this process. */
 const opened = new Map<string, Buffer>();
 
 /** Undefined if the file was not decrypted. */
 export const openedAddonFile = (path: string): Buffer | undefined => opened.get(path);
 
-/** Absolute paths. */
+/** The absolute paths of the encrypted addon files of a cluster directory. */
 export function sealedAddonFiles(dir: string): readonly string[] {
   return ADDON_FOLDERS.map((name) => join(dir, name))
     .filter(existsSync)

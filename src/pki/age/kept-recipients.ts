@@ -10,8 +10,9 @@ export const KEPT_RECIPIENTS = 'recipients.kept.txt';
 const SIGNATURE = '# signature ';
 
 /**
- * Someone who can only write to the repository must not become a recipient, so each one is signed. There are two keys, because the
- * service-account key may be rotated before the next encryption, or another user may run it.
+ * Someone who can only write to the repository must not become a recipient, so each recipient is signed, both with the caller's
+ * identities and with the service-account key. Either may be unavailable at the next encryption: another user may run it, or the
+ * service-account key may have been rotated.
  */
 function signaturesOf(recipient: string, root: string, identities: readonly Identity[]): readonly string[] {
   const serviceAccountKey = readStored(join(root, 'sa.key'))?.text;

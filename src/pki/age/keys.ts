@@ -241,7 +241,7 @@ export async function decryptKeys(
   const secrets = files.map((path) => ({ path, content: new SecretText(readStored(path)?.text ?? '') }));
   await writeFilesAtomic(await filesToWrite(secrets, undefined));
 
-  // removed last, because an interrupted run is detected by this file
+  // the list of recipients is removed last, because an interrupted run is detected by that file
   await removeFiles([...sealed, join(root, RECIPIENTS)]);
   return files;
 }
@@ -308,7 +308,7 @@ interface UserIdentities {
   readonly identities: readonly Identity[];
   /** Identities that are not recipients of these keys, but may decrypt older files. */
   readonly others: readonly Identity[];
-  /** The passphrase-protected file in the directory that contains them. */
+  /** The passphrase-protected file under `pki/`, if `identities` were read from it. */
   readonly file?: string;
 }
 
@@ -316,7 +316,10 @@ const allOf = ({ identities, others }: UserIdentities): readonly Identity[] => [
 
 const cacheKey = (root: string, { identity = '' }: Unlocking): string => `${root}\n${identity}`;
 
-/** Determines the identities on first use, so that users are prompted only if something must be decrypted. */
+/**
+ * Determines the identities on first use, so that users are prompted only if something must be decrypted. From now on, `readOpened`
+ * uses these identities too.
+ */
 function identityLoader(root: string, unlocking: Unlocking): () => Promise<UserIdentities> {
   const ask = async () => {
     const mine = identityCache.get(cacheKey(root, unlocking)) ?? (await identitiesFor(root, unlocking));

@@ -46,7 +46,7 @@ export async function encrypting<T>(
   }
 }
 
-/** Its header was decrypted, so the identity is right. */
+/** The header of a file was decrypted, so the identity is right, but its content is damaged. */
 export class DamagedAgeFile extends BootstrapError {}
 
 /**
@@ -99,7 +99,7 @@ function beginOf(file: string): string {
   }
 }
 
-/** Every line except the last one contains complete base64 groups. */
+/** Decodes an armored file line by line: every line except the last one contains complete base64 groups. */
 async function* withoutArmor(pieces: AsyncIterable<Buffer>): AsyncGenerator<Buffer> {
   let rest = '';
   for await (const piece of pieces) {

@@ -128,7 +128,7 @@ function subjectMismatch(leaf: Certificate, { subject: wanted, usages }: LeafEnt
 function nameMismatches(leaf: Certificate, entry: LeafEntry): readonly Mismatch[] {
   const names = leaf.extensions.get(SUBJECT_ALT_NAME);
   const { missing } = compareNames(names, entry);
-  // Vault adds the common name
+  // the common name does not count as an unneeded name, because Vault adds it
   const { extra } = compareNames(names, { ...entry, dnsNames: [...entry.dnsNames, entry.subject.commonName] });
 
   const mismatches: Mismatch[] = [];

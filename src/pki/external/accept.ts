@@ -82,13 +82,13 @@ export function acceptGiven(
 
   const signed = certificates.filter(({ content }) => !isAuthority(content));
   const cas = certificates.filter(({ content }) => isAuthority(content));
-  // a chain that accompanies signed certificates must not restart any component
+  // CA certificates that accompany signed certificates are only their chain: they renew no CA, which would restart components
   const candidates = signed.length ? [] : cas.map(({ file, content }) => ({ file: file.name, certificate: content }));
   const { renewed, files: renewedFiles, diagnostics } = acceptRenewedAuthorities(candidates, before, inventory, now);
   failWith(diagnostics, 'the given files');
   if (renewed.length) rejectDuringRotation(store, 'imported');
 
-  // the renewal can replace a CA that has expired
+  // the other checks use the renewed CAs, because a renewal can replace a CA that has expired
   const stored = readStoredPki(inventory, inMemory(store, new Map(renewedFiles.map((file) => [file.path, file]))));
   if (!renewed.length) failWith(obstacles(stored, now, store), store.directory);
 

@@ -21,7 +21,7 @@ export interface GivenCertificate {
   readonly certificate: Certificate;
 }
 
-/** A longer certificate for the key of a CA, or a certificate of one of its issuers. */
+/** A longer-lived certificate for the key of a CA, or a certificate of one of its issuers. */
 export interface RenewedAuthority extends GivenCertificate {
   readonly entry: AuthorityEntry;
   readonly role: 'authority' | 'issuer';
@@ -92,7 +92,7 @@ function completeChain(ca: Certificate, known: readonly Certificate[], given: re
 const isLonger = (next: Certificate, current: Certificate): boolean =>
   hasSameKey(next, current) && next.notAfter > current.notAfter;
 
-/** The bundle must contain the CA certificate after each write. */
+/** The writes that replace a CA certificate. The bundle is written twice, because it must contain the CA certificate after each write. */
 function replaceCertificates(
   { entry, bundle, hasBundleFile }: StoredAuthority,
   next: Certificate,

@@ -58,7 +58,7 @@ export async function makeRequests(inventory: PkiInventory, store: PkiStore, opt
     }),
   );
 
-  // only for a new cluster: if certificates exist, a missing key is an error
+  // a new cluster gets its service account key here; if certificates exist, `obstacles` has already rejected a missing key
   const founded = keyed.length > 0 && stored.serviceAccount.key === undefined;
   const files: PkiFile[] = [];
   if (founded) {

@@ -144,7 +144,7 @@ export function providersIn(lists: ProviderLists): readonly string[] {
   return [...all].filter((provider) => provider !== IDENTITY).map((provider) => `encryption trusts ${provider}`);
 }
 
-/** Included because a copy from before a rotation can list the new key for reading, but still write with the old one. */
+/** The lines for the providers that encrypt. A copy from before a rotation can list the new key for reading, but still write with the old one. */
 const writersIn = (lists: ProviderLists): readonly string[] =>
   [...lists].map(([resource, [writer]]) => `encryption writes ${resource} ${writer}`);
 
@@ -152,7 +152,7 @@ function keysIn(pem: string): readonly string[] {
   return knownKeys(`certificates ${pem}`, () => readCertificates(pem).map(({ publicKey }) => keyDigest(publicKey)));
 }
 
-/** Every revision on every node has the same keys, and OpenSSL is slow to export them. */
+/** Caches the digests: every revision on every node has the same keys, and OpenSSL is slow to export them. */
 const knownKeys = newCache<readonly string[]>();
 
 function keyDigest(key: KeyObject): string {

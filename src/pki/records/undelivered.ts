@@ -27,7 +27,7 @@ export interface Undelivered {
 }
 
 export function readReplaced(store: PkiStore): readonly ReplacedCertificate[] {
-  // entry by entry: the markers of a merge conflict then lose none, and cannot prevent a renewal
+  // each entry is parsed separately, so that the markers of a merge conflict neither lose entries nor prevent a renewal
   const lines = store.read(UNDELIVERED)?.text.match(/\{[^{}]*\}/g) ?? [];
   return lines
     .map((line) => parseJson(line))

@@ -111,7 +111,7 @@ function isJournal(value: unknown): value is Journal {
   if (version !== 1 || !Array.isArray(subjects) || !Array.isArray(records)) return false;
 
   const phases: unknown[] = [...phasesOf(subjects)];
-  // see `withOneIssue`
+  // journals of earlier versions have this phase too: see `withOneIssue`
   if (subjects.includes('kubernetes')) phases.push('sign');
 
   return (
@@ -198,7 +198,7 @@ function updateRecord(journal: Journal, more: Partial<PhaseRecord>): Journal {
   return { ...journal, records: [...journal.records.slice(0, -1), { ...currentRecord(journal), ...more }] };
 }
 
-/** Whether a rollback is possible: the old one is trusted everywhere until the first node removes its trust. */
+/** Whether a rollback is possible: the old CA or key is trusted everywhere until the first node removes its trust. */
 export function canRollBack(journal: Journal): boolean {
   return isRollback(journal) || !journal.records.some(({ phase }) => phase === 'distrust');
 }
@@ -227,7 +227,7 @@ export function placedAt({ records }: Journal, phase: Phase): number {
   return placed === undefined ? 0 : Date.parse(placed);
 }
 
-/** Whether this phase removes trust: in the old one, or in the new one during a rollback. */
+/** Whether this phase removes trust: in the old CA or key, or in the new one during a rollback. */
 export function removesTrust(journal: Journal, phase: Phase): boolean {
   return phase === 'distrust' || (isRollback(journal) && phase === 'prepare');
 }

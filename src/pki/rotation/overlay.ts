@@ -109,7 +109,7 @@ export function keepsKey(store: PkiStore, path: string): boolean {
   return old !== undefined && fresh !== undefined && hasSameKey(old, fresh);
 }
 
-/** The key of the new CA or for new tokens; undefined for an external CA. */
+/** The key of the new CA, or the new service account key; undefined for an external CA. */
 export function readNewKey(store: PkiStore, path: string): StoredFile | undefined {
   const key = store.read(`${NEW}/${path}.key`);
   if (key) return key;

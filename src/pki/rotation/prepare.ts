@@ -86,7 +86,7 @@ export async function prepareGiven(given: GivenAuthority, store: PkiStore): Prom
   }
   await store.write(files);
 
-  // generated for a different certificate before this one was given
+  // a key that does not match was generated for another CA, before the user passed this one
   if (!hasKeyPair(store, path)) await store.remove([`${path}.key`]);
   return files.map((file) => file.path);
 }
@@ -133,12 +133,13 @@ export async function finishRotation(store: PkiStore, journal: Journal): Promise
   await store.removeTree('rotation');
 }
 
+/** Replaces the old files of a CA or key by the new ones, in an order that allows repeating this after an interruption. */
 async function replace(store: PkiStore, subject: Subject): Promise<void> {
   if (subject === 'encryption') return;
   if (subject === 'service-account') {
     const key = store.read(`${NEW}/sa.key`);
     const accepted = acceptedKeys(store, 'distrust');
-    // in this order, because the old key identifies its own public key among the accepted ones
+    // sa.pub is written first, because the old sa.key shows which public key to remove from it
     if (key) await store.write([{ path: 'sa.pub', content: accepted }, secret('sa.key', key.text)]);
     return;
   }
@@ -150,17 +151,17 @@ async function replace(store: PkiStore, subject: Subject): Promise<void> {
 
   const bundle = trustedBundle(store, path, 'distrust');
   if (subject === 'kubernetes') {
-    // before the bundle, which may have the only copy of the root
+    // the chain is written before the bundle, which may have the only copy of the root
     const chain = untrustedIssuers(store, 'distrust');
     if (chain) await store.write([{ path: CHAIN, content: chain }]);
     else await store.remove([CHAIN]);
   }
 
-  // the bundle before the CA, because it identifies the old certificate among the trusted ones
+  // the bundle is written before the CA certificate, because the old certificate shows which CA to remove from it
   if (readCertificates(bundle).length > 1) await store.write([{ path: `${path}-bundle.crt`, content: bundle }]);
   else await store.remove([`${path}-bundle.crt`]);
 
-  // before the certificate, after which the old key would count as its key
+  // for an external CA, the old key is removed first: next to the new certificate, it would count as the key of the new CA
   if (!key) await store.remove([`${path}.key`]);
   await store.write([
     ...(key ? [secret(`${path}.key`, key.text)] : []),

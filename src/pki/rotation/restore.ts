@@ -77,7 +77,7 @@ function pairOf(store: PkiStore, own: Trust, name: Rotated, bundle: string): Pai
   const path = isKey ? 'sa.key' : `${AUTHORITY_PATHS[name]}.crt`;
 
   const digestOf = (pem: string) => {
-    // `etcd trusts DIGEST`
+    // the digest is the last word of a line such as `etcd trusts DIGEST`
     const [line] = isKey ? tokenKeysIn(pem) : authoritiesIn(pem, name);
     return line?.split(' ').at(-1) ?? '';
   };

@@ -5,7 +5,7 @@ import { type PkiStore, readRecipients } from '../store.ts';
 /** The file in `pki/` with the key of spec.etcd.backup.s3: `ACCESS_KEY_ID:SECRET_ACCESS_KEY`. */
 export const BUCKET_LOGIN = 's3.login';
 
-/** Without the characters that would need quoting in a configuration file of curl. */
+/** Whether a text has the form `ID:SECRET`, without characters that would need quoting in a configuration file of curl. */
 export const isBucketLogin = (text: string): boolean => /^[^\s:"\\]+:[^\s"\\]+$/.test(text);
 
 /** What nodes need to upload snapshots. */

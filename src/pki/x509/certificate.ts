@@ -41,7 +41,7 @@ export function readCertificates(text: string): readonly Certificate[] {
   });
 }
 
-/** Every node has the same CAs, and OpenSSL needs a millisecond for each. */
+/** Caches parsed certificates: every node has the same CAs, and OpenSSL needs a millisecond for each. */
 const cached = newCache<Certificate>();
 
 function parsed(der: Buffer): Pick<Certificate, 'x509' | 'publicKey' | 'notBefore' | 'notAfter'> {
@@ -57,7 +57,7 @@ function parsed(der: Buffer): Pick<Certificate, 'x509' | 'publicKey' | 'notBefor
   throw new PemError('contains an invalid certificate');
 }
 
-/** By the OID signedData at its start, in base64 or DER. AD CS labels such files as certificates. */
+/** Recognizes PKCS#7 by the OID signedData at its start, in base64 or DER. AD CS labels such files as certificates. */
 const isPkcs7 = (text: string): boolean =>
   /-----BEGIN (PKCS7|CERTIFICATE-----\s+MI.{4}YJKoZIhvcNAQcC)/.test(text) || text.slice(0, 16).includes('\x01\x07\x02');
 

@@ -20,6 +20,7 @@ export interface CertificateFields {
   readonly criticalExtensions: readonly string[];
 }
 
+/** The tags of the fields [0] and [3] of a TBSCertificate. */
 const VERSION = 0xa0;
 const EXTENSIONS = 0xa3;
 

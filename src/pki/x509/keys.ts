@@ -123,6 +123,7 @@ export function signatureDigest(key: KeyObject): 'sha256' | 'sha384' | 'sha512' 
  * @throws PemError if the key is invalid
  */
 export function matchesCertificate({ publicKey, publicKeyInfo }: Certificate, key: SecretPem): boolean {
+  // a shortcut that avoids parsing the key: see `P256_KEY`
   const own = p256Point(privateBlock(key));
   if (own && publicKeyInfo.toString('hex').endsWith(own)) return true;
   return samePublicKey(publicKey, publicKeyOf(key));

@@ -25,7 +25,7 @@ type Names = Pick<LeafEntry, 'dnsNames' | 'addresses'> & { readonly path?: strin
 export function findExcludedName(authority: Certificate, leaves: readonly Names[]): string | undefined {
   const trees = subtreesOf(authority);
   const isUnknown = trees.some(({ names }) => names.some(([tag = 0]) => ![EMAIL, DNS, URI, IP].includes(tag)));
-  // crypto/x509, parseNameConstraintsExtension
+  // Go rejects other types of names only in a critical extension (crypto/x509, parseNameConstraintsExtension)
   if (isUnknown && authority.criticalExtensions.includes(NAME_CONSTRAINTS))
     return 'has name constraints for subjects or other types of names, which Kubernetes does not support';
   return findExcludedHost(authority, leaves);

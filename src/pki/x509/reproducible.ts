@@ -69,7 +69,7 @@ function ecdsaKey(library: Library, crv: string, derive: Derive): JsonWebKey {
 function rsaKey({ invert, bytesToNumberBE, numberToVarBytesBE }: Library, bits: number, derive: Derive): JsonWebKey {
   const e = 65_537n;
   const prime = (name: string): bigint => {
-    // odd, and large enough for a product with all bits
+    // the lowest bit makes a candidate odd; the two highest bits give the product of two primes its full length
     const fixedBits = (3n << BigInt(bits / 2 - 2)) | 1n;
     for (let attempt = 0; ; attempt++) {
       const candidate = bytesToNumberBE(derive(`${name} ${attempt}`, bits / 16)) | fixedBits;

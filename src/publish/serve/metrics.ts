@@ -11,6 +11,7 @@ export interface ServeMetrics {
 
 /** Statistics since the server was started. Only nodes that have sent a valid token are counted separately. */
 export function serveMetrics(started: Date): ServeMetrics {
+  /** `NODE STATUS` → the number of responses. */
   const answers = new Map<string, number>();
   /** `at`: milliseconds since the epoch. */
   const polls = new Map<string, { readonly at: number; readonly revision: string | undefined }>();

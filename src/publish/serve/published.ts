@@ -67,7 +67,7 @@ export function parseIndex(text: string): ServedIndex {
     ...entries.map(({ token }) => token),
     ...lists.map((list) => list.sha256),
   ];
-  // names become parts of paths
+  // the names of nodes are checked, because they become parts of paths
   const isValid =
     digests.every((digest = '') => /^[0-9a-f]{64}$/.test(digest)) && Object.keys(nodes).every(isObjectName);
   if (!isValid || !tls || cluster === undefined || endpoint === undefined || pollSeconds === undefined)

@@ -59,7 +59,7 @@ export function packageInstaller(
     return { files: { 'packages.sh': proxyExport(cluster) + scripts.packages, ...key }, settings };
   }
 
-  // single files need the script of `apply`, which is larger
+  // a program that does not come from a repository needs the installer of `apply`, which is larger
   const calls = installerCalls(cluster, node, packages);
   if (calls === undefined) return undefined;
   return { files: { 'packages.sh': calls, 'installer.sh': scripts.installer, ...key }, settings: {} };
@@ -128,7 +128,7 @@ function installerCalls(cluster: Cluster, node: ClusterNode, packages: PackageSe
   return `${lines.join('\n')}\n`;
 }
 
-/** Not part of a revision, so `apply` keeps it. */
+/** This drop-in of the kubelet is not part of a revision, so `apply` keeps it. */
 const DROP_IN = KUBELET_DROP_IN.replace(/[^/]*$/, '30-user-data.conf');
 
 interface FileAdditions {
@@ -172,7 +172,7 @@ export function additionalFiles(
  * The kubelet waits only for `check`. The unit remains active, so that a restart of the kubelet during a restore does not run it again.
  */
 function etcdDataUnit(directory: string): string {
-  // systemd.service(5), "Command lines"
+  // quotes the path, and doubles `$` and `%` (systemd.service(5), "Command lines")
   const word = JSON.stringify(directory).replace(/[$%]/g, '$&$&');
   const dataDir = directory.replace(/\/member(?:\/wal)?$/, '');
   return `[Unit]
@@ -200,6 +200,7 @@ function mountUnits(directory: string): readonly string[] {
 }
 
 /**
+ * The line of the drop-in that blocks connections from pods to an address, except for DNS.
  * Only packets of pods are forwarded. The table mangle comes before the rules with which pod networks accept them. Some clouds serve DNS
  * at the same address. With `-`, the kubelet also starts on an image without iptables.
  */
@@ -247,10 +248,10 @@ function notInstalled(what: string, instead: string): Diagnostic {
   return warning(`the user-data does not install ${what}`, hint);
 }
 
-/** In Debian 13. */
+/** The version of containerd in Debian 13. */
 const DEBIAN_CONTAINERD = '1.7.24';
 
-/** At the first boot, nobody would see this warning. */
+/** Warns now about an unsupported containerd version, because the user would not see a warning at the first boot. */
 function oldContainerd(
   { version }: Cluster,
   { containerd, containerdVersion }: PackageSettings,

@@ -78,7 +78,7 @@ export function withCompressedScripts(files: readonly FirstBootFile[]): readonly
   const head = [
     '#!/bin/sh',
     'set -eu;umask 077',
-    // without the settings, a finished installation is being deleted
+    // `put` does nothing if the settings file is missing: the installation has then finished, and its files are being deleted
     `put() { set -- ${FIRST_BOOT_DIR}/$1;[ -f ${SETTINGS} ]||return 0;mkdir -p "\${1%/*}";cat >"$1";}`,
     ...embedded.map(({ path, content }) => `put ${relative(FIRST_BOOT_DIR, path)} <<\\${END}\n${content}${END}`),
   ];
@@ -89,7 +89,7 @@ export function withCompressedScripts(files: readonly FirstBootFile[]): readonly
       return { ...file, content, isText: false, isCompressed: true };
     }
     if (!embedded.includes(file)) return file;
-    // `put` writes only while the settings file exists
+    // embedded files are left out, except for an empty settings file, without which `put` would write nothing
     return file.path === SETTINGS ? { ...file, content: Buffer.alloc(0) } : [];
   });
 }

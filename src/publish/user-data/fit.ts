@@ -86,7 +86,10 @@ async function fitAdditions(
   return best;
 }
 
-/** The readable layout never costs an addition. As the default, it must not need another encoding either: scripts use the file's name. */
+/**
+ * Uses the layout that the user has chosen. By default, the readable one is used if it fits with the same additions and the same encoding
+ * as the packed one. Another encoding would change the name of the file, which the user's scripts rely on.
+ */
 async function chooseLayout(input: UserDataInput, packed: Variant): Promise<readonly UserData[]> {
   const { layout, format, provider } = input.settings;
   if (layout === 'packed' || format !== 'cloud-config' || !allFit(input, packed.made)) return packed.made;

@@ -3,10 +3,10 @@ import { newCache } from '../../util/cache.ts';
 import { deflate } from '../../util/deflate/deflate.ts';
 import { sha256 } from '../../util/sha256.ts';
 
-/** Maximum compression, no time, and an unknown operating system (RFC 1952 section 2.3). */
+/** The gzip header: maximum compression, no time, and an unknown operating system (RFC 1952 section 2.3). */
 const HEADER = Buffer.from([0x1f, 0x8b, 8, 0, 0, 0, 0, 0, 2, 255]);
 
-/** A payload is the same in all variants of user-data that are tried. */
+/** Caches the results, because a payload is the same in all variants of user-data that are tried. */
 const compressed = newCache<Buffer>();
 
 /**

@@ -21,7 +21,10 @@ export function checkKubeletVariables(file: string, text: string, config?: Tree)
   return diagnostics;
 }
 
-/** The user's own drop-in can pass a variable to the kubelet, but ours overrides the command in kubeadm's. */
+/**
+ * The `ExecStart` commands in a text, with which the user's own drop-in can pass a variable to the kubelet. Empty if the text mentions
+ * kubeadm's drop-in, because bootstrap's drop-in overrides that command.
+ */
 function unitCommands(text: string): string {
   if (text.includes('10-kubeadm.conf')) return '';
 

@@ -144,7 +144,7 @@ export function checkOwn(
 export function mergeOwn(config: CloudConfig, own: Own): string {
   const ours: Record<string, Json> = { ...config };
   delete ours['runcmd'];
-  // any domain works, because a flag sets the node name of the kubelet
+  // the user's fqdn takes precedence: any domain works, because a flag sets the node name of the kubelet
   if (at(own.config, ['fqdn'])) delete ours['fqdn'];
   return withParts(cloudConfigText(ours), [own]);
 }

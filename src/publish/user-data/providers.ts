@@ -13,7 +13,7 @@ export type ProviderName =
   | 'nocloud'
   | 'none';
 
-/** By the values of `--distribution`, which also stand for their derivatives. */
+/** The package manager for each value of `--distribution`. A value also stands for the derivatives of that distribution. */
 export const PACKAGE_MANAGERS = { debian: 'apt-get', ubuntu: 'apt-get', rhel: 'dnf', fedora: 'dnf' } as const;
 export type Distribution = keyof typeof PACKAGE_MANAGERS;
 
@@ -64,7 +64,7 @@ export const KEPT_ON_THE_MACHINE = 'cloud-init keeps a copy on the disk.';
 const ADDRESS = '169.254.169.254';
 const METADATA = `Every process on the machine that can connect to ${ADDRESS} can read it`;
 
-/** Their networks deliver packets by their own tables, and ignore ARP announcements. */
+/** The `virtualIp` of providers whose networks deliver packets by their own tables, and ignore ARP announcements. */
 const NO_ARP = 'does not support';
 
 /**

@@ -162,6 +162,7 @@ const isMerge = ({ key }: Pair): boolean => isScalar(key) && key.type === 'PLAIN
 
 const MAX_KEY_LENGTH = 1000;
 
+/** Whether PyYAML accepts a key: unless it follows `?`, it must be short, and on the same line as its colon. */
 function hasSimpleKey({ key, value }: Pair, text: string): boolean {
   if (!isNode(key) || !key.range) return false;
   const [start, end] = key.range;
@@ -196,7 +197,7 @@ function textOf({ type, source = '', range }: Scalar, text: string): string {
   const written = text.slice(range?.[0], range?.[1]).replaceAll('\r', '');
   // the library loses empty lines after an escaped line break
   if (type === 'QUOTE_DOUBLE' && written.includes('\\\n')) return new Scanner(written).quoted();
-  // and it adds a line break at the end of the file
+  // the library also adds a line break to a block scalar at the end of the file
   const isUnterminated = type?.startsWith('BLOCK') && !/\n *$/.test(written);
   return isUnterminated ? source.replace(/\n$/, '') : source;
 }

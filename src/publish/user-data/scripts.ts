@@ -43,7 +43,7 @@ export function readInstallScripts(packageDir: string): InstallScripts {
   const texts = new Map<string, string>();
   const read = (name: string) =>
     getOrCreate(texts, name, () => readScript(join(packageDir, 'templates', `${name}.sh`)));
-  // these have multi-line strings, so they cannot be minified
+  // node.sh and node/packages.sh have multi-line strings, so they only lose their comments, and are not minified
   const stripped = (name: string) => withoutComments(select(read(name), {})).replace(/^#!.*\n/, '');
   const backup = onlyFunctions(stripped('node/node'), ['do_backup', 'do_try_snapshot']);
 
@@ -59,7 +59,7 @@ export function readInstallScripts(packageDir: string): InstallScripts {
       return tests ? selected : withoutTestHooks(selected);
     };
 
-    // the parts call functions of install.sh
+    // install.sh must keep the functions that the parts call
     const parts = PARTS.filter((part) => features[part] !== false).map((part) => code(`user-data/${part}`));
     const wordsOfParts = withoutComments(parts.join('')).match(/[\w-]+/g) ?? [];
     const install = code('user-data/install', wordsOfParts);
@@ -98,7 +98,7 @@ function select(script: string, features: Features): string {
 
 const withoutComments = (script: string): string => script.replace(/^ *(?:#(?!!).*)?\n/gm, '');
 
-/** Tests run the scripts in a directory `$root`, and with shorter times. */
+/** Removes the code with which tests run the scripts in a directory `$root`, and with shorter times. */
 const withoutTestHooks = (script: string): string =>
   script
     .replace(/\[ (?:-n )?"\$root" \] \|\| | && \[ ! "\$root" \]|"\$root"(?=\/)|\$root\b/g, '')
@@ -115,7 +115,7 @@ const tidy = (script: string): string =>
     .replaceAll('…', '...')
     .replace(/\n{3,}/g, '\n\n');
 
-/** Generated code uses them (additions.ts), and so does the script for single files. */
+/** These names are not shortened: generated code uses them (additions.ts), and so does the script for single files. */
 const KEPT_NAMES = ['find_program', 'here', 'what', 'root'];
 
 const LETTERS = 'abcdefghijklmnopqrstuvwxyz';
@@ -133,7 +133,7 @@ const NAME_WITH_UNDERSCORE = /\b[a-z]+_\w+(?=\(\) )|(?<=^ +)[a-z]+_\w+(?==)/gm;
 const VARIABLE = /(?<=\$\{?)[a-z]\w+|(?<=^ *)[a-z]\w+(?==(?![^\s(]*\)))|(?<=\bfor )[a-z]\w+(?= in |; do)/gm;
 
 /**
- * Also shortens the names that cannot be words of a message or names of programs.
+ * Returns a function that joins the lines of a script, and shortens the names that cannot be words of a message or names of programs.
  * @param all scripts that run in the same shell
  * @param settings mentions the variables that are set elsewhere
  */

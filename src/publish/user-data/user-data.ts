@@ -44,7 +44,7 @@ export interface UserDataSettings {
   readonly layout?: Layout | undefined;
   /** The additions that must not be left out. */
   readonly required?: readonly Addition[];
-  /** Of the machines. Default: any. */
+  /** The Linux distribution of the machines. Default: any. */
   readonly distribution?: Distribution | undefined;
 }
 
@@ -60,7 +60,7 @@ export interface UserData {
   readonly leftOut: readonly Addition[];
   readonly added: readonly Addition[];
   readonly layout: 'readable' | 'packed';
-  /** Of the node's files in it. */
+  /** The digest of the node's files in the user-data. */
   readonly digest: string;
 }
 
@@ -95,7 +95,7 @@ function additionsOf(
 ): readonly Addition[] {
   const { format, secrets, provider, allowsMetadata } = settings;
   const installer = format === 'cloud-config' ? packageInstaller(cluster, node, scripts) : undefined;
-  // without secrets, `apply` follows
+  // user-data without secrets needs fewer additions, because `apply` must complete the node anyway
   const isComplete = secrets.kind !== 'none';
   const servesKeys = node.role === 'control-plane' && isComplete && format !== 'tar';
 
@@ -133,7 +133,7 @@ export async function buildUserData(
 
   const files = fileSet.files
     .filter((file) => has('backup') || !isBackup(file))
-    // the first `apply` tests the bucket, and uploads the keys without which a snapshot is useless
+    // uploads start only with the first `apply`, which tests the bucket, and uploads the keys without which a snapshot is useless
     .filter((file) => dirname(file.path) !== BUCKET_DIR);
   const bare = machineOf(cluster, node, makeNodeFiles(fileSet.node, fileSet.directories, files), settings.isGroup);
 

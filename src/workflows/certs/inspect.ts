@@ -114,7 +114,7 @@ async function readCertificatesOn(
 ): Promise<NodeState> {
   const places = [...(placement.get(node.name)?.values() ?? [])].flat();
   const publicFiles = places.filter(({ sensitive }) => !sensitive).map(({ path }) => path);
-  // they also contain keys, so only their digest is read
+  // kubeconfigs also contain keys, so only their digest is read
   const kubeconfigs = places.map(({ path }) => path).filter((path) => path.endsWith('.conf'));
   const manifests = nodeClient ? COMPONENT_MANIFESTS : [];
   const etcdFiles = nodeClient ? externalEtcdPaths(cluster) : [];

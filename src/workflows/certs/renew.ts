@@ -58,7 +58,7 @@ export interface AppliedRenewal extends ApplyResult {
   readonly failed: ReadonlyMap<string, BootstrapError>;
 }
 
-/** The container runtime of a worker is left to the health checks of that worker, whose images do not change. */
+/** Workers are left out: their images do not change, and their own health checks cover their container runtime. */
 const prePullControlPlaneImages: Task = (input) =>
   prePullStaticPodImages({ ...input, changing: input.controlPlane?.nodes ?? [] });
 
@@ -93,13 +93,13 @@ export async function renewOnNodes(run: Run, request: RolloutOfRenewal): Promise
       readNodes(connections, chosen, skip, async (node) => {
         const { current } = await node.agent.facts(factsRequest(node));
         if (current === undefined) pending.add(node.name);
-        // `beginChange` reads these records too, but would fail for all nodes
+        // skips a worker whose records are unreadable; `beginChange` reads them too, but would fail for all nodes
         else if (node.node.role === 'worker') await readGenerationRecords([node]);
       }),
     );
 
     const deployed = [...chosen].filter((name) => !pending.has(name));
-    // before the locks, which would be the first files on these machines
+    // this is checked before the nodes are locked, because the locks would be the first files on these machines
     if (!deployed.length) throw notDeployed();
 
     const remaining = () => new Set(deployed.filter((name) => !failed.has(name)));

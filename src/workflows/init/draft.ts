@@ -35,7 +35,7 @@ interface ExistingFile {
   readonly overrides: Pick<ClusterOptions, 'set' | 'profile'>;
 }
 
-/** It contains all options. Its errors are reported at their source, because the user has not seen it yet. */
+/** A new cluster file with all options. Its errors are reported at their source, because the user has not seen it yet. */
 export interface GeneratedFile {
   readonly kind: 'generated';
   readonly text: string;

@@ -42,7 +42,7 @@ export function draftFromFile(space: Workspace, description: ClusterDescription)
 
   const settings = settingsOf(description, nodesOf(tree, description, shown), space);
   const differing = differingSettings(tree, settings, description);
-  // inventories change, for example the public addresses of machines
+  // only settings from --nodes may differ, because inventories change, for example the public addresses of machines
   const option = differing.find(({ source }) => !source.startsWith('--nodes '));
   if (option) throw conflict(shown, `${option.source} does not match its ${option.path}`);
 

@@ -28,7 +28,7 @@ import type { ClusterDescription } from './source.ts';
 export function draftFromOptions(space: Workspace, description: ClusterDescription, mayBeRunning = false): Draft {
   const shown = space.show(space.clusterFile);
   const text = clusterFileText(space, description);
-  // the next steps take long for a text of this size
+  // the size is checked first, because the next steps would take long for a text that is too large
   checkNewClusterFile(text, shown);
 
   const origin: Origin = { kind: 'option', text: 'bootstrap init' };
@@ -114,7 +114,7 @@ function nameInFleet({ dir }: Workspace): string | undefined {
   return problem ? undefined : name;
 }
 
-/** It contains the profiles and the version, so that later runs give the same result. */
+/** The spec contains the profiles and the version, so that later runs give the same result. */
 function specOf(space: Workspace, description: ClusterDescription) {
   const { profile: names = [], machines = [], loadBalancer } = description;
   const { profiles } = resolveProfiles(
@@ -131,7 +131,7 @@ function specOf(space: Workspace, description: ClusterDescription) {
   spec['controlPlaneEndpoint'] = writtenEndpoint(description);
   if (loadBalancer) spec['loadBalancer'] = { type: loadBalancer };
   if (hasControlPlane && !inProfiles('networking', 'plugin')) spec['networking'] = { plugin: 'flannel' };
-  // not part of the profile: on a running cluster, `encryption rotate` must introduce it
+  // encryption is not part of the profile: on a running cluster, `encryption rotate` must introduce it
   if (names.includes('hardened')) spec['encryption'] = { provider: 'secretbox' };
   if (description.installPackages || machines.some(({ lacksKubelet }) => lacksKubelet)) spec['packages'] = {};
   return { ...spec, nodes: machines.map((machine) => nodeEntry(machine, names)) };
@@ -140,7 +140,7 @@ function specOf(space: Workspace, description: ClusterDescription) {
 function nodeEntry({ name, role, addresses, isHere }: NewNode, profiles: readonly string[]) {
   const entry: Record<string, Json | undefined> = { name, role, addresses: [...addresses] };
   if (isHere) entry['transport'] = 'local';
-  // pods can only run on this node
+  // the only node of a cluster must also run ordinary pods
   if (role === undefined && profiles.includes('single')) entry['taints'] = [];
   return entry;
 }

@@ -30,7 +30,7 @@ const CANDIDATES = {
   },
 } as const;
 
-/** Settings that repeat a range or one of its addresses. */
+/** Settings that repeat a range or one of its addresses. If one is set, no other range is chosen. */
 const REPEATED_IN = {
   serviceSubnet: [
     'apiServer.extraArgs.service-cluster-ip-range',
@@ -96,7 +96,7 @@ function decidedRanges(spec: Tree, field: RangeField): readonly Cidr[] {
   return isUndecided(spec, field) ? [] : cidrsIn(asText(at(spec, ['networking', field])) ?? '');
 }
 
-/** For the cluster, or for one of its nodes. */
+/** Whether a field is set for the cluster, or for one of its nodes. */
 function isSet(spec: Tree, path: string): boolean {
   return [spec, ...asList(at(spec, ['nodes']))].some((owner) => at(owner, path.split('.')));
 }

@@ -56,7 +56,7 @@ const rejectDownControlPlane: Task = () => ({
 const PHASE: ReturnType<PhaseListBuilder> = [
   { name: 'check', tasks: [rejectDownControlPlane] },
   { name: 'prepare', tasks: [prePullStaticPodImages, checkPodStartsForRotation] },
-  // before the nodes take snapshots that need the new keys
+  // the directory is uploaded before the nodes take snapshots that need the new keys
   { name: 'record', tasks: [uploadDirectoryAfterChange, recordGeneration] },
   { name: 'control-plane', tasks: [takeEtcdSnapshot, updateControlPlaneFiles] },
   { name: 'objects', tasks: [publishTrustedCasAndKeys] },
@@ -117,7 +117,7 @@ async function planPhase(context: RotationContext, nodes: readonly ClusterNode[]
  */
 export async function rejectIfUnhealthy(context: RotationContext): Promise<void> {
   const { cluster } = context.run.loaded;
-  // the nodes have the files of the version that prepared the rotation
+  // without a digest, an earlier version prepared the rotation: the nodes have its files, so other differences are ignored
   const onlyFiles = !hasSettingsDigest(context.journal);
   const { plan, input, obstacles } = await planPhase(context, allNodes(cluster), onlyFiles);
   const changingPlans = onlyFiles ? [] : plansInFileOrder(plan).filter(nodeChanges);

@@ -4,7 +4,7 @@ import { BootstrapError } from '../../util/errors.ts';
 import { uploadDirectory } from '../backup/upload-directory.ts';
 import type { RotationContext } from './context.ts';
 
-/** The new keys exist only in the cluster directory. Without them, the snapshots from the next phase on could not be restored. */
+/** Uploads the cluster directory to the bucket: without its new keys, the snapshots from the next phase on could not be restored. */
 export async function uploadNewKeys({ run, journal, rendered, connections }: RotationContext): Promise<void> {
   const { space, loaded, settings } = run;
   if (!s3Of(loaded.cluster) || settings.force || isRollback(journal)) return;

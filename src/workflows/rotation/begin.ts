@@ -96,7 +96,7 @@ function rejectOtherAuthority({ store, settings }: RotationRun, journal: Journal
   throw new BootstrapError('refused', message, { hint });
 }
 
-/** Whether the cluster file has changed before any file of this rotation was applied. */
+/** Whether spec.encryption has changed before any file of this rotation was applied. */
 function isOutdated(journal: Journal, { encryption: [wanted] }: Cluster): boolean {
   if (journal.encryption === undefined || !isNotDeployed(journal)) return false;
 
@@ -196,7 +196,7 @@ export async function restoreRotation(
 
     await store.write(restored.files);
     await writeJournal(store, restored.journal);
-    // last: until then, this copy counts as stale and must not change anything
+    // the history is written last: until then, this copy counts as stale and must not change anything
     await store.write([{ path: GENERATIONS, content: generationsText(generations) }]);
     return restored.journal;
   });

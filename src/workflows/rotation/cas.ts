@@ -34,7 +34,7 @@ export function checkBeforeIssue(context: RotationContext): Promise<void> {
   return checkClients(context, surveyBeforeIssue);
 }
 
-/** Also ensures that no client still has a certificate of the old CA. */
+/** Ensures that all clients trust the new CA, and that no client still has a certificate of the old CA. */
 export function checkBeforeDistrust(context: RotationContext): Promise<void> {
   const { connections, journal } = context;
   return checkClients(context, async (input) => {
@@ -60,7 +60,7 @@ async function surveyCertificates(
   kubeletIdentities: ReadonlyMap<string, string>,
 ) {
   const { cluster } = run.loaded;
-  // a user who delivers the phase renews certificates before confirming it
+  // without SSH, signing counts from when the steps were printed, because the user renews certificates before confirming the phase
   const printed = journal.records.findLast(({ phase }) => phase === 'issue')?.printed;
   const signing = {
     since: printed ? Date.parse(printed) : placedAt(journal, 'issue'),
@@ -70,7 +70,7 @@ async function surveyCertificates(
   const findings = await surveyBeforeDistrust({ ...input, signing, kubeletIdentities });
   if (!isRollback(journal)) return findings;
 
-  // certificate lifetimes can only identify those of the CA that signed last
+  // a rollback ignores unlisted kubelets: lifetimes can only identify the certificates of the CA that signed last
   const ours = allNodes(cluster).map(({ name }) => nodeObject(name));
   return findings.filter(({ kind, object }) => kind !== 'kubelet' || ours.includes(object));
 }
@@ -134,7 +134,7 @@ async function surveyInput(context: ContextWithApi): Promise<SurveyInput> {
     api: await apiOf(context),
     kubernetes: caPair(context, 'kubernetes'),
     frontProxy: caPair(context, 'front-proxy'),
-    // pods older than the rotation trust the old CA, which is kept
+    // in a rollback, no pod is too old: pods from before the rotation trust the old CA, which is kept
     trustedSince: isRollback(journal) ? 0 : bothTrustedSince(journal),
     podsUpdated: isRollback(journal) ? 0 : podsUpdatedAt(journal),
     updatedNodes: allNodes(cluster)

@@ -292,7 +292,7 @@ async function whyKeysNotLoaded(
 ): Promise<string | undefined> {
   const api = await connections.nodeClients.get(node)?.api();
   const metrics = api ? await encryptionMetrics(api, run.signal) : '';
-  // call it even if the file is not loaded yet, since it compares with the first sample
+  // `checkKms` is called even if the file is not loaded yet, because its later calls compare with the first sample
   const kmsProblem = checkKms?.(node, metrics);
 
   if (!usesConfig(metrics, run.loaded.cluster.version.minor, sha256(config)))

@@ -91,7 +91,7 @@ function previousIdentities(context: PhaseContext): Pki {
     authorities.set(name, { ...trust, certificate: signer.certificate, key: signer.key });
   }
 
-  // also before a CA is removed: no check shows whether a client certificate was left out
+  // the phase that removes a CA lists the leaf certificates again: no check shows whether a client certificate was left out
   const listsLeaves = isSignerNew || removesTrust(journal, currentRecord(journal).phase);
   return { ...identities, authorities, nodes: listsLeaves ? replaceLeaves(context) : identities.nodes };
 }

@@ -33,7 +33,7 @@ interface PhaseSteps {
 interface Rotation {
   /** Runs whenever the cluster is opened for a phase. */
   readonly always?: Step;
-  /** After `prepare`, which changes no node: trust the new one, use it, stop trusting the old one. */
+  /** After `prepare`, which changes no node: trust the new CA or key, use it, stop trusting the old one. */
   readonly phases: readonly [trust: PhaseSteps, use: PhaseSteps, distrust: PhaseSteps];
 }
 

@@ -23,7 +23,7 @@ const trustRecord = ({ records }: Journal) =>
 /** Since when every namespace has both CAs, in milliseconds since 1970. */
 export function bothTrustedSince(journal: Journal): number {
   const record = trustRecord(journal);
-  // a user who delivers the phase restarts clients before confirming it
+  // without SSH, `proven` would be too late, because the user restarts clients before confirming the phase
   const sinceDelivery = record?.printed && record.podsUpdated;
   const since = sinceDelivery ?? record?.proven;
   return since === undefined ? 0 : Date.parse(since);
@@ -68,7 +68,7 @@ export async function awaitPodCas(context: RotationContext): Promise<Journal> {
   const pending = await waitFor(look, { seconds, pauseMs: 2000, signal: run.signal, onPending });
   run.waiting('');
 
-  // start times have no fractions of seconds
+  // the time is rounded up, because the start times of containers have no fractions of seconds
   const nextSecond = Math.ceil((updatedAt + 1) / 1000) * 1000;
   if (pending.length || nextSecond >= latest) return journal;
   return writeJournal(run.store, markPodsUpdated(journal, new Date(nextSecond)));
@@ -91,7 +91,7 @@ async function casOn({ agent }: ManagedNode, { old, fresh }: CaPair): Promise<Po
   const time = Number(timeLine?.[0] ?? 0) * 1000;
   if (lines('old').length) return { state: 'old', time };
   if (lines('both').length) return { state: 'both', time };
-  // without any such file, the kubelet may keep its pods in a different directory
+  // no volume has a CA file: the kubelet may keep its pods in a different directory
   return { state: 'unknown', time };
 }
 

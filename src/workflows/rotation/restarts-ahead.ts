@@ -103,7 +103,7 @@ async function findOldTokens(run: RotationRun) {
 
 async function findRestarts(run: RotationRun, reader: ApiReader): Promise<Restarts> {
   const [nodes, clients] = await Promise.all([listNodesForRotation(reader), listApiClients(reader)]);
-  // Jobs may have finished by then
+  // Jobs are ignored, because they may finish before the restarts are due
   const pods = clients.pods.filter((pod) => controllerOf(pod)?.kind !== 'Job');
   const secrets = new Set(clients.tokenSecrets.map(fullName));
   const findings = sortFindings(podFindings(pods, clients.replicaSets, secrets, Number.POSITIVE_INFINITY));

@@ -51,7 +51,7 @@ export async function rotate(run: RotationRun, from: Journal): Promise<Outcome> 
   const onRendered = warnOnce(run.onEvent);
 
   let journal = markResumed(from, new Date());
-  // earlier versions completed this phase without removing the root
+  // `distrust` is repeated if it removes issuers too, because earlier versions completed it without removing the root
   const repeatsDistrust = currentRecord(from).phase === 'distrust' && removesIssuers(store, from);
   if (repeatsDistrust) journal = enterPhase(journal, 'distrust', new Date());
   if (currentRecord(journal).phase !== currentRecord(from).phase) await writeJournal(store, journal);
@@ -59,12 +59,12 @@ export async function rotate(run: RotationRun, from: Journal): Promise<Outcome> 
   // an interrupted run may have skipped workers or static pods in the last phase
   const hasPodsLeft = !isNotDeployed(journal) && mayRestartStaticPods({ run, journal });
   const hasWorkLeft = hasPodsLeft || workersBehind(loaded.cluster, journal).length > 0;
-  // otherwise the control-plane nodes are still being updated
+  // the files on the control-plane nodes must match the phase only if an earlier run has finished installing them
   const wasPlaced = !repeatsDistrust && !isNotDeployed(from) && currentRecord(from).placed !== undefined;
 
   let isFirst = true;
   while (nextAction(journal) !== 'end' || (isFirst && hasWorkLeft)) {
-    // also those that have the files of the phase: their static pods and serving certificates may be left
+    // this includes workers that have the files of the phase: their static pods and serving certificates may still be outdated
     const workers = workersOf(loaded.cluster, journal);
     // rendering uses the phase in the journal on disk
     const opening = { workers, rendering: {}, onRendered };
@@ -150,7 +150,7 @@ async function enterNextPhase(context: RotationContext): Promise<Outcome> {
   if (!next) return { journal, pause: undefined };
 
   const steps = stepsOf(journal, next);
-  // also before a pause, in which the user may restart clients
+  // the wait also precedes a pause, because the user may restart clients during the pause
   const awaited = (await steps.awaits?.(context)) ?? journal;
   const pause = isPauseRequested ? `paused before ${next}, as requested` : steps.pause?.(context);
   if (pause !== undefined) return { journal: awaited, pause };
@@ -203,7 +203,7 @@ export async function rollBackRotation(run: RotationRun, from: Journal): Promise
 /** Records in the cluster directory that the rotation is being rolled back. */
 export async function recordRollback(run: Pick<RotationRun, 'store'>, journal: Journal): Promise<Journal> {
   const back = await writeJournal(run.store, beginRollback(journal, new Date()));
-  // after the journal, so that the same call can repeat it
+  // the journal is written first, so that the same call can repeat this step after an interruption
   await rollBackEncryption(run.store, back);
   return back;
 }
@@ -221,7 +221,7 @@ async function checkBeforeRollback(run: RotationRun, journal: Journal): Promise<
 
 /** Restores the state of the cluster directory from before a rollback that has changed no node. */
 async function cancelRollback(run: RotationRun, journal: Journal): Promise<void> {
-  // before the journal, which needs it
+  // the restored journal uses the new encryption, so that encryption is first marked as used again
   if (journal.encryption?.to) await takeUp(run.store, journal.encryption.to);
   await writeJournal(run.store, journal);
   await renderIfPossible(run, {});

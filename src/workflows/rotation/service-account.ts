@@ -19,7 +19,7 @@ function unusedSince(journal: Journal): number | undefined {
   return hasSigned ? placedAt(journal, 'trust') : undefined;
 }
 
-/** Tokens of the old key may be in use in unknown places. */
+/** The reason to pause until `--tokens-last` has passed: tokens of the old key may be in use in unknown places. */
 export function pauseForOldTokens({ run, journal }: PhaseContext): string | undefined {
   const since = unusedSince(journal);
   if (since === undefined) return undefined;

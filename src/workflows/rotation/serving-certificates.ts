@@ -33,7 +33,7 @@ export interface RequestingKubelet {
   readonly file: string;
 }
 
-/** Those of the cluster file; empty unless the cluster CA is rotated. */
+/** The kubelets of the cluster file that request their serving certificates; empty unless the cluster CA is rotated. */
 export function listRequestingKubelets({ run, journal, rendered }: PhaseContext): readonly RequestingKubelet[] {
   if (!journal.subjects.includes('kubernetes')) return [];
 

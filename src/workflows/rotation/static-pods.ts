@@ -49,7 +49,7 @@ const staticPodLabel = ({ name, node }: MountingPod): string => `static pod ${na
 
 /**
  * Restarts the static pods that are older than the files of the current phase, one at a time.
- * @param isPausing those that cannot be restarted block nothing yet
+ * @param isPausing the rotation pauses next, so pods that cannot be restarted only cause warnings
  * @throws BootstrapError `refused` if they would lose access in the next phase; `failed` if a restarted pod does not become ready again
  */
 export async function updateStaticPods(context: RotationContext, isPausing: boolean): Promise<void> {
@@ -177,13 +177,17 @@ function outdated({ journal }: PhaseContext, pod: MountingPod, isPausing: boolea
 
 const phaseBegunAt = ({ journal }: PhaseContext): number => Date.parse(currentRecord(journal).begun);
 
-/** In milliseconds since 1970, by the clock of the node, like the start of its containers. A worker may have got the phase much later. */
+/**
+ * When a node got the files of the phase: in milliseconds since 1970, by the clock of the node, like the start of its containers. The time
+ * of its revision counts if it is later, because a worker may have got the phase long after the control plane.
+ */
 async function filesChangedAt(context: PhaseContext, node: ManagedNode): Promise<number> {
   const { clock, revisions, current } = await node.agent.facts(factsRequest(node));
   const clockOffset = clock - Date.now();
 
   const { begun, printed, placed = begun } = currentRecord(context.journal);
-  // a revision is copied to all control-plane nodes before the first one installs it; a user restarts pods before confirming a phase
+  // The time of a revision can be too early: it is copied to all control-plane nodes before the first one installs it.
+  // Without SSH, `placed` is too late: the user restarts pods before confirming a phase.
   const installed = Date.parse(printed ? begun : placed) + clockOffset;
   const revision = revisions.find(({ number }) => number === current);
   return revision ? Math.max(installed, Date.parse(revision.at)) : installed;

@@ -72,7 +72,7 @@ export async function surveyClusterCa(
     listForRotation(reader, PATHS.validatingWebhooks.all, 50),
     listForRotation(reader, PATHS.mutatingWebhooks.all, 50),
     listForRotation(reader, PATHS.apiServices.all, 200),
-    // a single one may have a megabyte: keep the pages small
+    // a single CRD may have a megabyte: keep the pages small
     listForRotation(reader, PATHS.crds.all, 5),
   ]);
 

@@ -13,7 +13,7 @@ export function nameWithoutMerge({ node, document: { extension } }: UserData): s
   return extension.startsWith('mime') ? `${node}.${extension.replace('mime', 'yaml')}` : undefined;
 }
 
-/** Warns about files that suited a provider, and get a content that may not. Call it before they are written. */
+/** Warns if user-data for no particular provider will overwrite files for a named one. Call it before the files are written. */
 export function replacedFiles(
   { dir, show }: Workspace,
   { folder, output, settings }: UserDataRequest,

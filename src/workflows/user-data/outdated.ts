@@ -25,14 +25,14 @@ const RECORD = join(USER_DATA, '.sources.json');
 
 /** What a file of user-data was generated from. */
 interface Source {
-  /** Of a node, or of a group of workers. */
+  /** The name of a node, or of a group of workers. */
   readonly name: string;
   readonly isGroup: boolean;
   readonly canInstallPackages: boolean;
   /** Earlier versions did not record it. */
   readonly provider?: string;
   readonly digest: string | undefined;
-  /** Of the file. If it differs, something else has written the file since. */
+  /** The hash of the file. If it differs, something else has written the file since. */
   readonly sha256: string;
 }
 
@@ -111,7 +111,7 @@ function sourceDigest(
   if (!node || !fileSet) return undefined;
 
   if (isGroup) fileSet = withToken(fileSet, '');
-  // the end of a replacement removes the flags for joining, which does not outdate the user-data of the new machine
+  // the flags for joining are always added: the end of a replacement removes them, which must not outdate the new machine's user-data
   const members = rendered.fileSets
     .slice(0, cluster.controlPlaneNodes.length)
     .flatMap((each) => desiredMembers({ name: each.node, fileSet: each }));

@@ -47,6 +47,7 @@ export async function renderForUserData(
 /** Secrets that cannot be issued again: without its encryption key, the data of a cluster is lost. */
 const IRREPLACEABLE = /(?:\/encryption\/[^/]+\.key|\.token|\bca\.key)(?:\.age)?$/;
 
+/** Renders with `--set` or `--profile`. Their effects are saved only if they include an irreplaceable secret. */
 async function renderOverridden(
   directory: ClusterDirectory,
   options: RenderDirectoryOptions,
@@ -54,7 +55,7 @@ async function renderOverridden(
   const { space, loaded } = directory;
   const plain = await loadWithoutOverrides(directory);
   let rendered = await renderReproducibly(directory, plain?.cluster, options);
-  // before the previous files are replaced
+  // this check must run before the previous files are replaced
   const needsApply = await warnOfBooting({ ...directory, rendered });
 
   // renewals, and what the cluster file itself needs, are saved as in any run
@@ -86,7 +87,7 @@ export async function previewOverridden(directory: ClusterDirectory): Promise<Re
   return renderReproducibly(directory, plain?.cluster, { renewBefore: 0 });
 }
 
-/** Undefined if the cluster file is not valid without them. */
+/** Undefined if the cluster file is not valid without `--set` and `--profile`. */
 async function loadWithoutOverrides({ space, loaded }: ClusterDirectory): Promise<CheckedCluster | undefined> {
   try {
     return await loadChecked(space, { onlyWorkers: loaded.context.onlyWorkers });

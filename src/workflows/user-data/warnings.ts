@@ -84,7 +84,7 @@ export function waysToShrink(
 }
 
 function tooLargeFor(made: readonly UserData[], settings: UserDataSettings): readonly Diagnostic[] {
-  // the warning about the packages covers their part
+  // `custom-images` is a part of `packages`, so it gets no separate warning if both are left out
   const reported = ({ leftOut }: UserData) =>
     leftOut.filter((each) => each !== 'custom-images' || !leftOut.includes('packages'));
   const nodes = groupByKey(made.flatMap((data) => reported(data).map((each) => [each, data.node] as const)));

@@ -47,7 +47,7 @@ export async function checkThroughApi(context: DirectContext, evidence: Evidence
   const controlPlane = rendered.fileSets.slice(0, run.loaded.cluster.controlPlaneNodes.length);
   for (const fileSet of controlPlane) {
     const node = nodes.find((each) => nameOf(each) === fileSet.node.toLowerCase());
-    // its mirror pods would show their last state
+    // the mirror pods of a kubelet that does not report are not checked, because they only show their last known state
     if (!node || conditionOf(node, 'Ready')?.status === 'Unknown')
       evidence.problems.push(`${fileSet.node}: its kubelet does not report to the API`);
     else evidence.problems.push(...(await checkPods(context, fileSet)));
@@ -73,7 +73,7 @@ async function checkPods({ run, api }: DirectContext, fileSet: NodeFiles): Promi
     const pod = found.get(name);
     if (!pod) return [`${name}: does not run`];
 
-    // `apply` keeps the flags with which a member has joined
+    // etcd's manifest may differ from the rendered one, because `apply` keeps the flags with which a member has joined
     const digest = component === 'etcd' ? INPUTS_DIGEST : MANIFEST_DIGEST;
     const desired = textAt(readManifest(files[i]?.content ?? ''), 'metadata', 'annotations', digest);
     if (pod.annotations[digest] !== desired)
@@ -182,7 +182,7 @@ function hasOldCertificate(
   { node, certificateEnds: ends }: KubeletLook,
   requested: { readonly isOld: boolean; readonly notAfter: number } | undefined,
 ): boolean {
-  // without certificate rotation, it uses the copied file
+  // without certificate rotation, the kubelet reports no expiry, and uses the copied file
   if (ends === undefined) return false;
 
   const isInUse = ({ notAfter }: { readonly notAfter: number }) => Math.abs(notAfter - ends) < CLOCK_TOLERANCE_MS;
@@ -193,9 +193,9 @@ function hasOldCertificate(
   if (isInUse(copied)) return false;
 
   const since = Date.parse(currentRecord(journal).begun);
-  // the API would still list a request from this phase
+  // the certificate is old, because the API would still list a request from this phase
   if (Date.now() - since < REQUEST_RETENTION_MS) return true;
-  // no certificate outlasts its CA
+  // a certificate that expires together with the new CA was shortened to the lifetime of that CA
   if (isInUse(readCertificate(ca.certificate))) return false;
   return !isSignedSince(ends, { since, duration: signingDuration(run.loaded.cluster) }, Date.now());
 }

@@ -106,7 +106,7 @@ export async function reverseOnePhase(run: RotationRun, from: Journal): Promise<
   if (rendered) {
     const context = { run, journal: from, rendered };
     if (currentRecord(from).printed) rejectOutdatedFiles(context);
-    // rejects an outdated directory
+    // opening the API is enough to reject an outdated cluster directory
     await withOptionalApi(run, { ...run, rendered }, async () => {});
   }
 

@@ -134,7 +134,7 @@ function updateControlPlaneNode(
   for (const pod of pods.filter((each) => each.node === fileSet.node))
     steps.push(restartStaticPod(pod), ...awaitStaticPod(context, pod));
   if (removed.length) steps.push(step('remove', 'Remove the files that are no longer used', { nodes, files: removed }));
-  // after the pods: a kubelet that has just started gives removed pods no time to shut down
+  // the kubelet restarts after the pods: a kubelet that has just started gives removed pods no time to shut down
   if (changed.some(isReadByKubelet)) steps.push(restartKubelet(nodes));
   return steps;
 }
@@ -185,7 +185,10 @@ const restartStaticPod = (pod: MountingPod): PlannedStep =>
     commands: [restartCommandOf(pod)],
   });
 
-/** The old pod has the same digest, and may still be terminating. On a worker, admission may reject mirror pods outside of kube-system. */
+/**
+ * Waits by the start time, because the old pod has the same digest, and may still be terminating. There is no step for a pod that may lack
+ * a mirror pod: on a worker, admission may reject mirror pods outside of kube-system.
+ */
 function awaitStaticPod(context: PhaseContext, pod: MountingPod): readonly PlannedStep[] {
   const { namespace, name } = runtimeNameOf(pod);
   const isOnWorker = context.run.loaded.cluster.workers.some((worker) => worker.name === pod.node);
@@ -302,7 +305,7 @@ function updateTrustOfClients(context: PhaseContext): readonly PlannedStep[] {
   const { objects } = clusterObjects(run.loaded.cluster, rendered.identities, run.loaded.context);
   const workloads = objects
     .filter(({ kind }) => kind === 'Deployment' || kind === 'DaemonSet')
-    // while kube-proxy restarts on a node, that node still sends DNS queries to the old CoreDNS pods
+    // CoreDNS restarts last: while kube-proxy restarts on a node, that node still sends DNS queries to the old CoreDNS pods
     .sort((a, b) => Number(isCoreDns(a)) - Number(isCoreDns(b)));
   const commands = workloads.flatMap(({ kind, namespace, name }) =>
     ['restart', 'status'].map(
