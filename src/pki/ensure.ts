@@ -112,10 +112,10 @@ async function makeAuthorities(stored: ParsedPki, inventory: PkiInventory, sourc
   const made = [...stored.authorities.values()].map(async ({ entry, certificate, key, bundle, chain }) => {
     if (certificate) return [entry.name, { entry, certificate, key, bundle, chain }] as const;
 
-    const own = key ?? (await sources.generateKey(inventory.algorithm));
-    const pem = await issueAuthority(entry, own, issuing(inventory.caValidity, sources));
+    const caKey = key ?? (await sources.generateKey(inventory.algorithm));
+    const pem = await issueAuthority(entry, caKey, issuing(inventory.caValidity, sources));
     const issued = readCertificate(pem);
-    return [entry.name, { entry, certificate: issued, key: own, bundle: [issued, ...bundle], chain }] as const;
+    return [entry.name, { entry, certificate: issued, key: caKey, bundle: [issued, ...bundle], chain }] as const;
   });
   return new Map(await Promise.all(made));
 }
@@ -263,8 +263,8 @@ function excludedNames(
 ): readonly Diagnostic[] {
   const issued = verdicts.filter(({ change }) => change).map(({ leaf }) => leaf.entry);
   return [...authorities.values()].flatMap(({ entry, certificate }) => {
-    const own = issued.filter(({ authority }) => authority === entry.name);
-    const problem = findExcludedName(certificate, own);
+    const leaves = issued.filter(({ authority }) => authority === entry.name);
+    const problem = findExcludedName(certificate, leaves);
     const hint = 'Kubernetes would reject the certificate: use another CA';
     return problem === undefined ? [] : error(`${store.shown(`${entry.path}.crt`)}: ${problem}`, hint);
   });
@@ -303,7 +303,7 @@ function authorityAdvice(
   now: Date,
   store: PkiStore,
 ): readonly Diagnostic[] {
-  const out: Diagnostic[] = [];
+  const warnings: Diagnostic[] = [];
   const file = store.shown(`${entry.path}.crt`);
 
   if (lifeState(certificate, now.getTime()) === 'ending') {
@@ -312,7 +312,7 @@ function authorityAdvice(
       key && isSelfIssued(certificate)
         ? `\`bootstrap certs rotate-ca ${entry.name} --apply\` replaces it`
         : RENEWED_CA_ADVICE;
-    out.push(warning(`${file}: ${end}; its certificates expire with it`, hint));
+    warnings.push(warning(`${file}: ${end}; its certificates expire with it`, hint));
   }
 
   // an imported CA may use a different algorithm; warn only if the user changes the algorithm of the certificates
@@ -323,8 +323,8 @@ function authorityAdvice(
   const kind = keyAlgorithm(certificate.publicKey);
   if (isChanging && kind !== inventory.algorithm) {
     const text = `the key of the CA is still ${kind}, but spec.pki.algorithm is ${inventory.algorithm}`;
-    out.push(warning(`${file}: ${text}`));
+    warnings.push(warning(`${file}: ${text}`));
   }
 
-  return out;
+  return warnings;
 }

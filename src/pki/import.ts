@@ -207,12 +207,12 @@ function newFilesOf({ source, store, certificates, keys, diagnostics }: ImportPl
 function findUsedSigner({ entry, key, bundle }: StoredAuthority, source: PkiSource, store: PkiStore) {
   if (key || bundle.length < 2) return undefined;
 
-  const own = certificatesIn(source.read(`${entry.path}.crt`) ?? '');
+  const candidates = certificatesIn(source.read(`${entry.path}.crt`) ?? '');
   const imported = certificatesIn(store.read(`${entry.path}.crt`)?.text ?? '');
   const leaves = (source.leaves ?? []).flatMap(({ content }) =>
     typeof content === 'string' ? certificatesIn(content).slice(0, 1) : [],
   );
-  return own.find((ca) => hasCertificate(imported, ca) || leaves.some((leaf) => isIssuedBy(leaf, ca)));
+  return candidates.find((ca) => hasCertificate(imported, ca) || leaves.some((leaf) => isIssuedBy(leaf, ca)));
 }
 
 function isSame(existing: string, { content }: PkiFile): boolean {

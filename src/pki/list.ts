@@ -240,14 +240,14 @@ function listAuthorities(entry: AuthorityEntry, store: PkiStore): readonly Liste
   };
 
   const isRotated = readJournal(store)?.subjects.includes(authority) ?? false;
-  const own = read(file, 'issues', 'signs', 'trusted');
+  const issuing = read(file, 'issues', 'signs', 'trusted');
   const bundle = read(bundleFile, 'trusted');
   const fresh = isRotated ? read(newFile, 'prepared') : [];
 
-  const found = uniqueCertificates([...bundle, ...own, ...fresh]);
+  const found = uniqueCertificates([...bundle, ...issuing, ...fresh]);
   // Other trusted certificates are neither old nor new. Once the old one is unused, it is the first in the bundle.
   const others = fresh.length ? found.filter((each) => !hasCertificate(fresh, each)) : [];
-  const old = others.find((each) => hasCertificate(own, each)) ?? others[0];
+  const old = others.find((each) => hasCertificate(issuing, each)) ?? others[0];
 
   const ageOf = (certificate: Certificate): Age | undefined => {
     if (hasCertificate(fresh, certificate)) return 'new';
@@ -256,19 +256,19 @@ function listAuthorities(entry: AuthorityEntry, store: PkiStore): readonly Liste
 
   const rolesOf = (certificate: Certificate): readonly AuthorityRole[] => {
     const roles: AuthorityRole[] = [];
-    if (hasCertificate(own, certificate)) roles.push('issues', 'signs');
-    if (hasCertificate(bundle.length ? bundle : own, certificate)) roles.push('trusted');
+    if (hasCertificate(issuing, certificate)) roles.push('issues', 'signs');
+    if (hasCertificate(bundle.length ? bundle : issuing, certificate)) roles.push('trusted');
     return roles.length ? roles : ['prepared'];
   };
 
   // the file on disk: during a rotation, the overlay also returns the new CA for `file` and `bundleFile`
   const realFileOf = (certificate: Certificate): string => {
     if (hasCertificate(fresh, certificate)) return newFile;
-    return hasCertificate(own, certificate) || certificate === old ? file : bundleFile;
+    return hasCertificate(issuing, certificate) || certificate === old ? file : bundleFile;
   };
 
   const hasKeyOf = (certificate: Certificate): boolean => {
-    if (hasCertificate(own, certificate)) return hasKey(file);
+    if (hasCertificate(issuing, certificate)) return hasKey(file);
     return hasCertificate(fresh, certificate) && hasKey(newFile);
   };
 
@@ -297,41 +297,46 @@ function listAuthorities(entry: AuthorityEntry, store: PkiStore): readonly Liste
 
 /** The existing parts of the PKI, only for inspecting control-plane nodes: missing files are empty, and nothing is verified. */
 export function availablePki(inventory: PkiInventory, store: PkiStore): Pki {
-  const open = (path: string) => (store.read(path)?.text ?? '') as Pem;
-  const secret = (path: string) => {
+  const readPublic = (path: string) => (store.read(path)?.text ?? '') as Pem;
+  const readSecret = (path: string) => {
     const file = store.read(path);
     return file && !file.isLocked ? file.text : '';
   };
 
   const authorities = inventory.authorities.map(({ name, path }) => {
-    const certificate = open(`${path}.crt`);
-    const key = store.read(`${path}.key`) && new SecretPem(secret(`${path}.key`));
-    const bundle = open(`${path}-bundle.crt`) || certificate;
-    const issuers = name === 'kubernetes' ? findIssuers(certificatesIn(bundle), certificatesIn(open(CHAIN))) : [];
+    const certificate = readPublic(`${path}.crt`);
+    const key = store.read(`${path}.key`) && new SecretPem(readSecret(`${path}.key`));
+    const bundle = readPublic(`${path}-bundle.crt`) || certificate;
+    const issuers = name === 'kubernetes' ? findIssuers(certificatesIn(bundle), certificatesIn(readPublic(CHAIN))) : [];
     const chain = joinPem(issuers);
     return [name, { certificate, key, bundle, ...(chain && { chain }) }] as const;
   });
 
   const leaves = inventory.leaves.map((entry) => {
-    const pair = { certificate: open(`${entry.path}.crt`), key: new SecretPem(secret(`${entry.path}.key`)) };
+    const pair = { certificate: readPublic(`${entry.path}.crt`), key: new SecretPem(readSecret(`${entry.path}.key`)) };
     return { entry, pair };
   });
 
   return makePki({
     authorities: new Map(authorities),
-    serviceAccount: { key: new SecretPem(secret(SERVICE_ACCOUNT.key)), publicKeys: open(SERVICE_ACCOUNT.publicKeys) },
+    serviceAccount: {
+      key: new SecretPem(readSecret(SERVICE_ACCOUNT.key)),
+      publicKeys: readPublic(SERVICE_ACCOUNT.publicKeys),
+    },
     leaves,
-    tokens: new Map(inventory.tokens.map(({ node, path }) => [node, readToken(secret(path)) ?? new SecretText('')])),
+    tokens: new Map(
+      inventory.tokens.map(({ node, path }) => [node, readToken(readSecret(path)) ?? new SecretText('')]),
+    ),
   });
 }
 
 /** Finds the issuer of a certificate by its key, because CAs can have the same name. */
 type IssuerOf = (certificate: Certificate) => IssuerFacts;
 
-function issuerNames(seen: readonly ListedAuthority[]): IssuerOf {
+function issuerNames(cas: readonly ListedAuthority[]): IssuerOf {
   return (certificate) => {
     const find = (test: (ca: Certificate) => boolean) =>
-      seen.find(({ certificate: ca }) => typeof ca === 'object' && test(ca));
+      cas.find(({ certificate: ca }) => typeof ca === 'object' && test(ca));
 
     const found = find((ca) => isIssuedBy(certificate, ca));
     if (found) return { issuer: authorityLabel(found), issuedBy: { ca: found.authority, age: found.age } };

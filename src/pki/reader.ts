@@ -2,6 +2,8 @@ import { BootstrapError } from '../util/errors.ts';
 import type { Authority, KeyPair } from './pki.ts';
 import { type Issuing, issueClient } from './x509/x509.ts';
 
+const USER_NAME = /^[A-Za-z0-9][\w.@-]{0,39}$/;
+
 /** The group for read-only access; templates/cluster/readers.yaml defines its rights. */
 export const READERS = 'bootstrap:readers';
 
@@ -18,7 +20,7 @@ export async function issueUserCertificate(
   issuing: Issuing,
 ): Promise<KeyPair> {
   const subject = role === 'admin' ? { commonName: name } : { commonName: readerUser(name), organization: READERS };
-  if (!/^[A-Za-z0-9][\w.@-]{0,39}$/.test(name))
+  if (!USER_NAME.test(name))
     throw new BootstrapError('usage', `${JSON.stringify(name)} is not a valid name for the certificate`, {
       hint: 'use up to 40 letters, digits and . _ - @',
     });

@@ -57,9 +57,9 @@ export function readRecipients(root: string): readonly string[] | undefined {
 
   const found = recipientsIn(text);
   // the recipients are validated, because suggested commands contain them, and anyone may have edited the file
-  const other = found.find((line) => !/^age1[0-9a-z]+$/.test(line));
-  if (other !== undefined) {
-    throw new BootstrapError('refused', `${file}: ${JSON.stringify(other)} is not an age recipient`, {
+  const invalid = found.find((line) => !/^age1[0-9a-z]+$/.test(line));
+  if (invalid !== undefined) {
+    throw new BootstrapError('refused', `${file}: ${JSON.stringify(invalid)} is not an age recipient`, {
       hint: 'each line must be one recipient: age1, then lowercase letters and digits. Restore the file',
     });
   }

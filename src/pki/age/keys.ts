@@ -291,13 +291,13 @@ async function openAll(files: readonly string[], ask: () => Promise<UserIdentiti
 
   const mine = await ask();
   const opened = await Promise.all(locked.map(({ text }) => open(text, allOf(mine))));
-  const closed = locked.filter((_, i) => opened[i] === undefined);
-  const [first] = closed;
+  const undecryptable = locked.filter((_, i) => opened[i] === undefined);
+  const [first] = undecryptable;
   if (!first) return;
 
   // `serve` retries this, possibly with a changed identity file
   identityCache.clear();
-  const more = closed.length > 1 ? ` and ${closed.length - 1} more are` : ' is';
+  const more = undecryptable.length > 1 ? ` and ${undecryptable.length - 1} more are` : ' is';
   const [yours] = [...mine.others, ...mine.identities];
   throw new BootstrapError('failed', `${show(first.file)}${more} not encrypted for your identity, or damaged`, {
     hint: `another recipient can add you with \`${recipientCommand(yours ? [yours.recipient] : [])}\``,

@@ -96,8 +96,10 @@ export async function writeRecipients(
 
   const isNamed = (recipient: string) => kept.some((line) => line.trim() === recipient);
   const [first] = mine;
-  const own = first && !mine.some(({ recipient }) => isNamed(recipient)) ? [first.recipient] : [];
-  const added = [...new Set([...own, ...others])].filter((recipient) => !isNamed(recipient) && !isGivenUp(recipient));
+  const caller = first && !mine.some(({ recipient }) => isNamed(recipient)) ? [first.recipient] : [];
+  const added = [...new Set([...caller, ...others])].filter(
+    (recipient) => !isNamed(recipient) && !isGivenUp(recipient),
+  );
   const text = `${[kept.join('\n').trimEnd(), ...added].join('\n')}\n`;
 
   const recipients = recipientsIn(text);

@@ -42,9 +42,9 @@ export function judgeCertificate(certificate: Certificate, purpose: Purpose): re
       return [...checkEncoding(certificate), ...checkUsages(certificate, usages), ...asUnsupported(excluded)];
     }
 
-    const foreign = checkIssuer(certificate, purpose.issuer);
+    const wrongIssuer = checkIssuer(certificate, purpose.issuer);
     // with a wrong signature, nothing else in it can be trusted
-    if (foreign) return [{ kind: 'issuer', text: foreign }];
+    if (wrongIssuer) return [{ kind: 'issuer', text: wrongIssuer }];
 
     const excluded = findExcludedName(purpose.issuer, [alternativeNames(certificate)]);
     return [

@@ -167,13 +167,13 @@ function acceptLeaves(
     const candidate = candidates.get(certificate.publicKeyInfo.toString('hex'));
     const issuer = candidate && stored.authorities.get(candidate.leaf.entry.authority)?.certificate;
     if (!issuer) return [];
-    const wrong = findMismatches(certificate, candidate.leaf.entry, issuer, demands);
-    const rank = wrong.some(({ harmful }) => harmful) ? 0 : certificate.notAfter;
-    return [{ file, certificate, ...candidate, wrong, rank }];
+    const mismatches = findMismatches(certificate, candidate.leaf.entry, issuer, demands);
+    const rank = mismatches.some(({ harmful }) => harmful) ? 0 : certificate.notAfter;
+    return [{ file, certificate, ...candidate, mismatches, rank }];
   });
 
   const accepted = new Map<LeafEntry, AcceptedLeaf>();
-  for (const { file, certificate, leaf, pending, wrong } of matches.sort((a, b) => b.rank - a.rank)) {
+  for (const { file, certificate, leaf, pending, mismatches } of matches.sort((a, b) => b.rank - a.rank)) {
     const { entry } = leaf;
     const better = accepted.get(entry);
     if (better) {
@@ -181,7 +181,7 @@ function acceptLeaves(
       continue;
     }
 
-    for (const { kind, text, harmful } of wrong) {
+    for (const { kind, text, harmful } of mismatches) {
       const message = `${file.name}: the certificate for ${entry.path} ${text}`;
       if (harmful) diagnostics.push(error(message, HINTS[kind]));
       else warnings.push(warning(message));
@@ -243,8 +243,8 @@ function candidatesByKey({ leaves }: ParsedPki, store: PkiStore): ReadonlyMap<st
 
   const found = new Map<string, Candidate>();
   for (const { leaf, key, pending } of [...inUse, ...requested]) {
-    const own = key && unlessDamaged(() => publicKeyOf(key));
-    if (own) found.set(publicKeyInfoOf(own).toString('hex'), { leaf, pending });
+    const publicKey = key && unlessDamaged(() => publicKeyOf(key));
+    if (publicKey) found.set(publicKeyInfoOf(publicKey).toString('hex'), { leaf, pending });
   }
   return found;
 }

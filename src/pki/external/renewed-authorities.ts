@@ -49,7 +49,7 @@ export function acceptRenewedAuthorities(
 
     // the CA itself
     const next = renewalOf(current);
-    const own = next?.certificate ?? current;
+    const newest = next?.certificate ?? current;
     if (next) {
       diagnostics.push(...checkSameIdentity(next, current));
       diagnostics.push(...checkGivenAuthority({ ...next, name: entry.name }, inventory, now));
@@ -58,7 +58,7 @@ export function acceptRenewedAuthorities(
 
     // the other trusted certificates
     const renewedBundle = bundle.map((each) => {
-      if (hasSameKey(each, current)) return next ? own : each;
+      if (hasSameKey(each, current)) return next ? newest : each;
       const longer = renewalOf(each);
       if (!longer) return each;
 
@@ -66,11 +66,12 @@ export function acceptRenewedAuthorities(
       renewed.push({ ...longer, entry, role: 'issuer' });
       return longer.certificate;
     });
-    if (renewed.some((each) => each.entry === entry)) files.push(...replaceCertificates(authority, own, renewedBundle));
+    if (renewed.some((each) => each.entry === entry))
+      files.push(...replaceCertificates(authority, newest, renewedBundle));
 
     // the untrusted issuers, which are stored only for the cluster CA
     if (entry.name !== 'kubernetes') continue;
-    const { issuers, added } = completeChain(own, [...renewedBundle, ...chain], given);
+    const { issuers, added } = completeChain(newest, [...renewedBundle, ...chain], given);
     renewed.push(...added.map((each) => ({ ...each, entry, role: 'issuer' as const })));
     if (added.length) files.push({ path: CHAIN, content: joinPem(issuers) });
   }
@@ -98,14 +99,14 @@ function replaceCertificates(
   next: Certificate,
   nextBundle: readonly Certificate[],
 ): readonly PkiFile[] {
-  const own = { path: `${entry.path}.crt`, content: next.pem };
-  if (!hasBundleFile) return [own];
+  const certificateFile = { path: `${entry.path}.crt`, content: next.pem };
+  if (!hasBundleFile) return [certificateFile];
 
   const bundleOf = (all: readonly Certificate[]) => ({
     path: `${entry.path}-bundle.crt`,
     content: joinPem(uniqueCertificates(all)),
   });
-  return [bundleOf([...bundle, next]), own, bundleOf(nextBundle)];
+  return [bundleOf([...bundle, next]), certificateFile, bundleOf(nextBundle)];
 }
 
 /** Existing certificates refer to their CA by its subject. OpenSSL also compares its key identifier. */

@@ -108,15 +108,15 @@ export function trustOf({
 }: Pick<Pki, 'authorities' | 'serviceAccount' | 'encryption'>): Trust {
   const lines = [...authorities].flatMap(([name, { certificate, key, bundle }]) => [
     ...authoritiesIn(bundle, name),
-    ...keysIn(certificate).map((own) => `${name} issues ${own}`),
-    ...keysIn(certificate).map((own) => `${name} signs ${own}${key ? '' : ' elsewhere'}`),
+    ...keysIn(certificate).map((digest) => `${name} issues ${digest}`),
+    ...keysIn(certificate).map((digest) => `${name} signs ${digest}${key ? '' : ' elsewhere'}`),
   ]);
-  const [own] = publicKeys(publicPem(serviceAccount.key)).map(keyDigest);
+  const [tokenKey] = publicKeys(publicPem(serviceAccount.key)).map(keyDigest);
 
   return new Set([
     ...lines,
     ...tokenKeysIn(serviceAccount.publicKeys),
-    `service-account signs ${own}`,
+    `service-account signs ${tokenKey}`,
     ...(encryption ? [...providersIn(encryption.providers), ...writersIn(encryption.providers)] : []),
   ]);
 }

@@ -65,15 +65,15 @@ export function undeliveredByNode(
   within?: number,
 ): readonly Undelivered[] {
   const byNode = groupByKey(replaced.map((each) => [each.node, each] as const));
-  return [...byNode].map(([node, own]) => {
-    const firstToExpire = own.reduce((a, b) => (b.notAfter < a.notAfter ? b : a));
+  return [...byNode].map(([node, ofNode]) => {
+    const firstToExpire = ofNode.reduce((a, b) => (b.notAfter < a.notAfter ? b : a));
     const state = lifeState(firstToExpire, now.getTime(), within);
     return {
       node,
-      certificates: own.map(({ name }) => name),
+      certificates: ofNode.map(({ name }) => name),
       notAfter: firstToExpire.notAfter,
       state: state === 'not-yet-valid' ? 'ok' : state,
-      byUserData: own.some(({ byUserData }) => byUserData),
+      byUserData: ofNode.some(({ byUserData }) => byUserData),
     };
   });
 }

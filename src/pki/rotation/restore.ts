@@ -45,12 +45,12 @@ interface Restored {
  * @param own the state of this copy, as `noteGeneration` gets it
  * @returns why it cannot be restored, if so
  */
-export function restoreJournal(store: PkiStore, own: Trust, seen: TrustOnNodes, now: Date): Restored | string {
-  const pairs = [...seen.bundles].flatMap(([name, bundle]) => pairOf(store, own, name, bundle) ?? []);
+export function restoreJournal(store: PkiStore, own: Trust, onNodes: TrustOnNodes, now: Date): Restored | string {
+  const pairs = [...onNodes.bundles].flatMap(([name, bundle]) => pairOf(store, own, name, bundle) ?? []);
   const subjects = pairs.map(({ name }) => name);
   if (!subjects.length) return 'the nodes trust no CA or key that this copy does not have';
 
-  const phase = phasesOf(subjects).find((each) => endsWithState(seen.generations, stateIn(each, own, pairs)));
+  const phase = phasesOf(subjects).find((each) => endsWithState(onNodes.generations, stateIn(each, own, pairs)));
   if (!phase)
     return 'more than a rotation of CAs or keys has changed since this copy was made, for example the control-plane nodes';
 
@@ -88,16 +88,19 @@ function pairOf(store: PkiStore, own: Trust, name: Rotated, bundle: string): Pai
   };
 
   const old = read(path);
-  const known = read(`${NEW}/${path}`);
-  const all = isKey ? pemBlocks(bundle).map(({ pem }) => pem) : readCertificates(bundle).map(({ pem }) => pem);
-  const fresh = known ?? all.find((pem) => !own.has(`${name} trusts ${digestOf(pem)}`));
+  const prepared = read(`${NEW}/${path}`);
+  const trustedOnNodes = isKey
+    ? pemBlocks(bundle).map(({ pem }) => pem)
+    : readCertificates(bundle).map(({ pem }) => pem);
+  const fresh = prepared ?? trustedOnNodes.find((pem) => !own.has(`${name} trusts ${digestOf(pem)}`));
   if (old === undefined || fresh === undefined) return undefined;
 
-  const missing = known === undefined ? { path: `${NEW}/${path.replace(/key$/, 'pub')}`, content: fresh } : undefined;
+  const missing =
+    prepared === undefined ? { path: `${NEW}/${path.replace(/key$/, 'pub')}`, content: fresh } : undefined;
   const issuers = isKey
     ? []
     : findIssuers(readCertificates(old + fresh), knownCertificates(store, AUTHORITY_PATHS[name]));
-  const removed = issuers.filter(({ pem }) => !all.includes(pem)).map(({ pem }) => digestOf(pem));
+  const removed = issuers.filter(({ pem }) => !trustedOnNodes.includes(pem)).map(({ pem }) => digestOf(pem));
   return { name, old: digestOf(old), fresh: digestOf(fresh), issuers: removed, missing };
 }
 

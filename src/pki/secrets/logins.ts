@@ -4,6 +4,9 @@ import { type Diagnostic, errorAt, placedError } from '../../util/errors.ts';
 import { SecretText } from '../../util/secret.ts';
 import type { PkiStore } from '../store.ts';
 
+/** A password may have several lines, like the JSON key of a Google service account. */
+const USER_AND_PASSWORD = /^[^\s:]+:.*\S/s;
+
 /** The file in `pki/` with a login for registries: `USER:PASSWORD`. */
 export const loginFile = (name: string): string => `registries/${name}.login`;
 
@@ -18,8 +21,7 @@ export function readLogins({ hosts }: Registries, store: PkiStore): ReadonlyMap<
     if (name === undefined) continue;
 
     const text = store.read(loginFile(name))?.text.replace(/\r?\n$/, '');
-    // a password may have several lines, like the JSON key of a Google service account
-    if (text === undefined || !/^[^\s:]+:.*\S/s.test(text)) {
+    if (text === undefined || !USER_AND_PASSWORD.test(text)) {
       const problem = text === undefined ? MISSING : 'does not contain USER:PASSWORD';
       const { message, hint } = loginProblem(credentials, problem);
       throw placedError(credentials, message, hint);

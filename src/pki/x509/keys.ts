@@ -124,8 +124,8 @@ export function signatureDigest(key: KeyObject): 'sha256' | 'sha384' | 'sha512' 
  */
 export function matchesCertificate({ publicKey, publicKeyInfo }: Certificate, key: SecretPem): boolean {
   // a shortcut that avoids parsing the key: see `P256_KEY`
-  const own = p256Point(privateBlock(key));
-  if (own && publicKeyInfo.toString('hex').endsWith(own)) return true;
+  const point = p256Point(privateBlock(key));
+  if (point && publicKeyInfo.toString('hex').endsWith(point)) return true;
   return samePublicKey(publicKey, publicKeyOf(key));
 }
 

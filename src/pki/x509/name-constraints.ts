@@ -82,9 +82,9 @@ function findViolated(trees: readonly Subtrees[], name: string, type: typeof IP 
 }
 
 function isInDomain(name: string, constraint: string): boolean {
-  const own = name.toLowerCase();
+  const host = name.toLowerCase();
   const domain = constraint.toLowerCase();
-  return !domain || own === domain || own.endsWith(domain.startsWith('.') ? domain : `.${domain}`);
+  return !domain || host === domain || host.endsWith(domain.startsWith('.') ? domain : `.${domain}`);
 }
 
 function isInRange(address: string, constraint: string): boolean {

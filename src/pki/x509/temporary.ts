@@ -5,7 +5,7 @@ import { readCertificate } from './certificate.ts';
 import { generateKey, privateKey } from './keys.ts';
 import { issueAuthority, issueClient, issueLeaf } from './x509.ts';
 
-const VALIDITY_MS = 30 * 864e5;
+const VALIDITY_MS = 30 * 24 * 3_600_000;
 
 /** A new CA with a certificate for 127.0.0.1 and one for a client. The cluster does not trust them. */
 export async function issueTemporary(

@@ -136,7 +136,7 @@ export async function issueClient(
 export async function requestLeaf(entry: LeafEntry, key: SecretPem): Promise<Pem> {
   const forge = await loadForge();
   const { asn1 } = forge;
-  const own = privateKey(key);
+  const signer = privateKey(key);
 
   const [extensions] = wrappedExtensions(forge, leafExtensions(entry)).value as Asn1[];
   if (!extensions) throw new BootstrapError('internal', 'a request without extensions');
@@ -152,7 +152,7 @@ export async function requestLeaf(entry: LeafEntry, key: SecretPem): Promise<Pem
     sameBytes(forge, ownPublicKeyInfo(key)),
     asn1.create(asn1.Class.CONTEXT_SPECIFIC, 0, true, [extensionRequest]),
   ]);
-  return signedPem(forge, 'CERTIFICATE REQUEST', info, own);
+  return signedPem(forge, 'CERTIFICATE REQUEST', info, signer);
 }
 
 interface Contents {

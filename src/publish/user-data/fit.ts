@@ -28,12 +28,12 @@ export async function userDataOf(
 
   const packed = await fitAdditions(input, nodes, peers);
   const made = await chooseLayout(input, packed);
-  const own = made.slice(0, nodes.length);
+  const withoutPeers = made.slice(0, nodes.length);
 
-  const large = own.find((each) => !allFit(input, [each]));
-  if (large?.layout === 'readable') throw tooLargeToRead(large, input.settings);
-  if (large) throw tooLarge(input.cluster, large.node, large.document, input.settings);
-  return own;
+  const oversized = withoutPeers.find((each) => !allFit(input, [each]));
+  if (oversized?.layout === 'readable') throw tooLargeToRead(oversized, input.settings);
+  if (oversized) throw tooLarge(input.cluster, oversized.node, oversized.document, input.settings);
+  return withoutPeers;
 }
 
 /** One way to generate the user-data of some nodes. */

@@ -140,13 +140,15 @@ export function scriptWarnings(script: string, placeOf: (line: number) => Locate
 /** Settings in which no shell or module of cloud-init replaces variables. */
 const LITERAL_SETTINGS = /^(?:ssh[_-].*|users?|groups|password|chpasswd|packages|fqdn|timezone|mounts|ca[_-]certs)$/;
 
+const TEMPLATE_VARIABLE = /\$\{.{1,200}\}|\{\{.{1,200}\}\}/;
+
 /** Variables of Terraform or Jinja, which remain if the user passes a template instead of its result. */
 function* placeholders(config: MapTree): Generator<Diagnostic> {
   const literalSettings = entriesOf(config).filter(([key]) => LITERAL_SETTINGS.test(key));
   const values = literalSettings.flatMap(([, value]) => scalarsOf(value));
   for (const value of values) {
     // the message omits the value, which may be a password
-    if (/\$\{.{1,200}\}|\{\{.{1,200}\}\}/.test(asText(value) ?? ''))
+    if (TEMPLATE_VARIABLE.test(asText(value) ?? ''))
       yield warningAt(
         value,
         'contains a template variable, which is not replaced',

@@ -139,6 +139,6 @@ export const BY = 'user-data';
  * kubelet would run them without their keys.
  */
 export function withoutSecretFiles({ node, directories, files }: NodeFiles): NodeFiles {
-  const open = files.filter(({ sensitive, effect }) => !sensitive && effect.kind !== 'manifest');
-  return makeNodeFiles(node, directories, open);
+  const publicFiles = files.filter(({ sensitive, effect }) => !sensitive && effect.kind !== 'manifest');
+  return makeNodeFiles(node, directories, publicFiles);
 }

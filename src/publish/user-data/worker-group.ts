@@ -77,9 +77,11 @@ export function groupEntry(cluster: Cluster, group: string): string {
   return `spec.nodes.append=${JSON.stringify([entry])}`;
 }
 
+const GROUP_NAME = /^[a-z0-9]([-a-z0-9]{0,61}[a-z0-9])?$/;
+
 function checkGroupName(cluster: Cluster, group: string): void {
   const reject = (why: string, hint: string) => invalidGroup(group, why, hint);
-  if (!/^[a-z0-9]([-a-z0-9]{0,61}[a-z0-9])?$/.test(group))
+  if (!GROUP_NAME.test(group))
     throw reject('is not a valid name for a group', 'use lowercase letters, digits and -, such as --workers pool1');
   if (allNodes(cluster).some(({ name }) => name === group))
     throw reject('is the name of a node in the cluster file', `use a different name, or --node ${group} for this node`);

@@ -112,12 +112,12 @@ const isOwnTemplate = (space: Workspace, file: string): boolean =>
 
 /** The templates of the user that cause errors, with these errors. */
 function failingTemplates(context: RenderContext, check: (context: RenderContext) => readonly Diagnostic[]) {
-  const own = [...context.templates.values()].filter(({ builtin }) => !builtin);
+  const userTemplates = [...context.templates.values()].filter(({ builtin }) => !builtin);
   const failing = new Map<Template, Diagnostic[]>();
-  const withNone = own.length ? check(withoutTemplates(context, own)) : [];
+  const withNone = userTemplates.length ? check(withoutTemplates(context, userTemplates)) : [];
 
-  for (const template of own) {
-    const others = own.filter((each) => each !== template);
+  for (const template of userTemplates) {
+    const others = userTemplates.filter((each) => each !== template);
     const withOnlyThis = check(withoutTemplates(context, others));
     const added = errorsIn(withOnlyThis).filter((diagnostic) => !includes(withNone, diagnostic));
     if (added.length) failing.set(template, added);

@@ -59,8 +59,8 @@ export async function beginRotation(
     for (const note of describeIntermediate({ ...given, issuers })) run.note(note);
   }
 
-  const ofIssuers = settings.given.length ? warnAboutIssuers(pkiInventory(loaded.cluster), store) : [];
-  run.onEvent({ kind: 'diagnostics', diagnostics: [...warnAboutNewAuthorities(run), ...ofIssuers] });
+  const issuerWarnings = settings.given.length ? warnAboutIssuers(pkiInventory(loaded.cluster), store) : [];
+  run.onEvent({ kind: 'diagnostics', diagnostics: [...warnAboutNewAuthorities(run), ...issuerWarnings] });
   return prepared;
 }
 
@@ -187,8 +187,8 @@ export async function restoreRotation(
     const generations = newest?.generations ?? [];
     const bundles = newest ? await trustBundlesOn(newest.node) : new Map();
 
-    const own = new Set([...rendered.trust.trust, ...rosterOf(cluster)]);
-    const restored = restoreJournal(store, own, { generations, bundles }, new Date());
+    const stateOfCopy = new Set([...rendered.trust.trust, ...rosterOf(cluster)]);
+    const restored = restoreJournal(store, stateOfCopy, { generations, bundles }, new Date());
     if (typeof restored === 'string')
       throw new BootstrapError('refused', `the rotation cannot be restored from the nodes: ${restored}`, {
         hint: 'look for a newer copy of cluster.yaml and pki/',

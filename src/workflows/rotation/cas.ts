@@ -71,8 +71,8 @@ async function surveyCertificates(
   if (!isRollback(journal)) return findings;
 
   // a rollback ignores unlisted kubelets: lifetimes can only identify the certificates of the CA that signed last
-  const ours = allNodes(cluster).map(({ name }) => nodeObject(name));
-  return findings.filter(({ kind, object }) => kind !== 'kubelet' || ours.includes(object));
+  const listedNodes = allNodes(cluster).map(({ name }) => nodeObject(name));
+  return findings.filter(({ kind, object }) => kind !== 'kubelet' || listedNodes.includes(object));
 }
 
 type Survey = (input: SurveyInput) => Promise<readonly RotationFinding[]>;
@@ -152,9 +152,9 @@ async function servingFindings(context: RotationContext): Promise<readonly Rotat
   const pair = caPair(context, 'kubernetes');
   if (!cluster.checksKubelets || !pair) return [];
 
-  const own = new Set(allNodes(cluster).map(({ name }) => name));
+  const listedNodes = new Set(allNodes(cluster).map(({ name }) => name));
   const uncertified = await findMissingServingCertificates(context.connections, pair.fresh);
-  const unlisted = [...uncertified].filter(([node]) => !own.has(node));
+  const unlisted = [...uncertified].filter(([node]) => !listedNodes.has(node));
   return unlisted.map(([node, why]) => {
     const message = `\`kubectl logs\` and \`exec\` would fail there: ${why}`;
     const renew = 'rm /var/lib/kubelet/pki/kubelet-server-current.pem && systemctl restart kubelet';

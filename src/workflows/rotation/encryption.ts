@@ -320,18 +320,18 @@ const KMS_QUERY_TIMES = /^apiserver_envelope_encryption_key_id_hash_status_last_
  * again since the first check, and all must report the same key.
  */
 export function trackKmsQueries(plugin: string): Missing {
-  const first = new Map<string, number>();
+  const firstQueryTimes = new Map<string, number>();
   const keys = new Map<string, string | undefined>();
 
   return (node, metrics) => {
     const last = latestSample(metrics, KMS_QUERY_TIMES, `provider_name="${plugin}"`);
-    const since = getOrCreate(first, node, () => last?.time ?? 0);
+    const since = getOrCreate(firstQueryTimes, node, () => last?.time ?? 0);
     if (!last || last.time === since)
       return `its API server queries the key of the KMS plugin ${plugin} once a minute, and has not done so yet`;
 
-    const own = /key_id_hash="([^"]*)"/.exec(last.labels)?.[1];
-    keys.set(node, own);
-    const otherNode = [...keys.keys()].find((each) => keys.get(each) !== own);
+    const keyId = /key_id_hash="([^"]*)"/.exec(last.labels)?.[1];
+    keys.set(node, keyId);
+    const otherNode = [...keys.keys()].find((each) => keys.get(each) !== keyId);
     if (otherNode === undefined) return undefined;
     return `the KMS plugin ${plugin} uses another key there than on ${otherNode}`;
   };

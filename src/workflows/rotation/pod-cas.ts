@@ -31,8 +31,8 @@ export function bothTrustedSince(journal: Journal): number {
 
 /** From when on every container that starts reads both CAs, in milliseconds since 1970. */
 export function podsUpdatedAt(journal: Journal): number {
-  const seen = trustRecord(journal)?.podsUpdated;
-  return seen === undefined ? bothTrustedSince(journal) + POD_UPDATE_MS : Date.parse(seen);
+  const recorded = trustRecord(journal)?.podsUpdated;
+  return recorded === undefined ? bothTrustedSince(journal) + POD_UPDATE_MS : Date.parse(recorded);
 }
 
 /**
@@ -42,8 +42,8 @@ export function podsUpdatedAt(journal: Journal): number {
 export async function awaitPodCas(context: RotationContext): Promise<Journal> {
   const { run, journal, connections } = context;
   const pair = caPair(context, 'kubernetes');
-  const latest = podsUpdatedAt(journal);
-  if (!pair || currentRecord(journal).podsUpdated || latest <= Date.now()) return journal;
+  const deadline = podsUpdatedAt(journal);
+  if (!pair || currentRecord(journal).podsUpdated || deadline <= Date.now()) return journal;
 
   const reader = { api: await readyApi(connections), signal: run.signal };
   const machines = new Map([...connections.controlPlane, ...connections.workers].map((node) => [node.nodeName, node]));
@@ -53,24 +53,24 @@ export async function awaitPodCas(context: RotationContext): Promise<Journal> {
   let left = [...machines.values()].filter(({ nodeName }) => registered.includes(nodeName));
   let updatedAt = 0;
   const look = async (): Promise<CheckResult> => {
-    const seen = await mapConcurrent(left, (node) => casOn(node, pair), MACHINES_AT_ONCE);
-    if (seen.some(({ state }) => state === 'unknown')) return { kind: 'failed', pending: ['unknown'] };
+    const results = await mapConcurrent(left, (node) => casOn(node, pair), MACHINES_AT_ONCE);
+    if (results.some(({ state }) => state === 'unknown')) return { kind: 'failed', pending: ['unknown'] };
 
     // kubelets report the start of containers with the clocks of their nodes
-    updatedAt = Math.max(updatedAt, Date.now(), ...seen.map((each) => each.time));
-    left = left.filter((_, i) => seen[i]?.state === 'old');
+    updatedAt = Math.max(updatedAt, Date.now(), ...results.map((each) => each.time));
+    left = left.filter((_, i) => results[i]?.state === 'old');
     return checkResult(left.map(({ name }) => name));
   };
 
   const onPending = (nodes: readonly string[]) =>
     run.waiting(`waiting for the kubelets to add the new CA to the volumes of their pods: ${listed(nodes)}`);
-  const seconds = (latest - Date.now()) / 1000;
+  const seconds = (deadline - Date.now()) / 1000;
   const pending = await waitFor(look, { seconds, pauseMs: 2000, signal: run.signal, onPending });
   run.waiting('');
 
   // the time is rounded up, because the start times of containers have no fractions of seconds
   const nextSecond = Math.ceil((updatedAt + 1) / 1000) * 1000;
-  if (pending.length || nextSecond >= latest) return journal;
+  if (pending.length || nextSecond >= deadline) return journal;
   return writeJournal(run.store, markPodsUpdated(journal, new Date(nextSecond)));
 }
 

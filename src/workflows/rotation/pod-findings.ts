@@ -58,9 +58,9 @@ export function byOwner(
     group.pods.push(pod);
   }
 
-  return [...groups].map(([object, { owner, pods: own }]) => {
+  return [...groups].map(([object, { owner, pods: podsOfOwner }]) => {
     const workload = workloadOf(owner);
-    const texts = describe(owner, own.map(nameOf).sort(), own);
+    const texts = describe(owner, podsOfOwner.map(nameOf).sort(), podsOfOwner);
     return { kind: 'pods', object, ...texts, severity: 'error', ...(workload && { workload }) };
   });
 }

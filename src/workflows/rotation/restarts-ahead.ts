@@ -108,14 +108,14 @@ async function findRestarts(run: RotationRun, reader: ApiReader): Promise<Restar
   const secrets = new Set(clients.tokenSecrets.map(fullName));
   const findings = sortFindings(podFindings(pods, clients.replicaSets, secrets, Number.POSITIVE_INFINITY));
 
-  const own = new Set(allNodes(run.loaded.cluster).map(({ name }) => name.toLowerCase()));
-  const others = nodes.map(nameOf).filter((name) => !own.has(name));
+  const listedNodes = new Set(allNodes(run.loaded.cluster).map(({ name }) => name.toLowerCase()));
+  const unlistedNodes = nodes.map(nameOf).filter((name) => !listedNodes.has(name));
   const withoutWorkload = findings.filter(({ workload }) => !workload);
   return {
     workloads: workloadsOf(findings).map(workloadLabel),
     manual: [
       ...withoutWorkload.map(({ object }) => `${object}: is not a Deployment, DaemonSet or StatefulSet`),
-      ...others.map((name) => `${nodeObject(name)}: is not in the cluster file; later, it must also join again`),
+      ...unlistedNodes.map((name) => `${nodeObject(name)}: is not in the cluster file; later, it must also join again`),
     ],
   };
 }

@@ -164,10 +164,10 @@ async function enterNextPhase(context: RotationContext): Promise<Outcome> {
 
 /** Prints each warning only once, even if it occurs in several phases. */
 function warnOnce(onEvent: Run['onEvent']) {
-  const told = new Set<string>();
+  const printed = new Set<string>();
   return ({ warnings }: RenderedDirectory) => {
-    const fresh = uniqueDiagnostics(warnings).filter((diagnostic) => !told.has(describeDiagnostic(diagnostic)));
-    for (const diagnostic of fresh) told.add(describeDiagnostic(diagnostic));
+    const fresh = uniqueDiagnostics(warnings).filter((diagnostic) => !printed.has(describeDiagnostic(diagnostic)));
+    for (const diagnostic of fresh) printed.add(describeDiagnostic(diagnostic));
     onEvent({ kind: 'diagnostics', diagnostics: fresh });
   };
 }

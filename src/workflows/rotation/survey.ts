@@ -66,21 +66,21 @@ export async function surveyBeforeDistrust(
 /** @returns the clients that may trust only the old CA, and the kubelets of nodes that are not in the cluster file */
 async function surveyTrust(input: SurveyInput) {
   const { api, signal, kubernetes, frontProxy, trustedSince, updatedNodes, workersBehind, now } = input;
-  const ofAggregation = await surveyAuthentication(input, kubernetes, frontProxy);
-  if (!kubernetes) return { findings: ofAggregation, foreign: [] };
+  const aggregationFindings = await surveyAuthentication(input, kubernetes, frontProxy);
+  if (!kubernetes) return { findings: aggregationFindings, foreign: [] };
 
   const [nodes, clients] = await Promise.all([listNodesForRotation(input), listApiClients(input)]);
   const { tokenSecrets, pods, replicaSets } = clients;
 
-  const names = nodes.map(nameOf).filter((name) => !updatedNodes.includes(name));
-  const others = names.filter((name) => !workersBehind.includes(name));
-  const foreign = await mapConcurrent(others, (node) => askKubelet(api, node, now, { signal }));
+  const notUpdated = nodes.map(nameOf).filter((name) => !updatedNodes.includes(name));
+  const unlisted = notUpdated.filter((name) => !workersBehind.includes(name));
+  const foreign = await mapConcurrent(unlisted, (node) => askKubelet(api, node, now, { signal }));
 
   const findings = [
-    ...ofAggregation,
+    ...aggregationFindings,
     ...(await surveyClusterCa(input, kubernetes, tokenSecrets)),
     ...kubeletTrustFindings(foreign, trustedSince),
-    ...names.filter((name) => workersBehind.includes(name)).map(workerBehindFinding),
+    ...notUpdated.filter((name) => workersBehind.includes(name)).map(workerBehindFinding),
     ...podFindings(pods, replicaSets, new Set(tokenSecrets.map(fullName)), input.podsUpdated),
   ];
   return { findings, foreign };

@@ -58,7 +58,7 @@ function podTokenFindings(
   now: number,
 ): readonly RotationFinding[] {
   const until = (pod: Pod) => signingSince + longestUse(pod) * 1000;
-  const using = pods.filter((pod) => {
+  const withOldToken = pods.filter((pod) => {
     if (/^(Succeeded|Failed)$/.test(pod.status?.phase ?? '')) return false;
     // after a rolling restart, the old pods may still be terminating
     if (pod.metadata?.deletionTimestamp) return false;
@@ -66,7 +66,7 @@ function podTokenFindings(
     return until(pod) > Math.max(now, signingSince);
   });
 
-  return byOwner(using, replicaSets, (owner, names, podsOfOwner) => {
+  return byOwner(withOldToken, replicaSets, (owner, names, podsOfOwner) => {
     const end = isoSeconds(Math.max(...podsOfOwner.map(until)));
     return {
       message: `${count(names.length, 'pod')} (${listed(names)}) may use a token of the old key until ${end}`,

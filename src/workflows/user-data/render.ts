@@ -53,15 +53,16 @@ async function renderOverridden(
   options: RenderDirectoryOptions,
 ): Promise<UserDataRendering> {
   const { space, loaded } = directory;
-  const plain = await loadWithoutOverrides(directory);
-  let rendered = await renderReproducibly(directory, plain?.cluster, options);
+  const withoutOverrides = await loadWithoutOverrides(directory);
+  let rendered = await renderReproducibly(directory, withoutOverrides?.cluster, options);
   // this check must run before the previous files are replaced
   const needsApply = await warnOfBooting({ ...directory, rendered });
 
   // renewals, and what the cluster file itself needs, are saved as in any run
   const needsKeys = rendered.pki.length > 0 || rendered.unsaved.length > 0;
-  const saved = plain && needsKeys ? await renderIfPossible({ space, loaded: plain }, options) : undefined;
-  if (saved) rendered = await renderReproducibly(directory, plain?.cluster, options);
+  const saved =
+    withoutOverrides && needsKeys ? await renderIfPossible({ space, loaded: withoutOverrides }, options) : undefined;
+  if (saved) rendered = await renderReproducibly(directory, withoutOverrides?.cluster, options);
 
   const secrets = rendered.unsaved.filter((path) => IRREPLACEABLE.test(path));
   if (secrets.length) {
@@ -72,7 +73,7 @@ async function renderOverridden(
   }
 
   const { undelivered } = saved ?? rendered;
-  if (plain && hasOtherEndpoint(plain.cluster, loaded.cluster))
+  if (withoutOverrides && hasOtherEndpoint(withoutOverrides.cluster, loaded.cluster))
     return { rendered: { ...rendered, undelivered }, saved, needsApply };
   return { rendered: { ...rendered, undelivered, markApplied: () => markApplied(space) }, saved, needsApply };
 }

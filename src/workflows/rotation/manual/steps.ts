@@ -64,9 +64,9 @@ export function listDeliverySteps(
   applyFlags: string,
 ): readonly PlannedStep[] {
   const { run, journal } = context;
-  const names = run.loaded.cluster.controlPlaneNodes.map(({ name }) => name);
+  const controlPlaneNames = run.loaded.cluster.controlPlaneNodes.map(({ name }) => name);
   const pods = listAffectedPods(context, () => changes);
-  const controlPlane = changes.filter(({ fileSet }) => names.includes(fileSet.node));
+  const controlPlane = changes.filter(({ fileSet }) => controlPlaneNames.includes(fileSet.node));
   const workers = changes.filter((each) => each.changed.length && !controlPlane.includes(each));
   const renewsKubelets = journal.subjects.includes('kubernetes') && changesSigner(journal);
   const isFirstPhase = currentRecord(journal).phase === 'trust' && !isRollback(journal);
@@ -85,7 +85,7 @@ export function listDeliverySteps(
     // until then, a kubelet that renews its certificate can get another one of the previous CA
     steps.push(...awaitReload(context, 'every controller-manager signs with the copied key'));
     const workerNames = workers.map(({ fileSet }) => fileSet.node);
-    steps.push(...renewKubelets(context, names), ...renewKubelets(context, workerNames));
+    steps.push(...renewKubelets(context, controlPlaneNames), ...renewKubelets(context, workerNames));
   }
 
   steps.push(...updateObjects(context, applyFlags));
