@@ -9,7 +9,7 @@ export interface Admission {
     | 'ValidatingAdmissionPolicyBinding'
     | 'MutatingAdmissionPolicyBinding';
   readonly object: string;
-  /** Of the webhook or the policy. */
+  /** The name of the webhook or the policy. */
   readonly name: string;
 }
 
@@ -30,7 +30,7 @@ const brokenByRejection = ({ resources }: RejectedWrites): readonly Part[] =>
 
 interface Objects {
   readonly objects: readonly string[];
-  /** What needs them. */
+  /** The parts of the cluster that need these objects. */
   readonly users: readonly Part[];
 }
 
@@ -56,6 +56,7 @@ interface EndpointFailure {
   readonly hasResponded?: boolean;
 }
 
+/** The parts whose failure can explain a failure of the endpoint. */
 function ofEndpoint({ hasVirtualIp, hasResponded }: EndpointFailure): readonly Part[] {
   const parts: Part[] = ['endpoint'];
   // a virtual IP needs some seconds to leave a node that has failed
@@ -73,7 +74,7 @@ export const API_CAUSES = {
     repair: (all, place) =>
       `${deletion(all, place)} removes it; save it first with \`get -o yaml\` if you still need it. Or repair its server, if the cluster can run that`,
     breaks: brokenByRejection,
-    // it follows from nothing, because it also prevents the repair of pods
+    // no `follows`: a failing webhook is always a root cause, because it also prevents the repair of pods
     leavesBackOff: true,
   }),
   'writes-denied': cause<Admission & RejectedWrites>({

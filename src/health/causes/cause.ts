@@ -122,9 +122,9 @@ export interface RepairNeeds {
   readonly state: 'stopped' | 'frozen' | 'silent' | 'working';
   /** Words for the plan, after "restarts". */
   readonly effect?: string;
-  /** It helps before the files of the node are restored. */
+  /** The restart helps before the files of the node are restored. */
   readonly needsNoFiles?: boolean;
-  /** It is still needed when the problem that has caused this one is repaired. */
+  /** The restart is still needed when the problem that has caused this one is repaired. */
   readonly outlastsCause?: boolean;
   /** Another repair can leave this problem behind, so it is also repaired if the plan has not shown it. */
   readonly isFollowUp?: boolean;
@@ -183,12 +183,13 @@ interface Traits<Evidence> {
   readonly crashedWorkload?: 'CoreDNS' | 'kube-proxy' | 'flannel';
   /** Someone has stopped and disabled the kubelet or the runtime, so nothing is restarted on that node. */
   readonly isTurnedOff?: ByEvidence<Evidence, boolean>;
-  /** It does not tell its cause. If all nodes have it, that is reported as one common cause, and nothing restarts. */
+  /** A symptom that does not show its cause. If all nodes have it, that is reported as one common cause, and nothing restarts. */
   readonly symptom?: 'slow' | 'slow runtime' | 'silent';
+  /** The parts that can fail because of this problem. */
   readonly breaks?: ByEvidence<Evidence, readonly Part[]>;
-  /** It is a consequence if one of these parts is broken. */
+  /** The problem is a consequence if one of these parts is broken. */
   readonly follows?: ByEvidence<Evidence, readonly Part[]>;
-  /** It usually disappears without a change, so it explains no error. */
+  /** The problem usually disappears without a change, so it explains no error. */
   readonly isTransient?: ByEvidence<Evidence, boolean>;
   /** Healthy clusters can have it too, so it is only reported if it explains a problem. */
   readonly isOnlyCause?: ByEvidence<Evidence, boolean>;
@@ -196,7 +197,7 @@ interface Traits<Evidence> {
   readonly leavesBackOff?: boolean;
   /** One of our own components fails, and new settings can be why: if it follows a change, that is rolled back. */
   readonly mayBeCausedBySettings?: ByEvidence<Evidence, boolean>;
-  /** It is no side effect of a restart, so a rollout does not wait for it to disappear. */
+  /** The problem is not a side effect of a restart, so a rollout does not wait for it to disappear. */
   readonly isCertain?: ByEvidence<Evidence, boolean>;
   /** Tells problems apart that have the same code, node and component. */
   readonly identity?: (evidence: Evidence) => string;

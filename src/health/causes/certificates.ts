@@ -28,6 +28,7 @@ const externalAdvice = ({ external }: Certificates): string | undefined =>
 
 const needsExternalCa = ({ external }: Certificates): boolean => external !== undefined && external.renewal !== 'apply';
 
+/** The parts that fail with an invalid certificate. */
 const USERS: readonly Part[] = [
   'kubelet',
   'etcd',

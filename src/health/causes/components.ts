@@ -20,7 +20,7 @@ interface Detail {
 
 const detail = (evidence: Detail): string => evidence.detail;
 
-/** Processes use the API server of their own node, and leaders exit if they cannot renew their Lease. */
+/** What each component needs. Processes use the API server of their own node, and leaders exit if they cannot renew their Lease. */
 const NEEDS: Readonly<Record<string, readonly Part[]>> = {
   kubelet: ['runtime'],
   etcd: ['runtime', 'kubelet'],
@@ -49,7 +49,7 @@ const SYMPTOM = { code: 'component', what: detail, breaks: itself, follows: itse
 const correctIt = (_: Detail, place: ProblemPlace): string =>
   rollbackOr(place, `correct what it reports; ${logCommand(place)} shows its log`);
 
-/** The error of runc. */
+/** Recognizes the error of runc when the kubelet and the runtime use different cgroup drivers. */
 const hasOtherCgroupDriver = ({ detail }: Detail): boolean => detail.includes('expected cgroupsPath');
 
 /** A symptom that all control-plane nodes or all workers have. `code` and `what` are those of the first node. */

@@ -37,7 +37,7 @@ export type Problem = Finding &
     readonly isCertain: boolean;
     /** What fails: the same in two observations, also if the cause that is found has changed. */
     readonly key: string;
-    /** The problem that it is a consequence of, and whose hint it has. That one has no cause itself. */
+    /** The root cause, if this problem is a consequence. Both then have the same hint. */
     readonly causedBy: Problem | undefined;
   };
 
@@ -86,6 +86,7 @@ type Row = ReturnType<typeof rowOf>;
 
 const ORDER = Object.keys(CAUSES);
 
+/** Whether `cause` breaks a part that `effect` follows from, on the same node or for the entire cluster. */
 function explains(cause: Row, effect: Row): boolean {
   if (cause === effect) return false;
   const isLastingError = !effect.isTransient && effect.found.severity === 'error';
@@ -113,7 +114,8 @@ function rootsOf(rows: readonly Row[]): ReadonlyMap<Row, Row> {
   for (const row of rows.toReversed()) {
     const { node } = row.found;
     const candidates = rows.filter((each) => explains(each, row) && rootOf(each) !== row);
-    // on its own node, the deepest one; elsewhere the most direct one, because a cause need not have broken all that it can
+    // Prefer the deepest cause on the same node, which is the first in the table. Otherwise take the most direct cause, which is
+    // the last: a cause need not have broken all that it can.
     const onOwnNode = candidates.find(({ found }) => node !== undefined && found.node === node);
     const parent = onOwnNode ?? candidates.at(-1);
     if (parent) parents.set(row, parent);

@@ -174,7 +174,7 @@ export const ETCD_CAUSES = {
     what: ({ detail }) => detail,
     repair: (_, { node }) =>
       `check the network between ${node} and the other control-plane nodes; \`crictl logs $(crictl ps -aq --name etcd | head -1)\` on ${node} shows its errors`,
-    // it has no part in the loss of the quorum
+    // without 'etcd': an isolated member is not the cause of a lost quorum
     breaks: ['kube-apiserver'],
     follows: ['etcd', 'quorum', 'peers'],
   }),

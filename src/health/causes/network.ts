@@ -153,7 +153,7 @@ export const NETWORK_CAUSES = {
       return `run \`${command}\` on ${node}`;
     },
     breaks: USERS,
-    // it is created for the first pod
+    // cni0 is only created for the first pod, so a healthy node may lack it
     isOnlyCause: ({ state }) => state === 'missing',
   }),
   'no-service-route': cause<{ readonly range: string; readonly address: string }>({

@@ -16,7 +16,7 @@ const OF_WHOLE_CLUSTER = {
   'node-moved': ETCD_CAUSES['node-moved'],
 };
 
-/** It explains the outdated states that the API has for the node's pods. */
+/** A kubelet behind a proxy explains the outdated states that the API has for the node's pods. */
 const BEFORE_POD_STATES = { 'kubelet-http-proxy': API_CAUSES['kubelet-http-proxy'] };
 
 /** `apply` cannot repair anything else on a node until these are resolved. */

@@ -36,7 +36,7 @@ export interface CertificateRow extends ListedCertificate {
 export interface CertificateInventory extends Pick<ListedPki, 'issuerOf'> {
   readonly rows: readonly CertificateRow[];
   readonly keys: ListedPki['serviceAccount'] & { readonly change: OnChange };
-  /** Of all nodes. */
+  /** The drafts of all nodes. */
   readonly plans: readonly NodeDraft[];
   readonly placement: Placement;
   /** The files that processes read, by node. */
@@ -59,7 +59,7 @@ export function certificateInventory(
   const placement = placementOf(cluster, inventory, context, signs);
   const uses = new Map(plans.map((plan) => [nameOf(plan), fileUses(plan)]));
 
-  // the same on all control-plane nodes; workers do not have it
+  // the service-account key is the same on all control-plane nodes; workers do not have it
   const anyControlPlaneNode = cluster.controlPlaneNodes[0]?.name ?? '';
   const keyFiles = placement.get(anyControlPlaneNode)?.get(SERVICE_ACCOUNT_PLACE) ?? [];
   const keys = { ...listed.serviceAccount, change: onChange(keyFiles, uses.get(anyControlPlaneNode) ?? []) };

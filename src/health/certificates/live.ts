@@ -122,6 +122,7 @@ function compareKubeconfig({ places }: CertificateRow, state: ReachedNode, diges
   return digest === digests.get(state.node)?.get(kubeconfig) ? 'same' : 'other';
 }
 
+/** The certificate in the node's file, if it differs from the one in the cluster directory. */
 function differing(row: CertificateRow, input: LiveInput) {
   const state = row.kind === 'leaf' ? input.nodes.find(({ node }) => node === row.node) : undefined;
   const onNode = state && certificateOn(state, row);
@@ -173,6 +174,7 @@ function certificatePaths(row: CertificateRow, node: string, { placement }: Live
     .map(({ path }) => path);
 }
 
+/** The certificates on a node that are not from the cluster directory: unknown CAs, and the kubelet's own. */
 function foreignOn(state: NodeState, input: LiveInput): LiveView['foreign'] {
   const { node, contents, kubeletIdentity } = state;
   const known = input.rows.flatMap(({ facts }) => facts ?? []);

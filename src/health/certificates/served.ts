@@ -23,7 +23,7 @@ export const SERVING: Readonly<
 export interface ServedCertificate {
   readonly server: Server;
   readonly port: number;
-  /** Or the reason why it could not be read. */
+  /** The certificate, or the reason why it could not be read. */
   readonly certificate: Certificate | string;
   /** The file that it should come from according to the manifest; a mount may map it to a different path on the node. */
   readonly path?: string | undefined;

@@ -28,7 +28,7 @@ export function fileUses({ pods, kubelet, kubeconfigs }: NodeDraft): readonly Fi
     ? [...ofFlags('kubelet', kubelet.flags, kubeconfigs, (path) => path), ...ofConfig(kubelet.config)]
     : [];
 
-  // it has no flag for its kubeconfig, and uses client-go like the scheduler
+  // kube-vip has no flag for its kubeconfig, and uses client-go like the scheduler
   const ofKubeVip = kubeconfigs
     .filter(({ path }) => path === KUBE_VIP_KUBECONFIG)
     .flatMap(filesIn)

@@ -19,13 +19,13 @@ export interface WriteChecks {
 interface Write {
   readonly resource: string;
   readonly path: string;
-  /** Created; without it, the object is updated. */
+  /** The object to create. Without it, the existing object at `path` is patched. */
   readonly object?: JsonMap;
 }
 
 const metadata = { generateName: 'bootstrap-status-' };
 
-/** It meets the Pod Security Standard `restricted`, which is checked before webhooks are called. */
+/** A pod for dry runs. It meets the Pod Security Standard `restricted`, which is checked before webhooks are called. */
 export const TEST_POD = {
   apiVersion: 'v1',
   kind: 'Pod',
@@ -147,7 +147,7 @@ async function listWebhooks(api: ReadingApi, signal: AbortSignal): Promise<reado
   return (await Promise.all(lists)).flat();
 }
 
-/** The API server names them only in its message (apiserver/pkg/admission/plugin: webhook/errors, policy/validating, policy/mutating). */
+/** The webhook or policy that has rejected a write. Only the message names it (apiserver/pkg/admission/plugin: webhook/errors, policy/validating, policy/mutating). */
 function admissionIn(answer: ApiAnswer, webhooks: readonly FoundWebhook[]): Admission | undefined {
   const message = textAt(answer.body, 'message');
   const [, validating, policy, binding] =

@@ -16,7 +16,7 @@ export async function unhealthyComponents(
   return (await Promise.all(found)).flat();
 }
 
-/** The same for one node, without its name. */
+/** What keeps these components of one node from working. The entries do not name the node. */
 export async function failingComponents(
   client: NodeClient,
   components: readonly PodComponent[],

@@ -47,7 +47,7 @@ export function processOf(text: string, component: PodComponent): Process | stri
   return {
     image: textAt(container, 'image'),
     flags: flagsIn(words),
-    // etcd ignores empty ones
+    // etcd ignores empty variables
     env: new Map(env.filter(([, value]) => value)),
     mounts: mountsOf({ data: pod, component }),
   };

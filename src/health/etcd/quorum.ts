@@ -105,7 +105,7 @@ function memberView(member: EtcdMember, reports: readonly MemberReport[]): Omit<
   const report = reportOf(member, reports);
   const status = report?.status;
   const follows = status !== undefined && status.leaderId !== '0';
-  // 0: the members differ, and none of them has a majority (etcd, etcdserver/corrupt.go)
+  // an alarm with the ID 0 applies to all: the members differ, and none of them has a majority (etcd, etcdserver/corrupt.go)
   const alarms = reports.flatMap((one) => one.alarms.filter(({ memberId }) => [member.id, '0'].includes(memberId)));
 
   return {
@@ -172,13 +172,13 @@ function disagreementsOf(reports: readonly MemberReport[], list: readonly EtcdMe
  */
 export const MAX_LAG_ENTRIES = 1000;
 
-/** etcd, server/storage/quota.go. */
+/** The default size limit of the database in bytes (etcd, server/storage/quota.go). */
 export const DEFAULT_QUOTA = 2 * 1024 ** 3;
 
 /** The alarm of a database that has reached its quota. */
 export const NO_SPACE = 'NOSPACE';
 
-/** For a step that resolves that alarm, which does not affect the quorum. */
+/** Hides the alarm NOSPACE, for a step that resolves it. This alarm does not affect the quorum. */
 export const withoutNoSpace = (view: EtcdView): EtcdView => ({
   ...view,
   members: view.members.map((each) => ({ ...each, alarms: each.alarms.filter((alarm) => alarm !== NO_SPACE) })),

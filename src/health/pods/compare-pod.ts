@@ -27,7 +27,7 @@ export interface Source {
   readonly state: PodRow['source'];
   /** The kubelet has the manifest, from its directory or the URL. */
   readonly isGiven: boolean;
-  /** Of that manifest. */
+  /** The digest of that manifest. */
   readonly digest?: string | undefined;
 }
 

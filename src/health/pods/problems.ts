@@ -154,7 +154,7 @@ export const fatalMessage = (log: string): string =>
  * @returns '' for an empty log
  */
 export function lastMessage(log: string): string {
-  // any check of a port causes these, also ours
+  // any check of a port causes these lines, including our own checks
   const lines = linesIn(log).filter(({ text }) => !/TLS handshake error.*EOF|^rejected connection.*EOF/.test(text));
   const best = lines.findLast(({ level }) => level === 'error') ?? lines.at(-1);
   return fatalMessage(log) || oneLine(best?.text ?? '');

@@ -19,7 +19,7 @@ export interface RunningPod {
   readonly address: string | undefined;
   readonly containerIds: string;
   readonly images: string;
-  /** Of its newest container, by the clock of its node. */
+  /** The start time of its newest container, by the clock of its node. */
   readonly startedAt: number;
 }
 

@@ -194,7 +194,7 @@ function lackingOf({ containers }: RuntimePod, names: readonly string[], earlier
   });
   if (!lacking.some(({ state }) => state === 'missing' || state === 'created')) return lacking;
 
-  // they may be waiting for an init container that was restarted and has exited again
+  // the missing containers may be waiting for an init container that was restarted and has exited again
   const failing = containers.filter(
     ({ name, state, restarts }) => !names.includes(name) && state === 'exited' && restarts > 0,
   );

@@ -2,7 +2,7 @@ import { cgroupDriver, hasOwnPause, managesContainerd, pauseImage } from '../../
 import type { PreflightFinding } from './checks.ts';
 import { type CheckContext, willInstallPackages } from './context.ts';
 
-/** On a new machine, installing packages can replace the file. */
+/** An invalid configuration is only a warning on a new machine, where installing packages can replace the file. */
 export function checkContainerdFile({ all, say, isRunning }: CheckContext): void {
   for (const [file, problem] of all('containerd-invalid'))
     say(

@@ -45,7 +45,7 @@ function checkKubeletUnit({ node, value, error }: CheckContext): void {
 
 export function unsupportedRuntime({ cluster, node, value }: Machine) {
   const containerd = value('runtime');
-  // spec.packages replaces it by the version that it sets
+  // if spec.packages sets a different version, that replaces the installed containerd
   const wanted = usesContainerd(node) ? (cluster.packages?.containerdVersion ?? '') : '';
   const effective = isVersion(containerd, wanted) ? containerd : wanted;
   return unsupportedContainerd(effective, cluster.version, cluster.bundle !== undefined);

@@ -30,7 +30,7 @@ export type KubeletVerdict =
 const LEASE_LATE_AFTER_MS = 20_000;
 const DEFAULT_LEASE_SECONDS = 40;
 
-/** Pure. */
+/** Decides from its Lease whether a kubelet reports. Pure. */
 export function judgeKubelet({ lease, earlierRenewal, clock, maxAgeMs = Infinity }: HeartbeatFacts): KubeletVerdict {
   if (!lease.isKnown) return { kind: 'unknown', reason: lease.error.message };
 

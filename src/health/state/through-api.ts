@@ -28,7 +28,7 @@ export interface ApiView {
 }
 
 /**
- * Only reads.
+ * Reads the Nodes and the mirror pods of the control plane.
  * @throws ProbeError if the API does not return the objects
  */
 export async function lookThroughApi(api: Pick<ApiClient, 'list'>, options: CallOptions): Promise<ApiView> {

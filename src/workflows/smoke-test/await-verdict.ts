@@ -67,7 +67,7 @@ async function pollChecksUntilVerdict(
 
   const judge = (check: CheckOutcome): CheckWithVerdict => {
     const { key, state, waitsFor } = check;
-    // once is not enough: a container runs for a moment between two crashes
+    // a single pass does not reset the clocks: a container runs for a moment between two crashes
     const hasPassedTwice = state === 'passed' && judged.some((last) => last.key === key && last.state === 'passed');
     if (hasPassedTwice) clocks.delete(key);
 

@@ -67,7 +67,7 @@ const EMPTY_TEST_RECORD: TestRecord = { change: '', nodes: [], passed: [], broke
 /** While a component fails, a read only gets a second attempt. More would delay the repair of an API server that is down. */
 const FAILED_READ_GRACE_SECONDS = 1;
 
-/** Only new objects need time, and reads that have failed. */
+/** Before a change, a check is only repeated if it is delayed, its read has failed, or it waits for a new object. */
 function shouldRetryCheck({ step, waitsFor = step, state, isUnread }: CheckOutcome): boolean {
   const awaitsNewObject = waitsFor !== 'admission' && WORKLOAD_STEPS.some((each) => each === waitsFor);
   return state === 'delayed' || isUnread === true || awaitsNewObject;
@@ -131,7 +131,7 @@ async function runBaselineChecks(
   ]);
 
   const checks = [...endpoint, ...withoutPod, ...(await Promise.all(tests.values())).flat()];
-  // a later candidate has run some steps twice
+  // a later candidate has run some steps twice; its last result counts
   return { nodes: [...tests.keys()], checks: [...new Map(checks.map((check) => [check.key, check])).values()] };
 }
 
@@ -153,7 +153,7 @@ async function measureBaseline(run: Run, request: BaselineRequest): Promise<Test
   const api = { ...ready, ...retryingApi(ready, retryFor(READ_RETRY_TIMEOUT_SECONDS, run.signal)) };
 
   const [found, program] = await Promise.all([readTestRecord(api), chooseTestImage(api, loaded.cluster)]);
-  // the record tells the next run to look for objects
+  // an existing record means that a run may have left test objects, so one is written before this run creates any
   if (found) await deleteTestObjects(api).catch(ignoreProbeError);
   else await writeTestRecord(api, EMPTY_TEST_RECORD).catch(ignoreProbeError);
 
@@ -178,7 +178,7 @@ async function measureBaseline(run: Run, request: BaselineRequest): Promise<Test
   const changing = [...new Set([...request.changing, ...testedEarlier])];
   const baselineJudge = buildBaselineVerdictOptions(run, request.problems, seconds);
   const { nodes, checks } = await runBaselineChecks(tester, baselineJudge, { candidates, changing }, earlier);
-  // it may come from a revision that is about to be undone
+  // the token may come from a revision that is about to be undone
   if (unconfirmed.length) tester.existingToken.issued = undefined;
 
   const broken = [...listBaselineFailureKeys(request.problems), ...(hasUnknown ? [FAILED_READS_CHECK_KEY] : [])];

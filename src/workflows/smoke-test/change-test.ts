@@ -243,7 +243,7 @@ export interface NodeChange {
 async function readNodeProblems(test: TestSession, { machine, restarted }: NodeChange, state: ClusterState) {
   const { loaded, connections, baseline } = test;
   const api = await openNodeApiClient(state, machine.name).catch(unlessRejected);
-  // the steps of the smoke test fail without it
+  // without an API server, the steps of the smoke test report the failure
   if (!api) return [];
 
   const input = { ...connections, state, cluster: loaded.cluster, api };
@@ -276,7 +276,7 @@ export async function recordRunningPods(
   if (error) run.warn(`not checked: whether the pods on ${node} keep running: ${error}`);
 }
 
-/** The state lists the reads that have failed. */
+/** The pods that restarts have stopped on these nodes. Reads that fail are recorded in `state`. */
 async function readStoppedPods(
   { run, runningPods }: TestSession,
   nodes: readonly string[],
@@ -291,7 +291,7 @@ async function readStoppedPods(
   return found.flatMap((checks) => checks ?? []);
 }
 
-/** An eviction can come late. A pod that is recreated after the test of its node has a different cause. */
+/** After the test of a node, a recreated pod is no longer blamed on its restart. An eviction still is, because it can come late. */
 function endPodComparison({ runningPods }: TestSession, node: string): void {
   const before = runningPods.get(node);
   if (before) runningPods.set(node, { ...before, kinds: before.kinds.filter((kind) => kind !== 'recreated') });
@@ -454,7 +454,7 @@ export function failIfTestUnfinished(failures: Failures): void {
 
 /** After a rollback: waits until the checks that have failed pass. */
 export async function retestAfterRollback(test: TestSession, failures: Failures): Promise<Failures> {
-  // no rollback brings these pods back
+  // no rollback brings stopped pods back, so they are no longer compared
   for (const { node = '' } of failures) test.runningPods.delete(node);
 
   const keys = failures.map(({ key }) => key);

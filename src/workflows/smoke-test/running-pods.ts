@@ -16,7 +16,7 @@ export interface PodsBeforeRestart {
 }
 
 /**
- * Static pods have their own checks.
+ * The ready pods of a node, without static pods, which have their own checks.
  * @throws ProbeError
  */
 export async function readRunningPods(
@@ -33,7 +33,7 @@ export async function readRunningPods(
   const isEvicting = object?.status?.conditions?.some(
     ({ type, status }) => type?.endsWith('Pressure') && status === 'True',
   );
-  // the new thresholds may be the remedy
+  // if the node is already under pressure, evictions do not count: the new thresholds may be the remedy
   return { pods, kinds: isEvicting ? kinds.filter((kind) => kind !== 'evicted') : kinds };
 }
 

@@ -134,9 +134,9 @@ const NETWORK_STAGE: Stage = { steps: NODE_NETWORK_STEPS, test: testNodeNetwork 
 
 interface StageTarget {
   readonly node: string;
-  /** Or why it cannot be read. */
+  /** The machine, or why it cannot be read. */
   readonly machine: ManagedNode | string;
-  /** Of the objects of the test. */
+  /** The name of the test objects; '' if the stage creates none. */
   readonly name: string;
 }
 
@@ -192,7 +192,7 @@ export function runChecksWithoutPod(
   });
 }
 
-/** The change may have repaired CoreDNS. */
+/** Switches from `pause` to the image of CoreDNS if the change has repaired CoreDNS. */
 async function chooseTestImageAgain({
   program,
   connections,

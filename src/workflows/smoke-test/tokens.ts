@@ -9,7 +9,7 @@ import { type AdmissionInput, judgeAdmissionRejection } from './steps/admission.
 import { NAMESPACE } from './steps/objects.ts';
 import { blockedOutcome, failedOutcome, PASSED, type TestOutcome } from './steps/steps.ts';
 
-/** Tests one API server. The test pod cannot: its controller may use a different one, and its token is new. */
+/** Tests the tokens of one API server. The test pod cannot do that: its controller may use a different server, and its token is new. */
 
 /** Stands for the tokens of running pods. It is kept only in memory. */
 export interface ExistingToken {
@@ -19,7 +19,7 @@ export interface ExistingToken {
 /** The API server itself has responded, so only its caches can need time. */
 const ANSWER_GRACE_SECONDS = scaled(10);
 
-/** Less than the hour for which `mintToken` requests it. */
+/** How long a token is reused: less than the hour for which `mintToken` requests it. */
 const TOKEN_USE_MS = 50 * 60_000;
 
 /**

@@ -15,7 +15,7 @@ export interface CheckOutcome extends TestOutcome {
   readonly waitsFor?: Step;
   /** The node that has to do this work; undefined for the control plane as a whole. */
   readonly node: string | undefined;
-  /** Of the problem of a component. */
+  /** Only set for the problem of a component. */
   readonly cause?: Problem['cause'];
 }
 

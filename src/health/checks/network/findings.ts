@@ -194,7 +194,7 @@ function lostLargePackets({ networking }: Cluster, nodes: readonly NodeNetwork[]
   return pairs.length ? [finding('error', 'large-packets-lost', evidence)] : [];
 }
 
-/** All of it is one problem: usually a closed port, a firewall that does not forward, or the wrong network interface. */
+/** Reports all losses as one problem: usually a closed port, a firewall that does not forward, or the wrong network interface. */
 function lostPackets(cluster: Cluster, lost: readonly NodeNetwork[]): Finding {
   const { plugin, vxlanPort = PORTS.vxlan, podSubnets } = cluster.networking;
   const losses = lost.map(({ node, pods }) => {

@@ -65,7 +65,7 @@ export function ownWorkloads({ proxy, networking, dns }: Cluster): readonly OwnW
 }
 
 /**
- * Their DaemonSet or Deployment replaces them.
+ * Deletes the selected pods, so that their DaemonSet or Deployment replaces them.
  * @returns the deleted pods
  */
 export async function deletePods(
@@ -96,7 +96,7 @@ export async function errorsByNode(input: NetworkInput, { path, labelSelector }:
   return byNode;
 }
 
-/** Infinite until its controller has seen it. */
+/** How many pods a DaemonSet should have; infinite until its controller has processed it. */
 const desiredPodsOf = ({ status }: DaemonSet): number =>
   status?.observedGeneration ? (status.desiredNumberScheduled ?? 0) : Number.POSITIVE_INFINITY;
 
@@ -136,7 +136,7 @@ async function startingPodsOf(input: PodsInput, own: OwnWorkload, nodes: readonl
   const { path, labelSelector } = own.pods;
   const owner = await api.get<DaemonSet>(objectPath(own), { signal });
   const pods = owner ? await api.list(path, { query: { labelSelector }, signal }) : [];
-  // it need not run on every node
+  // a DaemonSet need not run on every node, so a missing pod only counts while there are too few
   const lacksPods = owner && pods.filter(nodeNameOf).length < desiredPodsOf(owner);
 
   const isStartingOn = (node: string) => {
@@ -253,7 +253,7 @@ async function errorAfterStart(input: PodsInput, pod: Pod, container: ContainerS
   const isStarting = !isCrashing && !isOverdue(pod);
 
   const path = `${PATHS.pods.named(namespaceOf(pod), nameOf(pod))}/log`;
-  // one that has just been restarted has not failed again yet
+  // a container that has just been restarted has not failed again yet, so the error is in its previous log
   const previous = isCrashing && running !== undefined;
   const query = { container: container.name ?? '', tailLines: 20, previous };
   const log = await api.request('GET', path, { query, seconds: 5, signal }).catch(() => undefined);

@@ -68,7 +68,7 @@ const MAX_PEERS = 32;
 export async function checkNetwork(input: NetworkInput, nodes: readonly ManagedNode[]): Promise<NetworkChecks> {
   const absent = await findMissingDns(input, nodes);
   const traffic = podTraffic(input.api, input.signal);
-  // one that never joined has no pods
+  // a node that never joined has no pods
   const joined = nodes.filter(({ nodeName }) => input.objects.some((each) => nameOf(each) === nodeName));
   const checked = await Promise.all(joined.map((node) => checkNode(input, traffic, node, absent)));
 
@@ -319,7 +319,10 @@ function peersOf(
 /** The port of CoreDNS's metrics, which are larger than any MTU. */
 const DNS_METRICS_PORT = 9153;
 
-/** A kubelet responds with only a few bytes, so without a pod of CoreDNS, the other node checks the opposite direction. */
+/**
+ * The target for the check with large packets. A kubelet responds with only a few bytes, so without a pod of CoreDNS, the other node
+ * checks the opposite direction.
+ */
 const largeTarget = (peer: string, { address, port, servers }: NetworkCheck) =>
   ({ peer, protocol: 'tcp', address, port: servers.length ? DNS_METRICS_PORT : port, isLarge: true }) as const;
 

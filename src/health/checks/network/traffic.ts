@@ -30,7 +30,7 @@ const OTHER_POLICIES = [
 
 const POLICY = 'a NetworkPolicy may reject it';
 
-/** For a result of `PodTraffic`. */
+/** Whether a result of `PodTraffic` blames a network policy. */
 export const isPolicyExcuse = (why: string): boolean => why.startsWith(POLICY);
 
 /**
@@ -48,7 +48,7 @@ export async function readPolicyDigest(api: Pick<ApiClient, 'list'>, signal: Abo
   return sha256(policies.map((each) => `${uidOf(each)} ${each.metadata?.generation}`).join()).slice(0, 16);
 }
 
-/** It reads the API only when it is asked, so a cluster whose checks pass costs nothing. Never throws. */
+/** Reads the API lazily, so a cluster whose checks pass costs nothing. Never throws. */
 export function podTraffic(api: Pick<ApiClient, 'list' | 'request'>, signal: AbortSignal): PodTraffic {
   // a list is undefined if it cannot be read
   const podLists = new Map<string, Promise<readonly Pod[] | undefined>>();

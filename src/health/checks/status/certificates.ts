@@ -33,7 +33,7 @@ export function certificateStatuses(
     // the same certificate may also be in a bundle
     const key = `${seen.fingerprint} ${servedBy ?? ''}`;
     const before = found.get(key);
-    // whether `render` issues it decides when it counts as expiring
+    // a certificate that `render` issues counts as expiring within its renewal window
     const isIssuedHere =
       !externalRenewal && seen.path.startsWith(`${PKI}/`) && !AUTHORITY_NAME.test(certificateName(seen.path));
     found.set(key, {
@@ -80,7 +80,7 @@ export function certificateFindings(
   now: number,
 ): readonly Finding[] {
   const statuses = all.filter(({ externalRenewal }) => !externalRenewal);
-  // each has its own advice
+  // the certificates of an external etcd are not grouped, because each has its own advice
   const ofExternalEtcd = all
     .filter(({ externalRenewal }) => externalRenewal)
     .flatMap((each) => ofGroup(ownerOf(each), [each], new Set(), now));

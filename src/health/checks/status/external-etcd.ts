@@ -14,7 +14,7 @@ export function externalEtcdFindings(
   if (etcd.kind !== 'external') return [];
   const urls = etcd.endpoints.map(({ url }) => url);
   const blocked = nodes.flatMap((node) => blockedFinding(node, urls));
-  // the other nodes have their cause already
+  // a node that reaches no endpoint already has its finding in `blocked`
   const connected = nodes.filter((node) => node.health['kube-apiserver'] && !urls.every((url) => isBlocked(node, url)));
   if (!connected.length) return blocked;
 

@@ -36,7 +36,7 @@ export function machineFindings(
 function runtimeUnit(machine: Records) {
   const fields = machine.get('runtime-unit')?.[0] ?? [];
   const [unit = '', load = '', active = '', enabled = ''] = fields.map((each) => oneLine(each, 40));
-  // it was turned off on purpose
+  // a masked or disabled unit was turned off on purpose
   const off = (['masked', 'disabled'] as const).find((state) => state === load || state === enabled);
   return load === 'loaded' || load === 'masked' ? { unit, off, active } : undefined;
 }
@@ -132,7 +132,7 @@ function fileSystemsOf({ machine, contact }: ReachedNode): readonly FileSystem[]
     ];
 
   const [kubeletDir] = machine.get('kubelet-dir')?.[0] ?? [];
-  // the ID of some file systems is 0
+  // the ID of some file systems is 0, so their size and mode are compared too
   const identityOf = ([_path, id, size, blocks, _free, _inodes, _freeInodes, isWritable]: readonly string[]) =>
     [id, size, blocks, isWritable].join();
   const same = groupByKey(lines.map((fields) => [identityOf(fields), fields]));
@@ -151,7 +151,7 @@ function fileSystemsOf({ machine, contact }: ReachedNode): readonly FileSystem[]
   });
 }
 
-/** etcd allocates its log in files of 64 MB, and a revision needs as much. */
+/** File systems that are read-only, full or almost full. etcd allocates its log in files of 64 MB, and a revision needs as much. */
 function diskFindings(seen: ReachedNode, wanted: NodeFiles | undefined): readonly Finding[] {
   const eviction = textAt(wanted && kubeletConfigIn(wanted), 'evictionHard', 'nodefs.available');
   const percent = eviction ? Number(/^([\d.]+)%$/.exec(eviction)?.[1] ?? 0) : EVICTION_PERCENT;

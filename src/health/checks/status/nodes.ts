@@ -97,7 +97,7 @@ function dataFindings(
 ): readonly Finding[] {
   const etcd = components.find(({ component }) => component === 'etcd');
   if (!etcd || etcd.state === 'ok' || etcd.state === 'starting' || contact.facts.etcdData.length) return [];
-  // that finding reports the missing data, and its repair also moves the remaining files aside
+  // the finding `etcd-damaged` reports the missing data, and its repair also moves the remaining files aside
   if (etcd.cause === 'etcd-damaged' && revision.current !== undefined) return [];
 
   const hasData = ({ contact: { facts } }: ReachedNode) => facts.etcdData.length > 0 && facts.current !== undefined;
@@ -128,7 +128,7 @@ function revisionFindings(
   return lock?.live ? [] : [finding('warning', 'not-applied', undefined)];
 }
 
-/** During an installation, files may belong to the old or the new revision. */
+/** Changed and unmanaged files. Changes are ignored during an installation, when files may belong to either revision. */
 function fileFindings(
   { role, drift, strays, revision }: NodeStatus,
   seen: NodeState,

@@ -116,7 +116,7 @@ export async function observeEtcd(
 }
 
 /**
- * Nodes that cannot be read are reported separately.
+ * Finds the etcd members whose data is damaged. Nodes that cannot be read are reported separately.
  * @param names all control-plane nodes
  */
 export async function observeDamage(
@@ -149,7 +149,7 @@ export async function observeQuorumData(
   const members = etcd.kind === 'seen' ? etcd.view.members : [];
   if (members.length && members.every(({ healthy }) => healthy)) return undefined;
 
-  // also of nodes that are not selected, because they count for the quorum
+  // also read the nodes that are not selected, because they count for the quorum
   const factsOf = (node: ManagedNode) =>
     nodes.filter(isReached).find((each) => each.node === node.name)?.contact.facts ??
     node.agent.facts(factsRequest(node)).catch(() => undefined);

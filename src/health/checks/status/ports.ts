@@ -15,6 +15,7 @@ interface Blocked {
   readonly port: number;
 }
 
+/** Whether the connection from this node to a port has failed in this way. */
 export const failsWith = ({ machine }: NodeState, word: 'silent' | 'refused', { host, port }: HostPort): boolean =>
   machine.get(word)?.some((fields) => fields[0] === host && fields[1] === String(port)) === true;
 
@@ -39,7 +40,7 @@ function targetsOf(cluster: Cluster, { nodes, etcd }: ClusterObservation) {
   const members = etcd.kind === 'seen' ? etcd.view.members : [];
   return allNodes(cluster).flatMap((node) => {
     const seen = nodes.find((each) => each.node === node.name);
-    // its processes may have been restarting
+    // while a revision is installed, the processes of the node may be restarting
     if (!seen || !isReached(seen) || seen.contact.facts.transaction) return [];
 
     const { apiServer, etcdClient, etcdPeer, kubelet } = portsOf(cluster, node);
@@ -52,7 +53,7 @@ function targetsOf(cluster: Cluster, { nodes, etcd }: ClusterObservation) {
       { user: 'kubelet', process: 'kubelet', places: [kubelet], responds: false },
     ] as const;
 
-    // the queue of a process that hangs fills up
+    // the connection queue of a frozen process fills up, which looks like a blocked port
     return all
       .filter(({ process }) => !seen.containers.frozen.has(process))
       .flatMap(({ user, places, responds }) => places.map((place) => ({ to: node.name, user, place, responds })));

@@ -142,7 +142,7 @@ function loginFindings({ nodes, commandsWithoutSsh: commands }: ClusterObservati
   return [finding('error', 'no-login', { first: first.node, hint, timedOut, commands })];
 }
 
-/** The checks of the network quote the error of a pod that explains their result. */
+/** Whether a finding of the network checks already quotes the error of this failing pod. */
 function isReportedBy(network: readonly Finding[], found: Finding): boolean {
   if (found.cause !== 'pod-fails' || found.evidence.workload === 'kube-router') return false;
   const same = found.evidence.workload === 'flannel' ? 'no-pod-network' : 'kube-proxy';
@@ -175,7 +175,7 @@ function adviceFor(observed: ClusterObservation): Advice {
 /** Milliseconds for which a revision that has passed its health checks is still the likely cause of a problem. */
 const RECENT_MS = 60 * 60_000;
 
-/** A repair also creates a revision, but with the same files. */
+/** The current revision, if it has recently changed the files. A repair also creates a revision, but with the same files. */
 function recentChange({ contact }: NodeState): ProblemPlace['change'] {
   if (contact.kind !== 'reached') return undefined;
 
@@ -191,7 +191,7 @@ function recentChange({ contact }: NodeState): ProblemPlace['change'] {
   return ageMs < RECENT_MS ? { revision: last.number, ageMs: Math.max(0, ageMs) } : undefined;
 }
 
-/** Clusters created by kubeadm count too. */
+/** Whether anything was ever installed on the node, also by kubeadm. */
 function isApplied({ contact, pods }: NodeState): boolean {
   if (contact.kind !== 'reached') return Boolean(pods?.size);
   const { current, revisions, transaction, manifests, reverted } = contact.facts;

@@ -70,7 +70,7 @@ export async function checkLeaders(
       ? own.map(({ node, component }) => finding('error', 'cannot-lead', { why }, { node: node.name, component }))
       : [];
 
-    // while its name changes, a process with the other Lease may lead
+    // while the name of the Lease changes, a process with the other Lease may lead
     const hasOthers = candidates.some((each) => each.component === longest.candidate.component && !own.includes(each));
     if (why && hasOthers) return unable;
 

@@ -54,7 +54,7 @@ const accountOf = (name: string) => ({
 
 type Needed = Right & { readonly role: string; readonly component?: string };
 
-/** One right for each role: a role usually loses all of them together. */
+/** The rights that a process needs. One right for each role is enough: a role usually loses all of them together. */
 function neededBy(candidate: Candidate): readonly Needed[] {
   const { component } = candidate;
   const user = userOf(candidate);
@@ -131,7 +131,7 @@ export async function checkDefaultBindings(api: Pick<ApiClient, 'list'>, signal:
   const unbound = roles.map(nameOf).filter((name) => defaultSubject(name) && !byName.get(name)?.subjects?.length);
   if (!unbound.length) return [];
 
-  // one that was created manually has no label
+  // a binding that was created manually has no label
   const all = await api.list(PATHS.clusterRoleBindings.all, { signal });
   return unbound
     .filter((name) => !all.some(({ roleRef, subjects }) => roleRef?.name === name && subjects?.length))

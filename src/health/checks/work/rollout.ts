@@ -35,7 +35,7 @@ export async function readRollout(
   api: Pick<ReadingApi, 'get' | 'list'>,
   own: OwnWorkload,
 ): Promise<Rollout | undefined> {
-  // first: the revision of an observed generation exists
+  // read the workload first, so that the revision of its observed generation is in the list below
   const live = await api.get<WorkloadObject>(objectPath(own));
   if (!live) return undefined;
 

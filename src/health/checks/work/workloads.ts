@@ -31,14 +31,14 @@ const evidenceOf = ({ workload, kind, namespace, name }: OwnWorkload) => ({
 export const readWorkload = ({ api, signal }: Pick<WorkloadInput, 'api' | 'signal'>, own: OwnWorkload) =>
   api.get<WorkloadObject>(objectPath(own), { signal });
 
-/** Without those that have terminated, or are about to. */
+/** The pods of a workload, except those that have terminated or are terminating. */
 async function podsOf({ api, signal }: Pick<WorkloadInput, 'api' | 'signal'>, { pods }: OwnWorkload) {
   const all = await api.list(pods.path, { query: { labelSelector: pods.labelSelector }, signal });
   return all.filter((pod) => !isTerminating(pod) && !isFinished(pod));
 }
 
 /**
- * Whether kube-proxy, flannel and CoreDNS have their pods. These are read only if the status shows that some lack.
+ * Whether kube-proxy, flannel and CoreDNS have their pods. The pods are only read if some are not ready or their placement was changed.
  * @throws ProbeError
  */
 export async function checkWorkloads(input: WorkloadInput): Promise<readonly Finding[]> {
@@ -106,6 +106,7 @@ const withoutPodName = (message: string): string =>
 
 const PLACEMENT = ['nodeSelector', 'affinity', 'tolerations'] as const;
 
+/** The first placement field of the pod template that differs from the desired one. */
 function changedPlacement({ objects = [] }: WorkloadInput, own: OwnWorkload, live: WorkloadObject) {
   const desired = objects.find((object) => objectPath(object) === objectPath(own))?.data;
   const differs = (field: string) =>
@@ -118,7 +119,7 @@ async function findStall({ api }: WorkloadInput, own: OwnWorkload, live: Workloa
   const { desiredNumberScheduled: desired = 0, updatedNumberScheduled: updated = 0 } = live.status ?? {};
   if (updated >= desired || live.spec?.updateStrategy?.type === 'OnDelete') return [];
 
-  // readers may not list the revisions
+  // users with read-only access are not allowed to list the revisions
   const rollout = await readRollout(api, own).catch(ignoreProbeError);
   if (!rollout) return [];
 

@@ -61,7 +61,7 @@ export function findMove(seen: readonly MemberAddresses[], nodes: number): Move 
 }
 
 /**
- * Only a quorum can change the peer URL of a member.
+ * Whether too few members have kept their address for a quorum. Only a quorum can change the peer URL of a member.
  * @param usable the nodes whose data counts for a quorum
  */
 export function needsRestore({ members, voters }: Move, usable: readonly string[]): boolean {
@@ -93,7 +93,7 @@ export function moveText({ members }: Pick<Move, 'members'>): string {
 type Facts = Pick<NodeFacts, 'current' | 'etcdData'>;
 
 /**
- * Reads nothing from members that work.
+ * Finds the members whose address has changed. Reads nothing from members that work.
  * @param facts by node.
  * @throws BootstrapError if a node cannot be read
  */

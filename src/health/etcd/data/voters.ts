@@ -50,7 +50,7 @@ export async function readMembership(
   if (members.length) return { nodes, members };
 
   const databases = await Promise.all(controlPlane.map((node) => readStoredList(node).catch(unlessRejected)));
-  // the removal of a member does not raise the revision
+  // at the same revision, the shorter list is newer: the removal of a member does not raise the revision
   const [newest] = databases
     .flatMap((each) => each ?? [])
     .sort((a, b) => b.revision - a.revision || a.names.length - b.names.length);

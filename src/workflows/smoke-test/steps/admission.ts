@@ -77,7 +77,7 @@ export function testPodAdmission(input: AdmissionInput, namespace: string, { met
 }
 
 /**
- * Most webhooks exempt kube-system. A denial shows that they are reached.
+ * Whether the API server reaches its webhooks; a denial shows that too. The pod is in `default`, because most webhooks exempt kube-system.
  * @throws ProbeError
  */
 export async function testWebhooks(input: AdmissionInput): Promise<TestOutcome> {

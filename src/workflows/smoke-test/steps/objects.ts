@@ -5,7 +5,7 @@ import type { HostPort } from '../../../kubernetes/values/addresses.ts';
 import { mapConcurrent } from '../../../util/concurrency.ts';
 import type { JsonMap } from '../../../util/json.ts';
 
-/** A namespace of its own could not be deleted while any aggregated API is down. */
+/** The test uses an existing namespace: a new one could not be deleted while any aggregated API is down. */
 export const NAMESPACE = 'kube-system';
 export const TEST_APP_NAME = 'bootstrap-smoke-test';
 export const POD_PORT = 1053;
@@ -61,7 +61,7 @@ function buildContainer({ program, apiServer }: TestWorkload): JsonMap {
   };
 }
 
-/** It meets the Pod Security Standard `restricted`. */
+/** The test pod, pinned to its node. It meets the Pod Security Standard `restricted`. */
 export function buildPodTemplate(workload: TestWorkload) {
   const { name, node, program } = workload;
   const taints = (node.spec?.taints ?? []).filter((taint) => !isConditionTaint(taint));
@@ -108,7 +108,7 @@ export function buildSmokeTestObjects(workload: TestWorkload): readonly (readonl
   const service = { selector: labels, ports: [{ port: SERVICE_PORT, targetPort: POD_PORT }] };
   const template = { ...pod, spec: { ...pod.spec, priorityClassName: name } };
   return [
-    // only a class can keep a pod from evicting others
+    // only a PriorityClass can keep a pod from evicting others
     [PRIORITY_CLASSES_PATH, build('scheduling.k8s.io/v1', 'PriorityClass', { value: 0, preemptionPolicy: 'Never' })],
     [PATHS.configMaps.in(NAMESPACE), build('v1', 'ConfigMap', { data: { Corefile: buildCorefile(name) } })],
     [PATHS.services.in(NAMESPACE), build('v1', 'Service', { spec: service })],

@@ -24,7 +24,7 @@ export function judgeDeploymentWithoutPod({ status }: Deployment): TestOutcome {
 const NOT_READY_TAINT = /^node\.kubernetes\.io\/(not-ready|unreachable|network-unavailable)$/;
 
 /**
- * Users can fill a node, put it under pressure or taint it at any time. Pure.
+ * Whether the test pod was scheduled. If users have filled or tainted the node, or put it under pressure, the step is only blocked. Pure.
  * @param before the node before the change
  */
 export function judgeScheduling(pod: Pod, node: Node, before: NodeBaseline): TestOutcome {
