@@ -102,7 +102,7 @@ export async function etcdReport(
 /** The list of the quorum if possible, otherwise the member's own copy. */
 function readMemberList(etcd: HttpClient, hasLeader: boolean, options: CallOptions) {
   const readLocal = () => etcdMembers(etcd, 'local', options);
-  if (!hasLeader) return readLocal();
+  if (!hasLeader) return readLocal().catch(() => undefined);
   return etcdMembers(etcd, 'linearizable', options).catch((error) => (seenIn(error) ? readLocal() : undefined));
 }
 
