@@ -69,20 +69,20 @@ function ofEndpoint({ hasVirtualIp, hasResponded }: EndpointFailure): readonly P
 export const API_CAUSES = {
   'webhook-fails': cause<Admission & RejectedWrites>({
     code: 'admission',
-    what: (all) =>
-      `${admissionText(all)} fails, so the API rejects writes of ${listed(all.resources, 4)}: ${all.message}`,
-    repair: (all, place) =>
-      `${deletion(all, place)} removes it; save it first with \`get -o yaml\` if you still need it. Or repair its server, if the cluster can run that`,
+    what: (evidence) =>
+      `${admissionText(evidence)} fails, so the API rejects writes of ${listed(evidence.resources, 4)}: ${evidence.message}`,
+    repair: (evidence, place) =>
+      `${deletion(evidence, place)} removes it; save it first with \`get -o yaml\` if you still need it. Or repair its server, if the cluster can run that`,
     breaks: brokenByRejection,
     // no `follows`: a failing webhook is always a root cause, because it also prevents the repair of pods
     leavesBackOff: true,
   }),
   'writes-denied': cause<Admission & RejectedWrites>({
     code: 'admission',
-    what: (all) =>
-      `${admissionText(all)} denies writes that the cluster needs, of ${listed(all.resources, 4)}: ${all.message}`,
-    repair: (all, place) =>
-      `${deletion(all, place)} disables it. To keep it, exempt the namespaces kube-system and kube-node-lease`,
+    what: (evidence) =>
+      `${admissionText(evidence)} denies writes that the cluster needs, of ${listed(evidence.resources, 4)}: ${evidence.message}`,
+    repair: (evidence, place) =>
+      `${deletion(evidence, place)} disables it. To keep it, exempt the namespaces kube-system and kube-node-lease`,
     breaks: brokenByRejection,
     leavesBackOff: true,
   }),
@@ -96,10 +96,10 @@ export const API_CAUSES = {
   }),
   'webhook-without-server': cause<Admission & { readonly service: string }>({
     code: 'admission',
-    what: (all) =>
-      `${admissionText(all)} has no server, so the API rejects the writes that it checks: the Service ${all.service} has no ready pod`,
-    repair: (all, place) =>
-      `if its program was uninstalled, ${deletion(all, place)} removes it; otherwise repair the pods of that Service`,
+    what: (evidence) =>
+      `${admissionText(evidence)} has no server, so the API rejects the writes that it checks: the Service ${evidence.service} has no ready pod`,
+    repair: (evidence, place) =>
+      `if its program was uninstalled, ${deletion(evidence, place)} removes it; otherwise repair the pods of that Service`,
     follows: ['workloads'],
   }),
   'objects-missing': cause<Objects>({

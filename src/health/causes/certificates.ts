@@ -55,27 +55,30 @@ export const CERTIFICATE_CAUSES = {
   }),
   'certificate-expired': cause<Certificates>({
     code: 'certificate-expired',
-    what: (all) => `${subject(all)} expired ${lifeInWords(all.leftMs)} ago`,
+    what: (evidence) => `${subject(evidence)} expired ${lifeInWords(evidence.leftMs)} ago`,
     // with an expired CA in the cluster directory, `status` fails before its checks
-    repair: (all) => externalAdvice(all) ?? '`bootstrap apply` renews expired certificates, and installs them',
-    action: (all) => (needsExternalCa(all) ? undefined : 'plan'),
+    repair: (evidence) =>
+      externalAdvice(evidence) ?? '`bootstrap apply` renews expired certificates, and installs them',
+    action: (evidence) => (needsExternalCa(evidence) ? undefined : 'plan'),
     breaks: ({ external }) => (external ? ['etcd'] : USERS),
   }),
   'certificate-not-yet-valid': cause<Certificates>({
     code: 'certificate-not-yet-valid',
-    what: (all) => `${subject(all)} ${all.names.length === 1 ? 'is' : 'are'} not valid yet`,
+    what: (evidence) => `${subject(evidence)} ${evidence.names.length === 1 ? 'is' : 'are'} not valid yet`,
     repair: () => 'check the clocks of this machine and of the machine that issued it',
     breaks: USERS,
   }),
   'certificate-ending': cause<Certificates>({
     code: 'certificate-ending',
-    what: (all) => `${subject(all)} ${all.names.length === 1 ? 'expires' : 'expire'} in ${lifeInWords(all.leftMs)}`,
-    repair: (all, { node }) => {
-      if (all.areOfKubelet && !all.expireWithCa)
+    what: (evidence) =>
+      `${subject(evidence)} ${evidence.names.length === 1 ? 'expires' : 'expire'} in ${lifeInWords(evidence.leftMs)}`,
+    repair: (evidence, { node }) => {
+      if (evidence.areOfKubelet && !evidence.expireWithCa)
         return `the kubelet should have renewed it: \`journalctl -u kubelet -g certificate\` on ${node} shows why it has not`;
-      return externalAdvice(all) ?? renewal(all);
+      return externalAdvice(evidence) ?? renewal(evidence);
     },
-    action: (all) => (all.expireWithCa || all.areOfKubelet || needsExternalCa(all) ? undefined : 'plan'),
+    action: (evidence) =>
+      evidence.expireWithCa || evidence.areOfKubelet || needsExternalCa(evidence) ? undefined : 'plan',
   }),
   'certificate-in-memory': cause<{ readonly port: number; readonly path: string; readonly leftMs: number }>({
     code: 'certificate-in-memory',

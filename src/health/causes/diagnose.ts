@@ -180,27 +180,27 @@ interface Diagnosis {
 }
 
 /** When and where the repair of a row has not helped. If it restarts a running process, other nodes with the same problem count too. */
-function failedRepairOf(own: Row, { rows, failedRepairs }: Diagnosis) {
-  const { repair, found } = own;
+function failedRepairOf(entry: Row, { rows, failedRepairs }: Diagnosis) {
+  const { repair, found } = entry;
   const isSame = (other: Row) => other.found.cause === found.cause && other.found.component === found.component;
   const others = repair?.state === 'silent' || repair?.state === 'working' ? rows.filter(isSame) : [];
 
-  for (const row of [own, ...others]) {
+  for (const row of [entry, ...others]) {
     const failed = failedRepairs.find(({ action, problem }) => action === repair?.action && problem === row.key);
     if (failed) return { at: failed.at, node: row.found.node };
   }
   return undefined;
 }
 
-function problemOf(own: Row, diagnosis: Diagnosis, causedBy?: Problem): Problem {
-  const { found, row } = own;
+function problemOf(entry: Row, diagnosis: Diagnosis, causedBy?: Problem): Problem {
+  const { found, row } = entry;
   const place = { ...diagnosis.advice(found.node), node: found.node ?? '', component: found.component ?? '' };
 
-  const failed = failedRepairOf(own, diagnosis);
-  const turnedOff = own.repair && diagnosis.rows.find((each) => each.isTurnedOff && each.found.node === found.node);
+  const failed = failedRepairOf(entry, diagnosis);
+  const turnedOff = entry.repair && diagnosis.rows.find((each) => each.isTurnedOff && each.found.node === found.node);
   const mayRepair = !failed && !turnedOff;
-  const action = mayRepair ? own.action : undefined;
-  const repair = mayRepair ? own.repair : undefined;
+  const action = mayRepair ? entry.action : undefined;
+  const repair = mayRepair ? entry.repair : undefined;
 
   const nextStep = (): string => {
     if (causedBy) return causedBy.hint;
@@ -212,18 +212,18 @@ function problemOf(own: Row, diagnosis: Diagnosis, causedBy?: Problem): Problem 
 
   return {
     ...found,
-    isTransient: own.isTransient,
-    isCertain: own.isCertain,
-    mayBeCausedBySettings: own.mayBeCausedBySettings,
-    isInBackOff: own.isInBackOff,
-    isSlow: own.isSlow,
+    isTransient: entry.isTransient,
+    isCertain: entry.isCertain,
+    mayBeCausedBySettings: entry.mayBeCausedBySettings,
+    isInBackOff: entry.isInBackOff,
+    isSlow: entry.isSlow,
     crashedWorkload: row.crashedWorkload,
     action,
     repair,
     isAttempted: action !== undefined || (repair !== undefined && row.hasExited === 'retried'),
     hasFailedRepair: failed !== undefined,
-    code: own.code,
-    key: own.key,
+    code: entry.code,
+    key: entry.key,
     causedBy,
     what: row.what(found.evidence, place),
     hint: nextStep(),

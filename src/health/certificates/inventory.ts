@@ -205,11 +205,12 @@ function placementOf(cluster: Cluster, inventory: PkiInventory, context: RenderC
 
   const { fileSets } = renderCluster(cluster, markedPki(inventory, mark, signs), context);
   for (const { node, files } of fileSets) {
-    const own = places.get(node);
+    const placesOnNode = places.get(node);
     for (const { path, effect, sensitive, content } of files) {
       const text = content.toString('latin1');
       const held = new Set([...marks].filter(([each]) => text.includes(each)).map(([, what]) => what));
-      for (const what of held) own?.set(what, [...(own.get(what) ?? []), { path, effect, sensitive }]);
+      for (const what of held)
+        placesOnNode?.set(what, [...(placesOnNode.get(what) ?? []), { path, effect, sensitive }]);
     }
   }
   return places;

@@ -151,11 +151,11 @@ function compareAuthority(row: CertificateRow, input: LiveInput): Agreement | un
     .filter(({ paths }) => paths.length);
   if (!wanted.length || !facts) return undefined;
 
-  const looked = wanted.filter(({ state }) => isReached(state));
+  const reached = wanted.filter(({ state }) => isReached(state));
   if (wanted.some(({ state }) => state.contact.kind === 'api')) return undefined;
-  if (!looked.length) return agreement('unreachable');
+  if (!reached.length) return agreement('unreachable');
 
-  const missing = looked.flatMap(({ state, paths }) =>
+  const missing = reached.flatMap(({ state, paths }) =>
     paths.filter((path) => !hasCertificate(certificatesAt(state, path), facts)).map((path) => `${state.node} ${path}`),
   );
   if (missing.length) {
@@ -163,8 +163,8 @@ function compareAuthority(row: CertificateRow, input: LiveInput): Agreement | un
     return { node: 'absent', process: undefined, text: `not in ${missing[0]}${more}` };
   }
 
-  const names = looked.map(({ state }) => state.node).join(', ');
-  const text = looked.length < wanted.length ? `same on ${names}` : 'same';
+  const names = reached.map(({ state }) => state.node).join(', ');
+  const text = reached.length < wanted.length ? `same on ${names}` : 'same';
   return { node: 'same', process: undefined, text };
 }
 

@@ -136,6 +136,9 @@ export async function warningEvents(api: ReadingApi, objects: readonly ObjectRef
     // the names of events, pods and ReplicaSets start with the name of their owner
     .filter((event) => objects.some(({ name }) => nameOf(event).startsWith(name)))
     .sort((a, b) => (a.metadata?.creationTimestamp ?? '').localeCompare(b.metadata?.creationTimestamp ?? ''))
-    .map(({ involvedObject: of, message = '' }) => `  ${oneLine(`${of?.kind} ${of?.name}: ${message}`, 400)}`);
+    .map(
+      ({ involvedObject: subject, message = '' }) =>
+        `  ${oneLine(`${subject?.kind} ${subject?.name}: ${message}`, 400)}`,
+    );
   return [...new Set(lines)].slice(-MOST_EVENTS);
 }

@@ -147,11 +147,12 @@ async function listWebhooks(api: ReadingApi, signal: AbortSignal): Promise<reado
   return (await Promise.all(lists)).flat();
 }
 
+const POLICY_AND_BINDING = /(ValidatingAdmission)?[Pp]olicy ['"]([\w.:-]+)['"] with binding ['"]([\w.:-]+)['"]/;
+
 /** The webhook or policy that has rejected a write. Only the message names it (apiserver/pkg/admission/plugin: webhook/errors, policy/validating, policy/mutating). */
 function admissionIn(answer: ApiAnswer, webhooks: readonly FoundWebhook[]): Admission | undefined {
   const message = textAt(answer.body, 'message');
-  const [, validating, policy, binding] =
-    /(ValidatingAdmission)?[Pp]olicy ['"]([\w.:-]+)['"] with binding ['"]([\w.:-]+)['"]/.exec(message) ?? [];
+  const [, validating, policy, binding] = POLICY_AND_BINDING.exec(message) ?? [];
   if (policy && binding)
     return {
       kind: validating ? 'ValidatingAdmissionPolicyBinding' : 'MutatingAdmissionPolicyBinding',

@@ -156,6 +156,8 @@ function apiServerEndpoint(process: Process): ServerEndpoint | undefined {
   return { ...endpoint, identity: known ?? 'kubernetes' };
 }
 
+const LOOPBACK_HOST = /^(?:localhost$|::1$|127\.)/;
+
 function etcdEndpoint(process: Process): Found<EtcdEndpoint> {
   const setting = (name: string) => etcdSetting(process, name);
   if (setting('config-file')) return 'its settings are in a file (--config-file)';
@@ -170,7 +172,7 @@ function etcdEndpoint(process: Process): Found<EtcdEndpoint> {
     return url?.port === undefined ? [] : [{ scheme: url.scheme, host: url.host, port: url.port }];
   });
   const url =
-    urls.find(({ host }) => /^(?:localhost$|::1$|127\.)/.test(host)) ??
+    urls.find(({ host }) => LOOPBACK_HOST.test(host)) ??
     urls.find(({ host }) => isWildcard(host)) ??
     urls.find(({ host }) => host);
   if (!url) return `--${name}=${text} contains no URL with an address and a port`;

@@ -62,12 +62,12 @@ export async function findApi(
   retry: RetryOptions,
   onWaiting: (seen: readonly SeenApi[], secondsLeft: number) => void,
 ): Promise<ApiClient> {
-  const us = superAdmin(pki);
-  if (!us) throw new Error('the PKI has no super-admin');
+  const adminCredentials = superAdmin(pki);
+  if (!adminCredentials) throw new Error('the PKI has no super-admin');
 
   const open = apiAddresses(cluster).map(({ host, port, identity, name }) => ({
     name,
-    api: openApi({ reach: { host, port }, identity, ...us, what: `the apiserver at ${name}` }),
+    api: openApi({ reach: { host, port }, identity, ...adminCredentials, what: `the apiserver at ${name}` }),
   }));
 
   const { signal, now, pause } = retry;
@@ -122,11 +122,16 @@ async function firstReady(
  * cluster CA and the name `kubernetes`, because an older certificate may lack the current endpoint.
  */
 export async function findRunningApi(cluster: Cluster, pki: Pki): Promise<string | undefined> {
-  const us = superAdmin(pki);
-  if (!us) return undefined;
+  const adminCredentials = superAdmin(pki);
+  if (!adminCredentials) return undefined;
 
   const looks = apiAddresses(cluster).map(async ({ host, port, name }) => {
-    const api = openApi({ reach: { host, port }, identity: 'kubernetes', ...us, what: `the apiserver at ${name}` });
+    const api = openApi({
+      reach: { host, port },
+      identity: 'kubernetes',
+      ...adminCredentials,
+      what: `the apiserver at ${name}`,
+    });
     await api.request('GET', '/livez', { seconds: CHECK_SECONDS }).finally(() => api.close());
     return name;
   });

@@ -73,7 +73,7 @@ const TIMEOUT_SECONDS = 5;
 /** @param signal aborts all pending requests */
 export function openNodeClient(transport: Transport, pki: Pki, signal: AbortSignal): NodeClient {
   const { node } = transport;
-  const us = superAdmin(pki);
+  const adminCredentials = superAdmin(pki);
   const etcdClient = credentials(pki, 'etcd', pki.nodes.get(node)?.get('etcd/healthcheck-client'));
 
   const apis = new Map<string, ApiClient>();
@@ -87,12 +87,13 @@ export function openNodeClient(transport: Transport, pki: Pki, signal: AbortSign
 
   const api = async (): Promise<ApiClient> => {
     const { apiServer } = endpoints;
-    if (!apiServer || !us) throw new ProbeError(`the apiserver of ${node}`, 'refused', 'it has no manifest');
+    if (!apiServer || !adminCredentials)
+      throw new ProbeError(`the apiserver of ${node}`, 'refused', 'it has no manifest');
 
     const { identity } = apiServer;
     const way = await reach(apiServer);
     return getOrCreate(apis, `${connectionKey(way)} ${identity}`, () =>
-      openApi({ reach: way, identity, ...us, what: `the apiserver of ${node}` }),
+      openApi({ reach: way, identity, ...adminCredentials, what: `the apiserver of ${node}` }),
     );
   };
 
@@ -139,8 +140,8 @@ export function openNodeClient(transport: Transport, pki: Pki, signal: AbortSign
       const at = endpoints.controllerManager;
       if (!at) return undefined;
       const way = await reach(at).catch(() => undefined);
-      if (!way || !us) return undefined;
-      return componentMetrics(`the controller-manager of ${node}`, way, us, lines, signal);
+      if (!way || !adminCredentials) return undefined;
+      return componentMetrics(`the controller-manager of ${node}`, way, adminCredentials, lines, signal);
     },
 
     wasApiReady: () => wasApiReady,

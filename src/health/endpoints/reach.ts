@@ -35,9 +35,9 @@ export async function reachApi(
 
 /** A client of the API at an address, connected from that machine. The caller must close it. */
 export async function apiAt({ host, port }: HostPort, forward: Forward, pki: ApiIdentity): Promise<ApiClient> {
-  const us = superAdmin(pki);
-  if (!us) throw new BootstrapError('failed', 'the PKI has no super-admin');
-  return openApi({ reach: await forward(host, port), identity: host, ...us });
+  const adminCredentials = superAdmin(pki);
+  if (!adminCredentials) throw new BootstrapError('failed', 'the PKI has no super-admin');
+  return openApi({ reach: await forward(host, port), identity: host, ...adminCredentials });
 }
 
 async function checkThroughEndpoint(

@@ -67,18 +67,18 @@ function placesOf(resource: string): readonly string[] {
   if (known !== undefined) return [known];
 
   const [name = '', ...group] = resource.split('.');
-  const own = `${group.join('.')}/${name}`;
+  const belowGroup = `${group.join('.')}/${name}`;
   if (!group.length) return [name];
-  return group.length === 1 || resource.endsWith('.k8s.io') ? [name, own] : [own];
+  return group.length === 1 || resource.endsWith('.k8s.io') ? [name, belowGroup] : [belowGroup];
 }
 
 /** The resource of a path below the root: a known one, or derived from the path. */
 function resourceAt(path: string, known: readonly string[]): string {
-  const own = [...known, ...Object.keys(PLACES)].find((resource) =>
+  const match = [...known, ...Object.keys(PLACES)].find((resource) =>
     placesOf(resource).some((place) => path.startsWith(`${place}/`)),
   );
   const [first = '', second = ''] = path.split('/');
-  return own ?? (first.includes('.') ? `${second}.${first}` : first);
+  return match ?? (first.includes('.') ? `${second}.${first}` : first);
 }
 
 /**

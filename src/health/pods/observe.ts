@@ -136,9 +136,9 @@ export async function observePods(look: ObservePodsInput): Promise<ObservedPods>
   const [mirrors, seen] = await Promise.all([
     readMirrors(look),
     readNodeStates(nodes, look, (node) => {
-      const mine = wanted.declared.filter((pod) => pod.node === node.name && pod.via === 'file');
+      const fromFiles = wanted.declared.filter((pod) => pod.node === node.name && pod.via === 'file');
       return readNodeState(node, {
-        paths: mine.flatMap((pod) => [manifestFile(pod), stoppedFile(pod)]),
+        paths: fromFiles.flatMap((pod) => [manifestFile(pod), stoppedFile(pod)]),
         contents: ({ manifests }) => manifests.map((file) => `${MANIFESTS}/${file}`),
         runtime: true,
       });

@@ -51,11 +51,11 @@ export function comparePods(wanted: DesiredPods, seen: ObservedPods): PodCompari
 }
 
 function notesOnUnknown({ nodes, mirrors }: ObservedPods): readonly string[] {
-  const without = nodes.filter((node) => isReached(node) && node.runtime?.source !== 'crictl');
+  const withoutCrictl = nodes.filter((node) => isReached(node) && node.runtime?.source !== 'crictl');
   const howKnown = ({ runtime }: NodeState) =>
     runtime?.source === 'cgroup' ? 'known by their cgroups only' : 'unknown';
-  const known = groupByKey(without.map((state) => [howKnown(state), state.node]));
-  const why = without.flatMap(({ runtime }) => runtime?.problem ?? [])[0];
+  const known = groupByKey(withoutCrictl.map((state) => [howKnown(state), state.node]));
+  const why = withoutCrictl.flatMap(({ runtime }) => runtime?.problem ?? [])[0];
   const reason = why === undefined ? 'crictl is not installed' : `crictl reports "${why}"`;
 
   return [
@@ -178,10 +178,12 @@ function compareReached(
   wanted: ReadonlyMap<string, string>,
   seen: PodsOnNode,
 ): readonly Compared[] {
-  const own = new Set(declared.map(({ podName }) => podName));
+  const declaredNames = new Set(declared.map(({ podName }) => podName));
   const known = new Set([...wanted.keys(), ...declared.map(manifestFile)]);
-  const taken = new Set([...own, ...wanted.values()]);
-  const files = seen.manifests.filter(({ path, pod }) => !known.has(path) && !(pod !== undefined && own.has(pod)));
+  const taken = new Set([...declaredNames, ...wanted.values()]);
+  const files = seen.manifests.filter(
+    ({ path, pod }) => !known.has(path) && !(pod !== undefined && declaredNames.has(pod)),
+  );
   const strays = files.map((file) => {
     // of several files with the same pod, the kubelet uses the last one
     const isLast = files.findLast(({ pod }) => pod === file.pod) === file;

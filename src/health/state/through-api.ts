@@ -133,8 +133,8 @@ function manifestsThroughApi({ pods }: ApiView, { node, files }: NodeFiles): Rea
 /** Converts a mirror pod back to the form of its manifest. */
 function toManifest(pod: Pod): JsonMap {
   const { metadata, spec = null } = pod;
-  const own = withoutNodeSuffix(nameOf(pod), nodeNameOf(pod)) ?? nameOf(pod);
-  const kept = metadata ? withEntries(metadata, { name: own, managedFields: undefined }) : {};
+  const declaredName = withoutNodeSuffix(nameOf(pod), nodeNameOf(pod)) ?? nameOf(pod);
+  const kept = metadata ? withEntries(metadata, { name: declaredName, managedFields: undefined }) : {};
   return { apiVersion: 'v1', kind: 'Pod', metadata: kept, spec };
 }
 

@@ -282,13 +282,13 @@ export async function discardTestRecord(run: Run, api: ApiClient): Promise<void>
  * @throws BootstrapError `failed`
  */
 export async function rejectStillFailingChange(test: TestSession, hint: string, options: ResumeOptions): Promise<void> {
-  const own = listBlockingFailures(test, options);
-  if (!own.length) return;
+  const blocking = listBlockingFailures(test, options);
+  if (!blocking.length) return;
 
   await endTestSession(test, test.baseline.failures);
   const lines = [
     'this change has not passed its test, so no further node gets it:',
-    ...new Set(own.map(({ text }) => text)),
+    ...new Set(blocking.map(({ text }) => text)),
   ];
   throw new BootstrapError('failed', lines.join('\n  '), { hint });
 }

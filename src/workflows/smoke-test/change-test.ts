@@ -156,9 +156,10 @@ export function reportUntested({ run, reported }: TestSession, checks: readonly 
 
 function reportPassed({ run }: TestSession, checks: readonly CheckWithVerdict[]): void {
   const byNode = groupByKey(checks.map((check) => [parseNodeFromStepKey(check.key), check]));
-  for (const [node, own] of byNode) {
-    const hadTestPod = own.some(({ step }) => step === 'start');
-    if (node && hadTestPod && own.every(({ state }) => state === 'passed')) run.note('has passed the smoke test', node);
+  for (const [node, ofNode] of byNode) {
+    const hadTestPod = ofNode.some(({ step }) => step === 'start');
+    if (node && hadTestPod && ofNode.every(({ state }) => state === 'passed'))
+      run.note('has passed the smoke test', node);
   }
 }
 

@@ -79,7 +79,7 @@ async function buildWorkloadTestInput(
   const others = [...nodeClients.values()].filter(({ node }) => node !== machine.name);
   const otherApis = await Promise.all(others.map((client) => client.api().catch(unlessRejected)));
   const api = await openNodeApiClient(state, machine.name);
-  const own = nodeClients.get(machine.name)?.endpoints().apiServer;
+  const localServer = nodeClients.get(machine.name)?.endpoints().apiServer;
 
   return {
     cluster: loaded.cluster,
@@ -91,7 +91,10 @@ async function buildWorkloadTestInput(
     testPods,
     requiredPeers: tester.requiredPeers,
     otherApis: otherApis.filter((api) => api !== undefined),
-    apiServer: own && own.identity !== 'kubernetes' ? { host: own.identity, port: own.port } : undefined,
+    apiServer:
+      localServer && localServer.identity !== 'kubernetes'
+        ? { host: localServer.identity, port: localServer.port }
+        : undefined,
     first: getOrCreate(firstSights, machine.name, () => ({})),
     onCreate: () => undeleted.add(name),
   };

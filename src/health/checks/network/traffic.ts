@@ -61,7 +61,7 @@ export function podTraffic(api: Pick<ApiClient, 'list' | 'request'>, signal: Abo
     return Boolean(bodyOf<List<ApiObject>>(answer)?.items?.length);
   };
 
-  let others: Promise<readonly boolean[]> | undefined;
+  let hasPluginPolicies: Promise<readonly boolean[]> | undefined;
   const findPolicy = async (pod: Pod, direction: Direction) => {
     const path = PATHS.networkPolicies.in(namespaceOf(pod));
     const policies = await getOrCreate(policyLists, path, () => api.list(path, { signal }).catch(() => undefined));
@@ -70,8 +70,8 @@ export function podTraffic(api: Pick<ApiClient, 'list' | 'request'>, signal: Abo
     const policy = policies.find((each) => mayIsolate(each, pod, direction));
     if (policy) return `${POLICY} (${namespaceOf(pod)}/${nameOf(policy)})`;
 
-    others ??= Promise.all(OTHER_POLICIES.map(mayExist));
-    return (await others).includes(true) ? POLICY : '';
+    hasPluginPolicies ??= Promise.all(OTHER_POLICIES.map(mayExist));
+    return (await hasPluginPolicies).includes(true) ? POLICY : '';
   };
 
   return {

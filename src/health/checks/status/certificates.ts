@@ -85,13 +85,13 @@ export function certificateFindings(
     .filter(({ externalRenewal }) => externalRenewal)
     .flatMap((each) => ofGroup(ownerOf(each), [each], new Set(), now));
 
-  const several = expiredOnSeveral(statuses, nodes, now);
-  const ends = new Set(statuses.filter(isAuthority).map(({ notAfter }) => notAfter));
+  const commonExpiry = expiredOnSeveral(statuses, nodes, now);
+  const caExpiries = new Set(statuses.filter(isAuthority).map(({ notAfter }) => notAfter));
   const groups = groupByKey(statuses.map((each) => [ownerOf(each), each]));
   const ofGroups = [undefined, ...nodes.map(({ node }) => node)]
-    .flatMap((node) => ofGroup(node, groups.get(node) ?? [], ends, now))
-    .filter(({ cause }) => cause !== 'certificate-expired' || !several.length);
-  return [...several, ...ofGroups, ...ofExternalEtcd, ...nodes.flatMap((node) => inMemory(node, now))];
+    .flatMap((node) => ofGroup(node, groups.get(node) ?? [], caExpiries, now))
+    .filter(({ cause }) => cause !== 'certificate-expired' || !commonExpiry.length);
+  return [...commonExpiry, ...ofGroups, ...ofExternalEtcd, ...nodes.flatMap((node) => inMemory(node, now))];
 }
 
 /** Shared certificates belong to no node. */
@@ -119,18 +119,23 @@ function expiredOnSeveral(
   return [finding('error', 'certificates-expired', { nodes, names, agoMs: now - Date.parse(first.notAfter) })];
 }
 
-/** @param ends expiry dates of the CAs: renewing a certificate does not help if its CA expires at the same time */
-function ofGroup(node: string | undefined, all: readonly CertificateStatus[], ends: ReadonlySet<string>, now: number) {
+/** @param caExpiries expiry dates of the CAs: renewing a certificate does not help if its CA expires at the same time */
+function ofGroup(
+  node: string | undefined,
+  all: readonly CertificateStatus[],
+  caExpiries: ReadonlySet<string>,
+  now: number,
+) {
   return (['expired', 'ending', 'not-yet-valid'] as const).flatMap((state) => {
-    const some = all.filter((each) => each.state === state && isCurrent(each));
-    const [first] = some;
+    const inState = all.filter((each) => each.state === state && isCurrent(each));
+    const [first] = inState;
     if (!first) return [];
 
     const evidence = {
-      names: some.map(({ name }) => name),
+      names: inState.map(({ name }) => name),
       leftMs: Date.parse(first.notAfter) - now,
-      expireWithCa: some.some(({ notAfter }) => ends.has(notAfter)),
-      areOfKubelet: some.every(({ path }) => path === KUBELET_OWN),
+      expireWithCa: inState.some(({ notAfter }) => caExpiries.has(notAfter)),
+      areOfKubelet: inState.every(({ path }) => path === KUBELET_OWN),
       external: first.externalRenewal && { renewal: first.externalRenewal, path: first.path },
     };
     return [finding(state === 'ending' ? 'warning' : 'error', `certificate-${state}`, evidence, { node })];

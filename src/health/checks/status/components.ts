@@ -338,10 +338,10 @@ function crashText(what: string, pod: MirrorPod, log: string): string {
 function etcdVerdict(seen: NodeState, etcd: EtcdObservation): ComponentVerdict | undefined {
   const { node } = seen;
   if (etcd.kind === 'silent') {
-    const own = etcd.slow?.get(node);
-    return own === undefined
+    const timeout = etcd.slow?.get(node);
+    return timeout === undefined
       ? failing('no etcd member responds')
-      : failing(`its member is slow or hangs: ${oneLine(own, 120)}`, 'slow');
+      : failing(`its member is slow or hangs: ${oneLine(timeout, 120)}`, 'slow');
   }
   if (etcd.kind !== 'seen') return undefined;
 

@@ -17,17 +17,20 @@ export const addressesOf = (machine: Records) =>
     address: oneLine(cidr.replace(/\/.*/, ''), 60),
   }));
 
+const FLANNEL_DEVICE = /^(cni0|flannel(-v6)?\.1)$/;
+
 /** A device of flannel that has no address in the pod range of its Node, but another one. */
 export function outdatedRange(machine: Records, { spec }: Node) {
   for (const range of spec?.podCIDRs ?? []) {
     const cidr = parseCidr(range);
     if ('error' in cidr) continue;
 
-    const own = addressesOf(machine).filter(
-      ({ device, address }) => /^(cni0|flannel(-v6)?\.1)$/.test(device) && familyOf(address) === cidr.family,
+    const assigned = addressesOf(machine).filter(
+      ({ device, address }) => FLANNEL_DEVICE.test(device) && familyOf(address) === cidr.family,
     );
-    const isRight = (name: string) => own.some(({ device, address }) => device === name && contains(cidr, address));
-    const old = own.find(({ device }) => !isRight(device));
+    const isRight = (name: string) =>
+      assigned.some(({ device, address }) => device === name && contains(cidr, address));
+    const old = assigned.find(({ device }) => !isRight(device));
     if (old) return { ...old, range: oneLine(range) };
   }
   return undefined;

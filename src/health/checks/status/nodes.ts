@@ -207,9 +207,9 @@ function restoreFindings({ lock }: NodeStatus, { contact }: ReachedNode): readon
 }
 
 function versionFindings({ kubeletVersion: kubelet = '' }: NodeStatus, cluster: string): readonly Finding[] {
-  const theirs = releaseOf(kubelet);
-  const ours = releaseOf(cluster);
-  const skew = theirs && ours && skewOf('kubelet', theirs, ours);
+  const kubeletRelease = releaseOf(kubelet);
+  const clusterRelease = releaseOf(cluster);
+  const skew = kubeletRelease && clusterRelease && skewOf('kubelet', kubeletRelease, clusterRelease);
   if (!skew) return [];
 
   const evidence = { kubelet: oneLine(kubelet, 40), cluster: oneLine(cluster, 40), isTooNew: skew === 'too new' };

@@ -64,15 +64,15 @@ function targetsOf(cluster: Cluster, { nodes, etcd }: ClusterObservation) {
 function byCulprit(blocked: readonly Blocked[]): readonly Finding[] {
   const ofNode = groupByKey(blocked.flatMap((each) => [[each.to, each] as const, [each.from, each] as const]));
   const mostFirst = [...ofNode].toSorted(([, a], [, b]) => b.length - a.length);
-  const [node, own = []] = mostFirst[0] ?? [];
-  const [first] = own;
+  const [node, ofCulprit = []] = mostFirst[0] ?? [];
+  const [first] = ofCulprit;
   if (!first) return [];
 
-  const from = own.filter(({ to }) => to === node).map((each) => each.from);
-  const to = own.filter((each) => each.from === node).map((each) => each.to);
+  const from = ofCulprit.filter(({ to }) => to === node).map((each) => each.from);
+  const to = ofCulprit.filter((each) => each.from === node).map((each) => each.to);
   const evidence = { user: first.user, port: first.port, from, to };
   return [
     finding('warning', 'port-blocked', evidence, { node }),
-    ...byCulprit(blocked.filter((each) => !own.includes(each))),
+    ...byCulprit(blocked.filter((each) => !ofCulprit.includes(each))),
   ];
 }

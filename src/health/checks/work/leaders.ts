@@ -57,27 +57,31 @@ export async function checkLeaders(
     const [longest] = members.toSorted((a, b) => b.election.durationMs - a.election.durationMs);
     if (!longest) return [];
     const { election } = longest;
-    const own = members.map(({ candidate }) => candidate);
+    const competitors = members.map(({ candidate }) => candidate);
 
     const { name, namespace } = election;
     const [lease, denied] = await Promise.all([
       readLease(input.api, name, { namespace, signal: input.signal }),
-      deniedUpdate(denial, own, election),
+      deniedUpdate(denial, competitors, election),
     ]);
     const lacksNamespace = !lease && !(await input.api.get(PATHS.namespaces.named(namespace), input));
     const why = lacksNamespace ? `the namespace ${namespace} of its Lease does not exist` : denied;
     const unable = why
-      ? own.map(({ node, component }) => finding('error', 'cannot-lead', { why }, { node: node.name, component }))
+      ? competitors.map(({ node, component }) =>
+          finding('error', 'cannot-lead', { why }, { node: node.name, component }),
+        )
       : [];
 
     // while the name of the Lease changes, a process with the other Lease may lead
-    const hasOthers = candidates.some((each) => each.component === longest.candidate.component && !own.includes(each));
+    const hasOthers = candidates.some(
+      (each) => each.component === longest.candidate.component && !competitors.includes(each),
+    );
     if (why && hasOthers) return unable;
 
-    const nodes = own.map(({ node }) => node);
+    const nodes = competitors.map(({ node }) => node);
     const clock = await readLeaseHolderClock(input.state, nodes, lease);
     if (clock !== undefined && isCurrent(lease, election, clock)) return unable;
-    return [...unable, ...(await withoutLeader(input, own, election, { lease, clock }))];
+    return [...unable, ...(await withoutLeader(input, competitors, election, { lease, clock }))];
   });
   return (await Promise.all(found)).flat();
 }

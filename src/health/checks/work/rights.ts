@@ -60,14 +60,14 @@ function neededBy(candidate: Candidate): readonly Needed[] {
   const user = userOf(candidate);
   if (user === undefined) return [];
 
-  const own = { user, component, role: user, verb: 'create' };
-  if (component === 'kube-scheduler') return [{ ...own, resource: '/pods/binding' }];
+  const base = { user, component, role: user, verb: 'create' };
+  if (component === 'kube-scheduler') return [{ ...base, resource: '/pods/binding' }];
 
   const hasAccounts = isTrue(flagOf(candidate, 'use-service-account-credentials'));
   return [
-    ...(hasAccounts ? [{ ...own, resource: '/serviceaccounts/token' }] : []),
+    ...(hasAccounts ? [{ ...base, resource: '/serviceaccounts/token' }] : []),
     ...CONTROLLERS.map(({ account, creates }) => ({
-      ...own,
+      ...base,
       ...(hasAccounts && accountOf(account)),
       role: `system:controller:${account}`,
       resource: creates,

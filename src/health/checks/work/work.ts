@@ -105,11 +105,11 @@ export async function checkKubeletWork(
 
 /** Whether these new processes of a node fail to read their Leases, for whatever reason. */
 export async function checkStandbys(input: WorkInput, node: string, components: readonly string[]) {
-  const own = (await candidatesOf(input)).filter(
+  const standbys = (await candidatesOf(input)).filter(
     (each) => each.node.name === node && components.includes(each.component) && electionOf(each),
   );
 
-  const found = own.map(async (candidate) => {
+  const found = standbys.map(async (candidate) => {
     const error = await electionError(candidate);
     const on = { node, component: candidate.component };
     return error ? [finding('error', 'cannot-lead', { why: `"${error}"`, isFromLog: true }, on)] : [];

@@ -56,6 +56,9 @@ export function reportIn(records: (word: string) => readonly (readonly string[])
   return kind && { kind, evidence: 'found by an earlier run' };
 }
 
+const MEMORY_FAULT = /^fatal error: fault|^panic: runtime error: (?:index|slice)/;
+const BBOLT_OPEN_FRAME = /^go\.etcd\.io\/bbolt\S*\.(?:Open|\(\*DB\)\.freepages)\b/;
+
 /** @param lines the fatal errors of etcd, and the functions in their stack traces */
 function reportInLog(lines: readonly string[]): Report | undefined {
   const fatal = lines.filter((line) => !line.startsWith('go.etcd.io/'));
@@ -68,8 +71,8 @@ function reportInLog(lines: readonly string[]): Report | undefined {
   }
 
   // the file is shorter than its pages say, or they point to nowhere
-  const fault = fatal.find((line) => /^fatal error: fault|^panic: runtime error: (?:index|slice)/.test(line));
-  const wasOpening = lines.some((line) => /^go\.etcd\.io\/bbolt\S*\.(?:Open|\(\*DB\)\.freepages)\b/.test(line));
+  const fault = fatal.find((line) => MEMORY_FAULT.test(line));
+  const wasOpening = lines.some((line) => BBOLT_OPEN_FRAME.test(line));
   if (fault && wasOpening) return { kind: 'database', evidence: `${quoted(fault)} while opening it` };
   return undefined;
 }

@@ -161,8 +161,10 @@ async function testPeerConnections(
  * @throws ProbeError
  */
 export async function testNodeNetwork(input: NetworkTestInput): Promise<readonly StepResult[]> {
-  const cluster = await readNetworkInput(input);
-  const { nodes, unchecked } = await checkNetwork({ ...cluster, sources: listEarlierSources(input) }, [input.machine]);
+  const networkInput = await readNetworkInput(input);
+  const { nodes, unchecked } = await checkNetwork({ ...networkInput, sources: listEarlierSources(input) }, [
+    input.machine,
+  ]);
   const [network] = nodes;
   const unknown = blockedOutcome(unchecked.join('; ') || 'the node has not registered');
   if (!network) return buildResultsStuckAtStep(NODE_NETWORK_STEPS, 'dns-service', unknown);
@@ -174,8 +176,8 @@ export async function testNodeNetwork(input: NetworkTestInput): Promise<readonly
   };
 
   const withoutPeers = network.excusedByPolicy?.size ? unknown : blockedOutcome('no other node has an address to test');
-  const toPeers = cluster.objects.length > 1 ? await testPeerConnections(input, network, withoutPeers) : PASSED;
-  const dnsFailure = judgeDnsFailure(cluster, input.machine, `cluster DNS does not work at ${dnsAddress}: ${dns}`);
+  const toPeers = networkInput.objects.length > 1 ? await testPeerConnections(input, network, withoutPeers) : PASSED;
+  const dnsFailure = judgeDnsFailure(networkInput, input.machine, `cluster DNS does not work at ${dnsAddress}: ${dns}`);
   return [
     { step: 'dns-service', ...judge(dns, dnsFailure) },
     { step: 'api-service', ...judge(api, failedOutcome(`it does not respond to pods: ${api}`)) },
