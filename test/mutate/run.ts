@@ -5,7 +5,7 @@ import { fileURLToPath } from 'node:url';
 import { parse } from 'yaml';
 
 /**
- * `npm run mutate [-- FILE…]`: lets Stryker change the pure decisions about data, quorum, members, gates, repairs and rollbacks, one place at a time, and runs
+ * `npm run mutate [-- FILE…]`: lets Stryker change the decisions about data, quorum, members, gates, locks, repairs and rollbacks, one place at a time, and runs
  * their quick tests. Fails if a change passes them and has no reason in survivors.yaml, or if that file lists a change that is now caught.
  */
 const DECISIONS: Readonly<Record<string, string>> = {
@@ -16,12 +16,16 @@ const DECISIONS: Readonly<Record<string, string>> = {
     'test/health/etcd/etcd-view.test.ts test/health/etcd/probe-quorum.test.ts test/health/etcd/works-as.test.ts',
   'src/health/readiness/kubelet.ts': 'test/health/readiness/verdicts.test.ts',
   'src/health/readiness/node.ts': 'test/health/readiness/verdicts.test.ts',
+  'src/operation/object-lock.ts': 'test/operation/object-lock.test.ts',
+  'src/rollout/addons/release-state.ts': 'test/rollout/addons/release-state.test.ts',
   'src/rollout/control-plane/gates.ts': 'test/rollout/control-plane/gates.test.ts',
   'src/rollout/control-plane/members.ts': 'test/rollout/control-plane/members.test.ts',
+  'src/rollout/plan/mode.ts': 'test/rollout/plan/mode.test.ts',
   'src/workflows/apply/repair/table.ts': 'test/workflows/apply/repair-table.test.ts',
   'src/workflows/apply/rollback/decide.ts': 'test/workflows/apply/rollback.test.ts',
   'src/workflows/recovery/choose-data.ts': 'test/workflows/recovery/choose-data.test.ts',
   'src/workflows/recovery/data-state.ts': 'test/workflows/recovery/data-state.test.ts',
+  'src/workflows/recovery/decide.ts': 'test/workflows/recovery/decide.test.ts',
   'src/workflows/smoke-test/verdict.ts': 'test/workflows/smoke-test/verdict.test.ts',
 };
 
@@ -76,6 +80,8 @@ function mutate(file: string): { readonly source: string; readonly mutants: read
     tempDirName: '.stryker',
     cleanTempDir: 'always',
     concurrency: '100%',
+    // a timeout counts as caught, so a busy machine must not cause one
+    timeoutMS: 60_000,
     reporters: ['json'],
     logLevel: 'warn',
     jsonReporter: { fileName: REPORT },
@@ -111,7 +117,9 @@ for (const file of chosen) {
     ),
     ...explained.filter((change) => !changes.includes(change)).map((change) => `no longer needs a reason: ${change}`),
   ];
-  console.log([`${file}: ${tested.length - survivors.length} of ${tested.length} caught`, ...problems].join('\n  '));
+  const timeouts = tested.filter(({ status }) => status === 'Timeout');
+  const summary = `${file}: ${tested.length - survivors.length} of ${tested.length} caught, ${timeouts.length} by a timeout`;
+  console.log([summary, ...problems].join('\n  '));
   totals.all += tested.length;
   totals.survived += survivors.length;
   if (problems.length) process.exitCode = 1;

@@ -12,7 +12,7 @@ import { disruptNode, only, withoutGates } from '../disrupt-node.ts';
 import { commitStep, keepStep, rollBackUnwanted } from '../end-transaction.ts';
 import { changesBesidesRenewal, expiredOn } from '../plan/expired.ts';
 import { nodeChanges, unconfirmedIn } from '../plan/has-changes.ts';
-import { modeOf } from '../plan/order.ts';
+import { modeOf } from '../plan/mode.ts';
 import { observedDigest } from '../plan/plan-document.ts';
 import type { Plan } from '../plan/types.ts';
 import { isRenewal } from '../renewed-files.ts';

@@ -13,7 +13,8 @@ import { KUBELET_CLIENT_CERTIFICATE, KUBELET_CONFIG, KUBELET_DROP_IN, MANIFESTS 
 import { type JsonMap, sameJson, withEntries } from '../../util/json.ts';
 import { type Expired, isFromOtherCa } from './expired.ts';
 import { type FileChangesInput, fileChanges, leftovers, manifestReasons, stateOf } from './file-changes.ts';
-import { modeOf, type NodeSituation, orderNodes, quorumAlong, type Situation } from './order.ts';
+import { modeOf } from './mode.ts';
+import { type NodeSituation, orderNodes, quorumAlong, type Situation } from './order.ts';
 import { observedDigest } from './plan-document.ts';
 import type { DuplicatePod, FileChange, NodePlan, Plan, PodChange } from './types.ts';
 

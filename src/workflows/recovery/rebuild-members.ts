@@ -10,7 +10,7 @@ import { NO_LOCKS, withChange } from '../../operation/open-cluster.ts';
 import type { RolloutTimes, Run } from '../../operation/run.ts';
 import { outsiders } from '../../rollout/control-plane/members.ts';
 import { askGateProgram, disruptNode, only } from '../../rollout/disrupt-node.ts';
-import { rejectIfRestoring } from '../../rollout/plan/order.ts';
+import { rejectIfRestoring } from '../../rollout/plan/mode.ts';
 import { BootstrapError } from '../../util/errors.ts';
 import { listed } from '../../util/text.ts';
 import { scaled } from '../../util/timeouts.ts';

@@ -1,7 +1,6 @@
 import type { Move } from '../../health/etcd/data/addresses.ts';
 import type { Damage } from '../../health/etcd/data/damage.ts';
 import { DATABASE } from '../../health/etcd/data/members.ts';
-import { hasRestored } from '../../machines/node-facts.ts';
 import type { NodeFiles } from '../../node-files/node-files.ts';
 import { refreshAll } from '../../operation/connections.ts';
 import type { Workspace } from '../../operation/load-cluster.ts';
@@ -55,6 +54,7 @@ import { readMembers } from './candidates.ts';
 import { type CheckRequest, checkClusterFile } from './check-cluster-file.ts';
 import { rejectMissingAddresses, rejectOldQuorum } from './check-move.ts';
 import { type EtcdDataState, holdersIn, isAlive, rejectIfImproved, stateOf } from './data-state.ts';
+import { decideRebuild, decideRecovery, decideResume, isInPlace, type Lost, membersToReplace } from './decide.ts';
 import { finishRecovery, withoutInterimProblems } from './finish-recovery.ts';
 import { warnOfLostNodes } from './lost-nodes.ts';
 import { readBegunMove } from './move-files.ts';
@@ -124,14 +124,16 @@ export async function recover(run: Run, asked: RecoverRequest): Promise<ApplyRes
   }
   const found = await observe(run, request);
   const { state } = found;
-  const isResumed = state.kind === 'none' && from !== undefined && isMarkedRestored(space, from, found.clusterIds);
+  const { isResumed, rejectedSnapshot, hasBegun } = decideRecovery({
+    state,
+    from,
+    wasRestored: (snapshot) => isMarkedRestored(space, snapshot, found.clusterIds),
+    members: found.observed.members.length,
+    nodes: loaded.cluster.controlPlaneNodes.length,
+  });
   if (isResumed) run.note(`an earlier run has restored ${from}; this one finishes the recovery`);
-  else if (from !== undefined && state.kind === 'none') throw await restoresNothing(run, request, found, from, []);
+  if (rejectedSnapshot !== undefined) throw await restoresNothing(run, request, found, rejectedSnapshot, []);
   request.tell(state, found.move ?? found.observed.move);
-  const replacesData = state.kind !== 'none' || state.damaged.size > 0;
-  const { length: members } = found.observed.members;
-  // an interrupted recovery may have restored only the first member
-  const hasBegun = replacesData || isResumed || (members === 1 && loaded.cluster.controlPlaneNodes.length > 1);
   const finishOnce = async () => {
     const applied = await (hasBegun ? finishRecovery(run, request) : finish()).catch(async (error: unknown) => {
       // only an interrupted run is resumed
@@ -143,12 +145,11 @@ export async function recover(run: Run, asked: RecoverRequest): Promise<ApplyRes
     return applied;
   };
   if (state.kind === 'none') {
+    const { replacesData, startsMembersFirst, discardsDamaged } = decideRebuild(state);
     if (replacesData) await checkClusterFile(run, request, { found: found.observed.found, isMove: false });
     await cancelRestores(run, request, found);
-    // the undamaged members may only need to be started; the damaged ones fail
-    if (state.damaged.size && !state.canRebuild)
-      await applyCluster(run, withoutInterimProblems(request)).catch(ignoreFailure(run));
-    const kept = state.canRebuild || state.damaged.size ? await discardDamaged(run, request) : new Map();
+    if (startsMembersFirst) await applyCluster(run, withoutInterimProblems(request)).catch(ignoreFailure(run));
+    const kept = discardsDamaged ? await discardDamaged(run, request) : new Map();
     return { ...(await finishOnce()), kept };
   }
   const { checked, lostNodes } = await confirmedData(run, request, found, state);
@@ -248,11 +249,6 @@ async function restoresNothing(
   });
 }
 
-type Lost = Exclude<EtcdDataState, { kind: 'none' }>;
-
-const isInPlace = (state: Lost, { snapshot }: CheckedSnapshot): boolean =>
-  state.kind === 'unfinished' && state.isPlaced && snapshot.sha256 === state.restore.sha256;
-
 /**
  * The data that the cluster continues with, after the user has confirmed it. Of all files that were copied to the cluster directory to find
  * it, only that one stays.
@@ -276,7 +272,7 @@ async function confirmedData(
       await checkClusterFile(run, request, { found: observed.found, isMove, objects: checked.contents.objects });
     run.note(`restoring ${source}`);
     const isServed = state.kind !== 'unfinished' && isAlive(found.observed);
-    if (isInPlace(state, checked)) await request.confirmFinish();
+    if (isInPlace(state, checked.snapshot.sha256)) await request.confirmFinish();
     else await request.confirmLoss({ ...restorePointOf(space.dir, checked), isServed, lostNodes }, others);
     // the old machines may have been started while the prompt waited
     if (move) await withCluster(run, { space, loaded }, (opened) => rejectOldQuorum(opened, move));
@@ -352,18 +348,13 @@ async function restoreChosen(
   const { file, snapshot, unread, newer } = checked;
   const restored = { space, loaded, file, snapshot, acceptsUnknown: false, confirm: async () => {} };
   const movedFiles = move ? await renderMovedFiles(run, request) : undefined;
-  if (state.kind === 'unfinished' && state.restore.state !== 'awaited') {
-    // the prepared data may be for other addresses, also those of a move that was given up
-    const isOutdated = move ? !state.isPlaced : ![...state.begun.values()].some((restore) => hasRestored({ restore }));
-    const isAnew = !state.isResumable || isOutdated || snapshot.sha256 !== state.restore.sha256;
-    // restoring only some of the members would create a second cluster
-    const names = [...state.begun.keys(), ...(isAnew ? state.holders : [])];
-    const nodes = new Set(names.filter((name) => isAnew || !state.damaged.has(name)));
+  const resumed = decideResume(state, { sha256: snapshot.sha256, isMove: move !== undefined });
+  if (resumed) {
+    const { nodes, isAnew, discardsDamaged } = resumed;
     const kept = nodes.size ? (await restore(run, { ...restored, nodes, isAnew, movedFiles })).kept : [];
-    return { kept: new Map([...kept, ...(state.damaged.size && !isAnew ? await discardDamaged(run, request) : [])]) };
+    return { kept: new Map([...kept, ...(discardsDamaged ? await discardDamaged(run, request) : [])]) };
   }
-  const outdated = state.kind === 'quorum' ? state.holders.map((name) => [name, OUTDATED] as const) : [];
-  const replaced = new Map([...outdated, ...(state.kind === 'unfinished' ? [] : state.damaged)]);
+  const replaced = membersToReplace(state);
   const kept = replaced.size ? await discardUnlessRestorable(run, request, checked, { replaced, move }) : new Map();
   if (!kept)
     return {
@@ -380,8 +371,6 @@ async function restoreChosen(
   await restore(run, restored);
   return { kept, first };
 }
-
-const OUTDATED: Damage = { kind: 'outdated', evidence: 'there is a newer snapshot' };
 
 /**
  * Restoring in place keeps the workloads running, because kubelets never see an empty cluster. That is impossible if the API servers

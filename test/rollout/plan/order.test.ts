@@ -3,9 +3,9 @@ import { describe, expect, test } from 'vitest';
 import { quorumOf } from '../../../src/health/etcd/quorum.ts';
 import type { FileEffect } from '../../../src/node-files/node-files.ts';
 import { type Expired, NONE_EXPIRED } from '../../../src/rollout/plan/expired.ts';
+import { modeOf as modeOfPlans } from '../../../src/rollout/plan/mode.ts';
 import {
   type EtcdSeen,
-  modeOf as modeOfPlans,
   type NodeSituation,
   orderNodes,
   quorumAlong,
