@@ -33,6 +33,7 @@ export function storedDigest(chart: Chart, archive: string): string {
     if (existsSync(archive)) return sha256(readBytes(archive, chart.chart, MAX_ADDON_BYTES));
     throw placedError(locate(chart.at, ['chart']), `file ${JSON.stringify(chart.chart)} not found`);
   }
+
   if (!existsSync(digestFile(archive))) return '';
   const [source, line = ''] = readFileSync(digestFile(archive), 'utf8').split(/\r?\n/);
   return source === sourceLine(chart) ? line.slice(0, 64) : '';
@@ -53,15 +54,18 @@ export async function storeCharts(
     const name = `charts/${basename(archive)}`;
     if (charts.some((other) => other.archive === archive && sourceLine(other) !== sourceLine(chart)))
       throw placedError(chart.at, `a chart from a different source is also stored as ${name}`);
+
     const expected = storedDigest(chart, archive);
     const isStored = expected !== '' && existsSync(archive);
     if (!isStored && frozen)
       throw new BootstrapError('refused', `--frozen: ${name} must be downloaded first`, {
         hint: 'run `bootstrap render`, and commit charts/',
       });
+
     const content = isStored ? readBytes(archive, name, MAX_ADDON_BYTES) : await download(chart, registries);
     if (expected && sha256(content) !== expected) throw digestMismatch(name, isStored);
     if (isStored) continue;
+
     await makeDirectory(dirname(archive), 0o755);
     await writeFileAtomic(archive, content, 0o644);
     const digest = `${sourceLine(chart)}\n${sha256(content)}  ${basename(archive)}\n`;
@@ -82,6 +86,7 @@ async function download({ chart, repository, version }: Chart, { hosts }: Regist
   const dir = makeRunDir(undefined);
   const caFile = join(dir, 'ca.crt');
   const destination = join(dir, 'chart');
+
   try {
     mkdirSync(destination);
     // it replaces the CAs of the machine, and a registry may redirect to a public server
@@ -90,6 +95,7 @@ async function download({ chart, repository, version }: Chart, { hosts }: Regist
       ...(repository ? [`--repo=${repository}`] : isPlain ? ['--plain-http'] : []),
       ...(ca ? [`--ca-file=${caFile}`] : []),
     ];
+
     const what = `cannot download the chart ${chart} ${version}`;
     await runHelm(['pull', chart, `--version=${version}`, `--destination=${destination}`, ...from], { what });
     return readFileSync(join(destination, readdirSync(destination)[0] ?? ''));
@@ -118,11 +124,13 @@ export async function openChart(chart: LoadedChart) {
   const unpack = async () => unpackFiles(gunzipSync(content, { maxOutputLength: MAX_UNPACKED_BYTES }));
   const entries = await unpack().catch(() => new Map<string, Buffer>());
   const files = new Map([...entries].map(([path, file]) => [path.replace(/^[^/]*\//, ''), file]));
+
   const about = readManifest(files.get('Chart.yaml') ?? '');
   const found = textAt(about, 'version');
   if (!about) throw placedError(locate(chart.at, ['chart']), `${name} is not a chart`, 'create it with `helm package`');
   if (found.replace(/^v/, '') !== chart.version.replace(/^v/, ''))
     throw placedError(locate(chart.at, ['version']), `${name} contains version ${found}`);
+
   return { files, kubeVersion: textAt(about, 'kubeVersion') };
 }
 
@@ -140,6 +148,7 @@ export async function checkArchives(charts: readonly LoadedChart[], { version }:
     // Helm also separates conditions by commas. Those that only Helm understands, such as !=, are left to it
     const range = validRange(kubeVersion.replaceAll(',', ' ').replace(/\s+/g, ' '));
     if (!range || satisfies(version.text, range, { includePrerelease: true })) return [];
+
     const message = `${basename(chart.archive)} requires Kubernetes ${kubeVersion}, but the cluster has ${version.text}`;
     const report = chart.isInstalledOnce ? warningAt : errorAt;
     return [report(locate(chart.at, ['version']), message, 'choose another version of the chart')];

@@ -89,16 +89,19 @@ export async function withConnections<T>(
   const { machines = new Set(names) } = input;
   const scripts = { packageDir: space.packageDir, signal };
   const downloading = { ...scripts, preamble: proxyExport(cluster) };
+
   return withTransports(run, { cluster, machines, needed }, async (transports, unreachable) => {
     const nodeClients = new Map<string, NodeClient>();
     let through: Promise<ApiClient> | undefined;
     let reportFailure: FailureReport | undefined;
+
     try {
       const reached = (nodes: readonly ClusterNode[]) =>
         nodes.flatMap((node) => {
           const transport = transports.get(node.name);
           const fileSet = fileSets.find((each) => each.node === node.name);
           if (!transport || !fileSet || unreachable.has(node.name)) return [];
+
           const found = {
             name: node.name,
             nodeName: node.name.toLowerCase(),
@@ -120,6 +123,7 @@ export async function withConnections<T>(
           };
           return [found];
         });
+
       const controlPlane = reached(cluster.controlPlaneNodes).map(({ transport, ...node }): ManagedNode => {
         nodeClients.set(node.name, openNodeClient(transport, identities, signal));
         return node;
@@ -128,6 +132,7 @@ export async function withConnections<T>(
         const forward = transport.forward.bind(transport);
         return { ...node, reachesApi: (place) => reachApi(place, forward, identities, signal) };
       });
+
       return await work({
         names: nodeNames(cluster),
         controlPlane,
@@ -137,8 +142,10 @@ export async function withConnections<T>(
         apiThroughWorker: async () => {
           if (!names.length)
             throw new BootstrapError('unreachable', 'a cluster without control-plane nodes has no API');
+
           const [worker] = workers.flatMap(({ name }) => transports.get(name) ?? []);
           if (!worker) throw new BootstrapError('unreachable', 'no connected machine can forward requests to the API');
+
           through ??= apiAt(apiPlace(cluster), (address, port) => worker.forward(address, port), identities);
           return through;
         },
@@ -186,6 +193,7 @@ export async function withTransports<T>(
       .filter(({ name }) => machines.has(name))
       .map((node) => [node.name, openTransport(node, runDir)] as const),
   );
+
   try {
     const unreachable = new Map<string, BootstrapError>();
     const connect = async (transport: Transport) => {
@@ -196,12 +204,15 @@ export async function withTransports<T>(
         unreachable.set(transport.node, error);
       }
     };
+
     await step(`connecting to ${[...transports.keys()].join(', ')}`, () =>
       mapConcurrent([...transports.values()], connect, MACHINES_AT_ONCE),
     );
+
     const isWorker = cluster.workers.some(({ name }) => needed.has(name) && unreachable.has(name));
     const missing = [...needed].flatMap((node) => unreachable.get(node) ?? []);
     rejectUnreachable(missing, isWorker ? 'nodes' : 'control-plane nodes');
+
     return await work(transports, mapInOrderOf(transports.keys(), unreachable));
   } finally {
     await Promise.all([...transports.values()].map((transport) => transport.close()));
@@ -228,12 +239,14 @@ export function rejectUnreachable(errors: readonly BootstrapError[], what = 'nod
 export function unreachableError(errors: readonly BootstrapError[], what: string): BootstrapError | undefined {
   const [first] = errors;
   if (!first || errors.length === 1) return first;
+
   // print a hint that applies to all nodes only once
   const hint = errors.every((error) => error.hint === first.hint) ? first.hint : undefined;
   const lines = errors.flatMap((error) => [
     `  ${error.message}`,
     ...(error.hint && !hint ? [`    ${error.hint}`] : []),
   ]);
+
   const message = [`${errors.length} ${what} cannot be reached`, ...lines].join('\n');
   return new BootstrapError('unreachable', message, {
     timedOut: errors.some(isTimeout),
@@ -258,8 +271,10 @@ export async function readyApi(connections: Connections, seconds?: number): Prom
   const { nodeClients, workers, directApi, apiThroughWorker, signal } = connections;
   if (directApi) return directApi;
   if (!nodeClients.size && workers.length) return apiThroughWorker();
+
   const first = await firstReady(connections);
   if (first.ready) return first.ready.api();
+
   const wasReady = [...nodeClients.values()].some((client) => client.wasApiReady());
   const timeout = seconds ?? (wasReady ? scaled(API_SECONDS) : 0);
   let found = first;
@@ -268,8 +283,10 @@ export async function readyApi(connections: Connections, seconds?: number): Prom
     return checkResult(found.problems);
   };
   if (timeout) await waitFor(look, { seconds: timeout, signal });
+
   const { ready, problems } = found;
   if (ready) return ready.api();
+
   const waited = timeout ? ` within ${secondsText(timeout)}` : '';
   throw new BootstrapError('unreachable', `no apiserver is ready${waited} (${problems.map(pendingText).join('; ')})`, {
     timedOut: anyTimedOut(problems),
@@ -294,6 +311,7 @@ async function firstReady({ nodeClients, unreachable, names }: Connections): Pro
     if (!failure) return { ready: nodeClient, problems: [] };
     failures.set(node, failure);
   }
+
   return { problems: [...mapInOrderOf(names, failures)].map(([node, failure]) => prefixed(node, failure)) };
 }
 

@@ -54,6 +54,7 @@ export async function keepOutOfGit(dir: string, ...files: readonly string[]): Pr
   const path = join(dir, '.gitignore');
   const before = existsSync(path) ? readFileSync(path, 'utf8') : '';
   const present = before.split(/\r?\n/);
+
   const missing = files
     .flatMap((file) => pathBelow(dir, file) ?? [])
     .map((below) => `/${below.replace(/[\\*?[\] ]/g, '\\$&')}`)
@@ -61,6 +62,7 @@ export async function keepOutOfGit(dir: string, ...files: readonly string[]): Pr
     .map((line) => line.replace(/\d{4}-?\d\d-?\d\d.*/, (dated) => dated.replace(/\d/g, '[0-9]')))
     .filter((line) => !present.includes(line) && !present.includes('*'));
   if (!missing.length) return;
+
   await writeFileAtomic(path, `${before.replace(/([^\n])$/, '$1\n')}${missing.join('\n')}\n`, 0o644);
 }
 

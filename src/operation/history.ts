@@ -75,24 +75,29 @@ export async function recordInHistory<T>(
       log('info', `the change is not in the history: ${errorText(error)}`);
     }
   };
+
   const begun = {
     begun: new Date().toISOString(),
     by: thisUser(),
     command,
     ...(await commitIn(space)),
   };
+
   const end = (error?: unknown) => {
     const why = error === undefined ? {} : { error: oneLine(errorText(error), 300) };
     return save({ ...begun, ended: new Date().toISOString(), ...changes(), ...why });
   };
+
   // an error from here on does not belong to an earlier change of this command
   onFailure?.(undefined);
   if (!lacksQuorum) await save(begun);
   markChanged();
+
   const result = await work().catch(async (error: unknown) => {
     await end(error);
     throw error;
   });
+
   await end();
   onFailure?.(end);
   return result;
@@ -110,7 +115,9 @@ async function saveIn(api: Pick<ApiClient, 'request'>, entry: HistoryEntry): Pro
     if (!isSuccess(answer)) throw new Error(messageOf(answer));
     return bodyOf<ConfigMap>(answer);
   };
+
   const object = await patch({ [PREFIX + entry.begun.replaceAll(':', '.')]: JSON.stringify(entry) });
+
   const names = Object.keys(object?.data ?? {}).filter((name) => name.startsWith(PREFIX));
   const old = names.sort().slice(0, -MAX_ENTRIES);
   if (old.length) await patch(mapOf(old.map((name) => [name, null])));

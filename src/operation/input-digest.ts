@@ -22,17 +22,21 @@ export function inputDigest(space: Workspace, document: Tree, cluster: Cluster):
     const mayRead = space.trusted || whyNotRead(path, dir, base) === undefined;
     parts.push(name, mayRead ? hashOf(path) : undefined);
   };
+
   const builtin = join(space.packageDir, 'profiles');
   const profiles = cluster.layers.filter(({ folder }) => folder.path !== builtin);
   for (const { name, folder } of profiles) add(name, join(folder.path, `${name}.yaml`), dirname(folder.path));
+
   for (const { dir, path, source } of templateFolders(space, profiles)) {
     const folder = source === 'profile' ? dirname(path) : path;
     // without hidden files, such as those of editors
     const files = unlessUnreadable(() => filesIn({ ...space, dir }, folder, /(?:^|\/)[^./][^/]*$/)) ?? [];
     for (const file of files) add(file.name, file.path, dir);
   }
+
   for (const [field, name] of referencesIn(cluster.spec))
     if (field !== 'chart' && field !== 'valuesFiles') add(name, resolve(base, name), space.dir);
+
   return sha256(JSON.stringify(parts));
 }
 

@@ -13,6 +13,7 @@ const MAX_DEPTH = 3;
 export function findKeyCopies(dir: string): readonly string[] {
   const store = openPlainStore(dir);
   const publicFiles = [...Object.values(AUTHORITY_PATHS).map((path) => `${path}.crt`), 'sa.pub'];
+
   const isCopy = (file: string) => {
     try {
       const text = readAsItIs(file)?.text ?? '';
@@ -23,6 +24,7 @@ export function findKeyCopies(dir: string): readonly string[] {
       return false;
     }
   };
+
   return keyFilesIn(dir, 0).filter(isCopy);
 }
 
@@ -32,6 +34,7 @@ function keyFilesIn(folder: string, depth: number): readonly string[] {
   return entriesOf(folder).flatMap((entry) => {
     const path = join(folder, entry.name);
     if (entry.isFile()) return /\.(key|pem)$/.test(entry.name) ? path : [];
+
     const isSkipped = entry.name === '.git' || (depth === 0 && GENERATED_DIRS.includes(entry.name));
     return entry.isDirectory() && !isSkipped && depth < MAX_DEPTH ? keyFilesIn(path, depth + 1) : [];
   });

@@ -35,6 +35,7 @@ export function loadAddons(space: Workspace, cluster: Cluster): readonly Addon[]
       byName.set(file.name.replace(/\.age$/, ''), file);
     }
   }
+
   const diagnostics: Diagnostic[] = [];
   const addons = [...byName]
     .sort(([a], [b]) => (a < b ? -1 : 1))
@@ -51,9 +52,11 @@ export function loadAddons(space: Workspace, cluster: Cluster): readonly Addon[]
     throw new BootstrapError('cluster-file', `${space.show(join(space.dir, 'addons'))}: some files cannot be applied`, {
       diagnostics,
     });
+
   const conflicts = [...checkNetworkAddons(cluster, addons, loadCharts(space, cluster))];
   if (conflicts.length)
     throw new BootstrapError('cluster-file', 'the pod network would not work', { diagnostics: conflicts });
+
   // an empty directory may still be waiting for git or a decryption tool: do not delete objects because of it
   return addons.length ? addons : undefined;
 }
@@ -62,12 +65,15 @@ function readFile({ dir }: Workspace, name: string, path: string, file: string):
   if (path.endsWith(SEALED)) {
     const misplaced = `${file}: an encrypted file must be in addons/ of the cluster directory`;
     if (!path.startsWith(join(dir, 'addons'))) throw new BootstrapError('cluster-file', misplaced);
+
     const content = openedAddonFile(path);
     return content ? readAddon(name, file, content) : { name, objects: [], warnings: [], locked: file };
   }
+
   const addon = readAddon(name, file, readBytes(path, file, MAX_ADDON_BYTES));
   const secrets = addon.objects.filter(({ kind, data }) => kind === 'Secret' && (data['data'] || data['stringData']));
   if (!secrets.length || !isEncrypted(join(dir, 'pki'))) return addon;
+
   const message = `${file} is not encrypted, although the keys are, and contains Secrets: ${listed(secrets.map((each) => each.name))}`;
   const unencrypted = warning(message, `run \`bootstrap pki encrypt ${file}\``);
   return { ...addon, warnings: [...addon.warnings, unencrypted] };
@@ -87,15 +93,18 @@ export function loadCharts(space: Workspace, cluster: Cluster, isRetried = false
         mergeValues,
         chart.isCilium ? ciliumValues(cluster) : {},
       );
+
     const archive = isArchive(chart.chart)
       ? pathOf(at(chart.at, ['chart']) ?? chart.at)
       : join(space.dir, 'charts', `${chartName(chart)}-${chart.version}.tgz`);
+
     const isSealed = ({ name }: (typeof files)[number]) => name.endsWith(SEALED);
     const ofArchive = storedDigest(chart, archive);
     const digestOf = (values: JsonMap) =>
       sha256(`${ofArchive}${jsonText(values)}${chart.skipsDefinitions ? 'skipCRDs' : ''}`);
     const publicDigest = digestOf(merged(files.filter((each) => !isSealed(each))));
     const sealed = chart.valuesFiles.map(pathOf).filter((path) => path.endsWith(SEALED) && existsSync(path));
+
     return {
       ...chart,
       archive,
@@ -120,6 +129,7 @@ function readValuesFile(place: Tree, path: string): { readonly name: string; rea
     const hint = existsSync(path + SEALED) ? `it is encrypted: write ${name}${SEALED}` : undefined;
     throw placedError(place, `file ${JSON.stringify(name)} not found`, hint);
   }
+
   const content = found.endsWith(SEALED) ? openedAddonFile(found) : readBytes(found, name, MAX_ADDON_BYTES);
   return { name, values: content && readValues(name, content).reduce(mergeValues, {}) };
 }
@@ -145,12 +155,14 @@ export function rejectLocked(loaded: OwnAddons): void {
 export async function allAddons(loaded: OwnAddons) {
   rejectLocked(loaded);
   const charts = await loaded.renderCharts();
+
   for (const { failure, needsCluster } of charts) {
     if (!failure) continue;
     const hint =
       'its images are found without a cluster. If it checks for a kind, add the CustomResourceDefinition to addons/';
     throw needsCluster ? new BootstrapError(failure.code, failure.message, { hint, cause: failure }) : failure;
   }
+
   return [...(loaded.addons() ?? []), ...charts];
 }
 

@@ -119,6 +119,7 @@ export async function loadChecked(
     broken.filter(({ changesFiles }) => changesFiles || use !== 'keep'),
     errors,
   );
+
   const loaded = { ...unchecked, context: { ...unchecked.context, keepsSettings: use === 'keep' } };
   const found = [
     ...asWarnings(broken.flatMap((part) => part.diagnostics)),
@@ -132,10 +133,12 @@ export async function loadChecked(
   );
   if (all.some((diagnostic) => diagnostic.severity === 'error'))
     throw clusterFileError(space.show(space.clusterFile), all);
+
   const ofTemplates = checkUserTemplates(loaded.cluster, loaded.context);
   // other commands fail if they need these API objects
   if (use === 'validate' && ofTemplates.some(({ severity }) => severity === 'error'))
     throw clusterFileError(space.show(space.clusterFile), [...all, ...ofTemplates]);
+
   return { ...loaded, warnings: [...all, ...asWarnings(ofTemplates)] };
 }
 
@@ -166,7 +169,9 @@ export async function loadUnchecked(
   const { cluster: unfilled, document, diagnostics, omitted } = withHint(space, () => inspectCluster(from));
   if (!unfilled) throw clusterFileError(from.shown, diagnostics);
   renewLocksInThread(allNodes(unfilled).length > MANY_NODES);
+
   const { cluster, context, broken, warnings } = await loadRendering(space, unfilled);
+
   let { packages } = cluster;
   try {
     if (options.bundle !== undefined) openOfflineBundle(resolve(options.bundle));
@@ -174,12 +179,14 @@ export async function loadUnchecked(
   } catch (error) {
     broken.push({ kind: 'bundle', changesFiles: false, diagnostics: diagnosticsOf(error), error });
   }
+
   let addons: { readonly found: readonly Addon[] | undefined } | undefined;
   const readOnce = () => {
     // encrypted files may have been decrypted in the meantime
     if (!addons || addons.found?.some(({ locked }) => locked)) addons = { found: loadAddons(space, cluster) };
     return addons.found;
   };
+
   const charts = () => loadCharts(space, cluster, options.retry);
   let rendered: Promise<readonly RenderedChart[]> | undefined;
   const render = async (): Promise<readonly RenderedChart[]> => {
@@ -195,6 +202,7 @@ export async function loadUnchecked(
     await storeCharts(charts(), cluster, options.frozen === true);
     return renderCharts(charts(), readOnce() ?? [], cluster);
   };
+
   return {
     cluster: { ...cluster, packages },
     context: { ...context, onlyWorkers: options.onlyWorkers },
@@ -240,6 +248,7 @@ export function withHint<T>({ clusterFile, show }: Workspace, read: () => T): T 
     return read();
   } catch (error) {
     if (!(error instanceof BootstrapError) || error.missingFile !== show(clusterFile)) throw error;
+
     const other = otherSpelling(clusterFile);
     const hint = existsSync(other)
       ? `the cluster file is called cluster.yaml: \`mv ${shellQuoted(show(other))} ${shellQuoted(show(clusterFile))}\``
@@ -311,6 +320,7 @@ async function loadRendering(space: Workspace, unfilled: Cluster) {
   const { cluster, names: sourceNames, diagnostics } = await fillSources(unfilled);
   const errors = diagnostics.filter(({ severity }) => severity === 'error');
   if (errors.length) broken.push({ kind: 'template', changesFiles: true, diagnostics: errors, error: undefined });
+
   const context: RenderContext = {
     catalogue: await loadCatalogue(cluster.version.minor),
     templates,
@@ -333,6 +343,7 @@ export async function withAddonWarnings(loaded: CheckedCluster): Promise<Checked
   const ofCharts = await checkArchives(loaded.charts(), loaded.cluster);
   if (ofCharts.some(({ severity }) => severity === 'error'))
     throw new BootstrapError('cluster-file', 'a chart cannot be installed', { diagnostics: ofCharts });
+
   const locked = lockedFiles(loaded).map((file) => warningAt(undefined, `${file} is encrypted, and was not checked`));
   const files = loaded.addons() ?? [];
   const network = [
@@ -342,6 +353,7 @@ export async function withAddonWarnings(loaded: CheckedCluster): Promise<Checked
       files.flatMap(({ objects }) => objects),
     ),
   ];
+
   return {
     ...loaded,
     warnings: [...loaded.warnings, ...addonWarnings(files), ...locked, ...network, ...ofCharts],
@@ -354,6 +366,7 @@ async function loadTemplates(space: Workspace, cluster: Cluster) {
   const broken: BrokenPart[] = [];
   const sources: TemplateFile[] = [];
   const isSource = sourceMatcher(space, cluster);
+
   for (const folder of templateFolders(space, cluster.layers)) {
     const kind = folder.dir === space.dir ? 'template' : 'common template';
     const isOptional = folder.source === 'common';
@@ -362,6 +375,7 @@ async function loadTemplates(space: Workspace, cluster: Cluster) {
     const add = async ({ name, file, source, read }: TemplateFile) => {
       templates = await withUserTemplates(templates, [{ name, file, source, text: read(), isOptional }]);
     };
+
     try {
       for (const file of templateFiles(space, folder)) {
         const isBuiltin = TEMPLATE_NAMES.some((each) => each === file.name);
@@ -373,5 +387,6 @@ async function loadTemplates(space: Workspace, cluster: Cluster) {
       skip(error, true);
     }
   }
+
   return { templates, broken, ...checkSourceFiles(space, sources, cluster, isSource) };
 }

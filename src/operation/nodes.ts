@@ -11,6 +11,7 @@ export function nodeNamed(cluster: Cluster, name: string): ClusterNode {
   const nodes = allNodes(cluster);
   const node = nodes.find((each) => each.name === name);
   if (node) return node;
+
   const names = nodes.map((each) => each.name);
   throw new BootstrapError('usage', `node ${JSON.stringify(name)} does not exist`, {
     hint: didYouMean(name, names) ?? `nodes: ${names.join(', ')}`,

@@ -125,9 +125,11 @@ export async function withCluster<T>(
     renderClusterDirectory(space, loaded, { ...rendering, ...known });
   const rendered = request.rendered ?? (await run.step('rendering the cluster directory', () => renderWith({})));
   request.onRendered?.(rendered);
+
   const fileSets = [...rendered.fileSets, ...removed.map(({ name }) => makeNodeFiles(name, [], []))];
   const workers = [...cluster.workers, ...removed];
   const input = { ...request, cluster: { ...cluster, workers }, rendered: { ...rendered, fileSets } };
+
   const workWith = (connections: Connections) => work({ space, loaded, cluster, rendered, connections, renderWith });
   return withConnections(run, input, (connections) =>
     request.fallsBackToApi ? withApiFallback(run, input, connections, workWith) : workWith(connections),
@@ -180,6 +182,7 @@ export async function withDirectApiChange<T>(
   const api = await run.step('looking for an API', () =>
     findApi(loaded.cluster, rendered.identities, retryFor(seconds, run.signal), waitingForApi),
   );
+
   try {
     const record = await beginApiChange(api, request);
     return await withObjectLock(run, [], (objectLock) => work(api, record, objectLock));
@@ -200,6 +203,7 @@ export async function withOptionalApi<T>(
   const { loaded, rendered } = request;
   const api = await tryDirectApi(loaded.cluster, rendered.identities, run.signal);
   if (api instanceof BootstrapError) return work(api.message);
+
   try {
     await beginApiChange(api, request);
     return await work(api);
@@ -221,6 +225,7 @@ export function beginChange<T>(
     if (outdated && !tolerates?.(outdated)) rejectOutdatedDirectory(outdated);
     // without SSH, the API has the only record, so it must be read
     if (connections.directApi) await beginApiChange(connections.directApi, { space, rendered });
+
     const apis = apisOf(connections);
     const record: RecordChange = (change, details) => {
       rendered.markApplied?.();

@@ -34,6 +34,7 @@ export function filesIn(space: Workspace, folder: string, pattern: RegExp) {
   } catch (error) {
     throw fileError(space.show(root), 'read', error);
   }
+
   return names
     .filter((name) => pattern.test(name))
     .sort()
@@ -44,8 +45,10 @@ export function filesIn(space: Workspace, folder: string, pattern: RegExp) {
 export function* referencesIn(tree: Tree, key = ''): Generator<readonly [key: string, text: string]> {
   // these belong to other programs
   if (/^(?:values|manifest|patch|extraArgs|labels|taints)$/.test(key)) return;
+
   if (tree.kind === 'list') for (const item of tree.items) yield* referencesIn(item, key);
   if (tree.kind === 'map') for (const [name, item] of tree.entries) yield* referencesIn(item, name);
+
   const text = tree.kind === 'scalar' ? asText(tree) : undefined;
   if (text && /^(?:source|configFile|key|caFile|config|chart|valuesFiles)$/.test(key)) yield [key, text];
 }

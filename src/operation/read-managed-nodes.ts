@@ -74,9 +74,11 @@ export async function readPkiOnNodes(
     const more = [CURRENT, KUBELET_CONFIG, ...(isShared ? SHARED : [])];
     return [node, await readWithLeaves(agent, leavesOf(inventory, node), more)] as const;
   };
+
   const nodes: ReadonlyMap<string, Files> = new Map(await mapConcurrent(agents, read, MACHINES_AT_ONCE));
   const managed = cluster.controlPlaneNodes.flatMap(({ name }) => (nodes.get(name)?.has(CURRENT) ? [name] : []));
   if (!managed.length) return undefined;
+
   // a change of CAs or nodes may not have reached all of them
   const records = managed.map((name) => {
     const generations = readGenerations(nodes.get(name)?.get(RECORDS) ?? '');
@@ -85,9 +87,11 @@ export async function readPkiOnNodes(
   const [newest] = records.toSorted((a, b) => b.generations.length - a.generations.length);
   const source = newest?.name ?? '';
   if (newest?.generations.length) rejectOutdatedDirectory(findOutdatedDirectory(newest, records));
+
   const onNodes = newest?.generations ?? [];
   const isApiNewer = !onNodes.length || compareGenerations(inApi, onNodes).kind === 'ahead';
   const generations = isApiNewer ? inApi : onNodes;
+
   const shared: Files = nodes.get(source) ?? new Map();
   const bucketLogin = /"(.+)"/.exec(shared.get(BUCKET_LOGIN_FILE) ?? '')?.[1];
   const others: readonly PkiFile[] = [
@@ -99,6 +103,7 @@ export async function readPkiOnNodes(
       content: new SecretText(`${login}\n`),
     })),
   ];
+
   return {
     endpoints: parseEndpoints(shared.get(ENDPOINTS_FILE) ?? ''),
     lostKeys: inventory.authorities.flatMap(({ name, path }) => (shared.has(`${PKI}/${path}.key`) ? [] : [name])),
@@ -168,11 +173,13 @@ function pairIn({ leaf, path }: LeafOnNode, files: Files): readonly PkiFile[] {
     const data = new RegExp(`client-${field}-data: "?([\\w+/=]+)`).exec(files.get(ADMIN_KUBECONFIG) ?? '')?.[1];
     return data && Buffer.from(data, 'base64').toString();
   };
+
   const [certificate, key] =
     leaf === 'admin'
       ? [embedded('certificate'), embedded('key')]
       : [files.get(`${leafPath(leaf)}.crt`), files.get(`${leafPath(leaf)}.key`)];
   if (!certificate || !key) return [];
+
   return [
     { path: `${path}.key`, content: new SecretPem(key) },
     { path: `${path}.crt`, content: certificate },
@@ -183,6 +190,7 @@ function pairIn({ leaf, path }: LeafOnNode, files: Files): readonly PkiFile[] {
 function encryptionKeys(files: Files): ReadonlyMap<string, string> {
   const config = parseManifest(files.get(ENCRYPTION_CONFIG) ?? '');
   if (typeof config === 'string') return new Map();
+
   const providers = listAt(config, 'resources').flatMap((group) => listAt(group, 'providers'));
   const keys = providers.flatMap((each) => [...listAt(each, 'secretbox', 'keys'), ...listAt(each, 'aescbc', 'keys')]);
   return new Map(keys.map((key) => [textAt(key, 'name'), textAt(key, 'secret')]));

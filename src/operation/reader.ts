@@ -95,17 +95,20 @@ export async function withReader<T>(
   const { server, ...access } = readKubeconfig(kubeconfig, shown, ANOTHER, (path) => read(path)?.text);
   const proxy = unusedProxy(access.reach.host);
   if (proxy) run.warn(proxy);
+
   const [certificate] = certificatesIn(access.cert);
   if (!certificate)
     throw new BootstrapError('usage', `${shown}: its client certificate cannot be read`, { hint: ANOTHER });
   const { notAfter } = certificate;
   if (notAfter < Date.now())
     throw new BootstrapError('failed', `${shown}: its certificate has expired on ${day(notAfter)}`, { hint: ANOTHER });
+
   const client = openApi({ ...access, what: `the API at ${server}` });
   try {
     const isReader = certificate.x509.subject.split('\n').includes(`O=${READERS}`);
     const api = readingOnly(client, isReader);
     const store = withoutKeys({ ...stored, read });
+
     const [view, trust, outdated] = await run.step(`asking ${api.what}`, async () => {
       await rejectDenied(api, shown, run.signal);
       const own = { generations: readGenerations(store.read(GENERATIONS)?.text ?? ''), trust: new Set<string>() };
@@ -116,6 +119,7 @@ export async function withReader<T>(
       if (!own.generations.length) rejectOtherMachines(loaded.cluster, view, shown);
       return [view, own, found] as const;
     });
+
     const identities = withAuthority(availablePki(inventoryOf(space, loaded.cluster), store), access.ca as Pem, view);
     const rendered: RenderedFile = (node, path) => {
       const file = join(space.dir, 'nodes', node, path);
@@ -123,6 +127,7 @@ export async function withReader<T>(
       return existsSync(file) ? readFileSync(file) : undefined;
     };
     const wanted = renderOpen(loaded, identities, view, rendered);
+
     const loadKeys = async () => {
       await unlockKeys?.();
       return availablePki(inventoryOf(space, loaded.cluster), { ...stored, read });
@@ -132,6 +137,7 @@ export async function withReader<T>(
       if (isReader) return 'read-only users may not connect to them';
       return queryMembers(client, wanted.fileSets, loadKeys, run.signal);
     };
+
     return await work({
       api,
       queryEtcd,
@@ -183,6 +189,7 @@ function readingOnly(api: ApiClient, isReader: boolean): ReadingApi {
     if (/^\/api\/v1\/(namespaces\/[^/]+\/)?secrets(\/|$)/.test(path)) throw new Error(`a reader asks for ${path}`);
     return path;
   };
+
   return {
     what: api.what,
     get: (path, options) => api.get(allowed(path), options),
@@ -206,6 +213,7 @@ async function rejectDenied(api: ReadingApi, shown: string, signal: AbortSignal)
     throw replaceHint(error, hint);
   });
   if (isSuccess(answer)) return;
+
   if (answer.status === 401)
     throw new BootstrapError('failed', `${api.what} rejects the credentials in ${shown}`, {
       hint: `they are for another cluster, or their CA was removed; ${ANOTHER}`,
@@ -225,6 +233,7 @@ function rejectOtherMachines({ name, controlPlaneNodes: nodes }: Cluster, view: 
   const there = addressesIn(view);
   const isOwn = nodes.some(({ addresses }) => addresses.some((address) => there.includes(address)));
   if (isOwn || !there.length || !nodes.length) return;
+
   throw new BootstrapError('refused', `${shown} is for another cluster: its nodes have ${listed(there, 3)}`, {
     hint: `no control-plane node of ${name} in the cluster file has one of these addresses`,
   });
@@ -244,12 +253,15 @@ function unrelated(outdated: OutdatedDirectory, shown: string): BootstrapError {
 function withAuthority(pki: Pki, ca: Pem, { pods }: ApiView): Pki {
   const own = pki.authorities.get('kubernetes');
   if (!own) return pki;
+
   const managers = [...pods].flatMap(([name, pod]) => (name.startsWith('kube-controller-manager-') ? [pod] : []));
   const signs = !managers.length || jsonText(managers).includes('--cluster-signing-key-file=');
+
   const all = jsonText(managers).includes(SERVER_TRUST_FILE) ? certificatesIn(ca) : [];
   const issuers = all.filter((each) => all.some((other) => findIssuers([other], [each]).length));
   const bundle = issuers.length ? joinPem(all.filter((each) => !issuers.includes(each))) : ca;
   const fromKubeconfig = { certificate: bundle, bundle, ...(issuers.length && { chain: joinPem(issuers) }) };
+
   const known: Authority = { ...(own.certificate ? own : fromKubeconfig), key: signs ? own.key : undefined };
   return { ...pki, authorities: new Map([...pki.authorities, ['kubernetes', known]]) };
 }
@@ -261,20 +273,24 @@ function withAuthority(pki: Pki, ca: Pem, { pods }: ApiView): Pki {
 function renderOpen({ cluster, context }: CheckedCluster, identities: Pki, { pods }: ApiView, rendered: RenderedFile) {
   const { fileSets } = renderCluster(cluster, identities, context);
   const unseen = new Set<string>();
+
   const known = (node: string, pod: string): string | undefined => {
     const files = fileSets.find((fileSet) => fileSet.node === node)?.files ?? [];
     const starts = files.filter(({ effect }) => effect.kind === 'pods' && effect.pods.includes(pod));
     const isOpen = ({ sensitive, content }: (typeof files)[number]) => !sensitive && content.length > 0;
     if (starts.every(isOpen)) return undefined;
+
     const before = inputsIn(readManifest(rendered(node, manifestPath(pod)) ?? ''));
     if (before)
       return starts.filter(isOpen).every(({ path, content }) => rendered(node, path)?.equals(content))
         ? before
         : undefined;
+
     const running = inputsIn(pods.get(nameOnNode(pod, node)));
     if (running) unseen.add(pod);
     return running;
   };
+
   const compared = renderCluster(cluster, identities, context, known);
   return {
     fileSets: compared.fileSets,

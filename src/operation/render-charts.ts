@@ -27,17 +27,21 @@ export async function renderCharts(
     const rendered = await template(chart, cluster, ofFiles, !chart.skipsDefinitions);
     const lacksDefinitions = rendered.failure && !chart.skipsDefinitions;
     const definitions = lacksDefinitions ? await definitionsIn(files, chart, cluster) : rendered.definitions;
+
     const texts = [...files].flatMap(([path, content]) => (path.includes('crds/') ? [] : [content]));
     const mentions = (word: string) => texts.some((text) => text.includes(word));
     const isPacked = [...files.keys()].some((path) => path.endsWith('.tgz'));
     const needsCluster = isPacked || ['APIVersions', 'lookup'].some(mentions);
     return { mentions, chart: { ...chart, ...rendered, definitions, needsCluster } };
   });
+
   const ofCharts = apisOf(first.flatMap(({ chart }) => [...chart.definitions, ...chart.objects]));
   const added = ofCharts.filter((api) => !ofFiles.includes(api));
   const groups = [...new Set(added.map((api) => api.replace(/\/.*/, '')))];
+
   return mapConcurrent(first, async ({ mentions, chart }) => {
     if (!chart.needsCluster || !groups.some((group) => chart.failure || mentions(group))) return chart;
+
     const { failure: _, ...rest } = chart;
     return {
       ...rest,
@@ -75,6 +79,7 @@ async function template(
     ...(includesDefinitions ? ['--include-crds'] : []),
   ];
   const what = `${releaseName(chart)} cannot be rendered`;
+
   try {
     const parts = (await runHelm(['template', release, archive, ...options], { what, values, secrets })).split(SOURCE);
     const objectsOf = (some: readonly string[]) => readAddon(chart.name, what, Buffer.from(some.join(''))).objects;

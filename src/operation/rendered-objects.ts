@@ -44,6 +44,7 @@ export function objectTexts(
 function expanded(configMap: JsonMap): JsonMap {
   const { data } = configMap;
   if (!isMap(data)) return configMap;
+
   const expand = (text: Json): Json => {
     if (typeof text !== 'string' || !text.includes('\n')) return text;
     return (/^kind: /m.test(text) && readManifest(text)) || text.split('\n');

@@ -44,26 +44,32 @@ export type RolloutTimes = Pick<
 /** @param command e.g. `bootstrap apply` */
 export function startRun(command: string, { signal, onEvent }: Pick<Run, 'signal' | 'onEvent'>): Run {
   const waiting = (text: string) => onEvent({ kind: 'waiting', text });
+
   return {
     who: `${command} by ${thisUser()} (process ${process.pid})`,
     signal,
     onEvent,
     waiting,
+
     note: (text, about) => {
       log('info', about === undefined ? text : `${about}: ${text}`);
       onEvent({ kind: 'note', text, ...(about !== undefined && { about }) });
     },
+
     warn: (text, hint) => {
       log('info', `warning: ${text}`);
       onEvent({ kind: 'warning', text, ...(hint !== undefined && { hint }) });
     },
+
     step: async (name, work) => {
       if (signal.aborted) throw new BootstrapError('failed', 'interrupted');
+
       const began = performance.now();
       const ended = (how: string) =>
         log('info', `${name}: ${how} after ${((performance.now() - began) / 1000).toFixed(1)} s`);
       log('info', name);
       waiting(name);
+
       try {
         const result = await work();
         ended('done');

@@ -35,6 +35,7 @@ export function planServeFolder(directory: RenderedCluster, chosen: ReadonlySet<
   const index = publishedIndex(root);
   const wanted = wantedServed(directory);
   const changes = planServed(root, wanted, chosen);
+
   const outdated = changes.length ? [`the pods of ${listed(changes.map(({ node }) => node))}`] : [];
   if (index && wanted) {
     const withNewToken = [...wanted.tokens].flatMap(([node, token]) =>
@@ -44,6 +45,7 @@ export function planServeFolder(directory: RenderedCluster, chosen: ReadonlySet<
     if (index.endpoint !== wanted.endpoint) outdated.push('the endpoint');
     if (index.tls.certificate !== sha256(wanted.tls.certificate)) outdated.push('the server certificate');
   }
+
   return {
     changes,
     outdated,
@@ -76,14 +78,17 @@ export async function renewServedCertificate(
   const wanted = wantedServed(directory);
   if (!index || !wanted || index.tls.certificate === sha256(wanted.tls.certificate))
     return { isRenewed: false, warnings: [] };
+
   const keep = (reason: string) => ({
     isRenewed: false,
     warnings: [warning(`${directory.space.show(root)}/ keeps its old certificate, because ${reason}`, HOW_TO_PUBLISH)],
   });
   if (index.endpoint !== wanted.endpoint) return keep('spec.serve.endpoint has changed');
+
   const [old] = certificatesIn(readStored(join(root, CERTIFICATE))?.text ?? '');
   const trusted = certificatesIn(authorityOf(directory.rendered.identities, 'kubernetes').bundle);
   if (old && !trusted.some((ca) => isIssuedBy(old, ca))) return keep('the cluster CA has changed');
+
   await publishCertificate(root, index, wanted);
   return { isRenewed: true, warnings: [] };
 }
@@ -108,6 +113,7 @@ function describeMove(from: string | undefined, to: string | undefined): readonl
 function wantedServed({ space, loaded, rendered: { served, identities } }: RenderedCluster): WantedServed | undefined {
   const { name, serve } = loaded.cluster;
   if (!serve || !identities.serve) return undefined;
+
   const { pair, tokens } = identities.serve;
   const endpoint = formatHostPort(serve.endpoint);
   const recipients = readRecipients(join(space.dir, 'pki'));

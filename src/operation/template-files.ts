@@ -62,6 +62,7 @@ export function templateFiles(
 ): readonly TemplateFile[] {
   if (source === 'profile' && existsSync(join(dir, folder)))
     rejectOutsidePaths({ ...space, dir }, join(dir, folder), 'cluster-file');
+
   return filesIn({ ...space, dir }, folder, pattern).map(({ name, path, file }) => ({
     name: name.replace(/\.hbs$/, ''),
     file,
@@ -92,11 +93,13 @@ export function templateFinder(space: Workspace, profiles: Cluster['layers']): S
   const template: SourceFinder['template'] = (field, path) => {
     const source = asText(field) ?? '';
     files ??= templateFolders(space, profiles).flatMap((folder) => templateFiles(space, folder));
+
     const exists = existsSync(path);
     const found = files.findLast((each) => (exists ? each.path === path : each.name === nameOfSource(source)));
     if (found && !exists) rejectSharedName(field, found.name, files, profiles);
     if (found) return { file: found.file, text: found.read(), isFilled: true };
     if (exists) return undefined;
+
     throw new BootstrapError('cluster-file', `template ${JSON.stringify(source)} does not exist`, {
       hint:
         didYouMean(
@@ -105,6 +108,7 @@ export function templateFinder(space: Workspace, profiles: Cluster['layers']): S
         ) ?? `create templates/${nameOfSource(source)}.hbs in the cluster directory, or below profiles/NAME/`,
     });
   };
+
   return { template, plainFile: (field) => findPlainFile(space, profiles, field) };
 }
 
@@ -119,6 +123,7 @@ function findPlainFile(space: Workspace, profiles: Cluster['layers'], field: Tre
       hint: `the path is relative to the cluster file, or to ${folder}`,
     });
   }
+
   rejectSharedName(field, found.name, files, profiles);
   rejectForbidden(space, found);
   return found.path;
@@ -133,6 +138,7 @@ function rejectSharedName(
 ): void {
   const { origin } = field;
   if (origin.kind !== 'profile') return;
+
   const owners = profiles.filter(
     (profile) =>
       files.some((file) => file.name === name && file.source === `profile ${profile.name}`) &&
@@ -140,6 +146,7 @@ function rejectSharedName(
   );
   const last = owners.at(-1)?.name;
   if (last === origin.profile || !owners.some((owner) => owner.name === origin.profile)) return;
+
   const what = asText(field)?.endsWith('.hbs') ? `template ${name}.hbs` : `file ${name}`;
   const message = `the profiles "${origin.profile}" and "${last}" each use their own ${what}`;
   throw new BootstrapError('cluster-file', message, { hint: 'rename one of the templates, and its "source"' });
@@ -150,6 +157,7 @@ export function sourceMatcher({ clusterFile }: Workspace, { spec, layers }: Clus
   const sources = [spec, ...layers.map((layer) => layer.spec)].flatMap((each) =>
     [...referencesIn(each)].map(([, text]) => text),
   );
+
   const known = new Set(
     sources
       .filter((text) => text.endsWith('.hbs'))
@@ -170,15 +178,18 @@ export function checkSourceFiles(
 ) {
   const filled = new Set(cluster.sourceTemplates.map(({ template }) => template.file));
   const versions = new Map<string, Version>();
+
   const warnings = files.flatMap((each) => {
     const { name, file, source } = each;
     const hint = `add \`source: ${name}.hbs\` to an entry of spec.staticPods, spec.files or spec.patches`;
     if (!isSource(each)) return source === 'common' ? [] : warningAt(undefined, `${file} is not used`, hint);
+
     const other = resolve(dirname(clusterFile), `${name}.hbs`);
     if (!filled.has(file) && existsSync(other)) {
       const message = `${file} is not used, because ${show(other)} takes precedence`;
       return warningAt(undefined, message, `rename that file, or move it to templates/${name}.hbs`);
     }
+
     try {
       const text = each.read();
       const version = { name, file, source, text, digest: digestOf(text), replaces: versions.get(name) };
@@ -190,6 +201,7 @@ export function checkSourceFiles(
       throw error;
     }
   });
+
   return {
     warnings,
     hasIdleSources: files.some(({ source, file }) => source.startsWith('profile') && !filled.has(file)),
@@ -207,11 +219,13 @@ export function unusedFiles(
   omitted: readonly string[],
 ): readonly Diagnostic[] {
   if (omitted.includes('spec.profiles')) return [];
+
   const named = new Set([...referencesIn(spec)].map(([, path]) => resolve(dirname(space.clusterFile), path)));
   for (const [, source] of referencesIn(spec)) {
     if (source.endsWith('.hbs') || existsSync(resolve(dirname(space.clusterFile), source))) continue;
     for (const { dir, path } of templateFolders(space, layers)) named.add(join(dir, path, nameOfSource(source)));
   }
+
   return [commonDir(space.dir) ?? [], space.dir].flat().flatMap((dir) => {
     const chosen = layers.filter(({ folder }) => dirname(folder.path) === dir).map(({ name }) => name);
     const paths = ['profiles', 'templates'].flatMap((folder) => filesBelow(dir, join(dir, folder)));
@@ -258,10 +272,12 @@ function whyUnused(
       return isOwn || profile.endsWith('.yml') ? `if it is a profile, rename it to ${name}.yaml` : undefined;
     return isOwn && !chosen.includes(name) ? `add ${name} to spec.profiles, or remove the file` : undefined;
   }
+
   if (chosen.includes(profile)) {
     if (folder === 'templates') return whyNoTemplate(below.join('/'), true);
     return `the templates of this profile belong in profiles/${profile}/templates/`;
   }
+
   const hasProfile = existsSync(join(dir, 'profiles', `${profile}.yaml`));
   return isOwn && !hasProfile ? `it needs the profile profiles/${profile}.yaml next to its folder` : undefined;
 }
@@ -269,6 +285,7 @@ function whyUnused(
 function whyNoTemplate(name: string, isOurs: boolean): string | undefined {
   // an unknown name is reported when the template is loaded
   if (name.endsWith('.hbs')) return undefined;
+
   const meant = TEMPLATE_NAMES.find((each) => each === name.replace(/\.yml$/, '.yaml'));
   if (meant) return `rename it to ${basename(meant)}.hbs`;
   return isOurs ? 'templates have the names that `bootstrap templates list` shows' : undefined;

@@ -98,6 +98,7 @@ export async function planCertificates(
 ): Promise<CertificatePlan> {
   const { cluster, context } = loaded;
   const { endpoints, importFrom, renewBefore = 0, founding = false } = options;
+
   const onDisk = openPkiStore(space.dir);
   const known = endpoints ? { endpoints } : knownEndpoints(space, cluster, onDisk, new Date());
   const inventory = pkiInventory(narrowWorkers(cluster, context), known.endpoints);
@@ -105,10 +106,12 @@ export async function planCertificates(
     const message = '--renew-before is not shorter than certificates are valid (spec.pki.certValidity)';
     throw new BootstrapError('usage', message, { hint: 'every run would issue all of them again' });
   }
+
   const trial = inMemory(onDisk);
   if (importFrom) await importPki(importFrom, inventory, trial, { now: new Date() });
   guardPki(space, cluster, inventory, trial, founding);
   rejectOutsidePaths(space, join(space.dir, 'nodes'));
+
   return { options, inventory, known, onDisk, isClone: isCloneWithoutPki(space.dir) };
 }
 
@@ -128,11 +131,13 @@ export async function ensureCertificates(
   const imported = importFrom && (await importPki(importFrom, inventory, store, { now }));
   // before any certificate is issued: certificates without a previous endpoint could already be copied to nodes
   await saveEndpoints(store, plan);
+
   const generateKey = countedKeys(space, options.onKey);
   const renewals = trackRenewals(store, loaded, { ...options, now, isRequested: Boolean(renewal || renewBefore) });
   const sources = { now, randomBytes, generateKey, reproducibleAt };
   const ensured = await ensurePki(inventory, renewals.store, { ...sources, renewBefore, renewal });
   const identities = await withOtherSecrets(ensured.pki, loaded, store, plan);
+
   const trust = trustOf(identities);
   const change = { since: new Date().toISOString(), by: thisUser(), what: whatHasChanged(onDisk) };
   const generations = await noteGeneration(store, new Set([...trust, ...rosterOf(loaded.cluster)]), change);
@@ -140,6 +145,7 @@ export async function ensureCertificates(
   const warnings = [...ensured.warnings];
   if (plan.isClone && !importFrom && !options.dryRun) warnings.push(NEW_CAS_IN_CLONE);
   if (known.forgotten && ensured.changes.length) warnings.push(forgottenEndpoint(known.forgotten));
+
   return {
     identities,
     trust: { generations, trust },

@@ -28,6 +28,7 @@ export async function writeDeliveryFiles(
   const folder = join(root, DELIVERY);
   // certificates without their keys would break the nodes
   if (isEncrypted(join(space.dir, 'pki'))) return rmSync(folder, { recursive: true, force: true });
+
   const { onlyCertificates } = loaded.context;
   if (onlyCertificates && (existsSync(folder) || !existsSync(root))) return;
 
@@ -42,6 +43,7 @@ export async function writeDeliveryFiles(
     const isWritten = ({ path }: NodeFile) => !onlyCertificates || existsSync(join(root, node, path));
     const files = inPlacingOrder(fileSet.files.filter(isWritten));
     const paths = files.map(({ path }) => path);
+
     texts.set(`${node}.files`, asLines(paths.filter((path) => !isManifest(path))));
     texts.set(`${node}.manifests`, asLines(paths.filter(isManifest)));
     texts.set(
@@ -79,6 +81,7 @@ function pathFunctions(fileSet: NodeFiles): string {
     each_kubelet_file: files.filter(isReadByKubelet).map(withMode),
     each_compared_file: comparedPaths(readerOf(fileSet)).map(shellQuoted),
   };
+
   return asLines(
     Object.entries(calls).flatMap(([name, all]) => [`${name}() { :`, ...all.map((words) => `  "$1" ${words}`), '}']),
   );

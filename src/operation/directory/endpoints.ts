@@ -52,15 +52,18 @@ export function knownEndpoints(
 ): KnownEndpoints {
   const recorded = readEndpoints(store);
   if (!hasApi(cluster) || !store.read('ca.crt')) return { endpoints: recorded };
+
   const server = serverIn(readStored(join(dir, 'admin.conf'))?.text ?? '');
   // the user may have edited admin.conf, for example to use a tunnel
   const before = server && isServed(server, cluster, store) ? server : undefined;
   const known = recorded ?? (before && { current: before, former: [] });
   const next = apiPlace(cluster);
   if (!known || sameEndpoint(known.current, next)) return { endpoints: recorded };
+
   const move = keptEndpoints(known).some((each) => sameEndpoint(each, next)) ? 'back' : 'new';
   const moved = movedTo(known, next, now);
   if (!isUnapplied(dir, known.current)) return { endpoints: moved, move };
+
   const former = moved.former.filter((each) => !sameEndpoint(each, known.current));
   return { endpoints: former.length ? { ...moved, former } : undefined, move, forgotten: known.current };
 }
@@ -76,6 +79,7 @@ export function overriddenEndpoints(
   now: Date,
 ): Endpoints | undefined {
   if (!hasApi(plain) || !hasApi(overridden)) return undefined;
+
   const known = readEndpoints(store) ?? { current: apiPlace(plain), former: [] };
   const next = apiPlace(overridden);
   if (sameEndpoint(known.current, next) || !isServed(known.current, plain, store)) return undefined;

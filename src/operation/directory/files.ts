@@ -55,6 +55,7 @@ export async function renderFiles(
   const { nodes, placed, toWrite, isComplete } = planNodes(directory, fileSets, options.nodes);
   const kubeconfigs = changedKubeconfigs(directory, identities);
   rejectForeignFiles(space, nodes, kubeconfigs);
+
   const needsObjects = isComplete && (!options.dryRun || options.comparesObjects);
   const objects = needsObjects ? objectTexts(loaded, identities) : undefined;
   const former = removedNodeNames(space, cluster);
@@ -81,6 +82,7 @@ export async function renderFiles(
     space,
     nodes.changes.map(({ path }) => path),
   );
+
   // only input that was checked and rendered completely
   const input = objects && !context.keepsSettings ? loaded.input : undefined;
   if (!context.onlyCertificates || nodes.changes.length) await writeDirectory(root, toWrite, nodes, objects, input);
@@ -89,8 +91,10 @@ export async function renderFiles(
     placed.filter(({ node }) => options.nodes?.has(node) ?? true),
   );
   await writeFilesAtomic(kubeconfigs, { durable: false });
+
   if (endpointMove === 'new') await recordUnapplied(space, apiPlace(cluster));
   if (endpointMove === 'back') markApplied(space);
+
   return {
     ...rendered,
     markApplied: () => markApplied(space),
@@ -111,10 +115,12 @@ function planNodes(
   const root = join(space.dir, 'nodes');
   const sealed = isEncrypted(join(space.dir, 'pki'));
   const placed = sealed ? fileSets.map(withoutSecrets) : fileSets;
+
   // the files of workers that were not rendered must not be taken for those of removed nodes
   const skipped = loaded.cluster.workers.filter(({ name }) => onlyWorkers?.includes(name) === false);
   const all = [...placed, ...skipped.map(({ name }) => makeNodeFiles(name, [], []))];
   const nodes = planDirectory(root, all, chosen, sealed ? secretPaths(fileSets) : undefined);
+
   const toWrite = placed.filter(({ node }) => chosen.has(node));
   if (onlyCertificates) return { ...limitToCertificates(root, toWrite, nodes), placed, isComplete: false };
   return { nodes, toWrite, placed, isComplete: toWrite.length === all.length };
@@ -135,6 +141,7 @@ function limitToCertificates(root: string, desired: readonly NodeFiles[], comple
     const { files } = withCertificates({ ...fileSet, files: present }, fileSet);
     return { ...fileSet, files: files.filter((file) => !present.includes(file)) };
   });
+
   const plan = planDirectory(root, fileSets, new Set(fileSets.map(({ node }) => node)));
   const renewed = plan.changes.filter(({ kind }) => kind === 'change');
   return { toWrite: fileSets, nodes: { ...complete, changes: renewed, foreign: plan.foreign } };
@@ -175,6 +182,7 @@ function rejectForeignFiles({ dir, show }: Workspace, nodes: DirectoryPlan, kube
   const paths = nodes.foreign.map((path) => join(root, path));
   if (!wasRendered(root)) paths.push(...kubeconfigs.filter(isForeign).map(({ path }) => path));
   if (!paths.length) return;
+
   throw new BootstrapError('refused', 'files that bootstrap has not created are in the way', {
     diagnostics: paths.map((path) => errorAt(undefined, `${show(path)} would be overwritten`)),
     hint: 'move them away, or choose another directory with --dir',

@@ -31,10 +31,12 @@ export function guardPki(
   const absent = roots.filter(
     (path) => !store.read(`${path}.key`) && !store.read(`${path}.crt`) && !store.read(`${path}.pub`),
   );
+
   const copies = (file: string) =>
     cluster.controlPlaneNodes
       .map((node) => join(nodes, node.name, 'etc/kubernetes/pki', file))
       .filter((path) => existsSync(path));
+
   if (absent.length && isRendered) {
     const missing = absent.map((path) => `pki/${path}${path === 'sa' ? '.key' : '.crt'}`).join(', ');
     const saved = [...copies('ca.key'), ...copies('sa.key')].map(space.show);
@@ -43,10 +45,12 @@ export function guardPki(
     const hint = `restore pki/ from a backup, from the nodes with \`bootstrap init --from-cluster\`, or import it with \`bootstrap init --pki DIR\`${others}. To create a new cluster here, remove nodes/ too`;
     throw new BootstrapError('refused', message, { hint });
   }
+
   if (absent.length && !founding) {
     const hint = missingPkiHint(space);
     throw new BootstrapError('usage', `${space.show(join(space.dir, 'pki'))} does not contain a PKI yet`, { hint });
   }
+
   const [copy] = copies('ca.key');
   // during a rotation to an external CA, the control-plane nodes may still have the key of the old one
   if (store.read(JOURNAL)) return;

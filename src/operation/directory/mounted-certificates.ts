@@ -21,17 +21,20 @@ export function warnAboutMountedCertificates(
   if (!replaced.size) return [];
   // a rotation has its own steps for the certificates that it reissues
   if (!pki.some(({ kind }) => kind === 'renewed') && readJournal(openPlainStore(space.dir))) return [];
+
   const changed = changes.map(({ path }) => path);
   // with encrypted keys, nodes/ has no admin.conf
   for (const { use, path } of pkiInventory(cluster).leaves)
     if (use.kind === 'node' && use.leaf === 'admin' && replaced.has(`pki/${path}.crt`))
       changed.push(use.node + ADMIN_KUBECONFIG);
+
   const pods = allNodes(cluster).flatMap((node) => {
     const paths = changed
       .filter((path) => path.startsWith(`${node.name}/`))
       .map((path) => path.slice(node.name.length));
     return findMountingPods(node, paths.filter(isOfPki));
   });
+
   return [...groupByKey(pods.map((pod) => [pod.name, pod])).values()].flatMap((group) =>
     group.slice(0, 1).map((pod) => ({
       severity: 'warning',

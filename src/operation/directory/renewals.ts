@@ -50,16 +50,20 @@ export function trackRenewals(store: PkiStore, loaded: CheckedCluster, options: 
     const key = keyOf(overwritten);
     // a rotation verifies that its certificates were delivered
     if (hasNewIssuer(overwritten) && store.read(JOURNAL)) return void replaced.delete(key);
+
     // after two renewals without a delivery, the node still has the oldest certificate
     if (replaced.has(key) || !isRenewal(overwritten, options)) return;
     if (name === 'kubelet' && renewsItself(node, loaded, store)) return;
+
     replaced.set(key, { node, name, notBefore: before.notBefore, notAfter: before.notAfter, byUserData });
   };
+
   const write = async (files: readonly PkiFile[]) => {
     for (const overwritten of files.flatMap((file) => overwrittenBy(file, store) ?? [])) record(overwritten);
     if (!dryRun) await writeReplaced(store, [...replaced.values()]);
     await store.write(files);
   };
+
   return { store: { ...store, write }, undelivered: () => undeliveredByNode([...replaced.values()], now) };
 }
 

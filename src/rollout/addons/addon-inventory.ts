@@ -19,15 +19,18 @@ export async function currentInventory(api: ApiClient, desired: DesiredAddons) {
   const { records } = inventory;
   const text = () => JSON.stringify([[...inventory.objects], [...records]]);
   const stored = text();
+
   await mapConcurrent([...records], async ([name, record]) => {
     const { helm, awaited, isUnfinished, isInstalledOnce } = record;
     const isFormer = helm && !isInstalledOnce && !desired.charts.map(releaseName).includes(name);
     if (isFormer && !(await listRevisions(api, helm)).length) return void records.delete(name);
+
     if (!awaited || isUnfinished) return;
     if ((await unready(api, awaited, retryFor(0)).catch(unlessRejected))?.length !== 0) return;
     if (helm) records.set(name, { ...record, awaited: undefined, fallback: undefined });
     else records.delete(name);
   });
+
   assignDefinitions(inventory, desired);
   return { inventory, isOutdated: text() !== stored };
 }
@@ -37,6 +40,7 @@ function assignDefinitions({ objects, records }: AddonInventory, desired: Desire
   for (const chart of desired.charts) {
     const record = records.get(releaseName(chart));
     if (!record || record.crds || chart.lacksHelm) continue;
+
     const own = chart.definitions.filter(
       (each) => objects.has(lineOf(each)) && !fileWith(desired, each) && !rivalsOf(desired, chart, each).length,
     );

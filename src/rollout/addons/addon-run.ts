@@ -86,6 +86,7 @@ export async function writeInventory({ api, inventory: { objects, records }, ret
     objects: [...objects].map((line) => `${line}\n`).join(''),
     ...(records.size > 0 && { records: JSON.stringify(Object.fromEntries(records)) }),
   };
+
   // otherwise, nothing would be recorded after a manual edit, or a restore with another tool
   await applyOne(api, { ...INVENTORY, data: { apiVersion, kind, metadata, data } }, retry, { overrides: 'all' });
 }
@@ -94,6 +95,7 @@ export async function writeInventory({ api, inventory: { objects, records }, ret
 export async function writeRecord(run: AddonsRun, addon: string, record: AddonRecord | undefined): Promise<void> {
   const { records } = run.inventory;
   if (JSON.stringify(records.get(addon)) === JSON.stringify(record)) return;
+
   if (record) records.set(addon, record);
   else records.delete(addon);
   await writeInventory(run);
@@ -146,6 +148,7 @@ export async function awaitReady(run: AddonsRun, addon: string, objects: readonl
   const look = async () => checkResult(await unready(api, objects, retry));
   const pending = await waitFor(look, { seconds, signal, watch, onPending });
   if (!pending.length) return;
+
   const problem = `${addon} was applied, but is not ready: ${listed(pending, 5)}`;
   throw new BootstrapError('failed', [problem, ...(await warningEvents(api, objects))].join('\n'), {
     hint: 'fix this, or allow more time with --timeout. The same command waits again, and then applies the remaining addons',

@@ -37,20 +37,24 @@ import { isUpgrade, needsHelm, releaseState, runsHelm } from './release-state.ts
  */
 export async function applyAddons(run: AddonsRun): Promise<void> {
   await applyDefinitions(run);
+
   const stay = new Set<string>();
   const rank = (each: Addon | RenderedChart) => ('release' in each && each.isCilium ? '' : each.name);
   for (const each of [...run.files, ...run.charts].sort((a, b) => (rank(a) < rank(b) ? -1 : 1))) {
     if ('release' in each) await applyChart(run, each, true);
     else for (const key of await applyFile(run, each)) stay.add(key);
   }
+
   // resolving fails for objects whose API group is unavailable
   if (!run.plan?.changes.some(({ kind }) => kind === 'delete')) return;
+
   const find = openDiscovery(run.api);
   for (const line of [...run.inventory.objects].toReversed()) {
     const object = await resolveObject(refIn(line), find);
     if (object && isPlanned(run, 'delete', objectName(object)) && !stay.has(keyOf(object)))
       await deleteAddon(run, object, line);
   }
+
   await uninstallCharts(run);
 }
 
@@ -59,6 +63,7 @@ export async function applyCilium(run: AddonsRun): Promise<void> {
   const cilium = run.charts.find(({ isCilium }) => isCilium);
   if (!cilium || cilium.lacksHelm || !isDue(run, releaseName(cilium))) return;
   if (!needsHelm((await releaseState(run, cilium)).state)) return;
+
   await applyDefinitions(run);
   await applyChart(run, cilium, false);
 }
@@ -69,9 +74,11 @@ async function applyDefinitions(run: AddonsRun): Promise<void> {
     await recordOwner(run, undefined, objects);
     await applyGroup(run, `addons/${name}`, objects.filter(isDefinition));
   }
+
   for (const chart of run.charts.filter((each) => !each.lacksHelm && isDue(run, releaseName(each)))) {
     const found = await releaseState(run, chart);
     if (!runsHelm(found.state)) continue;
+
     const objects = await ownDefinitions(run, chart, isUpgrade(found, chart));
     await recordOwner(run, chart, objects);
     await applyGroup(run, releaseName(chart), objects, false);
@@ -85,11 +92,13 @@ async function applyDefinitions(run: AddonsRun): Promise<void> {
 async function recordOwner(run: AddonsRun, chart: RenderedChart | undefined, objects: readonly AddonObject[]) {
   const { records, objects: lines } = run.inventory;
   const names = objects.map(objectName);
+
   for (const [name, record] of records) {
     const crds = record.crds?.filter((each) => !names.includes(each));
     if (!chart || name !== releaseName(chart)) await writeRecord(run, name, { ...record, crds });
   }
   if (!chart) return;
+
   const { namespace, release } = chart;
   const record = records.get(releaseName(chart));
   for (const line of objects.flatMap(inventoryLinesOf)) lines.delete(line);
@@ -104,9 +113,11 @@ async function recordOwner(run: AddonsRun, chart: RenderedChart | undefined, obj
 async function applyFile(run: AddonsRun, file: Addon): Promise<ReadonlySet<string>> {
   const addon = `addons/${file.name}`;
   const objects = file.objects.filter((each) => !isDefinition(each));
+
   const keys = new Set<string>();
   for (const group of groupByRank(objects, dependencyRank))
     for (const object of await applyGroup(run, addon, group)) keys.add(keyOf(object));
+
   // only at the end, because pods may depend on each other or on later objects
   const awaited = run.inventory.records.get(addon)?.awaited?.filter((each) => keys.has(keyOf(each)));
   await awaitReady(run, addon, awaited ?? []);
@@ -126,24 +137,29 @@ async function applyGroup(run: AddonsRun, addon: string, group: readonly AddonOb
     if (!target) throw new BootstrapError('failed', `${addon}: the API has no ${object.kind} in ${object.apiVersion}`);
     return { object, target, before: await readObject(api, objectPath(target), objectName(target), retry) };
   });
+
   const due = found.filter(({ object }) => !isDone(object, inventory));
   // objects that existed before the addon are kept when its file is deleted
   const fresh = due.filter(({ before }) => isFile && !before).map(({ object }) => object);
   // record them first, so that an interrupted run leaves nothing that is never awaited or deleted; a recorded Job counts as done
   const withoutJobs = fresh.filter(({ kind }) => kind !== 'Job');
   await addToInventory(run, withoutJobs);
+
   const expected = due.flatMap(({ target, before }) =>
     !before || isPlanned(run, 'change', objectName(target)) ? [target] : [],
   );
   await addToAwaited(run, addon, expected);
+
   const changed = await mapConcurrent(due, async ({ target, before }): Promise<readonly ClusterObject[]> => {
     const overrides = before && isFromRelease(run, target, before) ? 'helm' : undefined;
     const { object: after, kept } = await applyOne(api, target, retry, { overrides });
     run.onKept(kept);
     if (before && !differingFields(before, after).length) return [];
+
     run.onObject(objectName(target), before ? 'changed' : 'created', { isDetail: !before });
     return [target];
   });
+
   await addToInventory(run, fresh);
   await addToAwaited(run, addon, changed.flat());
   // custom resources need their definitions
@@ -169,10 +185,12 @@ async function deleteAddon(run: AddonsRun, object: ClusterObject, line: string):
   const path = objectPath(object);
   const name = objectName(object);
   await deleteObject(api, path, name, retry, { propagationPolicy: 'Background' });
+
   const look = async () => checkResult((await readObject(api, path, name, retry)) ? ['its finalizers'] : []);
   // its operator may have to clean up, so wait for this object before deleting the operator
   const left = await waitFor(look, { seconds: DELETE_SECONDS, signal, watch: watchObjects(api, [path]) });
   if (left.length) throw new BootstrapError('failed', `${name} is still being deleted: it waits for ${left.join()}`);
+
   run.inventory.objects.delete(line);
   await writeInventory(run);
   run.onObject(name, 'deleted');

@@ -70,6 +70,7 @@ export async function applyChart(run: AddonsRun, chart: RenderedChart, awaitsNew
   const found = await releaseState(run, chart);
   if (found.state !== 'ready' && !isDue(run, name)) return;
   if (needsHelm(found.state) && chart.lacksHelm) return run.onHelmMissing(name);
+
   const { steps, rollback } = STATES[found.state];
   const current: ChartRun = { run, chart, name, found, awaitsNew };
   try {
@@ -120,21 +121,25 @@ async function upgrade(current: ChartRun): Promise<void> {
   const { run, chart, name, found } = current;
   const { api, inventory } = run;
   const { base, fallback, record: before } = found;
+
   const { objects, hooks } = await dryRunRevision(api, chart, base);
   const comparison = await compareRelease(run, chart, { objects, hooks }, found);
   const { adopted, removed, changes } = comparison;
   rejectUnplanned(current, changes);
   warnOfKept(run, name, removed);
+
   await record(current, {
     isUnfinished: true,
     fallback: fallback ? { revision: fallback.version, digest: before?.digest } : before?.fallback,
     awaited: workloadsIn(objects),
     rolledBack: undefined,
   });
+
   const ofFiles = adopted.filter(({ object }) => isInInventory(inventory, object));
   // the others were created by an interrupted run
   const ofOthers = adopted.filter((each) => ofFiles.includes(each) || owningRelease(each.live) !== name);
   current.started = { adopted: ofOthers.map(({ object }) => object), ofFiles: ofFiles.map(({ object }) => object) };
+
   run.onPending(name, ['Helm is running']);
   await runUpgrade(run, chart, { ...comparison, objects }).catch(async (error: unknown) => {
     const lines = [errorText(error), ...(await warningEvents(api, hooks))];
@@ -143,6 +148,7 @@ async function upgrade(current: ChartRun): Promise<void> {
       timedOut: isTimeout(error),
     });
   });
+
   // objects from addons/ now belong to the release, and must never be pruned
   for (const line of objects.flatMap(inventoryLinesOf)) inventory.objects.delete(line);
   await record(current, { isUnfinished: undefined, digest: chart.publicDigest, version: chart.version });
@@ -156,6 +162,7 @@ function rejectUnplanned({ run, chart, name, found }: ChartRun, changes: readonl
   );
   const isDowngrade = !run.plan && found.base && planRelease(chart, found).isDowngrade;
   if (!deleted.length && !isDowngrade) return;
+
   const what = isDowngrade ? 'be downgraded' : `delete ${listed(deleted, 5)}`;
   throw new BootstrapError('refused', `${name} would ${what}, which the plan could not show`, {
     hint: 'run the same command again, and check its plan',
@@ -180,6 +187,7 @@ async function rollBack(current: ChartRun, target: HelmRelease, cause: Bootstrap
   const { run, chart, name, found, started } = current;
   await record(current, { isUnfinished: true });
   await deleteUnfinishedRevisions(run, chart);
+
   const [newest] = await listRevisions(run.api, chart);
   const hasStoppedEarly = newest?.number === target.version || cause.message.includes('pre-upgrade hooks failed');
   const isUnchanged = found.state === 'changed' && hasStoppedEarly;
@@ -189,14 +197,17 @@ async function rollBack(current: ChartRun, target: HelmRelease, cause: Bootstrap
     const what = `${cause.message}\nthe rollback to revision ${target.version} failed too`;
     await runRollback(run, chart, target, started?.adopted ?? [], what);
   }
+
   const awaited = workloadsIn(await releaseObjects(run.api, chart.namespace, target.manifest));
   const restored = { digest: found.record?.digest, version: versionOf(target), awaited };
   await record(current, { ...restored, isUnfinished: undefined, rolledBack: chart.sourceDigest });
+
   const isReady = await awaitReady(run, name, awaited).then(
     () => true,
     () => false,
   );
   if (isReady) await record(current, { awaited: undefined, fallback: undefined });
+
   const outcome = isUnchanged ? 'is unchanged' : `was rolled back to revision ${target.version}`;
   const message = `${cause.message}\n${name} ${outcome}${isReady ? '' : ', but is not ready'}`;
   return new BootstrapError('failed', message, { hint: RETRY_HINT, cause });
@@ -210,6 +221,7 @@ export async function uninstallCharts(run: AddonsRun): Promise<void> {
       run.onHelmMissing(name);
       continue;
     }
+
     await runUninstall(run, release, removed);
     await writeRecord(run, name, undefined);
     run.onObject(name, 'deleted');

@@ -40,6 +40,7 @@ function guardFor(run: AddonsRun, release: string, spared: readonly ClusterObjec
       const { apiVersion = '', kind = '', metadata: { namespace, name = '' } = {} } = data as ApiObject;
       const object = { apiVersion, kind, namespace, name, data };
       if (keys.has(keyOf(object))) return true;
+
       const protectedObject = await protection(object);
       const why = isHook(object) ? `Helm would delete it as a hook of ${release}` : noLongerContains(release);
       if (protectedObject) run.warn(...keptObjectWarning(object, protectedObject, why));
@@ -57,11 +58,13 @@ async function spare(run: AddonsRun, removed: readonly Removal[]): Promise<reado
     each.fate === 'moved' && each.isToFile && each.object.resource ? [each.object] : [],
   );
   await addToInventory(run, toFiles);
+
   const patch = {
     body: { metadata: { annotations: releaseAnnotations() } },
     contentType: 'application/merge-patch+json',
   };
   await mapConcurrent(toFiles, (each) => requestWithRetry(run.api, 'PATCH', objectPath(each), patch, run.retry));
+
   return removed.flatMap(({ fate, object }) => (fate === 'deleted' ? [] : [object]));
 }
 
@@ -85,6 +88,7 @@ export async function runUpgrade(
           .kept,
       );
   };
+
   // Helm would create it for its records, and then fail to create the one of the chart
   const own = objects.find(({ kind, name }) => kind === 'Namespace' && name === namespace);
   if (own && !(await readObject(api, PATHS.namespaces.named(namespace), objectName(own), retry))) await take([own]);
@@ -93,9 +97,11 @@ export async function runUpgrade(
   const differing = [...adopted.map(({ object }) => object), ...stale].filter((each) => !frozen.includes(each));
   const custom = differing.filter(({ apiVersion }) => apiVersion.includes('.'));
   await take(custom.filter(isDefinition));
+
   const hidden = frozen.map(objectPath);
   const guard = { ...guardFor(run, releaseName(chart), await spare(run, removed)), hidden };
   const { manifest } = await upgradeRelease(api, chart, { change: { guard, timeoutOption: timeoutOf(run) }, signal });
+
   const resources = new Set(custom.filter((each) => !isDefinition(each)).map(keyOf));
   // the dry run may have had other random values
   if (resources.size)
@@ -125,21 +131,25 @@ export async function runRollback(
 ): Promise<void> {
   const { api, signal } = run;
   const { namespace, release, secrets } = chart;
+
   const newest = await readRelease(api, (await listRevisions(api, chart))[0]);
   const current = new Set((await releaseObjects(api, namespace, newest?.manifest)).map(keyOf));
   const objects = (await releaseObjects(api, namespace, target.manifest)).filter(({ resource }) => resource);
   // Helm 3 fails if an object that it wants to create again still exists, and Helm 4 would overwrite one that has moved
   const returning = objects.filter((each) => !current.has(keyOf(each)));
+
   const lossy = await mapConcurrent(objects.filter(isDefinition), async (each) =>
     losesFields((await readLiveObject(api, each)) ?? {}, each.data) ? [each] : [],
   );
   const frozen = lossy.flat();
   if (frozen.length) run.warn(leftAlone(chart, frozen.map(objectName), WOULD_LOSE_FIELDS));
   const hidden = [...returning, ...frozen].map(objectPath);
+
   const protection = openProtection(api);
   // the guard reports the protected ones
   const spared = await mapConcurrent(adopted, async (each) => ((await protection(each)) ? [] : [each]));
   const guard = { ...guardFor(run, releaseName(chart), spared.flat()), hidden };
+
   const args = ['rollback', release, String(target.version), `--namespace=${namespace}`, timeoutOf(run)];
   await runHelm([...args, ...(await clientSide())], { what, api, guard, secrets, signal });
 }

@@ -40,6 +40,7 @@ type Conflict = readonly [owner: string, object: string];
 function rejectConflicts(chart: RenderedChart, conflicts: readonly Conflict[]): void {
   const [[owner, objects] = []] = groupByKey(conflicts);
   if (!objects) return;
+
   const message = `${releaseName(chart)} would replace the copies that ${owner} has of ${listed(objects, 3)}`;
   throw new BootstrapError('refused', message, {
     hint: 'set `skipCRDs: true` for the chart with the older copies. If they are among its templates, turn them off in its values',
@@ -106,6 +107,7 @@ export async function ownDefinitions(context: AddonsContext, chart: RenderedChar
     chart,
     verdicts.flatMap((each) => (each.kind === 'conflict' ? [[each.owner, objectName(each.object)] as const] : [])),
   );
+
   const left = verdicts.flatMap((each) => (each.kind === 'left' ? [[each.why, objectName(each.object)] as const] : []));
   for (const [why, objects] of groupByKey(left)) context.warn(leftAlone(chart, objects, why));
   return verdicts.flatMap(({ kind, object }) => (kind === 'apply' ? [object] : []));
@@ -119,6 +121,7 @@ function isOurs({ inventory, charts }: AddonsContext, object: AddonObject, live:
   const release = owningRelease(live);
   if (isInInventory(inventory, object)) return true;
   if (release) return charts.map(releaseName).includes(release);
+
   const managers = (live.metadata?.managedFields ?? []).filter(({ fieldsV1 }) => below(fieldsV1, 'f:spec'));
   return managers.length > 0 && managers.every(({ manager }) => manager === 'bootstrap');
 }
@@ -137,6 +140,7 @@ const KEEPS_UNKNOWN = 'x-kubernetes-preserve-unknown-fields';
 function lacksFields(before: Json | undefined, after: Json | undefined): boolean {
   if (!isMap(before) || below(after, KEEPS_UNKNOWN) === true) return false;
   if (!isMap(after) || before[KEEPS_UNKNOWN] === true) return true;
+
   const fields = Object.entries(isMap(before['properties']) ? before['properties'] : {});
   return (
     fields.some(([name, schema]) => lacksFields(schema, below(after, 'properties', name))) ||

@@ -108,6 +108,7 @@ export async function compareRelease(
     chart,
     next.objects.filter((each) => isDefinition(each) && !before.has(keyOf(each))),
   );
+
   const isDowngrade = base !== undefined && versionChange(versionOf(base), chart.version) === 'downgrade';
   const adopted: { readonly object: ClusterObject; readonly live: ApiObject }[] = [];
   const [stale, frozen]: [ClusterObject[], ClusterObject[]] = [[], []];
@@ -130,6 +131,7 @@ export async function compareRelease(
     if (reverted.length) stale.push(object);
     return changeOf(object, [...new Set([...fields, ...reverted])]);
   });
+
   const foreign = await mapConcurrent(adopted, async ({ object, live }) =>
     (await mayAdopt(context, chart, object, live)) ? [] : [objectName(object)],
   );
@@ -139,9 +141,11 @@ export async function compareRelease(
       hint: 'use the name and namespace of their release. If they have none, apply them once from addons/, or delete them',
     });
   }
+
   if (frozen.length) context.warn(leftAlone(chart, frozen.map(objectName), WOULD_LOSE_FIELDS));
   for (const object of next.objects) before.delete(keyOf(object));
   const removed = await removalsFrom(context, releaseName(chart), [...before.values()]);
+
   const started = next.hooks.map((each) => ({ ...creationOf(each), object: `${objectName(each)} (hook)` }));
   return {
     adopted,
@@ -172,12 +176,15 @@ async function patchedFields(api: ObjectApi, object: ClusterObject, live: ApiObj
 async function mayAdopt(context: AddonsContext, chart: RenderedChart, object: ClusterObject, live: ApiObject) {
   const { api, inventory, charts } = context;
   if (owningRelease(live) === releaseName(chart)) return true;
+
   const previous = charts.find(
     (each) => releaseName(each) === owningRelease(live) && !each.failure && !each.isInstalledOnce,
   );
   if (previous) return !(await renderedRevision(api, previous)).objects.map(keyOf).includes(keyOf(object));
+
   const release = owningReleaseRef(live);
   if (release && (await listRevisions(api, release)).length) return false;
+
   return (
     // Helm needs it for its records before it creates any object
     (object.kind === 'Namespace' && object.name === chart.namespace) ||
@@ -203,11 +210,13 @@ export async function removalsFrom(
   objects: readonly ClusterObject[],
 ): Promise<readonly Removal[]> {
   if (!objects.length) return [];
+
   const { api, files, charts } = context;
   const places = new Map<string, { readonly to: string; readonly isToFile: boolean }>();
   const add = async (to: string, isToFile: boolean, namespace: string, desired: readonly AddonObject[]) => {
     for (const each of await releaseObjects(api, namespace, desired)) places.set(keyOf(each), { to, isToFile });
   };
+
   for (const chart of charts) {
     const name = releaseName(chart);
     await add(`crds/ of ${name}`, false, chart.namespace, chart.definitions);
@@ -220,10 +229,12 @@ export async function removalsFrom(
       );
   }
   for (const file of files) await add(`addons/${file.name}`, true, 'default', file.objects);
+
   const protection = openProtection(api);
   return mapConcurrent(objects, async (object): Promise<Removal> => {
     const place = places.get(keyOf(object));
     if (place) return { object, fate: 'moved', ...place };
+
     const protectedObject = await protection(object);
     if (protectedObject) {
       const live = await readLiveObject(api, object);

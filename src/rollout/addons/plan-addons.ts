@@ -61,12 +61,14 @@ export function rejectSharedObjects(
   const ofFiles = (files ?? []).flatMap(({ name, objects }) =>
     objects.map((each) => [`addons/${name}`, each] as const),
   );
+
   for (const [name, object] of [...ofFiles, ...ofCharts]) {
     if (!builtin.has(keyOf(object))) continue;
     throw new BootstrapError('cluster-file', `${name} contains ${objectName(object)}, which bootstrap manages`, {
       hint: 'remove it from that file, or set `disabled: true` in spec.dns or spec.proxy, or another spec.networking.plugin',
     });
   }
+
   for (const [name, object] of ofFiles) {
     const [release] = keysOf(object, 'default').flatMap((key) => releases.get(key) ?? []);
     if (!release) continue;
@@ -91,12 +93,14 @@ export async function planAddons(
   const { inventory, isOutdated } = await currentInventory(api, desired);
   const planning = { ...desired, api, inventory };
   const ofFiles = await planFiles(planning);
+
   const charts = await mapConcurrent(desired.charts, async (chart) => {
     const found = await releaseState(planning, chart);
     const isApplied = runsHelm(found.state) && !chart.lacksHelm;
     const definitions = isApplied ? await ownDefinitions(planning, chart, isUpgrade(found, chart)) : [];
     return { chart, found, definitions: await compareObjects(planning, definitions) };
   });
+
   const changes = [...ofFiles];
   const ofDefinitions = charts.flatMap(({ definitions }) => definitions);
   for (const { chart, found, definitions } of charts) {
@@ -104,12 +108,14 @@ export async function planAddons(
       changes.push(...unchangedChart(chart, found.record, found.state === 'unready'));
       continue;
     }
+
     const createsBefore = [...changes, ...ofDefinitions].some(({ kind }) => kind === 'create');
     // two charts can have the same copy
     const isListed = ({ object }: ObjectChange) => changes.some((each) => each.object === object);
     changes.push(planRelease(chart, found), ...definitions.filter((each) => !isListed(each)));
     if (!chart.lacksHelm) changes.push(...(await planReleaseObjects(planning, chart, found, createsBefore)));
   }
+
   // without Helm, it is not known which objects a changed chart takes over, or which ones an earlier version created for a chart
   const isKnown = charts.every(
     ({ chart, found }) => !chart.lacksHelm || (!needsHelm(found.state) && found.record?.crds),
@@ -123,6 +129,7 @@ export async function planAddons(
     [...builtin, ...inCharts.flat()],
     isKnown ? changes : undefined,
   );
+
   const resumed = charts.filter(({ found }) => found.state === 'interrupted' && found.fallback);
   return {
     changes: [...changes, ...deleted, ...(isKnown ? await planUninstalls(planning) : [])],
@@ -141,6 +148,7 @@ export async function planAddonsAsReader(
 ): Promise<readonly ObjectChange[]> {
   const locked = lockedFiles(loaded);
   for (const file of locked) onHidden(file);
+
   const inventory = await readAddonInventory(api);
   const planning = { api, inventory, files: loaded.addons() ?? [], charts: [], prunes: loaded.prunes, warn, onHidden };
   const ofFiles = await planFiles(planning);
@@ -149,6 +157,7 @@ export async function planAddonsAsReader(
     const changes = planByDigest(chart, record);
     return changes.length ? changes : unchangedChart(chart, record, (await unreadyIn(api, record)).length > 0);
   });
+
   // otherwise, it is not known which objects are still desired
   const hasOwners = loaded.charts().every((chart) => inventory.records.get(releaseName(chart))?.crds);
   const isKnown = !locked.length && !ofCharts.flat().length && hasOwners;
@@ -192,11 +201,13 @@ async function compareObjects(planning: Planning, objects: readonly AddonObject[
   const find = openDiscovery(api);
   const end = performance.now() + COMPARE_SECONDS * 1000;
   const due = objects.filter((object) => !isDone(object, inventory));
+
   const changes = await mapConcurrent(due, async (object): Promise<readonly ObjectChange[]> => {
     try {
       const found = await resolveObject(object, find);
       // its CustomResourceDefinition may be in another addon
       if (!found) return [creationOf(object)];
+
       const retry = retryFor(Math.max(0, (end - performance.now()) / 1000));
       const diff = await diffObject(api, found, retry, onHidden, (live) => isFromRelease(planning, found, live));
       for (const warning of keptSubjectsWarnings(diff.kept)) planning.warn(...warning);
@@ -223,10 +234,12 @@ async function planPruning(
   const { api, inventory, files, prunes, warn, onHidden } = planning;
   // an empty directory may still be waiting for git or a decryption tool
   if (!planned || !files.length) return { deleted: [], released: [] };
+
   const find = openDiscovery(api);
   const resolve = (object: AddonObject) => resolveObject(object, find).catch(() => undefined);
   const stay = new Set(others.map(keyOf));
   for (const object of files.flatMap(({ objects }) => objects)) stay.add(keyOf((await resolve(object)) ?? object));
+
   const listedByHelm = new Set(planned.map(({ object }) => object));
   const protection = openProtection(api, onHidden !== undefined);
   const found = await mapConcurrent([...inventory.objects], async (line) => {
@@ -236,15 +249,18 @@ async function planPruning(
     if (!(await readLive(api, object, retryFor(10), onHidden))) return [];
     return [{ line, object, name: objectName(object), protectedObject: await protection(object) }];
   });
+
   const left = found.flat();
   for (const { object, name, protectedObject } of left) {
     if (!protectedObject) continue;
     const [what, hint] = keptObjectWarning(object, protectedObject, 'no file in addons/ contains it');
     warn(what, prunes(name) ? hint : `${hint}. \`bootstrap apply --prune\` keeps it too, and ends this warning`);
   }
+
   const deletable = left.filter(({ protectedObject }) => !protectedObject);
   const kept = deletable.map(({ name }) => name).filter((name) => !prunes(name));
   if (kept.length) warn(...keptWarning(kept));
+
   return {
     deleted: deletable.filter(({ name }) => prunes(name)).map(({ object }) => deletionOf(object)),
     released: left.flatMap(({ line, name, protectedObject }) => (protectedObject && prunes(name) ? line : [])),

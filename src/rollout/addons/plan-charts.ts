@@ -42,6 +42,7 @@ function releaseChange(chart: LoadedChart, from: string, remark = ''): ObjectCha
     throw new BootstrapError('refused', `Cilium does not support a change from ${before} to ${after}`, {
       hint: 'change spec.networking.cilium.version by one minor version at a time',
     });
+
   const direction = from && versionChange(before, after);
   const isDowngrade = direction === 'downgrade';
   const what = direction ? `version ${before} → ${after}${isDowngrade ? ' (downgrade)' : ''}` : 'chart or values';
@@ -61,11 +62,13 @@ export function planByDigest(chart: LoadedChart, record: AddonRecord | undefined
  */
 export function planRelease(chart: LoadedChart, { state, base, attempted, fallback }: ReleaseState): ObjectChange {
   if (!base) return creationOf(releaseName(chart));
+
   const diagnostics = reinterpretedValues(chart, base.config ?? {});
   if (diagnostics.length)
     throw new BootstrapError('cluster-file', `values with two readings would change ${releaseName(chart)}`, {
       diagnostics,
     });
+
   const rollback = fallback && `; rolled back to revision ${fallback.version} if it fails or does not become ready`;
   const from = attempted && versionChange(attempted, chart.version) === 'downgrade' ? attempted : versionOf(base);
   return releaseChange(chart, from, state === 'interrupted' ? ` (resumed${rollback ?? ''})` : '');
@@ -86,6 +89,7 @@ export async function planReleaseObjects(
   const { state, base, revisions } = found;
   const name = releaseName(chart);
   if (state === 'rolled-back') warn(`${failedBefore(chart)}, so the rollout will stop at it`, RETRY_HINT);
+
   const rendered = await renderedRevision(api, chart, base);
   const unknown = (error: BootstrapError) => changeOf(`objects of ${name}`, [notCompared(error)]);
   const compare = async (next: NextRevision) => {
@@ -93,8 +97,10 @@ export async function planReleaseObjects(
     warnOfKept(context, name, removed);
     return changes;
   };
+
   // Helm would reject even a dry run
   if (revisions[0] && isPending(revisions[0])) return chart.failure ? unknown(chart.failure) : compare(rendered);
+
   let next: NextRevision;
   try {
     next = await dryRunRevision(api, chart, base);
@@ -103,6 +109,7 @@ export async function planReleaseObjects(
     if (chart.failure) return unknown(error);
     return [...(await compare(rendered)), ...(base && !createsBefore ? unknown(error) : [])];
   }
+
   // a chart leaves out objects whose kind the API does not have yet
   const later = rendered.objects.filter(({ resource }) => createsBefore && !resource);
   return compare({ ...next, objects: [...next.objects, ...later] });
@@ -125,9 +132,11 @@ export async function formerReleases(context: AddonsContext) {
   const former = [...inventory.records].filter(
     ([name, { isInstalledOnce }]) => !isInstalledOnce && !charts.map(releaseName).includes(name),
   );
+
   const found = await mapConcurrent(former, async ([name, { helm }]) => {
     const release = helm && (await readRelease(api, (await listRevisions(api, helm))[0]));
     if (!helm || !release || release.info.status === 'uninstalled') return [];
+
     const removed = await removalsFrom(context, name, await releaseObjects(api, helm.namespace, release.manifest));
     return [{ name, ...helm, removed, obstacle: obstacleIn(removed, `--namespace ${helm.namespace} ${helm.release}`) }];
   });
@@ -140,8 +149,10 @@ function obstacleIn(removed: readonly Removal[], release: string): string | unde
     fate === 'deleted' && object.apiVersion === 'apps/v1' && networkPluginOf(object.name);
   if (removed.some(isPlugin))
     return `it is the network plugin, so only you can uninstall it: \`helm uninstall ${release}\``;
+
   const data = removed.flatMap(({ fate, object }) => (fate === 'protected' && !isKeptByHelm(object) ? [object] : []));
   if (!data.length) return undefined;
+
   const commands = data.map((each) => `\n    ${deleteCommand(each)}`).join('');
   return `it contains ${listed(data.map(objectName), 2)}. If your cluster file is up to date and you want to delete the data, run this, and then \`bootstrap apply --prune\`:${commands}`;
 }
@@ -153,6 +164,7 @@ export async function planUninstalls(context: AddonsContext): Promise<readonly O
       warnOfKept(context, name, removed);
       return [deletionOf(name), ...removed.flatMap(removalChange)];
     }
+
     const hint = obstacle ?? 'if your cluster file is up to date, `bootstrap apply --prune` uninstalls it';
     context.warn(`${name} is kept, although it is no longer in the cluster file`, hint);
     return [];

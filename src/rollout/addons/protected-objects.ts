@@ -24,6 +24,7 @@ export function openProtection(api: ReadingApi, isReader = false): Protection {
   return async (object) => {
     if (isProtectedKind(object)) return objectName(object);
     if (isReader) return undefined;
+
     const { namespace } = object;
     return (await getOrCreate(owners, namespace, () => ownersIn(api, namespace))).get(keyOf(object));
   };
@@ -36,24 +37,29 @@ export function openProtection(api: ReadingApi, isReader = false): Protection {
 async function ownersIn(api: ReadingApi, namespace: string | undefined): Promise<ReadonlyMap<string, string>> {
   const find = openDiscovery(api);
   const owners = new Map<string, string>();
+
   const read = async (object: AddonObject) => {
     const found = await resolveObject(object, find);
     return found && readObject<ApiObject>(api, objectPath(found), objectName(found), retryFor(2));
   };
+
   const addOwners = async ({ metadata }: ApiObject, dependent: string): Promise<void> => {
     for (const { apiVersion = '', kind = '', name = '' } of metadata?.ownerReferences ?? []) {
       // the claim of a pod is an ephemeral volume
       if (kind === 'Pod') continue;
       const owner = { apiVersion, kind, name, namespace: metadata?.namespace, data: {} };
       if (owners.has(keyOf(owner))) continue;
+
       // a reference does not say whether the owner is in a namespace
       for (const each of [owner, { ...owner, namespace: undefined }]) owners.set(keyOf(each), dependent);
       await addOwners((await read(owner).catch(unlessRejected)) ?? {}, dependent);
     }
   };
+
   // an object in a namespace can only own objects in the same one
   for (const { apiVersion, kind, plural, namespaced } of PROTECTED_KINDS) {
     if (namespace !== undefined && !namespaced) continue;
+
     const path = objectPath({ apiVersion, kind, namespace, name: '', resource: { plural, namespaced } }).slice(0, -1);
     const objects = await api.list<ApiObject>(path, { metadataOnly: true });
     await mapConcurrent(objects, async (each) => {
@@ -61,6 +67,7 @@ async function ownersIn(api: ReadingApi, namespace: string | undefined): Promise
       if (!isTerminating(each)) await addOwners(each, objectName({ kind, namespace, name }));
     });
   }
+
   return owners;
 }
 

@@ -34,6 +34,7 @@ export async function startAllAtOnce(context: ApplyContext, steps: readonly Revi
   const [failure, hint] = isRenewal ? NOT_HEALTHY : NOT_UP;
   // no automatic rollback: there is no working revision to return to
   const withoutRollback = { ...context, confirmSeconds: 0 };
+
   let isLost = false;
   const outcomes = await Promise.all(
     steps.map(async (staged) => {
@@ -68,8 +69,10 @@ export async function startAllAtOnce(context: ApplyContext, steps: readonly Revi
       }
     }),
   );
+
   const failed = outcomes.filter(({ pending }) => pending.length);
   if (context.signal.aborted && failed.length) throw interrupted([{ node: 'the cluster', confirmSeconds: 0 }]);
+
   // at first boot either all members work or none; new certificates are useful on every node that works
   if (isRenewal || !failed.length) {
     // independently: working nodes must not wait for one that is down
@@ -79,6 +82,7 @@ export async function startAllAtOnce(context: ApplyContext, steps: readonly Revi
     if (broken) throw broken.reason;
   }
   if (!failed.length) return;
+
   const reports = await Promise.all(
     failed.map(async ({ step: { node }, pending }) =>
       [`${node.name}: ${pendingLine(pending)}`, await lastLogLines(node, pending)].filter(Boolean).join('\n'),

@@ -12,6 +12,7 @@ export async function addMember(context: ApplyContext, { node, peerUrls }: Pendi
   const { observer, onEvent } = context;
   // added by an earlier run, or by a request whose response was lost
   if (await memberAt(observer, peerUrls)) return;
+
   const pending = await waitAtGate(context, node, () => tryChange(observer, (etcd) => addLearner(etcd, peerUrls)));
   if (pending.length) throw new BootstrapError('failed', `${node} cannot join etcd: ${pending.join('; ')}`);
   onEvent({ kind: 'member', node, state: 'learner' });
@@ -40,6 +41,7 @@ async function tryChange(observer: Observer, change: Parameters<Observer['change
 export async function promoteWhenReady({ observer, onEvent }: ApplyContext, joining: PendingMember): Promise<boolean> {
   const own = await memberAt(observer, joining.peerUrls);
   if (!own?.learner || !own.healthy) return own?.voter === true;
+
   try {
     await observer.changeMembers((etcd) => promoteMember(etcd, own.id));
     onEvent({ kind: 'member', node: joining.node, state: 'voter' });
@@ -58,6 +60,7 @@ export async function promoteWhenReady({ observer, onEvent }: ApplyContext, join
 export async function promoteRunningLearner(context: ApplyContext, joining: PendingMember): Promise<void> {
   const { observer, onEvent, signal, readySeconds } = context;
   const { node } = joining;
+
   const look = async () => {
     if (!(await promoteWhenReady(context, joining))) return checkResult(['its etcd learner to catch up']);
     return checkResult((await observer.cluster()).readyApis.has(node) ? [] : ['its apiserver']);
@@ -65,6 +68,7 @@ export async function promoteRunningLearner(context: ApplyContext, joining: Pend
   const onPending = (pending: readonly string[]) => onEvent({ kind: 'readiness', node, pending });
   const [awaited] = await waitFor(look, { seconds: readySeconds, signal, onPending });
   if (awaited === undefined) return;
+
   throw new BootstrapError('failed', `timed out waiting for ${awaited}`, {
     node,
     hint: '`bootstrap status` shows why',
@@ -79,6 +83,7 @@ export async function promoteRunningLearner(context: ApplyContext, joining: Pend
 export async function moveMember({ observer }: ApplyContext, node: ManagedNode): Promise<() => Promise<void>> {
   const moved = movedMember(node, (await observer.cluster()).etcd.members);
   if (!moved) return async () => {};
+
   const { member, to } = moved;
   const tell = (peerUrls: readonly string[]) =>
     observer.changeMembers((etcd) => updateMember(etcd, member.id, peerUrls));
@@ -104,6 +109,7 @@ export async function removeEtcdMember(context: ApplyContext, member: EtcdMember
   const { id, name, peerUrls } = member;
   const { observer, onEvent } = context;
   const node = name || peerUrls.join();
+
   const look = async () => checkResult((await observer.cluster()).etcd.mayNotRemove(id));
   const pending = await waitAtGate(context, node, look);
   if (pending.length)
@@ -111,6 +117,7 @@ export async function removeEtcdMember(context: ApplyContext, member: EtcdMember
       'refused',
       `removing the etcd member ${node} would endanger the cluster: ${pending.join('; ')}`,
     );
+
   // its disk may have been mounted while the user was being asked for confirmation
   const hasRecovered = (await observer.cluster()).etcd.members.some(
     (now) => now.id === id && now.healthy && !member.healthy,
@@ -119,10 +126,12 @@ export async function removeEtcdMember(context: ApplyContext, member: EtcdMember
     throw new BootstrapError('refused', `the etcd member ${node} is healthy again since this was planned`, {
       hint: 'run the command again: it creates a new plan',
     });
+
   await transferLeadership(context, node);
   // etcd keeps the alarms of removed members, and would stay read-only
   if (member.alarms.length)
     await observer.changeMembers((etcd) => disarmWhere(etcd, ({ memberId }) => memberId === id));
+
   const [why] = await waitAtGate(context, node, () => tryChange(observer, (etcd) => removeMember(etcd, id)));
   if (why !== undefined) throw new BootstrapError('failed', why);
   onEvent({ kind: 'member', node, state: 'removed' });

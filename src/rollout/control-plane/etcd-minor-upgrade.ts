@@ -28,6 +28,7 @@ export async function etcdMinorUpgrades(
     nodes.map(async (planned, i) => {
       const [from, to] = [await readRollbackTarget(planned), wanted(planned)].map((each) => releaseIn(each, 'etcd'));
       if (!from || !to || minorsBetween(from, to) < 1) return [];
+
       const done = new Set(nodes.slice(0, i + 1).map(({ node }) => node.name));
       const isLast = ![...running].some(([other, its]) => {
         const release = releaseIn(its, 'etcd');
@@ -45,6 +46,7 @@ export function canDowngradeEtcd({ from }: EtcdMinorUpgrade, node: string, { etc
     const release = other === node ? undefined : releaseOf(version);
     return release ? [[other, release] as const] : [];
   });
+
   // if no member responds, a downgrade cannot break anything
   return !etcd.answering.size || mayStart(etcd, new Map(said), from);
 }

@@ -57,21 +57,25 @@ export async function passGates(
   const { observer } = context;
   const others = controlPlane.filter(({ name }) => name !== node);
   let leaderlessSince: number | undefined;
+
   const look = async () => {
     const [{ readyApis, etcd }, unrest] = await Promise.all([
       observer.cluster(),
       Promise.all(others.map((other) => unrestOn(context, other, startedTogether?.has(other.name) === true))),
     ]);
+
     const isReadyElsewhere = [...readyApis].some((name) => name !== node);
     // if its own kube-apiserver is down too, there is nothing to lose, and this step may fix it
     const isLast = nodes.length > 1 && !isReadyElsewhere && (needsOtherApi || readyApis.has(node));
     const last = readyApis.has(node)
       ? `the apiserver of ${node} is the only one that is ready`
       : 'no apiserver is ready';
+
     // during an election, healthy members seem to have no quorum
     const isLeaderless = etcd.members.length > 0 && etcd.leader === undefined;
     leaderlessSince = isLeaderless ? (leaderlessSince ?? performance.now()) : undefined;
     const mayElect = leaderlessSince !== undefined && performance.now() - leaderlessSince < ELECTION_MS;
+
     const mayNotLose = isStuck && !etcd.answering.has(node) ? [] : etcd.mayNotLose(node, keepsMembers, raisesQuota);
     return checkResult<Pending>([
       ...(mayElect ? ['etcd has no leader, and may be about to elect one'] : []),
@@ -80,6 +84,7 @@ export async function passGates(
       ...unrest.flat(),
     ]);
   };
+
   const pending = await waitAtGate(context, node, look);
   if (pending.length) throw unsafe(node, pending);
 }
@@ -115,8 +120,10 @@ async function unrestOn({ observer }: ApplyContext, node: ManagedNode, isOurs: b
     const { reverted, clock } = facts;
     const transaction = unconfirmedIn(facts);
     if (transaction && !isOurs) return [`revision ${transaction.to} on ${node.name} is not confirmed yet`];
+
     // its old pods may still be running and look healthy
     if (!reverted || clock - Date.parse(reverted.at) > RECENTLY_MS) return [];
+
     const seen = checkReadiness(await observer.readiness(await observer.asFound(node)));
     if (seen.kind === 'good') return [];
     const text = `${node.name} has just rolled back revision ${reverted.revision}: ${pendingLine(seen.pending)}`;

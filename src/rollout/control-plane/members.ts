@@ -49,14 +49,17 @@ export function memberChanges(
 ): MemberChanges {
   const { etcd } = view;
   if (etcd.leader === undefined) return NO_MEMBER_CHANGES;
+
   const wanted = controlPlane.flatMap((node) => {
     const [own] = desiredMembers(node);
     const member = own && etcd.members.find((each) => isOf(own, each));
     const hasData = Boolean(seen.get(node.name)?.facts.etcdData.length);
     return own ? [{ ...own, member, hasData }] : [];
   });
+
   const removed = outsiders(controlPlane, { nodes: seen, view }, replaced);
   if (removed.length) throw takenOut(removed);
+
   const joins = wanted.flatMap(({ member, hasData, ...own }): readonly PendingMember[] => {
     if (!chosen.has(own.node)) return [];
     const isPresent = hasData || etcd.answering.has(own.node);
@@ -66,10 +69,12 @@ export function memberChanges(
     if (isPresent) return [];
     return [{ ...own, member: undefined, replaces: member }];
   });
+
   // an unreachable node may be any of the members
   const isWhole = controlPlane.length === nodes.length && nodes.every((node) => chosen.has(node));
   const gone = isWhole ? etcd.members.filter((member) => !wanted.some((own) => isOf(own, member))) : [];
   const isHealthy = ({ healthy, learner }: EtcdMemberView) => healthy && !learner;
+
   return {
     dead: [...joins.flatMap(({ replaces }) => replaces ?? []), ...gone.filter((member) => !isHealthy(member))],
     // members that were already added must be in the `--initial-cluster` of the others
@@ -91,6 +96,7 @@ export function outsiders(
   replaced?: string,
 ): readonly string[] {
   if (etcd.leader === undefined) return [];
+
   const isListed = (own: DesiredMember) =>
     etcd.members.some((member) => isOf(own, member) && (member.name !== '' || own.node !== replaced));
   return controlPlane
@@ -123,6 +129,7 @@ export function desiredMembers({
 }: Pick<ManagedNode, 'name' | 'fileSet'>): readonly DesiredMember[] {
   const etcd = runningWith(fileSet).processes.get('etcd');
   if (!etcd) return [];
+
   const name = etcdSetting(etcd, 'name') ?? node;
   const peerUrls = peerUrlsOf(etcd);
   return [{ node, name, peerUrls, entries: peerUrls.map((url) => `${name}=${url}`) }];
@@ -161,6 +168,7 @@ export function withFirstFlags(
     (member) => !dead.includes(member) && !joins.some((one) => one.member === member),
   );
   const before = staying.flatMap(({ name, peerUrls }) => peerUrls.map((url) => `${name}=${url}`));
+
   return controlPlane.map((node) => {
     const turn = joins.findIndex((one) => one.node === node.name);
     const join = joins[turn];
@@ -185,6 +193,7 @@ export function memberSteps(changes: MemberChanges, members: readonly EtcdMember
     needed: quorumOf(voters),
     up,
   });
+
   const replaced = new Set(changes.joining.flatMap(({ replaces }) => replaces ?? []));
   return [
     ...changes.misplaced.map((name) => after('moves', name, 'etcd still lists its previous address')),

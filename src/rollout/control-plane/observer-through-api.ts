@@ -20,12 +20,14 @@ interface ApiAccess {
 export function observerThroughApi(access: ApiAccess): Pick<Observer, 'cluster' | 'moveLeader'> {
   const { api, cluster, rendered, signal } = access;
   const nodes = cluster.controlPlaneNodes.map(({ name }) => name);
+
   return {
     cluster: () =>
       withEtcdThroughApi(api, rendered, signal, async (etcd) => {
         const [reports, readyApis] = await Promise.all([etcd.reports(), findReadyApis(access)]);
         return clusterView(etcdView(reports), readyApis, nodes, cluster.etcd.kind === 'local');
       }),
+
     moveLeader: (node) =>
       withEtcdThroughApi(api, rendered, signal, async (etcd) =>
         moveLeaderFrom(node, etcdView(await etcd.reports()), async () => etcd.client(node)),

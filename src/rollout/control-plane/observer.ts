@@ -164,6 +164,7 @@ export function liveObserver(
     if (!nodeClient) throw new Error(`${name} is not connected`);
     return nodeClient;
   };
+
   const etcd = async (how: EtcdLook): Promise<EtcdView> => etcdView(await etcdReports(nodes, nodeClients, how));
   let recent: { readonly at: number; readonly view: Promise<EtcdView> } | undefined;
   const sharedEtcd = (): Promise<EtcdView> => {
@@ -171,9 +172,11 @@ export function liveObserver(
       recent = { at: performance.now(), view: etcd('answers') };
     return recent.view;
   };
+
   const memories = new Map<string, Memory>();
   const memoryOf = (name: string) =>
     getOrCreate(memories, name, () => ({ restarts: new Map(), stops: [], changed: new Set<string>() }));
+
   return {
     begin: async ({ name, agent }, { stops, changed, heartbeat, isFirstBoot }) => {
       memories.set(name, {
@@ -184,9 +187,12 @@ export function liveObserver(
         renewals: heartbeat ? trackHeartbeats() : undefined,
       });
     },
+
     learn: (node, manifests) => nodeClientOf(node.name).learn(manifests),
+
     refresh: async (node, instead = []) =>
       nodeClientOf(node.name).learn([...(await readFiles(node, COMPONENT_MANIFESTS)), ...instead]),
+
     asFound: async (node) => {
       const found = await readFiles(node, [...COMPONENT_MANIFESTS, KUBELET_CONFIG]);
       const files = found.map(({ path, text }) => {
@@ -196,6 +202,7 @@ export function liveObserver(
       });
       return { ...node, fileSet: makeNodeFiles(node.name, [], files) };
     },
+
     cluster: async (state) => {
       const clients = state?.nodeClients ?? nodeClients;
       const ifReady = async ([name, client]: [string, NodeClient]) =>
@@ -206,26 +213,32 @@ export function liveObserver(
       ]);
       return clusterView(etcdView(reports), new Set(ready.flat()), nodes, hasOwnEtcd);
     },
+
     kubelets: () =>
       firstAnswer([...nodeClients.values()], kubeletsOf).catch((error: unknown) =>
         withSlowHint(isTimeout(error), errorText(error)),
       ),
+
     readiness: (node) => readinessOf(node, nodeClientOf(node.name), nodeClients, sharedEtcd, memoryOf(node.name)),
+
     watch: (node) =>
       watchObjects(
         [...nodeClients.values()].sort((a, b) => Number(a.node === node) - Number(b.node === node)),
         [podsOn(node), leasePath(node)],
       ),
+
     moveLeader: async (node) => {
       const own = nodeClients.get(node);
       const [other] = nodeClients.values();
       return moveLeaderFrom(node, await etcd('answers'), (url) => own?.etcdClient() ?? other?.etcdClient(url));
     },
+
     changeMembers: async (change) => {
       const { members } = await etcd('answers');
       const voters = members.filter(({ healthy, voter }) => healthy && voter);
       const teller = voters.flatMap(({ endpointNode = '' }) => nodeClients.get(endpointNode) ?? [])[0];
       if (!teller) throw new BootstrapError('unreachable', 'no etcd member with a quorum responds');
+
       await change(await teller.etcdClient());
     },
   };
@@ -297,6 +310,7 @@ function mayNotLose(view: EtcdView, nodes: readonly string[]) {
       acceptOutage: !missing.length,
     });
     if (!missing.length || !against.length) return against;
+
     const first = `first \`bootstrap apply ${missing.map((name) => `--node ${name}`).join(' ')}\``;
     const [is, them] = missing.length === 1 ? ['is not an etcd member', 'it'] : ['are not etcd members', 'them'];
     return [...against, `${listed(missing)} ${is} yet: ${first}, or remove ${them} from the cluster file`];
@@ -314,9 +328,11 @@ async function readinessOf(
   const pods = desiredPods(node.fileSet).filter(
     ({ component }) => COMPONENTS.has(component) || memory.changed.has(component),
   );
+
   const has = (component: PodComponent) => pods.some((pod) => pod.component === component);
   const healthOf = async (component: ComponentWithHealth): Promise<CheckFailure> =>
     has(component) ? healthFailure(await nodeClient.health(component)) : undefined;
+
   const [apiServer, view] = await Promise.all([healthOf('kube-apiserver'), has('etcd') ? etcd() : undefined]);
   const isUp = apiServer === undefined;
   const asked = isUp ? [nodeClient] : [...nodeClients.values()].filter((other) => other !== nodeClient);
@@ -331,6 +347,7 @@ async function readinessOf(
     // before the new kubelet renews it for the first time: the second time is ten seconds later
     memory.renewals?.times.size === 0 && readKubeletLease(asked, node.name).then(memory.renewals.add),
   ]);
+
   const etcdProblem = view && checkEtcd(view, node.name);
   const doAllRespond = isUp && (etcdProblem ?? controllerManager ?? scheduler) === undefined;
   const quick = {
@@ -342,22 +359,26 @@ async function readinessOf(
     controllerManager,
     scheduler,
   };
+
   const isAllButDone = checkReadiness({ ...quick, ...NOTHING_SLOW }).kind === 'good';
   if (!isAllButDone) {
     // at the first check no pod can have started or crashed yet
     memory.slow ??= { at: performance.now(), seen: NOTHING_SLOW };
     if (performance.now() - memory.slow.at < RECHECK_MS) return { ...quick, ...memory.slow.seen };
   }
+
   const [kubelet, runs, certificates, startErrors] = await Promise.all([
     observeKubelet(node, asked, memory),
     node.agent.pods(),
     checkCertificates(node, nodeClient),
     isAllButDone ? NO_START_ERRORS : readStartErrors(node, pods),
   ]);
+
   const isExcused = (need: 'etcd' | 'apiServer' | undefined) => need !== undefined && quick[need] !== undefined;
   const excused = new Set(pods.flatMap(({ component, name }) => (isExcused(NEEDS.get(component)) ? [name] : [])));
   const innocent = restartsIn(runs.filter(({ pod }) => excused.has(pod)));
   memory.restarts = new Map([...memory.restarts, ...innocent]);
+
   const seen = { ...kubelet, crashes: crashesIn(runs, memory.restarts), certificates, ...startErrors };
   memory.slow = { at: performance.now(), seen };
   return { ...quick, ...seen };
@@ -378,12 +399,14 @@ async function withStartTimes(
     return COMPONENTS.has(pod.component) && state === 'starting' && !isOld && !mirrors.get(pod.name)?.startedAt;
   });
   if (!late.length) return mirrors;
+
   const runtime = await runtimeOf(node);
   const all = new Map(mirrors);
   for (const pod of runtime.source === 'crictl' ? late : []) {
     const mirror = mirrors.get(pod.name);
     const { since, isOld, hasOther } = judgePod(pod, { runtime });
     if (!mirror || isOld || hasOther) continue;
+
     // kube-vip has no readiness probe, and its mirror pod can show an exit for a minute after its restart
     const isRunning = pod.component === 'kube-vip' && since !== undefined;
     all.set(pod.name, { ...mirror, startedAt: since, ...(isRunning && { ready: true, waitingReason: undefined }) });
@@ -431,10 +454,12 @@ async function observeKubelet(
 ): Promise<KubeletReadiness> {
   const { renewals } = memory;
   const kubelet = await kubeletProblem(node, kubeletHealthPort(node.fileSet));
+
   const now = performance.now();
   const since = memory.healthySince ?? now;
   memory.healthySince = kubelet === undefined ? since : undefined;
   if (kubelet !== undefined || !renewals) return { kubelet };
+
   const heartbeat = renewals.add(await readKubeletLease(servers, node.name));
   // a new node has no Lease yet, and its mirror pods show that its kubelet can connect
   if (heartbeat.kind === 'no-lease') return { kubelet };

@@ -78,14 +78,17 @@ export async function planAll(request: RolloutRequest, observer: Observer, state
   const { chosen, cluster, diff, now, isOutdated = false, keepsMembers = false } = request;
   const found = await survey(request, observer, state);
   if (!isOutdated) await rejectMovedCluster(request, found);
+
   const situation = { ...found.situation, needsRecovery: await lacksDataForQuorum(request, found) };
   const areFixed = isOutdated || keepsMembers || !request.hasOwnEtcd || hasOnlyBegun(situation.nodes);
   const members = areFixed ? NO_MEMBER_CHANGES : memberChanges(request, found);
   const controlPlane = keepsMembers ? request.controlPlane : withFirstFlags(request.controlPlane, members, found);
+
   const change = await clusterChange({ ...request, controlPlane }, found, observer);
   const leaves = findEmulationEnd(change);
   if (leaves) request.onEmulationEnd?.(leaves);
   if (!isOutdated) rejectAll(await rejectionsOf(change));
+
   const planned = controlPlane
     .filter(({ name }) => chosen.has(name))
     .map((node): PlannedNode => {
@@ -93,9 +96,11 @@ export async function planAll(request: RolloutRequest, observer: Observer, state
       if (!seen) throw new Error(`${node.name} was not read`);
       return { ...seen, node, plan: planNodeChanges(node, seen, now(), diff) };
     });
+
   const apis = [...found.view.readyApis].map((node) => request.api({ ...found.view, readyApis: new Set([node]) }));
   const { warnings, unknown: untold } = await upgradeFindings(change, await Promise.all(apis));
   const unknown = [...unknownVersions(change), ...untold];
+
   const made = makePlan({
     cluster,
     situation,
@@ -110,6 +115,7 @@ export async function planAll(request: RolloutRequest, observer: Observer, state
     members: memberSteps(members, found.view.etcd.members),
   });
   const plan: Plan = { ...made, ...(leaves && { emulationEnd: leaves }) };
+
   if (plan.mode === 'first-boot' && !situation.nodes.some(({ facts }) => facts.transaction)) {
     const at = await request.findRunningApi();
     if (at !== undefined) {
@@ -119,6 +125,7 @@ export async function planAll(request: RolloutRequest, observer: Observer, state
       throw new BootstrapError('refused', message, { hint });
     }
   }
+
   const nodes = plan.nodes.flatMap((nodePlan) => planned.filter((each) => each.plan === nodePlan));
   return {
     plan,

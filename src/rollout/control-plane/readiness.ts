@@ -41,6 +41,7 @@ export function checkReadiness(input: ReadinessInput): CheckResult<FailedCheck> 
   // a pod that was restarted during the step and is healthy now has not failed
   const crashing = judged.filter(({ crashes }) => crashes > 0);
   const told = judged.filter((pod) => !crashing.includes(pod) && (apiServer === undefined || isNewApiServerPod(pod)));
+
   // the reason why a pod does not run is more useful than a failed connection to it
   const reasons = new Map(judged.flatMap(({ component, name }) => [[component, startErrors.get(name)] as const]));
   const lacks = (component: string, failure: CheckFailure) => {
@@ -59,6 +60,7 @@ export function checkReadiness(input: ReadinessInput): CheckResult<FailedCheck> 
     ...lacks('kube-controller-manager', input.controllerManager),
     ...lacks('kube-scheduler', input.scheduler),
   ];
+
   const own = [
     ...blame('kubelet', input.kubelet),
     ...blame('container runtime', input.runtime),
@@ -66,6 +68,7 @@ export function checkReadiness(input: ReadinessInput): CheckResult<FailedCheck> 
     // several checks of a pod can have the same start error
     ...new Map(ofPods.map((check) => [pendingText(check), check])).values(),
   ];
+
   // a component that is down serves no certificate: report it only once
   const failures = [...own, ...input.certificates.filter(({ component = '' }) => !isBlamed(component, own))];
   return judgeNode({ failures, isCrashLoop: judged.some(({ hasFailed }) => hasFailed), heartbeat, stability });
@@ -114,6 +117,7 @@ function explainUnreadyMirrorPod(
   if (!mirror) return { code: 'starting', text: 'has no mirror pod until the next sync of the kubelet' };
   if (isOld) return { code: 'old-pod', text: 'the pod is still the old one' };
   if (state === 'running' || (answers && mirror.startedAt !== undefined)) return undefined;
+
   const { waitingReason, waitingMessage } = mirror;
   if (waitingReason === undefined) return { code: 'starting', text: 'the pod is not ready yet' };
   return { code: 'starting', text: `${waitingReason}${waitingMessage ? `: ${waitingMessage}` : ''}` };

@@ -48,6 +48,7 @@ export function nextPreparationStep(facts: ReplacementFacts): PreparationStep {
   const member = findOwnMember(facts);
   const blocked = findObstacle(facts, member);
   if (blocked) return blocked;
+
   if (!member) return { kind: 'add' };
   if (!isAt(member, facts.own.peerUrls)) return { kind: 'remove', member };
   if (member.learner) {
@@ -56,6 +57,7 @@ export function nextPreparationStep(facts: ReplacementFacts): PreparationStep {
     if (hasStarted && facts.disconnected.includes(member.id)) return { kind: 'remove', member };
     return { kind: 'prepared', hasStarted };
   }
+
   const isNew = facts.recorded?.node === facts.own.node && facts.recorded.oldMemberId !== member.id;
   const isRunning = member.healthy || !facts.disconnected.includes(member.id);
   if (isNew && isRunning && !facts.hasOutdatedPods) return { kind: 'joined' };
@@ -67,13 +69,16 @@ export function nextPromotionStep(facts: ReplacementFacts): PromotionStep {
   const { own, view, recorded, disconnected } = facts;
   const wait = (...reasons: readonly string[]) => ({ kind: 'wait', reasons }) as const;
   if (view.leader === undefined) return wait('a quorum of etcd');
+
   const member = findOwnMember(facts);
   if (!member) return { kind: 'not-prepared', hasOldMember: false };
   if (member.id === recorded?.oldMemberId) return { kind: 'not-prepared', hasOldMember: true };
   if (member.voter) return { kind: 'joined' };
   if (!isAt(member, own.peerUrls)) return { kind: 'not-prepared', hasOldMember: false };
+
   if (member.name === '') return wait('etcd to start on the new machine');
   if (disconnected.includes(member.id)) return wait('etcd on the new machine to connect to the leader again');
+
   // the new member cannot be checked before it votes, so the quorum must not depend on it
   const needed = quorumOf(view.members.filter(({ voter }) => voter).length + 1);
   if (view.healthyVoters < needed) return wait(`${needed} other healthy etcd members`);
@@ -84,6 +89,7 @@ function findOwnMember({ own, others, view, recorded }: ReplacementFacts): EtcdM
   const candidates = view.members.filter((member) => !others.some((other) => isOf(other, member)));
   const found = candidates.find((member) => isOf(own, member));
   if (found || recorded?.node !== own.node) return found;
+
   // an earlier run has added it with a different address
   return candidates.find(({ learner, name }) => learner && name === '');
 }
@@ -102,6 +108,7 @@ function findObstacle(facts: ReplacementFacts, member: EtcdMemberView | undefine
   const spreadsFailure = previous && member?.healthy && !facts.healthyNodes.has(previous.node);
   if (previous && (missing.includes(previous) || spreadsFailure))
     return blocked('other-replacement', [`the replacement of ${previous.node} is not finished`]);
+
   // the new member only starts if its --initial-cluster lists exactly the members of etcd
   const unknown = staying.filter((each) => !others.some((other) => isOf(other, each)));
   const differences = [

@@ -46,17 +46,21 @@ export async function rollOutPlan(context: ApplyContext, asked: RolloutRequest, 
   const planned = rolledBack ? await planAll(asked, context.observer) : made;
   const request = { ...asked, controlPlane: planned.controlPlane };
   const { plan, members } = planned;
+
   for (const node of planned.controlPlane) if (members.misplaced.includes(node.name)) await moveMember(context, node);
   for (const member of members.dead) await removeEtcdMember(context, member);
+
   const steps = await stageRevisions(context, request, planned);
   for (const joining of members.joining)
     if (joining.member && !steps.some((step) => step.joining === joining))
       await promoteRunningLearner(context, joining);
+
   if (plan.mode === 'rolling') await takeSteps(rollingSteps(context, request, steps), context.signal);
   else if (steps.length) {
     await rejectIfRunning(context, request, plan, steps);
     await startAllAtOnce(context, steps, plan.mode);
   }
+
   if (steps.some(({ raisesQuota }) => raisesQuota)) await clearNoSpace(context, request);
   // not earlier: an etcd member that was rolled back may need one that only becomes ready in this rollout
   if (rolledBack) await checkRolledBack(context, planned, rolledBack, began);
@@ -76,6 +80,7 @@ async function stageRevisions(
 ): Promise<readonly ControlPlaneStep[]> {
   const wanted = nodes.filter((each) => nodeChanges(each.plan));
   if (!wanted.length) return [];
+
   const minorUpgrades = await etcdMinorUpgrades(survey, wanted, ({ node }) => runningWith(node.fileSet));
   const steps = await Promise.all(
     wanted.map(async (planned, i): Promise<ControlPlaneStep> => {
@@ -90,6 +95,7 @@ async function stageRevisions(
       const raisesQuota = relievesAlarm(survey.view.etcd, planned.running, runningWith(planned.node.fileSet));
       const findGuards = () => findRollbackGuards(change, planned, wanted.slice(0, i + 1));
       const failing = await findKeptFailures(context.observer, planned);
+
       return {
         ...staged,
         failing,
@@ -102,6 +108,7 @@ async function stageRevisions(
       };
     }),
   );
+
   context.onEvent({ kind: 'order', nodes: steps.map(({ node }) => node.name), allAtOnce: plan.mode !== 'rolling' });
   return steps;
 }
@@ -113,6 +120,7 @@ async function findKeptFailures(
 ): Promise<readonly string[]> {
   const isKept = facts.revisions.some(({ number, takenBack }) => number === facts.current && takenBack);
   if (!isKept || expired.certificates.length || !plan.changes.length || !plan.changes.every(isRenewal)) return [];
+
   const { controllerManager, scheduler } = await observer.readiness(await observer.asFound(node));
   return [...(controllerManager ? ['kube-controller-manager'] : []), ...(scheduler ? ['kube-scheduler'] : [])];
 }
@@ -149,9 +157,11 @@ async function rejectIfRunning(
     const found = nodes.get(node.name)?.facts;
     return !found || observedDigest(found, node.fileSet) !== observed;
   });
+
   // a renewal restarts no pods, so it is safe in any state
   const isAlive = modeOf(situation, plan.nodes, request) !== plan.mode && plan.mode !== 'renewal';
   if (!isAlive && !moved.length) return;
+
   const message = isAlive
     ? 'the control plane has started since this was planned, so its nodes must not be restarted all at once'
     : `${moved.map(({ node }) => node.name).join(', ')} changed since this was planned`;
@@ -173,11 +183,13 @@ async function checkRolledBack(
   const isHealthy = async ({ node }: PlannedNode) =>
     rolledBack.get(node.name) ||
     (await isHealthyAfterRollback(controlPlaneChecks(observer, node, { heartbeat: false }), signal));
+
   // in parallel: etcd members may need each other
   const seen = await Promise.all(returned.map(async (each) => ({ ...each.plan, healthy: await isHealthy(each) })));
   const unhealthy = seen.filter(({ healthy }) => !healthy);
   if (unhealthy.length)
     throw new BootstrapError('failed', unhealthy.map(({ node }) => describeUnhealthyRollback(node, signal)).join('\n'));
+
   const seconds = (performance.now() - began) / 1000;
   for (const { node, currentRevision: revision } of seen)
     if (revision !== undefined) onEvent({ kind: 'committed', node, revision, seconds });
@@ -199,6 +211,7 @@ async function rollBackOthers(
     return transaction && transaction.digest !== each.node.digest ? [{ ...each, revision: transaction.to }] : [];
   });
   if (!others.length) return undefined;
+
   const rolledBack = new Map<string, boolean | undefined>();
   const isRolling = plan.mode === 'rolling';
   const minorUpgrades = await etcdMinorUpgrades(survey, others, ({ running }) => running);
@@ -208,6 +221,7 @@ async function rollBackOthers(
     const why = `revision ${revision} was never confirmed and is no longer desired`;
     const left = others.slice(done).map((each) => each.node.name);
     if (signal.aborted) throw interrupted([], left);
+
     const resolution = resolutionOf(await inspectUnwanted(observer, other, isRolling, minorUpgrades.get(name)));
     let isSettled = false;
     const keep = async (permit: Permit) => {
@@ -219,6 +233,7 @@ async function rollBackOthers(
     };
     if (resolution !== 'roll-back') await disruptNode(context, { node: name, isMade: true, begin: only(keep) });
     if (isSettled) continue;
+
     const rollBack = async (permit: Permit) => {
       onEvent({ kind: 'rolling-back', node: name, why: [why] });
       const { rejection } = await rollBackUnwanted(node, permit, await findRollbackGuards(change, other, []));
@@ -231,6 +246,7 @@ async function rollBackOthers(
     if (isRolling) await disruptNode(context, { node: name, controlPlane, begin: only(rollBack) });
     else await rollBack(withoutGates(exceptionOf(plan.mode)));
     if (isSettled) continue;
+
     await observer.refresh(node);
     // the old pods, not only the old files, must be back before another node is changed
     const checks = controlPlaneChecks(observer, node, { heartbeat: false });
@@ -238,6 +254,7 @@ async function rollBackOthers(
     rolledBack.set(name, healthy);
     if (healthy !== undefined) onEvent({ kind: 'rolled-back', node: name, healthy });
   }
+
   if (!isRolling) await awaitEtcdStop(context, others);
   return rolledBack;
 }
@@ -269,10 +286,12 @@ async function commitIfReady(
   const { node, revision } = step;
   const began = performance.now();
   await step.permit.use(node.agent).activate(revision, { kubelet: 'none', confirmSeconds: 0 });
+
   const checks = controlPlaneChecks(observer, node, { heartbeat: false });
   const look = () => retryable(node.name, () => checks.isReadyAsBefore(), ['unreachable', 'failed']);
   const onPending = (pending: readonly string[]) => onEvent({ kind: 'readiness', node: node.name, pending });
   if ((await waitFor(look, { seconds: gateSeconds, signal, onPending })).length) return false;
+
   await commitStep({ onEvent, confirmSeconds: 0 }, step, began);
   return true;
 }
@@ -286,6 +305,7 @@ async function awaitEtcdStop(
   const removed = new Map<string, readonly ManifestText[]>();
   for (const { node } of steps)
     if (!etcdOf(await observer.asFound(node)).length && etcdOf(node).length) removed.set(node.name, etcdOf(node));
+
   const look = async () => {
     for (const { node } of steps) await observer.refresh(node, removed.get(node.name));
     const { dead } = (await observer.cluster()).etcd;

@@ -25,6 +25,7 @@ export async function findRollbackGuards(
   const { name, node } = planned.node;
   // a new machine or a new cluster has nothing to lose
   if (!change.controlPlane.some((each) => each.node === name)) return {};
+
   const changed = change.controlPlane.filter((each) => done.some(({ plan }) => plan.node === each.node));
   const updated = new Map(changed.map((each) => [each.node, each.wanted]));
   const guards = await judgeRollback(change, { node: name, previous: await readRollbackTarget(planned), updated });

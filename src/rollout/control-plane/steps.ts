@@ -76,15 +76,18 @@ export function rollingSteps(
     const gates = { controlPlane, nodes, keepsMembers, raisesQuota, startedTogether };
     const isMade = plan.unfinished?.state === 'placed' && plan.changes.every(awaitsPromotion);
     const etcd = plan.pods.find(({ pod }) => pod === 'etcd');
+
     const begin = async (permit: Permit): Promise<StepActions> => {
       await context.tests?.recordPods(node.name);
       if (joining) await addMember(context, joining);
       const moveBack = etcd && (await moveMember(context, node));
+
       const checks = memberChecks(context, { ...step, permit }, async () => {
         // it may have run for hours, and other nodes may depend on it now
         if (isMade) await passGates(context, node.name, { ...gates, keepsMembers: true });
         await moveBack?.();
       });
+
       // no automatic rollback to a revision that can no longer start
       const confirmSeconds = hasBefore && !minorUpgrade?.isLast ? context.confirmSeconds : 0;
       const awaitSafe = () => passGates(context, node.name, { ...gates, keepsMembers: true });
@@ -94,6 +97,7 @@ export function rollingSteps(
         { ...step, permit, isLearner: joining !== undefined },
       );
     };
+
     const disruption: DisruptiveStep = {
       node: node.name,
       controlPlane: {
@@ -108,6 +112,7 @@ export function rollingSteps(
       verify: async () => rejectStaleNodePlan(step, await node.agent.facts(factsRequest(node))),
       begin,
     };
+
     const take = async () => {
       await context.tests?.checkEarlierNodes(node.name);
       await context.checkPodStarts?.(node.name);
@@ -127,6 +132,7 @@ function memberChecks(
   const { node, plan, minorUpgrade } = step;
   const own = controlPlaneChecks(observer, node, { heartbeat: plan.kubelet !== 'none' });
   let learner = step.joining;
+
   return {
     ...own,
     isReady: async () => {
@@ -134,9 +140,11 @@ function memberChecks(
         await node.agent.apiServer('start');
         learner = undefined;
       }
+
       const seen = ignoreComponents(await own.isReady(), step.failing ?? []);
       return learner && seen.kind === 'pending' ? { ...seen, pending: withJoiningFirst(seen.pending) } : seen;
     },
+
     mustKeep: async (pending) => {
       if (minorUpgrade && !canDowngradeEtcd(minorUpgrade, node.name, await observer.cluster())) {
         // if this cannot be recorded on the node, the next run finds the revision unconfirmed
@@ -145,6 +153,7 @@ function memberChecks(
         });
         return `all other members are newer than etcd ${minorText(minorUpgrade.from)}, so that version would not start`;
       }
+
       await beforeRollback();
       return undefined;
     },
@@ -160,6 +169,7 @@ function ignoreComponents(seen: CheckResult<FailedCheck>, components: readonly s
 function withJoiningFirst(pending: readonly FailedCheck[]): readonly FailedCheck[] {
   const silent = pending.find(({ component, timedOut }) => component === 'etcd' && timedOut);
   if (!silent) return pending;
+
   const text = `${silent.text}; a new member responds once it has the data and has announced itself`;
   return [{ ...silent, text }, ...pending.filter((each) => each !== silent)];
 }

@@ -44,13 +44,16 @@ export function expiredOn({ fileSet, facts, contents, kubeletIdentity }: Expired
     const notAfter = over(contents.get(path) ?? content);
     return notAfter === undefined ? [] : [{ path, notAfter }];
   });
+
   const authorities = (['kubernetes', 'etcd'] as const).filter((name) => {
     const found = certificatesIn(contents.get(TRUST_BUNDLES[name])?.toString() ?? '');
     return found.length > 0 && found.every((each) => lifeState(each, facts.clock) === 'expired');
   });
+
   const isDelivered = certificates.some(({ path }) => path === KUBELET_CLIENT_CERTIFICATE);
   const isOver = kubeletIdentity ? over(kubeletIdentity) !== undefined : isDelivered;
   const whose = kubeletIdentity ? ('own' as const) : ('delivered' as const);
+
   return {
     /** Files on the node with the expiry time of their certificate (milliseconds since 1970), in ascending order. */
     certificates: certificates.sort((a, b) => a.notAfter - b.notAfter),
@@ -79,6 +82,7 @@ export function isFromOtherCa(fileSet: NodeFiles, text: Buffer | string | undefi
   const wanted = fileSet.files.find(({ path }) => path === KUBELET_CLIENT_CERTIFICATE);
   const [own, delivered] = [text, wanted?.content].map((each) => certificatesIn(each?.toString() ?? '')[0]);
   if (!own || !delivered) return false;
+
   const authorities = authoritiesIn(certificateFiles(fileSet));
   const issuer = authorities.find((ca) => isIssuedBy(delivered, ca));
   if (!issuer || isIssuedBy(own, issuer)) return false;
@@ -94,6 +98,7 @@ function expiry(files: readonly NodeFile[], now: number): (text: Buffer | string
   return (text) => {
     const [leaf] = certificatesIn(text.toString());
     if (!leaf || lifeState(leaf, now) !== 'expired' || leaf.x509.ca) return undefined;
+
     // parsed on first use, because OpenSSL is slow
     authorities ??= authoritiesIn(files).filter((each) => ['ok', 'ending'].includes(lifeState(each, now)));
     return authorities.some((ca) => isIssuedBy(leaf, ca)) ? leaf.notAfter : undefined;

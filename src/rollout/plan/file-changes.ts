@@ -38,6 +38,7 @@ export function fileChanges(input: FileChangesInput): readonly FileChange[] {
 /** Changes the owner of a data directory that etcd cannot read. If the etcd manifest changes too, this is not listed separately. */
 function handedOver({ shutOut }: PlanFacts, written: readonly FileChange[]): readonly FileChange[] {
   if (!shutOut || written.some(({ effect }) => effect.kind === 'manifest' && effect.pod === 'etcd')) return [];
+
   const { path, owner, wanted } = shutOut;
   const what = { kind: 'change', rewritten: false, sensitive: false } as const;
   const [before, after] = [owner, wanted].map((each) => ({ sha256: '', mode: 0o700, owner: each }));
@@ -60,6 +61,7 @@ function writing(input: FileChangesInput, file: NodeFile, now: FileFacts | undef
   const after = stateOf(file);
   const before = now && seenState(now);
   if (before && now.type === 'file' && sameState(before, after)) return undefined;
+
   const rewritten = before?.sha256 !== after.sha256;
   const old = rewritten ? inOurForm(input, file) : file.content;
   const isSecret = file.sensitive || isRootOnly(input, file, now);
@@ -128,8 +130,10 @@ function described(
 ): Description {
   const known = before === 'unknown' ? undefined : before;
   if (isSecret || mayHoldSecret(known) || mayHoldSecret(after)) return { sensitive: true };
+
   const certificates = { before: factsIn(known), after: factsIn(after), at: now };
   if (certificates.before.length || certificates.after.length) return { sensitive: false, certificates };
+
   const a = before === 'unknown' ? undefined : shownText(known ?? NOTHING);
   const b = shownText(after ?? NOTHING);
   return { sensitive: false, diff: a === undefined || b === undefined ? undefined : diff(a, b) };
@@ -196,6 +200,7 @@ function fieldReasons(before: JsonMap, after: JsonMap): readonly string[] {
   const changed = [...new Set([...old.keys(), ...now.keys()])].filter(
     (name) => !sameJson(old.get(name), now.get(name)),
   );
+
   // their values may be passwords
   const isVariable = (name: string) => /(^| )env /.test(name);
   const isShown = (name: string) => !isVariable(name) && /(^| )(--.*|image)$/.test(name);
@@ -206,6 +211,7 @@ function fieldReasons(before: JsonMap, after: JsonMap): readonly string[] {
     if (is === undefined) return `${name}=${was} is removed`;
     return `${name}: ${was || 'no value'} → ${is || 'no value'}`;
   });
+
   const others = changed.filter((name) => !isShown(name) && !isVariable(name));
   return [
     ...shown.sort(),
@@ -224,6 +230,7 @@ function* fieldsOf(manifest: JsonMap, isNamed: boolean): Generator<readonly [str
     for (const variable of listAt(container, 'env')) yield [`${owner}env ${textAt(variable, 'name')}`, variable];
     for (const [name, value] of Object.entries(fields)) yield [`${owner}${name}`, value];
   }
+
   const spec = below(manifest, 'spec');
   for (const [name, value] of Object.entries(isMap(spec) ? spec : {})) if (name !== 'containers') yield [name, value];
 }

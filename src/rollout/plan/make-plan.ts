@@ -50,6 +50,7 @@ export function makePlan(input: PlanInput): Plan {
   const mode = input.isOutdated ? 'rolling' : modeOf(situation, nodes, input);
   const order = orderNodes(mode, situation, input.order);
   const ordered = order.nodes.flatMap((name) => nodes.filter(({ node }) => node === name));
+
   return {
     ...emptyPlan(cluster),
     mode,
@@ -113,16 +114,19 @@ export function planNode(input: NodePlanInput): NodePlan {
   const changes = fileChanges(input);
   const strays = unmanagedManifests(fileSet, facts);
   const { transaction } = facts;
+
   // a kubelet reads what was delivered at its start
   const isOfOtherCa = isFromOtherCa(fileSet, contents.get(KUBELET_CLIENT_CERTIFICATE)) || expired?.isOfOtherCa === true;
   const identity = [
     ...(expired?.kubelet === undefined ? [] : ['its client certificate has expired']),
     ...(isOfOtherCa ? ['its client certificate comes from another CA now'] : []),
   ];
+
   const read = changes.filter((change) => !isOnlyForRegistration(change, input));
   const recorded = isRecorded(fileSet, facts);
   // a new revision can only be checked with a kubelet that runs
   const staysOff = isTurnedOff(facts) && recorded && !changes.length && !transaction && !identity.length;
+
   return {
     node: fileSet.node,
     digest: nodeFilesDigest(fileSet),
@@ -146,6 +150,7 @@ function commandChange({ files }: NodeFiles, facts: PlanFacts): Pick<NodePlan, '
   const dropIn = files.find(({ path }) => path === KUBELET_DROP_IN);
   const config = lastFlag(flagsIn(facts.kubeletCommand ?? []), 'config')?.value ?? KUBELET_CONFIG;
   if (!facts.kubeletCommand || !dropIn || (config === KUBELET_CONFIG && !facts.files.has(config))) return {};
+
   const shown = (words: readonly string[]) =>
     words.map((word, i) =>
       words[i - 1] === '--manifest-url-header' ? '…' : word.replace(/^(--manifest-url-header=).*/s, '$1…'),
@@ -170,12 +175,14 @@ function podChanges(
     const { path, effect } = change;
     if (path === facts.shutOut?.path) return [{ path, pod: 'etcd', kind: 'restart', why: ['it gets its data'] }];
     if (effect.kind !== 'manifest' || !change.rewritten) return [];
+
     const file = wanted.get(path);
     const old = contents.get(path);
     if (!file) return [{ path, pod: podIn(old) ?? effect.pod, kind: 'stop', why: ['its manifest is removed'] }];
     const written = writtenPod(effect.pod, change, file, old, changes);
     return written ? [{ path, ...written }] : [];
   });
+
   const all = merged(found);
   for (const [pod, { other, why }] of STOPS_BEFORE) {
     const path = `${MANIFESTS}/${pod}.yaml`;
@@ -183,6 +190,7 @@ function podChanges(
     if (isAffected && wanted.has(path) && facts.files.has(path) && !all.some((change) => change.pod === pod))
       all.push({ pod, kind: 'restart', why: [why] });
   }
+
   const paths = found.map(({ path }) => path);
   // a manifest that was not read is unchanged
   const delay = shutdownDelay([
@@ -206,6 +214,7 @@ function writtenPod(
   if (old && sameManifest(old, file.content)) return undefined;
   // a secret manifest must not be shown by listing its flags
   if (!old || change.sensitive) return { pod, kind: 'restart', why: ['its manifest changes'] };
+
   const before = readManifest(old);
   const after = readManifest(file.content);
   // the kubelet terminates a pod whose manifest it cannot parse (measured)
@@ -232,6 +241,7 @@ function isOnlyForRegistration({ path }: FileChange, { fileSet, contents }: Node
     (content) => content && readManifest(content),
   );
   if (!before || !after || sameJson(before, after)) return false;
+
   const others = (config: JsonMap) => withEntries(config, { registerWithTaints: undefined });
   return sameJson(others(before), others(after));
 }
@@ -252,6 +262,7 @@ function kubeletAction(
   const read = rewritten.filter(
     ({ effect }) => effect.kind === 'kubelet' || (effect.kind === 'pods' && effect.kubelet === true),
   );
+
   // a kubelet that another tool has set up already runs pods, which are replaced before it is restarted
   const isFirst = current === undefined && !(active === 'active' && COMES_UP.has(enabled) && replacesPods(changes));
   const start = [
@@ -262,9 +273,11 @@ function kubeletAction(
       ? []
       : [`it does not come up at boot (${enabled || 'no unit'})`]),
   ];
+
   const files = [...units, ...read].map(({ kind, path }) => `${path} ${VERB[kind]}`);
   // the kubelet reads its client certificate at startup (client-go, util/certificate: the store's current one)
   const why = [...identity, ...files];
+
   if (start.length) return { kubelet: 'start', kubeletWhy: current === undefined ? start : [...start, ...why] };
   return { kubelet: units.length ? 'reload' : why.length ? 'restart' : 'none', kubeletWhy: why };
 }

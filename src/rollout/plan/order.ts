@@ -59,12 +59,14 @@ export function orderNodes(
 ): { readonly nodes: readonly string[]; readonly unhealthy: ReadonlyMap<string, string> } {
   const { nodes, etcd } = situation;
   if (mode !== 'rolling') return { nodes: nodes.map(({ node }) => node), unhealthy: new Map() };
+
   const diagnostics = new Map(
     nodes.flatMap((each) => {
       const diagnostic = unhealthy(each, situation);
       return diagnostic === undefined ? [] : [[each.node, diagnostic] as const];
     }),
   );
+
   const rank = ({ node, facts }: NodeSituation) => {
     if (unconfirmedIn(facts)) return 0;
     // healthy members may only be restarted when all others are running
@@ -73,6 +75,7 @@ export function orderNodes(
     if (order) return 4 + order.indexOf(node);
     return node === etcd?.leader ? 4 : 3;
   };
+
   const names = [...nodes].sort((a, b) => rank(a) - rank(b)).map(({ node }) => node);
   return { nodes: names, unhealthy: diagnostics };
 }
@@ -89,9 +92,11 @@ export function quorumAlong(
   joining: ReadonlySet<string> = new Set(),
 ): Plan['quorum'] {
   if (!etcd) return { members: 0, needed: 0, before: 0, during: 0 };
+
   const before = etcd.healthy.size;
   const numbers = { members: nodes.length, needed: quorumOf(nodes.length), before };
   if (mode !== 'rolling') return { ...numbers, during: 0 };
+
   let up = before + joining.size;
   let during = up;
   for (const { node, pods } of plans) {

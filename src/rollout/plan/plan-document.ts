@@ -43,12 +43,14 @@ type DocumentNode = PlanDocument['nodes'][number];
 export async function readPlanDocument(text: string, shown = 'the plan file'): Promise<PlanDocument> {
   const unfit = (what: string) =>
     new BootstrapError('usage', `${shown}: ${what}`, { hint: 'create a new one with `bootstrap plan --out`' });
+
   const data = parseJson(text);
   if (data === undefined) throw unfit('is not JSON');
   if (below(data, 'kind') !== 'Plan') throw unfit('is not a plan of bootstrap');
   const format = below(data, 'format');
   if (format !== PLAN_FORMAT)
     throw unfit(`format ${String(format)} is from another version of bootstrap; this version reads ${PLAN_FORMAT}`);
+
   const { validatePlan } = await import('../../generated/validate-plan.ts');
   if (validatePlan(data)) return data as unknown as PlanDocument;
   const [error] = (validatePlan as unknown as { readonly errors: readonly { readonly instancePath: string }[] }).errors;
@@ -64,6 +66,7 @@ export async function readPlanDocument(text: string, shown = 'the plan file'): P
 export function changesSincePlan(document: PlanDocument, plan: Plan, clusterDigest: string): readonly string[] {
   const now = JSON.parse(planDocument(plan, { clusterDigest, at: '', by: '' })) as PlanDocument;
   if (now.cluster !== document.cluster) return [`the plan is for cluster "${document.cluster}", not "${now.cluster}"`];
+
   const source = now.clusterDigest === document.clusterDigest ? 'the PKI, or this program' : 'the cluster file';
   const updated = new Map(document.nodes.map((node) => [node.node, node]));
   const names = new Set(now.nodes.map(({ node }) => node));
@@ -71,6 +74,7 @@ export function changesSincePlan(document: PlanDocument, plan: Plan, clusterDige
   const added = (now.repairs ?? []).filter(
     (repair) => !document.repairs?.some((each) => isDeepStrictEqual(each, repair)),
   );
+
   const moved = [
     ...(now.mode === document.mode ? [] : [`the update was ${document.mode}, and is now ${now.mode}`]),
     ...[...updated.keys()].filter((name) => !names.has(name)).map((name) => `${name}: is no longer updated`),
@@ -82,6 +86,7 @@ export function changesSincePlan(document: PlanDocument, plan: Plan, clusterDige
     ...(packages.length ? [`package changes differ on ${listed(packages, 6)}`] : []),
     ...new Set(added.map(({ node }) => `${node}: needs a repair that is not in the plan`)),
   ];
+
   // the plan names the fields of objects, but not their values
   const hasOtherValues = !moved.length && now.objects?.length !== 0 && now.clusterDigest !== document.clusterDigest;
   return hasOtherValues ? ['the cluster file, an addon or a chart has changed'] : moved;
@@ -103,6 +108,7 @@ function nodeMoved(then: DocumentNode, now: DocumentNode, source: string): reado
 function objectsMoved(then: PlanDocument['objects'], now: PlanDocument['objects']): readonly string[] {
   if (!then && !now) return [];
   if (!then || !now) return [now ? 'the API responds now' : 'the API does not respond now'];
+
   // plan files of older versions do not list the subjects, labels and taints
   const hasNames = then.some(({ added, removed }) => added ?? removed);
   const names = differing(objectsIn(then, hasNames), objectsIn(now, hasNames));
@@ -138,6 +144,7 @@ export function observedDigest(facts: PlanFacts, fileSet: NodeFiles): string {
     .filter(([path]) => relevant.has(path))
     .map(([path, file]) => ['file', path, file.type, file.sha256, file.mode, file.owner]);
   const index = facts.index.map((entry) => ['index', entry.path, entry.sha256, entry.mode, entry.owner]);
+
   const { current, transaction } = facts;
   const lines = [
     ['current', current ?? null],
@@ -146,6 +153,7 @@ export function observedDigest(facts: PlanFacts, fileSet: NodeFiles): string {
     ...files,
     ...index,
   ];
+
   return sha256(
     lines
       .map((line) => `${JSON.stringify(line)}\n`)

@@ -40,6 +40,7 @@ export async function readMembers(
     ]);
     return { ...copy, instance: instance ?? '' };
   };
+
   const nodes = connections.controlPlane.filter(({ name }) => holders.includes(name));
   if (!nodes.length) return [];
   return run.step(`reading the etcd data of ${listed(holders, 5)}`, () => Promise.all(nodes.map(read)));
@@ -51,8 +52,10 @@ const IDLE_MS = 5000;
 async function rejectIfWriting({ signal }: Run, node: ManagedNode): Promise<void> {
   const before = await revisionOn(node, databaseOf(node));
   if (before === undefined) return;
+
   await pause(IDLE_MS, signal);
   if (((await revisionOn(node, databaseOf(node))) ?? before) === before) return;
+
   throw new BootstrapError('refused', 'its database is changing, so its member may be part of a quorum', {
     node: node.name,
     hint: '`bootstrap status` shows why it does not respond',
@@ -88,10 +91,12 @@ export async function withSnapshots(
   const unread = snapshots.map((each) => ({ ...each, ...originFor(each, own), data: notRead(undefined) }));
   const found = new Map(unread.map((each) => [each.source, each]));
   const [cluster = [], other] = clustersOf([...members, ...unread], own);
+
   /** Of intact snapshots, by their name: a file in the bucket has the name that it has on its node. */
   const revisions = new Map<string, number>();
   const finishedUploads = new Set<string>();
   let floor = 0;
+
   const examine = async (snapshot: ListedSnapshot): Promise<ReadData> => {
     const { place, source, time } = snapshot;
     const name = basename(source).replace(/\.age$/, '');
@@ -106,15 +111,19 @@ export async function withSnapshots(
     if (uploads && data.kind !== 'damaged' && Date.parse(time) <= Date.now()) finishedUploads.add(uploads);
     return data;
   };
+
   for (const { source } of other ? [] : cluster) {
     const snapshot = found.get(source);
     if (!snapshot) continue;
+
     const data = await examine(snapshot);
     found.set(source, { ...snapshot, data });
     if (data.kind !== 'intact') continue;
+
     const accepted = newestFirst(withHashes<ReadCandidate>([...members, ...found.values()]));
     floor = accepted.find(({ member }) => member === undefined)?.data.revision ?? 0;
   }
+
   const places = failures.map(
     (error): ReadCandidate => ({
       source: '',
@@ -149,6 +158,7 @@ async function revisionOf(opened: ConnectedCluster, { place, source }: ListedSna
     const { node, path } = holderOf(opened, source);
     return revisionOn(node, path);
   }
+
   const handle = await open(source).catch(() => undefined);
   try {
     if (!handle || isAgeFile(source)) return readNote(source)?.revision;
@@ -169,6 +179,7 @@ async function readSnapshot(
 ): Promise<ReadData> {
   let file = source;
   let atMost = place === 'directory' ? readNote(source)?.revision : undefined;
+
   const fetch = async () => {
     if (place === 'node') {
       const { node, path } = holderOf(opened, source);
@@ -179,6 +190,7 @@ async function readSnapshot(
     if (!stored.includes(file)) fetched.add(file);
     return readOpened(file);
   };
+
   try {
     const pieces = await fetch();
     const { sha256, contents } = await run.step(`reading ${source}`, () => inspectSnapshot(pieces, source));
@@ -187,6 +199,7 @@ async function readSnapshot(
     return readDataOf(contents);
   } catch (error) {
     if (run.signal.aborted || !(error instanceof BootstrapError)) throw error;
+
     const why = error.message.replace(`${file}: `, '').replace(`${source}: `, '');
     if (error instanceof UnusableSnapshot || error instanceof DamagedAgeFile) return { kind: 'damaged', why };
     return {

@@ -59,6 +59,7 @@ export async function checkClusterFile(
 ): Promise<void> {
   // they are otherwise read when they are first needed
   loaded.addons();
+
   const machines = new Set(nodeNames(loaded.cluster));
   await withCluster(run, { space, loaded, machines, needed: new Set() }, async (opened) => {
     const desired = { ...opened, ...(await resolveEndpoints(run, { ...opened, chosen: machines })) };
@@ -86,6 +87,7 @@ async function readClusterChange(
   const nodes = cluster.controlPlaneNodes.map(({ name }) => name);
   await refreshAll(connections);
   const api = objects ? undefined : await anyApi(connections);
+
   const request: Parameters<typeof clusterChange>[0] = {
     controlPlane: connections.controlPlane,
     nodes,
@@ -107,6 +109,7 @@ async function findHarmfulChanges(change: ClusterChange, { isMove, objects }: Re
   // no client can use the old virtual IP
   if (isMove) rejections = [...rejections.filter(({ field }) => field !== 'spec.loadBalancer'), ...newUpgrades(change)];
   if (!objects) return rejections;
+
   const stored = { ...change, api: async () => apiOfStored(objects) };
   const all = [...rejections, ...(await networks(stored)), ...(await ownBalancers(stored))];
   return [...new Map(all.map((each) => [each.what, each])).values()];
@@ -139,6 +142,7 @@ async function checkMachines(
   { force, repeatsRolledBack, isUpgrade }: Readonly<Record<'force' | 'repeatsRolledBack' | 'isUpgrade', boolean>>,
 ): Promise<void> {
   const options = { diff: await loadUnifiedDiff(), now: Date.now };
+
   const planNode = async (node: ManagedNode) => {
     const worker = connections.workers.find((each) => each === node);
     if (worker) return planWorker(worker, options);
@@ -146,6 +150,7 @@ async function checkMachines(
     // `findHarmfulChanges` covers the kubelets of control-plane nodes
     return { ...seen, node, plan: planNodeChanges(node, seen, Date.now(), options.diff), kubeletObstacles: [] };
   };
+
   const inspect = async (node: ManagedNode) => {
     try {
       const planned = await planNode(node);
@@ -171,11 +176,14 @@ async function checkMachines(
       return [];
     }
   };
+
   const machines = [...connections.controlPlane, ...connections.workers];
   const changing = (await mapConcurrent(machines, inspect, MACHINES_AT_ONCE)).flat();
   rejectAll(changing.flatMap(({ rejections }) => rejections));
+
   const surveyed = new Map(changing.map((each) => [each.node.name, each]));
   rejectBlockedPlan([...changing, await checkOidcIssuers({ loaded, connections, changing, surveyed, force, signal })]);
+
   if (!isUpgrade) return;
   const existing = changing.map(({ node }) => node);
   rejectBlockedPlan([await checkMachinesForUpgrade(loaded.cluster, { machines: existing, signal, force })]);
@@ -205,6 +213,7 @@ export function mayStopPods(now: JsonMap, desired: JsonMap | undefined, flagDiff
   });
   const before = settings(now, '-');
   const after = settings(desired, '+');
+
   const shrinks = (resource: Resource) =>
     SAMPLE_NODES.some((node) => computeAllocatable(node, after, resource) < computeAllocatable(node, before, resource));
   if ((['cpu', 'memory', 'ephemeral-storage', 'pods'] as const).some(shrinks)) return true;
@@ -220,6 +229,7 @@ export function findCapacityChange(planned: PlannedNode): readonly Rejection[] {
     !mayStopPods(running.kubelet, runningWith(node.fileSet).kubelet, changedLines(planned, KUBELET_DROP_IN))
   )
     return [];
+
   const what = `the new kubelet settings of ${node.name} may stop running pods, which cannot be checked during a recovery`;
   const way = plan.recorded
     ? `the kubelet's settings were edited on ${node.name}: copy them from ${KUBELET_CONFIG} and its drop-in to the cluster file`
@@ -233,11 +243,13 @@ async function findMissingImages(planned: PlannedNode): Promise<string[]> {
   const starting = startingImages(planned);
   // containerd may need its new settings to pull them
   if (!starting.length || changesRuntime(planned)) return [];
+
   const manifests = facts.index.filter(({ path }) => path.startsWith(`${MANIFESTS}/`));
   const confirmed = await node.agent.read(manifests.map(({ path }) => `${REVISIONS}/${facts.current}/files${path}`));
   const known = [...confirmed.values()].flatMap((content) => imagesIn(readManifest(content)));
   const added = starting.filter((image) => !known.includes(image));
   if (!added.length) return [];
+
   const { missing } = await node.agent.pull(added, node.node.kubelet.criSocket);
   return [...missing]
     .filter(([, why]) => !needsCredentials(why))

@@ -33,15 +33,18 @@ export async function rejectOldQuorum({ cluster, rendered, connections }: Connec
   const options = { seconds: PROBE_SECONDS, signal };
   const pair = identities.nodes.get(controlPlane[0]?.name ?? '')?.get('etcd/healthcheck-client');
   const client = credentials(identities, 'etcd', pair);
+
   const hasLeader = async (reach: Reach, { host, scheme }: { host: string; scheme: string }) => {
     const tls = scheme === 'https' && client ? { ...client, identity: host } : undefined;
     const etcd = openEtcd({ what: `etcd at ${host}`, reach, tls });
     return (await endpointStatus(etcd, options).finally(() => etcd.close())).leaderId !== '0';
   };
+
   const isReady = async (reach: Reach, place: HostPort) => {
     const api = await apiAt(place, async () => reach, identities);
     return (await readyz(api, options).finally(() => api.close())).ok;
   };
+
   const probe = <Place extends HostPort>(place: Place, check: (reach: Reach, place: Place) => Promise<boolean>) =>
     [undefined, ...controlPlane].map(async (node) => {
       try {
@@ -52,6 +55,7 @@ export async function rejectOldQuorum({ cluster, rendered, connections }: Connec
         return [];
       }
     });
+
   const apiPorts = [...new Set(cluster.controlPlaneNodes.map(securePort))];
   // the listed members are observed directly
   const own = controlPlane.flatMap((node) => desiredMember(node)?.clientUrls ?? []);
@@ -65,6 +69,7 @@ export async function rejectOldQuorum({ cluster, rendered, connections }: Connec
         ...apiPorts.flatMap((port) => probe({ host, port }, isReady)),
       ];
     });
+
   const endpoints = [...(cluster.endpoint ? [cluster.endpoint] : []), ...(identities.endpoints?.former ?? [])];
   const [atMembers = [], atEndpoints = []] = await Promise.all(
     [probes, endpoints.flatMap((place) => probe(place, isReady))].map(async (all) => (await Promise.all(all)).flat()),
@@ -73,6 +78,7 @@ export async function rejectOldQuorum({ cluster, rendered, connections }: Connec
     ...new Set([...atMembers, ...(atEndpoints.length && !(await hasOwnQuorum(connections)) ? atEndpoints : [])]),
   ];
   if (!places.length) return;
+
   const message = `the cluster still has a quorum at its old addresses (${listed(places)}), so nothing was changed`;
   throw new BootstrapError('refused', message, {
     hint: 'if the new machines are clones, a move would create a second cluster. Shut the old machines down, and run this command again; or set the previous addresses in the cluster file again',
@@ -95,6 +101,7 @@ export async function rejectMovedMembers({ controlPlane, observer }: Connections
   const move = await surveyMove(all, found);
   const begun = await readBegunMove(controlPlane, found);
   if (!move && !begun) return;
+
   const command = move && !begun && !(await lacksQuorumAfter(move, all, found)) ? 'apply' : 'recover';
   throw new BootstrapError('refused', move ? moveText(move) : 'a move to new addresses was interrupted', {
     hint: `run \`bootstrap ${command}\` first`,
@@ -110,12 +117,15 @@ export async function rejectMissingAddresses({ cluster, connections }: Connected
       .map((url) => parseEtcdUrl(url)?.host);
     const needed = node.addresses.find((address) => hosts.some((host) => host && sameAddress(host, address)));
     if (needed === undefined) return;
+
     const own = addressesOf(await recheck('recheck', questionsFor(cluster, node, []))).map(({ address }) => address);
     if (!own.length || own.some((address) => sameAddress(address, needed))) return;
+
     throw new BootstrapError('refused', `it does not have the address ${needed}, but ${listed(own)}`, {
       node: name,
       hint: 'correct its addresses in the cluster file, or give the machine that address',
     });
   };
+
   await Promise.all(connections.controlPlane.map(check));
 }

@@ -39,6 +39,7 @@ export function chooseData(candidates: readonly Candidate[], own: Instance | und
   // an empty cluster may have been created by mistake, or on purpose
   if (clusters.length > 1 || (instance !== undefined && instance !== own && beganEmpty(own ?? '')))
     return { kind: 'clusters', clusters };
+
   const ours = candidates.filter((each) => each.time === undefined || each.instance === instance);
   const [best, ...others] = newestFirst(ours);
   const mayBeNewer = ({ data }: Candidate) =>
@@ -47,6 +48,7 @@ export function chooseData(candidates: readonly Candidate[], own: Instance | und
   // a key that can only write is the recommended one, so it must not prevent a recovery
   if (unread.some((each) => !best || !isDenied(each))) return { kind: 'unreadable', unread, best };
   if (!best) return { kind: 'nothing' };
+
   const rivals = others.filter((other) => contradicts(other, best));
   return rivals.length ? { kind: 'disputed', options: [best, ...rivals] } : { kind: 'chosen', best };
 }
@@ -127,5 +129,6 @@ export function membersNewerThan(
     each.instance !== named.instance ||
     hasReplaced(each.data, named.data) ||
     (each.data.revision > named.data.revision && !contradicts(named, each) && !isUnusedRestore(each.data, named.data));
+
   return sound.filter((name) => members.filter(isIntact).some((each) => each.member === name && isNewer(each)));
 }

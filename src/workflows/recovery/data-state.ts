@@ -85,18 +85,22 @@ export function unfinishedRestore(observed: ObservedEtcd): UnfinishedRestore | u
     ({ name, restore: { state } }) =>
       holders.includes(name) || state === 'stopped' || (state === 'awaited' && !isActive),
   );
+
   // while there is a quorum, its data was not replaced, and `apply` restarts stopped members
   const { restore } =
     begun.find(({ restore: { state } }) => state !== 'prepared' && (state !== 'stopped' || !alive)) ?? {};
   if (!restore) return undefined;
   rejectIfUnreachable(observed);
+
   const records = begun.map((each) => each.restore);
   const isWhole = findUnfinishedRestore(records, restore.sha256) !== undefined;
   const isPlaced = isWhole && records.every(({ state }) => state === 'placed');
   const isShort = !alive && restore.state === 'placed' && holders.length < quorumOf(observed.nodes.length);
   const isResumable = isPlaced || (isWhole && !isShort);
+
   const isRecent = observed.now - Date.parse(restore.time.replace(/T(..)(..)/, 'T$1:$2:')) < AWAITED_MS;
   if (alive && !(restore.state === 'awaited' ? isRecent : isResumable)) throw keepsQuorum(restore);
+
   return {
     kind: 'unfinished',
     begun: new Map(begun.map((each) => [each.name, each.restore])),
@@ -133,6 +137,7 @@ export function findUnfinishedRestore(
     (each) =>
       (each.state === 'placed' || each.state === 'stopped') && each.sha256 === sha256 && each.time === first?.time,
   );
+
   // no node can be finished before one is active
   return isSame && (first?.state === 'placed' || known.length === begun.length) ? first : undefined;
 }
@@ -146,22 +151,26 @@ export function etcdDataState(observed: ObservedEtcd, verdict: DataVerdict): Etc
   const { damaged, disputed } = verdict;
   const holders = holdersIn(observed);
   const sound = holders.filter((name) => !damaged.has(name));
+
   const { counted, isEnough } = dataForQuorum(observed, sound);
   const possible = dataForQuorum(observed, [...sound, ...unreachableIn(observed)]);
   const hasQuorum = damaged.size ? haveQuorumWithout(damaged, members) : leader !== undefined;
   const isMoved = move !== undefined && needsRestore(move, possible.counted);
   if (!disputed.length && !isMoved && (hasQuorum || isEnough))
     return { kind: 'none', damaged, canRebuild: hasQuorum || canRebuild(verdict, members, nodes.length) };
+
   rejectIfUnreachable(observed);
   const elsewhere = members.filter(
     (member) => !holders.includes(member.name) && !peerUrls.some((urls) => isAt(member, urls)),
   );
   const shown = elsewhere.map((member) => `${memberName(member)} (${member.peerUrls.join(', ')})`);
+
   const readers = readersIn(observed).map(memberName);
   // members with wrong data still vote
   const isHeldByWrong = !elsewhere.length && readers.some((name) => damaged.has(name) || disputed.includes(name));
   if (isAlive(observed) && !isHeldByWrong) throw livesOn(readers, shown);
   if (!sound.length) return { kind: 'all', damaged };
+
   const names = members.filter((member) => member.voter && !elsewhere.includes(member)).map(memberName);
   const lost = (members.length ? names : nodes).filter((name) => !holders.includes(name));
   const nonVoters = counted.length < sound.length ? sound.filter((name) => !counted.includes(name)) : undefined;
@@ -182,17 +191,20 @@ export function membersToDiscard(
   const { damaged, blocked, disputed } = verdict;
   const refused = (what: string, hint: string) =>
     new BootstrapError('refused', `${what}; nothing was changed`, { hint });
+
   if (disputed.length)
     throw refused(
       `the etcd members disagree, and no majority shows whether the data of ${listed(disputed, 5)} is right`,
       '`bootstrap recover` compares all copies, and lets you choose',
     );
+
   const names = [...damaged.keys()];
   const what = `the etcd data of ${listed(names, 5)} is damaged`;
   const forAll = '`bootstrap recover` rebuilds the damaged members';
   if (only !== undefined && damaged.size && blocked.includes(only))
     throw refused(`${what}, not that of ${only}`, forAll);
   if (only === undefined ? !damaged.size : !damaged.has(only)) return new Map();
+
   if (!canRebuild(verdict, members, nodes))
     throw refused(
       `${what}, and the other members have no quorum`,
@@ -213,6 +225,7 @@ export function rejectIfImproved(before: ObservedEtcd, now: ObservedEtcd): void 
   const returned = holdersIn(now).filter((name) => !holdersIn(before).includes(name));
   const hasQuorum = isAlive(now) && !isAlive(before);
   if (!returned.length && !hasQuorum) return;
+
   const what = hasQuorum ? 'etcd has a quorum again' : `the etcd data of ${listed(returned)} has returned`;
   throw new BootstrapError('refused', `${what}, so nothing was restored`, { hint: 'run `bootstrap recover` again' });
 }
@@ -247,6 +260,7 @@ function lostInMoveHint(reachable: number): string {
 function rejectIfUnreachable(observed: ObservedEtcd): void {
   const nodes = unreachableIn(observed);
   if (!nodes.length) return;
+
   if (observed.move)
     throw new BootstrapError(
       'refused',
@@ -255,6 +269,7 @@ function rejectIfUnreachable(observed: ObservedEtcd): void {
         hint: `check that their machines run, and have the addresses in the cluster file. ${lostInMoveHint(observed.facts.size)}`,
       },
     );
+
   if (!dataForQuorum(observed, nodes).counted.length)
     throw new BootstrapError(
       'refused',
@@ -263,6 +278,7 @@ function rejectIfUnreachable(observed: ObservedEtcd): void {
         hint: 'start or create each missing machine, with SSH access and without user-data; then run this command again',
       },
     );
+
   const [it, is, machine] =
     nodes.length === 1 ? ['it', 'it is', 'a new machine'] : ['them', 'they are', 'new machines'];
   throw new BootstrapError('refused', `${listed(nodes)} cannot be reached, and may have the missing data`, {

@@ -61,6 +61,7 @@ async function applyUnlessBlocked(run: Run, request: ApplyClusterRequest): Promi
     hasStarted = true;
     await request.onConfirmed?.();
   };
+
   try {
     return await applyCluster(run, { ...withoutInterimProblems(request), onConfirmed });
   } catch (error) {

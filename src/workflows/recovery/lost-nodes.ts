@@ -49,6 +49,7 @@ export async function readLostNodes(
   const own = await instanceOn(opened.connections.controlPlane);
   const lost = findLostNodes(restored, current);
   if (current.length && (instance ?? own) === own) return lost;
+
   // without a member of the same cluster, only later snapshots show which Nodes have joined since
   const snapshots = await withSnapshots(run, opened, [], instance ?? own, new Set()).catch(unlessRejected);
   return [...new Set([...lost, ...findLostNodes(restored, intactIn(snapshots ?? []))])];
@@ -71,6 +72,7 @@ export function warnOfLostNodes(run: Run, cluster: Cluster, lost: readonly strin
   const listed = new Set(nodeNames(cluster).map((name) => name.toLowerCase()));
   const others = lost.filter((name) => !listed.has(name));
   if (!others.length) return;
+
   run.warn(
     `the restore has lost Nodes that are not in the cluster file: ${others.join(', ')}`,
     'run `systemctl restart kubelet` on their machines, or replace these: a kubelet registers only at startup',

@@ -21,6 +21,7 @@ export async function settleRevision(node: ManagedNode, permit: Permit): Promise
   const { agent } = node;
   const transaction = unconfirmedIn(await factsOf(node));
   if (!transaction) return;
+
   // a kubelet that has not reached the API terminates no pod, so the rollback would wait for minutes
   await permit.use(agent).moveManifests('hide-everywhere', COMPONENT_MANIFESTS);
   const { rejection } = await rollBackUnwanted(node, permit);
@@ -28,6 +29,7 @@ export async function settleRevision(node: ManagedNode, permit: Permit): Promise
     await permit.use(agent).activate(transaction.to, { kubelet: 'none', confirmSeconds: 0 });
     await agent.commit(transaction.to, 'unproven');
   }
+
   // the restore takes its programs from the image in this manifest
   await agent.moveManifests('show', [ETCD_MANIFEST]);
 }
@@ -39,9 +41,11 @@ export async function installMovedFiles(node: ManagedNode, permit: Permit): Prom
   const transaction = unconfirmedIn(facts);
   const activate = async (revision: number) =>
     void (await permit.use(agent).activate(revision, { kubelet: 'start', confirmSeconds: 0 }));
+
   if (transaction?.digest === digest) return activate(transaction.to);
   if (transaction) await settleRevision(node, permit);
   else if (facts.revisions.some((each) => each.number === facts.current && each.digest === digest)) return;
+
   const isDesired = (manifest: string) => fileSet.files.some(({ path }) => path === manifest);
   // otherwise, their old pods would keep their ports until the kubelet has reached the API
   const manifests = [...COMPONENT_MANIFESTS, HAPROXY_MANIFEST, KEEPALIVED_MANIFEST].filter(isDesired);
@@ -49,6 +53,7 @@ export async function installMovedFiles(node: ManagedNode, permit: Permit): Prom
   // a revision does not remove a hidden manifest
   if (!isDesired(KUBE_VIP_MANIFEST) && facts.index.some(({ path }) => path === KUBE_VIP_MANIFEST))
     await agent.moveManifests('show', [KUBE_VIP_MANIFEST]);
+
   await activate(await agent.stage(fileSet, digest, thisUser()));
 }
 
@@ -56,6 +61,7 @@ export async function installMovedFiles(node: ManagedNode, permit: Permit): Prom
 export async function commitMovedFiles(node: ManagedNode): Promise<void> {
   const transaction = unconfirmedIn(await factsOf(node));
   if (transaction) await node.agent.commit(transaction.to);
+
   const former = formerRevisions(await factsOf(node));
   if (former.length) await node.agent.forget(former);
 }
@@ -69,6 +75,7 @@ export async function readBegunMove(
     const facts = nodes.get(node.name)?.facts;
     return facts && hasRestored(facts) ? [{ node, facts }] : [];
   });
+
   const move = findBegunMove((await Promise.all(restored.map(({ node, facts }) => readAddresses(node, facts)))).flat());
   if (move || !restored.some(({ facts }) => unconfirmedIn(facts))) return move;
   return { members: [], voters: controlPlane.length, clientUrls: [] };

@@ -27,6 +27,7 @@ export async function observeMembers(
 ): Promise<ObservedEtcd & { readonly found: Survey }> {
   const nodes = controlPlaneNodes.map(({ name }) => name);
   const found = await survey({ controlPlane, nodes, hasOwnEtcd: true }, observer);
+
   const { members, leader } = found.view.etcd;
   const facts = new Map([...found.nodes].map(([name, node]) => [name, node.facts]));
   const peerUrls = controlPlane.flatMap((node) => desiredMembers(node).map((member) => member.peerUrls));
@@ -47,11 +48,13 @@ export async function judgeData(
   const holders = holdersIn(observed);
   const reportsOf = async (nodes: readonly ManagedNode[]) =>
     (await Promise.all(nodes.map((node) => reportOf(node, observed.members)))).flat();
+
   const first = new Map(await reportsOf(controlPlane));
   const silent = controlPlane.filter(
     ({ name }) => holders.includes(name) && !observed.found.view.etcd.answering.has(name) && !first.has(name),
   );
   if (silent.length) await pause(CRASH_MS, signal);
+
   const reports = new Map([...first, ...(await reportsOf(silent))]);
   return findDamage(connections, [...holders, ...unreachableIn(observed)], reports);
 }
@@ -82,6 +85,7 @@ export async function startLateMembers(
   const looked = await Promise.all(
     connections.controlPlane.map(async (node) => ({ node, facts: await node.agent.facts(factsRequest(node)) })),
   );
+
   const isLate = (facts: NodeFacts) =>
     facts.current !== undefined &&
     facts.transaction === undefined &&
@@ -90,6 +94,7 @@ export async function startLateMembers(
     !facts.manifests.includes(basename(ETCD_MANIFEST));
   const late = looked.flatMap(({ node, facts }) => (isLate(facts) ? [node] : []));
   if (!late.length) return;
+
   const names = late.map(({ name }) => name);
   await confirm(names);
   markChanged();

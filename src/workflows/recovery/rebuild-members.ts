@@ -137,15 +137,18 @@ export function discardMembers(
   permit: Permit,
 ): Promise<ReadonlyMap<string, string>> {
   if (!damaged.size) return Promise.resolve(new Map());
+
   const time = timeInName(Date.now());
   const discard = async ({ name, node, agent }: (typeof controlPlane)[number]) => {
     const damage = damaged.get(name);
     const place = damage && (await permit.use(agent).discardMember(node.etcd.dataDir, time, damage.kind));
     if (place === undefined) return [];
+
     await awaitStop(run, nodeClients.get(name));
     run.note(`its etcd data was moved to ${place}`, name);
     return [[name, place] as const];
   };
+
   return run.step(
     'moving the damaged data aside',
     async () => new Map((await Promise.all(controlPlane.map(discard))).flat()),
@@ -157,8 +160,10 @@ const STOP_SECONDS = scaled(60);
 /** The node waits only for pods whose cgroups it finds. While the member responds, it would be taken for one that works. */
 async function awaitStop({ signal }: Run, client: NodeClient | undefined): Promise<void> {
   if (!client) return;
+
   const look = async () => checkResult((await client.etcd('answers')).status ? ['etcd still runs'] : []);
   const [pending] = await waitFor(look, { seconds: STOP_SECONDS, pauseMs: 200, signal });
+
   const hint = 'check that the kubelet is running there, then run the same command again';
   if (pending) throw new BootstrapError('failed', pending, { node: client.node, hint });
 }

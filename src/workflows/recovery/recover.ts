@@ -167,6 +167,7 @@ function observe(run: Run, { space, loaded, confirmStart }: RecoverRequest): Pro
     const { connections } = opened;
     await refreshAll(connections);
     await startLateMembers(run, connections, confirmStart);
+
     return run.step('checking the etcd data', async () => {
       const observed = await observeMembers(loaded.cluster, connections);
       const state = await stateOf(observed, () => judgeData(connections, observed));
@@ -186,6 +187,7 @@ async function checkMove(opened: ConnectedCluster, observed: Found['observed']):
   const { found } = observed;
   const move = observed.move ?? (await readBegunMove(opened.connections.controlPlane, found));
   if (!move) return undefined;
+
   await rejectOldQuorum(opened, move);
   await rejectMissingAddresses(opened);
   return move;
@@ -210,6 +212,7 @@ const runningClusterId = (run: Run, { space, loaded }: RecoverRequest): Promise<
 async function cancelRestores(run: Run, { space, loaded }: RecoverRequest, { observed }: Found): Promise<void> {
   const names = [...observed.facts].filter(([, { restore }]) => restore?.copy !== undefined).map(([name]) => name);
   if (!names.length) return;
+
   await withChange(run, { space, loaded }, ({ connections }) =>
     Promise.all(
       connections.controlPlane.filter(({ name }) => names.includes(name)).map(({ agent }) => agent.cancelRestore()),
@@ -236,6 +239,7 @@ async function restoresNothing(
   const command = (source: string) => `\`bootstrap etcd restore ${shellQuoted(source)}\``;
   const groups = isS3Url(from) ? snapshotsAt(await listBackups(run, request, from), instance) : [];
   if (isS3Url(from) && !groups.length) return noSnapshotAt(from);
+
   const commands = groups.length ? choiceLines(groups, ({ url }) => command(url)) : [command(from)];
   const [why, first] = newer.length
     ? [`${listed(newer)} still ${newer.length > 1 ? 'have' : 'has'} undamaged etcd data`, 'Afterwards, this']
@@ -265,15 +269,18 @@ async function confirmedData(
     const { checked, source, others, lostNodes } = await withChange(run, { space, loaded }, (opened) =>
       selectData(run, request, found, state, { opened, fetched }),
     );
+
     const { move, observed } = found;
     const isMove = move !== undefined;
     // an interrupted restore must be finished in any case, unless that installs the edits
     if (isMove || state.kind !== 'unfinished')
       await checkClusterFile(run, request, { found: observed.found, isMove, objects: checked.contents.objects });
+
     run.note(`restoring ${source}`);
     const isServed = state.kind !== 'unfinished' && isAlive(found.observed);
     if (isInPlace(state, checked.snapshot.sha256)) await request.confirmFinish();
     else await request.confirmLoss({ ...restorePointOf(space.dir, checked), isServed, lostNodes }, others);
+
     // the old machines may have been started while the prompt waited
     if (move) await withCluster(run, { space, loaded }, (opened) => rejectOldQuorum(opened, move));
     const latest =
@@ -284,6 +291,7 @@ async function confirmedData(
             // members that disagree keep accepting writes while the prompt waits
             return isServed && source.endsWith(DATABASE) ? fetchChecked(run, opened, source, fetched) : checked;
           });
+
     fetched.delete(latest.file);
     return { checked: latest, lostNodes };
   } finally {
@@ -308,6 +316,7 @@ async function selectData(
       throw await restoresNothing(run, request, found, source, []);
     return { checked, source, others: [], lostNodes: [] };
   }
+
   await refreshAll(opened.connections);
   const holders = holdersIn(observed);
   const sound = state.kind === 'quorum' ? state.holders.filter((name) => !state.disputed.includes(name)) : [];
@@ -319,6 +328,7 @@ async function selectData(
     members: await readMembers(run, opened, { holders, silent }, instance),
   };
   if (from === undefined) return selectNewest(run, selecting);
+
   const named = await selectNamed(run, selecting, from, sound);
   if ('newer' in named) throw await restoresNothing(run, request, found, from, named.newer);
   return named;
@@ -332,6 +342,7 @@ async function unfinishedSnapshot(
     const sum = readNote(file)?.sha256 ?? (await readSnapshotFile(file, file).catch(() => undefined))?.sha256;
     if (sum === sha256) return file;
   }
+
   const message = `the snapshot that was being restored (${time}) is not in the cluster directory`;
   const hint = `specify it with \`bootstrap recover --from FILE\`. ${listed([...begun.keys()])} may have it as /var/lib/bootstrap/snapshots/${sha256}/db`;
   throw new BootstrapError('refused', message, { hint });
@@ -348,18 +359,21 @@ async function restoreChosen(
   const { file, snapshot, unread, newer } = checked;
   const restored = { space, loaded, file, snapshot, acceptsUnknown: false, confirm: async () => {} };
   const movedFiles = move ? await renderMovedFiles(run, request) : undefined;
+
   const resumed = decideResume(state, { sha256: snapshot.sha256, isMove: move !== undefined });
   if (resumed) {
     const { nodes, isAnew, discardsDamaged } = resumed;
     const kept = nodes.size ? (await restore(run, { ...restored, nodes, isAnew, movedFiles })).kept : [];
     return { kept: new Map([...kept, ...(discardsDamaged ? await discardDamaged(run, request) : [])]) };
   }
+
   const replaced = membersToReplace(state);
   const kept = replaced.size ? await discardUnlessRestorable(run, request, checked, { replaced, move }) : new Map();
   if (!kept)
     return {
       kept: (await restore(run, { ...restored, nodes: new Set(replaced.keys()), isAnew: true, movedFiles })).kept,
     };
+
   // workers may have these too
   if (newer) await openPkiStore(space.dir).write([{ path: GENERATIONS, content: generationsText(newer) }]);
   const first = await createEmptyCluster(run, request, snapshot.sha256, unread);
@@ -389,6 +403,7 @@ function discardUnlessRestorable(
     const facts = [...(await recordsOn(nodes)).values()];
     if (!unread.length && !facts.some((each) => each.current === undefined || (!move && unconfirmedIn(each))))
       return undefined;
+
     run.warn(
       'the nodes need other files first, so a new etcd cluster is created; pods may restart until the snapshot is restored to it',
     );
@@ -407,6 +422,7 @@ export function emptyClusterTasks(sha256: string): PhaseListBuilder {
     run: () =>
       Promise.all(connections.controlPlane.map(({ agent }) => agent.awaitRestore(sha256, timeInName(Date.now())))),
   });
+
   return editTasks(
     APPLY,
     replaceTask(runPreflightChecks, (input) => preflightTask(input, true)),
@@ -438,11 +454,13 @@ async function createEmptyCluster(
   unread: readonly ResourceEncryption[],
 ) {
   const forget = await readAlso(openPkiStore(request.space.dir), unread);
+
   let isDecided = false;
   const onConfirmed = async () => {
     isDecided = true;
     await request.onConfirmed?.();
   };
+
   try {
     return await applyCluster(run, { ...request, tasks: emptyClusterTasks(sha256), onConfirmed });
   } catch (error) {

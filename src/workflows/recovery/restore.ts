@@ -108,6 +108,7 @@ interface Restored {
 export async function restoreCluster(run: Run, request: RestoreRequest): Promise<ReadonlyMap<string, string>> {
   const { space, loaded } = request;
   const { kept, lostNodes } = await restore(run, request);
+
   const machines = new Set(allNodes(loaded.cluster).map(({ name }) => name));
   await withChange(run, { space, loaded, needed: new Set(), machines }, async (opened) => {
     const { unreachable } = opened.connections;
@@ -116,9 +117,11 @@ export async function restoreCluster(run: Run, request: RestoreRequest): Promise
         `the pod network was not reset on unreachable nodes: ${listed([...unreachable.keys()], 5)}`,
         'when they are reachable again, `bootstrap status` shows what they need',
       );
+
     await refreshAll(opened.connections);
     await run.step(RESETTING, () => resetNetwork(run, opened, withoutGates('restore')));
     await run.step(VERIFYING, () => verifyNetwork(run, opened));
+
     const away = [...unreachable.keys()].filter((name) => lostNodes.includes(name.toLowerCase()));
     if (away.length)
       throw new BootstrapError(
@@ -144,16 +147,19 @@ export async function restore(run: Run, request: RestoreRequest): Promise<Restor
   const needed = request.nodes ?? new Set(cluster.controlPlaneNodes.map(({ name }) => name));
   const snapshot =
     request.snapshot ?? (await run.step('reading the snapshot', () => readSnapshotFile(file, space.show(file))));
+
   return withChange(run, { space, loaded, needed, machines: needed }, async (opened, { record, generations }) => {
     const connections = withDesiredFiles(opened.connections, movedFiles ?? []);
     const nodes = connections.controlPlane;
     if (!request.nodes) await rejectMovedMembers(connections);
+
     // even if an earlier run has removed the manifests
     await Promise.all(nodes.map((node) => connections.observer.refresh(node, manifestsOf(node.fileSet))));
     const begun = await Promise.all(nodes.map(async (node) => (await node.agent.facts(factsRequest(node))).restore));
     const before = await statusesOf(connections);
     const living = before.length ? Math.max(...before.map(({ revision }) => revision)) : undefined;
     const from = request.isAnew ? undefined : findUnfinishedRestore(begun, snapshot.sha256);
+
     let lostNodes: readonly string[] = [];
     if (from) run.note(`resuming the restore of ${from.time}`);
     else {
@@ -166,11 +172,13 @@ export async function restore(run: Run, request: RestoreRequest): Promise<Restor
         { snapshot, living, canCancel, records: generations.records },
       );
     }
+
     // a resumed restore may have started its members already
     const replaced = new Set(from ? [] : before.map(({ clusterId }) => clusterId));
     const origin = originOf(file, noteOf(space.dir, file, snapshot.sha256));
     const lacksQuorum = before.every(({ leaderId }) => leaderId === '0');
     const isRunning = from && !lacksQuorum && begun.every((each) => !each || each.state === 'placed');
+
     const change = async () => {
       if (!isRunning) await run.step('stopping the control plane', () => stopAll(run, nodes));
       const kept = await replaceData(run, connections, {
@@ -179,6 +187,7 @@ export async function restore(run: Run, request: RestoreRequest): Promise<Restor
         isMove: movedFiles !== undefined,
       });
       await removeRestoredAccess(run, loaded, opened);
+
       // the user may not have seen the prompt of the interrupted run
       if (from || (request.nodes && begun.some((restore) => begunRestore({ restore })))) {
         const contents = await objectsIn(snapshot, space.show(file));
@@ -187,6 +196,7 @@ export async function restore(run: Run, request: RestoreRequest): Promise<Restor
       warnOfLostNodes(run, cluster, lostNodes);
       return { kept, lostNodes };
     };
+
     return record(change, { lacksQuorum });
   });
 }
@@ -230,18 +240,21 @@ async function replaceData(
     return place === undefined ? [] : [[agent.node, place] as const];
   };
   const kept = new Map((await run.step('installing the restored data', () => Promise.all(agents.map(install)))).flat());
+
   if (isMove) {
     await run.step('installing the files for the new addresses', () =>
       allEnded(connections.controlPlane.map((node) => installMovedFiles(node, withoutGates('restore')))),
     );
     for (const node of connections.controlPlane) connections.observer.learn(node, manifestsOf(node.fileSet));
   }
+
   // the initial members need each other
   await start(run, connections, ['etcd']);
   await checkMembers(connections, replaced);
   await start(run, connections, ['kube-apiserver']);
   await start(run, connections, ['kube-controller-manager', 'kube-scheduler']);
   if (isMove) await allEnded(connections.controlPlane.map(commitMovedFiles));
+
   const own = await instanceOn(connections.controlPlane);
   // its own snapshots so far are those of an empty cluster
   const wasEmpty = own !== undefined && beganEmpty(own) && instance !== undefined && instance !== own;
@@ -250,6 +263,7 @@ async function replaceData(
     const next = newInstance('recovered', Date.now());
     await Promise.all(agents.map((agent) => agent.setInstance(next)));
   }
+
   await scheduleNetworkReset(run, connections);
   await run.step('restarting the kubelets', () =>
     Promise.all(agents.map((agent) => withoutGates('restore').use(agent).endRestore())),
@@ -264,6 +278,7 @@ async function checkMembers(connections: Connections, replaced: ReadonlySet<stri
     throw new BootstrapError('failed', 'the restore did not finish: etcd still runs on its previous data', {
       hint: 'check that the data directory in its manifest is mounted from the same path of the node, then run the same command again',
     });
+
   const [client] = connections.nodeClients.values();
   const etcd = await client?.etcdClient();
   if (!etcd) return;
@@ -292,6 +307,7 @@ async function prepare(
   const { controlPlane, observer } = opened.connections;
   const [first] = controlPlane;
   if (!first) return [];
+
   const members = await Promise.all(
     controlPlane.map(async (node) => ({
       agent: node.agent,
@@ -301,6 +317,7 @@ async function prepare(
   const restored = members.map(({ own }) => own);
   // `recover` has already selected the nodes
   if (!nodes) rejectOthers((await observer.cluster()).etcd.members, restored);
+
   const { sha256, size } = snapshot;
   const note = noteOf(space.dir, file, sha256);
   const contents = await run.step('reading its objects', () => objectsIn(snapshot, space.show(file)));
@@ -312,6 +329,7 @@ async function prepare(
     originOf(file, note)?.clusterId,
   );
   const tried = await run.step(`verifying it on ${first.name}`, () => trySnapshot(run, first.agent, snapshot));
+
   const present = await providersOn(controlPlane);
   const next = rendered.identities.encryption?.providers ?? new Map();
   const unread = await run.step('finding its encrypted objects', () =>
@@ -319,8 +337,10 @@ async function prepare(
   );
   const store = openPkiStore(space.dir);
   await rejectUnread(store, 'the snapshot', undecryptableWith(unread, present), present);
+
   const lostNodes = nodes ? [] : await readLostNodes(run, opened, contents, originOf(file, note)?.instance);
   await confirm({ ...restorePointOf(space.dir, { file, snapshot, contents }), ...tried, living, lostNodes });
+
   // the restored API will have these generations, and would reject this directory
   if (newer && !findOutdatedDirectory({ ...rendered.trust, generations: newer }, [...records.values()]))
     await store.write([{ path: GENERATIONS, content: generationsText(newer) }]);
@@ -331,6 +351,7 @@ async function prepare(
       'the snapshot contains objects that are encrypted with a key that was about to be removed, so the key is kept',
       '`bootstrap encryption rotate --apply` rewrites all objects; then this key can be removed',
     );
+
   const now = Date.now();
   const shared = {
     time: timeInName(now),
@@ -338,6 +359,7 @@ async function prepare(
     clusterToken: `restored-${now}`,
     bump: revisionAfterRestore(now, [tried.revision, living ?? 0]) - tried.revision,
   };
+
   try {
     await run.step('copying the snapshot to the nodes', () =>
       allEnded(controlPlane.map(({ name, agent }) => agent.takeSnapshot(snapshot, sentTo(run, name, size)))),
@@ -351,6 +373,7 @@ async function prepare(
     if (canCancel) await Promise.allSettled(controlPlane.map(({ agent }) => agent.cancelRestore()));
     throw error;
   }
+
   return lostNodes;
 }
 
@@ -369,6 +392,7 @@ export function rejectOthers(
   const voters = members.filter(({ voter }) => voter);
   const others = voters.filter((member) => !isRestored(member)).map(({ name, id }) => name || id);
   if (others.length < quorumOf(voters.length)) return;
+
   const [are, them] = others.length === 1 ? ['is an etcd member', 'it'] : ['are etcd members', 'them'];
   const message = `${listed(others)} ${are}, but not in the cluster file: the old cluster could continue there, next to the restored one`;
   const hint = `\`bootstrap apply\` removes ${them} from etcd, or \`bootstrap recover\` if etcd has no quorum; then run this command again`;
@@ -396,8 +420,10 @@ function memberIn(name: string, text: string | undefined): OwnMember {
       node: name,
       hint: 'run `bootstrap apply` first',
     });
+
   const process = processOf(text, 'etcd');
   if (typeof process === 'string') throw new BootstrapError('failed', `${process}`, { node: name });
+
   const peerUrls = etcdSetting(process, 'initial-advertise-peer-urls');
   if (peerUrls === undefined)
     throw new BootstrapError('failed', `${ETCD_MANIFEST} has no --initial-advertise-peer-urls`, { node: name });
@@ -422,6 +448,7 @@ async function stopAll(run: Run, nodes: readonly ManagedNode[]): Promise<void> {
   await Promise.all(
     nodes.map(({ agent }) => withoutGates('restore').use(agent).moveManifests('hide-everywhere', COMPONENT_MANIFESTS)),
   );
+
   const look = async () => (await Promise.all(nodes.map(runningOn))).flat();
   const delay = Math.max(...nodes.map(({ fileSet }) => shutdownDelay(manifestsOf(fileSet))));
   await awaitRestoreStep(run, look, STOP_SECONDS + delay, 'check that the kubelet is running there: it must stop them');

@@ -27,6 +27,7 @@ export const unmarkRestored = (space: Workspace): Promise<void> => removeFiles([
 export function isMarkedRestored(space: Workspace, from: string, clusterIds: readonly string[]): boolean {
   const since = statSync(markOf(space), { throwIfNoEntry: false })?.mtimeMs ?? 0;
   if (Date.now() - since >= RESUMED_MS) return false;
+
   const [source, id] = readFileSync(markOf(space), 'utf8').split('\n');
   return source === from && (id === undefined || clusterIds.includes(id));
 }

@@ -54,10 +54,12 @@ export async function selectNewest(run: Run, selecting: Selecting): Promise<Sele
   const candidates = await withSnapshots(run, opened, members, instance, fetched);
   const choice = chooseData(candidates, instance);
   if (choice.kind !== 'chosen') throw undecided(choice, candidates);
+
   const { best } = choice;
   for (const { source, member, data } of candidates)
     if (member === undefined && data.kind === 'damaged') run.warn(`${source} is skipped: ${data.why}`);
   warnOfBucket(run, best, candidates);
+
   const checked = await fetchChecked(run, opened, best.source, fetched).catch((error: unknown) => {
     const next = newestFirst(candidates).find((each) => each !== best);
     if (run.signal.aborted || !(error instanceof BootstrapError) || !next) throw error;
@@ -70,6 +72,7 @@ export async function selectNewest(run: Run, selecting: Selecting): Promise<Sele
     throw new BootstrapError('refused', `${best.source} has changed since it was read`, {
       hint: 'run this command again',
     });
+
   const lostNodes = findLostNodes(checked.contents, intactIn(candidates));
   return { checked, source: best.source, others: otherLines(candidates, best.source), lostNodes };
 }
@@ -77,8 +80,10 @@ export async function selectNewest(run: Run, selecting: Selecting): Promise<Sele
 export function warnOfBucket(run: Run, best: Candidate, candidates: readonly Candidate[]): void {
   const denied = candidates.find(isDenied);
   if (denied) run.warn('the bucket cannot be read, and may have newer data', candidateLine(denied));
+
   const member = newestFirst(candidates).find((each) => each.member !== undefined);
   if (!member || !isS3Url(best.source)) return;
+
   run.warn(
     `a snapshot from the bucket is preferred to the intact data of ${member.member}, because it has a higher revision`,
     `snapshots are not signed, so anyone who can write to the bucket can forge one. To use the member's data: ${optionLine(member)}`,
@@ -102,10 +107,12 @@ export async function selectNamed(
   // reinstalled machines do not know the instance of their data
   const from = instance === undefined ? '' : (origin?.instance ?? instance);
   const own: ReadCandidate = { source, instance: from, data: readDataOf(contents) };
+
   const isMember = members.some((each) => each.source === source);
   const [named, ...others] = withHashes([own, ...members]);
   const newer = !isMember && named && isIntact(named) ? membersNewerThan(named, others, sound) : [];
   if (newer.length) return { newer };
+
   // without an intact member, only later snapshots show which Nodes have joined since
   const known = others.some(isIntact) ? others : await withSnapshots(run, opened, members, instance, fetched);
   return { checked, source, others: otherLines(others, source), lostNodes: findLostNodes(contents, intactIn(known)) };
@@ -130,6 +137,7 @@ function otherLines(candidates: readonly Candidate[], chosen: string): readonly 
   const remark = (each: Candidate) =>
     isIntact(each) && !accepted.includes(each) ? '; differs from the majority, or was replaced by a restore' : '';
   const lines = others.filter(wasRead).map((each) => candidateLine(each) + remark(each));
+
   const more = others.length - lines.length;
   return more
     ? [...lines, `${count(more, 'more snapshot')}, older or of other clusters (\`bootstrap etcd snapshots\`)`]

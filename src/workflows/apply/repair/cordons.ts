@@ -49,6 +49,7 @@ async function findPreviouslyCordonedNodes(api: ApiClient, nodes: readonly strin
 function cordonOnRegistration({ connections }: TaskInput, { run }: TaskContext, nodes: readonly string[]) {
   const left = new Set(nodes);
   const ended = new AbortController();
+
   const tryAll = async () => {
     for (const node of left) {
       const isDone = await readyApi(connections, 0)
@@ -57,9 +58,11 @@ function cordonOnRegistration({ connections }: TaskInput, { run }: TaskContext, 
       if (isDone && left.delete(node)) run.note('is cordoned again', node);
     }
   };
+
   const loop = (async () => {
     for (; left.size && !ended.signal.aborted; await pause(200, ended.signal).catch(() => {})) await tryAll();
   })();
+
   return async () => {
     // after an interruption, no request is possible
     await Promise.race([
@@ -68,6 +71,7 @@ function cordonOnRegistration({ connections }: TaskInput, { run }: TaskContext, 
     ]);
     ended.abort();
     await loop;
+
     for (const node of left)
       run.warn(
         `${node} was cordoned, but is schedulable when it registers`,
@@ -84,6 +88,7 @@ export const restoreCordons: Task = async (input) => {
   const nodes = api ? await findPreviouslyCordonedNodes(api, missing) : [];
   let stop = async () => {};
   if (!nodes.length) return undefined;
+
   return {
     warnings: nodes.map(
       (node) =>

@@ -9,8 +9,10 @@ import type { Task } from '../task.ts';
 export async function findMissingFirewallRules({ machines, loaded: { cluster } }: TaskInput) {
   const compare = async ({ name, node, firewalld }: (typeof machines)[number]) => {
     if (!firewalld) return [];
+
     const rules = firewalldArguments(cluster, node);
     const missing = await firewalld.missing(rules);
+
     const open = async () => {
       await firewalld.open(rules);
       // firewall-cmd reports success if it has added any of several ports
@@ -19,8 +21,10 @@ export async function findMissingFirewallRules({ machines, loaded: { cluster } }
       const hint = '`journalctl -u firewalld` there shows why';
       throw new BootstrapError('failed', `firewalld does not ${describeRules(left)}`, { node: name, hint });
     };
+
     return missing.length ? [{ name, missing, open }] : [];
   };
+
   return (await mapConcurrent(machines, compare, MACHINES_AT_ONCE)).flat();
 }
 
@@ -28,6 +32,7 @@ export async function findMissingFirewallRules({ machines, loaded: { cluster } }
 export const addFirewalldRules: Task = async (input) => {
   const closed = await input.read.closedFirewalls();
   if (!closed.length) return undefined;
+
   return {
     step: 'opening firewalld',
     part: {

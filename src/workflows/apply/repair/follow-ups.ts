@@ -37,6 +37,7 @@ export async function prepareFollowUpRepairRunner(input: TaskInput, context: Tas
       { objects: [], nodes: marks },
       { registerRetry: retryFor(scaled(30), context.signal) },
     );
+
   const { planned, results } = context.change.repairs;
   const names = input.machines.map(({ name }) => name);
   const isAllowed = (each: Repair) =>
@@ -46,12 +47,14 @@ export async function prepareFollowUpRepairRunner(input: TaskInput, context: Tas
         planned.some((other) => other.node === each.node && getRepairStage(other) === 'network')
       : planned.some((other) => getRepairId(other) === getRepairId(each)));
   const isOpen = (each: Repair) => !results.has(getRepairId(each));
+
   const slow = listStillSlowComponents(
     (await input.read.health()).problems,
     listRepairedProblemKeys(context),
     input.changing.map(({ plan }) => plan),
   );
   const restarted = new Set<string>();
+
   return async (all: readonly Problem[], own: readonly Problem[]): Promise<boolean> => {
     const found = chooseRepairs([...all, ...slow], names).filter(
       (each) => own.includes(each.problem) && isAllowed(each) && isOpen(each),
@@ -60,6 +63,7 @@ export async function prepareFollowUpRepairRunner(input: TaskInput, context: Tas
     const due = found.filter((each) => first && getRepairStage(each) === getRepairStage(first));
     await runRepairs(createRepairContext(input, context), due, all);
     if (due.length) return true;
+
     for (const pods of listCrashedWorkloads(input.loaded.cluster, own))
       if (input.controlPlane && !restarted.has(pods.labelSelector)) {
         restarted.add(pods.labelSelector);
@@ -105,6 +109,7 @@ export async function finalizeRepairs(
   const settled = [...results.values()].map(({ repair }) => repair.problem.key);
   const unused = planned.filter(({ problem }) => !settled.includes(problem.key));
   dropObsoleteRepairs(createRepairContext(input, context), unused, problems);
+
   const seen = await input.read.health();
   const repaired = listRepairedProblemKeys(context);
   const failedOn = filterRepairsByOutcome(results.values(), 'did-not-help').map(({ node }) => node);
@@ -116,6 +121,7 @@ export async function finalizeRepairs(
     if (kept.length < recorded.length && !failedOn.includes(name))
       await agent.noteRepairs(kept).catch(ignoreBootstrapError);
   }
+
   for (const each of planned) {
     const refusal = refusals.get(getRepairId(each));
     if (refusal && isLeft(each.problem.key)) throw refusal;

@@ -29,12 +29,15 @@ export async function runRepairOperations(
   const [unit = ''] = repairs.filter((each) => getRepairStage(each) === 'runtime').map(getSystemdUnit);
   if (operations.has('start-runtime')) await agent.startRuntime(unit);
   if (operations.has('restart-runtime')) await permit.use(agent).restartRuntime(unit);
+
   if (operations.has('renew-kubelet')) await permit.use(agent).renewKubelet();
   const words = pods.map(({ pod, ifDown }) => (ifDown ? `${pod}:${ifDown}` : pod));
   const spared = operations.has('restart-kubelet') ? await permit.use(agent).restartProcesses(words) : [];
+
   if (operations.has('reset-pod-network')) await permit.use(agent).resetPodNetwork();
   if (operations.has('restart-flannel'))
     await deletePods(permit, await openApiWithObjectLock(input), FLANNEL_PODS, (pod) => nodeNameOf(pod) === nodeName);
+
   return spared;
 }
 
@@ -48,6 +51,7 @@ export async function isProcessResponsive(
   const client = connections.nodeClients.get(node.name);
   const subject = getRepairTarget(repair);
   const served = COMPONENTS_WITH_HEALTH.find((each) => each === subject);
+
   const isSilent = async (): Promise<boolean> => {
     if (getRepairStage(repair) === 'runtime') return (await runtimeOf(node)).problem !== undefined;
     if (served) return (await client?.health(served, options.seconds))?.problem === 'timeout';
@@ -55,6 +59,7 @@ export async function isProcessResponsive(
     if (subject === 'kubelet') return (await failingKubelet(node)).some(({ timedOut }) => timedOut);
     return (await readContainers(node)).frozen.has(subject);
   };
+
   const look = async () => checkResult((await isSilent()) ? ['a response'] : []);
   return !(await waitFor(look, { ...options, pauseMs: 1000 })).length;
 }
@@ -68,10 +73,12 @@ export async function createPostRestartCheck(input: TaskInput, node: ManagedNode
   if (stages.includes('network')) return createFlannelCheck(input, node);
   if (stages.includes('runtime'))
     return async (): Promise<CheckResult<Pending>> => checkResult([(await runtimeOf(node)).problem ?? []].flat());
+
   const before = new Map((await node.agent.pods()).map(({ uid, restarts }) => [uid, restarts]));
   const names = [...pods.map(({ pod }) => pod), ...repairs.map(getRepairTarget)];
   const client = input.connections.nodeClients.get(node.name);
   const components = POD_COMPONENTS.filter((component) => names.includes(component));
+
   return async (): Promise<CheckResult<Pending>> => {
     const failures = [...(client ? await failingComponents(client, components) : []), ...(await failingKubelet(node))];
     const runs = failures.length ? await node.agent.pods() : [];

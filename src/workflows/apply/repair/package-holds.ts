@@ -7,6 +7,7 @@ export const updatePackageHolds: Task = async (input) => {
   const { unheld } = (await input.read.packages()) ?? {};
   const machines = input.machines.filter(({ name }) => unheld?.has(name));
   if (!machines.length) return undefined;
+
   const names = machines.map(({ name }) => name);
   return {
     step: 'holding packages',

@@ -44,6 +44,7 @@ async function readHealthReportFromState(
     ...loaded.cluster.controlPlaneNodes.map(({ name }) => name).filter(isKnown),
     ...machines.map(({ name }) => name),
   ]);
+
   const observed = await observeHealth({ ...input, ...look, chosen });
   const { problems } = statusOf(observed, rendered.fileSets, Date.now(), input.retry);
   return { problems, nodes: observed.nodes, unknown: look.state.listUnknown() };
@@ -92,6 +93,7 @@ export async function findNodeAndControlPlaneProblems(
 /** Whether something is wrong that the quick checks do not see. */
 async function needsFullHealthCheck({ machines, surveyed, read }: TaskInput): Promise<boolean> {
   if ([...surveyed.values()].some(({ facts }) => facts.failedRepairs)) return true;
+
   const running = machines.filter(({ name }) => surveyed.get(name)?.facts.current !== undefined);
   const [diff, runtimes] = await Promise.all([
     // a later task reports its error
@@ -99,6 +101,7 @@ async function needsFullHealthCheck({ machines, surveyed, read }: TaskInput): Pr
     mapConcurrent(running, runtimeOf, MACHINES_AT_ONCE),
   ]);
   if (runtimes.some(({ problem }) => problem !== undefined)) return true;
+
   const missing = diff?.changes.filter(({ kind }) => kind === 'create') ?? [];
   return missing.some(({ ref }) => ref?.kind === 'Deployment' || ref?.kind === 'DaemonSet');
 }
@@ -112,10 +115,12 @@ export async function checkHealthForPlan(input: TaskInput): Promise<HealthAtPlan
   const { controlPlane, connections, state, generations } = input;
   const at = performance.now();
   if (generations.outdated || controlPlane?.plan.mode === 'first-boot') return { problems: [], unknown: [], at };
+
   // the API servers have just been checked, which takes long while they fail
   const api = controlPlane ? input.api : await input.read.anyApi();
   const hasFailedApi = controlPlane && controlPlane.survey.view.readyApis.size < connections.controlPlane.length;
   if (hasFailedApi) return { ...(await readHealthReportFromState(input, { state, api, depth: 'thorough' })), at };
+
   const [quick, isSuspect] = await Promise.all([
     readHealthReportFromState(input, { state, api, depth: 'quick' }),
     needsFullHealthCheck(input),
@@ -130,6 +135,7 @@ const HEALTH_REPORT_MAX_AGE_MS = 5000;
 export async function readKnownAndNewProblems(input: TaskInput): Promise<Pick<HealthReport, 'problems' | 'unknown'>> {
   const planned = await input.read.health();
   if (performance.now() - planned.at < HEALTH_REPORT_MAX_AGE_MS) return planned;
+
   const { problems, unknown } = await runQuickHealthCheck(input);
   return { problems: [...planned.problems, ...problems], unknown };
 }
@@ -146,17 +152,20 @@ export async function failIfControlPlaneDown(input: TaskInput, { signal, times }
   const { observer, nodeClients } = input.connections;
   // an unreachable node may have both
   const isComplete = nodeClients.size === cluster.controlPlaneNodes.length;
+
   const look = async () => {
     const { etcd, readyApis } = await observer.cluster();
     const hasQuorum = cluster.etcd.kind !== 'local' || etcd.healthy.size > 0 || readyApis.size > 0;
     return checkResult(!hasQuorum ? ['etcd has no quorum'] : readyApis.size ? [] : ['no API server is ready']);
   };
+
   if (!nodeClients.size || !isComplete) return;
   const [down] = await waitFor(look, {
     seconds: Math.min(scaled(API_RECOVERY_TIMEOUT_SECONDS), times.readySeconds),
     signal,
   });
   if (down === undefined) return;
+
   const lines = selectRootCauses(selectProblemsToReport((await runFullHealthCheck(input)).problems)).flatMap((each) => [
     `  ${withSubject(each)}`,
     `    what to do: ${each.hint}`,

@@ -88,6 +88,7 @@ export function dropObsoleteRepairs(
   return repairs.flatMap((planned) => {
     const same = now.find((each) => getRepairId(each) === getRepairId(planned));
     if (same) return same;
+
     const other = problems.find(({ key, isTransient }) => key === planned.problem.key && !isTransient);
     const why = other ? `the problem has changed (${withSubject(other.causedBy ?? other)})` : 'the problem is gone';
     recordRepairOutcome(run, [planned], 'dropped', why);
@@ -109,11 +110,13 @@ export async function runRepairs(
   known?: readonly Problem[],
 ): Promise<void> {
   if (!wanted.length) return;
+
   const { input, context } = run;
   const { gate, maxUnavailable } = context.times;
   const problems = known ?? (await run.look(wanted.map(({ node }) => node)));
   const at = performance.now();
   const all = groupRepairsByNode(dropObsoleteRepairs(run, wanted, problems));
+
   const isControlPlane = ({ node }: NodeRepair) => input.connections.nodeClients.has(node);
   const stepOf = (each: NodeRepair, work: () => Promise<unknown>) => ({
     node: each.node,
@@ -131,6 +134,7 @@ export async function runRepairs(
   const worthwhile = async ({ node, repairs }: NodeRepair) =>
     buildNodeRepair(node, await selectRepairsToTry(run, repairs));
   const starts = await Promise.all(all.filter(isStart).map(worthwhile));
+
   const begun: RepairAttempt[] = [];
   const start = async (each: NodeRepair) =>
     begun.push(...(await startNodeRepair(run, each, problems, () => gate === undefined)));
@@ -147,6 +151,7 @@ export async function runRepairs(
       (performance.now() - at < OBSERVATION_MAX_AGE_MS || own.repairs.every(({ state }) => state === 'frozen'));
     for (const made of await startNodeRepair(run, own, problems, isCurrent)) await verifyRepairAttempt(run, made);
   };
+
   const restarts = all.filter((each) => !isStart(each));
   const steps = (some: readonly NodeRepair[]) => some.map((each) => stepOf(each, () => restart(each)));
   const workers = restarts.filter((each) => !isControlPlane(each));
@@ -166,6 +171,7 @@ async function selectRepairsToTry(run: RepairContext, repairs: readonly Repair[]
       recordRepairOutcome(run, [each], 'skipped', `that has not helped on ${other}`);
       return [];
     }
+
     if (state !== 'silent' && state !== 'frozen') return [each];
     const seconds = Math.min(
       state === 'frozen' ? FROZEN_PROCESS_GRACE_SECONDS : SLOW_PROCESS_GRACE_SECONDS,
@@ -174,9 +180,11 @@ async function selectRepairsToTry(run: RepairContext, repairs: readonly Repair[]
     const options = { seconds, signal: context.signal };
     context.run.waiting(`waiting ${secondsText(options.seconds)} for ${getRepairTarget(each)} on ${node} to respond`);
     if (!(await isProcessResponsive(input, getMachineByName(input, node), each, options))) return [each];
+
     recordRepairOutcome(run, [each], 'dropped', 'it no longer hangs, or was only slow');
     return [];
   });
+
   const left = (await Promise.all(kept)).flat();
   const isOfDropped = ({ problem }: Repair) =>
     repairs.some((each) => each.problem === problem.causedBy && !left.includes(each));
@@ -202,6 +210,7 @@ async function startNodeRepair(
   const { input, context } = run;
   const { node } = planned;
   if (!planned.repairs.length) return [];
+
   const machine = getMachineByName(input, node);
   let own = planned;
   let problems = known;
@@ -210,12 +219,14 @@ async function startNodeRepair(
     own = buildNodeRepair(node, dropObsoleteRepairs(run, own.repairs, problems));
     return own.repairs.length > 0;
   };
+
   let isUnsafe = false;
   const passGate = () =>
     passGates(context, node, buildSafetyCheckOptions(input, own, problems)).catch((error: unknown) => {
       isUnsafe = true;
       throw error;
     });
+
   const stopsEtcd = planned.operations.has('restart-runtime') || planned.pods.some(({ pod }) => pod === 'etcd');
   const hasGates = planned.needsGates && input.connections.nodeClients.has(node);
   const begun: RepairAttempt[] = [];
@@ -224,12 +235,14 @@ async function startNodeRepair(
     const repairs = recordPerformedRepairs(run, own, await runRepairOperations(input, machine, own, permit));
     if (repairs.length) begun.push({ node, repairs, isReady });
   };
+
   const step: DisruptiveStep = {
     node,
     controlPlane: hasGates ? { context, stopsEtcd, passGate } : undefined,
     isNeeded: async () => isCurrent() || lookAgain(),
     begin: only((permit) => act(permit).catch((error: unknown) => handleRepairError(run, own, error))),
   };
+
   try {
     await disruptNode(context, step);
   } catch (error) {
@@ -251,6 +264,7 @@ function buildSafetyCheckOptions(
   const failing = problems.filter(({ code, component }) => component === 'etcd' || code === 'unreachable');
   // if another member has failed, the quorum may depend on the connections that this one still has
   const isStuck = hasStaleMount(node) && failing.every((each) => each.node === undefined || hasStaleMount(each.node));
+
   return {
     controlPlane: connections.controlPlane,
     nodes: loaded.cluster.controlPlaneNodes.map(({ name }) => name),
@@ -270,9 +284,11 @@ function recordPerformedRepairs(
 ): readonly Repair[] {
   const isSpared = (each: Repair) => each.state === 'frozen' && spared.includes(getRepairTarget(each));
   recordRepairOutcome(run, repairs.filter(isSpared), 'dropped', 'it is no longer frozen');
+
   const made = repairs.filter((each) => !isSpared(each));
   // until `confirm` has seen the result: the history must list it also after an interruption
   recordRepairOutcome(run, made, 'helped');
+
   const verb = made.every(isRuntimeStart) ? 'started' : 'restarted';
   if (made.length) run.context.run.note(`${listed([...new Set(made.map(getRepairTarget))], 5)} ${verb}`, node);
   return made;
@@ -292,6 +308,7 @@ async function verifyRepairAttempt(run: RepairContext, { node, repairs, isReady 
     ({ action, problem }: Repair) =>
     (each: Problem) =>
       each.key === problem.key && each.repair?.action === action && (each.causedBy ?? each).isAttempted;
+
   const check = async (): Promise<CheckResult<Pending>> => {
     const seen = await isReady();
     if (seen.kind !== 'good') return seen;
@@ -299,8 +316,10 @@ async function verifyRepairAttempt(run: RepairContext, { node, repairs, isReady 
     const left = problems.filter((each) => repairs.some((repair) => isBack(repair)(each)));
     return checkResult(left.map(({ what }) => what));
   };
+
   const seconds = Math.min(REPAIR_TIMEOUT_SECONDS, context.times.readySeconds);
   if (!(await runAction(context, node, { isReady: check, seconds })).length) return;
+
   problems = await run.look([node]);
   // a process that was down may now fail because of something else: that is left to the last task
   const fails = (repair: Repair) => (each: Problem) =>
@@ -324,6 +343,7 @@ async function recordFailedRepairs(
   const { input, context } = run;
   recordRepairOutcome(run, repairs, 'did-not-help');
   context.run.warn(what, '`bootstrap apply` does not repeat it, unless you add --retry');
+
   const machine = getMachineByName(input, node);
   const added = repairs.map(({ action, problem }) => ({ action, problem: problem.key, at: isoSeconds(Date.now()) }));
   try {
@@ -344,6 +364,7 @@ export async function repairDuringNodeUpdate(
   permit: Permit,
 ) {
   if (!wanted.length) return;
+
   const machine = getMachineByName(run.input, node);
   const containers = await readContainers(machine);
   const remains = (each: Repair) => REPAIR_DEFINITIONS[each.action].remains?.(each, containers) !== false;
@@ -354,6 +375,7 @@ export async function repairDuringNodeUpdate(
     'dropped',
     'the problem is gone',
   );
+
   const own = buildNodeRepair(node, wanted.filter(remains));
   if (own.repairs.length) recordPerformedRepairs(run, own, await runRepairOperations(run.input, machine, own, permit));
 }

@@ -97,6 +97,7 @@ export function chooseRepairs(
     ({ causedBy, isSlow, component }) =>
       !causedBy && isSlow && (component === 'kube-apiserver' || component === 'etcd'),
   );
+
   return problems.flatMap((problem): readonly Repair[] => {
     const { causedBy, component, repair } = problem;
     const node = nodes.find((name) => name === problem.node);
@@ -104,6 +105,7 @@ export function chooseRepairs(
     if (causedBy && !repair.outlastsCause) return [];
     // a restart adds load, and they recover when the API server does
     if (isOverloaded && repair.followsOverload && component !== 'etcd') return [];
+
     const plan = planOf(node);
     return plan && isRepairCoveredByPlan(plan, repair, component) ? [] : [{ ...repair, node, problem }];
   });
@@ -167,6 +169,7 @@ export function buildNodeRepair(node: string, repairs: readonly Repair[]): NodeR
     if (!first) return [];
     return reasons.every(isProcessDown) ? { pod, ifDown: getFailingComponent(first) } : { pod };
   });
+
   return {
     ...{ node, repairs, pods },
     operations: new Set(repairs.flatMap((each) => REPAIR_DEFINITIONS[each.action].operations(each))),

@@ -56,6 +56,7 @@ export const repairContainerRuntimes: Task = async (input) => {
   const all = await input.read.repairs();
   const own = await listRepairsForStage(input, 'runtime');
   if (!all.length) return undefined;
+
   return {
     part: describeRepairPlan(all),
     restartsEarly: own.length > 0,
@@ -64,6 +65,7 @@ export const repairContainerRuntimes: Task = async (input) => {
       const run = createRepairContext(input, context);
       const isFirst = ({ node, needsGates }: NodeRepair) => input.connections.nodeClients.has(node) && !needsGates;
       const first = (some: readonly NodeRepair[]) => some.filter(isFirst).flatMap(({ repairs }) => repairs);
+
       await runRepairs(run, first(groupRepairsByNode(own)));
       // the control plane comes before the workers, and the gates of the other runtimes may depend on it
       if (selectPendingRepairs(context, own).length) await runRepairs(run, first(await listUrgentRepairs(input)));
@@ -94,6 +96,7 @@ async function listUrgentRepairs(input: TaskInput): Promise<readonly NodeRepair[
 export const restartFailingProcesses: Task = async (input) => {
   const all = await listRepairsForStage(input, 'processes');
   if (!all.length) return undefined;
+
   const now = (await listUrgentRepairs(input)).flatMap(({ repairs }) => repairs);
   const done = new Set<string>();
   return {
@@ -118,6 +121,7 @@ export const runDeferredRestarts: Task = async (input) => {
   const runtimes = await listRepairsForStage(input, 'runtime');
   const processes = (await listRepairsForStage(input, 'processes')).filter(({ node }) => !willNodeChange(input, node));
   if (!runtimes.length && !processes.length) return undefined;
+
   const run = async (context: TaskContext) => {
     const { refusals, results } = context.change.repairs;
     const hasImproved = input.changing.length > 0 || filterRepairsByOutcome(results.values(), 'helped').length > 0;

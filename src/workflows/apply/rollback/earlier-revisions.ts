@@ -51,11 +51,13 @@ export async function earlierNode<T extends ManagedNode>(
   const kept = facts.revisions.find(({ number }) => number === revision);
   const fileSet = kept && revision !== undefined ? await revisionFiles(node.agent, revision) : undefined;
   if (!kept || !fileSet || revision === undefined) throw noRevision(node.name, asked, facts, trust);
+
   const files = await node.agent.read(revisionTrustPaths([revision]));
   if (revisionsWithRemovedTrust(files, [revision], trust.trust).length)
     throw removedTrustError(node.name, revision, trust);
   const plain = storedUnencrypted(revisionProviders(files, revision), identities.encryption?.providers ?? new Map());
   if (plain.length) throw notEncrypted(node.name, revision, plain);
+
   const earlier = await keepRenewedCertificates({ ...node, fileSet, digest: kept.digest }, revision);
   return { node: earlier, target: { revision, newest: newestRevision(facts) } };
 }
@@ -65,6 +67,7 @@ async function keepRenewedCertificates<T extends ManagedNode>(node: T, revision:
   const { changes, currentRevision, unfinished } = planNodeChanges(node, seen, Date.now(), await loadUnifiedDiff());
   const renewed = findRenewedPaths(changes, 'before');
   const isResumed = revision === (unfinished?.revision ?? currentRevision);
+
   // the user wants to undo the renewal itself
   if (isOnlyRenewal(changes, renewed) && !isResumed) return node;
   // a certificate may have been installed without its key
@@ -75,6 +78,7 @@ async function keepRenewedCertificates<T extends ManagedNode>(node: T, revision:
 export async function keepNewKeys<T extends ManagedNode>(node: T): Promise<T> {
   const earlier = runningWith(node.fileSet);
   if (!findKeyFile(earlier)) return node;
+
   const seen = await surveyNode(node);
   const path = findKeyFileToKeep(
     seen.running,
@@ -109,6 +113,7 @@ export function rollbackTasks(
     definePhase('control-plane', [createControlPlaneTask({ ...FILES_ONLY_ROLLOUT_OPTIONS, deliver, rollback })]),
     definePhase('workers', [createWorkerUpdateTask({ deliver, ...(skip && { skip }) })]),
   ];
+
   const phases = [
     definePhase('check', [rejectExpiredCertificates, rejectMovedContainerdDirs]),
     definePhase('prepare', [prePullStaticPodImages]),
@@ -131,6 +136,7 @@ const rejectExpiredCertificates: Task = ({ surveyed, chosen }) => {
   for (const [node, { expired }] of surveyed) {
     const [path] = expired.wanted;
     if (path === undefined || !chosen.has(node)) continue;
+
     const message = `${node} cannot be rolled back: certificates of that revision have expired, such as ${path}`;
     const hint = 'restore the previous cluster file and run `bootstrap apply`, which installs valid certificates';
     throw new BootstrapError('refused', message, { hint });
@@ -163,6 +169,7 @@ function noRevision(
     const hint = `run \`bootstrap apply\` to create the first one`;
     return new BootstrapError('refused', `${node} has no revision: nothing was ever applied to it`, { hint });
   }
+
   const last = generations.length > 1 ? generations.at(-1) : undefined;
   const kept = revisions.map(({ number }) => (number === current ? `${number} (current)` : number)).join(', ');
   const deleted = last ? `; revisions with removed CAs or keys were deleted (${generationText(last)})` : '';

@@ -28,6 +28,7 @@ function computeChangeDigests({ loaded, rendered }: TaskInput): Map<string, stri
     const pod = effect.kind === 'manifest' && readManifest(content);
     return sha256(pod ? jsonText(withoutDigests(pod)) : content);
   };
+
   const addons = (loaded.addons() ?? []).flatMap((addon) => addon.objects);
   const parts = new Map<string, Json>([
     ['workloads', workloads(cluster, context).map(({ data }) => data)],
@@ -36,6 +37,7 @@ function computeChangeDigests({ loaded, rendered }: TaskInput): Map<string, stri
   ]);
   for (const { node, files } of rendered.fileSets)
     parts.set(`node/${node}`, files.filter(({ path }) => !isOfPki(path)).map(describeFile));
+
   return new Map([...parts].map(([part, content]) => [part, sha256(jsonText(content)).slice(0, 8)]));
 }
 
@@ -51,9 +53,11 @@ export async function isChangeCorrected(input: TaskInput, rolledBackAt: readonly
   const api = input.loaded.cluster.controlPlaneNodes.length ? await input.read.anyApi() : undefined;
   const text = api && (await recordAnnotation(api, CHANGE_ANNOTATION).catch(unlessRejected));
   const record = parseJson(text ?? '');
+
   // a new or removed member changes the files of the other nodes, but corrects nothing
   if (textAt(record, 'members') !== describeMembers(input)) return false;
   if (rolledBackAt.some((at) => at > textAt(record, 'at'))) return false;
+
   return [...computeChangeDigests(input)].some(([part, digest]) => {
     const recorded = textAt(record, 'digests', part);
     return recorded !== '' && recorded !== digest;
@@ -74,13 +78,16 @@ export const rememberRolledBackChange: Task = (input) => {
   return {
     run: async ({ change }) => {
       if (!input.loaded.cluster.controlPlaneNodes.length) return;
+
       change.rememberRollback = async () => {
         if (!change.hasRolledBack) return;
         // only different files on that node can correct a restart that stops its pods
         if (change.failures.some(isAboutStoppedPods)) return annotate(input, CHANGE_ANNOTATION, undefined);
+
         const digests = computeChangeDigests(input);
         // otherwise, each routine update of an addon would repeat the change
         if (!(await input.read.addons().catch(unlessRejected))?.plan?.changes.length) digests.delete('addons');
+
         const text = JSON.stringify({
           at: isoSeconds(Date.now() + aheadMs),
           members: describeMembers(input),
@@ -101,6 +108,7 @@ export const forgetRolledBackChange: Task = async (input) => {
   if (isEverywhere || (await read.workloads()).some(({ wasRolledBack }) => wasRolledBack))
     names.push(REVERTED_ANNOTATION);
   const values = await Promise.all(names.map(read.annotation));
+
   return {
     when: alwaysRun,
     run: async ({ results: { problems = [] } }) => {
@@ -110,6 +118,7 @@ export const forgetRolledBackChange: Task = async (input) => {
           surveyed.get(name)?.facts.reverted && !problems.some(({ node, component }) => node === name && component),
       );
       await mapConcurrent(nodes, ({ agent }) => agent.forgetRollback().catch(unlessRejected), MACHINES_AT_ONCE);
+
       for (const name of names.filter((_, i) => values[i])) await annotate(input, name, undefined);
     },
   };

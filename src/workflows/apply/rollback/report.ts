@@ -27,6 +27,7 @@ export function describeRollbackEnd({ last, remaining, kept, hasStoppedPods }: R
   if (last === 'incomplete') return { lines: [], hint: FAILED_TEST_HINT };
   if (last === 'nothing')
     return { lines: ['packages that have passed their test are not rolled back'], hint: FAILED_TEST_HINT };
+
   const [failure] = remaining;
   if (failure) {
     const result =
@@ -35,6 +36,7 @@ export function describeRollbackEnd({ last, remaining, kept, hasStoppedPods }: R
         : 'the rollback has not helped, so the cause may lie elsewhere';
     return { lines: [`${result}: ${describeCheck(failure)}`], hint: FAILED_TEST_HINT };
   }
+
   const lines = kept.length ? [`not rolled back, because the tests pass: ${kept.join(', ')}`] : [];
   if (!hasStoppedPods) return { lines: [...lines, 'this works again'] };
   return {

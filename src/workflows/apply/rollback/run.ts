@@ -51,6 +51,7 @@ async function rollBackIfBlamed(input: TaskInput, context: TaskContext, error: u
   const { test, failures } = change;
   if (!test || signal.aborted || !(error instanceof BootstrapError)) return;
   if (!failures.length && error.code !== 'failed' && error.code !== 'refused') return;
+
   const lines = [error.message];
   const hasChanged = listChangedNodes(input, context).length > 0 || change.workloads.size > 0;
   if (!failures.length && hasChanged) {
@@ -58,13 +59,16 @@ async function rollBackIfBlamed(input: TaskInput, context: TaskContext, error: u
     failures.push(...(await run.step('testing the changed nodes', () => testCluster(test, 'midway'))));
     if (failures.length) lines.push(await describeRegressions(test, failures));
   }
+
   // the run that finishes a half-applied change needs the record for the postponed steps
   const isHalfApplied = hasChanged || test.baseline.failures.some(({ key }) => test.baseline.passed.includes(key));
   if (!failures.length && test.postponed.length && isHalfApplied) return;
   if (!failures.length) return endTestSession(test, test.baseline.failures);
+
   const result = await rollBackAndRetest(input, context, test);
   const older = test.baseline.failures.filter(({ key }) => !failures.some((each) => each.key === key));
   await endTestSession(test, [...older, ...result.remaining]);
+
   const hint = result.hint ?? error.hint ?? FIX_CONFIG_HINT;
   throw new BootstrapError('failed', [...lines, ...result.lines].join('\n'), { hint, cause: error });
 }

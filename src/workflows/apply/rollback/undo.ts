@@ -34,6 +34,7 @@ export async function undoChanges(
 ): Promise<RollbackSummary> {
   const listWorkloads = () => (chosen.workloads ? [...context.change.workloads.values()] : []);
   const workloads = () => rollBackWorkloads(input, context, listWorkloads());
+
   let first: readonly string[] | undefined;
   // after the guards, and before the API servers, because kube-proxy must not be newer than these
   const revertFirst: Task = () => ({
@@ -42,8 +43,10 @@ export async function undoChanges(
       if (!listWorkloads().length) first = lines;
     },
   });
+
   const nodes = await rollBackNodes(input, context, chosen.nodes, why, revertFirst);
   if (nodes.isRejected) return nodes;
+
   // the API may work again
   const lines = [...(first ?? (await workloads())), ...nodes.lines];
   return { lines, isComplete: nodes.isComplete && !listWorkloads().length };
@@ -63,12 +66,14 @@ async function rollBackNodes(
   const lines = [...unreachable.keys()].map((name) => `${name} is unreachable, and keeps the change`);
   const changed = due.filter(({ node }) => !unreachable.has(node.name));
   if (!changed.length) return { lines, isComplete: true };
+
   const { connections, rendered, endpoints } = input;
   const names = changed.map(({ node }) => node.name);
   const targets = new Map(changed.map(({ node, plan }) => [node.name, plan.currentRevision]));
   const committed = new Map<string, number | undefined>();
   // a worker must not keep the control plane from its rollback
   const failed = new Map<string, string>();
+
   try {
     const earlier = async <Node extends NodeToUpdate['node']>(node: Node): Promise<Node> => {
       if (!targets.has(node.name)) return node;
@@ -80,6 +85,7 @@ async function rollBackNodes(
     };
     const controlPlane = await Promise.all(connections.controlPlane.map(earlier));
     const workers = await Promise.all(inOrderOf(names, connections.workers, ({ name }) => name).map(earlier));
+
     run.onEvent({ kind: 'note', text: `${why}: rolling back ${listed(names, 5)}` });
     const desired = { rendered, endpoints, connections: { ...connections, controlPlane, workers } };
     // an earlier attempt may have rolled some back
@@ -88,6 +94,7 @@ async function rollBackNodes(
     const noteRollbacks: Task = () => ({
       run: () => mapConcurrent(unnoted, ({ node }) => node.agent.noteRollback(committed.get(node.name) ?? 0, why)),
     });
+
     const tasks = rollbackTasks(
       (node) => targets.get(node) ?? 0,
       [announceLossOfPods, noteRollbacks, before],
@@ -108,11 +115,13 @@ async function rollBackNodes(
         isRejected: true,
       };
     if (!(error instanceof BootstrapError)) throw error;
+
     const what = `${listed(names, 5)} could not all be rolled back: ${errorText(error)}`;
     const hint = 'restore the previous cluster.yaml, and run `bootstrap apply`';
     if (signal.aborted) throw new BootstrapError('failed', `${why}\n${what}`, { hint });
     return { lines: [what, `to undo the change, ${hint}`], isComplete: false };
   }
+
   const done = names.filter((name) => !failed.has(name));
   for (const [node, error] of failed) lines.push(`${node} could not be rolled back: ${error}`);
   if (done.length) lines.push(`${listed(done, 5)} ${done.length > 1 ? 'were' : 'was'} rolled back`);
