@@ -30,108 +30,179 @@ const RENEWAL_MS = 5000;
 /** No change starts later than this after a renewal, which leaves it time to finish. */
 const VALID_MS = 15_000;
 
+type LockingRun = Pick<Run, 'who' | 'signal' | 'note'>;
+type ApiServers = readonly Pick<NodeClient, 'api'>[];
+
+/** What one run knows about the Lease. */
+interface LockState {
+  readonly run: LockingRun;
+  /** The `holderIdentity` of this run. */
+  readonly identity: string;
+  /** In the order in which they are tried. */
+  apis: ApiServers;
+  /** The last Lease that this run has written, and both clocks before that. */
+  held?: { readonly lease: Lease; readonly monotonicMs: number; readonly wallMs: number };
+  /** Set once another run has taken the lock from this one. */
+  lost?: BootstrapError;
+  /** The Lease of another run, as this one has first seen it. */
+  watched?: { readonly version: string | undefined; readonly since: number };
+  /** The attempt to acquire or renew the Lease that is in progress. */
+  attempt?: Promise<void> | undefined;
+}
+
 /**
  * Runs `work` with the Lease `kube-system/bootstrap`, which is only acquired when `work` needs it, and releases it at the end.
  * @param apis also used to renew it, while an API server restarts
  */
 export async function withObjectLock<T>(
-  run: Pick<Run, 'who' | 'signal' | 'note'>,
-  apis: readonly Pick<NodeClient, 'api'>[],
+  run: LockingRun,
+  apis: ApiServers,
   work: (lock: ObjectLock) => Promise<T>,
 ): Promise<T> {
-  const identity = randomUUID();
-  let preferred: ApiClient | undefined;
-  let held: { readonly lease: Lease; readonly at: readonly [monotonic: number, wall: number] } | undefined;
-  let lost: BootstrapError | undefined;
-  let watched: { readonly version: string | undefined; readonly since: number } | undefined;
-
-  const send = (method: string, body?: JsonMap): Promise<ApiAnswer> => {
-    const path = method === 'POST' ? PATHS.leases.in('kube-system') : PATH;
-    const first = preferred;
-    return firstAnswer([...(first ? [{ api: async () => first }] : []), ...apis], async (api) => {
-      const answer = await api.request(method, path, { seconds: 5, readAgain: true, ...(body && { body }) });
-      if (isSuccess(answer) || answer.status === 409 || (method === 'GET' && answer.status === 404)) return answer;
-      throw apiFailure(api.what, `${method} ${path}`, answer);
-    });
+  const state: LockState = { run, identity: randomUUID(), apis };
+  const hold: ObjectLock['hold'] = (api, seconds) => {
+    state.apis = [{ api: async () => api }, ...apis];
+    return awaitLock(state, seconds);
   };
 
-  /** @returns false if it must be tried again */
-  async function take(): Promise<boolean> {
-    // the monotonic clock stops while a laptop sleeps
-    const at = [performance.now(), Date.now()] as const;
-    const answer = await send('GET');
-    const live = isSuccess(answer) ? bodyOf<Lease>(answer) : undefined;
-    if (live && live.spec?.holderIdentity !== identity) {
-      // the plan of this run may be out of date
-      if (held) lost = lostError(live);
-      if (lost) throw lost;
-      if (live.spec?.holderIdentity && !isAbandoned(live)) return false;
-    }
-    const now = new Date().toISOString().replace('Z', '000Z');
-    const annotations = { [HOLDER]: JSON.stringify({ who: run.who, ...thisProcess() }) };
-    const written = await send(live ? 'PUT' : 'POST', {
-      apiVersion: 'coordination.k8s.io/v1',
-      kind: 'Lease',
-      metadata: { name: NAME, annotations, ...(live && { resourceVersion: live.metadata?.resourceVersion ?? '' }) },
-      spec: {
-        holderIdentity: identity,
-        leaseDurationSeconds: LEASE_SECONDS,
-        acquireTime: held?.lease.spec?.acquireTime ?? now,
-        renewTime: now,
-      },
-    });
-    if (isSuccess(written)) held = { lease: bodyOf<Lease>(written) ?? {}, at };
-    return isSuccess(written);
-  }
-
-  /** @throws BootstrapError `locked` if its holder is alive */
-  function isAbandoned(live: Lease): boolean {
-    const holder = holderOf(live);
-    // a restored snapshot can contain an earlier Lease of this process
-    const state = holder && holder.pid !== process.pid ? processState(holder) : 'unknown';
-    const version = live.metadata?.resourceVersion;
-    if (state === 'running' || (watched && watched.version !== version)) throw lockedError(live);
-    if (state === 'exited') return true;
-    if (!watched)
-      run.note(
-        `${whoHas(live)} has the lock of the API objects; if it was killed, the lock expires in ${LEASE_SECONDS} s`,
-      );
-    watched ??= { version, since: performance.now() };
-    return performance.now() - watched.since > LEASE_SECONDS * 1000;
-  }
-
-  let pending: Promise<boolean> | undefined;
-  const takeOnce = () =>
-    (pending ??= take().finally(() => {
-      pending = undefined;
-    }));
-  const isValid = () => held && Math.max(performance.now() - held.at[0], Date.now() - held.at[1]) < VALID_MS;
-
-  const hold: ObjectLock['hold'] = async (api, seconds) => {
-    preferred = api;
-    const end = performance.now() + seconds * 1000;
-    const look = async () => {
-      if (lost) throw lost;
-      const retried = (error: unknown) => {
-        if (!(error instanceof ProbeError) || performance.now() >= end) throw error;
-      };
-      if (!isValid()) await takeOnce().catch(retried);
-      return checkResult(isValid() ? [] : ['the lock of the API objects']);
-    };
-    if (lost || !isValid()) await waitFor(look, { seconds: Number.POSITIVE_INFINITY, signal: run.signal });
-  };
-
-  const notWritten = (error: unknown) => log('debug', `the Lease ${NAME} was not written: ${errorText(error)}`);
-  const timer = setInterval(() => held && !lost && void takeOnce().catch(notWritten), RENEWAL_MS);
+  const timer = setInterval(() => renewInBackground(state), RENEWAL_MS);
   try {
     return await work({ hold });
   } finally {
     clearInterval(timer);
-    await pending?.catch(notWritten);
-    // rejected if another run has it by now
-    if (held && !lost) await send('PUT', { ...held.lease, spec: {} }).catch(notWritten);
+    await release(state);
   }
 }
+
+/** See `ObjectLock.hold`. */
+async function awaitLock(state: LockState, seconds: number): Promise<void> {
+  if (!state.lost && wasRenewedRecently(state)) return;
+
+  const end = performance.now() + seconds * 1000;
+  const throwUnlessTemporary = (error: unknown) => {
+    if (!(error instanceof ProbeError) || performance.now() >= end) throw error;
+  };
+
+  const look = async () => {
+    if (state.lost) throw state.lost;
+    if (!wasRenewedRecently(state)) await startOrJoinAttempt(state).catch(throwUnlessTemporary);
+    return checkResult(wasRenewedRecently(state) ? [] : ['the lock of the API objects']);
+  };
+  await waitFor(look, { seconds: Number.POSITIVE_INFINITY, signal: state.run.signal });
+}
+
+function renewInBackground(state: LockState): void {
+  if (state.held && !state.lost) startOrJoinAttempt(state).catch(logFailedWrite);
+}
+
+async function release(state: LockState): Promise<void> {
+  await state.attempt?.catch(logFailedWrite);
+  if (!state.held || state.lost) return;
+
+  // the API rejects this if another run has taken the Lease in the meantime
+  await send(state, 'PUT', { ...state.held.lease, spec: {} }).catch(logFailedWrite);
+}
+
+function wasRenewedRecently({ held }: LockState): boolean {
+  if (!held) return false;
+
+  // the monotonic clock stops while a laptop sleeps
+  const ageMs = Math.max(performance.now() - held.monotonicMs, Date.now() - held.wallMs);
+  return ageMs < VALID_MS;
+}
+
+function startOrJoinAttempt(state: LockState): Promise<void> {
+  state.attempt ??= acquireOrRenew(state).finally(() => {
+    state.attempt = undefined;
+  });
+  return state.attempt;
+}
+
+/** Updates `state.held` if it succeeds. */
+async function acquireOrRenew(state: LockState): Promise<void> {
+  const clocks = { monotonicMs: performance.now(), wallMs: Date.now() };
+  const answer = await send(state, 'GET');
+  const live = isSuccess(answer) ? bodyOf<Lease>(answer) : undefined;
+  if (live && !mayOverwrite(state, live)) return;
+
+  const written = await send(state, live ? 'PUT' : 'POST', ownLease(state, live));
+  if (isSuccess(written)) state.held = { lease: bodyOf<Lease>(written) ?? {}, ...clocks };
+}
+
+/**
+ * @returns false while it is unknown whether the holder is alive
+ * @throws BootstrapError `locked` if the holder is alive, or has taken the lock from this run
+ */
+function mayOverwrite(state: LockState, live: Lease): boolean {
+  const identity = live.spec?.holderIdentity;
+  if (identity === state.identity) return true;
+
+  // even if the Lease is free again, the plan of this run may be out of date
+  if (state.held) {
+    state.lost = lostError(live);
+    throw state.lost;
+  }
+
+  const isReleased = !identity;
+  return isReleased || isAbandoned(state, live);
+}
+
+/** @throws BootstrapError `locked` if its holder is alive */
+function isAbandoned(state: LockState, live: Lease): boolean {
+  const holder = holderState(live);
+  const version = live.metadata?.resourceVersion;
+  const wasRenewed = state.watched !== undefined && state.watched.version !== version;
+  if (holder === 'running' || wasRenewed) throw lockedError(live);
+  if (holder === 'exited') return true;
+
+  if (!state.watched) {
+    state.run.note(
+      `${whoHas(live)} has the lock of the API objects; if it was killed, the lock expires in ${LEASE_SECONDS} s`,
+    );
+    state.watched = { version, since: performance.now() };
+  }
+  return performance.now() - state.watched.since > LEASE_SECONDS * 1000;
+}
+
+function holderState(lease: Lease): ReturnType<typeof processState> {
+  const holder = holderOf(lease);
+  // a restored snapshot can contain an earlier Lease of this process
+  if (!holder || holder.pid === process.pid) return 'unknown';
+  return processState(holder);
+}
+
+/** @param live the Lease that it replaces */
+function ownLease({ run, identity, held }: LockState, live: Lease | undefined): JsonMap {
+  // the API requires microseconds
+  const now = new Date().toISOString().replace('Z', '000Z');
+  const annotations = { [HOLDER]: JSON.stringify({ who: run.who, ...thisProcess() }) };
+
+  return {
+    apiVersion: 'coordination.k8s.io/v1',
+    kind: 'Lease',
+    metadata: { name: NAME, annotations, ...(live && { resourceVersion: live.metadata?.resourceVersion ?? '' }) },
+    spec: {
+      holderIdentity: identity,
+      leaseDurationSeconds: LEASE_SECONDS,
+      acquireTime: held?.lease.spec?.acquireTime ?? now,
+      renewTime: now,
+    },
+  };
+}
+
+/** Sends a request for the Lease to the first API server that works. */
+function send({ apis }: LockState, method: string, body?: JsonMap): Promise<ApiAnswer> {
+  const path = method === 'POST' ? PATHS.leases.in('kube-system') : PATH;
+  return firstAnswer(apis, async (api) => {
+    const answer = await api.request(method, path, { seconds: 5, readAgain: true, ...(body && { body }) });
+    const isConflict = answer.status === 409;
+    const isMissing = method === 'GET' && answer.status === 404;
+    if (isSuccess(answer) || isConflict || isMissing) return answer;
+    throw apiFailure(api.what, `${method} ${path}`, answer);
+  });
+}
+
+const logFailedWrite = (error: unknown) => log('debug', `the Lease ${NAME} was not written: ${errorText(error)}`);
 
 function holderOf({ metadata }: Lease) {
   const holder = parseJson(metadata?.annotations?.[HOLDER] ?? '');

@@ -1,5 +1,6 @@
 import compare from 'semver/functions/compare.js';
 import valid from 'semver/functions/valid.js';
+import type { ApiClient } from '../../clients/api-client.ts';
 import { type HelmRelease, listRevisions, readRelease, type StoredRevision } from '../../clients/helm.ts';
 import type { AddonRecord } from '../../health/checks/addons.ts';
 import { type LoadedChart, releaseName } from '../../render/cluster/charts.ts';
@@ -50,6 +51,14 @@ export const isPending = ({ status }: StoredRevision): boolean => status.startsW
 export const wasInstalled = (revisions: readonly StoredRevision[]): boolean =>
   revisions.some(({ status }) => status === 'deployed' || status === 'superseded');
 
+/** What the state of a release is decided from. */
+interface ReleaseFacts extends Pick<ReleaseState, 'record' | 'revisions'> {
+  readonly chart: LoadedChart;
+  readonly deployed: HelmRelease | undefined;
+  /** The deployed revision has the desired chart and values. */
+  readonly isDesired: boolean;
+}
+
 /**
  * Finds the state of a chart's release without running Helm.
  * @param installed with the result of `currentInventory`
@@ -57,45 +66,96 @@ export const wasInstalled = (revisions: readonly StoredRevision[]): boolean =>
 export async function releaseState({ api, inventory }: InstalledAddons, chart: LoadedChart): Promise<ReleaseState> {
   const record = inventory.records.get(releaseName(chart));
   const revisions = await listRevisions(api, chart);
-  const [newest] = revisions;
-  const deployed = await readRelease(
-    api,
-    revisions.find(({ status }) => status === 'deployed'),
-  );
-  const descriptionIn = async (release: HelmRelease): Promise<string | undefined> => {
-    const restored = Number(/^Rollback to (\d+)$/.exec(release.info.description ?? '')?.[1]);
-    if (!(restored < release.version)) return release.info.description;
-    const original = await readRelease(
-      api,
-      revisions.find(({ number }) => number === restored),
-    );
-    return original && descriptionIn(original);
-  };
-  const isDesired = async (release: HelmRelease) =>
-    chart.isStored
-      ? (await descriptionIn(release)) === descriptionOf(chart)
-      : !versionChange(versionOf(release), chart.version) && sameJson(release.config ?? {}, chart.values);
-  const isDeployed = deployed !== undefined && (await isDesired(deployed));
-  const isUnfinished = record?.isUnfinished === true;
-  const isReady = !isUnfinished && !record?.awaited?.length;
+  const deployedRevision = revisions.find(({ status }) => status === 'deployed');
+  const deployed = await readRelease(api, deployedRevision);
+  const isDesired = deployed !== undefined && (await matchesChart(api, chart, deployed, revisions));
+  const facts = { chart, record, revisions, deployed, isDesired };
 
-  const state = ((): ChartState => {
-    // the tool that has taken it over may have deleted the release
-    if (chart.isInstalledOnce && isReady && (deployed ?? record?.digest)) return 'ready';
-    if (isDeployed && !isUnfinished && newest?.number === deployed.version) return isReady ? 'ready' : 'unready';
-    if (record?.rolledBack === chart.sourceDigest && !chart.isRetried) return 'rolled-back';
-    if (isUnfinished) return 'interrupted';
-    if (newest && isPending(newest)) return 'busy';
-    return deployed ? 'changed' : 'new';
-  })();
+  const state = decideState(facts);
+  const base = deployed ?? (await readRelease(api, findUndeployedBase(facts)));
+  const interrupted = state === 'interrupted' ? await readRelease(api, revisions[0]) : undefined;
+  const attempted = interrupted && versionOf(interrupted);
+  return { state, record, revisions, base, attempted, fallback: findFallback(facts) };
+}
 
+/** The first rule that applies decides. */
+function decideState(facts: ReleaseFacts): ChartState {
+  if (isLeftToAnotherTool(facts)) return 'ready';
+  if (isUpToDate(facts)) return wasSeenReady(facts) ? 'ready' : 'unready';
+  if (hasFailedBefore(facts)) return 'rolled-back';
+  if (wasInterrupted(facts)) return 'interrupted';
+  if (isHelmRunning(facts)) return 'busy';
+  return facts.deployed ? 'changed' : 'new';
+}
+
+function isLeftToAnotherTool(facts: ReleaseFacts): boolean {
+  // that tool may have deleted the release
+  const wasDeployed = Boolean(facts.deployed ?? facts.record?.digest);
+  return facts.chart.isInstalledOnce && wasDeployed && wasSeenReady(facts);
+}
+
+/** The desired revision is deployed, and no other one was attempted since. */
+function isUpToDate(facts: ReleaseFacts): boolean {
+  const isNewest = facts.revisions[0]?.number === facts.deployed?.version;
+  return facts.isDesired && isNewest && !wasInterrupted(facts);
+}
+
+function wasSeenReady(facts: ReleaseFacts): boolean {
+  return !wasInterrupted(facts) && !facts.record?.awaited?.length;
+}
+
+function hasFailedBefore({ chart, record }: ReleaseFacts): boolean {
+  return record?.rolledBack === chart.sourceDigest && !chart.isRetried;
+}
+
+function wasInterrupted({ record }: ReleaseFacts): boolean {
+  return record?.isUnfinished === true;
+}
+
+function isHelmRunning({ revisions: [newest] }: ReleaseFacts): boolean {
+  return newest !== undefined && isPending(newest);
+}
+
+/** The revision that Helm would upgrade from if none is deployed. */
+function findUndeployedBase(facts: ReleaseFacts): StoredRevision | undefined {
   // the revisions of our own failed installation are deleted first
-  const remaining = isUnfinished && !wasInstalled(revisions) ? [] : revisions.filter((each) => !isPending(each));
-  const base = deployed ?? (await readRelease(api, remaining[0]?.status === 'uninstalled' ? undefined : remaining[0]));
-  const hasWorked = isReady || record?.fallback !== undefined;
-  const last = state === 'interrupted' ? await readRelease(api, newest) : undefined;
-  const attempted = last && versionOf(last);
-  return { state, record, revisions, base, attempted, fallback: hasWorked && !isDeployed ? deployed : undefined };
+  if (wasInterrupted(facts) && !wasInstalled(facts.revisions)) return undefined;
+
+  const newest = facts.revisions.find((each) => !isPending(each));
+  return newest?.status === 'uninstalled' ? undefined : newest;
+}
+
+function findFallback(facts: ReleaseFacts): HelmRelease | undefined {
+  const hasWorked = wasSeenReady(facts) || facts.record?.fallback !== undefined;
+  return hasWorked && !facts.isDesired ? facts.deployed : undefined;
+}
+
+async function matchesChart(
+  api: ApiClient,
+  chart: LoadedChart,
+  release: HelmRelease,
+  revisions: readonly StoredRevision[],
+): Promise<boolean> {
+  if (chart.isStored) return (await readOriginalDescription(api, release, revisions)) === descriptionOf(chart);
+
+  // without its archive, the digest of the chart is unknown
+  return !versionChange(versionOf(release), chart.version) && sameJson(release.config ?? {}, chart.values);
+}
+
+/** A rollback has its own description, so this follows rollbacks to the revision that they have restored. */
+async function readOriginalDescription(
+  api: ApiClient,
+  release: HelmRelease,
+  revisions: readonly StoredRevision[],
+): Promise<string | undefined> {
+  const { description } = release.info;
+  const target = Number(/^Rollback to (\d+)$/.exec(description ?? '')?.[1]);
+  const isRollback = target < release.version;
+  if (!isRollback) return description;
+
+  const restored = revisions.find(({ number }) => number === target);
+  const original = await readRelease(api, restored);
+  return original && readOriginalDescription(api, original, revisions);
 }
 
 export const versionOf = ({ chart }: HelmRelease): string => chart.metadata.version;

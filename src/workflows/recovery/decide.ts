@@ -8,6 +8,7 @@ import type { EtcdDataState } from './data-state.ts';
 export type Sufficient = Extract<EtcdDataState, { kind: 'none' }>;
 /** Data must be restored. */
 export type Lost = Exclude<EtcdDataState, Sufficient>;
+export type Unfinished = Extract<EtcdDataState, { kind: 'unfinished' }>;
 
 interface RecoveryFacts {
   readonly state: EtcdDataState;
@@ -21,45 +22,95 @@ interface RecoveryFacts {
   readonly nodes: number;
 }
 
-export function decideRecovery({ state, from, wasRestored, members, nodes }: RecoveryFacts) {
-  const isResumed = state.kind === 'none' && from !== undefined && wasRestored(from);
-  const rejectedSnapshot = !isResumed && state.kind === 'none' ? from : undefined;
-  const replacesData = state.kind !== 'none' || state.damaged.size > 0;
-  // an interrupted recovery may have restored only the first member
-  const hasBegun = replacesData || isResumed || (members === 1 && nodes > 1);
-  return { isResumed, rejectedSnapshot, hasBegun };
+interface RecoveryDecision {
+  /** An interrupted run has already restored the snapshot of `--from`. */
+  readonly isResumed: boolean;
+  /** The snapshot of `--from`, if it must not replace the data of the members. */
+  readonly rejectedSnapshot?: string;
+  /** This run or an earlier one changes the etcd data, so it is too late to stop the recovery. */
+  readonly hasBegun: boolean;
 }
 
+export function decideRecovery(facts: RecoveryFacts): RecoveryDecision {
+  const { state, from, wasRestored } = facts;
+  if (needsData(state)) return { isResumed: false, hasBegun: true };
+
+  const hasBegun = hasDamagedMembers(state) || hasOnlyFirstMember(facts);
+  if (from === undefined) return { isResumed: false, hasBegun };
+  if (wasRestored(from)) return { isResumed: true, hasBegun: true };
+  return { isResumed: false, hasBegun, rejectedSnapshot: from };
+}
+
+export function needsData(state: EtcdDataState): state is Lost {
+  return state.kind !== 'none';
+}
+
+function hasDamagedMembers({ damaged }: EtcdDataState): boolean {
+  return damaged.size > 0;
+}
+
+/** An interrupted recovery may have restored only one member. */
+function hasOnlyFirstMember({ members, nodes }: RecoveryFacts): boolean {
+  return members === 1 && nodes > 1;
+}
+
+/** The steps of a recovery from the other members. */
 export function decideRebuild(state: Sufficient) {
+  const isDamaged = hasDamagedMembers(state);
   return {
-    replacesData: state.damaged.size > 0,
+    replacesData: isDamaged,
     // the undamaged members may only need to be started; the damaged ones fail
-    startsMembersFirst: Boolean(state.damaged.size && !state.canRebuild),
-    discardsDamaged: Boolean(state.canRebuild || state.damaged.size),
+    startsMembersFirst: isDamaged && !state.canRebuild,
+    // with a quorum, that step also finds the data of removed members
+    discardsDamaged: isDamaged || state.canRebuild,
   };
 }
 
-export const isInPlace = (state: Lost, sha256: string): boolean =>
-  state.kind === 'unfinished' && state.isPlaced && sha256 === state.restore.sha256;
-
-export function decideResume(state: Lost, { sha256, isMove }: { readonly sha256: string; readonly isMove: boolean }) {
-  if (state.kind === 'unfinished' && state.restore.state !== 'awaited') {
-    // the prepared data may be for other addresses, also those of a move that was given up
-    const isOutdated = isMove
-      ? !state.isPlaced
-      : ![...state.begun.values()].some((restore) => hasRestored({ restore }));
-    const isAnew = !state.isResumable || isOutdated || sha256 !== state.restore.sha256;
-    // restoring only some of the members would create a second cluster
-    const names = [...state.begun.keys(), ...(isAnew ? state.holders : [])];
-    const nodes = new Set(names.filter((name) => isAnew || !state.damaged.has(name)));
-    return { nodes, isAnew, discardsDamaged: Boolean(state.damaged.size && !isAnew) };
-  }
-  return undefined;
+/** Whether an interrupted restore of this snapshot has already replaced the data on all of its nodes. */
+export function isInPlace(state: Lost, sha256: string): boolean {
+  return state.kind === 'unfinished' && state.isPlaced && sha256 === state.restore.sha256;
 }
 
+interface ChosenRestore {
+  /** Of the snapshot. */
+  readonly sha256: string;
+  /** The nodes also get new addresses. */
+  readonly isMove: boolean;
+}
+
+/**
+ * How an interrupted restore is finished.
+ * @returns undefined if there is none, or if it has only created an empty cluster
+ */
+export function decideResume(state: Lost, chosen: ChosenRestore) {
+  if (state.kind !== 'unfinished' || state.restore.state === 'awaited') return undefined;
+
+  const begun = [...state.begun.keys()];
+  if (mustStartOver(state, chosen)) {
+    // restoring only some of the members would create a second cluster
+    return { nodes: new Set([...begun, ...state.holders]), isAnew: true, discardsDamaged: false };
+  }
+
+  const undamaged = begun.filter((name) => !state.damaged.has(name));
+  return { nodes: new Set(undamaged), isAnew: false, discardsDamaged: hasDamagedMembers(state) };
+}
+
+function mustStartOver(state: Unfinished, { sha256, isMove }: ChosenRestore): boolean {
+  if (!state.isResumable || sha256 !== state.restore.sha256) return true;
+
+  // data that was only prepared may be for other addresses, also those of a move that was given up
+  if (isMove) return !state.isPlaced;
+  const hasReplacedData = [...state.begun.values()].some((restore) => hasRestored({ restore }));
+  return !hasReplacedData;
+}
+
+/** The members whose data a new restore replaces, with the reason. */
 export function membersToReplace(state: Lost): ReadonlyMap<string, Damage> {
-  const outdated = state.kind === 'quorum' ? state.holders.map((name) => [name, OUTDATED] as const) : [];
-  return new Map([...outdated, ...(state.kind === 'unfinished' ? [] : state.damaged)]);
+  if (state.kind === 'unfinished') return new Map();
+  if (state.kind === 'all') return state.damaged;
+
+  const outdated = state.holders.map((name) => [name, OUTDATED] as const);
+  return new Map([...outdated, ...state.damaged]);
 }
 
 const OUTDATED: Damage = { kind: 'outdated', evidence: 'there is a newer snapshot' };

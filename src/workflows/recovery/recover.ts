@@ -7,7 +7,6 @@ import type { Workspace } from '../../operation/load-cluster.ts';
 import { type ConnectedCluster, withChange, withCluster } from '../../operation/open-cluster.ts';
 import type { Run } from '../../operation/run.ts';
 import { GENERATIONS, generationsText } from '../../pki/records/generation.ts';
-import { type ResourceEncryption, readAlso } from '../../pki/secrets/encryption.ts';
 import { openPkiStore } from '../../pki/store.ts';
 import { withoutGates } from '../../rollout/disrupt-node.ts';
 import { unconfirmedIn } from '../../rollout/plan/has-changes.ts';
@@ -16,37 +15,14 @@ import { BootstrapError } from '../../util/errors.ts';
 import { shellQuoted } from '../../util/posix-quote.ts';
 import { listed } from '../../util/text.ts';
 import { type ApplyClusterRequest, applyCluster } from '../apply/apply.ts';
-import { preflightTask, runPreflightChecks } from '../apply/check/preflight.ts';
-import { startCreatingObjects } from '../apply/control-plane/early-objects.ts';
-import { createControlPlaneTask, updateControlPlane } from '../apply/control-plane/update.ts';
-import { editTasks, insertAfter, insertBefore, removeTask, replaceTask } from '../apply/edit-tasks.ts';
-import { failIfChartsSkipped } from '../apply/finish/addons.ts';
+import { editTasks, insertAfter } from '../apply/edit-tasks.ts';
 import { lockObjects } from '../apply/objects/api-objects.ts';
-import { createCoreDns, updateCoreDns } from '../apply/objects/coredns.ts';
-import { awaitPolicyEnforcement } from '../apply/objects/network-policy/tasks.ts';
-import { APPLY } from '../apply/phases.ts';
-import {
-  downloadAndInstallPackages,
-  installPackagesOnlyIfMissing,
-  upgradeInstalledPackages,
-} from '../apply/prepare/packages.ts';
-import {
-  checkForEarlierCluster,
-  instanceTask,
-  planBucketTest,
-  recordInstance,
-  testBucket,
-} from '../apply/record/bucket.ts';
-import { recordGeneration } from '../apply/record/generation.ts';
 import type { ApplyResult } from '../apply/run-tasks.ts';
-import { alwaysRun, type PhaseListBuilder, type Task } from '../apply/task.ts';
-import { awaitClusterReadyForPods } from '../apply/verify/pod-network.ts';
-import { checkRemainingProblems, requireHealthyClusterAtEnd } from '../apply/verify/result.ts';
-import { testAfterChange, testBeforeChange } from '../apply/verify/tests.ts';
+import { requireHealthyClusterAtEnd } from '../apply/verify/result.ts';
 import { isS3Url, listBackups, noSnapshotAt, snapshotsAt } from '../backup/bucket.ts';
 import { type CheckedSnapshot, readSnapshotFile } from '../backup/check-snapshot.ts';
 import { choiceLines, type Instance, instanceIn } from '../backup/instances.ts';
-import { readNote, snapshotsIn, takenAt, timeInName } from '../backup/snapshot.ts';
+import { readNote, snapshotsIn, takenAt } from '../backup/snapshot.ts';
 import { recordsOn } from '../backup/upload-directory.ts';
 import { resolveEndpoints } from '../desired/endpoints.ts';
 import { providersOn, unreadable } from '../encryption-status.ts';
@@ -54,7 +30,18 @@ import { readMembers } from './candidates.ts';
 import { type CheckRequest, checkClusterFile } from './check-cluster-file.ts';
 import { rejectMissingAddresses, rejectOldQuorum } from './check-move.ts';
 import { type EtcdDataState, holdersIn, isAlive, rejectIfImproved, stateOf } from './data-state.ts';
-import { decideRebuild, decideRecovery, decideResume, isInPlace, type Lost, membersToReplace } from './decide.ts';
+import {
+  decideRebuild,
+  decideRecovery,
+  decideResume,
+  isInPlace,
+  type Lost,
+  membersToReplace,
+  needsData,
+  type Sufficient,
+  type Unfinished,
+} from './decide.ts';
+import { createEmptyCluster } from './empty-cluster.ts';
 import { finishRecovery, withoutInterimProblems } from './finish-recovery.ts';
 import { warnOfLostNodes } from './lost-nodes.ts';
 import { readBegunMove } from './move-files.ts';
@@ -101,6 +88,7 @@ interface Found {
   readonly clusterIds: readonly string[];
 }
 
+/** By node: where its previous etcd data was moved. */
 type Kept = ReadonlyMap<string, string>;
 
 /**
@@ -115,13 +103,8 @@ export async function recover(run: Run, asked: RecoverRequest): Promise<ApplyRes
   // a restart that has not helped without a quorum may help now
   const request = { ...asked, tasks, retry: true, repeatsRolledBack: asked.retry };
   const { space, loaded, from } = request;
-  const finish = () => applyCluster(run, { ...request, tasks: requireHealthyClusterAtEnd(request.tasks) });
-  if (loaded.cluster.etcd.kind === 'external') {
-    if (from === undefined) return finish();
-    throw new BootstrapError('usage', '--from: the etcd of this cluster is external', {
-      hint: 'restore the snapshot on its machines, with `etcdutl snapshot restore`; then run `bootstrap recover`',
-    });
-  }
+  if (loaded.cluster.etcd.kind === 'external') return recoverWithExternalEtcd(run, request);
+
   const found = await observe(run, request);
   const { state } = found;
   const { isResumed, rejectedSnapshot, hasBegun } = decideRecovery({
@@ -134,32 +117,72 @@ export async function recover(run: Run, asked: RecoverRequest): Promise<ApplyRes
   if (isResumed) run.note(`an earlier run has restored ${from}; this one finishes the recovery`);
   if (rejectedSnapshot !== undefined) throw await restoresNothing(run, request, found, rejectedSnapshot, []);
   request.tell(state, found.move ?? found.observed.move);
-  const finishOnce = async () => {
-    const applied = await (hasBegun ? finishRecovery(run, request) : finish()).catch(async (error: unknown) => {
-      // only an interrupted run is resumed
-      if (!run.signal.aborted && error instanceof BootstrapError && error.code === 'failed')
-        await unmarkRestored(space);
-      throw error;
+
+  if (needsData(state)) return restoreAndFinish(run, request, found, state);
+
+  const kept = await rebuildFromOtherMembers(run, request, found, state);
+  const applied = await finish(run, request, hasBegun ? finishRecovery : applyUntilHealthy);
+  return { ...applied, kept };
+}
+
+function recoverWithExternalEtcd(run: Run, request: RecoverRequest): Promise<ApplyResult> {
+  if (request.from === undefined) return applyUntilHealthy(run, request);
+  throw new BootstrapError('usage', '--from: the etcd of this cluster is external', {
+    hint: 'restore the snapshot on its machines, with `etcdutl snapshot restore`; then run `bootstrap recover`',
+  });
+}
+
+/** Moves damaged data aside, so that the final `apply` adds new members. */
+async function rebuildFromOtherMembers(
+  run: Run,
+  request: RecoverRequest,
+  found: Found,
+  state: Sufficient,
+): Promise<Kept> {
+  const { replacesData, startsMembersFirst, discardsDamaged } = decideRebuild(state);
+  if (replacesData) await checkClusterFile(run, request, { found: found.observed.found, isMove: false });
+  await cancelRestores(run, request, found);
+
+  if (startsMembersFirst) {
+    await applyCluster(run, withoutInterimProblems(request)).catch((error: unknown) => {
+      if (!isFailure(run, error)) throw error;
     });
-    await unmarkRestored(space);
-    return applied;
-  };
-  if (state.kind === 'none') {
-    const { replacesData, startsMembersFirst, discardsDamaged } = decideRebuild(state);
-    if (replacesData) await checkClusterFile(run, request, { found: found.observed.found, isMove: false });
-    await cancelRestores(run, request, found);
-    if (startsMembersFirst) await applyCluster(run, withoutInterimProblems(request)).catch(ignoreFailure(run));
-    const kept = discardsDamaged ? await discardDamaged(run, request) : new Map();
-    return { ...(await finishOnce()), kept };
   }
+
+  return discardsDamaged ? discardDamaged(run, request) : new Map();
+}
+
+async function restoreAndFinish(run: Run, request: RecoverRequest, found: Found, state: Lost): Promise<ApplyResult> {
+  const { space, loaded, from } = request;
   const { checked, lostNodes } = await confirmedData(run, request, found, state);
+
   const { kept, first } = await restoreChosen(run, request, { ...found, state }, checked);
   warnOfLostNodes(run, loaded.cluster, lostNodes);
   if (from !== undefined) await markRestored(space, from, await runningClusterId(run, request));
+
   // the objects in the snapshot can name other addresses and CAs
-  const applied = await finishOnce();
+  const applied = await finish(run, request, finishRecovery);
   const { unreached, problems = [] } = applied;
   return { ...(first ?? applied), unreached, problems, restored: checked.file, kept };
+}
+
+/** Runs the final `apply`. Once that has succeeded or failed, the same `--from` is a new request, and is not resumed. */
+async function finish(run: Run, request: RecoverRequest, apply: typeof finishRecovery): Promise<ApplyResult> {
+  const applied = await apply(run, request).catch(async (error: unknown) => {
+    if (isFailure(run, error)) await unmarkRestored(request.space);
+    throw error;
+  });
+  await unmarkRestored(request.space);
+  return applied;
+}
+
+function applyUntilHealthy(run: Run, request: ApplyClusterRequest): Promise<ApplyResult> {
+  return applyCluster(run, { ...request, tasks: requireHealthyClusterAtEnd(request.tasks) });
+}
+
+/** False for an interruption, a rejection or a bug. */
+function isFailure({ signal }: Run, error: unknown): boolean {
+  return !signal.aborted && error instanceof BootstrapError && error.code === 'failed';
 }
 
 function observe(run: Run, { space, loaded, confirmStart }: RecoverRequest): Promise<Found> {
@@ -173,7 +196,7 @@ function observe(run: Run, { space, loaded, confirmStart }: RecoverRequest): Pro
       const state = await stateOf(observed, () => judgeData(connections, observed));
       const instance = instanceIn([...observed.found.nodes.values()].map(({ facts }) => facts));
       const statuses = observed.members.length ? await statusesOf(connections) : [];
-      const move = state.kind === 'none' ? undefined : await checkMove(opened, observed);
+      const move = needsData(state) ? await checkMove(opened, observed) : undefined;
       return { observed, state, move, instance, clusterIds: statuses.map(({ clusterId }) => clusterId) };
     });
   });
@@ -221,13 +244,9 @@ async function cancelRestores(run: Run, { space, loaded }: RecoverRequest, { obs
   run.note(`an interrupted restore had not replaced any data; its copies on ${listed(names)} were deleted`);
 }
 
-const ignoreFailure = (run: Run) => (error: unknown) => {
-  if (run.signal.aborted || !(error instanceof BootstrapError) || error.code !== 'failed') throw error;
-};
-
 /**
  * The error for `--from` while members have data, with the commands that would restore it.
- * @param newer those without a quorum
+ * @param newer the nodes with newer data than the snapshot, if they have no quorum
  */
 async function restoresNothing(
   run: Run,
@@ -241,9 +260,11 @@ async function restoresNothing(
   if (isS3Url(from) && !groups.length) return noSnapshotAt(from);
 
   const commands = groups.length ? choiceLines(groups, ({ url }) => command(url)) : [command(from)];
-  const [why, first] = newer.length
-    ? [`${listed(newer)} still ${newer.length > 1 ? 'have' : 'has'} undamaged etcd data`, 'Afterwards, this']
-    : ['etcd has enough undamaged data for its quorum', 'This'];
+  const have = newer.length > 1 ? 'have' : 'has';
+  const why = newer.length
+    ? `${listed(newer)} still ${have} undamaged etcd data`
+    : 'etcd has enough undamaged data for its quorum';
+  const first = newer.length ? 'Afterwards, this' : 'This';
   const hint = [
     '`bootstrap recover` without --from repairs the cluster with that data.',
     `${first} replaces it by the snapshot:`,
@@ -283,14 +304,14 @@ async function confirmedData(
 
     // the old machines may have been started while the prompt waited
     if (move) await withCluster(run, { space, loaded }, (opened) => rejectOldQuorum(opened, move));
-    const latest =
-      state.kind === 'unfinished'
-        ? checked
-        : await withCluster(run, { space, loaded }, async (opened) => {
-            rejectIfImproved(found.observed, await observeMembers(loaded.cluster, opened.connections));
-            // members that disagree keep accepting writes while the prompt waits
-            return isServed && source.endsWith(DATABASE) ? fetchChecked(run, opened, source, fetched) : checked;
-          });
+    let latest = checked;
+    if (state.kind !== 'unfinished') {
+      await withCluster(run, { space, loaded }, async (opened) => {
+        rejectIfImproved(observed, await observeMembers(loaded.cluster, opened.connections));
+        // members that disagree keep accepting writes while the prompt waits
+        if (isServed && source.endsWith(DATABASE)) latest = await fetchChecked(run, opened, source, fetched);
+      });
+    }
 
     fetched.delete(latest.file);
     return { checked: latest, lostNodes };
@@ -336,7 +357,7 @@ async function selectData(
 
 async function unfinishedSnapshot(
   { dir }: Workspace,
-  { begun, restore: { sha256, time } }: Extract<Lost, { kind: 'unfinished' }>,
+  { begun, restore: { sha256, time } }: Unfinished,
 ): Promise<string> {
   for (const file of snapshotsIn(dir).toSorted((a, b) => takenAt(b).localeCompare(takenAt(a)))) {
     const sum = readNote(file)?.sha256 ?? (await readSnapshotFile(file, file).catch(() => undefined))?.sha256;
@@ -364,17 +385,18 @@ async function restoreChosen(
   if (resumed) {
     const { nodes, isAnew, discardsDamaged } = resumed;
     const kept = nodes.size ? (await restore(run, { ...restored, nodes, isAnew, movedFiles })).kept : [];
-    return { kept: new Map([...kept, ...(discardsDamaged ? await discardDamaged(run, request) : [])]) };
+    const discarded = discardsDamaged ? await discardDamaged(run, request) : [];
+    return { kept: new Map([...kept, ...discarded]) };
   }
 
   const replaced = membersToReplace(state);
   const kept = replaced.size ? await discardUnlessRestorable(run, request, checked, { replaced, move }) : new Map();
-  if (!kept)
-    return {
-      kept: (await restore(run, { ...restored, nodes: new Set(replaced.keys()), isAnew: true, movedFiles })).kept,
-    };
+  if (!kept) {
+    const inPlace = await restore(run, { ...restored, nodes: new Set(replaced.keys()), isAnew: true, movedFiles });
+    return { kept: inPlace.kept };
+  }
 
-  // workers may have these too
+  // workers may have the newer generations of the snapshot too
   if (newer) await openPkiStore(space.dir).write([{ path: GENERATIONS, content: generationsText(newer) }]);
   const first = await createEmptyCluster(run, request, snapshot.sha256, unread);
   if (unread.length)
@@ -401,71 +423,12 @@ function discardUnlessRestorable(
     const nodes = connections.controlPlane.filter(({ name }) => replaced.has(name));
     const unread = await unreadable(loaded.cluster, rendered, checked.snapshot, await providersOn(nodes));
     const facts = [...(await recordsOn(nodes)).values()];
-    if (!unread.length && !facts.some((each) => each.current === undefined || (!move && unconfirmedIn(each))))
-      return undefined;
+    const lacksConfirmedRevision = facts.some((each) => each.current === undefined || (!move && unconfirmedIn(each)));
+    if (!unread.length && !lacksConfirmedRevision) return undefined;
 
     run.warn(
       'the nodes need other files first, so a new etcd cluster is created; pods may restart until the snapshot is restored to it',
     );
     return discardMembers(run, connections, replaced, withoutGates('restore'));
   });
-}
-
-/**
- * Like `apply`, for a new etcd cluster that will get the data of a snapshot.
- * @param sha256 of the snapshot
- */
-export function emptyClusterTasks(sha256: string): PhaseListBuilder {
-  // recorded on the nodes until the snapshot is restored
-  const awaitRestore: Task = ({ connections }) => ({
-    when: alwaysRun,
-    run: () =>
-      Promise.all(connections.controlPlane.map(({ agent }) => agent.awaitRestore(sha256, timeInName(Date.now())))),
-  });
-
-  return editTasks(
-    APPLY,
-    replaceTask(runPreflightChecks, (input) => preflightTask(input, true)),
-    replaceTask(testBucket, (input) => planBucketTest(input, true)),
-    removeTask(checkForEarlierCluster),
-    replaceTask(downloadAndInstallPackages, installPackagesOnlyIfMissing),
-    replaceTask(recordInstance, instanceTask('recovered')),
-    insertBefore(recordGeneration, awaitRestore),
-    replaceTask(updateControlPlane, createControlPlaneTask({ createsNewEtcd: true })),
-    removeTask(upgradeInstalledPackages),
-    // the data is restored first
-    removeTask(startCreatingObjects),
-    removeTask(createCoreDns),
-    removeTask(updateCoreDns),
-    removeTask(awaitClusterReadyForPods),
-    removeTask(awaitPolicyEnforcement),
-    removeTask(testBeforeChange),
-    removeTask(testAfterChange),
-    removeTask(checkRemainingProblems),
-    removeTask(failIfChartsSkipped),
-  );
-}
-
-/** Creates an empty cluster that can decrypt the content of the snapshot. */
-async function createEmptyCluster(
-  run: Run,
-  request: RecoverRequest,
-  sha256: string,
-  unread: readonly ResourceEncryption[],
-) {
-  const forget = await readAlso(openPkiStore(request.space.dir), unread);
-
-  let isDecided = false;
-  const onConfirmed = async () => {
-    isDecided = true;
-    await request.onConfirmed?.();
-  };
-
-  try {
-    return await applyCluster(run, { ...request, tasks: emptyClusterTasks(sha256), onConfirmed });
-  } catch (error) {
-    // old keys are copied to the nodes only for this purpose
-    if (!isDecided) await forget();
-    throw error;
-  }
 }

@@ -2,7 +2,7 @@ import { expect, test } from 'vitest';
 import { resetRestoredNetwork } from '../../../src/workflows/apply/finish/restored-network.ts';
 import { awaitPolicyEnforcement } from '../../../src/workflows/apply/objects/network-policy/tasks.ts';
 import { APPLY } from '../../../src/workflows/apply/phases.ts';
-import { emptyClusterTasks } from '../../../src/workflows/recovery/recover.ts';
+import { emptyClusterTasks } from '../../../src/workflows/recovery/empty-cluster.ts';
 import { clusterOf, specOf } from '../../support/render-fixtures.ts';
 
 const cluster = clusterOf(specOf(1, { networking: { plugin: 'flannel', networkPolicy: true } }));

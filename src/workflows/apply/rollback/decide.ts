@@ -41,17 +41,12 @@ function listFailingNodes({ failures, nodes }: RollbackFacts): readonly ChangedN
     ({ step, cause }) => cause === 'node-pressure' || WORKLOAD_STEPS.some((each) => each === step),
   );
   const canaries = nodes.filter((node) => ofGroup.some((failure) => isOn(node, failure)));
-  return nodes.filter(
-    (node) =>
-      failures.some((failure) => isOn(node, failure)) ||
-      canaries.some(({ isWorker, group }) => isWorker === node.isWorker && group === node.group),
-  );
+
+  const fails = (node: ChangedNode) => failures.some((failure) => isOn(node, failure));
+  const hasFailingCanary = (node: ChangedNode) =>
+    canaries.some(({ isWorker, group }) => isWorker === node.isWorker && group === node.group);
+  return nodes.filter((node) => fails(node) || hasFailingCanary(node));
 }
-
-/** A test would pass as soon as one rolled-back node leads or responds, although the others are still broken. */
-const isOfControlPlane = ({ failures }: RollbackFacts): boolean => failures.some(({ node }) => node === undefined);
-
-const isAllUndone = ({ nodes, hasWorkloads }: RollbackFacts): boolean => !nodes.length && !hasWorkloads;
 
 const rollBack = (nodes: readonly ChangedNode[], workloads: boolean): RollbackDecision => ({
   kind: 'roll-back',
@@ -70,27 +65,71 @@ function failingNodes(facts: RollbackFacts): RollbackDecision {
   return rollBack(nodes, facts.hasWorkloads && nodes.some(({ isWorker }) => !isWorker));
 }
 
-type Rule = readonly [applies: (facts: RollbackFacts) => boolean, decide: (facts: RollbackFacts) => RollbackDecision];
+function hasTestPassed({ failures }: RollbackFacts): boolean {
+  return !failures.length;
+}
 
-/** The first row that applies decides. Without one, everything is rolled back. */
+function isRollbackBlocked({ sinceTest }: RollbackFacts): boolean {
+  return sinceTest === 'blocked';
+}
+
+function canTestLastRollback(facts: RollbackFacts): boolean {
+  return facts.sinceTest === 'rolled-back' && (isAllUndone(facts) || !doesControlPlaneFail(facts));
+}
+
+function isAllUndone({ nodes, hasWorkloads }: RollbackFacts): boolean {
+  return !nodes.length && !hasWorkloads;
+}
+
+/** Then a test would pass as soon as one rolled-back node leads or responds, although the others are still broken. */
+function doesControlPlaneFail({ failures }: RollbackFacts): boolean {
+  return failures.some(({ node }) => node === undefined);
+}
+
+function hasPartialRollbackFailed({ mustWiden }: RollbackFacts): boolean {
+  return mustWiden;
+}
+
+/** Only the network fails, and a workload that provides it has changed. */
+function doWorkloadsExplainAllFailures({ failures, hasWorkloads }: RollbackFacts): boolean {
+  return hasWorkloads && failures.every(({ step }) => NETWORK_STEPS.includes(step));
+}
+
+function mustAllNodesAgree({ failures, postponed }: RollbackFacts): boolean {
+  return failures.some(({ step }) => postponed.some((each) => each === step));
+}
+
+function doChangedNodesFail(facts: RollbackFacts): boolean {
+  return listFailingNodes(facts).length > 0;
+}
+
+function haveWorkloadsChanged({ hasWorkloads }: RollbackFacts): boolean {
+  return hasWorkloads;
+}
+
+interface Rule {
+  readonly when: (facts: RollbackFacts) => boolean;
+  readonly decide: (facts: RollbackFacts) => RollbackDecision;
+}
+
+/** The first rule that applies decides. Without one, everything is rolled back. */
 const ROLLBACK_RULES: readonly Rule[] = [
-  [({ failures, sinceTest }) => !failures.length || sinceTest === 'blocked', stop],
-  [(facts) => facts.sinceTest === 'rolled-back' && (isAllUndone(facts) || !isOfControlPlane(facts)), testAgain],
-  [isAllUndone, stop],
-  [(facts) => facts.mustWiden || isOfControlPlane(facts), everything],
-  [
-    ({ failures, hasWorkloads }) => hasWorkloads && failures.every(({ step }) => NETWORK_STEPS.includes(step)),
-    onlyWorkloads,
-  ],
-  [({ failures, postponed }) => failures.some(({ step }) => postponed.some((each) => each === step)), everything],
-  [(facts) => listFailingNodes(facts).length > 0, failingNodes],
-  [({ hasWorkloads }) => hasWorkloads, onlyWorkloads],
+  { when: hasTestPassed, decide: stop },
+  { when: isRollbackBlocked, decide: stop },
+  { when: canTestLastRollback, decide: testAgain },
+  { when: isAllUndone, decide: stop },
+  { when: hasPartialRollbackFailed, decide: everything },
+  { when: doesControlPlaneFail, decide: everything },
+  { when: doWorkloadsExplainAllFailures, decide: onlyWorkloads },
+  { when: mustAllNodesAgree, decide: everything },
+  { when: doChangedNodesFail, decide: failingNodes },
+  { when: haveWorkloadsChanged, decide: onlyWorkloads },
 ];
 
 /** The next step. The caller takes it and asks again, until that is `stop`. */
 export function decideRollback(given: RollbackFacts): RollbackDecision {
   // a check that could not be read or run does not show that more must be rolled back
   const facts = { ...given, failures: given.failures.filter(({ state }) => state === 'failed') };
-  const decide = ROLLBACK_RULES.find(([applies]) => applies(facts))?.[1] ?? everything;
-  return decide(facts);
+  const rule = ROLLBACK_RULES.find(({ when }) => when(facts));
+  return rule ? rule.decide(facts) : everything(facts);
 }
