@@ -74,42 +74,54 @@ export async function storeCharts(
 }
 
 function digestMismatch(name: string, isStored: boolean): BootstrapError {
-  const [what, hint] = isStored
-    ? [name, 'delete the archive: it is downloaded again']
-    : [`the download of ${name}`, `its publisher has changed it. If you trust the change, delete ${digestFile(name)}`];
+  const what = isStored ? name : `the download of ${name}`;
+  const hint = isStored
+    ? 'delete the archive: it is downloaded again'
+    : `its publisher has changed it. If you trust the change, delete ${digestFile(name)}`;
   return new BootstrapError('refused', `${what} does not match ${digestFile(name)}`, { hint });
 }
 
-async function download({ chart, repository, version }: Chart, { hosts }: Registries): Promise<Buffer> {
-  const host = (repository || chart).split('/')[2] ?? '';
-  const { ca, caName = '', isPlain = false } = hosts.get(host) ?? {};
+const hostOf = ({ chart, repository }: Chart): string => (repository || chart).split('/')[2] ?? '';
+
+async function download(source: Chart, registries: Registries): Promise<Buffer> {
+  const { chart, repository, version } = source;
+  const { ca, isPlain } = registries.hosts.get(hostOf(source)) ?? {};
   const dir = makeRunDir(undefined);
   const caFile = join(dir, 'ca.crt');
   const destination = join(dir, 'chart');
 
   try {
     mkdirSync(destination);
-    // it replaces the CAs of the machine, and a registry may redirect to a public server
-    if (ca) writeFileSync(caFile, [ca, ...rootCertificates].join('\n'));
-    const from = [
-      ...(repository ? [`--repo=${repository}`] : isPlain ? ['--plain-http'] : []),
-      ...(ca ? [`--ca-file=${caFile}`] : []),
-    ];
+    const args = ['pull', chart, `--version=${version}`, `--destination=${destination}`];
+    if (repository) args.push(`--repo=${repository}`);
+    else if (isPlain) args.push('--plain-http');
+    if (ca) {
+      // it replaces the CAs of the machine, and a registry may redirect to a public server
+      writeFileSync(caFile, [ca, ...rootCertificates].join('\n'));
+      args.push(`--ca-file=${caFile}`);
+    }
 
     const what = `cannot download the chart ${chart} ${version}`;
-    await runHelm(['pull', chart, `--version=${version}`, `--destination=${destination}`, ...from], { what });
+    await runHelm(args, { what });
     return readFileSync(join(destination, readdirSync(destination)[0] ?? ''));
   } catch (error) {
     if (!(error instanceof BootstrapError) || !NEEDS_LOGIN.test(error.message)) throw error;
-    const trust = ca ? ` --ca-file ${shellQuoted(caName)}` : '';
-    const pull = `mkdir -p charts && helm repo add private ${shellQuoted(repository)}${trust} --username USER && helm pull private/${chart} --version ${version} --destination charts`;
-    const hint = repository
-      ? `if it needs a password, run \`${pull}\` in the cluster directory. Then remove "repository", and set \`chart: charts/${chart}-${version}.tgz\``
-      : `if it needs a password, run \`helm registry login ${host}${isPlain ? ' --plain-http' : trust}\``;
-    throw new BootstrapError('failed', error.message, { hint });
+    throw new BootstrapError('failed', error.message, { hint: loginHint(source, registries) });
   } finally {
     removeRunDir(dir);
   }
+}
+
+function loginHint(source: Chart, { hosts }: Registries): string {
+  const { chart, repository, version } = source;
+  const host = hostOf(source);
+  const { ca, caName = '', isPlain } = hosts.get(host) ?? {};
+  const trust = ca ? ` --ca-file ${shellQuoted(caName)}` : '';
+  if (!repository)
+    return `if it needs a password, run \`helm registry login ${host}${isPlain ? ' --plain-http' : trust}\``;
+
+  const pull = `mkdir -p charts && helm repo add private ${shellQuoted(repository)}${trust} --username USER && helm pull private/${chart} --version ${version} --destination charts`;
+  return `if it needs a password, run \`${pull}\` in the cluster directory. Then remove "repository", and set \`chart: charts/${chart}-${version}.tgz\``;
 }
 
 const NEEDS_LOGIN = /\b40[13]\b(?![.\d])|unauthorized|credential/i;
@@ -135,7 +147,7 @@ export async function openChart(chart: LoadedChart) {
 }
 
 /** Helm's own limit. */
-const MAX_UNPACKED_BYTES = 100 << 20;
+const MAX_UNPACKED_BYTES = 100 * 1024 * 1024;
 
 /**
  * Checks the archives that are in the cluster directory, without Helm.

@@ -83,52 +83,32 @@ export async function withConnections<T>(
   work: (connections: Connections) => Promise<T>,
 ): Promise<T> {
   const { signal } = run;
-  const { space, cluster, needed = new Set() } = input;
+  const { cluster, needed = new Set() } = input;
   const { fileSets, identities } = input.rendered;
   const names = cluster.controlPlaneNodes.map(({ name }) => name);
   const { machines = new Set(names) } = input;
-  const scripts = { packageDir: space.packageDir, signal };
-  const downloading = { ...scripts, preamble: proxyExport(cluster) };
 
   return withTransports(run, { cluster, machines, needed }, async (transports, unreachable) => {
     const nodeClients = new Map<string, NodeClient>();
-    let through: Promise<ApiClient> | undefined;
+    const transportTo = (node: string) => (unreachable.has(node) ? undefined : transports.get(node));
+    let workerApi: Promise<ApiClient> | undefined;
     let reportFailure: FailureReport | undefined;
 
     try {
-      const reached = (nodes: readonly ClusterNode[]) =>
+      const openConnected = (nodes: readonly ClusterNode[]) =>
         nodes.flatMap((node) => {
-          const transport = transports.get(node.name);
+          const transport = transportTo(node.name);
           const fileSet = fileSets.find((each) => each.node === node.name);
-          if (!transport || !fileSet || unreachable.has(node.name)) return [];
+          if (!transport || !fileSet) return [];
 
-          const found = {
-            name: node.name,
-            nodeName: node.name.toLowerCase(),
-            node,
-            fileSet,
-            digest: nodeFilesDigest(fileSet),
-            transport,
-            agent: openAgent(transport, scripts),
-            packages: (cluster.packages ?? cluster.bundle) && openPackages(transport, downloading),
-            firewalld: cluster.packages?.openFirewalld ? openFirewalld(transport, scripts) : undefined,
-            updates: openUpdates(transport, downloading),
-            look: (questions: PreflightQuestions) => inspectMachine(transport, questions, scripts),
-            recheck: (verb: 'recheck' | 'diagnose', questions: PreflightQuestions) =>
-              recheckMachine(transport, verb, questions, scripts),
-            kubeletHealth: (port: number) => kubeletHealth(transport, port, signal),
-            monitor: transport.monitor.bind(transport),
-            probe: (targets: readonly ProbeTarget[], pods: readonly string[]) =>
-              probeFrom(transport, targets, scripts, pods),
-          };
-          return [found];
+          return [openNode(node, fileSet, transport, { ...input, signal })];
         });
 
-      const controlPlane = reached(cluster.controlPlaneNodes).map(({ transport, ...node }): ManagedNode => {
+      const controlPlane = openConnected(cluster.controlPlaneNodes).map(({ transport, ...node }): ManagedNode => {
         nodeClients.set(node.name, openNodeClient(transport, identities, signal));
         return node;
       });
-      const workers = reached(cluster.workers).map(({ transport, ...node }): WorkerNode => {
+      const workers = openConnected(cluster.workers).map(({ transport, ...node }): WorkerNode => {
         const forward = transport.forward.bind(transport);
         return { ...node, reachesApi: (place) => reachApi(place, forward, identities, signal) };
       });
@@ -146,11 +126,11 @@ export async function withConnections<T>(
           const [worker] = workers.flatMap(({ name }) => transports.get(name) ?? []);
           if (!worker) throw new BootstrapError('unreachable', 'no connected machine can forward requests to the API');
 
-          through ??= apiAt(apiPlace(cluster), (address, port) => worker.forward(address, port), identities);
-          return through;
+          workerApi ??= apiAt(apiPlace(cluster), (address, port) => worker.forward(address, port), identities);
+          return workerApi;
         },
         waysTo: (node, { host, port }) => {
-          const own = unreachable.has(node) ? undefined : transports.get(node);
+          const own = transportTo(node);
           const [other] = nodeClients.values();
           return [
             ...(own ? [() => own.forward('127.0.0.1', port)] : []),
@@ -158,7 +138,7 @@ export async function withConnections<T>(
           ];
         },
         forwardFrom: async (node, { host, port }) => {
-          const transport = unreachable.has(node) ? undefined : transports.get(node);
+          const transport = transportTo(node);
           if (!transport) throw new BootstrapError('unreachable', `${node} is unreachable`);
           return transport.forward(host, port);
         },
@@ -172,10 +152,40 @@ export async function withConnections<T>(
       await reportFailure?.(error);
       throw error;
     } finally {
-      await through?.then((api) => api.close()).catch(() => undefined);
+      await workerApi?.then((api) => api.close()).catch(() => undefined);
       for (const nodeClient of nodeClients.values()) nodeClient.close();
     }
   });
+}
+
+/** Everything that can be done on a connected node, whatever its role. */
+function openNode(
+  node: ClusterNode,
+  fileSet: NodeFiles,
+  transport: Transport,
+  { space, cluster, signal }: ConnectionsInput & Pick<Run, 'signal'>,
+) {
+  const scripts = { packageDir: space.packageDir, signal };
+  const downloading = { ...scripts, preamble: proxyExport(cluster) };
+
+  return {
+    name: node.name,
+    nodeName: node.name.toLowerCase(),
+    node,
+    fileSet,
+    digest: nodeFilesDigest(fileSet),
+    transport,
+    agent: openAgent(transport, scripts),
+    packages: (cluster.packages ?? cluster.bundle) && openPackages(transport, downloading),
+    firewalld: cluster.packages?.openFirewalld ? openFirewalld(transport, scripts) : undefined,
+    updates: openUpdates(transport, downloading),
+    look: (questions: PreflightQuestions) => inspectMachine(transport, questions, scripts),
+    recheck: (verb: 'recheck' | 'diagnose', questions: PreflightQuestions) =>
+      recheckMachine(transport, verb, questions, scripts),
+    kubeletHealth: (port: number) => kubeletHealth(transport, port, signal),
+    monitor: transport.monitor.bind(transport),
+    probe: (targets: readonly ProbeTarget[], pods: readonly string[]) => probeFrom(transport, targets, scripts, pods),
+  };
 }
 
 /**
@@ -209,9 +219,9 @@ export async function withTransports<T>(
       mapConcurrent([...transports.values()], connect, MACHINES_AT_ONCE),
     );
 
-    const isWorker = cluster.workers.some(({ name }) => needed.has(name) && unreachable.has(name));
+    const lacksWorker = cluster.workers.some(({ name }) => needed.has(name) && unreachable.has(name));
     const missing = [...needed].flatMap((node) => unreachable.get(node) ?? []);
-    rejectUnreachable(missing, isWorker ? 'nodes' : 'control-plane nodes');
+    rejectUnreachable(missing, lacksWorker ? 'nodes' : 'control-plane nodes');
 
     return await work(transports, mapInOrderOf(transports.keys(), unreachable));
   } finally {
@@ -222,11 +232,15 @@ export async function withTransports<T>(
 
 /** The same connections with other desired file sets. */
 export function withDesiredFiles(connections: Connections, fileSets: readonly NodeFiles[]): Connections {
-  const given = <T extends ManagedNode>(node: T): T => {
+  const withFiles = <T extends ManagedNode>(node: T): T => {
     const fileSet = fileSets.find((each) => each.node === node.name) ?? node.fileSet;
     return { ...node, fileSet, digest: nodeFilesDigest(fileSet) };
   };
-  return { ...connections, controlPlane: connections.controlPlane.map(given), workers: connections.workers.map(given) };
+  return {
+    ...connections,
+    controlPlane: connections.controlPlane.map(withFiles),
+    workers: connections.workers.map(withFiles),
+  };
 }
 
 /** @throws BootstrapError `unreachable` with these errors, if there are any */
@@ -323,7 +337,8 @@ export function apisOf({
   apiThroughWorker,
 }: Connections): readonly Pick<NodeClient, 'api'>[] {
   if (directApi) return [{ api: async () => directApi }];
-  return nodeClients.size || !workers.length ? [...nodeClients.values()] : [{ api: apiThroughWorker }];
+  if (!nodeClients.size && workers.length) return [{ api: apiThroughWorker }];
+  return [...nodeClients.values()];
 }
 
 /**
@@ -339,5 +354,6 @@ export function clientOf({ nodeClients }: Pick<Connections, 'nodeClients'>, node
 /** Like `readyApi`, but without waiting: undefined if no kube-apiserver is ready. */
 export async function anyApi(connections: Connections, state?: ClusterState): Promise<ApiClient | undefined> {
   await refreshAll(connections);
-  return valueIfKnown(await (state?.readyApi(0) ?? toFact(readyApi(connections, 0))));
+  const api = state ? state.readyApi(0) : toFact(readyApi(connections, 0));
+  return valueIfKnown(await api);
 }

@@ -34,7 +34,8 @@ export async function writeGitignore(dir: string, sealed = isEncrypted(join(dir,
   const path = join(dir, '.gitignore');
   const before = existsSync(path) ? readFileSync(path, 'utf8') : '';
   const wanted = sealed && !plain.length ? ENCRYPTED : IN_PLAIN;
-  const after = ['', IN_PLAIN, ENCRYPTED].includes(before) ? wanted : merged(before, wanted);
+  const isUnedited = ['', IN_PLAIN, ENCRYPTED].includes(before);
+  const after = isUnedited ? wanted : merged(before, wanted);
   if (after !== before) await writeFileAtomic(path, after, 0o644);
   return plain;
 }
@@ -57,13 +58,23 @@ export async function keepOutOfGit(dir: string, ...files: readonly string[]): Pr
 
   const missing = files
     .flatMap((file) => pathBelow(dir, file) ?? [])
-    .map((below) => `/${below.replace(/[\\*?[\] ]/g, '\\$&')}`)
-    // a file name with a date will change the next day
-    .map((line) => line.replace(/\d{4}-?\d\d-?\d\d.*/, (dated) => dated.replace(/\d/g, '[0-9]')))
+    .map(patternFor)
     .filter((line) => !present.includes(line) && !present.includes('*'));
   if (!missing.length) return;
 
-  await writeFileAtomic(path, `${before.replace(/([^\n])$/, '$1\n')}${missing.join('\n')}\n`, 0o644);
+  await writeFileAtomic(path, appendLines(before, missing), 0o644);
+}
+
+/** @param path relative to the cluster directory */
+function patternFor(path: string): string {
+  const escaped = `/${path.replace(/[\\*?[\] ]/g, '\\$&')}`;
+  // a file name with a date will change the next day
+  return escaped.replace(/\d{4}-?\d\d-?\d\d.*/, (dated) => dated.replace(/\d/g, '[0-9]'));
+}
+
+function appendLines(text: string, lines: readonly string[]): string {
+  const separator = text === '' || text.endsWith('\n') ? '' : '\n';
+  return `${text}${separator}${lines.join('\n')}\n`;
 }
 
 /** @param paths files and folders from which keys are imported; those outside of the cluster directory are skipped */
@@ -90,10 +101,16 @@ export async function keepFolderOutOfGit(folder: string): Promise<void> {
   if (!existsSync(path)) await writeFileAtomic(path, '*\n', 0o644);
 }
 
+/** Replaces our own lines in a file that the user has edited. */
 function merged(present: string, wanted: string): string {
   const lines = (text: string) => text.split(/\r?\n/).filter(Boolean);
-  const over = lines(IN_PLAIN).filter((line) => !lines(wanted).includes(line));
-  const kept = over.reduce((text, line) => text.replace(`\n${line}\n`, '\n'), `\n${present}`).slice(1);
+  const obsolete = lines(IN_PLAIN).filter((line) => !lines(wanted).includes(line));
+
+  // with a newline before it, the first line matches like the others
+  let padded = `\n${present}`;
+  for (const line of obsolete) padded = padded.replace(`\n${line}\n`, '\n');
+  const kept = padded.slice(1);
+
   const missing = lines(wanted).filter((line) => !lines(kept).includes(line));
-  return missing.length ? `${kept.replace(/([^\n])$/, '$1\n')}${missing.join('\n')}\n` : kept;
+  return missing.length ? appendLines(kept, missing) : kept;
 }

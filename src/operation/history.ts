@@ -120,6 +120,7 @@ async function saveIn(api: Pick<ApiClient, 'request'>, entry: HistoryEntry): Pro
 
   const names = Object.keys(object?.data ?? {}).filter((name) => name.startsWith(PREFIX));
   const old = names.sort().slice(0, -MAX_ENTRIES);
+  // in a merge patch, null deletes a field
   if (old.length) await patch(mapOf(old.map((name) => [name, null])));
 }
 
@@ -137,10 +138,9 @@ async function commitIn({ dir }: Pick<Workspace, 'dir'>): Promise<Pick<HistoryEn
  */
 export function historyIn(object: ConfigMap | undefined): readonly HistoryEntry[] {
   const fields = Object.entries(object?.data ?? {}).filter(([name]) => name.startsWith(PREFIX));
-  return fields
-    .sort(([a], [b]) => (a < b ? -1 : 1))
-    .flatMap(([, text]) => {
-      const entry = parseJson(text);
-      return isMap(entry) && textAt(entry, 'begun') && textAt(entry, 'by') ? [entry as unknown as HistoryEntry] : [];
-    });
+  fields.sort(([a], [b]) => (a < b ? -1 : 1));
+
+  const entries = fields.map(([, text]) => parseJson(text));
+  const valid = entries.filter((entry) => isMap(entry) && textAt(entry, 'begun') && textAt(entry, 'by'));
+  return valid as unknown as readonly HistoryEntry[];
 }

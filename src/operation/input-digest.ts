@@ -10,6 +10,8 @@ import { filesIn, referencesIn } from './own-files.ts';
 import { templateFolders } from './template-files.ts';
 
 const MAX_BYTES = 1024 * 1024;
+/** Leaves out hidden files, such as those of editors. */
+const NOT_HIDDEN = /(?:^|\/)[^./][^/]*$/;
 
 /**
  * A hash of everything that the user has written for `nodes/`: the cluster file, its overrides, profiles and templates, and the files
@@ -29,8 +31,7 @@ export function inputDigest(space: Workspace, document: Tree, cluster: Cluster):
 
   for (const { dir, path, source } of templateFolders(space, profiles)) {
     const folder = source === 'profile' ? dirname(path) : path;
-    // without hidden files, such as those of editors
-    const files = unlessUnreadable(() => filesIn({ ...space, dir }, folder, /(?:^|\/)[^./][^/]*$/)) ?? [];
+    const files = unlessUnreadable(() => filesIn({ ...space, dir }, folder, NOT_HIDDEN)) ?? [];
     for (const file of files) add(file.name, file.path, dir);
   }
 

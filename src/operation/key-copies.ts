@@ -36,7 +36,8 @@ function keyFilesIn(folder: string, depth: number): readonly string[] {
     if (entry.isFile()) return /\.(key|pem)$/.test(entry.name) ? path : [];
 
     const isSkipped = entry.name === '.git' || (depth === 0 && GENERATED_DIRS.includes(entry.name));
-    return entry.isDirectory() && !isSkipped && depth < MAX_DEPTH ? keyFilesIn(path, depth + 1) : [];
+    if (!entry.isDirectory() || isSkipped || depth >= MAX_DEPTH) return [];
+    return keyFilesIn(path, depth + 1);
   });
 }
 

@@ -26,28 +26,16 @@ import { filesIn, rejectOutsidePaths } from './own-files.ts';
  * @throws BootstrapError `cluster-file` with the errors in all files
  */
 export function loadAddons(space: Workspace, cluster: Cluster): readonly Addon[] | undefined {
-  const byName = new Map<string, ReturnType<typeof filesIn>[number]>();
-  for (const dir of [commonDir(space.dir) ?? [], space.dir].flat()) {
-    const files = filesIn({ ...space, dir }, 'addons', /\.(?:ya?ml|json)(?:\.age)?$/);
-    // in reverse, so that a decrypted copy replaces its encrypted file
-    for (const file of files.toReversed()) {
-      rejectOutsidePaths({ ...space, dir }, file.path, 'cluster-file');
-      byName.set(file.name.replace(/\.age$/, ''), file);
+  const diagnostics: Diagnostic[] = [];
+  const addons: Addon[] = [];
+  for (const [name, { path, file }] of listAddonFiles(space)) {
+    try {
+      addons.push(readFile(space, name, path, file));
+    } catch (error) {
+      if (!(error instanceof BootstrapError)) throw error;
+      diagnostics.push(...diagnosticsOf(error));
     }
   }
-
-  const diagnostics: Diagnostic[] = [];
-  const addons = [...byName]
-    .sort(([a], [b]) => (a < b ? -1 : 1))
-    .flatMap(([name, { path, file }]) => {
-      try {
-        return [readFile(space, name, path, file)];
-      } catch (error) {
-        if (!(error instanceof BootstrapError)) throw error;
-        diagnostics.push(...diagnosticsOf(error));
-        return [];
-      }
-    });
   if (diagnostics.length)
     throw new BootstrapError('cluster-file', `${space.show(join(space.dir, 'addons'))}: some files cannot be applied`, {
       diagnostics,
@@ -59,6 +47,23 @@ export function loadAddons(space: Workspace, cluster: Cluster): readonly Addon[]
 
   // an empty directory may still be waiting for git or a decryption tool: do not delete objects because of it
   return addons.length ? addons : undefined;
+}
+
+/** Sorted by name. A file of the cluster replaces one with the same name in `common/`. */
+function listAddonFiles(space: Workspace) {
+  const common = commonDir(space.dir);
+  const dirs = common === undefined ? [space.dir] : [common, space.dir];
+
+  const byName = new Map<string, ReturnType<typeof filesIn>[number]>();
+  for (const dir of dirs) {
+    const files = filesIn({ ...space, dir }, 'addons', /\.(?:ya?ml|json)(?:\.age)?$/);
+    // in reverse, so that a decrypted copy replaces its encrypted file
+    for (const file of files.toReversed()) {
+      rejectOutsidePaths({ ...space, dir }, file.path, 'cluster-file');
+      byName.set(file.name.replace(/\.age$/, ''), file);
+    }
+  }
+  return [...byName].sort(([a], [b]) => (a < b ? -1 : 1));
 }
 
 function readFile({ dir }: Workspace, name: string, path: string, file: string): Addon {
@@ -88,17 +93,16 @@ export function loadCharts(space: Workspace, cluster: Cluster, isRetried = false
     referencedPath(name, { base: dirname(space.clusterFile), dir: space.dir, trusted: space.trusted });
   return cluster.charts.map((chart) => {
     const files = chart.valuesFiles.map((name) => readValuesFile(name, pathOf(name)));
-    const merged = (some: typeof files) =>
-      [...some.map(({ values = {} }) => values), chart.values].reduce(
-        mergeValues,
-        chart.isCilium ? ciliumValues(cluster) : {},
-      );
+    const merged = (some: readonly ValuesFile[]) => {
+      const defaults = chart.isCilium ? ciliumValues(cluster) : {};
+      const ofFiles = some.map(({ values = {} }) => values);
+      return [...ofFiles, chart.values].reduce(mergeValues, defaults);
+    };
 
     const archive = isArchive(chart.chart)
       ? pathOf(at(chart.at, ['chart']) ?? chart.at)
       : join(space.dir, 'charts', `${chartName(chart)}-${chart.version}.tgz`);
 
-    const isSealed = ({ name }: (typeof files)[number]) => name.endsWith(SEALED);
     const ofArchive = storedDigest(chart, archive);
     const digestOf = (values: JsonMap) =>
       sha256(`${ofArchive}${jsonText(values)}${chart.skipsDefinitions ? 'skipCRDs' : ''}`);
@@ -115,13 +119,20 @@ export function loadCharts(space: Workspace, cluster: Cluster, isRetried = false
       sourceDigest: sha256([publicDigest, ...sealed.map((path) => sha256(readFileSync(path)))].join()),
       isRetried,
       secrets: files.filter(isSealed).flatMap(({ values = {} }) => textsIn(values)),
-      locked: files.flatMap(({ name, values }) => (values ? [] : name)),
+      locked: files.filter(({ values }) => !values).map(({ name }) => name),
     };
   });
 }
 
-/** @returns no values if the file was not decrypted */
-function readValuesFile(place: Tree, path: string): { readonly name: string; readonly values: JsonMap | undefined } {
+interface ValuesFile {
+  readonly name: string;
+  /** Undefined if the file was not decrypted. */
+  readonly values: JsonMap | undefined;
+}
+
+const isSealed = ({ name }: ValuesFile): boolean => name.endsWith(SEALED);
+
+function readValuesFile(place: Tree, path: string): ValuesFile {
   const name = asText(place) ?? '';
   // the decrypted copy of an encrypted file is used while the user edits it
   const found = [path.replace(/\.age$/, ''), path].find(existsSync);
@@ -158,9 +169,11 @@ export async function allAddons(loaded: OwnAddons) {
 
   for (const { failure, needsCluster } of charts) {
     if (!failure) continue;
+    if (!needsCluster) throw failure;
+
     const hint =
       'its images are found without a cluster. If it checks for a kind, add the CustomResourceDefinition to addons/';
-    throw needsCluster ? new BootstrapError(failure.code, failure.message, { hint, cause: failure }) : failure;
+    throw new BootstrapError(failure.code, failure.message, { hint, cause: failure });
   }
 
   return [...(loaded.addons() ?? []), ...charts];

@@ -115,10 +115,8 @@ export async function loadChecked(
   const { diagnostics, broken, omitted: _, ...unchecked } = await loadUnchecked(space, options, instead);
   // an error in the cluster file can be the reason why a template is unknown or lacks a value
   const errors = diagnostics.filter(({ severity }) => severity === 'error');
-  rejectBroken(
-    broken.filter(({ changesFiles }) => changesFiles || use !== 'keep'),
-    errors,
-  );
+  const fatal = broken.filter(({ changesFiles }) => changesFiles || use !== 'keep');
+  rejectBroken(fatal, errors);
 
   const loaded = { ...unchecked, context: { ...unchecked.context, keepsSettings: use === 'keep' } };
   const found = [
@@ -180,15 +178,27 @@ export async function loadUnchecked(
     broken.push({ kind: 'bundle', changesFiles: false, diagnostics: diagnosticsOf(error), error });
   }
 
-  let addons: { readonly found: readonly Addon[] | undefined } | undefined;
-  const readOnce = () => {
+  return {
+    cluster: { ...cluster, packages },
+    context: { ...context, onlyWorkers: options.onlyWorkers },
+    diagnostics: [...unread(space), ...unusedFiles(space, cluster, omitted), ...diagnostics, ...warnings],
+    input: inputDigest(space, document, unfilled),
+    omitted,
+    broken,
+    ...lazyAddons(space, cluster, options),
+  };
+}
+
+/** Most commands need neither `addons/` nor charts, so they are read on first use. */
+function lazyAddons(space: Workspace, cluster: Cluster, options: ClusterOptions): OwnAddons {
+  let cache: { readonly found: readonly Addon[] | undefined } | undefined;
+  const addons = () => {
     // encrypted files may have been decrypted in the meantime
-    if (!addons || addons.found?.some(({ locked }) => locked)) addons = { found: loadAddons(space, cluster) };
-    return addons.found;
+    if (!cache || cache.found?.some(({ locked }) => locked)) cache = { found: loadAddons(space, cluster) };
+    return cache.found;
   };
 
   const charts = () => loadCharts(space, cluster, options.retry);
-  let rendered: Promise<readonly RenderedChart[]> | undefined;
   const render = async (): Promise<readonly RenderedChart[]> => {
     if (!cluster.charts.length) return [];
     if (!(await hasHelm()))
@@ -199,22 +209,18 @@ export async function loadUnchecked(
         failure: new HelmMissing(),
         lacksHelm: true,
       }));
+
     await storeCharts(charts(), cluster, options.frozen === true);
-    return renderCharts(charts(), readOnce() ?? [], cluster);
+    return renderCharts(charts(), addons() ?? [], cluster);
   };
 
-  return {
-    cluster: { ...cluster, packages },
-    context: { ...context, onlyWorkers: options.onlyWorkers },
-    diagnostics: [...unread(space), ...unusedFiles(space, cluster, omitted), ...diagnostics, ...warnings],
-    input: inputDigest(space, document, unfilled),
-    omitted,
-    broken,
-    addons: readOnce,
-    charts,
-    renderCharts: () => (rendered ??= render()),
-    prunes: () => options.prune === true,
+  let rendered: Promise<readonly RenderedChart[]> | undefined;
+  const renderOnce = () => {
+    rendered ??= render();
+    return rendered;
   };
+
+  return { addons, charts, renderCharts: renderOnce, prunes: () => options.prune === true };
 }
 
 /** If the bundle has packages, `spec.packages` is not needed. */
@@ -227,7 +233,9 @@ function bundledPackages({ bundle }: Pick<Cluster, 'bundle'>): PackageSettings |
 
 function loadOptions(space: Workspace, options: ClusterOptions, instead?: NewClusterFile): LoadOptions {
   const { dir, clusterFile, show, profileFolders, trusted } = space;
-  const bundle = options.bundle === undefined ? undefined : resolve(options.bundle);
+  const sets = [...(options.set ?? [])];
+  if (options.bundle !== undefined) sets.push(`spec.bundle.file=${JSON.stringify(resolve(options.bundle))}`);
+
   return {
     file: clusterFile,
     shown: show(clusterFile),
@@ -238,7 +246,7 @@ function loadOptions(space: Workspace, options: ClusterOptions, instead?: NewClu
     ...(instead && { text: instead.text }),
     ...(instead?.sources && { sources: instead.sources }),
     ...(options.profile && { profiles: options.profile }),
-    sets: [...(options.set ?? []), ...(bundle === undefined ? [] : [`spec.bundle.file=${JSON.stringify(bundle)}`])],
+    sets,
   };
 }
 
@@ -346,13 +354,8 @@ export async function withAddonWarnings(loaded: CheckedCluster): Promise<Checked
 
   const locked = lockedFiles(loaded).map((file) => warningAt(undefined, `${file} is encrypted, and was not checked`));
   const files = loaded.addons() ?? [];
-  const network = [
-    ...missingProxy(loaded.cluster, files),
-    ...policiesWithoutEffect(
-      loaded.cluster,
-      files.flatMap(({ objects }) => objects),
-    ),
-  ];
+  const objects = files.flatMap((file) => file.objects);
+  const network = [...missingProxy(loaded.cluster, files), ...policiesWithoutEffect(loaded.cluster, objects)];
 
   return {
     ...loaded,

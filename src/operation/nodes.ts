@@ -37,10 +37,12 @@ export interface NodeSelection {
 export function selectNodes(cluster: Cluster, names: readonly string[] | undefined): NodeSelection {
   const chosen = chosenNodes(cluster, names);
   const controlPlane = cluster.controlPlaneNodes.map(({ name }) => name);
-  const own = controlPlane.filter((name) => chosen.has(name));
+  const chosenControlPlane = controlPlane.filter((name) => chosen.has(name));
   const workers = cluster.workers.map(({ name }) => name).filter((name) => chosen.has(name));
-  const machines = new Set([...(own.length ? controlPlane : []), ...workers]);
-  return { chosen, needed: names?.length ? chosen : new Set(own), machines };
+
+  const needed = names?.length ? chosen : new Set(chosenControlPlane);
+  const machines = new Set(chosenControlPlane.length ? [...controlPlane, ...workers] : workers);
+  return { chosen, needed, machines };
 }
 
 /** ` --node cp1 --node cp2`, or nothing for all nodes. */

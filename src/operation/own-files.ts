@@ -41,14 +41,17 @@ export function filesIn(space: Workspace, folder: string, pattern: RegExp) {
     .map((name) => ({ name, path: join(root, name), file: space.show(join(root, name)) }));
 }
 
+/** Their contents belong to other programs. */
+const FOREIGN_FIELDS = ['values', 'manifest', 'patch', 'extraArgs', 'labels', 'taints'];
+const PATH_FIELDS = ['source', 'configFile', 'key', 'caFile', 'config', 'chart', 'valuesFiles'];
+
 /** The fields that can be paths, with their values. */
 export function* referencesIn(tree: Tree, key = ''): Generator<readonly [key: string, text: string]> {
-  // these belong to other programs
-  if (/^(?:values|manifest|patch|extraArgs|labels|taints)$/.test(key)) return;
+  if (FOREIGN_FIELDS.includes(key)) return;
 
   if (tree.kind === 'list') for (const item of tree.items) yield* referencesIn(item, key);
   if (tree.kind === 'map') for (const [name, item] of tree.entries) yield* referencesIn(item, name);
 
   const text = tree.kind === 'scalar' ? asText(tree) : undefined;
-  if (text && /^(?:source|configFile|key|caFile|config|chart|valuesFiles)$/.test(key)) yield [key, text];
+  if (text && PATH_FIELDS.includes(key)) yield [key, text];
 }

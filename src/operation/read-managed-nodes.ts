@@ -76,7 +76,7 @@ export async function readPkiOnNodes(
   };
 
   const nodes: ReadonlyMap<string, Files> = new Map(await mapConcurrent(agents, read, MACHINES_AT_ONCE));
-  const managed = cluster.controlPlaneNodes.flatMap(({ name }) => (nodes.get(name)?.has(CURRENT) ? [name] : []));
+  const managed = cluster.controlPlaneNodes.map(({ name }) => name).filter((name) => nodes.get(name)?.has(CURRENT));
   if (!managed.length) return undefined;
 
   // a change of CAs or nodes may not have reached all of them
@@ -93,35 +93,44 @@ export async function readPkiOnNodes(
   const generations = isApiNewer ? inApi : onNodes;
 
   const shared: Files = nodes.get(source) ?? new Map();
-  const bucketLogin = /"(.+)"/.exec(shared.get(BUCKET_LOGIN_FILE) ?? '')?.[1];
-  const others: readonly PkiFile[] = [
-    ...(bucketLogin ? [{ path: BUCKET_LOGIN, content: new SecretText(`${bucketLogin}\n`) }] : []),
-    ...(generations.length ? [{ path: GENERATIONS, content: generationsText(generations) }] : []),
-    ...encryptionFiles(readProviders(shared.get(ENCRYPTION_PROVIDERS) ?? ''), encryptionKeys(shared)),
-    ...loginsIn(shared.get(CONTAINERD_LOGINS) ?? '', cluster.registries).map(([name, login]) => ({
-      path: loginFile(name),
-      content: new SecretText(`${login}\n`),
-    })),
-  ];
+  const others = otherPkiFiles(cluster, shared, generations);
+  const tokens = inventory.tokens.flatMap(({ node, path }) => {
+    const token = /Bearer ([\w-]+)/.exec(nodes.get(node)?.get(KUBELET_CONFIG) ?? '')?.[1];
+    return token === undefined ? [] : [secretFile(path, token)];
+  });
+  const pairs = [...nodes].flatMap(([node, files]) => leavesOf(inventory, node).flatMap((each) => pairIn(each, files)));
 
   return {
     endpoints: parseEndpoints(shared.get(ENDPOINTS_FILE) ?? ''),
-    lostKeys: inventory.authorities.flatMap(({ name, path }) => (shared.has(`${PKI}/${path}.key`) ? [] : [name])),
+    lostKeys: inventory.authorities.filter(({ path }) => !shared.has(`${PKI}/${path}.key`)).map(({ name }) => name),
     pki: {
       name: 'the PKI of the cluster',
       shown: (file) => `${source}:${PKI}/${file}`,
       read: (file) => shared.get(`${PKI}/${file}`),
-      leaves: [
-        ...others,
-        ...inventory.tokens.flatMap(({ node, path }) => {
-          const token = /Bearer ([\w-]+)/.exec(nodes.get(node)?.get(KUBELET_CONFIG) ?? '')?.[1];
-          return token === undefined ? [] : [{ path, content: new SecretText(`${token}\n`) }];
-        }),
-        ...[...nodes].flatMap(([node, files]) => leavesOf(inventory, node).flatMap((each) => pairIn(each, files))),
-      ],
+      leaves: [...others, ...tokens, ...pairs],
     },
   };
 }
+
+/**
+ * Logins, generations and encryption keys.
+ * @param shared the files of a control-plane node
+ */
+function otherPkiFiles(cluster: Cluster, shared: Files, generations: readonly Generation[]): readonly PkiFile[] {
+  const files: PkiFile[] = [];
+  const bucketLogin = /"(.+)"/.exec(shared.get(BUCKET_LOGIN_FILE) ?? '')?.[1];
+  if (bucketLogin) files.push(secretFile(BUCKET_LOGIN, bucketLogin));
+  if (generations.length) files.push({ path: GENERATIONS, content: generationsText(generations) });
+
+  const providers = readProviders(shared.get(ENCRYPTION_PROVIDERS) ?? '');
+  files.push(...encryptionFiles(providers, encryptionKeys(shared)));
+
+  const logins = loginsIn(shared.get(CONTAINERD_LOGINS) ?? '', cluster.registries);
+  for (const [name, login] of logins) files.push(secretFile(loginFile(name), login));
+  return files;
+}
+
+const secretFile = (path: string, line: string): PkiFile => ({ path, content: new SecretText(`${line}\n`) });
 
 /**
  * The certificates that nodes got from `apply --frozen`, which does not write them to the cluster directory.
@@ -174,10 +183,8 @@ function pairIn({ leaf, path }: LeafOnNode, files: Files): readonly PkiFile[] {
     return data && Buffer.from(data, 'base64').toString();
   };
 
-  const [certificate, key] =
-    leaf === 'admin'
-      ? [embedded('certificate'), embedded('key')]
-      : [files.get(`${leafPath(leaf)}.crt`), files.get(`${leafPath(leaf)}.key`)];
+  const certificate = leaf === 'admin' ? embedded('certificate') : files.get(`${leafPath(leaf)}.crt`);
+  const key = leaf === 'admin' ? embedded('key') : files.get(`${leafPath(leaf)}.key`);
   if (!certificate || !key) return [];
 
   return [

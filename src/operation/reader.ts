@@ -92,16 +92,18 @@ export async function withReader<T>(
   };
 
   const shown = space.show(kubeconfig);
-  const { server, ...access } = readKubeconfig(kubeconfig, shown, ANOTHER, (path) => read(path)?.text);
+  const { server, ...access } = readKubeconfig(kubeconfig, shown, NEW_KUBECONFIG_HINT, (path) => read(path)?.text);
   const proxy = unusedProxy(access.reach.host);
   if (proxy) run.warn(proxy);
 
   const [certificate] = certificatesIn(access.cert);
   if (!certificate)
-    throw new BootstrapError('usage', `${shown}: its client certificate cannot be read`, { hint: ANOTHER });
+    throw new BootstrapError('usage', `${shown}: its client certificate cannot be read`, { hint: NEW_KUBECONFIG_HINT });
   const { notAfter } = certificate;
   if (notAfter < Date.now())
-    throw new BootstrapError('failed', `${shown}: its certificate has expired on ${day(notAfter)}`, { hint: ANOTHER });
+    throw new BootstrapError('failed', `${shown}: its certificate has expired on ${day(notAfter)}`, {
+      hint: NEW_KUBECONFIG_HINT,
+    });
 
   const client = openApi({ ...access, what: `the API at ${server}` });
   try {
@@ -109,7 +111,7 @@ export async function withReader<T>(
     const api = readingOnly(client, isReader);
     const store = withoutKeys({ ...stored, read });
 
-    const [view, trust, outdated] = await run.step(`asking ${api.what}`, async () => {
+    const { view, trust, outdated } = await run.step(`asking ${api.what}`, async () => {
       await rejectDenied(api, shown, run.signal);
       const own = { generations: readGenerations(store.read(GENERATIONS)?.text ?? ''), trust: new Set<string>() };
       // a copy without `pki/generations` cannot be compared
@@ -117,7 +119,7 @@ export async function withReader<T>(
       if (found?.kind === 'unrelated') throw unrelated(found, shown);
       const view = await lookThroughApi(api, { signal: run.signal });
       if (!own.generations.length) rejectOtherMachines(loaded.cluster, view, shown);
-      return [view, own, found] as const;
+      return { view, trust: own, outdated: found };
     });
 
     const identities = withAuthority(availablePki(inventoryOf(space, loaded.cluster), store), access.ca as Pem, view);
@@ -126,7 +128,7 @@ export async function withReader<T>(
       rejectOutsidePaths(space, file);
       return existsSync(file) ? readFileSync(file) : undefined;
     };
-    const wanted = renderOpen(loaded, identities, view, rendered);
+    const wanted = renderWithoutKeys(loaded, identities, view, rendered);
 
     const loadKeys = async () => {
       await unlockKeys?.();
@@ -177,7 +179,8 @@ async function queryMembers(
   }
 }
 
-const ANOTHER = 'ask someone with the keys of the cluster to create one: `bootstrap kubeconfig NAME --out FILE`';
+const NEW_KUBECONFIG_HINT =
+  'ask someone with the keys of the cluster to create one: `bootstrap kubeconfig NAME --out FILE`';
 
 /**
  * Prevents changes and reading Secrets, even with an admin kubeconfig.
@@ -209,14 +212,14 @@ async function rejectDenied(api: ReadingApi, shown: string, signal: AbortSignal)
     const hint =
       error.code === 'unreachable'
         ? 'with --kubeconfig, only this address is used, so it must be reachable from here'
-        : `check that ${shown} is for this cluster, or ${ANOTHER}`;
+        : `check that ${shown} is for this cluster, or ${NEW_KUBECONFIG_HINT}`;
     throw replaceHint(error, hint);
   });
   if (isSuccess(answer)) return;
 
   if (answer.status === 401)
     throw new BootstrapError('failed', `${api.what} rejects the credentials in ${shown}`, {
-      hint: `they are for another cluster, or their CA was removed; ${ANOTHER}`,
+      hint: `they are for another cluster, or their CA was removed; ${NEW_KUBECONFIG_HINT}`,
     });
   if (answer.status === 403)
     throw new BootstrapError('failed', `${api.what} does not allow ${shown} to read: ${messageOf(answer)}`, {
@@ -254,7 +257,7 @@ function withAuthority(pki: Pki, ca: Pem, { pods }: ApiView): Pki {
   const own = pki.authorities.get('kubernetes');
   if (!own) return pki;
 
-  const managers = [...pods].flatMap(([name, pod]) => (name.startsWith('kube-controller-manager-') ? [pod] : []));
+  const managers = [...pods].filter(([name]) => name.startsWith('kube-controller-manager-')).map(([, pod]) => pod);
   const signs = !managers.length || jsonText(managers).includes('--cluster-signing-key-file=');
 
   const all = jsonText(managers).includes(SERVER_TRUST_FILE) ? certificatesIn(ca) : [];
@@ -270,28 +273,35 @@ function withAuthority(pki: Pki, ca: Pem, { pods }: ApiView): Pki {
  * Renders the desired files as far as possible without keys. Some pods read keys at startup, so the digest of their files cannot
  * be calculated. It is taken from the last rendered files if the pod's other files have not changed.
  */
-function renderOpen({ cluster, context }: CheckedCluster, identities: Pki, { pods }: ApiView, rendered: RenderedFile) {
+function renderWithoutKeys(
+  { cluster, context }: CheckedCluster,
+  identities: Pki,
+  { pods }: ApiView,
+  rendered: RenderedFile,
+) {
   const { fileSets } = renderCluster(cluster, identities, context);
   const unseen = new Set<string>();
 
-  const known = (node: string, pod: string): string | undefined => {
+  const knownDigest = (node: string, pod: string): string | undefined => {
     const files = fileSets.find((fileSet) => fileSet.node === node)?.files ?? [];
-    const starts = files.filter(({ effect }) => effect.kind === 'pods' && effect.pods.includes(pod));
-    const isOpen = ({ sensitive, content }: (typeof files)[number]) => !sensitive && content.length > 0;
-    if (starts.every(isOpen)) return undefined;
+    const startupFiles = files.filter(({ effect }) => effect.kind === 'pods' && effect.pods.includes(pod));
+    const isPublic = ({ sensitive, content }: (typeof files)[number]) => !sensitive && content.length > 0;
+    if (startupFiles.every(isPublic)) return undefined;
 
     const before = inputsIn(readManifest(rendered(node, manifestPath(pod)) ?? ''));
-    if (before)
-      return starts.filter(isOpen).every(({ path, content }) => rendered(node, path)?.equals(content))
-        ? before
-        : undefined;
+    if (before) {
+      const isUnchanged = startupFiles
+        .filter(isPublic)
+        .every(({ path, content }) => rendered(node, path)?.equals(content));
+      return isUnchanged ? before : undefined;
+    }
 
     const running = inputsIn(pods.get(nameOnNode(pod, node)));
     if (running) unseen.add(pod);
     return running;
   };
 
-  const compared = renderCluster(cluster, identities, context, known);
+  const compared = renderCluster(cluster, identities, context, knownDigest);
   return {
     fileSets: compared.fileSets,
     unseen: unseen.size ? [`whether files that ${listed([...unseen], 9)} read at startup would change`] : [],

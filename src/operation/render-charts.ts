@@ -22,13 +22,15 @@ export async function renderCharts(
   cluster: Cluster,
 ): Promise<readonly RenderedChart[]> {
   const ofFiles = apisOf(addons.flatMap(({ objects }) => objects));
+
+  // first, with only the kinds that files define
   const first = await mapConcurrent(charts, async (chart) => {
     const { files } = await openChart(chart);
     const rendered = await template(chart, cluster, ofFiles, !chart.skipsDefinitions);
     const lacksDefinitions = rendered.failure && !chart.skipsDefinitions;
     const definitions = lacksDefinitions ? await definitionsIn(files, chart, cluster) : rendered.definitions;
 
-    const texts = [...files].flatMap(([path, content]) => (path.includes('crds/') ? [] : [content]));
+    const texts = [...files].filter(([path]) => !path.includes('crds/')).map(([, content]) => content);
     const mentions = (word: string) => texts.some((text) => text.includes(word));
     const isPacked = [...files.keys()].some((path) => path.endsWith('.tgz'));
     const needsCluster = isPacked || ['APIVersions', 'lookup'].some(mentions);
@@ -39,8 +41,10 @@ export async function renderCharts(
   const added = ofCharts.filter((api) => !ofFiles.includes(api));
   const groups = [...new Set(added.map((api) => api.replace(/\/.*/, '')))];
 
+  // then again, if a chart may depend on the kinds that charts define
   return mapConcurrent(first, async ({ mentions, chart }) => {
-    if (!chart.needsCluster || !groups.some((group) => chart.failure || mentions(group))) return chart;
+    const mayUseAdded = chart.needsCluster && groups.some((group) => chart.failure || mentions(group));
+    if (!mayUseAdded) return chart;
 
     const { failure: _, ...rest } = chart;
     return {
@@ -73,15 +77,14 @@ async function template(
   includesDefinitions: boolean,
 ): Promise<Pick<RenderedChart, 'definitions' | 'objects' | 'failure'>> {
   const { archive, release, namespace, values, secrets } = chart;
-  const options = [
-    ...[`--namespace=${namespace}`, `--kube-version=${version.text}`, '--skip-tests'],
-    ...apis.map((api) => `--api-versions=${api}`),
-    ...(includesDefinitions ? ['--include-crds'] : []),
-  ];
+  const options = [`--namespace=${namespace}`, `--kube-version=${version.text}`, '--skip-tests'];
+  for (const api of apis) options.push(`--api-versions=${api}`);
+  if (includesDefinitions) options.push('--include-crds');
   const what = `${releaseName(chart)} cannot be rendered`;
 
   try {
-    const parts = (await runHelm(['template', release, archive, ...options], { what, values, secrets })).split(SOURCE);
+    const output = await runHelm(['template', release, archive, ...options], { what, values, secrets });
+    const parts = output.split(SOURCE);
     const objectsOf = (some: readonly string[]) => readAddon(chart.name, what, Buffer.from(some.join(''))).objects;
     const definitions = objectsOf(parts.filter((part) => FROM_CRDS.test(part)));
     return { definitions, objects: objectsOf(parts.filter((part) => !FROM_CRDS.test(part))) };
@@ -97,10 +100,8 @@ async function definitionsIn(files: ReadonlyMap<string, Buffer>, chart: LoadedCh
   const dir = makeRunDir(undefined);
   try {
     const archive = join(dir, 'chart.tgz');
-    writeFileSync(
-      archive,
-      gzipSync(await packFiles(kept.map(([path, content]) => ({ path: `chart/${path}`, content })))),
-    );
+    const entries = kept.map(([path, content]) => ({ path: `chart/${path}`, content }));
+    writeFileSync(archive, gzipSync(await packFiles(entries)));
     return (await template({ ...chart, archive }, cluster, [], true)).definitions;
   } finally {
     removeRunDir(dir);

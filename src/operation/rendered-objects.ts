@@ -47,7 +47,8 @@ function expanded(configMap: JsonMap): JsonMap {
 
   const expand = (text: Json): Json => {
     if (typeof text !== 'string' || !text.includes('\n')) return text;
-    return (/^kind: /m.test(text) && readManifest(text)) || text.split('\n');
+    const document = /^kind: /m.test(text) ? readManifest(text) : undefined;
+    return document ?? text.split('\n');
   };
   return withEntries(configMap, { data: mapOf(Object.entries(data).map(([key, text]) => [key, expand(text)])) });
 }
@@ -57,10 +58,16 @@ export function objectChanges(
   old: ReadonlyMap<string, string>,
   now: ReadonlyMap<string, string>,
 ): readonly ObjectChange[] {
-  return [...new Set([...now.keys(), ...old.keys()])].flatMap((name) => {
+  const changes: ObjectChange[] = [];
+  for (const name of new Set([...now.keys(), ...old.keys()])) {
     const before = old.get(name);
     const after = now.get(name);
-    const kind = before === undefined ? 'create' : after === undefined ? 'remove' : 'change';
-    return before === after ? [] : [{ kind, name, before, after }];
-  });
+    if (before !== after) changes.push({ kind: kindOfChange(before, after), name, before, after });
+  }
+  return changes;
+}
+
+function kindOfChange(before: string | undefined, after: string | undefined): ObjectChange['kind'] {
+  if (before === undefined) return 'create';
+  return after === undefined ? 'remove' : 'change';
 }

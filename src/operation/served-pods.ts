@@ -38,9 +38,12 @@ export function planServeFolder(directory: RenderedCluster, chosen: ReadonlySet<
 
   const outdated = changes.length ? [`the pods of ${listed(changes.map(({ node }) => node))}`] : [];
   if (index && wanted) {
-    const withNewToken = [...wanted.tokens].flatMap(([node, token]) =>
-      chosen.has(node) && index.nodes[node]?.list && index.nodes[node].token !== sha256(token.reveal()) ? node : [],
-    );
+    const withNewToken = [...wanted.tokens]
+      .filter(([node, token]) => {
+        const published = index.nodes[node];
+        return chosen.has(node) && published?.list && published.token !== sha256(token.reveal());
+      })
+      .map(([node]) => node);
     if (withNewToken.length) outdated.push(`the token of ${listed(withNewToken)}`);
     if (index.endpoint !== wanted.endpoint) outdated.push('the endpoint');
     if (index.tls.certificate !== sha256(wanted.tls.certificate)) outdated.push('the server certificate');

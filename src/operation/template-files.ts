@@ -42,13 +42,14 @@ export interface TemplateFile {
  */
 export function templateFolders({ dir }: Workspace, profiles: Cluster['layers']): readonly TemplateFolder[] {
   const common = commonDir(dir);
-  return [
-    ...profiles.map(({ name, folder }): TemplateFolder => {
-      return { dir: dirname(folder.path), path: join('profiles', name, 'templates'), source: 'profile', profile: name };
-    }),
-    ...(common ? [{ dir: common, path: 'templates', source: 'common' } as const] : []),
-    { dir, path: 'templates', source: 'cluster' },
-  ];
+  const folders: TemplateFolder[] = [];
+  for (const { name, folder } of profiles) {
+    const path = join('profiles', name, 'templates');
+    folders.push({ dir: dirname(folder.path), path, source: 'profile', profile: name });
+  }
+  if (common) folders.push({ dir: common, path: 'templates', source: 'common' });
+  folders.push({ dir, path: 'templates', source: 'cluster' });
+  return folders;
 }
 
 /**
@@ -100,12 +101,11 @@ export function templateFinder(space: Workspace, profiles: Cluster['layers']): S
     if (found) return { file: found.file, text: found.read(), isFilled: true };
     if (exists) return undefined;
 
+    const known = files.map(({ name }) => `${name}.hbs`);
     throw new BootstrapError('cluster-file', `template ${JSON.stringify(source)} does not exist`, {
       hint:
-        didYouMean(
-          source,
-          files.map(({ name }) => `${name}.hbs`),
-        ) ?? `create templates/${nameOfSource(source)}.hbs in the cluster directory, or below profiles/NAME/`,
+        didYouMean(source, known) ??
+        `create templates/${nameOfSource(source)}.hbs in the cluster directory, or below profiles/NAME/`,
     });
   };
 
@@ -226,13 +226,14 @@ export function unusedFiles(
     for (const { dir, path } of templateFolders(space, layers)) named.add(join(dir, path, nameOfSource(source)));
   }
 
-  return [commonDir(space.dir) ?? [], space.dir].flat().flatMap((dir) => {
+  const common = commonDir(space.dir);
+  const dirs = common === undefined ? [space.dir] : [common, space.dir];
+  return dirs.flatMap((dir) => {
     const chosen = layers.filter(({ folder }) => dirname(folder.path) === dir).map(({ name }) => name);
     const paths = ['profiles', 'templates'].flatMap((folder) => filesBelow(dir, join(dir, folder)));
     return paths.flatMap((path) => {
-      const hint = named.has(path)
-        ? undefined
-        : whyUnused(dir, relative(dir, path).split(sep), chosen, dir === space.dir);
+      if (named.has(path)) return [];
+      const hint = whyUnused(dir, relative(dir, path).split(sep), chosen, dir === space.dir);
       return hint ? [warningAt(undefined, `${space.show(path)} is not used`, hint)] : [];
     });
   });
@@ -266,12 +267,7 @@ function whyUnused(
 ): string | undefined {
   const [top, profile = '', folder, ...below] = steps;
   if (top === 'templates') return whyNoTemplate(steps.slice(1).join('/'), isOwn);
-  if (folder === undefined) {
-    const name = profile.replace(/\.[^.]*$/, '');
-    if (!profile.endsWith('.yaml'))
-      return isOwn || profile.endsWith('.yml') ? `if it is a profile, rename it to ${name}.yaml` : undefined;
-    return isOwn && !chosen.includes(name) ? `add ${name} to spec.profiles, or remove the file` : undefined;
-  }
+  if (folder === undefined) return whyNoProfile(profile, chosen, isOwn);
 
   if (chosen.includes(profile)) {
     if (folder === 'templates') return whyNoTemplate(below.join('/'), true);
@@ -280,6 +276,14 @@ function whyUnused(
 
   const hasProfile = existsSync(join(dir, 'profiles', `${profile}.yaml`));
   return isOwn && !hasProfile ? `it needs the profile profiles/${profile}.yaml next to its folder` : undefined;
+}
+
+/** @param file directly in `profiles/` */
+function whyNoProfile(file: string, chosen: readonly string[], isOwn: boolean): string | undefined {
+  const name = file.replace(/\.[^.]*$/, '');
+  if (!file.endsWith('.yaml'))
+    return isOwn || file.endsWith('.yml') ? `if it is a profile, rename it to ${name}.yaml` : undefined;
+  return isOwn && !chosen.includes(name) ? `add ${name} to spec.profiles, or remove the file` : undefined;
 }
 
 function whyNoTemplate(name: string, isOurs: boolean): string | undefined {

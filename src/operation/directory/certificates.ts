@@ -196,7 +196,10 @@ function pathsToKeep(onDisk: PkiStore, files: readonly PkiFile[]): readonly stri
  */
 function mustBeKept({ directory }: PkiStore, path: string): boolean {
   const [, node] = /^(nodes\/[^/]+)\/.+\.(?:crt|key)$/.exec(path) ?? [];
-  return node ? !existsSync(join(directory, node)) : path !== ENDPOINTS && !/^(super-)?admin\.(crt|key)$/.test(path);
+  if (node) return !existsSync(join(directory, node));
+
+  const isOfAdmin = /^(super-)?admin\.(crt|key)$/.test(path);
+  return path !== ENDPOINTS && !isOfAdmin;
 }
 
 /** Generates keys and reports how many it has generated. */
@@ -204,7 +207,8 @@ export function countedKeys({ keyPool }: Workspace, onKey?: CertificateOptions['
   let made = 0;
   return async (algorithm) => {
     const key = await takeKey(keyPool, algorithm);
-    onKey?.(++made);
+    made += 1;
+    onKey?.(made);
     return key;
   };
 }
@@ -220,7 +224,8 @@ function whatHasChanged(store: PkiStore): string {
   const journal = readJournal(store);
   if (journal) {
     const { direction, subjects } = journal;
-    return `${direction === 'back' ? 'rollback of the ' : ''}rotation of ${subjectsText(subjects)}, phase ${currentRecord(journal).phase}`;
+    const what = direction === 'back' ? 'rollback of the rotation' : 'rotation';
+    return `${what} of ${subjectsText(subjects)}, phase ${currentRecord(journal).phase}`;
   }
   return store.read(GENERATIONS) ? 'CAs, keys or control-plane nodes were changed' : 'first noted';
 }

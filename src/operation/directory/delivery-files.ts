@@ -59,7 +59,8 @@ export async function writeDeliveryFiles(
   await writeFilesAtomic(changed, { durable: false });
 
   const names = new Set(allNodes(loaded.cluster).map(({ name }) => name));
-  const leftovers = readdirSync(folder).filter((name) => !texts.has(name) && !names.has(name.replace(/\.\w+$/, '')));
+  const isOfNode = (file: string) => names.has(file.replace(/\.\w+$/, ''));
+  const leftovers = readdirSync(folder).filter((file) => !texts.has(file) && !isOfNode(file));
   await removeFiles(leftovers.map((name) => join(folder, name)));
 }
 
@@ -70,10 +71,13 @@ const isManifest = (path: string): boolean => path.startsWith(`${MANIFESTS}/`);
 const isReadByKubelet = ({ path, effect }: NodeFile): boolean =>
   effectWord(effect).includes('kubelet') || /^\/(?:etc\/systemd|var\/lib\/kubelet)\//.test(path);
 
+const WORLD_READABLE = 0o004;
+
+/** Shell functions that call their argument once for each path. */
 function pathFunctions(fileSet: NodeFiles): string {
   const { directories, files } = fileSet;
   const withMode = ({ path, mode }: Pick<NodeFile, 'path' | 'mode'>) => `${shellQuoted(path)} ${mode.toString(8)}`;
-  const privateFiles = files.filter(({ path, mode }) => !(mode & 0o004) && !isManifest(path));
+  const privateFiles = files.filter(({ path, mode }) => !(mode & WORLD_READABLE) && !isManifest(path));
   const calls = {
     each_directory: directories.map(withMode),
     each_file: files.map(withMode),
@@ -82,7 +86,11 @@ function pathFunctions(fileSet: NodeFiles): string {
     each_compared_file: comparedPaths(readerOf(fileSet)).map(shellQuoted),
   };
 
-  return asLines(
-    Object.entries(calls).flatMap(([name, all]) => [`${name}() { :`, ...all.map((words) => `  "$1" ${words}`), '}']),
-  );
+  const lines: string[] = [];
+  for (const [name, argumentLists] of Object.entries(calls)) {
+    const body = argumentLists.map((words) => `  "$1" ${words}`);
+    // `:` keeps a function without paths valid
+    lines.push(`${name}() { :`, ...body, '}');
+  }
+  return asLines(lines);
 }

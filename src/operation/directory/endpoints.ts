@@ -55,8 +55,8 @@ export function knownEndpoints(
 
   const server = serverIn(readStored(join(dir, 'admin.conf'))?.text ?? '');
   // the user may have edited admin.conf, for example to use a tunnel
-  const before = server && isServed(server, cluster, store) ? server : undefined;
-  const known = recorded ?? (before && { current: before, former: [] });
+  const ofKubeconfig = server && isServed(server, cluster, store) ? { current: server, former: [] } : undefined;
+  const known = recorded ?? ofKubeconfig;
   const next = apiPlace(cluster);
   if (!known || sameEndpoint(known.current, next)) return { endpoints: recorded };
 
@@ -64,6 +64,7 @@ export function knownEndpoints(
   const moved = movedTo(known, next, now);
   if (!isUnapplied(dir, known.current)) return { endpoints: moved, move };
 
+  // no client can use an endpoint that was never applied
   const former = moved.former.filter((each) => !sameEndpoint(each, known.current));
   return { endpoints: former.length ? { ...moved, former } : undefined, move, forgotten: known.current };
 }

@@ -78,18 +78,14 @@ export async function renderFiles(
   if (options.dryRun) return rendered;
 
   removeStaleTemps(space.dir);
-  space.onNodesWritten?.(
-    space,
-    nodes.changes.map(({ path }) => path),
-  );
+  const changedPaths = nodes.changes.map(({ path }) => path);
+  space.onNodesWritten?.(space, changedPaths);
 
   // only input that was checked and rendered completely
   const input = objects && !context.keepsSettings ? loaded.input : undefined;
   if (!context.onlyCertificates || nodes.changes.length) await writeDirectory(root, toWrite, nodes, objects, input);
-  await writeDeliveryFiles(
-    directory,
-    placed.filter(({ node }) => options.nodes?.has(node) ?? true),
-  );
+  const chosen = placed.filter(({ node }) => options.nodes?.has(node) ?? true);
+  await writeDeliveryFiles(directory, chosen);
   await writeFilesAtomic(kubeconfigs, { durable: false });
 
   if (endpointMove === 'new') await recordUnapplied(space, apiPlace(cluster));
@@ -153,7 +149,7 @@ const withoutSecrets = (fileSet: NodeFiles): NodeFiles => ({
 });
 
 const secretPaths = (fileSets: readonly NodeFiles[]): ReadonlySet<string> =>
-  new Set(fileSets.flatMap(({ files }) => files.flatMap(({ path, sensitive }) => (sensitive ? [path] : []))));
+  new Set(fileSets.flatMap(({ files }) => files.filter(({ sensitive }) => sensitive).map(({ path }) => path)));
 
 /** Undefined if this run or the last one has no API objects to compare. */
 function changedObjects(

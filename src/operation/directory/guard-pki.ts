@@ -24,22 +24,21 @@ export function guardPki(
 ): void {
   const nodes = join(space.dir, 'nodes');
   const isRendered = wasRendered(nodes);
-  const all = [...inventory.authorities.map((authority) => authority.path), 'sa'];
+  const roots = [...inventory.authorities.map((authority) => authority.path), 'sa'];
   // without control-plane nodes there is only one CA; the first control-plane node adds the others
-  const grows = isRendered && store.read('ca.crt') !== undefined && !holdsControlPlaneNode(nodes);
-  const roots = grows ? all.filter((path) => path === 'ca' || path === 'sa') : all;
-  const absent = roots.filter(
-    (path) => !store.read(`${path}.key`) && !store.read(`${path}.crt`) && !store.read(`${path}.pub`),
-  );
+  const hadOnlyWorkers = isRendered && store.read('ca.crt') !== undefined && !holdsControlPlaneNode(nodes);
+  const expected = hadOnlyWorkers ? roots.filter((path) => path === 'ca' || path === 'sa') : roots;
+  const isStored = (path: string) => ['key', 'crt', 'pub'].some((extension) => store.read(`${path}.${extension}`));
+  const absent = expected.filter((path) => !isStored(path));
 
-  const copies = (file: string) =>
+  const renderedCopies = (file: string) =>
     cluster.controlPlaneNodes
       .map((node) => join(nodes, node.name, 'etc/kubernetes/pki', file))
       .filter((path) => existsSync(path));
 
   if (absent.length && isRendered) {
     const missing = absent.map((path) => `pki/${path}${path === 'sa' ? '.key' : '.crt'}`).join(', ');
-    const saved = [...copies('ca.key'), ...copies('sa.key')].map(space.show);
+    const saved = [...renderedCopies('ca.key'), ...renderedCopies('sa.key')].map(space.show);
     const message = `${missing} ${absent.length > 1 ? 'are' : 'is'} missing, but ${space.show(nodes)} was rendered with it`;
     const others = saved.length ? `; ${saved.join(', ')} contain some of its keys` : '';
     const hint = `restore pki/ from a backup, from the nodes with \`bootstrap init --from-cluster\`, or import it with \`bootstrap init --pki DIR\`${others}. To create a new cluster here, remove nodes/ too`;
@@ -51,7 +50,7 @@ export function guardPki(
     throw new BootstrapError('usage', `${space.show(join(space.dir, 'pki'))} does not contain a PKI yet`, { hint });
   }
 
-  const [copy] = copies('ca.key');
+  const [copy] = renderedCopies('ca.key');
   // during a rotation to an external CA, the control-plane nodes may still have the key of the old one
   if (store.read(JOURNAL)) return;
   if (copy && store.read('ca.crt') && !store.read('ca.key')) {

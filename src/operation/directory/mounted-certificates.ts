@@ -24,9 +24,10 @@ export function warnAboutMountedCertificates(
 
   const changed = changes.map(({ path }) => path);
   // with encrypted keys, nodes/ has no admin.conf
-  for (const { use, path } of pkiInventory(cluster).leaves)
-    if (use.kind === 'node' && use.leaf === 'admin' && replaced.has(`pki/${path}.crt`))
-      changed.push(use.node + ADMIN_KUBECONFIG);
+  for (const { use, path } of pkiInventory(cluster).leaves) {
+    const isAdminOfNode = use.kind === 'node' && use.leaf === 'admin';
+    if (isAdminOfNode && replaced.has(`pki/${path}.crt`)) changed.push(use.node + ADMIN_KUBECONFIG);
+  }
 
   const pods = allNodes(cluster).flatMap((node) => {
     const paths = changed
@@ -35,11 +36,15 @@ export function warnAboutMountedCertificates(
     return findMountingPods(node, paths.filter(isOfPki));
   });
 
-  return [...groupByKey(pods.map((pod) => [pod.name, pod])).values()].flatMap((group) =>
-    group.slice(0, 1).map((pod) => ({
+  const warnings: Diagnostic[] = [];
+  for (const group of groupByKey(pods.map((pod) => [pod.name, pod])).values()) {
+    const [pod] = group;
+    if (!pod) continue;
+    warnings.push({
       severity: 'warning',
       message: `the static pod ${pod.name} on ${listed(group.map(({ node }) => node))} mounts renewed certificates, and is not restarted`,
       hint: `if it reads them only at startup, restart it once its node has them. On ${pod.node}: \`${restartCommandOf(pod)}\``,
-    })),
-  );
+    });
+  }
+  return warnings;
 }

@@ -27,7 +27,7 @@ interface Overwritten extends Pick<ReplacedCertificate, 'node' | 'name'> {
   readonly after: Certificate;
 }
 
-const DAY_MS = 864e5;
+const DAY_MS = 24 * 3600_000;
 
 /** The OID of authorityKeyIdentifier in DER. */
 const AUTHORITY_KEY = '551d23';
@@ -49,7 +49,10 @@ export function trackRenewals(store: PkiStore, loaded: CheckedCluster, options: 
     const { node, name, before } = overwritten;
     const key = keyOf(overwritten);
     // a rotation verifies that its certificates were delivered
-    if (hasNewIssuer(overwritten) && store.read(JOURNAL)) return void replaced.delete(key);
+    if (hasNewIssuer(overwritten) && store.read(JOURNAL)) {
+      replaced.delete(key);
+      return;
+    }
 
     // after two renewals without a delivery, the node still has the oldest certificate
     if (replaced.has(key) || !isRenewal(overwritten, options)) return;
@@ -77,7 +80,8 @@ function overwrittenBy({ path, content }: PkiFile, store: PkiStore): Overwritten
 
   const [before] = certificatesIn(stored.text);
   const [after] = certificatesIn(content);
-  return before && after && { node, name, before, after };
+  if (!before || !after) return undefined;
+  return { node, name, before, after };
 }
 
 const issuerKeyOf = ({ extensions }: Certificate) => extensions.get(AUTHORITY_KEY)?.toString('hex');
@@ -86,7 +90,11 @@ const hasNewIssuer = ({ before, after }: Overwritten): boolean => issuerKeyOf(be
 
 /** A certificate that is reissued on its first day, for example with another name, hides no expiry date. */
 function isRenewal({ before, after }: Overwritten, { now, isRequested }: TrackingOptions): boolean {
-  return isRequested || lifeState(before, now.getTime()) !== 'ok' || after.notAfter - before.notAfter > DAY_MS;
+  if (isRequested) return true;
+
+  const wasDue = lifeState(before, now.getTime()) !== 'ok';
+  const isExtended = after.notAfter - before.notAfter > DAY_MS;
+  return wasDue || isExtended;
 }
 
 /** Such a kubelet needs the certificate from `pki/` only for its first login. */

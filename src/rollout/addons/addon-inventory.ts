@@ -17,22 +17,29 @@ import { fileWith, rivalsOf } from './chart-definitions.ts';
 export async function currentInventory(api: ApiClient, desired: DesiredAddons) {
   const inventory = await readAddonInventory(api);
   const { records } = inventory;
-  const text = () => JSON.stringify([[...inventory.objects], [...records]]);
-  const stored = text();
+  const serialize = () => JSON.stringify([[...inventory.objects], [...records]]);
+  const stored = serialize();
 
   await mapConcurrent([...records], async ([name, record]) => {
     const { helm, awaited, isUnfinished, isInstalledOnce } = record;
     const isFormer = helm && !isInstalledOnce && !desired.charts.map(releaseName).includes(name);
-    if (isFormer && !(await listRevisions(api, helm)).length) return void records.delete(name);
+    if (isFormer && !(await listRevisions(api, helm)).length) {
+      records.delete(name);
+      return;
+    }
 
     if (!awaited || isUnfinished) return;
-    if ((await unready(api, awaited, retryFor(0)).catch(unlessRejected))?.length !== 0) return;
+    const pending = await unready(api, awaited, retryFor(0)).catch(unlessRejected);
+    const hasBecomeReady = pending?.length === 0;
+    if (!hasBecomeReady) return;
+
+    // the record of a file only lists what is awaited
     if (helm) records.set(name, { ...record, awaited: undefined, fallback: undefined });
     else records.delete(name);
   });
 
   assignDefinitions(inventory, desired);
-  return { inventory, isOutdated: text() !== stored };
+  return { inventory, isOutdated: serialize() !== stored };
 }
 
 /** Earlier versions listed what they created from `crds/` with the objects of files, without an owner. */

@@ -164,10 +164,13 @@ export const lineOf = (object: ObjectRef): string => `${object.apiVersion} ${obj
 export const inventoryLinesOf = (object: ObjectRef): readonly string[] =>
   object.namespace === 'default' ? [lineOf(object), lineOf({ ...object, namespace: undefined })] : [lineOf(object)];
 
+/** Parses a line of the inventory. */
 export function refIn(line: string): AddonObject {
   const [apiVersion = '', kind = '', full = ''] = line.split(' ');
-  const [namespace, name] = full.includes('/') ? full.split('/') : [undefined, full];
-  return { apiVersion, kind, namespace, name: name ?? '', data: {} };
+  if (!full.includes('/')) return { apiVersion, kind, namespace: undefined, name: full, data: {} };
+
+  const [namespace, name = ''] = full.split('/');
+  return { apiVersion, kind, namespace, name, data: {} };
 }
 
 /** Identifies an object independently of its API version. */

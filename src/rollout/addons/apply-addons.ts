@@ -38,11 +38,10 @@ import { isUpgrade, needsHelm, releaseState, runsHelm } from './release-state.ts
 export async function applyAddons(run: AddonsRun): Promise<void> {
   await applyDefinitions(run);
 
-  const stay = new Set<string>();
-  const rank = (each: Addon | RenderedChart) => ('release' in each && each.isCilium ? '' : each.name);
-  for (const each of [...run.files, ...run.charts].sort((a, b) => (rank(a) < rank(b) ? -1 : 1))) {
-    if ('release' in each) await applyChart(run, each, true);
-    else for (const key of await applyFile(run, each)) stay.add(key);
+  const applied = new Set<string>();
+  for (const each of inApplyOrder(run)) {
+    if (isChart(each)) await applyChart(run, each, true);
+    else for (const key of await applyFile(run, each)) applied.add(key);
   }
 
   // resolving fails for objects whose API group is unavailable
@@ -51,11 +50,19 @@ export async function applyAddons(run: AddonsRun): Promise<void> {
   const find = openDiscovery(run.api);
   for (const line of [...run.inventory.objects].toReversed()) {
     const object = await resolveObject(refIn(line), find);
-    if (object && isPlanned(run, 'delete', objectName(object)) && !stay.has(keyOf(object)))
+    if (object && isPlanned(run, 'delete', objectName(object)) && !applied.has(keyOf(object)))
       await deleteAddon(run, object, line);
   }
 
   await uninstallCharts(run);
+}
+
+const isChart = (addon: Addon | RenderedChart): addon is RenderedChart => 'release' in addon;
+
+/** Cilium first, then files and charts by their names. */
+function inApplyOrder({ files, charts }: AddonsRun) {
+  const sortKey = (each: Addon | RenderedChart) => (isChart(each) && each.isCilium ? '' : each.name);
+  return [...files, ...charts].sort((a, b) => (sortKey(a) < sortKey(b) ? -1 : 1));
 }
 
 /** Applies only Cilium, if it changes. A new release is not awaited, because its pods may need nodes that join later. */
@@ -145,9 +152,9 @@ async function applyGroup(run: AddonsRun, addon: string, group: readonly AddonOb
   const withoutJobs = fresh.filter(({ kind }) => kind !== 'Job');
   await addToInventory(run, withoutJobs);
 
-  const expected = due.flatMap(({ target, before }) =>
-    !before || isPlanned(run, 'change', objectName(target)) ? [target] : [],
-  );
+  const expected = due
+    .filter(({ target, before }) => !before || isPlanned(run, 'change', objectName(target)))
+    .map(({ target }) => target);
   await addToAwaited(run, addon, expected);
 
   const changed = await mapConcurrent(due, async ({ target, before }): Promise<readonly ClusterObject[]> => {

@@ -71,23 +71,33 @@ export async function applyChart(run: AddonsRun, chart: RenderedChart, awaitsNew
   if (found.state !== 'ready' && !isDue(run, name)) return;
   if (needsHelm(found.state) && chart.lacksHelm) return run.onHelmMissing(name);
 
-  const { steps, rollback } = STATES[found.state];
+  const { steps } = STATES[found.state];
   const current: ChartRun = { run, chart, name, found, awaitsNew };
   try {
     for (const step of steps) await step(current);
   } catch (thrown) {
     if (!(thrown instanceof BootstrapError)) throw thrown;
-    // events of pods can quote values
-    const message = withoutSecrets(thrown.message, chart.secrets);
-    const error =
-      message === thrown.message
-        ? thrown
-        : new BootstrapError(thrown.code, message, { cause: thrown, ...(thrown.hint && { hint: thrown.hint }) });
-    const isAllowed = rollback === 'always' || (rollback === 'if-announced' && run.plan?.rollbacks.has(name));
-    // with --timeout 0, the pods have had no time to fail
-    const hasFailed = current.started && !run.signal.aborted && run.seconds > 0;
-    throw isAllowed && hasFailed && found.fallback ? await rollBack(current, found.fallback, error) : error;
+    const error = redactError(thrown, chart);
+    if (found.fallback && shouldRollBack(current)) throw await rollBack(current, found.fallback, error);
+    throw error;
   }
+}
+
+function shouldRollBack({ run, name, found, started }: ChartRun): boolean {
+  // with --timeout 0, the pods have had no time to fail
+  const hasUpgradeFailed = started !== undefined && !run.signal.aborted && run.seconds > 0;
+  if (!hasUpgradeFailed) return false;
+
+  const { rollback } = STATES[found.state];
+  if (rollback === 'if-announced') return run.plan?.rollbacks.has(name) === true;
+  return rollback === 'always';
+}
+
+/** Events of pods can quote secret values. */
+function redactError(error: BootstrapError, { secrets }: RenderedChart): BootstrapError {
+  const message = withoutSecrets(error.message, secrets);
+  if (message === error.message) return error;
+  return new BootstrapError(error.code, message, { cause: error, ...(error.hint && { hint: error.hint }) });
 }
 
 function record({ run, chart: { namespace, release, isInstalledOnce }, name }: ChartRun, fields: AddonRecord) {
@@ -157,9 +167,9 @@ async function upgrade(current: ChartRun): Promise<void> {
 
 /** The plan lacks these if no API server responded, or if Helm's dry run needed something that only this run has created. */
 function rejectUnplanned({ run, chart, name, found }: ChartRun, changes: readonly ObjectChange[]): void {
-  const deleted = changes.flatMap(({ kind, object }) =>
-    kind === 'delete' && !isPlanned(run, kind, object) ? object : [],
-  );
+  const deleted = changes
+    .filter(({ kind, object }) => kind === 'delete' && !isPlanned(run, kind, object))
+    .map(({ object }) => object);
   const isDowngrade = !run.plan && found.base && planRelease(chart, found).isDowngrade;
   if (!deleted.length && !isDowngrade) return;
 

@@ -54,9 +54,9 @@ function guardFor(run: AddonsRun, release: string, spared: readonly ClusterObjec
  * @returns all objects that are not deleted
  */
 async function spare(run: AddonsRun, removed: readonly Removal[]): Promise<readonly ClusterObject[]> {
-  const toFiles = removed.flatMap((each) =>
-    each.fate === 'moved' && each.isToFile && each.object.resource ? [each.object] : [],
-  );
+  const toFiles = removed
+    .filter((each) => each.fate === 'moved' && each.isToFile && each.object.resource)
+    .map(({ object }) => object);
   await addToInventory(run, toFiles);
 
   const patch = {
@@ -65,10 +65,12 @@ async function spare(run: AddonsRun, removed: readonly Removal[]): Promise<reado
   };
   await mapConcurrent(toFiles, (each) => requestWithRetry(run.api, 'PATCH', objectPath(each), patch, run.retry));
 
-  return removed.flatMap(({ fate, object }) => (fate === 'deleted' ? [] : [object]));
+  return removed.filter(({ fate }) => fate !== 'deleted').map(({ object }) => object);
 }
 
-const timeoutOf = ({ seconds }: AddonsRun): string => `--timeout=${Math.ceil(seconds) || 300}s`;
+const HELM_DEFAULT_SECONDS = 300;
+
+const timeoutOf = ({ seconds }: AddonsRun): string => `--timeout=${Math.ceil(seconds) || HELM_DEFAULT_SECONDS}s`;
 
 type Upgrade = Awaited<ReturnType<typeof compareRelease>> & Pick<NextRevision, 'objects'>;
 
@@ -81,31 +83,34 @@ export async function runUpgrade(
   const { api, retry, signal } = run;
   const { namespace } = chart;
   const metadata = { annotations: releaseAnnotations(chart), labels: { 'app.kubernetes.io/managed-by': 'Helm' } };
-  const take = async (some: readonly ClusterObject[]) => {
-    for (const each of some)
-      run.onKept(
-        (await applyOne(api, { ...each, data: mergeValues(each.data, { metadata }) }, retry, { overrides: 'helm' }))
-          .kept,
-      );
+  const applyForRelease = async (some: readonly ClusterObject[]) => {
+    for (const each of some) {
+      const marked = { ...each, data: mergeValues(each.data, { metadata }) };
+      const { kept } = await applyOne(api, marked, retry, { overrides: 'helm' });
+      run.onKept(kept);
+    }
   };
 
-  // Helm would create it for its records, and then fail to create the one of the chart
-  const own = objects.find(({ kind, name }) => kind === 'Namespace' && name === namespace);
-  if (own && !(await readObject(api, PATHS.namespaces.named(namespace), objectName(own), retry))) await take([own]);
+  // Helm would create the namespace for its records, and then fail to create the one of the chart
+  const ownNamespace = objects.find(({ kind, name }) => kind === 'Namespace' && name === namespace);
+  if (ownNamespace && !(await readObject(api, PATHS.namespaces.named(namespace), objectName(ownNamespace), retry)))
+    await applyForRelease([ownNamespace]);
 
   // for custom resources and their definitions, Helm only applies the difference between two revisions, whatever the live object is
   const differing = [...adopted.map(({ object }) => object), ...stale].filter((each) => !frozen.includes(each));
   const custom = differing.filter(({ apiVersion }) => apiVersion.includes('.'));
-  await take(custom.filter(isDefinition));
+  await applyForRelease(custom.filter(isDefinition));
 
   const hidden = frozen.map(objectPath);
   const guard = { ...guardFor(run, releaseName(chart), await spare(run, removed)), hidden };
   const { manifest } = await upgradeRelease(api, chart, { change: { guard, timeoutOption: timeoutOf(run) }, signal });
 
   const resources = new Set(custom.filter((each) => !isDefinition(each)).map(keyOf));
+  if (!resources.size) return;
+
   // the dry run may have had other random values
-  if (resources.size)
-    await take((await releaseObjects(api, namespace, manifest)).filter((each) => resources.has(keyOf(each))));
+  const installed = await releaseObjects(api, namespace, manifest);
+  await applyForRelease(installed.filter((each) => resources.has(keyOf(each))));
 }
 
 /**
@@ -114,7 +119,8 @@ export async function runUpgrade(
  */
 export async function deleteUnfinishedRevisions({ api, retry }: AddonsRun, chart: LoadedChart): Promise<void> {
   const revisions = await listRevisions(api, chart);
-  for (const each of wasInstalled(revisions) ? revisions.filter(isPending) : revisions)
+  const unfinished = wasInstalled(revisions) ? revisions.filter(isPending) : revisions;
+  for (const each of unfinished)
     await deleteObject(api, each.path, `revision ${each.number} of ${releaseName(chart)}`, retry);
 }
 
@@ -132,7 +138,8 @@ export async function runRollback(
   const { api, signal } = run;
   const { namespace, release, secrets } = chart;
 
-  const newest = await readRelease(api, (await listRevisions(api, chart))[0]);
+  const revisions = await listRevisions(api, chart);
+  const newest = await readRelease(api, revisions[0]);
   const current = new Set((await releaseObjects(api, namespace, newest?.manifest)).map(keyOf));
   const objects = (await releaseObjects(api, namespace, target.manifest)).filter(({ resource }) => resource);
   // Helm 3 fails if an object that it wants to create again still exists, and Helm 4 would overwrite one that has moved

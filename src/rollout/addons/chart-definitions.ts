@@ -30,7 +30,10 @@ export function rivalsOf(
   return charts.filter((other) => {
     const inRelease = isDefinition(object) ? copyIn(other.objects, object) : undefined;
     const copy = inRelease ?? copyIn(other.definitions, object);
-    return other !== chart && copy && (!isSame(copy.data, object.data) || (isTemplate && inRelease));
+    if (other === chart || !copy) return false;
+
+    const isInBothReleases = isTemplate && inRelease !== undefined;
+    return isInBothReleases || !isSame(copy.data, object.data);
   });
 }
 
@@ -38,9 +41,10 @@ type Conflict = readonly [owner: string, object: string];
 
 /** @throws BootstrapError `refused` if there are conflicts */
 function rejectConflicts(chart: RenderedChart, conflicts: readonly Conflict[]): void {
-  const [[owner, objects] = []] = groupByKey(conflicts);
-  if (!objects) return;
+  const [first] = groupByKey(conflicts);
+  if (!first) return;
 
+  const [owner, objects] = first;
   const message = `${releaseName(chart)} would replace the copies that ${owner} has of ${listed(objects, 3)}`;
   throw new BootstrapError('refused', message, {
     hint: 'set `skipCRDs: true` for the chart with the older copies. If they are among its templates, turn them off in its values',
@@ -75,43 +79,57 @@ export const WOULD_LOSE_FIELDS = 'the copy in the chart lacks versions or fields
  * @throws BootstrapError `refused` if it would replace the copy of another chart
  */
 export async function ownDefinitions(context: AddonsContext, chart: RenderedChart, isUpgrade: boolean) {
-  const { api, inventory, charts } = context;
-  const name = releaseName(chart);
+  const { api, charts } = context;
   const find = openDiscovery(api);
-  const isRecordedFor = (release: string, object: AddonObject) =>
-    inventory.records.get(release)?.crds?.includes(objectName(object)) === true;
 
   async function judge(object: AddonObject): Promise<Verdict> {
     const file = fileWith(context, object);
     if (file) return { kind: 'left', why: `the copy in addons/${file.name} takes precedence` };
-    const inRelease = isDefinition(object) ? charts.find((other) => copyIn(other.objects, object)) : undefined;
-    const isOwner = !inRelease && isRecordedFor(name, object);
+
+    const inRelease = isDefinition(object) && charts.some((other) => copyIn(other.objects, object));
+    const isOwner = !inRelease && isRecordedFor(context, releaseName(chart), object);
     const [rival] = isOwner ? [] : rivalsOf(context, chart, object);
     if (rival) return { kind: 'conflict', owner: releaseName(rival) };
+
     const found = await resolveObject(object, find);
     const live = found && (await readObject<ApiObject>(api, objectPath(found), objectName(found), retryFor(10)));
     if (!live) return { kind: 'apply' };
     if (inRelease) return { kind: 'shared' };
-    const owner = isOwner ? undefined : [...inventory.records.keys()].find((each) => isRecordedFor(each, object));
-    const owningChart = charts.find((each) => releaseName(each) === owner);
-    if (owningChart && copyIn(owningChart.definitions, object)) return { kind: 'shared' };
-    if (owner && !owningChart)
-      return { kind: 'left', why: `it belongs to ${owner}, which the cluster file does not list` };
-    if (!isOwner && !isOurs(context, object, live)) return { kind: 'left', why: 'it was not installed by bootstrap' };
-    const isLossy = !(isOwner && isUpgrade) && losesFields(live, object.data);
-    return isLossy ? { kind: 'left', why: WOULD_LOSE_FIELDS } : { kind: 'apply' };
+    if (!isOwner) return judgeTakeover(context, object, live);
+    return isUpgrade ? { kind: 'apply' } : applyUnlessLossy(object, live);
   }
 
   const verdicts = await mapConcurrent(chart.definitions, async (object) => ({ object, ...(await judge(object)) }));
-  rejectConflicts(
-    chart,
-    verdicts.flatMap((each) => (each.kind === 'conflict' ? [[each.owner, objectName(each.object)] as const] : [])),
-  );
+  const conflicts = verdicts
+    .filter((each) => each.kind === 'conflict')
+    .map(({ owner, object }): Conflict => [owner, objectName(object)]);
+  rejectConflicts(chart, conflicts);
 
-  const left = verdicts.flatMap((each) => (each.kind === 'left' ? [[each.why, objectName(each.object)] as const] : []));
-  for (const [why, objects] of groupByKey(left)) context.warn(leftAlone(chart, objects, why));
-  return verdicts.flatMap(({ kind, object }) => (kind === 'apply' ? [object] : []));
+  const left = verdicts.filter((each) => each.kind === 'left');
+  const leftByReason = groupByKey(left.map(({ why, object }) => [why, objectName(object)]));
+  for (const [why, objects] of leftByReason) context.warn(leftAlone(chart, objects, why));
+
+  return verdicts.filter(({ kind }) => kind === 'apply').map(({ object }) => object);
 }
+
+/** For an existing object that the chart does not own yet. */
+function judgeTakeover(context: AddonsContext, object: AddonObject, live: ApiObject): Verdict {
+  const owner = [...context.inventory.records.keys()].find((release) => isRecordedFor(context, release, object));
+  if (owner) {
+    const owningChart = context.charts.find((each) => releaseName(each) === owner);
+    if (!owningChart) return { kind: 'left', why: `it belongs to ${owner}, which the cluster file does not list` };
+    if (copyIn(owningChart.definitions, object)) return { kind: 'shared' };
+  }
+
+  if (!isOurs(context, object, live)) return { kind: 'left', why: 'it was not installed by bootstrap' };
+  return applyUnlessLossy(object, live);
+}
+
+const applyUnlessLossy = (object: AddonObject, live: ApiObject): Verdict =>
+  losesFields(live, object.data) ? { kind: 'left', why: WOULD_LOSE_FIELDS } : { kind: 'apply' };
+
+const isRecordedFor = ({ inventory }: AddonsContext, release: string, object: AddonObject): boolean =>
+  inventory.records.get(release)?.crds?.includes(objectName(object)) === true;
 
 export const leftAlone = (chart: LoadedChart, objects: readonly string[], why: string): string =>
   `${releaseName(chart)} does not change ${listed(objects, 2)}: ${why}`;

@@ -100,47 +100,48 @@ export async function compareRelease(
   { base, state }: ReleaseState,
 ) {
   const { api } = context;
-  const before = new Map(
-    (await releaseObjects(api, chart.namespace, base?.manifest)).map((each) => [keyOf(each), each]),
-  );
-  rejectRivals(
-    context,
-    chart,
-    next.objects.filter((each) => isDefinition(each) && !before.has(keyOf(each))),
-  );
+  const current = await releaseObjects(api, chart.namespace, base?.manifest);
+  const before = new Map(current.map((each) => [keyOf(each), each]));
+  const newDefinitions = next.objects.filter((each) => isDefinition(each) && !before.has(keyOf(each)));
+  rejectRivals(context, chart, newDefinitions);
 
   const isDowngrade = base !== undefined && versionChange(versionOf(base), chart.version) === 'downgrade';
-  const adopted: { readonly object: ClusterObject; readonly live: ApiObject }[] = [];
-  const [stale, frozen]: [ClusterObject[], ClusterObject[]] = [[], []];
-  const changes = await mapConcurrent(next.objects, async (object): Promise<readonly ObjectChange[]> => {
-    const old = before.get(keyOf(object));
-    const fields = old ? differingFields(old.data, object.data) : [];
-    // even if its manifest is unchanged: Helm 3 would revert a definition that an earlier run has left alone
-    const mayLoseFields = isDefinition(object) && (isDowngrade || !fields.length);
+  const adopted: Adopted[] = [];
+  const stale: ClusterObject[] = [];
+  const frozen: ClusterObject[] = [];
+
+  async function compareAdded(object: ClusterObject): Promise<readonly ObjectChange[]> {
     const live = await readLiveObject(api, object);
-    if (!live) return old && !object.resource ? changeOf(object, fields) : [creationOf(object)];
-    const isFrozen = mayLoseFields && losesFields(live, object.data);
-    if (isFrozen) frozen.push(object);
-    if (!old) {
-      adopted.push({ object, live });
-      return changeOf(object, ['moves into the release']);
+    if (!live) return [creationOf(object)];
+
+    if (isLossyDefinition(object, live)) frozen.push(object);
+    adopted.push({ object, live });
+    return changeOf(object, ['moves into the release']);
+  }
+
+  async function compareKept(object: ClusterObject, old: ClusterObject): Promise<readonly ObjectChange[]> {
+    const fields = differingFields(old.data, object.data);
+    const live = await readLiveObject(api, object);
+    if (!live) return object.resource ? [creationOf(object)] : changeOf(object, fields);
+
+    // even if its manifest is unchanged: Helm 3 would revert a definition that an earlier run has left alone
+    const mustKeepFields = isDowngrade || !fields.length;
+    if (mustKeepFields && isLossyDefinition(object, live)) {
+      frozen.push(object);
+      return [];
     }
-    if (isFrozen) return [];
+
     const mayDiffer = state === 'interrupted' || wasChangedOutside(live, releaseName(chart));
     const reverted = mayDiffer ? await patchedFields(api, object, live) : [];
     if (reverted.length) stale.push(object);
     return changeOf(object, [...new Set([...fields, ...reverted])]);
-  });
-
-  const foreign = await mapConcurrent(adopted, async ({ object, live }) =>
-    (await mayAdopt(context, chart, object, live)) ? [] : [objectName(object)],
-  );
-  if (foreign.flat().length) {
-    const message = `${releaseName(chart)} would overwrite objects of others: ${listed(foreign.flat().sort(), 5)}`;
-    throw new BootstrapError('refused', message, {
-      hint: 'use the name and namespace of their release. If they have none, apply them once from addons/, or delete them',
-    });
   }
+
+  const changes = await mapConcurrent(next.objects, (object) => {
+    const old = before.get(keyOf(object));
+    return old ? compareKept(object, old) : compareAdded(object);
+  });
+  await rejectForeignObjects(context, chart, adopted);
 
   if (frozen.length) context.warn(leftAlone(chart, frozen.map(objectName), WOULD_LOSE_FIELDS));
   for (const object of next.objects) before.delete(keyOf(object));
@@ -154,6 +155,26 @@ export async function compareRelease(
     removed,
     changes: [...changes.flat(), ...removed.flatMap(removalChange), ...started],
   };
+}
+
+/** An existing object that moves into a release. */
+interface Adopted {
+  readonly object: ClusterObject;
+  readonly live: ApiObject;
+}
+
+const isLossyDefinition = (object: ClusterObject, live: ApiObject): boolean =>
+  isDefinition(object) && losesFields(live, object.data);
+
+async function rejectForeignObjects(context: AddonsContext, chart: RenderedChart, adopted: readonly Adopted[]) {
+  const allowed = await mapConcurrent(adopted, ({ object, live }) => mayAdopt(context, chart, object, live));
+  const foreign = adopted.filter((_, i) => !allowed[i]).map(({ object }) => objectName(object));
+  if (!foreign.length) return;
+
+  const message = `${releaseName(chart)} would overwrite objects of others: ${listed(foreign.sort(), 5)}`;
+  throw new BootstrapError('refused', message, {
+    hint: 'use the name and namespace of their release. If they have none, apply them once from addons/, or delete them',
+  });
 }
 
 /** Whether a file, another chart or a user has changed an object of a release. Controllers rarely set the fields of its manifest. */
@@ -180,7 +201,10 @@ async function mayAdopt(context: AddonsContext, chart: RenderedChart, object: Cl
   const previous = charts.find(
     (each) => releaseName(each) === owningRelease(live) && !each.failure && !each.isInstalledOnce,
   );
-  if (previous) return !(await renderedRevision(api, previous)).objects.map(keyOf).includes(keyOf(object));
+  if (previous) {
+    const { objects } = await renderedRevision(api, previous);
+    return !objects.map(keyOf).includes(keyOf(object));
+  }
 
   const release = owningReleaseRef(live);
   if (release && (await listRevisions(api, release)).length) return false;
@@ -220,13 +244,9 @@ export async function removalsFrom(
   for (const chart of charts) {
     const name = releaseName(chart);
     await add(`crds/ of ${name}`, false, chart.namespace, chart.definitions);
-    if (name !== release)
-      await add(
-        name,
-        false,
-        chart.namespace,
-        chart.objects.filter((each) => !isHook(each)),
-      );
+    if (name === release) continue;
+    const withoutHooks = chart.objects.filter((each) => !isHook(each));
+    await add(name, false, chart.namespace, withoutHooks);
   }
   for (const file of files) await add(`addons/${file.name}`, true, 'default', file.objects);
 

@@ -53,11 +53,11 @@ export function rejectSharedObjects(
     keyOf(object),
     keyOf({ ...object, namespace: object.namespace ?? namespace }),
   ];
-  const releases = new Map(
-    charts.flatMap((chart) =>
-      chart.objects.flatMap((each) => keysOf(each, chart.namespace).map((key) => [key, releaseName(chart)] as const)),
-    ),
-  );
+  const releases = new Map<string, string>();
+  for (const chart of charts) {
+    const keys = chart.objects.flatMap((each) => keysOf(each, chart.namespace));
+    for (const key of keys) releases.set(key, releaseName(chart));
+  }
   const ofFiles = (files ?? []).flatMap(({ name, objects }) =>
     objects.map((each) => [`addons/${name}`, each] as const),
   );
@@ -130,9 +130,10 @@ export async function planAddons(
     isKnown ? changes : undefined,
   );
 
+  const uninstalls = isKnown ? await planUninstalls(planning) : [];
   const resumed = charts.filter(({ found }) => found.state === 'interrupted' && found.fallback);
   return {
-    changes: [...changes, ...deleted, ...(isKnown ? await planUninstalls(planning) : [])],
+    changes: [...changes, ...deleted, ...uninstalls],
     rollbacks: new Set(resumed.map(({ chart }) => releaseName(chart))),
     released,
     isInventoryOutdated: isOutdated || released.length > 0,
@@ -155,7 +156,10 @@ export async function planAddonsAsReader(
   const ofCharts = await mapConcurrent(loaded.charts(), async (chart) => {
     const record = inventory.records.get(releaseName(chart));
     const changes = planByDigest(chart, record);
-    return changes.length ? changes : unchangedChart(chart, record, (await unreadyIn(api, record)).length > 0);
+    if (changes.length) return changes;
+
+    const pending = await unreadyIn(api, record);
+    return unchangedChart(chart, record, pending.length > 0);
   });
 
   // otherwise, it is not known which objects are still desired
@@ -171,20 +175,19 @@ async function planFiles(planning: Planning): Promise<readonly ObjectChange[]> {
   const { api, inventory, files } = planning;
   const awaited = await mapConcurrent(files, async (file) => {
     const name = `addons/${file.name}`;
-    return changeOf(name, (await unreadyIn(api, inventory.records.get(name))).length ? AWAITED : []);
+    const pending = await unreadyIn(api, inventory.records.get(name));
+    return changeOf(name, pending.length ? AWAITED : []);
   });
-  return [
-    ...(await compareObjects(
-      planning,
-      files.flatMap(({ objects }) => objects),
-    )),
-    ...awaited.flat(),
-  ];
+
+  const objects = files.flatMap((file) => file.objects);
+  const changes = await compareObjects(planning, objects);
+  return [...changes, ...awaited.flat()];
 }
 
 function unchangedChart(chart: LoadedChart, record: AddonRecord | undefined, isUnready: boolean) {
   const isHandover = (record?.isInstalledOnce ?? false) !== chart.isInstalledOnce;
-  return changeOf(releaseName(chart), isHandover ? ['updates'] : isUnready ? AWAITED : []);
+  if (isHandover) return changeOf(releaseName(chart), ['updates']);
+  return changeOf(releaseName(chart), isUnready ? AWAITED : []);
 }
 
 /** Encrypted files that were not decrypted. */
@@ -237,14 +240,15 @@ async function planPruning(
 
   const find = openDiscovery(api);
   const resolve = (object: AddonObject) => resolveObject(object, find).catch(() => undefined);
-  const stay = new Set(others.map(keyOf));
-  for (const object of files.flatMap(({ objects }) => objects)) stay.add(keyOf((await resolve(object)) ?? object));
+  const desiredKeys = new Set(others.map(keyOf));
+  for (const object of files.flatMap(({ objects }) => objects))
+    desiredKeys.add(keyOf((await resolve(object)) ?? object));
 
   const listedByHelm = new Set(planned.map(({ object }) => object));
   const protection = openProtection(api, onHidden !== undefined);
   const found = await mapConcurrent([...inventory.objects], async (line) => {
     const object = await resolve(refIn(line));
-    if (!object || stay.has(keyOf(object)) || listedByHelm.has(objectName(object))) return [];
+    if (!object || desiredKeys.has(keyOf(object)) || listedByHelm.has(objectName(object))) return [];
     // without permission to read the object, the inventory decides
     if (!(await readLive(api, object, retryFor(10), onHidden))) return [];
     return [{ line, object, name: objectName(object), protectedObject: await protection(object) }];
@@ -263,7 +267,7 @@ async function planPruning(
 
   return {
     deleted: deletable.filter(({ name }) => prunes(name)).map(({ object }) => deletionOf(object)),
-    released: left.flatMap(({ line, name, protectedObject }) => (protectedObject && prunes(name) ? line : [])),
+    released: left.filter(({ name, protectedObject }) => protectedObject && prunes(name)).map(({ line }) => line),
   };
 }
 

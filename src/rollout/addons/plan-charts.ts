@@ -36,7 +36,8 @@ export const notCompared = ({ message }: BootstrapError): string => `not compare
  * @throws BootstrapError `refused` for a version change that Cilium does not support
  */
 function releaseChange(chart: LoadedChart, from: string, remark = ''): ObjectChange {
-  const [before = '', after = ''] = [from, chart.version].map((each) => each.replace(/^v/, ''));
+  const before = from.replace(/^v/, '');
+  const after = chart.version.replace(/^v/, '');
   const minor = (version: string) => Number(version.split('.')[1]);
   if (chart.isCilium && Math.abs(minor(after) - minor(before)) > 1)
     throw new BootstrapError('refused', `Cilium does not support a change from ${before} to ${after}`, {
@@ -45,7 +46,8 @@ function releaseChange(chart: LoadedChart, from: string, remark = ''): ObjectCha
 
   const direction = from && versionChange(before, after);
   const isDowngrade = direction === 'downgrade';
-  const what = direction ? `version ${before} → ${after}${isDowngrade ? ' (downgrade)' : ''}` : 'chart or values';
+  let what = direction ? `version ${before} → ${after}` : 'chart or values';
+  if (isDowngrade) what += ' (downgrade)';
   return { kind: 'change', object: releaseName(chart), fields: [what + remark], ...(isDowngrade && { isDowngrade }) };
 }
 
@@ -69,9 +71,11 @@ export function planRelease(chart: LoadedChart, { state, base, attempted, fallba
       diagnostics,
     });
 
-  const rollback = fallback && `; rolled back to revision ${fallback.version} if it fails or does not become ready`;
   const from = attempted && versionChange(attempted, chart.version) === 'downgrade' ? attempted : versionOf(base);
-  return releaseChange(chart, from, state === 'interrupted' ? ` (resumed${rollback ?? ''})` : '');
+  if (state !== 'interrupted') return releaseChange(chart, from);
+
+  const rollback = fallback ? `; rolled back to revision ${fallback.version} if it fails or does not become ready` : '';
+  return releaseChange(chart, from, ` (resumed${rollback})`);
 }
 
 /**
@@ -98,6 +102,18 @@ export async function planReleaseObjects(
     return changes;
   };
 
+  const planWithoutDryRun = async (error: BootstrapError) => {
+    if (chart.failure) {
+      const mayRenderLater = chart.needsCluster && createsBefore;
+      if (mayRenderLater) return unknown(error);
+      throw error;
+    }
+
+    const changes = await compare(rendered);
+    const isUnexpected = base !== undefined && !createsBefore;
+    return isUnexpected ? [...changes, ...unknown(error)] : changes;
+  };
+
   // Helm would reject even a dry run
   if (revisions[0] && isPending(revisions[0])) return chart.failure ? unknown(chart.failure) : compare(rendered);
 
@@ -105,9 +121,8 @@ export async function planReleaseObjects(
   try {
     next = await dryRunRevision(api, chart, base);
   } catch (error) {
-    if (!(error instanceof BootstrapError) || (chart.failure && !(chart.needsCluster && createsBefore))) throw error;
-    if (chart.failure) return unknown(error);
-    return [...(await compare(rendered)), ...(base && !createsBefore ? unknown(error) : [])];
+    if (!(error instanceof BootstrapError)) throw error;
+    return planWithoutDryRun(error);
   }
 
   // a chart leaves out objects whose kind the API does not have yet
@@ -134,8 +149,10 @@ export async function formerReleases(context: AddonsContext) {
   );
 
   const found = await mapConcurrent(former, async ([name, { helm }]) => {
-    const release = helm && (await readRelease(api, (await listRevisions(api, helm))[0]));
-    if (!helm || !release || release.info.status === 'uninstalled') return [];
+    if (!helm) return [];
+    const [newest] = await listRevisions(api, helm);
+    const release = await readRelease(api, newest);
+    if (!release || release.info.status === 'uninstalled') return [];
 
     const removed = await removalsFrom(context, name, await releaseObjects(api, helm.namespace, release.manifest));
     return [{ name, ...helm, removed, obstacle: obstacleIn(removed, `--namespace ${helm.namespace} ${helm.release}`) }];
@@ -150,7 +167,9 @@ function obstacleIn(removed: readonly Removal[], release: string): string | unde
   if (removed.some(isPlugin))
     return `it is the network plugin, so only you can uninstall it: \`helm uninstall ${release}\``;
 
-  const data = removed.flatMap(({ fate, object }) => (fate === 'protected' && !isKeptByHelm(object) ? [object] : []));
+  const data = removed
+    .filter(({ fate, object }) => fate === 'protected' && !isKeptByHelm(object))
+    .map(({ object }) => object);
   if (!data.length) return undefined;
 
   const commands = data.map((each) => `\n    ${deleteCommand(each)}`).join('');

@@ -20,13 +20,14 @@ export type Protection = (object: ObjectRef) => Promise<string | undefined>;
  * @param isReader may not list these objects, so only the kind decides
  */
 export function openProtection(api: ReadingApi, isReader = false): Protection {
-  const owners = new Map<string | undefined, Promise<ReadonlyMap<string, string>>>();
+  const byNamespace = new Map<string | undefined, Promise<ReadonlyMap<string, string>>>();
   return async (object) => {
     if (isProtectedKind(object)) return objectName(object);
     if (isReader) return undefined;
 
     const { namespace } = object;
-    return (await getOrCreate(owners, namespace, () => ownersIn(api, namespace))).get(keyOf(object));
+    const owners = await getOrCreate(byNamespace, namespace, () => ownersIn(api, namespace));
+    return owners.get(keyOf(object));
   };
 }
 
@@ -52,7 +53,8 @@ async function ownersIn(api: ReadingApi, namespace: string | undefined): Promise
 
       // a reference does not say whether the owner is in a namespace
       for (const each of [owner, { ...owner, namespace: undefined }]) owners.set(keyOf(each), dependent);
-      await addOwners((await read(owner).catch(unlessRejected)) ?? {}, dependent);
+      const live = await read(owner).catch(unlessRejected);
+      if (live) await addOwners(live, dependent);
     }
   };
 
@@ -60,6 +62,7 @@ async function ownersIn(api: ReadingApi, namespace: string | undefined): Promise
   for (const { apiVersion, kind, plural, namespaced } of PROTECTED_KINDS) {
     if (namespace !== undefined && !namespaced) continue;
 
+    // without a name and the last slash, this is the path of the collection
     const path = objectPath({ apiVersion, kind, namespace, name: '', resource: { plural, namespaced } }).slice(0, -1);
     const objects = await api.list<ApiObject>(path, { metadataOnly: true });
     await mapConcurrent(objects, async (each) => {

@@ -13,14 +13,14 @@ import { controlPlaneChecks } from './steps.ts';
 /** Why all nodes may change at the same time. */
 export const exceptionOf = (mode: Mode) => (mode === 'first-boot' ? 'new' : 'dead');
 
-const NOT_UP = [
-  'the control plane did not start',
-  'nothing was rolled back, so that you can find the cause; fix it and run `bootstrap apply` again',
-] as const;
-const NOT_HEALTHY = [
-  'the new files are installed, but the control plane is not healthy',
-  'nothing was rolled back; `bootstrap status` shows the problem, `bootstrap apply` resumes',
-] as const;
+const NOT_UP = {
+  failure: 'the control plane did not start',
+  hint: 'nothing was rolled back, so that you can find the cause; fix it and run `bootstrap apply` again',
+};
+const NOT_HEALTHY = {
+  failure: 'the new files are installed, but the control plane is not healthy',
+  hint: 'nothing was rolled back; `bootstrap status` shows the problem, `bootstrap apply` resumes',
+};
 
 /**
  * Updates all control-plane nodes at once. Only for clusters without a quorum: the initial etcd members need each other to start,
@@ -31,44 +31,32 @@ const NOT_HEALTHY = [
 export async function startAllAtOnce(context: ApplyContext, steps: readonly RevisionStep[], mode: Mode): Promise<void> {
   const began = performance.now();
   const isRenewal = mode === 'renewal';
-  const [failure, hint] = isRenewal ? NOT_HEALTHY : NOT_UP;
+
   // no automatic rollback: there is no working revision to return to
   const withoutRollback = { ...context, confirmSeconds: 0 };
 
-  let isLost = false;
-  const outcomes = await Promise.all(
-    steps.map(async (staged) => {
-      const step = { ...staged, permit: withoutGates(exceptionOf(mode)) };
-      const { node } = step;
-      try {
-        const own = controlPlaneChecks(context.observer, node, { heartbeat: false });
-        const checks: NodeChecks = {
-          ...own,
-          // at first boot there was no kube-apiserver for the kubelet to connect to
-          begin: (expected) =>
-            own.begin({ ...expected, heartbeat: expected.heartbeat && isRenewal, isFirstBoot: mode === 'first-boot' }),
-          isReady: async () => {
-            const seen = await retryable(node.name, own.isReady, ['unreachable', 'failed']);
-            return seen.kind === 'pending' && isLost ? { ...seen, kind: 'failed' } : seen;
-          },
-        };
-        for (const action of buildContainerdActions(withoutRollback, checks, step)) {
-          const pending = await runAction(context, node.name, action);
-          if (pending.length)
-            throw new BootstrapError('failed', pendingLine(pending), { timedOut: anyTimedOut(pending) });
-        }
-        return {
-          step,
-          pending: await runAction(context, node.name, buildActivationAction(withoutRollback, checks, step, 'all')),
-        };
-      } catch (error) {
-        // otherwise the others might wait for this one forever
-        isLost = true;
-        if (!(error instanceof BootstrapError) && !context.signal.aborted) throw error;
-        return { step, pending: [errorCheck(node.name, error)] };
+  let isAnyNodeLost = false;
+  const start = async (staged: RevisionStep) => {
+    const step = { ...staged, permit: withoutGates(exceptionOf(mode)) };
+    const { name } = step.node;
+    try {
+      const checks = startupChecks(context, step, mode, () => isAnyNodeLost);
+      for (const action of buildContainerdActions(withoutRollback, checks, step)) {
+        const pending = await runAction(context, name, action);
+        if (pending.length)
+          throw new BootstrapError('failed', pendingLine(pending), { timedOut: anyTimedOut(pending) });
       }
-    }),
-  );
+
+      const activation = buildActivationAction(withoutRollback, checks, step, 'all');
+      return { step, pending: await runAction(context, name, activation) };
+    } catch (error) {
+      // otherwise the others might wait for this one forever
+      isAnyNodeLost = true;
+      if (!(error instanceof BootstrapError) && !context.signal.aborted) throw error;
+      return { step, pending: [errorCheck(name, error)] };
+    }
+  };
+  const outcomes = await Promise.all(steps.map(start));
 
   const failed = outcomes.filter(({ pending }) => pending.length);
   if (context.signal.aborted && failed.length) throw interrupted([{ node: 'the cluster', confirmSeconds: 0 }]);
@@ -89,5 +77,29 @@ export async function startAllAtOnce(context: ApplyContext, steps: readonly Revi
     ),
   );
   const timedOut = failed.some(({ pending }) => anyTimedOut(pending));
+  const { failure, hint } = isRenewal ? NOT_HEALTHY : NOT_UP;
   throw new BootstrapError('failed', [failure, ...reports].join('\n'), { hint, timedOut });
+}
+
+/** @param givesUp whether checks that are still pending count as failed */
+function startupChecks(
+  { observer }: ApplyContext,
+  { node }: RevisionStep,
+  mode: Mode,
+  givesUp: () => boolean,
+): NodeChecks {
+  const own = controlPlaneChecks(observer, node, { heartbeat: false });
+  return {
+    ...own,
+    begin: (expected) => {
+      // at first boot there was no kube-apiserver for the kubelet to connect to
+      const heartbeat = expected.heartbeat && mode === 'renewal';
+      return own.begin({ ...expected, heartbeat, isFirstBoot: mode === 'first-boot' });
+    },
+
+    isReady: async () => {
+      const seen = await retryable(node.name, own.isReady, ['unreachable', 'failed']);
+      return seen.kind === 'pending' && givesUp() ? { ...seen, kind: 'failed' } : seen;
+    },
+  };
 }

@@ -40,7 +40,9 @@ async function tryChange(observer: Observer, change: Parameters<Observer['change
  */
 export async function promoteWhenReady({ observer, onEvent }: ApplyContext, joining: PendingMember): Promise<boolean> {
   const own = await memberAt(observer, joining.peerUrls);
-  if (!own?.learner || !own.healthy) return own?.voter === true;
+  if (!own) return false;
+  const isPromotable = own.learner && own.healthy;
+  if (!isPromotable) return own.voter;
 
   try {
     await observer.changeMembers((etcd) => promoteMember(etcd, own.id));
@@ -85,10 +87,10 @@ export async function moveMember({ observer }: ApplyContext, node: ManagedNode):
   if (!moved) return async () => {};
 
   const { member, to } = moved;
-  const tell = (peerUrls: readonly string[]) =>
+  const setPeerUrls = (peerUrls: readonly string[]) =>
     observer.changeMembers((etcd) => updateMember(etcd, member.id, peerUrls));
-  await tell(to);
-  return () => tell(member.peerUrls);
+  await setPeerUrls(to);
+  return () => setPeerUrls(member.peerUrls);
 }
 
 /**
@@ -119,9 +121,8 @@ export async function removeEtcdMember(context: ApplyContext, member: EtcdMember
     );
 
   // its disk may have been mounted while the user was being asked for confirmation
-  const hasRecovered = (await observer.cluster()).etcd.members.some(
-    (now) => now.id === id && now.healthy && !member.healthy,
-  );
+  const { members } = (await observer.cluster()).etcd;
+  const hasRecovered = !member.healthy && members.some((now) => now.id === id && now.healthy);
   if (hasRecovered)
     throw new BootstrapError('refused', `the etcd member ${node} is healthy again since this was planned`, {
       hint: 'run the command again: it creates a new plan',

@@ -26,15 +26,16 @@ export async function etcdMinorUpgrades(
 ): Promise<ReadonlyMap<string, EtcdMinorUpgrade>> {
   const minorUpgrades = await Promise.all(
     nodes.map(async (planned, i) => {
-      const [from, to] = [await readRollbackTarget(planned), wanted(planned)].map((each) => releaseIn(each, 'etcd'));
+      const from = releaseIn(await readRollbackTarget(planned), 'etcd');
+      const to = releaseIn(wanted(planned), 'etcd');
       if (!from || !to || minorsBetween(from, to) < 1) return [];
 
       const done = new Set(nodes.slice(0, i + 1).map(({ node }) => node.name));
-      const isLast = ![...running].some(([other, its]) => {
-        const release = releaseIn(its, 'etcd');
+      const isOldMemberLeft = [...running].some(([other, processes]) => {
+        const release = releaseIn(processes, 'etcd');
         return !done.has(other) && release !== undefined && minorsBetween(release, from) >= 0;
       });
-      return [[planned.node.name, { from, isLast }] as const];
+      return [[planned.node.name, { from, isLast: !isOldMemberLeft }] as const];
     }),
   );
   return new Map(minorUpgrades.flat());
@@ -42,11 +43,13 @@ export async function etcdMinorUpgrades(
 
 /** Whether the previous version of a node's member could still start in the current etcd cluster. */
 export function canDowngradeEtcd({ from }: EtcdMinorUpgrade, node: string, { etcd }: ClusterView): boolean {
-  const said = [...etcd.versions].flatMap(([other, version]) => {
-    const release = other === node ? undefined : releaseOf(version);
-    return release ? [[other, release] as const] : [];
-  });
-
   // if no member responds, a downgrade cannot break anything
-  return !etcd.answering.size || mayStart(etcd, new Map(said), from);
+  if (!etcd.answering.size) return true;
+
+  const others = new Map<string, Release>();
+  for (const [name, version] of etcd.versions) {
+    const release = releaseOf(version);
+    if (release && name !== node) others.set(name, release);
+  }
+  return mayStart(etcd, others, from);
 }

@@ -12,7 +12,7 @@ import { scaled } from '../../util/timeouts.ts';
 import { type CheckResult, checkResult, waitFor } from '../../util/wait.ts';
 import { unconfirmedIn } from '../plan/has-changes.ts';
 import type { PendingMember } from './members.ts';
-import type { ApplyContext } from './observer.ts';
+import type { ApplyContext, ClusterView } from './observer.ts';
 import { checkReadiness } from './readiness.ts';
 
 /** Seconds to wait for the rest of the cluster to become healthy before a node is changed. */
@@ -49,12 +49,9 @@ export interface Gates {
  * Waits until the node can be updated safely: etcd keeps its quorum, another kube-apiserver is ready, other nodes are settled.
  * @throws BootstrapError `refused` with the reasons if that takes longer than `gateSeconds`
  */
-export async function passGates(
-  context: ApplyContext,
-  node: string,
-  { controlPlane, nodes, keepsMembers, startedTogether, joining, isStuck, raisesQuota, needsOtherApi }: Gates,
-): Promise<void> {
+export async function passGates(context: ApplyContext, node: string, gates: Gates): Promise<void> {
   const { observer } = context;
+  const { controlPlane, startedTogether } = gates;
   const others = controlPlane.filter(({ name }) => name !== node);
   let leaderlessSince: number | undefined;
 
@@ -64,29 +61,38 @@ export async function passGates(
       Promise.all(others.map((other) => unrestOn(context, other, startedTogether?.has(other.name) === true))),
     ]);
 
-    const isReadyElsewhere = [...readyApis].some((name) => name !== node);
-    // if its own kube-apiserver is down too, there is nothing to lose, and this step may fix it
-    const isLast = nodes.length > 1 && !isReadyElsewhere && (needsOtherApi || readyApis.has(node));
-    const last = readyApis.has(node)
-      ? `the apiserver of ${node} is the only one that is ready`
-      : 'no apiserver is ready';
-
     // during an election, healthy members seem to have no quorum
     const isLeaderless = etcd.members.length > 0 && etcd.leader === undefined;
-    leaderlessSince = isLeaderless ? (leaderlessSince ?? performance.now()) : undefined;
+    if (isLeaderless) leaderlessSince ??= performance.now();
+    else leaderlessSince = undefined;
     const mayElect = leaderlessSince !== undefined && performance.now() - leaderlessSince < ELECTION_MS;
 
-    const mayNotLose = isStuck && !etcd.answering.has(node) ? [] : etcd.mayNotLose(node, keepsMembers, raisesQuota);
     return checkResult<Pending>([
       ...(mayElect ? ['etcd has no leader, and may be about to elect one'] : []),
-      ...quorumChecks(joining ? etcd.mayNotAdd(joining.peerUrls) : mayNotLose, etcd.slow),
-      ...(isLast ? [last] : []),
+      ...quorumChecks(risksToQuorum(etcd, node, gates), etcd.slow),
+      ...risksToApi(readyApis, node, gates),
       ...unrest.flat(),
     ]);
   };
 
   const pending = await waitAtGate(context, node, look);
   if (pending.length) throw unsafe(node, pending);
+}
+
+function risksToQuorum(etcd: ClusterView['etcd'], node: string, gates: Gates): readonly string[] {
+  const { joining, isStuck, keepsMembers, raisesQuota } = gates;
+  if (joining) return etcd.mayNotAdd(joining.peerUrls);
+  if (isStuck && !etcd.answering.has(node)) return [];
+  return etcd.mayNotLose(node, keepsMembers, raisesQuota);
+}
+
+function risksToApi(readyApis: ReadonlySet<string>, node: string, { nodes, needsOtherApi }: Gates): readonly string[] {
+  const isReadyElsewhere = [...readyApis].some((name) => name !== node);
+  if (nodes.length <= 1 || isReadyElsewhere) return [];
+  if (readyApis.has(node)) return [`the apiserver of ${node} is the only one that is ready`];
+
+  // if its own kube-apiserver is down too, there is nothing to lose, and this step may fix it
+  return needsOtherApi ? ['no apiserver is ready'] : [];
 }
 
 /**

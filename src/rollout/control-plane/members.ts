@@ -64,15 +64,15 @@ export function memberChanges(
     if (!chosen.has(own.node)) return [];
     const isPresent = hasData || etcd.answering.has(own.node);
     // the leader remembers how far the log of a learner was, so an empty disk cannot take its place
-    const isUnderWay = member && (member.name === '' || (member.learner && isPresent));
-    if (isUnderWay) return [{ ...own, member, replaces: undefined }];
+    const isAlreadyAdded = member && (member.name === '' || (member.learner && isPresent));
+    if (isAlreadyAdded) return [{ ...own, member, replaces: undefined }];
     if (isPresent) return [];
     return [{ ...own, member: undefined, replaces: member }];
   });
 
   // an unreachable node may be any of the members
-  const isWhole = controlPlane.length === nodes.length && nodes.every((node) => chosen.has(node));
-  const gone = isWhole ? etcd.members.filter((member) => !wanted.some((own) => isOf(own, member))) : [];
+  const coversAllNodes = controlPlane.length === nodes.length && nodes.every((node) => chosen.has(node));
+  const gone = coversAllNodes ? etcd.members.filter((member) => !wanted.some((own) => isOf(own, member))) : [];
   const isHealthy = ({ healthy, learner }: EtcdMemberView) => healthy && !learner;
 
   return {
@@ -173,10 +173,12 @@ export function withFirstFlags(
     const turn = joins.findIndex((one) => one.node === node.name);
     const join = joins[turn];
     const others = joins.filter((one, i) => i <= turn || one.member !== undefined);
-    const fileSet =
-      join && !join.member?.name
-        ? joining(node.fileSet, [...before, ...others.flatMap(({ entries }) => entries)])
-        : keepingFirstFlags(node.fileSet, nodes.get(node.name)?.contents.get(ETCD_MANIFEST));
+
+    // etcd learns the name of a member when it first starts
+    const isUnstarted = join && !join.member?.name;
+    const fileSet = isUnstarted
+      ? joining(node.fileSet, [...before, ...others.flatMap(({ entries }) => entries)])
+      : keepingFirstFlags(node.fileSet, nodes.get(node.name)?.contents.get(ETCD_MANIFEST));
     return { ...node, fileSet, digest: nodeFilesDigest(fileSet) };
   });
 }

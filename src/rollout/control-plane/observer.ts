@@ -221,11 +221,10 @@ export function liveObserver(
 
     readiness: (node) => readinessOf(node, nodeClientOf(node.name), nodeClients, sharedEtcd, memoryOf(node.name)),
 
-    watch: (node) =>
-      watchObjects(
-        [...nodeClients.values()].sort((a, b) => Number(a.node === node) - Number(b.node === node)),
-        [podsOn(node), leasePath(node)],
-      ),
+    watch: (node) => {
+      const othersFirst = [...nodeClients.values()].sort((a, b) => Number(a.node === node) - Number(b.node === node));
+      return watchObjects(othersFirst, [podsOn(node), leasePath(node)]);
+    },
 
     moveLeader: async (node) => {
       const own = nodeClients.get(node);
@@ -236,10 +235,10 @@ export function liveObserver(
     changeMembers: async (change) => {
       const { members } = await etcd('answers');
       const voters = members.filter(({ healthy, voter }) => healthy && voter);
-      const teller = voters.flatMap(({ endpointNode = '' }) => nodeClients.get(endpointNode) ?? [])[0];
-      if (!teller) throw new BootstrapError('unreachable', 'no etcd member with a quorum responds');
+      const [client] = voters.flatMap(({ endpointNode = '' }) => nodeClients.get(endpointNode) ?? []);
+      if (!client) throw new BootstrapError('unreachable', 'no etcd member with a quorum responds');
 
-      await change(await teller.etcdClient());
+      await change(await client.etcdClient());
     },
   };
 }
@@ -272,8 +271,12 @@ export function clusterView(
   hasOwnEtcd: boolean,
 ): ClusterView {
   const nodesOf = (members: EtcdView['members']): ReadonlySet<string> =>
-    new Set(members.flatMap(({ endpointNode }) => (endpointNode === undefined ? [] : [endpointNode])));
+    new Set(members.flatMap(({ endpointNode }) => endpointNode ?? []));
   const known = view.members.filter((member) => member.endpointNode !== undefined);
+
+  const versions = new Map<string, string>();
+  for (const { endpointNode, version } of known) if (endpointNode && version) versions.set(endpointNode, version);
+
   return {
     readyApis,
     etcd: {
@@ -282,11 +285,7 @@ export function clusterView(
       answering: nodesOf(known.filter(({ version }) => version !== undefined)),
       healthy: nodesOf(known.filter(({ healthy, voter }) => healthy && voter)),
       leader: known.find(({ leader }) => leader)?.endpointNode,
-      versions: new Map(
-        known.flatMap(({ endpointNode, version }) =>
-          endpointNode && version ? [[endpointNode, version] as const] : [],
-        ),
-      ),
+      versions,
       worksAs: etcdClusterVersion(view),
       members: view.members,
       mayNotLose: hasOwnEtcd ? mayNotLose(view, nodes) : () => [],
@@ -345,11 +344,11 @@ async function readinessOf(
       () => undefined,
     ),
     // before the new kubelet renews it for the first time: the second time is ten seconds later
-    memory.renewals?.times.size === 0 && readKubeletLease(asked, node.name).then(memory.renewals.add),
+    memory.renewals?.times.size === 0 ? readKubeletLease(asked, node.name).then(memory.renewals.add) : undefined,
   ]);
 
   const etcdProblem = view && checkEtcd(view, node.name);
-  const doAllRespond = isUp && (etcdProblem ?? controllerManager ?? scheduler) === undefined;
+  const doAllRespond = isUp && [etcdProblem, controllerManager, scheduler].every((failure) => failure === undefined);
   const quick = {
     pods,
     mirrors: mirrors && doAllRespond ? await withStartTimes(node, pods, mirrors) : mirrors,
@@ -360,8 +359,8 @@ async function readinessOf(
     scheduler,
   };
 
-  const isAllButDone = checkReadiness({ ...quick, ...NOTHING_SLOW }).kind === 'good';
-  if (!isAllButDone) {
+  const passesQuickChecks = checkReadiness({ ...quick, ...NOTHING_SLOW }).kind === 'good';
+  if (!passesQuickChecks) {
     // at the first check no pod can have started or crashed yet
     memory.slow ??= { at: performance.now(), seen: NOTHING_SLOW };
     if (performance.now() - memory.slow.at < RECHECK_MS) return { ...quick, ...memory.slow.seen };
@@ -371,13 +370,13 @@ async function readinessOf(
     observeKubelet(node, asked, memory),
     node.agent.pods(),
     checkCertificates(node, nodeClient),
-    isAllButDone ? NO_START_ERRORS : readStartErrors(node, pods),
+    passesQuickChecks ? NO_START_ERRORS : readStartErrors(node, pods),
   ]);
 
   const isExcused = (need: 'etcd' | 'apiServer' | undefined) => need !== undefined && quick[need] !== undefined;
-  const excused = new Set(pods.flatMap(({ component, name }) => (isExcused(NEEDS.get(component)) ? [name] : [])));
-  const innocent = restartsIn(runs.filter(({ pod }) => excused.has(pod)));
-  memory.restarts = new Map([...memory.restarts, ...innocent]);
+  const excused = new Set(pods.filter(({ component }) => isExcused(NEEDS.get(component))).map(({ name }) => name));
+  const excusedRestarts = restartsIn(runs.filter(({ pod }) => excused.has(pod)));
+  memory.restarts = new Map([...memory.restarts, ...excusedRestarts]);
 
   const seen = { ...kubelet, crashes: crashesIn(runs, memory.restarts), certificates, ...startErrors };
   memory.slow = { at: performance.now(), seen };
@@ -401,8 +400,10 @@ async function withStartTimes(
   if (!late.length) return mirrors;
 
   const runtime = await runtimeOf(node);
+  if (runtime.source !== 'crictl') return mirrors;
+
   const all = new Map(mirrors);
-  for (const pod of runtime.source === 'crictl' ? late : []) {
+  for (const pod of late) {
     const mirror = mirrors.get(pod.name);
     const { since, isOld, hasOther } = judgePod(pod, { runtime });
     if (!mirror || isOld || hasOther) continue;

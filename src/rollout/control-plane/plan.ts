@@ -80,13 +80,13 @@ export async function planAll(request: RolloutRequest, observer: Observer, state
   if (!isOutdated) await rejectMovedCluster(request, found);
 
   const situation = { ...found.situation, needsRecovery: await lacksDataForQuorum(request, found) };
-  const areFixed = isOutdated || keepsMembers || !request.hasOwnEtcd || hasOnlyBegun(situation.nodes);
-  const members = areFixed ? NO_MEMBER_CHANGES : memberChanges(request, found);
+  const isMembershipFixed = isOutdated || keepsMembers || !request.hasOwnEtcd || hasOnlyBegun(situation.nodes);
+  const members = isMembershipFixed ? NO_MEMBER_CHANGES : memberChanges(request, found);
   const controlPlane = keepsMembers ? request.controlPlane : withFirstFlags(request.controlPlane, members, found);
 
   const change = await clusterChange({ ...request, controlPlane }, found, observer);
-  const leaves = findEmulationEnd(change);
-  if (leaves) request.onEmulationEnd?.(leaves);
+  const emulationEnd = findEmulationEnd(change);
+  if (emulationEnd) request.onEmulationEnd?.(emulationEnd);
   if (!isOutdated) rejectAll(await rejectionsOf(change));
 
   const planned = controlPlane
@@ -98,8 +98,8 @@ export async function planAll(request: RolloutRequest, observer: Observer, state
     });
 
   const apis = [...found.view.readyApis].map((node) => request.api({ ...found.view, readyApis: new Set([node]) }));
-  const { warnings, unknown: untold } = await upgradeFindings(change, await Promise.all(apis));
-  const unknown = [...unknownVersions(change), ...untold];
+  const { warnings, unknown: unchecked } = await upgradeFindings(change, await Promise.all(apis));
+  const unknown = [...unknownVersions(change), ...unchecked];
 
   const made = makePlan({
     cluster,
@@ -114,17 +114,10 @@ export async function planAll(request: RolloutRequest, observer: Observer, state
     joining: new Set(members.joining.map(({ node }) => node)),
     members: memberSteps(members, found.view.etcd.members),
   });
-  const plan: Plan = { ...made, ...(leaves && { emulationEnd: leaves }) };
+  const plan: Plan = emulationEnd ? { ...made, emulationEnd } : made;
 
-  if (plan.mode === 'first-boot' && !situation.nodes.some(({ facts }) => facts.transaction)) {
-    const at = await request.findRunningApi();
-    if (at !== undefined) {
-      const message = `an apiserver of this cluster responds at ${at}, but etcd has never run on ${request.nodes.join(', ')}: a first boot would create a second, empty cluster`;
-      const hint =
-        'check the addresses of the machines (nodes[].addresses, ssh). To replace all machines, keep one that runs in the cluster file until the new ones have joined. For a new cluster, create another directory with `bootstrap init`';
-      throw new BootstrapError('refused', message, { hint });
-    }
-  }
+  const startsNewCluster = plan.mode === 'first-boot' && !situation.nodes.some(({ facts }) => facts.transaction);
+  if (startsNewCluster) await rejectSecondCluster(request);
 
   const nodes = plan.nodes.flatMap((nodePlan) => planned.filter((each) => each.plan === nodePlan));
   return {
@@ -140,4 +133,14 @@ export async function planAll(request: RolloutRequest, observer: Observer, state
       .filter((each) => nodeChanges(each.plan))
       .flatMap(({ node, facts }) => findBlockers(facts, node, now()).map((what) => `${node.name}: ${what}`)),
   };
+}
+
+async function rejectSecondCluster(request: RolloutRequest): Promise<void> {
+  const at = await request.findRunningApi();
+  if (at === undefined) return;
+
+  const message = `an apiserver of this cluster responds at ${at}, but etcd has never run on ${request.nodes.join(', ')}: a first boot would create a second, empty cluster`;
+  const hint =
+    'check the addresses of the machines (nodes[].addresses, ssh). To replace all machines, keep one that runs in the cluster file until the new ones have joined. For a new cluster, create another directory with `bootstrap init`';
+  throw new BootstrapError('refused', message, { hint });
 }

@@ -40,25 +40,27 @@ export function checkReadiness(input: ReadinessInput): CheckResult<FailedCheck> 
   );
   // a pod that was restarted during the step and is healthy now has not failed
   const crashing = judged.filter(({ crashes }) => crashes > 0);
-  const told = judged.filter((pod) => !crashing.includes(pod) && (apiServer === undefined || isNewApiServerPod(pod)));
+  const withCurrentStatus = judged.filter(
+    (pod) => !crashing.includes(pod) && (apiServer === undefined || isNewApiServerPod(pod)),
+  );
 
   // the reason why a pod does not run is more useful than a failed connection to it
-  const reasons = new Map(judged.flatMap(({ component, name }) => [[component, startErrors.get(name)] as const]));
-  const lacks = (component: string, failure: CheckFailure) => {
+  const reasons = new Map(judged.map(({ component, name }) => [component, startErrors.get(name)]));
+  const explain = (component: string, failure: CheckFailure) => {
     const text = reasons.get(component);
     return blame(component, failure && text !== undefined ? { code: 'start-error', text } : failure);
   };
   const ofPods = [
-    ...lacks('etcd', input.etcd),
-    ...lacks('kube-apiserver', apiServer),
-    ...told.flatMap((pod) =>
-      lacks(pod.component, explainUnreadyMirrorPod(pod, { answers: isComponentHealthy(input, pod.component) })),
+    ...explain('etcd', input.etcd),
+    ...explain('kube-apiserver', apiServer),
+    ...withCurrentStatus.flatMap((pod) =>
+      explain(pod.component, explainUnreadyMirrorPod(pod, { answers: isComponentHealthy(input, pod.component) })),
     ),
     ...input.lingering.flatMap((name) =>
       blame(name, { code: 'lingering', text: 'the pod is still there, but its manifest is gone' }),
     ),
-    ...lacks('kube-controller-manager', input.controllerManager),
-    ...lacks('kube-scheduler', input.scheduler),
+    ...explain('kube-controller-manager', input.controllerManager),
+    ...explain('kube-scheduler', input.scheduler),
   ];
 
   const own = [
@@ -90,7 +92,8 @@ function describePodCrash(
   why: string | undefined,
 ): FailedCheck {
   const end = why === undefined && apiServer === undefined ? mirror?.lastTermination : undefined;
-  const text = `crashes (${count(crashes, 'restart')}${end ? `, exit status ${end.exitCode}` : ''})`;
+  const exit = end ? `, exit status ${end.exitCode}` : '';
+  const text = `crashes (${count(crashes, 'restart')}${exit})`;
   return { component, code: 'crashing', text: why === undefined ? text : `${text}: ${why}` };
 }
 
@@ -120,5 +123,5 @@ function explainUnreadyMirrorPod(
 
   const { waitingReason, waitingMessage } = mirror;
   if (waitingReason === undefined) return { code: 'starting', text: 'the pod is not ready yet' };
-  return { code: 'starting', text: `${waitingReason}${waitingMessage ? `: ${waitingMessage}` : ''}` };
+  return { code: 'starting', text: waitingMessage ? `${waitingReason}: ${waitingMessage}` : waitingReason };
 }

@@ -14,8 +14,8 @@ import { changesBesidesRenewal, expiredOn } from '../plan/expired.ts';
 import { nodeChanges, unconfirmedIn } from '../plan/has-changes.ts';
 import { modeOf } from '../plan/mode.ts';
 import { observedDigest } from '../plan/plan-document.ts';
+import { onlyRenews } from '../plan/pod-restarts.ts';
 import type { Plan } from '../plan/types.ts';
-import { isRenewal } from '../renewed-files.ts';
 import {
   describeUnhealthyRollback,
   isHealthyAfterRollback,
@@ -51,9 +51,10 @@ export async function rollOutPlan(context: ApplyContext, asked: RolloutRequest, 
   for (const member of members.dead) await removeEtcdMember(context, member);
 
   const steps = await stageRevisions(context, request, planned);
-  for (const joining of members.joining)
-    if (joining.member && !steps.some((step) => step.joining === joining))
-      await promoteRunningLearner(context, joining);
+  for (const joining of members.joining) {
+    const hasStep = steps.some((step) => step.joining === joining);
+    if (joining.member && !hasStep) await promoteRunningLearner(context, joining);
+  }
 
   if (plan.mode === 'rolling') await takeSteps(rollingSteps(context, request, steps), context.signal);
   else if (steps.length) {
@@ -119,10 +120,13 @@ async function findKeptFailures(
   { node, plan, facts, expired }: PlannedNode,
 ): Promise<readonly string[]> {
   const isKept = facts.revisions.some(({ number, takenBack }) => number === facts.current && takenBack);
-  if (!isKept || expired.certificates.length || !plan.changes.length || !plan.changes.every(isRenewal)) return [];
+  if (!isKept || expired.certificates.length || !onlyRenews(plan)) return [];
 
   const { controllerManager, scheduler } = await observer.readiness(await observer.asFound(node));
-  return [...(controllerManager ? ['kube-controller-manager'] : []), ...(scheduler ? ['kube-scheduler'] : [])];
+  const failing: string[] = [];
+  if (controllerManager) failing.push('kube-controller-manager');
+  if (scheduler) failing.push('kube-scheduler');
+  return failing;
 }
 
 /** A step that only replaces expired certificates. Rolling it back would not help. */
@@ -290,7 +294,8 @@ async function commitIfReady(
   const checks = controlPlaneChecks(observer, node, { heartbeat: false });
   const look = () => retryable(node.name, () => checks.isReadyAsBefore(), ['unreachable', 'failed']);
   const onPending = (pending: readonly string[]) => onEvent({ kind: 'readiness', node: node.name, pending });
-  if ((await waitFor(look, { seconds: gateSeconds, signal, onPending })).length) return false;
+  const pending = await waitFor(look, { seconds: gateSeconds, signal, onPending });
+  if (pending.length) return false;
 
   await commitStep({ onEvent, confirmSeconds: 0 }, step, began);
   return true;
@@ -303,8 +308,11 @@ async function awaitEtcdStop(
 ) {
   const etcdOf = ({ fileSet }: ManagedNode) => manifestsOf(fileSet).filter(({ path }) => path === ETCD_MANIFEST);
   const removed = new Map<string, readonly ManifestText[]>();
-  for (const { node } of steps)
-    if (!etcdOf(await observer.asFound(node)).length && etcdOf(node).length) removed.set(node.name, etcdOf(node));
+  for (const { node } of steps) {
+    const installed = etcdOf(await observer.asFound(node));
+    const desired = etcdOf(node);
+    if (!installed.length && desired.length) removed.set(node.name, desired);
+  }
 
   const look = async () => {
     for (const { node } of steps) await observer.refresh(node, removed.get(node.name));

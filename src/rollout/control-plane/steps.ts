@@ -70,7 +70,7 @@ export function rollingSteps(
 ): readonly NodeStep[] {
   return steps.map((step, i) => {
     const { node, plan, hasBefore, minorUpgrade, joining, isStuck, raisesQuota } = step;
-    // because there was no quorum to lose
+    // an earlier run may have started several nodes together, because there was no quorum to lose
     const begun = steps.slice(i + 1).filter((each) => hasActivationStarted(each.plan));
     const startedTogether = new Set(begun.map((each) => each.node.name));
     const gates = { controlPlane, nodes, keepsMembers, raisesQuota, startedTogether };
@@ -80,17 +80,18 @@ export function rollingSteps(
     const begin = async (permit: Permit): Promise<StepActions> => {
       await context.tests?.recordPods(node.name);
       if (joining) await addMember(context, joining);
-      const moveBack = etcd && (await moveMember(context, node));
+      const moveBack = etcd ? await moveMember(context, node) : undefined;
 
-      const checks = memberChecks(context, { ...step, permit }, async () => {
+      const awaitSafe = () => passGates(context, node.name, { ...gates, keepsMembers: true });
+      const beforeRollback = async () => {
         // it may have run for hours, and other nodes may depend on it now
-        if (isMade) await passGates(context, node.name, { ...gates, keepsMembers: true });
+        if (isMade) await awaitSafe();
         await moveBack?.();
-      });
+      };
+      const checks = memberChecks(context, { ...step, permit }, beforeRollback);
 
       // no automatic rollback to a revision that can no longer start
       const confirmSeconds = hasBefore && !minorUpgrade?.isLast ? context.confirmSeconds : 0;
-      const awaitSafe = () => passGates(context, node.name, { ...gates, keepsMembers: true });
       return buildRevisionActions(
         { ...context, confirmSeconds },
         { ...checks, awaitSafe },

@@ -37,11 +37,11 @@ const authoritiesIn = (files: readonly NodeFile[]): readonly Certificate[] =>
 
 export function expiredOn({ fileSet, facts, contents, kubeletIdentity }: ExpiredInput) {
   const files = certificateFiles(fileSet);
-  const over = expiry(files, facts.clock);
-  const wanted = files.filter(({ content }) => over(content) !== undefined).map(({ path }) => path);
+  const expiredAt = expiry(files, facts.clock);
+  const wanted = files.filter(({ content }) => expiredAt(content) !== undefined).map(({ path }) => path);
   const certificates = files.flatMap(({ path, content }) => {
     if (facts.files.get(path)?.type !== 'file') return [];
-    const notAfter = over(contents.get(path) ?? content);
+    const notAfter = expiredAt(contents.get(path) ?? content);
     return notAfter === undefined ? [] : [{ path, notAfter }];
   });
 
@@ -50,8 +50,8 @@ export function expiredOn({ fileSet, facts, contents, kubeletIdentity }: Expired
     return found.length > 0 && found.every((each) => lifeState(each, facts.clock) === 'expired');
   });
 
-  const isDelivered = certificates.some(({ path }) => path === KUBELET_CLIENT_CERTIFICATE);
-  const isOver = kubeletIdentity ? over(kubeletIdentity) !== undefined : isDelivered;
+  const isDeliveredExpired = certificates.some(({ path }) => path === KUBELET_CLIENT_CERTIFICATE);
+  const isKubeletExpired = kubeletIdentity ? expiredAt(kubeletIdentity) !== undefined : isDeliveredExpired;
   const whose = kubeletIdentity ? ('own' as const) : ('delivered' as const);
 
   return {
@@ -63,7 +63,7 @@ export function expiredOn({ fileSet, facts, contents, kubeletIdentity }: Expired
      */
     etcd: certificates.some(({ path }) => PEERS.includes(path)),
     /** The expired client certificate of the kubelet. `own`: renewed by the kubelet, which prefers it; `delivered`: from a revision. */
-    kubelet: isOver ? whose : undefined,
+    kubelet: isKubeletExpired ? whose : undefined,
     /** Files that are expired in the desired file set too, so that applying it would not help. */
     wanted,
     /** These CAs have expired on the node, and the desired files renew them. Processes read them only at startup. */
@@ -80,7 +80,8 @@ export function expiredOn({ fileSet, facts, contents, kubeletIdentity }: Expired
  */
 export function isFromOtherCa(fileSet: NodeFiles, text: Buffer | string | undefined): boolean {
   const wanted = fileSet.files.find(({ path }) => path === KUBELET_CLIENT_CERTIFICATE);
-  const [own, delivered] = [text, wanted?.content].map((each) => certificatesIn(each?.toString() ?? '')[0]);
+  const [own] = certificatesIn(text?.toString() ?? '');
+  const [delivered] = certificatesIn(wanted?.content.toString() ?? '');
   if (!own || !delivered) return false;
 
   const authorities = authoritiesIn(certificateFiles(fileSet));

@@ -26,11 +26,7 @@ export interface FileChangesInput {
 /** The changes of all files, sorted by path. */
 export function fileChanges(input: FileChangesInput): readonly FileChange[] {
   const { fileSet, facts } = input;
-  const written = fileSet.files.flatMap((file) => {
-    const now = facts.files.get(file.path);
-    const change = writing(input, file, now);
-    return change ? [change] : [];
-  });
+  const written = fileSet.files.flatMap((file) => writing(input, file, facts.files.get(file.path)) ?? []);
   const removed = leftovers(fileSet, facts).map((entry) => removing(input, entry));
   return [...written, ...removed, ...handedOver(facts, written)].sort((a, b) => (a.path < b.path ? -1 : 1));
 }
@@ -41,7 +37,8 @@ function handedOver({ shutOut }: PlanFacts, written: readonly FileChange[]): rea
 
   const { path, owner, wanted } = shutOut;
   const what = { kind: 'change', rewritten: false, sensitive: false } as const;
-  const [before, after] = [owner, wanted].map((each) => ({ sha256: '', mode: 0o700, owner: each }));
+  const before = { sha256: '', mode: 0o700, owner };
+  const after = { ...before, owner: wanted };
   return [{ ...what, path, effect: { kind: 'pods', pods: ['etcd'] }, before, after }];
 }
 
@@ -64,6 +61,7 @@ function writing(input: FileChangesInput, file: NodeFile, now: FileFacts | undef
 
   const rewritten = before?.sha256 !== after.sha256;
   const old = rewritten ? inOurForm(input, file) : file.content;
+  const oldContent = before ? (old ?? 'unknown') : undefined;
   const isSecret = file.sensitive || isRootOnly(input, file, now);
   const { path, effect, content } = file;
   return {
@@ -73,7 +71,7 @@ function writing(input: FileChangesInput, file: NodeFile, now: FileFacts | undef
     before,
     after,
     rewritten,
-    ...described(input, isSecret, before && !old ? 'unknown' : before && old, content),
+    ...described(input, isSecret, oldContent, content),
   };
 }
 
@@ -134,9 +132,10 @@ function described(
   const certificates = { before: factsIn(known), after: factsIn(after), at: now };
   if (certificates.before.length || certificates.after.length) return { sensitive: false, certificates };
 
-  const a = before === 'unknown' ? undefined : shownText(known ?? NOTHING);
-  const b = shownText(after ?? NOTHING);
-  return { sensitive: false, diff: a === undefined || b === undefined ? undefined : diff(a, b) };
+  const oldText = before === 'unknown' ? undefined : shownText(known ?? NOTHING);
+  const newText = shownText(after ?? NOTHING);
+  const areTexts = oldText !== undefined && newText !== undefined;
+  return { sensitive: false, diff: areTexts ? diff(oldText, newText) : undefined };
 }
 
 const DIGESTS = new RegExp(`^(\\s*(?:${INPUTS_DIGEST}|${MANIFEST_DIGEST}): )"?[0-9a-f]{64}"?$`, 'gm');
@@ -176,10 +175,8 @@ export function manifestReasons(
   changes: readonly FileChange[],
 ): readonly string[] {
   const inputs = (manifest: JsonMap) => below(manifest, 'metadata', 'annotations', INPUTS_DIGEST);
-  const reasons = [
-    ...fieldReasons(before, after),
-    ...(sameJson(inputs(before), inputs(after)) ? [] : inputReasons(pod, changes)),
-  ];
+  const reasons = [...fieldReasons(before, after)];
+  if (!sameJson(inputs(before), inputs(after))) reasons.push(...inputReasons(pod, changes));
   return reasons.length ? reasons : ['its manifest changes'];
 }
 

@@ -26,14 +26,16 @@ export const allPlans = ({ nodes, workers }: Pick<Plan, 'nodes' | 'workers'>): r
 
 /** The pods that start or restart. */
 export const startingPods = ({ pods }: NodePlan): readonly string[] =>
-  pods.flatMap(({ pod, kind }) => (kind === 'stop' ? [] : [pod]));
+  pods.filter(({ kind }) => kind !== 'stop').map(({ pod }) => pod);
 
 /** What starts, restarts or stops on a node: containerd, the kubelet and pods. */
-export const processChanges = (plan: NodePlan) => [
-  ...(restartsRuntime(plan) ? [{ kind: 'restart', what: 'containerd' }] : []),
-  ...(plan.kubelet === 'none' ? [] : [{ kind: plan.kubelet === 'start' ? 'start' : 'restart', what: 'kubelet' }]),
-  ...plan.pods.map(({ pod, kind }) => ({ kind, what: pod })),
-];
+export function processChanges(plan: NodePlan) {
+  const changes: { kind: string; what: string }[] = [];
+  if (restartsRuntime(plan)) changes.push({ kind: 'restart', what: 'containerd' });
+  if (plan.kubelet !== 'none') changes.push({ kind: plan.kubelet === 'start' ? 'start' : 'restart', what: 'kubelet' });
+  for (const { pod, kind } of plan.pods) changes.push({ kind, what: pod });
+  return changes;
+}
 
 /** The transaction of a revision that was activated, at least partly, but not confirmed. */
 export const unconfirmedIn = ({ transaction }: Pick<NodeFacts, 'transaction'>): NodeFacts['transaction'] =>

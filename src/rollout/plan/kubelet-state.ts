@@ -44,13 +44,15 @@ export function withStaleState(
 
   const now = { kubelet: config, kubeletFlags: kubeletFlagsOf(facts.kubeletCommand ?? []) ?? flags };
   const wanted = kubeletSetupIn(fileSet);
-  const recordedPolicy = (file: string) =>
-    textAt(parseJson(String(contents.get(inRootDir(wanted, file)) ?? '')), 'policyName');
+  const recordedPolicy = (file: string) => {
+    const text = contents.get(inRootDir(wanted, file))?.toString() ?? '';
+    return textAt(parseJson(text), 'policyName');
+  };
   const changed = listStateChanges(now, wanted, recordedPolicy);
   if (!changed.length) return plan;
 
   const files = MANAGERS.filter((each) => changed.includes(each)).map(({ file }) => inRootDir(wanted, file));
-  const podDirs = changed.includes(ROOT_DIR) && [now, wanted].map((setup) => inRootDir(setup, 'pods'));
+  const podDirs = changed.includes(ROOT_DIR) ? [inRootDir(now, 'pods'), inRootDir(wanted, 'pods')] : undefined;
   // evicted pods would never terminate
   const drains = facts.kubelet.active === 'active' && !keepsExiting(facts.kubeletProcess);
 

@@ -34,12 +34,10 @@ export interface PlanInput
   readonly createsNewEtcd?: boolean | undefined;
 }
 
-export const expiredIn = (nodes: readonly Pick<NodeSituation, 'node' | 'expired'>[]): Plan['expired'] =>
-  new Map(
-    nodes.flatMap(({ node, expired }) =>
-      expired.certificates.length || expired.kubelet ? [[node, expired] as const] : [],
-    ),
-  );
+export function expiredIn(nodes: readonly Pick<NodeSituation, 'node' | 'expired'>[]): Plan['expired'] {
+  const affected = nodes.filter(({ expired }) => expired.certificates.length || expired.kubelet);
+  return new Map(affected.map(({ node, expired }) => [node, expired]));
+}
 
 /**
  * Creates the plan of `apply` from the observed state of the cluster.
@@ -117,15 +115,14 @@ export function planNode(input: NodePlanInput): NodePlan {
 
   // a kubelet reads what was delivered at its start
   const isOfOtherCa = isFromOtherCa(fileSet, contents.get(KUBELET_CLIENT_CERTIFICATE)) || expired?.isOfOtherCa === true;
-  const identity = [
-    ...(expired?.kubelet === undefined ? [] : ['its client certificate has expired']),
-    ...(isOfOtherCa ? ['its client certificate comes from another CA now'] : []),
-  ];
+  const identityReasons: string[] = [];
+  if (expired?.kubelet !== undefined) identityReasons.push('its client certificate has expired');
+  if (isOfOtherCa) identityReasons.push('its client certificate comes from another CA now');
 
   const read = changes.filter((change) => !isOnlyForRegistration(change, input));
   const recorded = isRecorded(fileSet, facts);
   // a new revision can only be checked with a kubelet that runs
-  const staysOff = isTurnedOff(facts) && recorded && !changes.length && !transaction && !identity.length;
+  const staysOff = isTurnedOff(facts) && recorded && !changes.length && !transaction && !identityReasons.length;
 
   return {
     node: fileSet.node,
@@ -137,7 +134,7 @@ export function planNode(input: NodePlanInput): NodePlan {
     drift: driftOf(facts),
     strays,
     clashes: clashesOf(fileSet, strays, contents),
-    ...(staysOff ? { kubelet: 'none', kubeletWhy: [] } : kubeletAction(facts, read, identity)),
+    ...(staysOff ? { kubelet: 'none', kubeletWhy: [] } : kubeletAction(facts, read, identityReasons)),
     ...commandChange(fileSet, facts),
     givesUpIdentity: expired?.kubelet === 'own' || expired?.isOfOtherCa === true,
     pods: podChanges(input, changes),
@@ -149,8 +146,10 @@ export function planNode(input: NodePlanInput): NodePlan {
 function commandChange({ files }: NodeFiles, facts: PlanFacts): Pick<NodePlan, 'kubeletCommand'> {
   const dropIn = files.find(({ path }) => path === KUBELET_DROP_IN);
   const config = lastFlag(flagsIn(facts.kubeletCommand ?? []), 'config')?.value ?? KUBELET_CONFIG;
-  if (!facts.kubeletCommand || !dropIn || (config === KUBELET_CONFIG && !facts.files.has(config))) return {};
+  const lacksConfig = config === KUBELET_CONFIG && !facts.files.has(config);
+  if (!facts.kubeletCommand || !dropIn || lacksConfig) return {};
 
+  // the header can contain a token
   const shown = (words: readonly string[]) =>
     words.map((word, i) =>
       words[i - 1] === '--manifest-url-header' ? '…' : word.replace(/^(--manifest-url-header=).*/s, '$1…'),
@@ -225,9 +224,9 @@ function writtenPod(
 /** If a pod's manifest moves to another file, the pod is restarted. */
 function merged(found: readonly (PodChange & { readonly path: string })[]): PodChange[] {
   return found.flatMap(({ path, ...change }) => {
-    const [stop, start] = (['stop', 'start'] as const).map((kind) =>
-      found.find((each) => each.pod === change.pod && each.kind === kind),
-    );
+    const ofPod = found.filter(({ pod }) => pod === change.pod);
+    const stop = ofPod.find(({ kind }) => kind === 'stop');
+    const start = ofPod.find(({ kind }) => kind === 'start');
     if (!stop || !start) return [change];
     const why = [`its manifest moves from ${stop.path} to ${start.path}`];
     return path === start.path ? [{ pod: change.pod, kind: 'restart', why }] : [];
@@ -237,9 +236,11 @@ function merged(found: readonly (PodChange & { readonly path: string })[]): PodC
 /** A kubelet uses `registerWithTaints` only when it creates its Node, which it does at startup (pkg/kubelet/kubelet_node_status.go). */
 function isOnlyForRegistration({ path }: FileChange, { fileSet, contents }: NodePlanInput): boolean {
   if (path !== KUBELET_CONFIG) return false;
-  const [before, after] = [contents.get(path), fileSet.files.find((file) => file.path === path)?.content].map(
-    (content) => content && readManifest(content),
-  );
+
+  const installed = contents.get(path);
+  const desired = fileSet.files.find((file) => file.path === path)?.content;
+  const before = installed && readManifest(installed);
+  const after = desired && readManifest(desired);
   if (!before || !after || sameJson(before, after)) return false;
 
   const others = (config: JsonMap) => withEntries(config, { registerWithTaints: undefined });
@@ -253,9 +254,9 @@ const RUNS = new Set(['active', 'reloading', 'unknown']);
 
 /** Whether the kubelet must be started or restarted, and why. Changes of only a file's mode or owner do not count. */
 function kubeletAction(
-  { kubelet: { active, enabled }, current }: PlanFacts,
+  facts: PlanFacts,
   changes: readonly FileChange[],
-  identity: readonly string[],
+  identityReasons: readonly string[],
 ): { readonly kubelet: KubeletAction; readonly kubeletWhy: readonly string[] } {
   const rewritten = changes.filter((change) => change.rewritten);
   const units = rewritten.filter(({ effect }) => effect.kind === 'kubelet-unit');
@@ -263,23 +264,31 @@ function kubeletAction(
     ({ effect }) => effect.kind === 'kubelet' || (effect.kind === 'pods' && effect.kubelet === true),
   );
 
-  // a kubelet that another tool has set up already runs pods, which are replaced before it is restarted
-  const isFirst = current === undefined && !(active === 'active' && COMES_UP.has(enabled) && replacesPods(changes));
-  const start = [
-    ...(isFirst ? ['first delivery'] : []),
-    ...(RUNS.has(active) ? [] : [active === 'absent' ? 'it is not there yet' : `it is ${active}`]),
-    // before the first revision, a disabled kubelet is normal; after it, someone has decided that
-    ...(COMES_UP.has(enabled) || enabled === 'disabled' || current === undefined
-      ? []
-      : [`it does not come up at boot (${enabled || 'no unit'})`]),
-  ];
-
   const files = [...units, ...read].map(({ kind, path }) => `${path} ${VERB[kind]}`);
   // the kubelet reads its client certificate at startup (client-go, util/certificate: the store's current one)
-  const why = [...identity, ...files];
+  const why = [...identityReasons, ...files];
 
-  if (start.length) return { kubelet: 'start', kubeletWhy: current === undefined ? start : [...start, ...why] };
-  return { kubelet: units.length ? 'reload' : why.length ? 'restart' : 'none', kubeletWhy: why };
+  const start = reasonsToStartKubelet(facts, changes);
+  if (start.length) return { kubelet: 'start', kubeletWhy: facts.current === undefined ? start : [...start, ...why] };
+  if (units.length) return { kubelet: 'reload', kubeletWhy: why };
+  return { kubelet: why.length ? 'restart' : 'none', kubeletWhy: why };
+}
+
+function reasonsToStartKubelet({ kubelet, current }: PlanFacts, changes: readonly FileChange[]): readonly string[] {
+  const { active, enabled } = kubelet;
+  const isFirstRevision = current === undefined;
+  const reasons: string[] = [];
+
+  // a kubelet that another tool has set up already runs pods, which are replaced before it is restarted
+  const isTakenOver = active === 'active' && COMES_UP.has(enabled) && replacesPods(changes);
+  if (isFirstRevision && !isTakenOver) reasons.push('first delivery');
+  if (!RUNS.has(active)) reasons.push(active === 'absent' ? 'it is not there yet' : `it is ${active}`);
+
+  // before the first revision, a disabled kubelet is normal; after it, someone has decided that
+  const mayStayOffAtBoot = isFirstRevision || enabled === 'disabled';
+  if (!COMES_UP.has(enabled) && !mayStayOffAtBoot)
+    reasons.push(`it does not come up at boot (${enabled || 'no unit'})`);
+  return reasons;
 }
 
 const replacesPods = (changes: readonly FileChange[]): boolean =>

@@ -46,6 +46,8 @@ function unhealthy({ node, facts }: NodeSituation, { etcd, readyApis }: Situatio
   return readyApis.size && !readyApis.has(node) ? 'apiserver not ready' : undefined;
 }
 
+const RANK = { unconfirmed: 0, unhealthyMember: 1, unhealthy: 2, healthy: 3, leader: 4 };
+
 /**
  * The order in which nodes are updated. One at a time: first nodes with an unfinished change, because it blocks all others. Then
  * unhealthy nodes, those with an unhealthy etcd member first, because the update may fix them and there is the least to lose. The
@@ -60,20 +62,20 @@ export function orderNodes(
   const { nodes, etcd } = situation;
   if (mode !== 'rolling') return { nodes: nodes.map(({ node }) => node), unhealthy: new Map() };
 
-  const diagnostics = new Map(
-    nodes.flatMap((each) => {
-      const diagnostic = unhealthy(each, situation);
-      return diagnostic === undefined ? [] : [[each.node, diagnostic] as const];
-    }),
-  );
+  const diagnostics = new Map<string, string>();
+  for (const each of nodes) {
+    const diagnostic = unhealthy(each, situation);
+    if (diagnostic !== undefined) diagnostics.set(each.node, diagnostic);
+  }
 
   const rank = ({ node, facts }: NodeSituation) => {
-    if (unconfirmedIn(facts)) return 0;
+    if (unconfirmedIn(facts)) return RANK.unconfirmed;
     // healthy members may only be restarted when all others are running
-    if (etcd && !etcd.healthy.has(node)) return 1;
-    if (diagnostics.has(node)) return 2;
-    if (order) return 4 + order.indexOf(node);
-    return node === etcd?.leader ? 4 : 3;
+    if (etcd && !etcd.healthy.has(node)) return RANK.unhealthyMember;
+    if (diagnostics.has(node)) return RANK.unhealthy;
+    // a node that the order does not list has the index -1
+    if (order) return RANK.healthy + 1 + order.indexOf(node);
+    return node === etcd?.leader ? RANK.leader : RANK.healthy;
   };
 
   const names = [...nodes].sort((a, b) => rank(a) - rank(b)).map(({ node }) => node);

@@ -16,6 +16,7 @@ type Data = { readonly [key: string]: Json };
 export function planData(plan: Plan) {
   const { cluster, mode, quorum, leader, unhealthy, expired, nodes, workers, endpoints, objects } = plan;
   return {
+    // defaults for the keys that the parts can set
     ...{ forgets: {}, departs: [], packages: [], served: [], repairs: [] },
     ...Object.fromEntries(plan.parts.flatMap(({ data }) => Object.entries(data))),
     cluster,
@@ -55,7 +56,9 @@ export function planData(plan: Plan) {
 
 /** A change of an API object, for `-o json`. */
 export const objectData = ({ kind, object, fields, added, removed }: ObjectChange) => ({
-  ...{ kind, object, fields },
+  kind,
+  object,
+  fields,
   ...(added && { added }),
   ...(removed && { removed }),
 });
@@ -82,16 +85,14 @@ function nodeData(plan: NodePlan, role: ClusterNode['role']) {
 
 function changeData(change: FileChange) {
   const { kind, path, effect, sensitive, diff, certificates } = change;
-  const [before, after] = [change.before, change.after].map((state) =>
-    !state || hasFingerprint(change) ? state : { ...state, sha256: '' },
-  );
+
   return {
     kind,
     path,
     effect: effect.kind,
     sensitive,
-    before: stateData(before, sensitive),
-    after: stateData(after, sensitive),
+    before: stateData(change.before, change),
+    after: stateData(change.after, change),
     diff: diff ?? null,
     certificates: certificates ? certificatesData(certificates) : null,
   };
@@ -105,10 +106,12 @@ export const fingerprint = (sha256: string): string => sha256.slice(0, FINGERPRI
 /** With the fingerprint of a file of containerd, one could guess its password. */
 export const hasFingerprint = ({ sensitive, effect }: FileChange): boolean => !sensitive || effect.kind !== 'runtime';
 
-function stateData(state: FileState | undefined, sensitive: boolean) {
+function stateData(state: FileState | undefined, change: FileChange) {
   if (!state) return null;
-  const { sha256, mode, owner } = state;
-  return { sha256: sensitive ? fingerprint(sha256) : sha256, mode: octal(mode), owner };
+
+  const { mode, owner } = state;
+  const sha256 = hasFingerprint(change) ? state.sha256 : '';
+  return { sha256: change.sensitive ? fingerprint(sha256) : sha256, mode: octal(mode), owner };
 }
 
 function certificatesData({ before, after, at }: CertificatesChange): Data {

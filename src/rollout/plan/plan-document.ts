@@ -67,25 +67,18 @@ export function changesSincePlan(document: PlanDocument, plan: Plan, clusterDige
   const now = JSON.parse(planDocument(plan, { clusterDigest, at: '', by: '' })) as PlanDocument;
   if (now.cluster !== document.cluster) return [`the plan is for cluster "${document.cluster}", not "${now.cluster}"`];
 
-  const source = now.clusterDigest === document.clusterDigest ? 'the PKI, or this program' : 'the cluster file';
-  const updated = new Map(document.nodes.map((node) => [node.node, node]));
-  const names = new Set(now.nodes.map(({ node }) => node));
+  const moved: string[] = [];
+  if (now.mode !== document.mode) moved.push(`the update was ${document.mode}, and is now ${now.mode}`);
+  moved.push(...nodesMoved(document, now), ...objectsMoved(document.objects, now.objects));
+
   const packages = differing(packagesIn(document), packagesIn(now));
-  const added = (now.repairs ?? []).filter(
+  if (packages.length) moved.push(`package changes differ on ${listed(packages, 6)}`);
+
+  const newRepairs = (now.repairs ?? []).filter(
     (repair) => !document.repairs?.some((each) => isDeepStrictEqual(each, repair)),
   );
-
-  const moved = [
-    ...(now.mode === document.mode ? [] : [`the update was ${document.mode}, and is now ${now.mode}`]),
-    ...[...updated.keys()].filter((name) => !names.has(name)).map((name) => `${name}: is no longer updated`),
-    ...now.nodes.flatMap((node) => {
-      const before = updated.get(node.node);
-      return before ? nodeMoved(before, node, source) : [`${node.node}: was not updated by the plan`];
-    }),
-    ...objectsMoved(document.objects, now.objects),
-    ...(packages.length ? [`package changes differ on ${listed(packages, 6)}`] : []),
-    ...new Set(added.map(({ node }) => `${node}: needs a repair that is not in the plan`)),
-  ];
+  for (const node of new Set(newRepairs.map((repair) => repair.node)))
+    moved.push(`${node}: needs a repair that is not in the plan`);
 
   // the plan names the fields of objects, but not their values
   const hasOtherValues = !moved.length && now.objects?.length !== 0 && now.clusterDigest !== document.clusterDigest;
@@ -96,13 +89,28 @@ export function changesSincePlan(document: PlanDocument, plan: Plan, clusterDige
 export const repairsNoLongerDue = ({ repairs = [] }: PlanDocument, plan: Plan) =>
   repairs.filter((repair) => !planData(plan).repairs.some((each) => isDeepStrictEqual(each, repair)));
 
+function nodesMoved(then: PlanDocument, now: PlanDocument): readonly string[] {
+  const planned = new Map(then.nodes.map((node) => [node.node, node]));
+  const names = new Set(now.nodes.map(({ node }) => node));
+  const lines = [...planned.keys()].filter((name) => !names.has(name)).map((name) => `${name}: is no longer updated`);
+
+  const source = now.clusterDigest === then.clusterDigest ? 'the PKI, or this program' : 'the cluster file';
+  for (const node of now.nodes) {
+    const before = planned.get(node.node);
+    if (before) lines.push(...nodeMoved(before, node, source));
+    else lines.push(`${node.node}: was not updated by the plan`);
+  }
+  return lines;
+}
+
 function nodeMoved(then: DocumentNode, now: DocumentNode, source: string): readonly string[] {
   const changed = differing(filesIn(then), filesIn(now));
   const paths = changed.length ? `: ${listed(changed, 6)}` : '';
-  return [
-    ...(then.observed === now.observed ? [] : [`${now.node}: its files or its revision have changed${paths}`]),
-    ...(then.digest === now.digest ? [] : [`${now.node}: the desired files have changed, with ${source}${paths}`]),
-  ];
+
+  const lines: string[] = [];
+  if (then.observed !== now.observed) lines.push(`${now.node}: its files or its revision have changed${paths}`);
+  if (then.digest !== now.digest) lines.push(`${now.node}: the desired files have changed, with ${source}${paths}`);
+  return lines;
 }
 
 function objectsMoved(then: PlanDocument['objects'], now: PlanDocument['objects']): readonly string[] {
@@ -154,10 +162,6 @@ export function observedDigest(facts: PlanFacts, fileSet: NodeFiles): string {
     ...index,
   ];
 
-  return sha256(
-    lines
-      .map((line) => `${JSON.stringify(line)}\n`)
-      .sort()
-      .join(''),
-  );
+  const texts = lines.map((line) => `${JSON.stringify(line)}\n`);
+  return sha256(texts.sort().join(''));
 }

@@ -34,8 +34,7 @@ export function mayCure({ changes, currentRevision }: NodePlan, image: string | 
 
 /** The static pods that get a new manifest. An API server that only leaves service for its etcd member shares the state of that member. */
 export function listReplacedPods({ pods, changes }: NodePlan): readonly string[] {
-  const rewritten = changes.flatMap(({ effect, rewritten }) =>
-    rewritten && effect.kind === 'manifest' ? effect.pod : [],
-  );
-  return pods.filter(({ pod, kind }) => kind === 'restart' && rewritten.includes(pod)).map(({ pod }) => pod);
+  const getsNewManifest = (pod: string) =>
+    changes.some(({ effect, rewritten }) => rewritten && effect.kind === 'manifest' && effect.pod === pod);
+  return pods.filter(({ pod, kind }) => kind === 'restart' && getsNewManifest(pod)).map(({ pod }) => pod);
 }

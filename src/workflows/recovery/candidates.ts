@@ -36,7 +36,7 @@ export async function readMembers(
   const read = async (node: ManagedNode) => {
     const [copy] = await Promise.all([
       readMember(connections, node),
-      silent.includes(node.name) && rejectIfWriting(run, node),
+      silent.includes(node.name) ? rejectIfWriting(run, node) : undefined,
     ]);
     return { ...copy, instance: instance ?? '' };
   };
@@ -54,7 +54,8 @@ async function rejectIfWriting({ signal }: Run, node: ManagedNode): Promise<void
   if (before === undefined) return;
 
   await pause(IDLE_MS, signal);
-  if (((await revisionOn(node, databaseOf(node))) ?? before) === before) return;
+  const after = await revisionOn(node, databaseOf(node));
+  if (after === undefined || after === before) return;
 
   throw new BootstrapError('refused', 'its database is changing, so its member may be part of a quorum', {
     node: node.name,
@@ -90,52 +91,71 @@ export async function withSnapshots(
   const { snapshots, failures } = await listOwnSnapshots(run, opened, opened.connections);
   const unread = snapshots.map((each) => ({ ...each, ...originFor(each, own), data: notRead(undefined) }));
   const found = new Map(unread.map((each) => [each.source, each]));
-  const [cluster = [], other] = clustersOf([...members, ...unread], own);
+  const [cluster = [], otherCluster] = clustersOf([...members, ...unread], own);
+  // with several clusters, the user must choose first
+  const toRead = otherCluster ? [] : cluster;
 
-  /** Of intact snapshots, by their name: a file in the bucket has the name that it has on its node. */
-  const revisions = new Map<string, number>();
-  const finishedUploads = new Set<string>();
-  let floor = 0;
-
-  const examine = async (snapshot: ListedSnapshot): Promise<ReadData> => {
-    const { place, source, time } = snapshot;
-    const name = basename(source).replace(/\.age$/, '');
-    const uploads = place === 'bucket' ? name.replace(/[\dT-]{17}Z\.db$/, '') : '';
-    if (finishedUploads.has(uploads)) return notRead(0);
-    const atMost = place === 'bucket' ? revisions.get(name) : floor ? await revisionOf(opened, snapshot) : undefined;
-    const data =
-      atMost !== undefined && atMost <= floor ? notRead(atMost) : await readSnapshot(run, opened, snapshot, fetched);
-    const revision = data.kind === 'intact' ? data.revision : data.kind === 'unreadable' ? data.atMost : undefined;
-    if (revision !== undefined) revisions.set(name, revision);
-    // a name from the future comes from a wrong clock
-    if (uploads && data.kind !== 'damaged' && Date.parse(time) <= Date.now()) finishedUploads.add(uploads);
-    return data;
-  };
-
-  for (const { source } of other ? [] : cluster) {
+  const readIfNewer = snapshotReader(run, opened, fetched);
+  let bestRevision = 0;
+  for (const { source } of toRead) {
     const snapshot = found.get(source);
     if (!snapshot) continue;
 
-    const data = await examine(snapshot);
+    const data = await readIfNewer(snapshot, bestRevision);
     found.set(source, { ...snapshot, data });
     if (data.kind !== 'intact') continue;
 
     const accepted = newestFirst(withHashes<ReadCandidate>([...members, ...found.values()]));
-    floor = accepted.find(({ member }) => member === undefined)?.data.revision ?? 0;
+    const bestSnapshot = accepted.find(({ member }) => member === undefined);
+    bestRevision = bestSnapshot?.data.revision ?? 0;
   }
 
-  const places = failures.map(
-    (error): ReadCandidate => ({
-      source: '',
-      instance: own ?? '',
-      data: {
-        kind: 'unreadable',
-        why: error.hint ? `${error.message} (${error.hint})` : error.message,
-        isDenied: error instanceof BucketDenied,
-      },
-    }),
-  );
+  const places = failures.map((error) => unlistedPlace(error, own));
   return withHashes<ReadCandidate>([...members, ...found.values(), ...places]);
+}
+
+/** Returns a function that reads a snapshot, unless that is known not to be newer than the best one so far. */
+function snapshotReader(run: Run, opened: ConnectedCluster, fetched: Set<string>) {
+  /** By the name of the snapshot: a file in the bucket has the name that it has on its node. */
+  const revisions = new Map<string, number>();
+  /** The name prefixes of nodes whose older uploads are not needed. */
+  const finishedUploads = new Set<string>();
+
+  async function peekRevision(snapshot: ListedSnapshot, bestRevision: number): Promise<number | undefined> {
+    if (snapshot.place === 'bucket') return revisions.get(nameOf(snapshot));
+    return bestRevision ? revisionOf(opened, snapshot) : undefined;
+  }
+
+  return async (snapshot: ListedSnapshot, bestRevision: number): Promise<ReadData> => {
+    const uploads = snapshot.place === 'bucket' ? nameOf(snapshot).replace(TIME_SUFFIX, '') : '';
+    if (finishedUploads.has(uploads)) return notRead(0);
+
+    const atMost = await peekRevision(snapshot, bestRevision);
+    const isSuperseded = atMost !== undefined && atMost <= bestRevision;
+    const data = isSuperseded ? notRead(atMost) : await readSnapshot(run, opened, snapshot, fetched);
+
+    const revision = highestRevision(data);
+    if (revision !== undefined) revisions.set(nameOf(snapshot), revision);
+    // a name from the future comes from a wrong clock
+    if (uploads && data.kind !== 'damaged' && Date.parse(snapshot.time) <= Date.now()) finishedUploads.add(uploads);
+    return data;
+  };
+}
+
+const TIME_SUFFIX = /[\dT-]{17}Z\.db$/;
+
+const nameOf = ({ source }: ListedSnapshot): string => basename(source).replace(/\.age$/, '');
+
+function highestRevision(data: ReadData): number | undefined {
+  if (data.kind === 'intact') return data.revision;
+  return data.kind === 'unreadable' ? data.atMost : undefined;
+}
+
+/** A node or bucket whose snapshots could not be listed. */
+function unlistedPlace(error: BootstrapError, own: Instance | undefined): ReadCandidate {
+  const why = error.hint ? `${error.message} (${error.hint})` : error.message;
+  const isDenied = error instanceof BucketDenied;
+  return { source: '', instance: own ?? '', data: { kind: 'unreadable', why, isDenied } };
 }
 
 /** A file that the user has put into `snapshots/` names no cluster. Its contents are checked like those of the others. */

@@ -152,33 +152,28 @@ async function checkMachines(
   };
 
   const inspect = async (node: ManagedNode) => {
-    try {
-      const planned = await planNode(node);
-      // a new machine has no earlier settings
-      if (planned.facts.current === undefined) return [];
-      const obstacles = loaded.cluster.bundle ? [] : await findMissingImages(planned);
-      obstacles.push(...planned.kubeletObstacles);
-      const stored = await findNode(apiOfStored(objects), node.name);
-      // a snapshot may still have the Node of a machine that was replaced since
-      const isEdited = /provider-?id/i.test(
-        changedLines(planned, KUBELET_CONFIG) + changedLines(planned, KUBELET_DROP_IN),
-      );
-      const rejections = isEdited
-        ? findProviderIdChange(node.name, stored?.spec?.providerID, node.node.providerID)
-        : [];
-      if (!force) rejections.push(...findCapacityChange(planned));
-      if (!repeatsRolledBack) rejections.push(...(await findRolledBackEdit(planned)));
-      if (restartsRuntime(planned.plan)) rejections.push(...(await findMovedContainerdDirs(node)));
-      return [{ ...planned, rejections, obstacles: obstacles.map((what) => `${node.name}: ${what}`) }];
-    } catch (error) {
-      // `apply` reports or repairs a broken machine
-      if (signal.aborted || !(error instanceof BootstrapError)) throw error;
-      return [];
-    }
+    const planned = await planNode(node);
+    // a new machine has no earlier settings
+    if (planned.facts.current === undefined) return [];
+    const obstacles = loaded.cluster.bundle ? [] : await findMissingImages(planned);
+    obstacles.push(...planned.kubeletObstacles);
+
+    const rejections = [...(await findEditedProviderId(planned, objects))];
+    if (!force) rejections.push(...findCapacityChange(planned));
+    if (!repeatsRolledBack) rejections.push(...(await findRolledBackEdit(planned)));
+    if (restartsRuntime(planned.plan)) rejections.push(...(await findMovedContainerdDirs(node)));
+    return [{ ...planned, rejections, obstacles: obstacles.map((what) => `${node.name}: ${what}`) }];
   };
 
+  // `apply` reports or repairs a broken machine
+  const inspectUnlessBroken = (node: ManagedNode) =>
+    inspect(node).catch((error: unknown) => {
+      if (signal.aborted || !(error instanceof BootstrapError)) throw error;
+      return [];
+    });
+
   const machines = [...connections.controlPlane, ...connections.workers];
-  const changing = (await mapConcurrent(machines, inspect, MACHINES_AT_ONCE)).flat();
+  const changing = (await mapConcurrent(machines, inspectUnlessBroken, MACHINES_AT_ONCE)).flat();
   rejectAll(changing.flatMap(({ rejections }) => rejections));
 
   const surveyed = new Map(changing.map((each) => [each.node.name, each]));
@@ -187,6 +182,18 @@ async function checkMachines(
   if (!isUpgrade) return;
   const existing = changing.map(({ node }) => node);
   rejectBlockedPlan([await checkMachinesForUpgrade(loaded.cluster, { machines: existing, signal, force })]);
+}
+
+/** Only an edit counts: a snapshot may still have the Node of a machine that was replaced since. */
+async function findEditedProviderId(
+  planned: PlannedNode,
+  objects: readonly StoredObject[],
+): Promise<readonly Rejection[]> {
+  const { name, node } = planned.node;
+  const stored = await findNode(apiOfStored(objects), name);
+  const edits = changedLines(planned, KUBELET_CONFIG) + changedLines(planned, KUBELET_DROP_IN);
+  if (!/provider-?id/i.test(edits)) return [];
+  return findProviderIdChange(name, stored?.spec?.providerID, node.providerID);
 }
 
 /** Lines that a plan adds to or removes from this file. */
@@ -224,11 +231,11 @@ export function mayStopPods(now: JsonMap, desired: JsonMap | undefined, flagDiff
 export function findCapacityChange(planned: PlannedNode): readonly Rejection[] {
   const { node, running, plan } = planned;
   if (!running.kubelet || (plan.recorded && !revertsKubeletEdit(planned))) return [];
-  if (
-    !plan.staleState &&
-    !mayStopPods(running.kubelet, runningWith(node.fileSet).kubelet, changedLines(planned, KUBELET_DROP_IN))
-  )
-    return [];
+
+  const desired = runningWith(node.fileSet).kubelet;
+  const isRisky =
+    plan.staleState !== undefined || mayStopPods(running.kubelet, desired, changedLines(planned, KUBELET_DROP_IN));
+  if (!isRisky) return [];
 
   const what = `the new kubelet settings of ${node.name} may stop running pods, which cannot be checked during a recovery`;
   const way = plan.recorded

@@ -45,6 +45,7 @@ export async function rejectOldQuorum({ cluster, rendered, connections }: Connec
     return (await readyz(api, options).finally(() => api.close())).ok;
   };
 
+  // from here (no node), and from each node; each result lists the place if the check succeeds
   const probe = <Place extends HostPort>(place: Place, check: (reach: Reach, place: Place) => Promise<boolean>) =>
     [undefined, ...controlPlane].map(async (node) => {
       try {
@@ -71,12 +72,11 @@ export async function rejectOldQuorum({ cluster, rendered, connections }: Connec
     });
 
   const endpoints = [...(cluster.endpoint ? [cluster.endpoint] : []), ...(identities.endpoints?.former ?? [])];
-  const [atMembers = [], atEndpoints = []] = await Promise.all(
-    [probes, endpoints.flatMap((place) => probe(place, isReady))].map(async (all) => (await Promise.all(all)).flat()),
-  );
-  const places = [
-    ...new Set([...atMembers, ...(atEndpoints.length && !(await hasOwnQuorum(connections)) ? atEndpoints : [])]),
-  ];
+  const endpointProbes = endpoints.flatMap((place) => probe(place, isReady));
+  const [atMembers, atEndpoints] = await Promise.all([placesFoundBy(probes), placesFoundBy(endpointProbes)]);
+
+  const leadToOldMachines = atEndpoints.length > 0 && !(await hasOwnQuorum(connections));
+  const places = [...new Set(leadToOldMachines ? [...atMembers, ...atEndpoints] : atMembers)];
   if (!places.length) return;
 
   const message = `the cluster still has a quorum at its old addresses (${listed(places)}), so nothing was changed`;
@@ -84,6 +84,8 @@ export async function rejectOldQuorum({ cluster, rendered, connections }: Connec
     hint: 'if the new machines are clones, a move would create a second cluster. Shut the old machines down, and run this command again; or set the previous addresses in the cluster file again',
   });
 }
+
+const placesFoundBy = async (probes: readonly Promise<string[]>[]) => (await Promise.all(probes)).flat();
 
 /** Otherwise, an endpoint that works leads to other machines. */
 async function hasOwnQuorum(connections: Connections): Promise<boolean> {
@@ -102,7 +104,8 @@ export async function rejectMovedMembers({ controlPlane, observer }: Connections
   const begun = await readBegunMove(controlPlane, found);
   if (!move && !begun) return;
 
-  const command = move && !begun && !(await lacksQuorumAfter(move, all, found)) ? 'apply' : 'recover';
+  const keepsQuorum = move && !begun && !(await lacksQuorumAfter(move, all, found));
+  const command = keepsQuorum ? 'apply' : 'recover';
   throw new BootstrapError('refused', move ? moveText(move) : 'a move to new addresses was interrupted', {
     hint: `run \`bootstrap ${command}\` first`,
   });
@@ -112,9 +115,8 @@ export async function rejectMovedMembers({ controlPlane, observer }: Connections
 export async function rejectMissingAddresses({ cluster, connections }: ConnectedCluster): Promise<void> {
   const check = async ({ name, node, fileSet, recheck }: ManagedNode) => {
     const etcd = runningWith(fileSet).processes.get('etcd');
-    const hosts = ((etcd && etcdSetting(etcd, 'listen-peer-urls')) ?? '')
-      .split(',')
-      .map((url) => parseEtcdUrl(url)?.host);
+    const urls = etcd ? etcdSetting(etcd, 'listen-peer-urls') : undefined;
+    const hosts = (urls ?? '').split(',').map((url) => parseEtcdUrl(url)?.host);
     const needed = node.addresses.find((address) => hosts.some((host) => host && sameAddress(host, address)));
     if (needed === undefined) return;
 

@@ -37,8 +37,8 @@ export function chooseData(candidates: readonly Candidate[], own: Instance | und
   const clusters = clustersOf(candidates, own);
   const instance = clusters[0]?.[0].instance;
   // an empty cluster may have been created by mistake, or on purpose
-  if (clusters.length > 1 || (instance !== undefined && instance !== own && beganEmpty(own ?? '')))
-    return { kind: 'clusters', clusters };
+  const isOfEarlierCluster = instance !== undefined && instance !== own && beganEmpty(own ?? '');
+  if (clusters.length > 1 || isOfEarlierCluster) return { kind: 'clusters', clusters };
 
   const ours = candidates.filter((each) => each.time === undefined || each.instance === instance);
   const [best, ...others] = newestFirst(ours);
@@ -62,10 +62,8 @@ export function clustersOf<Data extends { readonly kind: string }>(
 ): Clusters<Data> {
   const hasMember = candidates.some(({ member, data }) => member !== undefined && data.kind !== 'damaged');
   const snapshots = candidates.filter((each): each is Snapshot<Data> => each.time !== undefined);
-  return byInstance(
-    hasMember && own !== undefined ? snapshots.filter(({ instance }) => instance === own) : snapshots,
-    own,
-  );
+  const isOnlyOwn = hasMember && own !== undefined;
+  return byInstance(isOnlyOwn ? snapshots.filter(({ instance }) => instance === own) : snapshots, own);
 }
 
 /** The intact candidates, without those that the majority contradicts or a restore has replaced. */
@@ -125,10 +123,10 @@ export function membersNewerThan(
   members: readonly Candidate[],
   sound: readonly string[],
 ): readonly string[] {
+  const hasLaterWrites = (each: IntactCandidate) =>
+    each.data.revision > named.data.revision && !contradicts(named, each) && !isUnusedRestore(each.data, named.data);
   const isNewer = (each: IntactCandidate) =>
-    each.instance !== named.instance ||
-    hasReplaced(each.data, named.data) ||
-    (each.data.revision > named.data.revision && !contradicts(named, each) && !isUnusedRestore(each.data, named.data));
+    each.instance !== named.instance || hasReplaced(each.data, named.data) || hasLaterWrites(each);
 
   return sound.filter((name) => members.filter(isIntact).some((each) => each.member === name && isNewer(each)));
 }

@@ -87,19 +87,20 @@ export function unfinishedRestore(observed: ObservedEtcd): UnfinishedRestore | u
   );
 
   // while there is a quorum, its data was not replaced, and `apply` restarts stopped members
-  const { restore } =
-    begun.find(({ restore: { state } }) => state !== 'prepared' && (state !== 'stopped' || !alive)) ?? {};
+  const mustBeFinished = ({ state }: RestoreFacts) => state !== 'prepared' && (state !== 'stopped' || !alive);
+  const records = begun.map((each) => each.restore);
+  const restore = records.find(mustBeFinished);
   if (!restore) return undefined;
   rejectIfUnreachable(observed);
 
-  const records = begun.map((each) => each.restore);
-  const isWhole = findUnfinishedRestore(records, restore.sha256) !== undefined;
-  const isPlaced = isWhole && records.every(({ state }) => state === 'placed');
-  const isShort = !alive && restore.state === 'placed' && holders.length < quorumOf(observed.nodes.length);
-  const isResumable = isPlaced || (isWhole && !isShort);
+  const isSameEverywhere = findUnfinishedRestore(records, restore.sha256) !== undefined;
+  const isPlaced = isSameEverywhere && records.every(({ state }) => state === 'placed');
+  const hasTooFewMembers = !alive && restore.state === 'placed' && holders.length < quorumOf(observed.nodes.length);
+  const isResumable = isPlaced || (isSameEverywhere && !hasTooFewMembers);
 
   const isRecent = observed.now - Date.parse(restore.time.replace(/T(..)(..)/, 'T$1:$2:')) < AWAITED_MS;
-  if (alive && !(restore.state === 'awaited' ? isRecent : isResumable)) throw keepsQuorum(restore);
+  const isSafeWithQuorum = restore.state === 'awaited' ? isRecent : isResumable;
+  if (alive && !isSafeWithQuorum) throw keepsQuorum(restore);
 
   return {
     kind: 'unfinished',
@@ -139,7 +140,8 @@ export function findUnfinishedRestore(
   );
 
   // no node can be finished before one is active
-  return isSame && (first?.state === 'placed' || known.length === begun.length) ? first : undefined;
+  const hasReachedAllNodes = first?.state === 'placed' || known.length === begun.length;
+  return isSame && hasReachedAllNodes ? first : undefined;
 }
 
 /**
@@ -156,7 +158,8 @@ export function etcdDataState(observed: ObservedEtcd, verdict: DataVerdict): Etc
   const possible = dataForQuorum(observed, [...sound, ...unreachableIn(observed)]);
   const hasQuorum = damaged.size ? haveQuorumWithout(damaged, members) : leader !== undefined;
   const isMoved = move !== undefined && needsRestore(move, possible.counted);
-  if (!disputed.length && !isMoved && (hasQuorum || isEnough))
+  const canKeepData = !disputed.length && !isMoved && (hasQuorum || isEnough);
+  if (canKeepData)
     return { kind: 'none', damaged, canRebuild: hasQuorum || canRebuild(verdict, members, nodes.length) };
 
   rejectIfUnreachable(observed);
@@ -203,7 +206,8 @@ export function membersToDiscard(
   const forAll = '`bootstrap recover` rebuilds the damaged members';
   if (only !== undefined && damaged.size && blocked.includes(only))
     throw refused(`${what}, not that of ${only}`, forAll);
-  if (only === undefined ? !damaged.size : !damaged.has(only)) return new Map();
+  const hasNothingToDiscard = only === undefined ? !damaged.size : !damaged.has(only);
+  if (hasNothingToDiscard) return new Map();
 
   if (!canRebuild(verdict, members, nodes))
     throw refused(

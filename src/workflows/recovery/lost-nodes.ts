@@ -11,13 +11,16 @@ import { type Instance, instanceOn } from '../backup/instances.ts';
 import { rootOf, servingEtcd } from '../encryption-status.ts';
 import { withSnapshots } from './candidates.ts';
 
+const MAX_NAME_LENGTH = 253;
+
+/** The names of the Nodes at a revision of etcd. */
 type NodesAt = Pick<IntactData, 'revision' | 'nodes'>;
 
 /** The Nodes that the newest of the other copies has, but the restored one lacks. Those of older copies were deleted on purpose. Pure. */
 export function findLostNodes(restored: NodesAt, others: readonly NodesAt[]): readonly string[] {
   const [newest] = [restored, ...others].sort((a, b) => b.revision - a.revision);
   const kept = new Set(restored.nodes);
-  return (newest?.nodes ?? []).filter((name) => !kept.has(name)).map((name) => oneLine(name, 253));
+  return (newest?.nodes ?? []).filter((name) => !kept.has(name)).map((name) => oneLine(name, MAX_NAME_LENGTH));
 }
 
 export const intactIn = (
@@ -48,7 +51,8 @@ export async function readLostNodes(
   const current = await readCurrentNodes(opened);
   const own = await instanceOn(opened.connections.controlPlane);
   const lost = findLostNodes(restored, current);
-  if (current.length && (instance ?? own) === own) return lost;
+  const isSameCluster = instance === undefined || instance === own;
+  if (current.length && isSameCluster) return lost;
 
   // without a member of the same cluster, only later snapshots show which Nodes have joined since
   const snapshots = await withSnapshots(run, opened, [], instance ?? own, new Set()).catch(unlessRejected);

@@ -39,12 +39,14 @@ export async function installMovedFiles(node: ManagedNode, permit: Permit): Prom
   const { agent, fileSet, digest } = node;
   const facts = await factsOf(node);
   const transaction = unconfirmedIn(facts);
-  const activate = async (revision: number) =>
-    void (await permit.use(agent).activate(revision, { kubelet: 'start', confirmSeconds: 0 }));
+  const activate = async (revision: number) => {
+    await permit.use(agent).activate(revision, { kubelet: 'start', confirmSeconds: 0 });
+  };
+  const isCommitted = facts.revisions.some((each) => each.number === facts.current && each.digest === digest);
 
   if (transaction?.digest === digest) return activate(transaction.to);
   if (transaction) await settleRevision(node, permit);
-  else if (facts.revisions.some((each) => each.number === facts.current && each.digest === digest)) return;
+  else if (isCommitted) return;
 
   const isDesired = (manifest: string) => fileSet.files.some(({ path }) => path === manifest);
   // otherwise, their old pods would keep their ports until the kubelet has reached the API
@@ -76,7 +78,10 @@ export async function readBegunMove(
     return facts && hasRestored(facts) ? [{ node, facts }] : [];
   });
 
-  const move = findBegunMove((await Promise.all(restored.map(({ node, facts }) => readAddresses(node, facts)))).flat());
-  if (move || !restored.some(({ facts }) => unconfirmedIn(facts))) return move;
+  const addresses = await Promise.all(restored.map(({ node, facts }) => readAddresses(node, facts)));
+  const move = findBegunMove(addresses.flat());
+  if (move) return move;
+
+  if (!restored.some(({ facts }) => unconfirmedIn(facts))) return undefined;
   return { members: [], voters: controlPlane.length, clientUrls: [] };
 }

@@ -92,7 +92,7 @@ export async function startLateMembers(
     !begunRestore(facts) &&
     facts.etcdData.length > 0 &&
     !facts.manifests.includes(basename(ETCD_MANIFEST));
-  const late = looked.flatMap(({ node, facts }) => (isLate(facts) ? [node] : []));
+  const late = looked.filter(({ facts }) => isLate(facts)).map(({ node }) => node);
   if (!late.length) return;
 
   const names = late.map(({ name }) => name);

@@ -6,7 +6,7 @@ import { hasRestored } from '../../machines/node-facts.ts';
 import type { Permit } from '../../machines/permit.ts';
 import type { ClusterDirectory } from '../../operation/cluster-directory.ts';
 import type { Connections } from '../../operation/connections.ts';
-import { NO_LOCKS, withChange } from '../../operation/open-cluster.ts';
+import { type ConnectedCluster, NO_LOCKS, withChange } from '../../operation/open-cluster.ts';
 import type { RolloutTimes, Run } from '../../operation/run.ts';
 import { outsiders } from '../../rollout/control-plane/members.ts';
 import { askGateProgram, disruptNode, only } from '../../rollout/disrupt-node.ts';
@@ -42,67 +42,97 @@ const REMOVED: Damage = { kind: 'removed', evidence: 'the quorum does not list i
  * @throws BootstrapError `refused` if the other members have no quorum, or it is unknown which members are wrong
  */
 export function discardDamaged(run: Run, request: RebuildRequest): Promise<ReadonlyMap<string, string>> {
-  const { space, loaded, only: chosen, needed, dryRun, times } = request;
-  return withChange(
-    run,
-    { space, loaded, needed, ...(dryRun && { locks: NO_LOCKS }) },
-    async ({ connections, rendered }, { record }) => {
-      const replaced = rendered.identities.replacement?.node;
-      const { controlPlane, observer } = connections;
-      const look = async () => {
-        const observed = await observeMembers(loaded.cluster, connections);
-        const restored = [...observed.facts].filter(([, facts]) => hasRestored(facts)).map(([name]) => name);
-        if (chosen !== undefined) rejectIfRestoring(restored);
-        const judged = await judgeData(connections, observed);
-        const removed = outsiders(controlPlane, observed.found, replaced).map((name) => [name, REMOVED] as const);
-        const verdict = { ...judged, damaged: new Map([...judged.damaged, ...removed]) };
-        const damaged = membersToDiscard(verdict, observed.members, observed.nodes.length, chosen);
-        const { answering } = observed.found.view.etcd;
-        const isFreed = damaged.size === verdict.damaged.size;
-        const stopped = [...new Set([...verdict.blocked, ...verdict.confirmed])].filter((name) => !answering.has(name));
-        const isCompared = isFreed && verdict.confirmed.length > 0;
-        return { damaged, waiting: isFreed ? stopped : [], isCompared, observed };
-      };
-      const planned = await run.step('checking the etcd data', look);
-      if (!planned.damaged.size && !planned.waiting.length && !planned.isCompared) return new Map();
-      await request.confirmDiscard(planned.damaged, planned.waiting);
-      if (dryRun) return new Map();
-      for (const name of [...planned.damaged.keys(), ...planned.waiting])
-        await askGateProgram({ gate: times.gate, signal: run.signal }, name);
-      // the prompt and the gate may have waited for hours
-      const { damaged, waiting, isCompared, observed } = await look();
-      const [other] = [...damaged.keys()].filter((name) => !planned.damaged.has(name));
-      if (other !== undefined)
-        throw new BootstrapError('refused', `the etcd data of ${other} is damaged too; nothing was changed`, {
-          hint: 'run the same command again',
-        });
-      const change = async () => {
-        const { members } = (await observer.cluster()).etcd;
-        for (const name of damaged.keys()) await observer.moveLeader(name);
-        const kept = new Map<string, string>();
-        for (const [node, damage] of damaged) {
-          const discard = async (permit: Permit) => {
-            for (const moved of await discardMembers(run, connections, new Map([[node, damage]]), permit))
-              kept.set(...moved);
-            // the replacement has deleted its Node, and a kubelet registers only when it starts
-            const agent = controlPlane.find(({ name }) => name === node)?.agent;
-            if (agent && node === replaced) await permit.use(agent).restartProcesses([]);
-          };
-          // `look` has checked the quorum
-          await disruptNode(run, { node, begin: only(discard) });
-        }
-        await startMembers(run, connections, waiting);
-        // the others accept writes again before the new members have joined
-        const ids = members.flatMap(({ id, name }) => (damaged.has(name) ? id : []));
-        const isOver = ({ memberId, alarm }: EtcdAlarm) => ids.includes(memberId) || (isCompared && alarm === CORRUPT);
-        if (isCompared || members.some(({ id, alarms }) => alarms.length && ids.includes(id)))
-          await observer.changeMembers((etcd) => disarmWhere(etcd, isOver));
-        await awaitApiServers(run, connections, waiting);
-        return kept;
-      };
-      return record(change, { lacksQuorum: observed.leader === undefined });
-    },
-  );
+  const { space, loaded, needed, dryRun, times } = request;
+  const opening = { space, loaded, needed, ...(dryRun && { locks: NO_LOCKS }) };
+  return withChange(run, opening, async (opened, { record }) => {
+    const planned = await run.step('checking the etcd data', () => planRebuild(opened, request.only));
+    if (!planned.damaged.size && !planned.waiting.length && !planned.isCompared) return new Map();
+
+    await request.confirmDiscard(planned.damaged, planned.waiting);
+    if (dryRun) return new Map();
+    for (const name of [...planned.damaged.keys(), ...planned.waiting])
+      await askGateProgram({ gate: times.gate, signal: run.signal }, name);
+
+    // the prompt and the gate may have waited for hours
+    const current = await planRebuild(opened, request.only);
+    const other = [...current.damaged.keys()].find((name) => !planned.damaged.has(name));
+    if (other !== undefined)
+      throw new BootstrapError('refused', `the etcd data of ${other} is damaged too; nothing was changed`, {
+        hint: 'run the same command again',
+      });
+
+    return record(() => rebuild(run, opened, current), { lacksQuorum: current.lacksQuorum });
+  });
+}
+
+interface RebuildPlan {
+  /** The members whose data is moved aside. */
+  readonly damaged: DamagedMembers;
+  /** Stopped members that can start afterwards. */
+  readonly waiting: readonly string[];
+  /** A comparison has confirmed the data of suspected members, and no damage is left, so the alarm CORRUPT can be cleared. */
+  readonly isCompared: boolean;
+  readonly lacksQuorum: boolean;
+}
+
+/** @param chosen the only node whose data may be discarded; undefined for all */
+async function planRebuild(
+  { cluster, connections, rendered }: ConnectedCluster,
+  chosen: string | undefined,
+): Promise<RebuildPlan> {
+  const observed = await observeMembers(cluster, connections);
+  const restored = [...observed.facts].filter(([, facts]) => hasRestored(facts)).map(([name]) => name);
+  if (chosen !== undefined) rejectIfRestoring(restored);
+
+  const judged = await judgeData(connections, observed);
+  const replaced = rendered.identities.replacement?.node;
+  const removed = outsiders(connections.controlPlane, observed.found, replaced).map((name) => [name, REMOVED] as const);
+  const verdict = { ...judged, damaged: new Map([...judged.damaged, ...removed]) };
+  const damaged = membersToDiscard(verdict, observed.members, observed.nodes.length, chosen);
+
+  const lacksQuorum = observed.leader === undefined;
+  const isDamageLeft = damaged.size !== verdict.damaged.size;
+  if (isDamageLeft) return { damaged, waiting: [], isCompared: false, lacksQuorum };
+
+  const { answering } = observed.found.view.etcd;
+  const waiting = [...new Set([...verdict.blocked, ...verdict.confirmed])].filter((name) => !answering.has(name));
+  return { damaged, waiting, isCompared: verdict.confirmed.length > 0, lacksQuorum };
+}
+
+/** @returns by node: where its data was moved */
+async function rebuild(
+  run: Run,
+  { connections, rendered }: ConnectedCluster,
+  { damaged, waiting, isCompared }: RebuildPlan,
+): Promise<ReadonlyMap<string, string>> {
+  const { controlPlane, observer } = connections;
+  const { members } = (await observer.cluster()).etcd;
+  for (const name of damaged.keys()) await observer.moveLeader(name);
+
+  const kept = new Map<string, string>();
+  for (const [node, damage] of damaged) {
+    const discard = async (permit: Permit) => {
+      const moved = await discardMembers(run, connections, new Map([[node, damage]]), permit);
+      for (const [name, place] of moved) kept.set(name, place);
+
+      // the replacement has deleted its Node, and a kubelet registers only when it starts
+      const agent = controlPlane.find(({ name }) => name === node)?.agent;
+      if (agent && node === rendered.identities.replacement?.node) await permit.use(agent).restartProcesses([]);
+    };
+    // `planRebuild` has checked the quorum
+    await disruptNode(run, { node, begin: only(discard) });
+  }
+  await startMembers(run, connections, waiting);
+
+  // the others accept writes again before the new members have joined
+  const discarded = members.filter(({ name }) => damaged.has(name));
+  const isObsolete = ({ memberId, alarm }: EtcdAlarm) =>
+    discarded.some(({ id }) => id === memberId) || (isCompared && alarm === CORRUPT);
+  if (isCompared || discarded.some(({ alarms }) => alarms.length))
+    await observer.changeMembers((etcd) => disarmWhere(etcd, isObsolete));
+
+  await awaitApiServers(run, connections, waiting);
+  return kept;
 }
 
 /** Ends the kubelet's back-off, and waits until they have a quorum. */
@@ -141,7 +171,9 @@ export function discardMembers(
   const time = timeInName(Date.now());
   const discard = async ({ name, node, agent }: (typeof controlPlane)[number]) => {
     const damage = damaged.get(name);
-    const place = damage && (await permit.use(agent).discardMember(node.etcd.dataDir, time, damage.kind));
+    if (!damage) return [];
+
+    const place = await permit.use(agent).discardMember(node.etcd.dataDir, time, damage.kind);
     if (place === undefined) return [];
 
     await awaitStop(run, nodeClients.get(name));

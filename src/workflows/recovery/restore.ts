@@ -156,14 +156,15 @@ export async function restore(run: Run, request: RestoreRequest): Promise<Restor
     // even if an earlier run has removed the manifests
     await Promise.all(nodes.map((node) => connections.observer.refresh(node, manifestsOf(node.fileSet))));
     const begun = await Promise.all(nodes.map(async (node) => (await node.agent.facts(factsRequest(node))).restore));
+    const wasInterrupted = begun.some((restore) => begunRestore({ restore }));
     const before = await statusesOf(connections);
     const living = before.length ? Math.max(...before.map(({ revision }) => revision)) : undefined;
-    const from = request.isAnew ? undefined : findUnfinishedRestore(begun, snapshot.sha256);
+    const resumed = request.isAnew ? undefined : findUnfinishedRestore(begun, snapshot.sha256);
 
     let lostNodes: readonly string[] = [];
-    if (from) run.note(`resuming the restore of ${from.time}`);
+    if (resumed) run.note(`resuming the restore of ${resumed.time}`);
     else {
-      const canCancel = begun.every((restore) => !begunRestore({ restore }));
+      const canCancel = !wasInterrupted;
       if (movedFiles) await allEnded(nodes.map((node) => settleRevision(node, withoutGates('restore'))));
       lostNodes = await prepare(
         run,
@@ -174,10 +175,10 @@ export async function restore(run: Run, request: RestoreRequest): Promise<Restor
     }
 
     // a resumed restore may have started its members already
-    const replaced = new Set(from ? [] : before.map(({ clusterId }) => clusterId));
+    const replaced = new Set(resumed ? [] : before.map(({ clusterId }) => clusterId));
     const origin = originOf(file, noteOf(space.dir, file, snapshot.sha256));
     const lacksQuorum = before.every(({ leaderId }) => leaderId === '0');
-    const isRunning = from && !lacksQuorum && begun.every((each) => !each || each.state === 'placed');
+    const isRunning = resumed && !lacksQuorum && begun.every((each) => !each || each.state === 'placed');
 
     const change = async () => {
       if (!isRunning) await run.step('stopping the control plane', () => stopAll(run, nodes));
@@ -189,7 +190,7 @@ export async function restore(run: Run, request: RestoreRequest): Promise<Restor
       await removeRestoredAccess(run, loaded, opened);
 
       // the user may not have seen the prompt of the interrupted run
-      if (from || (request.nodes && begun.some((restore) => begunRestore({ restore })))) {
+      if (resumed || (request.nodes && wasInterrupted)) {
         const contents = await objectsIn(snapshot, space.show(file));
         lostNodes = findLostNodes(contents, await readKeptNodes(connections, kept));
       }
@@ -239,7 +240,8 @@ async function replaceData(
     const place = await agent.placeRestored();
     return place === undefined ? [] : [[agent.node, place] as const];
   };
-  const kept = new Map((await run.step('installing the restored data', () => Promise.all(agents.map(install)))).flat());
+  const places = await run.step('installing the restored data', () => Promise.all(agents.map(install)));
+  const kept = new Map(places.flat());
 
   if (isMove) {
     await run.step('installing the files for the new addresses', () =>
@@ -435,7 +437,7 @@ export async function statusesOf({ nodeClients }: Connections) {
   const answers = await Promise.allSettled(
     [...nodeClients.values()].map(async (client) => endpointStatus(await client.etcdClient())),
   );
-  return answers.flatMap((answer) => (answer.status === 'fulfilled' ? [answer.value] : []));
+  return answers.filter((answer) => answer.status === 'fulfilled').map(({ value }) => value);
 }
 
 /** Timeouts in seconds for pods to stop and to start. */
@@ -464,9 +466,10 @@ async function runningComponents({ name, agent }: ManagedNode) {
 
 async function runningOn(node: ManagedNode): Promise<readonly string[]> {
   const { source, problem, running } = await runningComponents(node);
-  return source === 'none'
-    ? [`${node.name}: its container runtime does not list the pods${problem ? `: ${problem}` : ''}`]
-    : running.map((component) => `${node.name}: ${component} is still running`);
+  if (source !== 'none') return running.map((component) => `${node.name}: ${component} is still running`);
+
+  const reason = problem ? `: ${problem}` : '';
+  return [`${node.name}: its container runtime does not list the pods${reason}`];
 }
 
 /** Puts the manifests back on all nodes, and waits until their pods are healthy. */

@@ -11,7 +11,7 @@ import { makeFolderOf, SNAPSHOT_FOLDERS } from '../backup/snapshot.ts';
 const markOf = ({ dir }: Workspace): string => join(dir, SNAPSHOT_FOLDERS[0], '.restored');
 
 /** Milliseconds after which the same command is a new request. */
-const RESUMED_MS = 864e5;
+const RESUMED_MS = 24 * 3600_000;
 
 export async function markRestored(space: Workspace, from: string, clusterId: string): Promise<void> {
   await makeFolderOf(markOf(space), space.dir);

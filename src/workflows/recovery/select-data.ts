@@ -63,10 +63,9 @@ export async function selectNewest(run: Run, selecting: Selecting): Promise<Sele
   const checked = await fetchChecked(run, opened, best.source, fetched).catch((error: unknown) => {
     const next = newestFirst(candidates).find((each) => each !== best);
     if (run.signal.aborted || !(error instanceof BootstrapError) || !next) throw error;
-    throw replaceHint(
-      error,
-      [error.hint, `to go on without ${best.source}: ${optionLine(next)}`].filter(Boolean).join('\n  '),
-    );
+
+    const alternative = `to go on without ${best.source}: ${optionLine(next)}`;
+    throw replaceHint(error, error.hint ? `${error.hint}\n  ${alternative}` : alternative);
   });
   if (checked.contents.revision < best.data.revision)
     throw new BootstrapError('refused', `${best.source} has changed since it was read`, {
@@ -120,7 +119,9 @@ export async function selectNamed(
 
 /** `revision 122, last written 3 hours ago`, or why it cannot be used. */
 function dataText({ data }: Candidate): string {
-  if (data.kind !== 'intact') return `${data.kind === 'damaged' ? 'damaged' : 'cannot be read'}: ${data.why}`;
+  if (data.kind === 'damaged') return `damaged: ${data.why}`;
+  if (data.kind === 'unreadable') return `cannot be read: ${data.why}`;
+
   const age = data.time === undefined ? '' : `, last written ${timeInWords(Date.now() - data.time)} ago`;
   return `revision ${data.revision}${age}`;
 }
@@ -139,9 +140,8 @@ function otherLines(candidates: readonly Candidate[], chosen: string): readonly 
   const lines = others.filter(wasRead).map((each) => candidateLine(each) + remark(each));
 
   const more = others.length - lines.length;
-  return more
-    ? [...lines, `${count(more, 'more snapshot')}, older or of other clusters (\`bootstrap etcd snapshots\`)`]
-    : lines;
+  if (more) lines.push(`${count(more, 'more snapshot')}, older or of other clusters (\`bootstrap etcd snapshots\`)`);
+  return lines;
 }
 
 const command = ({ source }: Pick<Candidate, 'source'>) => `\`bootstrap recover --from ${shellQuoted(source)}\``;

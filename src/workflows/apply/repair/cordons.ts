@@ -28,11 +28,15 @@ export function wasCordoned(
   now: number,
 ): boolean {
   const recent = history.filter(({ begun }) => now - Date.parse(begun) < MAX_HISTORY_AGE_MS);
-  const known = [
-    ...events.map(({ reason = '', lastTimestamp = '' }) => ({ at: lastTimestamp, is: CORDON_EVENTS[reason] })),
-    ...recent.map(({ begun, cordoned }) => ({ at: begun, is: cordoned?.[node.toLowerCase()] })),
-  ].filter(({ is }) => is !== undefined);
-  return known.toSorted((a, b) => Date.parse(a.at) - Date.parse(b.at)).at(-1)?.is === true;
+  const ofEvents = events.map(({ reason = '', lastTimestamp = '' }) => ({
+    at: lastTimestamp,
+    isCordoned: CORDON_EVENTS[reason],
+  }));
+  const ofHistory = recent.map(({ begun, cordoned }) => ({ at: begun, isCordoned: cordoned?.[node.toLowerCase()] }));
+
+  const known = [...ofEvents, ...ofHistory].filter(({ isCordoned }) => isCordoned !== undefined);
+  const latest = known.toSorted((a, b) => Date.parse(a.at) - Date.parse(b.at)).at(-1);
+  return latest?.isCordoned === true;
 }
 
 async function findPreviouslyCordonedNodes(api: ApiClient, nodes: readonly string[]): Promise<readonly string[]> {
@@ -45,7 +49,10 @@ async function findPreviouslyCordonedNodes(api: ApiClient, nodes: readonly strin
   return (await Promise.all(found)).flat();
 }
 
-/** Cordons these Nodes as soon as they exist. */
+/**
+ * Cordons these Nodes as soon as they exist.
+ * @returns a function that waits briefly for the remaining ones, and then gives up
+ */
 function cordonOnRegistration({ connections }: TaskInput, { run }: TaskContext, nodes: readonly string[]) {
   const left = new Set(nodes);
   const ended = new AbortController();
@@ -59,16 +66,18 @@ function cordonOnRegistration({ connections }: TaskInput, { run }: TaskContext, 
     }
   };
 
-  const loop = (async () => {
-    for (; left.size && !ended.signal.aborted; await pause(200, ended.signal).catch(() => {})) await tryAll();
-  })();
+  const keepTrying = async () => {
+    while (left.size && !ended.signal.aborted) {
+      await tryAll();
+      await pause(200, ended.signal);
+    }
+  };
+  const loop = keepTrying();
 
   return async () => {
     // after an interruption, no request is possible
-    await Promise.race([
-      loop,
-      pause(REGISTER_TIMEOUT_SECONDS * 1000, AbortSignal.any([run.signal, ended.signal])).catch(() => {}),
-    ]);
+    const timeout = pause(REGISTER_TIMEOUT_SECONDS * 1000, AbortSignal.any([run.signal, ended.signal]));
+    await Promise.race([loop, timeout]);
     ended.abort();
     await loop;
 
@@ -84,11 +93,13 @@ function cordonOnRegistration({ connections }: TaskInput, { run }: TaskContext, 
 /** A Node that registers again is schedulable. Its kubelet may start in any later task, so this runs in the background. */
 export const restoreCordons: Task = async (input) => {
   const missing = await listNodesExpectedToRegister(input);
-  const api = missing.length ? await anyApi(input.connections) : undefined;
+  if (!missing.length) return undefined;
+
+  const api = await anyApi(input.connections);
   const nodes = api ? await findPreviouslyCordonedNodes(api, missing) : [];
-  let stop = async () => {};
   if (!nodes.length) return undefined;
 
+  let stop = async () => {};
   return {
     warnings: nodes.map(
       (node) =>

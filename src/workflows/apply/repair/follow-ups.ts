@@ -15,10 +15,13 @@ import { createRepairContext, dropObsoleteRepairs, runRepairs } from './run.ts';
 import { chooseRepairs, getRepairId, getRepairStage, listStillSlowComponents, type Repair } from './table.ts';
 
 /** The chosen nodes whose Node is missing, and registers during this run. */
-export const listNodesExpectedToRegister = async (input: TaskInput): Promise<readonly string[]> =>
-  (await input.read.problems()).flatMap(({ cause, node = '', causedBy, isAttempted }) =>
-    cause === 'node-missing' && input.chosen.has(node) && (causedBy?.isAttempted ?? isAttempted) ? node : [],
-  );
+export async function listNodesExpectedToRegister(input: TaskInput): Promise<readonly string[]> {
+  const problems = await input.read.problems();
+  return problems
+    .filter(({ cause, causedBy, isAttempted }) => cause === 'node-missing' && (causedBy?.isAttempted ?? isAttempted))
+    .map(({ node = '' }) => node)
+    .filter((node) => input.chosen.has(node));
+}
 
 const listRepairedProblemKeys = (context: TaskContext): readonly string[] =>
   filterRepairsByOutcome(context.change.repairs.results.values(), 'helped').map(({ problem }) => problem.key);
@@ -40,12 +43,13 @@ export async function prepareFollowUpRepairRunner(input: TaskInput, context: Tas
 
   const { planned, results } = context.change.repairs;
   const names = input.machines.map(({ name }) => name);
-  const isAllowed = (each: Repair) =>
-    each.isFollowUp ||
-    (getRepairStage(each) === 'network'
-      ? registered.includes(each.node) ||
-        planned.some((other) => other.node === each.node && getRepairStage(other) === 'network')
-      : planned.some((other) => getRepairId(other) === getRepairId(each)));
+  const isAllowed = (each: Repair) => {
+    if (each.isFollowUp) return true;
+    if (getRepairStage(each) !== 'network') return planned.some((other) => getRepairId(other) === getRepairId(each));
+
+    const hasNetworkRepair = planned.some((other) => other.node === each.node && getRepairStage(other) === 'network');
+    return hasNetworkRepair || registered.includes(each.node);
+  };
   const isOpen = (each: Repair) => !results.has(getRepairId(each));
 
   const slow = listStillSlowComponents(
@@ -59,6 +63,7 @@ export async function prepareFollowUpRepairRunner(input: TaskInput, context: Tas
     const found = chooseRepairs([...all, ...slow], names).filter(
       (each) => own.includes(each.problem) && isAllowed(each) && isOpen(each),
     );
+    // one stage at a time
     const [first] = found;
     const due = found.filter((each) => first && getRepairStage(each) === getRepairStage(first));
     await runRepairs(createRepairContext(input, context), due, all);
@@ -76,11 +81,12 @@ export async function prepareFollowUpRepairRunner(input: TaskInput, context: Tas
 /** The built-in workloads that fail. */
 function listCrashedWorkloads({ dns, proxy, networking }: Cluster, problems: readonly Problem[]) {
   const fails = (workload: string) => problems.some((each) => each.crashedWorkload === workload && !each.isTransient);
-  return [
-    ...(!dns.disabled && fails('CoreDNS') ? [DNS_PODS] : []),
-    ...(!proxy.disabled && fails('kube-proxy') ? [PROXY_PODS] : []),
-    ...(networking.plugin === 'flannel' && fails('flannel') ? [FLANNEL_PODS] : []),
-  ];
+
+  const crashed: (typeof DNS_PODS)[] = [];
+  if (!dns.disabled && fails('CoreDNS')) crashed.push(DNS_PODS);
+  if (!proxy.disabled && fails('kube-proxy')) crashed.push(PROXY_PODS);
+  if (networking.plugin === 'flannel' && fails('flannel')) crashed.push(FLANNEL_PODS);
+  return crashed;
 }
 
 /** Deletes the pods that have crashed and serve nothing. A new pod starts without the kubelet's back-off. */

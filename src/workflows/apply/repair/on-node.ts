@@ -61,7 +61,8 @@ export async function isProcessResponsive(
   };
 
   const look = async () => checkResult((await isSilent()) ? ['a response'] : []);
-  return !(await waitFor(look, { ...options, pauseMs: 1000 })).length;
+  const pending = await waitFor(look, { ...options, pauseMs: 1000 });
+  return !pending.length;
 }
 
 /**
@@ -71,8 +72,7 @@ export async function isProcessResponsive(
 export async function createPostRestartCheck(input: TaskInput, node: ManagedNode, { repairs, pods }: NodeRepair) {
   const stages = repairs.map(getRepairStage);
   if (stages.includes('network')) return createFlannelCheck(input, node);
-  if (stages.includes('runtime'))
-    return async (): Promise<CheckResult<Pending>> => checkResult([(await runtimeOf(node)).problem ?? []].flat());
+  if (stages.includes('runtime')) return () => checkRuntime(node);
 
   const before = new Map((await node.agent.pods()).map(({ uid, restarts }) => [uid, restarts]));
   const names = [...pods.map(({ pod }) => pod), ...repairs.map(getRepairTarget)];
@@ -80,7 +80,9 @@ export async function createPostRestartCheck(input: TaskInput, node: ManagedNode
   const components = POD_COMPONENTS.filter((component) => names.includes(component));
 
   return async (): Promise<CheckResult<Pending>> => {
-    const failures = [...(client ? await failingComponents(client, components) : []), ...(await failingKubelet(node))];
+    const ofComponents = client ? await failingComponents(client, components) : [];
+    const failures = [...ofComponents, ...(await failingKubelet(node))];
+
     const runs = failures.length ? await node.agent.pods() : [];
     const isRepaired = (pod: string) => repairs.some((each) => pod === `${getRepairTarget(each)}-${node.nodeName}`);
     // the repair itself is one restart
@@ -89,13 +91,22 @@ export async function createPostRestartCheck(input: TaskInput, node: ManagedNode
   };
 }
 
+async function checkRuntime(node: ManagedNode): Promise<CheckResult<Pending>> {
+  const { problem } = await runtimeOf(node);
+  return checkResult(problem === undefined ? [] : [problem]);
+}
+
 /** What flannel sets up is checked only after its pod has been ready for a while. */
 function createFlannelCheck({ connections, signal }: TaskInput, { nodeName }: ManagedNode) {
   const query = { labelSelector: FLANNEL_PODS.labelSelector, fieldSelector: `spec.nodeName=${nodeName}` };
-  let since: number | undefined;
+  let readySince: number | undefined;
   return async (): Promise<CheckResult<Pending>> => {
-    const pods = await (await readyApi(connections)).list(FLANNEL_PODS.path, { query, signal });
-    since = pods.some((pod) => isServing(pod) && !isTerminating(pod)) ? (since ?? performance.now()) : undefined;
-    return checkResult(since !== undefined && performance.now() - since > SETUP_MS ? [] : ['the new pod of flannel']);
+    const api = await readyApi(connections);
+    const pods = await api.list(FLANNEL_PODS.path, { query, signal });
+    if (pods.some((pod) => isServing(pod) && !isTerminating(pod))) readySince ??= performance.now();
+    else readySince = undefined;
+
+    const isSetUp = readySince !== undefined && performance.now() - readySince > SETUP_MS;
+    return checkResult(isSetUp ? [] : ['the new pod of flannel']);
   };
 }

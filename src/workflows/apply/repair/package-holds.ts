@@ -4,7 +4,7 @@ import type { Task } from '../task.ts';
 
 /** Updates the holds of dnf on machines that an earlier release has set up. Nothing restarts. */
 export const updatePackageHolds: Task = async (input) => {
-  const { unheld } = (await input.read.packages()) ?? {};
+  const unheld = (await input.read.packages())?.unheld;
   const machines = input.machines.filter(({ name }) => unheld?.has(name));
   if (!machines.length) return undefined;
 

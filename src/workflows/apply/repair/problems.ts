@@ -13,18 +13,17 @@ import type { TaskContext } from '../context.ts';
 import type { TaskInput } from '../input.ts';
 
 /** The plan and its warnings report them. */
-const CAUSES_SHOWN_IN_PLAN: readonly CauseName[] = [
-  'nothing-applied',
-  'never-applied',
-  'first-revision-failed',
-  'stray',
-];
+const CAUSES_SHOWN_IN_PLAN: readonly CauseName[] = ['nothing-applied', 'never-applied', 'first-revision-failed'];
 
 /** Whether `apply` must repair a cause, or report it. The other warnings are left to `status`. */
-const needsRepairOrReport = (cause: Problem, all: readonly Problem[]): boolean =>
-  CAUSES_SHOWN_IN_PLAN.includes(cause.cause)
-    ? cause.cause === 'stray' && all.some(({ causedBy }) => causedBy === cause)
-    : cause.severity === 'error' || cause.hasFailedRepair || (cause.action !== undefined && cause.action !== 'plan');
+function needsRepairOrReport(problem: Problem, all: readonly Problem[]): boolean {
+  // an unmanaged manifest only counts if it breaks something
+  if (problem.cause === 'stray') return all.some(({ causedBy }) => causedBy === problem);
+  if (CAUSES_SHOWN_IN_PLAN.includes(problem.cause)) return false;
+
+  const hasRepair = problem.action !== undefined && problem.action !== 'plan';
+  return problem.severity === 'error' || problem.hasFailedRepair || hasRepair;
+}
 
 /** All problems, by the checks of `status`. */
 export interface HealthReport {
@@ -125,7 +124,8 @@ export async function checkHealthForPlan(input: TaskInput): Promise<HealthAtPlan
     readHealthReportFromState(input, { state, api, depth: 'quick' }),
     needsFullHealthCheck(input),
   ]);
-  return { ...(isHealthy(quick) && !isSuspect ? quick : await runFullHealthCheck(input)), at };
+  const report = isHealthy(quick) && !isSuspect ? quick : await runFullHealthCheck(input);
+  return { ...report, at };
 }
 
 /** Milliseconds for which the observations of the plan count as current. */
@@ -152,24 +152,25 @@ export async function failIfControlPlaneDown(input: TaskInput, { signal, times }
   const { observer, nodeClients } = input.connections;
   // an unreachable node may have both
   const isComplete = nodeClients.size === cluster.controlPlaneNodes.length;
+  if (!nodeClients.size || !isComplete) return;
 
   const look = async () => {
     const { etcd, readyApis } = await observer.cluster();
-    const hasQuorum = cluster.etcd.kind !== 'local' || etcd.healthy.size > 0 || readyApis.size > 0;
-    return checkResult(!hasQuorum ? ['etcd has no quorum'] : readyApis.size ? [] : ['no API server is ready']);
+    if (readyApis.size) return checkResult([]);
+
+    const lacksQuorum = cluster.etcd.kind === 'local' && !etcd.healthy.size;
+    return checkResult([lacksQuorum ? 'etcd has no quorum' : 'no API server is ready']);
   };
 
-  if (!nodeClients.size || !isComplete) return;
   const [down] = await waitFor(look, {
     seconds: Math.min(scaled(API_RECOVERY_TIMEOUT_SECONDS), times.readySeconds),
     signal,
   });
   if (down === undefined) return;
 
-  const lines = selectRootCauses(selectProblemsToReport((await runFullHealthCheck(input)).problems)).flatMap((each) => [
-    `  ${withSubject(each)}`,
-    `    what to do: ${each.hint}`,
-  ]);
+  const { problems } = await runFullHealthCheck(input);
+  const causes = selectRootCauses(selectProblemsToReport(problems));
+  const lines = causes.flatMap((each) => [`  ${withSubject(each)}`, `    what to do: ${each.hint}`]);
   const message = [`the control plane of ${cluster.name} is down: ${down}`, ...lines].join('\n');
   throw new BootstrapError('failed', message, { hint: '`bootstrap status` shows more' });
 }

@@ -12,7 +12,7 @@ export interface RepairResult {
 export const filterRepairsByOutcome = (
   results: Iterable<RepairResult>,
   ...outcomes: readonly RepairOutcome[]
-): readonly Repair[] => [...results].flatMap(({ repair, outcome }) => (outcomes.includes(outcome) ? repair : []));
+): readonly Repair[] => [...results].filter(({ outcome }) => outcomes.includes(outcome)).map(({ repair }) => repair);
 
 /** For the history. */
 export const listRestartedComponents = (results: readonly RepairResult[] = []): readonly string[] =>
@@ -28,16 +28,18 @@ export const isRuntimeStart = ({ action, state }: Repair): boolean => action ===
 
 /** For the last line of `apply`. */
 export function describeRepairResults(results: readonly RepairResult[] = []): readonly string[] {
-  const text = (outcome: RepairOutcome, words: (subjects: string, repairs: readonly Repair[]) => string) => {
-    const repairs = filterRepairsByOutcome(results, outcome);
-    return repairs.length ? [words(describeRepairTargets(repairs), repairs)] : [];
-  };
-  return [
-    ...text('helped', (subjects, repairs) => `${repairs.every(isRuntimeStart) ? 'started' : 'restarted'} ${subjects}`),
-    ...text('did-not-help', (subjects) => `a restart of ${subjects} did not help`),
-    ...text('dropped', (subjects) => `${subjects} needed no restart`),
-    ...text('skipped', (subjects) => `did not restart ${subjects}`),
-  ];
+  const helped = filterRepairsByOutcome(results, 'helped');
+  const failed = filterRepairsByOutcome(results, 'did-not-help');
+  const dropped = filterRepairsByOutcome(results, 'dropped');
+  const skipped = filterRepairsByOutcome(results, 'skipped');
+  const verb = helped.every(isRuntimeStart) ? 'started' : 'restarted';
+
+  const parts: string[] = [];
+  if (helped.length) parts.push(`${verb} ${describeRepairTargets(helped)}`);
+  if (failed.length) parts.push(`a restart of ${describeRepairTargets(failed)} did not help`);
+  if (dropped.length) parts.push(`${describeRepairTargets(dropped)} needed no restart`);
+  if (skipped.length) parts.push(`did not restart ${describeRepairTargets(skipped)}`);
+  return parts;
 }
 
 /** For `-o json` and the plan file. */

@@ -56,7 +56,8 @@ interface RepairContext {
 }
 
 export const createRepairContext = (input: TaskInput, context: TaskContext): RepairContext => ({
-  ...{ input, context },
+  input,
+  context,
   look: (nodes) => findNodeAndControlPlaneProblems(input, nodes),
 });
 
@@ -138,9 +139,8 @@ export async function runRepairs(
   const begun: RepairAttempt[] = [];
   const start = async (each: NodeRepair) =>
     begun.push(...(await startNodeRepair(run, each, problems, () => gate === undefined)));
-  const most = gate ? 1 : maxUnavailable ? atOnce(starts.length, maxUnavailable) : MACHINES_AT_ONCE;
   const startSteps = starts.map((each) => stepOf(each, () => start(each)));
-  await takeSteps(startSteps, context.signal, most);
+  await takeSteps(startSteps, context.signal, startsAtOnce(starts.length, context.times));
   await mapConcurrent(begun, (each) => verifyRepairAttempt(run, each), MACHINES_AT_ONCE);
 
   const restart = async (each: NodeRepair) => {
@@ -157,6 +157,11 @@ export async function runRepairs(
   const workers = restarts.filter((each) => !isControlPlane(each));
   await takeSteps(steps(restarts.filter(isControlPlane)), context.signal);
   await takeSteps(steps(workers), context.signal, atOnce(workers.length, maxUnavailable ?? { nodes: 1 }));
+}
+
+function startsAtOnce(nodes: number, { gate, maxUnavailable }: TaskContext['times']): number {
+  if (gate) return 1;
+  return maxUnavailable ? atOnce(nodes, maxUnavailable) : MACHINES_AT_ONCE;
 }
 
 /** Leaves out what has not helped on another node, and processes that respond after all. */
@@ -286,7 +291,7 @@ function recordPerformedRepairs(
   recordRepairOutcome(run, repairs.filter(isSpared), 'dropped', 'it is no longer frozen');
 
   const made = repairs.filter((each) => !isSpared(each));
-  // until `confirm` has seen the result: the history must list it also after an interruption
+  // until `verifyRepairAttempt` has seen the result: the history must list it also after an interruption
   recordRepairOutcome(run, made, 'helped');
 
   const verb = made.every(isRuntimeStart) ? 'started' : 'restarted';
@@ -304,34 +309,33 @@ async function handleRepairError(run: RepairContext, { node, repairs }: NodeRepa
 async function verifyRepairAttempt(run: RepairContext, { node, repairs, isReady }: RepairAttempt): Promise<void> {
   const { context } = run;
   let problems: readonly Problem[] = [];
-  const isBack =
-    ({ action, problem }: Repair) =>
-    (each: Problem) =>
-      each.key === problem.key && each.repair?.action === action && (each.causedBy ?? each).isAttempted;
 
   const check = async (): Promise<CheckResult<Pending>> => {
     const seen = await isReady();
     if (seen.kind !== 'good') return seen;
     problems = await run.look([node]);
-    const left = problems.filter((each) => repairs.some((repair) => isBack(repair)(each)));
+    const left = problems.filter((each) => repairs.some((repair) => needsSameRepair(each, repair)));
     return checkResult(left.map(({ what }) => what));
   };
 
   const seconds = Math.min(REPAIR_TIMEOUT_SECONDS, context.times.readySeconds);
-  if (!(await runAction(context, node, { isReady: check, seconds })).length) return;
+  const pending = await runAction(context, node, { isReady: check, seconds });
+  if (!pending.length) return;
 
   problems = await run.look([node]);
   // a process that was down may now fail because of something else: that is left to the last task
-  const fails = (repair: Repair) => (each: Problem) =>
-    isBack(repair)(each) || (each.key === repair.problem.key && !each.causedBy);
-  const failed = repairs.filter((repair) => !isProcessDown(repair) || problems.some(fails(repair)));
-  if (failed.length)
-    await recordFailedRepairs(
-      run,
-      node,
-      failed,
-      `${node}: the restart of ${listed(failed.map(getRepairTarget))} has not helped`,
-    );
+  const stillFails = (repair: Repair) =>
+    problems.some((each) => needsSameRepair(each, repair) || (each.key === repair.problem.key && !each.causedBy));
+  const failed = repairs.filter((repair) => !isProcessDown(repair) || stillFails(repair));
+  if (!failed.length) return;
+
+  const what = `${node}: the restart of ${listed(failed.map(getRepairTarget))} has not helped`;
+  await recordFailedRepairs(run, node, failed, what);
+}
+
+function needsSameRepair(current: Problem, { action, problem }: Repair): boolean {
+  const rootCause = current.causedBy ?? current;
+  return current.key === problem.key && current.repair?.action === action && rootCause.isAttempted;
 }
 
 async function recordFailedRepairs(
@@ -369,12 +373,8 @@ export async function repairDuringNodeUpdate(
   const containers = await readContainers(machine);
   const remains = (each: Repair) => REPAIR_DEFINITIONS[each.action].remains?.(each, containers) !== false;
   const { results } = run.context.change.repairs;
-  recordRepairOutcome(
-    run,
-    wanted.filter((each) => !remains(each) && !results.has(getRepairId(each))),
-    'dropped',
-    'the problem is gone',
-  );
+  const obsolete = wanted.filter((each) => !remains(each) && !results.has(getRepairId(each)));
+  recordRepairOutcome(run, obsolete, 'dropped', 'the problem is gone');
 
   const own = buildNodeRepair(node, wanted.filter(remains));
   if (own.repairs.length) recordPerformedRepairs(run, own, await runRepairOperations(run.input, machine, own, permit));

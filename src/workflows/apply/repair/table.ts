@@ -137,7 +137,8 @@ function isRepairCoveredByPlan(
   const isReplaced = changes.some(
     ({ effect, rewritten }) => rewritten && effect.kind === 'manifest' && effect.pod === component,
   );
-  return isReplaced || (action === 'restart-kubelet' && component !== 'etcd' && kubelet !== 'none' && !pods.length);
+  const isKubeletRestartEnough = action === 'restart-kubelet' && component !== 'etcd';
+  return isReplaced || (isKubeletRestartEnough && kubelet !== 'none' && !pods.length);
 }
 
 /** The API address and the API server leave service before the etcd member that they need. */
@@ -171,7 +172,9 @@ export function buildNodeRepair(node: string, repairs: readonly Repair[]): NodeR
   });
 
   return {
-    ...{ node, repairs, pods },
+    node,
+    repairs,
+    pods,
     operations: new Set(repairs.flatMap((each) => REPAIR_DEFINITIONS[each.action].operations(each))),
     needsGates: repairs.some((each) => !isProcessDown(each) && getRepairStage(each) !== 'network'),
   };
@@ -179,8 +182,11 @@ export function buildNodeRepair(node: string, repairs: readonly Repair[]): NodeR
 
 /** What is down comes first, then what hangs: the gates of the others may depend on it. */
 export function groupRepairsByNode(repairs: readonly Repair[]): readonly NodeRepair[] {
-  const rank = ({ needsGates, repairs: own }: NodeRepair) =>
-    needsGates ? (own.every(({ state }) => state === 'working') ? 2 : 1) : 0;
+  const rank = ({ needsGates, repairs: own }: NodeRepair) => {
+    if (!needsGates) return 0;
+    return own.every(({ state }) => state === 'working') ? 2 : 1;
+  };
+
   return [...groupByKey(repairs.map((each) => [each.node, each]))]
     .map(([node, own]) => buildNodeRepair(node, own))
     .toSorted((a, b) => rank(a) - rank(b));

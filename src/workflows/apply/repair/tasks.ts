@@ -37,10 +37,9 @@ function describeRepair(each: Repair): string {
 }
 
 function describeApiServerRestart({ node, repairs, pods }: NodeRepair): readonly string[] {
-  const isApi = (name: string) => name === 'kube-apiserver';
-  return pods.some(({ pod }) => isApi(pod)) && !repairs.map(getRepairTarget).some(isApi)
-    ? [`${node}: the API server restarts with its etcd member`]
-    : [];
+  const restartsApi = pods.some(({ pod }) => pod === 'kube-apiserver');
+  const repairsApi = repairs.map(getRepairTarget).includes('kube-apiserver');
+  return restartsApi && !repairsApi ? [`${node}: the API server restarts with its etcd member`] : [];
 }
 
 const describeRepairPlan = (repairs: readonly Repair[]): PlanPart => ({
@@ -63,12 +62,14 @@ export const repairContainerRuntimes: Task = async (input) => {
     run: async (context) => {
       context.change.repairs.planned.push(...all);
       const run = createRepairContext(input, context);
-      const isFirst = ({ node, needsGates }: NodeRepair) => input.connections.nodeClients.has(node) && !needsGates;
-      const first = (some: readonly NodeRepair[]) => some.filter(isFirst).flatMap(({ repairs }) => repairs);
+      const isDownOnControlPlane = ({ node, needsGates }: NodeRepair) =>
+        input.connections.nodeClients.has(node) && !needsGates;
+      const mostUrgent = (some: readonly NodeRepair[]) =>
+        some.filter(isDownOnControlPlane).flatMap(({ repairs }) => repairs);
 
-      await runRepairs(run, first(groupRepairsByNode(own)));
+      await runRepairs(run, mostUrgent(groupRepairsByNode(own)));
       // the control plane comes before the workers, and the gates of the other runtimes may depend on it
-      if (selectPendingRepairs(context, own).length) await runRepairs(run, first(await listUrgentRepairs(input)));
+      if (selectPendingRepairs(context, own).length) await runRepairs(run, mostUrgent(await listUrgentRepairs(input)));
       await runRepairs(run, selectPendingRepairs(context, own));
     },
   };
@@ -85,11 +86,11 @@ function selectPendingRepairs(context: TaskContext, repairs: readonly Repair[]):
 
 /** The restarts that cannot wait until the nodes have changed. */
 async function listUrgentRepairs(input: TaskInput): Promise<readonly NodeRepair[]> {
-  return groupRepairsByNode(await listRepairsForStage(input, 'processes')).filter(({ node, repairs }) =>
-    willNodeChange(input, node)
-      ? repairs.some(({ needsNoFiles }) => needsNoFiles)
-      : repairs.some(({ state, problem }) => state !== 'working' || problem.severity === 'error'),
-  );
+  const byNode = groupRepairsByNode(await listRepairsForStage(input, 'processes'));
+  return byNode.filter(({ node, repairs }) => {
+    if (willNodeChange(input, node)) return repairs.some(({ needsNoFiles }) => needsNoFiles);
+    return repairs.some(({ state, problem }) => state !== 'working' || problem.severity === 'error');
+  });
 }
 
 /** Restarts what fails, before the nodes are changed: each change needs the others to be healthy. */
@@ -97,13 +98,13 @@ export const restartFailingProcesses: Task = async (input) => {
   const all = await listRepairsForStage(input, 'processes');
   if (!all.length) return undefined;
 
-  const now = (await listUrgentRepairs(input)).flatMap(({ repairs }) => repairs);
+  const urgent = (await listUrgentRepairs(input)).flatMap(({ repairs }) => repairs);
   const done = new Set<string>();
   return {
-    ...(now.length > 0 && { step: 'repairing the nodes' }),
+    ...(urgent.length > 0 && { step: 'repairing the nodes' }),
     run: async (context) => {
-      await runRepairs(createRepairContext(input, context), selectPendingRepairs(context, now));
-      if (now.length && !input.changing.length) await failIfControlPlaneDown(input, context);
+      await runRepairs(createRepairContext(input, context), selectPendingRepairs(context, urgent));
+      if (urgent.length && !input.changing.length) await failIfControlPlaneDown(input, context);
     },
     onNodes: (context) => ({
       afterActivation: async (name, permit) => {

@@ -47,7 +47,8 @@ export async function earlierNode<T extends ManagedNode>(
   to: number | ((facts: NodeFacts) => number | undefined),
 ): Promise<{ readonly node: T; readonly target: RollbackTarget }> {
   const facts = await node.agent.facts(factsRequest(node));
-  const [revision, asked] = typeof to === 'number' ? [to, to] : [to(facts), undefined];
+  const revision = typeof to === 'number' ? to : to(facts);
+  const asked = typeof to === 'number' ? to : undefined;
   const kept = facts.revisions.find(({ number }) => number === revision);
   const fileSet = kept && revision !== undefined ? await revisionFiles(node.agent, revision) : undefined;
   if (!kept || !fileSet || revision === undefined) throw noRevision(node.name, asked, facts, trust);
@@ -68,10 +69,11 @@ async function keepRenewedCertificates<T extends ManagedNode>(node: T, revision:
   const renewed = findRenewedPaths(changes, 'before');
   const isResumed = revision === (unfinished?.revision ?? currentRevision);
 
-  // the user wants to undo the renewal itself
-  if (isOnlyRenewal(changes, renewed) && !isResumed) return node;
+  const undoesRenewal = isOnlyRenewal(changes, renewed);
   // a certificate may have been installed without its key
-  return unfinished?.state === 'placing' && !isResumed ? node : keepFiles(node, seen, renewed);
+  const mayLackKeys = unfinished?.state === 'placing';
+  if (!isResumed && (undoesRenewal || mayLackKeys)) return node;
+  return keepFiles(node, seen, renewed);
 }
 
 /** Makes the rollback of a node from `earlierNode` keep the user's EncryptionConfiguration, if that encrypts with a new key. */
@@ -80,10 +82,8 @@ export async function keepNewKeys<T extends ManagedNode>(node: T): Promise<T> {
   if (!findKeyFile(earlier)) return node;
 
   const seen = await surveyNode(node);
-  const path = findKeyFileToKeep(
-    seen.running,
-    await loadOwnKeys(earlier, { ...node, revisions: seen.facts.revisions }),
-  );
+  const earlierWithKeys = await loadOwnKeys(earlier, { ...node, revisions: seen.facts.revisions });
+  const path = findKeyFileToKeep(seen.running, earlierWithKeys);
   return path ? keepFiles(node, seen, [path]) : node;
 }
 
@@ -146,7 +146,8 @@ const rejectExpiredCertificates: Task = ({ surveyed, chosen }) => {
 
 function removedTrustError(node: string, revision: number, { generations }: DirectoryTrust): BootstrapError {
   const last = generations.at(-1);
-  const message = `${node} cannot be rolled back to revision ${revision}: it trusts a CA or key that was removed later${last ? ` (${generationText(last)})` : ''}`;
+  const when = last ? ` (${generationText(last)})` : '';
+  const message = `${node} cannot be rolled back to revision ${revision}: it trusts a CA or key that was removed later${when}`;
   const hint =
     'restore the previous cluster file and run `bootstrap apply`, which installs the same with current certificates';
   return new BootstrapError('refused', message, { hint });

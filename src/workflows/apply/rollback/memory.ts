@@ -25,7 +25,7 @@ const CHANGE_ANNOTATION = 'rolled-back-change';
 function computeChangeDigests({ loaded, rendered }: TaskInput): Map<string, string> {
   const { cluster, context } = loaded;
   const describeFile = ({ content, effect }: NodeFile) => {
-    const pod = effect.kind === 'manifest' && readManifest(content);
+    const pod = effect.kind === 'manifest' ? readManifest(content) : undefined;
     return sha256(pod ? jsonText(withoutDigests(pod)) : content);
   };
 
@@ -81,23 +81,31 @@ export const rememberRolledBackChange: Task = (input) => {
 
       change.rememberRollback = async () => {
         if (!change.hasRolledBack) return;
+
         // only different files on that node can correct a restart that stops its pods
-        if (change.failures.some(isAboutStoppedPods)) return annotate(input, CHANGE_ANNOTATION, undefined);
-
-        const digests = computeChangeDigests(input);
-        // otherwise, each routine update of an addon would repeat the change
-        if (!(await input.read.addons().catch(unlessRejected))?.plan?.changes.length) digests.delete('addons');
-
-        const text = JSON.stringify({
-          at: isoSeconds(Date.now() + aheadMs),
-          members: describeMembers(input),
-          digests: Object.fromEntries(digests),
-        });
-        await annotate(input, CHANGE_ANNOTATION, text);
+        const record = change.failures.some(isAboutStoppedPods) ? undefined : await describeChange(input, aheadMs);
+        await annotate(input, CHANGE_ANNOTATION, record);
       };
     },
   };
 };
+
+/**
+ * The value of `CHANGE_ANNOTATION`.
+ * @param aheadMs how far the clocks of the nodes are ahead
+ */
+async function describeChange(input: TaskInput, aheadMs: number): Promise<string> {
+  const digests = computeChangeDigests(input);
+  const addons = await input.read.addons().catch(unlessRejected);
+  // otherwise, each routine update of an addon would repeat the change
+  if (!addons?.plan?.changes.length) digests.delete('addons');
+
+  return JSON.stringify({
+    at: isoSeconds(Date.now() + aheadMs),
+    members: describeMembers(input),
+    digests: Object.fromEntries(digests),
+  });
+}
 
 /** After a successful run, the change has been corrected or withdrawn, or it works. */
 export const forgetRolledBackChange: Task = async (input) => {
@@ -108,18 +116,17 @@ export const forgetRolledBackChange: Task = async (input) => {
   if (isEverywhere || (await read.workloads()).some(({ wasRolledBack }) => wasRolledBack))
     names.push(REVERTED_ANNOTATION);
   const values = await Promise.all(names.map(read.annotation));
+  const existing = names.filter((_, i) => values[i]);
 
   return {
     when: alwaysRun,
     run: async ({ results: { problems = [] } }) => {
       // the gates need the record of a node that has not recovered
-      const nodes = machines.filter(
-        ({ name }) =>
-          surveyed.get(name)?.facts.reverted && !problems.some(({ node, component }) => node === name && component),
-      );
+      const stillFails = (name: string) => problems.some(({ node, component }) => node === name && component);
+      const nodes = machines.filter(({ name }) => surveyed.get(name)?.facts.reverted && !stillFails(name));
       await mapConcurrent(nodes, ({ agent }) => agent.forgetRollback().catch(unlessRejected), MACHINES_AT_ONCE);
 
-      for (const name of names.filter((_, i) => values[i])) await annotate(input, name, undefined);
+      for (const name of existing) await annotate(input, name, undefined);
     },
   };
 };

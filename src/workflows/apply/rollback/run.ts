@@ -13,7 +13,7 @@ import { isAboutStoppedPods } from '../../smoke-test/running-pods.ts';
 import type { TaskContext } from '../context.ts';
 import type { NodeToUpdate, TaskInput } from '../input.ts';
 import { hasSettingsChange } from '../verify/test-plan.ts';
-import { decideRollback, type RollbackFacts } from './decide.ts';
+import { decideRollback, type RollbackDecision, type RollbackFacts } from './decide.ts';
 import { describeRollbackEnd, type RollbackEnd } from './report.ts';
 import { restoreSettingsConfigMaps } from './settings.ts';
 import { undoChanges } from './undo.ts';
@@ -76,60 +76,105 @@ async function rollBackIfBlamed(input: TaskInput, context: TaskContext, error: u
 /** What has failed must pass. Then the nodes that keep the change are tested, because the last test has stopped at its first failure. */
 async function testAgain(test: TestSession, failures: readonly CheckWithVerdict[], keepsChange: boolean) {
   const remaining = await retestAfterRollback(test, failures);
-  return remaining.length || !keepsChange ? remaining : testCluster(test, 'midway');
+  if (remaining.length || !keepsChange) return remaining;
+  return testCluster(test, 'midway');
+}
+
+/** How far a rollback has come. Each step updates it. */
+interface RollbackProgress {
+  /** For the error of the run. */
+  readonly lines: string[];
+  /** The result of the last test. */
+  failures: readonly CheckWithVerdict[];
+  /** The nodes that still have the change. */
+  nodes: readonly NodeToUpdate[];
+  last: RollbackEnd['last'];
+  sinceTest: RollbackFacts['sinceTest'];
+  mustWiden: boolean;
 }
 
 /** Takes the steps of `decideRollback`. */
 async function rollBackAndRetest(input: TaskInput, context: TaskContext, test: TestSession) {
-  const { run, change } = context;
+  const { change } = context;
   const { workloads, failedSteps } = change;
-  const lines: string[] = [];
-  let failures: readonly CheckWithVerdict[] = change.failures;
-  let nodes = listChangedNodes(input, context);
-  let last: RollbackEnd['last'] = 'nothing';
-  let sinceTest: RollbackFacts['sinceTest'] = failedSteps.size ? 'rolled-back' : 'nothing';
-  let mustWiden = false;
-  if ([...failedSteps.values()].includes('kept')) [last, sinceTest] = ['kept', 'blocked'];
+  const progress: RollbackProgress = {
+    lines: [],
+    failures: change.failures,
+    nodes: listChangedNodes(input, context),
+    last: 'nothing',
+    sinceTest: failedSteps.size ? 'rolled-back' : 'nothing',
+    mustWiden: false,
+  };
+  if ([...failedSteps.values()].includes('kept')) block(progress, 'kept');
+
   for (;;) {
-    const decision = decideRollback({
-      failures,
-      sinceTest,
-      mustWiden,
-      postponed: test.postponed,
-      hasWorkloads: workloads.size > 0,
-      nodes: nodes.map(({ node: { name, node } }) => ({ name, isWorker: node.role === 'worker', group: node.group })),
-    });
+    const decision = decideNextStep(context, test, progress);
     if (decision.kind === 'stop') break;
-    if (decision.kind !== 'roll-back') {
-      const known = failures;
-      failures = await run.step('testing again', () => testAgain(test, known, nodes.length + workloads.size > 0));
-      lines.push(
-        ...describeChecks(
-          failures.filter(({ key, verdict }) => verdict === 'roll-back' && !known.some((each) => each.key === key)),
-        ).map((line) => `also broken: ${line}`),
-      );
-      [last, sinceTest] = ['tested', 'nothing'];
-      continue;
-    }
-    const chosen = nodes.filter(({ node }) => decision.nodes.includes(node.name));
-    const isEverything = chosen.length === nodes.length && (decision.workloads || !workloads.size);
-    change.hasRolledBack = true;
-    const result = await undoChanges(input, context, { ...decision, nodes: chosen }, describeChecks(failures)[0] ?? '');
-    lines.push(...result.lines);
-    if (result.isComplete) [nodes, sinceTest] = [nodes.filter((node) => !chosen.includes(node)), 'rolled-back'];
-    else if (result.isRejected) [last, sinceTest] = ['rejected', 'blocked'];
-    else if (isEverything) [last, sinceTest] = ['incomplete', 'blocked'];
-    else mustWiden = true;
+    if (decision.kind === 'roll-back') await takeRollbackStep(input, context, decision, progress);
+    else await takeTestStep(context, test, progress);
   }
-  if (last === 'tested' && (!nodes.length || nodes.length < input.changing.filter(hasSettingsChange).length))
-    await restoreSettingsConfigMaps(input, context).catch(unlessRejected);
+
+  const { lines, failures, nodes, last } = progress;
+  const isKeptOnAllNodes = nodes.length > 0 && nodes.length >= input.changing.filter(hasSettingsChange).length;
+  if (last === 'tested' && !isKeptOnAllNodes) await restoreSettingsConfigMaps(input, context).catch(unlessRejected);
+
   const tested = [...workloads.values()].filter(({ isTested }) => isTested);
   const kept = [...nodes.map(({ node }) => node.name), ...tested.map(({ own }) => own.workload)];
-  const end = describeRollbackEnd({
-    last,
-    remaining: failures,
-    kept,
-    hasStoppedPods: change.failures.some(isAboutStoppedPods),
-  });
+  const hasStoppedPods = change.failures.some(isAboutStoppedPods);
+  const end = describeRollbackEnd({ last, remaining: failures, kept, hasStoppedPods });
   return { ...end, lines: [...lines, ...end.lines], remaining: failures };
+}
+
+function decideNextStep({ change }: TaskContext, test: TestSession, progress: RollbackProgress): RollbackDecision {
+  const { failures, sinceTest, mustWiden, nodes } = progress;
+  return decideRollback({
+    failures,
+    sinceTest,
+    mustWiden,
+    postponed: test.postponed,
+    hasWorkloads: change.workloads.size > 0,
+    nodes: nodes.map(({ node: { name, node } }) => ({ name, isWorker: node.role === 'worker', group: node.group })),
+  });
+}
+
+async function takeTestStep({ run, change }: TaskContext, test: TestSession, progress: RollbackProgress) {
+  const known = progress.failures;
+  const keepsChange = progress.nodes.length + change.workloads.size > 0;
+  const failures = await run.step('testing again', () => testAgain(test, known, keepsChange));
+
+  const added = failures.filter(
+    ({ key, verdict }) => verdict === 'roll-back' && !known.some((each) => each.key === key),
+  );
+  progress.lines.push(...describeChecks(added).map((line) => `also broken: ${line}`));
+  progress.failures = failures;
+  progress.last = 'tested';
+  progress.sinceTest = 'nothing';
+}
+
+async function takeRollbackStep(
+  input: TaskInput,
+  context: TaskContext,
+  decision: Extract<RollbackDecision, { kind: 'roll-back' }>,
+  progress: RollbackProgress,
+) {
+  const { change } = context;
+  const chosen = progress.nodes.filter(({ node }) => decision.nodes.includes(node.name));
+  const isEverything = chosen.length === progress.nodes.length && (decision.workloads || !change.workloads.size);
+
+  change.hasRolledBack = true;
+  const [why = ''] = describeChecks(progress.failures);
+  const result = await undoChanges(input, context, { ...decision, nodes: chosen }, why);
+  progress.lines.push(...result.lines);
+
+  if (result.isComplete) {
+    progress.nodes = progress.nodes.filter((node) => !chosen.includes(node));
+    progress.sinceTest = 'rolled-back';
+  } else if (result.isRejected) block(progress, 'rejected');
+  else if (isEverything) block(progress, 'incomplete');
+  else progress.mustWiden = true;
+}
+
+function block(progress: RollbackProgress, why: RollbackEnd['last']): void {
+  progress.last = why;
+  progress.sinceTest = 'blocked';
 }

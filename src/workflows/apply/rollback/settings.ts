@@ -12,7 +12,8 @@ export async function readSettingsConfigMaps(input: TaskInput, plan: Plan): Prom
   const changed = SETTINGS_CONFIG_MAPS.filter((name) => plan.objects?.some(({ object }) => object === name));
   const objects = input.read.desiredObjects()?.objects.filter((each) => changed.includes(objectName(each))) ?? [];
   const found = objects.map(async (object) => {
-    const data = below(await input.api?.get(objectPath(object)).catch(unlessRejected), 'data');
+    const live = await input.api?.get(objectPath(object)).catch(unlessRejected);
+    const data = below(live, 'data');
     return data ? [{ ...object, data: withEntries(object.data, { data }) }] : [];
   });
   return (await Promise.all(found)).flat();

@@ -33,22 +33,23 @@ export async function undoChanges(
   why: string,
 ): Promise<RollbackSummary> {
   const listWorkloads = () => (chosen.workloads ? [...context.change.workloads.values()] : []);
-  const workloads = () => rollBackWorkloads(input, context, listWorkloads());
+  const revertWorkloads = () => rollBackWorkloads(input, context, listWorkloads());
 
-  let first: readonly string[] | undefined;
+  let workloadLines: readonly string[] | undefined;
   // after the guards, and before the API servers, because kube-proxy must not be newer than these
   const revertFirst: Task = () => ({
     run: async () => {
-      const lines = await workloads();
-      if (!listWorkloads().length) first = lines;
+      const lines = await revertWorkloads();
+      if (!listWorkloads().length) workloadLines = lines;
     },
   });
 
   const nodes = await rollBackNodes(input, context, chosen.nodes, why, revertFirst);
   if (nodes.isRejected) return nodes;
 
-  // the API may work again
-  const lines = [...(first ?? (await workloads())), ...nodes.lines];
+  // if the first attempt has failed or not run, the API may work now
+  workloadLines ??= await revertWorkloads();
+  const lines = [...workloadLines, ...nodes.lines];
   return { lines, isComplete: nodes.isComplete && !listWorkloads().length };
 }
 
@@ -95,16 +96,10 @@ async function rollBackNodes(
       run: () => mapConcurrent(unnoted, ({ node }) => node.agent.noteRollback(committed.get(node.name) ?? 0, why)),
     });
 
-    const tasks = rollbackTasks(
-      (node) => targets.get(node) ?? 0,
-      [announceLossOfPods, noteRollbacks, before],
-      {
-        isSameRun: true,
-        order: names,
-        hasNewMembers: context.plan.members.length > 0,
-      },
-      (node, error) => failed.set(node, errorText(error)),
-    );
+    const revisionOf = (node: string) => targets.get(node) ?? 0;
+    const options = { isSameRun: true, order: names, hasNewMembers: context.plan.members.length > 0 };
+    const skipWorker = (node: string, error: unknown) => failed.set(node, errorText(error));
+    const tasks = rollbackTasks(revisionOf, [announceLossOfPods, noteRollbacks, before], options, skipWorker);
     await runMore(desired, tasks, { chosen: new Set(names), command: 'rollback' });
     lines.push(...[...controlPlane, ...workers].flatMap(({ name, keptPaths }) => describeKeptFiles(name, keptPaths)));
   } catch (error) {
