@@ -82,6 +82,11 @@ export async function ownDefinitions(context: AddonsContext, chart: RenderedChar
   const { api, charts } = context;
   const find = openDiscovery(api);
 
+  async function readLive(object: AddonObject): Promise<ApiObject | undefined> {
+    const found = await resolveObject(object, find);
+    return found && readObject<ApiObject>(api, objectPath(found), objectName(found), retryFor(10));
+  }
+
   async function judge(object: AddonObject): Promise<Verdict> {
     const file = fileWith(context, object);
     if (file) return { kind: 'left', why: `the copy in addons/${file.name} takes precedence` };
@@ -91,12 +96,11 @@ export async function ownDefinitions(context: AddonsContext, chart: RenderedChar
     const [rival] = isOwner ? [] : rivalsOf(context, chart, object);
     if (rival) return { kind: 'conflict', owner: releaseName(rival) };
 
-    const found = await resolveObject(object, find);
-    const live = found && (await readObject<ApiObject>(api, objectPath(found), objectName(found), retryFor(10)));
+    const live = await readLive(object);
     if (!live) return { kind: 'apply' };
     if (inRelease) return { kind: 'shared' };
     if (!isOwner) return judgeTakeover(context, object, live);
-    return isUpgrade ? { kind: 'apply' } : applyUnlessLossy(object, live);
+    return judgeOwned(object, live, isUpgrade);
   }
 
   const verdicts = await mapConcurrent(chart.definitions, async (object) => ({ object, ...(await judge(object)) }));
@@ -110,6 +114,10 @@ export async function ownDefinitions(context: AddonsContext, chart: RenderedChar
   for (const [why, objects] of leftByReason) context.warn(leftAlone(chart, objects, why));
 
   return verdicts.filter(({ kind }) => kind === 'apply').map(({ object }) => object);
+}
+
+function judgeOwned(object: AddonObject, live: ApiObject, isUpgrade: boolean): Verdict {
+  return isUpgrade ? { kind: 'apply' } : applyUnlessLossy(object, live);
 }
 
 /** For an existing object that the chart does not own yet. */

@@ -1,50 +1,23 @@
-import { posix } from 'node:path';
-import type { ApiClient } from '../../clients/api-client.ts';
-import { podsOn, watchObjects } from '../../clients/api-watch.ts';
 import { moveLeader } from '../../clients/etcd-client.ts';
 import type { HttpClient } from '../../clients/https-client.ts';
-import { servedToClients } from '../../health/certificates/served.ts';
-import { healthFailure, kubeletProblem } from '../../health/components/component-health.ts';
-import { fileTexts, type ManifestText } from '../../health/components/process.ts';
+import type { ManifestText } from '../../health/components/process.ts';
 import type { ManagedNode } from '../../health/connect/managed-node.ts';
-import {
-  type ComponentWithHealth,
-  type EtcdLook,
-  firstAnswer,
-  type NodeClient,
-} from '../../health/connect/node-client.ts';
-import { etcdReports } from '../../health/etcd/etcd-report.ts';
 import {
   type EtcdView,
   etcdClusterVersion,
-  etcdView,
   reasonsNotToAdd,
   reasonsNotToRemove,
   reasonsNotToStop,
   withoutNoSpace,
 } from '../../health/etcd/quorum.ts';
-import { desiredPods, kubeletHealthPort, manifestsOf } from '../../health/pods/desired.ts';
-import { type MirrorPod, mirrorPods } from '../../health/pods/mirror-pod.ts';
 import { podStartErrors } from '../../health/pods/problems.ts';
-import { judgePod } from '../../health/pods/verdict.ts';
-import { type HeartbeatTracker, readKubeletLease, trackHeartbeats } from '../../health/readiness/heartbeat.ts';
 import type { ClusterState } from '../../health/state/cluster-state.ts';
-import { leasePath, listNodes } from '../../health/state/node-objects.ts';
 import { runtimeOf } from '../../health/state/node-state.ts';
-import { nameOf } from '../../kubernetes/api/manifest.ts';
 import type { Release } from '../../kubernetes/versions/version.ts';
-import type { PodRun } from '../../machines/agent.ts';
-import { foundFile, makeNodeFiles, manifestEffect } from '../../node-files/node-files.ts';
-import { factsIn } from '../../pki/x509/facts.ts';
-import { COMPONENT_MANIFESTS, KUBELET_CONFIG, POD_COMPONENTS, type PodComponent } from '../../render/layout.ts';
-import { getOrCreate } from '../../util/cache.ts';
-import { BootstrapError, errorText, isTimeout } from '../../util/errors.ts';
-import { blame, type FailedCheck } from '../../util/failed-check.ts';
 import { listed } from '../../util/text.ts';
-import { withSlowHint } from '../../util/timeouts.ts';
 import type { Watch } from '../../util/wait.ts';
-import { MIN_READY_MS, type StepContext, type StepExpectations } from '../step.ts';
-import { type CheckFailure, checkReadiness, type ReadinessInput } from './readiness.ts';
+import type { StepContext, StepExpectations } from '../step.ts';
+import type { ReadinessInput } from './readiness.ts';
 
 /** The current state of the control plane. */
 export interface ClusterView {
@@ -118,134 +91,6 @@ export interface ApplyContext extends StepContext {
   readonly gateSeconds: number;
 }
 
-/**
- * Milliseconds for which the results of checks that start processes on the node are reused while other checks still fail. On a
- * control-plane node whose pods are all starting, frequent checks slow them down.
- */
-const RECHECK_MS = 5000;
-/** Milliseconds for which the checks of all nodes share one view of etcd. */
-const SHARED_VIEW_MS = 400;
-
-type StartErrors = Pick<ReadinessInput, 'runtime' | 'startErrors'>;
-export const NO_START_ERRORS: StartErrors = { runtime: undefined, startErrors: new Map() };
-type KubeletReadiness = Pick<ReadinessInput, 'kubelet' | 'heartbeat' | 'stability'>;
-type Slow = Pick<ReadinessInput, 'crashes' | 'certificates'> & KubeletReadiness & StartErrors;
-const NOTHING_SLOW: Slow = { kubelet: undefined, crashes: new Map(), certificates: [], ...NO_START_ERRORS };
-
-/** State of a node that is kept between two checks. */
-interface Memory extends Pick<StepExpectations, 'isFirstBoot'> {
-  /** Restarts of each pod that are not crashes, by UID: those before the step, and those while etcd or kube-apiserver was down. */
-  restarts: ReadonlyMap<string, number>;
-  readonly stops: readonly string[];
-  /** User-defined static pods that must be checked. */
-  readonly changed: ReadonlySet<string>;
-  /** Undefined if the kubelet is not restarted. */
-  readonly renewals?: HeartbeatTracker | undefined;
-  /** `performance.now()` at the first of the consecutive checks in which the kubelet was healthy. */
-  healthySince?: number | undefined;
-  slow?: { readonly at: number; readonly seen: Slow };
-}
-
-const COMPONENTS: ReadonlySet<string> = new Set(POD_COMPONENTS);
-
-/**
- * Observes running control-plane nodes.
- * @param nodeClients clients of the reachable nodes
- * @param nodes all nodes of the cluster
- * @param hasOwnEtcd false with an external etcd
- */
-export function liveObserver(
-  nodeClients: ReadonlyMap<string, NodeClient>,
-  nodes: readonly string[],
-  hasOwnEtcd = true,
-): Observer {
-  const nodeClientOf = (name: string): NodeClient => {
-    const nodeClient = nodeClients.get(name);
-    if (!nodeClient) throw new Error(`${name} is not connected`);
-    return nodeClient;
-  };
-
-  const etcd = async (how: EtcdLook): Promise<EtcdView> => etcdView(await etcdReports(nodes, nodeClients, how));
-  let recent: { readonly at: number; readonly view: Promise<EtcdView> } | undefined;
-  const sharedEtcd = (): Promise<EtcdView> => {
-    if (!recent || performance.now() - recent.at > SHARED_VIEW_MS)
-      recent = { at: performance.now(), view: etcd('answers') };
-    return recent.view;
-  };
-
-  const memories = new Map<string, Memory>();
-  const memoryOf = (name: string) =>
-    getOrCreate(memories, name, () => ({ restarts: new Map(), stops: [], changed: new Set<string>() }));
-
-  return {
-    begin: async ({ name, agent }, { stops, changed, heartbeat, isFirstBoot }) => {
-      memories.set(name, {
-        isFirstBoot,
-        restarts: restartsIn(await agent.pods()),
-        stops,
-        changed: new Set(changed),
-        renewals: heartbeat ? trackHeartbeats() : undefined,
-      });
-    },
-
-    learn: (node, manifests) => nodeClientOf(node.name).learn(manifests),
-
-    refresh: async (node, instead = []) =>
-      nodeClientOf(node.name).learn([...(await readFiles(node, COMPONENT_MANIFESTS)), ...instead]),
-
-    asFound: async (node) => {
-      const found = await readFiles(node, [...COMPONENT_MANIFESTS, KUBELET_CONFIG]);
-      const files = found.map(({ path, text }) => {
-        const isConfig = path === KUBELET_CONFIG;
-        const effect = isConfig ? ({ kind: 'kubelet' } as const) : manifestEffect(posix.basename(path, '.yaml'));
-        return foundFile(path, Buffer.from(text), effect);
-      });
-      return { ...node, fileSet: makeNodeFiles(node.name, [], files) };
-    },
-
-    cluster: async (state) => {
-      const clients = state?.nodeClients ?? nodeClients;
-      const ifReady = async ([name, client]: [string, NodeClient]) =>
-        (await client.health('kube-apiserver')).ok ? [name] : [];
-      const [reports, ready] = await Promise.all([
-        etcdReports(nodes, clients, 'certain'),
-        Promise.all([...clients].map(ifReady)),
-      ]);
-      return clusterView(etcdView(reports), new Set(ready.flat()), nodes, hasOwnEtcd);
-    },
-
-    kubelets: () =>
-      firstAnswer([...nodeClients.values()], kubeletsOf).catch((error: unknown) =>
-        withSlowHint(isTimeout(error), errorText(error)),
-      ),
-
-    readiness: (node) => readinessOf(node, nodeClientOf(node.name), nodeClients, sharedEtcd, memoryOf(node.name)),
-
-    watch: (node) => {
-      const othersFirst = [...nodeClients.values()].sort((a, b) => Number(a.node === node) - Number(b.node === node));
-      return watchObjects(othersFirst, [podsOn(node), leasePath(node)]);
-    },
-
-    moveLeader: async (node) => {
-      const own = nodeClients.get(node);
-      const [other] = nodeClients.values();
-      return moveLeaderFrom(node, await etcd('answers'), (url) => own?.etcdClient() ?? other?.etcdClient(url));
-    },
-
-    changeMembers: async (change) => {
-      const { members } = await etcd('answers');
-      const voters = members.filter(({ healthy, voter }) => healthy && voter);
-      const [client] = voters.flatMap(({ endpointNode = '' }) => nodeClients.get(endpointNode) ?? []);
-      if (!client) throw new BootstrapError('unreachable', 'no etcd member with a quorum responds');
-
-      await change(await client.etcdClient());
-    },
-  };
-}
-
-const readFiles = async ({ agent }: ManagedNode, paths: readonly string[]): Promise<readonly ManifestText[]> =>
-  fileTexts(paths, await agent.read(paths));
-
 /** See `Observer.moveLeader`. */
 export async function moveLeaderFrom(
   node: string,
@@ -316,104 +161,8 @@ function mayNotLose(view: EtcdView, nodes: readonly string[]) {
   };
 }
 
-async function readinessOf(
-  node: ManagedNode,
-  nodeClient: NodeClient,
-  nodeClients: ReadonlyMap<string, NodeClient>,
-  etcd: () => Promise<EtcdView>,
-  memory: Memory,
-): Promise<ReadinessInput> {
-  nodeClient.learn(manifestsOf(node.fileSet));
-  const pods = desiredPods(node.fileSet).filter(
-    ({ component }) => COMPONENTS.has(component) || memory.changed.has(component),
-  );
-
-  const has = (component: PodComponent) => pods.some((pod) => pod.component === component);
-  const healthOf = async (component: ComponentWithHealth): Promise<CheckFailure> =>
-    has(component) ? healthFailure(await nodeClient.health(component)) : undefined;
-
-  const [apiServer, view] = await Promise.all([healthOf('kube-apiserver'), has('etcd') ? etcd() : undefined]);
-  const isUp = apiServer === undefined;
-  const asked = isUp ? [nodeClient] : [...nodeClients.values()].filter((other) => other !== nodeClient);
-  const names = [...pods.map(({ name }) => name), ...memory.stops];
-  const own = isUp ? { node: node.name, pods } : undefined;
-  const [controllerManager, scheduler, mirrors] = await Promise.all([
-    isUp ? healthOf('kube-controller-manager') : undefined,
-    isUp ? healthOf('kube-scheduler') : undefined,
-    firstAnswer(asked, (api) => mirrorPods(api, names, own, { seconds: 5, onlyApi: memory.isFirstBoot })).catch(
-      () => undefined,
-    ),
-    // before the new kubelet renews it for the first time: the second time is ten seconds later
-    memory.renewals?.times.size === 0 ? readKubeletLease(asked, node.name).then(memory.renewals.add) : undefined,
-  ]);
-
-  const etcdProblem = view && checkEtcd(view, node.name);
-  const doAllRespond = isUp && [etcdProblem, controllerManager, scheduler].every((failure) => failure === undefined);
-  const quick = {
-    pods,
-    mirrors: mirrors && doAllRespond ? await withStartTimes(node, pods, mirrors) : mirrors,
-    lingering: memory.stops.filter((name) => !mirrors || mirrors.has(name)),
-    apiServer,
-    etcd: etcdProblem,
-    controllerManager,
-    scheduler,
-  };
-
-  const passesQuickChecks = checkReadiness({ ...quick, ...NOTHING_SLOW }).kind === 'good';
-  if (!passesQuickChecks) {
-    // at the first check no pod can have started or crashed yet
-    memory.slow ??= { at: performance.now(), seen: NOTHING_SLOW };
-    if (performance.now() - memory.slow.at < RECHECK_MS) return { ...quick, ...memory.slow.seen };
-  }
-
-  const [kubelet, runs, certificates, startErrors] = await Promise.all([
-    observeKubelet(node, asked, memory),
-    node.agent.pods(),
-    checkCertificates(node, nodeClient),
-    passesQuickChecks ? NO_START_ERRORS : readStartErrors(node, pods),
-  ]);
-
-  const isExcused = (need: 'etcd' | 'apiServer' | undefined) => need !== undefined && quick[need] !== undefined;
-  const excused = new Set(pods.filter(({ component }) => isExcused(NEEDS.get(component))).map(({ name }) => name));
-  const excusedRestarts = restartsIn(runs.filter(({ pod }) => excused.has(pod)));
-  memory.restarts = new Map([...memory.restarts, ...excusedRestarts]);
-
-  const seen = { ...kubelet, crashes: crashesIn(runs, memory.restarts), certificates, ...startErrors };
-  memory.slow = { at: performance.now(), seen };
-  return { ...quick, ...seen };
-}
-
-/**
- * Asks the container runtime about components whose new mirror pod has no status yet. In a new cluster, the kubelet sends it up to ten
- * seconds later, and API servers do not have the permission to ask the kubelet yet.
- */
-async function withStartTimes(
-  node: ManagedNode,
-  pods: ReadinessInput['pods'],
-  mirrors: ReadonlyMap<string, MirrorPod>,
-) {
-  const late = pods.filter((pod) => {
-    const { state, isOld } = judgePod(pod, { mirrors });
-    if (pod.component === 'kube-vip') return state !== 'running' && !isOld;
-    return COMPONENTS.has(pod.component) && state === 'starting' && !isOld && !mirrors.get(pod.name)?.startedAt;
-  });
-  if (!late.length) return mirrors;
-
-  const runtime = await runtimeOf(node);
-  if (runtime.source !== 'crictl') return mirrors;
-
-  const all = new Map(mirrors);
-  for (const pod of late) {
-    const mirror = mirrors.get(pod.name);
-    const { since, isOld, hasOther } = judgePod(pod, { runtime });
-    if (!mirror || isOld || hasOther) continue;
-
-    // kube-vip has no readiness probe, and its mirror pod can show an exit for a minute after its restart
-    const isRunning = pod.component === 'kube-vip' && since !== undefined;
-    all.set(pod.name, { ...mirror, startedAt: since, ...(isRunning && { ready: true, waitingReason: undefined }) });
-  }
-  return all;
-}
+export type StartErrors = Pick<ReadinessInput, 'runtime' | 'startErrors'>;
+export const NO_START_ERRORS: StartErrors = { runtime: undefined, startErrors: new Map() };
 
 /** Errors of the container runtime that prevent pods from running. */
 export async function readStartErrors(node: ManagedNode, pods: ReadinessInput['pods']): Promise<StartErrors> {
@@ -424,73 +173,4 @@ export async function readStartErrors(node: ManagedNode, pods: ReadinessInput['p
       runtime: { code: 'unhealthy', text: `does not respond: ${runtime.problem}`, timedOut: runtime.timedOut ?? false },
     };
   return { ...NO_START_ERRORS, startErrors: await podStartErrors(node.agent, pods, runtime) };
-}
-
-/** What each component requires. It exits if this is unavailable, which does not count as a crash. */
-const NEEDS: ReadonlyMap<string, 'etcd' | 'apiServer'> = new Map([
-  ['kube-apiserver', 'etcd'],
-  ['kube-controller-manager', 'apiServer'],
-  ['kube-scheduler', 'apiServer'],
-  ['kube-vip', 'apiServer'],
-]);
-
-const restartsIn = (runs: readonly PodRun[]): ReadonlyMap<string, number> =>
-  new Map(runs.map(({ uid, restarts }) => [uid, restarts]));
-
-/** Restarts since `before`. If a pod has had several UIDs, the highest number counts. */
-function crashesIn(runs: readonly PodRun[], before: ReadonlyMap<string, number>): ReadonlyMap<string, number> {
-  const crashes = new Map<string, number>();
-  for (const { pod, uid, restarts } of runs) {
-    const had = before.get(uid) ?? 0;
-    // a pod that was re-created from the same manifest starts counting from zero
-    crashes.set(pod, Math.max(crashes.get(pod) ?? 0, restarts < had ? restarts : restarts - had));
-  }
-  return crashes;
-}
-
-async function observeKubelet(
-  node: ManagedNode,
-  servers: readonly NodeClient[],
-  memory: Memory,
-): Promise<KubeletReadiness> {
-  const { renewals } = memory;
-  const kubelet = await kubeletProblem(node, kubeletHealthPort(node.fileSet));
-
-  const now = performance.now();
-  const since = memory.healthySince ?? now;
-  memory.healthySince = kubelet === undefined ? since : undefined;
-  if (kubelet !== undefined || !renewals) return { kubelet };
-
-  const heartbeat = renewals.add(await readKubeletLease(servers, node.name));
-  // a new node has no Lease yet, and its mirror pods show that its kubelet can connect
-  if (heartbeat.kind === 'no-lease') return { kubelet };
-  // two renewals show that it has run long enough, also if its health was checked late
-  if (renewals.times.size > 2) return { kubelet, heartbeat };
-  return { kubelet, heartbeat, stability: { components: ['kubelet'], ms: now - since, requiredMs: MIN_READY_MS } };
-}
-
-async function kubeletsOf(api: ApiClient): Promise<ReadonlyMap<string, string>> {
-  const nodes = await listNodes(api);
-  return new Map(nodes.map((node) => [nameOf(node), node.status?.nodeInfo?.kubeletVersion ?? '']));
-}
-
-function checkEtcd({ members, disagreements, slowNodes }: EtcdView, node: string): CheckFailure {
-  const member = members.find(({ endpointNode }) => endpointNode === node);
-  if (!member) return { code: 'starting', text: 'no member answers on this node yet' };
-  if (!member.healthy)
-    return { code: 'unhealthy', text: member.problem ?? 'not healthy', timedOut: slowNodes.includes(node) };
-  if (!member.voter) return { code: 'starting', text: 'is a learner' };
-  return disagreements[0];
-}
-
-/** Each component must serve the certificate that is installed on the node. */
-async function checkCertificates({ fileSet }: ManagedNode, nodeClient: NodeClient): Promise<readonly FailedCheck[]> {
-  const served = await servedToClients(fileSet, nodeClient);
-  return served.flatMap(({ server, path = '', certificate }) => {
-    const [wanted] = factsIn(fileSet.files.find((file) => file.path === path)?.content);
-    if (!wanted) return [];
-    if (typeof certificate === 'string') return blame(server, { code: 'certificate', text: 'shows no certificate' });
-    if (wanted.fingerprint === certificate.fingerprint) return [];
-    return blame(server, { code: 'certificate', text: `serves another certificate than ${posix.basename(path)}` });
-  });
 }

@@ -33,7 +33,7 @@ import type { ApplyContext, Observer } from './observer.ts';
 import { type Planned, planAll, type RolloutRequest } from './plan.ts';
 import { findRollbackGuards } from './rollback-guards.ts';
 import { type ControlPlaneStep, controlPlaneChecks, rollingSteps } from './steps.ts';
-import { resolutionOf, type UnwantedRevision } from './unwanted-revision.ts';
+import { type Resolution, resolutionOf, type UnwantedRevision } from './unwanted-revision.ts';
 
 /**
  * Carries out a plan. Unfinished revisions of an earlier run are completed if they are still desired, and rolled back first if
@@ -204,11 +204,8 @@ async function checkRolledBack(
  * @returns undefined if there were none; otherwise the nodes that were rolled back, and whether they are healthy again (undefined
  *   if not checked)
  */
-async function rollBackOthers(
-  context: ApplyContext,
-  request: RolloutRequest,
-  { plan, survey, nodes, change }: Planned,
-) {
+async function rollBackOthers(context: ApplyContext, request: RolloutRequest, planned: Planned) {
+  const { plan, survey, nodes } = planned;
   const { observer, signal, onEvent } = context;
   const others = nodes.flatMap((each) => {
     const transaction = unconfirmedIn(each.facts);
@@ -220,36 +217,16 @@ async function rollBackOthers(
   const isRolling = plan.mode === 'rolling';
   const minorUpgrades = await etcdMinorUpgrades(survey, others, ({ running }) => running);
   for (const [done, other] of others.entries()) {
-    const { node, revision } = other;
+    const { node } = other;
     const { name } = node;
-    const why = `revision ${revision} was never confirmed and is no longer desired`;
     const left = others.slice(done).map((each) => each.node.name);
     if (signal.aborted) throw interrupted([], left);
 
     const resolution = resolutionOf(await inspectUnwanted(observer, other, isRolling, minorUpgrades.get(name)));
-    let isSettled = false;
-    const keep = async (permit: Permit) => {
-      isSettled = await commitIfReady(context, { ...other, permit });
-      if (isSettled || resolution !== 'commit-or-keep') return;
-      // the desired revision follows in the normal order: not before all pending members have joined etcd
-      await keepStep(context, { ...other, permit }, [why]);
-      isSettled = true;
-    };
-    if (resolution !== 'roll-back') await disruptNode(context, { node: name, isMade: true, begin: only(keep) });
-    if (isSettled) continue;
+    if (await commitOrKeep(context, other, resolution)) continue;
 
-    const rollBack = async (permit: Permit) => {
-      onEvent({ kind: 'rolling-back', node: name, why: [why] });
-      const { rejection } = await rollBackUnwanted(node, permit, await findRollbackGuards(change, other, []));
-      if (rejection === undefined) return;
-      await keepStep(context, { ...other, permit }, [why, rejection]);
-      isSettled = true;
-    };
-    // an earlier run may have left several unconfirmed: that must not prevent their rollback
-    const controlPlane = { context, nodes: request.nodes, controlPlane: [], keepsMembers: true, stopsEtcd: false };
-    if (isRolling) await disruptNode(context, { node: name, controlPlane, begin: only(rollBack) });
-    else await rollBack(withoutGates(exceptionOf(plan.mode)));
-    if (isSettled) continue;
+    const isRolledBack = await rollBackUnlessHarmful(context, request, planned, other);
+    if (!isRolledBack) continue;
 
     await observer.refresh(node);
     // the old pods, not only the old files, must be back before another node is changed
@@ -261,6 +238,60 @@ async function rollBackOthers(
 
   if (!isRolling) await awaitEtcdStop(context, others);
   return rolledBack;
+}
+
+type UnconfirmedNode = PlannedNode & { readonly revision: number };
+
+const whyUnwanted = ({ revision }: UnconfirmedNode): string =>
+  `revision ${revision} was never confirmed and is no longer desired`;
+
+/** @returns false if the revision must be rolled back instead */
+async function commitOrKeep(
+  context: ApplyContext,
+  unconfirmed: UnconfirmedNode,
+  resolution: Resolution,
+): Promise<boolean> {
+  if (resolution === 'roll-back') return false;
+
+  let isSettled = false;
+  const settle = async (permit: Permit) => {
+    isSettled = await commitIfReady(context, { ...unconfirmed, permit });
+    if (isSettled || resolution !== 'commit-or-keep') return;
+
+    // the desired revision follows in the normal order: not before all pending members have joined etcd
+    await keepStep(context, { ...unconfirmed, permit }, [whyUnwanted(unconfirmed)]);
+    isSettled = true;
+  };
+  await disruptNode(context, { node: unconfirmed.node.name, isMade: true, begin: only(settle) });
+  return isSettled;
+}
+
+/** @returns false if the node keeps the revision, because a guard has rejected the rollback */
+async function rollBackUnlessHarmful(
+  context: ApplyContext,
+  { nodes }: RolloutRequest,
+  { plan, change }: Planned,
+  unconfirmed: UnconfirmedNode,
+): Promise<boolean> {
+  const { node } = unconfirmed;
+  const why = whyUnwanted(unconfirmed);
+
+  let isKept = false;
+  const rollBack = async (permit: Permit) => {
+    context.onEvent({ kind: 'rolling-back', node: node.name, why: [why] });
+    const guards = await findRollbackGuards(change, unconfirmed, []);
+    const { rejection } = await rollBackUnwanted(node, permit, guards);
+    if (rejection === undefined) return;
+
+    await keepStep(context, { ...unconfirmed, permit }, [why, rejection]);
+    isKept = true;
+  };
+
+  // an earlier run may have left several unconfirmed: that must not prevent their rollback
+  const controlPlane = { context, nodes, controlPlane: [], keepsMembers: true, stopsEtcd: false };
+  if (plan.mode === 'rolling') await disruptNode(context, { node: node.name, controlPlane, begin: only(rollBack) });
+  else await rollBack(withoutGates(exceptionOf(plan.mode)));
+  return !isKept;
 }
 
 /** Reads only what can still change the resolution, because each request can fail. The other fields are false. */

@@ -232,9 +232,9 @@ export function findCapacityChange(planned: PlannedNode): readonly Rejection[] {
   const { node, running, plan } = planned;
   if (!running.kubelet || (plan.recorded && !revertsKubeletEdit(planned))) return [];
 
-  const desired = runningWith(node.fileSet).kubelet;
   const isRisky =
-    plan.staleState !== undefined || mayStopPods(running.kubelet, desired, changedLines(planned, KUBELET_DROP_IN));
+    plan.staleState !== undefined ||
+    mayStopPods(running.kubelet, runningWith(node.fileSet).kubelet, changedLines(planned, KUBELET_DROP_IN));
   if (!isRisky) return [];
 
   const what = `the new kubelet settings of ${node.name} may stop running pods, which cannot be checked during a recovery`;

@@ -2,28 +2,24 @@ import { retryFor } from '../../clients/api-retry.ts';
 import { disarmWhere, endpointStatus, etcdMembers } from '../../clients/etcd-client.ts';
 import { allNodes } from '../../config/cluster.ts';
 import { unhealthyComponents } from '../../health/components/failing-processes.ts';
-import { etcdDataDir, etcdSetting, processOf, shutdownDelay } from '../../health/components/process.ts';
+import { shutdownDelay } from '../../health/components/process.ts';
 import { ETCD_MANIFEST, factsRequest, type ManagedNode } from '../../health/connect/managed-node.ts';
-import { type EtcdMemberView, quorumOf } from '../../health/etcd/quorum.ts';
 import { manifestsOf } from '../../health/pods/desired.ts';
 import { nameOnNode } from '../../health/pods/manifest.ts';
-import { findOutdatedDirectory, type GenerationRecords } from '../../health/state/generations.ts';
-import type { NodeAgent, RestoreOptions, SnapshotFile } from '../../machines/agent.ts';
+import type { NodeAgent, SnapshotFile } from '../../machines/agent.ts';
 import { begunRestore } from '../../machines/node-facts.ts';
 import type { NodeFiles } from '../../node-files/node-files.ts';
 import type { ClusterDirectory } from '../../operation/cluster-directory.ts';
 import { type Connections, readyApi, refreshAll, withDesiredFiles } from '../../operation/connections.ts';
 import { type ConnectedCluster, withChange } from '../../operation/open-cluster.ts';
 import type { Run } from '../../operation/run.ts';
-import { GENERATIONS, generationsText } from '../../pki/records/generation.ts';
-import { openPkiStore } from '../../pki/store.ts';
 import { clusterObjects } from '../../render/cluster/cluster-objects.ts';
 import { COMPONENT_MANIFESTS, MANIFESTS, POD_COMPONENTS, type PodComponent } from '../../render/layout.ts';
 import { withoutGates } from '../../rollout/disrupt-node.ts';
 import { removeOtherSubjects } from '../../rollout/objects/apply-objects.ts';
 import { BootstrapError } from '../../util/errors.ts';
 import { anyTimedOut, type Pending, pendingLine } from '../../util/failed-check.ts';
-import { isoSeconds, listed } from '../../util/text.ts';
+import { listed } from '../../util/text.ts';
 import { scaled } from '../../util/timeouts.ts';
 import { checkResult, waitFor } from '../../util/wait.ts';
 import {
@@ -33,21 +29,14 @@ import {
   VERIFYING,
   verifyNetwork,
 } from '../apply/finish/restored-network.ts';
-import {
-  type CheckedSnapshot,
-  noteOf,
-  objectsIn,
-  readSnapshotFile,
-  rejectOtherCluster,
-} from '../backup/check-snapshot.ts';
+import { noteOf, objectsIn, readSnapshotFile } from '../backup/check-snapshot.ts';
 import { beganEmpty, instanceOn, newInstance } from '../backup/instances.ts';
-import { originOf, sentTo, takenAt, timeInName, trySnapshot } from '../backup/snapshot.ts';
-import { keepReading, providersOn, rejectUnread, undecryptableWith, unreadable } from '../encryption-status.ts';
+import { originOf } from '../backup/snapshot.ts';
 import { rejectMovedMembers } from './check-move.ts';
-import { revisionAfterRestore } from './choose-data.ts';
 import { findUnfinishedRestore } from './data-state.ts';
-import { findLostNodes, readKeptNodes, readLostNodes, warnOfLostNodes } from './lost-nodes.ts';
+import { findLostNodes, readKeptNodes, warnOfLostNodes } from './lost-nodes.ts';
 import { commitMovedFiles, installMovedFiles, settleRevision } from './move-files.ts';
+import { allEnded, prepareRestore } from './prepare-restore.ts';
 
 export interface RestoreRequest extends ClusterDirectory {
   readonly file: string;
@@ -80,22 +69,6 @@ export interface RestorePoint {
   readonly isServed?: boolean;
   /** The Nodes that only newer data has. */
   readonly lostNodes?: readonly string[];
-}
-
-/** While no etcd member runs. */
-export function restorePointOf(
-  dir: string,
-  checked: Pick<CheckedSnapshot, 'file' | 'snapshot' | 'contents'>,
-): RestorePoint {
-  const { file, snapshot, contents } = checked;
-  // the name of a database has the time at which it was copied
-  const named = file.includes('-database-') ? undefined : takenAt(file) || undefined;
-  return {
-    time: contents.time ? isoSeconds(contents.time) : (noteOf(dir, file, snapshot.sha256)?.time ?? named),
-    revision: contents.revision,
-    keys: contents.values.size,
-    living: undefined,
-  };
 }
 
 interface Restored {
@@ -166,7 +139,7 @@ export async function restore(run: Run, request: RestoreRequest): Promise<Restor
     else {
       const canCancel = !wasInterrupted;
       if (movedFiles) await allEnded(nodes.map((node) => settleRevision(node, withoutGates('restore'))));
-      lostNodes = await prepare(
+      lostNodes = await prepareRestore(
         run,
         request,
         { ...opened, connections },
@@ -286,150 +259,6 @@ async function checkMembers(connections: Connections, replaced: ReadonlySet<stri
   if (!etcd) return;
   const members = await etcdMembers(etcd, 'linearizable');
   await disarmWhere(etcd, ({ memberId }) => !members.some(({ id }) => id === memberId));
-}
-
-interface Preparing extends Pick<RestorePoint, 'living'> {
-  readonly snapshot: SnapshotFile;
-  /** False if an earlier restore has begun, which a failure must not make the nodes forget. */
-  readonly canCancel: boolean;
-  readonly records: GenerationRecords;
-}
-
-/**
- * Does everything that is possible while the cluster still runs: verifies the snapshot and copies it to each node.
- * @returns the Nodes that it lacks
- */
-async function prepare(
-  run: Run,
-  { space, loaded, file, nodes, movedFiles, acceptsUnknown, confirm }: RestoreRequest,
-  opened: ConnectedCluster,
-  { snapshot, living, canCancel, records }: Preparing,
-): Promise<readonly string[]> {
-  const { rendered } = opened;
-  const { controlPlane, observer } = opened.connections;
-  const [first] = controlPlane;
-  if (!first) return [];
-
-  const members = await Promise.all(
-    controlPlane.map(async (node) => ({
-      agent: node.agent,
-      own: memberIn(node.name, movedFiles ? desiredManifest(node) : await installedManifest(node)),
-    })),
-  );
-  const restored = members.map(({ own }) => own);
-  // `recover` has already selected the nodes
-  if (!nodes) rejectOthers((await observer.cluster()).etcd.members, restored);
-
-  const { sha256, size } = snapshot;
-  const note = noteOf(space.dir, file, sha256);
-  const contents = await run.step('reading its objects', () => objectsIn(snapshot, space.show(file)));
-  const newer = rejectOtherCluster(
-    { rendered, loaded },
-    contents,
-    note,
-    acceptsUnknown,
-    originOf(file, note)?.clusterId,
-  );
-  const tried = await run.step(`verifying it on ${first.name}`, () => trySnapshot(run, first.agent, snapshot));
-
-  const present = await providersOn(controlPlane);
-  const next = rendered.identities.encryption?.providers ?? new Map();
-  const unread = await run.step('finding its encrypted objects', () =>
-    unreadable(loaded.cluster, rendered, snapshot, [...present, next]),
-  );
-  const store = openPkiStore(space.dir);
-  await rejectUnread(store, 'the snapshot', undecryptableWith(unread, present), present);
-
-  const lostNodes = nodes ? [] : await readLostNodes(run, opened, contents, originOf(file, note)?.instance);
-  await confirm({ ...restorePointOf(space.dir, { file, snapshot, contents }), ...tried, living, lostNodes });
-
-  // the restored API will have these generations, and would reject this directory
-  if (newer && !findOutdatedDirectory({ ...rendered.trust, generations: newer }, [...records.values()]))
-    await store.write([{ path: GENERATIONS, content: generationsText(newer) }]);
-  // kube-apiservers have its key now, but would lose it with the next `apply`
-  const leaving = await keepReading(store, unread, present);
-  if (leaving.length)
-    run.warn(
-      'the snapshot contains objects that are encrypted with a key that was about to be removed, so the key is kept',
-      '`bootstrap encryption rotate --apply` rewrites all objects; then this key can be removed',
-    );
-
-  const now = Date.now();
-  const shared = {
-    time: timeInName(now),
-    initialCluster: restored.flatMap((own) => own.peerUrls.split(',').map((url) => `${own.member}=${url}`)).join(),
-    clusterToken: `restored-${now}`,
-    bump: revisionAfterRestore(now, [tried.revision, living ?? 0]) - tried.revision,
-  };
-
-  try {
-    await run.step('copying the snapshot to the nodes', () =>
-      allEnded(controlPlane.map(({ name, agent }) => agent.takeSnapshot(snapshot, sentTo(run, name, size)))),
-    );
-    await run.step('restoring it next to the current data', () =>
-      allEnded(members.map(({ agent, own }) => agent.prepareRestore(sha256, { ...own, ...shared }))),
-    );
-    if (run.signal.aborted) throw new BootstrapError('failed', 'interrupted');
-  } catch (error) {
-    // `status` reports what is left on a node that cannot be reached
-    if (canCancel) await Promise.allSettled(controlPlane.map(({ agent }) => agent.cancelRestore()));
-    throw error;
-  }
-
-  return lostNodes;
-}
-
-/** Like `Promise.all`, but nothing is still running when it fails. */
-const allEnded = (calls: readonly Promise<void>[]) => Promise.allSettled(calls).then(() => Promise.all(calls));
-
-type OwnMember = Pick<RestoreOptions, 'member' | 'peerUrls' | 'dataDir'>;
-
-/** @throws BootstrapError `refused` if the members that are not restored have a quorum: they could continue with the old data */
-export function rejectOthers(
-  members: readonly Pick<EtcdMemberView, 'name' | 'id' | 'peerUrls' | 'voter'>[],
-  restored: readonly OwnMember[],
-): void {
-  const isRestored = ({ name, peerUrls }: Pick<EtcdMemberView, 'name' | 'peerUrls'>) =>
-    restored.some((own) => own.member === name || own.peerUrls.split(',').some((url) => peerUrls.includes(url)));
-  const voters = members.filter(({ voter }) => voter);
-  const others = voters.filter((member) => !isRestored(member)).map(({ name, id }) => name || id);
-  if (others.length < quorumOf(voters.length)) return;
-
-  const [are, them] = others.length === 1 ? ['is an etcd member', 'it'] : ['are etcd members', 'them'];
-  const message = `${listed(others)} ${are}, but not in the cluster file: the old cluster could continue there, next to the restored one`;
-  const hint = `\`bootstrap apply\` removes ${them} from etcd, or \`bootstrap recover\` if etcd has no quorum; then run this command again`;
-  throw new BootstrapError('refused', message, { hint });
-}
-
-/** The name of the manifest while etcd is stopped (templates/node/node.sh: set_hidden). */
-const HIDDEN = `${MANIFESTS}/.etcd.yaml.bootstrap-new`;
-
-async function installedManifest({ agent }: ManagedNode): Promise<string | undefined> {
-  const found = await agent.read([ETCD_MANIFEST, HIDDEN]);
-  return (found.get(ETCD_MANIFEST) ?? found.get(HIDDEN))?.toString();
-}
-
-const desiredManifest = ({ fileSet }: ManagedNode) =>
-  manifestsOf(fileSet).find(({ path }) => path === ETCD_MANIFEST)?.text;
-
-/**
- * The member according to the manifest of a node.
- * @throws BootstrapError if that is missing or incomplete
- */
-function memberIn(name: string, text: string | undefined): OwnMember {
-  if (text === undefined)
-    throw new BootstrapError('refused', `${ETCD_MANIFEST} is missing`, {
-      node: name,
-      hint: 'run `bootstrap apply` first',
-    });
-
-  const process = processOf(text, 'etcd');
-  if (typeof process === 'string') throw new BootstrapError('failed', `${process}`, { node: name });
-
-  const peerUrls = etcdSetting(process, 'initial-advertise-peer-urls');
-  if (peerUrls === undefined)
-    throw new BootstrapError('failed', `${ETCD_MANIFEST} has no --initial-advertise-peer-urls`, { node: name });
-  return { member: etcdSetting(process, 'name') ?? 'default', peerUrls, dataDir: etcdDataDir(process) };
 }
 
 /** Of the members that respond. */

@@ -60,7 +60,7 @@ function stateOf(history: readonly string[], { record, chart }: Given = {}) {
 
 const DEPLOYED = `deployed: ${DESIRED}`;
 const SUPERSEDED = `superseded: ${DESIRED}`;
-const AWAITED = { awaited: [{ apiVersion: 'apps/v1', kind: 'Deployment', metadata: { name: 'web' } }] };
+const AWAITED = { awaited: [{ apiVersion: 'apps/v1', kind: 'Deployment', namespace: 'apps', name: 'web' }] };
 const UNFINISHED = { isUnfinished: true };
 const ONCE = { isInstalledOnce: true };
 

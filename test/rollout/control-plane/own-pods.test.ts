@@ -3,7 +3,7 @@ import type { ApiClient } from '../../../src/clients/api-client.ts';
 import type { ManagedNode } from '../../../src/health/connect/managed-node.ts';
 import type { NodeClient } from '../../../src/health/connect/node-client.ts';
 import { makeNodeFiles } from '../../../src/node-files/node-files.ts';
-import { liveObserver } from '../../../src/rollout/control-plane/observer.ts';
+import { liveObserver } from '../../../src/rollout/control-plane/live-observer.ts';
 import { checkReadiness } from '../../../src/rollout/control-plane/readiness.ts';
 import { fakeCluster } from '../../support/control-plane-fixtures.ts';
 

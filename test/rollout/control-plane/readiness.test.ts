@@ -7,7 +7,7 @@ import { type MirrorPod, mirrorPodOf } from '../../../src/health/pods/mirror-pod
 import type { PodRun } from '../../../src/machines/agent.ts';
 import type { RuntimePod } from '../../../src/machines/runtime-pods.ts';
 import { makeNodeFiles } from '../../../src/node-files/node-files.ts';
-import { liveObserver } from '../../../src/rollout/control-plane/observer.ts';
+import { liveObserver } from '../../../src/rollout/control-plane/live-observer.ts';
 import { checkReadiness, type ReadinessInput } from '../../../src/rollout/control-plane/readiness.ts';
 import { pendingText } from '../../../src/util/failed-check.ts';
 import { fakeCluster, GOOD } from '../../support/control-plane-fixtures.ts';

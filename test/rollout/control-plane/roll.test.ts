@@ -3,7 +3,7 @@ import type { NodeClient } from '../../../src/health/connect/node-client.ts';
 import { type MemberReport, unreachableMember } from '../../../src/health/etcd/etcd-report.ts';
 import { withNodeLocks } from '../../../src/machines/node-locks.ts';
 import { startAllAtOnce } from '../../../src/rollout/control-plane/all-at-once.ts';
-import { liveObserver } from '../../../src/rollout/control-plane/observer.ts';
+import { liveObserver } from '../../../src/rollout/control-plane/live-observer.ts';
 import { rollingSteps } from '../../../src/rollout/control-plane/steps.ts';
 import { takeSteps } from '../../../src/rollout/take-steps.ts';
 import { pause } from '../../../src/util/concurrency.ts';

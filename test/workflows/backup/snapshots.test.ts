@@ -3,7 +3,7 @@ import { type MemberReport, unreachableMember } from '../../../src/health/etcd/e
 import { generationsText } from '../../../src/pki/records/generation.ts';
 import { rejectOtherCluster } from '../../../src/workflows/backup/check-snapshot.ts';
 import { sourceOf } from '../../../src/workflows/backup/snapshot.ts';
-import { rejectOthers } from '../../../src/workflows/recovery/restore.ts';
+import { rejectOthers } from '../../../src/workflows/recovery/prepare-restore.ts';
 
 const member = (node: string, id: number, index: number, serves: boolean, leader = 1): MemberReport => ({
   ...unreachableMember(node, ''),
