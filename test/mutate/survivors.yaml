@@ -67,3 +67,6 @@ src/workflows/smoke-test/verdict.ts:
     - "node?.toLowerCase() => node?.toUpperCase()"
   no node has that name:
     - '[] => ["Stryker was here"]'
+src/rollout/plan/mode.ts:
+  only nodes with a transaction are compared:
+    - "facts.transaction?.digest => facts.transaction.digest"
