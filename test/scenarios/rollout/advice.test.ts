@@ -10,13 +10,13 @@ import { eventually } from '../../world/world.ts';
 const MANIFESTS = '/etc/kubernetes/manifests';
 const SCHEDULER = `${MANIFESTS}/kube-scheduler.yaml`;
 
-const words = (text: string): readonly string[] => text.split(' ').slice(1);
-const inWords = (problem: Json): string =>
+const argumentsOf = (text: string): readonly string[] => text.split(' ').slice(1);
+const problemText = (problem: Json): string =>
   ['node', 'component', 'what', 'hint'].map((key) => textAt(problem, key)).join(' ');
 
 /**
- * The same as test/cli/advice.test.ts, for what takes a control plane: what status advises, and the ways to apply. What
- * takes several nodes is in three-nodes.test.ts.
+ * Runs the suggested commands that need a control plane: those of `status` and `apply`. test/cli/advice.test.ts has those that need no
+ * cluster, and three-nodes.test.ts those that need several nodes.
  */
 describe.runIf(needTool('etcd') && needTool('sshd') && needTool('openssl'))(
   'suggested commands in a running cluster',
@@ -25,17 +25,18 @@ describe.runIf(needTool('etcd') && needTool('sshd') && needTool('openssl'))(
     const given = sharedWorld(1);
     const file = (path: string) => join(given().node('cp1').root, path);
     const runs = (pod: string) => given().node('cp1').pods()[pod]?.running;
-    /** It must be told, with a command, which is carried out. */
-    const followStatus = async (says: RegExp) => {
+    /** Waits until `status` reports this problem, and runs the command that it suggests. */
+    const followStatus = async (expected: RegExp) => {
       let command = '';
-      const look = () => {
-        const problems = listAt(parsed(run(given().dir, ['status', '-o', 'json'])), 'problems').map(inWords);
-        [, command = ''] = /`(bootstrap apply[^`]*)`/.exec(problems.find((problem) => says.test(problem)) ?? '') ?? [];
+      const hasAdvice = () => {
+        const problems = listAt(parsed(run(given().dir, ['status', '-o', 'json'])), 'problems').map(problemText);
+        [, command = ''] =
+          /`(bootstrap apply[^`]*)`/.exec(problems.find((problem) => expected.test(problem)) ?? '') ?? [];
         return command !== '';
       };
-      // while a container is being started again it may yet be well
-      await eventually(`status says ${says}, and what helps`, look);
-      run(given().dir, [...words(command), '--yes'], { status: 0 });
+      // a container that is restarting is not reported as failed yet
+      await eventually(`status reports ${expected} and suggests a command`, hasAdvice);
+      run(given().dir, [...argumentsOf(command), '--yes'], { status: 0 });
     };
 
     test('solve the problem if nothing has been applied yet', () => {
@@ -48,15 +49,15 @@ describe.runIf(needTool('etcd') && needTool('sshd') && needTool('openssl'))(
       const text = given().node('cp1').read(SCHEDULER) ?? '';
       writeFileSync(file(`${MANIFESTS}/.new`), text.replace('--leader-elect=true', '--leader-elekt=true'));
       renameSync(file(`${MANIFESTS}/.new`), file(SCHEDULER));
-      await eventually('it crashes', () => (given().node('cp1').pods()['kube-scheduler']?.starts ?? 0) > 2);
+      await eventually('kube-scheduler crashes', () => (given().node('cp1').pods()['kube-scheduler']?.starts ?? 0) > 2);
       await followStatus(/^cp1 kube-scheduler .*elekt/);
       expect(given().node('cp1').read(SCHEDULER)).toBe(text);
     });
 
     test('restore deleted manifests while the API is down', async () => {
-      const gone = ['etcd', 'kube-apiserver'];
-      for (const name of gone) renameSync(file(`${MANIFESTS}/${name}.yaml`), file(`${name}.yaml`));
-      await eventually('they have ended', () => !gone.some(runs));
+      const deleted = ['etcd', 'kube-apiserver'];
+      for (const name of deleted) renameSync(file(`${MANIFESTS}/${name}.yaml`), file(`${name}.yaml`));
+      await eventually('both pods have terminated', () => !deleted.some(runs));
       await followStatus(/^cp1 .*manifests of etcd and kube-apiserver are missing/);
       expect(run(given().dir, ['status'], { status: 0 }).stdout).toContain('No problems found');
     });
@@ -70,12 +71,12 @@ describe.runIf(needTool('etcd') && needTool('sshd') && needTool('openssl'))(
     test('save a missing plan, which can then be applied', () => {
       const { stderr } = run(given().dir, ['apply', 'plan.json'], { status: 64 });
       const [, command = ''] = /`([^`]+)`/.exec(stderr) ?? [];
-      run(given().dir, words(command), { status: 0 });
+      run(given().dir, argumentsOf(command), { status: 0 });
       run(given().dir, ['apply', 'plan.json'], { status: 0 });
     });
 
     test('`reset` without arguments suggests `rollback`', () => {
-      // what it does is tried in three-nodes.test.ts
+      // three-nodes.test.ts runs the suggested command
       expect(run(given().dir, ['reset'], { status: 64 }).stderr).toContain('`bootstrap rollback`');
     });
 

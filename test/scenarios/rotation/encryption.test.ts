@@ -16,7 +16,7 @@ const random = seededRandom();
 
 // @module-tag slow: 350 s
 const TIMEOUT_MS = 600_000;
-/** What the writer of the world writes is among them. */
+/** Includes ConfigMaps, because `world.writer()` writes one. */
 const RESOURCES = ['secrets', 'configmaps'];
 const ROTATE = ['encryption', 'rotate', '--apply', '--yes'];
 const APPLY = ['apply', '--yes'];
@@ -32,7 +32,7 @@ function succeed({ dir }: World, ...args: readonly string[]): string {
 function etcdctl(world: World, ...args: readonly string[]): string {
   const pki = join(world.dir, 'pki');
   const client = join(pki, 'nodes/cp1/etcd/healthcheck-client');
-  const asked = spawnSync(
+  const result = spawnSync(
     'etcdctl',
     [
       ...args,
@@ -41,13 +41,13 @@ function etcdctl(world: World, ...args: readonly string[]): string {
     ],
     { encoding: 'utf8', env: { ...process.env, ETCDCTL_API: '3' } },
   );
-  expect(asked.status, asked.stderr).toBe(0);
-  return asked.stdout;
+  expect(result.status, result.stderr).toBe(0);
+  return result.stdout;
 }
 
-/** What lies in etcd itself below a key. */
-const inEtcd = (world: World, beginning: string): readonly string[] =>
-  etcdctl(world, 'get', '--prefix', beginning, '--print-value-only').split('\n').filter(Boolean);
+/** The raw values in etcd of all keys with this prefix. */
+const inEtcd = (world: World, prefix: string): readonly string[] =>
+  etcdctl(world, 'get', '--prefix', prefix, '--print-value-only').split('\n').filter(Boolean);
 
 async function addSecret(world: World, name: string, password: string, node?: string): Promise<void> {
   const data = { password: Buffer.from(password).toString('base64') };
@@ -86,18 +86,18 @@ describe.runIf(HAS_TOOLS)('stored objects of a running cluster', { timeout: TIME
     const world = shared();
     const before = starts(world);
     const writer = world.writer();
-    await eventually('it writes', () => writer.read().done > 5);
+    await eventually('the writer has started', () => writer.read().done > 5);
     const killed = running(world.dir, ...ROTATE);
     const phase = ['trust', 'encrypt'][Math.floor(random() * 2)] ?? '';
     await killed.says(new RegExp(`^${phase}: `, 'm'));
     await delay(random() * 3000);
     await killed.kill();
     expect(now(world)?.phase, killed.said()).toBe(phase);
-    // at any moment everything else goes by the phase as well
+    // other commands also follow the current phase
     expect(succeed(world, ...APPLY)).toBeTruthy();
-    const said = succeed(world, ...ROTATE);
-    expect(said).toContain('no object uses the old encryption any more');
-    expect(said).toContain(`are stored with secretbox:${keyIn(world)}`);
+    const output = succeed(world, ...ROTATE);
+    expect(output).toContain('no object uses the old encryption any more');
+    expect(output).toContain(`are stored with secretbox:${keyIn(world)}`);
     expect(now(world)).toBeUndefined();
     const { done: written, failed, lost, errors } = writer.stop();
     expect({ failed, lost }, errors.join('\n')).toEqual({ failed: 0, lost: 0 });
@@ -112,7 +112,7 @@ describe.runIf(HAS_TOOLS)('stored objects of a running cluster', { timeout: TIME
     expect(stored.every((value) => value.startsWith(`k8s:enc:secretbox:v1:${keyIn(world)}:`))).toBe(true);
     expect(await isReadable(world)).toBe(true);
     expect(run(world.dir, ['plan'], { status: 0 }).stdout).toContain('nothing to do');
-    // to the phase in which they only learned to read it
+    // in the previous revision, the API server can read with the key, but does not write with it
     expect(run(world.dir, ['rollback', '--yes', '--node', 'cp1'], { status: 76 }).stderr).toMatch(
       /cp1 cannot be rolled back to revision \d+: its API server would store configmaps and secrets unencrypted/,
     );
@@ -128,7 +128,7 @@ describe.runIf(HAS_TOOLS)('stored objects of a running cluster', { timeout: TIME
     const writer = world.writer();
     const paused = succeed(world, ...ROTATE, '--pause-before', 'encrypt');
     expect(paused).toContain('paused before encrypt');
-    // a colleague's change, which nobody has been shown
+    // a colleague's change that was not part of the confirmed plan
     world.clusterFile({ encryption, scheduler: { extraArgs: { v: 4 } } });
     expect(run(world.dir, ROTATE, { status: 76 }).stderr).toContain(
       'differs from the cluster file, and a rotation does not apply other changes',
@@ -137,7 +137,7 @@ describe.runIf(HAS_TOOLS)('stored objects of a running cluster', { timeout: TIME
     const halfway = parsed(run(world.dir, ['encryption', 'status', '-o', 'json'], { status: 2 }));
     expect(halfway).toMatchObject({ rotation: 'trust' });
     succeed(world, ...ROTATE, '--pause-before', 'distrust');
-    // what was proven is so no more
+    // the rollback undoes a phase that was already verified
     run(world.dir, ['rollback', '--yes', '--node', 'cp2'], { status: 0 });
     let late = 0;
     await eventually('cp2 writes with the old key again', async () => {
@@ -162,7 +162,7 @@ describe.runIf(HAS_TOOLS)('stored objects of a running cluster', { timeout: TIME
       );
       expect(files.filter((file) => readFileSync(file, 'utf8').includes(secret))).toEqual([]);
     }
-    // a copy that does not know the new key changes nothing any more
+    // a copy of the directory without the new key can no longer change the cluster
     for (const command of [['apply', '--yes'], ROTATE])
       expect(run(outdated, command, { status: 76 }).stderr).toMatch(/this cluster directory is out of date/);
   });
@@ -173,8 +173,8 @@ describe.runIf(HAS_TOOLS)('stored objects of a running cluster', { timeout: TIME
     expect(run(world.dir, ['apply', '--yes'], { status: 76 }).stderr).toMatch(
       /cp1 could not read secrets that are stored already \(secretbox:/,
     );
-    const said = succeed(world, ...ROTATE);
-    expect(said).toContain('Nothing is encrypted any longer.');
+    const output = succeed(world, ...ROTATE);
+    expect(output).toContain('Nothing is encrypted any longer.');
     expect(inEtcd(world, '/registry/').filter((value) => value.startsWith('k8s:enc:'))).toEqual([]);
     expect(await isReadable(world)).toBe(true);
     expect(succeed(world, ...APPLY)).toContain('nothing to do');
@@ -186,8 +186,8 @@ describe.runIf(HAS_TOOLS)('stored objects of a running cluster', { timeout: TIME
     world.clusterFile({ encryption: { provider: 'aescbc' } });
     succeed(world, ...ROTATE, '--pause-before', 'distrust');
     expect(inEtcd(world, '/registry/secrets/')[0]).toMatch(/^k8s:enc:aescbc:v1:/);
-    const said = succeed(world, ...ROTATE, '--rollback');
-    expect(said).toContain('The rotation was rolled back. Nothing is encrypted any longer.');
+    const output = succeed(world, ...ROTATE, '--rollback');
+    expect(output).toContain('The rotation was rolled back. Nothing is encrypted any longer.');
     expect(inEtcd(world, '/registry/').filter((value) => value.startsWith('k8s:enc:'))).toEqual([]);
     world.clusterFile();
     expect(succeed(world, ...APPLY)).toContain('nothing to do');
@@ -219,7 +219,7 @@ describe.runIf(HAS_TOOLS)('stored objects of a running cluster', { timeout: TIME
 
 describe.runIf(HAS_TOOLS)('restored objects that are encrypted with an old key', { timeout: TIMEOUT_MS }, () => {
   const shared = sharedWorld(1);
-  /** As they are listed: one that cannot be read is enough that none is. */
+  /** The passwords of all Secrets; empty if any Secret cannot be decrypted, because the list request fails. */
   const passwords = async (world: World) => {
     const { body } = await world.api().request(SECRETS);
     return listAt(body, 'items').map((secret) => textAt(secret, 'data', 'password'));
@@ -260,9 +260,9 @@ describe.runIf(HAS_TOOLS)('restored objects that are encrypted with an old key',
     expect(await passwords(world)).toEqual(['aHVudGVy', 'aHVudGVy']);
   });
 
-  test('are found if they were added by other means and no API server can read them', async () => {
+  test('are reported if they were written directly to etcd and no API server can read them', async () => {
     const world = shared();
-    // written with the key of now, the other one with that of before
+    // b is written with the current key, while a still has the old key
     await world.api().request(`${SECRETS}/b`, { method: 'DELETE' });
     await addSecret(world, 'b', 'hunter');
     const before = ['a', 'b'].map((name) => [name, inEtcd(world, `/registry/secrets/default/${name}`)[0] ?? '']);
