@@ -1,6 +1,7 @@
 import { Agent, request } from 'node:https';
-import { checkServerIdentity } from 'node:tls';
+import { type ConnectionOptions, checkServerIdentity, connect } from 'node:tls';
 import type { Json } from './json.ts';
+import { clientContext } from './secure-context.ts';
 
 export interface Identity {
   readonly ca: string | Buffer;
@@ -43,8 +44,7 @@ export function apiClient(
   identity: Identity | (() => Identity),
   connections = Number.POSITIVE_INFINITY,
 ): ApiClient {
-  // a resumed session would hide a changed certificate
-  const newAgent = () => new Agent({ keepAlive: true, maxCachedSessions: 0, maxSockets: connections });
+  const newAgent = () => Object.assign(new Agent({ keepAlive: true, maxSockets: connections }), { createConnection });
   let agent = newAgent();
   return {
     reconnect() {
@@ -85,6 +85,10 @@ export function apiClient(
       }),
   };
 }
+
+/** Resumes no TLS session, because that would hide a changed certificate. */
+const createConnection = (options: ConnectionOptions & Identity) =>
+  connect({ ...options, secureContext: clientContext(options) });
 
 function asJson(text: string): Json | undefined {
   try {

@@ -1,3 +1,4 @@
+import { constants } from 'node:crypto';
 import { existsSync, readFileSync } from 'node:fs';
 import type { IncomingMessage, ServerResponse } from 'node:http';
 import { createServer, type Server } from 'node:https';
@@ -5,6 +6,7 @@ import { setTimeout as delay } from 'node:timers/promises';
 import { createSecureContext } from 'node:tls';
 import { authoritiesIn } from '../authorities.ts';
 import type { Json } from '../json.ts';
+import { NO_AUTHORITIES } from '../secure-context.ts';
 import { onChange } from '../watched.ts';
 import { answerRequest, type Said, type Serving } from './answer-request.ts';
 import { authenticator } from './authentication.ts';
@@ -88,7 +90,9 @@ function ownService(flags: Flags): Json {
 
 function listen(flags: Flags, answer: (request: IncomingMessage, response: ServerResponse) => void): Server {
   const files = [flag(flags, 'tls-cert-file'), flag(flags, 'tls-private-key-file')] as const;
-  const pair = () => ({ cert: readFileSync(files[0]), key: readFileSync(files[1]) });
+  // session tickets cost a fifth of each handshake
+  const secureOptions = constants.SSL_OP_NO_TICKET;
+  const pair = () => ({ ...NO_AUTHORITIES, secureOptions, cert: readFileSync(files[0]), key: readFileSync(files[1]) });
   const server = createServer({ ...pair(), requestCert: true, rejectUnauthorized: false }, answer);
   // a certificate that does not match its key (yet) changes nothing (dynamiccertificates/dynamic_serving_content.go)
   onChange(files, () => {

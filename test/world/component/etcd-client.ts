@@ -1,9 +1,10 @@
 import { readFileSync } from 'node:fs';
-import { Agent, request } from 'node:https';
-import { type ConnectionOptions, connect } from 'node:tls';
+import { clientContext } from '../secure-context.ts';
 import { encryption } from './encryption.ts';
+import { rangeRequest, readRange, readTxn, txnRequest } from './etcd-messages.ts';
 import { type Flags, flag } from './flags.ts';
-import { base64, type Freshness, plain, registryCopy, type Stored } from './registry-copy.ts';
+import { grpcClient } from './grpc.ts';
+import { type Freshness, registryCopy, type Stored } from './registry-copy.ts';
 
 export interface Entry {
   readonly key: string;
@@ -19,54 +20,30 @@ export type EtcdClient = ReturnType<typeof etcdClient>;
 const TIMEOUT_MS = 5000;
 
 /**
- * The store of the API server: a real etcd through its JSON gateway (etcd.io: "Why gRPC gateway"), with the endpoint and files of the
+ * The store of the API server: a real etcd over gRPC (its JSON gateway needs much more CPU time), with the endpoint and files of the
  * manifest. Reads are linearizable, so reads and writes need a quorum. The client certificate is read for each new connection, the CA only
  * at startup (test/world/README.md, "Certificates").
  */
 export function etcdClient(flags: Flags) {
-  const url = new URL(flag(flags, 'etcd-servers').split(',')[0] ?? '');
+  const [url = ''] = flag(flags, 'etcd-servers').split(',');
   const files = [flag(flags, 'etcd-certfile'), flag(flags, 'etcd-keyfile')] as const;
   const ca = readFileSync(flag(flags, 'etcd-cafile'));
-  const agent = Object.assign(new Agent({ keepAlive: true, maxCachedSessions: 0 }), {
-    createConnection: (options: ConnectionOptions) =>
-      connect({ ...options, ca, cert: readFileSync(files[0]), key: readFileSync(files[1]) }),
-  });
-
+  const context = () => clientContext({ ca, cert: readFileSync(files[0]), key: readFileSync(files[1]) });
+  const call = grpcClient(url, context, TIMEOUT_MS);
   let answeredAt = 0;
-  const call = (path: string, body: unknown): Promise<Record<string, unknown>> =>
-    new Promise((resolve, reject) => {
-      const sent = request({ host: url.hostname, port: url.port, path, method: 'POST', agent }, (answer) => {
-        let text = '';
-        answer.on('data', (chunk: Buffer) => {
-          text += chunk.toString('utf8');
-        });
-        answer.on('error', reject);
-        answer.on('end', () => {
-          clearTimeout(timer);
-          if (answer.statusCode === 200) resolve(JSON.parse(text) as Record<string, unknown>);
-          else reject(new Error(`etcdserver: ${text.trim()}`));
-        });
-      });
-      const timer = setTimeout(() => sent.destroy(new Error('etcdserver: request timed out')), TIMEOUT_MS);
-      sent.on('error', (error) => {
-        clearTimeout(timer);
-        reject(error);
-      });
-      sent.end(JSON.stringify(body));
-    });
 
   const vault = encryption(flags);
   const decrypted = new WeakMap<Stored, Entry>();
   function entryOf(stored: Stored): Entry {
-    const entry = decrypted.get(stored) ?? { ...stored, ...vault.read(stored.key, plain(stored.value)) };
+    const entry = decrypted.get(stored) ?? { ...stored, ...vault.read(stored.key, stored.value) };
     decrypted.set(stored, entry);
     return entry;
   }
 
-  const copy = registryCopy(async (body) => {
-    const answer = await call('/v3/kv/range', body);
-    if (!body.serializable) answeredAt = Date.now();
-    return answer;
+  const copy = registryCopy(async (revision, serializable) => {
+    const response = await call('/etcdserverpb.KV/Range', rangeRequest(revision, serializable));
+    if (!serializable) answeredAt = Date.now();
+    return readRange(response);
   });
 
   return {
@@ -94,18 +71,11 @@ export function etcdClient(flags: Flags) {
      * @returns the new revision; undefined if it was changed in the meantime
      */
     async set(key: string, value: string | undefined, revision: string): Promise<string | undefined> {
-      const name = base64(key);
-      const stored = value === undefined ? undefined : base64(vault.write(vault.writer(key), value));
-      const change =
-        stored === undefined ? { requestDeleteRange: { key: name } } : { requestPut: { key: name, value: stored } };
-      const body = {
-        compare: [{ key: name, target: 'MOD', result: 'EQUAL', modRevision: revision }],
-        success: [change],
-      };
-      const answer = (await call('/v3/kv/txn', body)) as { succeeded?: boolean; header: { revision: string } };
+      const stored = value === undefined ? undefined : vault.write(vault.writer(key), value);
+      const written = readTxn(await call('/etcdserverpb.KV/Txn', txnRequest(key, stored, revision)));
       answeredAt = Date.now();
-      if (!answer.succeeded) return undefined;
-      const { revision: written } = answer.header;
+      if (!written) return undefined;
+
       copy.written(key, stored === undefined ? undefined : { key, value: stored, revision: written });
       return written;
     },

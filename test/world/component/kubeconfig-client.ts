@@ -1,9 +1,9 @@
 import { readFileSync } from 'node:fs';
 import { join } from 'node:path';
-import { createSecureContext } from 'node:tls';
 import { parse } from 'yaml';
 import { type ApiClient, apiClient, type Identity } from '../api-client.ts';
 import { type Json, textAt } from '../json.ts';
+import { clientContext } from '../secure-context.ts';
 import { onChange } from '../watched.ts';
 import { fatal, minor } from './flags.ts';
 
@@ -28,7 +28,7 @@ export function kubeconfigClient(path: string): ApiClient {
   let identity: Identity;
   try {
     identity = { ca: read('cluster', 'certificate-authority'), ...pairNow() };
-    createSecureContext(identity);
+    clientContext(identity);
   } catch (error) {
     return fatal(`invalid configuration: ${String(error)}`);
   }
@@ -39,7 +39,7 @@ export function kubeconfigClient(path: string): ApiClient {
     onChange(there, () => {
       try {
         const next = { ...identity, ...changed() };
-        createSecureContext(next);
+        clientContext(next);
         identity = next;
         client.reconnect();
       } catch (error) {

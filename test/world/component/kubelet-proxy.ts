@@ -2,13 +2,14 @@ import { readFileSync } from 'node:fs';
 import { request } from 'node:https';
 import { checkServerIdentity } from 'node:tls';
 import { at, type Json, textAt } from '../json.ts';
+import { NO_AUTHORITIES } from '../secure-context.ts';
 import { changes } from '../watched.ts';
 import type { EtcdClient } from './etcd-client.ts';
 import { type Flags, flag, minor } from './flags.ts';
 import { type Answer, failure } from './objects.ts';
 
 const TIMEOUT_MS = 5000;
-const unchecked = { rejectUnauthorized: false };
+const unchecked = { ...NO_AUTHORITIES, rejectUnauthorized: false };
 
 /**
  * `/api/v1/nodes/NAME/proxy/…`: forwards to the kubelet of the node over a separate connection with the current

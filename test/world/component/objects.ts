@@ -195,8 +195,12 @@ function mismatch(path: ResourcePath, body: JsonMap, name: string): Answer | und
   return undefined;
 }
 
+/** Created at startup, and cannot be deleted in a real cluster, so a write need not read them first. */
+const PERMANENT_NAMESPACES = ['default', 'kube-public', 'kube-system'];
+
 async function noNamespace(etcd: EtcdClient, { namespace }: ResourcePath): Promise<Answer | undefined> {
-  if (!namespace || (await etcd.get(`/registry/namespaces/-/${namespace}`))) return undefined;
+  if (!namespace || PERMANENT_NAMESPACES.includes(namespace)) return undefined;
+  if (await etcd.get(`/registry/namespaces/-/${namespace}`)) return undefined;
   return failure(404, 'NotFound', `namespaces "${namespace}" not found`);
 }
 

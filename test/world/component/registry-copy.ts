@@ -1,7 +1,7 @@
 /** A key in etcd. */
 export interface Stored {
   readonly key: string;
-  /** In base64, and still encrypted. */
+  /** Still encrypted. */
   readonly value: string;
   /** The revision of its last change. */
   readonly revision: string;
@@ -16,42 +16,28 @@ const MAX_AGE_MS = { any: 500, recent: 100 } as const;
 /** A request that hangs delays the next one by no more than this. */
 const OVERTAKE_MS = 100;
 
-interface RangeRequest {
-  readonly key: string;
-  readonly range_end: string;
-  readonly serializable: boolean;
-  readonly min_mod_revision: string;
+export interface Changes {
+  /** The current revision of etcd. */
+  readonly revision: number;
+  readonly changed: readonly Stored[];
+  /** The number of all keys, changed or not. */
+  readonly count: number;
 }
 
-interface RangeAnswer {
-  readonly header: { readonly revision: string };
-  readonly kvs?: readonly { readonly key: string; readonly value: string; readonly mod_revision: string }[];
-  /** The number of all keys in the range, changed or not. */
-  readonly count?: string;
-}
-
-export const base64 = (text: string) => Buffer.from(text).toString('base64');
-export const plain = (text = '') => Buffer.from(text, 'base64').toString('utf8');
-
-const REGISTRY = { key: base64('/registry/'), range_end: base64('/registry0') } as const;
 const EMPTY = { revision: 0, keys: new Map() as Keys };
 
-/** A copy of all objects in etcd. Concurrent reads share one request, because etcd's JSON gateway is expensive for both sides. */
-export function registryCopy(range: (body: RangeRequest) => Promise<unknown>) {
+/** A copy of all objects in etcd. Concurrent reads share one request, to save CPU time. */
+export function registryCopy(changesAfter: (revision: number, serializable: boolean) => Promise<Changes>) {
   let copy = EMPTY;
   let readAt = 0;
 
   /** Reads only the changes, or everything after a key was deleted or etcd was restored. */
   async function update(serializable: boolean, before = copy): Promise<Keys> {
     const began = Date.now();
-    const body = { ...REGISTRY, serializable, min_mod_revision: String(before.revision + 1) };
-    const { header, kvs = [], count = 0 } = (await range(body)) as RangeAnswer;
-    const revision = Number(header.revision);
+    const { revision, changed, count } = await changesAfter(before.revision, serializable);
     const keys = new Map(before.keys);
-    for (const { key, value, mod_revision } of kvs)
-      keys.set(plain(key), { key: plain(key), value, revision: mod_revision });
-    if (before !== EMPTY && (keys.size !== Number(count) || revision < before.revision))
-      return update(serializable, EMPTY);
+    for (const stored of changed) keys.set(stored.key, stored);
+    if (before !== EMPTY && (keys.size !== count || revision < before.revision)) return update(serializable, EMPTY);
     if (began >= readAt) [copy, readAt] = [{ revision, keys }, began];
     return keys;
   }

@@ -4,6 +4,7 @@ import { createServer } from 'node:https';
 import { join } from 'node:path';
 import { authoritiesIn, clientCertificate } from '../authorities.ts';
 import { at, type Json, textAt } from '../json.ts';
+import { NO_AUTHORITIES } from '../secure-context.ts';
 import { onChange } from '../watched.ts';
 import { type MachineSettings, onNode } from './settings.ts';
 
@@ -48,7 +49,7 @@ function serveApi(
     return given ? onNode(settings, given) : join(settings.shared, own);
   };
   const files = [path('tlsCertFile', 'self-signed.crt'), path('tlsPrivateKeyFile', 'self-signed.key')] as const;
-  const pair = () => ({ cert: readFileSync(files[0]), key: readFileSync(files[1]) });
+  const pair = () => ({ ...NO_AUTHORITIES, cert: readFileSync(files[0]), key: readFileSync(files[1]) });
   const authorityFile = textAt(config, 'authentication', 'x509', 'clientCAFile');
   const authorities = authorityFile ? authoritiesIn(onNode(settings, authorityFile), log) : undefined;
   const server = createServer({ ...pair(), requestCert: true, rejectUnauthorized: false }, (request, response) => {

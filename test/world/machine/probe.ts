@@ -1,10 +1,14 @@
 import { get as getPlain, Agent as PlainAgent } from 'node:http';
 import { Agent, get } from 'node:https';
 import { at, listAt, mapAt, textAt } from '../json.ts';
+import { clientContext } from '../secure-context.ts';
 import type { StaticPod } from './manifests.ts';
 
 /** Connections are reused, because a new TLS connection costs as much as twenty requests. A terminating program closes them. */
-const agents = { HTTP: new PlainAgent({ keepAlive: true }), HTTPS: new Agent({ keepAlive: true }) } as const;
+const agents = {
+  HTTP: new PlainAgent({ keepAlive: true }),
+  HTTPS: new Agent({ keepAlive: true, secureContext: clientContext() }),
+} as const;
 
 /**
  * Runs the readiness probe of a pod once; without one, its startup probe, because a pod is not ready before that succeeds

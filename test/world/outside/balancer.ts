@@ -1,5 +1,6 @@
 import { Agent, get } from 'node:https';
 import { connect, createServer, type Socket } from 'node:net';
+import { clientContext } from '../secure-context.ts';
 
 /**
  * The load balancer: forwards TCP on 127.0.0.1:PORT and 127.0.0.2:PORT (for a changed endpoint) to the API servers with a successful
@@ -13,7 +14,7 @@ const [port = 0, ...backends] = process.argv.slice(2).map(Number);
 const ready = new Set<number>();
 /** Timer of the next check of each API server; undefined during a check. */
 const next = new Map<number, ReturnType<typeof setTimeout> | undefined>();
-const agent = new Agent({ keepAlive: true });
+const agent = new Agent({ keepAlive: true, secureContext: clientContext() });
 let turn = 0;
 
 function ask(backend: number): void {
