@@ -2,7 +2,7 @@ import { existsSync, statSync } from 'node:fs';
 import { join, resolve } from 'node:path';
 import { fileURLToPath } from 'node:url';
 import type { Cluster } from '../config/cluster.ts';
-import { commonDir } from '../config/read/contents.ts';
+import { commonDir } from '../config/read/allowed-paths.ts';
 import type { ClusterDirectory, DirectoryAccess } from '../operation/cluster-directory.ts';
 import { type ClusterOptions, checkProfileNames, loadChecked, type Workspace } from '../operation/load-cluster.ts';
 import { hasAsset, readAsset } from '../util/assets.ts';

@@ -4,6 +4,7 @@ import { parseDuration } from '../kubernetes/values/duration.ts';
 import { containerdChoices, minimumContainerd } from '../kubernetes/versions/containerd-releases.ts';
 import { type KubernetesVersion, parseVersion } from '../kubernetes/versions/version.ts';
 import type { Json } from '../util/json.ts';
+import { HOUR_MS } from '../util/time-units.ts';
 import {
   type Cluster,
   type ClusterEtcd,
@@ -57,8 +58,6 @@ import {
 
 /** Default port of `bootstrap serve`. */
 const SERVE_PORT = 8443;
-
-const HOUR_MS = 3_600_000;
 
 interface ForNodes {
   /** The names of the nodes to which it applies; undefined = all. */

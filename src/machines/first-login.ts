@@ -1,6 +1,6 @@
 import { join } from 'node:path';
 import type { ClusterNode } from '../config/cluster.ts';
-import { TRUST_HINT } from '../config/read/contents.ts';
+import { TRUST_HINT } from '../config/read/allowed-paths.ts';
 import { MACHINES_AT_ONCE, mapConcurrent, pause } from '../util/concurrency.ts';
 import { BootstrapError } from '../util/errors.ts';
 import { scaled } from '../util/timeouts.ts';

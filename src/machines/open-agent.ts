@@ -1,15 +1,14 @@
-import { randomBytes } from 'node:crypto';
 import type { Cluster } from '../config/cluster.ts';
 import { urlOf } from '../config/sections/registries.ts';
 import { revisionIndex, SCRIPT_FILE } from '../node-files/revision-index.ts';
 import { generationsText } from '../pki/records/generation.ts';
 import { batchRequests } from '../util/concurrency.ts';
 import { BootstrapError, errorText } from '../util/errors.ts';
-import { isRunning, startTime, thisMachine } from '../util/lock.ts';
 import { logAction } from '../util/log.ts';
 import { packFiles, unpackFiles } from '../util/tar.ts';
 import type { CompleteAgent, InstalledFiles, TriedSnapshot } from './agent.ts';
 import { parseContainerLogs } from './container-logs.ts';
+import { type Holder, thisHolder } from './lock-holder.ts';
 import { type LockFacts, parseFacts, readLock } from './node-facts.ts';
 import { PART_BYTES, readNodeScript, recordsIn, scriptCommand, scriptError, sendInParts } from './node-script.ts';
 import { formatGuards } from './rollback-guards.ts';
@@ -457,46 +456,6 @@ function failure(node: string, verb: Verb, outcome: CommandResult): BootstrapErr
     hint: `wait for it to finish; if it was killed, its lock expires in ${secondsLeft} s`,
   });
 }
-
-/** A process as recorded in the lock of a node. */
-export interface Holder {
-  /** `host~boot~pid-namespace~pid~start-time~random`; boot, namespace and start time are empty without /proc. */
-  readonly token: string;
-  /** Whether the token belongs to a process of this machine that has exited. */
-  isDead(token: string): boolean;
-}
-
-/**
- * This process, according to /proc. The token identifies it, so that a later run on the same machine can take over its lock
- * immediately if the process has exited.
- */
-export function thisHolder(): Holder {
-  const machine = thisMachine();
-  const ownHost = stripSeparators(machine.host);
-  const ownBoot = stripSeparators(machine.boot);
-  const ownNamespace = stripSeparators(machine.namespace);
-  const parts = [
-    ownHost,
-    ownBoot,
-    ownNamespace,
-    String(process.pid),
-    startTime(process.pid),
-    randomBytes(6).toString('hex'),
-  ];
-
-  return {
-    token: parts.join('~'),
-    isDead(token: string): boolean {
-      const [host, boot, namespace, pid = '', started = ''] = token.split('~');
-      // processes on other machines and in other containers are not visible
-      if (host !== ownHost || !boot || boot !== ownBoot || namespace !== ownNamespace) return false;
-      return /^\d+$/.test(pid) && started !== '' && !isRunning(Number(pid), started);
-    },
-  };
-}
-
-/** Removes characters that could separate fields. */
-const stripSeparators = (text: string): string => text.replace(/[^A-Za-z0-9.-]/g, '');
 
 /** Arguments of the verb `images`: `proxy`, or `REGISTRY=URL` for each place that the images of a registry can come from. */
 function imageSources(settings: Pick<Cluster, 'registries' | 'httpProxy'> | undefined): readonly string[] {

@@ -1,6 +1,6 @@
 import { existsSync, readdirSync, readFileSync, statSync } from 'node:fs';
 import { join, resolve } from 'node:path';
-import { pathBelow } from '../config/read/contents.ts';
+import { pathBelow } from '../config/read/allowed-paths.ts';
 import { isEncrypted } from '../pki/age/keys.ts';
 import { makeDirectory, writeFileAtomic } from '../util/atomic-file.ts';
 import { holdsKey } from '../util/secret.ts';

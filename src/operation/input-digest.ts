@@ -1,6 +1,6 @@
 import { dirname, join, resolve } from 'node:path';
 import type { Cluster } from '../config/cluster.ts';
-import { whyNotRead } from '../config/read/contents.ts';
+import { whyNotRead } from '../config/read/allowed-paths.ts';
 import { readBytes } from '../config/read/read-file.ts';
 import { type Tree, toJson } from '../config/tree.ts';
 import { BootstrapError } from '../util/errors.ts';

@@ -1,7 +1,7 @@
 import { createPublicKey } from 'node:crypto';
 import { readdirSync } from 'node:fs';
 import { join } from 'node:path';
-import { GENERATED_DIRS } from '../config/read/contents.ts';
+import { GENERATED_DIRS } from '../config/read/allowed-paths.ts';
 import { AUTHORITY_PATHS } from '../pki/inventory.ts';
 import { openPlainStore, readAsItIs } from '../pki/store.ts';
 import { holdsKey } from '../util/secret.ts';

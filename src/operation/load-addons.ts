@@ -1,7 +1,8 @@
 import { existsSync, readFileSync } from 'node:fs';
 import { dirname, join } from 'node:path';
 import type { Cluster } from '../config/cluster.ts';
-import { commonDir, referencedPath } from '../config/read/contents.ts';
+import { commonDir } from '../config/read/allowed-paths.ts';
+import { referencedPath } from '../config/read/contents.ts';
 import { readBytes } from '../config/read/read-file.ts';
 import { chartName, isArchive } from '../config/sections/charts.ts';
 import { asText, at, type Tree } from '../config/tree.ts';

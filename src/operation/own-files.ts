@@ -1,6 +1,6 @@
 import { existsSync, readdirSync } from 'node:fs';
 import { join } from 'node:path';
-import { OUTSIDE, pathBelow, TRUST_HINT } from '../config/read/contents.ts';
+import { OUTSIDE, pathBelow, TRUST_HINT } from '../config/read/allowed-paths.ts';
 import { asText, type Tree } from '../config/tree.ts';
 import { BootstrapError } from '../util/errors.ts';
 import { fileError } from '../util/file-error.ts';

@@ -1,7 +1,8 @@
 import { existsSync, readdirSync, statSync } from 'node:fs';
 import { basename, dirname, join, relative, resolve, sep } from 'node:path';
 import type { Cluster } from '../config/cluster.ts';
-import { commonDir, pathBelow, type SourceFinder, TRUST_HINT, whyNotRead } from '../config/read/contents.ts';
+import { commonDir, pathBelow, TRUST_HINT, whyNotRead } from '../config/read/allowed-paths.ts';
+import type { SourceFinder } from '../config/read/contents.ts';
 import { readTextFile } from '../config/read/read-file.ts';
 import { asText, type Tree } from '../config/tree.ts';
 import { checkUnrecordedCopy } from '../render/template/omissions.ts';

@@ -3,6 +3,7 @@ import { canonicalAddress, isAddress, serviceAddress } from '../kubernetes/value
 import { kubeletClientOrganization } from '../kubernetes/versions/facts.ts';
 import { BootstrapError } from '../util/errors.ts';
 import { didYouMean } from '../util/text.ts';
+import { HOUR_MS } from '../util/time-units.ts';
 import type { AuthorityName, NodeLeaf } from './pki.ts';
 import { type Endpoints, keptEndpoints } from './records/endpoints.ts';
 
@@ -61,8 +62,6 @@ export interface PkiInventory {
 }
 
 type LeafSpec = Pick<LeafEntry, 'authority' | 'subject' | 'usages'> & { readonly names?: readonly string[] };
-
-const HOUR_MS = 3_600_000;
 
 /** The paths of the CAs under `pki/`, without extension. */
 export const AUTHORITY_PATHS: Readonly<Record<AuthorityName, string>> = {

@@ -6,33 +6,24 @@ import type { Permit } from '../machines/permit.ts';
 import { transactionJournal } from '../machines/revisions.ts';
 import type { RollbackGuards } from '../machines/rollback-guards.ts';
 import { BootstrapError, errorTextOn } from '../util/errors.ts';
-import {
-  anyTimedOut,
-  errorCheck,
-  type FailedCheck,
-  type Pending,
-  pendingLine,
-  pendingText,
-} from '../util/failed-check.ts';
+import { anyTimedOut, errorCheck, type FailedCheck, type Pending, pendingLine } from '../util/failed-check.ts';
 import { scaled } from '../util/timeouts.ts';
-import { type CheckResult, type Watch, waitFor } from '../util/wait.ts';
+import type { CheckResult, Watch } from '../util/wait.ts';
 import { type Action, NotReady, type StepActions } from './disrupt-node.ts';
-import { commitStep, keepStep, rollbackHint, withRetries } from './end-transaction.ts';
+import { commitStep, rollbackHint } from './end-transaction.ts';
 import type { OnEvent } from './events.ts';
 import { lastLogLines } from './failure-logs.ts';
 import { startingPods } from './plan/has-changes.ts';
 import { observedDigest } from './plan/plan-document.ts';
 import type { NodePlan } from './plan/types.ts';
 import { guardRenewals } from './renewals.ts';
-import { isOfPki } from './renewed-files.ts';
+import { rollBackNode } from './roll-back-node.ts';
 import { changesRuntime, checkRuntime } from './runtime.ts';
 import type { PlannedNode } from './survey.ts';
 import type { StepOutcome } from './take-steps.ts';
 
 /** Seconds to wait for an unreachable node, which may have lost power. */
 const RECONNECT_TIMEOUT_SECONDS = 20;
-/** Timeout in seconds for a node to become healthy after a rollback. */
-const ROLLBACK_TIMEOUT_SECONDS = scaled(120);
 
 /** Milliseconds for which a restarted kubelet, and new pods on workers or of the pod network, must run without a problem. */
 export const MIN_READY_MS = 5000;
@@ -238,23 +229,6 @@ export function buildTestAction(tests: NodeTests, node: ManagedNode): Action {
   };
 }
 
-const hasTestFailure = (pending: readonly Pending[]): boolean =>
-  pending.some((each) => typeof each !== 'string' && each.code === 'not-working');
-
-/**
- * A node that fails only its tests still serves, so the cluster may depend on it.
- * @returns why a rollback is unsafe
- */
-async function findRollbackBlocker(checks: NodeChecks): Promise<string | undefined> {
-  try {
-    await checks.awaitSafe?.();
-    return undefined;
-  } catch (error) {
-    if (!(error instanceof BootstrapError) || error.code !== 'refused') throw error;
-    return error.message;
-  }
-}
-
 /** The additional seconds for `--shutdown-delay-duration` of the old kube-apiserver, or of the new one after an interruption. */
 const getShutdownDelaySeconds = ({ node: { fileSet }, plan: { pods } }: Pick<RevisionStep, 'node' | 'plan'>): number =>
   Math.ceil(Math.max(shutdownDelay(manifestsOf(fileSet)), ...pods.map((pod) => pod.shutdownDelay ?? 0)));
@@ -408,113 +382,4 @@ export function buildActivationAction(
     watch: checks.watch,
     monitor: (signal) => node.monitor(RECONNECT_TIMEOUT_SECONDS, signal),
   };
-}
-
-/**
- * Rolls back a failed revision, if possible.
- * @returns what happened to the node, and whether the rollback timed out
- */
-async function rollBackNode(
-  context: StepContext,
-  checks: NodeChecks,
-  step: StepWithPermit,
-  pending: readonly Pending[],
-): Promise<{ readonly lines: readonly string[]; readonly timedOut?: boolean; readonly hint?: string }> {
-  const { onEvent, confirmSeconds } = context;
-  const { name, agent } = step.node;
-  if (!step.hasBefore) {
-    const why = 'because it has no working revision, and so that you can find the cause';
-    return { lines: [`${name} was not rolled back, ${why}`] };
-  }
-
-  let keptFiles: readonly string[];
-  try {
-    const why = await keepIfRollbackIsUnsafe(checks, step, pending);
-    if (why !== undefined) return { lines: [`${name} was not rolled back: ${why}`] };
-
-    onEvent({ kind: 'rolling-back', node: name, why: pending.map(pendingText) });
-    const code = hasTestFailure(pending) ? 'not-working' : 'not-ready';
-    // again, because the cluster may have changed since the activation
-    const guards = await step.findGuards?.();
-    const result = await withRetries(name, () => step.permit.use(agent).rollBack(pendingLine(pending), code, guards));
-    if (result.rejection !== undefined) {
-      await keepStep(context, step, pending);
-      return { lines: [`${name} was not rolled back: ${result.rejection}`], hint: FIX_FORWARD_HINT };
-    }
-    keptFiles = describeKeptFiles(name, result.kept);
-  } catch (error) {
-    if (!(error instanceof BootstrapError)) throw error;
-    const lines = [`${name} could not be rolled back: ${errorTextOn(name, error)}`];
-    if (confirmSeconds)
-      lines.push(`it automatically rolls back within ${confirmSeconds} s, unless you run \`bootstrap apply\` before`);
-    return { lines, timedOut: error.timedOut };
-  }
-
-  context.tests?.onRolledBack(name);
-  return { lines: [...keptFiles, await verifyRollback(context, checks, step)] };
-}
-
-/** @returns why the node keeps its failed revision; undefined if it may be rolled back */
-async function keepIfRollbackIsUnsafe(
-  checks: NodeChecks,
-  { node, revision }: RevisionStep,
-  pending: readonly Pending[],
-): Promise<string | undefined> {
-  const blocker = hasTestFailure(pending) ? await findRollbackBlocker(checks) : undefined;
-  if (blocker === undefined) return checks.mustKeep?.(pending);
-
-  // without a commit, the node's timer would roll the revision back
-  await withRetries(node.name, () => node.agent.commit(revision, 'unproven'));
-  return blocker;
-}
-
-/** Waits for a node that was rolled back, and describes its state. */
-async function verifyRollback(
-  { onEvent, signal }: StepContext,
-  checks: NodeChecks,
-  { node: { name }, plan, wasActive }: RevisionStep,
-): Promise<string> {
-  const healthy = await isHealthyAfterRollback(checks, signal);
-  onEvent({ kind: 'rolled-back', node: name, healthy });
-
-  // reverting does not restart such a kubelet (node.sh)
-  const wasSetUpByOtherTool = wasActive && plan.currentRevision === undefined && plan.kubelet === 'start';
-  if (wasSetUpByOtherTool) {
-    const restart = 'its kubelet reads them only at startup: run `systemctl restart kubelet` there';
-    return `${name} has its previous files again, but ${restart}`;
-  }
-  return healthy ? `${name} was rolled back, and is healthy` : describeUnhealthyRollback(name, signal);
-}
-
-/** The advice if a rollback would do harm. */
-export const FIX_FORWARD_HINT =
-  'keep that part of the change in cluster.yaml, correct the other settings, and run `bootstrap apply`';
-
-/** Lines about the files that the rollback of a node does not restore. */
-export const describeKeptFiles = (node: string, paths: readonly string[] = []): readonly string[] => [
-  ...(paths.some(isOfPki) ? [`${node} keeps its renewed certificates`] : []),
-  ...paths
-    .filter((path) => !isOfPki(path))
-    .map((path) => `${node} keeps the new ${path}, because data may be encrypted with its keys: do not remove them`),
-];
-
-/** The message for a node that is not healthy after its rollback (`isHealthyAfterRollback`). */
-export function describeUnhealthyRollback(node: string, signal: AbortSignal): string {
-  const when = signal.aborted ? 'when this was interrupted' : `within ${ROLLBACK_TIMEOUT_SECONDS} s`;
-  return `${node} was rolled back, but did not become healthy ${when}: \`bootstrap status\` shows more`;
-}
-
-/** Waits until a node is healthy after its rollback. */
-export async function isHealthyAfterRollback(
-  checks: Pick<NodeChecks, 'isReadyAsBefore'>,
-  signal: AbortSignal,
-): Promise<boolean> {
-  try {
-    const options = { seconds: ROLLBACK_TIMEOUT_SECONDS, pauseMs: 500, signal };
-    const pending = await waitFor(() => checks.isReadyAsBefore(), options);
-    return !pending.length;
-  } catch {
-    // its state is unknown, which is reported as not healthy
-    return false;
-  }
 }

@@ -16,9 +16,10 @@ import { dirname, join } from 'node:path';
 import { fileURLToPath } from 'node:url';
 import { promisify } from 'node:util';
 import type { CompleteAgent, KubeletAction } from '../../src/machines/agent.ts';
+import type { Holder } from '../../src/machines/lock-holder.ts';
 import type { NodeFacts } from '../../src/machines/node-facts.ts';
 import { readNodeScript } from '../../src/machines/node-script.ts';
-import { type Holder, openAgent } from '../../src/machines/open-agent.ts';
+import { openAgent } from '../../src/machines/open-agent.ts';
 import type { CommandResult, RunOptions, Transport } from '../../src/machines/transport.ts';
 import {
   type FileEffect,

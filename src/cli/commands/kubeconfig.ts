@@ -18,10 +18,11 @@ import { writeFileAtomic } from '../../util/atomic-file.ts';
 import { BootstrapError } from '../../util/errors.ts';
 import { textAt } from '../../util/json.ts';
 import { isoSeconds, isoTime, listed } from '../../util/text.ts';
+import { DAY_MS, HOUR_MS } from '../../util/time-units.ts';
 import type { OptionsOf } from '../command-parts.ts';
 import type { KUBECONFIG_OPTIONS } from '../definitions/secure.ts';
 import type { Io } from '../io.ts';
-import { DAY_MS, HOUR_MS, parseTime, reportDiagnostics } from '../output/format.ts';
+import { parseTime, reportDiagnostics } from '../output/format.ts';
 import { openCluster } from '../workspace.ts';
 
 type KubeconfigOptions = OptionsOf<typeof KUBECONFIG_OPTIONS>;

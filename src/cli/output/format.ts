@@ -11,6 +11,7 @@ import {
 import type { Json } from '../../util/json.ts';
 import { shellQuoted } from '../../util/posix-quote.ts';
 import { count } from '../../util/text.ts';
+import { DAY_MS } from '../../util/time-units.ts';
 import { withSlowHint } from '../../util/timeouts.ts';
 import type { CommonOptions } from '../command-parts.ts';
 import type { Io, TextOptions } from '../io.ts';
@@ -136,10 +137,6 @@ export function clusterFlagsOf({
   const profiles = profile.length ? ` --profile ${shellQuoted(profile.join())}` : '';
   return flag('--dir', resolve(dir), process.cwd()) + flag('--file', resolve(file ?? ownFile), ownFile) + profiles;
 }
-
-export const MINUTE_MS = 60_000;
-export const HOUR_MS = 60 * MINUTE_MS;
-export const DAY_MS = 24 * HOUR_MS;
 
 /**
  * Parses a time option: `10m`, `720h` or `30d`.

@@ -11,6 +11,7 @@ import { parseDuration } from '../../kubernetes/values/duration.ts';
 import { packageVersionProblem, parseVersion, releaseOf } from '../../kubernetes/versions/version.ts';
 import { type Diagnostic, describeOrigin, errorAt, warningAt } from '../../util/errors.ts';
 import { didYouMean } from '../../util/text.ts';
+import { DAY_MS, HOUR_MS } from '../../util/time-units.ts';
 import { controlPlaneTrees, isWorker } from '../cluster.ts';
 import { checkAccess } from '../sections/access.ts';
 import {
@@ -26,8 +27,6 @@ import {
   type Tree,
 } from '../tree.ts';
 
-const HOUR_MS = 3_600_000;
-const DAY_MS = 24 * HOUR_MS;
 const MAX_CA_DAYS = 36_525;
 const MAX_SHUTDOWN_DELAY_MS = 600_000;
 

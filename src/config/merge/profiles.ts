@@ -3,7 +3,7 @@ import { hasAsset, isEmbedded, listAssets, readAsset } from '../../util/assets.t
 import { BootstrapError, type Diagnostic, errorAt, type Located, placedError } from '../../util/errors.ts';
 import { count, didYouMean } from '../../util/text.ts';
 import { controlPlaneTrees } from '../cluster.ts';
-import { OUTSIDE, pathBelow, TRUST_HINT } from '../read/contents.ts';
+import { OUTSIDE, pathBelow, TRUST_HINT } from '../read/allowed-paths.ts';
 import { readTextFile } from '../read/read-file.ts';
 import { readYaml } from '../read/read-yaml.ts';
 import { validateDocument } from '../schema/validate-document.ts';

@@ -3,6 +3,7 @@ import { type ContainerEnd, type RuntimePods, runtimeWords } from '../../machine
 import { parsePodName } from '../../render/static-pods/static-pod.ts';
 import { parseJson, textAt } from '../../util/json.ts';
 import { oneLine } from '../../util/text.ts';
+import { DAY_MS } from '../../util/time-units.ts';
 import type { DesiredPod } from './desired.ts';
 import { digestIn } from './manifest.ts';
 import { instancesOf, judgePod, type PodVerdict } from './verdict.ts';
@@ -108,7 +109,7 @@ export function lastKubeletError(log: string, podName: string, isMeant = (_line:
   return line === undefined ? '' : oneLine(reasonIn(parseLine(line).text));
 }
 
-const YEAR_MS = 366 * 864e5;
+const YEAR_MS = 366 * DAY_MS;
 
 /** Only for comparisons, in a leap year: klog prints no year. */
 function timeIn(line: string): number {

@@ -17,8 +17,6 @@ import { checkLeftovers } from './leftovers.ts';
 import { checkConnections, checkEndpointName, checkFirewalls, opensFirewalld } from './network.ts';
 import { checkKubeletVersion, checkPrograms, checkUploadPrograms, unsupportedRuntime } from './programs.ts';
 
-export { CLOCK_LIMIT_MS, MIN_FREE_BYTES } from './hardware.ts';
-
 /** A problem of a machine that prevents a cluster from starting, or will cause errors later. */
 export interface PreflightFinding extends ClusterProblem {
   readonly node: string;

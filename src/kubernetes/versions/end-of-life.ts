@@ -1,7 +1,6 @@
+import { DAY_MS } from '../../util/time-units.ts';
 import { VERSIONS } from './default-versions.ts';
 import { releaseOf } from './version.ts';
-
-const DAY_MS = 86_400_000;
 
 /** Enough time to plan an upgrade; upstream's maintenance mode covers the last two months. */
 const NOTICE_MS = 90 * DAY_MS;

@@ -11,6 +11,7 @@ import { JOURNAL } from '../../pki/rotation/journal.ts';
 import type { PkiFile, PkiStore } from '../../pki/store.ts';
 import { type Certificate, certificatesIn } from '../../pki/x509/certificate.ts';
 import { draftCluster } from '../../render/draft-node.ts';
+import { DAY_MS } from '../../util/time-units.ts';
 import type { CheckedCluster } from '../load-cluster.ts';
 
 interface TrackingOptions {
@@ -26,8 +27,6 @@ interface Overwritten extends Pick<ReplacedCertificate, 'node' | 'name'> {
   readonly before: Certificate;
   readonly after: Certificate;
 }
-
-const DAY_MS = 24 * 3600_000;
 
 /** The OID of authorityKeyIdentifier in DER. */
 const AUTHORITY_KEY = '551d23';

@@ -25,8 +25,6 @@ import {
 } from './recipients.ts';
 import { readDecrypted } from './stream.ts';
 
-export { recipientCommand };
-
 /** How the user can decrypt keys. */
 export interface Unlocking {
   /** The value of BOOTSTRAP_AGE_IDENTITY: an age identity, or the path of a file with identities. */

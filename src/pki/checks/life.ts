@@ -1,4 +1,5 @@
 import { count, timeInWords } from '../../util/text.ts';
+import { DAY_MS } from '../../util/time-units.ts';
 
 /** The validity period of a certificate. */
 export interface Life {
@@ -10,8 +11,7 @@ export interface Life {
 /** Whether a certificate is valid now. `ending`: it expires soon. */
 export type LifeState = 'ok' | 'ending' | 'expired' | 'not-yet-valid';
 
-const DAY = 864e5;
-const MONTH = 30 * DAY;
+const MONTH = 30 * DAY_MS;
 /** Tolerance for rounding to whole seconds, when comparing the end of a certificate with that of its CA. */
 const TOLERANCE_MS = 60_000;
 
@@ -42,18 +42,18 @@ export function expiresWithCa({ notAfter }: Pick<Life, 'notAfter'>, issuer: Pick
 /** The remaining whole days, 0 on the last day; negative after the expiration. */
 export function daysLeft(notAfter: number, now: number): number {
   // `|| 0` turns -0 into 0
-  return Math.trunc((notAfter - now) / DAY) || 0;
+  return Math.trunc((notAfter - now) / DAY_MS) || 0;
 }
 
 /** `12 days`, rounded down. */
 export function days(milliseconds: number): string {
-  return milliseconds < DAY ? 'less than a day' : count(Math.floor(milliseconds / DAY), 'day');
+  return milliseconds < DAY_MS ? 'less than a day' : count(Math.floor(milliseconds / DAY_MS), 'day');
 }
 
 /** `12 days`, `30 hours`; rounded down. */
 export function lifeInWords(milliseconds: number): string {
   const left = Math.abs(milliseconds);
-  return left < 2 * DAY ? timeInWords(left) : days(left);
+  return left < 2 * DAY_MS ? timeInWords(left) : days(left);
 }
 
 /** `12 days left`, `expired less than a day ago`. */

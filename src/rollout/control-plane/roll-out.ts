@@ -16,14 +16,8 @@ import { modeOf } from '../plan/mode.ts';
 import { observedDigest } from '../plan/plan-document.ts';
 import { onlyRenews } from '../plan/pod-restarts.ts';
 import type { Plan } from '../plan/types.ts';
-import {
-  describeUnhealthyRollback,
-  isHealthyAfterRollback,
-  type RevisionStep,
-  replacesExistingFiles,
-  type StepWithPermit,
-  stageNodeRevision,
-} from '../step.ts';
+import { describeUnhealthyRollback, isHealthyAfterRollback } from '../roll-back-node.ts';
+import { type RevisionStep, replacesExistingFiles, type StepWithPermit, stageNodeRevision } from '../step.ts';
 import { currentRevisionFiles, type PlannedNode, survey } from '../survey.ts';
 import { interrupted, takeSteps } from '../take-steps.ts';
 import { exceptionOf, startAllAtOnce } from './all-at-once.ts';

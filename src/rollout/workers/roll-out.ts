@@ -14,12 +14,11 @@ import { disruptNode, only, type StepActions } from '../disrupt-node.ts';
 import { rollBackUnwanted } from '../end-transaction.ts';
 import { blamedPods } from '../failure-logs.ts';
 import { nodeChanges, restartsRuntime, startingPods, unconfirmedIn } from '../plan/has-changes.ts';
+import { describeUnhealthyRollback, isHealthyAfterRollback } from '../roll-back-node.ts';
 import {
   buildDrainAction,
   buildRevisionActions,
-  describeUnhealthyRollback,
   hasActivationStarted,
-  isHealthyAfterRollback,
   MIN_READY_MS,
   rejectStaleNodePlan,
   replacesExistingFiles,

@@ -1,7 +1,7 @@
 import { existsSync, readdirSync, readFileSync, realpathSync, statSync } from 'node:fs';
 import { dirname, join, normalize, relative, resolve, sep } from 'node:path';
 import type { Cluster } from '../../config/cluster.ts';
-import { commonDir, GENERATED_DIRS, pathBelow } from '../../config/read/contents.ts';
+import { commonDir, GENERATED_DIRS, pathBelow } from '../../config/read/allowed-paths.ts';
 import type { Tree } from '../../config/tree.ts';
 import type { Workspace } from '../../operation/load-cluster.ts';
 import { referencesIn } from '../../operation/own-files.ts';

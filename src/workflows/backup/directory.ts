@@ -4,7 +4,7 @@ import { buffer } from 'node:stream/consumers';
 import { gunzipSync, gzipSync } from 'node:zlib';
 import { readS3Object } from '../../clients/s3-client.ts';
 import type { Cluster } from '../../config/cluster.ts';
-import { pathBelow } from '../../config/read/contents.ts';
+import { pathBelow } from '../../config/read/allowed-paths.ts';
 import { writeGitignore } from '../../operation/gitignore.ts';
 import type { Workspace } from '../../operation/load-cluster.ts';
 import type { Run } from '../../operation/run.ts';

@@ -2,7 +2,7 @@ import { homedir } from 'node:os';
 import { dirname, resolve } from 'node:path';
 import { stringify } from 'yaml';
 import { CONTROL_PLANE_TAINT } from '../../config/merge/defaults.ts';
-import { pathBelow } from '../../config/read/contents.ts';
+import { pathBelow } from '../../config/read/allowed-paths.ts';
 import type { Workspace } from '../../operation/load-cluster.ts';
 import { BootstrapError, type Diagnostic } from '../../util/errors.ts';
 import type { Json } from '../../util/json.ts';

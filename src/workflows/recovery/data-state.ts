@@ -7,6 +7,7 @@ import { hasRestored, type NodeFacts, type RestoreFacts } from '../../machines/n
 import { isAt } from '../../rollout/control-plane/members.ts';
 import { BootstrapError } from '../../util/errors.ts';
 import { listed } from '../../util/text.ts';
+import { DAY_MS } from '../../util/time-units.ts';
 
 /** What was read from the machines, without the API. */
 export interface ObservedEtcd extends Membership {
@@ -68,7 +69,7 @@ export const isAlive = (observed: ObservedEtcd): boolean =>
   observed.leader !== undefined || readersIn(observed).length > 0;
 
 /** Milliseconds after which the empty cluster of an interrupted recovery may be in use. */
-const AWAITED_MS = 864e5;
+const AWAITED_MS = DAY_MS;
 
 /**
  * The restore that `recover` must finish, according to the records of the nodes. Pure.

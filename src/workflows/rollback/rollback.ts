@@ -9,7 +9,7 @@ import { NO_LOCKS, withChange } from '../../operation/open-cluster.ts';
 import type { Run } from '../../operation/run.ts';
 import { rejectMovedCluster } from '../../rollout/changes/addresses.ts';
 import type { Plan } from '../../rollout/plan/types.ts';
-import { describeKeptFiles } from '../../rollout/step.ts';
+import { describeKeptFiles } from '../../rollout/roll-back-node.ts';
 import { survey } from '../../rollout/survey.ts';
 import { BootstrapError, unlessRejected } from '../../util/errors.ts';
 import { mapInOrderOf } from '../../util/order.ts';

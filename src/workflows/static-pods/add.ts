@@ -2,7 +2,7 @@ import { existsSync, readFileSync } from 'node:fs';
 import { basename, dirname, join, relative, sep } from 'node:path';
 import { allNodes } from '../../config/cluster.ts';
 import { type NewEntry, withEntry, withFields } from '../../config/edit/edit-lists.ts';
-import { GENERATED_DIRS, pathBelow } from '../../config/read/contents.ts';
+import { GENERATED_DIRS, pathBelow } from '../../config/read/allowed-paths.ts';
 import { locate } from '../../config/tree.ts';
 import { isObjectName } from '../../kubernetes/values/names.ts';
 import type { Workspace } from '../../operation/load-cluster.ts';

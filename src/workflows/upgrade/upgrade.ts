@@ -11,6 +11,7 @@ import type { EmulationEnd } from '../../rollout/changes/versions.ts';
 import type { Plan } from '../../rollout/plan/types.ts';
 import { BootstrapError, describeOrigin } from '../../util/errors.ts';
 import { isoSeconds, listed } from '../../util/text.ts';
+import { DAY_MS } from '../../util/time-units.ts';
 import { type ApplyClusterRequest, applyCluster, type PlanClusterRequest, planCluster } from '../apply/apply.ts';
 import { checkUpgrade, createUpgradeCheck } from '../apply/check/upgrade-checks.ts';
 import { createControlPlaneTask, updateControlPlane } from '../apply/control-plane/update.ts';
@@ -58,8 +59,6 @@ export function wayTo({ version, upgradedFrom }: Cluster, wanted: string): reado
   const between = KNOWN_MINORS.filter((each) => each > version.minor && each < to.minor);
   return [...between.map((each) => `v1.${each}.${newestPatch(each)}`), to.text];
 }
-
-const DAY_MS = 86_400_000;
 
 /**
  * Like kubeadm, an upgrade renews the certificates of the control plane and of admins, but not those of kubelets. Those from the last day

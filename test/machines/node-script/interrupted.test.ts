@@ -2,7 +2,7 @@ import { existsSync, readdirSync, readFileSync, readlinkSync, rmSync } from 'nod
 import { dirname, join } from 'node:path';
 import { describe, expect, test } from 'vitest';
 import type { CompleteAgent } from '../../../src/machines/agent.ts';
-import type { Holder } from '../../../src/machines/open-agent.ts';
+import type { Holder } from '../../../src/machines/lock-holder.ts';
 import { type NodeFiles, nodeFilesDigest } from '../../../src/node-files/node-files.ts';
 import { countedCalls } from '../../support/call-counter.ts';
 import {

@@ -3,7 +3,8 @@ import { once } from 'node:events';
 import { readdirSync, readFileSync, symlinkSync } from 'node:fs';
 import { setTimeout as delay } from 'node:timers/promises';
 import { afterEach, beforeEach, describe, expect, test } from 'vitest';
-import { type Holder, LEASE_SECONDS, thisHolder } from '../../../src/machines/open-agent.ts';
+import { type Holder, thisHolder } from '../../../src/machines/lock-holder.ts';
+import { LEASE_SECONDS } from '../../../src/machines/open-agent.ts';
 import { type Box, facts, makeBox, put, sample, thrown } from '../../support/node-box.ts';
 
 // @module-tag slow: 10 s

@@ -1,6 +1,6 @@
 import { existsSync, rmSync } from 'node:fs';
 import { afterAll, beforeAll, expect, onTestFinished, test } from 'vitest';
-import type { Holder } from '../../../src/machines/open-agent.ts';
+import type { Holder } from '../../../src/machines/lock-holder.ts';
 import {
   apply,
   type Box,

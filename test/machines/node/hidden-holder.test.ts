@@ -4,7 +4,7 @@ import { join } from 'node:path';
 import { fileURLToPath } from 'node:url';
 import { build } from 'esbuild';
 import { expect, test } from 'vitest';
-import { thisHolder } from '../../../src/machines/open-agent.ts';
+import { thisHolder } from '../../../src/machines/lock-holder.ts';
 import { emptyDir } from '../../support/cli.ts';
 import { leftOut, needTool } from '../../support/tools.ts';
 

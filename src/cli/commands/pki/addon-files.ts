@@ -1,6 +1,6 @@
 import { existsSync } from 'node:fs';
 import { join, resolve, sep } from 'node:path';
-import { pathBelow } from '../../../config/read/contents.ts';
+import { pathBelow } from '../../../config/read/allowed-paths.ts';
 import { readBytes, textOf } from '../../../config/read/read-file.ts';
 import { keepOutOfGit } from '../../../operation/gitignore.ts';
 import { ADDON_FOLDERS, encryptAddonFile, openedAddonFile } from '../../../pki/age/addon-files.ts';

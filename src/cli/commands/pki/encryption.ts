@@ -7,15 +7,8 @@ import { loadChecked, type Workspace } from '../../../operation/load-cluster.ts'
 import { USER_DATA } from '../../../operation/own-files.ts';
 import { openAddonFiles, rekeyAddonFiles, sealedAddonFiles } from '../../../pki/age/addon-files.ts';
 import { KEPT_RECIPIENTS } from '../../../pki/age/kept-recipients.ts';
-import {
-  decryptKeys,
-  encryptKeys,
-  isEncrypted,
-  openCopies,
-  recipientCommand,
-  rekeyKeys,
-  type Sealed,
-} from '../../../pki/age/keys.ts';
+import { decryptKeys, encryptKeys, isEncrypted, openCopies, rekeyKeys, type Sealed } from '../../../pki/age/keys.ts';
+import { recipientCommand } from '../../../pki/age/recipients.ts';
 import { readRecipients, SEALED } from '../../../pki/store.ts';
 import { wasRendered } from '../../../publish/directory.ts';
 import { KEY, sealServedKey } from '../../../publish/serve/published.ts';

@@ -2,7 +2,7 @@ import { existsSync } from 'node:fs';
 import { dirname, join } from 'node:path';
 import { gunzipSync, gzipSync } from 'node:zlib';
 import type { ApiClient } from '../../../clients/api-client.ts';
-import { pathBelow } from '../../../config/read/contents.ts';
+import { pathBelow } from '../../../config/read/allowed-paths.ts';
 import { firstAnswer } from '../../../health/connect/node-client.ts';
 import type { ApiPath, ConfigMap } from '../../../kubernetes/api/objects.ts';
 import { apisOf } from '../../../operation/connections.ts';

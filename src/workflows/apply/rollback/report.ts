@@ -1,4 +1,4 @@
-import { FIX_FORWARD_HINT } from '../../../rollout/step.ts';
+import { FIX_FORWARD_HINT } from '../../../rollout/roll-back-node.ts';
 import { describeCheck } from '../../smoke-test/await-verdict.ts';
 import type { CheckOutcome } from '../../smoke-test/verdict.ts';
 

@@ -1,0 +1,83 @@
+import { existsSync, lstatSync, realpathSync, statSync } from 'node:fs';
+import { basename, dirname, join, relative, sep } from 'node:path';
+
+/** The hint for settings that a shared cluster file must not decide on its own. */
+export const TRUST_HINT = 'allow it with --trust-cluster-file, if you trust everyone who can edit the cluster file';
+
+export const OUTSIDE = 'is outside of the cluster directory';
+
+/** Subdirectories of the cluster directory that the cluster file must not refer to: generated, moved or secret files. */
+export const GENERATED_DIRS: readonly string[] = ['nodes', 'pki', 'serve', 'user-data'];
+
+/**
+ * Why the cluster file must not refer to this file; undefined if it may.
+ * @param dir the cluster directory, which contains `pki/`
+ * @param base the directory of the cluster file, if it is a different one
+ */
+export function whyNotRead(path: string, dir: string, base = dir): string | undefined {
+  const common = commonDir(dir);
+  const isCommon = common !== undefined && pathBelow(common, path)?.startsWith(`files${sep}`);
+  if (!isCommon && pathBelow(dir, path) === undefined && pathBelow(base, path) === undefined) return OUTSIDE;
+  return isSecret(realPath(path), realPath(dir)) ? "is one of bootstrap's own secrets" : undefined;
+}
+
+/**
+ * `common/` next to a cluster directory: the profiles, templates and files of all clusters there. Undefined if it does not exist, is a
+ * link, which could lead anywhere, or belongs to another user, who may have created it next to a directory in /tmp.
+ */
+export function commonDir(dir: string): string | undefined {
+  const path = join(dirname(dir), 'common');
+  if (!existsSync(path)) return undefined;
+
+  const owners = [0, process.getuid?.(), statSync(dir, { throwIfNoEntry: false })?.uid];
+  const stat = lstatSync(path);
+  return stat.isDirectory() && owners.includes(stat.uid) ? path : undefined;
+}
+
+/** The relative path from a directory to a file in it, after resolving symbolic links; undefined if the file is outside. */
+export function pathBelow(directory: string, path: string): string | undefined {
+  const below = relative(realPath(directory), realPath(path));
+  return below === '..' || below.startsWith(`..${sep}`) ? undefined : below;
+}
+
+/** Resolves all symbolic links, also for a path that does not exist yet. */
+function realPath(path: string): string {
+  try {
+    // `native` returns the case that the path has on disk
+    return realpathSync.native(path);
+  } catch {
+    return path === dirname(path) ? path : join(realPath(dirname(path)), basename(path));
+  }
+}
+
+/**
+ * Whether a file is a secret of this or another cluster directory: several can share a parent directory.
+ * @param dir the cluster directory; both must be real paths
+ */
+function isSecret(path: string, dir: string): boolean {
+  const has = (directory: string, ...names: readonly string[]) =>
+    names.some((name) => existsSync(join(directory, name)));
+
+  for (let above = dirname(path); ; above = dirname(above)) {
+    // checked by content, because a copy of `pki/`, or the target of a link, can have any name
+    const isPki = has(above, 'ca.crt') && has(above, 'sa.pub', 'sa.key', 'sa.key.age');
+    if (isPki && !isPublic(path)) return true;
+
+    const isCluster = above === dir || has(above, 'pki/ca.crt', 'pki/ca.key', 'pki/ca.key.age', 'nodes/.rendered.json');
+    if (isCluster && isSecretBelow(relative(above, path))) return true;
+    if (above === dirname(above)) return false;
+  }
+}
+
+const isPublic = (path: string): boolean => /\.(?:crt|pub)$/.test(path);
+
+function isSecretBelow(path: string): boolean {
+  // some file systems are case-insensitive
+  const below = path.toLowerCase();
+  const [top = ''] = below.split(sep);
+  return (
+    (GENERATED_DIRS.includes(top) && !isPublic(below)) ||
+    /^\.?(?:super-)?admin\.conf(?:$|\.tmp-)/.test(below) ||
+    /^snapshots\b.*\.db\b/.test(below)
+  );
+}
