@@ -1,5 +1,6 @@
 import fc from 'fast-check';
 import { afterAll, beforeEach, expect } from 'vitest';
+import { forgetChanges } from '../src/util/changed.ts';
 import { isProvenBefore } from './left-out.ts';
 import { SEED } from './support/random.ts';
 
@@ -9,6 +10,9 @@ fc.configureGlobal({ seed: SEED });
 const state = () => ({ cwd: process.cwd(), umask: process.umask(), env: { ...process.env } });
 const found = state();
 afterAll(() => expect(state(), 'a test file leaves the process as it found it').toEqual(found));
+
+// each test is a new command
+beforeEach(forgetChanges);
 
 beforeEach(({ task, skip }) => {
   if (isProvenBefore(task.file.name, task.fullTestName)) skip('`npm test` has just passed it');

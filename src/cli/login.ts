@@ -4,6 +4,7 @@ import { isEncrypted } from '../pki/age/keys.ts';
 import { openPlainStore, SEALED } from '../pki/store.ts';
 import { BootstrapError } from '../util/errors.ts';
 import { SecretText } from '../util/secret.ts';
+import { capitalized } from '../util/text.ts';
 import { readCurrent } from '../workflows/change-cluster-file.ts';
 import type { CommonOptions } from './command-parts.ts';
 import { type Io, processIo, readStdin } from './io.ts';
@@ -49,7 +50,7 @@ export async function storeLogin(options: CommonOptions, command: string, login:
 async function readSecret({ user, secret }: Login, io: Io): Promise<string> {
   if (!io.interactive) return textOf(await readStdin(), 'stdin').replace(/\n$/, '');
 
-  const title = secret.replace(/^./, (first) => first.toUpperCase());
+  const title = capitalized(secret);
   const answer = await promptSecret(`${title} of ${user}`, secret);
   return answer.reveal();
 }

@@ -1,7 +1,7 @@
 import { relative } from 'node:path';
 import { CommanderError } from 'commander';
 import type { KeyPool } from '../pki/x509/keys.ts';
-import { correctClaims, forgetChanges, withoutFalseClaim } from '../util/changed.ts';
+import { forgetChanges } from '../util/changed.ts';
 import { BootstrapError, EXIT_STATUS } from '../util/errors.ts';
 import { convertFileError } from '../util/file-error.ts';
 import { logFile } from '../util/log.ts';
@@ -42,7 +42,7 @@ export async function main(typed: readonly string[], keyPool?: KeyPool): Promise
     await root.parseAsync(argv, { from: 'user' });
   } catch (error) {
     io.progress('');
-    status = await reportFailure(correctClaims(convertFileError(error)), argv, io);
+    status = await reportFailure(convertFileError(error), argv, io);
   }
 
   const isResult = status === 0 || status === EXIT_STATUS.difference;
@@ -52,7 +52,7 @@ export async function main(typed: readonly string[], keyPool?: KeyPool): Promise
 /** Prints the error and returns the exit status. */
 async function reportFailure(error: unknown, argv: readonly string[], io: Io): Promise<number> {
   if (error instanceof Interrupted) {
-    io.err(withoutFalseClaim(error.message));
+    io.err(error.message);
     if (error.hint) io.err(`  ${error.hint}`);
     return error.status;
   }

@@ -9,7 +9,7 @@ import { isEncrypted, openCopies, type Sealing, unlockKeys } from '../pki/age/ke
 import { BootstrapError, warningAt } from '../util/errors.ts';
 import { holdsKey, SecretText } from '../util/secret.ts';
 import type { Io } from './io.ts';
-import { Interrupted, reportDiagnostics } from './output/format.ts';
+import { declined, reportDiagnostics } from './output/format.ts';
 
 /**
  * Decrypts the keys of a cluster if they are encrypted.
@@ -121,6 +121,6 @@ export async function promptSecret(message: string, what: string): Promise<Secre
     output: process.stderr,
     validate: (text) => (text ? undefined : `The ${what} must not be empty.`),
   });
-  if (isCancel(answer)) throw new Interrupted('Nothing was changed.');
+  if (isCancel(answer)) throw declined();
   return new SecretText(answer);
 }

@@ -1,6 +1,7 @@
 import { dirname, join } from 'node:path';
 import { readAsset } from '../util/assets.ts';
 import { getOrCreate } from '../util/cache.ts';
+import { nothingChanged } from '../util/changed.ts';
 import { BootstrapError, type ErrorCode } from '../util/errors.ts';
 import { logAction } from '../util/log.ts';
 import { groupByKey } from '../util/text.ts';
@@ -134,6 +135,9 @@ export async function runScript(
   return records;
 }
 
+/** How the script reports this outcome. It knows only its own node and step. */
+const UNCHANGED_NODE = 'nothing was changed';
+
 /** Converts a failed run of a script to an error for the user. */
 export function scriptError(
   node: string,
@@ -149,10 +153,10 @@ export function scriptError(
     });
 
   const codes: Readonly<Record<number, ErrorCode>> = { 75: 'locked', 76: 'refused', 64: 'internal', 70: 'internal' };
+  const reported = stderr.trim().replaceAll(UNCHANGED_NODE, nothingChanged());
   // indented, so that its lines are not mistaken for our own
   const text =
-    stderr.trim().replaceAll('\n', '\n  ') ||
-    `\`${command}\` failed with status ${status} on the node, without a message`;
+    reported.replaceAll('\n', '\n  ') || `\`${command}\` failed with status ${status} on the node, without a message`;
   return new BootstrapError(codes[status] ?? 'failed', text, { node });
 }
 

@@ -1,8 +1,6 @@
-import { BootstrapError } from './errors.ts';
-
 /*
- * A check that stops a command says "nothing was changed", but knows only its own step. Commands such as `recover`, `upgrade` and
- * rotations run the same checks again after earlier steps. So the command records its first change here, and its error is corrected.
+ * A check that stops a command knows only its own step. Commands such as `recover`, `upgrade` and rotations run the same checks again
+ * after earlier steps. So a command records its first change here, and each error gets its outcome from here when it is created.
  */
 
 let hasChanged = false;
@@ -17,14 +15,7 @@ export function forgetChanges(): void {
   hasChanged = false;
 }
 
-/** Corrects the claim that nothing was changed, if the command has changed something. The script on the nodes makes it too. */
-export function withoutFalseClaim(text: string): string {
-  return hasChanged ? text.replace(/\b(n)o(?:thing| node) was changed/gi, '$1o further changes were made') : text;
-}
-
-/** The error that ends a command, with `withoutFalseClaim` applied to its texts. */
-export function correctClaims(error: unknown): unknown {
-  if (!hasChanged || !(error instanceof BootstrapError)) return error;
-  const { code, text, hint = '' } = error;
-  return new BootstrapError(code, withoutFalseClaim(text), { ...error, hint: withoutFalseClaim(hint) });
+/** The outcome of an error that stops a step before it changes anything. */
+export function nothingChanged(subject: 'nothing' | 'no node' = 'nothing'): string {
+  return hasChanged ? 'no further changes were made' : `${subject} was changed`;
 }

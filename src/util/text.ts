@@ -143,3 +143,5 @@ export function didYouMean(name: string, candidates: Iterable<string>): string |
   const found = nearest(name, candidates);
   return found === undefined ? undefined : `did you mean "${found}"?`;
 }
+
+export const capitalized = (text: string): string => text.charAt(0).toUpperCase() + text.slice(1);

@@ -8,7 +8,7 @@ import type { OptionsOf } from '../command-parts.ts';
 import type { RESET_OPTIONS } from '../definitions/recover.ts';
 import type { Data, Io, TextOptions } from '../io.ts';
 import { awaitNewMachines } from '../new-machines.ts';
-import { Interrupted, wrap } from '../output/format.ts';
+import { declined, wrap } from '../output/format.ts';
 import { confirm, consentFor, exitStatusWithSkipped, rejectIfCannotAsk } from '../rollout/rollout-request.ts';
 import { withRun } from '../run.ts';
 import { type OpenedCluster, openCluster } from '../workspace.ts';
@@ -128,7 +128,7 @@ function rejectWrongName(io: Io, name: string, { confirm: given }: ResetOptions)
 async function askForName(name: string, keepData: boolean): Promise<void> {
   const { text } = await import('@clack/prompts');
   const message = `This deletes the cluster ${name}${keepData ? '' : ' and all its data in etcd'}. Type its name to continue`;
-  if ((await text({ message, output: process.stderr })) !== name) throw new Interrupted('Nothing was changed.');
+  if ((await text({ message, output: process.stderr })) !== name) throw declined();
 }
 
 /** What a reset would remove. */

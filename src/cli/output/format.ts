@@ -1,5 +1,6 @@
 import { isAbsolute, relative, resolve } from 'node:path';
 import { parseDuration } from '../../kubernetes/values/duration.ts';
+import { nothingChanged } from '../../util/changed.ts';
 import {
   BootstrapError,
   type Diagnostic,
@@ -10,7 +11,7 @@ import {
 } from '../../util/errors.ts';
 import type { Json } from '../../util/json.ts';
 import { shellQuoted } from '../../util/posix-quote.ts';
-import { count } from '../../util/text.ts';
+import { capitalized, count } from '../../util/text.ts';
 import { DAY_MS } from '../../util/time-units.ts';
 import { withSlowHint } from '../../util/timeouts.ts';
 import type { CommonOptions } from '../command-parts.ts';
@@ -296,4 +297,9 @@ export class Interrupted extends Error {
     this.status = status;
     this.hint = hint;
   }
+}
+
+/** The user has answered a prompt with no, or canceled it. */
+export function declined(): Interrupted {
+  return new Interrupted(`${capitalized(nothingChanged())}.`);
 }

@@ -8,6 +8,7 @@ import {
 } from '../../pki/rotation/journal.ts';
 import { commandOf, phasesOf, phaseText, subjectsText } from '../../pki/rotation/phases.ts';
 import type { JsonMap } from '../../util/json.ts';
+import { capitalized } from '../../util/text.ts';
 import type { Outcome } from '../../workflows/rotation/rotate.ts';
 import type { TextOptions } from '../io.ts';
 
@@ -17,7 +18,7 @@ export function outcomeText({ journal, pause }: Outcome, io: TextOptions): strin
   if (journal.encryption) return encryptionText(journal);
   if (isRollback(journal)) return `The rotation of ${what} was rolled back. Only the old one is trusted.`;
 
-  const subject = `${what[0]?.toUpperCase()}${what.slice(1)}`;
+  const subject = capitalized(what);
   if (journal.subjects.length > 1) return `${subject} are replaced. The old ones are no longer trusted.`;
   return `${subject} is replaced. The old one is no longer trusted.`;
 }

@@ -14,7 +14,7 @@ import type { OptionsOf } from '../command-parts.ts';
 import type { APPLY_OPTIONS } from '../definitions/change.ts';
 import type { Io } from '../io.ts';
 import type { Parsed } from '../option-table.ts';
-import { Interrupted, parseTime, printable, reportError } from '../output/format.ts';
+import { declined, parseTime, printable, reportError } from '../output/format.ts';
 import { planText } from '../output/plan-text.ts';
 import { isNews } from '../output/repeats.ts';
 import { withRun } from '../run.ts';
@@ -163,10 +163,8 @@ export async function confirm(io: Io, question: string, consent: Consent): Promi
 
   rejectIfCannotAsk(io, consent);
   const message = here === undefined ? question : `${question} ${here} is this machine, ${hostname()}.`;
-  if (!(await askYesOrNo(message))) throw new Interrupted(UNCHANGED);
+  if (!(await askYesOrNo(message))) throw declined();
 }
-
-const UNCHANGED = 'Nothing was changed.';
 
 /**
  * Needs a terminal.
@@ -175,7 +173,7 @@ const UNCHANGED = 'Nothing was changed.';
 export async function askYesOrNo(question: string): Promise<boolean> {
   const { confirm: ask, isCancel } = await import('@clack/prompts');
   const answer = await ask({ message: printable(question), initialValue: false, output: process.stderr });
-  if (isCancel(answer)) throw new Interrupted(UNCHANGED);
+  if (isCancel(answer)) throw declined();
   return answer;
 }
 

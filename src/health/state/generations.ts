@@ -20,6 +20,7 @@ import { type ProviderLists, readProviders } from '../../pki/secrets/encryption.
 import { PemError } from '../../pki/x509/pem-blocks.ts';
 import type { ClusterObject } from '../../render/cluster/object.ts';
 import { ENCRYPTION_PROVIDERS, ETCD_PKI, PKI } from '../../render/layout.ts';
+import { nothingChanged } from '../../util/changed.ts';
 import { BootstrapError, unlessRejected } from '../../util/errors.ts';
 import { readReachable } from '../connect/managed-node.ts';
 
@@ -224,10 +225,7 @@ export function outdatedDirectoryHint({ kind }: OutdatedDirectory): string {
 }
 
 /** @throws BootstrapError `refused` if the directory is out of date */
-export function rejectOutdatedDirectory(
-  outdated: OutdatedDirectory | undefined,
-  outcome = 'nothing was changed',
-): void {
+export function rejectOutdatedDirectory(outdated: OutdatedDirectory | undefined, outcome = nothingChanged()): void {
   if (!outdated) return;
   const [first = '', ...more] = outdatedDirectoryLines(outdated);
   throw new BootstrapError('refused', [first, ...more.map((line) => `  ${line}`), outcome].join('\n'), {

@@ -1,4 +1,5 @@
 import { type Move, moveText, needsRestore, observeMove } from '../../health/etcd/data/addresses.ts';
+import { nothingChanged } from '../../util/changed.ts';
 import { BootstrapError } from '../../util/errors.ts';
 import { surveyQuorumData } from '../control-plane/quorum-data.ts';
 import type { Survey, Surveyed } from '../survey.ts';
@@ -21,7 +22,7 @@ export async function lacksQuorumAfter(move: Move, request: Nodes, found: Survey
 export async function rejectMovedCluster(request: Nodes, found: Survey): Promise<void> {
   const move = await surveyMove(request, found);
   if (!move || !(await lacksQuorumAfter(move, request, found))) return;
-  throw new BootstrapError('refused', `${moveText(move)}; no node was changed`, {
+  throw new BootstrapError('refused', `${moveText(move)}; ${nothingChanged('no node')}`, {
     hint: '`bootstrap recover` moves the cluster to the new addresses, with its data',
   });
 }

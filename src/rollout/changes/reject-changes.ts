@@ -1,4 +1,5 @@
 import { FIELD_CHANGES, insteadLines } from '../../config/field-changes.ts';
+import { nothingChanged } from '../../util/changed.ts';
 import { BootstrapError } from '../../util/errors.ts';
 import { dataDirectory, earlierMembers, encryption, etcdMembership, storedData } from './etcd.ts';
 import { apiPort, endpoints, heldAddress, networks, ownBalancers } from './network.ts';
@@ -72,7 +73,7 @@ export class RejectedChange extends BootstrapError {
   readonly reasons: readonly string[];
 
   constructor(reasons: readonly string[]) {
-    const message = ['these changes would break the running cluster, so nothing was changed:', ...reasons].join('\n');
+    const message = [`these changes would break the running cluster, so ${nothingChanged()}:`, ...reasons].join('\n');
     super('refused', message, { hint: '`bootstrap explain FIELD` describes the effect of a change' });
     this.reasons = reasons;
   }

@@ -1,3 +1,4 @@
+import { nothingChanged } from '../../util/changed.ts';
 import { BootstrapError } from '../../util/errors.ts';
 import type { PlanContribution } from './task.ts';
 
@@ -7,7 +8,7 @@ export function rejectBlockedPlan(tasks: readonly PlanContribution[]): void {
   const all = [...obstacles, ...failedChecks];
   if (!all.length) return;
 
-  const message = ['these problems prevent the change, so nothing was changed:', ...all].join('\n  ');
+  const message = [`these problems prevent the change, so ${nothingChanged()}:`, ...all].join('\n  ');
   if (obstacles.length) throw new BootstrapError('refused', message);
   throw new BootstrapError('refused', message, { hint: '`bootstrap apply --force` ignores them' });
 }

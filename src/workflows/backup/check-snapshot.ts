@@ -11,6 +11,7 @@ import type { Take } from '../../pki/age/stream.ts';
 import { compareGenerations, endsWithState, type Generation, readGenerations } from '../../pki/records/generation.ts';
 import { type ResourceEncryption, readAlso } from '../../pki/secrets/encryption.ts';
 import { inMemory, openPkiStore } from '../../pki/store.ts';
+import { nothingChanged } from '../../util/changed.ts';
 import { BootstrapError, systemErrorReason } from '../../util/errors.ts';
 import { unreadable } from '../encryption-status.ts';
 import { originOf, readNote, type SnapshotNote, snapshotsIn } from './snapshot.ts';
@@ -159,7 +160,7 @@ export function rejectOtherCluster(
   const isDirectoryUpToDate = kind === 'same' || kind === 'ahead';
   if (isDirectoryUpToDate) return undefined;
   const isOtherCluster = kind === 'unrelated' && known[0]?.id !== generations[0]?.id;
-  if (isOtherCluster) throw new UnusableSnapshot('the snapshot is from another cluster; nothing was changed');
+  if (isOtherCluster) throw new UnusableSnapshot(`the snapshot is from another cluster; ${nothingChanged()}`);
 
   const nodesInSnapshot = [...values.keys()].flatMap(
     (key) => /\/pods\/kube-system\/kube-apiserver-(.+)$/.exec(key)?.[1] ?? [],

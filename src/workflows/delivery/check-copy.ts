@@ -35,6 +35,7 @@ import {
   findHarmfulChanges,
   findMachineSteps,
 } from '../../rollout/changes/without-apply.ts';
+import { nothingChanged } from '../../util/changed.ts';
 import { BootstrapError } from '../../util/errors.ts';
 import { textAt } from '../../util/json.ts';
 import { listed } from '../../util/text.ts';
@@ -144,7 +145,7 @@ function rejectMissingReports(nodes: readonly ComparedNode[], api: ApiFacts | un
   const missing = nodes.filter(({ now, isChosen }) => !now && (isChosen || needsAllReports));
   if (!missing.length) return;
 
-  const message = `cannot read the files on ${listed(missing.map(({ node }) => node))}, so nothing was changed`;
+  const message = `cannot read the files on ${listed(missing.map(({ node }) => node))}, so ${nothingChanged()}`;
   throw new BootstrapError('unreachable', message, {
     hint: 'check the connection. An installation needs all control-plane nodes, because any of them may already run the cluster',
   });

@@ -27,6 +27,7 @@ import { MANIFESTS, POD_COMPONENTS } from '../../render/layout.ts';
 import { podNameOf, podOfFile } from '../../render/static-pods/static-pod.ts';
 import type { ClusterView } from '../../rollout/control-plane/observer.ts';
 import { withoutGates } from '../../rollout/disrupt-node.ts';
+import { nothingChanged } from '../../util/changed.ts';
 import { MACHINES_AT_ONCE, mapConcurrent } from '../../util/concurrency.ts';
 import { BootstrapError } from '../../util/errors.ts';
 import { listed } from '../../util/text.ts';
@@ -249,7 +250,7 @@ async function foreignOn(agent: NodeAgent, trust: DirectoryTrust): Promise<strin
 }
 
 function notOurs(name: string, why: string): BootstrapError {
-  return new BootstrapError('refused', `${why}\nnothing was changed`, {
+  return new BootstrapError('refused', `${why}\n${nothingChanged()}`, {
     hint: `check the cluster directory and the address of ${name}. Reset it from the cluster directory that was used there last; if that is lost, or its cluster is no longer needed: --force`,
   });
 }

@@ -15,6 +15,7 @@ import { securePort } from '../../render/view/common.ts';
 import { lacksQuorumAfter, surveyMove } from '../../rollout/changes/addresses.ts';
 import { runningWith } from '../../rollout/changes/running.ts';
 import { survey } from '../../rollout/survey.ts';
+import { nothingChanged } from '../../util/changed.ts';
 import { BootstrapError } from '../../util/errors.ts';
 import { listed } from '../../util/text.ts';
 import { readBegunMove } from './move-files.ts';
@@ -79,7 +80,7 @@ export async function rejectOldQuorum({ cluster, rendered, connections }: Connec
   const places = [...new Set(leadToOldMachines ? [...atMembers, ...atEndpoints] : atMembers)];
   if (!places.length) return;
 
-  const message = `the cluster still has a quorum at its old addresses (${listed(places)}), so nothing was changed`;
+  const message = `the cluster still has a quorum at its old addresses (${listed(places)}), so ${nothingChanged()}`;
   throw new BootstrapError('refused', message, {
     hint: 'if the new machines are clones, a move would create a second cluster. Shut the old machines down, and run this command again; or set the previous addresses in the cluster file again',
   });

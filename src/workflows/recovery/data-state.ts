@@ -5,6 +5,7 @@ import { dataForQuorum, type Membership } from '../../health/etcd/data/voters.ts
 import { type EtcdMemberView, quorumOf } from '../../health/etcd/quorum.ts';
 import { hasRestored, type NodeFacts, type RestoreFacts } from '../../machines/node-facts.ts';
 import { isAt } from '../../rollout/control-plane/members.ts';
+import { nothingChanged } from '../../util/changed.ts';
 import { BootstrapError } from '../../util/errors.ts';
 import { listed } from '../../util/text.ts';
 import { DAY_MS } from '../../util/time-units.ts';
@@ -194,7 +195,7 @@ export function membersToDiscard(
 ): DamagedMembers {
   const { damaged, blocked, disputed } = verdict;
   const refused = (what: string, hint: string) =>
-    new BootstrapError('refused', `${what}; nothing was changed`, { hint });
+    new BootstrapError('refused', `${what}; ${nothingChanged()}`, { hint });
 
   if (disputed.length)
     throw refused(

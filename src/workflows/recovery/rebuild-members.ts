@@ -11,6 +11,7 @@ import type { RolloutTimes, Run } from '../../operation/run.ts';
 import { outsiders } from '../../rollout/control-plane/members.ts';
 import { askGateProgram, disruptNode, only } from '../../rollout/disrupt-node.ts';
 import { rejectIfRestoring } from '../../rollout/plan/mode.ts';
+import { nothingChanged } from '../../util/changed.ts';
 import { BootstrapError } from '../../util/errors.ts';
 import { listed } from '../../util/text.ts';
 import { scaled } from '../../util/timeouts.ts';
@@ -57,7 +58,7 @@ export function discardDamaged(run: Run, request: RebuildRequest): Promise<Reado
     const current = await planRebuild(opened, request.only);
     const other = [...current.damaged.keys()].find((name) => !planned.damaged.has(name));
     if (other !== undefined)
-      throw new BootstrapError('refused', `the etcd data of ${other} is damaged too; nothing was changed`, {
+      throw new BootstrapError('refused', `the etcd data of ${other} is damaged too; ${nothingChanged()}`, {
         hint: 'run the same command again',
       });
 

@@ -3,6 +3,7 @@ import { isIntact, readDataOf, withHashes } from '../../health/etcd/data/compare
 import type { RenderedCluster } from '../../operation/cluster-directory.ts';
 import type { ConnectedCluster } from '../../operation/open-cluster.ts';
 import type { Run } from '../../operation/run.ts';
+import { nothingChanged } from '../../util/changed.ts';
 import { BootstrapError, replaceHint } from '../../util/errors.ts';
 import { shellQuoted } from '../../util/posix-quote.ts';
 import { count, listed, timeInWords } from '../../util/text.ts';
@@ -156,7 +157,7 @@ function undecided(choice: Exclude<Choice, { kind: 'chosen' }>, candidates: read
     case 'unreadable':
       return refused(
         [
-          'the newest etcd data may be in a place that cannot be read; nothing was changed',
+          `the newest etcd data may be in a place that cannot be read; ${nothingChanged()}`,
           ...choice.unread.map(candidateLine),
         ],
         'fix that, and run this command again. To go on without that data:',
@@ -168,7 +169,7 @@ function undecided(choice: Exclude<Choice, { kind: 'chosen' }>, candidates: read
           `${listed(
             choice.options.map(({ member, source }) => member ?? source),
             5,
-          )} have different data, and no majority shows which is right; nothing was changed`,
+          )} have different data, and no majority shows which is right; ${nothingChanged()}`,
         ],
         'choose the data to continue with; `bootstrap etcd snapshots` lists more:',
         ...choice.options.map(optionLine),
@@ -177,7 +178,7 @@ function undecided(choice: Exclude<Choice, { kind: 'chosen' }>, candidates: read
       const what =
         choice.clusters.length > 1 ? 'snapshots of several clusters' : 'only snapshots of an earlier cluster';
       return refused(
-        [`there are ${what} with this cluster directory; nothing was changed`],
+        [`there are ${what} with this cluster directory; ${nothingChanged()}`],
         'choose the newest snapshot of the right one:',
         ...choiceLines(choice.clusters, command),
         ...candidates.filter((each) => each.member !== undefined && isIntact(each)).map(optionLine),
@@ -186,7 +187,7 @@ function undecided(choice: Exclude<Choice, { kind: 'chosen' }>, candidates: read
     default:
       return refused(
         [
-          'no control-plane node has usable etcd data, and no usable snapshot was found; nothing was changed',
+          `no control-plane node has usable etcd data, and no usable snapshot was found; ${nothingChanged()}`,
           ...candidates.filter(wasRead).map(candidateLine),
         ],
         '`bootstrap etcd snapshots` lists those in the cluster directory, on the nodes and in the bucket. If there is one elsewhere, run `bootstrap recover --from FILE`',

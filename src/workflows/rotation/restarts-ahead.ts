@@ -5,6 +5,7 @@ import { controllerOf } from '../../kubernetes/api/objects.ts';
 import { anyApi, refreshAll } from '../../operation/connections.ts';
 import { isNotDeployed, isRollback, type Journal } from '../../pki/rotation/journal.ts';
 import { workloadLabel } from '../../rollout/objects/restart-workloads.ts';
+import { nothingChanged } from '../../util/changed.ts';
 import { BootstrapError } from '../../util/errors.ts';
 import { listed } from '../../util/text.ts';
 import { withControlPlane } from './apply-phase.ts';
@@ -122,7 +123,7 @@ async function findRestarts(run: RotationRun, reader: ApiReader): Promise<Restar
 
 function undecided({ workloads, manual }: Restarts): BootstrapError {
   const message = [
-    'no node was changed, because these must be restarted once both CAs are trusted:',
+    `${nothingChanged('no node')}, because these must be restarted once both CAs are trusted:`,
     ...workloads,
     ...manual,
   ].join('\n  ');

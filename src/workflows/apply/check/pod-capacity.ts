@@ -20,6 +20,7 @@ import {
 import { KUBELET_DROP_IN } from '../../../render/layout.ts';
 import { podNameOf } from '../../../render/static-pods/static-pod.ts';
 import { startingPods } from '../../../rollout/plan/has-changes.ts';
+import { nothingChanged } from '../../../util/changed.ts';
 import { mapConcurrent } from '../../../util/concurrency.ts';
 import { BootstrapError, unlessRejected } from '../../../util/errors.ts';
 import { listed } from '../../../util/text.ts';
@@ -106,7 +107,7 @@ export const rejectLossOfPods: Task = async ({ changing, loaded, read, force, si
     part: { label: 'stop', rows, summary, restarts: ['pods'], data: { stoppedPods: rows } },
     check: () => {
       if (force) return;
-      const lines = ['the new settings would make the kubelet stop running pods, so nothing was changed:', ...rows];
+      const lines = [`the new settings would make the kubelet stop running pods, so ${nothingChanged()}:`, ...rows];
       const hint = `leave more resources for pods, or move the pods first: \`bootstrap nodes drain ${nodes[0]}\`, the same command with \`--node ${nodes[0]}\`, then \`bootstrap nodes uncordon ${nodes[0]}\`. --force stops them, regardless of disruption budgets`;
       throw new BootstrapError('refused', lines.join('\n  '), { hint });
     },

@@ -13,6 +13,7 @@ import { hasApi } from '../../../render/view/common.ts';
 import { mayCure, onlyRenews, onlyRestores } from '../../../rollout/plan/pod-restarts.ts';
 import type { NodePlan } from '../../../rollout/plan/types.ts';
 import { changesRuntime, needsCredentials, startingImages } from '../../../rollout/runtime.ts';
+import { nothingChanged } from '../../../util/changed.ts';
 import { MACHINES_AT_ONCE, mapConcurrent } from '../../../util/concurrency.ts';
 import { BootstrapError } from '../../../util/errors.ts';
 import { bytesInWords, count, textsByName } from '../../../util/text.ts';
@@ -225,7 +226,7 @@ export async function pullImages(
     isIPv6Only && failed.some(({ image }) => image?.startsWith('ghcr.io/'))
       ? 'ghcr.io has no IPv6 address: set spec.imageRepository to a registry that has one and these images'
       : 'fix this, or the version or image in cluster.yaml, and run the command again';
-  throw new BootstrapError('refused', ['pods could not start, so nothing was changed', ...lines].join('\n'), { hint });
+  throw new BootstrapError('refused', [`pods could not start, so ${nothingChanged()}`, ...lines].join('\n'), { hint });
 }
 
 const describeUnresponsiveRuntime = ({ name, node }: ManagedNode, problem: string): string =>

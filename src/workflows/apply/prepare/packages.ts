@@ -154,7 +154,7 @@ function describePackageChange({ programs, drains, isCordoned }: PackageChange, 
 /**
  * Downloads all packages to their machines, and installs them on machines without a kubelet or container runtime: pulling images
  * needs the runtime.
- * @throws BootstrapError `refused` if a package is unavailable; then nothing was changed
+ * @throws BootstrapError `refused` if a package is unavailable, before anything is installed
  */
 async function preparePackages(
   run: Run,

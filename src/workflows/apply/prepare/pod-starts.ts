@@ -11,6 +11,7 @@ import { restartsRuntime } from '../../../rollout/plan/has-changes.ts';
 import { listReplacedPods, mayCure, onlyRenews } from '../../../rollout/plan/pod-restarts.ts';
 import type { NodePlan } from '../../../rollout/plan/types.ts';
 import { findStartProblem } from '../../../rollout/runtime.ts';
+import { nothingChanged } from '../../../util/changed.ts';
 import { MACHINES_AT_ONCE, mapConcurrent } from '../../../util/concurrency.ts';
 import { BootstrapError, unlessRejected } from '../../../util/errors.ts';
 import { listed } from '../../../util/text.ts';
@@ -133,7 +134,7 @@ function planChecks(input: TaskInput, isRenewal: (plan: NodePlan) => boolean): P
   return {
     run: async (context) => {
       if (force || !isRolling || context.change.repairs.planned.length || hasUrgentWork) return;
-      await check(context, due, 'nothing was changed');
+      await check(context, due, nothingChanged());
     },
     onNodes: (context) => ({
       checkPodStarts: (name) => {

@@ -6,6 +6,7 @@ import { checkRecipients } from '../../../pki/age/age.ts';
 import { BUCKET_LOGIN } from '../../../pki/secrets/bucket-keys.ts';
 import { BY as BY_USER_DATA } from '../../../publish/user-data/seal.ts';
 import { BUCKET_DIR } from '../../../render/layout.ts';
+import { nothingChanged } from '../../../util/changed.ts';
 import { mapConcurrent } from '../../../util/concurrency.ts';
 import { BootstrapError, errorText, isTimeout } from '../../../util/errors.ts';
 import { scaled, withSlowHint } from '../../../util/timeouts.ts';
@@ -40,7 +41,7 @@ export async function planBucketTest(input: TaskInput, isAdvice: boolean): Promi
     const message = ['snapshots cannot be uploaded:', ...errors.map(errorText)].join('\n  ');
     const timedOut = errors.some(isTimeout);
     if (isAdvice || !isNewSetting) return run.warn(message, withSlowHint(timedOut));
-    const hint = 'nothing was changed. Correct spec.etcd.backup.s3 or `bootstrap etcd login`; --force skips this test';
+    const hint = `${nothingChanged()}. Correct spec.etcd.backup.s3 or \`bootstrap etcd login\`; --force skips this test`;
     throw new BootstrapError('refused', message, { hint, timedOut });
   };
 
