@@ -33,7 +33,7 @@ test.each([1, 4, 7])('%i parts of .ci/run have each test file once', (count) => 
 test('the unit tests include no file that runs the built program through a helper', () => {
   const files = unitFiles();
   expect(files).toContain('test/kubernetes/versions/facts.test.ts');
-  expect(files).not.toContain('test/cli/render.test.ts');
+  expect(files).not.toContain('test/cli/certs/renew.test.ts');
 });
 
 test('a missing build and an edited source are noticed before the tests', () => {

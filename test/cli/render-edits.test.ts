@@ -5,6 +5,8 @@ import { expect, test } from 'vitest';
 import { bootstrap, emptyDir, filesOf } from '../support/cli.ts';
 import { file } from '../support/spec.ts';
 
+// @module-tag slow: 60 s
+
 /** For each place in the input: two valid values, then an invalid one. */
 const VALUES = {
   flag: ['1h', '2h', 'soon'],
@@ -108,7 +110,6 @@ function expectRenderedOrRejected(dir: string, choices: Choices): void {
 }
 
 test('any edit is rendered or rejected, and exactly the outdated user-data is named', {
-  tags: ['slow'],
   timeout: 900_000,
 }, () => {
   const place = fc.constantFrom(...(Object.keys(VALUES) as Place[]));

@@ -6,6 +6,8 @@ import { describe, expect, test } from 'vitest';
 import { bootstrap, clusterDir, emptyDir, filesOf, HA_OPTIONS, snapshot } from '../support/cli.ts';
 import { file, THREE } from '../support/spec.ts';
 
+// @module-tag slow: 20 s
+
 function initialised(spec = THREE): string {
   const dir = clusterDir(file(spec));
   const ran = bootstrap(dir, 'init');

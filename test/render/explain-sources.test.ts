@@ -15,6 +15,8 @@ import { below, type Json } from '../../src/util/json.ts';
 import { contextFor } from '../support/render-fixtures.ts';
 import { file, THREE } from '../support/spec.ts';
 
+// @module-tag slow: 15 s
+
 const root = fileURLToPath(new URL('../..', import.meta.url));
 
 const ONE = 'nodes: [{name: cp1, addresses: [10.0.0.11], hostname: machine, labels: {team: a}}]';

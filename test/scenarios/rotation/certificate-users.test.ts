@@ -11,6 +11,8 @@ import { done, HAS_TOOLS } from '../../support/rollout-faults.ts';
 import { rotate } from '../../support/rotation.ts';
 import { run, sharedWorld } from '../../world/commands.ts';
 
+// @module-tag slow: 70 s
+
 const NEXT = ['certs', 'rotate-ca', 'kubernetes', '--next-phase', '--yes'];
 
 const mounting = (name: string, path: string) => ({
@@ -113,7 +115,7 @@ test.runIf(existsSync('/proc/self'))('the wait for a stopped API server ends onl
   expect(await waited).toEqual([0, null]);
 });
 
-describe.runIf(HAS_TOOLS)('a running cluster', { tags: ['slow'], timeout: 600_000 }, () => {
+describe.runIf(HAS_TOOLS)('a running cluster', { timeout: 600_000 }, () => {
   const given = sharedWorld(1);
 
   test('has undelivered certificates between a renewal and `apply`', () => {
