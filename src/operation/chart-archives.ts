@@ -96,7 +96,7 @@ async function download(source: Chart, registries: Registries): Promise<Buffer> 
     if (repository) args.push(`--repo=${repository}`);
     else if (isPlain) args.push('--plain-http');
     if (ca) {
-      // it replaces the CAs of the machine, and a registry may redirect to a public server
+      // --ca-file replaces the CAs of the machine, and a registry may redirect to a public server
       writeFileSync(caFile, [ca, ...rootCertificates].join('\n'));
       args.push(`--ca-file=${caFile}`);
     }

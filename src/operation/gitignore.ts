@@ -18,7 +18,7 @@ const IN_PLAIN = `# made by bootstrap init: keys and what is rendered from them
 .*.tmp-*
 `;
 
-/** If keys are encrypted, these two directories contain no secrets. */
+/** If keys are encrypted, `pki/` and `nodes/` contain no secrets. */
 const ENCRYPTED = IN_PLAIN.replace('/pki/\n/nodes/\n', '');
 
 /**

@@ -27,9 +27,9 @@ export function chosenNodes(cluster: Cluster, names: readonly string[] | undefin
 /** The nodes of a rollout. */
 export interface NodeSelection {
   readonly chosen: ReadonlySet<string>;
-  /** They must be reachable: chosen control-plane nodes, and workers selected by name. Other unreachable workers are skipped. */
+  /** Nodes that must be reachable: chosen control-plane nodes, and workers selected by name. Other unreachable workers are skipped. */
   readonly needed: ReadonlySet<string>;
-  /** They are checked: the chosen ones, and all control-plane nodes if one of them is chosen, because they depend on each other. */
+  /** Nodes that are checked: the chosen ones, and all control-plane nodes if one of them is chosen, because they depend on each other. */
   readonly machines: ReadonlySet<string>;
 }
 

@@ -41,7 +41,7 @@ export function filesIn(space: Workspace, folder: string, pattern: RegExp) {
     .map((name) => ({ name, path: join(root, name), file: space.show(join(root, name)) }));
 }
 
-/** Their contents belong to other programs. */
+/** Fields whose contents belong to other programs, and are not searched for paths. */
 const FOREIGN_FIELDS = ['values', 'manifest', 'patch', 'extraArgs', 'labels', 'taints'];
 const PATH_FIELDS = ['source', 'configFile', 'key', 'caFile', 'config', 'chart', 'valuesFiles'];
 

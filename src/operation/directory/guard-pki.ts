@@ -10,7 +10,7 @@ import { shellQuoted } from '../../util/posix-quote.ts';
 import type { Workspace } from '../load-cluster.ts';
 
 /**
- * Prevents that new CAs are created after `pki/` was lost: rendering would overwrite the last copies of the running cluster's
+ * Prevents the creation of new CAs after `pki/` was lost: rendering would overwrite the last copies of the running cluster's
  * keys.
  * @param founding CAs may be created: only `init` does that
  * @throws BootstrapError `refused`, or `usage` if there is no PKI yet and this command does not create one

@@ -55,7 +55,7 @@ export interface AddonsPlan {
 }
 
 export interface AddonsRun extends AddonsContext {
-  /** Undefined if no API server responded then: everything is applied, but nothing is deleted or downgraded. */
+  /** Undefined if no API server responded during planning: everything is applied, but nothing is deleted or downgraded. */
   readonly plan: AddonsPlan | undefined;
   readonly signal: AbortSignal;
   /** Timeout for a file or chart to become ready. */
@@ -87,7 +87,7 @@ export async function writeInventory({ api, inventory: { objects, records }, ret
     ...(records.size > 0 && { records: JSON.stringify(Object.fromEntries(records)) }),
   };
 
-  // otherwise, nothing would be recorded after a manual edit, or a restore with another tool
+  // overrides other field managers: otherwise, nothing would be recorded after a manual edit, or a restore with another tool
   await applyOne(api, { ...INVENTORY, data: { apiVersion, kind, metadata, data } }, retry, { overrides: 'all' });
 }
 
@@ -135,7 +135,7 @@ export function owningReleaseRef(live: JsonMap): ReleaseRef | undefined {
 export function isFromRelease(context: AddonsContext<unknown>, object: ObjectRef, live: JsonMap): boolean {
   const { inventory, charts, prunes } = context;
   const release = owningRelease(live);
-  // it has been handed over to its file
+  // an object that has moved from a release to a file no longer has Helm's annotations
   if (release === undefined) return isInInventory(inventory, object);
   return inventory.records.has(release) && (charts.map(releaseName).includes(release) || prunes(release));
 }

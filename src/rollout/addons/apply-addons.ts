@@ -75,7 +75,7 @@ export async function applyCilium(run: AddonsRun): Promise<void> {
   await applyChart(run, cilium, false);
 }
 
-/** Includes those in `crds/` of changed charts, which Helm never upgrades. */
+/** Applies the CustomResourceDefinitions of files, and those in `crds/` of changed charts, which Helm never upgrades. */
 async function applyDefinitions(run: AddonsRun): Promise<void> {
   for (const { name, objects } of run.files) {
     await recordOwner(run, undefined, objects);
@@ -125,7 +125,7 @@ async function applyFile(run: AddonsRun, file: Addon): Promise<ReadonlySet<strin
   for (const group of groupByRank(objects, dependencyRank))
     for (const object of await applyGroup(run, addon, group)) keys.add(keyOf(object));
 
-  // only at the end, because pods may depend on each other or on later objects
+  // wait only at the end, because pods may depend on each other or on later objects
   const awaited = run.inventory.records.get(addon)?.awaited?.filter((each) => keys.has(keyOf(each)));
   await awaitReady(run, addon, awaited ?? []);
   await writeRecord(run, addon, undefined);

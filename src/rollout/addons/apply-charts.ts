@@ -47,9 +47,9 @@ interface StateSteps {
 
 const STATES: Readonly<Record<ChartState, StateSteps>> = {
   ready: { steps: [recordReady], rollback: 'never' },
-  // it may have worked for weeks
+  // no rollback, because the release may have worked for weeks
   unready: { steps: [awaitWorkloads], rollback: 'never' },
-  // uninstalling it could remove the network plugin
+  // no rollback, because uninstalling the release could remove the network plugin
   new: { steps: [upgrade, awaitWorkloads], rollback: 'never' },
   changed: { steps: [upgrade, awaitWorkloads], rollback: 'always' },
   interrupted: { steps: [removeUnfinished, upgrade, awaitWorkloads], rollback: 'if-announced' },
@@ -146,7 +146,7 @@ async function upgrade(current: ChartRun): Promise<void> {
   });
 
   const ofFiles = adopted.filter(({ object }) => isInInventory(inventory, object));
-  // the others were created by an interrupted run
+  // leaves out the objects that an interrupted run has created for this release
   const ofOthers = adopted.filter((each) => ofFiles.includes(each) || owningRelease(each.live) !== name);
   current.started = { adopted: ofOthers.map(({ object }) => object), ofFiles: ofFiles.map(({ object }) => object) };
 
@@ -165,7 +165,10 @@ async function upgrade(current: ChartRun): Promise<void> {
   run.onObject(name, base ? 'changed' : 'created');
 }
 
-/** The plan lacks these if no API server responded, or if Helm's dry run needed something that only this run has created. */
+/**
+ * Rejects deletions and downgrades that the plan has not shown. That happens if no API server responded during planning, or if Helm's
+ * dry run needed something that only this run has created.
+ */
 function rejectUnplanned({ run, chart, name, found }: ChartRun, changes: readonly ObjectChange[]): void {
   const deleted = changes
     .filter(({ kind, object }) => kind === 'delete' && !isPlanned(run, kind, object))

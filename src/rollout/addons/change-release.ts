@@ -50,7 +50,7 @@ function guardFor(run: AddonsRun, release: string, spared: readonly ClusterObjec
 }
 
 /**
- * Hands objects over to their files.
+ * Transfers the objects that move from a release to a file: adds them to the inventory, and removes Helm's annotations.
  * @returns all objects that are not deleted
  */
 async function spare(run: AddonsRun, removed: readonly Removal[]): Promise<readonly ClusterObject[]> {

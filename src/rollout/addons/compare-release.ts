@@ -54,7 +54,7 @@ export async function releaseObjects(api: ObjectApi, namespace: string, from: st
 /** What a chart would install. */
 export interface NextRevision {
   readonly objects: readonly ClusterObject[];
-  /** Those that would run. */
+  /** The hooks that would run. */
   readonly hooks: readonly ClusterObject[];
 }
 
@@ -210,7 +210,7 @@ async function mayAdopt(context: AddonsContext, chart: RenderedChart, object: Cl
   if (release && (await listRevisions(api, release)).length) return false;
 
   return (
-    // Helm needs it for its records before it creates any object
+    // Helm needs the namespace for its records before it creates any object
     (object.kind === 'Namespace' && object.name === chart.namespace) ||
     // an object without fields, such as a ServiceAccount, has no managers
     isInInventory(inventory, object) ||

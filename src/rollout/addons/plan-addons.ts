@@ -162,7 +162,7 @@ export async function planAddonsAsReader(
     return unchangedChart(chart, record, pending.length > 0);
   });
 
-  // otherwise, it is not known which objects are still desired
+  // the desired objects are only known if all files are readable, and all charts are unchanged and have recorded their CRDs
   const hasOwners = loaded.charts().every((chart) => inventory.records.get(releaseName(chart))?.crds);
   const isKnown = !locked.length && !ofCharts.flat().length && hasOwners;
   const { deleted } = await planPruning(planning, builtin, isKnown ? ofFiles : undefined);

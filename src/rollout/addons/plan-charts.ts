@@ -114,7 +114,7 @@ export async function planReleaseObjects(
     return isUnexpected ? [...changes, ...unknown(error)] : changes;
   };
 
-  // Helm would reject even a dry run
+  // while an operation is pending, Helm would reject even a dry run
   if (revisions[0] && isPending(revisions[0])) return chart.failure ? unknown(chart.failure) : compare(rendered);
 
   let next: NextRevision;

@@ -23,7 +23,7 @@ async function memberAt(observer: Observer, peerUrls: readonly string[]): Promis
   return members.find((member) => member.peerUrls.some((url) => peerUrls.includes(url)));
 }
 
-/** etcd rejects it until all voters have been connected for 5 s, for example after a restart (etcd, server.go: HealthInterval). */
+/** etcd rejects membership changes until all voters have been connected for 5 s, for example after a restart (etcd, server.go: HealthInterval). */
 async function tryChange(observer: Observer, change: Parameters<Observer['changeMembers']>[0]): Promise<CheckResult> {
   try {
     await observer.changeMembers(change);
@@ -49,7 +49,7 @@ export async function promoteWhenReady({ observer, onEvent }: ApplyContext, join
     onEvent({ kind: 'member', node: joining.node, state: 'voter' });
     return true;
   } catch (error) {
-    // the leader rejects it while the learner is behind; the readiness check reports that it is still a learner
+    // the leader rejects the promotion while the learner is behind; the readiness check reports that it is still a learner
     if (!(error instanceof BootstrapError)) throw error;
     return false;
   }

@@ -192,7 +192,7 @@ async function readinessOf(
     firstAnswer(asked, (api) => mirrorPods(api, names, own, { seconds: 5, onlyApi: memory.isFirstBoot })).catch(
       () => undefined,
     ),
-    // before the new kubelet renews it for the first time: the second time is ten seconds later
+    // read the Lease before the new kubelet first renews it, because the second renewal is ten seconds later
     memory.renewals?.times.size === 0 ? readKubeletLease(asked, node.name).then(memory.renewals.add) : undefined,
   ]);
 
@@ -302,7 +302,7 @@ async function observeKubelet(
   const heartbeat = renewals.add(await readKubeletLease(servers, node.name));
   // a new node has no Lease yet, and its mirror pods show that its kubelet can connect
   if (heartbeat.kind === 'no-lease') return { kubelet };
-  // two renewals show that it has run long enough, also if its health was checked late
+  // two renewals show that the kubelet has run long enough, also if its health was checked late
   if (renewals.times.size > 2) return { kubelet, heartbeat };
   return { kubelet, heartbeat, stability: { components: ['kubelet'], ms: now - since, requiredMs: MIN_READY_MS } };
 }

@@ -40,7 +40,7 @@ export type PromotionStep =
   | { readonly kind: 'promote'; readonly member: EtcdMemberView }
   | { readonly kind: 'joined' };
 
-/** With fewer control-plane nodes, the others are no quorum. */
+/** With fewer control-plane nodes, the remaining members cannot form a quorum. */
 export const MIN_NODES_TO_REPLACE = 3;
 
 /** The next change of etcd before the new machine is created. Pure. */
@@ -90,7 +90,7 @@ function findOwnMember({ own, others, view, recorded }: ReplacementFacts): EtcdM
   const found = candidates.find((member) => isOf(own, member));
   if (found || recorded?.node !== own.node) return found;
 
-  // an earlier run has added it with a different address
+  // an earlier run has added the learner with a different address
   return candidates.find(({ learner, name }) => learner && name === '');
 }
 

@@ -108,7 +108,7 @@ async function stageRevisions(
   return steps;
 }
 
-/** For `RevisionStep.failing`. */
+/** The components that already fail on a node that has kept a failed revision, and now only gets renewed certificates. */
 async function findKeptFailures(
   observer: Observer,
   { node, plan, facts, expired }: PlannedNode,
@@ -281,7 +281,7 @@ async function rollBackUnlessHarmful(
     isKept = true;
   };
 
-  // an earlier run may have left several unconfirmed: that must not prevent their rollback
+  // an earlier run may have left several nodes unconfirmed: that must not prevent their rollback
   const controlPlane = { context, nodes, controlPlane: [], keepsMembers: true, stopsEtcd: false };
   if (plan.mode === 'rolling') await disruptNode(context, { node: node.name, controlPlane, begin: only(rollBack) });
   else await rollBack(withoutGates(exceptionOf(plan.mode)));

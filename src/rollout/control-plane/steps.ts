@@ -84,7 +84,7 @@ export function rollingSteps(
 
       const awaitSafe = () => passGates(context, node.name, { ...gates, keepsMembers: true });
       const beforeRollback = async () => {
-        // it may have run for hours, and other nodes may depend on it now
+        // a revision from an earlier run may have run for hours, and other nodes may depend on this node now
         if (isMade) await awaitSafe();
         await moveBack?.();
       };

@@ -198,7 +198,7 @@ function fieldReasons(before: JsonMap, after: JsonMap): readonly string[] {
     (name) => !sameJson(old.get(name), now.get(name)),
   );
 
-  // their values may be passwords
+  // the values of environment variables may be passwords
   const isVariable = (name: string) => /(^| )env /.test(name);
   const isShown = (name: string) => !isVariable(name) && /(^| )(--.*|image)$/.test(name);
   const shown = changed.filter(isShown).map((name) => {

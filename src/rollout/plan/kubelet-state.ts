@@ -26,11 +26,11 @@ export function stateFilesOf(fileSet: NodeFiles): readonly string[] {
 
 interface KubeletNow {
   readonly facts: Pick<NodeFacts, 'kubelet' | 'kubeletProcess' | 'kubeletCommand'>;
-  /** Its configuration file. */
+  /** The kubelet's configuration file. */
   readonly config: JsonMap | undefined;
-  /** Those of its drop-in. */
+  /** The flags in the kubelet's systemd drop-in. */
   readonly flags?: KubeletSetup['kubeletFlags'];
-  /** With those of `stateFilesOf` that exist. */
+  /** File contents by path, including the existing files of `stateFilesOf`. */
   readonly contents: ReadonlyMap<string, Buffer>;
 }
 
@@ -53,7 +53,7 @@ export function withStaleState(
 
   const files = MANAGERS.filter((each) => changed.includes(each)).map(({ file }) => inRootDir(wanted, file));
   const podDirs = changed.includes(ROOT_DIR) ? [inRootDir(now, 'pods'), inRootDir(wanted, 'pods')] : undefined;
-  // evicted pods would never terminate
+  // without a running kubelet, evicted pods would never terminate
   const drains = facts.kubelet.active === 'active' && !keepsExiting(facts.kubeletProcess);
 
   const effects = [drains ? 'the node is drained' : 'the node cannot be drained while its kubelet is down'];

@@ -113,7 +113,7 @@ export function planNode(input: NodePlanInput): NodePlan {
   const strays = unmanagedManifests(fileSet, facts);
   const { transaction } = facts;
 
-  // a kubelet reads what was delivered at its start
+  // a kubelet reads its installed client certificate only at startup
   const isOfOtherCa = isFromOtherCa(fileSet, contents.get(KUBELET_CLIENT_CERTIFICATE)) || expired?.isOfOtherCa === true;
   const identityReasons: string[] = [];
   if (expired?.kubelet !== undefined) identityReasons.push('its client certificate has expired');
@@ -142,7 +142,7 @@ export function planNode(input: NodePlanInput): NodePlan {
   };
 }
 
-/** Without a configuration, a kubelet only runs for a moment, before it exits again. */
+/** The kubelet's command line before and after the change. A kubelet without a configuration is ignored, because it exits immediately. */
 function commandChange({ files }: NodeFiles, facts: PlanFacts): Pick<NodePlan, 'kubeletCommand'> {
   const dropIn = files.find(({ path }) => path === KUBELET_DROP_IN);
   const config = lastFlag(flagsIn(facts.kubeletCommand ?? []), 'config')?.value ?? KUBELET_CONFIG;
@@ -284,7 +284,7 @@ function reasonsToStartKubelet({ kubelet, current }: PlanFacts, changes: readonl
   if (isFirstRevision && !isTakenOver) reasons.push('first delivery');
   if (!RUNS.has(active)) reasons.push(active === 'absent' ? 'it is not there yet' : `it is ${active}`);
 
-  // before the first revision, a disabled kubelet is normal; after it, someone has decided that
+  // before the first revision, a disabled kubelet is normal; after it, a user has disabled the kubelet on purpose
   const mayStayOffAtBoot = isFirstRevision || enabled === 'disabled';
   if (!COMES_UP.has(enabled) && !mayStayOffAtBoot)
     reasons.push(`it does not come up at boot (${enabled || 'no unit'})`);

@@ -103,7 +103,7 @@ const FINGERPRINT_DIGITS = 12;
 
 export const fingerprint = (sha256: string): string => sha256.slice(0, FINGERPRINT_DIGITS);
 
-/** With the fingerprint of a file of containerd, one could guess its password. */
+/** Secret containerd files get no fingerprint, because it would help to guess their passwords. */
 export const hasFingerprint = ({ sensitive, effect }: FileChange): boolean => !sensitive || effect.kind !== 'runtime';
 
 function stateData(state: FileState | undefined, change: FileChange) {

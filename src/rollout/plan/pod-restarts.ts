@@ -5,14 +5,14 @@ import type { NodePlan } from './types.ts';
 
 /** Which plans must wait if their node cannot start pods. Everything here is pure. */
 
-/** Certificates can always be renewed. */
+/** Whether the plan only renews certificates, which never has to wait. */
 export const onlyRenews = ({ changes }: NodePlan): boolean => changes.length > 0 && changes.every(isRenewal);
 
 /** Whether the node only gets files of its current revision back, and no pod stops for that. */
 export const onlyRestores = ({ recorded, pods }: NodePlan): boolean =>
   recorded && pods.every(({ kind }) => kind === 'start');
 
-/** Container runtimes read these for each pull: the mirrors, CAs and addresses of the registry. */
+/** The paths that container runtimes read for each pull: the mirrors, CAs and addresses of the registry. */
 const listPullSettings = (image: string): readonly string[] => [
   `${REGISTRY_HOSTS}/${registryOf(fullImageName(image))}/`,
   `${REGISTRY_HOSTS}/_default/`,

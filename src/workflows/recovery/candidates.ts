@@ -24,8 +24,8 @@ export type ReadCandidate = Candidate<ReadData>;
 
 /**
  * Reads the databases on these nodes, and stores nothing.
- * @param silent those whose member does not respond
- * @throws BootstrapError `refused` if one of those gets writes
+ * @param silent the nodes whose member does not respond
+ * @throws BootstrapError `refused` if the database of a silent member still gets writes
  */
 export async function readMembers(
   run: Run,
@@ -63,7 +63,7 @@ async function rejectIfWriting({ signal }: Run, node: ManagedNode): Promise<void
   });
 }
 
-/** Undefined if it cannot be read: reading the whole file shows why. */
+/** The revision of a database on a node. Undefined if it cannot be read: reading the whole file shows why. */
 const revisionOn = ({ agent }: ManagedNode, path: string): Promise<number | undefined> =>
   lastRevision((offset, bytes) => agent.readPart(path, offset, bytes)).catch((error: unknown) => {
     if (!(error instanceof BootstrapError)) throw error;

@@ -57,7 +57,7 @@ export async function checkClusterFile(
   { space, loaded, force = false, repeatsRolledBack = false }: CheckRequest,
   recovery: Recovery,
 ): Promise<void> {
-  // they are otherwise read when they are first needed
+  // report invalid addons now: they are otherwise read only when they are first needed
   loaded.addons();
 
   const machines = new Set(nodeNames(loaded.cluster));
@@ -126,7 +126,7 @@ const VERSION_FIELDS = [
   ['etcd', 'spec.etcd.local.imageTag'],
 ] as const;
 
-/** The checks before an upgrade need the API. One that has begun can continue. */
+/** Rejects new minor upgrades, because their checks need the API. An upgrade that has begun can continue. */
 const newUpgrades = (change: ClusterChange): readonly Rejection[] =>
   VERSION_FIELDS.flatMap(([component, field]) => {
     const steps = minorSteps(change, component).length;

@@ -88,7 +88,7 @@ export async function rejectOldQuorum({ cluster, rendered, connections }: Connec
 
 const placesFoundBy = async (probes: readonly Promise<string[]>[]) => (await Promise.all(probes)).flat();
 
-/** Otherwise, an endpoint that works leads to other machines. */
+/** Whether the listed nodes have a quorum. If they do not, an endpoint that works leads to other machines. */
 async function hasOwnQuorum(connections: Connections): Promise<boolean> {
   await refreshAll(connections);
   return (await connections.observer.cluster()).etcd.healthy.size > 0;

@@ -71,7 +71,7 @@ export async function readKeptNodes(
   return intactIn(await Promise.all(holders.map((node) => readMember(access, node, kept.get(node.name) + DATABASE))));
 }
 
-/** Those in the cluster file are registered again by `resetNetwork`. */
+/** Warns about lost Nodes that the cluster file does not list. `resetNetwork` registers the listed ones again. */
 export function warnOfLostNodes(run: Run, cluster: Cluster, lost: readonly string[]): void {
   const listed = new Set(nodeNames(cluster).map((name) => name.toLowerCase()));
   const others = lost.filter((name) => !listed.has(name));

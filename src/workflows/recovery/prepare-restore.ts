@@ -27,7 +27,7 @@ interface Preparing extends Pick<RestorePoint, 'living'> {
 
 /**
  * Does everything that is possible while the cluster still runs: verifies the snapshot and copies it to each node.
- * @returns the Nodes that it lacks
+ * @returns the Nodes that the snapshot lacks
  */
 export async function prepareRestore(
   run: Run,
@@ -76,7 +76,7 @@ export async function prepareRestore(
   // the restored API will have these generations, and would reject this directory
   if (newer && !findOutdatedDirectory({ ...rendered.trust, generations: newer }, [...records.values()]))
     await store.write([{ path: GENERATIONS, content: generationsText(newer) }]);
-  // kube-apiservers have its key now, but would lose it with the next `apply`
+  // kube-apiservers have the snapshot's encryption key now, but would lose it with the next `apply`
   const leaving = await keepReading(store, unread, present);
   if (leaving.length)
     run.warn(
@@ -109,7 +109,7 @@ export async function prepareRestore(
   return lostNodes;
 }
 
-/** While no etcd member runs. */
+/** Describes the state in a snapshot. The cluster's current revision (`living`) is left undefined. */
 export function restorePointOf(
   dir: string,
   checked: Pick<CheckedSnapshot, 'file' | 'snapshot' | 'contents'>,

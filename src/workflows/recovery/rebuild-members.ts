@@ -150,7 +150,7 @@ async function startMembers(run: Run, connections: Connections, names: readonly 
   });
 }
 
-/** The plan that follows would report them as problems while they start. */
+/** Waits for the API servers of these nodes, because the next plan would report starting ones as problems. */
 async function awaitApiServers({ signal }: Run, { nodeClients }: Connections, names: readonly string[]): Promise<void> {
   const clients = names.flatMap((name) => nodeClients.get(name) ?? []);
   const look = async () => checkResult(await unhealthyComponents(clients, ['kube-apiserver']));

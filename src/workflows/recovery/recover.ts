@@ -85,7 +85,7 @@ interface Found {
   /** Set if the restore also gives nodes new addresses. */
   readonly move: Move | undefined;
   readonly instance: Instance | undefined;
-  /** Of the members that respond. */
+  /** The etcd cluster IDs of the members that respond. */
   readonly clusterIds: readonly string[];
 }
 
@@ -205,7 +205,7 @@ function observe(run: Run, { space, loaded, confirmStart }: RecoverRequest): Pro
 
 /**
  * @returns the move that a restore would make or finish.
- * @throws BootstrapError `refused` if it must not
+ * @throws BootstrapError `refused` if the old cluster still has a quorum, or a node lacks its new address
  */
 async function checkMove(opened: ConnectedCluster, observed: Found['observed']): Promise<Move | undefined> {
   const { found } = observed;

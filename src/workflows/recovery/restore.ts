@@ -59,7 +59,7 @@ export interface RestoreRequest extends ClusterDirectory {
 
 /** The state that the cluster is restored to. */
 export interface RestorePoint {
-  /** Of its last write, in ISO 8601; undefined if neither its contents nor its metadata show that. */
+  /** The time of the snapshot's last write, in ISO 8601; undefined if neither its contents nor its metadata show it. */
   readonly time: string | undefined;
   readonly revision: number;
   readonly keys: number;
@@ -198,7 +198,7 @@ async function removeRestoredAccess(
 interface Replacing {
   /** The IDs of the etcd clusters that must no longer run. */
   readonly replaced: ReadonlySet<string>;
-  /** Of the snapshot, if it is known. */
+  /** The cluster instance that the snapshot is from, if it is known. */
   readonly instance: string | undefined;
   readonly isMove: boolean;
 }
@@ -261,7 +261,7 @@ async function checkMembers(connections: Connections, replaced: ReadonlySet<stri
   await disarmWhere(etcd, ({ memberId }) => !members.some(({ id }) => id === memberId));
 }
 
-/** Of the members that respond. */
+/** The etcd status of each member that responds. */
 export async function statusesOf({ nodeClients }: Connections) {
   const answers = await Promise.allSettled(
     [...nodeClients.values()].map(async (client) => endpointStatus(await client.etcdClient())),

@@ -93,7 +93,7 @@ export function warnOfBucket(run: Run, best: Candidate, candidates: readonly Can
 /**
  * The data that the user has named.
  * @param sound nodes whose member is neither damaged nor disputed
- * @returns instead, those of them that have newer data, unless it is the data of a member
+ * @returns only `newer` if `source` is a snapshot, and some of these nodes have newer data
  */
 export async function selectNamed(
   run: Run,

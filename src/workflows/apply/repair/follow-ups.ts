@@ -134,7 +134,7 @@ export async function finalizeRepairs(
   }
 }
 
-/** The next run deletes the record. */
+/** If the record of a failed repair cannot be deleted now, the next run deletes it. */
 function ignoreBootstrapError(error: unknown): void {
   if (!(error instanceof BootstrapError)) throw error;
 }

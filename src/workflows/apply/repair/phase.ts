@@ -3,7 +3,7 @@ import { restoreCordons } from './cordons.ts';
 import { addFirewalldRules } from './firewalld.ts';
 import { updatePackageHolds } from './package-holds.ts';
 import { restartFailingProcesses } from './tasks.ts';
-/** A node can only change while the others are healthy. */
+/** Repairs come before the rollout, because a node can only change while the others are healthy. */
 export const REPAIR_PHASE = definePhase('repair', [
   addFirewalldRules,
   updatePackageHolds,

@@ -12,7 +12,7 @@ import { type HealthInput, observeHealth } from '../../status/observe-health.ts'
 import type { TaskContext } from '../context.ts';
 import type { TaskInput } from '../input.ts';
 
-/** The plan and its warnings report them. */
+/** Causes that the plan and its warnings already report. */
 const CAUSES_SHOWN_IN_PLAN: readonly CauseName[] = ['nothing-applied', 'never-applied', 'first-revision-failed'];
 
 /** Whether `apply` must repair a cause, or report it. The other warnings are left to `status`. */

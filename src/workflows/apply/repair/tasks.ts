@@ -78,7 +78,7 @@ export const repairContainerRuntimes: Task = async (input) => {
 const willNodeChange = ({ changing }: TaskInput, name: string): boolean =>
   changing.some(({ node }) => node.name === name);
 
-/** Those that have not been tried, or were not safe then. */
+/** The repairs that have not been tried yet, or were skipped as unsafe. */
 function selectPendingRepairs(context: TaskContext, repairs: readonly Repair[]): readonly Repair[] {
   const { results, refusals } = context.change.repairs;
   return repairs.filter((each) => !results.has(getRepairId(each)) || refusals.has(getRepairId(each)));

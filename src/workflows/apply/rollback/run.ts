@@ -73,7 +73,7 @@ async function rollBackIfBlamed(input: TaskInput, context: TaskContext, error: u
   throw new BootstrapError('failed', [...lines, ...result.lines].join('\n'), { hint, cause: error });
 }
 
-/** What has failed must pass. Then the nodes that keep the change are tested, because the last test has stopped at its first failure. */
+/** Repeats the failed checks. If they pass, tests the nodes that keep the change, because the last test stopped at its first failure. */
 async function testAgain(test: TestSession, failures: readonly CheckWithVerdict[], keepsChange: boolean) {
   const remaining = await retestAfterRollback(test, failures);
   if (remaining.length || !keepsChange) return remaining;

@@ -19,7 +19,7 @@ export async function readSettingsConfigMaps(input: TaskInput, plan: Plan): Prom
   return (await Promise.all(found)).flat();
 }
 
-/** Otherwise, workers that join later would get the settings that were rolled back. */
+/** Restores the previous ConfigMaps. Otherwise, workers that join later would get the settings that were rolled back. */
 export async function restoreSettingsConfigMaps(
   input: TaskInput,
   { run, results, change }: TaskContext,
