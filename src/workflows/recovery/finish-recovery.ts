@@ -1,4 +1,5 @@
 import type { Run } from '../../operation/run.ts';
+import { markChanged } from '../../util/changed.ts';
 import { BootstrapError, replaceHint } from '../../util/errors.ts';
 import { type ApplyClusterRequest, applyCluster } from '../apply/apply.ts';
 import { announceLossOfPods, rejectLossOfPods } from '../apply/check/pod-capacity.ts';
@@ -36,6 +37,9 @@ export const withoutInterimProblems = (request: ApplyClusterRequest): ApplyClust
  * @throws BootstrapError the error of `apply`, with the state of the recovery
  */
 export async function finishRecovery(run: Run, request: ApplyClusterRequest): Promise<ApplyResult> {
+  // also in a resumed recovery: the error of the first `apply` is thrown after the second one has changed the cluster
+  markChanged();
+
   // the data has changed, so it is too late to refuse
   const tasks = editTasks(
     requireHealthyClusterAtEnd(request.tasks),
