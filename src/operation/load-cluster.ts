@@ -181,7 +181,12 @@ export async function loadUnchecked(
   return {
     cluster: { ...cluster, packages },
     context: { ...context, onlyWorkers: options.onlyWorkers },
-    diagnostics: [...unread(space), ...unusedFiles(space, cluster, omitted), ...diagnostics, ...warnings],
+    diagnostics: [
+      ...warnAboutOtherSpelling(space),
+      ...unusedFiles(space, cluster, omitted),
+      ...diagnostics,
+      ...warnings,
+    ],
     input: inputDigest(space, document, unfilled),
     omitted,
     broken,
@@ -268,7 +273,7 @@ export function withHint<T>({ clusterFile, show }: Workspace, read: () => T): T 
 const otherSpelling = (clusterFile: string) => clusterFile.replace(/\/cluster\.yaml$/, '/cluster.yml');
 
 /** Warns about `cluster.yml`, which is ignored: a user who edits it would not see any effect. */
-function unread({ clusterFile, show }: Workspace): readonly Diagnostic[] {
+function warnAboutOtherSpelling({ clusterFile, show }: Workspace): readonly Diagnostic[] {
   const other = otherSpelling(clusterFile);
   if (other === clusterFile || !existsSync(other)) return [];
   const message = `${show(other)} is not read: the cluster file is ${show(clusterFile)}`;

@@ -70,8 +70,8 @@ export async function readPkiOnNodes(
   const inventory = pkiInventory(cluster);
   const read = async (agent: (typeof agents)[number]) => {
     const { node } = agent;
-    const isShared = cluster.controlPlaneNodes.some(({ name }) => name === node);
-    const more = [CURRENT, KUBELET_CONFIG, ...(isShared ? SHARED : [])];
+    const isControlPlane = cluster.controlPlaneNodes.some(({ name }) => name === node);
+    const more = [CURRENT, KUBELET_CONFIG, ...(isControlPlane ? SHARED : [])];
     return [node, await readWithLeaves(agent, leavesOf(inventory, node), more)] as const;
   };
 

@@ -71,7 +71,7 @@ export async function renderFiles(
     warnings: [
       ...certificates.warnings,
       ...warnings,
-      ...leftBehind(space, former),
+      ...warnAboutLeftoverKeys(space, former),
       ...warnAboutMountedCertificates(directory, certificates.pki, nodes),
     ],
   };
@@ -200,7 +200,7 @@ export function removedNodeNames({ dir }: Workspace, cluster: Cluster): Readonly
 }
 
 /** Keys of removed nodes are never deleted automatically, but the user is reminded of them. */
-function leftBehind(space: Workspace, former: ReadonlySet<string>): readonly Diagnostic[] {
+function warnAboutLeftoverKeys(space: Workspace, former: ReadonlySet<string>): readonly Diagnostic[] {
   if (!former.size) return [];
   const message = `${space.show(join(space.dir, 'pki/nodes'))} still contains keys of removed nodes: ${listed([...former], 5)}`;
   return [warningAt(undefined, message, 'delete their directories once these machines are reset')];

@@ -26,13 +26,13 @@ export interface FileChangesInput {
 /** The changes of all files, sorted by path. */
 export function fileChanges(input: FileChangesInput): readonly FileChange[] {
   const { fileSet, facts } = input;
-  const written = fileSet.files.flatMap((file) => writing(input, file, facts.files.get(file.path)) ?? []);
-  const removed = leftovers(fileSet, facts).map((entry) => removing(input, entry));
-  return [...written, ...removed, ...handedOver(facts, written)].sort((a, b) => (a.path < b.path ? -1 : 1));
+  const written = fileSet.files.flatMap((file) => planWrite(input, file, facts.files.get(file.path)) ?? []);
+  const removed = leftovers(fileSet, facts).map((entry) => planRemoval(input, entry));
+  return [...written, ...removed, ...planDataOwnerChange(facts, written)].sort((a, b) => (a.path < b.path ? -1 : 1));
 }
 
 /** Changes the owner of a data directory that etcd cannot read. If the etcd manifest changes too, this is not listed separately. */
-function handedOver({ shutOut }: PlanFacts, written: readonly FileChange[]): readonly FileChange[] {
+function planDataOwnerChange({ shutOut }: PlanFacts, written: readonly FileChange[]): readonly FileChange[] {
   if (!shutOut || written.some(({ effect }) => effect.kind === 'manifest' && effect.pod === 'etcd')) return [];
 
   const { path, owner, wanted } = shutOut;
@@ -54,7 +54,7 @@ export const stateOf = (file: NodeFile): FileState => ({
   owner: file.owner,
 });
 
-function writing(input: FileChangesInput, file: NodeFile, now: FileFacts | undefined): FileChange | undefined {
+function planWrite(input: FileChangesInput, file: NodeFile, now: FileFacts | undefined): FileChange | undefined {
   const after = stateOf(file);
   const before = now && seenState(now);
   if (before && now.type === 'file' && sameState(before, after)) return undefined;
@@ -71,15 +71,15 @@ function writing(input: FileChangesInput, file: NodeFile, now: FileFacts | undef
     before,
     after,
     rewritten,
-    ...described(input, isSecret, oldContent, content),
+    ...describeContent(input, isSecret, oldContent, content),
   };
 }
 
 /** Formats a manifest of another tool like bootstrap's own, so that the diff shows only differences in content. */
 function inOurForm({ facts, contents }: FileChangesInput, { path, effect }: NodeFile): Buffer | undefined {
   const found = contents.get(path);
-  const isOthers = effect.kind === 'manifest' && !facts.index.some((entry) => entry.path === path);
-  const pod = found && isOthers ? readManifest(found) : undefined;
+  const isForeignManifest = effect.kind === 'manifest' && !facts.index.some((entry) => entry.path === path);
+  const pod = found && isForeignManifest ? readManifest(found) : undefined;
   return pod ? Buffer.from(emitYaml(pod)) : found;
 }
 
@@ -92,7 +92,7 @@ function isRootOnly({ facts }: FileChangesInput, { path, effect }: NodeFile, now
   return !isOpen && !facts.index.some((entry) => entry.path === path);
 }
 
-function removing(input: FileChangesInput, entry: IndexEntry): FileChange {
+function planRemoval(input: FileChangesInput, entry: IndexEntry): FileChange {
   const { path } = entry;
   const now = input.facts.files.get(path);
   const old = input.contents.get(path);
@@ -104,7 +104,7 @@ function removing(input: FileChangesInput, entry: IndexEntry): FileChange {
     before: now && seenState(now),
     after: undefined,
     // nothing records whether it was secret: files that were not read count as secret
-    ...described(input, old === undefined, old, undefined),
+    ...describeContent(input, old === undefined, old, undefined),
   };
 }
 
@@ -120,7 +120,7 @@ type Description = Pick<FileChange, 'sensitive' | 'diff' | 'certificates'>;
 const NOTHING = Buffer.alloc(0);
 
 /** What the plan may show of a file's content before (undefined = missing) and after the change (undefined = deleted). */
-function described(
+function describeContent(
   { now, diff }: FileChangesInput,
   isSecret: boolean,
   before: Buffer | 'unknown' | undefined,
@@ -157,14 +157,14 @@ const sameState = (a: FileState, b: FileState): boolean =>
  * Matches keys, tokens and passwords. Files of bootstrap are known to be public, but another tool may have replaced them:
  * kubeadm's controller-manager.conf contains a private key.
  */
-const TELLTALE =
+const SECRET_PATTERN =
   /Bearer [\w.-]|(?:^|[\s{,-])["']?(?:[\w-]*-key-data|(?:[\w-]*-)?token|password|secret|staticPodURLHeader)["']?\s*:/m;
 
 /** Whether a text may contain a secret. */
 export function mayHoldSecret(content: Buffer | undefined): boolean {
   if (!content) return false;
   const text = content.toString('latin1');
-  return TELLTALE.test(text) || holdsKey(text);
+  return SECRET_PATTERN.test(text) || holdsKey(text);
 }
 
 /** Why the kubelet replaces a pod when its manifest changes; never empty. */

@@ -182,7 +182,7 @@ function podChanges(
     return written ? [{ path, ...written }] : [];
   });
 
-  const all = merged(found);
+  const all = mergeMovedManifests(found);
   for (const [pod, { other, why }] of STOPS_BEFORE) {
     const path = `${MANIFESTS}/${pod}.yaml`;
     const isAffected = all.some((change) => change.pod === other && change.kind !== 'stop');
@@ -222,7 +222,7 @@ function writtenPod(
 }
 
 /** If a pod's manifest moves to another file, the pod is restarted. */
-function merged(found: readonly (PodChange & { readonly path: string })[]): PodChange[] {
+function mergeMovedManifests(found: readonly (PodChange & { readonly path: string })[]): PodChange[] {
   return found.flatMap(({ path, ...change }) => {
     const ofPod = found.filter(({ pod }) => pod === change.pod);
     const stop = ofPod.find(({ kind }) => kind === 'stop');

@@ -69,7 +69,7 @@ export function changesSincePlan(document: PlanDocument, plan: Plan, clusterDige
 
   const moved: string[] = [];
   if (now.mode !== document.mode) moved.push(`the update was ${document.mode}, and is now ${now.mode}`);
-  moved.push(...nodesMoved(document, now), ...objectsMoved(document.objects, now.objects));
+  moved.push(...compareNodes(document, now), ...compareObjects(document.objects, now.objects));
 
   const packages = differing(packagesIn(document), packagesIn(now));
   if (packages.length) moved.push(`package changes differ on ${listed(packages, 6)}`);
@@ -89,7 +89,7 @@ export function changesSincePlan(document: PlanDocument, plan: Plan, clusterDige
 export const repairsNoLongerDue = ({ repairs = [] }: PlanDocument, plan: Plan) =>
   repairs.filter((repair) => !planData(plan).repairs.some((each) => isDeepStrictEqual(each, repair)));
 
-function nodesMoved(then: PlanDocument, now: PlanDocument): readonly string[] {
+function compareNodes(then: PlanDocument, now: PlanDocument): readonly string[] {
   const planned = new Map(then.nodes.map((node) => [node.node, node]));
   const names = new Set(now.nodes.map(({ node }) => node));
   const lines = [...planned.keys()].filter((name) => !names.has(name)).map((name) => `${name}: is no longer updated`);
@@ -97,13 +97,13 @@ function nodesMoved(then: PlanDocument, now: PlanDocument): readonly string[] {
   const source = now.clusterDigest === then.clusterDigest ? 'the PKI, or this program' : 'the cluster file';
   for (const node of now.nodes) {
     const before = planned.get(node.node);
-    if (before) lines.push(...nodeMoved(before, node, source));
+    if (before) lines.push(...compareNode(before, node, source));
     else lines.push(`${node.node}: was not updated by the plan`);
   }
   return lines;
 }
 
-function nodeMoved(then: DocumentNode, now: DocumentNode, source: string): readonly string[] {
+function compareNode(then: DocumentNode, now: DocumentNode, source: string): readonly string[] {
   const changed = differing(filesIn(then), filesIn(now));
   const paths = changed.length ? `: ${listed(changed, 6)}` : '';
 
@@ -113,7 +113,7 @@ function nodeMoved(then: DocumentNode, now: DocumentNode, source: string): reado
   return lines;
 }
 
-function objectsMoved(then: PlanDocument['objects'], now: PlanDocument['objects']): readonly string[] {
+function compareObjects(then: PlanDocument['objects'], now: PlanDocument['objects']): readonly string[] {
   if (!then && !now) return [];
   if (!then || !now) return [now ? 'the API responds now' : 'the API does not respond now'];
 
