@@ -31,7 +31,7 @@ export interface ApiRequest {
   readonly readAgain?: boolean;
   /** Request only the metadata of objects; not every server supports this. */
   readonly metadataOnly?: boolean;
-  /** Keep only matching lines of a response of any length, such as metrics. The timeout then applies to each piece of it. */
+  /** Keep only the matching lines of the response, which may then have any length. The timeout applies to each received chunk. */
   readonly lines?: Pick<RegExp, 'test'>;
 }
 
@@ -72,7 +72,7 @@ const PAGE_ITEMS = 500;
 /** A Node can have 18 KB, because it lists the images on its machine. */
 const NODES_PAGE_ITEMS = 100;
 
-/** Maximum number of characters of a collection: some 50,000 pods. */
+/** Maximum length of the JSON of all pages together. It is enough for about 50,000 pods. */
 const MAX_COLLECTION_CHARACTERS = 256 << 20;
 
 /** @throws ProbeError `tls` if certificate, key or CA are invalid */
@@ -139,7 +139,7 @@ export function listPodsOn(api: Pick<ApiClient, 'list'>, node: string, signal: A
   return api.list(PATHS.pods.all, { query: { fieldSelector: `spec.nodeName=${node.toLowerCase()}` }, signal });
 }
 
-/** kubernetes.io/docs/reference/using-api/api-concepts, "Alternate representations of resources". */
+/** Goes before the fallback type in `accept` (Kubernetes API concepts, "Alternate representations of resources"). */
 const ACCEPT_METADATA = 'application/json;as=PartialObjectMetadataList;g=meta.k8s.io;v=v1,';
 
 async function send(http: HttpClient, method: string, path: string, options: ApiRequest): Promise<ApiAnswer> {
@@ -169,6 +169,7 @@ async function send(http: HttpClient, method: string, path: string, options: Api
     take,
   });
 
+  // a response that was streamed to `take` has no text
   const text = answer.text || kept.join('\n');
   return { ...answer, text, body: parseJson(text) };
 }

@@ -142,7 +142,7 @@ export function rejection(answer: ApiAnswer, what: string): BootstrapError {
   return new BootstrapError('failed', `the apiserver does not ${what} (${reasonOf(answer)}): ${messageOf(answer)}`);
 }
 
-/** For `catch`: an API server that does not respond makes a check pending. */
+/** A handler for `.catch()`: turns a ProbeError into a pending check, and rethrows all other errors. */
 export function pendingIfSilent(error: unknown): CheckResult<FailedCheck> {
   if (error instanceof ProbeError)
     return { kind: 'pending', pending: [{ code: 'unchecked', text: error.message, timedOut: error.timedOut }] };

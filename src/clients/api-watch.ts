@@ -13,7 +13,7 @@ export interface Selection {
   readonly labelSelector?: string;
 }
 
-/** Each watch needs its own connection, so more objects than these are polled instead. */
+/** Each watch needs its own connection. With more targets than this, none is watched, and `waitFor` only polls. */
 const MAX_WATCHES = 16;
 
 /** A watch without events is started again after this time. */
@@ -37,9 +37,10 @@ export function watchObjects(
   if (!servers.length || targets.length > MAX_WATCHES) return undefined;
 
   return (onChange, signal) => {
+    // all watches listen to this signal; 0 removes the limit above which Node.js warns about a leak
     setMaxListeners(0, signal);
     const working = new Set<Selection>();
-    // the client tests each line of the response, and each line is an event; none is kept
+    // Each line of a watch response is an event. This line filter reports each event, and tells the client to discard the line.
     const lines = {
       test() {
         onChange();
@@ -49,6 +50,7 @@ export function watchObjects(
 
     const watch = async (api: ObjectApi, selection: Selection) => {
       const { path, ...selectors } = selection;
+      // the list is requested only for its resource version
       const options = { query: { ...selectors, limit: 1 }, metadataOnly: true, seconds: 5, signal };
       const list = await api.request('GET', path, options);
       const resourceVersion = bodyOf<ApiObject>(list)?.metadata?.resourceVersion;

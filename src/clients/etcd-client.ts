@@ -198,7 +198,7 @@ function prefixComparison(key: string, prefix: string): Json {
   };
 }
 
-/** Protobuf's JSON omits false; both spellings occur. */
+/** The gateway omits `succeeded` if it is false, and spells field names in snake case or in camel case. */
 const hasSucceeded = (answer: Json | undefined): boolean =>
   (below(answer, 'response_txn', 'succeeded') ?? below(answer, 'responseTxn', 'succeeded')) === true;
 

@@ -33,8 +33,8 @@ const failure = (code: number, reason: string, message: string): OwnResponse => 
 const NOT_FOUND = failure(404, 'NotFound', 'not found');
 
 /**
- * Lets Helm use the connection and the credentials of `api`, so that no key is written to disk. Other users of this machine do not
- * know the path of the URL, and Helm loses its access when this process is killed.
+ * Starts a proxy on loopback through which Helm uses the connection and the credentials of `api`, so that no key is written to disk.
+ * Its URL has a random path, which keeps other users of this machine out. Helm loses its access when this process is killed.
  *
  * An object that the guard keeps looks deleted to Helm, and if Helm creates it again, it gets the existing one. Unlike the annotation
  * `helm.sh/resource-policy`, this also covers hooks, uninstallations, and revisions that were stored without it.

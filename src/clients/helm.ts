@@ -87,6 +87,7 @@ export async function clientSide(): Promise<readonly string[]> {
   return /^v?3\./.test(await helmVersion()) ? [] : ['--server-side=false'];
 }
 
+/** Everything up to the first `Error: ` or `Error: UPGRADE FAILED: `, and Helm's advice to use --debug. */
 const TEXT_AROUND_ERROR = /^(?:.*?\n)??Error: (?:[A-Z]+ FAILED: )?|Use --debug flag[^\n]*/gs;
 
 const QUOTED_OBJECT = /Invalid value: "(?:\{|map\[)(?:[^"\\]|\\.)*"/g;

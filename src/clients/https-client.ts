@@ -73,7 +73,7 @@ export function openHttp(target: HttpTarget): HttpClient & Connectable {
   const attempt = async (request: HttpRequest, fresh: boolean): Promise<HttpAnswer> => {
     const { method, path } = request;
     const options = { method, path, headers: headersFor(target, request) };
-    // the connection decides about TLS, so the client for plain HTTP works for both
+    // `createConnection` sets up TLS if it is needed, so node:http also serves for HTTPS
     return exchange(target, request, requestHttp({ ...options, ...(fresh ? { createConnection } : { agent }) }));
   };
 
@@ -113,6 +113,7 @@ async function exchange(target: HttpTarget, request: HttpRequest, sent: ClientRe
   const { signal, take } = request;
   const milliseconds = scaled(request.milliseconds);
 
+  // how far the request has got, which is needed to classify a failure
   let ready = false;
   let connection: Socket | undefined;
   let answered = false;
@@ -126,7 +127,7 @@ async function exchange(target: HttpTarget, request: HttpRequest, sent: ClientRe
       connected.add(socket);
     });
   });
-  // the code that waits for the response gets the error
+  // prevents an unhandled 'error' event; the error is thrown where the response is awaited
   sent.on('error', () => undefined);
 
   const answer = async (timer: NodeJS.Timeout): Promise<HttpAnswer> => {

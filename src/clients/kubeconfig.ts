@@ -73,6 +73,7 @@ export function readKubeconfig(
   const key = stored ? readStored?.(`${stored}.key`) : readPem(file, user, 'user', 'client-key');
   if (!cert || !key) throw fail(`has no client certificate for ${server}`);
 
+  // a URL has brackets around an IPv6 address
   const host = url.hostname.replace(/^\[|\]$/g, '');
   return {
     server,

@@ -5,7 +5,7 @@ import { seenIn } from './probe-error.ts';
 /** Information from the metrics of a kubelet, read through the API server. */
 export interface KubeletLook {
   readonly node: string;
-  /** Why they could not be read. */
+  /** Why the metrics could not be read. */
   readonly problem: string | undefined;
   /** Milliseconds since 1970, by the clock of the node. */
   readonly startedAt: number | undefined;
@@ -15,10 +15,10 @@ export interface KubeletLook {
   readonly servers: readonly string[];
 }
 
-/** The kubelet does not authenticate the API server. */
+/** A `problem`: the kubelet rejects the credentials of the API server (401). */
 export const REFUSED = 'refused';
 
-/** The kubelet cannot connect to the API, which it needs to authorize the request. */
+/** A `problem`: the kubelet cannot connect to the API, which it needs to authorize the request. */
 export const CUT_OFF = 'it cannot connect to the API';
 
 /**

@@ -26,12 +26,12 @@ const PROTOCOL = 'v4.channel.k8s.io';
 const DATA_CHANNEL = 0;
 
 /**
- * Forwards each connection to a Unix socket to a port of a pod, like `kubectl port-forward`.
+ * Listens on a Unix socket, and forwards each connection to a port of a pod, like `kubectl port-forward`.
  * @param path of the socket, in a directory that only this user can open
  */
 export async function forwardToPod(api: Connectable, target: PodPort, path: string): Promise<PortForward> {
   const { WebSocket } = await import('ws');
-  // the connection of `api` has the address and TLS
+  // the host name is a placeholder: `api.connect` chooses the address and sets up TLS
   const url = `ws://kubernetes${PATHS.pods.named(target.namespace, target.pod)}/portforward?ports=${target.port}`;
   const clients = new Set<Socket>();
   let lastError: string | undefined;
@@ -55,6 +55,7 @@ export async function forwardToPod(api: Connectable, target: PodPort, path: stri
         const acceptsMore = client.write(content);
         if (!acceptsMore) tunnel.pause();
       } else {
+        // the only other channel carries errors
         fail(content.toString());
       }
     });

@@ -66,7 +66,7 @@ async function send<T>(bucket: Bucket, method: string, path: string, read: (body
     const options = { method, headers, ca, allowPartialTrustChain: true, signal, timeout: scaled(IDLE_SECONDS) * 1000 };
     const request = url.protocol === 'https:' ? requestHttps : requestHttp;
     const sent = request(url, options);
-    // the code that waits for the response or its body gets the error
+    // the empty listener prevents an unhandled 'error' event; the error is thrown where the response or its body is awaited
     sent.on('error', () => undefined).on('timeout', () => sent.destroy(new Error('no response')));
 
     const [response] = (await once(sent.end(), 'response')) as [IncomingMessage];
@@ -95,7 +95,7 @@ function responseError(method: string, url: URL, status: number, xml: string): B
   return isDenied ? new BucketDenied('failed', message, { hint }) : new BootstrapError('failed', message, { hint });
 }
 
-/** There is no key with the permission for a request. */
+/** No access key with the permission for a request is available. */
 export class BucketDenied extends BootstrapError {}
 
 /** The text of the first XML element with this name; '' if there is none. */

@@ -24,10 +24,12 @@ function isAcceptedByGo(der: Buffer | undefined, trusted: string): boolean {
   if (!leaf || !isValidNow(leaf)) return false;
 
   const usages = ['serverAuth'] as const;
+  // what the CA must be allowed to issue: any server certificate
   const issues = [{ path: '', usages, dnsNames: [], addresses: [] }];
   return certificatesIn(trusted)
     .filter((issuer) => isValidNow(issuer) && !judgeCertificate(issuer, { issues }).length)
     .some((issuer) => !judgeCertificate(leaf, { issuer, usages }).length);
 }
 
+/** With a renewal window of 0, a certificate that expires soon is still `ok`. */
 const isValidNow = (certificate: Certificate): boolean => lifeState(certificate, Date.now(), 0) === 'ok';

@@ -232,9 +232,9 @@ export interface InstalledFiles {
 }
 
 interface PendingUpload {
-  /** Without folder and ending. */
+  /** The name in the bucket, without folder and file extension. */
   readonly name: string;
-  /** By ending. */
+  /** Each file is named after the extension that it gets in the bucket. */
   readonly files: readonly TarFile[];
   readonly problem: string;
 }

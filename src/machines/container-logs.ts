@@ -3,7 +3,7 @@ import type { ContainerLog, LogLine } from './agent.ts';
 /** A log line in the CRI format: `2026-11-24T00:39:35.773Z stderr F text`; P: the next line continues it. */
 const LINE = /^(\S+) (stdout|stderr) ([FP])(?: (.*))?$/s;
 
-/** Parses the output of the script's verb `container-logs`. Log lines cannot start like its own header lines. */
+/** Parses the output of `node.sh container-logs`: for each container a tab-separated header line, followed by its log lines. */
 export function parseContainerLogs(output: string): readonly ContainerLog[] {
   const logs: (Omit<ContainerLog, 'lines'> & { readonly lines: LogLine[] })[] = [];
   const partialLines = new Map<string, string>();

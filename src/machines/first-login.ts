@@ -57,7 +57,10 @@ export async function awaitLogins(nodes: readonly Machine[], options: LoginOptio
   }
 }
 
-/** An ssh_config from a pull request could add a key for any host name, or a line to any file, such as authorized_keys. */
+/**
+ * Rejects settings that decide where, or under which name, ssh records a host key. With them, an ssh_config from a pull request could
+ * add a key for any host name, or a line to any file, such as authorized_keys.
+ */
 function rejectChosenRecord({ ssh: { config = '', configFile } }: Machine): void {
   const [, keyword] = /^[ \t]*(UserKnownHostsFile|HostKeyAlias)\b/im.exec(config) ?? [];
   if (keyword === undefined) return;
@@ -65,7 +68,7 @@ function rejectChosenRecord({ ssh: { config = '', configFile } }: Machine): void
   throw new BootstrapError('usage', message, { hint: `remove it, or ${TRUST_HINT}` });
 }
 
-/** @returns undefined if another attempt would not change the result */
+/** @returns why the login has failed, if it is worth another attempt; undefined after a success or a permanent failure */
 async function tryLogin({ name, ssh }: Machine, dir: string, options: LoginOptions): Promise<string | undefined> {
   const { acceptsNew, onRecorded } = options;
   const words = loginSshCommand(ssh, configFor(ssh, join(dir, `${name}.conf`), acceptsNew), acceptsNew);

@@ -158,9 +158,9 @@ export interface DirectoryCopy {
 
 export interface RestoreFacts {
   readonly state: (typeof RESTORE_STATES)[number];
-  /** Of the snapshot. */
+  /** The SHA-256 of the snapshot. */
   readonly sha256: string;
-  /** Its start, the same on all nodes. */
+  /** When the restore started; the same on all nodes. */
   readonly time: string;
   /** The directory with the restored data, while that has not replaced the etcd data. */
   readonly copy?: string;
@@ -176,6 +176,7 @@ export interface FileFacts {
   readonly owner: string;
 }
 
+/** S_IFMT and S_IFREG of a file mode, see inode(7). */
 const TYPE_BITS = 0o170000;
 const REGULAR = 0o100000;
 
@@ -199,7 +200,7 @@ export function parseFacts(output: string): NodeFacts {
   const [hostname = '', nanoseconds = '', bootId = ''] = need('node');
   const [active = '', enabled = ''] = need('kubelet');
   const [freeBytes, writable] = need('disk');
-  // each word ends with a tab, and may be empty
+  // every word is followed by a tab, so an empty last field is not a word; other words may be empty
   const kubeletCommand = one('kubelet-command')?.filter((word, i, words) => word || i < words.length - 1);
 
   const index = all('index').flatMap((fields) => readIndexLine(fields.join('\t')) ?? []);
@@ -242,7 +243,7 @@ export function parseFacts(output: string): NodeFacts {
   };
 }
 
-/** @param one returns the fields of the first line with a name */
+/** Reads the facts about the bucket, with a function that returns the fields of the first line with a given name. */
 function readUploadFacts(
   one: (name: string) => Fields | undefined,
 ): Pick<NodeFacts, 'upload' | 'unrestorable' | 'directory' | 'pendingDirectory'> {
@@ -291,6 +292,7 @@ function readStat(
   mayChown: boolean,
 ): readonly [string, FileFacts] {
   const [hex = '', user = '', group = '', uid = '', gid = '', shown = ''] = fields;
+  // the script prints `./etc/x` for /etc/x
   const path = shown.slice(1);
   const bits = Number.parseInt(hex, 16);
   const sha256 = hashes.get(path);
@@ -334,8 +336,11 @@ function readBackup(fields: Fields | undefined): BackupFacts | undefined {
 }
 
 /**
- * `awaited`: a new etcd cluster was created for it; `prepared`: the restored data is next to the etcd data; `stopped`: and etcd was
- * stopped; `mixed`: and data of a different snapshot had replaced the etcd data; `placed`: the restored data has replaced the etcd data.
+ * - `awaited`: a new etcd cluster was created for the restore.
+ * - `prepared`: the restored data is next to the etcd data.
+ * - `stopped`: like `prepared`, and etcd was stopped.
+ * - `mixed`: like `stopped`, and data of a different snapshot had already replaced the etcd data.
+ * - `placed`: the restored data has replaced the etcd data.
  */
 const RESTORE_STATES = ['awaited', 'prepared', 'stopped', 'mixed', 'placed'] as const;
 

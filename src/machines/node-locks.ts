@@ -14,7 +14,7 @@ export async function withNodeLocks<T>(
   work: () => Promise<T>,
 ): Promise<T> {
   const held: NodeAgent[] = [];
-  // starts with the first lock: with hundreds of nodes, the last one is acquired minutes later
+  // renew while still acquiring: with hundreds of nodes, the first lock would expire before the last one is acquired
   const timer = setInterval(() => void Promise.allSettled(held.map((agent) => agent.keepLock())), RENEWAL_MS);
 
   try {

@@ -26,7 +26,7 @@ interface NodeScript {
 const scripts = new Map<string, NodeScript>();
 
 /**
- * `node.sh` and its parts. A verb needs the part that defines its function, and the parts in the line `# Uses:` of each.
+ * Reads `node.sh` and its parts. A verb needs the part that defines `do_VERB`, and every part that a needed part lists in `# Uses:`.
  * @param packageDir the package's root, which contains `templates/`
  */
 export const readNodeScript = (packageDir: string): NodeScript =>
@@ -135,7 +135,7 @@ export async function runScript(
   return records;
 }
 
-/** How the script reports this outcome. It knows only its own node and step. */
+/** The script prints this phrase, but knows only its own node and step. `nothingChanged` adapts it to the entire run. */
 const UNCHANGED_NODE = 'nothing was changed';
 
 /** Converts a failed run of a script to an error for the user. */

@@ -19,7 +19,7 @@ import type { CommandResult, Transport } from './transport.ts';
 /** A lock expires after this time without renewal: long enough for any single operation on a node. */
 export const LEASE_SECONDS = 180;
 
-/** Stopping an API server can take ten more minutes, until load balancers no longer use it (`spec.loadBalancer.shutdownDelay`). */
+/** The timeout of verbs that may stop an API server: the usual 150 s, and up to ten minutes of `spec.loadBalancer.shutdownDelay`. */
 export const STOPPING_SECONDS = 150 + 600;
 
 /** Timeouts of the verbs on the node. */
@@ -398,6 +398,7 @@ function parseRevisionNumber(output: Buffer): number {
 function parseInstalledFiles(output: Buffer): InstalledFiles | undefined {
   const records = recordsIn(output);
   if (!records('end').length) throw new Error('the output is truncated');
+  // the line `records` means that the node has a state directory of bootstrap
   if (!records('records').length && !records('data').length) return undefined;
 
   return {

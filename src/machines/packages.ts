@@ -16,7 +16,7 @@ export interface MachinePackages extends Guarded<PackageChanges> {
   /**
    * Downloads a version of a program to the node, without changing anything that is running.
    * @param version a version prefix; '' = the first of the origin's choices that exists, or else the newest
-   * @returns the minor version of containerd, if the node has chosen it from these
+   * @returns the minor version of containerd, if the node has picked one of the origin's choices
    * @throws BootstrapError `refused` if it is not available
    */
   prepare(program: Program, version: string, origin: PackageOrigin): Promise<string | undefined>;
@@ -46,8 +46,8 @@ export interface MachinePackages extends Guarded<PackageChanges> {
 interface PackageChanges {
   /**
    * Installs the prepared version, and reverts to the previous one if it does not keep running. Cannot be interrupted.
-   * @param args for `prepareMachine`, which runs afterwards if the program was not installed before
-   * @returns for an upgrade, which has no `args`: the error, if the new version runs, but cannot be held
+   * @param args only for a first installation: the arguments of `prepareMachine`, which then runs afterwards
+   * @returns the error if an upgraded program runs, but the package manager cannot hold its version. A first installation throws it
    */
   install(program: Program, args?: readonly string[]): Promise<string | undefined>;
   /** Reverts to the previous version. */
@@ -69,7 +69,7 @@ export interface InstalledPrograms {
   readonly revertedContainerd?: string;
   /** As in the names of package directories in offline bundles: `debian-13-x86_64`. */
   readonly platform: string;
-  /** An earlier release has set up dnf, which does not hold containerd. */
+  /** An earlier release has configured dnf without a hold on the version of containerd. */
   readonly hasOldHolds?: boolean;
   /** The node has age and curl. */
   readonly canUpload?: boolean;
@@ -123,6 +123,7 @@ export function openPackages(transport: Transport, { signal, ...scripts }: Scrip
 
     importImages(index, kept, endpoint) {
       const names = kept.map((image) => `${image}\n`).join('');
+      // an empty line separates the names from the index
       return call('import', [endpoint], Buffer.concat([Buffer.from(`${names}\n`), index]));
     },
   };
@@ -202,7 +203,7 @@ async function copyFiles(
   };
 
   for (const { path, size, read } of files) {
-    // small files can have the same name in different bundles
+    // only large files are resumed: a small file on the node may be a different one with the same name, from another bundle
     let offset = size < PART_BYTES ? 0 : Math.min(copied.get(path) ?? 0, size);
     sent += offset;
     while (offset < size) {
@@ -221,7 +222,7 @@ async function copyFiles(
 export interface MachineUpdates extends Guarded<UpdateChanges> {
   /**
    * Refreshes the package lists.
-   * @returns also the package sources that could not be read
+   * @returns the packages that have updates, and warnings about package sources that could not be read
    */
   list(
     kept: readonly string[],

@@ -1,3 +1,4 @@
+// These symbols exist only for the compiler. They are not exported, so other modules need a cast to create a permit or to bypass it.
 declare const OPERATIONS: unique symbol;
 declare const ISSUED: unique symbol;
 

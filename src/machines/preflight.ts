@@ -40,7 +40,7 @@ export async function inspectMachine(
   const sent = Date.now();
   const lines = await runScript(transport, options, { name: 'preflight.sh', verb: 'look', args, seconds: 60 });
 
-  // the clock is the first line, so that it is compared immediately
+  // the script reads the clock first, so the reading is close to the time at which the request was sent
   const [seconds, nanoseconds] = lines.get('clock')?.[0] ?? [];
   const clock = Number(seconds) * 1000 + Number(nanoseconds) / 1e6;
   return { node: transport.node, lines, skew: clock - sent, uncertainty: Date.now() - sent };

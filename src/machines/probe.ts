@@ -43,6 +43,7 @@ export async function probeFrom(
   if (records.has('no-bash')) return undefined;
 
   const pod = records.get('pod')?.[0]?.[0];
+  // the line with the result of a target begins with its index
   return targets.map((_, i) => {
     const [outcome = 'no result', fromNode] = records.get(String(i))?.[0] ?? [];
     return {

@@ -33,7 +33,7 @@ function fileOf(entry: IndexEntry, content: Buffer | undefined): NodeFile {
   const { path, sha256, mode, owner } = entry;
   const common = { path, mode, owner, effect: effectOf(entry) };
 
-  // these headers are the only secret of a kubelet's configuration
+  // the kubelet's configuration contains a secret only if it sets staticPodURLHeader
   const isPlainConfig = path === KUBELET_CONFIG && !content?.includes('staticPodURLHeader');
   if (content && (mayLeaveNode(entry) || isPlainConfig)) return { ...common, content, sensitive: false };
   return { ...common, content: content ?? Buffer.alloc(0), sha256, sensitive: true };

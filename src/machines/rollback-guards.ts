@@ -1,4 +1,7 @@
-/** What the rollback of an unconfirmed revision must respect. The names are stored on nodes (templates/node/parts/guards.sh). */
+/**
+ * What the rollback of an unconfirmed revision must respect. The names are stored on nodes (templates/node/parts/guards.sh).
+ * "The API server has served" means that it may have written data with the settings of that revision.
+ */
 export interface RollbackGuards {
   /** Files that were only renewed, and are kept. */
   readonly certificates?: readonly string[] | undefined;
@@ -6,7 +9,7 @@ export interface RollbackGuards {
   readonly keyFile?: string | undefined;
   /** Why there must be no rollback if the API server has served. */
   readonly rejections?: readonly string[];
-  /** Counts as served, even if no new API server starts. */
+  /** Assume that the API server has served, even if the revision starts no new one. */
   readonly isInUse?: boolean;
   /** The prefixes of values that are encrypted with the new keys. If `etcdDataDir` contains one, the API server has served. */
   readonly prefixes?: readonly string[];

@@ -17,7 +17,10 @@ export interface Link {
   close(): void;
 }
 
-/** Most commands finish sooner, and a new shell costs an ssh process here, and a login shell and sudo on the node. */
+/**
+ * How long a command waits for a busy shell before it opens a new one. Most commands finish sooner, and a new shell costs an ssh
+ * process here, and a login shell and sudo on the node.
+ */
 const WAIT_FOR_SHELL_MS = 150;
 
 /**
@@ -59,7 +62,7 @@ export function openLink(words: (line: string) => readonly string[], sudo: boole
           busy--;
         }
 
-        // a command that was terminated may have left processes that still write
+        // statuses from 124 on include timeouts and signals; such a command may have left processes that still write to its shell
         const hasExitedNormally = ran.status !== undefined && ran.status < PROGRAM_STATUS.timedOut;
         if (hasExitedNormally && !isClosed && !ending.aborted) idle.push(shell);
         else shell.close();
@@ -111,6 +114,7 @@ export async function runOn(
   const tooMuch = new AbortController();
   const interrupted = AbortSignal.any([silent, tooMuch.signal, ...(signal ? [signal] : [])]);
 
+  // on an interruption, first terminate the command on the node, unless the connection is dead, and only then stop waiting for it
   const local = new AbortController();
   const entry: Running = { link };
   const interrupt = () => {
@@ -187,7 +191,8 @@ export interface RemoteMachine {
 
 /**
  * Detects how to run commands as root. With a prefix instead of the real root directory (tests), root is not needed.
- * LC_ALL=C makes the messages of sudo parseable. Arguments after the mark are a command, which then runs as root.
+ * It prints four lines: the mark ($1), the method (`root`, `sudo` or `no`), the user, and the output of sudo, in English (LC_ALL=C).
+ * Arguments after the mark are a command, which then runs as root.
  */
 export const ROOT_CHECK = [
   'if [ "$(id -u)" = 0 ] || [ -n "${BOOTSTRAP_NODE_ROOT-}" ]; then w=root t=',

@@ -12,7 +12,7 @@ interface ProgramOptions {
   readonly opensKeys?: boolean;
   /** Terminates the program, and kills it if that does not help; its output so far is returned. */
   readonly signal?: AbortSignal;
-  /** The program is terminated if an output is longer; 1 MiB. */
+  /** The program is terminated if stdout or stderr is longer. Default: 1 MiB. */
   readonly maxBytes?: number;
 }
 
@@ -50,8 +50,8 @@ export type Program = ChildProcessWithoutNullStreams;
  */
 async function start(words: readonly string[], { env, opensKeys, signal }: ProgramOptions, stdin: 'pipe' | 'ignore') {
   const { $ } = await import('zx/core');
-  // All options are set, so that ZX_… variables of the user have no effect. Not by `$({…})`, whose AsyncLocalStorage would make all
-  // later promises of this process slower.
+  // All options are set, so that ZX_… variables of the user have no effect. They are set globally, because `$({…})` uses
+  // AsyncLocalStorage, which would make all later promises of this process slower.
   Object.assign($, {
     signal,
     stdio: [stdin, 'pipe', 'pipe'],
@@ -131,16 +131,16 @@ function killLater(child: ChildProcess): void {
  */
 export async function startProgram(words: readonly string[]): Promise<Program> {
   const child = (await start(words, {}, 'pipe')).child as Program;
-  // its pipes can stay open for longer: the ssh process in the background has them too
+  // 'close' may come much later than 'exit', because the ssh process in the background inherits the pipes
   return child.once('exit', () => groups.delete(child.pid ?? 0));
 }
 
-/** After this time, a forced command (sshd_config) may be waiting for the end of its input. */
+/** If the login takes longer, the input of ssh is closed: a forced command (sshd_config) may be waiting for the end of its input. */
 const OPEN_INPUT_MS = 3000;
 
 /**
- * Runs ssh until it exits, or until its output shows that it has logged in. It then keeps running with its input open, unless that took long.
- * @param signal terminates it until then
+ * Runs ssh until it exits, or until its output matches `loggedIn`. In that case, the process is returned as `running`.
+ * @param signal terminates ssh, but only until it has logged in
  */
 export async function runLogin(words: readonly string[], loggedIn: RegExp, signal: AbortSignal) {
   const child = await startProgram(words);

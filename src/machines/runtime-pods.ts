@@ -78,8 +78,8 @@ export interface PullResult {
 }
 
 /**
- * Parses the output of the script's verb `runtime`: a line `source`, of which the last one applies, then either the output of crictl for
- * pods and containers, each after a header line, or a line for each pod and container; `end`.
+ * Parses the output of the script's verb `runtime`. Only the part between the last line `source` and the line `end` applies. Depending
+ * on the source, it contains the JSON of crictl for pods and for containers, or a line for each pod and container.
  * @throws Error if it is incomplete
  */
 export function parseRuntimePods(text: string): RuntimePods {
@@ -176,7 +176,7 @@ function parseCrictl(lines: readonly string[]): readonly RuntimePod[] {
   const containers = itemsOf(lines.slice(middle + 1), 'containers');
   const podKey = (sandbox: JsonMap) =>
     ['namespace', 'name', 'uid'].map((field) => textAt(sandbox, 'metadata', field)).join('/');
-  // a re-created sandbox, for example after a reboot: the old one exists for a while
+  // after a sandbox was re-created, for example by a reboot, the old one is still listed for a while
   return newestBy(sandboxes, podKey).map((sandbox) => podOf(sandbox, containers));
 }
 
@@ -227,7 +227,7 @@ function containerOf(container: JsonMap): RuntimeContainer {
   };
 }
 
-/** `pod`, then its `container`s. */
+/** Each line `pod` is followed by a line `container` for each of its containers. */
 function parseCgroups(lines: readonly string[]): readonly RuntimePod[] {
   const pods: { pod: Omit<RuntimePod, 'containers'>; containers: RuntimeContainer[] }[] = [];
   for (const line of lines) {

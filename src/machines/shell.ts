@@ -17,6 +17,9 @@ export const shellLine = (argv: readonly string[], sudo: boolean): string =>
  * - The command starts only after the first mark was acknowledged. Before that, it is safe to try a different shell.
  * - `dd` reads the complete input, even if the command does not. Without the third descriptor, the shell would give it none.
  * - `timeout` creates a process group, so its process ID is enough to terminate the command from another shell.
+ *
+ * Variables: k = key, w and l = first word and rest of the line, m = mark, n = timeout in seconds, b and c = block size and count of
+ * the input, a = argument (see `encodeArgument`), p = process ID, s = exit status.
  */
 const LOOP = [
   'k=$1; exec 3<&0',
@@ -82,6 +85,7 @@ export const shellCommand = (key: string): readonly string[] => ['sh', '-c', LOO
 export function attachShell(child: Program, key: string): Shell {
   const { stdin, stdout, stderr } = child;
   let localStatus: number | null | undefined;
+  // set by each `run`; called when its command or the local process has ended
   let onEnd = () => {};
   const ended = (status: number | null) => {
     localStatus ??= status;

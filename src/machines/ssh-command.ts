@@ -69,7 +69,7 @@ function connectCommand(ssh: SshSettings, words: readonly string[], sharing: rea
   return ['ssh', ...settings(ssh, absolute), ...common, ...own, '--', ssh.host, line];
 }
 
-/** `ssh -J` would pass on neither the key nor the options that prevent prompts and unknown host keys. */
+/** Connects through the jump host with a ProxyCommand: `ssh -J` would pass on neither the key nor the `common` options. */
 function jump({ jumpHost, configFile, identityFile }: SshSettings, common: readonly string[]): readonly string[] {
   if (!jumpHost) return [];
 
@@ -77,6 +77,7 @@ function jump({ jumpHost, configFile, identityFile }: SshSettings, common: reado
   if (identityFile !== undefined) words.push('-i', absolute(identityFile));
   words.push(...common, ...asOptions(...NOT_SHARED));
 
+  // ssh expands `%` in a ProxyCommand
   const escaped = (word: string) => shellQuoted(word).replaceAll('%', '%%');
   return [`ProxyCommand=${words.map(escaped).join(' ')} -W '[%h]:%p' -- ${escaped(jumpHost.host)}`];
 }

@@ -2,7 +2,7 @@ import { once } from 'node:events';
 import { connect } from 'node:net';
 import { scaled } from '../util/timeouts.ts';
 
-/** Messages of a control socket (OpenSSH, PROTOCOL.mux). With `ssh -O` instead, `status` needs a quarter more CPU time. */
+/** Messages of a control socket (OpenSSH, PROTOCOL.mux). They are sent directly: `ssh -O` would cost `bootstrap status` 25 % more CPU. */
 const MUX = { hello: 1, version: 4, terminate: 0x10000005, forward: 0x10000006, ok: 0x80000001 } as const;
 const LOCAL_FORWARD = 1;
 /** Instead of a port number: the address is the path of a socket. */
@@ -49,6 +49,7 @@ async function request(control: string, type: number, ...fields: readonly (numbe
   const socket = connect(control).setTimeout(scaled(TIMEOUT_MS), () =>
     socket.destroy(new Error('ssh does not respond')),
   );
+  // 0 is the request ID; each connection carries only one request
   socket.write(Buffer.concat([message(MUX.hello, MUX.version), message(type, 0, ...fields)]));
 
   let received = Buffer.alloc(0);
@@ -64,7 +65,7 @@ async function request(control: string, type: number, ...fields: readonly (numbe
   throw new Error('ssh has exited');
 }
 
-/** How many bytes the first message needs, as far as it has been received. */
+/** The size of the first message with its length field; only the size of that field while the field is incomplete. */
 const firstMessageBytes = (bytes: Buffer): number =>
   bytes.length < LENGTH_BYTES ? LENGTH_BYTES : LENGTH_BYTES + bytes.readUInt32BE();
 

@@ -104,7 +104,7 @@ export function connectError(party: RemoteMachine, ssh: SshSettings, output: str
   for (const [pattern, hint] of HINTS) {
     const line = text.split('\n').find((each) => pattern.test(each));
     if (!line) continue;
-    // the machine has accepted the connection, so it is slow. If it does not even do that, it is more likely down
+    // a timeout in the banner exchange means a slow machine, since it has accepted the connection; otherwise it is probably down
     const timedOut = line.includes('banner exchange');
     return unreachable(party, `cannot connect to ${target}: ${line.trim().replace(/^ssh: /, '')}`, hint, timedOut);
   }

@@ -67,6 +67,7 @@ export class SshTransport implements Transport {
   }
 
   run(argv: readonly string[], options: RunOptions): Promise<CommandResult> {
+    // two tries, because the shared connection may have died while it was idle
     return this.#slots.use(() => this.#run(argv, options, 2));
   }
 
@@ -76,7 +77,7 @@ export class SshTransport implements Transport {
     if (ran?.status !== undefined) return outcome(ran, ran.status);
 
     if (ran && wasNeverSent(ran)) {
-      // sshd is configured with fewer sessions than the default
+      // if the connection is alive, it had no free session: sshd is configured with fewer than the default
       if (await connection.isAlive()) return this.#runAlone(connection, argv, options);
       if (tries > 1) {
         this.#forget(connection);
@@ -220,8 +221,9 @@ class SshConnection {
   readonly #dir: string;
   readonly #forwards = new Map<string, Promise<string>>();
   #forwarding = false;
+  /** A connection to the control socket, which ends when ssh exits. */
   #watch: Socket | undefined;
-  /** Run commands through this connection, or through separate ones. */
+  /** Run commands through this connection, or through separate ones. Replaced once the login has shown whether sudo is needed. */
   links = this.#links(false);
 
   private constructor(party: RemoteMachine, ssh: SshSettings, dir: string) {
@@ -375,6 +377,7 @@ const FIRST = ['StrictHostKeyChecking yes', 'UpdateHostKeys no', 'CheckHostIP no
  */
 export function configFor({ config, configFile }: SshSettings, copy: string, acceptsNew = false): string | undefined {
   if (config === undefined) return configFile;
+  // ssh uses the first value of an option, so this overrides the enforced one
   const first = acceptsNew ? ['StrictHostKeyChecking accept-new'] : [];
   writeFileSync(copy, [...first, ...FIRST, config].join('\n'), { mode: 0o600 });
   return copy;

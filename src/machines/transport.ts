@@ -12,7 +12,7 @@ export interface RunOptions {
   /** The command is terminated on the node after this time. */
   readonly seconds: number;
   readonly signal?: AbortSignal;
-  /** The command is terminated if its output is longer; 1 MiB. */
+  /** The command is terminated if its output is longer. Default: 1 MiB. */
   readonly maxBytes?: number;
 }
 

@@ -12,7 +12,7 @@ export interface IndexEntry {
   readonly sha256: string;
   readonly mode: number;
   readonly owner: string;
-  /** The kind of its effect; `pods+kubelet` if both read it at startup. */
+  /** The kind of its `FileEffect`; `pods+kubelet` if both pods and the kubelet read the file at startup. */
   readonly effect: string;
 }
 

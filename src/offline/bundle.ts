@@ -74,7 +74,7 @@ const damaged = (name: string) =>
     hint: 'copy the bundle again, or create a new one with `bootstrap bundle create`',
   });
 
-/** All blobs of an image for one architecture, from its index or manifest on. */
+/** The paths of all blobs of an image for one architecture, beginning with `root`, which is its index or manifest. */
 export function blobsOf(root: Descriptor, architecture: string, read: (path: string) => Buffer): readonly string[] {
   const path = blobPath(root);
   const { manifests = [], config, layers = [] } = parseDocument(read(path), `${path} in the bundle`);
@@ -103,7 +103,7 @@ export function openOfflineBundle(file: string): OfflineBundle {
   return {
     file,
     images: new Map([...named].map(([name, { digest }]) => [name, digest])),
-    // the first blob is the index of all architectures
+    // the first blob is always the index of all architectures; more follow only if this architecture is in it
     has: (image, architecture) => chosen([image]).some((each) => blobsOf(each, architecture, read).length > 1),
     platforms: new Set(packages),
     below: (directory) => [...files.values()].filter(({ path }) => path.startsWith(`${directory}/`)),
@@ -150,6 +150,7 @@ function readHeaders(file: string, descriptor: number): readonly BundledFile[] {
     if (!entries.length && headerField(header, 'name') !== CHECKSUMS_FILE) throw notBundle(file);
     if (header.length < BLOCK_BYTES)
       throw new BootstrapError('usage', `${file}: is incomplete`, { hint: 'copy it again' });
+    // a block of zeros ends the archive
     if (header[0] === 0) return entries;
 
     const start = position + BLOCK_BYTES;

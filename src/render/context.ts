@@ -13,9 +13,9 @@ export interface RenderContext {
   readonly templates: TemplateSet;
   /** The names that the templates of files, static pods and patches use. */
   readonly sourceNames?: readonly string[];
-  /** A profile has such a template that this cluster replaces or does not use. */
+  /** A profile has a template for a file, static pod or patch that this cluster replaces or does not use. */
   readonly hasIdleSources?: boolean;
-  /** Other workers are neither checked nor rendered. */
+  /** If set, only the workers with these names are checked and rendered. */
   readonly onlyWorkers?: readonly string[] | undefined;
   /** Errors in settings are warnings, because the command does not install any: a cluster that runs with them must stay manageable. */
   readonly keepsSettings?: boolean;

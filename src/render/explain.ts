@@ -36,7 +36,7 @@ export interface FlagExplanation {
     | { readonly kind: 'unset' }
     /** The component does not have this flag in this version. */
     | { readonly kind: 'unknown'; readonly hint: string | undefined };
-  /** The line of the template that sets the flag, also if only in other clusters. */
+  /** The line of the template that sets the flag, even if its condition is false for this cluster. */
   readonly template: TemplateLine | undefined;
 }
 
@@ -87,6 +87,7 @@ export function explainFlag(
     const patch = node.patches.findLast(({ target }) => target === component);
     if (!patch) return undefined;
 
+    // a patch has removed the flag only if the node has it without patches
     const unpatched = draftNode({ ...context, cluster, node: { ...node, patches: [] } }, signs);
     return usesOf(unpatched, component, flag).length ? patch.at : undefined;
   }

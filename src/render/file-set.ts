@@ -170,6 +170,7 @@ function userFiles({ input: { node } }: NodeDraft): readonly PlainFile[] {
 function podStartFiles(pod: PlannedPod, minor: number, read: ReadData): ReadonlySet<string> {
   const reloads = pod.component === 'kube-apiserver' && minorFacts(minor).clientsReloadAuthorities;
   const files = [...startFiles(pod.component, pod.flags, minor, read, mountsOf(pod), reloads)];
+  // with OIDC issuers, which kube-apiserver reloads, only a change of the copy without them must restart it
   const hasCopy = read(AUTHENTICATION_AT_START) !== undefined;
   return new Set(files.map((path) => (hasCopy && path === AUTHENTICATION_CONFIG ? AUTHENTICATION_AT_START : path)));
 }

@@ -19,7 +19,7 @@ export interface UsedImage {
   readonly usedBy: string;
   /** The only node that needs it; undefined = any node. */
   readonly node?: string;
-  /** It only looks like an image, so it may not exist. */
+  /** The name was found in a text that only looks like an image reference, so the image may not exist. */
   readonly isGuessed?: boolean;
 }
 

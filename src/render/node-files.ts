@@ -51,7 +51,7 @@ export function configurationFiles(
   unit: string | undefined,
 ): readonly DraftFile[] {
   const { cluster, node } = input;
-  // systemd reads it as root
+  // the units can be private, because systemd reads them as root
   const unitMode = cluster.leastPrivilege ? 0o600 : 0o644;
   const user = userDeclaration(pods);
   const sysctls = Object.entries(node.sysctls).map((entry) => entry.join(' = '));

@@ -35,7 +35,7 @@ export function checkCluster(cluster: Cluster, context: RenderContext, signs = t
   return uniqueDiagnostics(draftCluster(cluster, context, signs).flatMap((plan) => plan.diagnostics));
 }
 
-/** What can only be known when the processes run, such as whether a webhook responds, without duplicates. */
+/** Lists the settings that cannot be checked before the processes run, such as whether a webhook responds, without duplicates. */
 export function notChecked(cluster: Cluster, context: RenderContext): readonly Diagnostic[] {
   const drafts = draftCluster(cluster, context, true);
   const unknowns = drafts.flatMap(({ input, pods, kubelet, pkiFiles, kubeconfigs, policies }) => {
@@ -64,6 +64,7 @@ export function renderCluster(cluster: Cluster, pki: Pki, context: RenderContext
   }
 
   const nodes = plans.map((plan) => nodeOutput(plan, pki, known));
+  // the etcd member of a replaced node joins the running cluster, instead of bootstrapping a new one
   const { replacement } = pki;
   return {
     fileSets: nodes.map(({ fileSet }) =>
@@ -76,7 +77,7 @@ export function renderCluster(cluster: Cluster, pki: Pki, context: RenderContext
   };
 }
 
-/** Returns the same object if nothing changes, because the plans of its nodes are cached. */
+/** The cluster with these encryption settings. Returns the same object if they are equal, because `draftCluster` caches by object. */
 function encryptedBy(cluster: Cluster, encryption: Cluster['encryption']): Cluster {
   return isDeepStrictEqual(encryption, cluster.encryption) ? cluster : { ...cluster, encryption };
 }

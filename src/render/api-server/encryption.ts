@@ -12,7 +12,7 @@ import { type HostDir, isWithin } from '../view/common.ts';
 export function encryptionConfig({ providers: lists, keys }: Encryption): string | undefined {
   if (!lists.size) return undefined;
 
-  // the name of a KMS plugin must be unique
+  // resources with the same providers share one entry, because the name of a KMS plugin may appear only once
   const groups = new Map<string, { readonly resources: string[]; readonly providers: readonly Provider[] }>();
   for (const [resource, providers] of lists) {
     const group = groups.get(providers.join()) ?? { resources: [], providers };

@@ -15,7 +15,7 @@ export interface Policy {
   readonly data: JsonMap;
 }
 
-/** By the flag with the path of the file. */
+/** The template of each policy file, by the kube-apiserver flag that refers to the file. */
 export const POLICY_TEMPLATES = {
   'admission-control-config-file': 'policy/admission.yaml',
   'audit-policy-file': 'policy/audit.yaml',
@@ -61,7 +61,7 @@ export function policiesOf(input: NodeInput): readonly Policy[] {
 }
 
 function withIssuers({ access, spec }: Cluster, filled: JsonMap): readonly Policy[] {
-  // the issuers alone must not restrict anonymous requests, which load balancers may send
+  // if the flag was added only for OIDC, the file must not also restrict anonymous requests, which load balancers may send
   const isForIssuers = at(spec, ['apiServer', 'extraArgs', 'authentication-config'])?.origin.kind === 'default';
   const data = withEntries(filled, { jwt: undefined, ...(isForIssuers && { anonymous: undefined }) });
 
@@ -75,12 +75,13 @@ function withIssuers({ access, spec }: Cluster, filled: JsonMap): readonly Polic
 
   return [
     { path: AUTHENTICATION_CONFIG, data: withEntries(data, { jwt: [...listAt(filled, 'jwt'), ...jwt] }) },
+    // kube-apiserver reloads the issuers. Only a change of this copy, which lacks them, restarts it
     { path: AUTHENTICATION_AT_START, data },
   ];
 }
 
 function viewOf({ cluster }: NodeInput): object {
-  // do not include workers: a change of their static pods would restart all API servers
+  // workers are left out: otherwise, a change of their list would change this file and restart all API servers
   return {
     apiVersion: minorFacts(cluster.version.minor).authenticationConfigVersion,
     kubelets: cluster.controlPlaneNodes.map(({ name }) => `system:node:${name.toLowerCase()}`).sort(),

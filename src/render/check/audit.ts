@@ -104,7 +104,7 @@ function kubeletIn({ files }: NodeFiles) {
     flags: valuesByName(flags),
     config,
     serves: kubeletServes(config ?? {}, flags),
-    /** A part of its command that may contain more flags: a script, or a variable, which `$$` is not. */
+    /** A part of the command that may hide more flags: a wrapper script, a single-quoted word, or a variable (`$$` is a literal `$`). */
     unread: program.endsWith('/kubelet') ? words.find((word) => /^'|\$/.test(word.replaceAll('$$', ''))) : program,
   };
 }
@@ -146,7 +146,7 @@ function givenFor(check: CisCheck, { fileSet, pods, kubelet, proxy }: Subject): 
   }
 
   if (on === 'kubelet') {
-    // checks with this value are about certificates, which contain the node name
+    // `$node` stands for the node name, in checks of the kubelet's certificates
     const checkOfNode = value === '$node' ? { ...check, value: fileSet.node } : check;
     return kubelet && auditKubelet(checkOfNode, kubelet, flag.split(','));
   }
@@ -189,6 +189,7 @@ function auditPod(check: CisCheck, pod: AuditedPod): Given {
 /** Checks the configuration file that makes the process ignore the flag; undefined if the pod has none. */
 function auditOverridingFile(check: CisCheck, pod: AuditedPod): Given | undefined {
   const { on, flag = '' } = check;
+  // etcd ignores all flags if it has --config-file
   const [fileFlag, field] = CONFIGURED[`${on} ${flag}`] ?? (on === 'etcd' ? ['config-file'] : []);
   const path = fileFlag && pathInFlag(pod, fileFlag);
   if (!path) return undefined;
@@ -196,6 +197,7 @@ function auditOverridingFile(check: CisCheck, pod: AuditedPod): Given | undefine
   const document = field && readManifest(pod.text(fileFlag));
   if (!document) return { found: `--${fileFlag}=${path} takes precedence, and is not read here`, isRight: undefined };
 
+  // `authorizers` is a list of objects, whose types correspond to the items of --authorization-mode
   const types = listAt(document, field).map((each) => textAt(each, 'type'));
   return auditField(check, types.length ? { [field]: types } : document, field);
 }
@@ -292,7 +294,9 @@ function firstProvider(wanted: string, document: Json | undefined, file: string)
 interface Operation {
   /**
    * Whether the settings satisfy the check.
-   * @param items of the flag if it is a list
+   * @param last the last value of the setting
+   * @param value the value that the check specifies
+   * @param items all items of the setting, if it is a list
    */
   readonly holds: (last: string | undefined, value: string, items: readonly string[]) => boolean;
   readonly remedy: (setting: string, value: string) => string;
@@ -350,7 +354,7 @@ function verdictOnFiles(check: CisCheck, path: string, { fileSet, pods, kubelet 
   };
   const patterns = path.split(',').map((each) => patternOf(named[each] ?? each));
 
-  // checks of many paths are about files: directories need execute permissions
+  // a mode check with a wildcard applies only to files, because directories need execute permissions
   const directories = check.op === 'mode<=' && path.includes('*') ? [] : fileSet.directories;
   const places = [...fileSet.files, ...directories].filter((each) => patterns.some((one) => one.test(each.path)));
   if (!places.length && path.includes('*')) return { verdict: 'review', found: 'none of the checked files match' };
@@ -369,7 +373,7 @@ function verdictOnFiles(check: CisCheck, path: string, { fileSet, pods, kubelet 
     return { verdict: manual ? 'warn' : 'fail', found: `${found}${others}` };
   }
 
-  // these files are unknown in a dry run, and on a node that has not had any pods yet
+  // a `**` pattern without a match does not pass: its files are unknown in a dry run, and on a node that has not had any pods yet
   const unseen = path.split(',').find((each) => {
     const pattern = patternOf(each);
     return each.includes('**') && !places.some((place) => pattern.test(place.path));

@@ -37,7 +37,7 @@ export function blameTemplates(
   return found;
 }
 
-/** The causes, and the problems of other settings. A warning never hides an error. */
+/** Returns `causes`, and those of `others` that have no cause at the same place. A warning never hides an error. */
 export function withoutConsequences(
   causes: readonly Diagnostic[],
   others: readonly Diagnostic[],
@@ -92,7 +92,7 @@ export function explainListPatches(
   if (!diagnostics.some(({ severity }) => severity === 'error')) return diagnostics;
 
   const causes = new Map<Patch['at'] | undefined, Diagnostic>();
-  // errors in a template have their own lines
+  // an error in a patch template is located in the template's file, so it is mapped back to the patch
   const templates = new Map(node.patches.map(({ template, at }) => [template?.file, at]));
   const causeOf = ({ at }: Diagnostic) => {
     if (at?.origin.kind !== 'file') return at;

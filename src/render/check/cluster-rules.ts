@@ -32,7 +32,7 @@ export function clusterRules(input: NodeInput, component: Component, flags: read
   return { 'the cluster file': checks };
 }
 
-/** By the names of their flags, separated by spaces. A check returns the problem, or a falsy value. */
+/** Each key lists the flags that its check applies to, separated by spaces. A check returns the problem, or a falsy value. */
 type FlagChecks = Readonly<Record<string, FlagCheck>>;
 
 const CHECKS: Readonly<Record<Component, (input: NodeInput, flags: readonly FlagUse[]) => FlagChecks>> = {
@@ -98,7 +98,7 @@ function bindAddressCheck({ node }: NodeInput): FlagCheck {
 
 function etcdChecks({ node }: NodeInput, flags: readonly FlagUse[]): FlagChecks {
   return {
-    // members with data ignore the flag
+    // this depends on the node, because members that already have data ignore the flag
     'initial-cluster-state': (state) =>
       state === 'existing' &&
       onNode(
@@ -151,6 +151,7 @@ function kubeletChecks({ cluster, node }: NodeInput): FlagChecks {
 
     'node-ip': warns((value) => {
       const addresses = node.addresses.map(canonical);
+      // 0.0.0.0 and :: only choose the address family
       const other = value.split(',').find((text) => !addresses.includes(canonical(text)) && !/^[0:.]+$/.test(text));
       return (
         other && `${other} is not an address of the node (${node.addresses.join(', ')}); set spec.nodes[].addresses`
@@ -159,7 +160,7 @@ function kubeletChecks({ cluster, node }: NodeInput): FlagChecks {
   };
 }
 
-/** Different notations of a network are equal; invalid ones are reported by the catalogue. */
+/** Compares networks regardless of their notation. An invalid value counts as equal, because the catalogue reports it already. */
 function sameNetworks(value: string, wanted: readonly string[]): boolean {
   const key = (text: string) => {
     const cidr = parseCidr(text.trim());

@@ -24,7 +24,7 @@ import { hasHost } from './other-nodes.ts';
 import { placedAtField } from './place.ts';
 
 interface Kubelet {
-  /** With the values of its flags. */
+  /** The kubelet's configuration, with the values of its flags merged in. */
   readonly config: JsonMap;
   /** A warning at the flag, patch or setting that sets this field. */
   readonly warn: (field: string, problem: string) => Diagnostic;
@@ -157,7 +157,7 @@ function* checkPodRanges(cluster: Cluster, manager: readonly FlagUse[], kubelet:
       `${subnet.text} has a /${mask} range for only ${ranges} of ${nodes} nodes, so the others cannot run pods; use a larger spec.networking.podSubnet, or raise node-cidr-mask-size in spec.controllerManager.extraArgs`,
     );
 
-  // pods on the host network need no address, which makes up for the three reserved ones
+  // three addresses of a range are reserved, but are not subtracted: pods on the host network count as pods and need no address
   const addresses = 2 ** (32 - mask);
   const maxPods = numberAt(kubelet.config, 'maxPods') || DEFAULT_MAX_PODS;
   if (maxPods <= addresses) return;
@@ -191,7 +191,7 @@ function* checkKubeProxy(cluster: Cluster): Generator<Diagnostic> {
   const text = (field: string) => asText(at(config, [field])) ?? '';
 
   if (cluster.proxy.disabled) {
-    // flannel follows the mode
+    // `mode` still has an effect, because flannel's configuration depends on it
     if (entriesOf(config).some(([field]) => field !== 'mode'))
       yield warningFrom(config, 'has no effect with spec.proxy.disabled; remove it');
     return;

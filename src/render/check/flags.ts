@@ -35,7 +35,7 @@ function checkValues(
 ): readonly Diagnostic[] {
   const values = valuesByName(flags);
   const emulated = emulatedMinor(values.get('emulated-version')?.at(-1));
-  // --runtime-config can enable APIs that the emulated version does not have yet
+  // with this flag, --runtime-config can enable APIs that the emulated version does not have yet
   const forward = values.get('runtime-config-emulation-forward-compatible')?.at(-1) ?? '';
 
   const diagnostics: Diagnostic[] = [];
@@ -45,7 +45,7 @@ function checkValues(
 
     const use = lastFlag(flags, name);
     const isDefault = use?.by === 'template';
-    // users cannot change a deprecated default
+    // warnings about flags of the template, such as deprecations, are not the user's concern
     const reported = isDefault ? findings.filter((finding) => finding.severity === 'error') : findings;
     if (!reported.length) continue;
 

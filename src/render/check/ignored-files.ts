@@ -26,6 +26,7 @@ export function checkIgnoredFiles({ node }: NodeInput, kubelet: PlannedKubelet):
   });
 }
 
+/** Reports a unit file with kubelet flags that systemd reads before our drop-in, whose ExecStart then replaces them. */
 function replacedCommand(path: string, texts: ReadonlyMap<string, string>): ValueProblem {
   const order = unitFilesIn(texts);
   const isEarlier = order.slice(0, order.indexOf(KUBELET_DROP_IN)).includes(path);

@@ -126,7 +126,7 @@ function* checkReferences(pod: JsonMap, container: Json, { path, data }: Process
   ].filter((file) => file && !mountFor(mounts, file));
   if (!missing.length) return;
 
-  // the directory of the kubelet's CA file also contains the keys of the control plane
+  // suggest mounting the directory of each file, except for the PKI directory, which also contains the keys of the control plane
   const needed = new Set(missing.map((file) => (dirname(file) === PKI ? file : dirname(file))));
   yield warningFrom(
     place,

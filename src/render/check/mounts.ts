@@ -88,7 +88,7 @@ function checkAbsolutePaths({ component, flags }: PlannedPod): readonly Diagnost
 
 const MOUNTED_BY_RUNTIME = ['/dev', '/proc', '/sys'];
 
-/** @param values of all flags of the pod */
+/** @param values the values of all flags of the pod, by flag name */
 function checkMount(
   input: NodeInput,
   pod: PlannedPod,
@@ -189,7 +189,7 @@ function volumeNameFor(directory: string): string {
   return name.slice(0, 63) || 'files';
 }
 
-/** A better path for a file in a directory that should not be mounted completely. */
+/** If this directory should not be mounted completely, the advice to move the file out of it; otherwise undefined. */
 function separateDirectoryHint({ name }: FlagUse, directory: string): string | undefined {
   // with all of /etc/kubernetes, each process could read the keys and kubeconfigs of the others
   return isSystemDirectory(directory) || isWithin(PKI, directory)

@@ -62,14 +62,14 @@ function checkApiServer(input: NodeInput, pod: PlannedPod): readonly Diagnostic[
   });
 }
 
-/** The flag with a URL at which something connects to etcd, the flag with which etcd listens there, and what connects. */
+/** Each row: a component, its flag with URLs of etcd, the flag with which etcd must listen at them, and the start of the message. */
 const CONNECTIONS = [
   ['kube-apiserver', 'etcd-servers', 'listen-client-urls', 'kube-apiserver connects to etcd at'],
   ['etcd', 'advertise-client-urls', 'listen-client-urls', 'clients connect to etcd at'],
   ['etcd', 'initial-advertise-peer-urls', 'listen-peer-urls', 'other members connect to etcd at'],
 ] as const;
 
-/** URLs of other machines and other members are not checked. */
+/** Checks that etcd listens at the URLs that point to this node. URLs of other machines and other members are not checked. */
 function checkEtcd(input: NodeInput, pods: readonly PlannedPod[]): readonly Diagnostic[] {
   const { cluster, node } = input;
   const etcd = pods.find(({ component }) => component === 'etcd');
@@ -130,7 +130,7 @@ function reportPortConflict(first: Listener, second: Listener): Diagnostic {
   return isWithKubeProxy ? warningAt(reported.at, message) : errorAt(reported.at, message);
 }
 
-/** The kubelet's rules check the labels that it sets itself; the API server rejects the others. */
+/** Checks the keys of labels that are set through the API. The kubelet's rules check the labels that it sets itself. */
 export function checkLabels({ cluster, node }: NodeInput): readonly Diagnostic[] {
   return Object.keys(node.labels)
     .filter((key) => !mayKubeletSetLabel(key) && !isQualifiedName(key))
@@ -155,7 +155,7 @@ export function checkWorker({ cluster, node }: NodeInput): readonly Diagnostic[]
   const place = (...path: readonly string[]) => locate(cluster.spec, ['nodes', node.index, ...path]);
   const warnings: Diagnostic[] = [];
   if (!hasApi(cluster)) {
-    // plugin/pkg/admission/noderestriction: in the name spaces of Kubernetes, only the labels in well_known_labels.go
+    // of the labels with a Kubernetes prefix, a kubelet may set only those in well_known_labels.go (plugin/pkg/admission/noderestriction)
     const restrictedLabels = Object.keys(node.labels).filter((key) => !mayKubeletSetLabel(key));
     const message = `is not set on ${node.name}: kubelets must not set this label themselves`;
     for (const key of restrictedLabels) warnings.push(warningAt(place('labels', key), message, 'remove it'));

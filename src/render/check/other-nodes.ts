@@ -40,6 +40,7 @@ const FLAGS: Readonly<Record<Component, Readonly<Record<string, Effect>>>> = {
   },
 };
 
+/** Each row: a field of the kubelet's configuration, the flag that overrides it, and the effect. */
 const KUBELET_FIELDS = [
   ['address', 'address', CANNOT_LISTEN],
   ['healthzBindAddress', 'healthz-bind-address', NO_HEALTH],
@@ -58,7 +59,7 @@ function checkFlagValues(input: NodeInput, { component, flags }: PlannedPod | Pl
   for (const [flag, effect] of Object.entries(FLAGS[component])) {
     const { at, value = '' } = lastFlag(flags, flag) ?? {};
     if (!at) continue;
-    // a list of several members is the same for all nodes
+    // a list of several members is meant to contain other nodes
     if (flag === 'etcd-servers' && valuesByName(flags).get(flag)?.join().includes(',')) continue;
 
     const found = checkValue(input, value, effect, `${block}.extraArgs`);
@@ -91,7 +92,7 @@ function checkValue(
 ): Diagnostic | undefined {
   for (const item of value.split(',')) {
     const host = canonicalHost(parseEtcdUrl(item)?.host ?? item.trim());
-    // avoids a search among thousands of workers for each of them
+    // the usual values are skipped early, because the search below is slow with thousands of workers
     if (WILDCARD_OR_LOOPBACK.test(host) || hasHost(node, host)) continue;
 
     const owner = allNodes(cluster).find((other) => hasHost(other, host));

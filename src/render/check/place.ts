@@ -66,8 +66,8 @@ export function patchOfField(
 }
 
 /**
- * Reports a finding where the value of the field is set: a flag of the kubelet, a patch, or spec.kubelet.config. The first two are
- * not the place of the field, so the message names it.
+ * Reports a finding where the value of the field is set: a flag of the kubelet, a patch, or spec.kubelet.config. For a flag or a
+ * patch, the place does not show which setting is meant, so the message begins with its name.
  */
 export function placedAtField(
   input: NodeInput,
@@ -75,6 +75,7 @@ export function placedAtField(
   { path, ...finding }: FieldFinding,
 ): Diagnostic {
   const { catalogue, node } = input;
+  // the path of the field that a flag overrides; [''] matches no field
   const fieldOf = (name: string) => catalogue.find('kubelet', name)?.replacedBy?.split('.') ?? [''];
   const setsField = ({ name, value = '' }: FlagUse): boolean => {
     if (!fieldOf(name).every((step, i) => step === path[i])) return false;

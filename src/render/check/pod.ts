@@ -57,6 +57,7 @@ export function checkCover(input: NodeInput, pod: PlannedPod): readonly Diagnost
     if (isWithin(`${PROGRAMS}/${pod.component}`, path))
       return errorAt(at, `${what} hides the program ${PROGRAMS}/${pod.component} of the image`);
 
+    // a different host directory that is mounted above a PKI directory would get the mount point of that directory
     const inner = [PKI, ETCD_PKI].filter((dir) => dir !== path && isWithin(dir, path) && hostPath !== path);
     const hidden = inner.find((dir) => mounts.some((mount) => mount.mountPath === dir)) ?? inner[0];
     if (!hidden || path === PKI) return [];
@@ -66,7 +67,7 @@ export function checkCover(input: NodeInput, pod: PlannedPod): readonly Diagnost
   });
 }
 
-/** A rendered file on the host is only in the container if a volume maps to it. */
+/** Reports volumes that map the path in a flag to a different place on the host than the rendered file or the etcd data. */
 export function checkSources(input: NodeInput, pod: PlannedPod): readonly Diagnostic[] {
   const { cluster, node } = input;
   const { component } = pod;
@@ -99,7 +100,7 @@ export function checkSources(input: NodeInput, pod: PlannedPod): readonly Diagno
     return warningAt(at, message, `set spec.etcd.local.dataDir to ${source}`);
   };
 
-  // one for each volume
+  // only the first problem of each volume is reported
   const diagnostics = new Map<string, Diagnostic>();
   for (const file of flagFiles(pod)) {
     const { mount } = file;
@@ -112,7 +113,7 @@ export function checkSources(input: NodeInput, pod: PlannedPod): readonly Diagno
 }
 
 /**
- * Errors caused by patches, each with the patch that causes it.
+ * Moves each diagnostic to the patch that causes it. Diagnostics that also occur without patches are unchanged.
  * @param check returns the errors after the first `count` patches
  */
 export function blamePatches(

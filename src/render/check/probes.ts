@@ -46,7 +46,7 @@ function portNumber(container: JsonMap | undefined, action: JsonMap): number | u
 export function checkProbePorts(input: NodeInput, pod: PlannedPod): readonly Diagnostic[] {
   const listeners = podListeners(input, pod);
   const port = lastFlag(pod.flags, 'secure-port')?.value;
-  // the catalogue has already reported an invalid port
+  // the catalogue has already reported an invalid port. Port 0 is different: it turns the server off, so the probes fail
   const isPortInvalid = !listeners.length && port !== undefined && !/^0+$/.test(port);
   if (isPortInvalid) return [];
 

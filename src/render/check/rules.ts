@@ -69,7 +69,7 @@ export const checkPodRules = (input: NodeInput, pod: PlannedPod, files: KnownFil
     anonymousProbes(pod),
   ]);
 
-/** What can only be known when the processes of a node run. */
+/** Reports the settings that cannot be checked before the processes of a node run. */
 export const findUnknowns = (
   input: NodeInput,
   processes: readonly (PlannedPod | PlannedKubelet)[],
@@ -80,6 +80,7 @@ export const findUnknowns = (
 /** Checks the kubelet as it does itself when it starts. Its flags override the fields of its configuration. */
 export function checkKubeletRules(input: NodeInput, kubelet: PlannedKubelet, files: KnownFiles): readonly Diagnostic[] {
   const { cluster, node } = input;
+  // the general rules are skipped for settings that have passed them before; the cluster rules depend on the node and always run
   const clean = withoutFindings.get(cluster) ?? new Set<string>();
   withoutFindings.set(cluster, clean);
   const ofNode = checkProcess(input, kubelet, files, [clusterRules(input, 'kubelet', kubelet.flags)]);
@@ -98,10 +99,10 @@ export function checkKubeletRules(input: NodeInput, kubelet: PlannedKubelet, fil
   return [...ofNode, ...diagnostics];
 }
 
-/** Kubelets that were checked, so that thousands of workers with the same settings are checked once. */
+/** The keys of kubelet settings that had no findings, so that thousands of workers with the same settings are checked once. */
 const withoutFindings = new WeakMap<Cluster, Set<string>>();
 
-/** Flags of the template that differ on each node, and are valid. */
+/** Left out of that key unless the user sets them: the template gives them a different, valid value on each node. */
 const PER_NODE: ReadonlySet<string> = new Set(['node-ip', 'hostname-override']);
 
 function findKubeletProblems(input: NodeInput, kubelet: PlannedKubelet, files: KnownFiles): readonly Diagnostic[] {

@@ -64,12 +64,12 @@ export function ciliumValues(cluster: Cluster): JsonMap {
     ipam: { mode: 'kubernetes' },
     ipv4: { enabled: podSubnets.some((range) => familyOf(range) === 4) },
     ipv6: { enabled: hasIPv6 },
-    // before 1.20, the tunnels between nodes use IPv4 by default
+    // before Cilium 1.20, the tunnels between nodes use IPv4 by default
     ...(hasIPv6 && lacksIPv4 && { underlayProtocol: 'ipv6' }),
     k8sServiceHost: host,
     k8sServicePort: port,
     kubeProxyReplacement: cluster.proxy.disabled,
-    // two operators need two nodes
+    // the chart's two operator replicas cannot run on the same node
     ...(allNodes(cluster).length === 1 && { operator: { replicas: 1 } }),
   };
 }

@@ -72,6 +72,7 @@ export function clusterObjects(
   ];
   checkUnique(objects);
 
+  // the objects of disabled features, which are deleted if they exist. `kubeVip(true)` includes those for Services
   const usedNames = new Set(objects.map(objectName));
   const unused = [
     ...(subjects.length ? [] : admins),
@@ -86,7 +87,7 @@ const kubeVipView = ({ controlPlaneNodes }: Cluster, services: boolean) => ({
   services,
 });
 
-/** Fills the templates of the objects that depend on settings and need no keys. */
+/** Fills the templates of the objects that depend on settings and need no keys, so that `fillAll` can record how they are filled. */
 export function fillObjectTemplates(cluster: Cluster, context: RenderContext): void {
   const make = objectsOf(cluster, context);
   if (hasKubeVip(cluster)) make('cluster/kube-vip.yaml', kubeVipView(cluster, cluster.loadBalancer.services === true));
@@ -145,7 +146,7 @@ const objectsOf =
     return parseObjects(found.fill(view, { cluster }), found, change?.(found));
   };
 
-/** flanneld and kube-proxy read their ConfigMap only at startup (cmd/kube-proxy/app/options.go does not notice the kubelet's rename). */
+/** Restarts the pods when their ConfigMap changes. Neither flanneld nor kube-proxy (cmd/kube-proxy/app/options.go) notices an update. */
 function restartedWithConfig(objects: readonly ClusterObject[]): readonly ClusterObject[] {
   const configs = objects
     .filter(({ kind }) => kind === 'ConfigMap')
@@ -170,7 +171,7 @@ function checkUnique(objects: readonly ClusterObject[]): void {
   });
 }
 
-/** Changes an object before its texts are written. */
+/** Changes an object before the maps in its `data` are converted to YAML text. */
 type Change = (data: JsonMap) => JsonMap;
 
 /**

@@ -15,7 +15,7 @@ export function monitoringView(cluster: Cluster) {
 
   const proxy = (name: string, port: number, upstream: number) => ({
     name: `${PREFIX}-${name}`,
-    // Go also accepts an IPv4 address in brackets
+    // the brackets are for IPv6; Go also accepts them around an IPv4 address
     address: `[$(NODE_IP)]:${port}`,
     image: defaultImage(cluster, 'kube-rbac-proxy'),
     isControlPlane: name === 'etcd',

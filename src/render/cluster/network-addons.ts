@@ -26,7 +26,7 @@ const PLUGINS: ReadonlyMap<string, string> = new Map([
 /** The network plugin that has a workload or a chart with this name. */
 export const networkPluginOf = (name: string): string | undefined => PLUGINS.get(name);
 
-/** Two network plugins, or Cilium without anything that implements Services. */
+/** Reports two different network plugins, and Cilium without anything that implements Services. */
 export function* checkNetworkAddons(
   { networking, proxy, spec }: Cluster,
   files: readonly Addon[],
@@ -68,7 +68,7 @@ export function* checkNetworkAddons(
   }
 }
 
-/** Only a warning: clusters whose Service proxy was installed by other means have always been accepted. */
+/** Reports flannel without a Service proxy. Only a warning, because one may be installed by other means. */
 export function missingProxy({ networking, proxy, charts, spec }: Cluster, files: readonly Addon[]): Diagnostic[] {
   const names = [...files.flatMap(({ objects }) => objects.map(({ name }) => name)), ...charts.map(chartName)];
   const hasProxyAddon = names.some((name) => /kube-(proxy|router)|cilium/.test(name));

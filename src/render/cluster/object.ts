@@ -19,7 +19,7 @@ export interface ClusterObject {
   readonly name: string;
   readonly data: JsonMap;
   readonly resource?: ApiResource;
-  /** A binding whose subjects are replaced whoever has changed them: otherwise a removed name would keep its access. */
+  /** A binding whose subjects are replaced even if another client has changed them: otherwise a removed name would keep its access. */
   readonly hasExactSubjects?: boolean;
 }
 
@@ -97,6 +97,6 @@ export function objectPath({ apiVersion, kind, namespace, name, resource }: Omit
   return `${group}${inside}/${known.plural}/${encodeURIComponent(name).replaceAll('%3A', ':')}`;
 }
 
-/** These objects are applied just before their test: running pods reload the Corefile. */
+/** These objects are applied just before CoreDNS is tested, because running pods reload the Corefile without a rollout. */
 export const isCoreDns = ({ kind, name }: Pick<ClusterObject, 'kind' | 'name'>): boolean =>
   (kind === 'Deployment' || kind === 'ConfigMap') && name === 'coredns';

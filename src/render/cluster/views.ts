@@ -87,7 +87,7 @@ export function kubeRouterView(cluster: Cluster) {
     hasIPv6,
     healthPort: PORTS.kubeRouterHealth,
     image: defaultImage(cluster, 'kube-router'),
-    // it does not start with a range of a disabled family (pkg/svcip/validator.go)
+    // kube-router does not start with a range of a disabled address family (pkg/svcip/validator.go)
     serviceSubnet: serviceSubnets.filter((range) => (familyOf(range) === 6 ? hasIPv6 : hasIPv4)).join(','),
   };
 }

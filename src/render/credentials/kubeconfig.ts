@@ -72,8 +72,8 @@ export function processKubeconfigs(
 /**
  * The kubeconfig of a user, without references to files.
  * @param place address of the API
- * @param isOnNode names the entry of the user like kubeadm. Elsewhere, it must differ from that of other clusters
- * @param ask arguments of this program with which kubectl gets certificate and key instead
+ * @param isOnNode the user entry is named `USER`, as by kubeadm. Otherwise it is `USER@CLUSTER`, to differ from those of other clusters
+ * @param ask if set, the certificate and key are not embedded: kubectl gets them by running `bootstrap` with these arguments
  */
 export function personKubeconfig(
   context: RenderContext,
@@ -115,6 +115,7 @@ export function oidcKubeconfig(cluster: Cluster, authority: Authority): string {
     ];
     const installHint = 'Install kubelogin: https://github.com/int128/kubelogin';
     const exec = { ...credentialPlugin(args), command: 'kubectl', installHint };
+    // the prefix without its final colon
     return { name: `${prefix.slice(0, -1)}@${cluster.name}`, user: { exec } };
   });
 

@@ -21,7 +21,10 @@ import { authorityOf, keyPairOf } from './kubeconfig.ts';
 /** The trusted cluster CAs and their issuers. It exists only for an intermediate CA. */
 export const SERVER_TRUST_FILE = `${PKI}/${CHAIN}`;
 
-/** Gives pods the issuers of the cluster CA in kube-root-ca.crt. As an extra flag, this also works with a copied template. */
+/**
+ * Sets --root-ca-file, so that pods get the issuers of the cluster CA in kube-root-ca.crt. It is added to `extraArgs` instead of the
+ * template, so that it also applies if the user has copied the template.
+ */
 export function withChainForPods(cluster: Cluster): Cluster {
   const flag = { name: 'root-ca-file', values: [SERVER_TRUST_FILE], at: cluster.spec };
   const controlPlaneNodes = cluster.controlPlaneNodes.map((node) => {

@@ -9,8 +9,8 @@ import type { DraftFile } from '../node-files.ts';
 import { isWithin } from '../view/common.ts';
 
 /**
- * With spec.leastPrivilege, each component gets a directory with copies of the files that its flags refer to, directly or through other
- * files. It is mounted instead of the directory with all certificates and keys. Otherwise empty.
+ * With spec.leastPrivilege, each component mounts its own directory instead of the one with all certificates and keys. Returns the
+ * copies for these directories: the files that its flags refer to, directly or through other files. Empty without that setting.
  */
 export function pkiParts(
   pods: readonly PlannedPod[],

@@ -19,7 +19,7 @@ export function backupUnits({ etcd }: Cluster, node: ClusterNode): readonly (rea
       header,
       '[Unit]',
       'Description=Takes a snapshot of etcd, and tests it',
-      // systemd expands variables only in commands
+      // `systemdWord` doubles `$`, which is undone here: systemd expands variables only in commands
       `RequiresMountsFor=${NODE_STATE} ${systemdWord(directory).replaceAll('$$', '$')}`,
       '[Service]',
       'Type=oneshot',

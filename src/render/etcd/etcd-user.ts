@@ -31,8 +31,8 @@ export function isRootless({ leastPrivilege }: Cluster, node: ClusterNode): bool
 }
 
 /**
- * The owner that etcd's data and keys need for its pod, whatever sets the user of the pod: `232:232`. templates/node/node.sh reads
- * the same value from the manifest.
+ * The owner that etcd's data and keys need, such as `232:232`. It is read from the finished pod, because a patch or template may set
+ * the user. templates/node/node.sh reads the same value from the manifest.
  */
 export function etcdOwner(pods: readonly Pick<PlannedPod, 'component' | 'data'>[]): string {
   const pod = pods.find(({ component }) => component === 'etcd');

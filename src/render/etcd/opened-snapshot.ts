@@ -15,12 +15,12 @@ interface ProcessSettings {
 export const ETCD_REPLACED =
   /^(?:name|force-new-cluster|(?:data|wal)-dir|(?:initial|listen|advertise|log)-.*|.*-file|.*cert-auth)$/;
 
-/** An egress selector could reach the nodes through a Unix socket. */
+/** Flags that would use the etcd, certificates, address or audit log of the running cluster, or reach its nodes by an egress selector. */
 export const API_SERVER_REPLACED =
   /^(?:etcd-(?:servers.*|.*file)|tls-(?:.*-file|sni-.*)|client-ca-file|bind-address|secure-port|audit-(?:log|webhook)-.*|egress-.*)$/;
 
 /**
- * A script that starts a process with the flags of its manifest, and copies of the files that they name.
+ * Returns a script that starts the program in `$1` with the flags of its manifest, and copies of the files that they refer to.
  * @param own flags to set instead
  * @param replaced flags to leave out
  * @returns contents by file name
@@ -38,6 +38,7 @@ export function startFiles(
   /** If the value is the path of a known file, copies the file and returns the path of the copy. */
   const relocate = (value: string): string => {
     const path = value.startsWith('/') ? onHost(mounts, value) : value;
+    // a file with `sha256` exists only on the node, so its path there is used
     const file = files.find((each) => each.path === path && !each.sha256);
     if (!file) return path;
 

@@ -26,7 +26,7 @@ export function kubeVipPod(input: NodeInput): JsonMap | undefined {
 
   const { bgp } = loadBalancer;
   const ready = formatHostPort({ host: advertiseAddress(node), port: securePort(node) });
-  // kube-vip's format is address:AS:password:multihop
+  // kube-vip's format is address:AS:password:multihop. The AS is passed as the port, so that an IPv6 address gets its brackets
   const bgpPeers = bgp?.peers.map((peer) => `${formatHostPort({ host: peer.address, port: peer.as })}::false`);
 
   return fillAndParse(input, 'manifests/kube-vip.yaml', {

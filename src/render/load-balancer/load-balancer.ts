@@ -56,9 +56,9 @@ function planHaproxy(input: NodeInput): PlannedBalancer {
   const view = {
     bind: formatHostPort(place),
     health: formatHostPort(health),
-    // as a value, so that a copy of the template without this check gets a warning
+    // always true, but passed to the template, so that a user's copy that lacks this check gets a warning
     checksEtcd: true,
-    // hundreds of nodes may run these checks
+    // with the type `local`, every node checks the API servers, and there may be hundreds of nodes
     interval: cluster.loadBalancer.type === 'local' ? '10s' : '1s',
     servers: cluster.controlPlaneNodes.map((each) => ({
       name: each.name,
@@ -88,7 +88,7 @@ function planKeepalived(input: NodeInput, endpoint: HostPort): PlannedBalancer {
     held: `${endpoint.host}/${familyOf(endpoint.host) === 6 ? 128 : 32}`,
     node: node.name,
     peers: cluster.controlPlaneNodes.filter((each) => each !== node).map((each) => addressLike(endpoint.host, each)),
-    // clusters in the same network, and other users of VRRP, should have different IDs
+    // The VRRP router ID (1 to 255) must be unique in the network, so it is the last byte of the virtual address.
     router: addressBytes(endpoint.host).at(-1) || 255,
   };
   const files = new Map<string, string>();
@@ -107,12 +107,12 @@ const healthPlace = (node: ClusterNode): HostPort => ({ host: loopback(node), po
 /** The addresses on which HAProxy listens for clients of the API and for health checks. */
 export function haproxyPlaces({ cluster, node }: Pick<NodeInput, 'cluster' | 'node'>): readonly [HostPort, HostPort] {
   const { endpoint, loadBalancer } = cluster;
-  // must not depend on the address that moves between nodes
+  // HAProxy listens on all addresses, because the virtual address is on only one node at a time
   const everywhere = { host: endpoint?.host.includes(':') ? '::' : '0.0.0.0', port: endpoint?.port ?? 0 };
   return [loadBalancer.type === 'local' ? machinesPlace(cluster) : everywhere, healthPlace(node)];
 }
 
-/** For detecting port conflicts. */
+/** The ports of HAProxy, for detecting port conflicts. */
 export function balancerListeners(input: NodeInput): readonly Listener[] {
   const { cluster, node } = input;
   if (!runsHaproxy(cluster, node)) return [];

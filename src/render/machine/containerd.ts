@@ -36,7 +36,7 @@ export function containerdFiles(input: NodeInput): readonly DraftFile[] {
   return files.map((file) => ({ ...file, effect: { kind: 'runtime' } }));
 }
 
-/** What start.sh adds to the machine's own configuration, in the order of the names. */
+/** start.sh, and the TOML files that it merges into the machine's own configuration in the order of their names. */
 function settingsFiles(input: NodeInput): readonly DraftFile[] {
   const { cluster, node } = input;
   const { hosts, mirrors } = cluster.registries;
@@ -90,7 +90,10 @@ function hostsToml(registries: Registries, name: string): string {
 /** The host that containerd connects to. */
 const serverOf = (host: string): string => (host === 'docker.io' ? 'registry-1.docker.io' : host);
 
-/** Unlike a header in hosts.toml, this also works with registries that issue tokens. Commands without keys render empty logins. */
+/**
+ * The registry logins as CRI settings. Unlike a header in hosts.toml, these also work with registries that issue tokens. A login is
+ * empty if the command has not loaded the keys.
+ */
 function loginsText({ hosts }: Registries, { logins }: Pki): string {
   const hostsWithLogin = [...hosts].filter(([, { credentials }]) => credentials);
   const configs = hostsWithLogin.map(([host, { credentials }]) => {

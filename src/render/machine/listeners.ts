@@ -14,7 +14,7 @@ import type { StaticPod } from '../static-pods/static-pod.ts';
 export interface Listener {
   /** `etcd (--listen-peer-urls)`. */
   readonly who: string;
-  /** Of a kubelet: the field of its configuration that sets the port. */
+  /** Only for a kubelet: the field of its configuration that sets the port. */
   readonly field?: string;
   readonly component: PlannedPod['component'] | 'kubelet' | 'kube-proxy' | 'haproxy' | 'static pod';
   /** '' = all addresses. */
@@ -24,7 +24,7 @@ export interface Listener {
   readonly protocol?: StaticPod['ports'][number]['protocol'];
   readonly scheme: 'HTTP' | 'HTTPS';
   readonly at: Located | undefined;
-  /** Whether the user has set it, or it is a default. */
+  /** True if the user has set the port, false for a default. */
   readonly isChosen: boolean;
 }
 

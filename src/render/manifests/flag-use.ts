@@ -65,7 +65,7 @@ export function argValue(args: readonly ExtraArg[], name: string): string | null
   return arg.values?.at(-1) ?? null;
 }
 
-/** The port in a flag; `fallback` if it is not set, removed, or invalid (which the catalogue reports). */
+/** The port in a flag; `fallback` if the flag is not set or invalid (which the catalogue reports), `whenRemoved` if it is removed. */
 export function portArg(args: readonly ExtraArg[], name: string, fallback: number, whenRemoved = fallback): number {
   const value = argValue(args, name);
   if (value === undefined) return fallback;

@@ -14,15 +14,15 @@ export function dataReader(
     if (data !== undefined) return data;
 
     const file = files.find((candidate) => candidate.path === path);
-    // parsing other files would take much longer than this test
+    // parsing is slow, so a file is parsed only if it mentions a field that can refer to another file
     return file && NAMES_FILES.test(file.content.toString()) ? readManifest(file.content) : undefined;
   };
 }
 
-/** In kubeconfigs. */
+/** The field of a kubeconfig with the path of its CA file. */
 export const AUTHORITY = 'certificate-authority';
 
-/** In kubeconfigs, always reloaded automatically (client-go, transport/cert_rotation.go). */
+/** The fields of a kubeconfig whose files clients always reload automatically (client-go, transport/cert_rotation.go). */
 export const RELOADED: readonly string[] = ['client-certificate', 'client-key'];
 
 /**
@@ -44,7 +44,7 @@ export function filesNamedIn(data: Json | undefined, except: readonly string[] =
     return isFile && typeof value === 'string' && value ? [value] : [];
   };
 
-  // in an AdmissionConfiguration
+  // each plugin of an AdmissionConfiguration can have the path of its own configuration
   const plugins = listAt(data, 'plugins').map((plugin) => textAt(plugin, 'path'));
   return [...plugins.filter(Boolean), ...named(data)];
 }

@@ -48,7 +48,7 @@ function canonicalResources(resources: Json): Json {
   return withEntries(resources, changed);
 }
 
-/** By name; the last one of each name applies. */
+/** A variable of the user replaces an existing one of the same name. */
 function overlayEnv(env: Json | undefined, extra: readonly ExtraEnv[]): Json {
   const added = extra.map(({ name, value, valueFrom }) => ({
     name,

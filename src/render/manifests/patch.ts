@@ -16,7 +16,7 @@ export function applyPatches(data: JsonMap, target: PatchTarget, patches: readon
   const applied: Patch[] = [];
   const diagnostics: Diagnostic[] = [];
   let patched = data;
-  // maps that earlier merge patches have copied can be changed, which is faster with thousands of patches
+  // the maps that earlier merge patches have copied; later ones change them in place, which is faster with thousands of patches
   const own = new Set<Json>();
 
   for (const patch of patches.filter((p) => p.target === target)) {
@@ -48,6 +48,7 @@ export function placeInPatch({ patch, placeOf, at }: Patch, field: readonly Segm
   if (!placeOf || !field) return at;
   if (!isList(patch)) return placeOf(field);
 
+  // for each operation on the field or on one of its parents: the path at which the patch would contain the field
   const paths = patch.flatMap((operation, index) => {
     const steps = textAt(operation, 'path').split('/').slice(1).map(fastJsonPatch.unescapePathComponent);
     const matches = steps.every((step, i) => step === '-' || step === String(field[i]));
@@ -91,7 +92,7 @@ function bareCopy(value: Json): Json {
 
 function change(document: Json, op: 'add' | 'remove' | 'replace', { path }: Target, value: Json = null): Json {
   if (op === 'remove' && !path) throw new JsonPatchError('the entire document cannot be removed');
-  // without its checks, in place, and with `__proto__` allowed
+  // the three booleans: skip the library's validation, change the document in place, do not ban `__proto__`
   return fastJsonPatch.applyOperation(document, { op, path, value: bareCopy(value) }, false, true, false).newDocument;
 }
 
@@ -118,6 +119,7 @@ const OPERATIONS: Readonly<Record<string, (document: Json, operation: JsonMap) =
 function apply(document: Json, operation: Json): Json {
   if (!isMap(operation)) throw new JsonPatchError('an operation is a map with "op" and "path"');
   const { op = null } = operation;
+  // called only to reject an invalid path first
   readPointer(operation, 'path');
 
   const run = typeof op === 'string' && Object.hasOwn(OPERATIONS, op) ? OPERATIONS[op] : undefined;

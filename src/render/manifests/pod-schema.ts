@@ -50,7 +50,7 @@ export function checkSchema(input: NodeInput, { component, data }: PlannedPod): 
   return problems;
 }
 
-/** The templates of this program make valid pods (test/render/manifests/pod-schema.test.ts); checking those would only take time. */
+/** Whether the pod needs the schema check. The built-in templates alone give valid pods (test/render/manifests/pod-schema.test.ts). */
 function isCustomized({ node, templates }: NodeInput, component: PodComponent): boolean {
   const { resources, extraEnvs } = node[BLOCK_OF[component]];
   return (

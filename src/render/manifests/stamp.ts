@@ -28,7 +28,7 @@ export function isStartFile(starts: ReadonlySet<string>, path: string): boolean 
 /**
  * Adds the digest of its files to the pod, so that the kubelet restarts it if they change; and the digest of the manifest,
  * which distinguishes the running pod from the previous one.
- * @param identity the part of the pod that the second digest is for
+ * @param identity selects the part of the pod from which the manifest digest is computed; by default, all of it
  */
 export function stampPod(pod: JsonMap, inputs: string, identity = (stamped: JsonMap): Json => stamped): JsonMap {
   const stamped = annotated(pod, INPUTS_DIGEST, inputs);

@@ -41,7 +41,7 @@ const NAME_MAX = 255;
 /** The three separators and the UID in the name of a pod's log directory. */
 const LOG_DIRECTORY_OVERHEAD = 3 + 32;
 
-/** pkg/apis/core/validation; the file name of the manifest consists of both names. */
+/** Checks name and namespace as Kubernetes does (pkg/apis/core/validation). Both become part of the manifest's file name. */
 function checkNames({ name, namespace, tree }: StaticPod, { node }: Where): readonly Diagnostic[] {
   const nameAt = locate(tree, ['metadata', 'name']);
   if (!isDnsLabel(namespace)) {
@@ -69,6 +69,7 @@ function checkNames({ name, namespace, tree }: StaticPod, { node }: Where): read
   return [warningAt(nameAt, message, `write ${quote(name.slice(0, -suffix.length))}`)];
 }
 
+// advice on what to do instead of referring to an API object
 const AS_FILE = 'put the file on the node and mount it with hostPath';
 const ON_NODE = 'mount it on the node and use hostPath';
 const VARIABLE = 'write the value, or let the program read a file of the node';
@@ -245,6 +246,7 @@ function reportIfSet(tree: Tree, problems: ProblemsByField, make: typeof errorFr
   return Object.entries(problems).flatMap(([path, problem]) => {
     const steps = path.split('.');
     if (!problem || !isSetIn(tree, ...steps)) return [];
+    // a problem has its own hint after a semicolon, or gets the default one
     return make(locateKey(tree, ...steps), problem.includes('; ') ? problem : `${problem}; remove it`);
   });
 }
@@ -297,7 +299,10 @@ function mirrorPodProblems(tree: Tree): ProblemsByField {
   };
 }
 
-/** pkg/kubelet/config/common.go, applyDefaults: only pods from files get a toleration; pkg/controller/tainteviction deletes the mirror. */
+/**
+ * Warns if a pod by URL does not tolerate NoExecute taints, for which its mirror pod is deleted (pkg/controller/tainteviction).
+ * The kubelet adds that toleration only to pods from files (pkg/kubelet/config/common.go, applyDefaults).
+ */
 function checkToleration(tree: Tree, via: Via): readonly Diagnostic[] {
   const tolerations = asList(at(tree, ['spec', 'tolerations']));
   if (via !== 'http' || tolerations.some(toleratesNoExecute)) return [];

@@ -40,7 +40,7 @@ export function eachField(
   }
 }
 
-/** Keeps words such as `on` and `no` in fields for texts; the rendered manifest has them in quotes. */
+/** Reads words such as `on` and `no` as strings, not as booleans, in fields that take a string. The rendered manifest quotes them. */
 export function withTexts(tree: Tree, type: string): Tree {
   if (tree.kind === 'scalar') {
     const isText = type === 'string' || (type === 'int-or-string' && typeof tree.value === 'boolean');
@@ -54,6 +54,7 @@ export function withTexts(tree: Tree, type: string): Tree {
 /**
  * Errors in the structure of a document: unknown fields, which the kubelet silently drops, missing fields, and values of a wrong type,
  * for which it rejects the entire pod.
+ * @param type an object such as `Pod`, one of `SCALARS`, a list `[]T`, a map `{}T`, an enumeration `=Always|Never`, or `any`
  */
 export function fieldProblems(value: Tree, type: string): readonly Diagnostic[] {
   if (type === 'any') return infinities(value);

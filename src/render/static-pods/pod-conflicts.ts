@@ -32,8 +32,7 @@ export const staticPodListeners = (pods: readonly PlannedStaticPod[]): readonly 
     );
 
 /**
- * Finds pods of the user that have the same name as another on the node: the kubelet would run one of two files, or both for file and URL.
- * Stopped pods count too, because they can be started.
+ * Reports pods of the user that have the same name as another pod on the node. Stopped pods count too, because they can be started.
  */
 export function checkPodNames(
   { name: node, role }: Pick<ClusterNode, 'name' | 'role'>,

@@ -43,7 +43,7 @@ export function readPodTrees(trees: readonly Tree[]): ReadPods {
   };
 }
 
-/** @param known from the list that contains the object: items of a PodList may omit these fields */
+/** @param known the type that the enclosing list implies: items of a PodList may omit apiVersion and kind */
 function readObject(tree: Tree, known: { readonly apiVersion?: string; readonly kind?: string }): ReadPods {
   if (tree.kind !== 'map') return refused(errorAt(tree, `must be an object such as a Pod, not ${show(tree)}`));
 
@@ -122,6 +122,7 @@ function readWorkload(object: MapTree, kind: string, workload: Splittable): Read
 
   const pod = tree.kind === 'map' ? podOfTemplate(tree, workload) : undefined;
   if (!pod) {
+    // the caller reports a template that is not a map
     const isThere = at(tree, workload.template) !== undefined;
     return isThere ? { pods: [], diagnostics: [] } : refused(errorAt(locate(tree, workload.template), 'is missing'));
   }

@@ -3,7 +3,7 @@ import { EMITTERS } from './helpers.ts';
 import { COMMENT_TAG, problemAt, TAGS, type TemplateProblem } from './limits.ts';
 import type { TemplateKind } from './template.ts';
 
-/** Converts a name of Helm, Jinja or plain Handlebars. */
+/** Converts a name of Helm, Jinja or plain Handlebars to the one that our templates use: `.Values.a` → `values.a`. */
 function translateName(name: string): string {
   if (/^(?:\$?\.|\$\w+)$/.test(name)) return 'this';
   if (/^\$?\.?(?:Capabilities\.KubeVersion|Chart\.(?:App)?Version)/.test(name)) return 'kubernetesVersion';
@@ -14,6 +14,7 @@ function translateName(name: string): string {
     .replace(/^((?:\.\.\/)*)(?:Values|spec\.values)\b/, '$1values');
 }
 
+/** The quoted texts, words and pipes in a tag. */
 const wordsOf = (tag: string): readonly string[] =>
   tag.replace(/^\{+[-~&#]?|[-~]?\}+$/g, '').match(/"(?:\\"|[^"])*"|'[^']*'|[^\s()|]+|\|/g) ?? [];
 
@@ -23,7 +24,7 @@ function nameIn(tag: string): string {
   return translateName(names.find((word) => word.includes('.')) ?? names.at(-1) ?? 'values.NAME');
 }
 
-/** The arguments with which `yaml` or `word` inserts what this tag means. */
+/** The arguments that `{{yaml …}}` or `{{word …}}` needs to insert the value that this tag was meant to insert. */
 function argumentsOf(tag: string): readonly string[] {
   const [helper = '', ...words] = wordsOf(tag);
   if (!/^(?:yaml|word|flag)$/.test(helper) || !words.length || words.includes('|')) return [nameIn(tag)];
@@ -47,6 +48,7 @@ const YAML_ITEM_OR_KEY = /^ *(?:-|\S+:) /;
 /** The numbers of the lines in block scalars, except for those that look like YAML, where a value can be inserted. */
 export function findTextLines(lines: readonly string[]): ReadonlySet<number> {
   const found = new Set<number>();
+  // the column of the key or dash that began the current block scalar; infinite outside of one
   let headerIndent = Number.POSITIVE_INFINITY;
   for (const [i, line] of lines.entries()) {
     if (BLANK_OR_BLOCK_TAG.test(line)) continue;
@@ -160,6 +162,7 @@ export function findSyntaxProblems(source: string, kind: TemplateKind): readonly
 
   const problemOf = (tag: string, index: number): string | undefined => {
     const withoutTexts = tag.replace(/"(?:\\"|[^"])*"|'[^']*'/g, '""');
+    // the search for another `{{` starts after the tag's own braces, of which there may be three
     if (!tag.endsWith('}}') || withoutTexts.includes('{{', 3))
       return 'this tag is not closed; end it with }}, or write \\{{ for the text "{{"';
     if (HELM.test(withoutTexts)) {

@@ -39,13 +39,13 @@ export function checkUserTemplates(cluster: Cluster, context: RenderContext): re
   return [...found, ...idle.map(notRendered), ...unusedValues(cluster, context, used)];
 }
 
-/** Only the names of the objects and errors matter here, not the certificate. */
+/** A placeholder for the CA: only the names of the objects and their errors matter here, not the certificate. */
 const ANY_CA = { authorities: new Map([['kubernetes', { bundle: '' } as Authority] as const]) };
 
 /**
  * Renders the cluster without keys, and records how these templates are filled.
- * @returns `fillings`: for the control-plane nodes, one worker, and the objects that depend on settings; `filled`: the last one of
- * each template that was filled at all; `errors`: of the API objects
+ * @returns `fillings`: by template, the arguments of each call for the control-plane nodes, the first worker, and the API objects that
+ * depend on settings; `filled`: the last arguments of each template that was filled at all; `errors`: the errors of the API objects
  */
 export function fillAll(watched: readonly Template[], cluster: Cluster, context: RenderContext) {
   const recorded: (readonly [TemplateName, Filling])[] = [];
@@ -76,11 +76,12 @@ export function fillAll(watched: readonly Template[], cluster: Cluster, context:
     nodes.flatMap((node) => draftNode({ ...recording, cluster, node }, true).diagnostics);
 
   const ofNodes = draft([...cluster.controlPlaneNodes, ...cluster.workers.slice(0, 1)]);
+  // this call only records the fillings; `clusterObjects` below finds the same errors
   errorsOf(() => fillObjectTemplates(cluster, recording));
   const fillings = groupByKey(recorded);
   const errors = errorsOf(() => clusterObjects(cluster, ANY_CA, recording));
 
-  // workers can differ in their unit, container runtime and values
+  // other workers are drafted only to record their templates and warnings: they can differ in unit, container runtime and values
   const mayBeOnOtherWorkers = watched.some(({ name }) => /^(?:kubelet|containerd)\//.test(name) && !fillings.has(name));
   draft(mayBeOnOtherWorkers ? cluster.workers.slice(1) : workersWithOwnValues(cluster));
 

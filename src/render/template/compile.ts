@@ -115,8 +115,9 @@ function parseProblem(error: unknown, kind: TemplateKind): TemplateProblem {
 }
 
 /**
- * Adds the names of the arguments to every helper call as `of`, because a helper only gets their values. Makes `values.a.b` one name
- * below `item`: Handlebars would throw an error without a place if `a` is missing.
+ * Rewrites the syntax tree for the helpers in helpers.ts:
+ * - Each call gets the names of its arguments in the option `of`, for error messages: a helper otherwise gets only their values.
+ * - `values.a.b` becomes `item["values.a.b"]`: Handlebars would throw an error without a place if `a` is missing.
  * @param loops the number of `each` blocks around it
  */
 function nameParams(program: hbs.AST.Program | undefined, loops: number): void {
@@ -129,6 +130,7 @@ function nameParams(program: hbs.AST.Program | undefined, loops: number): void {
 
     for (const path of params.filter(isPath)) {
       const parts = path.parts.length ? ['item', path.parts.join('.')] : ['item'];
+      // a name with more `../` than there are loops is redirected to a property that never exists, so that it is reported as missing
       Object.assign(path, path.depth > loops ? { depth: 0, parts: ['missing'] } : { parts });
     }
 
@@ -144,7 +146,7 @@ const isPath = (node: hbs.AST.Node): node is hbs.AST.PathExpression => node.type
 
 /**
  * The names in a template; `servers[].name` for a field of the items in a list.
- * @param lists those of the `each` blocks around it
+ * @param lists the names of the lists that the enclosing `each` blocks iterate over, outermost first
  */
 function usedNames(program: hbs.AST.Program | undefined, lists: readonly string[] = []): readonly string[] {
   return (program?.body ?? []).flatMap((node) => {

@@ -35,6 +35,7 @@ export function makeTemplate(source: Omit<Template, 'fill' | 'lastResult'> & Fil
   return {
     ...source,
     fill(view, scope) {
+      // if filling throws, the previous result must not remain
       last = undefined;
       last = fillTemplate(source, view, scope);
       return last.text;
@@ -59,7 +60,7 @@ export function fillTemplate(template: Fillable, view: object, scope: Scope): Fi
   try {
     const { text, lines } = readLineMarks(template.run({ item: names, state }));
     const quoted = insertValues(template, text, state);
-    // not earlier, because quoting adds warnings
+    // the warnings are collected after `insertValues`, because quoting adds some
     const warnings = [...state.warnings.values()].map(([{ of, line, column }, problem]) =>
       warningAt(templatePlace(file, line, column), `"${of}" ${problem}`),
     );
@@ -78,6 +79,7 @@ export function fillTemplate(template: Fillable, view: object, scope: Scope): Fi
   }
 }
 
+/** Removes the line marks, and returns for each line of the result the line of the template that it comes from. */
 function readLineMarks(marked: string): Pick<Filled, 'text' | 'lines'> {
   // line numbers and texts alternate in `parts`
   const [start = '', ...parts] = marked.split(LINE_MARKS);
@@ -112,6 +114,7 @@ function quotingFor({ kind, name, builtin }: Fillable, text: string, state: Fill
 const LONE_SURROGATE = /\p{Cs}/u;
 
 function insertValues(template: Fillable, text: string, state: FillState): string {
+  // each value still has a placeholder of one byte, which does not count
   let size = Buffer.byteLength(text) - state.insertions.length;
   checkSize(size, state.insertions.at(-1) ?? { value: '', of: '', line: 1, column: 1 });
   if (!state.insertions.length) return text;

@@ -18,7 +18,7 @@ export const FLAG_NAME = /^[a-z0-9][a-z0-9-]*$/;
 /** Stands for a value until the text around it is known, which determines the quoting. Text files cannot contain it. */
 export const SLOT = '\0';
 
-/** Marks the line of the template at which a text starts. Half of a surrogate pair cannot be in a text file. */
+/** Marks the line of the template at which a text starts. The marker is half of a surrogate pair, which no text file can contain. */
 export const lineMark = (line: number): string => `\udfff${line};`;
 export const LINE_MARKS = /\udfff(\d+);/gu;
 
@@ -43,7 +43,7 @@ export class FillError extends Error {
   }
 }
 
-/** A number whose text would change, such as `1.10` or `0644`. */
+/** A number that would be printed differently than the user wrote it, such as `1.10` or `0644`. */
 export class SpelledNumber {
   readonly value: number;
 
@@ -111,7 +111,7 @@ function countStep(state: FillState, argument: Argument): void {
   );
 }
 
-/** A helper whose arguments all have a value. */
+/** Wraps `run` as a Handlebars helper: adds name and place to each argument, and rejects arguments without a value. */
 const helper = (run: (given: Arguments, context: Context, options: HelperOptions) => string) =>
   function (this: Context, ...values: unknown[]): string {
     const options = values.pop() as HelperOptions;
@@ -133,7 +133,7 @@ function insert(state: FillState, argument: Argument): string {
   return SLOT;
 }
 
-/** Joins arguments to one text. Errors name the last argument that is a name. */
+/** Joins arguments to one text. For errors, the result has the name of the last argument that is not a literal. */
 function joinTexts(state: FillState, prefix: string, given: Arguments): Argument {
   const named = given.findLast(({ of }) => of !== '') ?? given[0];
   let value = prefix;
@@ -153,6 +153,7 @@ export const HELPERS = {
   yaml: emit,
   word: emit,
 
+  // lint.ts ensures that a value follows the name; the default of `first` only satisfies the compiler
   flag: helper(([name, first = name, ...rest], { state }) => {
     if (typeof name.value !== 'string' || !FLAG_NAME.test(name.value))
       throw new FillError(name, 'is not a flag name; write a name without dashes in front, such as "v"');

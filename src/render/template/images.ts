@@ -20,7 +20,7 @@ const releaseOf = (tag: string) => tag.replace(/^v|[-+_].*/g, '');
 
 /**
  * Warns about images in a template of the user that do not follow the cluster's versions.
- * @param view of a built-in template, with the images that it would use
+ * @param view the values for the built-in template, which include the images that it would use
  */
 export function checkImages(
   { file, text, lines }: Filled,
@@ -40,7 +40,7 @@ export function checkImages(
   const desiredFor = (name: string, isFirst: boolean) => {
     const sameName = desired.find((each) => each.name === name);
     if (sameName) return sameName;
-    // the component's image may have a different name
+    // if a desired image is not used, the first image of the template is taken for a renamed build of it
     if (isFirst && absent) return absent;
     if (!COMPONENT.test(name)) return undefined;
     return { tag: version.text, form: `{{yaml imageRepository "/${name}:" kubernetesVersion}}` };

@@ -21,7 +21,7 @@ export interface TemplateProblem {
   readonly message: string;
 }
 
-/** The tags of a template without its parser. A tag that is not closed ends with the text. */
+/** Finds unescaped tags without the parser: `{{!-- … --}}`, `{{! … }}` and all others. An unclosed tag extends to the end of the text. */
 export const TAGS = /(?<!(?<!\\)\\)\{\{(?:~?!--.*?(?:--~?\}\}|$)|~?!.*?(?:\}\}|$)|(?:"[^"\n]{0,200}"|.)*?(?:\}\}|$))/gs;
 
 export const COMMENT_TAG = /^\{\{~?!/;

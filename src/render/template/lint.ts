@@ -11,7 +11,7 @@ const YAML_BEFORE = /^ *(?:- +)*(?:(?:[\w./-]+|"[\w./ -]+"|\{\{yaml [^{}]*\}\}):
 const YAML_AFTER_KEY = /^:(?: |$)/;
 const LIST_ITEM = /^ *(?:- +)+$/;
 
-/** `this`, a name in the view, or one of `spec.values`; with `../` outside of an `each`, whose item is `..`. */
+/** A valid name: `this`, a name in the view, or `values.a.b`. Each leading `../` leaves one `each`; `..` is the item of the outer loop. */
 const PATH = /^(?:this|(?:\.\.\/)*(?:\.\.|[A-Za-z][\w-]*|values(?:\.[A-Za-z][\w-]*)+))$/;
 
 /**
@@ -134,6 +134,7 @@ function lintParams(node: hbs.AST.MustacheStatement | hbs.AST.BlockStatement, co
   const name = nameOf(node.path);
   const arity = count === 1 ? 'one value' : 'a name and a value';
   const isBlock = node.type === 'BlockStatement';
+  // more arguments are allowed if they join values with a literal text
   const isJoined = !isBlock && node.params.slice(count - 1).some(({ type }) => type === 'StringLiteral');
 
   const start = `${isBlock ? '#' : ''}${name}${count > 1 ? ' "name"' : ''}`;

@@ -63,7 +63,10 @@ const REWRITTEN_SHARE = 0.75;
 
 const mentions = (text: string, name: string) => new RegExp(`\\b${name}\\b`).test(text);
 
-/** @returns `changed`: the missing lines that belong to no ignored name and to no flag */
+/**
+ * Fills both templates, and finds the lines that only the original produces.
+ * @returns `omissions`: those lines that belong to a flag, or to a name of the view that the copy does not use; `changed`: the others
+ */
 function compareResults(template: Template, original: Template, { view, scope }: Filling) {
   const all = linesOf(original.fill(view, scope));
   // images have their own check
@@ -78,6 +81,7 @@ function compareResults(template: Template, original: Template, { view, scope }:
     return missing.filter((line) => affected.has(line));
   };
 
+  // a name in a comment, such as `{{! without NAME }}`, is omitted on purpose
   const comments = template.text?.match(/\{\{!.*?\}\}/gs)?.join() ?? '';
   const ignored = Object.entries(view).filter(([name]) => !template.names?.includes(name));
   const explained = new Set<string>();
@@ -122,7 +126,10 @@ function unlessInvalid<T>(make: () => T): T | undefined {
   }
 }
 
-/** Without indentation, list markers and comments. An environment variable is one line, because many have the same value. */
+/**
+ * The lines to compare, without indentation, list markers and comments. The name and value of an environment variable are joined to one
+ * line, because many variables have the same value.
+ */
 const linesOf = (text: string): readonly string[] =>
   text
     .replace(/- name: (\S+)\n +value: /g, '$1: ')

@@ -39,7 +39,7 @@ export interface Version {
   readonly replaces?: Version | undefined;
 }
 
-/** Warns if the original of a copy has changed, or the original of that one. */
+/** Warns if the original of a copy has changed. If the original is itself a copy, it is checked too. */
 export function checkOrigin(copy: Version): readonly Diagnostic[] {
   const recorded = readOrigin(copy.text ?? '');
   let original = copy.replaces;

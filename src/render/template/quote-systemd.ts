@@ -16,7 +16,7 @@ const UNITS =
   /^(?:After|Before|Wants|Requires|Requisite|BindsTo|PartOf|Upholds|Conflicts|On(?:Failure|Success)|Propagates\w+To|\w+PropagatedFrom|JoinsNamespaceOf|Unit|Slice|Service)$/;
 const COMMA_LIST = /^(?:CPUAffinity|NUMAMask|Options|\w*Allowed(?:CPUs|MemoryNodes))$/;
 
-/** The place of a slot in a unit. */
+/** The state of systemd's parser at a place in a unit. It decides how a value that is inserted there must be quoted. */
 interface Position {
   /** The name of the setting; undefined before its `=`. */
   key: string | undefined;
@@ -91,7 +91,7 @@ interface Slot extends Position {
   readonly after: string;
 }
 
-/** In a longer word, one character stands for each further value, because the word is searched again at each slot. */
+/** Beyond this length, `Position.word` gets a placeholder instead of each value, because the word is searched again at each slot. */
 const LONGEST_TRACKED_WORD = 200;
 
 /** The text up to the last line that has a setting or section header and is not continued. */
@@ -101,7 +101,7 @@ const COMPLETE_SETTINGS = /^.*\n[A-Za-z[][^\n]*[^\\\n]\n/s;
 export function quoteForSystemd(state: FillState): Quote {
   const at = { ...START };
   return (argument, before, after) => {
-    // only the last setting matters
+    // earlier settings do not affect the parser's state, so they are skipped
     const [skipped = ''] = COMPLETE_SETTINGS.exec(before) ?? [];
     if (skipped) Object.assign(at, START);
     for (const char of before.slice(skipped.length)) advance(at, char);
@@ -122,6 +122,7 @@ function quoteSlot(state: FillState, slot: Slot): string {
   if (slot.isComment) return systemdWord(texts.join(','));
   if (key === undefined) return quoteSetting(state, slot, texts.join(','));
 
+  // `%%` and `$$` are literal characters, which begin no expansion
   const openExpansion = COMMAND.test(key) ? /(?:%|\$\{?\w*)$/ : /%$/;
   if (slot.isEscaped || openExpansion.test(word.replace(/%%|\$\$/g, ' ')))
     throw new FillError(argument, 'would become part of a specifier, a variable or an escape; put a space before it');
@@ -140,6 +141,7 @@ function quoteSlot(state: FillState, slot: Slot): string {
   return items.map((text) => (ENVIRONMENT.test(key) ? quoteVariable(slot, text) : quoteValue(slot, text))).join(' ');
 }
 
+/** For a value in front of the `=`, where it would become the name of the setting. */
 function quoteSetting(state: FillState, { argument, isWord }: Slot, text: string): string {
   const problem = `would choose the setting; write its name in the template: Name={{word ${argument.of}}}`;
   if (!isWord || !PLAIN.test(text)) throw new FillError(argument, problem);
@@ -165,7 +167,7 @@ function quoteArgument(slot: Slot, text: string): string {
   if (!text && !word && !isWord) throw new FillError(argument, `is empty; put the line inside {{#if ${argument.of}}}`);
 
   const escaped = escapeText(slot, text);
-  // the prefix ":" turns off the substitution of variables (systemd.service(5))
+  // `$` is doubled, unless the program has the prefix ":", which turns off the substitution of variables (systemd.service(5))
   return /^[-@+!]*:/.test(first ?? '') ? escaped : escaped.replaceAll('$', '$$$$');
 }
 

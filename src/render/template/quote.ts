@@ -22,7 +22,7 @@ export type Quote = (argument: Argument, before: string, after: string) => strin
 
 /**
  * Quotes values for YAML.
- * @param text with slots; undefined if they are known to be complete values
+ * @param text the result with a `SLOT` for each value; undefined if every slot is known to be a complete YAML value
  */
 export function quoteForYaml(state: FillState, text: string | undefined): Quote {
   const places = text === undefined ? [] : findYamlPlaces(text);
@@ -76,11 +76,13 @@ function findYamlPlaces(text: string): readonly ('value' | 'block' | 'scalar')[]
   const places: ('value' | 'block' | 'scalar')[] = [];
   let isBlock = false;
   let isContent = false;
+  // each slot is put in quotes, so it is a separate token only if it is a complete value
   for (const token of new Lexer().lex(text.replaceAll(SLOT, `"${SLOT}"`))) {
     const scalarKind = isBlock ? 'block' : 'scalar';
     const place = token === `"${SLOT}"` ? 'value' : scalarKind;
     for (let i = token.indexOf(SLOT); i >= 0; i = token.indexOf(SLOT, i + 1)) places.push(place);
 
+    // a block lasts from its header, `|` or `>`, to the end of its content
     isBlock = !isContent && (isBlock || /^[|>]/.test(token));
     // the lexer puts this character before the content of a plain or block scalar
     isContent = token === '\x1f';
@@ -118,6 +120,7 @@ export function quoteForWords(state: FillState, name: string): Quote {
     if (OPEN_ESCAPE_OR_VARIABLE.test(start))
       throw new FillError(argument, 'would become part of a variable or an escape; put a space before it');
 
+    // a value may begin a line if it is the zone of a CoreDNS server block, or continues a shell command
     const isZone = name.endsWith('Corefile') && start === '' && /^[^\n]*\{ *\n/.test(after);
     const isContinued = name.endsWith('.sh') && before.endsWith(`\\\n${start}`);
     if (hasKeywords && !start.trim() && !isZone && !isContinued) checkFirstWord(state, argument, texts);
@@ -137,7 +140,7 @@ function checkFirstWord(state: FillState, argument: Argument, [text = '', second
   discourage(state, argument, problem);
 }
 
-/** In `{{word servers}}:53`, only the last item would get the port. */
+/** Joins a list with commas, but only after `=`: in `{{word servers}}:53`, only the last item would get the port. */
 function joinList(state: FillState, argument: Argument, start: string): string {
   if (textsOf(state, argument).length > 1 && !/=["']?$/.test(start))
     throw new FillError(

@@ -38,6 +38,7 @@ export async function fillSources(cluster: Cluster): Promise<FilledSources> {
   if (!cluster.sourceTemplates.length) return { cluster, names: [], diagnostics: [] };
 
   const { compiled, diagnostics } = await compileSources(cluster);
+  // by entry of the cluster file, and then by `cacheKey`
   const results = new Map<object, Map<string, readonly unknown[]>>();
 
   /** Records the problems of the template. Returns no entry after an error, or if the result is empty. */
@@ -59,6 +60,7 @@ export async function fillSources(cluster: Cluster): Promise<FilledSources> {
     node: ClusterNode,
     convert: (entry: T, filled: Filled, kind: TemplateKind) => T,
   ): readonly T[] => {
+    // an entry that is not a template for bootstrap is kept unchanged; one with an invalid template is left out
     if (!entry.template || !compiled.has(entry.template)) return [entry];
     const template = compiled.get(entry.template);
     if (!template) return [];
@@ -108,6 +110,7 @@ export async function fillSources(cluster: Cluster): Promise<FilledSources> {
 
 /** Nodes with the same values share the result, unless the template uses the names of a node. */
 function cacheKey(template: Fillable, node: ClusterNode): string {
+  // `isControlPlane` depends only on the role, which is part of the shared key
   const isPerNode = NODE_NAMES.some((name) => name !== 'isControlPlane' && template.names?.includes(name));
   if (isPerNode) return node.name;
   return [node.role, ...node.values.map(({ path, origin }) => path + JSON.stringify(origin))].join();
@@ -165,7 +168,7 @@ function checkJson({ file, text, lines }: Filled): void {
   try {
     JSON.parse(text);
   } catch (error) {
-    // the parser's message can quote secrets
+    // only the position is taken from the parser's message, because the rest can quote secrets
     const offset = Number(/at position (\d+)/.exec(String(error))?.[1] ?? 0);
     const place = templatePlace(file, lines[text.slice(0, offset).split('\n').length - 1] ?? 1, 1);
     throw placedError(
@@ -186,6 +189,7 @@ function toFile(file: NodeFile, filled: Filled, kind: TemplateKind): NodeFile {
   if (kind === 'json') checkJson(filled);
   if (kind === 'yaml') checkYaml(filled);
 
+  // a private key that came from a value makes the file secret, and readable only by its owner
   const hasNewKey = !file.sensitive && filled.text.includes('PRIVATE KEY');
   return {
     ...file,

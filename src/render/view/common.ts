@@ -65,7 +65,7 @@ export function hasApi({ controlPlaneNodes: nodes }: Pick<Cluster, 'controlPlane
   return nodes.length > 0;
 }
 
-/** The default version of an image that is not in Kubernetes' registry: mirrors must contain these images too. */
+/** An image that is not in Kubernetes' registry: from its own repository, or from a custom `imageRepository`, which must mirror it. */
 export function defaultImage({ imageRepository }: Pick<Cluster, 'imageRepository'>, name: ImageName): string {
   const { repository, tag } = VERSIONS.images[name];
   return `${imageRepository === 'registry.k8s.io' ? repository : imageRepository}/${name}:${tag}`;
@@ -193,7 +193,7 @@ export function isWithin(path: string, dir: string): boolean {
 
 /** Removes `..`, duplicate slashes and a trailing slash from a path. */
 export function normalPath(path: string): string {
-  // most paths are normal already, and each is compared with every mount
+  // a shortcut for paths that are normal already, because this runs for every path and mount
   if (/^(?:\/[^/.][^/]*)+$/.test(path)) return path;
   return normalize(path).replace(/(?<=.)\/$/, '');
 }

@@ -77,7 +77,7 @@ function apiServerView({ cluster, node }: ViewInput) {
 
 const DEFAULT_GRACE_PERIOD_SECONDS = 30;
 
-/** After the delay, open requests have the same time to finish as without one. */
+/** The pod's grace period is extended by the shutdown delay, so that open requests still have the default time to finish. */
 function shutdownView({ loadBalancer }: Cluster, { apiServer: { extraArgs } }: ClusterNode) {
   const own = argValue(extraArgs, SHUTDOWN_DELAY);
   // null means that the user has removed the flag
@@ -93,7 +93,7 @@ function shutdownView({ loadBalancer }: Cluster, { apiServer: { extraArgs } }: C
   };
 }
 
-/** The directory with the certificates and keys of a component; with those of an external etcd, the directory with all of them. */
+/** The host directory with a component's certificates. kube-apiserver gets all of `PKI` if the files for an external etcd are in it. */
 function pkiDir({ leastPrivilege, etcd }: Cluster, component: PodComponent): string {
   if (!leastPrivilege) return PKI;
 
@@ -113,7 +113,7 @@ function policyDirs(node: ClusterNode): readonly HostDir[] {
   return policyTemplates(node).size && !isMounted(node.apiServer, POLICIES) ? [{ name: 'policy', path: POLICIES }] : [];
 }
 
-/** If the container has a writable root file system, no volume is required, so the user decides. */
+/** The directory to mount for the audit log. Only spec.leastPrivilege needs one, because it makes the root file system read-only. */
 function auditLogDir({ leastPrivilege }: Cluster, node: ClusterNode): string | null {
   const file = argValue(node.apiServer.extraArgs, 'audit-log-path') ?? '';
   if (!leastPrivilege || !file.startsWith('/')) return null;
@@ -192,7 +192,7 @@ const API_SERVER_SOURCES: ViewSources<ReturnType<typeof apiServerView>> = {
   ...podSources({ firstOf: [['block', 'apiServer', 'extraArgs', 'bind-address'], ADDRESS] }, PORT),
 };
 
-/** kube-controller-manager and kube-scheduler authorize requests for metrics themselves, so they need no proxy. */
+/** With monitoring, kube-controller-manager and kube-scheduler listen on the node's address: they authorize requests without a proxy. */
 const listenAddress = ({ monitoring }: Cluster, node: ClusterNode) =>
   monitoring ? advertiseAddress(node) : '127.0.0.1';
 

@@ -45,7 +45,7 @@ export function kubeletDropInView(cluster: Cluster, node: ClusterNode) {
   const runsKubeVip = hasKubeVip(cluster) && node.role === 'control-plane';
 
   return {
-    // the API address that kube-vip sets on this node
+    // if set, the drop-in finds the network interface for this API address, and passes it to kube-vip
     balancerAddress: runsKubeVip && !isInterfaceKnown && endpoint ? endpoint.host : null,
     balancerFamily: endpoint?.host.includes(':') ? '-6' : '-4',
     // whether the node must forward packets between pods
@@ -69,7 +69,7 @@ export const KUBELET_DROP_IN_SOURCES: ViewSources<ReturnType<typeof kubeletDropI
   balancerFamily: [],
   forwards: [['spec', 'networking', 'plugin']],
   hostname: [['node', 'name']],
-  // depends only on whether there are control-plane nodes, which is obvious
+  // no single field sets it: it depends on whether there are control-plane nodes
   isJoined: [],
   nodeIPs: [['node', 'addresses']],
   nodeLabels: [['node', 'labels']],
@@ -93,7 +93,7 @@ export function podUrl({ serve }: Pick<Cluster, 'serve'>, { name, staticPods }: 
   };
 }
 
-/** Where `bootstrap serve` has the list of a node. */
+/** The URL path at which `bootstrap serve` publishes the pods of a node. */
 export const podsPath = (node: string): string => `/v1/nodes/${node}/pods`;
 
 /** The value of the header `Authorization` (RFC 6750, section 2.1). */

@@ -30,8 +30,8 @@ export interface Differences {
 }
 
 /**
- * Whether bootstrap intentionally uses a different value than kubeadm. With kubeadm each kube-apiserver connects only to the etcd
- * member on its own node, and stops watches without a grace period.
+ * Whether a difference in this flag is expected, and must not become a setting: the flags for etcd's first start, kubeadm's default
+ * for --etcd-servers, and the grace period for watches, which kubeadm does not set.
  */
 function isKubeadmsOwn(component: PodComponent, name: string, values: readonly string[] | undefined): boolean {
   if (component === 'etcd') return ONLY_AT_FIRST.has(name);
@@ -64,7 +64,7 @@ export function manifestDifferences(
   const here = (...rest: readonly Segment[]) => locate(found, ['spec', 'containers', index, ...rest]);
   const wanted = containerOf(data, component);
 
-  // in the spec and in a node's entry
+  // the path of the component's settings, both in the spec and in a node's entry
   const block = component === 'etcd' ? ['etcd', 'local'] : [BLOCK_OF[component]];
   const settings: FoundSetting[] = [];
   const add = (path: readonly string[], value: Json, at: Located) =>
@@ -86,7 +86,7 @@ export function manifestDifferences(
   const others = [
     ...differingKeys(container, wanted, COMPARED).map((key) => here(key)),
     ...differingKeys(below(pod, 'spec'), below(data, 'spec'), new Set(['containers', 'volumes']))
-      // only bootstrap's etcd manifest has it, kubeadm's does not
+      // a grace period that only bootstrap's manifest has is not a manual change
       .filter((key) => key !== GRACE_PERIOD || at(found, ['spec', key]) !== undefined)
       .map((key) => locate(found, ['spec', key])),
     ...sidecars.map((i) => locate(found, ['spec', 'containers', i])),
@@ -131,7 +131,7 @@ function sameEnv(found: JsonMap | undefined, wanted: JsonMap | undefined): boole
   return sameJson(byName(found), byName(wanted));
 }
 
-/** All additional volumes, if the cluster file lacks one: a list in the cluster file replaces the previous list completely. */
+/** If the node has a volume that the cluster file lacks: the complete new `extraVolumes`, because lists are replaced, not merged. */
 function volumeDifferences(component: PodComponent, found: JsonMap, data: JsonMap, node: ClusterNode) {
   const planned = mountsOf({ data, component });
   const types = new Map(
@@ -196,6 +196,7 @@ export function kubeletConfigDifferences(own: Tree, cluster: Json): readonly Fou
     onNode: Json | undefined,
     shared: Json | undefined,
   ): readonly FoundSetting[] => {
+    // kubeadm's choice of resolv.conf is not carried over, because bootstrap detects the file on each node
     if (sameJson(onNode, shared) || onNode === KUBEADM_RESOLV_CONF) return [];
     if (isMap(onNode) && (isMap(shared) || shared === undefined)) {
       const keys = new Set([...Object.keys(onNode), ...Object.keys(shared ?? {})]);

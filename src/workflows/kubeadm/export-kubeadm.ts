@@ -67,7 +67,7 @@ const EXPORT = [
   definePhase('finish', [approveKubeletCsrs, kubeadmObjects]),
 ];
 
-/** What kubeadm reads in the API. */
+/** Writes what kubeadm reads from the API: the CRI socket annotation of each Node, and the ConfigMap kubeadm-config. */
 function kubeadmObjects(input: TaskInput): PlannedTask {
   const { loaded, rendered } = input;
   const run = async ({ run, results }: TaskContext) => {

@@ -88,7 +88,7 @@ export async function readManagedCluster(
   });
   if (found) return { ...found, text };
 
-  // kubeadm manages the cluster again, so what the API has is out of date
+  // kubeadm manages the cluster again, so the files that were restored from the API are out of date
   await removeFiles(written);
   return undefined;
 }
@@ -106,7 +106,7 @@ export async function readKubeadmCluster(run: Run, space: Workspace, kubeconfig:
   const { text, diagnostics } = convertKubeadm(input);
   if (diagnostics.length) throw clusterFileError(first.file, diagnostics);
 
-  // errors are checked only after the settings of the nodes were added
+  // This first conversion is needed to connect to the nodes. It is checked only after the second one has added their settings.
   const loaded = await loadUnchecked(space, { set: [], profile: [] }, { text });
   const nodes = await readControlPlane(run, space, loaded, found.kubelet, found.generations);
   const conversion = convertKubeadm({ ...input, running: nodes.running });
@@ -167,7 +167,7 @@ async function readKubeadmObjects(api: ApiClient) {
 /**
  * The kubeadm configuration that would create this node.
  * @param server the mirror pod of its kube-apiserver
- * @param skipPhases for the first node; the others have joined
+ * @param skipPhases set only for the first node, which gets an InitConfiguration; the others get a JoinConfiguration
  */
 function nodeDocument(node: Node, server: Pod | undefined, skipPhases: readonly string[] | undefined): string {
   const addresses = nodeAddresses(node, 'InternalIP');

@@ -51,6 +51,7 @@ export function readControlPlane(
     run.step('reading the control-plane nodes', async () => {
       const scripts = { packageDir: space.packageDir, signal: run.signal };
       const agents = new Map([...transports].map(([name, transport]) => [name, openAgent(transport, scripts)]));
+      // undefined unless bootstrap already manages the nodes; then its result overrides the PKI below
       const managed = await readPkiOnNodes(cluster, [...agents.values()], generationsInApi);
 
       const nodes = await Promise.all(
@@ -207,7 +208,7 @@ function pkiOf(nodes: ReadonlyMap<string, ReadonlyMap<string, string>>): PkiSour
   };
 }
 
-/** After `export kubeadm`, the API still has the generations, and rejects a directory without them. */
+/** Adds the CA generations from the API, which keeps them after `export kubeadm`. A cluster directory without them would be rejected. */
 function withGenerations(source: PkiSource, generations: readonly Generation[]): PkiSource {
   if (!generations.length) return source;
 

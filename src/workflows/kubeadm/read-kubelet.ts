@@ -161,6 +161,7 @@ function commandNotCarried(kubelet: StartedKubelet): readonly NotCarried[] {
   if (![PROGRAM, '/bin/kubelet', 'kubelet'].includes(program))
     left.push({ at: placeOf(kubelet, 'ExecStart', EXEC_START), why: `bootstrap starts ${PROGRAM}, not ${program}` });
 
+  // systemd reads drop-ins in the order of their names, so an ExecStart in a later one would replace ours
   const laterDropIns = unitFilesIn(kubelet.files).filter(
     (path) => path.endsWith('.conf') && posix.basename(path) > posix.basename(KUBELET_DROP_IN),
   );
@@ -174,6 +175,7 @@ function commandNotCarried(kubelet: StartedKubelet): readonly NotCarried[] {
 }
 
 const flagPlace = (kubelet: StartedKubelet, name: string): Located =>
+  // `.` instead of each dash, because the flag may be written with underscores
   placeOf(kubelet, name, new RegExp(`-${name.replace(/\W/g, '.')}(?![a-z_-])`));
 
 /** The last line in the candidate files that matches and is not a comment; otherwise the command line. */

@@ -157,7 +157,8 @@ async function addPackages(
 
   const script = readScript(join(from.packageDir, 'templates/node/packages.sh'));
   const container = ['run', '--rm', '-i', '--platform', `linux/${from.architecture}`, from.distribution];
-  // a shell, because the packages can be larger than a buffer
+  // Runs podman, or else docker, and exits with 127 if both are missing. The shell redirects the output to a file, because the
+  // packages can be larger than a buffer.
   const line =
     'out=$1; shift; for e in podman docker; do ! command -v $e >/dev/null || exec $e "$@" >"$out"; done; exit 127';
   const file = join(dir, 'packages.tar');
@@ -215,6 +216,7 @@ async function pack(run: Run, dir: string, out: string, packageDir: string, blob
   if (isSea()) copyFileSync(process.execPath, program);
   else for (const name of PACKAGE) cpSync(join(packageDir, name), join(program, name), { recursive: true, filter });
 
+  // `images`, `files` and `new` are working files. Blobs need no hashing, because each is named after its SHA-256
   const others = readdirSync(dir, { recursive: true, encoding: 'utf8' }).filter(
     (path) => !/^(?:images|blobs|SHA256SUMS|files$|new$)/.test(path) && statSync(join(dir, path)).isFile(),
   );

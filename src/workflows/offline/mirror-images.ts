@@ -43,13 +43,14 @@ export async function planMirror(
   const copies = mirrored.flatMap(({ image, isGuessed = false }, i): readonly ImageCopy[] => {
     // both lists begin with the images that are not guessed, in the same order
     const from = fullImageName(isGuessed ? image : (originals[i]?.image ?? image));
-    // registries may delete images without a tag
+    // of `name:tag@digest`, the target keeps the tag, because registries may delete images without one
     const name = fullImageName(image.replace(/(:[\w.-]+)@\w+:\w+$/, '$1'));
     const followsImageRepository = from !== fullImageName(image);
     if (followsImageRepository) return [{ from, to: name, isGuessed }];
 
     const host = registryOf(from);
     if (host === registryOf(registry)) return [];
+    // whether a configured mirror is one that this command suggests, for the new registry or the current one
     const isOurs = (url: string) =>
       [registry, cluster.imageRepository].some((each) => url === mirrorOf(each, host).replace('/', '/v2/'));
     if (cluster.registries.mirrors.get(host)?.some((url) => !isOurs(url))) {
@@ -64,7 +65,7 @@ export async function planMirror(
   return { copies: withUniqueTargets(copies), registryMirrors: Object.fromEntries(mirrors), kept: [...kept] };
 }
 
-/** A tag belongs to the image that is pulled by it; other digests are stored without it. */
+/** If several images have the same target tag, the one that is pulled by that tag keeps it. The others are stored by digest only. */
 function withUniqueTargets(copies: readonly ImageCopy[]): readonly ImageCopy[] {
   const byTag = copies.filter(({ from }) => !from.includes('@'));
   const byDigest = copies.filter(({ from }) => from.includes('@'));

@@ -31,6 +31,7 @@ export async function compareWithEarlierRendering(
 
   let state: InputState = 'unchanged';
   for (const error of loaded.errors) {
+    // the lines that a value adds are found by rendering without it; if it adds none, nothing can be concluded
     const without = await renderWithout(error, space, options, loaded, rendered.identities);
     const found = without ? findAddedLines(root, rendered.placed, without) : [];
     if (found.includes(false)) return 'edited';

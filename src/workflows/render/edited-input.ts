@@ -24,7 +24,8 @@ export async function rejectionOfEdit(
 
   const state = await inputState(space, options, loaded);
   if (state === 'unchanged') return undefined;
-  // a pipeline whose checkout has no record must be able to commit renewed certificates, also those of its other clusters
+  // If it is unknown whether the input was edited, the command fails only for this cluster's own errors, and not if a renewal is due:
+  // a pipeline must be able to commit renewed certificates, also those of its other clusters.
   if (state === 'unknown' && (!loaded.hasOwnErrors || isRenewalDue(space, loaded, options))) return undefined;
   return clusterFileError(space.show(space.clusterFile), loaded.errors);
 }

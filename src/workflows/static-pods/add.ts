@@ -85,7 +85,7 @@ export function addPods(input: ChangeInput, manifest: Manifest, options: AddOpti
 }
 
 /**
- * @returns `pod`: the first one
+ * @returns all pods and errors of the manifest, and its first pod as `pod`
  * @throws BootstrapError if the manifest has no pod, or several for one `--name`
  */
 function readManifestPods(manifest: Manifest, options: AddOptions) {
@@ -128,7 +128,7 @@ function newEntry(
 /**
  * A manifest in the cluster directory is used directly; others are copied.
  * @param name of the copy: `default_static-web.yaml`
- * @returns the absolute path, the path as written in `source`, and whether it is not in the directory yet, or only as an earlier copy
+ * @returns `path`: absolute; `source`: as written in the cluster file; `isCopy`: whether that is the path of a copy, which may exist
  */
 function placeManifest({ dir, clusterFile }: Workspace, { path }: Manifest, name: string) {
   const base = dirname(clusterFile);
@@ -181,7 +181,7 @@ function notAddedError({ shown, text }: Manifest, diagnostics: readonly Diagnost
 }
 
 /**
- * Reports errors in the changed cluster file without lines that do not exist yet.
+ * Rewrites errors about the changed cluster file. That file is not saved, so they refer to "the new entry" instead of its lines.
  * @param entry index of the entry that is added or changed
  */
 function addDiagnostics(error: unknown, manifest: Manifest, current: CurrentFile, entry: number): unknown {

@@ -33,7 +33,7 @@ export interface Entry {
 }
 
 export interface FoundEntry extends Entry {
-  /** The nodes to change. All nodes of the entry, if the others get no pod from it. */
+  /** The nodes to change. If these are all nodes that get a pod from the entry, its nodes without a pod are included too. */
   readonly selected: readonly string[];
 }
 
@@ -87,7 +87,7 @@ export const placeOf = ({ at: { origin } }: Entry): string => describeOrigin(ori
 /**
  * Finds the entries for NAME: a pod, or the source of several pods. A single pod of a shared source cannot be selected, because
  * an entry applies to all of them.
- * @returns also their pods, and the name for messages: `default/static-web`, or the source of several pods
+ * @returns the entries, their pods, and as `podName` the name for messages: `default/static-web`, or the source of several pods
  * @throws BootstrapError `usage` with what to do
  */
 export function findEntries(
@@ -141,7 +141,7 @@ function ownPod(cluster: Cluster, entries: readonly Entry[], name: string): stri
     });
 
   if (!findPod(name, pods, [])) rejectPodOfProfile(cluster, name);
-  // a node name suffix is not removed here: a user who enters one does not mean all nodes
+  // no nodes are passed, so that `web-cp1` is not taken for `web`, which would change the pod on all nodes
   return podOfName(name, pods, []);
 }
 

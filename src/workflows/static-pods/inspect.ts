@@ -149,7 +149,7 @@ export function readPodLogs(run: Run, context: PodsContext, request: PodLogsRequ
       const since = await readAll(reached, pod, read, found);
       show({ pod, nodes: since });
 
-      // a container that is being restarted has no logs for a moment
+      // a container that is being restarted has no logs for a moment; its previous position is kept, so that no line is shown twice
       const before = new Map(found.map(({ node, logs }) => [node, logs]));
       found = since.map(({ node, logs }) => ({ node, logs: logs.length ? logs : (before.get(node) ?? []) }));
     }
