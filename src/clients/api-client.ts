@@ -103,19 +103,20 @@ export function buildApi(what: string, request: ApiClient['request']): Omit<ApiC
 
     list: async <T extends JsonMap>(path: ApiPath<T>, options: ListOptions = {}) => {
       const found: T[] = [];
-      let next: string | undefined;
-      let length = 0;
+      let continueToken: string | undefined;
+      let totalCharacters = 0;
       do {
         const limit = path === PATHS.nodes.all ? NODES_PAGE_ITEMS : PAGE_ITEMS;
-        const query = { limit, ...options.query, continue: next };
+        const query = { limit, ...options.query, continue: continueToken };
         const answer = await requestObject('GET', path, { ...options, query });
-        length += answer.text.length;
-        if (length > MAX_COLLECTION_CHARACTERS) throw new ProbeError(what, 'answer', `its list of ${path} is too long`);
+        totalCharacters += answer.text.length;
+        if (totalCharacters > MAX_COLLECTION_CHARACTERS)
+          throw new ProbeError(what, 'answer', `its list of ${path} is too long`);
 
         const page = bodyOf<List<T>>(answer);
         found.push(...(page?.items ?? []));
-        next = page?.metadata?.continue || undefined;
-      } while (next);
+        continueToken = page?.metadata?.continue || undefined;
+      } while (continueToken);
       return found;
     },
 
@@ -147,11 +148,11 @@ async function send(http: HttpClient, method: string, path: string, options: Api
   const given = Object.entries(query).filter(([, value]) => value !== undefined);
   const search = new URLSearchParams(given.map(([name, value]): [string, string] => [name, String(value)])).toString();
 
-  const kept: string[] = [];
+  const matchingLines: string[] = [];
   let take: ((pieces: AsyncIterable<Buffer>) => Promise<void>) | undefined;
   if (lines) {
     take = async (pieces) => {
-      for await (const line of linesOf(pieces)) if (lines.test(line)) kept.push(line);
+      for await (const line of linesOf(pieces)) if (lines.test(line)) matchingLines.push(line);
     };
   }
 
@@ -170,7 +171,7 @@ async function send(http: HttpClient, method: string, path: string, options: Api
   });
 
   // a response that was streamed to `take` has no text
-  const text = answer.text || kept.join('\n');
+  const text = answer.text || matchingLines.join('\n');
   return { ...answer, text, body: parseJson(text) };
 }
 

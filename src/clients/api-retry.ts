@@ -152,8 +152,8 @@ export function pendingIfSilent(error: unknown): CheckResult<FailedCheck> {
 /** Repeats a check until nothing is pending. A kube-apiserver that does not respond counts as pending. */
 export function poll(
   options: WaitOptions,
-  look: (call: CallOptions) => Promise<readonly Pending[]>,
+  check: (call: CallOptions) => Promise<readonly Pending[]>,
 ): Promise<readonly Pending[]> {
   const { signal } = options;
-  return waitFor<Pending>(() => look({ seconds: 15, signal }).then(checkResult).catch(pendingIfSilent), options);
+  return waitFor<Pending>(() => check({ seconds: 15, signal }).then(checkResult).catch(pendingIfSilent), options);
 }

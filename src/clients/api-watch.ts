@@ -39,7 +39,7 @@ export function watchObjects(
   return (onChange, signal) => {
     // all watches listen to this signal; 0 removes the limit above which Node.js warns about a leak
     setMaxListeners(0, signal);
-    const working = new Set<Selection>();
+    const activeWatches = new Set<Selection>();
     // Each line of a watch response is an event. This line filter reports each event, and tells the client to discard the line.
     const lines = {
       test() {
@@ -57,7 +57,7 @@ export function watchObjects(
       // without a resource version, the watch would begin with all existing objects
       if (!resourceVersion) return;
 
-      working.add(selection);
+      activeWatches.add(selection);
       // an object may have changed since the last check
       onChange();
       const query = { ...selectors, watch: true, resourceVersion };
@@ -69,14 +69,14 @@ export function watchObjects(
         const api = servers[tries % servers.length]?.api();
         await api?.then((client) => watch(client, selection)).catch(() => undefined);
 
-        const wasWorking = working.delete(selection);
-        if (wasWorking) onChange();
+        const wasActive = activeWatches.delete(selection);
+        if (wasActive) onChange();
         await pause(Math.min(FIRST_PAUSE_MS * 2 ** tries, LONGEST_PAUSE_MS), signal);
       }
     };
 
     for (const target of targets) void keepWatching(typeof target === 'string' ? selectionOf(target) : target);
-    return () => working.size === targets.length;
+    return () => activeWatches.size === targets.length;
   };
 }
 

@@ -58,11 +58,11 @@ export interface EtcdOptions {
  * @throws ProbeError `tls` if certificate, key or CA are invalid
  */
 export function openEtcd({ what, reach, tls }: EtcdOptions): HttpClient {
-  const client = tls && {
+  const clientTls = tls && {
     server: { ca: tls.ca, identity: tls.identity },
     client: { certificate: tls.cert, key: tls.key },
   };
-  return openHttp({ what, reach, tls: client });
+  return openHttp({ what, reach, tls: clientTls });
 }
 
 /** @throws ProbeError, like all functions here */
@@ -271,7 +271,7 @@ export async function readSnapshot(
 ): Promise<void> {
   const hash = createHash('sha256');
   // the last bytes are not hashed yet, because they may be the digest
-  let last: Buffer = Buffer.alloc(0);
+  let tail: Buffer = Buffer.alloc(0);
 
   await post(etcd, SNAPSHOT, {}, options, async (pieces) => {
     for await (const line of linesOf(pieces)) {
@@ -281,15 +281,15 @@ export async function readSnapshot(
       if (typeof blob !== 'string') throw callError(etcd, SNAPSHOT, below(message, 'error') ?? message);
 
       const piece = Buffer.from(blob, 'base64');
-      const all = Buffer.concat([last, piece]);
-      const end = Math.max(0, all.length - DIGEST_BYTES);
-      hash.update(all.subarray(0, end));
-      last = all.subarray(end);
+      const unhashed = Buffer.concat([tail, piece]);
+      const end = Math.max(0, unhashed.length - DIGEST_BYTES);
+      hash.update(unhashed.subarray(0, end));
+      tail = unhashed.subarray(end);
       await take(piece);
     }
   });
 
-  if (!hash.digest().equals(last))
+  if (!hash.digest().equals(tail))
     throw new ProbeError(etcd.what, 'answer', 'its snapshot is incomplete: it does not match its SHA-256');
 }
 
@@ -324,8 +324,8 @@ async function post(
 }
 
 function callError(etcd: HttpClient, method: string, answer: Json | undefined, otherwise = 'it gives no reason') {
-  const said = below(answer, 'message') ?? below(answer, 'error');
-  return new ProbeError(etcd.what, 'http', `${method} fails: ${typeof said === 'string' ? said : otherwise}`);
+  const reason = below(answer, 'message') ?? below(answer, 'error');
+  return new ProbeError(etcd.what, 'http', `${method} fails: ${typeof reason === 'string' ? reason : otherwise}`);
 }
 
 /** The gateway sends uint64 as strings, but does not guarantee it. Protobuf omits fields that are 0. */

@@ -41,7 +41,7 @@ const NOT_FOUND = failure(404, 'NotFound', 'not found');
  * @param guard without it, Helm can only read
  */
 export async function startProxy(api: ApiClient, guard: HelmGuard | undefined) {
-  const prefix = `/${randomBytes(24).toString('hex')}`;
+  const secretPrefix = `/${randomBytes(24).toString('hex')}`;
   const hidden = new Set(guard?.hidden?.map(decodeURIComponent));
 
   /** @returns undefined if the request may be forwarded */
@@ -75,12 +75,12 @@ export async function startProxy(api: ApiClient, guard: HelmGuard | undefined) {
 
   async function handle(incoming: IncomingMessage, outgoing: ServerResponse): Promise<void> {
     const { url = '', method = '', headers } = incoming;
-    if (!url.startsWith(`${prefix}/`)) {
+    if (!url.startsWith(`${secretPrefix}/`)) {
       outgoing.writeHead(403).end();
       return;
     }
 
-    const path = url.slice(prefix.length);
+    const path = url.slice(secretPrefix.length);
     const body = Buffer.concat(await incoming.toArray());
     const pathWithoutQuery = path.replace(/\?.*/s, '');
     const own = await intercept(method, pathWithoutQuery, body).catch((error: Error) =>
@@ -104,5 +104,5 @@ export async function startProxy(api: ApiClient, guard: HelmGuard | undefined) {
   const server = createServer((incoming, outgoing) => void handle(incoming, outgoing).catch(() => outgoing.destroy()));
   await once(server.listen(0, '127.0.0.1'), 'listening');
   const { port } = server.address() as AddressInfo;
-  return { url: `http://127.0.0.1:${port}${prefix}`, close: () => server.close().closeAllConnections() };
+  return { url: `http://127.0.0.1:${port}${secretPrefix}`, close: () => server.close().closeAllConnections() };
 }

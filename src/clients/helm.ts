@@ -35,9 +35,9 @@ export async function runHelm(
 ): Promise<string> {
   const dir = makeRunDir(process.env['XDG_RUNTIME_DIR']);
   const proxy = api && (await startProxy(api, guard));
-  const inherited = Object.keys(process.env).filter((name) => /^HELM_(?:KUBE|DRIVER|DEBUG)/.test(name));
+  const variablesToUnset = Object.keys(process.env).filter((name) => /^HELM_(?:KUBE|DRIVER|DEBUG)/.test(name));
   const env = {
-    ...Object.fromEntries(inherited.map((name) => [name, undefined])),
+    ...Object.fromEntries(variablesToUnset.map((name) => [name, undefined])),
     HELM_KUBEAPISERVER: proxy?.url,
     HELM_PLUGINS: join(dir, 'plugins'),
     KUBECACHEDIR: dir,
@@ -47,9 +47,9 @@ export async function runHelm(
   try {
     // without the line break, Helm 4 drops values whose length is a multiple of 4096 (helm/helm#32506)
     const input = values && Buffer.from(`${flowValue(values)}\n`);
-    const words = ['helm', ...args, ...(input ? ['--values=-'] : [])];
+    const command = ['helm', ...args, ...(input ? ['--values=-'] : [])];
     const options = { env, maxBytes: 256 * MEBIBYTE, ...(input && { input }), ...(signal && { signal }) };
-    const { status, stdout, stderr } = await runProgram(words, options);
+    const { status, stdout, stderr } = await runProgram(command, options);
     if (status === 0) return stdout.toString();
 
     if (signal?.aborted) throw new BootstrapError('failed', 'interrupted');
@@ -93,8 +93,8 @@ const TEXT_AROUND_ERROR = /^(?:.*?\n)??Error: (?:[A-Z]+ FAILED: )?|Use --debug f
 const QUOTED_OBJECT = /Invalid value: "(?:\{|map\[)(?:[^"\\]|\\.)*"/g;
 
 /** Helm's error without its warnings, and without the objects that the API server quotes if it rejects a patch. */
-function errorIn(stderr: string, url: string | undefined, secrets: readonly string[]): string {
-  const text = (url ? stderr.replaceAll(url, '') : stderr)
+function errorIn(stderr: string, proxyUrl: string | undefined, secrets: readonly string[]): string {
+  const text = (proxyUrl ? stderr.replaceAll(proxyUrl, '') : stderr)
     .replace(TEXT_AROUND_ERROR, '')
     .replace(QUOTED_OBJECT, 'Invalid value');
   return oneLine(withoutSecrets(text, secrets), 1000);

@@ -108,7 +108,7 @@ function headersFor({ tls }: HttpTarget, request: HttpRequest): Record<string, s
 /** The server has closed an idle connection before it was used again. */
 class StaleConnection extends ProbeError {}
 
-async function exchange(target: HttpTarget, request: HttpRequest, sent: ClientRequest): Promise<HttpAnswer> {
+async function exchange(target: HttpTarget, request: HttpRequest, outgoing: ClientRequest): Promise<HttpAnswer> {
   const { what, reach, tls } = target;
   const { signal, take } = request;
   const milliseconds = scaled(request.milliseconds);
@@ -117,26 +117,26 @@ async function exchange(target: HttpTarget, request: HttpRequest, sent: ClientRe
   let ready = false;
   let connection: Socket | undefined;
   let answered = false;
-  sent.on('socket', (socket) => {
+  outgoing.on('socket', (socket) => {
     connection = socket;
     // a request that waited for a free socket gets a used one, but reusedSocket is false then
-    ready = sent.reusedSocket || connected.has(socket);
+    ready = outgoing.reusedSocket || establishedSockets.has(socket);
     if (ready) return;
     socket.once(tls ? 'secureConnect' : 'connect', () => {
       ready = true;
-      connected.add(socket);
+      establishedSockets.add(socket);
     });
   });
   // prevents an unhandled 'error' event; the error is thrown where the response is awaited
-  sent.on('error', () => undefined);
+  outgoing.on('error', () => undefined);
 
-  const answer = async (timer: NodeJS.Timeout): Promise<HttpAnswer> => {
-    sent.end(request.body);
-    const [response] = (await once(sent, 'response')) as [IncomingMessage];
+  const sendAndRead = async (timer: NodeJS.Timeout): Promise<HttpAnswer> => {
+    outgoing.end(request.body);
+    const [response] = (await once(outgoing, 'response')) as [IncomingMessage];
     answered = true;
 
     const { statusCode: status = 0 } = response;
-    if (!take || status !== 200) return { status, text: await read(what, response) };
+    if (!take || status !== 200) return { status, text: await readBody(what, response) };
     await take(piecesOf(response, timer));
     return { status, text: '' };
   };
@@ -144,16 +144,16 @@ async function exchange(target: HttpTarget, request: HttpRequest, sent: ClientRe
   try {
     const timeoutError = () =>
       new ProbeError(what, 'timeout', `no answer within ${Math.round(milliseconds / 100) / 10} s`);
-    return await withTimeout(answer, milliseconds, timeoutError, signal);
+    return await withTimeout(sendAndRead, milliseconds, timeoutError, signal);
   } catch (error) {
-    sent.destroy();
+    outgoing.destroy();
     signal?.throwIfAborted();
     // an error while processing the response is not the server's failure
     if (error instanceof BootstrapError) throw error;
 
     const bytesRead = connection ? rawBytes(connection) : 0;
     const { problem, seen } = failureOf(error, { reach, identity: tls?.server?.identity, ready, bytesRead });
-    const isStale = sent.reusedSocket && problem === 'broken' && !answered;
+    const isStale = outgoing.reusedSocket && problem === 'broken' && !answered;
     throw isStale ? new StaleConnection(what, problem, seen) : new ProbeError(what, problem, seen);
   }
 }
@@ -184,7 +184,7 @@ async function withTimeout<T>(
 }
 
 /** Sockets that have finished connecting, including their TLS handshake. */
-const connected = new WeakSet<Socket>();
+const establishedSockets = new WeakSet<Socket>();
 
 /** The body in pieces; each one restarts the timeout. */
 async function* piecesOf(answer: IncomingMessage, timer: NodeJS.Timeout): AsyncGenerator<Buffer> {
@@ -210,7 +210,7 @@ export async function* linesOf(pieces: AsyncIterable<Buffer>): AsyncGenerator<st
 }
 
 /** @throws ProbeError if the body is too long */
-function read(what: string, response: IncomingMessage): Promise<string> {
+function readBody(what: string, response: IncomingMessage): Promise<string> {
   // not `for await`, which is slow to set up, and most responses are short
   return new Promise((resolve, reject) => {
     const parts: Buffer[] = [];
@@ -326,14 +326,14 @@ export async function servedCertificate(what: string, options: LeafOptions): Pro
   const socket = connectTo(reach, tlsSettings(what, { server: undefined, ...(client && { client }) }, name));
   // errors after the handshake do not matter
   socket.on('error', () => undefined);
-  const closed = async () => {
+  const failOnClose = async () => {
     await once(socket, 'close');
     throw Object.assign(new Error('closed'), { code: 'ECONNRESET' });
   };
 
   try {
     await withTimeout(
-      () => Promise.race([once(socket, 'secureConnect'), closed()]),
+      () => Promise.race([once(socket, 'secureConnect'), failOnClose()]),
       seconds * 1000,
       timeoutError,
       signal,

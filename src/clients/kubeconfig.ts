@@ -68,9 +68,9 @@ export function readKubeconfig(
   const ca = readPem(file, cluster, 'cluster', 'certificate-authority');
   if (!ca) throw fail(`has no certificate-authority for ${server}`);
 
-  const stored = credentialNameOf(user);
-  const cert = stored ? readStored?.(`${stored}.crt`) : readPem(file, user, 'user', 'client-certificate');
-  const key = stored ? readStored?.(`${stored}.key`) : readPem(file, user, 'user', 'client-key');
+  const storedName = credentialNameOf(user);
+  const cert = storedName ? readStored?.(`${storedName}.crt`) : readPem(file, user, 'user', 'client-certificate');
+  const key = storedName ? readStored?.(`${storedName}.key`) : readPem(file, user, 'user', 'client-key');
   if (!cert || !key) throw fail(`has no client certificate for ${server}`);
 
   // a URL has brackets around an IPv6 address

@@ -81,7 +81,7 @@ interface Failure {
 }
 
 const EXPIRED = 'CERT_HAS_EXPIRED';
-const OURS_EXPIRED = 'it rejects our client certificate as expired';
+const CLIENT_CERTIFICATE_EXPIRED = 'it rejects our client certificate as expired';
 
 /** OpenSSL's X509_V_ERR_… as named by Node. The code is part of the message, so that users can look it up. */
 const CERTIFICATE_ERRORS: Readonly<Record<string, string>> = {
@@ -103,7 +103,7 @@ const CERTIFICATE_ERRORS: Readonly<Record<string, string>> = {
 const ALERTS: readonly (readonly [RegExp, string])[] = [
   [/ALERT_UNKNOWN_CA|unknown ca/i, 'it does not trust the CA of our client certificate'],
   [/ALERT_(BAD_CERTIFICATE|UNSUPPORTED_CERTIFICATE)|bad certificate/i, 'it rejects our client certificate'],
-  [/ALERT_CERTIFICATE_EXPIRED|certificate expired/i, OURS_EXPIRED],
+  [/ALERT_CERTIFICATE_EXPIRED|certificate expired/i, CLIENT_CERTIFICATE_EXPIRED],
   [/ALERT_(CERTIFICATE_UNKNOWN|ACCESS_DENIED)|certificate unknown/i, 'it rejects our client certificate'],
   [/CERTIFICATE_REQUIRED|certificate required/i, 'it requires a client certificate'],
   [/WRONG_VERSION_NUMBER|wrong version number|PACKET_LENGTH_TOO_LONG|HTTP_REQUEST/i, 'it does not support TLS'],
@@ -153,7 +153,7 @@ function tlsFailure(code: string, message: string): Failure | undefined {
   const alert = ALERTS.find(([pattern]) => pattern.test(code) || pattern.test(message));
   const [, text = 'the TLS handshake failed'] = alert ?? [];
   const reason = code === 'EPROTO' ? reasonOf(message) : code;
-  return { problem: text === OURS_EXPIRED ? 'expired' : 'tls', seen: `${text} (${reason})` };
+  return { problem: text === CLIENT_CERTIFICATE_EXPIRED ? 'expired' : 'tls', seen: `${text} (${reason})` };
 }
 
 function closedConnectionFailure(code: string, message: string, { ready, bytesRead }: Progress): Failure {

@@ -27,17 +27,17 @@ export interface Bucket {
  */
 export async function listObjects(bucket: Bucket, prefix: string) {
   const objects: { readonly key: string; readonly bytes: number }[] = [];
-  let next = '';
+  let continuationToken = '';
   do {
-    const page = next ? `&continuation-token=${encodeURIComponent(next)}` : '';
-    const xml = await send(bucket, 'GET', `?list-type=2&prefix=${encodeURIComponent(prefix)}${page}`, text);
+    const pageParameter = continuationToken ? `&continuation-token=${encodeURIComponent(continuationToken)}` : '';
+    const xml = await send(bucket, 'GET', `?list-type=2&prefix=${encodeURIComponent(prefix)}${pageParameter}`, text);
     if (!xml.includes('<ListBucketResult'))
       throw new BootstrapError('failed', `${bucket.url} does not respond like an S3 bucket`);
 
     for (const entry of xml.split('<Contents>').slice(1))
       objects.push({ key: field(entry, 'Key'), bytes: Number(field(entry, 'Size')) });
-    next = field(xml, 'NextContinuationToken');
-  } while (next);
+    continuationToken = field(xml, 'NextContinuationToken');
+  } while (continuationToken);
   return objects;
 }
 

@@ -19,14 +19,14 @@ export function verifyServer(
 }
 
 /** Whether one of the trusted CAs has directly issued this server certificate, and both are valid by the rules of Go. */
-function isAcceptedByGo(der: Buffer | undefined, trusted: string): boolean {
+function isAcceptedByGo(der: Buffer | undefined, trustedPem: string): boolean {
   const [leaf] = der ? certificatesIn(pemOf('CERTIFICATE', der)) : [];
   if (!leaf || !isValidNow(leaf)) return false;
 
   const usages = ['serverAuth'] as const;
   // what the CA must be allowed to issue: any server certificate
   const issues = [{ path: '', usages, dnsNames: [], addresses: [] }];
-  return certificatesIn(trusted)
+  return certificatesIn(trustedPem)
     .filter((issuer) => isValidNow(issuer) && !judgeCertificate(issuer, { issues }).length)
     .some((issuer) => !judgeCertificate(leaf, { issuer, usages }).length);
 }

@@ -60,11 +60,11 @@ export async function isTokenAccepted(api: ObjectApi, token: SecretToken, option
 /** A copy of a valid token, signed with another key. If a server rejects it, it rejects the key, because nothing else differs. */
 export function resignToken(token: SecretToken, key: KeyObject, publicKey: KeyObject): SecretToken {
   const [, claims = ''] = token.reveal().split('.');
-  const digest = signatureDigest(key) ?? 'sha256';
+  const hashName = signatureDigest(key) ?? 'sha256';
   // RFC 7518 section 3.1: RS256, ES256, ES384 or ES512, as in kube-apiserver (pkg/serviceaccount/jwt.go)
-  const alg = `${key.asymmetricKeyType === 'rsa' ? 'RS' : 'ES'}${digest.slice('sha'.length)}`;
+  const alg = `${key.asymmetricKeyType === 'rsa' ? 'RS' : 'ES'}${hashName.slice('sha'.length)}`;
   const header = Buffer.from(JSON.stringify({ alg, kid: keyIdOf(publicKey) })).toString('base64url');
 
-  const signature = sign(digest, Buffer.from(`${header}.${claims}`), { key, dsaEncoding: 'ieee-p1363' });
+  const signature = sign(hashName, Buffer.from(`${header}.${claims}`), { key, dsaEncoding: 'ieee-p1363' });
   return new SecretToken(`${header}.${claims}.${signature.toString('base64url')}`);
 }

@@ -30,7 +30,7 @@ const PAUSE_MS = 5000;
  */
 export async function awaitLogins(nodes: readonly Machine[], options: LoginOptions): Promise<void> {
   const { seconds, acceptsNew, signal, onPending } = options;
-  if (acceptsNew) nodes.forEach(rejectChosenRecord);
+  if (acceptsNew) nodes.forEach(rejectKnownHostsOverrides);
 
   const end = performance.now() + seconds * 1000;
   const dir = makeRunDir(process.env['XDG_RUNTIME_DIR']);
@@ -61,7 +61,7 @@ export async function awaitLogins(nodes: readonly Machine[], options: LoginOptio
  * Rejects settings that decide where, or under which name, ssh records a host key. With them, an ssh_config from a pull request could
  * add a key for any host name, or a line to any file, such as authorized_keys.
  */
-function rejectChosenRecord({ ssh: { config = '', configFile } }: Machine): void {
+function rejectKnownHostsOverrides({ ssh: { config = '', configFile } }: Machine): void {
   const [, keyword] = /^[ \t]*(UserKnownHostsFile|HostKeyAlias)\b/im.exec(config) ?? [];
   if (keyword === undefined) return;
   const message = `--accept-new-host-keys: ${keyword} in ${configFile} would decide what ssh writes on this machine`;

@@ -193,24 +193,24 @@ export function parseFacts(output: string): NodeFacts {
   const hashes = new Map(
     [...output.matchAll(/^([0-9a-f]{64}) [ *]\.(\/[^\n]*)/gm)].map(([, hash = '', path = '']) => [path, hash]),
   );
-  const all = recordsIn(output);
-  const one = (name: string): Fields | undefined => all(name)[0];
-  const need = (name: string): Fields => one(name) ?? missing(name);
+  const records = recordsIn(output);
+  const firstRecord = (name: string): Fields | undefined => records(name)[0];
+  const requiredRecord = (name: string): Fields => firstRecord(name) ?? missing(name);
 
-  const [hostname = '', nanoseconds = '', bootId = ''] = need('node');
-  const [active = '', enabled = ''] = need('kubelet');
-  const [freeBytes, writable] = need('disk');
+  const [hostname = '', nanoseconds = '', bootId = ''] = requiredRecord('node');
+  const [active = '', enabled = ''] = requiredRecord('kubelet');
+  const [freeBytes, writable] = requiredRecord('disk');
   // every word is followed by a tab, so an empty last field is not a word; other words may be empty
-  const kubeletCommand = one('kubelet-command')?.filter((word, i, words) => word || i < words.length - 1);
+  const kubeletCommand = firstRecord('kubelet-command')?.filter((word, i, words) => word || i < words.length - 1);
 
-  const index = all('index').flatMap((fields) => readIndexLine(fields.join('\t')) ?? []);
+  const index = records('index').flatMap((fields) => readIndexLine(fields.join('\t')) ?? []);
   const owners = new Map(index.map(({ path, owner }) => [path, owner]));
-  const mayChown = need('owners')[0] === 'yes';
+  const mayChown = requiredRecord('owners')[0] === 'yes';
 
-  const [current] = one('current') ?? [];
-  const [instance] = one('instance') ?? [];
-  const [wanted = '', owner = '', path = ''] = one('shut-out') ?? [];
-  const failedRepairs = all('repair')
+  const [current] = firstRecord('current') ?? [];
+  const [instance] = firstRecord('instance') ?? [];
+  const [wanted = '', owner = '', path = ''] = firstRecord('shut-out') ?? [];
+  const failedRepairs = records('repair')
     .filter(([boot, revision]) => boot === bootId && revision === (current ?? '0'))
     .map(([, , action = '', problem = '', at = '']) => ({ action, problem, at }));
 
@@ -218,40 +218,40 @@ export function parseFacts(output: string): NodeFacts {
     hostname,
     clock: Number(BigInt(nanoseconds) / 1_000_000n),
     bootId,
-    needsReboot: one('reboot') !== undefined,
+    needsReboot: firstRecord('reboot') !== undefined,
     kubelet: { active, enabled },
-    ...readKubeletProcess(one('kubelet-process')),
+    ...readKubeletProcess(firstRecord('kubelet-process')),
     ...(kubeletCommand?.length && { kubeletCommand }),
     disk: { freeBytes: Number(freeBytes), writable: writable === 'yes' },
-    etcdData: all('etcd-data').map(([place = '']) => place),
+    etcdData: records('etcd-data').map(([place = '']) => place),
     ...(path && { shutOut: { path, owner, wanted } }),
-    files: new Map(all('stat').map((fields) => readStat(fields, hashes, owners, mayChown))),
-    manifests: all('manifest').map(([name = '']) => name),
-    revisions: all('revision')
+    files: new Map(records('stat').map((fields) => readStat(fields, hashes, owners, mayChown))),
+    manifests: records('manifest').map(([name = '']) => name),
+    revisions: records('revision')
       .map(readRevision)
       .sort((a, b) => a.number - b.number),
     current: current === undefined ? undefined : Number(current),
     index,
-    transaction: readTransaction(one('transaction')),
-    lock: readLock(one('lock')),
-    backup: readBackup(one('backup')),
-    ...readUploadFacts(one),
+    transaction: readTransaction(firstRecord('transaction')),
+    lock: readLock(firstRecord('lock')),
+    backup: readBackup(firstRecord('backup')),
+    ...readUploadFacts(firstRecord),
     ...(instance && /^\w+$/.test(instance) && { instance }),
-    restore: readRestore(one('restore')),
+    restore: readRestore(firstRecord('restore')),
     ...(failedRepairs.length > 0 && { failedRepairs }),
-    reverted: readReverted(one('reverted'), one('reverted-code')),
+    reverted: readReverted(firstRecord('reverted'), firstRecord('reverted-code')),
   };
 }
 
 /** Reads the facts about the bucket, with a function that returns the fields of the first line with a given name. */
 function readUploadFacts(
-  one: (name: string) => Fields | undefined,
+  firstRecord: (name: string) => Fields | undefined,
 ): Pick<NodeFacts, 'upload' | 'unrestorable' | 'directory' | 'pendingDirectory'> {
-  const upload = one('upload');
-  const [unrestorable] = one('unrestorable') ?? [];
-  const directory = one('directory');
-  const pending = one('pending/record');
-  const [problem = ''] = one('pending/problem') ?? [];
+  const upload = firstRecord('upload');
+  const [unrestorable] = firstRecord('unrestorable') ?? [];
+  const directory = firstRecord('directory');
+  const pending = firstRecord('pending/record');
+  const [problem = ''] = firstRecord('pending/problem') ?? [];
 
   return {
     ...(upload && { upload: readUpload(upload) }),
@@ -271,9 +271,9 @@ function readReverted(fields: Fields | undefined, [storedCode]: Fields = []): Re
   return { revision: Number(revision), at, why, ...(code && { code }) };
 }
 
-function readKubeletProcess([state = '', restarts = '', microseconds, uptime]: Fields = []) {
+function readKubeletProcess([state = '', restarts = '', startMicroseconds, uptimeSeconds]: Fields = []) {
   if (!restarts) return undefined;
-  const seconds = Number(uptime) - Number(microseconds) / 1e6;
+  const seconds = Number(uptimeSeconds) - Number(startMicroseconds) / 1e6;
   return { kubeletProcess: { isWaiting: state.startsWith('auto-restart'), restarts: Number(restarts), seconds } };
 }
 
@@ -291,17 +291,17 @@ function readStat(
   owners: ReadonlyMap<string, string>,
   mayChown: boolean,
 ): readonly [string, FileFacts] {
-  const [hex = '', user = '', group = '', uid = '', gid = '', shown = ''] = fields;
+  const [hexMode = '', user = '', group = '', uid = '', gid = '', dotPath = ''] = fields;
   // the script prints `./etc/x` for /etc/x
-  const path = shown.slice(1);
-  const bits = Number.parseInt(hex, 16);
+  const path = dotPath.slice(1);
+  const bits = Number.parseInt(hexMode, 16);
   const sha256 = hashes.get(path);
   const isFile = (bits & TYPE_BITS) === REGULAR && sha256 !== undefined;
 
-  const named = (name: string, id: string) => (name === 'UNKNOWN' ? id : name);
+  const nameOrId = (name: string, id: string) => (name === 'UNKNOWN' ? id : name);
   const wanted = owners.get(path);
   const isWanted = !mayChown || wanted === `${uid}:${gid}`;
-  const owner = isWanted ? (wanted ?? 'root:root') : `${named(user, uid)}:${named(group, gid)}`;
+  const owner = isWanted ? (wanted ?? 'root:root') : `${nameOrId(user, uid)}:${nameOrId(group, gid)}`;
 
   return [path, { type: isFile ? 'file' : 'other', sha256: isFile ? sha256 : '', mode: bits & 0o7777, owner }];
 }

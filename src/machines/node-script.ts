@@ -83,9 +83,9 @@ export function scriptCommand(
   payload: Buffer = Buffer.alloc(0),
 ): { readonly argv: readonly string[]; readonly input: Buffer } {
   // sudo does not pass the environment on
-  const factor = timeoutFactor() > 1 ? `${FACTOR_VARIABLE}=${timeoutFactor()}; ` : '';
-  const start = `${factor}s=$(dd bs=${script.length} count=1 iflag=fullblock status=none) && eval "$s"; exit 70`;
-  return { argv: ['sh', '-c', start, 'bootstrap', verb, ...args], input: Buffer.concat([script, payload]) };
+  const factorAssignment = timeoutFactor() > 1 ? `${FACTOR_VARIABLE}=${timeoutFactor()}; ` : '';
+  const loader = `${factorAssignment}s=$(dd bs=${script.length} count=1 iflag=fullblock status=none) && eval "$s"; exit 70`;
+  return { argv: ['sh', '-c', loader, 'bootstrap', verb, ...args], input: Buffer.concat([script, payload]) };
 }
 
 /** Where the scripts are, and what interrupts them. */
@@ -106,7 +106,7 @@ interface ScriptCall {
 }
 
 /** Verbs whose output ends with the line `end`. */
-const REPORTS = ['look', 'recheck', 'diagnose', 'probe', 'copied'];
+const VERBS_WITH_END_LINE = ['look', 'recheck', 'diagnose', 'probe', 'copied'];
 
 /** The lines of a script's output by their first word, with their other fields, which are separated by tabs. */
 export type Records = ReadonlyMap<string, readonly (readonly string[])[]>;
@@ -130,7 +130,7 @@ export async function runScript(
 
   const records = readRecords(stdout);
   if (status !== 0) throw scriptError(transport.node, `${name} ${verb}`, seconds, { status, stderr });
-  if (REPORTS.includes(verb) && !records.has('end'))
+  if (VERBS_WITH_END_LINE.includes(verb) && !records.has('end'))
     throw new BootstrapError('failed', `the output of ${name} ${verb} is incomplete`, { node: transport.node });
   return records;
 }
@@ -152,12 +152,17 @@ export function scriptError(
       hint: 'run the same command again to resume',
     });
 
-  const codes: Readonly<Record<number, ErrorCode>> = { 75: 'locked', 76: 'refused', 64: 'internal', 70: 'internal' };
+  const codeByExitStatus: Readonly<Record<number, ErrorCode>> = {
+    75: 'locked',
+    76: 'refused',
+    64: 'internal',
+    70: 'internal',
+  };
   const reported = stderr.trim().replaceAll(UNCHANGED_NODE, nothingChanged());
   // indented, so that its lines are not mistaken for our own
   const text =
     reported.replaceAll('\n', '\n  ') || `\`${command}\` failed with status ${status} on the node, without a message`;
-  return new BootstrapError(codes[status] ?? 'failed', text, { node });
+  return new BootstrapError(codeByExitStatus[status] ?? 'failed', text, { node });
 }
 
 function readRecords(output: Buffer | string): Records {
@@ -191,11 +196,11 @@ export async function sendInParts(
     offset += part.length;
   };
 
-  let length = 0;
+  let bytesRead = 0;
   for await (const piece of pieces) {
     buffered.push(piece);
-    length += piece.length;
-    if (length - offset >= PART_BYTES) await flush();
+    bytesRead += piece.length;
+    if (bytesRead - offset >= PART_BYTES) await flush();
   }
   if (buffered.length) await flush();
 }

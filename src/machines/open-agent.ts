@@ -159,7 +159,7 @@ export function openAgent(transport: Transport, options: AgentOptions): Complete
   };
 
   /** Runs a verb and parses its output. */
-  const ask = async <T>(
+  const callAndParse = async <T>(
     verb: Verb,
     parse: (output: Buffer) => T | Promise<T>,
     args: readonly string[] = [],
@@ -183,9 +183,14 @@ export function openAgent(transport: Transport, options: AgentOptions): Complete
   return {
     node,
     facts: ({ paths, etcdDataDir, manifestsDir }) =>
-      ask('facts', (output) => parseFacts(String(output)), [etcdDataDir, manifestsDir], pathLines(node, paths)),
+      callAndParse(
+        'facts',
+        (output) => parseFacts(String(output)),
+        [etcdDataDir, manifestsDir],
+        pathLines(node, paths),
+      ),
     read: batchRequests(async (paths) =>
-      ask('read', unpackNodeFiles, [], pathLines(node, paths), maxReadBytes(paths.length)),
+      callAndParse('read', unpackNodeFiles, [], pathLines(node, paths), maxReadBytes(paths.length)),
     ),
 
     async lock(who) {
@@ -209,7 +214,7 @@ export function openAgent(transport: Transport, options: AgentOptions): Complete
           .filter(({ sha256 }) => !sha256)
           .map(({ path, content }) => ({ path: `files${path}`, content })),
       ]);
-      return ask('stage', parseRevisionNumber, [token, digest, by], tar);
+      return callAndParse('stage', parseRevisionNumber, [token, digest, by], tar);
     },
 
     async activate(
@@ -261,7 +266,8 @@ export function openAgent(transport: Transport, options: AgentOptions): Complete
         if (!(error instanceof BootstrapError) || error.code !== 'unreachable') throw error;
       }),
 
-    remains: (etcdDataDir) => ask('remains', parseInstalledFiles, etcdDataDir === undefined ? [] : [etcdDataDir]),
+    remains: (etcdDataDir) =>
+      callAndParse('remains', parseInstalledFiles, etcdDataDir === undefined ? [] : [etcdDataDir]),
     reset: (what, etcdDataDir) => change('reset', what, ...(etcdDataDir === undefined ? [] : [etcdDataDir])),
 
     async pods() {
@@ -269,8 +275,8 @@ export function openAgent(transport: Transport, options: AgentOptions): Complete
       return records('pod').map(([pod = '', uid = '', , restarts]) => ({ pod, uid, restarts: Number(restarts) }));
     },
 
-    runtimePods: () => ask('runtime', (output) => parseRuntimePods(String(output))),
-    ends: async (uids) => (uids.length ? ask('ends', (output) => parseEnds(String(output)), uids) : []),
+    runtimePods: () => callAndParse('runtime', (output) => parseRuntimePods(String(output))),
+    ends: async (uids) => (uids.length ? callAndParse('ends', (output) => parseEnds(String(output)), uids) : []),
 
     async images(images, endpoint, settings) {
       const args = [endpoint, ...imageSources(settings)];
@@ -320,7 +326,7 @@ export function openAgent(transport: Transport, options: AgentOptions): Complete
       });
     },
 
-    trySnapshot: (sha256) => ask('try-snapshot', parseTriedSnapshot, [sha256]),
+    trySnapshot: (sha256) => callAndParse('try-snapshot', parseTriedSnapshot, [sha256]),
 
     async backups(directory) {
       const records = recordsIn(await call('list-backups', [directory]));
@@ -379,9 +385,9 @@ export function openAgent(transport: Transport, options: AgentOptions): Complete
 
     async containerLogs(pod, { lines, previous = false, container = '', after = [] }) {
       // up to where each log was already read
-      const read = after.map((log) => `container\t${log.container}\t${log.uid}\t${log.attempt}\t${log.size}\n`);
+      const positions = after.map((log) => `container\t${log.container}\t${log.uid}\t${log.attempt}\t${log.size}\n`);
       const args = [`${pod}-${node.toLowerCase()}`, String(lines), previous ? 'previous' : 'current', container];
-      return parseContainerLogs(String(await call('container-logs', args, Buffer.from(read.join('')))));
+      return parseContainerLogs(String(await call('container-logs', args, Buffer.from(positions.join('')))));
     },
   };
 }
@@ -403,7 +409,7 @@ function parseInstalledFiles(output: Buffer): InstalledFiles | undefined {
 
   return {
     files: records('file').map(([, path = '']) => path),
-    data: new Map(records('data').map(([path = '', size]) => [path, Number(size) * 1024])),
+    data: new Map(records('data').map(([path = '', kibibytes]) => [path, Number(kibibytes) * 1024])),
     kubelet: records('kubelet').length > 0,
     units: records('unit').map(([unit = '']) => unit),
   };
@@ -419,8 +425,9 @@ function parseTriedSnapshot(output: Buffer): TriedSnapshot {
 const maxReadBytes = (files: number): number => Math.min(64, 1 + 1.1 * files) * MEBIBYTE;
 
 function pathLines(node: string, paths: readonly string[]): Buffer {
-  const odd = paths.find((path) => /[\t\n\0]/.test(path));
-  if (odd !== undefined) throw new BootstrapError('refused', `${JSON.stringify(odd)} is not a valid path`, { node });
+  const invalid = paths.find((path) => /[\t\n\0]/.test(path));
+  if (invalid !== undefined)
+    throw new BootstrapError('refused', `${JSON.stringify(invalid)} is not a valid path`, { node });
   return Buffer.from(paths.map((path) => `${path}\n`).join(''));
 }
 

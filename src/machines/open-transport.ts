@@ -57,11 +57,11 @@ function localTransport(node: string): Transport {
 
     async run(argv, options) {
       const signal = AbortSignal.any([closed.signal, ...(options.signal ? [options.signal] : [])]);
-      const ran = await runOn(machine, await rootLink(), argv, { ...options, signal });
-      if (ran?.status !== undefined) return { status: ran.status, stdout: ran.stdout, stderr: ran.stderr };
+      const result = await runOn(machine, await rootLink(), argv, { ...options, signal });
+      if (result?.status !== undefined) return { status: result.status, stdout: result.stdout, stderr: result.stderr };
 
-      const message = `cannot run ${argv[0] ?? ''} on this machine: ${whyNoStatus(ran)}`;
-      throw new BootstrapError('unreachable', message, { node, timedOut: !ran });
+      const message = `cannot run ${argv[0] ?? ''} on this machine: ${whyNoStatus(result)}`;
+      throw new BootstrapError('unreachable', message, { node, timedOut: !result });
     },
 
     forward: async (host, port) => ({ host, port }),
@@ -75,9 +75,9 @@ function localTransport(node: string): Transport {
   };
 }
 
-function whyNoStatus(ran: ShellResult | undefined): string {
-  if (!ran) return 'it does not finish';
-  return lastLine(ran.stderr) || `terminated (${ran.localStatus ?? 'by a signal'})`;
+function whyNoStatus(result: ShellResult | undefined): string {
+  if (!result) return 'it does not finish';
+  return lastLine(result.stderr) || `terminated (${result.localStatus ?? 'by a signal'})`;
 }
 
 async function checkRoot(machine: RemoteMachine): Promise<{ readonly sudo: boolean }> {

@@ -186,36 +186,36 @@ async function copyFiles(
   onSent: (bytes: number) => void,
 ): Promise<void> {
   const records = await call('copied', [], Buffer.from(files.map(({ path }) => `${path}\n`).join('')));
-  const copied = new Map(records.get('copied')?.map(([path = '', size]) => [path, Number(size)]));
+  const bytesOnNode = new Map(records.get('copied')?.map(([path = '', size]) => [path, Number(size)]));
 
   let sent = 0;
-  let args: string[] = [];
-  let parts: Buffer[] = [];
+  let batchArgs: string[] = [];
+  let batchParts: Buffer[] = [];
   let batchBytes = 0;
-  const send = async () => {
-    if (batchBytes) await call('take', args, Buffer.concat(parts));
+  const sendBatch = async () => {
+    if (batchBytes) await call('take', batchArgs, Buffer.concat(batchParts));
     sent += batchBytes;
     onSent(sent);
 
-    args = [];
-    parts = [];
+    batchArgs = [];
+    batchParts = [];
     batchBytes = 0;
   };
 
   for (const { path, size, read } of files) {
     // only large files are resumed: a small file on the node may be a different one with the same name, from another bundle
-    let offset = size < PART_BYTES ? 0 : Math.min(copied.get(path) ?? 0, size);
+    let offset = size < PART_BYTES ? 0 : Math.min(bytesOnNode.get(path) ?? 0, size);
     sent += offset;
     while (offset < size) {
       const part = read(offset, Math.min(size - offset, PART_BYTES - batchBytes));
-      args.push(`bundle/${path}`, String(offset), String(part.length));
-      parts.push(part);
+      batchArgs.push(`bundle/${path}`, String(offset), String(part.length));
+      batchParts.push(part);
       offset += part.length;
       batchBytes += part.length;
-      if (batchBytes === PART_BYTES) await send();
+      if (batchBytes === PART_BYTES) await sendBatch();
     }
   }
-  await send();
+  await sendBatch();
 }
 
 /** The updates of a node's distribution (`templates/node/updates.sh`). `kept`: packages that keep their version. */

@@ -37,13 +37,13 @@ export async function inspectMachine(
   options: ScriptOptions,
 ): Promise<MachineReport> {
   const args = [socketPath(criSocket), name ?? '', ports.join(' '), peerList(peers), etcdDataDir ?? ''];
-  const sent = Date.now();
+  const sentAt = Date.now();
   const lines = await runScript(transport, options, { name: 'preflight.sh', verb: 'look', args, seconds: 60 });
 
   // the script reads the clock first, so the reading is close to the time at which the request was sent
   const [seconds, nanoseconds] = lines.get('clock')?.[0] ?? [];
   const clock = Number(seconds) * 1000 + Number(nanoseconds) / 1e6;
-  return { node: transport.node, lines, skew: clock - sent, uncertainty: Date.now() - sent };
+  return { node: transport.node, lines, skew: clock - sentAt, uncertainty: Date.now() - sentAt };
 }
 
 const socketPath = (endpoint: string): string => endpoint.replace(/^unix:\/\//, '');

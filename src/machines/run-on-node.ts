@@ -51,27 +51,27 @@ export function openLink(words: (line: string) => readonly string[], sudo: boole
 
     async run(request, ending = request.signal) {
       for (;;) {
-        const used = idle.pop();
+        const idleShell = idle.pop();
         let shell: Shell;
-        let ran: ShellResult;
+        let result: ShellResult;
         busy++;
         try {
-          shell = used ?? (await openShell(words, sudo));
-          ran = await shell.run(request);
+          shell = idleShell ?? (await openShell(words, sudo));
+          result = await shell.run(request);
         } finally {
           busy--;
         }
 
         // statuses from 124 on include timeouts and signals; such a command may have left processes that still write to its shell
-        const hasExitedNormally = ran.status !== undefined && ran.status < PROGRAM_STATUS.timedOut;
+        const hasExitedNormally = result.status !== undefined && result.status < PROGRAM_STATUS.timedOut;
         if (hasExitedNormally && !isClosed && !ending.aborted) idle.push(shell);
         else shell.close();
 
         const [wakeNext] = waiting;
         wakeNext?.();
 
-        const hasDiedWhileIdle = used !== undefined && !ran.began;
-        if (!hasDiedWhileIdle || ending.aborted) return ran;
+        const hasDiedWhileIdle = idleShell !== undefined && !result.began;
+        if (!hasDiedWhileIdle || ending.aborted) return result;
       }
     },
 
@@ -101,7 +101,7 @@ const running = new Set<Running>();
  * terminated if the node is reachable
  */
 export async function runOn(
-  party: RemoteMachine,
+  machine: RemoteMachine,
   link: Link,
   argv: readonly string[],
   options: RunOptions,
@@ -110,39 +110,39 @@ export async function runOn(
 
   const { input, signal, maxBytes = MEBIBYTE } = options;
   const seconds = scaled(options.seconds);
-  const silent = AbortSignal.timeout((seconds + scaled(GRACE_SECONDS)) * 1000);
-  const tooMuch = new AbortController();
-  const interrupted = AbortSignal.any([silent, tooMuch.signal, ...(signal ? [signal] : [])]);
+  const connectionTimeout = AbortSignal.timeout((seconds + scaled(GRACE_SECONDS)) * 1000);
+  const outputLimit = new AbortController();
+  const interrupted = AbortSignal.any([connectionTimeout, outputLimit.signal, ...(signal ? [signal] : [])]);
 
   // on an interruption, first terminate the command on the node, unless the connection is dead, and only then stop waiting for it
-  const local = new AbortController();
+  const localWait = new AbortController();
   const entry: Running = { link };
   const interrupt = () => {
-    const terminated = silent.aborted ? Promise.resolve() : terminateOnNode(entry);
-    void terminated.finally(() => local.abort());
+    const terminated = connectionTimeout.aborted ? Promise.resolve() : terminateOnNode(entry);
+    void terminated.finally(() => localWait.abort());
   };
   interrupted.addEventListener('abort', interrupt, { once: true });
   running.add(entry);
 
-  const began = performance.now();
+  const startedAt = performance.now();
   try {
     signal?.throwIfAborted();
     const onPids = (pids: readonly string[]) => {
       entry.pids = pids;
     };
-    const onTooMuch = () => tooMuch.abort();
-    const ran = await link.run(
-      { argv, input, seconds, signal: local.signal, maxBytes, onTooMuch, onPids },
+    const onTooMuch = () => outputLimit.abort();
+    const result = await link.run(
+      { argv, input, seconds, signal: localWait.signal, maxBytes, onTooMuch, onPids },
       interrupted,
     );
 
     signal?.throwIfAborted();
-    if (tooMuch.signal.aborted) throw outputTooLong(party, maxBytes);
-    if (silent.aborted) return undefined;
+    if (outputLimit.signal.aborted) throw outputTooLong(machine, maxBytes);
+    if (connectionTimeout.aborted) return undefined;
 
     // `timeout -k` is killed together with a command that ignores SIGTERM
-    const killed = ran.status === PROGRAM_STATUS.killed && performance.now() - began >= seconds * 1000;
-    return killed ? { ...ran, status: PROGRAM_STATUS.timedOut } : ran;
+    const killed = result.status === PROGRAM_STATUS.killed && performance.now() - startedAt >= seconds * 1000;
+    return killed ? { ...result, status: PROGRAM_STATUS.timedOut } : result;
   } finally {
     running.delete(entry);
     interrupted.removeEventListener('abort', interrupt);
@@ -216,14 +216,14 @@ export const rootCheckPassed = (mark: string): RegExp => new RegExp(`${mark}\\n(
 export function parseRootCheck(
   stdout: string,
   mark: string,
-  party: RemoteMachine,
+  machine: RemoteMachine,
 ): { readonly sudo: boolean } | undefined {
   const start = stdout.indexOf(`${mark}\n`);
   if (start < 0) return undefined;
 
-  const [way, user = '', ...sudoOutput] = stdout.slice(start + mark.length + 1).split('\n');
-  if (way === 'no') throw rootUnavailable(party, user, sudoOutput.join('\n').trim().split('\n').at(-1) ?? '');
-  return { sudo: way === 'sudo' };
+  const [method, user = '', ...sudoOutput] = stdout.slice(start + mark.length + 1).split('\n');
+  if (method === 'no') throw rootUnavailable(machine, user, sudoOutput.join('\n').trim().split('\n').at(-1) ?? '');
+  return { sudo: method === 'sudo' };
 }
 
 function rootUnavailable({ node, target }: RemoteMachine, user: string, sudoError: string): BootstrapError {

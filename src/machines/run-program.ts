@@ -101,10 +101,10 @@ async function start(words: readonly string[], { env, opensKeys, signal }: Progr
  */
 export async function runProgram(words: readonly string[], options: ProgramOptions = {}): Promise<ProgramResult> {
   const { input, maxBytes = MEBIBYTE } = options;
-  const full = new AbortController();
-  const signal = AbortSignal.any([full.signal, ...(options.signal ? [options.signal] : [])]);
+  const outputLimit = new AbortController();
+  const signal = AbortSignal.any([outputLimit.signal, ...(options.signal ? [options.signal] : [])]);
   const { child, ended } = await start(words, { ...options, signal }, input ? 'pipe' : 'ignore');
-  const output = collectOutput(child, maxBytes, () => full.abort());
+  const output = collectOutput(child, maxBytes, () => outputLimit.abort());
   child.stdin?.end(input);
 
   const kill = () => killLater(child);

@@ -168,12 +168,12 @@ export function runtimeWords(line: string): string {
 
 /** The header lines are bare words, which JSON lines never are. */
 function parseCrictl(lines: readonly string[]): readonly RuntimePod[] {
-  const start = lines.indexOf('pods');
-  const middle = lines.indexOf('containers');
-  if (start < 0 || middle < start) throw new Error('the output of crictl is incomplete');
+  const podsHeader = lines.indexOf('pods');
+  const containersHeader = lines.indexOf('containers');
+  if (podsHeader < 0 || containersHeader < podsHeader) throw new Error('the output of crictl is incomplete');
 
-  const sandboxes = itemsOf(lines.slice(start + 1, middle), 'items');
-  const containers = itemsOf(lines.slice(middle + 1), 'containers');
+  const sandboxes = itemsOf(lines.slice(podsHeader + 1, containersHeader), 'items');
+  const containers = itemsOf(lines.slice(containersHeader + 1), 'containers');
   const podKey = (sandbox: JsonMap) =>
     ['namespace', 'name', 'uid'].map((field) => textAt(sandbox, 'metadata', field)).join('/');
   // after a sandbox was re-created, for example by a reboot, the old one is still listed for a while
@@ -215,14 +215,14 @@ const containerName = (container: Json | undefined): string => textAt(container,
 
 function containerOf(container: JsonMap): RuntimeContainer {
   const startedAt = createdTime(container);
-  const counted = textAt(container, 'annotations', 'io.kubernetes.container.restartCount');
+  const restartCount = textAt(container, 'annotations', 'io.kubernetes.container.restartCount');
   return {
     name: containerName(container),
     id: textAt(container, 'id'),
     // CRI's ImageSpec: with containerd, `image` contains the image ID
     image: textAt(container, 'image', 'userSpecifiedImage') || textAt(container, 'image', 'image'),
     state: STATES.get(textAt(container, 'state')) ?? 'unknown',
-    restarts: /^\d+$/.test(counted) ? Number(counted) : numberAt(container, 'metadata', 'attempt'),
+    restarts: /^\d+$/.test(restartCount) ? Number(restartCount) : numberAt(container, 'metadata', 'attempt'),
     ...(startedAt !== undefined && { startedAt }),
   };
 }

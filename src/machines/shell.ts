@@ -86,17 +86,17 @@ export function attachShell(child: Program, key: string): Shell {
   const { stdin, stdout, stderr } = child;
   let localStatus: number | null | undefined;
   // set by each `run`; called when its command or the local process has ended
-  let onEnd = () => {};
-  const ended = (status: number | null) => {
+  let stopWaiting = () => {};
+  const onProcessExit = (status: number | null) => {
     localStatus ??= status;
-    onEnd();
+    stopWaiting();
   };
-  child.on('close', ended).on('error', () => ended(PROGRAM_STATUS.notFound));
+  child.on('close', onProcessExit).on('error', () => onProcessExit(PROGRAM_STATUS.notFound));
 
   async function run({ argv, input, seconds, signal, maxBytes, onTooMuch, onPids }: ShellRequest) {
     const mark = newMark();
-    const end = new RegExp(`${mark} end (\\d+)\\n`);
-    const pids = new RegExp(`${mark} pids (\\d+ \\d+)\\n`);
+    const endLine = new RegExp(`${mark} end (\\d+)\\n`);
+    const pidsLine = new RegExp(`${mark} pids (\\d+ \\d+)\\n`);
     const unfinished = new Set([stdout, stderr]);
     let began = false;
 
@@ -109,7 +109,7 @@ export function attachShell(child: Program, key: string): Shell {
 
     const finish = (stream: Readable) => {
       const wasUnfinished = unfinished.delete(stream);
-      if (wasUnfinished && !unfinished.size) onEnd();
+      if (wasUnfinished && !unfinished.size) stopWaiting();
     };
 
     const collect = (stream: Readable) => {
@@ -123,40 +123,40 @@ export function attachShell(child: Program, key: string): Shell {
         tail = tail.slice(-2 * mark.length) + chunk.toString('latin1');
 
         acknowledgeStart(stream, tail);
-        const found = pids.exec(tail)?.[1];
+        const found = pidsLine.exec(tail)?.[1];
         if (found) onPids(found.split(' '));
 
         if (bytes > maxBytes) {
           stream.destroy();
           onTooMuch();
-        } else if (end.test(tail)) {
+        } else if (endLine.test(tail)) {
           finish(stream);
         }
       });
       return chunks;
     };
 
-    const out = collect(stdout);
-    const error = collect(stderr);
+    const stdoutChunks = collect(stdout);
+    const stderrChunks = collect(stderr);
     // the block size and the number of blocks for `dd`
     const size = input?.length ? [input.length, 1] : [1, 0];
     const words = [mark, seconds, ...size, ...argv.map(encodeArgument)].map(String);
     stdin.write(`${key} ${shellLine(words, false)}\n`);
 
     await new Promise<void>((resolve) => {
-      onEnd = () => resolve();
-      signal.addEventListener('abort', onEnd);
+      stopWaiting = () => resolve();
+      signal.addEventListener('abort', stopWaiting);
       if (localStatus !== undefined) resolve();
     });
-    signal.removeEventListener('abort', onEnd);
+    signal.removeEventListener('abort', stopWaiting);
     for (const stream of [stdout, stderr]) stream.removeAllListeners('data');
 
-    const text = Buffer.concat(error).toString('utf8');
+    const stderrText = Buffer.concat(stderrChunks).toString('utf8');
     return {
       began,
-      status: unfinished.size ? undefined : Number(end.exec(text)?.[1]),
-      stdout: betweenMarks(mark, Buffer.concat(out)),
-      stderr: String(betweenMarks(mark, Buffer.from(text.replace(pids, '')))).replace(/\n+$/, ''),
+      status: unfinished.size ? undefined : Number(endLine.exec(stderrText)?.[1]),
+      stdout: betweenMarks(mark, Buffer.concat(stdoutChunks)),
+      stderr: String(betweenMarks(mark, Buffer.from(stderrText.replace(pidsLine, '')))).replace(/\n+$/, ''),
       localStatus,
     };
   }

@@ -65,15 +65,18 @@ const NOT_SHARED = ['ControlPath=none'];
  */
 function connectCommand(ssh: SshSettings, words: readonly string[], sharing: readonly string[], line: string) {
   const common = [...words, '-T', ...asOptions(...commonOptions())];
-  const own = asOptions(...sharing, ...jump(ssh, common));
-  return ['ssh', ...settings(ssh, absolute), ...common, ...own, '--', ssh.host, line];
+  const own = asOptions(...sharing, ...jumpOptions(ssh, common));
+  return ['ssh', ...settingArguments(ssh, absolute), ...common, ...own, '--', ssh.host, line];
 }
 
 /** Connects through the jump host with a ProxyCommand: `ssh -J` would pass on neither the key nor the `common` options. */
-function jump({ jumpHost, configFile, identityFile }: SshSettings, common: readonly string[]): readonly string[] {
+function jumpOptions(
+  { jumpHost, configFile, identityFile }: SshSettings,
+  common: readonly string[],
+): readonly string[] {
   if (!jumpHost) return [];
 
-  const words = ['ssh', ...settings({ ...jumpHost, configFile, identityFile: undefined }, absolute)];
+  const words = ['ssh', ...settingArguments({ ...jumpHost, configFile, identityFile: undefined }, absolute)];
   if (identityFile !== undefined) words.push('-i', absolute(identityFile));
   words.push(...common, ...asOptions(...NOT_SHARED));
 
@@ -97,7 +100,14 @@ export const exitSshCommand = (paths: SshPaths, { host }: SshSettings): readonly
 /** A command for the user to connect to the same host with the same options. */
 export function sshForPeople(ssh: SshSettings, ...options: readonly string[]): string {
   const jumping = ssh.jumpHost ? ['-J', targetOf(ssh.jumpHost)] : [];
-  const words = ['ssh', ...asOptions(...options), ...settings(ssh, (path) => path), ...jumping, ssh.host, 'true'];
+  const words = [
+    'ssh',
+    ...asOptions(...options),
+    ...settingArguments(ssh, (path) => path),
+    ...jumping,
+    ssh.host,
+    'true',
+  ];
   return words.map(shellQuoted).join(' ');
 }
 
@@ -110,7 +120,7 @@ export function targetOf({ user, host, port }: Pick<SshSettings, 'user' | 'host'
   return `${login}${address}:${port}`;
 }
 
-function settings({ configFile, port, user, identityFile }: SshSettings, path: (path: string) => string) {
+function settingArguments({ configFile, port, user, identityFile }: SshSettings, path: (path: string) => string) {
   const words: string[] = [];
   if (configFile !== undefined) words.push('-F', path(configFile));
   if (port !== undefined) words.push('-p', String(port));

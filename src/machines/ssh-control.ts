@@ -70,10 +70,12 @@ const firstMessageBytes = (bytes: Buffer): number =>
   bytes.length < LENGTH_BYTES ? LENGTH_BYTES : LENGTH_BYTES + bytes.readUInt32BE();
 
 function message(...fields: readonly (number | string)[]): Buffer {
-  const encoded = fields.map((each) => (typeof each === 'number' ? uint(each) : prefixLength(Buffer.from(each))));
+  const encoded = fields.map((each) =>
+    typeof each === 'number' ? uint32BigEndian(each) : prefixLength(Buffer.from(each)),
+  );
   return prefixLength(Buffer.concat(encoded));
 }
 
-const prefixLength = (bytes: Buffer): Buffer => Buffer.concat([uint(bytes.length), bytes]);
+const prefixLength = (bytes: Buffer): Buffer => Buffer.concat([uint32BigEndian(bytes.length), bytes]);
 
-const uint = (value: number): Buffer => Buffer.from(value.toString(16).padStart(8, '0'), 'hex');
+const uint32BigEndian = (value: number): Buffer => Buffer.from(value.toString(16).padStart(8, '0'), 'hex');

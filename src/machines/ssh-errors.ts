@@ -90,15 +90,15 @@ const HINTS: readonly (readonly [pattern: RegExp, hint: string])[] = [
   [/ssh: (?:command )?not found/, 'install the OpenSSH client on this machine'],
 ];
 
-export function connectError(party: RemoteMachine, ssh: SshSettings, output: string): BootstrapError {
+export function connectError(machine: RemoteMachine, ssh: SshSettings, output: string): BootstrapError {
   const text = output.replaceAll('\r', '').trim();
-  const target = ssh.jumpHost ? `${party.target} through ${targetOf(ssh.jumpHost)}` : party.target;
+  const target = ssh.jumpHost ? `${machine.target} through ${targetOf(ssh.jumpHost)}` : machine.target;
 
   for (const { pattern, means } of KNOWN) {
     const found = pattern.exec(text);
     if (!found) continue;
     const { what, hint } = means(found, ssh, text);
-    return unreachable(party, `cannot connect to ${target}: ${what}`, hint);
+    return unreachable(machine, `cannot connect to ${target}: ${what}`, hint);
   }
 
   for (const [pattern, hint] of HINTS) {
@@ -106,11 +106,11 @@ export function connectError(party: RemoteMachine, ssh: SshSettings, output: str
     if (!line) continue;
     // a timeout in the banner exchange means a slow machine, since it has accepted the connection; otherwise it is probably down
     const timedOut = line.includes('banner exchange');
-    return unreachable(party, `cannot connect to ${target}: ${line.trim().replace(/^ssh: /, '')}`, hint, timedOut);
+    return unreachable(machine, `cannot connect to ${target}: ${line.trim().replace(/^ssh: /, '')}`, hint, timedOut);
   }
 
   const why = lastLine(text) || 'ssh printed no reason';
-  return unreachable(party, `cannot connect to ${target}: ${why}`, `try: ${sshForPeople(ssh)}`);
+  return unreachable(machine, `cannot connect to ${target}: ${why}`, `try: ${sshForPeople(ssh)}`);
 }
 
 const PERMANENT_ERRORS =

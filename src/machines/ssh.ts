@@ -36,7 +36,7 @@ const MAX_SESSIONS = 8;
 /** Less than the minute after which ssh closes an unused connection. */
 const HEARTBEAT_MS = 20_000;
 
-const open = new Set<SshTransport>();
+const openTransports = new Set<SshTransport>();
 
 /** A node through the system's OpenSSH: one shared connection, opened on first use and reopened if it breaks. */
 export class SshTransport implements Transport {
@@ -46,11 +46,11 @@ export class SshTransport implements Transport {
   readonly #dir: string;
   readonly #slots = new Semaphore(MAX_SESSIONS);
   readonly #closing = new AbortController();
-  readonly #beat: NodeJS.Timeout;
+  readonly #heartbeat: NodeJS.Timeout;
   #connecting: Promise<SshConnection> | undefined;
   #connection: SshConnection | undefined;
   /** Without a connection: `performance.now()` when the last one still worked. */
-  #heardAt = 0;
+  #lastAliveAt = 0;
 
   /** @param dir private directory for sockets, with a short path (`makeRunDir`) */
   constructor({ name, ssh }: Pick<ClusterNode, 'name' | 'ssh'>, dir: string) {
@@ -58,8 +58,8 @@ export class SshTransport implements Transport {
     this.target = targetOf(ssh);
     this.#ssh = ssh;
     this.#dir = dir;
-    this.#beat = setInterval(() => void this.#forgetIfDead(), HEARTBEAT_MS).unref();
-    open.add(this);
+    this.#heartbeat = setInterval(() => void this.#forgetIfDead(), HEARTBEAT_MS).unref();
+    openTransports.add(this);
   }
 
   async connect(signal: AbortSignal): Promise<void> {
@@ -78,7 +78,7 @@ export class SshTransport implements Transport {
 
     if (ran && wasNeverSent(ran)) {
       // if the connection is alive, it had no free session: sshd is configured with fewer than the default
-      if (await connection.isAlive()) return this.#runAlone(connection, argv, options);
+      if (await connection.isAlive()) return this.#runUnshared(connection, argv, options);
       if (tries > 1) {
         this.#forget(connection);
         return this.#run(argv, options, tries - 1);
@@ -86,19 +86,23 @@ export class SshTransport implements Transport {
     }
 
     this.#forget(connection);
-    throw this.#broken(ran, argv, options);
+    throw this.#noStatusError(ran, argv, options);
   }
 
-  async #runAlone(connection: SshConnection, argv: readonly string[], options: RunOptions): Promise<CommandResult> {
+  async #runUnshared(connection: SshConnection, argv: readonly string[], options: RunOptions): Promise<CommandResult> {
     const ran = await runOn(this, connection.links.direct, argv, options);
     if (ran?.status !== undefined) return outcome(ran, ran.status);
     if (ran?.began === false && ran.localStatus === PROGRAM_STATUS.sshFailed)
       throw connectError(this, this.#ssh, ran.stderr);
-    throw this.#broken(ran, argv, options);
+    throw this.#noStatusError(ran, argv, options);
   }
 
   /** @param ran undefined if nothing was received */
-  #broken(ran: ShellResult | undefined, [program = '']: readonly string[], { seconds }: RunOptions): BootstrapError {
+  #noStatusError(
+    ran: ShellResult | undefined,
+    [program = '']: readonly string[],
+    { seconds }: RunOptions,
+  ): BootstrapError {
     if (ran && !ran.began && ran.localStatus !== PROGRAM_STATUS.sshFailed) {
       const why = lastLine(ran.stderr) || `status ${ran.localStatus}`;
       return unreachable(this, `${this.target} cannot run ${program}: ${why}`);
@@ -123,38 +127,38 @@ export class SshTransport implements Transport {
   async monitor(timeout: number, signal: AbortSignal): Promise<void> {
     const seconds = scaled(timeout);
     const began = performance.now();
-    const remainingMs = () => Math.ceil(Math.max(began, this.#heardAt) + seconds * 1000 - performance.now());
-    let last: BootstrapError | undefined;
+    const remainingMs = () => Math.ceil(Math.max(began, this.#lastAliveAt) + seconds * 1000 - performance.now());
+    let lastError: BootstrapError | undefined;
 
     for (; !signal.aborted; await pause(1000, signal)) {
       await this.#forgetIfDead();
       if (this.#connection) continue;
 
       await this.#connected(AbortSignal.timeout(Math.max(0, remainingMs()))).catch((error: unknown) => {
-        if (error instanceof BootstrapError) last = error;
+        if (error instanceof BootstrapError) lastError = error;
       });
       if (this.#connection || signal.aborted || remainingMs() > 0) continue;
 
-      const reason = last ? `: ${last.text}` : '';
-      const error = unreachable(this, `no response for ${seconds} s${reason}`, undefined, last?.timedOut);
+      const reason = lastError ? `: ${lastError.text}` : '';
+      const error = unreachable(this, `no response for ${seconds} s${reason}`, undefined, lastError?.timedOut);
       this.#closing.abort(error);
       throw error;
     }
   }
 
   async close(): Promise<void> {
-    clearInterval(this.#beat);
+    clearInterval(this.#heartbeat);
     this.#closing.abort(unreachable(this, `the connection to ${this.target} is closed`));
     await this.#connecting?.catch(() => {});
     await this.#connection?.exit();
     this.#connection = undefined;
-    open.delete(this);
+    openTransports.delete(this);
   }
 
   /** Closes synchronously, for a signal handler. */
   closeNow(): void {
     this.#connection?.exitNow();
-    open.delete(this);
+    openTransports.delete(this);
   }
 
   /** Concurrent callers share one connection. */
@@ -178,7 +182,7 @@ export class SshTransport implements Transport {
     if (this.#connection === connection) {
       this.#connection = undefined;
       const silentMs = connection.hasTimedOut() ? scaled(KEEPALIVE_SECONDS) * 1000 : 0;
-      this.#heardAt = performance.now() - silentMs;
+      this.#lastAliveAt = performance.now() - silentMs;
     }
     void connection.exit();
   }
@@ -190,7 +194,7 @@ export class SshTransport implements Transport {
 }
 
 export function closeSshNow(): void {
-  for (const transport of open) transport.closeNow();
+  for (const transport of openTransports) transport.closeNow();
 }
 
 const outcome = ({ stdout, stderr }: ShellResult, status: number): CommandResult => ({ status, stdout, stderr });
@@ -211,32 +215,37 @@ function unlessAborted<T>(promise: Promise<T>, signal: AbortSignal): Promise<T> 
 export const LOGIN_SECONDS = 60;
 
 /** Gives each socket of this process its own name. */
-let count = 0;
+let socketCount = 0;
 
 /** An ssh process in the background that other ssh processes share, with its forwarded ports. */
 class SshConnection {
-  readonly #party: RemoteMachine;
+  readonly #machine: RemoteMachine;
   readonly #ssh: SshSettings;
   readonly #paths: SshPaths;
   readonly #dir: string;
   readonly #forwards = new Map<string, Promise<string>>();
-  #forwarding = false;
+  #isForwardingVerified = false;
   /** A connection to the control socket, which ends when ssh exits. */
   #watch: Socket | undefined;
   /** Run commands through this connection, or through separate ones. Replaced once the login has shown whether sudo is needed. */
-  links = this.#links(false);
+  links = this.#openLinks(false);
 
-  private constructor(party: RemoteMachine, ssh: SshSettings, dir: string) {
-    this.#party = party;
+  private constructor(machine: RemoteMachine, ssh: SshSettings, dir: string) {
+    this.#machine = machine;
     this.#ssh = ssh;
     this.#dir = dir;
-    const name = join(dir, String(++count));
+    const name = join(dir, String(++socketCount));
     this.#paths = { control: name, log: `${name}.log`, config: configFor(ssh, `${name}.conf`) };
   }
 
   /** @throws BootstrapError `unreachable` */
-  static async open(party: RemoteMachine, ssh: SshSettings, dir: string, signal: AbortSignal): Promise<SshConnection> {
-    const connection = new SshConnection(party, ssh, dir);
+  static async open(
+    machine: RemoteMachine,
+    ssh: SshSettings,
+    dir: string,
+    signal: AbortSignal,
+  ): Promise<SshConnection> {
+    const connection = new SshConnection(machine, ssh, dir);
     try {
       await connection.#login(signal);
       return connection;
@@ -247,7 +256,7 @@ class SshConnection {
   }
 
   async #login(closing: AbortSignal): Promise<void> {
-    const party = this.#party;
+    const machine = this.#machine;
     const ssh = this.#ssh;
     const mark = newMark();
     const key = newMark();
@@ -262,24 +271,24 @@ class SshConnection {
     if (closing.aborted) shell?.close();
     closing.throwIfAborted();
 
-    const answer = parseRootCheck(ran.stdout.toString('utf8'), mark, party);
+    const answer = parseRootCheck(ran.stdout.toString('utf8'), mark, machine);
     if (answer) {
-      this.links = this.#links(answer.sudo, shell);
+      this.links = this.#openLinks(answer.sudo, shell);
       this.#watch = connect(this.#paths.control).on('error', () => {});
       this.#watch.resume().unref();
       return;
     }
 
     if (timeout.aborted)
-      throw unreachable(party, `cannot connect to ${party.target}: no login within ${seconds} s`, undefined, true);
-    const output = restoreConfigPlaces(`${this.#log()}\n${ran.stderr}`, this.#paths.config ?? '', ssh);
+      throw unreachable(machine, `cannot connect to ${machine.target}: no login within ${seconds} s`, undefined, true);
+    const output = restoreConfigPlaces(`${this.#readLog()}\n${ran.stderr}`, this.#paths.config ?? '', ssh);
     if (ran.status === PROGRAM_STATUS.sshFailed || ran.status === PROGRAM_STATUS.notFound)
-      throw connectError(party, ssh, output);
+      throw connectError(machine, ssh, output);
     const why = lastLine(`${ran.stdout}\n${ran.stderr}`) || `status ${ran.status}`;
-    throw unreachable(party, `${party.target} allows logging in, but not running commands: ${why}`);
+    throw unreachable(machine, `${machine.target} allows logging in, but not running commands: ${why}`);
   }
 
-  #links(sudo: boolean, first?: Shell) {
+  #openLinks(sudo: boolean, first?: Shell) {
     return {
       shared: openLink((line) => sharedSshCommand(this.#paths, this.#ssh, line), sudo, first),
       direct: openLink((line) => directSshCommand(this.#ssh, this.#paths, line), sudo),
@@ -301,7 +310,7 @@ class SshConnection {
 
   /** Whether it was closed because the node did not respond to keepalive messages. */
   hasTimedOut(): boolean {
-    return /^Timeout, server .* not responding/m.test(this.#log());
+    return /^Timeout, server .* not responding/m.test(this.#readLog());
   }
 
   /** @returns the socket that is forwarded to the port */
@@ -317,11 +326,11 @@ class SshConnection {
   }
 
   async #forward(address: string, port: number, to: string): Promise<string> {
-    const path = join(this.#dir, `${++count}.f`);
+    const path = join(this.#dir, `${++socketCount}.f`);
     await forwardSocket(this.#paths.control, path, address, port).catch((error: unknown) => {
-      throw unreachable(this.#party, `cannot connect to ${to} on ${this.#party.target}: ${errorText(error)}`);
+      throw unreachable(this.#machine, `cannot connect to ${to} on ${this.#machine.target}: ${errorText(error)}`);
     });
-    if (!this.#forwarding) await this.#mayForward(path, to);
+    if (!this.#isForwardingVerified) await this.#verifyForwarding(path, to);
     return path;
   }
 
@@ -329,17 +338,17 @@ class SshConnection {
    * Verifies that sshd allows the forwarding: it rejects it only when a connection is opened, and the reason is only in the log of the
    * background process.
    */
-  async #mayForward(path: string, to: string): Promise<void> {
-    const before = this.#log().length;
+  async #verifyForwarding(path: string, to: string): Promise<void> {
+    const before = this.#readLog().length;
     await tryConnect(path, 'close');
-    const output = this.#log().slice(before);
+    const output = this.#readLog().slice(before);
     if (/administratively prohibited/.test(output))
       throw unreachable(
-        this.#party,
-        `sshd at ${this.#party.target} does not allow port forwarding (AllowTcpForwarding, or PermitOpen without ${to})`,
-        `on ${this.#party.node}: ${ALLOW_FORWARDING}`,
+        this.#machine,
+        `sshd at ${this.#machine.target} does not allow port forwarding (AllowTcpForwarding, or PermitOpen without ${to})`,
+        `on ${this.#machine.node}: ${ALLOW_FORWARDING}`,
       );
-    this.#forwarding = true;
+    this.#isForwardingVerified = true;
   }
 
   /** Closes the connection and all forwarded ports. Never throws. */
@@ -359,7 +368,7 @@ class SshConnection {
     spawnNow(exitSshCommand(this.#paths, this.#ssh), 2000);
   }
 
-  #log(): string {
+  #readLog(): string {
     return existsSync(this.#paths.log) ? readFileSync(this.#paths.log, 'utf8') : '';
   }
 }
@@ -368,7 +377,7 @@ class SshConnection {
  * Precedes the rest of the configuration, so that it takes precedence, also in the ssh process of a ProxyJump: unknown host keys are
  * rejected, and none is written to a file that the configuration sets as known hosts.
  */
-const FIRST = ['StrictHostKeyChecking yes', 'UpdateHostKeys no', 'CheckHostIP no'];
+const ENFORCED_OPTIONS = ['StrictHostKeyChecking yes', 'UpdateHostKeys no', 'CheckHostIP no'];
 
 /**
  * Makes ssh use the configuration that was checked, even if the file has changed since.
@@ -379,7 +388,7 @@ export function configFor({ config, configFile }: SshSettings, copy: string, acc
   if (config === undefined) return configFile;
   // ssh uses the first value of an option, so this overrides the enforced one
   const first = acceptsNew ? ['StrictHostKeyChecking accept-new'] : [];
-  writeFileSync(copy, [...first, ...FIRST, config].join('\n'), { mode: 0o600 });
+  writeFileSync(copy, [...first, ...ENFORCED_OPTIONS, config].join('\n'), { mode: 0o600 });
   return copy;
 }
 
@@ -387,6 +396,8 @@ export function configFor({ config, configFile }: SshSettings, copy: string, acc
 function restoreConfigPlaces(output: string, copy: string, { config, configFile }: SshSettings): string {
   if (config === undefined || configFile === undefined) return output;
   const [before, ...parts] = output.split(copy);
-  const moved = parts.map((part) => part.replace(/^(:? line )(\d+)/, (_, word, n) => `${word}${n - FIRST.length}`));
+  const moved = parts.map((part) =>
+    part.replace(/^(:? line )(\d+)/, (_, word, n) => `${word}${n - ENFORCED_OPTIONS.length}`),
+  );
   return [before, ...moved].join(configFile);
 }

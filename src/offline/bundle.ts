@@ -96,22 +96,22 @@ export function openOfflineBundle(file: string): OfflineBundle {
 
   const index = parseDocument(read('index.json'), `${file}: index.json`);
   if (!index.manifests) throw damaged(`${file}: index.json`);
-  const named = new Map(index.manifests.map((each) => [each.annotations?.[IMAGE_NAME] ?? '', each]));
-  const chosen = (images: readonly string[]) => images.flatMap((image) => named.get(image) ?? []);
-  const packages = [...files.keys()].flatMap((path) => /^packages\/([^/]+)\//.exec(path)?.[1] ?? []);
+  const descriptorByImage = new Map(index.manifests.map((each) => [each.annotations?.[IMAGE_NAME] ?? '', each]));
+  const descriptorsOf = (images: readonly string[]) => images.flatMap((image) => descriptorByImage.get(image) ?? []);
+  const platformNames = [...files.keys()].flatMap((path) => /^packages\/([^/]+)\//.exec(path)?.[1] ?? []);
 
   return {
     file,
-    images: new Map([...named].map(([name, { digest }]) => [name, digest])),
+    images: new Map([...descriptorByImage].map(([name, { digest }]) => [name, digest])),
     // the first blob is always the index of all architectures; more follow only if this architecture is in it
-    has: (image, architecture) => chosen([image]).some((each) => blobsOf(each, architecture, read).length > 1),
-    platforms: new Set(packages),
+    has: (image, architecture) => descriptorsOf([image]).some((each) => blobsOf(each, architecture, read).length > 1),
+    platforms: new Set(platformNames),
     below: (directory) => [...files.values()].filter(({ path }) => path.startsWith(`${directory}/`)),
     blobs(images, architecture) {
-      const paths = new Set(chosen(images).flatMap((each) => blobsOf(each, architecture, read)));
+      const paths = new Set(descriptorsOf(images).flatMap((each) => blobsOf(each, architecture, read)));
       return [...paths].flatMap((path) => files.get(path) ?? []);
     },
-    index: (images) => Buffer.from(JSON.stringify({ ...index, manifests: chosen(images) })),
+    index: (images) => Buffer.from(JSON.stringify({ ...index, manifests: descriptorsOf(images) })),
     read,
   };
 }
@@ -138,10 +138,10 @@ function entriesOf(file: string): readonly BundledFile[] {
   }
 }
 
-function readHeaders(file: string, descriptor: number): readonly BundledFile[] {
+function readHeaders(file: string, fd: number): readonly BundledFile[] {
   const readAt = (position: number, size: number) => {
     const bytes = Buffer.alloc(size);
-    return bytes.subarray(0, readSync(descriptor, bytes, 0, size, position));
+    return bytes.subarray(0, readSync(fd, bytes, 0, size, position));
   };
 
   const entries: BundledFile[] = [];

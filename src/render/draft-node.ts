@@ -103,12 +103,12 @@ function draftParts(
   const runtime = plan(() => containerdFiles(input)) ?? [];
   const files = [...pki, ...configurationFiles(input, pods, documents, balancer.files, kubelet, unit), ...runtime];
 
-  const rendered = [
+  const renderedPaths = [
     ...files.map(({ path }) => path),
     ...pods.map(({ component }) => manifestPath(component)),
     ...balancer.pods.map(({ name }) => manifestPath(name)),
   ];
-  const staticPods = collect(planStaticPods(input, rendered));
+  const staticPods = collect(planStaticPods(input, renderedPaths));
 
   const listeners = [
     ...pods.flatMap((pod) => podListeners(input, pod)),
@@ -127,7 +127,7 @@ function draftParts(
     ...checkPorts([...listeners, ...staticPodListeners(staticPods)]),
   ];
 
-  const installed = signs ? rendered : rendered.filter((path) => path !== `${PKI}/ca.key`);
+  const installed = signs ? renderedPaths : renderedPaths.filter((path) => path !== `${PKI}/ca.key`);
   return {
     input,
     pods,
@@ -145,8 +145,8 @@ function draftParts(
       ...diagnostics,
       ...inSettings(input, withoutConsequences(ofOtherNodes, ofSettings)),
       // a policy whose template has an error is not missing
-      ...checkDelivered(input, pods, [...rendered, ...policyTemplates(node).keys()]),
-      ...checkFiles(node.files, rendered),
+      ...checkDelivered(input, pods, [...renderedPaths, ...policyTemplates(node).keys()]),
+      ...checkFiles(node.files, renderedPaths),
       ...checkKubeadmFiles(input, { pods, staticPods: staticPods.map(({ pod }) => pod), kubeconfigs, installed }),
     ],
   };
@@ -177,7 +177,7 @@ function planKubelet(input: NodeInput): Checked<PlannedKubelet> {
   const dropIn = overlayUnit(parseUnit(text, template), extraArgs);
 
   const filled = fillAndParse(input, 'kubelet/config.yaml', kubeletConfigView(input, text));
-  const { unpatched, config, diagnostics } = configured(input, filled);
+  const { unpatched, config, diagnostics } = buildKubeletConfig(input, filled);
 
   const flags = flagUses(dropIn.command.slice(1), extraArgs);
   const value: PlannedKubelet = { component: 'kubelet', config, unpatched, dropIn, flags };
@@ -188,19 +188,19 @@ function planKubelet(input: NodeInput): Checked<PlannedKubelet> {
 type Configured = Pick<PlannedKubelet, 'config' | 'unpatched'> & { readonly diagnostics: readonly Diagnostic[] };
 
 /** The last kubelet configuration for each filled template: thousands of workers have the same. */
-const configurations = new WeakMap<JsonMap, { readonly settings: string; readonly result: Configured }>();
+const kubeletConfigCache = new WeakMap<JsonMap, { readonly settings: string; readonly result: Configured }>();
 
 /** Merges the kubelet configuration of the cluster file into the one of the template, and patches it. */
-function configured({ node: { kubelet, patches: all }, catalogue }: NodeInput, filled: JsonMap): Configured {
+function buildKubeletConfig({ node: { kubelet, patches: all }, catalogue }: NodeInput, filled: JsonMap): Configured {
   const patches = all.filter(({ target }) => target === 'kubeletconfiguration');
   const settings = JSON.stringify([kubelet.config, patches]);
-  const known = configurations.get(filled);
+  const known = kubeletConfigCache.get(filled);
   if (known?.settings === settings) return known.result;
 
   const unpatched = catalogue.canonicalKubeletConfig(mergePatch(filled, kubelet.config)) as JsonMap;
   const { data: config, diagnostics } = applyPatches(unpatched, 'kubeletconfiguration', patches);
   const result = { config, unpatched, diagnostics };
-  configurations.set(filled, { settings, result });
+  kubeletConfigCache.set(filled, { settings, result });
   return result;
 }
 

@@ -53,7 +53,7 @@ interface NodeOutput {
 export type KnownInputs = (node: string, pod: string) => string | undefined;
 
 /** Adds certificates and digests to a node's plan, and returns its files and the pods that are served by URL. */
-export function nodeOutput(plan: NodeDraft, pki: Pki, known: KnownInputs = () => undefined): NodeOutput {
+export function nodeOutput(plan: NodeDraft, pki: Pki, knownDigest: KnownInputs = () => undefined): NodeOutput {
   const { cluster, node } = plan.input;
   const minor = cluster.version.minor;
   const files = [...draftContents(plan, pki), ...userFiles(plan)];
@@ -65,13 +65,13 @@ export function nodeOutput(plan: NodeDraft, pki: Pki, known: KnownInputs = () =>
   const stopped = userPods.filter(({ via, isStopped }) => via === 'file' && isStopped);
 
   // the files that each process reads only at startup
-  const starts = new Map<string, ReadonlySet<string>>([
+  const startFilesByPod = new Map<string, ReadonlySet<string>>([
     // an emulated older minor version reads files like that version
     ...plan.pods.map((pod) => [pod.component, podStartFiles(pod, cluster.upgradedFrom?.minor ?? minor, read)] as const),
     ...plan.balancer.pods.map(({ name, starts: files }) => [name, files] as const),
     ...running.map((pod) => [pod.podName, pod.starts] as const),
   ]);
-  const kubelet = new Set([
+  const startFilesOfKubelet = new Set([
     ...kubeletStartFiles(plan.kubelet?.flags ?? [], minor, read),
     // crypto/x509, SystemCertPool: all files in SSL_CERT_DIR are only read once
     ...(podUrl(cluster, node) ? [POD_SERVER_CA] : []),
@@ -80,13 +80,19 @@ export function nodeOutput(plan: NodeDraft, pki: Pki, known: KnownInputs = () =>
   const pods = [...plan.pods, ...plan.balancer.pods.map(({ name, data }) => ({ component: name, data }))];
   const manifests = [
     ...pods.map(({ component, data }) => {
-      const digest = known(node.name, component) ?? inputsDigest(starts.get(component) ?? new Set(), files);
+      const digest =
+        knownDigest(node.name, component) ?? inputsDigest(startFilesByPod.get(component) ?? new Set(), files);
       return manifest(manifestPath(component), emitYaml(stampPod(data, digest)), component);
     }),
     ...running.map(({ pod, podName, data }) => manifest(manifestFile(pod), emitYaml(data), podName)),
   ];
   const withEffects = [
-    ...files.map((file): NodeFile => ({ ...file, effect: file.effect ?? effectOf(file.path, starts, kubelet) })),
+    ...files.map(
+      (file): NodeFile => ({
+        ...file,
+        effect: file.effect ?? effectOf(file.path, startFilesByPod, startFilesOfKubelet),
+      }),
+    ),
     ...stopped.map(({ pod, data }) => manifest(stoppedFile(pod), emitYaml(data))),
   ];
 
@@ -111,14 +117,14 @@ const manifest = (path: string, text: string, pod?: string): NodeFile => ({
 
 function effectOf(
   path: string,
-  starts: ReadonlyMap<string, ReadonlySet<string>>,
-  kubelet: ReadonlySet<string>,
+  startFilesByPod: ReadonlyMap<string, ReadonlySet<string>>,
+  startFilesOfKubelet: ReadonlySet<string>,
 ): FileEffect {
   const isDropIn = dirname(path) === dirname(KUBELET_DROP_IN) && path.endsWith('.conf');
   if (isDropIn || path === KUBELET_UNIT) return { kind: 'kubelet-unit' };
 
-  const pods = [...starts].filter(([, files]) => isStartFile(files, path)).map(([pod]) => pod);
-  const isForKubelet = isStartFile(kubelet, path);
+  const pods = [...startFilesByPod].filter(([, files]) => isStartFile(files, path)).map(([pod]) => pod);
+  const isForKubelet = isStartFile(startFilesOfKubelet, path);
   if (pods.length) return { kind: 'pods', pods, ...(isForKubelet && { kubelet: true }) };
   return isForKubelet ? { kind: 'kubelet' } : { kind: 'none' };
 }
@@ -126,14 +132,14 @@ function effectOf(
 function directories({ input: { cluster, node }, pods, staticPods, pkiFiles }: NodeDraft): readonly NodeDirectory[] {
   const directory = (path: string, mode: number): NodeDirectory => ({ path, mode, owner: ROOT });
   const holds = (dir: string) => pkiFiles.some(({ path }) => isWithin(path, dir));
-  const isStopped = staticPods.some((pod) => pod.isStopped && pod.via === 'file');
-  const isEtcd = node.role === 'control-plane' && cluster.etcd.kind === 'local';
+  const hasStoppedPods = staticPods.some((pod) => pod.isStopped && pod.via === 'file');
+  const runsEtcd = node.role === 'control-plane' && cluster.etcd.kind === 'local';
 
   return [
     directory(MANIFESTS, 0o700),
-    ...(isStopped ? [directory(STOPPED_PODS, 0o700)] : []),
+    ...(hasStoppedPods ? [directory(STOPPED_PODS, 0o700)] : []),
     ...PKI_DIRECTORIES.filter(holds).map((path) => directory(path, 0o755)),
-    ...(isEtcd ? [{ path: node.etcd.dataDir, mode: 0o700, owner: etcdOwner(pods) }] : []),
+    ...(runsEtcd ? [{ path: node.etcd.dataDir, mode: 0o700, owner: etcdOwner(pods) }] : []),
   ];
 }
 

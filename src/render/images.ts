@@ -33,7 +33,7 @@ export function usedImages(
   const ofNodes = draftCluster(cluster, context, true).flatMap(staticPodImages);
   const objects = hasApi(cluster) ? [...workloads(cluster, context), ...addonObjects] : addonObjects;
   const known = [
-    { image: pauseImage(cluster), usedBy: PAUSE },
+    { image: pauseImage(cluster), usedBy: PAUSE_IMAGE_USER },
     ...ofNodes,
     ...objects.flatMap((object) => imagesIn(object.data).map((image) => ({ image, usedBy: objectName(object) }))),
     ...cluster.extraImages.map((image) => ({ image, usedBy: 'spec.extraImages' })),
@@ -67,4 +67,4 @@ export function imagesByNode(
 }
 
 /** The container runtime starts a pause container for each pod. */
-const PAUSE = 'container runtime';
+const PAUSE_IMAGE_USER = 'container runtime';

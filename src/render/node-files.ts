@@ -46,14 +46,14 @@ export function configurationFiles(
   input: NodeInput,
   pods: readonly PlannedPod[],
   documents: readonly { readonly path: string; readonly data: JsonMap }[],
-  balancer: ReadonlyMap<string, string>,
+  balancerFiles: ReadonlyMap<string, string>,
   kubelet: { readonly config: JsonMap; readonly dropIn: Unit } | undefined,
-  unit: string | undefined,
+  kubeletUnit: string | undefined,
 ): readonly DraftFile[] {
   const { cluster, node } = input;
   // the units can be private, because systemd reads them as root
   const unitMode = cluster.leastPrivilege ? 0o600 : 0o644;
-  const user = userDeclaration(pods);
+  const etcdUserEntry = userDeclaration(pods);
   const sysctls = Object.entries(node.sysctls).map((entry) => entry.join(' = '));
 
   const files: DraftFile[] = [];
@@ -66,14 +66,14 @@ export function configurationFiles(
   }
 
   files.push(
-    ...[...balancer].map(([path, text]) => draftFile(path, path.endsWith('.sh') ? 0o755 : 0o644, () => text)),
+    ...[...balancerFiles].map(([path, text]) => draftFile(path, path.endsWith('.sh') ? 0o755 : 0o644, () => text)),
     ...listFile(SYSCTLS_FILE, sysctls),
     ...listFile(MODULES_FILE, node.kernelModules),
     ...backupUnits(cluster, node).map(([path, text]) => draftFile(path, 0o644, () => text)),
     ...bucketFiles(cluster, node).map(([path, text]) => draftFile(path, 0o600, text, path === BUCKET_LOGIN_FILE)),
   );
-  if (user !== undefined) files.push(draftFile(ETCD_USER_FILE, 0o644, () => user));
-  if (unit !== undefined) files.push(draftFile(KUBELET_UNIT, unitMode, () => unit));
+  if (etcdUserEntry !== undefined) files.push(draftFile(ETCD_USER_FILE, 0o644, () => etcdUserEntry));
+  if (kubeletUnit !== undefined) files.push(draftFile(KUBELET_UNIT, unitMode, () => kubeletUnit));
   return files;
 }
 

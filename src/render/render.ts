@@ -54,8 +54,8 @@ export function renderCluster(cluster: Cluster, pki: Pki, context: RenderContext
   const ca = pki.authorities.get('kubernetes');
   const signs = ca?.key !== undefined;
   // during a rotation, its phase determines the encryption, not the cluster file
-  const present = pki.encryption ? encryptedBy(cluster, pki.encryption.settings) : cluster;
-  const plans = draftCluster(ca?.chain ? withChainForPods(present) : present, context, signs);
+  const effectiveCluster = pki.encryption ? encryptedBy(cluster, pki.encryption.settings) : cluster;
+  const plans = draftCluster(ca?.chain ? withChainForPods(effectiveCluster) : effectiveCluster, context, signs);
 
   const found = plans.flatMap((plan) => plan.diagnostics);
   const diagnostics = uniqueDiagnostics(context.onlyCertificates ? asWarnings(found) : found);

@@ -9,18 +9,18 @@ import { type HostDir, isWithin } from '../view/common.ts';
  * The EncryptionConfiguration of all API servers; undefined without encryption. Each provider is a separate element: if it cannot
  * read an object, the next one is tried (apiserver, pkg/storage/value/transformer.go).
  */
-export function encryptionConfig({ providers: lists, keys }: Encryption): string | undefined {
-  if (!lists.size) return undefined;
+export function encryptionConfig({ providers: providersByResource, keys }: Encryption): string | undefined {
+  if (!providersByResource.size) return undefined;
 
   // resources with the same providers share one entry, because the name of a KMS plugin may appear only once
   const groups = new Map<string, { readonly resources: string[]; readonly providers: readonly Provider[] }>();
-  for (const [resource, providers] of lists) {
+  for (const [resource, providers] of providersByResource) {
     const group = groups.get(providers.join()) ?? { resources: [], providers };
     group.resources.push(resource);
     groups.set(providers.join(), group);
   }
 
-  const provider = (text: Provider): Json => {
+  const providerConfig = (text: Provider): Json => {
     if (text === IDENTITY) return { identity: {} };
     const [kind = '', name = '', ...endpoint] = text.split(':');
     if (kind === 'kms') return { kms: { apiVersion: 'v2', name, endpoint: endpoint.join(':') } };
@@ -32,7 +32,7 @@ export function encryptionConfig({ providers: lists, keys }: Encryption): string
     kind: 'EncryptionConfiguration',
     resources: [...groups.values()].map(({ resources, providers }) => ({
       resources,
-      providers: providers.map(provider),
+      providers: providers.map(providerConfig),
     })),
   });
 }

@@ -62,8 +62,8 @@ export function policiesOf(input: NodeInput): readonly Policy[] {
 
 function withIssuers({ access, spec }: Cluster, filled: JsonMap): readonly Policy[] {
   // if the flag was added only for OIDC, the file must not also restrict anonymous requests, which load balancers may send
-  const isForIssuers = at(spec, ['apiServer', 'extraArgs', 'authentication-config'])?.origin.kind === 'default';
-  const data = withEntries(filled, { jwt: undefined, ...(isForIssuers && { anonymous: undefined }) });
+  const existsOnlyForIssuers = at(spec, ['apiServer', 'extraArgs', 'authentication-config'])?.origin.kind === 'default';
+  const data = withEntries(filled, { jwt: undefined, ...(existsOnlyForIssuers && { anonymous: undefined }) });
 
   const jwt = access.oidc.map(({ url, clientId, ca, usernameClaim, groupsClaim, prefix }) => ({
     issuer: { url, audiences: [clientId], ...(ca && { certificateAuthority: ca }) },

@@ -15,9 +15,9 @@ export function checkAdmissionPlugins(input: NodeInput, { component, flags }: Pl
 
   const listedIn = (flag: string) => itemsIn(flags.filter(({ name }) => name === flag).map(({ value = '' }) => value));
   const enabled = listedIn(FLAG);
-  const decided = [...enabled, ...listedIn('disable-admission-plugins'), ...listedIn('admission-control')];
+  const mentioned = [...enabled, ...listedIn('disable-admission-plugins'), ...listedIn('admission-control')];
 
-  const dropped = [...expectedPlugins(input)].filter(([plugin]) => !decided.includes(plugin));
+  const dropped = [...expectedPlugins(input)].filter(([plugin]) => !mentioned.includes(plugin));
   if (!dropped.length) return [];
 
   const names = dropped.map(([plugin]) => plugin);

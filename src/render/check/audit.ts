@@ -71,7 +71,7 @@ function podsIn(fileSet: NodeFiles): Subject['pods'] {
     const mounts = mountsOf({ component, data });
     const container = containerOf(data, component);
     const given = flagsIn(wordsOf(container));
-    const flags = valuesByName(component === 'etcd' ? [...variables(container), ...given] : given);
+    const flags = valuesByName(component === 'etcd' ? [...etcdFlagsFromEnv(container), ...given] : given);
     const text = (flag: string) => contents.get(onHost(mounts, flags.get(flag)?.at(-1) ?? ''))?.toString() ?? '';
     pods.set(component, { flags, text });
   }
@@ -110,7 +110,7 @@ function kubeletIn({ files }: NodeFiles) {
 }
 
 /** Environment variables that etcd uses for flags that are not set: ETCD_AUTO_TLS (flags.SetFlagsFromEnv). */
-function variables(container: Json | undefined): readonly Flag[] {
+function etcdFlagsFromEnv(container: Json | undefined): readonly Flag[] {
   return listAt(container, 'env').flatMap((variable) => {
     const [, name] = /^ETCD_(.+)$/.exec(textAt(variable, 'name')) ?? [];
     return name ? [{ name: name.toLowerCase().replaceAll('_', '-'), value: textAt(variable, 'value') }] : [];
@@ -124,21 +124,21 @@ function verdictOn(check: CisCheck, subject: Subject): AuditResult {
   if (op === 'review') return { verdict: 'review', found: 'must be checked manually' };
   if (path !== undefined) return verdictOnFiles(check, path, subject);
 
-  const given = givenFor(check, subject);
-  if (!given) return { verdict: 'none', found: `${on} does not run here` };
-  const { found, isRight } = given;
+  const observation = observeSetting(check, subject);
+  if (!observation) return { verdict: 'none', found: `${on} does not run here` };
+  const { found, isRight } = observation;
   if (isRight) return { verdict: 'pass', found };
   return { verdict: manual || isRight === undefined ? 'warn' : 'fail', found };
 }
 
-interface Given {
+interface Observation {
   readonly found: string;
   /** Undefined if it is in a file that is not read here. */
   readonly isRight: boolean | undefined;
 }
 
 /** The settings of a process, from flags or its configuration; undefined if it does not run here. */
-function givenFor(check: CisCheck, { fileSet, pods, kubelet, proxy }: Subject): Given | undefined {
+function observeSetting(check: CisCheck, { fileSet, pods, kubelet, proxy }: Subject): Observation | undefined {
   const { on, flag = '', field = '', value } = check;
   if (on === 'kube-proxy') {
     if (proxy === null) return { found: 'its configuration cannot be read', isRight: undefined };
@@ -164,7 +164,7 @@ function auditSeparateAuthority(
   { flag = '', value = '' }: CisCheck,
   pod: AuditedPod,
   apiServer: AuditedPod | undefined,
-): Given {
+): Observation {
   const path = pathInFlag(pod, flag);
   const own = certificatesIn(pod.text(flag));
   const ofApiServer = certificatesIn(apiServer?.text(value) ?? '');
@@ -175,22 +175,22 @@ function auditSeparateAuthority(
   return { found: `${path} contains ${isShared ? 'the cluster CA' : 'a separate CA'}`, isRight: !isShared };
 }
 
-function auditPod(check: CisCheck, pod: AuditedPod): Given {
+function auditPod(check: CisCheck, pod: AuditedPod): Observation {
   const { op, flag = '', value = '' } = check;
-  if (op === 'first-provider') return firstProvider(value, readManifest(pod.text(flag)), pathInFlag(pod, flag));
+  if (op === 'first-provider') return auditFirstProvider(value, readManifest(pod.text(flag)), pathInFlag(pod, flag));
 
   const fromFile = auditOverridingFile(check, pod);
   if (fromFile) return fromFile;
 
   const authentication = flag === 'anonymous-auth' ? readManifest(pod.text('authentication-config')) : undefined;
-  return whoIsAnonymous(below(authentication, 'anonymous')) ?? auditFlags(check, pod.flags, flag.split(','));
+  return auditAnonymousAccess(below(authentication, 'anonymous')) ?? auditFlags(check, pod.flags, flag.split(','));
 }
 
 /** Checks the configuration file that makes the process ignore the flag; undefined if the pod has none. */
-function auditOverridingFile(check: CisCheck, pod: AuditedPod): Given | undefined {
+function auditOverridingFile(check: CisCheck, pod: AuditedPod): Observation | undefined {
   const { on, flag = '' } = check;
   // etcd ignores all flags if it has --config-file
-  const [fileFlag, field] = CONFIGURED[`${on} ${flag}`] ?? (on === 'etcd' ? ['config-file'] : []);
+  const [fileFlag, field] = OVERRIDING_FILES[`${on} ${flag}`] ?? (on === 'etcd' ? ['config-file'] : []);
   const path = fileFlag && pathInFlag(pod, fileFlag);
   if (!path) return undefined;
 
@@ -203,16 +203,20 @@ function auditOverridingFile(check: CisCheck, pod: AuditedPod): Given | undefine
 }
 
 /** The settings of a kubelet. If an unread part may override them, the check does not pass. */
-function auditKubelet(check: CisCheck, kubelet: NonNullable<Subject['kubelet']>, names: readonly string[]): Given {
+function auditKubelet(
+  check: CisCheck,
+  kubelet: NonNullable<Subject['kubelet']>,
+  names: readonly string[],
+): Observation {
   const { flag, field, value = '' } = check;
   const { flags, config, serves } = kubelet;
   // a flag with other feature gates does not override the ones in the configuration
   const gate = flag === 'feature-gates' ? (value.split('=')[0] ?? '') : '';
   const isFlag = field === undefined || names.some((name) => flags.get(name)?.some((each) => each.includes(gate)));
-  const folder = isFlag ? '' : flags.get('config-dir')?.at(-1);
-  const unread = kubelet.unread ?? (folder && `--config-dir=${folder}`);
+  const configDir = isFlag ? '' : flags.get('config-dir')?.at(-1);
+  const unread = kubelet.unread ?? (configDir && `--config-dir=${configDir}`);
 
-  const given = (): Given => {
+  const observe = (): Observation => {
     if (check.serves && !serves) return { found: 'its server is disabled', isRight: true };
     if (isFlag) return auditFlags(check, flags, names);
     // a configuration that contains the token for the static pod server is not read from the node
@@ -220,18 +224,18 @@ function auditKubelet(check: CisCheck, kubelet: NonNullable<Subject['kubelet']>,
     return auditField(check, config, field);
   };
 
-  const { found, isRight } = given();
+  const { found, isRight } = observe();
   if (!unread || !isRight) return { found, isRight };
   return { found: `${found}; ${unread} may override it, and is not read here`, isRight: undefined };
 }
 
 /** Files that override flags: the flag with the path of the file, and the field in it. */
-const CONFIGURED: Readonly<Record<string, readonly [flag: string, field: string]>> = {
+const OVERRIDING_FILES: Readonly<Record<string, readonly [flag: string, field: string]>> = {
   'kube-apiserver authorization-mode': ['authorization-config', 'authorizers'],
   'kube-scheduler profiling': ['config', 'enableProfiling'],
 };
 
-function auditFlags(check: CisCheck, flags: Flags, names: readonly string[]): Given {
+function auditFlags(check: CisCheck, flags: Flags, names: readonly string[]): Observation {
   const found = names.map((name) => flagText(name, flags.get(name)?.join(',')));
   return { found: found.join(', '), isRight: names.every((name) => holds(check, flags.get(name)?.map(String))) };
 }
@@ -239,7 +243,7 @@ function auditFlags(check: CisCheck, flags: Flags, names: readonly string[]): Gi
 const flagText = (name: string, value: string | undefined) => (value ? `--${name}=${value}` : `--${name} is not given`);
 
 /** The fields of a configuration, separated by commas. */
-function auditField(check: CisCheck, config: Json | undefined, fields: string): Given {
+function auditField(check: CisCheck, config: Json | undefined, fields: string): Observation {
   const found = fields.split(',').map((field) => {
     const values = asFlagItems(below(config, ...field.split('.')));
     return { text: values ? `${field}: ${values.join(',')}` : `${field} is not set`, values: values?.map(String) };
@@ -266,7 +270,7 @@ function asFlagItems(value: Json | undefined): readonly Json[] | undefined {
 const OPEN_PATHS = ['/livez', '/readyz', '/healthz', '/api/v1/namespaces/kube-public/configmaps/cluster-info'];
 
 /** An AuthenticationConfiguration can restrict anonymous requests to certain paths, unlike the flag. */
-function whoIsAnonymous(anonymous: Json | undefined): Given | undefined {
+function auditAnonymousAccess(anonymous: Json | undefined): Observation | undefined {
   if (anonymous === undefined) return undefined;
 
   const paths = listAt(anonymous, 'conditions').map((condition) => String(below(condition, 'path')));
@@ -279,7 +283,7 @@ function whoIsAnonymous(anonymous: Json | undefined): Given | undefined {
 
 const COVERS_SECRETS = ['secrets', '*.', '*.*'];
 
-function firstProvider(wanted: string, document: Json | undefined, file: string): Given {
+function auditFirstProvider(wanted: string, document: Json | undefined, file: string): Observation {
   const entries = listAt(document, 'resources');
   // the first entry that covers a resource applies
   const entry = entries.find((each) => listAt(each, 'resources').some((name) => COVERS_SECRETS.includes(String(name))));
@@ -347,12 +351,12 @@ function holds({ op, value = '' }: CisCheck, given: readonly string[] | undefine
 }
 
 function verdictOnFiles(check: CisCheck, path: string, { fileSet, pods, kubelet }: Subject): AuditResult {
-  const named: Readonly<Record<string, string | undefined>> = {
+  const placeholders: Readonly<Record<string, string | undefined>> = {
     '$data-dir': pods.get('etcd')?.flags.get('data-dir')?.at(-1) ?? '',
     '$client-ca-file':
       kubelet?.flags.get('client-ca-file')?.at(-1) ?? textAt(kubelet?.config, 'authentication', 'x509', 'clientCAFile'),
   };
-  const patterns = path.split(',').map((each) => patternOf(named[each] ?? each));
+  const patterns = path.split(',').map((each) => patternOf(placeholders[each] ?? each));
 
   // a mode check with a wildcard applies only to files, because directories need execute permissions
   const directories = check.op === 'mode<=' && path.includes('*') ? [] : fileSet.directories;

@@ -22,16 +22,17 @@ export function blameTemplates(
 ): readonly Diagnostic[] {
   if (!diagnostics.length) return diagnostics;
 
-  const isUnplaced = ({ at }: Diagnostic) => at?.path.startsWith('spec') && !setFields(input.cluster).has(at.path);
+  const isAtUnsetField = ({ at }: Diagnostic) =>
+    at?.path.startsWith('spec') && !fieldsSetByUser(input.cluster).has(at.path);
   const keyOfProblem = ({ at, message }: Diagnostic) => `${at?.path} ${message}`;
 
   let found = diagnostics;
   for (const template of input.templates.values()) {
-    if (template.builtin || !found.some(isUnplaced)) continue;
+    if (template.builtin || !found.some(isAtUnsetField)) continue;
 
     const templates = new Map(input.templates).set(template.name, originalOf(template));
     const withOriginal = new Set(check({ ...input, templates }).map(keyOfProblem));
-    const isCausedByTemplate = (each: Diagnostic) => isUnplaced(each) && !withOriginal.has(keyOfProblem(each));
+    const isCausedByTemplate = (each: Diagnostic) => isAtUnsetField(each) && !withOriginal.has(keyOfProblem(each));
     found = found.map((each) => (isCausedByTemplate(each) ? inTemplate(each, template) : each));
   }
   return found;
@@ -49,17 +50,17 @@ export function withoutConsequences(
 
 const originalOf = (template: Template): Template => (template.replaces ? originalOf(template.replaces) : template);
 
-const fieldsOf = new WeakMap<Cluster, ReadonlySet<string>>();
+const userFieldsCache = new WeakMap<Cluster, ReadonlySet<string>>();
 
 /** The paths of the fields that the user has set. The version is left out, because checks use it if they find no better place. */
-function setFields(cluster: Cluster): ReadonlySet<string> {
+function fieldsSetByUser(cluster: Cluster): ReadonlySet<string> {
   const paths = (tree: Tree): readonly string[] => [
     ...(tree.origin.kind === 'default' || tree.path === 'spec.kubernetesVersion' ? [] : [tree.path]),
     ...itemsOf(tree).flatMap(paths),
   ];
 
-  const fields = fieldsOf.get(cluster) ?? new Set(paths(cluster.spec));
-  fieldsOf.set(cluster, fields);
+  const fields = userFieldsCache.get(cluster) ?? new Set(paths(cluster.spec));
+  userFieldsCache.set(cluster, fields);
   return fields;
 }
 
@@ -93,16 +94,16 @@ export function explainListPatches(
 
   const causes = new Map<Patch['at'] | undefined, Diagnostic>();
   // an error in a patch template is located in the template's file, so it is mapped back to the patch
-  const templates = new Map(node.patches.map(({ template, at }) => [template?.file, at]));
-  const causeOf = ({ at }: Diagnostic) => {
+  const patchPlaceByFile = new Map(node.patches.map(({ template, at }) => [template?.file, at]));
+  const patchPlaceOf = ({ at }: Diagnostic) => {
     if (at?.origin.kind !== 'file') return at;
-    return templates.get(at.origin.place.file) ?? at;
+    return patchPlaceByFile.get(at.origin.place.file) ?? at;
   };
-  const failed = new Set(diagnostics.filter(({ severity }) => severity === 'error').map(causeOf));
+  const placesWithErrors = new Set(diagnostics.filter(({ severity }) => severity === 'error').map(patchPlaceOf));
 
   for (const { at, type, target, patch } of node.patches) {
     const pod = pods.find(({ component }) => component === target)?.unpatched;
-    if (!pod || type === 'json' || !failed.has(at)) continue;
+    if (!pod || type === 'json' || !placesWithErrors.has(at)) continue;
 
     const list = ['containers', 'volumes'].find((name) =>
       isPartial(below(patch, 'spec', name), listAt(pod, 'spec', name)),
@@ -114,7 +115,7 @@ export function explainListPatches(
     causes.set(at, errorAt(at, message, hint));
   }
 
-  return [...diagnostics.filter((each) => !causes.has(causeOf(each))), ...causes.values()];
+  return [...diagnostics.filter((each) => !causes.has(patchPlaceOf(each))), ...causes.values()];
 }
 
 /** Whether a list omits an existing item, or the image or command of one. */

@@ -17,7 +17,7 @@ import { probesOf } from './probes.ts';
 const JOURNAL = '/run/systemd/journal/socket';
 
 /** A problem that may or may not be an error, depending on the machine. */
-const onNode = (problem: string): Violation => ({ ...violation([], problem), dependsOnNode: true });
+const nodeDependent = (problem: string): Violation => ({ ...violation([], problem), dependsOnNode: true });
 
 const canonical = (address: string) => canonicalAddress(address.trim()) ?? address.trim();
 
@@ -92,7 +92,7 @@ function bindAddressCheck({ node }: NodeInput): FlagCheck {
     if (isWildcard(address) || isLoopback || node.addresses.map(canonical).includes(address)) return undefined;
 
     const problem = `${address} is not an address of ${node.name} (${node.addresses.join(', ')}); write 0.0.0.0 for all addresses, or add it to spec.nodes[].addresses`;
-    return onNode(problem);
+    return nodeDependent(problem);
   };
 }
 
@@ -101,7 +101,7 @@ function etcdChecks({ node }: NodeInput, flags: readonly FlagUse[]): FlagChecks 
     // this depends on the node, because members that already have data ignore the flag
     'initial-cluster-state': (state) =>
       state === 'existing' &&
-      onNode(
+      nodeDependent(
         'with existing, no member can create the cluster; remove it: members that join a cluster get this flag automatically',
       ),
 
@@ -109,11 +109,11 @@ function etcdChecks({ node }: NodeInput, flags: readonly FlagUse[]): FlagChecks 
     'log-outputs': (value) =>
       value === 'systemd/journal' &&
       !node.etcd.extraVolumes.some(({ mountPath }) => isWithin(JOURNAL, mountPath)) &&
-      onNode(`etcd does not start without ${JOURNAL}; write stderr, or mount its directory`),
+      nodeDependent(`etcd does not start without ${JOURNAL}; write stderr, or mount its directory`),
     'memory-mlock': (_, settings, flag) =>
       settings.isOn(flag) &&
       !node.patches.some(({ target }) => target === 'etcd') &&
-      onNode('etcd does not start without the capability IPC_LOCK; remove it, or add it with a patch'),
+      nodeDependent('etcd does not start without the capability IPC_LOCK; remove it, or add it with a patch'),
 
     name: memberProblem,
     'initial-cluster': (_, settings) => !isSetByUser(flags, 'name') && memberProblem(settings.text('name'), settings),

@@ -85,13 +85,13 @@ const DEFAULT_MAX_PODS = 110;
  * A kubelet renews its Lease after a quarter of its duration (pkg/kubelet/kubelet.go, nodeLeaseRenewIntervalFraction). A status
  * report also counts as a heartbeat (defaults: pkg/kubelet/apis/config/v1beta1/defaults.go).
  */
-function* checkHeartbeat(manager: readonly FlagUse[], { config, warn }: Kubelet): Generator<Diagnostic> {
+function* checkHeartbeat(managerFlags: readonly FlagUse[], { config, warn }: Kubelet): Generator<Diagnostic> {
   const renewal = (numberAt(config, 'nodeLeaseDurationSeconds') || DEFAULT_SECONDS.lease) / 4;
   const update = secondsOf(textAt(config, 'nodeStatusUpdateFrequency'));
   const report = secondsOf(textAt(config, 'nodeStatusReportFrequency')) || update || DEFAULT_SECONDS.statusReport;
   const heartbeat = Math.min(renewal, Math.max(update || DEFAULT_SECONDS.statusUpdate, report));
 
-  const flag = lastFlag(manager, 'node-monitor-grace-period');
+  const flag = lastFlag(managerFlags, 'node-monitor-grace-period');
   const grace = (parseDuration(flag?.value ?? '') ?? DEFAULT_GRACE_PERIOD_MS) / 1000;
   if (grace > heartbeat) return;
 
@@ -134,10 +134,10 @@ function* checkKubeletAccess(apiServer: readonly FlagUse[], { config }: Kubelet)
 }
 
 /** flannel uses the range that the controller-manager assigns to each Node. Other pod networks may assign their own. */
-function* checkPodRanges(cluster: Cluster, manager: readonly FlagUse[], kubelet: Kubelet): Generator<Diagnostic> {
+function* checkPodRanges(cluster: Cluster, managerFlags: readonly FlagUse[], kubelet: Kubelet): Generator<Diagnostic> {
   if (cluster.networking.plugin !== 'flannel') return;
 
-  const allocates = lastFlag(manager, 'allocate-node-cidrs');
+  const allocates = lastFlag(managerFlags, 'allocate-node-cidrs');
   if (allocates?.at && parseGoBool(allocates.value ?? '') === false) {
     const problem = `--${allocates.name}: flannel does not start on a Node without a pod range; remove the flag, or change spec.networking.plugin`;
     yield warningFrom(allocates.at, problem);
@@ -145,16 +145,16 @@ function* checkPodRanges(cluster: Cluster, manager: readonly FlagUse[], kubelet:
   }
 
   const subnet = cluster.networking.podSubnets.flatMap(cidrsIn).find(({ family }) => family === 4);
-  const flag = lastFlag(manager, 'node-cidr-mask-size-ipv4') ?? lastFlag(manager, 'node-cidr-mask-size');
+  const flag = lastFlag(managerFlags, 'node-cidr-mask-size-ipv4') ?? lastFlag(managerFlags, 'node-cidr-mask-size');
   const mask = Number(flag?.value) || DEFAULT_NODE_MASK;
   if (!subnet || mask < subnet.bits || mask > 30) return;
 
-  const ranges = 2 ** (mask - subnet.bits);
-  const nodes = cluster.controlPlaneNodes.length + cluster.workers.length;
-  if (ranges < nodes)
+  const rangeCount = 2 ** (mask - subnet.bits);
+  const nodeCount = cluster.controlPlaneNodes.length + cluster.workers.length;
+  if (rangeCount < nodeCount)
     yield warningFrom(
       flag?.at ?? locate(cluster.spec, ['networking', 'podSubnet']),
-      `${subnet.text} has a /${mask} range for only ${ranges} of ${nodes} nodes, so the others cannot run pods; use a larger spec.networking.podSubnet, or raise node-cidr-mask-size in spec.controllerManager.extraArgs`,
+      `${subnet.text} has a /${mask} range for only ${rangeCount} of ${nodeCount} nodes, so the others cannot run pods; use a larger spec.networking.podSubnet, or raise node-cidr-mask-size in spec.controllerManager.extraArgs`,
     );
 
   // three addresses of a range are reserved, but are not subtracted: pods on the host network count as pods and need no address
@@ -206,11 +206,11 @@ function* checkKubeProxy(cluster: Cluster): Generator<Diagnostic> {
       'matches no address in spec.nodes, so NodePorts do not respond at these addresses; add the network of the nodes, or write [primary]',
     );
 
-  const local = cidrsIn(text('clusterCIDR'));
+  const clusterCidrs = cidrsIn(text('clusterCIDR'));
   const outside = cluster.networking.podSubnets
     .flatMap(cidrsIn)
-    .find((pods) => !local.some((each) => covers(each, pods)));
-  if (local.length && outside)
+    .find((pods) => !clusterCidrs.some((each) => covers(each, pods)));
+  if (clusterCidrs.length && outside)
     yield warn(
       'clusterCIDR',
       `does not contain ${outside.text}, so kube-proxy treats the traffic of pods as external; remove it, and set spec.networking.podSubnet`,

@@ -40,8 +40,8 @@ function checkValues(
 
   const diagnostics: Diagnostic[] = [];
   for (const [name, given] of values) {
-    const isForward = name === 'runtime-config' && parseGoBool(forward) === true;
-    const findings = findingsOf(catalogue, component, name, given, isForward ? undefined : emulated);
+    const ignoresEmulation = name === 'runtime-config' && parseGoBool(forward) === true;
+    const findings = findingsOf(catalogue, component, name, given, ignoresEmulation ? undefined : emulated);
 
     const use = lastFlag(flags, name);
     const isDefault = use?.by === 'template';

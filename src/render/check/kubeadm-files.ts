@@ -13,8 +13,9 @@ import type { StaticPod } from '../static-pods/static-pod.ts';
 import { isWithin, normalPath } from '../view/common.ts';
 import { containerMounts, mountFor, onHost } from './mounts.ts';
 
-const OWN_FILE = 'install your own file with spec.files';
-const pairs = (names: string) => names.split(' ').flatMap((name) => [`${PKI}/${name}.crt`, `${PKI}/${name}.key`]);
+const OWN_FILE_ADVICE = 'install your own file with spec.files';
+const certsAndKeys = (names: string) =>
+  names.split(' ').flatMap((name) => [`${PKI}/${name}.crt`, `${PKI}/${name}.key`]);
 
 /** A worker has these files only if it joins with a token. */
 const JOIN_CA = `${PKI}/ca.crt`;
@@ -22,8 +23,8 @@ const JOIN_KUBECONFIG = `${KUBERNETES}/bootstrap-kubelet.conf`;
 
 const CONTROL_PLANE_FILES = [
   ...['admin', 'controller-manager', 'scheduler'].map((name) => `${KUBERNETES}/${name}.conf`),
-  ...pairs('apiserver apiserver-kubelet-client apiserver-etcd-client front-proxy-client'),
-  ...pairs('etcd/server etcd/peer etcd/healthcheck-client'),
+  ...certsAndKeys('apiserver apiserver-kubelet-client apiserver-etcd-client front-proxy-client'),
+  ...certsAndKeys('etcd/server etcd/peer etcd/healthcheck-client'),
   ...['ca.key', 'front-proxy-ca.crt', 'etcd', 'etcd/ca.crt', 'sa.key', 'sa.pub'].map((name) => `${PKI}/${name}`),
 ];
 
@@ -35,12 +36,13 @@ const KUBEADM_FILES: ReadonlyMap<string, string> = new Map([
   ],
   [JOIN_KUBECONFIG, `use ${KUBERNETES}/kubelet.conf`],
   [JOIN_CA, `use ${PKI}/ca-bundle.crt`],
-  [`${ETCD_PKI}/ca.key`, OWN_FILE],
-  [`${PKI}/front-proxy-ca.key`, OWN_FILE],
-  ['/var/lib/kubelet/kubeadm-flags.env', OWN_FILE],
+  [`${ETCD_PKI}/ca.key`, OWN_FILE_ADVICE],
+  [`${PKI}/front-proxy-ca.key`, OWN_FILE_ADVICE],
+  ['/var/lib/kubelet/kubeadm-flags.env', OWN_FILE_ADVICE],
   ['/var/lib/kubelet/instance-config.yaml', 'use /var/lib/kubelet/config.yaml'],
   ...CONTROL_PLANE_FILES.map(
-    (path) => [path, `limit the pod to nodes that have it, with "nodes" in spec.staticPods, or ${OWN_FILE}`] as const,
+    (path) =>
+      [path, `limit the pod to nodes that have it, with "nodes" in spec.staticPods, or ${OWN_FILE_ADVICE}`] as const,
   ),
 ]);
 

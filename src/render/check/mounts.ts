@@ -144,12 +144,16 @@ function notInstalled(pod: PlannedPod, { use, source }: FlagFile): Diagnostic {
   const isReadLate = use.name.endsWith('-crl-file');
   const effect = isReadLate ? 'rejects all connections' : 'does not start';
   const message = `--${use.name}: ${pod.component} ${effect} without ${source}, which the cluster file does not install`;
-  const warning = warningAt(use.at, message, `add to spec.files: ${delivery(source)}; or install it by other means`);
+  const warning = warningAt(
+    use.at,
+    message,
+    `add to spec.files: ${filesEntryFor(source)}; or install it by other means`,
+  );
   return isWithin(source, KUBERNETES) && !isReadLate ? { ...warning, dependsOnNode: true } : warning;
 }
 
 /** An entry of `spec.files` for a file next to the cluster file. */
-const delivery = (path: string): string => `{path: ${path}, source: ${basename(path)}}`;
+const filesEntryFor = (path: string): string => `{path: ${path}, source: ${basename(path)}}`;
 
 /** The place of the user's volume of that name, or of the list to which it can be added. */
 export function placeOfVolume({ node }: NodeInput, { component }: PlannedPod, name: string): Located {
@@ -175,7 +179,7 @@ function notMounted(input: NodeInput, { component }: PlannedPod, use: FlagUse, p
 
   const needsFile = access === 'read' && is !== 'directory' && !separateDirectoryHint(use, directory);
   const volumeHint = hintFor('readOnly: true, pathType: Directory');
-  const hint = needsFile ? `${volumeHint}; and the file to spec.files: ${delivery(path)}` : volumeHint;
+  const hint = needsFile ? `${volumeHint}; and the file to spec.files: ${filesEntryFor(path)}` : volumeHint;
   return errorAt(at, `--${use.name}: no volume of ${component} is mounted at ${path}`, hint);
 }
 

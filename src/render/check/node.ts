@@ -34,9 +34,10 @@ export function checkFiles(files: readonly NodeFile[], rendered: readonly string
     const conflicts = (other: string) => isWithin(path, other) || isWithin(other, path);
     const taken = rendered.find(conflicts);
     if (taken) {
-      const is = path === taken ? 'is already a rendered file' : `and the rendered file ${taken} cannot both exist`;
+      const problem =
+        path === taken ? 'is already a rendered file' : `and the rendered file ${taken} cannot both exist`;
       const hint = 'change the rendered file with settings or patches, or use a different path';
-      return errorAt(at, `${shown} ${is}`, hint);
+      return errorAt(at, `${shown} ${problem}`, hint);
     }
 
     const earlier = files.slice(0, i).find((other) => conflicts(other.path))?.path;

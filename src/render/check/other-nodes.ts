@@ -14,7 +14,7 @@ type Effect = readonly [severity: Diagnostic['severity'], text: string];
 
 const CANNOT_LISTEN: Effect = ['error', 'other nodes cannot listen on it'];
 const NO_HEALTH: Effect = ['warning', 'the kubelets of other nodes cannot serve /healthz'];
-const DEPENDS: Effect = ['warning', 'the API servers of other nodes fail when that node is down'];
+const DEPENDS_ON_THAT_NODE: Effect = ['warning', 'the API servers of other nodes fail when that node is down'];
 
 const FLAGS: Readonly<Record<Component, Readonly<Record<string, Effect>>>> = {
   etcd: {
@@ -23,13 +23,13 @@ const FLAGS: Readonly<Record<Component, Readonly<Record<string, Effect>>>> = {
     'listen-peer-urls': CANNOT_LISTEN,
     'listen-metrics-urls': CANNOT_LISTEN,
     'initial-advertise-peer-urls': ['error', 'other etcd members cannot join with it'],
-    'advertise-client-urls': DEPENDS,
+    'advertise-client-urls': DEPENDS_ON_THAT_NODE,
   },
   'kube-apiserver': {
     'bind-address': CANNOT_LISTEN,
     'advertise-address': ['warning', 'pods cannot connect to the API servers of other nodes'],
     'peer-advertise-ip': ['warning', 'requests for other API servers are forwarded to that node'],
-    'etcd-servers': DEPENDS,
+    'etcd-servers': DEPENDS_ON_THAT_NODE,
   },
   'kube-controller-manager': { 'bind-address': CANNOT_LISTEN },
   'kube-scheduler': { 'bind-address': CANNOT_LISTEN },

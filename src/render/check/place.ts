@@ -31,13 +31,13 @@ export function placeOfFlag(
   const { template: name, sources } = flagSources(component);
   const template = input.templates.get(name);
   const line = template?.flags[flag];
-  const value = line?.uses.map((each) => placeOfValue(input, each)).at(-1);
-  if (value) return value;
+  const valuePlace = line?.uses.map((each) => placeOfValue(input, each)).at(-1);
+  if (valuePlace) return valuePlace;
 
   const isDecidedByTemplate = line !== undefined || use === undefined;
   if (template && !template.builtin && isDecidedByTemplate) return templatePlace(template.file, line?.line ?? 1, 1);
 
-  const paths = (line?.uses ?? []).flatMap((view) => sources[view] ?? []);
+  const paths = (line?.uses ?? []).flatMap((viewField) => sources[viewField] ?? []);
   return (
     locateSources(input.cluster, input.node, paths)[0] ??
     locateUnset(input.cluster, input.node, paths) ??

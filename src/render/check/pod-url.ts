@@ -24,7 +24,7 @@ export function checkPodUrl(input: NodeInput, kubelet: PlannedKubelet): readonly
 
   const placeOf = (field: string): Located => {
     const path = ['kubelet', 'config', field];
-    const written = at(node.blocks, path) ? locate(node.blocks, path) : ofTemplate(input, 'kubelet/config.yaml');
+    const written = at(node.blocks, path) ? locate(node.blocks, path) : startOfTemplate(input, 'kubelet/config.yaml');
     return patchOfField(node, kubelet, [field])?.at ?? written;
   };
 
@@ -47,9 +47,9 @@ function checkTrust(input: NodeInput, { dropIn }: PlannedKubelet): readonly Diag
   if (isTrusted) return [];
 
   const problem = `does not set SSL_CERT_DIR with ${POD_SERVER_CA}, so the kubelet would not trust the static pod server; copy the lines about it from the built-in template`;
-  return [errorFrom(ofTemplate(input, 'kubelet/20-bootstrap.conf'), problem)];
+  return [errorFrom(startOfTemplate(input, 'kubelet/20-bootstrap.conf'), problem)];
 }
 
-function ofTemplate(input: NodeInput, name: 'kubelet/config.yaml' | 'kubelet/20-bootstrap.conf'): Located {
+function startOfTemplate(input: NodeInput, name: 'kubelet/config.yaml' | 'kubelet/20-bootstrap.conf'): Located {
   return templatePlace(templateOf(input, name).file, 1, 1);
 }

@@ -134,15 +134,15 @@ export function blamePatches(
     if (occursAfter(0, diagnostic)) return diagnostic;
 
     // binary search, because there can be thousands of patches
-    let without = 0;
-    let including = applied.length;
-    while (including - without > 1) {
-      const middle = Math.floor((without + including) / 2);
-      if (occursAfter(middle, diagnostic)) including = middle;
-      else without = middle;
+    let countWithoutError = 0;
+    let countWithError = applied.length;
+    while (countWithError - countWithoutError > 1) {
+      const middle = Math.floor((countWithoutError + countWithError) / 2);
+      if (occursAfter(middle, diagnostic)) countWithError = middle;
+      else countWithoutError = middle;
     }
 
-    const patch = applied[without];
+    const patch = applied[countWithoutError];
     return patch ? { ...diagnostic, at: placeInPatch(patch, diagnostic.field) } : diagnostic;
   });
 }

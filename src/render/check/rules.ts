@@ -81,21 +81,21 @@ export const findUnknowns = (
 export function checkKubeletRules(input: NodeInput, kubelet: PlannedKubelet, files: KnownFiles): readonly Diagnostic[] {
   const { cluster, node } = input;
   // the general rules are skipped for settings that have passed them before; the cluster rules depend on the node and always run
-  const clean = withoutFindings.get(cluster) ?? new Set<string>();
-  withoutFindings.set(cluster, clean);
+  const passedKeys = withoutFindings.get(cluster) ?? new Set<string>();
+  withoutFindings.set(cluster, passedKeys);
   const ofNode = checkProcess(input, kubelet, files, [clusterRules(input, 'kubelet', kubelet.flags)]);
 
-  const flags = kubelet.flags.filter(({ name, at }) => at || !PER_NODE.has(name));
+  const sharedFlags = kubelet.flags.filter(({ name, at }) => at || !PER_NODE.has(name));
   const key = JSON.stringify([
     node.role,
     kubelet.config,
-    flags,
+    sharedFlags,
     node.files.map(({ path, template, content }) => [path, template && String(content)]),
   ]);
-  if (clean.has(key)) return ofNode;
+  if (passedKeys.has(key)) return ofNode;
 
   const diagnostics = findKubeletProblems(input, kubelet, files);
-  if (!diagnostics.length) clean.add(key);
+  if (!diagnostics.length) passedKeys.add(key);
   return [...ofNode, ...diagnostics];
 }
 

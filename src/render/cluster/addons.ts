@@ -91,11 +91,11 @@ const NAMESPACED: ReadonlySet<string> = new Set(
   ReplicaSet ReplicationController ResourceClaim ResourceClaimTemplate ResourceQuota Role RoleBinding Secret Service ServiceAccount
   StatefulSet`.split(/\s+/),
 );
-const BUILTIN = /^(?:v1|(?:apps|autoscaling|batch|policy|[\w.]+\.k8s\.io)\/\w+)$/;
+const BUILTIN_API_VERSION = /^(?:v1|(?:apps|autoscaling|batch|policy|[\w.]+\.k8s\.io)\/\w+)$/;
 
 /** Duplicate keys, and objects that the API creates in `default`, because their file does not contain a namespace. */
 export function addonWarnings(addons: readonly Addon[] = []): readonly Diagnostic[] {
-  const custom = new Set(
+  const namespacedCustomKinds = new Set(
     addons
       .flatMap(({ objects }) => objects.filter(isDefinition))
       .filter(({ data }) => textAt(data, 'spec', 'scope') === 'Namespaced')
@@ -103,7 +103,9 @@ export function addonWarnings(addons: readonly Addon[] = []): readonly Diagnosti
   );
 
   const isNamespaced = ({ apiVersion, kind }: AddonObject) =>
-    BUILTIN.test(apiVersion) ? NAMESPACED.has(kind) : custom.has(`${apiVersion.split('/')[0]} ${kind}`);
+    BUILTIN_API_VERSION.test(apiVersion)
+      ? NAMESPACED.has(kind)
+      : namespacedCustomKinds.has(`${apiVersion.split('/')[0]} ${kind}`);
 
   return addons.flatMap(({ name, objects, warnings }) => {
     const withoutNamespace = objects.filter((object) => object.namespace === undefined && isNamespaced(object));

@@ -38,7 +38,7 @@ export function clusterObjects(
   pki: Pick<Pki, 'authorities'>,
   context: RenderContext,
 ): ClusterObjects {
-  const make = objectsOf(cluster, context);
+  const renderObjects = objectRenderer(cluster, context);
   const withKubeletSettings = (config: JsonMap) => {
     const merged = context.catalogue.canonicalKubeletConfig(
       mergePatch(config, cluster.common.kubelet.config),
@@ -48,25 +48,27 @@ export function clusterObjects(
   };
 
   const kubeVip = (services: boolean) =>
-    hasKubeVip(cluster) ? withExactSubjects(make('cluster/kube-vip.yaml', kubeVipView(cluster, services))) : [];
+    hasKubeVip(cluster)
+      ? withExactSubjects(renderObjects('cluster/kube-vip.yaml', kubeVipView(cluster, services)))
+      : [];
 
   const { users, groups } = cluster.access.admins;
   const subjects = [
     ...users.map((name) => ({ kind: 'User', name })),
     ...groups.map((name) => ({ kind: 'Group', name })),
   ];
-  const admins = withExactSubjects(make('cluster/admins.yaml', { subjects }));
+  const admins = withExactSubjects(renderObjects('cluster/admins.yaml', { subjects }));
 
   const objects = [
-    ...make('cluster/access.yaml', {}),
+    ...renderObjects('cluster/access.yaml', {}),
     ...(subjects.length ? admins : []),
-    ...withExactSubjects(make('cluster/readers.yaml', { readers: READERS })),
-    ...make('cluster/kubeadm-config.yaml', kubeadmConfigView(cluster)),
-    ...make('cluster/kubelet-config.yaml', workerKubeletView(cluster), (template) =>
+    ...withExactSubjects(renderObjects('cluster/readers.yaml', { readers: READERS })),
+    ...renderObjects('cluster/kubeadm-config.yaml', kubeadmConfigView(cluster)),
+    ...renderObjects('cluster/kubelet-config.yaml', workerKubeletView(cluster), (template) =>
       changeConfig('kubelet-config', 'kubelet', template, withKubeletSettings),
     ),
-    ...make('cluster/bootstrap-tokens.yaml', {}),
-    ...make('cluster/cluster-info.yaml', clusterInfoView(cluster, pki)),
+    ...renderObjects('cluster/bootstrap-tokens.yaml', {}),
+    ...renderObjects('cluster/cluster-info.yaml', clusterInfoView(cluster, pki)),
     ...kubeVip(cluster.loadBalancer.services === true),
     ...workloads(cluster, context),
   ];
@@ -89,31 +91,33 @@ const kubeVipView = ({ controlPlaneNodes }: Cluster, services: boolean) => ({
 
 /** Fills the templates of the objects that depend on settings and need no keys, so that `fillAll` can record how they are filled. */
 export function fillObjectTemplates(cluster: Cluster, context: RenderContext): void {
-  const make = objectsOf(cluster, context);
-  if (hasKubeVip(cluster)) make('cluster/kube-vip.yaml', kubeVipView(cluster, cluster.loadBalancer.services === true));
-  make('cluster/kubeadm-config.yaml', kubeadmConfigView(cluster));
-  make('cluster/kubelet-config.yaml', workerKubeletView(cluster));
+  const renderObjects = objectRenderer(cluster, context);
+  if (hasKubeVip(cluster))
+    renderObjects('cluster/kube-vip.yaml', kubeVipView(cluster, cluster.loadBalancer.services === true));
+  renderObjects('cluster/kubeadm-config.yaml', kubeadmConfigView(cluster));
+  renderObjects('cluster/kubelet-config.yaml', workerKubeletView(cluster));
   workloads(cluster, context);
 }
 
 /** CoreDNS, flannel, kube-router, kube-proxy and the objects for monitoring, unless they are disabled. */
 export function workloads(cluster: Cluster, context: RenderContext): readonly ClusterObject[] {
-  const make = objectsOf(cluster, context);
+  const renderObjects = objectRenderer(cluster, context);
   const objects: ClusterObject[] = [];
 
   if (!cluster.dns.disabled) {
     const corefile = templateOf(context, 'cluster/Corefile').fill(corefileView(cluster), { cluster });
-    const coreDns = make('cluster/coredns.yaml', coreDnsView(cluster, corefile));
+    const coreDns = renderObjects('cluster/coredns.yaml', coreDnsView(cluster, corefile));
     // CoreDNS reads the name servers of its kubelet's resolv.conf only at startup; it reloads the Corefile automatically
     objects.push(...restartedWith(coreDns, resolvConfs(cluster)));
   }
 
   if (cluster.networking.plugin === 'flannel')
-    objects.push(...restartedWithConfig(make('cluster/flannel.yaml', flannelView(cluster))));
-  if (cluster.networking.networkPolicy) objects.push(...make('cluster/kube-router.yaml', kubeRouterView(cluster)));
+    objects.push(...restartedWithConfig(renderObjects('cluster/flannel.yaml', flannelView(cluster))));
+  if (cluster.networking.networkPolicy)
+    objects.push(...renderObjects('cluster/kube-router.yaml', kubeRouterView(cluster)));
 
   if (!cluster.proxy.disabled) {
-    const kubeProxy = make('cluster/kube-proxy.yaml', kubeProxyView(cluster), (template) =>
+    const kubeProxy = renderObjects('cluster/kube-proxy.yaml', kubeProxyView(cluster), (template) =>
       changeConfig('kube-proxy', 'config.conf', template, (config) => mergePatch(config, cluster.proxy.config)),
     );
     objects.push(...restartedWithConfig(kubeProxy));
@@ -124,7 +128,7 @@ export function workloads(cluster: Cluster, context: RenderContext): readonly Cl
 }
 
 const monitoring = (cluster: Cluster, context: RenderContext) =>
-  withExactSubjects(objectsOf(cluster, context)('cluster/monitoring.yaml', monitoringView(cluster)));
+  withExactSubjects(objectRenderer(cluster, context)('cluster/monitoring.yaml', monitoringView(cluster)));
 
 /** For the bindings that only bootstrap creates. Those that kubeadm creates too may have subjects that users have added. */
 const withExactSubjects = (objects: readonly ClusterObject[]): readonly ClusterObject[] =>
@@ -139,7 +143,7 @@ const READER_BINDINGS = withExactSubjects(
 );
 
 /** Returns a function that fills a template and parses the objects in it. */
-const objectsOf =
+const objectRenderer =
   (cluster: Cluster, context: RenderContext) =>
   (name: TemplateName, view: object, change?: (template: Template) => Change): readonly ClusterObject[] => {
     const found = templateOf(context, name);
@@ -190,7 +194,7 @@ function parseObjects(text: string, template: Template, change: Change = (data) 
     if (hasOnlyComments) return [];
 
     const data = parseFilled(body.join('\n'), template, start);
-    return [identified(withTexts(change(data)), template, start + 1)];
+    return [toClusterObject(withTexts(change(data)), template, start + 1)];
   });
 }
 
@@ -217,7 +221,7 @@ function withTexts(object: JsonMap): JsonMap {
 }
 
 /** Reads and validates the kind, name and namespace of an object. */
-function identified(data: JsonMap, template: Template, line: number): ClusterObject {
+function toClusterObject(data: JsonMap, template: Template, line: number): ClusterObject {
   const text = (...path: readonly string[]) => {
     const value = below(data, ...path);
     return typeof value === 'string' && value !== '' ? value : undefined;

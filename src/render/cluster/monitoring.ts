@@ -22,9 +22,9 @@ export function monitoringView(cluster: Cluster) {
     port,
     upstream: `http://${formatHostPort({ host: loopback(node), port: upstream })}/`,
   });
-  const proxyPort = /:(\d+)$/.exec(textAt(cluster.proxy.config, 'metricsBindAddress'))?.[1];
-  const etcd = proxy('etcd', PORTS.etcdMetricsProxy, etcdProbe(node).port);
-  const nodes = proxy('nodes', PORTS.nodeMetricsProxy, Number(proxyPort ?? PORTS.proxyMetrics));
+  const kubeProxyPort = /:(\d+)$/.exec(textAt(cluster.proxy.config, 'metricsBindAddress'))?.[1];
+  const etcdProxy = proxy('etcd', PORTS.etcdMetricsProxy, etcdProbe(node).port);
+  const nodeProxy = proxy('nodes', PORTS.nodeMetricsProxy, Number(kubeProxyPort ?? PORTS.proxyMetrics));
 
   // all these pods are in the host network, so their addresses are those of the nodes
   const service = (job: string, port: number, daemonSet?: string) => ({
@@ -36,21 +36,21 @@ export function monitoringView(cluster: Cluster) {
   });
 
   return {
-    proxies: [etcd, nodes],
+    proxies: [etcdProxy, nodeProxy],
     readers: (cluster.monitoring?.serviceAccounts ?? []).map((account) => {
       const [namespace, name] = account.split('/');
       return { kind: 'ServiceAccount', name, namespace };
     }),
     services: [
-      service('etcd', etcd.port, etcd.name),
+      service('etcd', etcdProxy.port, etcdProxy.name),
       service('kube-apiserver', securePort(node)),
       service(
         'kube-controller-manager',
         portArg(node.controllerManager.extraArgs, 'secure-port', PORTS.controllerManager),
       ),
       service('kube-scheduler', portArg(node.scheduler.extraArgs, 'secure-port', PORTS.scheduler)),
-      service('kube-proxy', nodes.port, nodes.name),
-      service('kubelet', Number(below(cluster.common.kubelet.config, 'port') ?? PORTS.kubelet), nodes.name),
+      service('kube-proxy', nodeProxy.port, nodeProxy.name),
+      service('kubelet', Number(below(cluster.common.kubelet.config, 'port') ?? PORTS.kubelet), nodeProxy.name),
     ],
   };
 }

@@ -35,17 +35,17 @@ export function* checkNetworkAddons(
   const objects = files.flatMap(({ name, objects }) => objects.map((each) => ({ ...each, where: `addons/${name}` })));
   const workloads = objects.filter(({ kind }) => kind === 'DaemonSet' || kind === 'Deployment');
 
-  const config = objects.find(({ kind, name }) => kind === 'ConfigMap' && name === 'cilium-config');
-  const chart = charts.find((each) => each.isCilium || chartName(each) === 'cilium');
+  const ciliumConfigMap = objects.find(({ kind, name }) => kind === 'ConfigMap' && name === 'cilium-config');
+  const ciliumChart = charts.find((each) => each.isCilium || chartName(each) === 'cilium');
   /** Reads a setting from the values of the chart, or else from the ConfigMap. */
   const ciliumSetting = (configKey: string, ...valuePath: readonly string[]): Json | undefined =>
-    chart ? below(chart.values, ...valuePath) : below(config?.data, 'data', configKey);
+    ciliumChart ? below(ciliumChart.values, ...valuePath) : below(ciliumConfigMap?.data, 'data', configKey);
 
   // in this mode, Cilium adds its features to another plugin
   const isChained = (ciliumSetting('cni-chaining-mode', 'cni', 'chainingMode') ?? 'none') !== 'none';
   const candidates = [
     ...(networking.plugin === 'flannel' ? [{ name: 'flannel', where: 'spec.networking.plugin' }] : []),
-    ...charts.map((each) => ({ name: each === chart ? 'cilium' : chartName(each), where: each.at.path })),
+    ...charts.map((each) => ({ name: each === ciliumChart ? 'cilium' : chartName(each), where: each.at.path })),
     ...workloads,
   ];
   const plugins = candidates
@@ -59,10 +59,10 @@ export function* checkNetworkAddons(
     yield errorAt(undefined, message, 'keep one; for a plugin of your own, set spec.networking.plugin to none');
   }
 
-  const hasCiliumSettings = chart ? !chart.locked.length : config !== undefined;
+  const areCiliumSettingsKnown = ciliumChart ? !ciliumChart.locked.length : ciliumConfigMap !== undefined;
   const isReplaced = /^(?:true|strict)$/.test(String(ciliumSetting('kube-proxy-replacement', 'kubeProxyReplacement')));
   const hasOwnKubeProxy = workloads.some(({ name }) => name === 'kube-proxy');
-  if (proxy.disabled && hasCiliumSettings && !isReplaced && !hasOwnKubeProxy) {
+  if (proxy.disabled && areCiliumSettingsKnown && !isReplaced && !hasOwnKubeProxy) {
     const message = 'Services would not work: kube-proxy is disabled, and Cilium does not replace it';
     yield errorAt(locate(spec, ['proxy', 'disabled']), message, "set Cilium's value kubeProxyReplacement to true");
   }

@@ -118,14 +118,17 @@ export function kubeadmConfigView(cluster: Cluster) {
   const { common, endpoint, networking, pki, version } = cluster;
   return {
     algorithm: pki.algorithm,
-    apiServer: withoutUndefined({ ...component(common.apiServer), certSANs: unlessEmpty(common.apiServer.certSANs) }),
+    apiServer: withoutUndefined({
+      ...componentFields(common.apiServer),
+      certSANs: unlessEmpty(common.apiServer.certSANs),
+    }),
     caValidity: hours(pki.caValidityHours),
     certValidity: hours(pki.certValidityHours),
     clusterName: cluster.name,
-    controllerManager: withoutUndefined(component(common.controllerManager)),
-    dns: dns(cluster),
+    controllerManager: withoutUndefined(componentFields(common.controllerManager)),
+    dns: dnsFields(cluster),
     endpoint: endpoint ? formatHostPort(endpoint) : null,
-    etcd: etcd(cluster),
+    etcd: etcdFields(cluster),
     imageRepository: cluster.imageRepository,
     networking: withoutUndefined({
       dnsDomain: networking.dnsDomain,
@@ -133,12 +136,16 @@ export function kubeadmConfigView(cluster: Cluster) {
       serviceSubnet: networking.serviceSubnets.join(','),
     }),
     proxy: withoutUndefined({ disabled: cluster.proxy.disabled || undefined }),
-    scheduler: withoutUndefined(component(common.scheduler)),
+    scheduler: withoutUndefined(componentFields(common.scheduler)),
     version: version.text,
   };
 }
 
-function dns({ dns: { disabled, imageRepository, imageTag }, imageRepository: usual, version }: Cluster): JsonMap {
+function dnsFields({
+  dns: { disabled, imageRepository, imageTag },
+  imageRepository: usual,
+  version,
+}: Cluster): JsonMap {
   return withoutUndefined({
     disabled: disabled || undefined,
     imageRepository: unlessDefault(usual, imageRepository),
@@ -146,9 +153,9 @@ function dns({ dns: { disabled, imageRepository, imageTag }, imageRepository: us
   });
 }
 
-function etcd({ common, etcd: where, imageRepository, version }: Cluster): JsonMap {
-  if (where.kind === 'external') {
-    const { endpoints, caFile, certFile, keyFile } = where;
+function etcdFields({ common, etcd: topology, imageRepository, version }: Cluster): JsonMap {
+  if (topology.kind === 'external') {
+    const { endpoints, caFile, certFile, keyFile } = topology;
     return { external: { caFile, certFile, endpoints, keyFile } };
   }
 
@@ -168,7 +175,7 @@ function etcd({ common, etcd: where, imageRepository, version }: Cluster): JsonM
 
 type OptionalFields = Readonly<Record<string, Json | undefined>>;
 
-function component({ extraArgs, extraEnvs, extraVolumes }: ComponentSettings): OptionalFields {
+function componentFields({ extraArgs, extraEnvs, extraVolumes }: ComponentSettings): OptionalFields {
   return {
     extraArgs: args(extraArgs),
     extraEnvs: envs(extraEnvs),

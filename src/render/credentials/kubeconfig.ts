@@ -45,7 +45,7 @@ export function processKubeconfigs(
   const server = `https://${isControlPlaneNode ? localEndpoint(node) : formatHostPort(machinesPlace(cluster))}`;
   const make = (path: string, user: string, files: Pick<KubeconfigView, 'authority' | 'certificate' | 'key'>) => ({
     path,
-    data: fill(context, cluster, { ...named(cluster, user), ...files, embedded: false, server }),
+    data: fill(context, cluster, { ...entryNames(cluster, user), ...files, embedded: false, server }),
   });
   const filesOf = (component: string) => ({
     authority: `${PKI}/${component}/ca-bundle.crt`,
@@ -83,7 +83,7 @@ export function personKubeconfig(
   pair: KeyPair,
   { place = apiPlace(cluster), ask, isOnNode }: PersonOptions = {},
 ): string {
-  const names = named(cluster, user);
+  const names = entryNames(cluster, user);
   const entry = isOnNode ? user : names.context;
   const data = fill(context, cluster, {
     ...names,
@@ -174,7 +174,7 @@ export function tokenOf({ serve }: Pick<Pki, 'serve'>, node: string): SecretText
 }
 
 /** Uses the same names as kubeadm. */
-function named({ name }: Cluster, user: string): Pick<KubeconfigView, 'clusterName' | 'context' | 'user'> {
+function entryNames({ name }: Cluster, user: string): Pick<KubeconfigView, 'clusterName' | 'context' | 'user'> {
   return { clusterName: name, context: `${user}@${name}`, user };
 }
 

@@ -51,14 +51,15 @@ export function pkiFiles(cluster: Cluster, node: ClusterNode): readonly DraftFil
   ];
 
   const kubelet = [...pair('kubelet'), ...(node.kubelet.serverCertificates ? pair('kubelet-server') : [])];
-  const others: DraftFile[] = [];
-  if (podUrl(cluster, node)) others.push(bundle(POD_SERVER_BUNDLE));
+  const serverCaBundles: DraftFile[] = [];
+  if (podUrl(cluster, node)) serverCaBundles.push(bundle(POD_SERVER_BUNDLE));
   if (runsHaproxy(cluster, node))
-    others.push(
+    serverCaBundles.push(
       publicFile(`${HAPROXY_DIR}/ca-bundle.crt`, (pki) => withTrustAnchors(authorityOf(pki, 'kubernetes').bundle)),
     );
 
-  if (node.role === 'worker') return hasApi(cluster) ? [bundle(`${PKI}/ca-bundle.crt`), ...kubelet, ...others] : others;
+  if (node.role === 'worker')
+    return hasApi(cluster) ? [bundle(`${PKI}/ca-bundle.crt`), ...kubelet, ...serverCaBundles] : serverCaBundles;
 
   return [
     ...authority(`${PKI}/ca`, 'kubernetes'),
@@ -80,7 +81,7 @@ export function pkiFiles(cluster: Cluster, node: ClusterNode): readonly DraftFil
     ...client('scheduler'),
     ...(hasKubeVip(cluster) ? client('kube-vip') : []),
     ...kubelet,
-    ...others,
+    ...serverCaBundles,
     ...(cluster.etcd.kind === 'local'
       ? [
           ...authority(`${ETCD_PKI}/ca`, 'etcd'),

@@ -16,14 +16,14 @@ export const ONLY_AT_FIRST: ReadonlySet<string> = new Set([
   'force-new-cluster',
 ]);
 
-const PATH = manifestPath('etcd');
+const ETCD_MANIFEST = manifestPath('etcd');
 
 /** Keeps the node's current etcd manifest if it only differs in flags that its member ignores. */
 export function keepingFirstFlags(fileSet: NodeFiles, currentManifest: Buffer | undefined): NodeFiles {
   const currentPod = currentManifest && readManifest(currentManifest);
   if (!currentPod) return fileSet;
 
-  const withoutFirstFlags = (pod: JsonMap) => unstampedPod(withFlags(pod, new Map()));
+  const withoutFirstFlags = (pod: JsonMap) => unstampedPod(replaceFirstStartFlags(pod, new Map()));
   return changeEtcdManifest(fileSet, (file, pod) => {
     const isEquivalent = sameJson(withoutFirstFlags(pod), withoutFirstFlags(currentPod));
     return isEquivalent ? currentManifest : file.content;
@@ -39,22 +39,23 @@ export function joining(fileSet: NodeFiles, members: readonly string[]): NodeFil
     ['initial-cluster', members.join(',')],
     ['initial-cluster-state', 'existing'],
   ]);
-  return changeEtcdManifest(fileSet, (_, pod) => Buffer.from(emitYaml(restampPod(withFlags(pod, flags)))));
+  return changeEtcdManifest(fileSet, (_, pod) => Buffer.from(emitYaml(restampPod(replaceFirstStartFlags(pod, flags)))));
 }
 
 function changeEtcdManifest(fileSet: NodeFiles, content: (file: NodeFile, pod: JsonMap) => Buffer): NodeFiles {
   const files = fileSet.files.map((file) => {
-    const pod = file.path === PATH ? readManifest(file.content) : undefined;
+    const pod = file.path === ETCD_MANIFEST ? readManifest(file.content) : undefined;
     return pod ? { ...file, content: content(file, pod) } : file;
   });
   return { ...fileSet, files };
 }
 
 /** Replaces the flags of etcd that are only used at the first start. */
-function withFlags(pod: JsonMap, flags: ReadonlyMap<string, string>): JsonMap {
-  const isFirst = (word: Json) => typeof word === 'string' && ONLY_AT_FIRST.has(/^--?([^=]+)=/.exec(word)?.[1] ?? '');
+function replaceFirstStartFlags(pod: JsonMap, flags: ReadonlyMap<string, string>): JsonMap {
+  const isFirstStartFlag = (word: Json) =>
+    typeof word === 'string' && ONLY_AT_FIRST.has(/^--?([^=]+)=/.exec(word)?.[1] ?? '');
   const added = [...flags].map(([name, value]) => `--${name}=${value}`);
   return changeContainer(pod, 'etcd', ({ command }) =>
-    isList(command) ? { command: [...command.filter((word) => !isFirst(word)), ...added] } : {},
+    isList(command) ? { command: [...command.filter((word) => !isFirstStartFlag(word)), ...added] } : {},
   );
 }

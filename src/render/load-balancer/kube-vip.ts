@@ -25,7 +25,7 @@ export function kubeVipPod(input: NodeInput): JsonMap | undefined {
   if (!endpoint || !hasKubeVip(cluster) || node.role !== 'control-plane') return undefined;
 
   const { bgp } = loadBalancer;
-  const ready = formatHostPort({ host: advertiseAddress(node), port: securePort(node) });
+  const apiServer = formatHostPort({ host: advertiseAddress(node), port: securePort(node) });
   // kube-vip's format is address:AS:password:multihop. The AS is passed as the port, so that an IPv6 address gets its brackets
   const bgpPeers = bgp?.peers.map((peer) => `${formatHostPort({ host: peer.address, port: peer.as })}::false`);
 
@@ -40,7 +40,7 @@ export function kubeVipPod(input: NodeInput): JsonMap | undefined {
     bgpSystem: String(bgp?.as),
     bgpPeers: bgpPeers?.join(',') ?? null,
     routerId: node.addresses.find((address) => familyOf(address) === 4) ?? '',
-    health: `https://${ready}/readyz`,
+    health: `https://${apiServer}/readyz`,
     node: node.name.toLowerCase(),
     image: defaultImage(cluster, 'kube-vip'),
   });

@@ -82,12 +82,14 @@ function planKeepalived(input: NodeInput, endpoint: HostPort): PlannedBalancer {
   };
 
   const view = {
-    address: addressLike(endpoint.host, node),
+    address: addressInFamilyOf(endpoint.host, node),
     interface: loadBalancer.interface ?? null,
     health: `http://${formatHostPort(healthPlace(node))}/readyz`,
     held: `${endpoint.host}/${familyOf(endpoint.host) === 6 ? 128 : 32}`,
     node: node.name,
-    peers: cluster.controlPlaneNodes.filter((each) => each !== node).map((each) => addressLike(endpoint.host, each)),
+    peers: cluster.controlPlaneNodes
+      .filter((each) => each !== node)
+      .map((each) => addressInFamilyOf(endpoint.host, each)),
     // The VRRP router ID (1 to 255) must be unique in the network, so it is the last byte of the virtual address.
     router: addressBytes(endpoint.host).at(-1) || 255,
   };
@@ -98,8 +100,8 @@ function planKeepalived(input: NodeInput, endpoint: HostPort): PlannedBalancer {
 }
 
 /** The node's address of the same family as the API address; validation ensures that it exists. */
-function addressLike(held: string, { addresses }: ClusterNode): string {
-  return addresses.find((address) => familyOf(address) === familyOf(held)) ?? addresses[0];
+function addressInFamilyOf(apiAddress: string, { addresses }: ClusterNode): string {
+  return addresses.find((address) => familyOf(address) === familyOf(apiAddress)) ?? addresses[0];
 }
 
 const healthPlace = (node: ClusterNode): HostPort => ({ host: loopback(node), port: PORTS.haproxyHealth });

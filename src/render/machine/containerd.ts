@@ -19,8 +19,8 @@ export function containerdFiles(input: NodeInput): readonly DraftFile[] {
   const { cluster, node } = input;
   const isManaged = managesContainerd(cluster, node);
   const proxy = usesContainerd(node) ? cluster.httpProxy : undefined;
-  const text = (path: string, content: string) => draftFile(path, 0o644, () => content);
-  const hosts = hostFiles(cluster.registries).map(([path, content]) => text(`${REGISTRY_HOSTS}/${path}`, content));
+  const textFile = (path: string, content: string) => draftFile(path, 0o644, () => content);
+  const hosts = hostFiles(cluster.registries).map(([path, content]) => textFile(`${REGISTRY_HOSTS}/${path}`, content));
   if (!isManaged && !proxy) return hosts;
 
   const unit = ['[Service]'];
@@ -29,8 +29,8 @@ export function containerdFiles(input: NodeInput): readonly DraftFile[] {
 
   const files = [
     ...hosts,
-    text(CONTAINERD_DROP_IN, `${unit.join('\n')}\n`),
-    text(`${CONTAINERD_DIR}/checks`, checksOf(cluster).join('\n').concat('\n')),
+    textFile(CONTAINERD_DROP_IN, `${unit.join('\n')}\n`),
+    textFile(`${CONTAINERD_DIR}/checks`, checksOf(cluster).join('\n').concat('\n')),
     ...(isManaged ? settingsFiles(input) : []),
   ];
   return files.map((file) => ({ ...file, effect: { kind: 'runtime' } }));
@@ -125,8 +125,8 @@ function checksOf(cluster: Cluster): readonly string[] {
   const checks = [...hosts].map(([host, { credentials }]) => `${credentials ? 'login' : 'connect'} ${prefixAt(host)}`);
 
   const pause = pauseImage(cluster);
-  const isPulled = cluster.httpProxy || hosts.has(registryOf(pause)) || mirrors.has(registryOf(pause));
-  if (isPulled && !cluster.bundle) checks.push(`pull ${pause}`);
+  const settingsAffectPull = cluster.httpProxy || hosts.has(registryOf(pause)) || mirrors.has(registryOf(pause));
+  if (settingsAffectPull && !cluster.bundle) checks.push(`pull ${pause}`);
   return checks;
 }
 

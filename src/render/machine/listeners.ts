@@ -54,7 +54,7 @@ export function podListeners(input: NodeInput, { component, flags }: PlannedPod)
     {
       who: `${component} (--secure-port)`,
       component,
-      address: listening(address),
+      address: normalizeWildcard(address),
       port,
       scheme: 'HTTPS',
       at: placeOfFlag(input, component, use, 'secure-port'),
@@ -74,7 +74,7 @@ function etcdListeners(input: NodeInput, use: FlagUse | undefined): readonly Lis
       {
         who: `etcd (--${use.name})`,
         component: 'etcd',
-        address: listening(url.host),
+        address: normalizeWildcard(url.host),
         port: url.port,
         scheme: url.scheme === 'https' ? 'HTTPS' : 'HTTP',
         at: place,
@@ -85,7 +85,7 @@ function etcdListeners(input: NodeInput, use: FlagUse | undefined): readonly Lis
 }
 
 /** `0.0.0.0` is every IPv4 address; `::` and '' are every address of both families. */
-function listening(address: string): string {
+function normalizeWildcard(address: string): string {
   if (!isWildcard(address)) return address;
   return address.includes('.') ? '0.0.0.0' : '';
 }
@@ -122,7 +122,7 @@ export function kubeletListeners(input: NodeInput, config: JsonMap, flags: reado
       who: `kubelet (${field})`,
       field,
       component: 'kubelet',
-      address: listening(address),
+      address: normalizeWildcard(address),
       port,
       scheme: 'HTTPS',
       at: use?.at ?? locate(input.node.blocks, ['kubelet', 'config', field]),

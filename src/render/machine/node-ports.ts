@@ -10,14 +10,14 @@ import { advertiseAddress, securePort } from '../view/common.ts';
 export function portsOf(cluster: Cluster, node: ClusterNode) {
   const isControlPlane = node.role === 'control-plane';
   const hasMember = isControlPlane && cluster.etcd.kind === 'local';
-  const at = (port: number): HostPort => ({ host: advertiseAddress(node), port });
-  const etcdAt = (flag: string, port: number): readonly HostPort[] => {
+  const onNode = (port: number): HostPort => ({ host: advertiseAddress(node), port });
+  const etcdPlaces = (flag: string, port: number): readonly HostPort[] => {
     const places = placesIn(argValue(node.etcd.extraArgs, flag)?.split(',') ?? []);
-    return places.length ? places : [at(port)];
+    return places.length ? places : [onNode(port)];
   };
 
-  const kubelet = at(kubeletPort(node));
-  const listens = (flag: string, port: number) => etcdAt(flag, port).map((place) => place.port);
+  const kubelet = onNode(kubeletPort(node));
+  const etcdPorts = (flag: string, port: number) => etcdPlaces(flag, port).map((place) => place.port);
   const controllers = isControlPlane
     ? [
         portArg(node.controllerManager.extraArgs, 'secure-port', PORTS.controllerManager),
@@ -25,25 +25,28 @@ export function portsOf(cluster: Cluster, node: ClusterNode) {
       ]
     : [];
 
-  const own = [kubelet.port];
-  if (cluster.networking.networkPolicy) own.push(PORTS.kubeRouterHealth);
-  if (runsHaproxy(cluster, node)) own.push(...haproxyPlaces({ cluster, node }).map(({ port }) => port));
-  if (isControlPlane) own.push(securePort(node), ...controllers);
+  const listenPorts = [kubelet.port];
+  if (cluster.networking.networkPolicy) listenPorts.push(PORTS.kubeRouterHealth);
+  if (runsHaproxy(cluster, node)) listenPorts.push(...haproxyPlaces({ cluster, node }).map(({ port }) => port));
+  if (isControlPlane) listenPorts.push(securePort(node), ...controllers);
   if (hasMember)
-    own.push(...listens('listen-client-urls', PORTS.etcdClient), ...listens('listen-peer-urls', PORTS.etcdPeer));
+    listenPorts.push(
+      ...etcdPorts('listen-client-urls', PORTS.etcdClient),
+      ...etcdPorts('listen-peer-urls', PORTS.etcdPeer),
+    );
 
-  const etcdClient = hasMember ? etcdAt('advertise-client-urls', PORTS.etcdClient) : [];
-  const etcdPeer = hasMember ? etcdAt('initial-advertise-peer-urls', PORTS.etcdPeer) : [];
+  const etcdClient = hasMember ? etcdPlaces('advertise-client-urls', PORTS.etcdClient) : [];
+  const etcdPeer = hasMember ? etcdPlaces('initial-advertise-peer-urls', PORTS.etcdPeer) : [];
   return {
     isControlPlane,
     hasMember,
     kubelet,
     controllers,
-    apiServer: isControlPlane ? [at(securePort(node))] : [],
+    apiServer: isControlPlane ? [onNode(securePort(node))] : [],
     etcdClient,
     etcdPeer,
     etcd: [...etcdClient, ...etcdPeer],
-    own: [...new Set(own)],
+    own: [...new Set(listenPorts)],
   };
 }
 

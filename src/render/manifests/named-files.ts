@@ -37,14 +37,14 @@ const NAMES_FILES = new RegExp(`\\b(?:plugins|${FILE_FIELDS.join('|')})\\b`);
  * @param except fields to ignore
  */
 export function filesNamedIn(data: Json | undefined, except: readonly string[] = []): readonly string[] {
-  const named = (value: Json | undefined, key = ''): readonly string[] => {
-    if (isList(value)) return value.flatMap((item) => named(item));
-    if (isMap(value)) return Object.entries(value).flatMap(([inner, item]) => named(item, inner));
+  const pathsIn = (value: Json | undefined, key = ''): readonly string[] => {
+    if (isList(value)) return value.flatMap((item) => pathsIn(item));
+    if (isMap(value)) return Object.entries(value).flatMap(([inner, item]) => pathsIn(item, inner));
     const isFile = FILE_FIELDS.includes(key) && !except.includes(key);
     return isFile && typeof value === 'string' && value ? [value] : [];
   };
 
   // each plugin of an AdmissionConfiguration can have the path of its own configuration
   const plugins = listAt(data, 'plugins').map((plugin) => textAt(plugin, 'path'));
-  return [...plugins.filter(Boolean), ...named(data)];
+  return [...plugins.filter(Boolean), ...pathsIn(data)];
 }

@@ -56,12 +56,12 @@ function overlayEnv(env: Json | undefined, extra: readonly ExtraEnv[]): Json {
     ...(value && { value }),
     ...(valueFrom !== undefined && { valueFrom }),
   }));
-  return byName([...(isList(env) ? env : []), ...added]);
+  return uniqueByName([...(isList(env) ? env : []), ...added]);
 }
 
 function overlayMounts(mounts: Json | undefined, volumes: readonly ExtraVolume[]): Json {
   const added = volumes.map(({ name, mountPath, readOnly }) => ({ mountPath, name, ...(readOnly && { readOnly }) }));
-  return byName([...(isList(mounts) ? mounts : []), ...added]);
+  return uniqueByName([...(isList(mounts) ? mounts : []), ...added]);
 }
 
 /** A volume replaces an existing one of the same name, as in kubeadm. */
@@ -69,11 +69,13 @@ function withVolumes(pod: JsonMap, volumes: readonly ExtraVolume[]): JsonMap {
   const spec = pod['spec'];
   if (!volumes.length || !isMap(spec)) return pod;
   const added = volumes.map(({ name, hostPath, pathType }) => ({ hostPath: { path: hostPath, type: pathType }, name }));
-  return withEntries(pod, { spec: withEntries(spec, { volumes: byName([...listAt(spec, 'volumes'), ...added]) }) });
+  return withEntries(pod, {
+    spec: withEntries(spec, { volumes: uniqueByName([...listAt(spec, 'volumes'), ...added]) }),
+  });
 }
 
 /** Sorted by name; the last one of each name applies. */
-function byName(items: readonly Json[]): readonly Json[] {
+function uniqueByName(items: readonly Json[]): readonly Json[] {
   const named = new Map(items.map((item) => [String(below(item, 'name') ?? ''), item]));
   return [...named].sort(([a], [b]) => (a < b ? -1 : 1)).map(([, item]) => item);
 }

@@ -17,11 +17,12 @@ export function applyPatches(data: JsonMap, target: PatchTarget, patches: readon
   const diagnostics: Diagnostic[] = [];
   let patched = data;
   // the maps that earlier merge patches have copied; later ones change them in place, which is faster with thousands of patches
-  const own = new Set<Json>();
+  const copiedMaps = new Set<Json>();
 
   for (const patch of patches.filter((p) => p.target === target)) {
     try {
-      const next = patch.type === 'json' ? jsonPatch(patched, patch.patch) : mergePatch(patched, patch.patch, own);
+      const next =
+        patch.type === 'json' ? jsonPatch(patched, patch.patch) : mergePatch(patched, patch.patch, copiedMaps);
       if (!isMap(next)) {
         diagnostics.push(errorAt(patch.at, `changes ${target} to something other than a map`));
         continue;
@@ -98,19 +99,20 @@ function change(document: Json, op: 'add' | 'remove' | 'replace', { path }: Targ
 
 const OPERATIONS: Readonly<Record<string, (document: Json, operation: JsonMap) => Json>> = {
   add: (document, operation) => change(document, 'add', locate(document, operation), operand(operation)),
-  remove: (document, operation) => change(document, 'remove', find(document, operation)),
-  replace: (document, operation) => change(document, 'replace', find(document, operation), operand(operation)),
+  remove: (document, operation) => change(document, 'remove', locateExisting(document, operation)),
+  replace: (document, operation) =>
+    change(document, 'replace', locateExisting(document, operation), operand(operation)),
   move(document, operation) {
     if (`${operation['path']}`.startsWith(`${operation['from']}/`))
       throw new JsonPatchError('"from" cannot be moved into itself');
-    const from = find(document, operation, 'from');
+    const from = locateExisting(document, operation, 'from');
     const rest = change(document, 'remove', from);
     return change(rest, 'add', locate(rest, operation), from.value);
   },
   copy: (document, operation) =>
-    change(document, 'add', locate(document, operation), find(document, operation, 'from').value),
+    change(document, 'add', locate(document, operation), locateExisting(document, operation, 'from').value),
   test(document, operation) {
-    const { path, value } = find(document, operation);
+    const { path, value } = locateExisting(document, operation);
     if (sameJson(value, operand(operation))) return document;
     throw new JsonPatchError(`the value at ${path || 'the root'} is different`);
   },
@@ -155,7 +157,7 @@ function locate(document: Json, operation: JsonMap, key: 'path' | 'from' = 'path
 }
 
 /** Follows a pointer to an existing value. */
-const find = (...args: Parameters<typeof locate>): Target => requireValue(locate(...args));
+const locateExisting = (...args: Parameters<typeof locate>): Target => requireValue(locate(...args));
 
 function requireValue(target: Target): Target {
   if (target.value === undefined) throw new JsonPatchError(`nothing exists at ${target.path}`);

@@ -73,7 +73,7 @@ export function podProblems(
   );
 }
 
-const SETTINGS: Readonly<Record<string, string>> = {
+const SETTING_BY_POD_FIELD: Readonly<Record<string, string>> = {
   env: 'extraEnvs',
   resources: 'resources',
   volumeMounts: 'extraVolumes',
@@ -84,7 +84,7 @@ const SETTINGS: Readonly<Record<string, string>> = {
 function settingOf({ node, templates }: NodeInput, component: PodComponent, path: string) {
   const setting = path
     .split(/[.[]/)
-    .map((step) => SETTINGS[step])
+    .map((step) => SETTING_BY_POD_FIELD[step])
     .find(Boolean);
 
   const place = setting === undefined ? undefined : [BLOCK_OF[component], setting];

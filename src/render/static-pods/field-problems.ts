@@ -25,9 +25,9 @@ export function eachField(
   type: string,
   visit: (value: Tree, field: PodField, type: string, parent: Tree) => void,
 ): void {
-  const ofItem = itemTypeOf(type);
-  if (ofItem !== undefined) {
-    for (const item of itemsOf(tree)) eachField(item, ofItem, visit);
+  const itemType = itemTypeOf(type);
+  if (itemType !== undefined) {
+    for (const item of itemsOf(tree)) eachField(item, itemType, visit);
     return;
   }
 
@@ -47,8 +47,10 @@ export function withTexts(tree: Tree, type: string): Tree {
     return isText ? wordAsText(tree) : tree;
   }
 
-  const ofItem = itemTypeOf(type);
-  return mapValues(tree, (value, name) => withTexts(value, ofItem ?? fieldsOf(type).get(String(name))?.type ?? 'any'));
+  const itemType = itemTypeOf(type);
+  return mapValues(tree, (value, name) =>
+    withTexts(value, itemType ?? fieldsOf(type).get(String(name))?.type ?? 'any'),
+  );
 }
 
 /**
@@ -59,11 +61,11 @@ export function withTexts(tree: Tree, type: string): Tree {
 export function fieldProblems(value: Tree, type: string): readonly Diagnostic[] {
   if (type === 'any') return infinities(value);
   if (type.startsWith('=') || SCALARS[type]) return scalarProblems(value, type);
-  if (type.startsWith('[]') && value.kind !== 'list') return [wrong(value, 'a list', 'begin each entry with "- "')];
-  if (!type.startsWith('[]') && value.kind !== 'map') return [wrong(value, 'a map')];
+  if (type.startsWith('[]') && value.kind !== 'list') return [wrongType(value, 'a list', 'begin each entry with "- "')];
+  if (!type.startsWith('[]') && value.kind !== 'map') return [wrongType(value, 'a map')];
 
-  const ofItem = itemTypeOf(type);
-  if (ofItem !== undefined) return itemsOf(value).flatMap((item) => fieldProblems(item, ofItem));
+  const itemType = itemTypeOf(type);
+  if (itemType !== undefined) return itemsOf(value).flatMap((item) => fieldProblems(item, itemType));
   return value.kind === 'map' ? objectProblems(value, type) : [];
 }
 
@@ -80,7 +82,7 @@ function objectProblems(map: MapTree, type: string): readonly Diagnostic[] {
   for (const [name, value] of map.entries) {
     const field = fields.get(name);
     // like in Kubernetes, a field without a value counts as missing
-    if (!field) diagnostics.push(unknown(map, name, type));
+    if (!field) diagnostics.push(unknownField(map, name, type));
     else if (!isNull(value)) diagnostics.push(...fieldProblems(value, field.type));
     // `value` may be empty; other required strings may not
     const needsText = field?.required && field.type === 'string' && name !== 'value';
@@ -96,7 +98,7 @@ function objectProblems(map: MapTree, type: string): readonly Diagnostic[] {
   return diagnostics;
 }
 
-function unknown(map: MapTree, name: string, type: string): Diagnostic {
+function unknownField(map: MapTree, name: string, type: string): Diagnostic {
   const at = { path: childPath(map.path, name), origin: map.keys?.get(name) ?? map.origin };
   return errorAt(at, 'unknown field; the kubelet would silently ignore it', hintForUnknown(name, type));
 }
@@ -132,9 +134,9 @@ const SCALARS: Readonly<Record<string, readonly [is: string, accepts: (value: Va
 };
 
 function scalarProblems(value: Tree, type: string): readonly Diagnostic[] {
-  const [is = TEXT, accepts] = SCALARS[type] ?? [];
-  if (value.kind !== 'scalar') return [wrong(value, is)];
-  if (accepts) return accepts(value.value) ? [] : [wrong(value, is)];
+  const [expected = TEXT, accepts] = SCALARS[type] ?? [];
+  if (value.kind !== 'scalar') return [wrongType(value, expected)];
+  if (accepts) return accepts(value.value) ? [] : [wrongType(value, expected)];
 
   // the type lists its values: `=Always|Never`
   const words = type.slice('='.length).split('|');
@@ -143,7 +145,7 @@ function scalarProblems(value: Tree, type: string): readonly Diagnostic[] {
   return [errorAt(value, message, didYouMean(value.source, words))];
 }
 
-function wrong(value: Tree, wanted: string, hint?: string): Diagnostic {
+function wrongType(value: Tree, wanted: string, hint?: string): Diagnostic {
   if (isEnvValue(value) && value.kind === 'scalar' && value.value !== null)
     return errorAt(value, `must be ${wanted}, not ${show(value)}`, 'write it in quotes');
   return errorAt(value, `must be ${wanted}, not ${show(value)}`, hintFor(value, wanted) ?? hint);

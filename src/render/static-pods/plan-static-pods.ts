@@ -29,7 +29,7 @@ export function planStaticPods({ cluster, node }: NodeInput, rendered: readonly 
   const diagnostics = [
     ...read.flatMap((one) => one.diagnostics),
     ...pods.flatMap(({ pod, via }) => checkPod(pod, { ...where, via, byMirror: isCheckedByMirror(via) })),
-    ...pods.flatMap(({ pod }) => checkReplaced(pod, rendered)),
+    ...pods.flatMap(({ pod }) => checkFileMounts(pod, rendered)),
     ...checkPodNames(node, pods),
   ];
   return { value: pods, diagnostics };
@@ -46,7 +46,7 @@ function startFilesOf(pod: StaticPod, files: readonly NodeFile[]): ReadonlySet<s
 }
 
 /** If a file is mounted directly and then replaced, the container keeps seeing the old one. */
-function checkReplaced(pod: StaticPod, rendered: readonly string[]): readonly Diagnostic[] {
+function checkFileMounts(pod: StaticPod, rendered: readonly string[]): readonly Diagnostic[] {
   const problem = (path: string) =>
     `the container will not see a new ${path}, because only this file is mounted; mount its directory instead`;
   return mountsOf(pod)

@@ -58,12 +58,12 @@ export function checkPodNames(
     const other = earlier.find(({ key }) => key === mine.key);
     if (!other) return [];
 
-    const once = mine.isStopped || other.isStopped ? 'when both are started, ' : '';
-    const how =
+    const condition = mine.isStopped || other.isStopped ? 'when both are started, ' : '';
+    const consequence =
       other.via === mine.via
         ? 'the kubelet would run only one of them, and could switch between them'
         : 'with one from a file and one by URL, the kubelet would run both, and they would conflict';
-    const message = `${node} has two pods with the name ${mine.key}: this and ${other.who}; ${once}${how}`;
+    const message = `${node} has two pods with the name ${mine.key}: this and ${other.who}; ${condition}${consequence}`;
     return errorAt(locate(mine.pod.tree, ['metadata', 'name']), message, 'use a different name or node');
   });
 }

@@ -123,8 +123,10 @@ function readWorkload(object: MapTree, kind: string, workload: Splittable): Read
   const pod = tree.kind === 'map' ? podOfTemplate(tree, workload) : undefined;
   if (!pod) {
     // the caller reports a template that is not a map
-    const isThere = at(tree, workload.template) !== undefined;
-    return isThere ? { pods: [], diagnostics: [] } : refused(errorAt(locate(tree, workload.template), 'is missing'));
+    const hasTemplate = at(tree, workload.template) !== undefined;
+    return hasTemplate
+      ? { pods: [], diagnostics: [] }
+      : refused(errorAt(locate(tree, workload.template), 'is missing'));
   }
 
   const found = readPod(pod, locate(tree, [...workload.template, 'spec']));

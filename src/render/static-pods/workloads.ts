@@ -67,7 +67,7 @@ export function lossOf(tree: Tree, kind: string): readonly Diagnostic[] {
 /** Errors for settings of a workload that are impossible for a static pod. */
 export function impossibleSettings(tree: Tree): readonly Diagnostic[] {
   const claims = asList(at(tree, ['spec', 'volumeClaimTemplates'])).map((claim) => textIn(claim, 'metadata', 'name'));
-  const runs = (field: string): ValueProblem => {
+  const mustBeOne = (field: string): ValueProblem => {
     const count = numberIn(tree, 'spec', field) ?? 1;
     return count !== 1 && `a static pod runs once on each of its nodes, not ${count} times; remove spec.${field}`;
   };
@@ -79,8 +79,8 @@ export function impossibleSettings(tree: Tree): readonly Diagnostic[] {
     volumeClaimTemplates:
       claims.length > 0 &&
       `static pods cannot use volume claims (${claims.join(', ')}), which are API objects; use a hostPath volume with that name in the template instead`,
-    completions: runs('completions'),
-    parallelism: runs('parallelism'),
+    completions: mustBeOne('completions'),
+    parallelism: mustBeOne('parallelism'),
     suspend: isTrueIn(tree, 'spec', 'suspend') && 'a static pod cannot be suspended; do not add it yet',
   };
 

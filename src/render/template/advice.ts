@@ -67,19 +67,19 @@ const YAML_LINE = /^ *((?:- +)*(?:(?:[\w./-]+|"[^"{]*"|\{\{[^{}]*\}\}): +)?)(.*)
 
 /** The right form for a tag that inserts a value. In YAML, it includes the text around the tag. */
 export function suggestInsertion(line: string, tag: string, kind: TemplateKind): string {
-  const alone = `write {{${EMITTERS[kind][0]} ${argumentsOf(tag).join(' ')}}}`;
+  const tagAdvice = `write {{${EMITTERS[kind][0]} ${argumentsOf(tag).join(' ')}}}`;
   if (kind === 'words' && wordsOf(tag)[0] === 'yaml')
-    return `if this is the source of a YAML or JSON file, end its name with .yaml.hbs or .json.hbs; otherwise ${alone}`;
-  if (kind !== 'yaml') return alone;
+    return `if this is the source of a YAML or JSON file, end its name with .yaml.hbs or .json.hbs; otherwise ${tagAdvice}`;
+  if (kind !== 'yaml') return tagAdvice;
 
   // `start` has the dashes and the key
   const [, start = '', rest = ''] = YAML_LINE.exec(line) ?? [];
-  if (!rest.includes(tag)) return alone;
+  if (!rest.includes(tag)) return tagAdvice;
   if (rest.startsWith('#')) return 'remove it from the comment, or write the comment as {{!-- … --}}';
   const isFlowCollection = /^(?:\[|\{(?!\{))/.test(rest);
   if (isFlowCollection) {
     const item = rest.match(FLOW_ITEM)?.find((each) => each.includes(tag));
-    return `put each item on its own line, and ${item ? suggestInsertion(item.trim(), tag, kind) : alone} there`;
+    return `put each item on its own line, and ${item ? suggestInsertion(item.trim(), tag, kind) : tagAdvice} there`;
   }
 
   return suggestWholeValue(start, rest);
@@ -157,8 +157,8 @@ const HELM =
 /** Finds tags in the syntax of Helm, and blocks that do not match. Handlebars would only list the tokens that it expects. */
 export function findSyntaxProblems(source: string, kind: TemplateKind): readonly TemplateProblem[] {
   const problems: TemplateProblem[] = [];
-  const ofHelm: string[] = [];
-  const open: { readonly name: string; readonly index: number }[] = [];
+  const openHelmBlocks: string[] = [];
+  const openBlocks: { readonly name: string; readonly index: number }[] = [];
 
   const problemOf = (tag: string, index: number): string | undefined => {
     const withoutTexts = tag.replace(/"(?:\\"|[^"])*"|'[^']*'/g, '""');
@@ -167,17 +167,17 @@ export function findSyntaxProblems(source: string, kind: TemplateKind): readonly
       return 'this tag is not closed; end it with }}, or write \\{{ for the text "{{"';
     if (HELM.test(withoutTexts)) {
       const [line = ''] = source.slice(source.lastIndexOf('\n', index) + 1).split('\n', 1);
-      return `this is the syntax of Helm; ${suggestForHelm(line, tag, kind, ofHelm)}`;
+      return `this is the syntax of Helm; ${suggestForHelm(line, tag, kind, openHelmBlocks)}`;
     }
 
     const [, sign, name = ''] = /^\{\{~?([#^/])[>*]?\s*(\w+)/.exec(tag) ?? [];
     if (!sign) return undefined;
     if (sign !== '/') {
-      open.push({ name, index });
+      openBlocks.push({ name, index });
       return undefined;
     }
 
-    const block = open.pop();
+    const block = openBlocks.pop();
     // after another problem, the open blocks may be wrong
     if (block?.name === name || problems.length) return undefined;
     if (!block) return `${tag} closes no block; remove it`;
@@ -193,7 +193,7 @@ export function findSyntaxProblems(source: string, kind: TemplateKind): readonly
   }
 
   if (problems.length) return problems;
-  return open.map(({ name, index }) =>
+  return openBlocks.map(({ name, index }) =>
     problemAt(source, index, `{{#${name}}} is not closed; add a line with {{/${name}}}`),
   );
 }

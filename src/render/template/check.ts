@@ -129,10 +129,13 @@ function unusedValues({ spec }: Cluster, context: RenderContext, rendered: reado
       return parents.has(name) ? findUnused(value, name, inScope) : [[name, value] as const];
     });
 
-  const owners = [...entriesOf(at(spec, ['nodeGroups'])).map(([, group]) => group), ...asList(at(spec, ['nodes']))];
+  const groupsAndNodes = [
+    ...entriesOf(at(spec, ['nodeGroups'])).map(([, group]) => group),
+    ...asList(at(spec, ['nodes'])),
+  ];
   const unused = [
     ...findUnused(at(spec, ['values']), 'values', inRendered),
-    ...owners.flatMap((owner) => findUnused(at(owner, ['values']), 'values', onNodes)),
+    ...groupsAndNodes.flatMap((owner) => findUnused(at(owner, ['values']), 'values', onNodes)),
   ];
 
   const warnings = unused.slice(0, MOST_UNUSED).map(([name, { path, origin }]) => {

@@ -171,29 +171,29 @@ function flagLines(ast: hbs.AST.Program, source: string): Readonly<Record<string
     found[name] ??= { line, uses: [...new Set(uses)] };
   };
 
-  const addLiteralFlags = (node: hbs.AST.Node, around: readonly string[]) => {
+  const addLiteralFlags = (node: hbs.AST.Node, blockNames: readonly string[]) => {
     for (let line = node.loc.start.line; line <= node.loc.end.line; line++) {
       const name = LITERAL_FLAG.exec(lines[line - 1] ?? '')?.[1];
-      if (name) add(name, line, around);
+      if (name) add(name, line, blockNames);
     }
   };
 
-  const addFlagTag = ({ path, params, loc }: hbs.AST.MustacheStatement, around: readonly string[]) => {
+  const addFlagTag = ({ path, params, loc }: hbs.AST.MustacheStatement, blockNames: readonly string[]) => {
     const [name, ...values] = params;
     if ((path as hbs.AST.PathExpression).original === 'flag' && name?.type === 'StringLiteral') {
-      add((name as hbs.AST.StringLiteral).value, loc.start.line, [...around, ...values.flatMap(namesIn)]);
+      add((name as hbs.AST.StringLiteral).value, loc.start.line, [...blockNames, ...values.flatMap(namesIn)]);
     }
   };
 
-  const visit = (program: hbs.AST.Program | undefined, around: readonly string[]): void => {
+  const visit = (program: hbs.AST.Program | undefined, blockNames: readonly string[]): void => {
     for (const node of program?.body ?? []) {
       if (node.type === 'ContentStatement') {
-        addLiteralFlags(node, around);
+        addLiteralFlags(node, blockNames);
       } else if (node.type === 'MustacheStatement') {
-        addFlagTag(node as hbs.AST.MustacheStatement, around);
+        addFlagTag(node as hbs.AST.MustacheStatement, blockNames);
       } else if (node.type === 'BlockStatement') {
         const block = node as hbs.AST.BlockStatement;
-        const inner = [...around, ...namesIn(block.params[0])];
+        const inner = [...blockNames, ...namesIn(block.params[0])];
         visit(block.program, inner);
         visit(block.inverse, inner);
       }

@@ -55,10 +55,10 @@ export function fillTemplate(template: Fillable, view: object, scope: Scope): Fi
   const { file, builtin, isStrict = false } = template;
   if (exhausted.has(template)) throw exhausted.get(template);
 
-  const names = builtin ? view : { ...sharedNames(scope), ...valuesOf(scope, template.names ?? []), ...view };
+  const variables = builtin ? view : { ...sharedNames(scope), ...valuesOf(scope, template.names ?? []), ...view };
   const state: FillState = { isStrict, insertions: [], warnings: new Map(), steps: 0, size: 0 };
   try {
-    const { text, lines } = readLineMarks(template.run({ item: names, state }));
+    const { text, lines } = readLineMarks(template.run({ item: variables, state }));
     const quoted = insertValues(template, text, state);
     // the warnings are collected after `insertValues`, because quoting adds some
     const warnings = [...state.warnings.values()].map(([{ of, line, column }, problem]) =>
@@ -72,7 +72,7 @@ export function fillTemplate(template: Fillable, view: object, scope: Scope): Fi
     const subject = of ? `"${of}"` : 'the text';
     const message = `${subject} ${error.message}`;
     const failure = new BootstrapError(builtin ? 'internal' : 'cluster-file', `the template ${file} cannot be filled`, {
-      diagnostics: [errorAt(templatePlace(file, line, column), message, hintFor(error, names, scope))],
+      diagnostics: [errorAt(templatePlace(file, line, column), message, hintFor(error, variables, scope))],
     });
     if (error.reason === 'limit' && !builtin) exhausted.set(template, failure);
     throw failure;

@@ -35,13 +35,13 @@ export function checkImages(
   const desired = Object.entries(view)
     .filter(([key, image]) => /image$/i.test(key) && typeof image === 'string')
     .map(([key, image]) => ({ ...splitImage(image), form: `{{yaml ${key}}}` }));
-  const absent = desired.find(({ name }) => !used.some((each) => each.name === name));
+  const unusedDesired = desired.find(({ name }) => !used.some((each) => each.name === name));
 
   const desiredFor = (name: string, isFirst: boolean) => {
     const sameName = desired.find((each) => each.name === name);
     if (sameName) return sameName;
     // if a desired image is not used, the first image of the template is taken for a renamed build of it
-    if (isFirst && absent) return absent;
+    if (isFirst && unusedDesired) return unusedDesired;
     if (!COMPONENT.test(name)) return undefined;
     return { tag: version.text, form: `{{yaml imageRepository "/${name}:" kubernetesVersion}}` };
   };

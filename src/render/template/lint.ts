@@ -45,7 +45,7 @@ export function walk(program: hbs.AST.Program | undefined, visit: (node: Node) =
   }
 }
 
-function at({ loc }: Node, message: string, hint?: string): TemplateProblem {
+function problemAtNode({ loc }: Node, message: string, hint?: string): TemplateProblem {
   return { line: loc.start.line, column: loc.start.column + 1, message: hint ? `${message}; ${hint}` : message };
 }
 
@@ -59,7 +59,7 @@ function lintNode(node: Node, kind: TemplateKind, lines: readonly string[], text
     case 'BlockStatement':
       return lintBlock(node as hbs.AST.BlockStatement);
     default:
-      return [at(node, 'partials and decorators are not supported', 'write the text here')];
+      return [problemAtNode(node, 'partials and decorators are not supported', 'write the text here')];
   }
 }
 
@@ -81,19 +81,23 @@ function lintEmitter(
       ? OUTSIDE_OF_BLOCK
       : suggestInsertion(line, line.slice(node.loc.start.column, node.loc.end.column), kind);
 
-  if (!node.escaped) return [at(node, `triple braces and "&" are not supported; ${advice()}`)];
-  if (node.strip.open || node.strip.close) return [at(node, '"~" is not supported: it joins lines')];
+  if (!node.escaped) return [problemAtNode(node, `triple braces and "&" are not supported; ${advice()}`)];
+  if (node.strip.open || node.strip.close) return [problemAtNode(node, '"~" is not supported: it joins lines')];
   if (!emitters.includes(name)) {
     const helpers = node.params.length ? `; the helpers are ${emitters.join(', ')}` : '';
-    return [at(node, `{{${name}}} does not quote its value${helpers}`, advice())];
+    return [problemAtNode(node, `{{${name}}} does not quote its value${helpers}`, advice())];
   }
-  if (node.loc.start.line !== node.loc.end.line) return [at(node, `{{${name}}} must be on one line`)];
+  if (node.loc.start.line !== node.loc.end.line) return [problemAtNode(node, `{{${name}}} must be on one line`)];
 
   const problems = [...lintParams(node, name === 'flag' ? 2 : 1), ...(name === 'flag' ? lintFlagName(node) : [])];
   if (kind !== 'yaml' || isWholeValue(node, name, line)) return problems;
   return [
     ...problems,
-    at(node, `{{${name}}} must be a complete value after "key: " or "- ", with nothing else in it`, advice()),
+    problemAtNode(
+      node,
+      `{{${name}}} must be a complete value after "key: " or "- ", with nothing else in it`,
+      advice(),
+    ),
   ];
 }
 
@@ -103,7 +107,7 @@ function lintFlagName({ params: [name, value] }: hbs.AST.MustacheStatement): Pro
     .replace(/(?<=[a-z])(?=[A-Z])|[^A-Za-z0-9]+/g, '-')
     .replace(/^-|-$/g, '')
     .toLowerCase();
-  return [at(name, `"${nameOf(name)}" is not a flag name`, `write {{flag "${meant}" ${nameOf(value)}}}`)];
+  return [problemAtNode(name, `"${nameOf(name)}" is not a flag name`, `write {{flag "${meant}" ${nameOf(value)}}}`)];
 }
 
 function isWholeValue({ loc }: Node, name: string, line: string): boolean {
@@ -118,39 +122,41 @@ function isWholeValue({ loc }: Node, name: string, line: string): boolean {
 
 function lintBlock(node: hbs.AST.BlockStatement): Problems {
   const name = nameOf(node.path);
-  if (!BLOCKS.includes(name)) return [at(node, `{{#${name}}} is unknown; the blocks are ${BLOCKS.join(', ')}`)];
+  if (!BLOCKS.includes(name))
+    return [problemAtNode(node, `{{#${name}}} is unknown; the blocks are ${BLOCKS.join(', ')}`)];
 
   const problems: TemplateProblem[] = [];
   const strips = [node.openStrip, node.inverseStrip, node.closeStrip].some((strip) => strip?.open || strip?.close);
-  if (strips) problems.push(at(node, '"~" is not supported: it joins lines'));
+  if (strips) problems.push(problemAtNode(node, '"~" is not supported: it joins lines'));
   if (node.program?.blockParams?.length)
     problems.push(
-      at(node, '"as |name|" is not supported', 'write this for the item, or the name of one of its fields'),
+      problemAtNode(node, '"as |name|" is not supported', 'write this for the item, or the name of one of its fields'),
     );
   return [...problems, ...lintParams(node, 1)];
 }
 
-function lintParams(node: hbs.AST.MustacheStatement | hbs.AST.BlockStatement, count: number): Problems {
+function lintParams(node: hbs.AST.MustacheStatement | hbs.AST.BlockStatement, expectedCount: number): Problems {
   const name = nameOf(node.path);
-  const arity = count === 1 ? 'one value' : 'a name and a value';
+  const arity = expectedCount === 1 ? 'one value' : 'a name and a value';
   const isBlock = node.type === 'BlockStatement';
   // more arguments are allowed if they join values with a literal text
-  const isJoined = !isBlock && node.params.slice(count - 1).some(({ type }) => type === 'StringLiteral');
+  const isJoined = !isBlock && node.params.slice(expectedCount - 1).some(({ type }) => type === 'StringLiteral');
 
-  const start = `${isBlock ? '#' : ''}${name}${count > 1 ? ' "name"' : ''}`;
+  const start = `${isBlock ? '#' : ''}${name}${expectedCount > 1 ? ' "name"' : ''}`;
   const form = `write {{${start} values.NAME}}`;
   const joined = isBlock ? '' : `, or {{${start} values.A ":" values.B}} to join values with a text`;
 
   const problems: TemplateProblem[] = [];
-  if (node.params.length !== count && !isJoined) problems.push(at(node, `{{${name}}} takes ${arity}`, form + joined));
-  if (node.hash?.pairs.length) problems.push(at(node, `{{${name}}} takes no options`, form));
+  if (node.params.length !== expectedCount && !isJoined)
+    problems.push(problemAtNode(node, `{{${name}}} takes ${arity}`, form + joined));
+  if (node.hash?.pairs.length) problems.push(problemAtNode(node, `{{${name}}} takes no options`, form));
   return [...problems, ...node.params.flatMap((param) => lintParam(param, form))];
 }
 
 function lintParam(param: Node, form: string): Problems {
-  if (param.type === 'SubExpression') return [at(param, 'a helper cannot be used inside another', form)];
+  if (param.type === 'SubExpression') return [problemAtNode(param, 'a helper cannot be used inside another', form)];
   const isName = param.type !== 'PathExpression' || PATH.test(nameOf(param));
-  return isName ? [] : [at(param, `"${nameOf(param)}" is not a name`, suggestName(nameOf(param)))];
+  return isName ? [] : [problemAtNode(param, `"${nameOf(param)}" is not a name`, suggestName(nameOf(param)))];
 }
 
 const BLOCK_TAG_START = /(?<!\\)\{\{~?(?:[#/^]|\s*else\b)/;
@@ -171,5 +177,5 @@ function lintBlockLines(lines: readonly string[], comments: readonly Node[]): Pr
 function lintComment(node: Node, lines: readonly string[]): Problems {
   const before = lines[node.loc.start.line - 1]?.slice(0, node.loc.start.column) ?? '';
   const after = lines[node.loc.end.line - 1]?.slice(node.loc.end.column) ?? '';
-  return before.trim() || after.trim() ? [at(node, 'a comment must stand alone on its lines')] : [];
+  return before.trim() || after.trim() ? [problemAtNode(node, 'a comment must stand alone on its lines')] : [];
 }

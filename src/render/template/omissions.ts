@@ -68,16 +68,18 @@ const mentions = (text: string, name: string) => new RegExp(`\\b${name}\\b`).tes
  * @returns `omissions`: those lines that belong to a flag, or to a name of the view that the copy does not use; `changed`: the others
  */
 function compareResults(template: Template, original: Template, { view, scope }: Filling) {
-  const all = linesOf(original.fill(view, scope));
+  const originalLines = linesOf(original.fill(view, scope));
   // images have their own check
-  const missing = without(all, linesOf(template.fill(view, scope))).filter((line) => !line.startsWith('image: '));
+  const missing = without(originalLines, linesOf(template.fill(view, scope))).filter(
+    (line) => !line.startsWith('image: '),
+  );
   const omissions: Omissions = new Map();
   if (!missing.length) return { omissions, changed: [] };
 
   // a line belongs to a name if a different value changes it
   const missingLinesOf = (name: string, value: unknown) => {
     const withOtherValue = unlessInvalid(() => original.fill({ ...view, [name]: otherValue(value) }, scope));
-    const affected = new Set(withOtherValue === undefined ? [] : without(all, linesOf(withOtherValue)));
+    const affected = new Set(withOtherValue === undefined ? [] : without(originalLines, linesOf(withOtherValue)));
     return missing.filter((line) => affected.has(line));
   };
 
@@ -96,7 +98,7 @@ function compareResults(template: Template, original: Template, { view, scope }:
     if (lines.length && !uses.length && !mentions(template.text ?? '', flag)) omissions.set(flag, lines);
   }
 
-  const isCopy = missing.length < all.length * REWRITTEN_SHARE;
+  const isCopy = missing.length < originalLines.length * REWRITTEN_SHARE;
   const changed = isCopy ? missing.filter((line) => !explained.has(line) && !/^"?--/.test(line)) : [];
   return { omissions, changed };
 }

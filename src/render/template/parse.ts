@@ -22,17 +22,17 @@ export function fillAndParse(
  * @throws BootstrapError with the template if it is invalid
  */
 export function parseFilled(text: string, template: Template, linesBefore = 0): JsonMap {
-  const last = parsed.get(template);
+  const last = lastParsed.get(template);
   if (last?.text === text) return last.data;
 
   const data = readBlockYaml(text) ?? parseWithLibrary(text, template, linesBefore);
   if (!isMap(data)) throw invalid(template, linesBefore + 1, 1, 'is not a map');
-  parsed.set(template, { text, data });
+  lastParsed.set(template, { text, data });
   return data;
 }
 
 /** The last document of each template: thousands of workers have the same. */
-const parsed = new WeakMap<Template, { readonly text: string; readonly data: JsonMap }>();
+const lastParsed = new WeakMap<Template, { readonly text: string; readonly data: JsonMap }>();
 
 function parseWithLibrary(text: string, template: Template, linesBefore: number): Json {
   const lineCounter = new LineCounter();

@@ -75,7 +75,7 @@ function plainValue(value: unknown, read: (number: SpelledNumber) => number): Ya
 function findYamlPlaces(text: string): readonly ('value' | 'block' | 'scalar')[] {
   const places: ('value' | 'block' | 'scalar')[] = [];
   let isBlock = false;
-  let isContent = false;
+  let isScalarContent = false;
   // each slot is put in quotes, so it is a separate token only if it is a complete value
   for (const token of new Lexer().lex(text.replaceAll(SLOT, `"${SLOT}"`))) {
     const scalarKind = isBlock ? 'block' : 'scalar';
@@ -83,9 +83,9 @@ function findYamlPlaces(text: string): readonly ('value' | 'block' | 'scalar')[]
     for (let i = token.indexOf(SLOT); i >= 0; i = token.indexOf(SLOT, i + 1)) places.push(place);
 
     // a block lasts from its header, `|` or `>`, to the end of its content
-    isBlock = !isContent && (isBlock || /^[|>]/.test(token));
+    isBlock = !isScalarContent && (isBlock || /^[|>]/.test(token));
     // the lexer puts this character before the content of a plain or block scalar
-    isContent = token === '\x1f';
+    isScalarContent = token === '\x1f';
   }
   return places;
 }
@@ -101,32 +101,32 @@ const OPEN_ESCAPE_OR_VARIABLE = /(?:\\|\$\{?\w*)$/;
 /** For HAProxy, CoreDNS, keepalived, scripts and unknown formats: accepts only values that need no quotes. */
 export function quoteForWords(state: FillState, name: string): Quote {
   const punctuation = punctuationOf(name);
-  const word = new RegExp(`^[\\p{L}\\p{N}${punctuation.replace(']', '\\]')}]+(?<!,)$`, 'u');
+  const plainWord = new RegExp(`^[\\p{L}\\p{N}${punctuation.replace(']', '\\]')}]+(?<!,)$`, 'u');
   const hasKeywords = /(?:haproxy\.cfg|keepalived\.conf|Corefile|\.sh)$/.test(name);
 
   let line = '';
   return (argument, before, after) => {
     line = (line + before).slice((line + before).lastIndexOf('\n') + 1);
-    const start = line;
+    const lineBeforeSlot = line;
     line += SLOT;
 
     const texts = textsOf(state, argument);
     if (!texts.length || texts.includes(''))
       throw new FillError(argument, `is empty; put the line inside {{#if ${argument.of}}}`);
-    if (!texts.every((text) => word.test(text))) {
+    if (!texts.every((text) => plainWord.test(text))) {
       const hint = `use letters, digits and ${punctuation} only, and a list for several words`;
       throw new FillError(argument, `is not a single word without special characters; ${hint}`);
     }
-    if (OPEN_ESCAPE_OR_VARIABLE.test(start))
+    if (OPEN_ESCAPE_OR_VARIABLE.test(lineBeforeSlot))
       throw new FillError(argument, 'would become part of a variable or an escape; put a space before it');
 
     // a value may begin a line if it is the zone of a CoreDNS server block, or continues a shell command
-    const isZone = name.endsWith('Corefile') && start === '' && /^[^\n]*\{ *\n/.test(after);
-    const isContinued = name.endsWith('.sh') && before.endsWith(`\\\n${start}`);
-    if (hasKeywords && !start.trim() && !isZone && !isContinued) checkFirstWord(state, argument, texts);
+    const isZone = name.endsWith('Corefile') && lineBeforeSlot === '' && /^[^\n]*\{ *\n/.test(after);
+    const isContinued = name.endsWith('.sh') && before.endsWith(`\\\n${lineBeforeSlot}`);
+    if (hasKeywords && !lineBeforeSlot.trim() && !isZone && !isContinued) checkFirstWord(state, argument, texts);
 
-    const isSeparateWord = /(?:^|\s)$/.test(start) && /^(?:\s|$)/.test(after);
-    return isSeparateWord ? texts.join(' ') : joinList(state, argument, start);
+    const isSeparateWord = /(?:^|\s)$/.test(lineBeforeSlot) && /^(?:\s|$)/.test(after);
+    return isSeparateWord ? texts.join(' ') : joinList(state, argument, lineBeforeSlot);
   };
 }
 
@@ -141,8 +141,8 @@ function checkFirstWord(state: FillState, argument: Argument, [text = '', second
 }
 
 /** Joins a list with commas, but only after `=`: in `{{word servers}}:53`, only the last item would get the port. */
-function joinList(state: FillState, argument: Argument, start: string): string {
-  if (textsOf(state, argument).length > 1 && !/=["']?$/.test(start))
+function joinList(state: FillState, argument: Argument, lineBeforeSlot: string): string {
+  if (textsOf(state, argument).length > 1 && !/=["']?$/.test(lineBeforeSlot))
     throw new FillError(
       argument,
       `is a list, so it must be a separate word or follow "="; use {{#each ${argument.of}}}`,

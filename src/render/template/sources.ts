@@ -39,7 +39,7 @@ export async function fillSources(cluster: Cluster): Promise<FilledSources> {
 
   const { compiled, diagnostics } = await compileSources(cluster);
   // by entry of the cluster file, and then by `cacheKey`
-  const results = new Map<object, Map<string, readonly unknown[]>>();
+  const resultCache = new Map<object, Map<string, readonly unknown[]>>();
 
   /** Records the problems of the template. Returns no entry after an error, or if the result is empty. */
   const tryFill = <T>(template: Fillable, node: ClusterNode, toEntry: (filled: Filled) => T): readonly T[] => {
@@ -65,8 +65,8 @@ export async function fillSources(cluster: Cluster): Promise<FilledSources> {
     const template = compiled.get(entry.template);
     if (!template) return [];
 
-    const known = results.get(entry) ?? new Map<string, readonly T[]>();
-    results.set(entry, known);
+    const known = resultCache.get(entry) ?? new Map<string, readonly T[]>();
+    resultCache.set(entry, known);
     const key = cacheKey(template, node);
     if (!known.has(key))
       known.set(

@@ -152,7 +152,7 @@ export interface HostDir {
 }
 
 /** Names of volumes in the templates. */
-const TAKEN = ['ca-certs', 'k8s-certs', 'kubeconfig', 'flexvolume-dir', 'policy', 'audit-log'];
+const TEMPLATE_VOLUME_NAMES = ['ca-certs', 'k8s-certs', 'kubeconfig', 'flexvolume-dir', 'policy', 'audit-log'];
 
 /** Directories with CA certificates without duplicates, named by path as in kubeadm: `/etc/pki/tls` → `etc-pki-tls`. */
 export function caCertDirs(cluster: Cluster): readonly HostDir[] {
@@ -160,7 +160,7 @@ export function caCertDirs(cluster: Cluster): readonly HostDir[] {
     (path) => path !== SSL_CERTS && path !== PKI,
   );
 
-  const names = new Set(TAKEN);
+  const names = new Set(TEMPLATE_VOLUME_NAMES);
   return paths.map((path) => {
     const plain = path.slice(1).replaceAll('/', '-');
     const usable = isDnsLabel(plain) && !names.has(plain);
@@ -215,15 +215,15 @@ export function locateSources(
   node: ClusterNode,
   sources: readonly FieldSource[],
 ): readonly Located[] {
-  const setOf = (path: SpecPath): readonly Located[] => {
+  const locateIfSet = (path: SpecPath): readonly Located[] => {
     const [root, full] = fieldOf(cluster, node, path);
     return at(root, full) ? [locate(root, full)] : [];
   };
 
-  const set = sources.flatMap((source) =>
-    'firstOf' in source ? source.firstOf.flatMap(setOf).slice(0, 1) : setOf(source),
+  const places = sources.flatMap((source) =>
+    'firstOf' in source ? source.firstOf.flatMap(locateIfSet).slice(0, 1) : locateIfSet(source),
   );
-  return [...new Map(set.map((located) => [located.path, located])).values()];
+  return [...new Map(places.map((located) => [located.path, located])).values()];
 }
 
 /** The place where the first of these fields could be set. */

@@ -33,7 +33,7 @@ export interface Differences {
  * Whether a difference in this flag is expected, and must not become a setting: the flags for etcd's first start, kubeadm's default
  * for --etcd-servers, and the grace period for watches, which kubeadm does not set.
  */
-function isKubeadmsOwn(component: PodComponent, name: string, values: readonly string[] | undefined): boolean {
+function isExpectedDifference(component: PodComponent, name: string, values: readonly string[] | undefined): boolean {
   if (component === 'etcd') return ONLY_AT_FIRST.has(name);
   if (component !== 'kube-apiserver') return false;
   if (name === 'shutdown-watch-termination-grace-period') return values === undefined;
@@ -41,7 +41,16 @@ function isKubeadmsOwn(component: PodComponent, name: string, values: readonly s
 }
 
 /** Fields that are compared separately. The startup probe follows from spec.timeouts. */
-const COMPARED = new Set(['command', 'args', 'env', 'image', 'name', 'resources', 'startupProbe', 'volumeMounts']);
+const COMPARED_SEPARATELY = new Set([
+  'command',
+  'args',
+  'env',
+  'image',
+  'name',
+  'resources',
+  'startupProbe',
+  'volumeMounts',
+]);
 
 const GRACE_PERIOD = 'terminationGracePeriodSeconds';
 
@@ -61,7 +70,7 @@ export function manifestDifferences(
 
   const container = containerOf(pod, component);
   const index = listAt(pod, 'spec', 'containers').indexOf(container ?? null);
-  const here = (...rest: readonly Segment[]) => locate(found, ['spec', 'containers', index, ...rest]);
+  const placeInContainer = (...rest: readonly Segment[]) => locate(found, ['spec', 'containers', index, ...rest]);
   const wanted = containerOf(data, component);
 
   // the path of the component's settings, both in the spec and in a node's entry
@@ -71,20 +80,20 @@ export function manifestDifferences(
     settings.push({ path: [...block, ...path], value, at });
 
   for (const { name, value, position } of flagDifferences(component, container, wanted, isManaged))
-    add(['extraArgs', name], value, position < 0 ? here('command') : here('command', position));
-  if (!sameEnv(container, wanted)) add(['extraEnvs'], listAt(container, 'env'), here('env'));
+    add(['extraArgs', name], value, position < 0 ? placeInContainer('command') : placeInContainer('command', position));
+  if (!sameEnv(container, wanted)) add(['extraEnvs'], listAt(container, 'env'), placeInContainer('env'));
 
   const volumes = volumeDifferences(component, pod, data, node);
-  if (volumes) add(['extraVolumes'], volumes, here('volumeMounts'));
+  if (volumes) add(['extraVolumes'], volumes, placeInContainer('volumeMounts'));
 
   const { resources } = container ?? {};
   if (resources !== undefined && !sameJson(resources, wanted?.['resources']))
-    add(['resources'], resources, here('resources'));
-  if (component === 'etcd') settings.push(...etcdImage(container, wanted, here('image')));
+    add(['resources'], resources, placeInContainer('resources'));
+  if (component === 'etcd') settings.push(...etcdImage(container, wanted, placeInContainer('image')));
 
   const sidecars = [...listAt(pod, 'spec', 'containers').keys()].filter((i) => i !== index);
   const others = [
-    ...differingKeys(container, wanted, COMPARED).map((key) => here(key)),
+    ...differingKeys(container, wanted, COMPARED_SEPARATELY).map((key) => placeInContainer(key)),
     ...differingKeys(below(pod, 'spec'), below(data, 'spec'), new Set(['containers', 'volumes']))
       // a grace period that only bootstrap's manifest has is not a manual change
       .filter((key) => key !== GRACE_PERIOD || at(found, ['spec', key]) !== undefined)
@@ -102,13 +111,13 @@ function flagDifferences(
   isManaged: boolean,
 ) {
   const words = listAt(found, 'command');
-  const now = valuesByName(flagsIn(wordsOf(found)));
-  const next = valuesByName(flagsIn(wordsOf(wanted)));
+  const foundFlags = valuesByName(flagsIn(wordsOf(found)));
+  const plannedFlags = valuesByName(flagsIn(wordsOf(wanted)));
 
-  return [...new Set([...now.keys(), ...next.keys()])].flatMap((name) => {
-    const actual = now.get(name);
-    const planned = next.get(name)?.map((value) => (isManaged ? value : asKubeadm(value)));
-    if (isKubeadmsOwn(component, name, actual) || sameJson(actual, planned)) return [];
+  return [...new Set([...foundFlags.keys(), ...plannedFlags.keys()])].flatMap((name) => {
+    const actual = foundFlags.get(name);
+    const planned = plannedFlags.get(name)?.map((value) => (isManaged ? value : asKubeadm(value)));
+    if (isExpectedDifference(component, name, actual) || sameJson(actual, planned)) return [];
 
     const position = words.findIndex((each) => typeof each === 'string' && /^--?([^=]+)/.exec(each)?.[1] === name);
     const values = actual ?? [];
@@ -138,13 +147,13 @@ function volumeDifferences(component: PodComponent, found: JsonMap, data: JsonMa
     listAt(found, 'spec', 'volumes').map((volume) => [textAt(volume, 'name'), textAt(volume, 'hostPath', 'type')]),
   );
 
-  const more = mountsOf({ data: found, component }).filter(({ mountPath, hostPath }) => {
+  const missingMounts = mountsOf({ data: found, component }).filter(({ mountPath, hostPath }) => {
     if (hostPath === undefined) return false;
     // mounted automatically if the cluster file refers to a file there
     if (hostPath === mountPath && USR_CA_CERT_DIRS.includes(hostPath)) return false;
     return onHost(planned, mountPath) !== hostPath || !mountFor(planned, mountPath);
   });
-  if (!more.length) return undefined;
+  if (!missingMounts.length) return undefined;
 
   const entry = ({ name, hostPath, mountPath, readOnly, pathType }: Omit<ExtraVolume, 'at'>): Json => ({
     name,
@@ -153,8 +162,10 @@ function volumeDifferences(component: PodComponent, found: JsonMap, data: JsonMa
     readOnly,
     ...(pathType && { pathType }),
   });
-  const kept = node[BLOCK_OF[component]].extraVolumes.filter(({ name }) => !more.some((each) => each.name === name));
-  const added = more.map(({ hostPath = '', ...mount }) => ({
+  const kept = node[BLOCK_OF[component]].extraVolumes.filter(
+    ({ name }) => !missingMounts.some((each) => each.name === name),
+  );
+  const added = missingMounts.map(({ hostPath = '', ...mount }) => ({
     ...mount,
     hostPath,
     pathType: types.get(mount.name) ?? '',

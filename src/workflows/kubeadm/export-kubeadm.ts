@@ -183,14 +183,16 @@ export function completeConfig(
 
 function completeSettings(settings: JsonMap, pod: PlannedPod): JsonMap {
   const names = (list: string) => new Set(listAt(settings, list).map((entry) => textAt(entry, 'name')));
-  const args = names('extraArgs');
-  const volumes = names('extraVolumes');
+  const existingArgs = names('extraArgs');
+  const existingVolumes = names('extraVolumes');
 
   const flags = pod.flags
-    .filter(({ name }) => KEPT_FLAGS.has(name) && !args.has(name))
+    .filter(({ name }) => KEPT_FLAGS.has(name) && !existingArgs.has(name))
     .map(({ name, value = 'true' }) => ({ name, value }));
   const mounts = mountsOf(pod)
-    .filter(({ name, hostPath }) => hostPath !== undefined && !volumes.has(name) && !isMountedByKubeadm(hostPath))
+    .filter(
+      ({ name, hostPath }) => hostPath !== undefined && !existingVolumes.has(name) && !isMountedByKubeadm(hostPath),
+    )
     .map(({ name, hostPath = '', mountPath, readOnly }): Json => ({ hostPath, mountPath, name, readOnly }));
 
   const extended = (list: string, more: readonly Json[]) =>

@@ -99,18 +99,18 @@ export async function readManagedCluster(
  */
 export async function readKubeadmCluster(run: Run, space: Workspace, kubeconfig: string, options: KubeadmOptions) {
   const found = await queryCluster(run, space, kubeconfig, readKubeadmObjects);
-  const { cluster: first, others } = found;
+  const { cluster: clusterConfig, others } = found;
   const { server } = readKubeconfig(kubeconfig, space.show(kubeconfig));
   const madeBy = `\`bootstrap init --from-cluster\` from ${server}`;
-  const input: KubeadmInput = { ...options, ...first, others, madeBy };
+  const input: KubeadmInput = { ...options, ...clusterConfig, others, madeBy };
   const { text, diagnostics } = convertKubeadm(input);
-  if (diagnostics.length) throw clusterFileError(first.file, diagnostics);
+  if (diagnostics.length) throw clusterFileError(clusterConfig.file, diagnostics);
 
   // This first conversion is needed to connect to the nodes. It is checked only after the second one has added their settings.
   const loaded = await loadUnchecked(space, { set: [], profile: [] }, { text });
   const nodes = await readControlPlane(run, space, loaded, found.kubelet, found.generations);
   const conversion = convertKubeadm({ ...input, running: nodes.running });
-  return { ...nodes, source: first.file, conversion, workers: found.workers };
+  return { ...nodes, source: clusterConfig.file, conversion, workers: found.workers };
 }
 
 /** Annotations in which kubeadm stores the settings of a node (cmd/kubeadm/app/constants). */

@@ -36,14 +36,14 @@ interface NodeFound extends Differences {
 /**
  * Reads the manifests, kubelet settings, certificates and keys of the control-plane nodes over SSH without changing anything.
  * @param loaded the cluster according to its configuration in the API
- * @param kubelet the KubeletConfiguration from the API
+ * @param clusterKubeletConfig the KubeletConfiguration from the API
  * @throws BootstrapError if a node is unreachable or cannot be read
  */
 export function readControlPlane(
   run: Run,
   space: Workspace,
   { cluster, context }: Pick<CheckedCluster, 'cluster' | 'context'>,
-  kubelet: string,
+  clusterKubeletConfig: string,
   generationsInApi: readonly Generation[],
 ) {
   const machines = new Set(cluster.controlPlaneNodes.map(({ name }) => name));
@@ -57,17 +57,17 @@ export function readControlPlane(
       const nodes = await Promise.all(
         draftCluster(cluster, context, true).flatMap((draft) => {
           const agent = agents.get(draft.input.node.name);
-          return agent ? [readNode(agent, draft, parseManifest(kubelet), managed !== undefined)] : [];
+          return agent ? [readNode(agent, draft, parseManifest(clusterKubeletConfig), managed !== undefined)] : [];
         }),
       );
 
-      const found = new Map([...machines].map((name, i) => [name, nodes[i]?.files ?? new Map()]));
-      if (!managed) rejectMixedClusters(found);
+      const filesByNode = new Map([...machines].map((name, i) => [name, nodes[i]?.files ?? new Map()]));
+      if (!managed) rejectMixedClusters(filesByNode);
       return {
         /** Settings of the nodes that differ from the cluster's configuration. */
         running: [...versionOf(nodes, cluster.version.text), ...placeSettings(nodes.map(({ settings }) => settings))],
         notCarried: nodes.flatMap(({ left }) => left),
-        pki: withGenerations(pkiOf(found), generationsInApi),
+        pki: withGenerations(pkiOf(filesByNode), generationsInApi),
         ...managed,
       };
     }),
@@ -89,11 +89,11 @@ const SHARED_FILES = [...Object.values(AUTHORITY_PATHS).flatMap(pairFiles), 'sa.
 async function readNode(
   agent: NodeAgent,
   { input, pods }: NodeDraft,
-  kubelet: Json,
+  clusterKubeletConfig: Json,
   isManaged: boolean,
 ): Promise<NodeFound> {
   const { node } = input;
-  const [started, contents] = await Promise.all([
+  const [foundKubelet, contents] = await Promise.all([
     readKubelet(agent, node),
     agent.read([
       ...POD_COMPONENTS.map(manifestPath),
@@ -104,7 +104,7 @@ async function readNode(
 
   const files = new Map([...contents].map(([path, content]) => [path, content.toString('utf8')]));
   const treeOf = (path: string): Tree | undefined => {
-    const text = files.get(path) ?? started.files.get(path);
+    const text = files.get(path) ?? foundKubelet.files.get(path);
     return text === undefined ? undefined : readKubernetesYaml({ file: `${node.name}:${path}`, text }).documents[0];
   };
 
@@ -112,16 +112,16 @@ async function readNode(
     const found = treeOf(manifestPath(pod.component));
     return found ? [manifestDifferences(pod, found, node, isManaged)] : [];
   });
-  const config = treeOf(started.configFile);
-  const command = kubeletDifferences(started, node, input.catalogue);
+  const config = treeOf(foundKubelet.configFile);
+  const commandDifferences = kubeletDifferences(foundKubelet, node, input.catalogue);
   const settings = [
     ...manifests.flatMap((each) => each.settings),
-    ...(config && isMap(kubelet) ? kubeletConfigDifferences(config, kubelet) : []),
-    ...command.settings,
-    ...hostnameOf(node, started.hostname),
+    ...(config && isMap(clusterKubeletConfig) ? kubeletConfigDifferences(config, clusterKubeletConfig) : []),
+    ...commandDifferences.settings,
+    ...hostnameOf(node, foundKubelet.hostname),
   ];
 
-  if (!isManaged) return { files, settings, left: [...manifests, command].flatMap(({ left }) => left) };
+  if (!isManaged) return { files, settings, left: [...manifests, commandDifferences].flatMap(({ left }) => left) };
 
   const ownSettings = settings.filter(({ path }) => !SET_BY_BOOTSTRAP.test(path.join('.')));
   // `plan` shows the differences that have no setting

@@ -44,7 +44,7 @@ const INSTALLER = 'install.sh';
 /** This program: a single executable, or a directory that needs Node.js. */
 const PROGRAM = 'bootstrap';
 const PACKAGE = ['package.json', 'dist', 'profiles', 'templates'];
-const INDEX = 'application/vnd.oci.image.index.v1+json';
+const OCI_INDEX_TYPE = 'application/vnd.oci.image.index.v1+json';
 
 /**
  * Downloads the images and packages that a cluster needs to one file. An interrupted download is resumed, because everything is kept
@@ -63,11 +63,14 @@ export async function createBundle(run: Run, request: BundleRequest): Promise<re
   const found = await mapConcurrent([...isGuessed.keys()].sort(), (image) =>
     downloadImage(run, dir, image, architectures).catch(skipIfGuessed(run, isGuessed.get(image) === true)),
   );
-  const roots = found.flat();
-  const images = roots.map(({ annotations }) => annotations?.[IMAGE_NAME] ?? '');
+  const imageIndexes = found.flat();
+  const images = imageIndexes.map(({ annotations }) => annotations?.[IMAGE_NAME] ?? '');
   warnIfAlwaysPulled(run, addons);
 
-  writeFileSync(join(dir, 'index.json'), JSON.stringify({ schemaVersion: 2, mediaType: INDEX, manifests: roots }));
+  writeFileSync(
+    join(dir, 'index.json'),
+    JSON.stringify({ schemaVersion: 2, mediaType: OCI_INDEX_TYPE, manifests: imageIndexes }),
+  );
   writeFileSync(join(dir, 'oci-layout'), JSON.stringify({ imageLayoutVersion: '1.0.0' }));
   writeFileSync(join(dir, INSTALLER), readScript(join(space.packageDir, 'templates/node/packages.sh')));
 
@@ -79,7 +82,7 @@ export async function createBundle(run: Run, request: BundleRequest): Promise<re
       );
 
   const read = (path: string) => readFileSync(join(dir, path));
-  const blobs = roots.flatMap((root) => architectures.flatMap((each) => blobsOf(root, each, read)));
+  const blobs = imageIndexes.flatMap((root) => architectures.flatMap((each) => blobsOf(root, each, read)));
   await run.step(`writing ${request.out}`, () => pack(run, dir, out, space.packageDir, [...new Set(blobs)]));
   rmSync(dir, { recursive: true });
   return images;
@@ -113,8 +116,10 @@ async function downloadImage(
     }),
   );
 
-  const index = Buffer.from(JSON.stringify({ schemaVersion: 2, mediaType: INDEX, manifests: manifests.flat() }));
-  const root = { mediaType: INDEX, digest: `sha256:${sha256(index)}`, size: index.length };
+  const index = Buffer.from(
+    JSON.stringify({ schemaVersion: 2, mediaType: OCI_INDEX_TYPE, manifests: manifests.flat() }),
+  );
+  const root = { mediaType: OCI_INDEX_TYPE, digest: `sha256:${sha256(index)}`, size: index.length };
   writeFileSync(join(dir, blobPath(root)), index);
   run.note(image);
   return { ...root, annotations: { [IMAGE_NAME]: image } };
@@ -156,13 +161,13 @@ async function addPackages(
   const args = collectArguments(cluster, kubelet.url || UPSTREAM.url);
 
   const script = readScript(join(from.packageDir, 'templates/node/packages.sh'));
-  const container = ['run', '--rm', '-i', '--platform', `linux/${from.architecture}`, from.distribution];
+  const containerArgs = ['run', '--rm', '-i', '--platform', `linux/${from.architecture}`, from.distribution];
   // Runs podman, or else docker, and exits with 127 if both are missing. The shell redirects the output to a file, because the
   // packages can be larger than a buffer.
-  const line =
+  const runContainer =
     'out=$1; shift; for e in podman docker; do ! command -v $e >/dev/null || exec $e "$@" >"$out"; done; exit 127';
   const file = join(dir, 'packages.tar');
-  const command = ['sh', '-c', line, 'sh', file, ...container, 'sh', '-c', script, 'packages.sh', ...args];
+  const command = ['sh', '-c', runContainer, 'sh', file, ...containerArgs, 'sh', '-c', script, 'packages.sh', ...args];
   const { status, stderr } = await runProgram(command, { input: Buffer.from(kubelet.key), signal: run.signal });
   if (status === PROGRAM_STATUS.notFound && !stderr.length)
     throw new BootstrapError('failed', 'neither podman nor docker is installed, which provide the package managers', {

@@ -44,9 +44,9 @@ export async function planMirror(
     // both lists begin with the images that are not guessed, in the same order
     const from = fullImageName(isGuessed ? image : (originals[i]?.image ?? image));
     // of `name:tag@digest`, the target keeps the tag, because registries may delete images without one
-    const name = fullImageName(image.replace(/(:[\w.-]+)@\w+:\w+$/, '$1'));
+    const taggedName = fullImageName(image.replace(/(:[\w.-]+)@\w+:\w+$/, '$1'));
     const followsImageRepository = from !== fullImageName(image);
-    if (followsImageRepository) return [{ from, to: name, isGuessed }];
+    if (followsImageRepository) return [{ from, to: taggedName, isGuessed }];
 
     const host = registryOf(from);
     if (host === registryOf(registry)) return [];
@@ -59,7 +59,7 @@ export async function planMirror(
     }
 
     mirrors.set(host, mirrorOf(registry, host));
-    return [{ from, to: mirrorOf(registry, host) + name.slice(host.length), isGuessed }];
+    return [{ from, to: mirrorOf(registry, host) + taggedName.slice(host.length), isGuessed }];
   });
 
   return { copies: withUniqueTargets(copies), registryMirrors: Object.fromEntries(mirrors), kept: [...kept] };

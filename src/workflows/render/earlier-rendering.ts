@@ -33,9 +33,9 @@ export async function compareWithEarlierRendering(
   for (const error of loaded.errors) {
     // the lines that a value adds are found by rendering without it; if it adds none, nothing can be concluded
     const without = await renderWithout(error, space, options, loaded, rendered.identities);
-    const found = without ? findAddedLines(root, rendered.placed, without) : [];
-    if (found.includes(false)) return 'edited';
-    if (!found.length) state = 'unknown';
+    const linesPresent = without ? findAddedLines(root, rendered.placed, without) : [];
+    if (linesPresent.includes(false)) return 'edited';
+    if (!linesPresent.length) state = 'unknown';
   }
   return state;
 }

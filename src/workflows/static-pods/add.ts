@@ -56,16 +56,16 @@ export function addPods(input: ChangeInput, manifest: Manifest, options: AddOpti
   const subject = `${names.join(', ')} ${hasSeveral ? 'are' : 'is'}`;
   const explained = (entry: number) => (error: unknown) => addDiagnostics(error, manifest, current, entry);
 
-  const same = entries.find((each) => each.file === placed.path && each.rename === rename && each.via === via);
-  if (same && coversNodes(same, wanted))
-    return { ...common, text: current.text, said: `${subject} there already (${placeOf(same)})` };
-  if (same) {
-    const { written = [], index } = same;
+  const existingEntry = entries.find((each) => each.file === placed.path && each.rename === rename && each.via === via);
+  if (existingEntry && coversNodes(existingEntry, wanted))
+    return { ...common, text: current.text, said: `${subject} there already (${placeOf(existingEntry)})` };
+  if (existingEntry) {
+    const { written = [], index } = existingEntry;
     const nodes = wanted && [...written, ...wanted.filter((node) => !written.includes(node))];
     return {
       ...common,
       text: withFields('staticPods', current, index, { nodes }),
-      said: `${subject} for ${nodes?.join(', ') ?? 'all nodes'} (${placeOf(same)})`,
+      said: `${subject} for ${nodes?.join(', ') ?? 'all nodes'} (${placeOf(existingEntry)})`,
       explained: explained(index),
     };
   }

@@ -99,22 +99,22 @@ export function findEntries(
   const bySource = entries.filter(({ source }) => source === name);
   const isSource = bySource.length > 0;
   const podName = isSource ? name : ownPod(cluster, entries, name);
-  const all = isSource ? bySource : entries.filter(({ pods }) => pods.includes(podName));
+  const matchingEntries = isSource ? bySource : entries.filter(({ pods }) => pods.includes(podName));
   const nodesWithPod = ({ podsByNode }: Entry) =>
     [...podsByNode].filter(([, pods]) => isSource || pods.includes(podName)).map(([node]) => node);
 
-  const runsOn = [...new Set(all.flatMap(nodesWithPod))];
+  const runsOn = [...new Set(matchingEntries.flatMap(nodesWithPod))];
   const missing = nodes.filter((node) => !runsOn.includes(node));
   if (missing.length) {
     const hint = `according to the cluster file, it runs on ${runsOn.join(', ') || 'no node'}`;
     throw new BootstrapError('usage', `${podName} does not run on ${missing.join(', ')}`, { hint });
   }
 
-  const found = all.flatMap((entry) => {
-    const meant = nodesWithPod(entry).filter((node) => !nodes.length || nodes.includes(node));
-    if (nodes.length && !meant.length) return [];
-    const pods = [...new Set(meant.flatMap((node) => entry.podsByNode.get(node) ?? []))];
-    return { ...entry, pods, selected: meant.length === entry.podsByNode.size ? entry.nodes : meant };
+  const found = matchingEntries.flatMap((entry) => {
+    const targetNodes = nodesWithPod(entry).filter((node) => !nodes.length || nodes.includes(node));
+    if (nodes.length && !targetNodes.length) return [];
+    const pods = [...new Set(targetNodes.flatMap((node) => entry.podsByNode.get(node) ?? []))];
+    return { ...entry, pods, selected: targetNodes.length === entry.podsByNode.size ? entry.nodes : targetNodes };
   });
 
   const shared = isSource ? undefined : found.find(({ pods }) => pods.length > 1);
@@ -149,11 +149,12 @@ function sharedEntryError(entry: Entry, podName: string, verb: string): Bootstra
   const others = entry.pods.filter((pod) => pod !== podName);
   const from = entry.source ?? 'its manifest';
   const message = `${podName} is defined together with ${others.join(', ')} in ${from} (${placeOf(entry)})`;
-  const again = entry.source === undefined ? '' : `\`bootstrap pods ${verb} ${entry.source}\` ${verb}s all of them; `;
+  const forAllPods =
+    entry.source === undefined ? '' : `\`bootstrap pods ${verb} ${entry.source}\` ${verb}s all of them; `;
   const hint =
     verb === 'remove'
-      ? `${again}to remove only this one, delete it from ${from} and run \`bootstrap apply\``
-      : `${again}to ${verb} only this one, create a separate entry for each`;
+      ? `${forAllPods}to remove only this one, delete it from ${from} and run \`bootstrap apply\``
+      : `${forAllPods}to ${verb} only this one, create a separate entry for each`;
   return new BootstrapError('usage', message, { hint });
 }
 

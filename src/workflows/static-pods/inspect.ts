@@ -122,7 +122,7 @@ const POLL_MS = 1000;
  */
 export function readPodLogs(run: Run, context: PodsContext, request: PodLogsRequest): Promise<boolean> {
   const { wanted, nodes } = context;
-  const { name, follow, show, isNodeChosen, ...read } = request;
+  const { name, follow, show, isNodeChosen, ...logOptions } = request;
   const declared = wanted.declared.map(({ podName }) => podName);
   const meant = isNodeChosen ? undefined : findPod(name, declared, nodes);
   const assigned = nodes.filter((node) => wanted.declared.some((pod) => pod.podName === meant && pod.node === node));
@@ -141,17 +141,17 @@ export function readPodLogs(run: Run, context: PodsContext, request: PodLogsRequ
     // only the container runtime lists static pods that are not in the cluster file
     const pod = findPod(name, known, nodes) ?? podOfName(name, [...known, ...(await runningPods(reached))], nodes);
 
-    let found = await readAll(reached, pod, read);
+    let found = await readAll(reached, pod, logOptions);
     show({ pod, nodes: found });
     while (follow) {
       await pause(POLL_MS, run.signal);
       run.signal.throwIfAborted();
-      const since = await readAll(reached, pod, read, found);
-      show({ pod, nodes: since });
+      const newLogs = await readAll(reached, pod, logOptions, found);
+      show({ pod, nodes: newLogs });
 
       // a container that is being restarted has no logs for a moment; its previous position is kept, so that no line is shown twice
       const before = new Map(found.map(({ node, logs }) => [node, logs]));
-      found = since.map(({ node, logs }) => ({ node, logs: logs.length ? logs : (before.get(node) ?? []) }));
+      found = newLogs.map(({ node, logs }) => ({ node, logs: logs.length ? logs : (before.get(node) ?? []) }));
     }
     return true;
   });
