@@ -30,7 +30,7 @@ interface Outcome {
 
 /**
  * Runs a command for several cluster directories, each in its own process, so that no cluster affects the others.
- * @param name `bootstrap certs list`
+ * @param name the full name of the command, such as `bootstrap certs list`
  * @param given directories, and patterns such as `clusters/*`
  * @returns the highest exit status of a command that failed, otherwise 2 if there are differences or problems, otherwise 0
  */
@@ -41,9 +41,11 @@ export async function runForEach(
   options: SharedOptions,
 ): Promise<number> {
   const io = processIo({ ...options, dir: '.' });
+  // `pki encrypt` also works in a directory that has no cluster file
   const dirs = clusterDirs(given, name === 'bootstrap pki encrypt' ? ['cluster.yaml', 'pki'] : ['cluster.yaml']);
   rejectOptionsForOneCluster(command, options);
 
+  // with --verbose, the text of each cluster is shown; otherwise the processes print JSON, which is summarized
   const isText = io.verbose && !io.isData;
   const words = [...name.split(' ').slice(1), ...givenOptions(command), isText ? '--verbose' : '--quiet'];
   const format = isText ? 'text' : 'json';
@@ -74,6 +76,7 @@ export async function runForEach(
   if (isText) io.out(outcomes.map(({ dir, stdout }) => `${io.color.bold(dir)}\n${stdout}`).join('\n\n'));
   else showAll(io, name, outcomes);
 
+  // a failure takes precedence over differences, although its status can be lower (1 and 2)
   const statuses = outcomes.map(({ exitStatus }) => exitStatus);
   const failures = statuses.filter((status) => status === EXIT_STATUS.failed || status > EXIT_STATUS.difference);
   return failures.length ? Math.max(...failures) : Math.max(...statuses);
@@ -112,11 +115,12 @@ function showAll(io: Io, name: string, outcomes: readonly Outcome[]): void {
 
   const summary = SUMMARIES[name as keyof Results];
   const rowOf = ({ dir, result, error }: (typeof clusters)[number]) => {
-    // stderr contains the other lines
+    // only the first line of an error fits into the table; the complete message was printed to stderr
     const text = error ? `error: ${error.message.replace(/\n.*/s, '')}` : summary(result as never);
     return [dir, oneLine(text)];
   };
   const paint = (cell: string, column: number, row: number) => {
+    // row 0 is the header
     const status = clusters[row - 1]?.exitStatus ?? 0;
     if (column === 0 || status === 0) return cell;
     return status === EXIT_STATUS.difference ? io.color.yellow(cell) : io.color.red(cell);
@@ -227,7 +231,10 @@ function givenOptions(command: Command): readonly string[] {
   return command.parent ? [...givenOptions(command.parent), ...own] : own;
 }
 
-/** Directories with none of these entries are left out: `clusters/*` also matches `clusters/common`. */
+/**
+ * Expands the values of `--dir`.
+ * @param entries a directory counts only if it contains one of these, because `clusters/*` also matches `clusters/common`
+ */
 function clusterDirs(given: readonly string[], entries: readonly string[]): readonly string[] {
   const found = given.flatMap((path) => {
     const paths = !isPattern(path) && existsSync(path) ? [path.replace(/(?<=.)\/+$/, '')] : matches(path);

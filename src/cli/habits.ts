@@ -1,6 +1,9 @@
 const VERSION = String.raw`(v?1\.\d+\S*)`;
 
-/** Command lines that users know from kubeadm and other tools, and what to use instead. The first match applies. */
+/**
+ * Command lines that users know from kubeadm and other tools, and what to use instead. The first match applies.
+ * `start` is a regular expression for the words after `bootstrap`; `$1` in the hint is replaced by its first group.
+ */
 const HABITS: readonly (readonly [start: string, hint: string])[] = [
   [
     'backup',
@@ -91,7 +94,7 @@ const OPTION_WITH_VALUE = /^(?:-[dfpo]|--(?:dir|file|profile|set|output|log-leve
 const OPTION_IN_ONE_WORD =
   /^(?:-[qv]|--(?:quiet|verbose|no-color|trust-cluster-file|(?:dir|file|profile|set|output)=.*))$/s;
 
-/** Moves options that select the cluster behind the command, as kubectl accepts them: `--dir prod plan`. */
+/** Moves leading options behind the command, so that `--dir prod plan` works like `plan --dir prod`, as in kubectl. */
 export function commandFirst(argv: readonly string[]): readonly string[] {
   let start = 0;
   for (;;) {
@@ -105,7 +108,7 @@ export function commandFirst(argv: readonly string[]): readonly string[] {
   const hasCommand = /^[a-z]/.test(rest[0] ?? '');
   if (!hasCommand) return argv;
 
-  // before other options, so that a missing value is still reported, and `--` does not turn them into arguments
+  // Insert them before the command's own options. At the end, they could be taken for a missing value, or for arguments after `--`.
   const end = rest.findIndex((word) => word.startsWith('-'));
   const words = end < 0 ? rest : rest.slice(0, end);
   return [...words, ...argv.slice(0, start), ...rest.slice(words.length)];

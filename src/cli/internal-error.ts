@@ -55,10 +55,15 @@ function sourceFrame(frame: string, bundle: Bundle): string {
   return `    at ${keyword}${sourceName(name, entry, bundle)} (${place})`;
 }
 
-/** Finds the name of a minified function at its definition, the last one before this place. Names of methods are not minified. */
+/**
+ * The original name of a minified function. The source map has that name only at the function's definition, so this searches
+ * backwards from the position of the stack frame. Names of methods are not minified.
+ */
 function sourceName(shown: string, place: SourceMapping, { lines, map }: Bundle): string {
+  // V8 shows `name`, `Object.name` or `name [as alias]`
   const minified = /^(?:\w+\.)?([\w$]+)(?: \[as |$)/.exec(shown)?.[1]?.replaceAll('$', '\\$');
   if (!minified) return shown;
+  // matches `function name(` or `name=`
   const definition = new RegExp(`(?<=function[ *])${minified}\\(|(?<![\\w$.])${minified}=(?![=>])`, 'g');
 
   for (let line = place.generatedLine; line >= 0; line--) {

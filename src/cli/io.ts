@@ -53,7 +53,10 @@ type IoOptions = Pick<CommonOptions, 'quiet' | 'verbose' | 'color' | 'output' | 
 /** The parts of `process` that the output depends on. */
 type Place = Pick<NodeJS.Process, 'stdin' | 'stdout' | 'stderr' | 'env' | 'argv'>;
 
-/** Replaces ESC in our own colour codes until they are printed. Random, so that no other text can contain it. */
+/**
+ * Control characters are escaped in all output. To survive that, our own colour codes contain this placeholder instead of ESC
+ * until they are printed. It is random, so that text from other sources cannot contain it.
+ */
 const ESCAPE = `<${randomBytes(12).toString('hex')}>`;
 
 const CLEAR_LINE = '\r\x1b[K';
@@ -61,7 +64,7 @@ const CLEAR_LINE = '\r\x1b[K';
 /** Escapes control characters in texts from nodes, files and servers, for everything that is printed. */
 const escapeOutput = (text: string): string => printable(text).replaceAll(ESCAPE, '\x1b');
 
-/** These keys of an object, as data for `-o json` and `-o yaml`: a new field must not add a key to the output. */
+/** Selects keys of an object for `-o json` and `-o yaml`. Unlike a spread, it keeps fields that are added later out of the output. */
 export const pick = <T extends object, K extends keyof T & string>(from: T, ...keys: readonly K[]) =>
   Object.fromEntries(keys.map((key) => [key, from[key]])) as { readonly [key in K]: T[K] };
 
@@ -134,7 +137,7 @@ function showsColors({ env, stdout, stderr }: Place): boolean {
 /** Maximum size of an input file in bytes. */
 export const MAX_INPUT_BYTES = 1024 * 1024;
 
-/** Reads stdin, but not much more than an input file may have. */
+/** Reads stdin, and stops once it has more than `limit` bytes. The caller must reject a result that is too long. */
 export async function readStdin(limit = MAX_INPUT_BYTES): Promise<Buffer> {
   // if a terminal were read as a stream, later prompts would not work
   if (process.stdin.isTTY) return readFileSync(0);
@@ -144,7 +147,7 @@ export async function readStdin(limit = MAX_INPUT_BYTES): Promise<Buffer> {
   for await (const chunk of process.stdin as AsyncIterable<Buffer>) {
     chunks.push(chunk);
     length += chunk.length;
-    // too long in any case
+    // the input is already too long, so the rest is not needed
     if (length > limit) break;
   }
   return Buffer.concat(chunks);

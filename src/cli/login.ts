@@ -21,7 +21,10 @@ interface Login {
   readonly isValid?: (login: string) => boolean;
 }
 
-/** Reads a secret, and stores it in `pki/`, encrypted if the keys are. The cluster file must exist, but need not be valid yet. */
+/**
+ * Reads a secret, and stores it in `pki/`, encrypted if the keys are. The cluster file must exist, but need not be valid yet.
+ * @param next what the user must do before `bootstrap apply`
+ */
 export async function storeLogin(options: CommonOptions, command: string, login: Login, next: string): Promise<number> {
   const io = processIo(options);
   const space = workspace(options);

@@ -21,7 +21,7 @@ export async function main(typed: readonly string[], keyPool?: KeyPool): Promise
     output: (['json', 'yaml'] as const).find((format) => format === readOption(argv, 'o', 'output')[0]),
     dir: readOption(argv, 'd', 'dir')[0],
     file: readOption(argv, 'f', 'file')[0],
-    // `init` writes the profiles to the cluster file
+    // `init` writes the profiles to the cluster file, so suggested commands do not need them
     profile: argv[0] === 'init' ? [] : readOption(argv, 'p', 'profile'),
     color: !argv.includes('--no-color'),
   });
@@ -37,7 +37,7 @@ export async function main(typed: readonly string[], keyPool?: KeyPool): Promise
     const root = program((ended) => {
       status = ended;
     }, argv[0]);
-    // commands pass their options on to `workspace`
+    // the pool travels as an option, because commands pass their options on to `workspace`, which needs it
     if (keyPool) root.setOptionValue('keyPool', keyPool);
     await root.parseAsync(argv, { from: 'user' });
   } catch (error) {
@@ -45,6 +45,7 @@ export async function main(typed: readonly string[], keyPool?: KeyPool): Promise
     status = await reportFailure(convertFileError(error), argv, io);
   }
 
+  // a command whose output could not be written has failed
   const isResult = status === 0 || status === EXIT_STATUS.difference;
   process.exitCode = isResult && hasLostOutput() ? EXIT_STATUS.failed : status;
 }
@@ -105,7 +106,7 @@ export async function crash(thrown: unknown): Promise<void> {
 
 /** The values of an option that error messages need. Read directly from the arguments, because parsing them may have failed. */
 function readOption(argv: readonly string[], short: string, long: string): readonly string[] {
-  // `-d x`, `-dx`, `--dir x` or `--dir=x`, in arguments that are separated by NUL
+  // the arguments are joined with NUL, which none can contain, so that one pattern finds `-d x`, `-dx`, `--dir x` and `--dir=x`
   const option = new RegExp(`\\0(?:-${short}\\0?|--${long}[\\0=])([^\\0]+)`, 'g');
   return [...`\0${argv.join('\0')}`.matchAll(option)].map(([, value = '']) => value);
 }

@@ -32,7 +32,7 @@ export function checkSshOptions(options: SshOptions, unless?: string | false): v
     });
 }
 
-/** The machines that a command needs in order to change these nodes. None means all, as for `--node`. */
+/** Adds the control-plane nodes, which a command needs in order to change these nodes. An empty list means all nodes, and stays empty. */
 export const withControlPlane = ({ controlPlaneNodes }: Cluster, names: readonly string[]): readonly string[] =>
   names.length ? [...controlPlaneNodes.map(({ name }) => name), ...names] : [];
 

@@ -33,7 +33,7 @@ export async function withRun<T>(io: Io, options: RunOptions, work: (run: Run) =
   const lock = locked && acquireLock(locked.dir, command, new Date());
 
   const controller = new AbortController();
-  // every pending request to a node adds a listener
+  // 0 removes the limit, because every pending request to a node adds a listener
   setMaxListeners(0, controller.signal);
   let status = 0;
   const ignoreSignals = onSignal((received) => {
@@ -50,7 +50,7 @@ export async function withRun<T>(io: Io, options: RunOptions, work: (run: Run) =
   try {
     const run = startRun(command, { signal: controller.signal, onEvent: showProgress(io) });
     const result = await outlivingStreams(() => work(run));
-    // only for `bootstrap version`: the command has succeeded even if this fails
+    // records which version has changed the cluster. Only `bootstrap version` reads it, so a failure is ignored
     if (locked) await writeFileAtomic(join(locked.dir, VERSION_FILE), `${packageVersion()}\n`, 0o644).catch(() => {});
     return result;
   } catch (error) {

@@ -29,7 +29,7 @@ export const clusterOptions = (command: string, formats: readonly ExtraFormat[] 
           : 'override a field of the cluster file for this run (repeatable)',
       list: collect,
     },
-    // read it only through `Workspace.trusted`
+    // commands must use `Workspace.trusted` instead of this option, because that also covers the environment variable
     '--trust-cluster-file':
       'allow the cluster file to read any file on this machine, to run programs through ssh, and to change this machine (or BOOTSTRAP_TRUST_CLUSTER_FILE=1)',
     '-o, --output <format>': { text: 'output format', choices: ['text', 'json', 'yaml', ...formats], default: 'text' },

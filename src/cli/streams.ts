@@ -5,7 +5,7 @@ type StreamName = 'stdout' | 'stderr';
 
 /** Number of running operations that must be completed even if their output cannot be written. */
 let outliving = 0;
-/** A part of stdout would be useless, so a closed pipe is an error too. */
+/** Set if partial output on stdout would be useless. A closed pipe is then an error too. */
 let mustBeComplete = false;
 let isLost = false;
 
@@ -40,7 +40,7 @@ function onWriteError(name: StreamName, error: NodeJS.ErrnoException, status: ()
   if (!outliving) process.exit(isLost ? EXIT_STATUS.failed : status());
 }
 
-/** ECONNRESET: the reader is a socket, as in Node's child processes. */
+/** The code is ECONNRESET if the stream is a socket, as in child processes of Node.js. */
 const isClosedPipe = ({ code }: NodeJS.ErrnoException): boolean => code === 'EPIPE' || code === 'ECONNRESET';
 
 function lossText(name: StreamName, error: Error): string {
@@ -58,7 +58,10 @@ function reportLoss(name: StreamName, error: Error): void {
   }
 }
 
-/** If a disk has room for only a part of a chunk, Node.js drops the rest without an error (lib/internal/fs/sync_write_stream.js). */
+/**
+ * Makes a stream that is redirected to a file report a full disk. If only part of a chunk fits, Node.js would drop the rest
+ * without an error (lib/internal/fs/sync_write_stream.js); `writeFileSync` throws instead.
+ */
 function detectShortWrites(stream: NodeJS.WriteStream & { readonly fd?: number }): void {
   const { fd } = stream;
   if (fd === undefined || !fstatSync(fd).isFile()) return;
@@ -82,6 +85,7 @@ export async function printCompletely(print: () => void): Promise<void> {
   print();
 
   let error: Error | null | undefined = stdout.errored;
+  // the callback of an empty write runs when all earlier writes have finished
   if (!error && stdout.writableLength) error = await new Promise((resolve) => stdout.write('', resolve));
   if (!error) return;
   isLost = true;

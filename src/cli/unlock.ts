@@ -38,7 +38,7 @@ export const needsKeys = ({ show }: Pick<Workspace, 'show'>, kubeconfig: string 
 export async function unlockAddons(io: Io, space: Pick<Workspace, 'dir' | 'show'>): Promise<void> {
   const files = sealedAddonFiles(space.dir);
   if (!files.length) return;
-  // this selects the user's identities
+  // with an empty list, this only selects the user's age identities, which `openAddonFiles` needs
   await unlockCopies(io, space, []);
   await openAddonFiles(files);
 }
@@ -46,19 +46,19 @@ export async function unlockAddons(io: Io, space: Pick<Workspace, 'dir' | 'show'
 /** Keeps the age identity out of git if it is in the cluster directory. */
 export async function hideIdentity({ dir }: Pick<Workspace, 'dir'>): Promise<void> {
   const file = resolve(givenIdentity() ?? '');
-  // a pipe can be read only once
+  // read only a regular file: the identity may be a pipe, which can be read only once
   if (existsSync(file) && statSync(file).isFile() && holdsKey(readFileSync(file, 'latin1')))
-    // fails in a read-only directory, to which nothing can be committed either
+    // a failure is harmless: it happens in a read-only directory, where nothing can be committed either
     await keepOutOfGit(dir, file).catch(() => {});
 }
 
 /** An age identity, or the path of its file. */
 export const givenIdentity = () => process.env['BOOTSTRAP_AGE_IDENTITY'] || undefined;
 
-/** Directories with a previous warning: a command may decrypt the same keys more than once. */
+/** Directories whose unencrypted snapshots were already reported: a command may call `unlock` more than once. */
 const warned = new Set<string>();
 
-/** Snapshots contain all Secrets of the cluster. */
+/** Warns about unencrypted etcd snapshots, because they contain all Secrets of the cluster. */
 async function warnOfPlainSnapshots(io: Io, { dir, show }: Pick<Workspace, 'dir' | 'show'>): Promise<void> {
   const { plainSnapshots } = await import('../workflows/backup/seal-snapshots.ts');
   const [first, ...more] = plainSnapshots(dir);

@@ -15,20 +15,22 @@ type WatchOptions = CommonOptions & { readonly apply?: boolean; readonly renewBe
  * command may write the files several times, undo that, or fail half way.
  */
 export function watchNodes(command: string, options: WatchOptions) {
+  // set once the command has rendered nodes/, even without changes
   let rendered: Workspace | undefined;
+  // set if the user-data must be checked at the end
   let written: Workspace | undefined;
   const changed = new Set<string>();
 
   return {
     onNodesWritten(space: Workspace, paths: readonly string[]): void {
       rendered = space;
-      // other commands run from timers, which must stay silent if nothing has changed
+      // without changes, only `render` checks the user-data: other commands run from timers, which must then stay silent
       if (paths.length || command === 'render') written = space;
       for (const path of paths) changed.add(path);
     },
 
     reportUndelivered(): void {
-      // `user-data` reports them itself, because it may render only in memory
+      // `user-data` reports undelivered certificates itself, because it may render only in memory
       if (!rendered || command === 'user-data') return;
 
       const undelivered = undeliveredByNode(readReplaced(openPlainStore(rendered.dir)), new Date());

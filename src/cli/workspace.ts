@@ -54,9 +54,10 @@ export function workspace({
     ...userDirs.map((dir) => ({
       path: join(dir, 'profiles'),
       shown: shownPath(join(dir, 'profiles')),
+      // unless the cluster file is trusted, symbolic links must not lead out of the directory
       ...(!trustClusterFile && { within: dir }),
     })),
-    // shows the short name, unless the cluster directory also has a profiles/
+    // messages call the built-in folder `profiles`, unless the cluster directory has a folder with that name too
     { path: builtin, shown: existsSync(join(root, 'profiles')) ? builtin : 'profiles' },
   ];
   checkProfileNames(profile, profileFolders);

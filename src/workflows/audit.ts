@@ -50,6 +50,7 @@ export async function auditRendered({
 
   const fileSets = rendered.fileSets.filter(({ node }) => chosen.has(node)).map(withNames);
   const wanted = { fileSets, proxy: configIn(proxyObject(loaded, rendered)?.data) };
+  // no node is read, so the desired files also stand for the current ones
   return findingsOf(wanted, wanted);
 }
 
@@ -84,7 +85,7 @@ function proxyObject({ cluster, context }: CheckedCluster, { identities }: Rende
   return objects.find(({ kind, name }) => kind === 'ConfigMap' && name === 'kube-proxy');
 }
 
-/** Undefined without the ConfigMap; null if it cannot be read. */
+/** The configuration of kube-proxy in its ConfigMap. Undefined without the ConfigMap; null if it cannot be read. */
 function configIn(object: ConfigMap | undefined): ProxyConfig {
   if (!object) return undefined;
   return readManifest(object.data?.['config.conf'] ?? '') ?? null;
@@ -96,7 +97,10 @@ async function liveProxy(connections: Connections, object: ClusterObject): Promi
   return api.get(objectPath(object)).then(configIn, () => null);
 }
 
-/** The files that checks inspect. This includes unmanaged files, and directories that may contain more of them. */
+/**
+ * The paths that checks inspect, without placeholders such as `$data-dir`. A pattern is widened to its whole directory,
+ * so that unmanaged files are found too.
+ */
 const PATHS = CIS_CHECKS.flatMap(({ path }) => path?.split(',') ?? [])
   .filter((path) => !path.startsWith('$'))
   .map((path) => path.replace(/\/[^/]*\*.*/, '/**'));
@@ -126,6 +130,7 @@ async function readNodeFiles(node: ManagedNode): Promise<NodeFiles> {
   });
   return makeNodeFiles(
     node.name,
+    // directories have the type `other`
     found.filter(({ type }) => type === 'other').map(({ file: { path, mode, owner } }) => ({ path, mode, owner })),
     found.filter(({ type }) => type === 'file').map(({ file }) => file),
   );
@@ -169,7 +174,7 @@ function findingsOf(seen: Seen, wanted: Seen): readonly AuditFinding[] {
   return [...groups.values()].sort((a, b) => (order.get(a.check) ?? 0) - (order.get(b.check) ?? 0));
 }
 
-/** A missing file cannot pass. */
+/** A check that applies to the desired files but not to the node means that a file is missing there, so it does not pass. */
 function verdictOf({ check, verdict }: Audited, desired: AuditFinding['wanted']): Audited['verdict'] {
   const isMissing = verdict === 'none' && desired?.verdict !== 'none';
   if (!isMissing) return verdict;

@@ -178,7 +178,7 @@ export async function applyChange(run: Run, request: ApplyClusterRequest, change
 
 /** Whether the edit is written although it cannot be applied now. */
 function isKeptDespite(error: unknown, { staysWanted = false, isEdit }: CheckedChange): boolean {
-  // such errors can be resolved without changing the request
+  // after such an error, the edit is still right: the user can fix the cause and apply it
   const isObstacle = error instanceof BootstrapError && ['refused', 'unreachable'].includes(error.code);
   return staysWanted && isEdit && isObstacle;
 }
@@ -205,7 +205,7 @@ async function renderAgain(space: Workspace, { options }: CheckedChange): Promis
   }
 }
 
-/** A single node cannot be applied before the first boot, or while it is unreachable. Then only the cluster file can be changed. */
+/** Suggests --no-apply if the change cannot be applied: a node is unreachable, or the cluster needs a first apply of all nodes. */
 function withNoApplyHint(error: BootstrapError, { isEdit, current }: CheckedChange): BootstrapError {
   const isUnreachableForEdit = error.code === 'unreachable' && isEdit;
   if (!error.needsAllNodes && !isUnreachableForEdit) return error;
@@ -215,7 +215,7 @@ function withNoApplyHint(error: BootstrapError, { isEdit, current }: CheckedChan
   return new BootstrapError(error.code, error.message, { hint, cause: error });
 }
 
-/** Deletes copies that the cluster file no longer refers to. Remaining copies are harmless, so errors are ignored. */
+/** Deletes copies of manifests that the cluster file no longer refers to. Leftovers are harmless, so an error is only a warning. */
 async function removeCopies(run: Run, space: Workspace, { copies, options }: CheckedChange): Promise<void> {
   if (!copies) return;
   try {
@@ -265,7 +265,7 @@ async function writeCurrent(
     await makeDirectory(dirname(path), 0o755);
   }
 
-  // keep a symbolic link
+  // write to the target of a symbolic link, so that the link is kept
   const path = realpathSync(clusterFile);
   const { mode, uid, gid } = statSync(path);
   await writeFilesAtomic([...files, { path, content: text, mode: mode & 0o7777 }]);

@@ -47,7 +47,8 @@ export function providersOn(nodes: readonly ManagedNode[]): Promise<readonly Pro
 }
 
 /**
- * How etcd stores Secrets, the resources in `lists`, and others that the control-plane nodes encrypt.
+ * Groups the objects in etcd by resource and provider. Covers Secrets, and all resources that are encrypted or should be.
+ * @param lists the desired providers of each resource; the first one encrypts new objects
  * @throws BootstrapError `unreachable` if no member serves requests
  */
 export async function storedIn(
@@ -145,7 +146,7 @@ export async function unreadable(
   const stored = [...written].map(([provider, resources]) => ({ provider, resources: [...resources] }));
   const unread = undecryptableWith(stored, present);
 
-  // a kube-apiserver ignores encryption settings for resources that it does not have
+  // the full name is needed to configure decryption: a kube-apiserver ignores settings for a resource name that it does not know
   const isInvalidName = (resource: string) => Boolean(FORMATS['resource']?.(resource));
   const nameless = unread.flatMap(({ resources }) => resources).find(isInvalidName);
   if (nameless === undefined) return unread;
@@ -156,8 +157,8 @@ export async function unreadable(
 }
 
 /**
- * Keeps a provider for decryption, or adds it with the next `apply`. Providers that currently encrypt are left out: otherwise the
- * next `apply` could end the encryption.
+ * Records in `pki/` that the API servers must be able to decrypt with the providers in `stored`; the next `apply` installs them.
+ * Providers that currently encrypt are left out: otherwise the next `apply` could end the encryption.
  * @param present the provider lists of the control-plane nodes
  * @returns the providers to keep for decryption
  * @throws BootstrapError `failed` if a key is missing in the cluster directory
@@ -171,7 +172,7 @@ export async function keepReading(
   const others = filterResources(stored, (resource, provider) =>
     present.every((lists) => {
       const [writer = IDENTITY] = lists.get(resource) ?? [];
-      // a node that was rolled back encrypts with a provider that is about to be removed
+      // a retired provider is recorded even if it encrypts: a node that was rolled back still uses it, but it is about to be removed
       return !isStoredBy(provider, writer) || retired.includes(writer);
     }),
   );

@@ -69,7 +69,7 @@ export function preflight(run: Run, request: PreflightRequest): Promise<readonly
 
     const checkImages = async ({ node, agent }: Machine) => {
       const needed = new Set([...images(node.name), ...(pauseOn.get(node.name) ?? [])]);
-      // `runPreflight` reports an unreachable machine
+      // an error is ignored here, because `runPreflight` reports an unreachable machine
       const report = await agent.images([...needed], node.kubelet.criSocket, cluster).catch(() => undefined);
       return report ? unavailableImages(node.name, report, bundle) : [];
     };
@@ -92,6 +92,7 @@ export function preflight(run: Run, request: PreflightRequest): Promise<readonly
       const { node, packages } = machines.find((each) => each.node.name === name) as Machine;
       const fixes = new Set(fixable.filter((each) => each.node === name).map(({ fix }) => fix));
       if (fixes.has('runtime')) {
+        // '' requests no particular version
         await packages.prepare('containerd', '', CONTAINERD);
         await permit.use(packages).install('containerd', prepareArguments(cluster, node, false));
       }
@@ -102,7 +103,7 @@ export function preflight(run: Run, request: PreflightRequest): Promise<readonly
   });
 }
 
-/** Health checks connect to the components of a node through forwarded ports. No process has to listen for this check. */
+/** Checks that ports can be forwarded to the node, which health checks need. This works even if nothing listens on the port. */
 async function forwardingFindings(transport: Transport): Promise<readonly PreflightFinding[]> {
   const { node } = transport;
   try {
@@ -124,7 +125,7 @@ function pauseOfRuntime({ bundle, packages }: Cluster, { lines }: MachineReport)
   return [fullImageName(pause)];
 }
 
-/** Asks the user, and runs `fix` with the guards of every change. */
+/** Asks the user, and runs `fix` with the usual locks and history. Machines that already run pods are fixed one at a time. */
 async function fixAsChange(
   run: Run,
   { space, loaded, confirm }: PreflightRequest,
@@ -135,7 +136,7 @@ async function fixAsChange(
   const needed = new Set(fixable.map(({ node }) => node));
   const fixNew = (names: Iterable<string>) => Promise.all([...names].map((name) => fix(name, withoutGates('new'))));
 
-  // machines can be prepared before an external CA has signed the certificates
+  // rendering is impossible until an external CA has signed the certificates; the machines are then fixed as new ones
   const rendered = await renderIfPossible({ space, loaded }, { dryRun: true });
   if (!rendered) return confirm?.(fixable).then(() => run.step('fixing problems', () => fixNew(needed)));
 
@@ -156,7 +157,7 @@ async function fixAsChange(
     const fixAll = async () => {
       await fixNew([...needed].filter((name) => !running.includes(name)));
       for (const node of running) {
-        // new settings restart containerd
+        // new settings restart containerd, so the cluster must be able to do without a control-plane node that gets them
         const hasGates = nodes.includes(node) && fixable.some((each) => each.node === node && each.fix === 'settings');
         const role = hasGates ? { context, controlPlane, nodes, stopsEtcd: false } : undefined;
         await disruptNode(context, { node, controlPlane: role, begin: only((permit) => fix(node, permit)) });

@@ -25,7 +25,7 @@ export function withRevisions(
   const isKnown = ({ node, number }: NodeRevision) => entries.some((entry) => entry.revisions?.[node] === number);
   const unrecorded = revisions.filter((each) => !isKnown(each));
 
-  // one change installs the same revision on one node after the other
+  // revisions with the same number and author within the same hour count as one change, which updated one node after the other
   const hourOf = ({ at }: NodeRevision) => at.slice(0, 'YYYY-MM-DDThh'.length);
   const changes = groupByKey(unrecorded.map((each) => [`${each.number} ${each.by} ${hourOf(each)}`, each]));
   const others = [...changes.values()].map(asOneChange);

@@ -49,7 +49,7 @@ export function nodeReports(run: Run, directory: ClusterDirectory, machines: Rea
   });
 }
 
-/** The logs of the user's own pods are not ours to share. */
+/** Only the logs of these pods are collected. The user's own pods may log private data. */
 const BUILTIN_PODS = /^(?:etcd|kube-(?:apiserver|controller-manager|scheduler|vip)|haproxy|keepalived)$/;
 
 function nodeReport(node: ManagedNode): Promise<readonly SupportFile[]> {
@@ -71,7 +71,7 @@ async function readState(node: ManagedNode): Promise<string> {
   return JSON.stringify({ current, revisions, transaction, reverted, restore, backup, upload, kubelet, disk }, null, 2);
 }
 
-/** Fields that can contain anything. */
+/** Names of fields whose values are hidden, because they are secrets or free-form content. */
 const OPAQUE = /^(?:content|values|manifest|patch|command|value)$|passw|secret|token$|authorization$|header/i;
 
 /**
@@ -93,7 +93,7 @@ export function specWithoutSecrets({ spec }: Cluster): { readonly spec: Json; re
 
 /** All keys, tokens and logins in a structure. */
 export function secretsIn(value: unknown): readonly string[] {
-  // of a login, also the password without `user:`
+  // a login has the form `user:password`, and the password may also appear alone
   if (value instanceof Secret) return [value.reveal(), value.reveal().replace(/^[^\s:]+:/, '')];
   if (value instanceof Map) return [...value.values()].flatMap(secretsIn);
   return typeof value === 'object' && value !== null ? Object.values(value).flatMap(secretsIn) : [];
@@ -105,13 +105,13 @@ const PATTERNS = [
   /\bLS0tLS1CRUdJTi[\w+/=]+|\beyJ[\w-]{8,}\.[\w-]+\.[\w-]*|\b[a-z0-9]{6}\.[a-z0-9]{16}\b|AGE-SECRET-KEY-1\w+/g,
   // the value of an Authorization header, a password in a URL
   /(?<=\b(?:Bearer|Basic) )[\w.+/=~-]{8,}|(?<=:\/\/[^\s/:@]{0,100}:)[^\s/@]+(?=@)/g,
-  // the logs of earlier releases quote a login in the wrong field
+  // earlier releases logged an error that quotes a login which was mistakenly written in the field `credentials`
   /(?<=\.credentials: ").*(?=" is not)/g,
   // the value after `password=`, `"token": ` and the like
   /(?<=(?:passw(?:or)?d|secret|token)\\?["']? ?[=:] ?\\?["']?)[^\s"'\\,]{6,}/gi,
 ];
 
-/** Shorter values are words that would make logs unreadable. */
+/** Shorter values are not hidden: they are often ordinary words, and hiding those would make logs unreadable. */
 const MIN_SECRET_LENGTH = 8;
 
 /** @returns a function that hides these secrets, also single lines and base64 of them, and everything that looks like one */

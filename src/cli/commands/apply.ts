@@ -57,7 +57,7 @@ async function applySavedPlan(opened: OpenedCluster, options: ApplyOptions, file
 }
 
 /**
- * For commands that apply a loaded cluster.
+ * Applies a cluster that is already loaded, and prints the result. Other commands use this too.
  * @param workflow applies the changes, and may do more
  */
 export async function applyOpened(
@@ -86,7 +86,7 @@ export async function applyOpened(
 
   const applied = await withRollout(opened, 'bootstrap apply', frozen === true, (run) => workflow(run, request));
 
-  // if there are changes, their plan lists these files
+  // a plan with changes has already listed the unmanaged manifests
   if (!planChanges(applied.plan)) warnOfUnmanagedPods(io, applied.plan);
   // with `-o json`, only the last step of a command prints a result
   if (!options.isStep || !io.isData) io.result(appliedData(applied), () => appliedText(applied, opened));

@@ -63,7 +63,7 @@ const FOREIGN = `remove the files from ${dirname(KUBELET_DROP_IN)} that bootstra
 function linesOf(opened: OpenedCluster, finding: AuditFinding): readonly AuditLine[] {
   const { check, nodes, wanted, isFixedByApply } = finding;
   const remedyOn = (node: string) => remedyFor(check, flagOf(opened, finding, node)?.values);
-  // the file on the node was changed manually, so no setting is the cause
+  // `wanted` is set if the files on the node differ from the rendered ones, so no setting explains the finding
   if (wanted) {
     const isForeign = wanted.verdict === 'pass' && check.path === undefined;
     let remedy = isForeign ? FOREIGN : remedyOn(nodes[0] ?? '');
@@ -84,6 +84,7 @@ function linesOf(opened: OpenedCluster, finding: AuditFinding): readonly AuditLi
 
 /** The flag that a check depends on, as the cluster file sets it for this node. */
 function flagOf({ cluster, loaded }: OpenedCluster, { check: { on, flag }, verdict }: AuditFinding, node: string) {
+  // a check can require several flags, separated by commas; the first one is explained
   const name = flag?.split(',')[0];
   if (name === undefined || on === 'kube-proxy' || verdict === 'none') return undefined;
   return explainFlag(cluster, nodeNamed(cluster, node), on as Component, name, loaded.context);

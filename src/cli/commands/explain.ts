@@ -39,7 +39,7 @@ export async function explain(options: CommonOptions, ...what: readonly string[]
   return 0;
 }
 
-/** `cluster.yaml:12:5`, `profile small, profiles/small.yaml:9:5`, `default: kubeadm's default`. */
+/** Where a value is set, as text: `cluster.yaml:12:5`, `profile small, profiles/small.yaml:9:5`, `default: kubeadm's default`. */
 export function words(origin: Origin): string {
   if (origin.kind === 'profile') return `profile ${origin.profile}, ${describeOrigin(origin)}`;
   return origin.kind === 'default' ? `default: ${origin.rule}` : describeOrigin(origin);
@@ -67,6 +67,7 @@ async function explainField(space: Workspace, options: CommonOptions, path: stri
 
   const { columns } = processIo(options);
   const sentences = changeSentences(change).flatMap((text) => {
+    // `changeSentences` indents the steps of an alternative
     const isStep = text.startsWith(' ');
     const indent = isStep ? { first: 6, others: 9 } : { first: 4, others: 6 };
     return wrap(text.trimStart(), columns, ' '.repeat(indent.first), indent.others);
@@ -152,7 +153,8 @@ async function explainRendered(space: Workspace, options: CommonOptions, what: r
     });
   }
 
-  // with an external CA, the controller-manager does not get the key of the cluster CA
+  // The flags of the controller-manager depend on whether it gets the cluster CA key. Only an external CA lacks the key:
+  // a CA that does not exist yet will be created with one.
   const store = openPkiStore(space.dir);
   const signs = store.read('ca.crt') === undefined || store.read('ca.key') !== undefined;
   const flag = flagText.replace(/^--?/, '').replace(/=.*$/, '');

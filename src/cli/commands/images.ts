@@ -68,7 +68,7 @@ export async function collectImages(options: OptionsOf<typeof IMAGES_COLLECT_OPT
   const known = new Set(
     usedImages(cluster, loaded.context, await allAddons(loaded)).map(({ image }) => fullImageName(image)),
   );
-  // static pods are in the cluster file, perhaps already with a newer version
+  // skip static pods: their images come from the cluster file, which may already name a newer version
   const nonStatic = pods.filter(({ metadata }) => !metadata?.annotations?.['kubernetes.io/config.mirror']);
   const running = new Set(nonStatic.flatMap((pod) => imagesIn(pod as Json).map(fullImageName)));
   const images = [...running].filter((image) => !known.has(image) && isImageReference(image)).sort();

@@ -30,7 +30,7 @@ type KubeconfigOptions = OptionsOf<typeof KUBECONFIG_OPTIONS>;
 /** Default lifetimes: short, because a certificate cannot be revoked. */
 const VALIDITY_MS = { reader: 30 * DAY_MS, admin: 12 * HOUR_MS };
 
-/** `kubeconfig`: read-only access to what `status`, `plan` and `certs list` need, access for an admin, or logins with OIDC. */
+/** `kubeconfig`: creates a kubeconfig for a read-only user (enough for `status`, `plan` and `certs list`), an admin, or OIDC logins. */
 export async function kubeconfig(options: KubeconfigOptions, name?: string): Promise<number> {
   const { out, merge, oidc } = options;
   checkOptions(options, name);
@@ -45,6 +45,7 @@ export async function kubeconfig(options: KubeconfigOptions, name?: string): Pro
     io.result({ file, context, ...data }, () => `${file}: ${what}\nnext: ${next}`);
   } else if (out !== undefined) {
     rejectOther(out, text);
+    // an OIDC kubeconfig contains no secret
     if (!oidc) await keepOutOfGit(space.dir, resolve(out));
     await writeFileAtomic(resolve(out), text, oidc ? 0o644 : 0o600);
     io.result({ file: out, ...data }, () => `${out}: ${what}`);
@@ -69,7 +70,7 @@ function checkOptions({ out, merge, oidc, admin }: KubeconfigOptions, name: stri
 
 /**
  * Adds a kubeconfig to `~/.kube/config`.
- * @returns also the command that selects it
+ * @returns the file, the added context, and in `next` the command that selects that context
  */
 async function mergeIntoDefault(text: string, io: Io) {
   const file = join(homedir(), '.kube', 'config');
@@ -147,7 +148,7 @@ function rejectShared(
   { etcd }: Cluster,
   { identities, fileSets }: RenderedDirectory,
 ): void {
-  // an external etcd usually also trusts the CA of its server certificate for clients
+  // which CA an external etcd trusts for clients is unknown, but it is usually the CA of its server certificate
   const path = etcd.kind === 'external' ? normalPath(etcd.caFile) : undefined;
   const files = fileSets.flatMap((fileSet) => fileSet.files.filter((file) => file.path === path));
   const trusted = [identities.authorities.get('etcd')?.bundle ?? '', ...files.map(({ content }) => `${content}`)];

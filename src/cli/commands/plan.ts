@@ -56,7 +56,7 @@ async function planWithKubeconfig(kubeconfig: string, options: PlanOptions): Pro
 
 const MAX_REPORT_BYTES = 256 * 1024 * 1024;
 
-/** `plan --before-copy`: prints the pods that a recipe must wait for. */
+/** `plan --before-copy`, run by the scripts of docs/guides/deliver-files.md: prints the pods that they must wait for after copying. */
 async function planCopy(kubeconfig: string | undefined, options: PlanOptions): Promise<number> {
   const { node: chosen = [] } = options;
   if (kubeconfig === undefined || !chosen.length || process.stdin.isTTY)
@@ -75,6 +75,7 @@ function showPlan(found: Plan, unreached: readonly string[], { io, space }: Pick
   io.result({ ...planData(found), unreached }, () => planText(found, io, space.show(space.clusterFile)));
 }
 
+/** The tasks that `apply` runs with these options, unless the caller has passed its own. */
 export const tasksFor = ({ tasks, frozen, allowOlder = false }: ApplyOptions): PhaseListBuilder =>
   tasks ?? (frozen ? buildFrozenApplyPhases({ allowOlder }) : APPLY);
 

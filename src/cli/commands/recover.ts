@@ -39,6 +39,7 @@ export async function recover(options: RecoverOptions): Promise<number> {
   checkSshOptions(options);
   if (options.dryRun) return prove(io, space, options);
 
+  // the cluster directory is lost too: restore it from the bucket first
   if (from !== undefined && isS3Url(from) && !existsSync(space.clusterFile)) {
     await makeDirectory(space.dir, 0o755);
     await selectIdentities(io, space);
@@ -80,6 +81,7 @@ export async function recover(options: RecoverOptions): Promise<number> {
 
 /** Selects the user's age identities for later decryption. */
 async function selectIdentities(io: Io, space: Workspace): Promise<Workspace> {
+  // with an empty list, nothing is decrypted yet
   await unlockCopies(io, space, []);
   return space;
 }
@@ -101,6 +103,7 @@ async function prove(io: Io, space: Workspace, options: RecoverOptions): Promise
       hint: '`bootstrap etcd snapshots` lists the backups; `bootstrap status` shows whether the cluster must be recovered',
     });
 
+  // `opener` opens the copy of the cluster directory that is downloaded with a backup
   const at = (dir: string) => ({ ...options, dir, file: undefined });
   const opener = {
     workspace: (dir: string) => selectIdentities(io, workspace({ ...at(dir), profile: [] })),
@@ -160,6 +163,7 @@ function moveLines(state: EtcdDataState, move: Move): readonly string[] {
   ];
 }
 
+/** Describes the state of the etcd data. The kinds `quorum` and `all` name what is lost. */
 function stateLines(state: EtcdDataState): readonly string[] {
   switch (state.kind) {
     case 'quorum':

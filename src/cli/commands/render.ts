@@ -20,6 +20,7 @@ export async function render(options: OptionsOf<typeof RENDER_OPTIONS>): Promise
   io.progress('');
   const { rendered } = result;
   if (result.kind === 'only renewed') {
+    // the cluster file has errors, so only certificates were renewed
     if (!dryRun) noteRendered(io, rendered);
     throw result.rejection;
   }
@@ -59,7 +60,10 @@ async function renderText(result: Rendered, dryRun: boolean, io: Io): Promise<re
   return lines;
 }
 
-/** A kubelet has the URL in its configuration only while it has pods by URL. */
+/**
+ * When a change of a node's served pod list takes effect. A kubelet's configuration contains the URL only while the node has such
+ * a list, so creating or removing the list also needs new files on the node.
+ */
 const WHEN = {
   create: 'when the kubelet runs with its files from nodes/ or user-data',
   change: 'when the kubelet next loads its URL',

@@ -30,6 +30,8 @@ export async function reset(options: ResetOptions): Promise<number> {
   const names = targets.map(({ name }) => name);
 
   if (isAll && !dryRun) rejectWrongName(io, cluster.name, options);
+  // The targets may no longer be in the cluster file, so they are passed as the workers of a modified cluster.
+  // --all needs no further yes, because the user confirms it with the name of the cluster.
   const consent = consentFor(space, { ...cluster, workers: targets }, new Set(names), isAll || options.yes);
   if (!dryRun) rejectIfCannotAsk(io, consent);
   await awaitNewMachines({ io, cluster: { ...cluster, controlPlaneNodes: [], workers: targets } }, options, []);
@@ -110,7 +112,7 @@ function selectedNames({ node = [], all, address, confirm: name }: ResetOptions)
   return names;
 }
 
-/** `--yes` is not enough: a script in the wrong directory would delete a different cluster. */
+/** `--all` must be confirmed with the name of the cluster. With only `--yes`, a script in the wrong directory would delete it. */
 function rejectWrongName(io: Io, name: string, { confirm: given }: ResetOptions): void {
   const willAsk = given === undefined && io.interactive;
   if (given === name || willAsk) return;

@@ -23,6 +23,7 @@ export async function status(options: OptionsOf<typeof STATUS_OPTIONS>): Promise
   const { kubeconfig } = options;
   const onRendered = ({ warnings }: Pick<RenderedDirectory, 'warnings'>) =>
     reportDiagnostics([...loaded.warnings, ...warnings], io);
+  // with a kubeconfig, the workflow does not call `onRendered`, so the warnings of the cluster file are reported here
   if (kubeconfig !== undefined) onRendered({ warnings: [] });
 
   // with a kubeconfig, the keys are optional, and not worth a prompt

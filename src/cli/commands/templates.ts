@@ -37,18 +37,18 @@ export async function listTemplates(options: CommonOptions): Promise<number> {
   return 0;
 }
 
-/** `templates show NAME`: prints the template. The names go to stderr, so that the output can be saved as a copy. */
+/** `templates show NAME`: prints the template. The variables that it can use go to stderr, so that stdout can be saved as a copy. */
 export async function showTemplate(options: CommonOptions, given = ''): Promise<number> {
   const io = processIo(options);
   const { all, versionsOf, loaded, diagnostics } = await findTemplates(workspace(options), options);
   const name = templateNamed(given, all);
 
-  // a profile with an error may have the template that is meant
+  // warn about broken profiles, because the user may expect the template from one of them
   const errors = diagnostics.filter(({ severity, at }) => severity === 'error' && at?.origin.kind === 'profile');
   reportDiagnostics(asWarnings(errors), io);
 
   const { builtin, own } = versionsOf(name);
-  // in `templates show NAME > templates/NAME`, the shell has already created an empty file
+  // skip empty files: in `templates show NAME > templates/NAME`, the shell has already created one
   const { source, file, read } = own.findLast((each) => each.read() !== '') ?? builtin;
 
   const { parseTemplate } = await import('../../render/template/compile.ts');
@@ -66,7 +66,7 @@ export async function showTemplate(options: CommonOptions, given = ''): Promise<
   return 0;
 }
 
-/** The names with which this cluster fills a template. They can be more than the built-in template uses. */
+/** The variables in the view, the data that this cluster passes to a template. The built-in template may not use all of them. */
 function namesInView(name: TemplateName, { cluster, context, diagnostics }: UncheckedCluster): readonly string[] {
   if (diagnostics.some(({ severity }) => severity === 'error')) return [];
   const builtin = { ...context, templates: builtinTemplates() };
@@ -89,7 +89,7 @@ function templateNamed(given: string, all: readonly string[]): string {
   });
 }
 
-/** Also works without a cluster file, and with errors in settings or templates. */
+/** Finds the built-in and custom templates. Also works without a cluster file, and with errors in settings or templates. */
 async function findTemplates(space: Workspace, options: CommonOptions) {
   const hasFile = options.file !== undefined || existsSync(space.clusterFile);
   const loaded = hasFile ? await loadUnchecked(space, options) : undefined;

@@ -65,7 +65,7 @@ export function tokenDelete(options: CommonOptions, token = ''): Promise<number>
   return connected(options, async (api, opened, io) => {
     const record = await beginApiChange(api, opened);
     const found = (await listTokens(api)).find(({ id }) => token.startsWith(id));
-    // the history gets only the ID of the token, not its secret
+    // the history gets only the ID of the token, its first six characters, and not the secret
     const id = await record(() => deleteToken(api, token), { command: `token delete ${token.slice(0, 6)}` });
 
     const workerGroup = found && workerGroupOf(found);

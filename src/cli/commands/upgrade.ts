@@ -99,7 +99,10 @@ async function undo(options: UpgradeOptions): Promise<number> {
   return changeFile({ ...options, tasks: WITHOUT_PACKAGES }, 'upgrade', decide, applyUndo);
 }
 
-/** The versions on the way to `--to`, with notes on the last one. A minor version without a patch never lowers the patch. */
+/**
+ * The versions to upgrade through, ending with `--to`; also prints notes about that target.
+ * `--to 1.34` means the newest known patch, unless the cluster already runs a newer one.
+ */
 function announcedWay(io: Io, cluster: Cluster, to: string): readonly string[] {
   const { version } = cluster;
   const isKept = to.replace(/^v/, '') === `1.${version.minor}` && isNewerThanKnown(version);
@@ -123,7 +126,7 @@ async function rehearse(options: UpgradeOptions): Promise<number> {
   const { io, space, cluster } = await openCluster(options);
   const [to = '', later] = announcedWay(io, cluster, options.to);
 
-  // without the emulation of the current version, as after `--finish`
+  // `false`: the new version does not emulate the current one, as after `--finish`
   const { loaded } = await checkChange(space, options, (input) => upgradeTo(input, to, false));
   const { rehearseUpgrade } = await import('../../workflows/upgrade/rehearse.ts');
   const found = await withRun(io, { command: 'bootstrap upgrade' }, (run) => rehearseUpgrade(run, { space, loaded }));
@@ -144,6 +147,7 @@ async function rehearse(options: UpgradeOptions): Promise<number> {
 
 /** Whether an earlier run of this command has edited the cluster file, but has not finished. */
 async function isResumed(cluster: Cluster, options: UpgradeOptions, command: string): Promise<boolean> {
+  // `--finish` and `--undo` remove `upgradedFrom`, so if it is still set, the file has not been edited
   if (cluster.upgradedFrom || options.apply === false) return false;
   const opened = await openCluster(options);
 

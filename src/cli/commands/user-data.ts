@@ -100,7 +100,7 @@ function print(result: UserDataResult, { settings, output }: UserDataRequest, { 
   if (lacking.length) io.note(['', ...wrap(withoutPackages(lacking, settings), io, '', 2)].join('\n'));
 }
 
-/** Adds a worker for the group to the cluster file, only for this run. */
+/** For `--workers GROUP`: adds a placeholder worker named like the group with `--set`, and selects it. The file is not changed. */
 function withGroup(options: UserDataOptions, group: string): UserDataOptions {
   const { cluster } = load(workspace(options), options);
   return { ...options, node: [group], set: [groupEntry(cluster, group), ...(options.set ?? [])] };

@@ -42,6 +42,7 @@ const NEXT_PHASE = {
 } as const satisfies OptionTable;
 
 export const CERTS_ROTATE_CA_OPTIONS = {
+  // the argument is the default of --settle, as shown in the help
   ...rotationOptions(
     '90s; 5s for etcd; 5m if API servers verify kubelet certificates (spec.kubelet.serverCertificates, Kubernetes 1.36 or later)',
   ),

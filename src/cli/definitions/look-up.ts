@@ -26,6 +26,7 @@ export function explainCommand(root: CliCommand): void {
   root
     .forCluster('explain', 'show where a field or flag gets its value, and the effect of changing a field')
     .argument('<what...>', 'a field (spec.…), or a node, a component and a flag')
+    // the flag to explain, such as --etcd-servers, is an argument
     .allowUnknownOption()
     .runs(async () => (await import('../commands/explain.ts')).explain)
     .examples('bootstrap explain spec.networking.podSubnet', 'bootstrap explain cp1 kube-apiserver --etcd-servers');
@@ -76,6 +77,7 @@ export function completionCommand(root: CliCommand): void {
     );
 }
 
+/** The hidden command that the scripts of `completion` call. */
 export function completeCommand(root: CliCommand): void {
   root
     .command('__complete', { hidden: true })

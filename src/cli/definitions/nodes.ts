@@ -122,7 +122,7 @@ export function nodesCommand(root: CliCommand): void {
 export const TOKEN_CREATE_OPTIONS = {
   '--ttl <time>': { text: 'lifetime of the token; 0 = never expires', default: '24h' },
   '--description <text>': 'what the token is for',
-  // kubeadm needs it
+  // accepted for users who are used to kubeadm, which prints the join command only with this option
   '--print-join-command': { text: 'the default', hidden: true },
 } as const satisfies OptionTable;
 

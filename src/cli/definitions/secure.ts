@@ -56,6 +56,7 @@ export function encryptionCommand(root: CliCommand): void {
 export function pkiCommand(root: CliCommand): void {
   const pki = root.group('pki', 'encrypt the keys in the cluster directory, so that you can store it in git');
 
+  // `[], true`: no extra output formats, and the command has positional arguments
   pki
     .forClusters('encrypt', 'encrypt all current and future keys; run it again to resume', RECIPIENT, [], true)
     .argument('[file...]', 'instead, encrypt these manifests in addons/ or values files in charts/')

@@ -11,6 +11,7 @@ if (help === undefined) {
   const main = join(__dirname, 'main.cjs');
   if (hasAsset(main)) {
     const program = loadScript(main, join(__dirname, cacheName())).exports() as typeof import('../main.ts');
+    // the tuning is for short runs, and `serve` keeps running
     if (!argv.includes('serve')) tuneV8();
     process.on('uncaughtException', program.crash);
     void program.main(argv);

@@ -41,6 +41,7 @@ function requireEmbedded(folder: string): (id: string) => unknown {
   const loaded = new Map<string, unknown>();
   return (id) => {
     if (!id.startsWith('./')) return require(id);
+    // the empty path means that these files have no code cache
     if (!loaded.has(id)) loaded.set(id, loadScript(join(folder, id), '').exports());
     return loaded.get(id);
   };
@@ -56,7 +57,7 @@ export function cacheName(): string {
   return `main-${process.version}-${process.arch}-${size}-${Math.round(mtimeMs)}.cache`;
 }
 
-/** Modules that all commands with connections load later. */
+/** Built-in modules that commands need later. They are loaded before the V8 flags change, while their code caches are valid. */
 const PRELOADED = ['node:child_process', 'node:http', 'node:tls', 'node:perf_hooks'];
 
 const SHORT_RUN_FLAGS = [

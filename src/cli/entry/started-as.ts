@@ -14,6 +14,7 @@ export function ownProgram(): readonly [string, ...string[]] {
 export function startedAs({ argv: [, script = ''], env }: Place): string {
   if (isSea()) return shellQuoted(script);
   const program = realPath(script);
+  // not started from the built package
   if (basename(program) !== 'bootstrap.cjs') return 'bootstrap';
 
   const isLink = basename(script) !== 'bootstrap.cjs';

@@ -138,6 +138,7 @@ const escapeXml = (text: string) => text.replace(/[&<>"]/g, (char) => ENTITIES[c
 
 /** SARIF 2.1.0: all checks that do not pass, each at the line of the setting that causes it, or else at the cluster file. */
 export function sarifText(lines: readonly AuditLine[], { clusterFile, show, profileFolders }: Workspace): string {
+  // The last profile folder is the built-in one. Its files are not the user's, so their findings point to the cluster file.
   const builtin = profileFolders.at(-1)?.shown ?? '';
   const results = lines.filter(isProblem).map(({ check, verdict, found, nodes, at, remedy }) => {
     const written = at && 'place' in at.origin ? at.origin.place : undefined;

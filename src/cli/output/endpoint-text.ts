@@ -54,7 +54,10 @@ function unknownClientLines({ unknownWorkers, skippedWorkers, isApiDown }: Endpo
   return lines;
 }
 
-/** The commands change a worker only if it can connect to the new endpoint. They are not wrapped, so that users can copy them. */
+/**
+ * Shell commands that switch unmanaged workers to the current endpoint, each only if it can connect to it.
+ * They are not wrapped, so that users can copy them.
+ */
 function switchCommands(workers: readonly string[], current: string, columns: number): readonly string[] {
   const names = workers.length > 1 ? 'these workers' : workers.join();
   return [

@@ -20,7 +20,7 @@ import { isNews } from './repeats.ts';
 
 /**
  * A table with aligned columns; the last column is not padded or limited.
- * @param paint colours a cell that has its width
+ * @param paint colours a cell after it was padded; row 0 is the header
  */
 export function table(
   header: readonly string[],
@@ -62,7 +62,7 @@ const ONLY_DIRECTORY = /^bootstrap (?:serve|version|pki credential)\b/;
 /** A command line in backticks, and the `bootstrap …` at its end. */
 const QUOTED_COMMAND = /`((?:[^`]* && )?(bootstrap [^`]+))`/g;
 
-/** One of these options, and its value, which may be quoted. */
+/** `--file` or `--profile` with its value, which may be quoted. */
 const FILE_OR_PROFILE = / (--file|--profile) ((?:'[^']*'|[^\s'])+)/g;
 
 /**
@@ -88,7 +88,7 @@ function needsOption(command: string, option: string, value: string): boolean {
   if (ONLY_DIRECTORY.test(command)) return false;
 
   const words = command.split(/\s+/);
-  // the argument of the command may be the same file as the cluster file option
+  // leave --file out if the command already names that file as an argument
   if (option === '--file') return !words.includes(value);
   return !words.includes(option) && words[1] !== 'profiles';
 }
@@ -96,7 +96,7 @@ function needsOption(command: string, option: string, value: string): boolean {
 /** The start of a list of commands without backticks. */
 const LISTED = /^next\b/im;
 
-/** An indented command, or a command after a label. Wrapped text can also begin with "bootstrap", as in "bootstrap token". */
+/** A command that is indented or follows a label. Only known commands match, because prose can begin with "bootstrap token". */
 const INDENTED =
   /^( +(?:\d+\. +|\$ |sudo )?|[\w ]+: {2,})bootstrap (?=(?:apply|certs|etcd|nodes|plan|render|status|user-data)\b)/gm;
 

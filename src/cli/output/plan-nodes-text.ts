@@ -21,7 +21,7 @@ const MAX_LISTED_FILES = 8;
 export function nodeSections(nodes: readonly NodePlan[], isThroughApi: boolean, io: TextOptions): readonly string[] {
   const keyOf = (node: NodePlan) => JSON.stringify([revisionText(node, isThroughApi), ...shownParts(node, io.verbose)]);
   const groups = groupByKey(nodes.map((node) => [keyOf(node), node]));
-  // for each diff, the node whose section has shown it
+  // a diff is printed only once; later sections refer to the node that has shown it
   const shown = new Map<string, string>();
   return [...groups.values()].map((group) => section(group, isThroughApi, shown, io).join('\n'));
 }
@@ -164,6 +164,7 @@ function pathLines(
 }
 
 export const PODS_DO = { start: 'starts', restart: 'restarts', stop: 'stops' } as const;
+/** `reload` reloads the systemd units and then restarts the kubelet. */
 const KUBELET_DOES = { restart: 'restarts', reload: 'restarts', start: 'starts' } as const;
 
 /** What starts, restarts and stops, and why. */
@@ -230,6 +231,7 @@ function contentWords({ kind, sensitive, rewritten, diff, certificates }: FileCh
   if (sensitive) return [SECRET];
   if (certificates) return [certificateWords(certificates)];
   if (kind === 'create') return [];
+  // a manifest contains a digest of the files that its pod reads, which the diff leaves out
   if (diff === '') return ['only the digest of the files that it reads'];
   return diff === undefined ? [OPAQUE] : [];
 }
@@ -243,7 +245,10 @@ function stateWords({ before, after }: FileChange): readonly string[] {
   return words;
 }
 
-/** If a manually changed file is restored, the digest does not change, so the pods that read it are not restarted. */
+/**
+ * Names the pods that read a changed file but are not restarted. That happens if a manually changed file is restored:
+ * the digest of the files in their manifests stays the same.
+ */
 function nextStartWords({ kind, effect, rewritten }: FileChange, pods: readonly PodChange[]): readonly string[] {
   if (!rewritten || kind !== 'change' || effect.kind !== 'pods') return [];
   const later = effect.pods.filter((pod) => !pods.some((change) => change.pod === pod));

@@ -24,6 +24,7 @@ export function planText(plan: Plan, io: PlanTextOptions, clusterFile = 'cluster
   const nodes = planChanges(plan)
     ? plansInFileOrder(plan)
     : plansInFileOrder(plan).filter(({ strays, drift }) => strays.length || drift.length);
+  // `unchecked` is set only in a plan that was made through the API, without access to the machines
   const sections = [...nodeSections(nodes, plan.unchecked !== undefined, io)];
 
   const rows = clusterRows(plan, io);
@@ -153,7 +154,7 @@ function quorumText(plan: Plan): readonly string[] {
   const { members, needed, before, during } = quorum;
   if (!members) return [];
   const etcdPods = nodes.flatMap(({ pods }) => pods.filter(({ pod }) => pod === 'etcd'));
-  // the membership changes contain the same numbers, unless other members restart
+  // the lines about joining and leaving members already show these numbers, unless other members restart
   if (changes.length && !etcdPods.some(({ kind }) => kind === 'restart')) return [];
 
   const numbers = `${count(members, 'member')}, ${needed} needed`;

@@ -9,7 +9,7 @@ interface ShownProblem extends Omit<ClusterProblem, 'severity'> {
   /** The component or pod that has the problem; a problem of the whole node has neither. */
   readonly component?: string | undefined;
   readonly pod?: string | undefined;
-  /** Set for a consequence. */
+  /** Set if this problem is only a consequence of that one. */
   readonly causedBy?: ShownProblem | undefined;
 }
 
@@ -29,6 +29,7 @@ const NODES = '\0';
 export function problemLines(problems: readonly ShownProblem[], io: TextOptions): readonly string[] {
   const causes = problems.filter(({ causedBy }) => !causedBy);
   const groups = grouped(causes, { byHint: true });
+  // the longest severity and a gap; without severities, an indentation of four
   const width = Math.max(...groups.map(({ severity = '  ' }) => severity.length)) + 2;
   const indent = ' '.repeat(width);
 
@@ -96,7 +97,7 @@ function subjectText({ severity, component, pod, nodes }: ProblemGroup): string 
   return text ? `${text}: ` : '';
 }
 
-/** ` --node cp1 --node cp2`: a command for some nodes must not be applied to all. */
+/** ` --node cp1 --node cp2`. Many nodes get a placeholder, because a command without --node would change all nodes. */
 function nodeOptions(nodes: readonly string[]): string {
   return nodes.length > 4 ? ' --node NODE' : nodes.map((node) => ` --node ${node}`).join('');
 }

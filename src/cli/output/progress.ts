@@ -46,6 +46,7 @@ export function waitingLine(io: Io): (text: string) => void {
   const isDue = atMostEvery(PROGRESS_INTERVAL_MS);
   const waits = waitPrinter(io);
   return (text) => {
+    // there is only one kind of message, so its key is empty
     if (!io.interactive && isDue('')) waits.print(text);
     io.progress(cutLine(io, text));
   };
@@ -64,7 +65,7 @@ export function showProgress(io: Io): Run['onEvent'] {
       case 'waiting':
         return io.progress(cutLine(io, event.text));
       case 'note':
-        // a later phase of a rotation may restart the same pods again
+        // the key includes the phase, because a later phase of a rotation may repeat a note, such as a restart of the same pods
         if (isNews(io, [phase, event.about, event.text].join())) printer.say(event.text, event.about);
         return;
       case 'progress':
@@ -124,6 +125,7 @@ function linePrinter(io: Io) {
     if (isNews(io, key)) say(text, node);
   }
 
+  /** On a terminal, the text is shown only until the next progress line replaces it. */
   function sayBriefly(text: string): void {
     if (io.interactive) io.progress(cutLine(io, text));
     else waits.print(text);

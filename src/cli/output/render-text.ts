@@ -23,7 +23,7 @@ export function renderedData({ pki, imported, nodes, kubeconfigs, undelivered }:
 
 const nodeOf = ({ path }: DirectoryChange): string => path.split('/')[0] ?? '';
 
-/** Nodes with only new files, and removed nodes: one line each instead of forty. */
+/** One summary line, instead of a line per file, for each node that is entirely new or was removed. The keys are node names. */
 function wholeNodes({ nodes, placed }: RenderedDirectory, dryRun: boolean): ReadonlyMap<string, string> {
   const lines = new Map<string, string>();
   const size = new Map(placed.map(({ node, files }) => [node, files.length]));
@@ -83,13 +83,13 @@ function totalLine({ nodes, kubeconfigs, objects = [] }: RenderedDirectory, dryR
   return `${files}; ${count(objects.length, 'API object')} with changes since the last render`;
 }
 
-/** The ways from changed files and API objects to a running cluster. */
+/** The next steps: commands that install the changed files and API objects in a running cluster. */
 export function deliverySteps(
   { loaded, rendered }: RenderedCluster,
   { clusterFlags = '' }: TextOptions,
 ): readonly string[] {
   const { nodes, objects } = rendered;
-  // `apply` rejects a cluster with errors
+  // `onlyCertificates` means that the cluster file has errors, which `apply` would reject
   const command = loaded.context.onlyCertificates ? 'certs renew --apply' : 'apply';
   const lines = ['', 'Next, if the cluster is running', `  Over SSH: bootstrap ${command}${clusterFlags}`];
   if (nodes.changes.length) lines.push(...ownToolsStep(rendered));

@@ -70,7 +70,7 @@ export function metricsText(
     [
       'certificate_not_after_seconds',
       'When a certificate on the nodes expires, in seconds since 1970.',
-      // a bundle can contain several CAs
+      // a CA file can contain several certificates with the same labels; the earliest expiry is reported
       mergedSamples(expiries, Math.min),
     ],
   ];

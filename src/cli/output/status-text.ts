@@ -16,6 +16,7 @@ import { problemLines } from './problem-text.ts';
 export function statusText(status: Status, io: TextOptions): string {
   const { columns, color, verbose = false } = io;
   const only = status.problems[0];
+  // a cluster that was never applied needs no table, only its one problem
   if (!status.applied && status.problems.length === 1 && only)
     return wrap(`${status.cluster.name}: ${only.what}; ${only.hint}`, io).join('\n');
 
@@ -71,7 +72,7 @@ function rebootLines(nodes: readonly NodeStatus[], { clusterFlags }: TextOptions
   return due.length ? [withClusterFlags(text, clusterFlags)] : [];
 }
 
-/** Reports that only this machine cannot connect to the API. */
+/** A line if the API endpoint works from the nodes, but not from this machine. */
 function localEndpointLines({ cluster, looks }: Status): readonly string[] {
   const alwaysFailed = ({ failed, tries }: Status['looks'][number]) => failed.length === tries;
   const here = looks.find(({ from }) => from === undefined);
@@ -109,6 +110,7 @@ function etcdLine({ members, voters, healthyVoters, unknownVoters, needed, spare
   return figures.length ? `${quorum}; ${figures.join(', ')}` : quorum;
 }
 
+/** @param spare how many more members can fail without losing the quorum; undefined if only their pods were checked */
 function mayFail(spare: number | undefined, unknownVoters: number): string {
   if (spare === undefined) return 'according to their pods, which can be a minute behind';
   if (spare < 0) return unknownVoters ? 'the state of the others is unknown' : 'no quorum';
@@ -236,7 +238,7 @@ function statusTable(status: Status, color: TextOptions['color']): readonly stri
     ...[...found].map((component) => {
       const state = node.components.find((each) => each.component === component)?.state;
       const leads = component === 'etcd' && state === 'ok' && status.etcd?.leader === node.node;
-      // workers have fewer components
+      // '-' is for a component that the node does not run, as on workers
       return leads ? 'ok (leader)' : (state ?? '-');
     }),
     revisionText(node),

@@ -36,7 +36,7 @@ export function warnOfUndelivered(io: Io, undelivered: readonly Undelivered[]): 
 
 /** Like {@link warnOfUndelivered}, but also reports certificates that have time left. */
 export function reportRenewal(io: Io, undelivered: readonly Undelivered[]): void {
-  // without --quiet, the result has the next steps
+  // the normal text result already lists the next steps; quiet and data output do not
   const steps = io.quiet || io.isData ? HOW_TO_DELIVER : [];
   if (undelivered.some(isUrgent)) warnOfUndelivered(io, undelivered);
   else if (undelivered.length) io.err([undeliveredText(undelivered), ...steps].join('\n  '));

@@ -107,7 +107,7 @@ function aboutInlineKeys(
   return sentences;
 }
 
-/** If the distribution is known, there is a warning instead, or no problem. */
+/** Mentions the provider's machine images that do not work. With --distribution, a specific warning is given instead, if needed. */
 function* aboutImages({ provider, format, distribution }: UserDataSettings): Generator<string> {
   const { unfitImages } = PROVIDERS[provider];
   if (unfitImages && format === 'cloud-config' && !distribution) yield `${unfitImages.problem}: ${unfitImages.fix}.`;
@@ -145,12 +145,13 @@ function* nextSteps({ written, contents }: UserDataResult, settings: UserDataSet
   if (settings.secrets.kind === 'fetch') yield ['delete the uploaded files'];
 }
 
-/** A tar file is not passed to the provider, but unpacked in an image or by an installer. */
+/** The step that passes the user-data to a machine. A tar file is unpacked on the machine instead of being given to the provider. */
 function handOver({ made, iso, file }: Written, { format, provider, isGroup }: UserDataSettings): Step {
   if (format === 'tar')
     return ['on the machine, as root:', `tar -xpf ${shellQuoted(file)} -C / && systemctl enable --now kubelet`];
 
   const how = PROVIDERS[provider].handOver({ file: iso ?? file, form: made.document.form, format });
+  // the provider returns either `COMMAND … OPTIONS` for its own tool, or a plain description
   const [command, options] = how.split(' … ');
   if (options === undefined) return [how];
   const what = isGroup

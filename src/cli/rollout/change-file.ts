@@ -63,7 +63,7 @@ export async function changeFile(
   }
 
   if (willApply) {
-    // a change is only reported when it is written: the user may decline, or a node may be unreachable
+    // an edit is reported later, when it is written: before that, the user may decline, or a node may be unreachable
     if (!isEdit) io.note(said);
     return applyOpened(opened, { ...options, node: nodes }, (run, request) => carryOut(run, request, checked));
   }

@@ -140,8 +140,8 @@ interface Consent {
 }
 
 /**
- * With `transport: local`, a cluster file turns the machine that runs this command into a node, as root. `--yes` does not
- * confirm that.
+ * What the user must confirm. With `transport: local`, a cluster file turns the machine that runs this command into a node, as root.
+ * `--yes` does not confirm that, so it needs a prompt unless the cluster file is trusted.
  */
 export function consentFor(
   { trusted }: Workspace,
@@ -178,8 +178,8 @@ export async function askYesOrNo(question: string): Promise<boolean> {
 }
 
 /**
- * Checks before any work starts that the user can be asked whether this machine may be changed, even if there may be
- * nothing to change. Otherwise a scheduled renewal would only fail when certificates are about to expire.
+ * Fails if changing this machine needs a prompt, and there is no terminal. Call it before any work, even if there may be nothing
+ * to change: otherwise a scheduled renewal would seem to work, and fail only when certificates are about to expire.
  * @throws BootstrapError `usage` without a terminal
  */
 export function rejectWithoutTerminal(io: Io, { here }: Consent): void {

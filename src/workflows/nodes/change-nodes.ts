@@ -33,7 +33,7 @@ export function addNodes(input: ChangeInput, nodes: readonly NewNode[]): Change 
     text,
     said: `${names.join(', ')} ${second ? 'are' : 'is'} ${added.length ? 'added' : 'there already'}`,
     data: { nodes: names },
-    // a new control-plane node affects all others
+    // undefined means all nodes: a new control-plane node affects the others too
     nodes: nodes.every(({ role }) => role === 'worker') ? names : undefined,
     staysWanted: true,
     ...(only !== undefined && !second && { undo: `bootstrap nodes remove ${shellQuoted(only)}` }),

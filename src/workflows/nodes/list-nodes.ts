@@ -50,11 +50,12 @@ async function readNodes(run: Run, { cluster, connections }: ConnectedCluster): 
       .catch(errorText),
   ]);
 
-  // `found` is the text of the error if the API is unavailable
+  // a string is the error of an unavailable API
   const isApiDown = typeof found === 'string';
   const objects = new Map(isApiDown ? [] : found.map((object) => [nameOf(object), object]));
   const members = new Map(etcd.members.map((member) => [member.endpointNode ?? member.name, member]));
   const declared = allNodes(cluster);
+  // the names of Node objects are in lower case
   const known = new Set(declared.map(({ name }) => name.toLowerCase()));
   const others = [...objects.keys(), ...members.keys()].filter((name) => name && !known.has(name.toLowerCase()));
   const names = [...declared.map(({ name }) => name), ...new Set(others)];

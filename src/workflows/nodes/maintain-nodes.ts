@@ -49,6 +49,7 @@ export function drainNodes(run: Run, request: MaintenanceRequest): Promise<reado
         remainingPods.push(...(await drainAndReport(run, api, node, { permit, seconds, force })));
         run.note('is drained', node);
       },
+      // nothing follows the drain
       begin: only(),
     });
 
@@ -83,13 +84,16 @@ type Change = Pick<DisruptiveStep, 'drain' | 'begin'>;
 export interface Maintenance extends ClusterUnderTest {
   readonly record: RecordChange;
   /**
-   * `disruptNode` for a node of this cluster.
+   * Runs a disruptive change on a node, after the checks that the cluster can do without it (`disruptNode`).
    * @param isAllowed the user's `--gate` program has already agreed
    */
   readonly disrupt: (node: string, change: Change, isAllowed?: boolean) => Promise<unknown>;
 }
 
-/** Connects to the control-plane nodes and these machines, and locks what will change. Without machines, the API is sufficient. */
+/**
+ * Connects to the control-plane nodes and `machines`, and locks what will change.
+ * @param machines the nodes that must be reachable over SSH; if there are none, the API is sufficient
+ */
 export function withMaintenance<T>(
   run: Run,
   { space, loaded, nodes, seconds, gate, dryRun }: MaintenanceRequest,
@@ -141,9 +145,10 @@ async function holdObjectLock(
 ): Promise<void> {
   const api = await anyApi(opened.connections);
   if (!api) return;
+  // the 0 is the number of seconds to retry
   if (!opened.connections.directApi) return lock.hold(api, 0).catch(ignoreProbeError);
 
   await lock.hold(api, 0);
-  // the previous holder may have added a generation
+  // check again that the cluster directory is up to date: the previous holder of the lock may have changed the cluster
   await beginApiChange(api, opened);
 }

@@ -48,7 +48,7 @@ export interface FoundOnNode extends InstalledFiles {
 export interface ResetRequest extends ClusterDirectory {
   /** Current or removed nodes of the cluster (`resetTarget`). */
   readonly targets: readonly ClusterNode[];
-  /** The whole cluster is removed, so it needs no node. */
+  /** The whole cluster is removed, so there is no check whether it still needs a node. */
   readonly isAll?: boolean;
   /** Reset them even if a cluster needs them, or they belong to a different one. */
   readonly force: boolean;
@@ -65,7 +65,7 @@ export interface ResetRequest extends ClusterDirectory {
 }
 
 export interface ResetResult {
-  /** By node; machines without anything to remove are left out. */
+  /** What was found, by node name; machines without anything to remove are left out. */
   readonly found: ReadonlyMap<string, FoundOnNode>;
   readonly unreachable: ReadonlyMap<string, BootstrapError>;
   /** With `isAll`: nodes that have joined the cluster, but are not in the cluster file. */
@@ -92,7 +92,9 @@ export function reset(run: Run, request: ResetRequest): Promise<ResetResult> {
     machines: new Set([...cluster.controlPlaneNodes.map((node) => node.name), ...names]),
     // a lock would leave a file on a machine that has nothing to remove
     locks: NO_LOCKS,
+    // `inspect` compares the records of the targets with the cluster directory
     ignored: names,
+    // records of an unrelated cluster do not stop a reset; a directory that is behind its own cluster needs --force
     tolerates: ({ kind }: OutdatedDirectory) => kind !== 'behind' || request.force || dryRun,
   };
 
@@ -139,6 +141,7 @@ async function resetMachines(
   const { cluster } = loaded;
   const names = machines.map(({ name }) => name);
   const isEverywhere = isAll || cluster.controlPlaneNodes.every(({ name }) => names.includes(name));
+  // the mode tells the script on the node what to remove, such as `keep-data+flannel`
   const data = keepData ? 'keep-data' : 'all';
   const network = cluster.networking.plugin === 'flannel' ? '+flannel' : '';
   const what = `${data}${network}` as const;
@@ -195,7 +198,7 @@ async function inspect(
     return whyNeeded({ etcd, readyApis: staying }, node, cluster.etcd.kind === 'local' && remains.data.size > 0);
   };
   let needs: readonly string[] = [];
-  // another cluster would reject our certificates, and would look like one that is down
+  // do not ask whether another cluster needs the machine: it would reject our certificates, and seem to be down
   if (foreign !== undefined) needs = [foreign];
   else if (!isAll) needs = await neededHere();
   if (needs.length && !force && !dryRun) throw stillNeeded(name, needs);
@@ -236,6 +239,7 @@ export async function resetTarget(
     throw new BootstrapError('usage', message, { hint: 'leave --address out' });
   }
 
+  // add the node to the cluster file in memory only, so that it gets the cluster-wide settings
   const entry = { name, role: 'worker', addresses: [address] } as const;
   const text = asRead(withEntry('nodes', readCurrent(space), entry));
   return nodeNamed((await loadChecked(space, options, { text })).cluster, name);

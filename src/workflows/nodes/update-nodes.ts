@@ -70,6 +70,7 @@ export function updateNodes(run: Run, request: UpdateRequest): Promise<UpdateRes
     const pending = found.filter(({ packages, reboots, isCordoned }) => packages.length || reboots || isCordoned);
     if (request.dryRun) return { pending, restarted: [] };
 
+    // the smoke test of an earlier run has failed or was interrupted; it must be repeated even if no machine needs anything
     const isTestOpen = await hasOpenUpdateTest(await readyApi(connections));
     const beginTests = async (changing: readonly ManagedNode[]) => {
       if (request.skipWorkChecks) {
@@ -123,7 +124,7 @@ async function updateInOrder(
     nodes.filter(({ name }) => name === due.node).map((node) => stepFor(node, due)),
   );
 
-  // machines that only restart do so in the given order
+  // only workers that install updates go in parallel; control-plane nodes and plain reboots go one at a time, in the given order
   const workers = steps.filter(({ isWorker }) => isWorker && request.installsUpdates);
   const others = steps.filter((step) => !workers.includes(step));
 
@@ -141,7 +142,7 @@ async function endAfterError({ run, maintenance, tests }: ClusterUpdate, error: 
     throw new BootstrapError('failed', 'interrupted', { hint });
   }
 
-  // a node that is still cordoned is tested by the next run, which needs the record
+  // Keep the record of the smoke test while a node is cordoned: the next run tests that node. The 0 avoids waiting for the API.
   const cordonedNow = await readyApi(maintenance.connections, 0)
     .then((api) => nodesToUncordon(api, run.signal))
     .catch(unlessRejected);
@@ -209,7 +210,8 @@ async function updateNode(update: NodeUpdate, { packages, reboots }: PendingUpda
   const willReboot = reboots || (await agent.facts(factsRequest(node))).needsReboot;
   if (willReboot) {
     const step = await drainFor(update, 'restart', (permit) => reboot(update, permit));
-    // the quorum is checked again, because updates take a while. The script on the node stops the API server before etcd
+    // The quorum is checked again, because updates take a while; the --gate program is skipped if it has allowed the update step.
+    // The script on the node stops the API server before etcd.
     await maintenance.disrupt(name, step, hasUpdateStep);
   }
 
@@ -220,9 +222,11 @@ async function updateNode(update: NodeUpdate, { packages, reboots }: PendingUpda
   return willReboot;
 }
 
+/** Uses a signal that is never aborted, so that an interruption does not cancel the request. */
 const uncordon = async ({ maintenance, node }: NodeUpdate): Promise<boolean> =>
   uncordonNode(await readyApi(maintenance.connections), node.name, new AbortController().signal);
 
+/** If the reboot cannot be started, the node is uncordoned again, unless the user has interrupted the run. */
 const reboot = (update: NodeUpdate, permit: Permit): Promise<void> =>
   permit
     .use(update.node.agent)
@@ -232,7 +236,7 @@ const reboot = (update: NodeUpdate, permit: Permit): Promise<void> =>
       throw error;
     });
 
-/** A change of a drained node, after which it stays cordoned. */
+/** Builds a step that drains the node, makes the change, and waits until the node is healthy. The node stays cordoned. */
 async function drainFor(
   update: NodeUpdate,
   what: 'updates' | 'restart',
@@ -307,7 +311,7 @@ async function healthChecks(
     const boot = judgeNode({ bootIds, failures: [] });
     if (boot.kind !== 'good') return boot;
 
-    // new checks each time: every pod restarts once, which is not a crash
+    // the control-plane checks are created for each attempt, so that they do not take the one restart of every pod for a crash
     const checks = isControlPlane ? controlPlaneChecks(observer, node, { heartbeat: false }) : onWorker;
     const processes = await checks.isReadyAsBefore();
     if (processes.kind !== 'good') return judgeNode({ failures: processes.pending });

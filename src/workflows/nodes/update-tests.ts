@@ -22,7 +22,7 @@ import {
 import type { ClusterUnderTest } from '../smoke-test/smoke-test.ts';
 import { findClusterProblems } from '../status/observe-health.ts';
 
-/** Smoke tests for `nodes update` and `nodes reboot`. These cannot be rolled back, so a failed test stops the command, and is recorded. */
+/** Smoke tests for `nodes update` and `nodes reboot`. Updates cannot be rolled back, so a failure is recorded and stops the command. */
 export interface UpdateTests {
   isCanary(node: string): boolean;
   /**
@@ -36,7 +36,7 @@ export interface UpdateTests {
   abandon(): Promise<void>;
 }
 
-/** Stands for the digest of the settings in the test record. */
+/** The test record identifies a change by the digest of its settings. Updates change no settings, so they use this fixed value. */
 const UPDATES_CHANGE = 'updates';
 
 const HINT =
@@ -64,6 +64,7 @@ export async function beginUpdateTests(
   machines: readonly ManagedNode[],
   { readySeconds, untouched }: Pick<BaselineRequest, 'readySeconds' | 'untouched'>,
 ): Promise<UpdateTests | undefined> {
+  // all machines get the same kind of change
   const candidates = listCanaryCandidates(machines.map((machine) => ({ machine, kind: '' })));
   const test = await run.step('smoke test before the change', async () => {
     const state = newClusterState(cluster.connections);
@@ -83,7 +84,7 @@ export async function beginUpdateTests(
   });
   if (!test) return undefined;
 
-  // one machine may be updated or restarted to repair it
+  // an earlier failure blocks only runs for several machines: updating or restarting a single one may be the repair
   if (machines.length > 1)
     await rejectStillFailingChange(test, HINT, { isFinishing: untouched.length < machines.length });
 
@@ -103,7 +104,7 @@ export async function beginUpdateTests(
     testNode: async (machine) => {
       const { name } = machine;
       const checks = await testNode(test, { machine, restarted: [], hasNewThresholds: false }, 'end');
-      // the cordon itself can keep CoreDNS from running
+      // only definite failures count here, because the cordon itself can keep CoreDNS from running
       const failures = checks.filter(({ state }) => state === 'failed');
       const earlier = failures.length ? [] : await testEarlierNodes(test, name);
       if (!failures.length && !earlier.length) return;

@@ -7,10 +7,10 @@ import type { RollbackTarget } from '../apply/rollback/earlier-revisions.ts';
 
 type Directory = Pick<Workspace, 'dir'>;
 
-/** Records the target revisions during a rollback, so that a resumed run does not step back a second time. */
+/** The file that records the target revisions during a rollback, so that a resumed run does not step back a second time. */
 const fileIn = ({ dir }: Directory) => join(dir, 'nodes', '.rollback.json');
 
-/** By node; empty if no rollback was interrupted. */
+/** The targets of an interrupted rollback by node name; empty if there was none. */
 export function readTargets(space: Directory): ReadonlyMap<string, RollbackTarget> {
   if (!existsSync(fileIn(space))) return new Map();
   const saved = parseJson(readFileSync(fileIn(space), 'utf8'));

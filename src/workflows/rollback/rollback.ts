@@ -65,7 +65,7 @@ export async function rollback(run: Run, request: RollbackRequest): Promise<Appl
 }
 
 function phasesFor({ space, to }: RollbackRequest, targets: ReadonlyMap<string, RollbackTarget>) {
-  // a replacement without SSH sees only the lock of the objects
+  // also take the lock in the API: `nodes replace --user-data` has no SSH, so it cannot see the locks on the nodes
   const checks: Task[] = [lockObjects, rejectLossOfPods, checkThatPodsCanStart];
   if (to === undefined) checks.push(warnOfOlderChanges);
 
@@ -81,9 +81,9 @@ function phasesFor({ space, to }: RollbackRequest, targets: ReadonlyMap<string, 
   ];
 }
 
-/** Each node steps back separately, so a node that the last change has left alone loses an older one. */
+/** Warns if more than the last change is undone. Each node steps back one revision, even if the last change did not affect it. */
 const warnOfOlderChanges: Task = async ({ changing, surveyed, read }) => {
-  // an interrupted run has not recorded its nodes
+  // after an interrupted run, the history does not show which nodes the last change has affected
   if (changing.length < 2 || changing.some(({ plan }) => plan.unfinished)) return undefined;
 
   const current = changing.flatMap(({ node: { name }, plan }) => {
@@ -120,12 +120,12 @@ async function rejectNewAddresses({
   if (cluster.etcd.kind !== 'local' || !controlPlane.length) return;
   const all = { controlPlane, nodes: cluster.controlPlaneNodes.map(({ name }) => name), hasOwnEtcd: true };
   const found = await survey(all, observer);
-  // undoing an unconfirmed revision is right if its new address was a mistake
+  // allow undoing an unconfirmed revision, whose new address may have been a mistake
   if ([...found.nodes.values()].some(({ facts }) => facts.transaction)) return;
   await rejectMovedCluster(all, found);
 }
 
-/** @returns also the connections, in which the desired files of the chosen nodes are those of their targets */
+/** Finds the target revision of each chosen node. In the returned connections, the desired files are those of that revision. */
 async function findTargets(run: Run, request: RollbackRequest, { rendered, connections: all }: ConnectedCluster) {
   const { chosen, needed } = request;
   const interrupted = readTargets(request.space);
@@ -140,6 +140,7 @@ async function findTargets(run: Run, request: RollbackRequest, { rendered, conne
 
   async function earlier<T extends ManagedNode>(node: T): Promise<T> {
     const resumed = interrupted.get(node.name);
+    // a saved target is only valid if no `apply` has added a revision since
     const choose = (facts: NodeFacts) =>
       resumed?.newest === newestRevision(facts) ? resumed.revision : defaultTarget(facts);
     const found = await earlierNode(node, rendered, request.to ?? choose);

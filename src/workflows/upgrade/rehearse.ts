@@ -29,9 +29,11 @@ export type RehearsalCheck = {
  * @param directory the cluster with that version
  */
 export function rehearseUpgrade(run: Run, directory: ClusterDirectory) {
+  // no node is named, so `onOneNode` chooses one
   return onOneNode(run, directory, undefined, async (next) => {
     const { node, connections, databaseBytes: size } = next;
     const live = await readyApi(connections);
+    // the URL at which the node reaches its own etcd member
     const [url = ''] = etcdClientURL(node.node, node.node).split(',');
 
     const checks: RehearsalCheck[] = [];
@@ -47,6 +49,7 @@ export function rehearseUpgrade(run: Run, directory: ClusterDirectory) {
       checks.push(...(await run.step('listing all objects', () => listAll(api, live, skipped, signal))));
       checks.push(await run.step('trying addons and charts', () => tryAddons(api, next, skipped, signal)));
     }).catch((error: unknown) => {
+      // a failure to start is a result of the rehearsal; any other error is thrown
       const hasStarted = checks.length > 0;
       const isFailure = error instanceof BootstrapError && error.code === 'failed';
       if (run.signal.aborted || hasStarted || !isFailure) throw error;
@@ -56,11 +59,11 @@ export function rehearseUpgrade(run: Run, directory: ClusterDirectory) {
   });
 }
 
-/** Whether a resource or its API group is served by pods. */
+/** Whether a resource cannot be tested, because it or its API group depends on pods. */
 type IsSkipped = (resource: string) => boolean;
 
 /**
- * The copy cannot reach any pod, so its webhooks and aggregated APIs are deleted.
+ * The API server on the snapshot cannot reach any pod, so webhooks and aggregated APIs are deleted there, not in the real cluster.
  * @returns `texts`: what the rehearsal cannot test for this reason
  */
 async function disconnectPods(api: ApiClient) {
@@ -96,7 +99,7 @@ async function disconnectPods(api: ApiClient) {
   };
 }
 
-/** kube-apiserver decrypts and decodes each object that it lists. */
+/** Lists all objects on the snapshot. That tests them, because kube-apiserver decrypts and decodes each object that it lists. */
 async function listAll(
   api: ApiClient,
   live: ApiClient,
@@ -104,6 +107,7 @@ async function listAll(
   signal: AbortSignal,
 ): Promise<readonly RehearsalCheck[]> {
   const [before, after] = await Promise.all([listableResources(live), listableResources(api)]);
+  // componentstatuses are not stored objects
   const names = [...new Set([...before.keys(), ...after.keys()])].filter(
     (name) => !skipped(name) && name !== 'componentstatuses',
   );
@@ -113,6 +117,7 @@ async function listAll(
     try {
       const options = { metadataOnly: true, seconds: 60, signal };
       if (path) return { name, length: (await api.list(path, options)).length, problems: [] };
+      // the new version does not serve this resource, which matters only if the running cluster has such objects
       const { length } = await live.list(before.get(name) ?? '', options);
       const lost = `${name}: the new version does not serve ${count(length, 'stored object')}`;
       return { name, length, problems: length ? [lost] : [] };
@@ -156,6 +161,7 @@ async function tryAddons(
 
   const attempts = [
     ...objects.map((object) => () => tryObject(object)),
+    // without the option `change`, this is a dry run
     ...charts.map((chart) => () => upgradeRelease(api, chart, { signal })),
   ];
   const problems = await mapConcurrent(attempts, (attempt) => attempt().then(() => [], errorText), 4);

@@ -47,7 +47,7 @@ export async function upgradeCluster(
   for (const version of way) await checkChange(space, options, (input) => upgradeTo(input, version, false));
 
   let hasSkippedWorkers = false;
-  // the current version too, because an earlier run may have been interrupted there
+  // begin with the current version, because an earlier run may have been interrupted while applying it
   for (const version of new Set([cluster.version.text, ...way])) {
     const status = await takeStep(stepTo(version, request));
     // unreachable workers are reported, but do not stop the upgrade
@@ -77,9 +77,10 @@ function stepTo(version: string, request: UpgradeRequest): UpgradeStep {
   const isLast = version === way.at(-1);
 
   return {
+    // only the last step keeps a downgrade possible
     edit: (input) => upgradeTo(input, version, isLast),
     apply: (run, applyRequest, change) => {
-      // the version may already be in the cluster file
+      // the user may have edited the version manually, without the setting that keeps a downgrade possible
       if (isLast && !change.isEdit) return applyKeepingEmulation(run, applyRequest, options);
       return applyChange(run, applyRequest, change);
     },

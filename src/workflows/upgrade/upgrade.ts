@@ -94,7 +94,7 @@ export function upgradeTo({ cluster, current }: ChangeInput, to: string, allowsD
 
 /**
  * Ends the emulation of the previous minor version. Afterwards a downgrade is impossible.
- * @param isLater the change is left to `apply`, which would keep the emulation without spec.upgrade.finished
+ * @param isLater only the file is edited (--no-apply). It then gets spec.upgrade.finished, or a later `apply` would keep the emulation
  * @throws BootstrapError `usage` if no upgrade is in progress; `refused` before the end of the waiting time (spec.upgrade.soak)
  */
 export function finishUpgrade(input: ChangeInput, isLater = false): Change {
@@ -178,6 +178,7 @@ function keepEmulation({ cluster, current }: ChangeInput, { from }: EmulationEnd
   return changed({ cluster, current }, { kubernetesVersion: cluster.version.text, from }, said);
 }
 
+/** The version or upgrade field, if it comes from a command-line option instead of the cluster file. */
 const versionOption = ({ spec }: Pick<Cluster, 'spec'>) =>
   [at(spec, ['kubernetesVersion']), at(spec, ['upgrade'])].find((tree) => tree?.origin.kind === 'option');
 
@@ -225,7 +226,7 @@ const rejectUntriedFinish: Task = ({ loaded }) => ({
   check: rejectUntried(loaded.cluster, 'apply it without spec.upgrade.finished first'),
 });
 
-/** For a cluster file whose version the user may have edited. Planning throws `EmulationEnds`. */
+/** Protects against a manual edit of the version that would make a downgrade impossible: planning then throws `EmulationEnds`. */
 const guardEmulation =
   (tasks: PhaseListBuilder): PhaseListBuilder =>
   (cluster) => {
@@ -235,7 +236,7 @@ const guardEmulation =
     return editTasks(tasks, replaceTask(updateControlPlane, updateUnlessEmulationEnds))(cluster);
   };
 
-/** For `catch`: planning has stopped before any change, because the files must be rendered again with the emulation. */
+/** Rethrows any error except `EmulationEnds`. After that one, no node has changed, and the caller can retry with the emulation. */
 function emulationEndIn(error: unknown): EmulationEnd {
   if (error instanceof EmulationEnds) return error.end;
   throw error;
@@ -258,6 +259,7 @@ export async function applyKeepingEmulation(
     const { loaded } = change;
     if (!request.frozen) return applyChange(run, { ...request, loaded }, change);
 
+    // --frozen must not write the cluster file, so the edit applies only in memory
     run.note(`a downgrade to ${end.from} stays possible until spec.upgrade.finished is ${loaded.cluster.version.text}`);
     return applyCluster(run, { ...request, loaded });
   }

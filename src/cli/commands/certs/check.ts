@@ -34,7 +34,8 @@ export async function certsCheck(options: OverviewOptions): Promise<number> {
   const { io, found } = await collectOverview(options);
   const findings = findingsOf(found);
   const undelivered = await findUndelivered(found, io);
-  // after `certs renew` or `render`, a script may have delivered the files, and expects status 0
+  // Undelivered certificates fail the check only if `user-data` renewed them, because no delivery follows that command.
+  // After `certs renew` or `render`, a script may have delivered the files without a record, and expects status 0.
   const hasProblems = findings.length > 0 || undelivered.some((each) => isUrgent(each) && each.byUserData);
   const notSeen = [...listNotSeen(found), ...notSeenOfExternalEtcd(found)];
 
@@ -50,7 +51,10 @@ export async function certsCheck(options: OverviewOptions): Promise<number> {
   return hasProblems ? EXIT_STATUS.difference : 0;
 }
 
-/** The selected nodes that have not been seen with their renewed certificates. Records those that this run has seen with them. */
+/**
+ * The selected nodes that still lack their renewed certificates, according to the record in `pki/`.
+ * If the live check finds the certificates on a node, the record is updated.
+ */
 async function findUndelivered(
   { space: { dir }, rows, now, within, live }: Overview,
   io: Io,
@@ -71,9 +75,11 @@ async function findUndelivered(
   return recorded.filter(({ node }) => !delivered.includes(node));
 }
 
+/** Describes the certificates that this run could not check. */
 function listNotSeen({ rows, live }: Overview): readonly string[] {
   if (!live) return ['the certificates on the nodes; --live checks them'];
 
+  // `why` is the reason why a node could not be read
   const read = live.nodes.filter(({ why }) => why === undefined).map(({ name }) => name);
   const unread = [...new Set(rows.flatMap(({ node }) => node ?? []))].filter((node) => !read.includes(node));
   const silent = live.silent.map(({ node, server }) => onNode(node, server));
@@ -202,7 +208,7 @@ function findingsOf(found: Overview): readonly CertificateFinding[] {
 }
 
 function findingsInDirectory(row: CertificateRow, found: Overview): readonly CertificateFinding[] {
-  // a certificate that does not match the configuration still works
+  // a mere mismatch with the configuration is not reported: the certificate works unless Kubernetes rejects it
   if (row.time === 'ok' && !row.rejections.length) return [];
   const { node, facts } = row;
   const state = row.rejections.length ? row.state : (row.time ?? row.state);
@@ -236,6 +242,7 @@ function fixForAuthority(row: CertificateRow, issuer: CertificateRow | undefined
     };
 
   const isOnlyTrusted = row.roles.every((role) => role === 'trusted');
+  // only a CA that takes part in a rotation has an age (old or new)
   if (isOnlyTrusted && row.age === undefined) {
     return { advice: `remove it from ${row.path} when no certificate of this CA is in use` };
   }

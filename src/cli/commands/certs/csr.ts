@@ -98,6 +98,7 @@ function groupByIssuer(requests: readonly LeafRequest[], inventory: PkiInventory
 
     const { issuer } = first;
     const validity = Math.min(inventory.certValidity, issuer.notAfter - Date.now());
+    // `validity` is a duration, so its days are counted from time 0
     const days = Math.max(1, daysLeft(validity, 0));
     return [{ issuer, file: join(pki, `${path}.crt`), requests: ofAuthority, days }];
   });

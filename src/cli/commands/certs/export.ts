@@ -43,7 +43,7 @@ export async function certsExport(options: ExportOptions, ...names: readonly str
     io.note(removalText(exported, space, io));
     await confirm(io, 'Delete the keys here?', { yes: options.yes });
 
-    // delete the rendered copies first: if only they were left, the key in pki/ would be reported as lost
+    // Delete the copies in nodes/ first. After an interruption, a key that exists only there would be reported as lost from pki/.
     const nodes = loaded.cluster.controlPlaneNodes.map(({ name }) => name);
     for (const { entry } of exported) {
       await removeFiles(renderedKeys(join(space.dir, 'nodes'), nodes, entry));

@@ -126,6 +126,7 @@ function givenFiles(path: string, { authorities }: PkiInventory): readonly Given
 /** Encrypted files are read by their name without the suffix. */
 const withoutEnding = (path: string): string => (path.endsWith(SEALED) ? path.slice(0, -SEALED.length) : path);
 
+/** @param named the file must be usable; false for a file that was only found in a directory, and may be unrelated */
 function given(path: string, named: boolean): GivenFile {
   const text = readStored(withoutEnding(path))?.text;
   if (text === undefined) throw new BootstrapError('usage', `${path}: file not found`);
@@ -160,6 +161,7 @@ function importedLines(accepted: Accepted, verb: string, { columns }: TextOption
   return lines;
 }
 
+/** What the user must do if the certificate of the cluster CA (`kubernetes`) was renewed. */
 function afterRenewalLines({ renewed }: Accepted, io: Io): readonly string[] {
   if (!renewed.some(({ entry, role }) => entry.name === 'kubernetes' && role === 'authority')) return [];
   const text =

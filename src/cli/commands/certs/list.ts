@@ -152,6 +152,7 @@ function certificateTable(found: Overview, color: TextOptions['color']): string 
 
   const lines = rows.filter(({ kind }) => kind === 'authority').map(lineOf);
   lines.push(serviceAccountLine(found));
+  // undefined selects the certificates that belong to no node
   for (const place of [undefined, ...allNodes(cluster).map(({ name }) => name)]) {
     const leaves = rows.filter(({ kind, node }) => kind === 'leaf' && node === place);
     if (leaves.length) lines.push({ cells: [place ?? 'cluster directory'] }, ...leaves.map(lineOf));
@@ -227,6 +228,7 @@ function restartTexts({ rows }: Overview): readonly string[] {
   const restarts: [processes: string, certificate: string][] = [];
   for (const { kind, node, name, change } of rows) {
     if (kind === 'leaf' && change?.kind === 'restart')
+      // the no-break space keeps node and name on one line when the text is wrapped
       restarts.push([change.restarts.join(', '), `${node}\u00a0${name}`]);
   }
   return [...groupByKey(restarts)].map(([what, names]) => `renewing ${names.join(', ')} restarts ${what}`);
@@ -279,7 +281,7 @@ export function prometheusText({
     value: wholeSeconds(facts.notAfter),
   }));
 
-  // of several certificates, such as CAs with the same name, the first to expire is used
+  // if several certificates have the same labels, such as CAs with the same name, the earliest time is reported
   const metric = (name: string, help: string, samples: readonly Sample[]) =>
     exposition('gauge', name, help, mergedSamples(samples, Math.min));
   return [

@@ -32,6 +32,7 @@ export function readNewCaOptions(
     });
   } catch (error) {
     if (!(error instanceof BootstrapError)) throw error;
+    // the files come from options, so any problem with them is a usage error
     const { message, hint, diagnostics } = error;
     throw new BootstrapError('usage', message, { diagnostics, ...(hint && { hint }) });
   }

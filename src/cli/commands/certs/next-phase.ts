@@ -63,7 +63,7 @@ export async function runNextPhase(
     ]),
   );
 
-  // not earlier: if the result is lost, the same command must not start another rotation
+  // Finish only after the result is printed. A user who got no result repeats the command, which must not start a new rotation.
   if (outcome.kind === 'finished') await finishRotation(run.store, journal);
   return 0;
 }

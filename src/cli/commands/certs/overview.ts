@@ -59,6 +59,7 @@ export async function collectOverview(
   reportDiagnostics(loaded.tolerated, io);
 
   const { cluster, context } = loaded;
+  // with --kubeconfig, the user has read-only access: no keys are read, and the nodes are checked through the API
   const isReader = kubeconfig !== undefined;
   const chosen = chosenNodes(cluster, options.node);
 
@@ -127,7 +128,7 @@ function rejectEmptyPki({ certificates, serviceAccount }: ListedPki, space: Work
   });
 }
 
-/** Reports a copy of a certificate that is out of date: in a kubeconfig, or in the directory of the static pod server. */
+/** Adds a problem if the copy of the certificate is out of date: in a kubeconfig, or in `serve/` for the static pod server. */
 function withCopy(row: ListedCertificate, { controlPlaneNodes: nodes }: Cluster, dir: string): ListedCertificate {
   if (row.kind !== 'leaf' || row.node !== undefined || !row.facts) return row;
 
@@ -136,7 +137,7 @@ function withCopy(row: ListedCertificate, { controlPlaneNodes: nodes }: Cluster,
   const text = readStored(join(dir, file))?.text;
   // before the first `apply`, the server has no certificate
   if (isServer && text === undefined) return row;
-  // kubectl may get its certificate from `pki/` through a command
+  // a kubeconfig has no copy if kubectl gets the certificate from `pki/` through a command
   const usesCommand = /^\s*exec:$/m.test(text ?? '');
   if (!isServer && (!nodes.length || usesCommand)) return row;
 

@@ -61,7 +61,7 @@ async function renewInDirectory(selection: Selection, dryRun: boolean): Promise<
 
   const work = async () => {
     const rendered = await renewCertificates({ space, loaded, renewal, onKey: keyProgress(io), dryRun });
-    // a renewal also renders edits of the cluster file
+    // a renewal also renders pending edits of the cluster file, which may be unsafe to copy to the nodes without `apply`
     const needsApply = await warnOfCopying({ ...opened, rendered }, dryRun);
     const served = dryRun ? undefined : await renewServedCertificate({ ...opened, rendered });
     return { renewed: rendered, needsApply, served };
@@ -89,7 +89,7 @@ async function renewAndInstall(selection: Selection, options: RenewOptions): Pro
 
   await awaitNewMachines(opened, options);
   const rollout = {
-    // with `namesThisMachine`: a renewal only changes this machine if it is a node already
+    // `namesThisMachine` skips the confirmation for changing this machine: a renewal changes it only if it is a node already
     ...rolloutRequest(opened, { ...options, namesThisMachine: true }),
     space,
     loaded,
@@ -177,7 +177,7 @@ function renewedText(result: RenewalResult, io: TextOptions, { isApplied = false
   }
   lines.push(...externalLines(result, io));
 
-  // the files are only counted, in the last line, unless other certificates have changed too
+  // the last line counts the changed files; the lines before it are shown only if `pki/` has other changes too
   const others = renderedLines({ ...rendered, pki }, { dryRun, summary: false });
   const changes = rendered.nodes.changes.length + rendered.kubeconfigs.length;
   if (pki.length) lines.push(...others);
@@ -192,7 +192,7 @@ function renewedText(result: RenewalResult, io: TextOptions, { isApplied = false
   return lines.join('\n');
 }
 
-/** A manifest contains a digest of the files that its process reads only at startup. */
+/** Which manifests change. A renewal can change one, because it contains a digest of files that its process reads only at startup. */
 function manifestsText({ fileSets, nodes }: RenderedDirectory, dryRun: boolean): string {
   const changed = new Set(nodes.changes.map(({ path }) => path));
   const pods = new Set<string>();

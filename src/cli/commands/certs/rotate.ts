@@ -61,7 +61,7 @@ async function runRotation(options: RotationOptions, chosen: Chosen): Promise<nu
   const store = openPlainStore(space.dir);
 
   const shown = options.status ? readJournal(store) : undefined;
-  // only the steps of a delivery without SSH need the cluster file and the keys
+  // `--status` needs only the journal, unless `--next-phase` has printed delivery steps: repeating those needs the cluster and keys
   const awaitsDelivery = shown && currentRecord(shown).printed;
   if (options.status && !awaitsDelivery) return showJournal(shown, io);
 
@@ -192,7 +192,10 @@ const SETTLE_MS: Readonly<Record<Subject, number>> = {
   encryption: 75_000,
 };
 
-/** API servers that verify kubelet certificates reload the CA for them like client-go. Milliseconds. */
+/**
+ * The default of `--settle` in milliseconds. It is longer if the API servers verify kubelet certificates: they reload the CA for
+ * those connections as rarely as client-go does.
+ */
 function settleTime({ checksKubelets, version }: Cluster, subjects: readonly Subject[]): number {
   const reloadsLate =
     checksKubelets && subjects.includes('kubernetes') && minorFacts(version.minor).clientsReloadAuthorities;
@@ -218,6 +221,7 @@ function rotationSettings(cluster: Cluster, subjects: readonly Subject[], option
 
 function pausePhase(subjects: readonly Subject[], text: string | undefined): Phase | undefined {
   if (text === undefined) return undefined;
+  // the first phase only prepares the rotation, so there is no pause before it
   const phases = phasesOf(subjects).slice(1);
   // earlier versions rotated CAs with a separate phase `sign`
   const wanted = text === 'sign' && phases.includes('issue') ? 'issue' : text;

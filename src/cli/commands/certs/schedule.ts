@@ -49,7 +49,7 @@ export async function certsSchedule(options: CertsScheduleOptions): Promise<numb
   const { expiresWithin = inDays(renewalWindow(certValidity)) } = options;
   const within = parseExpiresWithin(expiresWithin, { certValidity }) ?? 0;
 
-  // the metrics need no keys
+  // without an age identity, no job can renew with encrypted keys; the metrics job still works, because it needs no keys
   const onlyMetrics = prometheus !== undefined && givenIdentity() === undefined && isEncrypted(join(space.dir, 'pki'));
   const identity = onlyMetrics ? undefined : await identityFile(space);
 
@@ -62,6 +62,7 @@ export async function certsSchedule(options: CertsScheduleOptions): Promise<numb
       description: `Renew certificates of the Kubernetes control plane "${cluster.name}"`,
       argv: run('certs', 'renew', '--expires-within', expiresWithin, '--apply', '--yes', ...where),
       variables: identity === undefined ? {} : { [IDENTITY]: identity },
+      // a daily job could miss a short renewal window
       often: within > TWO_DAYS ? 'daily' : 'hourly',
       onCalendar,
     });
@@ -160,6 +161,7 @@ async function identityFile({ dir, show }: Workspace): Promise<string | undefine
   return identity;
 }
 
+/** A duration as the value of an option: whole days, or minutes if it is less than a day. */
 function inDays(milliseconds: number): string {
   const days = Math.floor(milliseconds / DAY_MS);
   return days ? `${days}d` : `${Math.max(1, Math.floor(milliseconds / MINUTE_MS))}m`;
@@ -176,7 +178,7 @@ function cronLines(jobs: readonly Job[]): readonly string[] {
     const hourAtNight = 1 + (second % 5);
     const when = often === 'hourly' ? `${minute} * * * *` : `${minute} ${hourAtNight} * * *`;
 
-    // a line of its own would set the variable for all later jobs of the crontab
+    // the variables precede the command: on a separate line, they would apply to all later jobs of the crontab
     const settings = Object.entries(variables).map(([name, value]) => `${name}=${cronWord(value)}`);
     return [when, ...settings, ...argv.map(cronWord)].join(' ');
   });

@@ -20,7 +20,7 @@ export function encryptionStatus(options: CommonOptions): Promise<number> {
         storedIn(connections, cluster, lists, run.signal),
       );
 
-      // with a custom encryption configuration, the provider for new objects is unknown
+      // `isPresent`: the objects are stored with the provider that new objects get. That is unknown (null) with a custom configuration.
       const hasCustomConfig = encryptsItself(rendered);
       const rows = found.map((each) => ({ ...each, isPresent: hasCustomConfig ? null : each.isPresent }));
       const journal = readJournal(openPlainStore(space.dir));

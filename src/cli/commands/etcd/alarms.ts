@@ -9,6 +9,7 @@ export function etcdAlarms(options: OptionsOf<typeof ETCD_ALARMS_OPTIONS>): Prom
   return onEtcd(options, 'etcd alarms', { isChange: disarm, fallsBackToApi: true }, async (run, etcd, { io }) => {
     const found = await checkAlarms(run, etcd, disarm);
     io.result(found, () => found.map(alarmText).join('\n') || 'no member has raised an alarm');
+    // an alarm has a `cause` only as long as the problem persists
     if (!disarm && found.some(({ cause }) => cause === undefined))
       io.note('`bootstrap etcd alarms --disarm` clears alarms whose cause is fixed');
     return 0;

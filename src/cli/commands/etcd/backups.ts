@@ -43,6 +43,7 @@ export async function etcdPrune(options: OptionsOf<typeof ETCD_PRUNE_OPTIONS>): 
 
   const ask = async (old: readonly Backup[]) => {
     if (options.dryRun) return false;
+    // the set of nodes is empty, because pruning changes no node
     await confirm(io, `Delete ${summary(old)} from the bucket?`, consentFor(space, cluster, new Set(), options.yes));
     return true;
   };
@@ -62,7 +63,7 @@ function summary(backups: readonly Backup[]): string {
 
 /** `etcd login`: stores the access key of the bucket. */
 export function etcdLogin(options: OptionsOf<typeof ETCD_LOGIN_OPTIONS>): Promise<number> {
-  // curl takes the first colon for the end of the ID
+  // nodes pass ID:SECRET to curl, which splits it at the first colon
   if (options.accessKeyId.includes(':'))
     throw new BootstrapError('usage', '--access-key-id: nodes cannot upload with an ID that contains a colon', {
       hint: 'use a key without one',

@@ -25,6 +25,7 @@ export async function etcdOpen(options: OptionsOf<typeof ETCD_OPEN_OPTIONS>, sna
   const opened = await openCluster(options, 'keep');
   const { io, space } = opened;
 
+  // a snapshot given as NODE:PATH is opened on that node, so --node must not name a different one
   const { node: holder, path } = parseNodePath(snapshot) ?? {};
   const { node: chosen = [] } = options;
   const [name, second] = new Set(holder ? [holder, ...chosen] : chosen);
@@ -33,7 +34,7 @@ export async function etcdOpen(options: OptionsOf<typeof ETCD_OPEN_OPTIONS>, sna
 
   await withRun(io, { command: 'bootstrap etcd open', saying: 'closing the snapshot' }, async (run) => {
     const read = (file: string) => run.step('reading the snapshot', () => readSnapshotFile(file, space.show(file)));
-    // the database of a member must become a snapshot first
+    // a snapshot on the node is opened in place; the database file of an etcd member must be fetched as a snapshot first
     const isSnapshotOnNode = path && !path.endsWith(DATABASE);
     const source = isSnapshotOnNode ? { path } : await read(await fetchSnapshot(run, opened, snapshot));
 
@@ -80,6 +81,7 @@ async function forwardPort(reach: OpenedSnapshot['reach']) {
     sockets.add(socket);
 
     const target = await reach().catch(() => void socket.destroy());
+    // copies data in both directions
     if (target) pipeline(socket, connect({ ...target }), socket, () => undefined);
   });
   await once(server.listen(0, '127.0.0.1'), 'listening');

@@ -64,7 +64,10 @@ function versionProblems({ kubernetesVersion }: InitOptions): readonly Diagnosti
   return problem ? [optionProblem(`--kubernetes-version ${kubernetesVersion}`, problem.error, problem.hint)] : [];
 }
 
-/** A missing private key is only a warning: `apply` may run on a different machine. ssh accepts a public key if its agent has the private one. */
+/**
+ * Checks `--ssh-key`. A missing private key is only a warning, because `apply` may run on a different machine.
+ * So is an existing public key: ssh accepts it if its agent has the private key.
+ */
 export function sshKeyProblems({ sshKey }: InitOptions): readonly Diagnostic[] {
   if (sshKey === undefined) return [];
 
@@ -88,6 +91,7 @@ export function sshKeyProblems({ sshKey }: InitOptions): readonly Diagnostic[] {
  */
 export async function describeCluster(given: InitOptions, io: Io, check: AnswerCheck): Promise<InitOptions> {
   const { machines = [], profile: named = [] } = given;
+  // only workers have a role
   const controlPlaneCount = machines.filter(({ role }) => role === undefined).length;
   const profile = named.length ? named : defaultProfiles(controlPlaneCount);
   const known = { ...given, profile };
@@ -157,7 +161,10 @@ async function thisMachine(): Promise<NewNode | undefined> {
   };
 }
 
-/** Connecting a UDP socket sends nothing; it only makes the kernel choose a source address. 192.0.2.0/24 is TEST-NET-1. */
+/**
+ * The source address of the default route. Connecting a UDP socket sends nothing; it only makes the kernel choose that address.
+ * The target is arbitrary: the discard port of an address that is reserved for documentation (TEST-NET-1).
+ */
 function routedAddress(): Promise<string | undefined> {
   return new Promise((resolve) => {
     const socket = createSocket('udp4');

@@ -23,7 +23,7 @@ import { reportBeforeApply, reportInit } from './report.ts';
 export type InitOptions = OptionsOf<typeof INIT_OPTIONS> & {
   /** Not an option: the machines of all options, control-plane nodes first. */
   readonly machines?: readonly NewNode[];
-  /** Not an option: what the file of `--nodes` contains in addition. */
+  /** Not an option: entries in the file of `--nodes` that are not carried over to the cluster file. */
   readonly notCarried?: readonly NotCarried[] | undefined;
 };
 
@@ -61,7 +61,7 @@ function checkApplyOptions(options: InitOptions): void {
   rolloutTimes(options);
 }
 
-/** Prompts for what a new cluster lacks. */
+/** Decides what the cluster is created from. For a new cluster without a file, this may prompt for missing options. */
 async function chooseSource(space: Workspace, options: InitOptions, io: Io): Promise<ClusterSource> {
   const exists = hasClusterFile(space);
   if (options.fromKubeadm !== undefined) return { kind: 'kubeadm', description: options, file: options.fromKubeadm };
@@ -88,15 +88,17 @@ function kubeconfigFile(given: string | true): string {
 /** `--apply`. For a restored directory, it also replaces the CAs whose keys are lost. */
 async function applyNewCluster(result: InitResult, source: ClusterSource, options: InitOptions): Promise<number> {
   const { file } = result.draft;
-  // a generated file contains the options and answers
+  // --set and --profile are passed on only for an existing cluster file; a generated file already contains them
   const { set = [], profile = [] } = file.kind === 'existing' ? file.overrides : {};
   // the user asked for a cluster on this machine, so changing it needs no confirmation
   const namesThisMachine = source.description.machines?.some(({ isHere }) => isHere) ?? false;
+  // for `init`, --node defines machines; for `apply` it would select nodes, and an empty list means all
   const applyOptions = { ...options, set, profile, node: [], namesThisMachine };
 
   const { apply } = await import('../apply.ts');
   const lost = lostAuthorities(result);
-  // nodes have the key of the cluster CA unless it is external; then the other CAs may be external too
+  // A restore finds the key of the cluster CA (`kubernetes`) on the nodes, unless that CA is external. If it is, the other CAs
+  // may be external too, so their missing keys are no reason to replace them.
   if (!lost.length || lost.includes('kubernetes')) return apply(applyOptions);
 
   const status = await apply({ ...applyOptions, isStep: true });

@@ -77,6 +77,7 @@ function editingSteps({ space, loaded }: InitResult, flags: string, verbose = fa
   const steps = ['  After an edit, regenerate the files (--dry-run shows a diff):', `    bootstrap render${flags}`];
   if (verbose) {
     const manifest = space.show(join(space.dir, 'nodes', node.name, 'etc/kubernetes/manifests/kube-apiserver.yaml'));
+    // `less` would take a path that begins with a dash for an option
     steps.push(`  View a file:      less ${shellQuoted(manifest.replace(/^-/, './-'))}`);
     steps.push(`  Explain a value:  bootstrap explain ${node.name} kube-apiserver --etcd-servers${flags}`);
   }

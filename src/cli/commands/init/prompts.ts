@@ -5,9 +5,10 @@ import { addressProblems, type NewNode, nodeNameProblem, readAddresses } from '.
 import { Interrupted } from '../../output/format.ts';
 import type { InitOptions } from './init.ts';
 
+/** Validates an answer. Returns the problem, or undefined if the answer is valid. */
 type Check = (value: string) => string | undefined;
 
-/** Returns the errors of the cluster file for the answers so far. It may still be incomplete. */
+/** Returns the errors of the cluster file that the answers so far would generate, even if answers are still missing. */
 export type AnswerCheck = (answers: InitOptions) => readonly Diagnostic[];
 
 /** The newest known patch for a minor version, as in `upgrade --to 1.34`. Other texts are not changed. */
@@ -149,7 +150,7 @@ async function askForVersion(ask: Prompts, soFar: InitOptions, errorsOf: AnswerC
   return withPatch(await ask.optional(`Kubernetes version (default: ${DEFAULT_VERSION})`, isVersion));
 }
 
-/** The defaults that matter most, without those that options replace. */
+/** Describes the most important defaults, except those that the user has overridden with options. */
 function defaultsText({ machines = [], ...given }: InitOptions, isSingle: boolean): string {
   const defaults: string[] = [];
   if (!isSingle && !machines.some(isControlPlane)) defaults.push('3 control-plane nodes');
@@ -243,7 +244,7 @@ async function prompts() {
     text,
     optional: async (message: string, check?: Check) => (await text(message, '', check)) || undefined,
 
-    /** @param hints by value */
+    /** @param hints the choices, each with the text that is shown next to it */
     select: async <Value extends string>(message: string, hints: Readonly<Record<Value, string>>) => {
       const options = Object.entries<string>(hints).map(([value, hint]) => ({
         value,

@@ -23,7 +23,7 @@ export function reportInit(result: InitResult, unused: UnusedInventory, io: Io):
   io.result(initData(result, unused), () => initText(result, io));
 }
 
-/** `apply` prints the result and the warnings. */
+/** The short report for `init --apply`. It leaves out the result and the warnings, because `apply` prints those. */
 export function reportBeforeApply(result: InitResult, unused: UnusedInventory, io: Io): void {
   const lines = [...notesOf(result, unused), ...balancerNote(result), ...initText(result, { ...io, quiet: true })];
   for (const line of lines) io.note(line);
@@ -31,6 +31,7 @@ export function reportBeforeApply(result: InitResult, unused: UnusedInventory, i
 
 function warningsOf({ space, draft, loaded, rendered, dryRun }: InitResult): readonly Diagnostic[] {
   let found: readonly Diagnostic[] = [...loaded.warnings, ...rendered.warnings];
+  // a dry run does not write the cluster file, so warnings cannot point to its lines
   if (dryRun && draft.file.kind === 'generated') found = atTheirSource(space, draft.file, found);
   return diagnosticsAsWritten([...(draft.conversion?.warnings ?? []), ...found], draft.settings);
 }
@@ -100,7 +101,7 @@ function whatWasDone({ draft: { origin }, loaded, dryRun }: InitResult): string 
 
 function fileTable({ space, draft, loaded: { cluster }, rendered }: InitResult): string {
   const { authorities, nodes } = rendered.identities;
-  // admin and super-admin
+  // the 2 are the certificates of admin and super-admin, which belong to no node
   let certificates = authorities.size + 2;
   for (const leaves of nodes.values()) certificates += leaves.size;
 

@@ -61,6 +61,7 @@ export function add(options: OptionsOf<typeof NODES_ADD_OPTIONS>, ...described: 
     }
     return change;
   };
+  // the current cluster file may have errors, because the new nodes may resolve them
   return changeFile({ ...options, mayResolve: () => true }, 'nodes add', decide, applyShowingDiff(options));
 }
 
@@ -69,9 +70,9 @@ export async function replace(options: ReplaceOptions, name = ''): Promise<numbe
   const addresses = options.address?.split(',').filter(Boolean);
   const decide = (input: ChangeInput, isResumed = false) => {
     if (!options.userData) return replaceNode(input, name, addresses, options.providerId);
-    // the run that has begun the replacement has set the ID of the new machine
+    // when a replacement is resumed, the ID in the cluster file is already that of the new machine
     const knownId = isResumed ? nodeNamed(input.cluster, name).providerID : undefined;
-    // a cloud assigns the ID only when it creates the machine from its user-data
+    // '' removes the ID of the old machine: a cloud assigns the new ID only when it creates the machine from its user-data
     return replaceNode(input, name, addresses, options.providerId ?? knownId ?? '');
   };
   if (options.userData) return replaceWithUserData(options, name, decide);
@@ -82,7 +83,7 @@ export async function replace(options: ReplaceOptions, name = ''): Promise<numbe
   });
 }
 
-/** On the same machine, damaged etcd data is moved aside first. */
+/** Replaces a node over SSH. If it stays on the same machine, damaged etcd data there is moved aside first. */
 async function replaceOverSsh(
   options: ReplaceOptions,
   name: string,
@@ -95,6 +96,7 @@ async function replaceOverSsh(
   const discard = async (run: Run, { space, loaded }: ClusterDirectory, isEdit: boolean) => {
     const { cluster } = loaded;
     const needed = new Set(cluster.controlPlaneNodes.map((node) => node.name));
+    // an edit of the cluster file (a new address or provider ID) means a different machine
     if (isEdit || cluster.etcd.kind !== 'local' || !needed.has(name)) return undefined;
 
     const confirmDiscard = async (damaged: DamagedMembers, waiting: readonly string[]) => {
@@ -113,11 +115,12 @@ async function replaceOverSsh(
     });
   };
 
+  // in a dry run, `changeFile` does not call the callback below, so damaged data is looked for here
   if (options.dryRun && options.apply !== false) {
     const opened = await openCluster(options);
     const { isEdit } = await checkChange(opened.space, options, decide);
     await withRun(io, { command: 'bootstrap nodes replace' }, async (run) => {
-      // `changeFile` waits for a new address
+      // if the file is edited, `changeFile` waits for the machine at its new address
       if (!isEdit) await awaitMachines(run, opened.cluster.controlPlaneNodes, options);
       await discard(run, opened, isEdit);
     });
@@ -137,7 +140,7 @@ export async function remove(options: RemoveOptions, ...names: readonly string[]
   const io = processIo(options);
   const { reset: willReset = false, force = false, address } = options;
   const apply = applyShowingDiff(options);
-  // set below, before `carryOut` runs
+  // the nodes to remove; both branches below set them before the removal is applied
   let targets: readonly ClusterNode[] = [];
 
   const carryOut: typeof applyChange = async (run, request, change) => {
@@ -160,7 +163,7 @@ export async function remove(options: RemoveOptions, ...names: readonly string[]
     return changeFile({ ...options, mayResolve }, 'nodes remove', decide, carryOut);
   }
 
-  // a node that is no longer in the cluster file
+  // --address finishes the removal of a node that is no longer in the cluster file
   const [name = '', second] = names;
   if (second !== undefined)
     throw new BootstrapError('usage', '--address only works with one node', {
@@ -179,6 +182,7 @@ async function resetMachines(
   targets: readonly ClusterNode[],
 ): Promise<void> {
   const names = new Set(targets.map(({ name }) => name));
+  // the removed nodes are no longer in the cluster, so they are passed as workers for `consentFor` to find them
   const consent = consentFor(space, { ...loaded.cluster, workers: targets }, names, yes);
 
   for (const [done, target] of targets.entries()) {

@@ -137,7 +137,7 @@ async function open(options: UpdateOptions, names: readonly string[], { timeoutM
   return { opened, request };
 }
 
-/** One or two control-plane nodes cannot replace each other. */
+/** Whether restarting these nodes takes the API down. A local etcd needs three nodes to keep its quorum while one is down. */
 function causesOutage({ controlPlaneNodes: nodes, etcd }: Cluster, names: readonly string[]): boolean {
   const fewestWithoutOutage = etcd.kind === 'local' ? 3 : 2;
   return nodes.length < fewestWithoutOutage && nodes.some(({ name }) => names.includes(name));

@@ -31,6 +31,7 @@ export async function replaceWithUserData(
   if (!dryRun) rejectIfCannotAsk(io, { yes });
 
   const space = workspace(options);
+  // pki/ records a replacement that an earlier run has begun; the workflow then chooses between the new and the resumed change
   const isRecorded = readReplacement(openPlainStore(space.dir))?.node === node;
   const change = await checkChange(space, options, (input) => decide(input, false));
   const resumedChange = isRecorded ? await checkChange(space, options, (input) => decide(input, true)) : undefined;
@@ -71,6 +72,7 @@ export async function replaceWithUserData(
   return isPending ? EXIT_STATUS.difference : 0;
 }
 
+/** Whether the user has yet to create the new machine. */
 function needsMachine({ step }: ReplacementPlan): boolean {
   return step.kind === 'prepared' ? !step.hasStarted : step.kind !== 'joined';
 }

@@ -79,6 +79,7 @@ function addonPath(dir: string, name: string): string {
   if (ADDON_FOLDERS.includes(folder) && /\.(?:ya?ml|json)$/.test(below)) return join(dir, below);
 
   const message = `${name} is not a YAML or JSON file in addons/ or charts/ of the cluster directory`;
+  // the shell expands an unquoted `--dir clusters/*`, and all directories but the first arrive here as files
   const isClusterDirectory = existsSync(join(name, 'cluster.yaml'));
   const hint = "for several clusters, quote the pattern: --dir 'clusters/*'";
   throw new BootstrapError('usage', message, isClusterDirectory ? { hint } : {});

@@ -7,7 +7,7 @@ import type { DIRECTORY } from '../../shared-options.ts';
 import { unlockCopies } from '../../unlock.ts';
 import { workspace } from '../../workspace.ts';
 
-/** `pki credential`: prints certificate and key for kubectl, which runs this command because of admin.conf. */
+/** `pki credential`: prints a certificate and its key for kubectl. admin.conf names this command as its credential plugin. */
 export async function credential(options: Parsed<typeof DIRECTORY>, identity = ''): Promise<number> {
   if (process.stdout.isTTY) {
     throw new BootstrapError('usage', 'this prints a private key, and stdout is a terminal', {

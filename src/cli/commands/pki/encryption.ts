@@ -90,7 +90,7 @@ export async function decrypt(options: CommonOptions, ...named: readonly string[
       hint: 'remove that field first',
     });
   }
-  // an interrupted run may have decrypted all keys already
+  // do not require encrypted keys, only pki/: an interrupted run may have decrypted all of them already
   if (!existsSync(join(space.dir, 'pki'))) throw notEncrypted(space);
 
   let copies: SealedSnapshots = { written: [], failed: [] };
@@ -139,8 +139,8 @@ function foldersIn(dir: string): readonly string[] {
 }
 
 /**
- * A directory can be encrypted before `init`.
- * @throws BootstrapError `usage` if the user probably means a different one
+ * A directory without keys is allowed, because encryption can be set up before `init`.
+ * @throws BootstrapError `usage` if it does not exist, or if the user probably means a cluster directory nearby
  */
 function rejectWrongDirectory({ dir, clusterFile, show }: Workspace): void {
   if (!existsSync(dir))
@@ -178,6 +178,10 @@ async function opened(options: EncryptOptions) {
   }
 
   const sealing = { ...unlocking(io, space), recipients: options.recipient ?? [] };
+  /**
+   * @param recipients undefined decrypts the snapshots
+   * @param only `others` skips snapshots that are already stored that way
+   */
   const snapshots = async (recipients: readonly string[] | undefined, only: 'others' | 'all') => {
     const written = await sealSnapshots(space, recipients, { only, tell: io.progress });
     io.progress('');
@@ -192,7 +196,7 @@ async function opened(options: EncryptOptions) {
   ) => {
     return withLock(space.dir, `bootstrap pki ${name}`, io, async () => {
       const served = join(space.dir, 'serve');
-      // if this fails, opening the keys fails too, and reports the reason
+      // decrypts the key of the static pod server; a failure is ignored here, because `changeKeys` then fails too and reports why
       await openCopies(root, [join(served, KEY + SEALED)], sealing).catch(() => {});
 
       const addons = name === 'rekey' ? sealedAddonFiles(space.dir) : [];
@@ -210,6 +214,7 @@ async function opened(options: EncryptOptions) {
       await sealServedKey(served, readRecipients(root));
 
       if (loaded && isRendered) {
+        // rewrites the copies of the keys; `renewBefore: 0` avoids renewing certificates that are still valid
         const { warnings } = await renderClusterDirectory(space, loaded, { renewBefore: 0 });
         reportDiagnostics(warnings, io);
       }

@@ -132,6 +132,7 @@ function podTable(rows: readonly PodRow[], now: number): readonly string[] {
 }
 
 function runsText({ run, mirror }: PodRow, now: number): string {
+  // if the state in the container runtime is unknown, the mirror pod in the API provides the start time
   const started = run.state === 'unknown' && 'pod' in mirror ? mirror.pod.startedAt : run.since;
   if (started !== undefined) return timeInWords(Math.max(0, now - Date.parse(started)));
   if (run.state === 'running') return 'yes';
@@ -155,7 +156,7 @@ export async function showPod(options: NodeOptions, name: string): Promise<numbe
   const pod = podOfName(name, known, nodes);
   const rows = comparison.rows.filter((row) => row.pod === pod);
   const problems = comparison.problems.filter((problem) => problem.pod === pod || problem.pod === undefined);
-  // on each node of the cluster file, even if it was not selected
+  // includes the nodes that --node has not selected
   const declared = wanted.declared.filter(({ podName }) => podName === pod);
   // the manifest is the same on all nodes, except for the digest of mounted files
   const example = declared.find(({ digest }) => digest !== undefined) ?? declared[0];

@@ -26,7 +26,7 @@ export async function logs(options: PodsLogsOptions, name: string): Promise<numb
     if (io.isData) io.result(logData(found), () => '');
     else print(io, found.nodes);
 
-    // with --follow, only the first call decides this
+    // with --follow, `show` is called repeatedly; only the first call decides whether logs were found
     if (isFound !== undefined) return;
     isFound = found.nodes.some((each) => each.logs.length);
     if (!isFound) reportNoLogs(io, found, options);

@@ -85,7 +85,7 @@ export function accessLine(format: 'text' | 'json', { at, from, method, url, ans
   return `${JSON.stringify({ time, from, node, method, path, status, bytes, revision, milliseconds: duration })}\n`;
 }
 
-/** Makes a string from a client a single, short word, and removes queries, which may contain a token. */
+/** Makes text from a client safe to log: one short, printable word, without a query string, which may contain a token. */
 function plain(text: string): string {
   const shown = text.replace(/\?.*$/s, '?…').replace(/[^\x21-\x7e\u2026]/g, '?');
   return shown.length > 200 ? `${shown.slice(0, 199)}…` : shown;

@@ -52,9 +52,10 @@ async function serveUntilStopped(options: ServeOptions, io: Io): Promise<number>
   let server: PodServer | undefined;
   const reading = watchServeDirectory(dir, (state) => {
     onEvent(io, dir, state);
+    // `whole`: the directory was read completely; its certificate may have been renewed
     if (state.kind === 'whole') server?.use(state.snapshot.tls);
   });
-  // decrypts a renewed key before the server needs it
+  // the key may be renewed at any time: decrypt it every second, so that it is ready when the directory is read again
   const renewals = setInterval(() => void openKey().catch(() => {}), 1000).unref();
 
   // after an error, do not wait for pending responses
@@ -70,6 +71,7 @@ async function serveUntilStopped(options: ServeOptions, io: Io): Promise<number>
       },
       onRejected: (from, why) => {
         metrics.countRejected();
+        // one empty key for all clients, so that they share the limit
         if (isDue('')) io.warn(`TLS handshake with ${from} failed: ${why}`);
       },
     });
@@ -77,7 +79,7 @@ async function serveUntilStopped(options: ServeOptions, io: Io): Promise<number>
     const tls = reading.last()?.tls ?? loadTls(dir);
     if (tls) server.use(tls);
     const closeMetrics = metricsPlace && (await serveMetricsAt(io, metricsPlace, metrics, reading, server));
-    // before the message: without its handler, SIGHUP terminates the process
+    // install the signal handlers before announcing the server: until then, SIGHUP would terminate the process
     const stopped = untilStopped(reading);
     io.note(`listening on ${formatHostPort(server.at)}`);
     await stopped;
@@ -104,7 +106,7 @@ function onEvent(io: Io, dir: string, state: ServeState): void {
   io.note(`serving ${index.cluster}, revision ${revision.slice(0, 12)}: ${lists} of ${nodes.size} nodes get pods`);
 }
 
-/** @returns a function that stops it */
+/** Starts the HTTP server for /metrics and /healthz, and returns a function that stops it. */
 async function serveMetricsAt(
   io: Io,
   place: HostPort,
@@ -118,6 +120,7 @@ async function serveMetricsAt(
       response.end(metrics.text(reading, server.connections()));
       return;
     }
+    // any other path is treated as /, so that this port never serves pods
     const url = request.url === '/healthz' ? '/healthz' : '/';
     const { status, headers, body } = answer(reading.state(), { method: 'GET', url, authorization: undefined });
     response.writeHead(status, headers).end(body);
@@ -195,6 +198,7 @@ function listenAt({ listen }: ServeOptions, endpoint: string | undefined): HostP
       hint: 'set it, for example with --listen 8443',
     });
   const known = parseEndpoint(endpoint, 0);
+  // an empty host means all addresses
   return { host: '', port: 'host' in known ? known.port : 0 };
 }
 
@@ -209,7 +213,7 @@ const metricsAt = ({ metrics }: ServeOptions): HostPort | undefined =>
 function placeOf(option: string, text: string): HostPort {
   const [, host = '', port = ''] = /^(?:(.*):)?(\d{1,5})$/.exec(text) ?? [];
   const number = Number(port);
-  // an endpoint cannot have port 0, so only the host is checked as one
+  // `parseEndpoint` rejects port 0, so it validates only the host, with a dummy port
   const read = host ? parseEndpoint(`${host}:1`, 1) : { host: '', port: 1 };
   if (port && number <= 65535 && 'host' in read) return { host: read.host, port: number };
   throw new BootstrapError('usage', `${option} ${text}: must be host:port or a port`, {

@@ -9,6 +9,7 @@ interface UnitInput {
   readonly clusterDir: string | undefined;
   /** The owner of `dir`, which other users cannot read. */
   readonly owner: { readonly uid: number; readonly gid: number };
+  /** The server listens on a port below 1024. */
   readonly isPrivileged: boolean;
 }
 
@@ -69,7 +70,7 @@ WantedBy=multi-user.target
 }
 
 /**
- * A line for each path, whether it exists or not. Paths with special characters are left out, because systemd has no
+ * A line for each path; the prefix `-` makes systemd ignore a missing one. Paths with special characters are left out: systemd has no
  * escapes for them here (config_parse_namespace_path_strv), and these settings are only an additional protection.
  */
 function pathLines(setting: string, paths: readonly string[]): string {

@@ -15,7 +15,8 @@ import type { ObservedReplacement } from '../../apply/control-plane/observe-repl
 type Observed = Pick<ObservedReplacement, 'own' | 'others' | 'objects' | 'fileSet'>;
 
 /**
- * With `loadBalancer.type: local`, a worker knows only the API servers from the time when it got its files.
+ * Checks that the workers can still reach the API after the replacement. With `loadBalancer.type: local`, each worker runs an HAProxy
+ * that knows only the API servers from the time when the worker got its files.
  * @throws BootstrapError `refused` if working nodes may permanently lose the last API server that they know
  */
 export function checkWorkerBalancers(
@@ -30,6 +31,8 @@ export function checkWorkerBalancers(
   const { node, peerUrls } = observed.own;
   const message = `the load balancer on ${listed(workers, 5)} has outdated settings, and may know no other API server than that of ${node}`;
   const update = 'replace these workers with new user-data, or update them with `bootstrap apply` over SSH';
+  // Only moving a healthy node to a new address takes a working API server from these workers permanently. Otherwise a warning
+  // is enough: the node is already down, or its API server returns at the same address.
   const cutsOff = step.member.healthy && !isAt(step.member, peerUrls);
   if (cutsOff && !force)
     throw new BootstrapError('refused', message, { hint: `first ${update}. To continue anyway, add --force` });
@@ -47,6 +50,7 @@ function findDependentWorkers({ own, others, objects, fileSet }: Observed): read
   return [...objects.nodes]
     .filter(([name, object]) => !controlPlane.includes(name) && !hasStoppedReporting(object))
     .map(([name]) => ({ name, digest: runningDigest(objects, name) }))
+    // an empty digest means that the API shows no HAProxy settings for the node
     .filter(({ digest }) => digest !== '' && !working.includes(digest))
     .map(({ name }) => name);
 }

@@ -2,7 +2,8 @@ import { allNodes, type Cluster } from '../../../config/cluster.ts';
 import { sameAddress } from '../../../kubernetes/values/addresses.ts';
 
 /**
- * The cluster without the addresses at which only the API server of this node responds: that stops working when its member is removed.
+ * The cluster without this node, and without the endpoint if that leads only to this node. Use it to connect during a replacement:
+ * the node's API server stops working when its etcd member is removed.
  * @param cluster with the addresses of the old machine
  */
 export async function withoutApiOf(cluster: Cluster, node: string): Promise<Cluster> {

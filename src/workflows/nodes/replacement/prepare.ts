@@ -47,7 +47,7 @@ export interface PrepareRequest {
   readonly space: Workspace;
   /** The edit of the cluster file, which is written after the confirmation. */
   readonly change: CheckedChange;
-  /** Used instead if the replacement of this node is still open. */
+  /** Used instead of `change` if an earlier run has begun the replacement of this node. */
   readonly resumedChange: CheckedChange | undefined;
   /** The cluster without that edit. */
   readonly before: Cluster;
@@ -133,7 +133,7 @@ async function planAndPrepare(
   const { signal } = run;
 
   const locked = dryRun ? undefined : await lockedApi(lock, api);
-  // the previous holder of the lock may have added a generation
+  // check again that the cluster directory is up to date: the previous holder of the lock may have changed the cluster
   await beginApiChange(api, initial);
 
   const store = openPkiStore(space.dir);
@@ -147,6 +147,7 @@ async function planAndPrepare(
   await rejectHarmfulSettings({ ...access, ...directory }, plan.observed);
   checkWorkerBalancers(run, plan, request.force);
   if (plan.drains && !request.force) await rejectLossesOn(api, [node], signal);
+  // a dry run ends here
   if (!locked) return plan;
 
   const preparation = { ...request, ...directory, ...access, change, api: locked };
@@ -159,7 +160,10 @@ async function planAndPrepare(
   return plan;
 }
 
-/** @throws BootstrapError `refused` */
+/**
+ * Decides on the next step. If etcd is unhealthy, waits briefly for it to recover.
+ * @throws BootstrapError `refused`
+ */
 async function planReplacement(run: Run, access: ReplacementAccess): Promise<ReplacementPlan> {
   const { node, signal } = access;
   let outcome: ReplacementPlan | BootstrapError | undefined;
@@ -187,7 +191,7 @@ async function planReplacement(run: Run, access: ReplacementAccess): Promise<Rep
 async function replaceMember(run: Run, preparation: Preparation, plan: ReplacementPlan): Promise<void> {
   const { node, api, force, times } = preparation;
   const begin = only(async (permit: Permit) => {
-    // the prompt and the gate may have waited for hours
+    // plan again, because the prompt and the --gate program may have waited for hours
     const current = await planReplacement(run, preparation);
     rejectUnconfirmed(current.step, plan);
 
@@ -212,7 +216,10 @@ export function rejectUnconfirmed(step: PreparationStep, { step: confirmed, obse
   });
 }
 
-/** Renders the files of the new machine. The new generation outdates copies of the directory, which would render the old files. */
+/**
+ * Records the replacement in the cluster directory and the API, and renders the files of the new machine. It adds a generation,
+ * which marks other copies of the directory as outdated: they would render the old files.
+ */
 async function recordReplacement(
   run: Run,
   preparation: Preparation,
@@ -233,7 +240,7 @@ async function recordReplacement(
   if (change.isEdit) run.note(`${change.current.shown}: ${change.said}`);
 
   if (!isDeepStrictEqual(replacement, recorded)) {
-    // the new generation would reopen a replacement that another copy has finished
+    // first delete the record of a replacement that another copy of the directory has finished: the new generation would reopen it
     if (!recorded && store.read(REPLACEMENT)) await store.remove([REPLACEMENT]);
     const state = new Set([...rendered.trust.trust, ...rosterOf(loaded.cluster)]);
     await addGeneration(store, state, {
@@ -252,9 +259,10 @@ async function recordReplacement(
   );
 }
 
-/** Decides again before each change, so a request whose response was lost does no harm. */
+/** Removes the old etcd member and adds a learner. Each change is decided from a new observation, so a lost response does no harm. */
 async function changeMembers(run: Run, preparation: Preparation, plan: ReplacementPlan): Promise<void> {
   const { node, api, etcd, signal } = preparation;
+  // takes one step, and returns what is still pending
   const advance = async (): Promise<readonly string[]> => {
     const observed = await observeReplacement(preparation);
     const step = nextPreparationStep(observed);

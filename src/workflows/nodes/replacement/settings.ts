@@ -39,7 +39,7 @@ export async function rejectHarmfulSettings(input: Input, observed: ObservedRepl
     });
   }
 
-  // the new member gets the database of the leader, which may be any member by then
+  // the quota must fit the largest database: the new member copies that of the leader, which may be any member by then
   const dbSize = Math.max(...observed.view.members.map((member) => member.dbSize ?? 0));
   const way = 'restore the encryption settings that the other nodes run with. Changing them needs SSH';
   rejectAll([
@@ -49,13 +49,16 @@ export async function rejectHarmfulSettings(input: Input, observed: ObservedRepl
   ]);
 }
 
-/** The API does not show the keys of the other API servers. The last generation and the stored objects do. */
+/**
+ * How the encryption settings of the new machine would conflict with those of the other API servers. The API does not show
+ * their keys, so this compares with the last applied state that it records, and with the objects in etcd.
+ */
 async function findEncryptionChanges(input: Input, observed: ObservedReplacement): Promise<readonly string[]> {
   const { api, store, rendered, signal } = input;
   const { cluster } = input.loaded;
   const desired = providersIn(observed.fileSet, runningWith(observed.fileSet));
   const journal = readJournal(store);
-  // the files of each phase of a rotation work with those of the previous phase
+  // a key rotation needs no check, because the files of each phase work with those of the previous phase
   if (!desired.size || journal?.encryption) return [];
 
   const changes: string[] = [];

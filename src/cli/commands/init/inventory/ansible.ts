@@ -19,6 +19,7 @@ import {
 /** Kubespray connects to all other hosts through the host with this name. */
 const BASTION = 'bastion';
 
+// Reasons why a variable was not used, as shown to the user.
 const UNKNOWN = 'variables without a field in the cluster file';
 const TEMPLATE = 'only Ansible can evaluate {{ templates }} and decrypt values; set them in the cluster file';
 const SSH_ARGUMENTS = 'ssh options other than one jump host; put them into your ssh_config';
@@ -56,7 +57,8 @@ function findRoles(inventory: Json | undefined) {
   const groupsNamed = (names: RegExp) => groupsOf(inventory).filter((group) => names.test(group));
   const inGroups = (names: RegExp) => new Set(groupsNamed(names).flatMap((group) => hostsIn(inventory, group)));
 
-  // a group such as `nodes` may contain all machines, which says nothing about their taints
+  // Control-plane nodes run ordinary pods if they are also in a worker group. A guessed group such as `nodes` does not count
+  // for this, because it may simply list all machines.
   const runPods = inGroups(WORKERS);
   const workers = runPods.size ? runPods : inGroups(LIKELY_WORKERS);
   const controlPlane = inGroups(CONTROL_PLANE);
@@ -79,14 +81,14 @@ function hostsIn(inventory: Json | undefined, group: string, outer: readonly str
   return [...namesAt('hosts'), ...children.flatMap((child) => hostsIn(inventory, child, [...outer, group]))];
 }
 
-/** Inventory plugins mark their values, so that Ansible does not evaluate them. */
+/** Unwraps `{ __ansible_unsafe: value }`, with which inventory plugins keep Ansible from evaluating a value. */
 const plain = (value: Json | undefined): Json | undefined => below(value, '__ansible_unsafe') ?? value;
 
 /** The variables of a host. Records which of them were used. */
 class Host {
   readonly #name: string;
   readonly #variables: Json | undefined;
-  /** For variables that were read: why they were not used; undefined if they were. */
+  /** Has an entry for each variable that was read: undefined if its value was used, otherwise the reason why not. */
   readonly #read = new Map<string, string | undefined>();
 
   constructor(inventory: Json | undefined, name: string) {
@@ -131,7 +133,7 @@ class Host {
     };
   }
 
-  /** The first of these variables that is set. */
+  /** The value of the first of these variables that is set; undefined if only Ansible can evaluate it. Marks all of them as read. */
   #text(...keys: readonly string[]): string | undefined {
     const texts = keys.map((key) => {
       const value = below(this.#variables, key);

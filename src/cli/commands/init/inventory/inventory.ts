@@ -21,7 +21,7 @@ export class InventoryError extends Error {
   }
 }
 
-/** Names of groups, outputs and roles. The first of each are Kubespray's. */
+/** The usual names of Ansible groups and Terraform outputs for each role. Those that begin with `kube` are Kubespray's. */
 export const CONTROL_PLANE = /^(?:kube[_-]control[_-]plane|kube-master|control[_-]plane|masters)$/;
 export const WORKERS = /^(?:kube[_-]node|workers)$/;
 
@@ -34,7 +34,7 @@ export const LIKELY_WORKERS = /^(?:(?:k8s|kube)[_-])?(?:worker|node|agent)s?(?:[
 const SERVERS = /^servers?$/i;
 
 /**
- * Rejects a guess about the control-plane nodes, which get the key of the CA.
+ * Throws if it is ambiguous which machines are the control-plane nodes. A wrong guess would give the CA key to workers.
  * @param candidates the machines of each group, output or role that matches `LIKELY_CONTROL_PLANE`
  * @param hint how to mark the control-plane nodes in this file format
  */
@@ -53,13 +53,13 @@ export function rejectGuess(
   const [name = '', machines = []] = filled[0] ?? [];
   const mayBeAllMachines = machines.length > 1 && filled.every(([each]) => SERVERS.test(each));
   const hasSeparateWorkers = workers.length > 0 && !workers.some((worker) => machines.includes(worker));
-  // without any workers, the size of an etcd cluster leaves little doubt
+  // if there are no workers, 3, 5 or 7 servers are most likely a control plane: these are the usual sizes of etcd
   const hasEtcdSize = !workers.length && [3, 5, 7].includes(new Set(machines).size);
   if (mayBeAllMachines && !hasSeparateWorkers && !hasEtcdSize)
     throw new InventoryError(`"${name}" could be the control-plane nodes, or all machines`, hint);
 }
 
-/** Ports are often text. Other text is kept for the error message. */
+/** Converts digits to a number. Any other text is returned unchanged, so that validation can quote it. */
 export const portOf = (text: string | undefined) => (text !== undefined && /^\d+$/.test(text) ? Number(text) : text);
 
 /** The value of `spec.ssh.jumpHost`. */

@@ -13,7 +13,7 @@ import { type Inventory, InventoryError } from './inventory.ts';
 import { readCsv, readList } from './table.ts';
 import { readTerraform } from './terraform.ts';
 
-/** ansible-inventory repeats the variables of groups for each host. */
+/** The size limit is high, because ansible-inventory repeats the variables of groups for each host. */
 const MAX_BYTES = 64 * 1024 * 1024;
 
 interface Machines {
@@ -80,7 +80,7 @@ async function parse(bytes: Buffer, file: string): Promise<Inventory> {
   if (json !== undefined) return readTerraform(json);
 
   if (ANSIBLE_INI.test(text)) throw notListed('INI', file);
-  // an error must not show any of its values, which may be secret
+  // the message does not quote the file, whose values may be secret
   if (JSON_START.test(text)) throw new InventoryError('is not valid JSON');
   if (ANSIBLE_YAML.test(text)) throw notListed('YAML', file);
   if (TERRAFORM_TEXT.test(text))
@@ -92,8 +92,12 @@ async function parse(bytes: Buffer, file: string): Promise<Inventory> {
   return isList ? readList(text) : readCsv(text);
 }
 
-/** Excel saves CSV in the code page of Windows. The columns that are used contain only ASCII. */
+/**
+ * Text that is not Unicode is read as Latin-1, because Excel saves CSV in the code page of Windows.
+ * The exact code page does not matter: the columns that are used contain only ASCII.
+ */
 function decoded(bytes: Buffer, shown: string): string {
+  // zero bytes indicate UTF-16
   const isEightBit = !bytes.includes(0) && !isUtf8(bytes);
   return textOf(isEightBit ? Buffer.from(bytes.toString('latin1')) : bytes, shown, MAX_BYTES);
 }

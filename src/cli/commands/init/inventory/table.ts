@@ -18,7 +18,7 @@ const SUGGESTS_CONTROL_PLANE = /master|control|(?<![a-z])(?:cp|ctrl)(?![a-z])/i;
 /** A comment such as `# workers` or `### Agent nodes`. */
 const WORKERS_HEADING = /^\W*(?:worker|agent)s?(?: nodes)?\W*$/i;
 
-/** `w1` is a worker, but in `cp-eu-w1-a`, or if all names have the same number, it is a region. */
+/** Whether a name has a worker number such as `w1`. In `cp-eu-w1-a`, or if all names have the same number, that is a region. */
 function hasWorkerNumber(name: string, names: readonly string[]): boolean {
   const numberIn = (text: string) => /(?<![a-z])w-?\d+/i.exec(text)?.[0];
   if (numberIn(name) === undefined || SUGGESTS_CONTROL_PLANE.test(name)) return false;
@@ -103,6 +103,7 @@ export async function readCsv(text: string): Promise<Inventory> {
   const machines = rows.map((row) => readRow(row, known));
   const hasWorkers = machines.some(({ role }) => role === 'worker');
   if (!hasWorkers) {
+    // if all rows have a role such as `server`, it may just mean "machine"
     const role = known.role?.cells[0] ?? '';
     rejectGuess([[role, machines.map(({ name }) => name)]], [], CSV_FORM);
   }
@@ -127,7 +128,7 @@ function columnsOf(titles: Row, rows: readonly Row[]): readonly FileColumn[] {
 
 const titlesOf = (columns: readonly FileColumn[]): readonly string[] => columns.map(({ title }) => title);
 
-/** @returns also the other columns that are not empty */
+/** Finds the columns by their titles, and the role column also by its cells. `others` are the remaining non-empty columns. */
 function identifyColumns(columns: readonly FileColumn[]) {
   const titled = (column: Column) => columns.find(({ key }) => COLUMNS[column].test(key));
   const byTitle: KnownColumns = {
@@ -202,14 +203,14 @@ function mayBeRoles(title: string, cells: readonly string[], names: readonly str
   if (cells.length > 1 && cells.some((cell) => LIKELY_WORKERS.test(cell))) return true;
   if (NOT_ROLES.test(title) || names.every((name) => SUGGESTS_CONTROL_PLANE.test(name))) return false;
 
-  // roles have few different values
+  // a column of roles has two different values, or more if some of them repeat
   const kinds = new Set(cells).size;
   return kinds === 2 || (kinds > 2 && kinds < cells.length);
 }
 
 async function rowsOf(text: string): Promise<readonly Row[]> {
   const { parse } = await import('csv-parse/sync');
-  // Excel reads and writes such a first line
+  // Excel may state the separator in a first line such as `sep=;`
   const [stated = '', separator] = /^"?sep=(.)"?\n/.exec(text) ?? [];
   const body = text.slice(stated.length);
   const withoutQuotesAndComments = body.replace(/"[^"]*"|^#.*/gm, '');
@@ -219,7 +220,7 @@ async function rowsOf(text: string): Promise<readonly Row[]> {
     const rows: string[][] = parse(body, { delimiter, relax_column_count: true, comment: '#', comment_no_infix: true });
     return rows.map((row) => row.map((cell) => cell.trim())).filter((row) => row.some(Boolean));
   } catch (error) {
-    // the rest of the message quotes the file
+    // keep only the kind of error and the line number: the rest of the message quotes the file, which may contain secrets
     throw new InventoryError(`is not valid CSV: ${errorText(error).replace(/:.*?( at line \d+).*|:.*/s, '$1')}`);
   }
 }

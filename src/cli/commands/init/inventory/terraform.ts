@@ -59,7 +59,10 @@ export function readTerraform(json: Json): Inventory {
   };
 }
 
-/** All machines. A role that has none yet gets those of an output with a likely name, such as `master_ips`. */
+/**
+ * All machines. If no output states the machines of a role, they are taken from an output with a likely name.
+ * Names are compared by their stem, the part before the address suffix: `master` in `master_ips`.
+ */
 function completeByGuess(
   outputs: Outputs,
   statedControlPlane: readonly Machine[],
@@ -94,7 +97,10 @@ function stemsOf({ names }: Outputs, pattern: RegExp): readonly string[] {
   return [...new Set(stems)].filter((stem) => pattern.test(stem));
 }
 
-/** Of two outputs with this stem, the one with private addresses has the nodes, and the public ones are for ssh. */
+/**
+ * The machines of the outputs with this stem. If there are private and public addresses, nodes get the private ones,
+ * and ssh uses the public ones.
+ */
 function readLikely(outputs: Outputs, stem: string | undefined, prefix: string): readonly Machine[] {
   const found = outputs.names.filter((name) => ADDRESSES.test(name) && stemOf(name) === stem);
   const inside = found.find((name) => /private|internal/.test(name)) ?? found[0];
