@@ -13,12 +13,14 @@ import { table } from './output/format.ts';
 import { withRun } from './run.ts';
 
 /** Clusters that are processed in parallel. Each is a process that needs about 100 MiB. */
-const AT_ONCE = 8;
+const MAX_PARALLEL = 8;
 
 /** Options with a file that only one cluster can use. */
-const OWN_FILES = ['file', 'kubeconfig', 'out', 'prometheus'] as const;
+const PER_CLUSTER_FILE_OPTIONS = ['file', 'kubeconfig', 'out', 'prometheus'] as const;
 
-type SharedOptions = CommonOptions & { readonly [key in (typeof OWN_FILES)[number]]?: string | undefined };
+type SharedOptions = CommonOptions & {
+  readonly [key in (typeof PER_CLUSTER_FILE_OPTIONS)[number]]?: string | undefined;
+};
 
 /** What a command found out about one cluster. */
 interface Outcome {
@@ -46,15 +48,15 @@ export async function runForEach(
   rejectOptionsForOneCluster(command, options);
 
   // with --verbose, the text of each cluster is shown; otherwise the processes print JSON, which is summarized
-  const isText = io.verbose && !io.isData;
-  const words = [...name.split(' ').slice(1), ...givenOptions(command), isText ? '--verbose' : '--quiet'];
-  const format = isText ? 'text' : 'json';
+  const showsFullText = io.verbose && !io.isData;
+  const commonArgs = [...name.split(' ').slice(1), ...givenOptions(command), showsFullText ? '--verbose' : '--quiet'];
+  const format = showsFullText ? 'text' : 'json';
   const outcomes = await withRun(io, { command: name }, (run) => {
     let done = 0;
     return mapConcurrent(
       dirs,
       async (dir): Promise<Outcome> => {
-        const args = words.map((word) => word.replaceAll('{dir}', () => dir));
+        const args = commonArgs.map((word) => word.replaceAll('{dir}', () => dir));
         const [program, ...script] = ownProgram();
         const argv = [program, ...process.execArgv, ...script, ...args, `--output=${format}`, `--dir=${dir}`];
         const ran = await runProgram(argv, { opensKeys: true, signal: run.signal, maxBytes: 64 * MEBIBYTE });
@@ -66,14 +68,14 @@ export async function runForEach(
         const stderr = ran.stderr.toString().trimEnd();
         return { dir, exitStatus: ran.status ?? EXIT_STATUS.failed, stdout, stderr };
       },
-      AT_ONCE,
+      MAX_PARALLEL,
     );
   });
 
   io.progress('');
   for (const { dir, stderr } of outcomes)
     if (stderr) io.err(`${io.color.bold(dir)}\n${stderr.replaceAll(/^(?=.)/gm, '  ')}`);
-  if (isText) io.out(outcomes.map(({ dir, stdout }) => `${io.color.bold(dir)}\n${stdout}`).join('\n\n'));
+  if (showsFullText) io.out(outcomes.map(({ dir, stdout }) => `${io.color.bold(dir)}\n${stdout}`).join('\n\n'));
   else showAll(io, name, outcomes);
 
   // a failure takes precedence over differences, although its status can be lower (1 and 2)
@@ -96,7 +98,7 @@ function rejectOptionsForOneCluster(command: Command, options: SharedOptions): v
       hint: 'use -o json, or run the command for each directory',
     });
 
-  for (const option of OWN_FILES) {
+  for (const option of PER_CLUSTER_FILE_OPTIONS) {
     const file = options[option];
     if (file === undefined || file.includes('{dir}')) continue;
     throw new BootstrapError('usage', `--${option} ${file}: each cluster needs its own file`, {
@@ -237,7 +239,7 @@ function givenOptions(command: Command): readonly string[] {
  */
 function clusterDirs(given: readonly string[], entries: readonly string[]): readonly string[] {
   const found = given.flatMap((path) => {
-    const paths = !isPattern(path) && existsSync(path) ? [path.replace(/(?<=.)\/+$/, '')] : matches(path);
+    const paths = !isPattern(path) && existsSync(path) ? [path.replace(/(?<=.)\/+$/, '')] : expandPattern(path);
     if (!paths.length)
       throw new BootstrapError('usage', `--dir ${path}: directory not found`, {
         hint: 'to select a node, use --node',
@@ -251,7 +253,7 @@ function clusterDirs(given: readonly string[], entries: readonly string[]): read
 }
 
 /** The paths that match a pattern, sorted. As in a shell, `*` and `?` match no slashes and no dot at the start. */
-function matches(pattern: string): readonly string[] {
+function expandPattern(pattern: string): readonly string[] {
   // each path ends with a slash
   let found = [''];
   for (const part of pattern.split('/'))

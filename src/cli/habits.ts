@@ -96,20 +96,20 @@ const OPTION_IN_ONE_WORD =
 
 /** Moves leading options behind the command, so that `--dir prod plan` works like `plan --dir prod`, as in kubectl. */
 export function commandFirst(argv: readonly string[]): readonly string[] {
-  let start = 0;
+  let commandStart = 0;
   for (;;) {
-    const word = argv[start] ?? '';
-    if (OPTION_WITH_VALUE.test(word)) start += 2;
-    else if (OPTION_IN_ONE_WORD.test(word)) start += 1;
+    const word = argv[commandStart] ?? '';
+    if (OPTION_WITH_VALUE.test(word)) commandStart += 2;
+    else if (OPTION_IN_ONE_WORD.test(word)) commandStart += 1;
     else break;
   }
 
-  const rest = argv.slice(start);
+  const rest = argv.slice(commandStart);
   const hasCommand = /^[a-z]/.test(rest[0] ?? '');
   if (!hasCommand) return argv;
 
   // Insert them before the command's own options. At the end, they could be taken for a missing value, or for arguments after `--`.
-  const end = rest.findIndex((word) => word.startsWith('-'));
-  const words = end < 0 ? rest : rest.slice(0, end);
-  return [...words, ...argv.slice(0, start), ...rest.slice(words.length)];
+  const firstOption = rest.findIndex((word) => word.startsWith('-'));
+  const commandWords = firstOption < 0 ? rest : rest.slice(0, firstOption);
+  return [...commandWords, ...argv.slice(0, commandStart), ...rest.slice(commandWords.length)];
 }

@@ -51,18 +51,18 @@ export interface Io extends Required<TextOptions> {
 type IoOptions = Pick<CommonOptions, 'quiet' | 'verbose' | 'color' | 'output' | 'dir' | 'file' | 'profile'>;
 
 /** The parts of `process` that the output depends on. */
-type Place = Pick<NodeJS.Process, 'stdin' | 'stdout' | 'stderr' | 'env' | 'argv'>;
+type ProcessLike = Pick<NodeJS.Process, 'stdin' | 'stdout' | 'stderr' | 'env' | 'argv'>;
 
 /**
  * Control characters are escaped in all output. To survive that, our own colour codes contain this placeholder instead of ESC
  * until they are printed. It is random, so that text from other sources cannot contain it.
  */
-const ESCAPE = `<${randomBytes(12).toString('hex')}>`;
+const ESC_PLACEHOLDER = `<${randomBytes(12).toString('hex')}>`;
 
 const CLEAR_LINE = '\r\x1b[K';
 
 /** Escapes control characters in texts from nodes, files and servers, for everything that is printed. */
-const escapeOutput = (text: string): string => printable(text).replaceAll(ESCAPE, '\x1b');
+const escapeOutput = (text: string): string => printable(text).replaceAll(ESC_PLACEHOLDER, '\x1b');
 
 /** Selects keys of an object for `-o json` and `-o yaml`. Unlike a spread, it keeps fields that are added later out of the output. */
 export const pick = <T extends object, K extends keyof T & string>(from: T, ...keys: readonly K[]) =>
@@ -73,27 +73,27 @@ const jsonText = (data: Data): string => JSON.stringify(data, (_, value) => valu
 export const yamlText = (data: Data): string => emitYaml(JSON.parse(jsonText(data))).trimEnd();
 
 /** Uses the streams of the process. Colours only on a terminal, and not with NO_COLOR or --no-color. */
-export function processIo(options: IoOptions, place: Place = process): Io {
+export function processIo(options: IoOptions, proc: ProcessLike = process): Io {
   const { output, quiet = false, verbose = false } = options;
-  const { stdout, stderr } = place;
+  const { stdout, stderr } = proc;
 
   // suggested commands and pages of the manual must work as they are printed
   const withCommands = (text: string) =>
-    text.includes('bootstrap ') ? advisedAs(withClusterFlags(text, clusterFlagsOf(options)), startedAs(place)) : text;
-  const advice = (text: string) => withManualPaths(withCommands(text), place.argv[1]);
+    text.includes('bootstrap ') ? advisedAs(withClusterFlags(text, clusterFlagsOf(options)), startedAs(proc)) : text;
+  const adaptSuggestions = (text: string) => withManualPaths(withCommands(text), proc.argv[1]);
 
-  const colors = createColors(options.color !== false && showsColors(place));
+  const colors = createColors(options.color !== false && showsColors(proc));
   const painter = (name: (typeof COLORS)[number]) => (text: string) =>
-    colors[name](printable(text)).replaceAll('\x1b', ESCAPE);
+    colors[name](printable(text)).replaceAll('\x1b', ESC_PLACEHOLDER);
 
   const out = (text: string) => void stdout.write(`${escapeOutput(text)}\n`);
-  const err = (text: string) => void stderr.write(`${escapeOutput(advice(text))}\n`);
+  const err = (text: string) => void stderr.write(`${escapeOutput(adaptSuggestions(text))}\n`);
   return {
     result: (data, text) => {
       if (output === 'json') out(jsonText(data));
       else if (output === 'yaml') out(yamlText(data));
       else {
-        const lines = advice([text()].flat().join('\n'));
+        const lines = adaptSuggestions([text()].flat().join('\n'));
         if (lines) out(lines);
       }
     },
@@ -118,7 +118,7 @@ export function processIo(options: IoOptions, place: Place = process): Io {
     color: Object.fromEntries(COLORS.map((name) => [name, painter(name)])) as TextOptions['color'],
     // a getter, because accessing process.stdin takes 3 ms
     get interactive() {
-      return Boolean(place.stdin.isTTY) && Boolean(stderr.isTTY);
+      return Boolean(proc.stdin.isTTY) && Boolean(stderr.isTTY);
     },
     columns: stdout.columns ?? 80,
     quiet,
@@ -129,7 +129,7 @@ export function processIo(options: IoOptions, place: Place = process): Io {
   };
 }
 
-function showsColors({ env, stdout, stderr }: Place): boolean {
+function showsColors({ env, stdout, stderr }: ProcessLike): boolean {
   if (env['NO_COLOR'] || env['TERM'] === 'dumb') return false;
   return Boolean(stdout.isTTY && stderr.isTTY);
 }

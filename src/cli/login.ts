@@ -28,15 +28,15 @@ interface Login {
 export async function storeLogin(options: CommonOptions, command: string, login: Login, next: string): Promise<number> {
   const io = processIo(options);
   const space = workspace(options);
-  const { file: path, name, user, secret, isValid = () => true } = login;
+  const { file: path, name, user, secret: secretLabel, isValid = () => true } = login;
   // throws if the cluster file cannot be read
   readCurrent(space);
   await unlock(io, space);
 
   const password = await readSecret(login, io);
-  if (!password.trim()) throw new BootstrapError('usage', `the ${secret} is empty`);
+  if (!password.trim()) throw new BootstrapError('usage', `the ${secretLabel} is empty`);
   if (!isValid(`${user}:${password}`))
-    throw new BootstrapError('usage', `the ${secret} or its ID contains a space, a quote or a backslash`);
+    throw new BootstrapError('usage', `the ${secretLabel} or its ID contains a space, a quote or a backslash`);
 
   const store = openPlainStore(space.dir);
   await withLock(space.dir, `bootstrap ${command}`, io, async () => {

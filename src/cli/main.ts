@@ -34,8 +34,8 @@ export async function main(typed: readonly string[], keyPool?: KeyPool): Promise
 
   try {
     requireWorkingDirectory();
-    const root = program((ended) => {
-      status = ended;
+    const root = program((exitStatus) => {
+      status = exitStatus;
     }, argv[0]);
     // the pool travels as an option, because commands pass their options on to `workspace`, which needs it
     if (keyPool) root.setOptionValue('keyPool', keyPool);
@@ -46,8 +46,8 @@ export async function main(typed: readonly string[], keyPool?: KeyPool): Promise
   }
 
   // a command whose output could not be written has failed
-  const isResult = status === 0 || status === EXIT_STATUS.difference;
-  process.exitCode = isResult && hasLostOutput() ? EXIT_STATUS.failed : status;
+  const hasCompleted = status === 0 || status === EXIT_STATUS.difference;
+  process.exitCode = hasCompleted && hasLostOutput() ? EXIT_STATUS.failed : status;
 }
 
 /** Prints the error and returns the exit status. */

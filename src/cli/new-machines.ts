@@ -20,14 +20,14 @@ const waitSeconds = ({ waitForSsh = '0s' }: SshOptions): number => parseTime('--
 
 /**
  * Rejects invalid SSH options.
- * @param unless set if the command connects to no machine: the end of the error message, such as `need --apply`
+ * @param whyUnusable set if the command connects to no machine: the end of the error message, such as `need --apply`
  * @throws BootstrapError `usage`
  */
-export function checkSshOptions(options: SshOptions, unless?: string | false): void {
+export function checkSshOptions(options: SshOptions, whyUnusable?: string | false): void {
   // called only to reject an invalid time
   waitSeconds(options);
-  if (unless && hasSshOptions(options))
-    throw new BootstrapError('usage', `--wait-for-ssh and --accept-new-host-keys ${unless}`, {
+  if (whyUnusable && hasSshOptions(options))
+    throw new BootstrapError('usage', `--wait-for-ssh and --accept-new-host-keys ${whyUnusable}`, {
       hint: 'or pass them to `bootstrap apply` later',
     });
 }

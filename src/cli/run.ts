@@ -35,13 +35,13 @@ export async function withRun<T>(io: Io, options: RunOptions, work: (run: Run) =
   const controller = new AbortController();
   // 0 removes the limit, because every pending request to a node adds a listener
   setMaxListeners(0, controller.signal);
-  let status = 0;
-  const ignoreSignals = onSignal((received) => {
+  let signalStatus = 0;
+  const removeSignalHandlers = onSignal((received) => {
     if (controller.signal.aborted) {
       closeAllNow();
       process.exit(received);
     }
-    status = received;
+    signalStatus = received;
     io.progress('');
     io.err(saying);
     controller.abort();
@@ -57,9 +57,9 @@ export async function withRun<T>(io: Io, options: RunOptions, work: (run: Run) =
     if (!controller.signal.aborted) throw error;
 
     const { message, hint } = error instanceof BootstrapError ? error : new BootstrapError('failed', 'interrupted');
-    throw new Interrupted(message, { status, ...(hint !== undefined && { hint }) });
+    throw new Interrupted(message, { status: signalStatus, ...(hint !== undefined && { hint }) });
   } finally {
-    ignoreSignals();
+    removeSignalHandlers();
     lock?.release();
   }
 }

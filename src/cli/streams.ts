@@ -4,13 +4,13 @@ import { BootstrapError, EXIT_STATUS } from '../util/errors.ts';
 type StreamName = 'stdout' | 'stderr';
 
 /** Number of running operations that must be completed even if their output cannot be written. */
-let outliving = 0;
+let uninterruptibleOperations = 0;
 /** Set if partial output on stdout would be useless. A closed pipe is then an error too. */
 let mustBeComplete = false;
-let isLost = false;
+let isOutputLost = false;
 
 /** Whether this command has failed to write some of its output. */
-export const hasLostOutput = (): boolean => isLost;
+export const hasLostOutput = (): boolean => isOutputLost;
 
 /** Call this before printing keys, user-data or steps. Unlike a listing, they must reach their reader completely. */
 export function requireCompleteOutput(): void {
@@ -24,7 +24,7 @@ export function requireCompleteOutput(): void {
  */
 export function endOnClosedStreams(status: () => number = () => 0): void {
   mustBeComplete = false;
-  isLost = false;
+  isOutputLost = false;
   for (const name of ['stdout', 'stderr'] as const) {
     detectShortWrites(process[name]);
     process[name].on('error', (error: NodeJS.ErrnoException) => onWriteError(name, error, status));
@@ -37,7 +37,7 @@ function onWriteError(name: StreamName, error: NodeJS.ErrnoException, status: ()
   if (!isLoss && name === 'stderr') return;
 
   if (isLoss) reportLoss(name, error);
-  if (!outliving) process.exit(isLost ? EXIT_STATUS.failed : status());
+  if (!uninterruptibleOperations) process.exit(isOutputLost ? EXIT_STATUS.failed : status());
 }
 
 /** The code is ECONNRESET if the stream is a socket, as in child processes of Node.js. */
@@ -49,8 +49,8 @@ function lossText(name: StreamName, error: Error): string {
 }
 
 function reportLoss(name: StreamName, error: Error): void {
-  if (isLost) return;
-  isLost = true;
+  if (isOutputLost) return;
+  isOutputLost = true;
   try {
     writeSync(2, `error: ${lossText(name, error)}\n`);
   } catch {
@@ -88,7 +88,7 @@ export async function printCompletely(print: () => void): Promise<void> {
   // the callback of an empty write runs when all earlier writes have finished
   if (!error && stdout.writableLength) error = await new Promise((resolve) => stdout.write('', resolve));
   if (!error) return;
-  isLost = true;
+  isOutputLost = true;
   throw new BootstrapError('failed', lossText('stdout', error), { hint: 'run the same command again' });
 }
 
@@ -97,10 +97,10 @@ export async function printCompletely(print: () => void): Promise<void> {
  * of control-plane nodes. (Closing a terminal also sends SIGHUP, which is handled.)
  */
 export async function outlivingStreams<T>(work: () => Promise<T>): Promise<T> {
-  outliving += 1;
+  uninterruptibleOperations += 1;
   try {
     return await work();
   } finally {
-    outliving -= 1;
+    uninterruptibleOperations -= 1;
   }
 }

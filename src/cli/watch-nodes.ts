@@ -16,36 +16,36 @@ type WatchOptions = CommonOptions & { readonly apply?: boolean; readonly renewBe
  */
 export function watchNodes(command: string, options: WatchOptions) {
   // set once the command has rendered nodes/, even without changes
-  let rendered: Workspace | undefined;
+  let renderedSpace: Workspace | undefined;
   // set if the user-data must be checked at the end
-  let written: Workspace | undefined;
-  const changed = new Set<string>();
+  let spaceToCheck: Workspace | undefined;
+  const changedPaths = new Set<string>();
 
   return {
     onNodesWritten(space: Workspace, paths: readonly string[]): void {
-      rendered = space;
+      renderedSpace = space;
       // without changes, only `render` checks the user-data: other commands run from timers, which must then stay silent
-      if (paths.length || command === 'render') written = space;
-      for (const path of paths) changed.add(path);
+      if (paths.length || command === 'render') spaceToCheck = space;
+      for (const path of paths) changedPaths.add(path);
     },
 
     reportUndelivered(): void {
       // `user-data` reports undelivered certificates itself, because it may render only in memory
-      if (!rendered || command === 'user-data') return;
+      if (!renderedSpace || command === 'user-data') return;
 
-      const undelivered = undeliveredByNode(readReplaced(openPlainStore(rendered.dir)), new Date());
+      const undelivered = undeliveredByNode(readReplaced(openPlainStore(renderedSpace.dir)), new Date());
       const installs = command === 'apply' || options.apply;
-      const hasRenewed = changed.size > 0 && (command === 'renew' || options.renewBefore !== undefined);
+      const hasRenewed = changedPaths.size > 0 && (command === 'renew' || options.renewBefore !== undefined);
       if (hasRenewed && !installs) reportRenewal(processIo(options), undelivered);
       else warnOfUndelivered(processIo(options), undelivered);
     },
 
     async warnOfOutdatedUserData(): Promise<void> {
       // return before the import, which most clusters do not need
-      if (!written || !existsSync(join(written.dir, 'user-data'))) return;
+      if (!spaceToCheck || !existsSync(join(spaceToCheck.dir, 'user-data'))) return;
 
       const { findOutdatedUserData } = await import('../workflows/user-data/outdated.ts');
-      const files = (await findOutdatedUserData(written, options, [...changed])).map(written.show);
+      const files = (await findOutdatedUserData(spaceToCheck, options, [...changedPaths])).map(spaceToCheck.show);
       if (files.length)
         processIo(options).warn(`user-data is now outdated: ${shortList(files)}; regenerate or delete it`);
     },

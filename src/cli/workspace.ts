@@ -130,7 +130,7 @@ export function packageVersion(): string {
  * @throws BootstrapError `locked` if another command holds the lock, and the errors of `work`
  */
 export async function withLock<T>(dir: string, command: string, io: Io, work: () => Promise<T>): Promise<T> {
-  return holding(acquireLock(dir, command, new Date()), command, io, work);
+  return runAndRelease(acquireLock(dir, command, new Date()), command, io, work);
 }
 
 /** Like `withLock`, for a command that pipelines run in parallel: its runs wait for each other. */
@@ -139,15 +139,20 @@ export async function withLockInTurn<T>(
   command: string,
   work: () => Promise<T>,
 ): Promise<T> {
-  return holding(await acquireLockInTurn(space.dir, command), command, io, async () => {
+  return runAndRelease(await acquireLockInTurn(space.dir, command), command, io, async () => {
     // an earlier run may have written new keys
     await unlock(io, space, cluster);
     return work();
   });
 }
 
-async function holding<T>(lock: { release(): void }, command: string, io: Io, work: () => Promise<T>): Promise<T> {
-  const ignoreSignals = onSignal((status) => {
+async function runAndRelease<T>(
+  lock: { release(): void },
+  command: string,
+  io: Io,
+  work: () => Promise<T>,
+): Promise<T> {
+  const removeSignalHandlers = onSignal((status) => {
     lock.release();
     io.progress('');
     io.err(`interrupted; run \`${command}\` again to resume`);
@@ -157,7 +162,7 @@ async function holding<T>(lock: { release(): void }, command: string, io: Io, wo
   try {
     return await work();
   } finally {
-    ignoreSignals();
+    removeSignalHandlers();
     lock.release();
   }
 }

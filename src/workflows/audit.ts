@@ -32,7 +32,7 @@ export interface AuditFinding extends Audited {
 type AuditInput = OpenRequest & Pick<NodeSelection, 'chosen'>;
 
 /** The input of the checks. */
-interface Seen {
+interface CheckInput {
   readonly fileSets: readonly NodeFiles[];
   readonly proxy: ProxyConfig;
 }
@@ -101,30 +101,31 @@ async function liveProxy(connections: Connections, object: ClusterObject): Promi
  * The paths that checks inspect, without placeholders such as `$data-dir`. A pattern is widened to its whole directory,
  * so that unmanaged files are found too.
  */
-const PATHS = CIS_CHECKS.flatMap(({ path }) => path?.split(',') ?? [])
+const AUDITED_PATHS = CIS_CHECKS.flatMap(({ path }) => path?.split(',') ?? [])
   .filter((path) => !path.startsWith('$'))
   .map((path) => path.replace(/\/[^/]*\*.*/, '/**'));
 
 /** The current files of a node as a file set. Secrets are not read: if their hash matches, the content is known. */
 async function readNodeFiles(node: ManagedNode): Promise<NodeFiles> {
   const { files, directories } = node.fileSet;
-  const known = new Map(files.map((file) => [file.path, file]));
-  const isKnown = (path: string, hash: string) => {
-    const file = known.get(path);
+  const desiredFiles = new Map(files.map((file) => [file.path, file]));
+  const matchesDesired = (path: string, hash: string) => {
+    const file = desiredFiles.get(path);
     return file && sha256(file.content) === hash;
   };
 
   const { contact, contents } = await readNodeState(node, {
-    paths: [...PATHS, ...directories.map(({ path }) => path)],
+    paths: [...AUDITED_PATHS, ...directories.map(({ path }) => path)],
     contents: (facts) =>
       [...facts.files]
-        .filter(([path, file]) => !isKnown(path, file.sha256))
+        .filter(([path, file]) => !matchesDesired(path, file.sha256))
         .map(([path]) => path)
-        .filter((path) => known.get(path)?.sensitive === false || isKubeletUnit(path)),
+        .filter((path) => desiredFiles.get(path)?.sensitive === false || isKubeletUnit(path)),
   });
 
   const found = [...contact.facts.files].map(([path, { type, mode, owner, sha256: hash }]) => {
-    const content = (isKnown(path, hash) ? known.get(path)?.content : contents.get(path)) ?? Buffer.alloc(0);
+    const content =
+      (matchesDesired(path, hash) ? desiredFiles.get(path)?.content : contents.get(path)) ?? Buffer.alloc(0);
     const file: NodeFile = { path, content, mode, owner, sensitive: false, effect: { kind: 'none' } };
     return { type, file };
   });
@@ -147,7 +148,7 @@ function mergeByPath<T extends { readonly path: string }>(entries: readonly T[],
 }
 
 /** Nodes with the same result of a check share one finding. */
-function findingsOf(seen: Seen, wanted: Seen): readonly AuditFinding[] {
+function findingsOf(seen: CheckInput, wanted: CheckInput): readonly AuditFinding[] {
   const groups = new Map<string, AuditFinding>();
   for (const [i, desired] of wanted.fileSets.entries()) {
     const current = seen.fileSets[i] ?? desired;

@@ -132,10 +132,11 @@ async function loadBeforeChange(space: Workspace, options: CheckOptions, current
 }
 
 /** The changed file is not written, so errors that the current file has too are reported at their lines there. */
-function atCurrentLines(error: BootstrapError, current: readonly Diagnostic[]): BootstrapError {
-  if (!current.length) return error;
+function atCurrentLines(error: BootstrapError, currentErrors: readonly Diagnostic[]): BootstrapError {
+  if (!currentErrors.length) return error;
   const diagnostics = error.diagnostics.map(
-    (found) => current.find(({ at, message }) => at?.path === found.at?.path && message === found.message) ?? found,
+    (found) =>
+      currentErrors.find(({ at, message }) => at?.path === found.at?.path && message === found.message) ?? found,
   );
   return new BootstrapError(error.code, error.message, { diagnostics, ...(error.hint && { hint: error.hint }) });
 }
@@ -156,7 +157,7 @@ export async function applyChange(run: Run, request: ApplyClusterRequest, change
   };
 
   const check: ApplyClusterRequest['check'] = (plan, rendered) => {
-    if (plan.emulationEnd && !change.endsEmulation) throw otherMinor(change);
+    if (plan.emulationEnd && !change.endsEmulation) throw pendingMinorError(change);
     request.check?.(plan, rendered);
   };
 
@@ -189,7 +190,7 @@ function resumeText({ current, next = 'bootstrap apply', undo }: CheckedChange):
 }
 
 /** The cluster file already contains another minor version, which must be applied separately. */
-function otherMinor({ current, loaded }: CheckedChange): BootstrapError {
+function pendingMinorError({ current, loaded }: CheckedChange): BootstrapError {
   const message = `${current.shown} has another minor version, ${loaded.cluster.version.text}, which the nodes do not run yet`;
   const hint = 'run `bootstrap apply` first, which keeps a downgrade possible; then run this command again';
   return new BootstrapError('refused', message, { hint });
@@ -210,8 +211,8 @@ function withNoApplyHint(error: BootstrapError, { isEdit, current }: CheckedChan
   const isUnreachableForEdit = error.code === 'unreachable' && isEdit;
   if (!error.needsAllNodes && !isUnreachableForEdit) return error;
 
-  const only = `${current.shown} was not changed; --no-apply changes only this file, then \`bootstrap apply\` updates the nodes`;
-  const hint = error.needsAllNodes ? only : [error.hint, only].filter(Boolean).join('\n  ');
+  const noApplyHint = `${current.shown} was not changed; --no-apply changes only this file, then \`bootstrap apply\` updates the nodes`;
+  const hint = error.needsAllNodes ? noApplyHint : [error.hint, noApplyHint].filter(Boolean).join('\n  ');
   return new BootstrapError(error.code, error.message, { hint, cause: error });
 }
 

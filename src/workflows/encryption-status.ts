@@ -58,10 +58,10 @@ export async function storedIn(
   signal: AbortSignal,
 ): Promise<readonly ObjectsByProvider[]> {
   const etcd = await servingEtcd(nodeClients);
-  const present = (await providersOn(controlPlane)).flatMap((each) => [...each.keys()]);
+  const resourcesOnNodes = (await providersOn(controlPlane)).flatMap((each) => [...each.keys()]);
 
   const found = [];
-  for (const resource of new Set(['secrets', ...lists.keys(), ...present])) {
+  for (const resource of new Set(['secrets', ...lists.keys(), ...resourcesOnNodes])) {
     const [writer = IDENTITY] = lists.get(resource) ?? [];
     for (const [provider, objects] of await storedWith(etcd, resource, rootOf(cluster), { seconds: 30, signal }))
       found.push({ resource, provider, objects, isPresent: isStoredBy(provider, writer) });
@@ -136,23 +136,23 @@ export async function unreadable(
   cluster: Cluster,
   { fileSets, identities }: Pick<RenderedDirectory, 'fileSets' | 'identities'>,
   snapshot: SnapshotFile,
-  present: readonly ProviderLists[],
+  listsOfNodes: readonly ProviderLists[],
 ): Promise<readonly ResourceEncryption[]> {
   // the user's own EncryptionConfiguration defines what the API servers can decrypt
   if (encryptsItself({ fileSets })) return [];
 
-  const known = [...present.flatMap((lists) => [...lists.keys()]), ...(identities.encryption?.resources ?? [])];
+  const known = [...listsOfNodes.flatMap((lists) => [...lists.keys()]), ...(identities.encryption?.resources ?? [])];
   const written = snapshotWrittenWith(await contentsOf(snapshot), rootOf(cluster), known);
   const stored = [...written].map(([provider, resources]) => ({ provider, resources: [...resources] }));
-  const unread = undecryptableWith(stored, present);
+  const undecryptable = undecryptableWith(stored, listsOfNodes);
 
   // the full name is needed to configure decryption: a kube-apiserver ignores settings for a resource name that it does not know
   const isInvalidName = (resource: string) => Boolean(FORMATS['resource']?.(resource));
-  const nameless = unread.flatMap(({ resources }) => resources).find(isInvalidName);
-  if (nameless === undefined) return unread;
+  const withoutGroup = undecryptable.flatMap(({ resources }) => resources).find(isInvalidName);
+  if (withoutGroup === undefined) return undecryptable;
 
-  const message = `the snapshot contains encrypted ${nameless}, and their API group is unknown`;
-  const hint = `add them to spec.encryption.resources as \`${nameless}.GROUP\`, as they were configured before. On a running cluster, apply this with \`bootstrap encryption rotate --apply\`. Then run this command again`;
+  const message = `the snapshot contains encrypted ${withoutGroup}, and their API group is unknown`;
+  const hint = `add them to spec.encryption.resources as \`${withoutGroup}.GROUP\`, as they were configured before. On a running cluster, apply this with \`bootstrap encryption rotate --apply\`. Then run this command again`;
   throw new BootstrapError('refused', message, { hint });
 }
 
@@ -169,15 +169,15 @@ export async function keepReading(
   present: readonly ProviderLists[],
 ): Promise<readonly ResourceEncryption[]> {
   const retired = retiredIn(store).map(({ provider }) => provider);
-  const others = filterResources(stored, (resource, provider) =>
+  const decryptOnly = filterResources(stored, (resource, provider) =>
     present.every((lists) => {
       const [writer = IDENTITY] = lists.get(resource) ?? [];
       // a retired provider is recorded even if it encrypts: a node that was rolled back still uses it, but it is about to be removed
       return !isStoredBy(provider, writer) || retired.includes(writer);
     }),
   );
-  await readAlso(store, others);
-  return others;
+  await readAlso(store, decryptOnly);
+  return decryptOnly;
 }
 
 /**

@@ -133,38 +133,46 @@ async function fixAsChange(
   fix: (node: string, permit: Permit) => Promise<unknown>,
 ): Promise<unknown> {
   const { cluster } = loaded;
-  const needed = new Set(fixable.map(({ node }) => node));
-  const fixNew = (names: Iterable<string>) => Promise.all([...names].map((name) => fix(name, withoutGates('new'))));
+  const namesToFix = new Set(fixable.map(({ node }) => node));
+  const fixWithoutGates = (names: Iterable<string>) =>
+    Promise.all([...names].map((name) => fix(name, withoutGates('new'))));
 
   // rendering is impossible until an external CA has signed the certificates; the machines are then fixed as new ones
   const rendered = await renderIfPossible({ space, loaded }, { dryRun: true });
-  if (!rendered) return confirm?.(fixable).then(() => run.step('fixing problems', () => fixNew(needed)));
+  if (!rendered) return confirm?.(fixable).then(() => run.step('fixing problems', () => fixWithoutGates(namesToFix)));
 
-  const nodes = cluster.controlPlaneNodes.map(({ name }) => name);
+  const controlPlaneNames = cluster.controlPlaneNodes.map(({ name }) => name);
   const locks = ({ controlPlane, workers }: Connections) =>
-    [...controlPlane, ...workers].filter(({ name }) => needed.has(name));
-  const machines = new Set([...nodes, ...needed]);
-  return withChange(run, { space, loaded, needed, machines, locks }, async ({ connections }, { record }) => {
-    await confirm?.(fixable);
-    await refreshAll(connections);
+    [...controlPlane, ...workers].filter(({ name }) => namesToFix.has(name));
+  const machines = new Set([...controlPlaneNames, ...namesToFix]);
+  return withChange(
+    run,
+    { space, loaded, needed: namesToFix, machines, locks },
+    async ({ connections }, { record }) => {
+      await confirm?.(fixable);
+      await refreshAll(connections);
 
-    const { observer, controlPlane } = connections;
-    const context = { ...run, observer, gateSeconds: GATE_SECONDS, readySeconds: 0, confirmSeconds: 0 };
-    const machinesToFix = locks(connections);
-    const runtimes = await mapConcurrent(machinesToFix, (node) => runtimeOf(node), MACHINES_AT_ONCE);
-    const running = machinesToFix.filter((_, i) => runtimes[i]?.pods.some(hasRunningContainer)).map(({ name }) => name);
+      const { observer, controlPlane } = connections;
+      const context = { ...run, observer, gateSeconds: GATE_SECONDS, readySeconds: 0, confirmSeconds: 0 };
+      const machinesToFix = locks(connections);
+      const runtimes = await mapConcurrent(machinesToFix, (node) => runtimeOf(node), MACHINES_AT_ONCE);
+      const running = machinesToFix
+        .filter((_, i) => runtimes[i]?.pods.some(hasRunningContainer))
+        .map(({ name }) => name);
 
-    const fixAll = async () => {
-      await fixNew([...needed].filter((name) => !running.includes(name)));
-      for (const node of running) {
-        // new settings restart containerd, so the cluster must be able to do without a control-plane node that gets them
-        const hasGates = nodes.includes(node) && fixable.some((each) => each.node === node && each.fix === 'settings');
-        const role = hasGates ? { context, controlPlane, nodes, stopsEtcd: false } : undefined;
-        await disruptNode(context, { node, controlPlane: role, begin: only((permit) => fix(node, permit)) });
-      }
-    };
-    return record(() => run.step('fixing problems', fixAll));
-  });
+      const fixAll = async () => {
+        await fixWithoutGates([...namesToFix].filter((name) => !running.includes(name)));
+        for (const node of running) {
+          // new settings restart containerd, so the cluster must be able to do without a control-plane node that gets them
+          const needsGates =
+            controlPlaneNames.includes(node) && fixable.some((each) => each.node === node && each.fix === 'settings');
+          const role = needsGates ? { context, controlPlane, nodes: controlPlaneNames, stopsEtcd: false } : undefined;
+          await disruptNode(context, { node, controlPlane: role, begin: only((permit) => fix(node, permit)) });
+        }
+      };
+      return record(() => run.step('fixing problems', fixAll));
+    },
+  );
 }
 
 /** The package of the machine's own distribution. */

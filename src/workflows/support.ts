@@ -11,8 +11,8 @@ import { errorText } from '../util/errors.ts';
 import { isList, isMap, type Json, mapOf } from '../util/json.ts';
 import { Secret } from '../util/secret.ts';
 
-const LINES = 2000;
-const LOCAL_LOGS = 20;
+const MAX_LOG_LINES = 2000;
+const MAX_LOCAL_LOGS = 20;
 const HIDDEN = '[hidden]';
 
 export type SupportFile = readonly [path: string, text: string];
@@ -31,7 +31,7 @@ export function localLogs(dir: string): readonly SupportFile[] {
   const names = entries.filter((each) => each.isFile() && each.name.endsWith('.log')).map(({ name }) => name);
   return names
     .sort()
-    .slice(-LOCAL_LOGS)
+    .slice(-MAX_LOCAL_LOGS)
     .map((name) => [`logs/${name}`, readFileSync(join(folder, name), 'utf8')]);
 }
 
@@ -61,7 +61,7 @@ function nodeReport(node: ManagedNode): Promise<readonly SupportFile[]> {
 
   return Promise.all([
     orError(`nodes/${name}/state.json`, () => readState(node)),
-    ...logs.map((log) => orError(`nodes/${name}/${log}.log`, () => agent.logs(log, LINES))),
+    ...logs.map((log) => orError(`nodes/${name}/${log}.log`, () => agent.logs(log, MAX_LOG_LINES))),
   ]);
 }
 
@@ -72,7 +72,7 @@ async function readState(node: ManagedNode): Promise<string> {
 }
 
 /** Names of fields whose values are hidden, because they are secrets or free-form content. */
-const OPAQUE = /^(?:content|values|manifest|patch|command|value)$|passw|secret|token$|authorization$|header/i;
+const SENSITIVE_KEY = /^(?:content|values|manifest|patch|command|value)$|passw|secret|token$|authorization$|header/i;
 
 /**
  * The merged cluster file without the values that can be secret.
@@ -83,7 +83,7 @@ export function specWithoutSecrets({ spec }: Cluster): { readonly spec: Json; re
   const hide = (value: Json, isOpaque: boolean): Json => {
     if (isList(value)) return value.map((item) => hide(item, isOpaque));
     if (isMap(value))
-      return mapOf(Object.entries(value).map(([key, item]) => [key, hide(item, isOpaque || OPAQUE.test(key))]));
+      return mapOf(Object.entries(value).map(([key, item]) => [key, hide(item, isOpaque || SENSITIVE_KEY.test(key))]));
     if (!isOpaque || typeof value === 'boolean') return value;
     secrets.push(String(value));
     return HIDDEN;
@@ -99,7 +99,7 @@ export function secretsIn(value: unknown): readonly string[] {
   return typeof value === 'object' && value !== null ? Object.values(value).flatMap(secretsIn) : [];
 }
 
-const PATTERNS = [
+const SECRET_PATTERNS = [
   /-----BEGIN [A-Z ]*PRIVATE KEY-----[^-]*(?:-----END [A-Z ]*-----)?/g,
   // PEM in base64, a JSON Web Token, a bootstrap token, an age identity
   /\bLS0tLS1CRUdJTi[\w+/=]+|\beyJ[\w-]{8,}\.[\w-]+\.[\w-]*|\b[a-z0-9]{6}\.[a-z0-9]{16}\b|AGE-SECRET-KEY-1\w+/g,
@@ -124,5 +124,6 @@ export function redactor(secrets: readonly string[]): (text: string) => string {
   const known = [...new Set(parts)]
     .filter(({ length }) => length >= MIN_SECRET_LENGTH)
     .sort((a, b) => b.length - a.length);
-  return (text) => [...PATTERNS, ...known].reduce<string>((left, secret) => left.replaceAll(secret, HIDDEN), text);
+  return (text) =>
+    [...SECRET_PATTERNS, ...known].reduce<string>((left, secret) => left.replaceAll(secret, HIDDEN), text);
 }

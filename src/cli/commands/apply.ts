@@ -43,16 +43,16 @@ export async function apply(options: ApplyOptions, planFile?: string): Promise<n
 }
 
 async function applySavedPlan(opened: OpenedCluster, options: ApplyOptions, file: string): Promise<number> {
-  const kept = { file, plan: await readPlanDocument(readPlanFile(file, opened.cluster), file) };
-  const node = options.node ?? kept.plan.nodes.map((each) => each.node);
+  const saved = { file, plan: await readPlanDocument(readPlanFile(file, opened.cluster), file) };
+  const nodeNames = options.node ?? saved.plan.nodes.map((each) => each.node);
   // prune only the objects that the saved plan deletes
-  const deleted = kept.plan.objects?.filter(({ kind }) => kind === 'delete').map(({ object }) => object);
+  const deleted = saved.plan.objects?.filter(({ kind }) => kind === 'delete').map(({ object }) => object);
   const loaded = { ...opened.loaded, prunes: (object: string) => deleted?.includes(object) === true };
 
-  if (options.dryRun) return planOpened({ ...opened, loaded }, { ...options, node, kept });
+  if (options.dryRun) return planOpened({ ...opened, loaded }, { ...options, node: nodeNames, kept: saved });
   // passing a reviewed plan is the confirmation
-  return applyOpened({ ...opened, loaded }, { ...options, node, yes: true }, (run, request) =>
-    applyCluster(run, { ...request, kept }),
+  return applyOpened({ ...opened, loaded }, { ...options, node: nodeNames, yes: true }, (run, request) =>
+    applyCluster(run, { ...request, kept: saved }),
   );
 }
 

@@ -57,7 +57,7 @@ function knownCheck(id: string): string {
 }
 
 /** If a check fails although all files of the cluster file are installed, another kubelet drop-in is the cause. */
-const FOREIGN = `remove the files from ${dirname(KUBELET_DROP_IN)} that bootstrap did not install: \`bootstrap apply\` does not change them`;
+const FOREIGN_DROP_IN_REMEDY = `remove the files from ${dirname(KUBELET_DROP_IN)} that bootstrap did not install: \`bootstrap apply\` does not change them`;
 
 /** The finding with its cause, split by cause if that differs between nodes. */
 function linesOf(opened: OpenedCluster, finding: AuditFinding): readonly AuditLine[] {
@@ -66,7 +66,7 @@ function linesOf(opened: OpenedCluster, finding: AuditFinding): readonly AuditLi
   // `wanted` is set if the files on the node differ from the rendered ones, so no setting explains the finding
   if (wanted) {
     const isForeign = wanted.verdict === 'pass' && check.path === undefined;
-    let remedy = isForeign ? FOREIGN : remedyOn(nodes[0] ?? '');
+    let remedy = isForeign ? FOREIGN_DROP_IN_REMEDY : remedyOn(nodes[0] ?? '');
     if (isFixedByApply) remedy = '`bootstrap apply` fixes this';
     return [{ ...finding, reason: '', at: undefined, remedy }];
   }

@@ -59,9 +59,9 @@ function wordsAfter(previous: string, command: Command): readonly string[] {
   const help = command.createHelp();
   const flags = [...help.visibleOptions(command), ...help.visibleGlobalOptions(command)];
 
-  const needsValue = flags.find((flag) => flag.required && [flag.short, flag.long].includes(previous));
-  if (needsValue?.long === '--profile') return profiles();
-  if (needsValue) return needsValue.argChoices ?? [];
+  const optionAwaitingValue = flags.find((flag) => flag.required && [flag.short, flag.long].includes(previous));
+  if (optionAwaitingValue?.long === '--profile') return profiles();
+  if (optionAwaitingValue) return optionAwaitingValue.argChoices ?? [];
 
   return [
     ...help.visibleCommands(command).map((each) => `${each.name()}\t${each.description().split('\n')[0]}`),

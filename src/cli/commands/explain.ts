@@ -30,11 +30,11 @@ interface Explanation {
 }
 
 /** `explain spec.…` for a field, `explain NODE COMPONENT --FLAG` for a rendered flag. */
-export async function explain(options: CommonOptions, ...what: readonly string[]): Promise<number> {
+export async function explain(options: CommonOptions, ...args: readonly string[]): Promise<number> {
   const space = workspace(options);
-  const [first = ''] = what;
+  const [first = ''] = args;
   const { data, lines } =
-    what.length === 1 ? await explainField(space, options, first) : await explainRendered(space, options, what);
+    args.length === 1 ? await explainField(space, options, first) : await explainRendered(space, options, args);
   processIo(options).result(data, () => lines);
   return 0;
 }
@@ -55,13 +55,13 @@ async function explainField(space: Workspace, options: CommonOptions, path: stri
   const segments = parsePath(path);
   checkKnown(segments, path);
   const { cluster } = load(space, options);
-  const [top, ...below] = segments;
+  const [top, ...specPath] = segments;
   if (top !== 'spec')
     throw new BootstrapError('usage', `${path}: only fields below "spec" can be explained`, {
       hint: 'for example spec.networking.serviceSubnet',
     });
 
-  const { data, lines } = await explainValue(space, cluster, path, below);
+  const { data, lines } = await explainValue(space, cluster, path, specPath);
   const change = fieldChange(segments)?.change;
   if (!change) return { data, lines };
 
@@ -78,17 +78,17 @@ async function explainField(space: Workspace, options: CommonOptions, path: stri
   };
 }
 
-async function explainValue(space: Workspace, cluster: Cluster, path: string, below: readonly Segment[]) {
-  const tree = at(withCompleteLists(maskSecrets(cluster.spec)), below);
-  const { description = '' } = schemaOf(['spec', ...below]) ?? {};
-  const described = description ? [`  ${description}`] : [];
+async function explainValue(space: Workspace, cluster: Cluster, path: string, specPath: readonly Segment[]) {
+  const tree = at(withCompleteLists(maskSecrets(cluster.spec)), specPath);
+  const { description = '' } = schemaOf(['spec', ...specPath]) ?? {};
+  const descriptionLines = description ? [`  ${description}`] : [];
 
   if (!tree) {
-    const isKubeletField = below[0] === 'kubelet' && below[1] === 'config' && below.length > 2;
+    const isKubeletField = specPath[0] === 'kubelet' && specPath[1] === 'config' && specPath.length > 2;
     const unsetText = isKubeletField
-      ? await kubeletDefault(space, cluster, path, below.slice(2))
+      ? await kubeletDefault(space, cluster, path, specPath.slice(2))
       : 'is not set, and has no default';
-    return { data: { path, set: false, description }, lines: [`${path} ${unsetText}`, ...described] };
+    return { data: { path, set: false, description }, lines: [`${path} ${unsetText}`, ...descriptionLines] };
   }
 
   const leaves = leavesOf(tree);
@@ -96,7 +96,7 @@ async function explainValue(space: Workspace, cluster: Cluster, path: string, be
   const data = { path, set: true, value, description, from: leaves.map(sourceData) };
   if (tree.kind !== 'scalar' && leaves.length > 1)
     return { data, lines: leaves.map((leaf) => `${leaf.path} = ${shown(toJson(leaf))}\n  ${words(leaf.origin)}`) };
-  return { data, lines: [`${path} = ${shown(value)}`, `  ${words((leaves[0] ?? tree).origin)}`, ...described] };
+  return { data, lines: [`${path} = ${shown(value)}`, `  ${words((leaves[0] ?? tree).origin)}`, ...descriptionLines] };
 }
 
 /** The value of a KubeletConfiguration field that the cluster file does not set. */
@@ -114,8 +114,8 @@ async function kubeletDefault(space: Workspace, unfilled: Cluster, path: string,
 }
 
 function leavesOf(tree: Tree): readonly Tree[] {
-  const below = itemsOf(tree);
-  return below.length ? below.flatMap(leavesOf) : [tree];
+  const children = itemsOf(tree);
+  return children.length ? children.flatMap(leavesOf) : [tree];
 }
 
 /** Rejects fields that no cluster file can have. */
@@ -156,9 +156,9 @@ async function explainRendered(space: Workspace, options: CommonOptions, what: r
   // The flags of the controller-manager depend on whether it gets the cluster CA key. Only an external CA lacks the key:
   // a CA that does not exist yet will be created with one.
   const store = openPkiStore(space.dir);
-  const signs = store.read('ca.crt') === undefined || store.read('ca.key') !== undefined;
+  const hasCaKey = store.read('ca.crt') === undefined || store.read('ca.key') !== undefined;
   const flag = flagText.replace(/^--?/, '').replace(/=.*$/, '');
-  const found = explainFlag(cluster, node, component, flag, context, signs);
+  const found = explainFlag(cluster, node, component, flag, context, hasCaKey);
   if (found.origin.kind === 'unknown') {
     const { hint } = found.origin;
     const what = `${component} ${cluster.version.text} has no flag --${flag}`;

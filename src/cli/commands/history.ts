@@ -13,20 +13,24 @@ export async function history(options: ReaderOptions): Promise<number> {
   const { kubeconfig } = options;
   const opened = await openCluster(options, 'keep');
   const { io, cluster } = opened;
-  const { entries, silent, unreachable } = await withRun(io, { command: 'bootstrap history' }, async (run) =>
+  const {
+    entries,
+    silent: apiError,
+    unreachable,
+  } = await withRun(io, { command: 'bootstrap history' }, async (run) =>
     kubeconfig === undefined
       ? readHistory(run, { ...opened, fallsBackToApi: true })
       : { entries: await readHistoryThroughApi(run, { ...opened, kubeconfig }), silent: undefined, unreachable: [] },
   );
 
   io.progress('');
-  if (silent !== undefined)
-    io.warn(`cannot connect to the API, so only the revisions on the nodes are shown: ${silent}`);
+  if (apiError !== undefined)
+    io.warn(`cannot connect to the API, so only the revisions on the nodes are shown: ${apiError}`);
   if (unreachable.length) io.warn(`unreachable over SSH, so their revisions are not shown: ${listed(unreachable, 9)}`);
 
   io.result({ cluster: cluster.name, changes: entries.map(entryData) }, () => {
     if (entries.length) return historyText(entries);
-    return silent === undefined ? 'no changes are recorded' : 'no revisions were found on the nodes';
+    return apiError === undefined ? 'no changes are recorded' : 'no revisions were found on the nodes';
   });
   return 0;
 }

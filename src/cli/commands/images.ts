@@ -33,14 +33,16 @@ export async function listImages(options: CommonOptions): Promise<number> {
   await unlockAddons(io, space);
   reportDiagnostics(warnings, io);
 
-  const users = groupByKey(usedImages(cluster, context, await allAddons(loaded)).map((each) => [each.image, each]));
-  const images = [...users.keys()].sort();
+  const usesByImage = groupByKey(
+    usedImages(cluster, context, await allAddons(loaded)).map((each) => [each.image, each]),
+  );
+  const images = [...usesByImage.keys()].sort();
   const bundle = cluster.bundle && existsSync(cluster.bundle.file) ? openOfflineBundle(cluster.bundle.file) : undefined;
-  const guessed = images.filter((image) => users.get(image)?.every(({ isGuessed }) => isGuessed));
+  const guessed = images.filter((image) => usesByImage.get(image)?.every(({ isGuessed }) => isGuessed));
 
   const data = images.map((image) => {
     const digest = image.split('@')[1] ?? bundle?.images.get(fullImageName(image));
-    const usedBy = [...new Set(users.get(image)?.map((use) => use.usedBy))];
+    const usedBy = [...new Set(usesByImage.get(image)?.map((use) => use.usedBy))];
     return {
       image,
       ...(digest !== undefined && { digest }),

@@ -39,12 +39,13 @@ export async function kubeconfig(options: KubeconfigOptions, name?: string): Pro
   const { io, space, loaded, rendered } = opened;
   reportDiagnostics([...loaded.warnings, ...rendered.warnings], io);
 
-  const { text, data, what, advice } = name === undefined ? forTeam(opened) : await forPerson(opened, name, options);
+  const { text, data, what, advice } =
+    name === undefined ? forOidcLogin(opened) : await forPerson(opened, name, options);
   if (merge) {
     const { file, context, next } = await mergeIntoDefault(text, io);
     io.result({ file, context, ...data }, () => `${file}: ${what}\nnext: ${next}`);
   } else if (out !== undefined) {
-    rejectOther(out, text);
+    rejectForeignFile(out, text);
     // an OIDC kubeconfig contains no secret
     if (!oidc) await keepOutOfGit(space.dir, resolve(out));
     await writeFileAtomic(resolve(out), text, oidc ? 0o644 : 0o600);
@@ -78,17 +79,17 @@ async function mergeIntoDefault(text: string, io: Io) {
   for (const warning of await mergeKubeconfig(file, added)) io.warn(warning);
 
   const files = (process.env['KUBECONFIG'] || file).split(delimiter);
-  const isRead = files.some((each) => resolve(each) === file);
-  if (!isRead) io.warn(`kubectl does not read ${file} while KUBECONFIG is set to another file`);
+  const isReadByKubectl = files.some((each) => resolve(each) === file);
+  if (!isReadByKubectl) io.warn(`kubectl does not read ${file} while KUBECONFIG is set to another file`);
 
   const context = textAt(added, 'current-context');
   const select = `kubectl config use-context ${context}`;
-  return { file, context, next: isRead ? select : `unset KUBECONFIG; ${select}` };
+  return { file, context, next: isReadByKubectl ? select : `unset KUBECONFIG; ${select}` };
 }
 
 const GOOGLE = 'https://accounts.google.com';
 
-function forTeam({ loaded: { cluster }, rendered }: RenderedCluster) {
+function forOidcLogin({ loaded: { cluster }, rendered }: RenderedCluster) {
   const issuers = cluster.access.oidc.map(({ url }) => url);
   if (!issuers.length) throw new BootstrapError('usage', '--oidc: the cluster file has no spec.access.oidc');
 
@@ -118,7 +119,7 @@ async function forPerson(
     );
 
   const authority = authorityOf(rendered.identities, 'kubernetes');
-  rejectShared(authority, cluster, rendered);
+  rejectCaSharedWithEtcd(authority, cluster, rendered);
   const pair = await issueUserCertificate(authority, name, role, {
     now: new Date(),
     validity,
@@ -143,7 +144,7 @@ async function forPerson(
  * etcd has no access control here: every client with a certificate of a trusted CA can read and delete all data.
  * @throws BootstrapError `refused` if etcd trusts the cluster CA
  */
-function rejectShared(
+function rejectCaSharedWithEtcd(
   { certificate }: Authority,
   { etcd }: Cluster,
   { identities, fileSets }: RenderedDirectory,
@@ -166,7 +167,7 @@ function rejectShared(
  * Only an earlier kubeconfig of the same user may be overwritten.
  * @throws BootstrapError `usage`
  */
-function rejectOther(out: string, text: string): void {
+function rejectForeignFile(out: string, text: string): void {
   const contextIn = (content: string) => textAt(readManifest(content), 'current-context');
   if (existsSync(out) && contextIn(readFileSync(out, 'utf8')) !== contextIn(text))
     throw new BootstrapError('usage', `${out} exists, and is not a kubeconfig of this user`, {

@@ -47,8 +47,11 @@ export async function preflight(options: OptionsOf<typeof PREFLIGHT_OPTIONS>): P
   return errors ? EXIT_STATUS.difference : 0;
 }
 
+/** Columns before the text of a finding, where its severity is printed. */
+const INDENT = 9;
+
 const findingLines = (found: readonly PreflightFinding[], io: Io): readonly string[] =>
   mergeFindings(found).flatMap(({ node, severity, what, hint, fix }) => [
-    ...severityLines(severity, `${node}: ${what}`, io, 9),
-    ...wrap(`${fix ? '* ' : ''}${hint}`, io, ' '.repeat(9)).map(io.color.dim),
+    ...severityLines(severity, `${node}: ${what}`, io, INDENT),
+    ...wrap(`${fix ? '* ' : ''}${hint}`, io, ' '.repeat(INDENT)).map(io.color.dim),
   ]);

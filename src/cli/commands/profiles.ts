@@ -12,7 +12,7 @@ import { workspace } from '../workspace.ts';
 export function listProfiles(options: CommonOptions): number {
   const io = processIo(options);
   const { profileFolders } = workspace(options);
-  const listed = profileNames(profileFolders).map((name) => described(name, profileFolders));
+  const listed = profileNames(profileFolders).map((name) => describeProfile(name, profileFolders));
   const data = listed.map(({ diagnostics, ...profile }) => ({
     ...profile,
     ...(diagnostics.length > 0 && { faults: diagnostics.map(diagnosticData) }),
@@ -27,7 +27,7 @@ export function listProfiles(options: CommonOptions): number {
   return 0;
 }
 
-function described(name: string, folders: readonly ProfileFolder[]) {
+function describeProfile(name: string, folders: readonly ProfileFolder[]) {
   try {
     const { description, file } = readProfile(name, folders);
     return { name, description, file, diagnostics: [] };

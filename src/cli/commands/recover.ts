@@ -37,7 +37,7 @@ export async function recover(options: RecoverOptions): Promise<number> {
   const io = processIo(options);
   const space = workspace(options);
   checkSshOptions(options);
-  if (options.dryRun) return prove(io, space, options);
+  if (options.dryRun) return verifyBackup(io, space, options);
 
   // the cluster directory is lost too: restore it from the bucket first
   if (from !== undefined && isS3Url(from) && !existsSync(space.clusterFile)) {
@@ -67,9 +67,9 @@ export async function recover(options: RecoverOptions): Promise<number> {
       ...request,
       from,
       tell: (state, move) => io.note((move ? moveLines(state, move) : stateLines(state)).join('\n')),
-      confirmStart: (late) =>
+      confirmStart: (withoutManifest) =>
         ask(
-          `The etcd manifest is missing on ${listed(late)}, but the data exists. The manifest will be restored, which starts etcd.`,
+          `The etcd manifest is missing on ${listed(withoutManifest)}, but the data exists. The manifest will be restored, which starts etcd.`,
         ),
       confirmFinish: () =>
         ask('The restored data is in place, and later writes are kept. The control plane is started if necessary.'),
@@ -96,7 +96,7 @@ async function restoreDirectory(run: Run, space: Workspace, url: string): Promis
 }
 
 /** `--dry-run`: checks a backup without any machine. */
-async function prove(io: Io, space: Workspace, options: RecoverOptions): Promise<number> {
+async function verifyBackup(io: Io, space: Workspace, options: RecoverOptions): Promise<number> {
   const { from } = options;
   if (from === undefined)
     throw new BootstrapError('usage', '--dry-run checks a backup, and needs --from', {
@@ -104,10 +104,10 @@ async function prove(io: Io, space: Workspace, options: RecoverOptions): Promise
     });
 
   // `opener` opens the copy of the cluster directory that is downloaded with a backup
-  const at = (dir: string) => ({ ...options, dir, file: undefined });
+  const optionsFor = (dir: string) => ({ ...options, dir, file: undefined });
   const opener = {
-    workspace: (dir: string) => selectIdentities(io, workspace({ ...at(dir), profile: [] })),
-    cluster: (dir: string) => openCluster(at(dir)),
+    workspace: (dir: string) => selectIdentities(io, workspace({ ...optionsFor(dir), profile: [] })),
+    cluster: (dir: string) => openCluster(optionsFor(dir)),
   };
   const opened = isS3Url(from) && !existsSync(space.clusterFile) ? undefined : await openCluster(options, 'keep');
   const backups = await withRun(io, { command: COMMAND }, async (run): Promise<readonly ProvenBackup[]> => {

@@ -64,7 +64,7 @@ async function renderText(result: Rendered, dryRun: boolean, io: Io): Promise<re
  * When a change of a node's served pod list takes effect. A kubelet's configuration contains the URL only while the node has such
  * a list, so creating or removing the list also needs new files on the node.
  */
-const WHEN = {
+const TAKES_EFFECT = {
   create: 'when the kubelet runs with its files from nodes/ or user-data',
   change: 'when the kubelet next loads its URL',
   remove: 'when you have copied its files from nodes/ and restarted the kubelet',
@@ -78,6 +78,6 @@ function describePublished(
   if (!outdated.length) return [`${folder}/: no changes for kubelets`];
   return [
     `${folder}/: ${dryRun ? 'would update' : 'updated'} ${outdated.join(', ')}`,
-    ...changes.map((change) => `  ${change.node}: ${describePodChanges(change)}, ${WHEN[change.kind]}`),
+    ...changes.map((change) => `  ${change.node}: ${describePodChanges(change)}, ${TAKES_EFFECT[change.kind]}`),
   ];
 }

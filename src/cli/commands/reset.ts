@@ -36,8 +36,8 @@ export async function reset(options: ResetOptions): Promise<number> {
   if (!dryRun) rejectIfCannotAsk(io, consent);
   await awaitNewMachines({ io, cluster: { ...cluster, controlPlaneNodes: [], workers: targets } }, options, []);
 
-  const run = { command: 'bootstrap reset', locked: dryRun ? undefined : space };
-  const result = await withRun(io, run, (begun) =>
+  const runOptions = { command: 'bootstrap reset', locked: dryRun ? undefined : space };
+  const result = await withRun(io, runOptions, (begun) =>
     resetNodes(begun, {
       space,
       loaded,
@@ -87,7 +87,7 @@ function printResult(
 function noteWhatRemains({ found }: ResetResult, isAll: boolean, { io, space, cluster }: OpenedCluster): void {
   const stillInFile = allNodes(cluster).filter(({ name }) => found.has(name));
   if (isAll) {
-    if (stillInFile.length) io.note(wrap(AFTER_ALL, io).join('\n'));
+    if (stillInFile.length) io.note(wrap(NOTE_AFTER_FULL_RESET, io).join('\n'));
     return;
   }
 
@@ -95,7 +95,7 @@ function noteWhatRemains({ found }: ResetResult, isAll: boolean, { io, space, cl
     io.note(`${name} is still in ${space.show(space.clusterFile)}: \`bootstrap apply\` would make it a node again`);
 }
 
-const AFTER_ALL =
+const NOTE_AFTER_FULL_RESET =
   'The machines keep their packages, images, volumes and etcd snapshots, and until they restart, the iptables rules of Services. The cluster directory is unchanged: `bootstrap apply` creates a new cluster with the same CAs, so existing kubeconfigs work there too.';
 
 /** @throws BootstrapError `usage` if the options select no machine, or contradict each other */
@@ -135,12 +135,12 @@ async function askForName(name: string, keepData: boolean): Promise<void> {
 
 /** What a reset would remove. */
 export function resetText({ found, unreachable, unmanaged }: ResetResult, keepData: boolean, io: TextOptions): string {
-  const kept = (names: readonly string[], why: string) =>
+  const notResetLines = (names: readonly string[], why: string) =>
     names.length ? wrap(`not reset, because ${why}: ${names.join(', ')}`, io) : [];
   return [
     ...[...found].map(([name, each]) => foundText(name, each, keepData, io)),
-    ...kept([...unreachable.keys()], 'they are unreachable'),
-    ...kept(unmanaged, 'they are not in the cluster file'),
+    ...notResetLines([...unreachable.keys()], 'they are unreachable'),
+    ...notResetLines(unmanaged, 'they are not in the cluster file'),
   ].join('\n');
 }
 

@@ -24,9 +24,9 @@ export async function listTemplates(options: CommonOptions): Promise<number> {
   reportDiagnostics(asWarnings(diagnostics), io);
 
   const data = all.map((name) => {
-    const { builtin, own } = versionsOf(name);
-    const { source, file } = own.at(-1) ?? builtin;
-    return { name: `${name}.hbs`, source, file, replaces: own.slice(0, -1).map((each) => each.file) };
+    const { builtin, own: overrides } = versionsOf(name);
+    const { source, file } = overrides.at(-1) ?? builtin;
+    return { name: `${name}.hbs`, source, file, replaces: overrides.slice(0, -1).map((each) => each.file) };
   });
   const rows = data.map(({ name, source, file, replaces }) => [
     name,
@@ -47,18 +47,18 @@ export async function showTemplate(options: CommonOptions, given = ''): Promise<
   const errors = diagnostics.filter(({ severity, at }) => severity === 'error' && at?.origin.kind === 'profile');
   reportDiagnostics(asWarnings(errors), io);
 
-  const { builtin, own } = versionsOf(name);
+  const { builtin, own: overrides } = versionsOf(name);
   // skip empty files: in `templates show NAME > templates/NAME`, the shell has already created one
-  const { source, file, read } = own.findLast((each) => each.read() !== '') ?? builtin;
+  const { source, file, read } = overrides.findLast((each) => each.read() !== '') ?? builtin;
 
   const { parseTemplate } = await import('../../render/template/compile.ts');
-  const ofView: string[] = [];
+  const viewNames: string[] = [];
   if (isBuiltin(name)) {
-    ofView.push(...parseTemplate(builtin.file, builtin.read(), templateKindOf(name)).names);
-    if (loaded) ofView.push(...namesInView(name, loaded));
+    viewNames.push(...parseTemplate(builtin.file, builtin.read(), templateKindOf(name)).names);
+    if (loaded) viewNames.push(...namesInView(name, loaded));
   }
   const values = loaded ? valueNames(loaded.cluster) : [];
-  const names = [...new Set([...ofView.sort(), ...sharedNamesOf(name), ...values])];
+  const names = [...new Set([...viewNames.sort(), ...sharedNamesOf(name), ...values])];
 
   const text = source === 'cluster' ? read() : withOrigin(source, read());
   io.result({ name: `${name}.hbs`, source, file, names, text }, () => text.replace(/\n$/, ''));

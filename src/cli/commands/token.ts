@@ -15,7 +15,7 @@ type TokenCreateOptions = OptionsOf<typeof TOKEN_CREATE_OPTIONS>;
 
 /** `token create`: creates a bootstrap token and prints the `kubeadm join` command. */
 export function tokenCreate(options: TokenCreateOptions): Promise<number> {
-  return connected(options, async (api, opened, io) => {
+  return withClusterApi(options, async (api, opened, io) => {
     const { cluster, rendered } = opened;
     const settings = {
       ttl: parseTime('--ttl', options.ttl ?? '24h') / 1000,
@@ -24,8 +24,8 @@ export function tokenCreate(options: TokenCreateOptions): Promise<number> {
       random: randomBytes,
     };
 
-    const record = await beginApiChange(api, opened);
-    const created = await record(() => createToken(api, settings));
+    const withHistoryEntry = await beginApiChange(api, opened);
+    const created = await withHistoryEntry(() => createToken(api, settings));
     const hashes = caHashes(authorityOf(rendered.identities, 'kubernetes').bundle);
     const command = joinCommand(cluster, created.token, hashes);
     const { id, token, expires } = created;
@@ -44,7 +44,7 @@ export function tokenCreate(options: TokenCreateOptions): Promise<number> {
 
 /** `token list`: lists the bootstrap tokens without their secrets. */
 export function tokenList(options: CommonOptions): Promise<number> {
-  return connected(options, async (api, _opened, io) => {
+  return withClusterApi(options, async (api, _opened, io) => {
     const tokens = await listTokens(api);
 
     const data = tokens.map(({ expires, ...token }) => ({ ...token, expires }));
@@ -62,11 +62,11 @@ export function tokenList(options: CommonOptions): Promise<number> {
 
 /** `token delete ID`: deletes a bootstrap token; accepts the full token too. */
 export function tokenDelete(options: CommonOptions, token = ''): Promise<number> {
-  return connected(options, async (api, opened, io) => {
-    const record = await beginApiChange(api, opened);
+  return withClusterApi(options, async (api, opened, io) => {
+    const withHistoryEntry = await beginApiChange(api, opened);
     const found = (await listTokens(api)).find(({ id }) => token.startsWith(id));
     // the history gets only the ID of the token, its first six characters, and not the secret
-    const id = await record(() => deleteToken(api, token), { command: `token delete ${token.slice(0, 6)}` });
+    const id = await withHistoryEntry(() => deleteToken(api, token), { command: `token delete ${token.slice(0, 6)}` });
 
     const workerGroup = found && workerGroupOf(found);
     const warning = workerGroup && revokedText(workerGroup);
@@ -82,7 +82,7 @@ const revokedText = (group: string): string =>
 type Work = (api: ApiClient, opened: ConnectedCluster, io: Io) => Promise<number>;
 
 /** Connects to the API of the cluster. */
-async function connected(options: CommonOptions, work: Work): Promise<number> {
+async function withClusterApi(options: CommonOptions, work: Work): Promise<number> {
   const { io, ...directory } = await openCluster(options, 'keep');
   return withRun(io, { command: 'bootstrap token' }, (run) =>
     withApi(run, directory, (api, opened) => work(api, opened, io)),

@@ -52,11 +52,12 @@ export async function upgrade(given: UpgradeOptions): Promise<number> {
 
 async function upgradeToVersion(to: string, options: UpgradeOptions): Promise<number> {
   const { io, space, cluster } = await openCluster(options);
-  const way = announcedWay(io, cluster, to);
-  const renewal = renewalOfFirstStep(space, cluster, way);
-  if (way.length > 1) io.note(`upgrading one minor version at a time: ${[cluster.version.text, ...way].join(', ')}`);
+  const versions = planAndAnnounceVersions(io, cluster, to);
+  const renewal = renewalOfFirstStep(space, cluster, versions);
+  if (versions.length > 1)
+    io.note(`upgrading one minor version at a time: ${[cluster.version.text, ...versions].join(', ')}`);
 
-  const request = { space, cluster, way, renewal, options };
+  const request = { space, cluster, way: versions, renewal, options };
   const takeStep = (step: UpgradeStep) =>
     changeFile(
       { ...options, renewal: step.renewal, tasks: step.tasks, isStep: !step.isLast },
@@ -69,10 +70,10 @@ async function upgradeToVersion(to: string, options: UpgradeOptions): Promise<nu
   const { status, isComplete } = await upgradeCluster(request, takeStep);
   if (!isComplete) return status;
 
-  const { cluster: now } = await openCluster(options);
-  if (now.upgradedFrom)
+  const { cluster: upgraded } = await openCluster(options);
+  if (upgraded.upgradedFrom)
     io.note(
-      `\`bootstrap upgrade --undo\` returns to ${now.upgradedFrom.text}; \`bootstrap upgrade --finish\` completes the upgrade`,
+      `\`bootstrap upgrade --undo\` returns to ${upgraded.upgradedFrom.text}; \`bootstrap upgrade --finish\` completes the upgrade`,
     );
   return status;
 }
@@ -103,7 +104,7 @@ async function undo(options: UpgradeOptions): Promise<number> {
  * The versions to upgrade through, ending with `--to`; also prints notes about that target.
  * `--to 1.34` means the newest known patch, unless the cluster already runs a newer one.
  */
-function announcedWay(io: Io, cluster: Cluster, to: string): readonly string[] {
+function planAndAnnounceVersions(io: Io, cluster: Cluster, to: string): readonly string[] {
   const { version } = cluster;
   const isKept = to.replace(/^v/, '') === `1.${version.minor}` && isNewerThanKnown(version);
   if (isKept)
@@ -111,9 +112,9 @@ function announcedWay(io: Io, cluster: Cluster, to: string): readonly string[] {
       `keeping ${version.text}, which is newer than the patches that this version of bootstrap knows; pass a full version, or update bootstrap`,
     );
 
-  const way = wayTo(cluster, isKept ? version.text : to);
-  noteEndOfLife(io, way.at(-1) ?? to);
-  return way;
+  const versions = wayTo(cluster, isKept ? version.text : to);
+  noteEndOfLife(io, versions.at(-1) ?? to);
+  return versions;
 }
 
 function noteEndOfLife(io: Io, version: string): void {
@@ -124,7 +125,7 @@ function noteEndOfLife(io: Io, version: string): void {
 async function rehearse(options: UpgradeOptions): Promise<number> {
   if (options.to === undefined) throw new BootstrapError('usage', '--rehearse needs --to VERSION');
   const { io, space, cluster } = await openCluster(options);
-  const [to = '', later] = announcedWay(io, cluster, options.to);
+  const [to = '', nextVersion] = planAndAnnounceVersions(io, cluster, options.to);
 
   // `false`: the new version does not emulate the current one, as after `--finish`
   const { loaded } = await checkChange(space, options, (input) => upgradeTo(input, to, false));
@@ -132,7 +133,7 @@ async function rehearse(options: UpgradeOptions): Promise<number> {
   const found = await withRun(io, { command: 'bootstrap upgrade' }, (run) => rehearseUpgrade(run, { space, loaded }));
 
   const passed = found.checks.every(({ problems }) => !problems.length);
-  const notShown = later ? [...found.notShown, `the steps after ${to}`] : found.notShown;
+  const notShown = nextVersion ? [...found.notShown, `the steps after ${to}`] : found.notShown;
   io.result({ kubernetesVersion: to, passed, ...found, notShown }, () => [
     `Kubernetes ${to} on a new snapshot, on ${found.node}:`,
     ...found.checks.flatMap(({ text, problems }) => [

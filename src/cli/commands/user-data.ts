@@ -35,8 +35,8 @@ const COMMAND = 'bootstrap user-data';
 
 /** `user-data`: writes user-data for the first boot of each machine. */
 export async function userData(given: UserDataOptions): Promise<number> {
-  const own = given.merge === undefined ? undefined : readOwnFile(given.merge);
-  const settings = settingsOf(given, own);
+  const mergedFile = given.merge === undefined ? undefined : readOwnFile(given.merge);
+  const settings = settingsOf(given, mergedFile);
 
   const options = given.workers === undefined ? given : withGroup(given, given.workers);
   const opened = await openCluster({ ...options, onlyWorkers: options.node?.length ? options.node : undefined });
@@ -117,12 +117,12 @@ function readOwnFile(file: string): Own {
 }
 
 /** @throws BootstrapError `usage` if options cannot be used together */
-function settingsOf(options: UserDataOptions, own: Own | undefined): UserDataSettings {
+function settingsOf(options: UserDataOptions, mergedFile: Own | undefined): UserDataSettings {
   const { format, provider, compress, secrets, url, workers } = options;
   const layout = (['readable', 'packed'] as const).find((name) => options[name]);
 
   checkUrl(options);
-  if (own) requireCloudConfig('--merge', options);
+  if (mergedFile) requireCloudConfig('--merge', options);
   if (layout) requireCloudConfig(`--${layout}`, options);
   if (format === 'tar' && provider !== 'none')
     reject(`--provider ${provider} cannot be used with --format tar`, 'remove one of them');
@@ -136,7 +136,7 @@ function settingsOf(options: UserDataOptions, own: Own | undefined): UserDataSet
     provider,
     compress,
     secrets: secrets === 'fetch' ? { kind: 'fetch', url: url ?? '' } : { kind: secrets },
-    own,
+    own: mergedFile,
     layout,
     distribution: options.distribution,
     required: options.require?.map(partNamed) ?? [],

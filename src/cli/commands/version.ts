@@ -9,7 +9,7 @@ import { list } from '../output/format.ts';
 import { packageVersion, VERSION_FILE } from '../workspace.ts';
 
 /** Versions of kubeadm's configuration that `init --from-kubeadm` reads. */
-const KUBEADM = ['v1beta2', 'v1beta3', 'v1beta4'];
+const KUBEADM_API_VERSIONS = ['v1beta2', 'v1beta3', 'v1beta4'];
 
 /** `version`: prints the version and what it supports, and warns if a newer version last changed the cluster. */
 export function version(options: CommonOptions): number {
@@ -22,7 +22,7 @@ export function version(options: CommonOptions): number {
     kubernetes,
     defaultKubernetesVersion: DEFAULT_VERSION,
     clusterFile: ['bootstrap/v1alpha1'],
-    kubeadm: KUBEADM,
+    kubeadm: KUBEADM_API_VERSIONS,
     changedBy,
   };
 
@@ -31,7 +31,7 @@ export function version(options: CommonOptions): number {
       ['bootstrap', own],
       ['Kubernetes', `${kubernetes.join(', ')} (default: ${DEFAULT_VERSION})`],
       ['Cluster file', data.clusterFile.join(', ')],
-      ['kubeadm configuration', KUBEADM.join(', ')],
+      ['kubeadm configuration', KUBEADM_API_VERSIONS.join(', ')],
     ]),
   );
 

@@ -2,14 +2,14 @@ import type { CliCommand } from '../command-parts.ts';
 import type { OptionTable } from '../option-table.ts';
 import { FILE_CHANGE, nodeOption } from '../shared-options.ts';
 
-const NODE = 'only on this node (repeatable)';
-const NAME = 'pod name, as in `pods list`';
-const NAME_OR_SOURCE = `${NAME}, or the source of an entry in spec.staticPods`;
+const NODE_HELP = 'only on this node (repeatable)';
+const NAME_HELP = 'pod name, as in `pods list`';
+const NAME_OR_SOURCE_HELP = `${NAME_HELP}, or the source of an entry in spec.staticPods`;
 
-const ON_NODES = nodeOption(NODE);
+const ON_NODES = nodeOption(NODE_HELP);
 
 export const PODS_LOGS_OPTIONS = {
-  ...nodeOption(NODE),
+  ...nodeOption(NODE_HELP),
   '-c, --container <name>': 'only this container',
   '--tail <lines>': 'number of lines for each container',
   '--previous': 'logs of the previous run, before the last restart',
@@ -33,7 +33,7 @@ const PODS_REMOVE_OPTIONS = {
 } as const satisfies OptionTable;
 
 const STOP_OR_START = {
-  ...nodeOption(NODE),
+  ...nodeOption(NODE_HELP),
   ...FILE_CHANGE,
 } as const satisfies OptionTable;
 
@@ -47,13 +47,13 @@ export function podsCommand(root: CliCommand): void {
 
   pods
     .forCluster('show', 'show the manifest, containers and mirror pod of a pod', ON_NODES)
-    .argument('<name>', NAME)
+    .argument('<name>', NAME_HELP)
     .runs(async () => (await import('../commands/pods/list.ts')).showPod)
     .examples('bootstrap pods show static-web', 'bootstrap pods show default/static-web --node cp1');
 
   pods
     .forCluster('logs', 'print the logs of its containers, read from the nodes', PODS_LOGS_OPTIONS)
-    .argument('<name>', NAME)
+    .argument('<name>', NAME_HELP)
     .runs(async () => (await import('../commands/pods/logs.ts')).logs)
     .examples('bootstrap pods logs static-web', 'bootstrap pods logs static-web --node cp1 --previous --tail 50');
 
@@ -65,19 +65,19 @@ export function podsCommand(root: CliCommand): void {
 
   pods
     .forCluster('remove', 'remove a pod from the cluster file and the nodes', PODS_REMOVE_OPTIONS)
-    .argument('<name>', NAME_OR_SOURCE)
+    .argument('<name>', NAME_OR_SOURCE_HELP)
     .runs(async () => (await import('../commands/pods/change.ts')).remove)
     .examples('bootstrap pods remove static-web', 'bootstrap pods remove static-web --node cp2');
 
   pods
     .forCluster('stop', 'stop a pod, but keep it in the cluster file', STOP_OR_START)
-    .argument('<name>', NAME_OR_SOURCE)
+    .argument('<name>', NAME_OR_SOURCE_HELP)
     .runs(async () => (await import('../commands/pods/change.ts')).stop)
     .examples('bootstrap pods stop static-web', 'bootstrap pods stop static-web --node cp2 --yes');
 
   pods
     .forCluster('start', 'start a stopped pod', STOP_OR_START)
-    .argument('<name>', NAME_OR_SOURCE)
+    .argument('<name>', NAME_OR_SOURCE_HELP)
     .runs(async () => (await import('../commands/pods/change.ts')).start)
     .examples('bootstrap pods start static-web', 'bootstrap pods start static-web --node cp2');
 }

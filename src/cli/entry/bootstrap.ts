@@ -6,7 +6,7 @@ import { endOnClosedStreams } from '../streams.ts';
 import { cacheName, loadScript, tuneV8 } from './load-program.ts';
 
 const argv = process.argv.slice(2);
-const help = readyHelp();
+const help = prebuiltHelp();
 if (help === undefined) {
   const main = join(__dirname, 'main.cjs');
   if (hasAsset(main)) {
@@ -27,7 +27,7 @@ if (help === undefined) {
 }
 
 /** The help text generated at build time, if only help was requested and the terminal is wide enough for it. */
-function readyHelp(): string | undefined {
+function prebuiltHelp(): string | undefined {
   const last = argv.at(-1);
   const words = argv.slice(0, -1);
   const asked = last === undefined || last === '--help' || last === '-h';

@@ -3,7 +3,7 @@ import { basename, delimiter, join, relative, resolve } from 'node:path';
 import { isSea } from 'node:sea';
 import { shellQuoted } from '../../util/posix-quote.ts';
 
-type Place = Pick<NodeJS.Process, 'argv' | 'env'>;
+type ProcessInfo = Pick<NodeJS.Process, 'argv' | 'env'>;
 
 /** The words that start this program from any directory, for units and crontabs. */
 export function ownProgram(): readonly [string, ...string[]] {
@@ -11,7 +11,7 @@ export function ownProgram(): readonly [string, ...string[]] {
 }
 
 /** The command with which the user started this program, so that suggested commands can be copied. */
-export function startedAs({ argv: [, script = ''], env }: Place): string {
+export function startedAs({ argv: [, script = ''], env }: ProcessInfo): string {
   if (isSea()) return shellQuoted(script);
   const program = realPath(script);
   // not started from the built package

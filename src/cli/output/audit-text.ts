@@ -33,11 +33,11 @@ const isProblem = ({ verdict }: AuditLine) => verdict === 'fail' || verdict === 
 
 /**
  * All checks that do not pass; with `verbose` all checks.
- * @param nodes how many nodes were checked
+ * @param nodeCount how many nodes were checked
  */
 export function auditText(
   lines: readonly AuditLine[],
-  nodes: number,
+  nodeCount: number,
   profiles: readonly string[],
   io: TextOptions,
 ): string {
@@ -47,7 +47,7 @@ export function auditText(
   const output = ordered.map((line) => checkText(line, lines, io));
   if (output.length) output.push('');
 
-  output.push(...wrap(`${CIS_BENCHMARK}, ${count(nodes, 'node')}: ${summary(lines)}`, io.columns));
+  output.push(...wrap(`${CIS_BENCHMARK}, ${count(nodeCount, 'node')}: ${summary(lines)}`, io.columns));
   if (!profiles.includes('hardened') && lines.some(isFailure)) {
     const withHardened = [...profiles, 'hardened'].join(',');
     output.push(
@@ -106,10 +106,11 @@ export function junitText(lines: readonly AuditLine[]): string {
   const names = [...new Set(lines.flatMap(({ nodes }) => nodes))];
   const suites = names.flatMap((node) => {
     const cases = lines.filter(({ nodes }) => nodes.includes(node));
-    const number = (verdicts: readonly Verdict[]) => cases.filter(({ verdict }) => verdicts.includes(verdict)).length;
-    const skipped = number(['warn', 'review', 'none']);
+    const countWith = (verdicts: readonly Verdict[]) =>
+      cases.filter(({ verdict }) => verdicts.includes(verdict)).length;
+    const skipped = countWith(['warn', 'review', 'none']);
     return [
-      `  <testsuite name="${escapeXml(node)}" tests="${cases.length}" failures="${number(['fail'])}" errors="0" skipped="${skipped}">`,
+      `  <testsuite name="${escapeXml(node)}" tests="${cases.length}" failures="${countWith(['fail'])}" errors="0" skipped="${skipped}">`,
       ...cases.map((line) => `    ${caseOf(line)}`),
       '  </testsuite>',
     ];
@@ -139,11 +140,11 @@ const escapeXml = (text: string) => text.replace(/[&<>"]/g, (char) => ENTITIES[c
 /** SARIF 2.1.0: all checks that do not pass, each at the line of the setting that causes it, or else at the cluster file. */
 export function sarifText(lines: readonly AuditLine[], { clusterFile, show, profileFolders }: Workspace): string {
   // The last profile folder is the built-in one. Its files are not the user's, so their findings point to the cluster file.
-  const builtin = profileFolders.at(-1)?.shown ?? '';
+  const builtinFolder = profileFolders.at(-1)?.shown ?? '';
   const results = lines.filter(isProblem).map(({ check, verdict, found, nodes, at, remedy }) => {
     const written = at && 'place' in at.origin ? at.origin.place : undefined;
-    const isOwn = written && !written.file.startsWith(`${builtin}/`);
-    const place = isOwn ? written : { file: show(clusterFile), line: 1, column: 1 };
+    const isInUserFile = written && !written.file.startsWith(`${builtinFolder}/`);
+    const place = isInUserFile ? written : { file: show(clusterFile), line: 1, column: 1 };
     const region = { startLine: place.line, startColumn: place.column };
     return {
       ruleId: check.id,

@@ -5,7 +5,7 @@ import type { TextOptions } from '../io.ts';
 import { printable, wrap } from './format.ts';
 
 const LABEL = 'endpoint ';
-const BELOW = ' '.repeat(LABEL.length);
+const INDENT = ' '.repeat(LABEL.length);
 
 /**
  * Old endpoints that are still in the certificates, their clients, and what to do about them.
@@ -19,22 +19,22 @@ export function endpointLines(
   if (!report) return [];
 
   const labelled = (texts: readonly string[]) => texts.flatMap((text) => wrap(printable(text), io, LABEL));
-  const indented = (texts: readonly string[]) => texts.flatMap((text) => wrap(printable(text), io, BELOW));
+  const indented = (texts: readonly string[]) => texts.flatMap((text) => wrap(printable(text), io, INDENT));
 
   const unused = report.isApiDown ? '' : '; no known kubelet uses it';
-  const gone = report.gone.map(
+  const removedTexts = report.gone.map(
     ({ name, controlPlane }) => `${name} is removed from the certificates of ${listed(controlPlane, 6)}${unused}`,
   );
-  const former = report.former.map(
+  const keptTexts = report.former.map(
     (each) => `${each.endpoint} stays in the certificates (current: ${report.current}): ${usersOf(each)}`,
   );
-  if (!former.length) return labelled(gone);
+  if (!keptTexts.length) return labelled(removedTexts);
 
   const workers = new Set(report.former.flatMap((each) => each.workers));
   const unmanaged = [...workers].filter((node) => !managed.includes(node));
-  const lines = [...labelled(former), ...indented(unknownClientLines(report))];
+  const lines = [...labelled(keptTexts), ...indented(unknownClientLines(report))];
   if (unmanaged.length) lines.push(...switchCommands(unmanaged, report.current, io.columns));
-  return [...lines, ...indented([dropAdvice(report.former)]), ...labelled(gone)];
+  return [...lines, ...indented([dropAdvice(report.former)]), ...labelled(removedTexts)];
 }
 
 function usersOf({ workers, objects }: FormerUse): string {
@@ -61,7 +61,7 @@ function unknownClientLines({ unknownWorkers, skippedWorkers, isApiDown }: Endpo
 function switchCommands(workers: readonly string[], current: string, columns: number): readonly string[] {
   const names = workers.length > 1 ? 'these workers' : workers.join();
   return [
-    ...wrap(`To switch ${names} to ${current} without restarting pods:`, columns, BELOW),
+    ...wrap(`To switch ${names} to ${current} without restarting pods:`, columns, INDENT),
     `    new=https://${current}`,
     `    for node in ${printable(workers.map(shellQuoted).join(' '))}; do ssh root@$node "`,
     '      curl -sSo /dev/null --cacert /etc/kubernetes/pki/ca.crt $new/readyz &&',

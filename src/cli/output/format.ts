@@ -54,7 +54,7 @@ export function machinesIn(controlPlane: number, workers: number, separator = ',
 }
 
 /** Commands without a cluster directory, and help. */
-const ANYWHERE = /^bootstrap (?:completion|config schema|help|templates show)\b| --help\b/;
+const NEEDS_NO_CLUSTER = /^bootstrap (?:completion|config schema|help|templates show)\b| --help\b/;
 
 /** Commands that do not read the cluster file. */
 const ONLY_DIRECTORY = /^bootstrap (?:serve|version|pki credential)\b/;
@@ -74,7 +74,7 @@ export function withClusterFlags(text: string, flags = ''): string {
 
   return text.replaceAll(QUOTED_COMMAND, (quoted, line: string, command: string) => {
     const selectsCluster = / (?:--dir|-d|--file|-f)\b/.test(command);
-    if (ANYWHERE.test(command) || selectsCluster) return quoted;
+    if (NEEDS_NO_CLUSTER.test(command) || selectsCluster) return quoted;
 
     const needed = flags.replaceAll(FILE_OR_PROFILE, (flag, option: string, value: string) =>
       needsOption(command, option, value) ? flag : '',
@@ -94,10 +94,10 @@ function needsOption(command: string, option: string, value: string): boolean {
 }
 
 /** The start of a list of commands without backticks. */
-const LISTED = /^next\b/im;
+const NEXT_HEADING = /^next\b/im;
 
 /** A command that is indented or follows a label. Only known commands match, because prose can begin with "bootstrap token". */
-const INDENTED =
+const INDENTED_COMMAND =
   /^( +(?:\d+\. +|\$ |sudo )?|[\w ]+: {2,})bootstrap (?=(?:apply|certs|etcd|nodes|plan|render|status|user-data)\b)/gm;
 
 /**
@@ -113,10 +113,13 @@ export function advisedAs(text: string, program: string): string {
   );
 
   // commands below "Next"
-  const listStart = LISTED.exec(quoted)?.index ?? quoted.length;
+  const listStart = NEXT_HEADING.exec(quoted)?.index ?? quoted.length;
   const listed = quoted.slice(listStart).replaceAll(/(?<= {2}|: |sudo )bootstrap (?=[a-z-])/g, () => `${program} `);
 
-  return (quoted.slice(0, listStart) + listed).replaceAll(INDENTED, (_, indent: string) => `${indent}${program} `);
+  return (quoted.slice(0, listStart) + listed).replaceAll(
+    INDENTED_COMMAND,
+    (_, indent: string) => `${indent}${program} `,
+  );
 }
 
 /** A path for messages: relative to the current directory if that is short. */
@@ -258,9 +261,9 @@ export function reportError(error: BootstrapError, io: Io): void {
 /** Prints the error as data for `-o json` and `-o yaml`, so that scripts always find data on stdout. */
 export function reportErrorData(error: unknown, io: Io): void {
   if (!io.isData) return;
-  const { code, message, diagnostics, ...known } =
+  const { code, message, diagnostics, ...details } =
     error instanceof BootstrapError ? error : new BootstrapError('internal', String(error));
-  const hint = withSlowHint(known.timedOut, known.hint);
+  const hint = withSlowHint(details.timedOut, details.hint);
   const data: Json = {
     code,
     message,

@@ -22,8 +22,8 @@ export function nodeSections(nodes: readonly NodePlan[], isThroughApi: boolean, 
   const keyOf = (node: NodePlan) => JSON.stringify([revisionText(node, isThroughApi), ...shownParts(node, io.verbose)]);
   const groups = groupByKey(nodes.map((node) => [keyOf(node), node]));
   // a diff is printed only once; later sections refer to the node that has shown it
-  const shown = new Map<string, string>();
-  return [...groups.values()].map((group) => section(group, isThroughApi, shown, io).join('\n'));
+  const firstNodeByDiff = new Map<string, string>();
+  return [...groups.values()].map((group) => section(group, isThroughApi, firstNodeByDiff, io).join('\n'));
 }
 
 /** Everything that the section of a node shows, to find nodes with the same changes. */
@@ -43,7 +43,12 @@ function revisionText(plan: NodePlan, isThroughApi: boolean): string {
   return `revision ${currentRevision}${nodeChanges(plan) ? ' → new' : ', nothing to change'}`;
 }
 
-function section(group: readonly NodePlan[], isThroughApi: boolean, shown: Map<string, string>, io: TextOptions) {
+function section(
+  group: readonly NodePlan[],
+  isThroughApi: boolean,
+  firstNodeByDiff: Map<string, string>,
+  io: TextOptions,
+) {
   const [plan] = group;
   if (!plan) return [];
 
@@ -61,7 +66,7 @@ function section(group: readonly NodePlan[], isThroughApi: boolean, shown: Map<s
     ...driftTexts(plan, io.verbose).flatMap(warn),
     ...unmanagedTexts(plan).flatMap(warn),
     ...newFileCountLines(counted, group.length > 1, io),
-    ...listed.flatMap((change) => fileLines(group, plan, change, shown, io)),
+    ...listed.flatMap((change) => fileLines(group, plan, change, firstNodeByDiff, io)),
     ...restartTexts(plan).flatMap(say),
   ];
 }
@@ -120,7 +125,7 @@ function fileLines(
   group: readonly NodePlan[],
   { node, pods }: NodePlan,
   change: FileChange,
-  shown: Map<string, string>,
+  firstNodeByDiff: Map<string, string>,
   io: TextOptions,
 ): readonly string[] {
   const { color, verbose = false } = io;
@@ -128,17 +133,17 @@ function fileLines(
   const words = [...text.words];
   const details: string[] = [];
 
-  const prints = text.opaque && hasFingerprint(change) ? fingerprintWords(change.path, group) : [];
-  if (prints.length === 1) words[0] += ` ${prints[0]}`;
-  if (prints.length > 1) {
+  const fingerprintTexts = text.opaque && hasFingerprint(change) ? fingerprintWords(change.path, group) : [];
+  if (fingerprintTexts.length === 1) words[0] += ` ${fingerprintTexts[0]}`;
+  if (fingerprintTexts.length > 1) {
     words[0] += ', different on each node';
-    if (verbose) details.push(...prints);
+    if (verbose) details.push(...fingerprintTexts);
   }
 
   if (text.below.length) {
-    const earlierNode = shown.get(text.key);
+    const earlierNode = firstNodeByDiff.get(text.key);
     if (earlierNode === undefined) {
-      shown.set(text.key, node);
+      firstNodeByDiff.set(text.key, node);
       details.push(...paintedDiff(text.below, color));
     } else {
       words.push(`as on ${earlierNode}`);
@@ -280,8 +285,8 @@ function fingerprints({ before, after }: FileChange): string {
 
 function certificateWords({ before, after, at }: CertificatesChange): string {
   const old = before[0];
-  const now = after[0];
-  if (old && now && before.length === 1 && after.length === 1) return changeWords(old, now, at);
+  const next = after[0];
+  if (old && next && before.length === 1 && after.length === 1) return changeWords(old, next, at);
 
   const summary = (each: CertificateFacts) => `${each.subject}, valid to ${validity(each, at)}`;
   const among = (list: readonly CertificateFacts[], each: CertificateFacts) =>
@@ -304,18 +309,18 @@ function certificateLines({ before, after, at }: CertificatesChange): readonly s
   return [...before.flatMap((each) => lines('-', each)), ...after.flatMap((each) => lines('+', each))];
 }
 
-function changeWords(old: CertificateFacts, now: CertificateFacts, at: number): string {
-  const added = now.sans.filter((name) => !old.sans.includes(name));
-  const gone = old.sans.filter((name) => !now.sans.includes(name));
+function changeWords(old: CertificateFacts, next: CertificateFacts, at: number): string {
+  const added = next.sans.filter((name) => !old.sans.includes(name));
+  const gone = old.sans.filter((name) => !next.sans.includes(name));
   const names = [...added.map((name) => `+${hostIn(name)}`), ...gone.map((name) => `-${hostIn(name)}`)];
 
   const words: string[] = [];
-  if (old.subject !== now.subject) words.push(`${old.subject} → ${now.subject}`);
+  if (old.subject !== next.subject) words.push(`${old.subject} → ${next.subject}`);
   if (names.length) words.push(`names ${names.join(' ')}`);
-  if (old.issuer !== now.issuer) words.push(`issued by ${now.issuer}, previously by ${old.issuer}`);
+  if (old.issuer !== next.issuer) words.push(`issued by ${next.issuer}, previously by ${old.issuer}`);
   // compare days only: the certificates of the nodes are issued one after another
-  if (day(old.notAfter) !== day(now.notAfter))
-    words.push(`valid to ${validity(now, at)}, previously to ${validity(old, at)}`);
+  if (day(old.notAfter) !== day(next.notAfter))
+    words.push(`valid to ${validity(next, at)}, previously to ${validity(old, at)}`);
   return words.join('; ') || 'renewed, with a new key or serial number';
 }
 

@@ -17,8 +17,8 @@ export interface PlanTextOptions extends TextOptions {
 /** A plan as text: changes and restarts on each node, their order, and the effect on the etcd quorum. */
 export function planText(plan: Plan, io: PlanTextOptions, clusterFile = 'cluster.yaml'): string {
   const { columns, quiet } = io;
-  const last = wrap(lastLine(plan, clusterFile), columns).join('\n');
-  if (quiet) return last;
+  const summaryLine = wrap(lastLine(plan, clusterFile), columns).join('\n');
+  if (quiet) return summaryLine;
 
   // without changes, list only the nodes with unmanaged or manually changed files
   const nodes = planChanges(plan)
@@ -30,7 +30,7 @@ export function planText(plan: Plan, io: PlanTextOptions, clusterFile = 'cluster
   const rows = clusterRows(plan, io);
   if (rows.length) sections.push(rows.join('\n'));
   if (plan.problems.length) sections.push(problemLines(plan.problems, io).join('\n'));
-  return [...sections, last].join('\n\n');
+  return [...sections, summaryLine].join('\n\n');
 }
 
 /** The labelled rows about the whole cluster. */
@@ -150,30 +150,32 @@ function noDowngradeWarnings({ emulationEnd }: Plan): readonly string[] {
 }
 
 function quorumText(plan: Plan): readonly string[] {
-  const { mode, nodes, quorum, members: changes } = plan;
-  const { members, needed, before, during } = quorum;
+  const { mode, nodes, quorum, members: memberChanges } = plan;
+  const { members, needed, before: healthyNow, during: healthyDuringRestart } = quorum;
   if (!members) return [];
   const etcdPods = nodes.flatMap(({ pods }) => pods.filter(({ pod }) => pod === 'etcd'));
   // the lines about joining and leaving members already show these numbers, unless other members restart
-  if (changes.length && !etcdPods.some(({ kind }) => kind === 'restart')) return [];
+  if (memberChanges.length && !etcdPods.some(({ kind }) => kind === 'restart')) return [];
 
   const numbers = `${count(members, 'member')}, ${needed} needed`;
   if (mode === 'first-boot') return [members > 1 ? `${numbers}; they start in parallel` : 'one member starts'];
   if (mode === 'cold-start') return [`${numbers}, none healthy now`];
-  if (mode === 'renewal') return [`${numbers}, ${before || 'none'} healthy now; none restarts`];
+  if (mode === 'renewal') return [`${numbers}, ${healthyNow || 'none'} healthy now; none restarts`];
 
   const isRepaired = plan.parts.some(({ restarts }) => restarts?.includes('etcd'));
-  if (!etcdPods.length) return [`${numbers}, ${before} healthy${isRepaired ? '' : ', none restarts'}`];
+  if (!etcdPods.length) return [`${numbers}, ${healthyNow} healthy${isRepaired ? '' : ', none restarts'}`];
   if (members === 1) return ['one member: the API is unavailable while it restarts'];
-  if (during >= needed) return [`${numbers}, always at least ${during} healthy`];
-  return [`${numbers}, ${before} healthy now; with only ${during} during a restart, etcd would lose its quorum`];
+  if (healthyDuringRestart >= needed) return [`${numbers}, always at least ${healthyDuringRestart} healthy`];
+  return [
+    `${numbers}, ${healthyNow} healthy now; with only ${healthyDuringRestart} during a restart, etcd would lose its quorum`,
+  ];
 }
 
 /** `3 nodes change; restarts: kube-apiserver on each; nothing else stops`. */
 function summary(plan: Plan): string {
-  const { objects, members, parts: others } = plan;
+  const { objects, members, parts: taskParts } = plan;
   const changed = plansInFileOrder(plan).filter(nodeChanges);
-  const hasOtherRestarts = others.some(({ restarts }) => restarts?.length);
+  const hasOtherRestarts = taskParts.some(({ restarts }) => restarts?.length);
 
   const parts = [
     nodesSummary(changed, plan),
@@ -181,7 +183,7 @@ function summary(plan: Plan): string {
     ...members.map(({ kind, name }) =>
       kind === 'moves' ? `${name} gets a new etcd peer URL` : `${name} ${kind} etcd`,
     ),
-    ...others.flatMap((part) => part.summary),
+    ...taskParts.flatMap((part) => part.summary),
     ...objectSummaries(objects ?? []),
   ];
   return parts.join('; ');
@@ -208,8 +210,8 @@ export function objectSummaries(objects: readonly ObjectChange[]): readonly stri
   ];
 }
 
-/** @param hasMore other tasks restart processes too */
-function restartSummaries(nodes: readonly NodePlan[], hasMore: boolean): readonly string[] {
+/** @param hasOtherRestarts other tasks restart processes too */
+function restartSummaries(nodes: readonly NodePlan[], hasOtherRestarts: boolean): readonly string[] {
   const found = nodes.flatMap((plan) => processChanges(plan).map((change) => ({ ...change, node: plan.node })));
   const where = (names: readonly string[]) =>
     nodes.length > 1 && names.length === nodes.length ? 'on each' : `on ${names.join(', ')}`;
@@ -225,7 +227,7 @@ function restartSummaries(nodes: readonly NodePlan[], hasMore: boolean): readonl
 
   const emptied = nodes.filter(({ staleState }) => staleState?.drains || staleState?.podDirs).map(({ node }) => node);
   if (emptied.length) return [...texts, `pods are evicted or restarted ${where(emptied)}`];
-  if (!nodes.length || hasMore) return texts;
+  if (!nodes.length || hasOtherRestarts) return texts;
   if (found.some(({ kind }) => kind !== 'start')) return [...texts, 'nothing else stops'];
   return [...texts, texts.length ? 'nothing stops' : 'nothing restarts'];
 }

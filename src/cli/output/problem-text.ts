@@ -23,7 +23,7 @@ const MAX_PROBLEMS = 20;
 const MAX_CONSEQUENCES = 6;
 
 /** In a hint for several nodes, the placeholder for their `--node` options. */
-const NODES = '\0';
+const NODES_PLACEHOLDER = '\0';
 
 /** The causes, each with its consequences and what to do. The same problem on several nodes is shown once. */
 export function problemLines(problems: readonly ShownProblem[], io: TextOptions): readonly string[] {
@@ -41,7 +41,7 @@ export function problemLines(problems: readonly ShownProblem[], io: TextOptions)
     for (const text of consequenceTexts(group, problems, io))
       lines.push(...wrap(text, io.columns, `${indent}- `).map(io.color.dim));
 
-    const hint = group.hint.replaceAll(NODES, nodeOptions(group.nodes));
+    const hint = group.hint.replaceAll(NODES_PLACEHOLDER, nodeOptions(group.nodes));
     lines.push(...wrap(`what to do: ${hint}`, io, indent));
   }
 
@@ -68,17 +68,17 @@ function grouped(problems: readonly ShownProblem[], { byHint }: { readonly byHin
   const groups = new Map<string, ProblemGroup>();
   for (const problem of problems) {
     const { severity, node, component, pod, what } = problem;
-    const general = node === undefined ? problem.hint : withoutNode(problem.hint, node);
-    const key = [severity, node === undefined, component ?? pod, what, byHint && general].join('\n');
+    const hintForAnyNode = node === undefined ? problem.hint : withoutNode(problem.hint, node);
+    const key = [severity, node === undefined, component ?? pod, what, byHint && hintForAnyNode].join('\n');
 
-    const before = groups.get(key);
-    const nodes = [...(before?.nodes ?? [])];
+    const group = groups.get(key);
+    const nodes = [...(group?.nodes ?? [])];
     if (node !== undefined) nodes.push(node);
     groups.set(key, {
       ...problem,
-      hint: before ? general : problem.hint,
+      hint: group ? hintForAnyNode : problem.hint,
       nodes,
-      members: [...(before?.members ?? []), problem],
+      members: [...(group?.members ?? []), problem],
     });
   }
   return [...groups.values()];
@@ -106,7 +106,7 @@ function nodeOptions(nodes: readonly string[]): string {
 function withoutNode(hint: string, node: string): string {
   const name = node.replaceAll(/[.*+?^${}()|[\]\\]/g, '\\$&');
   return hint
-    .replaceAll(new RegExp(` --node ${name}(?=[ \`])`, 'g'), NODES)
+    .replaceAll(new RegExp(` --node ${name}(?=[ \`])`, 'g'), NODES_PLACEHOLDER)
     .replaceAll(new RegExp(`\\bon ${name}(?=[\\s,;:?]|$)`, 'g'), 'there');
 }
 

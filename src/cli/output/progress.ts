@@ -181,11 +181,11 @@ function showNodeEvent(event: NodeEvent, { say, sayOnce, wait }: LinePrinter, io
     case 'leader-moved':
       return say(`etcd leadership transferred to ${event.to}`, node);
     case 'member':
-      return say(MEMBER[event.state], node);
+      return say(MEMBER_TEXTS[event.state], node);
     case 'runtime':
       return say('containerd runs with its new settings', node);
     case 'activated':
-      return sayOnce(`${count(event.files, 'file')} installed${KUBELET[event.kubelet] ?? ''}`, node);
+      return sayOnce(`${count(event.files, 'file')} installed${KUBELET_SUFFIXES[event.kubelet] ?? ''}`, node);
     case 'readiness':
       return wait(node, 'waiting for', event.pending);
     case 'unchecked':
@@ -204,13 +204,13 @@ function showNodeEvent(event: NodeEvent, { say, sayOnce, wait }: LinePrinter, io
   }
 }
 
-const MEMBER = {
+const MEMBER_TEXTS = {
   learner: 'added to etcd as a learner; becomes a voting member when it has caught up',
   voter: 'is a voting etcd member now',
   removed: 'removed from etcd',
 } as const;
 
-const KUBELET: Readonly<Record<string, string>> = {
+const KUBELET_SUFFIXES: Readonly<Record<string, string>> = {
   restart: ', kubelet restarted',
   reload: ', kubelet restarted with its new unit',
   start: ', kubelet started',

@@ -24,15 +24,15 @@ export function renderedData({ pki, imported, nodes, kubeconfigs, undelivered }:
 const nodeOf = ({ path }: DirectoryChange): string => path.split('/')[0] ?? '';
 
 /** One summary line, instead of a line per file, for each node that is entirely new or was removed. The keys are node names. */
-function wholeNodes({ nodes, placed }: RenderedDirectory, dryRun: boolean): ReadonlyMap<string, string> {
+function newOrRemovedNodeLines({ nodes, placed }: RenderedDirectory, dryRun: boolean): ReadonlyMap<string, string> {
   const lines = new Map<string, string>();
-  const size = new Map(placed.map(({ node, files }) => [node, files.length]));
+  const fileCounts = new Map(placed.map(({ node, files: countOf }) => [node, countOf.length]));
   for (const [node, kinds] of groupByKey(nodes.changes.map((change) => [nodeOf(change), change.kind]))) {
-    const files = (kind: DirectoryChange['kind']) => kinds.filter((each) => each === kind).length;
-    if (!size.has(node))
-      lines.set(node, `  - nodes/${node}: ${count(files('remove'), 'file')} ${dryRun ? 'to remove' : 'removed'}`);
-    else if (files('create') === size.get(node))
-      lines.set(node, `  + nodes/${node}: ${count(files('create'), 'file')}`);
+    const countOf = (kind: DirectoryChange['kind']) => kinds.filter((each) => each === kind).length;
+    if (!fileCounts.has(node))
+      lines.set(node, `  - nodes/${node}: ${count(countOf('remove'), 'file')} ${dryRun ? 'to remove' : 'removed'}`);
+    else if (countOf('create') === fileCounts.get(node))
+      lines.set(node, `  + nodes/${node}: ${count(countOf('create'), 'file')}`);
   }
   return lines;
 }
@@ -60,12 +60,12 @@ function changeLines(rendered: RenderedDirectory, dryRun: boolean): readonly str
   const { changes, strays } = rendered.nodes;
   const lines: string[] = [];
 
-  const whole = wholeNodes(rendered, dryRun);
+  const summaries = newOrRemovedNodeLines(rendered, dryRun);
   for (const change of changes) {
-    if (whole.has(nodeOf(change))) continue;
+    if (summaries.has(nodeOf(change))) continue;
     lines.push(`  ${MARK[change.kind]} nodes/${change.path}${change.edited ? ' (had been edited manually)' : ''}`);
   }
-  lines.push(...whole.values());
+  lines.push(...summaries.values());
 
   for (const path of rendered.kubeconfigs) lines.push(`  ~ ${path}`);
   for (const path of strays) lines.push(`  ? nodes/${path}: not managed by bootstrap, not changed`);
@@ -116,7 +116,7 @@ export async function renderedDiff(
   color: Io['color'],
 ): Promise<string> {
   const diff = await loadUnifiedDiff();
-  const members = new Set(fileSets.map((fileSet) => fileSet.node));
+  const currentNodes = new Set(fileSets.map((fileSet) => fileSet.node));
   const block = (path: string, before: Buffer | string | undefined, after: Buffer | string | undefined) => {
     const text = (content: typeof before) => certificateText(content?.toString() ?? '');
     const names = { path, before: before ? 'now' : 'missing', after: after ? 'new' : 'removed' };
@@ -124,7 +124,7 @@ export async function renderedDiff(
   };
 
   const files = nodes.changes
-    .filter((change) => members.has(nodeOf(change)))
+    .filter((change) => currentNodes.has(nodeOf(change)))
     .map(({ path, before, after, sensitive }) =>
       sensitive ? `--- nodes/${path}\n(secret: not shown)` : block(`nodes/${path}`, before, after),
     );
@@ -133,11 +133,11 @@ export async function renderedDiff(
   return paintedDiff(lines, color).join('\n');
 }
 
-const BLOCKS = /^(-----BEGIN CERTIFICATE-----\n[^-]+-----END CERTIFICATE-----\n?)+$/;
+const ONLY_PEM_CERTIFICATES = /^(-----BEGIN CERTIFICATE-----\n[^-]+-----END CERTIFICATE-----\n?)+$/;
 
 /** Replaces PEM certificates by a readable description, so that diffs are useful. */
 function certificateText(text: string): string {
-  if (!BLOCKS.test(text)) return text;
+  if (!ONLY_PEM_CERTIFICATES.test(text)) return text;
   return factsIn(text).map(describeCertificate).join('\n') || text;
 }
 

@@ -24,9 +24,9 @@ export function outcomeText({ journal, pause }: Outcome, io: TextOptions): strin
 }
 
 function encryptionText(journal: Journal): string {
-  const present = journal.encryption?.[isRollback(journal) ? 'from' : 'to'];
-  const how = present
-    ? `All objects of ${present.resources.join(', ')} are stored with ${present.provider}.`
+  const inEffect = journal.encryption?.[isRollback(journal) ? 'from' : 'to'];
+  const how = inEffect
+    ? `All objects of ${inEffect.resources.join(', ')} are stored with ${inEffect.provider}.`
     : 'Nothing is encrypted any longer.';
   if (isRollback(journal))
     return `The rotation was rolled back. ${how}\nRestore the previous spec.encryption in the cluster file, too.`;

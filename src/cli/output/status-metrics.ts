@@ -10,10 +10,10 @@ export function metricsText(
   { cluster, nodes, etcd, certificates, problems, uploadedDirectory: copy }: Status,
   now: number,
 ): string {
-  const all: Sample['labels'] = { cluster: cluster.name };
-  const one = (value: number | boolean) => [{ labels: all, value: Number(value) }];
+  const clusterLabels: Sample['labels'] = { cluster: cluster.name };
+  const ofCluster = (value: number | boolean) => [{ labels: clusterLabels, value: Number(value) }];
   const ofNode = (name: string, value: number | boolean, labels = {}): Sample => ({
-    labels: { ...all, node: name, ...labels },
+    labels: { ...clusterLabels, node: name, ...labels },
     value: Number(value),
   });
   const byNode = (valueFor: (status: NodeStatus) => number | boolean | undefined) =>
@@ -22,7 +22,7 @@ export function metricsText(
       return value === undefined ? [] : [ofNode(each.node, value)];
     });
 
-  const found = problems.map(({ node = '', severity, code }) => ofNode(node, 1, { severity, code }));
+  const problemSamples = problems.map(({ node = '', severity, code }) => ofNode(node, 1, { severity, code }));
   const components = nodes.flatMap(({ node, components }) =>
     components
       .filter(({ state }) => state !== 'unknown')
@@ -35,15 +35,15 @@ export function metricsText(
   );
 
   const metrics: readonly (readonly [name: string, help: string, samples: readonly Sample[]])[] = [
-    ['timestamp_seconds', 'When the status was checked, in seconds since 1970.', one(wholeSeconds(now))],
-    ['ok', 'Whether no problems were found.', one(!problems.length)],
-    ['problems', 'Number of problems by code and node.', mergedSamples(found, (a, b) => a + b)],
-    ['directory_outdated', 'Whether the cluster directory is out of date.', one(problems.some(isOutdated))],
-    ['upgrade_unfinished', 'Whether an upgrade must still be finished.', one(cluster.upgradedFrom !== undefined)],
-    ['rotation_unfinished', 'Whether a rotation must still be finished.', one(cluster.rotation !== undefined)],
-    ['etcd_voters', 'Voting etcd members.', etcd ? one(etcd.voters) : []],
-    ['etcd_healthy_voters', 'Healthy voting etcd members.', etcd ? one(etcd.healthyVoters) : []],
-    ['etcd_quorum', 'Number of voting members that etcd needs.', etcd ? one(etcd.needed) : []],
+    ['timestamp_seconds', 'When the status was checked, in seconds since 1970.', ofCluster(wholeSeconds(now))],
+    ['ok', 'Whether no problems were found.', ofCluster(!problems.length)],
+    ['problems', 'Number of problems by code and node.', mergedSamples(problemSamples, (a, b) => a + b)],
+    ['directory_outdated', 'Whether the cluster directory is out of date.', ofCluster(problems.some(isOutdated))],
+    ['upgrade_unfinished', 'Whether an upgrade must still be finished.', ofCluster(cluster.upgradedFrom !== undefined)],
+    ['rotation_unfinished', 'Whether a rotation must still be finished.', ofCluster(cluster.rotation !== undefined)],
+    ['etcd_voters', 'Voting etcd members.', etcd ? ofCluster(etcd.voters) : []],
+    ['etcd_healthy_voters', 'Healthy voting etcd members.', etcd ? ofCluster(etcd.healthyVoters) : []],
+    ['etcd_quorum', 'Number of voting members that etcd needs.', etcd ? ofCluster(etcd.needed) : []],
     ['node_up', 'Whether the machine could be reached.', byNode(isUp)],
     ['component_ok', 'Whether a component of a node is healthy.', components],
     ['drifted_files', 'Files on a node that differ from its revision.', byNode(driftedFiles)],
@@ -60,12 +60,12 @@ export function metricsText(
     [
       'directory_uploaded_timestamp_seconds',
       'When the cluster directory was last uploaded to the bucket, in seconds since 1970; 0 if never.',
-      copy ? one(secondsOf(copy.at)) : [],
+      copy ? ofCluster(secondsOf(copy.at)) : [],
     ],
     [
       'directory_uploaded_ok',
       'Whether the bucket has a current and complete cluster directory.',
-      copy ? one(copy.current) : [],
+      copy ? ofCluster(copy.current) : [],
     ],
     [
       'certificate_not_after_seconds',

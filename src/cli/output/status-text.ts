@@ -15,10 +15,10 @@ import { problemLines } from './problem-text.ts';
  */
 export function statusText(status: Status, io: TextOptions): string {
   const { columns, color, verbose = false } = io;
-  const only = status.problems[0];
+  const firstProblem = status.problems[0];
   // a cluster that was never applied needs no table, only its one problem
-  if (!status.applied && status.problems.length === 1 && only)
-    return wrap(`${status.cluster.name}: ${only.what}; ${only.hint}`, io).join('\n');
+  if (!status.applied && status.problems.length === 1 && firstProblem)
+    return wrap(`${status.cluster.name}: ${firstProblem.what}; ${firstProblem.hint}`, io).join('\n');
 
   const lines = [...labelled(status.cluster.name, header(status), columns)];
   if (status.applied) lines.push(...statusTable(status, color));
@@ -73,11 +73,11 @@ function rebootLines(nodes: readonly NodeStatus[], { clusterFlags }: TextOptions
 }
 
 /** A line if the API endpoint works from the nodes, but not from this machine. */
-function localEndpointLines({ cluster, looks }: Status): readonly string[] {
+function localEndpointLines({ cluster, looks: probes }: Status): readonly string[] {
   const alwaysFailed = ({ failed, tries }: Status['looks'][number]) => failed.length === tries;
-  const here = looks.find(({ from }) => from === undefined);
-  if (!here || !alwaysFailed(here) || looks.every(alwaysFailed)) return [];
-  const why = oneLine(here.failed[0]?.seen ?? '');
+  const fromThisMachine = probes.find(({ from }) => from === undefined);
+  if (!fromThisMachine || !alwaysFailed(fromThisMachine) || probes.every(alwaysFailed)) return [];
+  const why = oneLine(fromThisMachine.failed[0]?.seen ?? '');
   return [`${cluster.endpoint ?? ''} responds to the nodes, but not to this machine: ${why}`];
 }
 
@@ -152,12 +152,12 @@ function backupLines({ nodes, uploadedDirectory: copy }: Status): readonly strin
   return [`${listed(snapshots, 7)}; newest in the bucket: ${age}${directory}`];
 }
 
-/** The first certificate to expire, and others that need attention; with `every` all of them. */
-function certificateLines(all: readonly CertificateStatus[], nodes: number, every: boolean): readonly string[] {
+/** The first certificate to expire, and others that need attention; with `showsAll` all of them. */
+function certificateLines(all: readonly CertificateStatus[], nodeCount: number, showsAll: boolean): readonly string[] {
   const [first] = all;
   if (!first) return [];
 
-  const where = ({ nodes: on }: CertificateStatus) => (on.length > 1 && on.length === nodes ? 'all' : listed(on));
+  const where = ({ nodes: on }: CertificateStatus) => (on.length > 1 && on.length === nodeCount ? 'all' : listed(on));
   const whose = (each: CertificateStatus) => `${where(each)} ${each.name}`;
   const lines = [
     first.state === 'expired'
@@ -165,10 +165,11 @@ function certificateLines(all: readonly CertificateStatus[], nodes: number, ever
       : `the first expires in ${daysInWords(first.daysLeft)} (${whose(first)})`,
   ];
 
-  const due = all.filter(({ state }) => every || state !== 'ok');
-  const most = every ? due.length : MAX_CERTIFICATES;
-  if (every || due.length > 1) lines.push(...due.slice(0, most).map((each) => `${whose(each)}: ${lifeInWords(each)}`));
-  if (due.length > most) lines.push(`and ${due.length - most} more`);
+  const due = all.filter(({ state }) => showsAll || state !== 'ok');
+  const limit = showsAll ? due.length : MAX_CERTIFICATES;
+  if (showsAll || due.length > 1)
+    lines.push(...due.slice(0, limit).map((each) => `${whose(each)}: ${lifeInWords(each)}`));
+  if (due.length > limit) lines.push(`and ${due.length - limit} more`);
   return lines;
 }
 
@@ -186,14 +187,14 @@ function daysInWords(days: number): string {
   return days < 1 ? 'less than a day' : count(days, 'day');
 }
 
-/** Clocks that differ from the one of this machine; with `every` all clocks. */
-function clockLines(nodes: readonly NodeStatus[], every: boolean): readonly string[] {
+/** Clocks that differ from the one of this machine; with `showsAll` all clocks. */
+function clockLines(nodes: readonly NodeStatus[], showsAll: boolean): readonly string[] {
   const clocks: string[] = [];
   for (const { node, clock } of nodes) {
-    if (clock && (every || clock.isOff)) clocks.push(`${node} ${skewInWords(clock)}`);
+    if (clock && (showsAll || clock.isOff)) clocks.push(`${node} ${skewInWords(clock)}`);
   }
   if (!clocks.length) return [];
-  return [listed(clocks, every ? clocks.length : 6)];
+  return [listed(clocks, showsAll ? clocks.length : 6)];
 }
 
 function lockLines(nodes: readonly NodeStatus[]): readonly string[] {
@@ -232,10 +233,10 @@ function statusTable(status: Status, color: TextOptions['color']): readonly stri
   const { shown, rest } = chosenNodes(status);
   if (!shown.length) return rest;
 
-  const found = new Set(shown.flatMap(({ components }) => components.map(({ component }) => component)));
+  const componentNames = new Set(shown.flatMap(({ components }) => components.map(({ component }) => component)));
   const rows = shown.map((node) => [
     node.node,
-    ...[...found].map((component) => {
+    ...[...componentNames].map((component) => {
       const state = node.components.find((each) => each.component === component)?.state;
       const leads = component === 'etcd' && state === 'ok' && status.etcd?.leader === node.node;
       // '-' is for a component that the node does not run, as on workers
@@ -244,8 +245,8 @@ function statusTable(status: Status, color: TextOptions['color']): readonly stri
     revisionText(node),
   ]);
 
-  const header = ['NODE', ...[...found].map((component) => HEADERS[component]), 'REVISION'];
-  const isState = (column: number) => column > 0 && column <= found.size;
+  const header = ['NODE', ...[...componentNames].map((component) => HEADERS[component]), 'REVISION'];
+  const isState = (column: number) => column > 0 && column <= componentNames.size;
   return [table(header, rows, (cell, column) => (isState(column) ? paintState(cell, color) : cell)), ...rest];
 }
 
@@ -278,13 +279,13 @@ function revisionText({ revision, drift, strays, unreachable, isThroughApi }: No
   if (unreachable !== undefined) return '?, unreachable';
   if (isThroughApi) return revision.wanted === false ? 'differs' : '-';
 
-  const { current, unfinished, reverted, wanted } = revision;
+  const { current, unfinished, reverted, wanted: matchesClusterFile } = revision;
   const changedFiles = new Set(drift.map(({ path }) => path)).size;
   const parts = [String(current ?? 'none')];
   if (unfinished) parts.push(unfinished.live ? `${unfinished.to} in progress` : `${unfinished.to} unconfirmed`);
-  if (reverted && wanted === false) parts.push(`${reverted.revision} rolled back`);
+  if (reverted && matchesClusterFile === false) parts.push(`${reverted.revision} rolled back`);
   if (changedFiles) parts.push(`${count(changedFiles, 'file')} changed`);
   if (strays.length) parts.push(count(strays.length, 'unmanaged file'));
-  if (wanted === false && !unfinished && !reverted) parts.push('changes pending');
+  if (matchesClusterFile === false && !unfinished && !reverted) parts.push('changes pending');
   return parts.join(', ');
 }

@@ -47,13 +47,13 @@ export async function changeFile(
   if (willApply) await unlock(io, space, checked.loaded.cluster);
 
   const { loaded, nodes = [], isEdit } = checked;
-  const said = `${checked.current.shown}: ${checked.said}`;
+  const summary = `${checked.current.shown}: ${checked.said}`;
   const data = { ...checked.data, changed: isEdit, applied: false };
   const opened: OpenedCluster = { io, space, loaded, cluster: loaded.cluster };
   await awaitNewMachines(opened, options, withControlPlane(loaded.cluster, nodes));
 
   if (dryRun) {
-    const lines = [said, ...(await changedLines(io, space, checked))].join('\n');
+    const lines = [summary, ...(await changedLines(io, space, checked))].join('\n');
     if (willApply) {
       io.note(lines);
       return planOpened(opened, { ...options, node: nodes });
@@ -64,7 +64,7 @@ export async function changeFile(
 
   if (willApply) {
     // an edit is reported later, when it is written: before that, the user may decline, or a node may be unreachable
-    if (!isEdit) io.note(said);
+    if (!isEdit) io.note(summary);
     return applyOpened(opened, { ...options, node: nodes }, (run, request) => carryOut(run, request, checked));
   }
 
@@ -72,7 +72,7 @@ export async function changeFile(
   if (isEdit) await withLock(space.dir, `bootstrap ${name}`, io, checked.write);
   reportDiagnostics(loaded.warnings, io);
   io.result(data, () => {
-    const lines = [said];
+    const lines = [summary];
     if (isEdit && checked.copies) lines.push(checked.copies.leftBehind);
     if (!options.quiet) lines.push(`next: ${checked.next ?? 'bootstrap apply'}${io.clusterFlags}${nodeOptions(nodes)}`);
     return lines;

@@ -28,7 +28,7 @@ export function addNodes(input: ChangeInput, nodes: readonly NewNode[]): Change 
   for (const node of added) text = withEntry('nodes', { ...current, text }, node);
 
   const names = nodes.map(({ name }) => name);
-  const [only, second] = names;
+  const [first, second] = names;
   return {
     text,
     said: `${names.join(', ')} ${second ? 'are' : 'is'} ${added.length ? 'added' : 'there already'}`,
@@ -36,7 +36,7 @@ export function addNodes(input: ChangeInput, nodes: readonly NewNode[]): Change 
     // undefined means all nodes: a new control-plane node affects the others too
     nodes: nodes.every(({ role }) => role === 'worker') ? names : undefined,
     staysWanted: true,
-    ...(only !== undefined && !second && { undo: `bootstrap nodes remove ${shellQuoted(only)}` }),
+    ...(first !== undefined && !second && { undo: `bootstrap nodes remove ${shellQuoted(first)}` }),
   };
 }
 
@@ -78,14 +78,14 @@ export function removeNodes(
   let { text } = current;
   for (const index of indexes) text = withoutEntry('nodes', { ...current, text }, index);
 
-  const [only, second] = removed;
+  const [first, second] = removed;
   return {
     text,
     said: `${removed.map(({ name }) => name).join(', ')} ${second ? 'are' : 'is'} removed`,
     data: { nodes: removed.map(({ name }) => name) },
     nodes: undefined,
     staysWanted: true,
-    ...(only && !second && { next: restOfRemoval(only, willReset) }),
+    ...(first && !second && { next: restOfRemoval(first, willReset) }),
     removed,
   };
 }

@@ -43,7 +43,7 @@ export async function listNodes(run: Run, request: OpenRequest): Promise<NodeLis
 
 async function readNodes(run: Run, { cluster, connections }: ConnectedCluster): Promise<NodeList> {
   await refreshAll(connections);
-  const [{ etcd }, found] = await Promise.all([
+  const [{ etcd }, objectsOrError] = await Promise.all([
     connections.observer.cluster(),
     readyApi(connections)
       .then((api) => listNodeObjects(api, { signal: run.signal }))
@@ -51,14 +51,16 @@ async function readNodes(run: Run, { cluster, connections }: ConnectedCluster): 
   ]);
 
   // a string is the error of an unavailable API
-  const isApiDown = typeof found === 'string';
-  const objects = new Map(isApiDown ? [] : found.map((object) => [nameOf(object), object]));
+  const isApiDown = typeof objectsOrError === 'string';
+  const objects = new Map(isApiDown ? [] : objectsOrError.map((object) => [nameOf(object), object]));
   const members = new Map(etcd.members.map((member) => [member.endpointNode ?? member.name, member]));
   const declared = allNodes(cluster);
   // the names of Node objects are in lower case
-  const known = new Set(declared.map(({ name }) => name.toLowerCase()));
-  const others = [...objects.keys(), ...members.keys()].filter((name) => name && !known.has(name.toLowerCase()));
-  const names = [...declared.map(({ name }) => name), ...new Set(others)];
+  const declaredNames = new Set(declared.map(({ name }) => name.toLowerCase()));
+  const undeclared = [...objects.keys(), ...members.keys()].filter(
+    (name) => name && !declaredNames.has(name.toLowerCase()),
+  );
+  const names = [...declared.map(({ name }) => name), ...new Set(undeclared)];
 
   return {
     nodes: names.map((name) => {
@@ -71,7 +73,7 @@ async function readNodes(run: Run, { cluster, connections }: ConnectedCluster): 
         etcd: member && (member.learner ? 'learner' : 'voter'),
       };
     }),
-    silent: isApiDown ? found : undefined,
+    silent: isApiDown ? objectsOrError : undefined,
     isUnreachable: isApiDown && !connections.controlPlane.length,
   };
 }

@@ -100,16 +100,17 @@ export function withMaintenance<T>(
   machines: readonly string[],
   work: (maintenance: Maintenance) => Promise<T>,
 ): Promise<T> {
-  const names = loaded.cluster.controlPlaneNodes.map(({ name }) => name);
+  const controlPlaneNames = loaded.cluster.controlPlaneNodes.map(({ name }) => name);
   const input = {
     space,
     loaded,
     needed: new Set(machines),
-    machines: new Set([...names, ...machines]),
+    machines: new Set([...controlPlaneNames, ...machines]),
     fallsBackToApi: !machines.length,
   };
-  const hasControlPlane = nodes.some((node) => names.includes(node));
-  const locks = ({ controlPlane, workers }: Connections) => (hasControlPlane ? [...controlPlane, ...workers] : workers);
+  const affectsControlPlane = nodes.some((node) => controlPlaneNames.includes(node));
+  const locks = ({ controlPlane, workers }: Connections) =>
+    affectsControlPlane ? [...controlPlane, ...workers] : workers;
 
   return withChange(
     run,
@@ -121,15 +122,15 @@ export function withMaintenance<T>(
       const context: ApplyContext = { observer, signal, onEvent, ...times };
       // without SSH, an API server may serve although it cannot be checked
       const needsOtherApi = directApi !== undefined;
-      const role = { context, controlPlane, nodes: names, stopsEtcd: true, needsOtherApi };
+      const role = { context, controlPlane, nodes: controlPlaneNames, stopsEtcd: true, needsOtherApi };
       const disrupt: Maintenance['disrupt'] = (node, change, isAllowed) =>
         disruptNode(
           { ...context, gate: isAllowed ? undefined : gate },
-          { node, controlPlane: names.includes(node) ? role : undefined, ...change },
+          { node, controlPlane: controlPlaneNames.includes(node) ? role : undefined, ...change },
         );
 
       await refreshAll(connections);
-      if (hasControlPlane && !dryRun) await holdObjectLock({ space, rendered, connections }, objectLock);
+      if (affectsControlPlane && !dryRun) await holdObjectLock({ space, rendered, connections }, objectLock);
       return work({ space, loaded, rendered, connections, record, disrupt });
     },
   );

@@ -140,20 +140,22 @@ async function resetMachines(
 ): Promise<void> {
   const { cluster } = loaded;
   const names = machines.map(({ name }) => name);
-  const isEverywhere = isAll || cluster.controlPlaneNodes.every(({ name }) => names.includes(name));
+  const resetsAllControlPlane = isAll || cluster.controlPlaneNodes.every(({ name }) => names.includes(name));
   // the mode tells the script on the node what to remove, such as `keep-data+flannel`
   const data = keepData ? 'keep-data' : 'all';
   const network = cluster.networking.plugin === 'flannel' ? '+flannel' : '';
-  const what = `${data}${network}` as const;
+  const resetMode = `${data}${network}` as const;
 
   const onEach = (step: string, work: (machine: MachineToReset) => Promise<unknown>) =>
     run.step(`${step} ${listed(names)}`, () => mapConcurrent(machines, work, MACHINES_AT_ONCE));
   const remove = async () => {
-    await onEach('stopping the static pods of', ({ agent, found }) => endPods(run, agent, found, isEverywhere));
+    await onEach('stopping the static pods of', ({ agent, found }) =>
+      endPods(run, agent, found, resetsAllControlPlane),
+    );
     await onEach('removing files from', (machine) =>
       withoutGates('reset')
         .use(machine.agent)
-        .reset(isEverywhere ? `${what}+everywhere` : what, dataDirOf(machine)),
+        .reset(resetsAllControlPlane ? `${resetMode}+everywhere` : resetMode, dataDirOf(machine)),
     );
   };
 
@@ -162,7 +164,7 @@ async function resetMachines(
   if (deletesAllData) await takeSnapshot(run, { space, loaded, rendered, connections });
 
   await withNodeLocks(machines, run.who, async () => {
-    if (!isEverywhere) return record(remove);
+    if (!resetsAllControlPlane) return record(remove);
 
     // no API is left afterwards, so success is recorded in advance; an error replaces it while the API still works
     await record(async () => {}, { onFailure: connections.onFailure });
@@ -185,27 +187,31 @@ async function inspect(
   observe: () => Promise<ClusterView>,
 ): Promise<FoundOnNode | undefined> {
   const { name, agent, node } = machine;
-  const remains = await agent.remains(dataDirOf(machine));
-  if (!remains) return undefined;
+  const installed = await agent.remains(dataDirOf(machine));
+  if (!installed) return undefined;
 
-  const foreign = await foreignOn(agent, trust);
-  if (foreign !== undefined && !force && !dryRun) throw notOurs(name, foreign);
+  const whyForeign = await foreignOn(agent, trust);
+  if (whyForeign !== undefined && !force && !dryRun) throw notOurs(name, whyForeign);
 
   const neededHere = async () => {
     const { etcd, readyApis } = await observe();
     const isLeaving = (each: string) => each !== name && targets.some((target) => target.name === each);
-    const staying = new Set([...readyApis].filter((each) => !isLeaving(each)));
-    return whyNeeded({ etcd, readyApis: staying }, node, cluster.etcd.kind === 'local' && remains.data.size > 0);
+    const remainingApis = new Set([...readyApis].filter((each) => !isLeaving(each)));
+    return whyNeeded(
+      { etcd, readyApis: remainingApis },
+      node,
+      cluster.etcd.kind === 'local' && installed.data.size > 0,
+    );
   };
   let needs: readonly string[] = [];
   // do not ask whether another cluster needs the machine: it would reject our certificates, and seem to be down
-  if (foreign !== undefined) needs = [foreign];
+  if (whyForeign !== undefined) needs = [whyForeign];
   else if (!isAll) needs = await neededHere();
   if (needs.length && !force && !dryRun) throw stillNeeded(name, needs);
 
   const { pods, source } = await agent.runtimePods();
   const running = pods.filter(hasRunningContainer).map((pod) => podNameOf(pod.namespace, pod.name));
-  return { ...remains, pods: remains.kubelet ? running.sort() : [], hasCrictl: source === 'crictl', needs };
+  return { ...installed, pods: installed.kubelet ? running.sort() : [], hasCrictl: source === 'crictl', needs };
 }
 
 /** Empty if the API does not respond. */

@@ -90,11 +90,11 @@ export function updateNodes(run: Run, request: UpdateRequest): Promise<UpdateRes
       return { pending, restarted: [] };
     }
 
-    const drained = pending.map(({ node }) => node);
-    if (!request.force) await rejectLossesOn(await readyApi(connections), drained, run.signal);
+    const pendingNames = pending.map(({ node }) => node);
+    if (!request.force) await rejectLossesOn(await readyApi(connections), pendingNames, run.signal);
     await request.confirm(pending);
 
-    const tests = await beginTests(nodes.filter(({ name }) => drained.includes(name)));
+    const tests = await beginTests(nodes.filter(({ name }) => pendingNames.includes(name)));
     const restarted = await updateInOrder({ run, request, maintenance, tests }, nodes, pending);
     return { pending, restarted };
   });
@@ -125,12 +125,12 @@ async function updateInOrder(
   );
 
   // only workers that install updates go in parallel; control-plane nodes and plain reboots go one at a time, in the given order
-  const workers = steps.filter(({ isWorker }) => isWorker && request.installsUpdates);
-  const others = steps.filter((step) => !workers.includes(step));
+  const parallelSteps = steps.filter(({ isWorker }) => isWorker && request.installsUpdates);
+  const serialSteps = steps.filter((step) => !parallelSteps.includes(step));
 
   await record(async () => {
-    await takeSteps(others, run.signal);
-    await takeSteps(workers, run.signal, atOnce(workers.length, request.maxUnavailable ?? { percent: 10 }));
+    await takeSteps(serialSteps, run.signal);
+    await takeSteps(parallelSteps, run.signal, atOnce(parallelSteps.length, request.maxUnavailable ?? { percent: 10 }));
     await tests?.testAll();
   }).catch((error: unknown) => endAfterError(update, error));
   return restarted;
@@ -203,13 +203,13 @@ async function updateNode(update: NodeUpdate, { packages, reboots }: PendingUpda
   // with neither updates nor a reboot, an earlier run was interrupted before the node was healthy: it is only checked
   const hasUpdateStep = packages.length > 0 || !reboots;
   if (hasUpdateStep) {
-    const step = await drainFor(update, 'updates', packages.length ? install : async () => {});
+    const step = await buildDrainingStep(update, 'updates', packages.length ? install : async () => {});
     await maintenance.disrupt(name, step);
   }
 
   const willReboot = reboots || (await agent.facts(factsRequest(node))).needsReboot;
   if (willReboot) {
-    const step = await drainFor(update, 'restart', (permit) => reboot(update, permit));
+    const step = await buildDrainingStep(update, 'restart', (permit) => reboot(update, permit));
     // The quorum is checked again, because updates take a while; the --gate program is skipped if it has allowed the update step.
     // The script on the node stops the API server before etcd.
     await maintenance.disrupt(name, step, hasUpdateStep);
@@ -237,7 +237,7 @@ const reboot = (update: NodeUpdate, permit: Permit): Promise<void> =>
     });
 
 /** Builds a step that drains the node, makes the change, and waits until the node is healthy. The node stays cordoned. */
-async function drainFor(
+async function buildDrainingStep(
   update: NodeUpdate,
   what: 'updates' | 'restart',
   change: (permit: Permit) => Promise<void>,

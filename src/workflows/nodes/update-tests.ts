@@ -66,7 +66,7 @@ export async function beginUpdateTests(
 ): Promise<UpdateTests | undefined> {
   // all machines get the same kind of change
   const candidates = listCanaryCandidates(machines.map((machine) => ({ machine, kind: '' })));
-  const test = await run.step('smoke test before the change', async () => {
+  const session = await run.step('smoke test before the change', async () => {
     const state = newClusterState(cluster.connections);
     const problems = await findClusterProblems(cluster, 'quick', state);
     return beginTestSession(run, {
@@ -82,48 +82,49 @@ export async function beginUpdateTests(
       postponed: [],
     });
   });
-  if (!test) return undefined;
+  if (!session) return undefined;
 
   // an earlier failure blocks only runs for several machines: updating or restarting a single one may be the repair
   if (machines.length > 1)
-    await rejectStillFailingChange(test, HINT, { isFinishing: untouched.length < machines.length });
+    await rejectStillFailingChange(session, HINT, { isFinishing: untouched.length < machines.length });
 
   let hasEnded = false;
   const end = (failures: Parameters<typeof endTestSession>[1]) => {
     hasEnded = true;
-    return endTestSession(test, failures);
+    return endTestSession(session, failures);
   };
   const reject = async (what: string, failures: readonly CheckWithVerdict[]) => {
-    const lines = [what, ...(await explainFailures(test, failures))];
+    const lines = [what, ...(await explainFailures(session, failures))];
     throw new BootstrapError('failed', lines.join('\n  '), { hint: HINT });
   };
 
   return {
-    isCanary: (node) => test.baseline.nodes.includes(node),
+    isCanary: (node) => session.baseline.nodes.includes(node),
 
     testNode: async (machine) => {
       const { name } = machine;
-      const checks = await testNode(test, { machine, restarted: [], hasNewThresholds: false }, 'end');
+      const checks = await testNode(session, { machine, restarted: [], hasNewThresholds: false }, 'end');
       // only definite failures count here, because the cordon itself can keep CoreDNS from running
       const failures = checks.filter(({ state }) => state === 'failed');
-      const earlier = failures.length ? [] : await testEarlierNodes(test, name);
-      if (!failures.length && !earlier.length) return;
+      const earlierFailures = failures.length ? [] : await testEarlierNodes(session, name);
+      if (!failures.length && !earlierFailures.length) return;
 
-      await end([...test.baseline.failures, ...failures, ...earlier]);
-      if (earlier.length) await reject(`an earlier node has failed, and ${name} stays cordoned:`, earlier);
+      await end([...session.baseline.failures, ...failures, ...earlierFailures]);
+      if (earlierFailures.length)
+        await reject(`an earlier node has failed, and ${name} stays cordoned:`, earlierFailures);
       await reject(`${name} fails its test, and stays cordoned:`, failures);
     },
 
     testAll: async () => {
-      const failures = await run.step('smoke test after the change', () => testCluster(test, 'end'));
+      const failures = await run.step('smoke test after the change', () => testCluster(session, 'end'));
       hasEnded = true;
       failIfTestUnfinished(failures);
-      await endTestSession(test, failures);
+      await endTestSession(session, failures);
       if (failures.length) await reject('the cluster fails its test:', failures);
     },
 
     abandon: async () => {
-      if (!hasEnded) await end(test.baseline.failures);
+      if (!hasEnded) await end(session.baseline.failures);
     },
   };
 }

@@ -8,12 +8,12 @@ import type { RollbackTarget } from '../apply/rollback/earlier-revisions.ts';
 type Directory = Pick<Workspace, 'dir'>;
 
 /** The file that records the target revisions during a rollback, so that a resumed run does not step back a second time. */
-const fileIn = ({ dir }: Directory) => join(dir, 'nodes', '.rollback.json');
+const targetsFile = ({ dir }: Directory) => join(dir, 'nodes', '.rollback.json');
 
 /** The targets of an interrupted rollback by node name; empty if there was none. */
 export function readTargets(space: Directory): ReadonlyMap<string, RollbackTarget> {
-  if (!existsSync(fileIn(space))) return new Map();
-  const saved = parseJson(readFileSync(fileIn(space), 'utf8'));
+  if (!existsSync(targetsFile(space))) return new Map();
+  const saved = parseJson(readFileSync(targetsFile(space), 'utf8'));
   if (!isMap(saved)) return new Map();
 
   return new Map(
@@ -25,8 +25,8 @@ export function readTargets(space: Directory): ReadonlyMap<string, RollbackTarge
 }
 
 export async function saveTargets(space: Directory, targets: ReadonlyMap<string, RollbackTarget>): Promise<void> {
-  mkdirSync(dirname(fileIn(space)), { recursive: true, mode: 0o700 });
-  await writeFileAtomic(fileIn(space), `${JSON.stringify(Object.fromEntries(targets))}\n`, 0o644);
+  mkdirSync(dirname(targetsFile(space)), { recursive: true, mode: 0o700 });
+  await writeFileAtomic(targetsFile(space), `${JSON.stringify(Object.fromEntries(targets))}\n`, 0o644);
 }
 
-export const forgetTargets = (space: Directory): Promise<void> => removeFiles([fileIn(space)]);
+export const forgetTargets = (space: Directory): Promise<void> => removeFiles([targetsFile(space)]);

@@ -133,16 +133,16 @@ async function findTargets(run: Run, request: RollbackRequest, { rendered, conne
   const unreachable = new Map(all.unreachable);
 
   const controlPlane = await Promise.all(
-    all.controlPlane.map((node) => (chosen.has(node.name) ? earlier(node) : node)),
+    all.controlPlane.map((node) => (chosen.has(node.name) ? withTargetFiles(node) : node)),
   );
-  const workers = (await Promise.all(all.workers.map(earlierWorkers))).flat();
+  const workers = (await Promise.all(all.workers.map(workerWithTargetFiles))).flat();
   return { connections: { ...all, controlPlane, workers, unreachable: mapInOrderOf(all.names, unreachable) }, targets };
 
-  async function earlier<T extends ManagedNode>(node: T): Promise<T> {
-    const resumed = interrupted.get(node.name);
+  async function withTargetFiles<T extends ManagedNode>(node: T): Promise<T> {
+    const saved = interrupted.get(node.name);
     // a saved target is only valid if no `apply` has added a revision since
     const choose = (facts: NodeFacts) =>
-      resumed?.newest === newestRevision(facts) ? resumed.revision : defaultTarget(facts);
+      saved?.newest === newestRevision(facts) ? saved.revision : defaultTarget(facts);
     const found = await earlierNode(node, rendered, request.to ?? choose);
     targets.set(node.name, found.target);
     for (const line of describeKeptFiles(node.name, found.node.keptPaths)) run.note(line);
@@ -150,9 +150,9 @@ async function findTargets(run: Run, request: RollbackRequest, { rendered, conne
   }
 
   /** Skips a worker that was not selected with `--node` if it has no revision to roll back to. */
-  async function earlierWorkers(node: WorkerNode): Promise<readonly WorkerNode[]> {
+  async function workerWithTargetFiles(node: WorkerNode): Promise<readonly WorkerNode[]> {
     try {
-      return [await earlier(node)];
+      return [await withTargetFiles(node)];
     } catch (error) {
       if (needed.has(node.name) || !(error instanceof BootstrapError)) throw error;
       if (error.code === 'unreachable') {

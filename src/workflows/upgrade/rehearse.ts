@@ -30,30 +30,30 @@ export type RehearsalCheck = {
  */
 export function rehearseUpgrade(run: Run, directory: ClusterDirectory) {
   // no node is named, so `onOneNode` chooses one
-  return onOneNode(run, directory, undefined, async (next) => {
-    const { node, connections, databaseBytes: size } = next;
+  return onOneNode(run, directory, undefined, async (onNode) => {
+    const { node, connections, databaseBytes: size } = onNode;
     const live = await readyApi(connections);
     // the URL at which the node reaches its own etcd member
     const [url = ''] = etcdClientURL(node.node, node.node).split(',');
 
     const checks: RehearsalCheck[] = [];
     const notShown = ['workloads, kubelets, kube-controller-manager and kube-scheduler'];
-    const started = (problems: readonly string[]) =>
+    const recordStart = (problems: readonly string[]) =>
       checks.push({ name: 'start', text: 'etcd and kube-apiserver start with the new images and flags', problems });
 
-    await withOpenedSnapshot(run, next, { url, size }, 'all', async (opened) => {
+    await withOpenedSnapshot(run, onNode, { url, size }, 'all', async (opened) => {
       const { api, notReady, signal } = opened;
-      started(notReady.map((check) => `kube-apiserver is not ready: its check ${check} fails`));
+      recordStart(notReady.map((check) => `kube-apiserver is not ready: its check ${check} fails`));
       const { skipped, texts } = await disconnectPods(api);
       notShown.push(...texts);
       checks.push(...(await run.step('listing all objects', () => listAll(api, live, skipped, signal))));
-      checks.push(await run.step('trying addons and charts', () => tryAddons(api, next, skipped, signal)));
+      checks.push(await run.step('trying addons and charts', () => tryAddons(api, onNode, skipped, signal)));
     }).catch((error: unknown) => {
       // a failure to start is a result of the rehearsal; any other error is thrown
       const hasStarted = checks.length > 0;
       const isFailure = error instanceof BootstrapError && error.code === 'failed';
       if (run.signal.aborted || hasStarted || !isFailure) throw error;
-      started([withSlowHint(error.timedOut, error.message)]);
+      recordStart([withSlowHint(error.timedOut, error.message)]);
     });
     return { node: node.name, checks, notShown };
   });
@@ -106,19 +106,19 @@ async function listAll(
   skipped: IsSkipped,
   signal: AbortSignal,
 ): Promise<readonly RehearsalCheck[]> {
-  const [before, after] = await Promise.all([listableResources(live), listableResources(api)]);
+  const [livePaths, newPaths] = await Promise.all([listableResources(live), listableResources(api)]);
   // componentstatuses are not stored objects
-  const names = [...new Set([...before.keys(), ...after.keys()])].filter(
+  const names = [...new Set([...livePaths.keys(), ...newPaths.keys()])].filter(
     (name) => !skipped(name) && name !== 'componentstatuses',
   );
 
   const results = await mapConcurrent(names, async (name) => {
-    const path = after.get(name);
+    const path = newPaths.get(name);
     try {
       const options = { metadataOnly: true, seconds: 60, signal };
       if (path) return { name, length: (await api.list(path, options)).length, problems: [] };
       // the new version does not serve this resource, which matters only if the running cluster has such objects
-      const { length } = await live.list(before.get(name) ?? '', options);
+      const { length } = await live.list(livePaths.get(name) ?? '', options);
       const lost = `${name}: the new version does not serve ${count(length, 'stored object')}`;
       return { name, length, problems: length ? [lost] : [] };
     } catch (error) {

@@ -87,7 +87,7 @@ export function upgradeTo({ cluster, current }: ChangeInput, to: string, allowsD
 
   const said = version.text === to ? `Kubernetes is at ${to}` : `Kubernetes goes from ${version.text} to ${to}`;
   return {
-    ...changed({ cluster, current }, { kubernetesVersion: to, from: from?.text }, said),
+    ...versionChange({ cluster, current }, { kubernetesVersion: to, from: from?.text }, said),
     endsEmulation: !allowsDowngrade,
   };
 }
@@ -99,7 +99,7 @@ export function upgradeTo({ cluster, current }: ChangeInput, to: string, allowsD
  */
 export function finishUpgrade(input: ChangeInput, isLater = false): Change {
   const { version, upgradedFrom, soaksUntil } = input.cluster;
-  if (!upgradedFrom) throw nothingOpen();
+  if (!upgradedFrom) throw noUpgradeError();
   if (soaksUntil > Date.now()) {
     const message = `the upgrade to ${version.text} cannot be finished before ${isoSeconds(soaksUntil)} (spec.upgrade.soak)`;
     const hint = 'run the same command then, or set a shorter time in the cluster file';
@@ -107,7 +107,7 @@ export function finishUpgrade(input: ChangeInput, isLater = false): Change {
   }
   const said = `the upgrade from ${upgradedFrom.text} to ${version.text} is finished`;
   const fields = { kubernetesVersion: version.text, from: undefined, ...(isLater && { finished: version.text }) };
-  return { ...changed(input, fields, said), endsEmulation: true };
+  return { ...versionChange(input, fields, said), endsEmulation: true };
 }
 
 /**
@@ -116,9 +116,9 @@ export function finishUpgrade(input: ChangeInput, isLater = false): Change {
  */
 export function undoUpgrade(input: ChangeInput): Change {
   const { version, upgradedFrom } = input.cluster;
-  if (!upgradedFrom) throw nothingOpen();
+  if (!upgradedFrom) throw noUpgradeError();
   const said = `Kubernetes goes back from ${version.text} to ${upgradedFrom.text}`;
-  return changed(input, { kubernetesVersion: upgradedFrom.text, from: undefined }, said);
+  return versionChange(input, { kubernetesVersion: upgradedFrom.text, from: undefined }, said);
 }
 
 /** The two commands that end an upgrade, as the history records them. */
@@ -134,7 +134,7 @@ export function isLastCommandUnfinished(history: readonly HistoryEntry[], comman
 /** Continues an interrupted `--undo` or `--finish`. */
 export const resumeUpgrade = (input: ChangeInput): Change => upgradeTo(input, input.cluster.version.text, false);
 
-function nothingOpen(): BootstrapError {
+function noUpgradeError(): BootstrapError {
   const hint = 'run `bootstrap apply` to resume an interrupted one; `bootstrap upgrade` shows the available versions';
   return new BootstrapError('usage', 'no upgrade is in progress', { hint });
 }
@@ -147,7 +147,7 @@ interface VersionFields {
 }
 
 /** The edit that sets these fields in the cluster file. */
-function changed(
+function versionChange(
   { cluster, current }: Pick<ChangeInput, 'cluster' | 'current'>,
   { kubernetesVersion, from, finished }: VersionFields,
   said: string,
@@ -175,7 +175,7 @@ function changed(
 /** Adds the emulation that `upgrade --to` would have kept, if the user has changed the minor version in the cluster file directly. */
 function keepEmulation({ cluster, current }: ChangeInput, { from }: EmulationEnd): Change {
   const said = `a downgrade to ${from} stays possible until \`bootstrap upgrade --finish\``;
-  return changed({ cluster, current }, { kubernetesVersion: cluster.version.text, from }, said);
+  return versionChange({ cluster, current }, { kubernetesVersion: cluster.version.text, from }, said);
 }
 
 /** The version or upgrade field, if it comes from a command-line option instead of the cluster file. */
@@ -184,10 +184,10 @@ const versionOption = ({ spec }: Pick<Cluster, 'spec'>) =>
 
 /**
  * The error if the emulation is missing in the cluster file, and must not be added now.
- * @param but what is not possible
+ * @param consequence what is not possible
  */
-function noDowngrade({ from }: EmulationEnd, but: string): BootstrapError {
-  const message = `with this cluster file, the upgrade from ${from} can no longer be undone, so ${but}`;
+function noDowngradeError({ from }: EmulationEnd, consequence: string): BootstrapError {
+  const message = `with this cluster file, the upgrade from ${from} can no longer be undone, so ${consequence}`;
   const hint = `first add \`upgrade: {from: ${from}}\` to spec in the cluster file; \`bootstrap upgrade --to\` does this automatically`;
   return new BootstrapError('refused', message, { hint });
 }
@@ -279,7 +279,7 @@ export async function planKeepingEmulation(
   } catch (error) {
     const end = emulationEndIn(error);
     // `apply` would edit the cluster file first, but a saved plan is only valid for the current one
-    if (options.out !== undefined) throw noDowngrade(end, 'this plan cannot be saved');
+    if (options.out !== undefined) throw noDowngradeError(end, 'this plan cannot be saved');
 
     const { loaded, current, said } = await checkChange(request.space, options, (input) => keepEmulation(input, end));
     run.note(`${current.shown}: ${said}`);

@@ -31,23 +31,23 @@ import {
 
 /** `certs check`: lists expired, expiring and unusable certificates with the command that fixes them. Returns 2 if there are any. */
 export async function certsCheck(options: OverviewOptions): Promise<number> {
-  const { io, found } = await collectOverview(options);
-  const findings = findingsOf(found);
-  const undelivered = await findUndelivered(found, io);
+  const { io, found: overview } = await collectOverview(options);
+  const findings = findingsOf(overview);
+  const undelivered = await findUndelivered(overview, io);
   // Undelivered certificates fail the check only if `user-data` renewed them, because no delivery follows that command.
   // After `certs renew` or `render`, a script may have delivered the files without a record, and expects status 0.
   const hasProblems = findings.length > 0 || undelivered.some((each) => isUrgent(each) && each.byUserData);
-  const notSeen = [...listNotSeen(found), ...notSeenOfExternalEtcd(found)];
+  const notSeen = [...listNotSeen(overview), ...notSeenOfExternalEtcd(overview)];
 
-  const data = { ...checkData(found, findings, hasProblems), undelivered: undeliveredData(undelivered), notSeen };
+  const data = { ...checkData(overview, findings, hasProblems), undelivered: undeliveredData(undelivered), notSeen };
   io.result(data, () => [
-    checkText(found, findings, io, undelivered),
+    checkText(overview, findings, io, undelivered),
     ...notSeen.flatMap((text) => wrap(`not seen: ${text}`, io, '', 2)),
   ]);
   reportRenewal(io, undelivered);
-  warnOfUnreachable(found, io);
+  warnOfUnreachable(overview, io);
 
-  if (isUnreachable(found.live)) return EXIT_STATUS.unreachable;
+  if (isUnreachable(overview.live)) return EXIT_STATUS.unreachable;
   return hasProblems ? EXIT_STATUS.difference : 0;
 }
 
@@ -102,32 +102,32 @@ function notSeenOfExternalEtcd({ cluster, rows, live }: Overview): readonly stri
 
 /** A line for each certificate, and below each group the command that fixes it. */
 function checkText(
-  found: Overview,
+  overview: Overview,
   findings: readonly CertificateFinding[],
   { columns, color }: Io,
   undelivered: readonly Undelivered[],
 ): string {
   const heading = undelivered.some(isUrgent) ? ['renewed certificates must be delivered; pki/ contains'] : [];
-  if (!findings.length) return [...heading, ...wrap(allValidText(found), columns)].join('\n');
+  if (!findings.length) return [...heading, ...wrap(allValidText(overview), columns)].join('\n');
 
-  const now = found.now.getTime();
+  const now = overview.now.getTime();
   const label = ({ node, name }: CertificateFinding) => onNode(node, name);
   const width = Math.max(...findings.map((finding) => label(finding).length)) + 4;
-  const todoOf = ({ command, advice }: CertificateFinding) =>
+  const fixTextOf = ({ command, advice }: CertificateFinding) =>
     [command && `\`${command}\``, advice].filter(Boolean).join('; ');
 
   const lines: string[] = [];
-  for (const [todo, group] of groupByKey(findings.map((finding) => [todoOf(finding), finding]))) {
+  for (const [fixText, group] of groupByKey(findings.map((finding) => [fixTextOf(finding), finding]))) {
     for (const finding of group) {
       const paint = finding.state === 'ending' ? color.yellow : color.red;
-      lines.push(...wrap(inWords(finding, now), columns, `  ${label(finding)}`.padEnd(width)).map(paint));
+      lines.push(...wrap(problemText(finding, now), columns, `  ${label(finding)}`.padEnd(width)).map(paint));
     }
-    lines.push(...wrap(`what to do: ${todo}`, columns));
+    lines.push(...wrap(`what to do: ${fixText}`, columns));
   }
   return lines.join('\n');
 }
 
-function inWords({ state, facts, row, where }: CertificateFinding, now: number): string {
+function problemText({ state, facts, row, where }: CertificateFinding, now: number): string {
   const place = where ? ` (${where})` : '';
   if (!facts) return `${row?.problems.join('; ') || state}${place}`;
   if (state === 'misfit') return row?.rejections.join('; ') ?? state;
@@ -202,22 +202,22 @@ interface CertificateFinding extends Fix {
 }
 
 /** All expired and expiring certificates, the first to expire on top. */
-function findingsOf(found: Overview): readonly CertificateFinding[] {
-  const all = [...found.rows.flatMap((row) => findingsInDirectory(row, found)), ...findingsOnNodes(found)];
+function findingsOf(overview: Overview): readonly CertificateFinding[] {
+  const all = [...overview.rows.flatMap((row) => findingsInDirectory(row, overview)), ...findingsOnNodes(overview)];
   return all.sort((a, b) => (a.facts?.notAfter ?? 0) - (b.facts?.notAfter ?? 0));
 }
 
-function findingsInDirectory(row: CertificateRow, found: Overview): readonly CertificateFinding[] {
+function findingsInDirectory(row: CertificateRow, overview: Overview): readonly CertificateFinding[] {
   // a mere mismatch with the configuration is not reported: the certificate works unless Kubernetes rejects it
   if (row.time === 'ok' && !row.rejections.length) return [];
   const { node, facts } = row;
   const state = row.rejections.length ? row.state : (row.time ?? row.state);
   const name = row.kind === 'authority' && !row.isOfExternalEtcd ? authorityLabel(row) : row.name;
-  return [{ node, name, row, state, facts, ...fixFor(row, found) }];
+  return [{ node, name, row, state, facts, ...fixFor(row, overview) }];
 }
 
-function fixFor(row: CertificateRow, found: Overview): Fix {
-  const { rows, clusterFlags } = found;
+function fixFor(row: CertificateRow, overview: Overview): Fix {
+  const { rows, clusterFlags } = overview;
   if (row.time === 'not-yet-valid') {
     return { advice: 'check the clocks of this machine and of the machine that issued it' };
   }
@@ -231,7 +231,7 @@ function fixFor(row: CertificateRow, found: Overview): Fix {
   if (issuer?.time === 'expired' && dependsOnIssuer)
     return { advice: isOwnRoot(issuer) ? EXPIRED_CA_ADVICE : RENEWED_CA_ADVICE };
 
-  return row.kind === 'authority' ? fixForAuthority(row, issuer, found) : fixForLeaf(row, issuer, found);
+  return row.kind === 'authority' ? fixForAuthority(row, issuer, overview) : fixForLeaf(row, issuer, overview);
 }
 
 function fixForAuthority(row: CertificateRow, issuer: CertificateRow | undefined, { clusterFlags }: Overview): Fix {

@@ -28,9 +28,10 @@ export async function certsCsr(options: CsrOptions, ...names: readonly string[])
   const within = expiresWithin(options.expiresWithin, inventory);
   const out = resolve(options.out ?? join(space.dir, 'csr'));
 
-  const work = async (): Promise<Requests> => {
+  const createRequests = async (): Promise<Requests> => {
     const store = openPkiStore(space.dir);
-    guardPki(space, cluster, inventory, store, true);
+    const allowsNewPki = true;
+    guardPki(space, cluster, inventory, store, allowsNewPki);
     const done = await makeRequests(inventory, store, {
       now: new Date(),
       generateKey: countedKeys(space, keyProgress(io)),
@@ -42,22 +43,22 @@ export async function certsCsr(options: CsrOptions, ...names: readonly string[])
     await writeRequests(out, done);
     return done;
   };
-  const requests = await withLock(space.dir, 'bootstrap certs csr', io, work);
+  const result = await withLock(space.dir, 'bootstrap certs csr', io, createRequests);
 
   io.progress('');
   reportDiagnostics(loaded.warnings, io);
 
-  const { issuedHere } = requests;
-  if (!requests.requests.length && issuedHere.length) {
-    const words = [...names, ...(options.node ?? []).map((node) => `--node ${node}`)];
+  const { issuedHere } = result;
+  if (!result.requests.length && issuedHere.length) {
+    const renewArguments = [...names, ...(options.node ?? []).map((node) => `--node ${node}`)];
     const why = `the CA key of ${issuedHere[0]?.path} is in the cluster directory, so it needs no signing request`;
     throw new BootstrapError('usage', why, {
-      hint: `renew it with \`bootstrap certs renew ${words.join(' ')}\``,
+      hint: `renew it with \`bootstrap certs renew ${renewArguments.join(' ')}\``,
     });
   }
 
-  const groups = groupByIssuer(requests.requests, inventory, join(space.dir, 'pki'));
-  io.result(requestsData(requests, groups, out, space), () => requestsText(requests, groups, out, space, io));
+  const groups = groupByIssuer(result.requests, inventory, join(space.dir, 'pki'));
+  io.result(requestsData(result, groups, out, space), () => requestsText(result, groups, out, space, io));
   return 0;
 }
 

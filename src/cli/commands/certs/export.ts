@@ -29,16 +29,16 @@ export async function certsExport(options: ExportOptions, ...names: readonly str
   const inventory = inventoryOf(space, loaded.cluster);
   const chosen = authorityNames(inventory, names);
   const out = resolve(options.out);
-  const removes = options.removeKey === true;
+  const removesKeys = options.removeKey === true;
 
-  const work = async () => {
+  const exportAndRemove = async () => {
     const store = openPkiStore(space.dir);
     rejectDuringRotation(store, 'exported');
 
-    const keys = inventory.authorities.filter(({ name }) => chosen.includes(name));
-    await keepOutOfGit(space.dir, ...keys.map(({ path }) => join(out, `${path}.key`)));
+    const authorities = inventory.authorities.filter(({ name }) => chosen.includes(name));
+    await keepOutOfGit(space.dir, ...authorities.map(({ path }) => join(out, `${path}.key`)));
     const exported = await exportAuthorities(inventory, store, chosen, out);
-    if (!removes) return { exported, warnings: [] };
+    if (!removesKeys) return { exported, warnings: [] };
 
     io.note(removalText(exported, space, io));
     await confirm(io, 'Delete the keys here?', { yes: options.yes });
@@ -53,7 +53,7 @@ export async function certsExport(options: ExportOptions, ...names: readonly str
     const { warnings } = await renderClusterDirectory(space, loaded, {});
     return { exported, warnings };
   };
-  const { exported, warnings } = await withLock(space.dir, 'bootstrap certs export', io, work);
+  const { exported, warnings } = await withLock(space.dir, 'bootstrap certs export', io, exportAndRemove);
 
   reportDiagnostics([...loaded.warnings, ...warnings], io);
   const copyOf = ({ entry }: ExportedAuthority) => space.show(join(out, entry.path));
@@ -62,12 +62,12 @@ export async function certsExport(options: ExportOptions, ...names: readonly str
     certificate: `${copyOf(each)}.crt`,
     key: `${copyOf(each)}.key${isEncrypted(join(space.dir, 'pki')) ? '.age' : ''}`,
     wasThere: each.written.length === 0,
-    removed: removes,
+    removed: removesKeys,
   }));
   const lines = data.map(
     ({ name, certificate, key, wasThere }) => `${name}: ${certificate} and ${key}${wasThere ? ' existed already' : ''}`,
   );
-  if (removes) lines.push(...removedLines(exported, space, out, io));
+  if (removesKeys) lines.push(...removedLines(exported, space, out, io));
   io.result({ directory: space.show(out), authorities: data }, () => lines);
   return 0;
 }

@@ -32,7 +32,7 @@ export async function certsImport(
 
   const { dryRun = false } = options;
   const store = openPkiStore(space.dir);
-  const work = async () => {
+  const importFiles = async () => {
     const now = new Date();
     if (!dryRun) store.removeStaleTemps();
     const accepted = acceptGiven(inventory, store, files, now);
@@ -47,8 +47,8 @@ export async function certsImport(
     return { accepted, written, missing, undelivered: renewals.undelivered() };
   };
   const { accepted, written, missing, undelivered } = await (dryRun
-    ? work()
-    : withLock(space.dir, 'bootstrap certs import', io, work));
+    ? importFiles()
+    : withLock(space.dir, 'bootstrap certs import', io, importFiles));
 
   reportDiagnostics([...loaded.warnings, ...accepted.warnings], io);
   for (const note of accepted.notes) io.note(note);
@@ -105,30 +105,30 @@ const CERTIFICATE_FILE = /\.(crt|cer|pem|cert)$/;
 
 /** The file itself; or all certificates in a directory, and CA keys in the layout of `certs export`. */
 function givenFiles(path: string, { authorities }: PkiInventory): readonly GivenFile[] {
-  if (!isDirectory(path)) return [given(path, true)];
+  if (!isDirectory(path)) return [readGivenFile(path, true)];
 
   const root = resolve(path);
   const keys = new Set(authorities.map((entry) => `${entry.path}.key`));
   const all = readdirSync(path, { recursive: true, withFileTypes: true })
     .filter((entry) => !entry.isDirectory() && !entry.name.startsWith('.'))
-    .map((entry) => withoutEnding(join(entry.parentPath, entry.name)));
+    .map((entry) => withoutSealedSuffix(join(entry.parentPath, entry.name)));
   const found = all
     .filter((file) => CERTIFICATE_FILE.test(basename(file)) || keys.has(relative(root, resolve(file))))
     .sort();
-  if (found.length) return found.map((file) => given(file, false));
+  if (found.length) return found.map((file) => readGivenFile(file, false));
 
   // a PKCS #7 file cannot be imported, but its error shows the command that converts it
   const pkcs7 = all.find((file) => /\.p7[bc]$/.test(file));
-  if (pkcs7) return [given(pkcs7, true)];
+  if (pkcs7) return [readGivenFile(pkcs7, true)];
   throw new BootstrapError('usage', `${path}: contains no certificates (*.crt, *.pem, *.cer)`);
 }
 
 /** Encrypted files are read by their name without the suffix. */
-const withoutEnding = (path: string): string => (path.endsWith(SEALED) ? path.slice(0, -SEALED.length) : path);
+const withoutSealedSuffix = (path: string): string => (path.endsWith(SEALED) ? path.slice(0, -SEALED.length) : path);
 
 /** @param named the file must be usable; false for a file that was only found in a directory, and may be unrelated */
-function given(path: string, named: boolean): GivenFile {
-  const text = readStored(withoutEnding(path))?.text;
+function readGivenFile(path: string, named: boolean): GivenFile {
+  const text = readStored(withoutSealedSuffix(path))?.text;
   if (text === undefined) throw new BootstrapError('usage', `${path}: file not found`);
   return { name: path, text, named };
 }

@@ -29,9 +29,9 @@ export async function certsList(options: OverviewOptions): Promise<number> {
     });
   }
 
-  const { io, found } = await collectOverview(options);
+  const { io, found: overview } = await collectOverview(options);
   if (prometheus !== undefined) {
-    const text = prometheusText(found);
+    const text = prometheusText(overview);
     if (prometheus === '-') io.out(text.trimEnd());
     // node_exporter runs as another user
     else await writeFileAtomic(resolve(prometheus), text, 0o644);
@@ -39,10 +39,10 @@ export async function certsList(options: OverviewOptions): Promise<number> {
 
   // a job that writes metrics every hour needs no table in its log
   if (prometheus === undefined || io.isData) {
-    io.result(listData(found), () => listText(found, io));
+    io.result(listData(overview), () => listText(overview, io));
   }
-  warnOfUnreachable(found, io);
-  return isUnreachable(found.live) ? EXIT_STATUS.unreachable : 0;
+  warnOfUnreachable(overview, io);
+  return isUnreachable(overview.live) ? EXIT_STATUS.unreachable : 0;
 }
 
 /** `certs list` for `-o json` and `-o yaml`. Keys are stable; unknown values are null. */
@@ -64,7 +64,7 @@ function listData({ cluster, rows, keys, now, live }: Overview): Data {
 
 function rowData(row: CertificateRow, now: Date, live: LiveView | undefined): Data {
   const { name, kind, node, roles, age, authority: ca, state, facts, problems, hasKey, uses, path, places } = row;
-  const found = live?.agreements.get(row);
+  const agreement = live?.agreements.get(row);
   const served = live?.served.filter((each) => each.row === row) ?? [];
   return {
     name,
@@ -80,10 +80,10 @@ function rowData(row: CertificateRow, now: Date, live: LiveView | undefined): Da
     nodePaths: places.map((place) => place.path),
     onRenewal: row.change && changeData(row.change),
     ...(live && {
-      live: found && {
-        agreement: found.text,
-        node: found.node,
-        process: found.process,
+      live: agreement && {
+        agreement: agreement.text,
+        node: agreement.node,
+        process: agreement.process,
         served: served.map((each) => ({ port: each.port, ...factsData(each.facts, now) })),
       },
     }),
@@ -135,10 +135,10 @@ function liveData({ nodes, served, differing, foreign, silent, externalEtcd }: L
 }
 
 /** A table by node, then the problems of single certificates. With `verbose` all data, as YAML. */
-function listText(found: Overview, io: TextOptions): string {
-  if (io.verbose) return yamlText(listData(found));
-  const notes = [...problemTexts(found), ...restartTexts(found), ...liveOnly(found)];
-  return [certificateTable(found, io.color), ...notes.flatMap((text) => wrap(text, io.columns, '', 2))].join('\n');
+function listText(overview: Overview, io: TextOptions): string {
+  if (io.verbose) return yamlText(listData(overview));
+  const notes = [...problemTexts(overview), ...restartTexts(overview), ...liveOnly(overview)];
+  return [certificateTable(overview, io.color), ...notes.flatMap((text) => wrap(text, io.columns, '', 2))].join('\n');
 }
 
 interface Line {
@@ -146,12 +146,12 @@ interface Line {
   readonly state?: ListedState | undefined;
 }
 
-function certificateTable(found: Overview, color: TextOptions['color']): string {
-  const { rows, live, cluster } = found;
-  const lineOf = (row: CertificateRow): Line => ({ cells: cellsOf(row, found), state: row.state });
+function certificateTable(overview: Overview, color: TextOptions['color']): string {
+  const { rows, live, cluster } = overview;
+  const lineOf = (row: CertificateRow): Line => ({ cells: cellsOf(row, overview), state: row.state });
 
   const lines = rows.filter(({ kind }) => kind === 'authority').map(lineOf);
-  lines.push(serviceAccountLine(found));
+  lines.push(serviceAccountLine(overview));
   // undefined selects the certificates that belong to no node
   for (const place of [undefined, ...allNodes(cluster).map(({ name }) => name)]) {
     const leaves = rows.filter(({ kind, node }) => kind === 'leaf' && node === place);
@@ -237,10 +237,10 @@ function restartTexts({ rows }: Overview): readonly string[] {
 /** Certificates that are on the nodes or in use there, but not in the cluster directory. */
 function liveOnly({ live, now }: Overview): readonly string[] {
   if (!live) return [];
-  const left = ({ facts }: { readonly facts: CertificateFacts }) =>
+  const expiryText = ({ facts }: { readonly facts: CertificateFacts }) =>
     `until ${day(facts.notAfter)}, ${leftInWords(facts.notAfter, now.getTime())}`;
   const hasReadFiles = live.nodes.some(({ why }) => why === undefined);
-  const silence = hasReadFiles ? 'serves no certificate' : 'cannot be checked without SSH';
+  const silentPortText = hasReadFiles ? 'serves no certificate' : 'cannot be checked without SSH';
 
   const unchecked = live.nodes
     .filter(({ why }) => why !== undefined)
@@ -249,17 +249,19 @@ function liveOnly({ live, now }: Overview): readonly string[] {
 
   const foreign = live.foreign.map((each) =>
     each.kind === 'own'
-      ? `${each.node} kubelet: has its own client certificate, issued by the ${each.facts.issuer}, ${left(each)}`
-      : `${each.node} ${each.path}: also trusts ${each.facts.subject} (${left(each)}), which is not in the cluster directory`,
+      ? `${each.node} kubelet: has its own client certificate, issued by the ${each.facts.issuer}, ${expiryText(each)}`
+      : `${each.node} ${each.path}: also trusts ${each.facts.subject} (${expiryText(each)}), which is not in the cluster directory`,
   );
-  const ofEtcd = live.externalEtcd.map((each) => `${each.node} ${each.name}: ${each.path}, ${left(each)}`);
+  const ofEtcd = live.externalEtcd.map((each) => `${each.node} ${each.name}: ${each.path}, ${expiryText(each)}`);
   const served = live.served
     .filter(({ row }) => !row)
     .map((each) => {
       const by = each.facts.issuedBy === 'itself' ? 'self-signed' : `issued by the ${each.facts.issuer}`;
-      return `${each.node} ${each.server}: port ${each.port} serves its own certificate, ${by}, ${left(each)}`;
+      return `${each.node} ${each.server}: port ${each.port} serves its own certificate, ${by}, ${expiryText(each)}`;
     });
-  const silent = live.silent.map(({ node, server, port, why }) => `${node} ${server}: port ${port} ${silence}: ${why}`);
+  const silent = live.silent.map(
+    ({ node, server, port, why }) => `${node} ${server}: port ${port} ${silentPortText}: ${why}`,
+  );
   return [...unchecked, ...foreign, ...ofEtcd, ...served, ...silent];
 }
 

@@ -20,9 +20,12 @@ export function readNewCaOptions(
 ): readonly GivenAuthority[] {
   const certificates = readFilesByCa('--new-ca', newCa, subjects);
   const keys = readFilesByCa('--new-ca-key', newCaKey, subjects);
-  const lone = [...keys.keys()].find((name) => !certificates.has(name));
-  if (lone)
-    throw new BootstrapError('usage', `--new-ca-key ${lone}: also needs the certificate, --new-ca ${lone}=FILE`);
+  const withoutCertificate = [...keys.keys()].find((name) => !certificates.has(name));
+  if (withoutCertificate)
+    throw new BootstrapError(
+      'usage',
+      `--new-ca-key ${withoutCertificate}: also needs the certificate, --new-ca ${withoutCertificate}=FILE`,
+    );
 
   const inventory = pkiInventory(cluster);
   try {

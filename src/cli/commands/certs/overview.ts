@@ -65,8 +65,8 @@ export async function collectOverview(
 
   // list the certificates in the cluster directory
   const inventory = inventoryOf(space, cluster);
-  const stored = openPkiStore(space.dir);
-  const store = isReader ? withoutKeys(stored) : stored;
+  const fullStore = openPkiStore(space.dir);
+  const store = isReader ? withoutKeys(fullStore) : fullStore;
   const now = new Date();
   const listed = listPki(inventory, store, { now, within });
   rejectEmptyPki(listed, space, isReader);
@@ -74,12 +74,12 @@ export async function collectOverview(
 
   const certificates = listed.certificates
     .filter(({ node }) => node === undefined || chosen.has(node))
-    .map((row) => (isReader ? row : withCopy(row, cluster, space.dir)));
+    .map((row) => (isReader ? row : withStaleCopyProblem(row, cluster, space.dir)));
   const hasCaKey = store.read('ca.key') !== undefined;
   const managed = certificateInventory(cluster, context, inventory, { ...listed, certificates }, hasCaKey);
   const found = { ...managed, rows: [...managed.rows, ...externalEtcdRows(cluster, chosen, { now, within })] };
-  const soon = expiresWithin ?? timeOption(renewalWindow(inventory.certValidity));
-  const common = { ...found, space, cluster, now, within, expiresWithin: soon, clusterFlags: io.clusterFlags };
+  const withinText = expiresWithin ?? timeOption(renewalWindow(inventory.certValidity));
+  const common = { ...found, space, cluster, now, within, expiresWithin: withinText, clusterFlags: io.clusterFlags };
   if (!options.live && !isReader) return { io, found: { ...common, live: undefined } };
 
   // compare them with the certificates on the nodes
@@ -129,7 +129,11 @@ function rejectEmptyPki({ certificates, serviceAccount }: ListedPki, space: Work
 }
 
 /** Adds a problem if the copy of the certificate is out of date: in a kubeconfig, or in `serve/` for the static pod server. */
-function withCopy(row: ListedCertificate, { controlPlaneNodes: nodes }: Cluster, dir: string): ListedCertificate {
+function withStaleCopyProblem(
+  row: ListedCertificate,
+  { controlPlaneNodes: nodes }: Cluster,
+  dir: string,
+): ListedCertificate {
   if (row.kind !== 'leaf' || row.node !== undefined || !row.facts) return row;
 
   const isServer = row.name === 'serve';
@@ -142,10 +146,10 @@ function withCopy(row: ListedCertificate, { controlPlaneNodes: nodes }: Cluster,
   if (!isServer && (!nodes.length || usesCommand)) return row;
 
   const embedded = /^\s*client-certificate-data: *"?([A-Za-z0-9+/=]+)"? *$/m.exec(text ?? '')?.[1];
-  const [held] = factsIn(embedded === undefined ? text : Buffer.from(embedded, 'base64'));
-  if (held?.fingerprint === row.facts.fingerprint) return row;
+  const [copy] = factsIn(embedded === undefined ? text : Buffer.from(embedded, 'base64'));
+  if (copy?.fingerprint === row.facts.fingerprint) return row;
 
-  const what = `${file} ${held ? 'contains a different one' : 'does not contain it'}`;
+  const what = `${file} ${copy ? 'contains a different one' : 'does not contain it'}`;
   const fix = isServer
     ? '`bootstrap apply` to update it, or without SSH `bootstrap certs renew serve`'
     : '`bootstrap render`';

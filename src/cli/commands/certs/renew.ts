@@ -59,20 +59,22 @@ async function renewInDirectory(selection: Selection, dryRun: boolean): Promise<
   const { opened, renewal } = selection;
   const { io, space, loaded } = opened;
 
-  const work = async () => {
+  const renew = async () => {
     const rendered = await renewCertificates({ space, loaded, renewal, onKey: keyProgress(io), dryRun });
     // a renewal also renders pending edits of the cluster file, which may be unsafe to copy to the nodes without `apply`
-    const needsApply = await warnOfCopying({ ...opened, rendered }, dryRun);
+    const copyingWarnings = await warnOfCopying({ ...opened, rendered }, dryRun);
     const served = dryRun ? undefined : await renewServedCertificate({ ...opened, rendered });
-    return { renewed: rendered, needsApply, served };
+    return { renewed: rendered, needsApply: copyingWarnings, served };
   };
-  const { renewed, needsApply, served } = await (dryRun
-    ? work()
-    : withLock(space.dir, 'bootstrap certs renew', io, work));
+  const {
+    renewed,
+    needsApply: copyingWarnings,
+    served,
+  } = await (dryRun ? renew() : withLock(space.dir, 'bootstrap certs renew', io, renew));
 
   io.progress('');
   reportDiagnostics([...loaded.warnings, ...renewed.warnings], io);
-  reportDiagnostics([...needsApply, ...(served?.warnings ?? [])], io);
+  reportDiagnostics([...copyingWarnings, ...(served?.warnings ?? [])], io);
   if (served?.isRenewed) io.note('serve/ has the new server certificate; update any copies of this folder');
 
   const result = renewalResult(selection, renewed, dryRun);
@@ -178,13 +180,13 @@ function renewedText(result: RenewalResult, io: TextOptions, { isApplied = false
   lines.push(...externalLines(result, io));
 
   // the last line counts the changed files; the lines before it are shown only if `pki/` has other changes too
-  const others = renderedLines({ ...rendered, pki }, { dryRun, summary: false });
-  const changes = rendered.nodes.changes.length + rendered.kubeconfigs.length;
-  if (pki.length) lines.push(...others);
-  else if (changes) lines.push(...others.slice(-1));
+  const changeLines = renderedLines({ ...rendered, pki }, { dryRun, summary: false });
+  const changedFileCount = rendered.nodes.changes.length + rendered.kubeconfigs.length;
+  if (pki.length) lines.push(...changeLines);
+  else if (changedFileCount) lines.push(...changeLines.slice(-1));
 
-  const isServed = entries.some(({ use }) => use.kind === 'serve');
-  if (isApplied || (!changes && !isServed)) return lines.join('\n');
+  const renewsServerCertificate = entries.some(({ use }) => use.kind === 'serve');
+  if (isApplied || (!changedFileCount && !renewsServerCertificate)) return lines.join('\n');
 
   lines.push(...wrap(manifestsText(rendered, dryRun), columns));
   lines.push(...wrap(`Applying it ${restartWords(restartsOf(rendered))}.`, columns));
@@ -206,15 +208,15 @@ function manifestsText({ fileSets, nodes }: RenderedDirectory, dryRun: boolean):
 
 function headline({ rendered, renewed, leaves, renewal, dryRun }: RenewalResult): string {
   const { within, paths } = renewal;
-  const end = (entry: LeafEntry) => endOf(rendered.identities, entry);
+  const expiry = (entry: LeafEntry) => expiryOf(rendered.identities, entry);
   if (!renewed.length) {
     if (within === undefined || rendered.elsewhere.length) return 'nothing was renewed';
-    const first = Math.min(...leaves.filter(({ path }) => paths.has(path)).map(end));
+    const firstExpiry = Math.min(...leaves.filter(({ path }) => paths.has(path)).map(expiry));
     const none = paths.size === 1 ? 'the certificate does not expire' : `none of ${certificates(paths.size)} expires`;
-    return `nothing to renew: ${none} within ${days(within)}; the first expiry is on ${day(first)}`;
+    return `nothing to renew: ${none} within ${days(within)}; the first expiry is on ${day(firstExpiry)}`;
   }
 
-  const until = daySpan(renewed.map(({ entry }) => end(entry)));
+  const until = daySpan(renewed.map(({ entry }) => expiry(entry)));
   const kept = renewed.filter(({ change }) => change.keptKey).length;
   let keys = 'with new keys';
   if (kept === renewed.length) keys = 'and kept their keys';
@@ -231,7 +233,7 @@ function externalLines({ rendered, leaves }: RenewalResult, io: TextOptions) {
 }
 
 /** When a certificate expires, in milliseconds since 1970. */
-function endOf({ admin, superAdmin, nodes, serve }: Pki, { use }: LeafEntry): number {
+function expiryOf({ admin, superAdmin, nodes, serve }: Pki, { use }: LeafEntry): number {
   const ofNode = use.kind === 'node' ? nodes.get(use.node)?.get(use.leaf) : undefined;
   const pair = { admin, 'super-admin': superAdmin, serve: serve?.pair, node: ofNode }[use.kind];
   return pair ? readCertificate(pair.certificate).notAfter : Number.NaN;
@@ -244,7 +246,7 @@ function renewedData({ rendered, renewed, others }: RenewalResult): { readonly [
       node: leafNode(entry),
       path: change.path,
       key: change.keptKey ? 'kept' : 'new',
-      notAfter: new Date(endOf(rendered.identities, entry)).toISOString(),
+      notAfter: new Date(expiryOf(rendered.identities, entry)).toISOString(),
       reasons: change.reasons,
     })),
     alsoIssued: others.map(({ kind, path, reasons }) => ({ kind, path, reasons })),

@@ -52,18 +52,18 @@ export function rotateEncryption(options: RotationOptions): Promise<number> {
 }
 
 /** Selects the CAs or keys to rotate. */
-type Chosen = (cluster: Cluster, journal: Journal | undefined) => readonly Subject[];
+type SubjectChooser = (cluster: Cluster, journal: Journal | undefined) => readonly Subject[];
 
 /** Shows, begins, resumes or rolls back a rotation, depending on the options. */
-async function runRotation(options: RotationOptions, chosen: Chosen): Promise<number> {
+async function runRotation(options: RotationOptions, chooseSubjects: SubjectChooser): Promise<number> {
   const io = processIo(options);
   const space = workspace(options);
   const store = openPlainStore(space.dir);
 
-  const shown = options.status ? readJournal(store) : undefined;
+  const statusJournal = options.status ? readJournal(store) : undefined;
   // `--status` needs only the journal, unless `--next-phase` has printed delivery steps: repeating those needs the cluster and keys
-  const awaitsDelivery = shown && currentRecord(shown).printed;
-  if (options.status && !awaitsDelivery) return showJournal(shown, io);
+  const awaitsDelivery = statusJournal && currentRecord(statusJournal).printed;
+  if (options.status && !awaitsDelivery) return showJournal(statusJournal, io);
 
   if (options.nextPhase) rejectEncryptedKeys(store);
   const loaded = await loadForRotation(space, options, io);
@@ -79,9 +79,9 @@ async function runRotation(options: RotationOptions, chosen: Chosen): Promise<nu
     },
   });
 
-  if (shown)
-    return withRun(io, { command: commandOf(shown.subjects) }, (run) =>
-      showDelivery(rotationOf(run, shown.subjects), shown, io),
+  if (statusJournal)
+    return withRun(io, { command: commandOf(statusJournal.subjects) }, (run) =>
+      showDelivery(rotationOf(run, statusJournal.subjects), statusJournal, io),
     );
 
   if (!options.nextPhase) await awaitNewMachines({ io, cluster: loaded.cluster }, options);
@@ -93,7 +93,7 @@ async function runRotation(options: RotationOptions, chosen: Chosen): Promise<nu
 
   if (options.apply) rejectWithoutTerminal(io, consentToRotate({ space, loaded }, options));
   // a function, because the journal must be read again under the lock
-  const subjectsOf = () => chosen(loaded.cluster, readJournal(store));
+  const subjectsOf = () => chooseSubjects(loaded.cluster, readJournal(store));
   const command = commandOf(subjectsOf());
   const resume = `${command}${io.clusterFlags} ${options.nextPhase ? '--status' : '--apply'}`;
   const saying = `stopping; run \`${resume}\` to resume; press Ctrl-C again to exit immediately`;
@@ -241,11 +241,11 @@ function chosenAuthorities(which: string, hasOwnEtcd: boolean): readonly Subject
   if (which === 'all') return managed;
 
   const names = which.split(',');
-  const other = names.find((each) => !managed.some((name) => name === each));
-  if (other === undefined) return managed.filter((name) => names.includes(name));
+  const invalid = names.find((each) => !managed.some((name) => name === each));
+  if (invalid === undefined) return managed.filter((name) => names.includes(name));
 
-  const why = other === 'etcd' ? 'etcd is external, so its CA is not managed by bootstrap' : `unknown CA ${other}`;
+  const why = invalid === 'etcd' ? 'etcd is external, so its CA is not managed by bootstrap' : `unknown CA ${invalid}`;
   throw new BootstrapError('usage', why, {
-    hint: didYouMean(other, [...managed, 'all']) ?? `CAs: ${managed.join(', ')}, or all`,
+    hint: didYouMean(invalid, [...managed, 'all']) ?? `CAs: ${managed.join(', ')}, or all`,
   });
 }

@@ -46,22 +46,22 @@ export async function certsSchedule(options: CertsScheduleOptions): Promise<numb
   const space = workspace(options);
   const { cluster } = load(space, options);
   const certValidity = cluster.pki.certValidityHours * HOUR_MS;
-  const { expiresWithin = inDays(renewalWindow(certValidity)) } = options;
+  const { expiresWithin = durationOption(renewalWindow(certValidity)) } = options;
   const within = parseExpiresWithin(expiresWithin, { certValidity }) ?? 0;
 
   // without an age identity, no job can renew with encrypted keys; the metrics job still works, because it needs no keys
   const onlyMetrics = prometheus !== undefined && givenIdentity() === undefined && isEncrypted(join(space.dir, 'pki'));
   const identity = onlyMetrics ? undefined : await identityFile(space);
 
-  const where = clusterArguments(space, options);
-  const run = (...words: readonly string[]): Job['argv'] => [...ownProgram(), ...words];
+  const clusterArgs = clusterArguments(space, options);
+  const argvOf = (...words: readonly string[]): Job['argv'] => [...ownProgram(), ...words];
   const jobs: Job[] = [];
   if (!onlyMetrics)
     jobs.push({
       name: 'renew',
       description: `Renew certificates of the Kubernetes control plane "${cluster.name}"`,
-      argv: run('certs', 'renew', '--expires-within', expiresWithin, '--apply', '--yes', ...where),
-      variables: identity === undefined ? {} : { [IDENTITY]: identity },
+      argv: argvOf('certs', 'renew', '--expires-within', expiresWithin, '--apply', '--yes', ...clusterArgs),
+      variables: identity === undefined ? {} : { [IDENTITY_VARIABLE]: identity },
       // a daily job could miss a short renewal window
       often: within > TWO_DAYS ? 'daily' : 'hourly',
       onCalendar,
@@ -70,7 +70,7 @@ export async function certsSchedule(options: CertsScheduleOptions): Promise<numb
     jobs.push({
       name: 'metrics',
       description: `Write expiry dates of certificates of the Kubernetes control plane "${cluster.name}"`,
-      argv: run('certs', 'list', '--prometheus', resolve(prometheus), ...where),
+      argv: argvOf('certs', 'list', '--prometheus', resolve(prometheus), ...clusterArgs),
       variables: {},
       often: 'hourly',
     });
@@ -80,7 +80,7 @@ export async function certsSchedule(options: CertsScheduleOptions): Promise<numb
   else printUnits(jobs, cluster.name, user, io);
 
   const advice = onlyMetrics
-    ? `no job renews certificates, because the keys are encrypted. To get that job too, run this command with ${IDENTITY}=FILE`
+    ? `no job renews certificates, because the keys are encrypted. To get that job too, run this command with ${IDENTITY_VARIABLE}=FILE`
     : `the job runs as ${user}, who must be able to connect to the nodes with ssh, without an agent or a passphrase prompt`;
   note(io, advice);
   if (identity !== undefined) note(io, `it decrypts the keys with ${identity}, so this file must be kept`);
@@ -127,7 +127,7 @@ function printUnits(jobs: readonly Job[], cluster: string, user: string, io: Io)
 
 const note = (io: Io, text: string): void => io.note(wrap(text, io.columns).join('\n'));
 
-const IDENTITY = 'BOOTSTRAP_AGE_IDENTITY';
+const IDENTITY_VARIABLE = 'BOOTSTRAP_AGE_IDENTITY';
 
 /**
  * The absolute path of an age identity that decrypts the keys without a prompt; undefined if they are not encrypted.
@@ -140,18 +140,18 @@ async function identityFile({ dir, show }: Workspace): Promise<string | undefine
   const unusable = (why: string) =>
     new BootstrapError('usage', `the job could not decrypt the keys in ${show(root)}: ${why}`, {
       hint: [
-        `run this command with ${IDENTITY}=FILE, where FILE contains an age identity without a passphrase.`,
+        `run this command with ${IDENTITY_VARIABLE}=FILE, where FILE contains an age identity without a passphrase.`,
         '`age-keygen -o FILE` creates one, and `bootstrap pki rekey --recipient age1…` lets it decrypt the keys',
       ].join('\n  '),
     });
 
   const given = givenIdentity();
-  if (given === undefined) throw unusable(`${IDENTITY} is not set`);
+  if (given === undefined) throw unusable(`${IDENTITY_VARIABLE} is not set`);
   const identity = resolve(given);
   // pipes and file descriptors exist only for this process. The value may be the identity itself, so it is not shown
   const isOfThisProcess = /^\/(?:dev\/(?:fd\/|stdin$)|proc\/)/.test(identity);
   if (isOfThisProcess || !existsSync(identity) || !statSync(identity).isFile())
-    throw unusable(`${IDENTITY} is not the path of a regular file`);
+    throw unusable(`${IDENTITY_VARIABLE} is not the path of a regular file`);
 
   const askPassphrase = (file: string) =>
     Promise.reject(
@@ -162,7 +162,7 @@ async function identityFile({ dir, show }: Workspace): Promise<string | undefine
 }
 
 /** A duration as the value of an option: whole days, or minutes if it is less than a day. */
-function inDays(milliseconds: number): string {
+function durationOption(milliseconds: number): string {
   const days = Math.floor(milliseconds / DAY_MS);
   return days ? `${days}d` : `${Math.max(1, Math.floor(milliseconds / MINUTE_MS))}m`;
 }
@@ -173,9 +173,9 @@ function inDays(milliseconds: number): string {
  */
 function cronLines(jobs: readonly Job[]): readonly string[] {
   return jobs.map(({ argv, variables, often }) => {
-    const [first = 0, second = 0] = createHash('sha256').update(argv.join('\0')).digest();
-    const minute = first % 60;
-    const hourAtNight = 1 + (second % 5);
+    const [minuteByte = 0, hourByte = 0] = createHash('sha256').update(argv.join('\0')).digest();
+    const minute = minuteByte % 60;
+    const hourAtNight = 1 + (hourByte % 5);
     const when = often === 'hourly' ? `${minute} * * * *` : `${minute} ${hourAtNight} * * *`;
 
     // the variables precede the command: on a separate line, they would apply to all later jobs of the crontab

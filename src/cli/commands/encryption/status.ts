@@ -15,9 +15,9 @@ export function encryptionStatus(options: CommonOptions): Promise<number> {
     'encryption status',
     { isChange: false },
     async (run, { connections, rendered }, { io, space, cluster }) => {
-      const lists = rendered.identities.encryption?.providers ?? new Map();
+      const providerLists = rendered.identities.encryption?.providers ?? new Map();
       const found = await run.step('reading stored objects from etcd', () =>
-        storedIn(connections, cluster, lists, run.signal),
+        storedIn(connections, cluster, providerLists, run.signal),
       );
 
       // `isPresent`: the objects are stored with the provider that new objects get. That is unknown (null) with a custom configuration.

@@ -19,8 +19,8 @@ export function etcdAlarms(options: OptionsOf<typeof ETCD_ALARMS_OPTIONS>): Prom
 function alarmText({ member, alarm, cause, disarmed }: Alarm): string {
   const what = disarmed ? 'cleared, its cause is fixed' : (cause ?? 'its cause is fixed');
   const line = `${member}: ${alarm}: ${what}`;
-  return cause && alarm === 'NOSPACE' ? `${line}\n  ${MORE_ROOM}` : line;
+  return cause && alarm === 'NOSPACE' ? `${line}\n  ${NO_SPACE_ADVICE}` : line;
 }
 
-const MORE_ROOM =
+const NO_SPACE_ADVICE =
   'run `bootstrap etcd defrag` to release free space; if that is not enough, increase quota-backend-bytes in spec.etcd.local.extraArgs';

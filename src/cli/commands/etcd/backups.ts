@@ -36,18 +36,20 @@ export async function etcdSnapshots(options: CommonOptions): Promise<number> {
 
 /** `etcd prune`: deletes old backups from the bucket. */
 export async function etcdPrune(options: OptionsOf<typeof ETCD_PRUNE_OPTIONS>): Promise<number> {
-  const before = Date.now() - parseTime('--older-than', options.olderThan);
+  const cutoff = Date.now() - parseTime('--older-than', options.olderThan);
   const opened = await openCluster(options, 'keep');
   const { io, space, cluster } = opened;
   if (!s3Of(cluster)) throw new BootstrapError('usage', 'the cluster file has no spec.etcd.backup.s3');
 
-  const ask = async (old: readonly Backup[]) => {
+  const confirmDeletion = async (old: readonly Backup[]) => {
     if (options.dryRun) return false;
     // the set of nodes is empty, because pruning changes no node
     await confirm(io, `Delete ${summary(old)} from the bucket?`, consentFor(space, cluster, new Set(), options.yes));
     return true;
   };
-  const old = await withRun(io, { command: 'bootstrap etcd prune' }, (run) => pruneBackups(run, opened, before, ask));
+  const old = await withRun(io, { command: 'bootstrap etcd prune' }, (run) =>
+    pruneBackups(run, opened, cutoff, confirmDeletion),
+  );
 
   const urls = old.map(({ url }) => url);
   io.result({ deleted: urls, dryRun: options.dryRun === true }, () =>

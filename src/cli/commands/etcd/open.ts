@@ -26,11 +26,11 @@ export async function etcdOpen(options: OptionsOf<typeof ETCD_OPEN_OPTIONS>, sna
   const { io, space } = opened;
 
   // a snapshot given as NODE:PATH is opened on that node, so --node must not name a different one
-  const { node: holder, path } = parseNodePath(snapshot) ?? {};
+  const { node: sourceNode, path } = parseNodePath(snapshot) ?? {};
   const { node: chosen = [] } = options;
-  const [name, second] = new Set(holder ? [holder, ...chosen] : chosen);
-  if (second !== undefined)
-    throw new BootstrapError('usage', `a snapshot is opened on one node, not on ${name} and ${second}`);
+  const [nodeName, conflictingNode] = new Set(sourceNode ? [sourceNode, ...chosen] : chosen);
+  if (conflictingNode !== undefined)
+    throw new BootstrapError('usage', `a snapshot is opened on one node, not on ${nodeName} and ${conflictingNode}`);
 
   await withRun(io, { command: 'bootstrap etcd open', saying: 'closing the snapshot' }, async (run) => {
     const read = (file: string) => run.step('reading the snapshot', () => readSnapshotFile(file, space.show(file)));
@@ -38,7 +38,7 @@ export async function etcdOpen(options: OptionsOf<typeof ETCD_OPEN_OPTIONS>, sna
     const isSnapshotOnNode = path && !path.endsWith(DATABASE);
     const source = isSnapshotOnNode ? { path } : await read(await fetchSnapshot(run, opened, snapshot));
 
-    await onOneNode(run, opened, name, (onNode) =>
+    await onOneNode(run, opened, nodeName, (onNode) =>
       withOpenedSnapshot(run, onNode, source, 'read', (served) => serveUntilStopped(opened, served, onNode.node.name)),
     );
   });

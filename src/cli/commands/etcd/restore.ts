@@ -33,8 +33,8 @@ export async function etcdRestore(options: OptionsOf<typeof ETCD_RESTORE_OPTIONS
       loaded,
       file,
       acceptsUnknown: options.acceptUnknown === true,
-      confirm: async (loss) => {
-        io.note(restoreSummary(loss, nodes));
+      confirm: async (restorePoint) => {
+        io.note(restoreSummary(restorePoint, nodes));
         await confirm(io, 'Continue?', consent);
       },
     }),
@@ -54,15 +54,15 @@ export async function etcdRestore(options: OptionsOf<typeof ETCD_RESTORE_OPTIONS
  * @param others a line for each snapshot or database that was not chosen
  */
 export function restoreSummary(
-  { time, revision, keys, living, isServed, lostNodes = [] }: RestorePoint,
+  { time, revision, keys, living: currentRevision, isServed, lostNodes = [] }: RestorePoint,
   nodes: readonly string[],
   others: readonly string[] = [],
 ): string {
   const lines = [`The cluster returns to its state at ${timeText(time)}: revision ${revision}, ${keys} keys.`];
   if (others.length) lines.push('Other data, which is not used:', ...others.map((line) => `  ${line}`));
 
-  if (living === undefined) lines.push('Later changes are lost, if there were any.');
-  else lines.push(`Later changes are lost; the current revision is ${living}.`);
+  if (currentRevision === undefined) lines.push('Later changes are lost, if there were any.');
+  else lines.push(`Later changes are lost; the current revision is ${currentRevision}.`);
   if (lostNodes.length)
     lines.push(
       `These Nodes have joined later, and are lost: ${lostNodes.join(', ')}.`,

@@ -90,10 +90,10 @@ export function sshKeyProblems({ sshKey }: InitOptions): readonly Diagnostic[] {
  * @throws BootstrapError `usage` with all missing options and a command that works
  */
 export async function describeCluster(given: InitOptions, io: Io, check: AnswerCheck): Promise<InitOptions> {
-  const { machines = [], profile: named = [] } = given;
+  const { machines = [], profile: givenProfiles = [] } = given;
   // only workers have a role
   const controlPlaneCount = machines.filter(({ role }) => role === undefined).length;
-  const profile = named.length ? named : defaultProfiles(controlPlaneCount);
+  const profile = givenProfiles.length ? givenProfiles : defaultProfiles(controlPlaneCount);
   const known = { ...given, profile };
 
   const hasOnlyWorkers = machines.length > 0 && controlPlaneCount === 0;

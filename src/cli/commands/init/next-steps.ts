@@ -84,7 +84,7 @@ function editingSteps({ space, loaded }: InitResult, flags: string, verbose = fa
   return steps;
 }
 
-const PACKAGES = `packages: {repository: "${PUBLIC_PACKAGES.repository}", containerd: {aptRepository: "${PUBLIC_PACKAGES.containerd.aptRepository}"}}`;
+const PACKAGES_EXAMPLE = `packages: {repository: "${PUBLIC_PACKAGES.repository}", containerd: {aptRepository: "${PUBLIC_PACKAGES.containerd.aptRepository}"}}`;
 
 function installationSteps(
   { loaded: { cluster }, rendered }: InitResult,
@@ -96,7 +96,7 @@ function installationSteps(
 
   const steps = [`  Install it on ${targetOf(cluster, isHere)}:`];
   if (!cluster.packages && !cluster.bundle)
-    steps.push(`    To let \`apply\` install containerd and the kubelet, add to spec: ${PACKAGES}`);
+    steps.push(`    To let \`apply\` install containerd and the kubelet, add to spec: ${PACKAGES_EXAMPLE}`);
   if (verbose) {
     steps.push(`    ${sudo}bootstrap preflight${flags}   checks the machines`);
     steps.push(`    ${sudo}bootstrap plan${flags}        shows the changes of each file`);

@@ -19,12 +19,12 @@ export function withPatch(version: string | undefined): string | undefined {
 
 /**
  * Prompts for the options that are not given and have no default. If the user chooses `custom`, also prompts for those with a default.
- * @param missing returns how many control-plane nodes these profiles need in addition
+ * @param missingNodeCount returns how many control-plane nodes these profiles need in addition
  * @throws Interrupted on Ctrl-C
  */
 export async function askForOptions(
   given: InitOptions,
-  missing: (profiles: readonly string[]) => number,
+  missingNodeCount: (profiles: readonly string[]) => number,
   errorsOf: AnswerCheck,
 ): Promise<InitOptions> {
   const terminal = await prompts();
@@ -42,7 +42,7 @@ export async function askForOptions(
     name = await ask.text('Name of the cluster', 'kubernetes', FORMATS['name']);
 
   const named = { ...given, name, profile };
-  const machines = await askForMachines(ask, named, missing, errorsOf);
+  const machines = await askForMachines(ask, named, missingNodeCount, errorsOf);
   const soFar = { ...named, machines };
 
   const hasWorkers = !machines.every(isControlPlane);
@@ -92,7 +92,7 @@ function askForProfile(ask: Prompts): Promise<string> {
 async function askForMachines(
   ask: Prompts,
   soFar: InitOptions,
-  missing: (profiles: readonly string[]) => number,
+  missingNodeCount: (profiles: readonly string[]) => number,
   errorsOf: AnswerCheck,
 ): Promise<readonly NewNode[]> {
   const { profile = [] } = soFar;
@@ -102,13 +102,13 @@ async function askForMachines(
       machines.push(await askForMachine(ask, { ...soFar, machines: controlPlaneFirst(machines) }, role, errorsOf));
   };
 
-  if (machines.some(isControlPlane)) await add(missing(profile));
+  if (machines.some(isControlPlane)) await add(missingNodeCount(profile));
   else if (profile.includes('single')) await add(1);
   else await add(Number(await ask.select('Number of control-plane nodes', { '3': '', '5': '', '7': '' })));
 
   if (machines.every(isControlPlane) && soFar.nodes === undefined) {
-    const isCount: Check = (value) => (/^\d{1,2}$/.test(value) ? undefined : 'Enter a number from 0 to 99.');
-    const workers = Number(await ask.text('Number of workers', '0', isCount));
+    const countProblem: Check = (value) => (/^\d{1,2}$/.test(value) ? undefined : 'Enter a number from 0 to 99.');
+    const workers = Number(await ask.text('Number of workers', '0', countProblem));
     await add(workers, 'worker');
   }
   return controlPlaneFirst(machines);
@@ -145,9 +145,9 @@ async function askForMachine(
 }
 
 async function askForVersion(ask: Prompts, soFar: InitOptions, errorsOf: AnswerCheck): Promise<string | undefined> {
-  const isVersion: Check = (value) =>
+  const versionProblem: Check = (value) =>
     addedError(errorsOf, soFar, { kubernetesVersion: withPatch(value) }, { field: /kubernetesVersion/ });
-  return withPatch(await ask.optional(`Kubernetes version (default: ${DEFAULT_VERSION})`, isVersion));
+  return withPatch(await ask.optional(`Kubernetes version (default: ${DEFAULT_VERSION})`, versionProblem));
 }
 
 /** Describes the most important defaults, except those that the user has overridden with options. */
@@ -196,13 +196,13 @@ async function askForEndpoint(
     }));
   if (loadBalancer === 'local') return { loadBalancer };
 
-  const where =
+  const question =
     loadBalancer === 'external'
       ? 'Address of the load balancer (host[:port])'
       : "Virtual IP address for the API: an unused address in the nodes' subnet";
   const answer = (endpoint: string) => ({ endpoint, ...(loadBalancer !== 'external' && { loadBalancer }) });
-  const isEndpoint: Check = (value) => FORMATS['endpoint']?.(value) ?? problemOf(answer(value));
-  return answer(await ask.text(where, undefined, isEndpoint));
+  const endpointError: Check = (value) => FORMATS['endpoint']?.(value) ?? problemOf(answer(value));
+  return answer(await ask.text(question, undefined, endpointError));
 }
 
 async function askForSsh(ask: Prompts, given: InitOptions, machines: readonly NewNode[]) {

@@ -93,22 +93,22 @@ async function replaceOverSsh(
   const apply = applyShowingDiff(options);
   let isDamaged = false;
 
-  const discard = async (run: Run, { space, loaded }: ClusterDirectory, isEdit: boolean) => {
+  const discardDamagedData = async (run: Run, { space, loaded }: ClusterDirectory, isEdit: boolean) => {
     const { cluster } = loaded;
-    const needed = new Set(cluster.controlPlaneNodes.map((node) => node.name));
+    const controlPlaneNames = new Set(cluster.controlPlaneNodes.map((node) => node.name));
     // an edit of the cluster file (a new address or provider ID) means a different machine
-    if (isEdit || cluster.etcd.kind !== 'local' || !needed.has(name)) return undefined;
+    if (isEdit || cluster.etcd.kind !== 'local' || !controlPlaneNames.has(name)) return undefined;
 
     const confirmDiscard = async (damaged: DamagedMembers, waiting: readonly string[]) => {
       io.note(discardText(damaged, waiting));
       isDamaged = true;
-      if (!options.dryRun) await confirm(io, 'Continue?', consentFor(space, cluster, needed, options.yes));
+      if (!options.dryRun) await confirm(io, 'Continue?', consentFor(space, cluster, controlPlaneNames, options.yes));
     };
     return discardDamaged(run, {
       space,
       loaded,
       only: name,
-      needed,
+      needed: controlPlaneNames,
       dryRun: options.dryRun,
       times: rolloutTimes(options),
       confirmDiscard,
@@ -122,12 +122,12 @@ async function replaceOverSsh(
     await withRun(io, { command: 'bootstrap nodes replace' }, async (run) => {
       // if the file is edited, `changeFile` waits for the machine at its new address
       if (!isEdit) await awaitMachines(run, opened.cluster.controlPlaneNodes, options);
-      await discard(run, opened, isEdit);
+      await discardDamagedData(run, opened, isEdit);
     });
   }
 
   const status = await changeFile(options, 'nodes replace', decide, async (run, request, change) => {
-    const kept = await discard(run, request, change.isEdit);
+    const kept = await discardDamagedData(run, request, change.isEdit);
     const applied = await apply(run, { ...request, tasks: requireHealthyClusterAtEnd(request.tasks) }, change);
     return kept?.size ? { ...applied, kept } : applied;
   });
@@ -143,7 +143,7 @@ export async function remove(options: RemoveOptions, ...names: readonly string[]
   // the nodes to remove; both branches below set them before the removal is applied
   let targets: readonly ClusterNode[] = [];
 
-  const carryOut: typeof applyChange = async (run, request, change) => {
+  const applyRemoval: typeof applyChange = async (run, request, change) => {
     if (willReset) await awaitMachines(run, targets, options);
     const removal = createNodeRemovalTask({ removed: targets, willReset });
     const tasks = editTasks(request.tasks, replaceTask(deleteRemovedNodes, removal));
@@ -160,7 +160,7 @@ export async function remove(options: RemoveOptions, ...names: readonly string[]
     };
     // tolerate only errors in the number of nodes: with a repeated name or address, the wrong machine could be removed
     const mayResolve = ({ at }: Diagnostic) => at?.path === 'spec.nodes';
-    return changeFile({ ...options, mayResolve }, 'nodes remove', decide, carryOut);
+    return changeFile({ ...options, mayResolve }, 'nodes remove', decide, applyRemoval);
   }
 
   // --address finishes the removal of a node that is no longer in the cluster file
@@ -172,8 +172,13 @@ export async function remove(options: RemoveOptions, ...names: readonly string[]
 
   const { space, cluster } = await openCluster(options);
   targets = [await resetTarget(space, options, cluster, { name, address })];
-  const gone = { said: `${name} was removed earlier`, data: { nodes: [name] }, nodes: undefined };
-  return changeFile(options, 'nodes remove', ({ current }) => ({ ...gone, text: current.text }), carryOut);
+  const alreadyRemoved = { said: `${name} was removed earlier`, data: { nodes: [name] }, nodes: undefined };
+  return changeFile(
+    options,
+    'nodes remove',
+    ({ current }) => ({ ...alreadyRemoved, text: current.text }),
+    applyRemoval,
+  );
 }
 
 async function resetMachines(
@@ -185,7 +190,7 @@ async function resetMachines(
   // the removed nodes are no longer in the cluster, so they are passed as workers for `consentFor` to find them
   const consent = consentFor(space, { ...loaded.cluster, workers: targets }, names, yes);
 
-  for (const [done, target] of targets.entries()) {
+  for (const [index, target] of targets.entries()) {
     const { name } = target;
     try {
       const { found } = await reset(run, {
@@ -200,7 +205,7 @@ async function resetMachines(
       });
       run.note(found.size ? 'was reset' : 'nothing to remove', name);
     } catch (error) {
-      throw withResetHint(error, targets.slice(done));
+      throw withResetHint(error, targets.slice(index));
     }
   }
 }

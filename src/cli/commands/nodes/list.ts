@@ -9,10 +9,14 @@ import { openCluster } from '../../workspace.ts';
 export async function list(options: CommonOptions): Promise<number> {
   const opened = await openCluster(options, 'keep');
   const { io, space } = opened;
-  const { nodes, silent, isUnreachable } = await withRun(io, { command: 'bootstrap nodes list' }, (run) =>
+  const {
+    nodes,
+    silent: apiError,
+    isUnreachable,
+  } = await withRun(io, { command: 'bootstrap nodes list' }, (run) =>
     listNodes(run, { ...opened, fallsBackToApi: true }),
   );
-  if (silent !== undefined) io.warn(`cannot connect to the API: ${silent}`);
+  if (apiError !== undefined) io.warn(`cannot connect to the API: ${apiError}`);
 
   const file = space.show(space.clusterFile);
   const data = nodes.map(({ name, node, api, etcd }) => ({
@@ -24,7 +28,7 @@ export async function list(options: CommonOptions): Promise<number> {
     etcd,
     declared: node !== undefined,
   }));
-  const rows = nodes.map((each) => row(each, file, silent === undefined));
+  const rows = nodes.map((each) => row(each, file, apiError === undefined));
   io.result(data, () => table(['NAME', 'ROLE', 'ADDRESS', 'ETCD', 'VERSION', 'STATE'], rows));
   return isUnreachable ? EXIT_STATUS.unreachable : 0;
 }

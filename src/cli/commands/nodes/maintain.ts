@@ -23,7 +23,7 @@ export async function drain(
   options: OptionsOf<typeof NODES_DRAIN_OPTIONS>,
   ...names: readonly string[]
 ): Promise<number> {
-  const { opened, request } = await open(options, names);
+  const { opened, request } = await openForMaintenance(options, names);
   const controlPlane = opened.cluster.controlPlaneNodes.map(({ name }) => name).filter((name) => names.includes(name));
   if (controlPlane.length > 1)
     throw new BootstrapError('usage', `${controlPlane.join(' and ')} are control-plane nodes`, {
@@ -43,7 +43,7 @@ export async function uncordon(
   options: OptionsOf<typeof NODES_UNCORDON_OPTIONS>,
   ...names: readonly string[]
 ): Promise<number> {
-  const { opened, request } = await open(options, names);
+  const { opened, request } = await openForMaintenance(options, names);
   await withRollout(opened, 'bootstrap nodes uncordon', false, (run) => uncordonNodes(run, request));
   opened.io.result({ nodes: request.nodes }, () => `${request.nodes.join(', ')} uncordoned`);
   return 0;
@@ -92,15 +92,15 @@ async function maintain(verb: 'reboot' | 'update', options: UpdateOptions, names
   if (!all && !names.length) throw new BootstrapError('usage', 'no machine selected', { hint });
 
   const limit = maxUnavailable(options.maxUnavailable);
-  const { opened, request } = await open(options, names, { timeoutMinutes: 15 });
+  const { opened, request } = await openForMaintenance(options, names, { timeoutMinutes: 15 });
   const { io, space, cluster } = opened;
 
   // nodes are restarted in the order of the arguments
   const nodes = inOrderOf(names, chosenNodes(cluster, request.nodes), (name) => name);
-  const here = nodes.map((name) => nodeNamed(cluster, name)).find(({ transport }) => transport === 'local');
-  if (here)
-    throw new BootstrapError('usage', `${here.name} is this machine, so its restart would end this command`, {
-      hint: `run \`bootstrap nodes drain ${here.name}\`, restart the machine, then run \`bootstrap nodes uncordon ${here.name}\``,
+  const localNode = nodes.map((name) => nodeNamed(cluster, name)).find(({ transport }) => transport === 'local');
+  if (localNode)
+    throw new BootstrapError('usage', `${localNode.name} is this machine, so its restart would end this command`, {
+      hint: `run \`bootstrap nodes drain ${localNode.name}\`, restart the machine, then run \`bootstrap nodes uncordon ${localNode.name}\``,
     });
 
   const consent = consentFor(space, cluster, new Set(nodes), options.yes);
@@ -114,9 +114,15 @@ async function maintain(verb: 'reboot' | 'update', options: UpdateOptions, names
     await confirm(io, `Drain and ${installsUpdates ? 'update' : 'restart'} ${due.join(', ')}?`, consent);
   };
 
-  const what = { nodes, installsUpdates, alwaysReboots: !installsUpdates && !ifNeeded, maxUnavailable: limit, dryRun };
+  const settings = {
+    nodes,
+    installsUpdates,
+    alwaysReboots: !installsUpdates && !ifNeeded,
+    maxUnavailable: limit,
+    dryRun,
+  };
   const result = await withRollout(opened, `bootstrap nodes ${verb}`, dryRun, (run) =>
-    updateNodes(run, { ...request, ...what, skipWorkChecks: options.skipWorkChecks, confirm: confirmPending }),
+    updateNodes(run, { ...request, ...settings, skipWorkChecks: options.skipWorkChecks, confirm: confirmPending }),
   );
   return { io, ...result };
 }
@@ -127,7 +133,7 @@ const pendingText = (pending: readonly PendingUpdate[]): string =>
     pending.map(({ node, packages, reboots }) => [node, reboots ? 'pending' : '-', listed(packages, 6) || '-']),
   );
 
-async function open(options: UpdateOptions, names: readonly string[], { timeoutMinutes = 5 } = {}) {
+async function openForMaintenance(options: UpdateOptions, names: readonly string[], { timeoutMinutes = 5 } = {}) {
   const { force = false, gate } = options;
   const seconds = Math.ceil(parseTime('--timeout', options.timeout ?? `${scaled(timeoutMinutes)}m`) / 1000);
 

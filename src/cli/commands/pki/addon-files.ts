@@ -16,7 +16,7 @@ import { workspace } from '../../workspace.ts';
 
 /** `pki encrypt FILE…`: replaces manifests or values files by files that are encrypted like the keys. */
 export async function encryptFiles(options: OptionsOf<typeof RECIPIENT>, names: readonly string[]): Promise<number> {
-  const { io, space, paths } = await opened(options, names);
+  const { io, space, paths } = await unlockAndResolve(options, names);
   if (options.recipient?.length)
     throw new BootstrapError('usage', 'files have the recipients of the keys', {
       hint: '`bootstrap pki rekey --recipient` adds one',
@@ -27,13 +27,13 @@ export async function encryptFiles(options: OptionsOf<typeof RECIPIENT>, names: 
       hint: 'run `bootstrap pki encrypt` without a file first',
     });
 
-  const isDone = (path: string) => !existsSync(path) && existsSync(path + SEALED);
-  const due = paths.filter((path) => !isDone(path));
+  const isAlreadyEncrypted = (path: string) => !existsSync(path) && existsSync(path + SEALED);
+  const unencrypted = paths.filter((path) => !isAlreadyEncrypted(path));
   // read all files first, so that an unreadable one changes nothing
-  const texts = due.map((path) =>
+  const texts = unencrypted.map((path) =>
     textOf(readBytes(path, space.show(path), MAX_ADDON_BYTES), space.show(path), MAX_ADDON_BYTES),
   );
-  for (const [i, path] of due.entries()) await encryptAddonFile(path, texts[i] ?? '', recipients);
+  for (const [i, path] of unencrypted.entries()) await encryptAddonFile(path, texts[i] ?? '', recipients);
 
   const files = paths.map((path) => space.show(path + SEALED));
   io.result({ files, recipients: [...recipients] }, () => `encrypted: ${files.join(', ')}`);
@@ -42,7 +42,7 @@ export async function encryptFiles(options: OptionsOf<typeof RECIPIENT>, names: 
 
 /** `pki decrypt FILE…`: writes copies for editing, which git ignores. */
 export async function decryptFiles(options: CommonOptions, names: readonly string[]): Promise<number> {
-  const { io, space, paths } = await opened(options, names);
+  const { io, space, paths } = await unlockAndResolve(options, names);
   for (const path of paths) {
     const shown = space.show(path);
     const content = openedAddonFile(path + SEALED);
@@ -64,7 +64,7 @@ export async function decryptFiles(options: CommonOptions, names: readonly strin
 }
 
 /** @returns absolute paths without `.age` */
-async function opened(options: CommonOptions, names: readonly string[]) {
+async function unlockAndResolve(options: CommonOptions, names: readonly string[]) {
   const io = processIo(options);
   const space = workspace(options);
   const paths = names.map((name) => addonPath(space.dir, name));
@@ -74,9 +74,9 @@ async function opened(options: CommonOptions, names: readonly string[]) {
 
 /** @throws BootstrapError `usage` if it is not a manifest or values file of this cluster directory */
 function addonPath(dir: string, name: string): string {
-  const below = pathBelow(dir, resolve(name.replace(/\.age$/, ''))) ?? '';
-  const [folder = ''] = below.split(sep);
-  if (ADDON_FOLDERS.includes(folder) && /\.(?:ya?ml|json)$/.test(below)) return join(dir, below);
+  const relativePath = pathBelow(dir, resolve(name.replace(/\.age$/, ''))) ?? '';
+  const [folder = ''] = relativePath.split(sep);
+  if (ADDON_FOLDERS.includes(folder) && /\.(?:ya?ml|json)$/.test(relativePath)) return join(dir, relativePath);
 
   const message = `${name} is not a YAML or JSON file in addons/ or charts/ of the cluster directory`;
   // the shell expands an unquoted `--dir clusters/*`, and all directories but the first arrive here as files

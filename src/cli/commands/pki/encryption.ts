@@ -27,19 +27,19 @@ import { decryptFiles, encryptFiles } from './addon-files.ts';
 type EncryptOptions = OptionsOf<typeof RECIPIENT>;
 
 /** `pki encrypt`: encrypts all current and future secrets in the cluster directory; also before there is a cluster. */
-export async function encrypt(options: EncryptOptions, ...named: readonly string[]): Promise<number> {
-  if (named.length) return encryptFiles(options, named);
-  const { io, space, sealing, snapshots, change } = await opened(options);
+export async function encrypt(options: EncryptOptions, ...fileNames: readonly string[]): Promise<number> {
+  if (fileNames.length) return encryptFiles(options, fileNames);
+  const { io, space, sealing, snapshots: rewriteSnapshots, change } = await prepareKeyChange(options);
   const result = await change(
     'encrypt',
     (root) => encryptKeys(root, sealing),
-    ({ recipients }) => snapshots(recipients, 'others'),
+    ({ recipients }) => rewriteSnapshots(recipients, 'others'),
   );
 
-  const { done, after } = result;
-  if (done.unverified?.length)
+  const { done: keyResult, after: snapshotResult } = result;
+  if (keyResult.unverified?.length)
     io.warn(
-      `some previous recipients could not be verified, and have no access. If you know them, run \`${recipientCommand(done.unverified)}\``,
+      `some previous recipients could not be verified, and have no access. If you know them, run \`${recipientCommand(keyResult.unverified)}\``,
     );
 
   const copies = findKeyCopies(space.dir);
@@ -49,11 +49,11 @@ export async function encrypt(options: EncryptOptions, ...named: readonly string
       `${space.show(file)} is an unencrypted key of this cluster, so .gitignore lists it; move it to a safe place`,
     );
 
-  const isNew = done.files.length + after.written.length > 0;
+  const hasEncrypted = keyResult.files.length + snapshotResult.written.length > 0;
   const advice: string[] = [];
   if (existsSync(join(space.dir, USER_DATA)))
     advice.push(`${USER_DATA}/ may contain unencrypted secrets: delete files that you do not need`);
-  if (isNew && (!options.quiet || io.isData))
+  if (hasEncrypted && (!options.quiet || io.isData))
     advice.push(
       'Keys in copies, backups and the git history are not encrypted.',
       'If you have scheduled renewals, replace the job with a new one from `bootstrap certs schedule`: it needs your identity.',
@@ -62,18 +62,18 @@ export async function encrypt(options: EncryptOptions, ...named: readonly string
   const unchanged = hasKeys(space.dir)
     ? 'all keys are encrypted'
     : `no keys found in ${space.show(join(space.dir, 'pki'))}; \`bootstrap init\` will encrypt new ones`;
-  const heading = isNew ? `encrypted ${countedFiles(done.files, after)}` : unchanged;
+  const heading = hasEncrypted ? `encrypted ${countedFiles(keyResult.files, snapshotResult)}` : unchanged;
   return report(io, space, result, heading, advice);
 }
 
 /** `pki rekey`: encrypts all keys for other recipients, or with a new passphrase. */
 export async function rekey(options: EncryptOptions): Promise<number> {
-  const { io, space, sealing, snapshots, change } = await opened(options);
+  const { io, space, sealing, snapshots: rewriteSnapshots, change } = await prepareKeyChange(options);
   if (!isEncrypted(join(space.dir, 'pki'))) throw notEncrypted(space);
   const result = await change(
     'rekey',
     (root) => rekeyKeys(root, sealing),
-    ({ recipients }) => snapshots(recipients, 'all'),
+    ({ recipients }) => rewriteSnapshots(recipients, 'all'),
   );
 
   const advice = `Previous recipients can still decrypt older copies, and files in the git history. To make those keys useless, run \`bootstrap certs rotate-ca all\`, \`certs rotate-sa-key\` and \`encryption rotate\`, each with \`--apply${io.clusterFlags}\`. Older etcd snapshots remain readable.`;
@@ -82,9 +82,9 @@ export async function rekey(options: EncryptOptions): Promise<number> {
   return report(io, space, result, heading, hasRemoved ? [advice] : []);
 }
 
-export async function decrypt(options: CommonOptions, ...named: readonly string[]): Promise<number> {
-  if (named.length) return decryptFiles(options, named);
-  const { io, space, sealing, loaded, snapshots, change } = await opened(options);
+export async function decrypt(options: CommonOptions, ...fileNames: readonly string[]): Promise<number> {
+  if (fileNames.length) return decryptFiles(options, fileNames);
+  const { io, space, sealing, loaded, snapshots: rewriteSnapshots, change } = await prepareKeyChange(options);
   if (loaded?.cluster.pki.mustBeEncrypted) {
     throw new BootstrapError('refused', `${space.show(space.clusterFile)}: spec.pki.encryption is age`, {
       hint: 'remove that field first',
@@ -93,11 +93,11 @@ export async function decrypt(options: CommonOptions, ...named: readonly string[
   // do not require encrypted keys, only pki/: an interrupted run may have decrypted all of them already
   if (!existsSync(join(space.dir, 'pki'))) throw notEncrypted(space);
 
-  let copies: SealedSnapshots = { written: [], failed: [] };
+  let snapshotResult: SealedSnapshots = { written: [], failed: [] };
   // snapshots before keys: if one cannot be read, nothing has been decrypted yet
   const decryptSnapshots = async () => {
-    copies = await snapshots(undefined, 'others');
-    const { failed: diagnostics } = copies;
+    snapshotResult = await rewriteSnapshots(undefined, 'others');
+    const { failed: diagnostics } = snapshotResult;
     if (diagnostics.length)
       throw new BootstrapError('failed', `${count(diagnostics.length, 'snapshot')} cannot be decrypted`, {
         diagnostics,
@@ -108,11 +108,11 @@ export async function decrypt(options: CommonOptions, ...named: readonly string[
   const { done: files } = await change(
     'decrypt',
     (root) => decryptKeys(root, sealing, decryptSnapshots),
-    async () => copies,
+    async () => snapshotResult,
   );
 
-  const all = [...files, ...copies.written].map(space.show);
-  const done = all.length ? `${countedFiles(files, copies)} decrypted` : 'all keys are unencrypted';
+  const all = [...files, ...snapshotResult.written].map(space.show);
+  const done = all.length ? `${countedFiles(files, snapshotResult)} decrypted` : 'all keys are unencrypted';
   io.result({ files: all }, () => `${done}: do not add them to git`);
   const kept = join(space.dir, 'pki', KEPT_RECIPIENTS);
   if (existsSync(kept)) io.note(`${space.show(kept)} keeps the recipients for the next \`bootstrap pki encrypt\``);
@@ -150,18 +150,18 @@ function rejectWrongDirectory({ dir, clusterFile, show }: Workspace): void {
   if (hasKeys(dir)) return;
 
   const nearby = () => foldersIn(dir).flatMap((each) => [each, ...foldersIn(each)]);
-  const meant = existsSync(clusterFile) ? [dirname(clusterFile)].filter(hasKeys) : nearby().filter(isCluster);
-  const [first, second] = meant.map(show);
+  const candidates = existsSync(clusterFile) ? [dirname(clusterFile)].filter(hasKeys) : nearby().filter(isCluster);
+  const [first, second] = candidates.map(show);
   if (first === undefined) return;
 
   const several = second === undefined ? '' : `, or several with --dir ${shellQuoted(join(dirname(first), '*'))}`;
   throw new BootstrapError('usage', `${show(dir) === '.' ? 'this directory' : show(dir)} contains no keys`, {
-    hint: `select a cluster directory (${listed(meant.map(show))}) with --dir ${shellQuoted(first)}${several}`,
+    hint: `select a cluster directory (${listed(candidates.map(show))}) with --dir ${shellQuoted(first)}${several}`,
   });
 }
 
 /** The common start of `pki encrypt`, `rekey` and `decrypt`. Errors in the cluster file are reported before any key is changed. */
-async function opened(options: EncryptOptions) {
+async function prepareKeyChange(options: EncryptOptions) {
   const io = processIo(options);
   const space = workspace(options);
   rejectWrongDirectory(space);
@@ -170,8 +170,8 @@ async function opened(options: EncryptOptions) {
   const nodes = join(space.dir, 'nodes');
   const root = join(space.dir, 'pki');
   // admin.conf contains a key too, even if nodes/ was removed; without a CA it belongs to a different cluster
-  const hasConfig = existsSync(join(space.dir, 'admin.conf')) && existsSync(join(root, 'ca.crt'));
-  const isRendered = hasConfig || wasRendered(nodes);
+  const hasAdminConf = existsSync(join(space.dir, 'admin.conf')) && existsSync(join(root, 'ca.crt'));
+  const isRendered = hasAdminConf || wasRendered(nodes);
   if (isRendered && !loaded) {
     const message = `${space.show(space.clusterFile)} does not exist, but is needed to rewrite the copies of the keys`;
     throw new BootstrapError('usage', message, { hint: 'select the cluster file with `--file FILE`' });
@@ -195,9 +195,9 @@ async function opened(options: EncryptOptions) {
     changeSnapshots: (done: T) => Promise<SealedSnapshots>,
   ) => {
     return withLock(space.dir, `bootstrap pki ${name}`, io, async () => {
-      const served = join(space.dir, 'serve');
+      const serveDir = join(space.dir, 'serve');
       // decrypts the key of the static pod server; a failure is ignored here, because `changeKeys` then fails too and reports why
-      await openCopies(root, [join(served, KEY + SEALED)], sealing).catch(() => {});
+      await openCopies(root, [join(serveDir, KEY + SEALED)], sealing).catch(() => {});
 
       const addons = name === 'rekey' ? sealedAddonFiles(space.dir) : [];
       const undecryptable = await openAddonFiles(addons);
@@ -211,18 +211,18 @@ async function opened(options: EncryptOptions) {
         ),
         io,
       );
-      await sealServedKey(served, readRecipients(root));
+      await sealServedKey(serveDir, readRecipients(root));
 
       if (loaded && isRendered) {
         // rewrites the copies of the keys; `renewBefore: 0` avoids renewing certificates that are still valid
         const { warnings } = await renderClusterDirectory(space, loaded, { renewBefore: 0 });
         reportDiagnostics(warnings, io);
       }
-      const plain = (await writeGitignore(space.dir)).map((file) => plainKeyError(space.show(file)));
+      const plainKeyErrors = (await writeGitignore(space.dir)).map((file) => plainKeyError(space.show(file)));
       await hideIdentity(space);
 
       const after = await changeSnapshots(done);
-      return { done, after: { ...after, failed: [...plain, ...after.failed] } };
+      return { done, after: { ...after, failed: [...plainKeyErrors, ...after.failed] } };
     });
   };
 
@@ -250,16 +250,16 @@ function countedFiles(keys: readonly string[], { written }: SealedSnapshots): st
 function report(
   io: Io,
   { dir, show }: Workspace,
-  { done, after }: { readonly done: Sealed; readonly after: SealedSnapshots },
+  { done: keyResult, after: snapshotResult }: { readonly done: Sealed; readonly after: SealedSnapshots },
   heading: string,
   advice: readonly string[],
 ): number {
-  const { files, recipients, before } = done;
+  const { files, recipients, before } = keyResult;
   const gone = before.filter((recipient) => !recipients.includes(recipient));
   const isNew = (recipient: string) => before.length > 0 && !before.includes(recipient);
 
   io.result(
-    { files: [...files, ...after.written].map(show), recipients: [...recipients], hasKeys: hasKeys(dir) },
+    { files: [...files, ...snapshotResult.written].map(show), recipients: [...recipients], hasKeys: hasKeys(dir) },
     () => [
       `${heading} for`,
       ...recipients.map((recipient) => `  ${io.color.bold(recipient)}${isNew(recipient) ? '  (new)' : ''}`),
@@ -270,6 +270,6 @@ function report(
 
   // data output, as in a run for several clusters, has no text, so the advice is printed as warnings
   const warnings = io.isData ? advice.map((text) => warningAt(undefined, text)) : [];
-  reportDiagnostics([...warnings, ...after.failed], io);
-  return after.failed.length ? 1 : 0;
+  reportDiagnostics([...warnings, ...snapshotResult.failed], io);
+  return snapshotResult.failed.length ? 1 : 0;
 }

@@ -18,7 +18,7 @@ import { openCluster } from '../../workspace.ts';
 
 /** `pods list`: the state of the user's static pods, and differences from the cluster file. Returns 2 if there are any. */
 export async function list(options: NodeOptions): Promise<number> {
-  const { io, comparison, exitStatus } = await podsNow(options);
+  const { io, comparison, exitStatus } = await observePods(options);
   io.result(listData(comparison), () => listText(comparison, Date.now(), io));
   return exitStatus(comparison.problems);
 }
@@ -83,7 +83,7 @@ function problemsOf(row: PodRow, problems: readonly PodProblem[]): readonly Data
 const problemData = ({ code, what, hint }: Omit<PodProblem, 'node' | 'pod'>) => ({ code, what, todo: hint });
 
 /** If there are more rows, healthy pods are summarized. */
-const MOST_ROWS = 40;
+const MAX_ROWS = 40;
 
 /**
  * A table of the pods, then the problems and what to do.
@@ -104,14 +104,14 @@ export function listText(comparison: PodComparison, now: number, io: TextOptions
 /** All rows if there are few; otherwise the ones with problems, and a summary of the others. */
 function chosenRows({ rows, problems }: PodComparison) {
   const byPod = [...groupByKey(rows.map((row) => [row.pod, row])).values()].flat();
-  if (rows.length <= MOST_ROWS) return { shown: byPod, rest: [] };
+  if (rows.length <= MAX_ROWS) return { shown: byPod, rest: [] };
 
   const hasProblem = (row: PodRow) =>
     problems.some(({ node, pod }) => node === row.node && (pod === undefined || pod === row.pod));
   const unhealthy = byPod.filter(hasProblem);
   const healthy = groupByKey(byPod.filter((row) => !hasProblem(row)).map(({ pod, node }) => [pod, node]));
 
-  const shown = unhealthy.slice(0, MOST_ROWS);
+  const shown = unhealthy.slice(0, MAX_ROWS);
   const hidden = unhealthy.length - shown.length;
   const noun = shown.length ? 'other node' : 'node';
   const summary = [...healthy].map(([pod, nodes]) => `${pod} on ${count(nodes.length, noun)}: no problems`);
@@ -151,7 +151,7 @@ function mirrorText({ mirror }: PodRow): string {
 
 /** `pods show NAME`: manifest, declaration and state of one pod on each node, as YAML. Returns 2 if there are problems. */
 export async function showPod(options: NodeOptions, name: string): Promise<number> {
-  const { io, wanted, nodes, comparison, exitStatus } = await podsNow(options);
+  const { io, wanted, nodes, comparison, exitStatus } = await observePods(options);
   const known = [...comparison.rows.map((row) => row.pod), ...wanted.declared.map(({ podName }) => podName)];
   const pod = podOfName(name, known, nodes);
   const rows = comparison.rows.filter((row) => row.pod === pod);
@@ -196,7 +196,7 @@ export async function openPods(options: NodeOptions): Promise<PodsContext & { re
 }
 
 /** The current state of the user's pods on the chosen nodes. */
-async function podsNow(options: CommonOptions) {
+async function observePods(options: CommonOptions) {
   const context = await openPods(options);
   const seen = await withRun(context.io, { command: 'bootstrap pods' }, (run) => observeStaticPods(run, context));
   context.io.progress('');

@@ -6,7 +6,7 @@ import { pause } from '../../../util/concurrency.ts';
 import { systemErrorCode, systemErrorReason } from '../../../util/errors.ts';
 
 /** Maximum number of characters that wait to be written; further lines are dropped. */
-const MOST_WAITING = 4 * 1024 * 1024;
+const MAX_BUFFERED = 4 * 1024 * 1024;
 /** Milliseconds until the next attempt if a pipe is full. */
 const FULL_PIPE_MS = 50;
 /** Maximum milliseconds to wait for the rest at exit. */
@@ -18,25 +18,25 @@ const EXIT_WAIT_MS = 1000;
  * @param onDropped called with the reason when lines are dropped; again only after a successful write
  */
 export function logWriter(descriptor: number, onDropped: (why: string) => void) {
-  let waiting = '';
+  let buffered = '';
   let writing: Promise<void> | undefined;
-  let isLosing = false;
+  let isDropping = false;
 
-  const lose = (why: string) => {
-    if (!isLosing) onDropped(why);
-    isLosing = true;
+  const reportDrop = (why: string) => {
+    if (!isDropping) onDropped(why);
+    isDropping = true;
   };
 
   // lines that arrive during a write are written together
-  const writeWaiting = async () => {
-    while (waiting) {
-      const lines = Buffer.from(waiting);
-      waiting = '';
+  const flush = async () => {
+    while (buffered) {
+      const lines = Buffer.from(buffered);
+      buffered = '';
       try {
         await writeAll(descriptor, lines);
-        isLosing = false;
+        isDropping = false;
       } catch (error) {
-        lose(systemErrorReason(error));
+        reportDrop(systemErrorReason(error));
       }
     }
     writing = undefined;
@@ -44,9 +44,9 @@ export function logWriter(descriptor: number, onDropped: (why: string) => void) 
 
   return {
     write(text: string) {
-      if (waiting.length + text.length > MOST_WAITING) return lose('the reader is too slow');
-      waiting += text;
-      writing ??= writeWaiting();
+      if (buffered.length + text.length > MAX_BUFFERED) return reportDrop('the reader is too slow');
+      buffered += text;
+      writing ??= flush();
     },
 
     /** Waits until everything is written, for at most a second. */
@@ -77,16 +77,16 @@ async function writeAll(descriptor: number, content: Buffer): Promise<void> {
 export function accessLine(format: 'text' | 'json', { at, from, method, url, answer, milliseconds }: Served): string {
   const { status, node, revision, body } = answer;
   const time = new Date(at).toISOString();
-  const path = plain(url);
+  const path = sanitize(url);
   const bytes = body.length;
   if (format === 'text')
-    return `${time} ${from} ${node ?? '-'} ${plain(method)} ${path} ${status} ${bytes} ${revision?.slice(0, 12) ?? '-'} ${milliseconds.toFixed(1)}ms\n`;
+    return `${time} ${from} ${node ?? '-'} ${sanitize(method)} ${path} ${status} ${bytes} ${revision?.slice(0, 12) ?? '-'} ${milliseconds.toFixed(1)}ms\n`;
   const duration = Math.round(milliseconds * 10) / 10;
   return `${JSON.stringify({ time, from, node, method, path, status, bytes, revision, milliseconds: duration })}\n`;
 }
 
 /** Makes text from a client safe to log: one short, printable word, without a query string, which may contain a token. */
-function plain(text: string): string {
+function sanitize(text: string): string {
   const shown = text.replace(/\?.*$/s, '?…').replace(/[^\x21-\x7e\u2026]/g, '?');
   return shown.length > 200 ? `${shown.slice(0, 199)}…` : shown;
 }

@@ -46,24 +46,24 @@ async function serveUntilStopped(options: ServeOptions, io: Io): Promise<number>
 
   const writer = logWriter(STDOUT, (why) => io.warn(`dropping lines of the access log: ${why}`));
   // failed TLS handshakes are not in the access log, so they get a warning; only one a minute, because any client can cause them
-  const isDue = atMostEvery(60_000);
+  const mayWarn = atMostEvery(60_000);
   const metrics = serveMetrics(new Date());
 
   let server: PodServer | undefined;
-  const reading = watchServeDirectory(dir, (state) => {
-    onEvent(io, dir, state);
+  const watcher = watchServeDirectory(dir, (state) => {
+    reportState(io, dir, state);
     // `whole`: the directory was read completely; its certificate may have been renewed
     if (state.kind === 'whole') server?.use(state.snapshot.tls);
   });
   // the key may be renewed at any time: decrypt it every second, so that it is ready when the directory is read again
-  const renewals = setInterval(() => void openKey().catch(() => {}), 1000).unref();
+  const keyTimer = setInterval(() => void openKey().catch(() => {}), 1000).unref();
 
   // after an error, do not wait for pending responses
-  let grace = 0;
+  let graceMs = 0;
   try {
     server = await startServer({
       ...place,
-      state: reading.state,
+      state: watcher.state,
       pollSeconds: index?.pollSeconds ?? 20,
       onServed: (served) => {
         metrics.count(served);
@@ -72,31 +72,31 @@ async function serveUntilStopped(options: ServeOptions, io: Io): Promise<number>
       onRejected: (from, why) => {
         metrics.countRejected();
         // one empty key for all clients, so that they share the limit
-        if (isDue('')) io.warn(`TLS handshake with ${from} failed: ${why}`);
+        if (mayWarn('')) io.warn(`TLS handshake with ${from} failed: ${why}`);
       },
     });
 
-    const tls = reading.last()?.tls ?? loadTls(dir);
+    const tls = watcher.last()?.tls ?? loadTls(dir);
     if (tls) server.use(tls);
-    const closeMetrics = metricsPlace && (await serveMetricsAt(io, metricsPlace, metrics, reading, server));
+    const closeMetrics = metricsPlace && (await serveMetricsAt(io, metricsPlace, metrics, watcher, server));
     // install the signal handlers before announcing the server: until then, SIGHUP would terminate the process
-    const stopped = untilStopped(reading);
+    const stopped = untilStopped(watcher);
     io.note(`listening on ${formatHostPort(server.at)}`);
     await stopped;
 
     io.note('stopping; a second signal exits immediately');
     closeMetrics?.();
-    grace = GRACE_MS;
+    graceMs = GRACE_MS;
   } finally {
-    await server?.close(grace);
-    reading.stop();
-    clearInterval(renewals);
+    await server?.close(graceMs);
+    watcher.stop();
+    clearInterval(keyTimer);
     await writer.end();
   }
   return 0;
 }
 
-function onEvent(io: Io, dir: string, state: ServeState): void {
+function reportState(io: Io, dir: string, state: ServeState): void {
   if (state.kind === 'doubt') {
     io.warn(`responding with 503: ${dir}: ${state.why}`);
     return;
@@ -111,18 +111,18 @@ async function serveMetricsAt(
   io: Io,
   place: HostPort,
   metrics: ServeMetrics,
-  reading: DirectoryWatcher,
+  watcher: DirectoryWatcher,
   server: PodServer,
 ) {
   const http = createServer((request, response) => {
     if (request.url === '/metrics') {
       response.writeHead(200, { 'content-type': 'text/plain; version=0.0.4; charset=utf-8' });
-      response.end(metrics.text(reading, server.connections()));
+      response.end(metrics.text(watcher, server.connections()));
       return;
     }
     // any other path is treated as /, so that this port never serves pods
     const url = request.url === '/healthz' ? '/healthz' : '/';
-    const { status, headers, body } = answer(reading.state(), { method: 'GET', url, authorization: undefined });
+    const { status, headers, body } = answer(watcher.state(), { method: 'GET', url, authorization: undefined });
     response.writeHead(status, headers).end(body);
   });
 

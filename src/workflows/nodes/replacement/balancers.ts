@@ -30,29 +30,31 @@ export function checkWorkerBalancers(
 
   const { node, peerUrls } = observed.own;
   const message = `the load balancer on ${listed(workers, 5)} has outdated settings, and may know no other API server than that of ${node}`;
-  const update = 'replace these workers with new user-data, or update them with `bootstrap apply` over SSH';
+  const updateHint = 'replace these workers with new user-data, or update them with `bootstrap apply` over SSH';
   // Only moving a healthy node to a new address takes a working API server from these workers permanently. Otherwise a warning
   // is enough: the node is already down, or its API server returns at the same address.
-  const cutsOff = step.member.healthy && !isAt(step.member, peerUrls);
-  if (cutsOff && !force)
-    throw new BootstrapError('refused', message, { hint: `first ${update}. To continue anyway, add --force` });
-  warn(message, update);
+  const movesHealthyNode = step.member.healthy && !isAt(step.member, peerUrls);
+  if (movesHealthyNode && !force)
+    throw new BootstrapError('refused', message, { hint: `first ${updateHint}. To continue anyway, add --force` });
+  warn(message, updateHint);
 }
 
 /**
  * The workers whose HAProxy may know only the replaced API server. The API shows only a digest of their settings. A worker is safe with
  * the desired digest, or with that of another control-plane node, whose settings list at least that node's own address.
  */
-function findDependentWorkers({ own, others, objects, fileSet }: Observed): readonly string[] {
-  const working = [desiredDigest(fileSet), ...others.map(({ node }) => runningDigest(objects, node))];
-  const controlPlane = [own, ...others].map(({ node }) => node.toLowerCase());
+function findDependentWorkers({ own: replaced, others, objects, fileSet }: Observed): readonly string[] {
+  const safeDigests = [desiredDigest(fileSet), ...others.map(({ node }) => runningDigest(objects, node))];
+  const controlPlane = [replaced, ...others].map(({ node }) => node.toLowerCase());
 
-  return [...objects.nodes]
-    .filter(([name, object]) => !controlPlane.includes(name) && !hasStoppedReporting(object))
-    .map(([name]) => ({ name, digest: runningDigest(objects, name) }))
-    // an empty digest means that the API shows no HAProxy settings for the node
-    .filter(({ digest }) => digest !== '' && !working.includes(digest))
-    .map(({ name }) => name);
+  return (
+    [...objects.nodes]
+      .filter(([name, object]) => !controlPlane.includes(name) && !hasStoppedReporting(object))
+      .map(([name]) => ({ name, digest: runningDigest(objects, name) }))
+      // an empty digest means that the API shows no HAProxy settings for the node
+      .filter(({ digest }) => digest !== '' && !safeDigests.includes(digest))
+      .map(({ name }) => name)
+  );
 }
 
 const digestOf = (pod: Json | undefined): string => textAt(pod, 'metadata', 'annotations', INPUTS_DIGEST);

@@ -7,14 +7,14 @@ import { sameAddress } from '../../../kubernetes/values/addresses.ts';
  * @param cluster with the addresses of the old machine
  */
 export async function withoutApiOf(cluster: Cluster, node: string): Promise<Cluster> {
-  const others = { ...cluster, controlPlaneNodes: cluster.controlPlaneNodes.filter(({ name }) => name !== node) };
-  if (!cluster.endpoint) return others;
+  const withoutNode = { ...cluster, controlPlaneNodes: cluster.controlPlaneNodes.filter(({ name }) => name !== node) };
+  if (!cluster.endpoint) return withoutNode;
 
   const { lookup } = await import('node:dns/promises');
   const resolved = await lookup(cluster.endpoint.host, { all: true }).catch(() => []);
-  const isOnlyOwn = ({ address }: { readonly address: string }) => {
+  const belongsOnlyToNode = ({ address }: { readonly address: string }) => {
     const owners = allNodes(cluster).filter(({ addresses }) => addresses.some((each) => sameAddress(each, address)));
     return owners.length > 0 && owners.every(({ name }) => name === node);
   };
-  return resolved.length && resolved.every(isOnlyOwn) ? { ...others, endpoint: undefined } : others;
+  return resolved.length && resolved.every(belongsOnlyToNode) ? { ...withoutNode, endpoint: undefined } : withoutNode;
 }

@@ -94,9 +94,9 @@ export async function prepareReplacement(run: Run, request: PrepareRequest): Pro
   const initial = await run.step('rendering', () => renderInMemory({ space, loaded }));
 
   const reachable = await withoutApiOf(request.before, node);
-  let needed = 'the API endpoint';
+  let apiInHint = 'the API endpoint';
   if (loaded.cluster.endpoint && !reachable.endpoint) {
-    needed = 'the API server of another node, or point the endpoint to one';
+    apiInHint = 'the API server of another node, or point the endpoint to one';
     run.warn(`the API endpoint leads only to ${node}, so its clients cannot connect until the new machine has joined`);
   }
 
@@ -111,7 +111,7 @@ export async function prepareReplacement(run: Run, request: PrepareRequest): Pro
     );
   } catch (error) {
     if (isConnected || !(error instanceof BootstrapError) || error.code !== 'unreachable') throw error;
-    throw replaceHint(error, `check that this machine can connect to ${needed}. ${LOST_QUORUM_HINT}`);
+    throw replaceHint(error, `check that this machine can connect to ${apiInHint}. ${LOST_QUORUM_HINT}`);
   }
 }
 
@@ -167,13 +167,13 @@ async function planAndPrepare(
 async function planReplacement(run: Run, access: ReplacementAccess): Promise<ReplacementPlan> {
   const { node, signal } = access;
   let outcome: ReplacementPlan | BootstrapError | undefined;
-  const look = async () => {
+  const tryToPlan = async () => {
     const observed = await observeReplacement(access);
     const step = nextPreparationStep(observed);
     if (step.kind === 'blocked') {
       outcome = blockedError(step, observed);
-      const mayPass = step.code === 'no-quorum' || step.code === 'unsafe';
-      return { kind: mayPass ? 'pending' : 'failed', pending: step.reasons } as const;
+      const mayBeTemporary = step.code === 'no-quorum' || step.code === 'unsafe';
+      return { kind: mayBeTemporary ? 'pending' : 'failed', pending: step.reasons } as const;
     }
 
     const object = observed.objects.nodes.get(node.toLowerCase());
@@ -183,7 +183,7 @@ async function planReplacement(run: Run, access: ReplacementAccess): Promise<Rep
   };
 
   const onPending = (pending: readonly string[]) => run.onEvent({ kind: 'gate', node, pending });
-  await waitFor(look, { seconds: scaled(PATIENCE_SECONDS), signal, onPending });
+  await waitFor(tryToPlan, { seconds: scaled(PATIENCE_SECONDS), signal, onPending });
   if (!outcome || outcome instanceof BootstrapError) throw outcome;
   return outcome;
 }

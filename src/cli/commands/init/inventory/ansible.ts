@@ -19,6 +19,9 @@ import {
 /** Kubespray connects to all other hosts through the host with this name. */
 const BASTION = 'bastion';
 
+/** Ends the evaluation of variables that refer to each other. */
+const MAX_REFERENCE_DEPTH = 5;
+
 // Reasons why a variable was not used, as shown to the user.
 const UNKNOWN = 'variables without a field in the cluster file';
 const TEMPLATE = 'only Ansible can evaluate {{ templates }} and decrypt values; set them in the cluster file';
@@ -41,13 +44,13 @@ export function readAnsible(inventory: Json | undefined): Inventory {
     }),
   );
 
-  const variables = groupByKey([...hosts.values()].flatMap((each) => each.unused()));
-  const others = [...all].filter((name) => !used.has(name) && name !== BASTION);
+  const unusedByReason = groupByKey([...hosts.values()].flatMap((each) => each.unused()));
+  const hostsWithoutRole = [...all].filter((name) => !used.has(name) && name !== BASTION);
   return {
     machines,
     unused: [
-      { names: others, why: 'hosts in neither the group control_plane nor workers' },
-      ...[...variables].map(([why, names]) => ({ names: [...new Set(names)], why })),
+      { names: hostsWithoutRole, why: 'hosts in neither the group control_plane nor workers' },
+      ...[...unusedByReason].map(([why, names]) => ({ names: [...new Set(names)], why })),
     ],
   };
 }
@@ -115,10 +118,17 @@ class Host {
     // `ip` and `ip6` are Kubespray's, for machines with several addresses
     const ip = this.#text('ip') ?? host;
     const ip6 = this.#text('ip6');
-    const unknown = ['ip', 'ip6', 'ansible_ssh_host', 'ansible_host'].find((key) => this.#read.get(key) === TEMPLATE);
-    if (unknown || !isAddress(ip)) {
-      const what = unknown ? `only Ansible can evaluate its ${unknown}` : `${JSON.stringify(ip)} is not an IP address`;
-      throw new InventoryError(`${this.#name}: ${what}`, `set ${unknown ?? 'ip'} of this host to its IP address`);
+    const unevaluatedKey = ['ip', 'ip6', 'ansible_ssh_host', 'ansible_host'].find(
+      (key) => this.#read.get(key) === TEMPLATE,
+    );
+    if (unevaluatedKey || !isAddress(ip)) {
+      const what = unevaluatedKey
+        ? `only Ansible can evaluate its ${unevaluatedKey}`
+        : `${JSON.stringify(ip)} is not an IP address`;
+      throw new InventoryError(
+        `${this.#name}: ${what}`,
+        `set ${unevaluatedKey ?? 'ip'} of this host to its IP address`,
+      );
     }
 
     // a different `access_ip` is reported as unused
@@ -147,7 +157,7 @@ class Host {
   /** Replaces references to other variables of the host. Undefined for any other template, and for encrypted values. */
   #evaluated(value: Json | undefined, depth = 0): string | undefined {
     const text = plain(value);
-    if (text === undefined || typeof text === 'object' || depth > 5) return undefined;
+    if (text === undefined || typeof text === 'object' || depth > MAX_REFERENCE_DEPTH) return undefined;
     const replaced = String(text).replace(/\{\{\s*(\w+)\s*\}\}/g, (template, key: string) =>
       key === 'inventory_hostname' ? this.#name : (this.#evaluated(below(this.#variables, key), depth + 1) ?? template),
     );
@@ -157,7 +167,7 @@ class Host {
   #jumpHost(): string | undefined {
     const found = ['ansible_ssh_common_args', 'ansible_ssh_extra_args'].map((key) => {
       const text = this.#text(key) ?? '';
-      const [option = '', ...hosts] = JUMP.exec(text) ?? [];
+      const [option = '', ...hosts] = JUMP_HOST_OPTION.exec(text) ?? [];
       const host = hosts.find((each) => each !== undefined && parseJumpHost(each));
       const otherOptions = host ? text.replace(option, '') : text;
       if (otherOptions.trim()) this.#read.set(key, SSH_ARGUMENTS);
@@ -195,5 +205,5 @@ class Host {
 }
 
 /** `-J HOST`, `-o ProxyJump=HOST`, or the ProxyCommand of Ansible's FAQ. */
-const JUMP =
+const JUMP_HOST_OPTION =
   /-J\s*["']?([^\s"']+)["']?|-o\s*["']?ProxyJump[= ]["']?([^\s"']+)["']?|-o\s*["']?ProxyCommand[= ]["']?ssh(?: -q)? -W %h:%p(?: -q)? ([^\s"'-][^\s"']*)["']/i;

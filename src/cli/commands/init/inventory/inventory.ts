@@ -43,15 +43,15 @@ export function rejectGuess(
   workers: readonly string[],
   hint: string,
 ): void {
-  const filled = candidates.filter(([, machines]) => machines.length);
-  const distinctSets = new Set(filled.map(([, machines]) => [...new Set(machines)].sort().join()));
+  const nonEmpty = candidates.filter(([, machines]) => machines.length);
+  const distinctSets = new Set(nonEmpty.map(([, machines]) => [...new Set(machines)].sort().join()));
   if (distinctSets.size > 1) {
-    const names = filled.map(([name]) => `"${name}"`);
+    const names = nonEmpty.map(([name]) => `"${name}"`);
     throw new InventoryError(`${oneOf(names)} could be the control-plane nodes`, hint);
   }
 
-  const [name = '', machines = []] = filled[0] ?? [];
-  const mayBeAllMachines = machines.length > 1 && filled.every(([each]) => SERVERS.test(each));
+  const [name = '', machines = []] = nonEmpty[0] ?? [];
+  const mayBeAllMachines = machines.length > 1 && nonEmpty.every(([each]) => SERVERS.test(each));
   const hasSeparateWorkers = workers.length > 0 && !workers.some((worker) => machines.includes(worker));
   // if there are no workers, 3, 5 or 7 servers are most likely a control plane: these are the usual sizes of etcd
   const hasEtcdSize = !workers.length && [3, 5, 7].includes(new Set(machines).size);

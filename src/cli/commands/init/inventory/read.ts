@@ -42,11 +42,13 @@ export async function readInventory(file: string): Promise<Machines> {
     throw new BootstrapError('usage', `${option}: ${error.message}`, error.hint ? { hint: error.hint } : {});
   });
 
-  const listed = unused.filter(({ names }) => names.length).map(({ names, why }) => ({ path: names.join(', '), why }));
+  const unusedEntries = unused
+    .filter(({ names }) => names.length)
+    .map(({ names, why }) => ({ path: names.join(', '), why }));
   if (!machines.length) {
     const hint = [
       'use the output of `terraform output -json` or `ansible-inventory --list` with the outputs or groups control_plane and workers, or lines such as cp1=10.0.0.11',
-      ...listed.map(({ path, why }) => `${path}: ${why}`),
+      ...unusedEntries.map(({ path, why }) => `${path}: ${why}`),
     ];
     throw new BootstrapError('usage', `${option}: contains no machines`, { hint: hint.join('\n  ') });
   }
@@ -55,7 +57,7 @@ export async function readInventory(file: string): Promise<Machines> {
   return {
     machines: [...nodes.filter(({ role }) => !role), ...nodes.filter(({ role }) => role)],
     endpoint,
-    notCarried: listed.map(({ path, why }) => ({ at: { path, origin: { kind: 'option', text: option } }, why })),
+    notCarried: unusedEntries.map(({ path, why }) => ({ at: { path, origin: { kind: 'option', text: option } }, why })),
   };
 }
 
@@ -76,13 +78,13 @@ async function parse(bytes: Buffer, file: string): Promise<Inventory> {
 
   const json = JSON_START.test(text) ? parseJson(text) : undefined;
   if (isMap(below(json, '_meta'))) return readAnsible(json);
-  if (isMap(below(json, 'all', 'children')) || isMap(below(json, 'all', 'hosts'))) throw notListed('JSON', file);
+  if (isMap(below(json, 'all', 'children')) || isMap(below(json, 'all', 'hosts'))) throw rawAnsibleError('JSON', file);
   if (json !== undefined) return readTerraform(json);
 
-  if (ANSIBLE_INI.test(text)) throw notListed('INI', file);
+  if (ANSIBLE_INI.test(text)) throw rawAnsibleError('INI', file);
   // the message does not quote the file, whose values may be secret
   if (JSON_START.test(text)) throw new InventoryError('is not valid JSON');
-  if (ANSIBLE_YAML.test(text)) throw notListed('YAML', file);
+  if (ANSIBLE_YAML.test(text)) throw rawAnsibleError('YAML', file);
   if (TERRAFORM_TEXT.test(text))
     throw new InventoryError("is Terraform's output for people", 'use `terraform output -json`');
 
@@ -102,7 +104,7 @@ function decoded(bytes: Buffer, shown: string): string {
   return textOf(isEightBit ? Buffer.from(bytes.toString('latin1')) : bytes, shown, MAX_BYTES);
 }
 
-const notListed = (format: string, file: string) =>
+const rawAnsibleError = (format: string, file: string) =>
   new InventoryError(
     `is an Ansible inventory in ${format}`,
     `let Ansible read it: \`ansible-inventory -i ${file === '-' ? 'FILE' : shellQuoted(file)} --list | bootstrap init --nodes -\``,

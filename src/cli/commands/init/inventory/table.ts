@@ -29,17 +29,17 @@ function hasWorkerNumber(name: string, names: readonly string[]): boolean {
 export function readList(text: string): Inventory {
   const names = text.match(/^[ \t]*[^\s=#]+/gm) ?? [];
   const machines: Machine[] = [];
-  let heading = '';
+  let workersHeading = '';
 
-  for (const [i, whole] of text.split('\n').entries()) {
-    const isComment = /^\s*#/.test(whole);
-    if (isComment) heading = WORKERS_HEADING.test(whole) ? whole : '';
-    const line = whole.replace(/#.*/, '').trim();
+  for (const [i, rawLine] of text.split('\n').entries()) {
+    const isComment = /^\s*#/.test(rawLine);
+    if (isComment) workersHeading = WORKERS_HEADING.test(rawLine) ? rawLine : '';
+    const line = rawLine.replace(/#.*/, '').trim();
     if (!line) continue;
 
     const { name, addresses, role } = splitLine(line, i + 1);
-    const comment = whole.replace(/[^#]*/, '');
-    if (!role && (SUGGESTS_WORKER.test(`${heading} ${name} ${comment}`) || hasWorkerNumber(name, names)))
+    const comment = rawLine.replace(/[^#]*/, '');
+    if (!role && (SUGGESTS_WORKER.test(`${workersHeading} ${name} ${comment}`) || hasWorkerNumber(name, names)))
       throw new InventoryError(
         `line ${i + 1}: ${name} looks like a worker, but has no role`,
         'add " worker" or " control-plane" after its address',
@@ -211,8 +211,8 @@ function mayBeRoles(title: string, cells: readonly string[], names: readonly str
 async function rowsOf(text: string): Promise<readonly Row[]> {
   const { parse } = await import('csv-parse/sync');
   // Excel may state the separator in a first line such as `sep=;`
-  const [stated = '', separator] = /^"?sep=(.)"?\n/.exec(text) ?? [];
-  const body = text.slice(stated.length);
+  const [separatorLine = '', separator] = /^"?sep=(.)"?\n/.exec(text) ?? [];
+  const body = text.slice(separatorLine.length);
   const withoutQuotesAndComments = body.replace(/"[^"]*"|^#.*/gm, '');
   const delimiter = separator ?? /[,;\t]/.exec(withoutQuotesAndComments)?.[0] ?? ',';
 

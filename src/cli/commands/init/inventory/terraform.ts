@@ -13,10 +13,10 @@ import {
 } from './inventory.ts';
 
 /** The end of names such as `worker_private_ips`. */
-const ADDRESSES = /(?:[_-](?:private|internal|public))?[_-](?:ip(?:v4)?s?|(?:ip[_-])?address(?:es)?|hosts)$/;
+const ADDRESS_SUFFIX = /(?:[_-](?:private|internal|public))?[_-](?:ip(?:v4)?s?|(?:ip[_-])?address(?:es)?|hosts)$/;
 
 /** The fields of a KubeOne group that are used. */
-const OF_KUBEONE =
+const KUBEONE_FIELDS =
   /^(?:hostnames|(?:private|public)_address|ssh_(?:user|port|private_key_file)|bastion(?:_user|_port)?|labels|untaint)$/;
 
 /** The outputs, and a record of what was read from them. */
@@ -74,26 +74,27 @@ function completeByGuess(
 
   const workerStems = stemsOf(outputs, LIKELY_WORKERS);
   const workerStem = workerStems.find((each) => /worker|agent/i.test(each)) ?? workerStems[0];
-  const listed = statedWorkers.length ? statedWorkers : readLikely(outputs, workerStem, 'worker');
+  const workerCandidates = statedWorkers.length ? statedWorkers : readLikely(outputs, workerStem, 'worker');
 
   const addressesOf = (machines: readonly Machine[]) => machines.flatMap(({ addresses }) => addresses.slice(0, 1));
   rejectGuess(
     candidates.map(({ stem, machines }) => [stem, addressesOf(machines)]),
-    addressesOf(listed),
+    addressesOf(workerCandidates),
     'add an output control_plane with the addresses of the control-plane nodes',
   );
 
   // `node_ips` may list all machines
-  const isOther = ({ addresses }: Machine) => !controlPlane.some((each) => each.addresses[0] === addresses[0]);
-  const workers = statedWorkers.length ? statedWorkers : listed.filter(isOther);
+  const isNotControlPlane = ({ addresses }: Machine) =>
+    !controlPlane.some((each) => each.addresses[0] === addresses[0]);
+  const workers = statedWorkers.length ? statedWorkers : workerCandidates.filter(isNotControlPlane);
   return [...controlPlane, ...workers.map((machine): Machine => ({ ...machine, role: 'worker' }))];
 }
 
 /** `worker` for `worker_private_ips`. */
-const stemOf = (name: string) => name.replace(ADDRESSES, '');
+const stemOf = (name: string) => name.replace(ADDRESS_SUFFIX, '');
 
 function stemsOf({ names }: Outputs, pattern: RegExp): readonly string[] {
-  const stems = names.filter((name) => ADDRESSES.test(name)).map(stemOf);
+  const stems = names.filter((name) => ADDRESS_SUFFIX.test(name)).map(stemOf);
   return [...new Set(stems)].filter((stem) => pattern.test(stem));
 }
 
@@ -101,23 +102,23 @@ function stemsOf({ names }: Outputs, pattern: RegExp): readonly string[] {
  * The machines of the outputs with this stem. If there are private and public addresses, nodes get the private ones,
  * and ssh uses the public ones.
  */
-function readLikely(outputs: Outputs, stem: string | undefined, prefix: string): readonly Machine[] {
-  const found = outputs.names.filter((name) => ADDRESSES.test(name) && stemOf(name) === stem);
-  const inside = found.find((name) => /private|internal/.test(name)) ?? found[0];
-  if (inside === undefined) return [];
+function readLikely(outputs: Outputs, stem: string | undefined, namePrefix: string): readonly Machine[] {
+  const found = outputs.names.filter((name) => ADDRESS_SUFFIX.test(name) && stemOf(name) === stem);
+  const nodeOutput = found.find((name) => /private|internal/.test(name)) ?? found[0];
+  if (nodeOutput === undefined) return [];
 
-  const read = (name: string) => readGroup(outputs, name, readValue(outputs, name), prefix);
-  const outside = found.find((name) => name !== inside && name.includes('public'));
-  const hosts = outside === undefined ? [] : read(outside);
-  return read(inside).map((machine) => ({
+  const read = (name: string) => readGroup(outputs, name, readValue(outputs, name), namePrefix);
+  const publicOutput = found.find((name) => name !== nodeOutput && name.includes('public'));
+  const publicMachines = publicOutput === undefined ? [] : read(publicOutput);
+  return read(nodeOutput).map((machine) => ({
     ...machine,
-    ssh: { host: hosts.find(({ name }) => name === machine.name)?.addresses[0] },
+    ssh: { host: publicMachines.find(({ name }) => name === machine.name)?.addresses[0] },
   }));
 }
 
-function readNamed(outputs: Outputs, pattern: RegExp, prefix: string): Machine[] {
+function readNamed(outputs: Outputs, pattern: RegExp, namePrefix: string): Machine[] {
   const names = outputs.names.filter((name) => pattern.test(name));
-  return names.flatMap((name) => readGroup(outputs, name, readValue(outputs, name), prefix));
+  return names.flatMap((name) => readGroup(outputs, name, readValue(outputs, name), namePrefix));
 }
 
 function readValue({ json, used }: Outputs, name: string): Json | undefined {
@@ -129,13 +130,13 @@ function readGroup(
   { unusedFields }: Outputs,
   path: string,
   found: Json | undefined,
-  prefix: string,
+  namePrefix: string,
 ): readonly Machine[] {
   const isOfKubeOne = isMap(found) && ('private_address' in found || 'public_address' in found);
-  if (!isOfKubeOne) return plainGroup(path, found, prefix);
+  if (!isOfKubeOne) return plainGroup(path, found, namePrefix);
 
-  unusedFields.push(...unusedOf(path, found, OF_KUBEONE));
-  return kubeOneGroup(found, prefix);
+  unusedFields.push(...unusedOf(path, found, KUBEONE_FIELDS));
+  return kubeOneGroup(found, namePrefix);
 }
 
 /** The paths of the fields that are set, but not known. */
@@ -150,11 +151,13 @@ const isEmpty = (value: Json): boolean => !value || (typeof value === 'object' &
 
 /**
  * @param value addresses by name, a list of addresses, or one text with them.
- * @param prefix for machines without a name
+ * @param namePrefix for machines without a name
  */
-function plainGroup(path: string, value: Json | undefined, prefix: string): readonly Machine[] {
+function plainGroup(path: string, value: Json | undefined, namePrefix: string): readonly Machine[] {
   const list = typeof value === 'string' ? value.split(/[\s,]+/).filter(Boolean) : listAt(value);
-  const entries = isMap(value) ? Object.entries(value) : list.map((each, i) => [`${prefix}${i + 1}`, each] as const);
+  const entries = isMap(value)
+    ? Object.entries(value)
+    : list.map((each, i) => [`${namePrefix}${i + 1}`, each] as const);
   return entries.map(([name, found]) => {
     const addresses = [found].flat();
     if (addresses.every((each) => typeof each === 'string')) return { name, addresses };
@@ -165,11 +168,11 @@ function plainGroup(path: string, value: Json | undefined, prefix: string): read
   });
 }
 
-function kubeOneGroup(group: JsonMap, prefix: string): readonly Machine[] {
+function kubeOneGroup(group: JsonMap, namePrefix: string): readonly Machine[] {
   // '', 0 and null count as not set
   const text = (...keys: readonly (string | number)[]) => String(below(group, ...keys) || '') || undefined;
-  const inside = listAt(group, 'private_address');
-  const outside = listAt(group, 'public_address');
+  const privateAddresses = listAt(group, 'private_address');
+  const publicAddresses = listAt(group, 'public_address');
 
   const user = text('ssh_user');
   const ssh = {
@@ -180,8 +183,8 @@ function kubeOneGroup(group: JsonMap, prefix: string): readonly Machine[] {
   };
   const labels = Object.fromEntries(Object.entries(group['labels'] ?? {}).map(([key, each]) => [key, String(each)]));
 
-  return (inside.length ? inside : outside).map((address, i) => ({
-    name: text('hostnames', i) ?? `${prefix}${i + 1}`,
+  return (privateAddresses.length ? privateAddresses : publicAddresses).map((address, i) => ({
+    name: text('hostnames', i) ?? `${namePrefix}${i + 1}`,
     addresses: [String(address)],
     ssh: { ...ssh, host: text('public_address', i) },
     labels,
