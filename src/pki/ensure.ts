@@ -26,7 +26,7 @@ export interface PkiChange {
   readonly kind: 'created' | 'reissued' | 'renewed';
   /** Relative to the cluster directory, with slashes: `pki/nodes/cp1/apiserver.crt`. */
   readonly path: string;
-  /** Why, as a continuation of the path; empty if the file was missing. */
+  /** Why it was generated, as phrases that follow the path in a message: `has no key file`. Empty if the file was missing. */
   readonly reasons: readonly string[];
   /** The certificate was renewed with the existing key. */
   readonly keptKey?: true;
@@ -158,7 +158,7 @@ async function makeLeaves(
       const { algorithm, certValidity: validity } = inventory;
       const stored = verdict.leaf.key;
       const key = stored && keyHasAlgorithm(stored, algorithm) ? stored : undefined;
-      // `certs check` sees only the stored certificate, so this one must not expire earlier
+      // `certs check` reports only the expiration of the stored certificate, so the reproducible one must not be dated earlier
       const storedAt = Math.min((certificate?.notBefore ?? 0) + BACKDATED_MS, sources.now.getTime());
       const now = new Date(Math.max(sources.reproducibleAt.getTime(), storedAt));
       const pair = await issueReproducibly(entry, signer, { now, validity, algorithm, key });

@@ -101,6 +101,7 @@ function readSource(source: PkiSource, inventory: PkiInventory): ParsedPki {
   };
 
   const onlyAuthorities = { ...inventory, leaves: [], tokens: [] };
+  // `true` marks an import, in which `ca.crt` may contain several certificates
   return readStoredPki(onlyAuthorities, { directory: source.name, shown: source.shown, read }, true);
 }
 
@@ -203,12 +204,16 @@ function newFilesOf({ source, store, certificates, keys, diagnostics }: ImportPl
   return files;
 }
 
-/** Without its key, a CA in a chain is identified by an earlier import, or by the certificates of the running cluster. */
+/**
+ * Selects the signing CA from a file with several certificates, if no key identifies it: the one that was imported earlier, or that issued
+ * certificates of the running cluster.
+ */
 function findUsedSigner({ entry, key, bundle }: StoredAuthority, source: PkiSource, store: PkiStore) {
   if (key || bundle.length < 2) return undefined;
 
   const candidates = certificatesIn(source.read(`${entry.path}.crt`) ?? '');
   const imported = certificatesIn(store.read(`${entry.path}.crt`)?.text ?? '');
+  // keys are not strings; in a certificate file, only the first certificate is the leaf
   const leaves = (source.leaves ?? []).flatMap(({ content }) =>
     typeof content === 'string' ? certificatesIn(content).slice(0, 1) : [],
   );

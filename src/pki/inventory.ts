@@ -79,8 +79,8 @@ const authority = (name: AuthorityName, commonName: string): AuthorityEntry => (
 /**
  * The CAs, keys and certificates that a cluster needs, with their content. Subjects, usages and names are those of kubeadm 1.36
  * (cmd/kubeadm/app/phases/certs, certlist.go and pkiutil). So, like with kubeadm, certificates contain only the first address of a node
- * and the first service subnet of a dual-stack cluster. Without control-plane nodes there is only one CA, for static pods by URL. It
- * becomes the cluster CA if control-plane nodes are added.
+ * and the first service subnet of a dual-stack cluster. Without control-plane nodes there is only one CA, which kubelets need to fetch
+ * static pods from `bootstrap serve`. It becomes the cluster CA if control-plane nodes are added.
  * @param endpoints endpoints that clients still use; undefined if the endpoint has never changed
  */
 export function pkiInventory(cluster: Cluster, endpoints?: Endpoints): PkiInventory {
@@ -170,6 +170,7 @@ function nodeLeaves(
         'kubernetes.default.svc',
         `kubernetes.default.svc.${dnsDomain}`,
         node.name,
+        // the address of the Service `kubernetes`
         serviceAddress(serviceSubnets, 1),
         advertise,
         ...advertisedInstead(node),

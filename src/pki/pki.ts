@@ -66,10 +66,10 @@ export interface Pki {
   readonly endpoints?: Endpoints;
   /** Set while a machine is replaced with user-data. */
   readonly replacement?: Replacement | undefined;
-  /** Logins for registries by name, as `USER:PASSWORD`; undefined if the caller needs only identities. */
+  /** Logins for registries by name, as `USER:PASSWORD`; undefined if only certificates and their keys were loaded. */
   readonly logins?: ReadonlyMap<string, SecretText>;
   readonly bucket?: BucketKeys | undefined;
-  /** Undefined if the caller needs only identities. */
+  /** The encryption of resources in etcd; undefined if only certificates and their keys were loaded. */
   readonly encryption?: Encryption;
 }
 

@@ -204,8 +204,8 @@ function locked(why: string): StoredFile {
 }
 
 /**
- * A store for commands without access to keys: keys exist, but reading them throws an error. If keys are encrypted, missing ones are still
- * detected.
+ * A store for commands without access to keys: keys appear to exist, but reading their text throws an error. If `pki/` is encrypted, keys
+ * that are missing on disk are still reported as missing.
  */
 export function withoutKeys(store: PkiStore): PkiStore {
   const isSealed = store.read(RECIPIENTS) !== undefined;

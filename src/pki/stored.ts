@@ -42,7 +42,7 @@ export interface StoredAuthority {
   /** All trusted certificates, including its own. */
   readonly bundle: readonly Certificate[];
   readonly hasBundleFile: boolean;
-  /** Their issuers, which are not trusted; only for the cluster CA. */
+  /** The issuers of the certificates in `bundle`, which are not trusted themselves; only for the cluster CA. */
   readonly chain: readonly Certificate[];
 }
 
@@ -58,7 +58,7 @@ export interface StoredLeaf {
   readonly key: SecretPem | undefined;
   /** The key is encrypted and was not decrypted: whether it matches the certificate is unknown. */
   readonly isLocked?: boolean;
-  /** Why the certificate file is invalid, as a continuation of its name. */
+  /** Why the certificate file is invalid, as a phrase that follows its name in a message: `contains no PEM certificate`. */
   readonly damage: string | undefined;
 }
 
@@ -265,7 +265,7 @@ class PkiReader {
   }
 }
 
-/** The text of a PEM file for nodes; damaged files are reported elsewhere. */
+/** Reformats PEM so that Go and OpenSSL on the nodes can read it. A damaged text is returned unchanged: parsing it reports the error. */
 const readable = (text: string): string => unlessDamaged(() => canonicalPem(text)) ?? text;
 
 /** A leaf certificate on disk with its key; damage is part of the result. */

@@ -29,11 +29,12 @@ const INDEX = '.rendered.json';
 /** The folder with the scripts and lists for copying the files to the nodes. */
 export const DELIVERY = '.delivery';
 
-/** `cp1/etc/kubernetes/…` → SHA-256 of the rendered content; {@link OBJECT} and the name of an API object → its text. */
+/** Path of a file (`cp1/etc/kubernetes/…`) → SHA-256 of its rendered content. The two constants below describe the other keys. */
 type Index = Readonly<Record<string, string>>;
 
-/** The keys of the index that are not files begin like this. No node has such a name. */
+/** With the name of an API object, the key for its text. The colon prevents a clash with the name of a node. */
 const OBJECT = 'api:';
+/** The key for the digest of the input. */
 const INPUT = 'input:';
 
 /** The digest of the input of the last complete run. Releases up to 0.4.0 recorded none. */
@@ -282,7 +283,7 @@ const isManifest = (path: string) => path.includes('/etc/kubernetes/manifests/')
 
 function makeDirectories(root: string, fileSet: NodeFiles, umask: number): void {
   const modes = new Map(fileSet.directories.map(({ path, mode }) => [path, mode]));
-  // parents first; the root corresponds to `/`, which gets its mode if the user copies it to the machine
+  // parents come first. The node's folder needs the mode of `/`, because copying it to the machine can apply its mode to `/`
   const needed = new Map([['/', 0o755]]);
   const need = (path: string): void => {
     if (needed.has(path)) return;

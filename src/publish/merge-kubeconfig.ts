@@ -56,6 +56,7 @@ function contentOf(path: string): string {
 
 /** Reads the file like kubectl, for which a file without data is valid. */
 function parsed(file: string, text: string): JsonMap {
+  // the appended separator gives an empty file a document, whose data is null (`true` allows duplicate keys)
   const read = firstDocument(`${text}\n---\n`, true);
   if ('data' in read && (read.data === null || isMap(read.data))) return read.data ?? {};
   throw new BootstrapError('refused', `${file} ${'problem' in read ? read.problem : 'is not a kubeconfig'}`, {
@@ -92,15 +93,15 @@ function updatedEntry(kind: Kind, old: Json, added: JsonMap): Json {
   return { name, [kind]: kind === 'user' ? keptSecret(oldFields, fields) : keptFields(oldFields, fields) };
 }
 
-/** Keeps the namespace of a context and the proxy of a cluster. */
+/** Merges the new fields into the old ones, which keeps settings such as the namespace of a context and the proxy of a cluster. */
 function keptFields(old: JsonMap, fields: JsonMap): JsonMap {
   const { 'certificate-authority': _caFile, 'insecure-skip-tls-verify': _insecure, ...kept } = old;
-  // with this setting, the server is the user's own tunnel
+  // `tls-server-name` shows that the user connects through their own tunnel, so their server address is kept
   if (old['tls-server-name']) return { ...kept, ...fields, server: textAt(old, 'server') };
   return { ...kept, ...fields };
 }
 
-/** A user's old way to log in must not remain, except for the client secret that was added for the same issuer and client. */
+/** Replaces all credentials of a user. Only an OIDC client secret is kept, if the issuer and the client ID are unchanged. */
 function keptSecret(old: JsonMap, fields: JsonMap): JsonMap {
   const exec = below(fields, 'exec');
   if (!isMap(exec)) return fields;
@@ -161,7 +162,10 @@ function setField(document: Document, key: string, value: Json, present: JsonMap
 /** Matches a YAML alias, `*name`, outside of comments. */
 const ALIAS = /^[^#\n]*[\s[,]\*\w/m;
 
-/** What identifies a cluster. After a CA rotation, the server is the same; after a change of the endpoint, the CA. */
+/**
+ * The fields that identify a cluster, with their names in messages. One match is enough: a CA rotation keeps the server, and a change of
+ * the endpoint keeps the CA.
+ */
 const IDENTITY = { server: 'server', 'certificate-authority-data': 'CA' } as const;
 
 const differences = (a: Json | undefined, b: Json | undefined): readonly string[] =>
@@ -186,6 +190,7 @@ function rejectOtherCluster(file: string, present: JsonMap, added: JsonMap): voi
     throw taken('cluster', nameOf(ours), `at ${server} with another CA`);
   }
 
+  // a context or user with the same name belongs to another cluster if only other clusters use it
   for (const kind of ['context', 'user'] as const) {
     for (const name of entriesOf(added, kind).map(nameOf)) {
       const clusters = entriesOf(present, 'context')
@@ -197,7 +202,7 @@ function rejectOtherCluster(file: string, present: JsonMap, added: JsonMap): voi
   }
 }
 
-/** Two clusters can also share an address or a CA, so the user must know about such a change. */
+/** Warns about each replaced server or CA: the entry may have been for a different cluster that shares only one of the two. */
 function replacements(file: string, present: JsonMap, desired: JsonMap): readonly string[] {
   return entriesOf(present, 'cluster').flatMap((old, i) =>
     differences(old, entriesOf(desired, 'cluster')[i]).map(

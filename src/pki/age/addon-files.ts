@@ -7,7 +7,7 @@ import { SEALED } from '../store.ts';
 import { seal } from './age.ts';
 import { readOpened } from './keys.ts';
 
-/** The user's encrypted manifests and values files. Unlike a key, one that cannot be decrypted only prevents applying addons. */
+/** The user's encrypted manifests and values files. If one cannot be decrypted, addons cannot be applied, but the rest still works. */
 
 /** The folders of the cluster directory that can contain encrypted addon files. */
 export const ADDON_FOLDERS: readonly string[] = ['addons', 'charts'];
@@ -28,7 +28,7 @@ export function sealedAddonFiles(dir: string): readonly string[] {
 }
 
 /**
- * Decrypts these files with the identities for the keys.
+ * Decrypts these files into memory, with the same age identities that decrypt the keys in `pki/`.
  * @returns those that cannot be decrypted
  */
 export async function openAddonFiles(paths: readonly string[]): Promise<readonly string[]> {

@@ -52,6 +52,7 @@ export async function encrypterFor(recipients: readonly string[]) {
   const { Encrypter } = await loadAge();
   const encrypter = new Encrypter();
   for (const recipient of recipients) addRecipient(encrypter, recipient);
+  // not a real recipient: it only adds the stanza to the header
   encrypter.addRecipient({ wrapFileKey: () => [{ args: [RECIPIENTS_STANZA, ...recipients], body: new Uint8Array() }] });
   return encrypter;
 }
@@ -69,6 +70,7 @@ function addRecipient(encrypter: { addRecipient(recipient: string): void }, reci
 
 /** @throws BootstrapError for an invalid recipient */
 export async function checkRecipients(recipients: readonly string[]): Promise<void> {
+  // encrypts nothing, but the library parses each recipient
   await seal([], recipients);
 }
 
@@ -99,6 +101,7 @@ export async function decrypterFor(identities: readonly Identity[]) {
  */
 export function recipientsOf(sealed: string): readonly string[] {
   const withoutArmor = Buffer.from(sealed.replace(/^-----.*$/gm, ''), 'base64');
+  // the header ends with the line `--- MAC`, and each stanza starts with the line `-> TYPE ARGUMENTS…`
   const [header = ''] = withoutArmor.toString('latin1').split('\n--- ');
   const line = header.split('\n').find((each) => each.startsWith(`-> ${RECIPIENTS_STANZA} `));
   return line?.split(' ').slice(2) ?? [];

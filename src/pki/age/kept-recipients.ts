@@ -42,7 +42,10 @@ export async function keepRecipients(
   await writeFileAtomic(join(root, KEPT_RECIPIENTS), `${[list.trimEnd(), ...signatures].join('\n')}\n`, 0o644);
 }
 
-/** @returns `list`: the verified recipients with the user's comments; undefined if none were kept */
+/**
+ * Reads the list that `keepRecipients` saved, and checks the signature of each recipient.
+ * @returns in `list`, the text with only the verified recipients and the user's comments; undefined if no recipient is verified
+ */
 export function readKeptRecipients(root: string, identities: readonly Identity[]) {
   const text = readAsItIs(join(root, KEPT_RECIPIENTS))?.text ?? '';
   const lines = text.split('\n').map((line) => line.trim());

@@ -57,7 +57,7 @@ const SECRET = /\.(key|token|login)(\.tmp-[0-9a-f]+)?$/;
 /** Relative to `pki/`: an identity that is encrypted with a passphrase, for users without their own identity. */
 export const OWN_IDENTITY = `identity${SEALED}`;
 
-/** Returns the user's identities, to decrypt etcd snapshots, which are too large to be cached. */
+/** Returns the user's identities for `readOpened`, which decrypts files on demand. `identityLoader` sets it. */
 let loadIdentities: () => Promise<readonly Identity[]> = async () => [];
 
 /** Cached identities by input and `pki` directory: a pipe can be read only once, and users should be prompted only once. */
@@ -171,6 +171,7 @@ export async function rekeyKeys(root: string, sealing: Sealing): Promise<Sealed>
   await openAll(sealed, async () => mine, sealing);
 
   rejectDifferentCopies(plain, sealing);
+  // an identity from the passphrase-protected file is replaced below, so it is removed from the recipients
   const givenUp = file === undefined ? [] : identities;
   rejectUnknownRecipients(root, sealed, identities, sealing, givenUp);
 
@@ -218,7 +219,7 @@ async function encryptFiles(
 /**
  * Decrypts all files on disk. The passphrase-protected identity is kept, because copies elsewhere may need it, as well as a later
  * encryption. The caller must hold the lock on the cluster directory.
- * @param others decrypts other encrypted files, before any key is changed
+ * @param decryptOtherFiles is called before any key is changed
  */
 export async function decryptKeys(
   root: string,

@@ -19,7 +19,7 @@ export function withoutRecipients(root: string, { show }: Unlocking): BootstrapE
 export const recipientCommand = (recipients: readonly string[], verb = 'rekey'): string =>
   [`bootstrap pki ${verb}`, ...recipients.map((recipient) => `--recipient ${recipient}`)].join(' ');
 
-/** The recipients that a decrypted file lists. */
+/** The recipients in the header of an encrypted file. They are authentic only if the file was decrypted successfully. */
 export const listedRecipients = (file: string): readonly string[] => recipientsOf(readAsItIs(file)?.text ?? '');
 
 export const commonRecipients = (files: readonly string[]): readonly string[] =>
@@ -53,8 +53,8 @@ export function rejectChangedRecipients(
 }
 
 /**
- * Rejects recipients in the list that the user did not add explicitly: all existing keys must already list them.
- * @param mine accepted without this check only if no key lists recipients, because others may know an old identity
+ * Rejects recipients in `recipients.txt` that the user did not pass to this command, unless all encrypted keys already list them.
+ * @param mine the caller's identities. They count only for keys that list no recipients, because others may know an old identity
  * @param givenUp recipients that are being removed from the list
  */
 export function rejectUnknownRecipients(
@@ -66,7 +66,8 @@ export function rejectUnknownRecipients(
 ): void {
   const has = (identities: readonly Identity[], name: string) => identities.some(({ recipient }) => recipient === name);
 
-  // Every cluster has this key. Without it, anyone could have created the encrypted files: encrypting needs no identity.
+  // Every cluster has sa.key. If it is not encrypted, anyone could have created the encrypted files, because encrypting needs no identity.
+  // Their headers are then ignored, as if there were a single key that lists no recipients.
   const isEncryptedHere = sealed.includes(join(root, `sa.key${SEALED}`));
   const lists = isEncryptedHere ? sealed.map(listedRecipients) : [[]];
   const isInAllKeys = (name: string) => lists.every((named) => (named.length ? named.includes(name) : has(mine, name)));

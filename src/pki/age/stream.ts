@@ -8,7 +8,7 @@ import { AGE_FILE, decrypterFor, encrypterFor, type Identity } from './age.ts';
 /** Consumes a part of a file; the writer waits for the promise. */
 export type Take = (piece: Buffer) => Promise<void>;
 
-/** Encrypts what `write` produces and passes it on; unencrypted if there are no recipients. */
+/** Encrypts the pieces that `write` produces and passes them to `take`. Without recipients, they are passed unencrypted. */
 export async function encrypting<T>(
   take: Take,
   recipients: readonly string[] | undefined,
@@ -41,7 +41,7 @@ export async function encrypting<T>(
   } catch (error) {
     await writer.abort(error).catch(() => undefined);
     await Promise.allSettled([produced, consumed]);
-    // a consumer that fails also makes the next write fail
+    // if `take` fails, the next write fails too: report the original error
     throw failure ?? error;
   }
 }

@@ -42,6 +42,7 @@ export function obstacles(stored: ParsedPki, now: Date, store: PkiStore): readon
     }
   }
 
+  // the public key or any issued certificate shows that a service account key has existed
   const { key, publicKeys } = stored.serviceAccount;
   const orphan = publicKeys === undefined ? issued[0]?.entry.path.concat('.crt') : SERVICE_ACCOUNT.publicKeys;
   if (!key && orphan !== undefined) {
@@ -56,7 +57,7 @@ export function obstacles(stored: ParsedPki, now: Date, store: PkiStore): readon
 /**
  * Why a CA certificate cannot be used now.
  * @param file its name for messages.
- * @param isOwn it is in `pki/`, with its key
+ * @param isOwn whether the CA is in `pki/` with its key; this only selects the hint
  */
 export function lifeProblems(certificate: Certificate, file: string, now: Date, isOwn = false): readonly Diagnostic[] {
   const state = lifeState(certificate, now.getTime());

@@ -152,6 +152,7 @@ export function compareNames(extension: Buffer | undefined, entry: Pick<LeafEntr
   return { missing: [...wanted.values()], extra };
 }
 
+/** An entry of a subjectAltName, in the form of the keys in `compareNames`. The first byte is its type. */
 function alternativeName(name: Buffer): string {
   const content = derContent(name);
   if (name[0] === DNS_NAME) return `DNS:${content.toString('latin1')}`;

@@ -64,7 +64,7 @@ export function judgeCertificate(certificate: Certificate, purpose: Purpose): re
  * (RFC 5280 section 6.1).
  * @param known certificates that can be its issuers
  * @param servers the serving certificates that the CA issues
- * @returns `text` continues the name of the issuer
+ * @returns the exceeded limits; each `text` is a sentence without its subject, which is `issuer`
  */
 export function judgeIssuers(ca: Certificate, known: readonly Certificate[], servers: readonly LeafEntry[]) {
   const found: { readonly issuer: Certificate; readonly text: string }[] = [];
@@ -98,6 +98,7 @@ function* exceededLimits(issuer: Certificate, depth: number, servers: readonly L
     if (!MAY_BE_CRITICAL.test(id)) yield `has the critical extension ${formatOid(id)}`;
 }
 
+// OIDs in this file are written as their DER content, in hex
 const BASIC_CONSTRAINTS = '551d13';
 const INTEGER = 0x02;
 

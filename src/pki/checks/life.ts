@@ -70,6 +70,6 @@ export function day(moment: number): string {
 export const EXPIRED_CA_ADVICE =
   'delete the certificate of the expired CA in pki/, and its -bundle.crt if there is one, but keep its key. `bootstrap apply` then issues a new certificate for that key, and restarts the control plane';
 
-/** For a CA that bootstrap has not created. */
+/** The procedure for an expiring or expired CA that bootstrap has not created. */
 export const RENEWED_CA_ADVICE =
   'get a valid certificate for the same key from its issuer, and run `bootstrap certs import FILE`';

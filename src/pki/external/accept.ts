@@ -37,6 +37,7 @@ export interface Accepted {
   readonly authorities: readonly {
     readonly entry: AuthorityEntry;
     readonly key: SecretPem;
+    /** The key is already in `pki/`. */
     readonly isThere: boolean;
   }[];
   readonly renewed: readonly RenewedAuthority[];
@@ -94,6 +95,7 @@ export function acceptGiven(
 
   const authorities = keys.flatMap((key) => acceptKey(key, stored, store, report));
 
+  // unused CA certificates are errors only if the files contain nothing else
   const unused = cas.flatMap((ca) => explainUnusedAuthority(ca, stored));
   const isEverythingUnused = unused.length === certificates.length + keys.length;
   if (isEverythingUnused) report.diagnostics.push(...unused);
@@ -168,6 +170,7 @@ function acceptLeaves(
     const issuer = candidate && stored.authorities.get(candidate.leaf.entry.authority)?.certificate;
     if (!issuer) return [];
     const mismatches = findMismatches(certificate, candidate.leaf.entry, issuer, demands);
+    // unusable certificates come last, so their errors are reported only if the key has no usable one
     const rank = mismatches.some(({ harmful }) => harmful) ? 0 : certificate.notAfter;
     return [{ file, certificate, ...candidate, mismatches, rank }];
   });

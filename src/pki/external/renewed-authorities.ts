@@ -69,7 +69,7 @@ export function acceptRenewedAuthorities(
     if (renewed.some((each) => each.entry === entry))
       files.push(...replaceCertificates(authority, newest, renewedBundle));
 
-    // the untrusted issuers, which are stored only for the cluster CA
+    // the chain file has the issuers that are not trusted; only the cluster CA (`kubernetes`) has one
     if (entry.name !== 'kubernetes') continue;
     const { issuers, added } = completeChain(newest, [...renewedBundle, ...chain], given);
     renewed.push(...added.map((each) => ({ ...each, entry, role: 'issuer' as const })));
@@ -93,7 +93,10 @@ function completeChain(ca: Certificate, known: readonly Certificate[], given: re
 const isLonger = (next: Certificate, current: Certificate): boolean =>
   hasSameKey(next, current) && next.notAfter > current.notAfter;
 
-/** The writes that replace a CA certificate. The bundle is written twice, because it must contain the CA certificate after each write. */
+/**
+ * The writes that replace a CA certificate. The bundle must contain the certificate in the `.crt` file even if the run is interrupted, so
+ * it first gets both certificates, and loses the old one last.
+ */
 function replaceCertificates(
   { entry, bundle, hasBundleFile }: StoredAuthority,
   next: Certificate,

@@ -40,7 +40,7 @@ export function readGenerations(text: string): readonly Generation[] {
 
 const oneField = (text: string): string => text.replace(/[\t\n]+/g, ' ');
 
-/** The history, with a new generation if the current state differs from the last one. */
+/** The history, with a new generation if `trust`, the current state of the keys, differs from the state of the last one. */
 export function withPresent(
   generations: readonly Generation[],
   trust: Trust,

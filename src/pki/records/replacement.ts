@@ -18,7 +18,7 @@ export interface Replacement {
 /** Begins the description of the generation that a replacement adds. It is stored in clusters, and must not change. */
 export const REPLACEMENT_OF = 'replacement of ';
 
-/** A replacement is identified by its generation. */
+/** The ID of the generation that the latest replacement added. It also serves as the ID of that replacement. */
 export const lastReplacementId = (generations: readonly Generation[]): string | undefined =>
   generations.findLast(({ what }) => what.startsWith(REPLACEMENT_OF))?.id;
 

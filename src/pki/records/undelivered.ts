@@ -12,7 +12,7 @@ export interface ReplacedCertificate extends Life {
   readonly node: string;
   /** `etcd/server`. */
   readonly name: string;
-  /** It was renewed as a side effect of `user-data`, which no delivery to running nodes follows. */
+  /** It was renewed as a side effect of `bootstrap user-data`, which does not copy certificates to running nodes. */
   readonly byUserData: boolean;
 }
 

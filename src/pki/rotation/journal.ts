@@ -29,7 +29,7 @@ export interface Journal {
   readonly encryption?: { readonly from?: ResourceEncryption; readonly to?: ResourceEncryption };
   /** A digest of the cluster file at the start of the phase (workflows/rotation/phase-files.ts). */
   readonly settings?: string;
-  /** A run without SSH has connected to the API, so a silent API means that it is down. */
+  /** An earlier run without SSH could connect to the API. If the API does not respond now, it is therefore considered down. */
   readonly hasSeenApi?: true;
   /** In chronological order; never empty. */
   readonly records: readonly PhaseRecord[];
@@ -81,7 +81,7 @@ export function parseJournal(text: string, file: string): Journal {
   return isOfEarlierRelease(read) ? withOneIssue(read) : read;
 }
 
-/** Later versions record the digest of the settings as soon as a node can have files of the rotation. */
+/** Earlier versions did not record `settings`. This version records it as soon as a node can have files of the rotation. */
 function isOfEarlierRelease(journal: Journal): boolean {
   return journal.subjects.includes('kubernetes') && journal.settings === undefined && !isNotDeployed(journal);
 }
@@ -111,7 +111,7 @@ function isJournal(value: unknown): value is Journal {
   if (version !== 1 || !Array.isArray(subjects) || !Array.isArray(records)) return false;
 
   const phases: unknown[] = [...phasesOf(subjects)];
-  // journals of earlier versions have this phase too: see `withOneIssue`
+  // journals of earlier versions have this phase too: see `mergeSignIntoIssue`
   if (subjects.includes('kubernetes')) phases.push('sign');
 
   return (
@@ -203,7 +203,7 @@ export function canRollBack(journal: Journal): boolean {
   return isRollback(journal) || !journal.records.some(({ phase }) => phase === 'distrust');
 }
 
-/** Reverses the direction. The previous phase undoes a partially completed one. */
+/** Reverses the direction and enters the previous phase, whose files also undo a partially completed phase. */
 export function beginRollback(journal: Journal, now: Date): Journal {
   if (isRollback(journal)) return journal;
   const back: Journal = { ...journal, direction: 'back' };

@@ -69,7 +69,7 @@ function addServiceAccountViews(views: Views, store: PkiStore, phase: Phase): vo
   if (phase === 'prepare') return;
 
   views.set('sa.pub', () => ({ text: acceptedKeys(store, phase), mode: 0o644 }));
-  // from the phase `sign` on, which replaces `issue` for this key
+  // this key has no phase `issue`: the condition is true from its phase `sign` on
   if (hasReached(phase, 'issue')) views.set('sa.key', () => readNewKey(store, 'sa'));
 }
 
@@ -123,8 +123,8 @@ export function knownCertificates(store: PkiStore, path: string): readonly Certi
 }
 
 /**
- * The trusted certificates: the old ones and the new one. The last phase removes the old CA, and also the issuers of both CAs: with these,
- * a client of the old CA or of a sibling would only have to send its chain. No duplicates, stable order.
+ * The trusted certificates: the old ones and the new one, without duplicates and in a stable order. The last phase removes the old CA and
+ * the issuers of both CAs. If an issuer stayed trusted, a client of any CA below it could still authenticate by sending its chain.
  */
 export function trustedBundle(store: PkiStore, path: string, phase: Exclude<Phase, 'prepare'>): Pem {
   const read = (file: string) => storedCertificates(store, file);
@@ -165,7 +165,7 @@ export function acceptedKeys(store: PkiStore, phase: Phase): string {
   return unique.join('');
 }
 
-/** The new public key as PEM. Works without the private key, whose loss still allows a rollback. */
+/** The new public service account key as PEM. If the new private key is lost, `sa.pub` is read, so that a rollback still works. */
 export function freshTokenKey(store: PkiStore): Pem {
   const fromPrivateKey = publicHalf(store, `${NEW}/sa.key`);
   if (fromPrivateKey) return fromPrivateKey as Pem;

@@ -91,7 +91,7 @@ export async function prepareGiven(given: GivenAuthority, store: PkiStore): Prom
   return files.map((file) => file.path);
 }
 
-/** A key from an interrupted preparation. Not one from a rotation that was interrupted at its very end: that key is in use. */
+/** The key that an interrupted preparation left. Undefined if it equals the key in use: it is then left over from a finished rotation. */
 function preparedKey(store: PkiStore, path: string): SecretPem | undefined {
   const made = store.read(`${NEW}/${path}`)?.text;
   return made === undefined || made === store.read(path)?.text ? undefined : new SecretPem(made);

@@ -42,8 +42,8 @@ interface Restored {
  * Reconstructs the journal of a rotation from an older copy of the cluster directory and the keys that the nodes trust. The result is
  * reliable: the generation recorded on the nodes must exactly match one of its phases. If this copy lacks the new keys, the rotation is
  * rolled back.
- * @param own the state of this copy, as `noteGeneration` gets it
- * @returns why it cannot be restored, if so
+ * @param own the keys that this copy trusts and signs with
+ * @returns a string with the reason if the journal cannot be restored
  */
 export function restoreJournal(store: PkiStore, own: Trust, onNodes: TrustOnNodes, now: Date): Restored | string {
   const pairs = [...onNodes.bundles].flatMap(([name, bundle]) => pairOf(store, own, name, bundle) ?? []);
@@ -58,9 +58,11 @@ export function restoreJournal(store: PkiStore, own: Trust, onNodes: TrustOnNode
   if (phase === 'distrust' && files.length)
     return 'the nodes no longer trust the CA or key of this copy, and it lacks the new one';
 
+  // this copy has a journal and all new keys, so it only needs to catch up with the nodes
   const known = readJournal(store);
   if (known && !files.length) return { journal: { ...enterPhase(known, phase, now), settings: '' }, files };
 
+  // otherwise record the phases that the nodes have reached, and roll back from there
   const past = phasesOf(subjects).filter((each) => each !== 'prepare' && hasReached(phase, each));
   let journal = beginJournal(subjects, now);
   for (const each of past) {
@@ -104,7 +106,7 @@ function pairOf(store: PkiStore, own: Trust, name: Rotated, bundle: string): Pai
   return { name, old: digestOf(old), fresh: digestOf(fresh), issuers: removed, missing };
 }
 
-/** The state whose hash is the generation of a phase. */
+/** The keys that the cluster would trust and sign with in this phase, to compare with the last generation on the nodes. */
 function stateIn(phase: Phase, own: Trust, pairs: readonly Pair[]): Trust {
   const unchanged = [...own].filter((line) => !pairs.some((pair) => isChangedByRotation(line, pair)));
   return new Set([...unchanged, ...pairs.flatMap((pair) => linesIn(phase, own, pair))]);

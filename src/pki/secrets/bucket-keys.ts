@@ -12,7 +12,7 @@ export const isBucketLogin = (text: string): boolean => /^[^\s:"\\]+:[^\s"\\]+$/
 export interface BucketKeys {
   /** Undefined if it is missing or invalid: only `apply` needs it. */
   readonly login: SecretText | undefined;
-  /** Everyone who can decrypt the keys of the cluster directory, and those in the cluster file. */
+  /** The age recipients of uploaded snapshots: those of the keys in `pki/`, and those in spec.etcd.backup.s3. */
   readonly recipients: readonly string[];
 }
 

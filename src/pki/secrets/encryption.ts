@@ -31,11 +31,11 @@ export interface Encryption {
   /** All settings needed for decryption; the first one encrypts. Empty if nothing is encrypted. */
   readonly settings: readonly EncryptionSettings[];
   readonly providers: ProviderLists;
-  /** By name. */
+  /** Key name → key, for all keys in `providers`. */
   readonly keys: ReadonlyMap<string, SecretText>;
   /** No stored resource uses these any more: API servers work without them. */
   readonly retired: ReadonlySet<Provider>;
-  /** All resources that were ever encrypted, with their group: etcd's keys have none for built-in resources. */
+  /** All resources that were ever encrypted, with their API group. Paths in etcd do not show the group of built-in resources. */
   readonly resources: readonly string[];
 }
 
@@ -69,7 +69,10 @@ function readKey(store: PkiStore, name: string): SecretText {
   });
 }
 
-/** The encryption that the cluster file configures; generates the first key. */
+/**
+ * The encryption with which these settings write resources.
+ * @param key the name of the key. Default: the current key, which is generated if there is none
+ */
 export async function writingOf(
   settings: EncryptionSettings,
   store: PkiStore,
@@ -121,7 +124,9 @@ export function writingsIn(journal: Journal): readonly (ResourceEncryption | und
 /**
  * The providers of each resource. `identity` is always last, so that resources from before the encryption, also in an old snapshot,
  * can be read.
- * @param also used only for decryption, for all encrypted resources: the API server accepts a KMS plugin only in one section of its file
+ * @param writings the encryptions in use, the one for writing first
+ * @param also encryptions that are only read. They are listed for all resources in `writings` too, because the API server accepts a KMS
+ * plugin in only one section of its file
  */
 export function providerLists(
   writings: readonly (ResourceEncryption | undefined)[],
@@ -275,7 +280,7 @@ export async function rollBackEncryption(store: PkiStore, back: Journal): Promis
   if (currentRecord(back).phase === 'prepare' && !isNotDeployed(back)) await retire(store, back);
 }
 
-/** Makes the remaining encryption the one of the cluster file. The other key is kept: an etcd snapshot may need it. */
+/** Ends a rotation: records the key of the remaining encryption as current. The other key is kept: an etcd snapshot may need it. */
 export async function settle(store: PkiStore, journal: Journal): Promise<void> {
   const { kept } = sidesOf(journal);
   const name = kept && keyNameOf(kept.provider);
@@ -304,7 +309,7 @@ export function readProviders(text: string): ProviderLists {
 }
 
 /**
- * The files under `pki/` with which API servers get the same lists again.
+ * The files under `pki/` from which `ensureEncryption` reproduces these provider lists.
  * @param keys by name, in base64
  */
 export function encryptionFiles(lists: ProviderLists, keys: ReadonlyMap<string, string>): readonly PkiFile[] {

@@ -23,8 +23,10 @@ export function warnAboutOtherTrust(store: PkiReading): readonly Diagnostic[] {
     const issuers = findIssuers(own, [...others, ...read(CHAIN)]);
     const bundle = shellQuoted(store.shown(`${path}-bundle.crt`));
     const chain = shellQuoted(store.shown(CHAIN));
+    // clients that use OpenSSL still need the issuers of the cluster CA, so these move to the chain file
     const keepsIssuers = name === 'kubernetes' && others.some((each) => hasCertificate(issuers, each));
     const commands = [keepsIssuers ? `cat ${bundle} >>${chain} && rm ${bundle}` : `rm ${bundle}`, 'bootstrap apply'];
+    // this ConfigMap has copies of the cluster CA and the front-proxy CA; the API servers create it again
     if (name !== 'etcd') commands.push('kubectl delete configmap extension-apiserver-authentication -n kube-system');
 
     const names = listed(others.map(subjectText), others.length);

@@ -2,11 +2,11 @@ import type { Pem } from '../../util/secret.ts';
 import { type Certificate, certificatesIn, isIssuedBy } from '../x509/certificate.ts';
 import { pemBlocks, unlessDamaged } from '../x509/pem-blocks.ts';
 
-/** Which CAs a bundle from any source trusts. */
+/** Checks which CAs a PEM bundle trusts. The bundles need not come from bootstrap, so they can contain invalid parts. */
 
 /**
- * The CA that is removed (called old in messages) and its replacement, as PEM with usually one certificate. In a rollback of the
- * rotation, the new one is removed.
+ * The CA that a rotation removes (`old`) and the CA that it keeps (`fresh`), each as PEM with usually one certificate. In a rollback they
+ * are swapped: `old` is then the newly generated CA.
  */
 export interface CaPair {
   readonly old: Pem;

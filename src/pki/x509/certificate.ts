@@ -57,7 +57,10 @@ function parsed(der: Buffer): Pick<Certificate, 'x509' | 'publicKey' | 'notBefor
   throw new PemError('contains an invalid certificate');
 }
 
-/** Recognizes PKCS#7 by the OID signedData at its start, in base64 or DER. AD CS labels such files as certificates. */
+/**
+ * Recognizes PKCS#7 by the OID signedData at its start, in base64 or DER. The PEM label is not enough, because Active Directory
+ * Certificate Services labels such files as certificates.
+ */
 const isPkcs7 = (text: string): boolean =>
   /-----BEGIN (PKCS7|CERTIFICATE-----\s+MI.{4}YJKoZIhvcNAQcC)/.test(text) || text.slice(0, 16).includes('\x01\x07\x02');
 
@@ -74,7 +77,7 @@ export function noCertificate(text: string): PemError {
   return new PemError('contains no PEM certificate', hint);
 }
 
-/** The certificates in a foreign file; empty if it is damaged or contains anything else. */
+/** Like `readCertificates`, but returns an empty list if the text is damaged or contains anything else. */
 export function certificatesIn(text: string): readonly Certificate[] {
   return unlessDamaged(() => readCertificates(text)) ?? [];
 }

@@ -56,6 +56,7 @@ export const publicKeyOf = (key: SecretPem): KeyObject => createPublicKey(privat
  * @throws PemError if the key is invalid
  */
 export function ownPublicKeyInfo(key: SecretPem): Buffer {
+  // a P-256 key file contains its public key: copying it behind the fixed DER prefix is faster than parsing the key
   const point = p256Point(privateBlock(key));
   return point ? Buffer.from(`${P256_INFO}${point}`, 'hex') : publicKeyInfoOf(publicKeyOf(key));
 }
@@ -123,15 +124,15 @@ export function signatureDigest(key: KeyObject): 'sha256' | 'sha384' | 'sha512' 
  * @throws PemError if the key is invalid
  */
 export function matchesCertificate({ publicKey, publicKeyInfo }: Certificate, key: SecretPem): boolean {
-  // a shortcut that avoids parsing the key: see `P256_KEY`
+  // a P-256 key file contains its public key: comparing these bytes is faster than parsing the key
   const point = p256Point(privateBlock(key));
   if (point && publicKeyInfo.toString('hex').endsWith(point)) return true;
   return samePublicKey(publicKey, publicKeyOf(key));
 }
 
 /**
- * An ECPrivateKey on P-256 (RFC 5915), in hex: its private key, the curve, and its public key, which OpenSSL does not verify either.
- * Parsing a key takes OpenSSL longer than all other checks of a certificate.
+ * Matches an ECPrivateKey on P-256 (RFC 5915) in hex, and captures the public key at its end. That value is not checked against the
+ * private key, but parsing the key with OpenSSL would not check it either.
  */
 const P256_KEY = /^30770201010420.{64}a00a06082a8648ce3d030107a144034200(04.{128})$/;
 /** The start of the SubjectPublicKeyInfo of such a key; the public key follows. */

@@ -15,6 +15,7 @@ const SUBJECT = 0xa4;
 const URI = 0x86;
 const IP = 0x87;
 
+/** The names in a certificate. `path` is set for a certificate of the inventory, and missing for one that was parsed. */
 type Names = Pick<LeafEntry, 'dnsNames' | 'addresses'> & { readonly path?: string };
 
 /**
@@ -96,6 +97,7 @@ function isInRange(address: string, constraint: string): boolean {
 function constraintText(type: number, constraint: Buffer): string {
   if (type === DNS) return constraint.toString('latin1');
 
+  // the first half is the address, the second half its mask: 4 bytes each for IPv4, 16 for IPv6
   const hex = constraint.toString('hex');
   const address = BigInt(`0x0${hex.slice(0, hex.length / 2)}`);
   const mask = BigInt(`0x0${hex.slice(hex.length / 2)}`);

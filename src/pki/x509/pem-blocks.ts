@@ -1,4 +1,4 @@
-/** What is wrong with a PEM file, as a continuation of its name. Never contains any of its content. */
+/** What is wrong with a PEM file, as a phrase that follows the file name: `is truncated`. Never contains any content of the file. */
 export class PemError extends Error {
   override readonly name = 'PemError';
   readonly hint: string | undefined;

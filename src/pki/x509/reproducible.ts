@@ -13,7 +13,7 @@ type Derive = (label: string, length: number) => Buffer;
 
 interface Reproducing extends Pick<Issuing, 'now' | 'validity'> {
   readonly algorithm: KeyAlgorithm;
-  /** Default: derived from the key of the CA (RFC 5869), whose owner can get any identity anyway. */
+  /** If undefined, a key is derived from the CA key (RFC 5869). This gives the owner of the CA key no new rights. */
   readonly key: SecretPem | undefined;
 }
 
@@ -29,9 +29,11 @@ export async function issueReproducibly(entry: LeafEntry, signer: Signer, option
     Buffer.from(hkdfSync('sha256', secret, subject, `bootstrap ${label}`, length));
 
   const key = options.key ?? derivedKey(library, algorithm, derive);
+  // the end of the public key is part of the label, so that certificates for different keys get different serial numbers
   const serial = derive(`serial ${ownPublicKeyInfo(key).subarray(-64).toString('hex')}`, 16);
 
-  // ECDSA without randomness (RFC 6979), which node:crypto lacks. Its RSA signatures are never random
+  // ECDSA signatures of node:crypto are random, so the library signs instead (RFC 6979). RSA keys have no curve, and their signatures are
+  // always reproducible
   const sign = curveName
     ? (content: Buffer) => Buffer.from(curveOf(library, curveName).sign(content, secret, { format: 'der' }))
     : undefined;

@@ -163,7 +163,7 @@ interface Contents {
   readonly extensions: readonly object[];
   readonly signer: KeyObject;
   readonly issuing: Issuing;
-  /** Expiration, in milliseconds since 1970. */
+  /** An upper limit for the expiration, in milliseconds since 1970. */
   readonly notAfter: number;
 }
 
@@ -205,6 +205,7 @@ function signedPem(forge: Forge, label: string, content: Asn1, signer: KeyObject
   const whole = sequence(forge, [
     content,
     signatureAlgorithm(forge, signer),
+    // the first byte of a BIT STRING is the number of unused bits
     primitive(forge, asn1.Type.BITSTRING, `\0${signature.toString('latin1')}`),
   ]);
   return pemOf(label, Buffer.from(asn1.toDer(whole).getBytes(), 'latin1')) as Pem;

@@ -13,7 +13,7 @@ export interface ServeMetrics {
 export function serveMetrics(started: Date): ServeMetrics {
   /** `NODE STATUS` → the number of responses. */
   const answers = new Map<string, number>();
-  /** `at`: milliseconds since the epoch. */
+  /** Node → the time of its last poll, in milliseconds since 1970, and the digest of the last pod list that it got. */
   const polls = new Map<string, { readonly at: number; readonly revision: string | undefined }>();
   let refused = 0;
 

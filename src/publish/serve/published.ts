@@ -78,7 +78,7 @@ export function parseIndex(text: string): ServedIndex {
 export interface WantedServed extends Pick<ServedIndex, 'cluster' | 'endpoint' | 'pollSeconds'> {
   /** Nodes that get pods by URL. */
   readonly served: readonly ServedNode[];
-  /** Of all nodes. */
+  /** Node name → its token, for all nodes, including those without pods. */
   readonly tokens: ReadonlyMap<string, SecretText>;
   readonly tls: KeyPair;
   /** Recipients for whom the server's key is encrypted, as in `pki/`; undefined = unencrypted. */
@@ -176,7 +176,7 @@ export async function publishCertificate(dir: string, index: ServedIndex, wanted
   removeUnusedKey(dir, wanted);
 }
 
-/** The key is stored either encrypted or unencrypted. */
+/** Removes the unencrypted key file if the key is stored encrypted, and the encrypted file otherwise. */
 const removeUnusedKey = (dir: string, { recipients }: WantedServed): void =>
   rmSync(join(dir, recipients ? KEY : KEY + SEALED), { force: true });
 

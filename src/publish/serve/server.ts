@@ -8,6 +8,7 @@ import { formatHostPort, type HostPort } from '../../kubernetes/values/addresses
 import { BootstrapError } from '../../util/errors.ts';
 import type { Snapshot, SnapshotNode } from './snapshot.ts';
 
+/** A request that was answered, for logs and metrics. */
 export interface Served {
   /** Milliseconds since the epoch. */
   readonly at: number;
@@ -137,7 +138,7 @@ function respond(
 
   // an unread body must not be parsed as the next request
   const hasBody = headers['transfer-encoding'] !== undefined || (headers['content-length'] ?? '0') !== '0';
-  // only nodes with a valid token may keep their connection open
+  // only nodes with a valid token may keep their connection open. With status 503, the token was not checked
   const isStranger = result.node === undefined && result.status !== 503;
   response.writeHead(result.status, {
     ...result.headers,

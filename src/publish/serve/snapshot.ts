@@ -122,7 +122,7 @@ function attempt<T>(file: string, work: () => T): T {
 const GRACE_MS = 2000;
 /** Milliseconds between two checks. An unchanged index is recognized by its hash, so this also works on network file systems. */
 const INTERVAL_MS = 250;
-/** Reading twenty thousand lists takes a second: the pause is then longer, this many times the duration. */
+/** The pause between two checks is at least this many times the duration of the last one: reading twenty thousand lists takes a second. */
 const PAUSE_FACTOR = 4;
 
 export interface DirectoryWatcher {

@@ -13,7 +13,7 @@ import type { RecordFile } from './payload.ts';
 import { type Distribution, PACKAGE_MANAGERS, PROVIDERS, type ProviderName } from './providers.ts';
 import type { InstallScripts } from './scripts.ts';
 
-/** The features of templates/user-data/packages.sh. */
+/** Selects the parts of templates/user-data/packages.sh to include. If the distribution is unknown, both package managers are included. */
 export function packageFeatures(
   { packages }: Cluster,
   added: readonly Addition[],
@@ -92,6 +92,7 @@ function repositorySettings(
     kubelet_version: kubeletVersion.withoutPrefix,
     runtime: usesContainerd(node) ? names : '',
     versions: versions.join(' '),
+    // `-` lets the script fall back to any version of containerd
     any: containerdVersion ? '' : '-',
     runtime_repo: dnf,
     runtime_apt: apt,
@@ -105,8 +106,10 @@ function installerCalls(cluster: Cluster, node: ClusterNode, packages: PackageSe
   const kubelet = { program: 'kubelet', version: kubeletVersion.withoutPrefix, origin: packages.kubelet };
   const programs = usesContainerd(node) ? [containerd, kubelet] : [kubelet];
 
+  // the script runs inside install.sh, which provides `$here`, `$prepare` and `find_program`, and reports `$what` if it fails
   const lines = [
     `${proxyExport(cluster)}what='containerd and the kubelet cannot be installed'`,
+    // creates an empty key file if there is none, because installer.sh gets it as input
     ': >>"$here/packages.asc"',
   ];
   for (const { program, version, origin } of programs) {
@@ -132,7 +135,7 @@ function installerCalls(cluster: Cluster, node: ClusterNode, packages: PackageSe
 const DROP_IN = KUBELET_DROP_IN.replace(/[^/]*$/, '30-user-data.conf');
 
 interface FileAdditions {
-  /** The cluster's history, if the node takes snapshots: their names contain its first entry. */
+  /** Set if the node takes etcd snapshots: the cluster's history, whose first generation is used in the names of snapshots. */
   readonly backup: readonly Generation[] | undefined;
   /** Addresses that pods must not connect to. */
   readonly blocked: readonly string[];
@@ -169,7 +172,8 @@ export function additionalFiles(
 }
 
 /**
- * The kubelet waits only for `check`. The unit remains active, so that a restart of the kubelet during a restore does not run it again.
+ * The unit that checks at boot that etcd still has its data. The kubelet waits for `check`, but not for `watch`. The unit remains active,
+ * so that a restart of the kubelet during a restore does not run it again.
  */
 function etcdDataUnit(directory: string): string {
   // quotes the path, and doubles `$` and `%` (systemd.service(5), "Command lines")
@@ -201,8 +205,9 @@ function mountUnits(directory: string): readonly string[] {
 
 /**
  * The line of the drop-in that blocks connections from pods to an address, except for DNS.
- * Only packets of pods are forwarded. The table mangle comes before the rules with which pod networks accept them. Some clouds serve DNS
- * at the same address. With `-`, the kubelet also starts on an image without iptables.
+ * The chain FORWARD sees the packets of pods, but not those of the host. The table mangle is evaluated before the rules with which pod
+ * networks accept packets. Port 53 stays open, because some clouds serve DNS at the same address. The prefix `-` ignores a failure, so
+ * that the kubelet also starts on an image without iptables.
  */
 function blockingLine(address: string): string {
   const program = `${address.includes(':') ? 'ip6tables' : 'iptables'} -w -t mangle`;
@@ -260,6 +265,7 @@ function oldContainerd(
     containerd.kind === 'repository' && containerd.name === 'containerd' && !containerd.fallback?.apt;
   if (!containerdVersion && !isFromDistribution) return [];
 
+  // `false`: a cluster with an offline bundle does not get here
   const problem = unsupportedContainerd(containerdVersion || DEBIAN_CONTAINERD, version, false);
   if (!problem) return [];
   return [warning(containerdVersion ? problem.what : `Debian's ${problem.what}`, problem.hint)];

@@ -11,13 +11,15 @@ import { emitYaml, flowValue, quotedScalar } from '../../util/yaml-emit.ts';
 import { FIRST_BOOT_DIR, type FirstBootFile, INSTALL } from './first-boot.ts';
 
 /**
- * cloud-init marks packages and commands as done before it runs them (cloudinit/helpers.py, Runners.run), so after a power
- * failure they would never run again. `bootcmd` runs at every boot: if install.sh was never started, all of them run again,
- * but only once, because they may contain a reboot. After that, and once it was started, only install.sh is retried.
+ * A `bootcmd` that resumes an interrupted first boot. cloud-init marks packages and commands as done before it runs them
+ * (cloudinit/helpers.py, Runners.run), so after a power failure they would never run again. `bootcmd` runs at every boot.
  */
 export const RETRY = [
+  // nothing to do if no installation is pending, or if install.sh already runs at every boot
   `cd /var/lib/cloud && [ -e ${FIRST_BOOT_DIR}/settings ] && [ ! -L scripts/per-boot/bootstrap ] || exit 0`,
+  // delete cloud-init's marks, so that it repeats packages and commands. Only once (`again`), because they may contain a reboot
   `mkdir ${FIRST_BOOT_DIR}/again && exec rm -f instance/sem/config_package* instance/sem/config_scripts_user`,
+  // afterwards, retry only install.sh, at every boot
   `ln -s ${INSTALL} scripts/per-boot/bootstrap`,
 ].join('; ');
 
@@ -56,7 +58,7 @@ export const CLOUD_CONFIG = '#cloud-config';
 
 type Scalar = string | number | boolean | null;
 
-/** Characters that need escapes: YAML 1.1 changes or rejects some, and a MIME part with the others would have to be base64. */
+/** Everything except printable ASCII is escaped: YAML 1.1 changes or rejects some characters, and MIME would need base64 for the rest. */
 const NOT_LITERAL = /[^\t\n\x20-\x7e]/;
 
 /** Writes each scalar so that YAML 1.1 and 1.2 read it the same way. The library only approximates PyYAML's version of YAML 1.1. */

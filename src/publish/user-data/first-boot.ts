@@ -25,7 +25,7 @@ const SETTINGS = `${FIRST_BOOT_DIR}/settings`;
 
 /**
  * The files in {@link FIRST_BOOT_DIR} when a machine boots for the first time (templates/user-data/install.sh).
- * @param payload all files of the node, or with `none` only those without secrets
+ * @param payload all files of the node; with `--secrets none`, only those without secrets
  */
 export function firstBootFiles(
   machine: UserDataMachine,
@@ -69,8 +69,8 @@ export function firstBootFiles(
 const END = '_EOF';
 
 /**
- * Compresses install.sh together with the other texts, which it then writes itself. gzip needs about 1 KiB less for user-data that does
- * not mix text and base64.
+ * Embeds the other text files in install.sh as here-documents, and compresses it. On the machine, install.sh writes these files first.
+ * This saves about 1 KiB, because gzip works better on user-data that does not mix text and base64.
  */
 export function withCompressedScripts(files: readonly FirstBootFile[]): readonly FirstBootFile[] {
   const texts = files.filter(({ path, isText }) => isText && path !== INSTALL);
@@ -94,7 +94,9 @@ export function withCompressedScripts(files: readonly FirstBootFile[]): readonly
   });
 }
 
-/** These units start before the first-boot script has written their files, so the script restarts them. */
+/**
+ * Files and the units that read them. These units start before the first-boot script has written the files, so the script restarts them.
+ */
 const READERS = [
   [MODULES_FILE, 'systemd-modules-load.service'],
   [SYSCTLS_FILE, 'systemd-sysctl.service'],
@@ -167,7 +169,7 @@ ExecStart=/bin/sh ${PREPARE_SCRIPT}
 WantedBy=multi-user.target
 `;
 
-/** What only some machines need. Lines of the scripts end with `# if FEATURE`. */
+/** Optional parts of the first-boot scripts. A line that ends with `# if FEATURE` is included only for machines with that feature. */
 type Feature =
   | 'no-secrets'
   | 'fetch'

@@ -15,7 +15,7 @@ import {
 } from './user-data.ts';
 
 /**
- * Generates user-data within the provider's limit, with the same additions and layout for all nodes.
+ * Generates user-data within the provider's limit. All nodes get the same layout and the same additions (optional parts, see parts.ts).
  * @param peers nodes that must get the same additions in another run; no user-data is returned for them
  * @throws BootstrapError if a node exceeds the limit, with the most effective solution, or if the user's own part conflicts with it
  */
@@ -70,7 +70,7 @@ async function fitAdditions(
 
   const all = [...nodes];
   for (const peer of peers) {
-    // a peer that never fits needs other options anyway
+    // a peer that is too large even without additions is ignored, so that it does not cost the other nodes theirs
     if (allFit(input, [await buildUserData(input, peer, [], 'packed')])) all.push(peer);
   }
 
@@ -107,10 +107,14 @@ const GZIP_LOSS = 1300;
 /** Compressed scripts can still help if the user-data exceeds the limit by fewer bytes than this. */
 const MAX_EXCESS = 200;
 
-/** The user may compress the user-data for AWS. The scripts remain text unless that can decide whether it fits. */
+/**
+ * Without a provider, the user may still gzip the user-data for AWS, for example in Terraform. The layout `compressed` is chosen only if
+ * the result would be close to the limit of AWS; otherwise the scripts remain readable text.
+ */
 async function forUnknownProvider(input: UserDataInput, packed: Variant): Promise<readonly UserData[]> {
   const { limit = 0 } = PROVIDERS.aws;
   const isNearLimit = ({ document }: UserData) => {
+    // skips the slow compression if the document is clearly small enough, or clearly too large
     if (document.counted < limit || document.counted > 4 * limit) return false;
     const room = limit - compressFully(document.content).length;
     return room > -MAX_EXCESS && room < GZIP_LOSS;

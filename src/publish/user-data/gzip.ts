@@ -25,7 +25,7 @@ export function compressFully(content: Buffer, boundaries = aroundBase64(content
   });
 }
 
-/** In characters. */
+/** The number of characters above which base64 is compressed separately from the text around it. */
 const LONG_BASE64 = 2000;
 
 /** The offsets at which long base64 begins and ends. */

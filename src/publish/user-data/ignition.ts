@@ -24,7 +24,7 @@ interface IgnitionInput {
   readonly machine: UserDataMachine;
   readonly secrets: Secrets;
   readonly scripts: InstallScripts;
-  /** The files that `secrets` allows on the machine now, or that it downloads. */
+  /** The packed files of the node, which are embedded or downloaded, depending on `secrets`. */
   readonly payload: Payload;
   readonly compress: boolean;
   /**
@@ -70,7 +70,7 @@ const ROOT = 'root:root';
 const HOSTNAME = '/etc/hostname';
 
 /**
- * The files of a file set at their final paths. With `isWhole`, all files and their revision, and an enabled kubelet; otherwise
+ * The files of a file set at their final paths. With `includesSecrets`, all files and their revision, and an enabled kubelet; otherwise
  * only files that may be installed before the secrets. With SELinux, Ignition labels all files according to the machine's policy
  * (internal/exec/util/selinux.go).
  */
@@ -80,12 +80,13 @@ function nodeFileContents(machine: UserDataMachine, isWhole: boolean, scripts: I
   const fileEntries = hasHostnameFile ? [] : [...hostnameEntries(machine.hostname)];
   const directoryEntries = directories.map(directoryEntry);
 
-  // similar files next to each other, and each copy after its original: gzip only finds repetitions within 32 KiB
+  // each file is followed by its copy for the revision, because gzip only finds repetitions within 32 KiB
   for (const file of inPlacingOrder(files)) {
     if (!isKubeletUnit(file)) fileEntries.push(fileEntry(file, file.owner));
     if (isWhole) fileEntries.push(fileEntry(copyOf(file)));
   }
 
+  // `scripts.machine` defines `prepare_machine`; after a successful call, the script deletes its directory
   const prepare = `${scripts.machine}prepare_machine ${machine.prepare} && rm -r "$root"${FIRST_BOOT_DIR}\n`;
   fileEntries.push(fileEntry({ path: PREPARE_SCRIPT, content: Buffer.from(prepare), mode: 0o600 }));
 
@@ -144,8 +145,9 @@ function isKubeletUnit({ path, mode }: NodeFile): boolean {
 }
 
 /**
- * A path must not be both a file and a unit (config/v3_4/types/config.go: ErrPathConflictsSystemd). If the unit has no contents
- * here, it is in the image or among the files, and `enabled` becomes a preset.
+ * The kubelet's unit and drop-in, which are left out of the files: a path must not be both a file and a unit (config/v3_4/types/config.go:
+ * ErrPathConflictsSystemd). If the unit has no contents here, it is in the image or among the files, and `enabled` becomes a systemd
+ * preset.
  */
 function kubeletEntry(files: readonly NodeFile[], enabled: boolean): Entry {
   const text = (path: string) => files.find((file) => file.path === path && isKubeletUnit(file))?.content.toString();

@@ -32,7 +32,7 @@ function unitCommands(text: string): string {
   return commands.join(' ');
 }
 
-/** '' unless the content is validly encoded (cloudinit/config/cc_write_files.py). */
+/** The decoded content of a `write_files` entry; '' unless it is valid base64, optionally of gzip (cloudinit/config/cc_write_files.py). */
 function decodedContent(entry: Tree): string {
   const encoding = asText(at(entry, ['encoding'])) ?? '';
   if (!/b(?:ase)?64/i.test(encoding)) return '';

@@ -40,7 +40,9 @@ function changedWords(command: Tree): readonly Diagnostic[] {
     .map((word) => warningAt(word, 'is not a text for cloud-init, which changes its spelling', 'write it in quotes'));
 }
 
-/** The modules that install the node, and retry that. A list in the user-data replaces the list of the image. */
+/**
+ * The cloud-init modules that run the installation of the node and its retries. A list in the user-data replaces the list of the image.
+ */
 const MODULES = {
   cloud_init_modules: ['bootcmd', 'write_files'],
   cloud_final_modules: ['scripts_per_boot', 'scripts_user'],
@@ -97,7 +99,7 @@ const CRLF = {
   hint: 'convert them to LF',
 };
 
-/** The user's commands run before the installation. The gaps in the patterns are limited, because lines can be very long. */
+/** Commands of the user that break the installation, which runs after them. `.{0,200}` keeps matching fast on very long lines. */
 const SCRIPT_RULES = [
   CRLF,
   {
@@ -130,6 +132,7 @@ const SCRIPT_RULES = [
  * @param placeOf called with the number of a line, from 1
  */
 export function scriptWarnings(script: string, placeOf: (line: number) => Located): readonly Diagnostic[] {
+  // comment lines are emptied, except for a carriage return, which the CRLF rule must find
   const lines = script.split('\n').map((line) => line.replace(/^\s*#[^\r]*/, ''));
   return SCRIPT_RULES.flatMap(({ pattern, message, hint }) => {
     const index = lines.findIndex((line) => pattern.test(line));

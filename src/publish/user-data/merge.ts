@@ -44,6 +44,7 @@ export function readOwn(file: string, content: Buffer): Own {
   // not decoded like other files, because cloud-init gets the same bytes
   const text = content.toString();
   const [beginning = ''] = /^(?:#!|#[a-z-]+)/i.exec(text.trimStart()) ?? [];
+  // a byte-order mark needs its own check, because `trimStart` removes it
   const type = text.startsWith('\ufeff') ? undefined : TYPES.get(beginning.toLowerCase());
 
   if (type === undefined && LATE_HEADER.test(text))
@@ -118,7 +119,7 @@ function isCommand(item: Tree): boolean {
 
 /**
  * @param hostname that the machine needs, if any
- * @param paths of the file set's files
+ * @param paths the files that bootstrap installs on the machine
  * @throws BootstrapError `usage` with each setting of the user's file that conflicts with the cluster
  */
 export function checkOwn(

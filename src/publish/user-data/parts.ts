@@ -1,6 +1,6 @@
 /**
- * What user-data installs in addition to the files of the node if the provider has space, the most important first. `custom-images` is
- * the code of `packages` that stock images do not need. The names are part of the JSON output, and the values of `--require`.
+ * Optional parts that user-data includes if the provider's size limit allows, the most important first. `custom-images` extends `packages`
+ * by code that only customized machine images need. The names are part of the JSON output, and the values of `--require`.
  */
 export const ADDITIONS = [
   'metadata',

@@ -19,17 +19,20 @@ export interface Payload {
  * Packs the files of a file set. The result starts with a list in the order of installation. It has a line for each directory (`d`,
  * mode, owner, path) and each file (`f`, mode, owner, kind of effect, path). Each file is followed by lines for its segments; the
  * last line is `end`. The bytes of all segments follow, and everything is compressed.
- * A segment is `text`, `pem` (a PEM block, stored as DER), or `data` (the base64 of such a block, as in kubeconfigs, together
- * with the blocks of the `part` segments before it). DER needs
- * three quarters of the size of PEM. It also lets gzip find identical names, keys and extensions in different certificates, which
- * base64 hides by shifting them by six bits.
+ * A segment is a piece of a file. Its kinds:
+ * - `text`: unchanged bytes
+ * - `pem`: a PEM block, stored as DER
+ * - `part` and `data`: PEM blocks that the file encodes again as one base64 value, as kubeconfigs do; the last block is `data`
+ *
+ * DER needs three quarters of the size of PEM. It also lets gzip find identical names, keys and extensions in different certificates,
+ * which base64 hides by shifting them by six bits.
  * @throws BootstrapError `refused` for a path that cannot be represented in the list
  */
 export function packPayload(fileSet: NodeFiles): Payload {
   const { head, segments, sha256 } = listOf(fileSet, segmentsOf);
   const content = Buffer.concat([head, ...segments.map(({ bytes }) => bytes)]);
 
-  // the list is followed by certificates and keys, and these by YAML files
+  // three kinds of data are compressed separately: the list, then certificates and keys, then YAML files
   const lastKey = segments.filter(({ kind }) => kind !== 'text').at(-1)?.bytes;
   const boundaries = lastKey ? [head.length, content.lastIndexOf(lastKey) + lastKey.length] : [];
   return { content: compressFully(content, boundaries), sha256 };
@@ -44,7 +47,7 @@ export interface PlainFiles extends Pick<Payload, 'sha256'> {
 /** @throws BootstrapError `refused` for a path that cannot be represented in the list */
 export function plainFiles(fileSet: NodeFiles): PlainFiles {
   const { head, sha256 } = listOf(fileSet, () => []);
-  // manifests first and keys last, for the reader
+  // reversed, so that a person who reviews the user-data sees the manifests first and the keys last
   return { list: head, files: [...inPlacingOrder(fileSet.files)].reverse(), sha256 };
 }
 

@@ -52,7 +52,7 @@ export interface CloudProvider {
   readonly narrow?: string;
   /** Addresses of the metadata service, if it returns the user-data. */
   readonly metadata?: readonly string[];
-  /** What prevents a virtual IP address there; continues "which PROVIDER …". */
+  /** Set if a virtual IP address does not simply work there. It ends the message "… moves an address between nodes, which PROVIDER". */
   readonly virtualIp?: string;
   /** The provider's images of a distribution that do not work unchanged. */
   readonly unfitImages?: { readonly distribution: Distribution; readonly problem: string; readonly fix: string };

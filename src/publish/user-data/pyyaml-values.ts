@@ -29,7 +29,7 @@ export function resolvePlain(text: string): Resolved {
   return { type: 'timestamp', value: timeOf(fields) };
 }
 
-/** `0644` is octal, and `1:30` is 90. */
+/** YAML 1.1 numbers: `0644` is octal, and `1:30` is in base 60, so it is 90. */
 function numberOf(text: string): number | undefined {
   const digits = text.replace(/^[-+]|_/g, '').replace(/^0(?=\d+$)/, '0o');
   const value = digits.split(':').reduce((sum, part) => 60 * sum + Number(part), 0);

@@ -23,12 +23,13 @@ const MAX_ERRORS = 20;
 export function readLikePyYaml(file: string, text: string): YamlResult {
   const read = readYaml({ file, text });
   const [tree, second] = read.documents;
+  // a file without exactly one document is not checked further
   if (!tree || second) return read;
 
   const { values, differences } = readNodes(parseDocument(text, { uniqueKeys: false }), text);
   const all = [...characterDifferences(text), ...tokenDifferences(text), ...differences];
   if (!all.length) {
-    // Go's parser descends from PyYAML, and has the same rules for indentation
+    // the YAML parser of Kubernetes descends from PyYAML, so it finds the indentation that PyYAML rejects
     const likeGo = readKubernetesYaml({ file, text });
     return likeGo.diagnostics.length ? likeGo : { documents: [withValues(tree, values)], diagnostics: [] };
   }
@@ -65,6 +66,7 @@ function* tokensOf(text: string): Generator<Token> {
   let isScalarNext = false;
   let scalarType: Token['type'] = 'plain';
   for (const source of new Lexer().lex(text)) {
+    // the lexer emits a marker `scalar` before the text of an unquoted scalar; after a block header, that text is a block
     const type: Token['type'] = isScalarNext ? scalarType : CST.tokenType(source);
     isScalarNext = type === 'scalar';
     // markers of the lexer, which are not in the text
@@ -128,7 +130,7 @@ type Value = ReturnType<typeof resolvePlain>['value'];
 
 const STANDARD_TAG = 'tag:yaml.org,2002:';
 
-/** @returns `values`: those of the scalars, by their offsets */
+/** Checks all nodes of the document, and returns in `values` what PyYAML reads for each scalar, by its offset in the text. */
 function readNodes(document: Document, text: string) {
   const values = new Map<number, Value>();
   const differences: Difference[] = [];

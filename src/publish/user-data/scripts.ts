@@ -24,7 +24,7 @@ export interface InstallScripts {
   readonly packages: string;
   /** The script with which `apply` installs packages. */
   readonly installer: string;
-  /** node.sh with only the verbs for scheduled snapshots, in all layouts. The first change by `apply` replaces it. */
+  /** node.sh with only the functions for scheduled snapshots; the same in all layouts. The first change by `apply` replaces it. */
   readonly backup: string;
   /** Checks for missing etcd data at boot. */
   readonly etcdData: string;
@@ -51,6 +51,7 @@ export function readInstallScripts(packageDir: string): InstallScripts {
     const isReadable = layout === 'readable';
     // a downloaded payload is always packed
     const hasFiles = isReadable && !wanted['fetch'];
+    // whether the scripts keep their test hooks (see `withoutTestHooks`)
     const { tests = layout === 'packed' } = wanted;
     const features: Features = { learner: false, ...wanted, files: hasFiles, payload: !hasFiles, tests };
 

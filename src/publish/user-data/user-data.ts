@@ -33,12 +33,13 @@ export interface UserDataSettings {
   readonly compress: Compress;
   /** `url`: see `urlFor`. */
   readonly secrets: { readonly kind: 'inline' | 'none' } | { readonly kind: 'fetch'; readonly url: string };
-  /** The user's own part for all machines. */
+  /** The file of `--merge`, which is added to the user-data of all machines. */
   readonly own: Own | undefined;
-  /** For any number of machines, which keep their own host names. */
+  /** The same user-data is used for any number of machines, which keep their own host names. */
   readonly isGroup?: boolean;
   /** Pods on control-plane nodes can connect to the metadata service, although it returns their keys. */
   readonly allowsMetadata?: boolean | undefined;
+  /** The history of the cluster's keys; scheduled snapshots need its first entry for their names. */
   readonly generations?: readonly Generation[];
   /** Default: readable if that fits a named provider. */
   readonly layout?: Layout | undefined;
@@ -133,7 +134,8 @@ export async function buildUserData(
 
   const files = fileSet.files
     .filter((file) => has('backup') || !isBackup(file))
-    // uploads start only with the first `apply`, which tests the bucket, and uploads the keys without which a snapshot is useless
+    // without these files, snapshots are not uploaded before the first `apply`. That tests the bucket, and uploads the keys that a restore
+    // needs
     .filter((file) => dirname(file.path) !== BUCKET_DIR);
   const bare = machineOf(cluster, node, makeNodeFiles(fileSet.node, fileSet.directories, files), settings.isGroup);
 
@@ -172,7 +174,7 @@ export async function buildUserData(
 const hasEtcdFlag = ({ files }: NodeFiles, flag: string): boolean =>
   files.some(({ path, content }) => path.endsWith('/manifests/etcd.yaml') && content.includes(flag));
 
-/** The directory that shows that the member has data, as for `facts_etcd` in templates/node/parts/etcd-data.sh. */
+/** The directory whose existence shows that the etcd member has data, as in `facts_etcd` of templates/node/parts/etcd-data.sh. */
 function etcdLogOf({ fileSet, etcdDataDir }: UserDataMachine): string {
   return hasEtcdFlag(fileSet, '--wal-dir=') ? `${etcdDataDir}/member` : `${etcdDataDir}/member/wal`;
 }

@@ -25,8 +25,8 @@ const BOOTSTRAP_KUBECONFIG = `${KUBERNETES}/bootstrap-kubelet.conf`;
 const USER = 'tls-bootstrap-token-user';
 
 /**
- * The `--set` option that adds a worker to the cluster file for this run, from which the user-data for all workers of a group is
- * rendered. Its kubelet uses the name and address of the machine, and requests its certificates from the cluster.
+ * The value of a `--set` option that adds a placeholder worker for this run. The user-data for all machines of a group is rendered from
+ * that worker. Its kubelet uses the name and address of the machine, and requests its certificates from the cluster.
  * @throws BootstrapError `usage` if the name cannot be used
  */
 export function groupEntry(cluster: Cluster, group: string): string {
@@ -53,7 +53,7 @@ export function groupEntry(cluster: Cluster, group: string): string {
       'add each worker to spec.nodes with both addresses, and use --node',
     );
 
-  // only for the checks of the cluster file: addresses for documentation (RFC 5737, RFC 3849), which are not rendered
+  // validation requires addresses, so the placeholder gets ones that are reserved for documentation (RFC 5737, RFC 3849)
   const isIpv6First = serviceSubnets[0]?.includes(':');
   const addresses = isIpv6First ? ['2001:db8::1', '192.0.2.1'] : ['192.0.2.1', '2001:db8::1'];
   // a kubelet prefers an IPv4 address unless node-ip is ::
@@ -96,7 +96,7 @@ function checkGroupName(cluster: Cluster, group: string): void {
 const invalidGroup = (group: string, why: string, hint: string): BootstrapError =>
   new BootstrapError('usage', `--workers ${group}: ${why}`, { hint });
 
-/** A tag with a node's name or address, except in the flags that {@link groupEntry} removes. */
+/** A template tag that uses `nodeName` or `nodeAddress`, except in the flags that {@link groupEntry} removes. */
 const NODE_TAG =
   /(?<!\\)\{\{\s*(?:yaml|word|flag(?! "(?:hostname-override|node-ip)"))[^{}]*[ /](nodeName|nodeAddress)\b/;
 
@@ -130,8 +130,9 @@ export function checkGroupTemplates(
   return warnings;
 }
 
-/** The trusted CAs: on nodes in the cluster file, and on those that have joined with kubeadm. */
+/** The file with the trusted CAs on nodes in the cluster file. */
 const BUNDLE = `${PKI}/ca-bundle.crt`;
+/** The file with the trusted CAs on nodes that have joined with kubeadm. */
 const AUTHORITY = `${PKI}/ca.crt`;
 
 /**

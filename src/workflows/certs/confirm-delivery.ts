@@ -4,8 +4,8 @@ import { openPkiStore } from '../../pki/store.ts';
 import { acquireLock } from '../../util/lock.ts';
 
 /**
- * Whether a node was seen with its renewed certificates. Without SSH, only the served ones can be seen. They stand for the others,
- * because a node's files are delivered together.
+ * Whether a node has its renewed certificates. Without SSH, only the certificates that its servers present can be checked. If these are
+ * renewed, the others are assumed to be too, because a node's files are delivered together.
  */
 export function isDelivered(
   { node, certificates }: Undelivered,
@@ -17,6 +17,7 @@ export function isDelivered(
     return isFileUnknown ? served : onDisk;
   });
 
+  // `silent`: the server did not respond
   const observed = states.filter((state) => state !== undefined && state !== 'silent');
   return observed.length > 0 && observed.every((state) => state === 'same' || state === 'newer');
 }

@@ -37,8 +37,10 @@ export function inspectCertificates(run: Run, request: CertificatesRequest): Pro
       const states = await readNodeStates(request.nodes, { reached, unreachable, signal: run.signal }, (node) =>
         readCertificatesOn(node, nodeClients.get(node.name), request),
       );
+      // if SSH reached no control-plane node, fall back to the certificates that their servers present
       const nodes = controlPlane.length ? states : await addServedWithoutSsh(run, request, states, fileSets);
 
+      // an external etcd is checked from one control-plane node
       const etcd = await observeExternalEtcd(request.cluster, [...nodeClients.values()].slice(0, 1));
       return {
         nodes,
@@ -49,7 +51,7 @@ export function inspectCertificates(run: Run, request: CertificatesRequest): Pro
   );
 }
 
-/** Adds the certificates that control-plane nodes serve. A node that shows none remains unreachable. */
+/** Adds the certificates that the servers of control-plane nodes present. A node that presents none remains unreachable. */
 async function addServedWithoutSsh(
   { signal, step }: Run,
   { cluster, identities, plans }: CertificatesRequest,
@@ -61,7 +63,7 @@ async function addServedWithoutSsh(
 
   const [found, endpointCertificates] = await step('connecting to the API without SSH', () =>
     Promise.all([
-      // the stored certificate of super-admin may be damaged
+      // a failure is ignored, because the stored certificate of super-admin may be damaged
       tryDirectApi(cluster, identities, signal).catch(ignoreProbeError),
       cluster.endpoint ? servedThroughApi(cluster.endpoint, names, signal) : [],
     ]),
@@ -76,6 +78,7 @@ async function addServedWithoutSsh(
     const atEndpoint = endpointCertificates.find((each) => each.node === node.name)?.certificate;
     const kubeletPort = kubeletPortOf(plans, node.name);
     const served = await servedWithoutSsh({ node, fileSet, kubeletPort, identities, api, atEndpoint, signal });
+    // a string is the reason why no certificate could be read
     const isSeen = served.some(({ certificate }) => typeof certificate !== 'string');
     return isSeen ? { ...state, contact: { kind: 'api', isKnown: true }, served } : state;
   };

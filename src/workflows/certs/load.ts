@@ -18,13 +18,16 @@ import { checkUserTemplates } from '../../render/template/check.ts';
 import type { Template } from '../../render/template/template.ts';
 import { type Diagnostic, describeDiagnostic, diagnosticsOf, uniqueDiagnostics, warningAt } from '../../util/errors.ts';
 
-/** A cluster whose certificates can be checked and renewed. With `context.onlyCertificates`, its other files must not be used. */
+/**
+ * A cluster whose certificates can be checked and renewed. If `context.onlyCertificates` is set, only its rendered certificates and keys
+ * may be used.
+ */
 export interface CertifiableCluster extends CheckedCluster {
   /** The errors that prevent `apply`, as warnings. They are also part of `warnings`. */
   readonly tolerated: readonly Diagnostic[];
-  /** The errors with which files or API objects cannot be rendered. */
+  /** The errors that prevent rendering files or API objects. */
   readonly errors: readonly Diagnostic[];
-  /** False if only templates in `common/`, or those of API objects, have errors. */
+  /** Whether this cluster's own files have errors. Shared templates in `common/` and templates of API objects do not count. */
   readonly hasOwnErrors: boolean;
 }
 
@@ -46,7 +49,7 @@ export async function loadForCertificates(space: Workspace, options: ClusterOpti
   ]);
   const foundErrors = errorsIn(found);
 
-  // errors that can prevent a renewal
+  // only errors in the cluster's own files can prevent a renewal, not those in the shared templates of `common/`
   const failing = foundErrors.length ? failingTemplates(unchecked.context, check) : new Map<Template, Diagnostic[]>();
   const commonErrors = [...failing].filter(([{ file }]) => !isOwnTemplate(space, file)).flatMap(([, errors]) => errors);
   const brokenTemplates = unchecked.broken.filter(({ kind }) => kind === 'template');
@@ -57,7 +60,7 @@ export async function loadForCertificates(space: Workspace, options: ClusterOpti
   if (ownErrors.length && affectsCertificates(space, unchecked))
     throw clusterFileError(space.show(space.clusterFile), uniqueDiagnostics([...found, ...ownErrors]));
 
-  // errors with which only certificates can be rendered
+  // any remaining error limits rendering to certificates
   const brokenFiles = unchecked.broken.filter(({ changesFiles }) => changesFiles);
   const isIncomplete = foundErrors.length > 0 || brokenFiles.length > 0;
   const context = isIncomplete
@@ -110,7 +113,7 @@ const includes = (diagnostics: readonly Diagnostic[], diagnostic: Diagnostic): b
 const isOwnTemplate = (space: Workspace, file: string): boolean =>
   ['templates', 'profiles'].some((folder) => file.startsWith(`${space.show(`${space.dir}/${folder}`)}/`));
 
-/** The templates of the user that cause errors, with these errors. */
+/** The user's templates that cause errors, with these errors. Each is checked alone, and compared with the built-in templates. */
 function failingTemplates(context: RenderContext, check: (context: RenderContext) => readonly Diagnostic[]) {
   const userTemplates = [...context.templates.values()].filter(({ builtin }) => !builtin);
   const failing = new Map<Template, Diagnostic[]>();
@@ -125,7 +128,7 @@ function failingTemplates(context: RenderContext, check: (context: RenderContext
   return failing;
 }
 
-/** Uses the built-in templates instead: they show which pods must restart for a new certificate. */
+/** Replaces these templates by the built-in ones, which are enough to find the pods that must restart for a new certificate. */
 function withoutTemplates(context: RenderContext, dropped: readonly Template[]): RenderContext {
   const builtin = [...builtinTemplates()].filter(([name]) => dropped.some((each) => each.name === name));
   return { ...context, templates: new Map([...context.templates, ...builtin]) };
@@ -169,6 +172,7 @@ const SETTINGS = fields(
 function affectsCertificates(space: Workspace, { cluster, diagnostics, omitted }: UncheckedCluster): boolean {
   const paths = errorsIn(diagnostics).map(({ at }) => at?.path ?? '');
   const isSetting = (path: string) => SETTINGS.test(path);
+  // `omitted` has the paths of invalid fields that were left out to load the cluster
   if (paths.some((path) => ESSENTIAL.test(path)) || !omitted.every(isSetting)) return true;
 
   const store = openPkiStore(space.dir);

@@ -43,7 +43,9 @@ interface RenewalRequest extends ClusterDirectory, Pick<RenderDirectoryOptions, 
 export const renewCertificates = ({ space, loaded, ...options }: RenewalRequest): Promise<RenderedDirectory> =>
   renderClusterDirectory(space, loaded, { ...options, ...ONLY_CHOSEN });
 
-/** Does not renew other certificates that expire soon. Every rendering command renews those that no longer match the configuration. */
+/**
+ * Prevents the renewal of unselected certificates that expire soon. Certificates that do not match the configuration are still reissued.
+ */
 const ONLY_CHOSEN = { renewBefore: 0 };
 
 interface RolloutOfRenewal extends RenewalRequest, Omit<ApplyRequest, 'check' | 'onConfirmed'>, NodeSelection {
@@ -73,8 +75,8 @@ const renewalTasks = (skip: SkipNode): readonly Phase[] => [
 ];
 
 /**
- * Renews certificates and installs only them on the nodes. A timer must be able to do this after an upgrade of bootstrap that
- * renders other files differently, and while the user is still editing the cluster file.
+ * Renews certificates and installs them on the nodes, without any other file changes. Scheduled renewals must also work after an upgrade
+ * of bootstrap that renders other files differently, and while the user is still editing the cluster file.
  */
 export async function renewOnNodes(run: Run, request: RolloutOfRenewal): Promise<AppliedRenewal> {
   const { renewal, onKey, showRenewed, chosen } = request;
@@ -92,6 +94,7 @@ export async function renewOnNodes(run: Run, request: RolloutOfRenewal): Promise
     await run.step('reading the nodes', () =>
       readNodes(connections, chosen, skip, async (node) => {
         const { current } = await node.agent.facts(factsRequest(node));
+        // a node without a current revision was never deployed, so it needs `apply`
         if (current === undefined) pending.add(node.name);
         // skips a worker whose records are unreadable; `beginChange` reads them too, but would fail for all nodes
         else if (node.node.role === 'worker') await readGenerationRecords([node]);
@@ -104,6 +107,7 @@ export async function renewOnNodes(run: Run, request: RolloutOfRenewal): Promise
 
     const remaining = () => new Set(deployed.filter((name) => !failed.has(name)));
     return beginChange(run, opened, { ignored: new Set(failed.keys()) }, async (change) => {
+      // the certificates are already renewed, so rendering again must not repeat that
       const renderWith = (known: RenderDirectoryOptions) => opened.renderWith({ ...known, renewal: undefined });
       const resolved = await resolveEndpoints(run, { ...opened, chosen, renderWith });
       const fileSets = await readNodes(resolved.connections, remaining(), skip, async (node) => {

@@ -15,13 +15,13 @@ import { BootstrapError, type Diagnostic, uniqueDiagnostics } from '../../util/e
 import type { Ranges } from './ranges.ts';
 import { type Setting, withDiagnosticsAsWritten } from './settings.ts';
 
-/** The cluster file of `init` before it is validated, and what was found together with it. */
+/** The cluster file of `init` before it is validated, with its origin and the notes for the user. */
 export interface Draft {
   readonly file: ExistingFile | GeneratedFile;
   readonly origin: ClusterOrigin;
   /** Fields that options set, other than `--set`. */
   readonly settings: readonly Setting[];
-  /** The ranges that were chosen for the addresses of the nodes. */
+  /** The pod and Service ranges that were chosen to suit the addresses of the nodes. */
   readonly ranges?: Ranges;
   readonly notes: readonly string[];
   /** The report of a conversion from kubeadm. */
@@ -94,7 +94,7 @@ async function loadGenerated(space: Workspace, file: GeneratedFile): Promise<Che
   throw clusterFileError(file.sourceName, diagnostics);
 }
 
-/** Makes the problems of a file that is not written refer to its source. */
+/** Moves diagnostics from the generated file, which the user has not seen, to the options or files that it was generated from. */
 export function atTheirSource(
   space: Workspace,
   { tree }: GeneratedFile,

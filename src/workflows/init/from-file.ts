@@ -34,7 +34,7 @@ export function draftFromFile(space: Workspace, description: ClusterDescription)
   const text = readTextFile(clusterFile, shown);
   const origin = { kind: 'created' } as const;
   const [tree] = readYaml({ file: shown, text }).documents;
-  // loading the draft reports why it is not YAML
+  // invalid YAML is reported later, when the draft is loaded
   if (!tree) return { file: existingFile(text, [], description), origin, settings: [], notes: [] };
 
   const difference = describesOther(tree, description);
@@ -126,6 +126,7 @@ function describesOther(tree: Tree, options: ClusterDescription): string | undef
     compareValue('--name', options.name, ['metadata', 'name'], 'kubernetes') ??
     compareValue('--endpoint', writtenEndpoint(options), ['spec', 'controlPlaneEndpoint']) ??
     compareValue('--load-balancer', options.loadBalancer, ['spec', 'loadBalancer', 'type'], 'external') ??
+    // control-plane nodes have no role
     compareNodes('--node', undefined, controlPlane) ??
     compareNodes(options.host ? '--host' : '--worker', 'worker', workers)
   );

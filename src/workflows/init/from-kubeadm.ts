@@ -36,6 +36,7 @@ export function clusterWideSettings(space: Workspace, description: ClusterDescri
 
 export function kubeadmOptions(description: ClusterDescription, settings: readonly Setting[]): KubeadmOptions {
   const { machines = [], endpoint, name, profile: profiles } = description;
+  // control-plane nodes have no role
   const extraNodes = machines.filter(({ role }) => role === undefined);
   return { sets: setsOf(settings, description), extraNodes, endpoint, name, profiles };
 }

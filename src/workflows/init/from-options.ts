@@ -33,6 +33,7 @@ export function draftFromOptions(space: Workspace, description: ClusterDescripti
 
   const origin: Origin = { kind: 'option', text: 'bootstrap init' };
   const [tree] = readYaml({ file: shown, text, origin: () => origin }).documents;
+  // the generated text is valid YAML, so only a size limit can make reading fail
   if (!tree) throw new BootstrapError('cluster-file', `${shown} would be too large`, { hint: 'list fewer workers' });
 
   const settings = settingsOf(description, description.machines ?? [], space);
@@ -65,7 +66,7 @@ export function errorsInDescription(space: Workspace, description: ClusterDescri
   }
 }
 
-/** HAProxy cannot use the port of the API servers on the same node, which is the default port of an endpoint. */
+/** The endpoint for the cluster file. With HAProxy its default port is 8443, because the API servers on the same nodes use 6443. */
 export function writtenEndpoint({ endpoint, loadBalancer }: ClusterDescription): string | undefined {
   if (endpoint === undefined || loadBalancer !== 'haproxy-keepalived') return endpoint;
   const place = parseEndpoint(endpoint, 8443);
@@ -105,7 +106,7 @@ function clusterFileText(space: Workspace, description: ClusterDescription): str
   return document.toString({ lineWidth: 0, flowCollectionPadding: false });
 }
 
-/** `clusters/NAME`: the metrics and kubeconfigs of a fleet need different names. */
+/** The name of the directory, if it is `clusters/NAME`: the clusters of a fleet need different names in metrics and kubeconfigs. */
 function nameInFleet({ dir }: Workspace): string | undefined {
   if (basename(dirname(dir)) !== 'clusters') return undefined;
 
@@ -123,6 +124,7 @@ function specOf(space: Workspace, description: ClusterDescription) {
   );
   const inProfiles = (...path: readonly string[]) =>
     profiles.flatMap(({ spec }) => asText(at(spec, path)) ?? []).at(-1);
+  // control-plane nodes have no role
   const hasControlPlane = machines.some(({ role }) => role === undefined);
 
   const spec: Record<string, Json | undefined> = {};

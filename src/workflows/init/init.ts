@@ -56,7 +56,7 @@ export async function initCluster(
   return access.withLock(async () => {
     // certificates
     const plan = await planCertificates(directory, { ...request, ...keysToImport(draft, request), founding: true });
-    // not earlier: after a failed import, the next run would create new CAs for this file
+    // saved only after the keys were imported: if the file existed after a failed import, the next run would create new CAs
     if (!dryRun) await saveDraft(space, draft);
     if (!dryRun && pkiDir !== undefined) await keepKeysOutOfGit(space.dir, [pkiDir, ...originalKeys]);
     const certificates = await ensureCertificates(directory, plan);

@@ -36,7 +36,7 @@ export function readAddresses(text: string): Pick<NewNode, 'addresses' | 'ssh'> 
 
 /**
  * Parses descriptions such as `cp1=ubuntu@10.0.0.11`.
- * @param option that they follow on the command line; undefined for the arguments of `nodes add`
+ * @param option the option that these values belong to, such as `--node`; undefined for the arguments of `nodes add`
  * @returns errors only for the wrong form; see `nodeFaults` for the values
  */
 export function readNodes(described: readonly string[], option?: string) {

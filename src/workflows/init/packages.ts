@@ -7,7 +7,7 @@ import type { Workspace } from '../../operation/load-cluster.ts';
 interface PackageField {
   readonly field: string;
   readonly value: string | boolean;
-  /** It is not needed if this field is set. */
+  /** Another field that makes this one unnecessary if a profile sets it. */
   readonly alternative?: string;
 }
 

@@ -45,9 +45,10 @@ const REPEATED_IN = {
 const SINGLE_STACK_FLAG = 'controllerManager.extraArgs.node-cidr-mask-size';
 
 /**
- * Chooses the ranges that neither the user nor a profile has decided: in the IP families of the nodes, and without their addresses.
+ * Chooses the pod and Service ranges that neither the user nor a profile has set. They are in the IP families of the nodes, and contain
+ * none of their addresses.
  * @param spec with profiles and defaults; it may be invalid
- * @returns no field for which the IPv4 default is suitable
+ * @returns only the ranges that differ from the IPv4 default
  */
 export function chooseRanges(spec: Tree): Ranges {
   if (!controlPlaneTrees(spec).length) return {};
@@ -107,6 +108,7 @@ function nodeAddresses(spec: Tree): readonly (readonly string[])[] {
 
 /** The addresses of the nodes, the API endpoint and an external etcd. */
 function addressesInUse(spec: Tree): readonly string[] {
+  // only the host is used, so the default port does not matter
   const endpoint = parseEndpoint(asText(at(spec, ['controlPlaneEndpoint'])) ?? '', 0);
   const hosts = asStrings(at(spec, ['etcd', 'external', 'endpoints'])).flatMap((url) => parseEtcdUrl(url)?.host ?? []);
   if ('host' in endpoint) hosts.push(endpoint.host);

@@ -79,10 +79,12 @@ function sshSettings(nodes: readonly NewNode[], { sshUser, nodes: inventory }: C
   return SSH_FIELDS.flatMap((key) => {
     const setting = (path: string, { source, ssh, addresses }: NewNode) => {
       const value = ssh?.[key];
+      // an SSH host that equals the first address is the default, and is not written
       return value === undefined || value === addresses[0] ? [] : [{ source, path: `${path}.ssh.${key}`, value }];
     };
 
-    // `cp1=root@…` takes precedence over --ssh-user, which takes precedence over a common value of an inventory
+    // with --ssh-user, users from `cp1=root@…` are written per node, so that they take precedence. A user that all machines of an
+    // inventory share is written once, so that --ssh-user overrides it
     const isOverridden = key === 'user' && sshUser !== undefined && inventory === undefined;
     const isCommon = key !== 'host' && !isOverridden && nodes.every(({ ssh }) => ssh?.[key] === first.ssh?.[key]);
     return isCommon ? setting('spec', first) : nodes.flatMap((node, i) => setting(`spec.nodes[${i}]`, node));

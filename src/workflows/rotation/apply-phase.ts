@@ -92,8 +92,8 @@ const desiredState = ({ run, rendered }: RotationContext, connections: Connectio
   withoutEarlyChecks(run.loaded, { rendered, connections, endpoints: undefined });
 
 /**
- * What `apply` would change on these nodes with the files of the current phase.
- * @param onlyFiles what a phase would change instead
+ * Plans what `apply` would change on these nodes with the files of the current phase.
+ * @param onlyFiles plan only the file changes of the phase itself, as `applyPhase` would make them
  */
 async function planPhase(context: RotationContext, nodes: readonly ClusterNode[], onlyFiles = false) {
   const { run, rendered, connections: all, journal } = context;
@@ -117,7 +117,8 @@ async function planPhase(context: RotationContext, nodes: readonly ClusterNode[]
  */
 export async function rejectIfUnhealthy(context: RotationContext): Promise<void> {
   const { cluster } = context.run.loaded;
-  // without a digest, an earlier version prepared the rotation: the nodes have its files, so other differences are ignored
+  // a journal without a digest of the settings is from an earlier version. The nodes still have the files that it rendered, so other
+  // differences are ignored
   const onlyFiles = !hasSettingsDigest(context.journal);
   const { plan, input, obstacles } = await planPhase(context, allNodes(cluster), onlyFiles);
   const changingPlans = onlyFiles ? [] : plansInFileOrder(plan).filter(nodeChanges);

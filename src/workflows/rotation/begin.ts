@@ -33,6 +33,7 @@ import { settingsDigest } from './phase-files.ts';
 
 /**
  * Starts a rotation, or returns the current one. With `rollback`, checks that it can be reversed. Changes no machine.
+ * @param listsFiles whether to report each created file
  * @throws BootstrapError `refused` if another rotation is in progress, or a client would lose access
  */
 export async function beginRotation(
@@ -102,6 +103,7 @@ function isOutdated(journal: Journal, { encryption: [wanted] }: Cluster): boolea
 
   const { to } = journal.encryption ?? {};
   const prepared = to && encryptionSettingsOf(to);
+  // `encryptionSettingsOf` always sets `kms`, and the comparison distinguishes an undefined field from a missing one
   const desired = wanted && { kms: undefined, ...wanted };
   return !isDeepStrictEqual(prepared, desired);
 }
@@ -187,6 +189,7 @@ export async function restoreRotation(
     const generations = newest?.generations ?? [];
     const bundles = newest ? await trustBundlesOn(newest.node) : new Map();
 
+    // generations are hashes of both the trusted keys and the list of control-plane nodes
     const stateOfCopy = new Set([...rendered.trust.trust, ...rosterOf(cluster)]);
     const restored = restoreJournal(store, stateOfCopy, { generations, bundles }, new Date());
     if (typeof restored === 'string')

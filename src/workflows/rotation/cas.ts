@@ -48,6 +48,7 @@ export function checkBeforeDistrust(context: RotationContext): Promise<void> {
 
 /** The checks before `issue` or `distrust` that need no SSH. The user has already waited for processes to reload their files. */
 export async function checkClientsDirectly(context: DirectContext): Promise<void> {
+  // the journal is still at the delivered phase: if that changed the signer, the next one removes trust
   const survey: Survey = changesSigner(context.journal)
     ? (input) => surveyCertificates(context, input, new Map())
     : surveyBeforeIssue;
@@ -60,7 +61,7 @@ async function surveyCertificates(
   kubeletIdentities: ReadonlyMap<string, string>,
 ) {
   const { cluster } = run.loaded;
-  // without SSH, signing counts from when the steps were printed, because the user renews certificates before confirming the phase
+  // since when the new CA signs. Without SSH, that is when the steps were printed: the user renews certificates before confirming them
   const printed = journal.records.findLast(({ phase }) => phase === 'issue')?.printed;
   const signing = {
     since: printed ? Date.parse(printed) : placedAt(journal, 'issue'),
@@ -70,7 +71,8 @@ async function surveyCertificates(
   const findings = await surveyBeforeDistrust({ ...input, signing, kubeletIdentities });
   if (!isRollback(journal)) return findings;
 
-  // a rollback ignores unlisted kubelets: lifetimes can only identify the certificates of the CA that signed last
+  // a rollback ignores kubelets that are not in the cluster file: their CA can only be inferred from the expiration of their certificates,
+  // which works only for the CA that signed last
   const listedNodes = allNodes(cluster).map(({ name }) => nodeObject(name));
   return findings.filter(({ kind, object }) => kind !== 'kubelet' || listedNodes.includes(object));
 }
@@ -81,7 +83,7 @@ type Survey = (input: SurveyInput) => Promise<readonly RotationFinding[]>;
 const POD_RELOAD_MS = 5 * 60_000;
 
 /**
- * Waits until all processes have had enough time to reload the last changed files.
+ * Looks for clients that would lose access, waits until all processes have had time to reload their files, and looks again.
  * @throws BootstrapError `refused` with every client that would lose access in the next phase
  */
 async function checkClients(context: RotationContext, survey: Survey): Promise<void> {

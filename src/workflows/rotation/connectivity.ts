@@ -68,7 +68,7 @@ const CONNECTIONS_PER_NODE = 8;
 /**
  * Checks once whether each server of the control plane and its clients accept each other's certificates: kube-apiservers, etcd
  * members and kubelets. Leases show that kubelets, kube-controller-manager and kube-scheduler can connect.
- * @param seen leases of earlier calls
+ * @param seen remembers the first renew time of each Lease between calls, to detect a renewal
  * @returns the names of all checked connections, and why some of them do not work
  * @throws only if interrupted
  */
@@ -134,7 +134,7 @@ function apiServerChecks({ nodeClients, signal }: ConnectivityInput): readonly C
 }
 
 interface LeaseCheckInput extends ConnectivityInput {
-  /** See `readLeaseHolderClock`. */
+  /** Reads the current time on the machine that holds a Lease; undefined if that is unknown. */
   readonly readClock: (lease: Lease | undefined) => Promise<number | undefined>;
 }
 
@@ -158,8 +158,9 @@ function leaseChecks({ nodeClients, pki, since = 0, readClock, signal }: LeaseCh
       if (!renewal) throw new ConnectivityError('has no Lease there');
 
       const earlierRenewal = getOrCreate(seen, from, () => renewal);
+      // an unchanged Lease is judged by its age, which needs the clock of its holder
       const clock = earlierRenewal === renewal ? await readClock(found) : undefined;
-      // without the time of the installation, only a new renewal counts
+      // `since` is when the files of the phase were installed. If that is unknown, only a renewal between two calls counts
       const maxAgeMs = Number.isNaN(since) ? Number.NEGATIVE_INFINITY : Date.now() - since;
       if (hasValidLease(judgeKubelet({ lease: known(found), earlierRenewal, clock, maxAgeMs }))) return;
       throw new ConnectivityError(`has not renewed its Lease since ${renewal}`);
@@ -236,7 +237,7 @@ export async function issueTestClient({ name, certificate, issuers }: OldAuthori
   return { ...pair, certificate: `${pair.certificate}${readCertificate(certificate).pem}${issuers ?? ''}` as Pem };
 }
 
-/** A CA that must no longer be trusted. */
+/** A CA to test servers with: usually the one that must no longer be trusted. */
 export interface OldAuthority {
   readonly name: AuthorityName;
   readonly certificate: Pem;
@@ -248,12 +249,14 @@ export interface OldAuthority {
 /** How a server reacted to a client certificate of the old CA. */
 export interface OldClientCheck {
   readonly authority: AuthorityName;
+  /** The name of the server. */
   readonly to: string;
   /**
    * - `unknown`: the response was inconclusive.
    * - `unchecked`: it cannot be tested, now or later.
    */
   readonly outcome: 'refused' | 'trusted' | 'unknown' | 'unchecked';
+  /** What happened to the certificate, for messages: `gets 401`. */
   readonly seen: string;
 }
 

@@ -21,10 +21,12 @@ export interface RotationSettings {
   readonly settleMs: number;
   /** How long tokens signed with the old key must remain valid. */
   readonly tokensLastMs: number;
+  /** Continue although some clients would lose access. */
   readonly acceptLosses: boolean;
-  /** Use the new keys although they cannot be uploaded to the bucket; without SSH, although the API no longer responds. */
+  /** Continue although the new keys cannot be uploaded to the bucket or, in a rotation without SSH, the API no longer responds. */
   readonly force?: boolean;
   readonly restartWorkloads: boolean;
+  /** The CAs of `--new-ca`. */
   readonly given: readonly GivenAuthority[];
   /** Create new CAs although the keys of the old ones are not in the cluster directory. */
   readonly isKeyLost: boolean;
@@ -33,7 +35,7 @@ export interface RotationSettings {
 
 /** A run that carries out a rotation. The caller must hold the lock of the cluster directory. */
 export interface RotationRun extends Run, Pick<ApplyRequest, 'space' | 'loaded' | 'show'> {
-  /** Without the rotation's overlay. */
+  /** `pki/` as it is on disk, without the overlay that substitutes the files of the current phase. */
   readonly store: PkiStore;
   readonly settings: RotationSettings;
 }
@@ -48,7 +50,7 @@ export interface PhaseContext {
 
 /** A phase with SSH. */
 export interface RotationContext extends PhaseContext {
-  /** To all control-plane nodes, with these certificates. */
+  /** Connections to all control-plane nodes, which use the certificates in `rendered`. */
   readonly connections: Connections;
 }
 

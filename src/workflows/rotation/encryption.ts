@@ -127,10 +127,11 @@ function encryptionForWriting(lists: ProviderLists): ResourceEncryption | undefi
 }
 
 /**
- * A single object that cannot be decrypted prevents kube-apiservers from listing the resource, and so from rewriting it. `etcd
- * restore` handles this, but the data may have been restored in another way.
+ * Checks that the API servers can decrypt everything in etcd. A single object that they cannot decrypt prevents them from listing the
+ * resource, and so from rewriting it. `etcd restore` handles this, but the data may have been restored in another way.
  * @param lists the next provider lists of the kube-apiservers
- * @throws BootstrapError `refused`: they can decrypt it after the next `apply`; `failed` with what is lost if its key is missing
+ * @throws BootstrapError `refused` if the next `apply` will give them the needed key; `failed`, with the affected objects, if that key is
+ * missing
  */
 async function rejectUnreadable(
   { loaded: { cluster }, store, signal }: RotationRun,
@@ -215,7 +216,7 @@ export async function reencrypt(context: RotationContext): Promise<void> {
   await verifyRewritten(context, lists);
 }
 
-/** Must follow `reencrypt` in the same run (`markResumed`), which has verified that no object needs the old keys. */
+/** Only safe after `reencrypt` has verified in the same run that no object needs the old keys. `markResumed` ensures that order. */
 export function retireOldKeys({ run, journal }: RotationContext): Promise<void> {
   return retireOthers(run.store, journal);
 }
@@ -228,7 +229,7 @@ export async function verifyOldKeysUnused(context: RotationContext): Promise<voi
   context.run.note('`bootstrap apply` removes the old keys from the nodes');
 }
 
-/** Returns what is missing on a node according to the metrics of its kube-apiserver. */
+/** Why the kube-apiserver of a node may not use the current KMS key yet, according to its metrics; undefined if it does. */
 type Missing = (node: string, metrics: string) => string | undefined;
 
 /** The encryption metrics of a kube-apiserver. All of its metrics may have tens of MiB. */

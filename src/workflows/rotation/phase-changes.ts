@@ -32,6 +32,7 @@ export function findPhaseChanges(context: PhaseContext): readonly PhaseChanges[]
 /** The files that any phase of a rotation of CAs or the service-account key changes. */
 export function findRotationChanges(context: PhaseContext): readonly PhaseChanges[] {
   const { identities } = context.rendered;
+  // rendering with placeholders for the rotated keys shows which files depend on them
   const { certificate, key } = REPLACED;
   if (context.journal.subjects.includes('service-account'))
     return compareWith(context, { ...identities, serviceAccount: { key, publicKeys: certificate } });
@@ -57,7 +58,7 @@ function compareWith(context: PhaseContext, other: Pki): readonly PhaseChanges[]
   });
 }
 
-/** The previous certificates are not kept. For the comparison, they only have to differ. */
+/** A placeholder for certificates and keys whose other version is not stored. For the comparison, they only have to differ. */
 const REPLACED: KeyPair = { certificate: 'replaced' as Pem, key: new SecretPem('replaced') };
 
 /** The CAs and the service account keys as they were in the previous phase. */
@@ -91,7 +92,7 @@ function previousIdentities(context: PhaseContext): Pki {
     authorities.set(name, { ...trust, certificate: signer.certificate, key: signer.key });
   }
 
-  // the phase that removes a CA lists the leaf certificates again: no check shows whether a client certificate was left out
+  // the phase that removes a CA lists the leaf certificates again, because no check can detect that the user forgot to copy one earlier
   const listsLeaves = isSignerNew || removesTrust(journal, currentRecord(journal).phase);
   return { ...identities, authorities, nodes: listsLeaves ? replaceLeaves(context) : identities.nodes };
 }

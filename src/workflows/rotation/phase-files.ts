@@ -13,7 +13,7 @@ import { jsonText } from '../../util/json.ts';
 import { mapInOrderOf } from '../../util/order.ts';
 import { sha256 } from '../../util/sha256.ts';
 
-/** Earlier versions recorded a digest of the rendered files, which changes with every version. It has no prefix. */
+/** Marks digests of the settings. Earlier versions recorded a digest of the rendered files, without a prefix, which cannot be compared. */
 const PREFIX = 'cluster-file:';
 
 /**
@@ -65,6 +65,7 @@ export async function withPhaseFiles(
   const { found, unreachable } = await readReachable(nodes, async (node) => (await filesOf(node, journal)).next);
   rejectUnreachable(controlPlane.flatMap(({ name }) => unreachable.get(name) ?? []));
 
+  // a user who began this phase manually may have copied files without restarting the processes that read them
   const mayHaveUnreadFiles = currentRecord(journal).printed !== undefined && journal.subjects.includes('kubernetes');
   const marked = <Node extends ManagedNode>(node: Node): Node => ({ ...node, mayHaveUnreadFiles });
   const reachable = {

@@ -81,8 +81,9 @@ const ROTATIONS: Readonly<Record<RotationKind, Rotation>> = {
 };
 
 /**
- * The steps of a phase. A rollback is a rotation to the old one, which is still trusted everywhere: with the files of `trust` it is
- * used again, and with those of `prepare` the new one is distrusted. In these steps, "old" always means the one that is removed.
+ * The steps of a phase. A rollback works like a rotation back to the original CA or key, which is still trusted everywhere. Returning to
+ * `trust` makes the cluster use it again, and returning to `prepare` removes the trust in the new one. In the names of the steps, "old"
+ * therefore means the CA or key that is being removed.
  */
 export function stepsOf(journal: Journal, phase: Phase): PhaseSteps & Pick<Rotation, 'always'> {
   const { phases, ...common } = ROTATIONS[kindOf(journal.subjects)];

@@ -36,8 +36,8 @@ export function podsUpdatedAt(journal: Journal): number {
 }
 
 /**
- * Waits until the volumes of all pods contain both CAs, and records the time. If a node cannot show that, nothing is recorded, and the
- * longest time applies.
+ * Waits until the volumes of all pods contain both CAs, and records the time. If any node cannot be checked, nothing is recorded, and
+ * `podsUpdatedAt` assumes the full `POD_UPDATE_MS`.
  */
 export async function awaitPodCas(context: RotationContext): Promise<Journal> {
   const { run, journal, connections } = context;
@@ -56,7 +56,7 @@ export async function awaitPodCas(context: RotationContext): Promise<Journal> {
     const results = await mapConcurrent(left, (node) => casOn(node, pair), MACHINES_AT_ONCE);
     if (results.some(({ state }) => state === 'unknown')) return { kind: 'failed', pending: ['unknown'] };
 
-    // kubelets report the start of containers with the clocks of their nodes
+    // the latest clock of all machines is used, because kubelets report the start of containers by the clocks of their nodes
     updatedAt = Math.max(updatedAt, Date.now(), ...results.map((each) => each.time));
     left = left.filter((_, i) => results[i]?.state === 'old');
     return checkResult(left.map(({ name }) => name));
@@ -95,7 +95,7 @@ async function casOn({ agent }: ManagedNode, { old, fresh }: CaPair): Promise<Po
   return { state: 'unknown', time };
 }
 
-/** The last complete line of the first certificate, which no other certificate contains. */
+/** A line by which a node can search files for this CA: the last full base64 line of the first certificate, which is unique to it. */
 function signatureLine(pem: string): string {
   const [firstCertificate = ''] = pem.split('-----END');
   return firstCertificate.match(/^\S{64}$/gm)?.at(-1) ?? '-';

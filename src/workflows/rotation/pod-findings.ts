@@ -9,6 +9,7 @@ import { type ApiReader, listForRotation, type RotationFinding } from './finding
 
 /** The objects that may have a token or the CA of the API, and the ReplicaSets between pods and their Deployments. */
 export async function listApiClients(reader: ApiReader) {
+  // the numbers are page sizes
   const [tokenSecrets, pods, replicaSets] = await Promise.all([
     listForRotation(reader, PATHS.secrets.all, 200, 'type=kubernetes.io/service-account-token'),
     listForRotation(reader, PATHS.pods.all, 100),

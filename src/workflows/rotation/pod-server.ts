@@ -42,6 +42,7 @@ export async function checkPodServer(context: RotationContext): Promise<void> {
   };
 
   await waitFor(look, { seconds: RELOAD_SECONDS, signal });
+  // these findings have no workloads, so this only reports or rejects them, and needs no time for restarts
   await restartWorkloadsOrReject(context, async () => findings, 0);
 }
 
@@ -65,7 +66,7 @@ async function podServerFindings(context: RotationContext): Promise<readonly Rot
   };
   const failures = await mapConcurrent(nodes, failureOf, MACHINES_AT_ONCE);
 
-  // unreachable workers keep their trusted CAs; it is enough if others show that the server is ready for them
+  // nodes that are unreachable are ignored, unless the issuer must be checked and no node at all could do that
   const isUnknown = issuer !== undefined && failures.every((failure) => failure?.code === 'unchecked');
   const groups = groupByFailure(nodes, failures).filter(({ failure }) => failure.code !== 'unchecked' || isUnknown);
 
@@ -73,7 +74,7 @@ async function podServerFindings(context: RotationContext): Promise<readonly Rot
   const published = publishedIndex(root)?.nodes;
   return groups.map(({ failure, names }) => {
     const copy = `if it runs from a copy, copy ${run.space.show(root)}/ there again`;
-    // a clone of the cluster directory has no lists, and must not replace those of the server
+    // a clone of the cluster directory has no published pod lists, so the hint must not suggest copying it over the server's
     const isPublished = names.every((node) => published?.[node]?.list);
     const update = isPublished ? `${copy}; otherwise restart it` : `run \`bootstrap apply\`; then, ${copy}`;
     const object = `bootstrap serve at ${formatHostPort(endpoint)}`;
@@ -94,7 +95,7 @@ function groupByFailure(nodes: readonly string[], failures: readonly (PollFailur
   return [...groups.values()];
 }
 
-/** @param update how to give the server the current files */
+/** @param updateHint how to give the server the current files */
 function describe(failure: PollFailure, nodes: string, update: string): Pick<RotationFinding, 'message' | 'hint'> {
   const noPods = `${nodes} would get no static pods from it`;
   switch (failure.code) {

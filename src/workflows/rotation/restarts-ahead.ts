@@ -28,7 +28,7 @@ interface Restarts {
 type Ask = (workloads: readonly string[], when: string) => Promise<boolean>;
 
 /**
- * Settles who restarts the clients of the old CA or key, before a rotation changes its first node.
+ * Before a rotation changes its first node, decides whether bootstrap or the user restarts the clients of the old CA or key.
  * @returns the run, with the user's answer
  * @throws BootstrapError `refused` if a CA rotation would have to stop for them later
  */
@@ -49,7 +49,7 @@ const withRestarts = (run: RotationRun): RotationRun => ({
   settings: { ...run.settings, restartWorkloads: true },
 });
 
-/** Undefined without an API: the check of the cluster's health then rejects the rotation. */
+/** Undefined if no API server responds. That is no error here, because the later health check rejects the rotation. */
 function readApi<T>(run: RotationRun, read: (reader: ApiReader) => Promise<T>) {
   return withControlPlane(run, {}, async ({ connections }) => {
     await refreshAll(connections);
@@ -107,6 +107,7 @@ async function findRestarts(run: RotationRun, reader: ApiReader): Promise<Restar
   // Jobs are ignored, because they may finish before the restarts are due
   const pods = clients.pods.filter((pod) => controllerOf(pod)?.kind !== 'Job');
   const secrets = new Set(clients.tokenSecrets.map(fullName));
+  // the rotation has not begun, so every running pod counts as too old, whenever it started
   const findings = sortFindings(podFindings(pods, clients.replicaSets, secrets, Number.POSITIVE_INFINITY));
 
   const listedNodes = new Set(allNodes(run.loaded.cluster).map(({ name }) => name.toLowerCase()));

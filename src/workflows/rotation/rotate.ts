@@ -51,7 +51,7 @@ export async function rotate(run: RotationRun, from: Journal): Promise<Outcome> 
   const onRendered = warnOnce(run.onEvent);
 
   let journal = markResumed(from, new Date());
-  // `distrust` is repeated if it removes issuers too, because earlier versions completed it without removing the root
+  // earlier versions completed `distrust` without removing the issuers of the old CA, so the phase is repeated if there are any
   const repeatsDistrust = currentRecord(from).phase === 'distrust' && removesIssuers(store, from);
   if (repeatsDistrust) journal = enterPhase(journal, 'distrust', new Date());
   if (currentRecord(journal).phase !== currentRecord(from).phase) await writeJournal(store, journal);
@@ -62,6 +62,7 @@ export async function rotate(run: RotationRun, from: Journal): Promise<Outcome> 
   // the files on the control-plane nodes must match the phase only if an earlier run has finished installing them
   const wasPlaced = !repeatsDistrust && !isNotDeployed(from) && currentRecord(from).placed !== undefined;
 
+  // each pass completes one phase and enters the next
   let isFirst = true;
   while (nextAction(journal) !== 'end' || (isFirst && hasWorkLeft)) {
     // this includes workers that have the files of the phase: their static pods and serving certificates may still be outdated
@@ -213,7 +214,8 @@ async function checkBeforeRollback(run: RotationRun, journal: Journal): Promise<
   if (!(await renderIfPossible(run, { dryRun: true }))) return;
   await withControlPlane(run, {}, async (opened) => {
     await rejectOtherChanges({ ...opened, run, journal });
-    // this rollback begins by removing the new CA, and the server may have a certificate of it from a lost cluster directory
+    // from `trust`, a rollback immediately removes the new CA. `bootstrap serve` may already have a certificate of that CA, from a copy of
+    // the cluster directory that was lost
     if (currentRecord(journal).phase === 'trust')
       await checkPodServer({ ...opened, run, journal: { ...journal, direction: 'back' } });
   });

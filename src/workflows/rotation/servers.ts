@@ -7,9 +7,9 @@ import { commonNameOf, readCertificate } from '../../pki/x509/certificate.ts';
 import { parseJson, textAt } from '../../util/json.ts';
 
 export interface ConnectivityInput<Node = ControlPlaneNodeClient> {
-  /** Of all control-plane nodes; each knows where its processes listen (`learn`). */
+  /** Node name → client, for all control-plane nodes. Each client must already know the endpoints of its node's processes. */
   readonly nodeClients: ReadonlyMap<string, Node>;
-  /** Of the current phase: all certificates and trusted CAs, and the CA that has issued the serving certificates. */
+  /** The certificates and CAs of the current phase. */
   readonly pki: Pki;
   /** Milliseconds since 1970: Leases must have been renewed since then. */
   readonly since?: number;
@@ -32,7 +32,7 @@ type Client = { readonly name: string; readonly pair: KeyPair; readonly user: st
 /** A port of the control plane that authenticates clients by their certificates. */
 export interface Server {
   readonly name: string;
-  /** The CA that it trusts for this. */
+  /** The CA with which it verifies client certificates. */
   readonly authority: AuthorityName;
   readonly client: Client;
   readonly isPeerPort?: true;
@@ -44,7 +44,7 @@ export interface Server {
   readonly connect: (pair: KeyPair) => Promise<string>;
 }
 
-/** The user of test connections, without groups and permissions; etcd does not report users. */
+/** The user of test connections, without groups and permissions. Checks of etcd, which reports no user, return it on success. */
 export const TEST_USER = 'bootstrap:probe';
 
 /** Every kube-apiserver, for clients and for front proxies, and the client and peer port of every etcd member. */
@@ -80,7 +80,7 @@ function etcdServersOf({ nodeClients, pki, signal }: ConnectivityInput<ServerNod
       servers.push({ name: `etcd of ${member.node}`, authority: 'etcd', client, connect });
     }
 
-    // from the node of another member, as etcd does; a single member connects to itself
+    // the peer port is tested from the node of the next member, like real peer traffic; a single member connects to itself
     const from = members[(i + 1) % members.length] ?? member;
     const peer = clientOn(from, pki, 'etcd/peer', 'etcd peer');
     if (peer) {

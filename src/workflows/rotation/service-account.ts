@@ -11,7 +11,10 @@ import { surveyTokens } from './tokens.ts';
 
 const REPEAT = { hint: 'run the same command again: it repeats this check' };
 
-/** Since when the old key no longer signs tokens, in milliseconds since 1970; undefined if it never did, so no token needs it. */
+/**
+ * Since when the key that is being removed no longer signs tokens, in milliseconds since 1970. In a rollback that is the new key, and the
+ * result is undefined if it never signed.
+ */
 function unusedSince(journal: Journal): number | undefined {
   if (!isRollback(journal)) return placedAt(journal, 'sign');
 

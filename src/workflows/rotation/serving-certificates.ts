@@ -66,9 +66,10 @@ export async function renewServingCertificates(context: RotationContext): Promis
   for (const kubelet of listRequestingKubelets(context).filter(({ node }) => !behind.includes(node))) {
     const node = [...connections.controlPlane, ...connections.workers].find(({ name }) => name === kubelet.node);
     const served = await readServed(context, connections.waysTo(kubelet.node, kubelet.address));
+    // not from the old CA, so there is nothing to renew
     if (served === 'other') continue;
 
-    // an interrupted run may have removed the old certificate
+    // if an interrupted run has removed the old certificate, the kubelet is waiting for the approval of its request
     const isWaiting = served === 'none' && (await findRequest(context, kubelet)) !== undefined;
     if (served === 'old' && node && signsRequests(context)) await renewCertificate(context, node, kubelet);
     else if (isWaiting && signsRequests(context)) await awaitCertificate(context, kubelet);
@@ -112,7 +113,10 @@ function describeProblem(
   };
 }
 
-/** Which CA has issued the certificate that a kubelet presents. */
+/**
+ * Which CA has issued the certificate that a kubelet presents; `none` if no connection returns a certificate.
+ * @param ways alternative connections to the kubelet, tried in order
+ */
 async function readServed(
   context: PhaseContext,
   ways: readonly (() => Promise<Reach>)[],
@@ -149,7 +153,10 @@ async function renewCertificate(
   });
 }
 
-/** @throws BootstrapError `refused` if only the user can approve its request, so that no other kubelet loses its certificate */
+/**
+ * Approves the kubelet's request, and waits until it presents its new certificate.
+ * @throws BootstrapError `refused` if only the user can approve the request; this stops before another kubelet loses its certificate
+ */
 async function awaitCertificate(context: RotationContext, kubelet: RequestingKubelet): Promise<void> {
   const { run, connections } = context;
   const findings: RotationFinding[] = [];
@@ -163,6 +170,7 @@ async function awaitCertificate(context: RotationContext, kubelet: RequestingKub
       const message = `its request for a serving certificate is not approved: ${request.problem}`;
       const hint = `if the request is correct, run \`kubectl certificate approve ${nameOf(request.object)}\``;
       findings.push(kubeletFinding(kubelet.node, message, hint));
+      // stop polling: waiting does not resolve this
       return [];
     }
 

@@ -93,7 +93,7 @@ async function updatePod(
   const finding = outdated(context, pod, isPausing);
   if (!node) return finding;
 
-  // if a pod does not survive its restart, each repeated run would otherwise stop it on one more node
+  // not restarted while the same pod is unready on another node: if restarts break it, each run would stop it on one more node
   const failing = unready.find(({ name }) => name === pod.name);
   if (failing) return failsElsewhere(finding, failing);
 
@@ -116,7 +116,7 @@ async function findObstacle(
   { manifest }: MountingPod,
   finding: RotationFinding,
 ): Promise<RotationFinding | undefined> {
-  // a pod by URL has no manifest to move: crictl stops its containers, and its sandbox stays
+  // a pod that the kubelet gets by URL has no manifest file, so it can only be restarted by stopping its containers with crictl
   if (manifest === undefined) {
     if ((await node.agent.runtimePods()).source === 'crictl') return undefined;
     return { ...finding, severity: 'warning', hint: `install crictl, and run this ${finding.hint}` };
@@ -162,7 +162,10 @@ const notRunning = (pod: MountingPod): RotationFinding => ({
   hint: `if it runs, restart it on ${pod.node}: \`${restartCommandOf(pod)}\``,
 });
 
-/** Only the cluster CA blocks: most pods that mount the other CAs and keys merely mount the directory of all of them. */
+/**
+ * The finding for a pod that needs a restart. It blocks only a rotation of the cluster CA: most pods that mount the other CAs and keys do
+ * not use them, but mount their whole directory.
+ */
 function outdated({ journal }: PhaseContext, pod: MountingPod, isPausing: boolean): RotationFinding {
   const wouldLoseAccess = journal.subjects.includes('kubernetes') && !pod.isIncidental;
   const entersNextPhase = nextPhase(journal) !== undefined && !isPausing;
@@ -186,8 +189,8 @@ async function filesChangedAt(context: PhaseContext, node: ManagedNode): Promise
   const clockOffset = clock - Date.now();
 
   const { begun, printed, placed = begun } = currentRecord(context.journal);
-  // The time of a revision can be too early: it is copied to all control-plane nodes before the first one installs it.
-  // Without SSH, `placed` is too late: the user restarts pods before confirming a phase.
+  // The revision's time alone is not enough: it is copied to all control-plane nodes before the first one installs it. So `placed` is used
+  // too, or `begun` for a phase that the user delivered (`printed`), because that user restarts pods before confirming it.
   const installed = Date.parse(printed ? begun : placed) + clockOffset;
   const revision = revisions.find(({ number }) => number === current);
   return revision ? Math.max(installed, Date.parse(revision.at)) : installed;
@@ -224,6 +227,7 @@ async function restartPod(
   before: RunningPod,
 ): Promise<void> {
   const { run } = context;
+  // a pod that was not ready before its restart need not be ready afterwards
   const isBack = (now: RunningPod | undefined) => {
     if (!now) return pod.mayFinish || !before.isReady;
     return now.since > before.since && (now.isReady || !before.isReady);

@@ -44,7 +44,7 @@ export async function surveyBeforeIssue(input: SurveyInput): Promise<readonly Ro
 
 /**
  * Like `surveyBeforeIssue`, plus clients whose certificates would be rejected once the old CA is no longer trusted.
- * @param input.kubeletIdentities control-plane node → `agent.kubeletIdentity()`
+ * @param input.kubeletIdentities control-plane node → the client certificates of its kubelet, as PEM
  * @throws ProbeError if the API does not return everything
  */
 export async function surveyBeforeDistrust(
@@ -63,7 +63,7 @@ export async function surveyBeforeDistrust(
   ]);
 }
 
-/** @returns the clients that may trust only the old CA, and the kubelets of nodes that are not in the cluster file */
+/** @returns in `findings` the clients that may trust only the old CA, in `foreign` the kubelets that are not in the cluster file */
 async function surveyTrust(input: SurveyInput) {
   const { api, signal, kubernetes, frontProxy, trustedSince, updatedNodes, workersBehind, now } = input;
   const aggregationFindings = await surveyAuthentication(input, kubernetes, frontProxy);
@@ -217,7 +217,7 @@ function giveBoth(node: string): string {
     'sed -i "s|certificate-authority-data: .*|certificate-authority-data: $(base64 -w0 /etc/kubernetes/pki/ca.crt)|" /etc/kubernetes/kubelet.conf',
     'systemctl restart kubelet',
   ].join(' && ');
-  // not kube-root-ca.crt, which can contain a root that the kubelet must not trust
+  // the CAs are not taken from kube-root-ca.crt, which can also contain a root that the kubelet must not trust
   return `\`kubectl get configmap ${AUTHENTICATION} -n kube-system -o jsonpath='{.data.client-ca-file}' | ssh root@${node} '${place}'\``;
 }
 
@@ -241,8 +241,8 @@ export function isSignedSince(ends: number, { since, duration }: SigningTime, no
 }
 
 /**
- * Nodes whose kubelet still has a client certificate of the old CA, judged by its expiry: certificates of the new CA are valid
- * for the complete duration after the new CA began to sign.
+ * Nodes whose kubelet still has a client certificate of the old CA. A kubelet reports only when its certificate expires, so the time of
+ * signing, and with it the CA, is inferred from that.
  * @param renewed nodes that are known to have a certificate of the new CA
  */
 function kubeletCertificateFindings(

@@ -65,6 +65,7 @@ export async function surveyClusterCa(
   pair: CaPair,
   tokenSecrets: readonly Secret[],
 ): Promise<readonly RotationFinding[]> {
+  // the numbers are page sizes
   const [clusterInfo, namespaces, rootCas, validating, mutating, apiServices, crds] = await Promise.all([
     reader.api.get(PATHS.configMaps.named('kube-public', 'cluster-info'), { signal: reader.signal }),
     listForRotation(reader, PATHS.namespaces.all, 500),

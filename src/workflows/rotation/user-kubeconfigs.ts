@@ -7,6 +7,7 @@ import type { RotationRun } from './context.ts';
 
 /** What the users of a cluster must do when its CA is rotated. No check can find their kubeconfigs. */
 export function describeUserKubeconfigs({ space, store, loaded: { cluster } }: RotationRun) {
+  // with an intermediate CA, users also need its issuers, so they get the node's chain file
   const bundle = untrustedIssuers(store, 'trust') ? CHAIN : 'ca-bundle.crt';
   const file = space.show(join(space.dir, 'nodes', cluster.controlPlaneNodes[0]?.name ?? '', PKI, bundle));
   return {

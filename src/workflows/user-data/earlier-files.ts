@@ -8,7 +8,7 @@ import { groupByKey, listed } from '../../util/text.ts';
 import { readSources } from './outdated.ts';
 import type { UserDataRequest } from './request.ts';
 
-/** The name that merged user-data has without `--merge`. Scripts may still read that file, so it is updated too if it exists. */
+/** With `--merge`, `cp1.yaml` becomes `cp1.mime`. Returns the former name, which the user's scripts may still read. */
 export function nameWithoutMerge({ node, document: { extension } }: UserData): string | undefined {
   return extension.startsWith('mime') ? `${node}.${extension.replace('mime', 'yaml')}` : undefined;
 }
@@ -58,7 +58,7 @@ export function olderFiles(made: readonly UserData[], out: string, { show }: Wor
   return [warning(`${listed(older.map(show))}: left from an earlier run`, 'delete what you no longer use')];
 }
 
-/** Whether a cloud-config is identical, or has the same files of the node in the other layout, like a copy for a review. */
+/** Whether the file is as current as the new user-data: identical, or the same node files in the other layout, such as a readable copy. */
 function isCopy(path: string, { document, digest, layout }: UserData): boolean {
   try {
     const content = readFileSync(path);

@@ -28,7 +28,7 @@ export interface UserDataResult {
   readonly needsApply: UserDataRendering['needsApply'];
 }
 
-/** What a reader of the user-data gets. */
+/** What the generated user-data contains, and so reveals to anyone who can read it. */
 export interface Contents {
   /** User-data of at least one control-plane node. */
   readonly controlPlane: boolean;
@@ -37,7 +37,7 @@ export interface Contents {
   readonly secrets: boolean;
   /** The key of the cluster CA. */
   readonly authority: boolean;
-  /** With which any number of workers can join. */
+  /** The bootstrap token with which any number of workers can join. */
   readonly token: CreatedToken | undefined;
   /** The files with secrets that these workers get in addition to the token. */
   readonly sharedSecrets: readonly string[];
@@ -109,6 +109,7 @@ async function documentsOf(
 
   const made: UserData[] = [];
   if (controlPlane.some(isChosen)) {
+    // all control-plane nodes must get the same optional parts, so the size of the others counts too
     const peers = controlPlane.filter((each) => !isChosen(each));
     made.push(...(await userDataOf(input, controlPlane.filter(isChosen), peers)));
   }

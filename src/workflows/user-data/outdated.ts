@@ -20,7 +20,9 @@ import { isMap, parseJson } from '../../util/json.ts';
 import { sha256 } from '../../util/sha256.ts';
 import { previewOverridden } from './render.ts';
 
-/** Has a {@link Source} for each file, by its path from the cluster directory. It also lists the files of `--out`. */
+/**
+ * Records a {@link Source} for each generated file, by its path relative to the cluster directory, including files written with `--out`.
+ */
 const RECORD = join(USER_DATA, '.sources.json');
 
 /** What a file of user-data was generated from. */
@@ -31,6 +33,7 @@ interface Source {
   readonly canInstallPackages: boolean;
   /** Earlier versions did not record it. */
   readonly provider?: string;
+  /** The result of `sourceDigest` when the file was generated. */
   readonly digest: string | undefined;
   /** The hash of the file. If it differs, something else has written the file since. */
   readonly sha256: string;
@@ -62,7 +65,8 @@ export async function recordUserData(
 
 /**
  * The files of user-data that differ from what the cluster file and `pki/` give now, as sorted absolute paths.
- * @param changed the paths in `nodes/` that this command has changed. They decide for files without a record, and if the cluster has errors
+ * @param changed the paths in `nodes/` that this command has changed. They are the fallback if digests cannot be compared: for files
+ * without a record, and if the cluster cannot be rendered
  */
 export async function findOutdatedUserData(
   space: Workspace,
@@ -101,7 +105,7 @@ async function currentDigest(
   return withGroup && sourceDigest(withGroup, source);
 }
 
-/** Covers the files of the machine, and the settings for its first boot. Undefined if the cluster has no such machine. */
+/** A digest of the files of the machine and the settings for its first boot. Undefined if the cluster has no such machine. */
 function sourceDigest(
   { loaded: { cluster }, rendered }: RenderedCluster,
   { name, isGroup, canInstallPackages }: Pick<Source, 'name' | 'isGroup' | 'canInstallPackages'>,
@@ -110,14 +114,17 @@ function sourceDigest(
   let fileSet = rendered.fileSets.find((each) => each.node === name);
   if (!node || !fileSet) return undefined;
 
+  // the value of the token is left out of the digest
   if (isGroup) fileSet = withToken(fileSet, '');
-  // the flags for joining are always added: the end of a replacement removes them, which must not outdate the new machine's user-data
+  // The user-data of a replacement machine has etcd's flags for joining, which are no longer rendered once it has joined. They are always
+  // added here, so that this does not change the digest.
   const members = rendered.fileSets
     .slice(0, cluster.controlPlaneNodes.length)
     .flatMap((each) => desiredMembers({ name: each.node, fileSet: each }));
   const initialCluster = members.flatMap(({ entries }) => entries);
   fileSet = joining(fileSet, initialCluster);
 
+  // user-data does not contain the files for the bucket
   const files = fileSet.files.filter(({ path }) => dirname(path) !== BUCKET_DIR);
   const parts: unknown[] = [
     nodeFilesDigest({ ...fileSet, files }),
@@ -139,7 +146,7 @@ async function tryRendering(space: Workspace, options: () => ClusterOptions): Pr
   try {
     const given = options();
     const loaded = await loadChecked(space, given);
-    // a group is an override too, but has no certificates
+    // a group is also added with `set`, but needs no reproducible certificates, because its user-data contains none
     const hasOverrides = !given.onlyWorkers && (given.set?.length || given.profile?.length);
     if (hasOverrides) return { space, loaded, rendered: await previewOverridden({ space, loaded }) };
     return { space, loaded, rendered: await renderClusterDirectory(space, loaded, { dryRun: true, renewBefore: 0 }) };

@@ -58,7 +58,7 @@ async function renderOverridden(
   // this check must run before the previous files are replaced
   const needsApply = await warnOfBooting({ ...directory, rendered });
 
-  // renewals, and what the cluster file itself needs, are saved as in any run
+  // renewed certificates, and keys that the cluster file needs even without overrides, are saved as in any run
   const needsKeys = rendered.pki.length > 0 || rendered.unsaved.length > 0;
   const saved =
     withoutOverrides && needsKeys ? await renderIfPossible({ space, loaded: withoutOverrides }, options) : undefined;
@@ -73,6 +73,7 @@ async function renderOverridden(
   }
 
   const { undelivered } = saved ?? rendered;
+  // the cluster directory is not marked as applied if the machines get a different API endpoint than the cluster file has
   if (withoutOverrides && hasOtherEndpoint(withoutOverrides.cluster, loaded.cluster))
     return { rendered: { ...rendered, undelivered }, saved, needsApply };
   return { rendered: { ...rendered, undelivered, markApplied: () => markApplied(space) }, saved, needsApply };
@@ -98,6 +99,7 @@ async function loadWithoutOverrides({ space, loaded }: ClusterDirectory): Promis
   }
 }
 
+/** Renders without saving. Certificates that only the overrides need are the same in each run, so the user-data does not change. */
 function renderReproducibly(
   { space, loaded }: ClusterDirectory,
   plain: Cluster | undefined,
@@ -109,7 +111,7 @@ function renderReproducibly(
   return renderClusterDirectory(space, loaded, { ...options, dryRun: true, reproducibleAt, endpoints });
 }
 
-/** When the stored certificates were issued, so that unsaved ones expire with them. Now, if they would be due for renewal. */
+/** When the stored certificates were issued, so that unsaved ones expire with them. The current time if that is too long ago. */
 function timeOfIssue(cluster: Cluster, store: PkiStore): Date {
   const file = store.read('admin.crt') ?? store.read('ca.crt');
   const [stored] = certificatesIn(file?.text ?? '');

@@ -77,6 +77,7 @@ export function waysToShrink(
   { secrets, isGroup, distribution }: UserDataSettings,
 ): readonly string[] {
   const ways: string[] = [];
+  // `custom-images` applies only to user-data that installs packages from repositories
   const usesRepositories = made.some(({ added, leftOut }) => [...added, ...leftOut].includes('custom-images'));
   if (secrets.kind === 'inline' && !isGroup) ways.push('use --secrets fetch with --url');
   if (usesRepositories && !distribution) ways.push('save about 0.5 KiB with --distribution');

@@ -15,7 +15,7 @@ export const TO_STDOUT = '-';
 export interface Written {
   readonly made: UserData;
   readonly file: string;
-  /** See {@link nameWithoutMerge}. */
+  /** A second file with the same content, under the name that it would have without `--merge`. */
   readonly copy?: string | undefined;
   readonly metaData?: string | undefined;
   readonly iso?: string | undefined;

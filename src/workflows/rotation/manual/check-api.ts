@@ -44,6 +44,7 @@ import type { Evidence } from './evidence.ts';
 export async function checkThroughApi(context: DirectContext, evidence: Evidence): Promise<void> {
   const { run, journal, rendered, api } = context;
   const nodes = await listNodesForRotation({ api, signal: run.signal });
+  // the file sets of control-plane nodes come first
   const controlPlane = rendered.fileSets.slice(0, run.loaded.cluster.controlPlaneNodes.length);
   for (const fileSet of controlPlane) {
     const node = nodes.find((each) => nameOf(each) === fileSet.node.toLowerCase());
@@ -54,7 +55,7 @@ export async function checkThroughApi(context: DirectContext, evidence: Evidence
   }
 
   if (isNotDeployed(journal)) return;
-  // some phases leave no other trace in the API
+  // the record of trusted keys is checked, because some phases change nothing else that the API shows
   if (!isUpToDate(rendered.trust, await readApiRecord(api)))
     evidence.problems.push('the phase is not recorded in the API');
   if (journal.subjects.includes('service-account')) evidence.problems.push(...(await checkTokenKeys(context)));
@@ -92,6 +93,7 @@ async function checkTokenKeys({
   if (signedWith(token) !== keyIdOf(publicKeyOf(rendered.identities.serviceAccount.key)))
     return [`${api.what}: does not have the sa.key of this phase`];
 
+  // sa.pub is tested with a token that is signed here: with the removed key it must be rejected, with the kept key accepted
   const isRemoval = removesTrust(journal, currentRecord(journal).phase);
   const stored = store.read(sidesOf(journal, 'sa.key')[isRemoval ? 'removed' : 'kept']);
   if (!stored) return [];
@@ -193,7 +195,7 @@ function hasOldCertificate(
   if (isInUse(copied)) return false;
 
   const since = Date.parse(currentRecord(journal).begun);
-  // the certificate is old, because the API would still list a request from this phase
+  // a certificate from this phase would have matched `requested` above, unless the API has already deleted its request
   if (Date.now() - since < REQUEST_RETENTION_MS) return true;
   // a certificate that expires together with the new CA was shortened to the lifetime of that CA
   if (isInUse(readCertificate(ca.certificate))) return false;

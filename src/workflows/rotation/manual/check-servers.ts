@@ -121,6 +121,7 @@ async function checkServer(
   signal: AbortSignal,
 ): Promise<{ readonly problem?: string; readonly isUnknown?: true }> {
   try {
+    // first with a valid client: otherwise a rejection of the test client would prove nothing
     if (!(await connect(client.pair))) return { problem: `rejects the certificate of ${client.name}` };
   } catch (error) {
     signal.throwIfAborted();
@@ -138,7 +139,7 @@ async function checkServer(
   };
 }
 
-/** The servers of a node, at its own address. Peer ports accept only connections from other members. */
+/** The servers of a node, at its own address. etcd's peer port is left out, because it accepts only other members. */
 function serversOn(
   { run: { signal }, rendered }: PhaseContext,
   node: ClusterNode,
@@ -157,10 +158,11 @@ function serversOn(
   const name = `kubelet of ${node.name}`;
   const port = Number(below(kubeletConfigIn(fileSet), 'port') ?? 10250);
   const connect = async (client: KeyPair) => {
-    // most kubelets have self-signed certificates, and the request contains nothing secret
+    // the server is not verified: most kubelets have self-signed certificates, and the request contains nothing secret
     const http = openHttp({ what: name, reach: { host, port }, tls: { server: undefined, client } });
     const request = { method: 'GET', path: '/healthz', milliseconds: 5000, signal };
     const { status } = await http.request(request).finally(() => http.close());
+    // `connect` must return a user name, or '' for a rejection. A kubelet reports no name, so a fixed one stands for success
     return status === 401 ? '' : TEST_USER;
   };
 

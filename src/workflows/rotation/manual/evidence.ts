@@ -1,8 +1,8 @@
 import type { RotationFinding } from '../findings.ts';
 
-/** What can be seen of a delivery without SSH. */
+/** The results of checking, without SSH, whether the user has installed the files of a rotation phase. */
 export interface Evidence {
-  /** What shows that the control plane lacks the phase. The rotation never continues with any of these. */
+  /** Signs that the control plane does not have the files of the phase. The rotation never continues with any of these. */
   readonly problems: string[];
   /** Workers and other clients that would lose access, which the user may accept. */
   readonly findings: RotationFinding[];

@@ -68,6 +68,7 @@ export async function advanceOnePhase(run: RotationRun, from: Journal, confirm: 
   const isComplete = proven !== undefined && !workersBehind(run.loaded.cluster, from).length;
   const next = nextPhase(from);
   const isStopped = isPauseRequested(run, from);
+  // print the steps of the unfinished phase: for the first time, or again because --pause-before prevents leaving it
   if (!isComplete && (!printed || isStopped)) return renderPhase(run, from, []);
   if (isStopped) {
     const why = `paused before ${next ?? 'the last step'}, as requested`;
@@ -106,7 +107,7 @@ export async function reverseOnePhase(run: RotationRun, from: Journal): Promise<
   if (rendered) {
     const context = { run, journal: from, rendered };
     if (currentRecord(from).printed) rejectOutdatedFiles(context);
-    // opening the API is enough to reject an outdated cluster directory
+    // the callback is empty, because connecting to the API already rejects an outdated cluster directory
     await withOptionalApi(run, { ...run, rendered }, async () => {});
   }
 
@@ -170,6 +171,7 @@ async function checkDelivery(context: PhaseContext) {
   }
 
   return withOptionalApi(run, { ...run, rendered }, async (api) => {
+    // a string is the reason why the API cannot be used
     if (typeof api === 'string') throw notDelivered(context, [...evidence.problems, api]);
     const journal = await run.step('checking the cluster', () => checkCluster({ ...context, api }, evidence));
     return {
@@ -193,6 +195,7 @@ async function checkCluster(context: DirectContext, evidence: Evidence): Promise
   const next = nextPhase(journal);
   if (!next || isNotDeployed(journal) || pauseBeforeNext(delivered)) return journal;
 
+  // the phase is delivered; now check that no client would lose access in the next one
   if (!journal.subjects.includes('service-account')) await checkClientsDirectly(delivered);
   else if (removesTrust(journal, next)) await checkOldTokens(delivered);
   return journal;

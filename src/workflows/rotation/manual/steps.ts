@@ -82,7 +82,7 @@ export function listDeliverySteps(
   steps.push(...controlPlane.flatMap((each) => updateControlPlaneNode(context, each, pods)));
   steps.push(...updateWorkers(context, workers, pods));
   if (renewsKubelets) {
-    // until then, a kubelet that renews its certificate can get another one of the previous CA
+    // before the controller-managers have reloaded the key, a kubelet would get its new certificate from the previous CA
     steps.push(...awaitReload(context, 'every controller-manager signs with the copied key'));
     const workerNames = workers.map(({ fileSet }) => fileSet.node);
     steps.push(...renewKubelets(context, controlPlaneNames), ...renewKubelets(context, workerNames));
@@ -197,13 +197,15 @@ function awaitStaticPod(context: PhaseContext, pod: MountingPod): readonly Plann
 
   const begun = isoSeconds(Date.parse(currentRecord(context.journal).begun));
   const read = `${kubectlOf(context)} get pod ${name} -n ${namespace} -o jsonpath='{..running.startedAt} {..ready}'`;
+  // waits until the first container has started after the phase began, and all containers are ready
   const commands = [`until ${read} | awk '$1 > "${begun}" && !/false/' | grep -q true; do sleep 2; done`];
   return [step('wait', `Wait until the new pod ${name} is ready`, { commands, summary: '' })];
 }
 
 /**
- * An API server uses only the etcd member of its node, so it leaves service first. The wait checks its process, because a request
- * also fails for other reasons. The flag distinguishes it from the API servers of other clusters, which can run in pods.
+ * Stops the API server before its etcd member restarts, because it uses only the member of its own node. The wait looks for its process,
+ * because a request also fails for other reasons. `--advertise-address` distinguishes that process from the API servers of other clusters,
+ * which can run in pods.
  */
 function stopApiServer({ node, files }: NodeFiles): readonly PlannedStep[] {
   const manifest = String(files.find(({ path }) => path === API_SERVER_MANIFEST)?.content);
@@ -222,13 +224,16 @@ function stopApiServer({ node, files }: NodeFiles): readonly PlannedStep[] {
   ];
 }
 
-/** If the steps are repeated or rolled back, the stopped API server may have left a mirror pod that looks like the new one. */
+/** Queries /readyz, because the mirror pod is not enough: after repeated or reverted steps, a stale one can look like the new pod. */
 function awaitApiServer(context: PhaseContext, node: ClusterNode): string {
   const pod = `https:${nameOnNode('kube-apiserver', node.name)}:${securePort(node)}`;
   return `until ${kubectlOf(context)} get --raw /api/v1/namespaces/kube-system/pods/${pod}/proxy/readyz; do sleep 2; done`;
 }
 
-/** Not `kubectl wait`, which would accept the old pod, and fails while the API is down. */
+/**
+ * A command that waits until the pod has the digest of the new manifest, and all its containers are ready. `kubectl wait` would accept the
+ * old pod, and fails while the API is down.
+ */
 function awaitPod(context: PhaseContext, { name: podName, digest = '' }: DesiredPod): string {
   const { namespace, name } = parsePodName(podName);
   const read = `${kubectlOf(context)} get pod ${name} -n ${namespace} -o jsonpath='{..${MANIFEST_DIGEST}} {..ready}'`;
