@@ -34,7 +34,7 @@ export interface PkiChange {
 
 export type EnsuredPki = Awaited<ReturnType<typeof ensurePki>>;
 
-const WITHOUT_KEY =
+const MISSING_CA_KEY_HINT =
   '`bootstrap certs csr` creates signing requests for them, `bootstrap certs import` imports the signed certificates; or copy the CA key there for this run. If it is lost, `bootstrap certs rotate-ca CA --lost-key --apply` replaces the CA';
 
 /**
@@ -59,7 +59,7 @@ export async function ensurePki(inventory: PkiInventory, store: PkiStore, option
     return assessLeaf(leaf, issuer, demands, store, renewal);
   });
   const diagnostics = assessed.filter((each) => 'severity' in each);
-  failWith(diagnostics, store.directory, WITHOUT_KEY);
+  failWith(diagnostics, store.directory, MISSING_CA_KEY_HINT);
   const verdicts = assessed.filter((each) => 'leaf' in each);
   failWith(excludedNames(authorities, verdicts, store), store.directory);
 
@@ -89,7 +89,7 @@ export async function ensurePki(inventory: PkiInventory, store: PkiStore, option
       ...stored.warnings,
       ...kept.flatMap((verdict) => leafWarnings(verdict, store)),
       ...[...authorities.values()].flatMap((authority) => authorityAdvice(authority, inventory, verdicts, now, store)),
-      ...sharedAdvice(stored, store),
+      ...sharedCaAdvice(stored, store),
       ...serviceAccountAdvice(serviceAccount.key, inventory, store),
     ],
   };
@@ -156,11 +156,11 @@ async function makeLeaves(
 
     if (sources.reproducibleAt) {
       const { algorithm, certValidity: validity } = inventory;
-      const stored = verdict.leaf.key;
-      const key = stored && keyHasAlgorithm(stored, algorithm) ? stored : undefined;
+      const storedKey = verdict.leaf.key;
+      const key = storedKey && keyHasAlgorithm(storedKey, algorithm) ? storedKey : undefined;
       // `certs check` reports only the expiration of the stored certificate, so the reproducible one must not be dated earlier
-      const storedAt = Math.min((certificate?.notBefore ?? 0) + BACKDATED_MS, sources.now.getTime());
-      const now = new Date(Math.max(sources.reproducibleAt.getTime(), storedAt));
+      const storedIssuedAt = Math.min((certificate?.notBefore ?? 0) + BACKDATED_MS, sources.now.getTime());
+      const now = new Date(Math.max(sources.reproducibleAt.getTime(), storedIssuedAt));
       const pair = await issueReproducibly(entry, signer, { now, validity, algorithm, key });
       return { verdict, entry, pair };
     }
@@ -261,9 +261,9 @@ function excludedNames(
   verdicts: readonly LeafVerdict[],
   store: PkiStore,
 ): readonly Diagnostic[] {
-  const issued = verdicts.filter(({ change }) => change).map(({ leaf }) => leaf.entry);
+  const toIssue = verdicts.filter(({ change }) => change).map(({ leaf }) => leaf.entry);
   return [...authorities.values()].flatMap(({ entry, certificate }) => {
-    const leaves = issued.filter(({ authority }) => authority === entry.name);
+    const leaves = toIssue.filter(({ authority }) => authority === entry.name);
     const problem = findExcludedName(certificate, leaves);
     const hint = 'Kubernetes would reject the certificate: use another CA';
     return problem === undefined ? [] : error(`${store.shown(`${entry.path}.crt`)}: ${problem}`, hint);
@@ -286,7 +286,7 @@ function serviceAccountAdvice(key: SecretPem, { serviceAccountAlgorithm: wanted 
 }
 
 /** Warns if etcd trusts the cluster CA: etcd gives full access to every client with a certificate of a CA that it trusts. */
-function sharedAdvice({ authorities }: ParsedPki, store: PkiStore): readonly Diagnostic[] {
+function sharedCaAdvice({ authorities }: ParsedPki, store: PkiStore): readonly Diagnostic[] {
   const cluster = authorities.get('kubernetes');
   const etcd = authorities.get('etcd');
   if (!cluster || !etcd || !shareAuthority(cluster.bundle, etcd.bundle)) return [];

@@ -86,9 +86,9 @@ const authority = (name: AuthorityName, commonName: string): AuthorityEntry => (
 export function pkiInventory(cluster: Cluster, endpoints?: Endpoints): PkiInventory {
   const { serve } = cluster;
   const nodes = allNodes(cluster);
-  const former = endpoints ? keptEndpoints(endpoints).map(({ host }) => host) : [];
+  const formerHosts = endpoints ? keptEndpoints(endpoints).map(({ host }) => host) : [];
   const leaves = nodes.flatMap((node) =>
-    Object.entries(nodeLeaves(cluster, node, former)).map(([leaf, spec]) =>
+    Object.entries(nodeLeaves(cluster, node, formerHosts)).map(([leaf, spec]) =>
       leafEntry({ kind: 'node', node: node.name, leaf: leaf as NodeLeaf }, `nodes/${node.name}/${leaf}`, spec),
     ),
   );
@@ -141,7 +141,7 @@ export const ADMIN = client('kubernetes', 'kubernetes-admin', 'kubeadm:cluster-a
 function nodeLeaves(
   cluster: Cluster,
   node: ClusterNode,
-  former: readonly string[],
+  formerHosts: readonly string[],
 ): Partial<Readonly<Record<NodeLeaf, LeafSpec>>> {
   const kubelet = {
     kubelet: client('kubernetes', `system:node:${node.name}`, 'system:nodes'),
@@ -173,11 +173,11 @@ function nodeLeaves(
         // the address of the Service `kubernetes`
         serviceAddress(serviceSubnets, 1),
         advertise,
-        ...advertisedInstead(node),
+        ...customAdvertiseAddress(node),
         ...(cluster.endpoint ? [cluster.endpoint.host] : []),
-        ...ownBalancer(cluster),
+        ...localBalancerAddresses(cluster),
         ...node.apiServer.certSANs,
-        ...former,
+        ...formerHosts,
       ],
     },
     'apiserver-kubelet-client': client(
@@ -221,12 +221,12 @@ export const kubeVipUser = ({ name, addresses: [address] }: Pick<ClusterNode, 'n
   `${KUBE_VIP_USERS}${name}@${address}`;
 
 /** With a load balancer on each machine, local clients connect to localhost, and all others to the first node. */
-function ownBalancer({ loadBalancer, controlPlaneNodes: [first] }: Cluster): readonly string[] {
+function localBalancerAddresses({ loadBalancer, controlPlaneNodes: [first] }: Cluster): readonly string[] {
   return loadBalancer.type === 'local' && first ? ['127.0.0.1', '::1', first.addresses[0]] : [];
 }
 
 /** The address that a custom flag advertises to pods instead of the first address of the node. */
-function advertisedInstead({ apiServer }: ClusterNode): readonly string[] {
+function customAdvertiseAddress({ apiServer }: ClusterNode): readonly string[] {
   const values = apiServer.extraArgs.find(({ name }) => name === 'advertise-address')?.values ?? [];
   return values.slice(-1).filter(isAddress);
 }
@@ -269,24 +269,24 @@ export function selectLeaves(
 ): readonly LeafEntry[] {
   const { leaves } = inventory;
   const inNodes = (entry: LeafEntry) => nodes === undefined || nodes.has(leafNode(entry) ?? '');
-  const chosen = names.flatMap((given) => {
+  const named = names.flatMap((given) => {
     const name = given.replace(/^(\.\/)?pki\//, '').replace(/\.(crt|key)$/, '');
-    const meant = leaves.filter((entry) => namesOf(entry).includes(name));
-    if (!meant.length) {
+    const withName = leaves.filter((entry) => namesOf(entry).includes(name));
+    if (!withName.length) {
       const hint = hintForUnknown(name, inventory);
       throw new BootstrapError('usage', `unknown certificate ${JSON.stringify(given)}`, { hint });
     }
 
-    const found = meant.filter(inNodes);
-    if (found.length) return found;
+    const onSelectedNodes = withName.filter(inNodes);
+    if (onSelectedNodes.length) return onSelectedNodes;
 
-    const owners = meant.flatMap((entry) => leafNode(entry) ?? []);
+    const owners = withName.flatMap((entry) => leafNode(entry) ?? []);
     throw new BootstrapError('usage', `${[...(nodes ?? [])].join(', ')} has no certificate ${given}`, {
       hint: `it belongs to ${owners.join(', ') || 'the cluster directory: leave --node out'}`,
     });
   });
 
-  const selected = new Set(names.length ? chosen : leaves.filter(inNodes));
+  const selected = new Set(names.length ? named : leaves.filter(inNodes));
   return leaves.filter((entry) => selected.has(entry));
 }
 

@@ -61,12 +61,12 @@ function authorityRow({ certificate, ...ca }: ListedAuthority, listing: Listing)
   const rejections = objections.map(({ text }) => text);
 
   const lifetime = certificate.notAfter - certificate.notBefore;
-  const soon = within ?? renewalWindow(Math.max(inventory.certValidity, lifetime));
+  const endingWithin = within ?? renewalWindow(Math.max(inventory.certValidity, lifetime));
   return {
     ...row,
     rejections,
     isIntermediate: !isSelfIssued(certificate),
-    ...conditionOf(certificate, rejections, soon, listing),
+    ...conditionOf(certificate, rejections, endingWithin, listing),
   };
 }
 
@@ -109,8 +109,8 @@ function leafRow(entry: LeafEntry, listing: Listing): ListedCertificate {
   // during a rotation, the old CA is still trusted
   const rejections = objections.filter(({ kind }) => kind !== 'issuer' || !isRotating).map(({ text }) => text);
 
-  const soon = within ?? renewalWindow(certValidity);
-  return { rejections, ...row, ...conditionOf(certificate, problems, soon, listing) };
+  const endingWithin = within ?? renewalWindow(certValidity);
+  return { rejections, ...row, ...conditionOf(certificate, problems, endingWithin, listing) };
 }
 
 type Condition = Pick<ListedCertificate, 'state' | 'time' | 'problems' | 'facts'>;
@@ -119,10 +119,10 @@ type Condition = Pick<ListedCertificate, 'state' | 'time' | 'problems' | 'facts'
 function conditionOf(
   certificate: Certificate,
   problems: readonly string[],
-  soon: number,
+  endingWithin: number,
   { now, issuerOf }: Listing,
 ): Condition {
-  const time = lifeState(certificate, now.getTime(), soon);
+  const time = lifeState(certificate, now.getTime(), endingWithin);
   const isMisfit = problems.length > 0 && (time === 'ok' || time === 'ending');
   return { state: isMisfit ? 'misfit' : time, time, problems, facts: factsOf(certificate, issuerOf(certificate)) };
 }
@@ -143,7 +143,7 @@ interface ListedKeys extends Pick<ListedCertificate, 'path' | 'hasKey' | 'proble
 
 function listKeys(store: PkiStore): ListedKeys {
   const key = store.read(SERVICE_ACCOUNT.key);
-  const accepted = store.read(SERVICE_ACCOUNT.publicKeys);
+  const publicKeysFile = store.read(SERVICE_ACCOUNT.publicKeys);
   const problems: string[] = key ? [] : [MISSING];
 
   const damagedKey = ({ message }: PemError) => problems.push(message);
@@ -151,11 +151,11 @@ function listKeys(store: PkiStore): ListedKeys {
   const signingKey = isReadable ? unlessDamaged(() => privateKey(new SecretPem(key.text)), damagedKey) : undefined;
 
   const damagedPublicKeys = ({ message }: PemError) => problems.push(`its public key file ${message}`);
-  const keys = unlessDamaged(() => publicKeys(accepted?.text ?? ''), damagedPublicKeys) ?? [];
+  const keys = unlessDamaged(() => publicKeys(publicKeysFile?.text ?? ''), damagedPublicKeys) ?? [];
 
   // an encrypted key cannot be read, so the first public key shows the algorithm
-  const known = key?.isLocked ? keys[0] : signingKey;
-  const algorithm = known ? keyAlgorithm(known) : undefined;
+  const readableKey = key?.isLocked ? keys[0] : signingKey;
+  const algorithm = readableKey ? keyAlgorithm(readableKey) : undefined;
   return { path: `pki/${SERVICE_ACCOUNT.key}`, hasKey: key !== undefined, algorithm, accepted: keys.length, problems };
 }
 

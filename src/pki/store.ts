@@ -162,8 +162,8 @@ export function openPlainStore(directory: string): PkiStore {
       if (outside) throw new BootstrapError('internal', `${outside.path} is not under ${root}`);
 
       for (const parent of new Set(files.map(({ path }) => dirname(shown(path))))) await makeDirectory(parent, 0o700);
-      const placed = files.map(({ path, content }) => ({ path: shown(path), content }));
-      await writeFilesAtomic(await filesToWrite(placed, readRecipients(root)));
+      const withFullPaths = files.map(({ path, content }) => ({ path: shown(path), content }));
+      await writeFilesAtomic(await filesToWrite(withFullPaths, readRecipients(root)));
     },
 
     remove: async (paths) => {
@@ -190,10 +190,12 @@ export function readStored(file: string): StoredFile | undefined {
   if (!sealed) return undefined;
 
   const text = openedText(sealed.text);
-  return text === undefined ? locked(`${file}${SEALED}: is encrypted and was not decrypted`) : { text, mode: 0o600 };
+  return text === undefined
+    ? lockedFile(`${file}${SEALED}: is encrypted and was not decrypted`)
+    : { text, mode: 0o600 };
 }
 
-function locked(why: string): StoredFile {
+function lockedFile(why: string): StoredFile {
   return {
     mode: 0o600,
     isLocked: true,
@@ -213,7 +215,7 @@ export function withoutKeys(store: PkiStore): PkiStore {
     ...store,
     read: (path) => {
       if (!/\.(key|token|login)$/.test(path)) return store.read(path);
-      return isSealed && !store.read(path) ? undefined : locked(`${store.shown(path)}: not read here`);
+      return isSealed && !store.read(path) ? undefined : lockedFile(`${store.shown(path)}: not read here`);
     },
   };
 }

@@ -157,20 +157,21 @@ class PkiReader {
     const keyFile = `${entry.path}.key`;
     const bundleFile = `${entry.path}-bundle.crt`;
 
-    const own = this.#certificates(certificateFile);
+    const inCertificateFile = this.#certificates(certificateFile);
     // with more than one, kube-controller-manager does not start: "expected 1 certificate, found 2"
-    if (own.length > 1 && !isImported) {
+    if (inCertificateFile.length > 1 && !isImported) {
       const hint = `keep only the signing one, and move all trusted ones to ${this.#store.shown(bundleFile)}`;
-      this.#report(certificateFile, `contains ${own.length} certificates instead of one`, hint);
+      this.#report(certificateFile, `contains ${inCertificateFile.length} certificates instead of one`, hint);
     }
 
     const key = this.#signingKey(keyFile);
-    const certificate = findSigner(own, key);
-    const listed = this.#certificates(bundleFile);
+    const certificate = findSigner(inCertificateFile, key);
+    const inBundleFile = this.#certificates(bundleFile);
     // a bundle file is used unchanged, because another order would restart the processes that read it
-    const bundle = listed.length && !isImported ? listed : uniqueCertificates([...listed, ...own]);
+    const bundle =
+      inBundleFile.length && !isImported ? inBundleFile : uniqueCertificates([...inBundleFile, ...inCertificateFile]);
     const chain = entry.name === 'kubernetes' ? findIssuers(bundle, this.#certificates(CHAIN)) : [];
-    const authority = { entry, certificate, key, bundle, hasBundleFile: listed.length > 0, chain };
+    const authority = { entry, certificate, key, bundle, hasBundleFile: inBundleFile.length > 0, chain };
     if (!certificate) return authority;
 
     if (!isAuthority(certificate)) this.#report(certificateFile, 'is not a CA certificate');
@@ -199,7 +200,7 @@ class PkiReader {
       this.#report(publicFile, message, 'remove it: it is regenerated from the key');
     }
 
-    return { key, publicKeys: readable(text) as Pem };
+    return { key, publicKeys: normalizedPem(text) as Pem };
   }
 
   leaf(entry: LeafEntry): StoredLeaf {
@@ -227,7 +228,7 @@ class PkiReader {
     const stored = this.#store.read(file);
     if (!stored) return undefined;
     this.#noteMode(file, stored);
-    return new SecretPem(readable(stored.text));
+    return new SecretPem(normalizedPem(stored.text));
   }
 
   /** The key of a CA, or the service account key; undefined if it is missing or damaged. */
@@ -266,7 +267,7 @@ class PkiReader {
 }
 
 /** Reformats PEM so that Go and OpenSSL on the nodes can read it. A damaged text is returned unchanged: parsing it reports the error. */
-const readable = (text: string): string => unlessDamaged(() => canonicalPem(text)) ?? text;
+const normalizedPem = (text: string): string => unlessDamaged(() => canonicalPem(text)) ?? text;
 
 /** A leaf certificate on disk with its key; damage is part of the result. */
 export function storedLeaf(entry: LeafEntry, store: PkiReading, key: SecretPem | undefined): StoredLeaf {

@@ -33,17 +33,17 @@ export const DELIVERY = '.delivery';
 type Index = Readonly<Record<string, string>>;
 
 /** With the name of an API object, the key for its text. The colon prevents a clash with the name of a node. */
-const OBJECT = 'api:';
+const OBJECT_PREFIX = 'api:';
 /** The key for the digest of the input. */
-const INPUT = 'input:';
+const INPUT_KEY = 'input:';
 
 /** The digest of the input of the last complete run. Releases up to 0.4.0 recorded none. */
-export const recordedInput = (root: string): string | undefined => readIndex(root)[INPUT];
+export const recordedInput = (root: string): string | undefined => readIndex(root)[INPUT_KEY];
 
 /** The API objects of the last run by their names; empty if none are recorded. */
 export function recordedObjects(root: string): ReadonlyMap<string, string> {
-  const entries = Object.entries(readIndex(root)).filter(([key]) => key.startsWith(OBJECT));
-  return new Map(entries.map(([key, text]) => [key.slice(OBJECT.length), String(text)]));
+  const entries = Object.entries(readIndex(root)).filter(([key]) => key.startsWith(OBJECT_PREFIX));
+  return new Map(entries.map(([key, text]) => [key.slice(OBJECT_PREFIX.length), String(text)]));
 }
 
 export interface DirectoryChange {
@@ -245,7 +245,7 @@ export async function writeDirectory(
   }
 
   const index = nextIndex(readIndex(root), fileSets, plan, objects);
-  await writeIndex(root, input === undefined ? index : { ...index, [INPUT]: input });
+  await writeIndex(root, input === undefined ? index : { ...index, [INPUT_KEY]: input });
 }
 
 async function recordNewFiles(root: string, { changes }: DirectoryPlan): Promise<void> {
@@ -285,12 +285,12 @@ function makeDirectories(root: string, fileSet: NodeFiles, umask: number): void 
   const modes = new Map(fileSet.directories.map(({ path, mode }) => [path, mode]));
   // parents come first. The node's folder needs the mode of `/`, because copying it to the machine can apply its mode to `/`
   const needed = new Map([['/', 0o755]]);
-  const need = (path: string): void => {
+  const addWithParents = (path: string): void => {
     if (needed.has(path)) return;
-    need(dirname(path));
+    addWithParents(dirname(path));
     needed.set(path, modes.get(path) ?? 0o755);
   };
-  for (const path of [...modes.keys(), ...fileSet.files.map((file) => dirname(file.path))]) need(path);
+  for (const path of [...modes.keys(), ...fileSet.files.map((file) => dirname(file.path))]) addWithParents(path);
 
   for (const [path, mode] of needed) {
     const dir = join(root, fileSet.node, path);
@@ -321,8 +321,8 @@ function nextIndex(
   plan: DirectoryPlan,
   objects?: ReadonlyMap<string, string>,
 ): Index {
-  const next = Object.fromEntries(Object.entries(index).filter(([key]) => !objects || !key.startsWith(OBJECT)));
-  for (const [name, text] of objects ?? []) next[OBJECT + name] = text;
+  const next = Object.fromEntries(Object.entries(index).filter(([key]) => !objects || !key.startsWith(OBJECT_PREFIX)));
+  for (const [name, text] of objects ?? []) next[OBJECT_PREFIX + name] = text;
   for (const { kind, path } of plan.changes) if (kind === 'remove') delete next[path];
   for (const fileSet of fileSets)
     for (const file of fileSet.files) next[fileSet.node + file.path] = sha256(file.content);

@@ -39,8 +39,8 @@ export async function mergeKubeconfig(file: string, added: JsonMap): Promise<rea
     if (sameJson(present, desired)) return [];
 
     if (before) await writeFileAtomic(`${file}.bak`, before, 0o600);
-    await writeFileAtomic(path, edited(before, present, desired) ?? emitYaml(desired), 0o600);
-    return replacements(file, present, desired);
+    await writeFileAtomic(path, editInPlace(before, present, desired) ?? emitYaml(desired), 0o600);
+    return replacementWarnings(file, present, desired);
   } finally {
     rmSync(lock, { force: true });
   }
@@ -120,7 +120,7 @@ function keptSecret(old: JsonMap, fields: JsonMap): JsonMap {
  * Changes only the entries that differ, to keep the user's comments. Undefined if kubectl would then read anything other than
  * `desired`: the library reads YAML 1.2, and kubectl YAML 1.1.
  */
-function edited(text: string, present: JsonMap, desired: JsonMap): string | undefined {
+function editInPlace(text: string, present: JsonMap, desired: JsonMap): string | undefined {
   const ifDesired = (result: string) => {
     const read = firstDocument(result, true);
     return 'data' in read && sameJson(read.data, desired) ? result : undefined;
@@ -180,14 +180,14 @@ function rejectOtherCluster(file: string, present: JsonMap, added: JsonMap): voi
     const cluster = entryOf(present, 'cluster', name);
     return cluster !== undefined && differences(cluster, ours).length > 1;
   };
-  const taken = (kind: Kind, name: string, where: string) =>
+  const nameTakenError = (kind: Kind, name: string, where: string) =>
     new BootstrapError('refused', `${file} already has a ${kind} "${name}", ${where}`, {
       hint: `give this cluster its own metadata.name, or remove that entry: \`kubectl --kubeconfig ${shellQuoted(file)} config delete-${kind} ${shellQuoted(name)}\``,
     });
 
   if (isOther(nameOf(ours))) {
     const server = textAt(entryOf(present, 'cluster', nameOf(ours)), 'cluster', 'server');
-    throw taken('cluster', nameOf(ours), `at ${server} with another CA`);
+    throw nameTakenError('cluster', nameOf(ours), `at ${server} with another CA`);
   }
 
   // a context or user with the same name belongs to another cluster if only other clusters use it
@@ -197,13 +197,13 @@ function rejectOtherCluster(file: string, present: JsonMap, added: JsonMap): voi
         .filter((each) => (kind === 'user' ? textAt(each, 'context', 'user') : nameOf(each)) === name)
         .map((each) => textAt(each, 'context', 'cluster'));
       if (entryOf(present, kind, name) && clusters.length && clusters.every(isOther))
-        throw taken(kind, name, `for the cluster "${clusters[0]}"`);
+        throw nameTakenError(kind, name, `for the cluster "${clusters[0]}"`);
     }
   }
 }
 
 /** Warns about each replaced server or CA: the entry may have been for a different cluster that shares only one of the two. */
-function replacements(file: string, present: JsonMap, desired: JsonMap): readonly string[] {
+function replacementWarnings(file: string, present: JsonMap, desired: JsonMap): readonly string[] {
   return entriesOf(present, 'cluster').flatMap((old, i) =>
     differences(old, entriesOf(desired, 'cluster')[i]).map(
       (what) =>

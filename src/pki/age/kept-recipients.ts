@@ -37,8 +37,8 @@ export async function keepRecipients(
   if (recipients.length < 2 && recipients.every(isOwn)) return forgetKeptRecipients(root);
 
   const signatures = recipients
-    .filter((name) => verified.includes(name))
-    .flatMap((name) => signaturesOf(name, root, identities));
+    .filter((recipient) => verified.includes(recipient))
+    .flatMap((recipient) => signaturesOf(recipient, root, identities));
   await writeFileAtomic(join(root, KEPT_RECIPIENTS), `${[list.trimEnd(), ...signatures].join('\n')}\n`, 0o644);
 }
 
@@ -51,8 +51,8 @@ export function readKeptRecipients(root: string, identities: readonly Identity[]
   const lines = text.split('\n').map((line) => line.trim());
   const recipients = lines.filter((line) => /^age1[0-9a-z]+$/.test(line));
 
-  const verified = recipients.filter((name) =>
-    signaturesOf(name, root, identities).some((each) => lines.includes(each)),
+  const verified = recipients.filter((recipient) =>
+    signaturesOf(recipient, root, identities).some((each) => lines.includes(each)),
   );
 
   const isComment = (line: string) => line.startsWith('#') && !line.startsWith(SIGNATURE);
@@ -60,7 +60,7 @@ export function readKeptRecipients(root: string, identities: readonly Identity[]
 
   return {
     verified,
-    unverified: recipients.filter((name) => !verified.includes(name)),
+    unverified: recipients.filter((recipient) => !verified.includes(recipient)),
     list: verified.length ? list : undefined,
   };
 }

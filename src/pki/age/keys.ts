@@ -81,7 +81,7 @@ export const isEncrypted = (root: string): boolean => existsSync(join(root, RECI
  * @throws BootstrapError if a secret file is not encrypted, or if no identity can decrypt a file
  */
 export async function unlockKeys(root: string, unlocking: Unlocking): Promise<void> {
-  const ask = identityLoader(root, unlocking);
+  const getIdentities = identityLoader(root, unlocking);
   const recipients = readRecipients(root);
   if (!recipients) {
     // every cluster has these two: if neither is encrypted, there is no need to list the files of thousands of nodes
@@ -91,7 +91,7 @@ export async function unlockKeys(root: string, unlocking: Unlocking): Promise<vo
 
   const { plain, sealed } = secretsIn(root);
   rejectUnencrypted(plain, unlocking);
-  await openAll(sealed, ask, unlocking);
+  await openAll(sealed, getIdentities, unlocking);
   rejectChangedRecipients(root, sealed, recipients, unlocking);
 }
 
@@ -121,8 +121,8 @@ export async function encryptKeys(root: string, sealing: Sealing): Promise<Seale
 
   const identityFile = join(root, OWN_IDENTITY);
   const needsIdentity = sealing.identity === undefined && !existsSync(identityFile) && !sealed.length;
-  const ask = identityLoader(root, sealing);
-  const mine = needsIdentity ? { identities: [await newIdentity()], others: [] } : await ask();
+  const getIdentities = identityLoader(root, sealing);
+  const mine = needsIdentity ? { identities: [await newIdentity()], others: [] } : await getIdentities();
   const { identities } = mine;
   await openAll(sealed, async () => mine, sealing);
 
@@ -139,8 +139,8 @@ export async function encryptKeys(root: string, sealing: Sealing): Promise<Seale
   }
 
   const kept = readKeptRecipients(root, allOf(mine));
-  const known = [...sealing.recipients, ...kept.verified];
-  if (plain.length) rejectUnknownRecipients(root, sealed, identities, { ...sealing, recipients: known });
+  const approvedRecipients = [...sealing.recipients, ...kept.verified];
+  if (plain.length) rejectUnknownRecipients(root, sealed, identities, { ...sealing, recipients: approvedRecipients });
 
   if (needsIdentity) {
     const passphrase = await sealing.askNewPassphrase();
@@ -178,7 +178,7 @@ export async function rekeyKeys(root: string, sealing: Sealing): Promise<Sealed>
   const before = [...new Set(sealed.flatMap(listedRecipients))];
   const files = [...new Set([...plain, ...sealed.map(plainPathOf)])];
 
-  let next = identities;
+  let nextIdentities = identities;
   if (file !== undefined) {
     const fresh = await newIdentity();
     const passphrase = await sealing.askNewPassphrase();
@@ -186,11 +186,11 @@ export async function rekeyKeys(root: string, sealing: Sealing): Promise<Sealed>
     const all = [fresh, ...identities];
     await writeFileAtomic(file, await sealIdentities(all, passphrase), 0o600);
     rememberIdentities(root, sealing, { identities: all, others, file });
-    next = [fresh];
+    nextIdentities = [fresh];
   }
 
-  const recipients = await writeRecipients(root, sealing.recipients, next, { givenUp });
-  await encryptFiles(files, recipients, next, sealing);
+  const recipients = await writeRecipients(root, sealing.recipients, nextIdentities, { givenUp });
+  await encryptFiles(files, recipients, nextIdentities, sealing);
   return { files, recipients, before };
 }
 
@@ -224,17 +224,17 @@ async function encryptFiles(
 export async function decryptKeys(
   root: string,
   unlocking: Unlocking,
-  others: () => Promise<unknown>,
+  decryptOtherFiles: () => Promise<unknown>,
 ): Promise<readonly string[]> {
   removeStaleTemps(root);
   const { plain, sealed } = secretsIn(root);
 
-  const ask = identityLoader(root, unlocking);
-  await openAll(sealed, ask, unlocking);
+  const getIdentities = identityLoader(root, unlocking);
+  await openAll(sealed, getIdentities, unlocking);
   rejectDifferentCopies(plain, unlocking);
 
-  await others();
-  if (sealed.length) await keepRecipients(root, commonRecipients(sealed), (await ask()).identities);
+  await decryptOtherFiles();
+  if (sealed.length) await keepRecipients(root, commonRecipients(sealed), (await getIdentities()).identities);
 
   const files = sealed.map(plainPathOf);
   const secrets = files.map((path) => ({ path, content: new SecretText(readStored(path)?.text ?? '') }));
@@ -282,13 +282,13 @@ function rejectDifferentCopies(plain: readonly string[], { show }: Unlocking): v
 }
 
 /** Decrypts the files. Does not prompt if all of them are cached. */
-async function openAll(files: readonly string[], ask: () => Promise<UserIdentities>, { show }: Unlocking) {
+async function openAll(files: readonly string[], getIdentities: () => Promise<UserIdentities>, { show }: Unlocking) {
   const locked = files
     .map((file) => ({ file, text: readAsItIs(file)?.text ?? '' }))
     .filter(({ text }) => openedText(text) === undefined);
   if (!locked.length) return;
 
-  const mine = await ask();
+  const mine = await getIdentities();
   const opened = await Promise.all(locked.map(({ text }) => open(text, allOf(mine))));
   const undecryptable = locked.filter((_, i) => opened[i] === undefined);
   const [first] = undecryptable;
@@ -320,12 +320,12 @@ const cacheKey = (root: string, { identity = '' }: Unlocking): string => `${root
  * uses these identities too.
  */
 function identityLoader(root: string, unlocking: Unlocking): () => Promise<UserIdentities> {
-  const ask = async () => {
+  const getIdentities = async () => {
     const mine = identityCache.get(cacheKey(root, unlocking)) ?? (await identitiesFor(root, unlocking));
     return rememberIdentities(root, unlocking, mine);
   };
-  loadIdentities = async () => allOf(await ask());
-  return ask;
+  loadIdentities = async () => allOf(await getIdentities());
+  return getIdentities;
 }
 
 function rememberIdentities(root: string, unlocking: Unlocking, mine: UserIdentities): UserIdentities {

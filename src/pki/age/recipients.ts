@@ -23,7 +23,7 @@ export const recipientCommand = (recipients: readonly string[], verb = 'rekey'):
 export const listedRecipients = (file: string): readonly string[] => recipientsOf(readAsItIs(file)?.text ?? '');
 
 export const commonRecipients = (files: readonly string[]): readonly string[] =>
-  files.map(listedRecipients).reduce((common, named) => common.filter((recipient) => named.includes(recipient)));
+  files.map(listedRecipients).reduce((common, inHeader) => common.filter((recipient) => inHeader.includes(recipient)));
 
 /** Detects changes of `recipients.txt` by someone who cannot decrypt keys: the keys themselves list their recipients. */
 export function rejectChangedRecipients(
@@ -32,22 +32,22 @@ export function rejectChangedRecipients(
   recipients: readonly string[],
   { show }: Unlocking,
 ): void {
-  const list = show(join(root, RECIPIENTS));
+  const listFile = show(join(root, RECIPIENTS));
   for (const file of sealed) {
-    const named = listedRecipients(file);
-    const added = recipients.filter((recipient) => !named.includes(recipient));
-    const gone = named.filter((recipient) => !recipients.includes(recipient));
-    if (!added.length && !gone.length) continue;
+    const inHeader = listedRecipients(file);
+    const added = recipients.filter((recipient) => !inHeader.includes(recipient));
+    const removed = inHeader.filter((recipient) => !recipients.includes(recipient));
+    if (!added.length && !removed.length) continue;
 
     const changes = [
       ...added.map((recipient) => `${recipient} was added`),
-      ...gone.map((recipient) => `${recipient} was removed`),
+      ...removed.map((recipient) => `${recipient} was removed`),
     ];
-    const message = named.length
-      ? `${list} has changed since ${show(file)} was encrypted: ${changes.join(', ')}`
-      : `${show(file)} does not list its recipients: \`age\` itself encrypted it, so changes of ${list} cannot be detected`;
+    const message = inHeader.length
+      ? `${listFile} has changed since ${show(file)} was encrypted: ${changes.join(', ')}`
+      : `${show(file)} does not list its recipients: \`age\` itself encrypted it, so changes of ${listFile} cannot be detected`;
     throw new BootstrapError('refused', message, {
-      hint: `its recipients can decrypt every new key. Restore ${list}, or, if you know all recipients in it, run \`${recipientCommand(added)}\``,
+      hint: `its recipients can decrypt every new key. Restore ${listFile}, or, if you know all recipients in it, run \`${recipientCommand(added)}\``,
     });
   }
 }
@@ -69,17 +69,18 @@ export function rejectUnknownRecipients(
   // Every cluster has sa.key. If it is not encrypted, anyone could have created the encrypted files, because encrypting needs no identity.
   // Their headers are then ignored, as if there were a single key that lists no recipients.
   const isEncryptedHere = sealed.includes(join(root, `sa.key${SEALED}`));
-  const lists = isEncryptedHere ? sealed.map(listedRecipients) : [[]];
-  const isInAllKeys = (name: string) => lists.every((named) => (named.length ? named.includes(name) : has(mine, name)));
+  const recipientsPerKey = isEncryptedHere ? sealed.map(listedRecipients) : [[]];
+  const isInAllKeys = (name: string) =>
+    recipientsPerKey.every((inHeader) => (inHeader.length ? inHeader.includes(name) : has(mine, name)));
   const isKnown = (name: string) => recipients.includes(name) || has(givenUp, name) || isInAllKeys(name);
-  const strangers = (readRecipients(root) ?? []).filter((name) => !isKnown(name));
-  if (!strangers.length) return;
+  const unknown = (readRecipients(root) ?? []).filter((name) => !isKnown(name));
+  if (!unknown.length) return;
 
-  const list = show(join(root, RECIPIENTS));
-  throw new BootstrapError('refused', `${list} contains recipients that not all keys have: ${strangers.join(', ')}`, {
+  const listFile = show(join(root, RECIPIENTS));
+  throw new BootstrapError('refused', `${listFile} contains recipients that not all keys have: ${unknown.join(', ')}`, {
     hint: isEncryptedHere
-      ? `remove the ones that you do not know, or add them with \`${recipientCommand(strangers)}\``
-      : `if you do not know them, remove that file and run \`bootstrap pki encrypt\`; otherwise add them with \`${recipientCommand(strangers, 'encrypt')}\``,
+      ? `remove the ones that you do not know, or add them with \`${recipientCommand(unknown)}\``
+      : `if you do not know them, remove that file and run \`bootstrap pki encrypt\`; otherwise add them with \`${recipientCommand(unknown, 'encrypt')}\``,
   });
 }
 
@@ -93,15 +94,15 @@ export async function writeRecipients(
   const path = join(root, RECIPIENTS);
   const before = readAsItIs(path)?.text;
   const isGivenUp = (line: string) => givenUp.some(({ recipient }) => recipient === line.trim());
-  const kept = (before ?? initial).split('\n').filter((line) => !isGivenUp(line));
+  const keptLines = (before ?? initial).split('\n').filter((line) => !isGivenUp(line));
 
-  const isNamed = (recipient: string) => kept.some((line) => line.trim() === recipient);
+  const isNamed = (recipient: string) => keptLines.some((line) => line.trim() === recipient);
   const [first] = mine;
   const caller = first && !mine.some(({ recipient }) => isNamed(recipient)) ? [first.recipient] : [];
   const added = [...new Set([...caller, ...others])].filter(
     (recipient) => !isNamed(recipient) && !isGivenUp(recipient),
   );
-  const text = `${[kept.join('\n').trimEnd(), ...added].join('\n')}\n`;
+  const text = `${[keptLines.join('\n').trimEnd(), ...added].join('\n')}\n`;
 
   const recipients = recipientsIn(text);
   await checkRecipients(recipients);

@@ -20,11 +20,11 @@ export async function encrypting<T>(
   const { readable, writable } = new TransformStream<Uint8Array, Uint8Array>();
   const writer = writable.getWriter();
 
-  let failure: unknown;
+  let takeError: unknown;
   const consumed = (async () => {
     for await (const piece of await encrypter.encrypt(readable)) {
       await take(Buffer.from(piece)).catch((error: unknown) => {
-        failure = error;
+        takeError = error;
         throw error;
       });
     }
@@ -42,7 +42,7 @@ export async function encrypting<T>(
     await writer.abort(error).catch(() => undefined);
     await Promise.allSettled([produced, consumed]);
     // if `take` fails, the next write fails too: report the original error
-    throw failure ?? error;
+    throw takeError ?? error;
   }
 }
 
@@ -58,9 +58,9 @@ export async function* readDecrypted(
   file: string,
   identities: () => Promise<readonly Identity[]>,
 ): AsyncGenerator<Buffer> {
-  const begin = beginOf(file);
+  const start = readStart(file);
   const pieces: AsyncIterable<Buffer> = createReadStream(file, { highWaterMark: 1 << 20 });
-  if (!AGE_FILE.test(begin)) {
+  if (!AGE_FILE.test(start)) {
     yield* pieces;
     return;
   }
@@ -68,7 +68,7 @@ export async function* readDecrypted(
   const decrypter = await decrypterFor(await identities());
   let isHeaderDecrypted = false;
   try {
-    const isArmored = begin.startsWith('-');
+    const isArmored = start.startsWith('-');
     const content = ReadableStream.from<Uint8Array>(isArmored ? withoutArmor(pieces) : pieces);
     const decrypted = await decrypter.decrypt(content);
     isHeaderDecrypted = true;
@@ -87,13 +87,13 @@ export async function* readDecrypted(
 }
 
 /** Whether a file is encrypted, regardless of its name. */
-export const isAgeFile = (file: string): boolean => AGE_FILE.test(beginOf(file));
+export const isAgeFile = (file: string): boolean => AGE_FILE.test(readStart(file));
 
-function beginOf(file: string): string {
+function readStart(file: string): string {
   const descriptor = openSync(file, 'r');
   try {
-    const begin = Buffer.alloc(64);
-    return begin.toString('latin1', 0, readSync(descriptor, begin, 0, begin.length, 0));
+    const start = Buffer.alloc(64);
+    return start.toString('latin1', 0, readSync(descriptor, start, 0, start.length, 0));
   } finally {
     closeSync(descriptor);
   }

@@ -44,11 +44,11 @@ export function obstacles(stored: ParsedPki, now: Date, store: PkiStore): readon
 
   // the public key or any issued certificate shows that a service account key has existed
   const { key, publicKeys } = stored.serviceAccount;
-  const orphan = publicKeys === undefined ? issued[0]?.entry.path.concat('.crt') : SERVICE_ACCOUNT.publicKeys;
-  if (!key && orphan !== undefined) {
+  const orphanFile = publicKeys === undefined ? issued[0]?.entry.path.concat('.crt') : SERVICE_ACCOUNT.publicKeys;
+  if (!key && orphanFile !== undefined) {
     const hint = 'restore it from a backup; a new private key would invalidate all existing service account tokens';
     const file = store.shown(SERVICE_ACCOUNT.key);
-    diagnostics.push(error(`${file}: is missing, although ${store.shown(orphan)} exists`, hint));
+    diagnostics.push(error(`${file}: is missing, although ${store.shown(orphanFile)} exists`, hint));
   }
 
   return diagnostics;
@@ -88,13 +88,13 @@ export function assessLeaf(
   const keep: LeafVerdict = { leaf, change: undefined, key, reasons, isDue };
 
   if (!issuer.key) {
-    const why = isDue && renewal.named ? 'should be renewed' : whyUnusable(leaf, reasons);
+    const whyNeeded = isDue && renewal.named ? 'should be renewed' : whyUnusable(leaf, reasons);
     // a working certificate is better than none if it cannot be reissued here
-    if (why === undefined) return keep;
+    if (whyNeeded === undefined) return keep;
 
     const file = store.shown(`${entry.path}.crt`);
     const issuerKeyFile = store.shown(`${issuer.entry.path}.key`);
-    return error(`${file}: ${why}; issuing it needs ${issuerKeyFile}`);
+    return error(`${file}: ${whyNeeded}; issuing it needs ${issuerKeyFile}`);
   }
 
   const isMissing = certificate === undefined && damage === undefined;

@@ -146,14 +146,14 @@ export function compareNames(extension: Buffer | undefined, entry: Pick<LeafEntr
 
   const extra: string[] = [];
   for (const name of extension ? derElements(extension) : []) {
-    const isWanted = wanted.delete(alternativeName(name));
+    const isWanted = wanted.delete(comparableName(name));
     if (!isWanted) extra.push(describeName(name));
   }
   return { missing: [...wanted.values()], extra };
 }
 
 /** An entry of a subjectAltName, in the form of the keys in `compareNames`. The first byte is its type. */
-function alternativeName(name: Buffer): string {
+function comparableName(name: Buffer): string {
   const content = derContent(name);
   if (name[0] === DNS_NAME) return `DNS:${content.toString('latin1')}`;
   return name[0] === IP_ADDRESS ? `IP:${content.toString('hex')}` : 'other';

@@ -124,15 +124,16 @@ function explainUnusedAuthority(
 
   const ignored = `${file.name}: ignored the CA certificate ${subjectText(content)}`;
   const current = known.find((each) => hasSameKey(each, content));
-  if (!current) return [error(`${ignored}, which is not a CA of this cluster`, `to replace a CA, run ${ROTATE}`)];
+  if (!current)
+    return [error(`${ignored}, which is not a CA of this cluster`, `to replace a CA, run ${ROTATE_COMMAND}`)];
   if (current.notAfter >= content.notAfter)
     return [error(`${ignored}, because the current one is valid until ${day(current.notAfter)}`)];
   return [error(`${ignored}; to renew that CA, import it without signed certificates`)];
 }
 
-const ROTATE = '`bootstrap certs rotate-ca NAME --new-ca NAME=FILE`';
+const ROTATE_COMMAND = '`bootstrap certs rotate-ca NAME --new-ca NAME=FILE`';
 
-const OTHER_ISSUER = `the CA in pki/ must sign it directly. To let an intermediate CA sign, make it the CA: for a new cluster with \`bootstrap init --pki\` in an empty directory, otherwise with ${ROTATE}`;
+const OTHER_ISSUER_HINT = `the CA in pki/ must sign it directly. To let an intermediate CA sign, make it the CA: for a new cluster with \`bootstrap init --pki\` in an empty directory, otherwise with ${ROTATE_COMMAND}`;
 
 /** Only private keys of CAs can be imported. */
 function acceptKey(
@@ -145,14 +146,14 @@ function acceptKey(
   const found = known.find(({ certificate }) => certificate && matchesCertificate(certificate, key));
   if (found) return [{ entry: found.entry, key, isThere: found.key !== undefined }];
 
-  const here = known.map(({ entry }) => store.shown(`${entry.path}.crt`)).join(', ') || 'none';
+  const caFiles = known.map(({ entry }) => store.shown(`${entry.path}.crt`)).join(', ') || 'none';
   const text = `${file.name}: contains a private key that matches no CA here`;
-  diagnostics.push(error(text, `CA certificates: ${here}`));
+  diagnostics.push(error(text, `CA certificates: ${caFiles}`));
   return [];
 }
 
 const HINTS: Partial<Record<Mismatch['kind'], string>> = {
-  issuer: OTHER_ISSUER,
+  issuer: OTHER_ISSUER_HINT,
   subject: 'the CA must keep the subject of the request; with Vault, use sign-verbatim',
 };
 
@@ -223,8 +224,8 @@ export async function takeIn(
   }
   if (files.length) await store.write(files);
 
-  const done = leaves.filter((leaf) => leaf.pendingKey).map(({ entry }) => pendingKey(entry.path));
-  if (done.length) await store.remove(done);
+  const usedPendingKeys = leaves.filter((leaf) => leaf.pendingKey).map(({ entry }) => pendingKey(entry.path));
+  if (usedPendingKeys.length) await store.remove(usedPendingKeys);
   return [...new Set([...renewedFiles, ...files].map(({ path }) => `pki/${path}`))];
 }
 

@@ -38,7 +38,7 @@ export function acceptRenewedAuthorities(
   now: Date,
 ) {
   const longestFirst = given.toSorted((a, b) => b.certificate.notAfter - a.certificate.notAfter);
-  const renewalOf = (current: Certificate) => longestFirst.find(({ certificate }) => isLonger(certificate, current));
+  const renewalOf = (current: Certificate) => longestFirst.find(({ certificate }) => isRenewalOf(certificate, current));
   const renewed: RenewedAuthority[] = [];
   const files: PkiFile[] = [];
   const diagnostics: Diagnostic[] = [];
@@ -82,7 +82,7 @@ export function acceptRenewedAuthorities(
 /** Finds the longest-lived certificate of each issuer of a CA. `added` are the ones that were not known before. */
 function completeChain(ca: Certificate, known: readonly Certificate[], given: readonly GivenCertificate[]) {
   const all = [...known, ...given.map(({ certificate }) => certificate)];
-  const longest = all.filter((each) => !all.some((other) => isLonger(other, each)));
+  const longest = all.filter((each) => !all.some((other) => isRenewalOf(other, each)));
   const issuers = findIssuers([ca], longest);
   const added = given.filter(
     ({ certificate }) => hasCertificate(issuers, certificate) && !hasCertificate(known, certificate),
@@ -90,7 +90,7 @@ function completeChain(ca: Certificate, known: readonly Certificate[], given: re
   return { issuers, added };
 }
 
-const isLonger = (next: Certificate, current: Certificate): boolean =>
+const isRenewalOf = (next: Certificate, current: Certificate): boolean =>
   hasSameKey(next, current) && next.notAfter > current.notAfter;
 
 /**

@@ -40,7 +40,7 @@ export async function makeRequests(inventory: PkiInventory, store: PkiStore, opt
   failWith(obstacles(stored, now, store), store.directory);
 
   const chosen = stored.leaves.filter(({ entry }) => options.paths.has(entry.path));
-  const wanted = chosen.flatMap((leaf) => {
+  const toRequest = chosen.flatMap((leaf) => {
     const { entry, certificate } = leaf;
     const issuer = externalIssuer(stored, leaf);
     if (!issuer) return [];
@@ -50,8 +50,8 @@ export async function makeRequests(inventory: PkiInventory, store: PkiStore, opt
     return reasons.length ? [{ entry, issuer, reasons }] : [];
   });
 
-  const keyed = await Promise.all(
-    wanted.map(async (each) => {
+  const withKeys = await Promise.all(
+    toRequest.map(async (each) => {
       const earlierKey = newKeys ? undefined : usableKey(store, each.entry.path, algorithm);
       const key = earlierKey ?? (await generateKey(algorithm));
       return { ...each, key, keptKey: earlierKey !== undefined };
@@ -59,20 +59,20 @@ export async function makeRequests(inventory: PkiInventory, store: PkiStore, opt
   );
 
   // a new cluster gets its service account key here; if certificates exist, `obstacles` has already rejected a missing key
-  const founded = keyed.length > 0 && stored.serviceAccount.key === undefined;
+  const founded = withKeys.length > 0 && stored.serviceAccount.key === undefined;
   const files: PkiFile[] = [];
   if (founded) {
-    const tokenKey = await generateKey(inventory.serviceAccountAlgorithm);
-    files.push({ path: SERVICE_ACCOUNT.key, content: tokenKey });
-    files.push({ path: SERVICE_ACCOUNT.publicKeys, content: publicPem(tokenKey) });
+    const serviceAccountKey = await generateKey(inventory.serviceAccountAlgorithm);
+    files.push({ path: SERVICE_ACCOUNT.key, content: serviceAccountKey });
+    files.push({ path: SERVICE_ACCOUNT.publicKeys, content: publicPem(serviceAccountKey) });
   }
-  for (const { entry, key, keptKey } of keyed) {
+  for (const { entry, key, keptKey } of withKeys) {
     if (!keptKey) files.push({ path: pendingKey(entry.path), content: key });
   }
   await store.write(files);
 
   const requests = await Promise.all(
-    keyed.map(async ({ key, ...rest }) => ({ ...rest, request: await requestLeaf(rest.entry, key) })),
+    withKeys.map(async ({ key, ...rest }) => ({ ...rest, request: await requestLeaf(rest.entry, key) })),
   );
   const issuedHere = named ? chosen.filter((leaf) => !externalIssuer(stored, leaf)) : [];
   return {

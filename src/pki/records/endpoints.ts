@@ -23,7 +23,7 @@ export interface FormerEndpoint extends HostPort {
  */
 export const ENDPOINTS = 'endpoints.json';
 
-const PORT = 6443;
+const DEFAULT_API_PORT = 6443;
 
 export function sameEndpoint(one: HostPort, other: HostPort): boolean {
   return one.port === other.port && canonicalHost(one.host) === canonicalHost(other.host);
@@ -52,27 +52,27 @@ export function withFormer(known: Endpoints, more: readonly HostPort[], now: Dat
 }
 
 /** Marks endpoints as removed. */
-export function withoutFormer({ current, former }: Endpoints, places: readonly HostPort[], now: Date): Endpoints {
-  const isMeant = (each: HostPort) => places.some((one) => sameEndpoint(one, each));
+export function withoutFormer({ current, former }: Endpoints, toDrop: readonly HostPort[], now: Date): Endpoints {
+  const isToDrop = (each: HostPort) => toDrop.some((one) => sameEndpoint(one, each));
   const dropped = now.toISOString();
-  return { current, former: former.map((each) => (isMeant(each) ? { ...each, dropped } : each)) };
+  return { current, former: former.map((each) => (isToDrop(each) ? { ...each, dropped } : each)) };
 }
 
 /**
  * Merges the endpoints that the control-plane nodes have. If only one side has removed an endpoint, the later change wins; otherwise
  * the entry of the nodes is used, so that their files do not change.
  */
-export function mergeEndpoints(known: Endpoints, theirs: Endpoints, now: Date): Endpoints {
+export function mergeEndpoints(known: Endpoints, onNodes: Endpoints, now: Date): Endpoints {
   const former = known.former.map((own) => {
-    const other = theirs.former.find((each) => sameEndpoint(each, own));
+    const other = onNodes.former.find((each) => sameEndpoint(each, own));
     if (!other) return own;
     const isAgreed = (own.dropped === undefined) === (other.dropped === undefined);
     return isAgreed || lastChanged(other) > lastChanged(own) ? other : own;
   });
 
-  const both = { current: known.current, former: unique([...former, ...theirs.former], known) };
-  const isKnown = [known.current, ...both.former].some((each) => sameEndpoint(each, theirs.current));
-  return isKnown ? both : withFormer(both, [theirs.current], now);
+  const both = { current: known.current, former: unique([...former, ...onNodes.former], known) };
+  const isKnown = [known.current, ...both.former].some((each) => sameEndpoint(each, onNodes.current));
+  return isKnown ? both : withFormer(both, [onNodes.current], now);
 }
 
 const lastChanged = ({ until, dropped }: FormerEndpoint): string => dropped ?? until;
@@ -95,7 +95,7 @@ export function endpointsText({ current, former }: Endpoints): string {
   return `${JSON.stringify(data, undefined, 2)}\n`;
 }
 
-interface Written {
+interface EndpointsFile {
   readonly current: string;
   readonly former: readonly { readonly endpoint: string; readonly until: string; readonly dropped?: string }[];
 }
@@ -103,17 +103,17 @@ interface Written {
 /** Parses the output of `endpointsText`; undefined if it is invalid. */
 export function parseEndpoints(text: string): Endpoints | undefined {
   try {
-    const { current, former } = JSON.parse(text) as Written;
-    const place = (endpoint: string): HostPort => {
-      const found = parseEndpoint(endpoint, PORT);
+    const { current, former } = JSON.parse(text) as EndpointsFile;
+    const parseOrThrow = (endpoint: string): HostPort => {
+      const found = parseEndpoint(endpoint, DEFAULT_API_PORT);
       if ('error' in found) throw new Error(found.error);
       return found;
     };
 
     return {
-      current: place(current),
+      current: parseOrThrow(current),
       former: former.map(({ endpoint, until, dropped }) => ({
-        ...place(endpoint),
+        ...parseOrThrow(endpoint),
         until: new Date(until).toISOString(),
         ...(dropped !== undefined && { dropped: new Date(dropped).toISOString() }),
       })),

@@ -91,8 +91,8 @@ export function compareGenerations(own: readonly Generation[], other: readonly G
   if (mine?.id === theirs?.id) return { kind: 'same' };
   if (own.some(({ id }) => id === theirs?.id)) return { kind: 'ahead' };
 
-  const shared = other.findIndex(({ id }) => id === mine?.id);
-  return shared < 0 ? { kind: 'unrelated' } : { kind: 'behind', by: other.slice(shared + 1) };
+  const lastSharedIndex = other.findIndex(({ id }) => id === mine?.id);
+  return lastSharedIndex < 0 ? { kind: 'unrelated' } : { kind: 'behind', by: other.slice(lastSharedIndex + 1) };
 }
 
 /**
@@ -134,7 +134,7 @@ export function authoritiesIn(bundle: string, name: string): readonly string[] {
  * @throws PemError if it contains anything else
  */
 export function tokenKeysIn(text: string): readonly string[] {
-  const digests = knownKeys(`keys ${text}`, () => publicKeys(text).map(keyDigest));
+  const digests = cachedDigests(`keys ${text}`, () => publicKeys(text).map(keyDigest));
   return digests.map((digest) => `service-account trusts ${digest}`);
 }
 
@@ -149,11 +149,11 @@ const writersIn = (lists: ProviderLists): readonly string[] =>
   [...lists].map(([resource, [writer]]) => `encryption writes ${resource} ${writer}`);
 
 function keysIn(pem: string): readonly string[] {
-  return knownKeys(`certificates ${pem}`, () => readCertificates(pem).map(({ publicKey }) => keyDigest(publicKey)));
+  return cachedDigests(`certificates ${pem}`, () => readCertificates(pem).map(({ publicKey }) => keyDigest(publicKey)));
 }
 
 /** Caches the digests: every revision on every node has the same keys, and OpenSSL is slow to export them. */
-const knownKeys = newCache<readonly string[]>();
+const cachedDigests = newCache<readonly string[]>();
 
 function keyDigest(key: KeyObject): string {
   return sha256(publicKeyInfoOf(key)).slice(0, 32);

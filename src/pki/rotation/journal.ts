@@ -78,7 +78,7 @@ export function parseJournal(text: string, file: string): Journal {
   const read = parseJson(text);
   if (read === undefined) throw damaged('is not valid JSON');
   if (!isJournal(read)) throw damaged('is not a rotation journal that this version supports');
-  return isOfEarlierRelease(read) ? withOneIssue(read) : read;
+  return isOfEarlierRelease(read) ? mergeSignIntoIssue(read) : read;
 }
 
 /** Earlier versions did not record `settings`. This version records it as soon as a node can have files of the rotation. */
@@ -91,11 +91,11 @@ function isOfEarlierRelease(journal: Journal): boolean {
  * that such a version has not verified are repeated. Between the two phases, all components trust the old and the new CA, so either one can
  * issue all certificates.
  */
-function withOneIssue(journal: Journal): Journal {
+function mergeSignIntoIssue(journal: Journal): Journal {
   const last = currentRecord(journal);
-  const isBetween = last.phase === 'issue';
-  const phase = isBetween && isRollback(journal) ? 'trust' : last.phase;
-  const isRepeated = last.proven === undefined || isBetween;
+  const isBetweenIssueAndSign = last.phase === 'issue';
+  const phase = isBetweenIssueAndSign && isRollback(journal) ? 'trust' : last.phase;
+  const isRepeated = last.proven === undefined || isBetweenIssueAndSign;
   const record = isRepeated ? { phase, begun: last.begun } : last;
 
   const records = [...journal.records.slice(0, -1), record];

@@ -21,7 +21,7 @@ export interface TrustOnNodes {
 export type Rotated = AuthorityName | 'service-account';
 
 /** The old and the new key of a rotated CA or service account key pair. */
-interface Pair {
+interface RotatedKeys {
   readonly name: Rotated;
   /** SHA-256 of the public keys, as in generations. */
   readonly old: string;
@@ -46,7 +46,7 @@ interface Restored {
  * @returns a string with the reason if the journal cannot be restored
  */
 export function restoreJournal(store: PkiStore, own: Trust, onNodes: TrustOnNodes, now: Date): Restored | string {
-  const pairs = [...onNodes.bundles].flatMap(([name, bundle]) => pairOf(store, own, name, bundle) ?? []);
+  const pairs = [...onNodes.bundles].flatMap(([name, bundle]) => rotatedKeysOf(store, own, name, bundle) ?? []);
   const subjects = pairs.map(({ name }) => name);
   if (!subjects.length) return 'the nodes trust no CA or key that this copy does not have';
 
@@ -59,8 +59,8 @@ export function restoreJournal(store: PkiStore, own: Trust, onNodes: TrustOnNode
     return 'the nodes no longer trust the CA or key of this copy, and it lacks the new one';
 
   // this copy has a journal and all new keys, so it only needs to catch up with the nodes
-  const known = readJournal(store);
-  if (known && !files.length) return { journal: { ...enterPhase(known, phase, now), settings: '' }, files };
+  const ownJournal = readJournal(store);
+  if (ownJournal && !files.length) return { journal: { ...enterPhase(ownJournal, phase, now), settings: '' }, files };
 
   // otherwise record the phases that the nodes have reached, and roll back from there
   const past = phasesOf(subjects).filter((each) => each !== 'prepare' && hasReached(phase, each));
@@ -74,24 +74,24 @@ export function restoreJournal(store: PkiStore, own: Trust, onNodes: TrustOnNode
 }
 
 /** Undefined if this CA or key is not being rotated. */
-function pairOf(store: PkiStore, own: Trust, name: Rotated, bundle: string): Pair | undefined {
-  const isKey = name === 'service-account';
-  const path = isKey ? 'sa.key' : `${AUTHORITY_PATHS[name]}.crt`;
+function rotatedKeysOf(store: PkiStore, own: Trust, name: Rotated, bundle: string): RotatedKeys | undefined {
+  const isServiceAccount = name === 'service-account';
+  const path = isServiceAccount ? 'sa.key' : `${AUTHORITY_PATHS[name]}.crt`;
 
   const digestOf = (pem: string) => {
     // the digest is the last word of a line such as `etcd trusts DIGEST`
-    const [line] = isKey ? tokenKeysIn(pem) : authoritiesIn(pem, name);
+    const [line] = isServiceAccount ? tokenKeysIn(pem) : authoritiesIn(pem, name);
     return line?.split(' ').at(-1) ?? '';
   };
 
   const read = (file: string) => {
     const text = store.read(file)?.text;
-    return text !== undefined && isKey ? publicPem(new SecretPem(text)) : text;
+    return text !== undefined && isServiceAccount ? publicPem(new SecretPem(text)) : text;
   };
 
   const old = read(path);
   const prepared = read(`${NEW}/${path}`);
-  const trustedOnNodes = isKey
+  const trustedOnNodes = isServiceAccount
     ? pemBlocks(bundle).map(({ pem }) => pem)
     : readCertificates(bundle).map(({ pem }) => pem);
   const fresh = prepared ?? trustedOnNodes.find((pem) => !own.has(`${name} trusts ${digestOf(pem)}`));
@@ -99,7 +99,7 @@ function pairOf(store: PkiStore, own: Trust, name: Rotated, bundle: string): Pai
 
   const missing =
     prepared === undefined ? { path: `${NEW}/${path.replace(/key$/, 'pub')}`, content: fresh } : undefined;
-  const issuers = isKey
+  const issuers = isServiceAccount
     ? []
     : findIssuers(readCertificates(old + fresh), knownCertificates(store, AUTHORITY_PATHS[name]));
   const removed = issuers.filter(({ pem }) => !trustedOnNodes.includes(pem)).map(({ pem }) => digestOf(pem));
@@ -107,18 +107,18 @@ function pairOf(store: PkiStore, own: Trust, name: Rotated, bundle: string): Pai
 }
 
 /** The keys that the cluster would trust and sign with in this phase, to compare with the last generation on the nodes. */
-function stateIn(phase: Phase, own: Trust, pairs: readonly Pair[]): Trust {
+function stateIn(phase: Phase, own: Trust, pairs: readonly RotatedKeys[]): Trust {
   const unchanged = [...own].filter((line) => !pairs.some((pair) => isChangedByRotation(line, pair)));
   return new Set([...unchanged, ...pairs.flatMap((pair) => linesIn(phase, own, pair))]);
 }
 
-function isChangedByRotation(line: string, { name, old, fresh, issuers }: Pair): boolean {
+function isChangedByRotation(line: string, { name, old, fresh, issuers }: RotatedKeys): boolean {
   if (line.startsWith(`${name} issues `) || line.startsWith(`${name} signs `)) return true;
   return [old, fresh, ...issuers].some((key) => line === `${name} trusts ${key}`);
 }
 
 /** The lines of `Trust` for one CA or key. */
-function linesIn(phase: Phase, own: Trust, { name, old, fresh }: Pair): readonly string[] {
+function linesIn(phase: Phase, own: Trust, { name, old, fresh }: RotatedKeys): readonly string[] {
   const used = hasReached(phase, 'issue') ? fresh : old;
   const isExternal = [...own].some((line) => line.startsWith(`${name} signs `) && line.endsWith(' elsewhere'));
 

@@ -194,7 +194,7 @@ const ALSO_READ = `${KEYS}/also-read`;
 const linesIn = (store: PkiStore, file: string): readonly string[] =>
   store.read(file)?.text.split('\n').filter(Boolean) ?? [];
 
-const writingsAt = (store: PkiStore, file: string): readonly ResourceEncryption[] =>
+const encryptionsListedIn = (store: PkiStore, file: string): readonly ResourceEncryption[] =>
   linesIn(store, file).map((line) => {
     const [provider = '', ...resources] = line.split(' ');
     return { provider, resources };
@@ -202,10 +202,11 @@ const writingsAt = (store: PkiStore, file: string): readonly ResourceEncryption[
 const lineOf = ({ provider, resources }: ResourceEncryption): string => [provider, ...resources].join(' ');
 
 /** Stored resources may need these, although they are no longer used for writing. */
-export const decryptOnlyEncryptions = (store: PkiStore): readonly ResourceEncryption[] => writingsAt(store, ALSO_READ);
+export const decryptOnlyEncryptions = (store: PkiStore): readonly ResourceEncryption[] =>
+  encryptionsListedIn(store, ALSO_READ);
 
 /** These are no longer used for writing. */
-export const retiredIn = (store: PkiStore): readonly ResourceEncryption[] => writingsAt(store, RETIRED);
+export const retiredIn = (store: PkiStore): readonly ResourceEncryption[] => encryptionsListedIn(store, RETIRED);
 
 const writeLines = (store: PkiStore, file: string, lines: Iterable<string>): Promise<void> =>
   store.write([{ path: file, content: [...lines].map((line) => `${line}\n`).join('') }]);
@@ -273,11 +274,11 @@ export async function takeUp(store: PkiStore, { provider }: ResourceEncryption):
 }
 
 /** When a rotation is rolled back, the old encryption is used again, so it is no longer retired. */
-export async function rollBackEncryption(store: PkiStore, back: Journal): Promise<void> {
-  const { kept } = sidesOf(back);
+export async function rollBackEncryption(store: PkiStore, rollback: Journal): Promise<void> {
+  const { kept } = sidesOf(rollback);
   if (kept) await takeUp(store, kept);
   // nothing was written with the new encryption yet, or everything was rewritten since then
-  if (currentRecord(back).phase === 'prepare' && !isNotDeployed(back)) await retire(store, back);
+  if (currentRecord(rollback).phase === 'prepare' && !isNotDeployed(rollback)) await retire(store, rollback);
 }
 
 /** Ends a rotation: records the key of the remaining encryption as current. The other key is kept: an etcd snapshot may need it. */

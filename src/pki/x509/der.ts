@@ -78,15 +78,15 @@ const LONG_FORM = 0x80;
 
 /** The offsets at which the content of an element begins and ends. */
 function header(der: Buffer, at: number): { readonly content: number; readonly end: number } {
-  const first = der[at + 1];
+  const firstLengthByte = der[at + 1];
   // the long form without other bytes is the indefinite length of BER, which DER does not allow
-  if (first === undefined || first === LONG_FORM) throw truncated();
+  if (firstLengthByte === undefined || firstLengthByte === LONG_FORM) throw truncated();
 
-  const lengthBytes = first < LONG_FORM ? 0 : first - LONG_FORM;
+  const lengthBytes = firstLengthByte < LONG_FORM ? 0 : firstLengthByte - LONG_FORM;
   const content = at + 2 + lengthBytes;
   if (lengthBytes > 4 || content > der.length) throw truncated();
 
-  const length = lengthBytes === 0 ? first : der.readUIntBE(at + 2, lengthBytes);
+  const length = lengthBytes === 0 ? firstLengthByte : der.readUIntBE(at + 2, lengthBytes);
   const end = content + length;
   if (end > der.length) throw truncated();
   return { content, end };

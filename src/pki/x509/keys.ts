@@ -57,8 +57,8 @@ export const publicKeyOf = (key: SecretPem): KeyObject => createPublicKey(privat
  */
 export function ownPublicKeyInfo(key: SecretPem): Buffer {
   // a P-256 key file contains its public key: copying it behind the fixed DER prefix is faster than parsing the key
-  const point = p256Point(privateBlock(key));
-  return point ? Buffer.from(`${P256_INFO}${point}`, 'hex') : publicKeyInfoOf(publicKeyOf(key));
+  const point = embeddedP256PublicKey(privateBlock(key));
+  return point ? Buffer.from(`${P256_KEY_INFO_PREFIX}${point}`, 'hex') : publicKeyInfoOf(publicKeyOf(key));
 }
 
 /**
@@ -125,7 +125,7 @@ export function signatureDigest(key: KeyObject): 'sha256' | 'sha384' | 'sha512' 
  */
 export function matchesCertificate({ publicKey, publicKeyInfo }: Certificate, key: SecretPem): boolean {
   // a P-256 key file contains its public key: comparing these bytes is faster than parsing the key
-  const point = p256Point(privateBlock(key));
+  const point = embeddedP256PublicKey(privateBlock(key));
   if (point && publicKeyInfo.toString('hex').endsWith(point)) return true;
   return samePublicKey(publicKey, publicKeyOf(key));
 }
@@ -136,9 +136,9 @@ export function matchesCertificate({ publicKey, publicKeyInfo }: Certificate, ke
  */
 const P256_KEY = /^30770201010420.{64}a00a06082a8648ce3d030107a144034200(04.{128})$/;
 /** The start of the SubjectPublicKeyInfo of such a key; the public key follows. */
-const P256_INFO = '3059301306072a8648ce3d020106082a8648ce3d030107034200';
+const P256_KEY_INFO_PREFIX = '3059301306072a8648ce3d020106082a8648ce3d030107034200';
 
-const p256Point = ({ label, der }: PemBlock): string | undefined =>
+const embeddedP256PublicKey = ({ label, der }: PemBlock): string | undefined =>
   label === 'EC PRIVATE KEY' ? P256_KEY.exec(der.toString('hex'))?.[1] : undefined;
 
 /**

@@ -25,9 +25,9 @@ type Names = Pick<LeafEntry, 'dnsNames' | 'addresses'> & { readonly path?: strin
  */
 export function findExcludedName(authority: Certificate, leaves: readonly Names[]): string | undefined {
   const trees = subtreesOf(authority);
-  const isUnknown = trees.some(({ names }) => names.some(([tag = 0]) => ![EMAIL, DNS, URI, IP].includes(tag)));
+  const hasUnknownNameType = trees.some(({ names }) => names.some(([tag = 0]) => ![EMAIL, DNS, URI, IP].includes(tag)));
   // Go rejects other types of names only in a critical extension (crypto/x509, parseNameConstraintsExtension)
-  if (isUnknown && authority.criticalExtensions.includes(NAME_CONSTRAINTS))
+  if (hasUnknownNameType && authority.criticalExtensions.includes(NAME_CONSTRAINTS))
     return 'has name constraints for subjects or other types of names, which Kubernetes does not support';
   return findExcludedHost(authority, leaves);
 }
@@ -59,10 +59,10 @@ export function findExcludedHost(authority: Certificate, leaves: readonly Names[
   if (!trees.length) return undefined;
 
   for (const { path, dnsNames, addresses } of leaves) {
-    const use = path === undefined ? 'has' : `${path}.crt needs`;
+    const verbPhrase = path === undefined ? 'has' : `${path}.crt needs`;
     for (const name of [...dnsNames, ...addresses]) {
       const violated = findViolated(trees, name, addresses.includes(name) ? IP : DNS);
-      if (violated) return `has a name constraint that ${violated}, but the certificate ${use} the name ${name}`;
+      if (violated) return `has a name constraint that ${violated}, but the certificate ${verbPhrase} the name ${name}`;
     }
   }
   return undefined;

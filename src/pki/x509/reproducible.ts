@@ -23,10 +23,10 @@ export async function issueReproducibly(entry: LeafEntry, signer: Signer, option
   const { now, validity, algorithm } = options;
 
   const { d: encodedSecret = '', crv: curveName } = signer.key.export({ format: 'jwk' });
-  const secret = Buffer.from(encodedSecret, 'base64url');
-  const subject = JSON.stringify([entry, algorithm, now, validity]);
+  const caSecret = Buffer.from(encodedSecret, 'base64url');
+  const salt = JSON.stringify([entry, algorithm, now, validity]);
   const derive: Derive = (label, length) =>
-    Buffer.from(hkdfSync('sha256', secret, subject, `bootstrap ${label}`, length));
+    Buffer.from(hkdfSync('sha256', caSecret, salt, `bootstrap ${label}`, length));
 
   const key = options.key ?? derivedKey(library, algorithm, derive);
   // the end of the public key is part of the label, so that certificates for different keys get different serial numbers
@@ -35,7 +35,7 @@ export async function issueReproducibly(entry: LeafEntry, signer: Signer, option
   // ECDSA signatures of node:crypto are random, so the library signs instead (RFC 6979). RSA keys have no curve, and their signatures are
   // always reproducible
   const sign = curveName
-    ? (content: Buffer) => Buffer.from(curveOf(library, curveName).sign(content, secret, { format: 'der' }))
+    ? (content: Buffer) => Buffer.from(curveOf(library, curveName).sign(content, caSecret, { format: 'der' }))
     : undefined;
   return { key, certificate: await issueLeaf(entry, key, signer, { now, validity, serial, sign }) };
 }

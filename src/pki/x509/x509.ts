@@ -79,7 +79,15 @@ export async function issueAuthority(entry: AuthorityEntry, key: SecretPem, issu
     { id: OID.subjectKeyIdentifier, value: keyIdentifier(forge, publicKey) },
     subjectAltName([entry.subject.commonName], []),
   ];
-  return signed(forge, { issuer: subject, subject, publicKey, extensions, signer, issuing, notAfter: LAST_MOMENT });
+  return signCertificate(forge, {
+    issuer: subject,
+    subject,
+    publicKey,
+    extensions,
+    signer,
+    issuing,
+    notAfter: LAST_MOMENT,
+  });
 }
 
 /**
@@ -96,7 +104,7 @@ export async function issueLeaf(entry: LeafContents, key: SecretPem, signer: Sig
   if (issuerKeyId)
     extensions.push({ name: 'authorityKeyIdentifier', keyIdentifier: derContent(issuerKeyId).toString('latin1') });
 
-  return signed(forge, {
+  return signCertificate(forge, {
     issuer: sameBytes(forge, certificate.subject),
     subject: distinguishedName(forge, entry.subject),
     publicKey: ownPublicKeyInfo(key),
@@ -167,7 +175,7 @@ interface Contents {
   readonly notAfter: number;
 }
 
-function signed(forge: Forge, contents: Contents): Pem {
+function signCertificate(forge: Forge, contents: Contents): Pem {
   const { asn1 } = forge;
   const { now, validity, serial } = contents.issuing;
 
@@ -175,7 +183,7 @@ function signed(forge: Forge, contents: Contents): Pem {
   const version3 = primitive(forge, asn1.Type.INTEGER, '\x02');
   const tbs = sequence(forge, [
     asn1.create(asn1.Class.CONTEXT_SPECIFIC, 0, true, [version3]),
-    primitive(forge, asn1.Type.INTEGER, positive(serial)),
+    primitive(forge, asn1.Type.INTEGER, positiveSerial(serial)),
     signatureAlgorithm(forge, contents.signer),
     contents.issuer,
     sequence(forge, [
@@ -218,7 +226,7 @@ function signingDigest(signer: KeyObject): keyof typeof ECDSA_WITH {
 }
 
 /** Go rejects negative serial numbers, OpenSSL warns about zero: sets the two highest bits to 01. */
-function positive(serial: Buffer): string {
+function positiveSerial(serial: Buffer): string {
   if (serial.length !== 16) throw new BootstrapError('internal', 'a serial number needs 16 random bytes');
   const bytes = Buffer.from(serial);
   bytes[0] = ((serial[0] ?? 0) & 0x7f) | 0x40;

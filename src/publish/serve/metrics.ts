@@ -6,7 +6,7 @@ export interface ServeMetrics {
   countRejected(): void;
   count(served: Served): void;
   /** In the format of Prometheus. */
-  text(reading: DirectoryWatcher, connections: number): string;
+  text(watcher: DirectoryWatcher, connections: number): string;
 }
 
 /** Statistics since the server was started. Only nodes that have sent a valid token are counted separately. */
@@ -15,11 +15,11 @@ export function serveMetrics(started: Date): ServeMetrics {
   const answers = new Map<string, number>();
   /** Node → the time of its last poll, in milliseconds since 1970, and the digest of the last pod list that it got. */
   const polls = new Map<string, { readonly at: number; readonly revision: string | undefined }>();
-  let refused = 0;
+  let failedHandshakes = 0;
 
   return {
     countRejected: () => {
-      refused += 1;
+      failedHandshakes += 1;
     },
 
     count({ at, method, answer: { status, node, revision } }) {
@@ -30,31 +30,31 @@ export function serveMetrics(started: Date): ServeMetrics {
       polls.set(node, { at, revision: revision ?? polls.get(node)?.revision });
     },
 
-    text(reading, connections) {
-      const state = reading.state();
-      const last = reading.last();
-      const { taken, takenAt, failed } = reading.counts();
+    text(watcher, connections) {
+      const state = watcher.state();
+      const snapshot = watcher.last();
+      const { taken, takenAt, failed } = watcher.counts();
 
       // do not report removed nodes
-      const known = [...polls].filter(([node]) => last?.nodes.has(node));
-      const polled = known.map(([node, { at }]) => ({ labels: { node }, value: wholeSeconds(at) }));
-      const delivered = known.flatMap(([node, { revision }]) => revisionSample(node, revision));
+      const currentPolls = [...polls].filter(([node]) => snapshot?.nodes.has(node));
+      const polled = currentPolls.map(([node, { at }]) => ({ labels: { node }, value: wholeSeconds(at) }));
+      const delivered = currentPolls.flatMap(([node, { revision }]) => revisionSample(node, revision));
       const byAnswer: Sample[] = [];
       for (const [key, value] of answers) {
         const [node = '', status = ''] = key.split(' ');
-        if (node === '' || last?.nodes.has(node)) byAnswer.push({ labels: { node, status }, value });
+        if (node === '' || snapshot?.nodes.has(node)) byAnswer.push({ labels: { node, status }, value });
       }
 
-      const desired = last && [...last.nodes].flatMap(([node, { list }]) => revisionSample(node, list?.sha256));
-      const expires = last && wholeSeconds(Date.parse(last.notAfter));
-      const readAt = last && wholeSeconds(takenAt);
+      const desired = snapshot && [...snapshot.nodes].flatMap(([node, { list }]) => revisionSample(node, list?.sha256));
+      const expires = snapshot && wholeSeconds(Date.parse(snapshot.notAfter));
+      const readAt = snapshot && wholeSeconds(takenAt);
       const inDoubt = state.kind === 'doubt' ? 1 : 0;
 
       const metrics: readonly Metric[] = [
         ['start_time_seconds', 'When the server started, in seconds since 1970.', wholeSeconds(started.getTime())],
         ['in_doubt', 'Whether the server returns 503, because the files are inconsistent.', inDoubt],
         ['connections', 'Open TLS connections.', connections],
-        ['failed_handshakes_total', 'Failed TLS handshakes, for example of clients without the CA.', refused],
+        ['failed_handshakes_total', 'Failed TLS handshakes, for example of clients without the CA.', failedHandshakes],
         ['snapshots_total', 'How often changed files were read.', taken],
         ['failed_reads_total', 'How often the files were inconsistent.', failed],
         ['snapshot_taken_seconds', 'When the served files were read, in seconds since 1970.', readAt],

@@ -84,8 +84,8 @@ export async function startServer(options: ServerOptions): Promise<PodServer> {
   server.setTimeout(STALLED_MS);
 
   // too many connections must not use up the file descriptors that are needed to read the directory
-  const files = openFilesLimit();
-  if (files !== undefined) server.maxConnections = Math.max(1, files - OTHER_FILES);
+  const maxOpenFiles = openFilesLimit();
+  if (maxOpenFiles !== undefined) server.maxConnections = Math.max(1, maxOpenFiles - OTHER_FILES);
 
   server.on('secureConnection', (socket) => {
     connections += 1;
@@ -130,7 +130,7 @@ function respond(
   { state, onServed }: ServerOptions,
   request: IncomingMessage,
   response: ServerResponse,
-  isLast: boolean,
+  isClosing: boolean,
 ): void {
   const began = performance.now();
   const { method = '', url = '', headers } = request;
@@ -143,7 +143,7 @@ function respond(
   response.writeHead(result.status, {
     ...result.headers,
     'content-length': result.body.length,
-    ...((hasBody || isLast || isStranger) && { connection: 'close' }),
+    ...((hasBody || isClosing || isStranger) && { connection: 'close' }),
   });
   response.end(method === 'HEAD' ? undefined : result.body);
 
@@ -213,19 +213,19 @@ export function answer(
   state: ServeState,
   { method, url, authorization }: Pick<Served, 'method' | 'url'> & { readonly authorization: string | undefined },
 ): Answer {
-  if (url === '/healthz') return state.kind === 'whole' ? text(200, 'ok') : text(503, state.why);
+  if (url === '/healthz') return state.kind === 'whole' ? textAnswer(200, 'ok') : textAnswer(503, state.why);
 
   const [, name] = PODS.exec(url) ?? [];
-  if (name === undefined) return text(404, 'not found');
+  if (name === undefined) return textAnswer(404, 'not found');
   if (method !== 'GET' && method !== 'HEAD')
-    return { ...text(405, 'GET only'), headers: { ...PLAIN, allow: 'GET, HEAD' } };
-  if (state.kind === 'doubt') return text(503, 'the published files are inconsistent');
+    return { ...textAnswer(405, 'GET only'), headers: { ...PLAIN, allow: 'GET, HEAD' } };
+  if (state.kind === 'doubt') return textAnswer(503, 'the published files are inconsistent');
 
   const node = state.snapshot.nodes.get(name);
   // an unknown node and a wrong token must give the same response after the same time
-  const isRight = isToken(authorization, node ?? UNKNOWN_NODE) && node !== undefined;
-  if (!isRight) return { ...text(401, 'unauthorized'), headers: { ...PLAIN, 'www-authenticate': 'Bearer' } };
-  if (!node.list) return { ...text(404, 'no pods for this node'), node: name };
+  const isAuthorized = isToken(authorization, node ?? UNKNOWN_NODE) && node !== undefined;
+  if (!isAuthorized) return { ...textAnswer(401, 'unauthorized'), headers: { ...PLAIN, 'www-authenticate': 'Bearer' } };
+  if (!node.list) return { ...textAnswer(404, 'no pods for this node'), node: name };
 
   const { body, sha256 } = node.list;
   return {
@@ -238,12 +238,12 @@ export function answer(
 }
 
 function isToken(authorization: string | undefined, { token }: SnapshotNode): boolean {
-  const shown = /^Bearer (\S{1,512})$/.exec(authorization ?? '')?.[1] ?? '';
-  return timingSafeEqual(createHash('sha256').update(shown).digest(), token);
+  const presented = /^Bearer (\S{1,512})$/.exec(authorization ?? '')?.[1] ?? '';
+  return timingSafeEqual(createHash('sha256').update(presented).digest(), token);
 }
 
 const PLAIN = { 'content-type': 'text/plain; charset=utf-8', 'cache-control': 'no-store' } as const;
 
-function text(status: number, words: string): Answer {
+function textAnswer(status: number, words: string): Answer {
   return { status, body: Buffer.from(`${words}\n`), headers: PLAIN };
 }

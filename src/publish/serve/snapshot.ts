@@ -36,7 +36,7 @@ export function loadSnapshot(dir: string, last?: Snapshot): Snapshot {
   const revision = sha256(text);
   if (last?.revision === revision) return last;
 
-  const index = attempt(INDEX, () => parseIndex(text.toString()));
+  const index = withFileInError(INDEX, () => parseIndex(text.toString()));
   const { tls, notAfter } = tlsOf(dir, index);
 
   const nodes = new Map<string, SnapshotNode>();
@@ -63,8 +63,8 @@ function tlsOf(dir: string, { tls }: ServedIndex): Pick<Snapshot, 'tls' | 'notAf
   const key = stored ? Buffer.from(stored.text) : read(dir, KEY);
   if (sha256(key) !== tls.key) throw new Error(`${KEY} does not match ${INDEX}`);
 
-  const leaf = attempt(CERTIFICATE, () => new X509Certificate(cert));
-  const isPair = attempt(KEY, () => leaf.checkPrivateKey(createPrivateKey(key)));
+  const leaf = withFileInError(CERTIFICATE, () => new X509Certificate(cert));
+  const isPair = withFileInError(KEY, () => leaf.checkPrivateKey(createPrivateKey(key)));
   if (!isPair) throw new Error(`${KEY} does not belong to ${CERTIFICATE}`);
   return { tls: { cert, key }, notAfter: new Date(leaf.validTo).toISOString() };
 }
@@ -75,7 +75,7 @@ function listOf(dir: string, node: string, digest: string, last: Snapshot | unde
 
   const file = listFile(node);
   const body = readVerified(dir, file, digest);
-  attempt(file, () => checkList(body));
+  withFileInError(file, () => checkList(body));
   return { body, sha256: digest };
 }
 
@@ -108,7 +108,7 @@ function read(dir: string, file: string): Buffer {
 }
 
 /** Adds the name of the file to an error of `work`. */
-function attempt<T>(file: string, work: () => T): T {
+function withFileInError<T>(file: string, work: () => T): T {
   try {
     return work();
   } catch (error) {
@@ -152,7 +152,7 @@ export function watchServeDirectory(dir: string, onChange: (state: ServeState) =
   let failed = 0;
   let timer: NodeJS.Timeout | undefined;
 
-  const become = (next: ServeState) => {
+  const setState = (next: ServeState) => {
     const isSame = isSameState(state, next);
     state = next;
     if (!isSame) onChange(next);
@@ -167,12 +167,12 @@ export function watchServeDirectory(dir: string, onChange: (state: ServeState) =
       }
       last = snapshot;
       doubtSince = undefined;
-      become({ kind: 'whole', snapshot });
+      setState({ kind: 'whole', snapshot });
     } catch (error) {
       failed += 1;
       doubtSince ??= performance.now();
       const why = errorText(error);
-      if (!last || performance.now() - doubtSince >= GRACE_MS) become({ kind: 'doubt', why });
+      if (!last || performance.now() - doubtSince >= GRACE_MS) setState({ kind: 'doubt', why });
     }
   };
 

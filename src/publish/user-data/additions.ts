@@ -177,15 +177,15 @@ export function additionalFiles(
  */
 function etcdDataUnit(directory: string): string {
   // quotes the path, and doubles `$` and `%` (systemd.service(5), "Command lines")
-  const word = JSON.stringify(directory).replace(/[$%]/g, '$&$&');
+  const quotedDirectory = JSON.stringify(directory).replace(/[$%]/g, '$&$&');
   const dataDir = directory.replace(/\/member(?:\/wal)?$/, '');
   return `[Unit]
 After=bootstrap-recover.service ${mountUnits(dataDir).join(' ')}
 Before=kubelet.service
 [Service]
 RemainAfterExit=yes
-ExecStartPre=-/bin/sh ${ETCD_DATA_SCRIPT} check ${word}
-ExecStart=-/bin/sh ${ETCD_DATA_SCRIPT} watch ${word}
+ExecStartPre=-/bin/sh ${ETCD_DATA_SCRIPT} check ${quotedDirectory}
+ExecStart=-/bin/sh ${ETCD_DATA_SCRIPT} watch ${quotedDirectory}
 `;
 }
 
@@ -245,7 +245,7 @@ function packageWarnings(cluster: Cluster, format: Format): readonly Diagnostic[
   const warnings: Diagnostic[] = [];
   if (packages.kubelet.kind === 'file' || packages.containerd.kind === 'file')
     warnings.push(notInstalled('packages from files on this machine', 'use a URL as their source'));
-  return [...warnings, ...oldContainerd(cluster, packages)];
+  return [...warnings, ...oldContainerdWarnings(cluster, packages)];
 }
 
 function notInstalled(what: string, instead: string): Diagnostic {
@@ -257,7 +257,7 @@ function notInstalled(what: string, instead: string): Diagnostic {
 const DEBIAN_CONTAINERD = '1.7.24';
 
 /** Warns now about an unsupported containerd version, because the user would not see a warning at the first boot. */
-function oldContainerd(
+function oldContainerdWarnings(
   { version }: Cluster,
   { containerd, containerdVersion }: PackageSettings,
 ): readonly Diagnostic[] {

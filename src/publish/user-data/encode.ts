@@ -31,8 +31,8 @@ export function encode(document: Buffer, provider: CloudProvider, compress: Comp
   }
   if (compress === 'gzip') return encodeAs(document, form, provider, format);
 
-  const isWanted = format === 'tar' || provider.auto === 'smaller' || !fits(plain, provider);
-  if (!isWanted) return plain;
+  const triesCompression = format === 'tar' || provider.auto === 'smaller' || !fits(plain, provider);
+  if (!triesCompression) return plain;
 
   const compressed = encodeAs(document, form, provider, format);
   return compressed.counted < plain.counted ? compressed : plain;
@@ -61,12 +61,12 @@ function encodeAs(document: Buffer, form: Form, provider: CloudProvider, format:
   const content = inForm(document, form);
   // most providers count bytes, and there are never fewer bytes than characters
   const counted = provider.counts === 'base64' ? 4 * Math.ceil(content.length / 3) : content.length;
-  return { content, counted, form, extension: `${nameOf(document, format)}${EXTENSIONS[form]}` };
+  return { content, counted, form, extension: `${baseExtensionOf(document, format)}${EXTENSIONS[form]}` };
 }
 
 const EXTENSIONS: Readonly<Record<Form, string>> = { plain: '', gzip: '.gz', 'gzip+base64': '.gz.b64' };
 
-function nameOf(document: Buffer, format: Format): string {
+function baseExtensionOf(document: Buffer, format: Format): string {
   if (format === 'ignition') return 'ign';
   if (format === 'tar') return 'tar';
   const header = '#cloud-config';

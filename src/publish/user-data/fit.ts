@@ -68,19 +68,19 @@ async function fitAdditions(
   const complete = await variantOf(input, [...nodes, ...peers], ADDITIONS, 'packed');
   if (allFit(input, complete.made)) return complete;
 
-  const all = [...nodes];
+  const considered = [...nodes];
   for (const peer of peers) {
     // a peer that is too large even without additions is ignored, so that it does not cost the other nodes theirs
-    if (allFit(input, [await buildUserData(input, peer, [], 'packed')])) all.push(peer);
+    if (allFit(input, [await buildUserData(input, peer, [], 'packed')])) considered.push(peer);
   }
 
-  let best = await variantOf(input, all, [], 'packed');
+  let best = await variantOf(input, considered, [], 'packed');
   if (!allFit(input, best.made)) return best;
 
   for (const addition of ADDITIONS) {
     const required = REQUIRES[addition];
     if (required && !best.additions.includes(required)) continue;
-    const next = await variantOf(input, all, [...best.additions, addition], 'packed');
+    const next = await variantOf(input, considered, [...best.additions, addition], 'packed');
     if (allFit(input, next.made)) best = next;
   }
   return best;
@@ -116,8 +116,8 @@ async function forUnknownProvider(input: UserDataInput, packed: Variant): Promis
   const isNearLimit = ({ document }: UserData) => {
     // skips the slow compression if the document is clearly small enough, or clearly too large
     if (document.counted < limit || document.counted > 4 * limit) return false;
-    const room = limit - compressFully(document.content).length;
-    return room > -MAX_EXCESS && room < GZIP_LOSS;
+    const spareBytes = limit - compressFully(document.content).length;
+    return spareBytes > -MAX_EXCESS && spareBytes < GZIP_LOSS;
   };
 
   if (input.settings.compress !== 'auto' || !packed.made.some(isNearLimit)) return packed.made;

@@ -74,8 +74,12 @@ const HOSTNAME = '/etc/hostname';
  * only files that may be installed before the secrets. With SELinux, Ignition labels all files according to the machine's policy
  * (internal/exec/util/selinux.go).
  */
-function nodeFileContents(machine: UserDataMachine, isWhole: boolean, scripts: InstallScripts): IgnitionContents {
-  const { files, directories } = isWhole ? machine.fileSet : withoutSecretFiles(machine.fileSet);
+function nodeFileContents(
+  machine: UserDataMachine,
+  includesSecrets: boolean,
+  scripts: InstallScripts,
+): IgnitionContents {
+  const { files, directories } = includesSecrets ? machine.fileSet : withoutSecretFiles(machine.fileSet);
   const hasHostnameFile = files.some(({ path }) => path === HOSTNAME);
   const fileEntries = hasHostnameFile ? [] : [...hostnameEntries(machine.hostname)];
   const directoryEntries = directories.map(directoryEntry);
@@ -83,14 +87,14 @@ function nodeFileContents(machine: UserDataMachine, isWhole: boolean, scripts: I
   // each file is followed by its copy for the revision, because gzip only finds repetitions within 32 KiB
   for (const file of inPlacingOrder(files)) {
     if (!isKubeletUnit(file)) fileEntries.push(fileEntry(file, file.owner));
-    if (isWhole) fileEntries.push(fileEntry(copyOf(file)));
+    if (includesSecrets) fileEntries.push(fileEntry(copyOf(file)));
   }
 
   // `scripts.machine` defines `prepare_machine`; after a successful call, the script deletes its directory
   const prepare = `${scripts.machine}prepare_machine ${machine.prepare} && rm -r "$root"${FIRST_BOOT_DIR}\n`;
   fileEntries.push(fileEntry({ path: PREPARE_SCRIPT, content: Buffer.from(prepare), mode: 0o600 }));
 
-  if (isWhole) {
+  if (includesSecrets) {
     directoryEntries.push(...revisionDirectories(machine).map(directoryEntry));
     fileEntries.push(...revisionRecords(machine).map((file) => fileEntry(file)));
   }
@@ -98,7 +102,7 @@ function nodeFileContents(machine: UserDataMachine, isWhole: boolean, scripts: I
   return {
     storage: { directories: directoryEntries, files: fileEntries },
     systemd: {
-      units: [kubeletEntry(files, isWhole), { name: PREPARE_SERVICE, enabled: true, contents: PREPARE_UNIT }],
+      units: [kubeletEntry(files, includesSecrets), { name: PREPARE_SERVICE, enabled: true, contents: PREPARE_UNIT }],
     },
   };
 }

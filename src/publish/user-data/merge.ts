@@ -162,9 +162,13 @@ function fixedNames(config: MapTree): readonly Diagnostic[] {
 
 /** Settings that conflict with the cluster. */
 function* conflicts(hostname: string | undefined, config: MapTree, paths: ReadonlySet<string>): Generator<Diagnostic> {
-  const theirs = at(config, ['hostname']);
-  if (theirs && hostname !== undefined && asText(theirs) !== hostname)
-    yield errorAt(theirs, `is ${show(theirs)}, but this machine needs ${JSON.stringify(hostname)}`, 'remove it');
+  const usersHostname = at(config, ['hostname']);
+  if (usersHostname && hostname !== undefined && asText(usersHostname) !== hostname)
+    yield errorAt(
+      usersHostname,
+      `is ${show(usersHostname)}, but this machine needs ${JSON.stringify(hostname)}`,
+      'remove it',
+    );
 
   for (const file of asList(at(config, ['write_files']))) {
     const path = pathOf(file) ?? '';

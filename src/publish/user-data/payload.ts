@@ -128,7 +128,7 @@ function pemOf({ label, bytes }: Segment): string {
 }
 
 /** The first revision on a machine (templates/node/node.sh). */
-const FIRST = `${NODE_STATE}/revisions/1`;
+const FIRST_REVISION = `${NODE_STATE}/revisions/1`;
 
 /** A file in a machine's state directory; all belong to root. */
 export interface RecordFile {
@@ -146,7 +146,7 @@ export function revisionRecordFiles(machine: UserDataMachine): readonly RecordFi
 }
 
 export function copyOf({ path, content }: NodeFile): RecordFile {
-  return { path: `${FIRST}/files${path}`, content, mode: 0o600 };
+  return { path: `${FIRST_REVISION}/files${path}`, content, mode: 0o600 };
 }
 
 /** All of `revisionRecordFiles` except for the copies. */
@@ -154,8 +154,8 @@ export function revisionRecords({ fileSet, digest, additional = [] }: UserDataMa
   const record = (path: string, text: string): RecordFile => ({ path, content: Buffer.from(text), mode: 0o600 });
   return [
     ...additional,
-    record(`${FIRST}/index`, revisionIndex(fileSet)),
-    record(`${FIRST}/meta`, `${digest}\t-\t${BY}\n`),
+    record(`${FIRST_REVISION}/index`, revisionIndex(fileSet)),
+    record(`${FIRST_REVISION}/meta`, `${digest}\t-\t${BY}\n`),
     record(`${NODE_STATE}/last-known-good`, '1\n'),
     record(`${NODE_STATE}/current`, '1\n'),
   ];
@@ -185,13 +185,13 @@ export async function tarOf(machine: UserDataMachine, secrets: Secrets): Promise
     });
   }
 
-  const isWhole = secrets.kind === 'inline';
-  const { directories, files } = isWhole ? machine.fileSet : withoutSecretFiles(machine.fileSet);
+  const includesSecrets = secrets.kind === 'inline';
+  const { directories, files } = includesSecrets ? machine.fileSet : withoutSecretFiles(machine.fileSet);
   const entries = [
     ...directories.map(directoryEntry),
     ...inPlacingOrder(files).map((file) => fileEntry(file, file.owner)),
   ];
-  if (isWhole) {
+  if (includesSecrets) {
     entries.push(...revisionDirectories(machine).map(directoryEntry));
     entries.push(...revisionRecordFiles(machine).map((file) => fileEntry(file)));
   }
@@ -199,15 +199,15 @@ export async function tarOf(machine: UserDataMachine, secrets: Secrets): Promise
 }
 
 function directoryEntry({ path, mode, owner }: NodeDirectory): TarEntry {
-  return { header: { type: 'directory', size: 0, ...common(`${path}/`, mode, owner) } };
+  return { header: { type: 'directory', size: 0, ...headerFields(`${path}/`, mode, owner) } };
 }
 
 function fileEntry({ path, content, mode }: RecordFile, owner = ROOT): TarEntry {
-  return { header: { type: 'file', size: content.length, ...common(path, mode, owner) }, body: content };
+  return { header: { type: 'file', size: content.length, ...headerFields(path, mode, owner) }, body: content };
 }
 
 /** Owners are names or numbers; if a name does not exist on the machine, the file belongs to root. */
-function common(path: string, mode: number, owner: string) {
+function headerFields(path: string, mode: number, owner: string) {
   const [uname = '', gname = ''] = owner.split(':');
   const name = path.slice(1);
   if (isNumber(uname)) return { name, mode, uid: Number(uname), gid: Number(gname) };

@@ -61,8 +61,8 @@ export interface CloudProvider {
 /** Applies to every machine that cloud-init has set up (cloudinit/helpers.py: user-data.txt; cloudinit/sources: obj.pkl). */
 export const KEPT_ON_THE_MACHINE = 'cloud-init keeps a copy on the disk.';
 
-const ADDRESS = '169.254.169.254';
-const METADATA = `Every process on the machine that can connect to ${ADDRESS} can read it`;
+const METADATA_IP = '169.254.169.254';
+const READABLE_BY_PROCESSES = `Every process on the machine that can connect to ${METADATA_IP} can read it`;
 
 /** The `virtualIp` of providers whose networks deliver packets by their own tables, and ignore ARP announcements. */
 const NO_ARP = 'does not support';
@@ -81,10 +81,10 @@ export const PROVIDERS: Readonly<Record<ProviderName, CloudProvider>> = {
     auto: 'smaller',
     // with file:// it would be read as text: aws/aws-cli#814, boto/botocore#416
     handOver: ({ file }) => `aws ec2 run-instances … --user-data ${posixQuoted(`fileb://${file}`)}`,
-    readBy: `Processes on the machine can read it at ${ADDRESS}, and so can users with ec2:DescribeInstanceAttribute or access to the launch template.`,
+    readBy: `Processes on the machine can read it at ${METADATA_IP}, and so can users with ec2:DescribeInstanceAttribute or access to the launch template.`,
     narrow:
       'Restrict these permissions, and require IMDSv2 with a hop limit of 1 (`--metadata-options HttpTokens=required,HttpPutResponseHopLimit=1`).',
-    metadata: [ADDRESS, 'fd00:ec2::254'],
+    metadata: [METADATA_IP, 'fd00:ec2::254'],
     virtualIp: NO_ARP,
   },
   azure: {
@@ -117,9 +117,9 @@ export const PROVIDERS: Readonly<Record<ProviderName, CloudProvider>> = {
     handOver: ({ file, form }) =>
       `gcloud compute instances create … --metadata-from-file=user-data=${posixQuoted(file)}` +
       (form === 'plain' ? '' : ' --metadata=user-data-encoding=base64'),
-    readBy: `${METADATA} if it sends \`Metadata-Flavor: Google\`, and so can all users of the project with the permission compute.instances.get.`,
+    readBy: `${READABLE_BY_PROCESSES} if it sends \`Metadata-Flavor: Google\`, and so can all users of the project with the permission compute.instances.get.`,
     narrow: `Remove it when the machine is running: \`gcloud compute instances remove-metadata … --keys=user-data\`.`,
-    metadata: [ADDRESS, 'fd20:ce::254'],
+    metadata: [METADATA_IP, 'fd20:ce::254'],
     // kubernetes/kops#17737
     unfitImages: {
       distribution: 'debian',
@@ -138,9 +138,9 @@ export const PROVIDERS: Readonly<Record<ProviderName, CloudProvider>> = {
     auto: 'needed',
     // read as bytes and encoded: openstackclient/compute/v2/server.py
     handOver: ({ file }) => `openstack server create … --user-data ${posixQuoted(file)}`,
-    readBy: `${METADATA} (only root if there is only a config drive), and so can the administrators of the cloud.`,
+    readBy: `${READABLE_BY_PROCESSES} (only root if there is only a config drive), and so can the administrators of the cloud.`,
     narrow: 'Use a config drive (`--config-drive true`) in a network without a metadata service.',
-    metadata: [ADDRESS],
+    metadata: [METADATA_IP],
     virtualIp: 'only supports if it is in the allowed address pairs of their ports',
   },
   hetzner: {
@@ -152,8 +152,8 @@ export const PROVIDERS: Readonly<Record<ProviderName, CloudProvider>> = {
     gzip: 'base64',
     auto: 'smaller',
     handOver: ({ file }) => `hcloud server create … --user-data-from-file ${posixQuoted(file)}`,
-    readBy: `${METADATA}. The API does not return it.`,
-    metadata: [ADDRESS],
+    readBy: `${READABLE_BY_PROCESSES}. The API does not return it.`,
+    metadata: [METADATA_IP],
     virtualIp: NO_ARP,
   },
   digitalocean: {
@@ -165,8 +165,8 @@ export const PROVIDERS: Readonly<Record<ProviderName, CloudProvider>> = {
     gzip: 'no',
     auto: 'needed',
     handOver: ({ file }) => `doctl compute droplet create … --user-data-file ${posixQuoted(file)}`,
-    readBy: `${METADATA}. It cannot be removed or changed.`,
-    metadata: [ADDRESS],
+    readBy: `${READABLE_BY_PROCESSES}. It cannot be removed or changed.`,
+    metadata: [METADATA_IP],
     virtualIp: NO_ARP,
   },
   vsphere: {
@@ -194,9 +194,9 @@ export const PROVIDERS: Readonly<Record<ProviderName, CloudProvider>> = {
     auto: 'smaller',
     // read as bytes and encoded: oci_cli_compute/compute_cli_extended.py
     handOver: ({ file }) => `oci compute instance launch … --user-data-file ${posixQuoted(file)}`,
-    readBy: `${METADATA} if it sends \`Authorization: Bearer Oracle\`, and so can all users with access to the instances of the compartment.`,
+    readBy: `${READABLE_BY_PROCESSES} if it sends \`Authorization: Bearer Oracle\`, and so can all users with access to the instances of the compartment.`,
     narrow: `Disable version 1 of the service, which requires no header (\`--instance-options '{"areLegacyImdsEndpointsDisabled": true}'\`).`,
-    metadata: [ADDRESS, 'fd00:c1::a9fe:a9fe'],
+    metadata: [METADATA_IP, 'fd00:c1::a9fe:a9fe'],
     // canonical/microk8s#1692
     unfitImages: {
       distribution: 'ubuntu',
@@ -226,8 +226,8 @@ export const PROVIDERS: Readonly<Record<ProviderName, CloudProvider>> = {
     gzip: 'binary',
     auto: 'needed',
     handOver: ({ file }) => `pass ${file} to the machine as its user-data`,
-    readBy: `${METADATA} in most clouds, and so can all users with access to the machine there.`,
-    metadata: [ADDRESS],
+    readBy: `${READABLE_BY_PROCESSES} in most clouds, and so can all users with access to the machine there.`,
+    metadata: [METADATA_IP],
   },
 };
 

@@ -47,7 +47,7 @@ export function readInstallScripts(packageDir: string): InstallScripts {
   const stripped = (name: string) => withoutComments(select(read(name), {})).replace(/^#!.*\n/, '');
   const backup = onlyFunctions(stripped('node/node'), ['do_backup', 'do_try_snapshot']);
 
-  const reduce = (wanted: Features, layout: Layout): InstallScripts => {
+  const buildScripts = (wanted: Features, layout: Layout): InstallScripts => {
     const isReadable = layout === 'readable';
     // a downloaded payload is always packed
     const hasFiles = isReadable && !wanted['fetch'];
@@ -55,8 +55,8 @@ export function readInstallScripts(packageDir: string): InstallScripts {
     const { tests = layout === 'packed' } = wanted;
     const features: Features = { learner: false, ...wanted, files: hasFiles, payload: !hasFiles, tests };
 
-    const code = (name: string, entries: readonly string[] = []) => {
-      const selected = onlyFunctions(select(read(name), features), entries);
+    const code = (name: string, entryPoints: readonly string[] = []) => {
+      const selected = onlyFunctions(select(read(name), features), entryPoints);
       return tests ? selected : withoutTestHooks(selected);
     };
 
@@ -80,9 +80,9 @@ export function readInstallScripts(packageDir: string): InstallScripts {
     };
   };
 
-  const reduced = new Map<string, InstallScripts>();
+  const builtScripts = new Map<string, InstallScripts>();
   const only = (features: Features, layout: Layout) =>
-    getOrCreate(reduced, JSON.stringify([features, layout]), () => reduce(features, layout));
+    getOrCreate(builtScripts, JSON.stringify([features, layout]), () => buildScripts(features, layout));
   return only({}, 'packed');
 }
 

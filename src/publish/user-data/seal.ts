@@ -80,10 +80,10 @@ export function urlFor(template: string, node: string, name: string): string {
 
 /** Allows only characters that RFC 3986 allows in a URL, so that neither curl nor its configuration file can misinterpret it. */
 function urlProblem(url: string): Pick<Diagnostic, 'message' | 'hint'> | undefined {
-  const [foreign] = /[^\w\-.~:/?[\]@!$&'()*+,;=%]/u.exec(url) ?? [];
-  if (foreign) {
-    const hint = `write it as ${encodeURIComponent(foreign)}; placeholders are ${NODE} and ${FILE}`;
-    return { message: `must not contain ${JSON.stringify(foreign)}`, hint };
+  const [invalidCharacter] = /[^\w\-.~:/?[\]@!$&'()*+,;=%]/u.exec(url) ?? [];
+  if (invalidCharacter) {
+    const hint = `write it as ${encodeURIComponent(invalidCharacter)}; placeholders are ${NODE} and ${FILE}`;
+    return { message: `must not contain ${JSON.stringify(invalidCharacter)}`, hint };
   }
 
   if (!/^https?:\/\/[^/?]/i.test(url) || !URL.canParse(url)) {

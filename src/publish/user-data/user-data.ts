@@ -98,10 +98,10 @@ function additionsOf(
   const installer = format === 'cloud-config' ? packageInstaller(cluster, node, scripts) : undefined;
   // user-data without secrets needs fewer additions, because `apply` must complete the node anyway
   const isComplete = secrets.kind !== 'none';
-  const servesKeys = node.role === 'control-plane' && isComplete && format !== 'tar';
+  const exposesKeysInMetadata = node.role === 'control-plane' && isComplete && format !== 'tar';
 
   const applies: Readonly<Record<Addition, boolean>> = {
-    metadata: servesKeys && PROVIDERS[provider].metadata !== undefined && !allowsMetadata,
+    metadata: exposesKeysInMetadata && PROVIDERS[provider].metadata !== undefined && !allowsMetadata,
     containerd: true,
     packages: installer !== undefined,
     'learner-check':
@@ -137,10 +137,15 @@ export async function buildUserData(
     // without these files, snapshots are not uploaded before the first `apply`. That tests the bucket, and uploads the keys that a restore
     // needs
     .filter((file) => dirname(file.path) !== BUCKET_DIR);
-  const bare = machineOf(cluster, node, makeNodeFiles(fileSet.node, fileSet.directories, files), settings.isGroup);
+  const withoutAdditions = machineOf(
+    cluster,
+    node,
+    makeNodeFiles(fileSet.node, fileSet.directories, files),
+    settings.isGroup,
+  );
 
   const features = {
-    ...featuresOf(bare, settings.secrets.kind, has('containerd')),
+    ...featuresOf(withoutAdditions, settings.secrets.kind, has('containerd')),
     ...packageFeatures(cluster, added, distribution),
     learner: has('learner-check'),
   };
@@ -149,10 +154,10 @@ export async function buildUserData(
   const additional = {
     backup: has('backup') ? generations : undefined,
     blocked: has('metadata') ? metadata : [],
-    etcdData: has('etcd-check') ? etcdLogOf(bare) : undefined,
+    etcdData: has('etcd-check') ? etcdDataMarkerOf(withoutAdditions) : undefined,
   };
   const machine = {
-    ...bare,
+    ...withoutAdditions,
     packages: has('packages') ? packageInstaller(cluster, node, scripts, distribution) : undefined,
     additional: additionalFiles(additional, scripts),
   };
@@ -175,7 +180,7 @@ const hasEtcdFlag = ({ files }: NodeFiles, flag: string): boolean =>
   files.some(({ path, content }) => path.endsWith('/manifests/etcd.yaml') && content.includes(flag));
 
 /** The directory whose existence shows that the etcd member has data, as in `facts_etcd` of templates/node/parts/etcd-data.sh. */
-function etcdLogOf({ fileSet, etcdDataDir }: UserDataMachine): string {
+function etcdDataMarkerOf({ fileSet, etcdDataDir }: UserDataMachine): string {
   return hasEtcdFlag(fileSet, '--wal-dir=') ? `${etcdDataDir}/member` : `${etcdDataDir}/member/wal`;
 }
 
@@ -190,7 +195,7 @@ async function documentOf(
   const { secrets, upload } = secretsOf(settings, fileSet.node, payload.content);
 
   const provider = PROVIDERS[settings.provider];
-  const made = (content: Buffer) => ({
+  const encoded = (content: Buffer) => ({
     document: encode(content, provider, settings.compress, settings.format),
     upload,
   });
@@ -200,17 +205,17 @@ async function documentOf(
       const files = layout === 'readable' && secrets.kind !== 'fetch' ? plainFiles(fileSet) : payload;
       const all = firstBootFiles(machine, secrets, files, scripts);
       const ours = cloudConfig(machine.hostname, layout === 'compressed' ? withCompressedScripts(all) : all);
-      return made(Buffer.from(settings.own ? mergeOwn(ours, settings.own) : cloudConfigText(ours)));
+      return encoded(Buffer.from(settings.own ? mergeOwn(ours, settings.own) : cloudConfigText(ours)));
     }
     case 'ignition': {
       const ignition = (packed: boolean) =>
-        made(ignitionConfig({ machine, secrets, scripts, payload, compress: settings.compress !== 'none', packed }));
+        encoded(ignitionConfig({ machine, secrets, scripts, payload, compress: settings.compress !== 'none', packed }));
       // include the files directly, unless that is too large
       const direct = ignition(false);
       return settings.secrets.kind === 'inline' && !fits(direct.document, provider) ? ignition(true) : direct;
     }
     case 'tar':
-      return made(await tarOf(machine, secrets));
+      return encoded(await tarOf(machine, secrets));
   }
 }
 

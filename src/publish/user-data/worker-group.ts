@@ -32,9 +32,9 @@ const USER = 'tls-bootstrap-token-user';
 export function groupEntry(cluster: Cluster, group: string): string {
   checkGroupName(cluster, group);
 
-  const defined = at(cluster.spec, ['nodeGroups', group]);
+  const groupSettings = at(cluster.spec, ['nodeGroups', group]);
   const setting = (...path: readonly string[]) =>
-    at(defined, ['kubelet', ...path]) ?? at(cluster.spec, ['kubelet', ...path]);
+    at(groupSettings, ['kubelet', ...path]) ?? at(cluster.spec, ['kubelet', ...path]);
   const nodeIp = asText(setting('extraArgs', 'node-ip'));
   if (nodeIp !== undefined && !isWildcard(nodeIp))
     throw invalidGroup(
@@ -61,7 +61,7 @@ export function groupEntry(cluster: Cluster, group: string): string {
 
   const entry = {
     name: group,
-    ...(defined && { group }),
+    ...(groupSettings && { group }),
     role: 'worker',
     addresses: needsBothFamilies ? addresses : addresses.slice(0, 1),
     kubelet: {
@@ -133,7 +133,7 @@ export function checkGroupTemplates(
 /** The file with the trusted CAs on nodes in the cluster file. */
 const BUNDLE = `${PKI}/ca-bundle.crt`;
 /** The file with the trusted CAs on nodes that have joined with kubeadm. */
-const AUTHORITY = `${PKI}/ca.crt`;
+const KUBEADM_CA = `${PKI}/ca.crt`;
 
 /**
  * Replaces the client certificate of the kubelet by a bootstrap token, with which it requests its own. The result has the same files as
@@ -157,9 +157,9 @@ export function withToken(fileSet: NodeFiles, token: string): NodeFiles {
       case KUBELET_KUBECONFIG:
         return [{ ...file, path: BOOTSTRAP_KUBECONFIG, sensitive: true, content: Buffer.from(emitYaml(kubeconfig)) }];
       case KUBELET_CONFIG:
-        return [{ ...file, content: Buffer.from(file.content.toString().replaceAll(BUNDLE, AUTHORITY)) }];
+        return [{ ...file, content: Buffer.from(file.content.toString().replaceAll(BUNDLE, KUBEADM_CA)) }];
       case BUNDLE:
-        return [{ ...file, path: AUTHORITY }];
+        return [{ ...file, path: KUBEADM_CA }];
       case KUBELET_CLIENT_CERTIFICATE:
       case KUBELET_CLIENT_KEY:
         return [];

@@ -61,14 +61,14 @@ async function addServedWithoutSsh(
   const names = cluster.controlPlaneNodes.map(({ name }) => name);
   if (!states.some(({ node }) => names.includes(node))) return states;
 
-  const [found, endpointCertificates] = await step('connecting to the API without SSH', () =>
+  const [apiOrError, endpointCertificates] = await step('connecting to the API without SSH', () =>
     Promise.all([
       // a failure is ignored, because the stored certificate of super-admin may be damaged
       tryDirectApi(cluster, identities, signal).catch(ignoreProbeError),
       cluster.endpoint ? servedThroughApi(cluster.endpoint, names, signal) : [],
     ]),
   );
-  const api = found instanceof BootstrapError ? undefined : found;
+  const api = apiOrError instanceof BootstrapError ? undefined : apiOrError;
 
   const addServed = async (state: NodeState): Promise<NodeState> => {
     const node = cluster.controlPlaneNodes.find(({ name }) => name === state.node);
@@ -92,12 +92,12 @@ const kubeconfigDigests = ({ files }: NodeFiles) =>
 export function inspectThroughApi(run: Run, input: ReaderInput, names: readonly string[]): Promise<SeenOnNodes> {
   return withReader(run, input, async ({ place, view, fileSets }) => {
     const controlPlane = input.loaded.cluster.controlPlaneNodes.map(({ name }) => name);
-    const shown = await servedThroughApi(place, controlPlane, run.signal);
+    const presented = await servedThroughApi(place, controlPlane, run.signal);
     const nodes = fileSets
       .filter(({ node }) => names.includes(node))
       .map((fileSet) => ({
         ...nodeThroughApi(view, fileSet),
-        served: shown
+        served: presented
           .filter(({ node }) => node === fileSet.node)
           .map(({ certificate }) => ({ server: 'kube-apiserver' as const, port: place.port, certificate })),
       }));

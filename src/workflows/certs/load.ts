@@ -141,7 +141,7 @@ const fields = (...names: readonly string[]) => new RegExp(`^spec\\.(?:nodes\\[\
 const ESSENTIAL = fields('pki', 'encryption', 'ssh', 'transport');
 
 /** These fields only configure the programs on the nodes and the API objects. */
-const SETTINGS = fields(
+const PROGRAM_SETTINGS = fields(
   '(?:apiServer|etcd\\.local|kubelet)\\.(?:extraArgs|extraEnvs|extraVolumes|resources|config)',
   'bundle',
   'controllerManager',
@@ -171,7 +171,7 @@ const SETTINGS = fields(
 /** Whether the errors in the cluster file could lead to wrong certificates, or there are no certificates yet. */
 function affectsCertificates(space: Workspace, { cluster, diagnostics, omitted }: UncheckedCluster): boolean {
   const paths = errorsIn(diagnostics).map(({ at }) => at?.path ?? '');
-  const isSetting = (path: string) => SETTINGS.test(path);
+  const isSetting = (path: string) => PROGRAM_SETTINGS.test(path);
   // `omitted` has the paths of invalid fields that were left out to load the cluster
   if (paths.some((path) => ESSENTIAL.test(path)) || !omitted.every(isSetting)) return true;
 
@@ -181,7 +181,7 @@ function affectsCertificates(space: Workspace, { cluster, diagnostics, omitted }
 
   // if the existing certificates still match, the values with errors were not changed, or are not part of any certificate
   const { certificates } = listPki(inventoryOf(space, cluster), store, { now: new Date() });
-  return certificates.some(differs);
+  return certificates.some(isMismatchedLeaf);
 }
 
-const differs = ({ kind, problems }: ListedCertificate): boolean => kind === 'leaf' && problems.length > 0;
+const isMismatchedLeaf = ({ kind, problems }: ListedCertificate): boolean => kind === 'leaf' && problems.length > 0;

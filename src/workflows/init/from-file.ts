@@ -37,16 +37,16 @@ export function draftFromFile(space: Workspace, description: ClusterDescription)
   // invalid YAML is reported later, when the draft is loaded
   if (!tree) return { file: existingFile(text, [], description), origin, settings: [], notes: [] };
 
-  const difference = describesOther(tree, description);
+  const difference = findDifference(tree, description);
   if (difference) throw conflict(shown, difference);
 
   const settings = settingsOf(description, nodesOf(tree, description, shown), space);
   const differing = differingSettings(tree, settings, description);
   // only settings from --nodes may differ, because inventories change, for example the public addresses of machines
-  const option = differing.find(({ source }) => !source.startsWith('--nodes '));
-  if (option) throw conflict(shown, `${option.source} does not match its ${option.path}`);
+  const conflicting = differing.find(({ source }) => !source.startsWith('--nodes '));
+  if (conflicting) throw conflict(shown, `${conflicting.source} does not match its ${conflicting.path}`);
 
-  const notes = [...unnamedProfiles(tree, shown, description)];
+  const notes = [...temporaryProfileNotes(tree, shown, description)];
   const paths = differing.map(({ path }) => path);
   if (paths.length) notes.push(`note: --nodes sets ${listed(paths)} for this run only; to keep that, edit ${shown}`);
   return { file: existingFile(text, settings, description), origin, settings, notes };
@@ -103,7 +103,7 @@ function conflict(shown: string, difference: string): BootstrapError {
 }
 
 /** The first difference between the options and the existing file. */
-function describesOther(tree: Tree, options: ClusterDescription): string | undefined {
+function findDifference(tree: Tree, options: ClusterDescription): string | undefined {
   const compareValue = (option: string, given: string | undefined, path: readonly string[], byDefault?: string) => {
     const found = asText(at(tree, path)) ?? byDefault;
     if (given === undefined || given === found) return undefined;
@@ -137,7 +137,7 @@ function nodeList(nodes: readonly Tree[]): string {
 }
 
 /** `--profile` only applies to one run; without it in the file, the next run would render something else. */
-function unnamedProfiles(tree: Tree, shown: string, { profile = [] }: ClusterDescription): readonly string[] {
+function temporaryProfileNotes(tree: Tree, shown: string, { profile = [] }: ClusterDescription): readonly string[] {
   const named = asStrings(at(tree, ['spec', 'profiles']));
   if (!profile.length || profile.join() === named.join()) return [];
   return [

@@ -117,9 +117,9 @@ function nameInFleet({ dir }: Workspace): string | undefined {
 
 /** The spec contains the profiles and the version, so that later runs give the same result. */
 function specOf(space: Workspace, description: ClusterDescription) {
-  const { profile: names = [], machines = [], loadBalancer } = description;
+  const { profile: profileNames = [], machines = [], loadBalancer } = description;
   const { profiles } = resolveProfiles(
-    names.map((name) => ({ name })),
+    profileNames.map((name) => ({ name })),
     space.profileFolders,
   );
   const inProfiles = (...path: readonly string[]) =>
@@ -128,15 +128,15 @@ function specOf(space: Workspace, description: ClusterDescription) {
   const hasControlPlane = machines.some(({ role }) => role === undefined);
 
   const spec: Record<string, Json | undefined> = {};
-  if (names.length) spec['profiles'] = names;
+  if (profileNames.length) spec['profiles'] = profileNames;
   spec['kubernetesVersion'] = inProfiles('kubernetesVersion') ?? DEFAULT_VERSION;
   spec['controlPlaneEndpoint'] = writtenEndpoint(description);
   if (loadBalancer) spec['loadBalancer'] = { type: loadBalancer };
   if (hasControlPlane && !inProfiles('networking', 'plugin')) spec['networking'] = { plugin: 'flannel' };
   // encryption is not part of the profile: on a running cluster, `encryption rotate` must introduce it
-  if (names.includes('hardened')) spec['encryption'] = { provider: 'secretbox' };
+  if (profileNames.includes('hardened')) spec['encryption'] = { provider: 'secretbox' };
   if (description.installPackages || machines.some(({ lacksKubelet }) => lacksKubelet)) spec['packages'] = {};
-  return { ...spec, nodes: machines.map((machine) => nodeEntry(machine, names)) };
+  return { ...spec, nodes: machines.map((machine) => nodeEntry(machine, profileNames)) };
 }
 
 function nodeEntry({ name, role, addresses, isHere }: NewNode, profiles: readonly string[]) {

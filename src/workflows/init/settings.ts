@@ -85,8 +85,8 @@ function sshSettings(nodes: readonly NewNode[], { sshUser, nodes: inventory }: C
 
     // with --ssh-user, users from `cp1=root@…` are written per node, so that they take precedence. A user that all machines of an
     // inventory share is written once, so that --ssh-user overrides it
-    const isOverridden = key === 'user' && sshUser !== undefined && inventory === undefined;
-    const isCommon = key !== 'host' && !isOverridden && nodes.every(({ ssh }) => ssh?.[key] === first.ssh?.[key]);
+    const mustStayPerNode = key === 'user' && sshUser !== undefined && inventory === undefined;
+    const isCommon = key !== 'host' && !mustStayPerNode && nodes.every(({ ssh }) => ssh?.[key] === first.ssh?.[key]);
     return isCommon ? setting('spec', first) : nodes.flatMap((node, i) => setting(`spec.nodes[${i}]`, node));
   });
 }

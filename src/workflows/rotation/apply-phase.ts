@@ -53,7 +53,7 @@ const rejectDownControlPlane: Task = () => ({
 });
 
 /** What each phase of a rotation does, in this order. */
-const PHASE: ReturnType<PhaseListBuilder> = [
+const TASKS_OF_PHASE: ReturnType<PhaseListBuilder> = [
   { name: 'check', tasks: [rejectDownControlPlane] },
   { name: 'prepare', tasks: [prePullStaticPodImages, checkPodStartsForRotation] },
   // the directory is uploaded before the nodes take snapshots that need the new keys
@@ -82,8 +82,8 @@ export async function applyPhase(
   const ignored = new Set(connections.workers.map(({ name }) => name).filter((name) => !chosen.has(name)));
 
   const { unreached } = await beginChange(run, { space, rendered, connections }, { ignored }, async (change) => {
-    const phase = await withPhaseFiles(connections, chosen, context.journal);
-    return runTasks(run, request, change, await desiredState(context, phase), PHASE);
+    const phaseConnections = await withPhaseFiles(connections, chosen, context.journal);
+    return runTasks(run, request, change, await desiredState(context, phaseConnections), TASKS_OF_PHASE);
   });
   return unreached;
 }
@@ -124,10 +124,10 @@ export async function rejectIfUnhealthy(context: RotationContext): Promise<void>
   const changingPlans = onlyFiles ? [] : plansInFileOrder(plan).filter(nodeChanges);
   const changing = changingPlans.map(({ node }) => node);
 
-  const nodes = cluster.controlPlaneNodes.map(({ name }) => name);
+  const controlPlaneNames = cluster.controlPlaneNodes.map(({ name }) => name);
   const { readyApis, etcd } = input.controlPlane?.survey.situation ?? {};
-  const notReady = nodes.filter((node) => !readyApis?.has(node));
-  const unhealthy = etcd ? nodes.filter((node) => !etcd.healthy.has(node)) : [];
+  const notReady = controlPlaneNames.filter((node) => !readyApis?.has(node));
+  const unhealthy = etcd ? controlPlaneNames.filter((node) => !etcd.healthy.has(node)) : [];
 
   const problems: string[] = [];
   if (changing.length)

@@ -92,10 +92,10 @@ async function checkClients(context: RotationContext, survey: Survey): Promise<v
   const look = () => surveyUntilStable(context, survey);
 
   // report blockers before the wait, not after it
-  const accepted = await restartWorkloadsOrReject(context, look, podsUpdated);
+  const acceptedLosses = await restartWorkloadsOrReject(context, look, podsUpdated);
 
   await waitUntil(run, lastDeployed(journal) + run.settings.settleMs, 'all processes reload their files (--settle)');
-  if (accepted.some(({ kind }) => kind === 'pods'))
+  if (acceptedLosses.some(({ kind }) => kind === 'pods'))
     await waitUntil(run, podsUpdated + POD_RELOAD_MS, 'pods reload the CA if they can');
   rejectBlocking(context, await look());
 }
@@ -180,15 +180,15 @@ export async function awaitPublishedCas(
 ): Promise<void> {
   const bundle = (name: AuthorityName) =>
     journal.subjects.includes(name) ? rendered.identities.authorities.get(name)?.bundle : undefined;
-  const clients = bundle('kubernetes');
+  const clientCas = bundle('kubernetes');
   const frontProxy = bundle('front-proxy');
-  if (clients === undefined && frontProxy === undefined) return;
+  if (clientCas === undefined && frontProxy === undefined) return;
 
   const api = await readyApi(connections);
   const forPods = serverTrustOf(authorityOf(rendered.identities, 'kubernetes'));
-  if (clients !== undefined) await awaitPhaseChecks(run, (options) => waitForRootCas(api, forPods, options));
+  if (clientCas !== undefined) await awaitPhaseChecks(run, (options) => waitForRootCas(api, forPods, options));
 
-  const wanted = { 'client-ca-file': clients, 'requestheader-client-ca-file': frontProxy };
+  const wanted = { 'client-ca-file': clientCas, 'requestheader-client-ca-file': frontProxy };
   await awaitPhaseChecks(run, (options) => wait(api, wanted, options));
 }
 

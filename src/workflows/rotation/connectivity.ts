@@ -149,7 +149,7 @@ function leaseChecks({ nodeClients, pki, since = 0, readClock, signal }: LeaseCh
   const apiServers = withApiServer(nodeClients);
   if (!apiServers.length) return [];
 
-  const lease = (from: string, name: string, namespace?: string): ConnectivityCheck => ({
+  const leaseCheck = (from: string, name: string, namespace?: string): ConnectivityCheck => ({
     name: `${from} → apiserver`,
     act: async () => {
       const options = { namespace, seconds: ANSWER_SECONDS, signal };
@@ -167,7 +167,7 @@ function leaseChecks({ nodeClients, pki, since = 0, readClock, signal }: LeaseCh
     },
   });
 
-  const component = (field: 'controllerManager' | 'scheduler', name: 'controller-manager' | 'scheduler') => {
+  const componentChecks = (field: 'controllerManager' | 'scheduler', name: 'controller-manager' | 'scheduler') => {
     const running = [...nodeClients.values()].filter((nodeClient) => nodeClient.endpoints()[field] !== undefined);
     if (!running.length) return [];
 
@@ -178,13 +178,13 @@ function leaseChecks({ nodeClients, pki, since = 0, readClock, signal }: LeaseCh
       };
       return { name: `${name} of ${nodeClient.node} → itself`, act };
     });
-    return [lease(`leading ${name}`, `kube-${name}`, 'kube-system'), ...health];
+    return [leaseCheck(`leading ${name}`, `kube-${name}`, 'kube-system'), ...health];
   };
 
   return [
-    ...[...pki.nodes.keys()].map((node) => lease(`kubelet of ${node}`, node)),
-    ...component('controllerManager', 'controller-manager'),
-    ...component('scheduler', 'scheduler'),
+    ...[...pki.nodes.keys()].map((node) => leaseCheck(`kubelet of ${node}`, node)),
+    ...componentChecks('controllerManager', 'controller-manager'),
+    ...componentChecks('scheduler', 'scheduler'),
   ];
 }
 

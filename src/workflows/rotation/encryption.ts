@@ -167,14 +167,14 @@ async function rejectUnreadable(
 /** kube-apiserver rejects a file with the same KMS plugin name twice, and each list of providers has its own section in the file. */
 function rejectRepeatedPlugin(encryption: NonNullable<Journal['encryption']>): void {
   const now = new Date();
-  const first = beginJournal(['encryption'], now, encryption);
-  const isTwice = (['trust', 'encrypt'] as const).some((phase) => {
-    const found = providerLists(writingsIn(enterPhase(first, phase, now)));
+  const prepared = beginJournal(['encryption'], now, encryption);
+  const repeatsPlugin = (['trust', 'encrypt'] as const).some((phase) => {
+    const found = providerLists(writingsIn(enterPhase(prepared, phase, now)));
     const lists = new Set([...found.values()].map((each) => each.join()));
     const plugins = [...lists].flatMap((list) => list.split(',').flatMap((provider) => pluginOf(provider) ?? []));
     return new Set(plugins).size < plugins.length;
   });
-  if (!isTwice) return;
+  if (!repeatsPlugin) return;
 
   const message =
     'the resources or endpoint of a KMS plugin cannot be changed in one rotation: an API server supports each plugin name only once';
@@ -230,7 +230,7 @@ export async function verifyOldKeysUnused(context: RotationContext): Promise<voi
 }
 
 /** Why the kube-apiserver of a node may not use the current KMS key yet, according to its metrics; undefined if it does. */
-type Missing = (node: string, metrics: string) => string | undefined;
+type KmsCheck = (node: string, metrics: string) => string | undefined;
 
 /** The encryption metrics of a kube-apiserver. All of its metrics may have tens of MiB. */
 export async function encryptionMetrics(api: ApiClient, signal?: AbortSignal): Promise<string> {
@@ -256,14 +256,14 @@ export function usesConfig(metrics: string, minor: number, wanted: string): bool
 }
 
 /** The sample with the latest timestamp, and its labels. */
-function latestSample(metrics: string, moments: RegExp, having = '') {
-  return [...metrics.matchAll(moments)]
+function latestSample(metrics: string, samplePattern: RegExp, requiredLabel = '') {
+  return [...metrics.matchAll(samplePattern)]
     .map(([, labels = '', time]) => ({ labels, time: Number(time) }))
-    .filter(({ labels }) => labels.includes(having))
+    .filter(({ labels }) => labels.includes(requiredLabel))
     .sort((a, b) => b.time - a.time)[0];
 }
 
-async function findPendingServers(context: RotationContext, checkKms: Missing | undefined) {
+async function findPendingServers(context: RotationContext, checkKms: KmsCheck | undefined) {
   const { connections, run, journal } = context;
   const reportsHash = run.loaded.cluster.version.minor >= REPORTS_HASH_SINCE_MINOR;
   const secondsLeft = Math.ceil((lastDeployed(journal) + run.settings.settleMs - Date.now()) / 1000);
@@ -289,7 +289,7 @@ async function whyKeysNotLoaded(
   { connections, run }: RotationContext,
   node: string,
   config: Buffer,
-  checkKms: Missing | undefined,
+  checkKms: KmsCheck | undefined,
 ): Promise<string | undefined> {
   const api = await connections.nodeClients.get(node)?.api();
   const metrics = api ? await encryptionMetrics(api, run.signal) : '';
@@ -320,7 +320,7 @@ const KMS_QUERY_TIMES = /^apiserver_envelope_encryption_key_id_hash_status_last_
  * to date and does not rewrite them (apiserver, encryptionconfig/config.go: rotateDEKOnKeyIDChange). So each must have queried it
  * again since the first check, and all must report the same key.
  */
-export function trackKmsQueries(plugin: string): Missing {
+export function trackKmsQueries(plugin: string): KmsCheck {
   const firstQueryTimes = new Map<string, number>();
   const keys = new Map<string, string | undefined>();
 
@@ -353,7 +353,7 @@ async function rewriteObjects({ connections, run }: RotationContext, resource: s
 
   const objects = await api.list<ApiObject>(collection, { signal, seconds: 60, metadataOnly: true });
   const base = dirname(collection);
-  const name = basename(collection);
+  const plural = basename(collection);
 
   const failed: string[] = [];
   let done = 0;
@@ -361,7 +361,7 @@ async function rewriteObjects({ connections, run }: RotationContext, resource: s
   await mapConcurrent(objects, async (object) => {
     const { namespace = '', resourceVersion = '' } = object.metadata ?? {};
     const scope = namespace ? `${base}/namespaces/${namespace}` : base;
-    const path = `${scope}/${name}/${encodeURIComponent(nameOf(object))}`;
+    const path = `${scope}/${plural}/${encodeURIComponent(nameOf(object))}`;
     const contentType = 'application/merge-patch+json';
     const query = { fieldManager: 'bootstrap' };
     const request = { contentType, query, body: { metadata: { resourceVersion } } };

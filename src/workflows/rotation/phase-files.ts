@@ -65,7 +65,7 @@ export async function withPhaseFiles(
   const { found, unreachable } = await readReachable(nodes, async (node) => (await filesOf(node, journal)).next);
   rejectUnreachable(controlPlane.flatMap(({ name }) => unreachable.get(name) ?? []));
 
-  // a user who began this phase manually may have copied files without restarting the processes that read them
+  // a user who began this phase manually may have copied files without restarting the kubelet
   const mayHaveUnreadFiles = currentRecord(journal).printed !== undefined && journal.subjects.includes('kubernetes');
   const marked = <Node extends ManagedNode>(node: Node): Node => ({ ...node, mayHaveUnreadFiles });
   const reachable = {

@@ -50,16 +50,16 @@ export async function awaitPodCas(context: RotationContext): Promise<Journal> {
   const registered = (await listNodesForRotation(reader)).map(nameOf);
   if (!registered.every((name) => machines.has(name))) return journal;
 
-  let left = [...machines.values()].filter(({ nodeName }) => registered.includes(nodeName));
+  let pendingNodes = [...machines.values()].filter(({ nodeName }) => registered.includes(nodeName));
   let updatedAt = 0;
   const look = async (): Promise<CheckResult> => {
-    const results = await mapConcurrent(left, (node) => casOn(node, pair), MACHINES_AT_ONCE);
+    const results = await mapConcurrent(pendingNodes, (node) => casOn(node, pair), MACHINES_AT_ONCE);
     if (results.some(({ state }) => state === 'unknown')) return { kind: 'failed', pending: ['unknown'] };
 
     // the latest clock of all machines is used, because kubelets report the start of containers by the clocks of their nodes
     updatedAt = Math.max(updatedAt, Date.now(), ...results.map((each) => each.time));
-    left = left.filter((_, i) => results[i]?.state === 'old');
-    return checkResult(left.map(({ name }) => name));
+    pendingNodes = pendingNodes.filter((_, i) => results[i]?.state === 'old');
+    return checkResult(pendingNodes.map(({ name }) => name));
   };
 
   const onPending = (nodes: readonly string[]) =>
@@ -82,15 +82,15 @@ interface PodCas {
 }
 
 async function casOn({ agent }: ManagedNode, { old, fresh }: CaPair): Promise<PodCas> {
-  const lines = await agent.podCas(signatureLine(old), signatureLine(fresh)).catch((error: unknown) => {
+  const linesOfKind = await agent.podCas(signatureLine(old), signatureLine(fresh)).catch((error: unknown) => {
     if (!(error instanceof BootstrapError)) throw error;
   });
-  if (!lines) return { state: 'unknown', time: 0 };
+  if (!linesOfKind) return { state: 'unknown', time: 0 };
 
-  const [timeLine] = lines('time');
+  const [timeLine] = linesOfKind('time');
   const time = Number(timeLine?.[0] ?? 0) * 1000;
-  if (lines('old').length) return { state: 'old', time };
-  if (lines('both').length) return { state: 'both', time };
+  if (linesOfKind('old').length) return { state: 'old', time };
+  if (linesOfKind('both').length) return { state: 'both', time };
   // no volume has a CA file: the kubelet may keep its pods in a different directory
   return { state: 'unknown', time };
 }

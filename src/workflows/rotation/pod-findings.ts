@@ -31,8 +31,8 @@ export function podFindings(
   startedBefore: number,
 ): readonly RotationFinding[] {
   // after a rolling restart, the old pods may still be terminating
-  const kept = pods.filter((pod) => !pod.metadata?.deletionTimestamp);
-  const old = kept.filter((pod) => hasOldContainer(pod, tokenSecrets, startedBefore));
+  const notTerminating = pods.filter((pod) => !pod.metadata?.deletionTimestamp);
+  const old = notTerminating.filter((pod) => hasOldContainer(pod, tokenSecrets, startedBefore));
   return byOwner(old, replicaSets, (owner, names) => {
     const which = owner.kind === 'Pod' ? '' : `${count(names.length, 'pod')} (${listed(names)}) `;
     const verb = names.length === 1 ? 'has' : 'have';

@@ -67,18 +67,20 @@ async function podServerFindings(context: RotationContext): Promise<readonly Rot
   const failures = await mapConcurrent(nodes, failureOf, MACHINES_AT_ONCE);
 
   // nodes that are unreachable are ignored, unless the issuer must be checked and no node at all could do that
-  const isUnknown = issuer !== undefined && failures.every((failure) => failure?.code === 'unchecked');
-  const groups = groupByFailure(nodes, failures).filter(({ failure }) => failure.code !== 'unchecked' || isUnknown);
+  const isIssuerUnchecked = issuer !== undefined && failures.every((failure) => failure?.code === 'unchecked');
+  const groups = groupByFailure(nodes, failures).filter(
+    ({ failure }) => failure.code !== 'unchecked' || isIssuerUnchecked,
+  );
 
   const root = join(run.space.dir, 'serve');
   const published = publishedIndex(root)?.nodes;
   return groups.map(({ failure, names }) => {
-    const copy = `if it runs from a copy, copy ${run.space.show(root)}/ there again`;
+    const copyHint = `if it runs from a copy, copy ${run.space.show(root)}/ there again`;
     // a clone of the cluster directory has no published pod lists, so the hint must not suggest copying it over the server's
     const isPublished = names.every((node) => published?.[node]?.list);
-    const update = isPublished ? `${copy}; otherwise restart it` : `run \`bootstrap apply\`; then, ${copy}`;
+    const updateHint = isPublished ? `${copyHint}; otherwise restart it` : `run \`bootstrap apply\`; then, ${copyHint}`;
     const object = `bootstrap serve at ${formatHostPort(endpoint)}`;
-    return { kind: 'pod-server', severity: 'error', object, ...describe(failure, listed(names), update) };
+    return { kind: 'pod-server', severity: 'error', object, ...describe(failure, listed(names), updateHint) };
   });
 }
 
@@ -96,13 +98,13 @@ function groupByFailure(nodes: readonly string[], failures: readonly (PollFailur
 }
 
 /** @param updateHint how to give the server the current files */
-function describe(failure: PollFailure, nodes: string, update: string): Pick<RotationFinding, 'message' | 'hint'> {
+function describe(failure: PollFailure, nodes: string, updateHint: string): Pick<RotationFinding, 'message' | 'hint'> {
   const noPods = `${nodes} would get no static pods from it`;
   switch (failure.code) {
     case 'removed-ca':
-      return { message: `its certificate is from the CA that is being removed, so ${noPods}`, hint: update };
+      return { message: `its certificate is from the CA that is being removed, so ${noPods}`, hint: updateHint };
     case 'unusable':
-      return { message: `${failure.seen}, so ${noPods}`, hint: update };
+      return { message: `${failure.seen}, so ${noPods}`, hint: updateHint };
     case 'no-response':
       return {
         message: `${failure.seen}, so ${noPods}`,

@@ -36,8 +36,8 @@ export async function decideOnRestarts(run: RotationRun, journal: Journal, ask: 
   const { acceptLosses, pauseBefore, tokensLastMs } = run.settings;
   if (!isNotDeployed(journal) || isRollback(journal) || acceptLosses) return run;
 
-  const pausesInTime = pauseBefore === 'trust' || pauseBefore === 'issue';
-  if (journal.subjects.includes('kubernetes') && !pausesInTime) return decideOnCaClients(run, ask);
+  const pausesBeforeIssue = pauseBefore === 'trust' || pauseBefore === 'issue';
+  if (journal.subjects.includes('kubernetes') && !pausesBeforeIssue) return decideOnCaClients(run, ask);
 
   // with a longer --tokens-last, the kubelets replace the tokens during the pause before `distrust`
   if (journal.subjects.includes('service-account') && !pauseBefore && !tokensLastMs) return decideOnOldTokens(run, ask);
@@ -65,11 +65,11 @@ async function decideOnCaClients(run: RotationRun, ask: Ask): Promise<RotationRu
 
   const { manual } = found;
   const workloads = run.settings.restartWorkloads ? [] : found.workloads;
-  if (manual.length) throw undecided({ workloads, manual });
+  if (manual.length) throw restartsNeededError({ workloads, manual });
   if (!workloads.length) return run;
 
   const mayRestart = await ask(workloads, 'once both CAs are trusted');
-  if (!mayRestart) throw undecided({ workloads, manual });
+  if (!mayRestart) throw restartsNeededError({ workloads, manual });
   return withRestarts(run);
 }
 
@@ -78,19 +78,19 @@ async function decideOnOldTokens(run: RotationRun, ask: Ask): Promise<RotationRu
   const findings = await findOldTokens(run);
   const workloads = workloadsOf(findings).map(workloadLabel);
 
-  let restarts = run.settings.restartWorkloads;
-  if (!restarts && workloads.length) restarts = await ask(workloads, 'once the new key signs tokens');
+  let mayRestart = run.settings.restartWorkloads;
+  if (!mayRestart && workloads.length) mayRestart = await ask(workloads, 'once the new key signs tokens');
 
-  const left = restarts ? findings.filter(({ workload }) => !workload) : findings;
+  const left = mayRestart ? findings.filter(({ workload }) => !workload) : findings;
   if (left.length) {
     const objects = listed(left.map(({ object }) => object));
-    const option = workloads.length && !restarts ? '; --restart-workloads restarts the pods without a stop' : '';
+    const option = workloads.length && !mayRestart ? '; --restart-workloads restarts the pods without a stop' : '';
     run.warn(
       `the rotation will stop before \`distrust\`, because these have tokens of the old key: ${objects}`,
       `it then lists the steps${option}`,
     );
   }
-  return restarts ? withRestarts(run) : run;
+  return mayRestart ? withRestarts(run) : run;
 }
 
 async function findOldTokens(run: RotationRun) {
@@ -122,7 +122,7 @@ async function findRestarts(run: RotationRun, reader: ApiReader): Promise<Restar
   };
 }
 
-function undecided({ workloads, manual }: Restarts): BootstrapError {
+function restartsNeededError({ workloads, manual }: Restarts): BootstrapError {
   const message = [
     `${nothingChanged('no node')}, because these must be restarted once both CAs are trusted:`,
     ...workloads,

@@ -63,8 +63,8 @@ export async function rotate(run: RotationRun, from: Journal): Promise<Outcome> 
   const wasPlaced = !repeatsDistrust && !isNotDeployed(from) && currentRecord(from).placed !== undefined;
 
   // each pass completes one phase and enters the next
-  let isFirst = true;
-  while (nextAction(journal) !== 'end' || (isFirst && hasWorkLeft)) {
+  let isFirstPass = true;
+  while (nextAction(journal) !== 'end' || (isFirstPass && hasWorkLeft)) {
     // this includes workers that have the files of the phase: their static pods and serving certificates may still be outdated
     const workers = workersOf(loaded.cluster, journal);
     // rendering uses the phase in the journal on disk
@@ -72,14 +72,14 @@ export async function rotate(run: RotationRun, from: Journal): Promise<Outcome> 
     const outcome = await withControlPlane(run, opening, async ({ rendered, connections }) => {
       const context = { run, journal, rendered, connections };
       await checkCluster(context);
-      if (isFirst && wasPlaced) await rejectOtherPhase(connections, journal);
+      if (isFirstPass && wasPlaced) await rejectOtherPhase(connections, journal);
       const completed = await completePhase(context);
       return enterNextPhase({ ...context, journal: completed });
     });
     if (outcome.pause !== undefined) return outcome;
 
     journal = outcome.journal;
-    isFirst = false;
+    isFirstPass = false;
   }
 
   await finishRotation(store, journal);
@@ -131,11 +131,11 @@ async function updateWorkers(context: RotationContext): Promise<Journal> {
     for (const [name, error] of becameUnreachable) skipped.set(name, error);
   }
 
-  const next = nextPhase(journal) ? 'the same command' : '`bootstrap apply`';
+  const nextCommand = nextPhase(journal) ? 'the same command' : '`bootstrap apply`';
   for (const [name, error] of mapInOrderOf(connections.names, skipped))
     run.warn(
       `${name} was not updated: ${errorTextOn(name, error)}`,
-      withSlowHint(error.timedOut, `${next} updates it once it is reachable`),
+      withSlowHint(error.timedOut, `${nextCommand} updates it once it is reachable`),
     );
 
   const updated = names.filter((name) => !skipped.has(name));
@@ -184,7 +184,7 @@ export async function rollBackRotation(run: RotationRun, from: Journal): Promise
   const isStarting = !isRollback(from) && !isNotDeployed(from);
   if (isStarting) await checkBeforeRollback(run, from);
   const settings = settingsDigest(run.loaded.cluster, from.subjects);
-  const back = await recordRollback(run, isStarting ? { ...from, settings } : from);
+  const reversed = await recordRollback(run, isStarting ? { ...from, settings } : from);
 
   let hasChangedNodes = false;
   const onEvent: Run['onEvent'] = (event) => {
@@ -193,7 +193,7 @@ export async function rollBackRotation(run: RotationRun, from: Journal): Promise
   };
 
   try {
-    return await rotate({ ...run, onEvent }, back);
+    return await rotate({ ...run, onEvent }, reversed);
   } catch (error) {
     const isRejected = error instanceof BootstrapError && REJECTIONS.includes(error.code);
     if (isStarting && isRejected && !hasChangedNodes) await cancelRollback(run, from);
@@ -203,10 +203,10 @@ export async function rollBackRotation(run: RotationRun, from: Journal): Promise
 
 /** Records in the cluster directory that the rotation is being rolled back. */
 export async function recordRollback(run: Pick<RotationRun, 'store'>, journal: Journal): Promise<Journal> {
-  const back = await writeJournal(run.store, beginRollback(journal, new Date()));
+  const reversed = await writeJournal(run.store, beginRollback(journal, new Date()));
   // the journal is written first, so that the same call can repeat this step after an interruption
-  await rollBackEncryption(run.store, back);
-  return back;
+  await rollBackEncryption(run.store, reversed);
+  return reversed;
 }
 
 /** Rejects a rollback before it changes the cluster directory, for the reasons that need no plan. */

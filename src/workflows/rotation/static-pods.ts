@@ -87,10 +87,10 @@ async function updatePod(
   const isOutdated = running !== undefined && running.since < changedAt;
   if (!isOutdated) {
     if (!running?.isReady && !pod.mayFinish) unready.push(pod);
-    return running ? undefined : notRunning(pod);
+    return running ? undefined : notRunningFinding(pod);
   }
 
-  const finding = outdated(context, pod, isPausing);
+  const finding = outdatedFinding(context, pod, isPausing);
   if (!node) return finding;
 
   // not restarted while the same pod is unready on another node: if restarts break it, each run would stop it on one more node
@@ -148,13 +148,13 @@ export async function announceStaticPods(run: RotationRun, journal: Journal): Pr
 export async function findOutdatedStaticPods(context: DirectContext): Promise<readonly RotationFinding[]> {
   const findings = await mapConcurrent(listAffectedPods(context), async (pod) => {
     const running = await readRunning(context, pod);
-    if (!running) return [notRunning(pod)];
-    return running.since < phaseBegunAt(context) ? [outdated(context, pod, false)] : [];
+    if (!running) return [notRunningFinding(pod)];
+    return running.since < phaseBegunAt(context) ? [outdatedFinding(context, pod, false)] : [];
   });
   return findings.flat();
 }
 
-const notRunning = (pod: MountingPod): RotationFinding => ({
+const notRunningFinding = (pod: MountingPod): RotationFinding => ({
   kind: 'static-pod',
   severity: 'warning',
   object: staticPodLabel(pod),
@@ -166,7 +166,7 @@ const notRunning = (pod: MountingPod): RotationFinding => ({
  * The finding for a pod that needs a restart. It blocks only a rotation of the cluster CA: most pods that mount the other CAs and keys do
  * not use them, but mount their whole directory.
  */
-function outdated({ journal }: PhaseContext, pod: MountingPod, isPausing: boolean): RotationFinding {
+function outdatedFinding({ journal }: PhaseContext, pod: MountingPod, isPausing: boolean): RotationFinding {
   const wouldLoseAccess = journal.subjects.includes('kubernetes') && !pod.isIncidental;
   const entersNextPhase = nextPhase(journal) !== undefined && !isPausing;
   return {
@@ -228,9 +228,9 @@ async function restartPod(
 ): Promise<void> {
   const { run } = context;
   // a pod that was not ready before its restart need not be ready afterwards
-  const isBack = (now: RunningPod | undefined) => {
-    if (!now) return pod.mayFinish || !before.isReady;
-    return now.since > before.since && (now.isReady || !before.isReady);
+  const isBack = (current: RunningPod | undefined) => {
+    if (!current) return pod.mayFinish || !before.isReady;
+    return current.since > before.since && (current.isReady || !before.isReady);
   };
   const listPending = async () =>
     isBack(await readRunning(context, pod)) ? [] : [`${staticPodLabel(pod)}: is not ready after its restart`];

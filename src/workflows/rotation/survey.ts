@@ -185,13 +185,13 @@ function controlPlaneKubeletFindings(
 }
 
 /** Kubelets that bootstrap does not manage. Their trusted CAs cannot be read directly, and are loaded only at startup. */
-function kubeletTrustFindings(looks: readonly KubeletLook[], trustedSince: number): readonly RotationFinding[] {
-  return looks.flatMap(({ node, problem, startedAt }) => {
+function kubeletTrustFindings(kubelets: readonly KubeletLook[], trustedSince: number): readonly RotationFinding[] {
+  return kubelets.flatMap(({ node, problem, startedAt }) => {
     if (startedAt !== undefined && startedAt >= trustedSince) return [];
 
     if (problem === REFUSED) {
       const message = 'its kubelet rejects the client certificate of the apiserver: it does not trust the new CA';
-      return kubeletFinding(node, message, giveBoth(node));
+      return kubeletFinding(node, message, addBothCasCommand(node));
     }
 
     if (startedAt === undefined) {
@@ -200,7 +200,7 @@ function kubeletTrustFindings(looks: readonly KubeletLook[], trustedSince: numbe
     }
 
     const message = `its kubelet has been running since ${isoSeconds(startedAt)}, before both CAs were trusted; it reads trusted CAs only at startup`;
-    return kubeletFinding(node, message, giveBoth(node));
+    return kubeletFinding(node, message, addBothCasCommand(node));
   });
 }
 
@@ -211,14 +211,14 @@ function workerBehindFinding(node: string): RotationFinding {
 }
 
 /** Commands that add both CAs on a node that has joined with kubeadm: for client authentication, and in the kubelet's kubeconfig. */
-function giveBoth(node: string): string {
-  const place = [
+function addBothCasCommand(node: string): string {
+  const installOnNode = [
     'cat > /etc/kubernetes/pki/ca.crt',
     'sed -i "s|certificate-authority-data: .*|certificate-authority-data: $(base64 -w0 /etc/kubernetes/pki/ca.crt)|" /etc/kubernetes/kubelet.conf',
     'systemctl restart kubelet',
   ].join(' && ');
   // the CAs are not taken from kube-root-ca.crt, which can also contain a root that the kubelet must not trust
-  return `\`kubectl get configmap ${AUTHENTICATION} -n kube-system -o jsonpath='{.data.client-ca-file}' | ssh root@${node} '${place}'\``;
+  return `\`kubectl get configmap ${AUTHENTICATION} -n kube-system -o jsonpath='{.data.client-ca-file}' | ssh root@${node} '${installOnNode}'\``;
 }
 
 export interface SigningTime {
@@ -246,12 +246,12 @@ export function isSignedSince(ends: number, { since, duration }: SigningTime, no
  * @param renewed nodes that are known to have a certificate of the new CA
  */
 function kubeletCertificateFindings(
-  looks: readonly KubeletLook[],
+  kubelets: readonly KubeletLook[],
   signing: SigningTime,
   renewed: ReadonlySet<string>,
   now: number,
 ): readonly RotationFinding[] {
-  return looks.flatMap(({ node, certificateEnds: ends, startedAt }) => {
+  return kubelets.flatMap(({ node, certificateEnds: ends, startedAt }) => {
     // unreachable kubelets are reported separately
     if (renewed.has(node) || startedAt === undefined) return [];
     if (ends && isSignedSince(ends, signing, now)) return [];

@@ -57,17 +57,17 @@ function podTokenFindings(
   signingSince: number,
   now: number,
 ): readonly RotationFinding[] {
-  const until = (pod: Pod) => signingSince + longestUse(pod) * 1000;
+  const oldTokenUsedUntil = (pod: Pod) => signingSince + longestUse(pod) * 1000;
   const withOldToken = pods.filter((pod) => {
     if (/^(Succeeded|Failed)$/.test(pod.status?.phase ?? '')) return false;
     // after a rolling restart, the old pods may still be terminating
     if (pod.metadata?.deletionTimestamp) return false;
     if (Date.parse(pod.metadata?.creationTimestamp ?? '') >= signingSince) return false;
-    return until(pod) > Math.max(now, signingSince);
+    return oldTokenUsedUntil(pod) > Math.max(now, signingSince);
   });
 
   return byOwner(withOldToken, replicaSets, (owner, names, podsOfOwner) => {
-    const end = isoSeconds(Math.max(...podsOfOwner.map(until)));
+    const end = isoSeconds(Math.max(...podsOfOwner.map(oldTokenUsedUntil)));
     return {
       message: `${count(names.length, 'pod')} (${listed(names)}) may use a token of the old key until ${end}`,
       hint: `wait until then, or ${restartCommand(owner, names)}`,

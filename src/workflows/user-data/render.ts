@@ -79,14 +79,16 @@ async function renderOverridden(
   return { rendered: { ...rendered, undelivered, markApplied: () => markApplied(space) }, saved, needsApply };
 }
 
-function hasOtherEndpoint(plain: Cluster, overridden: Cluster): boolean {
-  return hasApi(plain) && hasApi(overridden) && !sameEndpoint(apiPlace(plain), apiPlace(overridden));
+function hasOtherEndpoint(withoutOverrides: Cluster, overridden: Cluster): boolean {
+  return (
+    hasApi(withoutOverrides) && hasApi(overridden) && !sameEndpoint(apiPlace(withoutOverrides), apiPlace(overridden))
+  );
 }
 
 /** The files that user-data with `--set` or `--profile` gets now, without a renewal. Writes nothing. */
 export async function previewOverridden(directory: ClusterDirectory): Promise<RenderedDirectory> {
-  const plain = await loadWithoutOverrides(directory);
-  return renderReproducibly(directory, plain?.cluster, { renewBefore: 0 });
+  const withoutOverrides = await loadWithoutOverrides(directory);
+  return renderReproducibly(directory, withoutOverrides?.cluster, { renewBefore: 0 });
 }
 
 /** Undefined if the cluster file is not valid without `--set` and `--profile`. */
@@ -102,12 +104,12 @@ async function loadWithoutOverrides({ space, loaded }: ClusterDirectory): Promis
 /** Renders without saving. Certificates that only the overrides need are the same in each run, so the user-data does not change. */
 function renderReproducibly(
   { space, loaded }: ClusterDirectory,
-  plain: Cluster | undefined,
+  withoutOverrides: Cluster | undefined,
   options: RenderDirectoryOptions,
 ) {
   const store = openPkiStore(space.dir);
   const reproducibleAt = timeOfIssue(loaded.cluster, store);
-  const endpoints = plain && overriddenEndpoints(plain, loaded.cluster, store, reproducibleAt);
+  const endpoints = withoutOverrides && overriddenEndpoints(withoutOverrides, loaded.cluster, store, reproducibleAt);
   return renderClusterDirectory(space, loaded, { ...options, dryRun: true, reproducibleAt, endpoints });
 }
 

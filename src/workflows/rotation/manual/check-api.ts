@@ -75,9 +75,9 @@ async function checkPods({ run, api }: DirectContext, fileSet: NodeFiles): Promi
     if (!pod) return [`${name}: does not run`];
 
     // etcd's manifest may differ from the rendered one, because `apply` keeps the flags with which a member has joined
-    const digest = component === 'etcd' ? INPUTS_DIGEST : MANIFEST_DIGEST;
-    const desired = textAt(readManifest(files[i]?.content ?? ''), 'metadata', 'annotations', digest);
-    if (pod.annotations[digest] !== desired)
+    const digestAnnotation = component === 'etcd' ? INPUTS_DIGEST : MANIFEST_DIGEST;
+    const desired = textAt(readManifest(files[i]?.content ?? ''), 'metadata', 'annotations', digestAnnotation);
+    if (pod.annotations[digestAnnotation] !== desired)
       return [`${name}: does not run with the manifest in nodes/${fileSet.node}`];
     return pod.ready ? [] : [`${name}: is not ready`];
   });
@@ -112,21 +112,21 @@ async function checkPublishedCas({
 }: DirectContext): Promise<readonly string[]> {
   const ifRotated = (name: 'kubernetes' | 'front-proxy') =>
     journal.subjects.includes(name) ? authorityOf(rendered.identities, name) : undefined;
-  const cluster = ifRotated('kubernetes');
+  const clusterCa = ifRotated('kubernetes');
   const frontProxy = ifRotated('front-proxy');
-  if (!cluster && !frontProxy) return [];
+  if (!clusterCa && !frontProxy) return [];
 
-  const once = { seconds: 0, signal };
-  const wanted = { 'client-ca-file': cluster?.bundle, 'requestheader-client-ca-file': frontProxy?.bundle };
+  const withoutWaiting = { seconds: 0, signal };
+  const wanted = { 'client-ca-file': clusterCa?.bundle, 'requestheader-client-ca-file': frontProxy?.bundle };
   const how = removesTrust(journal, currentRecord(journal).phase) ? 'exactly' : 'at-least';
-  const problems = (await waitForAuthentication(api, wanted, once, how)).map(pendingText);
-  if (!cluster) return problems;
+  const problems = (await waitForAuthentication(api, wanted, withoutWaiting, how)).map(pendingText);
+  if (!clusterCa) return problems;
 
-  const pendingRootCas = await waitForRootCas(api, serverTrustOf(cluster), once);
+  const pendingRootCas = await waitForRootCas(api, serverTrustOf(clusterCa), withoutWaiting);
   problems.push(...pendingRootCas.map(pendingText));
 
   const published = bundlesInClusterInfo(await api.get(CLUSTER_INFO_PATH, { signal }));
-  if (!published.every((each) => trustsAll(each, cluster.bundle, 'exactly')))
+  if (!published.every((each) => trustsAll(each, clusterCa.bundle, 'exactly')))
     problems.push('cluster-info does not contain exactly the trusted CAs');
   return problems;
 }
@@ -149,18 +149,18 @@ async function checkKubelets(
   const begun = Date.parse(currentRecord(journal).begun);
   const issued = await lastKubeletCertificates({ api, signal }, pair);
   const findProblem = async (node: string): Promise<RotationFinding | undefined> => {
-    const look = await askKubelet(api, node.toLowerCase(), Date.now(), { signal });
-    if (look.startedAt === undefined) {
-      const message = `its kubelet cannot be checked (${look.problem ?? 'it has no metrics'})`;
+    const kubelet = await askKubelet(api, node.toLowerCase(), Date.now(), { signal });
+    if (kubelet.startedAt === undefined) {
+      const message = `its kubelet cannot be checked (${kubelet.problem ?? 'it has no metrics'})`;
       return kubeletFinding(node, message, 'start it, and repeat the steps for this node');
     }
 
-    if (look.startedAt < begun - START_PRECISION_MS) {
-      const message = `its kubelet has not restarted since ${isoSeconds(look.startedAt)}`;
+    if (kubelet.startedAt < begun - START_PRECISION_MS) {
+      const message = `its kubelet has not restarted since ${isoSeconds(kubelet.startedAt)}`;
       return kubeletFinding(node, message, 'repeat the steps for this node');
     }
 
-    if (changesSigner(journal) && hasOldCertificate(context, { ...look, node }, issued.get(look.node))) {
+    if (changesSigner(journal) && hasOldCertificate(context, { ...kubelet, node }, issued.get(kubelet.node))) {
       const hint = `on ${node}: copy its files, then \`rm ${KUBELET_OWN} && systemctl restart kubelet\``;
       return kubeletFinding(node, 'the client certificate of its kubelet was issued by the old CA', hint);
     }
@@ -181,13 +181,13 @@ const START_PRECISION_MS = 1000;
  */
 function hasOldCertificate(
   { run, journal, rendered }: DirectContext,
-  { node, certificateEnds: ends }: KubeletLook,
+  { node, certificateEnds: expiresAt }: KubeletLook,
   requested: { readonly isOld: boolean; readonly notAfter: number } | undefined,
 ): boolean {
   // without certificate rotation, the kubelet reports no expiry, and uses the copied file
-  if (ends === undefined) return false;
+  if (expiresAt === undefined) return false;
 
-  const isInUse = ({ notAfter }: { readonly notAfter: number }) => Math.abs(notAfter - ends) < CLOCK_TOLERANCE_MS;
+  const isInUse = ({ notAfter }: { readonly notAfter: number }) => Math.abs(notAfter - expiresAt) < CLOCK_TOLERANCE_MS;
   if (requested && isInUse(requested)) return requested.isOld;
 
   const ca = authorityOf(rendered.identities, 'kubernetes');
@@ -199,7 +199,7 @@ function hasOldCertificate(
   if (Date.now() - since < REQUEST_RETENTION_MS) return true;
   // a certificate that expires together with the new CA was shortened to the lifetime of that CA
   if (isInUse(readCertificate(ca.certificate))) return false;
-  return !isSignedSince(ends, { since, duration: signingDuration(run.loaded.cluster) }, Date.now());
+  return !isSignedSince(expiresAt, { since, duration: signingDuration(run.loaded.cluster) }, Date.now());
 }
 
 /** How long the API lists an approved request (pkg/controller/certificates/cleaner). */

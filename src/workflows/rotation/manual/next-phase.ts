@@ -67,10 +67,10 @@ export async function advanceOnePhase(run: RotationRun, from: Journal, confirm: 
   const { printed, proven } = currentRecord(from);
   const isComplete = proven !== undefined && !workersBehind(run.loaded.cluster, from).length;
   const next = nextPhase(from);
-  const isStopped = isPauseRequested(run, from);
+  const mustPause = isPauseRequested(run, from);
   // print the steps of the unfinished phase: for the first time, or again because --pause-before prevents leaving it
-  if (!isComplete && (!printed || isStopped)) return renderPhase(run, from, []);
-  if (isStopped) {
+  if (!isComplete && (!printed || mustPause)) return renderPhase(run, from, []);
+  if (mustPause) {
     const why = `paused before ${next ?? 'the last step'}, as requested`;
     return { kind: 'paused', journal: from, unverified: [], why };
   }

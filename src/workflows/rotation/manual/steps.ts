@@ -68,7 +68,7 @@ export function listDeliverySteps(
   const pods = listAffectedPods(context, () => changes);
   const controlPlane = changes.filter(({ fileSet }) => controlPlaneNames.includes(fileSet.node));
   const workers = changes.filter((each) => each.changed.length && !controlPlane.includes(each));
-  const renewsKubelets = journal.subjects.includes('kubernetes') && changesSigner(journal);
+  const needsKubeletRenewal = journal.subjects.includes('kubernetes') && changesSigner(journal);
   const isFirstPhase = currentRecord(journal).phase === 'trust' && !isRollback(journal);
 
   const steps: PlannedStep[] = [];
@@ -81,7 +81,7 @@ export function listDeliverySteps(
 
   steps.push(...controlPlane.flatMap((each) => updateControlPlaneNode(context, each, pods)));
   steps.push(...updateWorkers(context, workers, pods));
-  if (renewsKubelets) {
+  if (needsKubeletRenewal) {
     // before the controller-managers have reloaded the key, a kubelet would get its new certificate from the previous CA
     steps.push(...awaitReload(context, 'every controller-manager signs with the copied key'));
     const workerNames = workers.map(({ fileSet }) => fileSet.node);
@@ -89,11 +89,11 @@ export function listDeliverySteps(
   }
 
   steps.push(...updateObjects(context, applyFlags));
-  if (renewsKubelets) steps.push(...approveServingCertificates(context, applyFlags));
+  if (needsKubeletRenewal) steps.push(...approveServingCertificates(context, applyFlags));
   else steps.push(...awaitReload(context, 'all processes have reloaded their files'));
 
   if (isFirstPhase && journal.subjects.includes('kubernetes')) steps.push(...updateTrustOfClients(context));
-  if (renewsKubelets) steps.push(...replaceOtherCertificates(context));
+  if (needsKubeletRenewal) steps.push(...replaceOtherCertificates(context));
   return steps;
 }
 
@@ -209,7 +209,7 @@ function awaitStaticPod(context: PhaseContext, pod: MountingPod): readonly Plann
  */
 function stopApiServer({ node, files }: NodeFiles): readonly PlannedStep[] {
   const manifest = String(files.find(({ path }) => path === API_SERVER_MANIFEST)?.content);
-  const word = /--advertise-address=[\w.:]+/.exec(manifest)?.[0] ?? 'kube-apiserver';
+  const processArgument = /--advertise-address=[\w.:]+/.exec(manifest)?.[0] ?? 'kube-apiserver';
   return [
     step('remove', 'Remove this manifest, so that the API server stops before etcd', {
       nodes: [node],
@@ -218,7 +218,7 @@ function stopApiServer({ node, files }: NodeFiles): readonly PlannedStep[] {
     }),
     step('wait', 'Wait until the API server has stopped', {
       nodes: [node],
-      commands: [`while grep -qsz '^${word}$' /proc/[0-9]*/cmdline; do sleep 1; done`],
+      commands: [`while grep -qsz '^${processArgument}$' /proc/[0-9]*/cmdline; do sleep 1; done`],
       summary: '',
     }),
   ];
