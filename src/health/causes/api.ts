@@ -25,6 +25,7 @@ export const admissionText = ({ kind, name }: Admission): string =>
 const deletion = ({ kind, object }: Admission, { kubectl }: ProblemPlace): string =>
   `\`${kubectl} delete ${kind.toLowerCase()} ${object}\``;
 
+/** Rejected Leases also stop leader elections and the heartbeats of kubelets. Other rejected writes only affect pods. */
 const brokenByRejection = ({ resources }: RejectedWrites): readonly Part[] =>
   resources.includes('leases') ? ['writes', 'workloads'] : ['workloads'];
 
@@ -116,7 +117,7 @@ export const API_CAUSES = {
     repair: ({ objects }) => `\`bootstrap apply\` restores ${objects.length === 1 ? 'it' : 'them'}`,
     action: 'plan',
     breaks: ({ users }) => users,
-    // `plan` shows such differences
+    // `plan` shows all differences, so `status` reports one only if it explains a problem
     isOnlyCause: true,
   }),
   'objects-edited': cause<
@@ -249,13 +250,14 @@ export const API_CAUSES = {
       `its Node is not ready: the kubelet has stopped reporting its status${error && `: "${error}"`}`,
     repair: (_, { apply, node }) =>
       `${apply} restarts the kubelet. If that does not help, \`journalctl -u kubelet\` on ${node} shows why it cannot connect to the API`,
-    // after an outage of the API, a kubelet can miss this state of its Node, and then reports only every five minutes
+    // After an outage of the API, a kubelet may not notice that its Node was marked, and reports only every five minutes.
     action: 'restart-kubelet',
     needs: { state: 'working', isFollowUp: true, followsOverload: true, otherwise: readLog },
     symptom: 'silent',
     breaks: ['pod-network', 'services', 'workloads'],
     follows: OF_KUBELET,
-    // a controller manager whose API server has restarted twice within a minute misses the renewals, and marks all Nodes (observed with 1.34.3)
+    // If the kubelet still renews its Lease, its settings are not the cause: a controller manager whose API server has restarted
+    // twice within a minute misses the renewals, and marks all Nodes as not ready (observed with 1.34.3).
     mayBeCausedBySettings: ({ isRenewing }) => !isRenewing,
   }),
   'node-not-ready': cause<{ readonly message: string }>({

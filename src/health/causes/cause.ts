@@ -73,7 +73,7 @@ export const OWN_PODS = [
 ] as const;
 
 /**
- * What a problem can break, and another one can follow from.
+ * A part of a node or of the cluster. Parts link problems: if one `breaks` a part that another `follows`, it is the other's cause.
  * - `node`: the Node object
  * - `space`: the kubelet's file system
  * - `api-service`: the Service `kubernetes`
@@ -136,7 +136,7 @@ export interface RepairNeeds {
   readonly resetsPods?: boolean;
 }
 
-/** A restart of the kubelet ends its back-off. */
+/** The repair of a crashed container. The kubelet delays its next start (back-off), and forgets that delay when it is restarted. */
 export const IN_BACK_OFF: RepairNeeds = {
   state: 'stopped',
   outlastsCause: true,
@@ -149,18 +149,18 @@ export interface ProblemPlace {
   /** '' for a problem of the entire cluster. */
   readonly node: string;
   readonly component: string;
-  /** In backquotes: for this node only, unless all must be started in parallel. */
+  /** The `bootstrap apply` command to advise, in backquotes. It selects this node, unless all nodes must be started in parallel. */
   readonly apply: string;
-  /** With a kubeconfig, and with the address of an API server if the endpoint does not work. */
+  /** The start of a kubectl command. It has a kubeconfig, and the address of an API server if the endpoint does not work. */
   readonly kubectl: string;
   /** A revision that has changed the files of the node recently. */
   readonly change?: { readonly revision: number; readonly ageMs: number } | undefined;
 }
 
-/** A fixed value, or one that depends on the evidence. */
+/** A fixed value, or one that depends on the evidence: the facts that a check has recorded about the problem. */
 type ByEvidence<Evidence, T> = T | ((evidence: Evidence, place: Pick<ProblemPlace, 'component'>) => T);
 
-/** Set if `apply` repairs it. Only then may `repair` advise `apply` first. */
+/** `action` is set if `apply` repairs the cause. Only then may the hint (`repair`) advise `apply` as the first step. */
 type Repaired<Evidence> =
   | { readonly action?: ByEvidence<Evidence, 'plan' | undefined>; readonly needs?: undefined }
   | {

@@ -5,9 +5,9 @@ import { cause, type Part } from './cause.ts';
 
 interface Certificates {
   readonly names: readonly string[];
-  /** Until the first one expires; negative if it has. */
+  /** The time until the first certificate expires; negative if it has expired. */
   readonly leftMs: number;
-  /** Renewing them does not help. */
+  /** They expire together with their CA, so renewing them does not help. */
   readonly expireWithCa: boolean;
   /** The kubelet has requested them, and should have renewed them. */
   readonly areOfKubelet: boolean;
@@ -56,7 +56,7 @@ export const CERTIFICATE_CAUSES = {
   'certificate-expired': cause<Certificates>({
     code: 'certificate-expired',
     what: (evidence) => `${subject(evidence)} expired ${lifeInWords(evidence.leftMs)} ago`,
-    // with an expired CA in the cluster directory, `status` fails before its checks
+    // An expired CA needs no advice here: with one in the cluster directory, `status` fails before its checks.
     repair: (evidence) =>
       externalAdvice(evidence) ?? '`bootstrap apply` renews expired certificates, and installs them',
     action: (evidence) => (needsExternalCa(evidence) ? undefined : 'plan'),

@@ -20,7 +20,7 @@ interface Detail {
 
 const detail = (evidence: Detail): string => evidence.detail;
 
-/** What each component needs. Processes use the API server of their own node, and leaders exit if they cannot renew their Lease. */
+/** The parts that each component needs in order to run. Components that are not listed have `LEADER_NEEDS`. */
 const NEEDS: Readonly<Record<string, readonly Part[]>> = {
   kubelet: ['runtime'],
   etcd: ['runtime', 'kubelet'],
@@ -29,6 +29,7 @@ const NEEDS: Readonly<Record<string, readonly Part[]>> = {
   keepalived: ['runtime', 'kubelet'],
 };
 
+/** Components with a leader election use the API server of their own node, and exit if they cannot renew their Lease. */
 const LEADER_NEEDS: readonly Part[] = ['runtime', 'kubelet', 'etcd', 'quorum', 'kube-apiserver', 'writes'];
 
 /** The parts that fail with a component. The kubelet takes everything with it that it starts. */
@@ -225,7 +226,7 @@ export const COMPONENT_CAUSES = {
   }),
   starting: cause<Detail>({
     ...SYMPTOM,
-    // its container may not have run yet
+    // The hint points to the kubelet's log, because the container may not have run yet.
     repair: (_, { node }) =>
       `run \`bootstrap status\` again in a minute; if it is still starting, \`journalctl -u kubelet\` on ${node} shows why`,
     // the kubelet reports its pods as mirror pods, which need the Node

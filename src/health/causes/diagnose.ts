@@ -16,7 +16,7 @@ import { CAUSES, type Finding, finding } from './table.ts';
 
 export type RepairKind = RepairNeeds & { readonly action: Exclude<RepairAction, 'plan'> };
 
-/** A finding with its sentences, and its place among the others. */
+/** A finding with its message and its hint, and a link to the problem that has caused it. */
 export type Problem = Finding &
   ClusterProblem & {
     readonly code: ProblemCode;
@@ -24,7 +24,7 @@ export type Problem = Finding &
     readonly action: RepairAction | undefined;
     /** Whether `apply` does something about it, if it is a cause. */
     readonly isAttempted: boolean;
-    /** What would restart for it; undefined if nothing, or if that has not helped before. */
+    /** The restart that repairs it; undefined if there is none, or if that restart has already failed to help. */
     readonly repair: RepairKind | undefined;
     readonly hasFailedRepair: boolean;
     /** A container has exited, and the kubelet waits before it starts it again. */
@@ -35,7 +35,7 @@ export type Problem = Finding &
     readonly isTransient: boolean;
     readonly mayBeCausedBySettings: boolean;
     readonly isCertain: boolean;
-    /** What fails: the same in two observations, also if the cause that is found has changed. */
+    /** Identifies the problem across observations, even if they attribute it to different causes. */
     readonly key: string;
     /** The root cause, if this problem is a consequence. Both then have the same hint. */
     readonly causedBy: Problem | undefined;
@@ -48,7 +48,7 @@ const PLAIN_ADVICE: Advice = () => ({ apply: '`bootstrap apply`', kubectl: 'kube
 
 const NOT_ON_WORKERS: readonly Part[] = [...OWN_PODS.filter((pod) => pod !== 'haproxy'), 'peers', 'endpoint'];
 
-/** The row of a finding, filled in with its evidence. */
+/** Looks up a finding in the table of causes, and evaluates the fields of that row with the finding's evidence. */
 function rowOf(found: Finding, isWorker: boolean) {
   const row = CAUSES[found.cause] as Cause<unknown>;
   const place = { component: found.component ?? '' };
@@ -100,8 +100,8 @@ function explains(cause: Row, effect: Row): boolean {
 }
 
 /**
- * Finds for each row the one that explains it and has no cause itself.
- * @param rows in the order of the table
+ * Maps each entry to its root cause. An entry that nothing explains is mapped to itself.
+ * @param entries in the order of the table
  */
 function rootsOf(rows: readonly Row[]): ReadonlyMap<Row, Row> {
   const parents = new Map<Row, Row>();
@@ -130,7 +130,7 @@ export interface Surroundings {
   readonly failedRepairs?: readonly FailedRepair[];
 }
 
-/** Gives the causes that are the same symptom on all control-plane nodes, or on all workers, one common cause. */
+/** If all reachable control-plane nodes, or all reachable workers, have the same unexplained symptom, adds one common cause for it. */
 function withCommonCauses(roots: ReadonlyMap<Row, Row>, roles: readonly (readonly string[])[]): ReadonlyMap<Row, Row> {
   const rows = [...roots.keys()];
   const symptoms = rows.filter(({ row }) => row.symptom);
@@ -149,7 +149,7 @@ function withCommonCauses(roots: ReadonlyMap<Row, Row>, roles: readonly (readonl
   return result;
 }
 
-/** Makes these symptoms and their consequences follow from a new row, which takes the place of the first symptom. */
+/** Makes these symptoms and their consequences follow from a new entry, which is inserted before the first symptom. */
 function withCommonCause(roots: ReadonlyMap<Row, Row>, symptoms: readonly Row[], nodes: readonly string[]) {
   const [first] = symptoms;
   if (!first?.row.symptom) return roots;
@@ -172,14 +172,14 @@ function withCommonCause(roots: ReadonlyMap<Row, Row>, symptoms: readonly Row[],
   return result;
 }
 
-/** What is needed to turn a row into a problem. */
+/** What is needed to turn an entry into a problem. */
 interface Diagnosis {
   readonly rows: readonly Row[];
   readonly advice: Advice;
   readonly failedRepairs: readonly FailedRepair[];
 }
 
-/** When and where the repair of a row has not helped. If it restarts a running process, other nodes with the same problem count too. */
+/** When and where this repair has failed before. For the restart of a running process, a failure on another node counts too. */
 function failedRepairOf(entry: Row, { rows, failedRepairs }: Diagnosis) {
   const { repair, found } = entry;
   const isSame = (other: Row) => other.found.cause === found.cause && other.found.component === found.component;

@@ -35,6 +35,7 @@ export const ETCD_CAUSES = {
   }),
   'etcd-damaged': cause<{
     readonly detail: string;
+    /** Where intact data can come from: the other members (for one damaged member or for several), or a database or snapshot. */
     readonly source: 'members' | 'members-for-several' | 'best-copy';
     /** It has no write-ahead log at all. */
     readonly isEmpty?: boolean;
@@ -67,6 +68,7 @@ export const ETCD_CAUSES = {
     follows: ['agreement'],
   }),
   'etcd-data-missing': cause<{
+    /** The nodes that do have etcd data. */
     readonly others: readonly string[];
     readonly hasRevision: boolean;
     readonly needsRecovery?: boolean;

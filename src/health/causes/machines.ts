@@ -14,7 +14,7 @@ interface DownNode {
   readonly hasEtcdMember: boolean;
 }
 
-/** Through the API, a machine that is off looks like one that was created again. */
+/** The hint covers a machine that is off and one that was created again, because the API does not show the difference. */
 export function downNodeHint(node: string, { hasEtcdMember }: DownNode): string {
   const replace = hasEtcdMember
     ? `If it is lost or was created again, run \`bootstrap nodes replace ${node} --user-data\`; with SSH, leave --user-data out`
@@ -120,7 +120,7 @@ export const MACHINE_CAUSES = {
     repair: ({ address }, { node }) =>
       `give ${node} the address ${address} again, as a static address or a DHCP reservation: certificates and etcd depend on it. To keep a new address, set it in the cluster file`,
     breaks: [...WHOLE_NODE, 'endpoint'],
-    // behind NAT, a machine does not have the address that others use
+    // This can be normal: behind NAT, a machine does not have the address at which others connect to it.
     isOnlyCause: true,
     leavesBackOff: true,
   }),

@@ -54,7 +54,7 @@ export function podHint(
 
 const selector = (app: string): string => `--selector k8s-app=${app}`;
 
-/** The CNI plugin host-local has a file for each address, which contains the ID of its sandbox. */
+/** Releases the addresses of deleted pods. The CNI plugin host-local reserves each address with a file that contains the sandbox ID. */
 const RELEASE_ADDRESSES = 'ids=$(crictl pods -q) && grep -LF "$ids" /var/lib/cni/networks/*/[0-9f]* | xargs -r rm';
 
 /** The fix for an error message of containerd, CoreDNS or kube-proxy. */
@@ -72,7 +72,7 @@ export function fixFor(why: string, node: string): string | undefined {
   return undefined;
 }
 
-/** Kernel settings that kube-proxy writes, and the fields of spec.proxy.config with which it does not (cmd/kube-proxy/app). */
+/** Kernel settings that kube-proxy writes, each with the change to spec.proxy.config that prevents the write (cmd/kube-proxy/app). */
 const PROXY_SYSCTLS: readonly (readonly [RegExp, string])[] = [
   [/nf_conntrack_max|hashsize/, 'conntrack.maxPerCore to 0'],
   [/tcp_timeout_established/, 'conntrack.tcpEstablishedTimeout to 0s'],

@@ -9,6 +9,8 @@ import { MACHINE_CAUSES } from './machines.ts';
 import { NETWORK_CAUSES } from './network.ts';
 import { WORK_CAUSES } from './work.ts';
 
+// The next three groups only move causes forward in `CAUSES`, where an earlier cause takes precedence over a later one.
+
 const OF_WHOLE_CLUSTER = {
   'nothing-applied': FILE_CAUSES['nothing-applied'],
   outdated: FILE_CAUSES.outdated,
@@ -34,8 +36,8 @@ const BEFORE_NODE_REPAIRS = {
 };
 
 /**
- * Everything that `status` can find, with its repair; docs/reference/troubleshooting.md lists the same. If several findings explain a problem, the
- * first one in this order is its cause. A key keeps the place where it appears first.
+ * Everything that `status` can find, with its repair; docs/reference/troubleshooting.md lists the same.
+ * If several findings explain a problem, the first one in this order is its cause. A key that is spread twice keeps its first position.
  */
 export const CAUSES = {
   ...OF_WHOLE_CLUSTER,
@@ -63,7 +65,7 @@ export interface ProblemSubject {
   readonly component?: string | undefined;
 }
 
-/** The result of a check that has failed. It contains no sentence of ours: those are in the row of its cause. */
+/** The result of a check that has failed. It contains only facts: the message and the hint come from its row in `CAUSES`. */
 export type Finding<Name extends CauseName = CauseName> = {
   readonly [Each in Name]: ProblemSubject & {
     readonly severity: 'error' | 'warning';

@@ -17,6 +17,7 @@ const WORKLOAD_CODES = {
   CoreDNS: 'cluster-dns',
 } as const;
 
+/** The parts that fail with a workload. The first one is the part that the workload provides. */
 const BROKEN_BY: Readonly<Record<OfWorkload['workload'], readonly Part[]>> = {
   'kube-proxy': ['services', 'dns'],
   flannel: ['pod-network', 'services', 'dns', 'workloads'],
@@ -100,7 +101,7 @@ export const WORK_CAUSES = {
     readonly holder: string | undefined;
     /** The machine of its holder cannot be read, so an election may be in progress. */
     readonly isHolderUnreachable?: boolean;
-    /** It is valid for much longer than the processes ask for, so no other one takes it. */
+    /** Set if the Lease is valid for much longer than the processes request, so that no standby can take it over. */
     readonly heldForMs: number | undefined;
     /** It expires within two minutes. */
     readonly isExpiring: boolean;

@@ -27,7 +27,12 @@ export interface ExternalEtcdCertificate {
   readonly renewal: ExternalRenewal;
 }
 
-/** Where a new certificate must go. `apply`: it is in `spec.files` already. */
+/**
+ * How the certificate is renewed.
+ * - `apply`: `spec.files` already has a newer one
+ * - `source`: the user replaces its source file in `spec.files`
+ * - `node`, `member`: the user replaces it on the control-plane nodes, or on the etcd member
+ */
 export type ExternalRenewal = 'apply' | 'source' | 'node' | 'member';
 
 export function externalRenewalAdvice(renewal: ExternalRenewal, path: string, apply = '`bootstrap apply`'): string {
@@ -44,7 +49,7 @@ export function externalRenewalAdvice(renewal: ExternalRenewal, path: string, ap
   }
 }
 
-/** An external etcd may use the cluster CA, which is checked as such. */
+/** An external etcd may use the cluster CA. Its files are skipped here, because they are checked with the cluster's own certificates. */
 const CLUSTER_CA_FILES = [`${PKI}/ca.crt`, `${PKI}/ca-bundle.crt`];
 
 export function externalEtcdFiles({ etcd, controlPlaneNodes }: Cluster): readonly ExternalEtcdFile[] {
@@ -91,7 +96,7 @@ export function seenExternalCertificates(
   return found;
 }
 
-/** One certificate for each file. A CA bundle may contain unused CAs that have expired, so the issuer of the client certificate counts. */
+/** For each file, the certificate whose expiry breaks the connection: the first to expire in the client's chain, and the client's CA. */
 function certificatesOf(
   node: string,
   files: readonly ExternalEtcdFile[],
@@ -114,6 +119,7 @@ function certificatesOf(
   });
 }
 
+/** A bundle may contain unused CAs that have expired. So this prefers the issuers of the chain, and takes the CA that expires last. */
 function authorityOf(chain: readonly Certificate[], bundle: readonly Certificate[]): Certificate | undefined {
   const issuers = bundle.filter((ca) => chain.some((each) => isIssuedBy(each, ca)));
   return byExpiry(issuers.length ? issuers : bundle).at(-1);
@@ -126,7 +132,7 @@ function renewalOf(installed: Certificate, desired: Certificate | undefined): Ex
 
 const byExpiry = (all: readonly Certificate[]) => all.toSorted((a, b) => a.notAfter - b.notAfter);
 
-/** Skips a key in the same file. */
+/** The certificates in a PEM file, which may also contain a key. */
 function parseCertificates(content: Buffer): readonly Certificate[] {
   const blocks = unlessDamaged(() => pemBlocks(content.toString())) ?? [];
   return blocks.filter(({ label }) => label === 'CERTIFICATE').flatMap(({ pem }) => certificatesIn(pem));

@@ -45,7 +45,7 @@ export interface CertificateInventory extends Pick<ListedPki, 'issuerOf'> {
 
 /**
  * @param listed the certificates in the cluster directory that the cluster file requires
- * @param signs whether the key of the cluster CA is in the cluster directory
+ * @param hasCaKey whether the key of the cluster CA is in the cluster directory
  * @throws BootstrapError `cluster-file` if the cluster cannot be rendered
  */
 export function certificateInventory(
@@ -119,6 +119,7 @@ export function externalEtcdRows(
 export const selfRotatingKubelets = (plans: readonly NodeDraft[]): ReadonlySet<string> =>
   new Set(plans.filter(({ kubelet }) => below(kubelet?.config, 'rotateCertificates') === true).map(nameOf));
 
+/** The files of one node that contain this certificate or its key. */
 export function placesOf(
   { kind, name, roles }: Pick<ListedCertificate, 'kind' | 'name' | 'roles'>,
   held: ReadonlyMap<string, readonly PlacedFile[]> | undefined,
@@ -147,7 +148,7 @@ function usesOf(
   places: readonly PlacedFile[],
   all: readonly FileUse[],
 ): readonly CertificateUse[] {
-  // the flag for the key would add no information
+  // Key files are skipped: a process that reads a key also reads its certificate.
   const certificatePaths = new Set(places.filter(({ sensitive }) => !sensitive).map(({ path }) => path));
   const found = all.filter(({ path }) => certificatePaths.has(path)).map(({ component, by }) => ({ component, by }));
   const people = places
@@ -179,7 +180,7 @@ export function certificateName(path: string): string {
 /** A file of a node that contains a certificate or key. */
 export type PlacedFile = Pick<NodeFile, 'path' | 'effect' | 'sensitive'>;
 
-/** The files of each certificate and key, by node, then by `leafPlace`, `authorityPlace` or `SERVICE_ACCOUNT_PLACE`. */
+/** The files that contain each certificate and key: by node, then by "place", a label such as `leaf apiserver` (see below). */
 type Placement = ReadonlyMap<string, ReadonlyMap<string, readonly PlacedFile[]>>;
 
 const leafPlace = (name: string): string => `leaf ${name}`;
@@ -195,7 +196,8 @@ function placementOf(cluster: Cluster, inventory: PkiInventory, context: RenderC
   const places = new Map(allNodes(cluster).map(({ name }) => [name, new Map<string, PlacedFile[]>()]));
   const marks = new Map<string, string>();
   const mark = (what: string, part: string): string => {
-    // no marker may be a prefix of another one, and its base64 must have no padding, because kubeconfigs contain base64
+    // Kubeconfigs contain markers in base64, which must have no padding: so the length is a multiple of 3.
+    // The braces keep one marker from being a prefix of another.
     const unpadded = `{${what} ${part}}`;
     const text = unpadded.padEnd(Math.ceil(unpadded.length / 3) * 3, '}');
     marks.set(text, what);
@@ -216,7 +218,7 @@ function placementOf(cluster: Cluster, inventory: PkiInventory, context: RenderC
   return places;
 }
 
-/** The marker of a leaf does not contain the node, because each node has its own file set. */
+/** A PKI with markers instead of PEM text. The marker of a leaf needs no node name, because each node has its own file set. */
 function markedPki(inventory: PkiInventory, mark: (what: string, part: string) => string, signs: boolean): Pki {
   const pair = (what: string): KeyPair => ({
     certificate: mark(what, 'certificate') as Pem,
@@ -230,6 +232,7 @@ function markedPki(inventory: PkiInventory, mark: (what: string, part: string) =
 
   const authorities = inventory.authorities.map(({ name }): readonly [typeof name, Authority] => {
     const own = pair(authorityPlace(name, 'signer'));
+    // `kubernetes` is the cluster CA. If its key is missing, no file of a node can contain it.
     const key = signs || name !== 'kubernetes' ? own.key : undefined;
     const bundle = mark(authorityPlace(name, 'bundle'), 'certificates') as Pem;
     return [name, { certificate: own.certificate, key, bundle }];

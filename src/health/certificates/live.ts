@@ -90,7 +90,7 @@ function rowOfServer(node: string, server: Server, { rows, uses }: LiveInput): C
   return rows.find((row) => row.node === node && row.places.some((place) => place.path === path));
 }
 
-/** @param row its counterpart in the cluster directory: both expire at the same time wherever they are found */
+/** @param row its counterpart in the cluster directory. If there is one, the same renewal window decides whether both are expiring. */
 function foundCertificate(node: string, certificate: Certificate, input: LiveInput, row?: CertificateRow) {
   const { issuerOf, now, within, certValidity } = input;
   const facts = factsOf(certificate, issuerOf(certificate));
@@ -102,6 +102,7 @@ function compareLeaf(row: CertificateRow, { nodes, digests }: LiveInput, shown: 
   const { node, facts, places } = row;
   const state = nodes.find((each) => each.node === node);
   if (!state) return undefined;
+  // Without SSH, the node's files cannot be read, so only the served certificate is compared.
   if (state.contact.kind === 'api')
     return typeof shown === 'object' ? agreement('unseen', compare(facts, shown)) : undefined;
   if (!isReached(state)) return agreement('unreachable');
@@ -215,7 +216,7 @@ function compare(known: CertificateFacts | undefined, found: Certificate | undef
 
 const WORDS = { older: 'an older one', newer: 'a newer one', other: 'a different one', absent: 'none' } as const;
 
-/** @param isOfFile whether the process serves the certificate in the node's file */
+/** @param servesNodeFile whether the process serves the certificate in the node's file */
 function agreement(node: Agreement['node'], process?: Agreement['process'], isOfFile = false): Agreement {
   return { node, process, text: agreementText(node, process, isOfFile) };
 }

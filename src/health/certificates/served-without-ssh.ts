@@ -28,7 +28,7 @@ interface NodeAccess {
   readonly signal: AbortSignal;
 }
 
-/** Like `allServed`, through port-forwards or at the address of the node. */
+/** Reads the certificate of each server on a node without SSH: through a port-forward of the API, or at the node's address. */
 export function servedWithoutSsh(access: NodeAccess): Promise<readonly ServedCertificate[]> {
   const endpoints = nodeEndpoints(manifestsOf(access.fileSet));
   const servers = (Object.keys(SERVING) as readonly Server[]).flatMap((server) => {
@@ -40,6 +40,7 @@ export function servedWithoutSsh(access: NodeAccess): Promise<readonly ServedCer
   );
 }
 
+/** @returns the certificate, or the reason why it could not be read */
 async function readServed(access: NodeAccess, server: Server, port: number): Promise<Certificate | string> {
   const { node, identities, api, atEndpoint, signal } = access;
   const isOwn = (leaf: Certificate) =>

@@ -42,7 +42,7 @@ export async function allServed(
   return served.filter((each) => each !== undefined);
 }
 
-/** The certificates that clients verify: of the API server and etcd, if their manifests contain a file. */
+/** The certificates that the API server and etcd present to clients. Skips a server whose manifest has no flag for a certificate file. */
 export async function servedToClients(
   { files }: NodeFiles,
   nodeClient: NodeClient,

@@ -9,9 +9,10 @@ import type { FlagUse } from '../../render/manifests/flag-use.ts';
 import { type Json, listAt, textAt } from '../../util/json.ts';
 import type { PlacedFile } from './inventory.ts';
 
+/** A file that a process on a node reads. */
 export interface FileUse {
   readonly component: Component | 'kube-vip';
-  /** `--tls-cert-file`, `/etc/kubernetes/scheduler.conf`, `authentication.x509.clientCAFile`. */
+  /** The flag, kubeconfig or field that refers to the file: `--tls-cert-file`, `/etc/kubernetes/scheduler.conf`, `tlsCertFile`. */
   readonly by: string;
   readonly path: string;
   /** Maximum seconds until it notices a change, if it does so at all; 0 = with its next connection. */

@@ -40,7 +40,7 @@ export interface AddonRecord {
   readonly helm?: ReleaseRef;
   /** The `publicDigest` of the installed chart. */
   readonly digest?: string | undefined;
-  /** Its version. Records of earlier versions of bootstrap lack this field and `crds`. */
+  /** The version of the installed chart. Records of earlier versions of bootstrap lack this field and `crds`. */
   readonly version?: string | undefined;
   /** The objects in `crds/` that belong to this chart, as `objectName` writes them. */
   readonly crds?: readonly string[] | undefined;
@@ -99,7 +99,7 @@ function whyUnready(
   const state = rolloutOf(kind, live);
   if (state.kind === 'good') return [];
 
-  // a paused Deployment, or the update strategy `OnDelete`
+  // Waiting does not help if the user holds the rollout: with a paused Deployment, or with the update strategy `OnDelete`.
   const isHeldByUser = state.kind === 'failed' && (kind !== 'Deployment' || live?.spec?.paused === true);
   return isHeldByUser ? [] : state.pending;
 }

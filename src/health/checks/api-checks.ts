@@ -55,7 +55,7 @@ const writesOn = (node: string): readonly Write[] => [
   },
 ];
 
-/** A webhook may take 30 s to fail, and only its error names it. */
+/** Longer than the 30 s that a webhook may take to fail: only the API's error message shows which webhook it is. */
 export const WRITE_SECONDS = 35;
 
 /**
@@ -118,6 +118,7 @@ function judgeRejections(rejected: readonly RejectedWrite[]): WriteChecks {
     } else if (isInternalError(answer)) {
       findings.push(finding('error', 'webhook-fails', { ...by, resources, message }));
     } else if (resources.includes('leases')) {
+      // Leader elections and the heartbeats of kubelets need Leases, so this denial breaks the cluster.
       findings.push(finding('error', 'writes-denied', { ...by, resources, message }));
     } else if (resources.includes('configmaps')) {
       denials.push(`${admissionText(by)} denies test writes of ${listed(resources)}: ${message}`);
@@ -149,7 +150,10 @@ async function listWebhooks(api: ReadingApi, signal: AbortSignal): Promise<reado
 
 const POLICY_AND_BINDING = /(ValidatingAdmission)?[Pp]olicy ['"]([\w.:-]+)['"] with binding ['"]([\w.:-]+)['"]/;
 
-/** The webhook or policy that has rejected a write. Only the message names it (apiserver/pkg/admission/plugin: webhook/errors, policy/validating, policy/mutating). */
+/**
+ * The webhook or policy that has rejected a write. Only the error message contains its name
+ * (apiserver/pkg/admission/plugin: webhook/errors, policy/validating, policy/mutating).
+ */
 function admissionIn(answer: ApiAnswer, webhooks: readonly FoundWebhook[]): Admission | undefined {
   const message = textAt(answer.body, 'message');
   const [, validating, policy, binding] = POLICY_AND_BINDING.exec(message) ?? [];
@@ -164,7 +168,7 @@ function admissionIn(answer: ApiAnswer, webhooks: readonly FoundWebhook[]): Admi
   return found && { kind: found.kind, object: found.object, name: found.name };
 }
 
-/** Webhooks for other resources than those of the test writes fail too if their Service has no ready pod. */
+/** Finds webhooks whose Service has no ready pod. This also covers the webhooks that no test write triggers. */
 async function withoutServer(
   api: ReadingApi,
   webhooks: readonly FoundWebhook[],

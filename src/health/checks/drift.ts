@@ -23,6 +23,7 @@ export function driftOf({ index, files, transaction, shutOut }: PlanFacts): read
     return found;
   });
 
+  // `shutOut` is a path that etcd cannot use, because it belongs to a different user.
   if (!shutOut) return drifted;
   const { path, owner, wanted } = shutOut;
   return [...drifted, { path, what: 'owner', detail: `belongs to ${owner}, but etcd runs as ${wanted}` }];
@@ -49,8 +50,8 @@ export function findUnwantedDrift(
 }
 
 /**
- * Whether the current revision consists of exactly these files. Its digest can still differ: a renewal knows the secrets that it keeps only
- * by their SHA-256.
+ * Whether the current revision consists of exactly these files. The files are compared one by one: the digest of the entire
+ * revision can differ after a certificate renewal, which knows the unchanged secrets only by their SHA-256.
  */
 export function isRecorded({ files }: NodeFiles, { current, index }: PlanFacts): boolean {
   const recorded = new Map(index.map((entry) => [entry.path, entry]));

@@ -1,6 +1,6 @@
 import type { Node, NodeTaint, Toleration } from '../../kubernetes/api/objects.ts';
 
-/** For a running cluster: `apply` does not remove taints. */
+/** The advice for a running cluster. It uses kubectl, because `apply` does not remove taints. */
 export const NO_SCHEDULABLE_NODE =
   'No node runs ordinary pods, because all have taints. Add a worker with `bootstrap nodes add w1=ADDRESS --role worker`, or run `kubectl taint nodes --all node-role.kubernetes.io/control-plane-`.';
 

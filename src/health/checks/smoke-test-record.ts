@@ -39,7 +39,7 @@ export interface TestRecord {
   /** The keys of the problems that existed before the change. */
   readonly broken: readonly string[];
   readonly failures: readonly RecordedFailure[];
-  /** By node. */
+  /** The baseline of each tested node, by node name. */
   readonly firstSights?: Readonly<Record<string, NodeBaseline>>;
 }
 

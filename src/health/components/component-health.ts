@@ -23,7 +23,7 @@ const OBJECT_IN_ETCD = PATHS.namespaces.named('kube-system');
 /**
  * Whether the API server reports that it is ready and can read from etcd. Without etcd, it still reports ready for a while,
  * but all other requests hang (observed with 1.36.2). Only throws if interrupted.
- * @param isNew the client has no connection yet, so both requests can use the same one
+ * @param isNewClient the client has no connection yet, so no separate, fresh connection is needed
  */
 export async function readyz(
   api: Pick<ApiClient, 'request'>,
@@ -37,7 +37,7 @@ export async function readyz(
     const health = healthOf(status, text, 'not ready');
     if (!health.ok) return health;
 
-    // 403 and 404 are responses too
+    // Any status below 500 counts as success, also 403 and 404: without etcd, the request would hang.
     const read = await api.request('GET', OBJECT_IN_ETCD, { seconds: 5, ...options }).catch(failureIn);
     if ('problem' in read) return notOk(`reports ready, but cannot read from etcd: ${read.seen}`, read.problem);
     return read.status < 500 ? health : notOk(`reports ready, but cannot read (status ${read.status})`);
@@ -76,8 +76,8 @@ export function componentHealth(what: string, reach: Reach, options: CallOptions
 }
 
 /**
- * The matching lines of a controller-manager's metrics; empty if no process listens, and undefined if they cannot be read. As for its
- * health, the server is not verified: a client certificate is not secret, and the server cannot use it.
+ * The matching lines of a controller-manager's metrics; empty if no process listens, and undefined if they cannot be read.
+ * The server is not verified. Presenting the client certificate is still safe: the server cannot use it without the key.
  */
 export async function componentMetrics(
   what: string,

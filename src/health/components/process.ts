@@ -193,6 +193,6 @@ function peerEndpoint(process: Process): Endpoint | undefined {
   return url?.port === undefined ? undefined : { address: localAddress(url.host), port: url.port };
 }
 
-/** Follows `waiting for` in progress lines. */
+/** The text after `waiting for` in the progress line during the shutdown delay. */
 export const shutdownDelayText = (seconds: number): string =>
   `kube-apiserver: it serves for ${seconds} s more, until load balancers have stopped using it`;

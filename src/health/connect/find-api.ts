@@ -74,6 +74,7 @@ export async function findApi(
   const done = new AbortController();
   const looking = signal ? AbortSignal.any([signal, done.signal]) : done.signal;
   const end = now() + retry.seconds * 1000;
+  // All clients are closed at the end, except the one that is returned.
   let found: ApiClient | undefined;
   try {
     for (;;) {
@@ -97,7 +98,7 @@ export async function findApi(
 
 /**
  * Checks all addresses in parallel, and prefers them in their order: the endpoint does not depend on a single node.
- * @param looking ends the checks
+ * @param checkSignal aborts the checks
  * @param interruption the user's signal
  */
 async function firstReady(

@@ -83,7 +83,7 @@ const byAge = (a: Node, b: Node): number =>
 async function observeWorker(api: ApiClient, object: Node, now: number, signal?: AbortSignal): Promise<ObservedWorker> {
   const node = nameOf(object);
   const isAway = conditionOf(object, 'Ready') !== undefined && !isReady(object);
-  // a node that is not ready may be down, which would take long, or may only be unable to connect to the API
+  // The kubelet of a node that is not ready may still respond, so it is queried. The timeout is short, because it may also be down.
   const look = await askKubelet(api, node, now, { signal, ...(isAway && { seconds: 2 }) });
   const servers = look.servers.flatMap(parseServer);
   if (servers.length) return { node, servers, problem: undefined };

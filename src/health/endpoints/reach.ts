@@ -74,13 +74,14 @@ interface ConnectionFailure extends Pick<Health, 'problem' | 'seen'> {
 
 /**
  * Why a connection does not lead to a ready API server; undefined if it does.
- * @param isNew see `readyz`
+ * @param isNew the client has no connection yet
  */
 export async function probeConnection(
   api: Pick<ApiClient, 'request'>,
   signal: AbortSignal,
   isNew = false,
 ): Promise<ConnectionFailure | undefined> {
+  // `readyz` does not report whether the server has responded at all, so its requests are observed here.
   let hasResponded = false;
   const request: ApiClient['request'] = async (...args) => {
     const response = await api.request(...args);
@@ -161,8 +162,8 @@ export async function rejectUnreachableEndpoint(
 }
 
 /**
- * Whether joining machines or kube-proxy still use an old endpoint. For kube-proxy, it may be the load balancer on its
- * own machine.
+ * Whether joining machines or kube-proxy still use an old endpoint. For kube-proxy, that endpoint may be the load balancer on
+ * its own machine.
  */
 export function hasClientsToMove(report: EndpointReport | undefined): boolean {
   const objects = report?.former.flatMap((each) => each.objects) ?? [];

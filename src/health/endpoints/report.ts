@@ -43,7 +43,7 @@ export interface EndpointReport {
   }[];
 }
 
-/** A type, not an interface, so that it can be printed as data. */
+/** An old endpoint and the clients that still use it. A type, not an interface, so that it can be printed as data. */
 export type FormerUse = {
   readonly endpoint: string;
   /** ISO 8601. */
@@ -54,7 +54,7 @@ export type FormerUse = {
 };
 
 export interface EndpointsSeen {
-  /** The reachable ones by name. `hosts`: its own name and addresses, which lead to no other control-plane node. */
+  /** The reachable control-plane nodes, by name. `hosts` has the name and the addresses that lead only to that node. */
   readonly controlPlane: ReadonlyMap<string, Reachable & { readonly hosts: readonly string[] }>;
   /** Undefined if no API server responds. */
   readonly clients: ObservedClients | undefined;
@@ -208,7 +208,7 @@ export function isFor(names: readonly string[], host: string): boolean {
  */
 export function dropEndpoint(known: Endpoints, report: EndpointReport, text: string, now: Date): Endpoints {
   const place = parseEndpoint(text.toLowerCase(), 0);
-  // without a port, any port matches
+  // The default port 0 means that the user gave none; then any port matches.
   const isMeant = (each: HostPort) =>
     !('error' in place) && sameEndpoint(each, { ...place, port: place.port || each.port });
   const meant = keptEndpoints(known).filter(isMeant);

@@ -74,7 +74,7 @@ export async function etcdReport(
     return { ...silent, isDead: await isSurelyDead(error, listens) };
   }
 
-  // without a leader, a request to the quorum would only time out
+  // The leader ID 0 means that there is no leader. A request to the quorum would then only time out.
   const hasLeader = status.leaderId !== '0';
   // a learner does not serve reads through the quorum
   const mayServe = hasLeader && !status.isLearner;
@@ -103,6 +103,7 @@ export async function etcdReport(
 function readMemberList(etcd: HttpClient, hasLeader: boolean, options: CallOptions) {
   const readLocal = () => etcdMembers(etcd, 'local', options);
   if (!hasLeader) return readLocal().catch(() => undefined);
+  // `seenIn` describes a failed request, and rethrows any other error.
   return etcdMembers(etcd, 'linearizable', options).catch((error) => (seenIn(error) ? readLocal() : undefined));
 }
 
@@ -122,7 +123,7 @@ async function isSurelyDead(error: unknown, listens: ReportOptions['listens']): 
   return error.problem === 'hung-up' && (await listens?.()) === false;
 }
 
-/** `memberID:10276657743932975437 alarm:NOSPACE` */
+/** Parses the errors of a status, such as `memberID:10276657743932975437 alarm:NOSPACE`. The ID 0 stands for all members. */
 function alarmsIn(status: EndpointStatus): readonly EtcdAlarm[] {
   return status.errors.flatMap((text) => {
     const [, memberId = '0', alarm] = /(?:memberID:(\d+) +)?alarm:(\w+)/.exec(text) ?? [];
@@ -148,6 +149,7 @@ export async function etcdReports(
   const source = reports.find(({ serves }) => serves) ?? reports.find(({ members }) => members?.length);
   const hasReport = ({ id, name }: EtcdMember) =>
     reports.some(({ status, member }) => (status ? status.memberId === id : member === name));
+  // A member without a name has never started, so it cannot be queried.
   const others = source?.members?.filter((member) => member.name !== '' && !hasReport(member));
   if (!source || !others?.length) return reports;
 

@@ -19,7 +19,7 @@ import { etcdReport, type MemberReport } from './etcd-report.ts';
  * its node, and that needs a voting member.
  */
 export interface EtcdThroughApi {
-  /** In the order of the cluster file. No member counts as dead, because its kubelet may be what does not respond. */
+  /** In the order of the cluster file. No member is reported as dead: a port-forward also fails if only its kubelet is down. */
   reports(): Promise<readonly MemberReport[]>;
   client(node: string): HttpClient;
   /** The fingerprint of the certificate that a member serves; undefined if that is unknown. */
@@ -52,6 +52,7 @@ export async function withEtcdThroughApi<T>(
     for (const fileSet of fileSets) {
       const { node } = fileSet;
       const own = credentials(identities, 'etcd', identities.nodes.get(node)?.get('etcd/healthcheck-client'));
+      // Only nodes with an etcd member have this certificate.
       if (!own) continue;
       const { etcd, reasons } = nodeEndpoints(manifestsOf(fileSet));
       if (!etcd) throw new BootstrapError('usage', `cannot connect to etcd: ${reasons.get('etcd')}`, { node });

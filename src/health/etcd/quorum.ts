@@ -78,6 +78,7 @@ export function etcdView(reports: readonly MemberReport[]): EtcdView {
     disagreements: disagreementsOf(reports, list),
     deadNodes: reports.filter(({ isDead }) => isDead).map(({ node }) => node),
     slowNodes: reports.filter(({ timedOut }) => timedOut).map(({ node }) => node),
+    // an alarm with the ID 0 applies to all members
     orphanedAlarms: (best?.alarms ?? []).filter(
       ({ memberId }) => memberId !== '0' && list.every(({ id }) => id !== memberId),
     ),
@@ -104,6 +105,7 @@ function memberView(member: EtcdMember, reports: readonly MemberReport[]): Omit<
   const highest = Math.max(0, ...reports.map(({ status }) => status?.raftIndex ?? 0));
   const report = reportOf(member, reports);
   const status = report?.status;
+  // a member without a leader reports the leader ID 0
   const follows = status !== undefined && status.leaderId !== '0';
   // an alarm with the ID 0 applies to all: the members differ, and none of them has a majority (etcd, etcdserver/corrupt.go)
   const alarms = reports.flatMap((one) => one.alarms.filter(({ memberId }) => [member.id, '0'].includes(memberId)));
@@ -114,6 +116,7 @@ function memberView(member: EtcdMember, reports: readonly MemberReport[]): Omit<
     voter: !member.isLearner,
     learner: member.isLearner,
     healthy: follows && (member.isLearner || report?.serves === true),
+    // a member has no name until its first start
     out: member.name === '' || report?.isDead === true || (status !== undefined && !follows),
     lag: status && Math.max(0, highest - status.raftAppliedIndex),
     dbSize: status?.dbSize,

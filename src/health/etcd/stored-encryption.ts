@@ -27,6 +27,7 @@ export async function storedWith(
   const found = new Map<Provider, readonly string[]>();
   for (const place of placesOf(resource)) {
     let rest = await keysBelow(etcd, `${root}/${place}/`, options);
+    // Each round reads one object, and lets etcd find all others whose value has the same prefix.
     while (rest[0] !== undefined) {
       const first = rest[0];
       const value = await contentOf(etcd, first, options);
@@ -38,7 +39,7 @@ export async function storedWith(
       const plain = text.startsWith('{') ? '{' : 'k8s\0';
       const same = new Set(await keysHolding(etcd, rest, beginning ?? plain, options));
       if (same.size) found.set(provider, [...(found.get(provider) ?? []), ...same]);
-      // the first object may have been changed in the meantime
+      // `first` is always removed, so that the loop ends even if that object has changed in the meantime.
       rest = rest.filter((key) => key !== first && !same.has(key));
     }
   }

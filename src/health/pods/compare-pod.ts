@@ -7,7 +7,7 @@ import { isOfStart, lastKubeletError, lastMessage } from './problems.ts';
 import type { MirrorState, PodProblem, PodRow } from './state.ts';
 import type { PodVerdict } from './verdict.ts';
 
-/** A pod of a node, or a file that is not the pod's own, with its problems. */
+/** The result for one pod of a node. Without `row`, it is about a manifest file that is not the pod's own. */
 export interface Compared {
   readonly row?: PodRow;
   readonly pod: string | undefined;
@@ -23,6 +23,7 @@ export const problem = (code: Problem['code'], what: string, hint: string): Prob
 
 const journalHint = (node: string) => `see \`journalctl -u kubelet\` on ${node}`;
 
+/** The manifest of a pod, as its kubelet gets it. */
 export interface Source {
   readonly state: PodRow['source'];
   /** The kubelet has the manifest, from its directory or the URL. */

@@ -31,7 +31,7 @@ export const NO_CONTAINERS: Containers = {
 export async function readContainers({ agent, fileSet }: Pick<ManagedNode, 'agent' | 'fileSet'>): Promise<Containers> {
   const records = await agent.processes();
   const stale = records('mount').filter(([pod = '', path = '', how]) => {
-    // a restart would lose what etcd still has of its deleted data
+    // For etcd, only mounts below /etc count. If its data directory was deleted, a restart would lose the data that it still has open.
     if (pod === 'etcd' && !path.startsWith('/etc/')) return false;
     return how === 'deleted' || mountsSamePath(fileSet, pod, path);
   });

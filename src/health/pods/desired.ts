@@ -40,7 +40,7 @@ export function kubeletHealthPort(fileSet: NodeFiles): number | undefined {
   const config = kubeletConfigIn(fileSet);
   if (!config) return undefined;
 
-  // a flag takes precedence over the file
+  // A flag would override the file. Flags are not parsed here, so the port is then unknown.
   const hasFlag = fileSet.files.some(({ path, content }) => path === KUBELET_DROP_IN && content.includes('--healthz'));
   if (hasFlag) return undefined;
 

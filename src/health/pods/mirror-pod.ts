@@ -33,7 +33,8 @@ export interface MirrorPod {
  * retries a failed replacement after a minute (syncFrequency; `Failed deleting a mirror pod`).
  * @param podNames names including the node name: `etcd-cp1`, `default/static-web-cp1`
  * @param wanted the expected pods with the digests of their manifests: if the API does not have them, the kubelet is queried too
- * @param options.onlyApi do not query kubelets. Before the RBAC bindings exist, they deny it, and cache that for 30 s, also for `kubectl logs`
+ * @param options.onlyApi do not query kubelets. Before the RBAC bindings exist, a kubelet denies the request and caches that denial
+ * for 30 s, which also breaks `kubectl logs`.
  * @throws ProbeError
  */
 export async function mirrorPods(

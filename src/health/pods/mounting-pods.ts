@@ -43,7 +43,7 @@ export function findMountingPods(node: ClusterNode, paths: readonly string[]): r
 /** Its namespace and name in the container runtime and the API. */
 export const runtimeNameOf = ({ name, node }: MountingPod) => parsePodName(nameOnNode(name, node));
 
-/** A shell command for its node. Deleting the mirror pod would not restart it. */
+/** The shell command that restarts the pod, to be run on its node. Deleting the mirror pod would not restart it. */
 export function restartCommandOf(pod: MountingPod): string {
   if (pod.manifest === undefined) {
     const { namespace, name } = runtimeNameOf(pod);

@@ -56,7 +56,7 @@ export interface DeclaredPod {
   readonly at: Located;
   /** The file that it was read from; undefined if it is defined in the cluster file itself. */
   readonly source: string | undefined;
-  /** The manifest for the kubelet, with digests. If the pod is not delivered to any kubelet, without them. */
+  /** The manifest as the kubelet gets it, with digest annotations; as the user wrote it if no kubelet gets it. */
   readonly manifest: JsonMap;
   /** The digest in the manifest; undefined if the pod is not delivered to any kubelet. */
   readonly digest: string | undefined;

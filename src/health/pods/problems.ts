@@ -111,7 +111,7 @@ export function lastKubeletError(log: string, podName: string, isMeant = (_line:
 
 const YEAR_MS = 366 * DAY_MS;
 
-/** Only for comparisons, in a leap year: klog prints no year. */
+/** The time of a log line, only for comparisons. klog prints no year, so a leap year is assumed, in which every date is valid. */
 function timeIn(line: string): number {
   const time = TIME.exec(line);
   if (!time) return Number.NEGATIVE_INFINITY;
@@ -120,7 +120,7 @@ function timeIn(line: string): number {
   return Date.UTC(2000, month - 1, day, hours, minutes, seconds);
 }
 
-/** `failed to "StartContainer" for "etcd" with ErrImagePull: "rpc error: …"` (pkg/kubelet/container, SyncError). */
+/** Extracts the reason from `failed to "StartContainer" for "etcd" with ErrImagePull: "rpc error: …"` (pkg/kubelet/container). */
 function reasonIn(message: string): string {
   const [, reason, quoted] =
     /failed to "\w+" for "(?:[^"\\]|\\.)*" with (\w+): ("(?:[^"\\]|\\.)*")/.exec(message) ?? [];
@@ -171,6 +171,7 @@ const EXIT = /^\S+\.service: Main process exited.*$/m;
 /** The last error of the last process of a service that has exited. The process that runs now may have logged others since. */
 export function errorBeforeExit(log: string): string {
   const runs = log.split(EXIT);
+  // The last part is the log of the current process.
   const run = runs.at(-2) ?? log;
   return fatalMessage(run) || lastError(run);
 }

@@ -151,7 +151,7 @@ function sourceByUrl(pod: DeclaredPod, seen: PodsOnNode): Source {
   return { state: digest === pod.digest ? 'by URL' : 'older', isGiven: true, digest };
 }
 
-/** Nodes have the CA of the server only if their kubelet polls it. */
+/** Whether the kubelet gets pods from `bootstrap serve`. Only then does the node have the CA of that server. */
 function polls({ contact }: ReachedNode): boolean {
   return contact.facts.index.some(({ path }) => path.startsWith(`${POD_SERVER_CA}/`));
 }
@@ -216,7 +216,7 @@ function compareUndeclaredFile({ path, pod, digest, containers }: ManifestSeen, 
   return comparePod({ pod, source, path, run: runOf(pod, seen, { digest, containers }), problems }, seen);
 }
 
-/** @param taken the pods that are listed already; those found here are added */
+/** @param listedPods the pods that are listed already; those found here are added */
 function compareUndeclaredStopped(seen: PodsOnNode, taken: Set<string>): readonly Compared[] {
   const found: Compared[] = [];
   for (const { path } of seen.contact.facts.index) {
@@ -233,7 +233,7 @@ function compareUndeclaredStopped(seen: PodsOnNode, taken: Set<string>): readonl
   return found;
 }
 
-/** @param taken the pods that are listed already; those found here are added */
+/** @param listedPods the pods that are listed already; those found here are added */
 function compareRunningWithoutFile(seen: PodsOnNode, taken: Set<string>): readonly Compared[] {
   const running = (seen.runtime?.pods ?? []).filter((pod) => isStatic(pod) && pod.ready);
   const found: Compared[] = [];
@@ -299,7 +299,7 @@ type SourceState =
   | 'stopped'
   /** The last applied or published version is older than the cluster file. */
   | 'older'
-  /** The pod was removed from the cluster file, but that was not applied yet. */
+  /** The pod was removed or stopped in the cluster file, but that was not applied yet. */
   | 'left'
   | 'not applied'
   /** Its file on the node was changed, deleted or restored manually. */

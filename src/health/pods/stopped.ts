@@ -9,7 +9,7 @@ import {
 } from '../../kubernetes/api/objects.ts';
 import { timeOf } from '../checks/network/pods.ts';
 
-/** Tells the pods that a kubelet has stopped from those that were deleted, have finished or have crashed. Everything here is pure. */
+/** Finds out whether a kubelet restart has stopped a pod, or whether it was deleted, has finished or has crashed. All pure. */
 
 /** A pod that was ready before a restart. */
 export interface RunningPod {
@@ -73,7 +73,8 @@ function hasOwnCause(before: RunningPod, pod: Pod, events: readonly ApiEvent[]):
 function findRecreation(before: RunningPod, pod: Pod, events: readonly ApiEvent[]): string | undefined {
   if (hasOwnCause(before, pod, events)) return undefined;
 
-  // a failed probe has a different message, and sidecars are also stopped when a pod finishes
+  // Only these exact messages count: a kill after a failed probe has a different one. Sidecars are left out, because they are
+  // also stopped when a pod finishes.
   const kills = (pod.spec?.containers ?? []).flatMap(({ name }) => [
     `Stopping container ${name}`,
     `Container ${name} definition changed, will be restarted`,

@@ -24,7 +24,7 @@ export interface PodVerdict {
   readonly state: PodState;
   /** The existing pod comes from a different manifest than the desired one. */
   readonly isOld: boolean;
-  /** Restarts since the step began, if the pod is not running as desired; 0 if unknown. */
+  /** Restarts since the current step of a rollout began, if the pod is not running as desired; 0 if unknown. */
   readonly crashes: number;
   /** It has crashed too often to recover automatically. */
   readonly hasFailed: boolean;
@@ -51,6 +51,7 @@ type PodState =
   | 'waiting'
   /** A container that should be running has exited. */
   | 'exited'
+  /** Its sandbox is not ready. */
   | 'down'
   | 'absent'
   /** The source of information is unavailable. */
@@ -139,6 +140,7 @@ function judgeRuntime({ name, digest, containers }: WantedPod, by: ByRuntime, ru
   const instances = instancesOf(runtime, name).filter(
     ({ configSource }) => via === undefined || configSource === undefined || configSource === via,
   );
+  // Only crictl shows the digest of a pod. Without it, a pod counts as the desired one if it did not exist before.
   const isNew = ({ uid, annotations }: RuntimePod) =>
     runtime.source === 'crictl' ? digestIn(annotations) === digest : !before?.pods.some((pod) => pod.uid === uid);
   const pod =

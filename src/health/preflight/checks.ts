@@ -51,6 +51,7 @@ function machinesOf(cluster: Cluster, looks: readonly MachineReport[]): readonly
 /** The problems of single machines, and of machines in combination; errors first. */
 export function preflightFindings(cluster: Cluster, looks: readonly MachineReport[]): readonly PreflightFinding[] {
   const machines = machinesOf(cluster, looks);
+  // `apply` will open the firewall of these addresses, so blocked connections to them are not reported.
   const opening = new Set(machines.filter(opensFirewalld).flatMap(({ node }) => node.addresses));
 
   const found: PreflightFinding[] = [];
@@ -90,9 +91,10 @@ export function upgradeProblems(cluster: Cluster, looks: readonly MachineReport[
 
 /**
  * The errors of `preflight` that a node of a running cluster has now.
- * @param lines of `recheckMachine`
+ * @param lines the machine's report from `recheckMachine`
  */
 export function brokenRequirements(cluster: Cluster, node: ClusterNode, lines: Records): readonly Finding[] {
+  // The clock is not checked here, so its values are placeholders.
   const report = { node: node.name, lines, skew: 0, uncertainty: 0 };
   const machine: Machine = { ...report, ...reportReader(report), cluster, node, isRunning: true };
   const areas = [

@@ -12,7 +12,7 @@ export function checkContainerdFile({ all, say, isRunning }: CheckContext): void
     );
 }
 
-/** Settings that do not suit the kubelet or the pod network; installing packages adapts them as well. */
+/** Finds settings that do not suit the kubelet or the pod network. Skipped if packages will be installed, which corrects them. */
 export function checkContainerd(context: CheckContext): void {
   if (!context.has('containerd') || willInstallPackages(context)) return;
 
@@ -59,7 +59,7 @@ function checkCgroupDriver(context: CheckContext): void {
   if (!systemdCgroup || systemdCgroup === String(isSystemd)) return;
 
   const edit = `set SystemdCgroup = ${isSystemd} for ${runtime}`;
-  // containerd 2 tells the kubelet its driver (KEP 4033)
+  // A mismatch is only an error with containerd 1: containerd 2 reports its driver to the kubelet (KEP 4033).
   if (context.value('runtime').startsWith('1.')) {
     const what = 'containerd and the kubelet use different cgroup drivers, so pods would be restarted again and again';
     adviseEdit(context, 'error', what, edit);

@@ -24,7 +24,7 @@ export interface CheckContext extends Machine {
 
 export type VersionContext = Machine & Pick<CheckContext, 'say'>;
 
-/** The values in a machine's report, by keyword; '' if missing. */
+/** Reads a machine's report by keyword. `all` returns each line with it, and `value` one column of the first line ('' if missing). */
 export function reportReader({ lines }: MachineReport) {
   const all = (word: string) => lines.get(word) ?? [];
   return {
@@ -38,6 +38,7 @@ export function reportReader({ lines }: MachineReport) {
 export function willInstallPackages({ cluster: { packages }, node, value, isRunning }: Machine): boolean {
   if (!packages || isRunning) return false;
 
+  // These two values are the installed versions.
   const lacksKubelet = value('kubelet', 2) === '';
   const lacksContainerd = node.kubelet.criSocket.includes('containerd') && value('runtime') === '';
   return lacksKubelet || lacksContainerd;

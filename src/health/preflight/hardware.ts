@@ -3,7 +3,7 @@ import { groupByKey } from '../../util/text.ts';
 import type { PreflightFinding } from './checks.ts';
 import type { CheckContext } from './context.ts';
 
-/** Machines report sizes in KiB. */
+/** One MiB and one GiB in KiB, the unit in which machines report sizes. */
 const MIB = 1024;
 const GIB = 1024 ** 2;
 /** The limits of kubeadm. */

@@ -51,7 +51,7 @@ function checkIpv4Forwarding(context: CheckContext): void {
 }
 
 function checkIpSet({ cluster, has, value, error }: CheckContext): void {
-  // on Red Hat, the package with br_netfilter is reported or installed first
+  // If kernel-modules-extra is missing on Red Hat, `checkBridgeFilter` reports that package, which must be installed first.
   const lacksExtraModules = value('no-bridge-filter', 1) !== '';
   if (cluster.networking.networkPolicy && has('no-ipset') && !lacksExtraModules)
     error(
@@ -62,7 +62,7 @@ function checkIpSet({ cluster, has, value, error }: CheckContext): void {
 
 function checkBridgeFilter(context: CheckContext): void {
   const { cluster, has, value, error, warn } = context;
-  // the release of the kernel is only reported if it has no such module
+  // `no-bridge-filter` means that br_netfilter is not loaded. Its first value, the kernel release, is only set if the module is missing.
   const release = value('no-bridge-filter');
   const usesDnf = value('no-bridge-filter', 1) !== '';
 
@@ -99,6 +99,7 @@ function checkIpv6Forwarding({ cluster, value, warn }: CheckContext): void {
       // sysctl writes the dot of a VLAN interface as a slash
       `first run \`sysctl -w net.ipv6.conf.${device.replaceAll('.', '/')}.accept_ra=2\`, and add this setting to a file in /etc/sysctl.d`,
     );
+  // The second value of `forward` is the setting for IPv6.
   if (value('forward', 1) === '0')
     warn(
       'IPv6 forwarding is disabled, but most pod networks need it',

@@ -14,6 +14,7 @@ export function checkConnections({ cluster, all, say, opening }: CheckContext): 
   const kubelets = new Set(allNodes(cluster).map((each) => String(kubeletPort(each))));
 
   for (const [host, unsorted] of silent) {
+    // `apply` will open the firewall of that machine.
     if (opening.has(host)) continue;
 
     const ports = unsorted.toSorted((a, b) => Number(a) - Number(b));
@@ -36,7 +37,7 @@ export function opensFirewalld(machine: Machine): boolean {
 
 const ALLOW_PORTS = 'allow the ports in docs/guides/network.md';
 
-/** Open ports are not enough: both firewalls also reject the packets that a node forwards for pods (flannel-io/flannel#2055). */
+/** Warns of ufw and firewalld. Open ports are not enough: both also reject packets that are forwarded for pods (flannel#2055). */
 export function checkFirewalls(context: CheckContext): void {
   const { podSubnets } = context.cluster.networking;
   const subnets = podSubnets.length ? podSubnets : ['POD_SUBNET'];

@@ -22,6 +22,7 @@ export function checkPrograms(context: CheckContext): void {
 }
 
 function checkRuntimeSocket({ cluster, node, value, error }: CheckContext): void {
+  // The values of `runtime` are the version of containerd, and the error from the CRI socket.
   const why = value('runtime', 1);
   if (!why) return;
 

@@ -10,7 +10,7 @@ export type LeaseFact = Fact<Lease | undefined>;
 export const readKubeletLease = (servers: readonly Pick<NodeClient, 'api'>[], node: string): Promise<LeaseFact> =>
   toFact(firstAnswer(servers, (api) => readLease(api, node, { seconds: 5 })));
 
-/** The renewals of a Lease since its kubelet was restarted. The first read may still show the last one of the old process. */
+/** Tracks the renewals of a Lease after a kubelet restart. The first time read may be the old process's, so only a later one counts. */
 export interface HeartbeatTracker {
   /** The different times that were read, in their order; '' for a Lease that did not exist. */
   readonly times: ReadonlySet<string>;

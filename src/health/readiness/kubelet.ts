@@ -10,7 +10,7 @@ export interface HeartbeatFacts {
   readonly lease: Fact<Lease | undefined>;
   /** Its `renewTime` in an earlier read; '' if it did not exist then. */
   readonly earlierRenewal?: string | undefined;
-  /** The current time on the machine that renews it, never on a different one. Without it, only a new `renewTime` counts. */
+  /** The current time on the machine that renews the Lease. Without it, only a changed `renewTime` proves that the kubelet reports. */
   readonly clock?: number | undefined;
   /** An older renewal does not count, such as one before new certificates were installed. */
   readonly maxAgeMs?: number | undefined;

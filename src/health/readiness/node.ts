@@ -4,9 +4,9 @@ import { blame, type FailedCheck, isBlamed } from '../../util/failed-check.ts';
 import { type CheckResult, checkResult } from '../../util/wait.ts';
 import type { KubeletVerdict } from './kubelet.ts';
 
-/** Is this node back, after a new revision, new packages, a repair or a reboot? Each caller leaves out what its step has not disturbed. */
+/** The evidence that a node works again after a new revision, new packages, a repair or a reboot. Omitted fields are not checked. */
 export interface NodeHealthFacts {
-  /** If the machine must restart. */
+  /** Set if the machine must have rebooted. */
   readonly bootIds?: { readonly before: string; readonly now: string } | undefined;
   /** The kubelet, the container runtime and the static pods that do not work as desired. */
   readonly failures: readonly FailedCheck[];
@@ -14,7 +14,7 @@ export interface NodeHealthFacts {
   readonly isCrashLoop?: boolean | undefined;
   /** If the kubelet was restarted: whether it has reported since. */
   readonly heartbeat?: KubeletVerdict | undefined;
-  /** If processes were restarted, because they can still exit shortly after their first health check. */
+  /** Set if processes were restarted: they can still exit shortly after their first health check. */
   readonly stability?: ComponentUptime | undefined;
   /** If pods will be scheduled there next: its Node, and the current boot ID of its machine. */
   readonly registration?: { readonly object: Fact<Node | undefined>; readonly bootId: string } | undefined;
@@ -33,6 +33,7 @@ export function judgeNode(evidence: NodeHealthFacts): CheckResult<FailedCheck> {
   if (bootIds && bootIds.now === bootIds.before)
     return checkResult([{ code: 'starting', text: 'the machine has not restarted yet' }]);
   if (failures.length && isCrashLoop) return { kind: 'failed', pending: failures };
+  // A failing kubelet already explains a missing heartbeat.
   if (isBlamed('kubelet', failures)) return checkResult(failures);
 
   const pending = [...checkHeartbeat(heartbeat), ...failures];

@@ -8,10 +8,10 @@ import { factsRequest, type ManagedNode } from '../connect/managed-node.ts';
 import type { NodeClient } from '../connect/node-client.ts';
 
 /**
- * One look at a running cluster, which `status`, a plan, or one poll of a wait shares among all its checks. Each fact is read when it is
- * first needed, and then kept. Failures are not kept, so that a retry reads again.
+ * A cache of what was read from a running cluster. All checks of one `status` run, plan or polling round share it. Each fact is read
+ * when it is first needed. Failures are not cached, so that a retry reads again.
  *
- * Quorum gates, locks and the second look before a repair never use the state of a plan.
+ * Quorum checks, locks and the last check before a repair need current data, and never use the cache of a plan.
  */
 export interface ClusterState {
   /** Their health checks, etcd reports and API reads are part of this state. */
@@ -27,7 +27,7 @@ export interface ClusterState {
    * @param options.needsApi also lists that no API server was ready. `status` reports that as a problem instead
    */
   listUnknown(options?: { readonly needsApi: boolean }): readonly string[];
-  /** Afterwards, everything is read again, so that a task that runs hours after its plan sees nothing old. */
+  /** Turns the cache off, so that a task that runs hours after its plan gets no stale data. */
   end(): void;
 }
 
@@ -61,10 +61,10 @@ export async function readLeaseHolderClock(
   lease: Lease | undefined,
 ): Promise<number | undefined> {
   const holder = lease?.spec?.holderIdentity?.replace(/_.*/, '').toLowerCase();
-  // a leader that exits removes its name
+  // A leader that exits clears the holder. With a single node, the Lease must still be from that node.
   const named = !holder && nodes.length === 1 ? nodes : nodes.filter(({ nodeName }) => nodeName === holder);
 
-  // a hostname can differ from the name of its node
+  // If no node has the holder's name, the hostnames of all machines are compared.
   const candidates = named.length ? named : nodes;
   const machines = await Promise.all(candidates.map((node) => state.readMachine(node)));
   const known = machines.filter((each) => each.isKnown).map(({ value }) => value);
@@ -129,7 +129,7 @@ function describeFailedReads(failures: ReadonlyMap<string, string>): readonly st
 }
 
 interface ReadCache {
-  /** @param isResult false for a value that reports a failure */
+  /** @param isCacheable false for a value that reports a failure */
   read<T>(key: readonly unknown[], read: () => Promise<T>, isResult?: (value: T) => boolean): Promise<T>;
   /** Drops the results whose key has this part. */
   forget(part: string): void;
@@ -182,7 +182,8 @@ function cacheApiReads(api: ApiClient, memory: ReadCache, failures: Map<string, 
     }
   };
 
-  // an error status comes from a user's webhook or policy, which must not block a change
+  // For access reviews, only a missing response is recorded as a failure. An error status comes from a user's webhook or policy,
+  // which must not block a change.
   const reviewAccess: ApiClient['request'] = (method, path, options) =>
     api.request(method, path, options).catch((error: unknown) => {
       if (error instanceof ProbeError) failures.set(path, error.message);
@@ -193,7 +194,7 @@ function cacheApiReads(api: ApiClient, memory: ReadCache, failures: Map<string, 
     if (path.endsWith('/subjectaccessreviews')) return reviewAccess(method, path, options);
 
     const { query = {}, metadataOnly = false, lines, fresh, readAgain } = options;
-    // taking the lock of the API objects is a write too, and its previous holder may have changed objects
+    // Any write drops the cached reads. That includes taking the lock of the API objects, whose previous holder may have changed them.
     if (method !== 'GET' && !query['dryRun']) memory.forget(api.what);
     if (method !== 'GET' || lines || fresh) return api.request(method, path, options);
 

@@ -24,7 +24,10 @@ import { nothingChanged } from '../../util/changed.ts';
 import { BootstrapError, unlessRejected } from '../../util/errors.ts';
 import { readReachable } from '../connect/managed-node.ts';
 
-/** The file with the generations on a node (templates/node/node.sh). */
+/**
+ * A generation records one change of the cluster's CAs or keys. The cluster directory, the nodes and the API each keep the list of
+ * generations, which shows whether a copy of the directory is out of date. This is the file on a node (templates/node/node.sh).
+ */
 const PATH = '/var/lib/bootstrap/generations';
 
 /** The trusted CAs and keys according to the cluster directory. */
@@ -92,7 +95,7 @@ export function generationsObject({ generations }: DirectoryTrust): ClusterObjec
 export const GENERATIONS_PATH = PATHS.configMaps.named(GENERATIONS_OBJECT.namespace, GENERATIONS_OBJECT.name);
 
 /**
- * Sets an annotation of this object, or removes it. Each one has its own field manager.
+ * Sets or removes an annotation of the ConfigMap `kube-system/bootstrap`. Each annotation has its own field manager.
  * @param name without `bootstrap/`
  * @throws ProbeError if the API does not respond, or rejects it
  */
@@ -111,7 +114,7 @@ export async function annotateRecord(api: ObjectApi, name: string, value: string
 }
 
 /**
- * An annotation of this object; '' if it is not set.
+ * Reads an annotation of the ConfigMap `kube-system/bootstrap`; '' if it is not set.
  * @throws ProbeError if the API does not respond
  */
 export async function recordAnnotation(api: ObjectApi, name: string, retry = retryFor(0)): Promise<string> {
@@ -164,7 +167,7 @@ export function findOutdatedDirectory(
   return most && { kind: 'behind', who: namesOf(behind), by: most.by };
 }
 
-/** Like `findOutdatedDirectory`, for commands that use SSH. Only the API has the generations of changes without SSH. */
+/** Compares the directory with the API's records. Commands that use SSH need this too: changes without SSH are only recorded there. */
 export function findOutdatedByApi(
   own: DirectoryTrust,
   ofApi: readonly GenerationRecord[],
@@ -181,7 +184,8 @@ const namesOf = (records: readonly { readonly name: string }[]) => [...new Set(r
 function compareRecord({ generations, trust }: DirectoryTrust, record: GenerationRecord) {
   if (record.generations.length) return compareGenerations(generations, record.generations);
 
-  // without recorded generations, the directory must know at least one trusted CA for each purpose
+  // Without recorded generations, the directory must know at least one trusted CA for each purpose.
+  // A `Trust` has lines such as `etcd trusts …`, whose first word is the purpose.
   const purposes = new Set([...record.trust].map((line) => line.slice(0, line.indexOf(' '))));
   const isKnown = (purpose: string) => {
     const own = [...trust].filter((line) => line.startsWith(`${purpose} trusts `));
@@ -311,6 +315,7 @@ export function revisionsWithRemovedTrust(
     const stored = (path: string) => files.get(revisionPath(revision, `files${path}`));
     const index = files.get(revisionPath(revision, 'index'))?.toString() ?? '';
     const hasKey = index.includes(`\t${SIGNING.key}\n`);
+    // A revision that contains the CA's key can sign with that CA, so the cluster must still have a `signs` line for it.
     const signers = trustIn((path) => (hasKey && path === SIGNING.certificate ? stored(path) : undefined));
     const signing = [...signers].map((line) => line.replace(' trusts ', ' signs '));
     return [...trustIn(stored), ...signing].some((line) => !trust.has(line));

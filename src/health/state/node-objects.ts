@@ -3,8 +3,8 @@ import { nameOf } from '../../kubernetes/api/manifest.ts';
 import { type Lease, type Node, PATHS } from '../../kubernetes/api/objects.ts';
 
 /**
- * The only readers of Nodes and Leases, except for locks and for changes of these objects. With a client of a `ClusterState`, each object
- * is read once. All of them throw a ProbeError if the API does not return it.
+ * All code reads Nodes and Leases through these functions, except for locks and for code that changes these objects. With a client of
+ * a `ClusterState`, each object is read once. Each function throws a ProbeError if its request fails.
  */
 
 export const listNodes = (api: Pick<ApiClient, 'list'>, options: CallOptions = {}): Promise<readonly Node[]> =>

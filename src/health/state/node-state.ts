@@ -131,6 +131,7 @@ interface Processes {
  */
 export async function readNodeState(node: ManagedNode, parts: NodeParts = {}): Promise<ReachedNode> {
   const { fileSet, name } = node;
+  // Not awaited here, so that it runs in parallel with the following reads.
   const ofMachine = parts.processes && readMachine(node, parts.processes);
   const machine = parts.state
     ? requireFact(await parts.state.readMachine(node))
@@ -168,7 +169,7 @@ export async function readNodeState(node: ManagedNode, parts: NodeParts = {}): P
   return { ...state, ...(await explainUnhealthyPods(node, processes, manifests, runtime)) };
 }
 
-/** One read at a time: each further script that runs in parallel needs a new root shell. */
+/** The reads run one after the other, because each further script in parallel would need its own root shell. */
 async function readFiles({ agent }: ManagedNode, paths: readonly string[], { identity }: NodeParts) {
   const contents = paths.length ? await agent.read(paths) : new Map<string, Buffer>();
   const kubeletIdentity = identity ? await agent.kubeletIdentity() : '';
@@ -286,7 +287,7 @@ async function checkProcesses(
   const components: readonly NodeComponent[] = nodeClient ? ['kubelet', ...POD_COMPONENTS] : ['kubelet'];
   const isUnhealthy = (component: NodeComponent) => {
     if (component === 'kubelet') return !kubelet.ok;
-    // the kubelet cannot report the state of etcd while its API server is down
+    // etcd's health is not in `health`. It is suspect if the API server is unhealthy, because its mirror pod is then out of date.
     const own = health[component === 'etcd' ? 'kube-apiserver' : component];
     return !own?.ok || !pods?.get(component)?.ready;
   };
@@ -315,8 +316,8 @@ async function checkProcesses(
 }
 
 /**
- * The kubelet's log also has the lines of systemd.
- * @param hasExited the lines of a new kubelet may follow those that matter
+ * The last lines of a component's log. The kubelet needs more, because its log also has the lines of systemd.
+ * @param hasExited the kubelet has exited, so the lines of its next process may follow the error
  */
 async function readLog({ agent }: ManagedNode, name: string, hasExited = false) {
   const kubeletLines = hasExited ? KUBELET_LINES : 30;
@@ -324,7 +325,7 @@ async function readLog({ agent }: ManagedNode, name: string, hasExited = false) 
   return [name, await agent.logs(name, lines, 'fatal')] as const;
 }
 
-/** Why unhealthy pods do not start; removes the logs of earlier pods. */
+/** Adds why unhealthy pods do not start, and drops logs that belong to earlier pods of the same name. */
 async function explainUnhealthyPods(
   node: ManagedNode,
   { state: { logs, machine }, unhealthy, questions }: Awaited<ReturnType<typeof checkProcesses>>,

@@ -5,8 +5,8 @@ import type { PkiStore } from '../../pki/store.ts';
 import { annotateRecord, recordAnnotation } from './generations.ts';
 
 /**
- * This annotation of the ConfigMap `kube-system/bootstrap` has the ID of the last finished replacement. The end is not a generation: a
- * pipeline that discards its copy of the directory would leave only outdated ones.
+ * This annotation of the ConfigMap `kube-system/bootstrap` has the ID of the last finished node replacement. Finishing does not add
+ * a generation: if a pipeline then discarded its copy of the cluster directory, all remaining copies would be out of date.
  */
 export const FINISHED_ANNOTATION = 'finished-replacement';
 
@@ -15,7 +15,7 @@ type Store = Pick<PkiStore, 'read' | 'shown'>;
 const replacementIdIn = (store: Store) => lastReplacementId(readGenerations(store.read(GENERATIONS)?.text ?? ''));
 
 /**
- * The replacement in this cluster directory, unless another copy has finished it.
+ * The node replacement in progress according to this cluster directory; undefined if there is none, or another copy has finished it.
  * @throws ProbeError if the API does not respond
  */
 export async function readOpenReplacement(api: ObjectApi, store: Store): Promise<Replacement | undefined> {
@@ -27,7 +27,7 @@ export async function readOpenReplacement(api: ObjectApi, store: Store): Promise
 }
 
 /**
- * Records the end in the cluster, and then in this directory.
+ * Marks the replacement as finished: first in the cluster, then in this directory.
  * @throws ProbeError if the API does not accept it
  */
 export async function endReplacement(api: ObjectApi, store: PkiStore, retry: RetryOptions): Promise<void> {

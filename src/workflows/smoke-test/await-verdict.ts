@@ -12,7 +12,7 @@ import {
   type Verdict,
 } from './verdict.ts';
 
-/** Seconds for which a check must fail. An election takes 15 s, and a node that has failed is marked after 50 s. */
+/** Seconds for which a check must keep failing before that counts. An election takes 15 s, and a failed node is marked after 50 s. */
 export const FAILURE_GRACE_SECONDS = scaled(60);
 
 /** Milliseconds between two reports of what is awaited. */
@@ -23,7 +23,7 @@ export interface VerdictOptions {
   /** Seconds for which a check may fail, unless it has its own limit. */
   readonly limitFor: (check: CheckOutcome) => number;
   readonly describe: (check: CheckOutcome) => Omit<CheckFacts, 'state' | 'hasLasted'>;
-  /** See `findFailedPeers`. It is slow, so it is called only before a failed connection would roll a change back. */
+  /** The nodes that have failed independently of the change. Slow, so only called before a failed connection causes a rollback. */
   readonly readFailedPeers?: () => Promise<ReadonlySet<string>>;
 }
 
@@ -50,7 +50,7 @@ export async function awaitVerdicts(judge: VerdictOptions, read: () => Promise<r
   const suspects = judged.filter(({ verdict, peers }) => verdict === 'roll-back' && peers?.length);
   if (!suspects.length || !judge.readFailedPeers) return judged;
 
-  // if other nodes have failed and explain all suspects, the remaining checks decide
+  // If all these connections lead to nodes that have failed, the change is not to blame, and the remaining checks decide.
   const failedPeers = await judge.readFailedPeers();
   const block = (check: CheckOutcome) => markBlockedIfAllPeersFailed(check, failedPeers);
   if (suspects.some((check) => block(check).state !== 'blocked')) return judged;
@@ -67,7 +67,7 @@ async function pollChecksUntilVerdict(
 
   const judge = (check: CheckOutcome): CheckWithVerdict => {
     const { key, state, waitsFor } = check;
-    // a single pass does not reset the clocks: a container runs for a moment between two crashes
+    // Only two passes in a row reset the timers: a container also runs for a moment between two crashes.
     const hasPassedTwice = state === 'passed' && judged.some((last) => last.key === key && last.state === 'passed');
     if (hasPassedTwice) clocks.delete(key);
 
@@ -81,6 +81,7 @@ async function pollChecksUntilVerdict(
   let reportedAt = performance.now();
   const look = async () => {
     judged = (await read()).map(judge);
+    // An empty result ends the wait.
     if (judged.some(({ verdict }) => verdict === 'roll-back')) return checkResult([]);
 
     const pending = describeChecks(judged.filter(({ verdict }) => verdict === 'wait'));

@@ -51,7 +51,7 @@ import { type CheckOutcome, listBaselineFailureKeys } from './verdict.ts';
 export interface BaselineRequest extends ClusterUnderTest, RunStartFacts {
   /** A digest of the desired settings. */
   readonly change: string;
-  /** See `listCanaryCandidates`. */
+  /** Groups of nodes. In each group, the first suitable node becomes the canary: the node that runs the test pod. */
   readonly candidates: readonly (readonly string[])[];
   /** All nodes on which the run restarts something. */
   readonly changing: readonly string[];
@@ -87,7 +87,7 @@ export function canBeCanary(checks: readonly CheckOutcome[], earlier: TestRecord
   return !checks.some((check) => check.isUnread || isPodStartFailure(check) || stillFails(check));
 }
 
-/** A new Service needs a moment. A connection that a policy denies would never work. */
+/** The wait if a NetworkPolicy exists: enough for a new Service, but short, because a denied connection would never work. */
 const POLICY_GRACE_SECONDS = scaled(8);
 
 function buildBaselineVerdictOptions(run: Run, problems: readonly Problem[], seconds: number): VerdictOptions {
@@ -95,7 +95,7 @@ function buildBaselineVerdictOptions(run: Run, problems: readonly Problem[], sec
     ? FAILED_READ_GRACE_SECONDS
     : READ_RETRY_TIMEOUT_SECONDS;
   const describe: VerdictOptions['describe'] = (check) => ({
-    // a check is only repeated if it counts as having worked
+    // Only checks that have worked before are repeated. There is no "before" yet, so this field selects the checks to repeat.
     workedBefore: shouldRetryCheck(check),
     isOnChangedNode: false,
     isPostponed: false,
@@ -131,11 +131,14 @@ async function runBaselineChecks(
   ]);
 
   const checks = [...endpoint, ...withoutPod, ...(await Promise.all(tests.values())).flat()];
-  // a later candidate has run some steps twice; its last result counts
+  // A candidate that was not the first of its group has also run the checks without a pod. The result of its full test counts.
   return { nodes: [...tests.keys()], checks: [...new Map(checks.map((check) => [check.key, check])).values()] };
 }
 
-/** What this run can test, and what it leaves to a run with other nodes. Nodes that have left the cluster file are dropped. */
+/**
+ * Splits a record into `earlier`, which this run can test again, and `elsewhere`, about nodes that it is not connected to.
+ * Nodes that have left the cluster file are dropped. The node '' is the control plane as a whole.
+ */
 function splitRecordByReachability(record: TestRecord, { connections }: ClusterUnderTest) {
   const isConnected = (node: string) =>
     node ? findMachine(connections, node) !== undefined : connections.nodeClients.size > 0;
@@ -153,7 +156,7 @@ async function measureBaseline(run: Run, request: BaselineRequest): Promise<Test
   const api = { ...ready, ...retryingApi(ready, retryFor(READ_RETRY_TIMEOUT_SECONDS, run.signal)) };
 
   const [found, program] = await Promise.all([readTestRecord(api), chooseTestImage(api, loaded.cluster)]);
-  // an existing record means that a run may have left test objects, so one is written before this run creates any
+  // The record also marks that test objects may exist. So clean up after an earlier run, or set that mark before creating any.
   if (found) await deleteTestObjects(api).catch(ignoreProbeError);
   else await writeTestRecord(api, EMPTY_TEST_RECORD).catch(ignoreProbeError);
 
@@ -235,7 +238,7 @@ export async function beginTestSession(run: Run, request: BaselineRequest): Prom
   }
 }
 
-/** For a run that must repeat a test, and gets no session. */
+/** The error for a run that must repeat the test of an earlier change, but cannot start it. */
 export const buildUntestedChangeError = (): BootstrapError =>
   new BootstrapError('failed', 'an earlier change has not passed its smoke test, and the test cannot run now', {
     hint: '`bootstrap status` may show the cause. Fix it and run the same command again, or accept the change with `bootstrap apply --skip-work-checks`',
@@ -249,6 +252,7 @@ export async function endTestSession(
   const { run, connections, baseline, undeleted } = test;
   const toFailure = (each: CheckWithVerdict | RecordedFailure): RecordedFailure => {
     if ('change' in each) return each;
+    // A failure that was already recorded stays blamed on its original change, unless it calls for a rollback of this one.
     const recorded = baseline.failures.find(({ key }) => key === each.key);
     const { change } = recorded && each.verdict !== 'roll-back' ? recorded : baseline;
     return { key: each.key, text: describeCheck(each), change };
@@ -267,7 +271,7 @@ export async function endTestSession(
   }
 }
 
-/** For the option that turns the test off: otherwise, an intended failure would fail all later runs. */
+/** For --skip-work-checks: forgets the recorded failures, which would otherwise fail all later runs. */
 export async function discardTestRecord(run: Run, api: ApiClient): Promise<void> {
   const record = await readTestRecord(api).catch(unlessRejected);
   if (!record) return;
@@ -278,7 +282,7 @@ export async function discardTestRecord(run: Run, api: ApiClient): Promise<void>
 }
 
 /**
- * A pipeline that retries must not take a change that has failed to more nodes.
+ * Rejects a change that has failed its test before and still fails, so that a pipeline's retries do not spread it to more nodes.
  * @throws BootstrapError `failed`
  */
 export async function rejectStillFailingChange(test: TestSession, hint: string, options: ResumeOptions): Promise<void> {

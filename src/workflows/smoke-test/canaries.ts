@@ -4,8 +4,9 @@ import { groupByKey } from '../../util/text.ts';
 const MAX_CANDIDATES = 3;
 
 /**
- * The candidates for the smoke test among the control-plane nodes, and in each group of workers. The first one that accepts a pod gets it.
- * @param changes in the order of the rollout. Nodes with a different `kind` of change do not vouch for each other
+ * The nodes that may become a canary, which runs the test pod on behalf of its group. A group has the nodes with the same role,
+ * node group and kind of change. Its first candidate that accepts the pod is used.
+ * @param changes in the order of the rollout
  */
 export function listCanaryCandidates(
   changes: readonly { readonly machine: ManagedNode; readonly kind: string }[],

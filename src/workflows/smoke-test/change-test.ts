@@ -43,18 +43,21 @@ import {
   isInChangeScope,
 } from './verdict.ts';
 
-/** The tests of one change. Each function here returns the checks that have failed, and changes no node. */
+/**
+ * The state of the tests of one change. Canaries are the nodes that run a test pod; other nodes only get checks that need no pod.
+ * The test functions in this file return the checks that have failed, and change no node.
+ */
 export interface TestSession extends SmokeTestContext {
   readonly run: Run;
-  /** How long a check must fail. */
+  /** How long a check must keep failing before that counts. */
   readonly seconds: number;
-  /** Grows if a node takes the place of a canary. */
+  /** What worked before the change. Its `nodes` are the canaries. It grows if a node replaces a canary. */
   baseline: TestRecord;
   /** By node: why the test pod did not start before the change. */
   readonly startErrors: ReadonlyMap<string, string>;
   /** Judges a test before the change. */
   readonly baselineJudge: VerdictOptions;
-  /** See `listCanaryCandidates`. */
+  /** The nodes that may become a canary, in groups that get the same change. */
   readonly candidates: readonly (readonly string[])[];
   /** The nodes that get at least the checks that need no pod. */
   readonly changing: readonly string[];
@@ -62,18 +65,19 @@ export interface TestSession extends SmokeTestContext {
   readonly elsewhere: TestRecord;
   /** The steps that are only judged at the end. */
   readonly postponed: readonly Step[];
-  /** Grows with each node that is tested. */
+  /** What this run has changed so far. Only failures within it are blamed on the change. */
   readonly changed: {
     readonly nodes: Set<string>;
+    /** The nodes with new eviction thresholds. */
     readonly thresholds: Set<string>;
     hasControlPlane: boolean;
     hasApiServer: boolean;
     /** kube-proxy, flannel or CoreDNS. */
     hasNetwork: boolean;
   };
-  /** The nodes that have just passed. They are checked again before the next one, and until this `performance.now()`. */
+  /** The nodes that have just passed, each with the `performance.now()` until which it is checked again before further nodes. */
   readonly settling: Map<string, number>;
-  /** By node. */
+  /** The pods that ran before each node's restart, by node name. */
   readonly runningPods: Map<string, PodsBeforeRestart>;
   /** The keys of the steps that were reported as not tested. */
   readonly reported: Set<string>;
@@ -93,8 +97,9 @@ const WATCH_RECONNECT_SECONDS = scaled(150);
 const WATCH_DEPENDENT_STEPS: readonly (Step | undefined)[] = ['creation', 'scheduling', 'start', 'dns', 'service'];
 
 function hasWorkedBefore({ passed, broken }: TestRecord, { key, step, component }: CheckOutcome): boolean {
+  // A check without a step is a problem of a component. The key of a step is `NODE STEP`.
   if (!step) return !broken.includes(key);
-  // the leaders do the same work for all nodes
+  // One leader serves all nodes, so a step that has passed on any node counts.
   const isOfLeader = component === 'kube-scheduler' || component === 'kube-controller-manager';
   return isOfLeader ? passed.some((each) => each.endsWith(` ${step}`)) : passed.includes(key);
 }
@@ -124,7 +129,7 @@ function buildVerdictOptions(test: TestSession, moment: RolloutStage): VerdictOp
   };
 
   const readFailedPeers = async () => {
-    // a new kube-proxy, flannel or CoreDNS may have reached any node
+    // After a change of kube-proxy, flannel or CoreDNS, no node's failure is excused: the change may have reached any of them.
     const problems = changed.hasNetwork ? [] : await findClusterProblems(test, 'thorough').catch(unlessRejected);
     return findFailedPeers(problems ?? [], changed);
   };
@@ -204,7 +209,7 @@ async function testCanary(
   node: string,
 ): Promise<readonly CheckWithVerdict[]> {
   const checks = await runSmokeTest(test, judge, node);
-  // a policy or quota would deny the pod on any node
+  // A check without `node` was blocked by a policy or quota, which would deny the pod on a substitute too.
   const hasNoPod = checks.some((each) => each.step === 'start' && each.state === 'blocked' && each.node);
   const isLost = hasNoPod && test.baseline.passed.includes(`${node} start`);
   if (!isLost) return checks;
@@ -217,13 +222,14 @@ async function testCanary(
   if (isInChangeScope(test.changed, substitute))
     return [...checks, ...(await testChangedSubstitute(test, judge, substitute))];
 
+  // The substitute is not changed yet, so its test becomes its baseline.
   const before = await runSmokeTest(test, test.baselineJudge, substitute);
   const passed = before.filter(({ state }) => state === 'passed').map(({ key }) => key);
   test.baseline = { ...test.baseline, passed: [...test.baseline.passed, ...passed] };
   return checks;
 }
 
-/** No pod was tested there before the change, so its own failures are only reported. Those of the control plane count. */
+/** Tests a substitute that already has the change, and so has no baseline. Only checks known to have worked before can fail. */
 function testChangedSubstitute(test: TestSession, judge: VerdictOptions, node: string) {
   const describe: VerdictOptions['describe'] = (check) => {
     const facts = judge.describe(check);
@@ -257,7 +263,7 @@ async function readNodeProblems(test: TestSession, { machine, restarted }: NodeC
 }
 
 /**
- * Call this just before a restart on the node.
+ * Records the pods that run on a node, to find those that its restart stops. Call this just before the restart.
  * @throws only if interrupted
  */
 export async function recordRunningPods(
@@ -395,11 +401,11 @@ export function testNetworkChange(test: TestSession, node: string): Promise<Fail
   return runTestsUntilRegression(test, [() => testNodesInParallel(test, buildVerdictOptions(test, 'midway'), [node])]);
 }
 
-/** @param awaited the keys of problems that count although they are old */
+/** @param awaitedKeys the problems that must disappear, even if they existed before the change */
 function runAllTests(test: TestSession, judge: VerdictOptions, nodes: readonly string[], awaited: readonly string[]) {
   const readComponents = async (state: ClusterState) => {
     const problems = await findClusterProblems(test, 'quick', state);
-    // the state of a node that cannot be read is unknown
+    // An awaited problem on an unreachable node is not known to be gone, so it counts as a failed read.
     const unreachable = problems.filter(
       ({ cause, node = '' }) =>
         cause === 'unreachable' &&
@@ -460,7 +466,7 @@ export async function retestAfterRollback(test: TestSession, failures: Failures)
 
   const keys = failures.map(({ key }) => key);
   const ofComponents = failures.filter(({ step }) => !step);
-  // a failed read would look as if their problems were gone
+  // Failed reads must pass too: otherwise, an unreadable component would look as if its problem were gone.
   if (ofComponents.length) keys.push(FAILED_READS_CHECK_KEY);
 
   const describe: VerdictOptions['describe'] = ({ key }) => ({

@@ -16,7 +16,10 @@ export interface RunStartFacts {
   readonly hasUnknown: boolean;
 }
 
-/** The node of any key; '' for the control plane as a whole. The key of a problem is `code,node,…`, or `node is down`. */
+/**
+ * The node that a check is about; '' for the control plane as a whole. A key is `NODE STEP`, `CODE,NODE,…` or `NODE is down`.
+ * The last form is shortened to two words, so that it is parsed like the first.
+ */
 const parseNodeFromCheckKey = (key: string): string =>
   parseNodeFromStepKey(key.replace(/ is down$/, ' down')) ?? key.split(',')[1] ?? '';
 
@@ -51,6 +54,7 @@ export function findFailuresSinceUnfinishedRun(
   { change, nodes, broken }: TestRecord,
   problems: readonly Problem[],
 ): readonly CheckOutcome[] {
+  // A run that has finished leaves no `change` in its record.
   if (!change) return [];
   const names = new Set(nodes.map((node) => node.toLowerCase()));
   const scope = { nodes: names, hasControlPlane: true, thresholds: new Set<string>() };
@@ -65,7 +69,7 @@ export function mergeBaselineWithEarlierRun(
 ): TestRecord {
   const { unconfirmed, untouched, hasUnknown, ...now } = request;
   const isResumed = earlier.change === now.change;
-  // the interrupted run has not caused what has happened there since
+  // If the interrupted run never reached a node, it has not caused that node's failures.
   const isUntouched = (key: string) => isResumed && isCheckKeyForAnyNode(key, untouched);
   const passedEarlier = earlier.passed.filter((key) => !isUntouched(key));
 

@@ -11,7 +11,7 @@ import type { CheckOutcome } from './verdict.ts';
 
 export interface PodsBeforeRestart {
   readonly pods: readonly RunningPod[];
-  /** What the restart can explain, and the plan has not announced. */
+  /** The kinds of stops that count as failures: the restart can cause them, and the plan has not announced them. */
   readonly kinds: readonly StopKind[];
 }
 
@@ -37,10 +37,13 @@ export async function readRunningPods(
   return { pods, kinds: isEvicting ? kinds.filter((kind) => kind !== 'evicted') : kinds };
 }
 
-/** During its grace period, only the events of a pod show that it is being recreated. Such a setting hits all pods, so a few are enough. */
+/**
+ * Events are also read for this many pods that look unchanged: during its grace period, only events show that a pod is being
+ * recreated. A setting that recreates pods affects all of them, so a few are enough.
+ */
 const SAMPLE_SIZE = 5;
 
-/** A second look shows if a pod was deleted between the two reads. */
+/** A failure must last this long, so it is read again: the pod may only have been deleted between the reads of pods and events. */
 const CONFIRMATION_SECONDS = 1;
 
 const KEY_PREFIX = 'stopped-pods,';

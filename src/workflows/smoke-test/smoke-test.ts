@@ -40,14 +40,15 @@ export type ClusterUnderTest = Pick<HealthInput, 'space' | 'loaded' | 'rendered'
 
 /** What the smoke tests of one run share. */
 export interface SmokeTestContext extends ClusterUnderTest {
+  /** The image of the test pod. */
   readonly program: TestPodImage;
-  /** By node. */
+  /** What the first test on each node has observed, by node name. Later tests compare with it. */
   readonly firstSights: Map<string, NodeBaseline>;
   /** The names of tests whose objects may exist. */
   readonly undeleted: Set<string>;
   /** The UIDs of their pods. */
   readonly testPods: Set<string>;
-  /** See `NetworkTestInput`. */
+  /** The nodes with a new kube-proxy or flannel. Connections to them must work, unless they failed before. */
   readonly requiredPeers: Set<string>;
   readonly existingToken: ExistingToken;
 }
@@ -62,6 +63,7 @@ export const findMachine = ({ controlPlane, workers }: Connections, node: string
 export const openNodeApiClient = (state: ClusterState, node: string): Promise<ApiClient> =>
   state.nodeClients.get(node)?.api() ?? state.readyApi(0).then(requireFact);
 
+/** A result that names a control-plane component is blamed on that component, so its check has no `node`. */
 const convertResultsToChecks = (node: string, results: readonly StepResult[]): readonly CheckOutcome[] =>
   results.map((result) => ({ ...result, key: `${node} ${result.step}`, node: result.component ? undefined : node }));
 
@@ -91,6 +93,7 @@ async function buildWorkloadTestInput(
     testPods,
     requiredPeers: tester.requiredPeers,
     otherApis: otherApis.filter((api) => api !== undefined),
+    // `identity` is the API server's address, or the fallback name `kubernetes` if its manifest has no address.
     apiServer:
       localServer && localServer.identity !== 'kubernetes'
         ? { host: localServer.identity, port: localServer.port }
@@ -179,6 +182,7 @@ export function runChecksWithoutPod(
   nodes: readonly string[],
 ): Promise<readonly CheckWithVerdict[]> {
   const { connections } = tester;
+  // Nodes with a final result are not tested again while others are repeated.
   const settled = new Map<string, readonly CheckOutcome[]>();
   const checkNode = async (node: string, state: ClusterState) => {
     const target = { node, machine: await readMachineWithInstalledFiles(tester, node), name: '' };
@@ -242,7 +246,7 @@ export async function runSmokeTest(
 
   const checks: CheckWithVerdict[] = [];
   try {
-    // the last stage connects from the pod of the one before
+    // The order matters: the network stage connects from the pod that the workload stage has started.
     for (const stage of [admission, WORKLOAD_STAGE, NETWORK_STAGE]) {
       const read = () => readStage({ ...tester, program }, stage, { node, machine, name });
       checks.push(...(await awaitVerdicts(judge, read)));
@@ -256,13 +260,13 @@ export async function runSmokeTest(
 
   const afterwards = await readMachineWithInstalledFiles(tester, node);
   if (typeof afterwards !== 'string') return checks;
-  // the machine has failed, which no setting explains
+  // The machine can no longer be read. No setting explains that, so its checks count as blocked instead of failed.
   return awaitVerdicts(judge, async () =>
     checks.map((check) => ({ ...check, ...blockedOutcome(afterwards), isUnread: false })),
   );
 }
 
-/** Also works after an interruption, which ends the health checks of the API servers. Never throws. */
+/** Deletes the objects of a test. It uses no health check, so it also works after an interruption. Never throws. */
 export async function cleanUpTestObjects({ connections, undeleted }: SmokeTestContext, name: string): Promise<void> {
   const { nodeClients, apiThroughWorker } = connections;
   const servers = nodeClients.size ? [...nodeClients.values()] : [{ api: apiThroughWorker }];

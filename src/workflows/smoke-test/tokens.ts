@@ -11,12 +11,12 @@ import { blockedOutcome, failedOutcome, PASSED, type TestOutcome } from './steps
 
 /** Tests the tokens of one API server. The test pod cannot do that: its controller may use a different server, and its token is new. */
 
-/** Stands for the tokens of running pods. It is kept only in memory. */
+/** A token that was issued before the change, like those of running pods. It is kept only in memory. */
 export interface ExistingToken {
   issued?: { readonly token: Awaited<ReturnType<typeof mintToken>>; readonly expiresAt: number } | undefined;
 }
 
-/** The API server itself has responded, so only its caches can need time. */
+/** How long these checks may fail. It is short: the API server has responded, so only its caches can still be catching up. */
 const ANSWER_GRACE_SECONDS = scaled(10);
 
 /** How long a token is reused: less than the hour for which `mintToken` requests it. */
@@ -52,7 +52,7 @@ export async function testExistingToken(
     if (!existing.issued || existing.issued.expiresAt < Date.now()) {
       const token = await mintToken(api, { signal });
       const reviews = otherApis.map((other) => isTokenAccepted(other, token, { signal }).catch(unlessRejected));
-      // the change may be the correction of this API server
+      // If the API servers already disagree, the change may be what corrects this one, so it must not be rolled back for that.
       if ((await Promise.all(reviews)).includes(false))
         return blockedOutcome('the API servers do not accept the same tokens');
       existing.issued = { token, expiresAt: Date.now() + TOKEN_USE_MS };

@@ -7,11 +7,11 @@ import { blockedOutcome, type Step, type TestOutcome } from './steps/steps.ts';
 
 /** The result of a step of the smoke test, or a problem of one of our own components. */
 export interface CheckOutcome extends TestOutcome {
-  /** The same before and after the change, and in later runs. */
+  /** Identifies the check before and after the change, and in later runs. */
   readonly key: string;
   /** Undefined for the problem of a component. */
   readonly step?: Step;
-  /** See `StepResult`. */
+  /** The earlier step that has not passed, so that this one could not run. */
   readonly waitsFor?: Step;
   /** The node that has to do this work; undefined for the control plane as a whole. */
   readonly node: string | undefined;
@@ -22,7 +22,7 @@ export interface CheckOutcome extends TestOutcome {
 /** What is known about a check when it is judged. */
 export interface CheckFacts {
   readonly state: CheckOutcome['state'];
-  /** It has not passed within its time. */
+  /** It has stayed in this state for longer than its time limit. */
   readonly hasLasted: boolean;
   readonly workedBefore: boolean;
   /** This run has changed its node, or the control plane if it has no node. */
@@ -64,7 +64,7 @@ export interface ChangeScope {
 export const isInChangeScope = ({ nodes, hasControlPlane }: ChangeScope, node: string | undefined): boolean =>
   node === undefined ? hasControlPlane : nodes.has(node.toLowerCase());
 
-/** A node under pressure accepts no pods. */
+/** Pressure is only a warning, but counts here because such a node accepts no pods. */
 const isSevereProblem = ({ severity, cause }: Problem): boolean => severity === 'error' || cause === 'node-pressure';
 
 const buildNodeDownKey = ({ node }: Problem): string => `${node?.toLowerCase()} is down`;
@@ -80,7 +80,7 @@ export const listBaselineFailureKeys = (problems: readonly Problem[]): readonly 
   ...problems.filter(isNodeDownProblem).map(buildNodeDownKey),
 ];
 
-/** For problems that a restart cannot explain. Another API server may need a moment to see a new binding. */
+/** The short time limit for problems that a restart cannot explain. Another API server may still need a moment to see a new binding. */
 const HARD_FAILURE_GRACE_SECONDS = scaled(2);
 
 export const convertProblemToCheck = (problem: Problem): CheckOutcome => ({
@@ -101,7 +101,7 @@ export function findNewFailures(problems: readonly Problem[], broken: ReadonlySe
     const { key, node, cause, isCertain } = problem;
     if (broken.has(key)) return false;
 
-    // a node that was down may have had any problem unnoticed, except for one that its settings prove
+    // A node that was down before the change may already have had this problem, unless its settings prove the cause.
     const isProven = isCertain && cause !== 'node-pressure';
     if (!isProven && broken.has(buildNodeDownKey(problem))) return false;
 

@@ -11,7 +11,7 @@ import { unlessRejected } from '../../util/errors.ts';
 import { listAt, textAt } from '../../util/json.ts';
 import { groupByKey } from '../../util/text.ts';
 
-/** What needs an object, by a part of its name or namespace. */
+/** The parts of the cluster that depend on an object, by a pattern for its `namespace/name`. */
 const DEPENDENTS_BY_OBJECT_NAME: readonly (readonly [RegExp, readonly Part[]])[] = [
   [/coredns|kube-dns/, ['dns']],
   [/kube-proxy|node-proxier/, ['services', 'dns', 'workloads']],
@@ -21,6 +21,7 @@ const DEPENDENTS_BY_OBJECT_NAME: readonly (readonly [RegExp, readonly Part[]])[]
   [/cluster-admins/, ['admins']],
 ];
 
+/** One shared array, because objects are grouped by the identity of these lists. */
 const NO_DEPENDENTS: readonly Part[] = [];
 
 const listObjectDependents = (object: ClusterObject): readonly Part[] =>
@@ -39,7 +40,7 @@ export async function findMissingObjects(
 ): Promise<readonly Finding[]> {
   const collections = groupByKey(objects.map((object) => [dirname(objectPath(object)), object]));
   const missingIn = async ([path, all]: readonly [string, readonly ClusterObject[]]) => {
-    // one page from the cache of the API server saves most requests; what it lacks is read again
+    // For more than two objects, one page from the API server's cache saves requests. Objects that it lacks are then read one by one.
     const request = { query: { resourceVersion: 0, limit: 200 }, metadataOnly: true, signal };
     const page = all.length > 2 ? listAt((await api.request('GET', path, request)).body, 'items') : [];
     const found = new Set(page.map((each) => textAt(each, 'metadata', 'name')));
@@ -57,7 +58,7 @@ export async function findMissingObjects(
   );
 }
 
-/** Objects that differ from the cluster file. `apply` keeps the fields that another client has set. */
+/** Objects that differ from the cluster file: `changed` if `apply` restores them, `edited` if it keeps another client's fields. */
 export async function findDriftedObjects(
   objects: readonly ClusterObject[],
   api: ApiClient,

@@ -73,7 +73,7 @@ export function observeCluster(run: Run, request: OpenRequest & Omit<NodeSelecti
     ]);
 
     const ofKubelets = [...(uncertified ?? [])].map(([node, why]) => kubeletCertificateFinding(node, why));
-    // a stale directory does not know which objects exist, and what was removed later
+    // An outdated directory does not know which objects should exist, so missing ones are not reported.
     const current = (health.findings ?? []).filter(({ cause }) => !outdated || cause !== 'objects-missing');
     const replaced = api && (await findReplacedNode(space, api));
 
@@ -122,7 +122,7 @@ async function findReplacedNode({ dir }: Workspace, api: ObjectApi): Promise<str
   return replacement?.node;
 }
 
-/** Until its member votes, nothing works on the old or the new machine. */
+/** Reports a node that is being replaced as down until its new etcd member votes: before that, neither of its machines works. */
 function findUnfinishedReplacement(node: string | undefined, { etcd, nodes }: ClusterObservation): readonly Finding[] {
   if (etcd.kind !== 'seen' || !nodes.some((each) => each.node === node)) return [];
   if (etcd.view.members.some(({ voter, endpointNode }) => voter && endpointNode === node)) return [];
@@ -130,7 +130,7 @@ function findUnfinishedReplacement(node: string | undefined, { etcd, nodes }: Cl
   return [finding('error', 'node-down', { hasEtcdMember: true, isReplaced: true }, { node })];
 }
 
-/** The kubelet of a control-plane node uses the local API server, so it also stops reporting if that or its etcd member fails. */
+/** The control-plane nodes whose kubelet does not report. It uses the local API server, so this also shows if that or etcd fails. */
 function findDownNodes(replaced: string | undefined, cluster: Cluster, view: ApiView): readonly Finding[] {
   return cluster.controlPlaneNodes.flatMap(({ name }) => {
     const object = view.nodes.get(name.toLowerCase());
@@ -170,6 +170,7 @@ export function observeThroughApi(run: Run, input: ReaderInput & Pick<NodeSelect
     const [served, looks] = await run.step('looking at the endpoint', () =>
       Promise.all([
         servedThroughApi(place, members, run.signal),
+        // One connection per control-plane node, because the load balancer may choose a different API server each time.
         isThroughEndpoint ? Promise.all(members.map(() => probeConnection(api, run.signal))) : [],
       ]),
     );

@@ -54,7 +54,7 @@ export interface HealthInput {
 }
 
 /**
- * Observes whether a cluster works, without changing it. `status` adds what will make it fail later.
+ * Observes whether a cluster works now, without changing it. `status` adds the checks for what will make it fail later.
  * @throws only if interrupted
  */
 export async function observeHealth(input: HealthInput): Promise<ClusterObservation> {
@@ -250,7 +250,7 @@ async function runEndpointProbes({
   if (depth === 'quick') return probeEndpoint(endpoint, machines.slice(0, 1), 1, rendered.identities, signal);
 
   const here = { name: undefined, forward: async (host: string, port: number) => ({ host, port }) };
-  // kube-vip gives all connections to the API server of one node
+  // A load balancer may choose any API server, so there is one try for each. kube-vip sends all connections to the same one.
   const tries = holderOf(loaded.cluster) === 'kube-vip' ? 1 : nodes.length;
   return probeEndpoint(endpoint, [here, ...machines], tries, rendered.identities, signal);
 }

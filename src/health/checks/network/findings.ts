@@ -44,7 +44,7 @@ export interface PodNetwork extends NetworkChecks {
 
 /**
  * Checks what pods can use, and finds the cause of what they cannot.
- * @param nodes that run the checks; empty if only the API is available
+ * @param nodes the nodes that run the checks; empty if only the API is available
  * @throws ProbeError if the API does not respond
  */
 export async function observePodNetwork(
@@ -76,15 +76,15 @@ export async function readNetworkInput(request: Omit<NetworkInput, 'dnsPods' | '
 }
 
 /**
- * The cause of each failed check, once, whatever else fails because of it; and pods that do not start because they get no network, on nodes
- * where all checks pass.
+ * Reports the cause of each failed check once, without its consequences. Also reports pods that do not start because they get no
+ * network, even on nodes where all checks pass.
  * @param nodes empty if only the API is available
  */
 async function networkFindings(input: NetworkInput, nodes: readonly NodeNetwork[]): Promise<readonly Finding[]> {
   const { cluster, objects } = input;
   const { networking, proxy } = cluster;
   const missingOn = withoutPodNetwork(objects);
-  // if the check was not possible, a kube-proxy that fails is still a problem
+  // '' means that the check has passed. Nodes where it was not possible (undefined) are included: kube-proxy may fail there too.
   const withoutApi = nodes.filter(({ api }) => api !== '');
   const isFlannel = networking.plugin === 'flannel';
   const [sandboxErrors, plugins, proxies] = await Promise.all([
@@ -98,6 +98,7 @@ async function networkFindings(input: NetworkInput, nodes: readonly NodeNetwork[
     const evidence = { why, isStarting, plugin: networking.plugin, isEverywhere: missingOn.length === objects.length };
     return finding('error', 'no-pod-network', evidence, { node: oneLine(node, 63) });
   });
+  // flannel writes subnet.env when it starts, so an error about that file is usually temporary.
   const withoutSandbox = [...sandboxErrors].map(([node, why]) =>
     finding('error', 'no-sandbox', { why, isStarting: why.includes('subnet.env') }, { node: oneLine(node, 63) }),
   );
@@ -118,7 +119,7 @@ async function networkFindings(input: NetworkInput, nodes: readonly NodeNetwork[
   return [...found, ...lostLargePackets(cluster, nodes)];
 }
 
-/** @param ofProxy what keeps kube-proxy on that node from being ready */
+/** @param proxyError what keeps kube-proxy on that node from being ready */
 function serviceFindings(
   cluster: Cluster,
   { node, api, isOnlyPods }: NodeNetwork,
@@ -135,7 +136,7 @@ function serviceFindings(
 
 const NONE: ReadonlyMap<string, PodError> = new Map();
 
-/** @param explained nodes whose own problems keep pods of cluster DNS from starting there, and others from using it */
+/** @param explained nodes that already have a finding, which also explains why DNS fails there */
 async function dnsFindings(
   input: NetworkInput,
   nodes: readonly NodeNetwork[],
@@ -167,6 +168,7 @@ async function dnsFindings(
     return [finding(isDown ? 'error' : 'warning', 'coredns-fails', evidence)];
   }
 
+  // All DNS pods are down for reasons that are already reported, so failed queries add nothing.
   if (isDown) return [];
 
   const { podSubnets } = cluster.networking;

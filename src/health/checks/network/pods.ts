@@ -81,7 +81,7 @@ export async function deletePods(
 
 type PodsInput = Pick<NetworkInput, 'api' | 'signal' | 'settleMs'>;
 
-/** Pods whose events or logs are followed up: after a power failure there may be thousands. */
+/** Events and logs are read for at most this many pods: after a power failure, thousands may fail. */
 export const MAX_PODS = 20;
 
 /** What keeps pods of a DaemonSet from being ready, by node. */
@@ -100,7 +100,7 @@ export async function errorsByNode(input: NetworkInput, { path, labelSelector }:
 const desiredPodsOf = ({ status }: DaemonSet): number =>
   status?.observedGeneration ? (status.desiredNumberScheduled ?? 0) : Number.POSITIVE_INFINITY;
 
-/** Milliseconds after which a kube-proxy whose event is missing has certainly written its rules. */
+/** After this time, a kube-proxy counts as having written its rules, even if its `Starting` event is missing. */
 const PROXY_START_MS = 10_000;
 
 /**

@@ -61,7 +61,7 @@ export interface NetworkInput {
   readonly signal: AbortSignal;
 }
 
-/** A node connects to at most this many others: with more nodes, each is still checked by as many. */
+/** A node connects to at most this many others. In a larger cluster, each node takes a different selection, so all are covered. */
 const MAX_PEERS = 32;
 
 /** Checks on each node what its pods use: cluster DNS, the API's Service, and other pods. Never throws. */
@@ -95,7 +95,7 @@ interface NodeChecks {
   readonly gaps: readonly { readonly what: string; readonly why: string }[];
 }
 
-/** @param absent addresses of cluster DNS that are not checked */
+/** @param missingDns addresses of cluster DNS that no Service has, and that are therefore not checked */
 async function checkNode(
   input: NetworkInput,
   traffic: PodTraffic,
@@ -110,7 +110,7 @@ async function checkNode(
   const large = [...peers].flatMap(([name, [first]]) => (first && name !== self ? [largeTarget(name, first)] : []));
   const questions = [...(toDns ? [toDns] : []), toApi, ...[...peers.values()].flat(), ...large];
 
-  // cluster DNS needs the API and has no sidecars, so a failure there means more than in an arbitrary pod
+  // The probe connects from within a running pod, preferably a DNS pod: that needs the API and has no sidecars, so its failures count.
   const preferred = input.sources ?? podsOn(input.dnsPods, self).map(uidOf);
   const results = await node
     .probe(questions, preferred)
@@ -178,17 +178,17 @@ function errorOf(verdict: NetworkVerdict): string | undefined {
   return verdict.kind === 'failed' ? verdict.error : '';
 }
 
-/** A query that failed needs no excuse if CoreDNS has no ready pod, or Services do not work on the node. */
+/** An inconclusive DNS failure becomes a real one if CoreDNS has no ready pod, or if Services do not work on the node. */
 function confirmDns({ cluster, dnsPods }: NetworkInput, dns: NetworkVerdict, api: NetworkVerdict): NetworkVerdict {
   const isBroken = api.kind === 'failed' || (!cluster.dns.disabled && !dnsPods.some(isServing));
   return dns.kind === 'unknown' && isBroken ? { kind: 'failed', error: dns.error } : dns;
 }
 
-/** @param verdicts for the questions about one node, see `peersOf` */
+/** Combines the verdicts about one peer. For another node, the first check decides, unless it is inconclusive. */
 function peerVerdict(verdicts: readonly NetworkVerdict[], isSelf: boolean): NetworkVerdict {
   const [first = { kind: 'passed' }] = verdicts;
   const failed = verdicts.find(({ kind }) => kind === 'failed');
-  // on its own node, the pod has also connected to itself
+  // One of the two local targets may be the probing pod itself, so both checks must pass.
   if (isSelf) return failed ?? verdicts.find(({ kind }) => kind === 'unknown') ?? first;
   return first.kind === 'unknown' ? (failed ?? first) : first;
 }
@@ -199,7 +199,10 @@ const reachablePods = (pods: readonly Pod[]) => pods.filter((pod) => isServing(p
 const podsOn = (pods: readonly Pod[], node: string): readonly JsonMap[] =>
   pods.filter((pod) => nodeNameOf(pod) === node);
 
-/** The kernel looks for a route before kube-proxy's rules replace the address. Pods always have a default route, nodes need not. */
+/**
+ * Excuses a failed probe from the node itself if the node only lacks a route; otherwise ''. The kernel looks for a route before
+ * kube-proxy's rules replace the address. Pods always have a default route, but nodes may have none.
+ */
 const withoutRoute = (error: string): string =>
   /^network (is )?unreachable$/.test(error) ? `the node has no route there, and ${NO_POD}` : '';
 
@@ -210,7 +213,7 @@ export function dnsAddressOf({ fileSet }: Pick<ManagedNode, 'fileSet'>): string 
   return textAt(kubeletConfigIn(fileSet), 'clusterDNS', 0);
 }
 
-/** Addresses of cluster DNS that nothing has, because the cluster brings its own DNS later, or none. */
+/** With spec.dns.disabled: the Service addresses that kubelets use for DNS, but that no Service has (yet). */
 async function findMissingDns({ cluster, api, signal }: NetworkInput, nodes: readonly ManagedNode[]) {
   if (!cluster.dns.disabled) return new Set<string>();
 
@@ -282,9 +285,10 @@ function apiCheck({ cluster, dnsPods }: NetworkInput): NetworkCheck {
 const errorIn = (result: ProbeOutcome): string => ('error' in result ? result.error : '');
 
 /**
- * Addresses in the pod network, by node. For other nodes that are ready: a pod of cluster DNS, to which all others may connect. With
- * flannel also the first address of the node's pod range, which it has itself on flannel.1 (flannel: pkg/backend/vxlan) and to which no
- * policy applies. For this node: its pods of cluster DNS, if there are several.
+ * The checks from the node `self` into the pod network, by the node at the other end.
+ * - Other nodes that are ready: one of their DNS pods, since all pods may connect to those. With flannel, also the first address of
+ *   their pod range: the node itself has it on flannel.1 (flannel: pkg/backend/vxlan), so no policy applies to it.
+ * - `self`: two of its DNS pods, because one of them may be the pod that connects.
  */
 function peersOf(
   { cluster, objects, dnsPods }: NetworkInput,
@@ -333,6 +337,7 @@ function podCheck({ networking }: Cluster, pod: Pod): Omit<NetworkCheck, 'excuse
     protocol: 'tcp',
     address: pod.status?.podIP ?? '',
     port: 53,
+    // over TCP, a DNS message starts with its length in two bytes
     request: Buffer.concat([Buffer.from([query.length >> 8, query.length & 0xff]), query]),
     // these errors show that packets arrive
     judge: (result) => errorIn(result).replace(/^connection (refused|closed|reset).*/, ''),

@@ -34,14 +34,15 @@ const POLICY = 'a NetworkPolicy may reject it';
 export const isPolicyExcuse = (why: string): boolean => why.startsWith(POLICY);
 
 /**
- * Changes whenever a network policy of any kind is added, edited or deleted. A list that cannot be read counts as empty: the aggregated API
- * of Calico fails with the pod network, and its policies are also in its CRDs. Never throws.
+ * A digest that changes whenever a network policy of any kind is added, edited or deleted. Never throws: a list that cannot be read
+ * counts as empty.
  */
 export async function readPolicyDigest(api: Pick<ApiClient, 'list'>, signal: AbortSignal): Promise<string> {
   const read = (path: string) => api.list<ApiObject>(path, { metadataOnly: true, signal }).catch(() => []);
   const paths = [PATHS.networkPolicies.all, ...OTHER_POLICIES];
   const lists = await Promise.all(paths.map(async (path) => ({ path, items: await read(path) })));
 
+  // Calico lists its policies twice: as CRDs, and in an aggregated API. That API fails with the pod network, so the CRDs are preferred.
   const hasCalicoCrds = lists.some(({ path, items }) => path.includes('/crd.projectcalico.org/') && items.length);
   const isDuplicate = (path: string) => hasCalicoCrds && path.includes('/projectcalico.org/');
   const policies = lists.filter(({ path }) => !isDuplicate(path)).flatMap(({ items }) => items);
@@ -104,7 +105,7 @@ function mayIsolate(policy: NetworkPolicy, pod: Pod, direction: Direction): bool
 /** Labels and annotations of service meshes, virtual machines and additional networks. */
 const REDIRECTING = /istio\.io|linkerd\.io|kuma\.io|consul\.hashicorp|kubevirt\.io|multus|cni\.cncf\.io\/networks$/;
 
-/** Whether other processes in its network namespace may have no working network: it has a sandbox, a proxy or a VPN. */
+/** Whether a probe from this pod's network namespace can fail in a healthy cluster: the pod may have a sandbox, a proxy or a VPN. */
 function hasOwnRouting({ metadata, spec }: Pod): boolean {
   const keys = Object.keys({ ...metadata?.labels, ...metadata?.annotations });
   const mayChangeRoutes = [...(spec?.initContainers ?? []), ...(spec?.containers ?? [])].some(

@@ -88,6 +88,7 @@ export function certificateFindings(
   const commonExpiry = expiredOnSeveral(statuses, nodes, now);
   const caExpiries = new Set(statuses.filter(isAuthority).map(({ notAfter }) => notAfter));
   const groups = groupByKey(statuses.map((each) => [ownerOf(each), each]));
+  // `undefined` is the owner of the certificates that several nodes share.
   const ofGroups = [undefined, ...nodes.map(({ node }) => node)]
     .flatMap((node) => ofGroup(node, groups.get(node) ?? [], caExpiries, now))
     .filter(({ cause }) => cause !== 'certificate-expired' || !commonExpiry.length);
@@ -97,7 +98,7 @@ export function certificateFindings(
 /** Shared certificates belong to no node. */
 const ownerOf = ({ nodes }: CertificateStatus): string | undefined => (nodes.length > 1 ? undefined : nodes[0]);
 
-/** A certificate that only a process still uses, although it has a file, is reported by `inMemory`. */
+/** False for a certificate that a process still serves although its file was replaced: that gets a separate finding. */
 const isCurrent = ({ servedBy, path }: CertificateStatus): boolean => servedBy === undefined || path === '';
 
 /** Certificates that expired together with their CA are a different problem. */
@@ -119,7 +120,10 @@ function expiredOnSeveral(
   return [finding('error', 'certificates-expired', { nodes, names, agoMs: now - Date.parse(first.notAfter) })];
 }
 
-/** @param caExpiries expiry dates of the CAs: renewing a certificate does not help if its CA expires at the same time */
+/**
+ * One finding each for the certificates that have expired, expire soon, or are not valid yet.
+ * @param caExpiries expiry dates of the CAs: renewing a certificate does not help if its CA expires at the same time
+ */
 function ofGroup(
   node: string | undefined,
   all: readonly CertificateStatus[],

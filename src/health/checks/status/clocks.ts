@@ -13,7 +13,7 @@ export function clockSkew({ contact }: NodeState): ClockSkew | undefined {
   if (contact.kind !== 'reached') return undefined;
 
   const { sent, received } = contact.clock;
-  // small negative numbers are rounded to -0, which JSON does not have
+  // `+ 0` turns -0, which rounding can produce and JSON does not have, into 0
   const milliseconds = Math.round(contact.facts.clock - (sent + received) / 2) + 0;
   const uncertainty = Math.ceil(Math.abs(received - sent) / 2);
   const isOff = Math.abs(milliseconds) - uncertainty > CLOCK_WARNING_MS;
@@ -35,7 +35,7 @@ export function skewInWords({ milliseconds, uncertainty }: ClockSkew, whose?: st
   return isPrecise ? words : `${words} (± ${timeInWords(uncertainty)})`;
 }
 
-/** Clocks that are certainly wrong. If all nodes agree, it is the clock of this machine. */
+/** Clocks that are certainly wrong. If all nodes differ from this machine by the same amount, this machine's clock is blamed. */
 export function clockFindings(nodes: readonly NodeStatus[]): readonly Finding[] {
   const clocks = nodes.flatMap(({ node, clock }) => (clock ? [{ node, clock }] : []));
   const off = clocks.filter(({ clock }) => clock.isOff);
@@ -53,6 +53,7 @@ export function clockFindings(nodes: readonly NodeStatus[]): readonly Finding[] 
   }
 
   return off.map(({ node, clock }) => {
+    // New certificates are backdated. With a larger skew than that, they may be rejected as not valid yet.
     const severity = Math.abs(clock.milliseconds) - clock.uncertainty > BACKDATED_MS ? 'error' : 'warning';
     return finding(severity, 'clock', { skew: skewInWords(clock, "this machine's") }, { node });
   });

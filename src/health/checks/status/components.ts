@@ -122,12 +122,13 @@ function findServiceProblem(
 interface Evidence {
   readonly node: NodeState;
   readonly component: PodComponent;
-  /** By its own health check; undefined if that was not possible. */
+  /** The verdict of the component's own health check; undefined if that check was not possible. */
   readonly own: ComponentVerdict | undefined;
-  /** By its pod in the API; undefined if the API has none. */
+  /** The verdict according to its mirror pod in the API; undefined if the API has none. */
   readonly reported: ComponentVerdict | undefined;
-  /** The kubelet can update that pod. */
+  /** The kubelet can write to the API, so `reported` is up to date. */
   readonly isApiCurrent: boolean;
+  /** The digest of the manifest on the node. A pod that runs this manifest has it in an annotation. */
   readonly digest: string | undefined;
   readonly log: string;
 }
@@ -219,6 +220,7 @@ function findCrash(evidence: Evidence): ComponentVerdict | undefined {
 
 function judgeUnhealthyProcess(evidence: Evidence, own: ComponentVerdict, facts: NodeFacts): ComponentVerdict {
   const { reported, isApiCurrent } = evidence;
+  // The pod usually has the more specific reason, but only the health check can show that the process hangs.
   if (reported?.state === 'failing') return reported.cause === 'unhealthy' && own.cause === 'hangs' ? own : reported;
 
   const crash = findCrash(evidence);
@@ -246,7 +248,7 @@ function healthVerdict(health: Health | undefined, node: NodeState): ComponentVe
   return health.ok ? OK : failing(healthText(health), health.problem === 'timeout' ? hangsOrSlow(node) : 'unhealthy');
 }
 
-/** A process that does not respond in time hangs if others on its machine do. */
+/** After a timeout: the process hangs if another one on its machine is healthy. Otherwise, the entire machine may be slow. */
 const hangsOrSlow = ({ health }: NodeState): Cause => (Object.values(health).some(({ ok }) => ok) ? 'hangs' : 'slow');
 
 /** The kubelet reports to the API server of its own node: while that accepts no writes, the state in the API is old. */
@@ -269,6 +271,7 @@ function isBusy({ lock, transaction }: NodeFacts): boolean {
   return transaction !== undefined && lock !== undefined && lock.secondsLeft > 0;
 }
 
+/** Converts a time of this machine's clock to the node's clock. */
 function nodeTime({ contact }: NodeState, now: number): number {
   if (contact.kind !== 'reached') return now;
   return now + contact.facts.clock - (contact.clock.sent + contact.clock.received) / 2;

@@ -24,6 +24,7 @@ export function clientFindings({ cutOff, lost, current }: EndpointReport): reado
   return found;
 }
 
+/** Whether all attempts of one machine to connect have failed. */
 const isCutOff = ({ failed, tries }: EndpointProbe): boolean => failed.length === tries;
 
 /** Whether no machine can connect to the endpoint. */
@@ -84,6 +85,7 @@ function unreliableFindings(observed: ClusterObservation): readonly Finding[] {
 /** All connections fail from some nodes. */
 function cutOffFindings(observed: ClusterObservation): readonly Finding[] {
   const { looks = [] } = observed;
+  // `from` is undefined for the probe from this machine.
   const cutOff = looks.filter((look) => isCutOff(look) && look.from !== undefined);
   const byResponse = groupByKey(cutOff.map((look) => [failureOf(look.failed, observed).hasResponded, look]));
 

@@ -10,7 +10,7 @@ import type { EtcdStatus, MemberStatus } from './status.ts';
 export function etcdStatus({ etcd, members, nodes }: ClusterObservation): EtcdStatus | undefined {
   if (etcd.kind === 'external' || etcd.kind === 'none') return undefined;
 
-  // without a member that responds, its pods may still show how many are ready
+  // If no member has responded, the view is empty. The etcd pods may then still show how many members are ready.
   const view = etcd.kind === 'seen' ? etcd.view : etcdView([]);
   const unreached = new Set(nodes.filter(({ contact }) => contact.kind === 'unreachable').map(({ node }) => node));
   const voting = view.members.filter(({ voter }) => voter);
@@ -27,6 +27,7 @@ export function etcdStatus({ etcd, members, nodes }: ClusterObservation): EtcdSt
     healthyVoters,
     unknownVoters: voting.filter(isUnknown).length,
     needed,
+    // The pods of a lost machine stay ready for about a minute, so pods cannot prove that another member may fail.
     spare: etcd.kind === 'pods' && spare > 0 ? undefined : spare,
     leader: view.leader && oneLine(view.leader, 60),
     disagreements: view.disagreements.map((each) => oneLine(each)),
@@ -50,7 +51,7 @@ const OF_ETCD = { component: 'etcd' };
 
 /** Findings about etcd as a whole, and about the size of its databases; an unhealthy member is a finding of its node. */
 export function etcdFindings(etcd: EtcdStatus, observed: ClusterObservation): readonly Finding[] {
-  // the learner of a replacement has no name until its machine starts
+  // While a node is replaced, its new learner has no name until the machine starts, so it only looks foreign.
   const isNodeDown = observed.findings?.some(({ cause }) => cause === 'node-down');
   const unknown = etcd.members
     .filter(({ foreign, learner }) => foreign && !(learner && isNodeDown))
@@ -94,12 +95,12 @@ function missingVotersFinding({ members, healthyVoters, voters, needed }: EtcdSt
 /** The part of the quota at which there is a warning. */
 const NEAR_QUOTA = 0.8;
 
-/** The database file never shrinks automatically, and is read completely at startup. OpenShift uses the same limits. */
+/** Limits for advising a defragmentation, as in OpenShift. The file never shrinks automatically, and is read completely at startup. */
 const FRAGMENTED_MIN_BYTES = 100 * 1024 ** 2;
 const FRAGMENTED_FREE_PART = 0.45;
 
 function sizeFindings({ members }: EtcdStatus, { cluster, etcd }: ClusterObservation): readonly Finding[] {
-  // an observation through the API has no flags, so only a reported quota is known
+  // Through the API, the flags of etcd are unknown, so the default quota cannot be assumed. 0 skips the check.
   const defaultQuota = isThroughApi(etcd) ? 0 : DEFAULT_QUOTA;
   const databases = members.map(({ name, endpointNode, alarms, dbSize = 0, dbSizeInUse = dbSize, dbSizeQuota }) => {
     const node = cluster?.controlPlaneNodes.find((each) => each.name === endpointNode);

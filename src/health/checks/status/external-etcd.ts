@@ -20,10 +20,11 @@ export function externalEtcdFindings(
 
   const closed = urls.filter((url) => connected.every((node) => isBlocked(node, url)));
   const silent = etcd.endpoints.filter(({ url, isSilent }) => isSilent && !closed.includes(url)).map(({ url }) => url);
+  // An expired certificate has its own finding, which already explains why API servers cannot use etcd.
   const isExpired = certificates.some(({ externalRenewal, state }) => externalRenewal && state === 'expired');
   const failing = isExpired ? [] : connected.filter(lacksEtcd);
   const isApiReady = connected.some(({ health }) => health['kube-apiserver']?.ok);
-  // without etcd, the API servers soon crash, and then report nothing
+  // Without etcd, the API servers soon crash and report nothing. So the outage is also inferred if half of the endpoints are down.
   const lacksQuorum = 2 * (closed.length + silent.length) >= urls.length;
 
   const outage = { endpoints: urls, silent, isUnusable: true };

@@ -19,7 +19,7 @@ export const addressesOf = (machine: Records) =>
 
 const FLANNEL_DEVICE = /^(cni0|flannel(-v6)?\.1)$/;
 
-/** A device of flannel that has no address in the pod range of its Node, but another one. */
+/** Finds a network device of flannel whose addresses are all outside the current pod range of its Node. */
 export function outdatedRange(machine: Records, { spec }: Node) {
   for (const range of spec?.podCIDRs ?? []) {
     const cidr = parseCidr(range);
@@ -51,6 +51,7 @@ export function flannelFindings(
   const missing = missingSetup(machine, object);
   if (missing !== undefined) return [finding('error', 'flannel-incomplete', { missing: oneLine(missing) })];
 
+  // Routes are only expected to peers whose flannel has finished its setup. If it is not ready, NaN makes this false.
   const isSettled = (peer: Node) => contact.facts.clock - (flannel?.get(nameOf(peer)) ?? Number.NaN) > SETUP_MS;
   const peers = (podNetwork?.objects ?? []).filter((peer) => nameOf(peer) !== nameOf(object) && isSettled(peer));
   return machine.has('route') && backendOf(object) === 'vxlan' ? routeFindings(machine, object, peers) : [];
@@ -65,7 +66,7 @@ function missingSetup(machine: Records, object: Node): string | undefined {
 
 const backendOf = ({ metadata }: Node) => metadata?.annotations?.['flannel.alpha.coreos.com/backend-type'];
 
-/** The devices of flannel, and the routes to the pods of this node and of these other ones. */
+/** Checks the routes from this node to the pods of its peers, and to its own pods. */
 function routeFindings(machine: Records, object: Node, peers: readonly Node[]): readonly Finding[] {
   const routes = new Set(machine.get('route')?.map(([range]) => range));
   const stateOf = (device: string) => {

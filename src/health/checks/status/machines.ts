@@ -47,7 +47,7 @@ function hasLostContainers({ runtime, machine, containers }: ReachedNode): boole
   return machine.has('runtime-lost') || (knowsNone && containers.running.size > 1);
 }
 
-/** The words of gRPC and of Go. Any other error of crictl is a response of the runtime, or a fault of crictl and its settings. */
+/** How gRPC and Go report timeouts. Any other error of crictl does not show that the runtime hangs. */
 const IS_TIMEOUT = /deadline ?exceeded|timed out|i\/o timeout/i;
 
 function runtimeFindings(seen: ReachedNode): readonly Finding[] {
@@ -99,11 +99,12 @@ const GIB = 1024 ** 3;
 /** The percentage of free space below which the kubelet evicts pods by default. */
 const EVICTION_PERCENT = 10;
 
-/** The warning comes at 1.5 times the kubelet's limit, which is 5 % for inodes. */
+/** The warning starts at 1.5 times the kubelet's eviction limit. For inodes, that limit is 5 %. */
 const WARNING_FACTOR = 1.5;
 const LOW_INODES_PART = 0.075;
 const MIN_FREE_INODES = 100;
 
+/** Any other directory that a node reports belongs to etcd, unless it is the kubelet's custom directory. */
 const USERS: Readonly<Record<string, DiskUser>> = {
   '/var/lib/kubelet': 'the kubelet',
   '/var/lib/containerd': 'the container runtime',
@@ -132,7 +133,7 @@ function fileSystemsOf({ machine, contact }: ReachedNode): readonly FileSystem[]
     ];
 
   const [kubeletDir] = machine.get('kubelet-dir')?.[0] ?? [];
-  // the ID of some file systems is 0, so their size and mode are compared too
+  // Groups the directories by file system. Some file systems have the ID 0, so size and writability are compared too.
   const identityOf = ([_path, id, size, blocks, _free, _inodes, _freeInodes, isWritable]: readonly string[]) =>
     [id, size, blocks, isWritable].join();
   const same = groupByKey(lines.map((fields) => [identityOf(fields), fields]));
@@ -151,7 +152,7 @@ function fileSystemsOf({ machine, contact }: ReachedNode): readonly FileSystem[]
   });
 }
 
-/** File systems that are read-only, full or almost full. etcd allocates its log in files of 64 MB, and a revision needs as much. */
+/** File systems that are read-only, full or almost full. */
 function diskFindings(seen: ReachedNode, wanted: NodeFiles | undefined): readonly Finding[] {
   const eviction = textAt(wanted && kubeletConfigIn(wanted), 'evictionHard', 'nodefs.available');
   const percent = eviction ? Number(/^([\d.]+)%$/.exec(eviction)?.[1] ?? 0) : EVICTION_PERCENT;
@@ -159,11 +160,12 @@ function diskFindings(seen: ReachedNode, wanted: NodeFiles | undefined): readonl
   return fileSystemsOf(seen).flatMap((fileSystem) => judgeFileSystem(fileSystem, percent));
 }
 
-/** @param percent of free space below which the kubelet evicts pods */
+/** @param evictionPercent the share of free space below which the kubelet evicts pods */
 function judgeFileSystem(fileSystem: FileSystem, percent: number): readonly Finding[] {
   const { path, users, bytes, freeBytes, inodes, freeInodes, isWritable } = fileSystem;
   const space = { path, users, freeBytes };
   if (!isWritable) return [finding('error', 'disk-read-only', { path, users })];
+  // etcd allocates its log in files of 64 MB, and a revision needs as much
   if (freeBytes < MIN_FREE_BYTES) return [finding('error', 'disk-full', space)];
   if (inodes && freeInodes < MIN_FREE_INODES) return [finding('error', 'disk-full', { ...space, freeInodes })];
 
@@ -208,6 +210,7 @@ function forwardingFindings({ machine, contact }: ReachedNode, cluster: Cluster)
   const isSetByKubelet = cluster.networking.plugin === 'flannel' && cluster.controlPlaneNodes.length > 0;
   const disabled: ('ip_forward' | 'br_netfilter')[] = [];
   if (machine.get('forward')?.[0]?.[0] === '0') disabled.push('ip_forward');
+  // An empty first value means that the module exists, but is not loaded.
   if (isSetByKubelet && machine.get('no-bridge-filter')?.[0]?.[0] === '') disabled.push('br_netfilter');
   return disabled.map((setting) => finding('warning', 'forwarding-off', { setting, isSetByKubelet }));
 }

@@ -22,7 +22,7 @@ import type { NodeStatus, Note } from './status.ts';
 
 /**
  * The findings of one node, except clock and certificates.
- * @param wanted its desired files
+ * @param desired the files that the cluster file requires on it
  */
 export function nodeFindings(
   status: NodeStatus,
@@ -50,6 +50,7 @@ function ownFindings(
     const { why, hint, timedOut } = contact;
     return [finding('error', 'unreachable', { why: oneLine(why), hint, timedOut }), ...processes];
   }
+  // The node was only observed through the API. `revision.wanted` is whether it matches the cluster file.
   if (!isReached(seen))
     return revision.wanted === false ? [...processes, finding('warning', 'pods-differ', undefined)] : processes;
 
@@ -64,7 +65,7 @@ function ownFindings(
     found.push(...processes, ...objectFindings(seen, wanted));
   }
 
-  // a node holds this manifest back at boot if its data is missing
+  // A node without etcd data holds the etcd manifest back at boot, so that is not drift.
   const drift = lostData.length ? status.drift.filter(({ path }) => path !== ETCD_MANIFEST) : status.drift;
   return [
     ...found,
@@ -104,7 +105,7 @@ function dataFindings(
   const reached = nodes.filter(isReached).filter(({ node }) => members.includes(node));
   const others = reached.filter(hasData).map(({ node }) => node);
   const hasRevision = revision.current !== undefined;
-  // an etcd that cannot start at its first boot has no data either
+  // If no node has data, etcd may never have started. A manifest that the node has held back shows that data was lost.
   const isHeldBack = etcd.state === 'absent' && hasRevision && reached.length === members.length;
   if (!others.length && !isHeldBack) return [];
 
@@ -171,7 +172,7 @@ function restartedBy(effect: NodeFile['effect'] | undefined): readonly Part[] | 
   return undefined;
 }
 
-/** Processes reload their certificates and kubeconfigs. */
+/** The processes that read a certificate or kubeconfig again without a restart. */
 function reloadersOf(path: string): readonly Part[] {
   if (path.startsWith(`${ETCD_PKI}/`) || path.startsWith(`${ETCD_PART}/`)) return ['etcd'];
   const isKubeconfig = path.startsWith(`${KUBERNETES}/`) && path.endsWith('.conf');
@@ -216,7 +217,7 @@ function versionFindings({ kubeletVersion: kubelet = '' }: NodeStatus, cluster: 
   return [finding('warning', 'kubelet-version', evidence, { component: 'kubelet' })];
 }
 
-/** Kubelets of an older minor version that is still supported. Until `upgrade --finish`, they must keep it. */
+/** Notes kubelets of an older, still supported minor version. Not during an upgrade: they must keep it until `upgrade --finish`. */
 export function olderKubeletNotes({
   nodes,
   cluster,

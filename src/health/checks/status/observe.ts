@@ -79,7 +79,7 @@ export function observeNode(
 ): Promise<NodeState> {
   const manifests = [...POD_COMPONENTS, ...BALANCER_PODS].map((pod) => `${pod}.yaml`);
   return readNodeState(node, {
-    // must not contain secrets
+    // The contents of these files are transferred, so none of them may contain a secret.
     contents: (facts) => [
       ...manifests.filter((name) => facts.manifests.includes(name)).map((name) => `${MANIFESTS}/${name}`),
       ...facts.index.map(({ path }) => path).filter((path) => path.endsWith('.crt')),
@@ -117,7 +117,7 @@ export async function observeEtcd(
 
 /**
  * Finds the etcd members whose data is damaged. Nodes that cannot be read are reported separately.
- * @param names all control-plane nodes
+ * @param controlPlaneNames the names of all control-plane nodes
  */
 export async function observeDamage(
   access: MemberAccess,
@@ -136,7 +136,7 @@ export async function observeDamage(
 
 /**
  * Whether enough members have their data and their address for a quorum. Nodes that cannot be read are reported separately.
- * @param names all control-plane nodes
+ * @param controlPlaneNames the names of all control-plane nodes
  * @returns undefined if all members work, or etcd was not checked
  */
 export async function observeQuorumData(

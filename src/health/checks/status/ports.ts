@@ -27,7 +27,7 @@ export function portFindings(observed: ClusterObservation): readonly Finding[] {
 
   const blocked = targetsOf(cluster, observed).flatMap(({ place, responds, ...target }) =>
     suspects
-      // a firewall can reject connections like a port that no process listens on
+      // A refused connection only points to a firewall if the process is known to listen on that port.
       .filter((node) => failsWith(node, 'silent', place) || (responds && failsWith(node, 'refused', place)))
       .map(({ node }): Blocked => ({ ...target, from: node, port: place.port })),
   );

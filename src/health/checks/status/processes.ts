@@ -18,6 +18,7 @@ export function processFindings(status: NodeStatus, seen: NodeState, observed: C
   const unhealthy = components.filter(
     ({ state }) => state !== 'ok' && (unreachable === undefined || state === 'failing'),
   );
+  // Several missing manifests are reported as one finding.
   const missing = unhealthy.filter(({ cause }) => cause === 'manifest-missing').map(({ component }) => component);
   const separate = unhealthy.filter(({ cause }) => cause !== 'manifest-missing' || missing.length === 1);
 
@@ -92,7 +93,7 @@ function crashFinding(
   const log = logs.get(component) ?? '';
   const [, port] = /:(\d+): bind: address already in use/.exec(fatalMessage(log)) ?? [];
   const [, process = '', id = ''] = machine.get('listener')?.find(([each]) => each === port) ?? [];
-  // without `ss`, there are no listeners at all
+  // If no process listens there now, the conflict is over. Without `ss`, the listeners are unknown, so the log is trusted.
   if (port && (process || !machine.has('listener'))) {
     const evidence = { port: Number(port), process: oneLine(process, 40), id: oneLine(id, 10) };
     return finding('error', 'port-in-use', evidence, on);
@@ -103,6 +104,7 @@ function crashFinding(
   if (ending === 'OOMKilled' || startErrors.get(component)?.startsWith('OOMKilled'))
     return finding('error', 'out-of-memory', { detail }, on);
 
+  // If the cause was outside of the process, the container only waits for the kubelet to start it again.
   const isWaiting = component !== 'kubelet' && machine.size > 0 && !containers.running.has(component);
   const isFromOutside = endsWithoutError(log) || FROM_OUTSIDE.test(lastMessage(log));
   return finding('error', isWaiting && isFromOutside ? 'back-off' : 'crashes', { detail }, on);
@@ -120,6 +122,7 @@ function balancerFinding(pod: string, seen: ReachedNode): Finding | undefined {
   const manifest = seen.manifests.find(({ path }) => path === `${MANIFESTS}/${pod}.yaml`);
   const wanted = { name: nameOnNode(pod, node), digest: manifest?.digest, containers: manifest?.containers ?? [] };
   const { state, restarts } = judgePod(wanted, { runtime, now: contact.facts.clock });
+  // If the runtime was not queried, the running processes show whether the pod runs.
   const lacksProcess = !runtime && containers.running.size > 0 && !containers.running.has(pod);
   if (state === 'running' || (state === 'unknown' && !lacksProcess)) return undefined;
 

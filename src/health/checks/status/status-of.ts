@@ -27,7 +27,7 @@ import type { NodeStatus, Note, RevisionStatus, Status } from './status.ts';
  * Derives the state and the problems, worst first, from observations. Pure; never throws, whatever is missing.
  * @param fileSets the desired files according to the cluster file; nodes without one are not compared
  * @param now milliseconds since the epoch, by this machine's clock
- * @param isRetry ignores that repairs have not helped
+ * @param isRetry whether to offer repairs again that have failed before
  */
 export function statusOf(
   observed: ClusterObservation,
@@ -43,6 +43,7 @@ export function statusOf(
   const nodes = pairs.map(({ status }) => status);
   const etcd = etcdStatus(observed);
   const certificates = certificateStatuses(observed, now);
+  // If no node is reachable, it is unknown whether anything was applied, so that is assumed.
   const applied = observed.nodes.some(isApplied) || !observed.nodes.some(isReached);
 
   const { podNetwork } = observed;
@@ -156,10 +157,10 @@ function adviceFor(observed: ClusterObservation): Advice {
   if (kubeconfig) kubectl += ` --kubeconfig ${shellQuoted(kubeconfig)}`;
   if (server) kubectl += ` --server ${shellQuoted(server)}`;
 
-  // without a quorum, one node cannot become healthy before the others
+  // Without a quorum, one node cannot become healthy before the others, so the advised command must cover all of them.
   const hasQuorum = etcd.kind !== 'silent' && (etcd.kind !== 'seen' || etcd.view.healthyVoters > 0);
   const members = nodes.filter(({ isWorker }) => !isWorker);
-  // without --node, `apply` needs all control-plane nodes
+  // A plain `apply` needs all control-plane nodes. If one is unreachable, the others are selected with --node.
   const reached = members.some(({ contact }) => contact.kind === 'unreachable') ? members.filter(isReached) : [];
 
   return (node) => {
@@ -184,7 +185,7 @@ function recentChange({ contact }: NodeState): ProblemPlace['change'] {
     .filter(({ number, takenBack }) => number === current || (number < (current ?? 0) && !takenBack))
     .slice(-2);
   if (!last || before?.digest === last.digest) return undefined;
-  // the rollback of such a revision was rejected
+  // A rollback of this revision was already attempted and rejected, so it is not advised.
   if (last.takenBack) return undefined;
 
   const ageMs = clock - Date.parse(last.at);

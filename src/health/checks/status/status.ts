@@ -127,8 +127,8 @@ export interface EtcdStatus {
   readonly unknownVoters: number;
   readonly needed: number;
   /**
-   * How many more members may fail before etcd loses its quorum; negative if it already has. Undefined if only their pods suggest that
-   * one may: those of a lost machine are ready for about a minute.
+   * How many more members may fail before etcd loses its quorum; negative if it already has. Undefined if a positive number would
+   * only be based on pods: the pods of a lost machine stay ready for about a minute.
    */
   readonly spare: number | undefined;
   readonly leader: string | undefined;

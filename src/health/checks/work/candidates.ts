@@ -9,7 +9,7 @@ import { manifestFor, type Process, processOf } from '../../components/process.t
 import type { ManagedNode } from '../../connect/managed-node.ts';
 import type { NodeClient } from '../../connect/node-client.ts';
 
-/** The components of which only the leader works. */
+/** The components with a leader election: they run on each control-plane node, but only the leader is active. */
 const ELECTED = ['kube-controller-manager', 'kube-scheduler'] as const;
 export type Elected = (typeof ELECTED)[number];
 
@@ -42,6 +42,7 @@ export async function candidatesOn(node: ManagedNode, client: NodeClient): Promi
   return (await Promise.all(found)).flat();
 }
 
+/** The value of a flag; a flag without a value means `true`. */
 export function flagOf({ process }: Pick<Candidate, 'process'>, name: string): string | undefined {
   const flag = lastFlag(process.flags, name);
   return flag && (flag.value ?? 'true');
@@ -66,6 +67,7 @@ export function electionOf(candidate: Pick<Candidate, 'component' | 'process' | 
   };
   if (!isTrue(setting('leader-elect', 'leaderElect') || 'true')) return undefined;
 
+  // The fallbacks are the defaults of Kubernetes.
   return {
     namespace: setting('leader-elect-resource-namespace', 'resourceNamespace') || 'kube-system',
     name: setting('leader-elect-resource-name', 'resourceName') || candidate.component,
@@ -81,7 +83,7 @@ export function userOf(candidate: Pick<Candidate, 'component' | 'process' | 'con
   return path === `/etc/kubernetes/${component.replace('kube-', '')}.conf` ? `system:${component}` : undefined;
 }
 
-/** Work that a process would not do as the leader. */
+/** Findings for settings that disable the default scheduler profile, or a controller that the cluster needs. */
 export function disabledWork(candidate: Pick<Candidate, 'node' | 'component' | 'process' | 'config'>): Finding[] {
   const on = { node: candidate.node.name, component: candidate.component };
   if (candidate.component === 'kube-scheduler') {

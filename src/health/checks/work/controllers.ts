@@ -16,10 +16,10 @@ interface ProgressInput {
   readonly signal: AbortSignal;
 }
 
-/** Milliseconds for which an object may wait, as it does during an election. */
+/** Milliseconds for which an object may stay unprocessed without being a problem, for example during a leader election. */
 const PATIENCE_MS = scaled(30_000);
 
-/** Seconds in which a component that is only busy makes progress. */
+/** How long a component is watched: one that is busy, but not stuck, makes some progress in this time. */
 const PROGRESS_SECONDS = scaled(3);
 
 /** Only one page is read, so that the requests do not grow with the cluster. */
@@ -59,7 +59,7 @@ export async function checkScheduling(input: ProgressInput): Promise<readonly Fi
   const waiting = items.filter((pod) => awaitsDecision(pod, Date.now()));
   if (!waiting.length) return [];
 
-  // a pod that is bound leaves this selection, and one that fits nowhere gets its condition
+  // Any event shows that the scheduler works: a bound pod leaves this selection (DELETED), and one that fits nowhere is MODIFIED.
   const { text } = await input.api.request('GET', PATHS.pods.all, {
     query: { fieldSelector, watch: true, resourceVersion: metadata?.resourceVersion, timeoutSeconds: PROGRESS_SECONDS },
     lines: /^\{"type":"(DELETED|MODIFIED)"/,
@@ -79,8 +79,8 @@ export const isBehind = (object: WorkloadObject, now: number): boolean =>
   !isObserved(object) && !isTerminating(object) && sinceChange(object, now) > PATIENCE_MS;
 
 /**
- * Whether controllers keep up with `metadata.generation`. A controller also stays behind with an object that it fails to process, such
- * as a Deployment in a namespace whose quota is used up, so its queue decides.
+ * Finds controllers that have stopped processing changes (`metadata.generation`). An unprocessed object does not prove that: it may
+ * fail, like a Deployment whose quota is used up. So a controller is not reported if its work queue is empty or makes progress.
  * @throws ProbeError
  */
 export async function checkGenerations(input: ProgressInput, candidates: readonly Candidate[]) {
@@ -134,8 +134,8 @@ export function queuesIn(metrics: readonly string[]): ReadonlyMap<string, Queue>
 }
 
 /**
- * Only the leader has queues. It puts all existing objects into them when it starts.
- * @returns undefined if no controller manager shows its metrics, or one that does not may lead
+ * The work queues of the leading controller manager; standbys have none. It queues all existing objects when it starts.
+ * @returns undefined if no queues were found, and the leader may be a process whose metrics cannot be read
  */
 async function leaderQueues(candidates: readonly Candidate[]): Promise<ReadonlyMap<string, Queue> | undefined> {
   const managers = candidates.filter(({ component }) => component === 'kube-controller-manager');

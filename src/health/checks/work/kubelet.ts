@@ -13,7 +13,7 @@ const STABLE_SECONDS = 20;
 export const hasJustExited = ({ isWaiting, restarts, seconds }: KubeletProcess): boolean =>
   isWaiting || (restarts > 0 && seconds < STABLE_SECONDS);
 
-/** Between two exits, a kubelet may respond and even renew its Lease. */
+/** Whether it is in a crash loop. This is read from systemd, because between two exits a kubelet may respond and even renew its Lease. */
 export const keepsExiting = (process: KubeletProcess | undefined): boolean =>
   process !== undefined && hasJustExited(process) && (process.isWaiting || process.restarts > 1);
 
@@ -45,7 +45,7 @@ export function reportFindings(report: KubeletReport): readonly Finding[] {
 function readinessFindings({ object, heartbeat, error }: KubeletReport): readonly Finding[] {
   // a missing pod network is reported separately
   const isUp = isReady(object) || withoutPodNetwork([object]).length > 0;
-  // only a controller manager that works marks the Node of a silent kubelet
+  // The Node of a silent kubelet stays ready if the controller manager does not work, so the heartbeat is checked too.
   if (isUp && heartbeat?.kind === 'silent')
     return [finding('error', 'kubelet-silent', { ageMs: heartbeat.ageMs, error })];
   if (isUp) return [];

@@ -30,7 +30,7 @@ const ageOf = (lease: Lease | undefined, now: number): number => now - Date.pars
 
 /**
  * Whether a leader renews this Lease, or has so recently that an election can still be in progress.
- * @param now on its machine
+ * @param now the time on the machine of the Lease's holder
  */
 export function isCurrent(lease: Lease | undefined, { durationMs }: Election, now: number): boolean {
   const age = ageOf(lease, now);
@@ -47,6 +47,7 @@ export async function checkLeaders(
   denial: Authorizer,
   candidates: readonly Candidate[],
 ): Promise<readonly Finding[]> {
+  // The processes that compete for the same Lease are checked together, with the longest duration that one of them uses.
   const elections = candidates.flatMap((candidate) => {
     const election = electionOf(candidate);
     const key = `${candidate.component} ${election?.namespace}/${election?.name}`;
@@ -96,7 +97,7 @@ async function deniedUpdate(denial: Authorizer, candidates: readonly Candidate[]
   return isDenied ? `the user ${user} may not ${actionOf(right)}` : '';
 }
 
-/** The clock of its holder may be unknown, so the Lease is read until a leader would have renewed it. */
+/** Reports a missing leader, unless the Lease is renewed while it is watched. Its age is no proof: the holder's clock may be unknown. */
 async function withoutLeader(
   input: LeaderInput,
   candidates: readonly Candidate[],

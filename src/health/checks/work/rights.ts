@@ -16,7 +16,7 @@ export interface Right {
   readonly user: string;
   readonly groups?: readonly string[];
   readonly verb: string;
-  /** `GROUP/RESOURCE[/SUBRESOURCE]`. */
+  /** `GROUP/RESOURCE[/SUBRESOURCE]`. The core group is empty: `/pods/binding`. */
   readonly resource: string;
   readonly namespace?: string;
   readonly name?: string;
@@ -82,7 +82,7 @@ const OF_PROXY: Needed = {
   resource: 'discovery.k8s.io/endpointslices',
 };
 
-/** Whether these processes, their controllers and kube-proxy have their rights. A finding for each user that has not. */
+/** Checks the rights of these processes, their controllers and kube-proxy. Returns one finding for each user that lacks a right. */
 export async function checkRights(
   denial: Authorizer,
   { proxy }: Pick<Cluster, 'proxy'>,
@@ -97,7 +97,7 @@ export async function checkRights(
     }),
   );
 
-  // a map keeps the last value of a key, and the first denial of each user is reported
+  // Only the first denial of each user is reported. A Map keeps the last value of a key, so the list is reversed.
   const byUser = new Map(denied.flat().toReversed());
   return [...byUser.values()].toReversed();
 }
@@ -109,7 +109,7 @@ export async function checkAdminRights(denial: Authorizer): Promise<readonly Fin
   return reason === undefined ? [] : [finding('error', 'admin-denied', { reason })];
 }
 
-/** The subjects of default bindings that have the name of their role, as options of kubectl; undefined for other roles. */
+/** The kubectl option for the subject to which Kubernetes binds this default role; undefined for roles that are not checked. */
 function defaultSubject(role: string): string | undefined {
   const [, controller] = /^system:controller:(.+)$/.exec(role) ?? [];
   if (controller) return `--serviceaccount=kube-system:${controller}`;

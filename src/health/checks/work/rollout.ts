@@ -11,13 +11,13 @@ import type { OwnWorkload } from '../network/pods.ts';
 /** Which pods of kube-proxy, flannel or CoreDNS have the current template. */
 export interface Rollout {
   readonly live: WorkloadObject;
-  /** Both include terminating pods. */
+  /** `current` and `outdated` both include terminating pods. */
   readonly current: readonly Pod[];
   readonly outdated: readonly Pod[];
   readonly nodes: readonly Node[];
 }
 
-/** Where each controller keeps its templates, and the label that pods share with theirs. */
+/** The resource in which each kind stores its revisions, and the label that links a pod to its revision. */
 const HISTORIES = {
   DaemonSet: { plural: 'controllerrevisions', label: 'controller-revision-hash' },
   Deployment: { plural: 'replicasets', label: 'pod-template-hash' },
@@ -51,7 +51,7 @@ export async function readRollout(
   const [newest] = owned.toSorted((a, b) => readRevisionNumber(b) - readRevisionNumber(a));
   const readHash = (object: JsonMap | undefined) => textAt(object, 'metadata', 'labels', label);
 
-  // other workloads may use the same label, such as a kube-proxy for Windows
+  // Other workloads may use the same label, such as a kube-proxy for Windows. `undefined` keeps pods without an owner.
   const owners = new Set([undefined, ...[live, ...owned].map(uidOf)]);
   const pods = all.filter((pod) => !isFinished(pod) && owners.has(controllerOf(pod)?.uid));
   const isCurrent = (pod: Pod) => readHash(pod) === readHash(newest);

@@ -36,7 +36,7 @@ async function candidatesOf({ controlPlane, state }: WorkInput): Promise<readonl
   return (await Promise.all(found)).flat();
 }
 
-/** A check that the API does not answer finds nothing. The state lists it as unknown. */
+/** Collects the findings of all checks. A check whose API request fails adds none. */
 async function findingsOf(checks: readonly Promise<readonly Finding[]>[]): Promise<readonly Finding[]> {
   const results = await Promise.all(checks.map((check) => check.catch(ignoreProbeError)));
   return results.flatMap((found) => found ?? []);

@@ -78,7 +78,7 @@ async function daemonSetFindings(
   return [...found, ...ofPods.flat()];
 }
 
-/** Nodes that are not ready for another reason than their network are reported themselves. */
+/** Whether the node should have these pods. A node that is not ready has its own finding, unless it only lacks the pod network. */
 const runsPods = (node: Node): boolean =>
   node.metadata?.labels?.['kubernetes.io/os'] !== 'windows' && (isReady(node) || withoutPodNetwork([node]).length > 0);
 

@@ -25,7 +25,7 @@ export interface MemberAddresses {
 
 /** Members whose data is for other addresses than those in the cluster file. */
 export interface Move {
-  /** With their peer URLs. */
+  /** `from` and `to` are the old and the new peer URLs. */
   readonly members: readonly { readonly node: string; readonly from: string; readonly to: string }[];
   readonly voters: number;
   /** Where clients have reached all members before. */
@@ -39,7 +39,7 @@ const storedMember = ({ stored, desired }: MemberAddresses) => stored.find(({ na
 /**
  * The members whose desired address differs from the one in their data. Pure.
  * @param seen the members that do not work.
- * @param nodes the number of control-plane nodes in the cluster file
+ * @param nodeCount the number of control-plane nodes in the cluster file
  */
 export function findMove(seen: readonly MemberAddresses[], nodes: number): Move | undefined {
   const members = seen.flatMap((each) => {
@@ -75,7 +75,7 @@ export function findBegunMove(seen: readonly MemberAddresses[]): Move | undefine
     const own = storedMember(each);
     return own !== undefined && peerText(own) === peerText(each.desired);
   });
-  // without the stored members, the revision is compared
+  // With an empty `stored`, `findMove` takes the old address from the node's revision.
   const byRevision = replaced.map((each) => ({ ...each, stored: [] }));
   return findMove(byRevision, seen.length);
 }
@@ -94,7 +94,7 @@ type Facts = Pick<NodeFacts, 'current' | 'etcdData'>;
 
 /**
  * Finds the members whose address has changed. Reads nothing from members that work.
- * @param facts by node.
+ * @param facts returns the facts of a node; undefined if they are unknown
  * @throws BootstrapError if a node cannot be read
  */
 export async function observeMove(
@@ -140,7 +140,10 @@ function memberIn(manifest: Buffer | undefined): Member | undefined {
   };
 }
 
-/** The bucket `members` has JSON (etcd, server/storage/schema/membership.go). Other checks report a database that cannot be read. */
+/**
+ * The voting members in a database, whose bucket `members` contains JSON (etcd, server/storage/schema/membership.go).
+ * Empty if the database cannot be read: other checks report that.
+ */
 export async function readVoters(readPart: ReadPart): Promise<readonly Member[]> {
   const entries = await allEntries(readPart, 'members', (_, value) => parseJson(value.toString())).catch(
     (error: unknown) => {

@@ -15,9 +15,9 @@ const LEAF = 2;
 const MAGIC = 0xed0cdaed;
 /** The part of pages 0 and 1 before their checksum. */
 const META_BYTES = 56;
-/** The page size is that of the machine. */
+/** A database has the page size of the machine that created it, so page 1 starts at one of these offsets. */
 const PAGE_SIZES = [4096, 16384, 65536];
-/** Contains pages 0 and 1. */
+/** The start of a file that contains pages 0 and 1, whatever the page size. */
 export const HEAD_BYTES = 2 * 65536;
 /** Far more than etcd accepts in a request. Anything longer only looks like a page. */
 const MAX_PAGE_BYTES = 256 * 1024 * 1024;
@@ -64,11 +64,11 @@ type ReadEntry<T> = (key: Buffer, value: Buffer) => T;
 interface Page<T> {
   readonly children: readonly number[];
   readonly entries: readonly T[];
-  /** By name: the number of its root, or its only page, which small buckets contain themselves. */
+  /** Each bucket's name, with the number of its root page. A small bucket is stored inline, and has its only page instead. */
   readonly buckets: readonly (readonly [string, number | Page<T>])[];
 }
 
-/** The length of a page with the pages that belong to it; 0 if it is not the page of a tree with this number. */
+/** The length in bytes of a page with its further pages; 0 if these bytes are not a branch or leaf page with this number. */
 function lengthOf(page: Buffer, number: number, pageSize: number): number {
   const length = (1 + page.readUInt32LE(HEADER.furtherPages)) * pageSize;
   const isOfTree = numberAt(page, HEADER.number) === number && [BRANCH, LEAF].includes(page.readUInt16LE(HEADER.kind));
@@ -124,6 +124,7 @@ export async function readBuckets<T>(
   produce: (take: (piece: Buffer) => Promise<void>) => Promise<void>,
   readEntry: ReadEntry<T>,
 ): Promise<ReadonlyMap<string, readonly T[]>> {
+  // Pieces are buffered until they contain the next complete page. All pages are parsed first, and the trees are walked at the end.
   const pages = new Map<number, Page<T> | undefined>();
   let held: Buffer[] = [];
   let heldBytes = 0;
@@ -136,7 +137,7 @@ export async function readBuckets<T>(
     meta ??= metaIn(rest);
     const { pageSize } = meta;
 
-    // one page at a time: a free page can claim to continue over pages that are in use
+    // Further pages are not skipped: the old header of a free page may claim pages that are in use again.
     needed = pageSize;
     while (rest.length >= pageSize) {
       const length = lengthOf(rest, number, pageSize);
@@ -163,7 +164,7 @@ export async function readBuckets<T>(
   const leavesOf = (root: number | Page<T>): readonly Page<T>[] => {
     const page = typeof root === 'number' ? pages.get(root) : root;
     if (!page) throw invalidPage(Number(root));
-    // no page is in a tree twice
+    // A valid tree has no page twice. Removing visited pages turns a cycle into an error.
     if (typeof root === 'number') pages.delete(root);
     return page.children.length ? page.children.flatMap(leavesOf) : [page];
   };
@@ -174,7 +175,7 @@ export async function readBuckets<T>(
 /** Reads a part of a file; less at its end. */
 export type ReadPart = (offset: number, bytes: number) => Promise<Buffer>;
 
-/** Levels of a tree that would be larger than any disk. */
+/** A deeper tree would be larger than any disk, so it must be damaged. */
 const MAX_DEPTH = 16;
 
 /**

@@ -5,11 +5,11 @@ import type { SnapshotContents } from './contents.ts';
 export interface IntactData {
   readonly kind: 'intact';
   readonly revision: number;
-  /** Of the last write, see `SnapshotContents`. */
+  /** When the cluster last renewed a Lease, in milliseconds since 1970: about the time of the last write. */
   readonly time: number | undefined;
   /** The names of its Nodes. */
   readonly nodes?: readonly string[] | undefined;
-  /** Its hash at the revision of each copy, unless it does not have that revision yet, or has compacted it. */
+  /** Its hash at the last revision of each compared copy, by revision. Revisions that it has not reached or has compacted are missing. */
   readonly hashes: ReadonlyMap<number, number>;
 }
 
@@ -22,13 +22,13 @@ type UnusableData =
       readonly why: string;
       /** The highest revision that it can have. */
       readonly atMost?: number | undefined;
-      /** No key can read its bucket. */
+      /** The available access keys may not read the storage bucket that contains it. */
       readonly isDenied?: boolean;
     };
 
 /** The database of a member, or a snapshot. */
 export interface Copy<Data = IntactData | UnusableData> {
-  /** As for `recover --from`. */
+  /** Its name, as `recover --from` accepts it. */
   readonly source: string;
   /** The node whose member has it; undefined for a snapshot. */
   readonly member?: string | undefined;
@@ -54,7 +54,7 @@ export const readDataOf = ({ revision, oldestRevision, time, hash, nodes }: Hist
 export function withHashes<T extends Copy<ReadData>>(copies: readonly T[]): readonly (Omit<T, 'data'> & Copy)[] {
   const intact = copies.flatMap(({ data }) => (data.kind === 'intact' ? data : []));
   const revisions = [...new Set(intact.map(({ revision }) => revision))];
-  // all copies that have a revision hash the same range, which none of them has compacted
+  // Copies are compacted at different revisions. So all copies that contain a revision hash from the newest compaction among them.
   const ranges = revisions.map((to) => {
     const having = intact.filter(({ oldestRevision, revision }) => oldestRevision <= to && to <= revision);
     return { to, having, from: Math.max(...having.map(({ oldestRevision }) => oldestRevision)) };
@@ -86,7 +86,7 @@ export interface Majority {
   readonly members: readonly string[];
 }
 
-/** A single member cannot outvote a snapshot. */
+/** At least two members must agree, so that a single member cannot outvote a snapshot. */
 const isMajority = (agreeing: number, voters: number): boolean => agreeing >= 2 && agreeing > voters / 2;
 
 /**
@@ -98,7 +98,7 @@ export function findMinority<T extends Copy>(copies: readonly T[]): ReadonlyMap<
   const unread = copies.filter(({ member, data }) => member !== undefined && data.kind === 'unreadable').length;
   const intact = copies.filter(isIntact);
 
-  // the oldest first: most members have it, and those that lose there do not vote again
+  // The oldest revision comes first, because most members have it. A copy that is outvoted there does not vote again.
   const revisions = intact.map(({ data }) => data.revision).sort((a, b) => a - b);
   for (const revision of revisions) {
     const having = intact.filter((copy) => copy.data.hashes.has(revision) && !minority.has(copy));

@@ -7,11 +7,11 @@ import { readStoredObject, type StoredObject } from './stored-objects.ts';
 
 /** The objects in an etcd snapshot or database. */
 export interface SnapshotContents {
-  /** Of the last write. */
+  /** The revision of the last write. */
   readonly revision: number;
   /** The first revision whose state is still known: older writes have been compacted. */
   readonly oldestRevision: number;
-  /** When the cluster last renewed a Lease, which it does every two seconds, in milliseconds since 1970; undefined if they are encrypted. */
+  /** The time of the last Lease renewal (one every two seconds), in milliseconds since 1970; undefined if Leases are encrypted. */
   readonly time: number | undefined;
   /** Key → the prefix that names the encryption of its value; '' if it is not encrypted. */
   readonly values: ReadonlyMap<string, string>;
@@ -32,7 +32,7 @@ const ENCRYPTED = /^k8s:enc:[^:]+:[^:]+:[^:]+:/;
 interface Write {
   readonly revision: number;
   readonly key: string;
-  /** See `values` and `identity`; undefined for a deletion. */
+  /** Only the encryption prefix, except for the ConfigMap `kube-system/bootstrap`, which is complete. Undefined for a deletion. */
   readonly value: string | undefined;
   readonly object: StoredObject | undefined;
   readonly checksum: number;
@@ -59,9 +59,10 @@ export function contentsOf({ read }: Pick<SnapshotFile, 'read'>): Promise<Snapsh
  * @param produce passes it to `take` in pieces
  */
 export async function readContents(produce: Parameters<typeof readBuckets>[0]): Promise<SnapshotContents> {
-  // there can be millions of writes, but far fewer keys
+  // Equal strings are stored only once: there can be millions of writes, but far fewer keys.
   const texts = new Map<string, string>();
   const shared = (text: string) => getOrCreate(texts, text, () => text);
+  // An entry becomes a `Write`, or a number for the compaction revision in the bucket `meta`, or undefined.
   const buckets = await readBuckets(produce, (key, value) => {
     if (key.toString('latin1') === 'scheduledCompactRev') return revisionIn(value);
     return writeIn(key, value, shared);
@@ -175,6 +176,7 @@ function renewalIn(lease: Buffer): number | undefined {
   if (lease.toString('latin1', 0, 4) !== 'k8s\0')
     return Date.parse(/"renewTime":"([^"]+)"/.exec(lease.toString('latin1'))?.[1] ?? '') || undefined;
 
+  // After the 4-byte prefix, the field numbers are: Unknown.raw 2, Lease.spec 2, LeaseSpec.renewTime 4, MicroTime.seconds 1.
   const object = bytesAt(fieldsIn(lease.subarray(4)), 2);
   const spec = bytesAt(fieldsIn(object), 2);
   const renewTime = bytesAt(fieldsIn(spec), 4);

@@ -26,7 +26,7 @@ export type DamagedMembers = ReadonlyMap<string, Damage>;
 
 export const damageText = ({ kind, evidence }: Damage): string => `${DAMAGE_TEXTS[kind]} (${evidence})`;
 
-/** The words with which etcd 3.4 to 3.6, bbolt and raft end because of their data (test/recorded/etcd-*.txt). */
+/** The fatal errors of etcd 3.4 to 3.6, bbolt and raft that are caused by their data (test/recorded/etcd-*.txt). */
 const FATAL_WORDS: readonly (readonly [Report['kind'], RegExp])[] = [
   ['outdated', /tocommit\(\d+\) is out of range/],
   ['disagreement', /found data inconsistency with peers/],
@@ -70,7 +70,7 @@ function reportInLog(lines: readonly string[]): Report | undefined {
     if (kind) return { kind, evidence: quoted(line) };
   }
 
-  // the file is shorter than its pages say, or they point to nowhere
+  // bbolt crashes with a memory fault while it opens a file that is truncated, or whose pages refer to pages that do not exist.
   const fault = fatal.find((line) => MEMORY_FAULT.test(line));
   const wasOpening = lines.some((line) => BBOLT_OPEN_FRAME.test(line));
   if (fault && wasOpening) return { kind: 'database', evidence: `${quoted(fault)} while opening it` };

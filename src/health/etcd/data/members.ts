@@ -27,13 +27,13 @@ export const databaseOf = ({ node }: Pick<ManagedNode, 'node'>): string => `${no
 /** The name of a member's data in messages and for `recover --from`. */
 const sourceOfMember = (node: ManagedNode): string => `${node.name}:${databaseOf(node)}`;
 
-/** A member that keeps crashing writes to its database at each start. */
+/** How often a database file is read if it changes meanwhile: a member that keeps crashing writes to it at each start. */
 const ATTEMPTS = 3;
 
 /**
- * Reads a database on a node: as a snapshot if its member responds, otherwise from the file. A member that was restarted without a quorum
- * serves no client.
- * @param consume gets the function that passes the data on; it is called again if the file has changed in the meantime
+ * Reads a database on a node: as a snapshot if its member responds, otherwise from the file. Even a running member may not respond,
+ * if it was restarted without a quorum.
+ * @param consume processes the data, which `produce` streams to it. It is called again if the file has changed during the read.
  * @throws BootstrapError if it cannot be read, and what `consume` throws
  */
 export async function readDatabase<T>(
@@ -90,6 +90,7 @@ export async function readMember(
 
 /**
  * What etcd and its files report about a member. A member that is only slow reports nothing.
+ * @returns one `[node, report]` entry, or none if there is no sign of damage
  * @throws BootstrapError if the node cannot be read
  */
 export async function reportOf(

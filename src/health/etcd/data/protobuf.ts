@@ -12,7 +12,7 @@ export function fieldsIn(bytes: Buffer): Fields | undefined {
   return fields && new Map(fields);
 }
 
-/** All values of a field in nested messages, by the numbers of the fields. */
+/** All values at a path of field numbers: `valuesAt(message, 2, 7)` is each field 7 of each message in field 2. */
 export function valuesAt(message: Buffer, ...[first, ...rest]: readonly number[]): readonly Buffer[] {
   if (first === undefined) return [message];
   return (readFields(message) ?? []).flatMap(([number, value]) =>

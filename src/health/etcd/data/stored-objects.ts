@@ -3,15 +3,15 @@ import { PATHS } from '../../../kubernetes/api/objects.ts';
 import { isMap, type JsonMap, mapOf, parseJson } from '../../../util/json.ts';
 import { valuesAt } from './protobuf.ts';
 
-/** An object in etcd data, with the fields that the rules against harmful changes read. */
+/** An object in etcd data, reduced to the fields that decide whether a change of the cluster file is safe. */
 export interface StoredObject {
-  /** In the API. */
+  /** Its URL path in the API. */
   readonly path: string;
   readonly data: JsonMap;
 }
 
 interface Kind {
-  /** Matches the key in etcd, with the namespace and the name. */
+  /** Matches the key in etcd. Group 1 is the namespace (empty for Nodes), group 2 the name. */
   readonly key: RegExp;
   readonly path: (namespace: string, name: string) => string;
   /** Left out if only its existence matters. */
@@ -20,7 +20,10 @@ interface Kind {
 
 const textOf = (message: Buffer, ...path: readonly number[]): string => String(valuesAt(message, ...path)[0] ?? '');
 
-/** The numbers are those of k8s.io/api, core/v1/generated.proto, and of apimachinery, meta/v1/generated.proto. */
+/**
+ * The numbers are paths of protobuf fields: 1 is `metadata`, and 2 is `spec` or a ConfigMap's `data`.
+ * See k8s.io/api, core/v1/generated.proto, and apimachinery, meta/v1/generated.proto.
+ */
 const KINDS: readonly Kind[] = [
   {
     key: /\/configmaps\/(kube-system|kube-flannel)\/(kubeadm-config|kube-proxy|kube-flannel-cfg)$/,
@@ -59,7 +62,7 @@ export function readStoredObject(key: string, value: Buffer): StoredObject | und
   return fields && { path: kind.path(namespace, name), data: { metadata: { name }, ...fields } };
 }
 
-/** Objects are stored as JSON, or as protobuf in a runtime.Unknown. */
+/** Objects are stored as JSON, or as protobuf: a 4-byte prefix, then a runtime.Unknown whose field 2 is the object. */
 function readValue(value: Buffer, decode: (object: Buffer) => JsonMap): JsonMap | undefined {
   if (value.toString('latin1', 0, 4) === 'k8s\0') return valuesAt(value.subarray(4), 2).map(decode)[0];
   const data = parseJson(value.toString());

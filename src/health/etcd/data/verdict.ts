@@ -16,7 +16,10 @@ export interface DataVerdict {
 
 export const NO_DAMAGE: DataVerdict = { damaged: new Map(), confirmed: [], blocked: [], disputed: [] };
 
-/** The alarm CORRUPT does not show who is wrong either: a corrupt leader raises it for a follower (etcd, etcdserver/corrupt.go). */
+/**
+ * Whether a report shows only that members differ, but not which one is wrong. That includes the alarm CORRUPT (`different`):
+ * a corrupt leader raises it for a healthy follower (etcd, etcdserver/corrupt.go).
+ */
 export const isDisagreement = ({ kind }: Report): boolean => kind === 'disagreement' || kind === 'different';
 
 export const needsComparison = (reports: ReadonlyMap<string, Report>): boolean =>
@@ -35,7 +38,8 @@ export function judgeMembers(
 ): DataVerdict {
   const { damaged, disputed, remaining, agreeing } = compareCopies(copies);
 
-  // if the difference was not found, it has been compacted, or is in a member that could not be read
+  // An alarm only counts against its member if nothing else explains it. The difference may then have been compacted, or be in a
+  // member that could not be read.
   const isExplained = damaged.size > 0 || disputed.length > 0 || isOneGone;
   for (const [name, report] of reports) {
     const blamesNoMember = report.kind === 'disagreement' || (report.kind === 'different' && isExplained);
@@ -83,7 +87,10 @@ function mayBeFalseAlarm(report: Report, name: string, copies: readonly Copy[]):
   );
 }
 
-/** A member that has exited cannot be compared once the others have compacted its revision; etcd would then skip its own check. */
+/**
+ * Whether a quorum of agreeing members has moved on without this copy. Once they have compacted its revision, neither this check nor
+ * etcd's own can compare it, so its earlier disagreement counts as damage.
+ */
 function isLeftBehindByQuorum(copy: Copy<IntactData>, agreeing: readonly Copy<IntactData>[], members: number): boolean {
   const newer = agreeing.filter(({ data }) => data.revision > copy.data.revision);
   return !agreeing.includes(copy) && newer.length >= quorumOf(members);

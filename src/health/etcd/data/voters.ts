@@ -17,7 +17,7 @@ export interface Membership {
 }
 
 interface QuorumData {
-  /** The nodes whose data counts. */
+  /** The voting nodes that have usable data. */
   readonly counted: readonly string[];
   /** They can form a quorum. Otherwise, only a restore helps. */
   readonly isEnough: boolean;
@@ -34,9 +34,9 @@ export function dataForQuorum({ nodes, members, storedVoters }: Membership, usab
   const needed = quorumOf(voters.length);
   if (members.length) return { counted, isEnough: counted.length >= needed };
 
-  // machines that are not in the cluster file may still run, and a restore would then create a second cluster
+  // Voters that are not in the cluster file are assumed to run: if they do, a restore would create a second cluster.
   const unchecked = voters.filter((node) => !nodes.includes(node));
-  // a database can lack the last promotions, so it never lowers the quorum
+  // The stored list may lack members that were promoted last, so a majority of the cluster file's nodes is required too.
   const isMajority = usable.length >= quorumOf(nodes.length);
   return { counted, isEnough: isMajority && counted.length + unchecked.length >= needed };
 }
@@ -61,7 +61,7 @@ export async function readMembership(
 
 async function readStoredList(node: ManagedNode) {
   const readPart: ReadPart = (offset, bytes) => node.agent.readPart(databaseOf(node), offset, bytes);
-  // a restore with etcd 3.4 keeps the previous members in the database
+  // A name can appear twice, because a restore with etcd 3.4 keeps the previous members in the database.
   const names = [...new Set((await readVoters(readPart)).map(({ name }) => name))];
   const revision = names.length ? await lastRevision(readPart) : undefined;
   return revision === undefined ? undefined : { names, revision };

@@ -17,14 +17,14 @@ export interface AdmissionInput {
   readonly signal: AbortSignal;
 }
 
-/** The API server names the plugin only in its message: webhooks, admission policies, ResourceQuota and LimitRanger. */
+/** Denials by webhooks, admission policies, ResourceQuota and LimitRanger. Only the error message shows their source. */
 const POLICY_DENIAL_PATTERN =
   /webhook ".*" denied|does not support dry run|[Pp]olicy ['"].*denied request|\bquota\b|(usage|ratio) per (Container|Pod)/;
 
 /** For about 30 s after its start, an API server has not loaded the parameters of its policies (kubespray#13139). */
 const POLICY_LOADING_PATTERN = /not yet (synced|ready)|failed to (configure|find resource referenced)/;
 
-/** Whether a rejection comes from a policy or quota of the cluster's users. Pure. */
+/** Classifies a rejection: `blocked` by a user's policy or quota, `delayed` while policies load, and otherwise `failed`. Pure. */
 export function judgeAdmissionRejection(message: string): TestOutcome {
   const text = oneLine(message.replace(/^(Error creating: )?\w+ "[^"]*" is forbidden: /, ''), 400);
   if (POLICY_LOADING_PATTERN.test(message)) return delayedOutcome(text);
@@ -53,7 +53,7 @@ export async function tryCreateObject(
   const others = await Promise.all(
     otherApis.map((other) => other.request('POST', path, { ...request, query: DRY_RUN }).catch(ignoreProbeError)),
   );
-  // if all API servers reject it, the change is not the cause: a bad setting would have failed on the first one
+  // API servers are changed one at a time, so a bad setting would affect only some. If all reject it, the change is not the cause.
   const responses = others.filter((other) => other !== undefined);
   const isEverywhere = responses.length > 0 && responses.every(({ status }) => status === answer.status);
   const isOverloaded = (answer.status === 429 || answer.status >= 500) && !messageOf(answer).includes('webhook');
@@ -97,7 +97,7 @@ export async function testWorkloadAdmission(input: AdmissionInput, own: OwnWorkl
 }
 
 /**
- * kube-proxy and flannel need privileges that the test pod does not have.
+ * Whether new pods of kube-proxy and flannel would be admitted. They need privileges, so the test pod does not show that.
  * @throws ProbeError
  */
 export async function testDaemonSetAdmission(input: AdmissionInput, cluster: Cluster): Promise<TestOutcome> {

@@ -33,6 +33,7 @@ export interface NetworkTestInput {
   readonly api: ApiClient;
   /** With its installed files, which say where its pods find DNS. */
   readonly machine: ManagedNode;
+  /** What the first test on this node has observed. That test fills it in, and later tests compare with it. */
   readonly first: NodeBaseline;
   /** The UIDs of the test pods of this run. */
   readonly testPods: Set<string>;
@@ -43,7 +44,7 @@ export interface NetworkTestInput {
 
 export const POD_NETWORK_STEPS = ['token', 'dns', 'service'] as const;
 
-/** '' if the response has the address. */
+/** Why a DNS query has not returned this address; '' if it has. */
 function findDnsError(result: ProbeOutcome, address: string): string {
   if ('error' in result) return result.error;
   const response = readDnsResponse(result.response);
@@ -77,8 +78,11 @@ export async function testPodNetwork(input: NetworkTestInput, pod: Pod, service:
   const domain = textAt(kubeletConfigIn(machine.fileSet), 'clusterDomain') || cluster.networking.dnsDomain;
   const buildQuery = (zone: string) => dnsQuery(`${nameOf(service)}.${NAMESPACE}.svc.${zone}`, familyOf(address));
 
+  // The test pod runs CoreDNS. It answers for the test domain from the API, which tests its token, and forwards all other
+  // queries to cluster DNS.
   const toPod = { protocol: 'udp', address: pod.status?.podIP ?? '', port: POD_PORT } as const;
   const ownQuery = buildQuery(TEST_DNS_DOMAIN);
+  // over TCP, a DNS message starts with its length in two bytes
   const overTcp = Buffer.concat([Buffer.from([0, ownQuery.length]), ownQuery]);
   const targets = [
     { ...toPod, request: ownQuery },
@@ -93,7 +97,7 @@ export async function testPodNetwork(input: NetworkTestInput, pod: Pod, service:
   const tokenError = findDnsError(fromApi, address);
   const dnsError = findDnsError(fromDns, address);
   const dnsText = `cluster DNS does not work at ${dnsAddressOf(machine)} for ${domain}: ${dnsError}`;
-  // a pod reaches itself through a Service only in hairpin mode, which other pods do not need
+  // The node's own result is preferred: a pod reaches itself through a Service only in hairpin mode, which other pods do not need.
   const connection = viaService.fromNode ?? viaService;
 
   const token = tokenError ? failedOutcome(`the pod cannot read from the API (${tokenError})`) : PASSED;
@@ -119,7 +123,7 @@ function judgePeerConnections({ node, pods, onlySmall = [] }: NodeNetwork, untes
   return { ...failedOutcome(`packets between nodes are lost: ${listed(names)} (${error})`), peers: names };
 }
 
-/** All test pods look the same to a network policy. */
+/** Recorded instead of the UID of a test pod: each test has a new pod, but network policies treat them all alike. */
 const TEST_POD_SOURCE = 'test';
 
 function listEarlierSources({ first: { connection }, testPods }: NetworkTestInput): readonly string[] | undefined {
@@ -127,7 +131,7 @@ function listEarlierSources({ first: { connection }, testPods }: NetworkTestInpu
   return connection.source === TEST_POD_SOURCE ? [...testPods] : [connection.source];
 }
 
-/** A network policy does not explain a failure if the same pod could connect with the same policies. */
+/** Judges the connections to other nodes. A network policy is no excuse if the same pod has connected before, under the same policies. */
 async function testPeerConnections(
   input: NetworkTestInput,
   network: NodeNetwork,
@@ -143,7 +147,7 @@ async function testPeerConnections(
   if (required.length) return judgePeerConnections({ ...network, pods: new Map(required) }, untested);
 
   const outcome = judgePeerConnections(network, untested);
-  // with flannel, each node has an address to which no policy applies
+  // With flannel, no policy can hide a failure: each node has an address to which none applies.
   if (cluster.networking.plugin === 'flannel') return outcome;
 
   const source = testPods.has(uid) ? TEST_POD_SOURCE : uid;

@@ -10,7 +10,7 @@ export const NAMESPACE = 'kube-system';
 export const TEST_APP_NAME = 'bootstrap-smoke-test';
 export const POD_PORT = 1053;
 export const SERVICE_PORT = 80;
-/** The pod answers for this domain from what it reads with its own token. */
+/** The test pod runs CoreDNS, and answers for this domain with data from the API. So an answer shows that its token works. */
 export const TEST_DNS_DOMAIN = 'smoke.test';
 
 const APP_LABEL = 'app.kubernetes.io/name';
@@ -119,7 +119,10 @@ export function buildSmokeTestObjects(workload: TestWorkload): readonly (readonl
   ];
 }
 
-/** Owners come before what they would create again. The garbage collector may be what the change has broken. */
+/**
+ * Everything is deleted explicitly, because the change may have broken the garbage collector. The rows are deleted in parallel.
+ * Within a row, owners come first, or they would create their objects again.
+ */
 const DELETION_ORDER = [
   [PATHS.deployments, PATHS.replicaSets, PATHS.pods].map((paths) => paths.in(NAMESPACE)),
   [PATHS.services, PATHS.endpointSlices].map((paths) => paths.in(NAMESPACE)),

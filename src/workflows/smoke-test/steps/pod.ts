@@ -43,6 +43,7 @@ export function judgeScheduling(pod: Pod, node: Node, before: NodeBaseline): Tes
   const lacking = [...text.matchAll(/(?:Insufficient|Too many) (cpu|memory|pods)/g)].map(
     ([, resource = '']) => resource,
   );
+  // If the node offers less of a resource than before, the change has caused the shortage.
   const hasShrunk = (resource: string) =>
     (compareQuantities(node.status?.allocatable?.[resource], below(before.allocatable, resource)) ?? 0) < 0;
   const isFilledByUsers = lacking.length > 0 && !lacking.some(hasShrunk);

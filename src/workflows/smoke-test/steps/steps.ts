@@ -22,8 +22,9 @@ export type Step = keyof typeof STEP_TITLES;
 
 export interface TestOutcome {
   /**
-   * `failed` includes "not yet". `blocked`: something outside of the cluster file prevents the check, such as a quota. `delayed`: the
-   * same, but it may end soon.
+   * - `failed`: it does not work, or not yet
+   * - `blocked`: something outside of the cluster file prevents the check, such as a quota
+   * - `delayed`: like `blocked`, but the obstacle may disappear soon
    */
   readonly state: 'passed' | 'failed' | 'blocked' | 'delayed';
   /** The evidence; '' if it has passed. */

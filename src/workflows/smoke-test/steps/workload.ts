@@ -45,7 +45,7 @@ import {
 const POD_START_STEPS = ['admission', 'creation', 'scheduling', 'start'] as const;
 export const WORKLOAD_STEPS: readonly Step[] = [...POD_START_STEPS, 'log', ...POD_NETWORK_STEPS];
 
-/** The image of a CoreDNS pod that works, because the change may bring a broken one. */
+/** Takes the image of a working CoreDNS pod, because the desired image may be broken. Without such a pod, `pause` is used. */
 export async function chooseTestImage(api: ApiClient, cluster: Cluster): Promise<TestPodImage> {
   const pause = { kind: 'pause', image: pauseImage(cluster) } as const;
   if (cluster.dns.disabled) return pause;
@@ -70,7 +70,7 @@ export interface WorkloadTestInput extends AdmissionInput, NetworkTestInput {
 export const generateTestName = (): string => `${TEST_APP_NAME}-${randomBytes(4).toString('hex')}`;
 
 async function createWorkload(input: WorkloadTestInput, node: Node): Promise<TestOutcome> {
-  // the controller that creates the real pod may use a different API server
+  // A dry run tests this node's API server: the controller that creates the real pod may use a different one.
   const admission = await testPodAdmission(input, NAMESPACE, buildPodTemplate({ ...input, node }));
   if (admission.state !== 'passed') return admission;
 
@@ -144,6 +144,7 @@ async function testPodConnections(input: WorkloadTestInput, pod: Pod): Promise<r
   if (!service) return blocked('another client has deleted the Service');
 
   const results = await testPodNetwork(input, pod, service);
+  // Policies are only read in the first test, to record whether one exists, and after a failure.
   if (first.hasNetworkPolicy !== undefined && results.every(({ state }) => state !== 'failed')) return results;
 
   const traffic = podTraffic(api, signal);
