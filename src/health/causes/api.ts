@@ -22,7 +22,7 @@ interface RejectedWrites {
 export const admissionText = ({ kind, name }: Admission): string =>
   `the ${kind.endsWith('Binding') ? 'admission policy' : 'webhook'} ${name}`;
 
-const deletion = ({ kind, object }: Admission, { kubectl }: ProblemPlace): string =>
+const deleteCommand = ({ kind, object }: Admission, { kubectl }: ProblemPlace): string =>
   `\`${kubectl} delete ${kind.toLowerCase()} ${object}\``;
 
 /** Rejected Leases also stop leader elections and the heartbeats of kubelets. Other rejected writes only affect pods. */
@@ -36,7 +36,7 @@ interface Objects {
 }
 
 /** What a kubelet needs to report that its Node is ready. */
-const OF_KUBELET: readonly Part[] = ['runtime', 'kubelet', 'node', 'etcd', 'kube-apiserver', 'writes', 'endpoint'];
+const KUBELET_NEEDS: readonly Part[] = ['runtime', 'kubelet', 'node', 'etcd', 'kube-apiserver', 'writes', 'endpoint'];
 
 const NAME_HINT = '`bootstrap apply` adds that name to the certificates of all control-plane nodes';
 
@@ -58,7 +58,7 @@ interface EndpointFailure {
 }
 
 /** The parts whose failure can explain a failure of the endpoint. */
-function ofEndpoint({ hasVirtualIp, hasResponded }: EndpointFailure): readonly Part[] {
+function partsBehindEndpoint({ hasVirtualIp, hasResponded }: EndpointFailure): readonly Part[] {
   const parts: Part[] = ['endpoint'];
   // a virtual IP needs some seconds to leave a node that has failed
   if (hasVirtualIp) parts.push('kube-apiserver', 'haproxy');
@@ -73,7 +73,7 @@ export const API_CAUSES = {
     what: (evidence) =>
       `${admissionText(evidence)} fails, so the API rejects writes of ${listed(evidence.resources, 4)}: ${evidence.message}`,
     repair: (evidence, place) =>
-      `${deletion(evidence, place)} removes it; save it first with \`get -o yaml\` if you still need it. Or repair its server, if the cluster can run that`,
+      `${deleteCommand(evidence, place)} removes it; save it first with \`get -o yaml\` if you still need it. Or repair its server, if the cluster can run that`,
     breaks: brokenByRejection,
     // no `follows`: a failing webhook is always a root cause, because it also prevents the repair of pods
     leavesBackOff: true,
@@ -83,7 +83,7 @@ export const API_CAUSES = {
     what: (evidence) =>
       `${admissionText(evidence)} denies writes that the cluster needs, of ${listed(evidence.resources, 4)}: ${evidence.message}`,
     repair: (evidence, place) =>
-      `${deletion(evidence, place)} disables it. To keep it, exempt the namespaces kube-system and kube-node-lease`,
+      `${deleteCommand(evidence, place)} disables it. To keep it, exempt the namespaces kube-system and kube-node-lease`,
     breaks: brokenByRejection,
     leavesBackOff: true,
   }),
@@ -100,7 +100,7 @@ export const API_CAUSES = {
     what: (evidence) =>
       `${admissionText(evidence)} has no server, so the API rejects the writes that it checks: the Service ${evidence.service} has no ready pod`,
     repair: (evidence, place) =>
-      `if its program was uninstalled, ${deletion(evidence, place)} removes it; otherwise repair the pods of that Service`,
+      `if its program was uninstalled, ${deleteCommand(evidence, place)} removes it; otherwise repair the pods of that Service`,
     follows: ['workloads'],
   }),
   'objects-missing': cause<Objects>({
@@ -145,7 +145,7 @@ export const API_CAUSES = {
       `its kubelet connects to the API through an HTTP proxy: it has HTTPS_PROXY, and ${host} is not in NO_PROXY`,
     repair: ({ host }, { node }) => noProxyHint(host, node),
     breaks: ['kubelet-connection', 'node', 'pod-network', 'services', 'workloads'],
-    follows: [...OF_KUBELET, 'rights'],
+    follows: [...KUBELET_NEEDS, 'rights'],
     isOnlyCause: true,
     mayBeCausedBySettings: true,
   }),
@@ -199,7 +199,7 @@ export const API_CAUSES = {
     },
     action: ({ lacksName }) => (lacksName ? 'plan' : undefined),
     breaks: ['endpoint'],
-    follows: ofEndpoint,
+    follows: partsBehindEndpoint,
   }),
   'endpoint-unreliable': cause<EndpointFailure & { readonly failed: number; readonly tries: number }>({
     code: 'endpoint',
@@ -210,7 +210,7 @@ export const API_CAUSES = {
       return hasResponded ? NOT_READY_HINT : READYZ_HINT;
     },
     action: ({ lacksName }) => (lacksName ? 'plan' : undefined),
-    follows: ofEndpoint,
+    follows: partsBehindEndpoint,
   }),
   'endpoint-partly': cause<EndpointFailure & { readonly nodes: readonly string[] }>({
     code: 'endpoint',
@@ -220,7 +220,7 @@ export const API_CAUSES = {
       hasResponded
         ? NOT_READY_HINT
         : 'pods there may need it: check DNS, routes and firewalls, and whether the load balancer accepts connections from its own backends',
-    follows: ofEndpoint,
+    follows: partsBehindEndpoint,
   }),
   'endpoint-name-missing': cause<{
     readonly endpoint: string;
@@ -255,7 +255,7 @@ export const API_CAUSES = {
     needs: { state: 'working', isFollowUp: true, followsOverload: true, otherwise: readLog },
     symptom: 'silent',
     breaks: ['pod-network', 'services', 'workloads'],
-    follows: OF_KUBELET,
+    follows: KUBELET_NEEDS,
     // If the kubelet still renews its Lease, its settings are not the cause: a controller manager whose API server has restarted
     // twice within a minute misses the renewals, and marks all Nodes as not ready (observed with 1.34.3).
     mayBeCausedBySettings: ({ isRenewing }) => !isRenewing,
@@ -265,7 +265,7 @@ export const API_CAUSES = {
     what: ({ message }) => `its Node is not ready: ${message}`,
     repair: (_, place) => rollbackOr(place, `\`journalctl -u kubelet\` on ${place.node} shows why`),
     breaks: ['pod-network', 'services', 'workloads'],
-    follows: OF_KUBELET,
+    follows: KUBELET_NEEDS,
     mayBeCausedBySettings: true,
   }),
   'node-pressure': cause<{ readonly resource: 'disk space' | 'memory' | 'process IDs' }>({

@@ -4,7 +4,7 @@ interface Failure {
   readonly why: string;
 }
 
-const UPLOADS = '`bootstrap apply` uploads it';
+const UPLOAD_HINT = '`bootstrap apply` uploads it';
 
 /** Causes in scheduled snapshots and their uploads. Times are in ISO 8601. */
 export const BACKUP_CAUSES = {
@@ -47,14 +47,14 @@ export const BACKUP_CAUSES = {
   'directory-missing': cause({
     code: 'backup-directory',
     what: () => 'no upload of the cluster directory is recorded, and snapshots are useless without it',
-    repair: () => UPLOADS,
+    repair: () => UPLOAD_HINT,
     action: 'plan',
   }),
   'directory-outdated': cause<{ readonly at: string }>({
     code: 'backup-directory',
     what: ({ at }) =>
       `the cluster directory in the bucket (${at}) has other CAs, keys or control-plane nodes than this one`,
-    repair: () => UPLOADS,
+    repair: () => UPLOAD_HINT,
     action: 'plan',
   }),
   'directory-incomplete': cause<{ readonly files: string }>({

@@ -18,7 +18,7 @@ interface Certificates {
 const subject = ({ names }: Certificates): string =>
   `the ${names.length === 1 ? 'certificate' : 'certificates'} ${listed(names)}`;
 
-const renewal = ({ expireWithCa }: Certificates): string =>
+const renewalAdvice = ({ expireWithCa }: Certificates): string =>
   expireWithCa
     ? 'their CA expires, and renewing them does not replace it: plan a CA rotation with `bootstrap certs rotate-ca`'
     : '`bootstrap apply` renews certificates that expire soon, and installs them';
@@ -29,7 +29,7 @@ const externalAdvice = ({ external }: Certificates): string | undefined =>
 const needsExternalCa = ({ external }: Certificates): boolean => external !== undefined && external.renewal !== 'apply';
 
 /** The parts that fail with an invalid certificate. */
-const USERS: readonly Part[] = [
+const CERTIFICATE_USERS: readonly Part[] = [
   'kubelet',
   'etcd',
   'kube-apiserver',
@@ -51,7 +51,7 @@ export const CERTIFICATE_CAUSES = {
     repair: () =>
       '`bootstrap apply` issues new ones and installs them on all control-plane nodes in parallel, without restarting pods; change nothing else before, and do not remove etcd members or data',
     action: 'plan',
-    breaks: USERS,
+    breaks: CERTIFICATE_USERS,
   }),
   'certificate-expired': cause<Certificates>({
     code: 'certificate-expired',
@@ -60,13 +60,13 @@ export const CERTIFICATE_CAUSES = {
     repair: (evidence) =>
       externalAdvice(evidence) ?? '`bootstrap apply` renews expired certificates, and installs them',
     action: (evidence) => (needsExternalCa(evidence) ? undefined : 'plan'),
-    breaks: ({ external }) => (external ? ['etcd'] : USERS),
+    breaks: ({ external }) => (external ? ['etcd'] : CERTIFICATE_USERS),
   }),
   'certificate-not-yet-valid': cause<Certificates>({
     code: 'certificate-not-yet-valid',
     what: (evidence) => `${subject(evidence)} ${evidence.names.length === 1 ? 'is' : 'are'} not valid yet`,
     repair: () => 'check the clocks of this machine and of the machine that issued it',
-    breaks: USERS,
+    breaks: CERTIFICATE_USERS,
   }),
   'certificate-ending': cause<Certificates>({
     code: 'certificate-ending',
@@ -75,7 +75,7 @@ export const CERTIFICATE_CAUSES = {
     repair: (evidence, { node }) => {
       if (evidence.areOfKubelet && !evidence.expireWithCa)
         return `the kubelet should have renewed it: \`journalctl -u kubelet -g certificate\` on ${node} shows why it has not`;
-      return externalAdvice(evidence) ?? renewal(evidence);
+      return externalAdvice(evidence) ?? renewalAdvice(evidence);
     },
     action: (evidence) =>
       evidence.expireWithCa || evidence.areOfKubelet || needsExternalCa(evidence) ? undefined : 'plan',

@@ -33,21 +33,21 @@ const NEEDS: Readonly<Record<string, readonly Part[]>> = {
 const LEADER_NEEDS: readonly Part[] = ['runtime', 'kubelet', 'etcd', 'quorum', 'kube-apiserver', 'writes'];
 
 /** The parts that fail with a component. The kubelet takes everything with it that it starts. */
-function itself(_: unknown, { component }: Pick<ProblemPlace, 'component'>): readonly Part[] {
+function ownParts(_: unknown, { component }: Pick<ProblemPlace, 'component'>): readonly Part[] {
   if (component === 'kubelet') return WHOLE_NODE.filter((part) => part !== 'runtime');
   return OWN_PODS.filter((pod) => pod === component);
 }
 
-function itselfOrItsNeeds(evidence: unknown, place: Pick<ProblemPlace, 'component'>): readonly Part[] {
-  const own: readonly Part[] = place.component === 'kubelet' ? ['kubelet'] : itself(evidence, place);
+function ownAndNeededParts(evidence: unknown, place: Pick<ProblemPlace, 'component'>): readonly Part[] {
+  const own: readonly Part[] = place.component === 'kubelet' ? ['kubelet'] : ownParts(evidence, place);
   const needs = NEEDS[place.component] ?? LEADER_NEEDS;
   return [...own, ...needs];
 }
 
 /** A symptom, which can have any cause in the component or in what it needs. */
-const SYMPTOM = { code: 'component', what: detail, breaks: itself, follows: itselfOrItsNeeds } as const;
+const SYMPTOM = { code: 'component', what: detail, breaks: ownParts, follows: ownAndNeededParts } as const;
 
-const correctIt = (_: Detail, place: ProblemPlace): string =>
+const crashHint = (_: Detail, place: ProblemPlace): string =>
   rollbackOr(place, `correct what it reports; ${logCommand(place)} shows its log`);
 
 /** Recognizes the error of runc when the kubelet and the runtime use different cgroup drivers. */
@@ -76,7 +76,7 @@ export const COMPONENT_CAUSES = {
     code: 'component',
     what: detail,
     repair: (_, { node, apply }) => `install a kubelet and a container runtime on ${node}, then ${apply}`,
-    breaks: itself,
+    breaks: ownParts,
   }),
   'kubelet-identity': cause({
     code: 'component',
@@ -85,7 +85,7 @@ export const COMPONENT_CAUSES = {
     repair: (_, { apply }) => `${apply} replaces it`,
     action: 'renew-kubelet',
     needs: { state: 'working', effect: ' with the installed certificate', needsNoFiles: true, otherwise: readLog },
-    breaks: itself,
+    breaks: ownParts,
   }),
   'kubelet-stopped': cause<Detail & { readonly isDisabled?: boolean }>({
     code: 'component',
@@ -94,7 +94,7 @@ export const COMPONENT_CAUSES = {
       isDisabled ? `unless that is intended, run \`systemctl enable --now kubelet\` on ${node}` : `${apply} starts it`,
     action: ({ isDisabled }) => (isDisabled ? undefined : 'plan'),
     isTurnedOff: ({ isDisabled }) => isDisabled === true,
-    breaks: itself,
+    breaks: ownParts,
     follows: ['runtime', 'kubelet'],
   }),
   'manifests-missing': cause<{ readonly components: readonly Part[] }>({
@@ -110,8 +110,8 @@ export const COMPONENT_CAUSES = {
     what: detail,
     repair: (_, { apply }) => `${apply} restores it`,
     action: 'plan',
-    breaks: itself,
-    follows: itself,
+    breaks: ownParts,
+    follows: ownParts,
   }),
   frozen: cause({
     code: 'component',
@@ -123,7 +123,7 @@ export const COMPONENT_CAUSES = {
       needsNoFiles: true,
       otherwise: ({ node }) => `find out what stops it on ${node}, or reboot that machine`,
     },
-    breaks: itself,
+    breaks: ownParts,
   }),
   'stale-mount': cause<{ readonly path: string; readonly areFilesMissing: boolean }>({
     code: 'component',
@@ -131,8 +131,8 @@ export const COMPONENT_CAUSES = {
     repair: (_, { apply }) => `${apply} restarts it`,
     action: 'restart-process',
     needs: { state: 'working', outlastsCause: true, isStuck: true, otherwise: ({ node }) => `reboot ${node}` },
-    breaks: itself,
-    follows: ({ areFilesMissing }, place) => (areFilesMissing ? itself(undefined, place) : []),
+    breaks: ownParts,
+    follows: ({ areFilesMissing }, place) => (areFilesMissing ? ownParts(undefined, place) : []),
   }),
   'port-in-use': cause<{ readonly port: number; readonly process: string; readonly id: string }>({
     code: 'component',
@@ -140,7 +140,7 @@ export const COMPONENT_CAUSES = {
       `it cannot start, because its port ${port} is in use${process && ` by ${process} (process ${id})`}`,
     repair: ({ port, id }, { node }) =>
       `stop that program on ${node}, or give it a different port: \`${id ? `systemctl status ${id}` : `ss -ltnp sport = :${port}`}\` there shows what it is`,
-    breaks: itself,
+    breaks: ownParts,
     hasExited: true,
     leavesBackOff: true,
     mayBeCausedBySettings: true,
@@ -153,7 +153,7 @@ export const COMPONENT_CAUSES = {
         place,
         `check that ${place.node} can connect to the registry (spec.imageRepository), and that the registry has the image`,
       ),
-    breaks: itself,
+    breaks: ownParts,
     follows: ['runtime'],
     mayBeCausedBySettings: true,
   }),
@@ -172,7 +172,7 @@ export const COMPONENT_CAUSES = {
       state: 'working',
       otherwise: ({ node }) => `give the kubelet and the container runtime of ${node} the same cgroup driver`,
     },
-    breaks: (evidence, place) => itself(evidence, hasOtherCgroupDriver(evidence) ? { component: 'kubelet' } : place),
+    breaks: (evidence, place) => ownParts(evidence, hasOtherCgroupDriver(evidence) ? { component: 'kubelet' } : place),
     mayBeCausedBySettings: true,
   }),
   'out-of-memory': cause<Detail>({
@@ -184,7 +184,7 @@ export const COMPONENT_CAUSES = {
         `give ${place.node} more memory, or raise the limit in the \`resources\` of ${place.component}`,
       ),
     hasExited: true,
-    breaks: itself,
+    breaks: ownParts,
     mayBeCausedBySettings: true,
   }),
   'common-cause': cause<Common>({
@@ -209,7 +209,7 @@ export const COMPONENT_CAUSES = {
     hasExited: true,
     mayBeCausedBySettings: true,
   }),
-  crashes: cause<Detail>({ ...SYMPTOM, repair: correctIt, hasExited: 'retried', mayBeCausedBySettings: true }),
+  crashes: cause<Detail>({ ...SYMPTOM, repair: crashHint, hasExited: 'retried', mayBeCausedBySettings: true }),
   slow: cause<Detail>({ ...SYMPTOM, repair: slowHint, symptom: 'slow' }),
   unhealthy: cause<Detail>({
     ...SYMPTOM,
@@ -221,7 +221,7 @@ export const COMPONENT_CAUSES = {
     what: detail,
     repair: (_, { node }) =>
       `this can take up to a minute; \`journalctl -u kubelet\` on ${node} shows the reason if it takes longer`,
-    follows: (_, place) => ['runtime', 'kubelet', 'node', 'writes', ...itself(_, place)],
+    follows: (_, place) => ['runtime', 'kubelet', 'node', 'writes', ...ownParts(_, place)],
     isTransient: true,
   }),
   starting: cause<Detail>({
@@ -230,7 +230,7 @@ export const COMPONENT_CAUSES = {
     repair: (_, { node }) =>
       `run \`bootstrap status\` again in a minute; if it is still starting, \`journalctl -u kubelet\` on ${node} shows why`,
     // the kubelet reports its pods as mirror pods, which need the Node
-    follows: (_, place) => [...itselfOrItsNeeds(_, place), 'kube-apiserver', 'node', 'writes'],
+    follows: (_, place) => [...ownAndNeededParts(_, place), 'kube-apiserver', 'node', 'writes'],
     isTransient: true,
     mayBeCausedBySettings: true,
   }),
@@ -241,7 +241,7 @@ export const COMPONENT_CAUSES = {
       component === 'kubelet'
         ? `check that ${node} uses systemd`
         : `check that ${node} and its API server are running, then run this command again`,
-    follows: (_, place) => [...itselfOrItsNeeds(_, place), 'kube-apiserver'],
+    follows: (_, place) => [...ownAndNeededParts(_, place), 'kube-apiserver'],
   }),
   'kubelet-version': cause<{ readonly kubelet: string; readonly cluster: string; readonly isTooNew: boolean }>({
     code: 'kubelet-version',

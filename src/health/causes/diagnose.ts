@@ -49,7 +49,7 @@ const PLAIN_ADVICE: Advice = () => ({ apply: '`bootstrap apply`', kubectl: 'kube
 const NOT_ON_WORKERS: readonly Part[] = [...OWN_PODS.filter((pod) => pod !== 'haproxy'), 'peers', 'endpoint'];
 
 /** Looks up a finding in the table of causes, and evaluates the fields of that row with the finding's evidence. */
-function rowOf(found: Finding, isWorker: boolean) {
+function entryOf(found: Finding, isWorker: boolean) {
   const row = CAUSES[found.cause] as Cause<unknown>;
   const place = { component: found.component ?? '' };
   const value = <T>(given: T | ((evidence: unknown, at: typeof place) => T)): T =>
@@ -82,12 +82,12 @@ function rowOf(found: Finding, isWorker: boolean) {
   };
 }
 
-type Row = ReturnType<typeof rowOf>;
+type Entry = ReturnType<typeof entryOf>;
 
-const ORDER = Object.keys(CAUSES);
+const TABLE_ORDER = Object.keys(CAUSES);
 
 /** Whether `cause` breaks a part that `effect` follows from, on the same node or for the entire cluster. */
-function explains(cause: Row, effect: Row): boolean {
+function explains(cause: Entry, effect: Entry): boolean {
   if (cause === effect) return false;
   const isLastingError = !effect.isTransient && effect.found.severity === 'error';
   if (cause.isTransient && isLastingError) return false;
@@ -103,24 +103,24 @@ function explains(cause: Row, effect: Row): boolean {
  * Maps each entry to its root cause. An entry that nothing explains is mapped to itself.
  * @param entries in the order of the table
  */
-function rootsOf(rows: readonly Row[]): ReadonlyMap<Row, Row> {
-  const parents = new Map<Row, Row>();
-  const rootOf = (row: Row): Row => {
-    const parent = parents.get(row);
-    return parent ? rootOf(parent) : row;
+function rootsOf(entries: readonly Entry[]): ReadonlyMap<Entry, Entry> {
+  const parents = new Map<Entry, Entry>();
+  const rootOf = (entry: Entry): Entry => {
+    const parent = parents.get(entry);
+    return parent ? rootOf(parent) : entry;
   };
 
   // from the end: if two explain each other, the earlier one is the cause
-  for (const row of rows.toReversed()) {
-    const { node } = row.found;
-    const candidates = rows.filter((each) => explains(each, row) && rootOf(each) !== row);
+  for (const entry of entries.toReversed()) {
+    const { node } = entry.found;
+    const candidates = entries.filter((each) => explains(each, entry) && rootOf(each) !== entry);
     // Prefer the deepest cause on the same node, which is the first in the table. Otherwise take the most direct cause, which is
     // the last: a cause need not have broken all that it can.
     const onOwnNode = candidates.find(({ found }) => node !== undefined && found.node === node);
     const parent = onOwnNode ?? candidates.at(-1);
-    if (parent) parents.set(row, parent);
+    if (parent) parents.set(entry, parent);
   }
-  return new Map(rows.map((row) => [row, rootOf(row)]));
+  return new Map(entries.map((entry) => [entry, rootOf(entry)]));
 }
 
 /** What the table of causes needs to know of a cluster. */
@@ -131,18 +131,23 @@ export interface Surroundings {
 }
 
 /** If all reachable control-plane nodes, or all reachable workers, have the same unexplained symptom, adds one common cause for it. */
-function withCommonCauses(roots: ReadonlyMap<Row, Row>, roles: readonly (readonly string[])[]): ReadonlyMap<Row, Row> {
-  const rows = [...roots.keys()];
-  const symptoms = rows.filter(({ row }) => row.symptom);
+function withCommonCauses(
+  roots: ReadonlyMap<Entry, Entry>,
+  nodesByRole: readonly (readonly string[])[],
+): ReadonlyMap<Entry, Entry> {
+  const entries = [...roots.keys()];
+  const symptoms = entries.filter(({ row }) => row.symptom);
   const bySymptom = groupByKey(symptoms.map((each) => [`${each.row.symptom} ${each.found.component}`, each]));
-  const unreachable = rows.filter(({ found }) => found.cause === 'unreachable').map(({ found }) => found.node);
-  const reachedByRole = roles.map((all) => all.filter((node) => !unreachable.includes(node)));
+  const unreachable = entries.filter(({ found }) => found.cause === 'unreachable').map(({ found }) => found.node);
+  const reachedByRole = nodesByRole.map((all) => all.filter((node) => !unreachable.includes(node)));
 
   let result = roots;
-  for (const same of bySymptom.values()) {
+  for (const sameSymptom of bySymptom.values()) {
     for (const nodes of reachedByRole) {
-      const isOnAllNodes = nodes.every((node) => same.some(({ found }) => found.node === node));
-      const unexplained = same.filter((each) => nodes.includes(each.found.node ?? '') && roots.get(each) === each);
+      const isOnAllNodes = nodes.every((node) => sameSymptom.some(({ found }) => found.node === node));
+      const unexplained = sameSymptom.filter(
+        (each) => nodes.includes(each.found.node ?? '') && roots.get(each) === each,
+      );
       if (isOnAllNodes && unexplained.length > 1) result = withCommonCause(result, unexplained, nodes);
     }
   }
@@ -150,7 +155,7 @@ function withCommonCauses(roots: ReadonlyMap<Row, Row>, roles: readonly (readonl
 }
 
 /** Makes these symptoms and their consequences follow from a new entry, which is inserted before the first symptom. */
-function withCommonCause(roots: ReadonlyMap<Row, Row>, symptoms: readonly Row[], nodes: readonly string[]) {
+function withCommonCause(roots: ReadonlyMap<Entry, Entry>, symptoms: readonly Entry[], nodes: readonly string[]) {
   const [first] = symptoms;
   if (!first?.row.symptom) return roots;
 
@@ -162,37 +167,37 @@ function withCommonCause(roots: ReadonlyMap<Row, Row>, symptoms: readonly Row[],
     { symptom: first.row.symptom, nodes, code: first.code, what },
     { component },
   );
-  const common = { ...rowOf(found, false), isSlow: first.isSlow };
+  const common = { ...entryOf(found, false), isSlow: first.isSlow };
 
-  const result = new Map<Row, Row>();
-  for (const [row, root] of roots) {
-    if (row === first) result.set(common, common);
-    result.set(row, symptoms.includes(root) ? common : root);
+  const result = new Map<Entry, Entry>();
+  for (const [entry, root] of roots) {
+    if (entry === first) result.set(common, common);
+    result.set(entry, symptoms.includes(root) ? common : root);
   }
   return result;
 }
 
 /** What is needed to turn an entry into a problem. */
 interface Diagnosis {
-  readonly rows: readonly Row[];
+  readonly rows: readonly Entry[];
   readonly advice: Advice;
   readonly failedRepairs: readonly FailedRepair[];
 }
 
 /** When and where this repair has failed before. For the restart of a running process, a failure on another node counts too. */
-function failedRepairOf(entry: Row, { rows, failedRepairs }: Diagnosis) {
+function failedRepairOf(entry: Entry, { rows, failedRepairs }: Diagnosis) {
   const { repair, found } = entry;
-  const isSame = (other: Row) => other.found.cause === found.cause && other.found.component === found.component;
+  const isSame = (other: Entry) => other.found.cause === found.cause && other.found.component === found.component;
   const others = repair?.state === 'silent' || repair?.state === 'working' ? rows.filter(isSame) : [];
 
-  for (const row of [entry, ...others]) {
-    const failed = failedRepairs.find(({ action, problem }) => action === repair?.action && problem === row.key);
-    if (failed) return { at: failed.at, node: row.found.node };
+  for (const candidate of [entry, ...others]) {
+    const failed = failedRepairs.find(({ action, problem }) => action === repair?.action && problem === candidate.key);
+    if (failed) return { at: failed.at, node: candidate.found.node };
   }
   return undefined;
 }
 
-function problemOf(entry: Row, diagnosis: Diagnosis, causedBy?: Problem): Problem {
+function problemOf(entry: Entry, diagnosis: Diagnosis, causedBy?: Problem): Problem {
   const { found, row } = entry;
   const place = { ...diagnosis.advice(found.node), node: found.node ?? '', component: found.component ?? '' };
 
@@ -231,12 +236,12 @@ function problemOf(entry: Row, diagnosis: Diagnosis, causedBy?: Problem): Proble
 }
 
 /** The problem of a root cause. Its severity and its hint also cover its effects. */
-function rootProblemOf(root: Row, effects: readonly Row[], diagnosis: Diagnosis): Problem {
+function rootProblemOf(root: Entry, effects: readonly Entry[], diagnosis: Diagnosis): Problem {
   const all = [root, ...effects];
   const hasError = all.some(({ found }) => found.severity === 'error');
   const problem: Problem = { ...problemOf(root, diagnosis), severity: hasError ? 'error' : 'warning' };
 
-  const waiting = all.filter((row) => row.isInBackOff && !failedRepairOf(row, diagnosis));
+  const waiting = all.filter((entry) => entry.isInBackOff && !failedRepairOf(entry, diagnosis));
   if (!root.row.leavesBackOff || !waiting.length) return problem;
 
   const crashed = [...new Set(waiting.map(({ found }) => found.component ?? ''))];
@@ -254,21 +259,21 @@ export function diagnose(
   { controlPlane = [], workers = [], failedRepairs = [] }: Surroundings = {},
 ): readonly Problem[] {
   const sorted = findings
-    .map((each) => rowOf(each, workers.includes(each.node ?? '')))
-    .toSorted((a, b) => ORDER.indexOf(a.found.cause) - ORDER.indexOf(b.found.cause));
+    .map((each) => entryOf(each, workers.includes(each.node ?? '')))
+    .toSorted((a, b) => TABLE_ORDER.indexOf(a.found.cause) - TABLE_ORDER.indexOf(b.found.cause));
   const roots = withCommonCauses(rootsOf(sorted), [controlPlane, workers]);
-  const rows = [...roots.keys()];
-  const diagnosis = { rows, advice, failedRepairs };
+  const entries = [...roots.keys()];
+  const diagnosis = { rows: entries, advice, failedRepairs };
 
   const errors: Problem[] = [];
   const warnings: Problem[] = [];
-  for (const root of rows.filter((row) => roots.get(row) === row)) {
-    const effects = rows.filter((row) => row !== root && roots.get(row) === root && !row.isOnlyCause);
+  for (const root of entries.filter((entry) => roots.get(entry) === entry)) {
+    const effects = entries.filter((entry) => entry !== root && roots.get(entry) === root && !entry.isOnlyCause);
     if (root.isOnlyCause && !effects.length) continue;
 
     const cause = rootProblemOf(root, effects, diagnosis);
     const list = cause.severity === 'error' ? errors : warnings;
-    list.push(cause, ...effects.map((row) => problemOf(row, diagnosis, cause)));
+    list.push(cause, ...effects.map((entry) => problemOf(entry, diagnosis, cause)));
   }
   return [...errors, ...warnings];
 }

@@ -10,13 +10,13 @@ interface Database {
 }
 
 /** Defragmenting helps if the data needs less than this part of the quota. */
-const WITH_HEADROOM = 0.7;
+const MAX_SHARE_FOR_DEFRAG = 0.7;
 
-const needsQuota = ({ bytesInUse, quota }: Database): boolean => bytesInUse > WITH_HEADROOM * quota;
+const needsLargerQuota = ({ bytesInUse, quota }: Database): boolean => bytesInUse > MAX_SHARE_FOR_DEFRAG * quota;
 
 const RAISE_QUOTA = 'raise quota-backend-bytes in spec.etcd.local.extraArgs and run `bootstrap apply`';
 
-const NEED_ADDRESS = WHOLE_NODE.filter((part) => part !== 'runtime' && part !== 'kubelet');
+const BROKEN_BY_NEW_ADDRESS = WHOLE_NODE.filter((part) => part !== 'runtime' && part !== 'kubelet');
 
 /** Causes in the data and the members of etcd. */
 export const ETCD_CAUSES = {
@@ -24,14 +24,14 @@ export const ETCD_CAUSES = {
     code: 'etcd-quorum',
     what: moveText,
     repair: () => '`bootstrap recover` moves the cluster to the new addresses, with its data',
-    breaks: [...NEED_ADDRESS, ...CLUSTER_PARTS, 'files'],
+    breaks: [...BROKEN_BY_NEW_ADDRESS, ...CLUSTER_PARTS, 'files'],
   }),
   'node-moved': cause<Pick<Move, 'members'>>({
     code: 'etcd-member',
     what: moveText,
     repair: () => '`bootstrap apply` gives the member its new address',
     action: 'plan',
-    breaks: [...NEED_ADDRESS, 'files'],
+    breaks: [...BROKEN_BY_NEW_ADDRESS, 'files'],
   }),
   'etcd-damaged': cause<{
     readonly detail: string;
@@ -44,13 +44,15 @@ export const ETCD_CAUSES = {
     what: ({ detail, isEmpty }) =>
       isEmpty ? 'it has started without its etcd data, as on a machine that was created again' : detail,
     repair: ({ source, isEmpty }, { node }) => {
-      const first = isEmpty ? `check whether its disk is mounted: \`findmnt\` on ${node}. If the data is lost, ` : '';
+      const checkDisk = isEmpty
+        ? `check whether its disk is mounted: \`findmnt\` on ${node}. If the data is lost, `
+        : '';
       const kept = 'the damaged data is moved aside';
       if (source === 'best-copy')
-        return `${first}\`bootstrap recover\` restores etcd from the newest intact database or snapshot; ${kept}`;
+        return `${checkDisk}\`bootstrap recover\` restores etcd from the newest intact database or snapshot; ${kept}`;
 
       const command = source === 'members' ? `nodes replace ${node}` : 'recover';
-      return `${first}\`bootstrap ${command}\` rebuilds the member from the others, while the pods of ${node} keep running; ${kept}`;
+      return `${checkDisk}\`bootstrap ${command}\` rebuilds the member from the others, while the pods of ${node} keep running; ${kept}`;
     },
     breaks: ['etcd', 'writes', 'agreement'],
   }),
@@ -80,10 +82,10 @@ export const ETCD_CAUSES = {
       return `${hasRevision ? '' : 'it has no revision, and '}it has no etcd data${but}`;
     },
     repair: ({ others, needsRecovery }, { node }) => {
-      let lost = '`bootstrap apply` to add it to etcd as a new member';
-      if (!others.length) lost = '`bootstrap recover` to restore a snapshot';
-      else if (needsRecovery) lost = '`bootstrap recover`: too few voting members are left for a quorum';
-      return `check whether its disk is mounted: \`findmnt\` on ${node}. If the data is lost, run ${lost}`;
+      let stepIfLost = '`bootstrap apply` to add it to etcd as a new member';
+      if (!others.length) stepIfLost = '`bootstrap recover` to restore a snapshot';
+      else if (needsRecovery) stepIfLost = '`bootstrap recover`: too few voting members are left for a quorum';
+      return `check whether its disk is mounted: \`findmnt\` on ${node}. If the data is lost, run ${stepIfLost}`;
     },
     action: ({ others, needsRecovery }) => (others.length && !needsRecovery ? 'plan' : undefined),
     breaks: ({ hasRevision }) => {
@@ -130,7 +132,7 @@ export const ETCD_CAUSES = {
     what: ({ bytes, quota }) =>
       `its database has ${bytesInWords(bytes)}, ${Math.floor((100 * bytes) / quota)} % of its quota of ${bytesInWords(quota)}; at the quota, the cluster accepts no writes`,
     repair: (database) =>
-      needsQuota(database)
+      needsLargerQuota(database)
         ? `delete objects that you no longer need, or ${RAISE_QUOTA}`
         : '`bootstrap etcd defrag` releases its free space, one member at a time',
   }),

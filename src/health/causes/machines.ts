@@ -214,10 +214,10 @@ export const MACHINE_CAUSES = {
   }>({
     code: 'port',
     what: ({ user, port, from, to }) => {
-      const ways: string[] = [];
-      if (from.length) ways.push(`${listed(from)} cannot connect to it`);
-      if (to.length) ways.push(`it cannot connect to ${listed(to)}`);
-      return `port ${port} (${PORT_USERS[user].name}) is blocked: ${ways.join(', and ')}`;
+      const directions: string[] = [];
+      if (from.length) directions.push(`${listed(from)} cannot connect to it`);
+      if (to.length) directions.push(`it cannot connect to ${listed(to)}`);
+      return `port ${port} (${PORT_USERS[user].name}) is blocked: ${directions.join(', and ')}`;
     },
     repair: ({ port }, { node }) =>
       `allow TCP port ${port} between the nodes, in the security group and in the firewall: \`iptables-save; nft list ruleset\` on ${node} shows its rules`,

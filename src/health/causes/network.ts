@@ -92,8 +92,8 @@ function fixForDenied(why: string, node: string): string | undefined {
 
 const isTransient = ({ isStarting }: Pick<PodError, 'isStarting'>): boolean => isStarting;
 
-const OF_NODE: readonly Part[] = ['runtime', 'kubelet', 'node', 'writes', 'endpoint'];
-const USERS: readonly Part[] = ['pod-network', 'services', 'dns', 'workloads'];
+const POD_NEEDS: readonly Part[] = ['runtime', 'kubelet', 'node', 'writes', 'endpoint'];
+const POD_NETWORK_USERS: readonly Part[] = ['pod-network', 'services', 'dns', 'workloads'];
 
 interface NoApi {
   readonly address: string;
@@ -103,7 +103,7 @@ interface NoApi {
 const noApiText = ({ address, error }: NoApi): string =>
   `the API does not respond to pods at its Service address ${address}:443 (${error})`;
 
-const OF_FLANNEL = {
+const FLANNEL_RESTART = {
   state: 'working',
   otherwise: ({ node }: ProblemPlace) => readLog({ node, component: 'kube-flannel' }),
 } as const;
@@ -116,8 +116,8 @@ export const NETWORK_CAUSES = {
       `its Node has registered again and got the pod range ${range}, but ${device} still has ${address}`,
     repair: (_, { apply }) => `${apply} restarts flannel and the pods there, which get new addresses`,
     action: 'restart-flannel',
-    needs: { ...OF_FLANNEL, effect: ', and so do the pods in its network', resetsPods: true },
-    breaks: USERS,
+    needs: { ...FLANNEL_RESTART, effect: ', and so do the pods in its network', resetsPods: true },
+    breaks: POD_NETWORK_USERS,
     follows: ['runtime', 'kubelet', 'writes'],
   }),
   'flannel-incomplete': cause<{ readonly missing: string }>({
@@ -125,8 +125,8 @@ export const NETWORK_CAUSES = {
     what: ({ missing }) => `${missing} is missing, and flannel creates it only when its pod starts`,
     repair: (_, { apply }) => `${apply} restarts flannel there`,
     action: 'restart-flannel',
-    needs: OF_FLANNEL,
-    breaks: USERS,
+    needs: FLANNEL_RESTART,
+    breaks: POD_NETWORK_USERS,
     follows: ['runtime', 'kubelet', 'writes'],
   }),
   'routes-missing': cause<{ readonly device: string; readonly state: string; readonly ranges: readonly string[] }>({
@@ -137,8 +137,8 @@ export const NETWORK_CAUSES = {
         : `the network device ${device} is ${state}`,
     repair: (_, { apply }) => `${apply} restarts flannel there`,
     action: 'restart-flannel',
-    needs: OF_FLANNEL,
-    breaks: USERS,
+    needs: FLANNEL_RESTART,
+    breaks: POD_NETWORK_USERS,
     follows: ['runtime', 'kubelet', 'writes'],
   }),
   'bridge-broken': cause<{ readonly state: string; readonly range: string }>({
@@ -152,7 +152,7 @@ export const NETWORK_CAUSES = {
       const command = state === 'down' ? 'ip link set cni0 up' : `ip route add ${range} dev cni0`;
       return `run \`${command}\` on ${node}`;
     },
-    breaks: USERS,
+    breaks: POD_NETWORK_USERS,
     // cni0 is only created for the first pod, so a healthy node may lack it
     isOnlyCause: ({ state }) => state === 'missing',
   }),
@@ -167,9 +167,9 @@ export const NETWORK_CAUSES = {
     code: 'pod-network',
     crashedWorkload: 'flannel',
     what: ({ why }) => `it has no pod network: only static pods start there${why && `. CNI plugin flannel: ${why}`}`,
-    repair: (all, { node }) => fixFor(all.why, node) ?? podNetworkHint(all, all.isEverywhere),
-    breaks: USERS,
-    follows: [...OF_NODE, 'pod-network'],
+    repair: (evidence, { node }) => fixFor(evidence.why, node) ?? podNetworkHint(evidence, evidence.isEverywhere),
+    breaks: POD_NETWORK_USERS,
+    follows: [...POD_NEEDS, 'pod-network'],
     isTransient,
   }),
   'no-sandbox': cause<PodError>({
@@ -179,29 +179,29 @@ export const NETWORK_CAUSES = {
       `${/cni|network|plugin/i.test(why) ? 'CNI plugin' : 'container runtime'}: new pods do not start there: ${why}`,
     repair: ({ why }, { node }) => fixFor(why, node) ?? `\`journalctl -u kubelet -u containerd\` on ${node} shows more`,
     breaks: ['workloads'],
-    follows: [...OF_NODE, 'pod-network'],
+    follows: [...POD_NEEDS, 'pod-network'],
     isTransient,
   }),
   'kube-proxy': cause<PodError & { readonly noApi: NoApi | undefined }>({
     code: 'service-network',
     crashedWorkload: 'kube-proxy',
     what: ({ why, noApi }) => `kube-proxy: ${[noApi && noApiText(noApi), why].filter(Boolean).join(': ')}`,
-    repair: (all, place) => podHint(all, place, 'kube-system', selector('kube-proxy')),
+    repair: (evidence, place) => podHint(evidence, place, 'kube-system', selector('kube-proxy')),
     breaks: ['services'],
-    follows: ({ why }) => (why ? [...OF_NODE, 'services'] : [...OF_NODE, 'services', 'api-service']),
+    follows: ({ why }) => (why ? [...POD_NEEDS, 'services'] : [...POD_NEEDS, 'services', 'api-service']),
     isTransient,
   }),
   'proxy-replacement': cause<NoApi>({
     code: 'service-network',
-    what: (all) => `the replacement of kube-proxy: ${noApiText(all)}`,
+    what: (evidence) => `the replacement of kube-proxy: ${noApiText(evidence)}`,
     repair: () =>
       'spec.proxy.disabled is set: `kubectl get pods -A -o wide` lists the pods that forward Services instead',
     breaks: ['services'],
-    follows: [...OF_NODE, 'services', 'api-service'],
+    follows: [...POD_NEEDS, 'services', 'api-service'],
   }),
   'pods-not-forwarded': cause<NoApi & Subnets>({
     code: 'service-network',
-    what: (all) => `${noApiText(all)}, but it responds to the node`,
+    what: (evidence) => `${noApiText(evidence)}, but it responds to the node`,
     repair: forwardingHint,
     breaks: ['services'],
     follows: ['services', 'pod-network', 'api-service'],
@@ -232,12 +232,12 @@ export const NETWORK_CAUSES = {
       const shown = pairs.length > 3 ? [...pairs.slice(0, 2), `and ${pairs.length - 2} more nodes`] : pairs;
       return `packets between ${isBetweenNodes ? 'nodes' : 'pods'} are lost: ${shown.join('; ')}`;
     },
-    repair: (all) => {
-      if (!all.isBetweenNodes || all.isOnlyPods) return forwardingHint(all);
-      const tunnel = all.vxlanPort
-        ? `allow UDP port ${all.vxlanPort} between the nodes (firewall, security group); \`ip -d link show flannel.1\` there must show the address that the node has in the cluster file`
+    repair: (evidence) => {
+      if (!evidence.isBetweenNodes || evidence.isOnlyPods) return forwardingHint(evidence);
+      const tunnel = evidence.vxlanPort
+        ? `allow UDP port ${evidence.vxlanPort} between the nodes (firewall, security group); \`ip -d link show flannel.1\` there must show the address that the node has in the cluster file`
         : 'allow the traffic of your network plugin between the nodes (firewall, security group)';
-      return `${tunnel}. Also, ${forwardingHint(all)}`;
+      return `${tunnel}. Also, ${forwardingHint(evidence)}`;
     },
     breaks: ['dns'],
     follows: ['pod-network'],
@@ -275,15 +275,16 @@ export const NETWORK_CAUSES = {
     crashedWorkload: 'CoreDNS',
     what: ({ why, unready, all }) =>
       `CoreDNS: ${why}; ${unready === all ? 'pods cannot resolve names' : `${unready} of ${all} pods are not ready`}`,
-    repair: (all, place) => podHint(all, { ...place, node: all.on }, 'kube-system', selector('kube-dns')),
+    repair: (evidence, place) =>
+      podHint(evidence, { ...place, node: evidence.on }, 'kube-system', selector('kube-dns')),
     follows: ['dns', 'workloads', 'writes'],
     isTransient,
   }),
   'dns-fails': cause<Subnets & { readonly address: string; readonly error: string; readonly isOnlyPods: boolean }>({
     code: 'cluster-dns',
     what: ({ address, error }) => `cluster DNS does not work at ${address}: ${error}`,
-    repair: (all, place) =>
-      all.isOnlyPods ? forwardingHint(all) : podHint({}, place, 'kube-system', selector('kube-dns')),
+    repair: (evidence, place) =>
+      evidence.isOnlyPods ? forwardingHint(evidence) : podHint({}, place, 'kube-system', selector('kube-dns')),
     follows: ['dns', 'services', 'pod-network', 'workloads'],
   }),
 };

@@ -39,7 +39,7 @@ const stopsWork = (_: unknown, place: Pick<ProblemPlace, 'component'>): readonly
 const logOf = ({ component }: ProblemPlace, node: string): string =>
   `\`crictl logs $(crictl ps -aq --name ${component} | head -1)\` on ${node}`;
 
-const quoted = (error: string): string => error && `: "${error}"`;
+const errorSuffix = (error: string): string => error && `: "${error}"`;
 
 /** API servers reconcile the default roles and bindings when they start (pkg/registry/rbac/rest, EnsureRBACPolicy). */
 const RESTORE_DEFAULTS =
@@ -112,9 +112,9 @@ export const WORK_CAUSES = {
     code: 'work',
     what: ({ namespace, name, holder, heldForMs, error }) => {
       const lease = `its Lease ${namespace}/${name}`;
-      if (holder === undefined) return `it has no leader: ${lease} does not exist${quoted(error)}`;
+      if (holder === undefined) return `it has no leader: ${lease} does not exist${errorSuffix(error)}`;
       const until = heldForMs === undefined ? '' : `, and stays valid for ${timeInWords(heldForMs)}`;
-      return `it has no leader: ${lease} is not renewed${holder && ` by its holder ${holder}`}${until}${quoted(error)}`;
+      return `it has no leader: ${lease} is not renewed${holder && ` by its holder ${holder}`}${until}${errorSuffix(error)}`;
     },
     repair: ({ namespace, name, heldForMs, standby }, place) =>
       heldForMs === undefined
@@ -150,7 +150,7 @@ export const WORK_CAUSES = {
   }),
   'kubelet-silent': cause<{ readonly ageMs: number; readonly error: string }>({
     code: 'node',
-    what: ({ ageMs, error }) => `its kubelet has not renewed its Lease for ${timeInWords(ageMs)}${quoted(error)}`,
+    what: ({ ageMs, error }) => `its kubelet has not renewed its Lease for ${timeInWords(ageMs)}${errorSuffix(error)}`,
     repair: (_, { node }) => `\`journalctl -u kubelet\` on ${node} shows why it cannot write to the API`,
     breaks: ['workloads'],
     follows: ['runtime', 'kubelet', 'node', 'etcd', 'kube-apiserver', 'writes', 'endpoint', 'rights'],
@@ -196,7 +196,7 @@ export const WORK_CAUSES = {
     code: workloadCode,
     what: ({ workload, why }) =>
       workload === 'kube-router' ? `NetworkPolicies may not apply. kube-router: ${why}` : `${workload}: ${why}`,
-    repair: (all, place) => podHint(all, place, all.namespace, all.pod),
+    repair: (evidence, place) => podHint(evidence, place, evidence.namespace, evidence.pod),
     breaks: ({ workload }) => BROKEN_BY[workload],
     follows: ({ workload }) => [
       'runtime',

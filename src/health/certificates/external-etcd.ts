@@ -106,11 +106,11 @@ function certificatesOf(
     const content = installed.get(path);
     return content ? parseCertificates(content) : (desired.get(node) ?? []);
   };
-  const chain = files.filter(({ role }) => role === 'client').flatMap(read);
+  const clientChain = files.filter(({ role }) => role === 'client').flatMap(read);
 
   return files.flatMap((file) => {
     const { role, path } = file;
-    const select = (all: readonly Certificate[]) => (role === 'ca' ? authorityOf(chain, all) : byExpiry(all)[0]);
+    const select = (all: readonly Certificate[]) => (role === 'ca' ? authorityOf(clientChain, all) : byExpiry(all)[0]);
     const certificate = select(read(file));
     if (!certificate) return [];
 
@@ -120,8 +120,8 @@ function certificatesOf(
 }
 
 /** A bundle may contain unused CAs that have expired. So this prefers the issuers of the chain, and takes the CA that expires last. */
-function authorityOf(chain: readonly Certificate[], bundle: readonly Certificate[]): Certificate | undefined {
-  const issuers = bundle.filter((ca) => chain.some((each) => isIssuedBy(each, ca)));
+function authorityOf(clientChain: readonly Certificate[], bundle: readonly Certificate[]): Certificate | undefined {
+  const issuers = bundle.filter((ca) => clientChain.some((each) => isIssuedBy(each, ca)));
   return byExpiry(issuers.length ? issuers : bundle).at(-1);
 }
 

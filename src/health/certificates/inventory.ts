@@ -53,10 +53,10 @@ export function certificateInventory(
   context: RenderContext,
   inventory: PkiInventory,
   listed: ListedPki,
-  signs: boolean,
+  hasCaKey: boolean,
 ): CertificateInventory {
-  const plans = draftCluster(cluster, context, signs);
-  const placement = placementOf(cluster, inventory, context, signs);
+  const plans = draftCluster(cluster, context, hasCaKey);
+  const placement = placementOf(cluster, inventory, context, hasCaKey);
   const uses = new Map(plans.map((plan) => [nameOf(plan), fileUses(plan)]));
 
   // the service-account key is the same on all control-plane nodes; workers do not have it
@@ -67,7 +67,8 @@ export function certificateInventory(
   const selfRotating = selfRotatingKubelets(plans);
   const rows = listed.certificates.map((certificate): CertificateRow => {
     const { kind, name, node } = certificate;
-    if (kind === 'leaf' && node === undefined) return { ...certificate, ...ofDirectory(name, cluster), places: [] };
+    if (kind === 'leaf' && node === undefined)
+      return { ...certificate, ...usesOutsideNodes(name, cluster), places: [] };
 
     const nodes = node === undefined ? plans.map(nameOf) : [node];
     const files = nodes.flatMap((each) => placesOf(certificate, placement.get(each)));
@@ -122,9 +123,9 @@ export const selfRotatingKubelets = (plans: readonly NodeDraft[]): ReadonlySet<s
 /** The files of one node that contain this certificate or its key. */
 export function placesOf(
   { kind, name, roles }: Pick<ListedCertificate, 'kind' | 'name' | 'roles'>,
-  held: ReadonlyMap<string, readonly PlacedFile[]> | undefined,
+  filesByPlace: ReadonlyMap<string, readonly PlacedFile[]> | undefined,
 ): readonly PlacedFile[] {
-  const filesOf = (place: string) => held?.get(place) ?? [];
+  const filesOf = (place: string) => filesByPlace?.get(place) ?? [];
   if (kind === 'leaf') return filesOf(leafPlace(name));
   return [
     ...(roles.includes('signs') ? filesOf(authorityPlace(name, 'signer')) : []),
@@ -133,7 +134,10 @@ export function placesOf(
 }
 
 /** Users of certificates that are on no node: the static pod server, and users with a kubeconfig. */
-function ofDirectory(name: string, { controlPlaneNodes: nodes }: Cluster): Pick<CertificateRow, 'uses' | 'change'> {
+function usesOutsideNodes(
+  name: string,
+  { controlPlaneNodes: nodes }: Cluster,
+): Pick<CertificateRow, 'uses' | 'change'> {
   if (name === 'serve') {
     const text = 'reload when `bootstrap apply` has updated the server';
     const change: OnChange = { kind: 'reload', restarts: [], seconds: undefined, text };
@@ -192,37 +196,39 @@ const SERVICE_ACCOUNT_PLACE = 'service-account';
  * Finds the files of each certificate and key by rendering the file sets with a marker instead of each of them. So the
  * certificates do not have to exist.
  */
-function placementOf(cluster: Cluster, inventory: PkiInventory, context: RenderContext, signs: boolean): Placement {
-  const places = new Map(allNodes(cluster).map(({ name }) => [name, new Map<string, PlacedFile[]>()]));
-  const marks = new Map<string, string>();
-  const mark = (what: string, part: string): string => {
+function placementOf(cluster: Cluster, inventory: PkiInventory, context: RenderContext, hasCaKey: boolean): Placement {
+  const placement = new Map(allNodes(cluster).map(({ name }) => [name, new Map<string, PlacedFile[]>()]));
+  const placeByMarker = new Map<string, string>();
+  const mark = (place: string, part: string): string => {
     // Kubeconfigs contain markers in base64, which must have no padding: so the length is a multiple of 3.
     // The braces keep one marker from being a prefix of another.
-    const unpadded = `{${what} ${part}}`;
+    const unpadded = `{${place} ${part}}`;
     const text = unpadded.padEnd(Math.ceil(unpadded.length / 3) * 3, '}');
-    marks.set(text, what);
-    marks.set(Buffer.from(text).toString('base64'), what);
+    placeByMarker.set(text, place);
+    placeByMarker.set(Buffer.from(text).toString('base64'), place);
     return text;
   };
 
-  const { fileSets } = renderCluster(cluster, markedPki(inventory, mark, signs), context);
+  const { fileSets } = renderCluster(cluster, markedPki(inventory, mark, hasCaKey), context);
   for (const { node, files } of fileSets) {
-    const placesOnNode = places.get(node);
+    const placesOnNode = placement.get(node);
     for (const { path, effect, sensitive, content } of files) {
       const text = content.toString('latin1');
-      const held = new Set([...marks].filter(([each]) => text.includes(each)).map(([, what]) => what));
-      for (const what of held)
-        placesOnNode?.set(what, [...(placesOnNode.get(what) ?? []), { path, effect, sensitive }]);
+      const placesInFile = new Set(
+        [...placeByMarker].filter(([each]) => text.includes(each)).map(([, place]) => place),
+      );
+      for (const place of placesInFile)
+        placesOnNode?.set(place, [...(placesOnNode.get(place) ?? []), { path, effect, sensitive }]);
     }
   }
-  return places;
+  return placement;
 }
 
 /** A PKI with markers instead of PEM text. The marker of a leaf needs no node name, because each node has its own file set. */
-function markedPki(inventory: PkiInventory, mark: (what: string, part: string) => string, signs: boolean): Pki {
-  const pair = (what: string): KeyPair => ({
-    certificate: mark(what, 'certificate') as Pem,
-    key: new SecretPem(mark(what, 'key')),
+function markedPki(inventory: PkiInventory, mark: (place: string, part: string) => string, hasCaKey: boolean): Pki {
+  const pair = (place: string): KeyPair => ({
+    certificate: mark(place, 'certificate') as Pem,
+    key: new SecretPem(mark(place, 'key')),
   });
 
   const leaves = inventory.leaves.map((entry) => {
@@ -233,7 +239,7 @@ function markedPki(inventory: PkiInventory, mark: (what: string, part: string) =
   const authorities = inventory.authorities.map(({ name }): readonly [typeof name, Authority] => {
     const own = pair(authorityPlace(name, 'signer'));
     // `kubernetes` is the cluster CA. If its key is missing, no file of a node can contain it.
-    const key = signs || name !== 'kubernetes' ? own.key : undefined;
+    const key = hasCaKey || name !== 'kubernetes' ? own.key : undefined;
     const bundle = mark(authorityPlace(name, 'bundle'), 'certificates') as Pem;
     return [name, { certificate: own.certificate, key, bundle }];
   });

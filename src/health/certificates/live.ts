@@ -116,7 +116,7 @@ function compareLeaf(row: CertificateRow, { nodes, digests }: LiveInput, shown: 
 }
 
 /** A kubeconfig contains its key, so only its digest is read. */
-function compareKubeconfig({ places }: CertificateRow, state: ReachedNode, digests: LiveInput['digests']): Found {
+function compareKubeconfig({ places }: CertificateRow, state: ReachedNode, digests: LiveInput['digests']): Comparison {
   const kubeconfig = places.find(({ path }) => path.endsWith('.conf'))?.path ?? '';
   const digest = state.contact.facts.files.get(kubeconfig)?.sha256;
   if (digest === undefined) return 'absent';
@@ -147,13 +147,13 @@ function certificatesAt({ contents }: NodeState, path: string): readonly Certifi
 /** Checks that a CA is in all files of all nodes that should contain it. */
 function compareAuthority(row: CertificateRow, input: LiveInput): Agreement | undefined {
   const { facts } = row;
-  const wanted = input.nodes
+  const expectedOn = input.nodes
     .map((state) => ({ state, paths: certificatePaths(row, state.node, input) }))
     .filter(({ paths }) => paths.length);
-  if (!wanted.length || !facts) return undefined;
+  if (!expectedOn.length || !facts) return undefined;
 
-  const reached = wanted.filter(({ state }) => isReached(state));
-  if (wanted.some(({ state }) => state.contact.kind === 'api')) return undefined;
+  const reached = expectedOn.filter(({ state }) => isReached(state));
+  if (expectedOn.some(({ state }) => state.contact.kind === 'api')) return undefined;
   if (!reached.length) return agreement('unreachable');
 
   const missing = reached.flatMap(({ state, paths }) =>
@@ -165,7 +165,7 @@ function compareAuthority(row: CertificateRow, input: LiveInput): Agreement | un
   }
 
   const names = reached.map(({ state }) => state.node).join(', ');
-  const text = reached.length < wanted.length ? `same on ${names}` : 'same';
+  const text = reached.length < expectedOn.length ? `same on ${names}` : 'same';
   return { node: 'same', process: undefined, text };
 }
 
@@ -192,19 +192,19 @@ function foreignOn(state: NodeState, input: LiveInput): LiveView['foreign'] {
 }
 
 /** A certificate that was found on a node, compared with the one in the cluster directory. */
-type Found = 'same' | 'older' | 'newer' | 'other' | 'absent';
+type Comparison = 'same' | 'older' | 'newer' | 'other' | 'absent';
 
 /** Whether a node and its process use the certificate of the cluster directory. */
 interface Agreement {
   /** In the node's files; `unreachable` if they could not be read, `unseen` if they were not checked. */
-  readonly node: Found | 'unreachable' | 'unseen';
+  readonly node: Comparison | 'unreachable' | 'unseen';
   /** In a TLS handshake; `silent` if it failed, undefined if no process serves the certificate. */
-  readonly process: Found | 'silent' | undefined;
+  readonly process: Comparison | 'silent' | undefined;
   /** `same`, `the node has an older one`, `the process still serves an older one`. */
   readonly text: string;
 }
 
-function compare(known: CertificateFacts | undefined, found: Certificate | undefined): Found {
+function compare(known: CertificateFacts | undefined, found: Certificate | undefined): Comparison {
   if (!found) return 'absent';
   if (!known) return 'other';
   if (found.fingerprint === known.fingerprint) return 'same';
@@ -214,23 +214,28 @@ function compare(known: CertificateFacts | undefined, found: Certificate | undef
   return newerByMs > 0 ? 'newer' : 'other';
 }
 
-const WORDS = { older: 'an older one', newer: 'a newer one', other: 'a different one', absent: 'none' } as const;
+const DIFFERENCE_WORDS = {
+  older: 'an older one',
+  newer: 'a newer one',
+  other: 'a different one',
+  absent: 'none',
+} as const;
 
 /** @param servesNodeFile whether the process serves the certificate in the node's file */
-function agreement(node: Agreement['node'], process?: Agreement['process'], isOfFile = false): Agreement {
-  return { node, process, text: agreementText(node, process, isOfFile) };
+function agreement(node: Agreement['node'], process?: Agreement['process'], servesNodeFile = false): Agreement {
+  return { node, process, text: agreementText(node, process, servesNodeFile) };
 }
 
-function agreementText(node: Agreement['node'], process: Agreement['process'], isOfFile: boolean): string {
+function agreementText(node: Agreement['node'], process: Agreement['process'], servesNodeFile: boolean): string {
   if (node === 'unreachable') return 'the node is unreachable';
 
-  const file = node === 'same' || node === 'unseen' ? '' : `the node has ${WORDS[node]}`;
+  const file = node === 'same' || node === 'unseen' ? '' : `the node has ${DIFFERENCE_WORDS[node]}`;
   if (process === undefined) return file || 'same';
   if (process === 'silent') return `${file || 'same on the node'}, the process serves none`;
   if (process === 'same' || process === 'absent') return file ? `${file}, the process serves this one` : 'same';
 
   // the process uses the file of the node, so one statement is enough
-  if (isOfFile) return file;
-  const shown = process === 'older' ? 'still serves an older one' : `serves ${WORDS[process]}`;
+  if (servesNodeFile) return file;
+  const shown = process === 'older' ? 'still serves an older one' : `serves ${DIFFERENCE_WORDS[process]}`;
   return file ? `${file}, the process ${shown}` : `the process ${shown}`;
 }

@@ -43,7 +43,7 @@ export function servedWithoutSsh(access: NodeAccess): Promise<readonly ServedCer
 /** @returns the certificate, or the reason why it could not be read */
 async function readServed(access: NodeAccess, server: Server, port: number): Promise<Certificate | string> {
   const { node, identities, api, atEndpoint, signal } = access;
-  const isOwn = (leaf: Certificate) =>
+  const isOfThisCluster = (leaf: Certificate) =>
     [...identities.authorities.values()].some(({ bundle }) => comesFrom(leaf, bundle));
 
   // with TLS 1.2, the handshake with etcd fails without a client certificate
@@ -58,8 +58,8 @@ async function readServed(access: NodeAccess, server: Server, port: number): Pro
   const host = bindAddress(node.apiServer.extraArgs, null) ?? advertiseAddress(node);
   const direct = await handshake({ host, port }).catch(seenIn);
   // from this machine, a private address can lead to a different cluster
-  if (typeof direct !== 'string' && isOwn(direct)) return direct;
-  if (server === 'kube-apiserver' && atEndpoint && isOwn(atEndpoint)) return atEndpoint;
+  if (typeof direct !== 'string' && isOfThisCluster(direct)) return direct;
+  if (server === 'kube-apiserver' && atEndpoint && isOfThisCluster(atEndpoint)) return atEndpoint;
   return typeof direct === 'string' ? direct : 'no CA of this cluster has issued the certificate at this address';
 }
 

@@ -23,16 +23,16 @@ export interface FileUse {
 export function fileUses({ pods, kubelet, kubeconfigs }: NodeDraft): readonly FileUse[] {
   const ofPods = pods.flatMap((pod) => {
     const mounts = mountsOf(pod);
-    return ofFlags(pod.component, pod.flags, kubeconfigs, (path) => onHost(mounts, path));
+    return usesInFlags(pod.component, pod.flags, kubeconfigs, (path) => onHost(mounts, path));
   });
   const ofKubelet = kubelet
-    ? [...ofFlags('kubelet', kubelet.flags, kubeconfigs, (path) => path), ...ofConfig(kubelet.config)]
+    ? [...usesInFlags('kubelet', kubelet.flags, kubeconfigs, (path) => path), ...usesInKubeletConfig(kubelet.config)]
     : [];
 
   // kube-vip has no flag for its kubeconfig, and uses client-go like the scheduler
   const ofKubeVip = kubeconfigs
     .filter(({ path }) => path === KUBE_VIP_KUBECONFIG)
-    .flatMap(filesIn)
+    .flatMap(filesInKubeconfig)
     .map(
       (path): FileUse => ({
         component: 'kube-vip',
@@ -47,7 +47,7 @@ export function fileUses({ pods, kubelet, kubeconfigs }: NodeDraft): readonly Fi
   return [...unique.values()];
 }
 
-function ofFlags(
+function usesInFlags(
   component: Component,
   flags: readonly FlagUse[],
   kubeconfigs: readonly ProcessKubeconfig[],
@@ -63,14 +63,14 @@ function ofFlags(
       const kubeconfig = kubeconfigs.find((each) => each.path === path);
       if (!kubeconfig) continue;
       const seconds = reloadSeconds(component, 'kubeconfig');
-      for (const file of filesIn(kubeconfig))
+      for (const file of filesInKubeconfig(kubeconfig))
         uses.push({ component, by: path, path: toHostPath(file), reloadSeconds: seconds });
     }
   }
   return uses;
 }
 
-function filesIn({ path, data }: ProcessKubeconfig): readonly string[] {
+function filesInKubeconfig({ path, data }: ProcessKubeconfig): readonly string[] {
   const users = listAt(data, 'users');
   const files = [
     ...listAt(data, 'clusters').map((entry) => textAt(entry, 'cluster', 'certificate-authority')),
@@ -86,7 +86,7 @@ const CONFIG_FIELDS = [
   ['tlsPrivateKeyFile', 'tls-private-key-file'],
 ] as const;
 
-function ofConfig(config: Json): readonly FileUse[] {
+function usesInKubeletConfig(config: Json): readonly FileUse[] {
   return CONFIG_FIELDS.flatMap(([by, flag]) => {
     const path = textAt(config, ...by.split('.'));
     return path ? [{ component: 'kubelet', by, path, reloadSeconds: reloadSeconds('kubelet', flag) } as const] : [];

@@ -121,7 +121,7 @@ export async function addonFindings(api: ReadingApi, { charts }: Cluster): Promi
   return found.flat();
 }
 
-const MOST_EVENTS = 5;
+const MAX_EVENTS = 5;
 
 /** The latest warnings of these objects and their pods, as indented lines. */
 export async function warningEvents(api: ReadingApi, objects: readonly ObjectRef[]): Promise<readonly string[]> {
@@ -140,5 +140,5 @@ export async function warningEvents(api: ReadingApi, objects: readonly ObjectRef
       ({ involvedObject: subject, message = '' }) =>
         `  ${oneLine(`${subject?.kind} ${subject?.name}: ${message}`, 400)}`,
     );
-  return [...new Set(lines)].slice(-MOST_EVENTS);
+  return [...new Set(lines)].slice(-MAX_EVENTS);
 }

@@ -42,7 +42,7 @@ export const TEST_POD = {
   },
 };
 
-const writesOn = (node: string): readonly Write[] => [
+const testWrites = (node: string): readonly Write[] => [
   { resource: 'leases', path: leasePath('kube-controller-manager', 'kube-system') },
   { resource: 'leases', path: leasePath(node) },
   { resource: 'nodes', path: PATHS.nodes.named(node.toLowerCase()) },
@@ -66,7 +66,7 @@ export const WRITE_SECONDS = 35;
 export async function checkWrites(api: ApiClient, node: string, signal: AbortSignal): Promise<WriteChecks> {
   const [webhooks, ...sent] = await Promise.all([
     listWebhooks(api, signal),
-    ...writesOn(node).map((write) => tryWrite(api, write, signal)),
+    ...testWrites(node).map((write) => tryWrite(api, write, signal)),
   ]);
   const rejected = sent
     .filter((each) => each !== undefined)
@@ -74,7 +74,7 @@ export async function checkWrites(api: ApiClient, node: string, signal: AbortSig
   const { findings, denials } = judgeRejections(rejected);
 
   const untested = webhooks.filter(({ name }) => !rejected.some(({ by }) => by?.name === name));
-  return { findings: [...findings, ...(await withoutServer(api, untested, signal))], denials };
+  return { findings: [...findings, ...(await missingServerFindings(api, untested, signal))], denials };
 }
 
 interface RejectedWrite extends Write {
@@ -169,7 +169,7 @@ function admissionIn(answer: ApiAnswer, webhooks: readonly FoundWebhook[]): Admi
 }
 
 /** Finds webhooks whose Service has no ready pod. This also covers the webhooks that no test write triggers. */
-async function withoutServer(
+async function missingServerFindings(
   api: ReadingApi,
   webhooks: readonly FoundWebhook[],
   signal: AbortSignal,
@@ -204,7 +204,7 @@ async function withoutServer(
 /** The names of the webhooks whose Service has no ready pod. */
 export async function findWebhooksWithoutServer(api: ReadingApi, signal: AbortSignal): Promise<readonly string[]> {
   const found = await mapConcurrent(await listWebhooks(api, signal), async (webhook) =>
-    (await withoutServer(api, [webhook], signal)).map(() => webhook.name),
+    (await missingServerFindings(api, [webhook], signal)).map(() => webhook.name),
   );
   return found.flat();
 }

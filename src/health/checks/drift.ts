@@ -11,15 +11,16 @@ export function driftOf({ index, files, transaction, shutOut }: PlanFacts): read
   if (transaction && transaction.state !== 'preparing') return [];
 
   const drifted = index.flatMap(({ path, sha256, mode, owner }): readonly Drift[] => {
-    const now = files.get(path);
-    if (!now) return [{ path, what: 'missing', detail: 'is missing' }];
-    if (now.type === 'other') return [{ path, what: 'changed', detail: 'is no longer a file' }];
+    const actual = files.get(path);
+    if (!actual) return [{ path, what: 'missing', detail: 'is missing' }];
+    if (actual.type === 'other') return [{ path, what: 'changed', detail: 'is no longer a file' }];
 
     const found: Drift[] = [];
-    if (now.sha256 !== sha256) found.push({ path, what: 'changed', detail: 'has different content' });
-    if (now.mode !== mode)
-      found.push({ path, what: 'mode', detail: `mode ${octal(now.mode)} instead of ${octal(mode)}` });
-    if (now.owner !== owner) found.push({ path, what: 'owner', detail: `owner ${now.owner} instead of ${owner}` });
+    if (actual.sha256 !== sha256) found.push({ path, what: 'changed', detail: 'has different content' });
+    if (actual.mode !== mode)
+      found.push({ path, what: 'mode', detail: `mode ${octal(actual.mode)} instead of ${octal(mode)}` });
+    if (actual.owner !== owner)
+      found.push({ path, what: 'owner', detail: `owner ${actual.owner} instead of ${owner}` });
     return found;
   });
 

@@ -55,10 +55,10 @@ export function parseTestRecord(configMap: ConfigMap | undefined): TestRecord | 
     change: textAt(each, 'change'),
   });
 
-  const sights = below(data, 'firstSights');
-  const hasValidSights = isMap(sights) && Object.values(sights).every(isMap);
+  const baselines = below(data, 'firstSights');
+  const hasValidBaselines = isMap(baselines) && Object.values(baselines).every(isMap);
   return {
-    ...(hasValidSights && { firstSights: sights as Record<string, NodeBaseline> }),
+    ...(hasValidBaselines && { firstSights: baselines as Record<string, NodeBaseline> }),
     change: textAt(data, 'change'),
     nodes: readTexts('nodes'),
     passed: readTexts('passed'),

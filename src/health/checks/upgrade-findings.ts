@@ -7,7 +7,7 @@ import { PATHS } from '../../kubernetes/api/objects.ts';
 import { undecodableVersions } from '../../kubernetes/flags/api-versions.ts';
 
 const METRICS_SECONDS = 30;
-const REQUESTED = /^apiserver_requested_deprecated_apis\{/;
+const DEPRECATED_API_METRIC = /^apiserver_requested_deprecated_apis\{/;
 
 /**
  * API versions that clients of an API server have used since it started, and that a minor version removes: `flowschemas v1beta3
@@ -16,7 +16,10 @@ const REQUESTED = /^apiserver_requested_deprecated_apis\{/;
  */
 export async function removedApis(api: ApiClient, minor: number): Promise<readonly string[] | string> {
   try {
-    const { status, text } = await api.request('GET', '/metrics', { seconds: METRICS_SECONDS, lines: REQUESTED });
+    const { status, text } = await api.request('GET', '/metrics', {
+      seconds: METRICS_SECONDS,
+      lines: DEPRECATED_API_METRIC,
+    });
     return status === 200 ? removedIn(text, minor) : `it responds with ${status}`;
   } catch (error) {
     return seenIn(error);
@@ -25,9 +28,9 @@ export async function removedApis(api: ApiClient, minor: number): Promise<readon
 
 /** Parses `apiserver_requested_deprecated_apis` (k8s.io/apiserver, pkg/endpoints/metrics). */
 export function removedIn(metrics: string, minor: number): readonly string[] {
-  const asked = metrics.matchAll(/^apiserver_requested_deprecated_apis\{([^}]*)\} [1-9]/gm);
+  const samples = metrics.matchAll(/^apiserver_requested_deprecated_apis\{([^}]*)\} [1-9]/gm);
   const found = new Set<string>();
-  for (const [, labels = ''] of asked) {
+  for (const [, labels = ''] of samples) {
     const label = (name: string) => new RegExp(`\\b${name}="([^"]*)"`).exec(labels)?.[1] ?? '';
     const [, removedInMinor] = /^1\.(\d+)$/.exec(label('removed_release')) ?? [];
     if (removedInMinor === undefined || Number(removedInMinor) > minor) continue;

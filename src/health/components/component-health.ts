@@ -28,11 +28,11 @@ const OBJECT_IN_ETCD = PATHS.namespaces.named('kube-system');
 export async function readyz(
   api: Pick<ApiClient, 'request'>,
   options: CallOptions = {},
-  isNew = false,
+  isNewClient = false,
 ): Promise<Health> {
   try {
     // an existing connection may lead to a process that is terminating
-    const request = { seconds: 5, ...options, query: { verbose: 'true' }, fresh: !isNew };
+    const request = { seconds: 5, ...options, query: { verbose: 'true' }, fresh: !isNewClient };
     const { status, text } = await api.request('GET', '/readyz', request);
     const health = healthOf(status, text, 'not ready');
     if (!health.ok) return health;
@@ -51,16 +51,16 @@ export async function readyz(
 const MAX_LISTED_CHECKS = 4;
 
 /** Parses the response of a health endpoint: lines `[+]ping ok` and `[-]etcd failed: reason withheld`. */
-export function healthOf(status: number, text: string, word = 'unhealthy'): Health {
+export function healthOf(status: number, text: string, failureLabel = 'unhealthy'): Health {
   if (status === 200) return { ok: true, failing: [], seen: 'ok' };
 
   const failing = [...text.matchAll(/^\[-\](\S+)/gm)].map(([, name = '']) => name);
   // 401 and 403 come from a process that works but does not accept our credentials
-  if (!failing.length) return { ok: false, failing, seen: `${word} (status ${status})` };
+  if (!failing.length) return { ok: false, failing, seen: `${failureLabel} (status ${status})` };
 
   const rest = failing.length > MAX_LISTED_CHECKS ? ` and ${failing.length - MAX_LISTED_CHECKS} more` : '';
   const named = failing.slice(0, MAX_LISTED_CHECKS).join(', ');
-  return { ok: false, failing, seen: `${word}: ${named}${rest}` };
+  return { ok: false, failing, seen: `${failureLabel}: ${named}${rest}` };
 }
 
 /**

@@ -69,8 +69,8 @@ export function shutdownDelay(manifests: readonly ManifestText[]): number {
 
 /** etcd also reads flags from the environment (`ETCD_NAME`); command-line flags take precedence. */
 export function etcdSetting({ flags, env }: Process, name: string): string | undefined {
-  const use = lastFlag(flags, name);
-  return use ? (use.value ?? 'true') : env.get(`ETCD_${name.replaceAll('-', '_').toUpperCase()}`);
+  const flag = lastFlag(flags, name);
+  return flag ? (flag.value ?? 'true') : env.get(`ETCD_${name.replaceAll('-', '_').toUpperCase()}`);
 }
 
 /** The data directory of an etcd member on the host (etcd, embed/config.go: `<name>.etcd` by default). */
@@ -118,7 +118,10 @@ type Found<T> = T | string | undefined;
  */
 export function nodeEndpoints(manifests: readonly ManifestText[]): NodeEndpoints {
   const reasons = new Map<PodComponent, string>();
-  const look = <T extends Endpoint>(component: PodComponent, find: (process: Process) => Found<T>): T | undefined => {
+  const endpointOf = <T extends Endpoint>(
+    component: PodComponent,
+    find: (process: Process) => Found<T>,
+  ): T | undefined => {
     const manifest = manifestFor(manifests, component);
     if (!manifest) return undefined;
 
@@ -130,11 +133,13 @@ export function nodeEndpoints(manifests: readonly ManifestText[]): NodeEndpoints
   };
 
   return {
-    apiServer: look('kube-apiserver', apiServerEndpoint),
-    etcd: look('etcd', etcdEndpoint),
-    etcdPeer: look('etcd', peerEndpoint),
-    controllerManager: look('kube-controller-manager', (process) => secureEndpoint(process, PORTS.controllerManager)),
-    scheduler: look('kube-scheduler', (process) => secureEndpoint(process, PORTS.scheduler)),
+    apiServer: endpointOf('kube-apiserver', apiServerEndpoint),
+    etcd: endpointOf('etcd', etcdEndpoint),
+    etcdPeer: endpointOf('etcd', peerEndpoint),
+    controllerManager: endpointOf('kube-controller-manager', (process) =>
+      secureEndpoint(process, PORTS.controllerManager),
+    ),
+    scheduler: endpointOf('kube-scheduler', (process) => secureEndpoint(process, PORTS.scheduler)),
     reasons,
   };
 }

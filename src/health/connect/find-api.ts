@@ -65,20 +65,20 @@ export async function findApi(
   const adminCredentials = superAdmin(pki);
   if (!adminCredentials) throw new Error('the PKI has no super-admin');
 
-  const open = apiAddresses(cluster).map(({ host, port, identity, name }) => ({
+  const clients = apiAddresses(cluster).map(({ host, port, identity, name }) => ({
     name,
     api: openApi({ reach: { host, port }, identity, ...adminCredentials, what: `the apiserver at ${name}` }),
   }));
 
   const { signal, now, pause } = retry;
   const done = new AbortController();
-  const looking = signal ? AbortSignal.any([signal, done.signal]) : done.signal;
+  const checkSignal = signal ? AbortSignal.any([signal, done.signal]) : done.signal;
   const end = now() + retry.seconds * 1000;
   // All clients are closed at the end, except the one that is returned.
   let found: ApiClient | undefined;
   try {
     for (;;) {
-      const { ready, seen } = await firstReady(open, looking, signal);
+      const { ready, seen } = await firstReady(clients, checkSignal, signal);
       if (ready) {
         found = ready;
         return ready;
@@ -92,7 +92,7 @@ export async function findApi(
     }
   } finally {
     done.abort();
-    for (const { api } of open) if (api !== found) api.close();
+    for (const { api } of clients) if (api !== found) api.close();
   }
 }
 
@@ -102,14 +102,14 @@ export async function findApi(
  * @param interruption the user's signal
  */
 async function firstReady(
-  open: readonly { readonly name: string; readonly api: ApiClient }[],
-  looking: AbortSignal,
+  clients: readonly { readonly name: string; readonly api: ApiClient }[],
+  checkSignal: AbortSignal,
   interruption: AbortSignal | undefined,
 ) {
-  const looks = open.map(({ name, api }) => ({ name, api, health: checkReady(api, looking) }));
+  const checks = clients.map(({ name, api }) => ({ name, api, health: checkReady(api, checkSignal) }));
 
   const seen: SeenApi[] = [];
-  for (const { name, api, health } of looks) {
+  for (const { name, api, health } of checks) {
     const { ok, seen: what, problem } = await health;
     if (interruption?.aborted) throw new BootstrapError('failed', 'interrupted');
     if (ok) return { ready: api, seen };
@@ -126,7 +126,7 @@ export async function findRunningApi(cluster: Cluster, pki: Pki): Promise<string
   const adminCredentials = superAdmin(pki);
   if (!adminCredentials) return undefined;
 
-  const looks = apiAddresses(cluster).map(async ({ host, port, name }) => {
+  const checks = apiAddresses(cluster).map(async ({ host, port, name }) => {
     const api = openApi({
       reach: { host, port },
       identity: 'kubernetes',
@@ -136,7 +136,7 @@ export async function findRunningApi(cluster: Cluster, pki: Pki): Promise<string
     await api.request('GET', '/livez', { seconds: CHECK_SECONDS }).finally(() => api.close());
     return name;
   });
-  return Promise.any(looks).catch(() => undefined);
+  return Promise.any(checks).catch(() => undefined);
 }
 
 /**
@@ -155,11 +155,11 @@ export async function rejectUnknownEndpoint(cluster: Cluster, signal: AbortSigna
     });
   }
 
-  const looks = apiAddresses({ ...cluster, endpoint: undefined }).map(async ({ name, ...reach }) => {
+  const checks = apiAddresses({ ...cluster, endpoint: undefined }).map(async ({ name, ...reach }) => {
     const leaf = await leafAt(name, reach);
     return leaf && !isFor(namesOf(leaf.sans), host) ? [name] : [];
   });
-  const lacking = (await Promise.all(looks)).flat();
+  const lacking = (await Promise.all(checks)).flat();
   if (!lacking.length) return;
 
   const what = `clients cannot be switched to ${host}: the certificate of ${lacking.join(', ')} is not valid for it`;

@@ -65,7 +65,7 @@ export async function readReachable<N extends Pick<ManagedNode, 'agent'>, T>(
   read: (node: N) => Promise<T>,
 ): Promise<{ readonly found: readonly T[]; readonly unreachable: ReadonlyMap<string, BootstrapError> }> {
   const unreachable = new Map<string, BootstrapError>();
-  const one = async (node: N): Promise<readonly T[]> => {
+  const readIfReachable = async (node: N): Promise<readonly T[]> => {
     try {
       return [await read(node)];
     } catch (error) {
@@ -75,7 +75,7 @@ export async function readReachable<N extends Pick<ManagedNode, 'agent'>, T>(
     }
   };
 
-  const found = (await mapConcurrent(nodes, one, MACHINES_AT_ONCE)).flat(1) as readonly T[];
+  const found = (await mapConcurrent(nodes, readIfReachable, MACHINES_AT_ONCE)).flat(1) as readonly T[];
   const names = nodes.map(({ agent }) => agent.node);
   return { found, unreachable: mapInOrderOf(names, unreachable) };
 }

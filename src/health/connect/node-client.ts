@@ -74,13 +74,13 @@ const TIMEOUT_SECONDS = 5;
 export function openNodeClient(transport: Transport, pki: Pki, signal: AbortSignal): NodeClient {
   const { node } = transport;
   const adminCredentials = superAdmin(pki);
-  const etcdClient = credentials(pki, 'etcd', pki.nodes.get(node)?.get('etcd/healthcheck-client'));
+  const etcdCredentials = credentials(pki, 'etcd', pki.nodes.get(node)?.get('etcd/healthcheck-client'));
 
   const apis = new Map<string, ApiClient>();
   const etcds = new Map<string, HttpClient>();
   let wasApiReady = false;
-  let known: readonly ManifestText[] = [];
-  let endpoints = nodeEndpoints(known);
+  let knownManifests: readonly ManifestText[] = [];
+  let endpoints = nodeEndpoints(knownManifests);
 
   const options = { seconds: TIMEOUT_SECONDS, signal };
   const reach = ({ address, port }: Endpoint): Promise<Reach> => transport.forward(address, port);
@@ -91,43 +91,54 @@ export function openNodeClient(transport: Transport, pki: Pki, signal: AbortSign
       throw new ProbeError(`the apiserver of ${node}`, 'refused', 'it has no manifest');
 
     const { identity } = apiServer;
-    const way = await reach(apiServer);
-    return getOrCreate(apis, `${connectionKey(way)} ${identity}`, () =>
-      openApi({ reach: way, identity, ...adminCredentials, what: `the apiserver of ${node}` }),
+    const connection = await reach(apiServer);
+    return getOrCreate(apis, `${connectionKey(connection)} ${identity}`, () =>
+      openApi({ reach: connection, identity, ...adminCredentials, what: `the apiserver of ${node}` }),
     );
   };
 
-  const etcdThrough = async (at: Endpoint, identity: string, isTls: boolean, what: string): Promise<HttpClient> => {
-    const way = await reach(at);
-    const tls = isTls && etcdClient ? { ...etcdClient, identity } : undefined;
-    return getOrCreate(etcds, `${connectionKey(way)} ${identity}`, () => openEtcd({ what, reach: way, tls }));
+  const etcdClientAt = async (
+    endpoint: Endpoint,
+    identity: string,
+    isTls: boolean,
+    what: string,
+  ): Promise<HttpClient> => {
+    const connection = await reach(endpoint);
+    const tls = isTls && etcdCredentials ? { ...etcdCredentials, identity } : undefined;
+    return getOrCreate(etcds, `${connectionKey(connection)} ${identity}`, () =>
+      openEtcd({ what, reach: connection, tls }),
+    );
   };
 
-  const etcd = async (): Promise<HttpClient | undefined> => {
-    const at = endpoints.etcd;
-    if (!at || (at.scheme === 'https' && !etcdClient)) return undefined;
-    return etcdThrough(at, at.identity, at.scheme === 'https', `etcd of ${node}`);
+  const localEtcdClient = async (): Promise<HttpClient | undefined> => {
+    const endpoint = endpoints.etcd;
+    if (!endpoint || (endpoint.scheme === 'https' && !etcdCredentials)) return undefined;
+    return etcdClientAt(endpoint, endpoint.identity, endpoint.scheme === 'https', `etcd of ${node}`);
   };
 
   return {
     node,
     learn: (manifests) => {
-      known = manifests;
+      knownManifests = manifests;
       endpoints = nodeEndpoints(manifests);
     },
-    manifests: () => known,
+    manifests: () => knownManifests,
     endpoints: () => endpoints,
     reach,
     api,
 
     health: async (component, seconds = TIMEOUT_SECONDS) => {
       const options = { seconds, signal };
-      const at = tlsEndpoint(endpoints, component);
-      if (!at) return notOk(endpoints.reasons.get(component) ?? 'does not exist');
+      const endpoint = tlsEndpoint(endpoints, component);
+      if (!endpoint) return notOk(endpoints.reasons.get(component) ?? 'does not exist');
 
       try {
         if (component !== 'kube-apiserver')
-          return await componentHealth(`the ${component.replace('kube-', '')} of ${node}`, await reach(at), options);
+          return await componentHealth(
+            `the ${component.replace('kube-', '')} of ${node}`,
+            await reach(endpoint),
+            options,
+          );
         const health = await readyz(await api(), options);
         wasApiReady ||= health.ok;
         return health;
@@ -137,54 +148,55 @@ export function openNodeClient(transport: Transport, pki: Pki, signal: AbortSign
     },
 
     controllerMetrics: async (lines) => {
-      const at = endpoints.controllerManager;
-      if (!at) return undefined;
-      const way = await reach(at).catch(() => undefined);
-      if (!way || !adminCredentials) return undefined;
-      return componentMetrics(`the controller-manager of ${node}`, way, adminCredentials, lines, signal);
+      const endpoint = endpoints.controllerManager;
+      if (!endpoint) return undefined;
+      const connection = await reach(endpoint).catch(() => undefined);
+      if (!connection || !adminCredentials) return undefined;
+      return componentMetrics(`the controller-manager of ${node}`, connection, adminCredentials, lines, signal);
     },
 
     wasApiReady: () => wasApiReady,
 
     etcd: async (how) => {
-      const at = endpoints.etcd;
+      const endpoint = endpoints.etcd;
       try {
-        const client = await etcd();
-        if (!client || !at) return unreachableMember(node, endpoints.reasons.get('etcd') ?? 'has no etcd manifest');
+        const client = await localEtcdClient();
+        if (!client || !endpoint)
+          return unreachableMember(node, endpoints.reasons.get('etcd') ?? 'has no etcd manifest');
         return await etcdReport(node, client, {
           ...options,
-          member: at.member,
-          ...(how === 'certain' && { listens: () => listens(transport, at.port, signal) }),
+          member: endpoint.member,
+          ...(how === 'certain' && { listens: () => listens(transport, endpoint.port, signal) }),
         });
       } catch (error) {
-        return unreachableMember(node, errorText(error), at?.member ?? node, isTimeout(error));
+        return unreachableMember(node, errorText(error), endpoint?.member ?? node, isTimeout(error));
       }
     },
 
     etcdClient: async (clientUrl) => {
       if (clientUrl === undefined) {
-        const client = await etcd();
+        const client = await localEtcdClient();
         if (client) return client;
         throw new BootstrapError('failed', `etcd ${endpoints.reasons.get('etcd') ?? 'has no manifest'}`, { node });
       }
 
       const { scheme, host = '', port } = parseEtcdUrl(clientUrl) ?? {};
-      if (port === undefined || !etcdClient)
+      if (port === undefined || !etcdCredentials)
         throw new BootstrapError('failed', `cannot connect to etcd at ${clientUrl}`, { node });
-      return etcdThrough({ address: host, port }, host, scheme === 'https', `etcd at ${clientUrl}`);
+      return etcdClientAt({ address: host, port }, host, scheme === 'https', `etcd at ${clientUrl}`);
     },
 
     certificate: async (server, kubeletPort) => {
-      const at = tlsEndpoint(endpoints, server, kubeletPort);
-      if (!at) return undefined;
+      const endpoint = tlsEndpoint(endpoints, server, kubeletPort);
+      if (!endpoint) return undefined;
 
       // with TLS 1.2, etcd requests the client certificate before it presents its own
-      const pair = server.startsWith('etcd') ? etcdClient : undefined;
+      const pair = server.startsWith('etcd') ? etcdCredentials : undefined;
       const client = pair && { client: { certificate: pair.cert, key: pair.key } };
-      const certificate = await reach(at)
-        .then((way) => servedCertificate(`${server} of ${node}`, { reach: way, ...options, ...client }))
+      const certificate = await reach(endpoint)
+        .then((connection) => servedCertificate(`${server} of ${node}`, { reach: connection, ...options, ...client }))
         .catch((error: unknown) => (error instanceof ProbeError ? error.seen : errorTextOn(node, error)));
-      return { server, port: at.port, certificate };
+      return { server, port: endpoint.port, certificate };
     },
 
     close: () => {
@@ -229,6 +241,6 @@ export function tlsEndpoint(endpoints: NodeEndpoints, server: Server, kubeletPor
 }
 
 /** Identifies a connection: after a reconnect, clients of the old one cannot be used any longer. */
-function connectionKey(way: Reach): string {
-  return 'path' in way ? way.path : `${way.host}:${way.port}`;
+function connectionKey(connection: Reach): string {
+  return 'path' in connection ? connection.path : `${connection.host}:${connection.port}`;
 }

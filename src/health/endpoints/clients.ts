@@ -82,16 +82,17 @@ const byAge = (a: Node, b: Node): number =>
 
 async function observeWorker(api: ApiClient, object: Node, now: number, signal?: AbortSignal): Promise<ObservedWorker> {
   const node = nameOf(object);
-  const isAway = conditionOf(object, 'Ready') !== undefined && !isReady(object);
+  const isNotReady = conditionOf(object, 'Ready') !== undefined && !isReady(object);
   // The kubelet of a node that is not ready may still respond, so it is queried. The timeout is short, because it may also be down.
-  const look = await askKubelet(api, node, now, { signal, ...(isAway && { seconds: 2 }) });
-  const servers = look.servers.flatMap(parseServer);
+  const answer = await askKubelet(api, node, now, { signal, ...(isNotReady && { seconds: 2 }) });
+  const servers = answer.servers.flatMap(parseServer);
   if (servers.length) return { node, servers, problem: undefined };
 
-  const noted = object.metadata?.annotations?.[ENDPOINT_ANNOTATION];
-  const isCutOff = look.problem === CUT_OFF;
-  const problem = isAway && !isCutOff ? 'it is not ready' : (look.problem ?? 'it does not report its API endpoint');
-  return { node, servers: noted ? parseServer(noted) : [], problem };
+  const annotatedEndpoint = object.metadata?.annotations?.[ENDPOINT_ANNOTATION];
+  const isCutOff = answer.problem === CUT_OFF;
+  const problem =
+    isNotReady && !isCutOff ? 'it is not ready' : (answer.problem ?? 'it does not report its API endpoint');
+  return { node, servers: annotatedEndpoint ? parseServer(annotatedEndpoint) : [], problem };
 }
 
 /** Parses the host of a URL, which omits port 443. */

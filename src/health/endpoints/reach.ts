@@ -45,11 +45,11 @@ async function checkThroughEndpoint(
   forward: Forward,
   pki: ApiIdentity,
   signal: AbortSignal,
-  look: (api: ApiClient) => Promise<ConnectionFailure | undefined>,
+  check: (api: ApiClient) => Promise<ConnectionFailure | undefined>,
 ): Promise<ConnectionFailure | undefined> {
   try {
     const api = await apiAt(place, forward, pki);
-    return await look(api).finally(() => api.close());
+    return await check(api).finally(() => api.close());
   } catch (error) {
     if (error instanceof ProbeError) return error;
     if (error instanceof BootstrapError && !signal.aborted) return uncheckedHealth(error);
@@ -106,10 +106,10 @@ export function probeEndpoint(
   pki: ApiIdentity,
   signal: AbortSignal,
 ): Promise<readonly EndpointProbe[]> {
-  const look = (api: ApiClient) => probeConnection(api, signal, true);
+  const check = (api: ApiClient) => probeConnection(api, signal, true);
   return Promise.all(
     machines.map(async ({ name, forward }) => {
-      const all = Array.from({ length: tries }, () => checkThroughEndpoint(place, forward, pki, signal, look));
+      const all = Array.from({ length: tries }, () => checkThroughEndpoint(place, forward, pki, signal, check));
       const failed = (await Promise.all(all)).filter((why) => why !== undefined);
       return { from: name, tries, failed };
     }),
@@ -127,7 +127,7 @@ export function endpointFailure(
   signal: AbortSignal,
   seconds = TIMEOUT_SECONDS,
 ): Promise<readonly string[]> {
-  const look = async () => {
+  const check = async () => {
     const tries = [...nodeClients].map(async ([node, nodeClient]) => {
       const why = await reachApi(place, (address, port) => nodeClient.reach({ address, port }), pki, signal);
       return why === undefined ? undefined : `${node}: ${why}`;
@@ -136,7 +136,7 @@ export function endpointFailure(
     const hasOneConnected = failures.length < nodeClients.size;
     return checkResult(hasOneConnected ? [] : failures);
   };
-  return waitFor(look, { seconds, pauseMs: 2000, signal });
+  return waitFor(check, { seconds, pauseMs: 2000, signal });
 }
 
 /**

@@ -209,18 +209,18 @@ export function isFor(names: readonly string[], host: string): boolean {
 export function dropEndpoint(known: Endpoints, report: EndpointReport, text: string, now: Date): Endpoints {
   const place = parseEndpoint(text.toLowerCase(), 0);
   // The default port 0 means that the user gave none; then any port matches.
-  const isMeant = (each: HostPort) =>
+  const matchesText = (each: HostPort) =>
     !('error' in place) && sameEndpoint(each, { ...place, port: place.port || each.port });
-  const meant = keptEndpoints(known).filter(isMeant);
-  if (!meant.length) {
+  const toDrop = keptEndpoints(known).filter(matchesText);
+  if (!toDrop.length) {
     const names = report.former.map(({ endpoint }) => endpoint);
     throw new BootstrapError('usage', `--drop-endpoint ${text}: is not an old endpoint of this cluster`, {
       hint: names.length ? `old endpoints: ${names.join(', ')}` : 'the certificates contain no old endpoints',
     });
   }
 
-  const users = usersOf(report, new Set(meant.map(formatHostPort)));
-  if (!users.length) return withoutFormer(known, meant, now);
+  const users = usersOf(report, new Set(toDrop.map(formatHostPort)));
+  if (!users.length) return withoutFormer(known, toDrop, now);
   throw new BootstrapError('refused', [`${text} may still be in use:`, ...users].join('\n  '), {
     hint: `\`bootstrap plan\` prints the commands that switch workers. If a node no longer exists, run \`kubectl delete node NODE\`. If a node cannot be checked but certainly uses a different endpoint, run \`kubectl annotate node NODE ${ENDPOINT_ANNOTATION}=${report.current}\``,
   });

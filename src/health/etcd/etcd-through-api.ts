@@ -51,18 +51,26 @@ export async function withEtcdThroughApi<T>(
   try {
     for (const fileSet of fileSets) {
       const { node } = fileSet;
-      const own = credentials(identities, 'etcd', identities.nodes.get(node)?.get('etcd/healthcheck-client'));
+      const etcdCredentials = credentials(
+        identities,
+        'etcd',
+        identities.nodes.get(node)?.get('etcd/healthcheck-client'),
+      );
       // Only nodes with an etcd member have this certificate.
-      if (!own) continue;
+      if (!etcdCredentials) continue;
       const { etcd, reasons } = nodeEndpoints(manifestsOf(fileSet));
       if (!etcd) throw new BootstrapError('usage', `cannot connect to etcd: ${reasons.get('etcd')}`, { node });
 
       const path = join(runDir, `etcd-${members.size}`);
-      const tls = etcd.scheme === 'https' ? { ...own, identity: etcd.identity } : undefined;
+      const tls = etcd.scheme === 'https' ? { ...etcdCredentials, identity: etcd.identity } : undefined;
       const client = openEtcd({ what: `etcd of ${node}`, reach: { path }, tls });
       const target = { namespace: 'kube-system', pod: nameOnNode('etcd', node), port: etcd.port };
       // with TLS 1.2, the handshake fails without a client certificate
-      const handshake = { reach: { path }, client: { certificate: own.cert, key: own.key }, signal };
+      const handshake = {
+        reach: { path },
+        client: { certificate: etcdCredentials.cert, key: etcdCredentials.key },
+        signal,
+      };
       members.set(node, { member: etcd.member, handshake, client, forward: await forwardToPod(api, target, path) });
     }
 

@@ -25,22 +25,22 @@ export async function storedWith(
   options?: CallOptions,
 ): Promise<ReadonlyMap<Provider, readonly string[]>> {
   const found = new Map<Provider, readonly string[]>();
-  for (const place of placesOf(resource)) {
-    let rest = await keysBelow(etcd, `${root}/${place}/`, options);
+  for (const place of etcdPathsOf(resource)) {
+    let unclassified = await keysBelow(etcd, `${root}/${place}/`, options);
     // Each round reads one object, and lets etcd find all others whose value has the same prefix.
-    while (rest[0] !== undefined) {
-      const first = rest[0];
+    while (unclassified[0] !== undefined) {
+      const first = unclassified[0];
       const value = await contentOf(etcd, first, options);
       const text = value?.toString('latin1', 0, 256) ?? '';
-      const [beginning] = PREFIX.exec(text) ?? [];
+      const [encryptionPrefix] = PREFIX.exec(text) ?? [];
       const provider = providerOf(text);
 
       // unencrypted: custom resources in JSON, all others in the protobuf of Kubernetes (apimachinery, serializer/protobuf)
-      const plain = text.startsWith('{') ? '{' : 'k8s\0';
-      const same = new Set(await keysHolding(etcd, rest, beginning ?? plain, options));
-      if (same.size) found.set(provider, [...(found.get(provider) ?? []), ...same]);
+      const plainPrefix = text.startsWith('{') ? '{' : 'k8s\0';
+      const withSamePrefix = new Set(await keysHolding(etcd, unclassified, encryptionPrefix ?? plainPrefix, options));
+      if (withSamePrefix.size) found.set(provider, [...(found.get(provider) ?? []), ...withSamePrefix]);
       // `first` is always removed, so that the loop ends even if that object has changed in the meantime.
-      rest = rest.filter((key) => key !== first && !same.has(key));
+      unclassified = unclassified.filter((key) => key !== first && !withSamePrefix.has(key));
     }
   }
   return found;
@@ -54,7 +54,7 @@ export function isStoredBy(stored: Provider, provider: Provider): boolean {
 }
 
 /** Resources with a different name in etcd (kube-apiserver, pkg/kubeapiserver/default_storage_factory_builder.go). */
-const PLACES: Readonly<Record<string, string>> = {
+const ETCD_PATHS: Readonly<Record<string, string>> = {
   endpoints: 'services/endpoints',
   'ingresses.networking.k8s.io': 'ingress',
   nodes: 'minions',
@@ -63,8 +63,8 @@ const PLACES: Readonly<Record<string, string>> = {
 };
 
 /** Built-in resources are stored by name, custom ones below their group; for groups in k8s.io, both are possible. */
-function placesOf(resource: string): readonly string[] {
-  const known = PLACES[resource];
+function etcdPathsOf(resource: string): readonly string[] {
+  const known = ETCD_PATHS[resource];
   if (known !== undefined) return [known];
 
   const [name = '', ...group] = resource.split('.');
@@ -75,8 +75,8 @@ function placesOf(resource: string): readonly string[] {
 
 /** The resource of a path below the root: a known one, or derived from the path. */
 function resourceAt(path: string, known: readonly string[]): string {
-  const match = [...known, ...Object.keys(PLACES)].find((resource) =>
-    placesOf(resource).some((place) => path.startsWith(`${place}/`)),
+  const match = [...known, ...Object.keys(ETCD_PATHS)].find((resource) =>
+    etcdPathsOf(resource).some((place) => path.startsWith(`${place}/`)),
   );
   const [first = '', second = ''] = path.split('/');
   return match ?? (first.includes('.') ? `${second}.${first}` : first);

@@ -51,15 +51,15 @@ export async function mirrorPods(
   const outdated = (wanted?.pods ?? []).filter(
     ({ name, digest }) => digest !== undefined && digestIn(found.get(name)?.annotations) !== digest,
   );
-  const nodes = new Set(objects.filter((object) => object && isLate(mirrorPodOf(object))).map(nodeNameOf));
-  if (wanted && outdated.length) nodes.add(wanted.node.toLowerCase());
+  const nodesToQuery = new Set(objects.filter((object) => object && mayBeStale(mirrorPodOf(object))).map(nodeNameOf));
+  if (wanted && outdated.length) nodesToQuery.add(wanted.node.toLowerCase());
 
-  const ofKubelets = await Promise.all([...nodes].map((node) => podsOfKubelet(api, node, options)));
+  const ofKubelets = await Promise.all([...nodesToQuery].map((node) => podsOfKubelet(api, node, options)));
   updateFromKubelets(found, outdated, ofKubelets.flat());
   return found;
 }
 
-const isLate = ({ ready, isDeleted }: MirrorPod) => !ready && !isDeleted;
+const mayBeStale = ({ ready, isDeleted }: MirrorPod) => !ready && !isDeleted;
 
 /** Replaces the mirror pods that are not ready or are outdated with the current state from their kubelets. */
 function updateFromKubelets(
@@ -69,7 +69,7 @@ function updateFromKubelets(
 ): void {
   for (const [name, pod] of found) {
     const [, current] = ofKubelets.find(([, { configHash }]) => configHash && configHash === pod.configHash) ?? [];
-    if (current && isLate(pod)) found.set(name, current);
+    if (current && mayBeStale(pod)) found.set(name, current);
   }
 
   for (const { name, digest } of outdated) {

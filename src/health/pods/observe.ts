@@ -93,7 +93,7 @@ function podsOfEntry(
     const path = isStopped ? stoppedFile(pod) : manifestFile(pod);
     const content = source.via === 'file' ? fileSet?.files.find((file) => file.path === path)?.content : undefined;
     const podName = podNameOf(namespace, name);
-    const given = content ? readManifest(content) : byUrl.find((one) => podNameIn(one) === podName);
+    const delivered = content ? readManifest(content) : byUrl.find((one) => podNameIn(one) === podName);
 
     return {
       node: node.name,
@@ -104,8 +104,8 @@ function podsOfEntry(
       isStopped,
       at: source.at,
       source: source.from.kind === 'file' ? source.from.file : undefined,
-      manifest: given ?? pod.manifest,
-      digest: given && manifestPod(given).digest,
+      manifest: delivered ?? pod.manifest,
+      digest: delivered && manifestPod(delivered).digest,
       file: source.via === 'file' ? { path, sha256: content ? sha256(content) : '' } : undefined,
     };
   });
@@ -128,14 +128,14 @@ export interface ObservePodsInput extends NodesReached {
   readonly published: ObservedPods['published'];
 }
 
-const POD_LINES = 20;
+const POD_LOG_LINES = 20;
 
 /** Observes the user's pods on some nodes without changing anything. Throws only if interrupted. */
-export async function observePods(look: ObservePodsInput): Promise<ObservedPods> {
-  const { nodes, reached, published, wanted } = look;
+export async function observePods(input: ObservePodsInput): Promise<ObservedPods> {
+  const { nodes, reached, published, wanted } = input;
   const [mirrors, seen] = await Promise.all([
-    readMirrors(look),
-    readNodeStates(nodes, look, (node) => {
+    readMirrors(input),
+    readNodeStates(nodes, input, (node) => {
       const fromFiles = wanted.declared.filter((pod) => pod.node === node.name && pod.via === 'file');
       return readNodeState(node, {
         paths: fromFiles.flatMap((pod) => [manifestFile(pod), stoppedFile(pod)]),
@@ -184,9 +184,9 @@ async function readLogs(agent: NodeAgent, state: ReachedNode, wanted: DesiredPod
   const areAllHealthy = runs.every((run) => ['running', 'unknown'].includes(run.state) && !lacksMirror(run.pod));
   if (areAllHealthy) return new Map<string, string>();
 
-  const ended = runs.filter((run) => run.state === 'exited').map(({ pod }) => pod);
+  const exited = runs.filter((run) => run.state === 'exited').map(({ pod }) => pod);
   const read = async (name: string, lines: number) => [name, await agent.logs(name, lines)] as const;
-  const logs = Promise.all([read('kubelet', KUBELET_LINES), ...ended.map((pod) => read(pod, POD_LINES))]);
+  const logs = Promise.all([read('kubelet', KUBELET_LINES), ...exited.map((pod) => read(pod, POD_LOG_LINES))]);
   return new Map(await logs.catch(() => []));
 }
 

@@ -26,14 +26,16 @@ export async function podStartErrors(
   runtime: RuntimePods,
 ): Promise<ReadonlyMap<string, string>> {
   const seen = pods.map((pod) => ({ name: pod.name, verdict: judgePod(pod, { runtime }), digest: pod.digest }));
-  const lacking = seen.filter(({ verdict }) => verdict.isOld || verdict.state !== 'running' || verdict.restarts > 0);
-  if (!lacking.length) return new Map();
+  const troubled = seen.filter(({ verdict }) => verdict.isOld || verdict.state !== 'running' || verdict.restarts > 0);
+  if (!troubled.length) return new Map();
 
-  const started = lacking.flatMap(({ verdict: { pod, isOld } }) => (pod?.containers.length && !isOld ? [pod.uid] : []));
+  const started = troubled.flatMap(({ verdict: { pod, isOld } }) =>
+    pod?.containers.length && !isOld ? [pod.uid] : [],
+  );
   const [log, ends] = await Promise.all([agent.logs('kubelet', KUBELET_LINES), agent.ends(started)]);
 
   const errors = new Map<string, string>();
-  for (const pod of lacking) {
+  for (const pod of troubled) {
     const uid = currentUid(pod.verdict);
     const end = ends.find((each) => each.uid === uid);
     const termination = end ? terminationText(end) : '';
@@ -55,10 +57,10 @@ function startErrorIn(
   if (verdict.state === 'running' && !verdict.isOld) return '';
 
   const current = currentUid(verdict);
-  const others = instancesOf(runtime, name).filter(({ annotations }) => digestIn(annotations) !== digest);
-  const isOwn = (uid: string | undefined) =>
-    current === undefined ? !others.some((other) => other.uid === uid) : uid === current;
-  const isMeant = (line: string) => isOfStart(line) && isOwn(/ podUID="([^"]*)"/.exec(line)?.[1]);
+  const olderInstances = instancesOf(runtime, name).filter(({ annotations }) => digestIn(annotations) !== digest);
+  const isDesiredInstance = (uid: string | undefined) =>
+    current === undefined ? !olderInstances.some((other) => other.uid === uid) : uid === current;
+  const isMeant = (line: string) => isOfStart(line) && isDesiredInstance(/ podUID="([^"]*)"/.exec(line)?.[1]);
   return lastKubeletError(log, name, isMeant);
 }
 

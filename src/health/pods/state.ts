@@ -90,10 +90,12 @@ function compareDeclaredPod(declared: DeclaredPod, seen: PodsOnNode): Compared {
   const { podName, via } = declared;
   const source = via === 'http' ? sourceByUrl(declared, seen) : sourceByFile(declared, seen);
   const instances = instancesOf(seen.runtime, nameOnNode(podName, seen.node));
-  const isOwn = instances.some(({ configSource }) => configSource === undefined || configSource === via);
+  const runsFromDeclaredSource = instances.some(
+    ({ configSource }) => configSource === undefined || configSource === via,
+  );
   const files = seen.manifests.filter(({ pod }) => pod === podName);
   const containers = files[0]?.containers.length ? files[0].containers : manifestPod(declared.manifest).containers;
-  const run = runOf(podName, seen, { digest: source.digest, containers }, isOwn ? via : undefined);
+  const run = runOf(podName, seen, { digest: source.digest, containers }, runsFromDeclaredSource ? via : undefined);
 
   const path = source.state === 'by URL' ? undefined : (files[0]?.path ?? declared.file?.path);
   const problems = [
@@ -114,7 +116,7 @@ function secondSourceProblems(
     .map(({ path }) => path)
     .filter((path) => path !== declared.file?.path && fileDigestsOn(seen, path).applied === undefined);
   const hasSeveralSources = files.length > 1 || declared.via === 'http';
-  if (hasSeveralSources && unmanaged.length) return unmanaged.map((path) => otherFile(path, seen.node));
+  if (hasSeveralSources && unmanaged.length) return unmanaged.map((path) => duplicateFileProblem(path, seen.node));
 
   const sources = new Set(instances.filter(({ ready }) => ready).map(({ configSource }) => configSource));
   if (!sources.has('file') || !sources.has('http')) return [];
@@ -122,26 +124,26 @@ function secondSourceProblems(
 }
 
 function sourceByFile(pod: DeclaredPod, seen: ReachedNode): Source {
-  const active = manifestFile(pod);
-  const isActive = fileDigestsOn(seen, active).there !== undefined;
-  const digest = seen.manifests.find(({ path }) => path === active)?.digest;
+  const activePath = manifestFile(pod);
+  const isActive = fileDigestsOn(seen, activePath).there !== undefined;
+  const digest = seen.manifests.find(({ path }) => path === activePath)?.digest;
   if (pod.isStopped && isActive)
-    return { state: fileDigestsOn(seen, active).applied === undefined ? 'edited' : 'left', isGiven: true, digest };
+    return { state: fileDigestsOn(seen, activePath).applied === undefined ? 'edited' : 'left', isGiven: true, digest };
 
-  const { there, applied } = fileDigestsOn(seen, pod.file?.path ?? active);
+  const { there: actualSha, applied: appliedSha } = fileDigestsOn(seen, pod.file?.path ?? activePath);
   const given = { isGiven: isActive, digest };
-  if (there === undefined) {
+  if (actualSha === undefined) {
     if (!pod.isStopped && fileDigestsOn(seen, stoppedFile(pod)).applied !== undefined)
       return { state: 'stopped', ...given };
-    return { state: applied === undefined ? 'not applied' : 'missing', ...given };
+    return { state: appliedSha === undefined ? 'not applied' : 'missing', ...given };
   }
-  if (there === pod.file?.sha256) return { state: pod.isStopped ? 'stopped' : 'in place', ...given };
-  return { state: there === applied ? 'older' : 'edited', ...given };
+  if (actualSha === pod.file?.sha256) return { state: pod.isStopped ? 'stopped' : 'in place', ...given };
+  return { state: actualSha === appliedSha ? 'older' : 'edited', ...given };
 }
 
 function sourceByUrl(pod: DeclaredPod, seen: PodsOnNode): Source {
   const digest = seen.published?.get(seen.node)?.get(pod.podName);
-  const isServed = digest !== undefined && polls(seen);
+  const isServed = digest !== undefined && pollsPodServer(seen);
   if (pod.isStopped) return isServed ? { state: 'left', isGiven: true, digest } : { state: 'stopped', isGiven: false };
 
   const file = manifestFile(pod);
@@ -152,7 +154,7 @@ function sourceByUrl(pod: DeclaredPod, seen: PodsOnNode): Source {
 }
 
 /** Whether the kubelet gets pods from `bootstrap serve`. Only then does the node have the CA of that server. */
-function polls({ contact }: ReachedNode): boolean {
+function pollsPodServer({ contact }: ReachedNode): boolean {
   return contact.facts.index.some(({ path }) => path.startsWith(`${POD_SERVER_CA}/`));
 }
 
@@ -169,7 +171,7 @@ function sourceProblem({ isStopped }: DeclaredPod, { state }: Source, node: stri
   return [problem('edited', what, `${applyCommand(node)} restores it; to keep the change, edit the cluster file`)];
 }
 
-const otherFile = (path: string, node: string): Problem =>
+const duplicateFileProblem = (path: string, node: string): Problem =>
   problem('two-sources', `another file declares it too: ${path}`, `remove it on ${node}`);
 
 /** The declared pods of a node, followed by pods and manifests there that the cluster file does not declare. */
@@ -179,22 +181,22 @@ function compareReached(
   seen: PodsOnNode,
 ): readonly Compared[] {
   const declaredNames = new Set(declared.map(({ podName }) => podName));
-  const known = new Set([...wanted.keys(), ...declared.map(manifestFile)]);
-  const taken = new Set([...declaredNames, ...wanted.values()]);
+  const knownPaths = new Set([...wanted.keys(), ...declared.map(manifestFile)]);
+  const listedPods = new Set([...declaredNames, ...wanted.values()]);
   const files = seen.manifests.filter(
-    ({ path, pod }) => !known.has(path) && !(pod !== undefined && declaredNames.has(pod)),
+    ({ path, pod }) => !knownPaths.has(path) && !(pod !== undefined && declaredNames.has(pod)),
   );
   const strays = files.map((file) => {
     // of several files with the same pod, the kubelet uses the last one
     const isLast = files.findLast(({ pod }) => pod === file.pod) === file;
-    const isDuplicate = file.pod !== undefined && (taken.has(file.pod) || !isLast);
-    if (isDuplicate) return { pod: file.pod, problems: [otherFile(file.path, seen.node)] };
+    const isDuplicate = file.pod !== undefined && (listedPods.has(file.pod) || !isLast);
+    if (isDuplicate) return { pod: file.pod, problems: [duplicateFileProblem(file.path, seen.node)] };
     return compareUndeclaredFile(file, seen);
   });
-  for (const { pod } of files) if (pod !== undefined) taken.add(pod);
+  for (const { pod } of files) if (pod !== undefined) listedPods.add(pod);
 
-  const stopped = compareUndeclaredStopped(seen, taken);
-  const withoutFile = compareRunningWithoutFile(seen, taken);
+  const stopped = compareUndeclaredStopped(seen, listedPods);
+  const withoutFile = compareRunningWithoutFile(seen, listedPods);
   return [...declared.map((pod) => compareDeclaredPod(pod, seen)), ...strays, ...stopped, ...withoutFile];
 }
 
@@ -208,23 +210,23 @@ function compareUndeclaredFile({ path, pod, digest, containers }: ManifestSeen, 
     return { pod, problems: [problem('undeclared', what, `remove it on ${node}`)] };
   }
 
-  const isOurs = fileDigestsOn(seen, path).applied !== undefined;
+  const wasApplied = fileDigestsOn(seen, path).applied !== undefined;
   const what = `is not in the cluster file: unmanaged file ${path}`;
   const hint = `remove it on ${node}; to keep the pod, run \`bootstrap pods add\` with its manifest first`;
-  const source: Source = { state: isOurs ? 'left' : 'stray', isGiven: true, digest };
-  const problems = [isOurs ? removalNotApplied(node) : problem('undeclared', what, hint)];
+  const source: Source = { state: wasApplied ? 'left' : 'stray', isGiven: true, digest };
+  const problems = [wasApplied ? removalNotApplied(node) : problem('undeclared', what, hint)];
   return comparePod({ pod, source, path, run: runOf(pod, seen, { digest, containers }), problems }, seen);
 }
 
 /** @param listedPods the pods that are listed already; those found here are added */
-function compareUndeclaredStopped(seen: PodsOnNode, taken: Set<string>): readonly Compared[] {
+function compareUndeclaredStopped(seen: PodsOnNode, listedPods: Set<string>): readonly Compared[] {
   const found: Compared[] = [];
   for (const { path } of seen.contact.facts.index) {
     if (!path.startsWith(`${STOPPED_PODS}/`) || !fileDigestsOn(seen, path).there) continue;
     const pod = podOfFile(path);
-    if (taken.has(pod)) continue;
+    if (listedPods.has(pod)) continue;
 
-    taken.add(pod);
+    listedPods.add(pod);
     const source: Source = { state: 'left', isGiven: false };
     found.push(
       comparePod({ pod, source, path, run: runOf(pod, seen), problems: [removalNotApplied(seen.node)] }, seen),
@@ -234,14 +236,14 @@ function compareUndeclaredStopped(seen: PodsOnNode, taken: Set<string>): readonl
 }
 
 /** @param listedPods the pods that are listed already; those found here are added */
-function compareRunningWithoutFile(seen: PodsOnNode, taken: Set<string>): readonly Compared[] {
+function compareRunningWithoutFile(seen: PodsOnNode, listedPods: Set<string>): readonly Compared[] {
   const running = (seen.runtime?.pods ?? []).filter((pod) => isStatic(pod) && pod.ready);
   const found: Compared[] = [];
   for (const instance of running) {
     const pod = withoutNodeSuffix(podNameOf(instance.namespace, instance.name), seen.node);
-    if (pod === undefined || taken.has(pod)) continue;
+    if (pod === undefined || listedPods.has(pod)) continue;
 
-    taken.add(pod);
+    listedPods.add(pod);
     found.push(compareUndeclaredInstance(pod, instance, seen));
   }
   return found;
@@ -254,7 +256,7 @@ function compareUndeclaredInstance(pod: string, { configSource, annotations }: R
   if (configSource !== 'http')
     return comparePod({ pod, source: { state: 'missing', isGiven: false }, run, problems: [] }, seen);
 
-  const isServed = seen.published?.get(node)?.has(pod) === true && polls(seen);
+  const isServed = seen.published?.get(node)?.has(pod) === true && pollsPodServer(seen);
   const what = 'runs from a URL, but is not in the cluster file';
   const hint = `check staticPodURL of the kubelet on ${node}, and what that server returns`;
   const problems = [isServed ? removalNotApplied(node) : problem('undeclared', what, hint)];

@@ -75,15 +75,15 @@ function findRecreation(before: RunningPod, pod: Pod, events: readonly ApiEvent[
 
   // Only these exact messages count: a kill after a failed probe has a different one. Sidecars are left out, because they are
   // also stopped when a pod finishes.
-  const kills = (pod.spec?.containers ?? []).flatMap(({ name }) => [
+  const killMessages = (pod.spec?.containers ?? []).flatMap(({ name }) => [
     `Stopping container ${name}`,
     `Container ${name} definition changed, will be restarted`,
   ]);
-  const kill = events.find(({ message = '' }) => kills.includes(message));
+  const kill = events.find(({ message = '' }) => killMessages.includes(message));
   if (kill || isFinished(pod)) return kill?.message;
 
-  const now = summarizePod(pod);
-  if (before.address && now.address && now.address !== before.address) return 'it has a new address';
+  const current = summarizePod(pod);
+  if (before.address && current.address && current.address !== before.address) return 'it has a new address';
   return events.find(({ reason }) => reason === 'SandboxChanged')?.message;
 }
 

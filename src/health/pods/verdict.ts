@@ -118,13 +118,13 @@ const crashVerdict = (crashes: number) => ({ crashes, hasFailed: crashes >= MAX_
 
 function judgeMirror({ name, digest }: WantedPod, { mirrors, now, crashes }: ByApi): PodVerdict {
   const mirror = mirrors?.get(name);
-  const count = crashVerdict(crashes?.get(name) ?? 0);
-  if (!mirror) return { ...UNKNOWN, ...count, state: mirrors ? 'absent' : 'unknown' };
+  const crashInfo = crashVerdict(crashes?.get(name) ?? 0);
+  if (!mirror) return { ...UNKNOWN, ...crashInfo, state: mirrors ? 'absent' : 'unknown' };
 
   const state = mirrorState(mirror, now);
   const isOld = digestIn(mirror.annotations) !== digest;
   if (state === 'running' && !isOld) return { ...UNKNOWN, state, isOld };
-  return { ...UNKNOWN, ...count, state, isOld };
+  return { ...UNKNOWN, ...crashInfo, state, isOld };
 }
 
 /** @param now milliseconds since the epoch by the node's clock; without it, no time limit applies */
@@ -141,13 +141,13 @@ function judgeRuntime({ name, digest, containers }: WantedPod, by: ByRuntime, ru
     ({ configSource }) => via === undefined || configSource === undefined || configSource === via,
   );
   // Only crictl shows the digest of a pod. Without it, a pod counts as the desired one if it did not exist before.
-  const isNew = ({ uid, annotations }: RuntimePod) =>
+  const isDesired = ({ uid, annotations }: RuntimePod) =>
     runtime.source === 'crictl' ? digestIn(annotations) === digest : !before?.pods.some((pod) => pod.uid === uid);
   const pod =
-    instances.find((each) => each.ready && isNew(each)) ??
+    instances.find((each) => each.ready && isDesired(each)) ??
     instances.find(({ ready }) => ready) ??
     // the record of a terminated sandbox is kept for about a minute: use it only for the desired pod
-    instances.find((each) => digest !== undefined && isNew(each));
+    instances.find((each) => digest !== undefined && isDesired(each));
   const hasOther = instances.some((each) => each !== pod && hasRunningContainer(each));
   if (!pod) return { ...UNKNOWN, state: 'absent', hasOther };
 
@@ -158,13 +158,13 @@ function judgeRuntime({ name, digest, containers }: WantedPod, by: ByRuntime, ru
   const state = pod.ready ? stateOfContainers(names, lacking, isYoung) : 'down';
   const since = state === 'running' ? lastStart(pod, names) : undefined;
 
-  const isOld = !isNew(pod);
+  const isOld = !isDesired(pod);
   // restarts of the old pod do not count for the new one, and an init container may succeed after some attempts
-  const counted = isOld ? [] : lacking.filter((each) => each.state !== 'unknown' && names.includes(each.name));
+  const crashing = isOld ? [] : lacking.filter((each) => each.state !== 'unknown' && names.includes(each.name));
   return {
     state,
     isOld,
-    ...crashVerdict(Math.max(0, ...counted.map((each) => each.restarts))),
+    ...crashVerdict(Math.max(0, ...crashing.map((each) => each.restarts))),
     restarts: pod.containers.reduce((sum, each) => sum + each.restarts, 0),
     since,
     pod,
@@ -206,10 +206,10 @@ function lackingOf({ containers }: RuntimePod, names: readonly string[], earlier
 /** A log file shows that a container of the new pod has started, but not whether it is still running. */
 function judgeLogs(name: string, runs: readonly PodRun[], before: readonly PodRun[]): PodVerdict {
   // a pod that was stopped and started again keeps its UID, and continues with the next log file
-  const expected = ({ uid }: PodRun): number => (before.find((each) => each.uid === uid)?.restarts ?? -1) + 1;
-  const run = runs.find((each) => each.pod === name && each.restarts >= expected(each));
+  const firstNewAttempt = ({ uid }: PodRun): number => (before.find((each) => each.uid === uid)?.restarts ?? -1) + 1;
+  const run = runs.find((each) => each.pod === name && each.restarts >= firstNewAttempt(each));
   if (!run) return { ...UNKNOWN, state: 'absent' };
-  return { ...UNKNOWN, ...crashVerdict(run.restarts - expected(run)), restarts: run.restarts };
+  return { ...UNKNOWN, ...crashVerdict(run.restarts - firstNewAttempt(run)), restarts: run.restarts };
 }
 
 /** Undefined if one of the times is unknown. */

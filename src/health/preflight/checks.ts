@@ -40,17 +40,17 @@ const CHECKS = [
   checkHardware,
 ];
 
-function machinesOf(cluster: Cluster, looks: readonly MachineReport[]): readonly Machine[] {
+function machinesOf(cluster: Cluster, reports: readonly MachineReport[]): readonly Machine[] {
   const nodes = new Map(allNodes(cluster).map((node) => [node.name, node]));
-  return looks.flatMap((look) => {
-    const node = nodes.get(look.node);
-    return node ? [{ ...look, ...reportReader(look), cluster, node }] : [];
+  return reports.flatMap((report) => {
+    const node = nodes.get(report.node);
+    return node ? [{ ...report, ...reportReader(report), cluster, node }] : [];
   });
 }
 
 /** The problems of single machines, and of machines in combination; errors first. */
-export function preflightFindings(cluster: Cluster, looks: readonly MachineReport[]): readonly PreflightFinding[] {
-  const machines = machinesOf(cluster, looks);
+export function preflightFindings(cluster: Cluster, reports: readonly MachineReport[]): readonly PreflightFinding[] {
+  const machines = machinesOf(cluster, reports);
   // `apply` will open the firewall of these addresses, so blocked connections to them are not reported.
   const opening = new Set(machines.filter(opensFirewalld).flatMap(({ node }) => node.addresses));
 
@@ -64,7 +64,7 @@ export function preflightFindings(cluster: Cluster, looks: readonly MachineRepor
     for (const check of CHECKS) check({ ...machine, opening, say, error, warn });
   }
 
-  found.push(...findDuplicates(looks, 'machine-id'), ...findDuplicates(looks, 'mac'));
+  found.push(...findDuplicates(reports, 'machine-id'), ...findDuplicates(reports, 'mac'));
   return found.toSorted((a, b) => Number(b.severity === 'error') - Number(a.severity === 'error'));
 }
 
@@ -72,10 +72,10 @@ export function preflightFindings(cluster: Cluster, looks: readonly MachineRepor
  * The checks that depend on the Kubernetes version, for nodes that are upgraded to the version of `cluster`.
  * @returns `failing`: what its kubelets do not work with; `unsupported`: what may work, but is not tested upstream
  */
-export function upgradeProblems(cluster: Cluster, looks: readonly MachineReport[]) {
+export function upgradeProblems(cluster: Cluster, reports: readonly MachineReport[]) {
   const failing: PreflightFinding[] = [];
   const unsupported: PreflightFinding[] = [];
-  for (const machine of machinesOf(cluster, looks)) {
+  for (const machine of machinesOf(cluster, reports)) {
     const about = { node: machine.node.name, severity: 'error', fix: undefined } as const;
     const say: ReportWithSeverity = (severity, what, hint) => {
       if (severity === 'error') failing.push({ ...about, what, hint });

@@ -26,11 +26,11 @@ export type VersionContext = Machine & Pick<CheckContext, 'say'>;
 
 /** Reads a machine's report by keyword. `all` returns each line with it, and `value` one column of the first line ('' if missing). */
 export function reportReader({ lines }: MachineReport) {
-  const all = (word: string) => lines.get(word) ?? [];
+  const all = (keyword: string) => lines.get(keyword) ?? [];
   return {
-    has: (word: string) => lines.has(word),
+    has: (keyword: string) => lines.has(keyword),
     all,
-    value: (word: string, at = 0): string => all(word)[0]?.[at] ?? '',
+    value: (keyword: string, column = 0): string => all(keyword)[0]?.[column] ?? '',
   };
 }
 

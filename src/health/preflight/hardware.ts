@@ -30,10 +30,10 @@ export function checkHardware(context: CheckContext): void {
 const isBelow = (reported: string, limit: number): boolean => reported !== '' && Number(reported) < limit;
 
 function checkClock({ skew, uncertainty, say }: CheckContext): void {
-  const off = Math.abs(skew) - uncertainty;
-  if (off > CLOCK_WARNING_MS)
+  const certainSkewMs = Math.abs(skew) - uncertainty;
+  if (certainSkewMs > CLOCK_WARNING_MS)
     say(
-      off > CLOCK_LIMIT_MS ? 'error' : 'warning',
+      certainSkewMs > CLOCK_LIMIT_MS ? 'error' : 'warning',
       `its clock is ${Math.round(Math.abs(skew) / 1000)} s ${skew < 0 ? 'behind' : 'ahead of'} this machine's, but certificates and etcd need correct clocks`,
       '`timedatectl set-ntp true`',
     );
@@ -57,10 +57,10 @@ function checkControlPlaneResources({ cluster, value, warn }: CheckContext): voi
     warn('it has less than 1700 MB of memory', 'a control plane needs more');
   if (isBelow(value('processors'), MIN_PROCESSORS)) warn('it has one processor', 'a control plane needs two');
 
-  const sync = Number(value('sync'));
-  if (cluster.etcd.kind === 'local' && sync > FSYNC_MICROSECONDS)
+  const fsyncMicroseconds = Number(value('sync'));
+  if (cluster.etcd.kind === 'local' && fsyncMicroseconds > FSYNC_MICROSECONDS)
     warn(
-      `its disk takes ${Math.round(sync / 1000)} ms for a write that etcd waits for`,
+      `its disk takes ${Math.round(fsyncMicroseconds / 1000)} ms for a write that etcd waits for`,
       'etcd needs less than 10 ms: give it its own disk, an SSD',
     );
 }
@@ -78,12 +78,12 @@ const UNIQUE = {
 };
 
 export function findDuplicates(
-  looks: readonly MachineReport[],
-  word: keyof typeof UNIQUE,
+  reports: readonly MachineReport[],
+  keyword: keyof typeof UNIQUE,
 ): readonly PreflightFinding[] {
-  const { noun, hint } = UNIQUE[word];
-  const found = looks.flatMap(({ node, lines }) => {
-    const values = new Set((lines.get(word) ?? []).flatMap(([value]) => value || []));
+  const { noun, hint } = UNIQUE[keyword];
+  const found = reports.flatMap(({ node, lines }) => {
+    const values = new Set((lines.get(keyword) ?? []).flatMap(([value]) => value || []));
     return [...values].map((value) => [value, node] as const);
   });
 

@@ -3,7 +3,7 @@ import { listed } from '../../util/text.ts';
 import type { CheckContext } from './context.ts';
 
 /** The configuration file of our flannel in the container runtime (templates/cluster/flannel.yaml.hbs). */
-const FLANNEL = '10-flannel.conflist';
+const FLANNEL_CNI_FILE = '10-flannel.conflist';
 
 /** Conflicts with earlier installations and other processes. */
 export function checkLeftovers(context: CheckContext): void {
@@ -14,10 +14,10 @@ export function checkLeftovers(context: CheckContext): void {
 
 function checkTakenPorts({ node, value, all, error }: CheckContext): void {
   // a kubelet that was just installed may already be running
-  const isOwn = (port: string) => Number(port) === kubeletPort(node) && value('kubelet', 1) === 'active';
+  const isOfRunningKubelet = (port: string) => Number(port) === kubeletPort(node) && value('kubelet', 1) === 'active';
   const taken = all('taken')
     .map(([port = '']) => port)
-    .filter((port) => !isOwn(port));
+    .filter((port) => !isOfRunningKubelet(port));
   if (taken.length) error(`port ${listed(taken, 9)} is already in use`, '`ss -ltnp` there shows by which process');
 }
 
@@ -35,9 +35,9 @@ function checkEarlierPodNetwork({ has, all, warn }: CheckContext): void {
   const [first = ''] = all('network')
     .map(([name = '']) => name)
     .toSorted();
-  if (first && first < FLANNEL)
+  if (first && first < FLANNEL_CNI_FILE)
     warn(
-      `pods would get the network of /etc/cni/net.d/${first}, which takes precedence over ${FLANNEL}`,
+      `pods would get the network of /etc/cni/net.d/${first}, which takes precedence over ${FLANNEL_CNI_FILE}`,
       `\`rm /etc/cni/net.d/${first}\``,
     );
 

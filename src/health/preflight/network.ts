@@ -11,14 +11,14 @@ export function checkEndpointName({ all, error }: CheckContext): void {
 /** The ports of other machines that do not respond to this one. */
 export function checkConnections({ cluster, all, say, opening }: CheckContext): void {
   const silent = groupByKey(all('silent').map(([host = '', port = '']) => [host, port]));
-  const kubelets = new Set(allNodes(cluster).map((each) => String(kubeletPort(each))));
+  const kubeletPorts = new Set(allNodes(cluster).map((each) => String(kubeletPort(each))));
 
   for (const [host, unsorted] of silent) {
     // `apply` will open the firewall of that machine.
     if (opening.has(host)) continue;
 
     const ports = unsorted.toSorted((a, b) => Number(a) - Number(b));
-    const isForLogs = ports.every((port) => kubelets.has(port));
+    const isForLogs = ports.every((port) => kubeletPorts.has(port));
     say(
       isForLogs ? 'warning' : 'error',
       `it cannot connect to ${host}, port ${listed(ports, 9)}${isForLogs ? ', which is needed for pod logs' : ''}: packets are dropped`,

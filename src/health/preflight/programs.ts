@@ -35,9 +35,9 @@ function checkRuntimeSocket({ cluster, node, value, error }: CheckContext): void
 }
 
 function checkKubeletUnit({ node, value, error }: CheckContext): void {
-  const unit = value('kubelet');
+  const unitState = value('kubelet');
   const version = value('kubelet', 2);
-  if (unit !== 'not-found') return;
+  if (unitState !== 'not-found') return;
 
   if (!version) error('kubelet not found', installHint('it'));
   else if (!node.kubelet.installUnit)

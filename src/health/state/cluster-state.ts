@@ -82,21 +82,21 @@ export function createClusterState(
   sources: ClusterClients,
   findReadyApi: (sources: ClusterClients, seconds: number | undefined) => Promise<ApiClient>,
 ): ClusterState {
-  const memory = createReadCache();
+  const cache = createReadCache();
   const failures = new Map<string, string>();
-  const shareApi = (api: ApiClient) => cacheApiReads(api, memory, failures);
+  const shareApi = (api: ApiClient) => cacheApiReads(api, cache, failures);
 
   const shareClient = (client: NodeClient): NodeClient => ({
     ...client,
     api: async () => shareApi(await client.api()),
     health: (component, seconds) =>
-      memory.read(
+      cache.read(
         [client.node, component],
         () => client.health(component, seconds),
         ({ ok }) => ok,
       ),
     etcd: (how) =>
-      memory.read(
+      cache.read(
         [client.node, 'etcd', how],
         () => client.etcd(how),
         ({ serves }) => serves,
@@ -116,9 +116,9 @@ export function createClusterState(
       apiErrors = api.isKnown || !sources.nodeClients.size ? [] : [oneLine(api.error.message)];
       return api;
     },
-    readMachine: (node) => toFact(memory.read([node.name, factsRequest(node)], () => readMachineFacts(node))),
+    readMachine: (node) => toFact(cache.read([node.name, factsRequest(node)], () => readMachineFacts(node))),
     listUnknown: (options) => [...(options?.needsApi ? apiErrors : []), ...describeFailedReads(failures)],
-    end: memory.end,
+    end: cache.end,
   };
 }
 
@@ -130,7 +130,7 @@ function describeFailedReads(failures: ReadonlyMap<string, string>): readonly st
 
 interface ReadCache {
   /** @param isCacheable false for a value that reports a failure */
-  read<T>(key: readonly unknown[], read: () => Promise<T>, isResult?: (value: T) => boolean): Promise<T>;
+  read<T>(key: readonly unknown[], read: () => Promise<T>, isCacheable?: (value: T) => boolean): Promise<T>;
   /** Drops the results whose key has this part. */
   forget(part: string): void;
   end(): void;
@@ -139,14 +139,14 @@ interface ReadCache {
 function createReadCache(): ReadCache {
   let results: Map<string, Promise<unknown>> | undefined = new Map();
   return {
-    async read<T>(parts: readonly unknown[], read: () => Promise<T>, isResult = (_: T) => true) {
+    async read<T>(parts: readonly unknown[], read: () => Promise<T>, isCacheable = (_: T) => true) {
       const key = JSON.stringify(parts);
       const earlier = results?.get(key);
       if (earlier) return earlier as Promise<T>;
 
       const pending = read();
       results?.set(key, pending);
-      const hasSucceeded = await pending.then(isResult, () => false);
+      const hasSucceeded = await pending.then(isCacheable, () => false);
       if (!hasSucceeded) results?.delete(key);
       return pending;
     },
@@ -167,7 +167,7 @@ const KUBELET_PROXY_PATTERN = /\/nodes\/[^/]+\/proxy\/|\/pods\/[^/]+\/log$/;
 const isCacheableResponse = (answer: ApiAnswer): boolean => isSuccess(answer) || answer.status === 404;
 
 /** @param failures gets the reason for each read that has no result */
-function cacheApiReads(api: ApiClient, memory: ReadCache, failures: Map<string, string>): ApiClient {
+function cacheApiReads(api: ApiClient, cache: ReadCache, failures: Map<string, string>): ApiClient {
   const readAndRecord: ApiClient['request'] = async (method, path, options) => {
     const { labelSelector, fieldSelector } = options?.query ?? {};
     const objects = [path, labelSelector, fieldSelector].filter(Boolean).join(' ');
@@ -195,12 +195,12 @@ function cacheApiReads(api: ApiClient, memory: ReadCache, failures: Map<string, 
 
     const { query = {}, metadataOnly = false, lines, fresh, readAgain } = options;
     // Any write drops the cached reads. That includes taking the lock of the API objects, whose previous holder may have changed them.
-    if (method !== 'GET' && !query['dryRun']) memory.forget(api.what);
+    if (method !== 'GET' && !query['dryRun']) cache.forget(api.what);
     if (method !== 'GET' || lines || fresh) return api.request(method, path, options);
 
     const send = path.startsWith('/api') && !KUBELET_PROXY_PATTERN.test(path) ? readAndRecord : api.request;
     if (readAgain) return send(method, path, options);
-    return memory.read([api.what, path, query, metadataOnly], () => send(method, path, options), isCacheableResponse);
+    return cache.read([api.what, path, query, metadataOnly], () => send(method, path, options), isCacheableResponse);
   };
   return { ...api, ...buildApi(api.what, request) };
 }

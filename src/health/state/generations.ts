@@ -28,7 +28,7 @@ import { readReachable } from '../connect/managed-node.ts';
  * A generation records one change of the cluster's CAs or keys. The cluster directory, the nodes and the API each keep the list of
  * generations, which shows whether a copy of the directory is out of date. This is the file on a node (templates/node/node.sh).
  */
-const PATH = '/var/lib/bootstrap/generations';
+const NODE_GENERATIONS_FILE = '/var/lib/bootstrap/generations';
 
 /** The trusted CAs and keys according to the cluster directory. */
 export interface DirectoryTrust {
@@ -60,7 +60,7 @@ export type GenerationRecords = ReadonlyMap<NodeAgent, GenerationRecord>;
  * @param files must contain all {@link RECORD_PATHS} that exist on it
  */
 export function recordInFiles(name: string, files: ReadonlyMap<string, Buffer>): GenerationRecord {
-  const generations = readGenerations(files.get(PATH)?.toString() ?? '');
+  const generations = readGenerations(files.get(NODE_GENERATIONS_FILE)?.toString() ?? '');
   return { name, generations, trust: trustIn((path) => files.get(path)) };
 }
 
@@ -163,8 +163,8 @@ export function findOutdatedDirectory(
   if (first) return { kind: 'unrelated', who: namesOf(unrelated), last: first.generations.at(-1) };
 
   const behind = seen.flatMap(({ name, comparison: each }) => (each.kind === 'behind' ? [{ name, by: each.by }] : []));
-  const [most] = [...behind].sort((a, b) => b.by.length - a.by.length);
-  return most && { kind: 'behind', who: namesOf(behind), by: most.by };
+  const [furthestAhead] = [...behind].sort((a, b) => b.by.length - a.by.length);
+  return furthestAhead && { kind: 'behind', who: namesOf(behind), by: furthestAhead.by };
 }
 
 /** Compares the directory with the API's records. Commands that use SSH need this too: changes without SSH are only recorded there. */
@@ -251,7 +251,7 @@ const SIGNING = { certificate: `${PKI}/ca.crt`, key: `${PKI}/ca.key` } as const;
 
 const TRUST_PATHS: readonly string[] = [...BUNDLES.map(([, path]) => path), TOKEN_KEYS, ENCRYPTION_PROVIDERS];
 
-export const RECORD_PATHS: readonly string[] = [PATH, ...TRUST_PATHS];
+export const RECORD_PATHS: readonly string[] = [NODE_GENERATIONS_FILE, ...TRUST_PATHS];
 
 /** The trusted CAs and keys in these files. Damaged files are ignored. */
 function trustIn(contentOf: (path: string) => Buffer | undefined): Trust {

@@ -132,7 +132,7 @@ interface Processes {
 export async function readNodeState(node: ManagedNode, parts: NodeParts = {}): Promise<ReachedNode> {
   const { fileSet, name } = node;
   // Not awaited here, so that it runs in parallel with the following reads.
-  const ofMachine = parts.processes && readMachine(node, parts.processes);
+  const pendingReport = parts.processes && readMachineReport(node, parts.processes);
   const machine = parts.state
     ? requireFact(await parts.state.readMachine(node))
     : await readMachineFacts(node, parts.paths);
@@ -144,7 +144,7 @@ export async function readNodeState(node: ManagedNode, parts: NodeParts = {}): P
     nodeClient && parts.identity ? servedToClients(fileSet, nodeClient) : [],
     parts.runtime ? runtimeOf(node) : undefined,
     readFiles(node, paths, parts),
-    parts.processes && ofMachine ? checkProcesses(node, facts, parts.processes, ofMachine) : undefined,
+    parts.processes && pendingReport ? checkProcesses(node, facts, parts.processes, pendingReport) : undefined,
   ]);
 
   const manifests = manifestsIn(contents);
@@ -261,7 +261,7 @@ export function runtimeOf({ agent, name }: ManagedNode): Promise<RuntimePods> {
   });
 }
 
-const readMachine = async (node: ManagedNode, { questions }: Processes) => ({
+const readMachineReport = async (node: ManagedNode, { questions }: Processes) => ({
   machine: await node.recheck('recheck', questions).catch(() => NOTHING_SEEN.machine),
   containers: await readContainers(node).catch(() => NO_CONTAINERS),
 });
@@ -270,17 +270,17 @@ async function checkProcesses(
   node: ManagedNode,
   facts: NodeFacts,
   { nodeClient, api, questions }: Processes,
-  ofMachine: ReturnType<typeof readMachine>,
+  pendingReport: ReturnType<typeof readMachineReport>,
 ) {
   const { fileSet, name } = node;
-  const isNode = facts.current !== undefined;
+  const hasRevision = facts.current !== undefined;
   const [kubelet, ofPods, pods, registration, lease, { containers, machine }] = await Promise.all([
     node.kubeletHealth(kubeletHealthPort(fileSet) ?? PORTS.kubeletHealth),
     Promise.all(COMPONENTS_WITH_HEALTH.map(async (name) => [name, await nodeClient?.health(name)] as const)),
     nodeClient && api && readComponentPods(api, fileSet),
     api && toFact(findNode(api, name)),
     api && toFact(readLease(api, name)),
-    ofMachine.then((found) => (isNode ? found : NOTHING_SEEN)),
+    pendingReport.then((found) => (hasRevision ? found : NOTHING_SEEN)),
   ]);
 
   const health: NodeState['health'] = { kubelet, ...Object.fromEntries(ofPods.filter(([, each]) => each)) };
@@ -295,9 +295,9 @@ async function checkProcesses(
 
   const heartbeat = lease && judgeKubelet({ lease, clock: facts.clock });
   const hasExited = keepsExiting(facts.kubeletProcess);
-  const logged = new Set(unhealthy);
-  if (hasExited || heartbeat?.kind === 'silent') logged.add('kubelet');
-  const logs = isNode ? await Promise.all([...logged].map((each) => readLog(node, each, hasExited))) : [];
+  const needLogs = new Set(unhealthy);
+  if (hasExited || heartbeat?.kind === 'silent') needLogs.add('kubelet');
+  const logs = hasRevision ? await Promise.all([...needLogs].map((each) => readLog(node, each, hasExited))) : [];
 
   const object = registration?.isKnown ? (registration.value ?? ('missing' as const)) : undefined;
   const nodeInfo = object === 'missing' ? undefined : object?.status?.nodeInfo;
@@ -341,11 +341,11 @@ async function explainUnhealthyPods(
   );
   const pods = [...all.filter(({ pod }) => unhealthy.some((component) => component === pod)), ...balancers];
 
-  const isSuspect = machine.size > 0 && (unhealthy.length + balancers.length > 0 || runtime.problem !== undefined);
+  const needsDiagnosis = machine.size > 0 && (unhealthy.length + balancers.length > 0 || runtime.problem !== undefined);
   const [startErrors, balancerLogs, diagnosis] = await Promise.all([
     podStartErrors(agent, pods, runtime).catch(() => new Map<string, string>()),
     Promise.all(balancers.map(({ pod }) => readLog(node, pod))),
-    isSuspect ? node.recheck('diagnose', questions).catch(() => []) : [],
+    needsDiagnosis ? node.recheck('diagnose', questions).catch(() => []) : [],
   ]);
 
   const withOldLog = new Set(pods.filter((each) => !hasOwnLog(judgePod(each, { runtime }))).map(({ pod }) => pod));

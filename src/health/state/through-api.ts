@@ -144,9 +144,9 @@ export const isOfControlPlane = ({ effect, content }: NodeFile): boolean =>
 
 /** The certificates of all API servers behind an address, with their nodes: a load balancer leads to several. */
 export async function servedThroughApi(place: HostPort, nodes: readonly string[], signal: AbortSignal) {
-  const what = { reach: place, name: place.host, signal };
+  const handshake = { reach: place, name: place.host, signal };
   // The same request is sent once per node, so that a load balancer that rotates reaches each API server.
-  const shown = await Promise.all(nodes.map(() => servedCertificate('the API', what).catch(() => undefined)));
+  const shown = await Promise.all(nodes.map(() => servedCertificate('the API', handshake).catch(() => undefined)));
   return uniqueCertificates(shown.flatMap((each) => each ?? [])).map((certificate) => {
     const names = factsOf(certificate).sans.map(hostIn);
     return { certificate, node: nodes.find((node) => names.includes(node.toLowerCase())) };

@@ -45,16 +45,16 @@ export const describeChecks = (checks: readonly CheckOutcome[]): readonly string
  * Repeats checks until one of them calls for a rollback, or none is worth waiting for.
  * @throws only if interrupted, or errors of `read`
  */
-export async function awaitVerdicts(judge: VerdictOptions, read: () => Promise<readonly CheckOutcome[]>) {
-  const judged = await pollChecksUntilVerdict(judge, read);
-  const suspects = judged.filter(({ verdict, peers }) => verdict === 'roll-back' && peers?.length);
-  if (!suspects.length || !judge.readFailedPeers) return judged;
+export async function awaitVerdicts(options: VerdictOptions, read: () => Promise<readonly CheckOutcome[]>) {
+  const judged = await pollChecksUntilVerdict(options, read);
+  const failedConnections = judged.filter(({ verdict, peers }) => verdict === 'roll-back' && peers?.length);
+  if (!failedConnections.length || !options.readFailedPeers) return judged;
 
   // If all these connections lead to nodes that have failed, the change is not to blame, and the remaining checks decide.
-  const failedPeers = await judge.readFailedPeers();
-  const block = (check: CheckOutcome) => markBlockedIfAllPeersFailed(check, failedPeers);
-  if (suspects.some((check) => block(check).state !== 'blocked')) return judged;
-  return pollChecksUntilVerdict(judge, async () => (await read()).map(block));
+  const failedPeers = await options.readFailedPeers();
+  const excuse = (check: CheckOutcome) => markBlockedIfAllPeersFailed(check, failedPeers);
+  if (failedConnections.some((check) => excuse(check).state !== 'blocked')) return judged;
+  return pollChecksUntilVerdict(options, async () => (await read()).map(excuse));
 }
 
 async function pollChecksUntilVerdict(
@@ -62,24 +62,24 @@ async function pollChecksUntilVerdict(
   read: () => Promise<readonly CheckOutcome[]>,
 ): Promise<readonly CheckWithVerdict[]> {
   /** By check: since when it has been in each state. */
-  const clocks = new Map<string, Map<string, number>>();
+  const stateStartsByCheck = new Map<string, Map<string, number>>();
   let judged: readonly CheckWithVerdict[] = [];
 
   const judge = (check: CheckOutcome): CheckWithVerdict => {
     const { key, state, waitsFor } = check;
     // Only two passes in a row reset the timers: a container also runs for a moment between two crashes.
     const hasPassedTwice = state === 'passed' && judged.some((last) => last.key === key && last.state === 'passed');
-    if (hasPassedTwice) clocks.delete(key);
+    if (hasPassedTwice) stateStartsByCheck.delete(key);
 
     const now = performance.now();
-    const clock = getOrCreate(clocks, key, () => new Map<string, number>());
-    const since = getOrCreate(clock, `${state} ${waitsFor}`, () => now);
+    const stateStarts = getOrCreate(stateStartsByCheck, key, () => new Map<string, number>());
+    const since = getOrCreate(stateStarts, `${state} ${waitsFor}`, () => now);
     const hasLasted = now - since >= (check.seconds ?? limitFor(check)) * 1000;
     return { ...check, verdict: judgeCheck({ ...describe(check), state, hasLasted }) };
   };
 
   let reportedAt = performance.now();
-  const look = async () => {
+  const poll = async () => {
     judged = (await read()).map(judge);
     // An empty result ends the wait.
     if (judged.some(({ verdict }) => verdict === 'roll-back')) return checkResult([]);
@@ -91,6 +91,6 @@ async function pollChecksUntilVerdict(
     }
     return checkResult(pending);
   };
-  await waitFor(look, { seconds: Infinity, signal: run.signal, pauseMs: 2000 });
+  await waitFor(poll, { seconds: Infinity, signal: run.signal, pauseMs: 2000 });
   return judged;
 }

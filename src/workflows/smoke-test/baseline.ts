@@ -111,26 +111,26 @@ function buildBaselineVerdictOptions(run: Run, problems: readonly Problem[], sec
 
 async function runBaselineChecks(
   tester: SmokeTestContext,
-  judge: VerdictOptions,
+  verdictOptions: VerdictOptions,
   { candidates, changing }: Pick<BaselineRequest, 'candidates' | 'changing'>,
   earlier: TestRecord,
 ) {
   const tests = new Map<string, Promise<readonly CheckWithVerdict[]>>();
   const findCanary = async (nodes: readonly string[]) => {
     for (const node of nodes) {
-      const checks = await getOrCreate(tests, node, () => runSmokeTest(tester, judge, node));
+      const checks = await getOrCreate(tests, node, () => runSmokeTest(tester, verdictOptions, node));
       if (canBeCanary(checks, earlier)) return;
     }
   };
 
-  const others = changing.filter((node) => !candidates.some(([first]) => first === node));
-  const [endpoint, withoutPod] = await Promise.all([
-    awaitVerdicts(judge, () => testEndpoint(tester)),
-    runChecksWithoutPod(tester, judge, others),
+  const nonCanaries = changing.filter((node) => !candidates.some(([first]) => first === node));
+  const [endpoint, checksWithoutPod] = await Promise.all([
+    awaitVerdicts(verdictOptions, () => testEndpoint(tester)),
+    runChecksWithoutPod(tester, verdictOptions, nonCanaries),
     ...candidates.map(findCanary),
   ]);
 
-  const checks = [...endpoint, ...withoutPod, ...(await Promise.all(tests.values())).flat()];
+  const checks = [...endpoint, ...checksWithoutPod, ...(await Promise.all(tests.values())).flat()];
   // A candidate that was not the first of its group has also run the checks without a pod. The result of its full test counts.
   return { nodes: [...tests.keys()], checks: [...new Map(checks.map((check) => [check.key, check])).values()] };
 }
@@ -155,20 +155,20 @@ async function measureBaseline(run: Run, request: BaselineRequest): Promise<Test
   const ready = await readyApi(connections, READ_RETRY_TIMEOUT_SECONDS);
   const api = { ...ready, ...retryingApi(ready, retryFor(READ_RETRY_TIMEOUT_SECONDS, run.signal)) };
 
-  const [found, program] = await Promise.all([readTestRecord(api), chooseTestImage(api, loaded.cluster)]);
+  const [storedRecord, image] = await Promise.all([readTestRecord(api), chooseTestImage(api, loaded.cluster)]);
   // The record also marks that test objects may exist. So clean up after an earlier run, or set that mark before creating any.
-  if (found) await deleteTestObjects(api).catch(ignoreProbeError);
+  if (storedRecord) await deleteTestObjects(api).catch(ignoreProbeError);
   else await writeTestRecord(api, EMPTY_TEST_RECORD).catch(ignoreProbeError);
 
-  const { earlier, elsewhere } = splitRecordByReachability(found ?? EMPTY_TEST_RECORD, request);
-  const firstSights = new Map(Object.entries(earlier.firstSights ?? {}));
+  const { earlier, elsewhere } = splitRecordByReachability(storedRecord ?? EMPTY_TEST_RECORD, request);
+  const nodeBaselines = new Map(Object.entries(earlier.firstSights ?? {}));
   const tester: SmokeTestContext = {
     space,
     loaded,
     rendered,
     connections,
-    program,
-    firstSights,
+    program: image,
+    firstSights: nodeBaselines,
     undeleted: new Set(),
     testPods: new Set(),
     requiredPeers: new Set(),
@@ -185,17 +185,17 @@ async function measureBaseline(run: Run, request: BaselineRequest): Promise<Test
   if (unconfirmed.length) tester.existingToken.issued = undefined;
 
   const broken = [...listBaselineFailureKeys(request.problems), ...(hasUnknown ? [FAILED_READS_CHECK_KEY] : [])];
-  const now = {
+  const thisRun = {
     change,
     nodes,
     broken,
-    firstSights: Object.fromEntries(firstSights),
+    firstSights: Object.fromEntries(nodeBaselines),
     unconfirmed,
     untouched,
     hasUnknown,
   };
-  const components = findFailuresSinceUnfinishedRun(earlier, request.problems);
-  const baseline = mergeBaselineWithEarlierRun(earlier, now, [...checks, ...components]);
+  const componentFailures = findFailuresSinceUnfinishedRun(earlier, request.problems);
+  const baseline = mergeBaselineWithEarlierRun(earlier, thisRun, [...checks, ...componentFailures]);
   await writeTestRecord(api, mergeTestRecords(baseline, elsewhere)).catch(ignoreProbeError);
 
   const changed = {

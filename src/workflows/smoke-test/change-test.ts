@@ -104,7 +104,7 @@ function hasWorkedBefore({ passed, broken }: TestRecord, { key, step, component 
   return isOfLeader ? passed.some((each) => each.endsWith(` ${step}`)) : passed.includes(key);
 }
 
-function buildVerdictOptions(test: TestSession, moment: RolloutStage): VerdictOptions {
+function buildVerdictOptions(test: TestSession, stage: RolloutStage): VerdictOptions {
   const { run, seconds, baseline, postponed, changed } = test;
 
   const describe: VerdictOptions['describe'] = (check) => {
@@ -118,8 +118,8 @@ function buildVerdictOptions(test: TestSession, moment: RolloutStage): VerdictOp
     return {
       workedBefore,
       isOnChangedNode: component === 'kube-apiserver' ? hasApiServerChanged : isInChangeScope(changed, node),
-      isPostponed: moment === 'midway' && step !== undefined && postponed.includes(step),
-      mustPass: moment === 'end' && (isRecorded || mayHideFailure),
+      isPostponed: stage === 'midway' && step !== undefined && postponed.includes(step),
+      mustPass: stage === 'end' && (isRecorded || mayHideFailure),
     };
   };
 
@@ -192,10 +192,10 @@ const findFailedComponents = (
 /** Takes a new state for each poll. A read that fails is repeated, so that it does not pass for a healthy result. */
 function awaitComponentChecks(
   test: TestSession,
-  judge: VerdictOptions,
+  verdictOptions: VerdictOptions,
   read: (state: ClusterState) => Promise<readonly CheckOutcome[]>,
 ) {
-  return awaitVerdicts(judge, async () => {
+  return awaitVerdicts(verdictOptions, async () => {
     const state = newClusterState(test.connections);
     const checks = await read(state);
     return [...checks, ...state.listUnknown({ needsApi: true }).map(buildFailedRead)];
@@ -205,14 +205,14 @@ function awaitComponentChecks(
 /** Runs the smoke test on a canary. If that has become full or unreachable, the next candidate of its group takes its place. */
 async function testCanary(
   test: TestSession,
-  judge: VerdictOptions,
+  verdictOptions: VerdictOptions,
   node: string,
 ): Promise<readonly CheckWithVerdict[]> {
-  const checks = await runSmokeTest(test, judge, node);
+  const checks = await runSmokeTest(test, verdictOptions, node);
   // A check without `node` was blocked by a policy or quota, which would deny the pod on a substitute too.
   const hasNoPod = checks.some((each) => each.step === 'start' && each.state === 'blocked' && each.node);
-  const isLost = hasNoPod && test.baseline.passed.includes(`${node} start`);
-  if (!isLost) return checks;
+  const canNoLongerRunPod = hasNoPod && test.baseline.passed.includes(`${node} start`);
+  if (!canNoLongerRunPod) return checks;
 
   const substitute = findSubstitute(test.candidates, test.baseline.nodes, node);
   if (!substitute) return checks;
@@ -220,7 +220,7 @@ async function testCanary(
   test.baseline = { ...test.baseline, nodes: [...test.baseline.nodes, substitute] };
   test.run.note(`takes the place of ${node} in the smoke test`, substitute);
   if (isInChangeScope(test.changed, substitute))
-    return [...checks, ...(await testChangedSubstitute(test, judge, substitute))];
+    return [...checks, ...(await testChangedSubstitute(test, verdictOptions, substitute))];
 
   // The substitute is not changed yet, so its test becomes its baseline.
   const before = await runSmokeTest(test, test.baselineJudge, substitute);
@@ -230,12 +230,12 @@ async function testCanary(
 }
 
 /** Tests a substitute that already has the change, and so has no baseline. Only checks known to have worked before can fail. */
-function testChangedSubstitute(test: TestSession, judge: VerdictOptions, node: string) {
+function testChangedSubstitute(test: TestSession, verdictOptions: VerdictOptions, node: string) {
   const describe: VerdictOptions['describe'] = (check) => {
-    const facts = judge.describe(check);
+    const facts = verdictOptions.describe(check);
     return facts.workedBefore ? facts : test.baselineJudge.describe(check);
   };
-  return runSmokeTest(test, { ...judge, describe }, node);
+  return runSmokeTest(test, { ...verdictOptions, describe }, node);
 }
 
 /** What has changed on a node. */
@@ -337,7 +337,7 @@ const NODE_PRESSURE_DELAY_MS = 20_000;
 export async function testNode(
   test: TestSession,
   change: NodeChange,
-  moment: RolloutStage = 'midway',
+  stage: RolloutStage = 'midway',
 ): Promise<Failures> {
   const { machine, restarted, hasNewThresholds } = change;
   const isCanary = test.baseline.nodes.includes(machine.name);
@@ -349,17 +349,18 @@ export async function testNode(
   changed.hasControlPlane ||= isControlPlane;
   changed.hasApiServer ||= restarted.includes('kube-apiserver');
 
-  const judge = buildVerdictOptions(test, moment);
+  const verdictOptions = buildVerdictOptions(test, stage);
   const began = performance.now();
   const checkComponents = () =>
-    awaitComponentChecks(test, judge, async (state) => {
+    awaitComponentChecks(test, verdictOptions, async (state) => {
       const [problems, stopped] = await Promise.all([
         readNodeProblems(test, change, state),
         readStoppedPods(test, [machine.name], state),
       ]);
       return [...findFailedComponents(test, problems), ...stopped];
     });
-  const checkPods = () => awaitComponentChecks(test, judge, (state) => readStoppedPods(test, [machine.name], state));
+  const checkPods = () =>
+    awaitComponentChecks(test, verdictOptions, (state) => readStoppedPods(test, [machine.name], state));
   const watchPressure = async () => {
     run.waiting(`${machine.name}: watching for pressure with its new eviction thresholds`);
     await pause(Math.max(0, began + NODE_PRESSURE_DELAY_MS - performance.now()), run.signal);
@@ -367,9 +368,9 @@ export async function testNode(
   };
 
   const parts = [checkComponents];
-  if (isControlPlane) parts.push(() => awaitVerdicts(judge, () => testEndpoint(test)));
-  if (isCanary) parts.push(() => testCanary(test, judge, machine.name));
-  else if (restarted.includes('kube-apiserver')) parts.push(() => runApiServerChecks(test, judge, machine));
+  if (isControlPlane) parts.push(() => awaitVerdicts(verdictOptions, () => testEndpoint(test)));
+  if (isCanary) parts.push(() => testCanary(test, verdictOptions, machine.name));
+  else if (restarted.includes('kube-apiserver')) parts.push(() => runApiServerChecks(test, verdictOptions, machine));
   if (isCanary) parts.push(hasNewThresholds ? watchPressure : checkPods);
 
   const failures = await runTestsUntilRegression(test, parts);
@@ -388,10 +389,13 @@ export function markNetworkChanged({ changed, requiredPeers }: TestSession, node
 }
 
 /** Canaries get the smoke test, and the other nodes the checks that need no pod. */
-async function testNodesInParallel(test: TestSession, judge: VerdictOptions, nodes: readonly string[]) {
+async function testNodesInParallel(test: TestSession, verdictOptions: VerdictOptions, nodes: readonly string[]) {
   const canaries = nodes.filter((node) => test.baseline.nodes.includes(node));
   const others = nodes.filter((node) => !canaries.includes(node));
-  const tests = [...canaries.map((node) => testCanary(test, judge, node)), runChecksWithoutPod(test, judge, others)];
+  const tests = [
+    ...canaries.map((node) => testCanary(test, verdictOptions, node)),
+    runChecksWithoutPod(test, verdictOptions, others),
+  ];
   return (await Promise.all(tests)).flat();
 }
 
@@ -402,49 +406,54 @@ export function testNetworkChange(test: TestSession, node: string): Promise<Fail
 }
 
 /** @param awaitedKeys the problems that must disappear, even if they existed before the change */
-function runAllTests(test: TestSession, judge: VerdictOptions, nodes: readonly string[], awaited: readonly string[]) {
+function runAllTests(
+  test: TestSession,
+  verdictOptions: VerdictOptions,
+  nodes: readonly string[],
+  awaitedKeys: readonly string[],
+) {
   const readComponents = async (state: ClusterState) => {
     const problems = await findClusterProblems(test, 'quick', state);
     // An awaited problem on an unreachable node is not known to be gone, so it counts as a failed read.
     const unreachable = problems.filter(
       ({ cause, node = '' }) =>
         cause === 'unreachable' &&
-        awaited.includes(FAILED_READS_CHECK_KEY) &&
-        awaited.some((key) => isCheckKeyForAnyNode(key, [node])),
+        awaitedKeys.includes(FAILED_READS_CHECK_KEY) &&
+        awaitedKeys.some((key) => isCheckKeyForAnyNode(key, [node])),
     );
-    const hidden = unreachable.map((each) => buildFailedRead(withSubject(each)));
+    const failedReads = unreachable.map((each) => buildFailedRead(withSubject(each)));
 
-    const old = problems
-      .filter(({ key, node }) => awaited.includes(key) && !unreachable.some((each) => each.node === node))
+    const awaitedProblems = problems
+      .filter(({ key, node }) => awaitedKeys.includes(key) && !unreachable.some((each) => each.node === node))
       .map((each) => ({ ...convertProblemToCheck(each), seconds: undefined }));
     const stopped = await readStoppedPods(test, [...test.runningPods.keys()], state);
     return [
-      ...findFailedComponents(test, problems).filter(({ key }) => !awaited.includes(key)),
-      ...old,
-      ...hidden,
+      ...findFailedComponents(test, problems).filter(({ key }) => !awaitedKeys.includes(key)),
+      ...awaitedProblems,
+      ...failedReads,
       ...stopped,
     ];
   };
 
   return runTestsUntilRegression(test, [
-    () => awaitVerdicts(judge, () => testEndpoint(test)),
-    () => testNodesInParallel(test, judge, nodes),
+    () => awaitVerdicts(verdictOptions, () => testEndpoint(test)),
+    () => testNodesInParallel(test, verdictOptions, nodes),
     async () => {
       const allSettledAt = Math.max(...test.settling.values());
       await pause(Math.max(0, allSettledAt - performance.now()), test.run.signal);
-      return awaitComponentChecks(test, judge, readComponents);
+      return awaitComponentChecks(test, verdictOptions, readComponents);
     },
   ]);
 }
 
 /** Tests all that has changed. */
-export function testCluster(test: TestSession, moment: RolloutStage): Promise<Failures> {
+export function testCluster(test: TestSession, stage: RolloutStage): Promise<Failures> {
   const { nodes, failures } = test.baseline;
-  const recorded = moment === 'end' ? failures.map(({ key }) => key) : [];
-  const due = [...new Set([...nodes, ...test.changing])].filter(
+  const recorded = stage === 'end' ? failures.map(({ key }) => key) : [];
+  const nodesToTest = [...new Set([...nodes, ...test.changing])].filter(
     (node) => isInChangeScope(test.changed, node) || recorded.some((key) => parseNodeFromStepKey(key) === node),
   );
-  return runAllTests(test, buildVerdictOptions(test, moment), due, recorded);
+  return runAllTests(test, buildVerdictOptions(test, stage), nodesToTest, recorded);
 }
 
 /**

@@ -67,8 +67,8 @@ export function mergeBaselineWithEarlierRun(
   request: Omit<TestRecord, 'passed' | 'failures'> & RunStartFacts,
   checks: readonly CheckOutcome[],
 ): TestRecord {
-  const { unconfirmed, untouched, hasUnknown, ...now } = request;
-  const isResumed = earlier.change === now.change;
+  const { unconfirmed, untouched, hasUnknown, ...thisRun } = request;
+  const isResumed = earlier.change === thisRun.change;
   // If the interrupted run never reached a node, it has not caused that node's failures.
   const isUntouched = (key: string) => isResumed && isCheckKeyForAnyNode(key, untouched);
   const passedEarlier = earlier.passed.filter((key) => !isUntouched(key));
@@ -82,7 +82,7 @@ export function mergeBaselineWithEarlierRun(
   const stillFails = ({ key }: RecordedFailure) => {
     const wasRepeated = checks.some((check) => check.key === key);
     if (wasRepeated) return !passed.includes(key);
-    return hasUnknown || now.broken.includes(key);
+    return hasUnknown || thisRun.broken.includes(key);
   };
   const failures = [...earlier.failures.filter(stillFails), ...unnoticed.map((check) => toFailureOf(earlier, check))];
 
@@ -93,9 +93,9 @@ export function mergeBaselineWithEarlierRun(
   };
   const undone = unnoticed.filter(({ node, step }) => step && node !== undefined && unconfirmed.includes(node));
   const passedBefore = isResumed ? passedEarlier : undone.map(({ key }) => key);
-  const broken = now.broken.filter((key) => !usesEarlierBaseline(key) || earlier.broken.includes(key));
+  const broken = thisRun.broken.filter((key) => !usesEarlierBaseline(key) || earlier.broken.includes(key));
 
-  return { ...now, passed: [...new Set([...passed, ...passedBefore])], broken, failures };
+  return { ...thisRun, passed: [...new Set([...passed, ...passedBefore])], broken, failures };
 }
 
 /** Only a step that has failed blames the earlier change. A component or a read may have failed for any reason. */

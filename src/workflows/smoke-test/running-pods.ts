@@ -62,10 +62,10 @@ export async function findStoppedPods(
 ): Promise<readonly CheckOutcome[]> {
   if (!pods.length) return [];
 
-  const now = new Map((await listPodsOn(api, node, signal)).map((pod) => [uidOf(pod), pod]));
+  const currentPods = new Map((await listPodsOn(api, node, signal)).map((pod) => [uidOf(pod), pod]));
   const judge = async (before: RunningPod) => {
     const { uid, namespace, name, containerIds } = before;
-    const pod = now.get(uid);
+    const pod = currentPods.get(uid);
     const looksSame = pod && isServing(pod) && summarizePod(pod).containerIds === containerIds;
     const isSample = kinds.includes('recreated') && pods.indexOf(before) < SAMPLE_SIZE;
 

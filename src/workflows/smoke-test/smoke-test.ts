@@ -76,7 +76,7 @@ async function buildWorkloadTestInput(
   name: string,
   state: ClusterState,
 ): Promise<WorkloadTestInput> {
-  const { connections, loaded, program, firstSights, undeleted, testPods } = tester;
+  const { connections, loaded, program: image, firstSights: nodeBaselines, undeleted, testPods } = tester;
   const { nodeClients, signal } = connections;
   const others = [...nodeClients.values()].filter(({ node }) => node !== machine.name);
   const otherApis = await Promise.all(others.map((client) => client.api().catch(unlessRejected)));
@@ -89,7 +89,7 @@ async function buildWorkloadTestInput(
     name,
     api,
     signal,
-    program,
+    program: image,
     testPods,
     requiredPeers: tester.requiredPeers,
     otherApis: otherApis.filter((api) => api !== undefined),
@@ -98,7 +98,7 @@ async function buildWorkloadTestInput(
       localServer && localServer.identity !== 'kubernetes'
         ? { host: localServer.identity, port: localServer.port }
         : undefined,
-    first: getOrCreate(firstSights, machine.name, () => ({})),
+    first: getOrCreate(nodeBaselines, machine.name, () => ({})),
     onCreate: () => undeleted.add(name),
   };
 }
@@ -146,22 +146,22 @@ interface StageTarget {
   readonly name: string;
 }
 
-async function readStage(
+async function runStage(
   tester: SmokeTestContext,
   { steps, test }: Stage,
   { node, machine, name }: StageTarget,
   state = newClusterState(tester.connections),
 ): Promise<readonly CheckOutcome[]> {
-  const stop = (outcome: TestOutcome) =>
+  const stopAtFirstStep = (outcome: TestOutcome) =>
     convertResultsToChecks(node, buildResultsStuckAtStep(steps, steps[0] as Step, outcome));
-  if (typeof machine === 'string') return stop(blockedOutcome(machine));
+  if (typeof machine === 'string') return stopAtFirstStep(blockedOutcome(machine));
 
   try {
     const input = await buildWorkloadTestInput(tester, machine, name, state);
     return convertResultsToChecks(node, await test(input, tester));
   } catch (error) {
     if (!(error instanceof BootstrapError)) throw error;
-    return stop({ ...failedOutcome(error.message), component: 'kube-apiserver', isUnread: true });
+    return stopAtFirstStep({ ...failedOutcome(error.message), component: 'kube-apiserver', isUnread: true });
   }
 }
 
@@ -169,8 +169,8 @@ async function readStage(
  * Tests admission and tokens at the API server of this node.
  * @throws only if interrupted
  */
-export const runApiServerChecks = (tester: SmokeTestContext, judge: VerdictOptions, machine: ManagedNode) =>
-  awaitVerdicts(judge, () => readStage(tester, API_SERVER_STAGE, { node: machine.name, machine, name: '' }));
+export const runApiServerChecks = (tester: SmokeTestContext, verdictOptions: VerdictOptions, machine: ManagedNode) =>
+  awaitVerdicts(verdictOptions, () => runStage(tester, API_SERVER_STAGE, { node: machine.name, machine, name: '' }));
 
 /**
  * Runs the steps that need no pod, on all of these nodes in parallel. They share their reads of the API.
@@ -178,7 +178,7 @@ export const runApiServerChecks = (tester: SmokeTestContext, judge: VerdictOptio
  */
 export function runChecksWithoutPod(
   tester: SmokeTestContext,
-  judge: VerdictOptions,
+  verdictOptions: VerdictOptions,
   nodes: readonly string[],
 ): Promise<readonly CheckWithVerdict[]> {
   const { connections } = tester;
@@ -187,12 +187,12 @@ export function runChecksWithoutPod(
   const checkNode = async (node: string, state: ClusterState) => {
     const target = { node, machine: await readMachineWithInstalledFiles(tester, node), name: '' };
     const stages = connections.nodeClients.has(node) ? [API_SERVER_STAGE, NETWORK_STAGE] : [NETWORK_STAGE];
-    const checks = (await Promise.all(stages.map((stage) => readStage(tester, stage, target, state)))).flat();
+    const checks = (await Promise.all(stages.map((stage) => runStage(tester, stage, target, state)))).flat();
     if (checks.every((check) => check.state === 'passed' || check.state === 'blocked')) settled.set(node, checks);
     return checks;
   };
 
-  return awaitVerdicts(judge, async () => {
+  return awaitVerdicts(verdictOptions, async () => {
     const state = newClusterState(connections);
     const read = async (node: string) => settled.get(node) ?? checkNode(node, state);
     return (await mapConcurrent(nodes, read, MACHINES_AT_ONCE)).flat();
@@ -201,13 +201,13 @@ export function runChecksWithoutPod(
 
 /** Switches from `pause` to the image of CoreDNS if the change has repaired CoreDNS. */
 async function chooseTestImageAgain({
-  program,
+  program: image,
   connections,
   loaded: { cluster },
 }: SmokeTestContext): Promise<TestPodImage> {
-  if (program.kind === 'coredns' || cluster.dns.disabled) return program;
+  if (image.kind === 'coredns' || cluster.dns.disabled) return image;
   const api = await readyApi(connections, 0).catch(unlessRejected);
-  return api ? chooseTestImage(api, cluster) : program;
+  return api ? chooseTestImage(api, cluster) : image;
 }
 
 /** Seconds for which a read is repeated, because one failure must not turn the test off. */
@@ -222,11 +222,11 @@ async function readMachineWithInstalledFiles(
   if (!machine) return 'this run is not connected to the node';
 
   let result: ManagedNode | string = '';
-  const look = async () => {
+  const tryRead = async () => {
     result = await connections.observer.asFound(machine).catch((error: unknown) => errorTextOn(node, error));
     return checkResult(typeof result === 'string' ? [result] : []);
   };
-  await waitFor(look, { seconds: READ_RETRY_TIMEOUT_SECONDS, signal: connections.signal });
+  await waitFor(tryRead, { seconds: READ_RETRY_TIMEOUT_SECONDS, signal: connections.signal });
   return result;
 }
 
@@ -236,20 +236,20 @@ async function readMachineWithInstalledFiles(
  */
 export async function runSmokeTest(
   tester: SmokeTestContext,
-  judge: VerdictOptions,
+  verdictOptions: VerdictOptions,
   node: string,
 ): Promise<readonly CheckWithVerdict[]> {
   const name = generateTestName();
   const machine = await readMachineWithInstalledFiles(tester, node);
-  const program = await chooseTestImageAgain(tester);
+  const image = await chooseTestImageAgain(tester);
   const admission = tester.connections.nodeClients.has(node) ? API_SERVER_STAGE : ADMISSION_STAGE;
 
   const checks: CheckWithVerdict[] = [];
   try {
     // The order matters: the network stage connects from the pod that the workload stage has started.
     for (const stage of [admission, WORKLOAD_STAGE, NETWORK_STAGE]) {
-      const read = () => readStage({ ...tester, program }, stage, { node, machine, name });
-      checks.push(...(await awaitVerdicts(judge, read)));
+      const read = () => runStage({ ...tester, program: image }, stage, { node, machine, name });
+      checks.push(...(await awaitVerdicts(verdictOptions, read)));
       if (checks.some(({ verdict }) => verdict === 'roll-back')) break;
     }
   } finally {
@@ -258,11 +258,11 @@ export async function runSmokeTest(
 
   if (!checks.some(isFailure)) return checks;
 
-  const afterwards = await readMachineWithInstalledFiles(tester, node);
-  if (typeof afterwards !== 'string') return checks;
+  const machineOrError = await readMachineWithInstalledFiles(tester, node);
+  if (typeof machineOrError !== 'string') return checks;
   // The machine can no longer be read. No setting explains that, so its checks count as blocked instead of failed.
-  return awaitVerdicts(judge, async () =>
-    checks.map((check) => ({ ...check, ...blockedOutcome(afterwards), isUnread: false })),
+  return awaitVerdicts(verdictOptions, async () =>
+    checks.map((check) => ({ ...check, ...blockedOutcome(machineOrError), isUnread: false })),
   );
 }
 
@@ -287,12 +287,12 @@ export async function testEndpoint({
     name,
     forward: (address: string, port: number) => client.reach({ address, port }),
   }));
-  const here = { name: undefined, forward: async (host: string, port: number) => ({ host, port }) };
+  const thisMachine = { name: undefined, forward: async (host: string, port: number) => ({ host, port }) };
 
   const check = { key: 'endpoint', step: 'endpoint', node: undefined } as const;
   let error = '';
   // one node first, and all other machines only if it fails
-  for (const machines of [nodes.slice(0, 1), [...nodes.slice(1), here]]) {
+  for (const machines of [nodes.slice(0, 1), [...nodes.slice(1), thisMachine]]) {
     const probes = await probeEndpoint(endpoint, machines, 1, rendered.identities, connections.signal);
     if (probes.some((probe) => !probe.failed.length)) return [{ ...check, ...PASSED }];
     error ||= probes[0]?.failed[0]?.seen ?? '';

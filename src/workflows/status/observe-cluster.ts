@@ -74,8 +74,8 @@ export function observeCluster(run: Run, request: OpenRequest & Omit<NodeSelecti
 
     const ofKubelets = [...(uncertified ?? [])].map(([node, why]) => kubeletCertificateFinding(node, why));
     // An outdated directory does not know which objects should exist, so missing ones are not reported.
-    const current = (health.findings ?? []).filter(({ cause }) => !outdated || cause !== 'objects-missing');
-    const replaced = api && (await findReplacedNode(space, api));
+    const healthFindings = (health.findings ?? []).filter(({ cause }) => !outdated || cause !== 'objects-missing');
+    const replacedNode = api && (await findReplacedNode(space, api));
 
     return {
       ...health,
@@ -85,7 +85,7 @@ export function observeCluster(run: Run, request: OpenRequest & Omit<NodeSelecti
       commandsWithoutSsh: commandsWithoutSsh(space, cluster, connections),
       endpoints,
       notes: [...(health.notes ?? []), ...policyNotes],
-      findings: [...findUnfinishedReplacement(replaced, health), ...current, ...addons, ...ofKubelets],
+      findings: [...findUnfinishedReplacement(replacedNode, health), ...healthFindings, ...addons, ...ofKubelets],
       fileSets: (withoutChecks?.rendered ?? rendered).fileSets,
     };
   });
@@ -131,13 +131,13 @@ function findUnfinishedReplacement(node: string | undefined, { etcd, nodes }: Cl
 }
 
 /** The control-plane nodes whose kubelet does not report. It uses the local API server, so this also shows if that or etcd fails. */
-function findDownNodes(replaced: string | undefined, cluster: Cluster, view: ApiView): readonly Finding[] {
+function findDownNodes(replacedNode: string | undefined, cluster: Cluster, view: ApiView): readonly Finding[] {
   return cluster.controlPlaneNodes.flatMap(({ name }) => {
     const object = view.nodes.get(name.toLowerCase());
     if (object && !hasStoppedReporting(object)) return [];
     const evidence = {
       hasEtcdMember: cluster.etcd.kind === 'local',
-      isReplaced: name === replaced,
+      isReplaced: name === replacedNode,
     };
     return finding('error', 'node-down', evidence, { node: name });
   });
@@ -167,7 +167,7 @@ export function observeThroughApi(run: Run, input: ReaderInput & Pick<NodeSelect
   return withReader(run, input, async ({ api, place, view, fileSets, outdated, unseen, queryEtcd }) => {
     const members = cluster.controlPlaneNodes.map(({ name }) => name);
     const isThroughEndpoint = cluster.endpoint && sameEndpoint(place, cluster.endpoint);
-    const [served, looks] = await run.step('looking at the endpoint', () =>
+    const [served, probeFailures] = await run.step('looking at the endpoint', () =>
       Promise.all([
         servedThroughApi(place, members, run.signal),
         // One connection per control-plane node, because the load balancer may choose a different API server each time.
@@ -189,8 +189,8 @@ export function observeThroughApi(run: Run, input: ReaderInput & Pick<NodeSelect
       ...(outdated && { outdated }),
       nodes: states.filter(({ node }) => chosen.has(node)),
       etcd,
-      ...(looks.length && {
-        looks: [{ from: undefined, tries: looks.length, failed: looks.flatMap((why) => why ?? []) }],
+      ...(probeFailures.length && {
+        looks: [{ from: undefined, tries: probeFailures.length, failed: probeFailures.flatMap((why) => why ?? []) }],
       }),
       podNetwork: await observePodNetwork({ cluster, api, signal: run.signal }, []).catch(handleNetworkProbeError),
       findings: [

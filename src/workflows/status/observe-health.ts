@@ -61,24 +61,27 @@ export async function observeHealth(input: HealthInput): Promise<ClusterObservat
   const { space, loaded, connections, state, api, depth } = input;
   const { cluster } = loaded;
   const members = cluster.controlPlaneNodes.map(({ name }) => name);
-  const machines = new Set([...reachedNodes(connections).map(({ name }) => name), ...connections.unreachable.keys()]);
+  const checkedNodes = new Set([
+    ...reachedNodes(connections).map(({ name }) => name),
+    ...connections.unreachable.keys(),
+  ]);
   // a cluster of only workers has no API
   const objects = members.length ? objectsOf(loaded, input.rendered).objects : [];
 
   // what fails
   const [etcd, network, apiChecks, nodes] = await Promise.all([
-    observeEtcd(cluster, machines, state.nodeClients),
+    observeEtcd(cluster, checkedNodes, state.nodeClients),
     api && observeNetwork(input, api),
     api && checkApi(input, api, objects),
     observeNodes(input),
   ]);
-  const { looks, podNetwork, flannel } = network ?? {};
+  const { looks: endpointProbes, podNetwork, flannel } = network ?? {};
   const { writes, work = [], missing = [] } = apiChecks ?? {};
 
   // why it fails
-  const symptoms = { etcd, nodes, looks, podNetwork, work };
+  const symptoms = { etcd, nodes, looks: endpointProbes, podNetwork, work };
   const causes = depth === 'thorough' ? await findCauses(input, objects, symptoms) : undefined;
-  const { data, balancerError, needsRecovery = false, moved = [], drifted = [] } = causes ?? {};
+  const { data: etcdData, balancerError, needsRecovery = false, moved = [], drifted = [] } = causes ?? {};
 
   return {
     name: cluster.name,
@@ -89,11 +92,11 @@ export async function observeHealth(input: HealthInput): Promise<ClusterObservat
     cluster,
     nodes,
     etcd,
-    ...(data && { data }),
+    ...(etcdData && { data: etcdData }),
     podNetwork,
     flannel,
     balancerError,
-    ...(looks && { looks }),
+    ...(endpointProbes && { looks: endpointProbes }),
     needsRecovery,
     findings: [...moved, ...(writes?.findings ?? []), ...work, ...missing, ...drifted],
     notes: writes?.denials.map((text) => ({ topic: 'admission', text })) ?? [],
@@ -109,12 +112,12 @@ async function observeNetwork(input: HealthInput, api: ApiClient) {
   const { signal } = input.connections;
   const probingNodes = input.depth === 'quick' ? [] : reachedNodes(input.connections);
 
-  const [looks, podNetwork, flannel] = await Promise.all([
+  const [endpointProbes, podNetwork, flannel] = await Promise.all([
     runEndpointProbes(input),
     observePodNetwork({ cluster, api, signal }, probingNodes).catch(handleNetworkProbeError),
     readFlannelReadyTimes(api, cluster, signal),
   ]);
-  return { looks, podNetwork, flannel };
+  return { looks: endpointProbes, podNetwork, flannel };
 }
 
 /** Whether the API accepts writes, the components do their work, and any aggregated APIs or desired objects are missing. */
@@ -125,11 +128,11 @@ async function checkApi(
 ) {
   const { cluster } = loaded;
   const { controlPlane, signal } = connections;
-  const [first] = cluster.controlPlaneNodes;
+  const [firstNode] = cluster.controlPlaneNodes;
 
   const [writes, work, missing] = await Promise.all([
-    first && checkWrites(api, first.name, signal),
-    first && checkClusterWork({ cluster, api, objects, controlPlane, state, signal }),
+    firstNode && checkWrites(api, firstNode.name, signal),
+    firstNode && checkClusterWork({ cluster, api, objects, controlPlane, state, signal }),
     depth === 'quick' ? [] : Promise.all([checkAggregatedApis(api, signal), findMissingObjects(objects, api, signal)]),
   ]);
   return { writes, work, missing: missing.flat() };
@@ -172,21 +175,21 @@ interface Symptoms {
 async function findCauses(
   { loaded, connections, api }: HealthInput,
   objects: readonly ClusterObject[],
-  { etcd, nodes, looks, podNetwork, work }: Symptoms,
+  { etcd, nodes, looks: endpointProbes, podNetwork, work }: Symptoms,
 ) {
   const { cluster } = loaded;
   const members = cluster.controlPlaneNodes.map(({ name }) => name);
-  const isEndpointFailing = isEndpointDown(looks);
+  const isEndpointFailing = isEndpointDown(endpointProbes);
   const hasSymptoms =
     isEndpointFailing || Boolean(podNetwork?.findings.length) || work.some(({ severity }) => severity === 'error');
 
-  const [data, drifted, balancerError] = await Promise.all([
+  const [etcdData, drifted, balancerError] = await Promise.all([
     observeDamage(connections, members, etcd, nodes),
     api && hasSymptoms ? findDriftedObjects(objects, api, connections.signal) : [],
     isEndpointFailing ? readLoadBalancerError(cluster, connections) : undefined,
   ]);
-  const quorumData = await observeQuorumData(connections.controlPlane, members, etcd, { nodes, data });
-  return { data, drifted, balancerError, ...quorumData };
+  const quorumData = await observeQuorumData(connections.controlPlane, members, etcd, { nodes, data: etcdData });
+  return { data: etcdData, drifted, balancerError, ...quorumData };
 }
 
 function describeUnreadMachines(nodes: readonly NodeState[]): readonly string[] {
@@ -249,10 +252,10 @@ async function runEndpointProbes({
   }));
   if (depth === 'quick') return probeEndpoint(endpoint, machines.slice(0, 1), 1, rendered.identities, signal);
 
-  const here = { name: undefined, forward: async (host: string, port: number) => ({ host, port }) };
+  const thisMachine = { name: undefined, forward: async (host: string, port: number) => ({ host, port }) };
   // A load balancer may choose any API server, so there is one try for each. kube-vip sends all connections to the same one.
   const tries = holderOf(loaded.cluster) === 'kube-vip' ? 1 : nodes.length;
-  return probeEndpoint(endpoint, [here, ...machines], tries, rendered.identities, signal);
+  return probeEndpoint(endpoint, [thisMachine, ...machines], tries, rendered.identities, signal);
 }
 
 async function readFlannelReadyTimes(

@@ -87,14 +87,14 @@ async function networkFindings(input: NetworkInput, nodes: readonly NodeNetwork[
   // '' means that the check has passed. Nodes where it was not possible (undefined) are included: kube-proxy may fail there too.
   const withoutApi = nodes.filter(({ api }) => api !== '');
   const isFlannel = networking.plugin === 'flannel';
-  const [sandboxErrors, plugins, proxies] = await Promise.all([
+  const [sandboxErrors, flannelErrors, proxyErrors] = await Promise.all([
     podsWithoutSandbox(input),
-    missingOn.length && isFlannel ? errorsByNode(input, FLANNEL_PODS) : NONE,
-    withoutApi.length && !proxy.disabled ? errorsByNode(input, PROXY_PODS) : NONE,
+    missingOn.length && isFlannel ? errorsByNode(input, FLANNEL_PODS) : NO_ERRORS,
+    withoutApi.length && !proxy.disabled ? errorsByNode(input, PROXY_PODS) : NO_ERRORS,
   ]);
 
   const withoutNetwork = missingOn.map((node) => {
-    const { why, isStarting } = plugins.get(node) ?? { why: '', isStarting: networking.plugin !== 'none' };
+    const { why, isStarting } = flannelErrors.get(node) ?? { why: '', isStarting: networking.plugin !== 'none' };
     const evidence = { why, isStarting, plugin: networking.plugin, isEverywhere: missingOn.length === objects.length };
     return finding('error', 'no-pod-network', evidence, { node: oneLine(node, 63) });
   });
@@ -103,7 +103,7 @@ async function networkFindings(input: NetworkInput, nodes: readonly NodeNetwork[
     finding('error', 'no-sandbox', { why, isStarting: why.includes('subnet.env') }, { node: oneLine(node, 63) }),
   );
   const withoutServices = withoutApi.flatMap((each) =>
-    serviceFindings(cluster, each, proxies.get(each.node.toLowerCase())),
+    serviceFindings(cluster, each, proxyErrors.get(each.node.toLowerCase())),
   );
   const found = [...withoutNetwork, ...withoutSandbox, ...withoutServices];
   const explained = new Set(found.map(({ node = '' }) => node.toLowerCase()));
@@ -112,10 +112,10 @@ async function networkFindings(input: NetworkInput, nodes: readonly NodeNetwork[
   if (uninitialized.length)
     found.push(finding('error', 'cloud-provider', { nodes: uninitialized.map((node) => oneLine(node, 63)) }));
 
-  const lost = nodes.filter(({ pods }) => [...pods.values()].some(Boolean));
+  const nodesLosingPackets = nodes.filter(({ pods }) => [...pods.values()].some(Boolean));
   const canAnyNodeRunDns = new Set([...missingOn, ...uninitialized]).size < objects.length;
-  if (canAnyNodeRunDns) found.push(...(await dnsFindings(input, nodes, explained, lost)));
-  if (lost.length) found.push(lostPackets(cluster, lost));
+  if (canAnyNodeRunDns) found.push(...(await dnsFindings(input, nodes, explained, nodesLosingPackets)));
+  if (nodesLosingPackets.length) found.push(lostPackets(cluster, nodesLosingPackets));
   return [...found, ...lostLargePackets(cluster, nodes)];
 }
 
@@ -123,25 +123,25 @@ async function networkFindings(input: NetworkInput, nodes: readonly NodeNetwork[
 function serviceFindings(
   cluster: Cluster,
   { node, api, isOnlyPods }: NodeNetwork,
-  ofProxy: PodError | undefined,
+  proxyError: PodError | undefined,
 ): readonly Finding[] {
   const noApi = api === undefined ? undefined : { address: apiServiceAddress(cluster), error: api };
   const { podSubnets } = cluster.networking;
-  if (!noApi && !ofProxy) return [];
-  if (noApi && isOnlyPods && !ofProxy)
+  if (!noApi && !proxyError) return [];
+  if (noApi && isOnlyPods && !proxyError)
     return [finding('error', 'pods-not-forwarded', { ...noApi, podSubnets }, { node })];
   if (noApi && cluster.proxy.disabled) return [finding('error', 'proxy-replacement', noApi, { node })];
-  return [finding('error', 'kube-proxy', { why: '', isStarting: false, ...ofProxy, noApi }, { node })];
+  return [finding('error', 'kube-proxy', { why: '', isStarting: false, ...proxyError, noApi }, { node })];
 }
 
-const NONE: ReadonlyMap<string, PodError> = new Map();
+const NO_ERRORS: ReadonlyMap<string, PodError> = new Map();
 
 /** @param explained nodes that already have a finding, which also explains why DNS fails there */
 async function dnsFindings(
   input: NetworkInput,
   nodes: readonly NodeNetwork[],
   explained: ReadonlySet<string>,
-  lost: readonly NodeNetwork[],
+  nodesLosingPackets: readonly NodeNetwork[],
 ): Promise<readonly Finding[]> {
   const { cluster, dnsPods } = input;
   const failing = nodes.filter(({ dns }) => dns);
@@ -173,7 +173,7 @@ async function dnsFindings(
 
   const { podSubnets } = cluster.networking;
   return failing
-    .filter((each) => !explained.has(each.node.toLowerCase()) && !lost.includes(each))
+    .filter((each) => !explained.has(each.node.toLowerCase()) && !nodesLosingPackets.includes(each))
     .map(({ node, dns: error = '', dnsAddress: address, isOnlyPods = false }) =>
       finding('error', 'dns-fails', { address, error, isOnlyPods, podSubnets }, { node }),
     );
@@ -197,9 +197,9 @@ function lostLargePackets({ networking }: Cluster, nodes: readonly NodeNetwork[]
 }
 
 /** Reports all losses as one problem: usually a closed port, a firewall that does not forward, or the wrong network interface. */
-function lostPackets(cluster: Cluster, lost: readonly NodeNetwork[]): Finding {
+function lostPackets(cluster: Cluster, nodesLosingPackets: readonly NodeNetwork[]): Finding {
   const { plugin, vxlanPort = PORTS.vxlan, podSubnets } = cluster.networking;
-  const losses = lost.map(({ node, pods }) => {
+  const losses = nodesLosingPackets.map(({ node, pods }) => {
     const failed = inOrderOf(nodeNames(cluster), pods, ([name]) => name).filter(([, why]) => why);
     return { from: node, to: failed.map(([name]) => name), error: failed[0]?.[1] ?? '' };
   });
@@ -207,7 +207,7 @@ function lostPackets(cluster: Cluster, lost: readonly NodeNetwork[]): Finding {
   return finding('error', 'packets-lost', {
     losses,
     isBetweenNodes: losses.some(({ from, to }) => to.some((name) => name !== from.toLowerCase())),
-    isOnlyPods: lost.every(({ isOnlyPods }) => isOnlyPods),
+    isOnlyPods: nodesLosingPackets.every(({ isOnlyPods }) => isOnlyPods),
     vxlanPort: plugin === 'flannel' ? vxlanPort : undefined,
     podSubnets,
   });
@@ -224,7 +224,7 @@ async function podsWithoutSandbox({ api, signal }: NetworkInput): Promise<Readon
     [...newest].slice(-MAX_PODS).map(async ([uid, event]): Promise<readonly (readonly [string, string])[]> => {
       const { namespace = '', name = '' } = event.involvedObject ?? {};
       const pod = await api.get(PATHS.pods.named(namespace, name), { signal }).catch(() => undefined);
-      if (!pod || uidOf(pod) !== uid || pod.status?.phase !== 'Pending' || hasOwnSandbox(pod)) return [];
+      if (!pod || uidOf(pod) !== uid || pod.status?.phase !== 'Pending' || hasSpecialSandbox(pod)) return [];
       // a later attempt has succeeded
       if (conditionOf(pod, 'PodReadyToStartContainers')?.status === 'True') return [];
       return [[nodeNameOf(pod), runtimeWords(event.message ?? '')]];
@@ -234,7 +234,7 @@ async function podsWithoutSandbox({ api, signal }: NetworkInput): Promise<Readon
 }
 
 /** A pod with such settings can fail to get a sandbox on a node that works. */
-const hasOwnSandbox = ({ metadata, spec }: Pod): boolean =>
+const hasSpecialSandbox = ({ metadata, spec }: Pod): boolean =>
   Boolean(spec?.runtimeClassName || spec?.securityContext?.sysctls?.length) ||
   spec?.hostUsers === false ||
   Object.keys(metadata?.annotations ?? {}).some((key) => /cni|bandwidth/.test(key));

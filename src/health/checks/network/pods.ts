@@ -26,11 +26,11 @@ export const PROXY_DAEMON_SET = PATHS.daemonSets.named('kube-system', 'kube-prox
 export const PROXY_PODS = { path: KUBE_SYSTEM, labelSelector: 'k8s-app=kube-proxy' };
 export const FLANNEL_PODS = { path: PATHS.pods.in('kube-flannel'), labelSelector: 'k8s-app=flannel' };
 
-const APPS = { apiVersion: 'apps/v1', kind: 'DaemonSet', namespace: 'kube-system' } as const;
+const WORKLOAD_DEFAULTS = { apiVersion: 'apps/v1', kind: 'DaemonSet', namespace: 'kube-system' } as const;
 
 /** Enforces NetworkPolicies next to flannel. Only a custom template has the ConfigMap. */
 export const KUBE_ROUTER = {
-  ...APPS,
+  ...WORKLOAD_DEFAULTS,
   workload: 'kube-router',
   name: 'kube-router-firewall',
   config: 'kube-router-firewall',
@@ -38,9 +38,9 @@ export const KUBE_ROUTER = {
 } as const;
 
 const OWN_WORKLOADS = [
-  { ...APPS, workload: 'kube-proxy', name: 'kube-proxy', config: 'kube-proxy', pods: PROXY_PODS },
+  { ...WORKLOAD_DEFAULTS, workload: 'kube-proxy', name: 'kube-proxy', config: 'kube-proxy', pods: PROXY_PODS },
   {
-    ...APPS,
+    ...WORKLOAD_DEFAULTS,
     workload: 'flannel',
     namespace: 'kube-flannel',
     name: 'kube-flannel-ds',
@@ -48,7 +48,7 @@ const OWN_WORKLOADS = [
     pods: FLANNEL_PODS,
   },
   KUBE_ROUTER,
-  { ...APPS, workload: 'CoreDNS', kind: 'Deployment', name: 'coredns', config: 'coredns', pods: DNS_PODS },
+  { ...WORKLOAD_DEFAULTS, workload: 'CoreDNS', kind: 'Deployment', name: 'coredns', config: 'coredns', pods: DNS_PODS },
 ] as const;
 
 /** A DaemonSet or Deployment that bootstrap installs, with the name of its ConfigMap. */
@@ -72,9 +72,9 @@ export async function deletePods(
   _: Permit,
   api: ApiClient,
   { path, labelSelector }: typeof DNS_PODS,
-  isMeant: (pod: Pod) => boolean,
+  isSelected: (pod: Pod) => boolean,
 ) {
-  const pods = (await api.list(path, { query: { labelSelector } })).filter(isMeant);
+  const pods = (await api.list(path, { query: { labelSelector } })).filter(isSelected);
   for (const pod of pods) await api.delete(PATHS.pods.named(namespaceOf(pod), nameOf(pod)));
   return pods;
 }
@@ -134,10 +134,10 @@ async function startingPodsOf(input: PodsInput, own: OwnWorkload, nodes: readonl
     events.some(({ involvedObject }) => involvedObject?.name === nodeNameOf(pod)) || ageOf(pod) > PROXY_START_MS;
 
   const { path, labelSelector } = own.pods;
-  const owner = await api.get<DaemonSet>(objectPath(own), { signal });
-  const pods = owner ? await api.list(path, { query: { labelSelector }, signal }) : [];
+  const daemonSet = await api.get<DaemonSet>(objectPath(own), { signal });
+  const pods = daemonSet ? await api.list(path, { query: { labelSelector }, signal }) : [];
   // a DaemonSet need not run on every node, so a missing pod only counts while there are too few
-  const lacksPods = owner && pods.filter(nodeNameOf).length < desiredPodsOf(owner);
+  const lacksPods = daemonSet && pods.filter(nodeNameOf).length < desiredPodsOf(daemonSet);
 
   const isStartingOn = (node: string) => {
     const pod = pods.find((each) => nodeNameOf(each) === node);
@@ -184,7 +184,7 @@ export function isUp({ settleMs = 0 }: PodsInput, pod: Pod): boolean {
 }
 
 /** kube-proxy logs this as an error with its default configuration. */
-const AT_EVERY_START = /^.*Kube-proxy configuration may be incomplete or incorrect.*$/m;
+const HARMLESS_PROXY_ERROR = /^.*Kube-proxy configuration may be incomplete or incorrect.*$/m;
 
 export const timeOf = (event: ApiEvent): string =>
   event.series?.lastObservedTime || event.lastTimestamp || event.eventTime || event.metadata?.creationTimestamp || '';
@@ -257,7 +257,7 @@ async function errorAfterStart(input: PodsInput, pod: Pod, container: ContainerS
   const previous = isCrashing && running !== undefined;
   const query = { container: container.name ?? '', tailLines: 20, previous };
   const log = await api.request('GET', path, { query, seconds: 5, signal }).catch(() => undefined);
-  const message = log && isSuccess(log) ? lastMessage(log.text.replace(AT_EVERY_START, '')) : '';
+  const message = log && isSuccess(log) ? lastMessage(log.text.replace(HARMLESS_PROXY_ERROR, '')) : '';
 
   const state = isCrashing ? `crashes (${count(restarts, 'restart')})` : 'is not ready';
   const evidence = message ? `"${message}"` : await newestWarning(input, pod);

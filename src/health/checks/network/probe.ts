@@ -66,13 +66,13 @@ const MAX_PEERS = 32;
 
 /** Checks on each node what its pods use: cluster DNS, the API's Service, and other pods. Never throws. */
 export async function checkNetwork(input: NetworkInput, nodes: readonly ManagedNode[]): Promise<NetworkChecks> {
-  const absent = await findMissingDns(input, nodes);
+  const missingDns = await findMissingDns(input, nodes);
   const traffic = podTraffic(input.api, input.signal);
   // a node that never joined has no pods
   const joined = nodes.filter(({ nodeName }) => input.objects.some((each) => nameOf(each) === nodeName));
-  const checked = await Promise.all(joined.map((node) => checkNode(input, traffic, node, absent)));
+  const checked = await Promise.all(joined.map((node) => checkNode(input, traffic, node, missingDns)));
 
-  const withoutDns = [...absent].map((address) => `cluster DNS: spec.dns.disabled, and no Service has ${address}`);
+  const withoutDns = [...missingDns].map((address) => `cluster DNS: spec.dns.disabled, and no Service has ${address}`);
   return {
     nodes: checked.flatMap(({ network }) => network ?? []),
     unchecked: [...describeGaps(checked), ...withoutDns],
@@ -100,34 +100,35 @@ async function checkNode(
   input: NetworkInput,
   traffic: PodTraffic,
   node: ManagedNode,
-  absent: ReadonlySet<string>,
+  missingDns: ReadonlySet<string>,
 ): Promise<NodeChecks> {
   const self = node.nodeName;
   const dnsAddress = dnsAddressOf(node);
-  const toDns = dnsAddress && !absent.has(dnsAddress) ? dnsCheck(input, node, dnsAddress) : undefined;
+  const toDns = dnsAddress && !missingDns.has(dnsAddress) ? dnsCheck(input, node, dnsAddress) : undefined;
   const toApi = apiCheck(input);
   const peers = peersOf(input, self);
-  const large = [...peers].flatMap(([name, [first]]) => (first && name !== self ? [largeTarget(name, first)] : []));
-  const questions = [...(toDns ? [toDns] : []), toApi, ...[...peers.values()].flat(), ...large];
+  const largeTargets = [...peers].flatMap(([name, [first]]) =>
+    first && name !== self ? [largeTarget(name, first)] : [],
+  );
+  const targets = [...(toDns ? [toDns] : []), toApi, ...[...peers.values()].flat(), ...largeTargets];
 
   // The probe connects from within a running pod, preferably a DNS pod: that needs the API and has no sidecars, so its failures count.
   const preferred = input.sources ?? podsOn(input.dnsPods, self).map(uidOf);
   const results = await node
-    .probe(questions, preferred)
+    .probe(targets, preferred)
     .catch((error: unknown) => oneLine(errorTextOn(node.name, error)));
   if (results === undefined || typeof results === 'string')
     return { node: node.name, gaps: [{ what: 'DNS, Services and the pod network', why: results ?? 'it has no bash' }] };
 
-  const resultOf = (question: (typeof questions)[number]) =>
-    results[questions.indexOf(question)] ?? { error: 'no result' };
-  const verdictFor = (question: NetworkCheck) => verdictOf(traffic, self, question, resultOf(question));
+  const resultOf = (target: (typeof targets)[number]) => results[targets.indexOf(target)] ?? { error: 'no result' };
+  const verdictFor = (target: NetworkCheck) => verdictOf(traffic, self, target, resultOf(target));
   const api = await verdictFor(toApi);
   const dns = toDns && confirmDns(input, await verdictFor(toDns), api);
   const pods = new Map<string, NetworkVerdict>();
-  for (const [name, asked] of peers)
-    pods.set(name, peerVerdict(await Promise.all(asked.map(verdictFor)), name === self));
+  for (const [name, checks] of peers)
+    pods.set(name, peerVerdict(await Promise.all(checks.map(verdictFor)), name === self));
 
-  const onlySmall = large.filter((target) => errorIn(resultOf(target)) === ONLY_SMALL).map(({ peer }) => peer);
+  const onlySmall = largeTargets.filter((target) => errorIn(resultOf(target)) === ONLY_SMALL).map(({ peer }) => peer);
   return summarizeVerdicts({ node: node.name, dnsAddress, source: results[0]?.pod, onlySmall }, { api, dns, pods });
 }
 
@@ -203,7 +204,7 @@ const podsOn = (pods: readonly Pod[], node: string): readonly JsonMap[] =>
  * Excuses a failed probe from the node itself if the node only lacks a route; otherwise ''. The kernel looks for a route before
  * kube-proxy's rules replace the address. Pods always have a default route, but nodes may have none.
  */
-const withoutRoute = (error: string): string =>
+const missingRouteExcuse = (error: string): string =>
   /^network (is )?unreachable$/.test(error) ? `the node has no route there, and ${NO_POD}` : '';
 
 const NO_POD = 'no pod could be used for the check';
@@ -217,7 +218,7 @@ export function dnsAddressOf({ fileSet }: Pick<ManagedNode, 'fileSet'>): string 
 async function findMissingDns({ cluster, api, signal }: NetworkInput, nodes: readonly ManagedNode[]) {
   if (!cluster.dns.disabled) return new Set<string>();
 
-  const addresses = [...new Set(nodes.map(dnsAddressOf))].filter((each) => each && isService(cluster, each));
+  const addresses = [...new Set(nodes.map(dnsAddressOf))].filter((each) => each && isInServiceSubnet(cluster, each));
   const missing = await Promise.all(
     addresses.map(async (address) => {
       const query = { fieldSelector: `spec.clusterIP=${address}` };
@@ -228,7 +229,7 @@ async function findMissingDns({ cluster, api, signal }: NetworkInput, nodes: rea
   return new Set(missing.flat());
 }
 
-function isService({ networking: { serviceSubnets } }: Cluster, address: string): boolean {
+function isInServiceSubnet({ networking: { serviceSubnets } }: Cluster, address: string): boolean {
   return serviceSubnets.some((subnet) => {
     const cidr = parseCidr(subnet);
     return !('error' in cidr) && contains(cidr, address);
@@ -241,16 +242,16 @@ function dnsCheck({ cluster, dnsPods }: NetworkInput, node: ManagedNode, address
   const wanted = apiServiceAddress(cluster);
 
   // a DNS server outside of the cluster need not have its names
-  const isExternal = cluster.dns.disabled && !isService(cluster, address);
+  const isExternal = cluster.dns.disabled && !isInServiceSubnet(cluster, address);
   const servers = isExternal ? [] : reachablePods(dnsPods);
   const isLocal = servers.length > 0 && podsOn(servers, node.nodeName).length === servers.length;
   // wrong VXLAN checksums affect only packets from a node itself through a Service to another node (flannel#1279, calico#6767)
   const mayBeTunneled = !isExternal && !isLocal;
-  const tunneled = `that can be limited to the node itself, and ${NO_POD}`;
+  const tunnelExcuse = `that can be limited to the node itself, and ${NO_POD}`;
 
   return {
     servers,
-    excuseOfNode: (error) => (error === NO_RESPONSE && mayBeTunneled ? tunneled : withoutRoute(error)),
+    excuseOfNode: (error) => (error === NO_RESPONSE && mayBeTunneled ? tunnelExcuse : missingRouteExcuse(error)),
     protocol: 'udp',
     address,
     port: 53,
@@ -270,7 +271,7 @@ function dnsCheck({ cluster, dnsPods }: NetworkInput, node: ManagedNode, address
 function apiCheck({ cluster, dnsPods }: NetworkInput): NetworkCheck {
   // CoreDNS is ready only after it has connected to this address
   const isReplaced = cluster.proxy.disabled && dnsPods.some(isServing);
-  const onlyPods = `the replacement of kube-proxy may serve only pods, and ${NO_POD}`;
+  const replacementExcuse = `the replacement of kube-proxy may serve only pods, and ${NO_POD}`;
   return {
     protocol: 'tcp',
     address: apiServiceAddress(cluster),
@@ -278,7 +279,7 @@ function apiCheck({ cluster, dnsPods }: NetworkInput): NetworkCheck {
     request: Buffer.from('GET /readyz HTTP/1.0\r\n\r\n'),
     judge: errorIn,
     servers: [],
-    excuseOfNode: (error) => (isReplaced ? onlyPods : withoutRoute(error)),
+    excuseOfNode: (error) => (isReplaced ? replacementExcuse : missingRouteExcuse(error)),
   };
 }
 
@@ -296,7 +297,7 @@ function peersOf(
 ): ReadonlyMap<string, readonly NetworkCheck[]> {
   const isFlannel = cluster.networking.plugin === 'flannel';
   // flannel adds routes to all nodes
-  const excuseOfNode = isFlannel ? () => '' : withoutRoute;
+  const excuseOfNode = isFlannel ? () => '' : missingRouteExcuse;
   const servers = reachablePods(dnsPods);
   const toPods = (node: string) => podsOn(servers, node).map((pod) => ({ ...podCheck(cluster, pod), excuseOfNode }));
   const toFlannel = (node: Node): readonly NetworkCheck[] => {

@@ -14,7 +14,7 @@ export interface PodTraffic {
 }
 
 /** Policies of network plugins. Their rules are not evaluated: any of them may apply to any pod. */
-const OTHER_POLICIES = [
+const PLUGIN_POLICY_PATHS = [
   '/apis/cilium.io/v2/ciliumnetworkpolicies',
   '/apis/cilium.io/v2/ciliumclusterwidenetworkpolicies',
   '/apis/crd.projectcalico.org/v1/networkpolicies',
@@ -28,10 +28,10 @@ const OTHER_POLICIES = [
   '/apis/policy.networking.k8s.io/v1alpha2/clusternetworkpolicies',
 ];
 
-const POLICY = 'a NetworkPolicy may reject it';
+const POLICY_EXCUSE = 'a NetworkPolicy may reject it';
 
 /** Whether a result of `PodTraffic` blames a network policy. */
-export const isPolicyExcuse = (why: string): boolean => why.startsWith(POLICY);
+export const isPolicyExcuse = (why: string): boolean => why.startsWith(POLICY_EXCUSE);
 
 /**
  * A digest that changes whenever a network policy of any kind is added, edited or deleted. Never throws: a list that cannot be read
@@ -39,7 +39,7 @@ export const isPolicyExcuse = (why: string): boolean => why.startsWith(POLICY);
  */
 export async function readPolicyDigest(api: Pick<ApiClient, 'list'>, signal: AbortSignal): Promise<string> {
   const read = (path: string) => api.list<ApiObject>(path, { metadataOnly: true, signal }).catch(() => []);
-  const paths = [PATHS.networkPolicies.all, ...OTHER_POLICIES];
+  const paths = [PATHS.networkPolicies.all, ...PLUGIN_POLICY_PATHS];
   const lists = await Promise.all(paths.map(async (path) => ({ path, items: await read(path) })));
 
   // Calico lists its policies twice: as CRDs, and in an aggregated API. That API fails with the pod network, so the CRDs are preferred.
@@ -66,13 +66,13 @@ export function podTraffic(api: Pick<ApiClient, 'list' | 'request'>, signal: Abo
   const findPolicy = async (pod: Pod, direction: Direction) => {
     const path = PATHS.networkPolicies.in(namespaceOf(pod));
     const policies = await getOrCreate(policyLists, path, () => api.list(path, { signal }).catch(() => undefined));
-    if (!policies) return POLICY;
+    if (!policies) return POLICY_EXCUSE;
 
     const policy = policies.find((each) => mayIsolate(each, pod, direction));
-    if (policy) return `${POLICY} (${namespaceOf(pod)}/${nameOf(policy)})`;
+    if (policy) return `${POLICY_EXCUSE} (${namespaceOf(pod)}/${nameOf(policy)})`;
 
-    hasPluginPolicies ??= Promise.all(OTHER_POLICIES.map(mayExist));
-    return (await hasPluginPolicies).includes(true) ? POLICY : '';
+    hasPluginPolicies ??= Promise.all(PLUGIN_POLICY_PATHS.map(mayExist));
+    return (await hasPluginPolicies).includes(true) ? POLICY_EXCUSE : '';
   };
 
   return {

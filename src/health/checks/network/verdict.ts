@@ -27,26 +27,26 @@ export const NO_RESPONSE = 'no response';
 export async function verdictOf(
   traffic: PodTraffic,
   node: string,
-  question: NetworkCheck,
+  check: NetworkCheck,
   result: ProbeResult,
 ): Promise<NetworkVerdict> {
-  const error = question.judge(result);
+  const error = check.judge(result);
   if (!error) return { kind: 'passed' };
   // a wrong response, which no policy or route explains
   if ('response' in result) return { kind: 'failed', error };
 
-  const excuseOfServers = await traffic.to(question.servers);
+  const excuseOfServers = await traffic.to(check.servers);
   // the probe has run on the node itself
   if (result.pod === undefined) {
-    const why = excuseOfServers || question.excuseOfNode(error);
+    const why = excuseOfServers || check.excuseOfNode(error);
     return why ? { kind: 'unknown', error, why } : { kind: 'failed', error };
   }
 
   // a pod has failed to connect; if that can be normal, the result of its node counts instead
-  const fromNode = await verdictOf(traffic, node, question, result.fromNode ?? { error });
+  const fromNode = await verdictOf(traffic, node, check, result.fromNode ?? { error });
   const why = excuseOfServers || (await traffic.from(node, result.pod));
   if (why) return fromNode.kind === 'unknown' ? { kind: 'unknown', error, why } : fromNode;
-  if (error === NO_RESPONSE && mayOnlyLackHairpin(question, result.pod, fromNode)) return fromNode;
+  if (error === NO_RESPONSE && mayOnlyLackHairpin(check, result.pod, fromNode)) return fromNode;
 
   return { kind: 'failed', error, worksFromNode: fromNode.kind === 'passed' };
 }

@@ -33,24 +33,25 @@ export function directoryStatus({ nodes, generationForBucket }: ClusterObservati
     .filter(({ upload }) => upload);
   if (generationForBucket === undefined || !uploaders.length) return { status: undefined, findings: [] };
 
-  const copy = newest(uploaders.flatMap(({ directory }) => directory ?? []));
+  const uploaded = newest(uploaders.flatMap(({ directory }) => directory ?? []));
   const pending = newest(uploaders.flatMap(({ pendingDirectory }) => pendingDirectory ?? []));
-  const found = directoryFinding(copy, pending, generationForBucket);
-  return { status: { at: copy && isoSeconds(copy.time), current: !found }, findings: found ? [found] : [] };
+  const found = directoryFinding(uploaded, pending, generationForBucket);
+  return { status: { at: uploaded && isoSeconds(uploaded.time), current: !found }, findings: found ? [found] : [] };
 }
 
 function directoryFinding(
-  copy: NodeFacts['directory'],
+  uploaded: NodeFacts['directory'],
   pending: NodeFacts['pendingDirectory'],
   generation: string,
 ): Finding | undefined {
-  if (pending && pending.time > (copy?.time ?? 0))
+  if (pending && pending.time > (uploaded?.time ?? 0))
     return finding('warning', 'directory-pending', {
       at: isoSeconds(pending.time),
       why: oneLine(pending.problem, 400),
     });
-  if (!copy) return finding('warning', 'directory-missing', undefined);
-  if (copy.generation !== generation) return finding('warning', 'directory-outdated', { at: isoSeconds(copy.time) });
-  if (copy.missing) return finding('warning', 'directory-incomplete', { files: oneLine(copy.missing, 400) });
+  if (!uploaded) return finding('warning', 'directory-missing', undefined);
+  if (uploaded.generation !== generation)
+    return finding('warning', 'directory-outdated', { at: isoSeconds(uploaded.time) });
+  if (uploaded.missing) return finding('warning', 'directory-incomplete', { files: oneLine(uploaded.missing, 400) });
   return undefined;
 }

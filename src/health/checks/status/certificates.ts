@@ -83,27 +83,32 @@ export function certificateFindings(
   // the certificates of an external etcd are not grouped, because each has its own advice
   const ofExternalEtcd = all
     .filter(({ externalRenewal }) => externalRenewal)
-    .flatMap((each) => ofGroup(ownerOf(each), [each], new Set(), now));
+    .flatMap((each) => validityFindings(ownerOf(each), [each], new Set(), now));
 
   const commonExpiry = expiredOnSeveral(statuses, nodes, now);
   const caExpiries = new Set(statuses.filter(isAuthority).map(({ notAfter }) => notAfter));
   const groups = groupByKey(statuses.map((each) => [ownerOf(each), each]));
   // `undefined` is the owner of the certificates that several nodes share.
-  const ofGroups = [undefined, ...nodes.map(({ node }) => node)]
-    .flatMap((node) => ofGroup(node, groups.get(node) ?? [], caExpiries, now))
+  const ofOwners = [undefined, ...nodes.map(({ node }) => node)]
+    .flatMap((node) => validityFindings(node, groups.get(node) ?? [], caExpiries, now))
     .filter(({ cause }) => cause !== 'certificate-expired' || !commonExpiry.length);
-  return [...commonExpiry, ...ofGroups, ...ofExternalEtcd, ...nodes.flatMap((node) => inMemory(node, now))];
+  return [
+    ...commonExpiry,
+    ...ofOwners,
+    ...ofExternalEtcd,
+    ...nodes.flatMap((node) => staleInMemoryFindings(node, now)),
+  ];
 }
 
 /** Shared certificates belong to no node. */
 const ownerOf = ({ nodes }: CertificateStatus): string | undefined => (nodes.length > 1 ? undefined : nodes[0]);
 
 /** False for a certificate that a process still serves although its file was replaced: that gets a separate finding. */
-const isCurrent = ({ servedBy, path }: CertificateStatus): boolean => servedBy === undefined || path === '';
+const countsForExpiry = ({ servedBy, path }: CertificateStatus): boolean => servedBy === undefined || path === '';
 
 /** Certificates that expired together with their CA are a different problem. */
 const isExpiredLeaf = (each: CertificateStatus): boolean =>
-  each.state === 'expired' && !isAuthority(each) && isCurrent(each);
+  each.state === 'expired' && !isAuthority(each) && countsForExpiry(each);
 
 /** If certificates have expired on several nodes, this is reported as one problem. */
 function expiredOnSeveral(
@@ -111,7 +116,7 @@ function expiredOnSeveral(
   all: readonly NodeState[],
   now: number,
 ): readonly Finding[] {
-  const expired = statuses.filter((each) => each.state === 'expired' && isCurrent(each));
+  const expired = statuses.filter((each) => each.state === 'expired' && countsForExpiry(each));
   const nodes = all.map(({ node }) => node).filter((node) => expired.some((each) => each.nodes.includes(node)));
   const [first] = expired;
   if (!first || nodes.length < 2 || !expired.every(isExpiredLeaf)) return [];
@@ -124,14 +129,14 @@ function expiredOnSeveral(
  * One finding each for the certificates that have expired, expire soon, or are not valid yet.
  * @param caExpiries expiry dates of the CAs: renewing a certificate does not help if its CA expires at the same time
  */
-function ofGroup(
+function validityFindings(
   node: string | undefined,
   all: readonly CertificateStatus[],
   caExpiries: ReadonlySet<string>,
   now: number,
 ) {
   return (['expired', 'ending', 'not-yet-valid'] as const).flatMap((state) => {
-    const inState = all.filter((each) => each.state === state && isCurrent(each));
+    const inState = all.filter((each) => each.state === state && countsForExpiry(each));
     const [first] = inState;
     if (!first) return [];
 
@@ -153,7 +158,7 @@ export function isAuthority({ name }: Pick<CertificateStatus, 'name'>): boolean 
 }
 
 /** A process that still uses an old certificate, although its file was renewed. */
-function inMemory({ node, certificates, served }: NodeState, now: number): readonly Finding[] {
+function staleInMemoryFindings({ node, certificates, served }: NodeState, now: number): readonly Finding[] {
   return served.flatMap(({ server, port, path, certificate }) => {
     const onDisk = certificates.filter((each) => each.path === path);
     if (typeof certificate === 'string' || path === undefined || !onDisk.length) return [];

@@ -142,7 +142,7 @@ function collectEvidence(node: NodeState, component: PodComponent, etcd: EtcdObs
   const manifest = node.manifests.find(({ path }) => path === `${MANIFESTS}/${component}.yaml`);
   const digest = manifest ? manifest.digest : digestIn(pod?.annotations);
   const reported = pod && judgeMirrorPod({ component, digest, log, own }, pod, nodeTime(node, now));
-  const isApiCurrent = node.pods !== undefined && canReport(node.health['kube-apiserver']);
+  const isApiCurrent = node.pods !== undefined && canKubeletReport(node.health['kube-apiserver']);
   return { node, component, own, reported, isApiCurrent, digest, log };
 }
 
@@ -224,14 +224,14 @@ function judgeUnhealthyProcess(evidence: Evidence, own: ComponentVerdict, facts:
   if (reported?.state === 'failing') return reported.cause === 'unhealthy' && own.cause === 'hangs' ? own : reported;
 
   const crash = findCrash(evidence);
-  if (crash && !isBusy(facts)) return crash;
+  if (crash && !isInstalling(facts)) return crash;
 
   if (isApiCurrent) {
     if (!reported) return starting(`the kubelet has not started its pod; ${own.detail}`);
     if (reported.state !== 'ok') return { ...reported, detail: `${reported.detail}; ${own.detail}` };
   }
 
-  if (own.state === 'failing' && isBusy(facts)) return starting(own.detail);
+  if (own.state === 'failing' && isInstalling(facts)) return starting(own.detail);
   return withLogIfUseful(own, evidence);
 }
 
@@ -252,7 +252,7 @@ function healthVerdict(health: Health | undefined, node: NodeState): ComponentVe
 const hangsOrSlow = ({ health }: NodeState): Cause => (Object.values(health).some(({ ok }) => ok) ? 'hangs' : 'slow');
 
 /** The kubelet reports to the API server of its own node: while that accepts no writes, the state in the API is old. */
-function canReport(apiserver: Health | undefined): boolean {
+function canKubeletReport(apiserver: Health | undefined): boolean {
   if (!apiserver || apiserver.ok) return true;
   return apiserver.failing.length > 0 && !apiserver.failing.includes('etcd');
 }
@@ -267,7 +267,7 @@ function withLog(text: string, log: string | undefined, messageIn = lastMessage)
 }
 
 /** Whether a running command is installing a revision. */
-function isBusy({ lock, transaction }: NodeFacts): boolean {
+function isInstalling({ lock, transaction }: NodeFacts): boolean {
   return transaction !== undefined && lock !== undefined && lock.secondsLeft > 0;
 }
 
@@ -329,12 +329,12 @@ function crashText(what: string, pod: MirrorPod, log: string): string {
   const { lastTermination: last, restarts } = pod;
   const reason = last?.reason && last.reason !== 'Error' && last.reason !== 'Completed' ? oneLine(last.reason, 40) : '';
   const head = [what, last ? `exit ${last.exitCode}` : '', reason].filter(Boolean).join(', ');
-  const counted = restarts ? `${head} (${count(restarts, 'restart')})` : head;
+  const withRestarts = restarts ? `${head} (${count(restarts, 'restart')})` : head;
 
   // the kubelet's message only helps if no process was started; otherwise it is "back-off 5m0s restarting …"
   const ofKubelet = last ? '' : oneLine(pod.waitingMessage ?? '');
   const message = exitMessage(log) || exitMessage(last?.message ?? '') || ofKubelet;
-  return message ? `${counted}: "${message}"` : counted;
+  return message ? `${withRestarts}: "${message}"` : withRestarts;
 }
 
 /** The state of the etcd member of one node; undefined if etcd runs elsewhere. */

@@ -57,10 +57,10 @@ export function endpointFindings(observed: ClusterObservation): readonly Finding
   const ready = readyNodes(observed);
   if (!ready.length || !looks.length) return [];
 
-  const { holders, findings } = virtualIp(observed);
+  const { holders, findings } = checkVirtualIp(observed);
   if (!isEndpointDown(looks)) return [...findings, ...unreliableFindings(observed), ...cutOffFindings(observed)];
 
-  const failed = looks.flatMap((look) => look.failed);
+  const failed = looks.flatMap((probe) => probe.failed);
   return [
     ...findings,
     finding('error', 'endpoint-down', { ...failureOf(failed, observed), ready, holder: holders[0] }),
@@ -70,15 +70,15 @@ export function endpointFindings(observed: ClusterObservation): readonly Finding
 /** Some connections fail from machines that can connect. */
 function unreliableFindings(observed: ClusterObservation): readonly Finding[] {
   const { looks = [], nodes } = observed;
-  const connected = looks.filter((look) => !isCutOff(look));
+  const connected = looks.filter((probe) => !isCutOff(probe));
   // if all API servers are ready and some connections work, timeouts only mean that they are slow
   const areAllReady = nodes.every(({ isWorker, health }) => isWorker || health['kube-apiserver']?.ok);
   const failed = connected
-    .flatMap((look) => look.failed)
+    .flatMap((probe) => probe.failed)
     .filter(({ problem }) => !areAllReady || problem !== 'timeout');
   if (!failed.length) return [];
 
-  const tries = connected.reduce((sum, look) => sum + look.tries, 0);
+  const tries = connected.reduce((sum, probe) => sum + probe.tries, 0);
   return [finding('error', 'endpoint-unreliable', { ...failureOf(failed, observed), failed: failed.length, tries })];
 }
 
@@ -86,11 +86,11 @@ function unreliableFindings(observed: ClusterObservation): readonly Finding[] {
 function cutOffFindings(observed: ClusterObservation): readonly Finding[] {
   const { looks = [] } = observed;
   // `from` is undefined for the probe from this machine.
-  const cutOff = looks.filter((look) => isCutOff(look) && look.from !== undefined);
-  const byResponse = groupByKey(cutOff.map((look) => [failureOf(look.failed, observed).hasResponded, look]));
+  const cutOff = looks.filter((probe) => isCutOff(probe) && probe.from !== undefined);
+  const byResponse = groupByKey(cutOff.map((probe) => [failureOf(probe.failed, observed).hasResponded, probe]));
 
   return [...byResponse.values()].map((same) => {
-    const failed = same.flatMap((look) => look.failed);
+    const failed = same.flatMap((probe) => probe.failed);
     const nodes = same.flatMap(({ from }) => from ?? []);
     return finding('warning', 'endpoint-partly', { ...failureOf(failed, observed), nodes });
   });
@@ -109,16 +109,16 @@ function failureOf(failed: EndpointProbe['failed'], observed: ClusterObservation
 }
 
 /** The nodes that have the virtual IP, and whether there are too few or too many. */
-function virtualIp({ cluster, nodes, members, looks, balancerError = '' }: ClusterObservation) {
+function checkVirtualIp({ cluster, nodes, members, looks, balancerError = '' }: ClusterObservation) {
   const holder = cluster && holderOf(cluster);
   const address = cluster?.endpoint?.host;
-  const known = nodes.filter(({ node, machine }) => members.includes(node) && machine.has('address'));
+  const withKnownAddresses = nodes.filter(({ node, machine }) => members.includes(node) && machine.has('address'));
   if (!holder || address === undefined) return { holders: [], findings: [] };
 
-  const holders = known
+  const holders = withKnownAddresses
     .filter(({ machine }) => addressesOf(machine).some((each) => sameAddress(each.address, address)))
     .map(({ node }) => node);
-  const isMissing = !holders.length && known.length === members.length && isEndpointDown(looks);
+  const isMissing = !holders.length && withKnownAddresses.length === members.length && isEndpointDown(looks);
 
   const findings: Finding[] = [];
   if (isMissing) findings.push(finding('error', 'no-virtual-ip', { address, holder, why: balancerError }));

@@ -28,9 +28,9 @@ export function outdatedRange(machine: Records, { spec }: Node) {
     const assigned = addressesOf(machine).filter(
       ({ device, address }) => FLANNEL_DEVICE.test(device) && familyOf(address) === cidr.family,
     );
-    const isRight = (name: string) =>
+    const hasAddressInRange = (name: string) =>
       assigned.some(({ device, address }) => device === name && contains(cidr, address));
-    const old = assigned.find(({ device }) => !isRight(device));
+    const old = assigned.find(({ device }) => !hasAddressInRange(device));
     if (old) return { ...old, range: oneLine(range) };
   }
   return undefined;
@@ -46,8 +46,8 @@ export function flannelFindings(
   const old = outdatedRange(machine, object);
   if (old) return [finding('error', 'pod-range-changed', old)];
 
-  const since = flannel?.get(node.toLowerCase());
-  if (since === undefined || contact.facts.clock - since < SETUP_MS) return [];
+  const readySince = flannel?.get(node.toLowerCase());
+  if (readySince === undefined || contact.facts.clock - readySince < SETUP_MS) return [];
   const missing = missingSetup(machine, object);
   if (missing !== undefined) return [finding('error', 'flannel-incomplete', { missing: oneLine(missing) })];
 

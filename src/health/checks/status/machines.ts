@@ -105,7 +105,7 @@ const LOW_INODES_PART = 0.075;
 const MIN_FREE_INODES = 100;
 
 /** Any other directory that a node reports belongs to etcd, unless it is the kubelet's custom directory. */
-const USERS: Readonly<Record<string, DiskUser>> = {
+const USER_BY_DIRECTORY: Readonly<Record<string, DiskUser>> = {
   '/var/lib/kubelet': 'the kubelet',
   '/var/lib/containerd': 'the container runtime',
   '/var/lib/crio': 'the container runtime',
@@ -134,17 +134,17 @@ function fileSystemsOf({ machine, contact }: ReachedNode): readonly FileSystem[]
 
   const [kubeletDir] = machine.get('kubelet-dir')?.[0] ?? [];
   // Groups the directories by file system. Some file systems have the ID 0, so size and writability are compared too.
-  const identityOf = ([_path, id, size, blocks, _free, _inodes, _freeInodes, isWritable]: readonly string[]) =>
-    [id, size, blocks, isWritable].join();
-  const same = groupByKey(lines.map((fields) => [identityOf(fields), fields]));
-  return [...same.values()].map((all) => {
-    const [path = '', , size, blocks, free, inodes, freeInodes, isWritable] = all[0] ?? [];
-    const users = all.map(([each = '']) => (each === kubeletDir ? 'the kubelet' : (USERS[each] ?? 'etcd')));
+  const identityOf = ([_path, id, blockSize, blocks, _free, _inodes, _freeInodes, isWritable]: readonly string[]) =>
+    [id, blockSize, blocks, isWritable].join();
+  const byFileSystem = groupByKey(lines.map((fields) => [identityOf(fields), fields]));
+  return [...byFileSystem.values()].map((all) => {
+    const [path = '', , blockSize, blocks, freeBlocks, inodes, freeInodes, isWritable] = all[0] ?? [];
+    const users = all.map(([each = '']) => (each === kubeletDir ? 'the kubelet' : (USER_BY_DIRECTORY[each] ?? 'etcd')));
     return {
       path: oneLine(path),
       users: users.length > 1 ? users.filter((user) => user !== 'bootstrap') : users,
-      bytes: Number(size) * Number(blocks),
-      freeBytes: Number(size) * Number(free),
+      bytes: Number(blockSize) * Number(blocks),
+      freeBytes: Number(blockSize) * Number(freeBlocks),
       inodes: Number(inodes) || 0,
       freeInodes: Number(freeInodes),
       isWritable: isWritable === 'yes',
@@ -155,13 +155,13 @@ function fileSystemsOf({ machine, contact }: ReachedNode): readonly FileSystem[]
 /** File systems that are read-only, full or almost full. */
 function diskFindings(seen: ReachedNode, wanted: NodeFiles | undefined): readonly Finding[] {
   const eviction = textAt(wanted && kubeletConfigIn(wanted), 'evictionHard', 'nodefs.available');
-  const percent = eviction ? Number(/^([\d.]+)%$/.exec(eviction)?.[1] ?? 0) : EVICTION_PERCENT;
+  const evictionPercent = eviction ? Number(/^([\d.]+)%$/.exec(eviction)?.[1] ?? 0) : EVICTION_PERCENT;
 
-  return fileSystemsOf(seen).flatMap((fileSystem) => judgeFileSystem(fileSystem, percent));
+  return fileSystemsOf(seen).flatMap((fileSystem) => judgeFileSystem(fileSystem, evictionPercent));
 }
 
 /** @param evictionPercent the share of free space below which the kubelet evicts pods */
-function judgeFileSystem(fileSystem: FileSystem, percent: number): readonly Finding[] {
+function judgeFileSystem(fileSystem: FileSystem, evictionPercent: number): readonly Finding[] {
   const { path, users, bytes, freeBytes, inodes, freeInodes, isWritable } = fileSystem;
   const space = { path, users, freeBytes };
   if (!isWritable) return [finding('error', 'disk-read-only', { path, users })];
@@ -169,7 +169,7 @@ function judgeFileSystem(fileSystem: FileSystem, percent: number): readonly Find
   if (freeBytes < MIN_FREE_BYTES) return [finding('error', 'disk-full', space)];
   if (inodes && freeInodes < MIN_FREE_INODES) return [finding('error', 'disk-full', { ...space, freeInodes })];
 
-  const kubeletReserve = users.includes('the kubelet') ? ((bytes ?? 0) * percent * WARNING_FACTOR) / 100 : 0;
+  const kubeletReserve = users.includes('the kubelet') ? ((bytes ?? 0) * evictionPercent * WARNING_FACTOR) / 100 : 0;
   const generalReserve = bytes === undefined ? GIB : Math.min(GIB, bytes / 4);
   if (freeBytes < Math.max(kubeletReserve, generalReserve)) return [finding('warning', 'disk-low', space)];
   if (freeInodes < inodes * LOW_INODES_PART) return [finding('warning', 'disk-low', { ...space, freeInodes })];

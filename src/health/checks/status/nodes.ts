@@ -28,10 +28,10 @@ export function nodeFindings(
   status: NodeStatus,
   seen: NodeState,
   observed: ClusterObservation,
-  wanted: NodeFiles | undefined,
+  desired: NodeFiles | undefined,
 ): readonly Finding[] {
   const found = [
-    ...ownFindings(status, seen, observed, wanted),
+    ...ownFindings(status, seen, observed, desired),
     ...versionFindings(status, observed.kubernetesVersion),
   ];
   return found.map((each) => ({ ...each, node: status.node }));
@@ -41,7 +41,7 @@ function ownFindings(
   status: NodeStatus,
   seen: NodeState,
   observed: ClusterObservation,
-  wanted: NodeFiles | undefined,
+  desired: NodeFiles | undefined,
 ): readonly Finding[] {
   const { contact } = seen;
   const { revision } = status;
@@ -62,16 +62,16 @@ function ownFindings(
     // its missing components are not reported separately
     if (!lostData.length) found.push(neverApplied(status));
   } else {
-    found.push(...processes, ...objectFindings(seen, wanted));
+    found.push(...processes, ...objectFindings(seen, desired));
   }
 
   // A node without etcd data holds the etcd manifest back at boot, so that is not drift.
   const drift = lostData.length ? status.drift.filter(({ path }) => path !== ETCD_MANIFEST) : status.drift;
   return [
     ...found,
-    ...revisionFindings(status, seen, wanted),
-    ...fileFindings({ ...status, drift }, seen, wanted),
-    ...machineFindings(status, seen, observed, wanted),
+    ...revisionFindings(status, seen, desired),
+    ...fileFindings({ ...status, drift }, seen, desired),
+    ...machineFindings(status, seen, observed, desired),
     ...backupFindings(status, seen),
     ...restoreFindings(status, seen),
   ];
@@ -133,11 +133,11 @@ function revisionFindings(
 function fileFindings(
   { role, drift, strays, revision }: NodeStatus,
   seen: NodeState,
-  wanted: NodeFiles | undefined,
+  desired: NodeFiles | undefined,
 ): readonly Finding[] {
   const found: Finding[] = [];
   if (drift.length && !revision.unfinished) {
-    const readers = [...new Set(seen.drift.flatMap((each) => readersOf(each, wanted)))];
+    const readers = [...new Set(seen.drift.flatMap((each) => readersOf(each, desired)))];
     found.push(finding('warning', 'drift', { revision: revision.current, files: drift, readers }));
   }
 
@@ -150,8 +150,8 @@ function fileFindings(
 }
 
 /** What can fail because of a changed file. */
-function readersOf({ path, what }: Drift, wanted: NodeFiles | undefined): readonly Part[] {
-  const { effect } = wanted?.files.find((file) => file.path === path) ?? {};
+function readersOf({ path, what }: Drift, desired: NodeFiles | undefined): readonly Part[] {
+  const { effect } = desired?.files.find((file) => file.path === path) ?? {};
   // only etcd can run as a different user than root
   if (what === 'owner' || what === 'mode') return !effect || path.includes('/etcd/') ? ['etcd'] : [];
 
@@ -182,16 +182,16 @@ function reloadersOf(path: string): readonly Part[] {
 export const registersNode = (files: NodeFiles): boolean => below(kubeletConfigIn(files), 'registerNode') !== false;
 
 /** The state of its Node in the API. */
-function objectFindings(seen: ReachedNode, wanted: NodeFiles | undefined): readonly Finding[] {
+function objectFindings(seen: ReachedNode, desired: NodeFiles | undefined): readonly Finding[] {
   const { object, contact, heartbeat, logs } = seen;
   if (!object || contact.facts.transaction) return [];
   if (object === 'missing') {
-    if (wanted && !registersNode(wanted)) return [];
-    return [finding('error', 'node-missing', { proxiedHost: proxiedApiHost(seen, wanted) })];
+    if (desired && !registersNode(desired)) return [];
+    return [finding('error', 'node-missing', { proxiedHost: proxiedApiHost(seen, desired) })];
   }
 
   return [
-    ...httpProxyFindings(seen, wanted),
+    ...httpProxyFindings(seen, desired),
     ...reportFindings({ object, heartbeat, error: lastError(logs.get('kubelet') ?? '') }),
   ];
 }

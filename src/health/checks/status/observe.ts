@@ -121,17 +121,19 @@ export async function observeEtcd(
  */
 export async function observeDamage(
   access: MemberAccess,
-  names: readonly string[],
+  controlPlaneNames: readonly string[],
   etcd: EtcdObservation,
-  nodes: readonly NodeState[],
+  nodeStates: readonly NodeState[],
 ): Promise<DataVerdict> {
   if (etcd.kind !== 'seen' && etcd.kind !== 'silent') return NO_DAMAGE;
 
-  const members = etcd.kind === 'seen' ? etcd.view.members : [];
-  const reports = await Promise.all(access.controlPlane.map((node) => reportOf(node, members).catch(() => [])));
-  const empty = nodes.filter((each) => isReached(each) && !each.contact.facts.etcdData.length).map(({ node }) => node);
-  const holders = names.filter((name) => !empty.includes(name));
-  return findDamage(access, holders, new Map(reports.flat()));
+  const etcdMembers = etcd.kind === 'seen' ? etcd.view.members : [];
+  const reports = await Promise.all(access.controlPlane.map((node) => reportOf(node, etcdMembers).catch(() => [])));
+  const withoutData = nodeStates
+    .filter((each) => isReached(each) && !each.contact.facts.etcdData.length)
+    .map(({ node }) => node);
+  const mayHaveData = controlPlaneNames.filter((name) => !withoutData.includes(name));
+  return findDamage(access, mayHaveData, new Map(reports.flat()));
 }
 
 /**
@@ -141,34 +143,46 @@ export async function observeDamage(
  */
 export async function observeQuorumData(
   controlPlane: readonly ManagedNode[],
-  names: readonly string[],
+  controlPlaneNames: readonly string[],
   etcd: EtcdObservation,
-  { nodes, data }: Pick<ClusterObservation, 'nodes' | 'data'>,
+  { nodes: nodeStates, data }: Pick<ClusterObservation, 'nodes' | 'data'>,
 ): Promise<{ readonly needsRecovery: boolean; readonly moved: readonly Finding[] } | undefined> {
   if (etcd.kind !== 'seen' && etcd.kind !== 'silent') return undefined;
-  const members = etcd.kind === 'seen' ? etcd.view.members : [];
-  if (members.length && members.every(({ healthy }) => healthy)) return undefined;
+  const etcdMembers = etcd.kind === 'seen' ? etcd.view.members : [];
+  if (etcdMembers.length && etcdMembers.every(({ healthy }) => healthy)) return undefined;
 
   // also read the nodes that are not selected, because they count for the quorum
   const factsOf = (node: ManagedNode) =>
-    nodes.filter(isReached).find((each) => each.node === node.name)?.contact.facts ??
+    nodeStates.filter(isReached).find((each) => each.node === node.name)?.contact.facts ??
     node.agent.facts(factsRequest(node)).catch(() => undefined);
   const facts = new Map(await Promise.all(controlPlane.map(async (node) => [node.name, await factsOf(node)] as const)));
-  const move = await observeMove(controlPlane, (name) => facts.get(name), members, names.length).catch(() => undefined);
+  const move = await observeMove(controlPlane, (name) => facts.get(name), etcdMembers, controlPlaneNames.length).catch(
+    () => undefined,
+  );
 
   // a node that cannot be read may have its data
   const hasLostData = (name: string) => facts.get(name)?.etcdData.length === 0 || data?.damaged.has(name);
-  const usable = names.filter((name) => !hasLostData(name));
-  const { counted, isEnough } = dataForQuorum(await readMembership(controlPlane, names, members), usable);
-  const isServed = members.some(({ voter, healthy }) => voter && healthy);
-  return { needsRecovery: !isEnough && !isServed, moved: move ? moveFindings(move, usable, counted) : [] };
+  const withIntactData = controlPlaneNames.filter((name) => !hasLostData(name));
+  const { counted: votersWithData, isEnough } = dataForQuorum(
+    await readMembership(controlPlane, controlPlaneNames, etcdMembers),
+    withIntactData,
+  );
+  const hasServingVoter = etcdMembers.some(({ voter, healthy }) => voter && healthy);
+  return {
+    needsRecovery: !isEnough && !hasServingVoter,
+    moved: move ? moveFindings(move, withIntactData, votersWithData) : [],
+  };
 }
 
-function moveFindings(move: Move, usable: readonly string[], counted: readonly string[]): readonly Finding[] {
-  if (needsRestore(move, counted))
+function moveFindings(
+  move: Move,
+  withIntactData: readonly string[],
+  votersWithData: readonly string[],
+): readonly Finding[] {
+  if (needsRestore(move, votersWithData))
     return [finding('error', 'cluster-moved', { members: move.members }, { component: 'etcd' })];
   // a damaged member is replaced, at its new address
   return move.members
-    .filter(({ node }) => usable.includes(node))
+    .filter(({ node }) => withIntactData.includes(node))
     .map((each) => finding('error', 'node-moved', { members: [each] }, { node: each.node, component: 'etcd' }));
 }

@@ -16,8 +16,8 @@ interface Blocked {
 }
 
 /** Whether the connection from this node to a port has failed in this way. */
-export const failsWith = ({ machine }: NodeState, word: 'silent' | 'refused', { host, port }: HostPort): boolean =>
-  machine.get(word)?.some((fields) => fields[0] === host && fields[1] === String(port)) === true;
+export const failsWith = ({ machine }: NodeState, failure: 'silent' | 'refused', { host, port }: HostPort): boolean =>
+  machine.get(failure)?.some((fields) => fields[0] === host && fields[1] === String(port)) === true;
 
 /** The connections that `preflight` has checked, and that no longer work. */
 export function portFindings(observed: ClusterObservation): readonly Finding[] {

@@ -36,7 +36,7 @@ function componentFinding(
   observed: ClusterObservation,
 ): Finding | undefined {
   const { etcd } = observed;
-  const on = { component };
+  const subject = { component };
   const members = etcd.kind === 'seen' ? etcd.view.members : [];
 
   switch (cause) {
@@ -45,22 +45,27 @@ function componentFinding(
     case 'crashes':
       return crashFinding(component, detail, seen);
     case 'kubelet-stopped':
-      return finding('error', cause, { detail, isDisabled: isReached(seen) && isTurnedOff(seen.contact.facts) }, on);
+      return finding(
+        'error',
+        cause,
+        { detail, isDisabled: isReached(seen) && isTurnedOff(seen.contact.facts) },
+        subject,
+      );
     case 'etcd-removed':
-      return finding('error', cause, undefined, on);
+      return finding('error', cause, undefined, subject);
     case 'etcd-damaged': {
       const source = sourceForRebuild(observed);
       const isEmpty = isReached(seen) && !seen.contact.facts.etcdData.length;
-      return finding('error', cause, { detail, source, isEmpty }, on);
+      return finding('error', cause, { detail, source, isEmpty }, subject);
     }
     case 'etcd-blocked':
     case 'etcd-disputed':
-      return finding('error', cause, { detail }, on);
+      return finding('error', cause, { detail }, subject);
     case 'quota-exceeded':
-      return finding('error', cause, { quota: members.find(({ name }) => name === seen.node)?.dbSizeQuota }, on);
+      return finding('error', cause, { quota: members.find(({ name }) => name === seen.node)?.dbSizeQuota }, subject);
     default: {
       const severity = state === 'starting' || state === 'unknown' ? 'warning' : 'error';
-      return finding(severity, cause, { detail: detail || state }, on);
+      return finding(severity, cause, { detail: detail || state }, subject);
     }
   }
 }
@@ -89,25 +94,25 @@ function crashFinding(
   detail: string,
   { logs, machine, pods, startErrors, containers }: NodeState,
 ): Finding {
-  const on = { component };
+  const subject = { component };
   const log = logs.get(component) ?? '';
   const [, port] = /:(\d+): bind: address already in use/.exec(fatalMessage(log)) ?? [];
   const [, process = '', id = ''] = machine.get('listener')?.find(([each]) => each === port) ?? [];
   // If no process listens there now, the conflict is over. Without `ss`, the listeners are unknown, so the log is trusted.
   if (port && (process || !machine.has('listener'))) {
     const evidence = { port: Number(port), process: oneLine(process, 40), id: oneLine(id, 10) };
-    return finding('error', 'port-in-use', evidence, on);
+    return finding('error', 'port-in-use', evidence, subject);
   }
 
   const [, pod] = [...(pods ?? [])].find(([name]) => name === component) ?? [];
-  const ending = pod?.lastTermination?.reason;
-  if (ending === 'OOMKilled' || startErrors.get(component)?.startsWith('OOMKilled'))
-    return finding('error', 'out-of-memory', { detail }, on);
+  const terminationReason = pod?.lastTermination?.reason;
+  if (terminationReason === 'OOMKilled' || startErrors.get(component)?.startsWith('OOMKilled'))
+    return finding('error', 'out-of-memory', { detail }, subject);
 
   // If the cause was outside of the process, the container only waits for the kubelet to start it again.
   const isWaiting = component !== 'kubelet' && machine.size > 0 && !containers.running.has(component);
   const isFromOutside = endsWithoutError(log) || FROM_OUTSIDE.test(lastMessage(log));
-  return finding('error', isWaiting && isFromOutside ? 'back-off' : 'crashes', { detail }, on);
+  return finding('error', isWaiting && isFromOutside ? 'back-off' : 'crashes', { detail }, subject);
 }
 
 function balancerFindings(seen: NodeState): readonly Finding[] {
@@ -132,10 +137,11 @@ function balancerFinding(pod: string, seen: ReachedNode): Finding | undefined {
     return crashFinding(pod, message ? `${exited}: "${message}"` : exited, seen);
   }
 
-  const on = { component: pod };
+  const subject = { component: pod };
   const error = startErrors.get(pod);
-  if (error === undefined) return finding('warning', 'starting', { detail: 'the kubelet has not started its pod' }, on);
-  return finding('error', /^\w*Image/.test(error) ? 'image' : 'not-started', { detail: error }, on);
+  if (error === undefined)
+    return finding('warning', 'starting', { detail: 'the kubelet has not started its pod' }, subject);
+  return finding('error', /^\w*Image/.test(error) ? 'image' : 'not-started', { detail: error }, subject);
 }
 
 function containerFindings({ components }: NodeStatus, { containers, drift }: NodeState): readonly Finding[] {

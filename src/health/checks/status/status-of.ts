@@ -161,13 +161,15 @@ function adviceFor(observed: ClusterObservation): Advice {
   const hasQuorum = etcd.kind !== 'silent' && (etcd.kind !== 'seen' || etcd.view.healthyVoters > 0);
   const members = nodes.filter(({ isWorker }) => !isWorker);
   // A plain `apply` needs all control-plane nodes. If one is unreachable, the others are selected with --node.
-  const reached = members.some(({ contact }) => contact.kind === 'unreachable') ? members.filter(isReached) : [];
+  const selectedWithoutQuorum = members.some(({ contact }) => contact.kind === 'unreachable')
+    ? members.filter(isReached)
+    : [];
 
   return (node) => {
     const seen = nodes.find((each) => each.node === node);
     if (!seen) return { apply: '`bootstrap apply`', kubectl, change: undefined };
 
-    const selected = seen.isWorker || hasQuorum ? [seen] : reached;
+    const selected = seen.isWorker || hasQuorum ? [seen] : selectedWithoutQuorum;
     const options = selected.map((each) => ` --node ${each.node}`).join('');
     return { apply: `\`bootstrap apply${options}\``, kubectl, change: recentChange(seen) };
   };

@@ -31,10 +31,10 @@ export async function candidatesOn(node: ManagedNode, client: NodeClient): Promi
     const process = processOf(manifest.text, component);
     if (typeof process === 'string') return [];
 
-    const given = lastFlag(process.flags, 'config')?.value;
-    if (!given) return [{ node, client, component, process, config: undefined }];
+    const configPath = lastFlag(process.flags, 'config')?.value;
+    if (!configPath) return [{ node, client, component, process, config: undefined }];
 
-    const path = onHost(process.mounts, given);
+    const path = onHost(process.mounts, configPath);
     const content = (await node.agent.read([path]).catch(() => undefined))?.get(path);
     // without its settings, any finding would be a guess
     return content ? [{ node, client, component, process, config: readManifest(content) }] : [];
@@ -92,10 +92,10 @@ export function disabledWork(candidate: Pick<Candidate, 'node' | 'component' | '
     return [finding('error', 'work-disabled', evidence, on)];
   }
 
-  const words = candidate.process.flags
+  const controllerList = candidate.process.flags
     .filter(({ name }) => name === 'controllers')
     .flatMap(({ value = '' }) => value.split(','));
-  return listDisabledControllers(words.length ? words : ['*']).map((name) =>
+  return listDisabledControllers(controllerList.length ? controllerList : ['*']).map((name) =>
     finding('error', 'work-disabled', { what: `the ${name} controller`, setting: 'its flag --controllers' }, on),
   );
 }

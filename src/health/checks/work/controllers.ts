@@ -23,10 +23,10 @@ const PATIENCE_MS = scaled(30_000);
 const PROGRESS_SECONDS = scaled(3);
 
 /** Only one page is read, so that the requests do not grow with the cluster. */
-const SAMPLE = 50;
+const PAGE_SIZE = 50;
 
 async function firstPage<T extends JsonMap>({ api, signal }: ProgressInput, path: ApiPath<T>, options: ApiRequest) {
-  const answer = await api.request('GET', path, { ...options, query: { ...options.query, limit: SAMPLE }, signal });
+  const answer = await api.request('GET', path, { ...options, query: { ...options.query, limit: PAGE_SIZE }, signal });
   if (!isSuccess(answer)) return {};
   return bodyOf<List<T>>(answer) ?? {};
 }
@@ -60,13 +60,13 @@ export async function checkScheduling(input: ProgressInput): Promise<readonly Fi
   if (!waiting.length) return [];
 
   // Any event shows that the scheduler works: a bound pod leaves this selection (DELETED), and one that fits nowhere is MODIFIED.
-  const { text } = await input.api.request('GET', PATHS.pods.all, {
+  const { text: events } = await input.api.request('GET', PATHS.pods.all, {
     query: { fieldSelector, watch: true, resourceVersion: metadata?.resourceVersion, timeoutSeconds: PROGRESS_SECONDS },
     lines: /^\{"type":"(DELETED|MODIFIED)"/,
     signal: input.signal,
   });
   const pods = waiting.map((pod) => oneLine(fullName(pod)));
-  return text ? [] : [finding('error', 'pods-unscheduled', { pods }, { component: 'kube-scheduler' })];
+  return events ? [] : [finding('error', 'pods-unscheduled', { pods }, { component: 'kube-scheduler' })];
 }
 
 const KINDS = [

@@ -34,8 +34,8 @@ const ageOf = (lease: Lease | undefined, now: number): number => now - Date.pars
  */
 export function isCurrent(lease: Lease | undefined, { durationMs }: Election, now: number): boolean {
   const age = ageOf(lease, now);
-  const isUsual = (lease?.spec?.leaseDurationSeconds ?? 0) * 1000 <= durationMs;
-  return isUsual && age > -ELECTION_MS && age < durationMs + ELECTION_MS;
+  const hasConfiguredDuration = (lease?.spec?.leaseDurationSeconds ?? 0) * 1000 <= durationMs;
+  return hasConfiguredDuration && age > -ELECTION_MS && age < durationMs + ELECTION_MS;
 }
 
 /**
@@ -44,7 +44,7 @@ export function isCurrent(lease: Lease | undefined, { durationMs }: Election, no
  */
 export async function checkLeaders(
   input: LeaderInput,
-  denial: Authorizer,
+  findDenial: Authorizer,
   candidates: readonly Candidate[],
 ): Promise<readonly Finding[]> {
   // The processes that compete for the same Lease are checked together, with the longest duration that one of them uses.
@@ -63,57 +63,57 @@ export async function checkLeaders(
     const { name, namespace } = election;
     const [lease, denied] = await Promise.all([
       readLease(input.api, name, { namespace, signal: input.signal }),
-      deniedUpdate(denial, competitors, election),
+      deniedUpdate(findDenial, competitors, election),
     ]);
     const lacksNamespace = !lease && !(await input.api.get(PATHS.namespaces.named(namespace), input));
     const why = lacksNamespace ? `the namespace ${namespace} of its Lease does not exist` : denied;
-    const unable = why
+    const cannotLead = why
       ? competitors.map(({ node, component }) =>
           finding('error', 'cannot-lead', { why }, { node: node.name, component }),
         )
       : [];
 
     // while the name of the Lease changes, a process with the other Lease may lead
-    const hasOthers = candidates.some(
+    const isOtherLeaseInUse = candidates.some(
       (each) => each.component === longest.candidate.component && !competitors.includes(each),
     );
-    if (why && hasOthers) return unable;
+    if (why && isOtherLeaseInUse) return cannotLead;
 
     const nodes = competitors.map(({ node }) => node);
     const clock = await readLeaseHolderClock(input.state, nodes, lease);
-    if (clock !== undefined && isCurrent(lease, election, clock)) return unable;
-    return [...unable, ...(await withoutLeader(input, competitors, election, { lease, clock }))];
+    if (clock !== undefined && isCurrent(lease, election, clock)) return cannotLead;
+    return [...cannotLead, ...(await missingLeaderFindings(input, competitors, election, { lease, clock }))];
   });
   return (await Promise.all(found)).flat();
 }
 
 /** Why these processes may not update their Lease; '' if they may, or their user is unknown. */
-async function deniedUpdate(denial: Authorizer, candidates: readonly Candidate[], { namespace, name }: Election) {
+async function deniedUpdate(findDenial: Authorizer, candidates: readonly Candidate[], { namespace, name }: Election) {
   const [user] = candidates.flatMap((each) => userOf(each) ?? []);
   if (!user) return '';
 
   const right = { user, verb: 'update', resource: 'coordination.k8s.io/leases', namespace, name };
-  const isDenied = (await denial(right)) !== undefined;
+  const isDenied = (await findDenial(right)) !== undefined;
   return isDenied ? `the user ${user} may not ${actionOf(right)}` : '';
 }
 
 /** Reports a missing leader, unless the Lease is renewed while it is watched. Its age is no proof: the holder's clock may be unknown. */
-async function withoutLeader(
+async function missingLeaderFindings(
   input: LeaderInput,
   candidates: readonly Candidate[],
   election: Election,
   { lease, clock }: { readonly lease: Lease | undefined; readonly clock: number | undefined },
 ): Promise<readonly Finding[]> {
-  const look = async () => {
-    const now = await readLease(input.api, election.name, {
+  const checkRenewal = async () => {
+    const latest = await readLease(input.api, election.name, {
       namespace: election.namespace,
       signal: input.signal,
       readAgain: true,
     });
-    return checkResult(now?.spec?.renewTime === lease?.spec?.renewTime ? ['a renewal'] : []);
+    return checkResult(latest?.spec?.renewTime === lease?.spec?.renewTime ? ['a renewal'] : []);
   };
   const seconds = scaled(Math.min(10, (MAX_RETRY_PERIODS * election.retryMs) / 1000));
-  const pending = await waitFor(look, { seconds, signal: input.signal });
+  const pending = await waitFor(checkRenewal, { seconds, signal: input.signal });
   if (!pending.length) return [];
 
   const health = await Promise.all(candidates.map(({ client, component }) => client.health(component)));

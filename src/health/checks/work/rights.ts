@@ -75,7 +75,7 @@ function neededBy(candidate: Candidate): readonly Needed[] {
   ];
 }
 
-const OF_PROXY: Needed = {
+const KUBE_PROXY_RIGHT: Needed = {
   ...accountOf('kube-proxy'),
   role: 'system:node-proxier',
   verb: 'watch',
@@ -84,14 +84,14 @@ const OF_PROXY: Needed = {
 
 /** Checks the rights of these processes, their controllers and kube-proxy. Returns one finding for each user that lacks a right. */
 export async function checkRights(
-  denial: Authorizer,
+  findDenial: Authorizer,
   { proxy }: Pick<Cluster, 'proxy'>,
   candidates: readonly Candidate[],
 ): Promise<readonly Finding[]> {
-  const needed = [...candidates.flatMap(neededBy), ...(proxy.disabled ? [] : [OF_PROXY])];
+  const needed = [...candidates.flatMap(neededBy), ...(proxy.disabled ? [] : [KUBE_PROXY_RIGHT])];
   const denied = await Promise.all(
     needed.map(async ({ role, component, ...right }) => {
-      if ((await denial(right)) === undefined) return [];
+      if ((await findDenial(right)) === undefined) return [];
       const evidence = { user: right.user, action: actionOf(right), role };
       return [[right.user, finding('error', 'rights-missing', evidence, { component })] as const];
     }),
@@ -103,9 +103,9 @@ export async function checkRights(
 }
 
 /** Whether the user of `admin.conf` may do everything. */
-export async function checkAdminRights(denial: Authorizer): Promise<readonly Finding[]> {
+export async function checkAdminRights(findDenial: Authorizer): Promise<readonly Finding[]> {
   const { commonName: user, organization = '' } = ADMIN.subject;
-  const reason = await denial({ user, groups: [organization], verb: '*', resource: '*/*' });
+  const reason = await findDenial({ user, groups: [organization], verb: '*', resource: '*/*' });
   return reason === undefined ? [] : [finding('error', 'admin-denied', { reason })];
 }
 

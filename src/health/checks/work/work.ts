@@ -46,14 +46,14 @@ async function findingsOf(checks: readonly Promise<readonly Finding[]>[]): Promi
 export async function checkClusterWork(input: WorkInput): Promise<readonly Finding[]> {
   const { api, cluster, signal } = input;
   const candidates = await candidatesOf(input);
-  const denial = authorizerOf(api, signal);
+  const authorizer = authorizerOf(api, signal);
 
   const found = await findingsOf([
     checkServedVersions(input),
     checkDefaultBindings(api, signal),
-    checkAdminRights(denial),
-    checkRights(denial, cluster, candidates),
-    checkLeaders(input, denial, candidates),
+    checkAdminRights(authorizer),
+    checkRights(authorizer, cluster, candidates),
+    checkLeaders(input, authorizer, candidates),
     checkScheduling(input),
     checkGenerations(input, candidates),
     checkWorkloads(input),

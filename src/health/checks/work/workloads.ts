@@ -58,8 +58,8 @@ async function daemonSetFindings(
   live: WorkloadObject,
 ): Promise<readonly Finding[]> {
   const { desiredNumberScheduled = 0, numberReady = 0 } = live.status ?? {};
-  const field = changedPlacement(input, own, live);
-  if (numberReady >= desiredNumberScheduled && !field) return [];
+  const changedField = changedPlacement(input, own, live);
+  if (numberReady >= desiredNumberScheduled && !changedField) return [];
 
   const [pods, all] = await Promise.all([podsOf(input, own), listNodes(input.api, input)]);
   const nodes = all.filter(runsPods).map(nameOf);
@@ -70,8 +70,9 @@ async function daemonSetFindings(
   const found: Finding[] = [];
   if (withoutPod.length) found.push(...(await rejectedPods(input, own, live)));
   found.push(...(await findStall(input, own, live)));
-  const isExcluded = field !== undefined && withoutPod.length > 0 && desiredNumberScheduled < nodes.length;
-  if (isExcluded) found.push(finding('error', 'pods-excluded', { ...evidenceOf(own), nodes: withoutPod, field }));
+  const isExcluded = changedField !== undefined && withoutPod.length > 0 && desiredNumberScheduled < nodes.length;
+  if (isExcluded)
+    found.push(finding('error', 'pods-excluded', { ...evidenceOf(own), nodes: withoutPod, field: changedField }));
 
   const failing = pods.filter((pod) => !isReady(pod) && nodes.includes(targetOf(pod))).slice(0, MAX_PODS);
   const ofPods = await Promise.all(failing.map((pod) => podFindings(input, own, pod)));

@@ -41,7 +41,7 @@ const storedMember = ({ stored, desired }: MemberAddresses) => stored.find(({ na
  * @param seen the members that do not work.
  * @param nodeCount the number of control-plane nodes in the cluster file
  */
-export function findMove(seen: readonly MemberAddresses[], nodes: number): Move | undefined {
+export function findMove(seen: readonly MemberAddresses[], nodeCount: number): Move | undefined {
   const members = seen.flatMap((each) => {
     const { node, desired, confirmed, stored } = each;
     const to = peerText(desired);
@@ -55,7 +55,7 @@ export function findMove(seen: readonly MemberAddresses[], nodes: number): Move 
   const known = seen.flatMap(({ stored, confirmed }) => [...stored, ...(confirmed ? [confirmed] : [])]);
   return {
     members,
-    voters: Math.max(...seen.map(({ stored }) => stored.length)) || nodes,
+    voters: Math.max(...seen.map(({ stored }) => stored.length)) || nodeCount,
     clientUrls: [...new Set(known.flatMap(({ clientUrls }) => clientUrls))],
   };
 }
@@ -101,14 +101,14 @@ export async function observeMove(
   controlPlane: readonly ManagedNode[],
   facts: (node: string) => Facts | undefined,
   members: readonly EtcdMemberView[],
-  nodes: number,
+  nodeCount: number,
 ): Promise<Move | undefined> {
   const hasLeader = members.some(({ leader }) => leader);
   const working = members.filter(({ healthy, version }) => healthy || (hasLeader && version !== undefined));
-  const others = controlPlane.filter(({ name }) => !working.some(({ endpointNode }) => endpointNode === name));
+  const notWorking = controlPlane.filter(({ name }) => !working.some(({ endpointNode }) => endpointNode === name));
 
-  const addresses = await Promise.all(others.map((node) => readAddresses(node, facts(node.name))));
-  return findMove(addresses.flat(), nodes);
+  const addresses = await Promise.all(notWorking.map((node) => readAddresses(node, facts(node.name))));
+  return findMove(addresses.flat(), nodeCount);
 }
 
 /** Empty if the node has no etcd data. */

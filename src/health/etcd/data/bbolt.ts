@@ -69,9 +69,10 @@ interface Page<T> {
 }
 
 /** The length in bytes of a page with its further pages; 0 if these bytes are not a branch or leaf page with this number. */
-function lengthOf(page: Buffer, number: number, pageSize: number): number {
+function lengthOf(page: Buffer, pageNumber: number, pageSize: number): number {
   const length = (1 + page.readUInt32LE(HEADER.furtherPages)) * pageSize;
-  const isOfTree = numberAt(page, HEADER.number) === number && [BRANCH, LEAF].includes(page.readUInt16LE(HEADER.kind));
+  const isOfTree =
+    numberAt(page, HEADER.number) === pageNumber && [BRANCH, LEAF].includes(page.readUInt16LE(HEADER.kind));
   return isOfTree && length <= MAX_PAGE_BYTES ? length : 0;
 }
 
@@ -112,7 +113,7 @@ function parsePage<T>(page: Buffer, readEntry: ReadEntry<T>): Page<T> | undefine
   return { children, entries, buckets };
 }
 
-const invalidPage = (number: number) => new DamagedDatabase(`its page ${number} is missing or invalid`);
+const invalidPage = (pageNumber: number) => new DamagedDatabase(`its page ${pageNumber} is missing or invalid`);
 
 /**
  * Reads a database in one pass, so it can come from a stream. Free pages still contain old data: only those in a tree count.
@@ -126,39 +127,39 @@ export async function readBuckets<T>(
 ): Promise<ReadonlyMap<string, readonly T[]>> {
   // Pieces are buffered until they contain the next complete page. All pages are parsed first, and the trees are walked at the end.
   const pages = new Map<number, Page<T> | undefined>();
-  let held: Buffer[] = [];
-  let heldBytes = 0;
-  let needed = HEAD_BYTES;
-  let number = 0;
+  let buffered: Buffer[] = [];
+  let bufferedBytes = 0;
+  let neededBytes = HEAD_BYTES;
+  let pageNumber = 0;
   let meta: ReturnType<typeof metaIn> | undefined;
 
-  const parseHeld = (isEnd: boolean) => {
-    let rest = Buffer.concat(held);
+  const parseBuffered = (isEnd: boolean) => {
+    let rest = Buffer.concat(buffered);
     meta ??= metaIn(rest);
     const { pageSize } = meta;
 
     // Further pages are not skipped: the old header of a free page may claim pages that are in use again.
-    needed = pageSize;
+    neededBytes = pageSize;
     while (rest.length >= pageSize) {
-      const length = lengthOf(rest, number, pageSize);
+      const length = lengthOf(rest, pageNumber, pageSize);
       if (length > rest.length && !isEnd) {
-        needed = length;
+        neededBytes = length;
         break;
       }
-      if (length && length <= rest.length) pages.set(number, parsePage(rest.subarray(0, length), readEntry));
+      if (length && length <= rest.length) pages.set(pageNumber, parsePage(rest.subarray(0, length), readEntry));
       rest = rest.subarray(pageSize);
-      number++;
+      pageNumber++;
     }
 
-    held = [rest];
-    heldBytes = rest.length;
+    buffered = [rest];
+    bufferedBytes = rest.length;
     return meta;
   };
 
   await produce(async (piece) => {
-    held.push(piece);
-    heldBytes += piece.length;
-    if (heldBytes >= needed) parseHeld(false);
+    buffered.push(piece);
+    bufferedBytes += piece.length;
+    if (bufferedBytes >= neededBytes) parseBuffered(false);
   });
 
   const leavesOf = (root: number | Page<T>): readonly Page<T>[] => {
@@ -168,7 +169,7 @@ export async function readBuckets<T>(
     if (typeof root === 'number') pages.delete(root);
     return page.children.length ? page.children.flatMap(leavesOf) : [page];
   };
-  const buckets = leavesOf(parseHeld(true).root).flatMap((leaf) => leaf.buckets);
+  const buckets = leavesOf(parseBuffered(true).root).flatMap((leaf) => leaf.buckets);
   return new Map(buckets.map(([name, root]) => [name, leavesOf(root).flatMap(({ entries }) => entries)]));
 }
 
@@ -201,22 +202,22 @@ async function readEntries<T>(
 ): Promise<readonly T[]> {
   const { pageSize, root } = metaIn(await readPart(0, HEAD_BYTES));
 
-  const pageAt = async (number: number, depth: number): Promise<Page<T>> => {
-    const offset = number * pageSize;
-    if (depth >= MAX_DEPTH || !Number.isSafeInteger(offset)) throw invalidPage(number);
+  const pageAt = async (pageNumber: number, depth: number): Promise<Page<T>> => {
+    const offset = pageNumber * pageSize;
+    if (depth >= MAX_DEPTH || !Number.isSafeInteger(offset)) throw invalidPage(pageNumber);
 
     const first = await readPart(offset, pageSize);
-    const length = first.length === pageSize ? lengthOf(first, number, pageSize) : 0;
-    if (!length) throw invalidPage(number);
+    const length = first.length === pageSize ? lengthOf(first, pageNumber, pageSize) : 0;
+    if (!length) throw invalidPage(pageNumber);
 
     const bytes = length > pageSize ? await readPart(offset, length) : first;
     const page = parsePage(bytes, readEntry);
-    if (!page) throw invalidPage(number);
+    if (!page) throw invalidPage(pageNumber);
     return page;
   };
 
-  const findBucket = async (number: number, depth: number): Promise<number | Page<T> | undefined> => {
-    const { children, buckets } = await pageAt(number, depth);
+  const findBucket = async (pageNumber: number, depth: number): Promise<number | Page<T> | undefined> => {
+    const { children, buckets } = await pageAt(pageNumber, depth);
     let found = buckets.find(([name]) => name === bucket)?.[1];
     for (const child of children) found ??= await findBucket(child, depth + 1);
     return found;

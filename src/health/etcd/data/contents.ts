@@ -25,7 +25,7 @@ export interface SnapshotContents {
   readonly hash: (from: number, to: number) => number;
 }
 
-const IDENTITY = '/configmaps/kube-system/bootstrap';
+const IDENTITY_KEY_SUFFIX = '/configmaps/kube-system/bootstrap';
 const ENCRYPTED = /^k8s:enc:[^:]+:[^:]+:[^:]+:/;
 
 /** An entry of the bucket `key` (etcd, server/storage/mvcc/revision.go). */
@@ -39,7 +39,7 @@ interface Write {
   readonly time: number | undefined;
 }
 
-const known = new WeakMap<SnapshotFile['read'], Promise<SnapshotContents>>();
+const contentsCache = new WeakMap<SnapshotFile['read'], Promise<SnapshotContents>>();
 
 /**
  * Reads a snapshot without etcd, which new machines do not have yet. Each one is read once.
@@ -49,8 +49,8 @@ export function contentsOf({ read }: Pick<SnapshotFile, 'read'>): Promise<Snapsh
   const produce = async (take: (piece: Buffer) => Promise<void>) => {
     for await (const piece of read()) await take(piece);
   };
-  const contents = known.get(read) ?? readContents(produce);
-  known.set(read, contents);
+  const contents = contentsCache.get(read) ?? readContents(produce);
+  contentsCache.set(read, contents);
   return contents;
 }
 
@@ -61,11 +61,11 @@ export function contentsOf({ read }: Pick<SnapshotFile, 'read'>): Promise<Snapsh
 export async function readContents(produce: Parameters<typeof readBuckets>[0]): Promise<SnapshotContents> {
   // Equal strings are stored only once: there can be millions of writes, but far fewer keys.
   const texts = new Map<string, string>();
-  const shared = (text: string) => getOrCreate(texts, text, () => text);
+  const intern = (text: string) => getOrCreate(texts, text, () => text);
   // An entry becomes a `Write`, or a number for the compaction revision in the bucket `meta`, or undefined.
   const buckets = await readBuckets(produce, (key, value) => {
     if (key.toString('latin1') === 'scheduledCompactRev') return revisionIn(value);
-    return writeIn(key, value, shared);
+    return writeIn(key, value, intern);
   });
 
   const entries = buckets.get('key') ?? [];
@@ -74,9 +74,9 @@ export async function readContents(produce: Parameters<typeof readBuckets>[0]): 
   if (writes.length < entries.length || isOutOfOrder) throw new DamagedDatabase('one of its records is invalid');
 
   const oldestRevision = buckets.get('meta')?.find((entry) => typeof entry === 'number') ?? 0;
-  const last = [...new Map(writes.map((write) => [write.key, write])).values()];
+  const latestWrites = [...new Map(writes.map((write) => [write.key, write])).values()];
   const values = new Map<string, string>();
-  for (const { key, value } of last) if (value !== undefined) values.set(key, value);
+  for (const { key, value } of latestWrites) if (value !== undefined) values.set(key, value);
 
   return {
     revision: Math.max(writes.at(-1)?.revision ?? 0, oldestRevision),
@@ -84,8 +84,8 @@ export async function readContents(produce: Parameters<typeof readBuckets>[0]): 
     time: writes.findLast(({ time }) => time)?.time,
     values,
     nodes: nodesIn([...values.keys()]),
-    identity: last.find(({ key }) => key.endsWith(IDENTITY))?.value ?? '',
-    objects: last.flatMap(({ object }) => object ?? []),
+    identity: latestWrites.find(({ key }) => key.endsWith(IDENTITY_KEY_SUFFIX))?.value ?? '',
+    objects: latestWrites.flatMap(({ object }) => object ?? []),
     hash: hasherOf(writes),
   };
 }
@@ -146,19 +146,19 @@ const FIELD = { key: 1, modRevision: 3, value: 5 };
  * @param record an mvccpb.KeyValue. A restore adds an empty one.
  * @returns undefined if it is not a valid write
  */
-function writeIn(at: Buffer, record: Buffer, shared: (text: string) => string): Write | undefined {
-  const revision = revisionIn(at);
+function writeIn(revisionKey: Buffer, record: Buffer, intern: (text: string) => string): Write | undefined {
+  const revision = revisionIn(revisionKey);
   if (revision === undefined) return undefined;
   const fields = fieldsIn(record);
   if (!fields) return undefined;
-  const isDeletion = at.length === DELETION_BYTES || !record.length;
+  const isDeletion = revisionKey.length === DELETION_BYTES || !record.length;
   if (!isDeletion && fields.get(FIELD.modRevision) !== revision) return undefined;
 
-  const key = shared(bytesAt(fields, FIELD.key).toString());
+  const key = intern(bytesAt(fields, FIELD.key).toString());
   const bytes = bytesAt(fields, FIELD.value);
   const keptPart = () => {
-    if (key.endsWith(IDENTITY)) return bytes.toString('latin1');
-    return shared(ENCRYPTED.exec(bytes.toString('latin1', 0, 256))?.[0] ?? '');
+    if (key.endsWith(IDENTITY_KEY_SUFFIX)) return bytes.toString('latin1');
+    return intern(ENCRYPTED.exec(bytes.toString('latin1', 0, 256))?.[0] ?? '');
   };
 
   return {
@@ -166,7 +166,7 @@ function writeIn(at: Buffer, record: Buffer, shared: (text: string) => string): 
     key,
     value: isDeletion ? undefined : keptPart(),
     object: isDeletion ? undefined : readStoredObject(key, bytes),
-    checksum: crc32(record, crc32(at)),
+    checksum: crc32(record, crc32(revisionKey)),
     time: key.includes('/leases/') ? renewalIn(bytes) : undefined,
   };
 }

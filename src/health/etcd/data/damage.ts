@@ -42,7 +42,7 @@ const FATAL_WORDS: readonly (readonly [Report['kind'], RegExp])[] = [
 ];
 
 /** Problems of the machine, with which the data may be intact. */
-const OF_MACHINE =
+const MACHINE_ERRORS =
   /no space left|quota exceeded|permission denied|not permitted|read-only file system|input\/output error|allocate memory|out of memory|too many open files|already locked/i;
 
 /** Finds signs of damage in the output of the node script's verb `damage`. Any other reason for a crash does not count. */
@@ -62,7 +62,7 @@ const BBOLT_OPEN_FRAME = /^go\.etcd\.io\/bbolt\S*\.(?:Open|\(\*DB\)\.freepages)\
 /** @param lines the fatal errors of etcd, and the functions in their stack traces */
 function reportInLog(lines: readonly string[]): Report | undefined {
   const fatal = lines.filter((line) => !line.startsWith('go.etcd.io/'));
-  if (fatal.some((line) => OF_MACHINE.test(line))) return undefined;
+  if (fatal.some((line) => MACHINE_ERRORS.test(line))) return undefined;
 
   const quoted = (line: string) => `"${oneLine(lastMessage(line.replace(/^.* C \| /, '')), 160)}"`;
   for (const line of fatal) {

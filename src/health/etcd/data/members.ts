@@ -124,6 +124,6 @@ export async function findDamage(
   };
 
   const copies = needsComparison(reports) ? withHashes(await Promise.all(holders.map(read))) : [];
-  const isOneGone = access.controlPlane.some(({ name }) => !holders.includes(name));
-  return judgeMembers(reports, copies, isOneGone);
+  const hasNodeWithoutData = access.controlPlane.some(({ name }) => !holders.includes(name));
+  return judgeMembers(reports, copies, hasNodeWithoutData);
 }

@@ -28,17 +28,20 @@ interface QuorumData {
  * @param usable the nodes that have undamaged data, or may have it
  */
 export function dataForQuorum({ nodes, members, storedVoters }: Membership, usable: readonly string[]): QuorumData {
-  const listed = members.filter(({ voter }) => voter).map(({ endpointNode, name }) => endpointNode ?? name);
-  const voters = members.length ? listed : (storedVoters ?? nodes);
-  const counted = usable.filter((node) => voters.includes(node));
+  const liveVoters = members.filter(({ voter }) => voter).map(({ endpointNode, name }) => endpointNode ?? name);
+  const voters = members.length ? liveVoters : (storedVoters ?? nodes);
+  const votersWithData = usable.filter((node) => voters.includes(node));
   const needed = quorumOf(voters.length);
-  if (members.length) return { counted, isEnough: counted.length >= needed };
+  if (members.length) return { counted: votersWithData, isEnough: votersWithData.length >= needed };
 
   // Voters that are not in the cluster file are assumed to run: if they do, a restore would create a second cluster.
-  const unchecked = voters.filter((node) => !nodes.includes(node));
+  const votersOutsideFile = voters.filter((node) => !nodes.includes(node));
   // The stored list may lack members that were promoted last, so a majority of the cluster file's nodes is required too.
   const isMajority = usable.length >= quorumOf(nodes.length);
-  return { counted, isEnough: isMajority && counted.length + unchecked.length >= needed };
+  return {
+    counted: votersWithData,
+    isEnough: isMajority && votersWithData.length + votersOutsideFile.length >= needed,
+  };
 }
 
 /** Reads the databases if no member returns the list: a learner never does, and a member that has restarted without a quorum may not. */

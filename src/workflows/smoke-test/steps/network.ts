@@ -81,11 +81,11 @@ export async function testPodNetwork(input: NetworkTestInput, pod: Pod, service:
   // The test pod runs CoreDNS. It answers for the test domain from the API, which tests its token, and forwards all other
   // queries to cluster DNS.
   const toPod = { protocol: 'udp', address: pod.status?.podIP ?? '', port: POD_PORT } as const;
-  const ownQuery = buildQuery(TEST_DNS_DOMAIN);
+  const testDomainQuery = buildQuery(TEST_DNS_DOMAIN);
   // over TCP, a DNS message starts with its length in two bytes
-  const overTcp = Buffer.concat([Buffer.from([0, ownQuery.length]), ownQuery]);
+  const overTcp = Buffer.concat([Buffer.from([0, testDomainQuery.length]), testDomainQuery]);
   const targets = [
-    { ...toPod, request: ownQuery },
+    { ...toPod, request: testDomainQuery },
     { ...toPod, request: buildQuery(domain) },
     { protocol: 'tcp', address, port: SERVICE_PORT, request: overTcp },
   ] as const;
@@ -126,7 +126,7 @@ function judgePeerConnections({ node, pods, onlySmall = [] }: NodeNetwork, untes
 /** Recorded instead of the UID of a test pod: each test has a new pod, but network policies treat them all alike. */
 const TEST_POD_SOURCE = 'test';
 
-function listEarlierSources({ first: { connection }, testPods }: NetworkTestInput): readonly string[] | undefined {
+function podsThatConnectedBefore({ first: { connection }, testPods }: NetworkTestInput): readonly string[] | undefined {
   if (!connection?.source) return undefined;
   return connection.source === TEST_POD_SOURCE ? [...testPods] : [connection.source];
 }
@@ -137,25 +137,27 @@ async function testPeerConnections(
   network: NodeNetwork,
   untested: TestOutcome,
 ): Promise<TestOutcome> {
-  const { cluster, api, first, testPods, signal } = input;
+  const { cluster, api, first: baseline, testPods, signal } = input;
   const { source: uid = '', excusedByPolicy } = network;
   const lost = [...network.pods].filter(
     ([name, error]) => name !== input.machine.nodeName && (error || network.onlySmall?.includes(name)),
   );
-  first.lostPeers ??= lost.map(([name]) => name);
-  const required = lost.filter(([name]) => input.requiredPeers?.has(name) && !first.lostPeers?.includes(name));
-  if (required.length) return judgePeerConnections({ ...network, pods: new Map(required) }, untested);
+  baseline.lostPeers ??= lost.map(([name]) => name);
+  const newlyLostRequired = lost.filter(
+    ([name]) => input.requiredPeers?.has(name) && !baseline.lostPeers?.includes(name),
+  );
+  if (newlyLostRequired.length) return judgePeerConnections({ ...network, pods: new Map(newlyLostRequired) }, untested);
 
   const outcome = judgePeerConnections(network, untested);
   // With flannel, no policy can hide a failure: each node has an address to which none applies.
   if (cluster.networking.plugin === 'flannel') return outcome;
 
   const source = testPods.has(uid) ? TEST_POD_SOURCE : uid;
-  if (outcome.state === 'passed') first.connection ??= { source, policies: await readPolicyDigest(api, signal) };
+  if (outcome.state === 'passed') baseline.connection ??= { source, policies: await readPolicyDigest(api, signal) };
   if (outcome.state !== 'blocked' || !excusedByPolicy?.size) return outcome;
 
   const hasWorkedWithSamePolicies =
-    first.connection?.source === source && first.connection.policies === (await readPolicyDigest(api, signal));
+    baseline.connection?.source === source && baseline.connection.policies === (await readPolicyDigest(api, signal));
   if (!hasWorkedWithSamePolicies) return outcome;
   return judgePeerConnections({ ...network, pods: excusedByPolicy }, untested);
 }
@@ -166,7 +168,7 @@ async function testPeerConnections(
  */
 export async function testNodeNetwork(input: NetworkTestInput): Promise<readonly StepResult[]> {
   const networkInput = await readNetworkInput(input);
-  const { nodes, unchecked } = await checkNetwork({ ...networkInput, sources: listEarlierSources(input) }, [
+  const { nodes, unchecked } = await checkNetwork({ ...networkInput, sources: podsThatConnectedBefore(input) }, [
     input.machine,
   ]);
   const [network] = nodes;

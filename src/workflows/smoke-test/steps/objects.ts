@@ -39,16 +39,16 @@ const CORDON_TAINT_KEY = 'node.kubernetes.io/unschedulable';
 const isConditionTaint = ({ key = '' }: NodeTaint): boolean =>
   key.startsWith('node.kubernetes.io/') && key !== CORDON_TAINT_KEY;
 
-function buildContainer({ program, apiServer }: TestWorkload): JsonMap {
+function buildContainer({ program: testImage, apiServer }: TestWorkload): JsonMap {
   const env = apiServer && [
     { name: 'KUBERNETES_SERVICE_HOST', value: apiServer.host },
     { name: 'KUBERNETES_SERVICE_PORT', value: String(apiServer.port) },
   ];
   return {
     name: 'test',
-    image: program.image,
+    image: testImage.image,
     imagePullPolicy: 'IfNotPresent',
-    args: program.kind === 'coredns' ? ['-conf', '/etc/coredns/Corefile'] : [],
+    args: testImage.kind === 'coredns' ? ['-conf', '/etc/coredns/Corefile'] : [],
     env: env ?? [],
     resources: { requests: { cpu: '10m', memory: '32Mi' }, limits: { cpu: '1', memory: '170Mi' } },
     volumeMounts: [{ name: 'config', mountPath: '/etc/coredns', readOnly: true }],
@@ -63,7 +63,7 @@ function buildContainer({ program, apiServer }: TestWorkload): JsonMap {
 
 /** The test pod, pinned to its node. It meets the Pod Security Standard `restricted`. */
 export function buildPodTemplate(workload: TestWorkload) {
-  const { name, node, program } = workload;
+  const { name, node, program: testImage } = workload;
   const taints = (node.spec?.taints ?? []).filter((taint) => !isConditionTaint(taint));
   const tolerated = new Set([CORDON_TAINT_KEY, ...taints.map(({ key = '' }) => key)]);
   const nodeSelectorTerms = [{ matchFields: [{ key: 'metadata.name', operator: 'In', values: [nameOf(node)] }] }];
@@ -71,9 +71,9 @@ export function buildPodTemplate(workload: TestWorkload) {
   const spec = {
     containers: [buildContainer(workload)],
     volumes: [{ name: 'config', configMap: { name } }],
-    serviceAccountName: program.serviceAccountName ?? 'default',
+    serviceAccountName: testImage.serviceAccountName ?? 'default',
     automountServiceAccountToken: true,
-    imagePullSecrets: program.imagePullSecrets ?? [],
+    imagePullSecrets: testImage.imagePullSecrets ?? [],
     affinity: { nodeAffinity: { requiredDuringSchedulingIgnoredDuringExecution: { nodeSelectorTerms } } },
     tolerations: [...tolerated].map((key) => ({ key, operator: 'Exists' })),
     securityContext: { runAsNonRoot: true, runAsUser: 65532, seccompProfile: { type: 'RuntimeDefault' } },

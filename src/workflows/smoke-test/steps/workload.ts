@@ -87,7 +87,7 @@ async function createWorkload(input: WorkloadTestInput, node: Node): Promise<Tes
  * @throws BootstrapError if the node or the API does not respond
  */
 export async function testWorkload(input: WorkloadTestInput): Promise<readonly StepResult[]> {
-  const { api, name, machine, first, signal } = input;
+  const { api, name, machine, first: baseline, signal } = input;
   const stop = (step: Step, outcome: TestOutcome) => buildResultsStuckAtStep(WORKLOAD_STEPS, step, outcome);
 
   const [node, deployment, pods] = await Promise.all([
@@ -96,8 +96,8 @@ export async function testWorkload(input: WorkloadTestInput): Promise<readonly S
     api.list(PATHS.pods.in(NAMESPACE), { query: buildInstanceSelector(name), signal }),
   ]);
   if (!node) return stop('admission', blockedOutcome('the node has not registered'));
-  first.isReady ??= isReady(node);
-  first.allocatable ??= node.status?.allocatable ?? {};
+  baseline.isReady ??= isReady(node);
+  baseline.allocatable ??= node.status?.allocatable ?? {};
 
   const admission = deployment ? PASSED : await createWorkload(input, node);
   if (admission.state !== 'passed') return stop('admission', { ...admission, component: 'kube-apiserver' });
@@ -106,11 +106,11 @@ export async function testWorkload(input: WorkloadTestInput): Promise<readonly S
   if (!pod) return stop('creation', judgeDeploymentWithoutPod(deployment ?? {}));
   input.testPods.add(uidOf(pod));
 
-  if (!first.isReady && !isReady(node)) {
+  if (!baseline.isReady && !isReady(node)) {
     const why = oneLine(conditionOf(node, 'Ready')?.message ?? '');
     return stop('scheduling', blockedOutcome(`the node is not ready: ${why}`));
   }
-  const scheduling = judgeScheduling(pod, node, first);
+  const scheduling = judgeScheduling(pod, node, baseline);
   if (scheduling.state !== 'passed') return stop('scheduling', scheduling);
 
   const start = await testPodStart(input, pod);
@@ -136,28 +136,28 @@ async function readLog({ api, signal }: WorkloadTestInput, pod: Pod) {
 }
 
 async function testPodConnections(input: WorkloadTestInput, pod: Pod): Promise<readonly StepResult[]> {
-  const { api, name, machine, program, first, signal } = input;
+  const { api, name, machine, program: testImage, first: baseline, signal } = input;
   const blocked = (why: string) => buildResultsStuckAtStep(POD_NETWORK_STEPS, 'token', blockedOutcome(why));
-  if (program.kind === 'pause') return blocked('no built-in CoreDNS runs');
+  if (testImage.kind === 'pause') return blocked('no built-in CoreDNS runs');
 
   const service = await api.get(PATHS.services.named(NAMESPACE, name), { signal });
   if (!service) return blocked('another client has deleted the Service');
 
   const results = await testPodNetwork(input, pod, service);
   // Policies are only read in the first test, to record whether one exists, and after a failure.
-  if (first.hasNetworkPolicy !== undefined && results.every(({ state }) => state !== 'failed')) return results;
+  if (baseline.hasNetworkPolicy !== undefined && results.every(({ state }) => state !== 'failed')) return results;
 
   const traffic = podTraffic(api, signal);
-  const policy = (await traffic.to([pod])) || (await traffic.from(machine.name, uidOf(pod)));
-  first.hasNetworkPolicy ??= policy !== '';
-  if (!policy) return results;
+  const policyExcuse = (await traffic.to([pod])) || (await traffic.from(machine.name, uidOf(pod)));
+  baseline.hasNetworkPolicy ??= policyExcuse !== '';
+  if (!policyExcuse) return results;
 
   return results.map((each) => {
     if (each.state !== 'failed') return each;
     // an earlier success proves nothing: kube-router isolates a new pod only after a moment, and this run may have installed it
-    if (input.cluster.networking.networkPolicy) return { ...each, ...blockedOutcome(policy) };
+    if (input.cluster.networking.networkPolicy) return { ...each, ...blockedOutcome(policyExcuse) };
     // only a NetworkPolicy that was added after the first test can explain a new failure
-    if (!first.hasNetworkPolicy) return { ...each, ...delayedOutcome(policy) };
-    return { ...each, text: `${each.text}; ${policy}`, hasOldPolicy: true };
+    if (!baseline.hasNetworkPolicy) return { ...each, ...delayedOutcome(policyExcuse) };
+    return { ...each, text: `${each.text}; ${policyExcuse}`, hasOldPolicy: true };
   });
 }
