@@ -31,6 +31,7 @@ type Exception =
   /** The control plane is known to be dead: no member runs, or the certificates have expired. */
   | 'dead';
 
+/** Hands out the permit without any checks. The argument only makes each caller state its reason. */
 export const withoutGates = (_: Exception): Permit => PERMIT;
 
 /** A change that stops or restarts something on a node: a new revision, new packages, a reboot, a defragmentation, a repair. */
@@ -50,7 +51,7 @@ export interface DisruptiveStep {
   readonly begin: (permit: Permit) => Promise<StepActions>;
 }
 
-/** For `DisruptiveStep.begin`: work that has its own checks. Its error is that of the step. */
+/** Builds a `DisruptiveStep.begin` that only runs `work`, without readiness checks or rollback. If `work` throws, the step throws. */
 export const only =
   (work?: (permit: Permit) => Promise<unknown>): DisruptiveStep['begin'] =>
   async (permit) => {
@@ -58,13 +59,13 @@ export const only =
     return { actions: [], commit: async () => ({ kind: 'done' }), recover: (error) => Promise.reject(error) };
   };
 
-/** What the cluster loses with a control-plane node. */
+/** The checks (gates) that must pass before a control-plane node is disrupted, and whether its etcd member stops. */
 type ControlPlaneRole = (Gates | OwnGate) & {
   readonly context: ApplyContext;
   readonly stopsEtcd: boolean;
 };
 
-/** For a repair of a problem that `passGates` rejects. */
+/** Replaces the usual gates during a repair, because `passGates` would reject the very problem that is being repaired. */
 interface OwnGate {
   /**
    * Waits until the cluster can do without the node.
@@ -89,7 +90,7 @@ export interface StepActions {
 }
 
 export interface Action {
-  /** Manifests that are removed while it runs. The API server stops before etcd, and starts after it. */
+  /** Manifests that are removed while the action runs. The API server stops before etcd, and starts after it. */
   readonly without?: { readonly agent: NodeAgent; readonly permit: Permit; readonly manifests: readonly string[] };
   /** Records the state of the node, with which `isReady` compares. */
   readonly before?: () => Promise<void>;
@@ -199,13 +200,14 @@ export async function runAction(
   };
 
   await action.before?.();
+  // a repeatable action is run by `check` instead, until it succeeds
   if (!action.isRepeatable) await run();
 
   let hasTried = false;
   let hasFailed = false;
   const check = async (): Promise<CheckResult<Pending>> => {
     if (!isDone) {
-      // the command may still be running on the node after the connection broke
+      // a retry may find the node locked, because the first command can still be running after the connection broke
       const codes = hasTried ? (['unreachable', 'locked'] as const) : (['unreachable'] as const);
       hasTried = true;
       const failure = await retryable(node, run, codes);
@@ -218,7 +220,7 @@ export async function runAction(
   };
 
   const ended = new AbortController();
-  // a check of a node that has lost power would first wait for several timeouts
+  // the monitor ends the wait early: a check of a node that has lost power would first run into several timeouts
   const silence = new Promise<never>((_, reject) => action.monitor?.(ended.signal).catch(reject));
   const onPending = (pending: readonly string[]) => onEvent({ kind: 'readiness', node, pending });
   const options = { seconds, signal, pauseMs, watch, onPending };

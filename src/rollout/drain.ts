@@ -68,6 +68,7 @@ export async function drainNode(
   node: string,
   { signal, seconds, force = false, forAWhile = false, onOverride, onPending, pauseMs = 2000 }: DrainOptions,
 ): Promise<readonly string[]> {
+  // `evictOnce` is repeated until the node is empty, and keeps its state in these variables
   const reported = new Set<string>();
   let remaining: readonly string[] = [];
   let isBlocked = false;
@@ -89,17 +90,19 @@ export async function drainNode(
     const object = await readNodeObject(api, node, signal);
     if (!object) return { kind: 'good' };
     if (!object.spec?.unschedulable) {
-      await podsToEvict(); // fails before the node is cordoned
+      await podsToEvict(); // only for its check, so that a rejected drain does not cordon the node
       const mark = { metadata: { annotations: { [TEMPORARY_CORDON]: 'true' } } };
       await patchNode(api, node, 'cordon', { ...(forAWhile && mark), spec: { unschedulable: true } }, signal);
     }
 
     const all = await podsToEvict();
+    // pods that tolerate the cordon are evicted only if they ran at the start, because their replacements may return to this node
     initialUids ??= new Set(all.map(uidOf));
     const pods = all.filter((pod) => initialUids?.has(uidOf(pod)) || !toleratesCordon(pod));
     const evictions = await mapConcurrent(pods, (pod) => evict(api, pod, signal));
     const kept = evictions.filter((one) => one !== undefined);
 
+    // an unreachable kubelet never confirms that its pods have terminated, so waiting for them is useless
     const isReporting = !hasStoppedReporting(object);
     remaining = isReporting ? [] : kept.map(({ pod }) => pod);
     isBlocked = kept.some(({ byBudget }) => byBudget);
@@ -207,6 +210,7 @@ export async function uncordonAfterFailure(
   node: string,
   error: BootstrapError,
 ): Promise<BootstrapError> {
+  // this signal is never aborted, so that the node is also uncordoned after an interruption
   const isSchedulable = await uncordonNode(api, node, new AbortController().signal);
   if (!isSchedulable || !(error instanceof NotDrained)) return error;
 
@@ -235,7 +239,6 @@ async function patchNode(api: ApiClient, node: string, what: string, body: JsonM
 const isEvictable = (pod: Pod): boolean =>
   !isMirrorPod(pod) && !isFinished(pod) && controllerOf(pod)?.kind !== 'DaemonSet';
 
-/** Such a pod may be replaced by another one on the cordoned node, which would be evicted again and again. */
 function toleratesCordon(pod: Pod): boolean {
   return (pod.spec?.tolerations ?? []).some(({ key }) => !key || key === 'node.kubernetes.io/unschedulable');
 }
@@ -295,6 +298,7 @@ async function evict(api: ApiClient, pod: Pod, signal: AbortSignal, isDryRun = f
     return { ...kept, why: `must not be evicted: ${budgetMessage}`, byBudget: true };
   }
 
+  // 409 is a conflict with a concurrent change, and 429 is rate limiting
   const isTemporary =
     [409, 429].includes(answer.status) ||
     answer.status >= 500 ||

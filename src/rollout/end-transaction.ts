@@ -10,13 +10,14 @@ import type { RevisionStep, StepContext, StepWithPermit } from './step.ts';
 /** Seconds for which a commit or rollback is retried on an unreachable node. */
 const COMMIT_RETRY_SECONDS = scaled(60);
 
-/** When an unconfirmed revision is rolled back automatically; follows a hint that `apply` resumes. */
+/** The end of a hint such as "run `bootstrap apply` to resume", which says when the node rolls back. Empty without a timer. */
 export const rollbackHint = (node: string, confirmSeconds: number): string =>
   confirmSeconds ? `; otherwise ${node} automatically rolls back within ${confirmSeconds} s` : '';
 
 /**
- * Commits a revision that is ready, even if the user has interrupted the run.
- * @param began `performance.now()`
+ * Commits a revision that is ready, even if the user has interrupted the run. It is marked `unproven` if components that
+ * failed before (`failing`) were not checked.
+ * @param began when the step began, from `performance.now()`
  */
 export async function commitStep(
   { onEvent, confirmSeconds }: Pick<StepContext, 'onEvent' | 'confirmSeconds'>,
@@ -35,7 +36,7 @@ export async function commitStep(
   onEvent({ kind: 'committed', node: name, revision, seconds: (performance.now() - began) / 1000 });
 }
 
-/** Commits a revision that is not ready, because there is none to roll back to. */
+/** Commits a revision that is not ready, because a rollback is impossible or would do harm. */
 export async function keepStep(
   { onEvent }: Pick<StepContext, 'onEvent'>,
   { node: { name, agent }, plan, revision, permit }: Pick<StepWithPermit, 'node' | 'plan' | 'revision' | 'permit'>,
@@ -49,7 +50,7 @@ export async function keepStep(
   });
 }
 
-/** Rolls back an unconfirmed revision that is no longer desired. Earlier releases recognize this reason by its words. */
+/** Rolls back an unconfirmed revision that is no longer desired. Do not reword the reason: earlier releases match its text. */
 export const rollBackUnwanted = ({ name, agent, keptPaths }: ManagedNode, permit: Permit, guards?: RollbackGuards) =>
   withRetries(name, () =>
     permit
@@ -58,7 +59,7 @@ export const rollBackUnwanted = ({ name, agent, keptPaths }: ManagedNode, permit
   );
 
 /**
- * Retries an idempotent operation until it succeeds.
+ * Retries an idempotent operation while the node is unreachable, for up to `COMMIT_RETRY_SECONDS`.
  * @throws BootstrapError the last error
  */
 export async function withRetries<T>(node: string, act: () => Promise<T>): Promise<T> {

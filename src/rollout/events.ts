@@ -21,7 +21,7 @@ export type ApplyEvent =
   | { readonly kind: 'rolled-back'; readonly node: string; readonly healthy: boolean }
   /** The node is not ready, but keeps its revision: there is no previous one, or it would not work any more. */
   | { readonly kind: 'kept'; readonly node: string; readonly why: readonly string[] }
-  /** `isDetail`: a new cluster has dozens of these, and the result of the command counts them. */
+  /** An API object has changed. `isDetail` marks routine changes: a new cluster has dozens, and the command's result counts them. */
   | { readonly kind: 'object'; readonly object: string; readonly what: string; readonly isDetail?: boolean };
 
 export type OnEvent = (event: ApplyEvent) => void;

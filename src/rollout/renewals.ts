@@ -16,7 +16,7 @@ const identify = (chain: readonly CertificateFacts[]) =>
 
 /**
  * The certificates that differ only by a renewal, with their keys and admin.conf. Empty if a CA changes too.
- * @param newer the side of the changes that must be valid for longer
+ * @param newer which side of the changes has the renewed certificates, that is, those that expire later
  */
 export function findRenewedPaths(changes: readonly FileChange[], newer: 'before' | 'after'): readonly string[] {
   const rewritten = changes.filter((change) => change.kind === 'change' && change.rewritten);
@@ -29,6 +29,7 @@ export function findRenewedPaths(changes: readonly FileChange[], newer: 'before'
     .filter((pair) => pair.every(keepsPermissions))
     .flat();
 
+  // admin.conf also contains the API endpoint, so its change counts as a renewal only if the endpoint stays the same
   const movesApi = rewritten.some(({ path }) => path === ENDPOINTS_FILE || path === KUBELET_KUBECONFIG);
   const admin = renewed.length && !movesApi ? rewritten.filter(({ path }) => path === ADMIN_KUBECONFIG) : [];
   return [...renewed, ...admin].map(({ path }) => path);
@@ -67,7 +68,7 @@ export function guardRenewals(changes: readonly FileChange[]): RollbackGuards {
 
 /**
  * Whether two file sets differ at most by renewals.
- * @param own files of the user, which are compared exactly
+ * @param userPaths files of the user, which are compared exactly
  */
 export function hasSameSettings(a: NodeFiles, b: NodeFiles, own: ReadonlySet<string>): boolean {
   const settingsOf = (file: NodeFile) => {
@@ -77,6 +78,7 @@ export function hasSameSettings(a: NodeFiles, b: NodeFiles, own: ReadonlySet<str
 
     const isRenewable = isOfPki(path) && !isTrust(path) && !own.has(path);
     if (!isRenewable) return stateOf(file);
+    // a renewal replaces keys and admin.conf completely, so they are not compared
     return path.endsWith('.crt') ? identify(factsIn(content)) : undefined;
   };
 

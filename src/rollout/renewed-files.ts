@@ -73,7 +73,7 @@ export async function deliveredFiles(node: ManagedNode): Promise<NodeFiles | und
 async function readFilesOf(node: ManagedNode, facts: NodeFacts, revision: NodeFiles): Promise<NodeFiles> {
   const { agent, fileSet } = node;
   const { files } = facts;
-  // during a transaction the node has files of two revisions
+  // during a transaction the node has files of two revisions, so the files on its disk are ignored then
   const isSettled = !unconfirmedIn(facts);
   const readable = revision.files.filter(({ sensitive }) => !sensitive).map(({ path }) => path);
   const contents = await agent.read([...new Set([...RUNNING_PATHS, ...readable])]);
@@ -98,8 +98,8 @@ async function readFilesOf(node: ManagedNode, facts: NodeFacts, revision: NodeFi
 }
 
 /**
- * A file set with the certificates and keys of another one. Pods that read one of them only at startup get another digest, so that they
- * restart.
+ * A file set with the certificates and keys of another one. Each manifest contains a digest of its "inputs", the files that its pod
+ * reads only at startup. That digest is updated if an input is renewed, so that the pod restarts.
  * @param own files of the user, which are kept
  */
 export function withCertificates(kept: NodeFiles, desired: NodeFiles, own: ReadonlySet<string> = new Set()): NodeFiles {
@@ -149,7 +149,7 @@ const isReadAtStart = ({ effect }: NodeFile, manifest: NodeFile): boolean =>
  * The desired manifest, if only its digests differ and the files that its pod reads at startup are the desired ones. Then `apply` need
  * not restart the pod again.
  * @param files all files of the node
- * @param essence removes other parts of a pod that may differ
+ * @param normalize removes other parts of a pod that may differ
  */
 export function asDesired(
   manifest: NodeFile,
@@ -187,6 +187,7 @@ function withInputs(manifest: NodeFile, digest: string): NodeFile {
   return { ...manifest, content: Buffer.from(emitYaml(stamped)) };
 }
 
+/** The pod without the digest of its manifest and with an empty digest of its inputs, for comparing its settings. */
 export const withoutDigests = (pod: JsonMap): JsonMap => unstampedPod(stampPod(pod, ''));
 
 /** Whether `apply` would change nothing on a node with these files. */

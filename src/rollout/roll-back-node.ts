@@ -9,6 +9,7 @@ import type { NodeChecks, RevisionStep, StepContext, StepWithPermit } from './st
 /** Timeout in seconds for a node to become healthy after a rollback. */
 const ROLLBACK_TIMEOUT_SECONDS = scaled(120);
 
+/** Whether the node became ready, but then failed the functional tests (`NodeTests`). */
 const hasTestFailure = (pending: readonly Pending[]): boolean =>
   pending.some((each) => typeof each !== 'string' && each.code === 'not-working');
 
@@ -50,7 +51,7 @@ export async function rollBackNode(
 
     onEvent({ kind: 'rolling-back', node: name, why: pending.map(pendingText) });
     const code = hasTestFailure(pending) ? 'not-working' : 'not-ready';
-    // again, because the cluster may have changed since the activation
+    // the rollback was judged at the activation, but the cluster may have changed since
     const guards = await step.findGuards?.();
     const result = await withRetries(name, () => step.permit.use(agent).rollBack(pendingLine(pending), code, guards));
     if (result.rejection !== undefined) {
@@ -93,7 +94,7 @@ async function verifyRollback(
   const healthy = await isHealthyAfterRollback(checks, signal);
   onEvent({ kind: 'rolled-back', node: name, healthy });
 
-  // reverting does not restart such a kubelet (node.sh)
+  // node.sh does not restart a kubelet that another tool had set up when it restores the previous files
   const wasSetUpByOtherTool = wasActive && plan.currentRevision === undefined && plan.kubelet === 'start';
   if (wasSetUpByOtherTool) {
     const restart = 'its kubelet reads them only at startup: run `systemctl restart kubelet` there';

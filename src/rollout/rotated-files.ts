@@ -24,7 +24,7 @@ interface OptionalFiles {
 }
 
 const OPTIONAL_FILES: Partial<Readonly<Record<Subject, OptionalFiles>>> = {
-  // the old or the new CA may be external, or an intermediate CA
+  // the cluster CA: which of these files exist depends on whether the CA is external, or an intermediate CA
   kubernetes: {
     paths: [`${PKI}/ca.key`, `${PKI}/ca.crt`, SERVER_TRUST_FILE],
     pod: 'kube-controller-manager',
@@ -56,7 +56,7 @@ export function rotatedFiles(
   }
   if (!hasSameFiles(rotated, desired)) return rotated;
 
-  // only the desired file set lists the pods that read each file
+  // the contents are equal, but the desired file set is preferred, because only it lists the pods that read each file
   return keepingFirstFlags(desired, fileAt(rotated, ETCD_MANIFEST)?.content);
 }
 
@@ -96,7 +96,7 @@ function withOptional(fileSet: NodeFiles, desired: NodeFiles, optional: Optional
   return makeNodeFiles(fileSet.node, [...fileSet.directories, ...directories], updated);
 }
 
-/** A manifest with the flags and volumes that the desired one has for these files. */
+/** The manifest with the flags, mounts and volumes that the desired manifest has for the optional files. */
 function withPodParts(
   manifest: NodeFile,
   files: readonly NodeFile[],
@@ -114,7 +114,7 @@ function withPodParts(
 
 type PodParts = Readonly<Record<'flags' | 'mounts' | 'volumes', readonly Json[]>>;
 
-/** Whether a word of the command, a mount or a volume belongs to these files. */
+/** Whether a word of the command, a mount or a volume belongs to the optional files. */
 const isPart = (value: Json, { flags, volumes }: OptionalFiles): boolean =>
   typeof value === 'string' ? flags.test(value) : volumes?.test(textAt(value, 'name')) === true;
 

@@ -16,7 +16,7 @@ export const changesRuntime = ({ node: { fileSet }, plan }: NodeWithPlan): boole
   (plan.unfinished !== undefined && fileSet.files.some(({ effect }) => effect.kind === 'runtime'));
 
 const IS_DENIED = /unauthorized|denied|forbidden|authenticat|authoriz|no basic auth/i;
-/** Also if a proxy denies it, or if only the token server is unreachable. */
+/** The registry was not reached. That includes a denial by a proxy, and an unreachable token server. */
 const NO_CONNECTION = /failed to do request|dial tcp|x509: |": (?:Forbidden|Proxy Authentication Required)/;
 
 /** Whether the registry itself has denied a pull. The kubelet may have its own credentials for it; crictl has none. */
@@ -33,7 +33,10 @@ export function startingImages({ node: { fileSet }, plan }: NodeWithPlan): reado
   return [...new Set(manifests.flatMap(({ content }) => imagesIn(readManifest(content))))];
 }
 
-/** Whether containerd works with its new settings, and has the images of the pods that will start. Not repeated: that can lock an account. */
+/**
+ * Whether containerd works with its new settings, and has the images of the pods that will start. A problem is final instead of
+ * pending, because repeating a rejected login can lock a registry account.
+ */
 export async function checkRuntime(onEvent: OnEvent, changing: NodeWithPlan): Promise<CheckResult<FailedCheck>> {
   const { name, agent, node } = changing.node;
   const lines = await agent.checkRuntime(node.kubelet.criSocket);
@@ -84,6 +87,7 @@ export async function findStartProblem(
   if (line && IS_FROM_RUNTIME.test(line)) return describeSandboxError(line);
   if (!line && !lines('unchecked').length) return undefined;
 
+  // crictl is missing or has failed itself, so only the error of the test pod is left as evidence
   if (HITS_ALL_SANDBOXES.test(testPodError)) return describeSandboxError(testPodError);
   return line ? { text: runtimeWords(line), isUnknown: true } : undefined;
 }
@@ -94,7 +98,10 @@ function describeSandboxError(line: string): StartProblem {
   return { image, text: `the container runtime cannot create a sandbox: ${cause}${runtimeWords(line)}` };
 }
 
-/** @param lines the output of `do_check_runtime` (templates/node/parts/runtime.sh) */
+/**
+ * The problems that the runtime check of a node has found, and what it could not check.
+ * @param lines returns the fields of each line of one kind that `do_check_runtime` has printed (templates/node/parts/runtime.sh)
+ */
 export function runtimeFindings(lines: Awaited<ReturnType<NodeAgent['checkRuntime']>>) {
   const logins = (verdict: string) =>
     lines('login')
@@ -134,7 +141,7 @@ const GUESSED = /^[^/]+\/library\/bootstrap:/;
 
 /**
  * The problem that a failed pull shows; undefined if the failure is expected.
- * @param check `pull`, or `connect` and `login`, which always fail.
+ * @param check `pull` for a real image. `connect` and `login` probe the registry with a tag that does not exist, so they always fail
  * @param line the last line that crictl has printed
  */
 export function pullProblem(check = '', image = '', line = ''): string | undefined {

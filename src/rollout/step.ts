@@ -89,18 +89,18 @@ export interface NodeChecks {
 
 /** Whether a node that is ready has broken something that worked before. */
 export interface NodeTests {
-  /** It must pass before other nodes of its kind change. */
+  /** Whether this node must pass its tests before other nodes of its kind change. */
   isCanary(node: string): boolean;
   /**
-   * Before the gates of this node.
+   * Tests the nodes that were updated earlier again. Called before the gates of the node `next`.
    * @throws BootstrapError `failed` if a node that has passed no longer works
    */
   checkEarlierNodes(next: string): Promise<void>;
-  /** Just before its first restart, and after its drain. */
+  /** Records the state of the node's pods. Called after its drain, just before its first restart. */
   recordPods(node: string): Promise<void>;
   /**
-   * Has its own timeouts.
-   * @returns what calls for a rollback
+   * Tests an updated node, with its own timeouts.
+   * @returns the failures that call for a rollback
    */
   test(node: string): Promise<readonly FailedCheck[]>;
   onRolledBack(node: string): void;
@@ -135,7 +135,7 @@ export interface StepContext {
   readonly drains?: NodeDrainer | undefined;
 }
 
-/** For `DisruptiveStep.drain`. `buildRevisionActions` uncordons the node. */
+/** The `DisruptiveStep.drain` of a step, if its plan needs a drain. `buildRevisionActions` uncordons the node afterwards. */
 export const buildDrainAction = ({ drains }: StepContext, { node, plan }: Pick<RevisionStep, 'node' | 'plan'>) =>
   drains && plan.staleState?.drains ? (permit: Permit) => drains.evict(node.name, permit) : undefined;
 
@@ -144,7 +144,7 @@ export type StepWithPermit = RevisionStep & { readonly permit: Permit };
 
 /** Activates a revision, and commits it once the node is ready. A failed revision is rolled back if there is a previous one. */
 export function buildRevisionActions(given: StepContext, checks: NodeChecks, step: StepWithPermit): StepActions {
-  // 0 means no automatic rollback, and must stay 0
+  // the node's rollback timer must also cover the shutdown delay; 0 means that there is no timer, and must stay 0
   const confirmSeconds = given.confirmSeconds && given.confirmSeconds + getShutdownDelaySeconds(step);
   const context = { ...given, confirmSeconds };
   const began = performance.now();
@@ -164,7 +164,7 @@ export function buildRevisionActions(given: StepContext, checks: NodeChecks, ste
       await uncordonIfDrained(context, step);
       return { kind: 'done' };
     } catch (error) {
-      // report it even if the user has interrupted the run
+      // returned instead of thrown, so that it is reported even if the user has interrupted the run
       if (!(error instanceof BootstrapError)) throw error;
       return { kind: 'failed', error };
     }
@@ -255,7 +255,7 @@ export async function stageNodeRevision<N extends ManagedNode>(
   return { node, plan, revision, wasActive: facts.kubelet.active === 'active' };
 }
 
-/** Whether there were such files before this revision, from any tool. */
+/** Whether the node had manifests, or any files, that this revision replaces, whichever tool has installed them. */
 export async function replacesExistingFiles(
   { node, plan }: Pick<RevisionStep, 'node' | 'plan'>,
   what: 'manifest' | 'file',
@@ -266,6 +266,7 @@ export async function replacesExistingFiles(
       ({ effect, before }) => before !== undefined && (what === 'file' || effect.kind === 'manifest'),
     );
 
+  // the plan does not list what an earlier run has replaced, but the node's journal does: each line starts with action and effect
   const journal = await transactionJournal(node.agent);
   const replacement = what === 'file' ? /^(?:change|remove)\t/m : /^(?:change|remove)\tmanifest\t/m;
   return replacement.test(journal);
@@ -355,7 +356,7 @@ export function buildActivationAction(
   return {
     before: () => checks.begin({ stops, changed, heartbeat: !postponesKubelet && plan.kubelet !== 'none' }),
     run: async () => {
-      // discarding its certificate also restarts the kubelet: once is enough
+      // `renewKubelet` below discards the kubelet's certificate and restarts it, so the activation need not
       const kubelet = plan.givesUpIdentity && plan.kubelet === 'restart' ? 'none' : plan.kubelet;
       const delay = scope === 'kubelet' ? 0 : Math.max(0, ...plan.pods.map((pod) => pod.shutdownDelay ?? 0));
       if (delay) onEvent({ kind: 'readiness', node: name, pending: [shutdownDelayText(delay)] });
@@ -370,7 +371,7 @@ export function buildActivationAction(
       if (plan.givesUpIdentity) await permit.use(agent).renewKubelet();
       await afterActivation?.(name, permit);
 
-      // the second action is only reported if it restarts the kubelet
+      // the scope `pods` has already reported the files, so the scope `kubelet` is reported only if it restarts the kubelet
       if (scope === 'kubelet' && plan.kubelet === 'none') return;
       const files = placed.length + removed.length;
       onEvent({ kind: 'activated', node: name, files, kubelet: postponesKubelet ? 'none' : plan.kubelet });

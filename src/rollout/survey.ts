@@ -24,7 +24,7 @@ import type { NodePlan } from './plan/types.ts';
 /** The observed state of the reachable control-plane nodes and of the cluster. */
 export interface Survey {
   readonly nodes: ReadonlyMap<string, SurveyedNode>;
-  /** What each node runs according to its files, from any source. */
+  /** What each node runs according to its files, whichever tool has installed them. */
   readonly running: ReadonlyMap<string, Running>;
   readonly view: ClusterView;
   readonly situation: Situation;
@@ -32,6 +32,7 @@ export interface Survey {
   readonly stuck: ReadonlySet<string>;
 }
 
+/** The cluster to survey. */
 export interface Surveyed {
   /** The reachable nodes. */
   readonly controlPlane: readonly ManagedNode[];

@@ -4,12 +4,12 @@ import { mapInOrderOf } from '../util/order.ts';
 export type StepOutcome =
   | { readonly kind: 'done' }
   | { readonly kind: 'failed'; readonly error: BootstrapError }
-  /** Interrupted by the user; `confirmSeconds` if the node will automatically roll back the activated revision. */
+  /** Interrupted by the user. If the revision was activated (`isPlaced`), the node rolls it back after `confirmSeconds`; 0 = never. */
   | { readonly kind: 'interrupted'; readonly isPlaced: boolean; readonly confirmSeconds: number };
 
 export interface NodeStep {
   readonly node: string;
-  /** It is taken alone, before the steps that run in parallel. An earlier step can make it a canary. */
+  /** A canary is updated alone, before the steps that run in parallel. It is a function, because earlier steps can change the answer. */
   readonly isCanary?: () => boolean | undefined;
   /** @throws BootstrapError if no revision was activated */
   take(): Promise<StepOutcome>;
@@ -30,8 +30,8 @@ export async function runOrSkip<T>(node: string, skip: SkipNode | undefined, wor
 }
 
 /**
- * Updates nodes one at a time, or the first one and the canaries alone and then `atOnce` in parallel. After a failure, running steps are finished
- * and no new ones are started.
+ * Updates the first node and the canaries one at a time, and then the others, `atOnce` in parallel. After a failure, running
+ * steps are finished and no new ones are started.
  * @throws BootstrapError with the reason for each failed node, and the nodes that were not changed
  */
 export async function takeSteps(steps: readonly NodeStep[], signal: AbortSignal, atOnce = 1): Promise<void> {
@@ -60,7 +60,7 @@ export async function takeSteps(steps: readonly NodeStep[], signal: AbortSignal,
     alone = queue.find(({ isCanary }) => isCanary?.());
   }
 
-  // all others
+  // all others: `atOnce` loops take their steps from the same queue
   const takeRemaining = async (): Promise<void> => {
     while (queue[0] && !isStopped()) await take(queue[0]);
   };
@@ -96,7 +96,10 @@ function failure(errors: readonly BootstrapError[], untouched: readonly string[]
   });
 }
 
-/** @param placed nodes with an activated but unconfirmed revision */
+/**
+ * The error for a run that the user has interrupted.
+ * @param placed nodes with an activated but unconfirmed revision
+ */
 export function interrupted(
   placed: readonly { readonly node: string; readonly confirmSeconds: number }[],
   untouched: readonly string[] = [],

@@ -96,6 +96,7 @@ const expiryOf = ({ ttl, now }: TokenOptions) => (ttl > 0 ? isoSeconds(now.getTi
  * @throws BootstrapError `failed` if the kube-apiserver rejects it
  */
 export async function extendToken(api: ObjectApi, purpose: string, options: TokenOptions): Promise<CreatedToken> {
+  // the hash replaces the random bytes, so that the same purpose always gets the same ID
   const id = randomWord(ID_LENGTH, () => createHash('sha256').update(purpose).digest());
   const path = tokenPath(id);
   const found = await readObject(api, path, `the bootstrap token ${id}`, RETRY);

@@ -11,7 +11,7 @@ export const surveyMove = ({ controlPlane, nodes }: Nodes, found: Survey): Promi
   observeMove(controlPlane, (name) => found.nodes.get(name)?.facts, found.view.etcd.members, nodes.length);
 
 /**
- * Whether too few members have both their old address and undamaged data.
+ * Whether etcd has no quorum after the move, because too few members have both their old address and undamaged data.
  * @throws BootstrapError if a node cannot be read
  */
 export async function lacksQuorumAfter(move: Move, request: Nodes, found: Survey): Promise<boolean> {

@@ -9,7 +9,7 @@ const DIRECTORIES = [
   { key: 'root_path', path: ['plugins', 'io.containerd.snapshotter.v1.overlayfs', 'root_path'], standard: '' },
 ] as const;
 
-/** containerd's directories according to the files of a node. `own` is undefined if the cluster file does not set it. */
+/** containerd's directories according to the files of a node: `own` is the user's setting, if any, and `standard` the default. */
 export function containerdDirectories(contents: Iterable<readonly [path: string, content: Buffer]>) {
   const settings = [...contents]
     .filter(([path]) => path.startsWith(`${CONTAINERD_DIR}/`) && path.endsWith('-user.toml'))
@@ -20,7 +20,7 @@ export function containerdDirectories(contents: Iterable<readonly [path: string,
   });
 }
 
-/** Empty if both paths are the same directory. */
+/** Describes how the directory setting `key` would change. Empty if both paths are the same directory. */
 export function describeMove(key: string, before = '', after = ''): readonly string[] {
   const from = normalizePath(before);
   const to = normalizePath(after);

@@ -81,9 +81,9 @@ function mayReturn(change: ProcessChange, { to, isRollback }: MinorStep): boolea
 }
 
 /**
- * Whether a member of this release would start next to the running members. The cluster version is the lowest version of all
- * members.
- * @param releases by node
+ * Whether a member of this release would start next to the running members: it must not be older than the cluster version
+ * (`worksAs`), which is the lowest minor version of all members.
+ * @param releases the etcd version that each node runs
  */
 export function mayStart(
   { worksAs, healthy }: Pick<ProcessChange['etcd'], 'worksAs' | 'healthy'>,
@@ -94,7 +94,7 @@ export function mayStart(
   return [...releases].some(([node, other]) => healthy.has(node) && minorsBetween(other, release) >= 0);
 }
 
-/** The node's static pods would keep running after it became a worker. */
+/** Rejects turning a node with an etcd member into a worker: its static pods would keep running. */
 export const etcdMembership: Rule = ({ etcd, workers }) =>
   etcd.members
     .filter(({ name }) => workers.includes(name))
@@ -113,7 +113,7 @@ export const demotedNodes: Rule<ProcessChange> = ({ controlPlane }) =>
       what: `${node} would keep its control plane and its etcd member`,
     }));
 
-/** Revisions contain the addresses of the control-plane nodes, for etcd and for load balancers. */
+/** Rejects a rollback after the members have changed: the previous revisions contain the addresses of the old control-plane nodes. */
 export const earlierMembers: Rule = ({ rollback }) => {
   if (!rollback?.hasNewMembers) return [];
   const what = 'the members of etcd have changed since the previous revisions';
@@ -130,6 +130,7 @@ export const storedData: Rule<ProcessChange & Pick<ClusterChange, 'rollback'>> =
     const to = storeOf(wanted);
     if (!from || !to) return [];
 
+    // a setting that any node already runs with belongs to an interrupted change, which may be resumed or reverted
     const isNew = (same: (store: Store) => boolean) =>
       !same(from) && !isTaken(change, (running) => same(storeOf(running) ?? from));
     const rejections: Rejection[] = [];
@@ -146,7 +147,7 @@ export const storedData: Rule<ProcessChange & Pick<ClusterChange, 'rollback'>> =
         what: `${node}: the data of the API is stored below ${from.prefix}, not below ${to.prefix}`,
       });
 
-    // the rule `ownKeys` checks whether stored data needs such a file
+    // a rollback may remove an EncryptionConfiguration that only decrypts; the rule `ownKeys` checks whether stored data needs it
     const isRemovable = change.rollback && onlyDecrypts(now);
     if (from.isEncrypted && !isRemovable && isNew(({ isEncrypted }) => isEncrypted === to.isEncrypted))
       rejections.push({
@@ -320,11 +321,11 @@ function unreadableByOther(
   const [oldWriter = IDENTITY] = current;
   if (current.includes(newWriter)) return [];
 
-  // `other` has lost its files: it cannot decrypt what the others write until it has them again
+  // if some API server already writes with this provider, `other` has lost its files, and this change makes nothing worse
   const isWrittenAlready = [...running.values()]
     .filter(runsApiServer)
     .some((each) => providersOf(each.encryption, resource)[0] === newWriter);
-  // `other` was restored from an old machine image: the current files fix it
+  // if `other` writes with a retired key, it was restored from an old machine image, and the desired files fix it
   const hasOutdatedFiles = retired.has(oldWriter);
   if (isWrittenAlready || hasOutdatedFiles) return [];
 
@@ -342,6 +343,7 @@ async function unreadableByUpdated(
   const problems: string[] = [];
   const lost: string[] = [];
   for (const provider of dropped) {
+    // if etcd cannot tell, every provider that is not retired is assumed to have data
     const hasData = (await isStored(resource, provider)) ?? !retired.has(provider);
     const mayStillWrite = provider === oldWriter && !retired.has(provider);
     if (hasData) lost.push(provider);

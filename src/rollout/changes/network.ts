@@ -28,12 +28,12 @@ import type { HeldPlace, Running } from './running.ts';
 
 type Networking = Cluster['networking'];
 
-/** These rules also work with the objects in etcd data. */
+/** These rules need only a part of the API client, so that they can also read the objects from etcd data. */
 type NetworkChange = Omit<ClusterChange, 'api'> & {
   readonly api: () => Promise<Pick<ApiClient, 'what' | 'request' | 'list'> | undefined>;
 };
 
-/** Services, nodes and pods keep the IP ranges and DNS domain they were created with. The API reports them. */
+/** Rejects changes of the IP ranges and the DNS domain: Services, nodes and pods keep the values that they were created with. */
 export const networks: AskingRule<NetworkChange> = async (change) => {
   const { networking, api, running } = change;
   if (!networking) return change.rollback ? rejectEarlierSubnets(change) : [];
@@ -51,7 +51,7 @@ export const networks: AskingRule<NetworkChange> = async (change) => {
   return rejections.filter(({ field }) => !isDomainTaken || field !== 'spec.networking.dnsDomain');
 };
 
-/** The subnets of a revision are in the flags of its components. */
+/** Checks the subnets that a rollback would restore. They are read from the component flags of the previous revision. */
 async function rejectEarlierSubnets({ controlPlane, api }: NetworkChange): Promise<readonly Rejection[]> {
   const found = controlPlane.map(async ({ now, wanted, hasServed }) => {
     const from = readSubnets(now);
@@ -59,12 +59,13 @@ async function rejectEarlierSubnets({ controlPlane, api }: NetworkChange): Promi
     const services = to.serviceSubnets.length ? serviceRejections(apiAddress(from.serviceSubnets), to) : [];
     if (!losesPodRanges(from, to)) return services;
 
-    // the rollback may be what repairs the API
+    // the Nodes are optional, because the API may be down until this rollback repairs it
     const listing = api().then((client) => client && listNodes(client));
     const nodes = (await listing.catch(unlessRejected)) ?? [];
     const rejections = [...services, ...podRejections(nodes, to)];
 
-    // the node's timer cannot check later which ranges these Nodes have got
+    // if only some Nodes lack a pod range, the previous subnet is exhausted. They may get a range from the new subnet before
+    // the node's rollback timer fires, and the timer cannot check that
     const waiting = hasServed ? nodes.filter(({ spec }) => !spec?.podCIDRs?.length).map(nameOf) : [];
     const isExhausted = waiting.length > 0 && waiting.length < nodes.length;
     if (isExhausted) {
@@ -78,8 +79,8 @@ async function rejectEarlierSubnets({ controlPlane, api }: NetworkChange): Promi
 }
 
 /**
- * The check of `networks` from the flags of the components.
- * @param nodes those of the API; without them, any range of the old pod subnet may be in use
+ * Checks the subnets as `networks` does, but compares the flags of the components instead of querying the API.
+ * @param nodes the Node objects; without them, any range of the old pod subnet may be in use
  */
 export function subnetRejections(
   { controlPlane, running }: ProcessChange,
@@ -101,7 +102,10 @@ export function subnetRejections(
   return found.find((rejections) => rejections.length) ?? [];
 }
 
-/** A new `dnsDomain` also changes the certificate of the API server. A new `clusterDomain` of only the kubelets is allowed. */
+/**
+ * Rejects a new `dnsDomain`, which shows in the names of the API server certificate. A new `clusterDomain` of only the kubelets
+ * is allowed. The domain is cluster-wide, so checking one node is enough.
+ */
 export const otherDomain: Rule<ProcessChange> = ({ controlPlane }) =>
   controlPlane.slice(0, 1).flatMap(({ now, wanted }) => {
     const domain = textAt(now.kubelet, 'clusterDomain');
@@ -111,7 +115,7 @@ export const otherDomain: Rule<ProcessChange> = ({ controlPlane }) =>
   });
 
 /**
- * The rest of `networkRejections`, without an API.
+ * Checks the DNS domain, the network plugin and the VXLAN port as `networkRejections` does, but from rendered objects.
  * @param previous the last rendered text of an API object that has changed since
  */
 export function renderedObjectRejections(
@@ -318,14 +322,14 @@ export const endpoints = ({ controlPlane }: Pick<ProcessChange, 'controlPlane'>)
   });
 
 /**
- * Clients keep using the virtual IP address after the last control-plane node has released it. With keepalived, HAProxy listens
- * on it at its own port. With kube-vip, kube-apiserver does, because it listens on all addresses of its machine; that works with
- * either load balancer.
+ * Rejects a change that releases the virtual IP address or its port, because clients keep using them.
+ * With keepalived, HAProxy listens on that address at its own port. With kube-vip, kube-apiserver itself responds there, because
+ * it listens on all addresses of its machine; it still does after a switch to keepalived.
  */
 export const heldAddress: Rule<ProcessChange> = ({ controlPlane, unseen, readyApis }) => {
   const addressOf = (running: Running) => apiServerFlag(running, 'advertise-address');
   const hasMoved = controlPlane.every(({ now, wanted }) => addressOf(now) !== addressOf(wanted));
-  // the virtual IP has stayed in the old network
+  // all nodes have moved to another network and the API is down, so the old virtual IP is of no use to any client
   if (hasMoved && !readyApis.size && !unseen.length) return [];
 
   const changing = controlPlane.find(({ now, wanted }) => now.held && !isHeldAsBefore(now.held, wanted.held));
@@ -357,7 +361,7 @@ function keepsResponding(now: HeldPlace, next: HeldPlace | undefined): boolean {
 const isHeldAsBefore = (now: HeldPlace, next: HeldPlace | undefined): boolean =>
   now.by === next?.by && keepsResponding(now, next);
 
-/** kube-proxy will connect to an HAProxy on its own machine. */
+/** Applies `balancerRejections` if kube-proxy is going to connect to the API through an HAProxy on its own machine. */
 export const ownBalancers: AskingRule<NetworkChange> = async ({ controlPlane, networking, served, api }) => {
   if (!networking || !controlPlane.some(({ wanted }) => wanted.hasOwnBalancer)) return [];
   const client = await api();
@@ -365,8 +369,8 @@ export const ownBalancers: AskingRule<NetworkChange> = async ({ controlPlane, ne
 };
 
 /**
- * Every node must run that HAProxy before kube-proxy uses it.
- * @param served nodes that are about to get one
+ * Every node must run its own HAProxy before kube-proxy is configured to use it.
+ * @param served nodes that get their HAProxy in this run
  */
 export async function balancerRejections(
   api: Pick<ApiClient, 'what' | 'request' | 'list'>,

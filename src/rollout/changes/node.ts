@@ -9,6 +9,7 @@ export const nodeName: Rule<ProcessChange> = ({ controlPlane, running }) =>
     const other = otherNode(now, wanted);
     if (!other) return [];
     const what = `the machine of ${other.to} is already the node ${other.from}`;
+    // if the old name is still a node of the cluster, two nodes lead to the same machine
     return [{ field: running.has(other.from) ? 'spec.ssh' : 'spec.nodes[].name', what }];
   });
 
@@ -76,7 +77,7 @@ function verifyingKeys(running: Running): readonly string[] {
   return own.length ? own : files;
 }
 
-/** The default issuer is derived from the DNS domain. */
+/** The field that has caused a change between these issuers. The default issuer is derived from the DNS domain. */
 function fieldOf(...issuers: readonly string[]): RejectedField {
   return issuers.every((issuer) => issuer.startsWith('https://kubernetes.default.svc.'))
     ? 'spec.networking.dnsDomain'

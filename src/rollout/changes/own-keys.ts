@@ -54,9 +54,9 @@ function parseProvider(provider: Json): readonly OwnKey[] {
 
 interface KeySource {
   readonly agent: Pick<NodeAgent, 'read'>;
-  /** If it is left out or lacks the file, the installed file is read. */
+  /** The files to take the EncryptionConfiguration from. If this is left out or lacks the file, the installed file is read. */
   readonly fileSet?: NodeFiles;
-  /** Searched for a file of which the file set has only the SHA-256. */
+  /** The node's stored revisions. If the file set has only the SHA-256 of the file, its content is looked up in them. */
   readonly revisions?: NodeFacts['revisions'];
 }
 
@@ -90,7 +90,7 @@ function findKeys(keys: OwnKeys, resource: string): readonly OwnKey[] | undefine
 
 /**
  * The providers in the EncryptionConfiguration of a file set, whether it is generated or the user's. Empty if it has none.
- * @returns also those of Secrets and ConfigMaps, but no wildcards
+ * @returns the providers by resource: always for Secrets and ConfigMaps, never for wildcards
  */
 export function providersIn({ files }: NodeFiles, running: Running): ReadonlyMap<string, readonly Provider[]> {
   const path = findKeyFile(running) ?? ENCRYPTION_CONFIG;
@@ -126,7 +126,7 @@ export function findLostKeys(now: Running, wanted: Running): readonly LostKey[] 
     (findKeys(before, resource) ?? UNENCRYPTED).flatMap(({ provider, digest }, i) => {
       const named = (findKeys(after, resource) ?? UNENCRYPTED).filter((key) => key.provider === provider);
       if (named.some((key) => key.digest === digest)) return [];
-      // a resource without objects may be encrypted in one step
+      // an unlisted resource has no writer, so that it may be encrypted in one step if it has no objects
       const isWriter = i === 0 && findKeys(before, resource) !== undefined;
       return [{ resource, provider, isWriter, isReplaced: named.length > 0 }];
     }),
@@ -169,7 +169,7 @@ async function isKeyNeeded(
   const undoesConfirmedRevision = rollback !== undefined && !isRollback;
   if (correctsMistypedKey && !undoesConfirmedRevision) return false;
 
-  // a key that only decrypts may have encrypted in a revision between the two
+  // a key that now only decrypts may have encrypted in a revision between the rollback target and the current one
   const mayHaveEncrypted = isWriter || (rollback !== undefined && !rollback.isSameRun);
   return (await isStored(resource, provider)) ?? (!isRollback && mayHaveEncrypted);
 }

@@ -31,7 +31,7 @@ const onceConfirmed = forNodes(({ isRollback }) => !isRollback);
 /** For settings that stored data and tokens depend on as soon as the API server has served. */
 const onceServed = forNodes((node) => !leavesUnusedRevision(node));
 
-/** Harmful changes of a running cluster that the API shows. */
+/** Rules that compare only how the processes are configured, which the Kubernetes API also shows. */
 const PROCESS_RULES = [
   versions,
   onceConfirmed(nodeName),
@@ -44,7 +44,7 @@ const PROCESS_RULES = [
   onceConfirmed<ProcessChange>(endpoints),
 ];
 
-/** Rules that need more than the API shows. */
+/** Rules that need more than that, such as the state of etcd or the encryption keys. */
 const RULES = [
   etcdMembership,
   earlierMembers,
@@ -62,7 +62,7 @@ export async function rejectionsOf(change: ClusterChange): Promise<readonly Reje
   return (await Promise.all([...PROCESS_RULES, ...RULES].map((rule) => rule(change)))).flat();
 }
 
-/** Finds the harmful changes that the API shows. */
+/** Finds the harmful changes among those that a `ProcessChange` describes. */
 export async function processRejections(change: ProcessChange): Promise<readonly Rejection[]> {
   return (await Promise.all(PROCESS_RULES.map((rule) => rule(change)))).flat();
 }

@@ -12,7 +12,7 @@ export interface ControlPlaneNodeChange {
   readonly wanted: Running;
   /** Directories on the node that contain etcd data. */
   readonly etcdData: readonly string[];
-  /** The node returns to its current revision, because the files it runs now were never confirmed. */
+  /** The node returns to its last confirmed revision, because the files it runs now were never confirmed. */
   readonly isRollback: boolean;
   /** Its kube-apiserver has served with these unconfirmed files, so it may have stored data and issued tokens. */
   readonly hasServed?: boolean;
@@ -72,7 +72,11 @@ export type Rejection = {
       readonly field: RejectedField;
       readonly way?: undefined;
     }
-  | { readonly field: string; readonly way: string }
+  | {
+      readonly field: string;
+      /** What to do instead. */
+      readonly way: string;
+    }
 );
 
 /** Checks for one kind of change. Returns an empty list if it does not occur or is harmless. */

@@ -11,7 +11,7 @@ import type { Running } from './running.ts';
 interface NodeRollback {
   readonly node: string;
   readonly previous: Running;
-  /** What the nodes run at that time, if that differs from the time of the plan. */
+  /** What the nodes run when the rollback is due, for nodes that have been updated since the plan was made. */
   readonly updated: ReadonlyMap<string, Running>;
 }
 
@@ -28,6 +28,7 @@ export async function judgeRollback(
   const now = running.get(node);
   if (!now || !runsApiServer(previous)) return {};
 
+  // if the rollback keeps the new EncryptionConfiguration, the previous manifests run with the current keys
   const keyFile = findKeyFileToKeep(now, previous);
   const wanted = keyFile ? { ...previous, ownKeys: now.ownKeys } : previous;
   const rejections = await rejectionsOf({
@@ -45,11 +46,11 @@ export async function judgeRollback(
   if (!keyFile && !rejections.length) return {};
 
   const writers = findLostKeys(now, previous).filter(({ isWriter }) => isWriter);
-  // values with the name of a previous key do not show that the new file was used
+  // only a provider with a new name leaves values in etcd that prove that the new file was used
   const known = [...(previous.ownKeys?.values() ?? [])].flat().map(({ provider }) => provider);
   const added = writers.map(({ provider }) => provider).filter((each) => each !== IDENTITY && !known.includes(each));
 
-  // an API server also serves if it cannot connect to its KMS plugin
+  // an API server serves even if it cannot connect to its KMS plugin, so only etcd shows whether the plugin has encrypted anything
   const addsPlugin = added.some((each) => each.startsWith('kms:'));
   const isOnlyKeys = rejections.every(({ field }) => field === 'spec.apiServer.extraArgs.encryption-provider-config');
   const writesOnlyWithAdded = added.length === writers.length;

@@ -13,7 +13,7 @@ export interface NodeSettings extends Running {
   readonly contents: ReadonlyMap<string, Buffer>;
 }
 
-/** From `containerd.config` of the cluster and of the node group. */
+/** 30-user.toml and 31-user.toml, which contain `containerd.config` of the cluster and of the node group. */
 const OWN_CONTAINERD_FILES = [0, 1].map((i) => `${CONTAINERD_DIR}/3${i}-user.toml`);
 
 export const readerOf =

@@ -43,7 +43,7 @@ export const versions: Rule<ProcessChange> = (change) => {
 export const changesApiServerMinor = (change: ProcessChange): boolean =>
   minorSteps(change, 'kube-apiserver').length > 0;
 
-/** What the rule could not check although it matters, as sentences. */
+/** What the rule `versions` could not check although it matters, as sentences. */
 export function unknownVersions(change: ProcessChange): readonly string[] {
   const { kubelets, unseen } = change;
   const unknown = [...imagesWithoutVersion(change, 'kube-apiserver'), ...imagesWithoutVersion(change, 'etcd')];
@@ -117,7 +117,7 @@ function wayUp(from: Release, to: Release): string {
 
 /**
  * An older kube-apiserver may not understand everything that a newer one has stored. A downgrade is allowed while the cluster
- * still contains a kube-apiserver of the older minor version, or if the newer one has never served.
+ * still contains a kube-apiserver of the older minor version, or if the newer one has never served or still emulates the older one.
  */
 function unsupportedDowngrades(change: ProcessChange, steps: readonly MinorStep[]): readonly Rejection[] {
   const down = steps.filter(({ minors }) => minors < 0);
@@ -211,7 +211,7 @@ function kubeletSkew(
     return [{ field: FIELD, what: `${whose}, ${why} ${API_SERVER} ${minorText(apiServer)}`, way }];
   };
 
-  // continuing does not increase a version skew that already exists
+  // a skew that already exists is accepted, so that an interrupted upgrade can be resumed
   const isRising = minorsBetween(before.newest, newest) > 0;
   const isFalling = steps.some(({ minors }) => minors < 0);
   return [

@@ -29,7 +29,7 @@ export interface FileComparison extends Partial<Pick<ClusterChange, 'kubelets' |
   readonly nodes: readonly ComparedNode[];
   /** Nodes that are known to have an etcd member, including removed ones. */
   readonly members: readonly string[];
-  /** The installation is over, so a machine without etcd is not just the last one to start. */
+  /** The first installation has finished, so a machine without etcd cannot be an initial member that has not started yet. */
   readonly isInstalled: boolean;
 }
 
@@ -113,6 +113,7 @@ function newMembers({ nodes, members, isInstalled }: FileComparison): readonly R
     if (!getsEtcd || isPreparedToJoin(wanted)) return false;
 
     const isFounder = founders.some((entry) => entry.startsWith(`${etcdFlag(wanted, 'name')}=`));
+    // the node is known to have no etcd: only an initial member during the first installation may start like that
     if (isChosen && now) return isInstalled || !isFounder;
     return !isFounder && !members.some((member) => isSameNode(member, node));
   });
@@ -166,7 +167,7 @@ export function kubeletState({
   }));
 }
 
-/** For control-plane nodes, the rules `nodeName` and `containerRuntime` check the same. */
+/** Rejects a new name or container runtime of a worker. The rules `nodeName` and `containerRuntime` cover control-plane nodes. */
 function otherWorker({ node, now, wanted }: ExistingNode): readonly Rejection[] {
   if (now.processes.size) return [];
   const name = otherNode(now, wanted);

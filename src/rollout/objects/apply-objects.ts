@@ -69,7 +69,7 @@ export async function applyObjects(api: ObjectApi, wanted: ClusterObjects, optio
     done({ object: name, outcome: 'deleted' });
   });
 
-  // nodes do not wait for each other
+  // each round sets the labels and taints of the nodes that have registered by then, so a late node delays no other
   const unmarked = new Set(wanted.nodes);
   const markRegistered = async () => {
     await mapConcurrent([...unmarked], async (marks) => {

@@ -21,8 +21,8 @@ import { applyOne, type KeptField } from './server-side-apply.ts';
 import { subjectChanges } from './subjects.ts';
 
 /**
- * For read-only access: only GET requests are sent, and the result of the apply is calculated locally. Called with every object
- * that the user has no permission to read.
+ * Called with every object that the user has no permission to read. Passing it selects read-only mode: only GET requests are
+ * sent, and the result of the apply is calculated locally.
  */
 export type OnHidden = (object: string) => void;
 
@@ -82,7 +82,10 @@ export async function diffObjects(
   };
 }
 
-/** @param overridesHelm whether Helm's fields would be overwritten */
+/**
+ * Like `diffObjects`, for one object.
+ * @param overridesHelm whether Helm's fields would be overwritten
+ */
 export async function diffObject(
   api: ObjectApi,
   object: ClusterObject,
@@ -102,9 +105,10 @@ export async function diffObject(
 
   const changeTo = (after: JsonMap, fields: readonly string[]) =>
     changeOf(object, fields).map((change) => ({ ...change, ...subjectChanges(object, live, after) }));
+  // read-only mode has no server-side dry run
   if (onHidden) {
     const fields = fieldsToChange(live, object);
-    // the subjects of another manager may be kept
+    // the subjects of a binding may differ and still be kept, because another manager owns them
     const changesSubjects = fields.some((field) => field.startsWith('subjects'));
     return { changes: changeTo(changesSubjects ? object.data : live, fields), kept: [] };
   }

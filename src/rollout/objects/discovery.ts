@@ -70,6 +70,7 @@ export function openDiscovery(api: ObjectApi): Find {
   return async ({ apiVersion, kind }) => {
     const path = apiVersion.includes('/') ? `/apis/${apiVersion}` : `/api/${apiVersion}`;
     const resources = await getOrCreate(versions, path, () => resourcesAt(api, path));
+    // names with a slash are subresources, such as `deployments/status`
     const found = resources.find((each) => each.kind === kind && !each.name?.includes('/'));
     return found && { plural: found.name ?? '', namespaced: found.namespaced === true };
   };
@@ -94,6 +95,7 @@ export async function resolveNewObject(
   return found;
 }
 
+/** Adds the API resource and the effective namespace to an object. Undefined if the API does not have its kind. */
 export async function resolveObject(object: AddonObject, find: Find): Promise<ClusterObject | undefined> {
   const resource = await find(object);
   if (!resource) return undefined;

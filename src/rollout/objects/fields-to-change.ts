@@ -12,7 +12,7 @@ interface Owners {
   readonly others: readonly { readonly manager: string; readonly fields: JsonMap }[];
 }
 
-/** Owners of everything below a field that can only be applied as a whole, such as the rules of a Role. */
+/** An atomic field, such as the rules of a Role, can only be applied as a whole, so everything below it counts as bootstrap's. */
 const WHOLE: Owners = { own: {}, others: [] };
 
 /**
@@ -33,6 +33,7 @@ export function fieldsToChange(live: ApiObject, wanted: ClusterObject): readonly
   return found.map((keys) => keys.reduce<string>(childPath, '')).sort();
 }
 
+/** The position of a field: its object, and the keys that lead to it. */
 interface Place {
   readonly object: ClusterObject;
   readonly keys: readonly Segment[];
@@ -58,12 +59,13 @@ function* differences(live: Json | undefined, wanted: Json, owners: Owners, plac
 
 function* mapDifferences(live: JsonMap, wanted: JsonMap, owners: Owners, place: Place): Differences {
   const isWhole = isAtomic(live, owners);
+  // managedFields lists the key `x` as `f:x`
   const ownersOfKey = (key: string) => (isWhole ? WHOLE : ownersOf(owners, `f:${key}`));
 
   for (const [key, value] of Object.entries(wanted))
     yield* differences(live[key], value, ownersOfKey(key), placeBelow(place, key));
 
-  // an empty struct consists of defaults only
+  // if `{}` is desired, the live keys are defaults that the kube-apiserver has filled in
   if (isWhole && !Object.keys(wanted).length) return;
 
   const dropped = Object.keys(live).filter((key) => !(key in wanted));
@@ -77,6 +79,7 @@ function* mapDifferences(live: JsonMap, wanted: JsonMap, owners: Owners, place: 
 function* listDifferences(live: readonly Json[], wanted: readonly Json[], owners: Owners, place: Place): Differences {
   const isWhole = isAtomic(live, owners);
   const itemKeys = itemKeysOf(owners);
+  // all items of a list are identified by the same fields, such as `name`
   const idFields = itemKeys[0] ? Object.keys(parseItemKey(itemKeys[0])) : [];
   const idOf = (item: Json) => JSON.stringify(idFields.map((field) => below(item, field) ?? DEFAULTS[field] ?? null));
 

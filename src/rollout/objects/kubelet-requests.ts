@@ -81,7 +81,7 @@ function exclusiveNamesOf(node: Node, nodes: readonly Node[], { leaves }: Pick<P
   const ofOtherCertificates = leaves
     .filter((leaf) => leafNode(leaf) !== nameOf(node))
     .flatMap((leaf) => [...leaf.dnsNames, ...leaf.addresses]);
-  // clients accept API.example.com for api.example.com, and *.example.com for both
+  // clients ignore the case of names; they also accept wildcards, which is why `HOST_NAME` excludes those below
   const taken = [...ofOtherNodes, ...ofOtherCertificates].map((name) => name.toLowerCase());
   const isOwn = (name: string) => !taken.includes(name) && !SERVICE.test(name);
   const own = namesOf(node).filter((name) => isOwn(name.toLowerCase()));
@@ -127,7 +127,7 @@ export async function approve(
 
   const path = `${PATHS.csrs.named(nameOf(object))}/approval`;
   const answer = await api.request('PUT', path, { ...options, body });
-  // the request was changed or deleted in the meantime
+  // 409 and 404 are harmless: the request was changed or deleted in the meantime
   if (isSuccess(answer) || answer.status === 409 || isMissing(answer)) return;
   throw rejection(answer, `accept the approval of the certificate request of ${user}`);
 }

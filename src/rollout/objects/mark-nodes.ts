@@ -17,8 +17,8 @@ export function notRegistered(nodes: readonly string[], seconds: number): Bootst
 }
 
 /**
- * The annotation with the labels and taints that a Node has from the cluster file, as JSON. Field management cannot tell:
- * the kubelet owns the labels that it has registered with, and all taints are one field.
+ * The annotation that records, as JSON, which labels and taints ("marks") a Node has from the cluster file. managedFields
+ * cannot tell: the kubelet owns the labels that it has registered with, and all taints are one field.
  */
 const RECORD = 'bootstrap/labels-and-taints';
 
@@ -29,13 +29,12 @@ export const taintText = ({ key, value, effect }: AnyTaint): string => `${key}${
 const includesTaint = (taints: readonly AnyTaint[], taint: AnyTaint): boolean =>
   taints.some((each) => taintText(each) === taintText(taint));
 
-/** Ignores the value. */
 const includesKind = (taints: readonly AnyTaint[], { key, effect }: AnyTaint): boolean =>
   taints.some((each) => each.key === key && each.effect === effect);
 
 const labelText = ([key, value]: readonly [string, string]): string => `${key}=${value}`;
 
-/** @param unknown see `missingTaints` */
+/** @param unknown taints that the Node lacks, and that may or may not have been set earlier; see `missingTaints` */
 const recordOf = ({ labels, taints }: Marks, unknown: readonly AnyTaint[] = []): string =>
   JSON.stringify({
     labels: Object.entries(labels).map(labelText).sort(),
@@ -51,12 +50,15 @@ export function hasRecord(node: Node): boolean {
   return recorded !== undefined && !listAt(parseJson(recorded), 'unknown').length;
 }
 
+/** The control-plane label is among the marks that are set only `once`, so it shows that those have been set. */
 const isSetUp = (node: Node): boolean => Object.hasOwn(node.metadata?.labels ?? {}, CONTROL_PLANE_LABEL);
 
 /**
- * The taints of the cluster file that a Node lacks.
- * @returns `removed`: they were set once, and a person or a controller has removed them, as Cilium does when its agent runs. `evicting`:
- *   the new ones that evict pods. `unknown`: they would evict pods, and only the machine shows whether it has registered with them
+ * Classifies the taints of the cluster file that a Node lacks:
+ * - `removed`: they were set earlier, and a person or a controller has removed them, as Cilium does when its agent runs.
+ * - `unknown`: they would evict pods, and only the machine shows whether they are new or were set at registration and removed.
+ * - `added`: all others, which are to be set.
+ * - `evicting`: those of `added` that evict pods.
  */
 export function missingTaints(node: Node, { once, always, registered = [] }: NodeMarks) {
   const current = node.spec?.taints ?? [];
@@ -87,7 +89,7 @@ export function missingTaints(node: Node, { once, always, registered = [] }: Nod
 
 /**
  * Compares a Node with its desired labels and taints. Only those from an earlier cluster file are removed, and only if they still have
- * that value. The control-plane label shows whether the node was set up before.
+ * that value.
  * @param mayEvict otherwise, the taints that evict pods are left for later, and so are those that they replace
  * @returns `change`: undefined if the labels and taints are right. `patch`: undefined if their record is right too
  */
@@ -187,7 +189,7 @@ const namesOf = (labels: readonly (readonly [string, string])[], taints: readonl
 
 /**
  * Sets and removes labels and taints. If the node changes at the same time (detected by resourceVersion), it is read again.
- * @param permit also adds the taints that evict pods
+ * @param permit if given, the taints that evict pods are added too
  * @returns undefined if the node has not registered
  * @throws BootstrapError `failed` if the kube-apiserver rejects the change
  */

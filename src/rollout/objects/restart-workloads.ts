@@ -40,7 +40,7 @@ export async function restartWorkloads(
   };
 
   await restartAll(workloads.filter((each) => !isCoreDns(each)));
-  // while kube-proxy restarts on a node, that node still sends DNS queries to the old CoreDNS pods
+  // CoreDNS restarts last: while kube-proxy restarts on a node, that node still sends DNS queries to the old CoreDNS pods
   await awaitRestarted(isProxy);
   await restartAll(workloads.filter(isCoreDns));
   await awaitRestarted((each) => !isProxy(each));

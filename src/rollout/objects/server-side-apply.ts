@@ -105,6 +105,7 @@ function conflictsIn(answer: ApiAnswer): readonly Conflict[] {
 const CONFLICT = /conflict with "((?:[^"\\]|\\.)*)"/;
 
 function applyError(name: string, { kind }: ClusterObject, answer: ApiAnswer): BootstrapError {
+  // the API's message may quote values, which must not be printed for a Secret
   const apiMessage = kind === 'Secret' ? '' : messageOf(answer);
   const isImmutable = answer.status === 422 && /immutable|cannot change roleRef/.test(apiMessage);
   const hint = isProtectedKind({ kind })

@@ -23,6 +23,7 @@ import type { NodeChecks, StepExpectations } from '../step.ts';
 import type { WorkerContext } from './roll-out.ts';
 
 export interface WorkerPodsInput {
+  /** Why the kubelet is not healthy, if it is not. */
   readonly kubelet: CheckFailure;
   /** The pods that the step starts or replaces. */
   readonly pods: readonly DesiredPod[];
@@ -31,7 +32,7 @@ export interface WorkerPodsInput {
   readonly runtime: RuntimePods;
   /** Restarts according to the log files on the node; used only if the container runtime cannot be queried. */
   readonly runs: readonly PodRun[];
-  /** Empty if an earlier run had already activated the revision. */
+  /** The pods before the step. Empty if an earlier run had already activated the revision. */
   readonly before: PodsBefore;
 }
 
@@ -42,7 +43,7 @@ export interface WorkerPodsInput {
  */
 export function checkWorkerPods(seen: WorkerPodsInput) {
   const { kubelet, pods, stops, runtime } = seen;
-  // the same pod may also come from a URL
+  // only pods from manifest files count, because the kubelet may also get the same pod from a URL
   const judged = pods.map((pod) => ({ pod, verdict: judgePod(pod, { ...seen, via: 'file' }) }));
 
   const unready = judged.flatMap(({ pod, verdict }) =>
@@ -81,7 +82,7 @@ function describeUnchecked(
   );
 }
 
-/** Cgroups show that a pod runs, but not always which of its containers. */
+/** Without crictl, pods are read from cgroups. These show that a pod runs, but not always which of its containers do. */
 const listUncheckedContainers = ({ lacking }: PodVerdict, { source }: RuntimePods): PodVerdict['lacking'] =>
   source === 'cgroup' ? lacking.filter(({ state }) => state === 'unknown') : [];
 
@@ -142,6 +143,7 @@ interface WorkerCheckOptions {
   readonly settleMs: number;
   /** An earlier run has activated the revision: the existing pods may already be the desired ones. */
   readonly isPlaced: boolean;
+  /** The kubelet was active before the step. */
   readonly wasActive: boolean;
   readonly readLease?: WorkerContext['readLease'];
 }
@@ -159,9 +161,10 @@ export function createWorkerChecks(
   { settleMs, isPlaced, wasActive, readLease }: WorkerCheckOptions,
 ): NodeChecks {
   const { name, agent, fileSet } = node;
-  // from the first `begin`: by the second one, pods may have been replaced
+  // `begin` is called before each action of a step. Only the first call records the pods, because they are replaced later
   let before: PodsBefore | undefined;
   let step: StepExpectations = { stops: [], changed: [], heartbeat: false };
+  // since when the pods have been ready without a restart
   let stable: { readonly signature: string; readonly since: number } | undefined;
   let lastUnchecked: readonly string[] = [];
   let renewals: HeartbeatTracker | undefined;

@@ -22,7 +22,7 @@ export interface WorkerPlanOptions {
   readonly diff: UnifiedDiff;
   /** Milliseconds since the epoch. */
   readonly now: () => number;
-  /** The control-plane nodes are not checked. */
+  /** Only workers are updated, so the control-plane nodes are not checked. */
   readonly alone?: boolean;
   readonly state?: ClusterState;
   /** With it, a worker that fails a check is left out, and the others are still updated. */
@@ -46,6 +46,7 @@ export async function planWorkers(nodes: readonly WorkerNode[], options: WorkerP
   const { found, unreachable } = await readReachable(nodes, (node) =>
     runOrSkip(node.name, skip, async () => {
       const planned = await planWorker(node, options);
+      // with `skip`, obstacles are thrown here to skip only this worker; otherwise they are returned for all workers below
       const reasons = skip ? obstaclesOf(planned) : [];
       if (reasons.length) throw new BootstrapError('refused', reasons.join('; '), { node: node.name });
       return planned;
@@ -125,8 +126,7 @@ const DEFAULT_MIN_NODES = 4;
 const DEFAULT_PERCENT = 10;
 
 /**
- * @param all the number of workers to update.
- * @returns how many in parallel; by default a tenth, but at least four
+ * How many workers are updated in parallel: by default a tenth, but at least four.
  */
 export function atOnce(all: number, max: MaxUnavailable | undefined): number {
   if (!max) return Math.max(DEFAULT_MIN_NODES, Math.floor((all * DEFAULT_PERCENT) / 100));

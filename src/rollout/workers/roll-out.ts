@@ -59,7 +59,7 @@ export async function rollOutWorkers(context: WorkerContext, plans: readonly Wor
   const due = plans.filter(({ plan }) => nodeChanges(plan));
   if (!due.length) return;
 
-  // new machines run no pods that a restart of containerd could disturb
+  // drains and containerd restarts disturb pods, so the default is then one node at a time. New machines have no pods yet
   const isOneByOne = due.some(
     ({ plan }) => (restartsRuntime(plan) && plan.currentRevision !== undefined) || plan.staleState?.drains,
   );
@@ -79,6 +79,7 @@ async function updateWorker(context: WorkerContext, planned: WorkerPlan): Promis
   const { skip, who } = context;
   await context.tests?.checkEarlierNodes(node.name);
 
+  // a worker that is skipped after a failure counts as done, so that `takeSteps` continues with the others
   const outcome = await runOrSkip(node.name, skip, () => withNodeLocks([node], who, () => workOn(context, planned)));
   if (!outcome) return { kind: 'done' };
   if (!skip || outcome.kind !== 'failed' || context.signal.aborted) return outcome;
@@ -107,6 +108,7 @@ async function stageRevision(context: WorkerContext, due: WorkerPlan, permit: Pe
   const readySeconds = hasBefore ? context.readySeconds : context.bootSeconds;
   const confirmSeconds = hasBefore ? context.confirmSeconds : 0;
 
+  // with a short timeout, the settling time must leave the pods enough time to start
   const settleMs = Math.min(context.settleMs ?? MIN_READY_MS, (readySeconds * 1000) / 4);
   const { wasActive } = staged;
   const { readLease } = context;
@@ -119,7 +121,7 @@ async function stageRevision(context: WorkerContext, due: WorkerPlan, permit: Pe
 }
 
 /**
- * Settles an unfinished revision that is no longer desired.
+ * Rolls back an unconfirmed revision that is no longer desired, and plans the worker again.
  * @returns what remains to be done; undefined if nothing does
  */
 async function settleUnwantedRevision(context: WorkerContext, planned: WorkerPlan): Promise<WorkerPlan | undefined> {

@@ -70,7 +70,7 @@ export async function applyCluster(run: Run, request: ApplyClusterRequest): Prom
     const state = newClusterState(opened.connections);
     const desired = await resolveDesiredState(run, request, { ...opened, renderWith }, state);
 
-    // a saved plan has no repair that had failed before
+    // a saved plan never contains a repair that had failed before, so `--retry` must not add one
     const retry = request.retry && !kept;
     return runTasks(run, { ...request, state, check, retry }, change, desired, request.tasks(opened.cluster));
   });
@@ -84,6 +84,7 @@ export function planCluster(run: Run, request: PlanClusterRequest): Promise<Plan
   const rendering = { dryRun: true, renewal: request.renewal };
   return withCluster(run, { ...request, rendering, onRendered: request.showRendered }, async (opened) => {
     const { cluster, rendered, connections } = opened;
+    // the cluster records which CAs and keys it uses; the directory is outdated if it does not match these records
     const generations = await compareWithRecords(connections, rendered);
     const { outdated } = generations;
     const state = newClusterState(connections);
@@ -99,6 +100,7 @@ export function planCluster(run: Run, request: PlanClusterRequest): Promise<Plan
     warnOfPlan(run, planned, connections.unreachable);
     if (desired.unverified && !planChanges(planned.plan))
       warnOfMissingServingCerts(run, desired.unverified.uncertified);
+    // `resolveDesiredState` returns the same object unless it had to render again with data from the nodes
     return { ...planned, isComplete: desired.rendered === rendered };
   });
 }

@@ -7,6 +7,7 @@ import type { TestSession } from '../smoke-test/change-test.ts';
 import type { UnfinishedRollout, WorkloadPlan } from './objects/workloads/plan.ts';
 import type { RepairLog } from './repair/run.ts';
 
+/** The rollout of a workload that bootstrap manages, such as kube-proxy. Its new pod is first tested on a few nodes, the canaries. */
 export interface WorkloadChange extends WorkloadPlan, UnfinishedRollout {
   /** The nodes on which it worked before. */
   readonly workingNodes: ReadonlySet<string>;
@@ -18,7 +19,7 @@ export interface WorkloadChange extends WorkloadPlan, UnfinishedRollout {
 
 /** What a run has done so far. Tasks fill it in for later tasks, and for the rollback. */
 export interface ChangeProgress {
-  /** The confirmed revisions by node, in their order. Without those of `runMore`, which has its own history entry. */
+  /** The confirmed revision of each node, in the order of the rollout. Those of `TaskContext.runMore` are recorded separately. */
   readonly revisions: Map<string, number>;
   readonly repairs: RepairLog;
   /** Waits for the API objects that a new cluster gets in the background. */
@@ -33,14 +34,15 @@ export interface ChangeProgress {
   /** The nodes and workloads that have failed their own test, and whether their step has rolled them back. */
   readonly failedSteps: Map<string, 'kept' | 'undone'>;
   hasRolledBack?: boolean;
-  /** Set by commands that do not repeat a rolled-back change. Never throws. */
+  /** Records a rollback, so that the same change is rejected next time. Only some commands set it. Never throws. */
   rememberRollback?: () => Promise<void>;
   /** The nodes whose pods no longer fit, which the user has accepted. */
   readonly overfullNodes: Set<string>;
   /** The workloads that worked, and that this run changes; without those that it has rolled back. */
   readonly workloads: Map<OwnWorkload, WorkloadChange>;
+  /** The digests of the workload changes that this run has rolled back. */
   readonly revertedDigests: string[];
-  /** Why the change of a workload has not arrived. That fails the run at its end, so that it blocks nothing else. */
+  /** Why changes of workloads have not reached their pods. The run fails only at its end, so that they block nothing else. */
   readonly undelivered: string[];
   /** Why the new machine of a node has not joined. That also fails the run only at its end. */
   failedReplacement?: { readonly node: string; readonly error: BootstrapError };

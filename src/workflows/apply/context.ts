@@ -17,7 +17,7 @@ export interface TaskResults {
   readonly objects: string[];
   /** Nodes whose kubelets got a serving certificate through the API. */
   readonly approved: string[];
-  /** While there are any, no API server verifies the certificates of kubelets. */
+  /** The kubelets without a valid serving certificate. While there are any, no API server verifies the certificates of kubelets. */
   uncertified?: MissingServingCertificates;
   /** There is no pod network, and the cluster file does not install one. */
   lacksPodNetwork?: boolean;

@@ -2,7 +2,7 @@ import type { AnyTask, Phase, PhaseListBuilder } from './task.ts';
 
 /** Derives the tasks of a command from those of another one. */
 
-/** @throws Error if its anchor is missing, because a safety check must not get lost */
+/** @throws Error if the task that the edit refers to (its anchor) is missing, so that no safety check gets lost unnoticed */
 type TaskEdit = (phases: readonly Phase[]) => readonly Phase[];
 
 /** Applies the edits in their order. */

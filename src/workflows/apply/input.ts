@@ -20,10 +20,12 @@ export interface PlanRequest {
   readonly space: Workspace;
   readonly loaded: CheckedCluster;
   readonly chosen: ReadonlySet<string>;
-  /** Also evicts pods that lose data or have no controller, adds machines that fail the preflight checks, and upgrades
-   * with an unsupported containerd. */
+  /**
+   * Also evicts pods that lose data or have no controller, adds machines that fail the preflight checks, and upgrades with an
+   * unsupported containerd.
+   */
   readonly force?: boolean | undefined;
-  /** For a false alarm, or a change that breaks something on purpose. The health checks of each node still apply. */
+  /** Skips the functional tests, after a false alarm or for a change that breaks something on purpose. Health checks still apply. */
   readonly skipWorkChecks?: boolean | undefined;
   /** Repeats repairs that did not help before. */
   readonly retry?: boolean | undefined;
@@ -32,7 +34,7 @@ export interface PlanRequest {
 /** The input for planning a `NodeUpdateTask`. */
 export interface NodePlanningInput extends PlanRequest, DesiredState, Pick<Run, 'signal' | 'warn'> {
   readonly generations: Generations;
-  /** What the plan has read. It ends with the plan. */
+  /** Caches what is read from the cluster during planning. It is not used afterwards. */
   readonly state: ClusterState;
   /** Undefined if the command only plans. */
   readonly objectLock?: ObjectLock;
@@ -41,7 +43,7 @@ export interface NodePlanningInput extends PlanRequest, DesiredState, Pick<Run, 
 export interface NodePlans {
   /** Undefined if no control-plane node was chosen or exists: then no API objects change either. */
   readonly controlPlane: Planned | undefined;
-  /** Through a control-plane node whose API server is ready. Its reads are part of `state`. */
+  /** The API, through a control-plane node whose API server is ready. Its reads are cached in `NodePlanningInput.state`. */
   readonly api: ApiClient | undefined;
   readonly workers: readonly WorkerPlan[];
   /** Chosen workers that are unreachable, with the reason. They are not in the plan. */
@@ -78,7 +80,7 @@ export interface TaskInput extends NodePlanningInput, NodePlans {
   readonly access: 'ssh';
   /** Chosen machines that are connected. */
   readonly machines: readonly ManagedNode[];
-  /** The names of those that have never been nodes. */
+  /** The names of the `machines` that have never been nodes. */
   readonly newMachines: ReadonlySet<string>;
   readonly read: ClusterReaders;
   readonly changing: readonly NodeToUpdate[];

@@ -43,6 +43,7 @@ export async function compareKubeletConfig(
   );
 
   const setupIn = (configMap: Json | undefined) => ({ kubelet: readManifest(textAt(configMap, 'data', 'kubelet')) });
+  // `node` is only the prefix of the messages, and these settings apply to all nodes
   return kubeletState({ node: 'on each node', now: setupIn(applied), wanted: setupIn(desired?.data) });
 }
 

@@ -25,7 +25,7 @@ import { type ApplyRequest, runChangeTasks, runPreparationTasks } from './run-ta
 import type { PhaseListBuilder } from './task.ts';
 
 export interface ApplyObjectsRequest extends Pick<ApplyRequest, 'space' | 'loaded' | 'confirm'> {
-  /** Only those that need no machine are used. */
+  /** Only the tasks that need no connection to a machine are run. */
   readonly tasks: PhaseListBuilder;
   readonly dryRun: boolean;
   readonly gate?: string | undefined;
@@ -33,7 +33,7 @@ export interface ApplyObjectsRequest extends Pick<ApplyRequest, 'space' | 'loade
   readonly seconds: number;
   readonly showRendered: (rendered: RenderedDirectory) => void;
   readonly show: (planned: ObjectsPlan) => void;
-  /** @throws to stop waiting */
+  /** Reports progress while no API server is ready. It may throw to stop the wait. */
   readonly waitingForApi: (seen: readonly SeenApi[], secondsLeft: number) => void;
   readonly waitingForNodes: (nodes: readonly string[]) => void;
 }
@@ -55,12 +55,13 @@ export async function applyOnlyObjects(run: Run, request: ApplyObjectsRequest) {
   const { space, loaded, dryRun, seconds } = request;
   const { signal, warn } = run;
 
-  // a dry run, so that the cluster directory does not change: machines may have been started with its current files
+  // rendered only in memory, so that the cluster directory does not change: machines may have been started with its current files
   const { rendered } = await run.step('rendering', () => renderInMemory({ space, loaded }));
   request.showRendered(rendered);
 
   const end = performance.now() + seconds * 1000;
   return withDirectApiChange(run, { ...request, rendered }, async (direct, record, objectLock) => {
+    // during a replacement, a reused connection could keep leading to the API server of the old machine
     const api = rendered.identities.replacement ? withNewConnections(direct, signal) : direct;
     const registerRetry = retryFor(Math.max(0, (end - performance.now()) / 1000), signal);
     const trust = await withoutUnsavedGeneration(api, space, rendered.trust);
@@ -98,6 +99,7 @@ export async function applyOnlyObjects(run: Run, request: ApplyObjectsRequest) {
       },
     };
 
+    // the history hands out a function with which its entry can still be marked as failed afterwards
     let reportFailure: FailureReport | undefined;
     const onFailure = (report: FailureReport | undefined) => {
       reportFailure = report;
@@ -109,7 +111,7 @@ export async function applyOnlyObjects(run: Run, request: ApplyObjectsRequest) {
       else await runChangeTasks(tasks, context);
     });
 
-    // the command prints its result first, and then fails
+    // unregistered nodes are recorded as a failure but not thrown, because the command prints its result first, and then fails
     if (unregistered.length) await reportFailure?.(notRegistered(unregistered, seconds));
     return { planned, objects, unregistered };
   });
@@ -125,7 +127,7 @@ async function planAndReport(run: Run, request: ApplyObjectsRequest, input: ApiT
 
   const { kept = [], unregistered = [] } = (await input.read.objectDiff()) ?? {};
   const planned = { changes: plan.objects ?? [], parts: plan.parts, unregistered };
-  // otherwise the kept fields are reported when the objects are applied
+  // if the objects are going to be applied, the kept fields are reported then
   if (request.dryRun || !hasObjectChanges(planned))
     run.onEvent({ kind: 'diagnostics', diagnostics: kept.map(keptWarning) });
   return { plan, tasks, planned };
@@ -142,7 +144,10 @@ async function withResumeHint(signal: AbortSignal, work: () => Promise<void>): P
   }
 }
 
-/** A generation that only the API has would outdate every copy of the directory, once the edit that has caused it is undone. */
+/**
+ * Leaves out a generation (a version of the CAs and keys) that was only rendered in memory, unless the API already has a new one.
+ * Otherwise, undoing the edit that has caused it would make every copy of the directory look outdated.
+ */
 async function withoutUnsavedGeneration(
   api: ApiClient,
   { dir }: Workspace,

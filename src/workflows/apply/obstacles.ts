@@ -13,6 +13,7 @@ export function rejectBlockedPlan(tasks: readonly PlanContribution[]): void {
   throw new BootstrapError('refused', message, { hint: '`bootstrap apply --force` ignores them' });
 }
 
+/** `--force` overrides `failedChecks`, but in general not `obstacles`. */
 export const collectPlanBlockers = (tasks: readonly PlanContribution[]) => ({
   obstacles: tasks.flatMap((task) => task.obstacles ?? []),
   failedChecks: tasks.flatMap((task) => task.failedChecks ?? []),

@@ -39,7 +39,8 @@ export const APPLY: PhaseListBuilder = ({ loadBalancer }) => [
 
 /** Adds the checks that `apply --objects` and `plan --kubeconfig` need instead of those on the nodes. */
 export function buildApiOnlyPhases(tasks: PhaseListBuilder, cluster: Cluster): readonly Phase[] {
-  // kube-vip takes a new address only after it has got its permissions
+  // neither task runs without SSH, so they only mark the position of the endpoint check. It normally comes before any change,
+  // but kube-vip takes a new address only after its API objects are applied
   const replacedTask = hasKubeVip(cluster) ? checkNewEndpoint : prePullImages;
   const edits = [
     insertAfter(lockObjects, rejectChangedNetworks),

@@ -54,7 +54,7 @@ async function compareCluster({ signal, warn }: Run, input: ApiPlanRequest, cont
     .map((seen) => planNodeFromApi(seen, reissued, diff));
   const emulationEnd = outdated ? undefined : await rejectHarmfulChanges(nodesSeen, chosen, context);
 
-  // removed nodes. Their folder is missing in git if keys are not encrypted
+  // removed nodes. pki/nodes lists the previous ones, but a git checkout lacks it if the keys are not encrypted
   const knowsFormer = existsSync(join(space.dir, 'pki/nodes'));
   const former = knowsFormer ? removedNodeNames(space, cluster) : findRemovedControlPlaneNodes(cluster, context);
   const removed = await listRemovedNodes(api, former);
@@ -110,19 +110,22 @@ function findRemovedControlPlaneNodes(cluster: Cluster, { view }: ReaderContext)
 
 const UNCHECKED_FILES_TEXT = 'files that no control-plane pod shows, such as kubelet configurations';
 
+/** The certificates that would be reissued, by their current PEM text. */
 type CertificateRenewals = ReadonlyMap<string, FileChange['certificates']>;
 
 type NodeApiView = ReturnType<typeof buildNodeApiView>;
 
 type FileSources = Pick<ReaderContext, 'view' | 'rendered' | 'isRendered'>;
 
-/** The current and the desired files of a node. */
+/**
+ * The desired files of a node (`wanted`), and its current ones as far as they are known (`files`).
+ * `isKnown` means that the API has a Node with this name, and `isReady` that its kube-apiserver is ready.
+ */
 export function buildNodeApiView(fileSet: NodeFiles, context: FileSources) {
   const { contact, contents: manifests, health } = nodeThroughApi(context.view, fileSet);
   const isKnown = contact.kind === 'api' && contact.isKnown;
   const wanted = keepingFirstFlags(fileSet, manifests.get(ETCD_MANIFEST));
   const isReady = health['kube-apiserver']?.ok === true;
-  // `isKnown`: the API has a Node with this name; `files`: the current ones, as far as they are known
   return { wanted, isKnown, files: isKnown ? inferCurrentFiles(wanted, manifests, context) : [], isReady };
 }
 
@@ -157,7 +160,7 @@ export async function rejectHarmfulChanges(
 
   const emulationEnd = findEmulationEnd(change);
   const rejections = [...(await processRejections(change)), ...encryptionFlag(change), ...demotedNodes(change)];
-  // `apply` would keep the emulation, and with it other versions
+  // `apply` would add flags that keep emulating the old minor version, so the version rules do not apply to these files
   const ignored = emulationEnd ? versions(change).map(({ what }) => what) : [];
   rejectAll(rejections.filter(({ what }) => !ignored.includes(what)));
   return emulationEnd;
@@ -177,6 +180,7 @@ function planNodeFromApi(
     diff,
   });
 
+  // `wanted` still contains the current certificates, so renewals are added here. Their new content is not known yet
   const certificates = wanted.files.flatMap((file): readonly FileChange[] => {
     if (!isKnown || !file.content.length) return [];
     const change = reissued.get(file.content.toString());
@@ -219,6 +223,7 @@ function inferNodeFacts(files: readonly NodeFile[], { isKnown }: { isKnown: bool
     kubelet: { active: 'unknown', enabled: 'unknown' },
     files: new Map(files.map((file) => [file.path, { type: 'file', ...stateOf(file) }])),
     manifests: [],
+    // the API does not show the revision number; 0 only says that the node is set up
     current: isKnown ? 0 : undefined,
     index: files.map((file) => ({ path: file.path, effect: effectWord(file.effect), ...stateOf(file) })),
     transaction: undefined,

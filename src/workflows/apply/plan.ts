@@ -24,7 +24,7 @@ export interface PlanWithTasks {
   readonly plan: Plan;
   readonly input: TaskInput;
   readonly tasks: readonly TaskInPhase[];
-  /** Of all tasks. */
+  /** `obstacles` and `failedChecks` are collected from all tasks. */
   readonly obstacles: readonly string[];
   readonly failedChecks: readonly string[];
 }
@@ -44,6 +44,7 @@ export function planTasks(
 }
 
 async function planPhases(cluster: NodePlanningInput, phases: readonly Phase[]): Promise<PlanWithTasks> {
+  // the tasks that update nodes are planned first, because their plans are the input of all other tasks
   const { nodes, nodeTasks } = await planNodeUpdateTasks(cluster, phases);
   const input = buildTaskInput(cluster, nodes);
 

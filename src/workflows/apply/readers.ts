@@ -32,16 +32,17 @@ export interface ApiReaders {
 
 /** The additional readers for tasks that are connected to the machines. */
 export interface ClusterReaders extends ApiReaders {
-  /** Also for a run without control-plane nodes; undefined if no API server is ready. */
+  /** The API, even if no control-plane node is part of the run; undefined if no API server is ready. */
   anyApi(): Promise<ApiClient | undefined>;
   packages(): ReturnType<typeof comparePackages>;
   closedFirewalls(): ReturnType<typeof findMissingFirewallRules>;
   health(): Promise<HealthAtPlanTime>;
-  /** Those of `health` that `apply` must repair or report. */
+  /** The problems from `health` that `apply` must repair or report. */
   problems(): Promise<readonly Problem[]>;
   repairs(): Promise<readonly Repair[]>;
 }
 
+/** @param getInput a function, because the input contains these readers and does not exist yet */
 function createApiReaders(getInput: () => ApiTaskInput): ApiReaders {
   const readRecord = once(async () => getInput().api?.get(GENERATIONS_PATH).catch(unlessRejected));
   return {

@@ -19,10 +19,10 @@ import { listRestartedComponents } from './repair/results.ts';
 import { handleApplyFailure } from './rollback/run.ts';
 import type { Phase, PlannedTask } from './task.ts';
 
-/** What is changed, and who decides on it. */
+/** A change to carry out, with the callbacks that show and confirm its plan. */
 export interface ApplyRequest extends PlanRequest {
   readonly times: RolloutTimes;
-  /** What the command has just read, for the plan. Default: nothing. */
+  /** Cluster state that the command has just read, and that the plan may reuse. */
   readonly state?: ClusterState;
   /** Shows the plan, and the workers that are skipped because they are unreachable. */
   readonly show: (plan: Plan, unreached: NodePlans['unreached']) => void;
@@ -33,7 +33,7 @@ export interface ApplyRequest extends PlanRequest {
   readonly confirm: () => Promise<void>;
   /** @throws if the plan does something the user did not request */
   readonly check?: (plan: Plan, rendered: RenderedDirectory) => void;
-  /** The command in the history, if an option tells what it does. */
+  /** Replaces the name of the command in the history, for example to include an option that changes what it does. */
   readonly command?: string;
   /** Called after the tasks that only prepare, before the first one that changes the cluster. */
   readonly onConfirmed?: () => Promise<void>;
@@ -43,11 +43,11 @@ export interface ApplyResult extends Readonly<TaskResults>, Pick<NodePlans, 'unr
   readonly plan: Plan;
   /** The snapshot that was restored before. */
   readonly restored?: string;
-  /** By node: where its previous etcd data was moved. */
+  /** For each node, the directory to which a restore has moved its previous etcd data. */
   readonly kept?: ReadonlyMap<string, string>;
 }
 
-/** Plans the phases of a command, asks the user, and runs them in their order. It writes the history, and rolls back a change that fails its tests. */
+/** Plans the phases of a command, asks the user, and runs them. Writes the history, and rolls back a change that fails its tests. */
 export async function runTasks(
   run: Run,
   request: ApplyRequest,
@@ -62,6 +62,7 @@ export async function runTasks(
   const machines = new Set(planned.tasks.flatMap(({ affectedWorkers = [] }) => affectedWorkers));
   if (!machines.size) return carryOutPlan(run, request, opened, planned);
 
+  // the change also reaches workers that were not selected: connect to them for the tests, and plan again with fresh state
   return withMoreWorkers(run, input, machines, async (connections) => {
     const withWorkers = await planTasks(run, { ...input, connections, state: undefined }, phases);
     return carryOutPlan(run, request, opened, withWorkers);
@@ -95,7 +96,7 @@ async function carryOutPlan(
   };
   const record = (work: () => Promise<void>) => (planChanges(plan) ? opened.record(work, details) : work());
 
-  // the history entry begins before the first restart
+  // the history entry must begin before the first restart, so it includes the preparation only if that restarts something
   if (tasks.some(({ restartsEarly }) => restartsEarly)) {
     await record(() => prepare().then(change));
   } else {
@@ -146,6 +147,7 @@ function createContext(
   };
 }
 
+/** Merges the `onNodes` hooks of the tasks into the context. Every `afterActivation` is called; for other hooks, the last one wins. */
 function addNodeHooks(context: TaskContext, tasks: readonly PlannedTask[]): TaskContext {
   const hooks = tasks.flatMap(({ onNodes }) => onNodes?.(context) ?? []);
   const afterActivation: TaskContext['afterActivation'] = async (node, permit) => {

@@ -36,7 +36,7 @@ export interface Backup extends BackupOrigin {
   readonly time: string;
 }
 
-/** The identity of users who have only a passphrase must be outside of the archive that it decrypts. */
+/** The object next to a directory archive with the age identity that decrypts it, for users who have only a passphrase. */
 export const identityKeyOf = ({ key }: Backup): string => key.replace(/tar\.gz\.age$/, 'identity.age');
 
 export type Listing = Awaited<ReturnType<typeof listBackups>>;
@@ -65,7 +65,8 @@ function parseAddress(address: string) {
  * Lists the backups below a prefix, newest first.
  * @param url `s3://BUCKET/PREFIX`, or the URL of a snapshot. Default: the place in the cluster file
  * @param directory undefined during a recovery, until the cluster file is downloaded
- * @returns `chosen`: the snapshot that the URL names; `backups`: only of its cluster, or else of the own one, but of all instances
+ * @returns `chosen`: the snapshot that the URL names, if any. `backups`: those of that snapshot's cluster, or else of the
+ *   directory's cluster. They include all instances, that is, all clusters that were created or recovered from that directory
  */
 export async function listBackups(
   run: Pick<Run, 'signal' | 'step'>,
@@ -97,7 +98,10 @@ export async function listBackups(
   return { address, bucket, chosen, backups, keys: objects.map(({ key }) => key) };
 }
 
-/** The variables of the AWS CLI override the key of the nodes, which usually cannot read. They also fill in for a missing cluster file. */
+/**
+ * The AWS_* variables override the login of the nodes, which usually may only upload. For the region, the endpoint and the CA,
+ * the cluster file takes precedence.
+ */
 function bucketFor(name: string, s3: S3Settings | undefined, own: SecretText | undefined, signal: AbortSignal): Bucket {
   const env = (key: string) => process.env[`AWS_${key}`] || undefined;
   const id = env('ACCESS_KEY_ID');
@@ -132,8 +136,9 @@ function bucketFor(name: string, s3: S3Settings | undefined, own: SecretText | u
 }
 
 /**
- * The snapshots that an address can mean: the one that it names, or the newest one of each instance that may be the right one.
- * @param own the instance that runs on the nodes, if any
+ * The snapshots that an address can mean: the one that it names, or those of each instance that may be the right one.
+ * @param running the instance that runs on the nodes, if any
+ * @returns one group of snapshots per instance, each with its newest one first
  * @throws BootstrapError `refused` if the prefix is shared by clusters with other directories
  */
 export function snapshotsAt(
@@ -150,7 +155,7 @@ export function snapshotsAt(
     throw severalClusters(address, groups);
   }
 
-  // an empty cluster must not hide the one that it has replaced
+  // if the running cluster was created empty, the user may want the data of the earlier one, so all instances are offered
   const hasReplaced =
     own !== undefined && beganEmpty(own) && snapshots.some(({ instance }) => isEarlier(instance, own));
   return byInstance(snapshots, hasReplaced ? undefined : own);
@@ -167,8 +172,8 @@ function severalClusters(address: string, groups: ReturnType<typeof snapshotsAt>
 }
 
 /**
- * Like `snapshotsAt`.
- * @returns undefined if no snapshot exists.
+ * The newest snapshot that an address means.
+ * @returns undefined if no snapshot exists
  * @throws BootstrapError `refused` if the user must choose
  */
 export function snapshotAt(listing: Listing, own?: Instance): Backup | undefined {
@@ -185,7 +190,7 @@ const runningInstance = (run: Run, own: ClusterDirectory): Promise<Instance | un
 
 /**
  * Downloads a snapshot to the cluster directory, where it stays encrypted.
- * @param url without a file: the newest one.
+ * @param url of a snapshot, or only of a prefix, which selects the newest snapshot
  * @returns its path
  */
 export async function downloadSnapshot(run: Run, own: ClusterDirectory, url: string): Promise<string> {

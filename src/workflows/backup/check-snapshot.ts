@@ -16,14 +16,17 @@ import { BootstrapError, systemErrorReason } from '../../util/errors.ts';
 import { unreadable } from '../encryption-status.ts';
 import { originOf, readNote, type SnapshotNote, snapshotsIn } from './snapshot.ts';
 
-/** A snapshot that is damaged or belongs to another cluster, so that an older one is the best that is left. */
+/** A snapshot that is damaged or belongs to another cluster. Callers may fall back to an older one. */
 export class UnusableSnapshot extends BootstrapError {
   constructor(message: string) {
     super('refused', message);
   }
 }
 
-/** Reads a snapshot, which ends with the SHA-256 of everything before it. It may be encrypted, also by `age` itself. */
+/**
+ * Verifies a snapshot, which ends with the SHA-256 of everything before it. A file that is encrypted with age is decrypted.
+ * @param shown its name in messages
+ */
 export async function readSnapshotFile(file: string, shown: string): Promise<SnapshotFile> {
   const { size, sha256 } = await verifyChecksum(readOpened(file), shown, async () => {});
   return { read: () => readOpened(file), size, sha256 };
@@ -78,9 +81,9 @@ export interface CheckedSnapshot {
   readonly file: string;
   readonly snapshot: SnapshotFile;
   readonly contents: SnapshotContents;
-  /** What the API servers need old keys for. */
+  /** The stored resources that the current encryption configuration cannot read, so that the API servers need old keys. */
   readonly unread: readonly ResourceEncryption[];
-  /** Its generations, if it has newer ones than the directory, with the same keys. */
+  /** The snapshot's generations (versions of the CAs, keys and node list), if they are newer than the directory's but have its keys. */
   readonly newer: readonly Generation[] | undefined;
 }
 
@@ -98,6 +101,7 @@ export function checkSnapshot(run: Run, own: RenderedCluster, file: string, show
 
     const lists = rendered.identities.encryption?.providers ?? new Map();
     const unread = await unreadable(loaded.cluster, rendered, snapshot, [lists]);
+    // enables the old keys in an in-memory copy of `pki/`, only because that throws if one is missing
     await readAlso(inMemory(openPkiStore(space.dir)), unread);
     return { file, snapshot, contents, unread, newer };
   });
@@ -128,8 +132,8 @@ interface OwnCluster {
 
 /**
  * Checks that a snapshot belongs to this cluster directory, by comparing their generations.
- * @param acceptsUnknown `never` for commands without that option
- * @param namedId the ID of its cluster according to its name, for an identity that is encrypted
+ * @param acceptsUnknown the value of `--accept-unknown`; `never` for commands without that option
+ * @param namedId the cluster ID in the snapshot's file name; used if the generations in the snapshot are encrypted
  * @returns the generations of the snapshot, if they differ from those of the directory only by other control-plane nodes
  * @throws BootstrapError `refused` if the snapshot belongs to another cluster, needs newer keys, or its cluster is unknown
  */
@@ -176,7 +180,10 @@ export function rejectOtherCluster(
 /** More control-plane nodes than any cluster has. It limits the number of subsets. */
 const MOST_NODES = 14;
 
-/** The ID of a generation is a hash of the keys and the control-plane nodes, so this tries the own keys with each set of these nodes. */
+/**
+ * Whether the snapshot has the directory's keys, and differs only in its control-plane nodes. The ID of a generation is a hash of
+ * both, so this can only be found out by hashing the directory's keys with each subset of the known nodes.
+ */
 function hasOnlyOtherNodes(
   theirs: readonly Generation[],
   { trust }: DirectoryTrust,
@@ -195,5 +202,6 @@ function subsetsOf<T>(items: readonly T[]): readonly (readonly T[])[] {
 /** Reads generations from an object as stored in etcd: binary or JSON. */
 function generationsIn(object: string): readonly Generation[] {
   const text = Buffer.from(object, 'latin1').toString().replaceAll('\\t', '\t').replaceAll('\\n', '\n');
+  // each generation is a line that starts with its ID of 32 hex digits and a tab
   return readGenerations((text.match(/[0-9a-f]{32}\t[^\n]*/g) ?? []).join('\n'));
 }

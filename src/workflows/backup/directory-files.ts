@@ -30,7 +30,7 @@ interface Entry {
 
 /** The cluster file, then the files that it uses. Secrets of bootstrap and files outside of the directory are left out. */
 export function ownFiles(space: Workspace, cluster: Cluster, maxBytes: number): readonly TarFile[] {
-  // charts can be downloaded again
+  // a chart with a .sha256 file was downloaded, and can be downloaded again
   const below = entriesBelow(space.dir, [...FOLDERS, 'charts']).filter(({ path }) => !existsSync(`${path}.sha256`));
   const entries = [...below, ...namedEntries(space, cluster)].filter(
     ({ name, path }) => isOwn(name) && isOwnIn(space.dir, path) && statSync(path).size < maxBytes,
@@ -39,14 +39,15 @@ export function ownFiles(space: Workspace, cluster: Cluster, maxBytes: number): 
 }
 
 /**
- * Everything in the cluster directory that cannot be generated again. The profiles, templates and addons of `../common` become its own.
+ * Everything in the cluster directory that cannot be generated again. The profiles, templates and addons of `../common` are
+ * stored as if they were in the cluster directory.
  * @returns `missing`: the files that a recovery would need, but that cannot be part of it
  */
 export function backupFiles(space: Workspace, cluster: Cluster, maxBytes: number) {
   const { dir, trusted, show } = space;
   const common = commonDir(dir);
 
-  // a link from a pull request must not add any file of this machine
+  // a symbolic link, for example from a pull request, must not add an arbitrary file of this machine to the backup
   const isAllowed = ({ name, path }: Entry) => {
     if (name.startsWith(`pki${sep}`))
       return pathBelow(join(dir, 'pki'), path) !== undefined || /\.(?:key|crt|pub|age|login|token)$/.test(name);
@@ -54,7 +55,7 @@ export function backupFiles(space: Workspace, cluster: Cluster, maxBytes: number
     return (isOwn(name) || name.startsWith(COMMON_FILES)) && (trusted || isInside);
   };
 
-  // the templates of a common profile must not become those of the cluster's profile that hides it
+  // if the cluster has its own profile with the name of a common one, the templates of the common one must not be merged into it
   const isHidden = ({ name }: Entry) => {
     const [folder, profile, below] = name.split(sep);
     if (folder !== 'profiles' || !below) return false;
@@ -90,7 +91,7 @@ function read({ clusterFile }: Workspace, entries: readonly Entry[]): readonly T
 
 const isFile = (path: string): boolean => existsSync(path) && statSync(path).isFile();
 
-/** The files in these folders, also behind links. Without decrypted copies, which are temporary. */
+/** The files in these folders, following symbolic links. A file next to its `.age` file is a decrypted copy, and is left out. */
 function entriesBelow(dir: string, folders: readonly string[], above: readonly string[] = []): readonly Entry[] {
   return folders.flatMap((name) => {
     const path = join(dir, name);
@@ -107,7 +108,7 @@ function entriesBelow(dir: string, folders: readonly string[], above: readonly s
 }
 
 interface NamedEntry extends Entry {
-  /** It belongs to this machine, like the SSH key. */
+  /** A recovery does not need it: the SSH `configFile` belongs to this machine, like the SSH key. */
   readonly isOptional?: boolean;
 }
 

@@ -21,7 +21,7 @@ import { isEarlier } from './instances.ts';
 /** Larger files, such as the bundle, are left out. This is far more than the charts and keys of any cluster. */
 const MAX_BYTES = 256 * 2 ** 20;
 
-/** In an archive, the names of the files that it lacks. */
+/** The entry of an archive that lists the files that were left out of it. */
 const MISSING = '.missing';
 
 /**
@@ -39,7 +39,8 @@ export async function packDirectory(space: Workspace, cluster: Cluster, recipien
 }
 
 /**
- * The newest copy of the cluster directory for a snapshot: of its instance, or else of the one that it was restored from.
+ * The newest copy of the cluster directory for a snapshot. Preferred is a copy from the same instance of the cluster, then one from
+ * an earlier instance, which this one may have been restored from.
  * @param snapshot undefined if the bucket has none
  * @throws BootstrapError `refused` if the bucket has no copy
  */
@@ -77,6 +78,7 @@ export async function downloadDirectory(
   const files = await unpack(archive).catch((cause: unknown) => {
     if (!(cause instanceof BootstrapError))
       throw new BootstrapError('refused', `${copy.url} is damaged: ${errorText(cause)}`, { hint, cause });
+    // the message must name the copy in the bucket, not the temporary file
     throw new BootstrapError(cause.code, cause.message.replace(archive, copy.url), {
       cause,
       ...(cause.hint && { hint: cause.hint }),
@@ -102,10 +104,10 @@ export async function downloadDirectory(
   return oneLine(files.get(MISSING)?.toString() ?? '', 1000);
 }
 
-/** The identity that decrypts a copy, if the bucket has one and the directory has none. */
+/** Downloads the age identity that decrypts a copy, if the bucket has one and the directory has none. */
 async function downloadIdentity(dir: string, { bucket, keys }: Listing, copy: Backup): Promise<void> {
   const file = join(dir, 'pki', OWN_IDENTITY);
-  // earlier releases uploaded it under one name
+  // earlier releases uploaded one identity for all copies of a cluster
   const legacyKey = `${dirname(copy.key)}/identity-${copy.clusterId}.age`;
   const key = [identityKeyOf(copy), legacyKey].find((each) => keys.includes(each));
   if (key === undefined || existsSync(file)) return;
@@ -119,7 +121,7 @@ async function unpack(archive: string): Promise<ReadonlyMap<string, Buffer>> {
   return unpackFiles(gunzipSync(packed, { maxOutputLength: 2 * MAX_BYTES }));
 }
 
-/** Where a file of an archive belongs; undefined if nowhere: everyone with the key of the nodes can upload an archive. */
+/** Where a file of an archive is restored; undefined if it is ignored. Names are untrusted: anyone with the nodes' login can upload. */
 function placeOf(dir: string, name: string): string | undefined {
   if (normalize(name) !== name) return undefined;
   if (name.startsWith(COMMON_FILES))

@@ -22,7 +22,7 @@ export function parseNodePath(source: string): { readonly node: string; readonly
 
 /**
  * Copies a snapshot from a bucket or a node to the cluster directory. The database of a member becomes a snapshot.
- * @param source as in `etcd snapshots`
+ * @param source `s3://…`, `NODE:/PATH`, or a local file, which is not copied
  * @returns its path
  */
 export async function fetchSnapshot(run: Run, { space, loaded }: ClusterDirectory, source: string): Promise<string> {
@@ -52,7 +52,7 @@ async function copySnapshot({ space: { dir } }: ConnectedCluster, { agent }: Man
   return file;
 }
 
-/** A snapshot is a database, followed by its SHA-256. */
+/** Copies the database of a member as a snapshot, by appending its SHA-256 unless `readDatabase` already returns a snapshot. */
 async function copyDatabase({ space, rendered, connections }: ConnectedCluster, node: ManagedNode, path: string) {
   const instance = (await instanceOn([node])) ?? '';
   const origin = originText({ clusterId: clusterIdOf(rendered), instance });

@@ -3,9 +3,9 @@ import type { NodeFacts } from '../../machines/node-facts.ts';
 import { groupByKey, isoSeconds } from '../../util/text.ts';
 
 /**
- * One cluster directory can create several clusters: a new, empty one after the machines were lost, or a recovered one in a drill. Their
- * backups are told apart by how and when each one began: `created20261229T064209`, `recovered20270104T101500`. Control-plane nodes record
- * it. '' is a cluster from before instances were recorded.
+ * One cluster directory can create several clusters, its instances: a new, empty one after the machines were lost, or a recovered
+ * one, possibly only as a test (a drill). An instance is named by how and when it began: `created20261229T064209`,
+ * `recovered20270104T101500`. Control-plane nodes record that name. '' is a cluster from before instances were recorded.
  */
 export type Instance = string;
 
@@ -29,7 +29,7 @@ function instanceText(instance: Instance): string {
   return beganEmpty(instance) ? `created empty at ${time}` : `recovered at ${time}, possibly in a drill`;
 }
 
-/** The instance according to these nodes; undefined if all of them are new. */
+/** The newest instance that these nodes have recorded; undefined if all of them are new. */
 export function instanceIn(nodes: readonly Pick<NodeFacts, 'instance' | 'current'>[]): Instance | undefined {
   const recorded = nodes.flatMap(({ instance }) => instance ?? []).sort(byStart);
   if (recorded.length) return recorded.at(-1);
@@ -75,9 +75,9 @@ interface Dated {
 type Group<T> = readonly [newest: T, ...older: T[]];
 
 /**
- * Decides whose snapshots "the newest one" refers to. A newer instance does not win by being newer: it may be empty, or a drill.
- * @param own the instance that is meant, if it has snapshots
- * @returns the snapshots of each instance that remains, newest first. If there are several, the user must choose
+ * Selects the instances whose newest snapshot the user may mean. The newest instance is not always right: it may be empty, or a drill.
+ * @param preferred the only result, if it has snapshots
+ * @returns the snapshots of each selected instance, newest first. If there are several instances, the user must choose
  */
 export function byInstance<T extends Dated>(snapshots: readonly T[], own: Instance | undefined): readonly Group<T>[] {
   const groups = groupByInstance(snapshots);

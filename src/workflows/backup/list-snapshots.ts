@@ -28,6 +28,7 @@ export async function listSnapshots(run: Reading, own: ClusterDirectory, connect
 
   const failures: BootstrapError[] = [];
   const recordFailure = (error: unknown) => {
+    // a caller's timeout counts as a place that could not be read, whereas an interruption by the user is thrown
     if (run.signal.reason?.name === 'TimeoutError') failures.push(new BootstrapError('unreachable', 'timed out'));
     else if (run.signal.aborted || !(error instanceof BootstrapError)) throw error;
     else failures.push(error);
@@ -86,6 +87,7 @@ export async function listOwnSnapshots(run: Reading, own: RenderedCluster, conne
 
     const origin = originIn(source);
     const isOfOtherCluster = origin !== undefined && origin.clusterId !== clusterIdOf(own.rendered);
+    // only the snapshots that a node has verified have a time in their names
     const isVerified = time !== '';
     return isVerified && !isOfOtherCluster;
   };

@@ -24,7 +24,7 @@ export type ProvenBackup = {
 
 /** Opens directories like the command line does. */
 export interface Opener {
-  /** Also selects the user's identities for it. */
+  /** Also selects the age identities with which the user decrypts its files. */
   readonly workspace: (dir: string) => Promise<Workspace>;
   readonly cluster: (dir: string) => Promise<ClusterDirectory>;
 }
@@ -32,7 +32,7 @@ export interface Opener {
 /**
  * Proves that a bucket alone can recover a cluster, in a temporary directory and without any machine.
  * @param own the cluster directory, if there is one: it only tells where the bucket is, and which cluster is meant
- * @returns several if the user would have to choose between instances
+ * @returns one result for each instance of the cluster that the user could choose in a recovery
  * @throws BootstrapError with what is wrong
  */
 export async function proveBucket(

@@ -35,17 +35,18 @@ export const plainSnapshots = (dir: string): readonly string[] =>
  * Encrypts or decrypts the etcd snapshots in a cluster directory, like its keys. A snapshot is deleted only after the new file
  * was verified. An unreadable one does not stop the others.
  * @param recipients undefined: store them unencrypted
- * @param only skip snapshots that are already stored that way
+ * @param only `others` skips the snapshots that are already encrypted or unencrypted as desired; `all` rewrites those too
  */
 export async function sealSnapshots(
   { dir, show }: Pick<Workspace, 'dir' | 'show'>,
   recipients: readonly string[] | undefined,
   { only, tell }: { readonly only: 'others' | 'all'; readonly tell: (what: string) => void },
 ): Promise<SealedSnapshots> {
-  // newer temporary files may belong to a snapshot in progress, which needs no lock and gives up if it gets no data
+  // a recent temporary file may belong to a snapshot in progress, which takes no lock. That gives up after `PIECE_SECONDS`
+  // without data, so much older files are safe to delete
   for (const folder of SNAPSHOT_FOLDERS) removeStaleTemps(join(dir, folder), 4 * PIECE_SECONDS);
   const files = snapshotsIn(dir);
-  // the user may have created the directory
+  // a folder that the user has created is not excluded from git yet
   if (files.length) await keepFolderOutOfGit(join(dir, SNAPSHOT_FOLDERS[0]));
 
   const reporter = { show, tell };

@@ -59,6 +59,7 @@ type SnapshotInput = RenderedCluster & Pick<ConnectedCluster, 'connections'>;
 
 type ApiSnapshotInput = RenderedCluster & { readonly etcd: EtcdThroughApi };
 
+/** `why` is the reason why the snapshot is not verified; null if it is. */
 type Verification = Partial<TriedSnapshot> & Pick<SnapshotNote, 'why'>;
 
 /** What differs between a snapshot over SSH and one through the API. */
@@ -129,14 +130,14 @@ export function snapshotFile({ space, loaded: { cluster } }: ClusterDirectory, f
 
 export const snapshotEnding = (dir: string): string => (isEncrypted(join(dir, 'pki')) ? `.db${SEALED}` : '.db');
 
-/** Writes what `produce` passes on, encrypted if the keys of the cluster directory are. The file appears only when it is complete. */
+/** Writes the pieces that `produce` passes to `take`, encrypted if the directory's keys are. The file appears only once complete. */
 export async function writeSnapshot(dir: string, file: string, produce: (take: Take) => Promise<void>): Promise<void> {
   await makeFolderOf(file, dir);
   const recipients = readRecipients(join(dir, 'pki'));
   await streamFileAtomic(file, 0o600, (write) => encrypting(write, recipients, produce));
 }
 
-/** The instance of a snapshot according to its metadata, or its cluster according to the name that a node has given it. */
+/** Where a snapshot is from: the instance in its metadata, or, if that is unknown, the cluster and instance in its file name. */
 export function originOf(file: string, note: SnapshotNote | undefined): Partial<BackupOrigin> | undefined {
   if (!note || note.instance === null) return originIn(file);
   return { instance: note.instance ?? '' };
@@ -179,7 +180,7 @@ function overSsh(run: Run, { loaded, connections }: SnapshotInput): SnapshotAcce
     reports: async () => {
       await refreshAll(connections);
       const names = loaded.cluster.controlPlaneNodes.map(({ name }) => name);
-      // also considers members without a node in the cluster file
+      // the reports can include members without a connected node, from which no snapshot can be read
       const reports = await etcdReports(names, connections.nodeClients, 'answers');
       return reports.filter(({ node }) => connections.nodeClients.has(node));
     },
@@ -258,6 +259,7 @@ async function downloadSnapshot(
     authorities: Object.fromEntries(
       [...identities.authorities].map(([name, { certificate }]) => [name, factsIn(certificate)[0]?.fingerprint ?? '']),
     ),
+    // the last word of an entry is the key's SHA-256
     serviceAccountKey: tokenKeysIn(identities.serviceAccount.publicKeys)[0]?.split(' ').at(-1) ?? '',
     generation: trust.generations.at(-1)?.id ?? null,
     instance: await access.instance(),
@@ -268,7 +270,7 @@ async function downloadSnapshot(
   return note;
 }
 
-/** The cluster directory is usually a git repository, and snapshots contain secrets. */
+/** Creates the folder of a snapshot and excludes it from git: the directory is usually a repository, and snapshots contain secrets. */
 export async function makeFolderOf(file: string, dir: string): Promise<void> {
   await makeDirectory(dirname(file), 0o700);
   const own = join(dir, FOLDER);

@@ -17,7 +17,10 @@ import { fieldsOfOptions } from './directory-files.ts';
 import { instanceIn, originText } from './instances.ts';
 import { timeInName } from './snapshot.ts';
 
-/** Uploads through a node, with the settings that it has or will get. */
+/**
+ * Uploads through a node, with the bucket settings of its desired files.
+ * @param filter `encrypt`: the node encrypts the data. `cat`: it uploads the data unchanged
+ */
 export function upload({ agent, fileSet }: ManagedNode, name: string, data: Buffer, filter: 'encrypt' | 'cat') {
   const settings = fileSet.files
     .filter(({ path }) => path.startsWith(`${BUCKET_DIR}/`))
@@ -43,7 +46,7 @@ export async function recordsOn(
 /**
  * Uploads the cluster directory through a control-plane node. If that fails, it only warns: the nodes keep the encrypted copy, repeat
  * the upload, and upload no snapshot before it.
- * @param orFail instead, nothing is left on the nodes, and this error is thrown
+ * @param orFail if given, a failed upload throws the error that it returns, and leaves no copy on the nodes
  */
 export async function uploadDirectory(
   run: Run,
@@ -59,12 +62,14 @@ export async function uploadDirectory(
   const name = `directory-${origin}-${timeInName(time)}`;
 
   const identity = join(space.dir, 'pki', OWN_IDENTITY);
+  // each `path` is the suffix that is appended to `name` in the bucket
   const files: TarFile[] = [];
   if (existsSync(identity)) files.push({ path: 'identity.age', content: readFileSync(identity) });
   files.push({ path: 'tar.gz.age', content: archive });
   const problem = await sendFiles(run, nodes, name, files);
   if (problem !== undefined && orFail) throw orFail(problem);
 
+  // every node records the copy, and keeps the files if their upload is still pending
   const copy = { time, generation: rendered.trust.generations.at(-1)?.id ?? '', missing: oneLine(missing, 1000) };
   const pending = problem === undefined ? undefined : { name, files, problem };
   const notes = await Promise.allSettled(nodes.map(({ agent }) => agent.noteDirectory(copy, pending)));
@@ -80,7 +85,10 @@ export async function uploadDirectory(
   warnOfIncompleteCopy(run, missing, fieldsOfOptions(cluster.spec));
 }
 
-/** The newest name must be the newest copy, even if the clock of this machine is wrong. And some buckets accept each name only once. */
+/**
+ * The time for the name of the next copy: at least a second after all earlier ones, even if the clock of this machine is wrong.
+ * Copies are ordered by their names, and some buckets accept each name only once.
+ */
 function timeOfNextCopy(facts: readonly NodeFacts[]): number {
   const earlier = facts.flatMap(({ directory, pendingDirectory }) => [
     directory?.time ?? 0,
@@ -104,7 +112,7 @@ function warnOfIncompleteCopy(run: Run, missing: string, fields: readonly string
 }
 
 /**
- * Uploads the files through the first node, and the rest through the second if that fails. Two nodes rule out a problem of one.
+ * Uploads the files through the first node, and the rest through the second if that fails. More nodes are unlikely to help.
  * @returns the error, if both fail
  */
 async function sendFiles(run: Run, nodes: readonly ManagedNode[], name: string, files: readonly TarFile[]) {

@@ -77,7 +77,7 @@ export async function checkCopy(run: Run, request: CopyRequest) {
     endpointAnswers: async () => api !== undefined,
     retired: new Set(retiredIn(store).map(({ provider }) => provider)),
   };
-  // a setting with which the kubelet has never started must be correctable
+  // only kubelets that have run are protected from changes, so that a setting with which one never started can be corrected
   const inUse = nodes.filter(({ node }) => reports.get(node)?.hasPods || api?.view.nodes.has(node.toLowerCase()));
   rejectAll([
     ...outdatedDirectory(store, nodes, api),
@@ -160,7 +160,7 @@ function outdatedDirectory(
   const trust = new Set(nodes.flatMap(({ node, wanted }) => [...recordInFiles(node, wanted.contents).trust]));
   const ofNodes = nodes.flatMap(({ node, now }) => (now?.processes.size ? recordInFiles(node, now.contents) : []));
 
-  // copying updates no generations on a node, so only its CAs and keys show a manual rotation
+  // each node is also compared without its generations: copying does not update them, so only its CAs and keys show a manual rotation
   const records: GenerationRecord[] = ofNodes.map((record) => ({ ...record, generations: [] }));
   if (generations.length) {
     records.push(...ofNodes);
@@ -173,13 +173,14 @@ function outdatedDirectory(
 }
 
 function podsToAwait({ node, now, wanted, isChosen }: ComparedNode, api: ApiFacts | undefined) {
-  // a new member, or one with renewed certificates among expired ones, becomes ready only after the others
+  // a new member is not awaited, because it becomes ready only after the others have their files
   if (!isChosen || !now?.processes.size) return [];
 
   const installed = factsIn(now.contents.get(`${PKI}/apiserver.crt`)?.toString());
   const isExpired = installed.some(({ notAfter }) => notAfter < Date.now());
   const manifests = [...wanted.contents].filter(([path]) => path.startsWith(`${MANIFESTS}/`));
   const restartsPods = manifests.some(([path, content]) => now.contents.get(path)?.equals(content) === false);
+  // the same applies to a member with expired certificates. And without a restart, an API that is down will not come back
   if (!api && (isExpired || !restartsPods)) return [];
 
   return manifests.map(([, content]) => ({

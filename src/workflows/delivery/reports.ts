@@ -16,7 +16,7 @@ export function parseReports(text: string): ReadonlyMap<string, NodeReport> {
   let pods: string[] = [];
 
   for (const line of text.split(/\r?\n/)) {
-    // `file BASE64 PATH`, `pod UID` or `end NODE EXIT_STATUS`
+    // `file BASE64 PATH` and `pod UID` lines are collected until `end NODE EXIT_STATUS` says which node they belong to
     const [kind, first = '', ...rest] = line.split(' ');
     if (kind === 'file') files.set(rest.join(' '), Buffer.from(first, 'base64'));
     if (kind === 'pod') pods.push(first);

@@ -33,6 +33,7 @@ export async function warnOfCopying(source: RenderedCluster, dryRun: boolean): P
   if (!dryRun) await keepForUserData(source, summarizeRejections([...ofCluster, ...upgrade(comparison, ofCluster)]));
 
   const found = [...ofCluster, ...findMachineSteps(comparison)];
+  // a rejected containerd change needs no second warning about its restart
   if (!found.some(({ field }) => field === 'spec.containerd')) found.push(...containerdRestarts(source, comparison));
   return summarizeRejections(found).map((text) => asWarning('copying files', text));
 }
@@ -53,6 +54,7 @@ async function keepForUserData({ space, loaded }: RenderedCluster, warnings: rea
   await writeFileAtomic(join(space.dir, FOR_USER_DATA), JSON.stringify({ input: loaded.input, warnings }), 0o600);
 }
 
+/** Returns and deletes the warnings that `render` has left, if they are for the same input. */
 function takeKeptWarnings({ space, loaded }: RenderedCluster): readonly string[] {
   const path = join(space.dir, FOR_USER_DATA);
   const kept = existsSync(path) ? parseJson(readFileSync(path, 'utf8')) : undefined;
@@ -74,6 +76,7 @@ async function findClusterObstacles({ loaded, rendered }: RenderedCluster, compa
 
 function compareWithPrevious({ space, loaded, rendered }: RenderedCluster): FileComparison {
   const { cluster, context } = loaded;
+  // the paths are relative to `nodes/`, so each starts with the name of its node
   const changes = new Map(rendered.nodes.changes.map((change) => [change.path, change]));
   if (!changes.size || context.onlyCertificates) return { nodes: [], members: [], isInstalled: false };
 
@@ -89,6 +92,7 @@ function compareWithPrevious({ space, loaded, rendered }: RenderedCluster): File
     [...changed].filter((node) => !names.has(node)).map((node) => [node, previousSettings(node)]),
   );
 
+  // the nodes that change, and all control-plane nodes
   const nodes = rendered.placed
     .filter((fileSet) => changed.has(fileSet.node) || readerOf(fileSet)(manifestPath('kube-apiserver')))
     .map((fileSet) => {
@@ -116,7 +120,7 @@ function isSameMachine(one: NodeSettings, other: NodeSettings): boolean {
   return address !== undefined && address === apiServerFlag(other, 'advertise-address');
 }
 
-/** `nodes replace --user-data` rejects a machine with the next minor version. */
+/** Warns in advance of a new minor version, because `nodes replace --user-data` would reject a machine with it. */
 function upgrade(comparison: FileComparison, found: readonly Rejection[]): readonly Rejection[] {
   const field = 'spec.kubernetesVersion';
   const minor = targetMinor(asProcessChange(comparison));
@@ -126,7 +130,7 @@ function upgrade(comparison: FileComparison, found: readonly Rejection[]): reado
   return [{ field, what, way: 'run `bootstrap apply`: an upgrade needs SSH' }];
 }
 
-/** New settings of containerd need a restart. Copying them does no harm, so the recipes accept them. */
+/** New settings of containerd need a restart. Copying them does no harm, so this is only a warning, and `checkCopy` accepts them. */
 function containerdRestarts({ rendered }: RenderedCluster, { nodes }: FileComparison): readonly Rejection[] {
   const rewritten = rendered.nodes.changes.filter(({ before, after }) => after && !before?.equals(after));
   const paths = new Set(rewritten.map(({ path }) => path));

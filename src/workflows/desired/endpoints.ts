@@ -44,7 +44,7 @@ export interface DesiredState {
   readonly connections: Connections;
   /** Undefined if no control-plane node is updated, or none has ever run. */
   readonly endpoints: EndpointReport | undefined;
-  /** Set if API servers must not verify the certificates of kubelets yet: why not, and the state in which they do. */
+  /** Set if API servers must not verify kubelet certificates yet. `later` is the desired state for when no node is `uncertified`. */
   readonly unverified?: { readonly uncertified: MissingServingCertificates; readonly later: DesiredState };
 }
 
@@ -90,6 +90,7 @@ async function renderForClients(
     reachableAt(connections),
     ...connections.controlPlane.map((node) => connections.observer.refresh(node)),
   ]);
+  // `names` are those in the node's kube-apiserver certificate; a new machine has none
   const hasRun = [...controlPlane.values()].some(({ names }) => names.length);
   if (!hasRun && drop === undefined) return unchanged;
 
@@ -135,7 +136,7 @@ async function clientsOf(
   most: number | undefined,
   signal: AbortSignal,
 ): Promise<ObservedClients | undefined> {
-  // removed nodes no longer connect to the API
+  // the search skips the nodes in this list, so it includes removed nodes, which no longer connect to the API
   const controlPlane = [...nodes.map(({ name }) => name), ...former];
   const options = { controlPlane, hasProxy: !proxy.disabled, most, now: Date.now(), signal };
   return findApiClients(api, options).catch(ignoreProbeError);

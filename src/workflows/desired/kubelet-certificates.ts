@@ -27,8 +27,8 @@ export type MissingServingCertificates = ReadonlyMap<string, string>;
 
 /**
  * A kube-apiserver that verifies kubelet certificates cannot provide `kubectl logs` and `exec` for nodes without a certificate
- * from the cluster CA. So verification is left out of the rendered files until all nodes have one. If one kube-apiserver already
- * verifies them, all do.
+ * from the cluster CA. So this renders the files without verification until all nodes have one. It is kept for a new cluster,
+ * and if any kube-apiserver already verifies them.
  */
 export async function withoutEarlyChecks(
   { cluster, context }: Pick<CheckedCluster, 'cluster' | 'context'>,
@@ -60,7 +60,7 @@ const checksKubelets = ({ processes }: Running): boolean =>
 
 export const trustedIn = (pki: Pki): string => authorityOf(pki, 'kubernetes').bundle;
 
-/** Nodes without a valid serving certificate, whether or not kube-apiservers already verify them; empty if they should not. */
+/** The nodes without a valid serving certificate; empty if the cluster file does not ask for their verification. */
 export async function missingCertificates(
   { checksKubelets }: Cluster,
   connections: Connections,

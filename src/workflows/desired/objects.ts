@@ -10,6 +10,6 @@ export function objectsOf(
   { identities, trust }: Pick<RenderedDirectory, 'identities' | 'trust'>,
 ): ClusterObjects {
   const desired = clusterObjects(cluster, identities, context);
-  // a reader's copy of the directory may lack `pki/generations`
+  // a copy of the directory for read-only access may lack `pki/generations`
   return trust.generations.length ? { ...desired, objects: [...desired.objects, generationsObject(trust)] } : desired;
 }

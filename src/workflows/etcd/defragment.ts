@@ -32,8 +32,8 @@ const DEFRAGMENT_SECONDS = 900;
 const START_SECONDS = 300;
 
 /**
- * Bytes in use from which the API server of a node leaves service while its member is defragmented. With less, its requests wait for about
- * a second (docs/reference/figures.md), which disturbs clients less than a restart.
+ * If a database has at least this many bytes in use, the node's API server is stopped during the defragmentation. With a smaller
+ * one, requests wait only for about a second (docs/reference/figures.md), which disturbs clients less than a restart.
  */
 const LARGE_DATABASE_BYTES = 64 * 2 ** 20;
 
@@ -51,13 +51,13 @@ export async function defragmentMembers(
   const all = (await etcd.look()).members;
 
   const healthyNode = all.find(({ healthy }) => healthy)?.endpointNode;
-  // API servers compact the history with a write, which the alarm rejects
+  // API servers normally compact the history, but they need a write for that, which the NOSPACE alarm rejects
   if (healthyNode !== undefined && all.some(({ alarms }) => alarms.includes(NO_SPACE)))
     await run.step('compacting the history', async () =>
       compact(await etcd.client(healthyNode), { signal, seconds: DEFRAGMENT_SECONDS }),
     );
 
-  // stopping an API server is useless with fewer than three members, when all wait anyway, or with an alarm, when all writes fail
+  // with fewer than three members, all API servers wait during a defragmentation; with an alarm, all writes fail anyway
   const canSpare = all.filter(({ voter }) => voter).length > 2 && all.every(({ alarms }) => !alarms.length);
   const leaderLast = all
     .filter(({ endpointNode = '' }) => chosen.has(endpointNode))
@@ -83,7 +83,8 @@ export async function defragmentMembers(
 
 /**
  * Runs `work`, during which the member of a node does not respond.
- * @param isLong its API server leaves service in the meantime, if another one is ready. Also starts one that an earlier run has stopped.
+ * @param shouldStopApiServer stops the node's API server in the meantime, if another one is ready. It is started afterwards,
+ *   even if it was an earlier run that stopped it
  */
 async function pauseMember(
   { signal, onEvent, note, who }: Run,
@@ -166,7 +167,7 @@ export type Alarm = {
 
 /**
  * The active alarms and their causes.
- * @param isDisarmed clears alarms whose cause is resolved
+ * @param shouldDisarm clears alarms whose cause is resolved
  */
 export async function checkAlarms(
   run: Run,
@@ -194,7 +195,10 @@ export async function checkAlarms(
   );
 }
 
-/** Before 3.6 etcd does not report its quota. If the database is still full, it raises the alarm again at the next write. */
+/**
+ * Why an alarm is still justified; undefined if it is resolved. Before 3.6 etcd does not report its quota, so NOSPACE counts as
+ * resolved: if the database is still full, the next write raises it again.
+ */
 function causeOf({ dbSize = 0, dbSizeInUse = 0, dbSizeQuota }: EtcdMemberView, alarm: string): string | undefined {
   if (alarm !== NO_SPACE) return 'its data differs from the other members; `bootstrap status` shows the repair';
   if (dbSizeQuota === undefined || dbSize < dbSizeQuota) return undefined;

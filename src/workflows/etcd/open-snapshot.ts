@@ -26,10 +26,10 @@ import { ensureImages } from '../apply/prepare/images.ts';
 import { sentTo } from '../backup/snapshot.ts';
 import { encryptsItself } from '../encryption-status.ts';
 
-/** On the loopback interface of the node. */
+/** The port of the temporary kube-apiserver, on the loopback interface of the node. */
 const PORT = 6449;
 const START_SECONDS = 900;
-/** A kube-apiserver that cannot read some objects serves the others, but never becomes ready. */
+/** Short, because a kube-apiserver that cannot read some objects serves the others, but never becomes ready. */
 const READY_SECONDS = 30;
 /** The node deletes an opened snapshot unless it is regularly asked to keep it. */
 const KEEP_OPEN_INTERVAL_MS = 2000;
@@ -125,6 +125,7 @@ export async function withOpenedSnapshot<T>(
     await agent.open(id, [pathOrSize, String(PORT), ...names], files);
     void keepOpen().catch((error: unknown) => ended.abort(error));
 
+    // a local snapshot is copied to the node, which stores it under the name in `sha256`
     if ('read' in source) await agent.takeSnapshot({ ...source, sha256: id }, sentTo(run, name, source.size));
     if ('url' in source) await agent.opened('start', id, source.url);
     else await agent.opened('start', id);
@@ -172,7 +173,7 @@ async function filesFor(
 
   const everything = { apiGroup: '*', namespace: '*', resource: '*', nonResourcePath: '*' };
   const rule = { user: SNAPSHOT_READER, readonly: true, ...everything };
-  // with RBAC, tokens from the time of the snapshot would have their rights again
+  // a reader is authorized by ABAC: with RBAC, tokens from the time of the snapshot would have their rights again
   const policy = JSON.stringify({ apiVersion: 'abac.authorization.kubernetes.io/v1beta1', kind: 'Policy', spec: rule });
 
   // each of these files is named after the flag that refers to it

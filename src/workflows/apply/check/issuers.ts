@@ -13,7 +13,8 @@ import type { PlanContribution } from '../task.ts';
 
 /**
  * Checks that each control-plane node can reach the OIDC issuers. A running kube-apiserver ignores a changed authentication file while
- * one of its issuers does not respond. On a new node, it starts anyway: the issuer may run in this cluster.
+ * one of its issuers does not respond, so that fails the check. A new node gets only a warning: its kube-apiserver starts anyway,
+ * and the issuer may run in this cluster.
  */
 export async function checkOidcIssuers(
   input: Pick<TaskInput, 'loaded' | 'connections' | 'changing' | 'surveyed' | 'force' | 'signal'>,
@@ -50,6 +51,7 @@ export async function checkOidcIssuers(
  */
 async function findOidcDiscoveryError(node: Pick<NodeClient, 'reach'>, { url, ca }: Issuer, signal: AbortSignal) {
   const { host, hostname, port, pathname } = new URL(url);
+  // a URL has IPv6 addresses in brackets
   const address = hostname.replace(/^\[|\]$/g, '');
 
   try {

@@ -14,7 +14,7 @@ export const rejectChangedNetworks = defineApiTask(async (input) => {
 
   const { networking, loadBalancer } = input.loaded.cluster;
   const rejections = [...(await networkRejections(input.api, networking))];
-  // no node gets an HAProxy in this run
+  // a run that uses only the API cannot install HAProxy, so every node must have it already
   const lacksBalancers = input.access === 'api' && loadBalancer.type === 'local';
   if (lacksBalancers) rejections.push(...(await balancerRejections(input.api, [])));
 
@@ -26,7 +26,7 @@ export const rejectChangedNetworks = defineApiTask(async (input) => {
 export const warnOfCidrMismatch = defineApiTask(async ({ access, api, loaded: { cluster }, warn }) => {
   if (!api) return undefined;
 
-  // readers may not list ServiceCIDRs
+  // read-only access has no permission to list ServiceCIDRs
   const checks = access === 'read-only' ? [podRangeWarnings] : [podRangeWarnings, serviceRangeWarnings];
   const found = await Promise.all(checks.map((check) => check(api, cluster.networking).catch(ignoreProbeError)));
   for (const text of found.flatMap((texts) => texts ?? [])) warn(text);

@@ -28,13 +28,14 @@ import type { NodeToUpdate } from '../input.ts';
 import type { Task } from '../task.ts';
 import { hasSettingsChange, listChangedKubeletFields, revertsKubeletEdit } from '../verify/test-plan.ts';
 
+/** The KubeletConfiguration fields that determine how much of a node pods can use. */
 const CAPACITY_FIELDS =
   /Reserved$|^(reservedSystemCPUs|evictionHard|mergeDefaultEvictionSettings|maxPods|podsPerCore)$/;
 
 /** A line of a diff that adds or changes a request or a limit. */
 const NEW_RESOURCE_LINE = /^\+.*\b(cpu|memory|ephemeral-storage):/m;
 
-/** Whether the node may get smaller, or its static pods larger. Other changes need no reads. */
+/** Whether the node may get fewer allocatable resources, or its static pods may request more. Only then are its pods listed. */
 function mayLoseCapacity(node: NodeToUpdate): boolean {
   if (!hasSettingsChange(node)) return revertsKubeletEdit(node);
   if (listChangedKubeletFields(node).some((field) => CAPACITY_FIELDS.test(field))) return true;
@@ -45,7 +46,10 @@ function mayLoseCapacity(node: NodeToUpdate): boolean {
   });
 }
 
-/** @throws ProbeError */
+/**
+ * The resources that would be too scarce for the pods of a node after its update.
+ * @throws ProbeError
+ */
 async function readShortages(
   api: ApiClient,
   { node: { name, fileSet }, plan }: NodeToUpdate,
@@ -58,6 +62,7 @@ async function readShortages(
   const active = found.filter((pod) => !isFinished(pod) && !isTerminating(pod));
   const staying = listFittingPods(object, active).filter((pod) => {
     if (isMirrorPod(pod)) return !replaced.includes(podNameOf(namespaceOf(pod), nameOf(pod)));
+    // a drain evicts all other pods, except for those of DaemonSets
     return !plan.staleState?.drains || controllerOf(pod)?.kind === 'DaemonSet';
   });
 
@@ -117,5 +122,5 @@ export const rejectLossOfPods: Task = async ({ changing, loaded, read, force, si
   };
 };
 
-/** For a recovery or an automatic rollback, which must not stop half way. */
+/** Only announces the pods that stop, because a recovery or an automatic rollback must not be rejected half way. */
 export const announceLossOfPods: Task = (input) => rejectLossOfPods({ ...input, force: true });

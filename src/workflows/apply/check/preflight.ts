@@ -14,7 +14,7 @@ export async function preflightTask(input: TaskInput, isAdvice: boolean): Promis
   const { loaded, machines, newMachines, connections, signal } = input;
   const fresh = machines.filter(({ name }) => newMachines.has(name));
 
-  // a machine that is unreachable from here does not prevent others from joining
+  // the new machines test their connections only to these nodes, so that an unreachable node does not prevent them from joining
   const connected = [...connections.controlPlane, ...connections.workers].map(({ node }) => node);
   // nodes with a closed firewall are left out, because their ports are opened only after these checks
   const closed = new Set((await input.read.closedFirewalls()).map(({ name }) => name));
@@ -30,13 +30,14 @@ export async function preflightTask(input: TaskInput, isAdvice: boolean): Promis
 
 export const runPreflightChecks: Task = (input) => preflightTask(input, input.force === true);
 
-/** Without `spec.registries`, `apply` does not configure containerd, which may then ignore the mirrors that a running node gets. */
+/** Warns if a running node gets registry mirrors that containerd would ignore, because `apply` does not configure containerd there. */
 export const checkMirrors: Task = async ({ loaded: { cluster }, changing, newMachines, signal }) => {
   const machines = changing
     .filter(({ plan }) => plan.changes.some(({ path, after }) => after && isWithin(path, REGISTRY_HOSTS)))
     .map(({ node }) => node)
     .filter(({ name, node }) => !newMachines.has(name) && !managesContainerd(cluster, node));
 
+  // no connections to other nodes are tested (`[]`), because only the findings about the machine's own settings are needed
   const found = await runPreflight(cluster, machines, signal, []);
   return { warnings: findingLines(found.filter(({ fix }) => fix === 'settings')) };
 };

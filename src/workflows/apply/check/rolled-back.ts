@@ -36,7 +36,7 @@ export const rejectRolledBackChange: Task = async (input) => {
   const { changing, surveyed } = input;
   const factsOf = ({ node }: NodeToUpdate) => surveyed.get(node.name)?.facts;
 
-  // the rollbacks of revisions, of workloads, and of containerd
+  // three kinds of rollbacks are recorded separately: those of node revisions, of workloads, and of containerd
   const describe = (node: NodeToUpdate) => describeRollbackOfSameChange(factsOf(node), node);
   const nodeMessages = await mapConcurrent(changing, describe, MACHINES_AT_ONCE);
   const plannedWorkloads = await input.read.workloads();

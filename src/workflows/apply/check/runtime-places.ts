@@ -21,6 +21,7 @@ export async function findMovedContainerdDirs({
   fileSet,
 }: Pick<ManagedNode, 'name' | 'agent' | 'fileSet'>): Promise<readonly Rejection[]> {
   const records = await agent.runtimePlaces();
+  // `running`: what containerd uses now. `changed`: what bootstrap's files set. `machine`: the value without those files
   const directoryIn = (source: 'running' | 'changed' | 'machine', key: string) => {
     const [, directory] = records(source).findLast(([each]) => each === key) ?? [];
     return directory;

@@ -17,6 +17,7 @@ function matchesNodeLabels({ spec }: Pod, labels: JsonMap): boolean {
   if (!terms) return true;
   return terms.some(({ matchExpressions = [] }) =>
     matchExpressions.every(({ key = '', operator = '', values = [] }) => {
+      // a label that a patch removes is null
       const value = labels[key] ?? undefined;
       const isListed = values.some((each) => each === value);
       const results: Record<string, boolean> = {
@@ -46,6 +47,7 @@ export const warnOfPodsThatNeedOldLabels = defineApiTask(async (input) => {
   });
   if (!changes.length) return undefined;
 
+  // 0: do not wait for an API server just for a warning
   const api = (await readNodes(input, 0))?.api;
   if (!api) return undefined;
 

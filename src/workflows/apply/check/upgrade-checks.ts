@@ -9,8 +9,9 @@ import { shouldInstallContainerd } from '../prepare/package-changes.ts';
 import type { PlannedTask, Task } from '../task.ts';
 
 /**
- * Checks the machines for a new minor version. Their kubelets get it only after `upgrade --finish`, when it cannot be undone.
- * @param later the last version of an upgrade in several steps, if this is an earlier step
+ * Checks in advance that the machines support a new minor version: their kubelets get it only after `upgrade --finish`, when the
+ * upgrade can no longer be undone.
+ * @param finalVersion the last version of an upgrade in several steps, if this is an earlier step
  */
 export function createUpgradeCheck(later?: Cluster['version']): Task {
   return (input) => {
@@ -46,7 +47,7 @@ export async function checkMachinesForUpgrade(
 
   const obstacles = [...findingLines(failing)];
   if (!force) obstacles.push(...doubts.map((line) => `${line} (--force ignores this)`));
-  // `check` also fails if this upgrade step changes nothing: the next step would renew certificates in the cluster directory
+  // obstacles stop only a plan with changes. `check` also stops an upgrade step without any, before the next step renews certificates
   return { obstacles, warnings: force ? doubts : [], check: () => rejectBlockedPlan([{ obstacles }]) };
 }
 
@@ -59,7 +60,7 @@ async function willUpgradeContainerd(cluster: Cluster, machine: ManagedNode | un
   return shouldInstallContainerd(cluster, packages, installed, { isBundled: bundle !== undefined });
 }
 
-/** Without connections to other nodes, and without the disk test, which would disturb etcd. */
+/** Inspects only the machine itself: no connections to other nodes, and no disk test, which would disturb etcd. */
 const buildLocalCheckOptions = ({ kubelet: { criSocket } }: ClusterNode) => ({
   criSocket,
   name: undefined,

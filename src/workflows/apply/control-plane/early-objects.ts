@@ -29,7 +29,7 @@ export const startCreatingObjects: Task = (input) => {
   return {
     run: async (context) => {
       const signal = AbortSignal.any([context.signal, stopAll.signal]);
-      // the progress line belongs to the nodes
+      // the background work shows no progress, because the progress line shows the installation of the nodes
       const run: ApiTaskContext['run'] = { ...context.run, signal, waiting: () => {}, step: (_, work) => work() };
       done = createObjectsOnceApiIsReady(input, { ...context, signal, run }, stopWaiting.signal).catch(
         (error: unknown) => log('debug', `the API objects are created later: ${errorText(error)}`),
@@ -67,10 +67,10 @@ async function createObjectsOnceApiIsReady(
     await planned?.run?.(context);
   };
 
-  // the health checks of the nodes already poll the API servers
+  // no request is needed here: the health checks of the nodes already poll the API servers
   await until('an API server', async () => clients.some((client) => client.wasApiReady()));
   const api = await readyApi(connections);
-  // an external etcd may contain a cluster
+  // an external etcd may already contain a cluster, whose objects are left to the usual tasks
   if (await api.get(CLUSTER_INFO_PATH, { signal })) return;
 
   await runTask(applyKubeVipObjects);

@@ -62,7 +62,7 @@ export async function observeReplacement(access: ReplacementAccess): Promise<Obs
 
   const objects = await lookThroughApi(api, { signal });
   const recorded = await readOpenReplacement(api, store);
-  // last, so that the decision follows without a delay
+  // etcd is read last, so that its state is as recent as possible when the caller acts on it
   const reports = await etcd.reports();
   // an old machine that is cut off from the others disagrees with them, which must not prevent its replacement
   const view = etcdView(reports.filter((report) => report.node !== node || report.serves));
@@ -110,7 +110,7 @@ export function outdatedPods({ pods }: ApiView, fileSet: NodeFiles): readonly st
     .map(({ component }) => component);
 }
 
-/** A healthy voting member on another node. It exists whenever a decision allows a change. */
+/** A healthy voting member on another node. Call it only after the checks for a member change, which ensure that there is one. */
 export function otherVoter(
   { node, etcd }: ReplacementAccess,
   { view }: ReplacementFacts,

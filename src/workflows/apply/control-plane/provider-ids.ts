@@ -24,6 +24,7 @@ export const updateProviderIds: Task = async (input) => {
   const usesProviderIds = cluster.hasCloudProvider || machines.some(({ node }) => node.providerID);
   if (!cluster.controlPlaneNodes.length || !usesProviderIds) return undefined;
 
+  // 0: do not wait for an API server
   const client = api ?? (await readyApi(connections, 0).catch(() => undefined));
   if (!client) return undefined;
 

@@ -32,7 +32,8 @@ export const warnOfDownNodes = defineApiTask(async (input) => {
   const objects = await listNodes(input.api, { signal: input.signal }).catch(ignoreProbeError);
   if (!objects) return undefined;
 
-  // a cloud controller deletes the Node of a lost machine, and those of a new cluster may not exist yet
+  // a missing Node counts as down, because a cloud controller deletes the Node of a lost machine. In a new cluster or during a
+  // replacement, it may just not have registered yet
   const isNewCluster = !(await readApiRecord(input.api)).generations.length;
   const replacement = await readOpenReplacement(input.api, openPkiStore(input.space.dir));
 
@@ -166,7 +167,7 @@ export const forgetFinishedReplacement = defineApiTask(async (input) => {
 
 /** With SSH, the rollout adds the member. The replacement is over once etcd has all its members, whichever machines they run on. */
 export const finishReplacementOverSsh: Task = async ({ space, loaded, rendered, connections, read, signal }) => {
-  // a restored directory has only the generation
+  // a restored directory lacks the record of the replacement, but its list of generations still contains the ID
   const id = lastReplacementId(rendered.trust.generations);
   const isOpen = id !== undefined && id !== (await read.annotation(FINISHED_ANNOTATION));
   if (!isOpen && !rendered.identities.replacement) return undefined;
@@ -181,7 +182,7 @@ export const finishReplacementOverSsh: Task = async ({ space, loaded, rendered, 
 };
 
 /**
- * @param look returns what is still awaited.
+ * Waits until `listPending` returns nothing.
  * @throws BootstrapError `failed` after the timeout
  */
 async function awaitNewMachine(

@@ -10,7 +10,7 @@ export function takeEtcdSnapshot(input: TaskInput): PlannedTask | undefined {
   return { run: ({ run }) => takeSnapshot(run, input) };
 }
 
-/** Like `takeEtcdSnapshot`, but does not create the folder. */
+/** Like `takeEtcdSnapshot`, but only warns if the snapshot folder does not exist, instead of creating it. */
 export const takeSnapshotIfDirExists: Task = (input) => {
   const folder = join(input.space.dir, SNAPSHOT_FOLDERS[0]);
   const planned = takeEtcdSnapshot(input);

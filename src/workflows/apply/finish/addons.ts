@@ -73,7 +73,10 @@ export async function compareAddons(input: ApiTaskInput): Promise<AddonsComparis
   return { desired, plan: undefined };
 }
 
-/** The charts of an existing cluster must not prevent the repair of its control plane. */
+/**
+ * Checks the charts while no API server responds. Only a new cluster is rejected: the charts of an existing one must not prevent
+ * the repair of its control plane.
+ */
 function checkChartsOffline(desired: DesiredAddons, { isNewCluster }: { isNewCluster: boolean }): void {
   const { charts, warn } = desired;
   for (const chart of charts.filter(({ lacksHelm }) => !lacksHelm)) {
@@ -106,7 +109,10 @@ export const installAddons = defineApiTask(async (input) => {
   };
 });
 
-/** Workers need the pod network, and it needs the current API endpoint. Its changes are in the plan of `installAddons`. */
+/**
+ * Installs Cilium before the other addons, because workers need the pod network, and Cilium needs the current API endpoint.
+ * Its changes are shown in the plan of `installAddons`.
+ */
 export const installCilium = defineApiTask(async (input) => {
   if (input.loaded.cluster.networking.plugin !== 'cilium') return undefined;
   const planned = await input.read.addons();
@@ -126,6 +132,7 @@ export const installOnlyCilium = defineApiTask(async (input) => {
 
   const install = async (context: ApiTaskContext) => {
     const cilium = loaded.charts().filter(({ isCilium }) => isCilium);
+    // false: not frozen, so a missing chart may be downloaded
     await storeCharts(cilium, loaded.cluster, false);
     const desired = { files: [], charts: await renderCharts(cilium, [], loaded.cluster), prunes: () => false, warn };
     await applyCilium(await lockAndPrepareAddonInstall(input, context, { desired, plan: undefined }));
@@ -149,7 +156,7 @@ export const failIfChartsSkipped = defineApiTask(() => {
   return { when: alwaysRun, run };
 });
 
-/** Locks the objects, and brings the inventory up to date. */
+/** Locks the objects, and updates the inventory, which records in the API what was installed as an addon. */
 async function lockAndPrepareAddonInstall(
   input: ApiTaskInput,
   { run: { onEvent, waiting }, signal, results, change, readySeconds: seconds }: ApiTaskContext,
@@ -177,6 +184,7 @@ async function lockAndPrepareAddonInstall(
     onHelmMissing: (release) => change.skippedCharts.add(release),
   };
 
+  // released objects stay in the cluster, but are left to the user from now on
   const released = (plan?.released ?? []).filter((line) => inventory.objects.has(line));
   for (const line of released) inventory.objects.delete(line);
   if (isOutdated || released.length) await writeInventory(run);

@@ -67,6 +67,7 @@ export const addNoExecuteTaints = defineApiTask(async (input) => {
 async function describeEvictions(input: ApiTaskInput, planned: readonly NodeTaintChange[]): Promise<readonly string[]> {
   if (!planned.length) return [];
 
+  // 0: the plan does not wait for an API server
   const cluster = await readNodes(input, 0);
   return mapConcurrent(planned, async (change) => {
     const evicted =
@@ -105,6 +106,7 @@ async function addTaints(
     const isLast = change === due.at(-1);
     const begin = only(async (permit) => {
       const isChanged = await taintNode(api, context, change, permit);
+      // the wait only keeps two nodes from losing their pods at the same time, so the last node needs none
       if (isChanged && !isLast) await awaitEvictions(api, context, change);
     });
     return { node, take: () => disruptNode({ ...run, gate }, { node, begin }) };

@@ -47,6 +47,7 @@ export const enableKubeletTlsVerification: Task = (input) => {
         : unverified.uncertified;
       warnOfMissingServingCerts(run, results.uncertified);
 
+      // `unverified.later` is the desired state with the verification turned on
       if (!results.uncertified.size)
         await runMore(unverified.later, [
           definePhase('prepare', [prePullStaticPodImages]),
@@ -64,7 +65,7 @@ export function warnOfMissingServingCerts({ warn }: Pick<Run, 'warn'>, uncertifi
   warn(`${what}; ${nodes.join('; ')}`, SERVING_CERTIFICATE_HINT);
 }
 
-/** The serving certificates that kubelets have requested. Workers with `serverTLSBootstrap` do so regardless of the cluster file. */
+/** The pending requests for serving certificates. Workers with `serverTLSBootstrap` send them regardless of the cluster file. */
 export async function listPendingKubeletCsrs(
   api: ApiClient,
   cluster: Cluster,
@@ -134,8 +135,9 @@ async function approveValidCsrs({ run, results }: ApiTaskContext, { loaded, rend
 const SERVING_CERT_TIMEOUT_SECONDS = scaled(30);
 
 /**
- * @param due nodes that have just received a certificate, or are about to.
- * @returns nodes without one
+ * Waits until all kubelets serve a certificate from the cluster CA, unless a node lacks one that is not about to get it.
+ * @param expectedSoon nodes that have just received a certificate, or are about to
+ * @returns the nodes that still lack one
  */
 async function awaitServingCertificates(
   { signal, waiting }: Run,

@@ -21,7 +21,7 @@ import { alwaysRun, defineApiTask } from '../task.ts';
 
 const hasLabelsOrTaints = ({ labels, taints }: Marks): boolean => Object.keys(labels).length + taints.length > 0;
 
-/** The labels and taints of the chosen nodes, and the Nodes as they are during the plan. */
+/** The desired labels and taints ("marks") of the chosen nodes, and the Node objects at the time of the plan. */
 export async function planLabelsAndTaints(input: ApiTaskInput) {
   const { loaded, workers = [] } = input;
   const { cluster } = loaded;
@@ -31,6 +31,7 @@ export async function planLabelsAndTaints(input: ApiTaskInput) {
   const ofControlPlane = nodeMarks(cluster).filter(({ node, always }) => isChosen(node) && hasLabelsOrTaints(always));
 
   const needsNodes = chosenWorkers.length > 0 || ofControlPlane.length > 0;
+  // 0: the plan does not wait for an API server
   const nodes = needsNodes ? (await readNodes(input, 0))?.nodes : undefined;
 
   const plans = new Map(workers.map((each) => [each.node.name, each]));
@@ -91,13 +92,13 @@ function describeSkippedTaints(
 
 /**
  * Sets and removes the labels and taints of workers: a kubelet sets them only when it registers. Those of control-plane nodes are
- * among the API objects; this task only adds their record if it is missing, which plans do not show.
+ * applied with the API objects. For them, this task only adds the annotation that records the marks, which plans do not show.
  */
 export const setLabelsAndTaints = defineApiTask(async (input) => {
   const { ofWorkers, ofControlPlane, nodes } = await input.read.marks();
   if (!ofWorkers.length && !ofControlPlane.length) return undefined;
 
-  // with control-plane nodes, the plan shows that the API is unavailable
+  // if control-plane nodes are part of the plan, it already reports that the API is unavailable
   if (!nodes && !input.controlPlane && ofWorkers.some(({ marks }) => hasLabelsOrTaints(marks.always)))
     input.warn('the labels and taints of workers were not checked, because the API is unavailable');
 
@@ -109,6 +110,7 @@ export const setLabelsAndTaints = defineApiTask(async (input) => {
     if (compare(marks)?.patch) return true;
     if (isStarting && hasLabelsOrTaints(marks.always)) return true;
 
+    // the Node could not be compared, so a worker that changes is due if it has or had any marks
     const changesWithoutApi = changes && !nodes;
     return changesWithoutApi && [marks.always, marks.previous].some((each) => each && hasLabelsOrTaints(each));
   };
@@ -165,10 +167,13 @@ async function patchLabelsAndTaints(
 
 const parseKubeletTaints = (config: Buffer) => listAt(readManifest(config), 'registerWithTaints');
 
-/** For a Node without a record: the taints that the settings of its kubelet have had ever since it has registered, before this run. */
+/**
+ * The taints that were in the kubelet's `registerWithTaints` in every revision since its Node was created.
+ * Empty if the Node has the annotation that records its marks, which makes this search unnecessary.
+ */
 async function readRegistrationTaints(worker: WorkerPlan, object: Node | undefined): Promise<readonly Taint[]> {
   const { node, contents, plan, facts } = worker;
-  // a file that does not change was not read
+  // an unchanged file was not read from the node, so the desired content is used
   const isSame = !plan.changes.some(({ path, rewritten }) => path === KUBELET_CONFIG && rewritten);
   const config = isSame
     ? node.fileSet.files.find(({ path }) => path === KUBELET_CONFIG)?.content

@@ -11,7 +11,7 @@ export const publishStaticPods: Task = (input) => planStaticPodPublishing(input,
 /** Only renews the certificate of `bootstrap serve`. */
 export const renewPodServerCertificate: Task = (input) => planStaticPodPublishing(input, new Set());
 
-/** Like `publishStaticPods`, but does not create the folder. */
+/** Like `publishStaticPods`, but fails if the folder of `bootstrap serve` does not exist, instead of creating it. */
 export const publishPodsToExistingDir: Task = (input) => {
   const { space, loaded } = input;
   const root = serveFolder(input);
@@ -29,7 +29,7 @@ function planStaticPodPublishing(input: TaskInput, chosen: ReadonlySet<string>):
   );
 
   return {
-    // the certificate of the server may have changed
+    // also runs if no pod changes, because the certificate of the server may have changed
     when: alwaysRun,
     warnings,
     ...(changes.length && {

@@ -88,6 +88,7 @@ async function removeNodes(
       if (remaining.length)
         run.warn(`${node} does not respond, so these pods may still run there: ${remaining.join(', ')}`);
     };
+    // `only()` adds no work: the drain is the entire step
     await disruptNode(context, { node, drain, begin: only() });
   }
 
@@ -119,6 +120,7 @@ async function removeMember(
   if (!node) return removeEtcdMember(context, member);
 
   const { name } = node;
+  // the node is no longer in the cluster file, so the connection uses a copy of the cluster that contains only this node
   const cluster = { ...input.loaded.cluster, nodes: [], workers: [node] };
   const wanted = { cluster, machines: new Set([name]), needed: new Set<string>() };
   await withTransports(run, wanted, async (transports, unreachable) => {
@@ -134,6 +136,7 @@ async function removeMember(
       await permit.use(agent).apiServer('stop');
       run.note('its API server was stopped', name);
       await removeEtcdMember(context, member).catch(async (error: unknown) => {
+        // the member was not removed, so its API server must serve again
         await agent.apiServer('start');
         throw error;
       });
@@ -153,6 +156,7 @@ function findEtcdMemberNode(
   return removed.find(isMemberNode) ?? { ...first, name, transport: 'ssh' as const, ssh: { ...first.ssh, host } };
 }
 
+/** Whether the machine really runs this member. Its address may be only a guess of `findEtcdMemberNode`. */
 async function isEtcdMemberHost(agent: NodeAgent, { peerUrls }: EtcdMemberView): Promise<boolean> {
   const files = await agent.read([ETCD_MANIFEST]).catch(() => undefined);
   const process = processOf(String(files?.get(ETCD_MANIFEST) ?? ''), 'etcd');

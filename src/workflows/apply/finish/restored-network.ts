@@ -46,8 +46,9 @@ export async function scheduleNetworkReset({ signal }: Run, connections: Connect
 type NetworkInput = Pick<ConnectedCluster, 'loaded' | 'rendered' | 'connections'>;
 
 /**
- * Makes the pod network and Services match the restored objects on every node. Our pods that watch the API may have later state than it,
- * and flannel ignores a Node whose pod range has changed, so they are restarted. Other pods restart only if their node has another range.
+ * Makes the pod network and Services match the restored objects on every node. kube-proxy, CoreDNS and the network pods are
+ * restarted: their caches may be newer than the restored API, and flannel ignores a Node whose pod range has changed.
+ * Other pods restart only if their node has a different range now.
  */
 export async function resetNetwork(
   run: Run,
@@ -75,7 +76,7 @@ export async function resetNetwork(
   await annotateRecord(api, RESTORED, undefined, retryFor(scaled(30), signal));
 }
 
-/** All pods at once: routes and rules stay while they restart, and a rolling update would stop at a node that is down. */
+/** Restarts all pods at once: routes and rules are kept meanwhile, and a rolling update would stop at a node that is down. */
 async function restartDaemonSets(run: Run, api: ApiClient, cluster: Cluster, permit: Permit): Promise<void> {
   const { signal } = run;
   const sets = ownWorkloads(cluster)
@@ -124,6 +125,7 @@ async function registerNodes(run: Run, api: ApiClient, connections: Connections,
       const kubeletState = await node.agent.kubelet().catch(() => '');
       // a new machine is set up by `apply`
       if (kubeletState !== 'active') return;
+      // the empty list of pods restarts only the kubelet
       await onNode(run, connections, node, () => permit.use(node.agent).restartProcesses([]));
     }
     awaited.add(node);
@@ -156,6 +158,7 @@ async function resetRanges(
     onNode(run, connections, node, async () => {
       const object = objectOf(objects, node);
       const old = object && outdatedRange(await node.recheck('recheck', questionsFor(cluster, node.node, all)), object);
+      // a node whose own range is right only loses its routes to ranges that no Node has any more
       if (!old) return node.agent.removeRoutes(ranges);
       await permit.use(node.agent).resetPodNetwork();
       run.note(`its pod range is ${old.range} now, so its pods restart with new addresses`, node.name);
@@ -163,7 +166,7 @@ async function resetRanges(
   await mapConcurrent(machines, reset, MACHINES_AT_ONCE);
 }
 
-/** The caller holds the locks of the control-plane nodes. A node that fails must not keep the others from working. */
+/** Locks a worker for the work; the caller holds the control-plane locks. A failure is only a warning, so that other nodes continue. */
 async function onNode(run: Run, { controlPlane }: Connections, node: ManagedNode, work: () => Promise<unknown>) {
   try {
     await withNodeLocks(controlPlane.includes(node) ? [] : [node], run.who, work);
@@ -192,7 +195,10 @@ async function rejectUnregistered(api: ApiClient, { controlPlane, workers, signa
   });
 }
 
-/** @throws BootstrapError `failed` if a node has not registered, or if pods cannot use the restored cluster, although all its machines are reachable */
+/**
+ * @throws BootstrapError `failed` if a node has not registered, or if pods cannot use the restored cluster. The latter is only a
+ *   warning while a machine is unreachable
+ */
 export async function verifyNetwork(run: Run, { loaded: { cluster }, connections }: NetworkInput): Promise<void> {
   const api = await readyApi(connections);
   await rejectUnregistered(api, connections);
@@ -226,7 +232,7 @@ export async function isRestored({ loaded, chosen, read }: TaskInput): Promise<b
   return areAllChosen && (await read.annotation(RESTORED)) !== '';
 }
 
-/** After the API objects, which may name another endpoint than those of the snapshot. */
+/** Must run after the API objects are applied, because those of the snapshot may contain an old endpoint. */
 export const resetRestoredNetwork: Task = async (input) => {
   if (!(await isRestored(input))) return undefined;
 
@@ -242,7 +248,7 @@ export const resetRestoredNetwork: Task = async (input) => {
   return { step: RESETTING, part, run: ({ run }) => resetNetwork(run, input, withoutGates('restore')) };
 };
 
-/** After the addons, which may contain the network plugin. */
+/** Must run after the addons are installed, because they may contain the network plugin. */
 export const verifyRestoredNetwork: Task = async (input) => {
   if (!(await isRestored(input))) return undefined;
   return { step: VERIFYING, run: ({ run }) => verifyNetwork(run, input) };

@@ -38,7 +38,7 @@ export const storeDirectoryInSecret: Task = ({ space, loaded: { cluster }, conne
     const { apiVersion, kind, ...metadata } = SECRET_REF;
     const object = { apiVersion, kind, metadata, data: { [SECRET_DATA_KEY]: packed.toString('base64') } };
     const store = (api: ApiClient) => api.apply(SECRET_PATH, object, 'bootstrap-directory');
-    // the error of the API could quote the content
+    // the API's error is not logged, because it could quote the content of the Secret
     await firstAnswer(apisOf(connections), store).catch(() =>
       log('info', 'the cluster file was not stored in the API'),
     );
@@ -48,7 +48,7 @@ export const storeDirectoryInSecret: Task = ({ space, loaded: { cluster }, conne
 
 /**
  * Restores the files that the cluster file uses, but keeps existing ones.
- * @returns the text of the cluster file, which is not written yet; undefined if the API does not have it. And the restored files
+ * @returns `text`: the cluster file, which is not written yet; undefined if the API does not have it. `written`: the restored paths
  */
 export async function restoreFilesFromSecret(
   api: Pick<ApiClient, 'get'>,

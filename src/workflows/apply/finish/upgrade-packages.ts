@@ -42,7 +42,7 @@ export async function upgradePackages(
 ): Promise<void> {
   const { run, times } = context;
   const fleet = { controlPlane: all.controlPlane, nodes: loaded.cluster.controlPlaneNodes.map(({ name }) => name) };
-  // the control-plane nodes of the plan have the flags that their etcd members were started with
+  // the plan's control-plane nodes are preferred, because their files have the flags that their etcd members were started with
   const connections = { ...all, ...(controlPlane && { controlPlane: controlPlane.controlPlane }) };
 
   const blocked = await findBlockedKubeletUpgrades(await readyApi(connections), changes);
@@ -62,8 +62,8 @@ export async function upgradePackages(
       : createWorkerChecks(node, onWorker);
     const upgrade = { node, change, checks, tests, force, seconds: times.readySeconds, connections };
 
-    // a kubelet of another minor version restarts all static pods, because their hashes change.
-    // containerd is replaced below running containers, and a transfer of etcd's leadership can drop a write
+    // only a kubelet upgrade can stop etcd: a new minor version restarts all static pods. Containers keep running while containerd
+    // is replaced, so etcd's leadership is not transferred then, which could drop a write
     const stopsEtcd = change.programs.some(({ program }) => program === 'kubelet');
     const role = isControlPlane ? { ...fleet, context, stopsEtcd } : undefined;
     const begin = async (permit: Permit) => buildUpgradeActions(run, { ...upgrade, permit });
@@ -76,6 +76,7 @@ export async function upgradePackages(
       isControlPlane,
       isCanary: () => !isControlPlane && tests.isCanary(node.name),
       node: node.name,
+      // the control-plane nodes are locked already
       take: isControlPlane ? work : () => withNodeLocks([node], run.who, work),
     };
   });
@@ -84,7 +85,7 @@ export async function upgradePackages(
   await takeSteps(controlPlaneSteps, run.signal);
 
   const workers = steps.filter(({ isControlPlane }) => !isControlPlane);
-  // evicted pods need other nodes to run on
+  // evicted pods need other nodes to run on, so by default only a tenth of the workers are drained in parallel
   const drains = changes.some((change) => change.drains) && !times.maxUnavailable;
   const inParallel = drains
     ? Math.max(1, Math.floor(workers.length / 10))
@@ -147,8 +148,10 @@ function buildUpgradeActions(run: Run, upgrade: NodeUpgrade): StepActions {
     seconds,
   };
 
+  // the actions record their progress here: `installing` is the program to roll back if the node does not become ready
   let installing: PackageVersionChange | undefined;
   let began = 0;
+  // failures to pin an installed version are reported at the end, and cause no rollback
   const holdErrors: string[] = [];
   const installs = change.programs.map((each): Action => {
     const { program, from, to } = each;
@@ -185,7 +188,7 @@ function buildUpgradeActions(run: Run, upgrade: NodeUpgrade): StepActions {
     return new BootstrapError('failed', text, { timedOut: timedOut || rollback.timedOut });
   };
 
-  // without a program, an earlier run was interrupted before the node was healthy
+  // if there is nothing to install, an earlier run was interrupted before the node was healthy, so only the checks are left
   const steps = installs.length ? installs : [buildUpgradeReadinessChecks(upgrade)];
   const testedSteps = steps.flatMap((action) => [action, buildTestAction(upgrade.tests, node)]);
 
@@ -210,7 +213,7 @@ function buildUpgradeActions(run: Run, upgrade: NodeUpgrade): StepActions {
   };
 }
 
-/** The checks around a change of a program. */
+/** The checks around the installation of a program. If it would re-create the static pods, their manifests are removed meanwhile. */
 function buildUpgradeReadinessChecks(
   { node: { agent, fileSet }, checks, seconds, permit }: NodeUpgrade,
   change?: PackageVersionChange,

@@ -53,8 +53,9 @@ export const lockObjects = defineApiTask(async (input) => {
   if (input.access === 'read-only' || !input.api || !input.read.desiredObjects()) return undefined;
   if (!input.objectLock) return undefined;
 
+  // 0: no retries if the API accepts no writes
   await input.objectLock.hold(input.api, 0).catch(ignoreProbeError);
-  // the previous holder of the lock may have added a generation
+  // the previous holder of the lock may have changed the CAs or keys
   await rejectIfApiIsNewer(input.api, input);
   return undefined;
 });
@@ -124,11 +125,12 @@ function planObjects(
   const objects = desired.objects.filter((each) => !isCoreDns(each));
   const run = async (context: ApiTaskContext) => {
     const isNew = await isNewCluster(input);
-    // the API was down during the plan, and its record must not be overwritten by an older one
+    // if the API was down during the plan, its record of the CAs and keys is checked now, so that an older one cannot overwrite it
     if (!isNew && !input.api)
       await rejectIfApiIsNewer(await openApiWithObjectLock(input), input, 'the API objects were not applied');
 
-    // the pending check of the pod network is recorded in this object first, so that it outlasts a failure of any later step
+    // a new cluster gets the ConfigMap `kube-system/bootstrap` first, and the pending check of the pod network is recorded in it.
+    // That way the next run still does the check if any later step fails
     const first = isNew ? objects.filter((each) => objectPath(each) === GENERATIONS_PATH) : [];
     if (isNew) {
       await applyObjectsWithLock(context, input, { objects: first, nodes: [] });
@@ -142,7 +144,7 @@ function planObjects(
   return { step: 'API objects', objects: changes ?? 'unknown', when: shouldApplyObjects, run };
 }
 
-/** Every cluster has it, including those of kubeadm. */
+/** Every cluster has this ConfigMap, including those of kubeadm, so its absence shows a new cluster. */
 export const CLUSTER_INFO_PATH = PATHS.configMaps.named('kube-public', 'cluster-info');
 
 /** Whether this is the first `apply` over SSH, or the first one has ended before it created the API objects. */

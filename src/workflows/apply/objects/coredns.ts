@@ -63,8 +63,8 @@ export async function awaitNetworkPods(input: ApiTaskInput, { run, signal, ready
 }
 
 /**
- * After the workers: new CoreDNS pods get the name servers of the kubelet that starts them. Also after the rollout of kube-proxy: while that
- * restarts on a node, the node's rules still lead to the old CoreDNS pods.
+ * Updates CoreDNS. This runs after the workers are updated, because new CoreDNS pods get the name servers of their kubelet.
+ * It also waits for a rollout of kube-proxy: while kube-proxy restarts on a node, the node's rules lead to the old CoreDNS pods.
  */
 export const updateCoreDns = defineApiTask(async (input) => {
   const deployment = findCoreDnsDeployment(input);

@@ -21,8 +21,8 @@ export const applyKubeVipObjects = defineApiTask((input) => {
 });
 
 /**
- * kube-vip handles Services as soon as it is allowed to. If that fails, it must fail while the first node can still be rolled back,
- * not later on all nodes at once.
+ * Grants kube-vip its access to Services before the nodes are updated. kube-vip handles Services as soon as it is allowed to.
+ * If that fails, it must fail while the first node can still be rolled back, not later on all nodes at once.
  */
 export const grantKubeVipServiceAccess: Task = (input) => {
   if (!input.api || !input.loaded.cluster.loadBalancer.services) return undefined;

@@ -16,7 +16,7 @@ export const OBJECTS_PHASE = definePhase('objects', [
   saveWorkloadsForRollback,
   applyApiObjects,
   testNetworkCanaryPods,
-  // before a missing node is awaited
+  // before `labelAndTaintControlPlane`, which may wait a long time for a node that has not registered
   createCoreDns,
   labelAndTaintControlPlane,
   removeKubeVipObjects,

@@ -29,7 +29,7 @@ export const restartPodsWithOldCa: Task = async (input) => {
   const clusterInfo = await api.get(CLUSTER_INFO_PATH);
   const kubeconfig = clusterInfo?.data?.['kubeconfig'] ?? '';
   const published = /certificate-authority-data: "?([^\s"]+)/.exec(kubeconfig)?.[1];
-  // an earlier certificate of a renewed CA works until it expires
+  // pods can keep using an earlier certificate of the same CA until it expires, so that needs no restart
   const valid = certificatesIn(decodeBase64(published)).filter(({ notAfter }) => notAfter > Date.now());
   if (!published || shareAuthority(valid, certificatesIn(authority.certificate))) return undefined;
 
@@ -51,7 +51,10 @@ export const restartPodsWithOldCa: Task = async (input) => {
   return { step: 'restarting pods that trust the old CA', run };
 };
 
-/** Pods read the CA only at startup, and reject the API servers once it has expired. After the workers, whose kubelets must work again. */
+/**
+ * Pods read the CA only at startup, and reject the API servers once it has expired. This task must run after the workers are
+ * updated, because it needs their kubelets.
+ */
 export const restartPodsAfterCaExpiry: Task = (input) => {
   const hasExpiredCa = (node: string) => input.surveyed.get(node)?.expired.authorities?.includes('kubernetes');
   if (!input.changing.some(({ node }) => hasExpiredCa(node.name))) return undefined;

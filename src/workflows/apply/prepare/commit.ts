@@ -28,8 +28,9 @@ const git = (dir: string, ...words: readonly string[]) => runProgram(['git', '-C
 
 /**
  * For `--frozen`: rejects a commit that is older than the last applied one, for example because an old CI job was run again.
- * @param options.allowOlder only records it
- * @returns tasks that record this commit in the API: before the first node changes, and at the end for a new cluster
+ * @param options.allowOlder accepts an older commit, and only records it
+ * @returns two tasks that record the commit in the API: one before the first node changes, and one at the end, for a cluster that
+ *   had no API at first
  */
 export function createGitCommitTasks(options: { readonly allowOlder: boolean }): readonly [before: Task, after: Task] {
   let planned: PlannedTask<ApiTaskContext> | undefined;
@@ -37,6 +38,7 @@ export function createGitCommitTasks(options: { readonly allowOlder: boolean }):
     planned = await planGitCommitCheck(input, options);
     return planned;
   });
+  // runs the same planned task again, without repeating its warnings
   const after = defineApiTask(() => ({ ...planned, warnings: [] }));
   return [before, after];
 }
@@ -63,6 +65,7 @@ async function planGitCommitCheck(
   const last = parseCommit(recorded ?? '');
   if (last && !allowOlder && (await isHeadOlder(dir, head, last))) throw buildOlderCommitError(head, last);
 
+  // both tasks run `record`; the second one has work only if the first one could not reach the API
   let isRecorded = false;
   const record = async () => {
     if (isRecorded) return;

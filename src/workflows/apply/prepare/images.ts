@@ -35,7 +35,7 @@ export const prePullImages: Task = async (input) => {
   const bundle = cluster.bundle && openOfflineBundle(cluster.bundle.file);
   const needed = imagesByNode(usedImages(cluster, context, addons), bundle);
 
-  // without Helm, any image of the bundle may belong to a chart, and must stay pinned
+  // without Helm, the images of charts are unknown, so all images of the bundle are pinned: the kubelet must not delete them
   const lacksHelm = addons.some((each) => 'lacksHelm' in each);
   const unknown = lacksHelm && bundle ? [...bundle.images.keys()] : [];
   const pinned = (node: string) => [...new Set([...needed(node), ...unknown])];
@@ -56,7 +56,7 @@ export const pullNetworkImages: Task = async (input) => {
   const objects = workloads(cluster, context);
   const isControlPlane = (name: string) => cluster.controlPlaneNodes.some((each) => each.name === name);
   const pull = ({ node: { name, agent, node } }: NodeToUpdate) => {
-    // a new cluster starts its Deployments before the workers have joined
+    // workers need only the images of DaemonSets, because a new cluster starts its Deployments before they have joined
     const own = objects.filter(({ kind }) => kind === 'DaemonSet' || isControlPlane(name));
     const images = [...new Set(own.flatMap(({ data }) => imagesIn(data)))];
     return images.length ? agent.pull(images, node.kubelet.criSocket).catch(() => undefined) : undefined;
@@ -80,10 +80,10 @@ export const pullNetworkImages: Task = async (input) => {
   };
 };
 
-/** For changes that keep the manifests of the nodes, whose images may differ from those of the cluster file. */
+/** Pulls only the images in the planned manifests. For changes that keep the nodes' manifests instead of rendering new ones. */
 export const prePullStaticPodImages: Task = (input) => {
   const byNode = new Map(input.changing.map((each) => [each.node.name, startingImages(each).map(fullImageName)]));
-  // the --force of these commands, and of an automatic rollback, accepts other risks
+  // for such commands and for an automatic rollback, `force` accepts other risks, but not a missing image
   return planImagePulls({ ...input, force: false }, (node) => byNode.get(node) ?? [], new Set(), undefined);
 };
 
@@ -122,7 +122,7 @@ async function planImagePulls(
     warnings: findingLines(checked.flatMap(({ node, found }) => unavailableImages(node.name, found, bundle))),
     ...(copies.length && { part: describeCopies(copies) }),
     run: async ({ run }) => {
-      // again, because a container runtime may have been installed
+      // each node is checked again, because a container runtime may have been installed since the plan
       const copyTo = async ({ node }: ImageCopy) => copyImages(run, bundle, await checkNode(node), pinned);
       await mapConcurrent(copies, copyTo, MACHINES_AT_ONCE);
 
@@ -159,6 +159,7 @@ export async function ensureImages(run: Run, cluster: Cluster, node: ManagedNode
   const { criSocket } = node.node.kubelet;
   const found = await node.agent.images(images.map(fullImageName), criSocket);
   const copied = found.missing.filter((image) => bundle?.has(image, found.architecture));
+  // `() => []`: no images are pinned
   await copyImages(run, bundle, { node, found, copied }, () => []);
 
   const { missing, problem } = await node.agent.pull(images, criSocket);
@@ -191,7 +192,7 @@ async function copyImages(
  * Pulls the images of all pods that will start while the old pods still run. The kubelet would pull them only after the old pods
  * have stopped.
  * @param warn called for images that may need the kubelet's credentials
- * @param proceeds whether a missing image is only a warning for the node with this plan
+ * @param toleratesMissingImage whether a missing image is only a warning for the node with this plan
  * @throws BootstrapError `refused` with each image that cannot be pulled, and each container runtime that does not respond
  */
 export async function pullImages(

@@ -12,7 +12,8 @@ import type { TaskInput } from '../input.ts';
 
 /**
  * Compares the installed packages with the cluster file.
- * @returns also `runtimes`: the desired containerd version by node, '' if unknown. `reverted`: the nodes that have rolled it back before
+ * @returns also `runtimes`: the desired containerd version by node, '' if unknown. `reverted`: the nodes that have rolled back
+ *   that version before. `unheld`: the nodes whose package holds (version locks) are outdated
  */
 export async function comparePackages({ read, machines, signal, loaded: { cluster } }: TaskInput) {
   const { packages: settings } = cluster;
@@ -60,7 +61,7 @@ export async function comparePackages({ read, machines, signal, loaded: { cluste
   return { changes: all.flat(), settings, obstacles, runtimes, reverted, unheld, api };
 }
 
-/** A machine that has both programs needs no packages from the bundle. */
+/** The obstacle for a machine whose platform the bundle lacks. There is none if it has both a kubelet and containerd already. */
 function obstaclesWithoutPackages(node: string, { versions, platform }: InstalledPrograms): readonly string[] {
   if (versions.kubelet && versions.containerd) return [];
 
@@ -96,7 +97,7 @@ export interface PackageChange {
   readonly files: readonly BundledFile[];
 }
 
-/** Whether the machine lacks one of the two programs. It runs no pods, so it can be changed first and without risk. */
+/** Such a machine runs no pods, so it can be changed first and without risk. */
 export const isKubeletOrRuntimeMissing = ({ programs }: PackageChange): boolean =>
   programs.some(({ from }) => from === '');
 
@@ -114,6 +115,7 @@ function listVersionChanges(
     changes.push({ program: 'containerd', from: containerd, to: settings.containerdVersion });
 
   const wanted = chooseKubeletVersion(cluster, kubelet);
+  // `stale`: the package is installed, but the old kubelet still runs
   if (wanted !== kubelet || installed.stale.has('kubelet'))
     changes.push({ program: 'kubelet', from: kubelet, to: wanted });
   return changes;
@@ -138,10 +140,12 @@ export function shouldInstallContainerd(
   const hasOtherPackage = origin.name === 'containerd.io' && containerdPackage !== origin.name;
   if (hasOtherPackage) return true;
 
+  // if no version is set and the node can choose one, containerd is replaced only if Kubernetes does not support it
   const mayChooseVersion = !wanted && !isBundled && origin.fallback?.apt;
   if (!mayChooseVersion) return false;
 
-  // earlier releases accepted the same versions for 1.37 as for 1.36, so such a node keeps its containerd until the next upgrade
+  // earlier releases of bootstrap accepted the containerd versions of Kubernetes 1.36 for 1.37 too. A node that already runs 1.37
+  // is judged by that rule, so it keeps its containerd until the next upgrade
   const minor = version.minor === 37 && releaseOf(kubelet)?.minor === 37 ? 36 : version.minor;
   const isKnown = `1.${minor}` in VERSIONS.containerd;
   return isKnown && Boolean(unsupportedContainerd(now, { minor }, false));
@@ -156,6 +160,7 @@ export function chooseKubeletVersion(
   now: string,
 ): string {
   const release = releaseOf(now);
+  // package versions have no leading `v`
   const target = (upgradedFrom ?? version).text.slice(1);
   if (!release || !upgradedFrom) return target;
 

@@ -62,7 +62,7 @@ async function planPackageDownloadAndInstall(
   const plannedRuntimes = changes.map(({ node }) => [node, runtimes.get(node) ?? ''] as const);
 
   const [preferred = ''] = settings.containerd.kind === 'repository' ? containerdChoices(cluster.version) : [];
-  // a bundle has its own version
+  // '' means unknown: a node that gets its packages from a bundle gets whichever version the bundle has
   const expected = ({ files }: PackageChange) => (files.length ? '' : preferred);
 
   return {
@@ -124,7 +124,7 @@ export function listContainerdWarnings(
   });
 }
 
-/** @param chosen the version of containerd that a node gets if the cluster file sets none */
+/** @param defaultContainerdOf the version of containerd that a node gets if the cluster file sets none */
 function checkContainerdUpgradePaths(
   changes: readonly PackageChange[],
   chosen: (change: PackageChange) => string,
@@ -163,7 +163,7 @@ async function preparePackages(
   changes: readonly PackageChange[],
 ): Promise<void> {
   const bare = changes.filter(isKubeletOrRuntimeMissing);
-  // if control-plane nodes change too, they are upgraded first
+  // a kubelet must not be newer than the API servers. No check is needed if control-plane nodes change too: they are upgraded first
   if (bare.length && !connections.controlPlane.length) {
     const [blocked] = await findBlockedKubeletUpgrades(await readyApi(connections), bare);
     if (blocked) {
@@ -192,7 +192,7 @@ async function preparePackages(
 
 const CONTAINERD_PACKAGE = /\/(?:containerd|runc)[^/]*$/;
 
-/** @returns by node, the version of containerd that it has chosen instead of the default */
+/** @returns the nodes that have chosen a containerd version other than the tested default, each with that version */
 async function downloadPackages(
   run: Run,
   packages: PackageSettings,

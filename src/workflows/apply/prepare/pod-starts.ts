@@ -21,15 +21,15 @@ import type { WorkloadPlan } from '../objects/workloads/plan.ts';
 import type { PlannedTask, Task } from '../task.ts';
 
 /**
- * Stops no pod on a node that could not start it again: a rollback would not bring it back either. The container runtime is asked directly,
- * so a full node, a quota, a policy or the pod network have no influence.
+ * These tasks ensure that no pod is stopped on a node that could not start it again: a rollback would not bring it back either.
+ * They query the container runtime directly, so a full node, a quota, a policy or the pod network have no influence.
  */
 
 /** The running pods that a change stops on a node. */
 interface Restart {
   readonly node: ManagedNode;
   readonly pods: readonly string[];
-  /** Those of static pods are left to `prePullImages`. */
+  /** The images to pull for the check. Empty for static pods, whose images `prePullImages` pulls. */
   readonly images: readonly string[];
 }
 
@@ -44,6 +44,7 @@ async function listRunningPods(node: ManagedNode): Promise<readonly string[]> {
 }
 
 async function readNodeRestart({ connections }: TaskInput, { node, plan }: NodeToUpdate): Promise<Restart> {
+  // a drain stops all pods; `pods` is only used in messages
   if (plan.staleState?.drains) return { node, pods: ['the pods of the node'], images: [] };
 
   const running = await listRunningPods(node);
@@ -52,7 +53,7 @@ async function readNodeRestart({ connections }: TaskInput, { node, plan }: NodeT
   const client = connections.nodeClients.get(node.name);
   const components = POD_COMPONENTS.filter((component) => pods.includes(component));
   const failures = client && (await failingComponents(client, components).catch(unlessRejected));
-  // slow does not mean broken
+  // a component that is down already has nothing to lose. One that has timed out may only be slow
   const isDown = (pod: string) => failures?.some(({ component, timedOut }) => component === pod && !timedOut);
   return { node, pods: pods.filter((pod) => !isDown(pod)), images: [] };
 }
@@ -107,7 +108,7 @@ async function rejectIfUnableToStart(
   });
 }
 
-/** The current runtime shows nothing about the next one. With new settings, `checkRuntime` tests it before any pod stops. */
+/** Such a node is not checked, because its current runtime is replaced. `checkRuntime` tests new settings before any pod stops. */
 const getsNewRuntime = ({ node, plan, running }: NodeToUpdate): boolean =>
   restartsRuntime(plan) || otherRuntime(running, runningWith(node.fileSet)) !== undefined;
 
@@ -126,7 +127,7 @@ function planChecks(input: TaskInput, isRenewal: (plan: NodePlan) => boolean): P
   };
 
   const isRolling = (controlPlane?.plan.mode ?? 'rolling') === 'rolling';
-  // one node must not keep the others from their repair or renewal
+  // urgent work skips the check of all nodes in advance, so that one node cannot keep the others from their repair or renewal
   const hasUrgentWork = changing.some(
     ({ node, plan }) => plan.recorded || isRenewal(plan) || controlPlane?.plan.unhealthy.has(node.name),
   );
@@ -147,13 +148,13 @@ function planChecks(input: TaskInput, isRenewal: (plan: NodePlan) => boolean): P
 
 export const checkThatPodsCanStart: Task = (input) => planChecks(input, onlyRenews);
 
-/** A rotation phase changes the same files as a renewal, but it can wait, and cannot succeed on a node that cannot start pods. */
+/** Renewals are exempt from the check. A rotation changes the same files but is not: it can wait, and needs pods to restart. */
 export const checkPodStartsForRotation: Task = (input) => planChecks(input, () => false);
 
 /** For a recovery, which must not stop half way. */
 export const warnIfPodsCannotStart: Task = (input) => checkThatPodsCanStart({ ...input, force: true });
 
-/** Before kube-proxy or flannel change. Kubernetes replaces their pods on all nodes, also on those that are not selected. */
+/** Checks every connected node before kube-proxy or flannel change: Kubernetes also replaces their pods on unselected nodes. */
 export const checkThatDaemonsCanStart: Task = async (input) => {
   const { connections, changing, read } = input;
   const daemonSets = (await read.workloads()).filter(({ own }) => own.kind === 'DaemonSet');

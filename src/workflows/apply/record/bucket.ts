@@ -29,7 +29,7 @@ export async function planBucketTest(input: TaskInput, isAdvice: boolean): Promi
   if (!s3 || !keys || !due.length) return undefined;
   await checkRecipients(keys.recipients);
 
-  // a bucket that is down must not prevent the replacement of a machine
+  // a new machine in a running cluster only gets the existing settings, so a bucket that is down must not prevent its setup
   const isNewSetting =
     controlPlane?.plan.mode === 'first-boot' || due.some(({ node }) => surveyed.get(node.name)?.facts.current);
 
@@ -86,8 +86,9 @@ async function installPrograms({ packages }: ManagedNode, { loaded: { cluster } 
 }
 
 /**
- * Records the instance of the cluster on control-plane nodes that lack it.
- * @param how the cluster begins, if it is new
+ * Records the instance on control-plane nodes that lack it. The instance is an ID that separates the backups of this cluster from
+ * those of an earlier cluster with the same name.
+ * @param how how the cluster comes into existence, if it needs a new instance
  */
 export function instanceTask(how: 'created' | 'recovered'): Task {
   return async ({ controlPlane, connections, loaded, surveyed }) => {
@@ -96,7 +97,7 @@ export function instanceTask(how: 'created' | 'recovered'): Task {
     const facts = await recordsOn(connections.controlPlane, surveyed);
     const recorded = instanceIn([...facts.values()]);
     const isNewCluster = recorded === undefined && controlPlane.plan.mode === 'first-boot';
-    // a cluster from user-data uploads nothing before its first `apply`
+    // '' means a running cluster without an instance. If it is from user-data, it has uploaded nothing yet, and can still get one
     const revisions = [...facts.values()].flatMap((each) => each.revisions);
     const isFromUserData = recorded === '' && revisions.every(({ by }) => by === BY_USER_DATA);
     const beginsUploads = isFromUserData && s3Of(loaded.cluster) !== undefined;
@@ -117,7 +118,7 @@ export const recordInstance = instanceTask('created');
 /** Seconds for listing the bucket, which may be reachable only from the nodes. */
 const LISTING_SECONDS = 10;
 
-/** Empty machines may replace a cluster whose data the user wants back. */
+/** Warns before a new cluster is created if snapshots of an earlier one exist, because the user may want its data back. */
 export const checkForEarlierCluster: Task = async (input) => {
   if (input.controlPlane?.plan.mode !== 'first-boot' || input.loaded.cluster.etcd.kind !== 'local') return undefined;
 
@@ -156,7 +157,7 @@ function planUpload(input: TaskInput): PlannedTask | undefined {
 /** Runs after the nodes have accepted the cluster file, so that one that does not work stays out of the bucket. */
 export const uploadDirectoryAfterChange: Task = planUpload;
 
-/** Runs before the nodes change, if the copy in the bucket would not restore the snapshots from then on. */
+/** Runs before the nodes change, if the copy in the bucket lacks the current CAs and keys, or if the change endangers the data. */
 export const uploadDirectoryBeforeChange: Task = async (input) => {
   const planned = planUpload(input);
   if (!planned) return undefined;

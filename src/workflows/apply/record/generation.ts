@@ -1,7 +1,10 @@
 import { isUpToDate } from '../../../health/state/generations.ts';
 import { alwaysRun, type Task } from '../task.ts';
 
-/** Records the cluster's generation on the control-plane nodes: afterwards, older copies of the cluster directory are rejected. */
+/**
+ * Records the cluster's generation, the version of its CAs and keys, on the control-plane nodes. Afterwards, older copies of the
+ * cluster directory are rejected.
+ */
 export const recordGeneration: Task = ({ connections, rendered: { trust }, generations: { records } }) => {
   const behind = connections.controlPlane.filter(({ agent }) => {
     const record = records.get(agent);

@@ -16,7 +16,7 @@ import {
 import { REPAIR_TIMEOUT_SECONDS } from '../repair/run.ts';
 /** What must be true at the end of a run. */
 export interface HealthGoal {
-  /** The chosen nodes and the leaders must work, also if they did not before. */
+  /** The chosen nodes, and the components that elect a leader, must work, even if they did not before. */
   readonly mustBeHealthy: boolean;
   /** The problems that the plan does not repair. */
   readonly unrepaired: readonly Problem[];
@@ -34,7 +34,7 @@ const RECOVERY_TIMEOUT_SECONDS = scaled(40);
 
 const buildProblemKey = ({ cause, node, component }: Problem): string => [cause, node, component].join();
 
-/** A pod that the kubelet has not reported yet works if its process responds. */
+/** The problems that violate `HealthGoal.mustBeHealthy`. */
 function findUnhealthyComponents(
   { machines, connections }: TaskInput,
   { problems, nodes }: HealthReport,
@@ -50,6 +50,7 @@ function findUnhealthyComponents(
     if (severity === 'error') return code === 'work' || cause === 'unreachable' || component !== undefined;
     if (cause !== 'starting') return false;
 
+    // a pod that the kubelet still reports as starting is healthy if its process responds
     const health = Object.entries(nodes.find((each) => each.node === node)?.health ?? {});
     return health.some(([name, { ok }]) => name === component && !ok);
   });
@@ -78,7 +79,10 @@ export async function awaitHealth(input: TaskInput, context: TaskContext): Promi
   return result;
 }
 
-/** @param firstSeen `performance.now()` for each cause; it is filled in */
+/**
+ * Whether a problem is worth waiting for: no repair of it has failed, and it is transient or has appeared only recently.
+ * @param firstSeen when each cause was first seen, from `performance.now()`; new causes are added
+ */
 function mayBeTransient({ change }: TaskContext, cause: Problem, firstSeen: Map<string, number>): boolean {
   const attempts = [...change.repairs.results.values()].filter(({ repair }) => repair.problem.key === cause.key);
   if (attempts.some(({ outcome }) => outcome === 'did-not-help' || outcome === 'skipped')) return false;

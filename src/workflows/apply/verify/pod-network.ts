@@ -77,6 +77,7 @@ async function awaitPodNetwork(context: TaskContext, input: TaskInput): Promise<
 
   const retry = retryFor(scaled(60), run.signal);
   const isFirstBoot = plan.mode === 'first-boot';
+  // an existing cluster skips this check while its API is down
   const api = await readyApi(connections).catch((error: unknown) => {
     if (isFirstBoot || run.signal.aborted) throw error;
   });
@@ -113,6 +114,7 @@ async function pollPodNetwork(
     const nodes = [...connections.controlPlane, ...connections.workers];
     const request = { cluster, api, settleMs: MIN_READY_MS, signal: run.signal };
     const found = await observePodNetwork(request, nodes).catch(pendingIfSilent);
+    // the API does not respond, and `pendingIfSilent` has returned a pending result
     if ('kind' in found) return found;
 
     // diagnose each finding separately, so that a starting pod does not make a permanent error look transient
@@ -137,7 +139,7 @@ async function pollPodNetwork(
   if (pending.length) throw buildNetworkError(cluster, problems, pending);
 }
 
-/** @param firstSeen `performance.now()` for each error that is not transient; it is updated */
+/** Updates `firstSeen`, so that it has the `performance.now()` at which each current non-transient error first appeared. */
 function trackLastingErrors(firstSeen: Map<string, number>, problems: readonly Problem[]): void {
   const lasting = problems.filter(({ isTransient }) => !isTransient).map(({ code, node = '' }) => `${code} ${node}`);
   for (const key of firstSeen.keys()) if (!lasting.includes(key)) firstSeen.delete(key);

@@ -3,8 +3,9 @@ import type { TaskInput } from '../input.ts';
 import { alwaysRun, isApiTask, type PlannedTask, type Task } from '../task.ts';
 
 /**
- * Replaces a task that could not plan itself because the API rejects writes, so that nodes are still repaired: a webhook may need them.
- * @throws BootstrapError `failed` with the cause if there is nothing to repair; `error` if it has another reason
+ * Replaces a task that could not plan itself because the API rejects writes, with one that fails only when it runs. The nodes are
+ * repaired before that, which may bring back the webhook that blocks the writes.
+ * @throws BootstrapError `failed` if there is nothing to repair, or if settings change too; `error` if it has another cause
  */
 export async function deferRejectedWriteError(input: TaskInput, task: Task, error: unknown): Promise<PlannedTask> {
   const isOfApi = isApiTask(task) || (await isErrorOfObjectDiff(input, error));

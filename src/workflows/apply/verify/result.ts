@@ -51,7 +51,7 @@ async function hasRestarted(input: TaskInput): Promise<boolean> {
   return packages?.changes.some((each) => !isKubeletOrRuntimeMissing(each)) === true;
 }
 
-/** The problems at the end. A run that has restarted nothing observes nothing again, unless it has repeated a test. */
+/** The problems at the end of a run. Those of the plan are reused, unless a restart, a repair or a test may have changed them. */
 async function findRemainingProblems(
   input: TaskInput,
   context: TaskContext,
@@ -106,7 +106,7 @@ async function planFinalHealthCheck(
   };
 }
 
-/** The test of an earlier run may need a repair that otherwise comes after it, such as a restart of flannel. */
+/** Finishes the repairs early if a smoke test of an earlier run is pending: it may need one of them, such as a flannel restart. */
 export const finishRepairsIfTestIsPending: Task = async (input) => {
   const repairs = await input.read.repairs();
   if (!repairs.length) return undefined;
@@ -138,6 +138,7 @@ function rejectFailedRevisions({ surveyed, chosen, changing }: TaskInput, proble
     if (severity !== 'error' || !component || !chosen.has(node)) return false;
     if (changing.some((each) => each.node.name === node)) return false;
 
+    // `takenBack` on the current revision means that it has failed, but had to be kept
     const facts = surveyed.get(node)?.facts;
     return facts?.revisions.some(({ number, takenBack }) => number === facts.current && takenBack);
   });

@@ -24,7 +24,7 @@ import type { PackageChange } from '../prepare/package-changes.ts';
 /** Workers that join with a token, and kubeadm, read the settings of the nodes from these objects. */
 export const SETTINGS_CONFIG_MAPS = ['ConfigMap kube-system/kubelet-config', 'ConfigMap kube-system/kubeadm-config'];
 
-/** Whether the node ran before, and gets new settings. Restoring its files is not a change. */
+/** Whether the node ran before, and gets new settings. With `plan.recorded`, the files of its current revision are only restored. */
 export const hasSettingsChange = ({ plan }: NodeToUpdate): boolean =>
   !plan.recorded && (plan.currentRevision !== undefined || plan.changes.some(({ before }) => before));
 
@@ -73,7 +73,7 @@ function listRestarts({ node, plan }: NodeToUpdate): readonly string[] {
 /** A change of a node. Those of the same `kind` need only one smoke test. */
 export type PlannedTest = NodeChange & { readonly kind: string; readonly drains: boolean };
 
-/** The ways of stopping a pod that this change can explain, and that the plan has not announced. */
+/** The ways in which this change could stop pods without the plan having announced it. The test watches for these. */
 export function listUnannouncedStops(
   { machine: { name }, restarted, hasNewThresholds, drains }: PlannedTest,
   { overfullNodes, repairs }: Pick<ChangeProgress, 'overfullNodes' | 'repairs'>,
@@ -98,12 +98,13 @@ export function planTestsForReconfiguredNodes({ controlPlane, workers }: TaskInp
     if (!restarted.length) return [];
 
     const hasNewThresholds = hasEvictionThresholdChange(each);
+    // nodes with the same `kind` share one smoke test, so each entry is a reason to test a node separately
     const kind = [
       restarted,
       listChangedKubeletFields(each),
-      // the test cannot pass on an unhealthy node, so the next one gets it too
+      // the test cannot pass on an unhealthy node, so that node must not stand in for the healthy ones
       controlPlane?.plan.unhealthy.has(each.node.name),
-      // no revision has the edited thresholds, so each such node is watched while it can still return to them
+      // no revision contains manually edited thresholds, so each such node is tested while its own step can still restore them
       hasNewThresholds && revertsKubeletEdit(each) && each.node.name,
     ].join();
     return [{ machine: each.node, kind, restarted, drains: each.plan.staleState?.drains === true, hasNewThresholds }];
@@ -118,7 +119,10 @@ export function planPackageTests(changes: readonly PackageChange[]): readonly Pl
   });
 }
 
-/** A new kube-proxy is tried on a control-plane node, whose kubelet needs no endpoint. Workers may have a different kernel or firewall. */
+/**
+ * The nodes on which new pods of kube-proxy, flannel or CoreDNS can be tested. Control-plane nodes come first, because their
+ * kubelets need no API endpoint. DaemonSets are also tested on workers, which may have a different kernel or firewall.
+ */
 export function planWorkloadTests(input: TaskInput, planned: readonly WorkloadPlan[]) {
   const { controlPlane, workers, newMachines, connections, chosen } = input;
   if (!planned.length) return [];
@@ -135,7 +139,7 @@ export function planWorkloadTests(input: TaskInput, planned: readonly WorkloadPl
   return machines.map((machine) => ({ machine, kind: 'workloads' }));
 }
 
-/** Whether the plan installs an addon or a Helm release with such a name, or an object that contains one of these values. */
+/** Whether the plan installs an addon or a Helm release that matches `namePattern`, or an object that contains one of `values`. */
 function installsObjectFor(
   { loaded, read }: TaskInput,
   { objects = [] }: Plan,
@@ -144,6 +148,7 @@ function installsObjectFor(
 ): boolean {
   const own = read.desiredObjects()?.objects ?? [];
   const desired = [...own, ...(loaded.addons() ?? []).flatMap((addon) => addon.objects)];
+  // only whole words count, so that 10.0.0.1 does not match 10.0.0.10
   const hasValue = (data: unknown) =>
     jsonText(data)
       .split(/\\n|[^\w.:-]/)
@@ -173,7 +178,7 @@ function listNewDnsSettings(node: NodeToUpdate): readonly string[] {
 
 const LOAD_BALANCER_PODS = ['kube-vip', 'haproxy', 'keepalived'];
 
-/** The steps that only work again when all parts of the change are in place. */
+/** The steps of the smoke test that are postponed, because they only work again when all parts of the change are in place. */
 export function listPostponedTestSteps(
   input: TaskInput,
   plan: Plan,
@@ -191,6 +196,7 @@ export function listPostponedTestSteps(
   const dnsSettings = nodes.flatMap(listNewDnsSettings);
   if (dnsSettings.length && installsObjectFor(input, plan, /dns/i, dnsSettings)) steps.push('dns', 'dns-service');
 
+  // reading the log of a pod needs the kubelet's new serving certificate, which must be approved first
   if (nodes.some((node) => hasKubeletFieldChange(node, ['serverTLSBootstrap']))) {
     const isApprovedAtEnd =
       input.loaded.cluster.common.kubelet.serverCertificates || plan.objects?.some(({ isApproval }) => isApproval);

@@ -60,7 +60,7 @@ export function createNodeTests(change: ChangeProgress, nodes: readonly PlannedT
       const failures = await testEarlierNodes(test, next);
       if (!failures.length) return;
 
-      // workers that are updated in parallel find the same failure
+      // workers that are updated in parallel find the same failure, so only the first one describes it
       const lines = change.failures.length ? [] : [await describeRegressions(test, failures)];
       change.failures.push(...failures);
       throw new BootstrapError('failed', [...lines, `${next} was not changed`].join('\n'));
@@ -85,6 +85,7 @@ export function createNodeTests(change: ChangeProgress, nodes: readonly PlannedT
       if (!failures.length) return [];
 
       change.failures.push(...failures);
+      // `onRolledBack` changes this to `undone`
       change.failedSteps.set(name, 'kept');
       const lines = await explainFailures(test, failures);
       return lines.map((line) => ({ code: 'not-working', text: line.replace(`${name}: `, '') }));
@@ -103,7 +104,7 @@ async function runBaselineTest(
   { run, times, change }: TaskContext,
   request: Pick<BaselineRequest, 'candidates' | 'changing' | 'postponed'>,
 ) {
-  // what this run has fixed must not excuse a later failure
+  // the health is read again after a repair or an update: a problem that this run has fixed must not excuse a later failure
   const hasActed = change.repairs.results.size > 0 || change.revisions.size > 0;
   const { problems, unknown } = await (hasActed ? runQuickHealthCheck(input) : readKnownAndNewProblems(input));
   // etcd rejects writes while it is over its quota, so the smoke test cannot run
@@ -121,7 +122,7 @@ async function runBaselineTest(
   });
 }
 
-/** `--node` with only workers connects to no API server while it plans. */
+/** A run with only workers has not connected to an API server while planning, so it assumes that the control plane runs. */
 function hasRunningApi({ api, controlPlane, loaded }: TaskInput): boolean {
   if (!controlPlane) return loaded.cluster.controlPlaneNodes.length > 0;
   return api !== undefined && controlPlane.plan.mode === 'rolling';
@@ -151,7 +152,7 @@ async function listAffectedWorkers({ loaded, chosen, connections, api, read, sig
   return others.map(({ name }) => name).filter((name) => ready?.includes(name.toLowerCase()));
 }
 
-/** Just before the first change: finds out what works. */
+/** Runs the smoke test just before the first change, as the baseline with which later tests are compared. */
 export const testBeforeChange: Task = async (input) => {
   if (input.skipWorkChecks || !hasRunningApi(input)) return undefined;
 
@@ -161,7 +162,7 @@ export const testBeforeChange: Task = async (input) => {
   const planned = [...planWorkloadTests(input, workloads), ...revisions, ...planPackageTests(upgrades)];
   if (!planned.length) return undefined;
 
-  // until the network is reset, pods can fail on all nodes, and each further candidate would delay the recovery by a minute
+  // after a restore, pods can fail on all nodes until the network is reset, and each further candidate would cost a minute
   const maxCandidates = (await isRestored(input)) ? 1 : undefined;
   const candidates = listCanaryCandidates(planned, maxCandidates);
   const nodes = [...new Set(candidates.flatMap((names) => names.slice(0, 1)))];
@@ -182,6 +183,7 @@ export const testBeforeChange: Task = async (input) => {
     if (!input.retry)
       await rejectStillFailingChange(test, 'correct cluster.yaml, or add --retry to continue anyway', options);
 
+    // if a recent change is undone, running pods still have their tokens from before it, so the token just issued need not stay valid
     const undoesChange = input.controlPlane?.nodes.some(
       ({ facts, node, plan }) => !plan.recorded && undoesRecentChange(facts, node.digest),
     );
@@ -221,7 +223,7 @@ async function repeatPendingSmokeTest(input: TaskInput, context: TaskContext) {
 }
 
 /**
- * After the last change.
+ * Runs the smoke test after the last change.
  * @throws BootstrapError `failed`; the runner then rolls back
  */
 export const testAfterChange: Task = (input) => ({

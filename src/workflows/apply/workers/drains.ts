@@ -17,7 +17,7 @@ async function uncordonOrWarn(run: Run, connections: Connections, node: string):
   }
 }
 
-/** Without an API, it is unknown which pods would lose their volumes. */
+/** Obstacles for kubelets that get a new `--root-dir` while no API is available: it is unknown which pods would lose their volumes. */
 function listUndrainedMoves({ changing, controlPlane, force }: TaskInput): readonly string[] {
   if (force || controlPlane?.plan.mode === 'first-boot') return [];
 
@@ -68,7 +68,7 @@ export const drainForKubeletPolicyChange: Task = async (input) => {
         uncordon: (node) => uncordonOrWarn(run, connections, node),
       },
     }),
-    // if the revision of an interrupted run is no longer desired, no step uncordons its node
+    // runs after the nodes are updated. If the revision of an interrupted run is no longer desired, no update uncordons its node
     run: async ({ run }) => {
       for (const node of resumed) await uncordonOrWarn(run, connections, node);
     },

@@ -18,6 +18,7 @@ export function buildCleanupDaemonSet(live: JsonMap, packageDir: string): Cluste
   const { apiVersion, kind, namespace, name } = KUBE_ROUTER;
   const template = below(live, 'spec', 'template');
   const image = { image: textAt(template, 'spec', 'containers', 0, 'image'), imagePullPolicy: 'IfNotPresent' };
+  // policy-rules.sh defines `remove_policy_rules`. It needs `find_program`, which it otherwise gets from the node script
   const script = [
     'find_program() { tool=$(command -v "$1"); }',
     readScript(join(packageDir, 'templates/node/parts/policy-rules.sh')),
@@ -26,6 +27,7 @@ export function buildCleanupDaemonSet(live: JsonMap, packageDir: string): Cluste
 
   const pod = {
     automountServiceAccountToken: false,
+    // the init container does the work; this one sleeps forever, so that a ready pod shows that the rules are removed
     containers: [{ ...image, name: 'done', command: ['sleep', '2147483647'] }],
     hostNetwork: true,
     imagePullSecrets: listAt(template, 'spec', 'imagePullSecrets'),

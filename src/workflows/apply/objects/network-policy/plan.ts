@@ -17,7 +17,7 @@ export async function readKubeRouter(input: ApiTaskInput): Promise<JsonMap | 'ab
   return live === 'hidden' ? 'unknown' : (live ?? 'absent');
 }
 
-/** Names each NetworkPolicy in the API, because all of them begin or cease to apply. */
+/** The part of the plan for turning enforcement on or off. It lists every NetworkPolicy, because all begin or cease to apply. */
 export async function describePolicies({ api, loaded, signal }: ApiTaskInput): Promise<PlanPart> {
   const enforced = loaded.cluster.networking.networkPolicy;
   const found = await api?.list(PATHS.networkPolicies.all, { metadataOnly: true, signal }).catch(ignoreProbeError);

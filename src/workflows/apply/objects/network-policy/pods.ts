@@ -9,10 +9,11 @@ import { listed } from '../../../../util/text.ts';
 import { checkResult, waitFor } from '../../../../util/wait.ts';
 import type { ApiTaskContext } from '../../context.ts';
 
-/** The ready nodes that should have a pod of the current template, and have none that is done. Pure. */
+/** The ready nodes that still lack a pod of the DaemonSet's current template for which `isDone` is true. Pure. */
 export function listPendingNodes(rollout: Rollout, isDone: (pod: Pod) => boolean): readonly string[] {
   const { live, current, outdated } = rollout;
   const ready = [...listReadyNodes(rollout)];
+  // until the controller has seen the new template, the status is outdated, and every node is pending
   if (!isObserved(live)) return ready;
 
   const done = new Set(current.filter(isDone).map(targetOf));

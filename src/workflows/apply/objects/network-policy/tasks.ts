@@ -43,6 +43,7 @@ export const awaitPolicyEnforcement = defineApiTask(async (input) => {
   };
 
   const live = await readKubeRouter(input);
+  // without an API, only a new cluster is known to get kube-router in this run
   if (live === 'unknown') return { step, run, when: ({ mode }) => mode === 'first-boot' };
   if (live === 'absent' || isCleanupDaemonSet(live)) return { step, run, part: await describePolicies(input) };
 
@@ -73,6 +74,7 @@ export const removePolicyEnforcement = defineApiTask(async (input) => {
     await writeRolloutAnnotation(api, KUBE_ROUTER, undefined);
     await applyOne(api, buildCleanupDaemonSet(live, input.space.packageDir), retry(), { overrides: 'all' });
     if (!(await awaitCleanup(api, context))) {
+      // the DaemonSet is kept, so that it cleans up the nodes that are down when they return
       context.results.objects.push(objectName(KUBE_ROUTER));
       return;
     }

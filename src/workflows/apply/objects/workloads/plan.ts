@@ -11,8 +11,9 @@ export interface WorkloadPlan {
   readonly own: OwnWorkload;
   /** The desired ConfigMap, and the DaemonSet or Deployment. */
   readonly objects: readonly ClusterObject[];
+  /** Identifies the desired `objects`, so that a later run recognizes the same change. */
   readonly digest: string;
-  /** Only its ConfigMap changes. CoreDNS would reload that minutes later, in all pods at once. */
+  /** Only the ConfigMap of CoreDNS changes. Without a restart, all its pods would load it at once, minutes later and untested. */
   readonly needsRestart: boolean;
   /** Old and new pods may be unable to connect to each other, as with two VXLAN ports. */
   readonly splitsNetwork: boolean;
@@ -35,7 +36,8 @@ export const REVERTED_ANNOTATION = 'reverted';
 const getRolloutAnnotationKey = ({ name }: OwnWorkload): string => `rollout-${name}`;
 
 /**
- * @param rollout undefined when it has ended.
+ * Records a rollout in the API, so that a later run can resume it.
+ * @param rollout undefined removes the record
  * @throws ProbeError
  */
 export async function writeRolloutAnnotation(api: ObjectApi, own: OwnWorkload, rollout: UnfinishedRollout | undefined) {

@@ -30,16 +30,18 @@ import {
 } from '../../../smoke-test/steps/steps.ts';
 import type { CheckOutcome } from '../../../smoke-test/verdict.ts';
 
-/** Replaces and watches the pods of a workload whose objects have changed. */
+/** The input for replacing and watching the pods of a workload whose objects have changed. */
 export interface PodRolloutInput {
   readonly run: Run;
   readonly api: ApiClient;
   readonly own: OwnWorkload;
+  /** The node on which the new pod is tested first. */
   readonly canary: string;
-  /** The nodes on which it worked before. */
+  /** The nodes on which the workload worked before. */
   readonly workingNodes: ReadonlySet<string>;
+  /** Old and new pods may be unable to connect to each other. */
   readonly splitsNetwork: boolean;
-  /** For a pod to start, which may have to pull its image. */
+  /** The timeout for a pod to start, which may include pulling its image. */
   readonly readySeconds: number;
 }
 
@@ -68,7 +70,7 @@ export async function readUpdatedNodes(job: PodRolloutInput): Promise<Iterable<s
   return rollout ? listUpdatedNodes(job, rollout).map(nameOf) : job.workingNodes;
 }
 
-/** `peers` has the nodes, which may be unable to receive a rollback. */
+/** A failure for nodes that their new pod has cut off. They are returned in `peers`, because a rollback may not reach them. */
 const describeLostNodes = (nodes: readonly string[], what: string): TestOutcome => ({
   ...failedOutcome(`since its new pod has started on ${listed(nodes, 5)}, ${what}`),
   peers: nodes,
@@ -76,7 +78,7 @@ const describeLostNodes = (nodes: readonly string[], what: string): TestOutcome 
 
 /**
  * Judges the rollout until it passes or times out. The timeout starts again whenever another pod is replaced.
- * @returns the check that ends the wait
+ * @returns the failed or delayed check that ends the wait; undefined if the rollout has passed
  */
 async function pollRolloutUntilVerdict(
   job: PodRolloutInput,
@@ -102,6 +104,7 @@ async function pollRolloutUntilVerdict(
       throw error;
     });
 
+    // `seconds` is how long an outcome may last. `awaitVerdicts` measures that per key, so a new key restarts the timeout
     const { state, text } = outcome;
     const seconds = state === 'failed' ? FAILURE_GRACE_SECONDS : Math.max(MIN_START_TIMEOUT_SECONDS, readySeconds);
     const key = `${own.name}/${progress}`;
@@ -125,7 +128,10 @@ async function testNewPod({ api, own, run: { signal } }: PodRolloutInput, pod: P
   return error.isStarting || waitsForNode ? delayedOutcome(text) : failedOutcome(text);
 }
 
-/** One crash may be an accident. Later pods get more time, because a reboot of their node also restarts them. */
+/**
+ * Like `testNewPod`, but fails without a grace period from the second restart on; one crash may be an accident. Pods after the
+ * canary keep the grace period, because a reboot of their node also restarts them.
+ */
 async function testCanaryPod(job: PodRolloutInput, pod: Pod): Promise<TestOutcome> {
   const outcome = await testNewPod(job, pod);
   return outcome.state === 'failed' && mirrorPodOf(pod).restarts > 1 ? { ...outcome, seconds: 0 } : outcome;
@@ -158,7 +164,7 @@ async function replaceOrTestDaemonSetPod(job: PodRolloutInput, rollout: Rollout)
 
   const outcomes = await Promise.all(pods.map((pod) => testCanaryPod(job, pod)));
   const [first] = outcomes;
-  // its old pod is gone, so the node must not be left waiting
+  // the old pod is deleted, so a new pod that does not start in time must count as a failure, which causes a rollback
   if (first?.state === 'delayed')
     return { ...failedOutcome(first.text), seconds: Math.max(MIN_START_TIMEOUT_SECONDS, job.readySeconds) };
   return decisiveOutcome(outcomes);
@@ -189,7 +195,7 @@ function decisiveOutcome(outcomes: readonly TestOutcome[]): TestOutcome {
 }
 
 /**
- * Replaces the pod of a DaemonSet on the canary.
+ * Waits for the first new pod. For a DaemonSet, it first deletes the old pod on the canary node.
  * @returns undefined once a new pod works
  */
 export function awaitCanaryPod(job: PodRolloutInput) {
@@ -198,8 +204,8 @@ export function awaitCanaryPod(job: PodRolloutInput) {
 }
 
 /**
- * Waits for the next heartbeat of those of these nodes that have a new pod. A pod that cuts its node off stays ready in the API, and so does
- * the Node for almost a minute.
+ * Waits until each of `nodes` that has a new pod sends another heartbeat. Readiness is not enough: a pod that cuts its node off
+ * stays ready in the API, and so does the Node for almost a minute.
  * @returns undefined once all have reported
  */
 export async function awaitHeartbeats(job: PodRolloutInput, nodes: readonly string[]) {
@@ -224,14 +230,17 @@ export async function awaitHeartbeats(job: PodRolloutInput, nodes: readonly stri
   });
 }
 
-/** Replicas that find no node are left to `status`. */
+/** Does not wait for replicas that cannot be scheduled; `bootstrap status` reports those. */
 async function checkDeploymentRollout(rollout: Rollout): Promise<TestOutcome> {
   const starting = rollout.current.filter((pod) => listReadyNodes(rollout).has(targetOf(pod)) && !isServing(pod));
   if (listWaitingPods(rollout).length) return delayedOutcome('it still has old pods');
   return rollout.current.some(isServing) && !starting.length ? PASSED : delayedOutcome('its new pods are not ready');
 }
 
-/** The controller waits for every node whose pod is unavailable, even a dead one. Then the other pods are replaced here, one at a time. */
+/**
+ * Checks the rollout of a DaemonSet. Its controller waits for every node whose pod is unavailable, even a dead one. If such a node
+ * blocks the rollout, each call replaces one of the remaining pods itself.
+ */
 async function advanceDaemonSetRollout(
   job: PodRolloutInput,
   rollout: Rollout,
@@ -275,7 +284,7 @@ export function awaitAllPods(job: PodRolloutInput) {
     const hasProgressed = updated > previous;
     previous = updated;
 
-    // the last test needs the entire network
+    // a change that splits the network is awaited to its end, because the final smoke test needs all nodes to be connected
     const mayLeave = () =>
       hasProgressed && !job.splitsNetwork && performance.now() - began > DAEMON_SET_ROLLOUT_WAIT_SECONDS * 1000;
     return advanceDaemonSetRollout(job, rollout, mayLeave);

@@ -29,7 +29,7 @@ async function restoreObjects(
   { own, objects, previous, needsRestart }: WorkloadChange,
   signal: AbortSignal,
 ) {
-  // the ConfigMap comes first, because new pods read it
+  // `objects` lists the ConfigMap first, so it is restored before new pods read it
   for (const object of objects) {
     const data = previous.find((each) => each['kind'] === object.kind);
     if (data) await applyOne(api, { ...object, data }, retryFor(scaled(60), signal));
@@ -65,6 +65,7 @@ export async function rollBackWorkloads(
       run.onEvent({ kind: 'object', object: objectName(each.own), what: 'rolled back' });
     }
 
+    // with `readySeconds: 0`, each pod gets only the minimum time to start
     const pending = await Promise.all(changes.map((each) => awaitAllPods({ ...each, run, api, readySeconds: 0 })));
     const rest = pending.some(Boolean) ? '; not all pods are ready yet' : '';
     return [`${names} ${changes.length > 1 ? 'were' : 'was'} rolled back${rest}`];
@@ -75,7 +76,7 @@ export async function rollBackWorkloads(
 }
 
 /**
- * The desired objects with their current data or pod template.
+ * The objects that a rollback would apply: the desired objects, but with the data or pod template that they have now.
  * @throws ProbeError
  */
 export async function readObjectsForRollback(
@@ -89,7 +90,7 @@ export async function readObjectsForRollback(
     const spec = below(object.data, 'spec');
     const isConfigMap = !isMap(spec);
     if (isConfigMap) return [withEntries(object.data, { data: addDefaultVxlanPort(below(old, 'data'), object.data) })];
-    // only the ConfigMap changes
+    // if only the ConfigMap changes, the workload itself has nothing to restore
     if (needsRestart) return [];
 
     const template = removeRestartAnnotation(below(old, 'spec', 'template'));

@@ -24,7 +24,10 @@ import { type WorkloadPlan, writeRolloutAnnotation } from './plan.ts';
 import { awaitAllPods, awaitCanaryPod, awaitHeartbeats, readUpdatedNodes } from './pods.ts';
 import { readObjectsForRollback, restartPods, rollBackWorkloads } from './roll-back.ts';
 
-/** Changes of kube-proxy, flannel and CoreDNS are tested with their first new pods, and rolled back if these fail. */
+/**
+ * Changes of kube-proxy, flannel and CoreDNS are tested with their first new pods, and rolled back if these fail. A node that gets
+ * such a first pod is a canary.
+ */
 
 function describeRestarts(planned: readonly WorkloadPlan[]): PlanPart | undefined {
   const resumed = planned.filter(({ digest, unfinished }) => unfinished?.digest === digest);
@@ -47,8 +50,9 @@ const listNodesWithReadyPod = (rollout: Rollout): readonly string[] =>
   [...rollout.current, ...rollout.outdated].filter(isServing).map(nodeNameOf);
 
 /**
- * The first new pod of a DaemonSet should be on a node of the smoke test.
- * @returns undefined if the workload does not exist
+ * The canary of a DaemonSet should be a node of the smoke test, and must have a working pod. So this waits for the old pods on
+ * those test nodes that this run has just updated.
+ * @returns the state of the workload; undefined if it does not exist
  */
 async function awaitPodOnTestNode(
   api: ApiClient,
@@ -84,7 +88,7 @@ function listNodesOfInterruptedRun({ current }: Rollout, { digest, unfinished }:
   return current.map(targetOf).filter((node) => !deadNodes.includes(node));
 }
 
-/** @returns undefined if it has no pod that could break, or if its users replace its pods themselves */
+/** @returns undefined if the workload has no pod that could break, or if its users replace its pods themselves */
 async function chooseCanaryAndRollbackTarget(
   api: ApiClient,
   context: ApiTaskContext,
@@ -98,7 +102,7 @@ async function chooseCanaryAndRollbackTarget(
 
   const { paused, updateStrategy } = rollout.live.spec ?? {};
   const isManual = paused || updateStrategy?.type === 'OnDelete';
-  // if an earlier run has paused an untested change, keep that run's rollback target
+  // an earlier run also sets `OnDelete` while its change is untested. Keep its rollback target, even if the change differs now
   const resumed = unfinished?.digest === digest || isManual ? unfinished : undefined;
   const state = rolloutOf(own.kind, rollout.live);
   if (isManual && !resumed && state.kind !== 'good') {
@@ -158,6 +162,7 @@ async function rollBackAndFail(
   const { change } = context;
   const evidence = change.test ? await explainFailures(change.test, failures) : describeChecks(failures);
 
+  // failures of the smoke test have a `step`. The others come from the rollout, and list nodes that are cut off in `peers`
   const lost = failures.filter(({ step }) => !step).flatMap(({ peers = [] }) => peers);
   // the rollback must not wait for nodes that are cut off
   const workingNodes = new Set([...workload.workingNodes].filter((node) => !lost.includes(node)));
@@ -201,7 +206,11 @@ async function testNetworkOn(
 const isControlPlaneNode = ({ loaded }: ApiTaskInput, node: string): boolean =>
   loaded.cluster.controlPlaneNodes.some(({ name }) => name.toLowerCase() === node);
 
-/** @returns why the canary has got no new pod; undefined if it has passed */
+/**
+ * Gives a canary its new pod and tests it.
+ * @returns the check that is still pending or blocked; undefined if the canary has passed
+ * @throws BootstrapError `failed` after a rollback
+ */
 async function testCanaryOrRollBack(
   input: ApiTaskInput,
   context: ApiTaskContext,
@@ -258,6 +267,7 @@ async function testWorkersAndRelease(
     }
   }
 
+  // applying the desired DaemonSet removes the `OnDelete` strategy that has paused it
   workload.isTested = true;
   for (const object of workload.objects.filter(({ kind }) => kind === 'DaemonSet'))
     await applyOne(await openApiWithObjectLock(input), object, retryFor(scaled(60), signal));
@@ -290,7 +300,7 @@ const createCanaryTestTask = (kind: OwnWorkload['kind']) =>
 export const testNetworkCanaryPods = createCanaryTestTask('DaemonSet');
 export const testCoreDnsCanaryPod = createCanaryTestTask('Deployment');
 
-/** After the workers are updated: the new pods may need their new files, such as a list of kernel modules. */
+/** Must run after the workers are updated, because the new pods may need their new files, such as a list of kernel modules. */
 export const testNetworkPodsOnWorkers = defineApiTask(async (input) => {
   const workloads = await input.read.workloads();
   const planned = workloads.filter(({ own, splitsNetwork }) => own.kind === 'DaemonSet' && !splitsNetwork);
