@@ -187,13 +187,13 @@ export async function runAction(
 ): Promise<readonly Pending[]> {
   const { without, seconds, pauseMs = 1000, watch } = action;
 
-  let isDone = false;
+  let hasRunSucceeded = false;
   const run = async (): Promise<void> => {
     const hidden = without?.manifests.length ? without : undefined;
     try {
       await hidden?.permit.use(hidden.agent).moveManifests('hide', hidden.manifests);
       await action.run?.();
-      isDone = true;
+      hasRunSucceeded = true;
     } finally {
       await hidden?.agent.moveManifests('show', hidden.manifests);
     }
@@ -203,29 +203,29 @@ export async function runAction(
   // a repeatable action is run by `check` instead, until it succeeds
   if (!action.isRepeatable) await run();
 
-  let hasTried = false;
-  let hasFailed = false;
+  let isRetry = false;
+  let hasFailedPermanently = false;
   const check = async (): Promise<CheckResult<Pending>> => {
-    if (!isDone) {
+    if (!hasRunSucceeded) {
       // a retry may find the node locked, because the first command can still be running after the connection broke
-      const codes = hasTried ? (['unreachable', 'locked'] as const) : (['unreachable'] as const);
-      hasTried = true;
-      const failure = await retryable(node, run, codes);
+      const retriedCodes = isRetry ? (['unreachable', 'locked'] as const) : (['unreachable'] as const);
+      isRetry = true;
+      const failure = await retryable(node, run, retriedCodes);
       if (failure) return failure;
     }
 
     const readinessResult = await retryable(node, action.isReady, ['unreachable', 'failed']);
-    hasFailed = readinessResult.kind === 'failed';
+    hasFailedPermanently = readinessResult.kind === 'failed';
     return readinessResult;
   };
 
   const ended = new AbortController();
   // the monitor ends the wait early: a check of a node that has lost power would first run into several timeouts
-  const silence = new Promise<never>((_, reject) => action.monitor?.(ended.signal).catch(reject));
+  const machineLost = new Promise<never>((_, reject) => action.monitor?.(ended.signal).catch(reject));
   const onPending = (pending: readonly string[]) => onEvent({ kind: 'readiness', node, pending });
   const options = { seconds, signal, pauseMs, watch, onPending };
-  const pending = await waitFor(() => Promise.race([check(), silence]), options).finally(() => ended.abort());
-  return action.mayTimeOut && !hasFailed ? [] : pending;
+  const pending = await waitFor(() => Promise.race([check(), machineLost]), options).finally(() => ended.abort());
+  return action.mayTimeOut && !hasFailedPermanently ? [] : pending;
 }
 
 /**

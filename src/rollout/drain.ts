@@ -33,7 +33,8 @@ import { type CheckResult, waitFor } from '../util/wait.ts';
 /** Marks a node that was cordoned temporarily: a later run uncordons it. */
 const TEMPORARY_CORDON = 'bootstrap/cordoned-for-a-while';
 
-const isMarked = (node: Node | undefined): boolean => node?.metadata?.annotations?.[TEMPORARY_CORDON] !== undefined;
+const hasTemporaryCordon = (node: Node | undefined): boolean =>
+  node?.metadata?.annotations?.[TEMPORARY_CORDON] !== undefined;
 
 /** A drain has cordoned its node, but could not evict all pods. */
 class NotDrained extends BootstrapError {}
@@ -69,9 +70,9 @@ export async function drainNode(
   { signal, seconds, force = false, forAWhile = false, onOverride, onPending, pauseMs = 2000 }: DrainOptions,
 ): Promise<readonly string[]> {
   // `evictOnce` is repeated until the node is empty, and keeps its state in these variables
-  const reported = new Set<string>();
-  let remaining: readonly string[] = [];
-  let isBlocked = false;
+  const reportedLosses = new Set<string>();
+  let podsOfUnreachableKubelet: readonly string[] = [];
+  let isBlockedByBudget = false;
   let initialUids: ReadonlySet<string> | undefined;
 
   /** @throws BootstrapError `refused` for pods that need `force` */
@@ -80,35 +81,38 @@ export async function drainNode(
     const losses = lossesOf(pods);
     if (!force) rejectLosses(node, losses);
 
-    const unreported = losses.filter((loss) => !reported.has(loss));
-    for (const loss of unreported) reported.add(loss);
+    const unreported = losses.filter((loss) => !reportedLosses.has(loss));
+    for (const loss of unreported) reportedLosses.add(loss);
     if (unreported.length) onOverride?.(unreported);
     return pods;
   };
 
   const evictOnce = async (): Promise<CheckResult> => {
-    const object = await readNodeObject(api, node, signal);
-    if (!object) return { kind: 'good' };
-    if (!object.spec?.unschedulable) {
+    const nodeObject = await readNodeObject(api, node, signal);
+    if (!nodeObject) return { kind: 'good' };
+    if (!nodeObject.spec?.unschedulable) {
       await podsToEvict(); // only for its check, so that a rejected drain does not cordon the node
       const mark = { metadata: { annotations: { [TEMPORARY_CORDON]: 'true' } } };
       await patchNode(api, node, 'cordon', { ...(forAWhile && mark), spec: { unschedulable: true } }, signal);
     }
 
-    const all = await podsToEvict();
+    const evictable = await podsToEvict();
     // pods that tolerate the cordon are evicted only if they ran at the start, because their replacements may return to this node
-    initialUids ??= new Set(all.map(uidOf));
-    const pods = all.filter((pod) => initialUids?.has(uidOf(pod)) || !toleratesCordon(pod));
+    initialUids ??= new Set(evictable.map(uidOf));
+    const pods = evictable.filter((pod) => initialUids?.has(uidOf(pod)) || !toleratesCordon(pod));
     const evictions = await mapConcurrent(pods, (pod) => evict(api, pod, signal));
-    const kept = evictions.filter((one) => one !== undefined);
+    const stillPresent = evictions.filter((one) => one !== undefined);
 
     // an unreachable kubelet never confirms that its pods have terminated, so waiting for them is useless
-    const isReporting = !hasStoppedReporting(object);
-    remaining = isReporting ? [] : kept.map(({ pod }) => pod);
-    isBlocked = kept.some(({ byBudget }) => byBudget);
-    if (!isReporting || !kept.length) return { kind: 'good' };
-    const isHopeless = kept.some(({ isPermanent }) => isPermanent);
-    return { kind: isHopeless ? 'failed' : 'pending', pending: kept.map(({ pod, why }) => `pod ${pod} ${why}`) };
+    const isReporting = !hasStoppedReporting(nodeObject);
+    podsOfUnreachableKubelet = isReporting ? [] : stillPresent.map(({ pod }) => pod);
+    isBlockedByBudget = stillPresent.some(({ byBudget }) => byBudget);
+    if (!isReporting || !stillPresent.length) return { kind: 'good' };
+    const isHopeless = stillPresent.some(({ isPermanent }) => isPermanent);
+    return {
+      kind: isHopeless ? 'failed' : 'pending',
+      pending: stillPresent.map(({ pod, why }) => `pod ${pod} ${why}`),
+    };
   };
 
   const began = performance.now();
@@ -116,12 +120,12 @@ export async function drainNode(
   const pending = await waitFor<Pending>(() => evictOnce().catch(pendingIfSilent), options);
   if (pending.length) {
     const text = `${node} is not drained after ${secondsText((performance.now() - began) / 1000)}: ${pendingLine(pending)}`;
-    throw new NotDrained(isBlocked ? 'refused' : 'failed', text, {
+    throw new NotDrained(isBlockedByBudget ? 'refused' : 'failed', text, {
       timedOut: anyTimedOut(pending),
       hint: `it stays cordoned until \`bootstrap nodes uncordon ${node}\` or \`kubectl uncordon\`; run the same command again to resume`,
     });
   }
-  return remaining;
+  return podsOfUnreachableKubelet;
 }
 
 /**
@@ -164,17 +168,17 @@ export async function drainObstacles(
   signal: AbortSignal,
 ): Promise<{ readonly losses: readonly string[]; readonly held: readonly string[] }> {
   const pods = (await evictablePods(api, node, signal)).filter((pod) => !isTerminating(pod));
-  const kept = await mapConcurrent(pods, (pod) => evict(api, pod, signal, true));
+  const stillPresent = await mapConcurrent(pods, (pod) => evict(api, pod, signal, true));
   return {
     losses: lossesOf(pods),
-    held: kept.flatMap((one) => (one?.byBudget ? [`pod ${one.pod} ${one.why}`] : [])),
+    held: stillPresent.flatMap((one) => (one?.byBudget ? [`pod ${one.pod} ${one.why}`] : [])),
   };
 }
 
 /** Nodes that an earlier run has drained temporarily and that are still cordoned. */
 export async function nodesToUncordon(api: ApiClient, signal: AbortSignal): Promise<ReadonlySet<string>> {
   const nodes = await listNodes(api, { signal });
-  return new Set(nodes.filter((node) => isMarked(node) && node.spec?.unschedulable).map(nameOf));
+  return new Set(nodes.filter((node) => hasTemporaryCordon(node) && node.spec?.unschedulable).map(nameOf));
 }
 
 /** @returns false if its Node does not exist */
@@ -195,7 +199,7 @@ export async function uncordonNode(
   always = false,
 ): Promise<boolean> {
   const object = await readNodeObject(api, node, signal);
-  if (!always && !isMarked(object)) return !object?.spec?.unschedulable;
+  if (!always && !hasTemporaryCordon(object)) return !object?.spec?.unschedulable;
   const body = { metadata: { annotations: { [TEMPORARY_CORDON]: null } }, spec: { unschedulable: null } };
   await patchNode(api, node, 'uncordon', body, signal);
   return true;
@@ -267,8 +271,8 @@ function rejectLosses(node: string, losses: readonly string[]): void {
  */
 async function evict(api: ApiClient, pod: Pod, signal: AbortSignal, isDryRun = false) {
   // `isPermanent`: retrying does not help
-  const kept = { pod: fullName(pod), why: 'has not terminated yet', byBudget: false, isPermanent: false };
-  if (isTerminating(pod)) return kept;
+  const stillPresent = { pod: fullName(pod), why: 'has not terminated yet', byBudget: false, isPermanent: false };
+  if (isTerminating(pod)) return stillPresent;
 
   const namespace = namespaceOf(pod);
   const name = nameOf(pod);
@@ -286,16 +290,16 @@ async function evict(api: ApiClient, pod: Pod, signal: AbortSignal, isDryRun = f
   const status = bodyOf<ApiStatus>(answer);
   if (isSuccess(answer)) {
     // for a pod with two budgets, the API returns 201 and a Status with `Failure`
-    if (status?.status !== 'Failure') return kept;
-    return { ...kept, why: `cannot be evicted: ${messageOf(answer)}`, byBudget: true, isPermanent: true };
+    if (status?.status !== 'Failure') return stillPresent;
+    return { ...stillPresent, why: `cannot be evicted: ${messageOf(answer)}`, byBudget: true, isPermanent: true };
   }
 
   const causes = status?.details?.causes ?? [];
   const budget = causes.find((cause) => cause.reason === 'DisruptionBudget');
   if (budget) {
-    const owner = `PodDisruptionBudget ${namespace}/$1`;
-    const budgetMessage = (budget.message ?? '').replace(/^The disruption budget (\S+)/, owner);
-    return { ...kept, why: `must not be evicted: ${budgetMessage}`, byBudget: true };
+    const replacement = `PodDisruptionBudget ${namespace}/$1`;
+    const budgetMessage = (budget.message ?? '').replace(/^The disruption budget (\S+)/, replacement);
+    return { ...stillPresent, why: `must not be evicted: ${budgetMessage}`, byBudget: true };
   }
 
   // 409 is a conflict with a concurrent change, and 429 is rate limiting
@@ -303,5 +307,9 @@ async function evict(api: ApiClient, pod: Pod, signal: AbortSignal, isDryRun = f
     [409, 429].includes(answer.status) ||
     answer.status >= 500 ||
     causes.some((cause) => cause.reason === 'NamespaceTerminating');
-  return { ...kept, why: `cannot be evicted (${reasonOf(answer)}): ${messageOf(answer)}`, isPermanent: !isTemporary };
+  return {
+    ...stillPresent,
+    why: `cannot be evicted (${reasonOf(answer)}): ${messageOf(answer)}`,
+    isPermanent: !isTemporary,
+  };
 }

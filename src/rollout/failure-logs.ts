@@ -14,11 +14,11 @@ export async function lastLogLines(node: ManagedNode, pending: readonly Pending[
   const { agent } = node;
   const pods = blamedPods(node, pending);
   const runtime = pods.length ? await runtimeOf(node) : undefined;
-  const blamed = pods.filter((pod) => hasOwnLog(judgePod(pod, { runtime }))).map(({ component }) => component);
-  if (isBlamed('kubelet', pending)) blamed.unshift('kubelet');
+  const components = pods.filter((pod) => hasOwnLog(judgePod(pod, { runtime }))).map(({ component }) => component);
+  if (isBlamed('kubelet', pending)) components.unshift('kubelet');
 
   const readLog = async (pod: string) => ({ pod, text: await agent.logs(pod, LOG_LINES).catch(() => '') });
-  const logs = await Promise.all(blamed.map(readLog));
+  const logs = await Promise.all(components.map(readLog));
   return logs
     .filter(({ text }) => text)
     .flatMap(({ pod, text }) => [`last lines of ${pod}:`, ...linesOf(text)])

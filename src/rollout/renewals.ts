@@ -11,7 +11,7 @@ import { isOfPki, isRenewal, withoutDigests } from './renewed-files.ts';
 import { isTrust } from './rotated-files.ts';
 
 /** The fields of a certificate chain that a renewal does not change. */
-const identify = (chain: readonly CertificateFacts[]) =>
+const identityOf = (chain: readonly CertificateFacts[]) =>
   chain.map(({ subject, sans, issuer, algorithm }) => ({ subject, sans, issuer, algorithm }));
 
 /**
@@ -41,7 +41,7 @@ function isRenewedCertificate({ path, certificates }: FileChange, newer: 'before
   const [fresh] = certificates[newer];
   const [old] = certificates[newer === 'after' ? 'before' : 'after'];
   if (!fresh || !old || fresh.notAfter < old.notAfter) return false;
-  return isDeepStrictEqual(identify(certificates.before), identify(certificates.after));
+  return isDeepStrictEqual(identityOf(certificates.before), identityOf(certificates.after));
 }
 
 function certificateAndKey(changes: readonly FileChange[], certificatePath: string): readonly FileChange[] {
@@ -70,16 +70,16 @@ export function guardRenewals(changes: readonly FileChange[]): RollbackGuards {
  * Whether two file sets differ at most by renewals.
  * @param userPaths files of the user, which are compared exactly
  */
-export function hasSameSettings(a: NodeFiles, b: NodeFiles, own: ReadonlySet<string>): boolean {
+export function hasSameSettings(a: NodeFiles, b: NodeFiles, userPaths: ReadonlySet<string>): boolean {
   const settingsOf = (file: NodeFile) => {
     const { path, content, effect } = file;
     const pod = effect.kind === 'manifest' && readManifest(content);
     if (pod) return withoutDigests(pod);
 
-    const isRenewable = isOfPki(path) && !isTrust(path) && !own.has(path);
+    const isRenewable = isOfPki(path) && !isTrust(path) && !userPaths.has(path);
     if (!isRenewable) return stateOf(file);
     // a renewal replaces keys and admin.conf completely, so they are not compared
-    return path.endsWith('.crt') ? identify(factsIn(content)) : undefined;
+    return path.endsWith('.crt') ? identityOf(factsIn(content)) : undefined;
   };
 
   const settingsByPath = ({ files }: NodeFiles) => new Map(files.map((file) => [file.path, settingsOf(file)]));

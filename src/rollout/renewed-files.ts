@@ -35,8 +35,8 @@ import type { FileChange } from './plan/types.ts';
  * @throws BootstrapError `refused` if the machine is a different node
  */
 export async function renewedFiles(node: ManagedNode): Promise<NodeFiles | undefined> {
-  const kept = await currentFiles(node);
-  return kept && withCertificates(kept, node.fileSet, userPaths(node));
+  const current = await currentFiles(node);
+  return current && withCertificates(current, node.fileSet, userPaths(node));
 }
 
 /** The files from `spec.files`. */
@@ -72,29 +72,29 @@ export async function deliveredFiles(node: ManagedNode): Promise<NodeFiles | und
 /** @param revision the files to read; missing ones keep this content */
 async function readFilesOf(node: ManagedNode, facts: NodeFacts, revision: NodeFiles): Promise<NodeFiles> {
   const { agent, fileSet } = node;
-  const { files } = facts;
+  const { files: fileFacts } = facts;
   // during a transaction the node has files of two revisions, so the files on its disk are ignored then
   const isSettled = !unconfirmedIn(facts);
   const readable = revision.files.filter(({ sensitive }) => !sensitive).map(({ path }) => path);
   const contents = await agent.read([...new Set([...RUNNING_PATHS, ...readable])]);
 
-  const found = revision.files.map((file): NodeFile => {
-    const now = files.get(file.path);
-    const { mode, owner, sha256: digest } = isSettled && now?.type === 'file' ? now : stateOf(file);
+  const actualFiles = revision.files.map((file): NodeFile => {
+    const onNode = fileFacts.get(file.path);
+    const { mode, owner, sha256: digest } = isSettled && onNode?.type === 'file' ? onNode : stateOf(file);
     const content = [file.content, contents.get(file.path)].find((each) => each && sha256(each) === digest);
     const { path, effect } = file;
     if (content) return { path, effect, mode, owner, content, sensitive: file.sensitive };
     // only the node has the content
     return { path, effect, mode, owner, content: Buffer.alloc(0), sha256: digest, sensitive: true };
   });
-  const kept = makeNodeFiles(node.name, revision.directories, found);
+  const current = makeNodeFiles(node.name, revision.directories, actualFiles);
 
-  const other = otherNode(runningWith(kept), runningWith(fileSet));
+  const other = otherNode(runningWith(current), runningWith(fileSet));
   if (other)
     throw new BootstrapError('refused', `the machine of ${other.to} is the node ${other.from}`, {
       hint: `correct the addresses or the ssh settings of ${other.to} in the cluster file`,
     });
-  return kept;
+  return current;
 }
 
 /**
@@ -102,23 +102,27 @@ async function readFilesOf(node: ManagedNode, facts: NodeFacts, revision: NodeFi
  * reads only at startup. That digest is updated if an input is renewed, so that the pod restarts.
  * @param own files of the user, which are kept
  */
-export function withCertificates(kept: NodeFiles, desired: NodeFiles, own: ReadonlySet<string> = new Set()): NodeFiles {
-  const renewed = kept.files.flatMap((file) => {
+export function withCertificates(
+  current: NodeFiles,
+  desired: NodeFiles,
+  own: ReadonlySet<string> = new Set(),
+): NodeFiles {
+  const renewed = current.files.flatMap((file) => {
     const { path, mode, owner } = file;
     if (!isOfPki(path) || own.has(path)) return [];
     const next = fileAt(desired, path) ?? fileAt(desired, originalOf(path));
     if (!next || stateOf(next).sha256 === stateOf(file).sha256) return [];
     return [{ ...next, path, mode, owner }];
   });
-  const files = kept.files.map((file) => renewed.find(({ path }) => path === file.path) ?? file);
+  const files = current.files.map((file) => renewed.find(({ path }) => path === file.path) ?? file);
 
-  const restarted = files.map((file) => {
+  const withUpdatedManifests = files.map((file) => {
     const inputs = renewed.filter((each) => isReadAtStart(each, file));
     if (!inputs.length) return file;
-    const digest = desiredInputs(file, files, desired) ?? digestOf(inputs);
-    return asDesired(file, files, desired) ?? withInputs(file, digest);
+    const digest = desiredInputsDigest(file, files, desired) ?? digestOf(inputs);
+    return asDesired(file, files, desired) ?? withInputsDigest(file, digest);
   });
-  return makeNodeFiles(kept.node, kept.directories, restarted);
+  return makeNodeFiles(current.node, current.directories, withUpdatedManifests);
 }
 
 /** Certificates, keys and admin.conf, and the endpoints, which are the reason for some names in the certificates. */
@@ -155,7 +159,7 @@ export function asDesired(
   manifest: NodeFile,
   files: readonly NodeFile[],
   desired: NodeFiles,
-  essence = (pod: JsonMap) => pod,
+  normalize = (pod: JsonMap) => pod,
 ): NodeFile | undefined {
   const next = fileAt(desired, manifest.path);
   if (!next) return undefined;
@@ -163,14 +167,14 @@ export function asDesired(
   const pod = readManifest(manifest.content);
   const nextPod = readManifest(next.content);
   if (!pod || !nextPod) return undefined;
-  if (!sameJson(essence(withoutDigests(pod)), essence(withoutDigests(nextPod)))) return undefined;
+  if (!sameJson(normalize(withoutDigests(pod)), normalize(withoutDigests(nextPod)))) return undefined;
 
-  const hasDesiredInputs = desiredInputs(manifest, files, desired) !== undefined;
+  const hasDesiredInputs = desiredInputsDigest(manifest, files, desired) !== undefined;
   return hasDesiredInputs ? { ...manifest, content: next.content } : undefined;
 }
 
 /** The digest of the files that the desired pod reads at startup; undefined unless the node has exactly these files. */
-function desiredInputs(manifest: NodeFile, files: readonly NodeFile[], desired: NodeFiles): string | undefined {
+function desiredInputsDigest(manifest: NodeFile, files: readonly NodeFile[], desired: NodeFiles): string | undefined {
   const inputs = desired.files.filter((file) => isReadAtStart(file, manifest));
   const isThere = (input: NodeFile) =>
     files.some((file) => file.path === input.path && stateOf(file).sha256 === stateOf(input).sha256);
@@ -179,7 +183,7 @@ function desiredInputs(manifest: NodeFile, files: readonly NodeFile[], desired: 
 
 const digestOf = (inputs: readonly NodeFile[]): string => inputsDigest(new Set(inputs.map(({ path }) => path)), inputs);
 
-function withInputs(manifest: NodeFile, digest: string): NodeFile {
+function withInputsDigest(manifest: NodeFile, digest: string): NodeFile {
   const pod = readManifest(manifest.content);
   if (!pod) return manifest;
 

@@ -44,12 +44,12 @@ const OPTIONAL_FILES: Partial<Readonly<Record<Subject, OptionalFiles>>> = {
  * @param own files of the user, which are kept
  */
 export function rotatedFiles(
-  kept: NodeFiles,
+  current: NodeFiles,
   desired: NodeFiles,
   subjects: readonly Subject[],
   own: ReadonlySet<string> = new Set(),
 ): NodeFiles {
-  let rotated = withCertificates(kept, desired, own);
+  let rotated = withCertificates(current, desired, own);
   for (const subject of subjects) {
     const optional = OPTIONAL_FILES[subject];
     if (optional) rotated = withOptional(rotated, desired, optional);
@@ -82,18 +82,23 @@ function withOptional(fileSet: NodeFiles, desired: NodeFiles, optional: Optional
   const isOptional = ({ path }: NodeFile) => optional.paths.includes(originalOf(path));
   const isAddedOrRemoved = optional.paths.some((path) => hasFile(fileSet, path) !== hasFile(desired, path));
   // the copies for a component (spec.leastPrivilege) stay where its manifest expects them
-  const replaced = (file: NodeFile) => ({ ...(fileAt(desired, originalOf(file.path)) ?? file), path: file.path });
-  const wanted = isAddedOrRemoved ? desired.files.filter(isOptional) : fileSet.files.filter(isOptional).map(replaced);
-  const files = [...fileSet.files.filter((file) => !isOptional(file)), ...wanted];
+  const withDesiredContent = (file: NodeFile) => ({
+    ...(fileAt(desired, originalOf(file.path)) ?? file),
+    path: file.path,
+  });
+  const optionalFiles = isAddedOrRemoved
+    ? desired.files.filter(isOptional)
+    : fileSet.files.filter(isOptional).map(withDesiredContent);
+  const files = [...fileSet.files.filter((file) => !isOptional(file)), ...optionalFiles];
 
-  const isNeeded = (directory: string) => wanted.some(({ path }) => isWithin(path, directory));
+  const isNeeded = (directory: string) => optionalFiles.some(({ path }) => isWithin(path, directory));
   const exists = (directory: string) => fileSet.directories.some(({ path }) => path === directory);
-  const directories = desired.directories.filter(({ path }) => isNeeded(path) && !exists(path));
+  const newDirectories = desired.directories.filter(({ path }) => isNeeded(path) && !exists(path));
 
   const updated = files.map((file) =>
     file.path === manifestPath(optional.pod) ? withPodParts(file, files, desired, optional) : file,
   );
-  return makeNodeFiles(fileSet.node, [...fileSet.directories, ...directories], updated);
+  return makeNodeFiles(fileSet.node, [...fileSet.directories, ...newDirectories], updated);
 }
 
 /** The manifest with the flags, mounts and volumes that the desired manifest has for the optional files. */
@@ -120,22 +125,22 @@ const isPart = (value: Json, { flags, volumes }: OptionalFiles): boolean =>
 
 function partsOf(pod: JsonMap, optional: OptionalFiles): PodParts {
   const container = containerOf(pod, optional.pod);
-  const among = (values: readonly Json[]) => values.filter((value) => isPart(value, optional));
+  const keepParts = (values: readonly Json[]) => values.filter((value) => isPart(value, optional));
   return {
-    flags: among(listAt(container, 'command')),
-    mounts: among(listAt(container, 'volumeMounts')),
-    volumes: among(listAt(pod, 'spec', 'volumes')),
+    flags: keepParts(listAt(container, 'command')),
+    mounts: keepParts(listAt(container, 'volumeMounts')),
+    volumes: keepParts(listAt(pod, 'spec', 'volumes')),
   };
 }
 
 function withParts(pod: JsonMap, parts: PodParts, optional: OptionalFiles): JsonMap {
-  const others = (values: readonly Json[]) => values.filter((value) => !isPart(value, optional));
+  const dropParts = (values: readonly Json[]) => values.filter((value) => !isPart(value, optional));
   const changed = changeContainer(pod, optional.pod, (container) => ({
-    command: [...others(listAt(container, 'command')), ...parts.flags],
-    volumeMounts: [...others(listAt(container, 'volumeMounts')), ...parts.mounts],
+    command: [...dropParts(listAt(container, 'command')), ...parts.flags],
+    volumeMounts: [...dropParts(listAt(container, 'volumeMounts')), ...parts.mounts],
   }));
 
   const spec = below(changed, 'spec');
-  const volumes = [...others(listAt(spec, 'volumes')), ...parts.volumes];
+  const volumes = [...dropParts(listAt(spec, 'volumes')), ...parts.volumes];
   return isMap(spec) ? withEntries(changed, { spec: withEntries(spec, { volumes }) }) : changed;
 }

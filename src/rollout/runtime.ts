@@ -83,13 +83,13 @@ export async function findStartProblem(
   }
 
   const lines = await agent.checkRuntime(kubelet.criSocket, 'sandbox');
-  const line = lines('pod')[0]?.[0];
-  if (line && IS_FROM_RUNTIME.test(line)) return describeSandboxError(line);
-  if (!line && !lines('unchecked').length) return undefined;
+  const sandboxError = lines('pod')[0]?.[0];
+  if (sandboxError && IS_FROM_RUNTIME.test(sandboxError)) return describeSandboxError(sandboxError);
+  if (!sandboxError && !lines('unchecked').length) return undefined;
 
   // crictl is missing or has failed itself, so only the error of the test pod is left as evidence
   if (HITS_ALL_SANDBOXES.test(testPodError)) return describeSandboxError(testPodError);
-  return line ? { text: runtimeWords(line), isUnknown: true } : undefined;
+  return sandboxError ? { text: runtimeWords(sandboxError), isUnknown: true } : undefined;
 }
 
 function describeSandboxError(line: string): StartProblem {
@@ -103,20 +103,20 @@ function describeSandboxError(line: string): StartProblem {
  * @param lines returns the fields of each line of one kind that `do_check_runtime` has printed (templates/node/parts/runtime.sh)
  */
 export function runtimeFindings(lines: Awaited<ReturnType<NodeAgent['checkRuntime']>>) {
-  const logins = (verdict: string) =>
+  const registriesWithLogin = (verdict: string) =>
     lines('login')
       .filter(([, found]) => found === verdict)
       .map(([host = '']) => host);
   const pulls = lines('failed').flatMap(([check, image = '', line]) => {
     // if the registry has accepted the login, a denied pull only shows that the account has no access to the repository of the check
-    const isAccepted = check === 'login' && logins('accepted').includes(registryOf(image));
+    const isAccepted = check === 'login' && registriesWithLogin('accepted').includes(registryOf(image));
     return pullProblem(isAccepted ? 'connect' : check, image, line) ?? [];
   });
 
   return {
     problems: [
       ...lines('runtime').map(([line = '']) => `does not respond: ${runtimeWords(line)}`),
-      ...logins('rejected').map((host) => `the registry ${host} rejects the login`),
+      ...registriesWithLogin('rejected').map((host) => `the registry ${host} rejects the login`),
       ...pulls,
       ...lines('pod').map(([line = '']) => `cannot start a pod: ${runtimeWords(line)}`),
     ],
@@ -124,7 +124,7 @@ export function runtimeFindings(lines: Awaited<ReturnType<NodeAgent['checkRuntim
       ...lines('unchecked').map(
         () => 'containerd: its settings could not be checked (crictl is not installed on the node)',
       ),
-      ...logins('unknown').map(
+      ...registriesWithLogin('unknown').map(
         (host) =>
           `containerd: the login for ${host} could not be checked (curl is not installed on the node, or cannot log in there)`,
       ),
@@ -137,7 +137,7 @@ const HAS_RESPONDED = /not found|insufficient_scope|unexpected status.*: 40[034]
 /** A token server that rejects a login. */
 const REJECTS_LOGIN = /failed to fetch \w+ token.*\b40[013]\b/;
 /** The repository of a check if neither the cluster file nor an image on the node names one. An account may have no access to it. */
-const GUESSED = /^[^/]+\/library\/bootstrap:/;
+const GUESSED_REPOSITORY = /^[^/]+\/library\/bootstrap:/;
 
 /**
  * The problem that a failed pull shows; undefined if the failure is expected.
@@ -146,7 +146,7 @@ const GUESSED = /^[^/]+\/library\/bootstrap:/;
  */
 export function pullProblem(check = '', image = '', line = ''): string | undefined {
   const registry = `the registry ${registryOf(image)}`;
-  const isRejected = REJECTS_LOGIN.test(line) || (line.includes('401 Unauthorized') && !GUESSED.test(image));
+  const isRejected = REJECTS_LOGIN.test(line) || (line.includes('401 Unauthorized') && !GUESSED_REPOSITORY.test(image));
   if (check === 'login' && isRejected) return `${registry} rejects the login (checked with ${image})`;
 
   const isExpected = needsCredentials(line) || (check !== 'pull' && HAS_RESPONDED.test(line));

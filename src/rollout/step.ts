@@ -295,10 +295,10 @@ type RestartScope = 'pods' | 'kubelet' | 'all';
 function listRestartScopes({ plan, hasBefore }: RevisionStep): readonly RestartScope[] {
   // pods that only start may depend on pods that the restarted kubelet stops
   const replacesPods = hasBefore && (hasActivationStarted(plan) || plan.pods.some(({ kind }) => kind !== 'start'));
-  const isRestarted = plan.kubelet === 'restart' || plan.kubelet === 'reload';
+  const restartsKubelet = plan.kubelet === 'restart' || plan.kubelet === 'reload';
   // a revision that an earlier run has activated may still need the kubelet restart
-  const hasBoth = (isRestarted && plan.pods.length > 0) || plan.unfinished !== undefined;
-  return replacesPods && hasBoth && !plan.givesUpIdentity ? ['pods', 'kubelet'] : ['all'];
+  const mayRestartPodsAndKubelet = (restartsKubelet && plan.pods.length > 0) || plan.unfinished !== undefined;
+  return replacesPods && mayRestartPodsAndKubelet && !plan.givesUpIdentity ? ['pods', 'kubelet'] : ['all'];
 }
 
 /** If the settings of containerd change: installs them before anything else, restarts it and checks it. */

@@ -46,7 +46,7 @@ export interface Surveyed {
  * @throws BootstrapError if a node cannot be read
  */
 export async function survey(
-  { controlPlane, nodes, hasOwnEtcd }: Surveyed,
+  { controlPlane, nodes: allNames, hasOwnEtcd }: Surveyed,
   observer: Observer,
   state?: ClusterState,
 ): Promise<Survey> {
@@ -55,22 +55,22 @@ export async function survey(
     observer.learn(node, manifestsToObserve(node, seen));
     return [node.name, seen] as const;
   });
-  const found = new Map(await Promise.all(surveys));
+  const surveyedByName = new Map(await Promise.all(surveys));
 
   const view = await observer.cluster(state);
   const { readyApis, etcd } = view;
-  const isSilent = ({ name }: ManagedNode) => !etcd.answering.has(name) && !etcd.dead.has(name);
-  const installed = controlPlane.filter(({ name }) => found.get(name)?.facts.current);
-  const stuck = await findStuckMembers(hasOwnEtcd ? installed.filter(isSilent) : []);
+  const isEtcdSilent = ({ name }: ManagedNode) => !etcd.answering.has(name) && !etcd.dead.has(name);
+  const installed = controlPlane.filter(({ name }) => surveyedByName.get(name)?.facts.current);
+  const stuck = await findStuckMembers(hasOwnEtcd ? installed.filter(isEtcdSilent) : []);
 
-  const situations = nodes.map((node): NodeSituation => {
-    const seen = found.get(node);
-    return { node, facts: seen?.facts ?? UNSEEN, expired: seen?.expired ?? NONE_EXPIRED };
+  const situations = allNames.map((node): NodeSituation => {
+    const seen = surveyedByName.get(node);
+    return { node, facts: seen?.facts ?? FACTS_OF_UNREACHABLE_NODE, expired: seen?.expired ?? NONE_EXPIRED };
   });
   const situation: Situation = { nodes: situations, etcd: hasOwnEtcd ? { ...etcd, stuck } : undefined, readyApis };
   return {
-    nodes: found,
-    running: new Map([...found].map(([name, { running }]) => [name, running])),
+    nodes: surveyedByName,
+    running: new Map([...surveyedByName].map(([name, { running }]) => [name, running])),
     view,
     situation,
     stuck,
@@ -122,7 +122,7 @@ export async function surveyNode(node: ManagedNode, state?: ClusterState): Promi
 }
 
 /** Assumptions about an unreachable node: it may have etcd data. */
-const UNSEEN: NodeSituation['facts'] = {
+const FACTS_OF_UNREACHABLE_NODE: NodeSituation['facts'] = {
   kubelet: { active: 'unknown', enabled: 'unknown' },
   etcdData: ['/var/lib/etcd'],
   revisions: [],
@@ -144,8 +144,8 @@ export function planNodeChanges(
   now: number,
   diff: UnifiedDiff,
 ): NodePlan {
-  const shown = new Set(pathsToRead(fileSet, seen.facts));
-  const contents = new Map([...seen.contents].filter(([path]) => shown.has(path)));
+  const pathsToDiff = new Set(pathsToRead(fileSet, seen.facts));
+  const contents = new Map([...seen.contents].filter(([path]) => pathsToDiff.has(path)));
   const plan = planNode({ ...seen, fileSet, contents, now, diff });
 
   if (mayHaveUnreadFiles && !plan.recorded && plan.kubelet === 'none')

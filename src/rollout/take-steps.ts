@@ -75,7 +75,7 @@ export async function takeSteps(steps: readonly NodeStep[], signal: AbortSignal,
 function throwUnlessAllDone(outcomes: ReadonlyMap<string, StepOutcome>, untouched: readonly string[]): void {
   const steps = [...outcomes].map(([node, outcome]) => ({ node, ...outcome }));
   const errors = steps.filter((step) => step.kind === 'failed').map(({ error }) => error);
-  if (errors.length) throw failure(errors, untouched);
+  if (errors.length) throw combineErrors(errors, untouched);
 
   const stopped = steps.filter((step) => step.kind === 'interrupted');
   if (!stopped.length && !untouched.length) return;
@@ -85,7 +85,7 @@ function throwUnlessAllDone(outcomes: ReadonlyMap<string, StepOutcome>, untouche
   throw interrupted(placed, [...unchanged, ...untouched]);
 }
 
-function failure(errors: readonly BootstrapError[], untouched: readonly string[]): BootstrapError {
+function combineErrors(errors: readonly BootstrapError[], untouched: readonly string[]): BootstrapError {
   const [first] = errors;
   const codes = new Set(errors.map(({ code }) => code));
   const message = [...errors.map((error) => error.message), ...untouchedLines(untouched)].join('\n');

@@ -52,7 +52,7 @@ const RETRY = retryFor(30);
 const SECRETS = PATHS.secrets.in('kube-system');
 const tokenPath = (id: string) => PATHS.secrets.named('kube-system', `bootstrap-token-${id}`);
 const TYPE = 'bootstrap.kubernetes.io/token';
-const ID = /^([a-z0-9]{6})(?:\.[a-z0-9]{16})?$/;
+const ID_OR_TOKEN = /^([a-z0-9]{6})(?:\.[a-z0-9]{16})?$/;
 const ID_LENGTH = 6;
 const SECRET_LENGTH = 16;
 const MAX_ATTEMPTS = 3;
@@ -78,11 +78,11 @@ export async function createToken(api: ObjectApi, options: TokenOptions): Promis
     });
 
     const answer = await requestWithRetry(api, 'POST', SECRETS, { body, query: { fieldManager: 'bootstrap' } }, RETRY);
-    const made = { id, token: `${id}.${secret}`, expires, isNew: true };
-    if (isSuccess(answer)) return made;
+    const created = { id, token: `${id}.${secret}`, expires, isNew: true };
+    if (isSuccess(answer)) return created;
 
     const isIdTaken = answer.status === 409;
-    if (isIdTaken && (await exists(api, id, body))) return made;
+    if (isIdTaken && (await isAlreadyStored(api, id, body))) return created;
     if (isIdTaken && attempt < MAX_ATTEMPTS) continue;
     // without the kube-apiserver's message, which may quote the secret
     throw new BootstrapError('failed', `the apiserver does not accept a bootstrap token (${reasonOf(answer)})`);
@@ -140,7 +140,7 @@ export async function listTokens(api: ObjectApi): Promise<readonly ListedToken[]
  * @throws BootstrapError `usage` if it is neither; `failed` if the token does not exist
  */
 export async function deleteToken(api: ObjectApi, text: string): Promise<string> {
-  const id = ID.exec(text)?.[1];
+  const id = ID_OR_TOKEN.exec(text)?.[1];
   if (id === undefined) {
     const hint = 'an ID has six letters or digits; `bootstrap token list` shows them';
     throw new BootstrapError('usage', 'this is neither a bootstrap token nor the ID of one', { hint });
@@ -167,7 +167,7 @@ export function joinCommand(cluster: Cluster, token: string, hashes: readonly st
 }
 
 /** Whether this token already exists: an earlier request may have succeeded although its response was lost. */
-async function exists(api: ObjectApi, id: string, secret: Secret): Promise<boolean> {
+async function isAlreadyStored(api: ObjectApi, id: string, secret: Secret): Promise<boolean> {
   const answer = await requestWithRetry(api, 'GET', tokenPath(id), {}, RETRY);
   return isSuccess(answer) && sameJson(bodyOf<Secret>(answer)?.data, secret.data);
 }

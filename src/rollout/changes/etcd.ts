@@ -41,21 +41,23 @@ export const etcdVersions: Rule<ProcessChange> = (change) => {
 
 function unsupportedUpgrades(change: ProcessChange, steps: readonly MinorStep[]): readonly Rejection[] {
   return sameSteps(steps.filter(({ minors }) => minors > 0)).flatMap(({ nodes, step: { from, to, minors } }) => {
-    const needed = etcdNeededBefore(to);
-    const lacksNeededPatch = (release: Release) =>
-      needed !== undefined && minorsBetween(release, needed) === 0 && isOlder(release, needed);
-    const outdated = [...releasesOf(change, 'etcd').values()].filter(lacksNeededPatch);
+    const requiredPatch = etcdNeededBefore(to);
+    const lacksRequiredPatch = (release: Release) =>
+      requiredPatch !== undefined && minorsBetween(release, requiredPatch) === 0 && isOlder(release, requiredPatch);
+    const outdated = [...releasesOf(change, 'etcd').values()].filter(lacksRequiredPatch);
     if (minors === 1 && !outdated.length) return [];
 
     const [oldest = from] = outdated.sort((a, b) => a.patch - b.patch);
-    const stops = etcdStopsBetween(minors > 1 ? from : oldest, to).map((tag) => `\`--set ${FIELD}=${tag}\``);
+    const intermediateFlags = etcdStopsBetween(minors > 1 ? from : oldest, to).map(
+      (tag) => `\`--set ${FIELD}=${tag}\``,
+    );
     const rule =
-      minors > 1 || !needed
+      minors > 1 || !requiredPatch
         ? 'it must be upgraded one minor version at a time'
-        : `all members must run ${releaseText(needed)} or newer before the first one runs ${minorText(to)}`;
+        : `all members must run ${releaseText(requiredPatch)} or newer before the first one runs ${minorText(to)}`;
     const what = `${nodes}: etcd would be upgraded from ${releaseText(from)} to ${releaseText(to)}, but ${rule}`;
-    const way = stops.length
-      ? `first run this command with ${stops.join(', then with ')} for all control-plane nodes, then again without`
+    const way = intermediateFlags.length
+      ? `first run this command with ${intermediateFlags.join(', then with ')} for all control-plane nodes, then again without`
       : 'upgrade it one minor version at a time';
     return [{ field: FIELD, what, way }];
   });
@@ -63,8 +65,8 @@ function unsupportedUpgrades(change: ProcessChange, steps: readonly MinorStep[])
 
 /** A member older than the cluster version panics at startup (etcd, server/etcdserver/version/downgrade.go). */
 function unsupportedDowngrades(change: ProcessChange, steps: readonly MinorStep[]): readonly Rejection[] {
-  const stranded = steps.filter((step) => step.minors < 0 && !mayReturn(change, step));
-  return sameSteps(stranded).map(({ nodes, step: { from, to } }) => {
+  const unsupported = steps.filter((step) => step.minors < 0 && !mayDowngrade(change, step));
+  return sameSteps(unsupported).map(({ nodes, step: { from, to } }) => {
     const earlier = minorText({ ...from, minor: from.minor - 1 });
     const what = `${nodes}: etcd would be downgraded from ${releaseText(from)} to ${releaseText(to)}, and would not start, because all members already run ${minorText(from)}`;
     const enable = `\`etcdctl downgrade validate ${earlier}\` and \`etcdctl downgrade enable ${earlier}\``;
@@ -74,7 +76,7 @@ function unsupportedDowngrades(change: ProcessChange, steps: readonly MinorStep[
 }
 
 /** Whether a member may be downgraded to this minor version. */
-function mayReturn(change: ProcessChange, { to, isRollback }: MinorStep): boolean {
+function mayDowngrade(change: ProcessChange, { to, isRollback }: MinorStep): boolean {
   if (mayStart(change.etcd, releasesOf(change, 'etcd'), to)) return true;
   // if no member responds, the manifests on the nodes decide; a downgrade cannot make such a cluster worse
   return !change.etcd.answering.size && (isRollback || nodesNotAbove(change, 'etcd', to).length > 0);
@@ -131,17 +133,17 @@ export const storedData: Rule<ProcessChange & Pick<ClusterChange, 'rollback'>> =
     if (!from || !to) return [];
 
     // a setting that any node already runs with belongs to an interrupted change, which may be resumed or reverted
-    const isNew = (same: (store: Store) => boolean) =>
-      !same(from) && !isTaken(change, (running) => same(storeOf(running) ?? from));
+    const isNewToCluster = (hasDesiredSetting: (store: Store) => boolean) =>
+      !hasDesiredSetting(from) && !isTaken(change, (running) => hasDesiredSetting(storeOf(running) ?? from));
     const rejections: Rejection[] = [];
 
-    if (isNew((store) => sameServers(store, to)))
+    if (isNewToCluster((store) => sameServers(store, to)))
       rejections.push({
         field: 'spec.etcd.external.endpoints',
         what: `${node}: the data of the API is stored in ${placeOf(from)}, not in ${placeOf(to)}`,
       });
 
-    if (isNew(({ prefix }) => prefix === to.prefix))
+    if (isNewToCluster(({ prefix }) => prefix === to.prefix))
       rejections.push({
         field: 'spec.apiServer.extraArgs.etcd-prefix',
         what: `${node}: the data of the API is stored below ${from.prefix}, not below ${to.prefix}`,
@@ -149,7 +151,7 @@ export const storedData: Rule<ProcessChange & Pick<ClusterChange, 'rollback'>> =
 
     // a rollback may remove an EncryptionConfiguration that only decrypts; the rule `ownKeys` checks whether stored data needs it
     const isRemovable = change.rollback && onlyDecrypts(now);
-    if (from.isEncrypted && !isRemovable && isNew(({ isEncrypted }) => isEncrypted === to.isEncrypted))
+    if (from.isEncrypted && !isRemovable && isNewToCluster(({ isEncrypted }) => isEncrypted === to.isEncrypted))
       rejections.push({
         field: 'spec.apiServer.extraArgs.encryption-provider-config',
         what: `${node}: encrypted data could not be read without it`,
@@ -341,16 +343,17 @@ async function unreadableByUpdated(
   const dropped = current.filter((provider) => !desired.includes(provider));
 
   const problems: string[] = [];
-  const lost: string[] = [];
+  const droppedWithData: string[] = [];
   for (const provider of dropped) {
     // if etcd cannot tell, every provider that is not retired is assumed to have data
     const hasData = (await isStored(resource, provider)) ?? !retired.has(provider);
     const mayStillWrite = provider === oldWriter && !retired.has(provider);
-    if (hasData) lost.push(provider);
+    if (hasData) droppedWithData.push(provider);
     else if (mayStillWrite) problems.push(`${node} could not read ${resource} that ${other} writes (${provider})`);
   }
 
-  if (lost.length) problems.push(`${node} could not read ${resource} that are stored already (${lost.join(', ')})`);
+  if (droppedWithData.length)
+    problems.push(`${node} could not read ${resource} that are stored already (${droppedWithData.join(', ')})`);
   return problems;
 }
 

@@ -53,7 +53,7 @@ export const networks: AskingRule<NetworkChange> = async (change) => {
 
 /** Checks the subnets that a rollback would restore. They are read from the component flags of the previous revision. */
 async function rejectEarlierSubnets({ controlPlane, api }: NetworkChange): Promise<readonly Rejection[]> {
-  const found = controlPlane.map(async ({ now, wanted, hasServed }) => {
+  const rejectionsPerNode = controlPlane.map(async ({ now, wanted, hasServed }) => {
     const from = readSubnets(now);
     const to = readSubnets(wanted);
     const services = to.serviceSubnets.length ? serviceRejections(apiAddress(from.serviceSubnets), to) : [];
@@ -66,16 +66,16 @@ async function rejectEarlierSubnets({ controlPlane, api }: NetworkChange): Promi
 
     // if only some Nodes lack a pod range, the previous subnet is exhausted. They may get a range from the new subnet before
     // the node's rollback timer fires, and the timer cannot check that
-    const waiting = hasServed ? nodes.filter(({ spec }) => !spec?.podCIDRs?.length).map(nameOf) : [];
-    const isExhausted = waiting.length > 0 && waiting.length < nodes.length;
+    const withoutRange = hasServed ? nodes.filter(({ spec }) => !spec?.podCIDRs?.length).map(nameOf) : [];
+    const isExhausted = withoutRange.length > 0 && withoutRange.length < nodes.length;
     if (isExhausted) {
-      const what = `${listed(waiting, 2)} may have got a pod range outside of ${to.podSubnets.join()}`;
+      const what = `${listed(withoutRange, 2)} may have got a pod range outside of ${to.podSubnets.join()}`;
       rejections.push({ field: 'spec.networking.podSubnet', what });
     }
     return rejections;
   });
 
-  return (await Promise.all(found)).find((rejections) => rejections.length) ?? [];
+  return (await Promise.all(rejectionsPerNode)).find((rejections) => rejections.length) ?? [];
 }
 
 /**
@@ -86,7 +86,7 @@ export function subnetRejections(
   { controlPlane, running }: ProcessChange,
   nodes?: readonly Node[],
 ): readonly Rejection[] {
-  const found = controlPlane.map(({ now, wanted }): readonly Rejection[] => {
+  const rejectionsPerNode = controlPlane.map(({ now, wanted }): readonly Rejection[] => {
     const from = readSubnets(now);
     const to = readSubnets(wanted);
     const hasSubnets = (other: Running) => sameJson(readSubnets(other), to);
@@ -99,7 +99,7 @@ export function subnetRejections(
     return [...services, { field: 'spec.networking.podSubnet', what }];
   });
 
-  return found.find((rejections) => rejections.length) ?? [];
+  return rejectionsPerNode.find((rejections) => rejections.length) ?? [];
 }
 
 /**
@@ -129,8 +129,8 @@ export function renderedObjectRejections(
 
   return [
     ...domainRejections(domain, networking),
-    ...(plugin ? otherPlugin(plugin, networking.plugin) : []),
-    ...(usesDefaultPort(networking) ? keptPort(flannel) : []),
+    ...(plugin ? pluginChangeRejections(plugin, networking.plugin) : []),
+    ...(usesDefaultPort(networking) ? customPortRejections(flannel) : []),
   ];
 }
 
@@ -187,12 +187,15 @@ async function pluginRejections(api: ObjectApi, { plugin }: Networking): Promise
     isSuccess(await requestWithRetry(api, 'GET', PATHS.daemonSets.named(namespace, name), {}, retryFor(10)));
   const desiredFirst = PLUGINS.toSorted(([a], [b]) => Number(b === plugin) - Number(a === plugin));
   for (const each of desiredFirst) {
-    if (await exists(each)) return otherPlugin(each, plugin);
+    if (await exists(each)) return pluginChangeRejections(each, plugin);
   }
   return [];
 }
 
-function otherPlugin([running, namespace, name]: (typeof PLUGINS)[number], plugin: string): readonly Rejection[] {
+function pluginChangeRejections(
+  [running, namespace, name]: (typeof PLUGINS)[number],
+  plugin: string,
+): readonly Rejection[] {
   if (plugin === running || plugin === 'none') return [];
   const what = `the cluster runs ${running} (DaemonSet ${namespace}/${name}), whose pods could not connect to those of ${plugin}`;
   const way = `keep ${running}, or set \`plugin: none\` and migrate by hand, as the documentation of ${plugin} describes`;
@@ -215,12 +218,12 @@ async function vxlanRejections(api: ObjectApi, networking: Networking): Promise<
   const isEdited = managers.some(
     (each) => each.manager !== 'bootstrap' && below(each.fieldsV1, 'f:data', 'f:net-conf.json'),
   );
-  return isEdited ? [] : keptPort(config?.data?.['net-conf.json'] ?? '');
+  return isEdited ? [] : customPortRejections(config?.data?.['net-conf.json'] ?? '');
 }
 
 const usesDefaultPort = ({ plugin, vxlanPort }: Networking): boolean => plugin === 'flannel' && vxlanPort === undefined;
 
-function keptPort(netConf: string): readonly Rejection[] {
+function customPortRejections(netConf: string): readonly Rejection[] {
   const port = below(parseJson(netConf), 'Backend', 'Port');
   if (typeof port !== 'number' || port === VXLAN_PORT) return [];
   const what = `nodes would keep the port ${port} until they reboot, and then use ${VXLAN_PORT}`;
@@ -232,11 +235,11 @@ function keptPort(netConf: string): readonly Rejection[] {
  * and later only adds a second address family (pkg/controlplane/controller/defaultservicecidr).
  */
 export async function serviceRangeWarnings(api: Pick<ApiClient, 'list'>, { serviceSubnets }: Networking) {
-  const all = await api.list(PATHS.serviceCidrs.all);
-  const first = all.find((each) => nameOf(each) === 'kubernetes')?.spec?.cidrs ?? [];
-  const ranges = all.flatMap(({ spec }) => spec?.cidrs ?? []);
+  const serviceCidrs = await api.list(PATHS.serviceCidrs.all);
+  const defaultRanges = serviceCidrs.find((each) => nameOf(each) === 'kubernetes')?.spec?.cidrs ?? [];
+  const ranges = serviceCidrs.flatMap(({ spec }) => spec?.cidrs ?? []);
 
-  return first.flatMap((range, i) => {
+  return defaultRanges.flatMap((range, i) => {
     const wanted = serviceSubnets[i] ?? '';
     const start = `spec.networking.serviceSubnet: the ServiceCIDR \`kubernetes\` cannot change, and Services still get addresses in ${range}`;
     if (!isWithin(range, wanted)) return [`${start}. Restore that range in the cluster file`];
@@ -246,13 +249,18 @@ export async function serviceRangeWarnings(api: Pick<ApiClient, 'list'>, { servi
 }
 
 /** The pod ranges of a Node cannot change, so it gets none of an address family that is added later. */
-export async function podRangeWarnings(api: Pick<ApiClient, 'list'>, { podSubnets: [, second] }: Networking) {
-  if (second === undefined) return [];
+export async function podRangeWarnings(
+  api: Pick<ApiClient, 'list'>,
+  { podSubnets: [, secondFamilySubnet] }: Networking,
+) {
+  if (secondFamilySubnet === undefined) return [];
   const nodes = (await listNodes(api)).filter(({ spec }) => spec?.podCIDRs?.length === 1).map(nameOf);
   if (!nodes.length) return [];
 
   const instead = 'Drain each of these nodes, delete its Node object and reboot it; then run `bootstrap apply`';
-  return [`spec.networking.podSubnet: existing nodes get no pod range in ${second} (${listed(nodes)}). ${instead}`];
+  return [
+    `spec.networking.podSubnet: existing nodes get no pod range in ${secondFamilySubnet} (${listed(nodes)}). ${instead}`,
+  ];
 }
 
 /** The API gets the first address of the first range (kubernetes, pkg/controlplane: ServiceIPRange). */
@@ -387,14 +395,14 @@ export async function balancerRejections(
     api.list(PATHS.pods.in('kube-system'), { query: { labelSelector: 'component in (haproxy,keepalived)' } }),
   ]);
 
-  const isServed = new Set(served.map((name) => name.toLowerCase()));
-  const has = (pod: string, node: string) => pods.some((each) => nameOf(each) === `${pod}-${node}`);
+  const gettingBalancer = new Set(served.map((name) => name.toLowerCase()));
+  const hasStaticPod = (pod: string, node: string) => pods.some((each) => nameOf(each) === `${pod}-${node}`);
   // with keepalived, HAProxy listens on a different port
-  const hasOwn = (node: string) => has('haproxy', node) && !has('keepalived', node);
-  const others = nodes.map(nameOf).filter((node) => !isServed.has(node) && !hasOwn(node));
-  if (!others.length) return [];
+  const hasOwn = (node: string) => hasStaticPod('haproxy', node) && !hasStaticPod('keepalived', node);
+  const withoutBalancer = nodes.map(nameOf).filter((node) => !gettingBalancer.has(node) && !hasOwn(node));
+  if (!withoutBalancer.length) return [];
 
-  const what = `${listed(others, 9)} would lose access to the API: kube-proxy would use an HAProxy on the same machine, which does not exist there`;
+  const what = `${listed(withoutBalancer, 9)} would lose access to the API: kube-proxy would use an HAProxy on the same machine, which does not exist there`;
   const way =
     'run `bootstrap apply` for all nodes together, without --node and --objects, while all are reachable; add missing nodes with `bootstrap nodes add`. Or keep the type';
   return [{ field: 'spec.loadBalancer', what, way }];

@@ -6,11 +6,11 @@ import type { Running } from './running.ts';
 /** NodeRestriction allows a kubelet to register only with the name in its certificate, which it renews automatically. */
 export const nodeName: Rule<ProcessChange> = ({ controlPlane, running }) =>
   controlPlane.flatMap(({ now, wanted }): readonly Rejection[] => {
-    const other = otherNode(now, wanted);
-    if (!other) return [];
-    const what = `the machine of ${other.to} is already the node ${other.from}`;
+    const rename = otherNode(now, wanted);
+    if (!rename) return [];
+    const what = `the machine of ${rename.to} is already the node ${rename.from}`;
     // if the old name is still a node of the cluster, two nodes lead to the same machine
-    return [{ field: running.has(other.from) ? 'spec.ssh' : 'spec.nodes[].name', what }];
+    return [{ field: running.has(rename.from) ? 'spec.ssh' : 'spec.nodes[].name', what }];
   });
 
 /** The current and the desired name, if they differ. */
@@ -22,11 +22,11 @@ const changed = (from: string | undefined, to: string | undefined) =>
 /** A kubelet manages only the containers of its own runtime: those of the previous one would keep running next to the new ones. */
 export const containerRuntime: Rule<ProcessChange> = ({ controlPlane, etcd, readyApis }) =>
   controlPlane.flatMap(({ node, now, wanted }) => {
-    const other = otherRuntime(now, wanted);
+    const sockets = otherRuntime(now, wanted);
     const isRunning = etcd.answering.has(node) || readyApis.has(node);
-    if (!other || !isRunning) return [];
+    if (!sockets || !isRunning) return [];
 
-    const what = `${node}: the control plane runs in ${other.from}, which ${other.to} does not manage`;
+    const what = `${node}: the control plane runs in ${sockets.from}, which ${sockets.to} does not manage`;
     return [{ field: 'spec.kubelet.criSocket', what }];
   });
 
@@ -42,37 +42,37 @@ function socketOf({ kubelet }: Running): string | undefined {
 /** A kube-apiserver rejects tokens of an unknown issuer or key with 401. That would affect all pods at once. */
 export const serviceTokens: Rule<ProcessChange> = (change) =>
   change.controlPlane.flatMap(({ node, now, wanted }): readonly Rejection[] => {
-    const isNew = (values: (running: Running) => readonly string[]) =>
+    const isNewToCluster = (values: (running: Running) => readonly string[]) =>
       !isTaken(change, (running) => values(running).join() === values(wanted).join());
     const rejections: Rejection[] = [];
 
     // the first issuer signs, all are accepted
     const [issuer] = issuers(now);
-    if (issuer !== undefined && !issuers(wanted).includes(issuer) && isNew(issuers))
+    if (issuer !== undefined && !issuers(wanted).includes(issuer) && isNewToCluster(issuers))
       rejections.push({
         field: fieldOf(issuer, ...issuers(wanted)),
         what: `${node} would reject tokens of ${issuer}, which all pods use`,
       });
 
-    const key = verifyingKeys(now).find((file) => !keyFiles(wanted).includes(file));
-    if (key !== undefined && isNew(keyFiles))
+    const lostKeyFile = verifyingKeys(now).find((file) => !keyFiles(wanted).includes(file));
+    if (lostKeyFile !== undefined && isNewToCluster(keyFiles))
       rejections.push({
         field: 'spec.apiServer.extraArgs.service-account-key-file',
-        what: `${node} would reject tokens that are verified by ${key}, which all pods use`,
+        what: `${node} would reject tokens that are verified by ${lostKeyFile}, which all pods use`,
       });
 
     return rejections;
   });
 
-const flag = ({ processes }: Running, name: string): readonly string[] =>
+const apiServerFlagValues = ({ processes }: Running, name: string): readonly string[] =>
   valuesByName(processes.get('kube-apiserver')?.flags ?? []).get(name) ?? [];
-const issuers = (running: Running) => flag(running, 'service-account-issuer');
-const keyFiles = (running: Running) => flag(running, 'service-account-key-file');
+const issuers = (running: Running) => apiServerFlagValues(running, 'service-account-issuer');
+const keyFiles = (running: Running) => apiServerFlagValues(running, 'service-account-key-file');
 
 /** The files that verify newly signed tokens: the one that belongs to the signing key, or all if there is no such file. */
 function verifyingKeys(running: Running): readonly string[] {
   const files = keyFiles(running);
-  const [signing = ''] = flag(running, 'service-account-signing-key-file');
+  const [signing = ''] = apiServerFlagValues(running, 'service-account-signing-key-file');
   const own = files.filter((file) => file === signing || file === signing.replace(/\.key$/, '.pub'));
   return own.length ? own : files;
 }

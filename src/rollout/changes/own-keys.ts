@@ -124,11 +124,11 @@ export function findLostKeys(now: Running, wanted: Running): readonly LostKey[] 
   const resources = new Set(['secrets', 'configmaps', ...before.keys(), ...after.keys()]);
   return [...resources].flatMap((resource) =>
     (findKeys(before, resource) ?? UNENCRYPTED).flatMap(({ provider, digest }, i) => {
-      const named = (findKeys(after, resource) ?? UNENCRYPTED).filter((key) => key.provider === provider);
-      if (named.some((key) => key.digest === digest)) return [];
+      const sameName = (findKeys(after, resource) ?? UNENCRYPTED).filter((key) => key.provider === provider);
+      if (sameName.some((key) => key.digest === digest)) return [];
       // an unlisted resource has no writer, so that it may be encrypted in one step if it has no objects
       const isWriter = i === 0 && findKeys(before, resource) !== undefined;
-      return [{ resource, provider, isWriter, isReplaced: named.length > 0 }];
+      return [{ resource, provider, isWriter, isReplaced: sameName.length > 0 }];
     }),
   );
 }

@@ -89,8 +89,10 @@ export type AskingRule<Change = ClusterChange> = (change: Change) => Promise<rea
  * Whether a control-plane node already runs with this cluster-wide setting, because an earlier change was interrupted. Then both
  * resuming and reverting are allowed.
  */
-export const isTaken = ({ running }: Pick<ProcessChange, 'running'>, is: (running: Running) => boolean): boolean =>
-  [...running.values()].some(is);
+export const isTaken = (
+  { running }: Pick<ProcessChange, 'running'>,
+  hasSetting: (running: Running) => boolean,
+): boolean => [...running.values()].some(hasSetting);
 
 /** Whether the node returns from an unconfirmed revision with which nothing was stored. */
 export const leavesUnusedRevision = ({ isRollback, hasServed }: ControlPlaneNodeChange): boolean =>

@@ -45,23 +45,27 @@ export async function judgeRollback(
   });
   if (!keyFile && !rejections.length) return {};
 
-  const writers = findLostKeys(now, previous).filter(({ isWriter }) => isWriter);
+  const lostWriters = findLostKeys(now, previous).filter(({ isWriter }) => isWriter);
   // only a provider with a new name leaves values in etcd that prove that the new file was used
-  const known = [...(previous.ownKeys?.values() ?? [])].flat().map(({ provider }) => provider);
-  const added = writers.map(({ provider }) => provider).filter((each) => each !== IDENTITY && !known.includes(each));
+  const previousProviders = [...(previous.ownKeys?.values() ?? [])].flat().map(({ provider }) => provider);
+  const addedProviders = lostWriters
+    .map(({ provider }) => provider)
+    .filter((each) => each !== IDENTITY && !previousProviders.includes(each));
 
   // an API server serves even if it cannot connect to its KMS plugin, so only etcd shows whether the plugin has encrypted anything
-  const addsPlugin = added.some((each) => each.startsWith('kms:'));
-  const isOnlyKeys = rejections.every(({ field }) => field === 'spec.apiServer.extraArgs.encryption-provider-config');
-  const writesOnlyWithAdded = added.length === writers.length;
+  const addsPlugin = addedProviders.some((each) => each.startsWith('kms:'));
+  const rejectsOnlyKeys = rejections.every(
+    ({ field }) => field === 'spec.apiServer.extraArgs.encryption-provider-config',
+  );
+  const writesOnlyWithAdded = addedProviders.length === lostWriters.length;
   const reloadsSameFile = findKeyFile(now) === findKeyFile(previous) && reloadsKeys(previous);
 
   return {
     keyFile,
     rejections: rejections.map(({ what }) => what),
-    isInUse: writers.length > 0 && reloadsSameFile,
-    etcdDecides: addsPlugin && isOnlyKeys && writesOnlyWithAdded && storesLocally(now),
-    prefixes: [...new Set(added)].flatMap(storedPrefixes),
+    isInUse: lostWriters.length > 0 && reloadsSameFile,
+    etcdDecides: addsPlugin && rejectsOnlyKeys && writesOnlyWithAdded && storesLocally(now),
+    prefixes: [...new Set(addedProviders)].flatMap(storedPrefixes),
   };
 }
 

@@ -124,34 +124,34 @@ export async function clusterChange(
   { running, nodes: surveyedNodes, situation, view }: Survey,
   observer: Pick<Observer, 'kubelets'>,
 ): Promise<ClusterChange> {
-  const { controlPlane, nodes, chosen, api } = request;
+  const { controlPlane, nodes: allNames, chosen, api } = request;
   const compared = controlPlane.map(
     async ({ name: node, fileSet, digest, agent }): Promise<readonly ControlPlaneNodeChange[]> => {
       const now = running.get(node);
-      const found = surveyedNodes.get(node)?.facts;
-      if (!now || !found || !chosen.has(node)) return [];
+      const facts = surveyedNodes.get(node)?.facts;
+      if (!now || !facts || !chosen.has(node)) return [];
 
-      const { current, revisions, etcdData } = found;
+      const { current, revisions, etcdData } = facts;
       // a new machine has nothing to lose
       if (!now.processes.size && !etcdData.length) return [];
 
-      const isCurrent = revisions.some((each) => each.number === current && each.digest === digest);
-      const isRollback = isCurrent && unconfirmedIn(found) !== undefined;
-      const hasServed = found.transaction?.state === 'placed' && view.readyApis.has(node);
+      const wantsCurrentRevision = revisions.some((each) => each.number === current && each.digest === digest);
+      const isRollback = wantsCurrentRevision && unconfirmedIn(facts) !== undefined;
+      const hasServed = facts.transaction?.state === 'placed' && view.readyApis.has(node);
       const wanted = await loadOwnKeys(runningWith(fileSet), { agent, fileSet, revisions });
       return [{ node, now, wanted, isRollback, hasServed, etcdData }];
     },
   );
   const changes = (await Promise.all(compared)).flat();
 
-  const isNew = isFirstBootUnfinished(situation);
+  const isNewCluster = isFirstBootUnfinished(situation);
   // includes new machines: their kube-apiservers write too
-  const writers = isNew ? [] : controlPlane.filter(({ name }) => chosen.has(name));
+  const writers = isNewCluster ? [] : controlPlane.filter(({ name }) => chosen.has(name));
   const change: ClusterChange = {
     ...request,
-    controlPlane: isNew ? [] : changes,
+    controlPlane: isNewCluster ? [] : changes,
     running,
-    unseen: nodes.filter((node) => !surveyedNodes.has(node)),
+    unseen: allNames.filter((node) => !surveyedNodes.has(node)),
     etcd: view.etcd,
     kubelets: undefined,
     readyApis: view.readyApis,

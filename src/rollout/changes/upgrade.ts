@@ -20,15 +20,15 @@ export const noEtcdAlarms: Rule = (change) => {
 
 /** Stored objects that the next minor version cannot read. */
 export const readableObjects: AskingRule = async (change) => {
-  const next = targetMinor(change);
-  if (next === undefined) return [];
+  const nextMinor = targetMinor(change);
+  if (nextMinor === undefined) return [];
   const api = await change.api();
   if (!api) return [];
 
-  const stored = await unreadableObjects(api, next);
+  const stored = await unreadableObjects(api, nextMinor);
   return stored.map((resource) => ({
     field: 'spec.kubernetesVersion',
-    what: `the cluster contains ${resource}, which 1.${next} cannot read`,
+    what: `the cluster contains ${resource}, which 1.${nextMinor} cannot read`,
     way: `first \`kubectl delete ${resource} --all --all-namespaces\``,
   }));
 };
@@ -38,17 +38,17 @@ export async function upgradeFindings(
   change: ClusterChange,
   apis: readonly Awaited<ReturnType<ClusterChange['api']>>[],
 ): Promise<{ readonly warnings: readonly string[]; readonly unknown: readonly string[] }> {
-  const next = targetMinor(change);
-  if (next === undefined) return { warnings: [], unknown: [] };
+  const nextMinor = targetMinor(change);
+  if (nextMinor === undefined) return { warnings: [], unknown: [] };
 
   const clients = apis.filter((api) => api !== undefined);
   const warnings: string[] = [];
   const unknown: string[] = [];
 
   // each kube-apiserver only counts the requests it has received itself. A string is the reason why a query has failed
-  const answers = await Promise.all(clients.map((client) => removedApis(client, next)));
+  const answers = await Promise.all(clients.map((client) => removedApis(client, nextMinor)));
   const failure = answers.find((answer) => typeof answer === 'string');
-  if (failure !== undefined) unknown.push(`whether clients use APIs that 1.${next} no longer has: ${failure}`);
+  if (failure !== undefined) unknown.push(`whether clients use APIs that 1.${nextMinor} no longer has: ${failure}`);
 
   const [client] = clients;
   const webhooks = client ? await deadWebhooks(client).catch(seenIn) : [];
@@ -61,7 +61,7 @@ export async function upgradeFindings(
 
   const requested = [...new Set(answers.filter((answer) => typeof answer !== 'string').flat())];
   if (requested.length) {
-    const why = `1.${next} no longer has it, and it was requested since an API server started`;
+    const why = `1.${nextMinor} no longer has it, and it was requested since an API server started`;
     unknown.push(`whether clients still need ${listed(requested)}: ${why}`);
   }
 

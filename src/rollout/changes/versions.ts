@@ -87,7 +87,7 @@ function skippedMinors(steps: readonly MinorStep[]): readonly Rejection[] {
   return sameSteps(steps.filter(({ minors }) => minors > 1)).map(({ nodes, step: { from, to } }) => ({
     field: FIELD,
     what: `${nodes}: ${API_SERVER} would be upgraded from ${releaseText(from)} to ${releaseText(to)}, but Kubernetes must be upgraded one minor version at a time`,
-    way: wayUp(from, to),
+    way: stepwiseUpgradeHint(from, to),
   }));
 }
 
@@ -105,7 +105,7 @@ function unfinishedEmulation({ controlPlane }: ProcessChange): readonly Rejectio
 }
 
 /** The hint for an upgrade over several minor versions: the first step as a command, then the other versions. */
-function wayUp(from: Release, to: Release): string {
+function stepwiseUpgradeHint(from: Release, to: Release): string {
   const [oldest] = KNOWN_MINORS;
   if (from.minor + 1 < oldest)
     return `first upgrade to 1.${oldest - 1} with the tool that created the cluster: bootstrap supports ${KNOWN_MINORS.map((minor) => `1.${minor}`).join(', ')}`;
@@ -120,14 +120,19 @@ function wayUp(from: Release, to: Release): string {
  * still contains a kube-apiserver of the older minor version, or if the newer one has never served or still emulates the older one.
  */
 function unsupportedDowngrades(change: ProcessChange, steps: readonly MinorStep[]): readonly Rejection[] {
-  const down = steps.filter(({ minors }) => minors < 0);
-  const unused = minorSteps({ ...change, controlPlane: change.controlPlane.filter(leavesUnusedRevision) }, API_SERVER);
+  const downgrades = steps.filter(({ minors }) => minors < 0);
+  const stepsFromUnusedRevisions = minorSteps(
+    { ...change, controlPlane: change.controlPlane.filter(leavesUnusedRevision) },
+    API_SERVER,
+  );
   const stillRuns = (to: Release) => nodesNotAbove(change, API_SERVER, to).length > 0;
   const undoesUnusedUpgrade = (to: Release) =>
-    unused.some((step) => step.minors < 0 && minorsBetween(step.to, to) >= 0);
-  const stranded = down.filter(({ to }) => !stillRuns(to) && !undoesUnusedUpgrade(to) && !hasBehavedAs(change, to));
+    stepsFromUnusedRevisions.some((step) => step.minors < 0 && minorsBetween(step.to, to) >= 0);
+  const unsupported = downgrades.filter(
+    ({ to }) => !stillRuns(to) && !undoesUnusedUpgrade(to) && !hasBehavedAs(change, to),
+  );
 
-  return sameSteps(stranded).map(({ nodes, step: { from, to } }) => ({
+  return sameSteps(unsupported).map(({ nodes, step: { from, to } }) => ({
     field: FIELD,
     what: `${nodes}: ${API_SERVER} would be downgraded from ${releaseText(from)} to ${releaseText(to)}, which may not understand the data of the newer version`,
     way: `use any patch release of ${minorText(from)}; for a downgrade, restore an etcd snapshot from before the upgrade together with the old version. \`bootstrap upgrade\` keeps a downgrade possible`,
@@ -180,10 +185,12 @@ function apiServerSkew(
   const allowedSkew = Math.max(1, minorsBetween(before.oldest, before.newest));
   if (minorsBetween(oldest, newest) <= allowedSkew) return [];
 
-  const then = releasesOf(change, API_SERVER, 'then');
-  const left = [...then].filter(([, release]) => minorsBetween(release, newest) > 1).map(([node]) => node);
-  const what = `${listed(left)} would keep ${API_SERVER} ${minorText(oldest)} next to ${minorText(newest)}, but all must be within one minor version`;
-  const flags = left.map((node) => `--node ${node}`).join(' ');
+  const releasesAfter = releasesOf(change, API_SERVER, 'then');
+  const leftBehind = [...releasesAfter]
+    .filter(([, release]) => minorsBetween(release, newest) > 1)
+    .map(([node]) => node);
+  const what = `${listed(leftBehind)} would keep ${API_SERVER} ${minorText(oldest)} next to ${minorText(newest)}, but all must be within one minor version`;
+  const flags = leftBehind.map((node) => `--node ${node}`).join(' ');
   const way = `first \`bootstrap apply ${flags} --set ${FIELD}=${newestVersion(oldest.minor + 1)}\``;
   return [{ field: FIELD, what, way }];
 }
@@ -196,18 +203,18 @@ function kubeletSkew(
 ): readonly Rejection[] {
   const { oldest, newest } = after;
   const known = typeof change.kubelets === 'string' ? [] : (change.kubelets ?? []);
-  const found = [...known].flatMap(([node, version]) => {
+  const kubelets = [...known].flatMap(([node, version]) => {
     const release = releaseOf(version);
     return release ? [{ node, release }] : [];
   });
 
-  const reject = (what: 'too new' | 'too old', apiServer: Release, why: string): readonly Rejection[] => {
-    const nodes = found.filter(({ release }) => skewOf('kubelet', release, apiServer) === what);
+  const reject = (skew: 'too new' | 'too old', apiServer: Release, why: string): readonly Rejection[] => {
+    const nodes = kubelets.filter(({ release }) => skewOf('kubelet', release, apiServer) === skew);
     if (!nodes.length) return [];
 
     const versions = [...new Set(nodes.map(({ release }) => minorText(release)))].sort();
     const whose = `the kubelet of ${listed(nodes.map(({ node }) => node))} is ${listed(versions)}`;
-    const way = `first install and restart kubelet ${minorText(what === 'too new' ? apiServer : before.oldest)} there`;
+    const way = `first install and restart kubelet ${minorText(skew === 'too new' ? apiServer : before.oldest)} there`;
     return [{ field: FIELD, what: `${whose}, ${why} ${API_SERVER} ${minorText(apiServer)}`, way }];
   };
 
@@ -229,10 +236,10 @@ function controllerSkew({ controlPlane }: ProcessChange): readonly Rejection[] {
         const apiServer = releaseIn(running, API_SERVER);
         return release && apiServer && skewOf(component, release, apiServer);
       };
-      const found = skew(wanted);
-      if (!found || found === skew(now)) return [];
+      const desiredSkew = skew(wanted);
+      if (!desiredSkew || desiredSkew === skew(now)) return [];
 
-      const what = `${node}: the image of ${component} would be ${found} for its ${API_SERVER}`;
+      const what = `${node}: the image of ${component} would be ${desiredSkew} for its ${API_SERVER}`;
       return [{ field: 'spec.patches', what, way: 'use the same minor version, or the previous one' }];
     }),
   );
@@ -240,13 +247,13 @@ function controllerSkew({ controlPlane }: ProcessChange): readonly Rejection[] {
 
 /** The newest minor version to which kube-apiservers upgrade, or that they start to use without emulation; undefined if there is none. */
 export function targetMinor({ controlPlane }: ProcessChange): number | undefined {
-  const up = controlPlane.flatMap(({ now, wanted }) => {
+  const targets = controlPlane.flatMap(({ now, wanted }) => {
     const from = releaseIn(now, API_SERVER)?.minor;
     const to = releaseIn(wanted, API_SERVER)?.minor;
     if (from === undefined || to === undefined) return [];
     return to > from || behaviourOf(wanted) > behaviourOf(now) ? [to] : [];
   });
-  return up.length ? Math.max(...up) : undefined;
+  return targets.length ? Math.max(...targets) : undefined;
 }
 
 /** An upgrade to a minor version without emulation, after which a downgrade is impossible. */

@@ -86,7 +86,7 @@ export function findEtcdSteps(comparison: FileComparison): readonly Rejection[] 
 
 /** Changes that a new machine can boot with, but that need more than new files on a running one. */
 export function findMachineSteps(comparison: FileComparison): readonly Rejection[] {
-  const rules = [kubeletState, otherWorker, movedContainers, newEtcdUser];
+  const rules = [kubeletState, workerNameOrRuntime, movedContainers, newEtcdUser];
   const chosen = existingNodes(comparison).filter(({ isChosen }) => isChosen);
   return chosen.flatMap((node) => rules.flatMap((rule) => rule(node)));
 }
@@ -168,7 +168,7 @@ export function kubeletState({
 }
 
 /** Rejects a new name or container runtime of a worker. The rules `nodeName` and `containerRuntime` cover control-plane nodes. */
-function otherWorker({ node, now, wanted }: ExistingNode): readonly Rejection[] {
+function workerNameOrRuntime({ node, now, wanted }: ExistingNode): readonly Rejection[] {
   if (now.processes.size) return [];
   const name = otherNode(now, wanted);
   if (name) return [{ field: 'spec.nodes[].name', what: `the machine of ${node} is already the node ${name.from}` }];

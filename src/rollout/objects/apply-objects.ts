@@ -46,7 +46,7 @@ export async function applyObjects(api: ObjectApi, wanted: ClusterObjects, optio
   const registerRetry = options.registerRetry ?? retryFor(REGISTER_SECONDS, options.signal);
   const outcomes: ObjectOutcome[] = [];
   const kept: KeptField[] = [];
-  const done = (outcome: ObjectOutcome) => {
+  const report = (outcome: ObjectOutcome) => {
     outcomes.push(outcome);
     options.onProgress?.(outcome);
   };
@@ -57,7 +57,7 @@ export async function applyObjects(api: ObjectApi, wanted: ClusterObjects, optio
       const applied = await applyOne(api, object, retry);
       kept.push(...applied.kept);
       if (object.hasExactSubjects) rejectOtherSubjects(object, applied.object);
-      done({ object: objectName(object), outcome: outcomeOf(before, applied.object) });
+      report({ object: objectName(object), outcome: outcomeOf(before, applied.object) });
     });
   }
 
@@ -66,7 +66,7 @@ export async function applyObjects(api: ObjectApi, wanted: ClusterObjects, optio
     const name = objectName(object);
     if (!(await readObject(api, path, name, retry))) return;
     await deleteObject(api, path, name, retry);
-    done({ object: name, outcome: 'deleted' });
+    report({ object: name, outcome: 'deleted' });
   });
 
   // each round sets the labels and taints of the nodes that have registered by then, so a late node delays no other
@@ -76,7 +76,7 @@ export async function applyObjects(api: ObjectApi, wanted: ClusterObjects, optio
       const outcome = await markNode(api, marks, retry);
       if (!outcome) return;
       unmarked.delete(marks);
-      done({ object: `Node ${marks.node}`, outcome });
+      report({ object: `Node ${marks.node}`, outcome });
     });
     return checkResult([...unmarked].map(({ node }) => node));
   };
@@ -98,17 +98,17 @@ function outcomeOf(before: JsonMap | undefined, after: JsonMap): ObjectOutcome['
  * @returns the changes, with these subjects
  */
 export async function removeOtherSubjects(api: ObjectApi, wanted: ClusterObjects, retry: RetryOptions) {
-  const only = (is: (object: ClusterObject) => unknown): ClusterObjects => ({
-    objects: wanted.objects.filter(is),
-    unused: wanted.unused?.filter(is) ?? [],
+  const selectObjects = (isSelected: (object: ClusterObject) => unknown): ClusterObjects => ({
+    objects: wanted.objects.filter(isSelected),
+    unused: wanted.unused?.filter(isSelected) ?? [],
     nodes: [],
   });
 
-  const bindings = only(({ hasExactSubjects }) => hasExactSubjects);
+  const bindings = selectObjects(({ hasExactSubjects }) => hasExactSubjects);
   const changes = (await diffObjects(api, bindings, { retry })).changes.filter(({ removed }) => removed);
 
   const names = new Set(changes.map(({ object }) => object));
-  const affected = only((each) => names.has(objectName(each)));
+  const affected = selectObjects((each) => names.has(objectName(each)));
   await applyObjects(api, affected, { retry });
   return changes;
 }

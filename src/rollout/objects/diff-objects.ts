@@ -27,22 +27,22 @@ import { subjectChanges } from './subjects.ts';
 export type OnHidden = (object: string) => void;
 
 /** An API object, or the name of something else that a plan lists. */
-type Subject = ChangedObject | string;
+type Target = ChangedObject | string;
 
-function rowOf(subject: Subject): Pick<ObjectChange, 'object' | 'ref'> {
-  if (typeof subject === 'string') return { object: subject };
+function rowOf(target: Target): Pick<ObjectChange, 'object' | 'ref'> {
+  if (typeof target === 'string') return { object: target };
   // not the object itself: its data may be secret
-  const { apiVersion, kind, namespace, name } = subject;
+  const { apiVersion, kind, namespace, name } = target;
   const ref = { ...(apiVersion && { apiVersion }), kind, ...(namespace !== undefined && { namespace }), name };
   return { object: objectName({ kind, namespace, name }), ref };
 }
 
-export const creationOf = (subject: Subject): ObjectChange => ({ kind: 'create', ...rowOf(subject), fields: [] });
-export const deletionOf = (subject: Subject): ObjectChange => ({ kind: 'delete', ...rowOf(subject), fields: [] });
+export const creationOf = (target: Target): ObjectChange => ({ kind: 'create', ...rowOf(target), fields: [] });
+export const deletionOf = (target: Target): ObjectChange => ({ kind: 'delete', ...rowOf(target), fields: [] });
 
 /** Empty if no field changes. */
-export const changeOf = (subject: Subject, fields: readonly string[]): readonly ObjectChange[] =>
-  fields.length ? [{ kind: 'change', ...rowOf(subject), fields }] : [];
+export const changeOf = (target: Target, fields: readonly string[]): readonly ObjectChange[] =>
+  fields.length ? [{ kind: 'change', ...rowOf(target), fields }] : [];
 
 /**
  * Finds out what `applyObjects` would do: compares the result of a server-side dry run with the live objects. Nodes that have not
@@ -145,7 +145,7 @@ const COUNTER_PATHS = ['deprecated.daemonset.template.generation', 'deployment.k
 
 /** Sorted paths of all fields that differ between two versions of an object, without the fields that the kube-apiserver sets. */
 export const differingFields = (before: JsonMap, after: JsonMap): readonly string[] =>
-  [...fields(withoutServerFields(before), withoutServerFields(after), '')]
+  [...differingPaths(withoutServerFields(before), withoutServerFields(after), '')]
     .filter((path) => !COUNTER_PATHS.includes(path))
     .sort();
 
@@ -158,13 +158,13 @@ function withoutServerFields(object: JsonMap): JsonMap {
   });
 }
 
-function* fields(a: Json | undefined, b: Json | undefined, path: string): Generator<string> {
+function* differingPaths(a: Json | undefined, b: Json | undefined, path: string): Generator<string> {
   if (sameJson(a, b)) return;
   if (isMap(a) && isMap(b)) {
     for (const key of new Set([...Object.keys(a), ...Object.keys(b)]))
-      yield* fields(a[key], b[key], childPath(path, key));
+      yield* differingPaths(a[key], b[key], childPath(path, key));
   } else if (isList(a) && isList(b) && a.length === b.length) {
-    for (const [i, item] of a.entries()) yield* fields(item, b[i], childPath(path, i));
+    for (const [i, item] of a.entries()) yield* differingPaths(item, b[i], childPath(path, i));
   } else {
     yield path;
   }

@@ -7,7 +7,7 @@ import { getOrCreate } from '../../util/cache.ts';
 import { mapConcurrent, pause } from '../../util/concurrency.ts';
 import type { JsonMap } from '../../util/json.ts';
 
-type Find = (of: Pick<AddonObject, 'apiVersion' | 'kind'>) => Promise<ApiResource | undefined>;
+type FindResource = (of: Pick<AddonObject, 'apiVersion' | 'kind'>) => Promise<ApiResource | undefined>;
 
 /** Reads a discovery document; undefined if it does not exist. */
 async function readDocument<T extends JsonMap>(api: ObjectApi, path: string): Promise<T | undefined> {
@@ -65,7 +65,7 @@ export async function listableResources(api: ObjectApi): Promise<ReadonlyMap<str
 }
 
 /** Looks up the API resource of a kind. Each group version is requested once. */
-export function openDiscovery(api: ObjectApi): Find {
+export function openDiscovery(api: ObjectApi): FindResource {
   const versions = new Map<string, ReturnType<typeof resourcesAt>>();
   return async ({ apiVersion, kind }) => {
     const path = apiVersion.includes('/') ? `/apis/${apiVersion}` : `/api/${apiVersion}`;
@@ -83,7 +83,7 @@ const RETRY_PAUSE_MS = 500;
 export async function resolveNewObject(
   api: ObjectApi,
   object: AddonObject,
-  find: Find,
+  find: FindResource,
   signal: AbortSignal,
 ): Promise<ClusterObject | undefined> {
   let found = await resolveObject(object, find);
@@ -96,7 +96,7 @@ export async function resolveNewObject(
 }
 
 /** Adds the API resource and the effective namespace to an object. Undefined if the API does not have its kind. */
-export async function resolveObject(object: AddonObject, find: Find): Promise<ClusterObject | undefined> {
+export async function resolveObject(object: AddonObject, find: FindResource): Promise<ClusterObject | undefined> {
   const resource = await find(object);
   if (!resource) return undefined;
   return { ...object, namespace: resource.namespaced ? (object.namespace ?? 'default') : undefined, resource };

@@ -13,7 +13,7 @@ interface Owners {
 }
 
 /** An atomic field, such as the rules of a Role, can only be applied as a whole, so everything below it counts as bootstrap's. */
-const WHOLE: Owners = { own: {}, others: [] };
+const OWNERS_IN_ATOMIC_FIELD: Owners = { own: {}, others: [] };
 
 /**
  * Finds the fields that a server-side apply would change, only by reading. Fields of other managers are kept. Fields that only
@@ -49,18 +49,18 @@ function* differences(live: Json | undefined, wanted: Json, owners: Owners, plac
   if (isStoredAs(live, wanted, path)) return;
 
   const hasOtherOwner = owners.others.some(({ manager }) => !isOverwritten(place.object, { field: path, manager }));
-  const isTheirs = hasOtherOwner && live !== undefined;
-  if (isTheirs && isAtomic(live, owners)) return;
+  const isKeptForOtherManager = hasOtherOwner && live !== undefined;
+  if (isKeptForOtherManager && isAtomic(live, owners)) return;
 
   if (isMap(live) && isMap(wanted)) yield* mapDifferences(live, wanted, owners, place);
   else if (isList(live) && isList(wanted)) yield* listDifferences(live, wanted, owners, place);
-  else if (!isTheirs) yield place.keys;
+  else if (!isKeptForOtherManager) yield place.keys;
 }
 
 function* mapDifferences(live: JsonMap, wanted: JsonMap, owners: Owners, place: Place): Differences {
   const isWhole = isAtomic(live, owners);
   // managedFields lists the key `x` as `f:x`
-  const ownersOfKey = (key: string) => (isWhole ? WHOLE : ownersOf(owners, `f:${key}`));
+  const ownersOfKey = (key: string) => (isWhole ? OWNERS_IN_ATOMIC_FIELD : ownersOf(owners, `f:${key}`));
 
   for (const [key, value] of Object.entries(wanted))
     yield* differences(live[key], value, ownersOfKey(key), placeBelow(place, key));
@@ -85,7 +85,7 @@ function* listDifferences(live: readonly Json[], wanted: readonly Json[], owners
 
   const ownersOfItem = (item: Json): Owners => {
     const key = itemKeys.find((each) => idOf(parseItemKey(each)) === idOf(item));
-    return isWhole ? WHOLE : ownersOf(owners, key ?? '');
+    return isWhole ? OWNERS_IN_ATOMIC_FIELD : ownersOf(owners, key ?? '');
   };
 
   // items that only other managers have added are kept

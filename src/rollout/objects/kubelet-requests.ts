@@ -38,8 +38,8 @@ export async function kubeletRequests(
   const nodes = await listNodes(api);
   // a kubelet that has waited too long creates a new request with another key
   const oldestFirst = pending.toSorted((a, b) => createdAt(a).localeCompare(createdAt(b)));
-  const last = new Map(oldestFirst.map((object) => [object.spec?.username ?? '', object]));
-  return [...last]
+  const latestByUser = new Map(oldestFirst.map((object) => [object.spec?.username ?? '', object]));
+  return [...latestByUser]
     .sort(([a], [b]) => (a < b ? -1 : 1))
     .map(([user, object]) => ({ user, node: nodeIn(user), object, problem: problemOf(object, nodes, inventory) }));
 }

@@ -29,7 +29,7 @@ export const taintText = ({ key, value, effect }: AnyTaint): string => `${key}${
 const includesTaint = (taints: readonly AnyTaint[], taint: AnyTaint): boolean =>
   taints.some((each) => taintText(each) === taintText(taint));
 
-const includesKind = (taints: readonly AnyTaint[], { key, effect }: AnyTaint): boolean =>
+const includesKeyAndEffect = (taints: readonly AnyTaint[], { key, effect }: AnyTaint): boolean =>
   taints.some((each) => each.key === key && each.effect === effect);
 
 const labelText = ([key, value]: readonly [string, string]): string => `${key}=${value}`;
@@ -71,7 +71,7 @@ export function missingTaints(node: Node, { once, always, registered = [] }: Nod
 
   const missing = always.taints.filter((taint) => !includesTaint(current, taint));
   // a taint whose value was changed is not absent, and gets its value back
-  const absent = missing.filter((taint) => !includesKind(current, taint));
+  const absent = missing.filter((taint) => !includesKeyAndEffect(current, taint));
   const removed = absent.filter((taint) => setEarlier.includes(taintText(taint)));
   const unknown = absent.filter(
     (taint) => registered === 'unknown' && taint.effect === 'NoExecute' && isUnrecorded(taint),
@@ -101,8 +101,8 @@ export function compareMarks(node: Node, marks: NodeMarks, mayEvict = true) {
   const change = describeChange(marks.node, labels, taints);
 
   const settledTaints = marks.always.taints.filter((taint) => !postponed.includes(taint));
-  const text = recordOf({ ...marks.always, taints: settledTaints }, unknown);
-  const record = text === NO_MARKS && !postponed.length ? undefined : text;
+  const recordText = recordOf({ ...marks.always, taints: settledTaints }, unknown);
+  const record = recordText === NO_MARKS && !postponed.length ? undefined : recordText;
   const changesRecord = record !== node.metadata?.annotations?.[RECORD];
   if (!change && !changesRecord) return { change, patch: undefined };
 
@@ -149,8 +149,8 @@ function diffTaints(node: Node, marks: NodeMarks, skipped: readonly AnyTaint[]) 
 
   const added = wanted.filter((taint) => !includesTaint(current, taint) && !skipped.includes(taint));
   const removed = current.filter((taint) => {
-    if (includesKind(wanted, taint)) return includesKind(added, taint);
-    return !includesKind(once.taints, taint) && earlier.includes(taintText(taint));
+    if (includesKeyAndEffect(wanted, taint)) return includesKeyAndEffect(added, taint);
+    return !includesKeyAndEffect(once.taints, taint) && earlier.includes(taintText(taint));
   });
 
   // the API replaces the list of taints, so the patch contains all of them
@@ -194,7 +194,7 @@ const namesOf = (labels: readonly (readonly [string, string])[], taints: readonl
  * @throws BootstrapError `failed` if the kube-apiserver rejects the change
  */
 export async function markNode(api: ObjectApi, marks: NodeMarks, retry: RetryOptions, permit?: Permit) {
-  const end = retry.now() + retry.seconds * 1000;
+  const deadline = retry.now() + retry.seconds * 1000;
   for (;;) {
     const before = await readObject(api, PATHS.nodes.named(marks.node), `the node ${marks.node}`, retry);
     if (!before) return undefined;
@@ -204,6 +204,6 @@ export async function markNode(api: ObjectApi, marks: NodeMarks, retry: RetryOpt
 
     const answer = await patchObject(api, PATHS.nodes.named(marks.node), patch, retry);
     if (isSuccess(answer)) return change ? 'changed' : 'unchanged';
-    if (answer.status !== 409 || retry.now() >= end) throw rejection(answer, `change the node ${marks.node}`);
+    if (answer.status !== 409 || retry.now() >= deadline) throw rejection(answer, `change the node ${marks.node}`);
   }
 }

@@ -68,7 +68,7 @@ async function waitForRollouts(api: ObjectApi, workloads: readonly Workload[], o
   const waiting = new Set(workloads);
   const stuck: string[] = [];
 
-  const pendingOf = async (workload: Workload) => {
+  const checkRollout = async (workload: Workload) => {
     const name = workloadLabel(workload);
     const found = await readObject(api, pathOf(workload), name, retryFor(30, options.signal));
     const state = rolloutOf(workload.kind, found);
@@ -78,8 +78,8 @@ async function waitForRollouts(api: ObjectApi, workloads: readonly Workload[], o
     return [];
   };
 
-  const look = async () => checkResult((await mapConcurrent([...waiting], pendingOf)).flat());
-  const pending = await waitFor(look, { watch: watchObjects(api, workloads.map(pathOf)), ...options });
+  const checkWaiting = async () => checkResult((await mapConcurrent([...waiting], checkRollout)).flat());
+  const pending = await waitFor(checkWaiting, { watch: watchObjects(api, workloads.map(pathOf)), ...options });
   return [...stuck, ...pending];
 }
 

@@ -63,7 +63,7 @@ export async function applyOne(
   { dryRun, overrides }: ApplyOneOptions = {},
 ): Promise<{ readonly object: JsonMap; readonly kept: readonly KeptField[] }> {
   const name = objectName(object);
-  const isInherited = (conflict: Conflict) =>
+  const mayOverwrite = (conflict: Conflict) =>
     overrides === 'all' || conflict.manager === overrides || isOverwritten(object, conflict);
 
   const kept: KeptField[] = [];
@@ -77,13 +77,13 @@ export async function applyOne(
 
     // leave out the fields of other managers first, and force only once all remaining conflicts may be overwritten
     const conflicts = conflictsIn(answer);
-    const others = conflicts.filter((conflict) => !isInherited(conflict));
+    const conflictsToKeep = conflicts.filter((conflict) => !mayOverwrite(conflict));
     const rejectedBody = body;
-    for (const conflict of others) {
+    for (const conflict of conflictsToKeep) {
       body = withoutField(body, conflict.field) ?? body;
       kept.push({ object: name, ...conflict, ...(isProtectedKind(object) && { isProtected: true }) });
     }
-    force = conflicts.length > 0 && !others.length;
+    force = conflicts.length > 0 && !conflictsToKeep.length;
 
     const canRetry = force || body !== rejectedBody;
     if (!canRetry || attempt === MAX_ATTEMPTS) throw applyError(name, object, answer);
@@ -127,13 +127,13 @@ export function withoutField(object: JsonMap, field: string): JsonMap | undefine
   for (const key of keys.sort((a, b) => b.length - a.length)) {
     const rest = field.slice(key.length + 1);
     if (!rest) return withEntries(object, { [key]: undefined });
-    const left = without(object[key], rest);
-    if (left) return withEntries(object, { [key]: left });
+    const pruned = withoutPath(object[key], rest);
+    if (pruned) return withEntries(object, { [key]: pruned });
   }
   return undefined;
 }
 
-function without(value: Json | undefined, path: string): Json | undefined {
+function withoutPath(value: Json | undefined, path: string): Json | undefined {
   if (isMap(value)) return withoutField(value, path);
   return isList(value) ? withoutItem(value, path) : undefined;
 }
@@ -150,8 +150,8 @@ function withoutItem(list: readonly Json[], path: string): Json | undefined {
 
   const rest = path.slice(selector[0].length);
   if (!rest) return list.toSpliced(index, 1);
-  const left = without(list[index], rest);
-  return left && list.with(index, left);
+  const pruned = withoutPath(list[index], rest);
+  return pruned && list.with(index, pruned);
 }
 
 const KEY_AND_VALUE = /([^=,"]*)=("(?:[^"\\]|\\.)*"|[^,"]*)/g;

@@ -32,12 +32,14 @@ export function waitForRootCas(api: ApiClient, wanted: Pem, options: WaitOptions
       api.list(path, { ...call, query: { fieldSelector } }),
     ]);
 
-    const good = configMaps.filter((one) => trustsAll(one.data?.['ca.crt'] ?? '', wanted, 'exactly'));
-    const names = new Set(good.map((one) => one.metadata?.namespace));
-    const bad = namespaces.filter((one) => isActiveNamespace(one) && !names.has(nameOf(one))).map(nameOf);
-    if (!bad.length) return [];
+    const upToDate = configMaps.filter((one) => trustsAll(one.data?.['ca.crt'] ?? '', wanted, 'exactly'));
+    const upToDateNamespaces = new Set(upToDate.map((one) => one.metadata?.namespace));
+    const outdated = namespaces
+      .filter((one) => isActiveNamespace(one) && !upToDateNamespaces.has(nameOf(one)))
+      .map(nameOf);
+    if (!outdated.length) return [];
     return [
-      `${ROOT_CA} does not contain exactly the trusted CAs in ${count(bad.length, 'namespace')}: ${listed(bad.sort())}`,
+      `${ROOT_CA} does not contain exactly the trusted CAs in ${count(outdated.length, 'namespace')}: ${listed(outdated.sort())}`,
     ];
   });
 }

@@ -99,8 +99,9 @@ function explainUnreadyPod(
   verdict: PodVerdict,
   runtime: RuntimePods,
 ): readonly FailedCheck[] {
-  const { state, isOld, hasOther, hasFailed, crashes, pod, lacking } = verdict;
-  if (isOld || (state === 'absent' && hasOther)) return [{ code: 'old-pod', text: 'the pod is still the old one' }];
+  const { state, isOld, hasOther: hasOtherInstance, hasFailed, crashes, pod, lacking } = verdict;
+  if (isOld || (state === 'absent' && hasOtherInstance))
+    return [{ code: 'old-pod', text: 'the pod is still the old one' }];
   if (runtime.source === 'none') {
     if (state === 'absent') return [{ code: 'starting', text: 'has written no log yet' }];
     // whether the container runs cannot be checked: the same restart count in two checks must be enough
@@ -114,7 +115,7 @@ function explainUnreadyPod(
   const checks: FailedCheck[] = [];
   if (!pod.ready) checks.push({ code: 'starting', text: 'its sandbox is not up yet' });
   checks.push(...unready.map((container) => explainUnreadyContainer(container, containers)));
-  if (hasOther) checks.push({ code: 'old-pod', text: 'its old pod has not terminated yet' });
+  if (hasOtherInstance) checks.push({ code: 'old-pod', text: 'its old pod has not terminated yet' });
   return checks;
 }
 
@@ -167,7 +168,7 @@ export function createWorkerChecks(
   // since when the pods have been ready without a restart
   let stable: { readonly signature: string; readonly since: number } | undefined;
   let lastUnchecked: readonly string[] = [];
-  let renewals: HeartbeatTracker | undefined;
+  let heartbeats: HeartbeatTracker | undefined;
 
   // the pods that ran before an earlier run activated its revision are unknown
   const podsBefore = (): PodsBefore => (before && !isPlaced ? before : NO_PREVIOUS_PODS);
@@ -184,7 +185,7 @@ export function createWorkerChecks(
       step = expectations;
       stable = undefined;
       const expectsHeartbeats = step.heartbeat && (await hasKubeletHeartbeat(node, readLease));
-      renewals = expectsHeartbeats ? trackHeartbeats() : undefined;
+      heartbeats = expectsHeartbeats ? trackHeartbeats() : undefined;
 
       if (before || !hasPodChanges(step)) return;
       const [{ pods }, runs] = await Promise.all([agent.runtimePods(), agent.pods()]);
@@ -194,7 +195,7 @@ export function createWorkerChecks(
     async isReady() {
       const { changed, stops } = step;
       // read the Lease first: if the new kubelet's first renewal is missed, the next one takes ten seconds
-      const heartbeat = readLease && renewals?.add(await readLease(name));
+      const heartbeat = readLease && heartbeats?.add(await readLease(name));
       const kubelet = await kubeletProblem(node, kubeletHealthPort(fileSet));
       const runtime = hasPodChanges(step) ? await agent.runtimePods() : NO_RUNTIME_PODS;
 

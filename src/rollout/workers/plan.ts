@@ -79,8 +79,8 @@ function obstaclesOnNode({ node, facts, kubeletObstacles: ofKubelet }: WorkerPla
   const obstacles = [...findBlockers(facts, node, now), ...ofKubelet];
 
   // an etcd member must not become a worker: the others would wait for it forever, and this rollout does not protect the quorum
-  const isMember = facts.index.some(({ path }) => path === ETCD_MANIFEST) && facts.files.has(ETCD_MANIFEST);
-  if (isMember) {
+  const isEtcdMember = facts.index.some(({ path }) => path === ETCD_MANIFEST) && facts.files.has(ETCD_MANIFEST);
+  if (isEtcdMember) {
     const reset = `bootstrap reset --node ${node.name}`;
     obstacles.push(`it has an etcd member: remove it from the cluster file, apply, run \`${reset}\`, and add it again`);
   }
@@ -101,8 +101,8 @@ function kubeletObstacles(now: Running, wanted: Running, { changes }: NodePlan, 
   if (!changesSettings) return [];
 
   const obstacles: string[] = [];
-  const name = otherNode(now, wanted);
-  if (name) obstacles.push(`this machine is the node ${name.from}: correct its \`ssh\` settings, or keep the name`);
+  const rename = otherNode(now, wanted);
+  if (rename) obstacles.push(`this machine is the node ${rename.from}: correct its \`ssh\` settings, or keep the name`);
 
   const runtime = otherRuntime(now, wanted);
   if (runtime)
@@ -128,7 +128,7 @@ const DEFAULT_PERCENT = 10;
 /**
  * How many workers are updated in parallel: by default a tenth, but at least four.
  */
-export function atOnce(all: number, max: MaxUnavailable | undefined): number {
-  if (!max) return Math.max(DEFAULT_MIN_NODES, Math.floor((all * DEFAULT_PERCENT) / 100));
-  return 'nodes' in max ? max.nodes : Math.max(1, Math.floor((all * max.percent) / 100));
+export function atOnce(workerCount: number, max: MaxUnavailable | undefined): number {
+  if (!max) return Math.max(DEFAULT_MIN_NODES, Math.floor((workerCount * DEFAULT_PERCENT) / 100));
+  return 'nodes' in max ? max.nodes : Math.max(1, Math.floor((workerCount * max.percent) / 100));
 }

@@ -80,7 +80,9 @@ async function updateWorker(context: WorkerContext, planned: WorkerPlan): Promis
   await context.tests?.checkEarlierNodes(node.name);
 
   // a worker that is skipped after a failure counts as done, so that `takeSteps` continues with the others
-  const outcome = await runOrSkip(node.name, skip, () => withNodeLocks([node], who, () => workOn(context, planned)));
+  const outcome = await runOrSkip(node.name, skip, () =>
+    withNodeLocks([node], who, () => updateLockedWorker(context, planned)),
+  );
   if (!outcome) return { kind: 'done' };
   if (!skip || outcome.kind !== 'failed' || context.signal.aborted) return outcome;
 
@@ -88,7 +90,7 @@ async function updateWorker(context: WorkerContext, planned: WorkerPlan): Promis
   return { kind: 'done' };
 }
 
-async function workOn(context: WorkerContext, planned: WorkerPlan): Promise<StepOutcome> {
+async function updateLockedWorker(context: WorkerContext, planned: WorkerPlan): Promise<StepOutcome> {
   const due = await settleUnwantedRevision(context, planned);
   if (!due) return { kind: 'done' };
 
@@ -114,10 +116,14 @@ async function stageRevision(context: WorkerContext, due: WorkerPlan, permit: Pe
   const { readLease } = context;
   const checks = createWorkerChecks(node, { settleMs, isPlaced: hasActivationStarted(plan), wasActive, readLease });
   const complaints = (pending: readonly Pending[]) => whyNotRunning(node, pending);
-  const all = { ...checks, complaints, watch: context.watch?.(node.name) };
+  const nodeChecks = { ...checks, complaints, watch: context.watch?.(node.name) };
 
   await context.tests?.recordPods(node.name);
-  return buildRevisionActions({ ...context, readySeconds, confirmSeconds }, all, { ...staged, hasBefore, permit });
+  return buildRevisionActions({ ...context, readySeconds, confirmSeconds }, nodeChecks, {
+    ...staged,
+    hasBefore,
+    permit,
+  });
 }
 
 /**
@@ -142,8 +148,8 @@ async function settleUnwantedRevision(context: WorkerContext, planned: WorkerPla
   };
   await disruptNode(context, { node: node.name, begin: only(rollBack) });
 
-  const fresh = await planWorker(node, context);
-  if (nodeChanges(fresh.plan)) return fresh;
+  const replanned = await planWorker(node, context);
+  if (nodeChanges(replanned.plan)) return replanned;
 
   // the rollback has restored the desired files, and no later step checks them
   const healthy =
@@ -152,7 +158,7 @@ async function settleUnwantedRevision(context: WorkerContext, planned: WorkerPla
   context.onEvent({ kind: 'rolled-back', node: node.name, healthy });
   if (!healthy) throw new BootstrapError('failed', describeUnhealthyRollback(node.name, context.signal));
 
-  const { current: revision } = fresh.facts;
+  const { current: revision } = replanned.facts;
   const seconds = (performance.now() - began) / 1000;
   if (revision !== undefined) context.onEvent({ kind: 'committed', node: node.name, revision, seconds });
   return undefined;
@@ -167,16 +173,16 @@ async function rejectLossOfAccess({ node, plan }: WorkerPlan): Promise<void> {
   if (!wanted || !plan.changes.some(({ path, before }) => path === KUBELET_KUBECONFIG && before)) return;
 
   const installed = await node.agent.read([KUBELET_KUBECONFIG]);
-  const now = serverIn(installed.get(KUBELET_KUBECONFIG)?.toString() ?? '');
-  const next = serverIn(wanted.content.toString());
-  if (!now || !next || sameEndpoint(now, next)) return;
+  const currentEndpoint = serverIn(installed.get(KUBELET_KUBECONFIG)?.toString() ?? '');
+  const nextEndpoint = serverIn(wanted.content.toString());
+  if (!currentEndpoint || !nextEndpoint || sameEndpoint(currentEndpoint, nextEndpoint)) return;
   // the revision also installs the node's own HAProxy; the readiness checks verify the connection through it
-  if (next.port === PORTS.ownBalancer) return;
+  if (nextEndpoint.port === PORTS.ownBalancer) return;
 
-  const why = await node.reachesApi(next);
+  const why = await node.reachesApi(nextEndpoint);
   if (why === undefined) return;
-  const message = `${node.name} would lose access to the API: it cannot connect to ${formatHostPort(next)}: ${why}`;
-  const hint = `it keeps using ${formatHostPort(now)}; check the name, the load balancer, firewalls, and the sshd of ${node.name}, which forwarded the connection (AllowTcpForwarding, PermitOpen)`;
+  const message = `${node.name} would lose access to the API: it cannot connect to ${formatHostPort(nextEndpoint)}: ${why}`;
+  const hint = `it keeps using ${formatHostPort(currentEndpoint)}; check the name, the load balancer, firewalls, and the sshd of ${node.name}, which forwarded the connection (AllowTcpForwarding, PermitOpen)`;
   throw new BootstrapError('refused', message, { hint });
 }
 

@@ -45,7 +45,7 @@ export interface ApplyClusterRequest extends ApplyRequest, PlanClusterRequest {
 
 /** Applies the cluster file. The caller holds the lock of the cluster directory. */
 export async function applyCluster(run: Run, request: ApplyClusterRequest): Promise<ApplyResult> {
-  const { space, loaded, kept, frozen = false, onKey, renewal } = request;
+  const { space, loaded, kept: savedPlan, frozen = false, onKey, renewal } = request;
   const rendering = { onKey, renewal, dryRun: frozen };
 
   const onRendered = (rendered: RenderedDirectory) => {
@@ -55,23 +55,23 @@ export async function applyCluster(run: Run, request: ApplyClusterRequest): Prom
   };
 
   const check: ApplyRequest['check'] = (plan, final) => {
-    if (!kept) return request.check?.(plan, final);
-    rejectOutdatedPlan(kept, plan, computePlanDigest(loaded, final.fileSets));
-    for (const { node, cause } of repairsNoLongerDue(kept.plan, plan))
+    if (!savedPlan) return request.check?.(plan, final);
+    rejectOutdatedPlan(savedPlan, plan, computePlanDigest(loaded, final.fileSets));
+    for (const { node, cause } of repairsNoLongerDue(savedPlan.plan, plan))
       run.note(`the repair of \`${cause}\` is dropped: the problem is gone, or has changed`, node);
   };
 
-  if (kept) await rejectUnplannedPkiChanges(space, loaded, rendering);
+  if (savedPlan) await rejectUnplannedPkiChanges(space, loaded, rendering);
   return withChange(run, { ...request, rendering, onRendered }, async (opened, change) => {
-    const renderWith = async (known: RenderDirectoryOptions) => {
-      if (kept) await rejectUnplannedPkiChanges(space, loaded, { ...rendering, ...known });
-      return onRendered(await opened.renderWith(known));
+    const renderWith = async (extraOptions: RenderDirectoryOptions) => {
+      if (savedPlan) await rejectUnplannedPkiChanges(space, loaded, { ...rendering, ...extraOptions });
+      return onRendered(await opened.renderWith(extraOptions));
     };
     const state = newClusterState(opened.connections);
     const desired = await resolveDesiredState(run, request, { ...opened, renderWith }, state);
 
     // a saved plan never contains a repair that had failed before, so `--retry` must not add one
-    const retry = request.retry && !kept;
+    const retry = request.retry && !savedPlan;
     return runTasks(run, { ...request, state, check, retry }, change, desired, request.tasks(opened.cluster));
   });
 }
@@ -127,10 +127,14 @@ async function resolveDesiredState(
   return withoutEarlyChecks(opened.loaded, desired, state);
 }
 
-function rejectOutdatedPlan({ file, plan }: NonNullable<ApplyClusterRequest['kept']>, now: Plan, digest: string): void {
-  const moved = changesSincePlan(plan, now, digest);
-  if (!moved.length) return;
-  const message = [`the plan in ${file} is out of date:`, ...moved.map((line) => `  ${line}`)].join('\n');
+function rejectOutdatedPlan(
+  { file, plan }: NonNullable<ApplyClusterRequest['kept']>,
+  currentPlan: Plan,
+  digest: string,
+): void {
+  const differences = changesSincePlan(plan, currentPlan, digest);
+  if (!differences.length) return;
+  const message = [`the plan in ${file} is out of date:`, ...differences.map((line) => `  ${line}`)].join('\n');
   throw new BootstrapError('refused', message, { hint: 'run `bootstrap plan` again' });
 }
 

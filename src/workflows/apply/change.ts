@@ -69,6 +69,6 @@ export function pauseUntestedDaemonSet({ workloads }: ChangeProgress, object: Cl
   const spec = below(object.data, 'spec');
   if (object.kind !== 'DaemonSet' || !isMap(spec)) return object;
 
-  const held = withEntries(spec, { updateStrategy: { type: 'OnDelete' } });
-  return { ...object, data: withEntries(object.data, { spec: held }) };
+  const pausedSpec = withEntries(spec, { updateStrategy: { type: 'OnDelete' } });
+  return { ...object, data: withEntries(object.data, { spec: pausedSpec }) };
 }

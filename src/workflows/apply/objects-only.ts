@@ -59,11 +59,11 @@ export async function applyOnlyObjects(run: Run, request: ApplyObjectsRequest) {
   const { rendered } = await run.step('rendering', () => renderInMemory({ space, loaded }));
   request.showRendered(rendered);
 
-  const end = performance.now() + seconds * 1000;
-  return withDirectApiChange(run, { ...request, rendered }, async (direct, record, objectLock) => {
+  const deadline = performance.now() + seconds * 1000;
+  return withDirectApiChange(run, { ...request, rendered }, async (direct, recordInHistory, objectLock) => {
     // during a replacement, a reused connection could keep leading to the API server of the old machine
     const api = rendered.identities.replacement ? withNewConnections(direct, signal) : direct;
-    const registerRetry = retryFor(Math.max(0, (end - performance.now()) / 1000), signal);
+    const registerRetry = retryFor(Math.max(0, (deadline - performance.now()) / 1000), signal);
     const trust = await withoutUnsavedGeneration(api, space, rendered.trust);
     const common = { space, loaded, rendered: { ...rendered, trust }, signal, warn, ...(!dryRun && { objectLock }) };
     const input = addApiReaders({ ...common, access: 'api', api, chosen: new Set() });
@@ -107,7 +107,7 @@ export async function applyOnlyObjects(run: Run, request: ApplyObjectsRequest) {
     const details = { changes: () => ({ objects: objects.length }), onFailure };
     await withResumeHint(signal, async () => {
       await runPreparationTasks(tasks, context);
-      if (isChange) await record(() => runChangeTasks(tasks, context), details);
+      if (isChange) await recordInHistory(() => runChangeTasks(tasks, context), details);
       else await runChangeTasks(tasks, context);
     });
 

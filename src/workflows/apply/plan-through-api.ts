@@ -202,7 +202,7 @@ function inferCurrentFiles(
   manifests: ReadonlyMap<string, Buffer>,
   { rendered, isRendered }: FileSources,
 ): readonly NodeFile[] {
-  const wanted = files.flatMap((file) => {
+  const current = files.flatMap((file) => {
     if (isOfControlPlane(file)) {
       const content = manifests.get(file.path);
       return content ? [{ ...file, content }] : [];
@@ -212,9 +212,9 @@ function inferCurrentFiles(
     return content ? [{ ...file, content }] : [];
   });
 
-  const known = new Set(files.map(({ path }) => path));
-  const removed = [...manifests].filter(([path]) => !known.has(path));
-  return [...wanted, ...removed.map(([path, content]) => foundFile(path, content, manifestEffect('')))];
+  const desiredPaths = new Set(files.map(({ path }) => path));
+  const removed = [...manifests].filter(([path]) => !desiredPaths.has(path));
+  return [...current, ...removed.map(([path, content]) => foundFile(path, content, manifestEffect('')))];
 }
 
 /** The facts of a node with these files. The state of its kubelet and other files in the manifests directory are unknown. */

@@ -43,10 +43,10 @@ export function planTasks(
   return step('comparing the nodes with their desired files', plan);
 }
 
-async function planPhases(cluster: NodePlanningInput, phases: readonly Phase[]): Promise<PlanWithTasks> {
+async function planPhases(planningInput: NodePlanningInput, phases: readonly Phase[]): Promise<PlanWithTasks> {
   // the tasks that update nodes are planned first, because their plans are the input of all other tasks
-  const { nodes, nodeTasks } = await planNodeUpdateTasks(cluster, phases);
-  const input = buildTaskInput(cluster, nodes);
+  const { nodes: nodePlans, nodeTasks } = await planNodeUpdateTasks(planningInput, phases);
+  const input = buildTaskInput(planningInput, nodePlans);
 
   const onPlanError = phases.find((each) => each.onPlanError)?.onPlanError;
   const tasks = await planTasksInOrder(phases, async (task) => {
@@ -62,17 +62,17 @@ async function planPhases(cluster: NodePlanningInput, phases: readonly Phase[]):
   return { plan: addPlanEntries(combineNodePlans(input), tasks), input, tasks, ...collectPlanBlockers(tasks) };
 }
 
-async function planNodeUpdateTasks(cluster: NodePlanningInput, phases: readonly Phase[]) {
+async function planNodeUpdateTasks(planningInput: NodePlanningInput, phases: readonly Phase[]) {
   const nodeTasks = new Map<NodeUpdateTask, PlannedTask | undefined>();
-  let nodes: NodePlans = { controlPlane: undefined, api: undefined, workers: [], unreached: new Map() };
+  let nodePlans: NodePlans = { controlPlane: undefined, api: undefined, workers: [], unreached: new Map() };
   for (const task of phases.flatMap(({ tasks }) => tasks).filter((each) => 'planNodes' in each)) {
-    const planned = await task.planNodes(cluster);
+    const planned = await task.planNodes(planningInput);
     nodeTasks.set(task, planned);
-    nodes = { ...nodes, ...planned };
+    nodePlans = { ...nodePlans, ...planned };
   }
 
-  if (!nodes.controlPlane && !nodes.workers.length) rejectUnreachable([...nodes.unreached.values()]);
-  return { nodes, nodeTasks };
+  if (!nodePlans.controlPlane && !nodePlans.workers.length) rejectUnreachable([...nodePlans.unreached.values()]);
+  return { nodes: nodePlans, nodeTasks };
 }
 
 async function planTasksInOrder<Context>(
@@ -119,8 +119,11 @@ function addPlanEntries(plan: Plan, tasks: readonly PlanContribution[]): Plan {
   };
 }
 
-function buildTaskInput(cluster: NodePlanningInput, { controlPlane, api, workers, unreached }: NodePlans): TaskInput {
-  const { connections, chosen } = cluster;
+function buildTaskInput(
+  planningInput: NodePlanningInput,
+  { controlPlane, api, workers, unreached }: NodePlans,
+): TaskInput {
+  const { connections, chosen } = planningInput;
   const planned = inOrderOf(connections.names, [...(controlPlane?.nodes ?? []), ...workers], ({ node }) => node.name);
   const connected = [...connections.controlPlane, ...connections.workers];
   const machines = connected.filter(({ name }) => chosen.has(name) && !unreached.has(name));
@@ -132,7 +135,7 @@ function buildTaskInput(cluster: NodePlanningInput, { controlPlane, api, workers
   const unprovisioned = [...surveyed].filter(([name, { facts }]) => chosen.has(name) && isUnprovisioned(facts));
 
   return addClusterReaders({
-    ...cluster,
+    ...planningInput,
     access: 'ssh',
     controlPlane,
     api,

@@ -59,11 +59,11 @@ export async function runTasks(
   const input = { ...request, ...desired, generations, objectLock };
   const planned = await planTasks(run, input, phases);
 
-  const machines = new Set(planned.tasks.flatMap(({ affectedWorkers = [] }) => affectedWorkers));
-  if (!machines.size) return carryOutPlan(run, request, opened, planned);
+  const extraWorkers = new Set(planned.tasks.flatMap(({ affectedWorkers = [] }) => affectedWorkers));
+  if (!extraWorkers.size) return carryOutPlan(run, request, opened, planned);
 
   // the change also reaches workers that were not selected: connect to them for the tests, and plan again with fresh state
-  return withMoreWorkers(run, input, machines, async (connections) => {
+  return withMoreWorkers(run, input, extraWorkers, async (connections) => {
     const withWorkers = await planTasks(run, { ...input, connections, state: undefined }, phases);
     return carryOutPlan(run, request, opened, withWorkers);
   });
@@ -94,14 +94,14 @@ async function carryOutPlan(
     onFailure: input.connections.onFailure,
     ...(request.command && { command: request.command }),
   };
-  const record = (work: () => Promise<void>) => (planChanges(plan) ? opened.record(work, details) : work());
+  const recordInHistory = (work: () => Promise<void>) => (planChanges(plan) ? opened.record(work, details) : work());
 
   // the history entry must begin before the first restart, so it includes the preparation only if that restarts something
   if (tasks.some(({ restartsEarly }) => restartsEarly)) {
-    await record(() => prepare().then(change));
+    await recordInHistory(() => prepare().then(change));
   } else {
     await prepare();
-    await record(change);
+    await recordInHistory(change);
   }
 
   const { results } = context;

@@ -45,7 +45,7 @@ export type Listing = Awaited<ReturnType<typeof listBackups>>;
 export const clusterIdOf = ({ trust }: Pick<RenderedCluster['rendered'], 'trust'>): string =>
   trust.generations[0]?.id.slice(0, 8) ?? '';
 
-const NAME = /^(snapshots|directories)\/[\w.-]+\.age$/;
+const BACKUP_PATH = /^(snapshots|directories)\/[\w.-]+\.age$/;
 
 /** `s3://BUCKET/PREFIX`, optionally followed by `/snapshots/FILE`. */
 const ADDRESS = /^s3:\/\/([^/]+)\/(.+?)(?:\/snapshots\/([^/]+\.age)|\/)?$/;
@@ -73,16 +73,16 @@ export async function listBackups(
   directory: ClusterDirectory | undefined,
   url?: string,
 ) {
-  const own = directory && (await renderInMemory(directory));
-  const s3 = own && s3Of(own.loaded.cluster);
+  const local = directory && (await renderInMemory(directory));
+  const s3 = local && s3Of(local.loaded.cluster);
 
   const address = url ?? `s3://${s3?.bucket}/${s3?.prefix}`;
   const { name, prefix, file } = parseAddress(address);
 
-  const bucket = bucketFor(name, s3, own?.rendered.identities.bucket?.login, run.signal);
+  const bucket = bucketFor(name, s3, local?.rendered.identities.bucket?.login, run.signal);
   const objects = await run.step(`listing s3://${name}/${prefix}`, () => listObjects(bucket, `${prefix}/`));
   const all = objects.flatMap(({ key, bytes }): readonly Backup[] => {
-    const kind = NAME.exec(key.slice(prefix.length + 1))?.[1];
+    const kind = BACKUP_PATH.exec(key.slice(prefix.length + 1))?.[1];
     if (kind !== 'snapshots' && kind !== 'directories') return [];
     const origin = originIn(key);
     if (!origin) return [];
@@ -91,7 +91,7 @@ export async function listBackups(
 
   const chosen = all.find((each) => each.url === address);
   if (file && !chosen) throw new BootstrapError('usage', `${address} does not exist`);
-  const id = chosen?.clusterId ?? (own && clusterIdOf(own.rendered));
+  const id = chosen?.clusterId ?? (local && clusterIdOf(local.rendered));
   const backups = all
     .filter(({ clusterId }) => id === undefined || clusterId === id)
     .sort((a, b) => b.time.localeCompare(a.time));
@@ -102,14 +102,19 @@ export async function listBackups(
  * The AWS_* variables override the login of the nodes, which usually may only upload. For the region, the endpoint and the CA,
  * the cluster file takes precedence.
  */
-function bucketFor(name: string, s3: S3Settings | undefined, own: SecretText | undefined, signal: AbortSignal): Bucket {
+function bucketFor(
+  name: string,
+  s3: S3Settings | undefined,
+  nodeLogin: SecretText | undefined,
+  signal: AbortSignal,
+): Bucket {
   const env = (key: string) => process.env[`AWS_${key}`] || undefined;
   const id = env('ACCESS_KEY_ID');
   const secret = env('SECRET_ACCESS_KEY');
   const caFile = env('CA_BUNDLE');
   // `ID:SECRET`, split at the first colon
-  const ownLogin = () => own?.reveal().split(/:(.*)/s) ?? [];
-  const [accessKeyId, key] = id && secret ? [id, secret] : ownLogin();
+  const splitNodeLogin = () => nodeLogin?.reveal().split(/:(.*)/s) ?? [];
+  const [accessKeyId, key] = id && secret ? [id, secret] : splitNodeLogin();
   if (!accessKeyId || !key)
     throw new BucketDenied('usage', `there is no key for the bucket ${name}`, {
       hint: 'set AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, and AWS_ENDPOINT_URL unless it is at AWS',
@@ -143,7 +148,7 @@ function bucketFor(name: string, s3: S3Settings | undefined, own: SecretText | u
  */
 export function snapshotsAt(
   { address, chosen, backups }: Listing,
-  own?: Instance,
+  running?: Instance,
 ): ReturnType<typeof byInstance<Backup>> {
   if (chosen) return [[chosen]];
 
@@ -157,8 +162,8 @@ export function snapshotsAt(
 
   // if the running cluster was created empty, the user may want the data of the earlier one, so all instances are offered
   const hasReplaced =
-    own !== undefined && beganEmpty(own) && snapshots.some(({ instance }) => isEarlier(instance, own));
-  return byInstance(snapshots, hasReplaced ? undefined : own);
+    running !== undefined && beganEmpty(running) && snapshots.some(({ instance }) => isEarlier(instance, running));
+  return byInstance(snapshots, hasReplaced ? undefined : running);
 }
 
 function severalClusters(address: string, groups: ReturnType<typeof snapshotsAt>): BootstrapError {
@@ -176,8 +181,8 @@ function severalClusters(address: string, groups: ReturnType<typeof snapshotsAt>
  * @returns undefined if no snapshot exists
  * @throws BootstrapError `refused` if the user must choose
  */
-export function snapshotAt(listing: Listing, own?: Instance): Backup | undefined {
-  const groups = snapshotsAt(listing, own);
+export function snapshotAt(listing: Listing, running?: Instance): Backup | undefined {
+  const groups = snapshotsAt(listing, running);
   if (groups.length > 1) throw severalClusters(listing.address, groups);
   return groups[0]?.[0];
 }
@@ -185,22 +190,22 @@ export function snapshotAt(listing: Listing, own?: Instance): Backup | undefined
 export const noSnapshotAt = (url: string) => new BootstrapError('refused', `${url} has no snapshot of this cluster`);
 
 /** The instance that runs on the nodes; undefined if they are new or unreachable. */
-const runningInstance = (run: Run, own: ClusterDirectory): Promise<Instance | undefined> =>
-  withCluster(run, own, ({ connections }) => instanceOn(connections.controlPlane));
+const runningInstance = (run: Run, directory: ClusterDirectory): Promise<Instance | undefined> =>
+  withCluster(run, directory, ({ connections }) => instanceOn(connections.controlPlane));
 
 /**
  * Downloads a snapshot to the cluster directory, where it stays encrypted.
  * @param url of a snapshot, or only of a prefix, which selects the newest snapshot
  * @returns its path
  */
-export async function downloadSnapshot(run: Run, own: ClusterDirectory, url: string): Promise<string> {
-  const listing = await listBackups(run, own, url);
+export async function downloadSnapshot(run: Run, directory: ClusterDirectory, url: string): Promise<string> {
+  const listing = await listBackups(run, directory, url);
   const hasChoice = !listing.chosen && new Set(listing.backups.map(({ instance }) => instance)).size > 1;
-  const snapshot = snapshotAt(listing, hasChoice ? await runningInstance(run, own) : undefined);
+  const snapshot = snapshotAt(listing, hasChoice ? await runningInstance(run, directory) : undefined);
   if (!snapshot) throw noSnapshotAt(url);
 
-  const file = await downloadTo(run, own.space.dir, listing.bucket, snapshot);
-  run.note(`downloaded ${snapshot.url} to ${own.space.show(file)}`);
+  const file = await downloadTo(run, directory.space.dir, listing.bucket, snapshot);
+  run.note(`downloaded ${snapshot.url} to ${directory.space.show(file)}`);
   return file;
 }
 
@@ -233,15 +238,15 @@ export async function downloadTo(run: Run, dir: string, bucket: Bucket, snapshot
  */
 export async function pruneBackups(
   run: Run,
-  own: ClusterDirectory,
+  directory: ClusterDirectory,
   before: number,
   confirm: (old: readonly Backup[]) => Promise<boolean>,
 ): Promise<readonly Backup[]> {
-  const { address, bucket, backups: all, keys } = await listBackups(run, own);
+  const { address, bucket, backups: all, keys } = await listBackups(run, directory);
   const instances = new Set(all.map(({ instance }) => instance));
   if (!instances.size) return [];
 
-  const running = await runningInstance(run, own);
+  const running = await runningInstance(run, directory);
   if (running === undefined && instances.size > 1) {
     const message = `${address} has backups of several clusters with this cluster directory, and no node tells which one this is`;
     const hint = 'run this command where a running control-plane node can be reached';

@@ -99,8 +99,8 @@ export function checkSnapshot(run: Run, own: RenderedCluster, file: string, show
     const contents = await objectsIn(snapshot, shown);
     const newer = rejectOtherSnapshot(own, file, snapshot.sha256, contents);
 
-    const lists = rendered.identities.encryption?.providers ?? new Map();
-    const unread = await unreadable(loaded.cluster, rendered, snapshot, [lists]);
+    const providersByResource = rendered.identities.encryption?.providers ?? new Map();
+    const unread = await unreadable(loaded.cluster, rendered, snapshot, [providersByResource]);
     // enables the old keys in an in-memory copy of `pki/`, only because that throws if one is missing
     await readAlso(inMemory(openPkiStore(space.dir)), unread);
     return { file, snapshot, contents, unread, newer };
@@ -145,9 +145,9 @@ export function rejectOtherCluster(
   namedId?: string,
 ): readonly Generation[] | undefined {
   const { generations } = trust;
-  const theirs = generationsIn(identity);
-  const noted = note?.generation ? [{ id: note.generation, since: note.time, by: '', what: '' }] : [];
-  const known = theirs.length ? theirs : noted;
+  const inSnapshot = generationsIn(identity);
+  const inMetadata = note?.generation ? [{ id: note.generation, since: note.time, by: '', what: '' }] : [];
+  const known = inSnapshot.length ? inSnapshot : inMetadata;
   if (!known.length) {
     const hasOwnIdInName = namedId !== undefined && generations[0]?.id.startsWith(namedId);
     if (acceptsUnknown === true || hasOwnIdInName) return undefined;
@@ -170,7 +170,7 @@ export function rejectOtherCluster(
     (key) => /\/pods\/kube-system\/kube-apiserver-(.+)$/.exec(key)?.[1] ?? [],
   );
   const names = [...new Set([...loaded.cluster.controlPlaneNodes.map(({ name }) => name), ...nodesInSnapshot])];
-  if (hasOnlyOtherNodes(theirs, trust, names)) return theirs;
+  if (hasOnlyOtherNodes(inSnapshot, trust, names)) return inSnapshot;
 
   const message = 'the snapshot has newer CAs or keys than this cluster directory, which is out of date';
   const hint = 'use cluster.yaml and pki/ from the directory that was used last, or an older snapshot';
@@ -185,12 +185,12 @@ const MOST_NODES = 14;
  * both, so this can only be found out by hashing the directory's keys with each subset of the known nodes.
  */
 function hasOnlyOtherNodes(
-  theirs: readonly Generation[],
+  inSnapshot: readonly Generation[],
   { trust }: DirectoryTrust,
   names: readonly string[],
 ): boolean {
   const entries = names.slice(0, MOST_NODES).map(rosterEntry);
-  return subsetsOf(entries).some((roster) => endsWithState(theirs, new Set([...trust, ...roster])));
+  return subsetsOf(entries).some((roster) => endsWithState(inSnapshot, new Set([...trust, ...roster])));
 }
 
 function subsetsOf<T>(items: readonly T[]): readonly (readonly T[])[] {

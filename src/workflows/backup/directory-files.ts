@@ -35,7 +35,7 @@ export function ownFiles(space: Workspace, cluster: Cluster, maxBytes: number): 
   const entries = [...below, ...namedEntries(space, cluster)].filter(
     ({ name, path }) => isOwn(name) && isOwnIn(space.dir, path) && statSync(path).size < maxBytes,
   );
-  return read(space, entries);
+  return readWithClusterFile(space, entries);
 }
 
 /**
@@ -56,7 +56,7 @@ export function backupFiles(space: Workspace, cluster: Cluster, maxBytes: number
   };
 
   // if the cluster has its own profile with the name of a common one, the templates of the common one must not be merged into it
-  const isHidden = ({ name }: Entry) => {
+  const isOfShadowedProfile = ({ name }: Entry) => {
     const [folder, profile, below] = name.split(sep);
     if (folder !== 'profiles' || !below) return false;
     const isUsed = cluster.layers.some((each) => each.name === profile && dirname(each.folder.path) === common);
@@ -64,7 +64,7 @@ export function backupFiles(space: Workspace, cluster: Cluster, maxBytes: number
   };
 
   const all = [
-    ...(common ? entriesBelow(common, FOLDERS).filter((entry) => !isHidden(entry)) : []),
+    ...(common ? entriesBelow(common, FOLDERS).filter((entry) => !isOfShadowedProfile(entry)) : []),
     // the record of undelivered certificates changes after the upload of a renewal, and a recovery installs all certificates
     ...entriesBelow(dir, [...FOLDERS, 'charts', 'pki']).filter(({ name }) => name !== join('pki', UNDELIVERED)),
     ...namedEntries(space, cluster),
@@ -73,7 +73,7 @@ export function backupFiles(space: Workspace, cluster: Cluster, maxBytes: number
   const kept = new Set(all.filter((entry) => isAllowed(entry) && statSync(entry.path).size < maxBytes));
   const names = new Set([CLUSTER_FILE, ...[...kept].map(({ name }) => name)]);
   const missing = all.filter(({ name, isOptional }: NamedEntry) => !names.has(name) && !isOptional);
-  return { files: read(space, [...kept]), missing: [...new Set(missing.map(({ path }) => show(path)))] };
+  return { files: readWithClusterFile(space, [...kept]), missing: [...new Set(missing.map(({ path }) => show(path)))] };
 }
 
 function isOwnIn(dir: string, path: string): boolean {
@@ -82,7 +82,7 @@ function isOwnIn(dir: string, path: string): boolean {
 }
 
 /** Later entries replace earlier ones with the same name. */
-function read({ clusterFile }: Workspace, entries: readonly Entry[]): readonly TarFile[] {
+function readWithClusterFile({ clusterFile }: Workspace, entries: readonly Entry[]): readonly TarFile[] {
   const pathsByName = new Map(entries.map(({ name, path }) => [name, path]));
   const sorted = [...pathsByName].sort(([a], [b]) => (a < b ? -1 : 1));
   const all = [[CLUSTER_FILE, clusterFile] as const, ...sorted];
@@ -92,18 +92,18 @@ function read({ clusterFile }: Workspace, entries: readonly Entry[]): readonly T
 const isFile = (path: string): boolean => existsSync(path) && statSync(path).isFile();
 
 /** The files in these folders, following symbolic links. A file next to its `.age` file is a decrypted copy, and is left out. */
-function entriesBelow(dir: string, folders: readonly string[], above: readonly string[] = []): readonly Entry[] {
+function entriesBelow(dir: string, folders: readonly string[], ancestors: readonly string[] = []): readonly Entry[] {
   return folders.flatMap((name) => {
     const path = join(dir, name);
     if (!existsSync(path)) return [];
     if (!statSync(path).isDirectory()) return isFile(path) && !existsSync(`${path}.age`) ? [{ name, path }] : [];
 
     const real = realpathSync(path);
-    const isLinkCycle = above.includes(real);
+    const isLinkCycle = ancestors.includes(real);
     if (isLinkCycle) return [];
 
     const children = readdirSync(path).map((child) => join(name, child));
-    return entriesBelow(dir, children, [...above, real]);
+    return entriesBelow(dir, children, [...ancestors, real]);
   });
 }
 

@@ -84,23 +84,23 @@ export async function downloadDirectory(
       ...(cause.hint && { hint: cause.hint }),
     });
   });
-  const text = files.get(CLUSTER_FILE);
-  if (!text) throw new BootstrapError('refused', `${copy.url} contains no ${CLUSTER_FILE}`, { hint });
+  const clusterFileContent = files.get(CLUSTER_FILE);
+  if (!clusterFileContent) throw new BootstrapError('refused', `${copy.url} contains no ${CLUSTER_FILE}`, { hint });
 
   const restored = [...files].flatMap(([name, content]) => {
     const path = placeOf(dir, name);
     return path === undefined ? [] : [{ path, content, mode: 0o600 }];
   });
-  const other = restored.find(({ path, content }) => existsSync(path) && !readFileSync(path).equals(content));
-  if (other)
-    throw new BootstrapError('refused', `${show(other.path)} differs from the file in ${copy.url}`, {
+  const conflicting = restored.find(({ path, content }) => existsSync(path) && !readFileSync(path).equals(content));
+  if (conflicting)
+    throw new BootstrapError('refused', `${show(conflicting.path)} differs from the file in ${copy.url}`, {
       hint: 'use an empty directory in an empty folder: --dir NEW/cluster',
     });
 
   for (const { path } of restored) await makeDirectory(dirname(path), 0o700);
   await writeFilesAtomic(restored.filter(({ path }) => !existsSync(path)));
   await writeGitignore(dir);
-  await writeFileAtomic(clusterFile, text, 0o644);
+  await writeFileAtomic(clusterFile, clusterFileContent, 0o644);
   return oneLine(files.get(MISSING)?.toString() ?? '', 1000);
 }
 

@@ -79,10 +79,13 @@ type Group<T> = readonly [newest: T, ...older: T[]];
  * @param preferred the only result, if it has snapshots
  * @returns the snapshots of each selected instance, newest first. If there are several instances, the user must choose
  */
-export function byInstance<T extends Dated>(snapshots: readonly T[], own: Instance | undefined): readonly Group<T>[] {
+export function byInstance<T extends Dated>(
+  snapshots: readonly T[],
+  preferred: Instance | undefined,
+): readonly Group<T>[] {
   const groups = groupByInstance(snapshots);
-  const ownGroup = groups.find(([newest]) => newest.instance === own);
-  if (ownGroup) return [ownGroup];
+  const preferredGroup = groups.find(([newest]) => newest.instance === preferred);
+  if (preferredGroup) return [preferredGroup];
 
   const candidates = groups.filter((group, i) => !wasOutlived(group, groups.slice(0, i)));
   const latest = candidates.at(-1);

@@ -53,7 +53,7 @@ export async function proveBucket(
   for (const [snapshot] of groups) {
     const temporary = makeRunDir(process.env['TMPDIR']);
     try {
-      proven.push(await provePair(run, listing, snapshot, join(temporary, 'cluster'), open));
+      proven.push(await proveSnapshotWithDirectory(run, listing, snapshot, join(temporary, 'cluster'), open));
     } finally {
       removeRunDir(temporary);
     }
@@ -61,7 +61,7 @@ export async function proveBucket(
   return proven;
 }
 
-async function provePair(
+async function proveSnapshotWithDirectory(
   run: Run,
   listing: Listing,
   snapshot: Backup,
@@ -72,7 +72,7 @@ async function provePair(
   await makeDirectory(dir, 0o700);
   const missing = await downloadDirectory(run, await open.workspace(dir), listing, copy);
   run.note(`checking ${snapshot.url} with ${copy.url}`);
-  if (missing) throw incomplete(copy.url, missing);
+  if (missing) throw incompleteError(copy.url, missing);
 
   const own = await renderInMemory(await open.cluster(dir));
   rejectIncomplete(own, copy.url);
@@ -86,11 +86,11 @@ async function provePair(
 export function rejectIncomplete({ loaded, rendered }: RenderedCluster, shown: string): void {
   // `unsaved` lists the files that rendering would have to create or update
   if (rendered.unsaved.length)
-    throw incomplete(shown, `keys, or has other ones than it has recorded (${listed(rendered.unsaved, 5)})`);
+    throw incompleteError(shown, `keys, or has other ones than it has recorded (${listed(rendered.unsaved, 5)})`);
   rejectLocked(loaded);
 }
 
-const incomplete = (shown: string, what: string) =>
+const incompleteError = (shown: string, what: string) =>
   new BootstrapError('refused', `${shown} is incomplete: it lacks ${what}`, {
     hint: 'add the missing files to the cluster directory, then run `bootstrap apply`, which uploads it',
   });

@@ -185,7 +185,7 @@ function overSsh(run: Run, { loaded, connections }: SnapshotInput): SnapshotAcce
       return reports.filter(({ node }) => connections.nodeClients.has(node));
     },
     client: (node) => clientOf(connections, node).etcdClient(),
-    verify: (node, snapshot) => tryOut(run, connections, node, snapshot),
+    verify: (node, snapshot) => verifyByRestoring(run, connections, node, snapshot),
     instance: async () => (await instanceOn(connections.controlPlane)) ?? '',
   };
 }
@@ -242,7 +242,7 @@ async function downloadSnapshot(
   await writeSnapshot(input.space.dir, file, download);
 
   const sha256 = hash.digest('hex');
-  const tried = await access.verify(node, { read: () => readOpened(file), size: bytes, sha256 });
+  const verification = await access.verify(node, { read: () => readOpened(file), size: bytes, sha256 });
 
   const { identities, trust } = rendered;
   const note: SnapshotNote = {
@@ -250,8 +250,8 @@ async function downloadSnapshot(
     etcdClusterId: BigInt(status.clusterId).toString(16),
     member: source.member,
     time,
-    revision: tried.revision ?? status.revision,
-    keys: tried.keys ?? null,
+    revision: verification.revision ?? status.revision,
+    keys: verification.keys ?? null,
     bytes,
     sha256,
     kubernetesVersion: cluster.version.text,
@@ -263,8 +263,8 @@ async function downloadSnapshot(
     serviceAccountKey: tokenKeysIn(identities.serviceAccount.publicKeys)[0]?.split(' ').at(-1) ?? '',
     generation: trust.generations.at(-1)?.id ?? null,
     instance: await access.instance(),
-    proven: tried.why === null,
-    why: tried.why,
+    proven: verification.why === null,
+    why: verification.why,
   };
   await writeFileAtomic(noteFile(file), `${JSON.stringify(note, null, 2)}\n`, 0o600);
   return note;
@@ -320,7 +320,7 @@ export function noMember(reports: readonly MemberReport[]): BootstrapError {
  * Verifies a snapshot by restoring it on a node.
  * @returns `why`: the reason if that fails
  */
-async function tryOut(
+async function verifyByRestoring(
   run: Run,
   { controlPlane }: Connections,
   node: string,

@@ -72,11 +72,13 @@ export async function uploadDirectory(
   // every node records the copy, and keeps the files if their upload is still pending
   const copy = { time, generation: rendered.trust.generations.at(-1)?.id ?? '', missing: oneLine(missing, 1000) };
   const pending = problem === undefined ? undefined : { name, files, problem };
-  const notes = await Promise.allSettled(nodes.map(({ agent }) => agent.noteDirectory(copy, pending)));
+  const recordResults = await Promise.allSettled(nodes.map(({ agent }) => agent.noteDirectory(copy, pending)));
   run.signal.throwIfAborted();
 
   if (pending) {
-    const unrecorded = notes.filter((note) => note.status === 'rejected').map(({ reason }) => errorText(reason));
+    const unrecorded = recordResults
+      .filter((note) => note.status === 'rejected')
+      .map(({ reason }) => errorText(reason));
     const hint = unrecorded.length
       ? '`bootstrap apply` tries it again'
       : 'the nodes repeat it every five minutes, and upload no snapshots before it';
@@ -117,12 +119,12 @@ function warnOfIncompleteCopy(run: Run, missing: string, fields: readonly string
  */
 async function sendFiles(run: Run, nodes: readonly ManagedNode[], name: string, files: readonly TarFile[]) {
   let problem: string | undefined;
-  let left = files;
+  let remaining = files;
   for (const node of nodes.slice(0, 2)) {
     try {
-      for (const { path, content } of left) {
+      for (const { path, content } of remaining) {
         await upload(node, `directories/${name}.${path}`, content, 'cat');
-        left = left.slice(1);
+        remaining = remaining.slice(1);
       }
       return undefined;
     } catch (error) {

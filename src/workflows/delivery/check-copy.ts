@@ -80,7 +80,7 @@ export async function checkCopy(run: Run, request: CopyRequest) {
   // only kubelets that have run are protected from changes, so that a setting with which one never started can be corrected
   const inUse = nodes.filter(({ node }) => reports.get(node)?.hasPods || api?.view.nodes.has(node.toLowerCase()));
   rejectAll([
-    ...outdatedDirectory(store, nodes, api),
+    ...outdatedDirectoryRejections(store, nodes, api),
     ...(await findHarmfulChanges(comparison)),
     ...subnetRejections(asProcessChange(comparison), api && [...api.view.nodes.values()]),
     ...findEtcdSteps(comparison),
@@ -151,7 +151,7 @@ function rejectMissingReports(nodes: readonly ComparedNode[], api: ApiFacts | un
   });
 }
 
-function outdatedDirectory(
+function outdatedDirectoryRejections(
   store: PkiStore,
   nodes: readonly ComparedNode[],
   api: ApiFacts | undefined,

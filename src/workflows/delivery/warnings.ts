@@ -30,7 +30,11 @@ const FOR_USER_DATA = join(USER_DATA, '.warnings.json');
 export async function warnOfCopying(source: RenderedCluster, dryRun: boolean): Promise<readonly Diagnostic[]> {
   const comparison = compareWithPrevious(source);
   const ofCluster = await findClusterObstacles(source, comparison);
-  if (!dryRun) await keepForUserData(source, summarizeRejections([...ofCluster, ...upgrade(comparison, ofCluster)]));
+  if (!dryRun)
+    await keepForUserData(
+      source,
+      summarizeRejections([...ofCluster, ...minorUpgradeRejections(comparison, ofCluster)]),
+    );
 
   const found = [...ofCluster, ...findMachineSteps(comparison)];
   // a rejected containerd change needs no second warning about its restart
@@ -42,7 +46,10 @@ export async function warnOfCopying(source: RenderedCluster, dryRun: boolean): P
 export async function warnOfBooting(source: RenderedCluster): Promise<readonly Diagnostic[]> {
   const comparison = compareWithPrevious(source);
   const found = await findClusterObstacles(source, comparison);
-  const texts = [...takeKeptWarnings(source), ...summarizeRejections([...found, ...upgrade(comparison, found)])];
+  const texts = [
+    ...takeKeptWarnings(source),
+    ...summarizeRejections([...found, ...minorUpgradeRejections(comparison, found)]),
+  ];
   return texts.map((text) => asWarning('user-data', text));
 }
 
@@ -86,15 +93,15 @@ function compareWithPrevious({ space, loaded, rendered }: RenderedCluster): File
       return change ? change.before : renderedFile(join(space.dir, 'nodes'), node, path);
     });
 
-  const changed = new Set([...changes.keys()].map((path) => path.slice(0, path.indexOf('/'))));
-  const names = new Set(allNodes(cluster).map(({ name }) => name));
+  const changedNodes = new Set([...changes.keys()].map((path) => path.slice(0, path.indexOf('/'))));
+  const currentNames = new Set(allNodes(cluster).map(({ name }) => name));
   const removed = new Map(
-    [...changed].filter((node) => !names.has(node)).map((node) => [node, previousSettings(node)]),
+    [...changedNodes].filter((node) => !currentNames.has(node)).map((node) => [node, previousSettings(node)]),
   );
 
   // the nodes that change, and all control-plane nodes
   const nodes = rendered.placed
-    .filter((fileSet) => changed.has(fileSet.node) || readerOf(fileSet)(manifestPath('kube-apiserver')))
+    .filter((fileSet) => changedNodes.has(fileSet.node) || readerOf(fileSet)(manifestPath('kube-apiserver')))
     .map((fileSet) => {
       const { node } = fileSet;
       const wanted = readSettings(readerOf(fileSet));
@@ -102,7 +109,7 @@ function compareWithPrevious({ space, loaded, rendered }: RenderedCluster): File
       const renamed = [...removed].find(([, settings]) => isSameMachine(settings, wanted));
       const oldName = renamed?.[0] ?? node;
       removed.delete(oldName);
-      return { node, now: previousSettings(oldName), wanted, isChosen: changed.has(node) };
+      return { node, now: previousSettings(oldName), wanted, isChosen: changedNodes.has(node) };
     });
 
   const previous = [...nodes.map(({ node, now }) => [node, now] as const), ...removed];
@@ -121,7 +128,7 @@ function isSameMachine(one: NodeSettings, other: NodeSettings): boolean {
 }
 
 /** Warns in advance of a new minor version, because `nodes replace --user-data` would reject a machine with it. */
-function upgrade(comparison: FileComparison, found: readonly Rejection[]): readonly Rejection[] {
+function minorUpgradeRejections(comparison: FileComparison, found: readonly Rejection[]): readonly Rejection[] {
   const field = 'spec.kubernetesVersion';
   const minor = targetMinor(asProcessChange(comparison));
   if (minor === undefined || found.some((each) => each.field === field)) return [];

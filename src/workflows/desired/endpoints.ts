@@ -49,7 +49,7 @@ export interface DesiredState {
 }
 
 /** Maximum number of workers to check if no endpoint is removed: the oldest ones, which are most likely to use previous endpoints. */
-const MOST_ASKED = 50;
+const MAX_WORKERS_TO_CHECK = 50;
 
 /** For `--frozen`: takes certificates from the nodes if they are newer than those in the cluster directory. */
 export async function withNewerCertificates(opened: ConnectedCluster): Promise<ConnectedCluster> {
@@ -94,29 +94,29 @@ async function renderForClients(
   const hasRun = [...controlPlane.values()].some(({ names }) => names.length);
   if (!hasRun && drop === undefined) return unchanged;
 
-  const known = knownTo(rendered, cluster);
-  rejectPartialChange(controlPlane, chosen, known.current);
+  const inDirectory = endpointsInDirectory(rendered, cluster);
+  rejectPartialChange(controlPlane, chosen, inDirectory.current);
 
   // the clients
   const api = valueIfKnown(await state.readyApi());
-  const maxWorkers = drop === undefined ? MOST_ASKED : undefined;
+  const maxWorkers = drop === undefined ? MAX_WORKERS_TO_CHECK : undefined;
   const clients = api && (await clientsOf(cluster, rendered, api, maxWorkers, signal));
   const seen = { controlPlane, clients };
 
   // the endpoints that they need
   const now = new Date();
   const presumed = clients ? [] : await configuredEndpoints(connections);
-  const found = endpointsFound(known, seen, wantedNames(connections), now, presumed);
+  const found = endpointsFound(inDirectory, seen, desiredCertificateNames(connections), now, presumed);
   const needed = drop === undefined ? found : dropEndpoint(found, endpointReport(found, seen), drop, now);
 
   // the files for these endpoints
-  const fresh = isDeepStrictEqual(needed, known) ? rendered : await renderWith({ endpoints: needed });
-  const isCurrentServed = [...controlPlane.values()].some(({ names }) => isFor(names, known.current.host));
-  if (isCurrentServed) fresh.markApplied?.();
+  const finalRendered = isDeepStrictEqual(needed, inDirectory) ? rendered : await renderWith({ endpoints: needed });
+  const isCurrentServed = [...controlPlane.values()].some(({ names }) => isFor(names, inDirectory.current.host));
+  if (isCurrentServed) finalRendered.markApplied?.();
 
-  const changed = withDesiredFiles(connections, fresh.fileSets);
-  const endpoints = endpointReport(needed, seen, wantedNames(changed));
-  return { rendered: fresh, connections: changed, endpoints };
+  const updatedConnections = withDesiredFiles(connections, finalRendered.fileSets);
+  const endpoints = endpointReport(needed, seen, desiredCertificateNames(updatedConnections));
+  return { rendered: finalRendered, connections: updatedConnections, endpoints };
 }
 
 /** The endpoints in `admin.conf` of the control-plane nodes. While no API server responds, they are the only sign of what workers use. */
@@ -125,7 +125,7 @@ async function configuredEndpoints({ controlPlane }: Connections): Promise<reado
   return read.flatMap((files) => serverIn(String(files.get(ADMIN_KUBECONFIG) ?? '')) ?? []);
 }
 
-const wantedNames = ({ controlPlane }: Connections): ReadonlyMap<string, readonly string[]> =>
+const desiredCertificateNames = ({ controlPlane }: Connections): ReadonlyMap<string, readonly string[]> =>
   new Map(controlPlane.map(({ name, fileSet }) => [name, runningWith(fileSet).reachable.names]));
 
 /** The clients of the API; undefined if the API does not show them. Callers that need them report the reason. */
@@ -133,12 +133,12 @@ async function clientsOf(
   { controlPlaneNodes: nodes, proxy }: Cluster,
   { former }: RenderedDirectory,
   api: ApiClient,
-  most: number | undefined,
+  maxWorkers: number | undefined,
   signal: AbortSignal,
 ): Promise<ObservedClients | undefined> {
   // the search skips the nodes in this list, so it includes removed nodes, which no longer connect to the API
   const controlPlane = [...nodes.map(({ name }) => name), ...former];
-  const options = { controlPlane, hasProxy: !proxy.disabled, most, now: Date.now(), signal };
+  const options = { controlPlane, hasProxy: !proxy.disabled, most: maxWorkers, now: Date.now(), signal };
   return findApiClients(api, options).catch(ignoreProbeError);
 }
 
@@ -154,7 +154,7 @@ export async function reachableAt({ controlPlane }: Connections): Promise<Endpoi
   return new Map(await Promise.all(found));
 }
 
-const knownTo = ({ identities }: RenderedDirectory, cluster: Cluster): Endpoints =>
+const endpointsInDirectory = ({ identities }: RenderedDirectory, cluster: Cluster): Endpoints =>
   identities.endpoints ?? { current: apiPlace(cluster), former: [] };
 
 /** Which endpoints clients use now; undefined if the API does not show it. */
@@ -163,8 +163,8 @@ export async function endpointsOf(
   controlPlane: EndpointsSeen['controlPlane'],
   api: ApiClient,
 ): Promise<EndpointReport | undefined> {
-  const clients = await clientsOf(cluster, rendered, api, MOST_ASKED, signal);
-  const recorded = endpointsRecorded(knownTo(rendered, cluster), controlPlane, new Date());
+  const clients = await clientsOf(cluster, rendered, api, MAX_WORKERS_TO_CHECK, signal);
+  const recorded = endpointsRecorded(endpointsInDirectory(rendered, cluster), controlPlane, new Date());
   return clients && endpointReport(recorded, { controlPlane, clients });
 }
 
@@ -174,12 +174,12 @@ function rejectPartialChange(
   chosen: ReadonlySet<string>,
   { host }: HostPort,
 ) {
-  const left = [...controlPlane].filter(
+  const lackingName = [...controlPlane].filter(
     ([name, { names }]) => !chosen.has(name) && names.length && !isFor(names, host),
   );
-  if (!left.length) return;
+  if (!lackingName.length) return;
 
-  const who = left.map(([name]) => name).join(', ');
+  const who = lackingName.map(([name]) => name).join(', ');
   const message = `clients would connect to ${host}, but the certificate of ${who} is not valid for that name`;
   const hint = 'leave --node out: all control-plane nodes get a new certificate before clients are changed';
   throw new BootstrapError('refused', message, { hint });

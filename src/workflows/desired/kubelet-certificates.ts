@@ -95,8 +95,8 @@ export async function findMissingServingCertificates(
 async function findCertificateProblem(connections: Connections, node: Node, ca: string): Promise<string | undefined> {
   const place = kubeletPlace(node);
   let why = 'it has no address';
-  for (const way of connections.waysTo(nameOf(node), place)) {
-    const problem = await tlsProblem(way, ca, place, connections.signal);
+  for (const connect of connections.waysTo(nameOf(node), place)) {
+    const problem = await tlsProblem(connect, ca, place, connections.signal);
     if (!problem) return undefined;
     if (!problem.isUnreachable) return problem.seen;
     why = problem.seen;
@@ -110,9 +110,9 @@ function kubeletPlace(node: Node): HostPort {
   return { host, port: node.status?.daemonEndpoints?.kubeletEndpoint?.Port || PORTS.kubelet };
 }
 
-async function tlsProblem(way: () => Promise<Reach>, ca: string, { host }: HostPort, signal: AbortSignal) {
+async function tlsProblem(connect: () => Promise<Reach>, ca: string, { host }: HostPort, signal: AbortSignal) {
   try {
-    const http = openHttp({ what: 'the kubelet', reach: await way(), tls: { server: { ca, identity: host } } });
+    const http = openHttp({ what: 'the kubelet', reach: await connect(), tls: { server: { ca, identity: host } } });
     // any response is enough: this request is not authenticated
     await http.request({ method: 'GET', path: '/healthz', milliseconds: 5000, signal, fresh: true });
     return undefined;

@@ -48,18 +48,19 @@ export async function defragmentMembers(
   chosen: ReadonlySet<string>,
 ): Promise<readonly DefragResult[]> {
   const { signal } = run;
-  const all = (await etcd.look()).members;
+  const members = (await etcd.look()).members;
 
-  const healthyNode = all.find(({ healthy }) => healthy)?.endpointNode;
+  const healthyNode = members.find(({ healthy }) => healthy)?.endpointNode;
   // API servers normally compact the history, but they need a write for that, which the NOSPACE alarm rejects
-  if (healthyNode !== undefined && all.some(({ alarms }) => alarms.includes(NO_SPACE)))
+  if (healthyNode !== undefined && members.some(({ alarms }) => alarms.includes(NO_SPACE)))
     await run.step('compacting the history', async () =>
       compact(await etcd.client(healthyNode), { signal, seconds: DEFRAGMENT_SECONDS }),
     );
 
   // with fewer than three members, all API servers wait during a defragmentation; with an alarm, all writes fail anyway
-  const canSpare = all.filter(({ voter }) => voter).length > 2 && all.every(({ alarms }) => !alarms.length);
-  const leaderLast = all
+  const otherApiServersKeepWorking =
+    members.filter(({ voter }) => voter).length > 2 && members.every(({ alarms }) => !alarms.length);
+  const leaderLast = members
     .filter(({ endpointNode = '' }) => chosen.has(endpointNode))
     .toSorted((a, b) => Number(a.leader) - Number(b.leader));
 
@@ -75,8 +76,8 @@ export async function defragmentMembers(
       results.push({ member: name, before, after });
     };
 
-    const isLong = canSpare && dbSizeInUse >= LARGE_DATABASE_BYTES;
-    await run.step(`defragmenting ${name}`, () => pauseMember(run, etcd, node, isLong, work));
+    const shouldStopApiServer = otherApiServersKeepWorking && dbSizeInUse >= LARGE_DATABASE_BYTES;
+    await run.step(`defragmenting ${name}`, () => pauseMember(run, etcd, node, shouldStopApiServer, work));
   }
   return results;
 }
@@ -90,7 +91,7 @@ async function pauseMember(
   { signal, onEvent, note, who }: Run,
   { connections, look }: OpenedEtcd,
   node: string,
-  isLong: boolean,
+  shouldStopApiServer: boolean,
   work: () => Promise<void>,
 ): Promise<unknown> {
   const { controlPlane, observer } = connections;
@@ -114,7 +115,7 @@ async function pauseMember(
     return [...readyApis].some((other) => other !== node);
   };
   const managed = controlPlane.find(({ name }) => name === node);
-  const stopsApiServer = isLong && managed && (await hasOtherReadyApi());
+  const stopsApiServer = shouldStopApiServer && managed && (await hasOtherReadyApi());
   if (!stopsApiServer) return disrupt(work, async () => checkResult([]));
 
   const withoutApiServer = async (permit: Permit) => {
@@ -172,7 +173,7 @@ export type Alarm = {
 export async function checkAlarms(
   run: Run,
   { look, client }: OpenedEtcd,
-  isDisarmed: boolean,
+  shouldDisarm: boolean,
 ): Promise<readonly Alarm[]> {
   const view = await look();
   const ofMembers = view.members.flatMap((member) =>
@@ -188,7 +189,7 @@ export async function checkAlarms(
   const healthyNode = view.members.find(({ healthy }) => healthy)?.endpointNode;
   return Promise.all(
     found.map(async ({ member, memberId, alarm, cause }): Promise<Alarm> => {
-      const disarmed = isDisarmed && cause === undefined && healthyNode !== undefined;
+      const disarmed = shouldDisarm && cause === undefined && healthyNode !== undefined;
       if (disarmed) await disarm(await client(healthyNode), { memberId, alarm }, { signal: run.signal });
       return { member, alarm, cause, disarmed };
     }),

@@ -177,7 +177,7 @@ async function filesFor(
   const policy = JSON.stringify({ apiVersion: 'abac.authorization.kubernetes.io/v1beta1', kind: 'Policy', spec: rule });
 
   // each of these files is named after the flag that refers to it
-  const byFlag = Object.entries({
+  const filesByFlag = Object.entries({
     'client-ca-file': authority.bundle,
     'tls-cert-file': server.certificate,
     'tls-private-key-file': server.key.reveal(),
@@ -185,7 +185,7 @@ async function filesFor(
     ...(isReader && { 'authorization-policy-file': policy }),
   });
   const flags = {
-    ...Object.fromEntries(byFlag.map(([flag]) => [flag, flag])),
+    ...Object.fromEntries(filesByFlag.map(([flag]) => [flag, flag])),
     'etcd-servers': 'http://127.0.0.1:2379',
     'bind-address': '127.0.0.1',
     // the cache would keep all objects in memory
@@ -193,11 +193,11 @@ async function filesFor(
     ...(isReader && { 'authorization-mode': 'ABAC' }),
   };
 
-  const replaced = isReader ? [API_SERVER_REPLACED, ACCESS_FLAGS] : [API_SERVER_REPLACED];
+  const droppedFlags = isReader ? [API_SERVER_REPLACED, ACCESS_FLAGS] : [API_SERVER_REPLACED];
   const files = [
-    ...byFlag,
+    ...filesByFlag,
     ...startFiles('etcd', etcd, fileSet, { 'data-dir': 'data', 'unsafe-no-fsync': 'true' }, [ETCD_REPLACED]),
-    ...startFiles('kube-apiserver', apiServer, fileSet, flags, replaced),
+    ...startFiles('kube-apiserver', apiServer, fileSet, flags, droppedFlags),
   ];
   return {
     images: [etcd.image, apiServer.image],
@@ -219,8 +219,8 @@ async function awaitApi(api: ApiClient, signal: AbortSignal): Promise<readonly s
       () => checkResult([]),
       (error: unknown) => checkResult([errorText(error)]),
     );
-  const [silent] = await waitFor(responds, { seconds: scaled(START_SECONDS), pauseMs: 500, signal });
-  if (silent) throw new BootstrapError('failed', silent);
+  const [connectionError] = await waitFor(responds, { seconds: scaled(START_SECONDS), pauseMs: 500, signal });
+  if (connectionError) throw new BootstrapError('failed', connectionError);
 
   const isReady = async () => {
     const { status, text } = await ask();

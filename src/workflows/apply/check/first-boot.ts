@@ -10,9 +10,9 @@ export const rejectPartialFirstBoot: Task = ({ loaded, chosen }) => ({
     if (mode === 'rolling' || areAllChosen || !nodes.some(nodeChanges)) return;
 
     if (mode === 'renewal') {
-      const left = [...expired.keys()].filter((node) => !chosen.has(node));
-      if (!left.length) return;
-      const message = `certificates have also expired on ${left.join(', ')}: etcd needs all nodes for a quorum`;
+      const expiredButNotChosen = [...expired.keys()].filter((node) => !chosen.has(node));
+      if (!expiredButNotChosen.length) return;
+      const message = `certificates have also expired on ${expiredButNotChosen.join(', ')}: etcd needs all nodes for a quorum`;
       throw new BootstrapError('usage', message, { hint: 'leave --node out: all are renewed together' });
     }
 

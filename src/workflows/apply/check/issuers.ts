@@ -73,9 +73,9 @@ async function findOidcDiscoveryError(node: Pick<NodeClient, 'reach'>, { url, ca
     });
     if (status !== 200) return `${path} returns HTTP ${status}`;
 
-    const named = textAt(parseJson(text), 'issuer');
-    if (named === url) return undefined;
-    return `it calls itself ${JSON.stringify(oneLine(named))}, which must be exactly the same`;
+    const reportedIssuer = textAt(parseJson(text), 'issuer');
+    if (reportedIssuer === url) return undefined;
+    return `it calls itself ${JSON.stringify(oneLine(reportedIssuer))}, which must be exactly the same`;
   } catch (error) {
     if (!(error instanceof BootstrapError)) throw error;
     return withSlowHint(error.timedOut, error instanceof ProbeError ? error.seen : error.message);

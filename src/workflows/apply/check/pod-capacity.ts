@@ -55,12 +55,12 @@ async function readShortages(
   { node: { name, fileSet }, plan }: NodeToUpdate,
   signal: AbortSignal,
 ): Promise<readonly Shortage[]> {
-  const [object, found] = await Promise.all([readNode(api, name, { signal }), listPodsOn(api, name, signal)]);
-  if (!object) return [];
+  const [nodeObject, pods] = await Promise.all([readNode(api, name, { signal }), listPodsOn(api, name, signal)]);
+  if (!nodeObject) return [];
 
   const replaced = plan.pods.map(({ pod }) => nameOnNode(pod, name));
-  const active = found.filter((pod) => !isFinished(pod) && !isTerminating(pod));
-  const staying = listFittingPods(object, active).filter((pod) => {
+  const active = pods.filter((pod) => !isFinished(pod) && !isTerminating(pod));
+  const staying = listFittingPods(nodeObject, active).filter((pod) => {
     if (isMirrorPod(pod)) return !replaced.includes(podNameOf(namespaceOf(pod), nameOf(pod)));
     // a drain evicts all other pods, except for those of DaemonSets
     return !plan.staleState?.drains || controllerOf(pod)?.kind === 'DaemonSet';
@@ -72,7 +72,7 @@ async function readShortages(
 
   const { kubelet, kubeletFlags } = kubeletSetupIn(fileSet);
   const settings = { config: kubelet, flag: (flag: string) => kubeletFlags?.get(flag)?.at(-1) };
-  return findShortages(object, settings, staying, added);
+  return findShortages(nodeObject, settings, staying, added);
 }
 
 function formatAmount(resource: Resource, thousandths: number): string {
@@ -102,22 +102,22 @@ export const rejectLossOfPods: Task = async ({ changing, loaded, read, force, si
   const warnings = unread.length
     ? [`not checked: whether the pods on ${listed(unread)} still fit, because the API does not list them`]
     : [];
-  const nodes = results.filter(({ shortages }) => shortages?.length).map(({ node }) => node);
-  if (!nodes.length) return { warnings };
+  const overfull = results.filter(({ shortages }) => shortages?.length).map(({ node }) => node);
+  if (!overfull.length) return { warnings };
 
   const rows = results.flatMap(({ node, shortages = [] }) => shortages.map((each) => describeShortage(node, each)));
-  const summary = [`pods stop on ${listed(nodes)}${force ? '' : ', so this needs --force'}`];
+  const summary = [`pods stop on ${listed(overfull)}${force ? '' : ', so this needs --force'}`];
   return {
     warnings,
     part: { label: 'stop', rows, summary, restarts: ['pods'], data: { stoppedPods: rows } },
     check: () => {
       if (force) return;
       const lines = [`the new settings would make the kubelet stop running pods, so ${nothingChanged()}:`, ...rows];
-      const hint = `leave more resources for pods, or move the pods first: \`bootstrap nodes drain ${nodes[0]}\`, the same command with \`--node ${nodes[0]}\`, then \`bootstrap nodes uncordon ${nodes[0]}\`. --force stops them, regardless of disruption budgets`;
+      const hint = `leave more resources for pods, or move the pods first: \`bootstrap nodes drain ${overfull[0]}\`, the same command with \`--node ${overfull[0]}\`, then \`bootstrap nodes uncordon ${overfull[0]}\`. --force stops them, regardless of disruption budgets`;
       throw new BootstrapError('refused', lines.join('\n  '), { hint });
     },
     run: async ({ change }) => {
-      for (const node of nodes) change.overfullNodes.add(node);
+      for (const node of overfull) change.overfullNodes.add(node);
     },
   };
 };

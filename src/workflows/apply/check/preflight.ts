@@ -12,15 +12,15 @@ import type { PlannedTask, Task } from '../task.ts';
  */
 export async function preflightTask(input: TaskInput, isAdvice: boolean): Promise<PlannedTask> {
   const { loaded, machines, newMachines, connections, signal } = input;
-  const fresh = machines.filter(({ name }) => newMachines.has(name));
+  const machinesToCheck = machines.filter(({ name }) => newMachines.has(name));
 
   // the new machines test their connections only to these nodes, so that an unreachable node does not prevent them from joining
   const connected = [...connections.controlPlane, ...connections.workers].map(({ node }) => node);
   // nodes with a closed firewall are left out, because their ports are opened only after these checks
   const closed = new Set((await input.read.closedFirewalls()).map(({ name }) => name));
-  const reachable = connected.filter(({ name }) => !closed.has(name));
+  const peers = connected.filter(({ name }) => !closed.has(name));
 
-  const problems = await runPreflight(loaded.cluster, fresh, signal, reachable);
+  const problems = await runPreflight(loaded.cluster, machinesToCheck, signal, peers);
   const failed = problems.filter(({ severity }) => severity === 'error' && !isAdvice);
   return {
     failedChecks: findingLines(failed),

@@ -74,8 +74,8 @@ export async function describeRollbackOfSameChange(facts: NodeFacts | undefined,
   const keepsSettings = plan.recorded || plan.changes.every(isRenewal);
   if (keepsSettings) return undefined;
 
-  const failed = await revisionFiles(node.agent, reverted.revision);
-  return failed && hasSameSettings(failed, node.fileSet, userPaths(node)) ? message : undefined;
+  const rolledBackFiles = await revisionFiles(node.agent, reverted.revision);
+  return rolledBackFiles && hasSameSettings(rolledBackFiles, node.fileSet, userPaths(node)) ? message : undefined;
 }
 
 /** Makes a command reject a change that was rolled back before, unless the user has passed `--retry`. */

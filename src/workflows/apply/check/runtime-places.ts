@@ -28,10 +28,10 @@ export async function findMovedContainerdDirs({
   };
 
   const desired = containerdDirectories(fileSet.files.map(({ path, content }) => [path, content]));
-  const moves = desired.flatMap(({ key, own }) => {
+  const moves = desired.flatMap(({ key, own: fromClusterFile }) => {
     // a setting that is removed from the cluster file returns to the machine's own value
-    if (own === undefined && directoryIn('changed', key) === undefined) return [];
-    return describeMove(key, directoryIn('running', key), own ?? directoryIn('machine', key));
+    if (fromClusterFile === undefined && directoryIn('changed', key) === undefined) return [];
+    return describeMove(key, directoryIn('running', key), fromClusterFile ?? directoryIn('machine', key));
   });
   if (!moves.length) return [];
 

@@ -53,12 +53,12 @@ export const warnOfPodsThatNeedOldLabels = defineApiTask(async (input) => {
 
   const warnings = await mapConcurrent(changes, async ({ name, before, after }) => {
     const pods = (await listPodsOn(api, name, input.signal).catch(unlessRejected)) ?? [];
-    const lost = pods.filter(
+    const mismatchedPods = pods.filter(
       (pod) => !isFinished(pod) && matchesNodeLabels(pod, before) && !matchesNodeLabels(pod, after),
     );
-    if (!lost.length) return [];
+    if (!mismatchedPods.length) return [];
     return [
-      `${name}: its new labels do not match ${listed(lost.map(fullName), 10)}. The next restart of its kubelet stops such pods, regardless of PodDisruptionBudgets`,
+      `${name}: its new labels do not match ${listed(mismatchedPods.map(fullName), 10)}. The next restart of its kubelet stops such pods, regardless of PodDisruptionBudgets`,
     ];
   });
   return { warnings: warnings.flat() };

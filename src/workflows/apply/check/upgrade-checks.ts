@@ -13,17 +13,17 @@ import type { PlannedTask, Task } from '../task.ts';
  * upgrade can no longer be undone.
  * @param finalVersion the last version of an upgrade in several steps, if this is an earlier step
  */
-export function createUpgradeCheck(later?: Cluster['version']): Task {
+export function createUpgradeCheck(finalVersion?: Cluster['version']): Task {
   return (input) => {
     // a cluster that is down must be able to start again
     const isDown = input.controlPlane !== undefined && input.controlPlane.plan.mode !== 'rolling';
     if (isDown) return undefined;
 
     const { cluster } = input.loaded;
-    const hasMoreSteps = later !== undefined && later.minor > cluster.version.minor;
+    const hasMoreSteps = finalVersion !== undefined && finalVersion.minor > cluster.version.minor;
     if (!hasMoreSteps && !input.controlPlane?.isMinorUpgrade) return undefined;
 
-    const target = hasMoreSteps ? { ...cluster, version: later } : cluster;
+    const target = hasMoreSteps ? { ...cluster, version: finalVersion } : cluster;
     const machines = input.machines.filter(({ name }) => !input.newMachines.has(name));
     return checkMachinesForUpgrade(target, { ...input, machines });
   };
@@ -35,20 +35,20 @@ export async function checkMachinesForUpgrade(
   cluster: Cluster,
   { machines, signal, force }: Pick<TaskInput, 'machines' | 'signal' | 'force'>,
 ): Promise<PlannedTask> {
-  const { failed, reports } = await inspectAll(machines, buildLocalCheckOptions, signal);
-  const { failing, unsupported } = upgradeProblems(cluster, reports);
+  const { failed: inspectionFailures, reports } = await inspectAll(machines, buildLocalCheckOptions, signal);
+  const { failing: certainProblems, unsupported } = upgradeProblems(cluster, reports);
 
-  const getsUpgrade = await mapConcurrent(unsupported, ({ node }) => {
+  const getsNewContainerd = await mapConcurrent(unsupported, ({ node }) => {
     const machine = machines.find(({ name }) => name === node);
     return willUpgradeContainerd(cluster, machine);
   });
-  const stillUnsupported = unsupported.filter((_, i) => !getsUpgrade[i]);
-  const doubts = findingLines([...stillUnsupported, ...failed]);
+  const stillUnsupported = unsupported.filter((_, i) => !getsNewContainerd[i]);
+  const overridable = findingLines([...stillUnsupported, ...inspectionFailures]);
 
-  const obstacles = [...findingLines(failing)];
-  if (!force) obstacles.push(...doubts.map((line) => `${line} (--force ignores this)`));
+  const obstacles = [...findingLines(certainProblems)];
+  if (!force) obstacles.push(...overridable.map((line) => `${line} (--force ignores this)`));
   // obstacles stop only a plan with changes. `check` also stops an upgrade step without any, before the next step renews certificates
-  return { obstacles, warnings: force ? doubts : [], check: () => rejectBlockedPlan([{ obstacles }]) };
+  return { obstacles, warnings: force ? overridable : [], check: () => rejectBlockedPlan([{ obstacles }]) };
 }
 
 /** Whether spec.packages replaces containerd in this upgrade, although it sets no version. */

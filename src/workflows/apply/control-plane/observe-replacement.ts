@@ -41,13 +41,13 @@ const isWebhookFailure = (answer: ApiAnswer): boolean => messageOf(answer).inclu
 /** The endpoint may still lead to the API server of the old machine, which has no etcd. So reads are retried, and no connection is reused. */
 export function withNewConnections(api: ApiClient, signal: AbortSignal): ApiClient {
   const request: ApiClient['request'] = (method, path, options) => {
-    const once = { ...options, seconds: options?.seconds ?? 5, fresh: true };
+    const onNewConnection = { ...options, seconds: options?.seconds ?? 5, fresh: true };
     const isRead = method === 'GET' || options?.query?.['dryRun'] !== undefined;
-    if (!isRead) return api.request(method, path, once);
+    if (!isRead) return api.request(method, path, onNewConnection);
 
     // a watch has its own signal, which ends it before the command ends
     const retry = retryFor(scaled(60), options?.signal ?? signal);
-    return requestWithRetry(api, method, path, once, { ...retry, isFinal: isWebhookFailure });
+    return requestWithRetry(api, method, path, onNewConnection, { ...retry, isFinal: isWebhookFailure });
   };
   return { ...api, ...buildApi(api.what, request) };
 }
@@ -55,8 +55,8 @@ export function withNewConnections(api: ApiClient, signal: AbortSignal): ApiClie
 /** @throws ProbeError if the API does not respond */
 export async function observeReplacement(access: ReplacementAccess): Promise<ObservedReplacement> {
   const { node, api, etcd, store, fileSets, signal } = access;
-  const desired = fileSets.flatMap((fileSet) => desiredMembers({ name: fileSet.node, fileSet }));
-  const own = desired.find((each) => each.node === node);
+  const members = fileSets.flatMap((fileSet) => desiredMembers({ name: fileSet.node, fileSet }));
+  const own = members.find((each) => each.node === node);
   const fileSet = fileSets.find((each) => each.node === node);
   if (!own || !fileSet) throw new Error(`${node} has no etcd member`);
 
@@ -73,7 +73,7 @@ export async function observeReplacement(access: ReplacementAccess): Promise<Obs
 
   return {
     own,
-    others: desired.filter((each) => each !== own),
+    others: members.filter((each) => each !== own),
     recorded,
     view,
     disconnected,

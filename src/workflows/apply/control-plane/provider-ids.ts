@@ -29,9 +29,9 @@ export const updateProviderIds: Task = async (input) => {
   if (!client) return undefined;
 
   const nodes = await listNodes(client, { signal });
-  const objects = new Map(nodes.map((each) => [nameOf(each), each]));
+  const nodeObjects = new Map(nodes.map((each) => [nameOf(each), each]));
   const registered = machines.flatMap(({ name, nodeName, node: { providerID: wanted } }) => {
-    const object = objects.get(nodeName);
+    const object = nodeObjects.get(nodeName);
     const facts = surveyed.get(name)?.facts;
     if (!object || !facts) return [];
 
@@ -43,24 +43,24 @@ export const updateProviderIds: Task = async (input) => {
   const running = registered.filter(({ isNewMachine }) => !isNewMachine);
   rejectAll(running.flatMap(({ name, current, wanted }) => findProviderIdChange(name, current, wanted)));
 
-  const lacking = running
+  const withoutAnyId = running
     .filter(({ wanted, current, awaitsCloud }) => !wanted && !current && !awaitsCloud)
     .map(({ name }) => name);
   const replaced = registered.filter(({ isNewMachine }) => isNewMachine).map(({ name }) => name);
-  const unset = running.flatMap(({ name, nodeName, wanted, current }) =>
+  const toPatch = running.flatMap(({ name, nodeName, wanted, current }) =>
     wanted && !current ? { name, nodeName, wanted } : [],
   );
-  const warning = `${listed(lacking, 5)} registered without a cloud provider, so the cloud controller may not find the machines: set their providerID`;
+  const warning = `${listed(withoutAnyId, 5)} registered without a cloud provider, so the cloud controller may not find the machines: set their providerID`;
 
   return {
-    warnings: cluster.hasCloudProvider && lacking.length ? [warning] : [],
+    warnings: cluster.hasCloudProvider && withoutAnyId.length ? [warning] : [],
     objects: [
       ...replaced.map((name) => deletionOf({ apiVersion: 'v1', kind: 'Node', name })),
-      ...unset.flatMap(({ name }) => changeOf({ apiVersion: 'v1', kind: 'Node', name }, ['spec.providerID'])),
+      ...toPatch.flatMap(({ name }) => changeOf({ apiVersion: 'v1', kind: 'Node', name }, ['spec.providerID'])),
     ],
     run: async ({ results }) => {
       for (const name of replaced) await removeNodeObject(client, name, signal);
-      for (const { name, nodeName, wanted: providerID } of unset) {
+      for (const { name, nodeName, wanted: providerID } of toPatch) {
         const path = PATHS.nodes.named(nodeName);
         const answer = await patchObject(client, path, { spec: { providerID } }, retryFor(scaled(60), signal));
         if (!isSuccess(answer)) throw rejection(answer, `set the provider ID of the node ${name}`);

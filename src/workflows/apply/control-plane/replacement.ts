@@ -188,10 +188,10 @@ export const finishReplacementOverSsh: Task = async ({ space, loaded, rendered, 
 async function awaitNewMachine(
   context: ApiTaskContext,
   node: string,
-  look: () => Promise<readonly string[]>,
+  listPending: () => Promise<readonly string[]>,
 ): Promise<void> {
   const { run, signal, readySeconds } = context;
-  const pending = await waitFor<Pending>(() => look().then(checkResult, pendingIfSilent), {
+  const pending = await waitFor<Pending>(() => listPending().then(checkResult, pendingIfSilent), {
     seconds: readySeconds,
     pauseMs: 2000,
     signal,

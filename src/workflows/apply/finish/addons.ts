@@ -53,20 +53,23 @@ export async function compareAddons(input: ApiTaskInput): Promise<AddonsComparis
 
   const { api, loaded } = input;
   const warned = new Set<string>();
-  const warn: DesiredAddons['warn'] = (what, hint) => {
+  const warnOnce: DesiredAddons['warn'] = (what, hint) => {
     if (!warned.has(what)) input.warn(what, hint);
     warned.add(what);
   };
-  const desired = { ...(await loadDesiredAddons(loaded, builtin)), prunes: loaded.prunes, warn };
+  const desired = { ...(await loadDesiredAddons(loaded, builtin)), prunes: loaded.prunes, warn: warnOnce };
 
-  for (const diagnostic of addonWarnings(desired.files)) warn(describeDiagnostic(diagnostic));
+  for (const diagnostic of addonWarnings(desired.files)) warnOnce(describeDiagnostic(diagnostic));
   const addonObjects = [...desired.files, ...desired.charts].flatMap((each) => each.objects);
   const objects = [...builtin, ...addonObjects];
-  for (const { message, hint } of policiesWithoutEffect(loaded.cluster, objects)) warn(message, hint);
+  for (const { message, hint } of policiesWithoutEffect(loaded.cluster, objects)) warnOnce(message, hint);
 
   const unchecked = desired.charts.filter(({ lacksHelm }) => lacksHelm).map(({ release }) => release);
   if (unchecked.length)
-    warn(`not checked, because helm is not installed: the objects of the charts ${listed(unchecked, 5)}`, INSTALL_HELM);
+    warnOnce(
+      `not checked, because helm is not installed: the objects of the charts ${listed(unchecked, 5)}`,
+      INSTALL_HELM,
+    );
 
   if (api) return { desired, plan: await planAddons(api, desired, builtin) };
   checkChartsOffline(desired, { isNewCluster: input.controlPlane?.plan.mode === 'first-boot' });
@@ -101,10 +104,10 @@ export const installAddons = defineApiTask(async (input) => {
   return {
     step: 'addons',
     objects: plan?.changes ?? [],
-    when: (whole) => plan?.isInventoryOutdated === true || (hasWork && shouldApplyObjects(whole)),
+    when: (fullPlan) => plan?.isInventoryOutdated === true || (hasWork && shouldApplyObjects(fullPlan)),
     run: async (context) => {
-      const run = await lockAndPrepareAddonInstall(input, context, planned);
-      if (shouldApplyObjects(context.plan)) await applyAddons(run);
+      const addonsRun = await lockAndPrepareAddonInstall(input, context, planned);
+      if (shouldApplyObjects(context.plan)) await applyAddons(addonsRun);
     },
   };
 });

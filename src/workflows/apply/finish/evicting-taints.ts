@@ -20,9 +20,9 @@ import { readNodes } from './node-marks.ts';
 export function predictEviction(pod: Pod, taints: readonly NodeTaint[]): 'now' | 'later' | undefined {
   if (isMirrorPod(pod) || isFinished(pod)) return undefined;
 
-  const used = taints.map((taint) => pod.spec?.tolerations?.find((each) => tolerates(each, taint)));
-  if (used.includes(undefined)) return 'now';
-  return used.some((each) => each?.tolerationSeconds !== undefined) ? 'later' : undefined;
+  const tolerations = taints.map((taint) => pod.spec?.tolerations?.find((each) => tolerates(each, taint)));
+  if (tolerations.includes(undefined)) return 'now';
+  return tolerations.some((each) => each?.tolerationSeconds !== undefined) ? 'later' : undefined;
 }
 
 interface NodeTaintChange {
@@ -68,10 +68,10 @@ async function describeEvictions(input: ApiTaskInput, planned: readonly NodeTain
   if (!planned.length) return [];
 
   // 0: the plan does not wait for an API server
-  const cluster = await readNodes(input, 0);
+  const observed = await readNodes(input, 0);
   return mapConcurrent(planned, async (change) => {
     const evicted =
-      cluster && (await predictPodEvictionsOnNode(cluster.api, change, input.signal).catch(unlessRejected));
+      observed && (await predictPodEvictionsOnNode(observed.api, change, input.signal).catch(unlessRejected));
     const pods = evicted ? count(evicted.length, 'pod') : 'the pods that do not tolerate it';
     return `${change.marks.node}: the new taint ${listed(change.taints.map(taintText))} evicts ${pods}, regardless of PodDisruptionBudgets`;
   });
@@ -84,9 +84,9 @@ async function addTaints(
   planned: readonly NodeTaintChange[],
 ): Promise<void> {
   const { run, signal, gate } = context;
-  const cluster = await readNodes(input);
-  if (!cluster) return;
-  const { api, nodes } = cluster;
+  const observed = await readNodes(input);
+  if (!observed) return;
+  const { api, nodes } = observed;
 
   // pods are only evicted if the plan has shown it
   const isShown = ({ marks }: NodeTaintChange) => planned.some((each) => each.marks === marks);
@@ -141,10 +141,10 @@ async function awaitEvictions(api: ReadingApi, context: ApiTaskContext, change: 
     return checkResult(remaining ? [count(remaining, 'pod')] : []);
   };
   const onPending = ([pods]: readonly string[]) => run.waiting(`${node}: waiting for ${pods} to be evicted`);
-  const [left] = await waitFor(check, { seconds, signal, pauseMs: 1000, onPending });
-  if (left === undefined) return;
+  const [remainingPods] = await waitFor(check, { seconds, signal, pauseMs: 1000, onPending });
+  if (remainingPods === undefined) return;
 
-  const message = `${node} has its new taint, but still has ${left} to evict after ${secondsText(seconds)}`;
+  const message = `${node} has its new taint, but still has ${remainingPods} to evict after ${secondsText(seconds)}`;
   throw new BootstrapError('failed', message, {
     timedOut: true,
     hint: 'run the same command again to go on with the next node',

@@ -39,8 +39,8 @@ export const enableKubeletTlsVerification: Task = (input) => {
     warnings: [`${what}; nodes without one: ${[...unverified.uncertified.keys()].join(', ')}`],
     when: alwaysRun,
     run: async ({ run, plan, results, runMore }) => {
-      const due = new Set([...results.revisions.keys(), ...results.approved]);
-      const wait = () => awaitServingCertificates(run, input, due);
+      const expectedSoon = new Set([...results.revisions.keys(), ...results.approved]);
+      const wait = () => awaitServingCertificates(run, input, expectedSoon);
       // if the plan was empty, the user has confirmed nothing, so the next plan enables the verification
       results.uncertified = planChanges(plan)
         ? await run.step('checking the certificates of kubelets', wait)
@@ -142,16 +142,16 @@ const SERVING_CERT_TIMEOUT_SECONDS = scaled(30);
 async function awaitServingCertificates(
   { signal, waiting }: Run,
   { connections, rendered }: TaskInput,
-  due: ReadonlySet<string>,
+  expectedSoon: ReadonlySet<string>,
 ) {
-  let left: MissingServingCertificates = new Map();
-  const look = async (): Promise<CheckResult> => {
-    left = await findMissingServingCertificates(connections, trustedIn(rendered.identities));
-    const pending = [...left].map(([node, why]) => `${node}: ${why}`);
-    const isWorthWaiting = [...left.keys()].every((node) => due.has(node));
+  let missing: MissingServingCertificates = new Map();
+  const check = async (): Promise<CheckResult> => {
+    missing = await findMissingServingCertificates(connections, trustedIn(rendered.identities));
+    const pending = [...missing].map(([node, why]) => `${node}: ${why}`);
+    const isWorthWaiting = [...missing.keys()].every((node) => expectedSoon.has(node));
     return isWorthWaiting ? checkResult(pending) : { kind: 'failed', pending };
   };
 
-  await waitFor(look, { seconds: SERVING_CERT_TIMEOUT_SECONDS, signal, onPending: ([first = '']) => waiting(first) });
-  return left;
+  await waitFor(check, { seconds: SERVING_CERT_TIMEOUT_SECONDS, signal, onPending: ([first = '']) => waiting(first) });
+  return missing;
 }

@@ -129,15 +129,15 @@ export const setLabelsAndTaints = defineApiTask(async (input) => {
  * @param seconds to wait for an API server
  */
 export async function readNodes(input: ApiTaskInput, seconds?: number) {
-  const from = async (api: ReadingApi) => {
+  const readFrom = async (api: ReadingApi) => {
     const all = await listNodes(api, { signal: input.signal });
     return { api, nodes: new Map(all.map((each) => [nameOf(each), each])) };
   };
 
-  if (input.access !== 'ssh') return from(input.api);
+  if (input.access !== 'ssh') return readFrom(input.api);
   try {
-    if (seconds === 0 && input.api) return await from(input.api);
-    return await from(await readyApi(input.connections, seconds));
+    if (seconds === 0 && input.api) return await readFrom(input.api);
+    return await readFrom(await readyApi(input.connections, seconds));
   } catch (error) {
     if (input.signal.aborted || !(error instanceof BootstrapError)) throw error;
     return undefined;
@@ -174,8 +174,8 @@ const parseKubeletTaints = (config: Buffer) => listAt(readManifest(config), 'reg
 async function readRegistrationTaints(worker: WorkerPlan, object: Node | undefined): Promise<readonly Taint[]> {
   const { node, contents, plan, facts } = worker;
   // an unchanged file was not read from the node, so the desired content is used
-  const isSame = !plan.changes.some(({ path, rewritten }) => path === KUBELET_CONFIG && rewritten);
-  const config = isSame
+  const isConfigUnchanged = !plan.changes.some(({ path, rewritten }) => path === KUBELET_CONFIG && rewritten);
+  const config = isConfigUnchanged
     ? node.fileSet.files.find(({ path }) => path === KUBELET_CONFIG)?.content
     : contents.get(KUBELET_CONFIG);
   const taints = (config ? parseKubeletTaints(config) : []).filter(isMap);
@@ -184,8 +184,8 @@ async function readRegistrationTaints(worker: WorkerPlan, object: Node | undefin
   const created = Date.parse(object?.metadata?.creationTimestamp ?? '');
   const earlier = facts.revisions.filter(({ number }) => number < (facts.current ?? 0));
   // the last revision that was installed before the Node was created
-  const first = facts.revisions.findLast(({ at }) => Date.parse(at) < created)?.number ?? 0;
-  const sinceRegistration = earlier.filter(({ number }) => number >= first);
+  const revisionAtRegistration = facts.revisions.findLast(({ at }) => Date.parse(at) < created)?.number ?? 0;
+  const sinceRegistration = earlier.filter(({ number }) => number >= revisionAtRegistration);
   const paths = sinceRegistration.map(({ number }) => `${REVISIONS}/${number}/files${KUBELET_CONFIG}`);
 
   const configs = paths.length ? await node.agent.read(paths) : new Map<string, Buffer>();

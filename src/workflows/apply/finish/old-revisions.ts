@@ -16,18 +16,21 @@ export function planRevisionDeletion(
   skip?: SkipNode,
 ): PlannedTask | undefined {
   const updated = new Set(changing.map(({ node }) => node.name));
-  const due = new Map<string, readonly number[]>();
+  const revisionsByNode = new Map<string, readonly number[]>();
   for (const [name, { facts, contents }] of surveyed) {
     // the current revision may only be deleted if this run replaces it
     const stored = facts.revisions.map(({ number }) => number);
     const deletable = updated.has(name) ? stored : stored.filter((number) => number !== facts.current);
     const untrusted = revisionsWithRemovedTrust(contents, deletable, rendered.trust.trust);
-    if (untrusted.length) due.set(name, untrusted);
+    if (untrusted.length) revisionsByNode.set(name, untrusted);
   }
-  if (!due.size) return undefined;
+  if (!revisionsByNode.size) return undefined;
 
-  const text = (numbers: readonly number[]) => `revision${numbers.length === 1 ? '' : 's'} ${numbers.join(', ')}`;
-  const nodesByRevisions = groupByKey([...due].map(([node, numbers]) => [text(numbers), node]));
+  const describeRevisions = (numbers: readonly number[]) =>
+    `revision${numbers.length === 1 ? '' : 's'} ${numbers.join(', ')}`;
+  const nodesByRevisions = groupByKey(
+    [...revisionsByNode].map(([node, numbers]) => [describeRevisions(numbers), node]),
+  );
   return {
     step: 'deleting old revisions',
     part: {
@@ -35,17 +38,17 @@ export function planRevisionDeletion(
       rows: [...nodesByRevisions].map(
         ([what, nodes]) => `${what} on ${nodes.join(', ')}: they contain a removed CA or key`,
       ),
-      summary: [`old revisions deleted on ${count(due.size, 'node')}`],
-      done: `revisions with removed CAs or keys deleted on ${[...due.keys()].join(', ')}`,
-      data: { forgets: Object.fromEntries(due) },
+      summary: [`old revisions deleted on ${count(revisionsByNode.size, 'node')}`],
+      done: `revisions with removed CAs or keys deleted on ${[...revisionsByNode.keys()].join(', ')}`,
+      data: { forgets: Object.fromEntries(revisionsByNode) },
     },
     run: async ({ run }) => {
       const remove = (nodes: readonly ManagedNode[]) =>
-        Promise.all(nodes.map(({ name, agent }) => agent.forget(due.get(name) ?? [])));
+        Promise.all(nodes.map(({ name, agent }) => agent.forget(revisionsByNode.get(name) ?? [])));
       await remove(connections.controlPlane);
 
       // the control-plane nodes are locked already
-      const workers = connections.workers.filter(({ name }) => due.has(name));
+      const workers = connections.workers.filter(({ name }) => revisionsByNode.has(name));
       const removeWithLock = (node: ManagedNode) => withNodeLocks([node], run.who, () => remove([node]));
       await mapConcurrent(workers, (node) => runOrSkip(node.name, skip, () => removeWithLock(node)), MACHINES_AT_ONCE);
     },

@@ -62,8 +62,8 @@ export async function resetNetwork(
 
   // new pods must not get the CA of the snapshot
   await waitForRootCas(api, serverTrustOf(authorityOf(rendered.identities, 'kubernetes')), options);
-  const objects = await registerNodes(run, api, connections, isFlannel, permit);
-  if (isFlannel) await resetRanges(run, cluster, connections, objects, permit);
+  const nodeObjects = await registerNodes(run, api, connections, isFlannel, permit);
+  if (isFlannel) await resetRanges(run, cluster, connections, nodeObjects, permit);
 
   await restartDaemonSets(run, api, cluster, permit);
 
@@ -79,21 +79,23 @@ export async function resetNetwork(
 /** Restarts all pods at once: routes and rules are kept meanwhile, and a rolling update would stop at a node that is down. */
 async function restartDaemonSets(run: Run, api: ApiClient, cluster: Cluster, permit: Permit): Promise<void> {
   const { signal } = run;
-  const sets = ownWorkloads(cluster)
+  const podSelectors = ownWorkloads(cluster)
     .filter(({ kind }) => kind === 'DaemonSet')
     .map(({ pods }) => pods);
-  const deleted = await Promise.all(sets.map((pods) => deletePods(permit, api, pods, () => true)));
+  const deleted = await Promise.all(podSelectors.map((pods) => deletePods(permit, api, pods, () => true)));
   const deletedUids = deleted.flat().map(uidOf);
 
-  const look = async () => {
+  const check = async () => {
     const readyNodes = (await listNodes(api, { signal })).filter(isReady).map(nameOf);
-    const pods = await Promise.all(sets.map(({ path, labelSelector }) => api.list(path, { query: { labelSelector } })));
+    const pods = await Promise.all(
+      podSelectors.map(({ path, labelSelector }) => api.list(path, { query: { labelSelector } })),
+    );
     const old = pods.flat().filter((pod) => deletedUids.includes(uidOf(pod)) && readyNodes.includes(nodeNameOf(pod)));
     if (old.length) return checkResult(old.map(nameOf));
     return checkResult(await startingNetworkPods({ cluster, api, signal }));
   };
   const onPending = ([first = '']: readonly string[]) => run.waiting(`waiting for ${first}`);
-  await waitFor<Pending>(() => look().catch(pendingIfSilent), {
+  await waitFor<Pending>(() => check().catch(pendingIfSilent), {
     seconds: WAIT_SECONDS,
     signal,
     pauseMs: 500,
@@ -105,8 +107,8 @@ async function restartDaemonSets(run: Run, api: ApiClient, cluster: Cluster, per
 const lacksNetwork = async (api: ApiClient, { networking }: Cluster): Promise<boolean> =>
   networking.plugin === 'none' && withoutPodNetwork(await listNodes(api)).length > 0;
 
-const objectOf = (objects: readonly Node[], { nodeName }: ManagedNode) =>
-  objects.find((object) => nameOf(object) === nodeName);
+const objectOf = (nodeObjects: readonly Node[], { nodeName }: ManagedNode) =>
+  nodeObjects.find((object) => nameOf(object) === nodeName);
 
 /**
  * A kubelet registers only at startup, so a node that was added after the snapshot needs a restart.
@@ -117,29 +119,29 @@ async function registerNodes(run: Run, api: ApiClient, connections: Connections,
   const machines = [...connections.controlPlane, ...connections.workers].filter(({ fileSet }) =>
     registersNode(fileSet),
   );
-  let objects = await listNodes(api, { signal });
+  let nodeObjects = await listNodes(api, { signal });
 
   const awaited = new Set<ManagedNode>();
   const restartIfUnregistered = async (node: ManagedNode) => {
-    if (!objectOf(objects, node)) {
+    if (!objectOf(nodeObjects, node)) {
       const kubeletState = await node.agent.kubelet().catch(() => '');
       // a new machine is set up by `apply`
       if (kubeletState !== 'active') return;
       // the empty list of pods restarts only the kubelet
-      await onNode(run, connections, node, () => permit.use(node.agent).restartProcesses([]));
+      await runLockedOrWarn(run, connections, node, () => permit.use(node.agent).restartProcesses([]));
     }
     awaited.add(node);
   };
   await mapConcurrent(machines, restartIfUnregistered, MACHINES_AT_ONCE);
 
-  const look = async () => {
-    objects = await listNodes(api, { signal });
+  const check = async () => {
+    nodeObjects = await listNodes(api, { signal });
     const isMissing = (object: Node | undefined) => !object || (needsRanges && !object.spec?.podCIDRs?.length);
-    return checkResult([...awaited].filter((node) => isMissing(objectOf(objects, node))).map(({ name }) => name));
+    return checkResult([...awaited].filter((node) => isMissing(objectOf(nodeObjects, node))).map(({ name }) => name));
   };
   const onPending = ([first = '']: readonly string[]) => run.waiting(`waiting for ${first} to register`);
-  await waitFor<Pending>(() => look().catch(pendingIfSilent), { seconds: WAIT_SECONDS, signal, onPending });
-  return objects;
+  await waitFor<Pending>(() => check().catch(pendingIfSilent), { seconds: WAIT_SECONDS, signal, onPending });
+  return nodeObjects;
 }
 
 /** Removes what flannel has set up for pod ranges that the Nodes no longer have. */
@@ -147,27 +149,33 @@ async function resetRanges(
   run: Run,
   cluster: Cluster,
   connections: Connections,
-  objects: readonly Node[],
+  nodeObjects: readonly Node[],
   permit: Permit,
 ) {
   const machines = [...connections.controlPlane, ...connections.workers];
-  const all = machines.map(({ node }) => node);
-  const ranges = objects.flatMap(({ spec }) => spec?.podCIDRs ?? []);
+  const clusterNodes = machines.map(({ node }) => node);
+  const currentRanges = nodeObjects.flatMap(({ spec }) => spec?.podCIDRs ?? []);
 
   const reset = (node: ManagedNode) =>
-    onNode(run, connections, node, async () => {
-      const object = objectOf(objects, node);
-      const old = object && outdatedRange(await node.recheck('recheck', questionsFor(cluster, node.node, all)), object);
+    runLockedOrWarn(run, connections, node, async () => {
+      const object = objectOf(nodeObjects, node);
+      const outdated =
+        object && outdatedRange(await node.recheck('recheck', questionsFor(cluster, node.node, clusterNodes)), object);
       // a node whose own range is right only loses its routes to ranges that no Node has any more
-      if (!old) return node.agent.removeRoutes(ranges);
+      if (!outdated) return node.agent.removeRoutes(currentRanges);
       await permit.use(node.agent).resetPodNetwork();
-      run.note(`its pod range is ${old.range} now, so its pods restart with new addresses`, node.name);
+      run.note(`its pod range is ${outdated.range} now, so its pods restart with new addresses`, node.name);
     });
   await mapConcurrent(machines, reset, MACHINES_AT_ONCE);
 }
 
 /** Locks a worker for the work; the caller holds the control-plane locks. A failure is only a warning, so that other nodes continue. */
-async function onNode(run: Run, { controlPlane }: Connections, node: ManagedNode, work: () => Promise<unknown>) {
+async function runLockedOrWarn(
+  run: Run,
+  { controlPlane }: Connections,
+  node: ManagedNode,
+  work: () => Promise<unknown>,
+) {
   try {
     await withNodeLocks(controlPlane.includes(node) ? [] : [node], run.who, work);
   } catch (error) {
@@ -178,9 +186,9 @@ async function onNode(run: Run, { controlPlane }: Connections, node: ManagedNode
 
 /** Fails if a machine has no Node. Machines without a revision are ignored: they have never been nodes. */
 async function rejectUnregistered(api: ApiClient, { controlPlane, workers, signal }: Connections): Promise<void> {
-  const objects = await listNodes(api, { signal });
+  const nodeObjects = await listNodes(api, { signal });
   const missing = [...controlPlane, ...workers].filter(
-    (node) => registersNode(node.fileSet) && !objectOf(objects, node),
+    (node) => registersNode(node.fileSet) && !objectOf(nodeObjects, node),
   );
 
   const { found } = await readReachable(missing, async (node) => {
@@ -206,13 +214,13 @@ export async function verifyNetwork(run: Run, { loaded: { cluster }, connections
 
   const { signal } = run;
   let problems: readonly Problem[] = [];
-  const look = async () => {
+  const check = async () => {
     const machines = [...connections.controlPlane, ...connections.workers];
     const { findings } = await observePodNetwork({ cluster, api, signal }, machines);
     problems = diagnose(findings.filter(({ severity }) => severity === 'error'));
     return checkResult(problems.map(withSubject));
   };
-  await waitFor<Pending>(() => look().catch(pendingIfSilent), { seconds: WAIT_SECONDS, signal, pauseMs: 1000 });
+  await waitFor<Pending>(() => check().catch(pendingIfSilent), { seconds: WAIT_SECONDS, signal, pauseMs: 1000 });
 
   const causes = problems.filter(({ causedBy }) => !causedBy);
   if (!causes.length) return;

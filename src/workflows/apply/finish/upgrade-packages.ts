@@ -37,29 +37,32 @@ import { drainAndReport } from './removed-nodes.ts';
  */
 export async function upgradePackages(
   context: TaskContext,
-  { connections: all, controlPlane, loaded, force = false }: TaskInput,
+  { connections: givenConnections, controlPlane, loaded, force = false }: TaskInput,
   changes: readonly PackageChange[],
 ): Promise<void> {
   const { run, times } = context;
-  const fleet = { controlPlane: all.controlPlane, nodes: loaded.cluster.controlPlaneNodes.map(({ name }) => name) };
+  const fleet = {
+    controlPlane: givenConnections.controlPlane,
+    nodes: loaded.cluster.controlPlaneNodes.map(({ name }) => name),
+  };
   // the plan's control-plane nodes are preferred, because their files have the flags that their etcd members were started with
-  const connections = { ...all, ...(controlPlane && { controlPlane: controlPlane.controlPlane }) };
+  const connections = { ...givenConnections, ...(controlPlane && { controlPlane: controlPlane.controlPlane }) };
 
   const blocked = await findBlockedKubeletUpgrades(await readyApi(connections), changes);
   for (const [node, why] of blocked) run.warn(`the kubelet of ${node} is not upgraded: ${why}`);
 
   const readLease = (name: string) => readKubeletLease([...connections.nodeClients.values()], name);
-  const onWorker = { settleMs: MIN_READY_MS, isPlaced: false, wasActive: true, readLease };
-  const ready = changes.filter(({ node }) => !blocked.has(node));
-  const tests = createNodeTests(context.change, planPackageTests(ready));
+  const workerCheckOptions = { settleMs: MIN_READY_MS, isPlaced: false, wasActive: true, readLease };
+  const allowed = changes.filter(({ node }) => !blocked.has(node));
+  const tests = createNodeTests(context.change, planPackageTests(allowed));
 
-  const steps = ready.map((change) => {
-    const asStarted = connections.controlPlane.find(({ name }) => name === change.node);
-    const isControlPlane = asStarted !== undefined;
-    const node = asStarted ?? change.machine;
+  const steps = allowed.map((change) => {
+    const controlPlaneNode = connections.controlPlane.find(({ name }) => name === change.node);
+    const isControlPlane = controlPlaneNode !== undefined;
+    const node = controlPlaneNode ?? change.machine;
     const checks = isControlPlane
       ? controlPlaneChecks(context.observer, node, { heartbeat: true })
-      : createWorkerChecks(node, onWorker);
+      : createWorkerChecks(node, workerCheckOptions);
     const upgrade = { node, change, checks, tests, force, seconds: times.readySeconds, connections };
 
     // only a kubelet upgrade can stop etcd: a new minor version restarts all static pods. Containers keep running while containerd
@@ -84,13 +87,13 @@ export async function upgradePackages(
   const controlPlaneSteps = steps.filter(({ isControlPlane }) => isControlPlane);
   await takeSteps(controlPlaneSteps, run.signal);
 
-  const workers = steps.filter(({ isControlPlane }) => !isControlPlane);
+  const workerSteps = steps.filter(({ isControlPlane }) => !isControlPlane);
   // evicted pods need other nodes to run on, so by default only a tenth of the workers are drained in parallel
-  const drains = changes.some((change) => change.drains) && !times.maxUnavailable;
-  const inParallel = drains
-    ? Math.max(1, Math.floor(workers.length / 10))
-    : atOnce(workers.length, times.maxUnavailable);
-  if (workers.length) await takeSteps(workers, run.signal, inParallel);
+  const limitsDrains = changes.some((change) => change.drains) && !times.maxUnavailable;
+  const inParallel = limitsDrains
+    ? Math.max(1, Math.floor(workerSteps.length / 10))
+    : atOnce(workerSteps.length, times.maxUnavailable);
+  if (workerSteps.length) await takeSteps(workerSteps, run.signal, inParallel);
 }
 
 /**
@@ -170,14 +173,14 @@ function buildUpgradeActions(run: Run, upgrade: NodeUpgrade): StepActions {
         if (holdError) holdErrors.push(holdError);
       },
       onReady: async () => {
-        const now = await versionOf(each);
-        const what = from === now ? `${program} ${now} was restarted` : `${program} ${from} → ${now}`;
+        const installed = await versionOf(each);
+        const what = from === installed ? `${program} ${installed} was restarted` : `${program} ${from} → ${installed}`;
         run.note(`${what} (${secondsText((performance.now() - began) / 1000)})`, name);
       },
     };
   });
 
-  const notHealthy = async ({ pending, message }: NotReady): Promise<BootstrapError> => {
+  const rollBackAndDescribe = async ({ pending, message }: NotReady): Promise<BootstrapError> => {
     const timedOut = anyTimedOut(pending);
     if (!installing) return new BootstrapError('failed', `${name} does not become healthy: ${message}`, { timedOut });
 
@@ -200,7 +203,8 @@ function buildUpgradeActions(run: Run, upgrade: NodeUpgrade): StepActions {
       return { kind: 'done' };
     },
     recover: async (cause) => {
-      const error = cause instanceof NotReady ? await notHealthy(cause).catch((other: unknown) => other) : cause;
+      const error =
+        cause instanceof NotReady ? await rollBackAndDescribe(cause).catch((other: unknown) => other) : cause;
       // the next run completes the checks
       if (run.signal.aborted) return { kind: 'interrupted', isPlaced: true, confirmSeconds: 0 };
       if (!(error instanceof BootstrapError) || error.code === 'unreachable') throw error;
@@ -252,10 +256,10 @@ async function rollBackPackage({ onEvent }: Run, upgrade: NodeUpgrade, change: P
 
   try {
     const action = { ...buildUpgradeReadinessChecks(upgrade, change), run, seconds: ROLLBACK_TIMEOUT_SECONDS };
-    const left = await runAction({ onEvent, signal: new AbortController().signal }, name, action);
+    const pending = await runAction({ onEvent, signal: new AbortController().signal }, name, action);
     upgrade.tests.onRolledBack(name);
-    const state = left.length ? `but the node is not healthy: ${pendingLine(left)}` : 'and the node is healthy';
-    return { text: `${program} ${from} was reinstalled, ${state}`, timedOut: anyTimedOut(left) };
+    const state = pending.length ? `but the node is not healthy: ${pendingLine(pending)}` : 'and the node is healthy';
+    return { text: `${program} ${from} was reinstalled, ${state}`, timedOut: anyTimedOut(pending) };
   } catch (error) {
     if (!(error instanceof BootstrapError)) throw error;
     return {

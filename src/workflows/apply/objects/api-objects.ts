@@ -99,8 +99,8 @@ export const labelAndTaintControlPlane = defineApiTask(async (input) => {
     step: 'labels of the control-plane nodes',
     when: awaitsNodes && diff?.unregistered.length ? alwaysRun : shouldApplyObjects,
     run: (context) => {
-      const absent = context.change.failedReplacement?.node.toLowerCase();
-      const nodes = desired.nodes.filter(({ node }) => !cannotRegister(node) && node.toLowerCase() !== absent);
+      const failedNode = context.change.failedReplacement?.node.toLowerCase();
+      const nodes = desired.nodes.filter(({ node }) => !cannotRegister(node) && node.toLowerCase() !== failedNode);
       return applyObjectsWithLock(context, input, { objects: [], nodes });
     },
   };
@@ -131,13 +131,13 @@ function planObjects(
 
     // a new cluster gets the ConfigMap `kube-system/bootstrap` first, and the pending check of the pod network is recorded in it.
     // That way the next run still does the check if any later step fails
-    const first = isNew ? objects.filter((each) => objectPath(each) === GENERATIONS_PATH) : [];
+    const recordObjects = isNew ? objects.filter((each) => objectPath(each) === GENERATIONS_PATH) : [];
     if (isNew) {
-      await applyObjectsWithLock(context, input, { objects: first, nodes: [] });
+      await applyObjectsWithLock(context, input, { objects: recordObjects, nodes: [] });
       await schedulePodNetworkCheck(await openApiWithObjectLock(input), retryFor(scaled(60), context.signal));
     }
 
-    const others = objects.filter((each) => !first.includes(each));
+    const others = objects.filter((each) => !recordObjects.includes(each));
     await applyObjectsWithLock(context, input, { ...desired, objects: others });
   };
 

@@ -30,8 +30,8 @@ export const restartPodsWithOldCa: Task = async (input) => {
   const kubeconfig = clusterInfo?.data?.['kubeconfig'] ?? '';
   const published = /certificate-authority-data: "?([^\s"]+)/.exec(kubeconfig)?.[1];
   // pods can keep using an earlier certificate of the same CA until it expires, so that needs no restart
-  const valid = certificatesIn(decodeBase64(published)).filter(({ notAfter }) => notAfter > Date.now());
-  if (!published || shareAuthority(valid, certificatesIn(authority.certificate))) return undefined;
+  const unexpired = certificatesIn(decodeBase64(published)).filter(({ notAfter }) => notAfter > Date.now());
+  if (!published || shareAuthority(unexpired, certificatesIn(authority.certificate))) return undefined;
 
   const workloads: Workload[] = [];
   for (const { kind, namespace = '', name } of input.read.desiredObjects()?.objects ?? []) {
@@ -39,10 +39,10 @@ export const restartPodsWithOldCa: Task = async (input) => {
   }
 
   const run = async ({ run, signal }: TaskContext) => {
-    const ready = await readyApi(connections);
+    const client = await readyApi(connections);
     const options = { seconds: scaled(120), signal };
-    await waitForRootCas(ready, serverTrustOf(authority), options);
-    await restartWorkloads(ready, workloads, { ...options, since: Date.now() });
+    await waitForRootCas(client, serverTrustOf(authority), options);
+    await restartWorkloads(client, workloads, { ...options, since: Date.now() });
     run.warn(
       'the restored objects are from before a CA rotation, so pods that have started since may trust only the old CA',
       'the built-in workloads were restarted. Restart yours that use the API, the network plugin first: `kubectl rollout restart`',

@@ -62,8 +62,9 @@ async function planGitCommitCheck(
   };
 
   const recorded = await inApi((api) => recordAnnotation(api, 'commit'));
-  const last = parseCommit(recorded ?? '');
-  if (last && !allowOlder && (await isHeadOlder(dir, head, last))) throw buildOlderCommitError(head, last);
+  const lastApplied = parseCommit(recorded ?? '');
+  if (lastApplied && !allowOlder && (await isHeadOlder(dir, head, lastApplied)))
+    throw buildOlderCommitError(head, lastApplied);
 
   // both tasks run `record`; the second one has work only if the first one could not reach the API
   let isRecorded = false;
@@ -76,17 +77,17 @@ async function planGitCommitCheck(
 }
 
 /** The dates decide only if the history does not, because the clocks of committers may differ. */
-async function isHeadOlder(dir: string, head: Commit, last: Commit): Promise<boolean> {
-  if (head.hash === last.hash) return false;
+async function isHeadOlder(dir: string, head: Commit, lastApplied: Commit): Promise<boolean> {
+  if (head.hash === lastApplied.hash) return false;
 
   const isAncestor = async (a: string, b: string) => (await git(dir, 'merge-base', '--is-ancestor', a, b)).status === 0;
-  if (head.seconds < last.seconds) return !(await isAncestor(last.hash, 'HEAD'));
-  return isAncestor('HEAD', last.hash);
+  if (head.seconds < lastApplied.seconds) return !(await isAncestor(lastApplied.hash, 'HEAD'));
+  return isAncestor('HEAD', lastApplied.hash);
 }
 
-function buildOlderCommitError(head: Commit, last: Commit): BootstrapError {
+function buildOlderCommitError(head: Commit, lastApplied: Commit): BootstrapError {
   const describe = ({ hash, seconds }: Commit) => `${hash.slice(0, 12)} of ${isoSeconds(seconds * 1000)}`;
-  const message = `commit ${describe(head)} is older than ${describe(last)}, which was applied last`;
+  const message = `commit ${describe(head)} is older than ${describe(lastApplied)}, which was applied last`;
   return new BootstrapError('refused', message, {
     hint: 'to undo newer changes, commit the result of `git revert`, or add --allow-older',
   });

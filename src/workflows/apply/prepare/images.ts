@@ -37,8 +37,8 @@ export const prePullImages: Task = async (input) => {
 
   // without Helm, the images of charts are unknown, so all images of the bundle are pinned: the kubelet must not delete them
   const lacksHelm = addons.some((each) => 'lacksHelm' in each);
-  const unknown = lacksHelm && bundle ? [...bundle.images.keys()] : [];
-  const pinned = (node: string) => [...new Set([...needed(node), ...unknown])];
+  const possibleChartImages = lacksHelm && bundle ? [...bundle.images.keys()] : [];
+  const pinned = (node: string) => [...new Set([...needed(node), ...possibleChartImages])];
   return planImagePulls(input, needed, withoutPods, bundle, pinned);
 };
 
@@ -57,23 +57,23 @@ export const pullNetworkImages: Task = async (input) => {
   const isControlPlane = (name: string) => cluster.controlPlaneNodes.some((each) => each.name === name);
   const pull = ({ node: { name, agent, node } }: NodeToUpdate) => {
     // workers need only the images of DaemonSets, because a new cluster starts its Deployments before they have joined
-    const own = objects.filter(({ kind }) => kind === 'DaemonSet' || isControlPlane(name));
-    const images = [...new Set(own.flatMap(({ data }) => imagesIn(data)))];
+    const runningThere = objects.filter(({ kind }) => kind === 'DaemonSet' || isControlPlane(name));
+    const images = [...new Set(runningThere.flatMap(({ data }) => imagesIn(data)))];
     return images.length ? agent.pull(images, node.kubelet.criSocket).catch(() => undefined) : undefined;
   };
 
   // these pull after their files are installed: containerd may need its new settings, and the control plane should start first
-  const isLater = (each: NodeToUpdate) => changesRuntime(each) || isControlPlane(each.node.name);
-  const later = new Map(machines.filter(isLater).map((each) => [each.node.name, each]));
-  const now = machines.filter((each) => !isLater(each));
+  const pullsAfterActivation = (each: NodeToUpdate) => changesRuntime(each) || isControlPlane(each.node.name);
+  const pullingLater = new Map(machines.filter(pullsAfterActivation).map((each) => [each.node.name, each]));
+  const pullingNow = machines.filter((each) => !pullsAfterActivation(each));
 
   return {
-    run: async () => void mapConcurrent(now, async (each) => pull(each), MACHINES_AT_ONCE),
+    run: async () => void mapConcurrent(pullingNow, async (each) => pull(each), MACHINES_AT_ONCE),
     onNodes: () => ({
       afterActivation: async (name) => {
-        const machine = later.get(name);
+        const machine = pullingLater.get(name);
         if (!machine) return;
-        later.delete(name);
+        pullingLater.delete(name);
         void pull(machine);
       },
     }),
@@ -126,10 +126,14 @@ async function planImagePulls(
       const copyTo = async ({ node }: ImageCopy) => copyImages(run, bundle, await checkNode(node), pinned);
       await mapConcurrent(copies, copyTo, MACHINES_AT_ONCE);
 
-      const incomplete = new Set(checked.filter(({ found }) => found.missing.length).map(({ node }) => node.name));
+      const withMissingImages = new Set(
+        checked.filter(({ found }) => found.missing.length).map(({ node }) => node.name),
+      );
       // nodes with new containerd settings pull later, because a pull may need these settings
-      const ready = changing.filter((each) => !changesRuntime(each));
-      const lacking = ready.filter(({ node: { name } }) => withoutPods.has(name) || incomplete.has(name));
+      const withUnchangedRuntime = changing.filter((each) => !changesRuntime(each));
+      const lacking = withUnchangedRuntime.filter(
+        ({ node: { name } }) => withoutPods.has(name) || withMissingImages.has(name),
+      );
       await pullImages(lacking, run.warn, (plan) => force || onlyRenews(plan) || onlyRestores(plan));
     },
   };
@@ -173,7 +177,7 @@ async function copyImages(
   run: Run,
   bundle: OfflineBundle | undefined,
   { node, found, copied }: ImageCopy,
-  needed: (node: string) => readonly string[],
+  pinned: (node: string) => readonly string[],
 ): Promise<void> {
   if (!bundle || !node.packages || !copied.length) return;
 
@@ -184,7 +188,7 @@ async function copyImages(
   );
 
   run.waiting(`${node.name}: importing images`);
-  await node.packages.importImages(bundle.index(copied), needed(node.name), node.node.kubelet.criSocket);
+  await node.packages.importImages(bundle.index(copied), pinned(node.name), node.node.kubelet.criSocket);
   run.note(`${count(copied.length, 'image')} imported (${total})`, node.name);
 }
 
@@ -198,7 +202,7 @@ async function copyImages(
 export async function pullImages(
   machines: readonly Pick<NodeToUpdate, 'node' | 'plan'>[],
   warn: (text: string) => void,
-  proceeds: (plan: NodePlan) => boolean = () => false,
+  toleratesMissingImage: (plan: NodePlan) => boolean = () => false,
 ): Promise<void> {
   const problems = machines.map(async (machine): Promise<readonly { text: string; image?: string }[]> => {
     const { name, agent, node } = machine.node;
@@ -211,7 +215,7 @@ export async function pullImages(
     return [...missing].flatMap(([image, why]) => {
       const text = `${name}: ${image} is missing and cannot be pulled: ${why}`;
       const isDenied = needsCredentials(why);
-      const isOnlyWarning = isDenied || proceeds(machine.plan) || mayCure(machine.plan, image);
+      const isOnlyWarning = isDenied || toleratesMissingImage(machine.plan) || mayCure(machine.plan, image);
       if (!isOnlyWarning) return [{ text, image }];
       warn(isDenied ? `${text}; the kubelet may have credentials for it` : text);
       return [];

@@ -128,12 +128,12 @@ function listVersionChanges(
 export function shouldInstallContainerd(
   { version }: Pick<Cluster, 'version'>,
   { containerd: origin, containerdVersion: wanted }: PackageSettings,
-  { versions: { containerd: now, kubelet }, containerdPackage }: InstalledPrograms,
+  { versions: { containerd: installedVersion, kubelet }, containerdPackage }: InstalledPrograms,
   { isBundled }: { isBundled: boolean },
 ): boolean {
-  if (!now) return true;
+  if (!installedVersion) return true;
   // the package version may be more detailed than the program's
-  const hasDesiredVersion = isVersion(now, wanted) || isVersion(wanted, now);
+  const hasDesiredVersion = isVersion(installedVersion, wanted) || isVersion(wanted, installedVersion);
   if (!hasDesiredVersion) return true;
 
   if (origin.kind !== 'repository' || !containerdPackage) return false;
@@ -148,7 +148,7 @@ export function shouldInstallContainerd(
   // is judged by that rule, so it keeps its containerd until the next upgrade
   const minor = version.minor === 37 && releaseOf(kubelet)?.minor === 37 ? 36 : version.minor;
   const isKnown = `1.${minor}` in VERSIONS.containerd;
-  return isKnown && Boolean(unsupportedContainerd(now, { minor }, false));
+  return isKnown && Boolean(unsupportedContainerd(installedVersion, { minor }, false));
 }
 
 /**
@@ -157,15 +157,15 @@ export function shouldInstallContainerd(
  */
 export function chooseKubeletVersion(
   { version, upgradedFrom }: Pick<Cluster, 'version' | 'upgradedFrom'>,
-  now: string,
+  installedVersion: string,
 ): string {
-  const release = releaseOf(now);
+  const release = releaseOf(installedVersion);
   // package versions have no leading `v`
   const target = (upgradedFrom ?? version).text.slice(1);
   if (!release || !upgradedFrom) return target;
 
   const worksWithBoth = [upgradedFrom, version].every((each) => !skewOf('kubelet', release, { ...each, major: 1 }));
-  return worksWithBoth ? now : target;
+  return worksWithBoth ? installedVersion : target;
 }
 
 /** Kubernetes supports a minor upgrade of the kubelet only on drained nodes. */

@@ -63,19 +63,21 @@ async function planPackageDownloadAndInstall(
 
   const [preferred = ''] = settings.containerd.kind === 'repository' ? containerdChoices(cluster.version) : [];
   // '' means unknown: a node that gets its packages from a bundle gets whichever version the bundle has
-  const expected = ({ files }: PackageChange) => (files.length ? '' : preferred);
+  const defaultContainerdOf = ({ files }: PackageChange) => (files.length ? '' : preferred);
 
   return {
     obstacles: [...obstacles, ...draining.obstacles],
     warnings: [
       ...draining.warnings,
       ...listContainerdWarnings(cluster, plannedRuntimes),
-      ...checkContainerdUpgradePaths(changes, expected),
+      ...checkContainerdUpgradePaths(changes, defaultContainerdOf),
     ],
     step: 'kubelets and container runtimes',
     part: {
       label: 'packages',
-      rows: textsByName(changes.map((change) => [describePackageChange(change, expected(change)), change.node])),
+      rows: textsByName(
+        changes.map((change) => [describePackageChange(change, defaultContainerdOf(change)), change.node]),
+      ),
       summary: [`packages on ${count(changes.length, 'node')}`],
       done: `packages installed on ${changes.map(({ node }) => node).join(', ')}`,
       data: {
@@ -127,11 +129,11 @@ export function listContainerdWarnings(
 /** @param defaultContainerdOf the version of containerd that a node gets if the cluster file sets none */
 function checkContainerdUpgradePaths(
   changes: readonly PackageChange[],
-  chosen: (change: PackageChange) => string,
+  defaultContainerdOf: (change: PackageChange) => string,
 ): readonly string[] {
   const found = changes.flatMap((change) => {
     const { from = '', to = '' } = change.programs.find(({ program }) => program === 'containerd') ?? {};
-    const why = unsupportedMove(from, to || chosen(change));
+    const why = unsupportedMove(from, to || defaultContainerdOf(change));
     return why ? [[why, change.node] as const] : [];
   });
   return [...groupByKey(found)].map(([why, nodes]) => `${listed(nodes)}: ${why}`);
@@ -162,10 +164,10 @@ async function preparePackages(
   packages: PackageSettings,
   changes: readonly PackageChange[],
 ): Promise<void> {
-  const bare = changes.filter(isKubeletOrRuntimeMissing);
+  const firstInstalls = changes.filter(isKubeletOrRuntimeMissing);
   // a kubelet must not be newer than the API servers. No check is needed if control-plane nodes change too: they are upgraded first
-  if (bare.length && !connections.controlPlane.length) {
-    const [blocked] = await findBlockedKubeletUpgrades(await readyApi(connections), bare);
+  if (firstInstalls.length && !connections.controlPlane.length) {
+    const [blocked] = await findBlockedKubeletUpgrades(await readyApi(connections), firstInstalls);
     if (blocked) {
       const [node, why] = blocked;
       throw new BootstrapError('refused', `${node}: ${why}`, { hint: 'first `bootstrap apply` without --node' });
@@ -176,9 +178,11 @@ async function preparePackages(
   warnOfUntestedContainerd(run, changes, untested);
 
   // the control-plane nodes are already locked
-  const hosts = bare.map(({ machine }) => machine).filter((machine) => !connections.controlPlane.includes(machine));
-  await withNodeLocks(hosts, run.who, () =>
-    mapConcurrent(bare, async ({ machine: node, programs }) => {
+  const workers = firstInstalls
+    .map(({ machine }) => machine)
+    .filter((machine) => !connections.controlPlane.includes(machine));
+  await withNodeLocks(workers, run.who, () =>
+    mapConcurrent(firstInstalls, async ({ machine: node, programs }) => {
       for (const { program } of programs) {
         run.waiting(`installing ${program} on ${node.name}`);
         const args = prepareArguments(loaded.cluster, node.node, rejectsSwap(node.node));
@@ -187,7 +191,7 @@ async function preparePackages(
       run.note(`has ${programs.map(({ program }) => program).join(' and ')} now`, node.name);
     }),
   );
-  await deleteCopiedPackages(bare);
+  await deleteCopiedPackages(firstInstalls);
 }
 
 const CONTAINERD_PACKAGE = /\/(?:containerd|runc)[^/]*$/;

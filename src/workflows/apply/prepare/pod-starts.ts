@@ -160,8 +160,10 @@ export const checkThatDaemonsCanStart: Task = async (input) => {
   const daemonSets = (await read.workloads()).filter(({ own }) => own.kind === 'DaemonSet');
   if (!daemonSets.length) return undefined;
 
-  const cured = changing.filter(getsNewRuntime).map(({ node }) => node.name);
-  const nodes = [...connections.controlPlane, ...connections.workers].filter(({ name }) => !cured.includes(name));
+  const withNewRuntime = changing.filter(getsNewRuntime).map(({ node }) => node.name);
+  const nodes = [...connections.controlPlane, ...connections.workers].filter(
+    ({ name }) => !withNewRuntime.includes(name),
+  );
   return {
     run: async (context) => {
       const restarts = await mapConcurrent(nodes, (node) => readDaemonRestart(node, daemonSets), MACHINES_AT_ONCE);

@@ -123,8 +123,8 @@ export const checkForEarlierCluster: Task = async (input) => {
   if (input.controlPlane?.plan.mode !== 'first-boot' || input.loaded.cluster.etcd.kind !== 'local') return undefined;
 
   const signal = AbortSignal.any([input.signal, AbortSignal.timeout(scaled(LISTING_SECONDS) * 1000)]);
-  const quiet = { signal, step: <T>(_: string, work: () => Promise<T>) => work() };
-  const { snapshots, failures } = await listOwnSnapshots(quiet, input, input.connections);
+  const withoutProgress = { signal, step: <T>(_: string, work: () => Promise<T>) => work() };
+  const { snapshots, failures } = await listOwnSnapshots(withoutProgress, input, input.connections);
   input.signal.throwIfAborted();
 
   const newest = snapshots.at(-1);

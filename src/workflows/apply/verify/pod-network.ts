@@ -110,7 +110,7 @@ async function pollPodNetwork(
   let problems: readonly Problem[] = [];
   const firstSeen = new Map<string, number>();
 
-  const look = async (): Promise<CheckResult<Pending>> => {
+  const check = async (): Promise<CheckResult<Pending>> => {
     const nodes = [...connections.controlPlane, ...connections.workers];
     const request = { cluster, api, settleMs: MIN_READY_MS, signal: run.signal };
     const found = await observePodNetwork(request, nodes).catch(pendingIfSilent);
@@ -129,7 +129,7 @@ async function pollPodNetwork(
     return { kind: isGraceOver ? 'failed' : 'pending', pending: problems.map(withSubject) };
   };
 
-  const pending = await waitFor(look, {
+  const pending = await waitFor(check, {
     seconds: times.bootSeconds,
     signal: run.signal,
     pauseMs: 1000,

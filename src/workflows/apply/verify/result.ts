@@ -57,15 +57,15 @@ async function findRemainingProblems(
   context: TaskContext,
   goal: HealthGoal,
 ): Promise<readonly Problem[]> {
-  const before = await input.read.problems();
+  const problemsBefore = await input.read.problems();
   const hasChanged = planChanges(context.plan);
-  if (hasChanged || before.length) await failIfControlPlaneDown(input, context);
+  if (hasChanged || problemsBefore.length) await failIfControlPlaneDown(input, context);
 
-  const hasRepaired = hasChanged && before.length > 0;
+  const hasRepaired = hasChanged && problemsBefore.length > 0;
   if (!hasRepaired && !goal.mustBeHealthy) {
-    const hasRepeatedTest = before.some(({ code }) => code === 'smoke-test');
+    const hasRepeatedTest = problemsBefore.some(({ code }) => code === 'smoke-test');
     const isOutdated = hasRepeatedTest || (hasChanged && (await hasRestarted(input)));
-    if (!isOutdated) return before;
+    if (!isOutdated) return problemsBefore;
     return selectProblemsToReport((await runQuickHealthCheck(input)).problems);
   }
 
@@ -94,13 +94,13 @@ async function planFinalHealthCheck(
   input: TaskInput,
   { mustBeHealthy }: Pick<HealthGoal, 'mustBeHealthy'>,
 ): Promise<PlannedTask> {
-  const before = await input.read.problems();
-  const unrepaired = before.filter((each) => !isRepairedByPlan(input, each));
+  const problemsBefore = await input.read.problems();
+  const unrepaired = problemsBefore.filter((each) => !isRepairedByPlan(input, each));
 
   return {
-    ...((mustBeHealthy || before.length > 0) && { step: 'checking the result' }),
+    ...((mustBeHealthy || problemsBefore.length > 0) && { step: 'checking the result' }),
     problems: unrepaired,
-    obstacles: findRolloutBlockers(input, before),
+    obstacles: findRolloutBlockers(input, problemsBefore),
     when: alwaysRun,
     run: (context) => runFinalHealthCheck(input, context, { mustBeHealthy, unrepaired }),
   };

@@ -143,11 +143,11 @@ export function planWorkloadTests(input: TaskInput, planned: readonly WorkloadPl
 function installsObjectFor(
   { loaded, read }: TaskInput,
   { objects = [] }: Plan,
-  name: RegExp,
+  namePattern: RegExp,
   values: readonly string[] = [],
 ): boolean {
-  const own = read.desiredObjects()?.objects ?? [];
-  const desired = [...own, ...(loaded.addons() ?? []).flatMap((addon) => addon.objects)];
+  const builtIn = read.desiredObjects()?.objects ?? [];
+  const desired = [...builtIn, ...(loaded.addons() ?? []).flatMap((addon) => addon.objects)];
   // only whole words count, so that 10.0.0.1 does not match 10.0.0.10
   const hasValue = (data: unknown) =>
     jsonText(data)
@@ -159,8 +159,8 @@ function installsObjectFor(
       kind === 'delete' || isApproval || ref?.kind === 'Node' || SETTINGS_CONFIG_MAPS.includes(object);
     if (installsNothing) return false;
 
-    const isBuiltIn = own.some((each) => objectName(each) === object);
-    if (name.test(object) && !isBuiltIn) return true;
+    const isBuiltIn = builtIn.some((each) => objectName(each) === object);
+    if (namePattern.test(object) && !isBuiltIn) return true;
 
     // a Helm release has no reference
     if (!ref) return loaded.charts().some((chart) => releaseName(chart) === object && hasValue(chart.values));
@@ -222,8 +222,8 @@ export function undoesRecentChange(
   { revisions, current = 0, clock }: Pick<NodeFacts, 'revisions' | 'current' | 'clock'>,
   desiredDigest: string,
 ): boolean {
-  const [before, last] = revisions
+  const [previousRevision, currentRevision] = revisions
     .filter(({ number, takenBack }) => number === current || (number < current && !takenBack))
     .slice(-2);
-  return before?.digest === desiredDigest && clock - Date.parse(last?.at ?? '') < TOKEN_REFRESH_MS;
+  return previousRevision?.digest === desiredDigest && clock - Date.parse(currentRevision?.at ?? '') < TOKEN_REFRESH_MS;
 }

@@ -55,39 +55,39 @@ export function createNodeTests(change: ChangeProgress, nodes: readonly PlannedT
   return {
     isCanary: (name) => byName.has(name) && change.test?.baseline.nodes.includes(name) === true,
     checkEarlierNodes: async (next) => {
-      const { test } = change;
-      if (!test || !byName.has(next)) return;
-      const failures = await testEarlierNodes(test, next);
+      const { test: session } = change;
+      if (!session || !byName.has(next)) return;
+      const failures = await testEarlierNodes(session, next);
       if (!failures.length) return;
 
       // workers that are updated in parallel find the same failure, so only the first one describes it
-      const lines = change.failures.length ? [] : [await describeRegressions(test, failures)];
+      const lines = change.failures.length ? [] : [await describeRegressions(session, failures)];
       change.failures.push(...failures);
       throw new BootstrapError('failed', [...lines, `${next} was not changed`].join('\n'));
     },
 
     recordPods: async (name) => {
-      const { test } = change;
+      const { test: session } = change;
       const node = byName.get(name);
-      if (!test || !node) return;
+      if (!session || !node) return;
 
       // the plan has announced that the node is too small, so the test pod need not fit either
       if (change.overfullNodes.has(name))
-        test.firstSights.set(name, { ...test.firstSights.get(name), allocatable: {} });
-      await recordRunningPods(test, name, listUnannouncedStops(node, change));
+        session.firstSights.set(name, { ...session.firstSights.get(name), allocatable: {} });
+      await recordRunningPods(session, name, listUnannouncedStops(node, change));
     },
 
     test: async (name) => {
-      const { test } = change;
+      const { test: session } = change;
       const node = byName.get(name);
-      if (!test || !node) return [];
-      const failures = await testNode(test, node);
+      if (!session || !node) return [];
+      const failures = await testNode(session, node);
       if (!failures.length) return [];
 
       change.failures.push(...failures);
       // `onRolledBack` changes this to `undone`
       change.failedSteps.set(name, 'kept');
-      const lines = await explainFailures(test, failures);
+      const lines = await explainFailures(session, failures);
       return lines.map((line) => ({ code: 'not-working', text: line.replace(`${name}: `, '') }));
     },
 
@@ -158,47 +158,47 @@ export const testBeforeChange: Task = async (input) => {
 
   const workloads = await input.read.workloads();
   const upgrades = (await input.read.packages())?.changes.filter((each) => !isKubeletOrRuntimeMissing(each)) ?? [];
-  const revisions = planTestsForReconfiguredNodes(input);
-  const planned = [...planWorkloadTests(input, workloads), ...revisions, ...planPackageTests(upgrades)];
+  const reconfigured = planTestsForReconfiguredNodes(input);
+  const planned = [...planWorkloadTests(input, workloads), ...reconfigured, ...planPackageTests(upgrades)];
   if (!planned.length) return undefined;
 
   // after a restore, pods can fail on all nodes until the network is reset, and each further candidate would cost a minute
   const maxCandidates = (await isRestored(input)) ? 1 : undefined;
   const candidates = listCanaryCandidates(planned, maxCandidates);
-  const nodes = [...new Set(candidates.flatMap((names) => names.slice(0, 1)))];
+  const firstChoices = [...new Set(candidates.flatMap((names) => names.slice(0, 1)))];
   const hasFailedBefore = await hasRecordedFailure(input);
 
   const run = async (context: TaskContext) => {
     const { plan, change } = context;
-    const test = await runBaselineTest(input, context, {
+    const session = await runBaselineTest(input, context, {
       candidates,
       changing: planned.map(({ machine }) => machine.name),
       postponed: listPostponedTestSteps(input, plan, workloads),
     });
-    if (!test && hasFailedBefore && !input.retry) throw buildUntestedChangeError();
-    if (!test) return;
+    if (!session && hasFailedBefore && !input.retry) throw buildUntestedChangeError();
+    if (!session) return;
 
     const isInterrupted = [...input.changing.map((each) => each.plan), ...workloads].some((each) => each.unfinished);
     const options = { isFinishing: isInterrupted || !input.changing.length };
     if (!input.retry)
-      await rejectStillFailingChange(test, 'correct cluster.yaml, or add --retry to continue anyway', options);
+      await rejectStillFailingChange(session, 'correct cluster.yaml, or add --retry to continue anyway', options);
 
     // if a recent change is undone, running pods still have their tokens from before it, so the token just issued need not stay valid
     const undoesChange = input.controlPlane?.nodes.some(
       ({ facts, node, plan }) => !plan.recorded && undoesRecentChange(facts, node.digest),
     );
-    if (undoesChange) test.existingToken.issued = undefined;
+    if (undoesChange) session.existingToken.issued = undefined;
 
-    change.test = test;
+    change.test = session;
     change.previousSettings = await readSettingsConfigMaps(input, plan);
   };
 
   return {
     step: 'smoke test before the change',
-    notes: [`a smoke test starts a pod on ${listed(nodes, 5)} before and after the change`],
+    notes: [`a smoke test starts a pod on ${listed(firstChoices, 5)} before and after the change`],
     affectedWorkers: await listAffectedWorkers(input),
     run,
-    onNodes: ({ change }) => ({ tests: createNodeTests(change, revisions) }),
+    onNodes: ({ change }) => ({ tests: createNodeTests(change, reconfigured) }),
   };
 };
 
@@ -214,12 +214,12 @@ async function repeatPendingSmokeTest(input: TaskInput, context: TaskContext) {
     return undefined;
   }
 
-  const test = await context.run.step('repeating the smoke test', () =>
+  const session = await context.run.step('repeating the smoke test', () =>
     runBaselineTest(input, context, { candidates: [], changing: [], postponed: [] }),
   );
   const hasEarlierResults = record.failures.length + record.passed.length > 0;
-  if (!test && hasEarlierResults) throw buildUntestedChangeError();
-  return test;
+  if (!session && hasEarlierResults) throw buildUntestedChangeError();
+  return session;
 }
 
 /**
@@ -230,21 +230,21 @@ export const testAfterChange: Task = (input) => ({
   when: alwaysRun,
   run: async (context) => {
     const { run, change } = context;
-    const test = change.test ?? (await repeatPendingSmokeTest(input, context));
-    if (!test) return;
+    const session = change.test ?? (await repeatPendingSmokeTest(input, context));
+    if (!session) return;
 
-    const failures = await run.step('smoke test after the change', () => testCluster(test, 'end'));
+    const failures = await run.step('smoke test after the change', () => testCluster(session, 'end'));
     const broken = failures.filter(({ verdict }) => verdict === 'roll-back');
     if (broken.length) {
       change.failures.push(...broken);
-      throw new BootstrapError('failed', await describeRegressions(test, broken));
+      throw new BootstrapError('failed', await describeRegressions(session, broken));
     }
 
     change.test = undefined;
     failIfTestUnfinished(failures);
-    await endTestSession(test, failures);
+    await endTestSession(session, failures);
 
-    const untested = new Set(test.elsewhere.failures.map(({ text }) => `${text} (this run is not connected there)`));
+    const untested = new Set(session.elsewhere.failures.map(({ text }) => `${text} (this run is not connected there)`));
     if (!failures.length && !untested.size) return;
     const lines = ['this has failed since an earlier change:', ...describeChecks(failures), ...untested];
     throw new BootstrapError('failed', lines.join('\n  '), { hint: FAILED_TEST_HINT });

@@ -18,7 +18,7 @@ async function uncordonOrWarn(run: Run, connections: Connections, node: string):
 }
 
 /** Obstacles for kubelets that get a new `--root-dir` while no API is available: it is unknown which pods would lose their volumes. */
-function listUndrainedMoves({ changing, controlPlane, force }: TaskInput): readonly string[] {
+function listRootDirObstacles({ changing, controlPlane, force }: TaskInput): readonly string[] {
   if (force || controlPlane?.plan.mode === 'first-boot') return [];
 
   const advice = 'restore the API with the previous value first, or use --force';
@@ -40,7 +40,7 @@ export const drainForKubeletPolicyChange: Task = async (input) => {
   if (!api)
     return {
       warnings: drained.map((node) => `${node} is not drained, because no API server is ready`),
-      obstacles: listUndrainedMoves(input),
+      obstacles: listRootDirObstacles(input),
     };
 
   const findLosses = async (node: string) => {

@@ -26,13 +26,13 @@ export function createWorkerUpdateTask({
         { ...options, state: input.state, alone: !isControlPlaneSelected(input) },
       );
 
-      const claimAndStage = async (node: ManagedNode) => {
+      const recordGenerationAndStage = async (node: ManagedNode) => {
         await node.agent.claim(rendered.trust.generations);
         return stageDesiredFiles(node);
       };
       const rollout = {
         ...options,
-        deliver: deliver ?? claimAndStage,
+        deliver: deliver ?? recordGenerationAndStage,
         readLease: (node: string) => readKubeletLease([...connections.nodeClients.values()], node),
         watch: connections.observer.watch,
       };

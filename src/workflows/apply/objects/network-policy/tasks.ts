@@ -54,7 +54,7 @@ export const awaitPolicyEnforcement = defineApiTask(async (input) => {
 const RBAC = { apiVersion: 'rbac.authorization.k8s.io/v1', namespace: undefined, name: KUBE_ROUTER.name };
 
 /** The DaemonSet is deleted last: while it exists, the next run resumes the removal. */
-const OBJECTS = [
+const OBJECTS_TO_DELETE = [
   { ...RBAC, kind: 'ClusterRoleBinding' },
   { ...RBAC, kind: 'ClusterRole' },
   { ...KUBE_ROUTER, apiVersion: 'v1', kind: 'ServiceAccount' },
@@ -79,14 +79,14 @@ export const removePolicyEnforcement = defineApiTask(async (input) => {
       return;
     }
 
-    for (const object of OBJECTS) {
+    for (const object of OBJECTS_TO_DELETE) {
       await deleteObject(api, objectPath(object), objectName(object), retry());
       context.results.objects.push(objectName(object));
     }
   };
 
   const part = await describePolicies(input);
-  return { step: 'removing the rules of NetworkPolicies', part, objects: OBJECTS.map(deletionOf), run };
+  return { step: 'removing the rules of NetworkPolicies', part, objects: OBJECTS_TO_DELETE.map(deletionOf), run };
 });
 
 /**

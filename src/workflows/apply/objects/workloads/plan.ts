@@ -67,8 +67,8 @@ export async function planWorkloads(input: ApiTaskInput): Promise<readonly Workl
   const workloads = ownWorkloads(input.loaded.cluster);
   const reverted = await input.read.annotation(REVERTED_ANNOTATION);
   const records = await Promise.all(workloads.map((own) => input.read.annotation(getRolloutAnnotationKey(own))));
-  const changesField = (object: string, start: string) =>
-    changes.some((each) => each.object === object && each.fields.some((field) => field.startsWith(start)));
+  const changesField = (object: string, prefix: string) =>
+    changes.some((each) => each.object === object && each.fields.some((field) => field.startsWith(prefix)));
 
   return workloads.flatMap((own, i) => {
     const workload = objectName(own);

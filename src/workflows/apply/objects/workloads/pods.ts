@@ -85,12 +85,12 @@ async function pollRolloutUntilVerdict(
   judge: (rollout: Rollout) => Promise<TestOutcome>,
 ): Promise<CheckWithVerdict | undefined> {
   const { run, api, own, readySeconds } = job;
-  let progress = 0;
+  let updatedPods = 0;
 
   const readOutcome = async (): Promise<TestOutcome> => {
     const rollout = await readRollout(api, own);
     if (!rollout) return blockedOutcome('another client has deleted it');
-    progress = Math.max(progress, rollout.live.status?.updatedNumberScheduled ?? 0);
+    updatedPods = Math.max(updatedPods, rollout.live.status?.updatedNumberScheduled ?? 0);
     if (!isObserved(rollout.live))
       return { ...delayedOutcome('its controller has not acted'), seconds: FAILURE_GRACE_SECONDS };
 
@@ -98,7 +98,7 @@ async function pollRolloutUntilVerdict(
     return lost.length ? describeLostNodes(lost.map(nameOf), 'the Node is not ready') : judge(rollout);
   };
 
-  const read = async (): Promise<readonly CheckOutcome[]> => {
+  const readChecks = async (): Promise<readonly CheckOutcome[]> => {
     const outcome = await readOutcome().catch((error: unknown) => {
       if (error instanceof ProbeError) return delayedOutcome(error.message);
       throw error;
@@ -107,12 +107,15 @@ async function pollRolloutUntilVerdict(
     // `seconds` is how long an outcome may last. `awaitVerdicts` measures that per key, so a new key restarts the timeout
     const { state, text } = outcome;
     const seconds = state === 'failed' ? FAILURE_GRACE_SECONDS : Math.max(MIN_START_TIMEOUT_SECONDS, readySeconds);
-    const key = `${own.name}/${progress}`;
+    const key = `${own.name}/${updatedPods}`;
     return [{ seconds, ...outcome, node: undefined, key, text: `${own.workload}: ${text}` }];
   };
 
   const facts = { workedBefore: true, isOnChangedNode: true, isPostponed: false, mustPass: true };
-  const [check] = await awaitVerdicts({ run, limitFor: () => FAILURE_GRACE_SECONDS, describe: () => facts }, read);
+  const [check] = await awaitVerdicts(
+    { run, limitFor: () => FAILURE_GRACE_SECONDS, describe: () => facts },
+    readChecks,
+  );
   return check?.state === 'passed' ? undefined : check;
 }
 
@@ -219,9 +222,9 @@ export async function awaitHeartbeats(job: PodRolloutInput, nodes: readonly stri
     );
     firstRenewals ??= new Map(leases.map((each) => [nameOf(each), each.spec?.renewTime]));
 
-    const silent = leases.filter((value) => {
-      const earlierRenewal = firstRenewals?.get(nameOf(value)) ?? '';
-      return judgeKubelet({ lease: { isKnown: true, value }, earlierRenewal }).kind === 'awaited';
+    const silent = leases.filter((lease) => {
+      const earlierRenewal = firstRenewals?.get(nameOf(lease)) ?? '';
+      return judgeKubelet({ lease: { isKnown: true, value: lease }, earlierRenewal }).kind === 'awaited';
     });
     if (!silent.length) return PASSED;
 
@@ -244,26 +247,28 @@ async function checkDeploymentRollout(rollout: Rollout): Promise<TestOutcome> {
 async function advanceDaemonSetRollout(
   job: PodRolloutInput,
   rollout: Rollout,
-  mayLeave: () => boolean,
+  mayLeaveToKubernetes: () => boolean,
 ): Promise<TestOutcome> {
   const { run, own, workingNodes } = job;
   const state = rolloutOf(own.kind, rollout.live);
   if (state.kind === 'good') return PASSED;
 
-  const running = new Set([...listReadyNodes(rollout)].filter((node) => workingNodes.has(node)));
-  const unready = rollout.current.filter((pod) => running.has(targetOf(pod)) && !isServing(pod)).slice(0, MAX_PODS);
+  const runningNodes = new Set([...listReadyNodes(rollout)].filter((node) => workingNodes.has(node)));
+  const unready = rollout.current
+    .filter((pod) => runningNodes.has(targetOf(pod)) && !isServing(pod))
+    .slice(0, MAX_PODS);
   const outcomes = await Promise.all(unready.map((pod) => testNewPod(job, pod)));
   const failure = outcomes.find((each) => each.state === 'failed');
   if (failure) return failure;
 
-  const blocking = listBlockingNodes(rollout, running);
-  if (!blocking.length && mayLeave()) {
+  const blocking = listBlockingNodes(rollout, runningNodes);
+  if (!blocking.length && mayLeaveToKubernetes()) {
     run.note(`${own.workload} ${state.pending[0]}. Its first new pods have passed, so Kubernetes replaces the others`);
     return PASSED;
   }
 
   const served = new Set([...rollout.current, ...rollout.outdated].filter(isServing).map(targetOf));
-  const unserved = [...running].filter((node) => !served.has(node));
+  const unserved = [...runningNodes].filter((node) => !served.has(node));
   if (unserved.length) return delayedOutcome(`it waits for its pod on ${listed(unserved)}`);
   if (!blocking.length) return delayedOutcome(`it ${state.pending[0]}`);
 
@@ -278,15 +283,15 @@ export function awaitAllPods(job: PodRolloutInput) {
   if (job.own.kind === 'Deployment') return pollRolloutUntilVerdict(job, checkDeploymentRollout);
 
   const began = performance.now();
-  let previous = 0;
+  let previouslyUpdated = 0;
   return pollRolloutUntilVerdict(job, (rollout) => {
     const updated = rollout.live.status?.updatedNumberScheduled ?? 0;
-    const hasProgressed = updated > previous;
-    previous = updated;
+    const hasProgressed = updated > previouslyUpdated;
+    previouslyUpdated = updated;
 
     // a change that splits the network is awaited to its end, because the final smoke test needs all nodes to be connected
-    const mayLeave = () =>
+    const mayLeaveToKubernetes = () =>
       hasProgressed && !job.splitsNetwork && performance.now() - began > DAEMON_SET_ROLLOUT_WAIT_SECONDS * 1000;
-    return advanceDaemonSetRollout(job, rollout, mayLeave);
+    return advanceDaemonSetRollout(job, rollout, mayLeaveToKubernetes);
   });
 }

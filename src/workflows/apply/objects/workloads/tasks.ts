@@ -58,15 +58,15 @@ async function awaitPodOnTestNode(
   api: ApiClient,
   { signal, change }: ApiTaskContext,
   own: OwnWorkload,
-  tested: readonly string[],
+  testNodes: readonly string[],
 ) {
-  const updated = tested.filter((node) => change.revisions.has(node));
+  const updated = testNodes.filter((node) => change.revisions.has(node));
 
   let rollout: Rollout | undefined;
   const look = async () => {
     rollout = await readRollout(api, own);
     const isAwaited = rollout && own.kind === 'DaemonSet' && lacksPodOn(rollout, updated);
-    return checkResult(isAwaited ? [`${own.workload} on ${listed(tested)}`] : []);
+    return checkResult(isAwaited ? [`${own.workload} on ${listed(testNodes)}`] : []);
   };
 
   await waitFor(look, { seconds: CANARY_TIMEOUT_SECONDS, signal });
@@ -96,8 +96,8 @@ async function chooseCanaryAndRollbackTarget(
 ): Promise<WorkloadChange | undefined> {
   const { run, change } = context;
   const { own, digest, unfinished } = planned;
-  const tested = change.test?.baseline.nodes.map((node) => node.toLowerCase()) ?? [];
-  const rollout = await awaitPodOnTestNode(api, context, own, unfinished ? [] : tested);
+  const testNodes = change.test?.baseline.nodes.map((node) => node.toLowerCase()) ?? [];
+  const rollout = await awaitPodOnTestNode(api, context, own, unfinished ? [] : testNodes);
   if (!rollout) return undefined;
 
   const { paused, updateStrategy } = rollout.live.spec ?? {};
@@ -114,7 +114,7 @@ async function chooseCanaryAndRollbackTarget(
   const workingNodes = new Set(
     [resumed?.canary ?? '', ...listNodesWithReadyPod(rollout)].filter((node) => ready.has(node)),
   );
-  const canary = [...tested, ...workingNodes].find((node) => workingNodes.has(node));
+  const canary = [...testNodes, ...workingNodes].find((node) => workingNodes.has(node));
   if (canary === undefined) return undefined;
 
   for (const node of listNodesOfInterruptedRun(rollout, planned)) workingNodes.add(node);
@@ -163,9 +163,9 @@ async function rollBackAndFail(
   const evidence = change.test ? await explainFailures(change.test, failures) : describeChecks(failures);
 
   // failures of the smoke test have a `step`. The others come from the rollout, and list nodes that are cut off in `peers`
-  const lost = failures.filter(({ step }) => !step).flatMap(({ peers = [] }) => peers);
+  const cutOffNodes = failures.filter(({ step }) => !step).flatMap(({ peers = [] }) => peers);
   // the rollback must not wait for nodes that are cut off
-  const workingNodes = new Set([...workload.workingNodes].filter((node) => !lost.includes(node)));
+  const workingNodes = new Set([...workload.workingNodes].filter((node) => !cutOffNodes.includes(node)));
   const lines = await rollBackWorkloads(input, context, [{ ...workload, workingNodes }]);
   const hasFailedSmokeTest = failures.some(({ step }) => step);
   if (hasFailedSmokeTest) {
@@ -174,9 +174,9 @@ async function rollBackAndFail(
   }
 
   const message = [`the change breaks ${workload.own.workload}:`, ...evidence.map((line) => `  ${line}`), ...lines];
-  if (lost.length)
+  if (cutOffNodes.length)
     message.push(
-      `a node that is cut off from the API cannot receive the rollback: reboot ${listed(lost, 5)} if it stays not ready`,
+      `a node that is cut off from the API cannot receive the rollback: reboot ${listed(cutOffNodes, 5)} if it stays not ready`,
     );
 
   const { own } = workload;
@@ -226,23 +226,23 @@ async function testCanaryOrRollBack(
   if (pending?.verdict === 'roll-back') return fail([pending]);
   if (pending) return pending;
 
-  const [failures, silence] = await Promise.all([
+  const [failures, missingHeartbeat] = await Promise.all([
     testNetworkOn(context, workload, canary),
     // the kubelet of a control-plane node needs no network for its heartbeats
     awaitHeartbeats(job, isControlPlaneNode(input, canary) ? [] : [canary]),
   ]);
-  if (silence?.verdict === 'roll-back') return fail([silence]);
+  if (missingHeartbeat?.verdict === 'roll-back') return fail([missingHeartbeat]);
   if (failures.length) return fail(failures);
 
-  if (!silence) workload.passedNodes.add(canary);
-  return silence;
+  if (!missingHeartbeat) workload.passedNodes.add(canary);
+  return missingHeartbeat;
 }
 
 /** The workers by node group, with the nodes of the smoke test first. Those that the cluster file does not list are one more group. */
 function groupWorkers(input: ApiTaskInput, { change }: ApiTaskContext, { workingNodes }: WorkloadChange) {
   const groups = new Map(input.loaded.cluster.workers.map(({ name, group }) => [name.toLowerCase(), group ?? '']));
-  const tested = change.test?.baseline.nodes.map((node) => node.toLowerCase()) ?? [];
-  const workers = [...new Set([...tested, ...workingNodes])].filter(
+  const testNodes = change.test?.baseline.nodes.map((node) => node.toLowerCase()) ?? [];
+  const workers = [...new Set([...testNodes, ...workingNodes])].filter(
     (node) => workingNodes.has(node) && !isControlPlaneNode(input, node),
   );
   return [...groupByKey(workers.map((node) => [groups.get(node), node])).values()];
