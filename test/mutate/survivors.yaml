@@ -70,3 +70,16 @@ src/workflows/smoke-test/verdict.ts:
 src/rollout/plan/mode.ts:
   only nodes with a transaction are compared:
     - "facts.transaction?.digest => facts.transaction.digest"
+src/rollout/addons/release-state.ts:
+  a release without a record counts as ready, which is checked first:
+    - "facts.record?.fallback => facts.record.fallback"
+src/operation/object-lock.ts:
+  it only renews a Lease that was just renewed:
+    - "!wasRenewedRecently(state) => true"
+  it moves a timeout by a millisecond:
+    - "performance.now() - state.watched.since > LEASE_SECONDS * 1000 => performance.now() - state.watched.since >= LEASE_SECONDS * 1000"
+  a Lease with a holder has a spec:
+    - "held?.lease.spec?.acquireTime => held?.lease.spec.acquireTime"
+    - "lease.spec?.acquireTime => lease.spec.acquireTime"
+  it removes only a line of the debug log:
+    - "(error: unknown) => log('debug', `the Lease ${NAME} was not written: $ => () => undefined"

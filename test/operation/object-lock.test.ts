@@ -64,7 +64,8 @@ function fakeServer(lease?: Lease) {
 async function start(lease?: Lease, others: readonly ApiClient[] = []) {
   const server = fakeServer(lease);
   const notes: string[] = [];
-  const run = { who: 'ann', signal: new AbortController().signal, note: (text: string) => void notes.push(text) };
+  const interruption = new AbortController();
+  const run = { who: 'ann', signal: interruption.signal, note: (text: string) => void notes.push(text) };
   const apis = others.map((api) => ({ api: async () => api }));
 
   let finish = () => {};
@@ -92,7 +93,7 @@ async function start(lease?: Lease, others: readonly ApiClient[] = []) {
     return result;
   }
 
-  return { server, notes, hold, end };
+  return { server, notes, interruption, hold, end };
 }
 
 const ELSEWHERE = { who: 'bob', pid: process.pid + 1, boot: 'another machine' };
@@ -210,6 +211,13 @@ test('the lock is valid for 15 seconds without a renewal, even if the clock is s
   await pass(1);
   expect((await hold()).state).toMatch(/GET .* with 500/);
   expect(await end()).toEqual(DONE);
+});
+
+test('an interrupted run can still use a valid lock', async () => {
+  const { interruption, hold } = await start();
+  await hold();
+  interruption.abort();
+  expect(await hold()).toEqual(DONE);
 });
 
 test('the lock is verified after the machine has slept', async () => {
