@@ -15,7 +15,7 @@ await import('./generate.ts');
 const root = fileURLToPath(new URL('../..', import.meta.url));
 const outdir = join(root, 'dist');
 
-/** Modules that are built as separate files, without code of the main bundle. */
+/** Modules that are built as separate files, `dist/<name>.cjs`. `imported` matches the import paths that are redirected to that file. */
 const APART: Readonly<Record<string, { readonly imported: RegExp; readonly source: string }>> = {
   main: { imported: /^\.\.\/main\.ts$/, source: './src/cli/main.ts' },
   forge: { imported: /\/forge-library\.ts$/, source: './src/pki/x509/forge-library.ts' },
@@ -30,9 +30,10 @@ const APART: Readonly<Record<string, { readonly imported: RegExp; readonly sourc
   prompts: { imported: /^@clack\/prompts$/, source: '@clack/prompts' },
 };
 
+/** Exports of a separate module in addition to those that `export *` provides. */
 const MORE_EXPORTS: Readonly<Record<string, string>> = {
   handlebars: "export { default } from 'handlebars';",
-  // for the code cache
+  // code-cache.ts calls it
   main: "export { startProgram } from './src/machines/run-program.ts';",
 };
 
@@ -40,7 +41,7 @@ const apart: Plugin = {
   name: 'apart',
   setup({ onResolve }) {
     for (const [name, { imported }] of Object.entries(APART)) {
-      // the generated entry imports the module from the root
+      // only imports in src/ are redirected: the module's own entry, which is generated below, must bundle it
       onResolve({ filter: imported }, ({ importer }) =>
         importer.startsWith(join(root, 'src/')) ? { path: `./${name}.cjs`, external: true } : undefined,
       );
@@ -99,7 +100,7 @@ for (const [name, { source }] of Object.entries(APART)) {
       sourcefile: `${name}.entry.ts`,
     },
     outfile: join(outdir, `${name}.cjs`),
-    // read only after an internal error
+    // the program reads its source map only after an internal error
     sourcemap: name === 'main' && 'external',
     sourcesContent: false,
     banner: { js: name === 'main' ? "const importMetaUrl=require('node:url').pathToFileURL(__filename).href;" : '' },

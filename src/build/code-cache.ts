@@ -8,6 +8,7 @@ type Bundle = typeof import('../cli/main.ts') & Pick<typeof import('../machines/
 
 /** Runs the built program once for each type of command and stores V8's compiled code. */
 export async function writeCodeCache(outdir: string): Promise<void> {
+  // '' = without an existing code cache
   const loaded = loadScript(join(outdir, 'main.cjs'), '');
   const { main, startProgram } = loaded.exports() as Bundle;
 
@@ -30,7 +31,7 @@ export async function writeCodeCache(outdir: string): Promise<void> {
   }
 }
 
-/** Captures the output. */
+/** Collects stdout and stderr instead of printing them, until `end` is called. */
 function silence(): { captured(): string; end(): void } {
   const streams = [process.stdout, process.stderr].map((stream) => ({ stream, write: stream.write }));
   const captured: string[] = [];

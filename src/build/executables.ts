@@ -34,7 +34,10 @@ export const NODE_VERSIONS: readonly string[] = [
   ...new Set(Object.values(PACKAGES).map(({ node }) => node.replace(/.*@/, ''))),
 ];
 
-/** Where the executable finds its embedded data. https://nodejs.org/docs/latest-v24.x/api/single-executable-applications.html */
+/**
+ * The marker in Node.js that postject switches on to indicate embedded data.
+ * https://nodejs.org/docs/latest-v24.x/api/single-executable-applications.html
+ */
 const SENTINEL = 'NODE_SEA_FUSE_fce680ab2cc467b6e072b8b5df1996b2';
 
 /** Not `main.cjs`: stack frames with that name are looked up in the source map of the program. */
@@ -119,11 +122,13 @@ export async function buildExecutables(root: string, out: string): Promise<Reado
   const compiled = join(cache, 'main.cache');
   await writeCompiled(root, node, compiled);
 
-  /** The data of an executable, in the format of all Node.js 24. Only the one for this platform gets the compiled code. */
+  /**
+   * Writes the data to embed, and returns its path. Its format is the same in all of Node.js 24; compiled code is only valid on the host.
+   */
   const blobFor = (platform: string): string => {
     const output = join(cache, `${platform}.blob`);
     const codeCache = platform === host ? { 'dist/main.cache': compiled } : {};
-    // Node.js stores this path in the executable
+    // `main` is a relative path, because Node.js stores it in the executable
     const config = { main: ENTRY, output, disableExperimentalSEAWarning: true, assets: { ...assets, ...codeCache } };
     writeFileSync(`${output}.json`, JSON.stringify(config));
     execFileSync(node, ['--experimental-sea-config', `${output}.json`], { cwd: cache, stdio: 'pipe' });

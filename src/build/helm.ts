@@ -8,7 +8,10 @@ import { installedLayer } from './packages.ts';
 
 export const HELM_VERSION = VERSIONS.helm;
 
-/** The platform at conda-forge, and the SHA-256 of its package. Without one, only micromamba checks the package, against the channel's index. */
+/**
+ * The platform's name at conda-forge, and the SHA-256 of its package. If no checksum is listed, the only check is that of micromamba
+ * against the channel's index.
+ */
 const PACKAGES: Readonly<Record<'amd64' | 'arm64', { readonly platform: string; readonly checksum?: string }>> = {
   amd64: { platform: 'linux-64', checksum: '3ffe57d53a8e727ac8c896efad0c2cd334bda2aa9d79332a0b63beccbbff693b' },
   arm64: { platform: 'linux-aarch64' },
@@ -24,7 +27,7 @@ export async function helmLayer(architecture: keyof typeof PACKAGES): Promise<Bu
   const dir = mkdtempSync(join(tmpdir(), 'helm-'));
   try {
     const source = ['--override-channels', '--channel=conda-forge', `--platform=${platform}`];
-    // the first build, so that a rebuild at conda-forge does not change the release
+    // `*_0` selects the first build of this version, so that a rebuild at conda-forge does not change the release
     const args = ['create', '--yes', `--prefix=${dir}/env`, ...source, `kubernetes-helm=${HELM_VERSION}=*_0`];
     // an empty cache, so that the files come from the package that is checked
     const env = { ...process.env, CONDA_PKGS_DIRS: join(dir, 'cache') };

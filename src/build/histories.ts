@@ -4,9 +4,10 @@ import { join } from 'node:path';
 import { ETCD_MINORS } from '../kubernetes/versions/etcd-releases.ts';
 import { KNOWN_MINORS } from '../kubernetes/versions/version.ts';
 
-/** Kind → name → type or state, null = removed; some kinds have only names. */
+/** Kind of table (`kubelet`, `featureGates`) → name → its type or state, or null if it was removed. Some kinds are lists of names. */
 type Tables = Readonly<Record<string, Readonly<Record<string, string | null>> | readonly string[]>>;
 
+/** The data of one minor version: complete tables that were measured from its programs, or the changes in its release notes. */
 interface Step {
   readonly minor: number;
   readonly tables: Tables;
@@ -35,7 +36,7 @@ export async function writeHistories(root: string, out: string): Promise<void> {
     ...(await Promise.all(known.map((minor) => whole(`1.${minor}`, minor)))),
     ...Object.entries(notes)
       .map(([minor, tables]) => ({ minor: Number(minor), tables, isWhole: false }))
-      // a table replaces the release notes, except the oldest one, which cannot show what was removed
+      // measured tables replace the release notes, except in the oldest version: without a predecessor, they cannot show removals
       .filter(({ minor }) => !known.slice(1).includes(minor)),
   ];
 

@@ -6,8 +6,8 @@ import { packFiles, unpackFiles } from '../util/tar.ts';
 const OCI = 'application/vnd.oci.image';
 
 /**
- * Does what the installation of ca-certificates would do, and lists the packages for scanners. Removes Perl, which only a few git commands
- * need, and the files that come from the machine of the build.
+ * Runs after mmdebstrap has extracted the packages to `$1`. Does what the installation of ca-certificates would do, and lists the packages
+ * for scanners. Removes Perl, which only a few git commands need, and the files that come from the build machine.
  */
 const FINISH = [
   'cd "$1" && cat usr/share/ca-certificates/mozilla/*.crt >etc/ssl/certs/ca-certificates.crt',

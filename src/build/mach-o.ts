@@ -5,6 +5,7 @@ import { hash } from 'node:crypto';
  * The format: https://github.com/apple-oss-distributions/xnu/blob/main/osfmk/kern/cs_blobs.h
  */
 
+/** Types of load commands, which follow the header. Each command starts with its type and its size, 4 bytes each. */
 const SEGMENT = 0x19;
 const CODE_SIGNATURE = 0x1d;
 const HEADER_BYTES = 32;
@@ -24,7 +25,7 @@ const DIRECTORY_VERSION = 0x20400;
 const DIRECTORY_BYTES = 88;
 const HASH_BYTES = 32;
 
-/** Offsets of the segment's load commands, and of the signature's. */
+/** The offsets of the load commands for __TEXT, __LINKEDIT (the last segment) and the signature, and the end of all load commands. */
 function loadCommands(program: Buffer) {
   const segments = new Map<string, number>();
   let at = HEADER_BYTES;
@@ -88,6 +89,7 @@ export function signProgram(unsigned: Buffer, identifier: string): Buffer {
   program.writeUInt32LE(signature.length, end + 12);
   resize(program, link, 1, size + signature.length);
 
+  // the order and the offsets of the fields are those of CS_CodeDirectory in cs_blobs.h
   const adHoc = 2;
   const sha256 = 2;
   const pageBits = 12;
@@ -98,8 +100,8 @@ export function signProgram(unsigned: Buffer, identifier: string): Buffer {
     DIRECTORY_VERSION,
     adHoc,
     hashes,
-    DIRECTORY_BYTES,
-    0,
+    DIRECTORY_BYTES, // offset of the identifier
+    0, // number of special slots
     pages,
     size,
   ]);

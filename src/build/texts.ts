@@ -43,7 +43,9 @@ interface Included {
   readonly helm: string | undefined;
 }
 
-/** An SPDX document with the packages of the lock file that are part of the program, those inside of them, Node.js, Helm, and Debian's. */
+/**
+ * An SPDX document that lists the bundled npm packages, the packages that those bundle, Node.js, Helm, and the image's Debian packages.
+ */
 export function billOfMaterials(root: string, included: Included, created: string): string {
   const type = ['--sbom-format=spdx', '--sbom-type=application'];
   const all = execFileSync('npm', ['sbom', '--package-lock-only', ...type], { cwd: root, encoding: 'utf8' });

@@ -111,6 +111,7 @@ export function buildCluster(
   // like kubeadm: if the endpoint has no port, the load balancer is assumed to listen on the port of the API servers
   const endpoint = parseEndpoint(text('controlPlaneEndpoint'), asNumber(at(spec, ['apiServer', 'bindPort'])) ?? 6443);
   const nodes = asList(at(spec, ['nodes'])).map((node, index) => buildNode(node, index, spec, contents, base));
+  // the settings of a node that overrides nothing
   const common = settingsOf(blocksOf(spec, fromJson({}, 'spec', spec.origin)));
   const name = asText(at(metadata, ['name'])) ?? '';
 
@@ -187,7 +188,7 @@ function sourceTemplates({ files, patches, staticPods }: SpecContents): Cluster[
 
 /** Everything that a node connects to directly. */
 function noProxy(spec: Tree, endpoint: ReturnType<typeof parseEndpoint>, nodes: readonly ClusterNode[]): string[] {
-  // curl does not know `*.example.com`
+  // curl does not support `*.example.com`, only `.example.com`
   const own = asStrings(at(spec, ['httpProxy', 'noProxy'])).map((host) => host.replace(/^\*/, ''));
   const networking = (field: string) => asText(at(spec, ['networking', field]));
 

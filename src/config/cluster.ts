@@ -61,7 +61,7 @@ export interface Cluster {
   readonly charts: readonly Chart[];
   /** `cloudProvider: external` */
   readonly hasCloudProvider: boolean;
-  /** Images that no manifest shows. */
+  /** Additional images that the cluster needs, but that are not listed in any manifest. */
   readonly extraImages: readonly string[];
   readonly registries: Registries;
   /** `noProxy` includes the cluster's own names and addresses. */
@@ -308,7 +308,7 @@ export interface Taint {
   readonly effect: 'NoSchedule' | 'PreferNoSchedule' | 'NoExecute';
 }
 
-/** A flag from the cluster file. No values: remove the default. Several values: repeat the flag. */
+/** A flag from the cluster file. If `values` is null, the default flag is removed. Several values repeat the flag. */
 export interface ExtraArg {
   readonly name: string;
   readonly values: readonly string[] | null;
@@ -372,7 +372,7 @@ export interface SourceTemplate {
   /** For messages. */
   readonly file: string;
   readonly text: string;
-  /** False if it may be a template for another program. */
+  /** Whether bootstrap fills in the template. False if it may be meant for another program. */
   readonly isFilled: boolean;
 }
 
@@ -459,6 +459,7 @@ export function runsHaproxy(
   return loadBalancer.type === 'local' && nodes.length > 0;
 }
 
+/** `role: node` is an older name for `role: worker`. */
 export function isWorker(node: Tree): boolean {
   return ['worker', 'node'].includes(asText(at(node, ['role'])) ?? '');
 }

@@ -8,7 +8,9 @@ export type RestartedProcess = Component | 'containerd' | 'static pods' | 'load 
 export interface FieldChange {
   /** Restarted one node at a time; empty if nothing restarts, or if every change is rejected. */
   readonly restarts: readonly RestartedProcess[];
-  /** When, where or which of them restart, if not always all. Printed after `only`, so it starts with words such as `if`, `on` or `the components`. */
+  /**
+   * Limits `restarts`, if not all of them always restart. Printed after the word `only`, so it starts with `if`, `on` or `the components`.
+   */
   readonly only?: string;
   /** Other effects, as complete sentences without the first capital letter and the last period. */
   readonly note?: string;
@@ -51,8 +53,8 @@ const NEEDS_EMPTY_NODE = {
 const LOSES_ACCESS = 'all pods would lose access to the API';
 
 /**
- * By field of the cluster file. An entry also applies to all fields below it that have no entry, and an entry of the spec to the
- * same field of a node. `spec.nodes[]` is about adding and removing nodes.
+ * The effect of a change, for each field of the cluster file. A field without an entry uses that of its parent. A field of a node uses the
+ * entry for the same field of the spec. `spec.nodes[]` is about adding and removing nodes.
  */
 export const FIELD_CHANGES = {
   apiVersion: { restarts: [] },
@@ -534,7 +536,7 @@ export function fieldOf(segments: readonly Segment[]): string {
     .slice(1);
 }
 
-/** `migration`: in several steps; `refused`: rejected, with an alternative. */
+/** `migration` and `refused` both mean that every direct change is rejected. With `migration`, the alternative has several steps. */
 export type ChangeClass = 'nothing' | 'restart' | 'migration' | 'refused';
 
 export function changeClass({ restarts, refused }: FieldChange): ChangeClass {

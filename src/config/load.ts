@@ -169,6 +169,7 @@ function withoutInvalid(tree: Tree, diagnostics: readonly Diagnostic[]): Tree {
 export function clusterFileError(shown: string, diagnostics: readonly Diagnostic[]): BootstrapError {
   const errors = diagnostics.filter((diagnostic) => diagnostic.severity === 'error');
   const places = errors.map(({ at }) => (at?.origin.kind === 'file' ? at.origin.place.file : ''));
+  // the summary names templates; errors in all other places count as those of the cluster file
   const files = [...new Set(places.map((file) => (file.endsWith('.hbs') ? file : shown)))];
   const message = `${listed(files) || shown} ${files.length > 1 ? 'have' : 'has'} ${count(errors.length, 'error')}`;
   return new BootstrapError('cluster-file', message, { diagnostics });

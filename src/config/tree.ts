@@ -142,7 +142,7 @@ export function mergeTrees(base: Tree | undefined, over: Tree | undefined): Tree
 
   const list = base.kind === 'list' ? (readListForm(over) ?? over) : over;
   if (list.kind === 'list' && list.form === 'append' && !isNull(base)) {
-    // a flag with one value can be repeated
+    // appending to a flag with a single value turns it into a list, which repeats the flag
     if (base.kind !== 'list') return { ...list, form: 'replace', items: [base, ...list.items] };
     return { ...list, form: base.form, items: [...base.items, ...list.items] };
   }

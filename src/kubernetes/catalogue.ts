@@ -60,7 +60,7 @@ export async function loadCatalogue(minor: number): Promise<Catalogue> {
   return getOrCreate(loaded, minor, () => makeCatalogue(data, minor, minorFacts(minor).etcd, new Map()));
 }
 
-/** Tables are created on first use and shared through `made` with catalogues for a different etcd. */
+/** Flag tables are created on first use. Catalogues from `withEtcd` share them. */
 function makeCatalogue(data: Data, minor: number, etcdMinor: EtcdMinor, made: Map<string, FlagTable>): Catalogue {
   const { kubernetes, etcd } = data.histories;
   const takes: FlagNotes = data.takes;

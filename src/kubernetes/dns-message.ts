@@ -12,7 +12,7 @@ const RECORD_BYTES = 10;
 /** A DNS query for the addresses of a name (RFC 1035, section 4.1). */
 export function dnsQuery(name: string, family: Family): Buffer {
   const labels = name.split('.').flatMap((label) => [Buffer.from([label.length]), Buffer.from(label)]);
-  // ID, recursion desired, one question
+  // a fixed ID (two bytes), the flag "recursion desired", one question, and no other records
   const header = Buffer.from([0x62, 0x73, 1, 0, 0, 1, 0, 0, 0, 0, 0, 0]);
   // the end of the name, the type, and the class IN
   const end = Buffer.from([0, 0, ADDRESS_TYPE[family], 0, 1]);

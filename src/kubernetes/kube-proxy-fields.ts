@@ -49,6 +49,7 @@ export function checkKubeProxyConfig(config: JsonMap, minor: number): readonly F
   const version = { major: 1, minor: 36 };
   const limits = { ...LIMITS, ...(config['mode'] === 'nftables' && { 'nftables.masqueradeBit': '0..31' }) };
   const fields = fieldTree(version, Object.fromEntries(KUBE_PROXY_FIELDS), limits, 'KubeProxyConfiguration');
+  // despite its name, this checks any document that has a field tree
   const found = checkKubeletFields(fields, version.minor, [], config);
 
   if (config['mode'] !== 'ipvs' || minor < 35) return found;

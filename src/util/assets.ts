@@ -22,7 +22,7 @@ const embeddedKeys = (): readonly string[] => JSON.parse(getAsset('files.json', 
 export const readAsset = (path: string): Buffer =>
   isEmbedded(path) ? Buffer.from(getRawAsset(keyOf(path)) as ArrayBuffer) : readFileSync(path);
 
-/** The names in a directory without subdirectories; empty if it does not exist. */
+/** Lists a directory, which must have no subdirectories. Empty if it does not exist. */
 export function listAssets(dir: string): readonly string[] {
   if (!isEmbedded(dir)) return existsSync(dir) ? readdirSync(dir) : [];
 

@@ -31,7 +31,7 @@ export interface AtomicFile {
 /** Maximum number of open files: well below the usual limit of 1024, but enough to keep the disk busy. */
 const OPEN_AT_ONCE = 64;
 
-/** The leading dot matters: the kubelet runs all files in the manifests directory without one. */
+/** The leading dot matters: in the manifests directory, the kubelet ignores only files whose names start with a dot. */
 const temporaryName = /^\..+\.tmp-[0-9a-f]{12}$/;
 
 /** Whether this is a temporary file of {@link writeFilesAtomic}, left by a killed run. */
@@ -94,7 +94,7 @@ export async function streamFileAtomic<T>(
   const handle = await open(temporary, 'wx', mode).catch(failed);
 
   const remove = () => rmSync(temporary, { force: true });
-  // the file can contain secrets and be large
+  // also remove the partial file if the process exits, because it can be large and contain secrets
   process.once('exit', remove);
 
   try {

@@ -52,6 +52,7 @@ class Reader {
   #line: Line | undefined;
 
   constructor(text: string) {
+    // any white space other than space, tab and LF
     if (/[^\S \t\n]|\u0085/.test(text)) throw new GiveUp();
     this.#lines = text.split('\n');
     this.#advance();
@@ -131,7 +132,7 @@ class Reader {
     if (style) return this.#literal(parent, style === '>', chomp === '-');
 
     if (source.startsWith("'")) {
-      // quotes in the text are doubled, so the last line makes their number even
+      // quotes within the text are doubled, so a line with an odd number of quotes opens or closes the scalar
       const all = this.#quoted(source, parent, (line, isOpen) => (line.split("'").length % 2 === 0) !== isOpen);
       if (!/^'(?:[^']|'')*'$/.test(all)) throw new GiveUp();
       return all.slice(1, -1).replaceAll("''", "'");
@@ -233,7 +234,7 @@ class Reader {
   }
 }
 
-/** Double quotes with their end. */
+/** A text in double quotes, up to its closing quote. */
 const CLOSED = /^"[^"\\]*(?:\\.[^"\\]*)*"/;
 
 /** Joins the lines of a scalar: a line break is a space, and empty lines are line breaks. */

@@ -1,4 +1,4 @@
-/** Number of results in a cache; `serve` runs for months. */
+/** A cache is emptied at this size, so that it cannot grow without limit while `bootstrap serve` runs for months. */
 const MAX_ENTRIES = 1000;
 
 /** A cache for results that depend only on their key and are never changed. Errors are not kept. */

@@ -1,6 +1,6 @@
 /*
- * A check that stops a command knows only its own step. Commands such as `recover`, `upgrade` and rotations run the same checks again
- * after earlier steps. So a command records its first change here, and each error gets its outcome from here when it is created.
+ * Errors tell the user whether anything was changed. A failing check cannot know that: commands such as `recover`, `upgrade` and
+ * rotations run the same checks again after earlier steps. So a command records its first change here, and errors look it up.
  */
 
 let hasChanged = false;

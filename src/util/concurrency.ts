@@ -36,7 +36,7 @@ export class Semaphore {
   }
 }
 
-/** Concurrent requests: the number of connections of the API client. */
+/** The default limit, which equals the number of connections of the API client. */
 const REQUESTS_AT_ONCE = 4;
 /** Connections to machines that are opened in parallel: each is a local process, and there may be hundreds of nodes. */
 export const MACHINES_AT_ONCE = 16;
@@ -72,8 +72,8 @@ export async function mapConcurrent<T, R>(
 }
 
 /**
- * Combines all requests in the same turn of the event loop into one: for files of a node, each request costs a login and a shell. Every
- * caller gets only its own items, in its order.
+ * Combines all requests in the same turn of the event loop into one call of `ask`. This helps if calls are expensive, such as reading
+ * files of a node, which costs a login and a shell each time. Every caller gets only its own items, in its order.
  */
 export function batchRequests<T>(
   ask: (all: readonly string[]) => Promise<ReadonlyMap<string, T>>,

@@ -23,7 +23,7 @@ interface ErrorDetails {
   readonly diagnostics?: readonly Diagnostic[];
   /** The file that does not exist, as messages show it. */
   readonly missingFile?: string | undefined;
-  /** The command works without `--node`. */
+  /** The command failed only because `--node` limits it to some nodes. */
   readonly needsAllNodes?: boolean;
   readonly cause?: unknown;
 }

@@ -23,5 +23,5 @@ export function requireFact<T>(fact: Fact<T>): T {
   return fact.value;
 }
 
-/** For a value that is never undefined itself, and whose absence other checks report. */
+/** The value, or undefined if it is unknown. This drops the reason, so use it only if another check reports the failure. */
 export const valueIfKnown = <T extends object>(fact: Fact<T>): T | undefined => (fact.isKnown ? fact.value : undefined);

@@ -46,7 +46,7 @@ function ownerHint(path: string): string {
   const topmost = all[mine - 1]?.path;
   if (topmost === undefined) return 'run this as the user who owns the cluster directory';
 
-  // other files of the cluster directory have the same owner
+  // if the parent is the cluster directory, all of it is suggested, because its other files usually have the same wrong owner
   const parent = dirname(topmost);
   const whole = existsSync(join(parent, 'pki')) ? parent : topmost;
   return `it belongs to a different user: \`sudo chown -R ${me} ${shellQuoted(whole)}\` makes it yours`;

@@ -72,7 +72,7 @@ export function sameJson(a: Json | undefined, b: Json | undefined): boolean {
   );
 }
 
-/** Finds integers that a JavaScript number could not represent, and all strings, which may contain such digits. */
+/** Matches integers that may be too long for a JavaScript number. It also matches strings, so that digits within them can be skipped. */
 const LONG_INTEGERS = /"[^"\\]*(?:\\.[^"\\]*)*"|(?<![\d.])-?\d{16,}(?![\d.eE])/g;
 
 /** Writes long integers in JSON as strings that start with U+0000. */
@@ -94,13 +94,14 @@ export function parseJson(text: string): Json | undefined {
   }
 }
 
-/** A number, if it can represent the integer. */
+/** Converts to a number if that is exact; otherwise keeps the bigint. */
 export function exactInteger(value: bigint): number | bigint {
   return BigInt(Number(value)) === value && Number.isSafeInteger(Number(value)) ? Number(value) : value;
 }
 
 /** Formats a value as JSON, with all digits of long integers. */
 export function jsonText(value: unknown): string {
+  // JSON.stringify rejects a bigint, so it is written as a marked string, and then unquoted
   const marked = JSON.stringify(value, (_, each: unknown) => (typeof each === 'bigint' ? `\0${each}` : each));
   return marked.replace(/"\\u0000(-?\d+)"/g, '$1');
 }

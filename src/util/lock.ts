@@ -76,7 +76,7 @@ function remainingMs(holder: Holder, age: number): number {
   const state = processState(holder);
   if (state === 'exited') return 0;
   if (state === 'running') return Number.POSITIVE_INFINITY;
-  // earlier versions do not renew their lock
+  // a lock without a boot ID is from an earlier version of bootstrap, which does not renew its lock
   if (holder.boot === undefined) return Number.POSITIVE_INFINITY;
   return Math.max(0, LEASE_MS - age);
 }
@@ -140,7 +140,7 @@ export function acquireLock(dir: string, command: string, now: Date): { release(
   }
 }
 
-/** False if the lock exists. A link is created with its content, unlike a file that is created and then written. */
+/** Takes the lock by hard-linking a complete file to its path, so that the lock never exists without content. False if the lock exists. */
 function tryLink(own: string, path: string): boolean {
   try {
     linkSync(own, path);
@@ -230,7 +230,7 @@ export function renewLocksInThread(isNeeded: boolean): void {
 }
 
 /**
- * Both ways to renew a lock append a line break, which does not change its content.
+ * Renews the lock by appending a line break, which updates its modification time but not its JSON value. `renewByThread` does the same.
  * @returns a function that stops it
  */
 function renewByTimer(fd: number): () => void {
@@ -257,12 +257,12 @@ function renewByThread(fd: number): () => void {
   return () => void worker.terminate().then(() => closeSync(fd));
 }
 
-/** If the lock cannot be removed, the next command takes it over, because its process has exited. */
+/** Removes a file, and ignores errors. */
 function discard(path: string): void {
   try {
     rmSync(path, { force: true });
   } catch {
-    // as above
+    // the next command takes over a lock whose process has exited, and removes stale temporary files
   }
 }
 

@@ -94,6 +94,7 @@ function anyEscaping(text: string): RegExp {
   const patterns = [...text].slice(0, 200).map((character) => {
     const own = `\\u{${character.codePointAt(0)?.toString(16)}}`;
     if (/[a-z\d]/i.test(character)) return own;
+    // other characters may be an escape sequence, a doubled quote, or follow backslashes: three rounds of escaping add seven
     return `(?:${escaped}|${character === "'" ? "''|" : ''}\\\\{0,7}${own})`;
   });
   return new RegExp(patterns.join(''), 'giu');

@@ -125,6 +125,7 @@ function distance(a: string, b: string, limit: number): number {
 export function nearest(name: string, candidates: Iterable<string>): string | undefined {
   const wanted = name.toLowerCase().slice(0, 80);
   let best: string | undefined;
+  // a candidate is similar if at most a third of the characters differ, or one in a short name
   let bestDistance = Math.max(1, Math.floor(wanted.length / 3)) + 1;
   for (const candidate of candidates) {
     if (Math.abs(candidate.length - wanted.length) >= bestDistance) continue;

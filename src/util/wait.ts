@@ -59,6 +59,7 @@ export async function waitFor<T extends Pending = string>(
 
   const ended = new AbortController();
   let isWatching: (() => boolean) | undefined;
+  // aborting it ends the pause early, on a change or an interruption; it is renewed before each check, so that no change is missed
   let changed = new AbortController();
   const wake = () => changed.abort();
   signal.addEventListener('abort', wake);
@@ -81,7 +82,7 @@ export async function waitFor<T extends Pending = string>(
       const reliesOnWatch = pauseMs === undefined && isWatching?.();
       await pause(Math.min(reliesOnWatch ? WATCHED_PAUSE_MS : polling, end - now), changed.signal);
 
-      // many changes must not keep the API server and the nodes busy with checks
+      // after an early wake-up, still pause about as long as the check took, so that many changes cannot keep the cluster busy with checks
       const rest = Math.min(polling, Math.max(SHORTEST_PAUSE_MS, now - began)) - (performance.now() - now);
       if (changed.signal.aborted && rest > 0) await pause(rest, signal);
     }

@@ -1,6 +1,6 @@
 import type { Scalar, SchemaOptions, Tags } from 'yaml';
 
-/** For a document that is parsed, edited and written again: the library would round numbers, and turn `0400` into `400`. */
+/** Keeps the spelling of numbers in a document that is edited. Otherwise the library would round them, and turn `0400` into `400`. */
 export const NUMBERS_AS_WRITTEN: SchemaOptions = {
   customTags: (tags: Tags) =>
     tags.map((tag) => {

@@ -55,7 +55,7 @@ export async function askApiServer(programs: Programs, candidates: readonly stri
     '--listen-peer-urls=http://127.0.0.1:2380',
   );
 
-  /** Starts the server again without the versions that it rejects. */
+  /** Starts the server with these API versions, and retries without those that it rejects. Returns the versions that it can decode. */
   async function serve(versions: readonly string[]): Promise<readonly string[]> {
     const server = start(
       programs.path('kube-apiserver'),

@@ -5,7 +5,7 @@ import type { ProgramName, Table } from './tables.ts';
 /** Types that the help prints under a different name (pflag, UnquoteUsage). */
 const IN_HELP: Table = { '': 'bool', strings: 'stringSlice', float: 'float64' };
 
-/** For flags without a type in the help: the first value that is rejected with this error decides. */
+/** [value, error, type] for flags without a type in the help. A flag has the type of the first row whose value causes that error. */
 const PROBES = [
   ['"', /ParseBool/, 'bool'],
   ['"', /invalid duration/, 'duration'],
@@ -27,6 +27,7 @@ const HELP_ROW =
 export function flagsOf(programs: Programs, program: ProgramName, help: string): Table {
   const rows = expectAll(help, HELP_ROW, `the flags in the help of ${program}`);
   const shown = new Map(rows.map(([name = '', word = '', usage = '']) => [name, { word, usage }]));
+  // with --v=1, the program logs every flag with its value
   const all = expectAll(programs.validate(program, '--v=1'), /FLAG: --([\w.-]+)=(".*")$/gm, `the flags of ${program}`);
   const tried = (name: string, value: string) => programs.run(program, `--${name}=${value}`, '--version');
 

@@ -31,6 +31,7 @@ export function featureGates(programs: Programs, help: string, metrics: string):
     .map(([name, stage = '', on]) => [name, `${stage.toLowerCase() || 'GA'} ${on === '1' ? 'on' : 'off'}`]);
   const gates = Object.entries<string>({ ...Object.fromEntries(running), ...gatesInHelp(help) });
 
+  // a locked gate shows itself by rejecting the opposite of its default
   const opposite = setting(gates.map(([name, state]) => [name, state.endsWith(' off')]));
   const errors = programs.validate('kube-apiserver', opposite);
   const locked = expectAll(errors, /cannot set feature gate (\w+) to \w+, feature is locked/g, 'locked gates').flat();
@@ -38,8 +39,8 @@ export function featureGates(programs: Programs, help: string, metrics: string):
 }
 
 /**
- * Gate → the gates that it depends on. The API server reports every enabled gate with a disabled dependency. The gates are set to the
- * bits of their numbers, and to the opposite, so that for every pair there is a run with the first on and the second off.
+ * Gate → the gates that it depends on. The API server reports every enabled gate with a disabled dependency. Each run sets every gate
+ * to one bit of its index, or to the inverse. Any two indexes differ in a bit, so each pair has a run with only the first gate on.
  * @param previous the source for pairs that cannot be tried, because a gate is locked
  */
 export function gateNeeds(programs: Programs, gates: Table, previous: Table) {

@@ -55,13 +55,14 @@ function typeReader(path: string) {
       return { ...nameAt(memory, pointer(field)), type: pointer(field + 8) };
     });
 
-  // the fields of a struct directly follow its type, or its 16 bytes about methods
+  // a struct type is recognized by its pointer to its fields: they follow its 80 bytes, or 16 more if it has methods
   const structs: number[] = [];
   for (let at = 0; at + 96 < memory.length; at += 8) {
     if (kindOf(at) === KIND.struct && [80, 96].includes(pointer(at + IN_TYPE.fields) - at)) structs.push(at);
   }
 
-  // names are offsets from an address that stripped programs do not list: a type of the standard library reveals it
+  // Type names are stored as offsets from a base address that stripped programs do not list. It is computed from url.Userinfo, whose
+  // struct is found by its third field, and whose name is found as text, after a byte of flags and its length (0x0d).
   const known = structs.find((struct) => fieldsOf(struct)[2]?.name === 'passwordSet');
   const knownName = memory.indexOf('\x0d*url.Userinfo') - 1;
   if (known === undefined || knownName < 0)
@@ -141,6 +142,7 @@ function memoryOf(path: string) {
   if (file.toString('latin1', 0, 6) !== '\x7fELF\x02\x01')
     throw new Error(`${path} is not a 64-bit Linux program: use the programs for amd64 or arm64`);
 
+  // the numbers are offsets in Elf64_Ehdr (e_shoff 40, e_shnum 60), Elf64_Shdr (64 bytes) and Elf64_Rela (24 bytes); see elf(5)
   const sections = Array.from({ length: file.readUInt16LE(60) }, (_, i) => {
     const at = wordAt(file, 40) + 64 * i;
     const address = wordAt(file, at + 16);

@@ -19,7 +19,7 @@ Without etcd in DIR, the one in PATH is used.
 
   --data DIR   read and write this copy of src/kubernetes/data`;
 
-/** Set for the second start of this script, in its namespaces: the directory for temporary files. */
+/** The script starts itself again in new namespaces. This variable marks that second run, and names its temporary directory. */
 const WORK = 'MINOR_DATA_WORK';
 
 /** The programs get no network, and end with the script. Root is not needed. */

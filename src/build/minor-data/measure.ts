@@ -10,8 +10,8 @@ const FIRST_WITH_NEEDS = 35;
 
 /**
  * Makes the tables of a minor version from its programs.
- * @param other the data of the nearest other minor version, for what the programs do not list. It provides names to try, and the
- * entries in `toCheck`.
+ * @param other the data of the nearest other minor version. It provides names to try, and values that the programs do not reveal.
+ * Values that are copied from it are reported in `toCheck`.
  * @param existing the data of this minor version, only for dependencies between gates that cannot be tried
  */
 export async function measure(programs: Programs, version: string, other: MinorData, existing: MinorData | undefined) {
@@ -85,6 +85,7 @@ function listIn(help: string, title: string) {
 
 /** The help omits the short names, which only older controllers have. */
 function acceptedControllers(programs: Programs, candidates: readonly string[]) {
+  // `none` is not a controller, so there is always at least one error to match
   const errors = programs.validate('kube-controller-manager', `--controllers=${[...candidates, 'none'].join()}`);
   const unknown = expectAll(errors, /"([^"\\]+)\\?" is not in the list of known/g, 'unknown controllers').flat();
   return candidates.filter((name) => !unknown.includes(name));

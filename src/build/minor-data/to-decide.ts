@@ -62,7 +62,7 @@ export function toDecide(programs: Programs, data: MinorData, previous: MinorDat
   return decisions;
 }
 
-/** The differences between known fields and those of the most similar Go type, without the children of a different field. */
+/** The differences between the known fields and those of the most similar struct. Children of an added or removed field are omitted. */
 function compareFields(title: string, known: readonly string[], structs: readonly Table[]): readonly string[] {
   // the type was added in a later minor version
   if (!known.length) return [];
@@ -81,6 +81,7 @@ function compareFields(title: string, known: readonly string[], structs: readonl
   ];
 }
 
+/** Type → field → its type, or [its type, the first minor version with the field]. */
 type PodFields = { readonly types: Record<string, Record<string, string | readonly [string, number]>> };
 
 function podFields({ types }: PodFields, minor: number, programs: Programs) {

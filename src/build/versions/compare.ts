@@ -7,7 +7,7 @@ export interface Row {
   readonly name: string;
   readonly ours: string;
   readonly theirs: string;
-  /** If they differ: what a person must do. Without it, `--update` takes upstream's value. */
+  /** What a maintainer must do about the difference. If undefined, `--update` takes upstream's value. */
   readonly decision?: string;
 }
 
@@ -15,7 +15,7 @@ const minorOf = (tag: string): string => /\d+\.\d+/.exec(tag)?.[0] ?? '';
 
 /**
  * Compares all default versions with upstream.
- * @returns also the versions with all changes that need no decision: newer patches and other dates
+ * @returns the rows of the report, and `ours` with all changes that need no decision: newer patches and changed dates
  */
 export async function compare(ours: DefaultVersions, upstream: Upstream, now: number) {
   const rows: Row[] = [];

@@ -57,6 +57,7 @@ function readKeyEnd(address: string, input: string): string {
   rmSync(home, { recursive: true, force: true });
   if (error) throw new Error(`cannot read the key in ${address}: install gpg`);
 
+  // the seventh field of a `pub` line is the expiry; it is empty if the key never expires
   const ends = [...stdout.matchAll(/^pub:(?:[^:]*:){5}(\d*):/gm)].map(([, seconds]) => Number(seconds) || Infinity);
   if (!ends.length) throw changed(address, 'a key');
   const last = Math.max(...ends);
@@ -110,7 +111,7 @@ export async function containerdSupport(upstream: Upstream) {
   return { rows: new Map(rows), newest: minors.sort(byVersion).at(-1) ?? '' };
 }
 
-/** `2.3.0+, 2.2.0+, 2.1.5+` → `2.1.5 2.2.0`: the first version that ends with .0 stands for all later ones that do. */
+/** `2.3.0+, 2.2.0+, 2.1.5+` → `2.1.5 2.2.0`: sorts the versions, and keeps only the first of the trailing .0 versions. */
 function firstPatches(cell: string): string {
   const versions = (cell.match(/\d+\.\d+\.\d+/g) ?? []).sort(byVersion);
   return versions.slice(0, versions.findLastIndex((version) => !version.endsWith('.0')) + 2).join(' ');

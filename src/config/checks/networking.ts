@@ -37,7 +37,7 @@ function* checkNetworkPolicy(spec: MapTree, pods: readonly Cidr[]): Generator<Di
     return;
   }
 
-  // NewKRNode (kube-router: pkg/utils/node.go)
+  // kube-router needs a node address in each IP family of the pods (NewKRNode in its pkg/utils/node.go)
   for (const node of asList(at(spec, ['nodes']))) {
     const list = at(node, ['addresses']);
     const families = asStrings(list).filter(isAddress).map(familyOf);
@@ -55,7 +55,7 @@ function* checkServices(spec: MapTree, tree: Tree, services: readonly Cidr[]): G
     if (why) yield errorAt(tree, `${cidr.text} starts with ${why}`);
 
     const hostBits = (cidr.family === 4 ? 32 : 128) - cidr.bits;
-    // kubeadm's limit is 10, because DNS uses the tenth address
+    // kubeadm requires 10 addresses, because DNS uses the tenth; 16 is the next size of a subnet
     if (hostBits < 4) {
       const message = `${cidr.text} has ${2 ** hostBits} addresses; services need at least 16`;
       yield errorAt(tree, message, `use /${cidr.family === 4 ? 28 : 124} or larger`);
@@ -114,7 +114,7 @@ function* checkNode(node: Tree, services: readonly Cidr[], pods: readonly Cidr[]
     yield warningAt(tree, `${JSON.stringify(text)} is in ${network}: ${effect}`);
   }
 
-  // the pods on such a node have only one family, which works, but is seldom intended
+  // a node with one IP family in a dual-stack cluster works, but is seldom intended: its pods have only that family
   const known = new Set(asStrings(list).filter(isAddress).map(familyOf));
   const missing = services.length > 1 ? services.find((cidr) => !known.has(cidr.family)) : undefined;
   if (!list || !known.size || !missing) return;

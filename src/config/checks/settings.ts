@@ -50,7 +50,9 @@ export function* checkSettings(spec: MapTree): Generator<Diagnostic> {
   yield* checkAccess(spec);
 }
 
-/** The version of a package is only a warning, because a registry of the user may have such tags. */
+/**
+ * Reports a `kubernetesVersion` that looks like the version of a package. Only a warning, because the user's registry may have such tags.
+ */
 function* checkVersion(spec: MapTree): Generator<Diagnostic> {
   const tree = at(spec, ['kubernetesVersion']);
   const problem = packageVersionProblem(asText(tree) ?? '');

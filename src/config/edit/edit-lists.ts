@@ -65,7 +65,7 @@ export function withEntry<L extends List>(list: L, file: ClusterFileText, entry:
   return edited(file, [[[...path, index], added]], byHand);
 }
 
-/** The path of a list, with `append` or `replace` if the file has it. */
+/** The path of a list. It ends with `append` or `replace` if the file uses such a list form: `staticPods: {append: […]}`. */
 function pathOfList(list: string, { text }: ClusterFileText): readonly string[] {
   const forms = LIST_FORMS.filter((form) => text.includes(form) && below(dataOf(text), 'spec', list, form));
   return ['spec', list, ...forms];
@@ -74,10 +74,10 @@ function pathOfList(list: string, { text }: ClusterFileText): readonly string[] 
 /** Whether the path of a list ends with `append` or `replace`. */
 const hasListForm = (path: readonly Segment[]): boolean => path.length > 2;
 
-/** Removes the entry with this index, and the list with its last entry. */
+/** Removes the entry with this index. If it was the only entry, the list is removed too. */
 export function withoutEntry(list: List, file: ClusterFileText, index: number): string {
   const path = pathOfList(list, file);
-  // without an empty `replace`, the entries of profiles would return
+  // an empty list form is kept: without `replace: []`, the entries of profiles would apply again
   const keepsForm = hasListForm(path) && listAt(dataOf(file.text), ...path).length === 1;
   const edit: Edit = keepsForm ? [path, []] : [[...path, index], undefined];
   return edited(file, [edit]);
@@ -91,7 +91,7 @@ export function withFields(list: List, file: ClusterFileText, index: number, fie
 
 /**
  * Adds to `spec.extraImages`.
- * @param current including those of profiles, which a plain list must repeat
+ * @param current all extra images, including those of profiles. A plain list replaces those, so it must repeat them.
  */
 export function withImages(file: ClusterFileText, current: readonly string[], added: readonly string[]): string {
   if (!added.length) return file.text;

@@ -14,7 +14,7 @@ import {
   toJson,
 } from '../tree.ts';
 
-/** Replaces a secret in the second text that differs from the one in the first. */
+/** In a comparison of two texts, marks a secret whose value has changed. */
 const HIDDEN_OTHER = '[another secret]';
 
 /** Whether an entry of `files` is marked as sensitive or contains a private key. */
@@ -27,7 +27,7 @@ export function isEnvValue({ path }: Pick<Located, 'path'>): boolean {
   return /(?:^|\.)(?:env|extraEnvs(?:\.append|\.replace)?)\[\d+\]\.value$/.test(path);
 }
 
-/** Whether a message must not quote this value: also `NAME=value` instead of a variable, or a login instead of a registry. */
+/** Whether messages must not quote this value. Includes places where users put secrets by mistake, such as `NAME=value` in `env`. */
 export function mayBeSecret(value: Pick<Located, 'path'>): boolean {
   return isEnvValue(value) || SECRET_PLACE.test(value.path);
 }

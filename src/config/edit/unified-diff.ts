@@ -13,7 +13,7 @@ interface DiffNames {
 }
 
 const CONTEXT_LINES = 3;
-/** The run time grows with length times differences. */
+/** Limits for a comparison, whose run time is proportional to the length of the texts times the number of differences. */
 const MAX_LENGTH = 1 << 20;
 const MAX_DIFFERENCES = 4000;
 

@@ -24,7 +24,7 @@ export const KUBEADM_RESOLV_CONF = '/run/systemd/resolve/resolv.conf';
 /** The fields of a KubeletConfiguration that bootstrap does not render anyway. */
 export function kubeletConfig(document: MapTree, values: KubeadmValues, outcome: Conversion): MapTree {
   const [first] = cidrsIn(values.serviceSubnet);
-  // kubeadm's own defaults (componentconfigs/kubelet.go, Default)
+  // bootstrap renders the same values as kubeadm's defaults (componentconfigs/kubelet.go, Default)
   const rendered: Readonly<Record<string, Json>> = {
     staticPodPath: '/etc/kubernetes/manifests',
     clusterDNS: first ? [nthAddress(first, 10)] : [],
@@ -61,7 +61,7 @@ const FIXED: ReadonlyMap<string, string> = new Map([
 
 interface ConfigFields {
   readonly kind: string;
-  /** By the path of the field. */
+  /** The type of each known field, by its path. */
   readonly types: ReadonlyMap<string, string>;
   /** Fields that are pointers in Go: for these, a zero, false or empty value is a setting. */
   readonly zeroCounts: ReadonlySet<string>;
@@ -121,7 +121,7 @@ const KUBELET_FIELDS: ReadonlyMap<string, string> = availableIn(
   kubeletFields,
 );
 
-/** Source: k8s.io/kubelet/config/v1beta1 of 1.36. */
+/** The fields that are pointers in Go. Source: k8s.io/kubelet/config/v1beta1 of 1.36. */
 const KUBELET_ZERO_COUNTS: ReadonlySet<string> = new Set(
   `authentication.anonymous.enabled authentication.webhook.enabled cgroupsPerQOS containerLogMaxFiles containerLogMaxWorkers
   containerLogMonitorInterval cpuCFSQuota cpuCFSQuotaPeriod crashLoopBackOff.maxContainerRestartPeriod

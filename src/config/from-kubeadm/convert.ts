@@ -89,7 +89,7 @@ function readDocuments({ text, file, others = [] }: KubeadmInput, start: Located
   const warnings = read.flatMap((each) => each.warnings ?? []);
   if (documents.cluster || documents.init) return { ...documents, warnings };
 
-  // a document with a problem may be the missing one
+  // report invalid documents first: one of them may have been meant as the ClusterConfiguration
   if (documents.diagnostics.length) throw clusterFileError(file, [...warnings, ...documents.diagnostics]);
   const diagnostic = errorAt(
     start,
@@ -99,7 +99,7 @@ function readDocuments({ text, file, others = [] }: KubeadmInput, start: Located
   throw clusterFileError(file, [diagnostic]);
 }
 
-/** Paths in messages refer to the kubeadm configuration; most fields have the same names there. */
+/** Builds the cluster document. Each value keeps its path in the kubeadm configuration, so that messages refer to that file. */
 function assemble(placed: readonly PlacedValue[], { origin }: Located): Tree {
   const metadata = placed.some(({ path }) => path.startsWith('metadata.')) ? { metadata: {} } : {};
   const head = fromJson({ apiVersion: 'bootstrap/v1alpha1', kind: 'Cluster', ...metadata, spec: {} }, '', origin);
@@ -111,7 +111,9 @@ function assemble(placed: readonly PlacedValue[], { origin }: Located): Tree {
   return sorted.reduce((tree, { path, tree: value }) => setAt(tree, parsePath(path), value), head);
 }
 
-/** Keeps words such as `on` in fields for texts. Like kubeadm, ignores unknown fields of list items. */
+/**
+ * Converts words that YAML reads as booleans, such as `on`, back to text in string fields. Drops and reports unknown fields of list items.
+ */
 function adapted(tree: Tree, schema: SchemaNode, outcome: Conversion): Tree {
   const { type, properties, items, additionalProperties } = resolveReference(schema);
   if (type === 'string') return wordAsText(tree);
@@ -160,7 +162,7 @@ function clusterFileText(tree: Tree, head: readonly string[], values: readonly P
   return document.toString({ lineWidth: 0, blockQuote: false, flowCollectionPadding: false });
 }
 
-/** Formats one line of a comment; escapes line breaks. */
+/** Formats one line of a comment. Line breaks and other control characters become spaces. */
 function commentLine(text: string): string {
   return ` ${text.replace(/[\p{Cc}\p{Zl}\p{Zp}]+/gu, ' ')}`;
 }

@@ -52,10 +52,12 @@ export function resolveDocuments(
   else if (nodes.count > 1 && outcome.setBy(ENDPOINT) === undefined) {
     const message = `controlPlaneEndpoint is missing: ${nodes.count} nodes need one shared address`;
     outcome.diagnostics.push(errorAt(place, message, 'pass --endpoint HOST:PORT, the address of your load balancer'));
+    // a placeholder, so that the other fields can still be checked
     values.set('controlPlaneEndpoint', { tree: textTree(place, 'endpoint.invalid'), at: place, to: ENDPOINT });
   }
 
   return [
+    // if `--set` replaces the nodes, their number is unknown here; 0 selects no profile
     ...settleProfiles(options.profiles, outcome.setBy('spec.nodes') ? 0 : nodes.count, external !== undefined),
     settleVersion(values, outcome),
     ...settleAlgorithm(values, outcome),
@@ -174,7 +176,7 @@ function settleVersion(values: FieldValues, outcome: Conversion): PlacedValue {
   const version = parseVersion(alias === undefined ? text : versionOfAlias(alias));
 
   if ('error' in version) {
-    // all other fields are checked against the default version, which users need anyway: most configurations are older than their cluster
+    // continue with the default version, so that the other fields can still be checked
     const advice = `for a new cluster pass --set ${path}=${DEFAULT_VERSION}; upgrade a running one first`;
     const hint = version.isTooNew ? version.hint : `${version.hint}; ${advice}`;
     outcome.diagnostics.push(errorAt(withoutValue(field.tree), version.error, hint));
@@ -219,6 +221,7 @@ function override(
  */
 function withPort(endpoint: Tree, bindPort: Tree | undefined): Tree {
   const port = asNumber(bindPort);
+  // the default port 0 reveals that the endpoint has none
   const parsed = parseEndpoint(asText(endpoint) ?? '', 0);
   if (port === undefined || 'error' in parsed || parsed.port !== 0) return endpoint;
   return textTree(endpoint, formatHostPort({ host: parsed.host, port }));

@@ -1,16 +1,16 @@
 interface CarriedField {
   /** The path in the cluster file. `spec.nodes[]` is the entry of the node that the document describes. */
   readonly to: string;
-  /** `args`: flags, see `sortFields`; `lowercase`: names that kubeadm converts (GetHostname, LowercaseSANs). */
+  /** How the value is converted. `args`: to a map of flags. `lowercase`: to lower case, as kubeadm does (GetHostname, LowercaseSANs). */
   readonly as?: 'args' | 'lowercase';
-  /** Values that match bootstrap's behavior, such as kubeadm's default. */
+  /** Values that are skipped without a report, because bootstrap behaves that way anyway. */
   readonly same?: string | number | boolean | readonly string[];
 }
 
 /** A field is either carried over to a place in the cluster file, or has a reason why not. */
 export type Field = CarriedField | (Pick<CarriedField, 'same'> & { readonly why: string });
 
-/** By the path of the field in its document. All API versions have the same table: it does not matter which one has a field. */
+/** The fields of a kubeadm document, by their paths. One table serves all API versions, and lists the fields of all of them. */
 type Fields = Readonly<Record<string, Field>>;
 
 /** Fields with the same path in the cluster file, below `spec`. */
@@ -57,7 +57,7 @@ const CLUSTER: Fields = {
   useHyperKubeImage: { why: 'this image no longer exists; each component has its own', same: false },
 };
 
-/** Fields of both documents that describe a node. */
+/** Fields that InitConfiguration and JoinConfiguration share. */
 const NODE: Fields = {
   'nodeRegistration.name': { to: 'spec.nodes[].name', as: 'lowercase' },
   'nodeRegistration.criSocket': {
@@ -79,7 +79,7 @@ const NODE: Fields = {
   'timeouts.discovery': { why: NO_WAIT, same: '5m' },
   'timeouts.upgradeManifests': { why: NO_WAIT, same: '5m' },
   dryRun: { why: 'use `bootstrap apply --dry-run`', same: false },
-  // see PHASES in nodes.ts
+  // has no single target: PHASES in nodes.ts maps each phase to fields
   skipPhases: { to: '' },
   'patches.directory': {
     why: 'copy the patches into spec.patches (write a strategic merge patch that changes a list, such as containers, as a JSON patch with `type: json`)',

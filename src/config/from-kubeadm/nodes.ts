@@ -37,7 +37,7 @@ const PHASES = new Map<string, Readonly<Record<string, Json>>>([
   ['control-plane-join/mark-control-plane', NO_TAINTS],
 ]);
 
-/** Sorts the fields of a document that describes a control-plane node. */
+/** Maps the fields of a document that describes a control-plane node to their places in the cluster file. */
 export function readNode(document: KubeadmDocument, outcome: Conversion): NodeDocument {
   const values = sortFields(document, outcome);
 

@@ -23,7 +23,7 @@ interface FieldValue {
   readonly to: string;
 }
 
-/** By the path in a document of kubeadm, without the prefix `controlPlane` of a JoinConfiguration. */
+/** Values by their path in a kubeadm document. The prefix `controlPlane.` of a JoinConfiguration is removed. */
 export type FieldValues = Map<string, FieldValue>;
 
 /** A field of the kubeadm configuration that was not carried over. */
@@ -113,7 +113,7 @@ function lowerCase(value: Tree): Tree {
   return text === undefined ? value : textTree(value, text.toLowerCase());
 }
 
-/** Flags of v1beta4 are a list of `{name, value}`, in which names can be repeated; before, they were a map as in the cluster file. */
+/** Converts flags to a map, as in the cluster file. In v1beta4 they are a list of `{name, value}` that can repeat names; before, a map. */
 function flags(value: Tree, outcome: Conversion): Tree {
   if (value.kind === 'scalar') return value;
 

@@ -33,6 +33,7 @@ interface Default {
   readonly path: readonly Segment[];
   /** Undefined if the field has no default in this cluster. */
   readonly value: (spec: Tree) => Json | undefined;
+  /** The reason for the value, which is recorded as its origin. */
   readonly rule: string;
 }
 
@@ -54,7 +55,7 @@ function isIpv6First(spec: Tree): boolean {
   return isAddress(address) && familyOf(address) === 6;
 }
 
-/** In order: later rules can use the results of earlier ones. kubeadm's defaults for the fields that kubeadm has. */
+/** Applied in order: a rule can use the results of earlier ones, and the first rule that gives a field a value wins. */
 const DEFAULTS: readonly Default[] = [
   byDefault(
     'apiServer.extraArgs.authentication-config',

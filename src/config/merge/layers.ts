@@ -74,7 +74,7 @@ export function* checkLayers(layers: readonly Tree[]): Generator<Diagnostic> {
   for (const [key, value] of entriesOf(spec)) if (!OWNERS.includes(key)) yield* checkAppends(undefined, value);
   for (const field of OVERRIDES) yield* checkOverridesOf(spec, field);
 
-  // a node's value is also compared with the profile's default if the cluster overrides that
+  // compare with the profiles directly too: if the cluster file overrides a value, the checks above do not see the profile's type
   const defaults = layers.slice(0, -1).reduce<Tree | undefined>(mergeTrees, undefined);
   const groups = entriesOf(child(spec, 'nodeGroups')).map(([, group]) => group);
   for (const owner of [...groups, ...asList(child(spec, 'nodes'))])
@@ -149,7 +149,7 @@ function* reportDropped(base: Tree, over: Tree): Generator<Diagnostic> {
 
 const textOf = (item: Tree, fields: readonly string[]) => fields.map((key) => asText(at(item, [key]))).find(Boolean);
 
-/** An entry with the same name or path overrides that of the profile on the same nodes, and does not drop it. */
+/** Keys that identify a list entry across layers: its name, path or else its content, once for each node that it is limited to. */
 function identitiesOf(item: Tree): readonly string[] {
   const content = (tree: Tree): unknown => {
     if (tree.kind === 'scalar') return tree.value;

@@ -32,7 +32,7 @@ export interface Profile {
   readonly extends: readonly string[];
   readonly requires: ProfileRequires;
   readonly spec: Tree;
-  /** With `append` and `replace` as they are in the file. */
+  /** Like `spec`, but `{append: […]}` and `{replace: […]}` are not converted to lists. */
   readonly writtenSpec: Tree;
   readonly text: string;
 }
@@ -97,6 +97,7 @@ export function resolveProfiles(
 ): { readonly profiles: readonly Profile[]; readonly diagnostics: readonly Diagnostic[] } {
   const done = new Map<string, Profile>();
   const visit = (name: string, chain: readonly string[], wantedAt?: Located, within = folders): void => {
+    // a repeated name is no cycle if fewer folders are searched: then a profile extends the hidden profile with the same name
     if (chain.includes(name) && within === folders) {
       const cycle = [...chain.slice(chain.indexOf(name)), name].join(' → ');
       throw placedError(wantedAt, `profiles extend each other in a cycle: ${cycle}`);
@@ -159,6 +160,7 @@ function* checkNodeCount(spec: MapTree, { name, requires }: Profile): Generator<
 
 function* checkRequiredFields(spec: MapTree, { name, requires }: Profile): Generator<Diagnostic> {
   const missing = `is missing; profile "${name}" requires it`;
+  // with several control-plane nodes, `checkSettings` decides whether the endpoint is needed
   if (requires.endpoint && controlPlaneTrees(spec).length === 1 && !at(spec, ['controlPlaneEndpoint']))
     yield errorAt(locate(spec, ['controlPlaneEndpoint']), missing);
 

@@ -48,10 +48,10 @@ export function parsePath(text: string): readonly Segment[] {
 /** A path or a value with a field that can contain a secret. */
 const SECRET_FIELD = /\b(?:env|extraEnvs|content|credentials|values)\b|(?:passw(?:or)?d|secret|token)["\]]*[=:]/i;
 
-/** The `=` after the path. */
+/** The `=` between the path and the value: the first one that is not followed by the `]` of an open bracket. */
 const EQUALS = /=(?![^[]*\])/;
 
-/** The argument of `--set` for messages. */
+/** The argument of `--set` for messages, with possible secrets hidden. */
 function shownSet(option: string): string {
   const start = option.search(EQUALS) + 1;
   const raw = option.slice(start);
@@ -90,7 +90,7 @@ export function parseSet(option: string): SetOption {
   return { segments, raw, yaml: isBracketedOrQuoted || !wouldBeMisread };
 }
 
-/** Completes a path that starts with `first`. */
+/** Corrects a path whose first segment, `first`, is not `spec` or `metadata`. */
 function suggestSet(option: string, first: string): string {
   return option.replace(first, () => nearest(first, ['spec', 'metadata']) ?? likelyPath(first));
 }
@@ -100,7 +100,7 @@ function likelyPath(name: string): string {
   if (path !== undefined && !others.length) return path;
 
   const similar = nearest(name, Object.keys(definition('spec').properties ?? {}));
-  // in Helm, `--set` takes the name of a value
+  // users of Helm expect `--set` to take the name of a template value
   return similar ? `spec.${similar}` : `spec.values.${name}`;
 }
 
@@ -147,7 +147,7 @@ function setOrAppend(document: Tree, segments: readonly Segment[], value: Tree):
   return setAt(changed, place, copyToPath(merged, oldList.path));
 }
 
-/** @param isOtherList whether the document has a list at this path that is not written with `append` */
+/** Rejects a path such as `patches.append[0]` if that list is already written without `append`. */
 function checkAppendIndex(
   segments: readonly Segment[],
   text: string,

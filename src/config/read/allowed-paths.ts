@@ -22,8 +22,8 @@ export function whyNotRead(path: string, dir: string, base = dir): string | unde
 }
 
 /**
- * `common/` next to a cluster directory: the profiles, templates and files of all clusters there. Undefined if it does not exist, is a
- * link, which could lead anywhere, or belongs to another user, who may have created it next to a directory in /tmp.
+ * The directory `common/` next to a cluster directory, with shared profiles, templates and files. Undefined if it is
+ * missing or cannot be trusted: a link could lead anywhere, and another user could have created it next to a directory in /tmp.
  */
 export function commonDir(dir: string): string | undefined {
   const path = join(dirname(dir), 'common');
@@ -71,6 +71,7 @@ function isSecret(path: string, dir: string): boolean {
 
 const isPublic = (path: string): boolean => /\.(?:crt|pub)$/.test(path);
 
+/** @param path relative to a cluster directory */
 function isSecretBelow(path: string): boolean {
   // some file systems are case-insensitive
   const below = path.toLowerCase();

@@ -17,7 +17,7 @@ import { checkTagsInFile, hasOwnTags, isOwnTemplate, USE_TEMPLATE, unfilledTags 
 /** etcd's own limit for a value, and far more than fits into user-data. */
 const MAX_FILE_BYTES = 1024 * 1024;
 
-/** Policies and configurations of Kubernetes; all other files can have any encoding. */
+/** Policies and configuration files of Kubernetes, which are converted to UTF-8. All other files keep their encoding. */
 const POLICY = /^\/etc\/kubernetes\/.*\.(?:ya?ml|json|conf)$/;
 
 const EMPTY_FILE = '/dev/null';
@@ -27,9 +27,9 @@ export type GivenSources = ReadonlyMap<string, { readonly file: string; readonly
 
 /** Searches the template folders. Both functions throw a BootstrapError if the file must not be read, or exists nowhere. */
 export interface SourceFinder {
-  /** Finds a template by its absolute path or its name there. */
+  /** Finds a template by its absolute path, or by its name in a template folder. */
   readonly template: (source: Tree, path: string) => SourceTemplate | undefined;
-  /** The path of any other file with this name. */
+  /** Returns the path of a file that is not a template. */
   readonly plainFile: (source: Tree) => string;
 }
 
@@ -109,6 +109,7 @@ function readPatches(spec: Tree, reading: Reading): SpecContents['patches'] {
     const nodes = nodesOf(patch) ?? (target === 'kubeletconfiguration' ? undefined : controlPlane);
 
     const template = readTemplate(content, source, reading);
+    // the patch is empty until `fillSources` fills the template for each node
     if (template?.isFilled)
       return { target, type, patch: type === 'json' ? [] : {}, template, nodes, at: content } as const;
 
@@ -195,7 +196,7 @@ function readSshConfigs(spec: Tree, reading: Reading): SpecContents['sshConfigs'
     if (!name || text === undefined) return [];
 
     return attempt(name, reading, () => {
-      // without this, ssh would read the user's own configuration
+      // /dev/null is always allowed: it is how users keep ssh from reading their own configuration
       if (text === EMPTY_FILE) return [text, ''] as const;
 
       const path = referencedPath(name, reading);
@@ -225,6 +226,7 @@ function sshConfigProblems(text: string, file: string, path: string): readonly D
 function findBundle(spec: Tree, reading: Reading): string | undefined {
   const bundle = at(spec, ['bundle', 'file']);
   if (!bundle) return undefined;
+  // a path from the command line is the user's own choice, so it may be anywhere
   if (bundle.origin.kind === 'option') return resolve(reading.base, asText(bundle) ?? '');
 
   const [path] = attempt(bundle, reading, () => referencedPath(bundle, reading));
@@ -267,7 +269,7 @@ const groupsOf = (spec: Tree) => entriesOf(at(spec, ['nodeGroups'])).map(([, gro
 
 const namesOf = (nodes: readonly Tree[]) => nodes.flatMap((node) => asText(at(node, ['name'])) ?? []);
 
-/** Leaves out a value that cannot be read, and reports it. */
+/** Returns the result of `read` as a list of one value. If it fails, records the problem and returns an empty list. */
 function attempt<T>(tree: Tree, { diagnostics }: Reading, read: () => T): T[] {
   try {
     return [read()];
@@ -278,7 +280,7 @@ function attempt<T>(tree: Tree, { diagnostics }: Reading, read: () => T): T[] {
   }
 }
 
-/** Reads the entries of a list. Each has either its content, in the field `inline`, or the name of a file as `source`. */
+/** Reads the entries of a list. Each has either its content in the given field, or the name of a file as `source`. */
 function readEntries<T>(
   list: Tree | undefined,
   inline: string,
@@ -313,7 +315,7 @@ function findFile(name: Tree, sources: Sources): string {
   return sources.finder && !existsSync(path) ? sources.finder.plainFile(name) : path;
 }
 
-/** Reads a file that is not a template. */
+/** Reads a file that is not a template, and warns about template tags in it. Only fields that also accept templates pass `hint`. */
 function readPlain(name: Tree, reading: Reading, hint?: string): YamlSource {
   const file = asText(name) ?? '';
   const text = readTextFile(findFile(name, reading), file);

@@ -26,7 +26,7 @@ export function withFileModes(tree: Tree): Tree {
   });
 }
 
-/** Numbers in configurations and patches that would not mean to Kubernetes what the same text means in its own files. */
+/** Reports numbers in configurations, patches and template values that would be rounded, lose their spelling, or not be read as octal. */
 export function* checkNumbers(tree: Tree, isForKubernetes = false): Generator<Diagnostic> {
   const isForTemplates = isTemplateValue(tree.path);
   // Helm reads the values of charts

@@ -37,7 +37,7 @@ export function textOf(bytes: Buffer, shown: string, limit = MAX_BYTES): string 
 }
 
 /**
- * Rejects the text of a cluster file that could not be read after it is written.
+ * Rejects a new cluster file that would be too large to read again.
  * @throws BootstrapError `cluster-file`
  */
 export function checkNewClusterFile(text: string, shown: string): void {

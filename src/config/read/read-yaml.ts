@@ -120,9 +120,9 @@ function rejectTooManyValues(text: string, at: At): void {
 }
 
 function ownTrees(text: string, at: At): YamlResult {
-  // the library's check of keys takes quadratic time
+  // `treesOf` finds duplicate keys instead of the library, whose check takes quadratic time
   const documents: readonly Document.Parsed[] = parseAllDocuments(text, { prettyErrors: false, uniqueKeys: false });
-  // the library would drop an unknown tag, and so the beginning of `!password`
+  // an unknown tag is an error here: the library only warns and drops it, so an unquoted `!password` would lose text
   const errors = documents.flatMap(({ errors, warnings }) => [...errors, ...warnings.filter(isLocalTag)]);
   if (errors.length) return withSyntaxErrors(errors, text, at);
 
@@ -253,7 +253,7 @@ function yamlMessage(code: string, message: string): string {
  */
 function treesOf(roots: readonly (Node | null)[], targets: ReadonlyMap<Alias, Node | undefined>, at: At) {
   const originAt = (offset: number) => at(offset).origin;
-  /** By the offset of the key, so that aliases do not repeat them. */
+  /** Duplicate keys by their offset, so that each is reported once even if aliases repeat its map. */
   const duplicates = new Map<number, string>();
   const aliased = new Set(targets.values());
   let values = 0;

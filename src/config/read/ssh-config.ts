@@ -58,15 +58,17 @@ export function sshLineProblem(line: string): string | undefined {
 const isHost = (text: string) => FORMATS['ssh-host']?.(text) === undefined;
 const isUser = (text: string) => FORMATS['ssh-user']?.(text) === undefined;
 
-/** Values that ssh inserts into command lines (for ProxyJump), and `Match`. */
+/** Keywords that are harmless only with certain values. Host and user names are checked because ssh inserts them into command lines. */
 const VALUES: Readonly<Record<string, (value: string) => boolean>> = {
   ...Object.fromEntries(OFF.map((keyword) => [keyword, (value: string) => /^"?(?:no|none)"?$/i.test(value)])),
   sendenv: (value) => /^(?:(?:LANG|LC_[A-Z_*]+)\s*)+$/.test(value),
   match: (value) => MATCH.test(value),
+  // `%h` stands for the original host name; any valid name takes its place for the check
   hostname: (value) => isHost(value.replace(/^%h/, 'h')),
   user: isUser,
   proxyjump: (value) =>
     value.split(',').every((hop) => {
+      // the user is optional; any valid name takes its place for the check
       const [, user = 'x', host = ''] = /^(?:([^@]*)@)?(.*)$/.exec(hop) ?? [];
       return isUser(user) && isHost(host);
     }),

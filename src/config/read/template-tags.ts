@@ -7,7 +7,7 @@ const NAMES = String.raw`values\.|node(?:Name|Address)|isControlPlane|clusterNam
 const OWN_HELPER = /\{\{\s{0,9}(?:(?:yaml|word|flag) |#(?:if|unless) isControlPlane)/;
 const OWN_NAME = new RegExp(String.raw`\{\{[^{}]{0,200}\b(?:${NAMES})`);
 
-/** Whether a `.hbs` file is for bootstrap. Templates for other programs can have one of these helpers or names too. */
+/** Whether a `.hbs` file is for bootstrap. It needs both a helper and a variable of ours: templates for other programs can match one. */
 export const isOwnTemplate = (text: string): boolean => OWN_HELPER.test(text) && OWN_NAME.test(text);
 
 /** A tag with one of our variables. Helm and Prometheus start theirs with `.` or `$`. */

@@ -1,7 +1,7 @@
 import { LIST_FORMS } from '../tree.ts';
 import { CLUSTER_SCHEMA, type SchemaNode } from './schema.ts';
 
-/** Next to the cluster file. */
+/** The name of the schema file, which is stored next to the cluster file. */
 export const SCHEMA_FILE = 'cluster.schema.json';
 
 /** Read by yaml-language-server (VS Code, Neovim, Helix, Zed) and by JetBrains' editors. */
@@ -15,7 +15,7 @@ export const FILE_HEAD = [
 
 const OCTET = '(25[0-5]|2[0-4]\\d|1\\d\\d|[1-9]?\\d)';
 
-/** Editors do not know our formats, and would take `time` and `duration` for those of JSON Schema. */
+/** Patterns that replace our formats. All formats are removed: editors do not know them, or mistake them for those of JSON Schema. */
 const PATTERNS: Readonly<Record<string, object>> = {
   ip: {
     pattern: `^${OCTET}(\\.${OCTET}){3}$|^[\\da-fA-F]*:[\\da-fA-F:.]+$`,

@@ -22,7 +22,7 @@ const fitting =
     fits(text) ? undefined : `${quote(text)} is not ${what}`;
 const matching = (pattern: RegExp, what: string): FormatCheck => fitting((text) => pattern.test(text), what);
 
-/** @param checked the text without the colons that are allowed */
+/** @param checked the text to search for forbidden characters; a caller that allows a colon removes it here */
 function checkPath(text: string, checked = text): string | undefined {
   if (!text.startsWith('/')) return `${quote(text)} is not an absolute path`;
   if (text.split('/').some((part) => part === '..' || part === '.'))
@@ -117,7 +117,7 @@ export const FORMATS: Readonly<Record<string, FormatCheck>> = {
   image: fitting(isImageReference, 'an image such as quay.io/calico/node:v3.30.0'),
   'image-tag': matching(/^[A-Za-z0-9_][A-Za-z0-9_.-]{0,127}$/, 'an image tag'),
   registry: matching(/^[a-z0-9][a-z0-9.-]*(?::[0-9]{1,5})?$/, 'a registry such as docker.io'),
-  // this and the proxy's URL are not quoted, because they may contain a password
+  // the messages for `mirror` and `proxy-url` omit the value, because it may contain a password
   mirror: (text) =>
     /^(?:https?:\/\/)?[a-z0-9][a-z0-9.-]*(?::\d{1,5})?(?:\/[\w.-]+)*\/?$/.test(text)
       ? undefined
@@ -130,7 +130,7 @@ export const FORMATS: Readonly<Record<string, FormatCheck>> = {
     (text) => !('error' in parseCidr(text)) || /^(?:\*\.)?[\w.:-]+$/.test(text),
     'a host, a domain such as .example.com, or a subnet such as 10.0.0.0/8',
   ),
-  // these two are not quoted, because they are often mistaken for user:password
+  // the messages for `login-name` and `login-user` omit the value, because users often write user:password by mistake
   'login-name': (text) =>
     /^[a-z0-9][a-z0-9.-]{0,99}$/.test(text)
       ? undefined
@@ -208,7 +208,7 @@ export const FORMATS: Readonly<Record<string, FormatCheck>> = {
   'bundle-url': matching(/^(?:https?:\/)?\/[\w.:[\]~%/+@-]+$/, 'an http(s) URL, or an absolute path on the machine'),
   'package-version': matching(/^[0-9][A-Za-z0-9.+~-]*$/, 'a package version or its beginning'),
   path: (text) => checkPath(text),
-  // containerd's directory for a registry with a port
+  // allows the colon in containerd's directory for a registry with a port
   'file-path': (text) => checkPath(text, text.replace(/(?<=^\/etc\/containerd\/certs\.d\/[^/:]+):(?=\d+\/)/, '')),
   quantity: fitting((text) => isQuantity(text) && !text.startsWith('-'), 'a quantity such as 250m or 512Mi'),
   // the API server also accepts wildcards, but then it is unclear which resources are encrypted (docs/guides/encryption.md)

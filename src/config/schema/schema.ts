@@ -18,7 +18,7 @@ export interface SchemaNode {
 
 const root = schema as unknown as { readonly $defs: Readonly<Record<string, SchemaNode>> } & SchemaNode;
 
-/** The JSON Schema of a cluster file without its empty fields. Its formats are those of `formats.ts`. */
+/** The JSON Schema for a cluster file whose null fields were removed. Its formats are defined in `formats.ts`. */
 export const CLUSTER_SCHEMA: Readonly<Record<string, unknown>> = schema;
 
 export function definition(name: string): SchemaNode {

@@ -88,7 +88,7 @@ const HINTS: ReadonlyMap<string, string> = new Map([
   ['clientSecret', `only kubelogin needs it: ${CLIENT_SECRET_HINT}`],
 ]);
 
-/** For a field of kubeadm that has a different name or place here, or none: all places of the fields in it, or the reason. */
+/** For a field name of kubeadm: the fields that replace it in the cluster file, or the reason why none does. */
 function kubeadmHint(name: string): string | undefined {
   const fields = Object.values(KUBEADM_FIELDS)
     .flatMap((each) => [...each])

@@ -9,7 +9,7 @@ export const USR_CA_CERT_DIRS: readonly string[] = ['/usr/share/ca-certificates'
  * The value of `spec.hostCACertDirs`. Fedora CoreOS and Flatcar do not have Debian's directories below /usr and cannot create them, so
  * a pod that mounts them does not start there. They are added only in two cases:
  * - The cluster file refers to a file in them.
- * - It refers to a possible link to such a file, and the machines have a package manager, so their /usr is writable.
+ * - It refers to a file in /etc/ssl/certs, which may be a link into them, and the machines use a package manager, so /usr is writable.
  */
 export function hostCACertDirs(spec: MapTree, contents: SpecContents): readonly string[] {
   const tree = at(spec, ['hostCACertDirs']);
@@ -30,7 +30,7 @@ export function hostCACertDirs(spec: MapTree, contents: SpecContents): readonly 
 /** Whether the field is not set, or appends to its default. */
 const keepsDefault = (spec: MapTree): boolean => at(spec, ['hostCACertDirs', 0])?.origin.kind === 'default';
 
-/** Warns about possible links whose targets are not mounted, unless the user has chosen the directories. */
+/** Warns about files in /etc/ssl/certs that may be links into unmounted directories, unless the user has chosen the directories. */
 export function checkCertificateLinks(spec: MapTree, contents: SpecContents): readonly Diagnostic[] {
   const links = keepsDefault(spec) ? possibleLinks(spec, contents) : [];
   if (!links.length) return [];

@@ -23,7 +23,7 @@ import {
 
 /** An entry of `spec.charts`, or Cilium as the network plugin. */
 export interface Chart {
-  /** Sorted with the names of the files in `addons/`. */
+  /** Decides the order: charts and the files in `addons/` are sorted together by name. */
   readonly name: string;
   readonly release: string;
   readonly namespace: string;
@@ -82,7 +82,7 @@ function ciliumEntry(spec: Tree): Tree | undefined {
   return mergeTrees(defaults, cilium);
 }
 
-/** Gives the plain scalars below `values` the meaning that they have in a values file. */
+/** Reads the unquoted scalars in the `values` of charts as YAML 1.1, like Helm does in a values file: `yes` is true, `0750` is octal. */
 export function withHelmValues(spec: MapTree): MapTree {
   const converted = (tree: Tree): Tree =>
     tree.kind === 'scalar' ? { ...tree, value: helmValue(tree), inYaml12: tree.value } : mapValues(tree, converted);
@@ -99,8 +99,8 @@ const helmValue = ({ value, inYaml11 = value, source }: ScalarTree) =>
   typeof inYaml11 === 'number' && !Number.isFinite(inYaml11) ? source : inYaml11;
 
 /**
- * Finds the plain scalars that an installed release has with their meaning in YAML 1.2, which earlier versions of bootstrap used: "yes"
- * for `yes`, 750 for `0750`. An upgrade would change them, although the cluster file may be the same.
+ * Earlier versions of bootstrap read chart values as YAML 1.2: "yes" for `yes`, 750 for `0750`. Reports the values that the installed
+ * release still has in that form, because an upgrade would change them even if the cluster file is unchanged.
  * @param installed the values of the release
  */
 export function reinterpretedValues(chart: Pick<Chart, 'at' | 'values'>, installed: Json): readonly Diagnostic[] {
@@ -126,7 +126,7 @@ function findReinterpreted(
 
   if (tree.kind === 'list') {
     return tree.items.flatMap((child, i) => {
-      // an item may have moved, so only a different name rules it out
+      // an item may have moved, so it is compared with all installed items that have the same name
       const item = below(next, i);
       const namesakes = installed
         .flatMap((list) => listAt(list))
@@ -158,7 +158,7 @@ function reportReinterpreted(tree: ScalarTree): Diagnostic {
   );
 }
 
-/** Numbers are not quoted in the message, because they may be passwords. */
+/** Warns about scalars that Helm reads differently than they look. The messages omit numbers, because these may be passwords. */
 function* checkValues(tree: Tree): Generator<Diagnostic> {
   for (const item of itemsOf(tree)) yield* checkValues(item);
   if (tree.kind !== 'scalar') return;

@@ -21,6 +21,7 @@ interface RegistryHost {
   readonly caName?: string;
   /** The name of a login in `pki/registries`. */
   readonly credentials: Tree | undefined;
+  /** HTTP without TLS. */
   readonly isPlain: boolean;
 }
 
@@ -35,6 +36,7 @@ export function buildRegistries(spec: Tree, cas: ReadonlyMap<string, string>): R
 
   const older = entriesOf(at(spec, ['registryMirrors']));
   const mirrors = groupByKey([
+    // for an entry without mirrors, the target is the registry itself
     ...targets.filter(({ name, url }) => url !== name).map(({ name, place }) => [name, place] as const),
     ...older.map(([name, repository]) => [name, (asText(repository) ?? '').replace('/', '/v2/')] as const),
   ]);
@@ -51,14 +53,14 @@ function targetsOf(spec: Tree) {
     const mirrors = asStrings(at(entry, ['mirrors']));
     return (mirrors.length ? mirrors : [name]).map((url) => {
       const given = url.replace(/^https?:\/\/|\/$/g, '');
-      // a path without `/v2` is the beginning of repository names, as in an image name
+      // a path without `/v2` is a prefix of repository names, which belongs after the `/v2` of the registry API
       const place = /\/v2(?:\/|$)/.test(given) ? given : given.replace('/', '/v2/');
       return { name, entry, url, place, host: registryOf(place) };
     });
   });
 }
 
-/** Several entries can have settings for the same host. */
+/** Combines the settings of all entries for a host. `first` returns a field from the first entry that sets it. */
 function settingsOf(targets: ReturnType<typeof targetsOf>, host: string) {
   const same = targets.filter((each) => each.host === host);
   return {

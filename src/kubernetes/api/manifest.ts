@@ -18,6 +18,7 @@ export function parseManifest(content: string | Buffer): JsonMap | string {
     const own = readOwnYaml(text);
     if (isMap(own)) return own;
 
+    // true = duplicate keys are allowed
     const read = firstDocument(text, true);
     if ('problem' in read) return read.problem;
     return isMap(read.data) ? read.data : 'is not a map';

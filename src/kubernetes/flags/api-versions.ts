@@ -20,7 +20,7 @@ export function readRuntimeConfig(values: readonly string[]): ReadonlyMap<string
   return new Map(
     pairs.map((pair) => {
       const [, key = '', value = ''] = /^([^=]*)=?(.*)$/s.exec(pair) ?? [];
-      // the core group has no name (pkg/controlplane/apiserver/options/options.go, Complete)
+      // all spellings of the core group, which has no name, become `v1` (pkg/controlplane/apiserver/options/options.go, Complete)
       return [key.trim().replace(/^(?:api)?\/v1$|^(?:api\/)?v1(?:\/.*)?$/s, 'v1'), value.trim()];
     }),
   );
@@ -64,7 +64,7 @@ function checkKey(program: Program, versions: Histories, key: string, emulated: 
 
   const groupVersion = `${group}/${version}`;
   const own = Object.keys(versions).filter((name) => name.startsWith(`${group}/`));
-  // a similar name does not indicate a typo: consecutive versions differ by one character
+  // a well-formed version of a known group may be new, not a typo: consecutive versions differ by only one character
   const isPlausible = own.length > 0 && /^v\d+(?:(?:alpha|beta)\d+)?$/.test(version);
   const absent = absence(program, versions, groupVersion, `API version ${groupVersion}`, isPlausible);
   if (absent) return { ...absent, hint: absent.hint ?? `its group has ${own.join(', ') || 'no versions'}` };

@@ -17,6 +17,7 @@ export interface FileFlag {
   readonly isOptional?: boolean;
 }
 
+/** Space-separated flag names, and how they differ from the default: the path of a file that is read once, at startup. */
 type Row = readonly [names: string, options?: Partial<FileFlag>];
 
 /** The process reloads the file. */
@@ -41,7 +42,7 @@ const ROWS: Readonly<Record<Component, readonly Row[]>> = {
     ],
     ['authorization-policy-file authorization-webhook-config-file egress-selector-config-file tracing-config-file'],
     ['etcd-cafile oidc-ca-file peer-ca-file token-auth-file service-account-key-file service-account-signing-key-file'],
-    // reloaded, except if `anonymous` differs: then the whole new file is ignored
+    // counts as read once: the API server reloads it, but ignores the whole new file if `anonymous` differs
     ['authentication-config'],
     ['authorization-config etcd-certfile etcd-keyfile', live],
     ['kubelet-client-certificate kubelet-client-key proxy-client-cert-file proxy-client-key-file', live],

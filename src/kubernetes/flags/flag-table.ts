@@ -21,7 +21,7 @@ export type FlagNotes = Readonly<{ [component in Component]?: Readonly<Record<st
 
 /**
  * The flags of a program in one minor version.
- * @param takes `data/takes.json`
+ * @param takes more specific types than the programs report: `data/takes.json`
  * @param replaced replacements of flags by fields of KubeletConfiguration or other etcd flags: `data/instead.json`
  */
 export function flagTable(program: Program, histories: Histories, takes: FlagNotes, replaced: FlagNotes) {

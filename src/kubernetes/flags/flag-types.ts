@@ -6,7 +6,10 @@ import { parseDuration } from '../values/duration.ts';
 import { parseCsvRecord, parseGoBool, parseGoFloat, parseGoInt, parseStringMap } from '../values/go-values.ts';
 import { isQuantity } from '../values/quantity.ts';
 
-/** Why a program rejects a flag value, as a continuation of the sentence `"…"`; or an invalid part of the value, and its problem. */
+/**
+ * Returns why a program rejects a flag value, as the words that follow the value in a message: `is not an integer`. Returns [part,
+ * problem] if only a part of the value is invalid, and false or undefined if the value is valid.
+ */
 type Check = (value: string) => ValueProblem | readonly [part: string, problem: string];
 
 const integer =

@@ -71,7 +71,7 @@ export function checkFlagName(table: FlagTable, name: string, all: () => readonl
   const diagnostic = table.absence(name);
   if (!diagnostic) return undefined;
 
-  // spellings from a shell or from Go code
+  // users may write the name as in a shell or in Go code: with dashes in front, with `=value`, or with underscores
   const spelled = name.replace(/^-+/, '').replace(/=.*$/s, '').replaceAll('_', '-').trim();
   const owner = all().find((other) => other !== table && other.flags.has(name));
   if (spelled !== name && table.flags.has(spelled)) return error(diagnostic.message, spellingHint(name, spelled));
@@ -103,7 +103,7 @@ function portProblem(component: Component, { name, type }: FlagFacts, value: str
 /**
  * Reports unknown admission plugins and controllers. With one of these, the program exits immediately (messages of
  * 1.36.2: `enable-admission-plugins plugin "Nope" is unknown`, `"nope" is not in the list of known controllers`).
- * @param data their names, including short names of controllers
+ * @param data the names of all admission plugins and controllers, including the short names of controllers
  */
 export function checkNames(
   data: { readonly admissionPlugins: Histories; readonly controllers: Histories },
@@ -122,7 +122,7 @@ export function checkNames(
     const name = isController ? text.replace(/^-/, '') : text;
     const histories = isController ? data.controllers : data.admissionPlugins;
     const found = absence(program, histories, name, `${kind} ${quote(name)}`);
-    // similar names of new plugins and controllers are common
+    // if the data of this version is incomplete, the name may be new, even if it resembles a known one
     const severity = isCompletelyKnown(program) ? 'error' : 'warning';
     return found ? { ...found, severity, message: `--${flag}: ${found.message}` } : [];
   });

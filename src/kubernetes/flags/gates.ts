@@ -55,7 +55,7 @@ function stateOf(text: string) {
   return { stage, on: on === 'on', locked: locked !== undefined };
 }
 
-/** @param behavior the program in the version that it emulates */
+/** Checks that a gate exists, also in the emulated version, and is not locked there. */
 function checkGate(program: Program, behavior: Program, gates: Histories, gate: string, value: boolean) {
   const text = programText(program);
   if (NOT_EVERYWHERE.has(`${program.name} ${gate}`)) return error(`${text} has no feature gate ${gate}`);
@@ -113,7 +113,7 @@ function checkNeeds(
     const missing = others.split(' ').find((need) => isOn(need) === false);
     if (!missing) return [];
 
-    // the defaults have no missing dependencies
+    // the defaults are consistent, so one of these explicit settings is the cause
     const culprit = [gate, missing, 'AllAlpha', 'AllBeta'].find((name) => gates.has(name));
     if (culprit === undefined) return [];
 

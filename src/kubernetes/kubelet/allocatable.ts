@@ -5,7 +5,8 @@ import { thousandthsOf } from '../values/quantity.ts';
 
 /**
  * A kubelet that restarts admits its pods again, and stops those that no longer fit, regardless of disruption budgets
- * (kubernetes.io/docs/tasks/administer-cluster/reserve-compute-resources). Amounts are in thousandths. Everything here is pure.
+ * (kubernetes.io/docs/tasks/administer-cluster/reserve-compute-resources). This file predicts which pods would be stopped.
+ * All amounts are in thousandths: one CPU, one byte and one pod are each 1000.
  */
 
 const RESOURCES = ['cpu', 'memory', 'ephemeral-storage', 'pods'] as const;
@@ -28,7 +29,7 @@ export const EVICTION_DEFAULTS: JsonMap = {
 const EVICTION_SIGNALS = { memory: 'memory.available', 'ephemeral-storage': 'nodefs.available' };
 const DEFAULT_MAX_PODS = 110;
 
-/** The flags are lists such as `cpu=1,memory=1Gi` and `memory.available<5%`. */
+/** Reads a map from a flag, such as `cpu=1,memory=1Gi` or `memory.available<5%`, or else from the field of the configuration. */
 function readMap({ config, flag }: KubeletSettings, field: string, name: string): Json | undefined {
   const pairs = flag(name)
     ?.split(',')
@@ -47,7 +48,7 @@ function computeEvictionThreshold(settings: KubeletSettings, signal: string, cap
   return (capacity * (Number.parseFloat(threshold) % 100)) / 100;
 }
 
-/** `0-1,4` has three. */
+/** The number of CPUs in a list: 3 for `0-1,4`. */
 function countCpus(list: string): number {
   const ranges = list.split(',').map((range) => range.split('-').map(Number));
   return sum(ranges.map(([first = 0, last = first]) => last - first + 1));
@@ -57,7 +58,7 @@ const sum = (amounts: readonly number[]): number => amounts.reduce((total, each)
 
 /** What a Node will report as allocatable with these settings; infinite if its capacity is unknown. */
 export function computeAllocatable({ status }: Node, settings: KubeletSettings, resource: Resource): number {
-  // the files in that directory are unknown, and take precedence
+  // unknown files in --config-dir can override the settings, so the current value is used
   if (settings.flag('config-dir')) return thousandthsOf(status?.allocatable?.[resource]) || Infinity;
 
   const capacities = status?.capacity ?? {};
@@ -80,7 +81,7 @@ function computePodLimit({ config, flag }: KubeletSettings, cpuCapacity: number)
   return Math.min(most * 1000, forCores || Infinity);
 }
 
-/** What the settings keep from pods. A list of reserved CPUs replaces the reserved amounts. */
+/** The amount that is not available to pods. A list of reserved CPUs replaces the reserved amounts of CPU. */
 function computeReserved(settings: KubeletSettings, resource: Exclude<Resource, 'pods'>, capacity: number): number {
   const reservations = [
     readMap(settings, 'kubeReserved', 'kube-reserved'),
@@ -94,8 +95,8 @@ function computeReserved(settings: KubeletSettings, resource: Exclude<Resource, 
 }
 
 /**
- * kubernetes.io/docs/concepts/workloads/pods/sidecar-containers, "Resource sharing within containers". A pod that waits for a resize is
- * admitted with its allocated resources (pkg/kubelet/allocation/allocation_manager.go, AddPod).
+ * The effective request of a pod (kubernetes.io/docs/concepts/workloads/pods/sidecar-containers, "Resource sharing within containers"). A
+ * pod that waits for a resize is admitted with its allocated resources (pkg/kubelet/allocation/allocation_manager.go, AddPod).
  */
 export function computeRequest({ spec, status }: Pod, resource: Resource): number {
   if (resource === 'pods') return 1000;
@@ -104,7 +105,7 @@ export function computeRequest({ spec, status }: Pod, resource: Resource): numbe
   const requestOf = (container: JsonMap) => {
     const own = statuses.find((each) => textAt(each, 'name') === textAt(container, 'name'));
     const requests = below(own, 'allocatedResources') ?? below(container, 'resources', 'requests');
-    // in a manifest, the request has not been defaulted yet
+    // a container without a status may come from a manifest, where a missing request has not yet been set to the limit
     const limit = own ? undefined : below(container, 'resources', 'limits', resource);
     return thousandthsOf(below(requests, resource) ?? limit);
   };
@@ -137,7 +138,7 @@ const CRITICAL_PRIORITY = 2_000_000_000;
 
 const isCritical = (pod: Pod): boolean => isMirrorPod(pod) || (pod.spec?.priority ?? 0) >= CRITICAL_PRIORITY;
 
-/** The kubelet admits the oldest pods first. */
+/** Critical pods come first, because they evict others. Otherwise, the kubelet admits the oldest pods first. */
 const compareAdmission = (a: Pod, b: Pod): number =>
   Number(isCritical(b)) - Number(isCritical(a)) ||
   compareTexts(a.metadata?.creationTimestamp ?? '', b.metadata?.creationTimestamp ?? '');

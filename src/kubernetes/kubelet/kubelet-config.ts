@@ -70,13 +70,14 @@ const isUnset = (value: Json | undefined) =>
 
 function absent(parent: KubeletField, minor: number, name: string, field: KubeletField | undefined): Diagnostic {
   const message = `${parent.kind} of 1.${minor} has no field ${JSON.stringify(name)}`;
-  // the kubelet ignores unknown fields, so this one is only an error if it is probably misspelled
+  // a field of a later version is only a warning: it is not misspelled, and this kubelet ignores it
   if (field) return warning(`${message} yet: it was added in ${field.comesWith}`);
   return error(message, didYouMean(name, parent.children.keys()));
 }
 
 /** @param type of the field, or of its items */
 function checkField(field: KubeletField, minor: number, path: Path, value: Json, type = field.type): FieldFinding[] {
+  // the `timeAdded` of a taint has the type `object` in the data, but is written as a text
   if (type === 'any' || field.path.endsWith('.timeAdded')) return [];
   if (type === 'object')
     return isMap(value) ? checkKubeletFields(field, minor, path, value) : isNot('a map', path, value);
@@ -107,6 +108,7 @@ function checkEntry(type: string, limits: string, map: Path, key: string, value:
     return strings ? [] : [at(path, error('the value is not a list of strings'))];
   }
 
+  // the limits of a map are its allowed keys and the form of its values: `cpu|memory: amount`
   const [names = '', form = ''] = limits.split(': ');
   const keys = names.split('|');
   if (form && !keys.includes(key)) {

@@ -62,6 +62,7 @@ function readValue({ name, takes }: FlagFacts, type: string, values: readonly st
     case 'array<object>':
       if (takes === '[]v1.Taint') return parts(',').map(taintOf);
       if (takes === 'reserved-memory') return parts(';').map(reservationOf);
+      // --vmodule
       return pairs('=').map(([filePattern, verbosity]) => ({ filePattern, verbosity: Number(verbosity) }));
     default:
       return type.startsWith('map') ? undefined : last;

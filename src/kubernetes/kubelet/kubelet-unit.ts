@@ -17,7 +17,7 @@ ExecStart=/usr/bin/kubelet $KUBELET_KUBEADM_ARGS $KUBELET_EXTRA_ARGS`;
 /** Texts by path. */
 type Files = ReadonlyMap<string, string>;
 
-/** The unit and its drop-ins in the order in which systemd reads them. Of files with the same name, only one counts. */
+/** The unit and its drop-ins in the order in which systemd reads them. A file hides those with its name in later `UNIT_DIRS`. */
 export function unitFilesIn(files: Files): readonly string[] {
   const paths = [...files.keys()];
   const dropIns = UNIT_DIRS.toReversed().flatMap((dir) =>
@@ -48,8 +48,9 @@ export const execStartOf = (files: Files): string => valuesOf(files, 'ExecStart'
 const ARGS_ASSIGNMENT = /(KUBELET_(?:[A-Z]{1,20}_){0,3}ARGS) ?=[\\"' ]{0,9}(?:[-$%{]|\\$)/;
 
 /**
- * Finds kubelet flags in the variables of kubeadm's drop-in. Ours does not read them: running kubelets would get flags that no plan shows.
- * @param command an `ExecStart=`; the variables in it have an effect
+ * Finds kubelet flags in variables such as KUBELET_EXTRA_ARGS, which kubeadm's drop-in reads. bootstrap's unit ignores them, because
+ * running kubelets would get flags that no plan shows.
+ * @param command the unit's `ExecStart=`; variables that it uses are not reported
  */
 export function findIgnoredArgs(text: string, command: string) {
   return text.split('\n').flatMap((line, i) => {

@@ -14,6 +14,7 @@ export interface KubeletSetup {
 export interface StateSetting {
   readonly field?: string;
   readonly flag?: string;
+  /** The value if neither the field nor the flag is set. */
   readonly fallback: string | boolean;
   /** What happens if it changes without a drain. */
   readonly harm: string;
@@ -31,7 +32,7 @@ const LOSES_CGROUPS = 'the kubelet would not find the cgroups of running pods, a
 
 export const CGROUP_SETTINGS: readonly StateSetting[] = [
   { field: 'cgroupRoot', flag: 'cgroup-root', fallback: '/', harm: LOSES_CGROUPS },
-  // the default of our template, so that the repair of a truncated file drains nothing
+  // the fallback is the value in bootstrap's template, so that repairing a truncated file does not drain the node
   { field: 'cgroupDriver', flag: 'cgroup-driver', fallback: 'systemd', harm: LOSES_CGROUPS },
   { field: 'cgroupsPerQOS', flag: 'cgroups-per-qos', fallback: true, harm: LOSES_CGROUPS },
 ];
@@ -94,13 +95,13 @@ export function readSetting(setup: KubeletSetup, setting: StateSetting): string 
   const text = String(readGiven(setup, setting) ?? '') || String(setting.fallback);
   if (typeof setting.fallback === 'boolean') return String(parseGoBool(text));
 
-  // systemd starts the kubelet in /
+  // a relative path starts at /, the kubelet's working directory under systemd
   return setting.fallback.startsWith('/') ? posix.resolve('/', text) : text.toLowerCase();
 }
 
 /**
  * The settings that differ, and that need an empty node. Unknown flags count as unchanged.
- * @param recordedPolicy the policy in the state file with this name, or ''. It takes precedence over the current settings
+ * @param recordedPolicy returns the policy in a manager's state file, or ''. It takes precedence over the current settings
  */
 export function listStateChanges(
   now: KubeletSetup,

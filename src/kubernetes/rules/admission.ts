@@ -22,7 +22,7 @@ const WEBHOOK: Reading = {
     staticManifestsDir,
     kubeConfigFile: (path, settings) => {
       if (typeof path !== 'string' || path === '') return settings.minor < 36 && 'is missing';
-      // without a current context, because the file only has users
+      // only checks that the file exists: it has only users, so the usual check would reject it for lacking a current context
       return path.startsWith('/') ? missing(path, settings) : `${quote(path)} is not an absolute path`;
     },
   },
@@ -152,7 +152,7 @@ const unconfiguredPlugins: FieldCheck = (plugins, settings) => {
     .map((name) => `${name} is enabled, but not configured; add it, or disable it`);
 };
 
-/** @param directory relative paths start there */
+/** Checks the configuration of a plugin, inline or in a file. Relative paths start at `directory`. */
 const pluginConfiguration =
   (directory: string): FieldCheck =>
   (plugin, settings, root) => {
@@ -171,7 +171,7 @@ const pluginConfiguration =
     return file ? nested(['path'], checkFile(reading, file, settings)) : missing(path, settings, ['path']);
   };
 
-/** staging/src/k8s.io/apiserver/pkg/admission/config.go, ReadAdmissionConfiguration: plugins that are not enabled do not read theirs. */
+/** Only enabled plugins read their configuration (staging/src/k8s.io/apiserver/pkg/admission/config.go, ReadAdmissionConfiguration). */
 const admissionIn = (directory: string): Reading => ({
   kinds: ['AdmissionConfiguration'],
   checks: { plugins: unconfiguredPlugins, 'plugins[]': pluginConfiguration(directory) },
@@ -183,7 +183,7 @@ export function checkAdmission(path: string, settings: Settings): Problems {
   if (!file) return [];
 
   const data = readDocument(file.text ?? '');
-  // old files contain only the configuration of these plugins
+  // the legacy format has no `kind`, and contains the configuration of ImagePolicyWebhook or PodNodeSelector directly
   const isOld =
     !isSet(data, 'kind') && ['imagePolicy', 'podNodeSelectorPluginConfig'].some((name) => isSet(data, name));
   if (!isOld) return checkFile(admissionIn(dirname(path)), file, settings);

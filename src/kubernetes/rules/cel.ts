@@ -4,7 +4,7 @@ import type { ValueProblem } from '../problem.ts';
 const words = (text: string): ReadonlySet<string> => new Set(text.split(' '));
 
 /**
- * The fields of the variables, and of their fields with the same names
+ * The fields of each object type. A type has the name of the variable or field that contains it
  * (staging/src/k8s.io/apiserver/pkg/{authentication,authorization}/cel/compile.go).
  */
 const FIELDS: ReadonlyMap<string | undefined, ReadonlySet<string>> = new Map([
@@ -107,6 +107,7 @@ function typeBefore(tokens: readonly string[], dot: number, variable: Variable):
 
 function nameProblem(tokens: readonly string[], variable: Variable): ValueProblem {
   const isCall = (i: number) => tokens[i + 1] === '(';
+  // the `x` in `list.all(x, …)`
   const declared = tokens.filter((_, i) => MACROS.has(tokens[i - 2] ?? '') && isCall(i - 2) && tokens[i + 1] === ',');
   const variables = [variable, ...declared];
 

@@ -8,7 +8,10 @@ export function lacksDefaultProfile(config: Json | undefined): boolean {
   return names.length > 0 && !names.some((name) => name === '' || name === 'default-scheduler');
 }
 
-/** The controllers without which a Deployment gets no pods, or its Service no endpoints. */
+/**
+ * The controllers without which workloads get no pods, or Services no endpoints. Each has its ServiceAccount, the name of its work queue,
+ * and the `group/resource` that it creates.
+ */
 export const CONTROLLERS = [
   { name: 'deployment', account: 'deployment-controller', queue: 'deployment', creates: 'apps/replicasets' },
   { name: 'replicaset', account: 'replicaset-controller', queue: 'replicaset', creates: '/pods' },

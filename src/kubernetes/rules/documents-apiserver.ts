@@ -19,7 +19,7 @@ const cel = (variable: 'claims' | 'user' | 'request', mustBeBool = false) =>
     return problem && `${quote(expression)} ${problem}`;
   });
 
-/** A socket of another process. Abstract sockets, whose names start with @, are not files. */
+/** Reports a socket whose directory is not mounted in the pod. Abstract sockets, whose names start with @, need no mount. */
 const mountedSocket: FieldCheck = (value, { isUnmounted }) => {
   const path = typeof value === 'string' ? value.replace(/^unix:(?:\/\/[^/]*)?/, '') : '';
   if (!/^\/[^@]/.test(path) || !isUnmounted?.(path)) return undefined;
@@ -129,6 +129,7 @@ const AUTHENTICATION: FieldChecks = {
 
 /** ValidateAuthorizationConfiguration; pkg/kubeapiserver/authorizer/config.go, LoadAndValidateData. */
 const AUTHORIZATION: FieldChecks = {
+  // only the type Webhook may be repeated; `unique` ignores the key ''
   authorizers: [unique('name'), unique('type', (type) => (type === 'Webhook' ? '' : type))],
   'authorizers[]': (authorizer, settings) => {
     const type = textAt(authorizer, 'type');
@@ -162,7 +163,7 @@ const keySize = (...sizes: readonly number[]) =>
     return !sizes.includes(size) && `is a key of ${size} bytes, not ${oneOf(sizes.map(String))}`;
   });
 
-/** `secrets` → `secrets.`, the resource with its group. */
+/** Normalizes to `resource.group`. The core group has no name: `secrets` → `secrets.`. */
 const grouped = (resource: string) => (resource.includes('.') ? resource : `${resource}.`);
 const groupOf = (resource: string) => grouped(resource).replace(/^[^.]*\./, '');
 /** Whether a resource is also encrypted by an entry for all resources of its group, or of all groups. */

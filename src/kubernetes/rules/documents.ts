@@ -106,7 +106,7 @@ export function checkFile(reading: Reading, file: KnownFile, settings: Settings)
 
 /**
  * Reports entries of a list with the same value at `path`.
- * @param key what is compared; '' for values that can be repeated
+ * @param key converts a value for the comparison; it returns '' for a value that may be repeated
  */
 export const unique =
   (path = '', key = (value: string): string => value): FieldCheck =>
@@ -120,7 +120,7 @@ export const unique =
     });
   };
 
-/** A rule for texts; missing and empty ones have other findings. */
+/** A check that runs only for non-empty strings. Other checks report missing values and wrong types. */
 export const text =
   (problem: (value: string, settings: Settings, root: JsonMap) => ValueProblem): FieldCheck =>
   (value, settings, root) =>

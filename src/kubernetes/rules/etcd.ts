@@ -64,7 +64,7 @@ const samplingRate: FlagCheck = (_, settings, flag) => {
   return isOn && (rate < 0 || rate > 1e6) && `${rate} is not between 0 and 1000000`;
 };
 
-/** By the place in the source of etcd that has the rule, then by flag. */
+/** The outer keys cite the place in etcd's source that has the rule. The inner keys are flag names, separated by spaces. */
 export const ETCD_RULES: FlagRules = {
   [REQUIRED]: {
     name: required('etcd does not start: its default name is not in --initial-cluster'),
@@ -259,7 +259,7 @@ function rotationProblem(text: string): ValueProblem {
   return wrong && `${quote(wrong[0])} has the wrong type`;
 }
 
-/** Whether a feature gate is enabled; before 3.6, there were only the flags. */
+/** Whether the feature of this experimental flag is enabled, by the flag itself or, since 3.6, by its feature gate. */
 function isGateOn(settings: Settings, flag: string): boolean {
   const gates = readGates(settings.all('feature-gates'));
   const isOn = settings.has(flag) ? settings.isOn(flag) : gates.get('AllAlpha') === true;

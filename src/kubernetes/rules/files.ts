@@ -37,6 +37,7 @@ const CREDENTIAL_PROVIDERS: Reading = {
     'providers[]': tokenAttributes,
     'providers[].name': form((name) => !/[/ ]|^\.\.?$/.test(name), 'the name of a program'),
     'providers[].matchImages[]': form(
+      // a letter replaces each wildcard, so that the pattern parses as a URL
       (image) => URL.canParse(`https://${image.replaceAll('*', 'a')}`),
       'an image pattern; write it like *.example.com',
     ),
@@ -133,6 +134,7 @@ const asFlagCheck =
 
 /** Checks the documents of a component as it reads them when it starts. */
 export const contentsOfFlags = (component: Component): FlagRules => ({
+  // the key cites the source of the rules; here, each document has its own citation
   'the functions at the tables of each document': Object.fromEntries(
     Object.entries(FILES[component] ?? {}).map(([flags, check]) => [flags, asFlagCheck(check)]),
   ),

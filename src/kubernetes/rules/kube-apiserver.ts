@@ -33,8 +33,8 @@ const modesOf = (settings: Settings) =>
   settings.text('authorization-config') ? [] : settings.list('authorization-mode');
 
 /**
- * Logged by 1.36.2, with and without Node,RBAC: "AnonymousAuth is not allowed with the AlwaysAllow authorizer. Resetting
- * AnonymousAuth to false". /livez then returns 401.
+ * With AlwaysAllow, the API server turns anonymous requests off, so /livez returns 401. 1.36.2 logs, with and without Node,RBAC:
+ * "AnonymousAuth is not allowed with the AlwaysAllow authorizer. Resetting AnonymousAuth to false".
  */
 const alwaysAllow: FlagCheck = (_, settings, flag) => {
   const isSet = settings.has(flag);
@@ -86,9 +86,10 @@ function isThrottled(settings: Settings, isLog: boolean): boolean {
     : settings.isOn('audit-webhook-batch-throttle-enable', true);
 }
 
-/** A number that must be positive if it is used. All defaults are, except those for throttling the log. */
+/** Checks that an audit setting is positive if it is used. */
 const auditNumber = (isUsed: (settings: Settings, isLog: boolean) => boolean) =>
   ifAudited((_, settings, flag) => {
+    // only the sign of the default matters: it is 0 for throttling the log, and positive for all others
     const otherwise = flag.startsWith('audit-log-batch-throttle') ? 0 : 1;
     return (
       isUsed(settings, flag.startsWith('audit-log')) &&
@@ -116,7 +117,7 @@ const leadershipTimes: FlagCheck = (_, settings) => {
 
 const ADDRESS_TYPES = ['Hostname', 'InternalDNS', 'InternalIP', 'ExternalDNS', 'ExternalIP'];
 
-/** By the place in the source of Kubernetes that has the rule, then by flag. */
+/** The outer keys cite the place in the source of Kubernetes that has the rule. The inner keys are flag names, separated by spaces. */
 export const API_SERVER_RULES: FlagRules = {
   [REQUIRED]: {
     'etcd-servers service-account-issuer': required('kube-apiserver does not start without it'),
@@ -191,7 +192,7 @@ export const API_SERVER_RULES: FlagRules = {
       const own = OIDC.split(/\s+/).filter(settings.has);
       if (!path || !own[0]) return undefined;
 
-      // if the flags were only removed, all users of this issuer would be locked out
+      // the hint does not suggest just removing the flags, which would lock out all users of this issuer
       return atFlag(
         own[0],
         `--${flag} and --${own.join(', --')} cannot be combined; keep the flags with authentication-config: null, or move the issuer to spec.access.oidc, or to \`jwt:\` in your own file: docs/guides/hardening.md`,
@@ -215,7 +216,7 @@ export const API_SERVER_RULES: FlagRules = {
       settings.all(flag).map(findUrlMistake),
     'service-account-jwks-uri': (url) => !/^(?:https:|$)/i.test(url) && 'does not begin with https://',
     'requestheader-client-ca-file': since(35, (path, settings) => {
-      // a bundle contains the CA with the same name
+      // `x-bundle.crt` contains `x.crt`, so both count as the same CA
       const [own, other] = [path, settings.text('client-ca-file')].map((each) => each.replace(/-bundle\.crt$/, '.crt'));
       return (
         own !== '' &&

@@ -13,7 +13,7 @@ const SIGNERS = ['kube-apiserver-client', 'kubelet-client', 'kubelet-serving', '
   (name) => [`cluster-signing-${name}-cert-file`, `cluster-signing-${name}-key-file`] as const,
 );
 
-/** By the place in the source of Kubernetes that has the rule, then by flag. */
+/** The outer keys cite the place in the source of Kubernetes that has the rule. The inner keys are flag names, separated by spaces. */
 export const CONTROLLER_MANAGER_RULES: FlagRules = {
   'staging/src/k8s.io/controller-manager/app/helper.go, IsControllerEnabled': {
     controllers: warns((_, settings) => {
@@ -127,7 +127,7 @@ function maskViolations(settings: Settings, pods: readonly Cidr[], family: Famil
   return [];
 }
 
-/** Undefined if one of them is invalid, which has other findings. */
+/** Parses comma-separated subnets. Undefined if one is invalid; the type check of the flag reports that. */
 function networks(text: string): readonly Cidr[] | undefined {
   const found = text === '' ? [] : text.split(',').map((part) => parseCidr(part.trim()));
   return found.every((cidr) => !('error' in cidr)) ? (found as readonly Cidr[]) : undefined;

@@ -2,7 +2,7 @@ import { lacksDefaultProfile } from './disabled-work.ts';
 import { type FlagRules, REQUIRED, required, warns } from './rule.ts';
 import { clientBurst } from './shared.ts';
 
-/** By the place in the source of Kubernetes that has the rule, then by flag. */
+/** The outer keys cite the place in the source of Kubernetes that has the rule. The inner keys are flag names, separated by spaces. */
 export const SCHEDULER_RULES: FlagRules = {
   [REQUIRED]: {
     kubeconfig: required('kube-scheduler does not start without it', (settings) => !settings.text('config')),

@@ -49,7 +49,7 @@ function reservesCpus(config: JsonMap): boolean {
   );
 }
 
-/** Most options are true or false. */
+/** Checks the name of an option, and that its value is a boolean. Only max-allowable-numa-nodes takes a number. */
 function optionProblem(names: readonly string[], name: string, value: string): ValueProblem {
   if (!names.includes(name))
     return `${quote(name)} is not an option; ${didYouMean(name, names) ?? `use ${oneOf(names)}`}`;
@@ -158,6 +158,7 @@ function memoryManagerViolation(settings: Settings, config: JsonMap): Violation 
 /** The hard eviction threshold for memory.available; `0` if there is none. */
 function evictionThreshold(settings: Settings, config: JsonMap): string {
   const own = config['evictionHard'] ?? undefined;
+  // the defaults are merged only into the file's thresholds, which the flag replaces
   const isMerged = config['mergeDefaultEvictionSettings'] === true && !settings.has('eviction-hard');
   const threshold = textAt(own, 'memory.available') || (own === undefined || isMerged ? '100Mi' : '0');
   const isIgnored = settings.isOn('experimental-allocatable-ignore-eviction') || ['0%', '100%'].includes(threshold);

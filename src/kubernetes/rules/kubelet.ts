@@ -14,7 +14,7 @@ import { endpointProblem, http2Problem, previousMinor } from './shared.ts';
 
 const VALIDATION = 'pkg/kubelet/apis/config/validation/validation.go, ValidateKubeletConfiguration';
 
-/** A field that needs a feature gate, unless it has this value. */
+/** A field that needs a feature gate, unless it is unset or has the value `unless`. `since` and `before` limit the minor versions. */
 const gated =
   (gate: string, unless: Json, since = 0, before = Infinity): FieldCheck =>
   (value, settings) => {
@@ -295,6 +295,7 @@ function sysctlProblem(item: Json | undefined): ValueProblem {
   if (!SYSCTL.test(name))
     return `${quote(name)} is not a sysctl name or prefix; write it like net.core.somaxconn or net.*`;
 
+  // if the first separator is a slash, slashes separate the parts, and dots belong to a part
   const dotted = /^[^.]*\//.test(name) ? name.replaceAll('.', ' ').replaceAll('/', '.') : name;
   return (
     !NAMESPACED.test(dotted.replace(/\*.*$/, '')) &&
@@ -302,7 +303,10 @@ function sysctlProblem(item: Json | undefined): ValueProblem {
   );
 }
 
-/** One threshold replaces all defaults. They are only merged into the file, which the flag overrides. An empty map is deliberate. */
+/**
+ * Setting one threshold turns off all default thresholds, unless mergeDefaultEvictionSettings is true. That field has no effect on
+ * --eviction-hard. An empty map is taken as deliberate.
+ */
 function lostThresholdsProblem(thresholds: Json | undefined, settings: Settings, config: JsonMap): ValueProblem {
   const given = Object.keys(textsAt(thresholds));
   const isFlag = settings.has('eviction-hard');

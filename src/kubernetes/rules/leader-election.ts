@@ -47,7 +47,7 @@ function checkLeaderElection(_: string, settings: Settings) {
   return atFlag(flag, problem);
 }
 
-/** For kube-controller-manager and kube-scheduler, whose flags take precedence over its configuration file. */
+/** For kube-controller-manager and kube-scheduler. The scheduler's flags take precedence over its configuration file. */
 export const LEADER_ELECTION: FlagRules = {
   'staging/src/k8s.io/client-go/tools/leaderelection: leaderelection.go, NewLeaderElector; resourcelock/interface.go, New':
     { 'leader-elect': checkLeaderElection },

@@ -28,6 +28,7 @@ export function contentProblem(settings: Settings, path: string, content: Conten
   const { is, text } = file;
   if (is === 'other')
     return text !== undefined && !isParsed(text, content) && `${path} contains no valid ${content}; use PEM`;
+  // certificates and private keys also provide a public key
   return is !== content && content !== 'public key' && `${path} contains a ${is}, not a ${content}`;
 }
 

@@ -5,15 +5,15 @@ import { readProblem, type ValueProblem } from '../problem.ts';
 import type { Settings } from './settings.ts';
 
 /**
- * Rules that a program checks when it starts, between values or beyond their type: file and function of the program → flag → check.
- * Several flags with the same check are separated by blanks.
+ * Rules that a program checks at startup, beyond the types of single values. The outer key only documents the source of a rule: a file and
+ * function of the program. The inner key is a flag name, or several names separated by spaces.
  */
 export type FlagRules = Readonly<Record<string, Readonly<Record<string, FlagCheck | readonly FlagCheck[]>>>>;
 
 /** Like `FlagRules`, for the fields of KubeletConfiguration, which also contains the values of flags. */
 export type FieldRules = Readonly<Record<string, FieldChecks>>;
 
-/** A problem at another place, or with more than a text. */
+/** A problem with details. A check can return just a text if it reports an error at the checked value. */
 export interface Violation extends Pick<Diagnostic, 'message' | 'hint' | 'dependsOnNode'> {
   /** Below the checked value: `['rules', 0, 'level']`. */
   readonly at: Path;
@@ -115,7 +115,7 @@ export const violation = (at: Path, problem: string): Violation => ({ at, ...rea
 /** A problem that is reported at this flag instead of the checked one. */
 export const atFlag = (flag: string, problem: string): Violation => ({ ...violation([], problem), flag });
 
-/** Moves problems below a place. */
+/** Puts `at` in front of the path of each problem. */
 export const nested = (at: Path, problems: Problems): readonly Violation[] =>
   violationsOf(problems).map((inner) => ({ ...inner, at: [...at, ...inner.at] }));
 
@@ -133,7 +133,7 @@ export function valuesAt(
   return listAt(value, name).flatMap((item, i) => valuesAt(item, rest, [...at, name, i]));
 }
 
-/** For each item of a list flag. `problem` continues the sentence `"…"`. */
+/** Checks each item of a list flag. `problem` returns the words that follow the quoted item in the message. */
 export const eachItem =
   (problem: (item: string, settings: Settings, items: readonly string[]) => ValueProblem): FlagCheck =>
   (_, settings, flag) => {
@@ -156,7 +156,7 @@ export const within =
     return (number < low || number > high) && `${value} is not allowed; use a number ${limit}`;
   };
 
-/** A flag without which the program does not start (each was started without it), or does not work. */
+/** Reports a missing flag without which the program does not start, or does not work. */
 export const required =
   (why: string, isNeeded: (settings: Settings) => boolean = () => true): FlagCheck =>
   (_, settings, flag) =>

@@ -192,7 +192,7 @@ const pluginArgs: FieldCheck = (config, settings) => {
   if (REMOVED.includes(name)) return violation(['name'], `${quote(name)} was removed; use NodeVolumeLimits`);
 
   const checks = ARGS[`${name}Args`];
-  // without arguments before 1.34
+  // DynamicResources has no arguments before 1.34
   if (!checks || !isMap(args) || (name === 'DynamicResources' && settings.minor < 34)) return undefined;
   return nested(['args'], checkData({ kinds: [`${name}Args`], checks, isUntyped: true }, args, settings));
 };

@@ -5,7 +5,7 @@ import { parseCsvRecord, parseGoBool, parseGoFloat } from '../values/go-values.t
 /** A file on the node, as far as it is known before keys and certificates exist. */
 export interface KnownFile {
   readonly is: 'certificate' | 'private key' | 'public key' | 'directory' | 'other';
-  /** The same for a certificate and its private key. */
+  /** An identifier that a certificate shares with its private key. */
   readonly pair?: string;
   /** The text of a file of the user. */
   readonly text?: string;

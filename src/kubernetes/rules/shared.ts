@@ -130,7 +130,7 @@ export const SHARED: FlagRules = {
   },
 };
 
-/** Clients with a rate need a burst (`client-go/kubernetes/clientset.go, NewForConfigAndClient`); with the defaults of the program. */
+/** A client with a rate limit needs a positive burst (client-go/kubernetes/clientset.go, NewForConfigAndClient). */
 export const clientBurst =
   (qps: number, burst: number): FlagCheck =>
   (_, settings, flag) =>

@@ -1,7 +1,7 @@
 import type { Component } from '../component.ts';
 import { type FlagRules, valuesAt } from './rule.ts';
 
-/** Services and programs that must work when the process runs: path of the value in the document, '' for the value of the flag. */
+/** A service or program that a component depends on. Its name is at `path` in the flag's file, or is the flag's value if `path` is ''. */
 type Row = readonly [flag: string, path: string, what: string];
 
 const ROWS: Readonly<Partial<Record<Component, readonly Row[]>>> = {
@@ -22,7 +22,7 @@ const ROWS: Readonly<Partial<Record<Component, readonly Row[]>>> = {
   kubelet: [['image-credential-provider-config', 'providers[].name', 'credential provider']],
 };
 
-/** What cannot be checked without the nodes. The findings are not problems. */
+/** Rules that list the dependencies that cannot be checked offline. Their findings are notes, not problems. */
 export const unknownsOf = (component: Component): readonly FlagRules[] =>
   (ROWS[component] ?? []).map(([flag, path, what]) => ({
     'the reader of each document in files.ts': {

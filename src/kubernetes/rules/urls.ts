@@ -2,7 +2,9 @@ import { quote } from '../../util/text.ts';
 import { isGoUrl } from '../values/go-values.ts';
 import { type Violation, violation } from './rule.ts';
 
-/** `${NAME}`, `$NAME` or `{{ name }}`. In flags, the kubelet fills `$(NAME)` from the environment of the container. */
+/**
+ * `${NAME}`, `$NAME` or `{{ name }}`. `$(NAME)` is not matched, because the kubelet fills it in flags from the container's environment.
+ */
 const VARIABLE = /\$\{[^}]*\}|\$[A-Z_]\w*|\{\{[^}]*\}\}/;
 
 /** A warning for a URL that JavaScript accepts, but that cannot work. The URL is not quoted, because it can contain a password. */

@@ -12,7 +12,7 @@ export function isAddress(text: string): boolean {
  * Normalizes an IP address for comparisons and certificates; undefined for anything else. Like Go's net.ParseIP, it converts
  * IPv4-mapped addresses (`::ffff:10.0.0.1`) to IPv4 and rejects zones.
  *
- * Not `net.isIPv6`: its first call compiles a regular expression for 4 ms, and every etcd certificate contains `::1`.
+ * It avoids `net.isIPv6`, whose first call compiles a regular expression for 4 ms: every etcd certificate contains `::1`.
  */
 export function canonicalAddress(text: string): string | undefined {
   if (isIPv4(text)) return text;

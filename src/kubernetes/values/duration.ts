@@ -3,6 +3,7 @@
 const NANOSECONDS: Readonly<Record<string, bigint>> = {
   ns: 1n,
   us: 1_000n,
+  // the micro sign and the Greek letter mu look the same; Go accepts both
   µs: 1_000n,
   μs: 1_000n,
   ms: 1_000_000n,

@@ -93,7 +93,7 @@ export function parseStringMap(text: string): ReadonlyMap<string, string> | unde
   return new Map(pairs.map((pair) => [pair.replace(/=.*$/s, ''), pair.replace(/^[^=]*=/, '')]));
 }
 
-/** Whether net/url parses it too. Unlike JavaScript, Go does not accept or repair braces, blanks and wrong escapes in a host. */
+/** Whether both JavaScript and Go's net/url parse the URL. Go does not accept or repair braces, spaces and wrong escapes in a host. */
 export function isGoUrl(text: string): boolean {
   const host = /^[^:]+:\/\/(?:[^/?#]*@)?([^/?#]*)/.exec(text)?.[1] ?? '';
   const hasWrongEscape = host !== '' && /%(?![0-9a-f]{2})/i.test(text.replace(/\?[^#]*/, ''));
@@ -104,6 +104,7 @@ export function isGoUrl(text: string): boolean {
 
 /** Why Go's regexp rejects an expression. Both languages have the same syntax, except for a few groups and escapes. */
 export function goRegexpProblem(text: string): string | undefined {
+  // escaped backslashes and \Q…\E are literal text, so a plain letter replaces them
   const bare = text.replaceAll('\\\\', 'x').replace(/\\Q.*?(?:\\E|$)/gs, 'x');
   if (/\(\?<?[=!]|\\(?![aAbBdDfnpPrsStvwWxz])[A-Za-z1-9]/.test(bare)) return 'uses a group or an escape that Go lacks';
 

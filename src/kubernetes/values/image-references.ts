@@ -23,7 +23,7 @@ const IMAGE_KEY = /image$|^RELATED_IMAGE_/i;
  * environment variables, custom resources and ConfigMaps.
  */
 export function guessImages(object: JsonMap): readonly string[] {
-  // the examples of a schema are not used, and the content of a Secret must not be printed
+  // images in a CRD's schema are only examples, and the content of a Secret must not be printed
   if (['CustomResourceDefinition', 'Secret'].includes(textAt(object, 'kind'))) return [];
   return Object.entries(object).flatMap(([key, value]) => (key === 'metadata' ? [] : guessIn(value, key)));
 }
@@ -42,6 +42,7 @@ function guessIn(value: Json, key: string): readonly string[] {
     return guessInText(`${name}:${tag}`, key);
   }
 
+  // in `{name, value}`, such as an environment variable, the name serves as the key of the value
   return Object.entries(value).flatMap(([name, item]) =>
     guessIn(item, name === 'value' ? textAt(value, 'name') : name),
   );

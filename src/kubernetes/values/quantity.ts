@@ -101,6 +101,7 @@ export function canonicalQuantity(value: unknown): string | undefined {
   const size = billionths < 0n ? -billionths : billionths;
   const isBinary = format === 'binary' && size >= 1024n * ONE && size % ONE === 0n;
   const [amount, steps] = isBinary ? shortened(size / ONE, 1024n) : shortened(size, 1000n);
+  // three divisions by 1000 turn billionths into whole units
   const exponent = steps === 3 ? '' : `e${3 * (steps - 3)}`;
   if (format === 'exponent') return `${sign}${amount}${exponent}`;
 

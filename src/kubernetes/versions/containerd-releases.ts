@@ -36,7 +36,7 @@ export function unsupportedContainerd(version: string, kubernetes: Minor, hasBun
   };
 }
 
-/** The version from which on all versions of containerd support a Kubernetes version. If that is unknown, the default one. */
+/** The containerd version from which all later ones support this Kubernetes version. If that is unknown, the default version. */
 export function minimumContainerd({ minor }: Minor): string {
   return supportedWith(minor).at(-1) ?? `${VERSIONS.defaultContainerd}.0`;
 }

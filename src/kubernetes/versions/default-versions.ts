@@ -16,13 +16,13 @@ export interface DefaultVersions {
   /** The image tag of the newest patch, by minor version. */
   readonly etcd: Readonly<Record<keyof typeof data.etcd, string>>;
   /**
-   * HAProxy is an LTS version. The keepalived project publishes no image (github.com/acassen/keepalived/issues/2309). kube-vip
-   * 1.2.2 used the address that it should hold for leader election.
+   * HAProxy stays on an LTS version. keepalived's image is from a third party, because the project publishes none
+   * (github.com/acassen/keepalived/issues/2309). Avoid kube-vip 1.2.2: its leader election used the virtual IP that it was to hold.
    */
   readonly images: Readonly<Record<ImageName, { readonly repository: string; readonly tag: string }>>;
   /** The chart version that messages and docs suggest. */
   readonly cilium: string;
-  /** In the image of a release. */
+  /** The version of Helm in bootstrap's container image. */
   readonly helm: string;
   /** Versions that `npm run versions` does not ask about again: `haproxy 3.5`. */
   readonly declined: readonly string[];

@@ -38,8 +38,8 @@ export function etcdImageTag(minor: number): string {
 }
 
 /**
- * The first patch whose kubeadm issues apiserver-kubelet-client without an organization (kubernetes/kubernetes#138957; for 1.35 and
- * older, the patches of the month of its backports).
+ * By minor version: the first patch whose kubeadm issues apiserver-kubelet-client without an organization (kubernetes/kubernetes#138957).
+ * For 1.35 and older, these are the patches of the month in which the change was backported.
  */
 const WITHOUT_ORGANIZATION: Readonly<Record<number, number>> = { 33: 12, 34: 8, 35: 5, 36: 1 };
 

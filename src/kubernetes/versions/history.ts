@@ -59,6 +59,7 @@ export function availableIn(program: Program, histories: Histories): ReadonlyMap
  * changes: unknown names may exist.
  */
 export function isCompletelyKnown({ major, minor }: Pick<Program, 'major' | 'minor'>): boolean {
+  // a major version other than 1 is etcd, whose data is always complete
   return major !== 1 || minor <= NEWEST_MEASURED_MINOR;
 }
 

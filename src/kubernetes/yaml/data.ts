@@ -26,7 +26,7 @@ export interface DataDocument {
 export function* dataDocuments(text: string): Generator<DataDocument, undefined> {
   let valuesLeft = text.length + MAX_ALIASED_VALUES;
   let textLeft = text.length + MAX_ALIASED_TEXT;
-  /** By the key's node, so that aliases do not repeat them. */
+  /** Duplicate keys by their node, so that each is reported once even if aliases repeat its map. */
   const duplicates = new Map<YamlNode, string>();
 
   /** Counts a value against the limits. */
@@ -81,7 +81,7 @@ const isInfinite = ({ value }: Scalar): boolean => typeof value === 'number' && 
 
 const isMergeKey = (key: Scalar): boolean => key.value === '<<' && key.type === Scalar.PLAIN;
 
-/** Adds the keys that replace an earlier key of the same map. Replacing a merged key is the purpose of merging. */
+/** Records the keys that replace an earlier key of the same map. A key that overrides a merged one (`<<`) is not a duplicate. */
 function findDuplicates(map: YAMLMap<YamlNode, YamlNode>, duplicates: Map<YamlNode, string>): void {
   const seen = new Set<string>();
   for (const { key, value } of map.items) {

@@ -149,6 +149,7 @@ class Parser {
   #entry(indent: number): readonly [YamlNode, YamlNode] {
     const scanner = this.#scanner;
     const start = scanner.offset;
+    // no line exceeds an infinite indentation, so the key cannot continue on the next line
     const key = scanner.sees(KEY) ? this.#inline(Number.POSITIVE_INFINITY) : undefined;
     if (!key || !scanner.take(COLON))
       throw scanner.error('expected a key with a colon; check the indentation', start, 'MISSING_CHAR');
@@ -183,7 +184,7 @@ class Parser {
 
   /**
    * A scalar, an alias, or a value in brackets.
-   * @param indent see `Scanner.plain`
+   * @param indent the indentation that further lines of a plain scalar must exceed; undefined in brackets
    */
   #inline(indent: number | undefined): YamlNode {
     const scanner = this.#scanner;
@@ -265,6 +266,7 @@ class Parser {
 
     const property = scanner.take(scanner.char === '!' ? TAG : ANCHOR_OR_ALIAS);
     const node = this.#deeper(read);
+    // an alias returns the node of its anchor, which starts earlier in the text
     const isAlias = (node.range?.[0] ?? start) < start;
     if (isAlias) throw scanner.error('an alias cannot have an anchor or a tag', start);
 
@@ -274,7 +276,7 @@ class Parser {
     return node;
   }
 
-  /** An anchor of the same name inside the value is later in the text, so it is kept. */
+  /** The last anchor with a name wins. One inside `node` is later in the text, but was set first, so it is not replaced. */
   #setAnchor(name: string, node: YamlNode, offset: number): void {
     const other = this.#anchors.get(name)?.range?.[0] ?? -1;
     if (other <= offset) this.#anchors.set(name, node);

@@ -101,6 +101,7 @@ export class Scanner {
     }
   }
 
+  /** The number of spaces at the start of the line, up to the first tab. */
   #spacesBefore(): number {
     return `${this.indentation}\t`.indexOf('\t');
   }
@@ -128,6 +129,7 @@ export class Scanner {
       else if (this.char !== quote) text += folded(this.take(WHITE_SPACE));
       else {
         this.offset++;
+        // in single quotes, '' stands for one quote
         if (quote === '"' || !this.take(/'/y)) return text;
         text += "'";
       }

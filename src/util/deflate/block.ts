@@ -7,7 +7,7 @@ export type Token = number | Match;
 /** A block with its own Huffman codes (RFC 1951 section 3.2.7). */
 export interface Block {
   readonly tokens: readonly Token[];
-  /** Also for the lengths of matches. */
+  /** One code for literal bytes, the end of the block, and the lengths of matches. */
   readonly literals: CodeLengths;
   readonly distances: CodeLengths;
 }
@@ -21,9 +21,10 @@ export interface Coded {
 
 const END_OF_BLOCK = 256;
 const DYNAMIC_CODES = 2;
+/** The order in which the header lists the lengths of the code that encodes the other code lengths. */
 const HEADER_ORDER = [16, 17, 18, 0, 8, 7, 9, 6, 10, 5, 11, 4, 12, 3, 13, 2, 14, 1, 15];
 
-/** The first table of section 3.2.5. */
+/** The symbol (257 to 285) and extra bits for the length of a match. Computes the first table of RFC 1951 section 3.2.5. */
 export function codedLength(length: number): Coded {
   if (length === 258) return { symbol: 285, extra: 0, bits: 0 };
   const value = length - 3;
@@ -31,7 +32,7 @@ export function codedLength(length: number): Coded {
   return { symbol: 257 + 4 * bits + (value >> bits), extra: value % (1 << bits), bits };
 }
 
-/** The second table of section 3.2.5. */
+/** The symbol (0 to 29) and extra bits for the distance of a match. Computes the second table of that section. */
 export function codedDistance(distance: number): Coded {
   const value = distance - 1;
   const bits = Math.max(0, 30 - Math.clz32(value));
@@ -43,6 +44,7 @@ export function blockOf(tokens: readonly Token[]): Block {
   const matches = tokens.filter((token) => typeof token !== 'number');
   const distances = matches.map(({ distance }) => codedDistance(distance).symbol);
   literals.push(END_OF_BLOCK);
+  // the alphabets have 286 and 30 symbols, and a code has at most 15 bits
   return { tokens, literals: codeFor(literals, 286, 15), distances: codeFor(distances, 30, 15) };
 }
 
@@ -88,6 +90,7 @@ function writeCodes({ literals, distances }: Block, write: WriteBits): void {
   const code = codeFor(symbols, HEADER_ORDER.length, 7);
   const ordered = withoutFinalZeros(HEADER_ORDER.map((symbol) => code[symbol] ?? 0));
 
+  // HLIT, HDIST and HCLEN of section 3.2.7: each count is stored minus its minimum
   write(literals.length - 257, 5);
   write(distances.length - 1, 5);
   write(ordered.length - 4, 4);

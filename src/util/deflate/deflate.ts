@@ -5,7 +5,7 @@ import { findMatches, type Match, MIN_LENGTH } from './matches.ts';
 /** Larger data gets less effort. */
 const SMALL_BYTES = 128 * 1024;
 
-/** A longer match is only tried with its full length. */
+/** Up to this length, every shortened form of a match is tried. Above it, only the full length is. */
 const SHORT_MATCH = 34;
 
 /** The estimate for a symbol that has no code yet. */
@@ -41,10 +41,11 @@ export function deflate(data: Buffer, boundaries: readonly number[]): Buffer {
   return Buffer.from(bytes);
 }
 
-/** The best tokens depend on the codes, and the codes on the tokens. */
+/** The best tokens depend on the Huffman codes and vice versa, so this starts with guessed codes and refines them in each round. */
 function smallestBlock(data: Buffer, matches: readonly (readonly Match[])[], rounds: number): Block {
-  // base64 of compressed data has no useful repetitions
+  // a block of only literals can be the smallest: base64 of compressed data has no useful repetitions
   const withoutMatches = blockOf([...data]);
+  // guess 5 bits for each of the 29 length symbols, and 4 bits for each of the 30 distance symbols
   const guess = {
     literals: [...withoutMatches.literals, ...new Array<number>(29).fill(5)],
     distances: new Array<number>(30).fill(4),

@@ -18,6 +18,7 @@ export function codeLengths(counts: readonly number[], maxBits: number): CodeLen
   }
   if (Math.max(...lengths) <= maxBits) return lengths;
 
+  // a code is too long: halving the counts evens them out, which makes the tree flatter
   const flatter = counts.map((count) => Math.ceil(count / 2));
   return codeLengths(flatter, maxBits);
 }

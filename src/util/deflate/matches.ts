@@ -8,7 +8,7 @@ export const MIN_LENGTH = 3;
 const MAX_LENGTH = 258;
 const MAX_DISTANCE = 32_768;
 
-/** A search within a longer match rarely finds a better one. */
+/** Within a match that is longer than this, the match is continued without a search, which would rarely find a better one. */
 const GOOD_LENGTH = 128;
 
 const NONE: readonly Match[] = [];
