@@ -16,7 +16,7 @@ const root = fileURLToPath(new URL('../..', import.meta.url));
 const outdir = join(root, 'dist');
 
 /** Modules that are built as separate files, `dist/<name>.cjs`. `imported` matches the import paths that are redirected to that file. */
-const APART: Readonly<Record<string, { readonly imported: RegExp; readonly source: string }>> = {
+const SEPARATE_MODULES: Readonly<Record<string, { readonly imported: RegExp; readonly source: string }>> = {
   main: { imported: /^\.\.\/main\.ts$/, source: './src/cli/main.ts' },
   forge: { imported: /\/forge-library\.ts$/, source: './src/pki/x509/forge-library.ts' },
   age: { imported: /\/age-library\.ts$/, source: './src/pki/age/age-library.ts' },
@@ -37,10 +37,10 @@ const MORE_EXPORTS: Readonly<Record<string, string>> = {
   main: "export { startProgram } from './src/machines/run-program.ts';",
 };
 
-const apart: Plugin = {
+const redirectToSeparateModules: Plugin = {
   name: 'apart',
   setup({ onResolve }) {
-    for (const [name, { imported }] of Object.entries(APART)) {
+    for (const [name, { imported }] of Object.entries(SEPARATE_MODULES)) {
       // only imports in src/ are redirected: the module's own entry, which is generated below, must bundle it
       onResolve({ filter: imported }, ({ importer }) =>
         importer.startsWith(join(root, 'src/')) ? { path: `./${name}.cjs`, external: true } : undefined,
@@ -79,7 +79,7 @@ export const options: BuildOptions = {
     'yaml/util': join(root, 'node_modules/yaml/browser/dist/util.js'),
   },
   define: { 'import.meta.url': 'importMetaUrl' },
-  plugins: [apart, lazyBuiltins],
+  plugins: [redirectToSeparateModules, lazyBuiltins],
   logLevel: 'warning',
 };
 
@@ -91,7 +91,7 @@ await build({
 });
 
 const metafiles: Metafile[] = [];
-for (const [name, { source }] of Object.entries(APART)) {
+for (const [name, { source }] of Object.entries(SEPARATE_MODULES)) {
   const { metafile } = await build({
     ...options,
     stdin: {

@@ -13,11 +13,11 @@ export async function writeCodeCache(outdir: string): Promise<void> {
   const { main, startProgram } = loaded.exports() as Bundle;
 
   const dir = mkdtempSync(join(tmpdir(), 'bootstrap-build-'));
-  const quiet = silence();
+  const output = captureOutput();
   try {
     const nodes = [1, 2, 3].flatMap((i) => ['--node', `cp${i}=10.0.0.1${i}`]);
     await main(['init', '--dir', dir, '--profile', 'ha', '--endpoint', 'api.example.com', ...nodes]);
-    if (process.exitCode) throw new Error(`the built program does not work:\n${quiet.captured()}`);
+    if (process.exitCode) throw new Error(`the built program does not work:\n${output.captured()}`);
 
     await main(['render', '--dir', dir]);
     await main(['config', 'validate', '--dir', dir]);
@@ -26,13 +26,13 @@ export async function writeCodeCache(outdir: string): Promise<void> {
 
     writeFileSync(join(outdir, cacheName()), loaded.script.createCachedData());
   } finally {
-    quiet.end();
+    output.end();
     rmSync(dir, { recursive: true, force: true });
   }
 }
 
 /** Collects stdout and stderr instead of printing them, until `end` is called. */
-function silence(): { captured(): string; end(): void } {
+function captureOutput(): { captured(): string; end(): void } {
   const streams = [process.stdout, process.stderr].map((stream) => ({ stream, write: stream.write }));
   const captured: string[] = [];
   for (const { stream } of streams) {

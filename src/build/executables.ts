@@ -50,19 +50,19 @@ const cacheIn = (root: string): string => join(root, 'node_modules/.cache/releas
  * @throws Error if the package has a different checksum
  */
 function nodeFor(platform: string, root: string): string {
-  const wanted = PACKAGES[platform];
-  if (wanted === undefined) throw new Error(`executables can only be built on ${Object.keys(PACKAGES).join(', ')}`);
+  const pinned = PACKAGES[platform];
+  if (pinned === undefined) throw new Error(`executables can only be built on ${Object.keys(PACKAGES).join(', ')}`);
 
-  const dir = join(cacheIn(root), wanted.node);
+  const dir = join(cacheIn(root), pinned.node);
   const node = join(dir, 'package/bin/node');
   if (existsSync(node)) return node;
 
   mkdirSync(dir, { recursive: true });
-  execFileSync('npm', ['pack', '--silent', '--pack-destination', dir, wanted.node], { stdio: 'ignore' });
+  execFileSync('npm', ['pack', '--silent', '--pack-destination', dir, pinned.node], { stdio: 'ignore' });
 
-  const archive = join(dir, `${wanted.node.replace('@', '-')}.tgz`);
+  const archive = join(dir, `${pinned.node.replace('@', '-')}.tgz`);
   const checksum = createHash('sha512').update(readFileSync(archive)).digest('base64');
-  if (checksum !== wanted.checksum) throw new Error(`${archive}: has the SHA-512 ${checksum}, not ${wanted.checksum}`);
+  if (checksum !== pinned.checksum) throw new Error(`${archive}: has the SHA-512 ${checksum}, not ${pinned.checksum}`);
 
   execFileSync('tar', ['-xzf', archive, '-C', dir, 'package/LICENSE', 'package/bin/node']);
   return node;
@@ -141,9 +141,11 @@ export async function buildExecutables(root: string, out: string): Promise<Reado
     const runtime = readFileSync(nodeFor(platform, root));
     writeFileSync(path, isForMac ? withoutSignature(runtime) : runtime, { mode: 0o755 });
 
-    const fuse = ['--sentinel-fuse', SENTINEL, '--macho-segment-name', 'NODE_SEA'];
+    const injectOptions = ['--sentinel-fuse', SENTINEL, '--macho-segment-name', 'NODE_SEA'];
     const postject = join(root, 'node_modules/postject/dist/cli.js');
-    execFileSync(process.execPath, [postject, path, 'NODE_SEA_BLOB', blobFor(platform), ...fuse], { stdio: 'pipe' });
+    execFileSync(process.execPath, [postject, path, 'NODE_SEA_BLOB', blobFor(platform), ...injectOptions], {
+      stdio: 'pipe',
+    });
     if (isForMac) writeFileSync(path, signProgram(readFileSync(path), 'bootstrap'));
   }
   return paths;

@@ -43,13 +43,14 @@ async function writeValidators(file: string, schemas: readonly object[], exports
 
 await mkdir(out, { recursive: true });
 
-const schema = async (path: string) => JSON.parse(await readFile(join(root, path), 'utf8')) as { readonly $id: string };
-const cluster = await schema('src/config/cluster.schema.json');
+const readJson = async (path: string) =>
+  JSON.parse(await readFile(join(root, path), 'utf8')) as { readonly $id: string };
+const cluster = await readJson('src/config/cluster.schema.json');
 await writeValidators('validate-cluster.ts', [cluster], {
   validateCluster: cluster.$id,
   validateProfile: `${cluster.$id}#/$defs/profile`,
 });
-await writeValidators('validate-plan.ts', [await schema('src/rollout/plan/plan.schema.json')], {
+await writeValidators('validate-plan.ts', [await readJson('src/rollout/plan/plan.schema.json')], {
   validatePlan: 'plan',
 });
 
@@ -57,7 +58,7 @@ await compileTemplates(root, out);
 await writeHistories(root, out);
 
 // as a string, so that only commands that need the data parse it
-const documents = JSON.stringify(await schema('src/kubernetes/data/documents.json'));
+const documents = JSON.stringify(await readJson('src/kubernetes/data/documents.json'));
 await writeFile(join(out, 'documents.ts'), `export const DOCUMENTS = ${JSON.stringify(documents)};\n`);
 
 // imported last, because the program needs the files generated above

@@ -25,23 +25,25 @@ type History = Readonly<Record<string, string | null>>;
 export async function writeHistories(root: string, out: string): Promise<void> {
   const pathOf = (name: string) => join(root, `src/kubernetes/data/${name}.json`);
   const read = async (name: string) => JSON.parse(await readFile(pathOf(name), 'utf8')) as unknown;
-  const whole = async (name: string, minor: number): Promise<Step> => {
+  const readMeasured = async (name: string, minor: number): Promise<Step> => {
     const { version: _, ...tables } = (await read(name)) as Tables;
     return { minor, tables, isWhole: true };
   };
 
-  const known: readonly number[] = KNOWN_MINORS.filter((minor) => existsSync(pathOf(`1.${minor}`)));
+  const measuredMinors: readonly number[] = KNOWN_MINORS.filter((minor) => existsSync(pathOf(`1.${minor}`)));
   const notes = (await read('release-notes')) as Readonly<Record<string, Tables>>;
   const kubernetes = [
-    ...(await Promise.all(known.map((minor) => whole(`1.${minor}`, minor)))),
+    ...(await Promise.all(measuredMinors.map((minor) => readMeasured(`1.${minor}`, minor)))),
     ...Object.entries(notes)
       .map(([minor, tables]) => ({ minor: Number(minor), tables, isWhole: false }))
       // measured tables replace the release notes, except in the oldest version: without a predecessor, they cannot show removals
-      .filter(({ minor }) => !known.slice(1).includes(minor)),
+      .filter(({ minor }) => !measuredMinors.slice(1).includes(minor)),
   ];
 
-  await writeFile(join(out, 'measured.ts'), `export const NEWEST_MEASURED_MINOR = ${Math.max(...known)};\n`);
-  const etcd = await Promise.all(ETCD_MINORS.map((minor) => whole(`etcd-${minor}`, Number(minor.slice(2)))));
+  await writeFile(join(out, 'measured.ts'), `export const NEWEST_MEASURED_MINOR = ${Math.max(...measuredMinors)};\n`);
+  const etcd = await Promise.all(
+    ETCD_MINORS.map((minor) => readMeasured(`etcd-${minor}`, Number(minor.slice('3.'.length)))),
+  );
   const { kubeletConfiguration, ...others } = historiesOf(kubernetes);
   await writeFile(join(out, 'kubelet-fields.json'), JSON.stringify(kubeletConfiguration));
   await writeFile(join(out, 'histories.json'), JSON.stringify({ kubernetes: others, etcd: historiesOf(etcd) }));
@@ -57,8 +59,9 @@ function historiesOf(steps: readonly Step[]): Readonly<Record<string, Readonly<R
     }
   }
 
-  const first = Math.min(...steps.filter(({ isWhole }) => isWhole).map(({ minor }) => minor));
-  const shorten = (history: History) => (Object.keys(history).length === 1 ? (history[first] ?? history) : history);
+  const oldestMeasured = Math.min(...steps.filter(({ isWhole }) => isWhole).map(({ minor }) => minor));
+  const shorten = (history: History) =>
+    Object.keys(history).length === 1 ? (history[oldestMeasured] ?? history) : history;
   return mapValues(found, (histories) => mapValues(histories, shorten));
 }
 

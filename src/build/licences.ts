@@ -27,8 +27,8 @@ function licenceOf(root: string, name: string): string {
   const file = readdirSync(dir).find((each) => /^licen[cs]e/i.test(each));
   const files = file ? [join(dir, file)] : [];
   // zx bundles other packages
-  const within = join(dir, 'build/3rd-party-licenses');
-  if (existsSync(within)) files.push(within);
+  const thirdParty = join(dir, 'build/3rd-party-licenses');
+  if (existsSync(thirdParty)) files.push(thirdParty);
 
   const text = files.map((each) => readFileSync(each, 'utf8').trim()).join('\n\n');
   return `${name} ${version} (${license})\n\n${text}\n`;

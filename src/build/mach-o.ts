@@ -46,10 +46,10 @@ function loadCommands(program: Buffer) {
 }
 
 /** Changes the header for one load command more or less, and lets the last segment end at `end`. */
-function resize(program: Buffer, link: number, commands: 1 | -1, end: number): void {
+function resize(program: Buffer, link: number, addedCommands: 1 | -1, end: number): void {
   const add = (offset: number, amount: number) => program.writeUInt32LE(program.readUInt32LE(offset) + amount, offset);
-  add(IN_HEADER.commandCount, commands);
-  add(IN_HEADER.commandBytes, commands * COMMAND_BYTES);
+  add(IN_HEADER.commandCount, addedCommands);
+  add(IN_HEADER.commandBytes, addedCommands * COMMAND_BYTES);
 
   const size = BigInt(end) - program.readBigUInt64LE(link + IN_SEGMENT.fileOffset);
   const roundedTo16KiB = (size + 0x3fffn) & ~0x3fffn;
@@ -64,30 +64,30 @@ export function withoutSignature(signed: Buffer): Buffer {
   if (signature === undefined) return program;
   if (signature + COMMAND_BYTES !== end) throw new Error('the signature is not the last load command');
 
-  const start = program.readUInt32LE(signature + 8);
+  const signatureOffset = program.readUInt32LE(signature + 8);
   program.fill(0, signature, end);
-  resize(program, link, -1, start);
-  return program.subarray(0, start);
+  resize(program, link, -1, signatureOffset);
+  return program.subarray(0, signatureOffset);
 }
 
 /** @returns the program with a signature that contains a hash of each page */
 export function signProgram(unsigned: Buffer, identifier: string): Buffer {
-  const size = Math.ceil(unsigned.length / 16) * 16;
-  const program = Buffer.concat([unsigned], size);
+  const paddedSize = Math.ceil(unsigned.length / 16) * 16;
+  const program = Buffer.concat([unsigned], paddedSize);
   const { text, link, end } = loadCommands(program);
-  const pages = Math.ceil(size / PAGE_BYTES);
+  const pages = Math.ceil(paddedSize / PAGE_BYTES);
   const name = Buffer.from(`${identifier}\0`);
-  const hashes = DIRECTORY_BYTES + name.length;
-  const directory = Buffer.alloc(hashes + HASH_BYTES * pages);
+  const hashesOffset = DIRECTORY_BYTES + name.length;
+  const directory = Buffer.alloc(hashesOffset + HASH_BYTES * pages);
   const signature = Buffer.alloc(LIST_BYTES + directory.length);
 
   if (program.subarray(end, end + COMMAND_BYTES).some((byte) => byte !== 0))
     throw new Error('no space for a load command');
   program.writeUInt32LE(CODE_SIGNATURE, end);
   program.writeUInt32LE(COMMAND_BYTES, end + 4);
-  program.writeUInt32LE(size, end + 8);
+  program.writeUInt32LE(paddedSize, end + 8);
   program.writeUInt32LE(signature.length, end + 12);
-  resize(program, link, 1, size + signature.length);
+  resize(program, link, 1, paddedSize + signature.length);
 
   // the order and the offsets of the fields are those of CS_CodeDirectory in cs_blobs.h
   const adHoc = 2;
@@ -99,11 +99,11 @@ export function signProgram(unsigned: Buffer, identifier: string): Buffer {
     directory.length,
     DIRECTORY_VERSION,
     adHoc,
-    hashes,
+    hashesOffset,
     DIRECTORY_BYTES, // offset of the identifier
     0, // number of special slots
     pages,
-    size,
+    paddedSize,
   ]);
   directory.set([HASH_BYTES, sha256, 0, pageBits], 36);
   directory.writeBigUInt64BE(program.readBigUInt64LE(text + IN_SEGMENT.fileOffset), 64);
@@ -113,7 +113,7 @@ export function signProgram(unsigned: Buffer, identifier: string): Buffer {
 
   for (let page = 0; page < pages; page++) {
     const bytes = program.subarray(page * PAGE_BYTES, (page + 1) * PAGE_BYTES);
-    directory.set(hash('sha256', bytes, 'buffer'), hashes + HASH_BYTES * page);
+    directory.set(hash('sha256', bytes, 'buffer'), hashesOffset + HASH_BYTES * page);
   }
 
   // one part, of type 0, directly after the list

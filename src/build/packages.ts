@@ -7,8 +7,8 @@ export type Installed = Readonly<Record<string, Buffer | string | { readonly lin
 
 /** Packs the files with all directories above them, compressed. */
 export async function installedLayer(files: Installed): Promise<Buffer> {
-  const above = (path: string): readonly string[] => (path === '.' ? [] : [...above(dirname(path)), path]);
-  const folders = new Set(Object.keys(files).flatMap((path) => above(dirname(path))));
+  const withParents = (path: string): readonly string[] => (path === '.' ? [] : [...withParents(dirname(path)), path]);
+  const folders = new Set(Object.keys(files).flatMap((path) => withParents(dirname(path))));
 
   const entries = [
     ...[...folders].map(folderEntry),

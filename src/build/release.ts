@@ -29,8 +29,8 @@ const { name, version, description } = JSON.parse(readFileSync(join(root, 'packa
   readonly version: string;
   readonly description: string;
 };
-const seconds = process.env['SOURCE_DATE_EPOCH'] ?? run('git', 'log', '-1', '--format=%ct');
-const date = new Date(Number(seconds) * 1000).toISOString().replace('.000', '');
+const sourceDateEpoch = process.env['SOURCE_DATE_EPOCH'] ?? run('git', 'log', '-1', '--format=%ct');
+const date = new Date(Number(sourceDateEpoch) * 1000).toISOString().replace('.000', '');
 
 rmSync(out, { recursive: true, force: true });
 mkdirSync(out);
@@ -53,7 +53,7 @@ const texts = [
 ];
 write('completions-and-man.tar.gz', await installedLayer(Object.fromEntries(texts)));
 
-const shared = {
+const commonFiles = {
   'usr/bin/bootstrap-kubernetes': { link: 'bootstrap' },
   'usr/share/bash-completion/completions/bootstrap': completions['bootstrap.bash'],
   'usr/share/bash-completion/completions/bootstrap-kubernetes': { link: 'bootstrap' },
@@ -64,7 +64,7 @@ const shared = {
 };
 
 const images = new Map<string, readonly Buffer[]>();
-const hasDebian = spawnSync('mmdebstrap', ['--version']).status === 0;
+const hasMmdebstrap = spawnSync('mmdebstrap', ['--version']).status === 0;
 let hasHelm = false;
 for (const [platform, architecture] of [
   ['linux-x64', 'amd64'],
@@ -84,7 +84,7 @@ for (const [platform, architecture] of [
     Priority: 'optional',
     Description: description,
   };
-  const files: Installed = { 'usr/bin/bootstrap': readFileSync(executable), ...shared };
+  const files: Installed = { 'usr/bin/bootstrap': readFileSync(executable), ...commonFiles };
   write(`${name}_${version}_${architecture}.deb`, await debianPackage(control, files));
 
   const helm = await helmLayer(architecture);
@@ -97,14 +97,14 @@ for (const [platform, architecture] of [
   hasHelm = true;
   write(`helm-${architecture}.tar.gz`, helm);
 
-  if (hasDebian) {
+  if (hasMmdebstrap) {
     // ssh only runs for users with an entry in /etc/passwd
     const users = {
       'etc/passwd': 'root:x:0:0:root:/root:/bin/sh\nbootstrap:x:1000:1000::/home/bootstrap:/bin/sh\n',
       'etc/group': 'root:x:0:\nbootstrap:x:1000:\n',
     };
     images.set(architecture, [
-      debianLayer(architecture, seconds.trim()),
+      debianLayer(architecture, sourceDateEpoch.trim()),
       helm,
       await installedLayer({ ...users, ...files }),
     ]);
@@ -114,11 +114,15 @@ for (const [platform, architecture] of [
 if (images.size) write(`${name}-${version}.oci.tar`, await ociArchive(images, { version, created: date }));
 else if (hasHelm) console.warn('no image was built: install mmdebstrap, or use release/Containerfile');
 
-const [layer] = [...images.values()].flat();
-const debian = layer ? await packagesIn(layer) : [];
+const [firstDebianLayer] = [...images.values()].flat();
+const debianPackages = firstDebianLayer ? await packagesIn(firstDebianLayer) : [];
 write(
   'sbom.spdx.json',
-  billOfMaterials(root, { nodes: NODE_VERSIONS, debian, helm: hasHelm ? HELM_VERSION : undefined }, date),
+  billOfMaterials(
+    root,
+    { nodes: NODE_VERSIONS, debian: debianPackages, helm: hasHelm ? HELM_VERSION : undefined },
+    date,
+  ),
 );
 
 const paths = readdirSync(out).sort();

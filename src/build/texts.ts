@@ -11,16 +11,16 @@ export async function manualPages(version: string, date: string): Promise<Readon
       const name = ['bootstrap', ...command.split(' ').filter(Boolean)].join('-');
       const [usage = '', description = '', ...sections] = help.trimEnd().split('\n\n');
 
-      const text = (lines: string) =>
+      const escapeRoff = (lines: string) =>
         lines
           .replaceAll('\\', '\\e')
           .replaceAll('-', '\\-')
           .replace(/^(?=[.'])/gm, '\\&');
-      const section = (title: string, lines: string) => `.SH ${title.toUpperCase()}\n.nf\n${text(lines)}\n.fi\n`;
+      const section = (title: string, lines: string) => `.SH ${title.toUpperCase()}\n.nf\n${escapeRoff(lines)}\n.fi\n`;
 
       const page = [
         `.TH ${name.toUpperCase()} 1 "${date}" "bootstrap ${version}"\n`,
-        `.SH NAME\n${text(name)} \\- ${text(description.replaceAll(/\s+/g, ' '))}\n`,
+        `.SH NAME\n${escapeRoff(name)} \\- ${escapeRoff(description.replaceAll(/\s+/g, ' '))}\n`,
         section('Synopsis', usage.replace('Usage: ', '')),
         ...sections.map((each) => section(each.replace(/:?\n.*/s, ''), each.replace(/^.*\n/, ''))),
       ];
@@ -53,16 +53,20 @@ export function billOfMaterials(root: string, included: Included, created: strin
 
   const licences = readFileSync(join(root, 'dist/LICENCES.txt'), 'utf8');
   const bundled = licences.matchAll(/^(\S+) \S+ \(.+\)$/gm);
-  const names = new Set([...bundled].map(([, name]) => name));
-  const [own, ...others] = sbom.packages;
+  const bundledNames = new Set([...bundled].map(([, name]) => name));
+  const [rootPackage, ...others] = sbom.packages;
   // `node_modules/a/node_modules/b` is only bundled if a is
   const isBundled = ({ packageFileName }: Sbom['packages'][number]) =>
-    packageFileName.split(/\/?node_modules\//).every((name) => name === '' || names.has(name));
+    packageFileName.split(/\/?node_modules\//).every((name) => name === '' || bundledNames.has(name));
 
-  const packages = [...(own ? [own] : []), ...others.filter(isBundled), ...packagesOutsideLockFile(licences, included)];
+  const packages = [
+    ...(rootPackage ? [rootPackage] : []),
+    ...others.filter(isBundled),
+    ...packagesOutsideLockFile(licences, included),
+  ];
 
   const relationships = packages.slice(1).map(({ SPDXID }) => ({
-    spdxElementId: own?.SPDXID,
+    spdxElementId: rootPackage?.SPDXID,
     relatedSpdxElement: SPDXID,
     relationshipType: 'CONTAINS',
   }));
@@ -80,8 +84,8 @@ export function billOfMaterials(root: string, included: Included, created: strin
 
 function packagesOutsideLockFile(licences: string, { nodes, debian, helm }: Included) {
   // zx lists the packages that it bundles with their author, repository and license
-  const within = [...licences.matchAll(/^(\S+)@(\d\S*)\n {2}.*\n {2}.*\n {2}(\S+)$/gm)];
-  const entries = within.map(([, name = '', version = '', license]) =>
+  const bundledByZx = [...licences.matchAll(/^(\S+)@(\d\S*)\n {2}.*\n {2}.*\n {2}(\S+)$/gm)];
+  const entries = bundledByZx.map(([, name = '', version = '', license]) =>
     entry(name, version, `pkg:npm/${name.replace('@', '%40')}@${version}`, license),
   );
 

@@ -106,7 +106,7 @@ export function buildCluster(
 
   const version = parseVersion(text('kubernetesVersion'));
   if ('error' in version) throw new Error(`unchecked version: ${version.error}`);
-  const from = parseVersion(text('upgrade', 'from'));
+  const previousVersion = parseVersion(text('upgrade', 'from'));
 
   // like kubeadm: if the endpoint has no port, the load balancer is assumed to listen on the port of the API servers
   const endpoint = parseEndpoint(text('controlPlaneEndpoint'), asNumber(at(spec, ['apiServer', 'bindPort'])) ?? 6443);
@@ -121,14 +121,14 @@ export function buildCluster(
     profiles: layers.map(({ name }) => name),
     layers,
     version,
-    upgradedFrom: 'error' in from ? undefined : from,
+    upgradedFrom: 'error' in previousVersion ? undefined : previousVersion,
     soaksUntil: (Date.parse(text('upgrade', 'since')) || 0) + duration('upgrade', 'soak'),
     isUpgradeFinished: text('upgrade', 'finished').replace(/^v/, '').startsWith(`1.${version.minor}.`),
     endpoint: 'host' in endpoint ? endpoint : undefined,
     loadBalancer: {
       type: 'external',
       shutdownDelay: shutdownDelay(spec),
-      ...checked<Partial<LoadBalancerSettings>>(at(spec, ['loadBalancer'])),
+      ...asChecked<Partial<LoadBalancerSettings>>(at(spec, ['loadBalancer'])),
     },
     controlPlaneNodes: nodes.filter(({ role }) => role === 'control-plane'),
     workers: nodes.filter(({ role }) => role === 'worker'),
@@ -154,8 +154,8 @@ export function buildCluster(
     packages: buildPackages(at(spec, ['packages']), contents.packages, version),
     checksKubelets: [common, ...nodes].every(({ kubelet }) => kubelet.serverCertificates),
     common,
-    dns: checked<DnsSettings>(at(spec, ['dns'])),
-    proxy: { config: {}, ...checked<Pick<ProxySettings, 'disabled'>>(at(spec, ['proxy'])) },
+    dns: asChecked<DnsSettings>(at(spec, ['dns'])),
+    proxy: { config: {}, ...asChecked<Pick<ProxySettings, 'disabled'>>(at(spec, ['proxy'])) },
     monitoring: at(spec, ['monitoring']) && { serviceAccounts: asStrings(at(spec, ['monitoring', 'serviceAccounts'])) },
     pki: {
       algorithm: text('pki', 'algorithm') as KeyAlgorithm,
@@ -173,7 +173,7 @@ export function buildCluster(
 }
 
 /** The value of a part that the schema has checked, with the type that the schema describes. */
-function checked<T>(tree: Tree | undefined): T {
+function asChecked<T>(tree: Tree | undefined): T {
   return asObject(tree) as T;
 }
 
@@ -189,11 +189,11 @@ function sourceTemplates({ files, patches, staticPods }: SpecContents): Cluster[
 /** Everything that a node connects to directly. */
 function noProxy(spec: Tree, endpoint: ReturnType<typeof parseEndpoint>, nodes: readonly ClusterNode[]): string[] {
   // curl does not support `*.example.com`, only `.example.com`
-  const own = asStrings(at(spec, ['httpProxy', 'noProxy'])).map((host) => host.replace(/^\*/, ''));
+  const configured = asStrings(at(spec, ['httpProxy', 'noProxy'])).map((host) => host.replace(/^\*/, ''));
   const networking = (field: string) => asText(at(spec, ['networking', field]));
 
   // nodes in the user's subnets are not listed, so adding such a node restarts nothing on the others
-  const isCovered = (address: string) => own.flatMap(cidrsIn).some((subnet) => contains(subnet, address));
+  const isCovered = (address: string) => configured.flatMap(cidrsIn).some((subnet) => contains(subnet, address));
   const uncovered = nodes.filter(({ addresses }) => !addresses.every(isCovered));
 
   return [
@@ -201,22 +201,22 @@ function noProxy(spec: Tree, endpoint: ReturnType<typeof parseEndpoint>, nodes: 
     ...['serviceSubnet', 'podSubnet'].flatMap((field) => cidrsIn(networking(field) ?? '').map(({ text }) => text)),
     ...('host' in endpoint ? [endpoint.host] : []),
     ...uncovered.flatMap(({ name, addresses }) => [name, ...addresses]),
-    ...own,
+    ...configured,
   ];
 }
 
-function buildEtcd(etcd: Tree | undefined, name: string, { cas }: SpecContents): ClusterEtcd {
+function buildEtcd(etcd: Tree | undefined, clusterName: string, { cas }: SpecContents): ClusterEtcd {
   const external = at(etcd, ['external']);
   if (external) {
     const files = { caFile: '', certFile: '', keyFile: '' };
-    return { kind: 'external', ...files, ...checked<{ readonly endpoints: readonly string[] }>(external) };
+    return { kind: 'external', ...files, ...asChecked<{ readonly endpoints: readonly string[] }>(external) };
   }
 
   const backup = at(etcd, ['backup']);
   if (!backup) return { kind: 'local', backup: undefined };
 
-  const s3 = buildS3(backup, name, cas);
-  return { kind: 'local', backup: { command: [], ...checked<Omit<EtcdBackup, 'command'>>(backup), s3 } };
+  const s3 = buildS3(backup, clusterName, cas);
+  return { kind: 'local', backup: { command: [], ...asChecked<Omit<EtcdBackup, 'command'>>(backup), s3 } };
 }
 
 function buildS3(backup: Tree, clusterName: string, cas: SpecContents['cas']): S3Settings | undefined {
@@ -225,7 +225,7 @@ function buildS3(backup: Tree, clusterName: string, cas: SpecContents['cas']): S
 
   return {
     region: 'us-east-1',
-    ...checked<Pick<S3Settings, 'endpoint' | 'bucket'>>(bucket),
+    ...asChecked<Pick<S3Settings, 'endpoint' | 'bucket'>>(bucket),
     prefix: asText(at(bucket, ['prefix']))?.replace(/^\/|\/$/g, '') ?? clusterName,
     ca: cas.get(asText(at(bucket, ['caFile'])) ?? ''),
     recipients: asStrings(at(backup, ['recipients'])),
@@ -235,7 +235,7 @@ function buildS3(backup: Tree, clusterName: string, cas: SpecContents['cas']): S
 function buildEncryption(encryption: Tree | undefined): Cluster['encryption'] {
   if (!encryption) return [];
   const resources = [...new Set(asStrings(at(encryption, ['resources'])))].sort();
-  return [{ ...checked<EncryptionSettings>(encryption), resources }];
+  return [{ ...asChecked<EncryptionSettings>(encryption), resources }];
 }
 
 function buildPackages(
@@ -289,7 +289,7 @@ function buildNode(node: Tree, index: number, spec: MapTree, contents: SpecConte
   const [first = '', ...others] = asStrings(at(node, ['addresses']));
   const blocks = blocksOf(spec, node);
   const group = groupOf(spec, node);
-  const isForThis = ({ nodes }: ForNodes) => nodes?.includes(name) ?? true;
+  const appliesToNode = ({ nodes }: ForNodes) => nodes?.includes(name) ?? true;
 
   return {
     name,
@@ -301,8 +301,8 @@ function buildNode(node: Tree, index: number, spec: MapTree, contents: SpecConte
     addresses: [first, ...others],
     transport: asText(at(node, ['transport']) ?? at(spec, ['transport'])) === 'local' ? 'local' : 'ssh',
     ssh: sshSettings(mergeTrees(at(spec, ['ssh']), at(node, ['ssh'])), first, base, contents.sshConfigs),
-    labels: checked<Record<string, string>>(at(node, ['labels'])),
-    taints: asList(at(node, ['taints'])).map(checked<Taint>),
+    labels: asChecked<Record<string, string>>(at(node, ['labels'])),
+    taints: asList(at(node, ['taints'])).map(asChecked<Taint>),
     ...settingsOf(blocks),
     sysctls: Object.fromEntries(entriesOf(at(group, ['sysctls'])).map(([key, value]) => [key, sysctlText(value)])),
     kernelModules: asStrings(at(group, ['kernelModules'])),
@@ -310,9 +310,9 @@ function buildNode(node: Tree, index: number, spec: MapTree, contents: SpecConte
       (owner) => contents.containerdConfigs.get(asText(at(owner, ['containerd', 'config'])) ?? '') ?? [],
     ),
     values: [group, node].flatMap((owner) => at(owner, ['values']) ?? []),
-    patches: contents.patches.filter(isForThis),
-    files: contents.files.filter(isForThis),
-    staticPods: contents.staticPods.filter(isForThis).map(({ source, stopped }) => ({
+    patches: contents.patches.filter(appliesToNode),
+    files: contents.files.filter(appliesToNode),
+    staticPods: contents.staticPods.filter(appliesToNode).map(({ source, stopped }) => ({
       source,
       isStopped: typeof stopped === 'boolean' ? stopped : stopped.includes(name),
     })),
@@ -394,7 +394,7 @@ function component(block: Tree | undefined): ComponentSettings {
   const resources = at(block, ['resources']);
   return {
     extraArgs: extraArgs(at(block, ['extraArgs'])),
-    extraEnvs: asList(at(block, ['extraEnvs'])).map(checked<ExtraEnv>),
+    extraEnvs: asList(at(block, ['extraEnvs'])).map(asChecked<ExtraEnv>),
     extraVolumes: asList(at(block, ['extraVolumes'])).map(extraVolume),
     resources: resources && quantities(resources),
   };
@@ -427,7 +427,7 @@ function argValues(value: Tree): readonly string[] | null {
 }
 
 function extraVolume(tree: Tree): ExtraVolume {
-  const volume = checked<Pick<ExtraVolume, 'name' | 'hostPath' | 'mountPath'>>(tree);
+  const volume = asChecked<Pick<ExtraVolume, 'name' | 'hostPath' | 'mountPath'>>(tree);
   return { readOnly: false, pathType: '', ...volume, at: { path: tree.path, origin: tree.origin } };
 }
 

@@ -491,7 +491,7 @@ export type RejectedField = {
 }[keyof Fields];
 
 /** Flags and settings that have the same effect as a field of the cluster file. */
-const SAME: Readonly<Record<string, keyof Fields>> = {
+const EQUIVALENT_FIELDS: Readonly<Record<string, keyof Fields>> = {
   'spec.apiServer.extraArgs.etcd-servers': 'spec.etcd.external.endpoints',
   'spec.apiServer.extraArgs.secure-port': 'spec.apiServer.bindPort',
   'spec.kubelet.extraArgs.register-with-taints': 'spec.kubelet.config.registerWithTaints',
@@ -505,7 +505,7 @@ const SAME: Readonly<Record<string, keyof Fields>> = {
   'spec.kubelet.config.containerRuntimeEndpoint': 'spec.kubelet.criSocket',
 };
 
-const ALL: Readonly<Record<string, FieldChange>> = FIELD_CHANGES;
+const CHANGE_BY_PATH: Readonly<Record<string, FieldChange>> = FIELD_CHANGES;
 
 /**
  * The effect of changing a field or a part of it; undefined for a group whose fields each have their own entry.
@@ -513,18 +513,18 @@ const ALL: Readonly<Record<string, FieldChange>> = FIELD_CHANGES;
 export function fieldChange(
   segments: readonly Segment[],
 ): { readonly field: string; readonly change: FieldChange } | undefined {
-  const whole = fieldOf(segments);
-  const above = segments.map((_, i) => fieldOf(segments.slice(0, segments.length - i)));
+  const fullPath = fieldOf(segments);
+  const pathAndParents = segments.map((_, i) => fieldOf(segments.slice(0, segments.length - i)));
 
   // the entry for adding and removing list items does not apply to the fields of an item
-  const field = [`${whole}[]`, ...above]
-    .filter((path) => !path.endsWith('[]') || path.length >= whole.length)
+  const field = [`${fullPath}[]`, ...pathAndParents]
+    .filter((path) => !path.endsWith('[]') || path.length >= fullPath.length)
     .flatMap((path) => [path, path.replace(/^spec\.nodes\[\]\./, 'spec.')])
-    .map((path) => SAME[path] ?? path)
-    .find((path) => Object.hasOwn(ALL, path));
+    .map((path) => EQUIVALENT_FIELDS[path] ?? path)
+    .find((path) => Object.hasOwn(CHANGE_BY_PATH, path));
 
   if (field === undefined) return undefined;
-  const change = ALL[field];
+  const change = CHANGE_BY_PATH[field];
   return change && { field, change };
 }
 

@@ -96,14 +96,16 @@ export function loadCluster(options: LoadOptions): LoadedCluster {
  */
 export function inspectCluster(options: LoadOptions): InspectedCluster {
   const document = readClusterFile(options);
-  const structure = validateDocument(document, 'Cluster');
+  const schemaProblems = validateDocument(document, 'Cluster');
 
   const { profiles, diagnostics: profileProblems } = resolveProfiles(
     chosenProfiles(document, options.profiles),
     options.profileFolders,
   );
   const spec = withDefaults(mergedSpec(profiles, document));
-  const validSpec = structure.length ? withDefaults(mergedSpec(profiles, withoutInvalid(document, structure))) : spec;
+  const validSpec = schemaProblems.length
+    ? withDefaults(mergedSpec(profiles, withoutInvalid(document, schemaProblems)))
+    : spec;
 
   const { dir, trusted, sources: given } = options;
   const contents = readContents(validSpec, {
@@ -116,7 +118,7 @@ export function inspectCluster(options: LoadOptions): InspectedCluster {
 
   // the schema reports values of the wrong type; the other checks ignore them
   const diagnostics = [
-    ...structure,
+    ...schemaProblems,
     ...profileProblems,
     ...checkLayers([...profiles.map((profile) => profile.spec), at(document, ['spec']) ?? document]),
     ...checkNodes(spec),
@@ -132,15 +134,15 @@ export function inspectCluster(options: LoadOptions): InspectedCluster {
     ...contents.diagnostics,
   ];
 
-  const omitted = structure.map((diagnostic) => diagnostic.at?.path ?? '');
+  const omitted = schemaProblems.map((diagnostic) => diagnostic.at?.path ?? '');
   if (profileProblems.length) omitted.push('spec.profiles');
 
-  const hasValidNode = asList(at(validSpec, ['nodes'])).some(isNode);
+  const hasValidNode = asList(at(validSpec, ['nodes'])).some(isCompleteNode);
   return {
     cluster: hasValidNode
       ? buildCluster(withName(at(document, ['metadata'])), profiles, validSpec, contents, dirname(options.file))
       : undefined,
-    diagnostics: uniqueDiagnostics(diagnostics.map((diagnostic) => placed(diagnostic, spec))),
+    diagnostics: uniqueDiagnostics(diagnostics.map((diagnostic) => withPlaceInFile(diagnostic, spec))),
     document,
     omitted,
   };
@@ -152,7 +154,8 @@ export function effectiveSpec(document: Tree, folders: readonly ProfileFolder[])
   return withDefaults(mergedSpec(profiles, document));
 }
 
-const isNode = (node: Tree) => asText(at(node, ['name'])) !== undefined && asList(at(node, ['addresses'])).length > 0;
+const isCompleteNode = (node: Tree) =>
+  asText(at(node, ['name'])) !== undefined && asList(at(node, ['addresses'])).length > 0;
 
 /** Removes the values that have an error, and nodes that are then incomplete. */
 function withoutInvalid(tree: Tree, diagnostics: readonly Diagnostic[]): Tree {
@@ -162,7 +165,7 @@ function withoutInvalid(tree: Tree, diagnostics: readonly Diagnostic[]): Tree {
 
   const nodes = at(pruned, ['spec', 'nodes']);
   if (nodes?.kind !== 'list') return pruned;
-  return setAt(pruned, ['spec', 'nodes'], { ...nodes, items: nodes.items.filter(isNode) });
+  return setAt(pruned, ['spec', 'nodes'], { ...nodes, items: nodes.items.filter(isCompleteNode) });
 }
 
 /** The error for a cluster file with these problems, including warnings. */
@@ -176,7 +179,7 @@ export function clusterFileError(shown: string, diagnostics: readonly Diagnostic
 }
 
 /** A problem in a default value has no place in the file, so it is reported at "spec". */
-function placed(diagnostic: Diagnostic, spec: MapTree): Diagnostic {
+function withPlaceInFile(diagnostic: Diagnostic, spec: MapTree): Diagnostic {
   return diagnostic.at?.origin.kind === 'default'
     ? { ...diagnostic, at: { path: diagnostic.at.path, origin: spec.origin } }
     : diagnostic;
@@ -188,8 +191,8 @@ function placed(diagnostic: Diagnostic, spec: MapTree): Diagnostic {
  */
 export function atSource(diagnostic: Diagnostic, clusterFile: string, tree: Tree): Diagnostic {
   const { at: place } = diagnostic;
-  const isThere = place?.origin.kind === 'file' && place.origin.place.file === clusterFile;
-  return isThere ? { ...diagnostic, at: locate(tree, parsePath(place.path)) } : diagnostic;
+  const isInNewFile = place?.origin.kind === 'file' && place.origin.place.file === clusterFile;
+  return isInNewFile ? { ...diagnostic, at: locate(tree, parsePath(place.path)) } : diagnostic;
 }
 
 function readClusterFile({ file, shown, text, sets = [] }: LoadOptions): Tree {
@@ -199,8 +202,8 @@ function readClusterFile({ file, shown, text, sets = [] }: LoadOptions): Tree {
 
   const start: Origin = { kind: 'file', place: { file: shown, line: 1, column: 1 } };
   const [document = fromJson(null, '', start), second] = documents;
-  const mistaken = wrongFileKind(documents, shown);
-  if (mistaken) throw clusterFileError(shown, [mistaken]);
+  const wrongKind = wrongFileKind(documents, shown);
+  if (wrongKind) throw clusterFileError(shown, [wrongKind]);
   if (second)
     throw clusterFileError(shown, [errorAt(second, 'a second document starts here; a cluster file contains only one')]);
 

@@ -140,14 +140,14 @@ export function readListForm(tree: Tree): ListTree | undefined {
 export function mergeTrees(base: Tree | undefined, over: Tree | undefined): Tree | undefined {
   if (!base || !over) return over ?? base;
 
-  const list = base.kind === 'list' ? (readListForm(over) ?? over) : over;
-  if (list.kind === 'list' && list.form === 'append' && !isNull(base)) {
+  const overriding = base.kind === 'list' ? (readListForm(over) ?? over) : over;
+  if (overriding.kind === 'list' && overriding.form === 'append' && !isNull(base)) {
     // appending to a flag with a single value turns it into a list, which repeats the flag
-    if (base.kind !== 'list') return { ...list, form: 'replace', items: [base, ...list.items] };
-    return { ...list, form: base.form, items: [...base.items, ...list.items] };
+    if (base.kind !== 'list') return { ...overriding, form: 'replace', items: [base, ...overriding.items] };
+    return { ...overriding, form: base.form, items: [...base.items, ...overriding.items] };
   }
 
-  if (base.kind !== 'map' || over.kind !== 'map') return list;
+  if (base.kind !== 'map' || over.kind !== 'map') return overriding;
   const entries = new Map(base.entries);
   for (const [key, value] of over.entries) entries.set(key, mergeTrees(entries.get(key), value) ?? value);
   const keys = new Map([...(base.keys ?? []), ...(over.keys ?? [])]);
@@ -155,13 +155,13 @@ export function mergeTrees(base: Tree | undefined, over: Tree | undefined): Tree
 }
 
 /** In these maps, null means that a flag, field or key is removed. */
-const NULL_COUNTS: ReadonlySet<string> = new Set(['extraArgs', 'config', 'patch', 'values']);
+const KEEPS_NULLS: ReadonlySet<string> = new Set(['extraArgs', 'config', 'patch', 'values']);
 
 /** Removes keys without a value: as in Kubernetes, they mean the same as a missing key. */
 export function pruneNulls(tree: Tree): Tree {
   return mapValues(tree, (value, segment) => {
     if (tree.kind === 'map' && isNull(value)) return undefined;
-    return NULL_COUNTS.has(String(segment)) ? value : pruneNulls(value);
+    return KEEPS_NULLS.has(String(segment)) ? value : pruneNulls(value);
   });
 }
 

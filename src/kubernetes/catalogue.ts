@@ -50,7 +50,7 @@ export interface Catalogue {
 type Data = typeof import('./data.ts');
 
 /** The oldest minor version with data. If an API server emulates an older one, its features are not known exactly. */
-const [OLDEST] = KNOWN_MINORS;
+const [OLDEST_MINOR] = KNOWN_MINORS;
 
 const loaded = new Map<number, Catalogue>();
 
@@ -61,17 +61,17 @@ export async function loadCatalogue(minor: number): Promise<Catalogue> {
 }
 
 /** Flag tables are created on first use. Catalogues from `withEtcd` share them. */
-function makeCatalogue(data: Data, minor: number, etcdMinor: EtcdMinor, made: Map<string, FlagTable>): Catalogue {
+function makeCatalogue(data: Data, minor: number, etcdMinor: EtcdMinor, tableCache: Map<string, FlagTable>): Catalogue {
   const { kubernetes, etcd } = data.histories;
   const takes: FlagNotes = data.takes;
   const instead: FlagNotes = data.instead;
 
   const programOf = (name: Component): Program =>
-    name === 'etcd' ? { name, major: 3, minor: Number(etcdMinor.slice(2)) } : { name, major: 1, minor };
+    name === 'etcd' ? { name, major: 3, minor: Number(etcdMinor.slice('3.'.length)) } : { name, major: 1, minor };
   const tableOf = (name: Component): FlagTable => {
     const program = programOf(name);
     const histories = name === 'etcd' ? etcd.etcd : kubernetes[name];
-    return getOrCreate(made, programText(program), () => flagTable(program, histories, takes, instead));
+    return getOrCreate(tableCache, programText(program), () => flagTable(program, histories, takes, instead));
   };
 
   const kubelet = programOf('kubelet');
@@ -83,12 +83,12 @@ function makeCatalogue(data: Data, minor: number, etcdMinor: EtcdMinor, made: Ma
 
   return {
     etcdMinor,
-    withEtcd: (other) => makeCatalogue(data, minor, other, made),
+    withEtcd: (other) => makeCatalogue(data, minor, other, tableCache),
     find: (component, name) => tableOf(component).flags.get(name),
     flags: (component) => [...tableOf(component).flags.values()],
 
     checkFlag(component, name, values, emulated) {
-      const emulatedMinor = emulated && Math.max(emulated, OLDEST);
+      const emulatedMinor = emulated && Math.max(emulated, OLDEST_MINOR);
       const table = tableOf(component);
       const unknown = checkFlagName(table, name, () => COMPONENTS.map(tableOf));
       if (unknown) return [unknown];
@@ -102,8 +102,8 @@ function makeCatalogue(data: Data, minor: number, etcdMinor: EtcdMinor, made: Ma
 
       // the kubelet's gates are checked together with those in its configuration
       const hasOwnGates = name === 'feature-gates' && component !== 'kubelet';
-      const isKnownVersion = emulatedMinor === emulated;
-      if (hasOwnGates && isKnownVersion) {
+      const hasDataForEmulated = emulatedMinor === emulated;
+      if (hasOwnGates && hasDataForEmulated) {
         const gateData = component === 'etcd' ? etcd : kubernetes;
         findings.push(...checkGates(table.program, gateData, readGates(values), emulatedMinor));
       }
@@ -112,11 +112,11 @@ function makeCatalogue(data: Data, minor: number, etcdMinor: EtcdMinor, made: Ma
 
     isGateOn(name, gate, gates, emulated = minor) {
       const histories = kubernetes.featureGates;
-      const version = Math.max(emulated, OLDEST);
+      const version = Math.max(emulated, OLDEST_MINOR);
       const availability = availabilityIn({ major: 1, minor: version }, histories, gate);
       // the behavior of a removed gate stays as it was in its last version
-      const last = availability.kind === 'removed' ? Number(availability.in.replace(/^.*\./, '')) - 1 : version;
-      return isGateOn({ name, major: 1, minor: last }, histories, gates, gate) ?? false;
+      const lastWithGate = availability.kind === 'removed' ? Number(availability.in.replace(/^.*\./, '')) - 1 : version;
+      return isGateOn({ name, major: 1, minor: lastWithGate }, histories, gates, gate) ?? false;
     },
 
     withKubeletFlags: (config, flags) => overrideFields(tableOf('kubelet'), fields(), config, flags),

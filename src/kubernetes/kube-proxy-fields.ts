@@ -46,11 +46,11 @@ const LIMITS: Readonly<Record<string, string>> = {
  * @param minor of the cluster's Kubernetes version
  */
 export function checkKubeProxyConfig(config: JsonMap, minor: number): readonly FieldFinding[] {
-  const version = { major: 1, minor: 36 };
+  const versionOfFields = { major: 1, minor: 36 };
   const limits = { ...LIMITS, ...(config['mode'] === 'nftables' && { 'nftables.masqueradeBit': '0..31' }) };
-  const fields = fieldTree(version, Object.fromEntries(KUBE_PROXY_FIELDS), limits, 'KubeProxyConfiguration');
+  const fields = fieldTree(versionOfFields, Object.fromEntries(KUBE_PROXY_FIELDS), limits, 'KubeProxyConfiguration');
   // despite its name, this checks any document that has a field tree
-  const found = checkKubeletFields(fields, version.minor, [], config);
+  const found = checkKubeletFields(fields, versionOfFields.minor, [], config);
 
   if (config['mode'] !== 'ipvs' || minor < 35) return found;
   return [...found, { ...warning('"ipvs" is deprecated since Kubernetes 1.35', 'use nftables'), path: ['mode'] }];

@@ -69,8 +69,8 @@ export async function writeFilesAtomic(files: readonly AtomicFile[], { durable =
       renamed++;
     }
   } finally {
-    const left = pending.slice(renamed).map(({ temporary }) => temporary);
-    for (const temporary of left.filter((path) => existsSync(path))) rmSync(temporary, { force: true });
+    const notRenamed = pending.slice(renamed).map(({ temporary }) => temporary);
+    for (const temporary of notRenamed.filter((path) => existsSync(path))) rmSync(temporary, { force: true });
   }
 
   if (durable) await syncDirectories(files.map((file) => dirname(file.path)));
@@ -142,15 +142,15 @@ export function removeStaleTemps(directory: string, idle = 0): void {
 export async function makeDirectory(path: string, mode: number): Promise<readonly string[]> {
   const directory = resolve(path);
   const made = withFileError(path, () => {
-    const first = mkdirSync(directory, { recursive: true, mode });
-    if (first === undefined) return [];
+    const outermostCreated = mkdirSync(directory, { recursive: true, mode });
+    if (outermostCreated === undefined) return [];
 
-    const found: string[] = [];
-    for (let next = directory; next.length >= first.length; next = dirname(next)) {
+    const created: string[] = [];
+    for (let next = directory; next.length >= outermostCreated.length; next = dirname(next)) {
       chmodSync(next, mode);
-      found.unshift(next);
+      created.unshift(next);
     }
-    return found;
+    return created;
   });
 
   await syncDirectories(made.map((each) => dirname(each)));

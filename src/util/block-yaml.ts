@@ -222,12 +222,12 @@ class Reader {
     let indent: number | undefined;
     for (; this.#next < this.#lines.length; this.#next++) {
       const line = this.#lines[this.#next] ?? '';
-      const own = line.search(/[^ ]/);
-      const hasText = own >= 0;
-      if (hasText && own <= parent) break;
+      const lineIndent = line.search(/[^ ]/);
+      const hasText = lineIndent >= 0;
+      if (hasText && lineIndent <= parent) break;
 
-      if (hasText) indent ??= own;
-      if (indent === undefined || (hasText && own < indent)) throw new GiveUp();
+      if (hasText) indent ??= lineIndent;
+      if (indent === undefined || (hasText && lineIndent < indent)) throw new GiveUp();
       lines.push(line.slice(indent));
     }
     return lines;

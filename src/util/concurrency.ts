@@ -78,21 +78,21 @@ export async function mapConcurrent<T, R>(
 export function batchRequests<T>(
   ask: (all: readonly string[]) => Promise<ReadonlyMap<string, T>>,
 ): (wanted: readonly string[]) => Promise<ReadonlyMap<string, T>> {
-  let next: { readonly all: Set<string>; readonly answer: Promise<ReadonlyMap<string, T>> } | undefined;
-  const begin = () => {
+  let openBatch: { readonly all: Set<string>; readonly answer: Promise<ReadonlyMap<string, T>> } | undefined;
+  const startBatch = () => {
     const all = new Set<string>();
     const turn = new Promise((resolve) => setImmediate(resolve));
     const answer = turn.then(() => {
-      next = undefined;
+      openBatch = undefined;
       return ask([...all]);
     });
     return { all, answer };
   };
 
   return async (wanted) => {
-    next ??= begin();
-    for (const one of wanted) next.all.add(one);
-    const found = await next.answer;
+    openBatch ??= startBatch();
+    for (const one of wanted) openBatch.all.add(one);
+    const found = await openBatch.answer;
     return new Map(wanted.filter((one) => found.has(one)).map((one) => [one, found.get(one) as T]));
   };
 }

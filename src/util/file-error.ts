@@ -39,17 +39,17 @@ function hintFor(path: string, code: string | undefined): string | undefined {
 /** Usually the files belong to root, because someone once ran a command as root. */
 function ownerHint(path: string): string {
   const me = process.geteuid?.();
-  const all = upwards(path);
-  const mine = all.findIndex(({ stat }) => stat.uid === me);
-  if (mine === 0) return `\`chmod u+rw ${shellQuoted(path)}\` gives you access`;
+  const pathAndParents = upwards(path);
+  const firstOwnedIndex = pathAndParents.findIndex(({ stat }) => stat.uid === me);
+  if (firstOwnedIndex === 0) return `\`chmod u+rw ${shellQuoted(path)}\` gives you access`;
 
-  const topmost = all[mine - 1]?.path;
-  if (topmost === undefined) return 'run this as the user who owns the cluster directory';
+  const topmostForeign = pathAndParents[firstOwnedIndex - 1]?.path;
+  if (topmostForeign === undefined) return 'run this as the user who owns the cluster directory';
 
   // if the parent is the cluster directory, all of it is suggested, because its other files usually have the same wrong owner
-  const parent = dirname(topmost);
-  const whole = existsSync(join(parent, 'pki')) ? parent : topmost;
-  return `it belongs to a different user: \`sudo chown -R ${me} ${shellQuoted(whole)}\` makes it yours`;
+  const parent = dirname(topmostForeign);
+  const toChown = existsSync(join(parent, 'pki')) ? parent : topmostForeign;
+  return `it belongs to a different user: \`sudo chown -R ${me} ${shellQuoted(toChown)}\` makes it yours`;
 }
 
 /** The path and the directories above it that exist, ending with the root. */

@@ -119,7 +119,7 @@ function lockFileHint(path: string, code: string | undefined): string | undefine
  */
 export function acquireLock(dir: string, command: string, now: Date): { release(): void } {
   const path = join(dir, LOCK);
-  const own = temporaryPath(path);
+  const candidate = temporaryPath(path);
   const holder: Holder = {
     ...thisProcess(),
     command,
@@ -127,23 +127,23 @@ export function acquireLock(dir: string, command: string, now: Date): { release(
   };
 
   try {
-    writeFileSync(own, `${JSON.stringify(holder)}\n`, { mode: 0o600 });
+    writeFileSync(candidate, `${JSON.stringify(holder)}\n`, { mode: 0o600 });
     for (let attempt = 0; attempt < 3; attempt++) {
-      if (tryLink(own, path)) return holdLock(dir, own);
-      removeAbandonedLock(path, own);
+      if (tryLink(candidate, path)) return holdLock(dir, candidate);
+      removeAbandonedLock(path, candidate);
     }
     throw new BootstrapError('locked', `${path}: other commands keep acquiring the lock`);
   } catch (error) {
     throw systemErrorCode(error) === undefined ? error : lockFileError(path, 'written', error);
   } finally {
-    discard(own);
+    discard(candidate);
   }
 }
 
 /** Takes the lock by hard-linking a complete file to its path, so that the lock never exists without content. False if the lock exists. */
-function tryLink(own: string, path: string): boolean {
+function tryLink(candidate: string, path: string): boolean {
   try {
-    linkSync(own, path);
+    linkSync(candidate, path);
     return true;
   } catch (error) {
     if (systemErrorCode(error) !== 'EEXIST') throw error;
@@ -152,9 +152,9 @@ function tryLink(own: string, path: string): boolean {
 }
 
 /** Renews the lock until it is released. */
-function holdLock(dir: string, own: string): { release(): void } {
-  const renew = mayBlock ? renewByThread : renewByTimer;
-  let stop: (() => void) | undefined = renew(openSync(own, 'a'));
+function holdLock(dir: string, candidate: string): { release(): void } {
+  const renew = usesRenewalThread ? renewByThread : renewByTimer;
+  let stop: (() => void) | undefined = renew(openSync(candidate, 'a'));
   removeStaleTemps(dir, STALE_TEMP_SECONDS);
 
   return {
@@ -167,14 +167,14 @@ function holdLock(dir: string, own: string): { release(): void } {
 }
 
 /**
- * @param own a file that was just written, for the current time
+ * @param candidate a file that was just written, for the current time
  * @throws BootstrapError `locked` if the lock is still valid
  */
-function removeAbandonedLock(path: string, own: string): void {
+function removeAbandonedLock(path: string, candidate: string): void {
   const other = readHolder(path);
   // both times are from the clock of the file system
-  const left = other ? remainingMs(other, modifiedMs(own) - modifiedMs(path)) : 0;
-  if (other && left) throw lockedError(path, other, left);
+  const validForMs = other ? remainingMs(other, modifiedMs(candidate) - modifiedMs(path)) : 0;
+  if (other && validForMs) throw lockedError(path, other, validForMs);
 
   // read the lock again: its holder may have just released it, and the lock of the next holder must not be removed
   const isAbandoned = lstatSync(path, { throwIfNoEntry: false }) && isDeepStrictEqual(readHolder(path), other);
@@ -219,14 +219,14 @@ function holderToWaitFor(dir: string, command: string, error: unknown): Holder |
 /** Milliseconds; 0 if the file does not exist. */
 const modifiedMs = (path: string): number => statSync(path, { throwIfNoEntry: false })?.mtimeMs ?? 0;
 
-let mayBlock = false;
+let usesRenewalThread = false;
 
 /**
  * Whether a separate thread renews the locks that are acquired from now on. It is needed for work that can block this thread for minutes,
  * but starting it takes 30 ms of CPU time.
  */
 export function renewLocksInThread(isNeeded: boolean): void {
-  mayBlock = isNeeded;
+  usesRenewalThread = isNeeded;
 }
 
 /**
@@ -248,11 +248,16 @@ function renewByTimer(fd: number): () => void {
   };
 }
 
-const RENEW = `const { workerData: { fd, every } } = require('node:worker_threads');
+const RENEWAL_SCRIPT = `const { workerData: { fd, every } } = require('node:worker_threads');
 setInterval(() => require('node:fs').write(fd, '\\n', () => {}), every);`;
 
 function renewByThread(fd: number): () => void {
-  const worker = new Worker(RENEW, { eval: true, workerData: { fd, every: RENEWAL_MS }, stdout: true, stderr: true });
+  const worker = new Worker(RENEWAL_SCRIPT, {
+    eval: true,
+    workerData: { fd, every: RENEWAL_MS },
+    stdout: true,
+    stderr: true,
+  });
   worker.on('error', () => undefined).unref();
   return () => void worker.terminate().then(() => closeSync(fd));
 }
@@ -287,14 +292,14 @@ function moveAway(path: string, dead: Holder | undefined): void {
   discard(aside);
 }
 
-function lockedError(path: string, { pid, host, command, since }: Holder, left: number): BootstrapError {
+function lockedError(path: string, { pid, host, command, since }: Holder, validForMs: number): BootstrapError {
   const message = `another command is using this directory: \`${command}\` (process ${pid} on ${host}, since ${since})`;
-  return new BootstrapError('locked', message, { hint: lockedHint(path, host, left) });
+  return new BootstrapError('locked', message, { hint: lockedHint(path, host, validForMs) });
 }
 
-function lockedHint(path: string, host: string, left: number): string {
-  if (Number.isFinite(left))
-    return `wait for it to finish; if it was killed, its lock expires in ${Math.ceil(left / 1000)} s`;
+function lockedHint(path: string, host: string, validForMs: number): string {
+  if (Number.isFinite(validForMs))
+    return `wait for it to finish; if it was killed, its lock expires in ${Math.ceil(validForMs / 1000)} s`;
   if (host === hostname()) return 'wait for it to finish';
   return `wait for it to finish; if that machine no longer exists, remove ${basename(path)}`;
 }

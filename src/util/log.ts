@@ -102,16 +102,20 @@ export function timeline(): string {
 }
 
 /** Logs the result and duration of an action on another machine. */
-export async function logAction<T>(what: string, act: () => Promise<T>, ended: (result: T) => string): Promise<T> {
-  const began = performance.now();
+export async function logAction<T>(
+  what: string,
+  act: () => Promise<T>,
+  describeResult: (result: T) => string,
+): Promise<T> {
+  const actionStart = performance.now();
   const write = (how: string) => {
-    recordSpan(what, began);
-    log('debug', `${what}: ${how} (${Math.round(performance.now() - began)} ms)`);
+    recordSpan(what, actionStart);
+    log('debug', `${what}: ${how} (${Math.round(performance.now() - actionStart)} ms)`);
   };
 
   try {
     const result = await act();
-    write(ended(result));
+    write(describeResult(result));
     return result;
   } catch (error) {
     write(errorText(error));
@@ -128,9 +132,9 @@ function createFile(dir: string, command: string): LogFile {
   }
 
   const name = command.replaceAll(' ', '-');
-  const own = new RegExp(`^\\d{8}T\\d{6}Z-\\d+-${name}\\.log$`);
+  const ofThisCommand = new RegExp(`^\\d{8}T\\d{6}Z-\\d+-${name}\\.log$`);
   const old = readdirSync(dir)
-    .filter((each) => own.test(each))
+    .filter((each) => ofThisCommand.test(each))
     .sort();
   for (const each of old.slice(0, Math.max(0, old.length - KEPT_FILES + 1))) rmSync(join(dir, each), { force: true });
 

@@ -92,10 +92,10 @@ function partsOf(secrets: readonly string[]): ReadonlySet<string> {
 function anyEscaping(text: string): RegExp {
   const escaped = String.raw`\\+(?:u[\da-f]{4}|U[\da-f]{8}|x[\da-f]{2}|[abfrtv])|(?:%[\da-f]{2}){1,4}|&#?\w{2,6};`;
   const patterns = [...text].slice(0, 200).map((character) => {
-    const own = `\\u{${character.codePointAt(0)?.toString(16)}}`;
-    if (/[a-z\d]/i.test(character)) return own;
+    const literal = `\\u{${character.codePointAt(0)?.toString(16)}}`;
+    if (/[a-z\d]/i.test(character)) return literal;
     // other characters may be an escape sequence, a doubled quote, or follow backslashes: three rounds of escaping add seven
-    return `(?:${escaped}|${character === "'" ? "''|" : ''}\\\\{0,7}${own})`;
+    return `(?:${escaped}|${character === "'" ? "''|" : ''}\\\\{0,7}${literal})`;
   });
   return new RegExp(patterns.join(''), 'giu');
 }

@@ -53,42 +53,43 @@ export async function waitFor<T extends Pending = string>(
   options: WaitOptions,
 ): Promise<readonly T[]> {
   const { pauseMs, signal, watch } = options;
-  const end = performance.now() + options.seconds * 1000;
+  const deadline = performance.now() + options.seconds * 1000;
 
-  const progress = trackProgress(end, options);
+  const progress = trackProgress(deadline, options);
 
-  const ended = new AbortController();
+  const stopWatch = new AbortController();
   let isWatching: (() => boolean) | undefined;
   // aborting it ends the pause early, on a change or an interruption; it is renewed before each check, so that no change is missed
-  let changed = new AbortController();
-  const wake = () => changed.abort();
+  let wakeUp = new AbortController();
+  const wake = () => wakeUp.abort();
   signal.addEventListener('abort', wake);
 
   try {
     for (;;) {
       if (signal.aborted) throw new BootstrapError('failed', 'interrupted');
 
-      changed = new AbortController();
-      const began = performance.now();
+      wakeUp = new AbortController();
+      const checkStart = performance.now();
       const checked = await look();
       if (checked.kind === 'good') return [];
 
       progress.report(checked.pending.map(pendingText));
-      const now = performance.now();
-      if (checked.kind === 'failed' || now >= end) return checked.pending;
+      const checkEnd = performance.now();
+      if (checked.kind === 'failed' || checkEnd >= deadline) return checked.pending;
 
-      isWatching ??= watch?.(wake, ended.signal);
-      const polling = pollingPause(now - progress.lastChange(), pauseMs);
+      isWatching ??= watch?.(wake, stopWatch.signal);
+      const pollingMs = pollingPause(checkEnd - progress.lastChange(), pauseMs);
       const reliesOnWatch = pauseMs === undefined && isWatching?.();
-      await pause(Math.min(reliesOnWatch ? WATCHED_PAUSE_MS : polling, end - now), changed.signal);
+      await pause(Math.min(reliesOnWatch ? WATCHED_PAUSE_MS : pollingMs, deadline - checkEnd), wakeUp.signal);
 
       // after an early wake-up, still pause about as long as the check took, so that many changes cannot keep the cluster busy with checks
-      const rest = Math.min(polling, Math.max(SHORTEST_PAUSE_MS, now - began)) - (performance.now() - now);
-      if (changed.signal.aborted && rest > 0) await pause(rest, signal);
+      const cooldownMs =
+        Math.min(pollingMs, Math.max(SHORTEST_PAUSE_MS, checkEnd - checkStart)) - (performance.now() - checkEnd);
+      if (wakeUp.signal.aborted && cooldownMs > 0) await pause(cooldownMs, signal);
     }
   } finally {
     progress.endSpan();
-    ended.abort();
+    stopWatch.abort();
     signal.removeEventListener('abort', wake);
   }
 }
@@ -98,7 +99,7 @@ const pollingPause = (unchangedMs: number, longestMs = 1000): number =>
   Math.min(longestMs, Math.max(FIRST_PAUSE_MS, unchangedMs / 3));
 
 /** Reports the pending items when they change, and adds each state to the timeline. */
-function trackProgress(end: number, options: WaitOptions) {
+function trackProgress(deadline: number, options: WaitOptions) {
   let reported = '';
   let since = performance.now();
 
@@ -110,7 +111,7 @@ function trackProgress(end: number, options: WaitOptions) {
     const text = texts.join('\n');
     if (text === reported) return;
 
-    const left = Number.isFinite(end) ? `, ${Math.round((end - performance.now()) / 1000)} s left` : '';
+    const left = Number.isFinite(deadline) ? `, ${Math.round((deadline - performance.now()) / 1000)} s left` : '';
     log('debug', `waiting${left}: ${texts.join('; ')}`);
     options.onPending?.(texts);
 
@@ -126,12 +127,12 @@ function trackProgress(end: number, options: WaitOptions) {
 export async function retryable<T>(
   node: string,
   act: () => Promise<T>,
-  passing: readonly ErrorCode[],
+  temporaryCodes: readonly ErrorCode[],
 ): Promise<T | NotYet<FailedCheck>> {
   try {
     return await act();
   } catch (error) {
-    if (!(error instanceof BootstrapError) || !passing.includes(error.code)) throw error;
+    if (!(error instanceof BootstrapError) || !temporaryCodes.includes(error.code)) throw error;
     return { kind: 'pending', pending: [errorCheck(node, error)] };
   }
 }

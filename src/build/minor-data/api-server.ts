@@ -85,9 +85,12 @@ export async function askApiServer(programs: Programs, candidates: readonly stri
 
     const [, version] = /group version (\S+) that has not been registered/.exec(server.log) ?? [];
     const groups = /unknown api groups ([\w.,-]+)/.exec(server.log)?.[1]?.split(',') ?? [];
-    const rest = versions.filter((one) => one !== version && !groups.some((group) => one.startsWith(`${group}/`)));
-    if (rest.length === versions.length) throw new Error(`kube-apiserver does not start:\n${server.log.slice(-1000)}`);
-    return serve(rest);
+    const notRejected = versions.filter(
+      (one) => one !== version && !groups.some((group) => one.startsWith(`${group}/`)),
+    );
+    if (notRejected.length === versions.length)
+      throw new Error(`kube-apiserver does not start:\n${server.log.slice(-1000)}`);
+    return serve(notRejected);
   }
 
   try {

@@ -3,7 +3,7 @@ import { expectAll, type Programs } from './programs.ts';
 import type { ProgramName, Table } from './tables.ts';
 
 /** Types that the help prints under a different name (pflag, UnquoteUsage). */
-const IN_HELP: Table = { '': 'bool', strings: 'stringSlice', float: 'float64' };
+const TYPE_BY_HELP_WORD: Table = { '': 'bool', strings: 'stringSlice', float: 'float64' };
 
 /** [value, error, type] for flags without a type in the help. A flag has the type of the first row whose value causes that error. */
 const PROBES = [
@@ -26,32 +26,38 @@ const HELP_ROW =
 /** Flag → type, and whether it is deprecated. Includes the flags that the help hides. */
 export function flagsOf(programs: Programs, program: ProgramName, help: string): Table {
   const rows = expectAll(help, HELP_ROW, `the flags in the help of ${program}`);
-  const shown = new Map(rows.map(([name = '', word = '', usage = '']) => [name, { word, usage }]));
+  const inHelp = new Map(rows.map(([name = '', word = '', usage = '']) => [name, { word, usage }]));
   // with --v=1, the program logs every flag with its value
-  const all = expectAll(programs.validate(program, '--v=1'), /FLAG: --([\w.-]+)=(".*")$/gm, `the flags of ${program}`);
-  const tried = (name: string, value: string) => programs.run(program, `--${name}=${value}`, '--version');
+  const defaults = expectAll(
+    programs.validate(program, '--v=1'),
+    /FLAG: --([\w.-]+)=(".*")$/gm,
+    `the flags of ${program}`,
+  );
+  const outputWith = (name: string, value: string) => programs.run(program, `--${name}=${value}`, '--version');
 
   function probedType(name: string) {
-    const outputs = new Map([...new Set(PROBES.map(([value]) => value))].map((value) => [value, tried(name, value)]));
+    const outputs = new Map(
+      [...new Set(PROBES.map(([value]) => value))].map((value) => [value, outputWith(name, value)]),
+    );
     return PROBES.find(([value, error]) => error.test(outputs.get(value) ?? ''))?.[2] ?? 'string';
   }
 
   function describe(name: string, defaultValue: string) {
-    const { word, usage } = shown.get(name) ?? {};
-    const printed = word === undefined ? undefined : (IN_HELP[word] ?? word);
+    const { word, usage } = inHelp.get(name) ?? {};
+    const printed = word === undefined ? undefined : (TYPE_BY_HELP_WORD[word] ?? word);
     // a word of the description in backquotes replaces the type in the help
     const isType = printed !== undefined && (isKnownType(printed) || !usage?.includes(printed));
     const type = isType ? printed : probedType(name);
 
     const reason =
-      usage === undefined ? deprecationInOutput(name, tried(name, defaultValue)) : deprecationInHelp(usage);
+      usage === undefined ? deprecationInOutput(name, outputWith(name, defaultValue)) : deprecationInHelp(usage);
     return reason === undefined ? type : `${type} deprecated${shortReason(reason)}`;
   }
 
   return Object.fromEntries(
-    all
+    defaults
       .filter(([name]) => name !== 'help')
-      .map(([name = '', value = '']) => [name, describe(name, value.slice(1, -1))]),
+      .map(([name = '', quoted = '']) => [name, describe(name, quoted.slice(1, -1))]),
   );
 }
 

@@ -3,7 +3,7 @@ import { expectAll, type Programs } from './programs.ts';
 import type { Table } from './tables.ts';
 
 /** The flag that sets these gates. */
-const setting = (gates: readonly (readonly [string, boolean])[]) =>
+const gatesFlag = (gates: readonly (readonly [string, boolean])[]) =>
   `--feature-gates=${gates.map(([name, on]) => `${name}=${on}`).join()}`;
 
 /** The alpha and beta gates of a program → `beta on`. The help omits all others. */
@@ -25,14 +25,14 @@ export function featureGates(programs: Programs, help: string, metrics: string):
     'the feature gates in the metrics',
   );
 
-  const running = rows
+  const inMetrics = rows
     // gates of later versions
     .filter(([, stage]) => stage !== 'PRE_ALPHA')
     .map(([name, stage = '', on]) => [name, `${stage.toLowerCase() || 'GA'} ${on === '1' ? 'on' : 'off'}`]);
-  const gates = Object.entries<string>({ ...Object.fromEntries(running), ...gatesInHelp(help) });
+  const gates = Object.entries<string>({ ...Object.fromEntries(inMetrics), ...gatesInHelp(help) });
 
   // a locked gate shows itself by rejecting the opposite of its default
-  const opposite = setting(gates.map(([name, state]) => [name, state.endsWith(' off')]));
+  const opposite = gatesFlag(gates.map(([name, state]) => [name, state.endsWith(' off')]));
   const errors = programs.validate('kube-apiserver', opposite);
   const locked = expectAll(errors, /cannot set feature gate (\w+) to \w+, feature is locked/g, 'locked gates').flat();
   return Object.fromEntries(gates.map(([name, state]) => [name, locked.includes(name) ? `${state} locked` : state]));
@@ -44,11 +44,13 @@ export function featureGates(programs: Programs, help: string, metrics: string):
  * @param previous the source for pairs that cannot be tried, because a gate is locked
  */
 export function gateNeeds(programs: Programs, gates: Table, previous: Table) {
-  const free = Object.keys(gates).filter((name) => !gates[name]?.endsWith('locked') && !/^All(Alpha|Beta)$/.test(name));
+  const unlocked = Object.keys(gates).filter(
+    (name) => !gates[name]?.endsWith('locked') && !/^All(Alpha|Beta)$/.test(name),
+  );
   const outputs: string[] = [];
-  for (let bit = 0; 2 ** bit < free.length; bit++) {
+  for (let bit = 0; 2 ** bit < unlocked.length; bit++) {
     for (const onValue of [0, 1]) {
-      const flag = setting(free.map((name, i) => [name, ((i >> bit) & 1) === onValue]));
+      const flag = gatesFlag(unlocked.map((name, i) => [name, ((i >> bit) & 1) === onValue]));
       outputs.push(programs.validate('kube-apiserver', flag));
     }
   }

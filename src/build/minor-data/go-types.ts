@@ -63,14 +63,14 @@ function typeReader(path: string) {
 
   // Type names are stored as offsets from a base address that stripped programs do not list. It is computed from url.Userinfo, whose
   // struct is found by its third field, and whose name is found as text, after a byte of flags and its length (0x0d).
-  const known = structs.find((struct) => fieldsOf(struct)[2]?.name === 'passwordSet');
-  const knownName = memory.indexOf('\x0d*url.Userinfo') - 1;
-  if (known === undefined || knownName < 0)
+  const userinfo = structs.find((struct) => fieldsOf(struct)[2]?.name === 'passwordSet');
+  const userinfoName = memory.indexOf('\x0d*url.Userinfo') - 1;
+  if (userinfo === undefined || userinfoName < 0)
     throw new Error(`${path}: no Go types found. If Go has changed their format, update go-types.ts`);
 
-  const names = knownName - memory.readInt32LE(known + IN_TYPE.name);
+  const namesBase = userinfoName - memory.readInt32LE(userinfo + IN_TYPE.name);
   const nameOf = (type: number) =>
-    nameAt(memory, names + memory.readInt32LE(type + IN_TYPE.name)).name.replace(/^\*/, '');
+    nameAt(memory, namesBase + memory.readInt32LE(type + IN_TYPE.name)).name.replace(/^\*/, '');
 
   return { structs, kindOf, elementOf, target, fieldsOf, nameOf };
 }

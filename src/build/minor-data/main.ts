@@ -20,7 +20,7 @@ Without etcd in DIR, the one in PATH is used.
   --data DIR   read and write this copy of src/kubernetes/data`;
 
 /** The script starts itself again in new namespaces. This variable marks that second run, and names its temporary directory. */
-const WORK = 'MINOR_DATA_WORK';
+const WORK_VARIABLE = 'MINOR_DATA_WORK';
 
 /** The programs get no network, and end with the script. Root is not needed. */
 async function runInNamespaces() {
@@ -28,7 +28,7 @@ async function runInNamespaces() {
   const flags = ['--user', '--map-root-user', '--net', '--pid', '--fork', '--kill-child'];
   const inside = spawn('unshare', [...flags, process.execPath, ...process.execArgv, ...process.argv.slice(1)], {
     stdio: 'inherit',
-    env: { ...process.env, [WORK]: work },
+    env: { ...process.env, [WORK_VARIABLE]: work },
   });
   // the first process of a PID namespace ignores other signals
   for (const signal of ['SIGINT', 'SIGTERM', 'SIGHUP']) process.on(signal, () => inside.kill('SIGKILL'));
@@ -74,12 +74,12 @@ async function writeData(programs: Programs, directory: string) {
   minors.sort((a, b) => a - b);
   const nearest = minors.findLast((one) => one < minor) ?? minors.find((one) => one > minor);
   if (nearest === undefined) throw new Error(`${directory} has no file of another minor version: copy one there`);
-  const other = read(nearest);
+  const nearestData = read(nearest);
   const existing = minors.includes(minor) ? read(minor) : undefined;
 
-  const { data: measured, toCheck } = await measure(programs, version, other, existing);
+  const { data: measured, toCheck } = await measure(programs, version, nearestData, existing);
   const data = existing ? joinPatches(existing, measured) : measured;
-  const decisions = toDecide(programs, data, nearest < minor ? other : undefined, directory);
+  const decisions = toDecide(programs, data, nearest < minor ? nearestData : undefined, directory);
 
   const isSame = existing !== undefined && readFileSync(fileOf(minor), 'utf8') === formatData(data);
   writeFileSync(fileOf(minor), formatData(data));
@@ -89,12 +89,12 @@ async function writeData(programs: Programs, directory: string) {
     `${isSame ? 'Unchanged:' : 'Wrote'} ${fileOf(minor)}. The programs of ${version} have ${entries} entries.`,
   );
   if (existing) {
-    const kept =
+    const outcome =
       existing.version === version
         ? 'it was replaced'
         : `it keeps the names of both, and the values of ${data.version}`;
     print(
-      `Differences from the file, which was made from ${existing.version}; ${kept}:`,
+      `Differences from the file, which was made from ${existing.version}; ${outcome}:`,
       differences(existing, measured).map(describe),
     );
   }
@@ -127,7 +127,7 @@ async function main() {
   const missing = PROGRAMS.filter((program) => !existsSync(join(given.bin, program)));
   if (missing.length) throw new Error(`${given.bin} has no ${missing.join(', ')}: add the programs of the release`);
 
-  const work = process.env[WORK];
+  const work = process.env[WORK_VARIABLE];
   if (!work) return runInNamespaces();
 
   execFileSync('ip', ['link', 'set', 'lo', 'up'], { env: { PATH: `${process.env['PATH']}:/usr/sbin:/sbin` } });

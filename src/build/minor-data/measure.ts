@@ -39,9 +39,11 @@ export async function measure(programs: Programs, version: string, other: MinorD
   const { apiVersions, metrics } = await askApiServer(programs, Object.keys(other.apiVersions));
   const gates = featureGates(programs, help('kube-apiserver'), metrics);
   for (const program of PROGRAMS) {
-    const own = gatesInHelp(help(program));
-    const common = gatesInHelp(help('kube-apiserver'));
-    for (const gate of Object.keys({ ...own, ...common }).filter((name) => !own[name] || !common[name]))
+    const ofProgram = gatesInHelp(help(program));
+    const ofApiServer = gatesInHelp(help('kube-apiserver'));
+    for (const gate of Object.keys({ ...ofProgram, ...ofApiServer }).filter(
+      (name) => !ofProgram[name] || !ofApiServer[name],
+    ))
       toCheck.push(
         `featureGates ${gate}: only one of ${program} and kube-apiserver has it; see NOT_EVERYWHERE in gates.ts`,
       );

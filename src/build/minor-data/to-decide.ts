@@ -48,9 +48,9 @@ export function toDecide(programs: Programs, data: MinorData, previous: MinorDat
     'data/instead.json: which fields of KubeletConfiguration replace these flags?': flags
       .filter(({ program, name, text }) => program === 'kubelet' && text.endsWith(' deprecated') && !instead[name])
       .map(label),
-    'data/pod-fields.json: update these fields': podFields(read('pod-fields'), minor, programs),
-    'data/documents.json: update these fields': documents(read('documents'), minor, programs),
-    'kube-proxy-fields.ts: add these fields': kubeProxyFields(programs),
+    'data/pod-fields.json: update these fields': podFieldChanges(read('pod-fields'), minor, programs),
+    'data/documents.json: update these fields': documentChanges(read('documents'), minor, programs),
+    'kube-proxy-fields.ts: add these fields': missingKubeProxyFields(programs),
     'data/release-notes.json': hasNotes ? [`delete the part "${minor}", which is no longer used`] : [],
     [`versions.json: the images of kubeadm, for "1.${minor}"`]: kubeadmImages(programs, data.version),
     'No program shows these:': [
@@ -84,11 +84,11 @@ function compareFields(title: string, known: readonly string[], structs: readonl
 /** Type → field → its type, or [its type, the first minor version with the field]. */
 type PodFields = { readonly types: Record<string, Record<string, string | readonly [string, number]>> };
 
-function podFields({ types }: PodFields, minor: number, programs: Programs) {
+function podFieldChanges({ types }: PodFields, minor: number, programs: Programs) {
   const ownFields = (struct: Table) =>
     Object.fromEntries(Object.entries(struct).filter(([path]) => !path.includes('.')));
   return Object.entries(types).flatMap(([type, fields]) => {
-    const known = Object.entries(fields).filter(([, is]) => typeof is === 'string' || is[1] <= minor);
+    const known = Object.entries(fields).filter(([, field]) => typeof field === 'string' || field[1] <= minor);
     const structs = programs.structs('kube-apiserver', `v1.${type}`).map(ownFields);
     return compareFields(
       type,
@@ -108,7 +108,7 @@ const GO_NAMES: Table = {
   WebhookAdmissionConfiguration: 'v1.WebhookAdmission',
 };
 
-function documents(kinds: Documents, minor: number, programs: Programs) {
+function documentChanges(kinds: Documents, minor: number, programs: Programs) {
   return Object.entries(kinds).flatMap(([kind, { versions }]) =>
     Object.entries(versions).flatMap(([apiVersion, fields]) => {
       const known = availableIn({ name: 'kube-apiserver', major: 1, minor }, fields);
@@ -133,7 +133,7 @@ function checkedFields(struct: Table, known: ReadonlyMap<string, string>): Table
   return Object.fromEntries(Object.entries(struct).filter(([path]) => !unchecked.some((one) => isBelow(path, one))));
 }
 
-function kubeProxyFields(programs: Programs) {
+function missingKubeProxyFields(programs: Programs) {
   if (!existsSync(programs.path('kube-proxy'))) return ['not compared, because kube-proxy is missing'];
 
   const [fields] = programs.structs('kube-proxy', 'v1alpha1.KubeProxyConfiguration');

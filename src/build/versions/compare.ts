@@ -27,54 +27,54 @@ export async function compare(ours: DefaultVersions, upstream: Upstream, now: nu
   };
 
   /** Leaves a difference to a person, unless that version was declined before. */
-  const ask = (name: string, current: string, theirs: string, decision: string): void => {
+  const requestDecision = (name: string, current: string, theirs: string, decision: string): void => {
     if (current !== theirs && !ours.declined.includes(`${name} ${theirs}`))
       rows.push({ name, ours: current, theirs, decision });
   };
 
-  const newestPatch = (name: string, current: string, tags: readonly string[]): string => {
+  const followPatch = (name: string, current: string, tags: readonly string[]): string => {
     const newest = releasesLike(current, tags).findLast((tag) => minorOf(tag) === minorOf(current)) ?? '';
     if (byVersion(newest, current) >= 0) return follow(name, current, newest);
-    ask(name, current, newest || 'none', 'the registry does not list our tag');
+    requestDecision(name, current, newest || 'none', 'the registry does not list our tag');
     return current;
   };
 
-  const askForMinor = (name: string, current: string, tags: readonly string[], decision: string): void => {
+  const reportNewerMinor = (name: string, current: string, tags: readonly string[], decision: string): void => {
     const newest = minorOf(releasesLike(current, tags).at(-1) ?? '');
-    if (byVersion(newest, minorOf(current)) > 0) ask(name, minorOf(current), newest, decision);
+    if (byVersion(newest, minorOf(current)) > 0) requestDecision(name, minorOf(current), newest, decision);
   };
 
   const followImage = async (name: string, repository: string, current: string): Promise<string> => {
     const tags = await upstream.tags(`${repository}/${name}`);
-    const newest = newestPatch(name, current, tags);
-    askForMinor(name, current, tags, 'read its release notes');
+    const newest = followPatch(name, current, tags);
+    reportNewerMinor(name, current, tags, 'read its release notes');
     return newest;
   };
 
-  const servers = await upstream.tags('registry.k8s.io/kube-apiserver');
+  const apiServerTags = await upstream.tags('registry.k8s.io/kube-apiserver');
   const ends = await endsOfLife(upstream);
   const kubernetes = await mapValues(ours.kubernetes, async (minor, each) => {
     const name = `kubernetes ${minor}`;
-    const newest = newestPatch(name, each.newest, servers);
+    const newest = followPatch(name, each.newest, apiServerTags);
     const endOfLife = follow(`${name} end of life`, each.endOfLife, ends.get(minor) ?? each.endOfLife);
 
     const kubeadm = await kubeadmTags(upstream, newest);
     const decision = `kubeadm ${newest} uses it; compare with \`npm run conformance\``;
-    ask(`${name} etcd`, each.etcd, minorOf(kubeadm.etcd), decision);
-    ask(`${name} coreDns`, each.coreDns, kubeadm.coreDns, decision);
-    ask(`${name} pause`, each.pause, kubeadm.pause, decision);
+    requestDecision(`${name} etcd`, each.etcd, minorOf(kubeadm.etcd), decision);
+    requestDecision(`${name} coreDns`, each.coreDns, kubeadm.coreDns, decision);
+    requestDecision(`${name} pause`, each.pause, kubeadm.pause, decision);
     return { ...each, newest, endOfLife };
   });
 
   const newestKnown = Object.values(kubernetes).at(-1)?.newest ?? '';
-  askForMinor('kubernetes', newestKnown, servers, 'add the minor version (docs/maintaining.md)');
+  reportNewerMinor('kubernetes', newestKnown, apiServerTags, 'add the minor version (docs/maintaining.md)');
   const defaultEnd = kubernetes[ours.default]?.endOfLife ?? '';
   if (isNearOrPast(defaultEnd, now))
-    ask('default', ours.default, minorOf(newestKnown), `${ours.default} gets no fixes after ${defaultEnd}`);
+    requestDecision('default', ours.default, minorOf(newestKnown), `${ours.default} gets no fixes after ${defaultEnd}`);
 
   const runtimes = await containerdSupport(upstream);
   if (byVersion(runtimes.newest, ours.defaultContainerd) > 0)
-    ask(
+    requestDecision(
       'containerd',
       ours.defaultContainerd,
       runtimes.newest,
@@ -82,12 +82,13 @@ export async function compare(ours: DefaultVersions, upstream: Upstream, now: nu
     );
   for (const [minor, supported] of runtimes.rows) {
     const name = `containerd for ${minor}`;
-    if (minor in kubernetes) ask(name, ours.containerd[minor] ?? 'none', supported, 'changes the checks of machines');
+    if (minor in kubernetes)
+      requestDecision(name, ours.containerd[minor] ?? 'none', supported, 'changes the checks of machines');
   }
 
   const etcdTags = await upstream.tags('registry.k8s.io/etcd');
-  const etcd = await mapValues(ours.etcd, async (minor, tag) => newestPatch(`etcd ${minor}`, tag, etcdTags));
-  askForMinor('etcd', Object.values(etcd).at(-1) ?? '', etcdTags, 'add its flags and the rules for its upgrade');
+  const etcd = await mapValues(ours.etcd, async (minor, tag) => followPatch(`etcd ${minor}`, tag, etcdTags));
+  reportNewerMinor('etcd', Object.values(etcd).at(-1) ?? '', etcdTags, 'add its flags and the rules for its upgrade');
 
   const images = await mapValues(ours.images, async (name, { repository, tag }) => ({
     repository,
@@ -97,7 +98,7 @@ export async function compare(ours: DefaultVersions, upstream: Upstream, now: nu
 
   const helm = await newestHelm(upstream, ours.helm);
   if (byVersion(helm, ours.helm) > 0)
-    ask('helm', ours.helm, helm, "needs conda-forge's package, and its checksum in src/build/helm.ts");
+    requestDecision('helm', ours.helm, helm, "needs conda-forge's package, and its checksum in src/build/helm.ts");
 
   const updated: DefaultVersions = { ...ours, kubernetes, etcd, images, cilium };
   return { rows, updated };

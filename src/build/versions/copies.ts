@@ -17,12 +17,12 @@ export function copiesOf(versions: DefaultVersions): readonly Copy[] {
   const etcdVersion = etcdTag?.replace(/-.*/, '');
 
   const docs = (...pages: readonly string[]) => pages.map((page) => `docs/guides/${page}.md`);
-  const runtimes = Object.entries(containerd).map(
-    ([minor, firsts]) => `  | ${minor} | ${oneOf(firsts.split(' '))} |\n`,
+  const containerdRows = Object.entries(containerd).map(
+    ([kubernetesMinor, firstSupported]) => `  | ${kubernetesMinor} | ${oneOf(firstSupported.split(' '))} |\n`,
   );
 
   return [
-    [docs('preparation'), /(?:^ {2}\| 1\.\d+ \| \d.*\n)+/gm, runtimes.join('')],
+    [docs('preparation'), /(?:^ {2}\| 1\.\d+ \| \d.*\n)+/gm, containerdRows.join('')],
     [docs('preparation'), /(?<=New nodes get containerd )\d+\.\d+/g, versions.defaultContainerd],
     [docs('first-cluster', 'production', 'upgrade'), /(?<=kubernetesVersion: |finished: )v[\d.]+/g, current?.newest],
     [docs('upgrade'), /(?<=from: )v[\d.]+/g, previous?.newest],

@@ -51,10 +51,10 @@ export async function runVersions(
   const upstream = open(values.server ? new URL(values.server) : undefined);
   const { rows, updated } = await compare(ours, upstream, now);
   // nodes fall back to the key of the newest minor version
-  const keyEnd = await upstream.keyEnd(
+  const keyExpiry = await upstream.keyEnd(
     `pkgs.k8s.io/core:/stable:/v${Object.keys(ours.kubernetes).at(-1)}/deb/Release.key`,
   );
-  const isKeyEnding = isNearOrPast(keyEnd, now);
+  const isKeyExpiring = isNearOrPast(keyExpiry, now);
 
   const stateOf = (row: Row) => {
     if (row.decision) return `decide: ${row.decision}`;
@@ -62,24 +62,26 @@ export async function runVersions(
     return values.update ? 'updated' : 'behind';
   };
   const isBehind = !values.update && rows.some((row) => stateOf(row) === 'behind');
-  const decision = rows.find((row) => row.decision);
+  const firstUndecided = rows.find((row) => row.decision);
 
-  const keyWarning = isKeyEnding ? ' Unless upstream extends it, nodes cannot install the kubelet after that day.' : '';
+  const keyWarning = isKeyExpiring
+    ? ' Unless upstream extends it, nodes cannot install the kubelet after that day.'
+    : '';
   const paragraphs = [
     table(
       ['NAME', 'OURS', 'UPSTREAM', 'STATE'],
       rows.map((row) => [row.name, row.ours, row.theirs, stateOf(row)]),
     ),
-    `The signing key of pkgs.k8s.io expires: ${keyEnd}.${keyWarning}`,
+    `The signing key of pkgs.k8s.io expires: ${keyExpiry}.${keyWarning}`,
   ];
   if (isBehind) paragraphs.push('Run `npm run versions -- --update` to update what is behind.');
-  if (decision)
+  if (firstUndecided)
     paragraphs.push(
-      `To accept a version, change ${VERSIONS_FILE} and run \`npm run versions -- --docs\`.\nTo keep ours, add it to "declined" in that file, such as "${decision.name} ${decision.theirs}".`,
+      `To accept a version, change ${VERSIONS_FILE} and run \`npm run versions -- --docs\`.\nTo keep ours, add it to "declined" in that file, such as "${firstUndecided.name} ${firstUndecided.theirs}".`,
     );
   if (values.update) paragraphs.push(write(root, updated));
 
-  const needsAttention = isBehind || decision || isKeyEnding;
+  const needsAttention = isBehind || firstUndecided || isKeyExpiring;
   return { status: needsAttention ? 2 : 0, output: paragraphs.join('\n\n') };
 }
 

@@ -59,14 +59,14 @@ function readKeyEnd(address: string, input: string): string {
 
   // the seventh field of a `pub` line is the expiry; it is empty if the key never expires
   const ends = [...stdout.matchAll(/^pub:(?:[^:]*:){5}(\d*):/gm)].map(([, seconds]) => Number(seconds) || Infinity);
-  if (!ends.length) throw changed(address, 'a key');
+  if (!ends.length) throw formatChanged(address, 'a key');
   const last = Math.max(...ends);
   return last === Infinity ? 'never' : new Date(last * 1000).toISOString().slice(0, 10);
 }
 
 const GITHUB = 'raw.githubusercontent.com';
 
-const changed = (address: string, what: string) =>
+const formatChanged = (address: string, what: string) =>
   new Error(`${what} not found in ${address}; if its format has changed, adapt src/build/versions/upstream.ts`);
 
 /** The last day with fixes by minor version, from the data of kubernetes.io/releases. */
@@ -79,7 +79,7 @@ export async function endsOfLife(upstream: Upstream): Promise<ReadonlyMap<string
       (each) => [textAt(each, 'release'), textAt(each, 'endOfLifeDate')] as const,
     );
     const dated = ends.filter(([, day]) => /^\d{4}-\d\d-\d\d$/.test(day));
-    if (!dated.length) throw changed(address, 'endOfLifeDate');
+    if (!dated.length) throw formatChanged(address, 'endOfLifeDate');
     return dated;
   };
 
@@ -92,7 +92,7 @@ export async function kubeadmTags(upstream: Upstream, version: string) {
   const source = await upstream.text(address);
   const constant = (name: string) => {
     const [, value] = new RegExp(`^\\s*${name} += "(.+)"`, 'm').exec(source) ?? [];
-    if (value === undefined) throw changed(address, name);
+    if (value === undefined) throw formatChanged(address, name);
     return value;
   };
   return { etcd: constant('DefaultEtcdVersion'), coreDns: constant('CoreDNSVersion'), pause: constant('PauseVersion') };
@@ -105,7 +105,7 @@ export async function containerdSupport(upstream: Upstream) {
   const rows = [...section.matchAll(/^\| *(1\.\d+) *\|([^|]+)\|/gm)].map(
     ([, minor = '', cell = '']) => [minor, firstPatches(cell)] as const,
   );
-  if (!rows.length) throw changed(address, 'the table "Kubernetes Support"');
+  if (!rows.length) throw formatChanged(address, 'the table "Kubernetes Support"');
 
   const minors = section.match(/\d+\.\d+(?=\.\d+\+)/g) ?? [];
   return { rows: new Map(rows), newest: minors.sort(byVersion).at(-1) ?? '' };
@@ -121,7 +121,7 @@ function firstPatches(cell: string): string {
 export async function newestHelm(upstream: Upstream, current: string): Promise<string> {
   const address = `get.helm.sh/helm${Number.parseInt(current, 10)}-latest-version`;
   const [, version] = /^v(\d+\.\d+\.\d+)$/.exec((await upstream.text(address)).trim()) ?? [];
-  if (version === undefined) throw changed(address, 'a version');
+  if (version === undefined) throw formatChanged(address, 'a version');
   return version;
 }
 

@@ -115,9 +115,9 @@ function* checkNode(node: Tree, services: readonly Cidr[], pods: readonly Cidr[]
   }
 
   // a node with one IP family in a dual-stack cluster works, but is seldom intended: its pods have only that family
-  const known = new Set(asStrings(list).filter(isAddress).map(familyOf));
-  const missing = services.length > 1 ? services.find((cidr) => !known.has(cidr.family)) : undefined;
-  if (!list || !known.size || !missing) return;
+  const nodeFamilies = new Set(asStrings(list).filter(isAddress).map(familyOf));
+  const missing = services.length > 1 ? services.find((cidr) => !nodeFamilies.has(cidr.family)) : undefined;
+  if (!list || !nodeFamilies.size || !missing) return;
 
   const message = `has no IPv${missing.family} address, but services have IPv${missing.family} ones (${missing.text})`;
   yield warningAt(list, message);

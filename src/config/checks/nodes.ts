@@ -13,10 +13,10 @@ export function* checkNodes(spec: MapTree): Generator<Diagnostic> {
   }
 
   const nodes = asList(list);
-  const all = (field: string) => nodes.flatMap((node) => at(node, [field]) ?? []);
-  yield* duplicates(all('name'), 'node name');
-  yield* duplicates(all('hostname'), 'host name');
-  yield* duplicates(all('addresses').flatMap(asList), 'address');
+  const valuesOf = (field: string) => nodes.flatMap((node) => at(node, [field]) ?? []);
+  yield* duplicates(valuesOf('name'), 'node name');
+  yield* duplicates(valuesOf('hostname'), 'host name');
+  yield* duplicates(valuesOf('addresses').flatMap(asList), 'address');
   yield* duplicateProviderIds(spec, nodes);
 
   const [first] = nodes;
@@ -31,15 +31,15 @@ export function* checkNodes(spec: MapTree): Generator<Diagnostic> {
 
 /** Reports duplicates. Addresses are compared by value: `fd00::1` equals `fd00:0::1`. */
 function* duplicates(values: readonly Tree[], what: string): Generator<Diagnostic> {
-  const first = new Map<string, Tree>();
+  const firstUse = new Map<string, Tree>();
   for (const value of values) {
     const text = asText(value);
     if (text === undefined) continue;
 
-    const earlier = first.get(canonicalHost(text));
+    const earlier = firstUse.get(canonicalHost(text));
     const owner = earlier?.path.replace(/\.(name|hostname)$/, '');
     if (earlier) yield errorAt(value, `${JSON.stringify(text)} is already the ${what} of ${owner}`);
-    else first.set(canonicalHost(text), value);
+    else firstUse.set(canonicalHost(text), value);
   }
 }
 
@@ -82,9 +82,9 @@ function* checkAddresses(node: Tree, first: Tree | undefined): Generator<Diagnos
     yield errorAt(secondAddress, message, 'the second address is for dual stack and must be of the other family');
   }
 
-  const [wanted] = families(first);
-  if (family !== undefined && wanted !== undefined && family !== wanted) {
-    const message = `is IPv${family}, but the first address of ${first?.path} is IPv${wanted}`;
+  const [clusterFamily] = families(first);
+  if (family !== undefined && clusterFamily !== undefined && family !== clusterFamily) {
+    const message = `is IPv${family}, but the first address of ${first?.path} is IPv${clusterFamily}`;
     yield errorAt(addresses[0], message, 'list the same family first on all nodes');
   }
 }

@@ -61,18 +61,18 @@ function* checkVersion(spec: MapTree): Generator<Diagnostic> {
 
 /** Components can emulate an older minor version. Kubernetes supports and tests this only for the previous one. */
 function* checkUpgrade(spec: MapTree): Generator<Diagnostic> {
-  const [tree, soak, since] = ['from', 'soak', 'since'].map((name) => at(spec, ['upgrade', name]));
-  if (!tree) return;
+  const [fromTree, soak, since] = ['from', 'soak', 'since'].map((name) => at(spec, ['upgrade', name]));
+  if (!fromTree) return;
   if (soak && !since)
     yield errorAt(soak, 'has no effect: spec.upgrade.since is missing', 'set it to the start time of the upgrade');
 
-  const from = parseVersion(asText(tree) ?? '');
+  const from = parseVersion(asText(fromTree) ?? '');
   const to = parseVersion(asText(at(spec, ['kubernetesVersion'])) ?? '');
   if ('error' in from || 'error' in to || from.minor === to.minor - 1) return;
 
   const message = `the minor version of ${from.text} is not the one before ${to.text}, the kubernetesVersion`;
   yield errorAt(
-    tree,
+    fromTree,
     message,
     'restore kubernetesVersion, then run `bootstrap upgrade --finish` or `bootstrap upgrade --undo` first',
   );
@@ -167,12 +167,12 @@ function* checkBgp(spec: MapTree, bgp: Tree, host: string): Generator<Diagnostic
 
   // kube-vip announces to a router only addresses of the family of their connection (pkg/bgp/peers.go)
   const routers = asList(at(bgp, ['peers'])).flatMap((peer) => at(peer, ['address']) ?? []);
-  const others = routers.filter((router) => familyOf(asText(router) ?? '') !== familyOf(host));
+  const ofOtherFamily = routers.filter((router) => familyOf(asText(router) ?? '') !== familyOf(host));
 
   const family = `IPv${familyOf(host)}`;
   const message = `is not an ${family} address: kube-vip would not announce ${host} to this router`;
-  const report = others.length === routers.length ? errorAt : warningAt;
-  for (const router of others) yield report(router, message, `use the router's ${family} address`);
+  const report = ofOtherFamily.length === routers.length ? errorAt : warningAt;
+  for (const router of ofOtherFamily) yield report(router, message, `use the router's ${family} address`);
 }
 
 function* nodesWithout(spec: MapTree, family: 4 | 6, message: string): Generator<Diagnostic> {
@@ -202,9 +202,10 @@ function* checkEtcd(spec: MapTree): Generator<Diagnostic> {
   const external = at(spec, ['etcd', 'external']);
   if (!external) return;
 
-  const own = at(spec, ['etcd', 'local']);
+  const commonLocal = at(spec, ['etcd', 'local']);
   const backup = at(spec, ['etcd', 'backup']);
-  if (own) yield errorAt(own, 'conflicts with spec.etcd.external', 'etcd is either local or external: remove one');
+  if (commonLocal)
+    yield errorAt(commonLocal, 'conflicts with spec.etcd.external', 'etcd is either local or external: remove one');
   if (backup) {
     const why = 'control-plane nodes take snapshots only of their own etcd members';
     const hint = 'remove it, and take snapshots on the machines of the external etcd';
@@ -271,26 +272,26 @@ function* checkEncryption(spec: MapTree): Generator<Diagnostic> {
   if (provider !== 'kms' && kms) yield errorAt(kms, `has no effect with provider ${provider}`);
 
   for (const tree of [spec, ...controlPlaneTrees(spec)]) {
-    const own = at(tree, ['apiServer', 'extraArgs', 'encryption-provider-config']);
+    const userConfig = at(tree, ['apiServer', 'extraArgs', 'encryption-provider-config']);
     const hint = 'remove spec.encryption: migrating from your own encryption configuration is not supported yet';
-    if (own) yield errorAt(own, 'conflicts with spec.encryption, which generates this file', hint);
+    if (userConfig) yield errorAt(userConfig, 'conflicts with spec.encryption, which generates this file', hint);
   }
 }
 
 function* checkValidity(spec: MapTree): Generator<Diagnostic> {
   const caTree = at(spec, ['pki', 'caValidity']);
   const certTree = at(spec, ['pki', 'certValidity']);
-  const ca = parseDuration(asText(caTree) ?? '');
-  const cert = parseDuration(asText(certTree) ?? '');
-  if (ca === undefined || cert === undefined) return;
+  const caMs = parseDuration(asText(caTree) ?? '');
+  const certMs = parseDuration(asText(certTree) ?? '');
+  if (caMs === undefined || certMs === undefined) return;
 
   const caText = asText(caTree);
   const certText = asText(certTree);
   const longer = `certificates would be valid for ${certText}, longer than the CA that signs them (${caText})`;
-  const days = Math.round(ca / DAY_MS);
-  if (cert > ca) yield errorAt(certTree?.origin.kind === 'default' ? caTree : certTree, longer);
+  const days = Math.round(caMs / DAY_MS);
+  if (certMs > caMs) yield errorAt(certTree?.origin.kind === 'default' ? caTree : certTree, longer);
   else if (days > MAX_CA_DAYS) yield errorAt(caTree, `is ${days} days, longer than the maximum of 100 years`);
-  else if (cert < HOUR_MS)
+  else if (certMs < HOUR_MS)
     yield errorAt(certTree, `${certText} is too short to renew certificates in time; use 1h or more`);
 }
 
@@ -341,8 +342,8 @@ function* checkCaDirectories(spec: MapTree): Generator<Diagnostic> {
 /** `spec.proxy.config`: names, types and values. An unknown name is only a warning: a newer kube-proxy may have the field. */
 function* checkProxy(spec: MapTree): Generator<Diagnostic> {
   const config = ['proxy', 'config'];
-  const own = ['apiVersion', 'kind'].flatMap((key) => at(spec, [...config, key]) ?? []);
-  for (const tree of own) yield errorAt(tree, 'is set by bootstrap', 'remove it');
+  const reserved = ['apiVersion', 'kind'].flatMap((key) => at(spec, [...config, key]) ?? []);
+  for (const tree of reserved) yield errorAt(tree, 'is set by bootstrap', 'remove it');
 
   const minor = releaseOf(asText(at(spec, ['kubernetesVersion'])) ?? '')?.minor ?? 0;
   for (const { path, severity, isUnknown, message, hint } of checkKubeProxyConfig(asObject(at(spec, config)), minor)) {

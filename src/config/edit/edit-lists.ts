@@ -135,7 +135,7 @@ export function itemsInFile(list: List, spec: Tree, clusterFile: string): readon
   const items = tree.items.filter(({ origin }) => !(mayAppend && origin.kind === 'profile'));
 
   const foreign = items.length ? externalOrigin({ ...tree, items }) : undefined;
-  if (foreign) throw elsewhere(list, foreign, clusterFile);
+  if (foreign) throw notInFileError(list, foreign, clusterFile);
   return items;
 }
 
@@ -146,7 +146,7 @@ function externalOrigin(tree: Tree): Origin | undefined {
 }
 
 /** The error for a list that comes from a profile or an option. */
-function elsewhere(list: List, origin: Origin, clusterFile: string): BootstrapError {
+function notInFileError(list: List, origin: Origin, clusterFile: string): BootstrapError {
   if (origin.kind === 'profile') {
     const append =
       list === 'staticPods' ? `. To add other pods, first write \`staticPods: {append: []}\` in ${clusterFile}` : '';
@@ -169,13 +169,13 @@ function elsewhere(list: List, origin: Origin, clusterFile: string): BootstrapEr
  * handle unusual formatting: their result is rejected if it is wrong.
  */
 function edited({ shown, text }: ClusterFileText, edits: readonly Edit[], byHand = 'change it in an editor'): string {
-  const end = text.endsWith('\n') ? '' : lineBreakOf(text);
-  const written = edits.reduce(withValue, text + end);
-  const result = written.slice(0, written.length - end.length);
+  const addedLineBreak = text.endsWith('\n') ? '' : lineBreakOf(text);
+  const written = edits.reduce(withValue, text + addedLineBreak);
+  const result = written.slice(0, written.length - addedLineBreak.length);
 
-  const wanted = edits.reduce((data, [path, value]) => changed(data, path, value), dataOf(text));
+  const intended = edits.reduce((data, [path, value]) => editedData(data, path, value), dataOf(text));
   // compared as JSON, which omits undefined fields
-  if (isDeepStrictEqual(dataOf(result), JSON.parse(JSON.stringify(wanted ?? null)))) return result;
+  if (isDeepStrictEqual(dataOf(result), JSON.parse(JSON.stringify(intended ?? null)))) return result;
 
   const [lastPath] = edits.at(-1) ?? [];
   const field = String(lastPath?.[1]);
@@ -189,11 +189,11 @@ function edited({ shown, text }: ClusterFileText, edits: readonly Edit[], byHand
 }
 
 /** Makes one edit in parsed data, like `withValue` does in the text. */
-function changed(data: Json | undefined, path: readonly Segment[], value: Json | undefined): Json | undefined {
+function editedData(data: Json | undefined, path: readonly Segment[], value: Json | undefined): Json | undefined {
   const [segment, ...rest] = path;
   if (segment === undefined) return value;
 
-  const next = changed(below(data, segment), rest, value);
+  const next = editedData(below(data, segment), rest, value);
   if (typeof segment === 'string') {
     const fields = withEntries(isMap(data) ? data : {}, { [segment]: next });
     return Object.keys(fields).length ? fields : undefined;
@@ -220,7 +220,7 @@ function withValue(text: string, [path, value]: Edit): string {
   if (value === undefined || key === undefined) return without(text, path);
   if (typeof key === 'number') {
     const fields = fieldsOf(value as JsonMap, text);
-    return hasListForm(parent) ? withItem(text, parent, fields) : withAdded(text, String(parent.at(-1)), fields);
+    return hasListForm(parent) ? withItem(text, parent, fields) : withListEntry(text, String(parent.at(-1)), fields);
   }
 
   const { items = [] } = collectionAt(text, parent) ?? {};
@@ -236,7 +236,7 @@ function withValue(text: string, [path, value]: Edit): string {
 }
 
 /** Adds an entry to a list, which is created at the end of the spec if it is missing or empty. */
-function withAdded(text: string, list: string, fields: readonly string[]): string {
+function withListEntry(text: string, list: string, fields: readonly string[]): string {
   const path = ['spec', list];
   if (collectionAt(text, path)?.items.length) return withItem(text, path, fields);
 
@@ -245,8 +245,8 @@ function withAdded(text: string, list: string, fields: readonly string[]): strin
     return withItem(rest, ['spec'], [`${inline(list, text)}: [{${fields.join(', ')}}]`]);
 
   // same indentation as the first list of the file
-  const step = /^( *)[\w"']+:[ \t]*(?:#.*)?\r?\n\1( *)- /m.exec(text)?.[2] ?? '  ';
-  return withItem(rest, ['spec'], [`${list}:`, ...listItem(fields).map((line) => step + line)]);
+  const indent = /^( *)[\w"']+:[ \t]*(?:#.*)?\r?\n\1( *)- /m.exec(text)?.[2] ?? '  ';
+  return withItem(rest, ['spec'], [`${list}:`, ...listItem(fields).map((line) => indent + line)]);
 }
 
 /** Appends an item with these fields to the list at `path`, or the fields to the map there. */

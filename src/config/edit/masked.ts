@@ -70,9 +70,12 @@ export function maskedTexts(before: string, after: string): readonly [string, st
   const now = secretsOf(after);
   if (!old || !now) return undefined;
 
-  const known = new Map(old.map(({ where, scalar }) => [where, scalar.source]));
-  const isOther = ({ where, scalar }: Secret) => known.has(where) && known.get(where) !== scalar.source;
-  return [without(before, old, () => HIDDEN), without(after, now, (each) => (isOther(each) ? HIDDEN_OTHER : HIDDEN))];
+  const oldValues = new Map(old.map(({ where, scalar }) => [where, scalar.source]));
+  const hasChanged = ({ where, scalar }: Secret) => oldValues.has(where) && oldValues.get(where) !== scalar.source;
+  return [
+    withPlaceholders(before, old, () => HIDDEN),
+    withPlaceholders(after, now, (each) => (hasChanged(each) ? HIDDEN_OTHER : HIDDEN)),
+  ];
 }
 
 /** Environment variables of the Go runtime, which are not secret. Profiles set them. */
@@ -117,11 +120,11 @@ function secretsOf(text: string): readonly Secret[] | undefined {
 }
 
 /** Replaces each secret in the text by its placeholder. */
-function without(text: string, secrets: readonly Secret[], word: (secret: Secret) => string): string {
+function withPlaceholders(text: string, secrets: readonly Secret[], placeholderOf: (secret: Secret) => string): string {
   const replacements = secrets.flatMap((secret) => {
     if (!secret.scalar.range) return [];
     const [start, end] = secret.scalar.range;
-    return { placeholder: word(secret), start, end };
+    return { placeholder: placeholderOf(secret), start, end };
   });
 
   let shown = '';

@@ -40,7 +40,7 @@ export function kubeletConfig(document: MapTree, values: KubeadmValues, outcome:
     resolvConf: KUBEADM_RESOLV_CONF,
   };
 
-  const fields = { kind: 'KubeletConfiguration', types: KUBELET_FIELDS, zeroCounts: KUBELET_ZERO_COUNTS, rendered };
+  const fields = { kind: 'KubeletConfiguration', types: KUBELET_FIELDS, zeroCounts: KUBELET_POINTER_FIELDS, rendered };
   return changedFields(document, fields, outcome);
 }
 
@@ -122,7 +122,7 @@ const KUBELET_FIELDS: ReadonlyMap<string, string> = availableIn(
 );
 
 /** The fields that are pointers in Go. Source: k8s.io/kubelet/config/v1beta1 of 1.36. */
-const KUBELET_ZERO_COUNTS: ReadonlySet<string> = new Set(
+const KUBELET_POINTER_FIELDS: ReadonlySet<string> = new Set(
   `authentication.anonymous.enabled authentication.webhook.enabled cgroupsPerQOS containerLogMaxFiles containerLogMaxWorkers
   containerLogMonitorInterval cpuCFSQuota cpuCFSQuotaPeriod crashLoopBackOff.maxContainerRestartPeriod
   enableControllerAttachDetach enableDebugFlagsHandler enableDebuggingHandlers enableProfilingHandler enableServer

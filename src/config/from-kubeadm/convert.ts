@@ -38,15 +38,15 @@ export function convertKubeadm(input: KubeadmInput) {
   const outcome: Conversion = { notCarried: [...documents.notCarried], diagnostics: [...documents.diagnostics], setBy };
 
   const placed = [...resolveDocuments(documents, input, start, outcome), ...running];
-  const tree = adapted(assemble(placed, documents.cluster?.at ?? start), CLUSTER_SCHEMA, outcome);
-  const comments = placed.filter(({ path }) => setBy(path) === undefined);
+  const tree = fitToSchema(assemble(placed, documents.cluster?.at ?? start), CLUSTER_SCHEMA, outcome);
+  const notOverridden = placed.filter(({ path }) => setBy(path) === undefined);
 
   return {
     /**
      * The cluster file: the same settings as kubeadm's, including its defaults that differ from bootstrap's, with `--set` applied. If
      * there are problems, use it only for further checks.
      */
-    text: withSets(clusterFileText(tree, headLines(input, documents, outcome.notCarried), comments), sets),
+    text: withSets(clusterFileText(tree, headLines(input, documents, outcome.notCarried), notOverridden), sets),
     /** The same content; the origin of each value is its place in the kubeadm configuration. */
     tree: sets.reduce<Tree>(applySet, tree),
     /** Values that are missing or cannot be carried over. Does not include problems found by the checks of the cluster file. */
@@ -114,7 +114,7 @@ function assemble(placed: readonly PlacedValue[], { origin }: Located): Tree {
 /**
  * Converts words that YAML reads as booleans, such as `on`, back to text in string fields. Drops and reports unknown fields of list items.
  */
-function adapted(tree: Tree, schema: SchemaNode, outcome: Conversion): Tree {
+function fitToSchema(tree: Tree, schema: SchemaNode, outcome: Conversion): Tree {
   const { type, properties, items, additionalProperties } = resolveReference(schema);
   if (type === 'string') return wordAsText(tree);
   // anything is allowed below
@@ -122,7 +122,7 @@ function adapted(tree: Tree, schema: SchemaNode, outcome: Conversion): Tree {
 
   return mapValues(tree, (value, segment) => {
     const below = schemaChild(schema, segment);
-    if (below) return adapted(value, below, outcome);
+    if (below) return fitToSchema(value, below, outcome);
     outcome.notCarried.push({ at: withoutValue(value), why: 'is not a known field' });
     return undefined;
   });

@@ -39,10 +39,10 @@ export function resolveDocuments(
   const place = cluster?.at ?? start;
   const values: FieldValues = cluster ? sortFields(cluster, outcome) : new Map();
 
-  const described = controlPlanes(documents, outcome).map((document) => readNode(document, outcome));
-  const nodes = placeNodes(described, options.extraNodes ?? [], place, outcome);
+  const nodeDocuments = controlPlaneDocuments(documents, outcome).map((document) => readNode(document, outcome));
+  const nodes = placeNodes(nodeDocuments, options.extraNodes ?? [], place, outcome);
   const external = at(cluster?.tree, ['etcd', 'external']);
-  const bindPort = init && described[0]?.values.get('localAPIEndpoint.bindPort')?.tree;
+  const bindPort = init && nodeDocuments[0]?.values.get('localAPIEndpoint.bindPort')?.tree;
 
   override(values, 'clusterName', 'metadata.name', '--name', options.name, outcome);
   override(values, 'controlPlaneEndpoint', ENDPOINT, '--endpoint', options.endpoint, outcome);
@@ -65,7 +65,7 @@ export function resolveDocuments(
     // an empty block also means external etcd
     ...(external?.kind === 'map' ? [{ path: 'spec.etcd.external', tree: { ...external, entries: new Map() } }] : []),
     ...settleComponentConfigs(documents, values, outcome),
-    ...[values, ...described.map((node) => node.values)]
+    ...[values, ...nodeDocuments.map((node) => node.values)]
       .flatMap((fields) => [...fields.values()])
       .filter(({ to }) => !to.startsWith('spec.nodes[]'))
       .map(({ to, tree }) => ({ path: to, tree })),
@@ -75,7 +75,7 @@ export function resolveDocuments(
 const ENDPOINT = 'spec.controlPlaneEndpoint';
 
 /** The documents that describe control-plane nodes, one for each node; all others are reported as not carried over. */
-function controlPlanes({ init, joins }: KubeadmDocuments, outcome: Conversion): readonly KubeadmDocument[] {
+function controlPlaneDocuments({ init, joins }: KubeadmDocuments, outcome: Conversion): readonly KubeadmDocument[] {
   const found = init ? [init] : [];
   for (const join of joins) {
     const controlPlane = at(join.tree, ['controlPlane']);
@@ -93,14 +93,14 @@ function controlPlanes({ init, joins }: KubeadmDocuments, outcome: Conversion): 
 }
 
 function isSameNode(a: KubeadmDocument, b: KubeadmDocument): boolean {
-  const [name, other] = [a, b].map(({ tree }) => asText(at(tree, ['nodeRegistration', 'name']))?.toLowerCase());
-  if (name && other) return name === other;
+  const [name, otherName] = [a, b].map(({ tree }) => asText(at(tree, ['nodeRegistration', 'name']))?.toLowerCase());
+  if (name && otherName) return name === otherName;
 
-  const [address, second] = [a, b].map(({ tree }) => {
+  const [address, otherAddress] = [a, b].map(({ tree }) => {
     const endpoint = at(tree, ['localAPIEndpoint']) ?? at(tree, ['controlPlane', 'localAPIEndpoint']);
     return asText(at(endpoint, ['advertiseAddress']));
   });
-  return sameAddress(address, second);
+  return sameAddress(address, otherAddress);
 }
 
 function settleComponentConfigs(
@@ -126,11 +126,11 @@ function settleComponentConfigs(
   if (socket && nodeSockets.some((each) => each !== asText(socket)))
     outcome.notCarried.push({ at: withoutValue(socket), why: 'nodeRegistration.criSocket overrides it' });
 
-  const proxied = proxy && proxyConfig(proxy, context, outcome);
+  const proxyFields = proxy && proxyConfig(proxy, context, outcome);
   const placed: PlacedValue[] = [];
   if (kubelet && config.size) placed.push({ path: 'spec.kubelet.config', tree: { ...kubelet, entries: config } });
   if (socket && !nodeSockets.length) placed.push({ path: 'spec.kubelet.criSocket', tree: socket });
-  if (proxied?.entries.size) placed.push({ path: 'spec.proxy.config', tree: proxied });
+  if (proxyFields?.entries.size) placed.push({ path: 'spec.proxy.config', tree: proxyFields });
   return placed;
 }
 
@@ -209,9 +209,9 @@ function override(
   if (given === undefined) return;
 
   const place: Located = { path: '', origin: { kind: 'option', text: `${option} ${given}` } };
-  const own = values.get(field);
-  if (own && asText(own.tree) !== given)
-    outcome.notCarried.push({ at: own.at, why: `${option} ${given} is used instead` });
+  const configured = values.get(field);
+  if (configured && asText(configured.tree) !== given)
+    outcome.notCarried.push({ at: configured.at, why: `${option} ${given} is used instead` });
   values.set(field, { tree: textTree(place, given), at: place, to });
 }
 
@@ -232,17 +232,18 @@ function withPort(endpoint: Tree, bindPort: Tree | undefined): Tree {
  * (EncryptionAlgorithmType, cmd/kubeadm/app/apis/kubeadm/types.go); kubeadm's default is RSA-2048.
  */
 function settleAlgorithm(values: FieldValues, outcome: Conversion): readonly PlacedValue[] {
-  const own = take(values, 'encryptionAlgorithm');
+  const configured = take(values, 'encryptionAlgorithm');
   const gate = take(values, 'featureGates.PublicKeysECDSA');
-  if (own && gate) outcome.notCarried.push({ at: own.at, why: 'the feature gate PublicKeysECDSA overrides it' });
+  if (configured && gate)
+    outcome.notCarried.push({ at: configured.at, why: 'the feature gate PublicKeysECDSA overrides it' });
 
   const path = 'spec.pki.algorithm';
-  const usual = fromJson('RSA-2048', path, { kind: 'default', rule: "kubeadm's default" });
-  const tree = gate ? algorithmOfGate(gate.tree, gate.at) : (own?.tree ?? usual);
+  const kubeadmDefault = fromJson('RSA-2048', path, { kind: 'default', rule: "kubeadm's default" });
+  const tree = gate ? algorithmOfGate(gate.tree, gate.at) : (configured?.tree ?? kubeadmDefault);
 
   const why = "kubeadm's default; the default of bootstrap is ECDSA-P256, which is faster";
   return [
-    { path, tree, ...(tree === usual && { comment: why }) },
+    { path, tree, ...(tree === kubeadmDefault && { comment: why }) },
     {
       path: 'spec.pki.serviceAccountAlgorithm',
       tree,

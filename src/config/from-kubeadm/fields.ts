@@ -14,7 +14,7 @@ export type Field = CarriedField | (Pick<CarriedField, 'same'> & { readonly why:
 type Fields = Readonly<Record<string, Field>>;
 
 /** Fields with the same path in the cluster file, below `spec`. */
-function alike(paths: string, details: Omit<CarriedField, 'to'> = {}): Fields {
+function atSamePath(paths: string, details: Omit<CarriedField, 'to'> = {}): Fields {
   return Object.fromEntries(paths.split(/\s+/).map((path) => [path, { to: `spec.${path}`, ...details }]));
 }
 
@@ -24,16 +24,18 @@ const NO_UPLOAD = 'bootstrap does not upload certificates to the cluster: it ins
 
 const CLUSTER: Fields = {
   clusterName: { to: 'metadata.name' },
-  ...alike('kubernetesVersion controlPlaneEndpoint imageRepository'),
-  ...alike('networking.serviceSubnet networking.podSubnet networking.dnsDomain'),
-  ...alike('apiServer.extraArgs controllerManager.extraArgs scheduler.extraArgs etcd.local.extraArgs', { as: 'args' }),
-  ...alike('apiServer.extraEnvs controllerManager.extraEnvs scheduler.extraEnvs etcd.local.extraEnvs'),
-  ...alike('apiServer.extraVolumes controllerManager.extraVolumes scheduler.extraVolumes'),
-  ...alike('apiServer.certSANs etcd.local.serverCertSANs etcd.local.peerCertSANs', { as: 'lowercase' }),
+  ...atSamePath('kubernetesVersion controlPlaneEndpoint imageRepository'),
+  ...atSamePath('networking.serviceSubnet networking.podSubnet networking.dnsDomain'),
+  ...atSamePath('apiServer.extraArgs controllerManager.extraArgs scheduler.extraArgs etcd.local.extraArgs', {
+    as: 'args',
+  }),
+  ...atSamePath('apiServer.extraEnvs controllerManager.extraEnvs scheduler.extraEnvs etcd.local.extraEnvs'),
+  ...atSamePath('apiServer.extraVolumes controllerManager.extraVolumes scheduler.extraVolumes'),
+  ...atSamePath('apiServer.certSANs etcd.local.serverCertSANs etcd.local.peerCertSANs', { as: 'lowercase' }),
   // v1beta4 renamed it to timeouts.controlPlaneComponentHealthCheck; 0 means unset (conversion.go of v1beta3)
   'apiServer.timeoutForControlPlane': { to: 'spec.timeouts.controlPlaneComponentHealthCheck', same: '0s' },
-  ...alike('etcd.local.dataDir etcd.local.imageRepository etcd.local.imageTag'),
-  ...alike('etcd.external.endpoints etcd.external.caFile etcd.external.certFile etcd.external.keyFile'),
+  ...atSamePath('etcd.local.dataDir etcd.local.imageRepository etcd.local.imageTag'),
+  ...atSamePath('etcd.external.endpoints etcd.external.caFile etcd.external.certFile etcd.external.keyFile'),
   'etcd.external.httpEndpoints': { why: 'only the etcd health checks of kubeadm use them' },
   encryptionAlgorithm: { to: 'spec.pki.algorithm' },
   certificateValidityPeriod: { to: 'spec.pki.certValidity' },
@@ -52,8 +54,8 @@ const CLUSTER: Fields = {
     same: '/etc/kubernetes/pki',
   },
   'dns.type': { why: 'only CoreDNS is supported', same: 'CoreDNS' },
-  ...alike('dns.imageRepository dns.imageTag'),
-  ...alike('dns.disabled proxy.disabled', { same: false }),
+  ...atSamePath('dns.imageRepository dns.imageTag'),
+  ...atSamePath('dns.disabled proxy.disabled', { same: false }),
   useHyperKubeImage: { why: 'this image no longer exists; each component has its own', same: false },
 };
 

@@ -44,8 +44,8 @@ export function readNode(document: KubeadmDocument, outcome: Conversion): NodeDo
   const given = values.get(ADDRESS);
   const text = asText(given?.tree) ?? '';
   // kubeadm replaces such an address by one that it detects on the machine
-  const isDetected = isAddress(text) && /wildcard|loopback/.test(unusableAddress(text) ?? '');
-  if (isDetected) values.delete(ADDRESS);
+  const isLeftToDetection = isAddress(text) && /wildcard|loopback/.test(unusableAddress(text) ?? '');
+  if (isLeftToDetection) values.delete(ADDRESS);
   else if (given) {
     const items = [given.tree, ...takeSecondAddress(values, text)];
     values.set(ADDRESS, { ...given, tree: { kind: 'list', ...withoutValue(given.tree), items } });
@@ -63,7 +63,7 @@ export function readNode(document: KubeadmDocument, outcome: Conversion): NodeDo
     document,
     values,
     name: asText(values.get(NAME)?.tree),
-    address: isDetected ? undefined : text || undefined,
+    address: isLeftToDetection ? undefined : text || undefined,
   };
 }
 
@@ -131,10 +131,10 @@ function placeFields(nodes: readonly NodeFields[]): readonly PlacedValue[] {
 
 /** Matches `--node` options to documents: by name, then by address, then in order. */
 function matchExtras(documents: readonly NodeDocument[], extras: readonly ExtraNode[]) {
-  const free = new Set(extras);
+  const unmatched = new Set(extras);
   const claim = (test: (extra: ExtraNode) => boolean): ExtraNode | undefined => {
-    const found = [...free].find(test);
-    if (found) free.delete(found);
+    const found = [...unmatched].find(test);
+    if (found) unmatched.delete(found);
     return found;
   };
 
@@ -172,12 +172,12 @@ function describedNode(
     outcome.diagnostics.push(errorAt(document.at, message, hint));
   }
 
-  return new Map([...placeholder(document.at, index), ...fieldsOf(values), ...(extra ? namedBy(extra) : [])]);
+  return new Map([...placeholder(document.at, index), ...fieldsOf(values), ...(extra ? fieldsFromOption(extra) : [])]);
 }
 
 /** Replaces a missing name or address, so that everything else can still be checked (a documentation address of RFC 5737). */
 function placeholder(place: Located, index: number): NodeFields {
-  return identity({ name: `missing-${index + 1}`, addresses: [`192.0.2.${index + 1}`] }, place);
+  return nameAndAddresses({ name: `missing-${index + 1}`, addresses: [`192.0.2.${index + 1}`] }, place);
 }
 
 /**
@@ -185,10 +185,12 @@ function placeholder(place: Located, index: number): NodeFields {
  * document if that one has no node name or address.
  */
 function addedNode(extra: ExtraNode, first: NodeDocument | undefined): NodeFields {
-  const isForAny = first && first.name === undefined && first.address === undefined;
+  const isForAllNodes = first && first.name === undefined && first.address === undefined;
   const copied = first ? fieldsOf(first.values) : [];
-  const fields = copied.filter(([field]) => isForAny || /^(?:apiServer\.bindPort|kubelet\.criSocket)$/.test(field));
-  return new Map([...namedBy(extra), ...fields]);
+  const fields = copied.filter(
+    ([field]) => isForAllNodes || /^(?:apiServer\.bindPort|kubelet\.criSocket)$/.test(field),
+  );
+  return new Map([...fieldsFromOption(extra), ...fields]);
 }
 
 function fieldsOf(values: FieldValues): readonly (readonly [string, Tree])[] {
@@ -200,13 +202,13 @@ function fieldsOf(values: FieldValues): readonly (readonly [string, Tree])[] {
 
 const optionText = (extra: ExtraNode) => `--node ${extra.name}=${extra.addresses.join(',')}`;
 
-const namedBy = (extra: ExtraNode) =>
-  identity(
+const fieldsFromOption = (extra: ExtraNode) =>
+  nameAndAddresses(
     { ...extra, name: extra.name.toLowerCase() },
     { path: '', origin: { kind: 'option', text: optionText(extra) } },
   );
 
-function identity({ name, addresses }: ExtraNode, place: Located): NodeFields {
+function nameAndAddresses({ name, addresses }: ExtraNode, place: Located): NodeFields {
   const items = addresses.map((address) => textTree(place, address));
   return new Map<string, Tree>([
     ['name', textTree(place, name)],

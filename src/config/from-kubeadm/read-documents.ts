@@ -46,13 +46,13 @@ export function sortDocuments(trees: readonly Tree[]) {
     else documents.set(kind, tree);
   }
 
-  const one = (kind: Kind): KubeadmDocument | undefined => {
+  const documentOf = (kind: Kind): KubeadmDocument | undefined => {
     const tree = documents.get(kind);
     return tree && { kind, tree, at: { path: kind, origin: tree.origin } };
   };
   return {
-    cluster: one('ClusterConfiguration'),
-    init: one('InitConfiguration'),
+    cluster: documentOf('ClusterConfiguration'),
+    init: documentOf('InitConfiguration'),
     /** In file order. kubeadm accepts one at a time; here each one is an additional node. */
     joins,
     kubelet: documents.get('KubeletConfiguration'),

@@ -102,7 +102,7 @@ function isDefault(value: Tree, field: Field): boolean {
 }
 
 function converted(value: Tree, as: 'args' | 'lowercase' | undefined, outcome: Conversion): Tree {
-  if (as === 'args') return flags(value, outcome);
+  if (as === 'args') return flagMap(value, outcome);
   if (as !== 'lowercase') return value;
   if (value.kind === 'list') return { ...value, items: value.items.map((item) => lowerCase(item)) };
   return lowerCase(value);
@@ -114,7 +114,7 @@ function lowerCase(value: Tree): Tree {
 }
 
 /** Converts flags to a map, as in the cluster file. In v1beta4 they are a list of `{name, value}` that can repeat names; before, a map. */
-function flags(value: Tree, outcome: Conversion): Tree {
+function flagMap(value: Tree, outcome: Conversion): Tree {
   if (value.kind === 'scalar') return value;
 
   const args = new Map<string, readonly Tree[]>();

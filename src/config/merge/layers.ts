@@ -39,25 +39,27 @@ function convertLists(tree: Tree, schema: SchemaNode | undefined): Tree {
 }
 
 /** The fields of the spec that a node or its group can override. */
-const OVERRIDES = ['values', 'apiServer', 'controllerManager', 'scheduler', 'etcd', 'kubelet', 'taints'];
+const OVERRIDABLE_FIELDS = ['values', 'apiServer', 'controllerManager', 'scheduler', 'etcd', 'kubelet', 'taints'];
 
 /** The spec with the complete list wherever a node or group appends to one. */
 export function withCompleteLists(spec: Tree): Tree {
   const complete = (base: Tree | undefined, own: Tree): Tree | undefined =>
     own.kind === 'map' ? mapValues(own, (value, key) => complete(child(base, key), value)) : mergeTrees(base, own);
 
-  const completeOwner = (owner: Tree) =>
+  const completeNodeOrGroup = (owner: Tree) =>
     mapValues(owner, (own, field) => {
       // the other fields of a node already include those of its group
       const ofGroup = field === 'values' ? child(groupOf(spec, owner), field) : undefined;
-      return OVERRIDES.includes(String(field)) ? complete(mergeTrees(child(spec, field), ofGroup), own) : own;
+      return OVERRIDABLE_FIELDS.includes(String(field)) ? complete(mergeTrees(child(spec, field), ofGroup), own) : own;
     });
 
-  return mapValues(spec, (value, key) => (OWNERS.includes(String(key)) ? mapValues(value, completeOwner) : value));
+  return mapValues(spec, (value, key) =>
+    NODES_AND_GROUPS.includes(String(key)) ? mapValues(value, completeNodeOrGroup) : value,
+  );
 }
 
 /** The fields of the spec whose entries can have overrides. */
-const OWNERS = ['nodes', 'nodeGroups'];
+const NODES_AND_GROUPS = ['nodes', 'nodeGroups'];
 
 /**
  * Reports layers that drop list entries of a profile, change the type of one of its values, or append to nothing.
@@ -71,14 +73,15 @@ export function* checkLayers(layers: readonly Tree[]): Generator<Diagnostic> {
   }
   if (!spec) return;
 
-  for (const [key, value] of entriesOf(spec)) if (!OWNERS.includes(key)) yield* checkAppends(undefined, value);
-  for (const field of OVERRIDES) yield* checkOverridesOf(spec, field);
+  for (const [key, value] of entriesOf(spec))
+    if (!NODES_AND_GROUPS.includes(key)) yield* checkAppends(undefined, value);
+  for (const field of OVERRIDABLE_FIELDS) yield* checkOverridesOf(spec, field);
 
   // compare with the profiles directly too: if the cluster file overrides a value, the checks above do not see the profile's type
-  const defaults = layers.slice(0, -1).reduce<Tree | undefined>(mergeTrees, undefined);
+  const profileDefaults = layers.slice(0, -1).reduce<Tree | undefined>(mergeTrees, undefined);
   const groups = entriesOf(child(spec, 'nodeGroups')).map(([, group]) => group);
   for (const owner of [...groups, ...asList(child(spec, 'nodes'))])
-    yield* compareTypes(child(defaults, 'values'), child(owner, 'values'));
+    yield* compareTypes(child(profileDefaults, 'values'), child(owner, 'values'));
 }
 
 /** Compares a field of each group with the cluster-wide one, and that of each node with both. */

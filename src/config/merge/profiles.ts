@@ -51,19 +51,19 @@ export function profileNames(folders: readonly ProfileFolder[]): readonly string
  * Reads one profile.
  * @throws BootstrapError `cluster-file` with all its problems; for an unknown name, with the most similar one
  */
-export function readProfile(name: string, folders: readonly ProfileFolder[], wantedAt?: Located): Profile {
+export function readProfile(name: string, folders: readonly ProfileFolder[], requestedAt?: Located): Profile {
   const folder = NAME.test(name) ? folders.find(({ path }) => hasAsset(join(path, `${name}.yaml`))) : undefined;
   if (!folder) {
     const names = profileNames(folders);
     const message = `profile ${JSON.stringify(name.slice(0, 80))} does not exist`;
     const available = `available: ${names.join(', ')}; your own belong in profiles/ of the cluster directory`;
-    throw placedError(wantedAt, message, didYouMean(name, names) ?? available);
+    throw placedError(requestedAt, message, didYouMean(name, names) ?? available);
   }
 
   const file = `${folder.shown}/${name}.yaml`;
   const path = join(folder.path, `${name}.yaml`);
   if (folder.within !== undefined && pathBelow(folder.within, path) === undefined)
-    throw placedError(wantedAt, `${file} ${OUTSIDE}`, TRUST_HINT);
+    throw placedError(requestedAt, `${file} ${OUTSIDE}`, TRUST_HINT);
 
   const text = isEmbedded(path) ? String(readAsset(path)) : readTextFile(path, file);
   const read = readYaml({ file, text, origin: (place) => ({ kind: 'profile', profile: name, place }) });
@@ -96,29 +96,29 @@ export function resolveProfiles(
   folders: readonly ProfileFolder[],
 ): { readonly profiles: readonly Profile[]; readonly diagnostics: readonly Diagnostic[] } {
   const done = new Map<string, Profile>();
-  const visit = (name: string, chain: readonly string[], wantedAt?: Located, within = folders): void => {
+  const visit = (name: string, chain: readonly string[], requestedAt?: Located, searchedFolders = folders): void => {
     // a repeated name is no cycle if fewer folders are searched: then a profile extends the hidden profile with the same name
-    if (chain.includes(name) && within === folders) {
+    if (chain.includes(name) && searchedFolders === folders) {
       const cycle = [...chain.slice(chain.indexOf(name)), name].join(' → ');
-      throw placedError(wantedAt, `profiles extend each other in a cycle: ${cycle}`);
+      throw placedError(requestedAt, `profiles extend each other in a cycle: ${cycle}`);
     }
 
-    const profile = readProfile(name, within, wantedAt);
+    const profile = readProfile(name, searchedFolders, requestedAt);
     const key = `${profile.folder.path}/${name}`;
     if (done.has(key)) return;
 
     for (const base of profile.extends) {
       // a profile that extends its own name extends the built-in one that it hides
-      const next = base === name ? within.slice(within.indexOf(profile.folder) + 1) : folders;
-      visit(base, [...chain, name], wantedAt, next);
+      const baseFolders = base === name ? searchedFolders.slice(searchedFolders.indexOf(profile.folder) + 1) : folders;
+      visit(base, [...chain, name], requestedAt, baseFolders);
     }
     done.set(key, profile);
   };
 
   const diagnostics: Diagnostic[] = [];
-  for (const { name, at: wantedAt } of names) {
+  for (const { name, at: requestedAt } of names) {
     try {
-      visit(name, [], wantedAt);
+      visit(name, [], requestedAt);
     } catch (error) {
       if (!(error instanceof BootstrapError) || !error.diagnostics.length) throw error;
       diagnostics.push(...error.diagnostics);

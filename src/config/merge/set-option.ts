@@ -151,10 +151,10 @@ function setOrAppend(document: Tree, segments: readonly Segment[], value: Tree):
 function checkAppendIndex(
   segments: readonly Segment[],
   text: string,
-  isOtherList: (path: readonly Segment[]) => boolean,
+  isListWithoutAppend: (path: readonly Segment[]) => boolean,
 ): void {
   const index = segments.slice(0, -1).indexOf('append');
-  if (index < 0 || !isOtherList(segments.slice(0, index))) return;
+  if (index < 0 || !isListWithoutAppend(segments.slice(0, index))) return;
 
   const list = segments.slice(0, index).reduce<string>(childPath, '');
   throw new BootstrapError('usage', `${text}: ${list} is already a list without "append"`, {
@@ -208,9 +208,9 @@ function writeSet(doc: Document, option: string): void {
   }
 
   // a list in a different form is replaced
-  const end = segments.findIndex(isListForm);
-  if (end > 0 && isList(segments.slice(0, end)) && !doc.hasIn(segments.slice(0, end + 1)))
-    doc.deleteIn(segments.slice(0, end));
+  const formIndex = segments.findIndex(isListForm);
+  if (formIndex > 0 && isList(segments.slice(0, formIndex)) && !doc.hasIn(segments.slice(0, formIndex + 1)))
+    doc.deleteIn(segments.slice(0, formIndex));
   doc.setIn(segments, value);
 }
 

@@ -29,9 +29,9 @@ export function commonDir(dir: string): string | undefined {
   const path = join(dirname(dir), 'common');
   if (!existsSync(path)) return undefined;
 
-  const owners = [0, process.getuid?.(), statSync(dir, { throwIfNoEntry: false })?.uid];
+  const trustedOwners = [0, process.getuid?.(), statSync(dir, { throwIfNoEntry: false })?.uid];
   const stat = lstatSync(path);
-  return stat.isDirectory() && owners.includes(stat.uid) ? path : undefined;
+  return stat.isDirectory() && trustedOwners.includes(stat.uid) ? path : undefined;
 }
 
 /** The relative path from a directory to a file in it, after resolving symbolic links; undefined if the file is outside. */
@@ -55,17 +55,18 @@ function realPath(path: string): string {
  * @param dir the cluster directory; both must be real paths
  */
 function isSecret(path: string, dir: string): boolean {
-  const has = (directory: string, ...names: readonly string[]) =>
+  const hasAny = (directory: string, ...names: readonly string[]) =>
     names.some((name) => existsSync(join(directory, name)));
 
-  for (let above = dirname(path); ; above = dirname(above)) {
+  for (let ancestor = dirname(path); ; ancestor = dirname(ancestor)) {
     // checked by content, because a copy of `pki/`, or the target of a link, can have any name
-    const isPki = has(above, 'ca.crt') && has(above, 'sa.pub', 'sa.key', 'sa.key.age');
+    const isPki = hasAny(ancestor, 'ca.crt') && hasAny(ancestor, 'sa.pub', 'sa.key', 'sa.key.age');
     if (isPki && !isPublic(path)) return true;
 
-    const isCluster = above === dir || has(above, 'pki/ca.crt', 'pki/ca.key', 'pki/ca.key.age', 'nodes/.rendered.json');
-    if (isCluster && isSecretBelow(relative(above, path))) return true;
-    if (above === dirname(above)) return false;
+    const isCluster =
+      ancestor === dir || hasAny(ancestor, 'pki/ca.crt', 'pki/ca.key', 'pki/ca.key.age', 'nodes/.rendered.json');
+    if (isCluster && isSecretBelow(relative(ancestor, path))) return true;
+    if (ancestor === dirname(ancestor)) return false;
   }
 }
 

@@ -195,7 +195,7 @@ function readSshConfigs(spec: Tree, reading: Reading): SpecContents['sshConfigs'
     const text = asText(name);
     if (!name || text === undefined) return [];
 
-    return attempt(name, reading, () => {
+    return readOrReport(name, reading, () => {
       // /dev/null is always allowed: it is how users keep ssh from reading their own configuration
       if (text === EMPTY_FILE) return [text, ''] as const;
 
@@ -229,20 +229,20 @@ function findBundle(spec: Tree, reading: Reading): string | undefined {
   // a path from the command line is the user's own choice, so it may be anywhere
   if (bundle.origin.kind === 'option') return resolve(reading.base, asText(bundle) ?? '');
 
-  const [path] = attempt(bundle, reading, () => referencedPath(bundle, reading));
+  const [path] = readOrReport(bundle, reading, () => referencedPath(bundle, reading));
   return path;
 }
 
 function readPackages(spec: Tree, reading: Reading): SpecContents['packages'] {
   const keyFile = at(spec, ['packages', 'key']);
-  const [key = ''] = keyFile ? attempt(keyFile, reading, () => readPlain(keyFile, reading).text) : [];
+  const [key = ''] = keyFile ? readOrReport(keyFile, reading, () => readPlain(keyFile, reading).text) : [];
 
   const files = ['kubelet', 'containerd'].flatMap((program) => {
     const source = at(spec, ['packages', program, 'source']);
     const text = asText(source) ?? '';
     if (!source || /^https?:\/\//.test(text)) return [];
 
-    return attempt(source, reading, () => {
+    return readOrReport(source, reading, () => {
       const path = referencedPath(source, reading);
       const message = `file ${JSON.stringify(text)} not found in the directory of the cluster file`;
       // packages are too large to read on every run
@@ -270,7 +270,7 @@ const groupsOf = (spec: Tree) => entriesOf(at(spec, ['nodeGroups'])).map(([, gro
 const namesOf = (nodes: readonly Tree[]) => nodes.flatMap((node) => asText(at(node, ['name'])) ?? []);
 
 /** Returns the result of `read` as a list of one value. If it fails, records the problem and returns an empty list. */
-function attempt<T>(tree: Tree, { diagnostics }: Reading, read: () => T): T[] {
+function readOrReport<T>(tree: Tree, { diagnostics }: Reading, read: () => T): T[] {
   try {
     return [read()];
   } catch (error) {
@@ -283,17 +283,17 @@ function attempt<T>(tree: Tree, { diagnostics }: Reading, read: () => T): T[] {
 /** Reads the entries of a list. Each has either its content in the given field, or the name of a file as `source`. */
 function readEntries<T>(
   list: Tree | undefined,
-  inline: string,
+  inlineField: string,
   reading: Reading,
   read: (entry: ListEntry) => T,
 ): readonly T[] {
   return asList(list).flatMap((entry) =>
-    attempt(entry, reading, () => {
-      const own = at(entry, [inline]);
+    readOrReport(entry, reading, () => {
+      const own = at(entry, [inlineField]);
       const source = at(entry, ['source']);
       const content = own ?? source;
-      if (own && source) throw placedError(entry, `has both "${inline}" and "source"`, 'remove one of them');
-      if (!content) throw placedError(entry, `"${inline}" or "source" is missing`);
+      if (own && source) throw placedError(entry, `has both "${inlineField}" and "source"`, 'remove one of them');
+      if (!content) throw placedError(entry, `"${inlineField}" or "source" is missing`);
 
       return read({ entry, content, source: asText(source) });
     }),
@@ -304,7 +304,7 @@ function readEntries<T>(
 function readNamed(fields: readonly Tree[], parse: (text: string, field: Tree) => string, reading: Reading) {
   const contents = new Map<string, string>();
   for (const field of fields) {
-    const [content] = attempt(field, reading, () => parse(readPlain(field, reading).text, field));
+    const [content] = readOrReport(field, reading, () => parse(readPlain(field, reading).text, field));
     if (content !== undefined) contents.set(asText(field) ?? '', content);
   }
   return contents;

@@ -16,19 +16,21 @@ export function wrongFileKind(documents: readonly Tree[], shown: string): Diagno
   const isKubeadm = documents.some((each) => asText(at(each, ['apiVersion']))?.startsWith('kubeadm.k8s.io/'));
   const name = isKubeadm ? 'kubeadm' : kind.toLowerCase().replace(/[^a-z]/g, '');
   // a file named cluster.yaml must be moved first, because the new cluster file gets this name
-  const isInWay = basename(shown) === 'cluster.yaml';
-  const file = shellQuoted(isInWay ? join(dirname(shown), `${name}.yaml`) : shown);
+  const mustBeRenamed = basename(shown) === 'cluster.yaml';
+  const file = shellQuoted(mustBeRenamed ? join(dirname(shown), `${name}.yaml`) : shown);
   const move = `mv ${shellQuoted(shown)} ${file}`;
 
   if (isKubeadm) {
     const command = `bootstrap init --from-kubeadm ${file}`;
-    const commands = isInWay ? `${move} && ${command}` : command;
+    const commands = mustBeRenamed ? `${move} && ${command}` : command;
     const hint = `\`${commands}\` converts it to a cluster file`;
     return errorAt(document, 'is a kubeadm configuration, not a cluster file', hint);
   }
 
   const hasPods = [['spec', 'containers'], ['spec', 'template'], ['template']].some((path) => at(document, path));
-  const adds = hasPods ? `\`bootstrap pods add ${file}\` installs it` : `\`kubectl apply -f ${file}\` applies it`;
-  const hint = isInWay ? `\`${move}\` renames it and \`bootstrap init\` creates a cluster file; then ${adds}` : adds;
+  const howToUse = hasPods ? `\`bootstrap pods add ${file}\` installs it` : `\`kubectl apply -f ${file}\` applies it`;
+  const hint = mustBeRenamed
+    ? `\`${move}\` renames it and \`bootstrap init\` creates a cluster file; then ${howToUse}`
+    : howToUse;
   return errorAt(document, `is a ${kind} of ${apiVersion}, not a cluster file`, hint);
 }

@@ -51,8 +51,8 @@ function checkSize(bytes: number, shown: string, limit: number): void {
   if (bytes <= limit) return;
 
   const size = bytesInWords(bytes);
-  const most = bytesInWords(limit);
-  throw invalid(shown, `is ${size === most ? `${bytes} bytes` : size}, larger than ${most}`);
+  const shownLimit = bytesInWords(limit);
+  throw invalid(shown, `is ${size === shownLimit ? `${bytes} bytes` : size}, larger than ${shownLimit}`);
 }
 
 function invalid(shown: string, problem: string, hint?: string): BootstrapError {

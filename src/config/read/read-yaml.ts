@@ -55,19 +55,19 @@ export interface YamlResult {
 }
 
 /** Caches the last parsed file. Most commands read the cluster file more than once. */
-let last: { readonly source: YamlSource; readonly result: YamlResult } | undefined;
+let lastParsed: { readonly source: YamlSource; readonly result: YamlResult } | undefined;
 
 /** Parses YAML 1.2 into trees. Never throws on invalid input: returns problems with their positions. */
 export function readYaml(source: YamlSource): YamlResult {
-  if (source.origin) return parsed(source, ownTrees);
-  if (last?.source.file !== source.file || last.source.text !== source.text)
-    last = { source, result: parsed(source, ownTrees) };
-  return last.result;
+  if (source.origin) return parseWith(source, yaml12Trees);
+  if (lastParsed?.source.file !== source.file || lastParsed.source.text !== source.text)
+    lastParsed = { source, result: parseWith(source, yaml12Trees) };
+  return lastParsed.result;
 }
 
 /** Like `readYaml`, for a file that was written for Kubernetes: with its syntax and its values, such as `yes` for true. */
 export function readKubernetesYaml(source: YamlSource): YamlResult {
-  return parsed({ ...source, text: source.text.replace(/\r\n?/g, '\n').replace(/^\ufeff/, '') }, kubernetesTrees);
+  return parseWith({ ...source, text: source.text.replace(/\r\n?/g, '\n').replace(/^\ufeff/, '') }, kubernetesTrees);
 }
 
 /** Plain values that Kubernetes reads as a boolean or a number, but YAML 1.2 as a text: `on`, `1_000`, `0b1`. */
@@ -81,7 +81,7 @@ export function wordAsText(tree: Tree): Tree {
 /** Converts an offset in the text to its place. */
 type At = (offset: number) => Located;
 
-function parsed(source: YamlSource, read: (text: string, at: At) => YamlResult): YamlResult {
+function parseWith(source: YamlSource, read: (text: string, at: At) => YamlResult): YamlResult {
   const { file, text, origin = (place) => ({ kind: 'file', place }) } = source;
   const lines = lineCounterOf(text);
   const at: At = (offset) => {
@@ -119,7 +119,7 @@ function rejectTooManyValues(text: string, at: At): void {
   }
 }
 
-function ownTrees(text: string, at: At): YamlResult {
+function yaml12Trees(text: string, at: At): YamlResult {
   // `treesOf` finds duplicate keys instead of the library, whose check takes quadratic time
   const documents: readonly Document.Parsed[] = parseAllDocuments(text, { prettyErrors: false, uniqueKeys: false });
   // an unknown tag is an error here: the library only warns and drops it, so an unquoted `!password` would lose text
@@ -202,12 +202,12 @@ export function syntaxProblem(
 }
 
 /** Characters that look like a space but are not one in YAML, as copied from web pages and chats. */
-const SPACE = '[\\u00a0\\u1680\\u2000-\\u200b\\u202f\\u205f\\u2060\\u3000]';
-const MISREAD = new RegExp(`^ *(?:- +)*(?:-|["'\\w./-]+:)?${SPACE}|${SPACE}(?=#|$)`);
+const FALSE_SPACE = '[\\u00a0\\u1680\\u2000-\\u200b\\u202f\\u205f\\u2060\\u3000]';
+const MISPLACED_FALSE_SPACE = new RegExp(`^ *(?:- +)*(?:-|["'\\w./-]+:)?${FALSE_SPACE}|${FALSE_SPACE}(?=#|$)`);
 
 /** Reports such a character where YAML has indentation, or a space after a colon or dash, or before a comment. */
 function spaceProblem(line: string, place: (index: number) => Located): Diagnostic | undefined {
-  const found = MISREAD.exec(line);
+  const found = MISPLACED_FALSE_SPACE.exec(line);
   if (!found) return undefined;
 
   const index = found.index + found[0].length - 1;
@@ -256,7 +256,7 @@ function treesOf(roots: readonly (Node | null)[], targets: ReadonlyMap<Alias, No
   /** Duplicate keys by their offset, so that each is reported once even if aliases repeat its map. */
   const duplicates = new Map<number, string>();
   const aliased = new Set(targets.values());
-  let values = 0;
+  let valueCount = 0;
   let textLength = 0;
   let pathLength = 0;
 
@@ -288,8 +288,8 @@ function treesOf(roots: readonly (Node | null)[], targets: ReadonlyMap<Alias, No
       throw placedError({ path: '', origin }, message, 'use fewer aliases of long texts, and shorter keys');
     }
 
-    values++;
-    if (values > MAX_VALUES) {
+    valueCount++;
+    if (valueCount > MAX_VALUES) {
       const message = targets.size ? `${TOO_MANY_VALUES} after resolving its aliases` : TOO_MANY_VALUES;
       throw placedError({ path, origin }, message);
     }

@@ -19,7 +19,7 @@ const HARMLESS: ReadonlySet<string> = new Set(
 );
 
 /** Keywords that are harmless only if they switch something off. */
-const OFF =
+const HARMLESS_IF_OFF =
   `AddKeysToAgent ControlMaster ControlPath ControlPersist EnableEscapeCommandline EnableSSHKeysign ForwardAgent ForwardX11
   ForwardX11Trusted GatewayPorts GSSAPIDelegateCredentials HostbasedAuthentication KnownHostsCommand PermitLocalCommand ProxyCommand
   ProxyUseFdpass RemoteCommand Tunnel`
@@ -47,10 +47,10 @@ export function sshLineProblem(line: string): string | undefined {
   const word = /[A-Za-z0-9]+/.exec(line)?.[0] ?? '';
   const [, keyword = word, value = ''] = LINE.exec(line) ?? [];
   const name = keyword.toLowerCase();
-  if (!HARMLESS.has(name) && !Object.hasOwn(VALUES, name))
+  if (!HARMLESS.has(name) && !Object.hasOwn(VALUE_CHECKS, name))
     return `${keyword} can do more on this machine than connect to a host`;
 
-  const isAllowedValue = VALUES[name] ?? (() => true);
+  const isAllowedValue = VALUE_CHECKS[name] ?? (() => true);
   if (value !== '' && line.length <= MAX_LINE && isAllowedValue(value.trim())) return undefined;
   return `${keyword} has a value that can do more on this machine than connect to a host`;
 }
@@ -59,8 +59,10 @@ const isHost = (text: string) => FORMATS['ssh-host']?.(text) === undefined;
 const isUser = (text: string) => FORMATS['ssh-user']?.(text) === undefined;
 
 /** Keywords that are harmless only with certain values. Host and user names are checked because ssh inserts them into command lines. */
-const VALUES: Readonly<Record<string, (value: string) => boolean>> = {
-  ...Object.fromEntries(OFF.map((keyword) => [keyword, (value: string) => /^"?(?:no|none)"?$/i.test(value)])),
+const VALUE_CHECKS: Readonly<Record<string, (value: string) => boolean>> = {
+  ...Object.fromEntries(
+    HARMLESS_IF_OFF.map((keyword) => [keyword, (value: string) => /^"?(?:no|none)"?$/i.test(value)]),
+  ),
   sendenv: (value) => /^(?:(?:LANG|LC_[A-Z_*]+)\s*)+$/.test(value),
   match: (value) => MATCH.test(value),
   // `%h` stands for the original host name; any valid name takes its place for the check

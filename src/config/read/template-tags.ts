@@ -2,17 +2,17 @@ import { type Diagnostic, type Located, warningAt } from '../../util/errors.ts';
 import { asText, at, itemsOf, type Tree } from '../tree.ts';
 
 /** The variables of our templates. */
-const NAMES = String.raw`values\.|node(?:Name|Address)|isControlPlane|clusterName|imageRepository|(?:kubernetes|emulated)Version`;
+const OWN_VARIABLES = String.raw`values\.|node(?:Name|Address)|isControlPlane|clusterName|imageRepository|(?:kubernetes|emulated)Version`;
 
 const OWN_HELPER = /\{\{\s{0,9}(?:(?:yaml|word|flag) |#(?:if|unless) isControlPlane)/;
-const OWN_NAME = new RegExp(String.raw`\{\{[^{}]{0,200}\b(?:${NAMES})`);
+const OWN_NAME = new RegExp(String.raw`\{\{[^{}]{0,200}\b(?:${OWN_VARIABLES})`);
 
 /** Whether a `.hbs` file is for bootstrap. It needs both a helper and a variable of ours: templates for other programs can match one. */
 export const isOwnTemplate = (text: string): boolean => OWN_HELPER.test(text) && OWN_NAME.test(text);
 
 /** A tag with one of our variables. Helm and Prometheus start theirs with `.` or `$`. */
 const OWN_TAG = new RegExp(
-  String.raw`(?<![$\\])\{\{~?\s{0,9}(?:(?:yaml|word|flag|#if|#unless|#each) (?:[^{}]{0,200} )?)?(?:${NAMES})\b[^{}]{0,200}\}\}`,
+  String.raw`(?<![$\\])\{\{~?\s{0,9}(?:(?:yaml|word|flag|#if|#unless|#each) (?:[^{}]{0,200} )?)?(?:${OWN_VARIABLES})\b[^{}]{0,200}\}\}`,
 );
 
 /** Grafana's dashboards and Argo CD's ApplicationSets fill tags that look like ours. */

@@ -16,11 +16,11 @@ import { quote } from '../../util/text.ts';
 /** Checks a value; returns what is wrong with `text`, or undefined. */
 type FormatCheck = (text: string) => string | undefined;
 
-const fitting =
+const satisfying =
   (fits: (text: string) => boolean, what: string): FormatCheck =>
   (text) =>
     fits(text) ? undefined : `${quote(text)} is not ${what}`;
-const matching = (pattern: RegExp, what: string): FormatCheck => fitting((text) => pattern.test(text), what);
+const matching = (pattern: RegExp, what: string): FormatCheck => satisfying((text) => pattern.test(text), what);
 
 /** @param checked the text to search for forbidden characters; a caller that allows a colon removes it here */
 function checkPath(text: string, checked = text): string | undefined {
@@ -72,7 +72,7 @@ function checkVersion(text: string): string | undefined {
 }
 
 /** The stored resources without a group. The list is fixed (kubernetes, pkg/registry/core/rest). */
-const CORE: ReadonlySet<string> = new Set([
+const CORE_RESOURCES: ReadonlySet<string> = new Set([
   ...['configmaps', 'endpoints', 'events', 'limitranges', 'namespaces', 'nodes', 'persistentvolumeclaims'],
   ...['persistentvolumes', 'pods', 'podtemplates', 'replicationcontrollers', 'resourcequotas', 'secrets'],
   ...['serviceaccounts', 'services'],
@@ -84,12 +84,12 @@ const numbers = (number: string): string => {
   return `(?:\\*|${item}(?:,${item})*)`;
 };
 const WEEKDAY = '(?:mon(?:day)?|tue(?:sday)?|wed(?:nesday)?|thu(?:rsday)?|fri(?:day)?|sat(?:urday)?|sun(?:day)?)';
-const SIXTY = numbers('[0-5]?\\d');
+const MINUTE_OR_SECOND = numbers('[0-5]?\\d');
 /** systemd.time(7), "Calendar events": optional weekdays, date and time. */
 const MOMENT = [
   `${WEEKDAY}(?:(?:,|\\.\\.)${WEEKDAY})*`,
   `(?:${numbers('\\d{4}')}-)?${numbers('(?:0?[1-9]|1[0-2])')}[-~]${numbers('(?:0?[1-9]|[12]\\d|3[01])')}`,
-  `${numbers('(?:[01]?\\d|2[0-3])')}:${SIXTY}(?::${SIXTY})?`,
+  `${numbers('(?:[01]?\\d|2[0-3])')}:${MINUTE_OR_SECOND}(?::${MINUTE_OR_SECOND})?`,
 ].map((part) => `(?:${part}(?: |$))?`);
 const CALENDAR = new RegExp(
   `^(?=.*\\S$)(?:(?:minute|hour|dai|week|month|quarter|semiannual|annual|year)ly(?: |$)|${MOMENT.join('')})(?:UTC|[a-z_]+/[\\w/+-]+)?$`,
@@ -104,7 +104,7 @@ export const FORMATS: Readonly<Record<string, FormatCheck>> = {
   },
   calendar: matching(CALENDAR, 'a systemd calendar event such as daily, Mon..Fri 03:00 or *-*-* 00/6:00'),
   'cri-socket': matching(/^(unix:\/\/)?\/[^\p{Cc}\s"]+$/u, 'a socket such as unix:///run/containerd/containerd.sock'),
-  'dns-name': fitting(isDnsName, 'a DNS name'),
+  'dns-name': satisfying(isDnsName, 'a DNS name'),
   'env-name': (text) =>
     text.includes('=')
       ? 'contains "="; write {name: NAME, value: VALUE}'
@@ -114,7 +114,7 @@ export const FORMATS: Readonly<Record<string, FormatCheck>> = {
     /^[a-z0-9]([a-z0-9.-]*[a-z0-9])?(:[0-9]{1,5})?(\/[a-z0-9]+([._-]+[a-z0-9]+)*)*$/,
     'an image repository such as registry.k8s.io or registry.example.com:5000/mirror',
   ),
-  image: fitting(isImageReference, 'an image such as quay.io/calico/node:v3.30.0'),
+  image: satisfying(isImageReference, 'an image such as quay.io/calico/node:v3.30.0'),
   'image-tag': matching(/^[A-Za-z0-9_][A-Za-z0-9_.-]{0,127}$/, 'an image tag'),
   registry: matching(/^[a-z0-9][a-z0-9.-]*(?::[0-9]{1,5})?$/, 'a registry such as docker.io'),
   // the messages for `mirror` and `proxy-url` omit the value, because it may contain a password
@@ -126,7 +126,7 @@ export const FORMATS: Readonly<Record<string, FormatCheck>> = {
     /^https?:\/\/(?:[\w.-]+|\[[\da-f:]+\])(?::\d{1,5})?\/?$/i.test(text)
       ? undefined
       : 'is not a URL such as http://proxy.example.com:3128; a proxy with a login is not supported',
-  'no-proxy': fitting(
+  'no-proxy': satisfying(
     (text) => !('error' in parseCidr(text)) || /^(?:\*\.)?[\w.:-]+$/.test(text),
     'a host, a domain such as .example.com, or a subnet such as 10.0.0.0/8',
   ),
@@ -149,7 +149,7 @@ export const FORMATS: Readonly<Record<string, FormatCheck>> = {
       ? undefined
       : 'is not an https URL without a login or a query',
   'name-prefix': matching(/^[a-z0-9][a-z0-9.-]*:$/, 'a prefix such as "oidc:"'),
-  'group-name': fitting(isDnsLabel, 'a group name (lowercase letters, digits and "-")'),
+  'group-name': satisfying(isDnsLabel, 'a group name (lowercase letters, digits and "-")'),
   chart: matching(
     /^(?:oci:\/\/[\w.:-]+(?:\/[\w.-]+)+|\w[\w.-]*|[^:\p{Cc}]+\.tgz)$/u,
     'the name of a chart, an oci:// URL or the path of a .tgz file',
@@ -159,7 +159,7 @@ export const FORMATS: Readonly<Record<string, FormatCheck>> = {
       ? undefined
       : 'is not an http(s) URL without a login; write an oci:// URL in "chart"',
   'chart-version': matching(/^v?\d+\.\d+\.\d+(?:[-+][\w.+-]+)?$/, 'an exact version such as 1.2.3'),
-  'dns-label': fitting(isDnsLabel, 'a name of lowercase letters, digits and "-"'),
+  'dns-label': satisfying(isDnsLabel, 'a name of lowercase letters, digits and "-"'),
   'provider-id': matching(/^[\w.-]+:\/\/\S+$/, 'a provider ID such as hcloud://4711'),
   'kernel-module': matching(/^\w[\w-]*$/, 'the name of a kernel module'),
   'sysctl-name': matching(/^[a-z]+(?:\.[\w-]+(?:\/[\w-]+)*)+$/, 'a kernel parameter such as vm.max_map_count'),
@@ -167,19 +167,19 @@ export const FORMATS: Readonly<Record<string, FormatCheck>> = {
   interface: matching(/^[A-Za-z0-9][A-Za-z0-9._:@-]{0,14}$/, 'the name of a network interface'),
   'kms-endpoint': matching(/^unix:\/\/(\/[\w.@+-]+){2,}$/, 'a socket such as unix:///run/kms/vault.sock'),
   'kms-name': matching(/^[A-Za-z0-9][\w.-]*$/, 'a name of letters, digits, "-", "_" and "."'),
-  'label-key': fitting(isQualifiedName, 'a label key'),
-  'label-value': fitting(isLabelValue, 'a label value'),
+  'label-key': satisfying(isQualifiedName, 'a label key'),
+  'label-value': satisfying(isLabelValue, 'a label value'),
   'node-name': checkNodeName,
-  'service-account': fitting((text) => {
+  'service-account': satisfying((text) => {
     const [namespace = '', ...name] = text.split('/');
     return isDnsLabel(namespace) && isObjectName(name.join('/'));
   }, 'the namespace and name of a ServiceAccount, such as monitoring/prometheus'),
   // it is inserted into command lines, also by ssh_config (ProxyCommand with %h)
   'ssh-host': matching(/^[A-Za-z0-9_:[][A-Za-z0-9._:%[\]-]*$/, 'a host name'),
-  'ssh-jump-host': fitting((text) => parseJumpHost(text) !== undefined, 'a jump host such as ubuntu@203.0.113.9:22'),
+  'ssh-jump-host': satisfying((text) => parseJumpHost(text) !== undefined, 'a jump host such as ubuntu@203.0.113.9:22'),
   'ssh-user': matching(/^[A-Za-z0-9_][A-Za-z0-9_.@-]*$/, 'a user name'),
-  'volume-name': fitting(isDnsLabel, 'a volume name (lowercase letters, digits and "-")'),
-  delay: fitting((text) => (parseDuration(text) ?? -1) >= 0, 'a duration such as 30s or 0s'),
+  'volume-name': satisfying(isDnsLabel, 'a volume name (lowercase letters, digits and "-")'),
+  delay: satisfying((text) => (parseDuration(text) ?? -1) >= 0, 'a duration such as 30s or 0s'),
   duration: (text) => {
     const parsed = parseDuration(text);
     if (parsed === undefined) return `${quote(text)} is not a duration such as 8760h or 6m30s`;
@@ -189,7 +189,7 @@ export const FORMATS: Readonly<Record<string, FormatCheck>> = {
     const parsed = parseEndpoint(text, 6443);
     return 'error' in parsed ? parsed.error : undefined;
   },
-  ip: fitting(isAddress, 'an IP address'),
+  ip: satisfying(isAddress, 'an IP address'),
   // ssh expands variables and host names in it
   'local-file': matching(/^[^\p{Cc}%$"'`\\;&|<>]+$/u, 'a file name without special characters of ssh or a shell'),
   mode: matching(/^0?[0-7]{3}$/, 'a file mode such as "0644"'),
@@ -210,14 +210,14 @@ export const FORMATS: Readonly<Record<string, FormatCheck>> = {
   path: (text) => checkPath(text),
   // allows the colon in containerd's directory for a registry with a port
   'file-path': (text) => checkPath(text, text.replace(/(?<=^\/etc\/containerd\/certs\.d\/[^/:]+):(?=\d+\/)/, '')),
-  quantity: fitting((text) => isQuantity(text) && !text.startsWith('-'), 'a quantity such as 250m or 512Mi'),
+  quantity: satisfying((text) => isQuantity(text) && !text.startsWith('-'), 'a quantity such as 250m or 512Mi'),
   // the API server also accepts wildcards, but then it is unclear which resources are encrypted (docs/guides/encryption.md)
-  resource: fitting(
-    (text) => CORE.has(text) || /^[a-z][a-z0-9]*\.[a-z0-9]([a-z0-9.-]*[a-z0-9])?$/.test(text),
+  resource: satisfying(
+    (text) => CORE_RESOURCES.has(text) || /^[a-z][a-z0-9]*\.[a-z0-9]([a-z0-9.-]*[a-z0-9])?$/.test(text),
     'a resource such as secrets or, with its group, ingresses.networking.k8s.io',
   ),
   san: checkSan,
-  time: fitting(
+  time: satisfying(
     (text) => /^\d{4}-\d\d-\d\dT/.test(text) && !Number.isNaN(Date.parse(text)),
     'a time such as 2026-12-21T20:00:00Z',
   ),

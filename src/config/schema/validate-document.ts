@@ -57,12 +57,16 @@ export function validateDocument(tree: Tree, kind: 'Cluster' | 'Profile'): reado
 
   // for `kubernetesVersion: 1.36`, the format error is more specific than "must be a text"
   const reported = new Set(formats.map((diagnostic) => diagnostic.at?.path));
-  return [...structure.filter((diagnostic) => !reported.has(diagnostic.at?.path)), ...formats, ...joinedKeys(tree)];
+  return [
+    ...structure.filter((diagnostic) => !reported.has(diagnostic.at?.path)),
+    ...formats,
+    ...checkMissingSpaces(tree),
+  ];
 }
 
 /** In `{name:cp1}`, YAML sees one key without a value, which would be ignored. */
-function* joinedKeys(tree: Tree): Generator<Diagnostic> {
-  for (const item of itemsOf(tree)) yield* joinedKeys(item);
+function* checkMissingSpaces(tree: Tree): Generator<Diagnostic> {
+  for (const item of itemsOf(tree)) yield* checkMissingSpaces(item);
   for (const [key, value] of entriesOf(tree)) {
     const hasNoValue = value.kind === 'scalar' && isNull(value) && !value.range;
     if (!hasNoValue) continue;
@@ -176,12 +180,13 @@ function unknownFieldHint(
   const similar = didYouMean(name, known);
   if (similar) return similar;
 
-  const ending = known.find((each) => each.toLowerCase().endsWith(name.toLowerCase()));
-  if (ending) return `did you mean "${ending}"?`;
+  const withSameEnding = known.find((each) => each.toLowerCase().endsWith(name.toLowerCase()));
+  if (withSameEnding) return `did you mean "${withSameEnding}"?`;
 
   // `etcd.extraArgs` for `etcd.local.extraArgs`
-  const below = known.filter((each) => schemaAt(schema, [...segments, each])?.properties?.[name]);
-  if (segments.length > 1 && below.length === 1) return `use ${locate(tree, [...segments, ...below, name]).path}`;
+  const parentsOfName = known.filter((each) => schemaAt(schema, [...segments, each])?.properties?.[name]);
+  if (segments.length > 1 && parentsOfName.length === 1)
+    return `use ${locate(tree, [...segments, ...parentsOfName, name]).path}`;
 
   const otherPlaces = fieldPaths(name);
   if (otherPlaces.length) return `use ${otherPlaces.join(' or ')}`;

@@ -104,11 +104,11 @@ function hasOwnLogins(spec: Tree): boolean {
   const flags = /^(?:authentication-(?:config|token-webhook-config-file)|oidc-issuer-url|token-auth-file)$/;
   return [spec, ...asList(at(spec, ['nodes']))]
     .flatMap((owner) => entriesOf(at(owner, ['apiServer', 'extraArgs'])))
-    .some(([flag, value]) => flags.test(flag) && value.origin.kind !== 'default' && !isBuiltIn(value));
+    .some(([flag, value]) => flags.test(flag) && value.origin.kind !== 'default' && !isFromHardened(value));
 }
 
 /** The profile `hardened` sets an authentication file without logins. */
-const isBuiltIn = ({ origin }: Tree) => origin.kind === 'profile' && origin.profile === 'hardened';
+const isFromHardened = ({ origin }: Tree) => origin.kind === 'profile' && origin.profile === 'hardened';
 
 /** `bootstrap kubeconfig --admin` issues certificates without a group and without a prefix; all other admins need an issuer. */
 function* checkAdmins(spec: Tree, issuers: readonly Tree[]): Generator<Diagnostic> {

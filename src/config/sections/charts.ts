@@ -87,10 +87,10 @@ export function withHelmValues(spec: MapTree): MapTree {
   const converted = (tree: Tree): Tree =>
     tree.kind === 'scalar' ? { ...tree, value: helmValue(tree), inYaml12: tree.value } : mapValues(tree, converted);
 
-  const entries = [['networking', 'cilium'], ...asList(at(spec, ['charts'])).map((_, i) => ['charts', i])];
-  return entries.reduce((tree, entry) => {
-    const values = at(tree, [...entry, 'values']);
-    return values ? (setAt(tree, [...entry, 'values'], converted(values)) as MapTree) : tree;
+  const chartPaths = [['networking', 'cilium'], ...asList(at(spec, ['charts'])).map((_, i) => ['charts', i])];
+  return chartPaths.reduce((tree, chartPath) => {
+    const values = at(tree, [...chartPath, 'values']);
+    return values ? (setAt(tree, [...chartPath, 'values'], converted(values)) as MapTree) : tree;
   }, spec);
 }
 
@@ -149,12 +149,12 @@ function reportReinterpreted(tree: ScalarTree): Diagnostic {
   }
 
   const wasText = typeof inYaml12 === 'string';
-  const has = wasText ? 'text' : 'decimal number';
-  const keep = wasText ? 'put it in quotes' : 'remove leading zeros';
+  const installedType = wasText ? 'text' : 'decimal number';
+  const howToKeep = wasText ? 'put it in quotes' : 'remove leading zeros';
   return errorAt(
     tree,
-    `the installed release has this as a ${has}, but Helm reads it as a different value`,
-    `${keep} to keep the release as it is, or write the decimal number that you mean`,
+    `the installed release has this as a ${installedType}, but Helm reads it as a different value`,
+    `${howToKeep} to keep the release as it is, or write the decimal number that you mean`,
   );
 }
 

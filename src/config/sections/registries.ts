@@ -34,11 +34,13 @@ export function buildRegistries(spec: Tree, cas: ReadonlyMap<string, string>): R
     return [host, { ca: cas.get(caName), ...(caName && { caName }), credentials: first('credentials'), isPlain }];
   });
 
-  const older = entriesOf(at(spec, ['registryMirrors']));
+  const fromRegistryMirrors = entriesOf(at(spec, ['registryMirrors']));
   const mirrors = groupByKey([
     // for an entry without mirrors, the target is the registry itself
     ...targets.filter(({ name, url }) => url !== name).map(({ name, place }) => [name, place] as const),
-    ...older.map(([name, repository]) => [name, (asText(repository) ?? '').replace('/', '/v2/')] as const),
+    ...fromRegistryMirrors.map(
+      ([name, repository]) => [name, (asText(repository) ?? '').replace('/', '/v2/')] as const,
+    ),
   ]);
   return { mirrors, hosts: new Map(hosts) };
 }
@@ -86,9 +88,10 @@ function* checkHosts(spec: Tree): Generator<Diagnostic> {
     }
 
     if (!isPlain) continue;
-    const secure = url.startsWith('https:') ? entry : at(entry, ['caFile']);
+    const tlsSetting = url.startsWith('https:') ? entry : at(entry, ['caFile']);
     const login = at(entry, ['credentials']);
-    if (secure) yield errorAt(secure, `${host} is used both with plain HTTP and with TLS`, 'choose one of them');
+    if (tlsSetting)
+      yield errorAt(tlsSetting, `${host} is used both with plain HTTP and with TLS`, 'choose one of them');
     if (login) yield warningAt(login, `the password is sent to ${host} without encryption`);
   }
 }
@@ -130,9 +133,10 @@ export function readContainerdConfig(text: string, place: Tree): string {
     const { version: _, ...settings } = parse(text, { integersAsBigInt: true });
     if ('imports' in settings) throw placedError(place, `${file} has imports`, 'copy their settings into this file');
 
-    const old = Object.keys(settings['plugins'] ?? {}).find((name) => !/^\w+\.\w+\..*\./.test(name));
+    const shortName = Object.keys(settings['plugins'] ?? {}).find((name) => !/^\w+\.\w+\..*\./.test(name));
     const hint = 'write it in quotes, such as plugins."io.containerd.grpc.v1.cri"';
-    if (old !== undefined) throw placedError(place, `${file}: plugins.${old} is not the full name of a plugin`, hint);
+    if (shortName !== undefined)
+      throw placedError(place, `${file}: plugins.${shortName} is not the full name of a plugin`, hint);
 
     return `${stringify(settings, { numbersAsFloat: true }).trim()}\n`;
   } catch (error) {

@@ -14,9 +14,9 @@ export function parseManifest(content: string | Buffer): JsonMap | string {
   if (content.length > MAX_LENGTH) return `is longer than ${MAX_LENGTH} bytes`;
 
   const text = content.toString();
-  return parsed(text, () => {
-    const own = readOwnYaml(text);
-    if (isMap(own)) return own;
+  return cached(text, () => {
+    const fastParsed = readOwnYaml(text);
+    if (isMap(fastParsed)) return fastParsed;
 
     // true = duplicate keys are allowed
     const read = firstDocument(text, true);
@@ -26,7 +26,7 @@ export function parseManifest(content: string | Buffer): JsonMap | string {
 }
 
 /** Cached, because each check of a node reads its manifests again. */
-const parsed = newCache<JsonMap | string>();
+const cached = newCache<JsonMap | string>();
 
 /** Parses a manifest; undefined if it is invalid. */
 export function readManifest(content: string | Buffer): JsonMap | undefined {

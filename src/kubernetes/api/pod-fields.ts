@@ -18,11 +18,11 @@ type FieldEntry = string | readonly (string | number)[];
 
 const TYPES: Readonly<Record<string, Readonly<Record<string, FieldEntry>>>> = data.types;
 
-const parsed = newCache<ReadonlyMap<string, PodField>>();
+const cached = newCache<ReadonlyMap<string, PodField>>();
 
 /** The fields of a type of `k8s.io/api` 1.36 by name, such as `Pod`, `Container` or `Deployment`. Empty for other types. */
 export function fieldsOf(type: string): ReadonlyMap<string, PodField> {
-  return parsed(type, () => {
+  return cached(type, () => {
     const entries = Object.hasOwn(TYPES, type) ? Object.entries(TYPES[type] ?? {}) : [];
     return new Map(entries.map(([name, entry]) => [name, readField(name, entry)]));
   });

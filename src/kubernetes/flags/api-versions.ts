@@ -63,11 +63,11 @@ function checkKey(program: Program, versions: Histories, key: string, emulated: 
   }
 
   const groupVersion = `${group}/${version}`;
-  const own = Object.keys(versions).filter((name) => name.startsWith(`${group}/`));
+  const versionsOfGroup = Object.keys(versions).filter((name) => name.startsWith(`${group}/`));
   // a well-formed version of a known group may be new, not a typo: consecutive versions differ by only one character
-  const isPlausible = own.length > 0 && /^v\d+(?:(?:alpha|beta)\d+)?$/.test(version);
+  const isPlausible = versionsOfGroup.length > 0 && /^v\d+(?:(?:alpha|beta)\d+)?$/.test(version);
   const absent = absence(program, versions, groupVersion, `API version ${groupVersion}`, isPlausible);
-  if (absent) return { ...absent, hint: absent.hint ?? `its group has ${own.join(', ') || 'no versions'}` };
+  if (absent) return { ...absent, hint: absent.hint ?? `its group has ${versionsOfGroup.join(', ') || 'no versions'}` };
 
   if (resource !== undefined && resource !== resource.toLowerCase())
     return error(`${quote(resource)} is not a resource`, `write ${groupVersion}/${resource.toLowerCase()}`);

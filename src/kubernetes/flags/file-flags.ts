@@ -21,13 +21,13 @@ export interface FileFlag {
 type Row = readonly [names: string, options?: Partial<FileFlag>];
 
 /** The process reloads the file. */
-const live = { isReadOnce: () => false };
+const RELOADED = { isReadOnce: () => false };
 
 /** Flags that kube-apiserver, kube-controller-manager and kube-scheduler share (k8s.io/apiserver/pkg/server/options). */
 const SERVING: readonly Row[] = [
   ['allow-metric-labels-manifest'],
-  ['client-ca-file requestheader-client-ca-file tls-cert-file tls-private-key-file', live],
-  ['tls-sni-cert-key', { ...live, form: 'certificate-pair' }],
+  ['client-ca-file requestheader-client-ca-file tls-cert-file tls-private-key-file', RELOADED],
+  ['tls-sni-cert-key', { ...RELOADED, form: 'certificate-pair' }],
   ['cert-dir', { access: 'write', is: 'directory' }],
 ];
 
@@ -44,8 +44,8 @@ const ROWS: Readonly<Record<Component, readonly Row[]>> = {
     ['etcd-cafile oidc-ca-file peer-ca-file token-auth-file service-account-key-file service-account-signing-key-file'],
     // counts as read once: the API server reloads it, but ignores the whole new file if `anonymous` differs
     ['authentication-config'],
-    ['authorization-config etcd-certfile etcd-keyfile', live],
-    ['kubelet-client-certificate kubelet-client-key proxy-client-cert-file proxy-client-key-file', live],
+    ['authorization-config etcd-certfile etcd-keyfile', RELOADED],
+    ['kubelet-client-certificate kubelet-client-key proxy-client-cert-file proxy-client-key-file', RELOADED],
     ['kubelet-certificate-authority', { isReadOnce: (minor) => minor < 36 }],
     [
       'encryption-provider-config',
@@ -63,21 +63,21 @@ const ROWS: Readonly<Record<Component, readonly Row[]>> = {
     KUBECONFIGS,
     ['cloud-config leader-migration-config root-ca-file service-account-private-key-file'],
     ['pv-recycler-pod-template-filepath-hostpath pv-recycler-pod-template-filepath-nfs'],
-    ['cluster-signing-cert-file cluster-signing-key-file', live],
-    ['cluster-signing-kube-apiserver-client-cert-file cluster-signing-kube-apiserver-client-key-file', live],
-    ['cluster-signing-kubelet-client-cert-file cluster-signing-kubelet-client-key-file', live],
-    ['cluster-signing-kubelet-serving-cert-file cluster-signing-kubelet-serving-key-file', live],
-    ['cluster-signing-legacy-unknown-cert-file cluster-signing-legacy-unknown-key-file', live],
-    ['flex-volume-plugin-dir', { ...live, is: 'directory', isOptional: true }],
+    ['cluster-signing-cert-file cluster-signing-key-file', RELOADED],
+    ['cluster-signing-kube-apiserver-client-cert-file cluster-signing-kube-apiserver-client-key-file', RELOADED],
+    ['cluster-signing-kubelet-client-cert-file cluster-signing-kubelet-client-key-file', RELOADED],
+    ['cluster-signing-kubelet-serving-cert-file cluster-signing-kubelet-serving-key-file', RELOADED],
+    ['cluster-signing-legacy-unknown-cert-file cluster-signing-legacy-unknown-key-file', RELOADED],
+    ['flex-volume-plugin-dir', { ...RELOADED, is: 'directory', isOptional: true }],
   ],
   'kube-scheduler': [...SERVING, KUBECONFIGS, ['config'], ['write-config-to', { access: 'write' }]],
   kubelet: [
     ['bootstrap-kubeconfig kubeconfig config boot-id-file container-hints cloud-config experimental-mounter-path'],
-    ['client-ca-file tls-cert-file tls-private-key-file resolv-conf', live],
+    ['client-ca-file tls-cert-file tls-private-key-file resolv-conf', RELOADED],
     ['config-dir image-credential-provider-bin-dir', { is: 'directory' }],
     ['image-credential-provider-config', { is: 'file or directory' }],
     ['machine-id-file', { form: 'list' }],
-    ['pod-manifest-path volume-plugin-dir', { ...live, is: 'directory' }],
+    ['pod-manifest-path volume-plugin-dir', { ...RELOADED, is: 'directory' }],
     ['container-runtime-endpoint image-service-endpoint', { access: 'connect', is: 'socket', form: 'endpoint' }],
     ['containerd', { access: 'connect', is: 'socket' }],
     ['cert-dir root-dir', { access: 'write', is: 'directory' }],
@@ -85,8 +85,8 @@ const ROWS: Readonly<Record<Component, readonly Row[]>> = {
   ],
   etcd: [
     // read again at every handshake
-    ['cert-file key-file client-cert-file client-key-file client-crl-file', live],
-    ['peer-cert-file peer-key-file peer-client-cert-file peer-client-key-file peer-crl-file', live],
+    ['cert-file key-file client-cert-file client-key-file client-crl-file', RELOADED],
+    ['peer-cert-file peer-key-file peer-client-cert-file peer-client-key-file peer-crl-file', RELOADED],
     ['trusted-ca-file peer-trusted-ca-file config-file discovery-cacert discovery-cert discovery-key'],
     ['auth-token', { form: 'token-options' }],
     ['data-dir wal-dir', { access: 'write', is: 'directory' }],

@@ -116,12 +116,12 @@ function urlProblem(text: string): ValueProblem {
 
 /** etcd listens only on addresses, not on host names (embed.checkBindURLs). */
 const bindUrls: Check = (value) => {
-  const named = value.split(',').find((url) => {
+  const withHostName = value.split(',').find((url) => {
     const host = parseEtcdUrl(url)?.host;
     return host !== undefined && host !== 'localhost' && !isAddress(host);
   });
-  if (named === undefined) return urls(value);
-  return urls(value) || [named, 'has no IP address; etcd listens only on IP addresses, not on host names'];
+  if (withHostName === undefined) return urls(value);
+  return urls(value) || [withHostName, 'has no IP address; etcd listens only on IP addresses, not on host names'];
 };
 
 /** A comma-separated list, or '', in which the first invalid item is reported. */

@@ -24,8 +24,8 @@ export function checkFlagValues(table: FlagTable, name: string, values: readonly
   if (deprecation) findings.push(deprecation);
 
   if (values.length > 1 && !REPEATABLE.has(facts.type)) {
-    const joined = facts.type.endsWith('(comma)') ? 'join them with commas' : 'use one value';
-    findings.push(warning(`--${name} is set ${values.length} times, but only the last value takes effect`, joined));
+    const hint = facts.type.endsWith('(comma)') ? 'join them with commas' : 'use one value';
+    findings.push(warning(`--${name} is set ${values.length} times, but only the last value takes effect`, hint));
   }
 
   const items = name === 'feature-gates' ? values.flatMap(gatesOf) : values;
@@ -72,18 +72,19 @@ export function checkFlagName(table: FlagTable, name: string, all: () => readonl
   if (!diagnostic) return undefined;
 
   // users may write the name as in a shell or in Go code: with dashes in front, with `=value`, or with underscores
-  const spelled = name.replace(/^-+/, '').replace(/=.*$/s, '').replaceAll('_', '-').trim();
+  const normalized = name.replace(/^-+/, '').replace(/=.*$/s, '').replaceAll('_', '-').trim();
   const owner = all().find((other) => other !== table && other.flags.has(name));
-  if (spelled !== name && table.flags.has(spelled)) return error(diagnostic.message, spellingHint(name, spelled));
+  if (normalized !== name && table.flags.has(normalized))
+    return error(diagnostic.message, spellingHint(name, normalized));
   if (owner) return error(diagnostic.message, `it is a flag of ${owner.program.name}`);
 
   const hint = table.instead(name) ?? REPLACED.get(name);
   return hint ? { ...diagnostic, hint } : diagnostic;
 }
 
-function spellingHint(name: string, spelled: string): string {
-  if (name.includes('=')) return `separate name and value: ${spelled}: ${quote(name.replace(/^[^=]*=/s, ''))}`;
-  return name.startsWith('-') ? `write ${spelled}, without leading dashes` : `write ${spelled}`;
+function spellingHint(name: string, normalized: string): string {
+  if (name.includes('=')) return `separate name and value: ${normalized}: ${quote(name.replace(/^[^=]*=/s, ''))}`;
+  return name.startsWith('-') ? `write ${normalized}, without leading dashes` : `write ${normalized}`;
 }
 
 /**

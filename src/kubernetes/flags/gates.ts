@@ -38,15 +38,15 @@ export function checkGates(
 ): readonly GateFinding[] {
   if (!gates.size) return [];
 
-  const behavior = { ...program, minor: emulated };
+  const asEmulated = { ...program, minor: emulated };
   const findings = [...gates].flatMap(([gate, value]) => {
-    const finding = checkGate(program, behavior, data.featureGates, gate, value);
+    const finding = checkGate(program, asEmulated, data.featureGates, gate, value);
     return finding ? [{ ...finding, gate }] : [];
   });
   if (!data.gateNeeds) return findings;
 
   const needs = availableIn(program, data.gateNeeds);
-  return [...findings, ...checkNeeds(behavior, data.featureGates, needs, gates)];
+  return [...findings, ...checkNeeds(asEmulated, data.featureGates, needs, gates)];
 }
 
 /** Parses `GA on locked`. The program exits if a locked gate is set to a value other than its default. */
@@ -56,14 +56,14 @@ function stateOf(text: string) {
 }
 
 /** Checks that a gate exists, also in the emulated version, and is not locked there. */
-function checkGate(program: Program, behavior: Program, gates: Histories, gate: string, value: boolean) {
+function checkGate(program: Program, asEmulated: Program, gates: Histories, gate: string, value: boolean) {
   const text = programText(program);
   if (NOT_EVERYWHERE.has(`${program.name} ${gate}`)) return error(`${text} has no feature gate ${gate}`);
   const absent = absence(program, gates, gate, `feature gate ${gate}`);
   if (absent) return absent;
 
-  const minor = minorText(behavior);
-  const emulated = availabilityIn(behavior, gates, gate);
+  const minor = minorText(asEmulated);
+  const emulated = availabilityIn(asEmulated, gates, gate);
   if (emulated.kind === 'later')
     return error(
       `${text} emulates ${minor}, which does not have the feature gate ${gate} yet: it was added in ${emulated.from}`,

@@ -30,8 +30,8 @@ const EVICTION_SIGNALS = { memory: 'memory.available', 'ephemeral-storage': 'nod
 const DEFAULT_MAX_PODS = 110;
 
 /** Reads a map from a flag, such as `cpu=1,memory=1Gi` or `memory.available<5%`, or else from the field of the configuration. */
-function readMap({ config, flag }: KubeletSettings, field: string, name: string): Json | undefined {
-  const pairs = flag(name)
+function readMap({ config, flag }: KubeletSettings, field: string, flagName: string): Json | undefined {
+  const pairs = flag(flagName)
     ?.split(',')
     .map((pair) => pair.split(/[=<]/));
   return pairs ? mapOf(pairs.map(([key = '', value = '']) => [key, value])) : below(config, field);
@@ -103,21 +103,21 @@ export function computeRequest({ spec, status }: Pod, resource: Resource): numbe
 
   const statuses = [...listAt(status, 'initContainerStatuses'), ...listAt(status, 'containerStatuses')];
   const requestOf = (container: JsonMap) => {
-    const own = statuses.find((each) => textAt(each, 'name') === textAt(container, 'name'));
-    const requests = below(own, 'allocatedResources') ?? below(container, 'resources', 'requests');
+    const containerStatus = statuses.find((each) => textAt(each, 'name') === textAt(container, 'name'));
+    const requests = below(containerStatus, 'allocatedResources') ?? below(container, 'resources', 'requests');
     // a container without a status may come from a manifest, where a missing request has not yet been set to the limit
-    const limit = own ? undefined : below(container, 'resources', 'limits', resource);
+    const limit = containerStatus ? undefined : below(container, 'resources', 'limits', resource);
     return thousandthsOf(below(requests, resource) ?? limit);
   };
 
   let sidecars = 0;
-  let atStart = 0;
+  let peakDuringInit = 0;
   for (const container of spec?.initContainers ?? []) {
-    atStart = Math.max(atStart, sidecars + requestOf(container));
+    peakDuringInit = Math.max(peakDuringInit, sidecars + requestOf(container));
     if (container.restartPolicy === 'Always') sidecars += requestOf(container);
   }
 
-  const ofContainers = Math.max(atStart, sidecars + sum((spec?.containers ?? []).map(requestOf)));
+  const ofContainers = Math.max(peakDuringInit, sidecars + sum((spec?.containers ?? []).map(requestOf)));
   const ofPod = thousandthsOf(spec?.resources?.requests?.[resource]);
   const overhead = thousandthsOf(spec?.overhead?.[resource]);
   if (!ofPod) return ofContainers + overhead;

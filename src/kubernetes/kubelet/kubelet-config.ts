@@ -52,13 +52,14 @@ export function checkKubeletFields(parent: KubeletField, minor: number, path: Pa
   const found = Object.entries(value).flatMap(([name, inner]) => {
     const here = [...path, name];
     const field = parent.children.get(name);
-    if (!field || field.comesWith) return [{ ...at(here, absent(parent, minor, name, field)), isUnknown: true }];
+    if (!field || field.comesWith)
+      return [{ ...at(here, reportUnknownField(parent, minor, name, field)), isUnknown: true }];
     // null means the default, as for all Go fields
     if (inner === null || (field.isRequired && isUnset(inner))) return [];
 
     // kubeadm writes unset durations as 0s
-    const idle = (IDLE_SINCE.get(field.path) ?? Infinity) <= minor && inner !== '0s';
-    const warnings = idle ? [at(here, warning(`"${name}" is deprecated and does nothing in 1.${minor}`))] : [];
+    const hasNoEffect = (NO_EFFECT_SINCE.get(field.path) ?? Infinity) <= minor && inner !== '0s';
+    const warnings = hasNoEffect ? [at(here, warning(`"${name}" is deprecated and does nothing in 1.${minor}`))] : [];
     return [...warnings, ...checkField(field, minor, here, inner)];
   });
 
@@ -68,7 +69,12 @@ export function checkKubeletFields(parent: KubeletField, minor: number, path: Pa
 const isUnset = (value: Json | undefined) =>
   value === undefined || value === null || value === '' || (typeof value === 'object' && !Object.keys(value).length);
 
-function absent(parent: KubeletField, minor: number, name: string, field: KubeletField | undefined): Diagnostic {
+function reportUnknownField(
+  parent: KubeletField,
+  minor: number,
+  name: string,
+  field: KubeletField | undefined,
+): Diagnostic {
   const message = `${parent.kind} of 1.${minor} has no field ${JSON.stringify(name)}`;
   // a field of a later version is only a warning: it is not misspelled, and this kubelet ignores it
   if (field) return warning(`${message} yet: it was added in ${field.comesWith}`);
@@ -82,16 +88,16 @@ function checkField(field: KubeletField, minor: number, path: Path, value: Json,
   if (type === 'object')
     return isMap(value) ? checkKubeletFields(field, minor, path, value) : isNot('a map', path, value);
 
-  const item = /^array<(.*)>$/.exec(type)?.[1];
-  if (item !== undefined) {
+  const itemType = /^array<(.*)>$/.exec(type)?.[1];
+  if (itemType !== undefined) {
     if (!isList(value)) return isNot('a list', path, value);
-    return value.flatMap((inner, i) => checkField(field, minor, [...path, i], inner, item));
+    return value.flatMap((inner, i) => checkField(field, minor, [...path, i], inner, itemType));
   }
 
-  const entry = /^map<string,(.*)>$/.exec(type)?.[1];
-  if (entry !== undefined) {
+  const entryType = /^map<string,(.*)>$/.exec(type)?.[1];
+  if (entryType !== undefined) {
     if (!isMap(value)) return isNot('a map', path, value);
-    return Object.entries(value).flatMap(([key, inner]) => checkEntry(entry, field.limits, path, key, inner));
+    return Object.entries(value).flatMap(([key, inner]) => checkEntry(entryType, field.limits, path, key, inner));
   }
 
   const problem = SCALARS[type]?.(value) || checkLimits(field.limits, value);
@@ -100,8 +106,8 @@ function checkField(field: KubeletField, minor: number, path: Path, value: Json,
 
 const isNot = (what: string, path: Path, value: Json) => [at(path, error(`${showJson(value)} is not ${what}`))];
 
-function checkEntry(type: string, limits: string, map: Path, key: string, value: Json | undefined): FieldFinding[] {
-  const path = [...map, key];
+function checkEntry(type: string, limits: string, mapPath: Path, key: string, value: Json | undefined): FieldFinding[] {
+  const path = [...mapPath, key];
   if (type === 'array<string>') {
     // not shown, because a header in staticPodURLHeader can contain a token
     const strings = isList(value) && value.every((inner) => typeof inner === 'string');
@@ -113,7 +119,7 @@ function checkEntry(type: string, limits: string, map: Path, key: string, value:
   const keys = names.split('|');
   if (form && !keys.includes(key)) {
     const hint = didYouMean(key, keys) ?? `use ${oneOf(keys)}`;
-    return [at(path, error(`${quote(key)} is not allowed in ${map.join('.')}`, hint))];
+    return [at(path, error(`${quote(key)} is not allowed in ${mapPath.join('.')}`, hint))];
   }
 
   const problem = SCALARS[type]?.(value) || (typeof value === 'string' && checkForm(form, value));
@@ -132,7 +138,7 @@ function invalidValue(path: Path, value: Json | undefined, problem: string): Fie
 const SECRET = /(?:secret|token|password|data)$/i;
 
 /** Fields without effect, by the first minor version in which they have none. */
-const IDLE_SINCE: ReadonlyMap<string, number> = new Map([
+const NO_EFFECT_SINCE: ReadonlyMap<string, number> = new Map([
   ['iptablesDropBit', 28],
   ['iptablesMasqueradeBit', 28],
   ['streamingConnectionIdleTimeout', 34],
@@ -244,13 +250,17 @@ const boundOf = (text = '') => parseDuration(text) ?? Number(text);
 /** Forms of strings in maps: what they are, an example, and whether the kubelet accepts one. */
 const FORMS: Readonly<Record<string, readonly [is: string, like: string, accepts: (value: string) => boolean]>> = {
   // pkg/kubelet/eviction/helpers.go, ParseThresholdConfig
-  threshold: ['a positive quantity or a percentage', '100Mi or 10%', (value) => share(value) <= 100 || sign(value) > 0],
-  reclaim: ['a positive quantity or percentage', '100Mi or 10%', (value) => share(value) > 0 || sign(value) >= 0],
+  threshold: [
+    'a positive quantity or a percentage',
+    '100Mi or 10%',
+    (value) => percentOf(value) <= 100 || sign(value) > 0,
+  ],
+  reclaim: ['a positive quantity or percentage', '100Mi or 10%', (value) => percentOf(value) > 0 || sign(value) >= 0],
   delay: ['a positive duration', '"1m30s" or "45s"', (value) => (parseDuration(value) ?? -1) >= 0],
   // cmd/kubelet/app/server.go, parseResourceList
   amount: ['a positive quantity', '100Mi', (value) => sign(value) >= 0],
   // pkg/kubelet/cm/container_manager.go, ParseQOSReserved
-  share: ['a whole percentage', '50%', (value) => /^\+?\d+%/.test(value) && share(value) <= 100],
+  share: ['a whole percentage', '50%', (value) => /^\+?\d+%/.test(value) && percentOf(value) <= 100],
 };
 
 function checkForm(form: string, value: string): ValueProblem {
@@ -259,7 +269,7 @@ function checkForm(form: string, value: string): ValueProblem {
 }
 
 /** The number in a percentage; NaN for negative values and values without `%`. */
-const share = (value: string) => {
+const percentOf = (value: string) => {
   const percent = value.endsWith('%') ? (parseGoFloat(value.replace(/%+$/, '')) ?? -1) : -1;
   return percent < 0 ? Number.NaN : percent;
 };
@@ -274,23 +284,25 @@ function showJson(value: Json | undefined): string {
 
 /** Formats all durations and quantities in a value like Go; invalid ones are unchanged. */
 export function canonicalKubeletConfig(field: KubeletField, value: Json): Json {
-  const entry = /^map<string,(.*)>$/.exec(field.type)?.[1];
+  const entryType = /^map<string,(.*)>$/.exec(field.type)?.[1];
   if (isList(value)) {
-    const item = /^array<(.*)>$/.exec(field.type)?.[1] ?? '';
-    return value.map((inner) => (item === 'object' ? members(field, inner) : scalar(item, inner)));
+    const itemType = /^array<(.*)>$/.exec(field.type)?.[1] ?? '';
+    return value.map((inner) =>
+      itemType === 'object' ? canonicalFields(field, inner) : canonicalScalar(itemType, inner),
+    );
   }
-  if (entry !== undefined) return mapValues(value, (inner) => scalar(entry, inner));
-  return isMap(value) ? members(field, value) : scalar(field.type, value);
+  if (entryType !== undefined) return mapValues(value, (inner) => canonicalScalar(entryType, inner));
+  return isMap(value) ? canonicalFields(field, value) : canonicalScalar(field.type, value);
 }
 
-function members(field: KubeletField, value: Json): Json {
+function canonicalFields(field: KubeletField, value: Json): Json {
   return mapValues(value, (inner, name) => {
     const child = field.children.get(name);
     return child ? canonicalKubeletConfig(child, inner) : inner;
   });
 }
 
-function scalar(type: string, value: Json): Json {
+function canonicalScalar(type: string, value: Json): Json {
   if (type === 'quantity') return canonicalQuantity(value) ?? value;
   return type.startsWith('duration') && typeof value === 'string' ? (canonicalDuration(value) ?? value) : value;
 }

@@ -26,15 +26,15 @@ export function overrideFields(
 
     const field = path.reduce<KubeletField | undefined>((at, step) => at?.children.get(step), root);
     const value = field && readValue(facts, field.type, values);
-    if (value !== undefined) merged = put(merged, path, value);
+    if (value !== undefined) merged = withField(merged, path, value);
   }
   return merged;
 }
 
-function put(map: JsonMap, [key = '', ...rest]: readonly string[], value: Json): JsonMap {
+function withField(map: JsonMap, [key = '', ...rest]: readonly string[], value: Json): JsonMap {
   const { [key]: old = null } = map;
   const inner = isMap(old) ? old : {};
-  if (rest.length) return withEntries(map, { [key]: put(inner, rest, value) });
+  if (rest.length) return withEntries(map, { [key]: withField(inner, rest, value) });
 
   // gates of the file that the flag does not set are kept
   const merged = key === 'featureGates' && isMap(value) ? { ...inner, ...value } : value;
@@ -46,7 +46,7 @@ function readValue({ name, takes }: FlagFacts, type: string, values: readonly st
   const parts = (separator: string) => values.flatMap((value) => value.split(separator)).filter((part) => part.trim());
   // this flag takes one pair each time, which can contain commas (NewMapStringStringNoSplit)
   const pairTexts = name === 'cpu-manager-policy-options' ? values : parts(',');
-  const pairs = (separator: string) => pairTexts.map((text) => halves(text, separator));
+  const pairs = (separator: string) => pairTexts.map((text) => splitOnce(text, separator));
 
   switch (type) {
     case 'boolean':
@@ -70,17 +70,17 @@ function readValue({ name, takes }: FlagFacts, type: string, values: readonly st
 }
 
 function taintOf(text: string): Json {
-  const [about, effect] = halves(text, ':');
-  const [key, value] = halves(about, '=');
+  const [keyAndValue, effect] = splitOnce(text, ':');
+  const [key, value] = splitOnce(keyAndValue, '=');
   return { key, value, effect };
 }
 
 function reservationOf(text: string): Json {
-  const [numaNode, limits] = halves(text, ':');
-  return { numaNode: Number(numaNode), limits: mapOf(limits.split(',').map((limit) => halves(limit, '='))) };
+  const [numaNode, limits] = splitOnce(text, ':');
+  return { numaNode: Number(numaNode), limits: mapOf(limits.split(',').map((limit) => splitOnce(limit, '='))) };
 }
 
-function halves(text: string, separator: string): readonly [string, string] {
+function splitOnce(text: string, separator: string): readonly [string, string] {
   const at = text.indexOf(separator);
   return at < 0 ? [text.trim(), ''] : [text.slice(0, at).trim(), text.slice(at + separator.length).trim()];
 }

@@ -112,13 +112,16 @@ export function listStateChanges(
   const before = { ...now, kubeletFlags: now.kubeletFlags ?? wanted.kubeletFlags };
   const after = { ...wanted, kubeletFlags: wanted.kubeletFlags ?? now.kubeletFlags };
 
-  const managers = MANAGERS.filter((manager) => {
+  const changedManagers = MANAGERS.filter((manager) => {
     const policy = recordedPolicy(manager.file).toLowerCase() || readSetting(before, manager);
     if (policy !== readSetting(after, manager)) return true;
     if (policy === 'none') return false;
     return manager.options.some((each) => !sameJson(readGiven(before, each), readGiven(after, each)));
   });
-  return [...managers, ...OTHER_SETTINGS.filter((each) => readSetting(before, each) !== readSetting(after, each))];
+  return [
+    ...changedManagers,
+    ...OTHER_SETTINGS.filter((each) => readSetting(before, each) !== readSetting(after, each)),
+  ];
 }
 
 /** `cgroupRoot`, or `--root-dir`. */

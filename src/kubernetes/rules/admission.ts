@@ -70,13 +70,13 @@ const EVENT_LIMITS: Reading = {
 
 /** pkg/apis/core/validation/validation.go, ValidateTolerations. */
 const toleration = (value: Json | undefined): ValueProblem => {
-  const [key = '', operator, own = ''] = ['key', 'operator', 'value'].map((name) => textAt(value, name));
+  const [key = '', operator, taintValue = ''] = ['key', 'operator', 'value'].map((name) => textAt(value, name));
   if (key && !isQualifiedName(key)) return `has the invalid key ${quote(key)}`;
   if (!key && operator !== 'Exists') return 'has no key; write operator: Exists for all taints';
   if (isSet(value, 'tolerationSeconds') && textAt(value, 'effect') !== 'NoExecute')
     return 'has tolerationSeconds without effect: NoExecute';
-  if (operator === 'Exists') return own !== '' && 'has a value for operator: Exists; remove it';
-  return !isLabelValue(own) && `has the invalid value ${quote(own)}`;
+  if (operator === 'Exists') return taintValue !== '' && 'has a value for operator: Exists; remove it';
+  return !isLabelValue(taintValue) && `has the invalid value ${quote(taintValue)}`;
 };
 
 const TOLERATIONS: Reading = {
@@ -162,8 +162,8 @@ const pluginConfiguration =
     const isUsed = listAt(root, 'plugins').find((other) => textAt(other, 'name') === name) === plugin;
     if (!reading || settings.minor < since || !isUsed || !isEnabled(name, settings)) return undefined;
 
-    const own = below(plugin, 'configuration');
-    if (isMap(own)) return nested(['configuration'], checkData(reading, own, settings));
+    const inline = below(plugin, 'configuration');
+    if (isMap(inline)) return nested(['configuration'], checkData(reading, inline, settings));
 
     if (!textAt(plugin, 'path')) return undefined;
     const path = resolve(directory, textAt(plugin, 'path'));
@@ -184,8 +184,8 @@ export function checkAdmission(path: string, settings: Settings): Problems {
 
   const data = readDocument(file.text ?? '');
   // the legacy format has no `kind`, and contains the configuration of ImagePolicyWebhook or PodNodeSelector directly
-  const isOld =
+  const isLegacyFormat =
     !isSet(data, 'kind') && ['imagePolicy', 'podNodeSelectorPluginConfig'].some((name) => isSet(data, name));
-  if (!isOld) return checkFile(admissionIn(dirname(path)), file, settings);
+  if (!isLegacyFormat) return checkFile(admissionIn(dirname(path)), file, settings);
   return isEnabled('ImagePolicyWebhook', settings) ? checkFile(IMAGE_POLICY, file, settings) : [];
 }

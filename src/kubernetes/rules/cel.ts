@@ -19,14 +19,14 @@ const FIELDS: ReadonlyMap<string | undefined, ReadonlySet<string>> = new Map([
 type Variable = 'claims' | 'user' | 'request';
 
 /** Functions that return true or false (CEL, and staging/src/k8s.io/apiserver/pkg/cel/environment/base.go). */
-const TESTS = words(
+const BOOLEAN_FUNCTIONS = words(
   'has all exists exists_one existsOne contains startsWith endsWith matches isURL isIP isCIDR isQuantity isSemver isSorted isInteger hasValue intersects equivalent containsIP containsCIDR isCanonical isUnspecified isLoopback isLinkLocalMulticast isLinkLocalUnicast isGlobalUnicast isLessThan isGreaterThan allowed errored bool',
 );
 /** Functions that declare variables in their first arguments. */
 const MACROS = words(
   'all exists exists_one existsOne map filter transformList transformMap transformMapEntry sortBy optMap optFlatMap',
 );
-const OTHERS = words(
+const OTHER_FUNCTIONS = words(
   'size int uint double string bytes dyn type duration timestamp getDate getDayOfMonth getDayOfWeek getDayOfYear getFullYear getHours getMilliseconds getMinutes getMonth getSeconds charAt indexOf lastIndexOf join lowerAscii upperAscii replace split substring trim format quote reverse find findAll sum min max slice flatten distinct range sort first last of none ofNonZeroValue value or orValue url getScheme getHost getHostname getPort getEscapedPath getQuery ip cidr family masked prefixLength quantity sign asInteger asApproximateFloat add sub compareTo semver major minor patch named validate',
 );
 /** Prefixes of functions, such as `sets.contains`, and names of types. */
@@ -51,8 +51,10 @@ const NAME = /^(?:(?!(?:in|true|false|null)$)[A-Za-z_]\w*|`.*`)$/;
  */
 export function celProblem(text: string, variable: Variable, mustBeBool: boolean): ValueProblem {
   const tokens = [...text.matchAll(TOKEN)].flatMap(([, token]) => token ?? []);
-  const rest = text.replace(TOKEN, '');
-  const problem = rest ? `unexpected ${quote(rest)}` : syntaxProblem(tokens) || nameProblem(tokens, variable);
+  const unrecognized = text.replace(TOKEN, '');
+  const problem = unrecognized
+    ? `unexpected ${quote(unrecognized)}`
+    : syntaxProblem(tokens) || nameProblem(tokens, variable);
   if (problem) return `is not a valid CEL expression: ${problem}`;
 
   const hint = 'does not return true or false; compare it with a value, such as == true';
@@ -61,17 +63,17 @@ export function celProblem(text: string, variable: Variable, mustBeBool: boolean
 
 /** Brackets must match, and values and operators must alternate. */
 function syntaxProblem(tokens: readonly string[]): ValueProblem {
-  const open: string[] = [];
+  const expectedClosings: string[] = [];
   let needsValue = true;
   for (const [i, token] of tokens.entries()) {
     const closing = CLOSING.get(token);
-    if (closing) open.push(closing);
-    const isMismatched = CLOSING_BRACKETS.has(token) && open.pop() !== token;
+    if (closing) expectedClosings.push(closing);
+    const isMismatched = CLOSING_BRACKETS.has(token) && expectedClosings.pop() !== token;
     if (isMismatched || !isAllowedAt(tokens, i, needsValue)) return `unexpected ${quote(token)}`;
 
     if (token !== '!') needsValue = CLOSING.has(token) || token === '.' || BINARY.has(token);
   }
-  return (needsValue || open.length > 0) && 'it is incomplete';
+  return (needsValue || expectedClosings.length > 0) && 'it is incomplete';
 }
 
 /** @param needsValue whether the tokens before it must be followed by a value */
@@ -94,10 +96,10 @@ function isAllowedAt(tokens: readonly string[], i: number, needsValue: boolean):
 /** The type of the value before a dot, `any` for claims, whose types are only known when the expression is evaluated. */
 function typeBefore(tokens: readonly string[], dot: number, variable: Variable): string | undefined {
   const name = tokens[dot - 1] === '?' ? '' : (tokens[dot - 1] ?? '');
-  const outer = tokens[dot - 2] === '?' ? dot - 3 : dot - 2;
-  if (tokens[outer] !== '.') return name === variable ? name : undefined;
+  const previousDot = tokens[dot - 2] === '?' ? dot - 3 : dot - 2;
+  if (tokens[previousDot] !== '.') return name === variable ? name : undefined;
 
-  const type = typeBefore(tokens, outer, variable);
+  const type = typeBefore(tokens, previousDot, variable);
   if (type === 'claims' || type === 'any') return 'any';
   if (!FIELDS.get(type)?.has(name)) return undefined;
   if (['groups', 'requirements'].includes(name)) return 'list';
@@ -129,7 +131,7 @@ function nameProblem(tokens: readonly string[], variable: Variable): ValueProble
 
 /** @param type of the value that the function is called on */
 function functionProblem(name: string, type: string | undefined): ValueProblem {
-  const all = [...TESTS, ...MACROS, ...OTHERS];
+  const all = [...BOOLEAN_FUNCTIONS, ...MACROS, ...OTHER_FUNCTIONS];
   if (!all.includes(name))
     return `function ${quote(name)} does not exist; ${didYouMean(name, all) ?? 'see the CEL documentation'}`;
 

@@ -55,13 +55,13 @@ const claimOrExpression =
 
 /** `claims.email` needs `claims.email_verified`, so that nobody can use the address of another person. */
 const verifiedEmail: FieldCheck = (jwt) => {
-  const own = textAt(jwt, 'claimMappings', 'username', 'expression');
+  const usernameExpression = textAt(jwt, 'claimMappings', 'username', 'expression');
   const others = ['claimMappings.extra[].valueExpression', 'claimValidationRules[].expression'].flatMap((path) =>
     valuesAt(jwt, path).map(([, value]) => String(value)),
   );
 
-  const usesEmail = /\bclaims\.\??email\b/.test(own);
-  const isVerified = [own, ...others].some((one) => /\bclaims\.\??email_verified\b/.test(one));
+  const usesEmail = /\bclaims\.\??email\b/.test(usernameExpression);
+  const isVerified = [usernameExpression, ...others].some((one) => /\bclaims\.\??email_verified\b/.test(one));
   if (!usesEmail || isVerified) return undefined;
   return 'uses claims.email without claims.email_verified; add it to claimValidationRules: claims.?email_verified.orValue(true) == true';
 };
@@ -164,11 +164,11 @@ const keySize = (...sizes: readonly number[]) =>
   });
 
 /** Normalizes to `resource.group`. The core group has no name: `secrets` → `secrets.`. */
-const grouped = (resource: string) => (resource.includes('.') ? resource : `${resource}.`);
-const groupOf = (resource: string) => grouped(resource).replace(/^[^.]*\./, '');
+const withGroupDot = (resource: string) => (resource.includes('.') ? resource : `${resource}.`);
+const groupOf = (resource: string) => withGroupDot(resource).replace(/^[^.]*\./, '');
 /** Whether a resource is also encrypted by an entry for all resources of its group, or of all groups. */
-const masks = (wide: string, resource: string) =>
-  wide !== resource && (wide === '*.*' || wide === `*.${groupOf(resource)}`);
+const covers = (wildcard: string, resource: string) =>
+  wildcard !== resource && (wildcard === '*.*' || wildcard === `*.${groupOf(resource)}`);
 
 const resourceProblem = (resource: string): ValueProblem => {
   const shown = quote(resource);
@@ -188,7 +188,7 @@ const coveredResources: FieldCheck = (_, __, root) => {
   return all.map(({ at, name }, i) => {
     const other = all.find((each, j) => {
       const isSameEntry = each.at[1] === at[1];
-      if (masks(each.name, name)) return isSameEntry || j < i;
+      if (covers(each.name, name)) return isSameEntry || j < i;
       return !isSameEntry && j < i && each.name === name && name.startsWith('*');
     });
     const problem = `${quote(name)} is already covered by ${quote(other?.name ?? '')}; remove it, or list it in an earlier entry`;
@@ -211,7 +211,7 @@ const duplicateKmsNames: FieldCheck = (_, settings, root) => {
 
 /** validation_encryption.go, ValidateEncryptionConfiguration. */
 const ENCRYPTION: FieldChecks = {
-  'resources[].resources': unique('', grouped),
+  'resources[].resources': unique('', withGroupDot),
   'resources[].resources[]': text(resourceProblem),
   '': [coveredResources, duplicateKmsNames],
   'resources[].providers[]': (provider) => {

@@ -51,13 +51,13 @@ export function checkData(reading: Reading, data: Json | undefined, settings: Se
   if (!isMap(data)) return [violation([], 'is not a map')];
 
   const program: Program = { name: 'kube-apiserver', major: 1, minor: settings.minor };
-  const named = new Map(reading.kinds.map((kind) => [kind.split(' ').at(-1) ?? '', kind]));
-  const [first = ''] = named.keys();
-  const given = textAt(data, 'kind') || (reading.isUntyped ? first : '');
-  const kind = named.get(given);
+  const kindByShortName = new Map(reading.kinds.map((kind) => [kind.split(' ').at(-1) ?? '', kind]));
+  const [defaultKind = ''] = kindByShortName.keys();
+  const given = textAt(data, 'kind') || (reading.isUntyped ? defaultKind : '');
+  const kind = kindByShortName.get(given);
   if (kind === undefined) {
     const message = given ? `${quote(given)} is not allowed` : 'is missing';
-    return [violation(['kind'], `${message}; write kind: ${first}`)];
+    return [violation(['kind'], `${message}; write kind: ${defaultKind}`)];
   }
 
   const versions = versionsOf(kind, program);
@@ -70,7 +70,7 @@ export function checkData(reading: Reading, data: Json | undefined, settings: Se
 
   const key = `${kind} ${version} ${settings.minor}`;
   const { takes = {}, versions: fields = {} } = kindOf(kind) ?? {};
-  const tree = trees(key, () => fieldTree(program, fields[version] ?? {}, takes, first));
+  const tree = trees(key, () => fieldTree(program, fields[version] ?? {}, takes, defaultKind));
   const found = checkTypes(tree, settings.minor, [], data).map(
     ({ path, severity: _, isUnknown = false, ...diagnostic }) => ({
       ...diagnostic,
@@ -113,9 +113,9 @@ export const unique =
   (list) => {
     const seen = new Set<string>();
     return valuesAt({ list: list ?? null }, path ? `list[].${path}` : 'list[]').map(([at, value]) => {
-      const own = typeof value === 'string' ? key(value) : '';
-      const isSecond = own !== '' && seen.has(own);
-      seen.add(own);
+      const compared = typeof value === 'string' ? key(value) : '';
+      const isSecond = compared !== '' && seen.has(compared);
+      seen.add(compared);
       return isSecond && violation(at.slice(1), `${quote(String(value))} is listed twice`);
     });
   };

@@ -39,10 +39,10 @@ const RENAMED = `compact-hash-check-time corrupt-check-time compaction-batch-lim
   distributed-tracing-service-name distributed-tracing-instance-id distributed-tracing-sampling-rate`;
 
 /** Only one of these flags can tell a new member how to find the others. */
-const BOOTSTRAP = ['initial-cluster', 'discovery', 'discovery-srv', 'discovery-endpoints'];
+const MEMBER_DISCOVERY_FLAGS = ['initial-cluster', 'discovery', 'discovery-srv', 'discovery-endpoints'];
 
 /** github.com/natefinch/lumberjack, Logger. */
-const ROTATION: Readonly<Record<string, string>> = {
+const LOG_ROTATION_FIELDS: Readonly<Record<string, string>> = {
   filename: 'string',
   maxsize: 'number',
   maxage: 'number',
@@ -117,8 +117,8 @@ export const ETCD_RULES: FlagRules = {
       const outputs = outputsOf(settings);
       if (outputs.includes('')) return 'contains an empty item; remove it';
 
-      const alone = outputs.length > 1 && outputs.find((output) => ['default', 'systemd/journal'].includes(output));
-      if (alone) return `${alone} cannot be combined with other outputs; write only one of them, or stderr`;
+      const exclusive = outputs.length > 1 && outputs.find((output) => ['default', 'systemd/journal'].includes(output));
+      if (exclusive) return `${exclusive} cannot be combined with other outputs; write only one of them, or stderr`;
 
       const url = outputs.find((output) => /^(?!file:)[a-z][a-z0-9+.-]*:/i.test(output));
       return url !== undefined && `${quote(url)} is not a file; write a path`;
@@ -151,8 +151,8 @@ export const ETCD_RULES: FlagRules = {
     },
   },
   [VALIDATE]: {
-    [BOOTSTRAP.join(' ')]: (value, settings, flag) => {
-      const first = BOOTSTRAP.find((other) => settings.text(other) !== '');
+    [MEMBER_DISCOVERY_FLAGS.join(' ')]: (value, settings, flag) => {
+      const first = MEMBER_DISCOVERY_FLAGS.find((other) => settings.text(other) !== '');
       return value !== '' && flag !== first && `cannot be combined with --${first}; remove one of them: ${first}: null`;
     },
     'heartbeat-interval': (_, settings, flag) => {
@@ -252,7 +252,7 @@ function rotationProblem(text: string): ValueProblem {
   if (!isMap(config)) return 'is not a JSON object';
 
   const wrong = Object.entries(config).find(([name, value]) => {
-    const type = ROTATION[name.toLowerCase()];
+    const type = LOG_ROTATION_FIELDS[name.toLowerCase()];
     const isRight = typeof value === type && (type !== 'number' || Number.isInteger(value));
     return type !== undefined && value !== null && !isRight;
   });

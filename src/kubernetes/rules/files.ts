@@ -50,16 +50,16 @@ const CREDENTIAL_PROVIDERS: Reading = {
 
 type FileCheck = (path: string, settings: Settings) => Problems;
 
-const reading =
-  (how: Reading): FileCheck =>
+const checkAs =
+  (reading: Reading): FileCheck =>
   (path, settings) => {
     const file = settings.file(path);
-    return file ? checkFile(how, file, settings) : [];
+    return file ? checkFile(reading, file, settings) : [];
   };
 
 /** Since 1.34, the path can be a directory, whose files are not checked. */
 const credentialProviders: FileCheck = (path, settings) =>
-  settings.minor >= 34 && settings.file(path)?.is === 'directory' ? [] : reading(CREDENTIAL_PROVIDERS)(path, settings);
+  settings.minor >= 34 && settings.file(path)?.is === 'directory' ? [] : checkAs(CREDENTIAL_PROVIDERS)(path, settings);
 
 const lines = (settings: Settings, path: string, pattern = /.+/g) =>
   [...(settings.file(path)?.text ?? '').matchAll(pattern)].map(([line]) => line.trim());
@@ -90,14 +90,14 @@ const checkAbac: FileCheck = (path, settings) =>
 const kubeconfig: FileCheck = (path, settings) => {
   const { is = 'other', text } = settings.file(path) ?? {};
   const isRendered = is === 'other' && text === undefined;
-  return isRendered ? [] : reading(kubeconfigIn(dirname(path)))(path, settings);
+  return isRendered ? [] : checkAs(kubeconfigIn(dirname(path)))(path, settings);
 };
 const kubeconfigs = { 'authentication-kubeconfig authorization-kubeconfig kubeconfig': kubeconfig };
 
 /** Flags with the path of a document. */
 const FILES: Readonly<Partial<Record<Component, Readonly<Record<string, FileCheck>>>>> = {
   'kube-apiserver': {
-    ...Object.fromEntries(Object.entries(API_SERVER_FILES).map(([flag, how]) => [flag, reading(how)])),
+    ...Object.fromEntries(Object.entries(API_SERVER_FILES).map(([flag, reading]) => [flag, checkAs(reading)])),
     'admission-control-config-file': checkAdmission,
     // only read with a policy (staging/src/k8s.io/apiserver/pkg/server/options/audit.go, ApplyTo)
     'audit-webhook-config-file': (path, settings) =>
@@ -107,7 +107,7 @@ const FILES: Readonly<Partial<Record<Component, Readonly<Record<string, FileChec
     'authorization-policy-file': checkAbac,
   },
   'kube-controller-manager': kubeconfigs,
-  'kube-scheduler': { ...kubeconfigs, config: reading(SCHEDULER) },
+  'kube-scheduler': { ...kubeconfigs, config: checkAs(SCHEDULER) },
   kubelet: { kubeconfig, 'image-credential-provider-config': credentialProviders },
 };
 

@@ -189,13 +189,13 @@ export const API_SERVER_RULES: FlagRules = {
   },
   [AUTHENTICATION]: {
     'authentication-config': (path, settings, flag) => {
-      const own = OIDC.split(/\s+/).filter(settings.has);
-      if (!path || !own[0]) return undefined;
+      const oidcFlags = OIDC.split(/\s+/).filter(settings.has);
+      if (!path || !oidcFlags[0]) return undefined;
 
       // the hint does not suggest just removing the flags, which would lock out all users of this issuer
       return atFlag(
-        own[0],
-        `--${flag} and --${own.join(', --')} cannot be combined; keep the flags with authentication-config: null, or move the issuer to spec.access.oidc, or to \`jwt:\` in your own file: docs/guides/hardening.md`,
+        oidcFlags[0],
+        `--${flag} and --${oidcFlags.join(', --')} cannot be combined; keep the flags with authentication-config: null, or move the issuer to spec.access.oidc, or to \`jwt:\` in your own file: docs/guides/hardening.md`,
       );
     },
     [OIDC]: (_, settings, flag) =>
@@ -217,10 +217,12 @@ export const API_SERVER_RULES: FlagRules = {
     'service-account-jwks-uri': (url) => !/^(?:https:|$)/i.test(url) && 'does not begin with https://',
     'requestheader-client-ca-file': since(35, (path, settings) => {
       // `x-bundle.crt` contains `x.crt`, so both count as the same CA
-      const [own, other] = [path, settings.text('client-ca-file')].map((each) => each.replace(/-bundle\.crt$/, '.crt'));
+      const [proxyCa, clientCa] = [path, settings.text('client-ca-file')].map((each) =>
+        each.replace(/-bundle\.crt$/, '.crt'),
+      );
       return (
-        own !== '' &&
-        own === other &&
+        proxyCa !== '' &&
+        proxyCa === clientCa &&
         !settings.list('requestheader-allowed-names').length &&
         'is the CA of --client-ca-file, so that every client could act as any user; use the front-proxy CA, or set requestheader-allowed-names'
       );
@@ -321,12 +323,12 @@ export const API_SERVER_RULES: FlagRules = {
     'runtime-config': (_, settings, flag) => {
       const config = readRuntimeConfig(settings.all(flag));
       const keys = ['flowcontrol.apiserver.k8s.io/v1', 'api/ga', 'api/all'];
-      const first = keys.find((key) => ['true', 'false'].includes(config.get(key) ?? ''));
+      const decidingKey = keys.find((key) => ['true', 'false'].includes(config.get(key) ?? ''));
       return (
-        first !== undefined &&
-        config.get(first) === 'false' &&
+        decidingKey !== undefined &&
+        config.get(decidingKey) === 'false' &&
         settings.isOn('enable-priority-and-fairness', true) &&
-        `${first}=false disables an API that --enable-priority-and-fairness needs; remove it, or add ${keys[0]}=true`
+        `${decidingKey}=false disables an API that --enable-priority-and-fairness needs; remove it, or add ${keys[0]}=true`
       );
     },
   },

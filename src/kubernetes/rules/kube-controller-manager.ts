@@ -50,9 +50,9 @@ export const CONTROLLER_MANAGER_RULES: FlagRules = {
       'cluster-signing-cert-file': (_, settings) => {
         const isSet = (flag: string) => settings.text(flag) !== '';
         const common = ['cluster-signing-cert-file', 'cluster-signing-key-file'].find(isSet);
-        const own = SIGNERS.flat().find(isSet);
+        const perSigner = SIGNERS.flat().find(isSet);
         const problem = `cannot be combined with --${common}; remove one of them: either one CA signs everything, or each signer has its own`;
-        return common !== undefined && own !== undefined && atFlag(own, problem);
+        return common !== undefined && perSigner !== undefined && atFlag(perSigner, problem);
       },
     },
   [`${APP}/service_accounts.go, newServiceAccountTokenController`]: {
@@ -92,10 +92,10 @@ function nodeRangeViolations(settings: Settings): readonly Violation[] {
   const [pods, services] = ['cluster-cidr', 'service-cluster-ip-range'].map((flag) => networks(settings.text(flag)));
   if (!pods || !services) return [];
 
-  const isTwice = (ranges: readonly Cidr[]) => new Set(ranges.map(({ family }) => family)).size < ranges.length;
+  const repeatsFamily = (ranges: readonly Cidr[]) => new Set(ranges.map(({ family }) => family)).size < ranges.length;
   const twice = 'contains two networks of one IP family; write at most one of each IP family';
-  if (isTwice(pods)) return wrong('cluster-cidr', twice);
-  if (isTwice(services)) return wrong('service-cluster-ip-range', twice);
+  if (repeatsFamily(pods)) return wrong('cluster-cidr', twice);
+  if (repeatsFamily(services)) return wrong('service-cluster-ip-range', twice);
 
   if (settings.number(MASK_FLAG, 0) && pods.length === 2)
     return wrong(MASK_FLAG, `cannot be used with two pod subnets; use ${MASK_FLAG}-ipv4 and ${MASK_FLAG}-ipv6`);
@@ -103,26 +103,26 @@ function nodeRangeViolations(settings: Settings): readonly Violation[] {
 }
 
 function maskViolations(settings: Settings, pods: readonly Cidr[], family: Family): readonly Violation[] {
-  const name = `${MASK_FLAG}-ipv${family}`;
-  const own = settings.number(name, 0);
-  const common = settings.number(MASK_FLAG, 0);
-  if (own && common) return wrong(name, `cannot be combined with --${MASK_FLAG}; remove one of them`);
+  const familyFlag = `${MASK_FLAG}-ipv${family}`;
+  const familyMask = settings.number(familyFlag, 0);
+  const commonMask = settings.number(MASK_FLAG, 0);
+  if (familyMask && commonMask) return wrong(familyFlag, `cannot be combined with --${MASK_FLAG}; remove one of them`);
 
   const cidr = pods.find((pod) => pod.family === family);
-  if (!cidr) return own ? wrong(name, `the pod subnet has no IPv${family} network; remove it`) : [];
+  if (!cidr) return familyMask ? wrong(familyFlag, `the pod subnet has no IPv${family} network; remove it`) : [];
 
-  const mask = own || common || DEFAULT_MASKS[family];
-  const chosen = [name, MASK_FLAG].find((flag) => settings.number(flag, 0)) ?? 'cluster-cidr';
+  const mask = familyMask || commonMask || DEFAULT_MASKS[family];
+  const responsibleFlag = [familyFlag, MASK_FLAG].find((flag) => settings.number(flag, 0)) ?? 'cluster-cidr';
   if (cidr.bits > mask)
     return wrong(
-      chosen,
-      `${cidr.text} is smaller than the /${mask} range that each node needs; set ${name} to more than ${cidr.bits}`,
+      responsibleFlag,
+      `${cidr.text} is smaller than the /${mask} range that each node needs; set ${familyFlag} to more than ${cidr.bits}`,
     );
   // pkg/controller/nodeipam/ipam/cidrset/cidr_set.go, NewCIDRSet: one bit for each node
   if (family === 6 && mask - cidr.bits > 16)
     return wrong(
-      chosen,
-      `a node's /${mask} range can be at most 16 bits longer than ${cidr.text}; use a pod subnet of /${mask - 16} or longer, or set ${name} to ${cidr.bits + 16} or less`,
+      responsibleFlag,
+      `a node's /${mask} range can be at most 16 bits longer than ${cidr.text}; use a pod subnet of /${mask - 16} or longer, or set ${familyFlag} to ${cidr.bits + 16} or less`,
     );
   return [];
 }

@@ -22,25 +22,25 @@ export const kubeconfigIn = (directory: string): Reading => ({
   kinds: ['Config'],
   isLenient: true,
   isUntyped: true,
-  checks: { '': (root, settings) => checkUse(root, directory, settings) },
+  checks: { '': (root, settings) => checkCurrentContext(root, directory, settings) },
 });
 
 /** Only the current context is checked, like in the program. */
-function checkUse(root: Json | undefined, directory: string, settings: Settings): Problems {
+function checkCurrentContext(root: Json | undefined, directory: string, settings: Settings): Problems {
   const context = textAt(root, 'current-context');
-  const entry = (list: string, name: string) => listAt(root, list).findIndex((item) => textAt(item, 'name') === name);
+  const indexIn = (list: string, name: string) => listAt(root, list).findIndex((item) => textAt(item, 'name') === name);
   if (!context) return [violation(['current-context'], 'is missing')];
 
-  const at = entry('contexts', context);
-  if (at < 0) return [violation(['current-context'], `context ${quote(context)} does not exist`)];
+  const contextIndex = indexIn('contexts', context);
+  if (contextIndex < 0) return [violation(['current-context'], `context ${quote(context)} does not exist`)];
 
-  const used = below(root, 'contexts', at, 'context');
+  const used = below(root, 'contexts', contextIndex, 'context');
   const clusterName = textAt(used, 'cluster');
   const userName = textAt(used, 'user');
-  const clusterIndex = entry('clusters', clusterName);
-  const userIndex = entry('users', userName);
-  const cluster = ['clusters', clusterIndex, 'cluster'];
-  const user = ['users', userIndex, 'user'];
+  const clusterIndex = indexIn('clusters', clusterName);
+  const userIndex = indexIn('users', userName);
+  const clusterPath = ['clusters', clusterIndex, 'cluster'];
+  const userPath = ['users', userIndex, 'user'];
 
   const missingFile = (...place: Path) => {
     const path = textAt(root, ...place);
@@ -49,16 +49,16 @@ function checkUse(root: Json | undefined, directory: string, settings: Settings)
 
   return [
     clusterIndex < 0 &&
-      violation(['contexts', at, 'context', 'cluster'], `cluster ${quote(clusterName)} does not exist`),
+      violation(['contexts', contextIndex, 'context', 'cluster'], `cluster ${quote(clusterName)} does not exist`),
     userIndex < 0 &&
       userName !== '' &&
-      violation(['contexts', at, 'context', 'user'], `user ${quote(userName)} does not exist`),
-    ...nested(cluster, clusterProblems(below(root, ...cluster))),
-    ...nested(user, userProblems(below(root, ...user))),
-    missingFile(...cluster, 'certificate-authority'),
-    missingFile(...user, 'client-certificate'),
-    missingFile(...user, 'client-key'),
-    missingFile(...user, 'tokenFile'),
+      violation(['contexts', contextIndex, 'context', 'user'], `user ${quote(userName)} does not exist`),
+    ...nested(clusterPath, clusterProblems(below(root, ...clusterPath))),
+    ...nested(userPath, userProblems(below(root, ...userPath))),
+    missingFile(...clusterPath, 'certificate-authority'),
+    missingFile(...userPath, 'client-certificate'),
+    missingFile(...userPath, 'client-key'),
+    missingFile(...userPath, 'tokenFile'),
   ];
 }
 
@@ -82,8 +82,8 @@ function clusterProblems(cluster: Json | undefined): Problems {
   if (cluster === undefined) return [];
 
   const has = (name: string) => textAt(cluster, name) !== '';
-  const file = has('certificate-authority');
-  const data = has('certificate-authority-data');
+  const hasCaFile = has('certificate-authority');
+  const hasCaData = has('certificate-authority-data');
   return [
     !/^(?:$|https?:|socks5:)/.test(textAt(cluster, 'proxy-url')) &&
       'has a proxy-url that is not supported; use http, https or socks5',
@@ -92,9 +92,9 @@ function clusterProblems(cluster: Json | undefined): Problems {
     !isEmptyOrCertificates(cluster, 'certificate-authority-data') &&
       'has certificate-authority-data without valid certificates; use PEM in base64',
     below(cluster, 'insecure-skip-tls-verify') === true &&
-      (file || data) &&
+      (hasCaFile || hasCaData) &&
       'has insecure-skip-tls-verify together with a certificate authority; remove one of them',
-    file && data && 'has both certificate-authority and certificate-authority-data; remove one of them',
+    hasCaFile && hasCaData && 'has both certificate-authority and certificate-authority-data; remove one of them',
   ];
 }
 

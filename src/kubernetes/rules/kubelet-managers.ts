@@ -68,20 +68,20 @@ function cpuOptionViolations(
   const options = Object.entries(textsAt(value));
   if (textAt(config, 'cpuManagerPolicy') !== 'static') return options.length > 0 && 'needs cpuManagerPolicy: static';
 
-  const chosen = options.filter(([, on]) => parseGoBool(on)).map(([name]) => name);
-  return options.flatMap(([name, on]) => {
+  const enabled = options.filter(([, optionValue]) => parseGoBool(optionValue)).map(([name]) => name);
+  return options.flatMap(([name, optionValue]) => {
     const [beta = 0, stable = 0] = CPU_OPTIONS[name] ?? [];
     const gate = `CPUManagerPolicy${settings.minor < beta ? 'Alpha' : 'Beta'}Options`;
-    const pair = CPU_CONFLICTS.find(
-      ([first, other]) => first === name && chosen.includes(name) && chosen.includes(other),
+    const conflict = CPU_CONFLICTS.find(
+      ([first, other]) => first === name && enabled.includes(name) && enabled.includes(other),
     );
-    const isSocket = name === 'align-by-socket' && chosen.includes(name);
+    const alignsBySocket = name === 'align-by-socket' && enabled.includes(name);
 
     const problems = [
-      optionProblem(Object.keys(CPU_OPTIONS), name, on),
+      optionProblem(Object.keys(CPU_OPTIONS), name, optionValue),
       settings.minor < stable && !settings.gate(gate) && `needs the feature gate ${gate}`,
-      pair && `cannot be combined with ${pair[1]}; remove one of them`,
-      isSocket &&
+      conflict && `cannot be combined with ${conflict[1]}; remove one of them`,
+      alignsBySocket &&
         textAt(config, 'topologyManagerPolicy') === 'single-numa-node' &&
         'cannot be combined with topologyManagerPolicy: single-numa-node',
     ];
@@ -93,13 +93,15 @@ function topologyOptionViolations(value: Json | undefined, settings: Settings, c
   // the policy "none" ignores them
   if ((textAt(config, 'topologyManagerPolicy') || 'none') === 'none') return [];
 
-  return Object.entries(textsAt(value)).flatMap(([name, on]) => {
+  return Object.entries(textsAt(value)).flatMap(([name, optionValue]) => {
     const isLimit = name === 'max-allowable-numa-nodes';
     const gate = 'TopologyManagerPolicyBetaOptions';
     const problems = [
-      optionProblem(TOPOLOGY_OPTIONS, name, on),
+      optionProblem(TOPOLOGY_OPTIONS, name, optionValue),
       isLimit && settings.minor < 35 && !settings.gate(gate) && `needs the feature gate ${gate}`,
-      isLimit && !(/^\+?\d+$/.test(on) && Number(on) >= 8) && `${quote(on)} is not a number of at least 8`,
+      isLimit &&
+        !(/^\+?\d+$/.test(optionValue) && Number(optionValue) >= 8) &&
+        `${quote(optionValue)} is not a number of at least 8`,
     ];
     return nested([name], problems);
   });

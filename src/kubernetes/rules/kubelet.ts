@@ -38,7 +38,7 @@ const durationAt = (config: JsonMap, field: string, otherwise = '0s') =>
 const isOn = (config: JsonMap, field: string, otherwise: boolean) => (config[field] ?? otherwise) === true;
 
 /** A problem of two fields, reported at the first one that is set. */
-const between = (config: JsonMap, fields: readonly string[], problem: string) =>
+const atFirstSetField = (config: JsonMap, fields: readonly string[], problem: string) =>
   violation([fields.find((field) => (config[field] ?? null) !== null) ?? fields[0] ?? ''], problem);
 
 /** What the kubelet checks when it starts, in the configuration merged from its file and flags. */
@@ -48,8 +48,8 @@ export const KUBELET_FIELDS: FieldRules = {
     imageMaximumGCAge: [
       gated('ImageMaximumGCAge', '0s'),
       (_, __, config) => {
-        const most = durationAt(config, 'imageMaximumGCAge');
-        const isShort = most > 0 && most <= durationAt(config, 'imageMinimumGCAge', '2m');
+        const maximumAge = durationAt(config, 'imageMaximumGCAge');
+        const isShort = maximumAge > 0 && maximumAge <= durationAt(config, 'imageMinimumGCAge', '2m');
         return isShort && 'must be longer than imageMinimumGCAge, which is 2m by default';
       },
     ],
@@ -95,7 +95,9 @@ export const KUBELET_FIELDS: FieldRules = {
       const low = config['imageGCLowThresholdPercent'] ?? 80;
       const high = config['imageGCHighThresholdPercent'] ?? 85;
       const problem = `imageGCLowThresholdPercent (${low}) must be less than imageGCHighThresholdPercent (${high})`;
-      return low >= high && between(config, ['imageGCHighThresholdPercent', 'imageGCLowThresholdPercent'], problem);
+      return (
+        low >= high && atFirstSetField(config, ['imageGCHighThresholdPercent', 'imageGCLowThresholdPercent'], problem)
+      );
     },
     maxParallelImagePulls: (pulls, _, config) =>
       Number(pulls ?? 1) > 1 &&
@@ -255,7 +257,11 @@ function tlsViolations(_: Json | undefined, settings: Settings, config: JsonMap)
     // since 1.36, the kubelet starts, but has no certificate
     serves &&
       hasOnlyOne && {
-        ...between(config, ['tlsCertFile', 'tlsPrivateKeyFile'], 'needs both tlsCertFile and tlsPrivateKeyFile'),
+        ...atFirstSetField(
+          config,
+          ['tlsCertFile', 'tlsPrivateKeyFile'],
+          'needs both tlsCertFile and tlsPrivateKeyFile',
+        ),
         isHarmless: settings.minor >= 36,
       },
     at(

@@ -37,11 +37,11 @@ export function keyPairProblem(settings: Settings, certificate: string, key: str
   const problem = contentProblem(settings, certificate, 'certificate') || contentProblem(settings, key, 'private key');
   if (problem) return problem;
 
-  if (isPair(settings.file(certificate), settings.file(key))) return false;
+  if (mayBePair(settings.file(certificate), settings.file(key))) return false;
   return `${key} is not the private key of ${certificate}; use files that belong together`;
 }
 
-function isPair(certificate: KnownFile | undefined, key: KnownFile | undefined): boolean {
+function mayBePair(certificate: KnownFile | undefined, key: KnownFile | undefined): boolean {
   if (certificate?.pair !== undefined && key?.pair !== undefined) return certificate.pair === key.pair;
   if (certificate?.text === undefined || key?.text === undefined) return true;
   return new X509Certificate(certificate.text).checkPrivateKey(createPrivateKey(key.text));

@@ -96,9 +96,9 @@ export const warns =
     violationsOf([check(value, settings, place)].flat()).map((violation) => ({ ...violation, isHarmless: true }));
 
 export function checkFields(checks: FieldChecks, root: JsonMap, settings: Settings): readonly Violation[] {
-  return Object.entries(checks).flatMap(([path, own]) =>
+  return Object.entries(checks).flatMap(([path, checksOfPath]) =>
     valuesAt(root, path).flatMap(([at, value]) => {
-      const problems = [own].flat().flatMap((check) => check(value, settings, root));
+      const problems = [checksOfPath].flat().flatMap((check) => check(value, settings, root));
       return nested(at, problems);
     }),
   );

@@ -219,9 +219,11 @@ export const SCHEDULER: Reading = {
     'profiles[].plugins': pluginViolations,
     'profiles[].pluginConfig': unique('name'),
     'profiles[].pluginConfig[]': pluginArgs,
-    podMaxBackoffSeconds: (most, _, root) => {
-      const first = below(root, 'podInitialBackoffSeconds') ?? 1;
-      return Number(most ?? 10) < Number(first) && `${most ?? 10} is less than podInitialBackoffSeconds (${first})`;
+    podMaxBackoffSeconds: (maximum, _, root) => {
+      const initial = below(root, 'podInitialBackoffSeconds') ?? 1;
+      return (
+        Number(maximum ?? 10) < Number(initial) && `${maximum ?? 10} is less than podInitialBackoffSeconds (${initial})`
+      );
     },
     'extenders[]': (extender) =>
       isSet(extender, 'prioritizeVerb') &&

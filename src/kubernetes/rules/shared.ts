@@ -25,7 +25,7 @@ const ifServing =
   (value, settings, flag) =>
     settings.number('secure-port', 1) > 0 && check(value, settings, flag);
 
-const versionIn =
+const minorVersionUpTo =
   (highest: (settings: Settings) => number): FlagCheck =>
   (_, settings, flag) => {
     const values = settings.list(flag);
@@ -60,14 +60,14 @@ const METRIC_LABEL = /^[a-zA-Z_:][a-zA-Z0-9_:]*,[a-zA-Z_][a-zA-Z0-9_]*$/;
 /** What kube-apiserver, kube-controller-manager and kube-scheduler have in common. */
 export const SHARED: FlagRules = {
   'staging/src/k8s.io/component-base/compatibility: version.go, Validate; registry.go, Set': {
-    'emulated-version': versionIn(({ minor }) => minor),
-    'min-compatibility-version': versionIn((settings) => Math.min(emulatedBy(settings), settings.minor)),
+    'emulated-version': minorVersionUpTo(({ minor }) => minor),
+    'min-compatibility-version': minorVersionUpTo((settings) => Math.min(emulatedBy(settings), settings.minor)),
     'feature-gates': (_, settings, flag) => {
       const gates = settings.all(flag).flatMap((value) => value.split(',').filter((gate) => gate.trim()));
-      const owners = new Set(gates.map((gate) => (gate.includes(':') ? gate.replace(/:.*$/s, '').trim() : '')));
-      const other = [...owners].find((owner) => owner && owner !== 'kube');
+      const components = new Set(gates.map((gate) => (gate.includes(':') ? gate.replace(/:.*$/s, '').trim() : '')));
+      const other = [...components].find((component) => component && component !== 'kube');
       if (other !== undefined) return `${quote(other)} is not a component; write gates without a component`;
-      return owners.size > 1 && 'contains gates with and without "kube:"; write all of them without it';
+      return components.size > 1 && 'contains gates with and without "kube:"; write all of them without it';
     },
   },
   'staging/src/k8s.io/apiserver/pkg/server/options/serving.go, ApplyTo; golang.org/x/net/http2, ConfigureServer': {
@@ -132,8 +132,8 @@ export const SHARED: FlagRules = {
 
 /** A client with a rate limit needs a positive burst (client-go/kubernetes/clientset.go, NewForConfigAndClient). */
 export const clientBurst =
-  (qps: number, burst: number): FlagCheck =>
+  (defaultQps: number, defaultBurst: number): FlagCheck =>
   (_, settings, flag) =>
-    settings.number('kube-api-qps', qps) > 0 &&
-    settings.number(flag, burst) <= 0 &&
+    settings.number('kube-api-qps', defaultQps) > 0 &&
+    settings.number(flag, defaultBurst) <= 0 &&
     'must be greater than 0; write a number such as 30, or set kube-api-qps: -1';

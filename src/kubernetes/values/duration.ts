@@ -16,7 +16,7 @@ const DURATION = /^[+-]?(?:0|(?:(?:\d+(?:\.\d*)?|\.\d+)(?:ns|us|\u00b5s|\u03bcs|
 const PART = /(\d*)\.?(\d*)(ns|us|\u00b5s|\u03bcs|ms|s|m|h)/g;
 
 /** Go counts nanoseconds in 64 bits: about 292 years. */
-const MOST = 2n ** 63n - 1n;
+const MAX_NANOSECONDS = 2n ** 63n - 1n;
 
 /** time.ParseDuration. */
 function nanosecondsIn(text: string): bigint | undefined {
@@ -28,7 +28,7 @@ function nanosecondsIn(text: string): bigint | undefined {
     total += BigInt(whole) * factor + (BigInt(fraction) * factor) / 10n ** BigInt(fraction.length);
   }
 
-  if (total > MOST) return undefined;
+  if (total > MAX_NANOSECONDS) return undefined;
   return text.startsWith('-') ? -total : total;
 }
 

@@ -105,11 +105,12 @@ export function isGoUrl(text: string): boolean {
 /** Why Go's regexp rejects an expression. Both languages have the same syntax, except for a few groups and escapes. */
 export function goRegexpProblem(text: string): string | undefined {
   // escaped backslashes and \Q…\E are literal text, so a plain letter replaces them
-  const bare = text.replaceAll('\\\\', 'x').replace(/\\Q.*?(?:\\E|$)/gs, 'x');
-  if (/\(\?<?[=!]|\\(?![aAbBdDfnpPrsStvwWxz])[A-Za-z1-9]/.test(bare)) return 'uses a group or an escape that Go lacks';
+  const withoutLiterals = text.replaceAll('\\\\', 'x').replace(/\\Q.*?(?:\\E|$)/gs, 'x');
+  if (/\(\?<?[=!]|\\(?![aAbBdDfnpPrsStvwWxz])[A-Za-z1-9]/.test(withoutLiterals))
+    return 'uses a group or an escape that Go lacks';
 
   // JavaScript writes named groups differently, and has no flags such as `(?i)`
-  const translated = bare
+  const translated = withoutLiterals
     .replaceAll('(?P<', '(?<')
     .replace(/\(\?[imsU-]+(\)|:)/g, (_, end) => (end === ')' ? '' : '(?:'));
   try {

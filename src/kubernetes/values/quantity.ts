@@ -18,7 +18,7 @@ const MAX_LENGTH = 64;
 const ONE = 1_000_000_000n;
 
 /** The maximum; larger binary quantities are reduced to it. */
-const MOST = (2n ** 63n - 1n) * ONE;
+const MAX_BILLIONTHS = (2n ** 63n - 1n) * ONE;
 
 interface Quantity {
   readonly billionths: bigint;
@@ -38,7 +38,7 @@ function parse(value: unknown): Quantity | undefined {
 
   if (suffix.endsWith('i')) {
     const size = timesPowerOfTen(digits * 1024n ** BigInt(BINARY.indexOf(suffix)), toBillionths);
-    return { billionths: signed(size > MOST ? MOST : size), format: 'binary' };
+    return { billionths: signed(size > MAX_BILLIONTHS ? MAX_BILLIONTHS : size), format: 'binary' };
   }
 
   const power = exponent === undefined ? powerOf(suffix) : Number(exponent);

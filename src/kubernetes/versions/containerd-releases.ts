@@ -23,11 +23,11 @@ export function unsupportedContainerd(version: string, kubernetes: Minor, hasBun
       hint: 'see containerd.io/releases, or update bootstrap',
     };
 
-  const firsts = supportedWith(kubernetes.minor).flatMap((text) => releaseOf(text) ?? []);
-  const next = firsts.find((first) => minorsBetween(release, first) >= 0);
-  if (!next || !isOlder(release, next)) return undefined;
+  const firstSupportedPatches = supportedWith(kubernetes.minor).flatMap((text) => releaseOf(text) ?? []);
+  const required = firstSupportedPatches.find((first) => minorsBetween(release, first) >= 0);
+  if (!required || !isOlder(release, required)) return undefined;
 
-  const needed = `${next.major}.${next.minor}.${next.patch}`;
+  const needed = `${required.major}.${required.minor}.${required.patch}`;
   const losesImages = hasBundle && isOlder(release, FIRST_WITH_PINNING);
   const effect = losesImages ? ', and lets the kubelet delete the images of the bundle' : '';
   return {
@@ -53,9 +53,9 @@ const NEWER_CHOICES = 4;
 export function containerdChoices(kubernetes: Minor): readonly string[] {
   const [major, preferred = 0] = VERSIONS.defaultContainerd.split('.').map(Number);
   const oldest = releaseOf(minimumContainerd(kubernetes))?.minor ?? 0;
-  const newer = Array.from({ length: NEWER_CHOICES + 1 }, (_, i) => Math.max(preferred, oldest) + i);
+  const preferredAndNewer = Array.from({ length: NEWER_CHOICES + 1 }, (_, i) => Math.max(preferred, oldest) + i);
   const older = Array.from({ length: preferred - oldest }, (_, i) => preferred - 1 - i);
-  return [...newer, ...older].map((minor) => `${major}.${minor}`);
+  return [...preferredAndNewer, ...older].map((minor) => `${major}.${minor}`);
 }
 
 const LONG_TERM = ['1.7', '2.0', '2.3'];
@@ -69,15 +69,15 @@ export function unsupportedMove(from: string, to: string): string | undefined {
   const after = releaseIn(to);
   if (!before || !after || minorText(before) === minorText(after)) return undefined;
 
-  const now = minorText(before);
-  const next = minorText(after);
-  if (isOlder(after, before)) return `containerd does not support a downgrade from ${now} to ${next}`;
+  const current = minorText(before);
+  const target = minorText(after);
+  if (isOlder(after, before)) return `containerd does not support a downgrade from ${current} to ${target}`;
 
-  const following = now === '1.7' ? '2.0' : `${before.major}.${before.minor + 1}`;
-  const isBetweenLongTerm = LONG_TERM.includes(now) && LONG_TERM.includes(next);
-  if (next === following || isBetweenLongTerm || (now === '1.6' && next === '2.0')) return undefined;
+  const following = current === '1.7' ? '2.0' : `${before.major}.${before.minor + 1}`;
+  const isBetweenLongTerm = LONG_TERM.includes(current) && LONG_TERM.includes(target);
+  if (target === following || isBetweenLongTerm || (current === '1.6' && target === '2.0')) return undefined;
 
-  const longTermStop = LONG_TERM.findLast((each) => each > now && each < next);
-  const step = LONG_TERM.includes(now) && longTermStop ? longTermStop : following;
-  return `containerd does not support an upgrade from ${now} to ${next}: set spec.packages.containerd.version to "${step}" first`;
+  const longTermStop = LONG_TERM.findLast((each) => each > current && each < target);
+  const step = LONG_TERM.includes(current) && longTermStop ? longTermStop : following;
+  return `containerd does not support an upgrade from ${current} to ${target}: set spec.packages.containerd.version to "${step}" first`;
 }

@@ -24,7 +24,7 @@ export const KNOWN_MINORS = Object.keys(VERSIONS.kubernetes).map(minorOf) as [nu
 /** The newest patch of the default minor version. */
 export const DEFAULT_VERSION = newestVersion(minorOf(VERSIONS.default));
 
-const knownMinors = `supported minor versions: ${KNOWN_MINORS.map((m) => `1.${m}`).join(', ')}`;
+const supportedHint = `supported minor versions: ${KNOWN_MINORS.map((m) => `1.${m}`).join(', ')}`;
 
 /**
  * Parses a Kubernetes version: `v1.36.2`, `1.36.2`, `v1.37.0-rc.1`.
@@ -35,7 +35,7 @@ export function parseVersion(text: string): KubernetesVersion | InvalidVersion {
   const full = isShort ? `${text}.0` : text;
   const version = /^v?\d.*(?<!\s)$/.test(text) ? parse(full) : null;
   if (!version) {
-    const hint = `write one such as ${DEFAULT_VERSION}; ${knownMinors}`;
+    const hint = `write one such as ${DEFAULT_VERSION}; ${supportedHint}`;
     return { error: `${JSON.stringify(text)} is not a version`, hint };
   }
 
@@ -47,12 +47,12 @@ export function parseVersion(text: string): KubernetesVersion | InvalidVersion {
   if (newest === undefined) {
     const error = `Kubernetes ${major}.${minor} is not supported by this version of bootstrap`;
     const isTooNew = minorsBetween({ major: 1, minor: Math.max(...KNOWN_MINORS), patch: 0 }, version) > 0;
-    if (isTooNew) return { error, hint: `update bootstrap; ${knownMinors}`, isTooNew };
-    return { error, hint: knownMinors };
+    if (isTooNew) return { error, hint: `update bootstrap; ${supportedHint}`, isTooNew };
+    return { error, hint: supportedHint };
   }
 
   if (isShort) {
-    const hint = `write v1.${minor}.${newest}, the newest known; ${knownMinors}`;
+    const hint = `write v1.${minor}.${newest}, the newest known; ${supportedHint}`;
     return { error: `"${text}" is not a full version: the patch number is missing`, hint };
   }
   return { text: `v${version.version}`, minor, patch };
@@ -129,9 +129,9 @@ export function isVersion(version: string, beginning: string): boolean {
 }
 
 /** How many minor versions older than the API server a component can be (kubernetes.io/releases/version-skew-policy). */
-const BEHIND = { kubelet: 3, 'kube-controller-manager': 1, 'kube-scheduler': 1 } as const;
+const MAX_MINORS_BEHIND = { kubelet: 3, 'kube-controller-manager': 1, 'kube-scheduler': 1 } as const;
 
-type BesideApiServer = keyof typeof BEHIND;
+type BesideApiServer = keyof typeof MAX_MINORS_BEHIND;
 
 /** Whether a component is too new or too old for an API server; undefined if it is supported. */
 export function skewOf(
@@ -141,7 +141,7 @@ export function skewOf(
 ): 'too new' | 'too old' | undefined {
   const behind = minorsBetween(release, apiServer);
   if (behind < 0) return 'too new';
-  return behind > BEHIND[component] ? 'too old' : undefined;
+  return behind > MAX_MINORS_BEHIND[component] ? 'too old' : undefined;
 }
 
 /** The minor version in a value of `--emulated-version`: `1.35`, `v1.35` or `kube=1.35`. */

@@ -40,7 +40,7 @@ export function* dataDocuments(text: string): Generator<DataDocument, undefined>
 
   function dataOf(node: YamlNode, depth: number): Json {
     spend(node, depth);
-    if (isScalar(node)) return isInfinite(node) ? String(node.source) : (node.value as Json);
+    if (isScalar(node)) return isNonFinite(node) ? String(node.source) : (node.value as Json);
     if (isSeq(node)) return node.items.map((item) => dataOf(item, depth + 1));
 
     const entries = new Map<string, Json>();
@@ -77,7 +77,7 @@ export function* dataDocuments(text: string): Generator<DataDocument, undefined>
 }
 
 /** `.inf` and `.nan`, which JSON cannot contain as numbers. */
-const isInfinite = ({ value }: Scalar): boolean => typeof value === 'number' && !Number.isFinite(value);
+const isNonFinite = ({ value }: Scalar): boolean => typeof value === 'number' && !Number.isFinite(value);
 
 const isMergeKey = (key: Scalar): boolean => key.value === '<<' && key.type === Scalar.PLAIN;
 
@@ -102,7 +102,7 @@ function mergedKeys(value: YamlNode | null): readonly string[] {
 /** Keys are converted like values, and then to text: `on` is "true", and `1.10` is "1.1". */
 function keyText(key: Scalar): string {
   const { value, source = '' } = key;
-  if (isInfinite(key)) return source.toLowerCase().replace('+', '');
+  if (isNonFinite(key)) return source.toLowerCase().replace('+', '');
   const isFloat = typeof value === 'number' && parseGoInt(source.replaceAll('_', '')) === undefined;
   return isFloat ? float32Text(value) : String(value);
 }

@@ -95,8 +95,8 @@ class Parser {
     const isBlockScalar = scanner.char === '|' || scanner.char === '>';
     const column = this.#lineIndent();
     const mayAlignWithParent = isBlockScalar || (parent.isMap && scanner.sees(DASH));
-    const least = mayAlignWithParent ? parent.indent : parent.indent + 1;
-    if (scanner.isAtDocumentEnd || (column !== undefined && column < least)) return empty(start);
+    const minimumColumn = mayAlignWithParent ? parent.indent : parent.indent + 1;
+    if (scanner.isAtDocumentEnd || (column !== undefined && column < minimumColumn)) return empty(start);
 
     const mayBeCollection = column !== undefined || parent.isCompact;
     const collection = mayBeCollection ? this.#blockCollection() : undefined;

@@ -160,8 +160,10 @@ export class Scanner {
     this.take(COMMENT);
     if (!this.take(/\n/y)) throw this.error(`the text after ${header} must start on the next line`);
 
-    const given = Number(/\d/.exec(header)?.[0] ?? 0);
-    const indent = given ? Math.max(parent, 0) + given : Math.max(this.#firstIndentation(), parent + 1, 1);
+    const explicitIndent = Number(/\d/.exec(header)?.[0] ?? 0);
+    const indent = explicitIndent
+      ? Math.max(parent, 0) + explicitIndent
+      : Math.max(this.#firstIndentation(), parent + 1, 1);
 
     const { text, gap } = this.#blockLines(indent, header.startsWith('>'));
     if (header.includes('+')) return text + gap;

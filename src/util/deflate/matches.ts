@@ -36,13 +36,13 @@ export function findMatches(data: Buffer, candidates: number): readonly (readonl
 
     let matches = NONE;
     let longest = MIN_LENGTH - 1;
-    let other = earlier[position] ?? -1;
-    for (let left = candidates; left > 0 && other >= 0 && position - other <= MAX_DISTANCE; left--) {
-      const mayBeLonger = data[other + longest] === data[position + longest];
-      const length = mayBeLonger ? lengthAt(position, position - other, 0) : 0;
-      if (length > longest) matches = [...matches, { length, distance: position - other }];
+    let candidate = earlier[position] ?? -1;
+    for (let left = candidates; left > 0 && candidate >= 0 && position - candidate <= MAX_DISTANCE; left--) {
+      const mayBeLonger = data[candidate + longest] === data[position + longest];
+      const length = mayBeLonger ? lengthAt(position, position - candidate, 0) : 0;
+      if (length > longest) matches = [...matches, { length, distance: position - candidate }];
       longest = Math.max(longest, length);
-      other = earlier[other] ?? -1;
+      candidate = earlier[candidate] ?? -1;
     }
     all.push(matches);
   }
