@@ -9,8 +9,8 @@ import { type Connections, type ConnectionsInput, unreachableError } from './con
 import type { Run } from './run.ts';
 
 /**
- * Connects directly to the API if SSH reaches no control-plane node. Otherwise, `work` gets the same connections.
- * @throws BootstrapError `unreachable` with the errors of both ways
+ * Runs `work` with a direct connection to the API if SSH reaches no control-plane node, and otherwise with `connections` unchanged.
+ * @throws BootstrapError `unreachable` with both errors, if neither SSH nor the direct connection works
  */
 export async function withApiFallback<T>(
   { signal, step }: Pick<Run, 'signal' | 'step'>,

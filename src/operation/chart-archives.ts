@@ -22,13 +22,14 @@ import { shellQuoted } from '../util/posix-quote.ts';
 import { sha256 } from '../util/sha256.ts';
 import { unpackFiles } from '../util/tar.ts';
 
-/** Next to a downloaded archive: its source, and its digest in the format of `sha256sum`. */
+/** The file next to a downloaded archive. Its first line is the `sourceLine`, its second the digest in the format of `sha256sum`. */
 const digestFile = (archive: string): string => `${archive}.sha256`;
 
 const sourceLine = ({ repository, chart }: Chart): string => `# ${[repository, chart].filter(Boolean).join(' ')}`;
 
 /** The SHA-256 that the archive must have; '' if it was never downloaded from this source. */
 export function storedDigest(chart: Chart, archive: string): string {
+  // the cluster file refers to a local archive, which has no digest file
   if (isArchive(chart.chart)) {
     if (existsSync(archive)) return sha256(readBytes(archive, chart.chart, MAX_ADDON_BYTES));
     throw placedError(locate(chart.at, ['chart']), `file ${JSON.stringify(chart.chart)} not found`);
@@ -81,6 +82,7 @@ function digestMismatch(name: string, isStored: boolean): BootstrapError {
   return new BootstrapError('refused', `${what} does not match ${digestFile(name)}`, { hint });
 }
 
+/** The host in `https://host/…` or `oci://host/…`. */
 const hostOf = ({ chart, repository }: Chart): string => (repository || chart).split('/')[2] ?? '';
 
 async function download(source: Chart, registries: Registries): Promise<Buffer> {
@@ -103,6 +105,7 @@ async function download(source: Chart, registries: Registries): Promise<Buffer> 
 
     const what = `cannot download the chart ${chart} ${version}`;
     await runHelm(args, { what });
+    // the archive is the only file that `helm pull` writes
     return readFileSync(join(destination, readdirSync(destination)[0] ?? ''));
   } catch (error) {
     if (!(error instanceof BootstrapError) || !NEEDS_LOGIN.test(error.message)) throw error;
@@ -124,6 +127,7 @@ function loginHint(source: Chart, { hosts }: Registries): string {
   return `if it needs a password, run \`${pull}\` in the cluster directory. Then remove "repository", and set \`chart: charts/${chart}-${version}.tgz\``;
 }
 
+/** Matches Helm's errors about authentication: HTTP status 401 or 403, but not these digits in a version such as 401.2. */
 const NEEDS_LOGIN = /\b40[13]\b(?![.\d])|unauthorized|credential/i;
 
 /**
@@ -134,7 +138,9 @@ export async function openChart(chart: LoadedChart) {
   const name = basename(chart.archive);
   const content = readBytes(chart.archive, name, MAX_ADDON_BYTES);
   const unpack = async () => unpackFiles(gunzipSync(content, { maxOutputLength: MAX_UNPACKED_BYTES }));
+  // an archive that cannot be unpacked has no Chart.yaml, and is reported below as "not a chart"
   const entries = await unpack().catch(() => new Map<string, Buffer>());
+  // all paths in the archive start with a folder named after the chart
   const files = new Map([...entries].map(([path, file]) => [path.replace(/^[^/]*\//, ''), file]));
 
   const about = readManifest(files.get('Chart.yaml') ?? '');
@@ -150,7 +156,7 @@ export async function openChart(chart: LoadedChart) {
 const MAX_UNPACKED_BYTES = 100 * 1024 * 1024;
 
 /**
- * Checks the archives that are in the cluster directory, without Helm.
+ * Checks that the archives in the cluster directory support the cluster's Kubernetes version. It does not need Helm.
  * @throws as `openChart`
  */
 export async function checkArchives(charts: readonly LoadedChart[], { version }: Cluster) {

@@ -18,12 +18,12 @@ export type RenderDirectoryOptions = CertificateOptions & FileOptions;
 /** The rendered files, or with `dryRun` what would be written. */
 export interface RenderedDirectory extends Certificates {
   readonly fileSets: readonly NodeFiles[];
-  /** The same files as in `nodes/`: without secrets if the keys of the directory are encrypted. */
+  /** `fileSets` as they are written to `nodes/`: without secrets if the keys of the directory are encrypted. */
   readonly placed: readonly NodeFiles[];
   /** What `bootstrap serve` should publish. */
   readonly served: readonly ServedNode[];
   readonly nodes: DirectoryPlan;
-  /** With `comparesObjects`; undefined if the last run has recorded none. */
+  /** The API objects that have changed since the last run. Only set with `comparesObjects`, and if that run has recorded its objects. */
   readonly objects?: readonly ObjectChange[] | undefined;
   /** Names of removed nodes whose certificates are still in the directory. */
   readonly former: ReadonlySet<string>;

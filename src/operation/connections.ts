@@ -279,7 +279,8 @@ const API_SECONDS = 60;
 
 /**
  * The API, through the first ready kube-apiserver.
- * @param seconds how long to wait for one. By default, only if one was ready earlier in this run: then the failure is probably temporary.
+ * @param seconds how long to wait for one. The default is `API_SECONDS` if one was ready earlier in this run, because the failure is
+ * then probably temporary, and otherwise 0.
  * @throws BootstrapError `unreachable` if there is none; `failed` if interrupted
  */
 export async function readyApi(connections: Connections, seconds?: number): Promise<ApiClient> {
@@ -309,7 +310,7 @@ export async function readyApi(connections: Connections, seconds?: number): Prom
   });
 }
 
-/** A new look at the cluster, which has read nothing yet. */
+/** A `ClusterState` that has not read or cached anything yet. */
 export const newClusterState = (connections: Connections): ClusterState =>
   createClusterState(connections, (clients, seconds) => readyApi({ ...connections, ...clients }, seconds));
 

@@ -27,7 +27,7 @@ const ENCRYPTED = IN_PLAIN.replace('/pki/\n/nodes/\n', '');
  * @returns files that still contain an unencrypted key: as long as there are any, `pki/` and `nodes/` stay ignored
  */
 export async function writeGitignore(dir: string, sealed = isEncrypted(join(dir, 'pki'))): Promise<readonly string[]> {
-  // first: after an interruption, our .gitignore without pki/ would look like a clone
+  // create pki/ before .gitignore: otherwise an interruption would leave a directory that `isCloneWithoutPki` takes for a clone
   if (!isCloneWithoutPki(dir)) await makeDirectory(join(dir, 'pki'), 0o700);
 
   const plain = sealed ? ['pki', 'nodes'].flatMap((name) => plainKeysIn(join(dir, name))) : [];
@@ -40,7 +40,7 @@ export async function writeGitignore(dir: string, sealed = isEncrypted(join(dir,
   return plain;
 }
 
-/** Checks the content of all files: the user may have copied a key. */
+/** The files with an unencrypted key or registry login. All files are read, because the user may have copied a key under any name. */
 function plainKeysIn(root: string): readonly string[] {
   if (!existsSync(root)) return [];
   return readdirSync(root, { recursive: true, withFileTypes: true })
@@ -68,7 +68,7 @@ export async function keepOutOfGit(dir: string, ...files: readonly string[]): Pr
 /** @param path relative to the cluster directory */
 function patternFor(path: string): string {
   const escaped = `/${path.replace(/[\\*?[\] ]/g, '\\$&')}`;
-  // a file name with a date will change the next day
+  // match any digits from a date onward, so that the pattern also covers the files of other days
   return escaped.replace(/\d{4}-?\d\d-?\d\d.*/, (dated) => dated.replace(/\d/g, '[0-9]'));
 }
 

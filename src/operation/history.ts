@@ -56,7 +56,7 @@ export interface RecordOptions {
   readonly lacksQuorum?: boolean;
   /** Called at the end, also after a failure. */
   readonly changes?: () => Changes;
-  /** Receives a function that records an error after all: the command may still fail in the checks that follow the change. */
+  /** Registers a handler for later failures: if the checks after the change fail, their error is added to the entry. */
   readonly onFailure?: Connections['onFailure'];
 }
 
@@ -88,7 +88,7 @@ export async function recordInHistory<T>(
     return save({ ...begun, ended: new Date().toISOString(), ...changes(), ...why });
   };
 
-  // an error from here on does not belong to an earlier change of this command
+  // remove the handler of an earlier change by this command: errors from here on do not belong in its entry
   onFailure?.(undefined);
   if (!lacksQuorum) await save(begun);
   markChanged();

@@ -35,6 +35,7 @@ export function inputDigest(space: Workspace, document: Tree, cluster: Cluster):
     for (const file of files) add(file.name, file.path, dir);
   }
 
+  // Helm charts and their values have no effect on nodes/
   for (const [field, name] of referencesIn(cluster.spec))
     if (field !== 'chart' && field !== 'valuesFiles') add(name, resolve(base, name), space.dir);
 
@@ -45,7 +46,7 @@ function hashOf(path: string): string | undefined {
   return unlessUnreadable(() => sha256(readBytes(path, path, MAX_BYTES)));
 }
 
-/** Loading the cluster reports the files that it needs and cannot read. */
+/** Undefined if reading fails. The error is dropped, because loading the cluster reports every needed file that is unreadable. */
 function unlessUnreadable<T>(read: () => T): T | undefined {
   try {
     return read();

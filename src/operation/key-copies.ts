@@ -6,7 +6,7 @@ import { AUTHORITY_PATHS } from '../pki/inventory.ts';
 import { openPlainStore, readAsItIs } from '../pki/store.ts';
 import { holdsKey } from '../util/secret.ts';
 
-/** Deep enough for `secrets/company/etcd/ca.key`. A cluster directory may be the user's home. */
+/** Limits the search, because the cluster directory may be the user's home. It is deep enough for `secrets/company/etcd/ca.key`. */
 const MAX_DEPTH = 3;
 
 /** Unencrypted copies of the CA keys and the service-account key among the user's own files in the cluster directory. */

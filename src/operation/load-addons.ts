@@ -58,7 +58,7 @@ function listAddonFiles(space: Workspace) {
   const byName = new Map<string, ReturnType<typeof filesIn>[number]>();
   for (const dir of dirs) {
     const files = filesIn({ ...space, dir }, 'addons', /\.(?:ya?ml|json)(?:\.age)?$/);
-    // in reverse, so that a decrypted copy replaces its encrypted file
+    // `x.yaml` sorts before `x.yaml.age`; in reverse order, the decrypted copy comes last and replaces the encrypted file
     for (const file of files.toReversed()) {
       rejectOutsidePaths({ ...space, dir }, file.path, 'cluster-file');
       byName.set(file.name.replace(/\.age$/, ''), file);
@@ -180,7 +180,7 @@ export async function allAddons(loaded: OwnAddons) {
   return [...(loaded.addons() ?? []), ...charts];
 }
 
-/** The addons whose images nodes are checked for. Charts matter only with a bundle, and their errors are reported when they are planned. */
+/** The addons whose images are checked on the nodes. Charts are included only with an offline bundle; their plan reports their errors. */
 export async function addonsOnNodes({ cluster, addons, renderCharts }: CheckedCluster) {
   return [...(addons() ?? []), ...(cluster.bundle ? await renderCharts() : [])];
 }

@@ -52,7 +52,7 @@ export interface ClusterOptions {
   readonly bundle?: string | undefined;
   /** Delete objects of addons that are no longer in any file of `addons/`. */
   readonly prune?: boolean | undefined;
-  /** The command needs the files of no other workers. */
+  /** Render only these workers, because the command does not need the files of the others. */
   readonly onlyWorkers?: readonly string[] | undefined;
   /** Do not download charts. */
   readonly frozen?: boolean | undefined;
@@ -101,10 +101,10 @@ export const load = (space: Workspace, options: ClusterOptions, instead?: NewClu
   withHint(space, () => loadCluster(loadOptions(space, options, instead)));
 
 /**
- * Loads the cluster and also checks what rendering it shows: flags, patches, files, ports.
- * @param use `validate`: files that the cluster file does not install count as missing; `keep`: the command installs no settings, so
- * errors in them are warnings
- * @throws BootstrapError with all errors of both kinds
+ * Loads the cluster and also runs the checks that need rendering: flags, patches, files, ports.
+ * @param purpose with `validate`, files that the cluster file does not install count as missing. With `keep`, the command installs no
+ * settings, so errors in them are only warnings.
+ * @throws BootstrapError with all errors from loading and from these checks
  */
 export async function loadChecked(
   space: Workspace,
@@ -133,7 +133,7 @@ export async function loadChecked(
     throw clusterFileError(space.show(space.clusterFile), all);
 
   const ofTemplates = checkUserTemplates(loaded.cluster, loaded.context);
-  // other commands fail if they need these API objects
+  // other commands only warn here, and fail later if they need the API objects of these templates
   if (use === 'validate' && ofTemplates.some(({ severity }) => severity === 'error'))
     throw clusterFileError(space.show(space.clusterFile), [...all, ...ofTemplates]);
 
@@ -151,7 +151,7 @@ function rejectBroken(broken: readonly BrokenPart[], others: readonly Diagnostic
     });
 }
 
-/** Rendering this many nodes takes a fraction of a second; thousands can block the event loop for longer than a lock is valid. */
+/** Above this number of nodes, a thread renews the locks: rendering thousands can block the event loop for longer than a lock is valid. */
 const MANY_NODES = 20;
 
 /**
@@ -172,6 +172,7 @@ export async function loadUnchecked(
 
   let { packages } = cluster;
   try {
+    // opened only to check that the file of --bundle is usable
     if (options.bundle !== undefined) openOfflineBundle(resolve(options.bundle));
     packages ??= bundledPackages(cluster);
   } catch (error) {
@@ -327,7 +328,10 @@ export async function prepareRendering(
   return { cluster, context };
 }
 
-/** Loads the flags of the cluster's minor version and all templates, and fills those of files, static pods and patches. */
+/**
+ * Loads the flag catalogue of the cluster's minor version and all templates.
+ * @param unfilled the cluster before the templates of its files, static pods and patches are filled in
+ */
 async function loadRendering(space: Workspace, unfilled: Cluster) {
   const { templates, broken, warnings, hasIdleSources } = await loadTemplates(space, unfilled);
   const { cluster, names: sourceNames, diagnostics } = await fillSources(unfilled);
@@ -387,8 +391,9 @@ async function loadTemplates(space: Workspace, cluster: Cluster) {
     try {
       for (const file of templateFiles(space, folder)) {
         const isBuiltin = TEMPLATE_NAMES.some((each) => each === file.name);
+        // templates of files, static pods and patches are only collected here: `fillSources` renders them
         if (!isBuiltin && (isSource(file) || /^(?:pods|files|patches)\//.test(file.name))) sources.push(file);
-        // `common/` may also contain the templates of other programs
+        // `common/` may also contain templates of other programs, so there only a broken built-in name affects the nodes' files
         else await add(file).catch((error: unknown) => skip(error, !isOptional || isBuiltin));
       }
     } catch (error) {

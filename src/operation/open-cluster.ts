@@ -46,7 +46,10 @@ export type RecordChange = <T>(
   details?: Pick<RecordOptions, 'changes' | 'command' | 'onFailure' | 'lacksQuorum'>,
 ) => Promise<T>;
 
-/** What the connected nodes have recorded about the generations of the cluster. */
+/**
+ * What the connected nodes have recorded about the generations of the cluster: its successive sets of CAs, keys and
+ * control-plane nodes.
+ */
 export interface Generations {
   readonly records: GenerationRecords;
   /** Nodes that have become unreachable. */

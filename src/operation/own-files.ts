@@ -10,8 +10,9 @@ import type { Workspace } from './load-cluster.ts';
 export const USER_DATA = 'user-data';
 
 /**
- * A pull request may contain links to files whose content a plan would show.
- * @throws BootstrapError outside of the cluster directory
+ * Rejects paths and links that lead out of an untrusted cluster directory. Otherwise, a pull request could add a link to a secret file,
+ * and the plan would print its content.
+ * @throws BootstrapError with the given `code`
  */
 export function rejectOutsidePaths(
   { dir, show, trusted }: Workspace,

@@ -38,7 +38,7 @@ import { MACHINES_AT_ONCE, mapConcurrent } from '../util/concurrency.ts';
 import { listAt, textAt } from '../util/json.ts';
 import { SecretPem, SecretText } from '../util/secret.ts';
 
-/** What the nodes of a cluster have of its `pki/`. */
+/** The parts of the cluster's `pki/` that were found on its nodes. */
 export interface PkiOnNodes {
   readonly pki: PkiSource;
   readonly endpoints: Endpoints | undefined;
@@ -58,7 +58,8 @@ const SHARED = [
 
 /**
  * Reads the certificates and keys of a cluster from its nodes.
- * @param inApi the generations in the API, which also has those of changes without SSH
+ * @param inApi the PKI generations recorded in the API. They may be newer than the nodes' records, which changes
+ * without SSH do not update.
  * @returns undefined if no control-plane node is managed by bootstrap
  * @throws BootstrapError if a node cannot be read, or belongs to a different cluster
  */
@@ -79,13 +80,14 @@ export async function readPkiOnNodes(
   const managed = cluster.controlPlaneNodes.map(({ name }) => name).filter((name) => nodes.get(name)?.has(CURRENT));
   if (!managed.length) return undefined;
 
-  // a change of CAs or nodes may not have reached all of them
+  // a change of CAs or nodes may not have reached every node, so the node with the longest history is the source
   const records = managed.map((name) => {
     const generations = readGenerations(nodes.get(name)?.get(RECORDS) ?? '');
     return { name, generations, trust: new Set<string>() };
   });
   const [newest] = records.toSorted((a, b) => b.generations.length - a.generations.length);
   const source = newest?.name ?? '';
+  // check that node's history against the others, as if it were the history of a cluster directory
   if (newest?.generations.length) rejectOutdatedDirectory(findOutdatedDirectory(newest, records));
 
   const onNodes = newest?.generations ?? [];
@@ -176,7 +178,7 @@ async function readWithLeaves(
   return new Map([...found].map(([path, content]) => [path, content.toString()]));
 }
 
-/** A certificate of a node and its key, with their paths in `pki/`. */
+/** A node's key and certificate, in this order, with their paths in `pki/`. The admin pair is embedded in the admin kubeconfig. */
 function pairIn({ leaf, path }: LeafOnNode, files: Files): readonly PkiFile[] {
   const embedded = (field: string): string | undefined => {
     const data = new RegExp(`client-${field}-data: "?([\\w+/=]+)`).exec(files.get(ADMIN_KUBECONFIG) ?? '')?.[1];

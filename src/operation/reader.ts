@@ -135,7 +135,7 @@ export async function withReader<T>(
       return availablePki(inventoryOf(space, loaded.cluster), { ...stored, read });
     };
     const queryEtcd = async () => {
-      // an attempt would be a denial in the audit log
+      // do not even try: the audit log would record a denied request
       if (isReader) return 'read-only users may not connect to them';
       return queryMembers(client, wanted.fileSets, loadKeys, run.signal);
     };
@@ -261,6 +261,7 @@ function withAuthority(pki: Pki, ca: Pem, { pods }: ApiView): Pki {
   const signs = !managers.length || jsonText(managers).includes('--cluster-signing-key-file=');
 
   const all = jsonText(managers).includes(SERVER_TRUST_FILE) ? certificatesIn(ca) : [];
+  // split the kubeconfig's certificates into the cluster CA and the chain of its issuers
   const issuers = all.filter((each) => all.some((other) => findIssuers([other], [each]).length));
   const bundle = issuers.length ? joinPem(all.filter((each) => !issuers.includes(each))) : ca;
   const fromKubeconfig = { certificate: bundle, bundle, ...(issuers.length && { chain: joinPem(issuers) }) };
@@ -282,6 +283,7 @@ function renderWithoutKeys(
   const { fileSets } = renderCluster(cluster, identities, context);
   const unseen = new Set<string>();
 
+  // undefined lets `renderCluster` calculate the digest
   const knownDigest = (node: string, pod: string): string | undefined => {
     const files = fileSets.find((fileSet) => fileSet.node === node)?.files ?? [];
     const startupFiles = files.filter(({ effect }) => effect.kind === 'pods' && effect.pods.includes(pod));
@@ -296,6 +298,7 @@ function renderWithoutKeys(
       return isUnchanged ? before : undefined;
     }
 
+    // without a rendered manifest, assume that the running pod is up to date, and report that this was not checked
     const running = inputsIn(pods.get(nameOnNode(pod, node)));
     if (running) unseen.add(pod);
     return running;

@@ -33,6 +33,7 @@ export async function renderCharts(
     const texts = [...files].filter(([path]) => !path.includes('crds/')).map(([, content]) => content);
     const mentions = (word: string) => texts.some((text) => text.includes(word));
     const isPacked = [...files.keys()].some((path) => path.endsWith('.tgz'));
+    // templates query the cluster with `.Capabilities.APIVersions` or `lookup`; packed subcharts are not searched, so they might too
     const needsCluster = isPacked || ['APIVersions', 'lookup'].some(mentions);
     return { mentions, chart: { ...chart, ...rendered, definitions, needsCluster } };
   });
@@ -94,7 +95,10 @@ async function template(
   }
 }
 
-/** The `crds/` of a chart whose templates need a cluster. `helm show crds` would include those of disabled subcharts. */
+/**
+ * The objects in `crds/` of a chart that fails to render, found by rendering a copy without templates. `helm show crds` would also
+ * include those of disabled subcharts.
+ */
 async function definitionsIn(files: ReadonlyMap<string, Buffer>, chart: LoadedChart, cluster: Cluster) {
   const kept = [...files].filter(([path]) => !/^(?:charts\/[^/]+\/)*templates\//.test(path));
   const dir = makeRunDir(undefined);

@@ -40,7 +40,10 @@ export function objectTexts(
   }
 }
 
-/** Expands the files in a ConfigMap, so that a diff shows single lines, and hides the secrets in documents. */
+/**
+ * Splits the files in a ConfigMap into lines, or parses them if they are manifests, so that a diff can show single
+ * lines and hide secrets.
+ */
 function expanded(configMap: JsonMap): JsonMap {
   const { data } = configMap;
   if (!isMap(data)) return configMap;

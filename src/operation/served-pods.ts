@@ -106,7 +106,10 @@ export const describePodChanges = ({ pods }: ServedChange): string =>
 export const servedData = (changes: readonly ServedChange[]) =>
   changes.map(({ node, kind, pods }) => ({ node, kind, pods: pods.map((pod) => ({ ...pod })) }));
 
-/** The UID of a pod by URL depends on the URL (pkg/kubelet/config/common.go), and the server chooses its port at startup. */
+/**
+ * Warns about a new endpoint. Pod UIDs depend on the URL (pkg/kubelet/config/common.go), and the server reads its port
+ * only at startup.
+ */
 function describeMove(from: string | undefined, to: string | undefined): readonly string[] {
   if (from === undefined || to === undefined || from === to) return [];
   const restart = 'If its port changes, restart `bootstrap serve` afterwards';

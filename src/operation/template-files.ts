@@ -38,8 +38,8 @@ export interface TemplateFile {
 }
 
 /**
- * The folders with templates; later ones take precedence. `common/` comes after the profiles, because a backup makes its templates those
- * of the cluster.
+ * The folders with templates; later ones take precedence. `common/` comes after the profiles, because a backup stores the common
+ * templates as the cluster's own, and that must not change their precedence.
  */
 export function templateFolders({ dir }: Workspace, profiles: Cluster['layers']): readonly TemplateFolder[] {
   const common = commonDir(dir);
@@ -86,7 +86,7 @@ function rejectForbidden(
   if (problem) throw new BootstrapError('cluster-file', `${file} ${problem}`, { hint: TRUST_HINT });
 }
 
-/** The name of the template that a `source` refers to, if no file has that path. */
+/** The template name for a `source`: `./templates/pods/web.yaml.hbs` gives `pods/web.yaml`. */
 const nameOfSource = (source: string): string => source.replace(/^(?:\.\/)?(?:templates\/)?|\.hbs$/g, '');
 
 /** Looks up sources in the template folders. A file with the path of the source takes precedence. */
@@ -130,7 +130,10 @@ function findPlainFile(space: Workspace, profiles: Cluster['layers'], field: Tre
   return found.path;
 }
 
-/** A profile can replace the template of an earlier one. If it has its own entry for it, the equal names are more likely an accident. */
+/**
+ * Rejects two profiles that each contain and refer to a template with this name. A profile may replace the template of an earlier one,
+ * but if it also has its own entry with that `source`, the equal names are more likely an accident.
+ */
 function rejectSharedName(
   field: Tree,
   name: string,
@@ -222,6 +225,7 @@ export function unusedFiles(
   if (omitted.includes('spec.profiles')) return [];
 
   const named = new Set([...referencesIn(spec)].map(([, path]) => resolve(dirname(space.clusterFile), path)));
+  // a plain source that is not next to the cluster file may be in any template folder
   for (const [, source] of referencesIn(spec)) {
     if (source.endsWith('.hbs') || existsSync(resolve(dirname(space.clusterFile), source))) continue;
     for (const { dir, path } of templateFolders(space, layers)) named.add(join(dir, path, nameOfSource(source)));

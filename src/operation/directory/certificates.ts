@@ -84,7 +84,7 @@ export interface Certificates {
   /** Information for the user about the imported files. */
   readonly notes: readonly string[];
   readonly warnings: readonly Diagnostic[];
-  /** Set if these are the first certificates for the endpoint of the cluster file, or if it is one that clients may still use. */
+  /** 'new' if these are the first certificates for the endpoint; 'back' if it has changed to an earlier one that clients may still use. */
   readonly endpointMove?: KnownEndpoints['move'] | undefined;
 }
 
@@ -107,6 +107,7 @@ export async function planCertificates(
     throw new BootstrapError('usage', message, { hint: 'every run would issue all of them again' });
   }
 
+  // import into memory first, so that the guard sees pki/ as it will be after the import
   const trial = inMemory(onDisk);
   if (importFrom) await importPki(importFrom, inventory, trial, { now: new Date() });
   guardPki(space, cluster, inventory, trial, founding);
@@ -125,11 +126,12 @@ export async function ensureCertificates(
   const isNewCluster = !onDisk.read('ca.crt') && !importFrom && hasApi(loaded.cluster);
   const unsaved = new Map<string, PkiFile>();
   const given = new Map(options.certificates?.map((file) => [file.path, file]));
+  // a dry run reads `given` in preference to the files on disk, and its writes end up in `unsaved`
   const store = options.dryRun ? inMemory(inMemory(onDisk, given), unsaved) : onDisk;
   const now = new Date();
 
   const imported = importFrom && (await importPki(importFrom, inventory, store, { now }));
-  // before any certificate is issued: certificates without a previous endpoint could already be copied to nodes
+  // record the endpoints first: a certificate that is issued without a previous endpoint could be copied to a node immediately
   await saveEndpoints(store, plan);
 
   const generateKey = countedKeys(space, options.onKey);
@@ -213,7 +215,10 @@ export function countedKeys({ keyPool }: Workspace, onKey?: CertificateOptions['
   };
 }
 
-/** Part of a generation, because an old copy of the cluster directory would revert changes of the etcd membership. */
+/**
+ * The list of control-plane nodes as it is recorded in a PKI generation. Generations detect outdated copies of the cluster directory,
+ * and such a copy would revert changes of the etcd membership.
+ */
 export const rosterOf = ({ controlPlaneNodes: nodes }: Cluster): readonly string[] =>
   nodes.map(({ name }) => rosterEntry(name));
 

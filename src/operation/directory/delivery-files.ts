@@ -16,9 +16,9 @@ import type { ClusterDirectory } from '../cluster-directory.ts';
 export const CONTROL_PLANE_LIST = 'control-plane';
 
 /**
- * Writes `nodes/.delivery/` for the recipes of docs/guides/deliver-files.md. It has the modes, because git, archives and a umask
- * change those in `nodes/`.
- * @param fileSets of the nodes that were just written
+ * Writes `nodes/.delivery/`: file lists and a script per node, for users who copy `nodes/` to the machines with their own tools
+ * (docs/guides/deliver-files.md). The scripts contain the file modes, because git, archives and a umask change the modes in `nodes/`.
+ * @param fileSets the file sets that were just written to `nodes/`
  */
 export async function writeDeliveryFiles(
   { space, loaded }: ClusterDirectory,
@@ -26,10 +26,11 @@ export async function writeDeliveryFiles(
 ): Promise<void> {
   const root = join(space.dir, 'nodes');
   const folder = join(root, DELIVERY);
-  // certificates without their keys would break the nodes
+  // with encrypted keys, nodes/ contains no keys, and delivering only the certificates would break the nodes
   if (isEncrypted(join(space.dir, 'pki'))) return rmSync(folder, { recursive: true, force: true });
 
   const { onlyCertificates } = loaded.context;
+  // a run that only renews certificates adds no paths, so existing lists remain valid
   if (onlyCertificates && (existsSync(folder) || !existsSync(root))) return;
 
   const template = (name: string) => String(readAsset(join(space.packageDir, 'templates/node', name)));

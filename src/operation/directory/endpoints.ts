@@ -13,7 +13,7 @@ import { type Diagnostic, warningAt } from '../../util/errors.ts';
 import { keepOutOfGit } from '../gitignore.ts';
 import type { Workspace } from '../load-cluster.ts';
 
-/** The API endpoint that was rendered but not applied from this directory. If this file is missing, clients may already use the endpoint. */
+/** This file contains an API endpoint that was rendered, but not applied yet. Without the file, clients may already use the endpoint. */
 const UNAPPLIED = '.bootstrap-unapplied';
 
 function isUnapplied(dir: string, place: HostPort): boolean {
@@ -43,7 +43,10 @@ export interface KnownEndpoints {
   readonly forgotten?: HostPort;
 }
 
-/** The recorded endpoints, with that of the cluster file as the current one. Before the first change, `admin.conf` has the previous one. */
+/**
+ * The current API endpoint, which is set in the cluster file, and the previous ones. `pki/` records endpoints only after the first
+ * change, so that change is detected by comparing the cluster file with the server in `admin.conf`.
+ */
 export function knownEndpoints(
   { dir }: Pick<Workspace, 'dir'>,
   cluster: Cluster,
@@ -87,7 +90,7 @@ export function overriddenEndpoints(
   return movedTo(known, next, now);
 }
 
-/** Whether the latest certificates are valid for this host. A copy of the directory may lack them. */
+/** Whether the first node's API server certificate is valid for this host. Also true if this copy of the directory lacks it. */
 function isServed({ host }: HostPort, { controlPlaneNodes: [node] }: Cluster, store: PkiStore): boolean {
   const text = store.read(`nodes/${node?.name}/apiserver.crt`)?.text;
   const names = text === undefined ? [] : reachableBy([{ path: API_SERVER_CERTIFICATE, text }]).names;

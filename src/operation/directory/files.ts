@@ -81,7 +81,7 @@ export async function renderFiles(
   const changedPaths = nodes.changes.map(({ path }) => path);
   space.onNodesWritten?.(space, changedPaths);
 
-  // only input that was checked and rendered completely
+  // the input digest is recorded only if the input was checked and rendered completely
   const input = objects && !context.keepsSettings ? loaded.input : undefined;
   if (!context.onlyCertificates || nodes.changes.length) await writeDirectory(root, toWrite, nodes, objects, input);
   const chosen = placed.filter(({ node }) => options.nodes?.has(node) ?? true);
@@ -129,6 +129,7 @@ function planNodes(
 function limitToCertificates(root: string, desired: readonly NodeFiles[], complete: DirectoryPlan) {
   const changes = new Map(complete.changes.map((change) => [change.path, change]));
   const fileSets = desired.map((fileSet): NodeFiles => {
+    // the files as they are in nodes/ now
     const present = fileSet.files.flatMap((file) => {
       const change = changes.get(fileSet.node + file.path);
       if (!change) return [file];

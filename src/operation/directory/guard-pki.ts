@@ -24,6 +24,7 @@ export function guardPki(
 ): void {
   const nodes = join(space.dir, 'nodes');
   const isRendered = wasRendered(nodes);
+  // paths in pki/ without extension; 'sa' is the service-account key pair
   const roots = [...inventory.authorities.map((authority) => authority.path), 'sa'];
   // without control-plane nodes there is only one CA; the first control-plane node adds the others
   const hadOnlyWorkers = isRendered && store.read('ca.crt') !== undefined && !holdsControlPlaneNode(nodes);

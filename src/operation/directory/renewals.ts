@@ -32,8 +32,9 @@ interface Overwritten extends Pick<ReplacedCertificate, 'node' | 'name'> {
 const AUTHORITY_KEY = '551d23';
 
 /**
- * Keeps the expiry dates of the installed certificates, which a renewal would hide.
- * @returns `store`: records certificates of nodes before it overwrites them; `undelivered`: the nodes that may still have them
+ * Records the expiry dates of the certificates that nodes still use. After a renewal, `pki/` alone would show only the new dates.
+ * @returns `store`, which records each node certificate before overwriting it, and `undelivered`, which lists the nodes that may still
+ * use an overwritten certificate
  */
 export function trackRenewals(store: PkiStore, loaded: CheckedCluster, options: TrackingOptions) {
   const { now, dryRun, byUserData = false } = options;
@@ -47,7 +48,7 @@ export function trackRenewals(store: PkiStore, loaded: CheckedCluster, options: 
   const record = (overwritten: Overwritten) => {
     const { node, name, before } = overwritten;
     const key = keyOf(overwritten);
-    // a rotation verifies that its certificates were delivered
+    // a CA rotation is in progress. It verifies the delivery of its certificates itself, so they need no record
     if (hasNewIssuer(overwritten) && store.read(JOURNAL)) {
       replaced.delete(key);
       return;
@@ -87,7 +88,7 @@ const issuerKeyOf = ({ extensions }: Certificate) => extensions.get(AUTHORITY_KE
 
 const hasNewIssuer = ({ before, after }: Overwritten): boolean => issuerKeyOf(before) !== issuerKeyOf(after);
 
-/** A certificate that is reissued on its first day, for example with another name, hides no expiry date. */
+/** False for a reissue that hardly changes the expiry date, for example with another name on the certificate's first day. */
 function isRenewal({ before, after }: Overwritten, { now, isRequested }: TrackingOptions): boolean {
   if (isRequested) return true;
 

@@ -10,9 +10,9 @@ import { type DesiredAddons, lineOf } from './addon-run.ts';
 import { fileWith, rivalsOf } from './chart-definitions.ts';
 
 /**
- * Reads the inventory, and updates it in memory: with workloads that have become ready, with releases that were uninstalled
- * manually, and from the format of earlier versions.
- * @returns also whether that differs from the stored one
+ * Reads the inventory and updates it in memory: it drops manually uninstalled releases, stops awaiting workloads that have become
+ * ready, and converts the format of earlier versions.
+ * @returns the inventory, and `isOutdated` if the stored inventory differs from it
  */
 export async function currentInventory(api: ApiClient, desired: DesiredAddons) {
   const inventory = await readAddonInventory(api);
@@ -33,7 +33,7 @@ export async function currentInventory(api: ApiClient, desired: DesiredAddons) {
     const hasBecomeReady = pending?.length === 0;
     if (!hasBecomeReady) return;
 
-    // the record of a file only lists what is awaited
+    // a Helm release keeps its record; the record of a file in addons/ exists only to list the awaited workloads
     if (helm) records.set(name, { ...record, awaited: undefined, fallback: undefined });
     else records.delete(name);
   });
@@ -42,7 +42,7 @@ export async function currentInventory(api: ApiClient, desired: DesiredAddons) {
   return { inventory, isOutdated: serialize() !== stored };
 }
 
-/** Earlier versions listed what they created from `crds/` with the objects of files, without an owner. */
+/** Moves objects from a chart's `crds/` to the record of its release. Earlier versions listed them among the objects of files. */
 function assignDefinitions({ objects, records }: AddonInventory, desired: DesiredAddons): void {
   for (const chart of desired.charts) {
     const record = records.get(releaseName(chart));

@@ -37,7 +37,7 @@ export interface DesiredAddons {
    * deleted or is only in a newer copy of the directory.
    */
   readonly prunes: (object: string) => boolean;
-  /** The plan and the run may report the same thing; it is shown once. */
+  /** Prints each warning only once, even if both the plan and the run report it. */
   readonly warn: (what: string, hint?: string) => void;
 }
 
@@ -62,8 +62,8 @@ export interface AddonsRun extends AddonsContext {
   readonly seconds: number;
   readonly retry: RetryOptions;
   /**
-   * For changes that do not use `api.request`.
-   * @throws unless this run still has the lock of the objects
+   * Call this before a change that bypasses `api.request`, such as one by Helm.
+   * @throws if this run no longer holds the lock for API objects
    */
   readonly holdLock: () => Promise<void>;
   readonly onObject: (
@@ -110,7 +110,7 @@ export async function addToInventory(run: AddonsRun, objects: readonly ObjectRef
 export const isInInventory = ({ objects }: AddonInventory, object: ObjectRef): boolean =>
   inventoryLinesOf(object).some((line) => objects.has(line));
 
-/** A Job runs only once. It cannot be changed and may already have been deleted automatically. */
+/** Whether this is a Job that was already created. It is not applied again: Jobs are immutable, and may be deleted when they finish. */
 export const isDone = (object: AddonObject, { objects }: AddonInventory): boolean =>
   object.kind === 'Job' && objects.has(lineOf(object));
 
@@ -160,7 +160,7 @@ export const withoutData = ({ data: _, ...ref }: ClusterObject): ObjectRef => re
 /** A line of the inventory: `apps/v1 Deployment kube-system/metrics-server` */
 export const lineOf = (object: ObjectRef): string => `${object.apiVersion} ${objectName(object)}`;
 
-/** The lines that an object may have in the inventory, whose namespace is that of its file. */
+/** The lines that an object may have in the inventory. One in `default` is listed without a namespace if its file sets none. */
 export const inventoryLinesOf = (object: ObjectRef): readonly string[] =>
   object.namespace === 'default' ? [lineOf(object), lineOf({ ...object, namespace: undefined })] : [lineOf(object)];
 

@@ -44,7 +44,7 @@ export async function applyAddons(run: AddonsRun): Promise<void> {
     else for (const key of await applyFile(run, each)) applied.add(key);
   }
 
-  // resolving fails for objects whose API group is unavailable
+  // stop early if nothing is to be deleted: `resolveObject` below would fail for any object whose API group is unavailable
   if (!run.plan?.changes.some(({ kind }) => kind === 'delete')) return;
 
   const find = openDiscovery(run.api);
@@ -93,8 +93,8 @@ async function applyDefinitions(run: AddonsRun): Promise<void> {
 }
 
 /**
- * Records that objects belong to `crds/` of a chart, and to no other one.
- * @param chart undefined for a file
+ * Records that the objects belong to `crds/` of this chart, and removes them from the records of all other charts.
+ * @param chart undefined if the objects are in a file, and therefore belong to no chart
  */
 async function recordOwner(run: AddonsRun, chart: RenderedChart | undefined, objects: readonly AddonObject[]) {
   const { records, objects: lines } = run.inventory;
@@ -134,6 +134,7 @@ async function applyFile(run: AddonsRun, file: Addon): Promise<ReadonlySet<strin
 
 /**
  * Applies objects that do not depend on each other.
+ * @param isFile false for objects from a chart's `crds/`, which `recordOwner` has already recorded
  * @returns them as stored in the API
  */
 async function applyGroup(run: AddonsRun, addon: string, group: readonly AddonObject[], isFile = true) {
@@ -146,9 +147,9 @@ async function applyGroup(run: AddonsRun, addon: string, group: readonly AddonOb
   });
 
   const due = found.filter(({ object }) => !isDone(object, inventory));
-  // objects that existed before the addon are kept when its file is deleted
+  // only objects that the file creates enter the inventory, so that existing ones are kept when the file is deleted
   const fresh = due.filter(({ before }) => isFile && !before).map(({ object }) => object);
-  // record them first, so that an interrupted run leaves nothing that is never awaited or deleted; a recorded Job counts as done
+  // record them before applying, so that an interrupted run leaves none untracked. Jobs follow afterwards: once recorded, they never run
   const withoutJobs = fresh.filter(({ kind }) => kind !== 'Job');
   await addToInventory(run, withoutJobs);
 

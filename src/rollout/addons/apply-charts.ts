@@ -27,11 +27,14 @@ interface ChartRun {
   readonly run: AddonsRun;
   readonly chart: RenderedChart;
   readonly name: string;
-  /** Before the first step. */
+  /** The state of the release before the first step. */
   readonly found: ReleaseState;
   /** Whether to wait for a release that has no revision to roll back to. */
   readonly awaitsNew: boolean;
-  /** Set when this run starts Helm: the objects that existed before outside of the release, and those of them that files created. */
+  /**
+   * Set when this run starts Helm. `adopted`: existing objects that move into the release. `ofFiles`: the adopted objects that were
+   * created from `addons/`.
+   */
   started?: { readonly adopted: readonly ClusterObject[]; readonly ofFiles: readonly ClusterObject[] };
 }
 
@@ -201,6 +204,7 @@ async function rollBack(current: ChartRun, target: HelmRelease, cause: Bootstrap
   await record(current, { isUnfinished: true });
   await deleteUnfinishedRevisions(run, chart);
 
+  // no rollback is needed if Helm failed before it changed any object
   const [newest] = await listRevisions(run.api, chart);
   const hasStoppedEarly = newest?.number === target.version || cause.message.includes('pre-upgrade hooks failed');
   const isUnchanged = found.state === 'changed' && hasStoppedEarly;

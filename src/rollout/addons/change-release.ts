@@ -96,11 +96,14 @@ export async function runUpgrade(
   if (ownNamespace && !(await readObject(api, PATHS.namespaces.named(namespace), objectName(ownNamespace), retry)))
     await applyForRelease([ownNamespace]);
 
-  // for custom resources and their definitions, Helm only applies the difference between two revisions, whatever the live object is
+  // Helm ignores the live state of custom resources and their definitions, and applies only the difference between two revisions.
+  // So those that differ are applied here: the definitions before Helm runs, the resources afterwards
   const differing = [...adopted.map(({ object }) => object), ...stale].filter((each) => !frozen.includes(each));
+  // the API group of a custom resource or definition always contains a dot
   const custom = differing.filter(({ apiVersion }) => apiVersion.includes('.'));
   await applyForRelease(custom.filter(isDefinition));
 
+  // definitions that would lose fields are hidden from Helm, so that it does not change them
   const hidden = frozen.map(objectPath);
   const guard = { ...guardFor(run, releaseName(chart), await spare(run, removed)), hidden };
   const { manifest } = await upgradeRelease(api, chart, { change: { guard, timeoutOption: timeoutOf(run) }, signal });
@@ -108,14 +111,14 @@ export async function runUpgrade(
   const resources = new Set(custom.filter((each) => !isDefinition(each)).map(keyOf));
   if (!resources.size) return;
 
-  // the dry run may have had other random values
+  // use the installed manifest, because a chart with random values renders differently than in the dry run
   const installed = await releaseObjects(api, namespace, manifest);
   await applyForRelease(installed.filter((each) => resources.has(keyOf(each))));
 }
 
 /**
- * Deletes Helm's records of our killed operation, which block all others, and of our failed installation, so that its hooks run again.
- * No object of the release is deleted.
+ * Deletes the revision records that an earlier run has left: pending ones, which block all Helm operations, or all of them after a
+ * failed first installation, so that the install hooks run again. No object of the release is deleted.
  */
 export async function deleteUnfinishedRevisions({ api, retry }: AddonsRun, chart: LoadedChart): Promise<void> {
   const revisions = await listRevisions(api, chart);
@@ -125,8 +128,9 @@ export async function deleteUnfinishedRevisions({ api, retry }: AddonsRun, chart
 }
 
 /**
- * @param adopted objects that existed before the upgrade, and are not deleted.
- * @param what for the error
+ * Runs `helm rollback` to the `target` revision.
+ * @param adopted objects that existed before the upgrade, and are not deleted
+ * @param what the start of the error message if Helm fails
  */
 export async function runRollback(
   run: AddonsRun,
@@ -142,7 +146,8 @@ export async function runRollback(
   const newest = await readRelease(api, revisions[0]);
   const current = new Set((await releaseObjects(api, namespace, newest?.manifest)).map(keyOf));
   const objects = (await releaseObjects(api, namespace, target.manifest)).filter(({ resource }) => resource);
-  // Helm 3 fails if an object that it wants to create again still exists, and Helm 4 would overwrite one that has moved
+  // objects that the rollback adds to the release again are hidden from Helm. If one still exists, Helm 3 would fail, and Helm 4
+  // would overwrite it even if it has moved to a file or another chart
   const returning = objects.filter((each) => !current.has(keyOf(each)));
 
   const lossy = await mapConcurrent(objects.filter(isDefinition), async (each) =>
@@ -153,7 +158,7 @@ export async function runRollback(
   const hidden = [...returning, ...frozen].map(objectPath);
 
   const protection = openProtection(api);
-  // the guard reports the protected ones
+  // protected objects are left out here: the guard keeps them anyway, and then also prints a warning
   const spared = await mapConcurrent(adopted, async (each) => ((await protection(each)) ? [] : [each]));
   const guard = { ...guardFor(run, releaseName(chart), spared.flat()), hidden };
 

@@ -20,7 +20,7 @@ export const fileWith = ({ files }: DesiredAddons, object: AddonObject): Addon |
 
 const isSame = (a: JsonMap, b: JsonMap): boolean => sameJson(a['spec'], b['spec']);
 
-/** The other charts that have a different copy of an object. Two releases cannot even share the same one. */
+/** The other charts whose copy of an object conflicts with this chart's: it differs, or both charts have it among their templates. */
 export function rivalsOf(
   { charts }: DesiredAddons,
   chart: RenderedChart,
@@ -52,8 +52,8 @@ function rejectConflicts(chart: RenderedChart, conflicts: readonly Conflict[]): 
 }
 
 /**
- * For objects that the chart does not own yet.
- * @throws BootstrapError `refused` if another chart has a different copy of one
+ * Checks objects that the chart does not own yet.
+ * @throws BootstrapError `refused` if another chart has a conflicting copy of one
  */
 export function rejectRivals(desired: DesiredAddons, chart: RenderedChart, objects: readonly AddonObject[]): void {
   const conflicts = objects
@@ -69,6 +69,7 @@ type Verdict =
   /** Another chart has the same copy. */
   | { readonly kind: 'shared' }
   | { readonly kind: 'conflict'; readonly owner: string }
+  /** The live object is left unchanged, with a warning. */
   | { readonly kind: 'left'; readonly why: string };
 
 export const WOULD_LOSE_FIELDS = 'the copy in the chart lacks versions or fields, which stored objects would lose';

@@ -41,7 +41,7 @@ export async function upgradeRelease(
   return JSON.parse(await runHelm(args, { what, api, guard: change?.guard, values, secrets, signal })) as HelmRelease;
 }
 
-/** The objects of a release as the API stores them. Those of unknown kinds have no `resource`. */
+/** Parses a manifest, if necessary, and resolves its objects with API discovery. Objects of unknown kinds get no `resource`. */
 export async function releaseObjects(api: ObjectApi, namespace: string, from: string | readonly AddonObject[] = '') {
   const objects = typeof from === 'string' ? readAddon('', 'the output of Helm', Buffer.from(from)).objects : from;
   const find = openDiscovery(api);
@@ -124,7 +124,8 @@ export async function compareRelease(
     const live = await readLiveObject(api, object);
     if (!live) return object.resource ? [creationOf(object)] : changeOf(object, fields);
 
-    // even if its manifest is unchanged: Helm 3 would revert a definition that an earlier run has left alone
+    // only a changed manifest in an upgrade may remove fields. With an unchanged one, Helm 3 would revert a definition
+    // that was frozen before
     const mustKeepFields = isDowngrade || !fields.length;
     if (mustKeepFields && isLossyDefinition(object, live)) {
       frozen.push(object);
@@ -184,7 +185,7 @@ const wasChangedOutside = (live: ApiObject, release: string): boolean =>
 
 /** The fields of a live object that differ from its manifest, after the API has normalized that. */
 async function patchedFields(api: ObjectApi, object: ClusterObject, live: ApiObject): Promise<readonly string[]> {
-  // custom resources reject the first type
+  // custom resources do not support strategic merge patches, so a merge patch is the fallback
   for (const type of ['strategic-merge', 'merge']) {
     const request = { body: object.data, query: { dryRun: 'All' }, contentType: `application/${type}-patch+json` };
     const answer = await api.request('PATCH', objectPath(object), request);
@@ -212,7 +213,7 @@ async function mayAdopt(context: AddonsContext, chart: RenderedChart, object: Cl
   return (
     // Helm needs the namespace for its records before it creates any object
     (object.kind === 'Namespace' && object.name === chart.namespace) ||
-    // an object without fields, such as a ServiceAccount, has no managers
+    // it was created from a file. The managers do not always show that: an object without fields, such as a ServiceAccount, has none
     isInInventory(inventory, object) ||
     live.metadata?.managedFields?.some(({ manager }) => manager === 'bootstrap') === true
   );

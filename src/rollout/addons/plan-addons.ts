@@ -48,7 +48,7 @@ export function rejectSharedObjects(
 ): void {
   const builtin = new Set(own.map(keyOf));
   const ofCharts = charts.flatMap((chart) => chart.objects.map((each) => [releaseName(chart), each] as const));
-  // without an API, it is unknown whether an object without a namespace gets one
+  // without an API, it is unknown whether a kind is namespaced, so an object without a namespace gets a key for each case
   const keysOf = (object: AddonObject, namespace: string) => [
     keyOf(object),
     keyOf({ ...object, namespace: object.namespace ?? namespace }),
@@ -110,7 +110,7 @@ export async function planAddons(
     }
 
     const createsBefore = [...changes, ...ofDefinitions].some(({ kind }) => kind === 'create');
-    // two charts can have the same copy
+    // two charts can contain the same definition; list it only once
     const isListed = ({ object }: ObjectChange) => changes.some((each) => each.object === object);
     changes.push(planRelease(chart, found), ...definitions.filter((each) => !isListed(each)));
     if (!chart.lacksHelm) changes.push(...(await planReleaseObjects(planning, chart, found, createsBefore)));
@@ -184,6 +184,7 @@ async function planFiles(planning: Planning): Promise<readonly ObjectChange[]> {
   return [...changes, ...awaited.flat()];
 }
 
+/** The plan for a chart that needs no Helm run: its `updates` setting may have changed, or its workloads may still be awaited. */
 function unchangedChart(chart: LoadedChart, record: AddonRecord | undefined, isUnready: boolean) {
   const isHandover = (record?.isInstalledOnce ?? false) !== chart.isInstalledOnce;
   if (isHandover) return changeOf(releaseName(chart), ['updates']);
@@ -196,7 +197,7 @@ export const lockedFiles = ({ addons, charts }: OwnAddons): readonly string[] =>
   ...charts().flatMap(({ locked }) => locked),
 ];
 
-/** Timeout in seconds for comparing all objects: with a broken webhook, each request would reach it. */
+/** Seconds of retries that all objects share. With a broken webhook, a separate limit would be used up once per object. */
 const COMPARE_SECONDS = 10;
 
 async function compareObjects(planning: Planning, objects: readonly AddonObject[]) {
@@ -208,7 +209,7 @@ async function compareObjects(planning: Planning, objects: readonly AddonObject[
   const changes = await mapConcurrent(due, async (object): Promise<readonly ObjectChange[]> => {
     try {
       const found = await resolveObject(object, find);
-      // its CustomResourceDefinition may be in another addon
+      // the API does not know this kind yet: its CustomResourceDefinition may be in another addon
       if (!found) return [creationOf(object)];
 
       const retry = retryFor(Math.max(0, (end - performance.now()) / 1000));
@@ -227,7 +228,7 @@ async function compareObjects(planning: Planning, objects: readonly AddonObject[
 /**
  * Finds the existing objects that were created from a file and that no file contains now, and warns about those that are kept.
  * @param others the desired objects that are not in files
- * @param planned undefined if it is unknown which objects are desired
+ * @param planned the changes that are planned so far; undefined if the desired objects are unknown, and then nothing is pruned
  */
 async function planPruning(
   planning: Planning,

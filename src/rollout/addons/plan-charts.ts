@@ -51,7 +51,7 @@ function releaseChange(chart: LoadedChart, from: string, remark = ''): ObjectCha
   return { kind: 'change', object: releaseName(chart), fields: [what + remark], ...(isDowngrade && { isDowngrade }) };
 }
 
-/** With read-only access, Helm's records cannot be read, so a chart is compared with the digest in ours. */
+/** With read-only access, Helm's records cannot be read, so a chart is compared with the digest in the addon inventory. */
 export function planByDigest(chart: LoadedChart, record: AddonRecord | undefined): readonly ObjectChange[] {
   if (!record?.digest && !record?.isUnfinished) return [creationOf(releaseName(chart))];
   const isSame = !record.isUnfinished && (chart.isInstalledOnce || record.digest === chart.publicDigest);
@@ -60,7 +60,7 @@ export function planByDigest(chart: LoadedChart, record: AddonRecord | undefined
 
 /**
  * The line of a release that Helm must change.
- * @throws BootstrapError `cluster-file` if a value with two readings would change the release
+ * @throws BootstrapError `cluster-file` if the release would change because earlier versions read a value such as `yes` differently
  */
 export function planRelease(chart: LoadedChart, { state, base, attempted, fallback }: ReleaseState): ObjectChange {
   if (!base) return creationOf(releaseName(chart));
@@ -71,6 +71,7 @@ export function planRelease(chart: LoadedChart, { state, base, attempted, fallba
       diagnostics,
     });
 
+  // objects of an interrupted upgrade may already run, so a lower version than the attempted one is a downgrade
   const from = attempted && versionChange(attempted, chart.version) === 'downgrade' ? attempted : versionOf(base);
   if (state !== 'interrupted') return releaseChange(chart, from);
 
@@ -125,7 +126,7 @@ export async function planReleaseObjects(
     return planWithoutDryRun(error);
   }
 
-  // a chart leaves out objects whose kind the API does not have yet
+  // the dry run may omit objects whose kind the API does not have yet; this run may create their definitions first
   const later = rendered.objects.filter(({ resource }) => createsBefore && !resource);
   return compare({ ...next, objects: [...next.objects, ...later] });
 }
@@ -160,7 +161,7 @@ export async function formerReleases(context: AddonsContext) {
   return found.flat();
 }
 
-/** A release with data is not uninstalled, because its hooks could delete that data. */
+/** Why a release must not be uninstalled: it is the network plugin, or it contains data, which its hooks could delete. */
 function obstacleIn(removed: readonly Removal[], release: string): string | undefined {
   const isPlugin = ({ fate, object }: Removal) =>
     fate === 'deleted' && object.apiVersion === 'apps/v1' && networkPluginOf(object.name);

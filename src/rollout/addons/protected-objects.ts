@@ -17,7 +17,7 @@ export type Protection = (object: ObjectRef) => Promise<string | undefined>;
 /**
  * Decides what `apply` never deletes, for files and for charts: objects of the protected kinds, and their owners, because the garbage
  * collector would delete them too. A StatefulSet or the resource of a database operator can own volume claims.
- * @param isReader may not list these objects, so only the kind decides
+ * @param isReader read-only users may not list the protected objects to find their owners, so only the kind decides
  */
 export function openProtection(api: ReadingApi, isReader = false): Protection {
   const byNamespace = new Map<string | undefined, Promise<ReadonlyMap<string, string>>>();
@@ -32,8 +32,8 @@ export function openProtection(api: ReadingApi, isReader = false): Protection {
 }
 
 /**
- * The keys of direct and indirect owners, each with the name of one of its protected objects.
- * @param namespace of the owners
+ * Maps the key of each direct or indirect owner of a protected object to the name of one such object.
+ * @param namespace where to search; undefined for the entire cluster
  */
 async function ownersIn(api: ReadingApi, namespace: string | undefined): Promise<ReadonlyMap<string, string>> {
   const find = openDiscovery(api);
@@ -46,7 +46,7 @@ async function ownersIn(api: ReadingApi, namespace: string | undefined): Promise
 
   const addOwners = async ({ metadata }: ApiObject, dependent: string): Promise<void> => {
     for (const { apiVersion = '', kind = '', name = '' } of metadata?.ownerReferences ?? []) {
-      // the claim of a pod is an ephemeral volume
+      // a claim that a pod owns is an ephemeral volume, which is meant to be deleted with the pod
       if (kind === 'Pod') continue;
       const owner = { apiVersion, kind, name, namespace: metadata?.namespace, data: {} };
       if (owners.has(keyOf(owner))) continue;

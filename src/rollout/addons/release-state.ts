@@ -43,7 +43,7 @@ export interface ReleaseState {
   readonly fallback: HelmRelease | undefined;
 }
 
-/** Helm stores this with the revision, and replaces it at each upgrade, also at a manual one. */
+/** Marks a revision as ours, with the digest of its chart and values. Every upgrade, including a manual one, replaces the description. */
 export const descriptionOf = ({ digest }: LoadedChart): string => `bootstrap ${digest.slice(0, 32)}`;
 
 export const isPending = ({ status }: StoredRevision): boolean => status.startsWith('pending-');
@@ -150,6 +150,7 @@ async function readOriginalDescription(
 ): Promise<string | undefined> {
   const { description } = release.info;
   const target = Number(/^Rollback to (\d+)$/.exec(description ?? '')?.[1]);
+  // for any other description, `target` is NaN and the comparison is false
   const isRollback = target < release.version;
   if (!isRollback) return description;
 

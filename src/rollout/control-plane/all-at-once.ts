@@ -10,7 +10,7 @@ import { interrupted } from '../take-steps.ts';
 import type { ApplyContext } from './observer.ts';
 import { controlPlaneChecks } from './steps.ts';
 
-/** Why all nodes may change at the same time. */
+/** Why the gates are skipped and all nodes change at the same time: the cluster is new, or its control plane is already down. */
 export const exceptionOf = (mode: Mode) => (mode === 'first-boot' ? 'new' : 'dead');
 
 const NOT_UP = {
@@ -50,7 +50,7 @@ export async function startAllAtOnce(context: ApplyContext, steps: readonly Revi
       const activation = buildActivationAction(withoutRollback, checks, step, 'all');
       return { step, pending: await runAction(context, name, activation) };
     } catch (error) {
-      // otherwise the others might wait for this one forever
+      // ends the wait on the other nodes, whose etcd members may never get a quorum without this one
       isAnyNodeLost = true;
       if (!(error instanceof BootstrapError) && !context.signal.aborted) throw error;
       return { step, pending: [errorCheck(name, error)] };
@@ -61,9 +61,9 @@ export async function startAllAtOnce(context: ApplyContext, steps: readonly Revi
   const failed = outcomes.filter(({ pending }) => pending.length);
   if (context.signal.aborted && failed.length) throw interrupted([{ node: 'the cluster', confirmSeconds: 0 }]);
 
-  // at first boot either all members work or none; new certificates are useful on every node that works
+  // a renewal is committed on every healthy node. In the other modes, nothing is committed unless all nodes are healthy
   if (isRenewal || !failed.length) {
-    // independently: working nodes must not wait for one that is down
+    // a commit that fails on one node must not end the commits on the others
     const healthy = outcomes.filter(({ pending }) => !pending.length);
     const ends = await Promise.allSettled(healthy.map(({ step }) => commitStep(withoutRollback, step, began)));
     const broken = ends.find((end) => end.status === 'rejected');

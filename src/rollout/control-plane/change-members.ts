@@ -10,7 +10,7 @@ import type { ApplyContext, Observer } from './observer.ts';
 /** Adds the etcd member of a node as a learner. A learner does not count for the quorum. */
 export async function addMember(context: ApplyContext, { node, peerUrls }: PendingMember): Promise<void> {
   const { observer, onEvent } = context;
-  // added by an earlier run, or by a request whose response was lost
+  // the member may already exist: added by an earlier run, or by a request whose response was lost
   if (await memberAt(observer, peerUrls)) return;
 
   const pending = await waitAtGate(context, node, () => tryChange(observer, (etcd) => addLearner(etcd, peerUrls)));
@@ -23,7 +23,10 @@ async function memberAt(observer: Observer, peerUrls: readonly string[]): Promis
   return members.find((member) => member.peerUrls.some((url) => peerUrls.includes(url)));
 }
 
-/** etcd rejects membership changes until all voters have been connected for 5 s, for example after a restart (etcd, server.go: HealthInterval). */
+/**
+ * Attempts a membership change, and reports it as pending if etcd responds with "unhealthy cluster". It does so until all voters have
+ * been connected for 5 s, for example after a restart (etcd, server.go: HealthInterval).
+ */
 async function tryChange(observer: Observer, change: Parameters<Observer['changeMembers']>[0]): Promise<CheckResult> {
   try {
     await observer.changeMembers(change);
@@ -120,7 +123,7 @@ export async function removeEtcdMember(context: ApplyContext, member: EtcdMember
       `removing the etcd member ${node} would endanger the cluster: ${pending.join('; ')}`,
     );
 
-  // its disk may have been mounted while the user was being asked for confirmation
+  // a member that was dead in the plan may have recovered during the confirmation prompt, for example because its disk was mounted
   const { members } = (await observer.cluster()).etcd;
   const hasRecovered = !member.healthy && members.some((now) => now.id === id && now.healthy);
   if (hasRecovered)

@@ -33,9 +33,9 @@ export interface Gates {
   readonly nodes: readonly string[];
   /** The change cannot wait for new etcd members, because none can join before it is done. */
   readonly keepsMembers?: boolean | undefined;
-  /** Nodes that an earlier run has started together with this one: one of them has to be first. */
+  /** Nodes that an earlier run has started together with this one. Their unconfirmed revisions do not block it, or none could go first. */
   readonly startedTogether?: ReadonlySet<string>;
-  /** Its member accepts no connection until it is restarted, so waiting for a safer moment cannot help. */
+  /** The node's etcd member accepts no connection until it is restarted, so waiting for a safer moment cannot help. */
   readonly isStuck?: boolean | undefined;
   /** The change raises the quota, so it need not wait for the end of the alarm NOSPACE. */
   readonly raisesQuota?: boolean | undefined;
@@ -96,7 +96,7 @@ function risksToApi(readyApis: ReadonlySet<string>, node: string, { nodes, needs
 }
 
 /**
- * Reasons against a change of etcd.
+ * Converts reasons against a change of etcd into failed checks.
  * @param slow nodes on which a request to etcd timed out
  */
 export const quorumChecks = (reasons: readonly string[], slow: readonly string[] = []): readonly FailedCheck[] =>
@@ -119,7 +119,10 @@ export function unsafe(node: string, pending: readonly Pending[]): BootstrapErro
   return new BootstrapError('refused', message, { hint, timedOut: anyTimedOut(pending) });
 }
 
-/** Unfinished changes on another node: a revision that is not confirmed yet, or a recent rollback. */
+/**
+ * Unfinished changes on another node: a revision that is not confirmed yet, or a recent rollback.
+ * @param isOurs the node is in `Gates.startedTogether`, so its unconfirmed revision is expected
+ */
 async function unrestOn({ observer }: ApplyContext, node: ManagedNode, isOurs: boolean): Promise<readonly Pending[]> {
   try {
     const facts = await node.agent.facts(factsRequest(node));
@@ -127,7 +130,7 @@ async function unrestOn({ observer }: ApplyContext, node: ManagedNode, isOurs: b
     const transaction = unconfirmedIn(facts);
     if (transaction && !isOurs) return [`revision ${transaction.to} on ${node.name} is not confirmed yet`];
 
-    // its old pods may still be running and look healthy
+    // shortly after a rollback, the pods that it replaces may still run and look healthy, so the node gets a full readiness check
     if (!reverted || clock - Date.parse(reverted.at) > RECENTLY_MS) return [];
 
     const seen = checkReadiness(await observer.readiness(await observer.asFound(node)));

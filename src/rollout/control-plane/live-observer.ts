@@ -40,8 +40,8 @@ import {
 import { type CheckFailure, checkReadiness, type ReadinessInput } from './readiness.ts';
 
 /**
- * Milliseconds for which the results of checks that start processes on the node are reused while other checks still fail. On a
- * control-plane node whose pods are all starting, frequent checks slow them down.
+ * Milliseconds for which the results of the slow checks are reused while the quick ones still fail. Slow checks start processes on the
+ * node, and running them often would delay the pods that are starting there.
  */
 const RECHECK_MS = 5000;
 /** Milliseconds for which the checks of all nodes share one view of etcd. */
@@ -222,6 +222,7 @@ async function readinessOf(
     passesQuickChecks ? NO_START_ERRORS : readStartErrors(node, pods),
   ]);
 
+  // restarts of a component whose dependency is down are added to the baseline, so that they do not count as crashes
   const isExcused = (need: 'etcd' | 'apiServer' | undefined) => need !== undefined && quick[need] !== undefined;
   const excused = new Set(pods.filter(({ component }) => isExcused(NEEDS.get(component))).map(({ name }) => name));
   const excusedRestarts = restartsIn(runs.filter(({ pod }) => excused.has(pod)));
@@ -302,7 +303,7 @@ async function observeKubelet(
   const heartbeat = renewals.add(await readKubeletLease(servers, node.name));
   // a new node has no Lease yet, and its mirror pods show that its kubelet can connect
   if (heartbeat.kind === 'no-lease') return { kubelet };
-  // two renewals show that the kubelet has run long enough, also if its health was checked late
+  // the first Lease time and two renewals show that the kubelet has run long enough, even if its health was first checked late
   if (renewals.times.size > 2) return { kubelet, heartbeat };
   return { kubelet, heartbeat, stability: { components: ['kubelet'], ms: now - since, requiredMs: MIN_READY_MS } };
 }

@@ -63,21 +63,22 @@ export function memberChanges(
   const joins = wanted.flatMap(({ member, hasData, ...own }): readonly PendingMember[] => {
     if (!chosen.has(own.node)) return [];
     const isPresent = hasData || etcd.answering.has(own.node);
-    // the leader remembers how far the log of a learner was, so an empty disk cannot take its place
+    // an empty name means that the member was added but has never started. A learner that has started is kept only with its data:
+    // the leader remembers its log position, so an empty disk cannot take its place
     const isAlreadyAdded = member && (member.name === '' || (member.learner && isPresent));
     if (isAlreadyAdded) return [{ ...own, member, replaces: undefined }];
     if (isPresent) return [];
     return [{ ...own, member: undefined, replaces: member }];
   });
 
-  // an unreachable node may be any of the members
+  // members are removed only if all nodes are connected and chosen: otherwise, an unmatched member may belong to an unreachable node
   const coversAllNodes = controlPlane.length === nodes.length && nodes.every((node) => chosen.has(node));
   const gone = coversAllNodes ? etcd.members.filter((member) => !wanted.some((own) => isOf(own, member))) : [];
   const isHealthy = ({ healthy, learner }: EtcdMemberView) => healthy && !learner;
 
   return {
     dead: [...joins.flatMap(({ replaces }) => replaces ?? []), ...gone.filter((member) => !isHealthy(member))],
-    // members that were already added must be in the `--initial-cluster` of the others
+    // members that were already added come first, because they must be in the `--initial-cluster` of the others
     joining: [...joins].sort((a, b) => Number(b.member !== undefined) - Number(a.member !== undefined)),
     leaving: gone.filter(isHealthy),
     misplaced: controlPlane
@@ -107,7 +108,7 @@ export function outsiders(
 
 function isMisplaced(node: ManagedNode, seen: Survey['nodes'], { members }: Survey['view']['etcd']): boolean {
   const moved = movedMember(node, members);
-  // if its manifest changes, that step also updates etcd
+  // only if the member already runs with the desired address; otherwise, the step that changes its manifest also updates etcd
   const now = seen.get(node.name)?.running.processes.get('etcd');
   return moved !== undefined && now !== undefined && samePlaces(peerUrlsOf(now), moved.to);
 }
@@ -172,6 +173,7 @@ export function withFirstFlags(
   return controlPlane.map((node) => {
     const turn = joins.findIndex((one) => one.node === node.name);
     const join = joins[turn];
+    // the new members that etcd lists when this node starts: those up to and including its turn, and those that were already added
     const others = joins.filter((one, i) => i <= turn || one.member !== undefined);
 
     // etcd learns the name of a member when it first starts

@@ -35,7 +35,10 @@ export function observerThroughApi(access: ApiAccess): Pick<Observer, 'cluster' 
   };
 }
 
-/** The pods of a lost machine are ready for about a minute, so its kubelet must respond too. */
+/**
+ * Nodes with a ready kube-apiserver. The API shows the pods of a lost machine as ready for about a minute, so the
+ * kubelet must respond too.
+ */
 async function findReadyApis({ api, rendered, signal }: ApiAccess): Promise<ReadonlySet<string>> {
   const view = await lookThroughApi(api, { signal }).catch(ignoreProbeError);
   const reportedReady = rendered.fileSets.filter((fileSet) => view && hasReadyApiServer(view, fileSet));

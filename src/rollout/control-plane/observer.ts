@@ -58,13 +58,13 @@ export interface Observer {
   /** Records the ports and addresses of the node's processes from manifests that were read there. */
   learn(node: ManagedNode, manifests: readonly ManifestText[]): void;
   /**
-   * Reads the manifests for `learn`.
-   * @param instead those of components that may still run although their manifest was deleted
+   * Reads the manifests from the node, and records them like `learn`.
+   * @param instead substitute manifests for components that may still run although their manifest was deleted
    */
   refresh(node: ManagedNode, instead?: readonly ManifestText[]): Promise<void>;
   /** The control-plane node with the current contents of its manifests directory instead of the desired ones. */
   asFound(node: ManagedNode): Promise<ManagedNode>;
-  /** @param state only for a plan. Gates leave it out, and so read everything again */
+  /** @param state cached observations, only for a plan. Gates omit it, so that everything is read again. */
   cluster(state?: ClusterState): Promise<ClusterView>;
   /** Versions of all kubelets by Node name, or the reason why they are unknown. */
   kubelets(): Promise<ReadonlyMap<string, string> | string>;
@@ -141,8 +141,8 @@ export function clusterView(
 }
 
 /**
- * With one or two members an outage cannot be avoided, and the plan says so. The exception is a pair to which other members are
- * still to be added: those join first.
+ * Builds `ClusterView.etcd.mayNotLose`. With one or two members, stopping one always causes an outage, which is accepted and shown in
+ * the plan. It is not accepted for two members if the cluster file has further nodes, because adding those first avoids it.
  * @param nodes all nodes of the cluster
  */
 function mayNotLose(view: EtcdView, nodes: readonly string[]) {

@@ -55,7 +55,7 @@ export interface RolloutRequest
 export interface Planned {
   readonly plan: Plan;
   readonly survey: Survey;
-  /** What the rules have judged. */
+  /** The change as it was passed to the rules that can reject it. */
   readonly change: ClusterChange;
   /** The request's control-plane nodes, with the startup flags of their etcd members. */
   readonly controlPlane: readonly ManagedNode[];
@@ -97,6 +97,7 @@ export async function planAll(request: RolloutRequest, observer: Observer, state
       return { ...seen, node, plan: planNodeChanges(node, seen, now(), diff) };
     });
 
+  // a client for each ready API server: a view with only one ready node makes `request.api` choose that node
   const apis = [...found.view.readyApis].map((node) => request.api({ ...found.view, readyApis: new Set([node]) }));
   const { warnings, unknown: unchecked } = await upgradeFindings(change, await Promise.all(apis));
   const unknown = [...unknownVersions(change), ...unchecked];

@@ -4,7 +4,7 @@ import { dataForQuorum, readMembership } from '../../health/etcd/data/voters.ts'
 import type { Survey, Surveyed } from '../survey.ts';
 
 /**
- * Whose data counts for a quorum. An unreachable node may have data.
+ * Finds the nodes with usable etcd data, and whether they are enough for a quorum. An unreachable node is assumed to have data.
  * @throws BootstrapError if a node cannot be read
  */
 export async function surveyQuorumData(
@@ -13,7 +13,7 @@ export async function surveyQuorumData(
 ) {
   const { members } = found.view.etcd;
   const reports = (await Promise.all(controlPlane.map((node) => reportOf(node, members)))).flat();
-  // a disagreement does not show which member is wrong
+  // a report that the data of two members differs does not show which one is wrong, so it does not count as damage
   const damaged = reports.filter(([, report]) => !isDisagreement(report)).map(([name]) => name);
 
   const usable = nodes.filter((name) => found.nodes.get(name)?.facts.etcdData.length !== 0 && !damaged.includes(name));

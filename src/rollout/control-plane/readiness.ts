@@ -109,8 +109,8 @@ function isComponentHealthy(input: ReadinessInput, component: string): boolean {
 }
 
 /**
- * @param answers its own health check passes. If the pod became ready before the kubelet had synced it, the API shows that only a
- *   minute later (`Container readiness changed before pod has synced`)
+ * @param answers the component's own health check passes. A started pod then counts as ready, because the API may show its readiness
+ *   a minute late (the kubelet logs `Container readiness changed before pod has synced`)
  */
 function explainUnreadyMirrorPod(
   { state, isOld, mirror }: StaticPodStatus,

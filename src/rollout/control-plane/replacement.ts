@@ -8,6 +8,7 @@ export interface ReplacementFacts {
   readonly own: DesiredMember;
   /** The members of the other control-plane nodes in the cluster file. */
   readonly others: readonly DesiredMember[];
+  /** The replacement that an earlier run has started, of this node or another one. */
   readonly recorded: Replacement | undefined;
   readonly view: EtcdView;
   /** IDs of members to which the leader has no connection. */
@@ -52,8 +53,9 @@ export function nextPreparationStep(facts: ReplacementFacts): PreparationStep {
   if (!member) return { kind: 'add' };
   if (!isAt(member, facts.own.peerUrls)) return { kind: 'remove', member };
   if (member.learner) {
+    // etcd learns the name of a member when it first starts
     const hasStarted = member.name !== '';
-    // the leader remembers how far its log was, so a machine with an empty disk cannot take its place
+    // the leader remembers the log position of a learner that has started, so a new machine with an empty disk cannot take its place
     if (hasStarted && facts.disconnected.includes(member.id)) return { kind: 'remove', member };
     return { kind: 'prepared', hasStarted };
   }
@@ -104,7 +106,7 @@ function findObstacle(facts: ReplacementFacts, member: EtcdMemberView | undefine
 
   const missing = others.filter((other) => !staying.some((each) => each.voter && isAt(each, other.peerUrls)));
   const previous = others.find(({ node }) => node === recorded?.node);
-  // a working machine would get the settings with which the previous one fails
+  // while the previously replaced node is unhealthy, replacing a working machine could give it the same broken settings
   const spreadsFailure = previous && member?.healthy && !facts.healthyNodes.has(previous.node);
   if (previous && (missing.includes(previous) || spreadsFailure))
     return blocked('other-replacement', [`the replacement of ${previous.node} is not finished`]);

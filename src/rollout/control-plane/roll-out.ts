@@ -61,7 +61,7 @@ export async function rollOutPlan(context: ApplyContext, asked: RolloutRequest, 
   if (rolledBack) await checkRolledBack(context, planned, rolledBack, began);
 }
 
-/** A member whose quota is still too small raises the alarm again with the next write. */
+/** Clears etcd's NOSPACE alarm after the last step: a member whose quota is still too small would raise it again with the next write. */
 async function clearNoSpace({ observer, onEvent }: ApplyContext, { cluster }: RolloutRequest): Promise<void> {
   await observer.changeMembers((etcd) => disarmWhere(etcd, ({ alarm }) => alarm === NO_SPACE));
   onEvent({ kind: 'object', object: `the alarm NOSPACE of ${cluster}`, what: 'was cleared' });
@@ -81,6 +81,7 @@ async function stageRevisions(
     wanted.map(async (planned, i): Promise<ControlPlaneStep> => {
       const { name } = planned.node;
       const staged = await stageNodeRevision(context, planned, request.deliver);
+      // whether there is a previous state that is worth rolling back to
       const hasBefore =
         (await replacesExistingFiles(staged, 'manifest')) &&
         !onlyReplacesExpired(planned) &&
@@ -281,7 +282,7 @@ async function rollBackUnlessHarmful(
     isKept = true;
   };
 
-  // an earlier run may have left several nodes unconfirmed: that must not prevent their rollback
+  // the gates get no other nodes to check: an earlier run may have left several unconfirmed, and they would block each other's rollback
   const controlPlane = { context, nodes, controlPlane: [], keepsMembers: true, stopsEtcd: false };
   if (plan.mode === 'rolling') await disruptNode(context, { node: node.name, controlPlane, begin: only(rollBack) });
   else await rollBack(withoutGates(exceptionOf(plan.mode)));
@@ -304,8 +305,9 @@ async function inspectUnwanted(
 }
 
 /**
- * Finishes and commits the first revision of a node that works, although a different one is desired now: it allows a rollback,
- * and the desired one follows in the normal order. Returns false if it does not work.
+ * Finishes and commits an unconfirmed revision if it works, although a different one is desired now. The node then has a revision to
+ * roll back to when the desired one follows.
+ * @returns false if the node does not become ready
  */
 async function commitIfReady(
   context: ApplyContext,

@@ -14,8 +14,8 @@ export async function readRollbackTarget(planned: PlannedNode): Promise<Running>
 }
 
 /**
- * The guards for the rollback of a node.
- * @param done the nodes that have their desired files at that time
+ * The conditions that must be checked before a node is rolled back.
+ * @param done the nodes that will already have their desired files when this rollback happens
  */
 export async function findRollbackGuards(
   change: ClusterChange,
@@ -29,5 +29,6 @@ export async function findRollbackGuards(
   const changed = change.controlPlane.filter((each) => done.some(({ plan }) => plan.node === each.node));
   const updated = new Map(changed.map((each) => [each.node, each.wanted]));
   const guards = await judgeRollback(change, { node: name, previous: await readRollbackTarget(planned), updated });
+  // the node searches its etcd data for these prefixes, to find out whether values are already encrypted with the new keys
   return guards.prefixes?.length ? { ...guards, etcdDataDir: node.etcd.dataDir } : guards;
 }

@@ -31,7 +31,7 @@ export interface ControlPlaneStep extends RevisionStep {
   readonly minorUpgrade?: EtcdMinorUpgrade | undefined;
   /** Set if the node's member has not joined etcd yet. */
   readonly joining?: PendingMember | undefined;
-  /** The step only restores the files of a member that needs them and a restart; see `Gates`. */
+  /** The etcd member accepts no connections until it restarts, and this step only restores the files of its current revision. */
   readonly isStuck?: boolean;
   readonly raisesQuota?: boolean;
 }
@@ -74,6 +74,7 @@ export function rollingSteps(
     const begun = steps.slice(i + 1).filter((each) => hasActivationStarted(each.plan));
     const startedTogether = new Set(begun.map((each) => each.node.name));
     const gates = { controlPlane, nodes, keepsMembers, raisesQuota, startedTogether };
+    // an earlier run has already installed the files, but has not confirmed the revision
     const isMade = plan.unfinished?.state === 'placed' && plan.changes.every(awaitsPromotion);
     const etcd = plan.pods.find(({ pod }) => pod === 'etcd');
 
@@ -138,6 +139,7 @@ function memberChecks(
     ...own,
     isReady: async () => {
       if (learner && (await promoteWhenReady(context, learner))) {
+        // kube-apiserver was held back while its etcd member was a learner
         await node.agent.apiServer('start');
         learner = undefined;
       }
@@ -166,7 +168,10 @@ function ignoreComponents(seen: CheckResult<FailedCheck>, components: readonly s
   return checkResult(seen.pending.filter(({ component = '' }) => !components.includes(component)));
 }
 
-/** A new member accepts connections at once, but responds only after a request to the leader, which it may have to repeat (etcd, publishV3). */
+/**
+ * Moves a timeout of a joining etcd member to the front, and explains it. A new member accepts connections immediately, but responds
+ * only after it has announced itself to the leader, which may take several attempts (etcd, publishV3).
+ */
 function withJoiningFirst(pending: readonly FailedCheck[]): readonly FailedCheck[] {
   const silent = pending.find(({ component, timedOut }) => component === 'etcd' && timedOut);
   if (!silent) return pending;

@@ -21,7 +21,7 @@ export interface ExpiredInput {
   readonly facts: Pick<NodeFacts, 'files' | 'clock'>;
   /** Must include the certificate files that differ from the desired ones, as `pathsToRead` does. */
   readonly contents: ReadonlyMap<string, Buffer>;
-  /** PEM; '' if the kubelet has not renewed its certificate itself. */
+  /** The client certificate that the kubelet has obtained by renewing its own, as PEM; '' if it has none. */
   readonly kubeletIdentity: string;
 }
 
@@ -41,6 +41,7 @@ export function expiredOn({ fileSet, facts, contents, kubeletIdentity }: Expired
   const wanted = files.filter(({ content }) => expiredAt(content) !== undefined).map(({ path }) => path);
   const certificates = files.flatMap(({ path, content }) => {
     if (facts.files.get(path)?.type !== 'file') return [];
+    // a file that was not read has the desired content
     const notAfter = expiredAt(contents.get(path) ?? content);
     return notAfter === undefined ? [] : [{ path, notAfter }];
   });

@@ -31,7 +31,10 @@ export function fileChanges(input: FileChangesInput): readonly FileChange[] {
   return [...written, ...removed, ...planDataOwnerChange(facts, written)].sort((a, b) => (a.path < b.path ? -1 : 1));
 }
 
-/** Changes the owner of a data directory that etcd cannot read. If the etcd manifest changes too, this is not listed separately. */
+/**
+ * Changes the owner of a data directory that etcd cannot read (`shutOut`). It is not listed separately if the etcd
+ * manifest changes too.
+ */
 function planDataOwnerChange({ shutOut }: PlanFacts, written: readonly FileChange[]): readonly FileChange[] {
   if (!shutOut || written.some(({ effect }) => effect.kind === 'manifest' && effect.pod === 'etcd')) return [];
 
@@ -84,6 +87,7 @@ function inOurForm({ facts, contents }: FileChangesInput, { path, effect }: Node
 }
 
 /**
+ * Whether an existing file that bootstrap has not installed is not world-readable. The plan then hides its content.
  * A user who can add paths to the cluster file and see the plan must not be able to read root-only files of the node. Manifests
  * are not secret, although kubeadm makes them readable only for root.
  */

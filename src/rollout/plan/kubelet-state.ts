@@ -34,7 +34,10 @@ interface KubeletNow {
   readonly contents: ReadonlyMap<string, Buffer>;
 }
 
-/** Adds what must happen before the kubelet gets settings that the state of its pods depends on. Pure. */
+/**
+ * Some kubelet settings, such as manager policies and the root directory, invalidate the state that the kubelet keeps for its pods.
+ * If one of them changes, this adds the drain and the cleanup of that state to the plan. Pure.
+ */
 export function withStaleState(
   plan: NodePlan,
   fileSet: NodeFiles,

@@ -121,7 +121,7 @@ export function planNode(input: NodePlanInput): NodePlan {
 
   const read = changes.filter((change) => !isOnlyForRegistration(change, input));
   const recorded = isRecorded(fileSet, facts);
-  // a new revision can only be checked with a kubelet that runs
+  // a kubelet that was turned off stays off only if nothing changes, because checking a new revision needs a running kubelet
   const staysOff = isTurnedOff(facts) && recorded && !changes.length && !transaction && !identityReasons.length;
 
   return {
@@ -149,7 +149,7 @@ function commandChange({ files }: NodeFiles, facts: PlanFacts): Pick<NodePlan, '
   const lacksConfig = config === KUBELET_CONFIG && !facts.files.has(config);
   if (!facts.kubeletCommand || !dropIn || lacksConfig) return {};
 
-  // the header can contain a token
+  // hide the value of --manifest-url-header, which can contain a token
   const shown = (words: readonly string[]) =>
     words.map((word, i) =>
       words[i - 1] === '--manifest-url-header' ? '…' : word.replace(/^(--manifest-url-header=).*/s, '$1…'),
@@ -191,7 +191,7 @@ function podChanges(
   }
 
   const paths = found.map(({ path }) => path);
-  // a manifest that was not read is unchanged
+  // the delay of the running kube-apiserver counts: use the installed text of changing manifests, and the desired text of the others
   const delay = shutdownDelay([
     ...fileTexts(paths, contents),
     ...manifestsOf(fileSet).filter(({ path }) => !paths.includes(path)),
@@ -306,6 +306,7 @@ function clashesOf(
   return strays.flatMap((path) => {
     const pod = podIn(contents.get(path));
     const own = pod && manifests.find(({ content }) => podIn(content) === pod)?.path;
+    // the kubelet runs the pod of the file whose name sorts last
     return own ? [{ path, pod: pod.slice(pod.indexOf('/') + 1), ours: own, wins: path > own }] : [];
   });
 }

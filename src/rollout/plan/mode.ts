@@ -128,7 +128,7 @@ function wasHealthy({ facts: { current, revisions } }: NodeSituation): boolean {
   return current !== undefined && by !== BY_USER_DATA;
 }
 
-/** An unmounted disk looks like a new one. */
+/** Prevents a first boot on nodes that once had a healthy member: their etcd disk may only be unmounted, which looks like an empty one. */
 function rejectIfEtcdHasRun(nodes: readonly NodeSituation[]): void {
   const names = namesOf(nodes.filter(wasHealthy));
   if (!names.length) return;

@@ -13,7 +13,7 @@ export interface NodeSituation {
 }
 
 export type EtcdSeen = Pick<ClusterView['etcd'], 'answering' | 'dead' | 'healthy' | 'leader' | 'slow'> & {
-  /** See `Survey`. */
+  /** Nodes whose member accepts no connection until it is restarted; see `Survey`. */
   readonly stuck?: ReadonlySet<string>;
 };
 
@@ -52,6 +52,7 @@ const RANK = { unconfirmed: 0, unhealthyMember: 1, unhealthy: 2, healthy: 3, lea
  * The order in which nodes are updated. One at a time: first nodes with an unfinished change, because it blocks all others. Then
  * unhealthy nodes, those with an unhealthy etcd member first, because the update may fix them and there is the least to lose. The
  * etcd leader comes last. Otherwise, and if all are updated together, the order of the cluster file.
+ * @param order overrides the order of the healthy nodes, including the leader
  * @returns also why nodes are unhealthy
  */
 export function orderNodes(
@@ -73,7 +74,7 @@ export function orderNodes(
     // healthy members may only be restarted when all others are running
     if (etcd && !etcd.healthy.has(node)) return RANK.unhealthyMember;
     if (diagnostics.has(node)) return RANK.unhealthy;
-    // a node that the order does not list has the index -1
+    // `+ 1`, because a node that `order` does not list has the index -1, and must still rank as healthy
     if (order) return RANK.healthy + 1 + order.indexOf(node);
     return node === etcd?.leader ? RANK.leader : RANK.healthy;
   };

@@ -80,7 +80,7 @@ export function changesSincePlan(document: PlanDocument, plan: Plan, clusterDige
   for (const node of new Set(newRepairs.map((repair) => repair.node)))
     moved.push(`${node}: needs a repair that is not in the plan`);
 
-  // the plan names the fields of objects, but not their values
+  // a plan lists the changed fields of objects without their values, so only the digest shows that the values may differ
   const hasOtherValues = !moved.length && now.objects?.length !== 0 && now.clusterDigest !== document.clusterDigest;
   return hasOtherValues ? ['the cluster file, an addon or a chart has changed'] : moved;
 }

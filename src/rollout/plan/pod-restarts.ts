@@ -3,7 +3,7 @@ import { MODULES_FILE, REGISTRY_HOSTS, SYSCTLS_FILE } from '../../render/layout.
 import { isRenewal } from '../renewed-files.ts';
 import type { NodePlan } from './types.ts';
 
-/** Which plans must wait if their node cannot start pods. Everything here is pure. */
+/** Pure checks for deciding whether a plan may be carried out on a node that currently cannot start pods. */
 
 /** Whether the plan only renews certificates, which never has to wait. */
 export const onlyRenews = ({ changes }: NodePlan): boolean => changes.length > 0 && changes.every(isRenewal);
@@ -32,7 +32,7 @@ export function mayCure({ changes, currentRevision }: NodePlan, image: string | 
   return changes.some(({ path, rewritten }) => rewritten && places.some((place) => path.startsWith(place)));
 }
 
-/** The static pods that get a new manifest. An API server that only leaves service for its etcd member shares the state of that member. */
+/** The static pods that restart with a new manifest. This excludes a kube-apiserver that only stops while its etcd member restarts. */
 export function listReplacedPods({ pods, changes }: NodePlan): readonly string[] {
   const getsNewManifest = (pod: string) =>
     changes.some(({ effect, rewritten }) => rewritten && effect.kind === 'manifest' && effect.pod === pod);

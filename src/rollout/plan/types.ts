@@ -71,7 +71,7 @@ export interface Plan {
    * the machines were checked.
    */
   readonly unchecked?: readonly string[];
-  /** In such a plan: the changes that copying files cannot make, as sentences. */
+  /** Only in a plan that was made from the API: the changes that need `apply`, because copying files cannot make them. As sentences. */
   readonly needsApply?: readonly string[];
   /** What could not be checked although it decides whether the change is safe, as sentences. */
   readonly unknown: readonly string[];

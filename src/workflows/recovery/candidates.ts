@@ -23,7 +23,8 @@ import { type Candidate, clustersOf, newestFirst } from './choose-data.ts';
 export type ReadCandidate = Candidate<ReadData>;
 
 /**
- * Reads the databases on these nodes, and stores nothing.
+ * Reads the etcd databases of the members, without storing them.
+ * @param holders the nodes that have etcd data
  * @param silent the nodes whose member does not respond
  * @throws BootstrapError `refused` if the database of a silent member still gets writes
  */
@@ -46,7 +47,7 @@ export async function readMembers(
   return run.step(`reading the etcd data of ${listed(holders, 5)}`, () => Promise.all(nodes.map(read)));
 }
 
-/** In a cluster with a quorum, Leases change every two seconds. */
+/** Milliseconds without a write after which a database counts as idle. In a cluster with a quorum, Leases change every two seconds. */
 const IDLE_MS = 5000;
 
 async function rejectIfWriting({ signal }: Run, node: ManagedNode): Promise<void> {
@@ -76,10 +77,10 @@ export const NOT_READ = 'it is older than another snapshot';
 const notRead = (atMost: number | undefined): ReadData => ({ kind: 'unreadable', why: NOT_READ, atMost });
 
 /**
- * Adds the snapshots in the cluster directory, on the nodes and in the bucket. Their names only set the order in which they are read. One is
- * left out if a few of its pages or its metadata show that it is not newer than an intact one. The bucket can have years of snapshots, which
- * must be downloaded to be read: there, the uploads of each node are read back to the last intact one.
- * @param fetched gets the files that are downloaded to the cluster directory
+ * Returns the members plus the snapshots in the cluster directory, on the nodes and in the bucket. Snapshots are compared by content;
+ * their names only set the reading order. One is not read completely if its metadata or a few database pages show that it is not newer
+ * than an intact one. Files in the bucket must be downloaded first, so each node's uploads are read only back to the newest intact one.
+ * @param fetched collects the files that are downloaded to the cluster directory
  */
 export async function withSnapshots(
   run: Run,
@@ -116,7 +117,7 @@ export async function withSnapshots(
 
 /** Returns a function that reads a snapshot, unless that is known not to be newer than the best one so far. */
 function snapshotReader(run: Run, opened: ConnectedCluster, fetched: Set<string>) {
-  /** By the name of the snapshot: a file in the bucket has the name that it has on its node. */
+  /** Known revisions by file name. An upload keeps its name, so the copy on the node also gives the revision of the copy in the bucket. */
   const revisions = new Map<string, number>();
   /** The name prefixes of nodes whose older uploads are not needed. */
   const finishedUploads = new Set<string>();
@@ -128,6 +129,7 @@ function snapshotReader(run: Run, opened: ConnectedCluster, fetched: Set<string>
 
   return async (snapshot: ListedSnapshot, bestRevision: number): Promise<ReadData> => {
     const uploads = snapshot.place === 'bucket' ? nameOf(snapshot).replace(TIME_SUFFIX, '') : '';
+    // with revision 0, it never counts as possibly newer than the chosen data
     if (finishedUploads.has(uploads)) return notRead(0);
 
     const atMost = await peekRevision(snapshot, bestRevision);
@@ -136,7 +138,7 @@ function snapshotReader(run: Run, opened: ConnectedCluster, fetched: Set<string>
 
     const revision = highestRevision(data);
     if (revision !== undefined) revisions.set(nameOf(snapshot), revision);
-    // a name from the future comes from a wrong clock
+    // a time in the future comes from a wrong clock, so uploads with earlier names may still be newer
     if (uploads && data.kind !== 'damaged' && Date.parse(snapshot.time) <= Date.now()) finishedUploads.add(uploads);
     return data;
   };
@@ -158,7 +160,7 @@ function unlistedPlace(error: BootstrapError, own: Instance | undefined): ReadCa
   return { source: '', instance: own ?? '', data: { kind: 'unreadable', why, isDenied } };
 }
 
-/** A file that the user has put into `snapshots/` names no cluster. Its contents are checked like those of the others. */
+/** The cluster instance that a snapshot is from. A file that the user has put into `snapshots/` has none, and is assumed to be ours. */
 function originFor({ place, source, instance }: ListedSnapshot, own: Instance | undefined) {
   if (place !== 'directory') return { instance };
   const note = readNote(resolve(source));

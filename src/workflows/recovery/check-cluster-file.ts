@@ -43,7 +43,7 @@ export interface CheckRequest extends ClusterDirectory {
 interface Recovery {
   readonly found: Survey;
   readonly isMove: boolean;
-  /** Of the data that will be restored; undefined if the cluster keeps its data. */
+  /** The API objects in the data that will be restored; undefined if the cluster keeps its data. */
   readonly objects?: readonly StoredObject[];
 }
 
@@ -106,7 +106,7 @@ async function readClusterChange(
 
 async function findHarmfulChanges(change: ClusterChange, { isMove, objects }: Recovery): Promise<readonly Rejection[]> {
   let rejections = await rejectionsOf(change);
-  // no client can use the old virtual IP
+  // a move may change the load balancer, because no client can use the old virtual IP anyway
   if (isMove) rejections = [...rejections.filter(({ field }) => field !== 'spec.loadBalancer'), ...newUpgrades(change)];
   if (!objects) return rejections;
 
@@ -203,7 +203,10 @@ const changedLines = ({ plan }: PlannedNode, file: string): string =>
     ?.diff?.match(/^[-+].*/gm)
     ?.join('\n') ?? '';
 
-/** Without an API, the capacity is unknown. Thresholds can be percentages, so a small node can shrink while a large one grows. */
+/**
+ * Stand-ins for the real capacity, which is unknown without an API. Thresholds can be percentages, so the same edit can leave less for
+ * pods on a small node and more on a large one.
+ */
 const SAMPLE_NODES = [
   { status: { capacity: { cpu: '2', memory: '4Gi', 'ephemeral-storage': '20Gi' } } },
   { status: { capacity: { cpu: '64', memory: '256Gi', 'ephemeral-storage': '1Ti' } } },
@@ -227,7 +230,7 @@ export function mayStopPods(now: JsonMap, desired: JsonMap | undefined, flagDiff
   return listStateChanges({ kubelet: now }, { kubelet: desired }).length > 0;
 }
 
-/** Only a working API shows whether the pods of a node survive these settings. */
+/** Rejects kubelet settings that may stop running pods. Only a working API could show whether the pods survive them. */
 export function findCapacityChange(planned: PlannedNode): readonly Rejection[] {
   const { node, running, plan } = planned;
   if (!running.kubelet || (plan.recorded && !revertsKubeletEdit(planned))) return [];
@@ -244,7 +247,7 @@ export function findCapacityChange(planned: PlannedNode): readonly Rejection[] {
   return [{ field: 'spec.kubelet', what, way: `${way}, or use --force` }];
 }
 
-/** Only images that an edit adds: the registry of the others may run in this cluster. */
+/** Pulls the images that an edit adds, and lists the failures. Other images are not checked: their registry may run in this cluster. */
 async function findMissingImages(planned: PlannedNode): Promise<string[]> {
   const { node, facts } = planned;
   const starting = startingImages(planned);

@@ -24,7 +24,8 @@ import { readBegunMove } from './move-files.ts';
 const PROBE_SECONDS = 5;
 
 /**
- * Clones may be in a network of their own, so this connects from the nodes and from here. Firewalls often allow only the API.
+ * Checks that the cluster does not still run at its old addresses, as it would if the new machines are clones. These may be in a separate
+ * network, so it connects both from here and from each node. It also probes the API, because firewalls often block etcd.
  * @throws BootstrapError `refused` if an etcd member of this cluster has a leader at an old address, or an API server is ready there
  *   or at the endpoint
  */
@@ -38,6 +39,7 @@ export async function rejectOldQuorum({ cluster, rendered, connections }: Connec
   const hasLeader = async (reach: Reach, { host, scheme }: { host: string; scheme: string }) => {
     const tls = scheme === 'https' && client ? { ...client, identity: host } : undefined;
     const etcd = openEtcd({ what: `etcd at ${host}`, reach, tls });
+    // etcd reports the ID 0 if there is no leader
     return (await endpointStatus(etcd, options).finally(() => etcd.close())).leaderId !== '0';
   };
 
@@ -46,7 +48,7 @@ export async function rejectOldQuorum({ cluster, rendered, connections }: Connec
     return (await readyz(api, options).finally(() => api.close())).ok;
   };
 
-  // from here (no node), and from each node; each result lists the place if the check succeeds
+  // runs the check from this machine (`undefined`) and from each node; each result is `[place]` on success, and otherwise empty
   const probe = <Place extends HostPort>(place: Place, check: (reach: Reach, place: Place) => Promise<boolean>) =>
     [undefined, ...controlPlane].map(async (node) => {
       try {
@@ -59,7 +61,7 @@ export async function rejectOldQuorum({ cluster, rendered, connections }: Connec
     });
 
   const apiPorts = [...new Set(cluster.controlPlaneNodes.map(securePort))];
-  // the listed members are observed directly
+  // addresses that are still in the cluster file are skipped, because those members are observed directly
   const own = controlPlane.flatMap((node) => desiredMember(node)?.clientUrls ?? []);
   const probes = move.clientUrls
     .filter((url) => !own.includes(url))

@@ -5,7 +5,7 @@ import { beganEmpty, byInstance, type Instance } from '../backup/instances.ts';
 export interface Candidate<Data = Copy['data']> extends Copy<Data> {
   /** The cluster that it is from. */
   readonly instance: Instance;
-  /** Only for snapshots: their time according to their name, in ISO 8601, which tells a drill from the cluster that has outlived it. */
+  /** Only for snapshots: the time in their name, in ISO 8601. It distinguishes a recovery drill from the cluster that has outlived it. */
   readonly time?: string;
   /** It was taken with this copy of the cluster directory. */
   readonly isLocal?: boolean;
@@ -36,7 +36,7 @@ export type Choice =
 export function chooseData(candidates: readonly Candidate[], own: Instance | undefined): Choice {
   const clusters = clustersOf(candidates, own);
   const instance = clusters[0]?.[0].instance;
-  // an empty cluster may have been created by mistake, or on purpose
+  // the nodes run a cluster that began empty. Only the user knows whether that was a mistake, and the earlier data should replace it
   const isOfEarlierCluster = instance !== undefined && instance !== own && beganEmpty(own ?? '');
   if (clusters.length > 1 || isOfEarlierCluster) return { kind: 'clusters', clusters };
 
@@ -45,7 +45,7 @@ export function chooseData(candidates: readonly Candidate[], own: Instance | und
   const mayBeNewer = ({ data }: Candidate) =>
     data.kind === 'unreadable' && (data.atMost ?? Infinity) > (best?.data.revision ?? 0);
   const unread = ours.filter(mayBeNewer);
-  // a key that can only write is the recommended one, so it must not prevent a recovery
+  // write-only bucket credentials are recommended, so denied access must not prevent a recovery from other intact data
   if (unread.some((each) => !best || !isDenied(each))) return { kind: 'unreadable', unread, best };
   if (!best) return { kind: 'nothing' };
 
@@ -55,7 +55,10 @@ export function chooseData(candidates: readonly Candidate[], own: Instance | und
 
 export const isDenied = ({ data }: Candidate): boolean => data.kind === 'unreadable' && data.isDenied === true;
 
-/** The clusters whose snapshots count. While a member may have data, that is only its own, unless its machine was reinstalled. */
+/**
+ * The snapshots that may be restored, grouped by cluster instance. While a member may have data, only the snapshots of `own` count.
+ * @param own the instance that has run on the nodes; undefined if they are new or were reinstalled
+ */
 export function clustersOf<Data extends { readonly kind: string }>(
   candidates: readonly Candidate<Data>[],
   own: Instance | undefined,
@@ -78,7 +81,10 @@ export function newestFirst(candidates: readonly Candidate[]): readonly IntactCa
 /** More writes than a cluster gets between two restores. */
 const RESTORE_GAP = 1e9;
 
-/** Earlier releases added the time in milliseconds to the revision of the snapshot, which gives a revision between these two. */
+/**
+ * A revision shows how its data was restored. Earlier releases added the time in milliseconds to the snapshot's revision, which gives a
+ * value between these two limits. A revision above `MICROSECONDS` comes from `revisionAfterRestore`.
+ */
 const ADDED_TIME = 1e12;
 const MICROSECONDS = 1e15;
 
@@ -91,7 +97,10 @@ const MICROSECONDS = 1e15;
 export const revisionAfterRestore = (now: number, known: readonly number[]): number =>
   Math.max(now * 1000, ...known.map((revision) => revision + RESTORE_GAP));
 
-/** Data that an earlier release has restored twice has a higher revision than what a third restore has replaced it with. */
+/**
+ * Whether a restore has replaced `earlier` with `later`, although `earlier` has the higher revision. That happens because earlier
+ * releases added the time at each restore: data that was restored twice outranks a snapshot that was restored once afterwards.
+ */
 function hasReplaced(later: IntactData, earlier: IntactData): boolean {
   const isInflated = earlier.revision > ADDED_TIME && earlier.revision < MICROSECONDS;
   return isInflated && earlier.revision - later.revision > RESTORE_GAP && isLater(later, earlier, 0);
@@ -100,7 +109,10 @@ function hasReplaced(later: IntactData, earlier: IntactData): boolean {
 /** Milliseconds by which the clocks of nodes may differ. */
 const CLOCK_MS = 60_000;
 
-/** Restored data has the last write of its snapshot until the control plane runs. */
+/**
+ * Whether `one` was written more than `by` milliseconds after the other data was last written or restored. The time of the restore
+ * counts too, because restored data keeps the last write time of its snapshot until the control plane runs.
+ */
 function isLater(one: IntactData, { revision, time }: IntactData, by: number): boolean {
   const restored = revision > MICROSECONDS ? revision / 1000 : 0;
   return one.time !== undefined && time !== undefined && one.time > Math.max(time, restored) + by;

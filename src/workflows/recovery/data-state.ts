@@ -100,6 +100,7 @@ export function unfinishedRestore(observed: ObservedEtcd): UnfinishedRestore | u
   const hasTooFewMembers = !alive && restore.state === 'placed' && holders.length < quorumOf(observed.nodes.length);
   const isResumable = isPlaced || (isSameEverywhere && !hasTooFewMembers);
 
+  // `restore.time` has no colons in its time of day, which `Date.parse` needs
   const isRecent = observed.now - Date.parse(restore.time.replace(/T(..)(..)/, 'T$1:$2:')) < AWAITED_MS;
   const isSafeWithQuorum = restore.state === 'awaited' ? isRecent : isResumable;
   if (alive && !isSafeWithQuorum) throw keepsQuorum(restore);
@@ -156,6 +157,7 @@ export function etcdDataState(observed: ObservedEtcd, verdict: DataVerdict): Etc
   const holders = holdersIn(observed);
   const sound = holders.filter((name) => !damaged.has(name));
 
+  // `counted`: the sound nodes whose data counts for a quorum. `possible`: the same if all unreachable nodes had sound data
   const { counted, isEnough } = dataForQuorum(observed, sound);
   const possible = dataForQuorum(observed, [...sound, ...unreachableIn(observed)]);
   const hasQuorum = damaged.size ? haveQuorumWithout(damaged, members) : leader !== undefined;
@@ -171,7 +173,7 @@ export function etcdDataState(observed: ObservedEtcd, verdict: DataVerdict): Etc
   const shown = elsewhere.map((member) => `${memberName(member)} (${member.peerUrls.join(', ')})`);
 
   const readers = readersIn(observed).map(memberName);
-  // members with wrong data still vote
+  // members with damaged or disputed data still vote; a quorum that includes them does not prevent a restore
   const isHeldByWrong = !elsewhere.length && readers.some((name) => damaged.has(name) || disputed.includes(name));
   if (isAlive(observed) && !isHeldByWrong) throw livesOn(readers, shown);
   if (!sound.length) return { kind: 'all', damaged };
@@ -224,7 +226,7 @@ export function membersToDiscard(
 }
 
 /**
- * A prompt can wait for hours.
+ * Compares the state before and after the confirmation prompt, which may have waited for hours.
  * @throws BootstrapError `refused` if the cluster has a quorum again, or a disk has returned
  */
 export function rejectIfImproved(before: ObservedEtcd, now: ObservedEtcd): void {

@@ -59,9 +59,9 @@ export function decideRebuild(state: Sufficient) {
   const isDamaged = hasDamagedMembers(state);
   return {
     replacesData: isDamaged,
-    // the undamaged members may only need to be started; the damaged ones fail
+    // without a quorum, the members are started first: the undamaged ones may then form one, while the damaged ones fail again
     startsMembersFirst: isDamaged && !state.canRebuild,
-    // with a quorum, that step also finds the data of removed members
+    // with a quorum, this step runs even without known damage, because it also finds the data of removed members
     discardsDamaged: isDamaged || state.canRebuild,
   };
 }

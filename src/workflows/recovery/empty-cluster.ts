@@ -43,6 +43,7 @@ export function emptyClusterTasks(sha256: string): PhaseListBuilder {
 
   return editTasks(
     APPLY,
+    // `true`: failures of these two checks are only warnings
     replaceTask(runPreflightChecks, (input) => preflightTask(input, true)),
     replaceTask(testBucket, (input) => planBucketTest(input, true)),
     removeTask(checkForEarlierCluster),
@@ -51,7 +52,7 @@ export function emptyClusterTasks(sha256: string): PhaseListBuilder {
     insertBefore(recordGeneration, awaitRestore),
     replaceTask(updateControlPlane, createControlPlaneTask({ createsNewEtcd: true })),
     removeTask(upgradeInstalledPackages),
-    // the data is restored first
+    // API objects and tests are left out, because the snapshot must be restored first
     removeTask(startCreatingObjects),
     removeTask(createCoreDns),
     removeTask(updateCoreDns),
@@ -71,6 +72,7 @@ export async function createEmptyCluster(
   sha256: string,
   unread: readonly ResourceEncryption[],
 ) {
+  // adds the snapshot's old encryption keys to those that the API servers read with
   const forget = await readAlso(openPkiStore(request.space.dir), unread);
 
   let isDecided = false;
@@ -82,7 +84,7 @@ export async function createEmptyCluster(
   try {
     return await applyCluster(run, { ...request, tasks: emptyClusterTasks(sha256), onConfirmed });
   } catch (error) {
-    // old keys are copied to the nodes only for this purpose
+    // the old keys are only for this restore, so a later `apply` must not install them if the user has not confirmed it
     if (!isDecided) await forget();
     throw error;
   }

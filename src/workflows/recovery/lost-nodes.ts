@@ -30,7 +30,9 @@ export const intactIn = (
 /** The Nodes in etcd; without a quorum, those in the databases of its members. */
 async function readCurrentNodes({ cluster, connections }: ConnectedCluster): Promise<readonly NodesAt[]> {
   try {
+    // Kubernetes stores Nodes under their historical name, "minions"
     const keys = await keysBelow(await servingEtcd(connections.nodeClients), `${rootOf(cluster)}/minions/`);
+    // the running etcd counts as newer than any snapshot
     return [{ revision: Infinity, nodes: nodesIn(keys) }];
   } catch (error) {
     if (!(error instanceof BootstrapError)) throw error;
@@ -61,7 +63,7 @@ export async function readLostNodes(
 
 /**
  * The Nodes in the data that a restore has replaced.
- * @param kept its directory, by node
+ * @param kept by node: the directory to which the restore has moved that data
  */
 export async function readKeptNodes(
   access: MemberAccess,

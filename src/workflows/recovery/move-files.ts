@@ -10,19 +10,19 @@ import type { Survey } from '../../rollout/survey.ts';
 import { thisUser } from '../../util/lock.ts';
 
 /*
- * A move is a restore that also replaces the files of the nodes. It installs them after the data: with the old data, members could connect
- * to the old addresses, or accept writes that the restore then discards.
+ * A move gives the control-plane nodes new addresses. It is a restore that also replaces their files, and installs them after the data:
+ * with the old data, members could connect to the old addresses, or accept writes that the restore then discards.
  */
 
 const factsOf = (node: ManagedNode): Promise<NodeFacts> => node.agent.facts(factsRequest(node));
 
-/** Ends a revision that a failed run has left: a node prepares no restore while it has one. */
+/** Rolls back an unconfirmed revision of a failed run, or commits it if the rollback is rejected. It would block the restore. */
 export async function settleRevision(node: ManagedNode, permit: Permit): Promise<void> {
   const { agent } = node;
   const transaction = unconfirmedIn(await factsOf(node));
   if (!transaction) return;
 
-  // a kubelet that has not reached the API terminates no pod, so the rollback would wait for minutes
+  // stop the pods first: a kubelet that has not reached the API terminates no pod, so the rollback would wait for minutes
   await permit.use(agent).moveManifests('hide-everywhere', COMPONENT_MANIFESTS);
   const { rejection } = await rollBackUnwanted(node, permit);
   if (rejection !== undefined) {
@@ -49,17 +49,17 @@ export async function installMovedFiles(node: ManagedNode, permit: Permit): Prom
   else if (isCommitted) return;
 
   const isDesired = (manifest: string) => fileSet.files.some(({ path }) => path === manifest);
-  // otherwise, their old pods would keep their ports until the kubelet has reached the API
+  // stop these pods first: otherwise, they would keep their ports until the kubelet has reached the API
   const manifests = [...COMPONENT_MANIFESTS, HAPROXY_MANIFEST, KEEPALIVED_MANIFEST].filter(isDesired);
   await permit.use(agent).moveManifests('hide-everywhere', manifests);
-  // a revision does not remove a hidden manifest
+  // kube-vip is no longer desired, and its manifest must be visible for the new revision to remove it
   if (!isDesired(KUBE_VIP_MANIFEST) && facts.index.some(({ path }) => path === KUBE_VIP_MANIFEST))
     await agent.moveManifests('show', [KUBE_VIP_MANIFEST]);
 
   await activate(await agent.stage(fileSet, digest, thisUser()));
 }
 
-/** Commits these files. Earlier revisions are deleted, so that no rollback returns to the old addresses. */
+/** Commits the files of `installMovedFiles`. Earlier revisions are deleted, so that no rollback returns to the old addresses. */
 export async function commitMovedFiles(node: ManagedNode): Promise<void> {
   const transaction = unconfirmedIn(await factsOf(node));
   if (transaction) await node.agent.commit(transaction.to);

@@ -39,7 +39,7 @@ export async function observeMembers(
 /** Milliseconds in which a member that has just been started fails because of its data. */
 const CRASH_MS = 3000;
 
-/** Like `findDamage`, for decisions. The kubelet may just be restarting a member, so one without a report is checked again. */
+/** Finds damaged members. One that neither responds nor has reported an error is checked twice: the kubelet may just be restarting it. */
 export async function judgeData(
   connections: Pick<Connections, 'controlPlane' | 'nodeClients' | 'signal'>,
   observed: Awaited<ReturnType<typeof observeMembers>>,

@@ -20,7 +20,7 @@ import type { RestorePoint, RestoreRequest } from './restore.ts';
 
 interface Preparing extends Pick<RestorePoint, 'living'> {
   readonly snapshot: SnapshotFile;
-  /** False if an earlier restore has begun, which a failure must not make the nodes forget. */
+  /** Whether a failure may delete the nodes' restore records. False if an earlier restore has begun, which must still be finished. */
   readonly canCancel: boolean;
   readonly records: GenerationRecords;
 }
@@ -47,7 +47,7 @@ export async function prepareRestore(
     })),
   );
   const restored = members.map(({ own }) => own);
-  // `recover` has already selected the nodes
+  // if `nodes` is set, `recover` has deliberately selected only some of the members
   if (!nodes) rejectOthers((await observer.cluster()).etcd.members, restored);
 
   const { sha256, size } = snapshot;
@@ -73,7 +73,7 @@ export async function prepareRestore(
   const lostNodes = nodes ? [] : await readLostNodes(run, opened, contents, originOf(file, note)?.instance);
   await confirm({ ...restorePointOf(space.dir, { file, snapshot, contents }), ...tried, living, lostNodes });
 
-  // the restored API will have these generations, and would reject this directory
+  // adopt the snapshot's newer PKI generations: the restored API will have them, and this directory would then count as outdated
   if (newer && !findOutdatedDirectory({ ...rendered.trust, generations: newer }, [...records.values()]))
     await store.write([{ path: GENERATIONS, content: generationsText(newer) }]);
   // kube-apiservers have the snapshot's encryption key now, but would lose it with the next `apply`
@@ -101,7 +101,7 @@ export async function prepareRestore(
     );
     if (run.signal.aborted) throw new BootstrapError('failed', 'interrupted');
   } catch (error) {
-    // `status` reports what is left on a node that cannot be reached
+    // errors are ignored here: `status` reports the leftovers on a node that could not be reached
     if (canCancel) await Promise.allSettled(controlPlane.map(({ agent }) => agent.cancelRestore()));
     throw error;
   }
@@ -115,7 +115,7 @@ export function restorePointOf(
   checked: Pick<CheckedSnapshot, 'file' | 'snapshot' | 'contents'>,
 ): RestorePoint {
   const { file, snapshot, contents } = checked;
-  // the name of a database has the time at which it was copied
+  // the time in the name of a copied member database is that of the copy, not that of its data
   const named = file.includes('-database-') ? undefined : takenAt(file) || undefined;
   return {
     time: contents.time ? isoSeconds(contents.time) : (noteOf(dir, file, snapshot.sha256)?.time ?? named),

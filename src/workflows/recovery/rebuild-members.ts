@@ -37,8 +37,8 @@ export interface RebuildRequest extends ClusterDirectory {
 const REMOVED: Damage = { kind: 'removed', evidence: 'the quorum does not list it' };
 
 /**
- * Stops damaged etcd members and moves their data aside, so that `apply` adds new members on the same machines. Starts the members that
- * their wrong data has kept from starting. The caller must hold the lock of the cluster directory.
+ * Stops damaged etcd members and moves their data aside, so that `apply` adds new members on the same machines. Then starts the intact
+ * members that could not start while their peers had wrong data. The caller must hold the lock of the cluster directory.
  * @returns by node: where its data was moved
  * @throws BootstrapError `refused` if the other members have no quorum, or it is unknown which members are wrong
  */
@@ -116,16 +116,16 @@ async function rebuild(
       const moved = await discardMembers(run, connections, new Map([[node, damage]]), permit);
       for (const [name, place] of moved) kept.set(name, place);
 
-      // the replacement has deleted its Node, and a kubelet registers only when it starts
+      // `nodes replace` has deleted its Node, and a kubelet registers only at startup. The empty list restarts only the kubelet
       const agent = controlPlane.find(({ name }) => name === node)?.agent;
       if (agent && node === rendered.identities.replacement?.node) await permit.use(agent).restartProcesses([]);
     };
-    // `planRebuild` has checked the quorum
+    // no gates here, because `planRebuild` has checked the quorum
     await disruptNode(run, { node, begin: only(discard) });
   }
   await startMembers(run, connections, waiting);
 
-  // the others accept writes again before the new members have joined
+  // clear obsolete alarms now, so that the other members accept writes again before the new ones have joined
   const discarded = members.filter(({ name }) => damaged.has(name));
   const isObsolete = ({ memberId, alarm }: EtcdAlarm) =>
     discarded.some(({ id }) => id === memberId) || (isCompared && alarm === CORRUPT);
@@ -136,11 +136,11 @@ async function rebuild(
   return kept;
 }
 
-/** Ends the kubelet's back-off, and waits until they have a quorum. */
+/** Starts these etcd members by restarting their kubelets, which ends the back-off, and waits until they have a quorum. */
 async function startMembers(run: Run, connections: Connections, names: readonly string[]): Promise<void> {
   if (!names.length) return;
   await run.step(`starting etcd on ${listed(names)}`, async () => {
-    // an API server without etcd keeps a new kubelet from starting pods
+    // 'kube-apiserver:etcd' also terminates the API server if etcd is down: it would keep the new kubelet from starting pods
     for (const { name, agent } of connections.controlPlane.filter((each) => names.includes(each.name)))
       await disruptNode(run, {
         node: name,
@@ -190,7 +190,10 @@ export function discardMembers(
 
 const STOP_SECONDS = scaled(60);
 
-/** The node waits only for pods whose cgroups it finds. While the member responds, it would be taken for one that works. */
+/**
+ * Waits until a discarded member no longer responds, because it would otherwise be taken for a working one. The script on the node
+ * waits too, but only for pods whose cgroups it finds.
+ */
 async function awaitStop({ signal }: Run, client: NodeClient | undefined): Promise<void> {
   if (!client) return;
 

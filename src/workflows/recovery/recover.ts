@@ -93,15 +93,15 @@ interface Found {
 type Kept = ReadonlyMap<string, string>;
 
 /**
- * Recovers a cluster whose etcd has lost its quorum, or has damaged data or new addresses: from the other members if they have a quorum, else from the
- * newest intact database or snapshot. If it is interrupted, the same call resumes it. The caller must hold the lock of the cluster
- * directory.
+ * Recovers a cluster whose etcd has lost its quorum, has damaged data, or has new addresses. It uses the other members if they have a
+ * quorum, and otherwise the newest intact database or snapshot. If it is interrupted, the same call resumes it. The caller must hold
+ * the lock of the cluster directory.
  * @throws BootstrapError `refused` if unreachable machines may have the missing data, or if the given snapshot would not be restored;
  *   `failed` if the control plane is not healthy in the end
  */
 export async function recover(run: Run, asked: RecoverRequest): Promise<ApplyResult> {
   const tasks = asked.retry ? asked.tasks : editTasks(asked.tasks, insertAfter(lockObjects, rejectRolledBackEdit));
-  // a restart that has not helped without a quorum may help now
+  // always retry repairs, because a restart that failed without a quorum may help now. Edits that were rolled back still need `--retry`
   const request = { ...asked, tasks, retry: true, repeatsRolledBack: asked.retry };
   const { space, loaded, from } = request;
   if (loaded.cluster.etcd.kind === 'external') return recoverWithExternalEtcd(run, request);
@@ -145,6 +145,7 @@ async function rebuildFromOtherMembers(
   await cancelRestores(run, request, found);
 
   if (startsMembersFirst) {
+    // this `apply` only has to start the intact members. It may well fail, because the damaged ones are still there
     await applyCluster(run, withoutInterimProblems(request)).catch((error: unknown) => {
       if (!isFailure(run, error)) throw error;
     });
@@ -161,7 +162,7 @@ async function restoreAndFinish(run: Run, request: RecoverRequest, found: Found,
   warnOfLostNodes(run, loaded.cluster, lostNodes);
   if (from !== undefined) await markRestored(space, from, await runningClusterId(run, request));
 
-  // the objects in the snapshot can name other addresses and CAs
+  // `apply` must follow, because the objects in the snapshot may contain outdated addresses and CAs
   const applied = await finish(run, request, finishRecovery);
   const { unreached, problems = [] } = applied;
   return { ...(first ?? applied), unreached, problems, restored: checked.file, kept };
@@ -232,7 +233,7 @@ const runningClusterId = (run: Run, { space, loaded }: RecoverRequest): Promise<
     return (await statusesOf(connections))[0]?.clusterId ?? '';
   });
 
-/** Deletes what restores have left that were interrupted before they replaced any data. */
+/** Deletes the leftovers of restores that were interrupted before they replaced any data. */
 async function cancelRestores(run: Run, { space, loaded }: RecoverRequest, { observed }: Found): Promise<void> {
   const names = [...observed.facts].filter(([, { restore }]) => restore?.copy !== undefined).map(([name]) => name);
   if (!names.length) return;
@@ -294,7 +295,7 @@ async function confirmedData(
 
     const { move, observed } = found;
     const isMove = move !== undefined;
-    // an interrupted restore must be finished in any case, unless that installs the edits
+    // edits of the cluster file must not block an interrupted restore, except in a move, which installs them with the data
     if (isMove || state.kind !== 'unfinished')
       await checkClusterFile(run, request, { found: observed.found, isMove, objects: checked.contents.objects });
 
@@ -397,7 +398,7 @@ async function restoreChosen(
     return { kept: inPlace.kept };
   }
 
-  // workers may have the newer generations of the snapshot too
+  // adopt the snapshot's newer PKI generations: workers may have them too, and this directory would then count as outdated
   if (newer) await openPkiStore(space.dir).write([{ path: GENERATIONS, content: generationsText(newer) }]);
   const first = await createEmptyCluster(run, request, snapshot.sha256, unread);
   if (unread.length)
@@ -412,7 +413,7 @@ async function restoreChosen(
 /**
  * Restoring in place keeps the workloads running, because kubelets never see an empty cluster. That is impossible if the API servers
  * need old keys first, or a node has no confirmed revision: no change can be confirmed without etcd. Then the data is moved aside.
- * @returns undefined if the snapshot can be restored in place
+ * @returns by node: where its data was moved; undefined if nothing was moved, because the snapshot can be restored in place
  */
 function discardUnlessRestorable(
   run: Run,

@@ -126,7 +126,7 @@ export async function restore(run: Run, request: RestoreRequest): Promise<Restor
     const nodes = connections.controlPlane;
     if (!request.nodes) await rejectMovedMembers(connections);
 
-    // even if an earlier run has removed the manifests
+    // the desired manifests supply the addresses and ports, in case an earlier run has removed the installed ones
     await Promise.all(nodes.map((node) => connections.observer.refresh(node, manifestsOf(node.fileSet))));
     const begun = await Promise.all(nodes.map(async (node) => (await node.agent.facts(factsRequest(node))).restore));
     const wasInterrupted = begun.some((restore) => begunRestore({ restore }));
@@ -147,9 +147,10 @@ export async function restore(run: Run, request: RestoreRequest): Promise<Restor
       );
     }
 
-    // a resumed restore may have started its members already
+    // the cluster IDs that must be gone afterwards. A resumed restore has none, because its running members may be the restored ones
     const replaced = new Set(resumed ? [] : before.map(({ clusterId }) => clusterId));
     const origin = originOf(file, noteOf(space.dir, file, snapshot.sha256));
+    // etcd reports the ID 0 if there is no leader
     const lacksQuorum = before.every(({ leaderId }) => leaderId === '0');
     const isRunning = resumed && !lacksQuorum && begun.every((each) => !each || each.state === 'placed');
 
@@ -162,7 +163,7 @@ export async function restore(run: Run, request: RestoreRequest): Promise<Restor
       });
       await removeRestoredAccess(run, loaded, opened);
 
-      // the user may not have seen the prompt of the interrupted run
+      // find the lost Nodes again, because the user may not have seen them in the prompt of the interrupted run
       if (resumed || (request.nodes && wasInterrupted)) {
         const contents = await objectsIn(snapshot, space.show(file));
         lostNodes = findLostNodes(contents, await readKeptNodes(connections, kept));
@@ -223,7 +224,7 @@ async function replaceData(
     for (const node of connections.controlPlane) connections.observer.learn(node, manifestsOf(node.fileSet));
   }
 
-  // the initial members need each other
+  // etcd starts on all nodes in one step, because the initial members need each other
   await start(run, connections, ['etcd']);
   await checkMembers(connections, replaced);
   await start(run, connections, ['kube-apiserver']);
@@ -231,9 +232,9 @@ async function replaceData(
   if (isMove) await allEnded(connections.controlPlane.map(commitMovedFiles));
 
   const own = await instanceOn(connections.controlPlane);
-  // its own snapshots so far are those of an empty cluster
+  // a new instance ID is needed if the cluster began empty, to separate future snapshots from those of the empty cluster
   const wasEmpty = own !== undefined && beganEmpty(own) && instance !== undefined && instance !== own;
-  // moved machines may be clones, whose snapshots must not pass for those of the originals
+  // it is also needed after a move: the machines may be clones, whose snapshots must not pass for those of the originals
   if (wasEmpty || isMove) {
     const next = newInstance('recovered', Date.now());
     await Promise.all(agents.map((agent) => agent.setInstance(next)));
@@ -306,13 +307,15 @@ async function start(run: Run, connections: Connections, components: readonly Po
   await run.step(`starting ${components.join(' and ')}`, async () => {
     const paths = components.map((component) => `${MANIFESTS}/${component}.yaml`);
     const nodes = connections.controlPlane;
+    // etcd members that start at the same moment block each other's initial corruption check until it times out. So they start one
+    // at a time; the first node starts last, with the call after this loop
     if (components.includes('etcd')) for (const node of nodes.slice(1)) await startMember(run, node);
     await Promise.all(nodes.map(({ agent }) => agent.moveManifests('show', paths)));
     await awaitComponents(run, connections, components);
   });
 }
 
-/** Members that start at the same moment wait for each other in their initial corruption check, until it times out for each peer. */
+/** Starts the etcd member of a node, and waits briefly for its container to run. */
 async function startMember({ signal }: Run, node: ManagedNode): Promise<void> {
   await node.agent.moveManifests('show', [ETCD_MANIFEST]);
   const look = async () => checkResult((await runningComponents(node)).running.includes('etcd') ? [] : ['etcd']);

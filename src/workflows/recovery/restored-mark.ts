@@ -5,8 +5,9 @@ import { removeFiles, writeFileAtomic } from '../../util/atomic-file.ts';
 import { makeFolderOf, SNAPSHOT_FOLDERS } from '../backup/snapshot.ts';
 
 /**
- * Between the restore and the end of `recover --from`, this file names the snapshot: the same command must resume, and not fail. In a
- * second line, it has the ID of the restored etcd cluster, which the next restore changes. Earlier releases left that out.
+ * This file exists between the restore and the end of `recover --from`, so that the same command resumes after an interruption instead
+ * of failing. Its first line is the snapshot. Its second line, which earlier releases did not write, is the ID of the restored etcd
+ * cluster; another restore changes that ID.
  */
 const markOf = ({ dir }: Workspace): string => join(dir, SNAPSHOT_FOLDERS[0], '.restored');
 

@@ -9,7 +9,10 @@ import { describeRollbackOfSameChange, ROLLED_BACK_HINT, rejectRolledBackChange 
 import type { NodeToUpdate } from '../apply/input.ts';
 import type { Task } from '../apply/task.ts';
 
-/** The check of `apply`, only for edits: a repair or a new member that has failed without a quorum may work now. */
+/**
+ * Like `rejectRolledBackChange` in `apply`, but only for edits of the cluster file. A repair or a new member that was rolled back while
+ * etcd had no quorum may work now.
+ */
 export const rejectRolledBackEdit: Task = async (input) => {
   const isRolledBackEdit = async (each: NodeToUpdate) => {
     const seen = input.surveyed.get(each.node.name);

@@ -104,7 +104,7 @@ export async function selectNamed(
   const checked = await fetchChecked(run, opened, source, fetched);
   const { file, snapshot, contents } = checked;
   const origin = originOf(file, noteOf(opened.space.dir, file, snapshot.sha256));
-  // reinstalled machines do not know the instance of their data
+  // reinstalled machines do not know their instance, so their members have ''. The snapshot gets the same, to be compared with them
   const from = instance === undefined ? '' : (origin?.instance ?? instance);
   const own: ReadCandidate = { source, instance: from, data: readDataOf(contents) };
 

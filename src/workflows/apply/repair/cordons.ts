@@ -14,7 +14,7 @@ import { listNodesExpectedToRegister } from './follow-ups.ts';
 /** The events with which a kubelet reports that its Node was cordoned or uncordoned. */
 const CORDON_EVENTS: Readonly<Record<string, boolean>> = { NodeNotSchedulable: true, NodeSchedulable: false };
 
-/** Milliseconds for which the history counts: an uncordon with kubectl is not in it. */
+/** Older history entries are ignored: the node may have been uncordoned with kubectl since, which the history does not record. */
 const MAX_HISTORY_AGE_MS = 24 * 3600_000;
 
 /** Seconds for a kubelet that has just restarted to register. */
@@ -75,7 +75,7 @@ function cordonOnRegistration({ connections }: TaskInput, { run }: TaskContext, 
   const loop = keepTrying();
 
   return async () => {
-    // after an interruption, no request is possible
+    // do not wait if the run is interrupted, because no further request can be sent
     const timeout = pause(REGISTER_TIMEOUT_SECONDS * 1000, AbortSignal.any([run.signal, ended.signal]));
     await Promise.race([loop, timeout]);
     ended.abort();
@@ -90,7 +90,10 @@ function cordonOnRegistration({ connections }: TaskInput, { run }: TaskContext, 
   };
 }
 
-/** A Node that registers again is schedulable. Its kubelet may start in any later task, so this runs in the background. */
+/**
+ * Cordons deleted Nodes again if they were cordoned before, because a Node that registers again is schedulable. Its kubelet may start
+ * in any later task, so this runs in the background.
+ */
 export const restoreCordons: Task = async (input) => {
   const missing = await listNodesExpectedToRegister(input);
   if (!missing.length) return undefined;

@@ -31,6 +31,7 @@ const listRepairedProblemKeys = (context: TaskContext): readonly string[] =>
  * @returns a function that takes the current problems, does each repair once, and returns whether it has done any
  */
 export async function prepareFollowUpRepairRunner(input: TaskInput, context: TaskContext) {
+  // a Node that registers again needs its labels and taints back
   const registered = await listNodesExpectedToRegister(input);
   const marks = input.read.desiredObjects()?.nodes.filter(({ node }) => registered.includes(node)) ?? [];
   if (marks.length)
@@ -43,6 +44,8 @@ export async function prepareFollowUpRepairRunner(input: TaskInput, context: Tas
 
   const { planned, results } = context.change.repairs;
   const names = input.machines.map(({ name }) => name);
+  // a repair that the plan has not shown is allowed only as a follow-up, or for the network of a node that registers again or
+  // already has a planned network repair
   const isAllowed = (each: Repair) => {
     if (each.isFollowUp) return true;
     if (getRepairStage(each) !== 'network') return planned.some((other) => getRepairId(other) === getRepairId(each));
@@ -116,6 +119,7 @@ export async function finalizeRepairs(
   const unused = planned.filter(({ problem }) => !settled.includes(problem.key));
   dropObsoleteRepairs(createRepairContext(input, context), unused, problems);
 
+  // each node keeps the record of a failed repair only while its problem persists
   const seen = await input.read.health();
   const repaired = listRepairedProblemKeys(context);
   const failedOn = filterRepairsByOutcome(results.values(), 'did-not-help').map(({ node }) => node);

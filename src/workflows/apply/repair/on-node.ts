@@ -18,7 +18,7 @@ import { getRepairStage, getRepairTarget, getSystemdUnit, type NodeRepair, type 
 
 /**
  * Does the repairs of a node, without any check.
- * @returns the pods that the node has spared, because they work again
+ * @returns the pods that were not terminated after all, because they work again
  */
 export async function runRepairOperations(
   input: TaskInput,
@@ -31,6 +31,7 @@ export async function runRepairOperations(
   if (operations.has('restart-runtime')) await permit.use(agent).restartRuntime(unit);
 
   if (operations.has('renew-kubelet')) await permit.use(agent).renewKubelet();
+  // `kube-apiserver:etcd` tells the node to terminate kube-apiserver only if etcd is still down
   const words = pods.map(({ pod, ifDown }) => (ifDown ? `${pod}:${ifDown}` : pod));
   const spared = operations.has('restart-kubelet') ? await permit.use(agent).restartProcesses(words) : [];
 
@@ -67,7 +68,7 @@ export async function isProcessResponsive(
 
 /**
  * Records the state of the node before its repair.
- * @returns a check of what has restarted, which fails if that crashes again
+ * @returns a readiness check for the restarted processes, which fails if they crash again
  */
 export async function createPostRestartCheck(input: TaskInput, node: ManagedNode, { repairs, pods }: NodeRepair) {
   const stages = repairs.map(getRepairStage);
@@ -96,7 +97,7 @@ async function checkRuntime(node: ManagedNode): Promise<CheckResult<Pending>> {
   return checkResult(problem === undefined ? [] : [problem]);
 }
 
-/** What flannel sets up is checked only after its pod has been ready for a while. */
+/** Passes once the node's flannel pod has been ready for `SETUP_MS`. Before that, the health checks do not inspect its network setup. */
 function createFlannelCheck({ connections, signal }: TaskInput, { nodeName }: ManagedNode) {
   const query = { labelSelector: FLANNEL_PODS.labelSelector, fieldSelector: `spec.nodeName=${nodeName}` };
   let readySince: number | undefined;

@@ -115,7 +115,7 @@ export async function checkHealthForPlan(input: TaskInput): Promise<HealthAtPlan
   const at = performance.now();
   if (generations.outdated || controlPlane?.plan.mode === 'first-boot') return { problems: [], unknown: [], at };
 
-  // the API servers have just been checked, which takes long while they fail
+  // reuse the API client of the control-plane plan: searching again takes long while API servers fail
   const api = controlPlane ? input.api : await input.read.anyApi();
   const hasFailedApi = controlPlane && controlPlane.survey.view.readyApis.size < connections.controlPlane.length;
   if (hasFailedApi) return { ...(await readHealthReportFromState(input, { state, api, depth: 'thorough' })), at };
@@ -150,7 +150,7 @@ const API_RECOVERY_TIMEOUT_SECONDS = 15;
 export async function failIfControlPlaneDown(input: TaskInput, { signal, times }: TaskContext): Promise<void> {
   const { cluster } = input.loaded;
   const { observer, nodeClients } = input.connections;
-  // an unreachable node may have both
+  // an unreachable node may have a working etcd member and API server, so nothing can be concluded without it
   const isComplete = nodeClients.size === cluster.controlPlaneNodes.length;
   if (!nodeClients.size || !isComplete) return;
 

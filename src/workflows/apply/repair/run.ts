@@ -44,7 +44,7 @@ export interface RepairLog {
   /** Those that the plan has shown. Commands without the phase `repair` only do follow-ups. */
   readonly planned: Repair[];
   readonly results: Map<string, RepairResult>;
-  /** Why the cluster could not do without a node, by repair. */
+  /** By repair ID: the error of the gates, if stopping the node's processes would have endangered the cluster. */
   readonly refusals: Map<string, BootstrapError>;
 }
 
@@ -103,7 +103,7 @@ const getMachineByName = ({ machines }: TaskInput, name: string): ManagedNode =>
 /**
  * Does these repairs, as far as they are still needed. What is stopped starts in parallel; everything else takes one node at a time.
  * @param known problems that were just observed
- * @throws BootstrapError if `--gate` fails. If the cluster cannot do without a node, that is recorded in the `RepairLog`
+ * @throws BootstrapError if the user's `--gate` command fails. An unsafe repair is only recorded in `RepairLog.refusals`.
  */
 export async function runRepairs(
   run: RepairContext,
@@ -145,7 +145,8 @@ export async function runRepairs(
 
   const restart = async (each: NodeRepair) => {
     const own = await worthwhile(each);
-    // the node itself checks that a process is still frozen
+    // the observation is repeated after a `--gate` command, or if it is old. Age does not matter for frozen processes, because the
+    // node checks those again itself
     const isCurrent = () =>
       gate === undefined &&
       (performance.now() - at < OBSERVATION_MAX_AGE_MS || own.repairs.every(({ state }) => state === 'frozen'));
@@ -203,8 +204,9 @@ interface RepairAttempt extends Pick<NodeRepair, 'node' | 'repairs'> {
 }
 
 /**
- * Passes the gates, looks again, and acts.
- * @returns nothing if it has not acted
+ * Waits until the repair is safe, checks that it is still needed, and carries it out.
+ * @param isCurrent whether `known` is recent enough to skip that check
+ * @returns the attempt to verify; empty if nothing was done
  */
 async function startNodeRepair(
   run: RepairContext,
@@ -225,6 +227,7 @@ async function startNodeRepair(
     return own.repairs.length > 0;
   };
 
+  // distinguishes a rejection by the gates, which only skips this repair, from the other errors of `disruptNode`
   let isUnsafe = false;
   const passGate = () =>
     passGates(context, node, buildSafetyCheckOptions(input, own, problems)).catch((error: unknown) => {
@@ -267,7 +270,8 @@ function buildSafetyCheckOptions(
   const hasStaleMount = (name: string | undefined) =>
     problems.some((each) => each.node === name && each.component === 'etcd' && each.repair?.isStuck);
   const failing = problems.filter(({ code, component }) => component === 'etcd' || code === 'unreachable');
-  // if another member has failed, the quorum may depend on the connections that this one still has
+  // a stuck member skips the quorum check, unless another member has failed differently: then the quorum may depend on the
+  // connections that the stuck one still has
   const isStuck = hasStaleMount(node) && failing.every((each) => each.node === undefined || hasStaleMount(each.node));
 
   return {
@@ -291,7 +295,7 @@ function recordPerformedRepairs(
   recordRepairOutcome(run, repairs.filter(isSpared), 'dropped', 'it is no longer frozen');
 
   const made = repairs.filter((each) => !isSpared(each));
-  // until `verifyRepairAttempt` has seen the result: the history must list it also after an interruption
+  // provisional until `verifyRepairAttempt` knows the result, so that the history lists the restart even after an interruption
   recordRepairOutcome(run, made, 'helped');
 
   const verb = made.every(isRuntimeStart) ? 'started' : 'restarted';

@@ -103,7 +103,7 @@ export function chooseRepairs(
     const node = nodes.find((name) => name === problem.node);
     if (node === undefined || !repair || !(causedBy ?? problem).isAttempted) return [];
     if (causedBy && !repair.outlastsCause) return [];
-    // a restart adds load, and they recover when the API server does
+    // these components fail because the API is overloaded, and recover with it; restarting them would add load
     if (isOverloaded && repair.followsOverload && component !== 'etcd') return [];
 
     const plan = planOf(node);
@@ -112,8 +112,8 @@ export function chooseRepairs(
 }
 
 /**
- * The slow components of the plan that still count at the end of the run: an overload may only have paused, unless a repair or a restart
- * of that component has ended it.
+ * The components that were slow at plan time and still count as slow at the end of the run. An overload may only have paused, so it
+ * counts as over only after a repair or a restart of that component.
  * @param repaired the keys of the problems that a repair has ended
  */
 export const listStillSlowComponents = (
@@ -128,7 +128,7 @@ export const listStillSlowComponents = (
       !changed.some((plan) => plan.node === (node ?? plan.node) && plan.pods.some(({ pod }) => pod === component)),
   );
 
-/** A new manifest is a new pod, with new mounts and without a back-off. */
+/** Whether the node's update makes the repair unnecessary. A new manifest creates a new pod, with new mounts and without a back-off. */
 function isRepairCoveredByPlan(
   { changes, pods, kubelet }: NodePlan,
   { action }: RepairKind,
@@ -180,7 +180,7 @@ export function buildNodeRepair(node: string, repairs: readonly Repair[]): NodeR
   };
 }
 
-/** What is down comes first, then what hangs: the gates of the others may depend on it. */
+/** Nodes with processes that are down come first, then hanging ones, then working ones: later gates may need the earlier repairs. */
 export function groupRepairsByNode(repairs: readonly Repair[]): readonly NodeRepair[] {
   const rank = ({ needsGates, repairs: own }: NodeRepair) => {
     if (!needsGates) return 0;

@@ -68,7 +68,7 @@ export const repairContainerRuntimes: Task = async (input) => {
         some.filter(isDownOnControlPlane).flatMap(({ repairs }) => repairs);
 
       await runRepairs(run, mostUrgent(groupRepairsByNode(own)));
-      // the control plane comes before the workers, and the gates of the other runtimes may depend on it
+      // before the remaining runtimes, start the control-plane processes that are down: the gates of those runtimes may need them
       if (selectPendingRepairs(context, own).length) await runRepairs(run, mostUrgent(await listUrgentRepairs(input)));
       await runRepairs(run, selectPendingRepairs(context, own));
     },

@@ -3,7 +3,7 @@ import type { Step } from '../../smoke-test/steps/steps.ts';
 import { WORKLOAD_STEPS } from '../../smoke-test/steps/workload.ts';
 import type { CheckOutcome } from '../../smoke-test/verdict.ts';
 
-/** Decides what is rolled back after a failed test. `smoke-test/verdict.ts` has decided that something is. Everything here is pure. */
+/** Decides what to roll back, once `smoke-test/verdict.ts` has decided that a failed test needs a rollback. Everything here is pure. */
 
 interface ChangedNode {
   readonly name: string;
@@ -14,7 +14,7 @@ interface ChangedNode {
 export interface RollbackFacts {
   /** The result of the last test. */
   readonly failures: readonly Pick<CheckOutcome, 'node' | 'step' | 'cause' | 'state'>[];
-  /** The steps that only work if all nodes agree. */
+  /** The test steps that can only pass if all nodes have the same settings. */
   readonly postponed: readonly Step[];
   /** The nodes that have confirmed the change, and still have it. */
   readonly nodes: readonly ChangedNode[];
@@ -81,7 +81,10 @@ function isAllUndone({ nodes, hasWorkloads }: RollbackFacts): boolean {
   return !nodes.length && !hasWorkloads;
 }
 
-/** Then a test would pass as soon as one rolled-back node leads or responds, although the others are still broken. */
+/**
+ * A failure without a node concerns the control plane as a whole. A partial rollback cannot be tested then: the test would pass as
+ * soon as one rolled-back node leads or responds, although the others are still broken.
+ */
 function doesControlPlaneFail({ failures }: RollbackFacts): boolean {
   return failures.some(({ node }) => node === undefined);
 }

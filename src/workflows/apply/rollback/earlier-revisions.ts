@@ -37,7 +37,7 @@ export interface RollbackTarget {
 }
 
 /**
- * A node whose desired files are those of a revision that is stored on it, with the certificates that were only renewed since.
+ * The node with a stored revision as its desired files. Certificates that were only renewed since that revision are kept.
  * @param to the number of that revision, or a function that chooses it
  * @throws BootstrapError `refused` if it does not exist, or would undo a rotation or the encryption
  */
@@ -70,7 +70,7 @@ async function keepRenewedCertificates<T extends ManagedNode>(node: T, revision:
   const isResumed = revision === (unfinished?.revision ?? currentRevision);
 
   const undoesRenewal = isOnlyRenewal(changes, renewed);
-  // a certificate may have been installed without its key
+  // an interrupted installation may have placed a certificate without its key, so the installed certificates are not safe to keep
   const mayLackKeys = unfinished?.state === 'placing';
   if (!isResumed && (undoesRenewal || mayLackKeys)) return node;
   return keepFiles(node, seen, renewed);
@@ -118,6 +118,7 @@ export function rollbackTasks(
     definePhase('check', [rejectExpiredCertificates, rejectMovedContainerdDirs]),
     definePhase('prepare', [prePullStaticPodImages]),
     definePhase('record', before),
+    // only the rollback of a failed `apply` sets an order. It undoes that rollout backwards, so the workers come first
     ...(rollback.order ? nodes.toReversed() : nodes),
     definePhase('finish', [drainForKubeletPolicyChange]),
   ];

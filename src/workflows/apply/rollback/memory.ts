@@ -16,12 +16,13 @@ import { REVERTED_ANNOTATION } from '../objects/workloads/plan.ts';
 import { alwaysRun, type Task } from '../task.ts';
 
 /**
- * Nodes and workloads record what they have rolled back, also without an API. This annotation of the ConfigMap `kube-system/bootstrap` has
- * the digests of the entire change, the control-plane nodes, and the time. Their records no longer count once any part of that is corrected.
+ * Nodes and workloads record what they have rolled back, so that `apply` does not repeat a failed change. This annotation of the
+ * ConfigMap `kube-system/bootstrap` describes that change as a whole: its digests, the control-plane nodes, and the time. Once the user
+ * corrects any part of the change, the records of the nodes and workloads no longer block it.
  */
 const CHANGE_ANNOTATION = 'rolled-back-change';
 
-/** The digests of each node's files, and of the other settings. They survive a renewal that restarts pods. */
+/** The digests of each node's files, and of the other settings. They exclude the PKI, so a certificate renewal does not change them. */
 function computeChangeDigests({ loaded, rendered }: TaskInput): Map<string, string> {
   const { cluster, context } = loaded;
   const describeFile = ({ content, effect }: NodeFile) => {
@@ -64,7 +65,7 @@ export async function isChangeCorrected(input: TaskInput, rolledBackAt: readonly
   });
 }
 
-/** Without the API, the records of the nodes are enough. Never throws. */
+/** Sets or removes an annotation. An unavailable API is ignored, because the nodes have their own records. Never throws. */
 async function annotate({ connections }: TaskInput, name: string, value: string | undefined): Promise<void> {
   await readyApi(connections, 0)
     .then((api) => annotateRecord(api, name, value))
@@ -82,7 +83,7 @@ export const rememberRolledBackChange: Task = (input) => {
       change.rememberRollback = async () => {
         if (!change.hasRolledBack) return;
 
-        // only different files on that node can correct a restart that stops its pods
+        // if a restart has stopped a node's pods, only different files on that node are a correction, so the overall record is removed
         const record = change.failures.some(isAboutStoppedPods) ? undefined : await describeChange(input, aheadMs);
         await annotate(input, CHANGE_ANNOTATION, record);
       };
@@ -97,7 +98,7 @@ export const rememberRolledBackChange: Task = (input) => {
 async function describeChange(input: TaskInput, aheadMs: number): Promise<string> {
   const digests = computeChangeDigests(input);
   const addons = await input.read.addons().catch(unlessRejected);
-  // otherwise, each routine update of an addon would repeat the change
+  // addons count only if they were part of the change; otherwise, any routine addon update would look like a correction
   if (!addons?.plan?.changes.length) digests.delete('addons');
 
   return JSON.stringify({
@@ -107,7 +108,7 @@ async function describeChange(input: TaskInput, aheadMs: number): Promise<string
   });
 }
 
-/** After a successful run, the change has been corrected or withdrawn, or it works. */
+/** Deletes the records of a rollback after a successful run: the change has been corrected or withdrawn, or it works now. */
 export const forgetRolledBackChange: Task = async (input) => {
   const { machines, surveyed, loaded, read } = input;
   const isEverywhere = machines.length === allNodes(loaded.cluster).length;

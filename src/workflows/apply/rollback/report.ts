@@ -11,6 +11,7 @@ const STOPPED_PODS_HINT =
 export interface RollbackEnd {
   /** `kept`: the step that has failed could not be undone, and has reported why. `rejected`: the rollback would do harm. */
   readonly last: 'nothing' | 'kept' | 'rejected' | 'incomplete' | 'tested';
+  /** The checks that still fail after the rollback. */
   readonly remaining: readonly CheckOutcome[];
   /** The nodes and workloads that keep the change. */
   readonly kept: readonly string[];

@@ -60,7 +60,7 @@ async function rollBackIfBlamed(input: TaskInput, context: TaskContext, error: u
     if (failures.length) lines.push(await describeRegressions(test, failures));
   }
 
-  // the run that finishes a half-applied change needs the record for the postponed steps
+  // keep the test session open if the change is half applied: the run that finishes it needs the session for the postponed test steps
   const isHalfApplied = hasChanged || test.baseline.failures.some(({ key }) => test.baseline.passed.includes(key));
   if (!failures.length && test.postponed.length && isHalfApplied) return;
   if (!failures.length) return endTestSession(test, test.baseline.failures);

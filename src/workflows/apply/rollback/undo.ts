@@ -36,7 +36,8 @@ export async function undoChanges(
   const revertWorkloads = () => rollBackWorkloads(input, context, listWorkloads());
 
   let workloadLines: readonly string[] | undefined;
-  // after the guards, and before the API servers, because kube-proxy must not be newer than these
+  // workloads are reverted after the rollback has passed its checks, but before the nodes: kube-proxy must not be newer
+  // than the API servers
   const revertFirst: Task = () => ({
     run: async () => {
       const lines = await revertWorkloads();
@@ -72,7 +73,7 @@ async function rollBackNodes(
   const names = changed.map(({ node }) => node.name);
   const targets = new Map(changed.map(({ node, plan }) => [node.name, plan.currentRevision]));
   const committed = new Map<string, number | undefined>();
-  // a worker must not keep the control plane from its rollback
+  // errors of workers are only collected, so that they do not prevent the rollback of the control plane
   const failed = new Map<string, string>();
 
   try {
@@ -89,9 +90,9 @@ async function rollBackNodes(
 
     run.onEvent({ kind: 'note', text: `${why}: rolling back ${listed(names, 5)}` });
     const desired = { rendered, endpoints, connections: { ...connections, controlPlane, workers } };
-    // an earlier attempt may have rolled some back
+    // leave out nodes that an earlier attempt has already rolled back
     const unnoted = changed.filter(({ node: { name } }) => committed.get(name) !== targets.get(name));
-    // first, so that no later `apply` installs the change again if this is interrupted
+    // record the rollback before it starts, so that no later `apply` installs the change again if this run is interrupted
     const noteRollbacks: Task = () => ({
       run: () => mapConcurrent(unnoted, ({ node }) => node.agent.noteRollback(committed.get(node.name) ?? 0, why)),
     });
