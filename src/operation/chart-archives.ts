@@ -143,13 +143,14 @@ export async function openChart(chart: LoadedChart) {
   // all paths in the archive start with a folder named after the chart
   const files = new Map([...entries].map(([path, file]) => [path.replace(/^[^/]*\//, ''), file]));
 
-  const about = readManifest(files.get('Chart.yaml') ?? '');
-  const found = textAt(about, 'version');
-  if (!about) throw placedError(locate(chart.at, ['chart']), `${name} is not a chart`, 'create it with `helm package`');
-  if (found.replace(/^v/, '') !== chart.version.replace(/^v/, ''))
-    throw placedError(locate(chart.at, ['version']), `${name} contains version ${found}`);
+  const metadata = readManifest(files.get('Chart.yaml') ?? '');
+  const archiveVersion = textAt(metadata, 'version');
+  if (!metadata)
+    throw placedError(locate(chart.at, ['chart']), `${name} is not a chart`, 'create it with `helm package`');
+  if (archiveVersion.replace(/^v/, '') !== chart.version.replace(/^v/, ''))
+    throw placedError(locate(chart.at, ['version']), `${name} contains version ${archiveVersion}`);
 
-  return { files, kubeVersion: textAt(about, 'kubeVersion') };
+  return { files, kubeVersion: textAt(metadata, 'kubeVersion') };
 }
 
 /** Helm's own limit. */
@@ -161,7 +162,7 @@ const MAX_UNPACKED_BYTES = 100 * 1024 * 1024;
  */
 export async function checkArchives(charts: readonly LoadedChart[], { version }: Cluster) {
   const stored = charts.filter(({ archive }) => existsSync(archive));
-  const found = await mapConcurrent(stored, async (chart): Promise<readonly Diagnostic[]> => {
+  const diagnostics = await mapConcurrent(stored, async (chart): Promise<readonly Diagnostic[]> => {
     const { kubeVersion } = await openChart(chart);
     // Helm also separates conditions by commas. Those that only Helm understands, such as !=, are left to it
     const range = validRange(kubeVersion.replaceAll(',', ' ').replace(/\s+/g, ' '));
@@ -171,5 +172,5 @@ export async function checkArchives(charts: readonly LoadedChart[], { version }:
     const report = chart.isInstalledOnce ? warningAt : errorAt;
     return [report(locate(chart.at, ['version']), message, 'choose another version of the chart')];
   });
-  return found.flat();
+  return diagnostics.flat();
 }

@@ -86,8 +86,8 @@ export async function withConnections<T>(
   const { signal } = run;
   const { cluster, needed = new Set() } = input;
   const { fileSets, identities } = input.rendered;
-  const names = cluster.controlPlaneNodes.map(({ name }) => name);
-  const { machines = new Set(names) } = input;
+  const controlPlaneNames = cluster.controlPlaneNodes.map(({ name }) => name);
+  const { machines = new Set(controlPlaneNames) } = input;
 
   return withTransports(run, { cluster, machines, needed }, async (transports, unreachable) => {
     const nodeClients = new Map<string, NodeClient>();
@@ -119,9 +119,9 @@ export async function withConnections<T>(
         controlPlane,
         workers,
         nodeClients,
-        observer: liveObserver(nodeClients, names, cluster.etcd.kind === 'local'),
+        observer: liveObserver(nodeClients, controlPlaneNames, cluster.etcd.kind === 'local'),
         apiThroughWorker: async () => {
-          if (!names.length)
+          if (!controlPlaneNames.length)
             throw new BootstrapError('unreachable', 'a cluster without control-plane nodes has no API');
 
           const [worker] = workers.flatMap(({ name }) => transports.get(name) ?? []);
@@ -131,11 +131,11 @@ export async function withConnections<T>(
           return workerApi;
         },
         waysTo: (node, { host, port }) => {
-          const own = transportTo(node);
-          const [other] = nodeClients.values();
+          const ownTransport = transportTo(node);
+          const [controlPlaneClient] = nodeClients.values();
           return [
-            ...(own ? [() => own.forward('127.0.0.1', port)] : []),
-            ...(other ? [() => other.reach({ address: host, port })] : []),
+            ...(ownTransport ? [() => ownTransport.forward('127.0.0.1', port)] : []),
+            ...(controlPlaneClient ? [() => controlPlaneClient.reach({ address: host, port })] : []),
           ];
         },
         forwardFrom: async (node, { host, port }) => {
@@ -166,8 +166,8 @@ function openNode(
   transport: Transport,
   { space, cluster, signal }: ConnectionsInput & Pick<Run, 'signal'>,
 ) {
-  const scripts = { packageDir: space.packageDir, signal };
-  const downloading = { ...scripts, preamble: proxyExport(cluster) };
+  const scriptOptions = { packageDir: space.packageDir, signal };
+  const optionsWithProxy = { ...scriptOptions, preamble: proxyExport(cluster) };
 
   return {
     name: node.name,
@@ -176,16 +176,17 @@ function openNode(
     fileSet,
     digest: nodeFilesDigest(fileSet),
     transport,
-    agent: openAgent(transport, scripts),
-    packages: (cluster.packages ?? cluster.bundle) && openPackages(transport, downloading),
-    firewalld: cluster.packages?.openFirewalld ? openFirewalld(transport, scripts) : undefined,
-    updates: openUpdates(transport, downloading),
-    look: (questions: PreflightQuestions) => inspectMachine(transport, questions, scripts),
+    agent: openAgent(transport, scriptOptions),
+    packages: (cluster.packages ?? cluster.bundle) && openPackages(transport, optionsWithProxy),
+    firewalld: cluster.packages?.openFirewalld ? openFirewalld(transport, scriptOptions) : undefined,
+    updates: openUpdates(transport, optionsWithProxy),
+    look: (questions: PreflightQuestions) => inspectMachine(transport, questions, scriptOptions),
     recheck: (verb: 'recheck' | 'diagnose', questions: PreflightQuestions) =>
-      recheckMachine(transport, verb, questions, scripts),
+      recheckMachine(transport, verb, questions, scriptOptions),
     kubeletHealth: (port: number) => kubeletHealth(transport, port, signal),
     monitor: transport.monitor.bind(transport),
-    probe: (targets: readonly ProbeTarget[], pods: readonly string[]) => probeFrom(transport, targets, scripts, pods),
+    probe: (targets: readonly ProbeTarget[], pods: readonly string[]) =>
+      probeFrom(transport, targets, scriptOptions, pods),
   };
 }
 
@@ -288,19 +289,19 @@ export async function readyApi(connections: Connections, seconds?: number): Prom
   if (directApi) return directApi;
   if (!nodeClients.size && workers.length) return apiThroughWorker();
 
-  const first = await firstReady(connections);
-  if (first.ready) return first.ready.api();
+  const firstSearch = await firstReady(connections);
+  if (firstSearch.ready) return firstSearch.ready.api();
 
   const wasReady = [...nodeClients.values()].some((client) => client.wasApiReady());
   const timeout = seconds ?? (wasReady ? scaled(API_SECONDS) : 0);
-  let found = first;
-  const look = async () => {
-    found = await firstReady(connections);
-    return checkResult(found.problems);
+  let latestSearch = firstSearch;
+  const searchAgain = async () => {
+    latestSearch = await firstReady(connections);
+    return checkResult(latestSearch.problems);
   };
-  if (timeout) await waitFor(look, { seconds: timeout, signal });
+  if (timeout) await waitFor(searchAgain, { seconds: timeout, signal });
 
-  const { ready, problems } = found;
+  const { ready, problems } = latestSearch;
   if (ready) return ready.api();
 
   const waited = timeout ? ` within ${secondsText(timeout)}` : '';

@@ -6,7 +6,7 @@ import { makeDirectory, writeFileAtomic } from '../util/atomic-file.ts';
 import { holdsKey } from '../util/secret.ts';
 
 /** Secret and generated files. The cluster file and the user's profiles, templates and other files are not ignored. */
-const IN_PLAIN = `# made by bootstrap init: keys and what is rendered from them
+const RULES_FOR_PLAIN_KEYS = `# made by bootstrap init: keys and what is rendered from them
 /pki/
 /nodes/
 /admin.conf
@@ -19,7 +19,7 @@ const IN_PLAIN = `# made by bootstrap init: keys and what is rendered from them
 `;
 
 /** If keys are encrypted, `pki/` and `nodes/` contain no secrets. */
-const ENCRYPTED = IN_PLAIN.replace('/pki/\n/nodes/\n', '');
+const RULES_FOR_ENCRYPTED_KEYS = RULES_FOR_PLAIN_KEYS.replace('/pki/\n/nodes/\n', '');
 
 /**
  * Updates the .gitignore of the cluster directory and keeps the user's own lines. Also creates `pki/`, except in a clone.
@@ -30,14 +30,14 @@ export async function writeGitignore(dir: string, sealed = isEncrypted(join(dir,
   // create pki/ before .gitignore: otherwise an interruption would leave a directory that `isCloneWithoutPki` takes for a clone
   if (!isCloneWithoutPki(dir)) await makeDirectory(join(dir, 'pki'), 0o700);
 
-  const plain = sealed ? ['pki', 'nodes'].flatMap((name) => plainKeysIn(join(dir, name))) : [];
+  const plainKeyFiles = sealed ? ['pki', 'nodes'].flatMap((name) => plainKeysIn(join(dir, name))) : [];
   const path = join(dir, '.gitignore');
   const before = existsSync(path) ? readFileSync(path, 'utf8') : '';
-  const wanted = sealed && !plain.length ? ENCRYPTED : IN_PLAIN;
-  const isUnedited = ['', IN_PLAIN, ENCRYPTED].includes(before);
-  const after = isUnedited ? wanted : merged(before, wanted);
+  const wanted = sealed && !plainKeyFiles.length ? RULES_FOR_ENCRYPTED_KEYS : RULES_FOR_PLAIN_KEYS;
+  const isUnedited = ['', RULES_FOR_PLAIN_KEYS, RULES_FOR_ENCRYPTED_KEYS].includes(before);
+  const after = isUnedited ? wanted : mergeRules(before, wanted);
   if (after !== before) await writeFileAtomic(path, after, 0o644);
-  return plain;
+  return plainKeyFiles;
 }
 
 /** The files with an unencrypted key or registry login. All files are read, because the user may have copied a key under any name. */
@@ -102,9 +102,9 @@ export async function keepFolderOutOfGit(folder: string): Promise<void> {
 }
 
 /** Replaces our own lines in a file that the user has edited. */
-function merged(present: string, wanted: string): string {
+function mergeRules(present: string, wanted: string): string {
   const lines = (text: string) => text.split(/\r?\n/).filter(Boolean);
-  const obsolete = lines(IN_PLAIN).filter((line) => !lines(wanted).includes(line));
+  const obsolete = lines(RULES_FOR_PLAIN_KEYS).filter((line) => !lines(wanted).includes(line));
 
   // with a newline before it, the first line matches like the others
   let padded = `\n${present}`;

@@ -76,30 +76,30 @@ export async function recordInHistory<T>(
     }
   };
 
-  const begun = {
+  const startEntry = {
     begun: new Date().toISOString(),
     by: thisUser(),
     command,
     ...(await commitIn(space)),
   };
 
-  const end = (error?: unknown) => {
-    const why = error === undefined ? {} : { error: oneLine(errorText(error), 300) };
-    return save({ ...begun, ended: new Date().toISOString(), ...changes(), ...why });
+  const recordEnd = (error?: unknown) => {
+    const failure = error === undefined ? {} : { error: oneLine(errorText(error), 300) };
+    return save({ ...startEntry, ended: new Date().toISOString(), ...changes(), ...failure });
   };
 
   // remove the handler of an earlier change by this command: errors from here on do not belong in its entry
   onFailure?.(undefined);
-  if (!lacksQuorum) await save(begun);
+  if (!lacksQuorum) await save(startEntry);
   markChanged();
 
   const result = await work().catch(async (error: unknown) => {
-    await end(error);
+    await recordEnd(error);
     throw error;
   });
 
-  await end();
-  onFailure?.(end);
+  await recordEnd();
+  onFailure?.(recordEnd);
   return result;
 }
 
@@ -126,8 +126,8 @@ async function saveIn(api: Pick<ApiClient, 'request'>, entry: HistoryEntry): Pro
 
 /** The current commit, if the cluster directory is in a git repository. */
 async function commitIn({ dir }: Pick<Workspace, 'dir'>): Promise<Pick<HistoryEntry, 'commit' | 'modified'>> {
-  const words = ['git', '--no-optional-locks', '-C', dir, 'status', '--porcelain=v2', '--branch', '--', '.'];
-  const lines = (await runProgram(words)).stdout.toString().split('\n').filter(Boolean);
+  const gitStatus = ['git', '--no-optional-locks', '-C', dir, 'status', '--porcelain=v2', '--branch', '--', '.'];
+  const lines = (await runProgram(gitStatus)).stdout.toString().split('\n').filter(Boolean);
   const commit = /^# branch\.oid ([0-9a-f]{40,64})$/.exec(lines[0] ?? '')?.[1];
   return commit === undefined ? {} : { commit, modified: lines.some((line) => !line.startsWith('# ')) };
 }

@@ -17,8 +17,8 @@ export function findKeyCopies(dir: string): readonly string[] {
   const isCopy = (file: string) => {
     try {
       const text = readAsItIs(file)?.text ?? '';
-      const own = publicFiles.flatMap((path) => store.read(path)?.text ?? []);
-      return holdsKey(text) && own.map(publicKeyOf).includes(publicKeyOf(text));
+      const clusterPems = publicFiles.flatMap((path) => store.read(path)?.text ?? []);
+      return holdsKey(text) && clusterPems.map(publicKeyOf).includes(publicKeyOf(text));
     } catch {
       // unreadable, or protected by a passphrase
       return false;

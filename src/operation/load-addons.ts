@@ -94,9 +94,9 @@ export function loadCharts(space: Workspace, cluster: Cluster, isRetried = false
     referencedPath(name, { base: dirname(space.clusterFile), dir: space.dir, trusted: space.trusted });
   return cluster.charts.map((chart) => {
     const files = chart.valuesFiles.map((name) => readValuesFile(name, pathOf(name)));
-    const merged = (some: readonly ValuesFile[]) => {
+    const valuesWith = (valuesFiles: readonly ValuesFile[]) => {
       const defaults = chart.isCilium ? ciliumValues(cluster) : {};
-      const ofFiles = some.map(({ values = {} }) => values);
+      const ofFiles = valuesFiles.map(({ values = {} }) => values);
       return [...ofFiles, chart.values].reduce(mergeValues, defaults);
     };
 
@@ -104,20 +104,20 @@ export function loadCharts(space: Workspace, cluster: Cluster, isRetried = false
       ? pathOf(at(chart.at, ['chart']) ?? chart.at)
       : join(space.dir, 'charts', `${chartName(chart)}-${chart.version}.tgz`);
 
-    const ofArchive = storedDigest(chart, archive);
+    const archiveDigest = storedDigest(chart, archive);
     const digestOf = (values: JsonMap) =>
-      sha256(`${ofArchive}${jsonText(values)}${chart.skipsDefinitions ? 'skipCRDs' : ''}`);
-    const publicDigest = digestOf(merged(files.filter((each) => !isSealed(each))));
-    const sealed = chart.valuesFiles.map(pathOf).filter((path) => path.endsWith(SEALED) && existsSync(path));
+      sha256(`${archiveDigest}${jsonText(values)}${chart.skipsDefinitions ? 'skipCRDs' : ''}`);
+    const publicDigest = digestOf(valuesWith(files.filter((each) => !isSealed(each))));
+    const encryptedPaths = chart.valuesFiles.map(pathOf).filter((path) => path.endsWith(SEALED) && existsSync(path));
 
     return {
       ...chart,
       archive,
-      isStored: ofArchive !== '',
-      values: merged(files),
-      digest: digestOf(merged(files)),
+      isStored: archiveDigest !== '',
+      values: valuesWith(files),
+      digest: digestOf(valuesWith(files)),
       publicDigest,
-      sourceDigest: sha256([publicDigest, ...sealed.map((path) => sha256(readFileSync(path)))].join()),
+      sourceDigest: sha256([publicDigest, ...encryptedPaths.map((path) => sha256(readFileSync(path)))].join()),
       isRetried,
       secrets: files.filter(isSealed).flatMap(({ values = {} }) => textsIn(values)),
       locked: files.filter(({ values }) => !values).map(({ name }) => name),

@@ -97,8 +97,8 @@ export interface UncheckedCluster
  * Loads the cluster of this workspace.
  * @throws BootstrapError with every error in the cluster file
  */
-export const load = (space: Workspace, options: ClusterOptions, instead?: NewClusterFile): LoadedCluster =>
-  withHint(space, () => loadCluster(loadOptions(space, options, instead)));
+export const load = (space: Workspace, options: ClusterOptions, newFile?: NewClusterFile): LoadedCluster =>
+  withHint(space, () => loadCluster(loadOptions(space, options, newFile)));
 
 /**
  * Loads the cluster and also runs the checks that need rendering: flags, patches, files, ports.
@@ -109,16 +109,16 @@ export const load = (space: Workspace, options: ClusterOptions, instead?: NewClu
 export async function loadChecked(
   space: Workspace,
   options: ClusterOptions,
-  instead?: NewClusterFile,
-  use: 'validate' | 'install' | 'keep' = 'install',
+  newFile?: NewClusterFile,
+  purpose: 'validate' | 'install' | 'keep' = 'install',
 ): Promise<CheckedCluster> {
-  const { diagnostics, broken, omitted: _, ...unchecked } = await loadUnchecked(space, options, instead);
+  const { diagnostics, broken, omitted: _, ...unchecked } = await loadUnchecked(space, options, newFile);
   // an error in the cluster file can be the reason why a template is unknown or lacks a value
   const errors = diagnostics.filter(({ severity }) => severity === 'error');
-  const fatal = broken.filter(({ changesFiles }) => changesFiles || use !== 'keep');
+  const fatal = broken.filter(({ changesFiles }) => changesFiles || purpose !== 'keep');
   rejectBroken(fatal, errors);
 
-  const loaded = { ...unchecked, context: { ...unchecked.context, keepsSettings: use === 'keep' } };
+  const loaded = { ...unchecked, context: { ...unchecked.context, keepsSettings: purpose === 'keep' } };
   const found = [
     ...asWarnings(broken.flatMap((part) => part.diagnostics)),
     ...diagnostics,
@@ -126,18 +126,18 @@ export async function loadChecked(
   ];
   const all = uniqueDiagnostics(
     found.map((diagnostic) =>
-      use === 'validate' && diagnostic.dependsOnNode ? { ...diagnostic, severity: 'error' } : diagnostic,
+      purpose === 'validate' && diagnostic.dependsOnNode ? { ...diagnostic, severity: 'error' } : diagnostic,
     ),
   );
   if (all.some((diagnostic) => diagnostic.severity === 'error'))
     throw clusterFileError(space.show(space.clusterFile), all);
 
-  const ofTemplates = checkUserTemplates(loaded.cluster, loaded.context);
+  const templateDiagnostics = checkUserTemplates(loaded.cluster, loaded.context);
   // other commands only warn here, and fail later if they need the API objects of these templates
-  if (use === 'validate' && ofTemplates.some(({ severity }) => severity === 'error'))
-    throw clusterFileError(space.show(space.clusterFile), [...all, ...ofTemplates]);
+  if (purpose === 'validate' && templateDiagnostics.some(({ severity }) => severity === 'error'))
+    throw clusterFileError(space.show(space.clusterFile), [...all, ...templateDiagnostics]);
 
-  return { ...loaded, warnings: [...all, ...asWarnings(ofTemplates)] };
+  return { ...loaded, warnings: [...all, ...asWarnings(templateDiagnostics)] };
 }
 
 /** @throws BootstrapError with the error of the bundle, or with the errors in all templates */
@@ -161,11 +161,11 @@ const MANY_NODES = 20;
 export async function loadUnchecked(
   space: Workspace,
   options: ClusterOptions,
-  instead?: NewClusterFile,
+  newFile?: NewClusterFile,
 ): Promise<UncheckedCluster> {
-  const from = loadOptions(space, options, instead);
-  const { cluster: unfilled, document, diagnostics, omitted } = withHint(space, () => inspectCluster(from));
-  if (!unfilled) throw clusterFileError(from.shown, diagnostics);
+  const loadingOptions = loadOptions(space, options, newFile);
+  const { cluster: unfilled, document, diagnostics, omitted } = withHint(space, () => inspectCluster(loadingOptions));
+  if (!unfilled) throw clusterFileError(loadingOptions.shown, diagnostics);
   renewLocksInThread(allNodes(unfilled).length > MANY_NODES);
 
   const { cluster, context, broken, warnings } = await loadRendering(space, unfilled);
@@ -232,12 +232,12 @@ function lazyAddons(space: Workspace, cluster: Cluster, options: ClusterOptions)
 /** If the bundle has packages, `spec.packages` is not needed. */
 function bundledPackages({ bundle }: Pick<Cluster, 'bundle'>): PackageSettings | undefined {
   if (!bundle || !existsSync(bundle.file) || !openOfflineBundle(bundle.file).platforms.size) return undefined;
-  const from = (name: string) => ({ kind: 'bundle', name }) as const;
+  const fromBundle = (name: string) => ({ kind: 'bundle', name }) as const;
   const defaults = { containerdVersion: '', drain: true, openFirewalld: false, permissiveSelinux: false };
-  return { kubelet: from('kubelet'), containerd: from('containerd'), ...defaults };
+  return { kubelet: fromBundle('kubelet'), containerd: fromBundle('containerd'), ...defaults };
 }
 
-function loadOptions(space: Workspace, options: ClusterOptions, instead?: NewClusterFile): LoadOptions {
+function loadOptions(space: Workspace, options: ClusterOptions, newFile?: NewClusterFile): LoadOptions {
   const { dir, clusterFile, show, profileFolders, trusted } = space;
   const sets = [...(options.set ?? [])];
   if (options.bundle !== undefined) sets.push(`spec.bundle.file=${JSON.stringify(resolve(options.bundle))}`);
@@ -249,8 +249,8 @@ function loadOptions(space: Workspace, options: ClusterOptions, instead?: NewClu
     findTemplates: (profiles) => templateFinder(space, profiles),
     dir,
     trusted,
-    ...(instead && { text: instead.text }),
-    ...(instead?.sources && { sources: instead.sources }),
+    ...(newFile && { text: newFile.text }),
+    ...(newFile?.sources && { sources: newFile.sources }),
     ...(options.profile && { profiles: options.profile }),
     sets,
   };
@@ -381,11 +381,11 @@ async function loadTemplates(space: Workspace, cluster: Cluster) {
 
   for (const folder of templateFolders(space, cluster.layers)) {
     const kind = folder.dir === space.dir ? 'template' : 'common template';
-    const isOptional = folder.source === 'common';
-    const skip = (error: unknown, changesFiles: boolean) =>
+    const isCommon = folder.source === 'common';
+    const markBroken = (error: unknown, changesFiles: boolean) =>
       broken.push({ kind, changesFiles, diagnostics: diagnosticsOf(error), error });
     const add = async ({ name, file, source, read }: TemplateFile) => {
-      templates = await withUserTemplates(templates, [{ name, file, source, text: read(), isOptional }]);
+      templates = await withUserTemplates(templates, [{ name, file, source, text: read(), isOptional: isCommon }]);
     };
 
     try {
@@ -394,10 +394,10 @@ async function loadTemplates(space: Workspace, cluster: Cluster) {
         // templates of files, static pods and patches are only collected here: `fillSources` renders them
         if (!isBuiltin && (isSource(file) || /^(?:pods|files|patches)\//.test(file.name))) sources.push(file);
         // `common/` may also contain templates of other programs, so there only a broken built-in name affects the nodes' files
-        else await add(file).catch((error: unknown) => skip(error, !isOptional || isBuiltin));
+        else await add(file).catch((error: unknown) => markBroken(error, !isCommon || isBuiltin));
       }
     } catch (error) {
-      skip(error, true);
+      markBroken(error, true);
     }
   }
 

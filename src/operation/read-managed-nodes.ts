@@ -48,12 +48,12 @@ export interface PkiOnNodes {
 
 type Files = ReadonlyMap<string, string>;
 
-const CURRENT = `${NODE_STATE}/current`;
-const RECORDS = `${NODE_STATE}/${GENERATIONS}`;
+const CURRENT_REVISION_FILE = `${NODE_STATE}/current`;
+const GENERATIONS_FILE = `${NODE_STATE}/${GENERATIONS}`;
 const CA_FILES = Object.values(AUTHORITY_PATHS).flatMap((ca) => [`${ca}.crt`, `${ca}-bundle.crt`, `${ca}.key`]);
-const SHARED = [
+const CONTROL_PLANE_FILES = [
   ...[...CA_FILES, CHAIN, 'sa.key', 'sa.pub'].map((file) => `${PKI}/${file}`),
-  ...[RECORDS, ENDPOINTS_FILE, ENCRYPTION_CONFIG, ENCRYPTION_PROVIDERS, CONTAINERD_LOGINS, BUCKET_LOGIN_FILE],
+  ...[GENERATIONS_FILE, ENDPOINTS_FILE, ENCRYPTION_CONFIG, ENCRYPTION_PROVIDERS, CONTAINERD_LOGINS, BUCKET_LOGIN_FILE],
 ];
 
 /**
@@ -72,21 +72,23 @@ export async function readPkiOnNodes(
   const read = async (agent: (typeof agents)[number]) => {
     const { node } = agent;
     const isControlPlane = cluster.controlPlaneNodes.some(({ name }) => name === node);
-    const more = [CURRENT, KUBELET_CONFIG, ...(isControlPlane ? SHARED : [])];
-    return [node, await readWithLeaves(agent, leavesOf(inventory, node), more)] as const;
+    const otherPaths = [CURRENT_REVISION_FILE, KUBELET_CONFIG, ...(isControlPlane ? CONTROL_PLANE_FILES : [])];
+    return [node, await readWithLeaves(agent, leavesOf(inventory, node), otherPaths)] as const;
   };
 
-  const nodes: ReadonlyMap<string, Files> = new Map(await mapConcurrent(agents, read, MACHINES_AT_ONCE));
-  const managed = cluster.controlPlaneNodes.map(({ name }) => name).filter((name) => nodes.get(name)?.has(CURRENT));
-  if (!managed.length) return undefined;
+  const filesByNode: ReadonlyMap<string, Files> = new Map(await mapConcurrent(agents, read, MACHINES_AT_ONCE));
+  const managedNames = cluster.controlPlaneNodes
+    .map(({ name }) => name)
+    .filter((name) => filesByNode.get(name)?.has(CURRENT_REVISION_FILE));
+  if (!managedNames.length) return undefined;
 
   // a change of CAs or nodes may not have reached every node, so the node with the longest history is the source
-  const records = managed.map((name) => {
-    const generations = readGenerations(nodes.get(name)?.get(RECORDS) ?? '');
+  const records = managedNames.map((name) => {
+    const generations = readGenerations(filesByNode.get(name)?.get(GENERATIONS_FILE) ?? '');
     return { name, generations, trust: new Set<string>() };
   });
   const [newest] = records.toSorted((a, b) => b.generations.length - a.generations.length);
-  const source = newest?.name ?? '';
+  const sourceNode = newest?.name ?? '';
   // check that node's history against the others, as if it were the history of a cluster directory
   if (newest?.generations.length) rejectOutdatedDirectory(findOutdatedDirectory(newest, records));
 
@@ -94,21 +96,25 @@ export async function readPkiOnNodes(
   const isApiNewer = !onNodes.length || compareGenerations(inApi, onNodes).kind === 'ahead';
   const generations = isApiNewer ? inApi : onNodes;
 
-  const shared: Files = nodes.get(source) ?? new Map();
-  const others = otherPkiFiles(cluster, shared, generations);
+  const sourceFiles: Files = filesByNode.get(sourceNode) ?? new Map();
+  const others = otherPkiFiles(cluster, sourceFiles, generations);
   const tokens = inventory.tokens.flatMap(({ node, path }) => {
-    const token = /Bearer ([\w-]+)/.exec(nodes.get(node)?.get(KUBELET_CONFIG) ?? '')?.[1];
+    const token = /Bearer ([\w-]+)/.exec(filesByNode.get(node)?.get(KUBELET_CONFIG) ?? '')?.[1];
     return token === undefined ? [] : [secretFile(path, token)];
   });
-  const pairs = [...nodes].flatMap(([node, files]) => leavesOf(inventory, node).flatMap((each) => pairIn(each, files)));
+  const pairs = [...filesByNode].flatMap(([node, files]) =>
+    leavesOf(inventory, node).flatMap((each) => pairIn(each, files)),
+  );
 
   return {
-    endpoints: parseEndpoints(shared.get(ENDPOINTS_FILE) ?? ''),
-    lostKeys: inventory.authorities.filter(({ path }) => !shared.has(`${PKI}/${path}.key`)).map(({ name }) => name),
+    endpoints: parseEndpoints(sourceFiles.get(ENDPOINTS_FILE) ?? ''),
+    lostKeys: inventory.authorities
+      .filter(({ path }) => !sourceFiles.has(`${PKI}/${path}.key`))
+      .map(({ name }) => name),
     pki: {
       name: 'the PKI of the cluster',
-      shown: (file) => `${source}:${PKI}/${file}`,
-      read: (file) => shared.get(`${PKI}/${file}`),
+      shown: (file) => `${sourceNode}:${PKI}/${file}`,
+      read: (file) => sourceFiles.get(`${PKI}/${file}`),
       leaves: [...others, ...tokens, ...pairs],
     },
   };
@@ -171,10 +177,10 @@ const leavesOf = ({ leaves }: PkiInventory, node: string): readonly LeafOnNode[]
 async function readWithLeaves(
   { read }: Pick<NodeAgent, 'read'>,
   leaves: readonly LeafOnNode[],
-  more: readonly string[] = [],
+  otherPaths: readonly string[] = [],
 ): Promise<Files> {
   const pairs = leaves.flatMap(({ leaf }) => [`${leafPath(leaf)}.crt`, `${leafPath(leaf)}.key`]);
-  const found = await read([ADMIN_KUBECONFIG, ...pairs, ...more]);
+  const found = await read([ADMIN_KUBECONFIG, ...pairs, ...otherPaths]);
   return new Map([...found].map(([path, content]) => [path, content.toString()]));
 }
 

@@ -85,10 +85,10 @@ export async function withReader<T>(
   { space, loaded, kubeconfig, unlockKeys }: ReaderInput,
   work: (context: ReaderContext) => Promise<T>,
 ): Promise<T> {
-  const stored = openPkiStore(space.dir);
+  const storeWithKeys = openPkiStore(space.dir);
   const read: PkiStore['read'] = (path) => {
-    rejectOutsidePaths(space, stored.shown(path));
-    return stored.read(path);
+    rejectOutsidePaths(space, storeWithKeys.shown(path));
+    return storeWithKeys.read(path);
   };
 
   const shown = space.show(kubeconfig);
@@ -109,17 +109,22 @@ export async function withReader<T>(
   try {
     const isReader = certificate.x509.subject.split('\n').includes(`O=${READERS}`);
     const api = readingOnly(client, isReader);
-    const store = withoutKeys({ ...stored, read });
+    const store = withoutKeys({ ...storeWithKeys, read });
 
     const { view, trust, outdated } = await run.step(`asking ${api.what}`, async () => {
       await rejectDenied(api, shown, run.signal);
-      const own = { generations: readGenerations(store.read(GENERATIONS)?.text ?? ''), trust: new Set<string>() };
+      const directoryTrust = {
+        generations: readGenerations(store.read(GENERATIONS)?.text ?? ''),
+        trust: new Set<string>(),
+      };
       // a copy without `pki/generations` cannot be compared
-      const found = own.generations.length ? findOutdatedDirectory(own, [await readApiRecord(api)]) : undefined;
-      if (found?.kind === 'unrelated') throw unrelated(found, shown);
+      const mismatch = directoryTrust.generations.length
+        ? findOutdatedDirectory(directoryTrust, [await readApiRecord(api)])
+        : undefined;
+      if (mismatch?.kind === 'unrelated') throw unrelated(mismatch, shown);
       const view = await lookThroughApi(api, { signal: run.signal });
-      if (!own.generations.length) rejectOtherMachines(loaded.cluster, view, shown);
-      return { view, trust: own, outdated: found };
+      if (!directoryTrust.generations.length) rejectOtherMachines(loaded.cluster, view, shown);
+      return { view, trust: directoryTrust, outdated: mismatch };
     });
 
     const identities = withAuthority(availablePki(inventoryOf(space, loaded.cluster), store), access.ca as Pem, view);
@@ -132,7 +137,7 @@ export async function withReader<T>(
 
     const loadKeys = async () => {
       await unlockKeys?.();
-      return availablePki(inventoryOf(space, loaded.cluster), { ...stored, read });
+      return availablePki(inventoryOf(space, loaded.cluster), { ...storeWithKeys, read });
     };
     const queryEtcd = async () => {
       // do not even try: the audit log would record a denied request
@@ -233,11 +238,11 @@ async function rejectDenied(api: ReadingApi, shown: string, signal: AbortSignal)
  * @throws BootstrapError `refused`
  */
 function rejectOtherMachines({ name, controlPlaneNodes: nodes }: Cluster, view: ApiView, shown: string): void {
-  const there = addressesIn(view);
-  const isOwn = nodes.some(({ addresses }) => addresses.some((address) => there.includes(address)));
-  if (isOwn || !there.length || !nodes.length) return;
+  const addressesInApi = addressesIn(view);
+  const isOwn = nodes.some(({ addresses }) => addresses.some((address) => addressesInApi.includes(address)));
+  if (isOwn || !addressesInApi.length || !nodes.length) return;
 
-  throw new BootstrapError('refused', `${shown} is for another cluster: its nodes have ${listed(there, 3)}`, {
+  throw new BootstrapError('refused', `${shown} is for another cluster: its nodes have ${listed(addressesInApi, 3)}`, {
     hint: `no control-plane node of ${name} in the cluster file has one of these addresses`,
   });
 }
@@ -254,19 +259,22 @@ function unrelated(outdated: OutdatedDirectory, shown: string): BootstrapError {
  * kube-controller-manager show whether the CA's key is external, and whether the kubeconfig also has its issuers.
  */
 function withAuthority(pki: Pki, ca: Pem, { pods }: ApiView): Pki {
-  const own = pki.authorities.get('kubernetes');
-  if (!own) return pki;
+  const storedCa = pki.authorities.get('kubernetes');
+  if (!storedCa) return pki;
 
   const managers = [...pods].filter(([name]) => name.startsWith('kube-controller-manager-')).map(([, pod]) => pod);
-  const signs = !managers.length || jsonText(managers).includes('--cluster-signing-key-file=');
+  const hasCaKey = !managers.length || jsonText(managers).includes('--cluster-signing-key-file=');
 
-  const all = jsonText(managers).includes(SERVER_TRUST_FILE) ? certificatesIn(ca) : [];
+  const caWithIssuers = jsonText(managers).includes(SERVER_TRUST_FILE) ? certificatesIn(ca) : [];
   // split the kubeconfig's certificates into the cluster CA and the chain of its issuers
-  const issuers = all.filter((each) => all.some((other) => findIssuers([other], [each]).length));
-  const bundle = issuers.length ? joinPem(all.filter((each) => !issuers.includes(each))) : ca;
+  const issuers = caWithIssuers.filter((each) => caWithIssuers.some((other) => findIssuers([other], [each]).length));
+  const bundle = issuers.length ? joinPem(caWithIssuers.filter((each) => !issuers.includes(each))) : ca;
   const fromKubeconfig = { certificate: bundle, bundle, ...(issuers.length && { chain: joinPem(issuers) }) };
 
-  const known: Authority = { ...(own.certificate ? own : fromKubeconfig), key: signs ? own.key : undefined };
+  const known: Authority = {
+    ...(storedCa.certificate ? storedCa : fromKubeconfig),
+    key: hasCaKey ? storedCa.key : undefined,
+  };
   return { ...pki, authorities: new Map([...pki.authorities, ['kubernetes', known]]) };
 }
 
@@ -290,18 +298,18 @@ function renderWithoutKeys(
     const isPublic = ({ sensitive, content }: (typeof files)[number]) => !sensitive && content.length > 0;
     if (startupFiles.every(isPublic)) return undefined;
 
-    const before = inputsIn(readManifest(rendered(node, manifestPath(pod)) ?? ''));
-    if (before) {
+    const renderedDigest = inputsDigestOf(readManifest(rendered(node, manifestPath(pod)) ?? ''));
+    if (renderedDigest) {
       const isUnchanged = startupFiles
         .filter(isPublic)
         .every(({ path, content }) => rendered(node, path)?.equals(content));
-      return isUnchanged ? before : undefined;
+      return isUnchanged ? renderedDigest : undefined;
     }
 
     // without a rendered manifest, assume that the running pod is up to date, and report that this was not checked
-    const running = inputsIn(pods.get(nameOnNode(pod, node)));
-    if (running) unseen.add(pod);
-    return running;
+    const runningDigest = inputsDigestOf(pods.get(nameOnNode(pod, node)));
+    if (runningDigest) unseen.add(pod);
+    return runningDigest;
   };
 
   const compared = renderCluster(cluster, identities, context, knownDigest);
@@ -311,5 +319,5 @@ function renderWithoutKeys(
   };
 }
 
-const inputsIn = (pod: ReturnType<typeof readManifest>) =>
+const inputsDigestOf = (pod: ReturnType<typeof readManifest>) =>
   textAt(pod, 'metadata', 'annotations', INPUTS_DIGEST) || undefined;

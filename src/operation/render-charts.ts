@@ -21,36 +21,36 @@ export async function renderCharts(
   addons: readonly Addon[],
   cluster: Cluster,
 ): Promise<readonly RenderedChart[]> {
-  const ofFiles = apisOf(addons.flatMap(({ objects }) => objects));
+  const fileApis = apisOf(addons.flatMap(({ objects }) => objects));
 
   // first, with only the kinds that files define
-  const first = await mapConcurrent(charts, async (chart) => {
+  const firstPass = await mapConcurrent(charts, async (chart) => {
     const { files } = await openChart(chart);
-    const rendered = await template(chart, cluster, ofFiles, !chart.skipsDefinitions);
+    const rendered = await helmTemplate(chart, cluster, fileApis, !chart.skipsDefinitions);
     const lacksDefinitions = rendered.failure && !chart.skipsDefinitions;
     const definitions = lacksDefinitions ? await definitionsIn(files, chart, cluster) : rendered.definitions;
 
     const texts = [...files].filter(([path]) => !path.includes('crds/')).map(([, content]) => content);
     const mentions = (word: string) => texts.some((text) => text.includes(word));
-    const isPacked = [...files.keys()].some((path) => path.endsWith('.tgz'));
+    const hasPackedSubchart = [...files.keys()].some((path) => path.endsWith('.tgz'));
     // templates query the cluster with `.Capabilities.APIVersions` or `lookup`; packed subcharts are not searched, so they might too
-    const needsCluster = isPacked || ['APIVersions', 'lookup'].some(mentions);
+    const needsCluster = hasPackedSubchart || ['APIVersions', 'lookup'].some(mentions);
     return { mentions, chart: { ...chart, ...rendered, definitions, needsCluster } };
   });
 
-  const ofCharts = apisOf(first.flatMap(({ chart }) => [...chart.definitions, ...chart.objects]));
-  const added = ofCharts.filter((api) => !ofFiles.includes(api));
+  const chartApis = apisOf(firstPass.flatMap(({ chart }) => [...chart.definitions, ...chart.objects]));
+  const added = chartApis.filter((api) => !fileApis.includes(api));
   const groups = [...new Set(added.map((api) => api.replace(/\/.*/, '')))];
 
   // then again, if a chart may depend on the kinds that charts define
-  return mapConcurrent(first, async ({ mentions, chart }) => {
+  return mapConcurrent(firstPass, async ({ mentions, chart }) => {
     const mayUseAdded = chart.needsCluster && groups.some((group) => chart.failure || mentions(group));
     if (!mayUseAdded) return chart;
 
     const { failure: _, ...rest } = chart;
     return {
       ...rest,
-      ...(await template(chart, cluster, [...ofFiles, ...added], false)),
+      ...(await helmTemplate(chart, cluster, [...fileApis, ...added], false)),
       definitions: chart.definitions,
     };
   });
@@ -71,7 +71,7 @@ function apisOf(objects: readonly AddonObject[]): readonly string[] {
 const SOURCE = /^(?=---\n# Source: )/m;
 const FROM_CRDS = /^---\n# Source: [^/\n]+(?:\/charts\/[^/\n]+)*\/crds\//;
 
-async function template(
+async function helmTemplate(
   chart: LoadedChart,
   { version }: Cluster,
   apis: readonly string[],
@@ -106,7 +106,7 @@ async function definitionsIn(files: ReadonlyMap<string, Buffer>, chart: LoadedCh
     const archive = join(dir, 'chart.tgz');
     const entries = kept.map(([path, content]) => ({ path: `chart/${path}`, content }));
     writeFileSync(archive, gzipSync(await packFiles(entries)));
-    return (await template({ ...chart, archive }, cluster, [], true)).definitions;
+    return (await helmTemplate({ ...chart, archive }, cluster, [], true)).definitions;
   } finally {
     removeRunDir(dir);
   }

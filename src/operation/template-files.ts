@@ -224,11 +224,12 @@ export function unusedFiles(
 ): readonly Diagnostic[] {
   if (omitted.includes('spec.profiles')) return [];
 
-  const named = new Set([...referencesIn(spec)].map(([, path]) => resolve(dirname(space.clusterFile), path)));
+  const referencedPaths = new Set([...referencesIn(spec)].map(([, path]) => resolve(dirname(space.clusterFile), path)));
   // a plain source that is not next to the cluster file may be in any template folder
   for (const [, source] of referencesIn(spec)) {
     if (source.endsWith('.hbs') || existsSync(resolve(dirname(space.clusterFile), source))) continue;
-    for (const { dir, path } of templateFolders(space, layers)) named.add(join(dir, path, nameOfSource(source)));
+    for (const { dir, path } of templateFolders(space, layers))
+      referencedPaths.add(join(dir, path, nameOfSource(source)));
   }
 
   const common = commonDir(space.dir);
@@ -237,7 +238,7 @@ export function unusedFiles(
     const chosen = layers.filter(({ folder }) => dirname(folder.path) === dir).map(({ name }) => name);
     const paths = ['profiles', 'templates'].flatMap((folder) => filesBelow(dir, join(dir, folder)));
     return paths.flatMap((path) => {
-      if (named.has(path)) return [];
+      if (referencedPaths.has(path)) return [];
       const hint = whyUnused(dir, relative(dir, path).split(sep), chosen, dir === space.dir);
       return hint ? [warningAt(undefined, `${space.show(path)} is not used`, hint)] : [];
     });
@@ -266,13 +267,13 @@ function filesBelow(dir: string, path: string): readonly string[] {
  */
 function whyUnused(
   dir: string,
-  steps: readonly string[],
+  pathSegments: readonly string[],
   chosen: readonly string[],
-  isOwn: boolean,
+  isInClusterDir: boolean,
 ): string | undefined {
-  const [top, profile = '', folder, ...below] = steps;
-  if (top === 'templates') return whyNoTemplate(steps.slice(1).join('/'), isOwn);
-  if (folder === undefined) return whyNoProfile(profile, chosen, isOwn);
+  const [top, profile = '', folder, ...below] = pathSegments;
+  if (top === 'templates') return whyNoTemplate(pathSegments.slice(1).join('/'), isInClusterDir);
+  if (folder === undefined) return whyNoProfile(profile, chosen, isInClusterDir);
 
   if (chosen.includes(profile)) {
     if (folder === 'templates') return whyNoTemplate(below.join('/'), true);
@@ -280,22 +281,22 @@ function whyUnused(
   }
 
   const hasProfile = existsSync(join(dir, 'profiles', `${profile}.yaml`));
-  return isOwn && !hasProfile ? `it needs the profile profiles/${profile}.yaml next to its folder` : undefined;
+  return isInClusterDir && !hasProfile ? `it needs the profile profiles/${profile}.yaml next to its folder` : undefined;
 }
 
 /** @param file directly in `profiles/` */
-function whyNoProfile(file: string, chosen: readonly string[], isOwn: boolean): string | undefined {
+function whyNoProfile(file: string, chosen: readonly string[], isInClusterDir: boolean): string | undefined {
   const name = file.replace(/\.[^.]*$/, '');
   if (!file.endsWith('.yaml'))
-    return isOwn || file.endsWith('.yml') ? `if it is a profile, rename it to ${name}.yaml` : undefined;
-  return isOwn && !chosen.includes(name) ? `add ${name} to spec.profiles, or remove the file` : undefined;
+    return isInClusterDir || file.endsWith('.yml') ? `if it is a profile, rename it to ${name}.yaml` : undefined;
+  return isInClusterDir && !chosen.includes(name) ? `add ${name} to spec.profiles, or remove the file` : undefined;
 }
 
-function whyNoTemplate(name: string, isOurs: boolean): string | undefined {
+function whyNoTemplate(name: string, reportsAnyFile: boolean): string | undefined {
   // an unknown name is reported when the template is loaded
   if (name.endsWith('.hbs')) return undefined;
 
   const meant = TEMPLATE_NAMES.find((each) => each === name.replace(/\.yml$/, '.yaml'));
   if (meant) return `rename it to ${basename(meant)}.hbs`;
-  return isOurs ? 'templates have the names that `bootstrap templates list` shows' : undefined;
+  return reportsAnyFile ? 'templates have the names that `bootstrap templates list` shows' : undefined;
 }

@@ -24,14 +24,14 @@ export async function writeDeliveryFiles(
   { space, loaded }: ClusterDirectory,
   fileSets: readonly NodeFiles[],
 ): Promise<void> {
-  const root = join(space.dir, 'nodes');
-  const folder = join(root, DELIVERY);
+  const nodesDir = join(space.dir, 'nodes');
+  const deliveryDir = join(nodesDir, DELIVERY);
   // with encrypted keys, nodes/ contains no keys, and delivering only the certificates would break the nodes
-  if (isEncrypted(join(space.dir, 'pki'))) return rmSync(folder, { recursive: true, force: true });
+  if (isEncrypted(join(space.dir, 'pki'))) return rmSync(deliveryDir, { recursive: true, force: true });
 
   const { onlyCertificates } = loaded.context;
   // a run that only renews certificates adds no paths, so existing lists remain valid
-  if (onlyCertificates && (existsSync(folder) || !existsSync(root))) return;
+  if (onlyCertificates && (existsSync(deliveryDir) || !existsSync(nodesDir))) return;
 
   const template = (name: string) => String(readAsset(join(space.packageDir, 'templates/node', name)));
   const script = template('delivery.sh');
@@ -41,7 +41,7 @@ export async function writeDeliveryFiles(
   ]);
   for (const fileSet of fileSets) {
     const { node } = fileSet;
-    const isWritten = ({ path }: NodeFile) => !onlyCertificates || existsSync(join(root, node, path));
+    const isWritten = ({ path }: NodeFile) => !onlyCertificates || existsSync(join(nodesDir, node, path));
     const files = inPlacingOrder(fileSet.files.filter(isWritten));
     const paths = files.map(({ path }) => path);
 
@@ -53,16 +53,16 @@ export async function writeDeliveryFiles(
     );
   }
 
-  await makeDirectory(folder, 0o700);
+  await makeDirectory(deliveryDir, 0o700);
   const changed = [...texts]
-    .map(([name, content]) => ({ path: join(folder, name), content, mode: 0o600 }))
+    .map(([name, content]) => ({ path: join(deliveryDir, name), content, mode: 0o600 }))
     .filter(({ path, content }) => !existsSync(path) || readFileSync(path, 'utf8') !== content);
   await writeFilesAtomic(changed, { durable: false });
 
   const names = new Set(allNodes(loaded.cluster).map(({ name }) => name));
   const isOfNode = (file: string) => names.has(file.replace(/\.\w+$/, ''));
-  const leftovers = readdirSync(folder).filter((file) => !texts.has(file) && !isOfNode(file));
-  await removeFiles(leftovers.map((name) => join(folder, name)));
+  const leftovers = readdirSync(deliveryDir).filter((file) => !texts.has(file) && !isOfNode(file));
+  await removeFiles(leftovers.map((name) => join(deliveryDir, name)));
 }
 
 const asLines = (lines: readonly string[]): string => lines.map((line) => `${line}\n`).join('');

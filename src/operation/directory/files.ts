@@ -52,9 +52,9 @@ export async function renderFiles(
   const root = join(space.dir, 'nodes');
 
   const { fileSets, served, warnings } = renderCluster(cluster, identities, context);
-  const { nodes, placed, toWrite, isComplete } = planNodes(directory, fileSets, options.nodes);
+  const { nodes: nodesPlan, placed, toWrite, isComplete } = planNodes(directory, fileSets, options.nodes);
   const kubeconfigs = changedKubeconfigs(directory, identities);
-  rejectForeignFiles(space, nodes, kubeconfigs);
+  rejectForeignFiles(space, nodesPlan, kubeconfigs);
 
   const needsObjects = isComplete && (!options.dryRun || options.comparesObjects);
   const objects = needsObjects ? objectTexts(loaded, identities) : undefined;
@@ -64,7 +64,7 @@ export async function renderFiles(
     fileSets,
     placed,
     served,
-    nodes,
+    nodes: nodesPlan,
     former,
     objects: options.comparesObjects ? changedObjects(directory, objects) : undefined,
     kubeconfigs: kubeconfigs.map(({ path }) => space.show(path)),
@@ -72,18 +72,19 @@ export async function renderFiles(
       ...certificates.warnings,
       ...warnings,
       ...warnAboutLeftoverKeys(space, former),
-      ...warnAboutMountedCertificates(directory, certificates.pki, nodes),
+      ...warnAboutMountedCertificates(directory, certificates.pki, nodesPlan),
     ],
   };
   if (options.dryRun) return rendered;
 
   removeStaleTemps(space.dir);
-  const changedPaths = nodes.changes.map(({ path }) => path);
+  const changedPaths = nodesPlan.changes.map(({ path }) => path);
   space.onNodesWritten?.(space, changedPaths);
 
   // the input digest is recorded only if the input was checked and rendered completely
   const input = objects && !context.keepsSettings ? loaded.input : undefined;
-  if (!context.onlyCertificates || nodes.changes.length) await writeDirectory(root, toWrite, nodes, objects, input);
+  if (!context.onlyCertificates || nodesPlan.changes.length)
+    await writeDirectory(root, toWrite, nodesPlan, objects, input);
   const chosen = placed.filter(({ node }) => options.nodes?.has(node) ?? true);
   await writeDeliveryFiles(directory, chosen);
   await writeFilesAtomic(kubeconfigs, { durable: false });
@@ -115,11 +116,11 @@ function planNodes(
   // the files of workers that were not rendered must not be taken for those of removed nodes
   const skipped = loaded.cluster.workers.filter(({ name }) => onlyWorkers?.includes(name) === false);
   const all = [...placed, ...skipped.map(({ name }) => makeNodeFiles(name, [], []))];
-  const nodes = planDirectory(root, all, chosen, sealed ? secretPaths(fileSets) : undefined);
+  const nodesPlan = planDirectory(root, all, chosen, sealed ? secretPaths(fileSets) : undefined);
 
   const toWrite = placed.filter(({ node }) => chosen.has(node));
-  if (onlyCertificates) return { ...limitToCertificates(root, toWrite, nodes), placed, isComplete: false };
-  return { nodes, toWrite, placed, isComplete: toWrite.length === all.length };
+  if (onlyCertificates) return { ...limitToCertificates(root, toWrite, nodesPlan), placed, isComplete: false };
+  return { nodes: nodesPlan, toWrite, placed, isComplete: toWrite.length === all.length };
 }
 
 /**
@@ -130,13 +131,13 @@ function limitToCertificates(root: string, desired: readonly NodeFiles[], comple
   const changes = new Map(complete.changes.map((change) => [change.path, change]));
   const fileSets = desired.map((fileSet): NodeFiles => {
     // the files as they are in nodes/ now
-    const present = fileSet.files.flatMap((file) => {
+    const onDisk = fileSet.files.flatMap((file) => {
       const change = changes.get(fileSet.node + file.path);
       if (!change) return [file];
       return change.before ? [{ ...file, content: change.before }] : [];
     });
-    const { files } = withCertificates({ ...fileSet, files: present }, fileSet);
-    return { ...fileSet, files: files.filter((file) => !present.includes(file)) };
+    const { files } = withCertificates({ ...fileSet, files: onDisk }, fileSet);
+    return { ...fileSet, files: files.filter((file) => !onDisk.includes(file)) };
   });
 
   const plan = planDirectory(root, fileSets, new Set(fileSets.map(({ node }) => node)));

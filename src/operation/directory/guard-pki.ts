@@ -22,27 +22,27 @@ export function guardPki(
   store: PkiStore,
   founding: boolean,
 ): void {
-  const nodes = join(space.dir, 'nodes');
-  const isRendered = wasRendered(nodes);
+  const nodesDir = join(space.dir, 'nodes');
+  const isRendered = wasRendered(nodesDir);
   // paths in pki/ without extension; 'sa' is the service-account key pair
   const roots = [...inventory.authorities.map((authority) => authority.path), 'sa'];
   // without control-plane nodes there is only one CA; the first control-plane node adds the others
-  const hadOnlyWorkers = isRendered && store.read('ca.crt') !== undefined && !holdsControlPlaneNode(nodes);
+  const hadOnlyWorkers = isRendered && store.read('ca.crt') !== undefined && !holdsControlPlaneNode(nodesDir);
   const expected = hadOnlyWorkers ? roots.filter((path) => path === 'ca' || path === 'sa') : roots;
   const isStored = (path: string) => ['key', 'crt', 'pub'].some((extension) => store.read(`${path}.${extension}`));
   const absent = expected.filter((path) => !isStored(path));
 
   const renderedCopies = (file: string) =>
     cluster.controlPlaneNodes
-      .map((node) => join(nodes, node.name, 'etc/kubernetes/pki', file))
+      .map((node) => join(nodesDir, node.name, 'etc/kubernetes/pki', file))
       .filter((path) => existsSync(path));
 
   if (absent.length && isRendered) {
-    const missing = absent.map((path) => `pki/${path}${path === 'sa' ? '.key' : '.crt'}`).join(', ');
-    const saved = [...renderedCopies('ca.key'), ...renderedCopies('sa.key')].map(space.show);
-    const message = `${missing} ${absent.length > 1 ? 'are' : 'is'} missing, but ${space.show(nodes)} was rendered with it`;
-    const others = saved.length ? `; ${saved.join(', ')} contain some of its keys` : '';
-    const hint = `restore pki/ from a backup, from the nodes with \`bootstrap init --from-cluster\`, or import it with \`bootstrap init --pki DIR\`${others}. To create a new cluster here, remove nodes/ too`;
+    const absentFiles = absent.map((path) => `pki/${path}${path === 'sa' ? '.key' : '.crt'}`).join(', ');
+    const keyCopies = [...renderedCopies('ca.key'), ...renderedCopies('sa.key')].map(space.show);
+    const message = `${absentFiles} ${absent.length > 1 ? 'are' : 'is'} missing, but ${space.show(nodesDir)} was rendered with it`;
+    const copiesHint = keyCopies.length ? `; ${keyCopies.join(', ')} contain some of its keys` : '';
+    const hint = `restore pki/ from a backup, from the nodes with \`bootstrap init --from-cluster\`, or import it with \`bootstrap init --pki DIR\`${copiesHint}. To create a new cluster here, remove nodes/ too`;
     throw new BootstrapError('refused', message, { hint });
   }
 
@@ -51,11 +51,11 @@ export function guardPki(
     throw new BootstrapError('usage', `${space.show(join(space.dir, 'pki'))} does not contain a PKI yet`, { hint });
   }
 
-  const [copy] = renderedCopies('ca.key');
+  const [caKeyCopy] = renderedCopies('ca.key');
   // during a rotation to an external CA, the control-plane nodes may still have the key of the old one
   if (store.read(JOURNAL)) return;
-  if (copy && store.read('ca.crt') && !store.read('ca.key')) {
-    const message = `${space.show(store.shown('ca.key'))} is missing, but ${space.show(copy)} is still there`;
+  if (caKeyCopy && store.read('ca.crt') && !store.read('ca.key')) {
+    const message = `${space.show(store.shown('ca.key'))} is missing, but ${space.show(caKeyCopy)} is still there`;
     const hint = 'copy it back; or, if the key should only be stored externally, remove it from nodes/ too';
     throw new BootstrapError('refused', message, { hint });
   }
@@ -83,5 +83,5 @@ function otherPkiHint({ dir, clusterFile, show }: Workspace): string | undefined
 }
 
 /** Whether the rendered files include a current or previous control-plane node. */
-const holdsControlPlaneNode = (nodes: string): boolean =>
-  readdirSync(nodes).some((name) => existsSync(join(nodes, name, 'etc/kubernetes/pki/ca.crt')));
+const holdsControlPlaneNode = (nodesDir: string): boolean =>
+  readdirSync(nodesDir).some((name) => existsSync(join(nodesDir, name, 'etc/kubernetes/pki/ca.crt')));

@@ -17,20 +17,20 @@ export function warnAboutMountedCertificates(
   pki: readonly PkiChange[],
   { changes }: DirectoryPlan,
 ): readonly Diagnostic[] {
-  const replaced = new Set(pki.filter(({ kind }) => kind !== 'created').map(({ path }) => path));
-  if (!replaced.size) return [];
+  const replacedInPki = new Set(pki.filter(({ kind }) => kind !== 'created').map(({ path }) => path));
+  if (!replacedInPki.size) return [];
   // a rotation has its own steps for the certificates that it reissues
   if (!pki.some(({ kind }) => kind === 'renewed') && readJournal(openPlainStore(space.dir))) return [];
 
-  const changed = changes.map(({ path }) => path);
+  const changedInNodes = changes.map(({ path }) => path);
   // with encrypted keys, nodes/ has no admin.conf
   for (const { use, path } of pkiInventory(cluster).leaves) {
     const isAdminOfNode = use.kind === 'node' && use.leaf === 'admin';
-    if (isAdminOfNode && replaced.has(`pki/${path}.crt`)) changed.push(use.node + ADMIN_KUBECONFIG);
+    if (isAdminOfNode && replacedInPki.has(`pki/${path}.crt`)) changedInNodes.push(use.node + ADMIN_KUBECONFIG);
   }
 
   const pods = allNodes(cluster).flatMap((node) => {
-    const paths = changed
+    const paths = changedInNodes
       .filter((path) => path.startsWith(`${node.name}/`))
       .map((path) => path.slice(node.name.length));
     return findMountingPods(node, paths.filter(isOfPki));

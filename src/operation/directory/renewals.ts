@@ -99,6 +99,6 @@ function isRenewal({ before, after }: Overwritten, { now, isRequested }: Trackin
 
 /** Whether the node's kubelet renews its own certificate. It then needs the one from `pki/` only for its first login. */
 function renewsItself(node: string, { cluster, context }: CheckedCluster, store: PkiStore): boolean {
-  const signs = store.read('ca.key') !== undefined;
-  return selfRotatingKubelets(draftCluster(cluster, context, signs)).has(node);
+  const hasCaKey = store.read('ca.key') !== undefined;
+  return selfRotatingKubelets(draftCluster(cluster, context, hasCaKey)).has(node);
 }

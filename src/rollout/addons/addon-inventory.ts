@@ -22,8 +22,8 @@ export async function currentInventory(api: ApiClient, desired: DesiredAddons) {
 
   await mapConcurrent([...records], async ([name, record]) => {
     const { helm, awaited, isUnfinished, isInstalledOnce } = record;
-    const isFormer = helm && !isInstalledOnce && !desired.charts.map(releaseName).includes(name);
-    if (isFormer && !(await listRevisions(api, helm)).length) {
+    const isUnwantedRelease = helm && !isInstalledOnce && !desired.charts.map(releaseName).includes(name);
+    if (isUnwantedRelease && !(await listRevisions(api, helm)).length) {
       records.delete(name);
       return;
     }

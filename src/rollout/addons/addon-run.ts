@@ -166,10 +166,10 @@ export const inventoryLinesOf = (object: ObjectRef): readonly string[] =>
 
 /** Parses a line of the inventory. */
 export function refIn(line: string): AddonObject {
-  const [apiVersion = '', kind = '', full = ''] = line.split(' ');
-  if (!full.includes('/')) return { apiVersion, kind, namespace: undefined, name: full, data: {} };
+  const [apiVersion = '', kind = '', qualifiedName = ''] = line.split(' ');
+  if (!qualifiedName.includes('/')) return { apiVersion, kind, namespace: undefined, name: qualifiedName, data: {} };
 
-  const [namespace, name = ''] = full.split('/');
+  const [namespace, name = ''] = qualifiedName.split('/');
   return { apiVersion, kind, namespace, name, data: {} };
 }
 

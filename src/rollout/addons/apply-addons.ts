@@ -148,15 +148,15 @@ async function applyGroup(run: AddonsRun, addon: string, group: readonly AddonOb
 
   const due = found.filter(({ object }) => !isDone(object, inventory));
   // only objects that the file creates enter the inventory, so that existing ones are kept when the file is deleted
-  const fresh = due.filter(({ before }) => isFile && !before).map(({ object }) => object);
+  const toCreate = due.filter(({ before }) => isFile && !before).map(({ object }) => object);
   // record them before applying, so that an interrupted run leaves none untracked. Jobs follow afterwards: once recorded, they never run
-  const withoutJobs = fresh.filter(({ kind }) => kind !== 'Job');
+  const withoutJobs = toCreate.filter(({ kind }) => kind !== 'Job');
   await addToInventory(run, withoutJobs);
 
-  const expected = due
+  const expectedToChange = due
     .filter(({ target, before }) => !before || isPlanned(run, 'change', objectName(target)))
     .map(({ target }) => target);
-  await addToAwaited(run, addon, expected);
+  await addToAwaited(run, addon, expectedToChange);
 
   const changed = await mapConcurrent(due, async ({ target, before }): Promise<readonly ClusterObject[]> => {
     const overrides = before && isFromRelease(run, target, before) ? 'helm' : undefined;
@@ -168,7 +168,7 @@ async function applyGroup(run: AddonsRun, addon: string, group: readonly AddonOb
     return [target];
   });
 
-  await addToInventory(run, fresh);
+  await addToInventory(run, toCreate);
   await addToAwaited(run, addon, changed.flat());
   // custom resources need their definitions
   await awaitReady(run, addon, changed.flat().filter(isDefinition));

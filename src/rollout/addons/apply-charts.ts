@@ -75,13 +75,13 @@ export async function applyChart(run: AddonsRun, chart: RenderedChart, awaitsNew
   if (needsHelm(found.state) && chart.lacksHelm) return run.onHelmMissing(name);
 
   const { steps } = STATES[found.state];
-  const current: ChartRun = { run, chart, name, found, awaitsNew };
+  const chartRun: ChartRun = { run, chart, name, found, awaitsNew };
   try {
-    for (const step of steps) await step(current);
+    for (const step of steps) await step(chartRun);
   } catch (thrown) {
     if (!(thrown instanceof BootstrapError)) throw thrown;
     const error = redactError(thrown, chart);
-    if (found.fallback && shouldRollBack(current)) throw await rollBack(current, found.fallback, error);
+    if (found.fallback && shouldRollBack(chartRun)) throw await rollBack(chartRun, found.fallback, error);
     throw error;
   }
 }
@@ -103,7 +103,7 @@ function redactError(error: BootstrapError, { secrets }: RenderedChart): Bootstr
   return new BootstrapError(error.code, message, { cause: error, ...(error.hint && { hint: error.hint }) });
 }
 
-function record({ run, chart: { namespace, release, isInstalledOnce }, name }: ChartRun, fields: AddonRecord) {
+function updateRecord({ run, chart: { namespace, release, isInstalledOnce }, name }: ChartRun, fields: AddonRecord) {
   return writeRecord(run, name, {
     ...run.inventory.records.get(name),
     helm: { namespace, release },
@@ -112,16 +112,16 @@ function record({ run, chart: { namespace, release, isInstalledOnce }, name }: C
   });
 }
 
-function recordReady(current: ChartRun): Promise<void> {
-  const { publicDigest: digest, version, isStored } = current.chart;
-  return record(current, { ...(isStored && { digest }), version, awaited: undefined, fallback: undefined });
+function recordReady(chartRun: ChartRun): Promise<void> {
+  const { publicDigest: digest, version, isStored } = chartRun.chart;
+  return updateRecord(chartRun, { ...(isStored && { digest }), version, awaited: undefined, fallback: undefined });
 }
 
-async function awaitWorkloads(current: ChartRun): Promise<void> {
-  const { run, name, found, awaitsNew } = current;
+async function awaitWorkloads(chartRun: ChartRun): Promise<void> {
+  const { run, name, found, awaitsNew } = chartRun;
   if (!found.fallback && !awaitsNew) return;
   await awaitReady(run, name, run.inventory.records.get(name)?.awaited ?? []);
-  await recordReady(current);
+  await recordReady(chartRun);
 }
 
 function removeUnfinished({ run, chart }: ChartRun): Promise<void> {
@@ -130,18 +130,18 @@ function removeUnfinished({ run, chart }: ChartRun): Promise<void> {
 
 const workloadsIn = (objects: readonly ClusterObject[]) => objects.filter(workloadKind).map(withoutData);
 
-async function upgrade(current: ChartRun): Promise<void> {
-  const { run, chart, name, found } = current;
+async function upgrade(chartRun: ChartRun): Promise<void> {
+  const { run, chart, name, found } = chartRun;
   const { api, inventory } = run;
   const { base, fallback, record: before } = found;
 
   const { objects, hooks } = await dryRunRevision(api, chart, base);
   const comparison = await compareRelease(run, chart, { objects, hooks }, found);
   const { adopted, removed, changes } = comparison;
-  rejectUnplanned(current, changes);
+  rejectUnplanned(chartRun, changes);
   warnOfKept(run, name, removed);
 
-  await record(current, {
+  await updateRecord(chartRun, {
     isUnfinished: true,
     fallback: fallback ? { revision: fallback.version, digest: before?.digest } : before?.fallback,
     awaited: workloadsIn(objects),
@@ -151,7 +151,7 @@ async function upgrade(current: ChartRun): Promise<void> {
   const ofFiles = adopted.filter(({ object }) => isInInventory(inventory, object));
   // leaves out the objects that an interrupted run has created for this release
   const ofOthers = adopted.filter((each) => ofFiles.includes(each) || owningRelease(each.live) !== name);
-  current.started = { adopted: ofOthers.map(({ object }) => object), ofFiles: ofFiles.map(({ object }) => object) };
+  chartRun.started = { adopted: ofOthers.map(({ object }) => object), ofFiles: ofFiles.map(({ object }) => object) };
 
   run.onPending(name, ['Helm is running']);
   await runUpgrade(run, chart, { ...comparison, objects }).catch(async (error: unknown) => {
@@ -164,7 +164,7 @@ async function upgrade(current: ChartRun): Promise<void> {
 
   // objects from addons/ now belong to the release, and must never be pruned
   for (const line of objects.flatMap(inventoryLinesOf)) inventory.objects.delete(line);
-  await record(current, { isUnfinished: undefined, digest: chart.publicDigest, version: chart.version });
+  await updateRecord(chartRun, { isUnfinished: undefined, digest: chart.publicDigest, version: chart.version });
   run.onObject(name, base ? 'changed' : 'created');
 }
 
@@ -199,9 +199,9 @@ async function rejectBusy({ chart, name, found }: ChartRun): Promise<void> {
  * Takes a chart from a failed upgrade to `rolled-back`.
  * @returns the error of the run
  */
-async function rollBack(current: ChartRun, target: HelmRelease, cause: BootstrapError): Promise<BootstrapError> {
-  const { run, chart, name, found, started } = current;
-  await record(current, { isUnfinished: true });
+async function rollBack(chartRun: ChartRun, target: HelmRelease, cause: BootstrapError): Promise<BootstrapError> {
+  const { run, chart, name, found, started } = chartRun;
+  await updateRecord(chartRun, { isUnfinished: true });
   await deleteUnfinishedRevisions(run, chart);
 
   // no rollback is needed if Helm failed before it changed any object
@@ -217,13 +217,13 @@ async function rollBack(current: ChartRun, target: HelmRelease, cause: Bootstrap
 
   const awaited = workloadsIn(await releaseObjects(run.api, chart.namespace, target.manifest));
   const restored = { digest: found.record?.digest, version: versionOf(target), awaited };
-  await record(current, { ...restored, isUnfinished: undefined, rolledBack: chart.sourceDigest });
+  await updateRecord(chartRun, { ...restored, isUnfinished: undefined, rolledBack: chart.sourceDigest });
 
   const isReady = await awaitReady(run, name, awaited).then(
     () => true,
     () => false,
   );
-  if (isReady) await record(current, { awaited: undefined, fallback: undefined });
+  if (isReady) await updateRecord(chartRun, { awaited: undefined, fallback: undefined });
 
   const outcome = isUnchanged ? 'is unchanged' : `was rolled back to revision ${target.version}`;
   const message = `${cause.message}\n${name} ${outcome}${isReady ? '' : ', but is not ready'}`;

@@ -53,7 +53,7 @@ function guardFor(run: AddonsRun, release: string, spared: readonly ClusterObjec
  * Transfers the objects that move from a release to a file: adds them to the inventory, and removes Helm's annotations.
  * @returns all objects that are not deleted
  */
-async function spare(run: AddonsRun, removed: readonly Removal[]): Promise<readonly ClusterObject[]> {
+async function handOverAndListSpared(run: AddonsRun, removed: readonly Removal[]): Promise<readonly ClusterObject[]> {
   const toFiles = removed
     .filter((each) => each.fate === 'moved' && each.isToFile && each.object.resource)
     .map(({ object }) => object);
@@ -83,8 +83,8 @@ export async function runUpgrade(
   const { api, retry, signal } = run;
   const { namespace } = chart;
   const metadata = { annotations: releaseAnnotations(chart), labels: { 'app.kubernetes.io/managed-by': 'Helm' } };
-  const applyForRelease = async (some: readonly ClusterObject[]) => {
-    for (const each of some) {
+  const applyForRelease = async (toApply: readonly ClusterObject[]) => {
+    for (const each of toApply) {
       const marked = { ...each, data: mergeValues(each.data, { metadata }) };
       const { kept } = await applyOne(api, marked, retry, { overrides: 'helm' });
       run.onKept(kept);
@@ -105,7 +105,7 @@ export async function runUpgrade(
 
   // definitions that would lose fields are hidden from Helm, so that it does not change them
   const hidden = frozen.map(objectPath);
-  const guard = { ...guardFor(run, releaseName(chart), await spare(run, removed)), hidden };
+  const guard = { ...guardFor(run, releaseName(chart), await handOverAndListSpared(run, removed)), hidden };
   const { manifest } = await upgradeRelease(api, chart, { change: { guard, timeoutOption: timeoutOf(run) }, signal });
 
   const resources = new Set(custom.filter((each) => !isDefinition(each)).map(keyOf));
@@ -169,7 +169,7 @@ export async function runRollback(
 export async function runUninstall(run: AddonsRun, ref: ReleaseRef, removed: readonly Removal[]): Promise<void> {
   const { api, signal } = run;
   const what = releaseName(ref);
-  const guard = guardFor(run, what, await spare(run, removed));
+  const guard = guardFor(run, what, await handOverAndListSpared(run, removed));
   await runHelm(['uninstall', ref.release, `--namespace=${ref.namespace}`, timeoutOf(run)], {
     what,
     api,

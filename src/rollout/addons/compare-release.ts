@@ -148,13 +148,13 @@ export async function compareRelease(
   for (const object of next.objects) before.delete(keyOf(object));
   const removed = await removalsFrom(context, releaseName(chart), [...before.values()]);
 
-  const started = next.hooks.map((each) => ({ ...creationOf(each), object: `${objectName(each)} (hook)` }));
+  const hookChanges = next.hooks.map((each) => ({ ...creationOf(each), object: `${objectName(each)} (hook)` }));
   return {
     adopted,
     frozen,
     stale,
     removed,
-    changes: [...changes.flat(), ...removed.flatMap(removalChange), ...started],
+    changes: [...changes.flat(), ...removed.flatMap(removalChange), ...hookChanges],
   };
 }
 
@@ -237,24 +237,24 @@ export async function removalsFrom(
   if (!objects.length) return [];
 
   const { api, files, charts } = context;
-  const places = new Map<string, { readonly to: string; readonly isToFile: boolean }>();
-  const add = async (to: string, isToFile: boolean, namespace: string, desired: readonly AddonObject[]) => {
-    for (const each of await releaseObjects(api, namespace, desired)) places.set(keyOf(each), { to, isToFile });
+  const destinations = new Map<string, { readonly to: string; readonly isToFile: boolean }>();
+  const addDestination = async (to: string, isToFile: boolean, namespace: string, desired: readonly AddonObject[]) => {
+    for (const each of await releaseObjects(api, namespace, desired)) destinations.set(keyOf(each), { to, isToFile });
   };
 
   for (const chart of charts) {
     const name = releaseName(chart);
-    await add(`crds/ of ${name}`, false, chart.namespace, chart.definitions);
+    await addDestination(`crds/ of ${name}`, false, chart.namespace, chart.definitions);
     if (name === release) continue;
     const withoutHooks = chart.objects.filter((each) => !isHook(each));
-    await add(name, false, chart.namespace, withoutHooks);
+    await addDestination(name, false, chart.namespace, withoutHooks);
   }
-  for (const file of files) await add(`addons/${file.name}`, true, 'default', file.objects);
+  for (const file of files) await addDestination(`addons/${file.name}`, true, 'default', file.objects);
 
   const protection = openProtection(api);
   return mapConcurrent(objects, async (object): Promise<Removal> => {
-    const place = places.get(keyOf(object));
-    if (place) return { object, fate: 'moved', ...place };
+    const destination = destinations.get(keyOf(object));
+    if (destination) return { object, fate: 'moved', ...destination };
 
     const protectedObject = await protection(object);
     if (protectedObject) {

@@ -44,33 +44,33 @@ export interface OwnAddons {
 export function rejectSharedObjects(
   files: readonly Addon[] | undefined,
   charts: readonly RenderedChart[],
-  own: readonly ClusterObject[],
+  builtinObjects: readonly ClusterObject[],
 ): void {
-  const builtin = new Set(own.map(keyOf));
+  const builtinKeys = new Set(builtinObjects.map(keyOf));
   const ofCharts = charts.flatMap((chart) => chart.objects.map((each) => [releaseName(chart), each] as const));
   // without an API, it is unknown whether a kind is namespaced, so an object without a namespace gets a key for each case
   const keysOf = (object: AddonObject, namespace: string) => [
     keyOf(object),
     keyOf({ ...object, namespace: object.namespace ?? namespace }),
   ];
-  const releases = new Map<string, string>();
+  const releaseByKey = new Map<string, string>();
   for (const chart of charts) {
     const keys = chart.objects.flatMap((each) => keysOf(each, chart.namespace));
-    for (const key of keys) releases.set(key, releaseName(chart));
+    for (const key of keys) releaseByKey.set(key, releaseName(chart));
   }
   const ofFiles = (files ?? []).flatMap(({ name, objects }) =>
     objects.map((each) => [`addons/${name}`, each] as const),
   );
 
   for (const [name, object] of [...ofFiles, ...ofCharts]) {
-    if (!builtin.has(keyOf(object))) continue;
+    if (!builtinKeys.has(keyOf(object))) continue;
     throw new BootstrapError('cluster-file', `${name} contains ${objectName(object)}, which bootstrap manages`, {
       hint: 'remove it from that file, or set `disabled: true` in spec.dns or spec.proxy, or another spec.networking.plugin',
     });
   }
 
   for (const [name, object] of ofFiles) {
-    const [release] = keysOf(object, 'default').flatMap((key) => releases.get(key) ?? []);
+    const [release] = keysOf(object, 'default').flatMap((key) => releaseByKey.get(key) ?? []);
     if (!release) continue;
     const message = `${name} and ${release} both contain ${objectName(object)}`;
     throw new BootstrapError('cluster-file', message, {
@@ -92,7 +92,7 @@ export async function planAddons(
 ): Promise<AddonsPlan> {
   const { inventory, isOutdated } = await currentInventory(api, desired);
   const planning = { ...desired, api, inventory };
-  const ofFiles = await planFiles(planning);
+  const fileChanges = await planFiles(planning);
 
   const charts = await mapConcurrent(desired.charts, async (chart) => {
     const found = await releaseState(planning, chart);
@@ -101,15 +101,15 @@ export async function planAddons(
     return { chart, found, definitions: await compareObjects(planning, definitions) };
   });
 
-  const changes = [...ofFiles];
-  const ofDefinitions = charts.flatMap(({ definitions }) => definitions);
+  const changes = [...fileChanges];
+  const definitionChanges = charts.flatMap(({ definitions }) => definitions);
   for (const { chart, found, definitions } of charts) {
     if (!needsHelm(found.state)) {
       changes.push(...unchangedChart(chart, found.record, found.state === 'unready'));
       continue;
     }
 
-    const createsBefore = [...changes, ...ofDefinitions].some(({ kind }) => kind === 'create');
+    const createsBefore = [...changes, ...definitionChanges].some(({ kind }) => kind === 'create');
     // two charts can contain the same definition; list it only once
     const isListed = ({ object }: ObjectChange) => changes.some((each) => each.object === object);
     changes.push(planRelease(chart, found), ...definitions.filter((each) => !isListed(each)));
@@ -117,7 +117,7 @@ export async function planAddons(
   }
 
   // without Helm, it is not known which objects a changed chart takes over, or which ones an earlier version created for a chart
-  const isKnown = charts.every(
+  const areDesiredObjectsKnown = charts.every(
     ({ chart, found }) => !chart.lacksHelm || (!needsHelm(found.state) && found.record?.crds),
   );
   const inCharts = await mapConcurrent(charts, async ({ chart, found }) => [
@@ -127,10 +127,10 @@ export async function planAddons(
   const { deleted, released } = await planPruning(
     planning,
     [...builtin, ...inCharts.flat()],
-    isKnown ? changes : undefined,
+    areDesiredObjectsKnown ? changes : undefined,
   );
 
-  const uninstalls = isKnown ? await planUninstalls(planning) : [];
+  const uninstalls = areDesiredObjectsKnown ? await planUninstalls(planning) : [];
   const resumed = charts.filter(({ found }) => found.state === 'interrupted' && found.fallback);
   return {
     changes: [...changes, ...deleted, ...uninstalls],
@@ -152,8 +152,8 @@ export async function planAddonsAsReader(
 
   const inventory = await readAddonInventory(api);
   const planning = { api, inventory, files: loaded.addons() ?? [], charts: [], prunes: loaded.prunes, warn, onHidden };
-  const ofFiles = await planFiles(planning);
-  const ofCharts = await mapConcurrent(loaded.charts(), async (chart) => {
+  const fileChanges = await planFiles(planning);
+  const chartChanges = await mapConcurrent(loaded.charts(), async (chart) => {
     const record = inventory.records.get(releaseName(chart));
     const changes = planByDigest(chart, record);
     if (changes.length) return changes;
@@ -164,9 +164,9 @@ export async function planAddonsAsReader(
 
   // the desired objects are only known if all files are readable, and all charts are unchanged and have recorded their CRDs
   const hasOwners = loaded.charts().every((chart) => inventory.records.get(releaseName(chart))?.crds);
-  const isKnown = !locked.length && !ofCharts.flat().length && hasOwners;
-  const { deleted } = await planPruning(planning, builtin, isKnown ? ofFiles : undefined);
-  return [...ofFiles, ...ofCharts.flat(), ...deleted];
+  const areDesiredObjectsKnown = !locked.length && !chartChanges.flat().length && hasOwners;
+  const { deleted } = await planPruning(planning, builtin, areDesiredObjectsKnown ? fileChanges : undefined);
+  return [...fileChanges, ...chartChanges.flat(), ...deleted];
 }
 
 const AWAITED = ['is awaited, because it has not become ready'];
@@ -255,20 +255,20 @@ async function planPruning(
     return [{ line, object, name: objectName(object), protectedObject: await protection(object) }];
   });
 
-  const left = found.flat();
-  for (const { object, name, protectedObject } of left) {
+  const orphans = found.flat();
+  for (const { object, name, protectedObject } of orphans) {
     if (!protectedObject) continue;
     const [what, hint] = keptObjectWarning(object, protectedObject, 'no file in addons/ contains it');
     warn(what, prunes(name) ? hint : `${hint}. \`bootstrap apply --prune\` keeps it too, and ends this warning`);
   }
 
-  const deletable = left.filter(({ protectedObject }) => !protectedObject);
+  const deletable = orphans.filter(({ protectedObject }) => !protectedObject);
   const kept = deletable.map(({ name }) => name).filter((name) => !prunes(name));
   if (kept.length) warn(...keptWarning(kept));
 
   return {
     deleted: deletable.filter(({ name }) => prunes(name)).map(({ object }) => deletionOf(object)),
-    released: left.filter(({ name, protectedObject }) => protectedObject && prunes(name)).map(({ line }) => line),
+    released: orphans.filter(({ name, protectedObject }) => protectedObject && prunes(name)).map(({ line }) => line),
   };
 }
 

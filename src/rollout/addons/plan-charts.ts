@@ -96,7 +96,7 @@ export async function planReleaseObjects(
   if (state === 'rolled-back') warn(`${failedBefore(chart)}, so the rollout will stop at it`, RETRY_HINT);
 
   const rendered = await renderedRevision(api, chart, base);
-  const unknown = (error: BootstrapError) => changeOf(`objects of ${name}`, [notCompared(error)]);
+  const listAsNotCompared = (error: BootstrapError) => changeOf(`objects of ${name}`, [notCompared(error)]);
   const compare = async (next: NextRevision) => {
     const { changes, removed } = await compareRelease(context, chart, next, found);
     warnOfKept(context, name, removed);
@@ -106,17 +106,18 @@ export async function planReleaseObjects(
   const planWithoutDryRun = async (error: BootstrapError) => {
     if (chart.failure) {
       const mayRenderLater = chart.needsCluster && createsBefore;
-      if (mayRenderLater) return unknown(error);
+      if (mayRenderLater) return listAsNotCompared(error);
       throw error;
     }
 
     const changes = await compare(rendered);
     const isUnexpected = base !== undefined && !createsBefore;
-    return isUnexpected ? [...changes, ...unknown(error)] : changes;
+    return isUnexpected ? [...changes, ...listAsNotCompared(error)] : changes;
   };
 
   // while an operation is pending, Helm would reject even a dry run
-  if (revisions[0] && isPending(revisions[0])) return chart.failure ? unknown(chart.failure) : compare(rendered);
+  if (revisions[0] && isPending(revisions[0]))
+    return chart.failure ? listAsNotCompared(chart.failure) : compare(rendered);
 
   let next: NextRevision;
   try {
@@ -162,19 +163,19 @@ export async function formerReleases(context: AddonsContext) {
 }
 
 /** Why a release must not be uninstalled: it is the network plugin, or it contains data, which its hooks could delete. */
-function obstacleIn(removed: readonly Removal[], release: string): string | undefined {
+function obstacleIn(removed: readonly Removal[], helmArguments: string): string | undefined {
   const isPlugin = ({ fate, object }: Removal) =>
     fate === 'deleted' && object.apiVersion === 'apps/v1' && networkPluginOf(object.name);
   if (removed.some(isPlugin))
-    return `it is the network plugin, so only you can uninstall it: \`helm uninstall ${release}\``;
+    return `it is the network plugin, so only you can uninstall it: \`helm uninstall ${helmArguments}\``;
 
-  const data = removed
+  const dataObjects = removed
     .filter(({ fate, object }) => fate === 'protected' && !isKeptByHelm(object))
     .map(({ object }) => object);
-  if (!data.length) return undefined;
+  if (!dataObjects.length) return undefined;
 
-  const commands = data.map((each) => `\n    ${deleteCommand(each)}`).join('');
-  return `it contains ${listed(data.map(objectName), 2)}. If your cluster file is up to date and you want to delete the data, run this, and then \`bootstrap apply --prune\`:${commands}`;
+  const commands = dataObjects.map((each) => `\n    ${deleteCommand(each)}`).join('');
+  return `it contains ${listed(dataObjects.map(objectName), 2)}. If your cluster file is up to date and you want to delete the data, run this, and then \`bootstrap apply --prune\`:${commands}`;
 }
 
 /** Plans `uninstallCharts`, and warns about the releases that are kept. */

@@ -65,9 +65,9 @@ export async function startAllAtOnce(context: ApplyContext, steps: readonly Revi
   if (isRenewal || !failed.length) {
     // a commit that fails on one node must not end the commits on the others
     const healthy = outcomes.filter(({ pending }) => !pending.length);
-    const ends = await Promise.allSettled(healthy.map(({ step }) => commitStep(withoutRollback, step, began)));
-    const broken = ends.find((end) => end.status === 'rejected');
-    if (broken) throw broken.reason;
+    const commits = await Promise.allSettled(healthy.map(({ step }) => commitStep(withoutRollback, step, began)));
+    const failedCommit = commits.find((commit) => commit.status === 'rejected');
+    if (failedCommit) throw failedCommit.reason;
   }
   if (!failed.length) return;
 
@@ -88,17 +88,17 @@ function startupChecks(
   mode: Mode,
   givesUp: () => boolean,
 ): NodeChecks {
-  const own = controlPlaneChecks(observer, node, { heartbeat: false });
+  const standardChecks = controlPlaneChecks(observer, node, { heartbeat: false });
   return {
-    ...own,
+    ...standardChecks,
     begin: (expected) => {
       // at first boot there was no kube-apiserver for the kubelet to connect to
       const heartbeat = expected.heartbeat && mode === 'renewal';
-      return own.begin({ ...expected, heartbeat, isFirstBoot: mode === 'first-boot' });
+      return standardChecks.begin({ ...expected, heartbeat, isFirstBoot: mode === 'first-boot' });
     },
 
     isReady: async () => {
-      const seen = await retryable(node.name, own.isReady, ['unreachable', 'failed']);
+      const seen = await retryable(node.name, standardChecks.isReady, ['unreachable', 'failed']);
       return seen.kind === 'pending' && givesUp() ? { ...seen, kind: 'failed' } : seen;
     },
   };

@@ -42,13 +42,13 @@ async function tryChange(observer: Observer, change: Parameters<Observer['change
  * @returns whether it is a voter
  */
 export async function promoteWhenReady({ observer, onEvent }: ApplyContext, joining: PendingMember): Promise<boolean> {
-  const own = await memberAt(observer, joining.peerUrls);
-  if (!own) return false;
-  const isPromotable = own.learner && own.healthy;
-  if (!isPromotable) return own.voter;
+  const member = await memberAt(observer, joining.peerUrls);
+  if (!member) return false;
+  const isPromotable = member.learner && member.healthy;
+  if (!isPromotable) return member.voter;
 
   try {
-    await observer.changeMembers((etcd) => promoteMember(etcd, own.id));
+    await observer.changeMembers((etcd) => promoteMember(etcd, member.id));
     onEvent({ kind: 'member', node: joining.node, state: 'voter' });
     return true;
   } catch (error) {

@@ -48,8 +48,8 @@ const RECHECK_MS = 5000;
 const SHARED_VIEW_MS = 400;
 
 type KubeletReadiness = Pick<ReadinessInput, 'kubelet' | 'heartbeat' | 'stability'>;
-type Slow = Pick<ReadinessInput, 'crashes' | 'certificates'> & KubeletReadiness & StartErrors;
-const NOTHING_SLOW: Slow = { kubelet: undefined, crashes: new Map(), certificates: [], ...NO_START_ERRORS };
+type SlowChecks = Pick<ReadinessInput, 'crashes' | 'certificates'> & KubeletReadiness & StartErrors;
+const NO_SLOW_FAILURES: SlowChecks = { kubelet: undefined, crashes: new Map(), certificates: [], ...NO_START_ERRORS };
 
 /** State of a node that is kept between two checks. */
 interface Memory extends Pick<StepExpectations, 'isFirstBoot'> {
@@ -62,7 +62,7 @@ interface Memory extends Pick<StepExpectations, 'isFirstBoot'> {
   readonly renewals?: HeartbeatTracker | undefined;
   /** `performance.now()` at the first of the consecutive checks in which the kubelet was healthy. */
   healthySince?: number | undefined;
-  slow?: { readonly at: number; readonly seen: Slow };
+  slow?: { readonly at: number; readonly seen: SlowChecks };
 }
 
 const COMPONENTS: ReadonlySet<string> = new Set(POD_COMPONENTS);
@@ -84,11 +84,11 @@ export function liveObserver(
     return nodeClient;
   };
 
-  const etcd = async (how: EtcdLook): Promise<EtcdView> => etcdView(await etcdReports(nodes, nodeClients, how));
+  const readEtcd = async (how: EtcdLook): Promise<EtcdView> => etcdView(await etcdReports(nodes, nodeClients, how));
   let recent: { readonly at: number; readonly view: Promise<EtcdView> } | undefined;
-  const sharedEtcd = (): Promise<EtcdView> => {
+  const readEtcdShared = (): Promise<EtcdView> => {
     if (!recent || performance.now() - recent.at > SHARED_VIEW_MS)
-      recent = { at: performance.now(), view: etcd('answers') };
+      recent = { at: performance.now(), view: readEtcd('answers') };
     return recent.view;
   };
 
@@ -138,7 +138,7 @@ export function liveObserver(
         withSlowHint(isTimeout(error), errorText(error)),
       ),
 
-    readiness: (node) => readinessOf(node, nodeClientOf(node.name), nodeClients, sharedEtcd, memoryOf(node.name)),
+    readiness: (node) => readinessOf(node, nodeClientOf(node.name), nodeClients, readEtcdShared, memoryOf(node.name)),
 
     watch: (node) => {
       const othersFirst = [...nodeClients.values()].sort((a, b) => Number(a.node === node) - Number(b.node === node));
@@ -148,11 +148,11 @@ export function liveObserver(
     moveLeader: async (node) => {
       const own = nodeClients.get(node);
       const [other] = nodeClients.values();
-      return moveLeaderFrom(node, await etcd('answers'), (url) => own?.etcdClient() ?? other?.etcdClient(url));
+      return moveLeaderFrom(node, await readEtcd('answers'), (url) => own?.etcdClient() ?? other?.etcdClient(url));
     },
 
     changeMembers: async (change) => {
-      const { members } = await etcd('answers');
+      const { members } = await readEtcd('answers');
       const voters = members.filter(({ healthy, voter }) => healthy && voter);
       const [client] = voters.flatMap(({ endpointNode = '' }) => nodeClients.get(endpointNode) ?? []);
       if (!client) throw new BootstrapError('unreachable', 'no etcd member with a quorum responds');
@@ -182,23 +182,24 @@ async function readinessOf(
     has(component) ? healthFailure(await nodeClient.health(component)) : undefined;
 
   const [apiServer, view] = await Promise.all([healthOf('kube-apiserver'), has('etcd') ? etcd() : undefined]);
-  const isUp = apiServer === undefined;
-  const asked = isUp ? [nodeClient] : [...nodeClients.values()].filter((other) => other !== nodeClient);
-  const names = [...pods.map(({ name }) => name), ...memory.stops];
-  const own = isUp ? { node: node.name, pods } : undefined;
+  const isOwnApiUp = apiServer === undefined;
+  const apiServers = isOwnApiUp ? [nodeClient] : [...nodeClients.values()].filter((other) => other !== nodeClient);
+  const podNames = [...pods.map(({ name }) => name), ...memory.stops];
+  const ownPods = isOwnApiUp ? { node: node.name, pods } : undefined;
   const [controllerManager, scheduler, mirrors] = await Promise.all([
-    isUp ? healthOf('kube-controller-manager') : undefined,
-    isUp ? healthOf('kube-scheduler') : undefined,
-    firstAnswer(asked, (api) => mirrorPods(api, names, own, { seconds: 5, onlyApi: memory.isFirstBoot })).catch(
-      () => undefined,
-    ),
+    isOwnApiUp ? healthOf('kube-controller-manager') : undefined,
+    isOwnApiUp ? healthOf('kube-scheduler') : undefined,
+    firstAnswer(apiServers, (api) =>
+      mirrorPods(api, podNames, ownPods, { seconds: 5, onlyApi: memory.isFirstBoot }),
+    ).catch(() => undefined),
     // read the Lease before the new kubelet first renews it, because the second renewal is ten seconds later
-    memory.renewals?.times.size === 0 ? readKubeletLease(asked, node.name).then(memory.renewals.add) : undefined,
+    memory.renewals?.times.size === 0 ? readKubeletLease(apiServers, node.name).then(memory.renewals.add) : undefined,
   ]);
 
   const etcdProblem = view && checkEtcd(view, node.name);
-  const doAllRespond = isUp && [etcdProblem, controllerManager, scheduler].every((failure) => failure === undefined);
-  const quick = {
+  const doAllRespond =
+    isOwnApiUp && [etcdProblem, controllerManager, scheduler].every((failure) => failure === undefined);
+  const quickChecks = {
     pods,
     mirrors: mirrors && doAllRespond ? await withStartTimes(node, pods, mirrors) : mirrors,
     lingering: memory.stops.filter((name) => !mirrors || mirrors.has(name)),
@@ -208,29 +209,31 @@ async function readinessOf(
     scheduler,
   };
 
-  const passesQuickChecks = checkReadiness({ ...quick, ...NOTHING_SLOW }).kind === 'good';
+  const passesQuickChecks = checkReadiness({ ...quickChecks, ...NO_SLOW_FAILURES }).kind === 'good';
   if (!passesQuickChecks) {
     // at the first check no pod can have started or crashed yet
-    memory.slow ??= { at: performance.now(), seen: NOTHING_SLOW };
-    if (performance.now() - memory.slow.at < RECHECK_MS) return { ...quick, ...memory.slow.seen };
+    memory.slow ??= { at: performance.now(), seen: NO_SLOW_FAILURES };
+    if (performance.now() - memory.slow.at < RECHECK_MS) return { ...quickChecks, ...memory.slow.seen };
   }
 
   const [kubelet, runs, certificates, startErrors] = await Promise.all([
-    observeKubelet(node, asked, memory),
+    observeKubelet(node, apiServers, memory),
     node.agent.pods(),
     checkCertificates(node, nodeClient),
     passesQuickChecks ? NO_START_ERRORS : readStartErrors(node, pods),
   ]);
 
   // restarts of a component whose dependency is down are added to the baseline, so that they do not count as crashes
-  const isExcused = (need: 'etcd' | 'apiServer' | undefined) => need !== undefined && quick[need] !== undefined;
-  const excused = new Set(pods.filter(({ component }) => isExcused(NEEDS.get(component))).map(({ name }) => name));
+  const isExcused = (need: 'etcd' | 'apiServer' | undefined) => need !== undefined && quickChecks[need] !== undefined;
+  const excused = new Set(
+    pods.filter(({ component }) => isExcused(DEPENDENCY_OF.get(component))).map(({ name }) => name),
+  );
   const excusedRestarts = restartsIn(runs.filter(({ pod }) => excused.has(pod)));
   memory.restarts = new Map([...memory.restarts, ...excusedRestarts]);
 
   const seen = { ...kubelet, crashes: crashesIn(runs, memory.restarts), certificates, ...startErrors };
   memory.slow = { at: performance.now(), seen };
-  return { ...quick, ...seen };
+  return { ...quickChecks, ...seen };
 }
 
 /**
@@ -242,31 +245,35 @@ async function withStartTimes(
   pods: ReadinessInput['pods'],
   mirrors: ReadonlyMap<string, MirrorPod>,
 ) {
-  const late = pods.filter((pod) => {
+  const withLateStatus = pods.filter((pod) => {
     const { state, isOld } = judgePod(pod, { mirrors });
     if (pod.component === 'kube-vip') return state !== 'running' && !isOld;
     return COMPONENTS.has(pod.component) && state === 'starting' && !isOld && !mirrors.get(pod.name)?.startedAt;
   });
-  if (!late.length) return mirrors;
+  if (!withLateStatus.length) return mirrors;
 
   const runtime = await runtimeOf(node);
   if (runtime.source !== 'crictl') return mirrors;
 
-  const all = new Map(mirrors);
-  for (const pod of late) {
+  const completed = new Map(mirrors);
+  for (const pod of withLateStatus) {
     const mirror = mirrors.get(pod.name);
     const { since, isOld, hasOther } = judgePod(pod, { runtime });
     if (!mirror || isOld || hasOther) continue;
 
     // kube-vip has no readiness probe, and its mirror pod can show an exit for a minute after its restart
     const isRunning = pod.component === 'kube-vip' && since !== undefined;
-    all.set(pod.name, { ...mirror, startedAt: since, ...(isRunning && { ready: true, waitingReason: undefined }) });
+    completed.set(pod.name, {
+      ...mirror,
+      startedAt: since,
+      ...(isRunning && { ready: true, waitingReason: undefined }),
+    });
   }
-  return all;
+  return completed;
 }
 
 /** What each component requires. It exits if this is unavailable, which does not count as a crash. */
-const NEEDS: ReadonlyMap<string, 'etcd' | 'apiServer'> = new Map([
+const DEPENDENCY_OF: ReadonlyMap<string, 'etcd' | 'apiServer'> = new Map([
   ['kube-apiserver', 'etcd'],
   ['kube-controller-manager', 'apiServer'],
   ['kube-scheduler', 'apiServer'],

@@ -149,15 +149,15 @@ function mayNotLose(view: EtcdView, nodes: readonly string[]) {
   const isMember = (name: string) => view.members.some((member) => (member.endpointNode ?? member.name) === name);
   const isPair = view.members.filter(({ voter }) => voter).length === 2;
   return (node: string, keepsMembers = false, raisesQuota = false): readonly string[] => {
-    const missing = isPair && !keepsMembers ? nodes.filter((name) => !isMember(name)) : [];
-    const against = reasonsNotToStop(raisesQuota ? withoutNoSpace(view) : view, node, {
-      acceptOutage: !missing.length,
+    const notJoined = isPair && !keepsMembers ? nodes.filter((name) => !isMember(name)) : [];
+    const reasons = reasonsNotToStop(raisesQuota ? withoutNoSpace(view) : view, node, {
+      acceptOutage: !notJoined.length,
     });
-    if (!missing.length || !against.length) return against;
+    if (!notJoined.length || !reasons.length) return reasons;
 
-    const first = `first \`bootstrap apply ${missing.map((name) => `--node ${name}`).join(' ')}\``;
-    const [is, them] = missing.length === 1 ? ['is not an etcd member', 'it'] : ['are not etcd members', 'them'];
-    return [...against, `${listed(missing)} ${is} yet: ${first}, or remove ${them} from the cluster file`];
+    const advice = `first \`bootstrap apply ${notJoined.map((name) => `--node ${name}`).join(' ')}\``;
+    const [is, them] = notJoined.length === 1 ? ['is not an etcd member', 'it'] : ['are not etcd members', 'them'];
+    return [...reasons, `${listed(notJoined)} ${is} yet: ${advice}, or remove ${them} from the cluster file`];
   };
 }
 

@@ -89,7 +89,7 @@ export async function planAll(request: RolloutRequest, observer: Observer, state
   if (emulationEnd) request.onEmulationEnd?.(emulationEnd);
   if (!isOutdated) rejectAll(await rejectionsOf(change));
 
-  const planned = controlPlane
+  const chosenNodes = controlPlane
     .filter(({ name }) => chosen.has(name))
     .map((node): PlannedNode => {
       const seen = found.nodes.get(node.name);
@@ -102,10 +102,10 @@ export async function planAll(request: RolloutRequest, observer: Observer, state
   const { warnings, unknown: unchecked } = await upgradeFindings(change, await Promise.all(apis));
   const unknown = [...unknownVersions(change), ...unchecked];
 
-  const made = makePlan({
+  const basePlan = makePlan({
     cluster,
     situation,
-    nodes: planned.map(({ plan }) => plan),
+    nodes: chosenNodes.map(({ plan }) => plan),
     objects: [],
     unknown,
     warnings,
@@ -115,12 +115,12 @@ export async function planAll(request: RolloutRequest, observer: Observer, state
     joining: new Set(members.joining.map(({ node }) => node)),
     members: memberSteps(members, found.view.etcd.members),
   });
-  const plan: Plan = emulationEnd ? { ...made, emulationEnd } : made;
+  const plan: Plan = emulationEnd ? { ...basePlan, emulationEnd } : basePlan;
 
   const startsNewCluster = plan.mode === 'first-boot' && !situation.nodes.some(({ facts }) => facts.transaction);
   if (startsNewCluster) await rejectSecondCluster(request);
 
-  const nodes = plan.nodes.flatMap((nodePlan) => planned.filter((each) => each.plan === nodePlan));
+  const nodes = plan.nodes.flatMap((nodePlan) => chosenNodes.filter((each) => each.plan === nodePlan));
   return {
     plan,
     survey: found,

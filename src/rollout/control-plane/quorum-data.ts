@@ -23,8 +23,8 @@ export async function surveyQuorumData(
 /** Whether some nodes have no etcd data, and the others cannot form a quorum. */
 export async function lacksDataForQuorum(request: Surveyed, found: Survey): Promise<boolean> {
   const { nodes, etcd } = found.situation;
-  const holders = nodes.filter(({ facts }) => facts.etcdData.length);
-  if (!etcd || etcd.healthy.size || !holders.length || holders.length === nodes.length) return false;
+  const nodesWithData = nodes.filter(({ facts }) => facts.etcdData.length);
+  if (!etcd || etcd.healthy.size || !nodesWithData.length || nodesWithData.length === nodes.length) return false;
 
   return !(await surveyQuorumData(request, found)).isEnough;
 }

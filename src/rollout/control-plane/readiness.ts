@@ -50,7 +50,7 @@ export function checkReadiness(input: ReadinessInput): CheckResult<FailedCheck> 
     const text = reasons.get(component);
     return blame(component, failure && text !== undefined ? { code: 'start-error', text } : failure);
   };
-  const ofPods = [
+  const podFailures = [
     ...explain('etcd', input.etcd),
     ...explain('kube-apiserver', apiServer),
     ...withCurrentStatus.flatMap((pod) =>
@@ -63,16 +63,19 @@ export function checkReadiness(input: ReadinessInput): CheckResult<FailedCheck> 
     ...explain('kube-scheduler', input.scheduler),
   ];
 
-  const own = [
+  const componentFailures = [
     ...blame('kubelet', input.kubelet),
     ...blame('container runtime', input.runtime),
     ...crashing.map((pod) => describePodCrash(pod, apiServer, startErrors.get(pod.name))),
     // several checks of a pod can have the same start error
-    ...new Map(ofPods.map((check) => [pendingText(check), check])).values(),
+    ...new Map(podFailures.map((check) => [pendingText(check), check])).values(),
   ];
 
   // a component that is down serves no certificate: report it only once
-  const failures = [...own, ...input.certificates.filter(({ component = '' }) => !isBlamed(component, own))];
+  const failures = [
+    ...componentFailures,
+    ...input.certificates.filter(({ component = '' }) => !isBlamed(component, componentFailures)),
+  ];
   return judgeNode({ failures, isCrashLoop: judged.some(({ hasFailed }) => hasFailed), heartbeat, stability });
 }
 
@@ -99,13 +102,13 @@ function describePodCrash(
 
 /** Whether the component responded to its own health check successfully. */
 function isComponentHealthy(input: ReadinessInput, component: string): boolean {
-  const asked = new Map([
+  const healthFailures = new Map([
     ['etcd', input.etcd],
     ['kube-apiserver', input.apiServer],
     ['kube-controller-manager', input.controllerManager],
     ['kube-scheduler', input.scheduler],
   ]);
-  return input.apiServer === undefined && asked.has(component) && asked.get(component) === undefined;
+  return input.apiServer === undefined && healthFailures.has(component) && healthFailures.get(component) === undefined;
 }
 
 /**

@@ -34,11 +34,15 @@ import { type Resolution, resolutionOf, type UnwantedRevision } from './unwanted
  * not.
  * @throws BootstrapError `refused` if the cluster has changed since it was planned; `failed` if a node does not become ready
  */
-export async function rollOutPlan(context: ApplyContext, asked: RolloutRequest, made: Planned): Promise<void> {
+export async function rollOutPlan(
+  context: ApplyContext,
+  originalRequest: RolloutRequest,
+  originalPlan: Planned,
+): Promise<void> {
   const began = performance.now();
-  const rolledBack = await rollBackOthers(context, asked, made);
-  const planned = rolledBack ? await planAll(asked, context.observer) : made;
-  const request = { ...asked, controlPlane: planned.controlPlane };
+  const rolledBack = await rollBackUnconfirmed(context, originalRequest, originalPlan);
+  const planned = rolledBack ? await planAll(originalRequest, context.observer) : originalPlan;
+  const request = { ...originalRequest, controlPlane: planned.controlPlane };
   const { plan, members } = planned;
 
   for (const node of planned.controlPlane) if (members.misplaced.includes(node.name)) await moveMember(context, node);
@@ -73,12 +77,12 @@ async function stageRevisions(
   request: RolloutRequest,
   { plan, survey, nodes, members, change }: Planned,
 ): Promise<readonly ControlPlaneStep[]> {
-  const wanted = nodes.filter((each) => nodeChanges(each.plan));
-  if (!wanted.length) return [];
+  const changingNodes = nodes.filter((each) => nodeChanges(each.plan));
+  if (!changingNodes.length) return [];
 
-  const minorUpgrades = await etcdMinorUpgrades(survey, wanted, ({ node }) => runningWith(node.fileSet));
+  const minorUpgrades = await etcdMinorUpgrades(survey, changingNodes, ({ node }) => runningWith(node.fileSet));
   const steps = await Promise.all(
-    wanted.map(async (planned, i): Promise<ControlPlaneStep> => {
+    changingNodes.map(async (planned, i): Promise<ControlPlaneStep> => {
       const { name } = planned.node;
       const staged = await stageNodeRevision(context, planned, request.deliver);
       // whether there is a previous state that is worth rolling back to
@@ -89,7 +93,7 @@ async function stageRevisions(
       const joining = members.joining.find(({ node }) => node === name);
       const isStuck = survey.stuck.has(name) && planned.plan.recorded;
       const raisesQuota = relievesAlarm(survey.view.etcd, planned.running, runningWith(planned.node.fileSet));
-      const findGuards = () => findRollbackGuards(change, planned, wanted.slice(0, i + 1));
+      const findGuards = () => findRollbackGuards(change, planned, changingNodes.slice(0, i + 1));
       const failing = await findKeptFailures(context.observer, planned);
 
       return {
@@ -152,18 +156,18 @@ async function rejectIfRunning(
   steps: readonly RevisionStep[],
 ) {
   const { nodes, situation } = await survey(request, context.observer);
-  const moved = steps.filter(({ node, plan: { observed } }) => {
+  const changedSincePlan = steps.filter(({ node, plan: { observed } }) => {
     const found = nodes.get(node.name)?.facts;
     return !found || observedDigest(found, node.fileSet) !== observed;
   });
 
   // a renewal restarts no pods, so it is safe in any state
   const isAlive = modeOf(situation, plan.nodes, request) !== plan.mode && plan.mode !== 'renewal';
-  if (!isAlive && !moved.length) return;
+  if (!isAlive && !changedSincePlan.length) return;
 
   const message = isAlive
     ? 'the control plane has started since this was planned, so its nodes must not be restarted all at once'
-    : `${moved.map(({ node }) => node.name).join(', ')} changed since this was planned`;
+    : `${changedSincePlan.map(({ node }) => node.name).join(', ')} changed since this was planned`;
   const hint = 'run the command again: it creates a new plan';
   throw new BootstrapError('refused', message, { hint });
 }
@@ -199,28 +203,28 @@ async function checkRolledBack(
  * @returns undefined if there were none; otherwise the nodes that were rolled back, and whether they are healthy again (undefined
  *   if not checked)
  */
-async function rollBackOthers(context: ApplyContext, request: RolloutRequest, planned: Planned) {
+async function rollBackUnconfirmed(context: ApplyContext, request: RolloutRequest, planned: Planned) {
   const { plan, survey, nodes } = planned;
   const { observer, signal, onEvent } = context;
-  const others = nodes.flatMap((each) => {
+  const unconfirmedNodes = nodes.flatMap((each) => {
     const transaction = unconfirmedIn(each.facts);
     return transaction && transaction.digest !== each.node.digest ? [{ ...each, revision: transaction.to }] : [];
   });
-  if (!others.length) return undefined;
+  if (!unconfirmedNodes.length) return undefined;
 
   const rolledBack = new Map<string, boolean | undefined>();
   const isRolling = plan.mode === 'rolling';
-  const minorUpgrades = await etcdMinorUpgrades(survey, others, ({ running }) => running);
-  for (const [done, other] of others.entries()) {
-    const { node } = other;
+  const minorUpgrades = await etcdMinorUpgrades(survey, unconfirmedNodes, ({ running }) => running);
+  for (const [done, unconfirmed] of unconfirmedNodes.entries()) {
+    const { node } = unconfirmed;
     const { name } = node;
-    const left = others.slice(done).map((each) => each.node.name);
-    if (signal.aborted) throw interrupted([], left);
+    const remaining = unconfirmedNodes.slice(done).map((each) => each.node.name);
+    if (signal.aborted) throw interrupted([], remaining);
 
-    const resolution = resolutionOf(await inspectUnwanted(observer, other, isRolling, minorUpgrades.get(name)));
-    if (await commitOrKeep(context, other, resolution)) continue;
+    const resolution = resolutionOf(await inspectUnwanted(observer, unconfirmed, isRolling, minorUpgrades.get(name)));
+    if (await commitOrKeep(context, unconfirmed, resolution)) continue;
 
-    const isRolledBack = await rollBackUnlessHarmful(context, request, planned, other);
+    const isRolledBack = await rollBackUnlessHarmful(context, request, planned, unconfirmed);
     if (!isRolledBack) continue;
 
     await observer.refresh(node);
@@ -231,7 +235,7 @@ async function rollBackOthers(context: ApplyContext, request: RolloutRequest, pl
     if (healthy !== undefined) onEvent({ kind: 'rolled-back', node: name, healthy });
   }
 
-  if (!isRolling) await awaitEtcdStop(context, others);
+  if (!isRolling) await awaitEtcdStop(context, unconfirmedNodes);
   return rolledBack;
 }
 

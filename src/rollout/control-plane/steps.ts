@@ -42,19 +42,19 @@ export function controlPlaneChecks(
   node: ManagedNode,
   { heartbeat }: Pick<StepExpectations, 'heartbeat'>,
 ): NodeChecks {
-  let found: ManagedNode | undefined;
+  let nodeAsFound: ManagedNode | undefined;
   return {
     begin: (step) => observer.begin(node, step),
     isReady: async () => checkReadiness(await observer.readiness(node)),
     watch: observer.watch(node.name),
     // uses the manifests that are on the node now, from any source
     isReadyAsBefore: async () => {
-      if (!found) {
-        const there = await observer.asFound(node);
-        await observer.begin(there, { stops: [], changed: [], heartbeat });
-        found = there;
+      if (!nodeAsFound) {
+        const installed = await observer.asFound(node);
+        await observer.begin(installed, { stops: [], changed: [], heartbeat });
+        nodeAsFound = installed;
       }
-      return checkReadiness(await observer.readiness(found));
+      return checkReadiness(await observer.readiness(nodeAsFound));
     },
   };
 }
@@ -76,12 +76,12 @@ export function rollingSteps(
     const gates = { controlPlane, nodes, keepsMembers, raisesQuota, startedTogether };
     // an earlier run has already installed the files, but has not confirmed the revision
     const isMade = plan.unfinished?.state === 'placed' && plan.changes.every(awaitsPromotion);
-    const etcd = plan.pods.find(({ pod }) => pod === 'etcd');
+    const etcdChange = plan.pods.find(({ pod }) => pod === 'etcd');
 
     const begin = async (permit: Permit): Promise<StepActions> => {
       await context.tests?.recordPods(node.name);
       if (joining) await addMember(context, joining);
-      const moveBack = etcd ? await moveMember(context, node) : undefined;
+      const moveBack = etcdChange ? await moveMember(context, node) : undefined;
 
       const awaitSafe = () => passGates(context, node.name, { ...gates, keepsMembers: true });
       const beforeRollback = async () => {
@@ -107,7 +107,7 @@ export function rollingSteps(
         context,
         joining,
         isStuck,
-        stopsEtcd: !joining && etcd !== undefined && etcd.kind !== 'start',
+        stopsEtcd: !joining && etcdChange !== undefined && etcdChange.kind !== 'start',
       },
       isMade,
       drain: buildDrainAction(context, step),
@@ -132,11 +132,11 @@ function memberChecks(
 ): NodeChecks {
   const { observer } = context;
   const { node, plan, minorUpgrade } = step;
-  const own = controlPlaneChecks(observer, node, { heartbeat: plan.kubelet !== 'none' });
+  const standardChecks = controlPlaneChecks(observer, node, { heartbeat: plan.kubelet !== 'none' });
   let learner = step.joining;
 
   return {
-    ...own,
+    ...standardChecks,
     isReady: async () => {
       if (learner && (await promoteWhenReady(context, learner))) {
         // kube-apiserver was held back while its etcd member was a learner
@@ -144,7 +144,7 @@ function memberChecks(
         learner = undefined;
       }
 
-      const seen = ignoreComponents(await own.isReady(), step.failing ?? []);
+      const seen = ignoreComponents(await standardChecks.isReady(), step.failing ?? []);
       return learner && seen.kind === 'pending' ? { ...seen, pending: withJoiningFirst(seen.pending) } : seen;
     },
 

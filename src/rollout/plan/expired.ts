@@ -25,7 +25,7 @@ export interface ExpiredInput {
   readonly kubeletIdentity: string;
 }
 
-const PEERS = [`${ETCD_PKI}/server.crt`, `${ETCD_PKI}/peer.crt`];
+const ETCD_MEMBER_CERTIFICATES = [`${ETCD_PKI}/server.crt`, `${ETCD_PKI}/peer.crt`];
 
 const TRUST_BUNDLES = { kubernetes: `${PKI}/ca-bundle.crt`, etcd: `${ETCD_PKI}/ca-bundle.crt` };
 
@@ -37,7 +37,7 @@ const authoritiesIn = (files: readonly NodeFile[]): readonly Certificate[] =>
 
 export function expiredOn({ fileSet, facts, contents, kubeletIdentity }: ExpiredInput) {
   const files = certificateFiles(fileSet);
-  const expiredAt = expiry(files, facts.clock);
+  const expiredAt = expiryReader(files, facts.clock);
   const wanted = files.filter(({ content }) => expiredAt(content) !== undefined).map(({ path }) => path);
   const certificates = files.flatMap(({ path, content }) => {
     if (facts.files.get(path)?.type !== 'file') return [];
@@ -53,7 +53,7 @@ export function expiredOn({ fileSet, facts, contents, kubeletIdentity }: Expired
 
   const isDeliveredExpired = certificates.some(({ path }) => path === KUBELET_CLIENT_CERTIFICATE);
   const isKubeletExpired = kubeletIdentity ? expiredAt(kubeletIdentity) !== undefined : isDeliveredExpired;
-  const whose = kubeletIdentity ? ('own' as const) : ('delivered' as const);
+  const kubeletCertificateSource = kubeletIdentity ? ('own' as const) : ('delivered' as const);
 
   return {
     /** Files on the node with the expiry time of their certificate (milliseconds since 1970), in ascending order. */
@@ -62,9 +62,9 @@ export function expiredOn({ fileSet, facts, contents, kubeletIdentity }: Expired
      * The etcd server or peer certificate has expired. Then the member can neither open nor accept new peer connections, so these
      * certificates are renewed on all control-plane nodes together.
      */
-    etcd: certificates.some(({ path }) => PEERS.includes(path)),
+    etcd: certificates.some(({ path }) => ETCD_MEMBER_CERTIFICATES.includes(path)),
     /** The expired client certificate of the kubelet. `own`: renewed by the kubelet, which prefers it; `delivered`: from a revision. */
-    kubelet: isKubeletExpired ? whose : undefined,
+    kubelet: isKubeletExpired ? kubeletCertificateSource : undefined,
     /** Files that are expired in the desired file set too, so that applying it would not help. */
     wanted,
     /** These CAs have expired on the node, and the desired files renew them. Processes read them only at startup. */
@@ -95,7 +95,7 @@ export function isFromOtherCa(fileSet: NodeFiles, text: Buffer | string | undefi
  * Returns a function that reads when the first certificate in a text expired. It returns undefined if the certificate is valid,
  * or was not signed by a valid CA in these files. Damaged certificates are handled as drift.
  */
-function expiry(files: readonly NodeFile[], now: number): (text: Buffer | string) => number | undefined {
+function expiryReader(files: readonly NodeFile[], now: number): (text: Buffer | string) => number | undefined {
   let authorities: readonly Certificate[] | undefined;
   return (text) => {
     const [leaf] = certificatesIn(text.toString());
@@ -114,19 +114,23 @@ interface ExpiredNode {
 
 /** What a plan changes other than files that are reloaded automatically. Each entry starts with the node's name. */
 export function changesBesidesRenewal({ node, changes, pods, kubelet }: NodePlan): readonly string[] {
-  const read = changes.filter(({ rewritten, effect }) => rewritten && effect.kind !== 'none');
-  const files = read.map(({ path }) => path);
-  const manifests = new Set(read.flatMap(({ effect }) => (effect.kind === 'manifest' ? [effect.pod] : [])));
+  const needingRestart = changes.filter(({ rewritten, effect }) => rewritten && effect.kind !== 'none');
+  const files = needingRestart.map(({ path }) => path);
+  const manifests = new Set(needingRestart.flatMap(({ effect }) => (effect.kind === 'manifest' ? [effect.pod] : [])));
   const restarts = pods.filter(({ pod }) => !manifests.has(pod)).map(({ pod }) => pod);
   const units = kubelet === 'reload' && !files.length ? ['the unit of the kubelet'] : [];
   return [...files, ...restarts, ...units].map((what) => `${node}: ${what}`);
 }
 
 /** With expired certificates, an etcd pod that restarts cannot connect to the other members, so the quorum may be lost. */
-export function renewCertificatesFirst(nodes: readonly ExpiredNode[], more: readonly string[]): BootstrapError {
-  return new BootstrapError('refused', `${expiredText(nodes)}, but other files would change too: ${listed(more, 4)}`, {
-    hint: 'renew them first: `bootstrap certs renew --apply` changes nothing else and restarts no pod; then run this command again',
-  });
+export function renewCertificatesFirst(nodes: readonly ExpiredNode[], otherChanges: readonly string[]): BootstrapError {
+  return new BootstrapError(
+    'refused',
+    `${expiredText(nodes)}, but other files would change too: ${listed(otherChanges, 4)}`,
+    {
+      hint: 'renew them first: `bootstrap certs renew --apply` changes nothing else and restarts no pod; then run this command again',
+    },
+  );
 }
 
 export function stillExpired(nodes: readonly ExpiredNode[]): BootstrapError {

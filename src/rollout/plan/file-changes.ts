@@ -57,15 +57,15 @@ export const stateOf = (file: NodeFile): FileState => ({
   owner: file.owner,
 });
 
-function planWrite(input: FileChangesInput, file: NodeFile, now: FileFacts | undefined): FileChange | undefined {
+function planWrite(input: FileChangesInput, file: NodeFile, installed: FileFacts | undefined): FileChange | undefined {
   const after = stateOf(file);
-  const before = now && seenState(now);
-  if (before && now.type === 'file' && sameState(before, after)) return undefined;
+  const before = installed && seenState(installed);
+  if (before && installed.type === 'file' && sameState(before, after)) return undefined;
 
   const rewritten = before?.sha256 !== after.sha256;
   const old = rewritten ? inOurForm(input, file) : file.content;
   const oldContent = before ? (old ?? 'unknown') : undefined;
-  const isSecret = file.sensitive || isRootOnly(input, file, now);
+  const isSecret = file.sensitive || isRootOnly(input, file, installed);
   const { path, effect, content } = file;
   return {
     kind: before ? 'change' : 'create',
@@ -91,21 +91,21 @@ function inOurForm({ facts, contents }: FileChangesInput, { path, effect }: Node
  * A user who can add paths to the cluster file and see the plan must not be able to read root-only files of the node. Manifests
  * are not secret, although kubeadm makes them readable only for root.
  */
-function isRootOnly({ facts }: FileChangesInput, { path, effect }: NodeFile, now?: FileFacts): boolean {
-  const isOpen = !now || (now.mode & 0o004) !== 0 || effect.kind === 'manifest';
+function isRootOnly({ facts }: FileChangesInput, { path, effect }: NodeFile, installed?: FileFacts): boolean {
+  const isOpen = !installed || (installed.mode & 0o004) !== 0 || effect.kind === 'manifest';
   return !isOpen && !facts.index.some((entry) => entry.path === path);
 }
 
 function planRemoval(input: FileChangesInput, entry: IndexEntry): FileChange {
   const { path } = entry;
-  const now = input.facts.files.get(path);
+  const installed = input.facts.files.get(path);
   const old = input.contents.get(path);
   return {
     kind: 'remove',
     path,
     effect: effectOfRemoved(entry),
     rewritten: true,
-    before: now && seenState(now),
+    before: installed && seenState(installed),
     after: undefined,
     // nothing records whether it was secret: files that were not read count as secret
     ...describeContent(input, old === undefined, old, undefined),
@@ -195,9 +195,9 @@ function inputReasons(pod: string, changes: readonly FileChange[]): readonly str
 }
 
 function fieldReasons(before: JsonMap, after: JsonMap): readonly string[] {
-  const isNamed = [before, after].some((manifest) => listAt(manifest, 'spec', 'containers').length > 1);
-  const old = new Map(fieldsOf(before, isNamed));
-  const now = new Map(fieldsOf(after, isNamed));
+  const namesContainers = [before, after].some((manifest) => listAt(manifest, 'spec', 'containers').length > 1);
+  const old = new Map(fieldsOf(before, namesContainers));
+  const now = new Map(fieldsOf(after, namesContainers));
   const changed = [...new Set([...old.keys(), ...now.keys()])].filter(
     (name) => !sameJson(old.get(name), now.get(name)),
   );
@@ -206,11 +206,11 @@ function fieldReasons(before: JsonMap, after: JsonMap): readonly string[] {
   const isVariable = (name: string) => /(^| )env /.test(name);
   const isShown = (name: string) => !isVariable(name) && /(^| )(--.*|image)$/.test(name);
   const shown = changed.filter(isShown).map((name) => {
-    const was = old.get(name);
-    const is = now.get(name);
-    if (was === undefined) return `${name}=${is} is new`;
-    if (is === undefined) return `${name}=${was} is removed`;
-    return `${name}: ${was || 'no value'} → ${is || 'no value'}`;
+    const oldValue = old.get(name);
+    const newValue = now.get(name);
+    if (oldValue === undefined) return `${name}=${newValue} is new`;
+    if (newValue === undefined) return `${name}=${oldValue} is removed`;
+    return `${name}: ${oldValue || 'no value'} → ${newValue || 'no value'}`;
   });
 
   const others = changed.filter((name) => !isShown(name) && !isVariable(name));
@@ -222,14 +222,14 @@ function fieldReasons(before: JsonMap, after: JsonMap): readonly string[] {
 }
 
 /** The fields of a pod and its containers, with each flag and each environment variable. */
-function* fieldsOf(manifest: JsonMap, isNamed: boolean): Generator<readonly [string, Json]> {
+function* fieldsOf(manifest: JsonMap, namesContainers: boolean): Generator<readonly [string, Json]> {
   for (const container of listAt(manifest, 'spec', 'containers').filter(isMap)) {
     const { command: _, args: __, env: ___, ...fields } = container;
-    const owner = isNamed ? `${textAt(container, 'name')}: ` : '';
+    const prefix = namesContainers ? `${textAt(container, 'name')}: ` : '';
     for (const [flag, values] of valuesByName(flagsIn(wordsOf(container))))
-      yield [`${owner}--${flag}`, values.join(', ')];
-    for (const variable of listAt(container, 'env')) yield [`${owner}env ${textAt(variable, 'name')}`, variable];
-    for (const [name, value] of Object.entries(fields)) yield [`${owner}${name}`, value];
+      yield [`${prefix}--${flag}`, values.join(', ')];
+    for (const variable of listAt(container, 'env')) yield [`${prefix}env ${textAt(variable, 'name')}`, variable];
+    for (const [name, value] of Object.entries(fields)) yield [`${prefix}${name}`, value];
   }
 
   const spec = below(manifest, 'spec');

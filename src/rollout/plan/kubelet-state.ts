@@ -45,17 +45,19 @@ export function withStaleState(
 ): NodePlan {
   if (plan.kubelet === 'none') return plan;
 
-  const now = { kubelet: config, kubeletFlags: kubeletFlagsOf(facts.kubeletCommand ?? []) ?? flags };
-  const wanted = kubeletSetupIn(fileSet);
+  const currentSetup = { kubelet: config, kubeletFlags: kubeletFlagsOf(facts.kubeletCommand ?? []) ?? flags };
+  const desiredSetup = kubeletSetupIn(fileSet);
   const recordedPolicy = (file: string) => {
-    const text = contents.get(inRootDir(wanted, file))?.toString() ?? '';
+    const text = contents.get(inRootDir(desiredSetup, file))?.toString() ?? '';
     return textAt(parseJson(text), 'policyName');
   };
-  const changed = listStateChanges(now, wanted, recordedPolicy);
+  const changed = listStateChanges(currentSetup, desiredSetup, recordedPolicy);
   if (!changed.length) return plan;
 
-  const files = MANAGERS.filter((each) => changed.includes(each)).map(({ file }) => inRootDir(wanted, file));
-  const podDirs = changed.includes(ROOT_DIR) ? [inRootDir(now, 'pods'), inRootDir(wanted, 'pods')] : undefined;
+  const files = MANAGERS.filter((each) => changed.includes(each)).map(({ file }) => inRootDir(desiredSetup, file));
+  const podDirs = changed.includes(ROOT_DIR)
+    ? [inRootDir(currentSetup, 'pods'), inRootDir(desiredSetup, 'pods')]
+    : undefined;
   // without a running kubelet, evicted pods would never terminate
   const drains = facts.kubelet.active === 'active' && !keepsExiting(facts.kubeletProcess);
 

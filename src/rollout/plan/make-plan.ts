@@ -119,7 +119,7 @@ export function planNode(input: NodePlanInput): NodePlan {
   if (expired?.kubelet !== undefined) identityReasons.push('its client certificate has expired');
   if (isOfOtherCa) identityReasons.push('its client certificate comes from another CA now');
 
-  const read = changes.filter((change) => !isOnlyForRegistration(change, input));
+  const effectiveChanges = changes.filter((change) => !isOnlyForRegistration(change, input));
   const recorded = isRecorded(fileSet, facts);
   // a kubelet that was turned off stays off only if nothing changes, because checking a new revision needs a running kubelet
   const staysOff = isTurnedOff(facts) && recorded && !changes.length && !transaction && !identityReasons.length;
@@ -134,7 +134,7 @@ export function planNode(input: NodePlanInput): NodePlan {
     drift: driftOf(facts),
     strays,
     clashes: clashesOf(fileSet, strays, contents),
-    ...(staysOff ? { kubelet: 'none', kubeletWhy: [] } : kubeletAction(facts, read, identityReasons)),
+    ...(staysOff ? { kubelet: 'none', kubeletWhy: [] } : kubeletAction(facts, effectiveChanges, identityReasons)),
     ...commandChange(fileSet, facts),
     givesUpIdentity: expired?.kubelet === 'own' || expired?.isOfOtherCa === true,
     pods: podChanges(input, changes),
@@ -150,12 +150,12 @@ function commandChange({ files }: NodeFiles, facts: PlanFacts): Pick<NodePlan, '
   if (!facts.kubeletCommand || !dropIn || lacksConfig) return {};
 
   // hide the value of --manifest-url-header, which can contain a token
-  const shown = (words: readonly string[]) =>
+  const redacted = (words: readonly string[]) =>
     words.map((word, i) =>
       words[i - 1] === '--manifest-url-header' ? '…' : word.replace(/^(--manifest-url-header=).*/s, '$1…'),
     );
   const after = unitCommand(new Map([[dropIn.path, String(dropIn.content)]]));
-  return { kubeletCommand: { before: shown(facts.kubeletCommand), after: shown(after) } };
+  return { kubeletCommand: { before: redacted(facts.kubeletCommand), after: redacted(after) } };
 }
 
 /** Pods that stop before another pod of their node is replaced, and return after it (templates/node/parts/apiserver.sh). */
@@ -243,14 +243,14 @@ function isOnlyForRegistration({ path }: FileChange, { fileSet, contents }: Node
   const after = desired && readManifest(desired);
   if (!before || !after || sameJson(before, after)) return false;
 
-  const others = (config: JsonMap) => withEntries(config, { registerWithTaints: undefined });
-  return sameJson(others(before), others(after));
+  const withoutTaints = (config: JsonMap) => withEntries(config, { registerWithTaints: undefined });
+  return sameJson(withoutTaints(before), withoutTaints(after));
 }
 
 /** States of `systemctl is-enabled` for units that start at boot or are started by other units. */
-const COMES_UP = new Set(['enabled', 'static', 'alias', 'generated', 'indirect', 'unknown']);
+const STARTS_AT_BOOT = new Set(['enabled', 'static', 'alias', 'generated', 'indirect', 'unknown']);
 /** `unknown` means a node without systemd, where the kubelet's state never requires an action. */
-const RUNS = new Set(['active', 'reloading', 'unknown']);
+const RUNNING_STATES = new Set(['active', 'reloading', 'unknown']);
 
 /** Whether the kubelet must be started or restarted, and why. Changes of only a file's mode or owner do not count. */
 function kubeletAction(
@@ -260,16 +260,17 @@ function kubeletAction(
 ): { readonly kubelet: KubeletAction; readonly kubeletWhy: readonly string[] } {
   const rewritten = changes.filter((change) => change.rewritten);
   const units = rewritten.filter(({ effect }) => effect.kind === 'kubelet-unit');
-  const read = rewritten.filter(
+  const kubeletInputs = rewritten.filter(
     ({ effect }) => effect.kind === 'kubelet' || (effect.kind === 'pods' && effect.kubelet === true),
   );
 
-  const files = [...units, ...read].map(({ kind, path }) => `${path} ${VERB[kind]}`);
+  const files = [...units, ...kubeletInputs].map(({ kind, path }) => `${path} ${VERB[kind]}`);
   // the kubelet reads its client certificate at startup (client-go, util/certificate: the store's current one)
   const why = [...identityReasons, ...files];
 
-  const start = reasonsToStartKubelet(facts, changes);
-  if (start.length) return { kubelet: 'start', kubeletWhy: facts.current === undefined ? start : [...start, ...why] };
+  const startReasons = reasonsToStartKubelet(facts, changes);
+  if (startReasons.length)
+    return { kubelet: 'start', kubeletWhy: facts.current === undefined ? startReasons : [...startReasons, ...why] };
   if (units.length) return { kubelet: 'reload', kubeletWhy: why };
   return { kubelet: why.length ? 'restart' : 'none', kubeletWhy: why };
 }
@@ -280,13 +281,13 @@ function reasonsToStartKubelet({ kubelet, current }: PlanFacts, changes: readonl
   const reasons: string[] = [];
 
   // a kubelet that another tool has set up already runs pods, which are replaced before it is restarted
-  const isTakenOver = active === 'active' && COMES_UP.has(enabled) && replacesPods(changes);
+  const isTakenOver = active === 'active' && STARTS_AT_BOOT.has(enabled) && replacesPods(changes);
   if (isFirstRevision && !isTakenOver) reasons.push('first delivery');
-  if (!RUNS.has(active)) reasons.push(active === 'absent' ? 'it is not there yet' : `it is ${active}`);
+  if (!RUNNING_STATES.has(active)) reasons.push(active === 'absent' ? 'it is not there yet' : `it is ${active}`);
 
   // before the first revision, a disabled kubelet is normal; after it, a user has disabled the kubelet on purpose
   const mayStayOffAtBoot = isFirstRevision || enabled === 'disabled';
-  if (!COMES_UP.has(enabled) && !mayStayOffAtBoot)
+  if (!STARTS_AT_BOOT.has(enabled) && !mayStayOffAtBoot)
     reasons.push(`it does not come up at boot (${enabled || 'no unit'})`);
   return reasons;
 }

@@ -37,7 +37,7 @@ export const hasOnlyBegun = (nodes: Situation['nodes']): boolean =>
   nodes.every(({ facts }) => facts.current === undefined) && nodes.some(({ facts }) => facts.transaction);
 
 /** Why a node is unhealthy; undefined if it is healthy. */
-function unhealthy({ node, facts }: NodeSituation, { etcd, readyApis }: Situation): string | undefined {
+function whyUnhealthy({ node, facts }: NodeSituation, { etcd, readyApis }: Situation): string | undefined {
   const { active } = facts.kubelet;
   if (active !== 'active' && active !== 'unknown') return active === 'absent' ? 'no kubelet' : `kubelet ${active}`;
   if (etcd && !etcd.healthy.has(node))
@@ -63,24 +63,24 @@ export function orderNodes(
   const { nodes, etcd } = situation;
   if (mode !== 'rolling') return { nodes: nodes.map(({ node }) => node), unhealthy: new Map() };
 
-  const diagnostics = new Map<string, string>();
+  const reasons = new Map<string, string>();
   for (const each of nodes) {
-    const diagnostic = unhealthy(each, situation);
-    if (diagnostic !== undefined) diagnostics.set(each.node, diagnostic);
+    const reason = whyUnhealthy(each, situation);
+    if (reason !== undefined) reasons.set(each.node, reason);
   }
 
   const rank = ({ node, facts }: NodeSituation) => {
     if (unconfirmedIn(facts)) return RANK.unconfirmed;
     // healthy members may only be restarted when all others are running
     if (etcd && !etcd.healthy.has(node)) return RANK.unhealthyMember;
-    if (diagnostics.has(node)) return RANK.unhealthy;
+    if (reasons.has(node)) return RANK.unhealthy;
     // `+ 1`, because a node that `order` does not list has the index -1, and must still rank as healthy
     if (order) return RANK.healthy + 1 + order.indexOf(node);
     return node === etcd?.leader ? RANK.leader : RANK.healthy;
   };
 
   const names = [...nodes].sort((a, b) => rank(a) - rank(b)).map(({ node }) => node);
-  return { nodes: names, unhealthy: diagnostics };
+  return { nodes: names, unhealthy: reasons };
 }
 
 /**

@@ -41,20 +41,22 @@ type DocumentNode = PlanDocument['nodes'][number];
  * @throws BootstrapError `usage` if it does not have the format that `plan --out` writes
  */
 export async function readPlanDocument(text: string, shown = 'the plan file'): Promise<PlanDocument> {
-  const unfit = (what: string) =>
+  const invalidPlan = (what: string) =>
     new BootstrapError('usage', `${shown}: ${what}`, { hint: 'create a new one with `bootstrap plan --out`' });
 
   const data = parseJson(text);
-  if (data === undefined) throw unfit('is not JSON');
-  if (below(data, 'kind') !== 'Plan') throw unfit('is not a plan of bootstrap');
+  if (data === undefined) throw invalidPlan('is not JSON');
+  if (below(data, 'kind') !== 'Plan') throw invalidPlan('is not a plan of bootstrap');
   const format = below(data, 'format');
   if (format !== PLAN_FORMAT)
-    throw unfit(`format ${String(format)} is from another version of bootstrap; this version reads ${PLAN_FORMAT}`);
+    throw invalidPlan(
+      `format ${String(format)} is from another version of bootstrap; this version reads ${PLAN_FORMAT}`,
+    );
 
   const { validatePlan } = await import('../../generated/validate-plan.ts');
   if (validatePlan(data)) return data as unknown as PlanDocument;
   const [error] = (validatePlan as unknown as { readonly errors: readonly { readonly instancePath: string }[] }).errors;
-  throw unfit(`is damaged at ${error?.instancePath || '/'}`);
+  throw invalidPlan(`is damaged at ${error?.instancePath || '/'}`);
 }
 
 /**
@@ -67,22 +69,23 @@ export function changesSincePlan(document: PlanDocument, plan: Plan, clusterDige
   const now = JSON.parse(planDocument(plan, { clusterDigest, at: '', by: '' })) as PlanDocument;
   if (now.cluster !== document.cluster) return [`the plan is for cluster "${document.cluster}", not "${now.cluster}"`];
 
-  const moved: string[] = [];
-  if (now.mode !== document.mode) moved.push(`the update was ${document.mode}, and is now ${now.mode}`);
-  moved.push(...compareNodes(document, now), ...compareObjects(document.objects, now.objects));
+  const differences: string[] = [];
+  if (now.mode !== document.mode) differences.push(`the update was ${document.mode}, and is now ${now.mode}`);
+  differences.push(...compareNodes(document, now), ...compareObjects(document.objects, now.objects));
 
   const packages = differing(packagesIn(document), packagesIn(now));
-  if (packages.length) moved.push(`package changes differ on ${listed(packages, 6)}`);
+  if (packages.length) differences.push(`package changes differ on ${listed(packages, 6)}`);
 
   const newRepairs = (now.repairs ?? []).filter(
     (repair) => !document.repairs?.some((each) => isDeepStrictEqual(each, repair)),
   );
   for (const node of new Set(newRepairs.map((repair) => repair.node)))
-    moved.push(`${node}: needs a repair that is not in the plan`);
+    differences.push(`${node}: needs a repair that is not in the plan`);
 
   // a plan lists the changed fields of objects without their values, so only the digest shows that the values may differ
-  const hasOtherValues = !moved.length && now.objects?.length !== 0 && now.clusterDigest !== document.clusterDigest;
-  return hasOtherValues ? ['the cluster file, an addon or a chart has changed'] : moved;
+  const hasOtherValues =
+    !differences.length && now.objects?.length !== 0 && now.clusterDigest !== document.clusterDigest;
+  return hasOtherValues ? ['the cluster file, an addon or a chart has changed'] : differences;
 }
 
 /** The repairs of a saved plan whose cause is gone. */
@@ -118,8 +121,8 @@ function compareObjects(then: PlanDocument['objects'], now: PlanDocument['object
   if (!then || !now) return [now ? 'the API responds now' : 'the API does not respond now'];
 
   // plan files of older versions do not list the subjects, labels and taints
-  const hasNames = then.some(({ added, removed }) => added ?? removed);
-  const names = differing(objectsIn(then, hasNames), objectsIn(now, hasNames));
+  const listsAddedAndRemoved = then.some(({ added, removed }) => added ?? removed);
+  const names = differing(objectsIn(then, listsAddedAndRemoved), objectsIn(now, listsAddedAndRemoved));
   return names.length ? [`API objects have changed: ${listed(names, 6)}`] : [];
 }
 
@@ -129,8 +132,11 @@ const filesIn = ({ files, strays }: DocumentNode): Entries => [
   ...files.map(({ path, before, after }) => [path, [before, after]] as const),
   ...strays.map((path) => [path, 'unmanaged'] as const),
 ];
-const objectsIn = (objects: NonNullable<PlanDocument['objects']>, hasNames: boolean): Entries =>
-  objects.map(({ object, kind, fields, added, removed }) => [object, [kind, fields, hasNames && [added, removed]]]);
+const objectsIn = (objects: NonNullable<PlanDocument['objects']>, listsAddedAndRemoved: boolean): Entries =>
+  objects.map(({ object, kind, fields, added, removed }) => [
+    object,
+    [kind, fields, listsAddedAndRemoved && [added, removed]],
+  ]);
 const packagesIn = ({ packages = [] }: PlanDocument): Entries => packages.map((each) => [each.node, each]);
 
 /** Names that only one of the plans has, or whose content differs. */

@@ -86,15 +86,15 @@ export async function withSnapshots(
   run: Run,
   opened: ConnectedCluster,
   members: readonly ReadCandidate[],
-  own: Instance | undefined,
+  ownInstance: Instance | undefined,
   fetched: Set<string>,
 ): Promise<readonly Candidate[]> {
   const { snapshots, failures } = await listOwnSnapshots(run, opened, opened.connections);
-  const unread = snapshots.map((each) => ({ ...each, ...originFor(each, own), data: notRead(undefined) }));
+  const unread = snapshots.map((each) => ({ ...each, ...originFor(each, ownInstance), data: notRead(undefined) }));
   const found = new Map(unread.map((each) => [each.source, each]));
-  const [cluster = [], otherCluster] = clustersOf([...members, ...unread], own);
+  const [firstCluster = [], otherCluster] = clustersOf([...members, ...unread], ownInstance);
   // with several clusters, the user must choose first
-  const toRead = otherCluster ? [] : cluster;
+  const toRead = otherCluster ? [] : firstCluster;
 
   const readIfNewer = snapshotReader(run, opened, fetched);
   let bestRevision = 0;
@@ -111,8 +111,8 @@ export async function withSnapshots(
     bestRevision = bestSnapshot?.data.revision ?? 0;
   }
 
-  const places = failures.map((error) => unlistedPlace(error, own));
-  return withHashes<ReadCandidate>([...members, ...found.values(), ...places]);
+  const unlistedPlaces = failures.map((error) => unlistedPlace(error, ownInstance));
+  return withHashes<ReadCandidate>([...members, ...found.values(), ...unlistedPlaces]);
 }
 
 /** Returns a function that reads a snapshot, unless that is known not to be newer than the best one so far. */
@@ -128,9 +128,9 @@ function snapshotReader(run: Run, opened: ConnectedCluster, fetched: Set<string>
   }
 
   return async (snapshot: ListedSnapshot, bestRevision: number): Promise<ReadData> => {
-    const uploads = snapshot.place === 'bucket' ? nameOf(snapshot).replace(TIME_SUFFIX, '') : '';
+    const uploadPrefix = snapshot.place === 'bucket' ? nameOf(snapshot).replace(TIME_SUFFIX, '') : '';
     // with revision 0, it never counts as possibly newer than the chosen data
-    if (finishedUploads.has(uploads)) return notRead(0);
+    if (finishedUploads.has(uploadPrefix)) return notRead(0);
 
     const atMost = await peekRevision(snapshot, bestRevision);
     const isSuperseded = atMost !== undefined && atMost <= bestRevision;
@@ -139,7 +139,8 @@ function snapshotReader(run: Run, opened: ConnectedCluster, fetched: Set<string>
     const revision = highestRevision(data);
     if (revision !== undefined) revisions.set(nameOf(snapshot), revision);
     // a time in the future comes from a wrong clock, so uploads with earlier names may still be newer
-    if (uploads && data.kind !== 'damaged' && Date.parse(snapshot.time) <= Date.now()) finishedUploads.add(uploads);
+    if (uploadPrefix && data.kind !== 'damaged' && Date.parse(snapshot.time) <= Date.now())
+      finishedUploads.add(uploadPrefix);
     return data;
   };
 }
@@ -154,17 +155,17 @@ function highestRevision(data: ReadData): number | undefined {
 }
 
 /** A node or bucket whose snapshots could not be listed. */
-function unlistedPlace(error: BootstrapError, own: Instance | undefined): ReadCandidate {
+function unlistedPlace(error: BootstrapError, ownInstance: Instance | undefined): ReadCandidate {
   const why = error.hint ? `${error.message} (${error.hint})` : error.message;
   const isDenied = error instanceof BucketDenied;
-  return { source: '', instance: own ?? '', data: { kind: 'unreadable', why, isDenied } };
+  return { source: '', instance: ownInstance ?? '', data: { kind: 'unreadable', why, isDenied } };
 }
 
 /** The cluster instance that a snapshot is from. A file that the user has put into `snapshots/` has none, and is assumed to be ours. */
-function originFor({ place, source, instance }: ListedSnapshot, own: Instance | undefined) {
+function originFor({ place, source, instance }: ListedSnapshot, ownInstance: Instance | undefined) {
   if (place !== 'directory') return { instance };
   const note = readNote(resolve(source));
-  return { instance: originOf(source, note)?.instance ?? own ?? '', isLocal: note !== undefined };
+  return { instance: originOf(source, note)?.instance ?? ownInstance ?? '', isLocal: note !== undefined };
 }
 
 function holderOf({ connections }: ConnectedCluster, source: string) {

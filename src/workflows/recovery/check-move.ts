@@ -34,10 +34,10 @@ export async function rejectOldQuorum({ cluster, rendered, connections }: Connec
   const { controlPlane, signal } = connections;
   const options = { seconds: PROBE_SECONDS, signal };
   const pair = identities.nodes.get(controlPlane[0]?.name ?? '')?.get('etcd/healthcheck-client');
-  const client = credentials(identities, 'etcd', pair);
+  const etcdCredentials = credentials(identities, 'etcd', pair);
 
   const hasLeader = async (reach: Reach, { host, scheme }: { host: string; scheme: string }) => {
-    const tls = scheme === 'https' && client ? { ...client, identity: host } : undefined;
+    const tls = scheme === 'https' && etcdCredentials ? { ...etcdCredentials, identity: host } : undefined;
     const etcd = openEtcd({ what: `etcd at ${host}`, reach, tls });
     // etcd reports the ID 0 if there is no leader
     return (await endpointStatus(etcd, options).finally(() => etcd.close())).leaderId !== '0';
@@ -62,9 +62,9 @@ export async function rejectOldQuorum({ cluster, rendered, connections }: Connec
 
   const apiPorts = [...new Set(cluster.controlPlaneNodes.map(securePort))];
   // addresses that are still in the cluster file are skipped, because those members are observed directly
-  const own = controlPlane.flatMap((node) => desiredMember(node)?.clientUrls ?? []);
-  const probes = move.clientUrls
-    .filter((url) => !own.includes(url))
+  const desiredUrls = controlPlane.flatMap((node) => desiredMember(node)?.clientUrls ?? []);
+  const oldAddressProbes = move.clientUrls
+    .filter((url) => !desiredUrls.includes(url))
     .flatMap((url) => {
       const { scheme = '', host = '', port } = parseEtcdUrl(url) ?? {};
       if (port === undefined) return [];
@@ -76,7 +76,7 @@ export async function rejectOldQuorum({ cluster, rendered, connections }: Connec
 
   const endpoints = [...(cluster.endpoint ? [cluster.endpoint] : []), ...(identities.endpoints?.former ?? [])];
   const endpointProbes = endpoints.flatMap((place) => probe(place, isReady));
-  const [atMembers, atEndpoints] = await Promise.all([placesFoundBy(probes), placesFoundBy(endpointProbes)]);
+  const [atMembers, atEndpoints] = await Promise.all([placesFoundBy(oldAddressProbes), placesFoundBy(endpointProbes)]);
 
   const leadToOldMachines = atEndpoints.length > 0 && !(await hasOwnQuorum(connections));
   const places = [...new Set(leadToOldMachines ? [...atMembers, ...atEndpoints] : atMembers)];
@@ -123,10 +123,12 @@ export async function rejectMissingAddresses({ cluster, connections }: Connected
     const needed = node.addresses.find((address) => hosts.some((host) => host && sameAddress(host, address)));
     if (needed === undefined) return;
 
-    const own = addressesOf(await recheck('recheck', questionsFor(cluster, node, []))).map(({ address }) => address);
-    if (!own.length || own.some((address) => sameAddress(address, needed))) return;
+    const actualAddresses = addressesOf(await recheck('recheck', questionsFor(cluster, node, []))).map(
+      ({ address }) => address,
+    );
+    if (!actualAddresses.length || actualAddresses.some((address) => sameAddress(address, needed))) return;
 
-    throw new BootstrapError('refused', `it does not have the address ${needed}, but ${listed(own)}`, {
+    throw new BootstrapError('refused', `it does not have the address ${needed}, but ${listed(actualAddresses)}`, {
       node: name,
       hint: 'correct its addresses in the cluster file, or give the machine that address',
     });

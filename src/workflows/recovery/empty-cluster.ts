@@ -73,11 +73,11 @@ export async function createEmptyCluster(
   unread: readonly ResourceEncryption[],
 ) {
   // adds the snapshot's old encryption keys to those that the API servers read with
-  const forget = await readAlso(openPkiStore(request.space.dir), unread);
+  const removeOldKeys = await readAlso(openPkiStore(request.space.dir), unread);
 
-  let isDecided = false;
+  let isConfirmed = false;
   const onConfirmed = async () => {
-    isDecided = true;
+    isConfirmed = true;
     await request.onConfirmed?.();
   };
 
@@ -85,7 +85,7 @@ export async function createEmptyCluster(
     return await applyCluster(run, { ...request, tasks: emptyClusterTasks(sha256), onConfirmed });
   } catch (error) {
     // the old keys are only for this restore, so a later `apply` must not install them if the user has not confirmed it
-    if (!isDecided) await forget();
+    if (!isConfirmed) await removeOldKeys();
     throw error;
   }
 }

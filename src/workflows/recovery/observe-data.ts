@@ -49,13 +49,13 @@ export async function judgeData(
   const reportsOf = async (nodes: readonly ManagedNode[]) =>
     (await Promise.all(nodes.map((node) => reportOf(node, observed.members)))).flat();
 
-  const first = new Map(await reportsOf(controlPlane));
+  const firstReports = new Map(await reportsOf(controlPlane));
   const silent = controlPlane.filter(
-    ({ name }) => holders.includes(name) && !observed.found.view.etcd.answering.has(name) && !first.has(name),
+    ({ name }) => holders.includes(name) && !observed.found.view.etcd.answering.has(name) && !firstReports.has(name),
   );
   if (silent.length) await pause(CRASH_MS, signal);
 
-  const reports = new Map([...first, ...(await reportsOf(silent))]);
+  const reports = new Map([...firstReports, ...(await reportsOf(silent))]);
   return findDamage(connections, [...holders, ...unreachableIn(observed)], reports);
 }
 
@@ -82,7 +82,7 @@ export async function startLateMembers(
   connections: Connections,
   confirm: (nodes: readonly string[]) => Promise<void>,
 ): Promise<void> {
-  const looked = await Promise.all(
+  const nodesWithFacts = await Promise.all(
     connections.controlPlane.map(async (node) => ({ node, facts: await node.agent.facts(factsRequest(node)) })),
   );
 
@@ -92,7 +92,7 @@ export async function startLateMembers(
     !begunRestore(facts) &&
     facts.etcdData.length > 0 &&
     !facts.manifests.includes(basename(ETCD_MANIFEST));
-  const late = looked.filter(({ facts }) => isLate(facts)).map(({ node }) => node);
+  const late = nodesWithFacts.filter(({ facts }) => isLate(facts)).map(({ node }) => node);
   if (!late.length) return;
 
   const names = late.map(({ name }) => name);

@@ -53,7 +53,7 @@ export async function prepareRestore(
   const { sha256, size } = snapshot;
   const note = noteOf(space.dir, file, sha256);
   const contents = await run.step('reading its objects', () => objectsIn(snapshot, space.show(file)));
-  const newer = rejectOtherCluster(
+  const newerGenerations = rejectOtherCluster(
     { rendered, loaded },
     contents,
     note,
@@ -62,22 +62,25 @@ export async function prepareRestore(
   );
   const tried = await run.step(`verifying it on ${first.name}`, () => trySnapshot(run, first.agent, snapshot));
 
-  const present = await providersOn(controlPlane);
-  const next = rendered.identities.encryption?.providers ?? new Map();
+  const installedProviders = await providersOn(controlPlane);
+  const desiredProviders = rendered.identities.encryption?.providers ?? new Map();
   const unread = await run.step('finding its encrypted objects', () =>
-    unreadable(loaded.cluster, rendered, snapshot, [...present, next]),
+    unreadable(loaded.cluster, rendered, snapshot, [...installedProviders, desiredProviders]),
   );
   const store = openPkiStore(space.dir);
-  await rejectUnread(store, 'the snapshot', undecryptableWith(unread, present), present);
+  await rejectUnread(store, 'the snapshot', undecryptableWith(unread, installedProviders), installedProviders);
 
   const lostNodes = nodes ? [] : await readLostNodes(run, opened, contents, originOf(file, note)?.instance);
   await confirm({ ...restorePointOf(space.dir, { file, snapshot, contents }), ...tried, living, lostNodes });
 
   // adopt the snapshot's newer PKI generations: the restored API will have them, and this directory would then count as outdated
-  if (newer && !findOutdatedDirectory({ ...rendered.trust, generations: newer }, [...records.values()]))
-    await store.write([{ path: GENERATIONS, content: generationsText(newer) }]);
+  if (
+    newerGenerations &&
+    !findOutdatedDirectory({ ...rendered.trust, generations: newerGenerations }, [...records.values()])
+  )
+    await store.write([{ path: GENERATIONS, content: generationsText(newerGenerations) }]);
   // kube-apiservers have the snapshot's encryption key now, but would lose it with the next `apply`
-  const leaving = await keepReading(store, unread, present);
+  const leaving = await keepReading(store, unread, installedProviders);
   if (leaving.length)
     run.warn(
       'the snapshot contains objects that are encrypted with a key that was about to be removed, so the key is kept',

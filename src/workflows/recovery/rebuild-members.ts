@@ -76,20 +76,20 @@ interface RebuildPlan {
   readonly lacksQuorum: boolean;
 }
 
-/** @param chosen the only node whose data may be discarded; undefined for all */
+/** @param onlyNode the only node whose data may be discarded; undefined for all */
 async function planRebuild(
   { cluster, connections, rendered }: ConnectedCluster,
-  chosen: string | undefined,
+  onlyNode: string | undefined,
 ): Promise<RebuildPlan> {
   const observed = await observeMembers(cluster, connections);
   const restored = [...observed.facts].filter(([, facts]) => hasRestored(facts)).map(([name]) => name);
-  if (chosen !== undefined) rejectIfRestoring(restored);
+  if (onlyNode !== undefined) rejectIfRestoring(restored);
 
   const judged = await judgeData(connections, observed);
   const replaced = rendered.identities.replacement?.node;
   const removed = outsiders(connections.controlPlane, observed.found, replaced).map((name) => [name, REMOVED] as const);
   const verdict = { ...judged, damaged: new Map([...judged.damaged, ...removed]) };
-  const damaged = membersToDiscard(verdict, observed.members, observed.nodes.length, chosen);
+  const damaged = membersToDiscard(verdict, observed.members, observed.nodes.length, onlyNode);
 
   const lacksQuorum = observed.leader === undefined;
   const isDamageLeft = damaged.size !== verdict.damaged.size;

@@ -99,10 +99,12 @@ type Kept = ReadonlyMap<string, string>;
  * @throws BootstrapError `refused` if unreachable machines may have the missing data, or if the given snapshot would not be restored;
  *   `failed` if the control plane is not healthy in the end
  */
-export async function recover(run: Run, asked: RecoverRequest): Promise<ApplyResult> {
-  const tasks = asked.retry ? asked.tasks : editTasks(asked.tasks, insertAfter(lockObjects, rejectRolledBackEdit));
+export async function recover(run: Run, userRequest: RecoverRequest): Promise<ApplyResult> {
+  const tasks = userRequest.retry
+    ? userRequest.tasks
+    : editTasks(userRequest.tasks, insertAfter(lockObjects, rejectRolledBackEdit));
   // always retry repairs, because a restart that failed without a quorum may help now. Edits that were rolled back still need `--retry`
-  const request = { ...asked, tasks, retry: true, repeatsRolledBack: asked.retry };
+  const request = { ...userRequest, tasks, retry: true, repeatsRolledBack: userRequest.retry };
   const { space, loaded, from } = request;
   if (loaded.cluster.etcd.kind === 'external') return recoverWithExternalEtcd(run, request);
 
@@ -116,7 +118,7 @@ export async function recover(run: Run, asked: RecoverRequest): Promise<ApplyRes
     nodes: loaded.cluster.controlPlaneNodes.length,
   });
   if (isResumed) run.note(`an earlier run has restored ${from}; this one finishes the recovery`);
-  if (rejectedSnapshot !== undefined) throw await restoresNothing(run, request, found, rejectedSnapshot, []);
+  if (rejectedSnapshot !== undefined) throw await snapshotRejectedError(run, request, found, rejectedSnapshot, []);
   request.tell(state, found.move ?? found.observed.move);
 
   if (needsData(state)) return restoreAndFinish(run, request, found, state);
@@ -250,7 +252,7 @@ async function cancelRestores(run: Run, { space, loaded }: RecoverRequest, { obs
  * The error for `--from` while members have data, with the commands that would restore it.
  * @param newer the nodes with newer data than the snapshot, if they have no quorum
  */
-async function restoresNothing(
+async function snapshotRejectedError(
   run: Run,
   request: RecoverRequest,
   { instance }: Found,
@@ -336,7 +338,7 @@ async function selectData(
     const checked = await fetchChecked(run, opened, source, fetched);
     const replacesQuorum = isAlive(observed) && state.restore.state !== 'awaited';
     if (replacesQuorum && checked.snapshot.sha256 !== state.restore.sha256)
-      throw await restoresNothing(run, request, found, source, []);
+      throw await snapshotRejectedError(run, request, found, source, []);
     return { checked, source, others: [], lostNodes: [] };
   }
 
@@ -353,7 +355,7 @@ async function selectData(
   if (from === undefined) return selectNewest(run, selecting);
 
   const named = await selectNamed(run, selecting, from, sound);
-  if ('newer' in named) throw await restoresNothing(run, request, found, from, named.newer);
+  if ('newer' in named) throw await snapshotRejectedError(run, request, found, from, named.newer);
   return named;
 }
 
@@ -380,13 +382,13 @@ async function restoreChosen(
 ): Promise<{ kept: Kept; first?: ApplyResult }> {
   const { space, loaded } = request;
   const { file, snapshot, unread, newer } = checked;
-  const restored = { space, loaded, file, snapshot, acceptsUnknown: false, confirm: async () => {} };
+  const restoreRequest = { space, loaded, file, snapshot, acceptsUnknown: false, confirm: async () => {} };
   const movedFiles = move ? await renderMovedFiles(run, request) : undefined;
 
   const resumed = decideResume(state, { sha256: snapshot.sha256, isMove: move !== undefined });
   if (resumed) {
     const { nodes, isAnew, discardsDamaged } = resumed;
-    const kept = nodes.size ? (await restore(run, { ...restored, nodes, isAnew, movedFiles })).kept : [];
+    const kept = nodes.size ? (await restore(run, { ...restoreRequest, nodes, isAnew, movedFiles })).kept : [];
     const discarded = discardsDamaged ? await discardDamaged(run, request) : [];
     return { kept: new Map([...kept, ...discarded]) };
   }
@@ -394,7 +396,12 @@ async function restoreChosen(
   const replaced = membersToReplace(state);
   const kept = replaced.size ? await discardUnlessRestorable(run, request, checked, { replaced, move }) : new Map();
   if (!kept) {
-    const inPlace = await restore(run, { ...restored, nodes: new Set(replaced.keys()), isAnew: true, movedFiles });
+    const inPlace = await restore(run, {
+      ...restoreRequest,
+      nodes: new Set(replaced.keys()),
+      isAnew: true,
+      movedFiles,
+    });
     return { kept: inPlace.kept };
   }
 
@@ -406,7 +413,7 @@ async function restoreChosen(
       'the snapshot contains objects that are encrypted differently than the cluster file requires',
       '`bootstrap encryption rotate --apply` rewrites them',
     );
-  await restore(run, restored);
+  await restore(run, restoreRequest);
   return { kept, first };
 }
 

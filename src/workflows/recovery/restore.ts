@@ -95,11 +95,11 @@ export async function restoreCluster(run: Run, request: RestoreRequest): Promise
     await run.step(RESETTING, () => resetNetwork(run, opened, withoutGates('restore')));
     await run.step(VERIFYING, () => verifyNetwork(run, opened));
 
-    const away = [...unreachable.keys()].filter((name) => lostNodes.includes(name.toLowerCase()));
-    if (away.length)
+    const lostAndUnreachable = [...unreachable.keys()].filter((name) => lostNodes.includes(name.toLowerCase()));
+    if (lostAndUnreachable.length)
       throw new BootstrapError(
         'failed',
-        `etcd is restored, but has lost these nodes, which are unreachable: ${away.join(', ')}`,
+        `etcd is restored, but has lost these nodes, which are unreachable: ${lostAndUnreachable.join(', ')}`,
         {
           hint: 'do not restore it again. When they are reachable, `bootstrap apply` registers them',
         },
@@ -128,11 +128,13 @@ export async function restore(run: Run, request: RestoreRequest): Promise<Restor
 
     // the desired manifests supply the addresses and ports, in case an earlier run has removed the installed ones
     await Promise.all(nodes.map((node) => connections.observer.refresh(node, manifestsOf(node.fileSet))));
-    const begun = await Promise.all(nodes.map(async (node) => (await node.agent.facts(factsRequest(node))).restore));
-    const wasInterrupted = begun.some((restore) => begunRestore({ restore }));
-    const before = await statusesOf(connections);
-    const living = before.length ? Math.max(...before.map(({ revision }) => revision)) : undefined;
-    const resumed = request.isAnew ? undefined : findUnfinishedRestore(begun, snapshot.sha256);
+    const restoreRecords = await Promise.all(
+      nodes.map(async (node) => (await node.agent.facts(factsRequest(node))).restore),
+    );
+    const wasInterrupted = restoreRecords.some((restore) => begunRestore({ restore }));
+    const statusesBefore = await statusesOf(connections);
+    const living = statusesBefore.length ? Math.max(...statusesBefore.map(({ revision }) => revision)) : undefined;
+    const resumed = request.isAnew ? undefined : findUnfinishedRestore(restoreRecords, snapshot.sha256);
 
     let lostNodes: readonly string[] = [];
     if (resumed) run.note(`resuming the restore of ${resumed.time}`);
@@ -148,14 +150,15 @@ export async function restore(run: Run, request: RestoreRequest): Promise<Restor
     }
 
     // the cluster IDs that must be gone afterwards. A resumed restore has none, because its running members may be the restored ones
-    const replaced = new Set(resumed ? [] : before.map(({ clusterId }) => clusterId));
+    const replaced = new Set(resumed ? [] : statusesBefore.map(({ clusterId }) => clusterId));
     const origin = originOf(file, noteOf(space.dir, file, snapshot.sha256));
     // etcd reports the ID 0 if there is no leader
-    const lacksQuorum = before.every(({ leaderId }) => leaderId === '0');
-    const isRunning = resumed && !lacksQuorum && begun.every((each) => !each || each.state === 'placed');
+    const lacksQuorum = statusesBefore.every(({ leaderId }) => leaderId === '0');
+    const runsOnRestoredData =
+      resumed && !lacksQuorum && restoreRecords.every((each) => !each || each.state === 'placed');
 
     const change = async () => {
-      if (!isRunning) await run.step('stopping the control plane', () => stopAll(run, nodes));
+      if (!runsOnRestoredData) await run.step('stopping the control plane', () => stopAll(run, nodes));
       const kept = await replaceData(run, connections, {
         replaced,
         instance: origin?.instance,
@@ -231,9 +234,13 @@ async function replaceData(
   await start(run, connections, ['kube-controller-manager', 'kube-scheduler']);
   if (isMove) await allEnded(connections.controlPlane.map(commitMovedFiles));
 
-  const own = await instanceOn(connections.controlPlane);
+  const currentInstance = await instanceOn(connections.controlPlane);
   // a new instance ID is needed if the cluster began empty, to separate future snapshots from those of the empty cluster
-  const wasEmpty = own !== undefined && beganEmpty(own) && instance !== undefined && instance !== own;
+  const wasEmpty =
+    currentInstance !== undefined &&
+    beganEmpty(currentInstance) &&
+    instance !== undefined &&
+    instance !== currentInstance;
   // it is also needed after a move: the machines may be clones, whose snapshots must not pass for those of the originals
   if (wasEmpty || isMove) {
     const next = newInstance('recovered', Date.now());

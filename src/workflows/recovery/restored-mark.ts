@@ -9,26 +9,26 @@ import { makeFolderOf, SNAPSHOT_FOLDERS } from '../backup/snapshot.ts';
  * of failing. Its first line is the snapshot. Its second line, which earlier releases did not write, is the ID of the restored etcd
  * cluster; another restore changes that ID.
  */
-const markOf = ({ dir }: Workspace): string => join(dir, SNAPSHOT_FOLDERS[0], '.restored');
+const markPath = ({ dir }: Workspace): string => join(dir, SNAPSHOT_FOLDERS[0], '.restored');
 
 /** Milliseconds after which the same command is a new request. */
 const RESUMED_MS = 24 * 3600_000;
 
 export async function markRestored(space: Workspace, from: string, clusterId: string): Promise<void> {
-  await makeFolderOf(markOf(space), space.dir);
-  await writeFileAtomic(markOf(space), `${from}\n${clusterId}`, 0o600);
+  await makeFolderOf(markPath(space), space.dir);
+  await writeFileAtomic(markPath(space), `${from}\n${clusterId}`, 0o600);
 }
 
-export const unmarkRestored = (space: Workspace): Promise<void> => removeFiles([markOf(space)]);
+export const unmarkRestored = (space: Workspace): Promise<void> => removeFiles([markPath(space)]);
 
 /**
  * Whether an interrupted run has restored this snapshot.
  * @param clusterIds of the members that respond
  */
 export function isMarkedRestored(space: Workspace, from: string, clusterIds: readonly string[]): boolean {
-  const since = statSync(markOf(space), { throwIfNoEntry: false })?.mtimeMs ?? 0;
+  const since = statSync(markPath(space), { throwIfNoEntry: false })?.mtimeMs ?? 0;
   if (Date.now() - since >= RESUMED_MS) return false;
 
-  const [source, id] = readFileSync(markOf(space), 'utf8').split('\n');
+  const [source, id] = readFileSync(markPath(space), 'utf8').split('\n');
   return source === from && (id === undefined || clusterIds.includes(id));
 }

@@ -39,11 +39,11 @@ export interface Selecting {
  * Copies a snapshot to the cluster directory if it is elsewhere, and checks it.
  * @param source as in `etcd snapshots`
  */
-export async function fetchChecked(run: Run, own: RenderedCluster, source: string, fetched?: Set<string>) {
-  const before = [resolve(source), ...snapshotsIn(own.space.dir)];
-  const file = await fetchSnapshot(run, own, source);
-  if (!before.includes(file)) fetched?.add(file);
-  return checkSnapshot(run, own, file, own.space.show(file));
+export async function fetchChecked(run: Run, cluster: RenderedCluster, source: string, fetched?: Set<string>) {
+  const existingFiles = [resolve(source), ...snapshotsIn(cluster.space.dir)];
+  const file = await fetchSnapshot(run, cluster, source);
+  if (!existingFiles.includes(file)) fetched?.add(file);
+  return checkSnapshot(run, cluster, file, cluster.space.show(file));
 }
 
 /**
@@ -54,7 +54,7 @@ export async function selectNewest(run: Run, selecting: Selecting): Promise<Sele
   const { opened, members, instance, fetched } = selecting;
   const candidates = await withSnapshots(run, opened, members, instance, fetched);
   const choice = chooseData(candidates, instance);
-  if (choice.kind !== 'chosen') throw undecided(choice, candidates);
+  if (choice.kind !== 'chosen') throw noChoiceError(choice, candidates);
 
   const { best } = choice;
   for (const { source, member, data } of candidates)
@@ -105,11 +105,11 @@ export async function selectNamed(
   const { file, snapshot, contents } = checked;
   const origin = originOf(file, noteOf(opened.space.dir, file, snapshot.sha256));
   // reinstalled machines do not know their instance, so their members have ''. The snapshot gets the same, to be compared with them
-  const from = instance === undefined ? '' : (origin?.instance ?? instance);
-  const own: ReadCandidate = { source, instance: from, data: readDataOf(contents) };
+  const namedInstance = instance === undefined ? '' : (origin?.instance ?? instance);
+  const namedCandidate: ReadCandidate = { source, instance: namedInstance, data: readDataOf(contents) };
 
   const isMember = members.some((each) => each.source === source);
-  const [named, ...others] = withHashes([own, ...members]);
+  const [named, ...others] = withHashes([namedCandidate, ...members]);
   const newer = !isMember && named && isIntact(named) ? membersNewerThan(named, others, sound) : [];
   if (newer.length) return { newer };
 
@@ -152,7 +152,7 @@ const optionLine = (each: Candidate): string => `${command(each)} (${dataText(ea
 const refused = (lines: readonly string[], ...hint: readonly string[]) =>
   new BootstrapError('refused', lines.join('\n  '), { hint: hint.join('\n  ') });
 
-function undecided(choice: Exclude<Choice, { kind: 'chosen' }>, candidates: readonly Candidate[]): BootstrapError {
+function noChoiceError(choice: Exclude<Choice, { kind: 'chosen' }>, candidates: readonly Candidate[]): BootstrapError {
   switch (choice.kind) {
     case 'unreadable':
       return refused(

@@ -32,13 +32,13 @@ const listRepairedProblemKeys = (context: TaskContext): readonly string[] =>
  */
 export async function prepareFollowUpRepairRunner(input: TaskInput, context: TaskContext) {
   // a Node that registers again needs its labels and taints back
-  const registered = await listNodesExpectedToRegister(input);
-  const marks = input.read.desiredObjects()?.nodes.filter(({ node }) => registered.includes(node)) ?? [];
-  if (marks.length)
+  const registering = await listNodesExpectedToRegister(input);
+  const labelsAndTaints = input.read.desiredObjects()?.nodes.filter(({ node }) => registering.includes(node)) ?? [];
+  if (labelsAndTaints.length)
     await applyAndReportObjects(
       context.run,
       await openApiWithObjectLock(input),
-      { objects: [], nodes: marks },
+      { objects: [], nodes: labelsAndTaints },
       { registerRetry: retryFor(scaled(30), context.signal) },
     );
 
@@ -51,9 +51,9 @@ export async function prepareFollowUpRepairRunner(input: TaskInput, context: Tas
     if (getRepairStage(each) !== 'network') return planned.some((other) => getRepairId(other) === getRepairId(each));
 
     const hasNetworkRepair = planned.some((other) => other.node === each.node && getRepairStage(other) === 'network');
-    return hasNetworkRepair || registered.includes(each.node);
+    return hasNetworkRepair || registering.includes(each.node);
   };
-  const isOpen = (each: Repair) => !results.has(getRepairId(each));
+  const isUntried = (each: Repair) => !results.has(getRepairId(each));
 
   const slow = listStillSlowComponents(
     (await input.read.health()).problems,
@@ -62,17 +62,17 @@ export async function prepareFollowUpRepairRunner(input: TaskInput, context: Tas
   );
   const restarted = new Set<string>();
 
-  return async (all: readonly Problem[], own: readonly Problem[]): Promise<boolean> => {
-    const found = chooseRepairs([...all, ...slow], names).filter(
-      (each) => own.includes(each.problem) && isAllowed(each) && isOpen(each),
+  return async (allProblems: readonly Problem[], problemsToRepair: readonly Problem[]): Promise<boolean> => {
+    const found = chooseRepairs([...allProblems, ...slow], names).filter(
+      (each) => problemsToRepair.includes(each.problem) && isAllowed(each) && isUntried(each),
     );
     // one stage at a time
     const [first] = found;
     const due = found.filter((each) => first && getRepairStage(each) === getRepairStage(first));
-    await runRepairs(createRepairContext(input, context), due, all);
+    await runRepairs(createRepairContext(input, context), due, allProblems);
     if (due.length) return true;
 
-    for (const pods of listCrashedWorkloads(input.loaded.cluster, own))
+    for (const pods of listCrashedWorkloads(input.loaded.cluster, problemsToRepair))
       if (input.controlPlane && !restarted.has(pods.labelSelector)) {
         restarted.add(pods.labelSelector);
         await restartCrashedPods(input, context, pods);
@@ -120,13 +120,13 @@ export async function finalizeRepairs(
   dropObsoleteRepairs(createRepairContext(input, context), unused, problems);
 
   // each node keeps the record of a failed repair only while its problem persists
-  const seen = await input.read.health();
+  const healthAtPlanTime = await input.read.health();
   const repaired = listRepairedProblemKeys(context);
   const failedOn = filterRepairsByOutcome(results.values(), 'did-not-help').map(({ node }) => node);
   for (const { name, agent } of input.machines) {
     const recorded = input.surveyed.get(name)?.facts.failedRepairs ?? [];
     const kept = recorded.filter(
-      ({ problem }) => seen.problems.some(({ key }) => key === problem) && !repaired.includes(problem),
+      ({ problem }) => healthAtPlanTime.problems.some(({ key }) => key === problem) && !repaired.includes(problem),
     );
     if (kept.length < recorded.length && !failedOn.includes(name))
       await agent.noteRepairs(kept).catch(ignoreBootstrapError);

@@ -51,11 +51,11 @@ export async function isProcessResponsive(
 ): Promise<boolean> {
   const client = connections.nodeClients.get(node.name);
   const subject = getRepairTarget(repair);
-  const served = COMPONENTS_WITH_HEALTH.find((each) => each === subject);
+  const withHealthEndpoint = COMPONENTS_WITH_HEALTH.find((each) => each === subject);
 
   const isSilent = async (): Promise<boolean> => {
     if (getRepairStage(repair) === 'runtime') return (await runtimeOf(node)).problem !== undefined;
-    if (served) return (await client?.health(served, options.seconds))?.problem === 'timeout';
+    if (withHealthEndpoint) return (await client?.health(withHealthEndpoint, options.seconds))?.problem === 'timeout';
     if (subject === 'etcd') return !(await client?.etcd('answers'))?.status;
     if (subject === 'kubelet') return (await failingKubelet(node)).some(({ timedOut }) => timedOut);
     return (await readContainers(node)).frozen.has(subject);

@@ -81,7 +81,7 @@ function recordRepairOutcome(
  * @returns the others, with their current problems
  */
 export function dropObsoleteRepairs(
-  run: RepairContext,
+  repairContext: RepairContext,
   repairs: readonly Repair[],
   problems: readonly Problem[],
 ): readonly Repair[] {
@@ -92,7 +92,7 @@ export function dropObsoleteRepairs(
 
     const other = problems.find(({ key, isTransient }) => key === planned.problem.key && !isTransient);
     const why = other ? `the problem has changed (${withSubject(other.causedBy ?? other)})` : 'the problem is gone';
-    recordRepairOutcome(run, [planned], 'dropped', why);
+    recordRepairOutcome(repairContext, [planned], 'dropped', why);
     return [];
   });
 }
@@ -106,17 +106,17 @@ const getMachineByName = ({ machines }: TaskInput, name: string): ManagedNode =>
  * @throws BootstrapError if the user's `--gate` command fails. An unsafe repair is only recorded in `RepairLog.refusals`.
  */
 export async function runRepairs(
-  run: RepairContext,
+  repairContext: RepairContext,
   wanted: readonly Repair[],
   known?: readonly Problem[],
 ): Promise<void> {
   if (!wanted.length) return;
 
-  const { input, context } = run;
+  const { input, context } = repairContext;
   const { gate, maxUnavailable } = context.times;
-  const problems = known ?? (await run.look(wanted.map(({ node }) => node)));
-  const at = performance.now();
-  const all = groupRepairsByNode(dropObsoleteRepairs(run, wanted, problems));
+  const problems = known ?? (await repairContext.look(wanted.map(({ node }) => node)));
+  const observedAt = performance.now();
+  const nodeRepairs = groupRepairsByNode(dropObsoleteRepairs(repairContext, wanted, problems));
 
   const isControlPlane = ({ node }: NodeRepair) => input.connections.nodeClients.has(node);
   const stepOf = (each: NodeRepair, work: () => Promise<unknown>) => ({
@@ -132,28 +132,30 @@ export async function runRepairs(
   const lacksQuorum = problems.some(({ code, severity }) => code === 'etcd-quorum' && severity === 'error');
   const isStart = (each: NodeRepair) =>
     each.repairs.every(isRuntimeStart) || (lacksQuorum && isControlPlane(each) && each.repairs.every(isProcessDown));
-  const worthwhile = async ({ node, repairs }: NodeRepair) =>
-    buildNodeRepair(node, await selectRepairsToTry(run, repairs));
-  const starts = await Promise.all(all.filter(isStart).map(worthwhile));
+  const withRepairsToTry = async ({ node, repairs }: NodeRepair) =>
+    buildNodeRepair(node, await selectRepairsToTry(repairContext, repairs));
+  const starts = await Promise.all(nodeRepairs.filter(isStart).map(withRepairsToTry));
 
   const begun: RepairAttempt[] = [];
   const start = async (each: NodeRepair) =>
-    begun.push(...(await startNodeRepair(run, each, problems, () => gate === undefined)));
+    begun.push(...(await startNodeRepair(repairContext, each, problems, () => gate === undefined)));
   const startSteps = starts.map((each) => stepOf(each, () => start(each)));
   await takeSteps(startSteps, context.signal, startsAtOnce(starts.length, context.times));
-  await mapConcurrent(begun, (each) => verifyRepairAttempt(run, each), MACHINES_AT_ONCE);
+  await mapConcurrent(begun, (each) => verifyRepairAttempt(repairContext, each), MACHINES_AT_ONCE);
 
   const restart = async (each: NodeRepair) => {
-    const own = await worthwhile(each);
+    const toTry = await withRepairsToTry(each);
     // the observation is repeated after a `--gate` command, or if it is old. Age does not matter for frozen processes, because the
     // node checks those again itself
     const isCurrent = () =>
       gate === undefined &&
-      (performance.now() - at < OBSERVATION_MAX_AGE_MS || own.repairs.every(({ state }) => state === 'frozen'));
-    for (const made of await startNodeRepair(run, own, problems, isCurrent)) await verifyRepairAttempt(run, made);
+      (performance.now() - observedAt < OBSERVATION_MAX_AGE_MS ||
+        toTry.repairs.every(({ state }) => state === 'frozen'));
+    for (const attempt of await startNodeRepair(repairContext, toTry, problems, isCurrent))
+      await verifyRepairAttempt(repairContext, attempt);
   };
 
-  const restarts = all.filter((each) => !isStart(each));
+  const restarts = nodeRepairs.filter((each) => !isStart(each));
   const steps = (some: readonly NodeRepair[]) => some.map((each) => stepOf(each, () => restart(each)));
   const workers = restarts.filter((each) => !isControlPlane(each));
   await takeSteps(steps(restarts.filter(isControlPlane)), context.signal);
@@ -166,15 +168,18 @@ function startsAtOnce(nodes: number, { gate, maxUnavailable }: TaskContext['time
 }
 
 /** Leaves out what has not helped on another node, and processes that respond after all. */
-async function selectRepairsToTry(run: RepairContext, repairs: readonly Repair[]): Promise<readonly Repair[]> {
-  const { input, context } = run;
+async function selectRepairsToTry(
+  repairContext: RepairContext,
+  repairs: readonly Repair[],
+): Promise<readonly Repair[]> {
+  const { input, context } = repairContext;
   const failed = filterRepairsByOutcome(context.change.repairs.results.values(), 'did-not-help');
   const kept = repairs.map(async (each): Promise<readonly Repair[]> => {
     const { node, state, problem } = each;
     const isSame = ({ cause, component }: Problem) => cause === problem.cause && component === problem.component;
-    const other = isProcessDown(each) ? undefined : failed.find((tried) => isSame(tried.problem))?.node;
-    if (other !== undefined) {
-      recordRepairOutcome(run, [each], 'skipped', `that has not helped on ${other}`);
+    const failedOn = isProcessDown(each) ? undefined : failed.find((tried) => isSame(tried.problem))?.node;
+    if (failedOn !== undefined) {
+      recordRepairOutcome(repairContext, [each], 'skipped', `that has not helped on ${failedOn}`);
       return [];
     }
 
@@ -187,15 +192,15 @@ async function selectRepairsToTry(run: RepairContext, repairs: readonly Repair[]
     context.run.waiting(`waiting ${secondsText(options.seconds)} for ${getRepairTarget(each)} on ${node} to respond`);
     if (!(await isProcessResponsive(input, getMachineByName(input, node), each, options))) return [each];
 
-    recordRepairOutcome(run, [each], 'dropped', 'it no longer hangs, or was only slow');
+    recordRepairOutcome(repairContext, [each], 'dropped', 'it no longer hangs, or was only slow');
     return [];
   });
 
   const left = (await Promise.all(kept)).flat();
-  const isOfDropped = ({ problem }: Repair) =>
+  const isCausedByDropped = ({ problem }: Repair) =>
     repairs.some((each) => each.problem === problem.causedBy && !left.includes(each));
-  recordRepairOutcome(run, left.filter(isOfDropped), 'dropped');
-  return left.filter((each) => !isOfDropped(each));
+  recordRepairOutcome(repairContext, left.filter(isCausedByDropped), 'dropped');
+  return left.filter((each) => !isCausedByDropped(each));
 }
 
 /** Repairs that were made on a node, and the check of what has restarted. */
@@ -209,28 +214,28 @@ interface RepairAttempt extends Pick<NodeRepair, 'node' | 'repairs'> {
  * @returns the attempt to verify; empty if nothing was done
  */
 async function startNodeRepair(
-  run: RepairContext,
+  repairContext: RepairContext,
   planned: NodeRepair,
   known: readonly Problem[],
   isCurrent: () => boolean,
 ): Promise<readonly RepairAttempt[]> {
-  const { input, context } = run;
+  const { input, context } = repairContext;
   const { node } = planned;
   if (!planned.repairs.length) return [];
 
   const machine = getMachineByName(input, node);
-  let own = planned;
+  let stillNeeded = planned;
   let problems = known;
   const lookAgain = async () => {
-    problems = await run.look([node]);
-    own = buildNodeRepair(node, dropObsoleteRepairs(run, own.repairs, problems));
-    return own.repairs.length > 0;
+    problems = await repairContext.look([node]);
+    stillNeeded = buildNodeRepair(node, dropObsoleteRepairs(repairContext, stillNeeded.repairs, problems));
+    return stillNeeded.repairs.length > 0;
   };
 
   // distinguishes a rejection by the gates, which only skips this repair, from the other errors of `disruptNode`
   let isUnsafe = false;
   const passGate = () =>
-    passGates(context, node, buildSafetyCheckOptions(input, own, problems)).catch((error: unknown) => {
+    passGates(context, node, buildSafetyCheckOptions(input, stillNeeded, problems)).catch((error: unknown) => {
       isUnsafe = true;
       throw error;
     });
@@ -239,8 +244,12 @@ async function startNodeRepair(
   const hasGates = planned.needsGates && input.connections.nodeClients.has(node);
   const begun: RepairAttempt[] = [];
   const act = async (permit: Permit) => {
-    const isReady = await createPostRestartCheck(input, machine, own);
-    const repairs = recordPerformedRepairs(run, own, await runRepairOperations(input, machine, own, permit));
+    const isReady = await createPostRestartCheck(input, machine, stillNeeded);
+    const repairs = recordPerformedRepairs(
+      repairContext,
+      stillNeeded,
+      await runRepairOperations(input, machine, stillNeeded, permit),
+    );
     if (repairs.length) begun.push({ node, repairs, isReady });
   };
 
@@ -248,7 +257,9 @@ async function startNodeRepair(
     node,
     controlPlane: hasGates ? { context, stopsEtcd, passGate } : undefined,
     isNeeded: async () => isCurrent() || lookAgain(),
-    begin: only((permit) => act(permit).catch((error: unknown) => handleRepairError(run, own, error))),
+    begin: only((permit) =>
+      act(permit).catch((error: unknown) => handleRepairError(repairContext, stillNeeded, error)),
+    ),
   };
 
   try {
@@ -256,8 +267,8 @@ async function startNodeRepair(
   } catch (error) {
     if (!isUnsafe || !(error instanceof BootstrapError) || error.code !== 'refused') throw error;
     await lookAgain();
-    recordRepairOutcome(run, own.repairs, 'skipped');
-    for (const each of own.repairs) context.change.repairs.refusals.set(getRepairId(each), error);
+    recordRepairOutcome(repairContext, stillNeeded.repairs, 'skipped');
+    for (const each of stillNeeded.repairs) context.change.repairs.refusals.set(getRepairId(each), error);
   }
   return begun;
 }
@@ -287,37 +298,46 @@ function buildSafetyCheckOptions(
  * @returns the repairs that were made
  */
 function recordPerformedRepairs(
-  run: RepairContext,
+  repairContext: RepairContext,
   { node, repairs }: NodeRepair,
   spared: readonly string[],
 ): readonly Repair[] {
   const isSpared = (each: Repair) => each.state === 'frozen' && spared.includes(getRepairTarget(each));
-  recordRepairOutcome(run, repairs.filter(isSpared), 'dropped', 'it is no longer frozen');
+  recordRepairOutcome(repairContext, repairs.filter(isSpared), 'dropped', 'it is no longer frozen');
 
   const made = repairs.filter((each) => !isSpared(each));
   // provisional until `verifyRepairAttempt` knows the result, so that the history lists the restart even after an interruption
-  recordRepairOutcome(run, made, 'helped');
+  recordRepairOutcome(repairContext, made, 'helped');
 
   const verb = made.every(isRuntimeStart) ? 'started' : 'restarted';
-  if (made.length) run.context.run.note(`${listed([...new Set(made.map(getRepairTarget))], 5)} ${verb}`, node);
+  if (made.length)
+    repairContext.context.run.note(`${listed([...new Set(made.map(getRepairTarget))], 5)} ${verb}`, node);
   return made;
 }
 
 /** A repair that fails must not prevent the other changes. */
-async function handleRepairError(run: RepairContext, { node, repairs }: NodeRepair, error: unknown): Promise<void> {
-  if (run.context.signal.aborted || !(error instanceof BootstrapError) || error.code !== 'failed') throw error;
-  await recordFailedRepairs(run, node, repairs, `${node} could not be repaired: ${errorTextOn(node, error)}`);
+async function handleRepairError(
+  repairContext: RepairContext,
+  { node, repairs }: NodeRepair,
+  error: unknown,
+): Promise<void> {
+  if (repairContext.context.signal.aborted || !(error instanceof BootstrapError) || error.code !== 'failed')
+    throw error;
+  await recordFailedRepairs(repairContext, node, repairs, `${node} could not be repaired: ${errorTextOn(node, error)}`);
 }
 
 /** Waits until the restarted processes are healthy, and the problem has disappeared. */
-async function verifyRepairAttempt(run: RepairContext, { node, repairs, isReady }: RepairAttempt): Promise<void> {
-  const { context } = run;
+async function verifyRepairAttempt(
+  repairContext: RepairContext,
+  { node, repairs, isReady }: RepairAttempt,
+): Promise<void> {
+  const { context } = repairContext;
   let problems: readonly Problem[] = [];
 
   const check = async (): Promise<CheckResult<Pending>> => {
     const seen = await isReady();
     if (seen.kind !== 'good') return seen;
-    problems = await run.look([node]);
+    problems = await repairContext.look([node]);
     const left = problems.filter((each) => repairs.some((repair) => needsSameRepair(each, repair)));
     return checkResult(left.map(({ what }) => what));
   };
@@ -326,7 +346,7 @@ async function verifyRepairAttempt(run: RepairContext, { node, repairs, isReady 
   const pending = await runAction(context, node, { isReady: check, seconds });
   if (!pending.length) return;
 
-  problems = await run.look([node]);
+  problems = await repairContext.look([node]);
   // a process that was down may now fail because of something else: that is left to the last task
   const stillFails = (repair: Repair) =>
     problems.some((each) => needsSameRepair(each, repair) || (each.key === repair.problem.key && !each.causedBy));
@@ -334,7 +354,7 @@ async function verifyRepairAttempt(run: RepairContext, { node, repairs, isReady 
   if (!failed.length) return;
 
   const what = `${node}: the restart of ${listed(failed.map(getRepairTarget))} has not helped`;
-  await recordFailedRepairs(run, node, failed, what);
+  await recordFailedRepairs(repairContext, node, failed, what);
 }
 
 function needsSameRepair(current: Problem, { action, problem }: Repair): boolean {
@@ -343,13 +363,13 @@ function needsSameRepair(current: Problem, { action, problem }: Repair): boolean
 }
 
 async function recordFailedRepairs(
-  run: RepairContext,
+  repairContext: RepairContext,
   node: string,
   repairs: readonly Repair[],
   what: string,
 ): Promise<void> {
-  const { input, context } = run;
-  recordRepairOutcome(run, repairs, 'did-not-help');
+  const { input, context } = repairContext;
+  recordRepairOutcome(repairContext, repairs, 'did-not-help');
   context.run.warn(what, '`bootstrap apply` does not repeat it, unless you add --retry');
 
   const machine = getMachineByName(input, node);
@@ -366,20 +386,21 @@ async function recordFailedRepairs(
 
 /** Does repairs within the step of a node that has just got its files. That step has passed the gates, and checks the result. */
 export async function repairDuringNodeUpdate(
-  run: RepairContext,
+  repairContext: RepairContext,
   node: string,
   wanted: readonly Repair[],
   permit: Permit,
 ) {
   if (!wanted.length) return;
 
-  const machine = getMachineByName(run.input, node);
+  const machine = getMachineByName(repairContext.input, node);
   const containers = await readContainers(machine);
   const remains = (each: Repair) => REPAIR_DEFINITIONS[each.action].remains?.(each, containers) !== false;
-  const { results } = run.context.change.repairs;
+  const { results } = repairContext.context.change.repairs;
   const obsolete = wanted.filter((each) => !remains(each) && !results.has(getRepairId(each)));
-  recordRepairOutcome(run, obsolete, 'dropped', 'the problem is gone');
+  recordRepairOutcome(repairContext, obsolete, 'dropped', 'the problem is gone');
 
   const own = buildNodeRepair(node, wanted.filter(remains));
-  if (own.repairs.length) recordPerformedRepairs(run, own, await runRepairOperations(run.input, machine, own, permit));
+  if (own.repairs.length)
+    recordPerformedRepairs(repairContext, own, await runRepairOperations(repairContext.input, machine, own, permit));
 }

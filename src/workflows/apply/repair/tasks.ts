@@ -53,24 +53,25 @@ const describeRepairPlan = (repairs: readonly Repair[]): PlanPart => ({
 /** Repairs container runtimes, before anything needs them. It also describes all other repairs in the plan. */
 export const repairContainerRuntimes: Task = async (input) => {
   const all = await input.read.repairs();
-  const own = await listRepairsForStage(input, 'runtime');
+  const runtimeRepairs = await listRepairsForStage(input, 'runtime');
   if (!all.length) return undefined;
 
   return {
     part: describeRepairPlan(all),
-    restartsEarly: own.length > 0,
+    restartsEarly: runtimeRepairs.length > 0,
     run: async (context) => {
       context.change.repairs.planned.push(...all);
-      const run = createRepairContext(input, context);
+      const repairContext = createRepairContext(input, context);
       const isDownOnControlPlane = ({ node, needsGates }: NodeRepair) =>
         input.connections.nodeClients.has(node) && !needsGates;
       const mostUrgent = (some: readonly NodeRepair[]) =>
         some.filter(isDownOnControlPlane).flatMap(({ repairs }) => repairs);
 
-      await runRepairs(run, mostUrgent(groupRepairsByNode(own)));
+      await runRepairs(repairContext, mostUrgent(groupRepairsByNode(runtimeRepairs)));
       // before the remaining runtimes, start the control-plane processes that are down: the gates of those runtimes may need them
-      if (selectPendingRepairs(context, own).length) await runRepairs(run, mostUrgent(await listUrgentRepairs(input)));
-      await runRepairs(run, selectPendingRepairs(context, own));
+      if (selectPendingRepairs(context, runtimeRepairs).length)
+        await runRepairs(repairContext, mostUrgent(await listUrgentRepairs(input)));
+      await runRepairs(repairContext, selectPendingRepairs(context, runtimeRepairs));
     },
   };
 };

@@ -49,17 +49,20 @@ export async function earlierNode<T extends ManagedNode>(
   const facts = await node.agent.facts(factsRequest(node));
   const revision = typeof to === 'number' ? to : to(facts);
   const asked = typeof to === 'number' ? to : undefined;
-  const kept = facts.revisions.find(({ number }) => number === revision);
-  const fileSet = kept && revision !== undefined ? await revisionFiles(node.agent, revision) : undefined;
-  if (!kept || !fileSet || revision === undefined) throw noRevision(node.name, asked, facts, trust);
+  const stored = facts.revisions.find(({ number }) => number === revision);
+  const fileSet = stored && revision !== undefined ? await revisionFiles(node.agent, revision) : undefined;
+  if (!stored || !fileSet || revision === undefined) throw noRevision(node.name, asked, facts, trust);
 
   const files = await node.agent.read(revisionTrustPaths([revision]));
   if (revisionsWithRemovedTrust(files, [revision], trust.trust).length)
     throw removedTrustError(node.name, revision, trust);
-  const plain = storedUnencrypted(revisionProviders(files, revision), identities.encryption?.providers ?? new Map());
-  if (plain.length) throw notEncrypted(node.name, revision, plain);
+  const unencryptedResources = storedUnencrypted(
+    revisionProviders(files, revision),
+    identities.encryption?.providers ?? new Map(),
+  );
+  if (unencryptedResources.length) throw notEncrypted(node.name, revision, unencryptedResources);
 
-  const earlier = await keepRenewedCertificates({ ...node, fileSet, digest: kept.digest }, revision);
+  const earlier = await keepRenewedCertificates({ ...node, fileSet, digest: stored.digest }, revision);
   return { node: earlier, target: { revision, newest: newestRevision(facts) } };
 }
 
@@ -109,7 +112,7 @@ export function rollbackTasks(
   skip?: SkipNode,
 ): readonly Phase[] {
   const deliver = async ({ name }: ManagedNode) => revisionOf(name);
-  const nodes = [
+  const nodePhases = [
     definePhase('control-plane', [createControlPlaneTask({ ...FILES_ONLY_ROLLOUT_OPTIONS, deliver, rollback })]),
     definePhase('workers', [createWorkerUpdateTask({ deliver, ...(skip && { skip }) })]),
   ];
@@ -119,7 +122,7 @@ export function rollbackTasks(
     definePhase('prepare', [prePullStaticPodImages]),
     definePhase('record', before),
     // only the rollback of a failed `apply` sets an order. It undoes that rollout backwards, so the workers come first
-    ...(rollback.order ? nodes.toReversed() : nodes),
+    ...(rollback.order ? nodePhases.toReversed() : nodePhases),
     definePhase('finish', [drainForKubeletPolicyChange]),
   ];
   return phases.map((phase) => ({ ...phase, tasks: phase.tasks.map((task) => despiteObstacles(task)) }));

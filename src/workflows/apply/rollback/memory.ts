@@ -111,13 +111,13 @@ async function describeChange(input: TaskInput, aheadMs: number): Promise<string
 /** Deletes the records of a rollback after a successful run: the change has been corrected or withdrawn, or it works now. */
 export const forgetRolledBackChange: Task = async (input) => {
   const { machines, surveyed, loaded, read } = input;
-  const isEverywhere = machines.length === allNodes(loaded.cluster).length;
-  const names = isEverywhere ? [CHANGE_ANNOTATION] : [];
+  const coversAllNodes = machines.length === allNodes(loaded.cluster).length;
+  const annotations = coversAllNodes ? [CHANGE_ANNOTATION] : [];
   // a run on some nodes shows nothing about a change of a workload, unless it has repeated that change
-  if (isEverywhere || (await read.workloads()).some(({ wasRolledBack }) => wasRolledBack))
-    names.push(REVERTED_ANNOTATION);
-  const values = await Promise.all(names.map(read.annotation));
-  const existing = names.filter((_, i) => values[i]);
+  if (coversAllNodes || (await read.workloads()).some(({ wasRolledBack }) => wasRolledBack))
+    annotations.push(REVERTED_ANNOTATION);
+  const values = await Promise.all(annotations.map(read.annotation));
+  const existing = annotations.filter((_, i) => values[i]);
 
   return {
     when: alwaysRun,

@@ -45,13 +45,13 @@ export async function undoChanges(
     },
   });
 
-  const nodes = await rollBackNodes(input, context, chosen.nodes, why, revertFirst);
-  if (nodes.isRejected) return nodes;
+  const nodesSummary = await rollBackNodes(input, context, chosen.nodes, why, revertFirst);
+  if (nodesSummary.isRejected) return nodesSummary;
 
   // if the first attempt has failed or not run, the API may work now
   workloadLines ??= await revertWorkloads();
-  const lines = [...workloadLines, ...nodes.lines];
-  return { lines, isComplete: nodes.isComplete && !listWorkloads().length };
+  const lines = [...workloadLines, ...nodesSummary.lines];
+  return { lines, isComplete: nodesSummary.isComplete && !listWorkloads().length };
 }
 
 async function rollBackNodes(
@@ -59,7 +59,7 @@ async function rollBackNodes(
   context: TaskContext,
   nodes: readonly NodeToUpdate[],
   why: string,
-  before: Task,
+  beforeFirstNode: Task,
 ): Promise<RollbackSummary> {
   const { run, signal, runMore } = context;
   const due = nodes.filter(({ plan: { changes } }) => !isOnlyRenewal(changes, findRenewedPaths(changes, 'after')));
@@ -71,36 +71,37 @@ async function rollBackNodes(
 
   const { connections, rendered, endpoints } = input;
   const names = changed.map(({ node }) => node.name);
-  const targets = new Map(changed.map(({ node, plan }) => [node.name, plan.currentRevision]));
-  const committed = new Map<string, number | undefined>();
+  const targetRevisions = new Map(changed.map(({ node, plan }) => [node.name, plan.currentRevision]));
+  const currentRevisions = new Map<string, number | undefined>();
   // errors of workers are only collected, so that they do not prevent the rollback of the control plane
-  const failed = new Map<string, string>();
+  const workerErrors = new Map<string, string>();
 
   try {
-    const earlier = async <Node extends NodeToUpdate['node']>(node: Node): Promise<Node> => {
-      if (!targets.has(node.name)) return node;
+    const withEarlierFiles = async <Node extends NodeToUpdate['node']>(node: Node): Promise<Node> => {
+      if (!targetRevisions.has(node.name)) return node;
       const found = await earlierNode(node, rendered, ({ current }) => {
-        committed.set(node.name, current);
-        return targets.get(node.name);
+        currentRevisions.set(node.name, current);
+        return targetRevisions.get(node.name);
       });
       return keepNewKeys(found.node);
     };
-    const controlPlane = await Promise.all(connections.controlPlane.map(earlier));
-    const workers = await Promise.all(inOrderOf(names, connections.workers, ({ name }) => name).map(earlier));
+    const controlPlane = await Promise.all(connections.controlPlane.map(withEarlierFiles));
+    const workers = await Promise.all(inOrderOf(names, connections.workers, ({ name }) => name).map(withEarlierFiles));
 
     run.onEvent({ kind: 'note', text: `${why}: rolling back ${listed(names, 5)}` });
     const desired = { rendered, endpoints, connections: { ...connections, controlPlane, workers } };
     // leave out nodes that an earlier attempt has already rolled back
-    const unnoted = changed.filter(({ node: { name } }) => committed.get(name) !== targets.get(name));
+    const unnoted = changed.filter(({ node: { name } }) => currentRevisions.get(name) !== targetRevisions.get(name));
     // record the rollback before it starts, so that no later `apply` installs the change again if this run is interrupted
     const noteRollbacks: Task = () => ({
-      run: () => mapConcurrent(unnoted, ({ node }) => node.agent.noteRollback(committed.get(node.name) ?? 0, why)),
+      run: () =>
+        mapConcurrent(unnoted, ({ node }) => node.agent.noteRollback(currentRevisions.get(node.name) ?? 0, why)),
     });
 
-    const revisionOf = (node: string) => targets.get(node) ?? 0;
+    const revisionOf = (node: string) => targetRevisions.get(node) ?? 0;
     const options = { isSameRun: true, order: names, hasNewMembers: context.plan.members.length > 0 };
-    const skipWorker = (node: string, error: unknown) => failed.set(node, errorText(error));
-    const tasks = rollbackTasks(revisionOf, [announceLossOfPods, noteRollbacks, before], options, skipWorker);
+    const skipWorker = (node: string, error: unknown) => workerErrors.set(node, errorText(error));
+    const tasks = rollbackTasks(revisionOf, [announceLossOfPods, noteRollbacks, beforeFirstNode], options, skipWorker);
     await runMore(desired, tasks, { chosen: new Set(names), command: 'rollback' });
     lines.push(...[...controlPlane, ...workers].flatMap(({ name, keptPaths }) => describeKeptFiles(name, keptPaths)));
   } catch (error) {
@@ -118,8 +119,8 @@ async function rollBackNodes(
     return { lines: [what, `to undo the change, ${hint}`], isComplete: false };
   }
 
-  const done = names.filter((name) => !failed.has(name));
-  for (const [node, error] of failed) lines.push(`${node} could not be rolled back: ${error}`);
+  const done = names.filter((name) => !workerErrors.has(name));
+  for (const [node, error] of workerErrors) lines.push(`${node} could not be rolled back: ${error}`);
   if (done.length) lines.push(`${listed(done, 5)} ${done.length > 1 ? 'were' : 'was'} rolled back`);
-  return { lines, isComplete: !failed.size };
+  return { lines, isComplete: !workerErrors.size };
 }
