@@ -17,3 +17,6 @@ beforeEach(forgetChanges);
 beforeEach(({ task, skip }) => {
   if (isProvenBefore(task.file.name, task.fullTestName)) skip('`npm test` has just passed it');
 });
+
+// `ps` and profilers show which file a worker runs
+process.title = `vitest ${expect.getState().testPath?.replace(/.*\/test\//, '')}`;
