@@ -10,7 +10,7 @@ import { nodeSections, PODS_DO } from './plan-nodes-text.ts';
 import { problemLines, remainingProblems } from './problem-text.ts';
 
 export interface PlanTextOptions extends TextOptions {
-  /** The command goes on to apply the plan, and only counts the API objects of a new cluster. */
+  /** The command goes on to apply the plan. For a new cluster, it prints the number of API objects instead of their names. */
   readonly isApplying?: boolean;
 }
 
@@ -121,6 +121,7 @@ function orderText({ mode, nodes, leader, unhealthy, unchecked }: Plan): readonl
     const reason = unhealthy.get(node);
     return reason === undefined ? node : `${node} (${reason})`;
   });
+  // a single node has no order, so it is only named to show why it is unhealthy
   if (changed.length === 1) return changed.some((node) => unhealthy.has(node)) ? names : [];
   const leaderNote = changed.at(-1) === leader ? ' (etcd leader last)' : '';
   return [`one at a time: ${names.join(', ')}${leaderNote}`];

@@ -107,6 +107,7 @@ const TOO_MANY_VALUES = `contains more than ${MAX_VALUES} values`;
 
 /** Counts the separators of values first, because parsing so many would take seconds, and hundreds of megabytes. */
 function rejectTooManyValues(text: string, at: At): void {
+  // a quick upper limit: it also counts these characters in strings and comments
   if (text.replace(/[^,:-]+/g, '').length <= MAX_VALUES) return;
 
   const counts = { ',': 0, ':': 0, '-': 0 };
@@ -221,7 +222,7 @@ export const HIDDEN = '[secret]';
 
 export const NO_SPACE = 'a space is missing after the colon';
 
-/** Corrects `name:cp1`, which YAML reads as one word. Undefined if the text is not such a pair. */
+/** For a hint: `name: cp1` instead of `name:cp1`, which YAML reads as one word. Hides possible secrets. Undefined for other texts. */
 export function withSpace(text: string): string | undefined {
   const [, key, value = ''] = /^([A-Za-z][\w-]*):([^\s/].*)/.exec(text) ?? [];
   if (key === undefined) return undefined;

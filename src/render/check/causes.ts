@@ -82,8 +82,8 @@ function inTemplate(diagnostic: Diagnostic, template: Template): Diagnostic {
 }
 
 /**
- * kubeadm merges the lists of a pod by the names of their items; a JSON merge patch replaces them. This replaces the errors of a
- * patch that was written for kubeadm by their cause.
+ * kubeadm merges the lists of a pod by the names of their items; a JSON merge patch replaces them. For a patch that was written
+ * for kubeadm, reports this cause instead of the errors that follow from it.
  */
 export function explainListPatches(
   { node }: NodeInput,

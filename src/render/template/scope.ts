@@ -23,6 +23,7 @@ const OF_NODE = {
   isControlPlane: (node: ClusterNode) => node.role === 'control-plane',
 };
 
+/** The template variables that exist only in the files of a node. */
 export const NODE_NAMES: readonly string[] = Object.keys(OF_NODE);
 
 /** The names that every template of the user can use besides `values`, with their values. */

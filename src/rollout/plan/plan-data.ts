@@ -16,7 +16,7 @@ type Data = { readonly [key: string]: Json };
 export function planData(plan: Plan) {
   const { cluster, mode, quorum, leader, unhealthy, expired, nodes, workers, endpoints, objects } = plan;
   return {
-    // defaults for the keys that the parts can set
+    // scripts expect these keys even if no task has added them with its part of the plan
     ...{ forgets: {}, departs: [], packages: [], served: [], repairs: [] },
     ...Object.fromEntries(plan.parts.flatMap(({ data }) => Object.entries(data))),
     cluster,
