@@ -60,7 +60,7 @@ export async function applyOnlyObjects(run: Run, request: ApplyObjectsRequest) {
   request.showRendered(rendered);
 
   const deadline = performance.now() + seconds * 1000;
-  return withDirectApiChange(run, { ...request, rendered }, async (direct, recordInHistory, objectLock) => {
+  return withDirectApiChange(run, { ...request, rendered }, async (direct, withHistoryEntry, objectLock) => {
     // during a replacement, a reused connection could keep leading to the API server of the old machine
     const api = rendered.identities.replacement ? withNewConnections(direct, signal) : direct;
     const registerRetry = retryFor(Math.max(0, (deadline - performance.now()) / 1000), signal);
@@ -107,7 +107,7 @@ export async function applyOnlyObjects(run: Run, request: ApplyObjectsRequest) {
     const details = { changes: () => ({ objects: objects.length }), onFailure };
     await withResumeHint(signal, async () => {
       await runPreparationTasks(tasks, context);
-      if (isChange) await recordInHistory(() => runChangeTasks(tasks, context), details);
+      if (isChange) await withHistoryEntry(() => runChangeTasks(tasks, context), details);
       else await runChangeTasks(tasks, context);
     });
 

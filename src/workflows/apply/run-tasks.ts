@@ -94,14 +94,14 @@ async function carryOutPlan(
     onFailure: input.connections.onFailure,
     ...(request.command && { command: request.command }),
   };
-  const recordInHistory = (work: () => Promise<void>) => (planChanges(plan) ? opened.record(work, details) : work());
+  const withHistoryEntry = (work: () => Promise<void>) => (planChanges(plan) ? opened.record(work, details) : work());
 
   // the history entry must begin before the first restart, so it includes the preparation only if that restarts something
   if (tasks.some(({ restartsEarly }) => restartsEarly)) {
-    await recordInHistory(() => prepare().then(change));
+    await withHistoryEntry(() => prepare().then(change));
   } else {
     await prepare();
-    await recordInHistory(change);
+    await withHistoryEntry(change);
   }
 
   const { results } = context;
