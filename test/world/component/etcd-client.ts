@@ -1,7 +1,7 @@
 import { readFileSync } from 'node:fs';
+import { rangeRequest, readRange, readTxn, txnRequest } from '../../support/etcd-messages.ts';
 import { clientContext } from '../secure-context.ts';
 import { encryption } from './encryption.ts';
-import { rangeRequest, readRange, readTxn, txnRequest } from './etcd-messages.ts';
 import { type Flags, flag } from './flags.ts';
 import { grpcClient } from './grpc.ts';
 import { type Freshness, registryCopy, type Stored } from './registry-copy.ts';

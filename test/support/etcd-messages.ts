@@ -1,6 +1,6 @@
-import { bytesAt, fieldsIn, valuesAt } from '../../../src/health/etcd/data/protobuf.ts';
-import { message } from './grpc.ts';
-import type { Changes, Stored } from './registry-copy.ts';
+import { bytesAt, fieldsIn, valuesAt } from '../../src/health/etcd/data/protobuf.ts';
+import { message } from '../world/component/grpc.ts';
+import type { Changes, Stored } from '../world/component/registry-copy.ts';
 
 // Field numbers (etcd: api/etcdserverpb/rpc.proto, api/mvccpb/kv.proto).
 const RANGE = { key: 1, rangeEnd: 2, serializable: 7, minModRevision: 10 } as const;
