@@ -9,7 +9,7 @@ import { emptyDir } from '../../support/cli.ts';
 import { leftOut, needTool } from '../../support/tools.ts';
 
 /** Whether a different user, to whom /proc does not show other processes, treats these lock holders as dead. */
-const LOOK = `import { thisHolder } from './open-agent.ts';
+const LOOK = `import { thisHolder } from './lock-holder.ts';
 console.log(JSON.stringify(process.argv.slice(2).map((token) => thisHolder().isDead(token))));`;
 
 const AS_ANOTHER_USER = `mount -t proc -o hidepid=2 proc /proc &&
