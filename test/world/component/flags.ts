@@ -19,11 +19,16 @@ export const version = (): string => (process.env['STAND_IN_IMAGE'] ?? '').split
 /** 36 for v1.36.2: which files are reloaded depends on the minor version. */
 export const minor = (): number => Number(/^v1\.(\d+)/.exec(version())?.[1] ?? 36);
 
-/** Logs an error like klog and exits. */
+/** With klog's header, by which `bootstrap` recognizes a crash while the container runs again for a moment. */
+export function fatalLine(message: string): string {
+  const time = new Date().toISOString().slice(5, 23).replace('-', '').replace('T', ' ');
+  return `E${time}000       1 run.go:72] "command failed" err="${message}"`;
+}
+
+/** Logs an error and exits. */
 export function fatal(message: string): never {
   const root = process.env['BOOTSTRAP_NODE_ROOT'] ?? '';
-  const now = new Date().toISOString().slice(11, 23);
-  console.error(`E${now} run.go:72] "command failed" err="${root ? message.replaceAll(root, '') : message}"`);
+  console.error(fatalLine(root ? message.replaceAll(root, '') : message));
   process.exit(1);
 }
 
