@@ -1,5 +1,6 @@
 import { once } from 'node:events';
 import { createServer, type Server } from 'node:net';
+import { setTimeout as delay } from 'node:timers/promises';
 
 /** Below the range of ephemeral ports (ip_local_port_range), so that no other server or connection of a test gets one of them. */
 const FIRST = 16_000;
@@ -19,6 +20,15 @@ export async function freePorts(count: number): Promise<readonly number[]> {
   }
   await Promise.all([...held.values()].map((server) => once(server.close(), 'close')));
   return [...held.keys()];
+}
+
+/** Takes the port of a killed process, which keeps it until its last thread has exited. */
+export async function occupyPort(port: number): Promise<Server> {
+  for (const end = Date.now() + 30_000; Date.now() < end; await delay(20)) {
+    const server = await listening(port);
+    if (server) return server.on('connection', (socket) => socket.destroy());
+  }
+  throw new Error(`port ${port} is still in use after 30 s`);
 }
 
 async function listening(port: number): Promise<Server | undefined> {

@@ -1,6 +1,6 @@
 import { type ChildProcess, spawn } from 'node:child_process';
 import { cpSync, mkdirSync, mkdtempSync, rmSync, writeFileSync } from 'node:fs';
-import { createServer, type Server } from 'node:net';
+import type { Server } from 'node:net';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { setTimeout as delay } from 'node:timers/promises';
@@ -15,7 +15,7 @@ import { startNode, type WorldNode } from './node.ts';
 import { type Outside, type OutsideOptions, startWatcher, startWriter } from './outside/clients.ts';
 import type { Sightings } from './outside/watcher.ts';
 import type { Writes } from './outside/writer.ts';
-import { freePorts } from './ports.ts';
+import { freePorts, occupyPort } from './ports.ts';
 import { processesOf } from './processes.ts';
 import { buildPrograms, etcdFlags, sharedFiles } from './programs.ts';
 import { joinCluster } from './worker.ts';
@@ -167,7 +167,7 @@ export async function startWorld({
       await Promise.all(moved.map((name) => known(nodes, name).kill()));
       for (const [i, name] of moved.entries()) {
         const [old, etcdPeer = 0] = [known(portsOf, name), free[i]];
-        oldAddresses.push(createServer((socket) => socket.destroy()).listen(old.etcdPeer, '127.0.0.1'));
+        oldAddresses.push(await occupyPort(old.etcdPeer));
         ports.push(etcdPeer);
         portsOf.set(name, { ...old, etcdPeer });
       }
