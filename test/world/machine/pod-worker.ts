@@ -2,7 +2,7 @@ import type { JsonMap } from '../json.ts';
 import { imageIsThere } from './command.ts';
 import type { StaticPod } from './manifests.ts';
 import type { Mirrored } from './mirrors.ts';
-import { probe } from './probe.ts';
+import { hasReadinessProbe, probe } from './probe.ts';
 import { type Container, type Exit, mountVolumes, type Runtime } from './runtime.ts';
 import type { MachineSettings } from './settings.ts';
 
@@ -142,6 +142,8 @@ function readinessOf() {
         if (asked !== round) return;
         failures = good ? 0 : failures + 1;
         ready = good || (ready && failures < FAILURE_THRESHOLD);
+        // the kubelet does not repeat a startup probe that has succeeded
+        if (ready && !hasReadinessProbe(pod)) return;
         next =
           Date.now() + (ready ? PROBE_MS.ready : Math.min(PROBE_MS.unready + failures * PROBE_MS.more, PROBE_MS.most));
       });

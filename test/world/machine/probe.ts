@@ -10,13 +10,16 @@ const agents = {
   HTTPS: new Agent({ keepAlive: true, secureContext: clientContext() }),
 } as const;
 
+export const hasReadinessProbe = (pod: StaticPod): boolean =>
+  Boolean(at(pod.manifest, 'spec', 'containers', 0, 'readinessProbe'));
+
 /**
  * Runs the readiness probe of a pod once; without one, its startup probe, because a pod is not ready before that succeeds
  * (pkg/kubelet/prober). A pod without probes is ready while it runs.
  */
 export function probe(pod: StaticPod): Promise<boolean> {
   const [container] = listAt(pod.manifest, 'spec', 'containers');
-  const wanted = mapAt(container, at(container, 'readinessProbe') ? 'readinessProbe' : 'startupProbe');
+  const wanted = mapAt(container, hasReadinessProbe(pod) ? 'readinessProbe' : 'startupProbe');
   const http = mapAt(wanted, 'httpGet');
   const port = portOf(container, http['port']);
   if (!port) return Promise.resolve(true);
