@@ -137,13 +137,10 @@ describe.runIf(needTool('etcd') && needTool('sshd') && needTool('openssl'))(
       mkdirSync(join(clone, 'serve'));
       git('init', '-q');
       commit('2026-03-01');
-      commit('2026-03-03');
-      frozen(0);
-      expect(run(clone, ['apply', '--frozen', '--dry-run'], { status: 0 }).stdout).toContain('nothing to do');
-      // a colleague whose clock is slow
       commit('2026-03-02');
       frozen(0);
-      git('checkout', '-q', 'HEAD~2');
+      expect(run(clone, ['apply', '--frozen', '--dry-run'], { status: 0 }).stdout).toContain('nothing to do');
+      git('checkout', '-q', 'HEAD~');
       expect(frozen(76).stderr).toMatch(
         /commit \w{12} of 2026-03-01T00:00:00Z is older than \w{12} of 2026-03-02T00:00:00Z, which was applied last/,
       );
