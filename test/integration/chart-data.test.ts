@@ -3,9 +3,10 @@ import { rmSync } from 'node:fs';
 import { join } from 'node:path';
 import { beforeEach, describe, expect, test } from 'vitest';
 import { claim, configMap, deployment, documents, hookJob, notesDefinition } from '../support/charts.ts';
-import { BROKEN, hasChartTools, realApi } from '../support/real-api.ts';
+import { hasChartTools, realApi } from '../support/real-api.ts';
 import { running } from '../support/running.ts';
 import { needTool } from '../support/tools.ts';
+import { BROKEN } from '../support/workload-status.ts';
 
 // @module-tag slow: 100 s
 const DEFAULT = '/api/v1/namespaces/default';
@@ -193,6 +194,7 @@ spec: {accessModes: [ReadWriteOnce], capacity: {storage: 1Gi}, hostPath: {path: 
     expect([await fieldsOf('fields.test'), await imageOf('fields')]).toEqual([['a', 'b', 'c'], 'fields:1.1']);
   });
 
+  // test/rollout/addons/chart-definitions.test.ts has all cases
   describe('in crds/', () => {
     const crds = (group: string, ...fields: string[]) => ({ 'crds/notes.yaml': notesDefinition(fields, group) });
 
@@ -205,9 +207,6 @@ spec: {accessModes: [ReadWriteOnce], capacity: {storage: 1Gi}, hostPath: {path: 
       await use('file', '2.0.0', crds('file.test', 'a'));
       expect(await apply()).toContain('which stored objects would lose');
       expect((await get(notePath('file.test'))).b).toBe('kept');
-      await use('file', '3.0.0', crds('file.test', 'a', 'b', 'c'));
-      await apply();
-      expect(await fieldsOf('file.test')).toEqual(['a', 'b', 'c']);
     });
 
     test('only an upgrade of the owner removes fields', async () => {

@@ -4,9 +4,10 @@ import { join } from 'node:path';
 import { afterEach, describe, expect, onTestFinished, test, vi } from 'vitest';
 import { configMap, documents, hookJob, notesDefinition } from '../support/charts.ts';
 import { emptyDir } from '../support/cli.ts';
-import { ENDLESS, hasChartTools, realApi } from '../support/real-api.ts';
+import { hasChartTools, realApi } from '../support/real-api.ts';
 import { running } from '../support/running.ts';
 import { needTool } from '../support/tools.ts';
+import { ENDLESS } from '../support/workload-status.ts';
 import { eventually } from '../world/world.ts';
 
 // @module-tag slow: 90 s

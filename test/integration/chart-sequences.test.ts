@@ -3,8 +3,9 @@ import { gunzipSync } from 'node:zlib';
 import { describe, expect, onTestFinished, test } from 'vitest';
 import { claim, configMap, deployment, documents, hookJob, notesDefinition } from '../support/charts.ts';
 import { seededRandom } from '../support/random.ts';
-import { BROKEN, hasChartTools, realApi } from '../support/real-api.ts';
+import { hasChartTools, realApi } from '../support/real-api.ts';
 import { running } from '../support/running.ts';
+import { BROKEN } from '../support/workload-status.ts';
 
 // @module-tag slow: 90 s
 

@@ -7,8 +7,9 @@ import { join } from 'node:path';
 import { afterAll, describe, expect, onTestFinished, test, vi } from 'vitest';
 import { newIdentity } from '../../src/pki/age/age.ts';
 import { chartArchive, definition, deployment, shopChart } from '../support/charts.ts';
-import { BROKEN, ENDLESS, hasChartTools, realApi } from '../support/real-api.ts';
+import { hasChartTools, realApi } from '../support/real-api.ts';
 import { running } from '../support/running.ts';
+import { BROKEN, ENDLESS } from '../support/workload-status.ts';
 import { eventually } from '../world/world.ts';
 
 // @module-tag slow: 100 s

@@ -3,7 +3,6 @@ import { once } from 'node:events';
 import { mkdirSync, mkdtempSync, rmSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { dirname, join } from 'node:path';
-import { setTimeout as delay } from 'node:timers/promises';
 import { afterAll, beforeAll, expect, onTestFinished } from 'vitest';
 import { textAt } from '../../src/util/json.ts';
 import { type ApiClient, apiClient } from '../world/api-client.ts';
@@ -14,13 +13,9 @@ import { chartArchive } from './charts.ts';
 import { bootstrapProcess } from './cli.ts';
 import { running } from './running.ts';
 import { needTool } from './tools.ts';
+import { BROKEN, startStatusWriter, workloadStatus } from './workload-status.ts';
 
 export const hasChartTools = (): boolean => needTool('etcd') && needTool('kube-apiserver') && needTool('helm');
-
-/** Workloads with this text in an image never become ready, and such Jobs fail. */
-export const BROKEN = 'broken';
-/** Jobs with this text in an image never end. */
-export const ENDLESS = 'endless';
 
 interface ApiOptions {
   /** The settings of the first rendering. */
@@ -36,7 +31,9 @@ interface ApiOptions {
 export function realApi({ spec = () => ({}), flags = {} }: ApiOptions = {}) {
   const dir = mkdtempSync(join(tmpdir(), 'bootstrap-api-'));
   const servers: ChildProcess[] = [];
-  let [api, base, isRunning, controlling] = [undefined as unknown as ApiClient, {}, true, Promise.resolve()];
+  let api: ApiClient;
+  let base = {};
+  let stopStatusWriter = () => {};
   const write = (name: string, content: string | Buffer) => {
     mkdirSync(dirname(join(dir, name)), { recursive: true });
     writeFileSync(join(dir, name), content);
@@ -59,19 +56,6 @@ export function realApi({ spec = () => ({}), flags = {} }: ApiOptions = {}) {
       timeoutMs: 30_000,
       ...(method === 'PATCH' && { type: 'application/merge-patch+json' }),
     });
-
-  async function control() {
-    for (const path of ['apps/v1/deployments', 'apps/v1/daemonsets', 'apps/v1/statefulsets', 'batch/v1/jobs'])
-      for (const { metadata, spec, status } of (await get(`/apis/${path}`))?.items ?? []) {
-        const image = JSON.stringify(spec.template.spec.containers.map((each: { image: string }) => each.image));
-        const isJob = path.endsWith('jobs');
-        if (isJob ? status.startTime || image.includes(ENDLESS) : status.observedGeneration === metadata.generation)
-          continue;
-        const next = isJob ? jobStatus(image) : workloadStatus(image, spec.replicas ?? 1, metadata.generation);
-        const own = `/apis/${path.replace(/\w+$/, `namespaces/${metadata.namespace}/$&`)}/${metadata.name}/status`;
-        await send('PATCH', own, { metadata: { resourceVersion: metadata.resourceVersion }, status: next });
-      }
-  }
 
   beforeAll(async () => {
     const [client, peer, port = 0] = await freePorts(3);
@@ -119,17 +103,15 @@ export function realApi({ spec = () => ({}), flags = {} }: ApiOptions = {}) {
       'tls-private-key-file': `${pki}/apiserver.key`,
       ...flags,
     });
-    api = apiClient('localhost', port, identityIn(join(dir, 'super-admin.conf')));
+    const identity = identityIn(join(dir, 'super-admin.conf'));
+    api = apiClient('localhost', port, identity);
     const isReady = async () => (await api.request('/readyz').catch(() => undefined))?.status === 200;
     await eventually('the API server is ready', isReady, 120);
     await send('POST', '/api/v1/nodes', { metadata: { name: 'cp1' } });
-    controlling = (async () => {
-      for (; isRunning; await delay(300)) await control().catch(() => undefined);
-    })();
+    stopStatusWriter = startStatusWriter(port, identity);
   }, 180_000);
   afterAll(async () => {
-    isRunning = false;
-    await controlling;
+    stopStatusWriter();
     for (const server of servers) if (server.kill('SIGKILL')) await once(server, 'exit');
     rmSync(dir, { recursive: true, force: true });
   });
@@ -183,19 +165,4 @@ export function realApi({ spec = () => ({}), flags = {} }: ApiOptions = {}) {
       return JSON.parse(stdout || '[]').map((each: never) => textAt(each, 'status'));
     },
   };
-}
-
-function workloadStatus(image: string, all: number, observedGeneration: number) {
-  const ready = image.includes(BROKEN) ? 0 : all;
-  return {
-    ...{ observedGeneration, replicas: all, updatedReplicas: all, readyReplicas: ready, availableReplicas: ready },
-    ...{ desiredNumberScheduled: all, updatedNumberScheduled: all, numberAvailable: ready },
-  };
-}
-
-function jobStatus(image: string) {
-  const now = new Date().toISOString();
-  const types = image.includes(BROKEN) ? ['FailureTarget', 'Failed'] : ['SuccessCriteriaMet', 'Complete'];
-  const conditions = types.map((type) => ({ type, status: 'True', reason: 'StandIn' }));
-  return { startTime: now, conditions, ...(!image.includes(BROKEN) && { completionTime: now, succeeded: 1 }) };
 }
