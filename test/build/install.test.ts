@@ -53,6 +53,9 @@ describe('npm install --global', { timeout: 900_000 }, () => {
   });
 
   test('works with a git URL, for the last commit', () => {
-    install(`git+file://${ROOT}`);
+    // without the history, which npm would copy twice
+    const clone = emptyDir();
+    execFileSync('git', ['clone', '--quiet', '--bare', '--depth=1', `file://${ROOT}`, clone], { stdio: 'pipe' });
+    install(`git+file://${clone}`);
   });
 });
