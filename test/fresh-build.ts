@@ -14,7 +14,7 @@ export function changedSinceBuild(root: string): string | undefined {
   const sources = ['src', 'templates', 'profiles'].flatMap((folder) =>
     readdirSync(join(root, folder), { recursive: true, encoding: 'utf8' }).map((path) => join(folder, path)),
   );
-  return [...sources, 'package-lock.json']
+  return [...sources, 'package.json', 'package-lock.json']
     .filter((path) => !path.startsWith('src/generated'))
     .find((path) => changedAt(join(root, path)) > built);
 }
