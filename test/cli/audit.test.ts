@@ -5,6 +5,8 @@ import { expect, test } from 'vitest';
 import { bootstrap, emptyDir, HA_OPTIONS } from '../support/cli.ts';
 import { leftOut } from '../support/tools.ts';
 
+// @module-tag slow: 10 s
+
 interface Sarif {
   readonly runs: readonly {
     readonly tool: { readonly driver: { readonly rules: readonly { readonly id: string }[] } };

@@ -4,6 +4,8 @@ import { program } from '../../src/cli/program.ts';
 import { bootstrap, clusterDir, emptyDir, HA_OPTIONS } from '../support/cli.ts';
 import { file } from '../support/spec.ts';
 
+// @module-tag slow: 10 s
+
 const words = (line: string) => line.split(' ');
 
 function initialized(): string {
