@@ -15,7 +15,7 @@ import { run as runIn } from './world/commands.ts';
 import { damage, dataOf, mark, marksOn, takeScheduledSnapshot } from './world/damage.ts';
 import { eventually, startWorld } from './world/world.ts';
 
-// @module-tag slow: 400 s
+// @module-tag slow: 825 s
 
 /** The earlier version, set by `npm run compat -- COMMIT`. */
 const COMMIT = process.env['COMPAT'] ?? '';

@@ -4,8 +4,8 @@ import { fileURLToPath } from 'node:url';
 
 const ROOT = fileURLToPath(new URL('..', import.meta.url));
 
-/** The work of all files without a tag, with the build and the checks, in the seconds of the tags. */
-const QUICK_SECONDS = 900;
+/** The work of only the first part (files without a tag, checks, Helm 3), in the seconds of the tags. */
+const QUICK_SECONDS = 1300;
 
 /** All test files that need no rig, such as `test/ci.test.ts`. */
 export const testFiles = (): readonly string[] =>

@@ -7,7 +7,7 @@ import { emptyDir, HA_OPTIONS } from '../support/cli.ts';
 import { firstSourceLine, withFault } from '../support/injected-fault.ts';
 import { read } from '../support/manual.ts';
 
-// @module-tag slow: 60 s
+// @module-tag slow: 90 s
 
 const ROOT = fileURLToPath(new URL('../..', import.meta.url));
 

@@ -9,7 +9,7 @@ import { firstSourceLine, withFault } from '../support/injected-fault.ts';
 import { needTool } from '../support/tools.ts';
 import { programs } from '../support/transport-fixtures.ts';
 
-// @module-tag slow: 100 s
+// @module-tag slow: 170 s
 
 const ROOT = fileURLToPath(new URL('../..', import.meta.url));
 

@@ -4,7 +4,7 @@ import { expect, test } from 'vitest';
 import { parse } from 'yaml';
 import { bootstrap, bootstrapWith, emptyDir, HA_OPTIONS } from '../support/cli.ts';
 
-// @module-tag slow: 10 s
+// @module-tag slow: 5 s
 
 const ISSUER = { issuer: 'https://id.example.com', clientID: 'kubernetes' };
 const set = (access: object) => ['--set', `spec.access=${JSON.stringify(access)}`];

@@ -17,7 +17,7 @@ import { DEFAULT_VERSION, newestVersion, releaseOf } from '../../src/kubernetes/
 import { BOOTSTRAP, bootstrapHere, emptyDir, HA_OPTIONS, type Ran } from '../support/cli.ts';
 import { withoutRootsRights } from '../support/rights.ts';
 
-// @module-tag slow: 25 s
+// @module-tag slow: 20 s
 
 /**
  * What goes wrong for users, what the program says of it, and the way out that it names: that is taken from its own words,

@@ -5,7 +5,7 @@ import { expect, test } from 'vitest';
 import { bootstrap, emptyDir, HA_OPTIONS } from '../support/cli.ts';
 import { leftOut } from '../support/tools.ts';
 
-// @module-tag slow: 10 s
+// @module-tag slow: 5 s
 
 interface Sarif {
   readonly runs: readonly {

@@ -7,7 +7,7 @@ import { openOfflineBundle } from '../../src/offline/bundle.ts';
 import { bootstrap, bootstrapWith, emptyDir, filesOf } from '../support/cli.ts';
 import { file } from '../support/spec.ts';
 
-// @module-tag slow: 10 s
+// @module-tag slow: 5 s
 
 /** Writes an image with one layer, like `skopeo copy … oci:DIR`. Its content depends on the name and architecture. */
 const SKOPEO = `#!/bin/sh

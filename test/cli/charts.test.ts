@@ -8,7 +8,7 @@ import { BOOTSTRAP, bootstrap, emptyDir } from '../support/cli.ts';
 import { EXAMPLES } from '../support/examples.ts';
 import { file } from '../support/spec.ts';
 
-// @module-tag slow: 15 s
+// @module-tag slow: 5 s
 
 const NODES = 'nodes: [{name: cp1, addresses: [10.0.0.11]}, {name: w1, role: worker, addresses: [10.0.0.21]}]';
 const SECRET =

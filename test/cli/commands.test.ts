@@ -7,7 +7,7 @@ import { BOOTSTRAP, bootstrap, bootstrapProcess, clusterDir, emptyDir, HA_OPTION
 import { file, THREE } from '../support/spec.ts';
 import { needTool, type Tool } from '../support/tools.ts';
 
-// @module-tag slow: 15 s
+// @module-tag slow: 10 s
 
 describe('config', () => {
   test('validate accepts a valid file, and lists all errors of an invalid one', () => {

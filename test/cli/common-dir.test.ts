@@ -4,7 +4,7 @@ import { beforeEach, describe, expect, test } from 'vitest';
 import { bootstrap, emptyDir } from '../support/cli.ts';
 import { file, THREE } from '../support/spec.ts';
 
-// @module-tag slow: 10 s
+// @module-tag slow: 5 s
 
 const SCHEDULER = 'templates/manifests/kube-scheduler.yaml.hbs';
 const SOURCE = 'files: [{path: /etc/motd, source: ../common/files/motd}]';

@@ -5,7 +5,7 @@ import { describe, expect, test } from 'vitest';
 import { bootstrap, clusterDir, emptyDir, filesOf, snapshot } from '../support/cli.ts';
 import { file, THREE } from '../support/spec.ts';
 
-// @module-tag slow: 20 s
+// @module-tag slow: 10 s
 
 const moved = (host: string) => file(THREE.replace(/(controlPlaneEndpoint: )\S+/, `$1${host}`));
 

@@ -3,7 +3,7 @@ import { join } from 'node:path';
 import { expect, test } from 'vitest';
 import { bootstrap, bootstrapHere, emptyDir, filesOf, snapshot } from '../support/cli.ts';
 
-// @module-tag slow: 20 s
+// @module-tag slow: 5 s
 
 /** As a cluster that has grown old keeps it. */
 const KUBEADM = `apiVersion: kubeadm.k8s.io/v1beta3

@@ -4,7 +4,7 @@ import { program } from '../../src/cli/program.ts';
 import { bootstrap, clusterDir, emptyDir, HA_OPTIONS } from '../support/cli.ts';
 import { file } from '../support/spec.ts';
 
-// @module-tag slow: 10 s
+// @module-tag slow: 5 s
 
 const words = (line: string) => line.split(' ');
 

@@ -7,7 +7,7 @@ import { recorded } from '../recorded/recorded.ts';
 import { bootstrap, emptyDir, snapshot } from '../support/cli.ts';
 import { needTool } from '../support/tools.ts';
 
-// @module-tag slow: 20 s
+// @module-tag slow: 5 s
 
 /** The spec of the new cluster file, and the lines about what it does not contain. */
 function read(input: unknown, ...options: readonly string[]) {

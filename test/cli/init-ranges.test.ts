@@ -3,7 +3,7 @@ import { join } from 'node:path';
 import { expect, test } from 'vitest';
 import { bootstrapHere, emptyDir } from '../support/cli.ts';
 
-// @module-tag slow: 10 s
+// @module-tag slow: 5 s
 
 const IPV4 = ['10.96.0.0/12', '10.244.0.0/16'];
 const IPV6 = ['fd00:96::/112', 'fd00:10:244::/56'];

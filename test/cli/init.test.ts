@@ -18,7 +18,7 @@ import {
 import { withKillAfter } from '../support/injected-fault.ts';
 import { file, THREE } from '../support/spec.ts';
 
-// @module-tag slow: 60 s
+// @module-tag slow: 50 s
 
 const NODE_FILES = [
   'etc/kubernetes/admin.conf',

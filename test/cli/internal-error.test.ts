@@ -6,7 +6,7 @@ import { BOOTSTRAP, bootstrap, emptyDir, HA_OPTIONS } from '../support/cli.ts';
 import { firstSourceLine, withFault } from '../support/injected-fault.ts';
 import { read } from '../support/manual.ts';
 
-// @module-tag slow: 20 s
+// @module-tag slow: 10 s
 
 function render(fault: string, ...options: readonly string[]) {
   const cwd = emptyDir();

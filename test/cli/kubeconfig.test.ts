@@ -7,7 +7,7 @@ import { parse } from 'yaml';
 import { bootstrap, clusterDir, emptyDir, snapshot } from '../support/cli.ts';
 import { file } from '../support/spec.ts';
 
-// @module-tag slow: 10 s
+// @module-tag slow: 5 s
 
 function cluster(more = ''): string {
   const dir = clusterDir(file(`nodes: [{name: cp1, addresses: [10.0.0.11]}]${more}`));

@@ -6,7 +6,7 @@ import { BOOTSTRAP } from '../support/cli.ts';
 import { offlineCluster } from '../support/offline-cluster.ts';
 import { canMount, smallDisk } from '../support/small-disk.ts';
 
-// @module-tag slow: 15 s
+// @module-tag slow: 30 s
 
 const NO_SPACE = 'error: cannot write to stdout: no space left on device';
 const NEXT = 'certs rotate-ca all --next-phase --yes';

@@ -7,7 +7,7 @@ import { BOOTSTRAP, emptyDir } from '../support/cli.ts';
 import { file } from '../support/spec.ts';
 import { leftOut, needTool } from '../support/tools.ts';
 
-// @module-tag slow: 20 s
+// @module-tag slow: 15 s
 
 /** Commands that work without any network, in an order in which they succeed. */
 const LOCAL = [

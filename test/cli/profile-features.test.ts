@@ -11,7 +11,7 @@ import { bootstrapHere, emptyDir } from '../support/cli.ts';
 import { writeRecipes } from '../support/recipes.ts';
 import { file } from '../support/spec.ts';
 
-// @module-tag slow: 25 s
+// @module-tag slow: 10 s
 
 const CP1 = '{name: cp1, addresses: [192.0.2.11]}';
 const SCHEDULER = 'manifests/kube-scheduler.yaml.hbs';

@@ -7,7 +7,7 @@ import { newIdentity } from '../../src/pki/age/age.ts';
 import { BOOTSTRAP, bootstrap, emptyDir } from '../support/cli.ts';
 import { file } from '../support/spec.ts';
 
-// @module-tag slow: 10 s
+// @module-tag slow: 5 s
 
 const NODES = `nodes:
 - {name: cp1, addresses: [10.0.0.11]}

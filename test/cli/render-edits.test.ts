@@ -5,7 +5,7 @@ import { expect, test } from 'vitest';
 import { bootstrap, emptyDir, filesOf } from '../support/cli.ts';
 import { file } from '../support/spec.ts';
 
-// @module-tag slow: 60 s
+// @module-tag slow: 55 s
 
 /** For each place in the input: two valid values, then an invalid one. */
 const VALUES = {

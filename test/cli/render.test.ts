@@ -6,7 +6,7 @@ import { describe, expect, test } from 'vitest';
 import { bootstrap, clusterDir, emptyDir, filesOf, HA_OPTIONS, snapshot } from '../support/cli.ts';
 import { file, THREE } from '../support/spec.ts';
 
-// @module-tag slow: 20 s
+// @module-tag slow: 5 s
 
 function initialised(spec = THREE): string {
   const dir = clusterDir(file(spec));

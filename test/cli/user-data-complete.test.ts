@@ -12,7 +12,7 @@ import { file } from '../support/spec.ts';
 import { needTool } from '../support/tools.ts';
 import { SCRIPTS, type ScratchBoot, scratchBoot } from '../support/user-data-machine.ts';
 
-// @module-tag slow: 40 s
+// @module-tag slow: 90 s
 
 const ONE = 'nodes: [{name: cp1, addresses: [10.0.0.11]}, {name: w1, role: worker, addresses: [10.0.0.21]}]';
 const SMALL = `kubernetesVersion: v1.36.2\npki: {serviceAccountAlgorithm: ECDSA-P256}\n${ONE}`;

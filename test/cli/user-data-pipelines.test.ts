@@ -11,7 +11,7 @@ import { acquireLock } from '../../src/util/lock.ts';
 import { BOOTSTRAP, bootstrap, bootstrapWith, emptyDir, HA_OPTIONS, inGit, snapshot } from '../support/cli.ts';
 import { needTool } from '../support/tools.ts';
 
-// @module-tag slow: 25 s
+// @module-tag slow: 35 s
 
 const AWS_LIMIT = 16_384;
 

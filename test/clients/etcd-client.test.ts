@@ -20,7 +20,7 @@ import { SecretPem } from '../../src/util/secret.ts';
 import { bootstrap, HA_OPTIONS } from '../support/cli.ts';
 import { needTool } from '../support/tools.ts';
 
-// @module-tag slow: 13 s
+// @module-tag slow: 10 s
 
 const NODES = ['cp1', 'cp2', 'cp3'];
 

@@ -1,4 +1,4 @@
-// @module-tag slow: 60 s
+// @module-tag slow: 30 s
 import { execFile } from 'node:child_process';
 import { mkdtempSync, readFileSync, rmSync } from 'node:fs';
 import { tmpdir } from 'node:os';

@@ -1,4 +1,4 @@
-// @module-tag slow: 20 s
+// @module-tag slow: 15 s
 
 import { once } from 'node:events';
 import { readFileSync } from 'node:fs';

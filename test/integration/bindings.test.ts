@@ -1,4 +1,4 @@
-// @module-tag slow: 30 s
+// @module-tag slow: 25 s
 import { describe, expect, test } from 'vitest';
 import { bootstrap } from '../support/cli.ts';
 import { realApi } from '../support/real-api.ts';

@@ -1,4 +1,4 @@
-// @module-tag slow: 40 s
+// @module-tag slow: 65 s
 import { execFileSync } from 'node:child_process';
 import { randomBytes } from 'node:crypto';
 import { once } from 'node:events';

@@ -1,4 +1,4 @@
-// @module-tag slow: 40 s
+// @module-tag slow: 15 s
 import { spawn } from 'node:child_process';
 import { once } from 'node:events';
 import { readFileSync } from 'node:fs';

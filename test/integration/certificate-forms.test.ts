@@ -16,7 +16,7 @@ import { realApi } from '../support/real-api.ts';
 import { needTool } from '../support/tools.ts';
 import { eventually } from '../world/world.ts';
 
-// @module-tag slow: 25 s
+// @module-tag slow: 45 s
 const RSA = { keyOptions: ['-algorithm', 'RSA'] };
 const EXPLICIT_CURVE = { keyOptions: [...P256, '-pkeyopt', 'ec_param_enc:explicit'] };
 const NAMES = 'subjectAltName=DNS:localhost,IP:127.0.0.1';

@@ -1,4 +1,4 @@
-// @module-tag slow: 20 s
+// @module-tag slow: 60 s
 import { describe, expect, test } from 'vitest';
 import { realApi } from '../support/real-api.ts';
 import { needTool } from '../support/tools.ts';

@@ -10,7 +10,7 @@ import { needTool } from '../support/tools.ts';
 import { ENDLESS } from '../support/workload-status.ts';
 import { eventually } from '../world/world.ts';
 
-// @module-tag slow: 90 s
+// @module-tag slow: 110 s
 const LEASE = '/apis/coordination.k8s.io/v1/namespaces/kube-system/leases/bootstrap';
 const JOB = '/apis/batch/v1/namespaces/default/jobs/migrate';
 

@@ -7,7 +7,7 @@ import { hasChartTools, realApi } from '../support/real-api.ts';
 import { running } from '../support/running.ts';
 import { BROKEN } from '../support/workload-status.ts';
 
-// @module-tag slow: 90 s
+// @module-tag slow: 190 s
 
 /** `CHART_SEEDS=1-30`, or `4,7`. Seed 2 rolls back a protected object, and seed 8 an object that has moved to a file. */
 const SEEDS = (process.env['CHART_SEEDS'] ?? '2,8').split(',').flatMap((range) => {

@@ -7,7 +7,7 @@ import { afterAll, beforeAll, describe, expect, test } from 'vitest';
 import { bootstrap } from '../support/cli.ts';
 import { needTool, withSbin } from '../support/tools.ts';
 
-// @module-tag slow: 60 s
+// @module-tag slow: 50 s
 const canPlay =
   process.getuid?.() === 0 &&
   needTool('haproxy') &&

@@ -11,7 +11,7 @@ import { emptyDir } from '../support/cli.ts';
 import { BUNDLES, NOW, wellCluster } from '../support/status-fixtures.ts';
 import { needTool } from '../support/tools.ts';
 
-// @module-tag slow: 10 s
+// @module-tag slow: 15 s
 
 const inDocs = (name: string) => fileURLToPath(new URL(`../../docs/monitoring/${name}`, import.meta.url));
 const ALERTS = inDocs('alerts.yaml');

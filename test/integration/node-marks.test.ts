@@ -1,4 +1,4 @@
-// @module-tag slow: 30 s
+// @module-tag slow: 20 s
 import { describe, expect, test } from 'vitest';
 import { realApi } from '../support/real-api.ts';
 import { needTool } from '../support/tools.ts';

@@ -6,7 +6,7 @@ import { afterAll, beforeAll, describe, expect, test } from 'vitest';
 import { bootstrap, filesOf, HA_OPTIONS } from '../support/cli.ts';
 import { needTool } from '../support/tools.ts';
 
-// @module-tag slow: 11 s
+// @module-tag slow: 20 s
 
 describe.runIf(needTool('openssl')).each(['ECDSA-P256', 'ECDSA-P384', 'RSA-2048'])(
   'OpenSSL on the files of a cluster with %s keys',

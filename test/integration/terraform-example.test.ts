@@ -6,7 +6,7 @@ import { BOOTSTRAP, emptyDir } from '../support/cli.ts';
 import { CLONE, copyExample, guide, SECRET } from '../support/terraform-example.ts';
 import { needTool } from '../support/tools.ts';
 
-// @module-tag slow: 60 s
+// @module-tag slow: 45 s
 
 const hasTools = (['tofu', 'terraform-provider-external', 'age', 'faketime'] as const).every(needTool);
 

@@ -1,4 +1,4 @@
-// @module-tag slow: 20 s
+// @module-tag slow: 15 s
 import { spawnSync } from 'node:child_process';
 import { describe, expect, test } from 'vitest';
 import { BOOTSTRAP } from '../support/cli.ts';

@@ -6,7 +6,7 @@ import { bootstrap, bootstrapHere, clusterDir, emptyDir } from '../support/cli.t
 import { type Sshd, sshConfigIn, startSshd } from '../support/sshd.ts';
 import { needTool } from '../support/tools.ts';
 
-// @module-tag slow: 14 s
+// @module-tag slow: 20 s
 
 async function started(...config: readonly string[]): Promise<Sshd> {
   const sshd = await startSshd({ root: emptyDir(), config });

@@ -8,7 +8,7 @@ import { makeAptBox } from '../support/apt-box.ts';
 import { PACKAGE, program } from '../support/node-box.ts';
 import { needTool } from '../support/tools.ts';
 
-// @module-tag slow: 14 s
+// @module-tag slow: 20 s
 
 const CONFIG = '/etc/containerd/config.toml';
 const SOURCE = '/etc/apt/sources.list.d/containerd.list';

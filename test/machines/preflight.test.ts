@@ -15,7 +15,7 @@ import { makeBox, PACKAGE } from '../support/node-box.ts';
 import { temporaryDirectory } from '../support/pki-tools.ts';
 import { clusterOf, specOf } from '../support/render-fixtures.ts';
 
-// @module-tag slow: 7 s
+// @module-tag slow: 10 s
 
 type Spec = NonNullable<Parameters<typeof specOf>[1]>;
 

@@ -4,7 +4,7 @@ import { describe, expect, test } from 'vitest';
 import { needTool } from '../support/tools.ts';
 import { processesWith, ran, runDirFor, sshdFor, told, transportTo, until } from '../support/transport-fixtures.ts';
 
-// @module-tag slow: 40 s
+// @module-tag slow: 45 s
 
 /** A duration that identifies a process, also while other runs of these tests share the machine. */
 const uniqueSeconds = () => `60.${randomInt(1e9, 2e9)}`;

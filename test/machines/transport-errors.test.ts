@@ -8,7 +8,7 @@ import { emptyDir } from '../support/cli.ts';
 import { needTool } from '../support/tools.ts';
 import { programs, ran, sshdFor, told, transportTo } from '../support/transport-fixtures.ts';
 
-// @module-tag slow: 15 s
+// @module-tag slow: 20 s
 
 /** Runs a command on a terminal and answers yes. */
 function runSayingYes(command: string): void {

@@ -1,7 +1,7 @@
 import { describe, expect, it } from 'vitest';
 import { differences, recordedCases } from './validate-cases.ts';
 
-// @module-tag slow: 25 s
+// @module-tag slow: 35 s
 
 const COMPONENTS = ['kube-apiserver', 'kube-controller-manager', 'kube-scheduler', 'kubelet', 'etcd'];
 

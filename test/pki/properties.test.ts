@@ -16,7 +16,7 @@ import { testCluster } from '../support/pki-clusters.ts';
 import { DAY, openssl } from '../support/pki-tools.ts';
 import { needTool } from '../support/tools.ts';
 
-// @module-tag slow: 6 s
+// @module-tag slow: 10 s
 
 let signer: Signer;
 let key: SecretPem;

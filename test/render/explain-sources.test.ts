@@ -15,7 +15,7 @@ import { below, type Json } from '../../src/util/json.ts';
 import { contextFor } from '../support/render-fixtures.ts';
 import { file, THREE } from '../support/spec.ts';
 
-// @module-tag slow: 15 s
+// @module-tag slow: 5 s
 
 const root = fileURLToPath(new URL('../..', import.meta.url));
 

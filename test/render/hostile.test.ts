@@ -11,7 +11,7 @@ import { readSystemdWord } from '../../src/render/machine/systemd-word.ts';
 import { clusterOf, contextFor, fakePki, specOf } from '../support/render-fixtures.ts';
 import { needTool } from '../support/tools.ts';
 
-// @module-tag slow: 10 s
+// @module-tag slow: 15 s
 
 /** Strings that break out of a naive template, a YAML parser or a unit file. */
 const ATTACKS = [

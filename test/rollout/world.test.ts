@@ -8,7 +8,7 @@ import { apiClient } from '../world/api-client.ts';
 import { at, type Json, listAt, textAt } from '../world/json.ts';
 import { eventually, startWorld, type World } from '../world/world.ts';
 
-// @module-tag slow: 30 s
+// @module-tag slow: 35 s
 const COMPONENTS = ['etcd', 'kube-apiserver', 'kube-controller-manager', 'kube-scheduler'];
 const START = 'systemctl daemon-reload && systemctl enable kubelet && systemctl start kubelet';
 

@@ -11,7 +11,7 @@ import { at, listAt, textAt } from './json.ts';
 import type { WorldNode } from './node.ts';
 import { eventually, startWorld, type World } from './world.ts';
 
-// @module-tag slow: 30 s
+// @module-tag slow: 25 s
 const START = 'systemctl daemon-reload && systemctl enable kubelet && systemctl start kubelet';
 const PKI = '/etc/kubernetes/pki';
 /** Enough for a machine with ten times as much work as it can do. */

@@ -8,7 +8,7 @@ import { opensslVerify } from '../../support/pki-tools.ts';
 import { file, THREE } from '../../support/spec.ts';
 import { needTool } from '../../support/tools.ts';
 
-// @module-tag slow: 7 s
+// @module-tag slow: 15 s
 
 const ONE = 'nodes: [{name: cp1, addresses: [10.0.0.11]}]';
 const PATHS = Object.keys(AUTHORITIES) as readonly AuthorityPath[];

@@ -7,7 +7,7 @@ import { loadUnchecked } from '../../../src/operation/load-cluster.ts';
 import { bootstrap, bootstrapWith, emptyDir, snapshot } from '../../support/cli.ts';
 import { file } from '../../support/spec.ts';
 
-// @module-tag slow: 10 s
+// @module-tag slow: 15 s
 
 const BASE = 'nodes: [{name: cp1, addresses: [192.0.2.1]}]\npki: {serviceAccountAlgorithm: ECDSA-P256}';
 const CERTIFICATE = 'nodes/cp1/etc/kubernetes/pki/apiserver.crt';

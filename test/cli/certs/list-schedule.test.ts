@@ -9,7 +9,7 @@ import { BOOTSTRAP, bootstrap, bootstrapWith, emptyDir } from '../../support/cli
 import { needTool } from '../../support/tools.ts';
 import { freePorts } from '../../world/ports.ts';
 
-// @module-tag slow: 10 s
+// @module-tag slow: 15 s
 
 const ODD = 'a b%c$d\'e"f\\g';
 

@@ -7,7 +7,7 @@ import { needTool } from '../../support/tools.ts';
 import { alive, begin, parsed, run, sharedWorld, TIMEOUT_MS } from '../../world/commands.ts';
 import { eventually, type World } from '../../world/world.ts';
 
-// @module-tag slow: 30 s
+// @module-tag slow: 45 s
 const DAY = 86_400;
 const NODES = ['cp1', 'cp2', 'cp3'];
 

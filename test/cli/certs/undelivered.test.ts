@@ -9,7 +9,7 @@ import { bootstrapHere, emptyDir } from '../../support/cli.ts';
 import { offlineCluster } from '../../support/offline-cluster.ts';
 import { freePorts } from '../../world/ports.ts';
 
-// @module-tag slow: 15 s
+// @module-tag slow: 10 s
 
 const RECORD = 'pki/undelivered.json';
 const SERVED = 'pki/nodes/cp1/apiserver';

@@ -5,7 +5,7 @@ import { bootstrap, clusterDir, filesOf, snapshot } from '../../support/cli.ts';
 import { openssl } from '../../support/pki-tools.ts';
 import { needTool } from '../../support/tools.ts';
 
-// @module-tag slow: 10 s
+// @module-tag slow: 5 s
 
 const MASTER = '    - {name: cp1, addresses: [10.0.0.11]}\n';
 const SERVE = '  serve: {endpoint: "pods.example.com:8443"}\n';

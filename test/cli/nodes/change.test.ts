@@ -5,7 +5,7 @@ import { whyNeeded } from '../../../src/workflows/nodes/reset.ts';
 import { bootstrapHere, emptyDir } from '../../support/cli.ts';
 import { needTool } from '../../support/tools.ts';
 
-// @module-tag slow: 15 s
+// @module-tag slow: 5 s
 
 const FILE = `# ours
 apiVersion: bootstrap/v1alpha1

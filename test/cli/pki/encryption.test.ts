@@ -21,7 +21,7 @@ import { secretsIn } from '../../support/secrets.ts';
 import { file } from '../../support/spec.ts';
 import { needTool } from '../../support/tools.ts';
 
-// @module-tag slow: 35 s
+// @module-tag slow: 40 s
 
 const ann = await newIdentity();
 const bob = await newIdentity();

@@ -10,7 +10,7 @@ import { ask } from '../../publish/serve/crowd.ts';
 import { startServing } from '../../publish/serve/serving.ts';
 import { bootstrapHere, emptyDir, snapshot } from '../../support/cli.ts';
 
-// @module-tag slow: 10 s
+// @module-tag slow: 5 s
 
 /** Two hosts with the pod `web` by URL, which is not published yet. */
 async function createSite() {

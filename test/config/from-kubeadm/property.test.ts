@@ -7,7 +7,7 @@ import { clusterOf } from '../../support/spec.ts';
 import { convertChecked } from './convert-checked.ts';
 import { fullDocument, yamlOf } from './full-documents.ts';
 
-// @module-tag slow: 15 s
+// @module-tag slow: 25 s
 
 type Json = Record<string, unknown>;
 

@@ -8,7 +8,7 @@ import { BootstrapError, type Diagnostic, describeDiagnostic } from '../../../sr
 import type { Json } from '../../../src/util/json.ts';
 import { contextFor, fakePki } from '../../support/render-fixtures.ts';
 
-// @module-tag slow: 50 s
+// @module-tag slow: 60 s
 /** All fields of the schema, with valid, invalid and hostile values of many types. */
 const HOSTILE = [
   'x\n        privileged: true',

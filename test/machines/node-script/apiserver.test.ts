@@ -6,7 +6,7 @@ import { expect, onTestFinished, test } from 'vitest';
 import { nodeFilesDigest } from '../../../src/node-files/node-files.ts';
 import { apply, type Box, MANIFESTS, makeBox, manifest, nodeFiles, program, put } from '../../support/node-box.ts';
 
-// @module-tag slow: 35 s
+// @module-tag slow: 45 s
 
 const PODS = ['etcd', 'kube-apiserver', 'kube-scheduler', 'kube-vip'];
 const ALL = PODS.map((pod) => `${pod}.yaml`);

@@ -19,7 +19,7 @@ import {
 } from '../../support/node-box.ts';
 import { canMount, remount, smallDisk } from '../../support/small-disk.ts';
 
-// @module-tag slow: 6 s
+// @module-tag slow: 10 s
 
 const WHO = 'bootstrap apply by ann@desk (process 1)';
 

@@ -6,7 +6,7 @@ import { newestEtcdTag } from '../../../src/kubernetes/versions/etcd-releases.ts
 import { replay } from '../../recorded/recorded.ts';
 import { facts, MANIFESTS, makeBox, program } from '../../support/node-box.ts';
 
-// @module-tag slow: 6 s
+// @module-tag slow: 10 s
 
 const FOLDER = '/var/backups/etcd';
 const DEFAULT_IMAGE = `example.com:5000/etcd:${newestEtcdTag('3.6')}`;

@@ -23,7 +23,7 @@ import { seededOffset } from '../../support/random.ts';
 import { shim } from './shims.ts';
 import { stateOf } from './state-of.ts';
 
-// @module-tag slow: 80 s
+// @module-tag slow: 50 s
 /** Small bundles that differ in all types of changes. */
 const sample = (word: 'one' | 'two'): NodeFiles =>
   nodeFiles(

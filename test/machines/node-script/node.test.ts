@@ -1,4 +1,4 @@
-// @module-tag slow: 100 s
+// @module-tag slow: 80 s
 
 import { createHash } from 'node:crypto';
 import {

@@ -13,7 +13,7 @@ import { loopbackPair, podsPath, tokenOf, wantedFor } from '../../support/serve-
 import { ask, crowd } from './crowd.ts';
 import { type Serving, startServing } from './serving.ts';
 
-// @module-tag slow: 70 s
+// @module-tag slow: 90 s
 
 const tls = await loopbackPair();
 const pause = (ms: number) => new Promise((resolve) => setTimeout(resolve, ms));

@@ -16,7 +16,7 @@ import { needTool } from '../../support/tools.ts';
 import { filesOf, realCluster, SINGLE, userDataFor } from '../../support/user-data-machine.ts';
 import { type CloudMachine, canBoot, cloudMachine } from './cloud-machine.ts';
 
-// @module-tag slow: 65 s
+// @module-tag slow: 145 s
 const START = ['stop kubelet.service', 'daemon-reload', 'enable kubelet.service', 'restart --no-block kubelet.service'];
 const DONE = 'bootstrap: all files are installed, the kubelet is starting';
 

@@ -4,7 +4,7 @@ import { filesOf } from '../../support/user-data-machine.ts';
 import { FEW, type FetchBox, fetchBox, sealedOf, type Tried } from './fetch-box.ts';
 import { type FetchServer, fetchServer, refused, whole } from './fetch-server.ts';
 
-// @module-tag slow: 6 s
+// @module-tag slow: 10 s
 
 const tools = test.runIf(needTool('curl') && needTool('openssl'));
 const sealed = sealedOf(FEW);

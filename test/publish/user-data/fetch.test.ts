@@ -25,7 +25,7 @@ import {
   whole,
 } from './fetch-server.ts';
 
-// @module-tag slow: 12 s
+// @module-tag slow: 20 s
 
 const dir = mkdtempSync(join(tmpdir(), 'bootstrap-fetch-'));
 const hasTools = needTool('curl') && needTool('openssl');

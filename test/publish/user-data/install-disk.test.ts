@@ -13,7 +13,7 @@ import {
   scratchBoot,
 } from '../../support/user-data-machine.ts';
 
-// @module-tag slow: 10 s
+// @module-tag slow: 5 s
 
 const SMALL = nodeFiles([
   file('/etc/kubernetes/pki/ca.crt', 'certificate\n'),

@@ -8,7 +8,7 @@ import { file, MANIFESTS, manifest, nodeFiles, program } from '../../support/nod
 import { seededOffset } from '../../support/random.ts';
 import { bootFiles, filesOf, machineOf, type ScratchBoot, scratchBoot } from '../../support/user-data-machine.ts';
 
-// @module-tag slow: 55 s
+// @module-tag slow: 20 s
 const PROGRAMS = [
   ...[
     'base64',

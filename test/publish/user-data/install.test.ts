@@ -22,7 +22,7 @@ import {
 } from '../../support/user-data-machine.ts';
 import { canTrace, traced } from './trace.ts';
 
-// @module-tag slow: 18 s
+// @module-tag slow: 25 s
 
 const WHO = 'bootstrap apply by ann@desk (process 1)';
 const DONE = 'bootstrap: all files are installed, the kubelet is starting\n';

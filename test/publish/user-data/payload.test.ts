@@ -6,7 +6,7 @@ import { makeNodeFiles, type NodeFile, type NodeFiles } from '../../../src/node-
 import { packPayload } from '../../../src/publish/user-data/payload.ts';
 import { bootFiles, filesOf, machineOf, realBundles, SINGLE, scratchBoot } from '../../support/user-data-machine.ts';
 
-// @module-tag slow: 40 s
+// @module-tag slow: 35 s
 
 const fileAt = (path: string, content: Buffer): NodeFile => ({
   path,

@@ -7,7 +7,7 @@ import { filesOf, realBundles, realCluster, SCRIPTS, SINGLE, treeOf } from '../.
 import { bootIgnition } from './ignition-machine.ts';
 import { cp1, leftByInstall } from './left-by-install.ts';
 
-// @module-tag slow: 10 s
+// @module-tag slow: 5 s
 
 let machine: UserDataMachine;
 let other: UserDataMachine;

@@ -6,7 +6,7 @@ import { BootstrapError } from '../../../src/util/errors.ts';
 import { clusterOf, file } from '../../support/spec.ts';
 import { realBundles, userDataFor } from '../../support/user-data-machine.ts';
 
-// @module-tag slow: 45 s
+// @module-tag slow: 10 s
 
 const KEYS = {
   rsa: ['RSA-2048', 'RSA-2048'],

@@ -1,7 +1,7 @@
 import { describe, expect, it } from 'vitest';
 import { diagnosticsOf, specOf } from '../../support/render-fixtures.ts';
 
-// @module-tag slow: 10 s
+// @module-tag slow: 5 s
 
 /** The problems of three control-plane nodes with these settings, without line and column. */
 const problemsOf = async (more: object) =>

@@ -3,7 +3,7 @@ import { describe, expect, it } from 'vitest';
 import { checkPod } from '../../../src/render/static-pods/check-pod.ts';
 import { read, WHERE } from '../../support/static-pod-fixtures.ts';
 
-// @module-tag slow: 15 s
+// @module-tag slow: 10 s
 
 /**
  * Results of the kubelet of 1.36.2 (tryDecodeSinglePod of pkg/kubelet/config, compiled from its source) for one pod with one

@@ -10,7 +10,7 @@ import { failureOf } from '../../support/failure-of.ts';
 import { objectsServer } from '../../support/objects-server.ts';
 import { clusterOf, contextFor, fakePki, specOf } from '../../support/render-fixtures.ts';
 
-// @module-tag slow: 15 s
+// @module-tag slow: 10 s
 
 const COREFILE = '/api/v1/namespaces/kube-system/configmaps/coredns';
 const ADMINS = '/apis/rbac.authorization.k8s.io/v1/clusterrolebindings/bootstrap:admins';

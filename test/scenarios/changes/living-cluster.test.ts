@@ -13,7 +13,7 @@ import { alive, marks, run, sharedWorld, TIMEOUT_MS } from '../../world/commands
 import { at, isMap, type Json, type JsonMap, textAt } from '../../world/json.ts';
 import { type Keepsakes, keepsakes } from './keepsakes.ts';
 
-// @module-tag slow: 30 s
+// @module-tag slow: 25 s
 const HAS_TOOLS = needTool('etcd') && needTool('sshd') && needTool('openssl');
 
 /** How many fields are tried; BOOTSTRAP_CHANGES=50 tries all that can be tried here. */

@@ -7,7 +7,7 @@ import { needTool } from '../../support/tools.ts';
 import { run, sharedWorld, TIMEOUT_MS } from '../../world/commands.ts';
 import { eventually } from '../../world/world.ts';
 
-// @module-tag slow: 30 s
+// @module-tag slow: 55 s
 describe.runIf(needTool('etcd') && needTool('sshd') && needTool('openssl') && needTool('script'))(
   'a cluster with a worker',
   { timeout: TIMEOUT_MS },

@@ -9,7 +9,7 @@ import { runEtcdctl } from '../../world/etcdctl.ts';
 import { at, listAt, textAt } from '../../world/json.ts';
 import { eventually } from '../../world/world.ts';
 
-// @module-tag slow: 50 s
+// @module-tag slow: 40 s
 const NAMES = ['cp1', 'cp2', 'cp3'];
 const NO_SSH = { nodes: Object.fromEntries(NAMES.map((name) => [name, { ssh: { port: 1 } }])) };
 const STATUS = 'status --kubeconfig admin.conf';

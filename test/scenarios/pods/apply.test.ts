@@ -8,7 +8,7 @@ import { needTool } from '../../support/tools.ts';
 import { alive, run, sharedWorld, TIMEOUT_MS } from '../../world/commands.ts';
 import { textAt } from '../../world/json.ts';
 
-// @module-tag slow: 30 s
+// @module-tag slow: 40 s
 /** Gives a program a terminal (util-linux). */
 const HAS_SCRIPT = needTool('script');
 const SCRIPT = '/usr/bin/script';

@@ -7,7 +7,7 @@ import { begin, parsed, run, sharedWorld, TIMEOUT_MS } from '../../world/command
 import { at, type JsonMap, listAt, textAt } from '../../world/json.ts';
 import { eventually } from '../../world/world.ts';
 
-// @module-tag slow: 35 s
+// @module-tag slow: 30 s
 const MANIFESTS = '/etc/kubernetes/manifests';
 const FILE = `${MANIFESTS}/default_static-web.yaml`;
 const web = (image: string, more: JsonMap = {}): JsonMap => ({

@@ -4,7 +4,7 @@ import { describe, expect, test } from 'vitest';
 import { needTool } from '../../support/tools.ts';
 import { run, sharedWorld, TIMEOUT_MS } from '../../world/commands.ts';
 
-// @module-tag slow: 40 s
+// @module-tag slow: 35 s
 /** Nobody establishes a kind in the test world. */
 const KIND = `apiVersion: apiextensions.k8s.io/v1
 kind: CustomResourceDefinition

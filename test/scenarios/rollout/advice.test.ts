@@ -6,7 +6,7 @@ import { parsed, run, sharedWorld, TIMEOUT_MS } from '../../world/commands.ts';
 import { type Json, listAt, textAt } from '../../world/json.ts';
 import { eventually } from '../../world/world.ts';
 
-// @module-tag slow: 35 s
+// @module-tag slow: 30 s
 const MANIFESTS = '/etc/kubernetes/manifests';
 const SCHEDULER = `${MANIFESTS}/kube-scheduler.yaml`;
 

@@ -9,7 +9,7 @@ const { STEPS = '1' } = process.env;
 const SIZES = [1, 3, 5];
 const MINUTES_EACH = 2;
 
-// @module-tag slow: 35 s
+// @module-tag slow: 45 s
 const given = sharedWorld(5);
 
 /** `BOOTSTRAP_SEED=4711 STEPS=20 npm run vitest -- any-sequence` runs a different and longer sequence. */

@@ -18,7 +18,7 @@ import {
 import { listAt, textAt } from '../../world/json.ts';
 import { eventually, type World } from '../../world/world.ts';
 
-// @module-tag slow: 290 s
+// @module-tag slow: 425 s
 
 const BACKUP = { etcd: { backup: {} } };
 

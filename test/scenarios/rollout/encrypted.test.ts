@@ -8,7 +8,7 @@ import { filesWith, lineOf, secretsIn, secretsInProcesses } from '../../support/
 import { needTool } from '../../support/tools.ts';
 import { begin, run, sharedWorld, TIMEOUT_MS } from '../../world/commands.ts';
 
-// @module-tag slow: 30 s
+// @module-tag slow: 40 s
 const me = await newIdentity();
 
 /** Keys that no node gets. */

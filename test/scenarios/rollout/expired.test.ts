@@ -6,7 +6,7 @@ import { alive, begin, parsed, readyPods, run, sharedWorld, TIMEOUT_MS } from '.
 import { at, listAt, mapAt, textAt } from '../../world/json.ts';
 import { eventually, type World } from '../../world/world.ts';
 
-// @module-tag slow: 90 s
+// @module-tag slow: 155 s
 const NODES = ['cp1', 'cp2', 'cp3'];
 const PODS = ['etcd', 'kube-apiserver', 'kube-controller-manager', 'kube-scheduler'];
 const WRITTEN = '/api/v1/namespaces/default/configmaps';

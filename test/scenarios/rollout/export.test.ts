@@ -1,4 +1,4 @@
-// @module-tag slow: 40 s
+// @module-tag slow: 20 s
 import { describe, expect, test } from 'vitest';
 import { needTool } from '../../support/tools.ts';
 import { alive, run, sharedWorld, TIMEOUT_MS } from '../../world/commands.ts';

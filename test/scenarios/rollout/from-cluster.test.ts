@@ -9,7 +9,7 @@ import { type JsonMap, listAt, mapAt, mergePatch, textAt } from '../../world/jso
 import { leaveToKubeadm } from '../../world/kubeadm.ts';
 import { eventually } from '../../world/world.ts';
 
-// @module-tag slow: 65 s
+// @module-tag slow: 50 s
 const CONFIG_MAPS = '/api/v1/namespaces/default/configmaps';
 const NODES = ['cp1', 'cp2', 'cp3'];
 

@@ -8,7 +8,7 @@ import { snapshot } from '../../support/cli.ts';
 import { needTool } from '../../support/tools.ts';
 import { alive, run, sharedWorld, TIMEOUT_MS } from '../../world/commands.ts';
 
-// @module-tag slow: 110 s
+// @module-tag slow: 80 s
 describe.runIf(needTool('etcd') && needTool('sshd') && needTool('openssl'))(
   '`apply --frozen` in a clone of the cluster directory',
   { timeout: TIMEOUT_MS },

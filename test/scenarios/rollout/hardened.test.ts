@@ -5,7 +5,7 @@ import { needTool } from '../../support/tools.ts';
 import { parsed, run, sharedWorld, TIMEOUT_MS } from '../../world/commands.ts';
 import { listAt, textAt } from '../../world/json.ts';
 
-// @module-tag slow: 60 s
+// @module-tag slow: 40 s
 describe.runIf(needTool('etcd') && needTool('sshd') && needTool('openssl'))(
   'the profile hardened in a running cluster',
   { timeout: TIMEOUT_MS },

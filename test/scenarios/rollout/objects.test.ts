@@ -8,7 +8,7 @@ import { begin, parsed, run, sharedWorld, TIMEOUT_MS } from '../../world/command
 import { at, listAt, textAt } from '../../world/json.ts';
 import { eventually } from '../../world/world.ts';
 
-// @module-tag slow: 30 s
+// @module-tag slow: 35 s
 const START = 'systemctl daemon-reload && systemctl enable kubelet && systemctl start kubelet';
 
 /** Port 1 is nobody's: whoever asks for a connection over ssh gets none. */

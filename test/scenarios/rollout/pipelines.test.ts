@@ -37,7 +37,7 @@ const JOB: Steps = [...initContainers, ...containers].map(({ command }) => ({ sc
 const IMAGE = process.env['IMAGE'];
 if (!IMAGE) leftOut('set IMAGE to the image of a release, as root, to run the pipelines in docs/deploy in it');
 
-// @module-tag slow: 50 s
+// @module-tag slow: 85 s
 describe.runIf(needTool('etcd') && needTool('sshd') && needTool('openssl') && needTool('curl'))(
   'the pipelines in docs/deploy',
   { timeout: TIMEOUT_MS },

@@ -4,7 +4,7 @@ import { begin, parsed, run, sharedWorld, TIMEOUT_MS } from '../../world/command
 import { at, type JsonMap, listAt } from '../../world/json.ts';
 import { eventually } from '../../world/world.ts';
 
-// @module-tag slow: 40 s
+// @module-tag slow: 15 s
 const CRASHING: JsonMap = {
   apiVersion: 'v1',
   kind: 'Pod',

@@ -8,7 +8,7 @@ import { needTool } from '../../support/tools.ts';
 import { parsed, run, sharedWorld, TIMEOUT_MS } from '../../world/commands.ts';
 import { type Json, listAt, textAt } from '../../world/json.ts';
 
-// @module-tag slow: 80 s
+// @module-tag slow: 30 s
 describe.runIf(needTool('etcd') && needTool('sshd') && needTool('openssl'))(
   'a user with a read-only kubeconfig and a clone without keys',
   { timeout: TIMEOUT_MS },

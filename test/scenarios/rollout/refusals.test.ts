@@ -21,7 +21,7 @@ import { clusterFile, nodePorts, PORTS_PER_NODE } from '../../world/cluster-file
 import { parsed, run, TIMEOUT_MS } from '../../world/commands.ts';
 import { type Json, listAt, textAt } from '../../world/json.ts';
 
-// @module-tag slow: 15 s
+// @module-tag slow: 20 s
 /** Gives a program a terminal (util-linux). */
 const SCRIPT = '/usr/bin/script';
 const NAMES = ['cp1', 'cp2', 'cp3'];

@@ -6,7 +6,7 @@ import { needTool } from '../../support/tools.ts';
 import { alive, parsed, run, sharedWorld, TIMEOUT_MS } from '../../world/commands.ts';
 import { listAt, textAt } from '../../world/json.ts';
 
-// @module-tag slow: 40 s
+// @module-tag slow: 45 s
 describe.runIf(needTool('etcd') && needTool('sshd') && needTool('openssl'))(
   'a cluster whose cluster directory is lost',
   { timeout: TIMEOUT_MS },

@@ -4,7 +4,7 @@ import { HAS_TOOLS, TIMEOUT_MS } from '../../support/rollout-faults.ts';
 import { begin, run, sharedWorld } from '../../world/commands.ts';
 import { eventually } from '../../world/world.ts';
 
-// @module-tag slow: 100 s
+// @module-tag slow: 150 s
 
 const PODS = '/api/v1/namespaces/default/pods';
 const APPLY = ['apply', '--yes', '--timeout', '15s'];

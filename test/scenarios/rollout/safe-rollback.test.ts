@@ -3,7 +3,7 @@ import { aescbc, KEY_FILE, ownEncryptionSpec } from '../../support/own-keys.ts';
 import { HAS_TOOLS, TIMEOUT_MS } from '../../support/rollout-faults.ts';
 import { run, sharedWorld } from '../../world/commands.ts';
 
-// @module-tag slow: 60 s
+// @module-tag slow: 130 s
 
 const CRASH = { scheduler: { extraEnvs: [{ name: 'FAIL_ON_PURPOSE', value: 'it is broken' }] } };
 const keys = (...names: readonly string[]) => ownEncryptionSpec(names.map((name) => aescbc(name)));

@@ -1,4 +1,4 @@
-// @module-tag slow: 110 s
+// @module-tag slow: 90 s
 import { execFileSync } from 'node:child_process';
 import { X509Certificate } from 'node:crypto';
 import { readFileSync } from 'node:fs';

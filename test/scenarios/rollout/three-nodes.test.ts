@@ -11,7 +11,7 @@ import { alive, begin, marks, parsed, readyPods, run, sharedWorld, TIMEOUT_MS } 
 import { at, listAt, mapAt, textAt } from '../../world/json.ts';
 import { eventually, type World } from '../../world/world.ts';
 
-// @module-tag slow: 100 s
+// @module-tag slow: 150 s
 const NODES = ['cp1', 'cp2', 'cp3'];
 const PODS = ['etcd', 'kube-apiserver', 'kube-controller-manager', 'kube-scheduler'];
 const STATE = '/var/lib/bootstrap';

@@ -3,7 +3,7 @@ import { newestEtcdTag } from '../../../src/kubernetes/versions/etcd-releases.ts
 import { needTool } from '../../support/tools.ts';
 import { alive, marks, run, sharedWorld, TIMEOUT_MS } from '../../world/commands.ts';
 
-// @module-tag slow: 40 s
+// @module-tag slow: 35 s
 const [ETCD_36, ETCD_37] = [newestEtcdTag('3.6'), newestEtcdTag('3.7')];
 const set = (kubernetes: string, etcd?: string): readonly string[] => [
   `--set=spec.kubernetesVersion=${kubernetes}`,

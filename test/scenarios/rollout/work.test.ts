@@ -5,7 +5,7 @@ import { HAS_TOOLS, TIMEOUT_MS } from '../../support/rollout-faults.ts';
 import { alive, begin, run, sharedWorld } from '../../world/commands.ts';
 import { eventually } from '../../world/world.ts';
 
-// @module-tag slow: 100 s
+// @module-tag slow: 115 s
 
 const NODES = ['cp1', 'cp2', 'cp3'];
 

@@ -7,7 +7,7 @@ import { alive, run, sharedWorld } from '../../world/commands.ts';
 import { textAt } from '../../world/json.ts';
 import type { World } from '../../world/world.ts';
 
-// @module-tag slow: 40 s
+// @module-tag slow: 30 s
 const TIMEOUT_MS = 600_000;
 const KEPT = '/api/v1/namespaces/default/configmaps/kept';
 const ETCD = '/etc/kubernetes/manifests/etcd.yaml';

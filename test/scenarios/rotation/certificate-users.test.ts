@@ -11,7 +11,7 @@ import { done, HAS_TOOLS } from '../../support/rollout-faults.ts';
 import { rotate } from '../../support/rotation.ts';
 import { run, sharedWorld } from '../../world/commands.ts';
 
-// @module-tag slow: 70 s
+// @module-tag slow: 65 s
 
 const NEXT = ['certs', 'rotate-ca', 'kubernetes', '--next-phase', '--yes'];
 

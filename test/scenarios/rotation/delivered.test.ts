@@ -7,7 +7,7 @@ import { done, HAS_TOOLS } from '../../support/rollout-faults.ts';
 import { now, rotate } from '../../support/rotation.ts';
 import { eventually, startWorld } from '../../world/world.ts';
 
-// @module-tag slow: 45 s
+// @module-tag slow: 40 s
 const COMMAND = ['rotate-ca', 'etcd,front-proxy'];
 
 test.runIf(HAS_TOOLS)(

@@ -14,7 +14,7 @@ import { eventually, type World } from '../../world/world.ts';
 
 const random = seededRandom();
 
-// @module-tag slow: 350 s
+// @module-tag slow: 385 s
 const TIMEOUT_MS = 600_000;
 /** Includes ConfigMaps, because `world.writer()` writes one. */
 const RESOURCES = ['secrets', 'configmaps'];

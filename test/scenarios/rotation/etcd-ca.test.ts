@@ -13,7 +13,7 @@ import { eventually } from '../../world/world.ts';
 
 const random = seededRandom();
 
-// @module-tag slow: 75 s
+// @module-tag slow: 85 s
 const TIMEOUT_MS = 600_000;
 const COMMAND = ['rotate-ca', 'etcd'];
 const PHASES = [

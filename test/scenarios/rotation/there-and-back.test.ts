@@ -16,7 +16,7 @@ import { textAt } from '../../world/json.ts';
 import { freePorts } from '../../world/ports.ts';
 import { eventually, type World } from '../../world/world.ts';
 
-// @module-tag slow: 180 s
+// @module-tag slow: 320 s
 const TIMEOUT_MS = 900_000;
 const ALL = ['rotate-ca', 'all'];
 const KUBERNETES = ['rotate-ca', 'kubernetes'];

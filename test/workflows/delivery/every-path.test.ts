@@ -28,7 +28,7 @@ import { changed } from '../../support/field-changes.ts';
 import { DANGERS, SITES } from '../../support/field-samples.ts';
 import { freePorts } from '../../world/ports.ts';
 
-// @module-tag slow: 25 s
+// @module-tag slow: 30 s
 const node = (i: number) => ({ name: `cp${i}`, addresses: [`10.0.0.1${i}`] });
 const BASE = { kubernetesVersion: 'v1.34.3', controlPlaneEndpoint: 'api.example.com:6443', nodes: [node(1)] };
 const SPECS = {

@@ -7,7 +7,7 @@ import { completeConfig, kubeadmFiles, lostWithKubeadm } from '../../../src/work
 import { bootstrapHere, clusterDir } from '../../support/cli.ts';
 import { file, THREE } from '../../support/spec.ts';
 
-// @module-tag slow: 10 s
+// @module-tag slow: 5 s
 
 const open = async (spec: string) => {
   const dir = clusterDir(file(spec));

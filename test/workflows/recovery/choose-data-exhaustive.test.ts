@@ -4,7 +4,7 @@ import type { ReadCandidate } from '../../../src/workflows/recovery/candidates.t
 import { chooseData } from '../../../src/workflows/recovery/choose-data.ts';
 import { DAMAGED, dataAt, UNREADABLE } from '../../support/data-fixtures.ts';
 
-// @module-tag slow: 10 s
+// @module-tag slow: 5 s
 
 const OWN = 'created20260101T000000';
 

@@ -12,7 +12,7 @@ import { needTool } from '../../support/tools.ts';
 import { identityIn } from '../../world/identity.ts';
 import { eventually } from '../../world/world.ts';
 
-// @module-tag slow: 30 s
+// @module-tag slow: 25 s
 
 /** A gRPC message with short texts as its fields 1, 2 and so on. */
 function grpcMessage(...texts: readonly string[]): Buffer {

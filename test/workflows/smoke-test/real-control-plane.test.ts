@@ -16,7 +16,7 @@ import { realApi } from '../../support/real-api.ts';
 import { stateOf } from '../../support/status-fixtures.ts';
 import { needTool } from '../../support/tools.ts';
 
-// @module-tag slow: 40 s
+// @module-tag slow: 20 s
 
 const RBAC = '/apis/rbac.authorization.k8s.io/v1';
 const LEASES = '/apis/coordination.k8s.io/v1/namespaces/kube-system/leases';

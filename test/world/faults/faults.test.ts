@@ -3,7 +3,7 @@ import { needTool } from '../../support/tools.ts';
 import { play } from './play.ts';
 import { FAULTS, type Step, seedsIn, sequenceOf, shorten, stepText } from './sequence.ts';
 
-// @module-tag slow: 300 s
+// @module-tag slow: 605 s
 const HAS_TOOLS = needTool('etcd') && needTool('sshd') && needTool('openssl');
 /** `npm run faults -- 1-200` sets them. */
 const SEEDS = process.env['FAULT_SEEDS'] ? seedsIn(process.env['FAULT_SEEDS']) : [];

@@ -8,7 +8,7 @@ import { startWorld, type World } from '../world.ts';
 import { incidentOf, incidentText, playIncident } from './incidents.ts';
 import { seedsIn } from './sequence.ts';
 
-// @module-tag slow: 60 s
+// @module-tag slow: 75 s
 const HAS_TOOLS = needTool('etcd') && needTool('sshd') && needTool('openssl') && needTool('script');
 /** `npm run faults -- 1-200` sets them. */
 const SEEDS = seedsIn(process.env['FAULT_SEEDS'] || '8');

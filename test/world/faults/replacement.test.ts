@@ -6,7 +6,7 @@ import { startWorld, type World } from '../world.ts';
 import { interruptionOf, playInterruption } from './replacement.ts';
 import { seedsIn } from './sequence.ts';
 
-// @module-tag slow: 60 s
+// @module-tag slow: 95 s
 const HAS_TOOLS = needTool('etcd') && needTool('sshd') && needTool('openssl');
 /** `npm run faults -- 1-42` sets them. The default loses a voter while the learner runs, and continues in an outdated copy. */
 const SEEDS = seedsIn(process.env['FAULT_SEEDS'] || '11');
