@@ -55,6 +55,11 @@ const rolledBack =
 
 test.each<[string, Situation, string | RegExp]>([
   ['may be changed in a healthy cluster', { etcd: { members: [member('cp1')], leader: 'cp1' } }, ''],
+  [
+    'waits if it needs another API server, and none is ready',
+    { readyApis: [], gates: { needsOtherApi: true } },
+    'refused: no apiserver is ready',
+  ],
   ['waits while its member is needed', { etcd: NEEDED }, 'refused: cp2 is down'],
   ['reports that etcd is slow', { etcd: { ...NEEDED, slow: ['cp2'] } }, 'refused, slow: cp2 is down'],
   ['waits if its member is only silent', { etcd: SILENT }, 'refused: cp2 is down'],
