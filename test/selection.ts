@@ -4,7 +4,7 @@ import { fileURLToPath } from 'node:url';
 
 const ROOT = fileURLToPath(new URL('..', import.meta.url));
 
-/** The work of only the first part (files without a tag, checks, Helm 3), in the seconds of the tags. */
+/** What only the first part runs: the checks, the files without a tag, and the tests with Helm 3. Measured like the tags. */
 const QUICK_SECONDS = 1300;
 
 /** All test files that need no rig, such as `test/ci.test.ts`. */
