@@ -30,3 +30,13 @@ test('a script becomes smaller than with zlib', () => {
   const script = Buffer.from(read('templates/user-data/install.sh'));
   expect(deflate(script, []).length).toBeLessThan(deflateRawSync(script, { level: 9 }).length);
 });
+
+// otherwise, Terraform shows changed user-data after an update of bootstrap
+test.each([
+  [6000, 'bcda9525df1d04ef5fe9bc8bfa9cf2f5f219380b2a76cc5b684c627a688d16ed'],
+  [60_000, 'f7b6a357384ba5720559c7e03e2b5eda77fe8413e69eccbc43ea4a79b3ee8977'],
+])('%i words are always compressed to the same bytes', (count, sha256) => {
+  const words = [...noise(count)].map((byte) => (byte % 50 ? `w${byte % 23}` : 'long '.repeat(byte / 4)));
+  const compressed = deflate(Buffer.from(words.join(' ')), [5000]);
+  expect(createHash('sha256').update(compressed).digest('hex')).toBe(sha256);
+});

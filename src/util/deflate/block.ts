@@ -40,19 +40,23 @@ export function codedDistance(distance: number): Coded {
 }
 
 export function blockOf(tokens: readonly Token[]): Block {
-  const literals = tokens.map((token) => (typeof token === 'number' ? token : codedLength(token.length).symbol));
-  const matches = tokens.filter((token) => typeof token !== 'number');
-  const distances = matches.map(({ distance }) => codedDistance(distance).symbol);
-  literals.push(END_OF_BLOCK);
   // the alphabets have 286 and 30 symbols, and a code has at most 15 bits
-  return { tokens, literals: codeFor(literals, 286, 15), distances: codeFor(distances, 30, 15) };
+  const literals = new Int32Array(286);
+  const distances = new Int32Array(30);
+  tokens.forEach((token) => {
+    count(literals, typeof token === 'number' ? token : codedLength(token.length).symbol);
+    if (typeof token !== 'number') count(distances, codedDistance(token.distance).symbol);
+  });
+  count(literals, END_OF_BLOCK);
+  return { tokens, literals: codeFor(literals, 15), distances: codeFor(distances, 15) };
 }
 
-function codeFor(symbols: readonly number[], alphabet: number, maxBits: number): CodeLengths {
-  const counts = new Array<number>(alphabet).fill(0);
-  for (const symbol of symbols) counts[symbol] = (counts[symbol] ?? 0) + 1;
-  return withoutFinalZeros(codeLengths(counts, maxBits));
+function count(counts: Int32Array, symbol: number): void {
+  counts[symbol] = (counts[symbol] ?? 0) + 1;
 }
+
+const codeFor = (counts: Int32Array, maxBits: number): CodeLengths =>
+  withoutFinalZeros(codeLengths([...counts], maxBits));
 
 function withoutFinalZeros(lengths: CodeLengths): CodeLengths {
   let end = lengths.length;
@@ -86,8 +90,9 @@ export function writeBlock(block: Block, isLast: boolean, write: WriteBits): voi
 
 function writeCodes({ literals, distances }: Block, write: WriteBits): void {
   const runs = [...runsOf([...literals, ...distances])];
-  const symbols = runs.map(({ symbol }) => symbol);
-  const code = codeFor(symbols, HEADER_ORDER.length, 7);
+  const counts = new Int32Array(HEADER_ORDER.length);
+  for (const { symbol } of runs) count(counts, symbol);
+  const code = codeFor(counts, 7);
   const ordered = withoutFinalZeros(HEADER_ORDER.map((symbol) => code[symbol] ?? 0));
 
   // HLIT, HDIST and HCLEN of section 3.2.7: each count is stored minus its minimum

@@ -1,6 +1,6 @@
-import { type Block, blockOf, type Coded, codedDistance, codedLength, type Token, writeBlock } from './block.ts';
+import { type Block, blockOf, codedDistance, codedLength, type Token, writeBlock } from './block.ts';
 import type { CodeLengths, WriteBits } from './huffman.ts';
-import { findMatches, type Match, MIN_LENGTH } from './matches.ts';
+import { findMatches, type Matches, MIN_LENGTH } from './matches.ts';
 
 /** Larger data gets less effort. */
 const SMALL_BYTES = 128 * 1024;
@@ -35,16 +35,17 @@ export function deflate(data: Buffer, boundaries: readonly number[]): Buffer {
 
   for (const [i, from] of [0, ...boundaries].entries()) {
     const to = boundaries[i];
-    writeBlock(smallestBlock(data.subarray(from, to), matches.slice(from, to), effort.rounds), to === undefined, write);
+    const inBlock = { ...matches, starts: matches.starts.subarray(from) };
+    writeBlock(smallestBlock(data.subarray(from, to), inBlock, effort.rounds), to === undefined, write);
   }
   if (pendingBits) bytes.push(pending);
   return Buffer.from(bytes);
 }
 
 /** The best tokens depend on the Huffman codes and vice versa, so this starts with guessed codes and refines them in each round. */
-function smallestBlock(data: Buffer, matches: readonly (readonly Match[])[], rounds: number): Block {
+function smallestBlock(data: Buffer, matches: Matches, rounds: number): Block {
   // a block of only literals can be the smallest: base64 of compressed data has no useful repetitions
-  const withoutMatches = blockOf([...data]);
+  const withoutMatches = blockOf(Array.from(data));
   // guess 5 bits for each of the 29 length symbols, and 4 bits for each of the 30 distance symbols
   const guess = {
     literals: [...withoutMatches.literals, ...new Array<number>(29).fill(5)],
@@ -64,46 +65,73 @@ function bitsOf(block: Block): number {
   return total;
 }
 
-const costOf = (code: CodeLengths, { symbol, bits }: Coded): number => (code[symbol] || UNUSED_BITS) + bits;
-
-/** Finds the cheapest way from each position to the end, beginning with the last position. */
-function cheapestTokens(data: Buffer, matches: readonly (readonly Match[])[], codes: Codes): readonly Token[] {
-  const lengthCosts = Array.from({ length: 256 }, (_, i) => costOf(codes.literals, codedLength(MIN_LENGTH + i)));
-  const bitsToEnd = new Int32Array(data.length + 1);
-  const lengths = new Uint16Array(data.length).fill(1);
-  const distances = new Uint16Array(data.length);
-
-  /** Chooses a match at a position, if one of these lengths is at least as cheap as the best choice so far. */
-  function tryLengths(position: number, distance: number, shortest: number, longest: number): void {
-    const distanceCost = costOf(codes.distances, codedDistance(distance));
-    for (let length = shortest; length <= longest; length++) {
-      if (length > SHORT_MATCH) length = longest;
-      const bits = (lengthCosts[length - MIN_LENGTH] ?? 0) + distanceCost + (bitsToEnd[position + length] ?? 0);
-      if (bits > (bitsToEnd[position] ?? 0)) continue;
-
-      bitsToEnd[position] = bits;
-      lengths[position] = length;
-      distances[position] = distance;
-    }
-  }
-
-  for (let position = data.length - 1; position >= 0; position--) {
-    const literalCost = codes.literals[data[position] ?? 0] || UNUSED_BITS;
-    bitsToEnd[position] = literalCost + (bitsToEnd[position + 1] ?? 0);
-
-    let shortest = MIN_LENGTH;
-    for (const match of matches[position] ?? []) {
-      const longest = Math.min(match.length, data.length - position);
-      tryLengths(position, match.distance, shortest, longest);
-      shortest = Math.max(shortest, longest + 1);
-    }
-  }
-
-  return chosenTokens(data, lengths, distances);
+/** For each position, the token that begins the cheapest way to the end. The length 1 means a literal. */
+interface Choices {
+  readonly bitsToEnd: Int32Array;
+  readonly lengths: Uint16Array;
+  readonly distances: Uint16Array;
 }
 
-/** Follows the choices from the first position on. The length 1 means a literal. */
-function chosenTokens(data: Buffer, lengths: Uint16Array, distances: Uint16Array): readonly Token[] {
+/** Bits by the value of a literal, the length of a match, and the symbol of its distance. */
+type Costs = Readonly<Record<'literals' | 'lengths' | 'distances', Int32Array>>;
+
+function costsOf(codes: Codes): Costs {
+  const bitsIn = (code: CodeLengths, symbol: number) => code[symbol] || UNUSED_BITS;
+  return {
+    literals: new Int32Array(256).map((_, byte) => bitsIn(codes.literals, byte)),
+    lengths: new Int32Array(256).map((_, i) => {
+      const { symbol, bits } = codedLength(MIN_LENGTH + i);
+      return bitsIn(codes.literals, symbol) + bits;
+    }),
+    distances: new Int32Array(30).map((_, symbol) => bitsIn(codes.distances, symbol)),
+  };
+}
+
+const at = (numbers: Int32Array, index: number): number => numbers[index] ?? 0;
+
+function costOfDistance(distance: number, costs: Costs): number {
+  const { symbol, bits } = codedDistance(distance);
+  return at(costs.distances, symbol) + bits;
+}
+
+/** Finds the cheapest way from each position to the end, beginning with the last position. */
+function cheapestTokens(data: Buffer, matches: Matches, codes: Codes): readonly Token[] {
+  const costs = costsOf(codes);
+  const choices = {
+    bitsToEnd: new Int32Array(data.length + 1),
+    lengths: new Uint16Array(data.length).fill(1),
+    distances: new Uint16Array(data.length),
+  };
+  for (let position = data.length - 1; position >= 0; position--) choose(data, position, matches, costs, choices);
+  return chosenTokens(data, choices);
+}
+
+/** Chooses the token at a position. A match wins if it is at least as cheap as the best choice so far. */
+function choose(data: Buffer, position: number, matches: Matches, costs: Costs, choices: Choices): void {
+  const { bitsToEnd } = choices;
+  let best = at(costs.literals, data[position] ?? 0) + at(bitsToEnd, position + 1);
+
+  let length = MIN_LENGTH;
+  for (let i = at(matches.starts, position); i < at(matches.starts, position + 1); i++) {
+    const longest = Math.min(matches.lengths[i] ?? 0, data.length - position);
+    const distance = matches.distances[i] ?? 0;
+    const distanceCost = costOfDistance(distance, costs);
+
+    for (; length <= longest; length++) {
+      if (length > SHORT_MATCH) length = longest;
+      const bits = at(costs.lengths, length - MIN_LENGTH) + distanceCost + at(bitsToEnd, position + length);
+      if (bits > best) continue;
+
+      best = bits;
+      choices.lengths[position] = length;
+      choices.distances[position] = distance;
+    }
+  }
+  bitsToEnd[position] = best;
+}
+
+/** Follows the choices from the first position on. */
+function chosenTokens(data: Buffer, { lengths, distances }: Choices): readonly Token[] {
   const tokens: Token[] = [];
   for (let position = 0; position < data.length; ) {
     const length = lengths[position] ?? 1;
