@@ -53,8 +53,6 @@ src/workflows/recovery/choose-data.ts:
   only unreadable data has the field `isDenied`:
     - "data.kind === 'unreadable' => true"
 src/workflows/recovery/data-state.ts:
-  it removes only the advice of a message:
-    - "{ hint: 'check that their machines run, and have the addresses in the => {}"
   a leader is only known together with healthy voters:
     - "observed.leader !== undefined => false"
   no node is named undefined:
