@@ -1,5 +1,6 @@
 import { spawnSync } from 'node:child_process';
 import { existsSync } from 'node:fs';
+import { userInfo } from 'node:os';
 import { join } from 'node:path';
 
 export interface Need {
@@ -84,8 +85,17 @@ export function needTool(name: Tool): boolean {
   const { install, tests } = TOOLS[name];
   if (!found && process.env['REQUIRE_TOOLS']) throw new Error(`${name} not found: install ${install}, like .ci/run`);
   if (!found) leftOut(`install ${install} to test ${tests}`);
-  asked.set(name, found);
-  return found;
+  const isUsable = found && (name !== 'sshd' || canLogIn());
+  asked.set(name, isUsable);
+  return isUsable;
+}
+
+function canLogIn(): boolean {
+  if (!/\/(nologin|false)$/.test(userInfo().shell ?? '')) return true;
+  const advice = 'run the tests as a user with a login shell to test SSH';
+  if (process.env['REQUIRE_TOOLS']) throw new Error(advice);
+  leftOut(advice);
+  return false;
 }
 
 export function isHere(name: Tool): boolean {
