@@ -24,6 +24,8 @@ export interface SshdOptions {
   readonly path?: string;
   /** Lines at the start of sshd_config, where they take precedence. */
   readonly config?: readonly string[];
+  /** Of the host's and the user's key. Default: `ed25519`. */
+  readonly keyType?: 'ed25519' | 'ecdsa';
 }
 
 export interface Sshd {
@@ -48,12 +50,16 @@ export interface Sshd {
 
 const SSHD = ['/usr/sbin/sshd', '/usr/local/sbin/sshd', '/sbin/sshd'].find(existsSync) ?? '/usr/sbin/sshd';
 
+/** Runs sshd with the files in this directory. With -r, versions before 9.8 do not execute their program again for each connection. */
+export const spawnSshd = (dir: string) =>
+  spawn(SSHD, ['-r', '-D', '-f', join(dir, 'sshd_config'), '-E', join(dir, 'log')], { stdio: 'ignore' });
+
 /** Starts a real sshd on loopback as the current user, with its own keys. Check `needTool('sshd')` first. */
 export async function startSshd(options: SshdOptions = {}): Promise<Sshd> {
   const dir = mkdtempSync(join(tmpdir(), 'bootstrap-sshd-'));
   const at = (name: string) => join(dir, name);
   for (const name of ['host', 'id'])
-    execFileSync('ssh-keygen', ['-q', '-t', 'ed25519', '-N', '', '-C', name, '-f', at(name)]);
+    execFileSync('ssh-keygen', ['-q', '-t', options.keyType ?? 'ed25519', '-N', '', '-C', name, '-f', at(name)]);
   mkdirSync(at('home'));
   writeFileSync(at('authorized'), readFileSync(at('id.pub')));
   // required by sshd as root, even without privilege separation
@@ -76,8 +82,7 @@ export async function startSshd(options: SshdOptions = {}): Promise<Sshd> {
       '',
     ].join('\n'),
   );
-  // sshd re-executes itself for every connection, which needs an absolute path
-  const child = spawn(SSHD, ['-D', '-f', at('sshd_config'), '-E', at('log')], { stdio: 'ignore' });
+  const child = spawnSshd(dir);
   const exited = once(child, 'exit');
   const log = () => (existsSync(at('log')) ? readFileSync(at('log'), 'utf8') : '');
   // sshd writes this file once it listens. A connection could reach a different server that has taken the port in the meantime

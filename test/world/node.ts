@@ -4,13 +4,12 @@ import { existsSync, mkdirSync, readdirSync, readFileSync, rmSync, writeFileSync
 import { dirname, join } from 'node:path';
 import { setTimeout as delay } from 'node:timers/promises';
 import { fileURLToPath } from 'node:url';
-import { type Sshd, startSshd } from '../support/sshd.ts';
+import { type Sshd, spawnSshd, startSshd } from '../support/sshd.ts';
 import type { ContainerRecord } from './machine/runtime.ts';
-import type { MachineSettings } from './machine/settings.ts';
+import { type MachineSettings, WITHOUT_PUBLIC_CAS } from './machine/settings.ts';
 import { killAll, processesOf } from './processes.ts';
 
 const BIN = fileURLToPath(new URL('./bin', import.meta.url));
-const SSHD = ['/usr/sbin/sshd', '/usr/local/sbin/sshd', '/sbin/sshd'].find(existsSync) ?? '/usr/sbin/sshd';
 
 /** The unit in the official Kubernetes package (kubernetes/release: cmd/krel/templates/latest/kubelet/kubelet.service). */
 const KUBELET_UNIT = `[Unit]
@@ -47,8 +46,11 @@ const READY: Readonly<Record<string, string>> = {
   'sys/fs/cgroup/cgroup.controllers': 'cpuset cpu io memory pids\n',
 };
 
-/** Faster than the default, which is resistant to quantum computers. Tests of transports use the default. */
-const CHEAP_SSH = ['KexAlgorithms curve25519-sha256', 'Ciphers aes128-gcm@openssh.com'];
+/** The algorithms that take the least CPU time. Tests of transports use the defaults. */
+const CHEAP_SSH = {
+  keyType: 'ecdsa',
+  config: ['KexAlgorithms ecdh-sha2-nistp256', 'Ciphers aes128-gcm@openssh.com'],
+} as const;
 
 export interface WorldNode {
   readonly name: string;
@@ -109,7 +111,7 @@ export async function startNode({ machine, ...options }: NodeOptions): Promise<W
     const child = spawn(process.execPath, [machine, join(state, 'settings.json')], {
       // its stdin is closed when the test process exits
       stdio: ['pipe', 'ignore', 'inherit'],
-      env: { PATH: path, BOOTSTRAP_NODE_ROOT: root },
+      env: { PATH: path, BOOTSTRAP_NODE_ROOT: root, ...WITHOUT_PUBLIC_CAS },
     });
     running.push(child);
     while (!existsSync(booted)) {
@@ -118,10 +120,7 @@ export async function startNode({ machine, ...options }: NodeOptions): Promise<W
     }
   }
 
-  const [sshd] = await Promise.all([
-    startSshd({ root, path, env: { WORLD_MACHINE: state }, config: CHEAP_SSH }),
-    boot(),
-  ]);
+  const [sshd] = await Promise.all([startSshd({ root, path, env: { WORLD_MACHINE: state }, ...CHEAP_SSH }), boot()]);
   const sshdFolder = dirname(sshd.configFile);
   const at = (file: string) => join(root, file);
 
@@ -175,9 +174,8 @@ export async function startNode({ machine, ...options }: NodeOptions): Promise<W
     },
     async start() {
       const listen = () => {
-        const args = ['-D', '-f', join(sshdFolder, 'sshd_config'), '-E', join(sshdFolder, 'log')];
         // a connection of another test may have its port for a moment
-        const daemon = spawn(SSHD, args, { stdio: 'ignore' }).on('exit', (status) => {
+        const daemon = spawnSshd(sshdFolder).on('exit', (status) => {
           if (status === 255 && existsSync(sshdFolder)) setTimeout(listen, 200).unref();
         });
         running.push(daemon);

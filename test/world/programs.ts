@@ -25,12 +25,17 @@ const ENTRIES = {
 
 const YAML = fileURLToPath(new URL('../../node_modules/yaml/browser/index.js', import.meta.url));
 
+/** The optimizing compiler, and garbage collection in the background, cost more than they save in a process that lives for a minute. */
+const V8_FLAGS = process.versions.node.startsWith('20.')
+  ? '--no-opt --no-incremental-marking --no-parallel-scavenge --semi-space-growth-factor=16'
+  : '--no-opt';
+
 /**
- * Node's default curve doubles the cost of each of thousands of connections. The optimizing compiler costs more than it saves in a process
- * that lives for a minute; turning it off before Node has loaded its modules would invalidate their code cache.
+ * Node's default curve doubles the cost of each of thousands of connections. Changing the flags before Node has loaded its modules would
+ * invalidate their code cache.
  */
 const SAVING_CPU = `require('node:tls').DEFAULT_ECDH_CURVE = 'X25519:P-256:P-384';
-setImmediate(() => require('node:v8').setFlagsFromString('--no-opt'));`;
+setImmediate(() => require('node:v8').setFlagsFromString('${V8_FLAGS}'));`;
 
 /** Built once for all worlds in this process. */
 let built: ReturnType<typeof bundles> | undefined;

@@ -25,6 +25,9 @@ export interface MachineSettings {
 /** Converts a path of the node to the path on this machine. */
 export const onNode = (settings: MachineSettings, path: string): string => join(settings.root, path);
 
+/** Otherwise, Node.js and openssl parse all public CAs in each process, which doubles the time of its start. */
+export const WITHOUT_PUBLIC_CAS = { NODE_OPTIONS: '--use-openssl-ca', SSL_CERT_FILE: '/dev/null' } as const;
+
 /** The environment of all processes of the node. BOOTSTRAP_NODE_ROOT also identifies them. */
 export const environment = (settings: MachineSettings): Record<string, string> => ({
   PATH: settings.path,
@@ -32,4 +35,5 @@ export const environment = (settings: MachineSettings): Record<string, string> =
   HOSTNAME: settings.name,
   BOOTSTRAP_NODE_ROOT: settings.root,
   WORLD_MACHINE: settings.state,
+  ...WITHOUT_PUBLIC_CAS,
 });
