@@ -1,6 +1,6 @@
 import { spawnSync } from 'node:child_process';
 import { createHash } from 'node:crypto';
-import { mkdirSync, readdirSync, utimesSync, writeFileSync } from 'node:fs';
+import { mkdirSync, readdirSync, rmdirSync, utimesSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { describe, expect, test } from 'vitest';
 import { changedSinceBuild } from './fresh-build.ts';
@@ -42,14 +42,42 @@ test('a missing build and an edited source are noticed before the tests', () => 
     writeFileSync(join(root, path), '');
     utimesSync(join(root, path), time, time);
   };
-  for (const folder of ['src', 'templates', 'profiles', 'dist']) mkdirSync(join(root, folder));
+  for (const folder of ['src', 'src/generated', 'templates', 'profiles', 'dist']) mkdirSync(join(root, folder));
 
   write('src/main.ts', 1);
   expect(changedSinceBuild(root)).toBe('src/main.ts');
   write('dist/LICENCES.txt', 2);
   expect(changedSinceBuild(root)).toBeUndefined();
+  write('package.json', 3);
+  expect(changedSinceBuild(root)).toBe('package.json');
   write('templates/etcd.hbs', 3);
   expect(changedSinceBuild(root)).toBe('templates/etcd.hbs');
+  rmdirSync(join(root, 'src/generated'));
+  expect(changedSinceBuild(root)).toBe('src/generated');
+});
+
+describe.runIf(needTool('bash') && needTool('dpkg'))('.ci/run', () => {
+  /** Runs it with stand-ins for npm and the installers, which fail if their arguments match this pattern of the shell. */
+  function statusWith(failing: string, part = '1/1') {
+    const bin = emptyDir();
+    for (const program of ['npm', 'npx', 'micromamba', 'git'])
+      writeFileSync(join(bin, program), `#!/bin/sh\ncase "$*" in ${failing}) exit 7 ;; esac\n`, { mode: 0o755 });
+    const env = { ...process.env, PATH: `${bin}:${process.env['PATH']}` };
+    return spawnSync(join(ROOT, '.ci/run'), [part], { env }).status;
+  }
+
+  test.each([
+    ['`npm test`', 'test'],
+    ['the slow tests', '*vitest'],
+    ['the installation of Helm 3', '*helm=3'],
+    ['the tests with Helm 3', '*chart-data*'],
+    ['the comparison with kubeadm', '*conformance'],
+  ])('fails with %s', (_, failing) => expect(statusWith(failing)).toBe(7));
+
+  test('leaves the quick tests, Helm 3 and kubeadm to the first part', () => {
+    expect(statusWith('nothing')).toBe(0);
+    expect(statusWith('test | *helm=3 | *conformance', '2/4')).toBe(0);
+  });
 });
 
 describe.runIf(process.platform === 'linux' && needTool('bash'))('.ci/vms', () => {

@@ -1,5 +1,5 @@
 import { execFileSync } from 'node:child_process';
-import { readdirSync, statSync } from 'node:fs';
+import { existsSync, readdirSync, statSync } from 'node:fs';
 import { join } from 'node:path';
 import { fileURLToPath } from 'node:url';
 
@@ -9,6 +9,8 @@ const changedAt = (path: string): number => statSync(path, { throwIfNoEntry: fal
 
 /** A source that has changed since the last build. A deleted file changes its folder. */
 export function changedSinceBuild(root: string): string | undefined {
+  if (!existsSync(join(root, 'src/generated'))) return 'src/generated';
+
   // the build writes this after all modules
   const built = changedAt(join(root, 'dist/LICENCES.txt'));
   const sources = ['src', 'templates', 'profiles'].flatMap((folder) =>

@@ -4,13 +4,13 @@ import { setTimeout as delay } from 'node:timers/promises';
 
 /** Below the range of ephemeral ports (ip_local_port_range), so that no other server or connection of a test gets one of them. */
 const FIRST = 16_000;
-/** Ports for each vitest worker, because workers search at the same time. */
+/** Ports for each vitest worker, because workers search at the same time. They count from 1, so a second vitest can set PORT_RANGE=0. */
 const EACH = 2_000;
 const WORKERS = 8;
 
 /** Finds free ports. All are opened before any is closed, so that they differ. */
 export async function freePorts(count: number): Promise<readonly number[]> {
-  const from = FIRST + (Number(process.env['VITEST_POOL_ID'] ?? 0) % WORKERS) * EACH;
+  const from = FIRST + (Number(process.env['PORT_RANGE'] ?? process.env['VITEST_POOL_ID'] ?? 0) % WORKERS) * EACH;
   const start = Math.floor(Math.random() * EACH);
   const held = new Map<number, Server>();
   for (let i = 0; held.size < count && i < EACH; i++) {
