@@ -1,66 +1,41 @@
-import { spawn } from 'node:child_process';
-import { once } from 'node:events';
-import { BOOTSTRAP, type Ran } from './cli.ts';
+import { BOOTSTRAP } from './cli.ts';
+import { type Command, startCommand } from './reused-process.ts';
 
-export interface Running {
-  /** Everything that was said until now, stdout and stderr together. */
+export interface Running extends Command {
+  /** Its output so far, stdout and stderr together. */
   said(): string;
-  /** Waits until it has said this many lines, or this; false where it has ended before. */
+  /** Waits until it has printed this many lines, or this text. @returns false if it ends before */
   says(what: Pick<RegExp, 'test'> | number): Promise<boolean>;
-  signal(signal: NodeJS.Signals): void;
-  /** Closes the pipes into which it speaks. */
-  turnAway(): void;
-  /** Ends it there and then, as a crash of the machine would. */
+  /** Kills it, and waits for its end. */
   kill(): Promise<void>;
-  readonly ended: Promise<Ran & { readonly signal: NodeJS.Signals | null }>;
 }
 
-/** Runs `bootstrap` beside the test. */
+/** Runs `bootstrap` in the background. */
 export function running(dir: string, ...args: readonly string[]): Running {
-  const child = spawn(process.execPath, [BOOTSTRAP, ...args], {
-    cwd: dir,
-    stdio: ['ignore', 'pipe', 'pipe'],
-  });
-  let [stdout, stderr, said] = ['', '', ''];
-  let wake: (() => void)[] = [];
+  let said = '';
   let lines = 0;
-  const heard = (text = '') => {
+  const waiting: (() => void)[] = [];
+  const wake = () => {
+    for (const each of waiting.splice(0)) each();
+  };
+  const command = startCommand(BOOTSTRAP, dir, args, (text) => {
     said += text;
     lines += text.split('\n').length - 1;
-    const waiting = wake;
-    wake = [];
-    for (const each of waiting) each();
-  };
-  child.stdout.setEncoding('utf8').on('data', (text: string) => {
-    stdout += text;
-    heard(text);
+    wake();
   });
-  child.stderr.setEncoding('utf8').on('data', (text: string) => {
-    stderr += text;
-    heard(text);
-  });
-  let over = false;
-  const ended = once(child, 'close').then(() => {
-    over = true;
-    heard();
-    return { status: child.exitCode, signal: child.signalCode, stdout, stderr };
-  });
+  void command.ended.then(wake);
+
   return {
+    ...command,
     said: () => said,
     async says(what) {
       const has = () => (typeof what === 'number' ? lines >= what : what.test(said));
-      while (!has() && !over) await new Promise<void>((resolve) => wake.push(resolve));
+      while (!has() && command.isRunning()) await new Promise<void>((resolve) => waiting.push(resolve));
       return has();
     },
-    turnAway() {
-      child.stdout.destroy();
-      child.stderr.destroy();
-    },
-    signal: (signal) => void child.kill(signal),
     async kill() {
-      child.kill('SIGKILL');
-      await ended;
+      command.signal('SIGKILL');
+      await command.ended;
     },
-    ended,
   };
 }

@@ -1,10 +1,9 @@
-import { type ChildProcess, spawn } from 'node:child_process';
-import { once } from 'node:events';
 import { lstatSync, readdirSync } from 'node:fs';
 import { join, relative } from 'node:path';
 import { connect } from 'node:tls';
 import { afterAll, beforeAll, expect, type RunnerTask, type RunnerTestCase, type RunnerTestSuite } from 'vitest';
-import { BOOTSTRAP, bootstrapWith, type Ran } from '../support/cli.ts';
+import { bootstrapWith, type Ran } from '../support/cli.ts';
+import { type Running, running } from '../support/running.ts';
 import { type Json, listAt, textAt } from './json.ts';
 import { startWorld, type World } from './world.ts';
 
@@ -26,31 +25,15 @@ export function run(dir: string, args: readonly string[], { env = {}, status }: 
   return ran;
 }
 
-export interface Running {
-  readonly child: ChildProcess;
-  readonly ended: Promise<Ran>;
-  isRunning(): boolean;
-  /** What it has said on stderr so far. */
-  said(): string;
-}
-
-/** The same, going on by itself. */
+/** Like `run`, but in the background. Its `said` has only stderr. */
 export function begin(dir: string, args: readonly string[]): Running {
-  const child = spawn(process.execPath, [BOOTSTRAP, ...args], { cwd: dir, stdio: ['ignore', 'pipe', 'pipe'] });
-  let [stdout, stderr] = ['', ''];
-  child.stdout.setEncoding('utf8').on('data', (text: string) => {
-    stdout += text;
-  });
-  child.stderr.setEncoding('utf8').on('data', (text: string) => {
-    stderr += text;
-  });
-  const ended = once(child, 'close').then(() => {
-    const ran = { status: child.exitCode, stdout, stderr: withoutTheUsual(stderr) };
+  const command = running(dir, ...args);
+  const ended = command.ended.then((found) => {
+    const ran = { ...found, stderr: withoutTheUsual(found.stderr) };
     soundsRight(ran, args);
     return ran;
   });
-  const isRunning = () => child.exitCode === null && child.signalCode === null;
-  return { child, ended, isRunning, said: () => stderr };
+  return { ...command, ended, said: () => command.output.stderr };
 }
 
 /** The world's apiservers listen on loopback only, and most of its clusters have no worker. */

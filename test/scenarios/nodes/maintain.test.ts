@@ -3,8 +3,9 @@ import { randomUUID } from 'node:crypto';
 import { mkdirSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { describe, expect, test } from 'vitest';
+import type { Running } from '../../support/running.ts';
 import { needTool } from '../../support/tools.ts';
-import { begin, type Running, run, sharedWorld, TIMEOUT_MS } from '../../world/commands.ts';
+import { begin, run, sharedWorld, TIMEOUT_MS } from '../../world/commands.ts';
 import { at } from '../../world/json.ts';
 import { eventually, type World } from '../../world/world.ts';
 
@@ -108,7 +109,7 @@ describe.runIf(needTool('etcd') && needTool('sshd') && needTool('openssl'))(
       await world.node('cp3').kill();
       const running = begin(world.dir, ['nodes', 'reboot', 'cp2', '--yes']);
       await eventually('the command waits', () => running.said().includes('not safe to change yet'), 60);
-      running.child.kill('SIGINT');
+      running.signal('SIGINT');
       expect((await running.ended).status).toBe(130);
       expect([await isCordoned(world, 'cp2'), reboots()]).toEqual([false, before]);
     });

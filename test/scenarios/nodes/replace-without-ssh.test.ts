@@ -161,7 +161,8 @@ describe.runIf(needTool('etcd') && needTool('sshd') && needTool('openssl') && ne
       const copy = join(dir, '../copy');
       cpSync(dir, copy, { recursive: true });
       const killed = begin(dir, ['nodes', 'replace', 'cp2', '--user-data', '--yes']);
-      killed.child.stderr?.on('data', () => /^cp2 .*removed/m.test(killed.said()) && killed.child.kill('SIGKILL'));
+      await killed.says(/^cp2 .*removed/m);
+      killed.signal('SIGKILL');
       const { stderr } = await killed.ended;
       expect(members(), stderr).not.toContain('cp2');
       expect(readdirSync(join(dir, 'snapshots/automatic'))).toContainEqual(expect.stringMatching(/\.db$/));

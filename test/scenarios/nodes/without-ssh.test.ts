@@ -142,7 +142,7 @@ describe.runIf(needTool('etcd') && needTool('etcdctl') && needTool('sshd') && ne
       const drain = begin(given().dir, ['nodes', 'drain', 'cp1']);
       await eventually('it waits for the member', () => drain.said().includes(`etcd member ${lost} is not healthy`));
       expect(bootstrap(`nodes drain ${lost}`, 75, copy).stderr).toMatch(/API objects .* are locked.*nodes drain/);
-      drain.child.kill('SIGINT');
+      drain.signal('SIGINT');
       await drain.ended;
       expect(await isCordoned('cp1')).toBe(false);
     });

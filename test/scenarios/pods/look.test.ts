@@ -102,12 +102,8 @@ describe.runIf(needTool('etcd') && needTool('sshd') && needTool('openssl'))(
 
     test('follows new log lines', async () => {
       const following = begin(given().dir, ['pods', 'logs', 'static-web', '--tail', '1', '--follow']);
-      let said = '';
-      following.child.stdout?.on('data', (text: string) => {
-        said += text;
-      });
-      await eventually('three more lines', () => said.split('\n').length > 4);
-      following.child.kill('SIGINT');
+      await eventually('three more lines', () => following.output.stdout.split('\n').length > 4);
+      following.signal('SIGINT');
       expect((await following.ended).status).toBe(130);
     });
 

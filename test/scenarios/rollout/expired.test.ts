@@ -88,12 +88,8 @@ describe.runIf(needTool('etcd') && needTool('sshd') && needTool('openssl'))(
       const world = given();
       const before = members(world);
       const first = begin(world.dir, ['apply', '--yes']);
-      await new Promise<void>((resolve) => {
-        first.child.stderr?.on('data', () => (first.said().includes(' installed') ? resolve() : undefined));
-        first.child.once('close', () => resolve());
-      });
-      first.child.kill('SIGKILL');
-      await first.ended;
+      await first.says(/ installed/);
+      await first.kill();
       expect(first.said().replace(/\s+/g, ' ')).toMatch(
         /expired certificates of cp1, cp2, cp3: .*etcd\/peer, etcd\/server.* order in parallel: cp1, cp2, cp3 \(etcd members with new certificates .* etcd 3 members, 2 needed, none healthy now; none restarts/,
       );

@@ -266,7 +266,7 @@ describe.runIf(HAS_TOOLS)('apply, if an error occurs', () => {
       const world = shared();
       const run = apply(world, flags);
       await run.says(/One at a time/);
-      run.turnAway();
+      run.closeOutput();
       expect(await run.ended).toMatchObject({ status: 0 });
       expect(lockHolders(world)).toEqual([]);
       const once = world.names.map((name) => [`${name} kube-apiserver`, 1]);

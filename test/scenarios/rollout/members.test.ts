@@ -37,7 +37,7 @@ describe.runIf(needTool('etcd') && needTool('sshd') && needTool('openssl'))(
       );
       await eventually(`it says ${moment}`, () => moment.test(killed.said()) || !killed.isRunning());
       await delay(random() * 2000);
-      killed.child.kill('SIGKILL');
+      killed.signal('SIGKILL');
       await killed.ended;
       run(given().dir, ['apply', '--yes'], { status: 0 });
       expect(starts('cp1')).toBe(before);
@@ -137,7 +137,7 @@ describe.runIf(needTool('etcd') && needTool('sshd') && needTool('openssl'))(
       expect(unconfirmed).not.toContain('in parallel');
       const killed = begin(given().dir, ['recover', '--yes']);
       await eventually('a node is done', () => /✓/.test(killed.said()) || !killed.isRunning());
-      killed.child.kill('SIGKILL');
+      killed.signal('SIGKILL');
       await killed.ended;
       const { stderr } = run(given().dir, ['recover', '--yes'], { status: 0 });
       expect(stderr).toContain('An earlier run was interrupted while it restored etcd on cp1, cp2 and cp4');

@@ -57,7 +57,7 @@ describe.runIf(needTool('etcd') && needTool('sshd') && needTool('openssl'))(
       const waiting = begin(dir, ['apply', '--objects', '--yes']);
       await eventually('it waits', () => waiting.said().includes('waiting for the API'));
       expect(run(dir, ['apply', '--objects', '--yes'], { status: 75 }).stderr).toContain('`bootstrap apply --objects`');
-      waiting.child.kill('SIGINT');
+      waiting.signal('SIGINT');
       const { status, stderr } = await waiting.ended;
       expect(status).toBe(130);
       expect(stderr).toContain('stopping\n');
@@ -81,7 +81,7 @@ describe.runIf(needTool('etcd') && needTool('sshd') && needTool('openssl'))(
         'node-role.kubernetes.io/control-plane',
         'node-role.kubernetes.io/control-plane',
       ]);
-      waiting.child.kill('SIGINT');
+      waiting.signal('SIGINT');
       const { status, stdout, stderr } = await waiting.ended;
       expect(status, stderr).toBe(130);
       expect(stdout).toBe('');

@@ -33,7 +33,7 @@ describe.runIf(needTool('etcd') && needTool('sshd') && needTool('openssl'))(
       node('cp1').breakNetwork('dns');
       const first = begin(dir, ['apply', '--yes']);
       await eventually('it waits', () => first.said().includes('CoreDNS: it has no pods'), 120);
-      first.child.kill('SIGINT');
+      first.signal('SIGINT');
       expect((await first.ended).status).toBe(130);
       const { stderr } = run(dir, ['apply', '--yes', '--timeout', '1s'], { status: 1 });
       expect(stderr).toMatch(

@@ -95,7 +95,7 @@ describe.runIf(HAS_TOOLS)('if a change fails its test', { timeout: TIMEOUT_MS },
     disableController({ v: 1 });
     const applying = begin(given().dir, APPLY);
     await eventually('the change is installed', () => /files? installed/.test(applying.said()));
-    applying.child.kill('SIGKILL');
+    applying.signal('SIGKILL');
     await applying.ended;
     disableController({ v: 2 });
     expect(command(1, 'apply', '--yes').stderr).toContain('disables the endpointslice controller: rolling back');

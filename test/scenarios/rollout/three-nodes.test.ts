@@ -71,7 +71,7 @@ describe.runIf(needTool('etcd') && needTool('sshd') && needTool('openssl'))(
         look();
         await delay(10);
       }
-      first.child.kill('SIGSTOP');
+      first.signal('SIGSTOP');
       try {
         // its lock counts for a minute without being renewed: both at once
         const [here, there] = await Promise.all(
@@ -79,14 +79,14 @@ describe.runIf(needTool('etcd') && needTool('sshd') && needTool('openssl'))(
         );
         expect([here?.status, there?.status]).toEqual([75, 75]);
         expect(here?.stderr).toMatch(/error: .*`?bootstrap apply`?/);
-        expect(here?.stderr).toContain(String(first.child.pid));
+        expect(here?.stderr).toContain(String(first.pid));
         expect(there?.stderr).toMatch(
           new RegExp(
-            `error: cp1: another command is changing this node: bootstrap apply by \\S+@\\S+ \\(process ${first.child.pid}\\), since \\d{4}-\\d\\d-\\d\\dT\\S+Z\\n`,
+            `error: cp1: another command is changing this node: bootstrap apply by \\S+@\\S+ \\(process ${first.pid}\\), since \\d{4}-\\d\\d-\\d\\dT\\S+Z\\n`,
           ),
         );
       } finally {
-        first.child.kill('SIGCONT');
+        first.signal('SIGCONT');
       }
       while (first.isRunning()) {
         look();
@@ -305,7 +305,7 @@ describe.runIf(needTool('etcd') && needTool('sshd') && needTool('openssl'))(
         readdirSync(join(world.node(node).root, 'var/lib/etcd')).find((name) => /^member\./.test(name));
       const first = begin(world.dir, ['etcd', 'restore', 'saved.db', '--yes']);
       while (first.isRunning() && !NODES.some(keeps)) await delay(5);
-      first.child.kill('SIGKILL');
+      first.signal('SIGKILL');
       expect((await first.ended).status, first.said()).toBe(null);
       const { stdout, stderr } = run(world.dir, ['etcd', 'restore', 'saved.db', '--yes'], { status: 0 });
       expect(stderr).toMatch(/^resuming the restore of \S+$/m);

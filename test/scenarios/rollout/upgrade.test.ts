@@ -59,9 +59,9 @@ describe.runIf(needTool('etcd') && needTool('sshd') && needTool('openssl'))(
           .filter((line) => line.startsWith('cp#  ') && !told.has(line));
       let kills = 0;
       for (;;) {
-        const { child, ended, isRunning, said } = begin(given().dir, ['upgrade', '--to', '1.37', '--yes']);
+        const { signal, ended, isRunning, said } = begin(given().dir, ['upgrade', '--to', '1.37', '--yes']);
         while (isRunning() && !news(said()).length) await delay(2);
-        if (child.exitCode === null) child.kill('SIGKILL');
+        signal('SIGKILL');
         const { status, stderr } = await ended;
         if (status !== null) {
           expect(status, stderr).toBe(0);

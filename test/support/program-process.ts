@@ -1,0 +1,27 @@
+// Usage: program-process PROGRAM MARK. Runs the built program for each message from reused-process.ts, one command line at a time.
+import { join } from 'node:path';
+import { cacheName, loadScript, tuneV8 } from '../../src/cli/entry/load-program.ts';
+
+const [program = '', mark = ''] = process.argv.slice(2);
+const loaded = loadScript(join(program, '../main.cjs'), join(program, '..', cacheName()));
+const { main, crash } = loaded.exports() as typeof import('../../src/cli/main.ts');
+tuneV8();
+process.on('uncaughtException', crash);
+
+process.on('message', ({ dir, args }: { readonly dir: string; readonly args: readonly string[] }) => {
+  process.chdir(dir);
+  process.argv = [process.execPath, program, ...args];
+  // as in its own process, a command ends when the event loop is empty
+  process.channel?.unref();
+  process.once('beforeExit', reportEnd);
+  void main(args);
+});
+
+function reportEnd(): void {
+  process.channel?.ref();
+  for (const stream of [process.stdout, process.stderr]) {
+    stream.removeAllListeners('error');
+    // if the test has closed the pipes, it gets the status from the process
+    stream.write(`${mark}${process.exitCode}`, (error) => error && process.exit());
+  }
+}
