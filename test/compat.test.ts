@@ -7,7 +7,7 @@ import { describe, expect, test } from 'vitest';
 import { hasBucketTools, loseSite, sharedBucket } from './support/bucket.ts';
 import { buildCommit } from './support/build-commit.ts';
 import { claim, deployment, documents, hookJob, notesDefinition } from './support/charts.ts';
-import { BOOTSTRAP } from './support/cli.ts';
+import { BOOTSTRAP, bootstrap } from './support/cli.ts';
 import { hasChartTools, realApi } from './support/real-api.ts';
 import { needTool } from './support/tools.ts';
 import { BROKEN, ENDLESS } from './support/workload-status.ts';
@@ -25,7 +25,9 @@ async function started(nodes: number) {
   const earlier = buildCommit(COMMIT);
   const world = await startWorld({ nodes });
   const attempt = (program: string, ...args: readonly string[]) =>
-    spawnSync(process.execPath, [program, ...args], { cwd: world.dir, encoding: 'utf8' });
+    program === BOOTSTRAP
+      ? bootstrap(world.dir, ...args)
+      : spawnSync(process.execPath, [program, ...args], { cwd: world.dir, encoding: 'utf8' });
   const run = (program: string, ...args: readonly string[]) => {
     const ran = attempt(program, ...args);
     expect(ran.status, `${program} ${args.join(' ')}\n${ran.stdout}${ran.stderr}`).toBe(0);

@@ -49,6 +49,8 @@ export default defineConfig({
       NODE_EXTRA_CA_CERTS: '',
       // fewer garbage collections in kube-apiserver, Helm and other programs in Go
       GOGC: '300',
+      // tests that install the dependencies find them in the cache of `npm ci`
+      npm_config_prefer_offline: 'true',
     },
     // tests do not change modules, and restore what they change in the process (umask, environment). Loading all modules only once
     // saves half a minute for every hundred files

@@ -34,7 +34,7 @@ const showing = (tag: string, files = {}, name = 'app', version = '1.0.0') =>
     ...files,
   });
 const shown = (dir: string) => {
-  const { stdout, stderr } = bootstrapProcess(dir, 'images', 'list');
+  const { stdout, stderr } = bootstrap(dir, 'images', 'list');
   return /example.com\/shown:(\S+)/.exec(stdout)?.[1] ?? stderr;
 };
 

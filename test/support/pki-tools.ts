@@ -55,7 +55,9 @@ export function modes(dir: string): Readonly<Record<string, string>> {
 
 /** Runs OpenSSL and returns its output; throws if it fails. */
 export function openssl(args: readonly string[], input?: string): string {
-  return execFileSync('openssl', args, { encoding: 'utf8', input, stdio: ['pipe', 'pipe', 'pipe'] });
+  // `openssl x509` would parse all public CAs, which takes five times as long as its work
+  const env = { ...process.env, SSL_CERT_FILE: '/dev/null' };
+  return execFileSync('openssl', args, { encoding: 'utf8', env, input, stdio: ['pipe', 'pipe', 'pipe'] });
 }
 
 /** Verifies a certificate with OpenSSL: `OK`, or its error message. */

@@ -10,7 +10,7 @@ import { identityIn } from '../world/identity.ts';
 import { freePorts } from '../world/ports.ts';
 import { eventually } from '../world/world.ts';
 import { chartArchive } from './charts.ts';
-import { bootstrapProcess } from './cli.ts';
+import { bootstrap } from './cli.ts';
 import { running } from './running.ts';
 import { needTool } from './tools.ts';
 import { BROKEN, startStatusWriter, workloadStatus } from './workload-status.ts';
@@ -66,13 +66,14 @@ export function realApi({ spec = () => ({}), flags = {} }: ApiOptions = {}) {
       apiServer: { bindPort: port, extraArgs: { 'bind-address': '127.0.0.1' } },
     };
     setSpec(spec({ write }));
-    expect(bootstrapProcess(dir, 'init')).toMatchObject({ status: 0 });
+    expect(bootstrap(dir, 'init')).toMatchObject({ status: 0 });
     const start = (program: string, flags: Readonly<Record<string, unknown>>) =>
       servers.unshift(
         spawn(
           program,
           Object.entries(flags).map(([name, value]) => `--${name}=${value}`),
-          { cwd: dir, stdio: 'ignore' },
+          // with two processors, Go would wake the second one for each request
+          { cwd: dir, stdio: 'ignore', env: { ...process.env, GOMAXPROCS: '1' } },
         ),
       );
     const etcd = `http://127.0.0.1:${client}`;

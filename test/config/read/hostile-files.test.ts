@@ -108,11 +108,8 @@ const folders = [{ path: new URL('../../../profiles', import.meta.url).pathname,
 const PLACED = /^(cluster\.yaml|profiles\/[\w-]+\.yaml):\d+:\d+: \S/s;
 
 function expectPlaced(diagnostics: readonly Diagnostic[]): void {
-  for (const diagnostic of diagnostics) {
-    const line = describeDiagnostic(diagnostic);
-    expect(line).toMatch(PLACED);
-    expect(line).not.toMatch(/undefined|\[object|NaN/);
-  }
+  const lines = diagnostics.map((diagnostic) => describeDiagnostic(diagnostic));
+  expect(lines.filter((line) => !PLACED.test(line) || /undefined|\[object|NaN/.test(line))).toEqual([]);
 }
 
 test('an invalid cluster file never causes a crash, and every error has a place', { timeout: 180_000 }, async () => {

@@ -14,7 +14,7 @@ for device in null urandom; do touch "dev/$device" && mount --bind "/dev/$device
 ln -s /proc/self/fd dev/fd
 mount --bind "$3" srv
 rm -rf etc/apt/sources.list* etc/apt/apt.conf.d/* var/lib/apt/lists/* etc/containerd etc/kubernetes var/lib/etcd var/lib/bootstrap
-for program in kubelet containerd crictl; do rm -f "usr/bin/$program" "usr/local/bin/$program"; done
+for program in kubelet containerd ctr crictl; do rm -f "usr/bin/$program" "usr/local/bin/$program"; done
 mkdir -p etc/apt/sources.list.d etc/apt/keyrings etc/yum.repos.d etc/dnf/vars
 : >var/lib/dpkg/status
 : >var/lib/dpkg/triggers/File

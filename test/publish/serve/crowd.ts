@@ -1,4 +1,5 @@
 import { Agent, type RequestOptions, request } from 'node:https';
+import { createSecureContext, type TLSSocket } from 'node:tls';
 import { podsPath, tokenOf } from '../../support/serve-fixtures.ts';
 
 /** The responses that many kubelets have received. */
@@ -21,7 +22,8 @@ export interface Poller {
 /** Simulates kubelets with one persistent connection each, like Go's client. */
 export function crowd(nodes: readonly string[], port: number, ca: string, podsEach: number, atOnce = 64): Poller {
   const seen: CheckResult = { counts: new Map(), wrong: [], generations: new Map() };
-  const agents = new Map(nodes.map((node) => [node, new Agent({ keepAlive: true, maxSockets: 1, ca })]));
+  const secureContext = createSecureContext({ ca });
+  const agents = new Map(nodes.map((node) => [node, new Agent({ keepAlive: true, maxSockets: 1, secureContext })]));
   const poll = async (node: string): Promise<void> => {
     const said = await ask({
       port,
@@ -86,6 +88,11 @@ export function ask(
   });
 }
 
+/** Cached, because reading a certificate takes longer than a request. */
+const fingerprints = new WeakMap<object, string>();
+
 function fingerprintOf(socket: object): string {
-  return (socket as import('node:tls').TLSSocket).getPeerCertificate().fingerprint256 ?? '';
+  const fingerprint = fingerprints.get(socket) ?? (socket as TLSSocket).getPeerCertificate().fingerprint256 ?? '';
+  fingerprints.set(socket, fingerprint);
+  return fingerprint;
 }

@@ -4,7 +4,9 @@ import { lineOf, releaseAnnotations } from '../../../src/rollout/addons/addon-ru
 import { ownDefinitions, WOULD_LOSE_FIELDS } from '../../../src/rollout/addons/chart-definitions.ts';
 import { notesDefinition } from '../../support/charts.ts';
 
-const [API_VERSION, KIND, NAME] = ['apiextensions.k8s.io/v1', 'CustomResourceDefinition', 'notes.example.com'];
+const API_VERSION = 'apiextensions.k8s.io/v1';
+const KIND = 'CustomResourceDefinition';
+const NAME = 'notes.example.com';
 
 /** @param fields one letter for each field of the schema */
 const copy = (fields: string) => ({
