@@ -188,7 +188,7 @@ describe.runIf(hasChartTools()).each(SEEDS)('a random sequence of changes, seed 
       const command = running(dir, 'apply', '--objects', '--yes', ...options);
       onTestFinished(() => command.signal('SIGKILL'));
       if (signal && (await command.says(/API objects? to /))) {
-        // the work takes up to three times as long as its plan, however fast this machine is
+        // the work takes about three times as long as its plan, however fast this machine is
         await Promise.race([command.ended, delay(share * 3 * (performance.now() - began))]);
         command.signal(signal as NodeJS.Signals);
       }

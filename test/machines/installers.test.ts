@@ -45,6 +45,9 @@ const program = (name: string, output: string) =>
 const both = (command = '') => ({ apt: command, dnf: command });
 const from = (name: string) => ({ repository: `${SERVER}/${name}` });
 
+/** The first boot makes three attempts instead of thirty. */
+const FEW_ATTEMPTS = `cd /usr/local/sbin; echo '[ "$*" != 30 ] || set 3; /usr/bin/seq "$@"' >seq; chmod +x seq`;
+
 const STOCK = { apt: aptSource('os', 'os /'), dnf: `${dnfSource('os', 'os')}; rm /usr/bin/apt*` };
 
 const MACHINES: readonly Row[] = [
@@ -71,7 +74,7 @@ const MACHINES: readonly Row[] = [
     version: '2.3.0',
     check: 'grep new-os /etc/yum.repos.d/docker-ce.repo',
   },
-  { title: 'an unreachable source', apt: aptSource('gone', 'gone /') },
+  { title: 'an unreachable source', apt: `${aptSource('gone', 'gone /')}; ${FEW_ATTEMPTS}` },
   {
     title: 'no curl, wget or directories for sources',
     apt: 'rm -rf /usr/bin/curl /usr/bin/wget /etc/apt/keyrings /etc/apt/sources.list.d',

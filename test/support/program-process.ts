@@ -8,8 +8,7 @@ const { main, crash } = loaded.exports() as typeof import('../../src/cli/main.ts
 tuneV8();
 process.on('uncaughtException', crash);
 
-process.on('message', ({ dir, args }: { readonly dir: string; readonly args: readonly string[] }) => {
-  process.chdir(dir);
+process.on('message', (args: readonly string[]) => {
   process.argv = [process.execPath, program, ...args];
   // as in its own process, a command ends when the event loop is empty
   process.channel?.unref();
@@ -18,10 +17,12 @@ process.on('message', ({ dir, args }: { readonly dir: string; readonly args: rea
 });
 
 function reportEnd(): void {
+  // the process exits after a failure; 2 means that a plan has changes
+  if (process.exitCode !== 0 && process.exitCode !== 2) return;
+
   process.channel?.ref();
   for (const stream of [process.stdout, process.stderr]) {
     stream.removeAllListeners('error');
-    // if the test has closed the pipes, it gets the status from the process
-    stream.write(`${mark}${process.exitCode}`, (error) => error && process.exit());
+    stream.write(`${mark}${process.exitCode}`);
   }
 }

@@ -11,7 +11,7 @@ import { freePorts } from '../world/ports.ts';
 import { eventually } from '../world/world.ts';
 import { chartArchive } from './charts.ts';
 import { bootstrap } from './cli.ts';
-import { running } from './running.ts';
+import { reusedProcess } from './reused-process.ts';
 import { needTool } from './tools.ts';
 import { BROKEN, startStatusWriter, workloadStatus } from './workload-status.ts';
 
@@ -30,6 +30,7 @@ interface ApiOptions {
  */
 export function realApi({ spec = () => ({}), flags = {} }: ApiOptions = {}) {
   const dir = mkdtempSync(join(tmpdir(), 'bootstrap-api-'));
+  const program = reusedProcess(dir);
   const servers: ChildProcess[] = [];
   let api: ApiClient;
   let base = {};
@@ -113,16 +114,17 @@ export function realApi({ spec = () => ({}), flags = {} }: ApiOptions = {}) {
   }, 180_000);
   afterAll(async () => {
     stopStatusWriter();
+    program.stop();
     for (const server of servers) if (server.kill('SIGKILL')) await once(server, 'exit');
     rmSync(dir, { recursive: true, force: true });
   });
 
   /** Runs `bootstrap`, and returns its output in one line. */
   const run = async (status: number, ...args: readonly string[]) => {
-    const command = running(dir, ...args);
-    onTestFinished(() => command.signal('SIGKILL'));
-    expect((await command.ended).status, command.said()).toBe(status);
-    return command.said().replace(/\s+/g, ' ');
+    onTestFinished(program.interrupt);
+    const result = await program.run(args);
+    expect(result.status, result.output).toBe(status);
+    return result.output.replace(/\s+/g, ' ');
   };
   return {
     ...{ dir, write, setSpec, get, send, run },

@@ -1,5 +1,16 @@
-import { appendFileSync, mkdirSync, readdirSync, readFileSync, rmSync, watch, writeFileSync } from 'node:fs';
+import {
+  appendFileSync,
+  closeSync,
+  mkdirSync,
+  openSync,
+  readdirSync,
+  readFileSync,
+  rmSync,
+  watch,
+  writeFileSync,
+} from 'node:fs';
 import { join } from 'node:path';
+import { posixQuoted } from '../../../src/util/posix-quote.ts';
 import { crictl } from './cri.ts';
 import { createRuntime } from './runtime.ts';
 import { startServices } from './services.ts';
@@ -25,15 +36,19 @@ function systemctl(words: readonly string[]) {
   return systemd.systemctl(words);
 }
 
+/** A shell command in one line that prints this text. */
+const printing = (text: string) => `printf %b ${posixQuoted(text.replaceAll('\\', '\\\\').replaceAll('\n', '\\n'))}`;
+
 async function answer(name: string): Promise<void> {
   const path = join(requests, name);
   const [program, ...words] = readFileSync(`${path}.arguments`, 'utf8').split('\n').slice(0, -1);
-  rmSync(`${path}.asked`);
-  const { status, out = '', error = '' } = await (program === 'crictl' ? crictl(runtime, words) : systemctl(words));
-  writeFileSync(`${path}.error`, error && `${error}\n`);
-  writeFileSync(`${path}.out`, out);
   // opened for reading too, so that it does not block if the caller was killed
-  writeFileSync(`${path}.status`, `${status}\n`, { flag: 'w+' });
+  const pipe = openSync(`${path}.response`, 'w+');
+  for (const ending of ['asked', 'arguments', 'response']) rmSync(`${path}.${ending}`);
+
+  const { status, out = '', error = '' } = await (program === 'crictl' ? crictl(runtime, words) : systemctl(words));
+  writeFileSync(pipe, `${printing(out)}; ${printing(error && `${error}\n`)} >&2; exit ${status}\n`);
+  closeSync(pipe);
 }
 
 function look(): void {
