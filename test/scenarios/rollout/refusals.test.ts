@@ -75,7 +75,7 @@ describe.runIf(needTool('sshd'))('machines that bootstrap cannot change', { time
     sayNodes({ cp2: { configFile: sshConfig('cp2', `UserKnownHostsFile ${join(base, 'none-known')}`) } });
     const { stderr } = run(dir, ['apply', '--yes'], { status: 69 });
     expect(stderr).toMatch(
-      /error: cp2: cannot connect to \S+: its host key \(ECDSA\) is not in known_hosts yet, as \[127/,
+      /error: cp2: cannot connect to \S+: its host key \(ED25519\) is not in known_hosts yet, as \[127/,
     );
     expect(stderr).toMatch(
       /\n {2}ssh .*-o StrictHostKeyChecking=ask .*127\.0\.0\.1.* accepts it if you answer yes; to compare it, run on the machine: ssh-keygen/,
