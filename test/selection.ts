@@ -5,7 +5,7 @@ import { fileURLToPath } from 'node:url';
 const ROOT = fileURLToPath(new URL('..', import.meta.url));
 
 /** What only the first part runs: the checks, the files without a tag, and the tests with Helm 3. Measured like the tags. */
-const QUICK_SECONDS = 1300;
+const QUICK_SECONDS = 1100;
 
 /** All test files that need no rig, such as `test/ci.test.ts`. */
 export const testFiles = (): readonly string[] =>

@@ -11,7 +11,7 @@ import { openssl } from '../support/pki-tools.ts';
 import { listening } from '../support/probe-servers.ts';
 import { needTool, withSbin } from '../support/tools.ts';
 
-// @module-tag slow: 55 s
+// @module-tag slow: 20 s
 const PKI = 'nodes/cp1/etc/kubernetes/pki';
 const ROTATE = ['certs', 'rotate-ca', 'kubernetes'];
 const NEXT = [...ROTATE, '--next-phase', '--yes'];

@@ -1,4 +1,4 @@
-// @module-tag slow: 155 s
+// @module-tag slow: 100 s
 import { execFile, execFileSync, spawnSync } from 'node:child_process';
 import { mkdtempSync, rmSync } from 'node:fs';
 import { tmpdir } from 'node:os';

@@ -8,7 +8,7 @@ import { running } from '../support/running.ts';
 import { needTool } from '../support/tools.ts';
 import { BROKEN } from '../support/workload-status.ts';
 
-// @module-tag slow: 185 s
+// @module-tag slow: 110 s
 const DEFAULT = '/api/v1/namespaces/default';
 const claimPath = (name: string) => `${DEFAULT}/persistentvolumeclaims/${name}`;
 const mapPath = (name: string) => `${DEFAULT}/configmaps/${name}`;

@@ -12,7 +12,7 @@ import { running } from '../support/running.ts';
 import { BROKEN, ENDLESS } from '../support/workload-status.ts';
 import { eventually } from '../world/world.ts';
 
-// @module-tag slow: 140 s
+// @module-tag slow: 90 s
 describe.runIf(hasChartTools())('with the real API server and Helm', { timeout: 300_000 }, () => {
   const { dir, write, setSpec, get, send, run, apply, plan, history } = realApi();
   const shop = (version: string, more = {}) => ({

@@ -11,7 +11,7 @@ import { mark, marksOn, reinstall, takeScheduledSnapshot } from '../world/damage
 import type { JsonMap } from '../world/json.ts';
 import { startWorld } from '../world/world.ts';
 
-// @module-tag slow: 245 s
+// @module-tag slow: 150 s
 describe.runIf(HAS_TOOLS && hasBucketTools())('a bucket that accepts each name once', { timeout: TIMEOUT_MS }, () => {
   const bucket = sharedBucket();
 

@@ -16,7 +16,7 @@ import { file } from '../support/spec.ts';
 import { PACKAGE, realBundles, SCRIPTS, SINGLE } from '../support/user-data-machine.ts';
 import { canStart, type Machine, type Manager, startMachine } from './installers/machine.ts';
 
-// @module-tag slow: 310 s
+// @module-tag slow: 130 s
 
 const SERVER = 'http://127.0.0.1:8000';
 

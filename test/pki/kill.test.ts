@@ -21,7 +21,7 @@ import { needTool } from '../support/tools.ts';
 
 const random = seededRandom();
 
-// @module-tag slow: 160 s
+// @module-tag slow: 230 s
 const KILLS = 16;
 /** Each kill starts a process, and the machine can be busy. */
 const TIMEOUT_MS = 240_000;

@@ -10,7 +10,7 @@ import { runEtcdctl } from '../../world/etcdctl.ts';
 import { at, listAt, textAt } from '../../world/json.ts';
 import { eventually } from '../../world/world.ts';
 
-// @module-tag slow: 165 s
+// @module-tag slow: 120 s
 const START = 'systemctl daemon-reload && systemctl enable kubelet && systemctl start kubelet';
 const ENCRYPTED = { encryption: { provider: 'secretbox' } };
 const NO_SSH = {

@@ -8,7 +8,7 @@ import { run, servedNames, sharedWorld, TIMEOUT_MS } from '../../world/commands.
 import { textAt } from '../../world/json.ts';
 import { eventually, startWorld } from '../../world/world.ts';
 
-// @module-tag slow: 125 s
+// @module-tag slow: 90 s
 const CLUSTER_INFO = '/api/v1/namespaces/kube-public/configmaps/cluster-info';
 const LEASE = '/apis/coordination.k8s.io/v1/namespaces/kube-node-lease/leases';
 

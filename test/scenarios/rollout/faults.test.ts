@@ -18,7 +18,7 @@ import { running } from '../../support/running.ts';
 import { sharedWorld } from '../../world/commands.ts';
 import { eventually, type World } from '../../world/world.ts';
 
-// @module-tag slow: 320 s
+// @module-tag slow: 230 s
 const shared = sharedWorld(3);
 
 /**

@@ -9,7 +9,7 @@ import { begin, run, sharedWorld, TIMEOUT_MS } from '../../world/commands.ts';
 import { listAt, textAt } from '../../world/json.ts';
 import { eventually } from '../../world/world.ts';
 
-// @module-tag slow: 90 s
+// @module-tag slow: 60 s
 const MANIFEST = '/etc/kubernetes/manifests/kube-apiserver.yaml';
 const FLAG = '--kubelet-certificate-authority=';
 const REQUESTS = '/apis/certificates.k8s.io/v1/certificatesigningrequests';

@@ -11,7 +11,7 @@ import { eventually } from '../../world/world.ts';
 
 const random = seededRandom();
 
-// @module-tag slow: 340 s
+// @module-tag slow: 240 s
 describe.runIf(needTool('etcd') && needTool('sshd') && needTool('openssl'))(
   'control-plane nodes are added and removed with the cluster file',
   { timeout: TIMEOUT_MS },

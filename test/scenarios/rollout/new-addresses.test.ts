@@ -8,7 +8,7 @@ import { damage, dataOf, mark, marksOn } from '../../world/damage.ts';
 import { followAdvice } from '../../world/faults/advice.ts';
 import { eventually } from '../../world/world.ts';
 
-// @module-tag slow: 315 s
+// @module-tag slow: 220 s
 
 const REFUSAL = '`bootstrap recover` moves the cluster';
 

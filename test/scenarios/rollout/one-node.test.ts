@@ -5,7 +5,7 @@ import { needTool } from '../../support/tools.ts';
 import { alive, marks, parsed, run, servedNames, sharedWorld, TIMEOUT_MS } from '../../world/commands.ts';
 import { at, type JsonMap, listAt, textAt } from '../../world/json.ts';
 
-// @module-tag slow: 115 s
+// @module-tag slow: 80 s
 const POLICY = '/etc/example/policy.txt';
 const SCHEDULER = '/etc/kubernetes/manifests/kube-scheduler.yaml';
 

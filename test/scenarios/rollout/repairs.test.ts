@@ -7,7 +7,7 @@ import { awaitCrash, callEtcd, damage, mark, marksOn } from '../../world/damage.
 import { at, listAt, textAt } from '../../world/json.ts';
 import { eventually } from '../../world/world.ts';
 
-// @module-tag slow: 300 s
+// @module-tag slow: 190 s
 
 describe.runIf(HAS_TOOLS)('`apply`', { timeout: TIMEOUT_MS }, () => {
   const given = sharedWorld(3);

@@ -4,7 +4,7 @@ import { begin, run, sharedWorld } from '../../world/commands.ts';
 import { runEtcdctl } from '../../world/etcdctl.ts';
 import { eventually } from '../../world/world.ts';
 
-// @module-tag slow: 235 s
+// @module-tag slow: 170 s
 
 const APPLY = ['apply', '--yes', '--timeout', '15s'];
 

@@ -10,7 +10,7 @@ import { begin, run, sharedWorld, TIMEOUT_MS } from '../../world/commands.ts';
 const NEW = newestVersion(37);
 const EMULATING = new RegExp(`--emulated-version=1\\.36.*:${NEW}`, 's');
 
-// @module-tag slow: 225 s
+// @module-tag slow: 130 s
 describe.runIf(needTool('etcd') && needTool('sshd') && needTool('openssl'))(
   'a new minor version of Kubernetes',
   { timeout: TIMEOUT_MS },
