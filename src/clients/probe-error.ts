@@ -16,16 +16,7 @@ import { BootstrapError } from '../util/errors.ts';
  * - `http`: a status of 400 or more.
  */
 export type ProbeProblem =
-  | 'refused'
-  | 'hung-up'
-  | 'unreachable'
-  | 'timeout'
-  | 'tls'
-  | 'wrong-name'
-  | 'expired'
-  | 'broken'
-  | 'answer'
-  | 'http';
+  'refused' | 'hung-up' | 'unreachable' | 'timeout' | 'tls' | 'wrong-name' | 'expired' | 'broken' | 'answer' | 'http';
 
 /** The problems that prove that a server has responded. */
 const RESPONDED: ReadonlySet<ProbeProblem> = new Set(['tls', 'wrong-name', 'expired', 'answer', 'http']);

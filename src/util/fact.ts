@@ -2,8 +2,7 @@ import { BootstrapError } from './errors.ts';
 
 /** The result of a read, or the reason why it is unknown. */
 export type Fact<T> =
-  | { readonly isKnown: true; readonly value: T }
-  | { readonly isKnown: false; readonly error: BootstrapError };
+  { readonly isKnown: true; readonly value: T } | { readonly isKnown: false; readonly error: BootstrapError };
 
 export const known = <T>(value: T): Fact<T> => ({ isKnown: true, value });
 

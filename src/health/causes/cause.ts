@@ -106,12 +106,7 @@ export const WHOLE_NODE: readonly Part[] = [
 
 /** What `apply` does about a cause. `plan`: it installs the files and API objects of its plan. */
 export type RepairAction =
-  | 'plan'
-  | 'start-runtime'
-  | 'restart-process'
-  | 'restart-kubelet'
-  | 'renew-kubelet'
-  | 'restart-flannel';
+  'plan' | 'start-runtime' | 'restart-process' | 'restart-kubelet' | 'renew-kubelet' | 'restart-flannel';
 
 /** What the repair of a cause needs. */
 export interface RepairNeeds {

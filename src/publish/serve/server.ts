@@ -189,8 +189,7 @@ const REASONS: Readonly<Record<string, string>> = {
 
 /** The state of the published files: consistent (`whole`), or not (`doubt`). */
 export type ServeState =
-  | { readonly kind: 'whole'; readonly snapshot: Snapshot }
-  | { readonly kind: 'doubt'; readonly why: string };
+  { readonly kind: 'whole'; readonly snapshot: Snapshot } | { readonly kind: 'doubt'; readonly why: string };
 
 interface Answer {
   readonly status: number;

@@ -2,16 +2,7 @@ import { posixQuoted } from '../../util/posix-quote.ts';
 import type { Format } from './encode.ts';
 
 export type ProviderName =
-  | 'aws'
-  | 'azure'
-  | 'gcp'
-  | 'openstack'
-  | 'hetzner'
-  | 'digitalocean'
-  | 'vsphere'
-  | 'oracle'
-  | 'nocloud'
-  | 'none';
+  'aws' | 'azure' | 'gcp' | 'openstack' | 'hetzner' | 'digitalocean' | 'vsphere' | 'oracle' | 'nocloud' | 'none';
 
 /** The package manager for each value of `--distribution`. A value also stands for the derivatives of that distribution. */
 export const PACKAGE_MANAGERS = { debian: 'apt-get', ubuntu: 'apt-get', rhel: 'dnf', fedora: 'dnf' } as const;

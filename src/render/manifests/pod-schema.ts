@@ -27,7 +27,7 @@ export function checkSchema(input: NodeInput, { component, data }: PlannedPod): 
 
   const containers = listAt(data, 'spec', 'containers');
   const found = containers.findIndex((container) => below(container, 'name') === component);
-  const index = found < 0 ? 0 : found;
+  const index = Math.max(found, 0);
 
   const mustStay = (path: string, value: unknown, wanted: string | boolean, why = '') => {
     if (value !== wanted) problems.push(problem(path, ` must stay ${JSON.stringify(wanted)}${why}`));

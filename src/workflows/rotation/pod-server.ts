@@ -120,8 +120,7 @@ function describe(failure: PollFailure, nodes: string, updateHint: string): Pick
 
 /** Why a kubelet would not get its pods. `unchecked`: its node is unreachable. */
 type PollFailure =
-  | { readonly code: 'removed-ca' | 'unchecked' }
-  | { readonly code: 'no-response' | 'unusable'; readonly seen: string };
+  { readonly code: 'removed-ca' | 'unchecked' } | { readonly code: 'no-response' | 'unusable'; readonly seen: string };
 
 interface Poll {
   /** Leads to the endpoint from the node. */

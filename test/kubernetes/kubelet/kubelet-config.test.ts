@@ -166,7 +166,7 @@ describe('a kubelet configuration', () => {
   });
 });
 
-describe('a kubelet configuration', () => {
+describe('the values in a kubelet configuration', () => {
   it.each(['maxPods', 'podsPerCore', 'registryPullQPS', 'kubeAPIBurst', 'maxOpenFiles', 'maxParallelImagePulls'])(
     'a negative %s is rejected, as the kubelet rejects it',
     async (field) => {

@@ -14,9 +14,7 @@ import { ANONYMOUS, type User } from './user.ts';
 import { watchEvents } from './watch.ts';
 
 export type Said =
-  | Answer
-  | { readonly status: number; readonly text: string }
-  | { readonly events: AsyncIterable<JsonMap> };
+  Answer | { readonly status: number; readonly text: string } | { readonly events: AsyncIterable<JsonMap> };
 
 export interface Serving {
   readonly etcd: EtcdClient;

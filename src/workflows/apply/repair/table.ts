@@ -15,12 +15,7 @@ export type RepairStage = 'runtime' | 'processes' | 'network';
 
 /** What happens on a node, in this order. */
 type RepairOperation =
-  | 'start-runtime'
-  | 'restart-runtime'
-  | 'renew-kubelet'
-  | 'restart-kubelet'
-  | 'reset-pod-network'
-  | 'restart-flannel';
+  'start-runtime' | 'restart-runtime' | 'renew-kubelet' | 'restart-kubelet' | 'reset-pod-network' | 'restart-flannel';
 
 interface RepairDefinition {
   readonly stage: RepairStage;
