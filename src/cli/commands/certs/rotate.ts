@@ -14,7 +14,6 @@ import { loadForCertificates } from '../../../workflows/certs/load.ts';
 import { rejectionOfEdit } from '../../../workflows/render/edited-input.ts';
 import { beginRotation, discardIfRejected, restoreRotation } from '../../../workflows/rotation/begin.ts';
 import type { RotationRun, RotationSettings } from '../../../workflows/rotation/context.ts';
-import { rejectEncryptedKeys } from '../../../workflows/rotation/manual/next-phase.ts';
 import { decideOnRestarts } from '../../../workflows/rotation/restarts-ahead.ts';
 import { rollBackRotation, rotate } from '../../../workflows/rotation/rotate.ts';
 import { announceStaticPods } from '../../../workflows/rotation/static-pods.ts';
@@ -65,7 +64,6 @@ async function runRotation(options: RotationOptions, chooseSubjects: SubjectChoo
   const awaitsDelivery = statusJournal && currentRecord(statusJournal).printed;
   if (options.status && !awaitsDelivery) return showJournal(statusJournal, io);
 
-  if (options.nextPhase) rejectEncryptedKeys(store);
   const loaded = await loadForRotation(space, options, io);
 
   const rotationOf = (run: Run, subjects: readonly Subject[]): RotationRun => ({

@@ -2,7 +2,6 @@ import { renderClusterDirectory, renderIfPossible } from '../../../operation/clu
 import { inventoryOf } from '../../../operation/directory/certificates.ts';
 import { withOptionalApi } from '../../../operation/open-cluster.ts';
 import { renewServedCertificate } from '../../../operation/served-pods.ts';
-import { isEncrypted } from '../../../pki/age/keys.ts';
 import { stillMissing } from '../../../pki/external/requests.ts';
 import {
   changesSigner,
@@ -22,7 +21,6 @@ import {
 import { withRotation } from '../../../pki/rotation/overlay.ts';
 import { commandOf, hasReached } from '../../../pki/rotation/phases.ts';
 import { writeJournal } from '../../../pki/rotation/prepare.ts';
-import type { PkiStore } from '../../../pki/store.ts';
 import { BootstrapError } from '../../../util/errors.ts';
 import { count, listed } from '../../../util/text.ts';
 import { checkClientsDirectly } from '../cas.ts';
@@ -49,14 +47,6 @@ export type ManualOutcome = { readonly journal: Journal; readonly unverified: re
  * @throws if not
  */
 type Confirm = (journal: Journal, unverified: readonly string[]) => Promise<void>;
-
-/** @throws BootstrapError `refused` if `nodes/` would lack the keys */
-export function rejectEncryptedKeys({ directory }: PkiStore): void {
-  if (!isEncrypted(directory)) return;
-  throw new BootstrapError('refused', `the keys in ${directory} are encrypted, so nodes/ contains no keys to deliver`, {
-    hint: 'run `bootstrap pki decrypt` first, and `bootstrap pki encrypt` after the rotation; or use --apply',
-  });
-}
 
 /**
  * Enters the next phase for a user who delivers the files, or completes the last one. It never leaves a phase whose
