@@ -1,0 +1,56 @@
+import { isDeepStrictEqual } from 'node:util';
+import { alternativeNames, type Certificate, commonNameOf, hasSameKey, isIssuedBy } from '../x509/certificate.ts';
+import { keyAlgorithm } from '../x509/keys.ts';
+import { unlessDamaged } from '../x509/pem-blocks.ts';
+import { type Life, lifeState } from './life.ts';
+
+/**
+ * - `replace`: the directory's certificate may be installed.
+ * - `keep`: the installed certificate is newer, and matches the cluster file.
+ * - `reissue`: the installed certificate is newer, but has other names or another type of key. Only a new one is a step forward.
+ */
+export type InstalledVerdict = 'replace' | 'keep' | 'reissue';
+
+interface Comparison {
+  readonly installed: Certificate;
+  /** The certificate in the cluster directory. It shows what the cluster file requires. */
+  readonly own: Certificate;
+  /** The CA that currently issues this certificate, according to the cluster directory. */
+  readonly issuer: Certificate;
+  /** Milliseconds since 1970. */
+  readonly now: number;
+}
+
+/**
+ * Decides whether a node keeps its certificate. Newer means issued later, not expiring later, so that a shorter validity can be
+ * installed. A certificate that is not valid now is never kept, and never replaces a valid one: it has expired, or is from a wrong clock.
+ */
+export function judgeInstalled({ installed, own, issuer, now }: Comparison): InstalledVerdict {
+  if (!isValid(installed, now) || !isIssuedBy(installed, issuer)) return 'replace';
+  if (isValid(own, now) && installed.notBefore <= own.notBefore) return 'replace';
+
+  const matches = unlessDamaged(() => isDeepStrictEqual(identityOf(installed), identityOf(own)));
+  return matches ? 'keep' : 'reissue';
+}
+
+/** Whether a node has a renewed certificate of the same CA. A CA with another key is a rotation, not a renewal. */
+export function isRenewedAuthority({ installed, own, now }: Omit<Comparison, 'issuer'>): boolean {
+  const isSameCa = hasSameKey(installed, own) && installed.subject.equals(own.subject);
+  return (
+    isSameCa && isValid(installed, now) && installed.notBefore > own.notBefore && installed.notAfter > own.notAfter
+  );
+}
+
+const isValid = (life: Life, now: number): boolean => lifeState(life, now, 0) === 'ok';
+
+/** What the cluster file determines. External CAs add other attributes to the subject, and the common name to the names. */
+function identityOf(certificate: Certificate) {
+  const { dnsNames, addresses } = alternativeNames(certificate);
+  const { subject = '', keyUsage = [] } = certificate.x509;
+  return {
+    subject: new Set(subject.split('\n').filter((line) => /^(CN|O)=/.test(line))),
+    names: new Set([commonNameOf(certificate), ...dnsNames, ...addresses]),
+    usages: new Set(keyUsage),
+    algorithm: keyAlgorithm(certificate.publicKey),
+  };
+}
