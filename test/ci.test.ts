@@ -4,7 +4,7 @@ import { mkdirSync, readdirSync, rmdirSync, utimesSync, writeFileSync } from 'no
 import { join } from 'node:path';
 import { describe, expect, test } from 'vitest';
 import { changedSinceBuild } from './fresh-build.ts';
-import { filesOfPart, testFiles, unitFiles } from './selection.ts';
+import { filesOfPart, LONGEST_SECONDS, leftToAll, longestFiles, secondsOf, testFiles, unitFiles } from './selection.ts';
 import { emptyDir } from './support/cli.ts';
 import { below, ROOT, read } from './support/manual.ts';
 import { needTool } from './support/tools.ts';
@@ -23,11 +23,28 @@ test('the workflows pin each action by its commit', () => {
   expect(uses.filter((action) => !/@[0-9a-f]{40}$/.test(action))).toEqual([]);
 });
 
-test.each([1, 4, 7])('%i parts of .ci/run have each test file once', (count) => {
-  const parts = Array.from({ length: count }, (_, index) => filesOfPart(`${index + 1}/${count}`));
-  expect(parts.flat().sort()).toEqual(testFiles());
-  expect(parts[0]).toContain('test/ci.test.ts');
-  expect(() => filesOfPart(`${count + 1}/${count}`)).toThrow('is not a part');
+test('the workflow runs all tests, also for a release', () => {
+  expect(read('.github/workflows/test.yml').match(/(?<=run: )\.ci\/run \S+/g)).toEqual(['.ci/run all']);
+  expect(read('.github/workflows/release.yml')).toContain('uses: ./.github/workflows/test.yml');
+});
+
+describe.each(['default', 'all'] as const)('the scope %s', (scope) => {
+  test.each([1, 4, 7])('has each test file once in %i parts, unless it is left out', (count) => {
+    const parts = Array.from({ length: count }, (_, index) => filesOfPart(`${index + 1}/${count}`, scope));
+    expect([...parts.flat(), ...(scope === 'all' ? [] : longestFiles())].sort()).toEqual(testFiles());
+    expect(parts[0]).toContain('test/ci.test.ts');
+    expect(() => filesOfPart(`${count + 1}/${count}`, scope)).toThrow('is not a part');
+  });
+});
+
+test('.ci/run leaves out exactly the longest files, except for the comparison with the last release', () => {
+  const isLong = (path: string) => secondsOf(join(ROOT, path)) >= LONGEST_SECONDS;
+  const compat = ['test/compat.test.ts', 'test/compat/effects.test.ts'];
+  const files = filesOfPart('1/1', 'default');
+  expect(files).toEqual(expect.arrayContaining(compat));
+  expect(files.filter((path) => isLong(path) && !compat.includes(path))).toEqual([]);
+  expect(longestFiles().filter((path) => !isLong(path))).toEqual([]);
+  expect(read('docs/maintaining.md')).toContain(`${LONGEST_SECONDS} s or more`);
 });
 
 test('the unit tests include no file that runs the built program through a helper', () => {
@@ -57,13 +74,23 @@ test('a missing build and an edited source are noticed before the tests', () => 
 });
 
 describe.runIf(needTool('bash') && needTool('dpkg'))('.ci/run', () => {
-  /** Runs it with stand-ins for npm and the installers, which fail if their arguments match this pattern of the shell. */
-  function statusWith(failing: string, part = '1/1') {
+  /**
+   * Runs it with stand-ins for npm and the installers, which fail if their arguments match this pattern of the shell.
+   * The stand-in for the slow tests prints their selection. Only the list of the left-out tests is real.
+   */
+  function runWith(failing: string, ...args: readonly string[]) {
     const bin = emptyDir();
+    const script = `#!/bin/sh
+case "$*" in ${failing}) exit 7 ;; esac
+case "$*" in
+  'run vitest') echo "selected: $TEST_SCOPE $TEST_PART" ;;
+  *leftToAll*) exec node_modules/.bin/"$@" ;;
+esac
+`;
     for (const program of ['npm', 'npx', 'micromamba', 'git'])
-      writeFileSync(join(bin, program), `#!/bin/sh\ncase "$*" in ${failing}) exit 7 ;; esac\n`, { mode: 0o755 });
+      writeFileSync(join(bin, program), script, { mode: 0o755 });
     const env = { ...process.env, PATH: `${bin}:${process.env['PATH']}` };
-    return spawnSync(join(ROOT, '.ci/run'), [part], { env }).status;
+    return spawnSync(join(ROOT, '.ci/run'), args, { env, encoding: 'utf8' });
   }
 
   test.each([
@@ -72,11 +99,35 @@ describe.runIf(needTool('bash') && needTool('dpkg'))('.ci/run', () => {
     ['the installation of Helm 3', '*helm=3'],
     ['the tests with Helm 3', '*chart-data*'],
     ['the comparison with kubeadm', '*conformance'],
-  ])('fails with %s', (_, failing) => expect(statusWith(failing)).toBe(7));
+  ])('`all` fails with %s', (_, failing) => expect(runWith(failing, 'all').status).toBe(7));
+
+  test.each([
+    ['`npm test`', 'test'],
+    ['the comparison with kubeadm', '*conformance'],
+  ])('fails with %s', (_, failing) => expect(runWith(failing).status).toBe(7));
+
+  test('fails with the slow tests, and still lists the left-out tests', () => {
+    expect(runWith('*vitest')).toMatchObject({ status: 7, stdout: `${leftToAll()}\n` });
+  });
+
+  test('leaves Helm 3 and the longest files to `all`, and lists them at the end', () => {
+    const { status, stdout } = runWith('*helm=3 | *chart-data*');
+    expect([status, stdout]).toEqual([0, `selected: default 1/1\n${leftToAll()}\n`]);
+    for (const text of [...longestFiles(), 'Helm 3', '`.ci/run all`']) expect(stdout).toContain(text);
+    expect(runWith('nothing', 'all')).toMatchObject({ status: 0, stdout: 'selected: all 1/1\n' });
+  });
 
   test('leaves the quick tests, Helm 3 and kubeadm to the first part', () => {
-    expect(statusWith('nothing')).toBe(0);
-    expect(statusWith('test | *helm=3 | *conformance', '2/4')).toBe(0);
+    const first = 'test | *helm=3 | *conformance';
+    expect(runWith(first, 'all', '2/4')).toMatchObject({ status: 0, stdout: 'selected: all 2/4\n' });
+    expect(runWith(first, '2/4')).toMatchObject({ status: 0, stdout: `selected: default 2/4\n${leftToAll()}\n` });
+  });
+
+  test.each(['al', '5/4', 'all 0/4', '2/4 all', 'all all'])('rejects `%s`', (args) => {
+    expect(runWith('nothing', ...args.split(' '))).toMatchObject({
+      status: 64,
+      stderr: expect.stringContaining('usage'),
+    });
   });
 });
 

@@ -8,6 +8,7 @@ import { filesOfPart, secondsOf } from './selection.ts';
 
 /** Set by .ci/run. */
 const PART = process.env['TEST_PART'];
+const SCOPE = process.env['TEST_SCOPE'] === 'default' ? 'default' : 'all';
 
 /** Starts the slowest files first, so that all cores are busy until the end. */
 class LongestFirst extends BaseSequencer {
@@ -21,7 +22,7 @@ class LongestFirst extends BaseSequencer {
 export default defineConfig({
   test: {
     root: fileURLToPath(new URL('..', import.meta.url)),
-    include: PART ? [...filesOfPart(PART)] : ['test/**/*.test.ts'],
+    include: PART ? [...filesOfPart(PART, SCOPE)] : ['test/**/*.test.ts'],
     globalSetup: ['test/fresh-build.ts'],
     // needs the rig: npm run e2e
     exclude: [

@@ -46,4 +46,4 @@ jobs:
           init-shell: none
       # the checkout belongs to the user of the runner
       - run: git config --system safe.directory "$GITHUB_WORKSPACE"
-      - run: .ci/run ${{ matrix.part }}/${{ strategy.job-total }}
+      - run: .ci/run all ${{ matrix.part }}/${{ strategy.job-total }}
