@@ -17,12 +17,16 @@ import {
 } from '../../pki/records/generation.ts';
 import type { Rotated } from '../../pki/rotation/restore.ts';
 import { type ProviderLists, readProviders } from '../../pki/secrets/encryption.ts';
-import { PemError } from '../../pki/x509/pem-blocks.ts';
+import { type Certificate, certificatesIn } from '../../pki/x509/certificate.ts';
+import { PemError, unlessDamaged } from '../../pki/x509/pem-blocks.ts';
+import { BACKDATED_MS } from '../../pki/x509/x509.ts';
 import type { ClusterObject } from '../../render/cluster/object.ts';
 import { ENCRYPTION_PROVIDERS, ETCD_PKI, PKI } from '../../render/layout.ts';
 import { nothingChanged } from '../../util/changed.ts';
 import { BootstrapError, unlessRejected } from '../../util/errors.ts';
+import { HOUR_MS } from '../../util/time-units.ts';
 import { readReachable } from '../connect/managed-node.ts';
+import { findNewerTrust, newerTrustText, type TrustedKey, type TrustedKeys } from './newer-trust.ts';
 
 /**
  * A generation records one change of the cluster's CAs or keys. The cluster directory, the nodes and the API each keep the list of
@@ -40,6 +44,8 @@ export interface DirectoryTrust {
 export type OutdatedDirectory =
   /** `by`: the generations that it lacks, oldest first. */
   | { readonly kind: 'behind'; readonly who: readonly string[]; readonly by: readonly Generation[] }
+  /** `evidence`: what the files of nodes show, if no generation records it. */
+  | { readonly kind: 'behind'; readonly who: readonly string[]; readonly evidence: readonly string[] }
   /** It belongs to a different cluster, or to a copy that was changed independently. */
   | { readonly kind: 'unrelated'; readonly who: readonly string[]; readonly last: Generation | undefined };
 
@@ -51,6 +57,8 @@ export interface GenerationRecord {
   readonly generations: readonly Generation[];
   /** The trusted CAs and keys according to its files, if available. */
   readonly trust: Trust;
+  /** Undefined for the API, and for nodes whose files are not from bootstrap. */
+  readonly keys?: TrustedKeys;
 }
 
 export type GenerationRecords = ReadonlyMap<NodeAgent, GenerationRecord>;
@@ -61,7 +69,8 @@ export type GenerationRecords = ReadonlyMap<NodeAgent, GenerationRecord>;
  */
 export function recordInFiles(name: string, files: ReadonlyMap<string, Buffer>): GenerationRecord {
   const generations = readGenerations(files.get(NODE_GENERATIONS_FILE)?.toString() ?? '');
-  return { name, generations, trust: trustIn((path) => files.get(path)) };
+  const record = { name, generations, trust: trustIn((path) => files.get(path)) };
+  return files.has(`${PKI}/ca-bundle.crt`) ? { ...record, keys: trustedKeysIn(files) } : record;
 }
 
 /**
@@ -164,7 +173,18 @@ export function findOutdatedDirectory(
 
   const behind = seen.flatMap(({ name, comparison: each }) => (each.kind === 'behind' ? [{ name, by: each.by }] : []));
   const [furthestAhead] = [...behind].sort((a, b) => b.by.length - a.by.length);
-  return furthestAhead && { kind: 'behind', who: namesOf(behind), by: furthestAhead.by };
+  return furthestAhead
+    ? { kind: 'behind', who: namesOf(behind), by: furthestAhead.by }
+    : findOutdatedByFiles(own, records);
+}
+
+/** Checks whether the CAs and keys in the files of a node are from a newer copy of this directory. */
+function findOutdatedByFiles(own: DirectoryTrust, records: readonly GenerationRecord[]): OutdatedDirectory | undefined {
+  const found = records.flatMap((record) => findNewerTrust(own, record).map((newer) => ({ name: record.name, newer })));
+  if (!found.length) return undefined;
+
+  const evidence = new Set(found.map(({ name, newer }) => `${name} ${newerTrustText(newer)}`));
+  return { kind: 'behind', who: namesOf(found), evidence: [...evidence] };
 }
 
 /** Compares the directory with the API's records. Commands that use SSH need this too: changes without SSH are only recorded there. */
@@ -203,6 +223,11 @@ export function isUpToDate({ generations }: DirectoryTrust, record: GenerationRe
 export function outdatedDirectoryLines(outdated: OutdatedDirectory): readonly string[] {
   const who = outdated.who.join(', ');
   const isOne = outdated.who.length === 1;
+  if ('evidence' in outdated)
+    return [
+      `this cluster directory is out of date: ${who} ${isOne ? 'has' : 'have'} newer CAs or keys`,
+      ...outdated.evidence,
+    ];
   if (outdated.kind === 'behind')
     return [
       `this cluster directory is out of date: ${who} ${isOne ? 'has' : 'have'} newer records`,
@@ -222,8 +247,10 @@ export function generationText({ since, by, what }: Generation): string {
   return `${since.slice(0, 16).replace('T', ' ')} UTC by ${by}: ${what}`;
 }
 
-export function outdatedDirectoryHint({ kind }: OutdatedDirectory): string {
-  return kind === 'behind'
+export function outdatedDirectoryHint(outdated: OutdatedDirectory): string {
+  if ('evidence' in outdated)
+    return `copy cluster.yaml and pki/ from the directory that has rotated them, run \`bootstrap render\`, and run the command again. If that directory was lost, \`bootstrap init --from-cluster\` restores it in an empty directory. If a CA or key was added on the node manually, remove it from ${PKI} there, or add it to the same file in pki/`;
+  return outdated.kind === 'behind'
     ? 'copy cluster.yaml and pki/ from the directory in which these changes were made (an older cluster.yaml would undo them), and run the command again. If that directory was lost during a rotation, run `bootstrap certs rotate-ca --from-nodes`; otherwise, `bootstrap init --from-cluster` restores it in an empty directory'
     : 'check that this is the right directory, and that its nodes have the right addresses. If so, copy cluster.yaml and pki/ from the copy that was used last. To reset a machine that a different cluster no longer uses, run `bootstrap reset --node NAME --force`';
 }
@@ -270,6 +297,30 @@ function trustIn(contentOf: (path: string) => Buffer | undefined): Trust {
     ...read(TOKEN_KEYS, tokenKeysIn),
     ...read(ENCRYPTION_PROVIDERS, (text) => providersIn(readProviders(text))),
   ]);
+}
+
+/** The keys in the trust bundles of a node. Damaged files are ignored. */
+function trustedKeysIn(files: ReadonlyMap<string, Buffer>): TrustedKeys {
+  const textOf = (path: string) => files.get(path)?.toString() ?? '';
+  const tokenKeys = unlessDamaged(() => tokenKeysIn(textOf(TOKEN_KEYS))) ?? [];
+  const keys = new Map<Rotated, readonly TrustedKey[]>([['service-account', tokenKeys.map((line) => ({ line }))]]);
+
+  for (const [name, path] of BUNDLES.filter(([, each]) => each.endsWith('-bundle.crt'))) {
+    const [issuer] = certificatesIn(textOf(path.replace('-bundle.crt', '.crt')));
+    const keysOf = (ca: Certificate) =>
+      authoritiesIn(ca.pem, name).map((line) => ({
+        line,
+        createdAt: createdAt(ca),
+        issues: ca.fingerprint === issuer?.fingerprint,
+      }));
+    keys.set(name, certificatesIn(textOf(path)).flatMap(keysOf));
+  }
+  return keys;
+}
+
+/** The CAs of bootstrap are valid for whole hours, plus the time by which they are backdated. */
+function createdAt({ notBefore, notAfter }: Certificate): number {
+  return (notAfter - notBefore) % HOUR_MS === BACKDATED_MS ? notBefore + BACKDATED_MS : notBefore;
 }
 
 /** The CA bundles of a control-plane node and its public service-account keys, as PEM. */

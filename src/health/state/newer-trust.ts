@@ -1,0 +1,100 @@
+import type { Generation, Trust } from '../../pki/records/generation.ts';
+import type { Rotated } from '../../pki/rotation/restore.ts';
+
+/** A CA or service-account key that a node trusts. */
+export interface TrustedKey {
+  /** Its line in a `Trust`. */
+  readonly line: string;
+  /** For a CA: it did not exist before this time, in milliseconds since 1970. */
+  readonly createdAt?: number;
+  /** The node has this CA as the one that issues. */
+  readonly issues?: boolean;
+}
+
+/** The trust bundles of a node, each in the order of its file. A rotation adds its new key at the end. */
+export type TrustedKeys = ReadonlyMap<Rotated, readonly TrustedKey[]>;
+
+/** Why the files of a node are from a newer copy of the cluster directory. */
+export interface NewerTrust {
+  readonly subject: Rotated;
+  /** `unknown`: it trusts a key that the directory never had. `issuing`, `removed`: it is in a later phase of the directory's rotation. */
+  readonly kind: 'unknown' | 'issuing' | 'removed';
+}
+
+interface History {
+  readonly generations: readonly Generation[];
+}
+
+/**
+ * Compares the trust bundles of a node with the cluster directory. Copying files records no generation, so only the bundles show a
+ * rotation without SSH. A key that the directory may have removed itself is no evidence: the node is then the one that is behind.
+ */
+export function findNewerTrust(
+  own: History & { readonly trust: Trust },
+  node: History & { readonly keys?: TrustedKeys },
+): readonly NewerTrust[] {
+  // a generation is recorded on a node before its files are installed, so the recorded one may still be incomplete there
+  const recorded = own.generations.findIndex(({ id }) => id === node.generations.at(-1)?.id);
+  const pending = own.generations.slice(Math.max(recorded, 1));
+
+  return [...(node.keys ?? [])].flatMap(([subject, keys]): readonly NewerTrust[] => {
+    const trusted = [...own.trust].filter((line) => line.startsWith(`${subject} trusts `));
+    if (!trusted.length || !keys.length) return [];
+
+    const isUnknown = (key: TrustedKey, at: number) => {
+      const isAfterKnown = keys.findLastIndex(({ line }) => own.trust.has(line)) === at - 1 && at > 0;
+      return !own.trust.has(key.line) && !pending.some((each) => mayHaveRemoved(each, subject, key, isAfterKnown));
+    };
+    if (keys.some(isUnknown)) return [{ subject, kind: 'unknown' }];
+
+    const kind = laterPhase(own, subject, trusted, keys);
+    return kind ? [{ subject, kind }] : [];
+  });
+}
+
+/** @param isAfterKnown the key follows the last one in its bundle that the directory trusts */
+function mayHaveRemoved(generation: Generation, subject: Rotated, key: TrustedKey, isAfterKnown: boolean): boolean {
+  if (key.createdAt !== undefined && key.createdAt > Date.parse(generation.since)) return false;
+
+  const step = rotationStep(generation);
+  // the user has edited pki/ or the cluster file
+  if (!step) return true;
+  if (!step.subjects.includes(subject)) return false;
+  return step.isRollback ? step.phase === 'prepare' : step.phase === 'distrust' && !isAfterKnown;
+}
+
+/** Whether the node has completed a phase after the one that the directory is in. */
+function laterPhase(
+  own: History & { readonly trust: Trust },
+  subject: Rotated,
+  trusted: readonly string[],
+  keys: readonly TrustedKey[],
+): NewerTrust['kind'] | undefined {
+  const last = own.generations.at(-1);
+  const step = last && rotationStep(last);
+  const fresh = keys.find(({ line }) => line === trusted.at(-1));
+  if (!fresh || !step?.subjects.includes(subject) || ['prepare', 'distrust'].includes(step.phase)) return undefined;
+
+  if (trusted.some((line) => !keys.some((key) => key.line === line))) return 'removed';
+  const issuesWithFresh = own.trust.has(fresh.line.replace(' trusts ', ' issues '));
+  const isBeforeIssue = step.phase === 'trust' && !step.isRollback && !issuesWithFresh;
+  return fresh.issues && isBeforeIssue ? 'issuing' : undefined;
+}
+
+/** The phase of a rotation that a generation records. Its description is the only record of it, in all releases. */
+function rotationStep({ what }: Generation) {
+  const [, rollback, subjects = '', phase] = /^(rollback of the )?rotation of the (.+), phase (\w+)$/.exec(what) ?? [];
+  if (!phase) return undefined;
+  return {
+    phase,
+    isRollback: Boolean(rollback),
+    subjects: subjects.startsWith('encryption') ? [] : subjects.split(/,? /),
+  };
+}
+
+/** A continuation of a node's name. */
+export function newerTrustText({ subject, kind }: NewerTrust): string {
+  const key = subject === 'service-account' ? 'service-account key' : `${subject} CA`;
+  if (kind === 'unknown') return `trusts an unknown ${key}`;
+  return kind === 'issuing' ? `already uses the new ${key}` : `no longer trusts the old ${key}`;
+}
