@@ -37,6 +37,8 @@ import {
   withConnections,
 } from './connections.ts';
 import { type RecordOptions, recordInHistory } from './history.ts';
+import { keepNewerCertificates } from './keep-newer.ts';
+import { type InstalledCertificates, readInstalledCertificates } from './newer-certificates.ts';
 import { type ObjectLock, withObjectLock } from './object-lock.ts';
 import type { Run } from './run.ts';
 
@@ -56,6 +58,8 @@ export interface Generations {
   readonly unreachable: ReadonlyMap<string, BootstrapError>;
   /** Why the cluster directory must not change anything. */
   readonly outdated: OutdatedDirectory | undefined;
+  /** A renewal adds no generation, so only these show it. Undefined if they were not read. */
+  readonly installed?: InstalledCertificates;
 }
 
 /** A cluster that this run may change. */
@@ -79,6 +83,12 @@ export interface OpenRequest extends ClusterDirectory, Pick<ConnectionsInput, 'n
   readonly removed?: readonly ClusterNode[];
   /** The command needs only the API, so it connects directly if SSH reaches no control-plane node. */
   readonly fallsBackToApi?: boolean;
+  /** The nodes that get files. Default: all. */
+  readonly chosen?: ReadonlySet<string>;
+  /** `--frozen`: the command takes newer certificates from the nodes itself, and renews them in memory. */
+  readonly frozen?: boolean | undefined;
+  /** The plan is saved or was saved, so no certificate may be issued for it. */
+  readonly hasSavedPlan?: boolean;
 }
 
 export interface ConnectedCluster extends RenderedCluster {
@@ -152,7 +162,7 @@ export function withStoredCertificates<T>(
 }
 
 /**
- * Opens a cluster to change it: also locks the nodes, and rejects an outdated cluster directory.
+ * Opens a cluster to change it: also locks the nodes, rejects an outdated cluster directory, and keeps newer certificates of the nodes.
  * @throws BootstrapError like `withCluster`; `locked`; `refused` if a connected node or the API has newer records than the directory
  */
 export function withChange<T>(
@@ -160,7 +170,22 @@ export function withChange<T>(
   request: OpenRequest & Guards,
   work: (opened: ConnectedCluster, change: OpenedChange) => Promise<T>,
 ): Promise<T> {
-  return withCluster(run, request, (opened) => beginChange(run, opened, request, (change) => work(opened, change)));
+  return withCluster(run, request, (opened) =>
+    beginChange(run, opened, request, async (change) =>
+      work(await withInstalledCertificates(run, opened, change.generations, request), change),
+    ),
+  );
+}
+
+/** The cluster with the certificates that are newer on its nodes. All desired files that are installed or compared must come from here. */
+export async function withInstalledCertificates(
+  run: Pick<Run, 'warn'>,
+  opened: ConnectedCluster,
+  { outdated, installed }: Generations,
+  request: OpenRequest,
+): Promise<ConnectedCluster> {
+  if (outdated || !installed || request.frozen) return opened;
+  return keepNewerCertificates(run, opened, installed, request);
 }
 
 /** Opens a cluster to use only its API: through SSH, or otherwise directly. */
@@ -250,14 +275,15 @@ export async function compareWithRecords(
   const compared = { ...connections, controlPlane, workers, nodeClients };
 
   // in parallel, so that both share the same request to each machine
-  const [ofNodes] = await Promise.all([
+  const [ofNodes, installed] = await Promise.all([
     compareWithNodeRecords([...controlPlane, ...workers], rendered),
+    readInstalledCertificates([...controlPlane, ...workers]),
     refreshAll(compared),
   ]);
   if (ofNodes.outdated) return ofNodes;
 
   const ofApi = await readCachedApiRecords(apisOf(compared));
-  return { ...ofNodes, outdated: findOutdatedByApi(rendered.trust, ofApi, ofNodes.records.values()) };
+  return { ...ofNodes, installed, outdated: findOutdatedByApi(rendered.trust, ofApi, ofNodes.records.values()) };
 }
 
 /**

@@ -184,15 +184,19 @@ async function readWithLeaves(
   return new Map([...found].map(([path, content]) => [path, content.toString()]));
 }
 
-/** A node's key and certificate, in this order, with their paths in `pki/`. The admin pair is embedded in the admin kubeconfig. */
-function pairIn({ leaf, path }: LeafOnNode, files: Files): readonly PkiFile[] {
-  const embedded = (field: string): string | undefined => {
-    const data = new RegExp(`client-${field}-data: "?([\\w+/=]+)`).exec(files.get(ADMIN_KUBECONFIG) ?? '')?.[1];
-    return data && Buffer.from(data, 'base64').toString();
-  };
+/** A certificate or key in the files of a node. The admin pair is embedded in the admin kubeconfig. */
+export function leafFileIn(files: Files, leaf: NodeLeaf, extension: 'crt' | 'key'): string | undefined {
+  if (leaf !== 'admin') return files.get(`${leafPath(leaf)}.${extension}`);
 
-  const certificate = leaf === 'admin' ? embedded('certificate') : files.get(`${leafPath(leaf)}.crt`);
-  const key = leaf === 'admin' ? embedded('key') : files.get(`${leafPath(leaf)}.key`);
+  const field = extension === 'crt' ? 'certificate' : 'key';
+  const data = new RegExp(`client-${field}-data: "?([\\w+/=]+)`).exec(files.get(ADMIN_KUBECONFIG) ?? '')?.[1];
+  return data && Buffer.from(data, 'base64').toString();
+}
+
+/** A node's key and certificate, in this order, with their paths in `pki/`. */
+function pairIn({ leaf, path }: LeafOnNode, files: Files): readonly PkiFile[] {
+  const certificate = leafFileIn(files, leaf, 'crt');
+  const key = leafFileIn(files, leaf, 'key');
   if (!certificate || !key) return [];
 
   return [

@@ -8,7 +8,12 @@ import { newClusterState } from '../../operation/connections.ts';
 import type { CheckedCluster, Workspace } from '../../operation/load-cluster.ts';
 import type { NodeSelection } from '../../operation/nodes.ts';
 import type { ConnectedCluster } from '../../operation/open-cluster.ts';
-import { compareWithRecords, withChange, withCluster } from '../../operation/open-cluster.ts';
+import {
+  compareWithRecords,
+  withChange,
+  withCluster,
+  withInstalledCertificates,
+} from '../../operation/open-cluster.ts';
 import type { Run } from '../../operation/run.ts';
 import { planChanges } from '../../rollout/plan/has-changes.ts';
 import { changesSincePlan, type PlanDocument, repairsNoLongerDue } from '../../rollout/plan/plan-document.ts';
@@ -35,6 +40,8 @@ export interface PlanClusterRequest extends PlanRequest, NodeSelection {
   readonly renewal?: RenderDirectoryOptions['renewal'];
   /** A saved plan and its file. A different plan is rejected. */
   readonly kept?: { readonly file: string; readonly plan: PlanDocument } | undefined;
+  /** The file to which the plan is saved. */
+  readonly out?: string | undefined;
   /** Reports changes in the cluster directory; called again if clients turn out to need other certificates. */
   readonly showRendered: (rendered: RenderedDirectory) => void;
 }
@@ -62,7 +69,8 @@ export async function applyCluster(run: Run, request: ApplyClusterRequest): Prom
   };
 
   if (savedPlan) await rejectUnplannedPkiChanges(space, loaded, rendering);
-  return withChange(run, { ...request, rendering, onRendered }, async (opened, change) => {
+  const opening = { ...request, rendering, onRendered, hasSavedPlan: savedPlan !== undefined };
+  return withChange(run, opening, async (opened, change) => {
     const renderWith = async (extraOptions: RenderDirectoryOptions) => {
       if (savedPlan) await rejectUnplannedPkiChanges(space, loaded, { ...rendering, ...extraOptions });
       return onRendered(await opened.renderWith(extraOptions));
@@ -82,10 +90,13 @@ export async function applyCluster(run: Run, request: ApplyClusterRequest): Prom
  */
 export function planCluster(run: Run, request: PlanClusterRequest): Promise<PlanWithTasks & { isComplete: boolean }> {
   const rendering = { dryRun: true, renewal: request.renewal };
-  return withCluster(run, { ...request, rendering, onRendered: request.showRendered }, async (opened) => {
-    const { cluster, rendered, connections } = opened;
+  const hasSavedPlan = request.kept !== undefined || request.out !== undefined;
+  const opening = { ...request, rendering, onRendered: request.showRendered, hasSavedPlan };
+  return withCluster(run, opening, async (connected) => {
     // the cluster records which CAs and keys it uses; the directory is outdated if it does not match these records
-    const generations = await compareWithRecords(connections, rendered);
+    const generations = await compareWithRecords(connected.connections, connected.rendered);
+    const opened = await withInstalledCertificates(run, connected, generations, opening);
+    const { cluster, rendered, connections } = opened;
     const { outdated } = generations;
     const state = newClusterState(connections);
     const desired: DesiredState = outdated

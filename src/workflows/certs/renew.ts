@@ -8,7 +8,7 @@ import {
 } from '../../operation/cluster-directory.ts';
 import { type Connections, withDesiredFiles } from '../../operation/connections.ts';
 import type { NodeSelection } from '../../operation/nodes.ts';
-import { beginChange, withCluster } from '../../operation/open-cluster.ts';
+import { beginChange, withCluster, withInstalledCertificates } from '../../operation/open-cluster.ts';
 import type { Run } from '../../operation/run.ts';
 import type { Renewal } from '../../pki/checks/assess.ts';
 import { plansInFileOrder } from '../../rollout/plan/has-changes.ts';
@@ -83,7 +83,7 @@ export async function renewOnNodes(run: Run, request: RolloutOfRenewal): Promise
   const opening = { ...request, rendering: { renewal, onKey, ...ONLY_CHOSEN }, onRendered: showRenewed };
 
   return withCluster(run, opening, async (opened) => {
-    const { connections, rendered: renewed } = opened;
+    const { connections } = opened;
     const pending = new Set<string>();
     const failed = new Map<string, BootstrapError>();
     const skip: SkipNode = (node, error) => {
@@ -107,9 +107,10 @@ export async function renewOnNodes(run: Run, request: RolloutOfRenewal): Promise
 
     const remaining = () => new Set(deployed.filter((name) => !failed.has(name)));
     return beginChange(run, opened, { ignored: new Set(failed.keys()) }, async (change) => {
+      const current = await withInstalledCertificates(run, opened, change.generations, opening);
       // the certificates are already renewed, so rendering again must not repeat that
-      const renderWith = (known: RenderDirectoryOptions) => opened.renderWith({ ...known, renewal: undefined });
-      const resolved = await resolveEndpoints(run, { ...opened, chosen, renderWith });
+      const renderWith = (known: RenderDirectoryOptions) => current.renderWith({ ...known, renewal: undefined });
+      const resolved = await resolveEndpoints(run, { ...current, chosen, renderWith });
       const fileSets = await readNodes(resolved.connections, remaining(), skip, async (node) => {
         const fileSet = (await renewedFiles(node)) ?? node.fileSet;
         if (!hasSameFiles(fileSet, node.fileSet)) pending.add(node.name);
@@ -122,7 +123,7 @@ export async function renewOnNodes(run: Run, request: RolloutOfRenewal): Promise
       const { names } = connections;
       return {
         ...applied,
-        renewed,
+        renewed: current.rendered,
         pending: names.filter((name) => pending.has(name)),
         failed: mapInOrderOf(names, failed),
       };

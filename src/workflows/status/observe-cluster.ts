@@ -23,7 +23,7 @@ import { type Connections, newClusterState } from '../../operation/connections.t
 import type { Workspace } from '../../operation/load-cluster.ts';
 import type { NodeSelection } from '../../operation/nodes.ts';
 import type { OpenRequest } from '../../operation/open-cluster.ts';
-import { compareWithRecords, withCluster } from '../../operation/open-cluster.ts';
+import { compareWithRecords, withCluster, withInstalledCertificates } from '../../operation/open-cluster.ts';
 import type { ReaderContext, ReaderInput } from '../../operation/reader.ts';
 import { withReader } from '../../operation/reader.ts';
 import type { Run } from '../../operation/run.ts';
@@ -50,15 +50,22 @@ type Observed = ClusterObservation & Pick<RenderedDirectory, 'fileSets'>;
 /** The state of all machines of a cluster, including unreachable ones. */
 export function observeCluster(run: Run, request: OpenRequest & Omit<NodeSelection, 'needed'>): Promise<Observed> {
   const { chosen } = request;
-  return withCluster(run, request, async ({ space, loaded, cluster, rendered, connections }) => {
+  return withCluster(run, request, async (opened) => {
     const { signal } = run;
 
     // in parallel, so that both share the same request to each machine
-    const [{ outdated }, reachable] = await Promise.all([
-      compareWithRecords(connections, rendered),
+    const [generations, reachable] = await Promise.all([
+      compareWithRecords(opened.connections, opened.rendered),
       // unreadable nodes are reported separately
-      reachableAt(connections).catch(() => undefined),
+      reachableAt(opened.connections).catch(() => undefined),
     ]);
+    const { outdated } = generations;
+    const { space, loaded, cluster, rendered, connections } = await withInstalledCertificates(
+      run,
+      opened,
+      generations,
+      request,
+    );
 
     // without a ready kube-apiserver, only the machines are checked
     const state = newClusterState(connections);

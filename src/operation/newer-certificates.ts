@@ -1,0 +1,138 @@
+import { type ManagedNode, readReachable } from '../health/connect/managed-node.ts';
+import { keyMismatch } from '../pki/checks/fit.ts';
+import { expiresWithCa, lifeState } from '../pki/checks/life.ts';
+import { isRenewedAuthority, judgeInstalled } from '../pki/checks/newer.ts';
+import { AUTHORITY_PATHS, type LeafEntry, pkiInventory } from '../pki/inventory.ts';
+import type { Authority, AuthorityName, KeyPair, NodeLeaf, Pki } from '../pki/pki.ts';
+import { type Certificate, certificatesIn, joinPem } from '../pki/x509/certificate.ts';
+import { leafPath } from '../render/credentials/pki-files.ts';
+import { PKI } from '../render/layout.ts';
+import { ADMIN_KUBECONFIG } from '../render/node-files.ts';
+import { SecretPem } from '../util/secret.ts';
+import type { RenderDirectoryOptions } from './cluster-directory.ts';
+import type { ConnectedCluster } from './open-cluster.ts';
+import { leafFileIn } from './read-managed-nodes.ts';
+
+/** Node name → path → the content of each installed file with a certificate. */
+export type InstalledCertificates = ReadonlyMap<string, ReadonlyMap<string, string>>;
+
+/** A certificate on a node that is newer than the one in the cluster directory. */
+export interface NewerLeaf {
+  readonly node: string;
+  readonly leaf: NodeLeaf;
+  readonly entry: LeafEntry;
+  /** Undefined if the node cannot keep it: it does not match the cluster file or its key, or must be renewed. */
+  readonly pair: KeyPair | undefined;
+  readonly canBeIssued: boolean;
+}
+
+/** A CA certificate on a node that was renewed for the same key. */
+export interface NewerAuthority {
+  readonly node: string;
+  readonly name: AuthorityName;
+  readonly certificate: Certificate;
+}
+
+interface Search extends Pick<RenderDirectoryOptions, 'renewal' | 'renewBefore'> {
+  readonly installed: InstalledCertificates;
+  /** The certificates that this run has issued, as PEM. They are always installed, whatever clock the others are from. */
+  readonly issued: ReadonlySet<string>;
+}
+
+/** Reads the certificates of the reachable nodes. Call it in parallel with another read, so that both share one request. */
+export async function readInstalledCertificates(nodes: readonly ManagedNode[]): Promise<InstalledCertificates> {
+  const { found } = await readReachable(nodes, async ({ name, agent, fileSet }) => {
+    const paths = fileSet.files.map(({ path }) => path);
+    const files = await agent.read(paths.filter((path) => path === ADMIN_KUBECONFIG || isCertificate(path)));
+    return [name, asTexts(files)] as const;
+  });
+  return new Map(found);
+}
+
+const isCertificate = (path: string): boolean => path.startsWith(`${PKI}/`) && path.endsWith('.crt');
+
+const asTexts = (files: ReadonlyMap<string, Buffer>) => new Map([...files].map(([path, file]) => [path, String(file)]));
+
+/** Compares the certificates of the nodes with `pki`. Keys are only read for those that are newer. */
+export async function findNewerLeaves(
+  { cluster, connections }: Pick<ConnectedCluster, 'cluster' | 'connections'>,
+  pki: Pki,
+  search: Search,
+): Promise<readonly NewerLeaf[]> {
+  const { leaves } = pkiInventory(cluster);
+  const { found } = await readReachable([...connections.controlPlane, ...connections.workers], async (node) => {
+    const newer = leaves.flatMap((entry) => compareLeaf(node.name, entry, pki, search) ?? []);
+    if (!newer.length) return [];
+
+    const keyPaths = newer.map(({ leaf }) => (leaf === 'admin' ? ADMIN_KUBECONFIG : `${leafPath(leaf)}.key`));
+    const keys = asTexts(await node.agent.read(keyPaths));
+    return newer.map(({ certificate, isKept, ...each }): NewerLeaf => {
+      const key = new SecretPem(leafFileIn(keys, each.leaf, 'key') ?? '');
+      const isUsable = isKept && !keyMismatch(certificate, key);
+      return { ...each, pair: isUsable ? { certificate: certificate.pem, key } : undefined };
+    });
+  });
+  return found.flat();
+}
+
+/** Undefined unless the node has a newer certificate for this entry. */
+function compareLeaf(node: string, entry: LeafEntry, pki: Pki, search: Search) {
+  const { use } = entry;
+  if (use.kind !== 'node' || use.node !== node) return undefined;
+
+  const { leaf } = use;
+  const ownText = pki.nodes.get(node)?.get(leaf)?.certificate;
+  const installedText = leafFileIn(search.installed.get(node) ?? new Map(), leaf, 'crt');
+  if (!ownText || !installedText || installedText === ownText || search.issued.has(ownText)) return undefined;
+
+  const authority = pki.authorities.get(entry.authority);
+  const [issuer] = certificatesIn(authority?.certificate ?? '');
+  const [installed] = certificatesIn(installedText);
+  const [own] = certificatesIn(ownText);
+  if (!issuer || !installed || !own) return undefined;
+
+  const now = Date.now();
+  const verdict = judgeInstalled({ installed, own, issuer, now });
+  if (verdict === 'replace') return undefined;
+
+  // with a shorter validity, the newer certificate is due before the one in the directory
+  const within = search.renewal?.paths.has(entry.path) ? search.renewal.within : search.renewBefore;
+  const canBeIssued = authority?.key !== undefined;
+  const isDue = canBeIssued && lifeState(installed, now, within) !== 'ok' && !expiresWithCa(installed, issuer);
+  return { node, leaf, entry, canBeIssued, certificate: installed, isKept: verdict === 'keep' && !isDue };
+}
+
+/** For each CA, the latest certificate that a node has for its key, if that is newer than the one in `pki`. */
+export function findNewerAuthorities(pki: Pki, installed: InstalledCertificates): readonly NewerAuthority[] {
+  const now = Date.now();
+  return [...pki.authorities].flatMap(([name, authority]) => {
+    const [own] = certificatesIn(authority.certificate);
+    const onNodes = [...installed].flatMap(([node, files]) => {
+      const bundle = files.get(`${PKI}/${AUTHORITY_PATHS[name]}-bundle.crt`) ?? '';
+      return certificatesIn(bundle).map((certificate) => ({ node, name, certificate }));
+    });
+
+    const isNewer = ({ certificate }: NewerAuthority) =>
+      own && !authority.bundle.includes(certificate.pem) && isRenewedAuthority({ installed: certificate, own, now });
+    const latestFirst = onNodes.filter(isNewer).sort((a, b) => b.certificate.notBefore - a.certificate.notBefore);
+    return latestFirst.slice(0, 1);
+  });
+}
+
+/** `pki` with the certificates that the nodes keep. */
+export function withKept(pki: Pki, leaves: readonly NewerLeaf[], newer: readonly NewerAuthority[]): Pki {
+  const nodes = new Map([...pki.nodes].map(([node, pairs]) => [node, new Map(pairs)]));
+  for (const { node, leaf, pair } of leaves) if (pair) nodes.get(node)?.set(leaf, pair);
+
+  const authorities = new Map(pki.authorities);
+  for (const { name, certificate } of newer) {
+    const own = authorities.get(name);
+    if (own) authorities.set(name, withCertificate(own, certificate));
+  }
+  return { ...pki, nodes, authorities };
+}
+
+function withCertificate(own: Authority, renewed: Certificate): Authority {
+  const bundle = certificatesIn(own.bundle).map((each) => (each.pem === own.certificate ? renewed : each));
+  return { ...own, certificate: renewed.pem, bundle: joinPem(bundle) };
+}
