@@ -1,4 +1,5 @@
 import { type ManagedNode, readReachable } from '../health/connect/managed-node.ts';
+import { REVISIONS } from '../machines/revisions.ts';
 import { keyMismatch } from '../pki/checks/fit.ts';
 import { expiresWithCa, lifeState } from '../pki/checks/life.ts';
 import { isRenewedAuthority, judgeInstalled } from '../pki/checks/newer.ts';
@@ -11,7 +12,7 @@ import { ADMIN_KUBECONFIG } from '../render/node-files.ts';
 import { SecretPem } from '../util/secret.ts';
 import type { RenderDirectoryOptions } from './cluster-directory.ts';
 import type { ConnectedCluster } from './open-cluster.ts';
-import { leafFileIn } from './read-managed-nodes.ts';
+import { CURRENT_REVISION_FILE, leafFileIn } from './read-managed-nodes.ts';
 
 /** Node name → path → the content of each installed file with a certificate. */
 export type InstalledCertificates = ReadonlyMap<string, ReadonlyMap<string, string>>;
@@ -41,12 +42,27 @@ interface Search extends Pick<RenderDirectoryOptions, 'renewal' | 'renewBefore'>
 
 /** Reads the certificates of the reachable nodes. Call it in parallel with another read, so that both share one request. */
 export async function readInstalledCertificates(nodes: readonly ManagedNode[]): Promise<InstalledCertificates> {
-  const { found } = await readReachable(nodes, async ({ name, agent, fileSet }) => {
-    const paths = fileSet.files.map(({ path }) => path);
-    const files = await agent.read(paths.filter((path) => path === ADMIN_KUBECONFIG || isCertificate(path)));
-    return [name, asTexts(files)] as const;
-  });
+  const { found } = await readReachable(nodes, async (node) => [node.name, await certificatesOn(node)] as const);
   return new Map(found);
+}
+
+/** A missing or damaged file is taken from the current revision, so that its repair does not install an older certificate. */
+async function certificatesOn({ agent, fileSet }: ManagedNode): Promise<ReadonlyMap<string, string>> {
+  const paths = fileSet.files
+    .map(({ path }) => path)
+    .filter((path) => path === ADMIN_KUBECONFIG || isCertificate(path));
+  const files = asTexts(await agent.read([...paths, CURRENT_REVISION_FILE]));
+
+  const isIntact = (path: string) =>
+    path === ADMIN_KUBECONFIG ? leafFileIn(files, 'admin', 'crt') : certificatesIn(files.get(path) ?? '').length;
+  const lost = paths.filter((path) => !isIntact(path));
+  const current = Number(files.get(CURRENT_REVISION_FILE));
+  if (!lost.length || !Number.isInteger(current)) return files;
+
+  const inRevision = (path: string) => `${REVISIONS}/${current}/files${path}`;
+  const stored = await agent.read(lost.map(inRevision));
+  for (const path of lost) files.set(path, stored.get(inRevision(path))?.toString() ?? '');
+  return files;
 }
 
 const isCertificate = (path: string): boolean => path.startsWith(`${PKI}/`) && path.endsWith('.crt');

@@ -48,7 +48,7 @@ export interface PkiOnNodes {
 
 type Files = ReadonlyMap<string, string>;
 
-const CURRENT_REVISION_FILE = `${NODE_STATE}/current`;
+export const CURRENT_REVISION_FILE = `${NODE_STATE}/current`;
 const GENERATIONS_FILE = `${NODE_STATE}/${GENERATIONS}`;
 const CA_FILES = Object.values(AUTHORITY_PATHS).flatMap((ca) => [`${ca}.crt`, `${ca}-bundle.crt`, `${ca}.key`]);
 const CONTROL_PLANE_FILES = [

@@ -321,7 +321,10 @@ function changeWords(old: CertificateFacts, next: CertificateFacts, at: number):
   // compare days only: the certificates of the nodes are issued one after another
   if (day(old.notAfter) !== day(next.notAfter))
     words.push(`valid to ${validity(next, at)}, previously to ${validity(old, at)}`);
-  return words.join('; ') || 'renewed, with a new key or serial number';
+  if (words.length) return words.join('; ');
+  return next.notBefore < old.notBefore
+    ? 'a certificate that was issued earlier'
+    : 'renewed, with a new key or serial number';
 }
 
 const validity = ({ notAfter }: CertificateFacts, at: number): string =>

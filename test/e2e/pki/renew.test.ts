@@ -1,14 +1,18 @@
-import { beforeAll, describe, expect, test } from 'vitest';
+import { cpSync, rmSync } from 'node:fs';
+import { join } from 'node:path';
+import { afterAll, beforeAll, describe, expect, test } from 'vitest';
 import { bootstrap } from '../support/bootstrap.ts';
 import { leafCertificatesOn, servedCertificate } from '../support/certificates.ts';
 import { ensureCluster, must, NAMES } from '../support/cluster.ts';
 import { figure } from '../support/figures.ts';
 import { kubectl } from '../support/kube.ts';
+import { CLUSTER, HOME } from '../support/places.ts';
 import { restarted, runningInstances } from '../support/processes.ts';
 import { expectNoClientErrors } from '../support/rotation.ts';
 import { withTestClients } from '../support/test-clients.ts';
 
 const SCENARIO = 'renew';
+const OLD_COPY = join(HOME, 'before-renewal');
 
 /** The certificate file that each port of a control-plane node serves. */
 const SERVED_FILES = [
@@ -21,9 +25,13 @@ const leaves = async () =>
   new Map(await Promise.all(NAMES.map(async (node) => [node, await leafCertificatesOn(node)] as const)));
 
 describe('all certificates of a running cluster are renewed', { timeout: 20 * 60_000 }, () => {
+  const removeOldCopy = () => rmSync(OLD_COPY, { recursive: true, force: true });
   beforeAll(ensureCluster);
+  afterAll(removeOldCopy);
 
   test('nothing restarts, no write fails and no watch ends', async () => {
+    removeOldCopy();
+    cpSync(CLUSTER, OLD_COPY, { recursive: true });
     const [before, old] = [await runningInstances(), await leaves()];
     const seen = await withTestClients(async () => must(await bootstrap('certs', 'renew', '--apply', '--yes')));
     const [after, fresh] = [await runningInstances(), await leaves()];
@@ -49,6 +57,23 @@ describe('all certificates of a running cluster are renewed', { timeout: 20 * 60
       const delivered = (await leafCertificatesOn(node)).get(path);
       expect((await servedCertificate(node, port)).fingerprint256).toBe(delivered?.fingerprint256);
     }
+  });
+
+  test('`apply` in a copy from before the renewal keeps the certificates that the servers present', async () => {
+    const served = async () => {
+      const ports = NAMES.flatMap((node) => SERVED_FILES.map(([port]) => servedCertificate(node, port)));
+      return (await Promise.all(ports)).map(({ fingerprint256 }) => fingerprint256);
+    };
+    const installed = async () =>
+      [...(await leaves()).values()].flatMap((files) => [...files.values()].map(({ serialNumber }) => serialNumber));
+    const [renewed, files, before] = [await served(), await installed(), await runningInstances()];
+
+    const ran = must(await bootstrap('apply', '--yes', '--dir', OLD_COPY, '--trust-cluster-file'));
+    expect(ran.stderr).toContain('this cluster directory is behind');
+    expect(ran.stdout).toContain('nothing to do');
+    expect(await installed()).toEqual(files);
+    expect(await served()).toEqual(renewed);
+    expect(restarted(before, await runningInstances())).toEqual([]);
   });
 
   test('the new admin.conf works, and `plan` finds no changes', async () => {
