@@ -70,6 +70,11 @@ export function readKubernetesYaml(source: YamlSource): YamlResult {
   return parseWith({ ...source, text: source.text.replace(/\r\n?/g, '\n').replace(/^\ufeff/, '') }, kubernetesTrees);
 }
 
+/** Like `readYaml`, with two rules of PyYAML: the last of several merge keys takes precedence, and `!!binary` is allowed. */
+export function readYamlForPython(source: YamlSource): YamlResult {
+  return parseWith(source, (text, at) => yaml12Trees(text, at, true));
+}
+
 /** Plain values that Kubernetes reads as a boolean or a number, but YAML 1.2 as a text: `on`, `1_000`, `0b1`. */
 const TEXT_IN_YAML_12 = /^(?:y|yes|on|n|no|off)$|_|^[-+]?0b|^[-+]0[ox]/i;
 
@@ -120,7 +125,7 @@ function rejectTooManyValues(text: string, at: At): void {
   }
 }
 
-function yaml12Trees(text: string, at: At): YamlResult {
+function yaml12Trees(text: string, at: At, forPython = false): YamlResult {
   // `treesOf` finds duplicate keys instead of the library, whose check takes quadratic time
   const documents: readonly Document.Parsed[] = parseAllDocuments(text, { prettyErrors: false, uniqueKeys: false });
   // an unknown tag is an error here: the library only warns and drops it, so an unquoted `!password` would lose text
@@ -128,7 +133,7 @@ function yaml12Trees(text: string, at: At): YamlResult {
   if (errors.length) return withSyntaxErrors(errors, text, at);
 
   const roots = documents.map(({ contents }) => contents);
-  const { trees, duplicates } = treesOf(roots, new Map(documents.flatMap(aliasTargets)), at);
+  const { trees, duplicates } = treesOf(roots, new Map(documents.flatMap(aliasTargets)), at, forPython);
   const diagnostics = duplicates
     .slice(0, MAX_SYNTAX_FAULTS)
     .map(({ key, offset }) => errorAt(at(offset), `duplicate key ${quote(key)}`, 'remove one of them'));
@@ -252,7 +257,12 @@ function yamlMessage(code: string, message: string): string {
  * Converts parsed documents. The last of duplicate keys applies.
  * @throws BootstrapError with the first problem
  */
-function treesOf(roots: readonly (Node | null)[], targets: ReadonlyMap<Alias, Node | undefined>, at: At) {
+function treesOf(
+  roots: readonly (Node | null)[],
+  targets: ReadonlyMap<Alias, Node | undefined>,
+  at: At,
+  forPython = false,
+) {
   const originAt = (offset: number) => at(offset).origin;
   /** Duplicate keys by their offset, so that each is reported once even if aliases repeat its map. */
   const duplicates = new Map<number, string>();
@@ -306,7 +316,7 @@ function treesOf(roots: readonly (Node | null)[], targets: ReadonlyMap<Alias, No
       const key = keyOf(pair, path, origin);
       const value = treeAt(pair.value as Node | null, childPath(path, key.text), key.origin, depth + 1);
       if (key.text === '<<' && key.merge) {
-        merged.push(...mergedMaps(value, path));
+        merged.splice(forPython ? 0 : merged.length, 0, ...mergedMaps(value, path));
         continue;
       }
       if (entries.has(key.text)) duplicates.set((pair.key as Node).range?.[0] ?? 0, key.text);
@@ -332,7 +342,8 @@ function treesOf(roots: readonly (Node | null)[], targets: ReadonlyMap<Alias, No
   }
 
   function scalarAt(node: Scalar, path: string, origin: Origin): ScalarTree {
-    const value = typeof node.value === 'bigint' ? Number(node.value) : node.value;
+    let value = typeof node.value === 'bigint' ? Number(node.value) : node.value;
+    if (forPython && value instanceof Uint8Array) value = Buffer.from(value).toString();
     rejectMistakes(node, path, origin);
     if (!isScalarValue(value)) throw placedError({ path, origin }, 'is not a text, number, boolean or null');
 

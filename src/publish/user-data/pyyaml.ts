@@ -1,5 +1,16 @@
-import { CST, type Document, isNode, isScalar, Lexer, type Pair, parseDocument, type Scalar, visit } from 'yaml';
-import { readKubernetesYaml, readYaml, type YamlResult } from '../../config/read/read-yaml.ts';
+import {
+  CST,
+  type Document,
+  isNode,
+  isPair,
+  isScalar,
+  Lexer,
+  type Pair,
+  parseDocument,
+  type Scalar,
+  visit,
+} from 'yaml';
+import { readKubernetesYaml, readYamlForPython, type YamlResult } from '../../config/read/read-yaml.ts';
 import { mapValues, type Tree } from '../../config/tree.ts';
 import { lineCounterOf } from '../../kubernetes/yaml/data.ts';
 import { Scanner } from '../../kubernetes/yaml/scanner.ts';
@@ -21,7 +32,7 @@ const MAX_ERRORS = 20;
  * ignores all of a file that PyYAML rejects.
  */
 export function readLikePyYaml(file: string, text: string): YamlResult {
-  const read = readYaml({ file, text });
+  const read = readYamlForPython({ file, text });
   const [tree, second] = read.documents;
   // a file without exactly one document is not checked further
   if (!tree || second) return read;
@@ -137,7 +148,9 @@ function readNodes(document: Document, text: string) {
   const add = (node: unknown, what: string, fix: string) => differences.push({ offset: offsetOf(node), what, fix });
 
   visit(document, {
-    Scalar(role, node) {
+    Scalar(role, node, path) {
+      if (isBinaryContent(node, path.at(-1))) return;
+
       const value = role === 'key' ? keyOf(node, text) : scalarValue(node, text);
       if (value === undefined) add(node, 'this value', node.tag ? 'remove its tag' : QUOTE);
       if (role !== 'key' || node.anchor) values.set(offsetOf(node), value);
@@ -147,7 +160,6 @@ function readNodes(document: Document, text: string) {
     },
     Map(_, node) {
       if (node.tag && node.tag !== `${STANDARD_TAG}map`) add(node, 'this map', 'remove its tag');
-      if (node.items.filter(isMerge).length > 1) add(node, 'a map with several merge keys', 'write `<<: [*a, *b]`');
     },
     Pair(_, pair) {
       if (!hasSimpleKey(pair, text)) add(pair.key, 'this key', 'write a short name and its colon on one line');
@@ -160,7 +172,15 @@ function offsetOf(node: unknown): number {
   return isNode(node) && node.range ? node.range[0] : 0;
 }
 
-const isMerge = ({ key }: Pair): boolean => isScalar(key) && key.type === 'PLAIN' && key.source === '<<';
+const BASE64 = /^[A-Za-z0-9+/]*={0,2}$/;
+
+/** Whether this is valid `!!binary` in a field that takes bytes. cloud-init fails if it gets bytes as a command or a path. */
+function isBinaryContent(node: Scalar, parent: unknown): boolean {
+  if (node.tag !== `${STANDARD_TAG}binary` || !isPair(parent) || !isScalar(parent.key)) return false;
+
+  const encoded = (node.source ?? '').replace(/[ \t\r\n]/g, '');
+  return ['content', 'data'].includes(parent.key.source ?? '') && BASE64.test(encoded) && encoded.length % 4 === 0;
+}
 
 const MAX_KEY_LENGTH = 1000;
 

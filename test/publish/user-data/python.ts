@@ -29,7 +29,7 @@ give([one(text) for text in read()])
   ) as readonly (string | { readonly error: string })[];
 }
 
-/** The data of each document, or its error. Dates are milliseconds, and keys keep their spelling, as in our trees. */
+/** The data of each document, or its error. Dates are milliseconds, bytes are text, and keys keep their spelling, as in our trees. */
 export function readWithPyYaml(documents: readonly string[]) {
   return python(
     `
@@ -41,7 +41,7 @@ class Spelled(yaml.SafeLoader):
 def one(text):
   try:
     yaml.safe_load(text)
-    data = json.dumps(yaml.load(text, Spelled), default=lambda date: 1000 * calendar.timegm(date.timetuple()))
+    data = json.dumps(yaml.load(text, Spelled), default=lambda it: it.decode(errors='replace') if isinstance(it, bytes) else 1000 * calendar.timegm(it.timetuple()))
     return {'value': json.loads(data, parse_constant=lambda _: None)}
   except Exception as error: return {'error': ' '.join(str(error).split())[:80]}
 give([one(text) for text in read()])

@@ -74,6 +74,28 @@ describe.runIf(needTool('cloud-init'))('a merged cloud-config', { timeout: 600_0
     for (const { body, ours, theirs } of verdictsOn(BODIES)) expect(ours, body).toEqual({ value: theirs?.value });
   });
 
+  test('can have several merge keys in a map, and binary content', () => {
+    const anchors = 'a: &a {x: 1, p: 1}\nb: &b {x: 2, q: 2}\nc: &c {x: 3, p: 3}\n';
+    const bodies = [
+      `${anchors}d:\n  <<: *a\n  <<: *b\n`,
+      `${anchors}d:\n  <<: *c\n  q: 0\n  <<: [*b, *a]\n`,
+      `${anchors}d: &d {<<: *b, <<: *a}\ne: {<<: *c, <<: *d}\n`,
+      'write_files:\n- {path: /a, content: !!binary aGVsbG8K}\n',
+      'write_files:\n- path: /a\n  content: !!binary |\n    aGVs\n    bG8=\n',
+      'write_files:\n- path: /a\n  content: !!binary ""\n',
+    ];
+    for (const { body, ours, theirs } of verdictsOn(bodies)) expect(ours, body).toEqual({ value: theirs?.value });
+  });
+
+  test('is rejected if binary data is incomplete, or is used as a command or a path', () => {
+    const bodies = [
+      'write_files: [{path: /a, content: !!binary aGVsbG8}]',
+      'write_files: [{path: !!binary L2E=}]',
+      'runcmd: [!!binary bHM=]',
+    ];
+    for (const body of bodies) expect(ourVerdict(body).error, body).toContain('cloud-init cannot read this value');
+  });
+
   test('is rejected with its line if only YAML 1.2 allows it', () => {
     const lines = [
       'b: jq\t# c',
