@@ -1,4 +1,5 @@
 import type { Cluster } from '../config/cluster.ts';
+import type { Expiring } from '../health/certificates/expiring.ts';
 import type { NodeFiles } from '../node-files/node-files.ts';
 import type { DirectoryPlan } from '../publish/directory.ts';
 import type { ServedNode } from '../render/layout.ts';
@@ -9,6 +10,7 @@ import {
   ensureCertificates,
   planCertificates,
 } from './directory/certificates.ts';
+import { withCopyCheck } from './directory/copied.ts';
 import { type FileOptions, renderFiles } from './directory/files.ts';
 import type { CheckedCluster, Workspace } from './load-cluster.ts';
 import type { ObjectChange } from './rendered-objects.ts';
@@ -29,6 +31,8 @@ export interface RenderedDirectory extends Certificates {
   readonly former: ReadonlySet<string>;
   /** `admin.conf` and `super-admin.conf`, if they changed. */
   readonly kubeconfigs: readonly string[];
+  /** The CAs and other certificates that expire soon, and that no renewal extends; `warnings` names them too. */
+  readonly expiring: readonly Expiring[];
   /** Call this before the files leave the directory: clients may then use their endpoint. Undefined in a dry run. */
   readonly markApplied?: () => void;
   /** Call this when these nodes have the rendered certificates. Undefined in a dry run. */
@@ -76,6 +80,7 @@ export async function renderClusterDirectory(
   options: RenderDirectoryOptions,
 ): Promise<RenderedDirectory> {
   const directory = { space, loaded };
-  const certificates = await ensureCertificates(directory, await planCertificates(directory, options));
+  const plan = await planCertificates(directory, options);
+  const certificates = await withCopyCheck(directory, options.dryRun, () => ensureCertificates(directory, plan));
   return renderFiles(directory, certificates, options);
 }

@@ -67,6 +67,7 @@ export async function applyOpened(
 ): Promise<number> {
   const { io, loaded } = opened;
   const { frozen, dropEndpoint, force, retry, renewal } = options;
+  const warnings = new Set<string>();
   const request: ApplyClusterRequest = {
     ...rolloutRequest(opened, options),
     frozen,
@@ -80,6 +81,7 @@ export async function applyOpened(
     showRendered: (rendered) => {
       io.progress('');
       reportDiagnostics([...loaded.warnings, ...rendered.warnings], io);
+      for (const { message } of rendered.warnings) warnings.add(message);
       if (!frozen) noteRendered(io, rendered);
     },
   };
@@ -88,8 +90,9 @@ export async function applyOpened(
 
   // a plan with changes has already listed the unmanaged manifests
   if (!planChanges(applied.plan)) warnOfUnmanagedPods(io, applied.plan);
+  const data = { ...appliedData(applied), warnings: [...warnings] };
   // with `-o json`, only the last step of a command prints a result
-  if (!options.isStep || !io.isData) io.result(appliedData(applied), () => appliedText(applied, opened));
+  if (!options.isStep || !io.isData) io.result(data, () => appliedText(applied, opened));
   if (applied.lacksSchedulableNode) io.note(wrap(NO_SCHEDULABLE_NODE, io).join('\n'));
   return exitStatusWithSkipped(io, applied.unreached, 0);
 }

@@ -9,7 +9,8 @@ import { paintedDiff } from './format.ts';
 import { MARK } from './plan-nodes-text.ts';
 import { undeliveredData } from './undelivered-text.ts';
 
-export function renderedData({ pki, imported, nodes, kubeconfigs, undelivered }: RenderedDirectory): JsonMap {
+export function renderedData(rendered: RenderedDirectory): JsonMap {
+  const { pki, imported, nodes, kubeconfigs, undelivered, warnings } = rendered;
   return {
     imported,
     certificates: pki.map(({ kind, path, reasons }) => ({ kind, path, reasons })),
@@ -18,6 +19,7 @@ export function renderedData({ pki, imported, nodes, kubeconfigs, undelivered }:
     strays: nodes.strays.map((path) => `nodes/${path}`),
     unchanged: nodes.unchanged,
     undelivered: undeliveredData(undelivered),
+    warnings: warnings.map(({ message }) => message),
   };
 }
 

@@ -1,5 +1,11 @@
 import type { Cluster } from '../../config/cluster.ts';
-import { type Certificate, certificatesIn, isIssuedBy } from '../../pki/x509/certificate.ts';
+import {
+  type Certificate,
+  certificatesIn,
+  hasSameKey,
+  isIssuedBy,
+  uniqueCertificates,
+} from '../../pki/x509/certificate.ts';
 import { pemBlocks, unlessDamaged } from '../../pki/x509/pem-blocks.ts';
 import { PKI } from '../../render/layout.ts';
 import { normalPath } from '../../render/view/common.ts';
@@ -41,9 +47,9 @@ export function externalRenewalAdvice(renewal: ExternalRenewal, path: string, ap
     case 'apply':
       return `spec.files has a newer certificate: ${apply} installs it`;
     case 'source':
-      return `${request}, replace the source of ${path} in spec.files, and run ${apply}`;
+      return `${request}, replace the source of ${path} in spec.files, and run ${apply}, which restarts the API servers if their CA file changes`;
     case 'node':
-      return `${request}, and replace ${path} on the control-plane nodes`;
+      return `${request}, and replace ${path} on the control-plane nodes. API servers read their CA file only at startup: if it changes, restart them one at a time, for example with \`bootstrap nodes reboot NODE\``;
     case 'member':
       return `${request}, and install it on the member at ${path}`;
   }
@@ -77,18 +83,33 @@ export function externalEtcdPaths(cluster: Cluster): readonly string[] {
 }
 
 /** The certificates in `spec.files`. */
-export function desiredExternalCertificates(cluster: Cluster): readonly ExternalEtcdCertificate[] {
+export function desiredExternalCertificates(cluster: Cluster, now: number): readonly ExternalEtcdCertificate[] {
   const files = externalEtcdFiles(cluster);
-  return cluster.controlPlaneNodes.flatMap(({ name }) => certificatesOf(name, files, new Map()));
+  return cluster.controlPlaneNodes.flatMap(({ name }) => certificatesOf(name, files, new Map(), { members: [], now }));
+}
+
+/** The expired CAs in `spec.files` that {@link desiredExternalCertificates} leaves out, because the file also has valid ones. */
+export function expiredExternalCas(
+  cluster: Cluster,
+  now: number,
+): readonly Pick<ExternalEtcdCertificate, 'path' | 'certificate'>[] {
+  const caFiles = externalEtcdFiles(cluster).filter(({ role }) => role === 'ca');
+  return caFiles.flatMap(({ path, desired }) => {
+    const cas = longestPerKey([...desired.values()].flat());
+    const expired = cas.filter(({ notAfter }) => notAfter <= now);
+    return expired.length < cas.length ? expired.map((certificate) => ({ path, certificate })) : [];
+  });
 }
 
 /** The certificates of the members and on the nodes. For a file that was not read, `spec.files` is used. */
 export function seenExternalCertificates(
   { files, endpoints }: ExternalEtcd,
   nodes: readonly NodeState[],
+  now: number,
 ): readonly ExternalEtcdCertificate[] {
   const controlPlane = nodes.filter(({ isWorker }) => !isWorker);
-  const found = controlPlane.flatMap(({ node, contents }) => certificatesOf(node, files, contents));
+  const members = endpoints.flatMap(({ served }) => [...served.values()]);
+  const found = controlPlane.flatMap(({ node, contents }) => certificatesOf(node, files, contents, { members, now }));
   for (const { url, served } of endpoints) {
     for (const [node, certificate] of served)
       found.push({ node, role: 'server', name: 'external-etcd/server', path: url, certificate, renewal: 'member' });
@@ -96,33 +117,46 @@ export function seenExternalCertificates(
   return found;
 }
 
-/** For each file, the certificate whose expiry breaks the connection: the first to expire in the client's chain, and the client's CA. */
+/** What shows which CAs of a bundle are in use. */
+interface Evidence {
+  /** The certificates that the members serve, if they were seen. */
+  readonly members: readonly Certificate[];
+  readonly now: number;
+}
+
+/** For each file, the certificate whose expiry breaks the connection first: in the client's chain, and among the CAs of the members. */
 function certificatesOf(
   node: string,
   files: readonly ExternalEtcdFile[],
   installed: NodeState['contents'],
+  evidence: Evidence,
 ): readonly ExternalEtcdCertificate[] {
-  const read = ({ path, desired }: ExternalEtcdFile) => {
+  return files.flatMap(({ role, path, desired }) => {
+    const select = (all: readonly Certificate[]) => (role === 'ca' ? authorityOf(all, evidence) : byExpiry(all)[0]);
     const content = installed.get(path);
-    return content ? parseCertificates(content) : (desired.get(node) ?? []);
-  };
-  const clientChain = files.filter(({ role }) => role === 'client').flatMap(read);
-
-  return files.flatMap((file) => {
-    const { role, path } = file;
-    const select = (all: readonly Certificate[]) => (role === 'ca' ? authorityOf(clientChain, all) : byExpiry(all)[0]);
-    const certificate = select(read(file));
+    const inSpec = select(desired.get(node) ?? []);
+    const certificate = content ? select(parseCertificates(content)) : inSpec;
     if (!certificate) return [];
 
-    const renewal = renewalOf(certificate, select(file.desired.get(node) ?? []));
-    return { node, role, name: `external-etcd/${role}`, path, certificate, renewal };
+    return { node, role, name: `external-etcd/${role}`, path, certificate, renewal: renewalOf(certificate, inSpec) };
   });
 }
 
-/** A bundle may contain unused CAs that have expired. So this prefers the issuers of the chain, and takes the CA that expires last. */
-function authorityOf(clientChain: readonly Certificate[], bundle: readonly Certificate[]): Certificate | undefined {
-  const issuers = bundle.filter((ca) => clientChain.some((each) => isIssuedBy(each, ca)));
-  return byExpiry(issuers.length ? issuers : bundle).at(-1);
+/**
+ * kube-apiserver verifies the members with `--etcd-cafile`, not its own certificate. If their issuers are unknown, every CA counts,
+ * except for expired ones: a bundle may contain unused CAs.
+ */
+function authorityOf(bundle: readonly Certificate[], { members, now }: Evidence): Certificate | undefined {
+  const cas = byExpiry(longestPerKey(bundle));
+  const issuer = cas.find((ca) => members.some((each) => isIssuedBy(each, ca)));
+  return issuer ?? cas.find(({ notAfter }) => notAfter > now) ?? cas.at(-1);
+}
+
+/** Leaves out each CA certificate that a renewed one with the same name and key replaces. */
+export function longestPerKey(all: readonly Certificate[]): readonly Certificate[] {
+  const replaces = (next: Certificate, old: Certificate) =>
+    next.notAfter > old.notAfter && hasSameKey(next, old) && next.subject.equals(old.subject);
+  return uniqueCertificates(all).filter((each) => !all.some((other) => replaces(other, each)));
 }
 
 function renewalOf(installed: Certificate, desired: Certificate | undefined): ExternalRenewal {

@@ -88,7 +88,7 @@ export function externalEtcdRows(
   nodes: ReadonlySet<string>,
   { now, within }: PkiListOptions,
 ): readonly CertificateRow[] {
-  const desired = desiredExternalCertificates(cluster).filter(({ node }) => nodes.has(node));
+  const desired = desiredExternalCertificates(cluster, now.getTime()).filter(({ node }) => nodes.has(node));
   const unique = new Map(desired.map((each) => [each.certificate.fingerprint, each]));
 
   return [...unique.values()].map(({ role, name, path, certificate }) => {

@@ -1,6 +1,7 @@
 import { existsSync, readdirSync, readFileSync, statSync } from 'node:fs';
 import { join } from 'node:path';
 import { allNodes, type Cluster } from '../../config/cluster.ts';
+import { findExpiring, warnOfExpiredExternalCas } from '../../health/certificates/expiring.ts';
 import { makeNodeFiles, type NodeFiles } from '../../node-files/node-files.ts';
 import { isEncrypted } from '../../pki/age/keys.ts';
 import type { Pki } from '../../pki/pki.ts';
@@ -22,12 +23,12 @@ import { listed } from '../../util/text.ts';
 import type { ClusterDirectory, RenderedDirectory } from '../cluster-directory.ts';
 import type { Workspace } from '../load-cluster.ts';
 import { type ObjectChange, objectChanges, objectTexts } from '../rendered-objects.ts';
-import type { Certificates } from './certificates.ts';
+import type { CertificateOptions, Certificates } from './certificates.ts';
 import { writeDeliveryFiles } from './delivery-files.ts';
 import { markApplied, recordUnapplied } from './endpoints.ts';
 import { warnAboutMountedCertificates } from './mounted-certificates.ts';
 
-export interface FileOptions {
+export interface FileOptions extends Pick<CertificateOptions, 'renewal' | 'renewBefore'> {
   /** Render in memory only. */
   readonly dryRun?: boolean;
   /** Compare the API objects with those of the last run. */
@@ -59,6 +60,11 @@ export async function renderFiles(
   const needsObjects = isComplete && (!options.dryRun || options.comparesObjects);
   const objects = needsObjects ? objectTexts(loaded, identities) : undefined;
   const former = removedNodeNames(space, cluster);
+  const now = Date.now();
+  const within = options.renewal?.within ?? options.renewBefore;
+  const store = openPlainStore(space.dir);
+  const expiring = findExpiring({ cluster, authorities: identities.authorities, store, now, within });
+  const isRepeated = ({ message }: Diagnostic) => expiring.some(({ warning }) => warning.message.startsWith(message));
   const rendered: RenderedDirectory = {
     ...certificates,
     fileSets,
@@ -66,10 +72,13 @@ export async function renderFiles(
     served,
     nodes: nodesPlan,
     former,
+    expiring,
     objects: options.comparesObjects ? changedObjects(directory, objects) : undefined,
     kubeconfigs: kubeconfigs.map(({ path }) => space.show(path)),
     warnings: [
-      ...certificates.warnings,
+      ...certificates.warnings.filter((each) => !isRepeated(each)),
+      ...expiring.map(({ warning }) => warning),
+      ...warnOfExpiredExternalCas(cluster, now),
       ...warnings,
       ...warnAboutLeftoverKeys(space, former),
       ...warnAboutMountedCertificates(directory, certificates.pki, nodesPlan),

@@ -24,6 +24,14 @@ export function renewalWindow(validity: number): number {
 }
 
 /**
+ * How long before its expiration a CA is reported. That is never later than the renewal of its certificates, which expire with it.
+ * @param certValidity `spec.pki.certValidity`, in milliseconds
+ */
+export function caRenewalWindow({ notBefore, notAfter }: Life, certValidity: number): number {
+  return renewalWindow(Math.max(certValidity, notAfter - notBefore));
+}
+
+/**
  * Whether a certificate has expired or expires soon. All commands use this function.
  * @param within certificates that expire within this time are `ending`, in milliseconds. Default: depends on the certificate's own
  * lifetime, for CAs and certificates of other issuers

@@ -44,7 +44,7 @@ export function inspectCertificates(run: Run, request: CertificatesRequest): Pro
       const etcd = await observeExternalEtcd(request.cluster, [...nodeClients.values()].slice(0, 1));
       return {
         nodes,
-        externalEtcd: seenExternalCertificates(etcd, nodes),
+        externalEtcd: seenExternalCertificates(etcd, nodes, Date.now()),
         digests: new Map(fileSets.map((fileSet) => [fileSet.node, kubeconfigDigests(fileSet)])),
       };
     },

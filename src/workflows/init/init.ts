@@ -6,6 +6,7 @@ import {
   ensureCertificates,
   planCertificates,
 } from '../../operation/directory/certificates.ts';
+import { withCopyCheck } from '../../operation/directory/copied.ts';
 import { renderFiles } from '../../operation/directory/files.ts';
 import { keepKeysOutOfGit } from '../../operation/gitignore.ts';
 import type { Workspace } from '../../operation/load-cluster.ts';
@@ -59,10 +60,10 @@ export async function initCluster(
     // saved only after the keys were imported: if the file existed after a failed import, the next run would create new CAs
     if (!dryRun) await saveDraft(space, draft);
     if (!dryRun && pkiDir !== undefined) await keepKeysOutOfGit(space.dir, [pkiDir, ...originalKeys]);
-    const certificates = await ensureCertificates(directory, plan);
+    const certificates = await withCopyCheck(directory, dryRun, () => ensureCertificates(directory, plan));
 
     // files
-    const rendered = await renderFiles(directory, certificates, { dryRun });
+    const rendered = await renderFiles(directory, certificates, request);
     return { space, loaded, rendered, draft, dryRun, originalKeys };
   });
 }

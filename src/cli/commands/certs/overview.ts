@@ -1,5 +1,6 @@
 import { join } from 'node:path';
 import { allNodes, type Cluster } from '../../../config/cluster.ts';
+import { warnOfExpiredExternalCas } from '../../../health/certificates/expiring.ts';
 import {
   type CertificateInventory,
   certificateInventory,
@@ -71,6 +72,7 @@ export async function collectOverview(
   const listed = listPki(inventory, store, { now, within });
   rejectEmptyPki(listed, space, isReader);
   reportDiagnostics([...warnAboutOtherTrust(openPlainStore(space.dir)), ...warnAboutIssuers(inventory, store)], io);
+  reportDiagnostics(warnOfExpiredExternalCas(cluster, now.getTime()), io);
 
   const certificates = listed.certificates
     .filter(({ node }) => node === undefined || chosen.has(node))

@@ -211,6 +211,9 @@ function headline({ rendered, renewed, leaves, renewal, dryRun }: RenewalResult)
   const expiry = (entry: LeafEntry) => expiryOf(rendered.identities, entry);
   if (!renewed.length) {
     if (within === undefined || rendered.elsewhere.length) return 'nothing was renewed';
+    const [due] = rendered.expiring;
+    if (due) return `nothing was renewed: no renewal extends ${due.name}, whose expiry is on ${day(due.notAfter)}`;
+
     const firstExpiry = Math.min(...leaves.filter(({ path }) => paths.has(path)).map(expiry));
     const none = paths.size === 1 ? 'the certificate does not expire' : `none of ${certificates(paths.size)} expires`;
     return `nothing to renew: ${none} within ${days(within)}; the first expiry is on ${day(firstExpiry)}`;
@@ -254,6 +257,7 @@ function renewedData({ rendered, renewed, others }: RenewalResult): { readonly [
     files: rendered.nodes.changes.map(({ kind, path }) => ({ kind, path: `nodes/${path}` })),
     kubeconfigs: rendered.kubeconfigs,
     restarts: Object.fromEntries(restartsOf(rendered)),
+    warnings: rendered.warnings.map(({ message }) => message),
   };
 }
 

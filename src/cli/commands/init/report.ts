@@ -1,9 +1,10 @@
 import { basename, dirname } from 'node:path';
 import type { Cluster } from '../../../config/cluster.ts';
 import type { NotCarried } from '../../../config/from-kubeadm/sort-fields.ts';
+import { cidrsIn } from '../../../kubernetes/values/addresses.ts';
 import { endOfLifeNote } from '../../../kubernetes/versions/end-of-life.ts';
 import type { RenderedDirectory } from '../../../operation/cluster-directory.ts';
-import type { Diagnostic } from '../../../util/errors.ts';
+import { type Diagnostic, warning } from '../../../util/errors.ts';
 import { count } from '../../../util/text.ts';
 import { atTheirSource } from '../../../workflows/init/draft.ts';
 import { notCarriedText } from '../../../workflows/init/from-kubeadm.ts';
@@ -23,17 +24,33 @@ export function reportInit(result: InitResult, unused: UnusedInventory, io: Io):
   io.result(initData(result, unused), () => initText(result, io));
 }
 
-/** The short report for `init --apply`. It leaves out the result and the warnings, because `apply` prints those. */
+/** The short report for `init --apply`. It leaves out the result and most warnings, because `apply` prints those. */
 export function reportBeforeApply(result: InitResult, unused: UnusedInventory, io: Io): void {
+  reportDiagnostics(warnOfDualStack(result), io);
   const lines = [...notesOf(result, unused), ...balancerNote(result), ...initText(result, { ...io, quiet: true })];
   for (const line of lines) io.note(line);
 }
 
-function warningsOf({ space, draft, loaded, rendered, dryRun }: InitResult): readonly Diagnostic[] {
+function warningsOf(result: InitResult): readonly Diagnostic[] {
+  const { space, draft, loaded, rendered, dryRun } = result;
   let found: readonly Diagnostic[] = [...loaded.warnings, ...rendered.warnings];
   // a dry run does not write the cluster file, so warnings cannot point to its lines
   if (dryRun && draft.file.kind === 'generated') found = atTheirSource(space, draft.file, found);
-  return diagnosticsAsWritten([...(draft.conversion?.warnings ?? []), ...found], draft.settings);
+  return diagnosticsAsWritten(
+    [...(draft.conversion?.warnings ?? []), ...found, ...warnOfDualStack(result)],
+    draft.settings,
+  );
+}
+
+/** The user has not asked for two IP families, and a running cluster cannot change its ranges. */
+function warnOfDualStack({ space, draft }: InitResult): readonly Diagnostic[] {
+  const [first, second] = cidrsIn(draft.ranges?.serviceSubnet ?? '');
+  if (!first || !second) return [];
+
+  const family = `IPv${first.family}`;
+  const message = 'this is a dual-stack cluster, because all nodes have an IPv4 and an IPv6 address';
+  const edit = `remove the IPv${second.family} ranges from spec.networking in ${space.show(space.clusterFile)}`;
+  return [warning(message, `for ${family} only, ${edit} before the first boot, and run \`bootstrap init\``)];
 }
 
 function notesOf(
@@ -48,7 +65,8 @@ function notesOf(
   return [...notes, ...rendered.notes];
 }
 
-function initData({ space, draft, rendered }: InitResult, unused: UnusedInventory): Data {
+function initData(result: InitResult, unused: UnusedInventory): Data {
+  const { space, draft, rendered } = result;
   const running = draft.conversion?.running;
   const notCarried = draft.conversion?.notCarried ?? unused;
 
@@ -57,7 +75,8 @@ function initData({ space, draft, rendered }: InitResult, unused: UnusedInventor
   };
   if (running) data['carried'] = running.map(({ path, tree }) => ({ to: path, ...placeData(tree) }));
   if (notCarried) data['notCarried'] = notCarried.map(({ at, why }) => ({ ...placeData(at), why }));
-  return { ...data, ...renderedData(rendered) };
+  const warnings = [...rendered.warnings, ...warnOfDualStack(result)];
+  return { ...data, ...renderedData({ ...rendered, warnings }) };
 }
 
 function initText(result: InitResult, io: TextOptions): readonly string[] {

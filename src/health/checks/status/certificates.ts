@@ -16,7 +16,7 @@ export function certificateStatuses(
   { nodes, etcd, certValidity }: Pick<ClusterObservation, 'nodes' | 'etcd' | 'certValidity'>,
   now: number,
 ): readonly CertificateStatus[] {
-  const external = etcd.kind === 'external' ? seenExternalCertificates(etcd, nodes) : [];
+  const external = etcd.kind === 'external' ? seenExternalCertificates(etcd, nodes, now) : [];
   const externalPaths = external.map(({ path }) => path);
   const sightings: readonly Sighting[] = [
     ...external.map(({ node, name, path, certificate, renewal }) => ({

@@ -9,7 +9,9 @@ import { statusOf } from '../../../../src/health/checks/status/status-of.ts';
 import type { Health } from '../../../../src/health/components/component-health.ts';
 import { observeExternalEtcd } from '../../../../src/health/etcd/external.ts';
 import { certificatesSeen } from '../../../../src/health/state/node-state.ts';
+import { readCertificate } from '../../../../src/pki/x509/certificate.ts';
 import { bootstrapHere, emptyDir } from '../../../support/cli.ts';
+import { companyPki } from '../../../support/company-ca.ts';
 import { openssl } from '../../../support/pki-tools.ts';
 import { clusterOf, specOf } from '../../../support/render-fixtures.ts';
 import {
@@ -127,4 +129,25 @@ test.runIf(needTool('openssl'))('a member that only accepts connections is silen
     ['CN=etcd', false],
     [undefined, true],
   ]);
+});
+
+test.runIf(needTool('openssl')).each([
+  ['expired', 'old', ['certificate-expired']],
+  ['valid', 'new', []],
+])('status judges the CA file by the CA of the members, which is %s', (_, used, codes) => {
+  const company = companyPki(emptyDir());
+  for (const [name, days] of Object.entries({ old: 10, new: 900, unused: 21 })) company.issue(name, { days });
+  company.issue('member', { by: used, extensions: [] });
+  const cluster = clusterOf(specOf(3, { etcd: { external: EXTERNAL } }));
+  const contents = new Map([[EXTERNAL.caFile, Buffer.from(company.read('old.crt', 'new.crt', 'unused.crt'))]]);
+  const nodes = NAMES.map((name) => nodeOf(name, { contents, certificates: certificatesSeen(contents) }));
+  const served = new Map([['cp1', readCertificate(company.read('member.crt'))]]);
+  const endpoints = URLS.map((url) => ({ url, served, isSilent: false }));
+  const etcd = { kind: 'external', files: externalEtcdFiles(cluster), endpoints } as const;
+
+  const { problems } = statusOf(wellCluster({ nodes, etcd }), BUNDLES, Date.now() + 20 * DAY);
+
+  const ofCa = problems.filter(({ what }) => what.includes('external-etcd/ca'));
+  expect(ofCa.map(({ code }) => code)).toEqual(codes);
+  for (const { hint } of ofCa) expect(hint).toContain('restart them one at a time');
 });

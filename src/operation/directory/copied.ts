@@ -1,0 +1,142 @@
+import { existsSync, readdirSync } from 'node:fs';
+import { join } from 'node:path';
+import type { Cluster } from '../../config/cluster.ts';
+import { readYaml } from '../../config/read/read-yaml.ts';
+import { asList, asText, at } from '../../config/tree.ts';
+import { isFor, reachableBy } from '../../health/endpoints/report.ts';
+import { AUTHORITY_PATHS } from '../../pki/inventory.ts';
+import { authoritiesIn, tokenKeysIn } from '../../pki/records/generation.ts';
+import { openPlainStore, type PkiStore, readStored } from '../../pki/store.ts';
+import { unlessDamaged } from '../../pki/x509/pem-blocks.ts';
+import { API_SERVER_CERTIFICATE } from '../../render/layout.ts';
+import { hasApi } from '../../render/view/common.ts';
+import { type Diagnostic, warning } from '../../util/errors.ts';
+import { shellQuoted } from '../../util/posix-quote.ts';
+import type { ClusterDirectory } from '../cluster-directory.ts';
+import type { Certificates } from './certificates.ts';
+
+/**
+ * Relative to `pki/`. Its first line is the name of the cluster that the keys belong to. In a copy for another cluster, the other lines
+ * list the keys that both have.
+ */
+const CLUSTER_NAME = 'cluster-name';
+
+/** The cluster that the keys in `pki/` belong to. */
+interface Owner {
+  /** Empty if it is unknown: earlier releases did not record it in `pki/`. */
+  readonly name: string;
+  /** Empty unless the directory was copied for another cluster. */
+  readonly sharedKeys: readonly string[];
+}
+
+/**
+ * Runs `issue`, and adds a warning if the directory was copied for another cluster. The warning stays until the keys are replaced, or
+ * the user records the new name. Except in a dry run, the caller must hold the lock of the directory.
+ */
+export async function withCopyCheck(
+  directory: ClusterDirectory,
+  dryRun: boolean | undefined,
+  issue: () => Promise<Certificates>,
+): Promise<Certificates> {
+  const { space, loaded } = directory;
+  if (!hasApi(loaded.cluster)) return issue();
+
+  const store = openPlainStore(space.dir);
+  const recorded = readOwner(store);
+  const before = recorded ?? { name: renderedName(space.dir), sharedKeys: [] };
+  const owner = ownerNow(before, loaded.cluster, store);
+  const isCopy = owner.sharedKeys.length > 0;
+
+  // recorded first, because the new certificates replace the only evidence of the previous addresses
+  const isChanged = recorded ? ownerText(owner) !== ownerText(recorded) : isCopy;
+  if (isChanged && !dryRun) await writeOwner(store, owner);
+  const certificates = await issue();
+  // a directory of an earlier release gets the record with its next change, so that a run without changes leaves git clean
+  if (!recorded && !isChanged && certificates.pki.length && !dryRun) await writeOwner(store, owner);
+
+  if (!isCopy) return certificates;
+  return { ...certificates, warnings: [...certificates.warnings, copyWarning(directory, owner)] };
+}
+
+/** A cluster can get a new name or new machines. If it gets both at the same time, it is taken for another cluster. */
+function ownerNow(before: Owner, cluster: Cluster, store: PkiStore): Owner {
+  const same = { name: cluster.name, sharedKeys: [] };
+  if (before.name === cluster.name) return same;
+
+  const keys = keysIn(store);
+  if (before.sharedKeys.length) {
+    const sharedKeys = before.sharedKeys.filter((key) => keys.includes(key));
+    return sharedKeys.length ? { name: before.name, sharedKeys } : same;
+  }
+
+  // only a directory that has had a control plane has this CA
+  if (!store.read(`${AUTHORITY_PATHS['front-proxy']}.crt`)) return same;
+  const hosts = apiServerHosts(store);
+  const keepsMachine = cluster.controlPlaneNodes.some(({ addresses }) => addresses.some((each) => isFor(hosts, each)));
+  if (keepsMachine) return same;
+
+  // without the previous name, a new endpoint is the only sign of another cluster
+  const hasNewEndpoint = hosts.length > 0 && cluster.endpoint !== undefined && !isFor(hosts, cluster.endpoint.host);
+  return before.name || hasNewEndpoint ? { name: before.name, sharedKeys: keys } : same;
+}
+
+/** The CAs and the service-account key. A rotation replaces these files only at its end. */
+function keysIn(store: PkiStore): readonly string[] {
+  const read = (file: string, keysOf: (text: string) => readonly string[]) =>
+    unlessDamaged(() => keysOf(store.read(file)?.text ?? '')) ?? [];
+  const ofCas = Object.entries(AUTHORITY_PATHS).flatMap(([name, path]) =>
+    read(`${path}.crt`, (text) => authoritiesIn(text, name)),
+  );
+  return [...ofCas, ...read('sa.pub', tokenKeysIn)];
+}
+
+/** The names and addresses in the stored certificates of the API servers. */
+function apiServerHosts(store: PkiStore): readonly string[] {
+  return foldersIn(store.shown('nodes')).flatMap((node) => {
+    const text = store.read(`nodes/${node}/apiserver.crt`)?.text;
+    return text === undefined ? [] : reachableBy([{ path: API_SERVER_CERTIFICATE, text }]).names;
+  });
+}
+
+/** The name of the cluster in the kubeconfigs of the last run; empty if there are none. */
+function renderedName(dir: string): string {
+  const nodes = join(dir, 'nodes');
+  const files = foldersIn(nodes).map((node) => join(nodes, node, 'etc/kubernetes/scheduler.conf'));
+  const file = [...files, join(dir, 'admin.conf')].find((each) => existsSync(each));
+  if (file === undefined) return '';
+
+  const [kubeconfig] = readYaml({ file, text: readStored(file)?.text ?? '' }).documents;
+  const [entry] = asList(at(kubeconfig, ['clusters']));
+  return asText(at(entry, ['name'])) ?? '';
+}
+
+function foldersIn(root: string): readonly string[] {
+  const entries = existsSync(root) ? readdirSync(root, { withFileTypes: true }) : [];
+  return entries.filter((entry) => entry.isDirectory()).map(({ name }) => name);
+}
+
+function readOwner(store: PkiStore): Owner | undefined {
+  const text = store.read(CLUSTER_NAME)?.text;
+  if (text === undefined) return undefined;
+
+  const [name = '', ...rest] = text.split('\n').map((line) => line.trim());
+  return { name, sharedKeys: rest.filter(Boolean) };
+}
+
+const ownerText = ({ name, sharedKeys }: Owner): string => `${[name, ...sharedKeys].join('\n')}\n`;
+
+const writeOwner = (store: PkiStore, owner: Owner) => store.write([{ path: CLUSTER_NAME, content: ownerText(owner) }]);
+
+/** The message includes the advice, because `-o json` lists only the messages of warnings. */
+function copyWarning({ space, loaded: { cluster } }: ClusterDirectory, owner: Owner): Diagnostic {
+  const show = (name: string) => shellQuoted(space.show(join(space.dir, name)));
+  const other = owner.name ? `another cluster, ${owner.name}` : 'another cluster';
+  const generated = ['pki', 'nodes', 'user-data', 'admin.conf', 'super-admin.conf'].map(show).join(' ');
+  const lines = [
+    `${cluster.name} seems to be a copy of ${other}: with the same CAs and keys, each cluster trusts the other's admins`,
+    `if ${cluster.name} is new, and the other cluster keeps its own directory, create new CAs: \`rm -rf ${generated}\`, then \`bootstrap init\``,
+    'if both already run: `bootstrap certs rotate-ca all --apply`, then `bootstrap certs rotate-sa-key --apply`',
+    `if it is the same cluster, keep its keys: \`echo ${shellQuoted(cluster.name)} >${show(`pki/${CLUSTER_NAME}`)}\``,
+  ];
+  return warning(lines.join('\n  '));
+}

@@ -1,0 +1,141 @@
+import { execFileSync } from 'node:child_process';
+import { X509Certificate } from 'node:crypto';
+import { cpSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
+import { tmpdir } from 'node:os';
+import { join } from 'node:path';
+import { beforeAll, expect, test } from 'vitest';
+import { bootstrap, emptyDir, snapshot } from '../support/cli.ts';
+
+// @module-tag slow: 6 s
+
+const WARNING = /seems to be a copy of another cluster/;
+const NAME = ['name: prod', 'name: staging'] as const;
+const ADDRESSES = ['10.0.0.', '10.9.0.'] as const;
+const ENDPOINT = ['prod.example', 'staging.example'] as const;
+const NODE_NAMES = ['name: cp', 'name: master'] as const;
+/** Earlier releases did not write this file. */
+const RECORD = 'pki/cluster-name';
+const GENERATED = ['nodes', 'admin.conf', 'super-admin.conf'];
+
+type Edit = readonly [string, string];
+
+let prod: string;
+beforeAll(() => {
+  prod = mkdtempSync(join(tmpdir(), 'bootstrap-test-'));
+  const nodes = ['--node', 'cp1=10.0.0.11', '--node', 'cp2=10.0.0.12', '--node', 'cp3=10.0.0.13'];
+  expect(bootstrap(prod, 'init', '--name', 'prod', '--endpoint', 'prod.example.com', ...nodes).status).toBe(0);
+  return () => rmSync(prod, { recursive: true });
+});
+
+function edit(dir: string, edits: readonly Edit[]): void {
+  const file = join(dir, 'cluster.yaml');
+  for (const [from, to] of edits) writeFileSync(file, readFileSync(file, 'utf8').replaceAll(from, to));
+}
+
+function copyOfProd(edits: readonly Edit[], without: readonly string[] = []): string {
+  const dir = emptyDir();
+  cpSync(prod, dir, { recursive: true });
+  for (const path of without) rmSync(join(dir, path), { recursive: true });
+  edit(dir, edits);
+  return dir;
+}
+
+function stderrOf(dir: string, ...args: readonly string[]): string {
+  const { status, stderr } = bootstrap(dir, ...args, '-q');
+  expect(status, stderr).toBe(0);
+  return stderr;
+}
+
+/** Runs the command of the advice that begins with this word. */
+function follow(dir: string, advice: string, program: string): void {
+  const [, command = 'false'] = new RegExp(`\`(${program} [^\`]+)\``).exec(advice) ?? [];
+  execFileSync('sh', ['-c', command], { cwd: dir });
+}
+
+function trusts(dir: string, other: string): boolean {
+  const read = (...path: readonly string[]) => new X509Certificate(readFileSync(join(...path)));
+  return read(other, 'pki/super-admin.crt').verify(read(dir, 'pki/ca.crt').publicKey);
+}
+
+test('every command warns about a copy for another cluster, and the advice separates the clusters', () => {
+  const dir = copyOfProd([NAME, ADDRESSES, ENDPOINT]);
+  for (const command of ['init', 'user-data']) {
+    const { status, stdout, stderr } = bootstrap(dir, command, '-q', '-o', 'json');
+    expect([status, stderr]).toEqual([0, expect.stringMatching(WARNING)]);
+    expect(JSON.parse(stdout).warnings).toContainEqual(expect.stringMatching(WARNING));
+  }
+  expect(trusts(prod, dir)).toBe(true);
+
+  follow(dir, stderrOf(dir, 'init'), 'rm');
+
+  expect(stderrOf(dir, 'init')).not.toMatch(WARNING);
+  expect([trusts(prod, dir), trusts(dir, prod), trusts(dir, dir)]).toEqual([false, false, true]);
+  for (const file of ['sa.pub', 'etcd/ca.crt', 'front-proxy-ca.crt'])
+    expect(readFileSync(join(dir, 'pki', file))).not.toEqual(readFileSync(join(prod, 'pki', file)));
+});
+
+test.each<[string, readonly Edit[], readonly string[]]>([
+  ['keeps the endpoint', [NAME, ADDRESSES], []],
+  ['has other node names', [NAME, ADDRESSES, NODE_NAMES], []],
+  ['has only cluster.yaml and pki/', [NAME, ADDRESSES], GENERATED],
+  ['is a clone from an earlier release', [NAME, ADDRESSES], [RECORD, 'admin.conf', 'super-admin.conf']],
+  ['has only cluster.yaml and pki/ of an earlier release', [NAME, ADDRESSES, ENDPOINT], [RECORD, ...GENERATED]],
+])('a copy that %s is noticed, also by the next command', (_, edits, without) => {
+  const dir = copyOfProd(edits, without);
+
+  expect(stderrOf(dir, 'init')).toMatch(WARNING);
+  expect(stderrOf(dir, 'init')).toMatch(WARNING);
+});
+
+test.each<[string, readonly Edit[], readonly string[]]>([
+  ['a new name and endpoint', [NAME, ENDPOINT], []],
+  ['new machines and a new endpoint', [ADDRESSES, NODE_NAMES, ENDPOINT], GENERATED],
+  ['a new name and one new machine', [NAME, ['10.0.0.11', '10.0.0.14']], []],
+  ['new addresses and a new endpoint, from an earlier release', [ADDRESSES, ENDPOINT], [RECORD]],
+  ['new addresses, from the backup of an earlier release', [ADDRESSES], [RECORD, ...GENERATED]],
+])('a cluster with %s is not taken for a copy', (_, edits, without) => {
+  expect(stderrOf(copyOfProd(edits, without), 'init')).not.toMatch(WARNING);
+});
+
+test('a cluster that is renamed, and moved later, is not taken for a copy', () => {
+  const dir = copyOfProd([NAME]);
+  expect(stderrOf(dir, 'init')).not.toMatch(WARNING);
+  edit(dir, [ADDRESSES]);
+
+  expect(stderrOf(dir, 'init')).not.toMatch(WARNING);
+});
+
+test('the user can confirm that it is the same cluster, which keeps its keys and generations', () => {
+  const dir = copyOfProd([NAME, ADDRESSES]);
+
+  follow(dir, stderrOf(dir, 'init'), 'echo');
+
+  expect(stderrOf(dir, 'init')).not.toMatch(WARNING);
+  for (const file of ['pki/ca.key', 'pki/generations'])
+    expect(readFileSync(join(dir, file))).toEqual(readFileSync(join(prod, file)));
+});
+
+test('the warning stays until all CAs and the service-account key are replaced', () => {
+  const dir = copyOfProd([NAME, ADDRESSES]);
+  const other = emptyDir();
+  stderrOf(other, 'init', '--node', 'cp1=10.0.0.11');
+  const replace = (...files: readonly string[]) => {
+    for (const file of files) cpSync(join(other, 'pki', file), join(dir, 'pki', file));
+    return stderrOf(dir, 'init');
+  };
+  stderrOf(dir, 'init');
+
+  expect(replace(...['ca', 'etcd/ca', 'front-proxy-ca'].flatMap((ca) => [`${ca}.crt`, `${ca}.key`]))).toMatch(WARNING);
+  expect(replace('sa.key', 'sa.pub')).not.toMatch(WARNING);
+});
+
+test('neither a dry run in a copy nor an unchanged directory of an earlier release gets a record', () => {
+  const copy = copyOfProd([NAME, ADDRESSES], [RECORD]);
+  const unchanged = copyOfProd([], [RECORD]);
+  const before = [snapshot(copy), snapshot(unchanged)];
+
+  expect(stderrOf(copy, 'init', '--dry-run')).toMatch(WARNING);
+  expect(stderrOf(unchanged, 'init')).toBe('');
+
+  expect([snapshot(copy), snapshot(unchanged)]).toEqual(before);
+});
