@@ -139,6 +139,8 @@ interface FileAdditions {
   readonly backup: readonly Generation[] | undefined;
   /** Addresses that pods must not connect to. */
   readonly blocked: readonly string[];
+  /** Pods have IPv6 addresses. */
+  readonly forwardsIpv6: boolean;
   /** The directory that exists while etcd has its data, if the node checks for it at boot. */
   readonly etcdData: string | undefined;
 }
@@ -146,9 +148,9 @@ interface FileAdditions {
 const ETCD_DATA_SERVICE = 'bootstrap-etcd-data.service';
 const ETCD_DATA_SCRIPT = `${NODE_STATE}/etcd-data.sh`;
 
-/** The files that start the backup timer and the check for etcd data with the kubelet, and block the metadata service. */
+/** The files that start the backup timer and the check for etcd data with the kubelet, block the metadata service, and forward IPv6. */
 export function additionalFiles(
-  { backup, blocked, etcdData }: FileAdditions,
+  { backup, blocked, forwardsIpv6, etcdData }: FileAdditions,
   scripts: InstallScripts,
 ): readonly RecordFile[] {
   const texts = new Map<string, string>();
@@ -165,7 +167,8 @@ export function additionalFiles(
     texts.set(ETCD_DATA_SCRIPT, scripts.etcdData);
     texts.set(`/etc/systemd/system/${ETCD_DATA_SERVICE}`, etcdDataUnit(etcdData));
   }
-  if (blocked.length) dropIn.push('[Service]', ...blocked.map(blockingLine));
+  if (blocked.length || forwardsIpv6) dropIn.push('[Service]', ...blocked.map(blockingLine));
+  if (forwardsIpv6) dropIn.push(IPV6_FORWARDING_LINE);
   if (dropIn.length) texts.set(DROP_IN, `${dropIn.join('\n')}\n`);
 
   return [...texts].map(([path, text]) => ({ path, content: Buffer.from(text), mode: 0o600 }));
@@ -214,6 +217,17 @@ function blockingLine(address: string): string {
   const rule = `FORWARD -d ${address} -p tcp ! --dport 53 -j DROP`;
   return `ExecStartPre=-/bin/sh -c '${program} -C ${rule} 2>/dev/null || ${program} -I ${rule}'`;
 }
+
+/**
+ * The line of the drop-in that enables IPv6 forwarding. The kernel would then ignore router advertisements, and delete their routes,
+ * unless accept_ra is 2 (Documentation/networking/ip-sysctl.rst). The interfaces of pods must not accept them: they are created later,
+ * with the settings of `default`.
+ */
+const IPV6_FORWARDING_LINE = `ExecStartPre=-/bin/sh -c '${[
+  'cd /proc/sys/net/ipv6/conf && grep -qx 0 all/forwarding || exit 0',
+  'for f in $$(grep -lx 1 */accept_ra | grep -v ^default/); do echo 2 >$$f; done',
+  'echo 1 >all/forwarding',
+].join('; ')}'`;
 
 /** Warnings about settings of the cluster that do not work with this format or provider. */
 export function unsupportedSettings(cluster: Cluster, format: Format, name: ProviderName): readonly Diagnostic[] {

@@ -5,6 +5,7 @@ import { CHECKSUMS_FILE, openOfflineBundle } from '../../offline/bundle.ts';
 import type { Generation } from '../../pki/records/generation.ts';
 import { BACKUP_SERVICE, BACKUP_TIMER, BUCKET_DIR } from '../../render/layout.ts';
 import { prepareArguments, rejectsSwap } from '../../render/machine/machine-options.ts';
+import { hasApi } from '../../render/view/common.ts';
 import { BootstrapError } from '../../util/errors.ts';
 import { sha256 } from '../../util/sha256.ts';
 import { additionalFiles, packageFeatures, packageInstaller } from './additions.ts';
@@ -154,6 +155,7 @@ export async function buildUserData(
   const additional = {
     backup: has('backup') ? generations : undefined,
     blocked: has('metadata') ? metadata : [],
+    forwardsIpv6: hasApi(cluster) && cluster.networking.podSubnets.some((subnet) => subnet.includes(':')),
     etcdData: has('etcd-check') ? etcdDataMarkerOf(withoutAdditions) : undefined,
   };
   const machine = {

@@ -1,12 +1,18 @@
+import { join } from 'node:path';
 import type { Cluster } from '../../config/cluster.ts';
 import { mayKubeletSetLabel } from '../../kubernetes/kubelet/node-labels.ts';
+import { formatHostPort } from '../../kubernetes/values/addresses.ts';
 import type { RenderedCluster } from '../../operation/cluster-directory.ts';
 import { warnIfUnpublished } from '../../operation/served-pods.ts';
+import { sameEndpoint } from '../../pki/records/endpoints.ts';
+import { readStored } from '../../pki/store.ts';
 import { unsupportedSettings } from '../../publish/user-data/additions.ts';
 import type { Addition } from '../../publish/user-data/parts.ts';
 import { PROVIDERS } from '../../publish/user-data/providers.ts';
 import type { UserData, UserDataSettings } from '../../publish/user-data/user-data.ts';
 import { checkGroupTemplates } from '../../publish/user-data/worker-group.ts';
+import { serverIn } from '../../render/credentials/kubeconfig.ts';
+import { apiPlace, hasApi } from '../../render/view/common.ts';
 import { type Diagnostic, warning } from '../../util/errors.ts';
 import { groupByKey, listed } from '../../util/text.ts';
 import { olderFiles } from './earlier-files.ts';
@@ -35,6 +41,7 @@ export function userDataWarnings(
 
   if (group) warnings.push(...checkGroupTemplates(cluster, loaded.context, group), ...unsetLabels(cluster, group));
   else warnings.push(...warnIfUnpublished(source, request.nodes));
+  if (request.hasOverrides && !group) warnings.push(...otherEndpoint(source));
   if (request.output !== 'stdout') warnings.push(...olderFiles(made, request.folder, space));
   if (settings.own) warnings.push(...settings.own.warnings);
   if (settings.required?.includes('packages') && !cluster.packages && !cluster.bundle) warnings.push(NO_PACKAGES);
@@ -42,6 +49,18 @@ export function userDataWarnings(
   const images = PROVIDERS[settings.provider].unfitImages;
   if (images && images.distribution === settings.distribution) warnings.push(warning(images.problem, images.fix));
   return warnings;
+}
+
+/** The effects of `--set` and `--profile` are not saved, so the kubeconfigs may not lead to the machines. */
+function otherEndpoint({ space, loaded: { cluster } }: RenderedCluster): readonly Diagnostic[] {
+  const kubeconfig = join(space.dir, 'admin.conf');
+  const saved = serverIn(readStored(kubeconfig)?.text ?? '');
+  if (!saved || !hasApi(cluster) || sameEndpoint(saved, apiPlace(cluster))) return [];
+
+  const endpoint = formatHostPort(apiPlace(cluster));
+  const message = `${space.show(kubeconfig)} keeps the API endpoint ${formatHostPort(saved)}, but the machines get ${endpoint}`;
+  const update = `put the settings of --set and --profile into ${space.show(space.clusterFile)}, and run \`bootstrap render\``;
+  return [warning(message, `${update}; or use \`kubectl --server https://${endpoint}\``)];
 }
 
 /** `apply` sets these labels through the API, but only on nodes of the cluster file. */
