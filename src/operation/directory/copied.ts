@@ -4,6 +4,7 @@ import type { Cluster } from '../../config/cluster.ts';
 import { readYaml } from '../../config/read/read-yaml.ts';
 import { asList, asText, at } from '../../config/tree.ts';
 import { isFor, reachableBy } from '../../health/endpoints/report.ts';
+import { isEncrypted } from '../../pki/age/keys.ts';
 import { AUTHORITY_PATHS } from '../../pki/inventory.ts';
 import { authoritiesIn, tokenKeysIn } from '../../pki/records/generation.ts';
 import { openPlainStore, type PkiStore, readStored } from '../../pki/store.ts';
@@ -132,9 +133,10 @@ function copyWarning({ space, loaded: { cluster } }: ClusterDirectory, owner: Ow
   const show = (name: string) => shellQuoted(space.show(join(space.dir, name)));
   const other = owner.name ? `another cluster, ${owner.name}` : 'another cluster';
   const generated = ['pki', 'nodes', 'user-data', 'admin.conf', 'super-admin.conf'].map(show).join(' ');
+  const encrypt = isEncrypted(join(space.dir, 'pki')) ? '`bootstrap pki encrypt` and ' : '';
   const lines = [
     `${cluster.name} seems to be a copy of ${other}: with the same CAs and keys, each cluster trusts the other's admins`,
-    `if ${cluster.name} is new, and the other cluster keeps its own directory, create new CAs: \`rm -rf ${generated}\`, then \`bootstrap init\``,
+    `if ${cluster.name} is new, and the other cluster keeps its own directory, create new CAs: \`rm -rf ${generated}\`, then ${encrypt}\`bootstrap init\``,
     'if both already run: `bootstrap certs rotate-ca all --apply`, then `bootstrap certs rotate-sa-key --apply`',
     `if it is the same cluster, keep its keys: \`echo ${shellQuoted(cluster.name)} >${show(`pki/${CLUSTER_NAME}`)}\``,
   ];
