@@ -1,5 +1,5 @@
 #!/usr/bin/env zx
-// An example to read and adapt: see ../guides/deliver-files.md. Unlike `bootstrap apply`, it checks no quorum and rolls nothing back.
+// Delivers the rendered files with zx: see docs/guides/deliver-files.md. Unlike `bootstrap apply`, it checks no quorum and rolls nothing back.
 const USAGE = `usage: zx deliver.mjs --via COMMAND files NODE... [--dir CLUSTER_DIRECTORY]
        zx deliver.mjs --via COMMAND steps FILE.json [--from NUMBER]
 COMMAND runs a program as root on the node {}, such as 'ssh root@{}' or 'incus exec {} --'.
@@ -9,25 +9,47 @@ const options = minimist(process.argv.slice(3), { string: ['_', 'via', 'dir', 't
 const { via, dir = '.', from = 1, timeout = '10m', _: [mode, ...operands] } = options;
 
 const quoted = (text) => `'${text.replaceAll("'", "'\\''")}'`;
-const readLines = (file) => fs.readFileSync(file, 'utf8').split('\n').filter(Boolean);
+const linesOf = (text) => String(text).split('\n').filter(Boolean);
 
-async function run(command, input = '') {
+async function run(command, input = '', what = command) {
   // zx crashes if a command exits before it has got its input
   const script = `trap 'cat >/dev/null' EXIT\n${command}`;
   const { ok, stdout, signal, exitCode } = await $({ input, timeout, nothrow: true })`sh -ec ${input ? script : command}`;
-  if (!ok) throw new Error(`${command}: ${signal ? `not finished after ${timeout}` : `exit status ${exitCode}`}`);
+  if (!ok) throw new Error(`${what}: ${signal ? `not finished after ${timeout}` : `exit status ${exitCode}`}`);
   return stdout;
 }
 
 // Standard input keeps keys out of command lines. With the braces, a script that arrives incompletely does nothing.
 const runOn = (node, script) => run(`${via.replaceAll('{}', quoted(node))} sh -es`, `{\n${script}\n} </dev/null\n`);
 
-/** The script that `bootstrap render` writes for a node. It knows the modes, and when to restart the kubelet. */
-function scriptOf(root, node) {
-  const file = `${root}/.delivery/${node}.script`;
-  if (!fs.existsSync(file)) throw new Error(`${root}/${node} lacks its keys or its script: run \`bootstrap render\`, with decrypted keys`);
-  const script = fs.readFileSync(file, 'utf8');
-  return (verb) => runOn(node, `set -- ${verb}\n${script}`);
+/** The rendered files of a cluster directory, and the scripts that come with them. */
+async function openFiles(clusterDir) {
+  // `bootstrap render` puts a copy of this script next to the files, also with --out
+  const lists = path.resolve(fs.existsSync(`${__dirname}/wait.sh`) ? __dirname : `${clusterDir}/nodes/.delivery`);
+  const inCluster = (command, ...rest) => run(`cd ${quoted(clusterDir)} && ${command}`, ...rest);
+
+  // With encrypted keys, nodes/ lacks them. They come through a pipe, and stay in memory.
+  const isPiped = !fs.existsSync(`${lists}/control-plane`) && fs.existsSync(`${clusterDir}/pki/recipients.txt`);
+  const piped = isPiped && JSON.parse(await inCluster('bootstrap render --out -', '', 'bootstrap render --out -')).files;
+
+  function read(file) {
+    const stored = path.join(lists, '..', file);
+    if (piped ? file in piped : fs.existsSync(stored)) return piped ? Buffer.from(piped[file], 'base64') : fs.readFileSync(stored);
+    throw new Error(`${stored} does not exist: check the names of the nodes, and run \`bootstrap render\``);
+  }
+  read('.delivery/wait.sh');
+
+  return {
+    read,
+    list: (name) => linesOf(read(`.delivery/${name}`)),
+    /** The script of a node knows the modes and owners, and when to restart the kubelet. */
+    scriptOf(node) {
+      const script = read(`.delivery/${node}.script`);
+      return (verb) => runOn(node, `set -- ${verb}\n${script}`);
+    },
+    /** Runs check.sh or wait.sh. */
+    runHere: (name, args, input, what) => inCluster(`sh ${[`${lists}/${name}`, ...args].map(quoted).join(' ')}`, `${input}\n`, what),
+  };
 }
 
 // PATH BASE64. The kubelet ignores dot files, and a rename never shows a process half a file.
@@ -45,36 +67,58 @@ put() {
 }`;
 
 /** Writes those files that differ on the node. */
-async function copy(root, node, files) {
-  const puts = files.map((file) => `put ${quoted(file)} '${fs.readFileSync(path.join(root, node, file), 'base64')}'`);
+async function copy(source, node, files) {
+  const puts = files.map((file) => `put ${quoted(file)} '${source.read(node + file).toString('base64')}'`);
   const changed = await runOn(node, [PUT, ...puts].join('\n'));
-  for (const file of changed.split('\n').filter(Boolean)) echo(`${node}: wrote ${file}`);
+  for (const file of linesOf(changed)) echo(`${node}: wrote ${file}`);
 }
 
-async function deliverFiles(nodes) {
-  const root = path.join(dir, 'nodes');
-  const scripts = new Map(nodes.map((node) => [node, scriptOf(root, node)]));
-  let reports = '';
-  for (const node of new Set([...readLines(`${root}/.delivery/control-plane`), ...nodes]))
-    reports += await scriptOf(root, node)('report').then((report) => `${report}end ${node} 0\n`, () => `end ${node} 1\n`);
-  // `bootstrap plan --kubeconfig` rejects what copying cannot change, and lists the pods to wait for.
-  const awaited = await run(`cd ${quoted(dir)} && sh nodes/.delivery/check.sh ${nodes.map(quoted).join(' ')}`, reports);
+/** What the nodes have installed, as input for check.sh. */
+async function readReports(source, nodes) {
+  const reports = new Map();
+  const scripts = [...new Set(nodes)].map((node) => [node, source.scriptOf(node)]);
+  for (const [node, script] of scripts) reports.set(node, await script('report').catch(() => undefined));
+  return {
+    text: [...reports].map(([node, report]) => `${report ?? ''}end ${node} ${report === undefined ? 1 : 0}\n`).join(''),
+    hasResponded: (node) => reports.get(node) !== undefined,
+  };
+}
 
-  for (const [node, script] of scripts) {
+// --timeout ends the wait
+const awaitPods = (source, pods) => source.runHere('wait.sh', ['999999'], pods.join('\n'), 'the wait for the changed pods');
+
+async function deliverFiles(nodes) {
+  const source = await openFiles(dir);
+  const before = await readReports(source, [...source.list('control-plane'), ...nodes]);
+  const pods = linesOf(await source.runHere('check.sh', nodes, before.text, 'the check'));
+
+  for (const node of nodes) {
+    const script = source.scriptOf(node);
     await script('prepare');
-    await copy(root, node, readLines(`${root}/.delivery/${node}.files`));
+    await copy(source, node, source.list(`${node}.files`));
     await script('activate');
-    await copy(root, node, readLines(`${root}/.delivery/${node}.manifests`));
-    const pods = `kubectl --kubeconfig ${quoted(path.join(dir, 'super-admin.conf'))} get pods -A --field-selector spec.nodeName=${node.toLowerCase()}`;
-    const states = '{range .items[*]}{..bootstrap/manifest-digest}={..conditions[?(@.type=="Ready")].status} {end}';
-    for (const [name, digest] of awaited.split('\n').map((line) => line.split(' ')))
-      if (name === node) await run(`until ${pods} -o jsonpath='${states}' | grep -q ${digest}=True; do sleep 2; done`);
+    await copy(source, node, source.list(`${node}.manifests`));
+    await awaitPods(source, pods.filter((line) => line.startsWith(`${node} `)));
   }
+
+  const after = await readReports(source, nodes);
+  await awaitPods(source, linesOf(await source.runHere('check.sh', ['--after', ...nodes], after.text, 'the last check')));
+  for (const node of nodes) await source.scriptOf(node)('confirm');
+}
+
+/** Checks the nodes that these steps change. A node that is down fails only its own step. */
+async function openChecked(clusterDir, steps) {
+  const source = await openFiles(clusterDir);
+  const nodes = [...new Set(steps.flatMap((step) => step.nodes))];
+  const { text, hasResponded } = await readReports(source, [...source.list('control-plane'), ...nodes]);
+  if (nodes.some(hasResponded)) await source.runHere('check.sh', nodes.filter(hasResponded), text, 'the check');
+  return source;
 }
 
 async function followSteps({ directory, steps = [], outcome, why, error }) {
   if (error) throw new Error(`bootstrap has not started a phase: ${error.message}`);
   if (!Number.isInteger(from) || from < 1 || from > steps.length + 1) throw new Error(`--from ${from}: no such step`);
+  let source;
   for (let number = from; number <= steps.length; number++) {
     const { action, text, nodes, files, commands } = steps[number - 1];
     echo(`${number}. ${nodes.length ? `${nodes.join(', ')}: ` : ''}${text}`);
@@ -84,10 +128,10 @@ async function followSteps({ directory, steps = [], outcome, why, error }) {
       return;
     }
     for (const node of nodes) {
+      source ??= await openChecked(path.dirname(directory), steps.slice(number - 1));
       if (action === 'copy') {
-        const script = scriptOf(directory, node);
-        await copy(directory, node, files);
-        await script('modes');
+        await copy(source, node, files);
+        await source.scriptOf(node)('modes');
       }
       if (action === 'remove') await runOn(node, `rm -f ${files.map(quoted).join(' ')}`);
       for (const command of commands) await runOn(node, command);

@@ -25,20 +25,23 @@ export interface KeyPair {
 }
 
 /** Certificates and keys of a node by use. There are none for etcd if it is external. */
-export type NodeLeaf =
-  | 'apiserver'
-  | 'apiserver-kubelet-client'
-  | 'front-proxy-client'
-  | 'apiserver-etcd-client'
-  | 'etcd/server'
-  | 'etcd/peer'
-  | 'etcd/healthcheck-client'
-  | 'admin'
-  | 'controller-manager'
-  | 'scheduler'
-  | 'kube-vip'
-  | 'kubelet'
-  | 'kubelet-server';
+export const NODE_LEAVES = [
+  'apiserver',
+  'apiserver-kubelet-client',
+  'front-proxy-client',
+  'apiserver-etcd-client',
+  'etcd/server',
+  'etcd/peer',
+  'etcd/healthcheck-client',
+  'admin',
+  'controller-manager',
+  'scheduler',
+  'kube-vip',
+  'kubelet',
+  'kubelet-server',
+] as const;
+
+export type NodeLeaf = (typeof NODE_LEAVES)[number];
 
 /** All certificates and keys of the cluster. */
 export interface Pki {

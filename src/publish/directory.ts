@@ -40,6 +40,9 @@ const INPUT_KEY = 'input:';
 /** The digest of the input of the last complete run. Releases up to 0.4.0 recorded none. */
 export const recordedInput = (root: string): string | undefined => readIndex(root)[INPUT_KEY];
 
+/** The SHA-256 of each file when it was rendered, by its path: `cp1/etc/kubernetes/…`. */
+export const recordedDigests = (root: string): Index => readIndex(root);
+
 /** The API objects of the last run by their names; empty if none are recorded. */
 export function recordedObjects(root: string): ReadonlyMap<string, string> {
   const entries = Object.entries(readIndex(root)).filter(([key]) => key.startsWith(OBJECT_PREFIX));

@@ -6,8 +6,15 @@ umask 022
 # Each of these functions calls its argument for the paths of this node.
 # @paths
 
+# The manifests with their checksums, and the cluster's history of CAs and keys.
+generations=
+# @state
+
 # Kept until the kubelet has restarted, so that a repeated delivery completes an interrupted one.
 before_delivery='/var/lib/kubelet/.before-delivery'
+# The manifests that a delivery has changed. Kept until their pods were seen ready, so that a repeated delivery waits for them too.
+unconfirmed='/var/lib/kubelet/.unconfirmed-pods'
+generations_file='/var/lib/bootstrap/generations'
 
 print_file() {
   [ -s "$1" ] || return 0
@@ -15,9 +22,31 @@ print_file() {
   printf 'file %s %s\n' "$content" "$1"
 }
 
+print_certificate() {
+  case $1 in
+    */pki/for/*) ;;
+    */pki/*.crt) print_file "$1" ;;
+    */admin.conf) [ ! -f "$1" ] || sed -n 's|.*client-certificate-data: "\{0,1\}\([A-Za-z0-9+/=]*\).*|admin \1|p' "$1" ;;
+  esac
+}
+
 print_checksum() { [ ! -s "$1" ] || sha256sum "$1"; }
 
-set_mode() { [ ! -e "$1" ] || [ "$(stat -L -c %a "$1")" = "$2" ] || chmod "$2" "$1"; }
+# PATH SHA256
+print_if_different() { [ -f "$1" ] && [ "$(sha256sum <"$1")" = "$2  -" ] || echo "$1"; }
+
+# An installation lists none: its pods start only after other nodes have their files, and perhaps a load balancer.
+changed_manifests() {
+  [ ! -f "$unconfirmed" ] || cat "$unconfirmed"
+  [ ! -s '/var/lib/kubelet/config.yaml' ] || each_manifest print_if_different
+}
+
+# PATH MODE [OWNER]. Paths of root keep their owner: etcd must be able to write its data until it restarts as root.
+set_mode() {
+  [ -e "$1" ] || return 0
+  [ -z "${3:-}" ] || [ "$(stat -L -c %u:%g "$1")" = "$3" ] || chown "$3" "$1"
+  [ "$(stat -L -c %a "$1")" = "$2" ] || chmod "$2" "$1"
+}
 
 make_directory() { mkdir -p "$1"; }
 
@@ -26,22 +55,45 @@ make_parent() { [ -d "${1%/*}/" ] || mkdir -p "${1%/*}"; }
 # Tools keep the mode of a file that they replace, so a new key is never readable by others.
 make_private() { [ -e "$1" ] || (umask 077 && : >"$1"); }
 
-# Prints the installed settings for check.sh. They can contain secrets.
+# PATH TEXT
+write_private() (
+  umask 077
+  printf '%s\n' "$2" >"$1.new"
+  sync "$1.new"
+  mv -fT "$1.new" "$1"
+)
+
+# As `apply` does, so that older copies of the cluster directory are rejected from now on. The history only grows.
+record_generations() {
+  recorded=$(cat "$generations_file" 2>/dev/null) || recorded=
+  [ -n "$generations" ] && [ "$recorded" != "$generations" ] || return 0
+  case $generations in *"$(printf '%s\n' "$recorded" | tail -n 1 | cut -f 1)"*) ;; *) return 0 ;; esac
+  [ -d "${generations_file%/*}" ] || { make_parent "${generations_file%/*}" && mkdir -m 700 "${generations_file%/*}"; }
+  write_private "$generations_file" "$generations"
+}
+
+# Prints the installed settings and certificates for check.sh. The settings can contain secrets.
 do_report() {
   each_compared_file print_file
+  each_file print_certificate
+  changed_manifests | sed 's/^/changed /'
   root_dir=$(cat /etc/systemd/system/kubelet.service.d/*.conf 2>/dev/null | sed -n 's/.*--root-dir=\([^" ]*\).*/\1/p' | tail -n 1)
   for pod in /var/lib/kubelet/pods/* ${root_dir:+"$root_dir"/pods/*}; do
     [ ! -d "$pod" ] || echo "pod ${pod##*/}"
   done
 }
 
+# After files are copied. A rotation uses only this verb to change a node.
 do_modes() {
   each_directory set_mode
   each_file set_mode
+  record_generations
 }
 
 # Before any file is copied.
 do_prepare() {
+  changed=$(changed_manifests | sort -u)
+  [ -z "$changed" ] || write_private "$unconfirmed" "$changed"
   each_directory make_directory
   each_file make_parent
   each_private_file make_private
@@ -63,5 +115,8 @@ do_activate() {
   rm "$before_delivery"
   systemctl is-active -q kubelet || { echo 'the kubelet does not run' >&2 && exit 1; }
 }
+
+# After the changed pods were seen ready.
+do_confirm() { rm -f "$unconfirmed"; }
 
 "do_$1" </dev/null

@@ -1,68 +1,35 @@
-import { spawnSync } from 'node:child_process';
-import { existsSync, mkdirSync, readFileSync, statSync, writeFileSync } from 'node:fs';
-import { dirname, join } from 'node:path';
+import { existsSync, readFileSync, statSync } from 'node:fs';
+import { join } from 'node:path';
 import { describe, expect, test } from 'vitest';
-import { BOOTSTRAP, snapshot } from '../support/cli.ts';
-import { blocksOf, ROOT } from '../support/manual.ts';
-import { offlineCluster } from '../support/offline-cluster.ts';
+import { snapshot } from '../support/cli.ts';
+import { RSYNC, deliverySite as site, ZX } from '../support/delivery-site.ts';
 import { needTool } from '../support/tools.ts';
 
 // @module-tag slow: 25 s
 const KEY = '/etc/kubernetes/pki/kubelet/client.key';
 const CERTIFICATE = '/etc/kubernetes/pki/kubelet/client.crt';
 const MANIFEST = '/etc/kubernetes/manifests/etcd.yaml';
-const ZX = `${join(ROOT, 'node_modules/.bin/zx')} ${join(ROOT, 'docs/deploy/deliver.mjs')} --via 'ssh root@{}'`;
 
-/** Runs scripts and rsync with the paths of a node below `machines/NAME`, and skips other commands. */
-const SSH = `[ "$1" != -l ] || shift 2
-root=$PWD/machines/\${1#root@}
-shift
-[ -d "$root" ] || exit 255
-case $1 in
-rsync) all=$*; exec \${all% /} "$root/" ;;
-sh) sed -E "s#([' ])/(etc|var)/#\\\\1$root/\\\\2/#g" | "$@" >out && sed "s#$root##" out ;;
-esac`;
-
-/** A cluster directory whose API never responds, with empty machines. */
-async function site() {
-  const { dir, run } = await offlineCluster({ files: [{ path: '/etc/example/run', content: 'true', mode: '0750' }] });
-  run(0, 'init');
-  const write = (path: string, text: string, mode = 0o600) => {
-    mkdirSync(dirname(join(dir, path)), { recursive: true });
-    writeFileSync(join(dir, path), text, { mode });
-  };
-  const record = 'echo "$@" >>calls';
-  const programs = { ssh: SSH, systemctl: record, sleep: record, sync: '', bootstrap: `exec node ${BOOTSTRAP} "$@"` };
-  for (const [name, text] of Object.entries(programs)) write(`bin/${name}`, `#!/bin/sh\n${text}`, 0o755);
-  // as on macOS
-  write(
-    'deliver.sh',
-    `rsync() { command rsync --protocol=29 "$@"; }\n${blocksOf('docs/guides/deliver-files.md', 'sh')[0]}`,
-  );
-  const env = { ...process.env, PATH: `${dir}/bin:${process.env['PATH']}` };
-  const sh = (command: string) => spawnSync('sh', ['-ec', command], { cwd: dir, env, encoding: 'utf8' });
-  sh('for node in cp1 cp2 cp3 w1; do mkdir -p -m 751 machines/$node/etc machines/$node/var; done');
-  return { dir, run, write, sh, deliver: (...args: string[]) => sh(`${ZX} ${args.join(' ')}`) };
-}
-
-describe.runIf(process.platform === 'linux' && needTool('rsync') && needTool('age')).each([
-  ['rsync', 'sh deliver.sh'],
+describe.runIf(process.platform === 'linux' && needTool('rsync')).each([
+  ['rsync', RSYNC],
   ['zx', `${ZX} files`],
+  ['rsync of release 0.6.0', 'sh old/deliver.sh'],
+  ['zx of release 0.6.0', `${ZX.replace(/\S+\.mjs/, 'old/deliver.mjs')} files`],
 ])('the recipe for %s', { timeout: 180_000 }, (_, recipe) => {
   test('installs and renews without an API, and takes no mode from the local disk', async () => {
-    const { dir, run, sh } = await site();
+    const { dir, run, sh, installed } = await site();
     const stat = (path: string) => statSync(join(dir, 'machines/cp1', path));
     const rendered = snapshot(join(dir, 'nodes/cp1'));
     sh('chmod -R 777 nodes');
     expect(sh(`${recipe} cp1 w1`)).toMatchObject({ status: 0 });
-    expect(snapshot(join(dir, 'machines/cp1'))).toEqual(rendered);
+    expect(installed('cp1')).toEqual(rendered);
     const modes = ['/etc', '/var', '/var/lib', '/var/lib/etcd', KEY].map((path) => stat(path).mode & 0o777);
     expect(modes).toEqual([0o751, 0o751, 0o755, 0o700, 0o600]);
 
     const { ino, ctimeMs } = stat(MANIFEST);
     run(0, 'certs', 'renew');
     expect(sh(`chmod 644 machines/cp1${KEY}; ${recipe} cp1`)).toMatchObject({ status: 0 });
-    expect(snapshot(join(dir, 'machines/cp1'))).toEqual(snapshot(join(dir, 'nodes/cp1')));
+    expect(installed('cp1')).toEqual(snapshot(join(dir, 'nodes/cp1')));
     expect(stat(MANIFEST)).toMatchObject({ ino, ctimeMs });
     expect(readFileSync(join(dir, 'calls'), 'utf8').match(/restart kubelet/g)).toHaveLength(2);
   });
@@ -85,7 +52,6 @@ describe.runIf(process.platform === 'linux' && needTool('rsync') && needTool('ag
       'a second, empty cluster',
     );
     expectRefusal('rm -r machines/cp1', 'cannot read the files on cp1');
-    expectRefusal('age-keygen -o id; BOOTSTRAP_AGE_IDENTITY=id bootstrap pki encrypt', 'lacks its keys');
   });
 });
 
@@ -111,7 +77,10 @@ describe.runIf(process.platform === 'linux')('the check of the recipes', { timeo
     // after a manual rotation
     write('machines/cp1/var/lib/bootstrap/generations', known);
     sh('cd machines/cp1/etc/kubernetes/pki; cp ca.crt ca-bundle.crt etcd/');
-    expect(deliver('files', 'w1')).toMatchObject({ status: 1, stderr: expect.stringContaining('none of the CAs') });
+    expect(deliver('files', 'w1')).toMatchObject({
+      status: 1,
+      stderr: expect.stringContaining('trusts an unknown etcd CA'),
+    });
   });
 });
 

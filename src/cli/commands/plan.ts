@@ -18,22 +18,22 @@ import { APPLY, buildFrozenApplyPhases } from '../../workflows/apply/phases.ts';
 import { computePlanDigest } from '../../workflows/apply/plan.ts';
 import { planThroughApi } from '../../workflows/apply/plan-through-api.ts';
 import type { PhaseListBuilder } from '../../workflows/apply/task.ts';
-import { checkCopy } from '../../workflows/delivery/check-copy.ts';
 import { planKeepingEmulation } from '../../workflows/upgrade/upgrade.ts';
 import type { PLAN_OPTIONS } from '../definitions/change.ts';
-import { processIo, readStdin } from '../io.ts';
 import type { Parsed } from '../option-table.ts';
 import { reportDiagnostics } from '../output/format.ts';
 import { planText } from '../output/plan-text.ts';
 import { type ApplyOptions, exitStatusWithSkipped } from '../rollout/rollout-request.ts';
 import { withRun } from '../run.ts';
-import { type OpenedCluster, openCluster, workspace } from '../workspace.ts';
+import { type OpenedCluster, openCluster } from '../workspace.ts';
+import { planCopy } from './plan-copy.ts';
 
 type PlanOptions = ApplyOptions & Pick<PlanClusterRequest, 'kept'> & Parsed<typeof PLAN_OPTIONS>;
 
 /** `plan`: shows what `apply` would change. Returns 2 if there are changes. */
 export async function plan({ kubeconfig, ...options }: PlanOptions): Promise<number> {
-  if (options.beforeCopy) return planCopy(kubeconfig, options);
+  if (options.beforeCopy || options.afterCopy) return planCopy({ ...options, kubeconfig });
+  if (options.from !== undefined) throw new BootstrapError('usage', '--from needs --before-copy or --after-copy');
   if (kubeconfig !== undefined) return planWithKubeconfig(kubeconfig, options);
 
   const opened = await openCluster(options);
@@ -52,23 +52,6 @@ async function planWithKubeconfig(kubeconfig: string, options: PlanOptions): Pro
   for (const text of found.needsApply ?? []) io.warn(`copying files cannot change ${text}`);
   // a CI job must not stay green if some nodes could not be checked
   return planChanges(found) || found.outdated ? EXIT_STATUS.difference : 0;
-}
-
-const MAX_REPORT_BYTES = 256 * 1024 * 1024;
-
-/** `plan --before-copy`, run by the scripts of docs/guides/deliver-files.md: prints the pods that they must wait for after copying. */
-async function planCopy(kubeconfig: string | undefined, options: PlanOptions): Promise<number> {
-  const { node: chosen = [] } = options;
-  if (kubeconfig === undefined || !chosen.length || process.stdin.isTTY)
-    throw new BootstrapError('usage', '--before-copy needs --kubeconfig, --node and the reports of the nodes', {
-      hint: 'the recipes in docs/guides/deliver-files.md run it for you',
-    });
-
-  const io = processIo(options);
-  const request = { space: workspace(options), kubeconfig, chosen, reports: String(await readStdin(MAX_REPORT_BYTES)) };
-  const pods = await withRun(io, { command: 'bootstrap plan' }, (run) => checkCopy(run, request));
-  io.result({ pods }, () => pods.map(({ node, digest }) => `${node} ${digest}`));
-  return 0;
 }
 
 function showPlan(found: Plan, unreached: readonly string[], { io, space }: Pick<OpenedCluster, 'io' | 'space'>): void {

@@ -1,21 +1,29 @@
+import { resolve } from 'node:path';
 import { describePodChanges, type ServePlan, servedData, serveFolder } from '../../operation/served-pods.ts';
+import { BootstrapError } from '../../util/errors.ts';
+import { shellQuoted } from '../../util/posix-quote.ts';
+import { readCompleteFiles } from '../../workflows/delivery/complete-files.ts';
 import { type Rendered, renderDirectory } from '../../workflows/render/render.ts';
 import type { OptionsOf } from '../command-parts.ts';
 import type { RENDER_OPTIONS } from '../definitions/change.ts';
 import { type Data, type Io, processIo } from '../io.ts';
 import { parseTime, reportDiagnostics } from '../output/format.ts';
 import { deliverySteps, noteRendered, renderedData, renderedDiff, renderedLines } from '../output/render-text.ts';
-import { directoryAccess, keyProgress, workspace } from '../workspace.ts';
+import { printCompletely } from '../streams.ts';
+import { directoryAccess, keyProgress, openForRenewal, workspace } from '../workspace.ts';
 
 /** `render`: reads the options, runs the workflow, and prints its result. */
 export async function render(options: OptionsOf<typeof RENDER_OPTIONS>): Promise<number> {
+  if (options.out === '-') return printFiles(options);
+
   const io = processIo(options);
   const space = workspace(options);
   const { dryRun = false } = options;
   const renewBefore = options.renewBefore === undefined ? undefined : parseTime('--renew-before', options.renewBefore);
 
   const access = directoryAccess(io, space, 'bootstrap render', options);
-  const result = await renderDirectory(space, { ...options, dryRun, renewBefore, onKey: keyProgress(io) }, access);
+  const out = options.out === undefined ? undefined : resolve(options.out);
+  const result = await renderDirectory(space, { ...options, out, dryRun, renewBefore, onKey: keyProgress(io) }, access);
 
   io.progress('');
   const { rendered } = result;
@@ -27,24 +35,53 @@ export async function render(options: OptionsOf<typeof RENDER_OPTIONS>): Promise
   reportDiagnostics([...result.warnings, ...result.needsApply], io);
   if (dryRun && !rendered.objects && rendered.nodes.unchanged)
     io.note(`API objects were not compared; \`bootstrap plan${io.clusterFlags}\` shows their changes`);
-  const text = io.isData ? [] : await renderText(result, dryRun, io);
-  io.result(renderData(result), () => text);
+  const copy = out && space.show(out);
+  const text = io.isData ? [] : await renderText(result, { dryRun, copy }, io);
+  io.result(renderData(result, copy), () => text);
   return 0;
 }
 
-function renderData({ rendered, published, needsApply }: Rendered): Data {
+/** `render --out -`: the files of `nodes/` with their keys, for the zx recipe. */
+async function printFiles(options: OptionsOf<typeof RENDER_OPTIONS>): Promise<number> {
+  if (process.stdout.isTTY)
+    throw new BootstrapError('usage', '--out - prints private keys, and stdout is a terminal', {
+      hint: 'pipe it to the program that needs them, or name a directory: --out DIR',
+    });
+  if (options.publish || options.renewBefore !== undefined)
+    throw new BootstrapError('usage', '--out - writes nothing, so it cannot be used with --publish or --renew-before');
+
+  const opened = await openForRenewal(options);
+  const files = [...(await readCompleteFiles(opened))].map(([path, content]) => [path, content.toString('base64')]);
+  await printCompletely(() =>
+    opened.io.document(Buffer.from(`${JSON.stringify({ files: Object.fromEntries(files) })}\n`)),
+  );
+  return 0;
+}
+
+function renderData({ rendered, published, needsApply }: Rendered, out: string | undefined): Data {
   const objects = (rendered.objects ?? []).map(({ kind, name }) => ({ kind, name }));
-  const data = { ...renderedData(rendered), objects, needsApply: needsApply.map(({ message }) => message) };
+  const data = {
+    ...renderedData(rendered),
+    objects,
+    needsApply: needsApply.map(({ message }) => message),
+    ...(out && { out }),
+  };
   return published ? { ...data, served: servedData(published.changes) } : data;
 }
 
-async function renderText(result: Rendered, dryRun: boolean, io: Io): Promise<readonly string[]> {
+/** @param copy the directory of `--out` */
+async function renderText(
+  result: Rendered,
+  { dryRun, copy }: { readonly dryRun: boolean; readonly copy: string | undefined },
+  io: Io,
+): Promise<readonly string[]> {
   const { space, rendered, published } = result;
   const files = renderedLines(rendered, { dryRun, summary: false });
   const pods = published ? describePublished(space.show(serveFolder({ space })), published, { dryRun }) : [];
   if (io.quiet) return [...files.slice(-1), ...pods.slice(0, 1)];
 
   const lines = [...files, ...pods];
+  if (copy) lines.push(`${copy}/ has all files with unencrypted keys; delete it after the delivery`);
   if (dryRun) {
     const diff = await renderedDiff(rendered, io.color);
     if (diff) lines.unshift(diff);
@@ -54,6 +91,12 @@ async function renderText(result: Rendered, dryRun: boolean, io: Io): Promise<re
       'Next, if the cluster is running, follow the warnings. They compare with the previous files in nodes/.',
     );
     lines.push(`  To compare with the cluster: bootstrap plan${io.clusterFlags}`);
+  } else if (copy) {
+    lines.push(
+      '',
+      'Next, run a recipe (docs/guides/deliver-files.md), such as',
+      `  sh ${shellQuoted(`${copy}/.delivery/deliver.sh`)} NODE...`,
+    );
   } else if (!published && (rendered.nodes.changes.length || rendered.objects?.length)) {
     lines.push(...deliverySteps(result, io));
   }

@@ -12,6 +12,9 @@ export const PLAN_OPTIONS = {
     text: 'with --kubeconfig: check that nodes/ can be copied to the nodes; reads their reports from stdin (docs/guides/deliver-files.md)',
     conflicts: ['prune'],
   },
+  // the two other options of templates/node/delivery-check.sh
+  '--after-copy': { text: 'record that the files were copied', conflicts: ['prune', 'beforeCopy'], hidden: true },
+  '--from <dir>': { text: 'the directory of `render --out`, instead of nodes/', hidden: true },
 } as const satisfies OptionTable;
 
 export function planCommand(root: CliCommand): void {
@@ -100,6 +103,10 @@ export const RENDER_OPTIONS = {
   ...NODES,
   ...RENEW,
   '--publish': 'also update serve/: kubelets load its pods at their next poll',
+  '--out <dir>': {
+    text: 'also write a copy of nodes/ with all keys, which git ignores; - prints what was last rendered as JSON, and writes nothing',
+    conflicts: ['node', 'dryRun'],
+  },
   '--dry-run': 'show what would change, write nothing',
 } as const satisfies OptionTable;
 

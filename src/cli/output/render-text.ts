@@ -99,10 +99,12 @@ export function deliverySteps(
   return lines;
 }
 
-/** Suggests copying `nodes/` only if it is complete. Encrypted keys are missing there, so a copy would break the nodes. */
+/** Suggests copying `nodes/` only if it is complete. Encrypted keys are missing there, so a plain copy would break the nodes. */
 export function ownToolsStep({ placed, fileSets }: RenderedDirectory): readonly string[] {
   const isComplete = placed.every(({ files }, i) => files.length === fileSets[i]?.files.length);
-  return isComplete ? ['  Or deliver nodes/ with your own tools: see docs/guides/deliver-files.md'] : [];
+  return isComplete
+    ? ['  Or deliver nodes/ with your own tools: see docs/guides/deliver-files.md']
+    : ['  Or deliver the files with a recipe: see docs/guides/deliver-files.md#encrypted-keys'];
 }
 
 /** Lists the files that changed in the cluster directory, if any. */

@@ -1,6 +1,7 @@
 import { day, leftInWords } from '../../pki/checks/life.ts';
 import { UNDELIVERED, type Undelivered } from '../../pki/records/undelivered.ts';
 import { listed } from '../../util/text.ts';
+import { DAY_MS } from '../../util/time-units.ts';
 import type { Io } from '../io.ts';
 
 export const undeliveredData = (undelivered: readonly Undelivered[]) =>
@@ -25,7 +26,7 @@ function undeliveredText(undelivered: readonly Undelivered[]): string {
 
 const HOW_TO_DELIVER = [
   'over SSH, run `bootstrap certs renew --apply`. Without SSH, see docs/guides/certs.md#renew-without-ssh',
-  `after a delivery, \`bootstrap certs check --live\` confirms it; without access to the nodes, delete pki/${UNDELIVERED}`,
+  `the recipes record their delivery, and \`bootstrap certs check --live\` confirms any other; without access to the nodes, delete pki/${UNDELIVERED}`,
 ];
 
 /** Warns if installed certificates expire soon, also with --quiet. */
@@ -38,6 +39,12 @@ export function warnOfUndelivered(io: Io, undelivered: readonly Undelivered[]): 
 export function reportRenewal(io: Io, undelivered: readonly Undelivered[]): void {
   // the normal text result already lists the next steps; quiet and data output do not
   const steps = io.quiet || io.isData ? HOW_TO_DELIVER : [];
-  if (undelivered.some(isUrgent)) warnOfUndelivered(io, undelivered);
-  else if (undelivered.length) io.err([undeliveredText(undelivered), ...steps].join('\n  '));
+  if (undelivered.some(isUrgent)) {
+    warnOfUndelivered(io, undelivered);
+    return;
+  }
+
+  // certificates from the same day expire with their successors
+  const older = undelivered.filter(({ notBefore }) => notBefore < Date.now() - DAY_MS);
+  if (older.length) io.err([`${undeliveredText(older)}, if these machines exist`, ...steps].join('\n  '));
 }

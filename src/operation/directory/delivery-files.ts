@@ -1,68 +1,137 @@
-import { existsSync, readdirSync, readFileSync, rmSync } from 'node:fs';
+import { existsSync, readdirSync, readFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { allNodes } from '../../config/cluster.ts';
 import type { NodeFile, NodeFiles } from '../../node-files/node-files.ts';
 import { effectWord, inPlacingOrder } from '../../node-files/revision-index.ts';
 import { isEncrypted } from '../../pki/age/keys.ts';
-import { DELIVERY } from '../../publish/directory.ts';
+import { GENERATIONS, generationsText, readGenerations } from '../../pki/records/generation.ts';
+import { openPlainStore } from '../../pki/store.ts';
+import { DELIVERY, renderedFile } from '../../publish/directory.ts';
 import { MANIFESTS } from '../../render/layout.ts';
+import { ROOT } from '../../render/node-files.ts';
 import { comparedPaths, readerOf } from '../../rollout/changes/settings.ts';
-import { readAsset } from '../../util/assets.ts';
+import { hasAsset, RECIPES, readAsset } from '../../util/assets.ts';
 import { makeDirectory, removeFiles, writeFilesAtomic } from '../../util/atomic-file.ts';
 import { shellQuoted } from '../../util/posix-quote.ts';
+import { sha256 } from '../../util/sha256.ts';
 import type { ClusterDirectory } from '../cluster-directory.ts';
+import type { Workspace } from '../load-cluster.ts';
 
-/** Lists the names of the control-plane nodes. */
+/** Lists the names of the control-plane nodes. It exists only next to complete files. */
 export const CONTROL_PLANE_LIST = 'control-plane';
 
+/** The files of `.delivery/` by name. */
+type DeliveryTexts = Map<string, string>;
+
 /**
- * Writes `nodes/.delivery/`: file lists and a script per node, for users who copy `nodes/` to the machines with their own tools
+ * Writes `nodes/.delivery/`: the recipes, and file lists and a script per node, for users who copy `nodes/` to the machines
  * (docs/guides/deliver-files.md). The scripts contain the file modes, because git, archives and a umask change the modes in `nodes/`.
  * @param fileSets the file sets that were just written to `nodes/`
  */
-export async function writeDeliveryFiles(
-  { space, loaded }: ClusterDirectory,
-  fileSets: readonly NodeFiles[],
-): Promise<void> {
-  const nodesDir = join(space.dir, 'nodes');
-  const deliveryDir = join(nodesDir, DELIVERY);
+export async function writeDeliveryFiles(directory: ClusterDirectory, fileSets: readonly NodeFiles[]): Promise<void> {
+  const { space, loaded } = directory;
+  const root = join(space.dir, 'nodes');
+  if (!existsSync(root)) return;
+
   // with encrypted keys, nodes/ contains no keys, and delivering only the certificates would break the nodes
-  if (isEncrypted(join(space.dir, 'pki'))) return rmSync(deliveryDir, { recursive: true, force: true });
+  if (isEncrypted(join(space.dir, 'pki'))) return writeDeliveryTexts(root, sharedTexts(space));
 
-  const { onlyCertificates } = loaded.context;
-  // a run that only renews certificates adds no paths, so existing lists remain valid
-  if (onlyCertificates && (existsSync(deliveryDir) || !existsSync(nodesDir))) return;
+  const texts = loaded.context.onlyCertificates
+    ? renewedTexts(directory, fileSets)
+    : deliveryTexts(directory, fileSets);
+  const others = allNodes(loaded.cluster).map(({ name }) => name);
+  await writeDeliveryTexts(root, texts, new Set(others));
+}
 
-  const template = (name: string) => String(readAsset(join(space.packageDir, 'templates/node', name)));
-  const script = template('delivery.sh');
-  const texts = new Map([
-    ['check.sh', template('delivery-check.sh')],
-    [CONTROL_PLANE_LIST, asLines(loaded.cluster.controlPlaneNodes.map(({ name }) => name))],
-  ]);
-  for (const fileSet of fileSets) {
-    const { node } = fileSet;
-    const isWritten = ({ path }: NodeFile) => !onlyCertificates || existsSync(join(nodesDir, node, path));
-    const files = inPlacingOrder(fileSet.files.filter(isWritten));
-    const paths = files.map(({ path }) => path);
-
-    texts.set(`${node}.files`, asLines(paths.filter((path) => !isManifest(path))));
-    texts.set(`${node}.manifests`, asLines(paths.filter(isManifest)));
-    texts.set(
-      `${node}.script`,
-      script.replace('# @paths\n', () => pathFunctions({ ...fileSet, files })),
-    );
-  }
-
-  await makeDirectory(deliveryDir, 0o700);
+/** @param kept nodes whose files stay, although they are not in `texts` */
+export async function writeDeliveryTexts(root: string, texts: DeliveryTexts, kept = new Set<string>()): Promise<void> {
+  const folder = join(root, DELIVERY);
+  await makeDirectory(folder, 0o700);
   const changed = [...texts]
-    .map(([name, content]) => ({ path: join(deliveryDir, name), content, mode: 0o600 }))
+    .map(([name, content]) => ({ path: join(folder, name), content, mode: 0o600 }))
     .filter(({ path, content }) => !existsSync(path) || readFileSync(path, 'utf8') !== content);
   await writeFilesAtomic(changed, { durable: false });
 
-  const names = new Set(allNodes(loaded.cluster).map(({ name }) => name));
-  const isOfNode = (file: string) => names.has(file.replace(/\.\w+$/, ''));
-  const leftovers = readdirSync(deliveryDir).filter((file) => !texts.has(file) && !isOfNode(file));
-  await removeFiles(leftovers.map((name) => join(deliveryDir, name)));
+  const leftovers = readdirSync(folder).filter((file) => !texts.has(file) && !kept.has(file.replace(/\.\w+$/, '')));
+  await removeFiles(leftovers.map((name) => join(folder, name)));
+}
+
+/** The content of `.delivery/` for these complete file sets. */
+export function deliveryTexts({ space, loaded }: ClusterDirectory, fileSets: readonly NodeFiles[]): DeliveryTexts {
+  const texts = sharedTexts(space);
+  texts.set(CONTROL_PLANE_LIST, asLines(loaded.cluster.controlPlaneNodes.map(({ name }) => name)));
+
+  const scriptFor = scriptWriter(space);
+  for (const fileSet of fileSets) {
+    const files = inPlacingOrder(fileSet.files);
+    const manifests = files.filter(({ path }) => isManifest(path));
+    const others = files.filter(({ path }) => !isManifest(path));
+
+    texts.set(`${fileSet.node}.files`, asLines(others.map(({ path }) => path)));
+    texts.set(`${fileSet.node}.manifests`, asLines(manifests.map(({ path }) => path)));
+    texts.set(`${fileSet.node}.script`, scriptFor(pathFunctions({ ...fileSet, files }), manifests));
+  }
+  return texts;
+}
+
+const PATH_FUNCTIONS = /^each_directory\(\).*?^each_compared_file\(\).*?^\}\n/ms;
+
+/** A run that only renews certificates may lack files that `nodes/` has. It adds no paths, so existing lists remain valid. */
+function renewedTexts(directory: ClusterDirectory, fileSets: readonly NodeFiles[]): DeliveryTexts {
+  const root = join(directory.space.dir, 'nodes');
+  const written = fileSets.map((fileSet) => withContentsIn(root, fileSet));
+  const texts = deliveryTexts(directory, written);
+
+  const scriptFor = scriptWriter(directory.space);
+  for (const { node } of fileSets) {
+    const earlier = (extension: string) => String(renderedFile(root, DELIVERY, `${node}.${extension}`) ?? '');
+    const functions = PATH_FUNCTIONS.exec(earlier('script'))?.[0];
+    if (!functions) continue;
+
+    const paths = earlier('manifests').split('\n').filter(Boolean);
+    const manifests = paths.map((path) => ({ path, content: renderedFile(root, node, path) ?? Buffer.alloc(0) }));
+    texts.set(`${node}.script`, scriptFor(functions, manifests));
+    for (const extension of ['files', 'manifests']) texts.set(`${node}.${extension}`, earlier(extension));
+  }
+  return texts;
+}
+
+/** The files of this file set that exist in a directory such as `nodes/`, with their content there. */
+export function withContentsIn(root: string, fileSet: NodeFiles): NodeFiles {
+  const files = fileSet.files.flatMap((file) => {
+    const content = renderedFile(root, fileSet.node, file.path);
+    return content ? [{ ...file, content }] : [];
+  });
+  return { ...fileSet, files };
+}
+
+const packageText = ({ packageDir }: Workspace, path: string): string => String(readAsset(join(packageDir, path)));
+
+function sharedTexts(space: Workspace): DeliveryTexts {
+  // the program also runs from a copy of the package without docs/
+  const recipes = RECIPES.filter((path) => hasAsset(join(space.packageDir, path)));
+  return new Map([
+    ...recipes.map((path) => [path.replace(/.*\//, ''), packageText(space, path)] as const),
+    ['check.sh', packageText(space, 'templates/node/delivery-check.sh')],
+    ['wait.sh', packageText(space, 'templates/node/delivery-wait.sh')],
+  ]);
+}
+
+/** The line of a node's script with the generations that its files were rendered with. */
+export function generationsLine({ dir }: Pick<Workspace, 'dir'>): string {
+  const generations = readGenerations(openPlainStore(dir).read(GENERATIONS)?.text ?? '');
+  return `generations=${shellQuoted(generationsText(generations).trimEnd())}\n`;
+}
+
+function scriptWriter(space: Workspace) {
+  const template = packageText(space, 'templates/node/delivery.sh');
+  const generations = generationsLine(space);
+
+  return (functions: string, manifests: readonly Pick<NodeFile, 'path' | 'content'>[]): string => {
+    const checksums = manifests.map(({ path, content }) => `${shellQuoted(path)} ${sha256(content)}`);
+    const state = shellFunction('each_manifest', checksums) + generations;
+    return template.replace('generations=\n# @state\n', () => state).replace('# @paths\n', () => functions);
+  };
 }
 
 const asLines = (lines: readonly string[]): string => lines.map((line) => `${line}\n`).join('');
@@ -74,24 +143,23 @@ const isReadByKubelet = ({ path, effect }: NodeFile): boolean =>
 
 const WORLD_READABLE = 0o004;
 
-/** Shell functions that call their argument once for each path. */
+function withMode({ path, mode, owner }: Pick<NodeFile, 'path' | 'mode' | 'owner'>): string {
+  const words = `${shellQuoted(path)} ${mode.toString(8)}`;
+  return owner === ROOT ? words : `${words} ${shellQuoted(owner)}`;
+}
+
 function pathFunctions(fileSet: NodeFiles): string {
   const { directories, files } = fileSet;
-  const withMode = ({ path, mode }: Pick<NodeFile, 'path' | 'mode'>) => `${shellQuoted(path)} ${mode.toString(8)}`;
   const privateFiles = files.filter(({ path, mode }) => !(mode & WORLD_READABLE) && !isManifest(path));
-  const calls = {
-    each_directory: directories.map(withMode),
-    each_file: files.map(withMode),
-    each_private_file: privateFiles.map(withMode),
-    each_kubelet_file: files.filter(isReadByKubelet).map(withMode),
-    each_compared_file: comparedPaths(readerOf(fileSet)).map(shellQuoted),
-  };
-
-  const lines: string[] = [];
-  for (const [name, argumentLists] of Object.entries(calls)) {
-    const body = argumentLists.map((words) => `  "$1" ${words}`);
-    // `:` keeps a function without paths valid
-    lines.push(`${name}() { :`, ...body, '}');
-  }
-  return asLines(lines);
+  return [
+    shellFunction('each_directory', directories.map(withMode)),
+    shellFunction('each_file', files.map(withMode)),
+    shellFunction('each_private_file', privateFiles.map(withMode)),
+    shellFunction('each_kubelet_file', files.filter(isReadByKubelet).map(withMode)),
+    shellFunction('each_compared_file', comparedPaths(readerOf(fileSet)).map(shellQuoted)),
+  ].join('');
 }
+
+/** A function that calls its argument once for each list of words. `:` keeps it valid without any. */
+const shellFunction = (name: string, calls: readonly string[]): string =>
+  asLines([`${name}() { :`, ...calls.map((words) => `  "$1" ${words}`), '}']);

@@ -22,6 +22,8 @@ export interface Undelivered {
   readonly certificates: readonly string[];
   /** When the first installed certificate expires, in milliseconds since 1970. */
   readonly notAfter: number;
+  /** When that certificate became valid. */
+  readonly notBefore: number;
   readonly state: Exclude<LifeState, 'not-yet-valid'>;
   readonly byUserData: boolean;
 }
@@ -72,6 +74,7 @@ export function undeliveredByNode(
       node,
       certificates: ofNode.map(({ name }) => name),
       notAfter: firstToExpire.notAfter,
+      notBefore: firstToExpire.notBefore,
       state: state === 'not-yet-valid' ? 'ok' : state,
       byUserData: ofNode.some(({ byUserData }) => byUserData),
     };

@@ -1,31 +1,23 @@
-import { existsSync, readFileSync } from 'node:fs';
-import { join } from 'node:path';
 import { openApi } from '../../clients/api-client.ts';
+import { servedCertificate } from '../../clients/https-client.ts';
 import { readKubeconfig } from '../../clients/kubeconfig.ts';
-import { ProbeError } from '../../clients/probe-error.ts';
-import {
-  findOutdatedDirectory,
-  type GenerationRecord,
-  outdatedDirectoryHint,
-  outdatedDirectoryLines,
-  readApiRecord,
-  recordInFiles,
-} from '../../health/state/generations.ts';
+import { ignoreProbeError, ProbeError } from '../../clients/probe-error.ts';
+import { type GenerationRecord, readApiRecord } from '../../health/state/generations.ts';
 import { type ApiView, lookThroughApi } from '../../health/state/through-api.ts';
 import { readManifest } from '../../kubernetes/api/manifest.ts';
 import { CONTROL_PLANE_LIST } from '../../operation/directory/delivery-files.ts';
+import { markApplied } from '../../operation/directory/endpoints.ts';
 import type { Workspace } from '../../operation/load-cluster.ts';
 import type { Run } from '../../operation/run.ts';
-import { GENERATIONS, readGenerations } from '../../pki/records/generation.ts';
+import { lifeState } from '../../pki/checks/life.ts';
 import { retiredIn } from '../../pki/secrets/encryption.ts';
 import { openPkiStore, type PkiStore } from '../../pki/store.ts';
+import { certificatesIn, isIssuedBy } from '../../pki/x509/certificate.ts';
 import { factsIn } from '../../pki/x509/facts.ts';
-import { DELIVERY, renderedFile } from '../../publish/directory.ts';
 import { MANIFESTS, PKI } from '../../render/layout.ts';
 import { MANIFEST_DIGEST } from '../../render/manifests/stamp.ts';
 import { subnetRejections } from '../../rollout/changes/network.ts';
 import { rejectAll } from '../../rollout/changes/reject-changes.ts';
-import type { Rejection } from '../../rollout/changes/rejection.ts';
 import { readSettings } from '../../rollout/changes/settings.ts';
 import {
   asProcessChange,
@@ -40,15 +32,28 @@ import { BootstrapError } from '../../util/errors.ts';
 import { textAt } from '../../util/json.ts';
 import { listed } from '../../util/text.ts';
 import { etcdNodesIn, kubeletVersionsIn } from '../apply/needs-apply.ts';
+import { olderCertificateRejections, outdatedTrustRejections } from './outdated.ts';
 import { type NodeReport, parseReports } from './reports.ts';
+import { type DeliverySource, readList } from './source.ts';
+import { rejectStaleFiles } from './stale-files.ts';
 
-interface CopyRequest {
+export interface CopyRequest {
   readonly space: Workspace;
+  readonly source: DeliverySource;
   readonly kubeconfig: string;
   /** The nodes that get their files. */
   readonly chosen: readonly string[];
   /** See `parseReports`. */
   readonly reports: string;
+}
+
+/** A line for templates/node/delivery-wait.sh. */
+export interface AwaitedPod {
+  readonly node: string;
+  /** Of its manifest. */
+  readonly digest: string;
+  /** For a static pod that is not part of the control plane: `default/static-web-w1`. */
+  readonly name?: string;
 }
 
 interface ApiFacts {
@@ -57,16 +62,20 @@ interface ApiFacts {
 }
 
 /**
- * Checks that copying `nodes/` does not harm the cluster. It does not read the cluster file, which may differ from what is copied.
- * @returns the pods to wait for, by their manifest digests
+ * Checks that copying the files does not harm the cluster. It does not read the cluster file, which may differ from what is copied.
+ * @returns the pods to wait for before the next node is changed
  * @throws BootstrapError `refused` for a change that copying cannot make; `unreachable` if a necessary report is missing
  */
-export async function checkCopy(run: Run, request: CopyRequest) {
-  const store = openPkiStore(request.space.dir);
+export async function checkCopy(run: Run, request: CopyRequest): Promise<readonly AwaitedPod[]> {
+  const { space, source, chosen } = request;
+  const store = openPkiStore(space.dir);
+  rejectStaleFiles(space, source, store, chosen);
+
   const reports = parseReports(request.reports);
   const nodes = compareNodes(request, reports);
   const hasControlPlane = nodes.some(({ wanted }) => wanted.processes.size);
-  const api = hasControlPlane ? await askApi(run, request) : undefined;
+  const answer = hasControlPlane ? await askApi(run, request, store) : undefined;
+  const api = answer instanceof ProbeError ? undefined : answer;
   rejectMissingReports(nodes, api);
 
   const comparison: FileComparison = {
@@ -79,37 +88,34 @@ export async function checkCopy(run: Run, request: CopyRequest) {
   };
   // only kubelets that have run are protected from changes, so that a setting with which one never started can be corrected
   const inUse = nodes.filter(({ node }) => reports.get(node)?.hasPods || api?.view.nodes.has(node.toLowerCase()));
+  const ofChosen = new Map([...reports].filter(([node]) => chosen.includes(node)));
+  const outdated = outdatedTrustRejections(store, nodes, api?.record);
   rejectAll([
-    ...outdatedDirectoryRejections(store, nodes, api),
+    ...(outdated.length ? outdated : olderCertificateRejections(source, store, ofChosen, Date.now())),
     ...(await findHarmfulChanges(comparison)),
     ...subnetRejections(asProcessChange(comparison), api && [...api.view.nodes.values()]),
     ...findEtcdSteps(comparison),
     ...findMachineSteps({ ...comparison, nodes: inUse }),
   ]);
 
-  if (!api && nodes.some(({ now }) => now?.processes.size))
-    run.warn('the API does not respond, so only the files on the nodes were compared');
-  return nodes.flatMap((each) => podsToAwait(each, api));
+  if (answer instanceof ProbeError && nodes.some(({ now }) => now?.processes.size))
+    run.warn(`only the files on the nodes were compared, because the API cannot be used: ${answer.seen}`);
+  else if (!api && nodes.some(({ isChosen, wanted }) => isChosen && wanted.processes.size))
+    run.note('the pods of an installation are not checked; `bootstrap apply --objects` waits for the API');
+
+  markApplied(space);
+  return nodes.flatMap((each) => podsToAwait(each, reports.get(each.node), api));
 }
 
 function compareNodes(
-  { space, chosen }: CopyRequest,
+  { source, chosen }: CopyRequest,
   reports: ReadonlyMap<string, NodeReport>,
 ): readonly ComparedNode[] {
-  const root = join(space.dir, 'nodes');
-  const folder = join(root, DELIVERY);
-  const needed = [CONTROL_PLANE_LIST, ...chosen.map((node) => `${node}.script`)];
-  const missing = needed.map((name) => join(folder, name)).find((path) => !existsSync(path));
-  if (missing)
-    throw new BootstrapError('usage', `${space.show(missing)} does not exist`, {
-      hint: 'check the names of the nodes, and run `bootstrap render`',
-    });
-
-  const controlPlane = readFileSync(join(folder, CONTROL_PLANE_LIST), 'utf8').split('\n').filter(Boolean);
+  const controlPlane = readList(source, CONTROL_PLANE_LIST);
   return [...new Set([...controlPlane, ...chosen])].map((node) => ({
     node,
     now: reports.get(node)?.settings,
-    wanted: readSettings((path) => renderedFile(root, node, path)),
+    wanted: readSettings((path) => source.read(node, path)),
     isChosen: chosen.includes(node),
   }));
 }
@@ -122,18 +128,40 @@ function listMembers(nodes: readonly ComparedNode[], api: ApiFacts | undefined):
   return [...new Set([...fromFiles, ...fromApi])];
 }
 
-/** Undefined if the API does not respond, as before an installation or with expired certificates. */
-async function askApi({ signal }: Run, { space, kubeconfig }: CopyRequest): Promise<ApiFacts | undefined> {
-  const { server, ...access } = readKubeconfig(kubeconfig, space.show(kubeconfig), '`bootstrap render` writes it');
+/**
+ * Returns the error if the API cannot be used, as before an installation or with expired certificates.
+ * @throws BootstrapError `refused` if it runs with a CA that the directory does not know
+ */
+async function askApi({ signal }: Run, request: CopyRequest, store: PkiStore): Promise<ApiFacts | ProbeError> {
+  const { space, kubeconfig } = request;
+  const readStored = (path: string) => store.read(path)?.text;
+  const hint = '`bootstrap render` writes it';
+  const { server, ...access } = readKubeconfig(kubeconfig, space.show(kubeconfig), hint, readStored);
   const api = openApi({ ...access, what: `the API at ${server}` });
   try {
     return { view: await lookThroughApi(api, { signal }), record: await readApiRecord(api) };
   } catch (error) {
-    if (error instanceof ProbeError) return undefined;
-    throw error;
+    if (!(error instanceof ProbeError)) throw error;
+    if (error.problem === 'tls') await rejectUnknownApi(server, { ...access, signal });
+    return error;
   } finally {
     api.close();
   }
+}
+
+/** A certificate that is not valid now does not count: expired ones, and those from a wrong clock, can always be replaced. */
+async function rejectUnknownApi(
+  server: string,
+  { reach, identity, ca, signal }: Omit<ReturnType<typeof readKubeconfig>, 'server'> & Pick<Run, 'signal'>,
+): Promise<void> {
+  const served = await servedCertificate('the API', { reach, name: identity, signal }).catch(ignoreProbeError);
+  if (!served || lifeState(served, Date.now(), 0) !== 'ok') return;
+  if (certificatesIn(ca).some((each) => isIssuedBy(served, each))) return;
+
+  const message = `the API at ${server} has a certificate of a CA that this cluster directory does not know, so ${nothingChanged()}`;
+  throw new BootstrapError('refused', message, {
+    hint: 'if its CAs were rotated in another copy of this directory, get cluster.yaml and pki/ from there, and run `bootstrap render`. Otherwise, this address leads to a different cluster: check spec.controlPlaneEndpoint and the load balancer',
+  });
 }
 
 /** Without the API, only the reports of all control-plane nodes show that no cluster exists yet. */
@@ -151,35 +179,20 @@ function rejectMissingReports(nodes: readonly ComparedNode[], api: ApiFacts | un
   });
 }
 
-function outdatedDirectoryRejections(
-  store: PkiStore,
-  nodes: readonly ComparedNode[],
+function podsToAwait(
+  { node, now, wanted, isChosen }: ComparedNode,
+  report: NodeReport | undefined,
   api: ApiFacts | undefined,
-): readonly Rejection[] {
-  const generations = readGenerations(store.read(GENERATIONS)?.text ?? '');
-  const trust = new Set(nodes.flatMap(({ node, wanted }) => [...recordInFiles(node, wanted.contents).trust]));
-  const ofNodes = nodes.flatMap(({ node, now }) => (now?.processes.size ? recordInFiles(node, now.contents) : []));
-
-  // each node is also compared without its generations: copying does not update them, so only its CAs and keys show a manual rotation
-  const records: GenerationRecord[] = ofNodes.map((record) => ({ ...record, generations: [] }));
-  if (generations.length) {
-    records.push(...ofNodes);
-    if (api) records.push(api.record);
-  }
-
-  const outdated = findOutdatedDirectory({ generations, trust }, records);
-  if (!outdated) return [];
-  return [{ field: 'pki/', what: outdatedDirectoryLines(outdated).join('; '), way: outdatedDirectoryHint(outdated) }];
-}
-
-function podsToAwait({ node, now, wanted, isChosen }: ComparedNode, api: ApiFacts | undefined) {
+): readonly AwaitedPod[] {
   // a new member is not awaited, because it becomes ready only after the others have their files
   if (!isChosen || !now?.processes.size) return [];
 
   const installed = factsIn(now.contents.get(`${PKI}/apiserver.crt`)?.toString());
   const isExpired = installed.some(({ notAfter }) => notAfter < Date.now());
   const manifests = [...wanted.contents].filter(([path]) => path.startsWith(`${MANIFESTS}/`));
-  const restartsPods = manifests.some(([path, content]) => now.contents.get(path)?.equals(content) === false);
+  const restartsPods = manifests.some(
+    ([path, content]) => report?.changed.has(path) || now.contents.get(path)?.equals(content) === false,
+  );
   // the same applies to a member with expired certificates. And without a restart, an API that is down will not come back
   if (!api && (isExpired || !restartsPods)) return [];
 

@@ -1,8 +1,14 @@
+import { type Certificate, certificatesIn } from '../../pki/x509/certificate.ts';
+import { ADMIN_KUBECONFIG } from '../../render/node-files.ts';
 import { type NodeSettings, readSettings } from '../../rollout/changes/settings.ts';
 
 /** What a node has installed, according to `report` of templates/node/delivery.sh. */
 export interface NodeReport {
   readonly settings: NodeSettings;
+  /** The first certificate in a file, also in admin.conf. The scripts of release 0.6.0 report only that of the API server. */
+  certificateIn(path: string): Certificate | undefined;
+  /** The manifests that this delivery changes, and those whose pods an earlier one has not seen ready. */
+  readonly changed: ReadonlySet<string>;
   /** Its kubelet has run pods, including static ones. */
   readonly hasPods: boolean;
   /** Its kubelet has run pods from the API. */
@@ -12,25 +18,36 @@ export interface NodeReport {
 /** Parses the input of templates/node/delivery-check.sh. Nodes whose report has failed are left out. */
 export function parseReports(text: string): ReadonlyMap<string, NodeReport> {
   const reports = new Map<string, NodeReport>();
-  const files = new Map<string, Buffer>();
-  let pods: string[] = [];
+  let lines: string[][] = [];
 
   for (const line of text.split(/\r?\n/)) {
-    // `file BASE64 PATH` and `pod UID` lines are collected until `end NODE EXIT_STATUS` says which node they belong to
-    const [kind, first = '', ...rest] = line.split(' ');
-    if (kind === 'file') files.set(rest.join(' '), Buffer.from(first, 'base64'));
-    if (kind === 'pod') pods.push(first);
-    if (kind !== 'end') continue;
-
-    const [exitStatus] = rest;
-    if (exitStatus === '0') {
-      const settings = readSettings((path) => files.get(path));
-      // only pods from the API have dashes in their UIDs
-      const hasWorkloads = pods.some((uid) => uid.includes('-'));
-      reports.set(first, { settings, hasPods: pods.length > 0, hasWorkloads });
+    const words = line.split(' ');
+    const [kind, node = '', exitStatus] = words;
+    // lines are collected until `end NODE EXIT_STATUS` says which node they belong to
+    if (kind !== 'end') {
+      lines.push(words);
+      continue;
     }
-    files.clear();
-    pods = [];
+
+    if (exitStatus === '0') reports.set(node, reportOf(lines));
+    lines = [];
   }
   return reports;
+}
+
+/** @param lines `file BASE64 PATH`, `admin BASE64`, `changed PATH` and `pod UID`, as words */
+function reportOf(lines: readonly (readonly string[])[]): NodeReport {
+  const valuesOf = (wanted: string) => lines.filter(([kind]) => kind === wanted).map((words) => words.slice(1));
+  const files = new Map(valuesOf('file').map(([data = '', ...path]) => [path.join(' '), Buffer.from(data, 'base64')]));
+  const admin = Buffer.from(valuesOf('admin').flat().join(''), 'base64');
+  const pods = valuesOf('pod').flat();
+
+  return {
+    settings: readSettings((path) => files.get(path)),
+    certificateIn: (path) => certificatesIn(String((path === ADMIN_KUBECONFIG ? admin : files.get(path)) ?? ''))[0],
+    changed: new Set(valuesOf('changed').map((path) => path.join(' '))),
+    hasPods: pods.length > 0,
+    // only pods from the API have dashes in their UIDs
+    hasWorkloads: pods.some((uid) => uid.includes('-')),
+  };
 }

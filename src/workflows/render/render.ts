@@ -6,11 +6,13 @@ import {
   planCertificates,
 } from '../../operation/directory/certificates.ts';
 import { renderFiles } from '../../operation/directory/files.ts';
+import { checkKeyDirectory } from '../../operation/key-directory.ts';
 import type { ClusterOptions, Workspace } from '../../operation/load-cluster.ts';
 import { chosenNodes } from '../../operation/nodes.ts';
 import { planServeFolder, type ServePlan, warnIfUnpublished } from '../../operation/served-pods.ts';
 import { BootstrapError, type Diagnostic, warning } from '../../util/errors.ts';
 import { forRenewal, loadForCertificates } from '../certs/load.ts';
+import { writeCompleteFiles } from '../delivery/complete-files.ts';
 import { warnOfCopying } from '../delivery/warnings.ts';
 import { isRenewalDue, rejectionOfEdit } from './edited-input.ts';
 
@@ -19,6 +21,8 @@ interface RenderRequest extends ClusterOptions, Pick<CertificateOptions, 'renewB
   readonly node?: readonly string[] | undefined;
   /** Also update `serve/`. */
   readonly publish?: boolean | undefined;
+  /** The absolute path for a complete copy of `nodes/`. */
+  readonly out?: string | undefined;
   readonly dryRun: boolean;
 }
 
@@ -45,7 +49,8 @@ export async function renderDirectory(
   request: RenderRequest,
   access: DirectoryAccess,
 ): Promise<Rendered | OnlyRenewed> {
-  const { dryRun } = request;
+  const { dryRun, out } = request;
+  if (out !== undefined) await checkKeyDirectory(space, out);
 
   // configuration
   const loaded = forRenewal(await loadForCertificates(space, request));
@@ -63,6 +68,7 @@ export async function renderDirectory(
     // files
     const rendered = await renderFiles(directory, certificates, { dryRun, nodes, comparesObjects: true });
     const result = { space, loaded, rendered };
+    if (out !== undefined) await writeCompleteFiles(result, out);
     if (rejection) return { ...result, kind: 'only renewed', rejection };
     const published = request.publish ? planServeFolder(result, nodes) : undefined;
     if (!dryRun) {

@@ -20,6 +20,7 @@ import { type Json, textAt } from '../../../src/util/json.ts';
 import { compareKubeletConfig, listApplyOnlyChanges } from '../../../src/workflows/apply/needs-apply.ts';
 import { buildNodeApiView, rejectHarmfulChanges } from '../../../src/workflows/apply/plan-through-api.ts';
 import { checkCopy } from '../../../src/workflows/delivery/check-copy.ts';
+import { sourceOnDisk } from '../../../src/workflows/delivery/source.ts';
 import { warnOfBooting, warnOfCopying } from '../../../src/workflows/delivery/warnings.ts';
 import { rejectHarmfulSettings } from '../../../src/workflows/nodes/replacement/settings.ts';
 import { apiOf, changeBetween } from '../../rollout/changes/change.ts';
@@ -202,7 +203,13 @@ const PATHS: Readonly<Record<Path, (before: State, after: State) => Promise<unkn
       `end ${node} 0`,
     ]);
     const chosen = fileSets.map(({ node }) => node);
-    await checkCopy({ warn() {} } as never, { space, kubeconfig, chosen, reports: lines.join('\n') });
+    await checkCopy({ warn() {}, note() {} } as never, {
+      space,
+      source: sourceOnDisk(space),
+      kubeconfig,
+      chosen,
+      reports: lines.join('\n'),
+    });
   },
 };
 

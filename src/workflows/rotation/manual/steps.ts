@@ -7,6 +7,7 @@ import { nameOnNode } from '../../../health/pods/manifest.ts';
 import { type MountingPod, restartCommandOf, runtimeNameOf } from '../../../health/pods/mounting-pods.ts';
 import type { NodeFile, NodeFiles } from '../../../node-files/node-files.ts';
 import { nodeNamed } from '../../../operation/nodes.ts';
+import { isEncrypted } from '../../../pki/age/keys.ts';
 import { changesSigner, currentRecord, isRollback, removesTrust } from '../../../pki/rotation/journal.ts';
 import { clusterObjects } from '../../../render/cluster/cluster-objects.ts';
 import { isCoreDns } from '../../../render/cluster/object.ts';
@@ -114,7 +115,7 @@ function updateControlPlaneNode(
 ): readonly PlannedStep[] {
   const nodes = [fileSet.node];
   const manifests = changed.filter(isManifest);
-  const steps = [...copyCertificates(nodes, changed)];
+  const steps = [...copyCertificates(context, nodes, changed)];
 
   const node = nodeNamed(context.run.loaded.cluster, fileSet.node);
   const stopsApiServer = [ETCD_MANIFEST, API_SERVER_MANIFEST].every((path) => pathsOf(manifests).includes(path));
@@ -149,7 +150,7 @@ function updateWorkers(
   return [...groups.values()].flatMap((group) => {
     const nodes = group.map(({ fileSet }) => fileSet.node);
     const changed = group[0]?.changed ?? [];
-    const steps = [...copyCertificates(nodes, changed)];
+    const steps = [...copyCertificates(context, nodes, changed)];
     if (changed.some(isManifest)) steps.push(copyManifests(nodes, changed.filter(isManifest)));
     for (const pod of pods.filter(({ node }) => nodes.includes(node)))
       steps.push(restartStaticPod(pod), ...awaitStaticPod(context, pod));
@@ -158,10 +159,19 @@ function updateWorkers(
   });
 }
 
-function copyCertificates(nodes: readonly string[], changed: readonly NodeFile[]): readonly PlannedStep[] {
+function copyCertificates(
+  { run }: PhaseContext,
+  nodes: readonly string[],
+  changed: readonly NodeFile[],
+): readonly PlannedStep[] {
   const files = changed.filter((file) => !isManifest(file));
-  const summary = `Copy ${count(files.length, 'certificate file')}`;
-  const steps = [step('copy', 'Copy these files', { nodes, files: pathsOf(files), summary })];
+  const lacksKeys = isEncrypted(run.store.directory) && files.some(({ sensitive }) => sensitive);
+  // keys come first, so that a script that copies from nodes/ fails before it has installed a certificate without its key
+  if (lacksKeys) files.sort((a, b) => Number(b.sensitive) - Number(a.sensitive));
+
+  const from = lacksKeys ? ' from the directory of `bootstrap render --out DIR`, because nodes/ lacks the keys' : '';
+  const summary = `Copy ${count(files.length, 'certificate file')}${from}`;
+  const steps = [step('copy', `Copy these files${from}`, { nodes, files: pathsOf(files), summary })];
 
   const byOwner = groupByKey(files.filter(({ owner }) => owner !== ROOT).map(({ owner, path }) => [owner, path]));
   const commands = [...byOwner].map(([owner, paths]) => `chown ${owner} ${paths.join(' ')}`);

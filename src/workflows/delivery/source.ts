@@ -1,0 +1,60 @@
+import { existsSync } from 'node:fs';
+import { join } from 'node:path';
+import { CONTROL_PLANE_LIST } from '../../operation/directory/delivery-files.ts';
+import type { Workspace } from '../../operation/load-cluster.ts';
+import { DELIVERY, recordedDigests, renderedFile } from '../../publish/directory.ts';
+import { BootstrapError } from '../../util/errors.ts';
+import { shellQuoted } from '../../util/posix-quote.ts';
+import { sha256 } from '../../util/sha256.ts';
+
+/** The files that a recipe copies: those of `nodes/` or `render --out`, or with encrypted keys, in memory. */
+export interface DeliverySource {
+  /** For messages: `nodes/`. */
+  readonly shown: string;
+  /** The command that updates them. */
+  readonly renderCommand: string;
+  /** @param folder the name of a node, or `DELIVERY` */
+  read(folder: string, path: string): Buffer | undefined;
+  /** Whether this file has the content that it was rendered with. */
+  isAsRendered(node: string, path: string): boolean;
+}
+
+/** Whether a directory has all files of its nodes. With encrypted keys, `nodes/` has not. */
+export const isComplete = (root: string): boolean => existsSync(join(root, DELIVERY, CONTROL_PLANE_LIST));
+
+export function sourceOnDisk(space: Workspace, root = join(space.dir, 'nodes')): DeliverySource {
+  const digests = recordedDigests(root);
+  const shown = space.show(root);
+  const isCopy = root !== join(space.dir, 'nodes');
+  return {
+    shown: `${shown}/`,
+    renderCommand: isCopy ? `bootstrap render --out ${shellQuoted(shown)}` : 'bootstrap render',
+    read: (folder, path) => renderedFile(root, folder, path),
+    isAsRendered(node, path) {
+      const content = renderedFile(root, node, path);
+      const recorded = digests[node + path];
+      // an archive of the directory may lack the hidden index
+      return content !== undefined && (recorded === undefined || recorded === sha256(content));
+    },
+  };
+}
+
+/** @param files see `readCompleteFiles` */
+export const sourceInMemory = (files: ReadonlyMap<string, Buffer>): DeliverySource => ({
+  shown: 'nodes/',
+  renderCommand: 'bootstrap render',
+  read: (folder, path) => files.get(join(folder, path)),
+  isAsRendered: () => true,
+});
+
+/**
+ * Reads a list in `.delivery/`, such as `cp1.files`.
+ * @throws BootstrapError `usage` if it does not exist
+ */
+export function readList(source: DeliverySource, name: string): readonly string[] {
+  const list = source.read(DELIVERY, name);
+  if (list) return String(list).split('\n').filter(Boolean);
+  throw new BootstrapError('usage', `${source.shown}${DELIVERY}/${name} does not exist`, {
+    hint: `check the names of the nodes, and run \`${source.renderCommand}\``,
+  });
+}

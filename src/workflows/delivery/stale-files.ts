@@ -1,0 +1,86 @@
+import { isDeepStrictEqual } from 'node:util';
+import { generationsLine } from '../../operation/directory/delivery-files.ts';
+import type { Workspace } from '../../operation/load-cluster.ts';
+import { AUTHORITY_PATHS } from '../../pki/inventory.ts';
+import { NODE_LEAVES, type NodeLeaf } from '../../pki/pki.ts';
+import type { PkiStore } from '../../pki/store.ts';
+import { type Certificate, certificatesIn, uniqueCertificates } from '../../pki/x509/certificate.ts';
+import { pemBlocks, unlessDamaged } from '../../pki/x509/pem-blocks.ts';
+import { DELIVERY } from '../../publish/directory.ts';
+import { leafPath } from '../../render/credentials/pki-files.ts';
+import { PKI } from '../../render/layout.ts';
+import { ADMIN_KUBECONFIG } from '../../render/node-files.ts';
+import { isOfPki } from '../../rollout/renewed-files.ts';
+import { nothingChanged } from '../../util/changed.ts';
+import { BootstrapError } from '../../util/errors.ts';
+import { listed } from '../../util/text.ts';
+import { type DeliverySource, readList } from './source.ts';
+
+/**
+ * Rejects files that were not rendered from the present `pki/`: it was pulled or restored afterwards, a command was killed, or a file was
+ * lost or damaged.
+ * @throws BootstrapError `refused`
+ */
+export function rejectStaleFiles(space: Workspace, source: DeliverySource, store: PkiStore, nodes: readonly string[]) {
+  const generations = generationsLine(space);
+  const stale = nodes.flatMap((node) => {
+    const paths = [...readList(source, `${node}.files`), ...readList(source, `${node}.manifests`)];
+    const files = paths.filter((path) => !isCurrent(source, store, node, path)).map((path) => node + path);
+
+    // the generations also cover the keys that encrypt Secrets. The scripts of release 0.6.0 have none
+    const script = String(source.read(DELIVERY, `${node}.script`));
+    const isOfOtherKeys = /^generations=/m.test(script) && !script.includes(generations);
+    return isOfOtherKeys && !files.length ? [`${DELIVERY}/${node}.script`] : files;
+  });
+  if (!stale.length) return;
+
+  const message = `${source.shown} does not match pki/, so ${nothingChanged()}: ${listed(stale, 3)}`;
+  throw new BootstrapError('refused', message, { hint: `run \`${source.renderCommand}\`, and repeat the recipe` });
+}
+
+function isCurrent(source: DeliverySource, store: PkiStore, node: string, path: string): boolean {
+  const content = source.read(node, path);
+  // the user may have edited other files
+  if (!content || !isOfPki(path)) return content !== undefined;
+  if (!source.isAsRendered(node, path)) return false;
+
+  // keys and the copies for components were rendered together with these files
+  if (path === `${PKI}/sa.pub`) return isDeepStrictEqual(blocksIn(content), blocksIn(store.read('sa.pub')?.text));
+  if (path === `${PKI}/sa.key`) return isDeepStrictEqual(blocksIn(content), blocksIn(store.read('sa.key')?.text));
+  const stored = storedCertificates(store, node, path);
+  return !stored || isDeepStrictEqual(fingerprints(renderedCertificates(path, content)), fingerprints(stored));
+}
+
+const blocksIn = (text: Buffer | string = '') =>
+  unlessDamaged(() => new Set(pemBlocks(String(text)).map(({ pem }) => pem)));
+
+const fingerprints = (all: readonly Certificate[]) => new Set(all.map(({ fingerprint }) => fingerprint));
+
+/** The certificates in a file of a node; for admin.conf, that of its user. */
+export function renderedCertificates(path: string, content: Buffer | undefined): readonly Certificate[] {
+  if (path !== ADMIN_KUBECONFIG) return certificatesIn(String(content ?? ''));
+  const [, data = ''] = /client-certificate-data: "?([\w+/=]+)/.exec(String(content)) ?? [];
+  return certificatesIn(Buffer.from(data, 'base64').toString());
+}
+
+/** The CAs that the directory trusts for one purpose. */
+export function trustedIn(store: PkiStore, authorityPath: string): readonly Certificate[] {
+  const files = [`${authorityPath}-bundle.crt`, `${authorityPath}.crt`];
+  return uniqueCertificates(files.flatMap((file) => certificatesIn(store.read(file)?.text ?? '')));
+}
+
+/** The certificates in `pki/` that belong into this file of a node; undefined for other files. */
+function storedCertificates(store: PkiStore, node: string, path: string): readonly Certificate[] | undefined {
+  const firstIn = (file: string) => certificatesIn(store.read(file)?.text ?? '').slice(0, 1);
+  for (const authority of Object.values(AUTHORITY_PATHS)) {
+    if (path === `${PKI}/${authority}.crt`) return firstIn(`${authority}.crt`);
+    if (path === `${PKI}/${authority}-bundle.crt`) return trustedIn(store, authority);
+  }
+
+  const leaf = NODE_LEAVES.find((each) => certificatePath(each) === path);
+  return leaf && firstIn(`nodes/${node}/${leaf}.crt`);
+}
+
+/** The file on a node that contains this certificate. */
+export const certificatePath = (leaf: NodeLeaf): string =>
+  leaf === 'admin' ? ADMIN_KUBECONFIG : `${leafPath(leaf)}.crt`;
