@@ -1,7 +1,7 @@
-import { mkdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
+import { existsSync, mkdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { describe, expect, test } from 'vitest';
-import { blocksOf } from '../../support/manual.ts';
+import { read } from '../../support/manual.ts';
 import { bootstrap } from '../support/bootstrap.ts';
 import { servedCertificate } from '../support/certificates.ts';
 import { edit, must, NAMES, NODE_ADDRESSES, newHosts, toggleLogLevel } from '../support/cluster.ts';
@@ -13,13 +13,11 @@ import { asUser } from '../support/shell.ts';
 import { withTestClients } from '../support/test-clients.ts';
 import { until } from '../support/until.ts';
 
-const GUIDE = 'docs/guides/deliver-files.md';
 const BIN = join(HOME, 'recipes');
 
-/** Saves the recipes as the guide prints them, and lets ssh find the nodes by their names. */
+/** Saves the playbook of release 0.6.0, and lets ssh find the nodes by their names. */
 function saveRecipes(): void {
-  writeFileSync(join(CLUSTER, 'deliver.sh'), blocksOf(GUIDE, 'sh')[0] ?? '');
-  writeFileSync(join(CLUSTER, 'deliver.yaml'), blocksOf(GUIDE, 'yaml')[0] ?? '');
+  writeFileSync(join(CLUSTER, 'deliver.yaml'), read('test/compat/recipes-0.6.0/deliver.yaml.txt'));
   mkdirSync(BIN, { recursive: true });
   writeFileSync(
     join(BIN, 'config'),
@@ -42,10 +40,12 @@ const SPLIT = 'a second, empty cluster';
 
 const run = (command: string) => asUser(CLUSTER, `PATH=${BIN}:$PATH; ${command}`);
 
+const ANSIBLE = 'LC_ALL=C.UTF-8 ANSIBLE_PIPELINING=1 ansible-playbook -i cp1,cp2,cp3';
+
 const RECIPES = [
-  ['rsync', 'sh deliver.sh cp1 cp2 cp3'],
-  ['Ansible', 'LC_ALL=C.UTF-8 ANSIBLE_PIPELINING=1 ansible-playbook -i cp1,cp2,cp3 deliver.yaml'],
-  ['zx', `${ROOT}node_modules/.bin/zx ${ROOT}docs/deploy/deliver.mjs --via 'ssh root@{}' files cp1 cp2 cp3`],
+  ['rsync', 'sh nodes/.delivery/deliver.sh cp1 cp2 cp3'],
+  ['Ansible', `${ANSIBLE} nodes/.delivery/deliver.yaml`],
+  ['zx', `${ROOT}node_modules/.bin/zx nodes/.delivery/deliver.mjs --via 'ssh root@{}' files cp1 cp2 cp3`],
 ] as const;
 
 describe.each(RECIPES)('the recipe for %s', { timeout: 20 * 60_000 }, (_, command) => {
@@ -82,8 +82,11 @@ describe.each(RECIPES)('the recipe for %s', { timeout: 20 * 60_000 }, (_, comman
 
   test('renews the certificates without a restart', async () => {
     const before = await runningInstances();
+    await run('rm -rf ../older; cp -a . ../older');
     must(await bootstrap('certs', 'renew'));
     await deliver();
+    expect(existsSync(join(CLUSTER, 'pki/undelivered.json'))).toBe(false);
+    expect(await run(`cd ../older; ! ${command} 2>&1`)).toContain('this cluster directory is behind');
     for (const node of NAMES) {
       const renewed = readFileSync(join(CLUSTER, 'nodes', node, 'etc/kubernetes/pki/apiserver.crt'), 'utf8');
       await until(
@@ -106,7 +109,7 @@ describe('a running cluster with one node', { timeout: 20 * 60_000 }, () => {
       rmSync(join(CLUSTER, name), { recursive: true });
     edit({ 'spec.profiles': ['single'], 'spec.nodes': nodes.slice(0, 1) });
     must(await bootstrap('init'));
-    await run('sh deliver.sh cp1');
+    await run('sh nodes/.delivery/deliver.sh cp1');
     must(await bootstrap('apply', '--objects', '--yes'));
     await until('etcd has its mirror pod', () => kubectl('get', 'pod', '-nkube-system', 'etcd-cp1'));
 
@@ -116,7 +119,7 @@ describe('a running cluster with one node', { timeout: 20 * 60_000 }, () => {
     expect(planned).toMatchObject({ status: 2, stderr: expect.stringContaining(SPLIT) });
   });
 
-  test.each(RECIPES)('is not split by the recipe for %s', async (_, command) => {
+  test.each([...RECIPES, ['Ansible of release 0.6.0', `${ANSIBLE} deliver.yaml`]])('is not split by the recipe for %s', async (_, command) => {
     const installed = () => Promise.all(NAMES.map((node) => inHost(node, 'cat /etc/kubernetes/manifests/* | cksum')));
     const before = await installed();
     for (const each of [command, command.replace(/cp1[ ,]/, '')]) expect(await run(`! ${each} 2>&1`)).toContain(SPLIT);

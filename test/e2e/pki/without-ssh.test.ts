@@ -1,7 +1,8 @@
 import { existsSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
-import { describe, expect, test } from 'vitest';
+import { afterAll, describe, expect, test, vi } from 'vitest';
 import { parse } from 'yaml';
+import { newIdentity } from '../../../src/pki/age/age.ts';
 import type { DeliveryStep } from '../../../src/workflows/rotation/manual/steps.ts';
 import { companyPki } from '../../support/company-ca.ts';
 import { bootstrap } from '../support/bootstrap.ts';
@@ -143,6 +144,36 @@ describe('a cluster whose files the user delivers', { timeout: 40 * 60_000 }, ()
     expect(await asUser(CLUSTER, request)).toBe('401');
     must(await bootstrap('apply', '--yes'));
     await waitUntilHealthy();
+  });
+});
+
+describe('a hardened cluster with encrypted keys whose files the user delivers', { timeout: 40 * 60_000 }, () => {
+  afterAll(() => void vi.unstubAllEnvs());
+
+  test('is installed and rotates all CAs with the zx script, and then rejects the old admin', async () => {
+    await newHosts();
+    edit({ 'spec.ssh': undefined, 'spec.leastPrivilege': true });
+    must(await bootstrap('render'));
+    const old = await keepCredentials('encrypted');
+    vi.stubEnv('BOOTSTRAP_AGE_IDENTITY', (await newIdentity()).secret.reveal());
+    must(await bootstrap('pki', 'encrypt'));
+    edit({ 'spec.pki.encryption': 'age' });
+    must(await bootstrap('render'));
+    await install(NAMES);
+    await asUser(CLUSTER, 'rm -rf ../older; cp -a . ../older; cd ../older; bootstrap render');
+
+    for (const _ of ['trust', 'issue', 'distrust']) {
+      expect(await apiServerStatus('cp1', old)).toBe('200');
+      await follow((await next(ROTATE_CAS)).steps);
+      expect(await asUser(join(CLUSTER, '../older'), `! ${DELIVER} files cp1 2>&1`)).toMatch(/out of date|does not know/);
+    }
+    expect((await next(ROTATE_CAS)).outcome).toBe('done');
+
+    for (const node of NAMES) expect(await apiServerStatus(node, old)).toBe('401');
+    const trusted = `--certificate-authority=${CLUSTER}/pki/ca.crt`;
+    expect((await oldKubectl(old, trusted, 'get', '--raw', '/api/v1/secrets')).stderr).toContain('must be logged in');
+    await kubectl('wait', 'nodes', '--all', '--for=condition=Ready');
+    expect(await asUser(CLUSTER, "grep -rlE 'PRIVATE KEY|client-key-data: ' . || true")).toBe('');
   });
 });
 
