@@ -59,7 +59,7 @@ function trusts(dir: string, other: string): boolean {
 
 test('every command warns about a copy for another cluster, and the advice separates the clusters', () => {
   const dir = copyOfProd([NAME, ADDRESSES, ENDPOINT]);
-  for (const command of ['init', 'user-data']) {
+  for (const command of ['render', 'init', 'user-data']) {
     const { status, stdout, stderr } = bootstrap(dir, command, '-q', '-o', 'json');
     expect([status, stderr]).toEqual([0, expect.stringMatching(WARNING)]);
     expect(JSON.parse(stdout).warnings).toContainEqual(expect.stringMatching(WARNING));

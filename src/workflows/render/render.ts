@@ -5,6 +5,7 @@ import {
   ensureCertificates,
   planCertificates,
 } from '../../operation/directory/certificates.ts';
+import { withCopyCheck } from '../../operation/directory/copied.ts';
 import { renderFiles } from '../../operation/directory/files.ts';
 import { checkKeyDirectory } from '../../operation/key-directory.ts';
 import type { ClusterOptions, Workspace } from '../../operation/load-cluster.ts';
@@ -63,10 +64,11 @@ export async function renderDirectory(
 
   return access.withLock(async () => {
     // certificates
-    const certificates = await ensureCertificates(directory, await planCertificates(directory, request));
+    const plan = await planCertificates(directory, request);
+    const certificates = await withCopyCheck(directory, dryRun, () => ensureCertificates(directory, plan));
 
     // files
-    const rendered = await renderFiles(directory, certificates, { dryRun, nodes, comparesObjects: true });
+    const rendered = await renderFiles(directory, certificates, { ...request, nodes, comparesObjects: true });
     const result = { space, loaded, rendered };
     if (out !== undefined) await writeCompleteFiles(result, out);
     if (rejection) return { ...result, kind: 'only renewed', rejection };
