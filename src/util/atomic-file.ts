@@ -9,6 +9,7 @@ import {
   mkdirSync,
   openSync,
   readdirSync,
+  readFileSync,
   renameSync,
   rmSync,
   statSync,
@@ -18,7 +19,7 @@ import { open } from 'node:fs/promises';
 import { basename, dirname, join, resolve } from 'node:path';
 import { promisify } from 'node:util';
 import { mapConcurrent } from './concurrency.ts';
-import { systemErrorCode } from './errors.ts';
+import { BootstrapError, systemErrorCode } from './errors.ts';
 import { fileError } from './file-error.ts';
 
 export interface AtomicFile {
@@ -54,9 +55,13 @@ const sync = promisify(fsync);
  *
  * @param durable false for files that can be regenerated: a killed run still leaves no partial files, but a power failure can, which the
  * next run detects and repairs
+ * @param readBack for files that replace the only copy of something: compares each one with its content before any is renamed
  * @throws BootstrapError with the file; no file has been replaced then, unless a rename failed
  */
-export async function writeFilesAtomic(files: readonly AtomicFile[], { durable = true } = {}): Promise<void> {
+export async function writeFilesAtomic(
+  files: readonly AtomicFile[],
+  { durable = true, readBack = false } = {},
+): Promise<void> {
   // the same ending for all files saves time with many files
   const ending = temporaryEnding();
   const pending = files.map((file) => ({ ...file, temporary: temporaryPath(file.path, ending) }));
@@ -64,6 +69,10 @@ export async function writeFilesAtomic(files: readonly AtomicFile[], { durable =
   let renamed = 0;
   try {
     await mapConcurrent(pending, (file) => writeTemporary(file, durable), OPEN_AT_ONCE);
+    for (const { path, temporary, content } of readBack ? pending : []) {
+      const written = withFileError(path, () => readFileSync(temporary));
+      if (!written.equals(Buffer.from(content))) throw notWrittenCorrectly(path);
+    }
     for (const { path, temporary } of pending) {
       withFileError(path, () => renameSync(temporary, path));
       renamed++;
@@ -76,6 +85,13 @@ export async function writeFilesAtomic(files: readonly AtomicFile[], { durable =
   if (durable) await syncDirectories(files.map((file) => dirname(file.path)));
 }
 
+/** A new file differs from what was written to it, and has not replaced anything. */
+export function notWrittenCorrectly(path: string): BootstrapError {
+  return new BootstrapError('failed', `${path}: was not written correctly, so the previous file is kept`, {
+    hint: 'check the disk, and run the command again',
+  });
+}
+
 export function writeFileAtomic(path: string, content: string | Buffer, mode: number): Promise<void> {
   return writeFilesAtomic([{ path, content, mode }]);
 }
@@ -83,11 +99,13 @@ export function writeFileAtomic(path: string, content: string | Buffer, mode: nu
 /**
  * Writes a file in several parts, which can be larger than memory. It gets its name when `write` has finished.
  * @param write receives a function that appends a part, and must await it
+ * @param verify reads the complete temporary file, and throws to discard it
  */
 export async function streamFileAtomic<T>(
   path: string,
   mode: number,
   write: (take: (piece: Buffer) => Promise<void>) => Promise<T>,
+  verify?: (temporary: string, result: T) => Promise<void>,
 ): Promise<T> {
   const temporary = temporaryPath(path);
   const failed = (error: unknown) => fail(path, error);
@@ -101,6 +119,7 @@ export async function streamFileAtomic<T>(
     const result = await write((piece) => handle.appendFile(piece).catch(failed));
     await handle.chmod(mode).catch(failed);
     await handle.sync().catch(failed);
+    await verify?.(temporary, result);
     withFileError(path, () => renameSync(temporary, path));
     await syncDirectories([dirname(path)]);
     return result;

@@ -1,7 +1,7 @@
 import { existsSync, readdirSync } from 'node:fs';
 import { join } from 'node:path';
 import { buffer } from 'node:stream/consumers';
-import { removeFiles, writeFileAtomic } from '../../util/atomic-file.ts';
+import { removeFiles, writeFilesAtomic } from '../../util/atomic-file.ts';
 import { BootstrapError } from '../../util/errors.ts';
 import { SEALED } from '../store.ts';
 import { seal } from './age.ts';
@@ -60,5 +60,5 @@ export async function encryptAddonFile(path: string, text: string, recipients: r
 
 async function writeSealed(path: string, content: Buffer, recipients: readonly string[]): Promise<void> {
   const [sealed = ''] = await seal([content.toString()], recipients);
-  await writeFileAtomic(path, sealed, 0o600);
+  await writeFilesAtomic([{ path, content: sealed, mode: 0o600 }], { readBack: true });
 }

@@ -1,6 +1,6 @@
 import { existsSync, readdirSync, readFileSync, statSync } from 'node:fs';
 import { dirname, join } from 'node:path';
-import { makeDirectory, removeFiles, writeFileAtomic, writeFilesAtomic } from '../../util/atomic-file.ts';
+import { makeDirectory, removeFiles, writeFilesAtomic } from '../../util/atomic-file.ts';
 import { BootstrapError, systemErrorReason } from '../../util/errors.ts';
 import { SecretText } from '../../util/secret.ts';
 import { filesToWrite, openPlainStore, RECIPIENTS, readAsItIs, readRecipients, readStored, SEALED } from '../store.ts';
@@ -13,6 +13,7 @@ import {
   readIdentities,
   sealIdentities,
 } from './age.ts';
+import { encryptFiles } from './encrypt-files.ts';
 import { forgetKeptRecipients, keepRecipients, readKeptRecipients } from './kept-recipients.ts';
 import {
   commonRecipients,
@@ -112,8 +113,13 @@ function encryptedFilesAt(path: string): readonly string[] {
  * Encrypts all secret files under `pki/`, or prepares an empty directory for encryption. Each key is removed only after its
  * encrypted copy was read back and decrypted. To resume an interrupted run, call this again. The caller must hold the lock on the
  * cluster directory.
+ * @param earlierCopies finds the encrypted files that `pki decrypt` has removed, by their paths
  */
-export async function encryptKeys(root: string, sealing: Sealing): Promise<Sealed> {
+export async function encryptKeys(
+  root: string,
+  sealing: Sealing,
+  earlierCopies?: (files: readonly string[]) => Promise<ReadonlyMap<string, string>>,
+): Promise<Sealed> {
   await checkRecipients(sealing.recipients);
   await makeDirectory(root, 0o700);
   removeStaleTemps(root);
@@ -144,13 +150,14 @@ export async function encryptKeys(root: string, sealing: Sealing): Promise<Seale
 
   if (needsIdentity) {
     const passphrase = await sealing.askNewPassphrase();
-    await writeFileAtomic(identityFile, await sealIdentities(identities, passphrase), 0o600);
+    await writeIdentities(identityFile, identities, passphrase);
   }
   rememberIdentities(root, sealing, mine);
 
   // from here on, new secrets are written encrypted, and all other commands reject unencrypted ones
   const recipients = await writeRecipients(root, sealing.recipients, identities, { initial: kept.list });
-  await encryptFiles(plain, recipients, identities, sealing);
+  const earlier = plain.length ? await earlierCopies?.(plain.map((file) => file + SEALED)) : undefined;
+  await encryptFiles(plain, recipients, identities, (file) => readAsItIs(file)?.text ?? earlier?.get(file));
   await forgetKeptRecipients(root);
 
   const unverified = kept.unverified.filter((recipient) => !recipients.includes(recipient));
@@ -184,36 +191,19 @@ export async function rekeyKeys(root: string, sealing: Sealing): Promise<Sealed>
     const passphrase = await sealing.askNewPassphrase();
     // the old identities are still needed for files elsewhere: etcd snapshots, older copies
     const all = [fresh, ...identities];
-    await writeFileAtomic(file, await sealIdentities(all, passphrase), 0o600);
+    await writeIdentities(file, all, passphrase);
     rememberIdentities(root, sealing, { identities: all, others, file });
     nextIdentities = [fresh];
   }
 
   const recipients = await writeRecipients(root, sealing.recipients, nextIdentities, { givenUp });
-  await encryptFiles(files, recipients, nextIdentities, sealing);
+  await encryptFiles(files, recipients, nextIdentities);
   return { files, recipients, before };
 }
 
-/**
- * Removes each unencrypted file after its encrypted copy was read back and decrypted.
- * @param files paths without `.age`
- */
-async function encryptFiles(
-  files: readonly string[],
-  recipients: readonly string[],
-  identities: readonly Identity[],
-  { show }: Unlocking,
-): Promise<void> {
-  const secrets = files.map((path) => ({ path, content: new SecretText(readStored(path)?.text ?? '') }));
-  await writeFilesAtomic(await filesToWrite(secrets, recipients));
-
-  for (const { path, content } of secrets) {
-    const copy = readAsItIs(path + SEALED)?.text ?? '';
-    if ((await open(copy, identities)) !== content.reveal())
-      throw new BootstrapError('failed', `${show(path + SEALED)}: was not written correctly`);
-  }
-
-  await removeFiles(files);
+async function writeIdentities(path: string, identities: readonly Identity[], passphrase: SecretText): Promise<void> {
+  const content = await sealIdentities(identities, passphrase);
+  await writeFilesAtomic([{ path, content, mode: 0o600 }], { readBack: true });
 }
 
 /**
@@ -238,7 +228,7 @@ export async function decryptKeys(
 
   const files = sealed.map(plainPathOf);
   const secrets = files.map((path) => ({ path, content: new SecretText(readStored(path)?.text ?? '') }));
-  await writeFilesAtomic(await filesToWrite(secrets, undefined));
+  await writeFilesAtomic(await filesToWrite(secrets, undefined), { readBack: true });
 
   // the list of recipients is removed last, because an interrupted run is detected by that file
   await removeFiles([...sealed, join(root, RECIPIENTS)]);

@@ -237,7 +237,9 @@ export async function sealServedKey(dir: string, recipients: readonly string[] |
   // `apply` replaces a key that cannot be decrypted
   if (!stored || stored.isLocked) return;
 
-  await writeFilesAtomic(await filesToWrite([{ path, content: new SecretPem(stored.text) }], recipients));
+  await writeFilesAtomic(await filesToWrite([{ path, content: new SecretPem(stored.text) }], recipients), {
+    readBack: true,
+  });
   await removeFiles([recipients ? path : path + SEALED]);
 }
 

@@ -5,9 +5,9 @@ import { PIECE_SECONDS } from '../../health/etcd/data/members.ts';
 import { keepFolderOutOfGit } from '../../operation/gitignore.ts';
 import type { Workspace } from '../../operation/load-cluster.ts';
 import { readOpened } from '../../pki/age/keys.ts';
-import { encrypting, isAgeFile } from '../../pki/age/stream.ts';
+import { encrypting, isAgeFile, type Take } from '../../pki/age/stream.ts';
 import { SEALED } from '../../pki/store.ts';
-import { removeFiles, removeStaleTemps, streamFileAtomic } from '../../util/atomic-file.ts';
+import { notWrittenCorrectly, removeFiles, removeStaleTemps, streamFileAtomic } from '../../util/atomic-file.ts';
 import { BootstrapError, type Diagnostic, errorAt } from '../../util/errors.ts';
 import { convertFileError } from '../../util/file-error.ts';
 import { bytesInWords } from '../../util/text.ts';
@@ -32,7 +32,7 @@ export const plainSnapshots = (dir: string): readonly string[] =>
   });
 
 /**
- * Encrypts or decrypts the etcd snapshots in a cluster directory, like its keys. A snapshot is deleted only after the new file
+ * Encrypts or decrypts the etcd snapshots in a cluster directory, like its keys. A snapshot is replaced only after the new file
  * was verified. An unreadable one does not stop the others.
  * @param recipients undefined: store them unencrypted
  * @param only `others` skips the snapshots that are already encrypted or unencrypted as desired; `all` rewrites those too
@@ -90,11 +90,17 @@ async function writeAndVerify(
   target: string,
   recipients: readonly string[] | undefined,
 ): Promise<void> {
-  const digest = await streamFileAtomic(target, 0o600, (write) =>
-    encrypting(write, recipients, (take) => digestOf(reporter, file, take)),
-  );
-  if (target !== file && (await digestOf(reporter, target)) !== digest)
-    throw new BootstrapError('failed', `${reporter.show(target)}: was not written correctly`);
+  const shown = reporter.show(target);
+  const verify = async (temporary: string, digest: string) => {
+    const written = await digestOf({ ...reporter, show: () => shown }, temporary).catch((error: unknown) => {
+      // a damaged file cannot be decrypted
+      if (!(error instanceof BootstrapError)) throw error;
+    });
+    if (written !== digest) throw notWrittenCorrectly(shown);
+  };
+
+  const copy = (write: Take) => encrypting(write, recipients, (take) => digestOf(reporter, file, take));
+  await streamFileAtomic(target, 0o600, copy, verify);
 }
 
 /** An interrupted run may have left both files, which are then identical. If they differ, one of them may be damaged. */
@@ -108,11 +114,7 @@ async function rejectDifferent(reporter: Reporter, file: string, target: string)
 }
 
 /** The SHA-256 of the decrypted content, which is also passed to `take`. */
-async function digestOf(
-  { show, tell }: Reporter,
-  file: string,
-  take?: (piece: Buffer) => Promise<void>,
-): Promise<string> {
+async function digestOf({ show, tell }: Reporter, file: string, take?: Take): Promise<string> {
   const hash = createHash('sha256');
   let bytes = 0;
   for await (const piece of readOpened(file)) {
