@@ -1,4 +1,4 @@
-import { existsSync, statSync } from 'node:fs';
+import { existsSync, realpathSync, statSync } from 'node:fs';
 import { dirname, join, relative, resolve } from 'node:path';
 import { runProgram } from '../machines/run-program.ts';
 
@@ -12,11 +12,11 @@ function isInWorkTree(dir: string): boolean {
   return existsSync(join(dir, '.git')) || (dir !== dirname(dir) && isInWorkTree(dirname(dir)));
 }
 
-async function git(dir: string, words: readonly string[]): Promise<string | undefined> {
-  if (!isInWorkTree(resolve(dir))) return undefined;
+async function git(dir: string, words: readonly string[], input = ''): Promise<Buffer | undefined> {
+  if (!existsSync(dir) || !isInWorkTree(realpathSync(dir))) return undefined;
   const command = ['git', '--literal-pathspecs', '-C', dir, ...words];
-  const { status, stdout } = await runProgram(command, { maxBytes: MAX_BYTES });
-  return status === 0 ? stdout.toString() : undefined;
+  const { status, stdout } = await runProgram(command, { input: Buffer.from(input), maxBytes: MAX_BYTES });
+  return status === 0 ? stdout : undefined;
 }
 
 /** The files at or below a path that git tracks, even if they were deleted, as absolute paths. No ignore rule applies to them. */
@@ -25,5 +25,59 @@ export async function trackedFiles(path: string): Promise<readonly string[]> {
   while (!statSync(dir, { throwIfNoEntry: false })?.isDirectory()) dir = dirname(dir);
 
   const listing = await git(dir, ['ls-files', '-z', '--', relative(dir, path) || '.']);
-  return (listing ?? '').split('\0').flatMap((name) => (name ? join(dir, name) : []));
+  return String(listing ?? '')
+    .split('\0')
+    .flatMap((name) => (name ? join(dir, name) : []));
+}
+
+export interface WorkTree {
+  readonly root: string;
+  /** `.git/info/exclude`: ignore rules that no commit, checkout or stash changes. */
+  readonly excludeFile: string;
+}
+
+export async function workTreeOf(dir: string): Promise<WorkTree | undefined> {
+  const output = await git(dir, ['rev-parse', '--show-toplevel', '--git-path', 'info/exclude']);
+  const [root, excludeFile, rest] = String(output ?? '').split('\n');
+  // more lines come from a line break in a path, which no ignore rule can contain
+  return root && excludeFile && !rest ? { root, excludeFile: resolve(realpathSync(dir), excludeFile) } : undefined;
+}
+
+/**
+ * The texts of files as git last had them, even if a commit has deleted them since.
+ * @param marker a file in `dir` that is deleted together with the others
+ * @param files absolute paths below `dir`; those that git does not have are left out
+ */
+export async function lastVersions(
+  dir: string,
+  marker: string,
+  files: readonly string[],
+): Promise<ReadonlyMap<string, string>> {
+  const deletion = String((await git(dir, ['log', '-1', '--format=%H', '--diff-filter=D', '--', marker])) ?? '').trim();
+  // the empty revision is the index
+  const revisions = ['', 'HEAD', ...(deletion ? [`${deletion}^`] : [])];
+  const markers = await readBlobs(
+    dir,
+    revisions.map((revision) => `${revision}:./${marker}`),
+  );
+  const revision = revisions.find((_, i) => markers[i] !== undefined);
+  if (revision === undefined) return new Map();
+
+  const texts = await readBlobs(
+    dir,
+    files.map((file) => `${revision}:./${relative(dir, file)}`),
+  );
+  return new Map(files.flatMap((file, i) => (texts[i] === undefined ? [] : [[file, texts[i]] as const])));
+}
+
+/** For each name, git prints the line `HASH blob BYTES` and the content, or the line `NAME missing`. */
+async function readBlobs(dir: string, names: readonly string[]): Promise<readonly (string | undefined)[]> {
+  const output = (await git(dir, ['cat-file', '--batch'], `${names.join('\n')}\n`)) ?? Buffer.alloc(0);
+  let offset = 0;
+  return names.map(() => {
+    const start = output.indexOf('\n', offset) + 1;
+    const [, bytes] = /^[0-9a-f]+ \w+ (\d+)\n$/.exec(output.toString('utf8', offset, start)) ?? [];
+    offset = bytes === undefined ? start : start + Number(bytes) + 1;
+    return bytes === undefined ? undefined : output.toString('utf8', start, offset - 1);
+  });
 }

@@ -4,6 +4,7 @@ import { pathBelow } from '../config/read/allowed-paths.ts';
 import { isEncrypted } from '../pki/age/keys.ts';
 import { makeDirectory, writeFileAtomic } from '../util/atomic-file.ts';
 import { holdsKey } from '../util/secret.ts';
+import { excludeFiles, excludeKeys, includeNodes, PLAIN_KEYS, patternFor } from './git-exclude.ts';
 
 /** Secret and generated files. The cluster file and the user's profiles, templates and other files are not ignored. */
 const RULES_FOR_PLAIN_KEYS = `# made by bootstrap init: keys and what is rendered from them
@@ -16,6 +17,8 @@ const RULES_FOR_PLAIN_KEYS = `# made by bootstrap init: keys and what is rendere
 /.bootstrap-unapplied
 # copies that a killed command has left
 .*.tmp-*
+# unencrypted keys and snapshots
+${PLAIN_KEYS.join('\n')}
 `;
 
 /** If keys are encrypted, `pki/` and `nodes/` contain no secrets. */
@@ -31,14 +34,25 @@ export async function writeGitignore(dir: string, sealed = isEncrypted(join(dir,
   if (!isCloneWithoutPki(dir)) await makeDirectory(join(dir, 'pki'), 0o700);
 
   const plainKeyFiles = sealed ? ['pki', 'nodes'].flatMap((name) => plainKeysIn(join(dir, name))) : [];
+  const hasPlainKeys = !sealed || plainKeyFiles.length > 0;
+  await excludeKeys(dir, hasPlainKeys);
+  if (hasPlainKeys)
+    await excludeFiles(
+      dir,
+      plainKeyFiles.filter((file) => pathBelow(join(dir, 'pki'), file)),
+    );
+  else await includeNodes(dir);
+
   const path = join(dir, '.gitignore');
-  const before = existsSync(path) ? readFileSync(path, 'utf8') : '';
-  const wanted = sealed && !plainKeyFiles.length ? RULES_FOR_ENCRYPTED_KEYS : RULES_FOR_PLAIN_KEYS;
+  const before = textOf(path);
+  const wanted = hasPlainKeys ? RULES_FOR_PLAIN_KEYS : RULES_FOR_ENCRYPTED_KEYS;
   const isUnedited = ['', RULES_FOR_PLAIN_KEYS, RULES_FOR_ENCRYPTED_KEYS].includes(before);
   const after = isUnedited ? wanted : mergeRules(before, wanted);
   if (after !== before) await writeFileAtomic(path, after, 0o644);
   return plainKeyFiles;
 }
+
+const textOf = (path: string): string => (existsSync(path) ? readFileSync(path, 'utf8') : '');
 
 /** The files with an unencrypted key or registry login. All files are read, because the user may have copied a key under any name. */
 function plainKeysIn(root: string): readonly string[] {
@@ -53,23 +67,21 @@ function plainKeysIn(root: string): readonly string[] {
 /** Adds secret files that the user has created in the cluster directory to its .gitignore. */
 export async function keepOutOfGit(dir: string, ...files: readonly string[]): Promise<void> {
   const path = join(dir, '.gitignore');
-  const before = existsSync(path) ? readFileSync(path, 'utf8') : '';
-  const present = before.split(/\r?\n/);
+  const before = textOf(path);
+  const patterns = files.flatMap((file) => pathBelow(dir, file) ?? []).map(patternFor);
+  const present = rulesInEffect(before);
+  if (present.includes('*') && patterns.length === files.length) return;
 
-  const missing = files
-    .flatMap((file) => pathBelow(dir, file) ?? [])
-    .map(patternFor)
-    .filter((line) => !present.includes(line) && !present.includes('*'));
-  if (!missing.length) return;
-
-  await writeFileAtomic(path, appendLines(before, missing), 0o644);
+  await excludeFiles(dir, files);
+  const missing = patterns.filter((line) => !present.includes(line));
+  if (missing.length) await writeFileAtomic(path, appendLines(before, missing), 0o644);
 }
 
-/** @param path relative to the cluster directory */
-function patternFor(path: string): string {
-  const escaped = `/${path.replace(/[\\*?[\] ]/g, '\\$&')}`;
-  // match any digits from a date onward, so that the pattern also covers the files of other days
-  return escaped.replace(/\d{4}-?\d\d-?\d\d.*/, (dated) => dated.replace(/\d/g, '[0-9]'));
+/** The lines after the last exception, which could undo any rule before it. */
+function rulesInEffect(text: string): readonly string[] {
+  const lines = text.split(/\r?\n/);
+  const isException = lines.map((line) => line.startsWith('!') && !/^!\/?\.git\w+$/.test(line));
+  return lines.slice(isException.lastIndexOf(true) + 1);
 }
 
 function appendLines(text: string, lines: readonly string[]): string {

@@ -27,11 +27,13 @@ import { BootstrapError, type Diagnostic } from '../../util/errors.ts';
 import { thisUser } from '../../util/lock.ts';
 import { Secret } from '../../util/secret.ts';
 import type { ClusterDirectory } from '../cluster-directory.ts';
+import { excludeKeys } from '../git-exclude.ts';
 import { isCloneWithoutPki } from '../gitignore.ts';
 import type { CheckedCluster, Workspace } from '../load-cluster.ts';
 import { rejectOutsidePaths } from '../own-files.ts';
 import { forgottenEndpoint, type KnownEndpoints, knownEndpoints } from './endpoints.ts';
 import { guardPki, NEW_CAS_IN_CLONE } from './guard-pki.ts';
+import { trackNewKeys } from './new-keys.ts';
 import { trackRenewals } from './renewals.ts';
 
 export interface CertificateOptions {
@@ -84,6 +86,8 @@ export interface Certificates {
   /** Information for the user about the imported files. */
   readonly notes: readonly string[];
   readonly warnings: readonly Diagnostic[];
+  /** The one of `warnings` about keys that this run has created. No later run repeats it. */
+  readonly newKeys: readonly Diagnostic[];
   /** 'new' if these are the first certificates for the endpoint; 'back' if it has changed to an earlier one that clients may still use. */
   readonly endpointMove?: KnownEndpoints['move'] | undefined;
 }
@@ -129,22 +133,31 @@ export async function ensureCertificates(
   // a dry run reads `given` in preference to the files on disk, and its writes end up in `unsaved`
   const store = options.dryRun ? inMemory(inMemory(onDisk, given), unsaved) : onDisk;
   const now = new Date();
+  // the first `init` says itself that all of pki/ must be kept
+  const isFirstInit = options.founding && !onDisk.read('sa.pub');
 
+  if (!options.dryRun) await excludeKeys(space.dir, !isEncrypted(onDisk.directory));
   const imported = importFrom && (await importPki(importFrom, inventory, store, { now }));
   // record the endpoints first: a certificate that is issued without a previous endpoint could be copied to a node immediately
   await saveEndpoints(store, plan);
 
   const generateKey = countedKeys(space, options.onKey);
-  const renewals = trackRenewals(store, loaded, { ...options, now, isRequested: Boolean(renewal || renewBefore) });
+  const created = trackNewKeys(store, (path) => mustBeKept(onDisk, path));
+  const renewals = trackRenewals(created.store, loaded, {
+    ...options,
+    now,
+    isRequested: Boolean(renewal || renewBefore),
+  });
   const sources = { now, randomBytes, generateKey, reproducibleAt };
   const ensured = await ensurePki(inventory, renewals.store, { ...sources, renewBefore, renewal });
-  const identities = await withOtherSecrets(ensured.pki, loaded, store, plan);
+  const identities = await withOtherSecrets(ensured.pki, loaded, created.store, plan);
 
   const trust = trustOf(identities);
   const change = { since: new Date().toISOString(), by: thisUser(), what: whatHasChanged(onDisk) };
   const generations = await noteGeneration(store, new Set([...trust, ...rosterOf(loaded.cluster)]), change);
 
-  const warnings = [...ensured.warnings];
+  const newKeys = options.dryRun || isFirstInit ? [] : created.warnings(space);
+  const warnings = [...ensured.warnings, ...newKeys];
   if (plan.isClone && !importFrom && !options.dryRun) warnings.push(NEW_CAS_IN_CLONE);
   if (known.forgotten && ensured.changes.length) warnings.push(forgottenEndpoint(known.forgotten));
 
@@ -158,6 +171,7 @@ export async function ensureCertificates(
     imported: imported?.written ?? [],
     notes: imported?.notes ?? [],
     warnings,
+    newKeys,
     endpointMove: isNewCluster ? 'new' : known.move,
   };
 }

@@ -1,15 +1,18 @@
 import { existsSync, readdirSync } from 'node:fs';
 import { dirname, join } from 'node:path';
 import { renderClusterDirectory } from '../../../operation/cluster-directory.ts';
+import { lastVersions } from '../../../operation/git.ts';
+import { excludeKeys } from '../../../operation/git-exclude.ts';
 import { keepOutOfGit, writeGitignore } from '../../../operation/gitignore.ts';
 import { findKeyCopies } from '../../../operation/key-copies.ts';
 import { loadChecked, type Workspace } from '../../../operation/load-cluster.ts';
 import { USER_DATA } from '../../../operation/own-files.ts';
+import { rejectTrackedSecrets, warnOfDeletedKeys } from '../../../operation/tracked-keys.ts';
 import { openAddonFiles, rekeyAddonFiles, sealedAddonFiles } from '../../../pki/age/addon-files.ts';
 import { KEPT_RECIPIENTS } from '../../../pki/age/kept-recipients.ts';
 import { decryptKeys, encryptKeys, isEncrypted, openCopies, rekeyKeys, type Sealed } from '../../../pki/age/keys.ts';
 import { recipientCommand } from '../../../pki/age/recipients.ts';
-import { readRecipients, SEALED } from '../../../pki/store.ts';
+import { RECIPIENTS, readRecipients, SEALED } from '../../../pki/store.ts';
 import { wasRendered } from '../../../publish/directory.ts';
 import { KEY, sealServedKey } from '../../../publish/serve/published.ts';
 import { BootstrapError, errorAt, warningAt } from '../../../util/errors.ts';
@@ -32,7 +35,7 @@ export async function encrypt(options: EncryptOptions, ...fileNames: readonly st
   const { io, space, sealing, snapshots: rewriteSnapshots, change } = await prepareKeyChange(options);
   const result = await change(
     'encrypt',
-    (root) => encryptKeys(root, sealing),
+    (root) => encryptKeys(root, sealing, (files) => lastVersions(root, RECIPIENTS, files)),
     ({ recipients }) => rewriteSnapshots(recipients, 'others'),
   );
 
@@ -96,6 +99,8 @@ export async function decrypt(options: CommonOptions, ...fileNames: readonly str
   let snapshotResult: SealedSnapshots = { written: [], failed: [] };
   // snapshots before keys: if one cannot be read, nothing has been decrypted yet
   const decryptSnapshots = async () => {
+    await rejectTrackedSecrets(space, loaded);
+    await excludeKeys(space.dir, true);
     snapshotResult = await rewriteSnapshots(undefined, 'others');
     const { failed: diagnostics } = snapshotResult;
     if (diagnostics.length)
@@ -113,7 +118,9 @@ export async function decrypt(options: CommonOptions, ...fileNames: readonly str
 
   const all = [...files, ...snapshotResult.written].map(space.show);
   const done = all.length ? `${countedFiles(files, snapshotResult)} decrypted` : 'all keys are unencrypted';
-  io.result({ files: all }, () => `${done}: do not add them to git`);
+  const warnings = await warnOfDeletedKeys(space);
+  reportDiagnostics(warnings, io);
+  io.result({ files: all, warnings: warnings.map(({ message }) => message) }, () => `${done}: do not add them to git`);
   const kept = join(space.dir, 'pki', KEPT_RECIPIENTS);
   if (existsSync(kept)) io.note(`${space.show(kept)} keeps the recipients for the next \`bootstrap pki encrypt\``);
   return 0;
@@ -195,6 +202,7 @@ async function prepareKeyChange(options: EncryptOptions) {
     changeSnapshots: (done: T) => Promise<SealedSnapshots>,
   ) => {
     return withLock(space.dir, `bootstrap pki ${name}`, io, async () => {
+      await excludeKeys(space.dir, !isEncrypted(root));
       const serveDir = join(space.dir, 'serve');
       // decrypts the key of the static pod server; a failure is ignored here, because `changeKeys` then fails too and reports why
       await openCopies(root, [join(serveDir, KEY + SEALED)], sealing).catch(() => {});
