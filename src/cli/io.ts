@@ -9,6 +9,7 @@ import type { CommonOptions } from './command-parts.ts';
 import { startedAs } from './entry/started-as.ts';
 import { advisedAs, clusterFlagsOf, printable, withClusterFlags } from './output/format.ts';
 import { withManualPaths } from './output/manual-paths.ts';
+import { withOutOption } from './output/user-data-advice.ts';
 import { requireCompleteOutput } from './streams.ts';
 
 const COLORS = ['bold', 'dim', 'red', 'green', 'yellow', 'cyan'] as const;
@@ -78,8 +79,9 @@ export function processIo(options: IoOptions, proc: ProcessLike = process): Io {
   const { stdout, stderr } = proc;
 
   // suggested commands and pages of the manual must work as they are printed
+  const withOptions = (text: string) => withClusterFlags(withOutOption(text, options.dir), clusterFlagsOf(options));
   const withCommands = (text: string) =>
-    text.includes('bootstrap ') ? advisedAs(withClusterFlags(text, clusterFlagsOf(options)), startedAs(proc)) : text;
+    text.includes('bootstrap ') ? advisedAs(withOptions(text), startedAs(proc)) : text;
   const adaptSuggestions = (text: string) => withManualPaths(withCommands(text), proc.argv[1]);
 
   const colors = createColors(options.color !== false && showsColors(proc));

@@ -43,7 +43,7 @@ export async function userData(given: UserDataOptions): Promise<number> {
   const { io } = opened;
 
   const request = requestOf(options, settings, opened);
-  checkRequest(opened, request);
+  await checkRequest(opened, request);
 
   const result = await withLockInTurn(opened, COMMAND, () => generateUserData(opened, request, hooksOf(options, io)));
   print(result, request, opened);
@@ -58,8 +58,8 @@ function requestOf(
   const hasOverrides = Boolean(set?.length || profile?.length);
   const common = { nodes: chosenNodes(cluster, node), group: workers, hasOverrides, settings, isData: io.isData };
   const folder = join(space.dir, USER_DATA);
-  if (out === TO_STDOUT) return { ...common, output: 'stdout', folder };
-  return { ...common, output: iso ? 'iso' : 'files', folder: resolve(out ?? folder) };
+  if (out === TO_STDOUT) return { ...common, output: 'stdout', folder, isNamed: false };
+  return { ...common, output: iso ? 'iso' : 'files', folder: resolve(out ?? folder), isNamed: Boolean(out) };
 }
 
 function hooksOf({ ttl = '7d' }: UserDataOptions, io: Io): UserDataHooks {
@@ -73,7 +73,7 @@ function hooksOf({ ttl = '7d' }: UserDataOptions, io: Io): UserDataHooks {
       if (hasRenewed) reportRenewal(io, rendered.undelivered);
       else warnOfUndelivered(io, rendered.undelivered);
       // report these now, because this run may still fail, and the next one finds no change
-      reportDiagnostics(needsApply, io);
+      reportDiagnostics([...(saved?.newKeys ?? []), ...needsApply], io);
     },
     async tokenFor(group, source) {
       const seconds = parseTime('--ttl', ttl) / 1000;

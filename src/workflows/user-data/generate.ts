@@ -15,7 +15,7 @@ import { renderForUserData, type UserDataRendering } from './render.ts';
 import type { UserDataRequest } from './request.ts';
 import { checkRequired } from './required.ts';
 import { userDataWarnings } from './warnings.ts';
-import { type Written, writeUserData } from './write-files.ts';
+import { type Written, warnOfTracked, writeUserData } from './write-files.ts';
 
 export interface UserDataResult {
   readonly made: readonly UserData[];
@@ -71,6 +71,9 @@ export async function generateUserData(
   rendered.markApplied?.();
   const replaced = replacedFiles(space, request, made);
   const written = await writeUserData(source, request, made);
+  const tracked = await warnOfTracked(source, request, written);
+  // with --set, the keys were created by another rendering than that of the user-data
+  const newKeys = (saved?.newKeys ?? []).filter((each) => !rendered.warnings.includes(each));
   return {
     made,
     written,
@@ -78,7 +81,7 @@ export async function generateUserData(
     renewed: (saved?.pki ?? []).filter(({ kind }) => kind !== 'created').map(({ path }) => path),
     undelivered: rendered.undelivered,
     needsApply,
-    warnings: [...userDataWarnings(source, request, made), ...replaced],
+    warnings: [...userDataWarnings(source, request, made), ...newKeys, ...replaced, ...tracked],
   };
 }
 

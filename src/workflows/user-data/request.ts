@@ -1,9 +1,11 @@
 import { join } from 'node:path';
 import type { ClusterDirectory } from '../../operation/cluster-directory.ts';
+import { checkKeyDirectory } from '../../operation/key-directory.ts';
 import { isEncrypted } from '../../pki/age/keys.ts';
 import { checkUrl } from '../../publish/user-data/seal.ts';
 import type { UserDataSettings } from '../../publish/user-data/user-data.ts';
 import { BootstrapError } from '../../util/errors.ts';
+import { shellQuoted } from '../../util/posix-quote.ts';
 
 export interface UserDataRequest {
   /** Names of nodes. A group of workers is rendered as one node with the name of the group. */
@@ -18,11 +20,13 @@ export interface UserDataRequest {
   readonly isData: boolean;
   /** An absolute path. With `stdout`, it only gets the file to upload. */
   readonly folder: string;
+  /** The user has chosen the folder, with `--out`. */
+  readonly isNamed: boolean;
 }
 
-/** @throws BootstrapError `usage` if the request does not suit its nodes; `refused` if it would store encrypted keys unencrypted */
-export function checkRequest({ space }: ClusterDirectory, request: UserDataRequest): void {
-  const { group, output } = request;
+/** @throws BootstrapError `usage` if the request does not suit its nodes; `refused` if its folder must not get decrypted keys */
+export async function checkRequest({ space }: ClusterDirectory, request: UserDataRequest): Promise<void> {
+  const { output, folder } = request;
   const { secrets } = request.settings;
   const nodes = [...request.nodes];
   if (secrets.kind === 'fetch') checkUrl(secrets.url, nodes);
@@ -33,11 +37,19 @@ export function checkRequest({ space }: ClusterDirectory, request: UserDataReque
     });
   }
 
-  const storesKeys = output !== 'stdout' && !group && secrets.kind !== 'none';
-  if (storesKeys && isEncrypted(join(space.dir, 'pki'))) {
-    const what = 'the keys of this cluster are encrypted, but user-data would contain them unencrypted';
-    const pipe = `use a pipe${output === 'iso' ? ' instead of --iso' : ''}: \`--node ${nodes[0]} --out -\``;
-    const omit = `leave the keys out with --secrets none${secrets.kind === 'fetch' ? ', without --url' : ''}`;
-    throw new BootstrapError('refused', what, { hint: `${pipe}; or ${omit}` });
-  }
+  if (!storesDecryptedKeys(space, request)) return;
+  if (request.isNamed) return checkKeyDirectory(space, folder);
+
+  const what = 'the keys of this cluster are encrypted, but user-data would contain them unencrypted';
+  const named = `name a directory, which git will ignore: \`--out ${shellQuoted(space.show(folder))}\``;
+  const pipe = `use a pipe${output === 'iso' ? ' instead of --iso' : ''}: \`--node ${nodes[0]} --out -\``;
+  const omit = `leave the keys out with --secrets none${secrets.kind === 'fetch' ? ', without --url' : ''}`;
+  throw new BootstrapError('refused', what, { hint: `${named}; or ${pipe}; or ${omit}` });
 }
+
+/** Whether the files give access to the keys in `pki/`. A group of workers gets none of them. */
+export const storesKeys = ({ output, group, settings }: UserDataRequest): boolean =>
+  output !== 'stdout' && !group && settings.secrets.kind !== 'none';
+
+export const storesDecryptedKeys = ({ dir }: ClusterDirectory['space'], request: UserDataRequest): boolean =>
+  storesKeys(request) && isEncrypted(join(dir, 'pki'));

@@ -1,13 +1,18 @@
 import { existsSync } from 'node:fs';
 import { join, resolve } from 'node:path';
 import type { RenderedCluster } from '../../operation/cluster-directory.ts';
+import { trackedFiles } from '../../operation/git.ts';
 import { keepFolderOutOfGit, keepOutOfGit } from '../../operation/gitignore.ts';
+import { prepareKeyDirectory } from '../../operation/key-directory.ts';
 import { instanceId, metaData, writeIso } from '../../publish/user-data/cloud-config.ts';
 import type { UserData } from '../../publish/user-data/user-data.ts';
 import { type AtomicFile, makeDirectory, removeStaleTemps, writeFilesAtomic } from '../../util/atomic-file.ts';
+import { type Diagnostic, warning } from '../../util/errors.ts';
+import { shellQuoted } from '../../util/posix-quote.ts';
+import { listed } from '../../util/text.ts';
 import { nameWithoutMerge } from './earlier-files.ts';
 import { readSources, recordUserData } from './outdated.ts';
-import type { UserDataRequest } from './request.ts';
+import { storesDecryptedKeys, storesKeys, type UserDataRequest } from './request.ts';
 
 export const TO_STDOUT = '-';
 
@@ -35,6 +40,7 @@ export async function writeUserData(
   const { settings, output, folder } = request;
   if (output === 'stdout' && !all.some(({ upload }) => upload)) return all.map((made) => ({ made, file: TO_STDOUT }));
 
+  if (storesDecryptedKeys(source.space, request)) await prepareKeyDirectory(source.space, folder);
   const isNew = !existsSync(folder);
   await makeDirectory(folder, 0o700);
   if (isNew) await keepFolderOutOfGit(folder);
@@ -52,6 +58,21 @@ export async function writeUserData(
 
   await recordUserData(source, nodesByPath(written), settings);
   return written;
+}
+
+/** No ignore rule applies to a file that git already tracks. With encrypted keys, such a folder was rejected. */
+export async function warnOfTracked(
+  { space }: RenderedCluster,
+  request: UserDataRequest,
+  written: readonly Written[],
+): Promise<readonly Diagnostic[]> {
+  if (!storesKeys(request)) return [];
+  const paths = nodesByPath(written);
+  const tracked = (await trackedFiles(request.folder)).filter((file) => paths.has(file)).map(space.show);
+  if (!tracked.length) return [];
+
+  const hint = `before you commit, run \`git rm --cached -- ${tracked.map(shellQuoted).join(' ')}\``;
+  return [warning(`git tracks user-data that now contains unencrypted keys: ${listed(tracked, 5)}`, hint)];
 }
 
 /** NoCloud needs a folder for each node, with `user-data` and `meta-data`. */

@@ -11,6 +11,7 @@ import { type InitResult, lostAuthorities } from '../../../workflows/init/init.t
 import type { TextOptions } from '../../io.ts';
 import { wrap } from '../../output/format.ts';
 import { ownToolsStep } from '../../output/render-text.ts';
+import { outOption } from '../../output/user-data-advice.ts';
 
 const isNewCluster = ({ draft }: InitResult): boolean =>
   draft.file.kind === 'generated' && draft.origin.kind === 'created';
@@ -87,7 +88,7 @@ function editingSteps({ space, loaded }: InitResult, flags: string, verbose = fa
 const PACKAGES_EXAMPLE = `packages: {repository: "${PUBLIC_PACKAGES.repository}", containerd: {aptRepository: "${PUBLIC_PACKAGES.containerd.aptRepository}"}}`;
 
 function installationSteps(
-  { loaded: { cluster }, rendered }: InitResult,
+  { space, loaded: { cluster }, rendered }: InitResult,
   flags: string,
   verbose = false,
 ): readonly string[] {
@@ -104,7 +105,8 @@ function installationSteps(
   steps.push(`    ${sudo}bootstrap apply${flags}`);
   if (isHere) return steps;
 
-  steps.push('  Or without SSH, generate user-data for new machines:', `    bootstrap user-data${flags}`);
+  const userData = `bootstrap user-data${outOption(space.dir)}${flags}`;
+  steps.push('  Or without SSH, generate user-data for new machines:', `    ${userData}`);
   steps.push(...ownToolsStep(rendered));
   return steps;
 }

@@ -1,0 +1,17 @@
+import { join, resolve } from 'node:path';
+import { USER_DATA } from '../../operation/own-files.ts';
+import { isEncrypted } from '../../pki/age/keys.ts';
+import { shellQuoted } from '../../util/posix-quote.ts';
+import { shownPath } from './format.ts';
+
+/** With encrypted keys, `user-data` writes files with keys only to a directory that the command names. */
+export function outOption(dir: string): string {
+  return isEncrypted(join(dir, 'pki')) ? ` --out ${shellQuoted(shownPath(resolve(dir, USER_DATA)))}` : '';
+}
+
+/** Adds {@link outOption} to every `bootstrap user-data --…` in backticks that needs it, so that copied commands work. */
+export function withOutOption(text: string, dir = '.'): string {
+  return text.replaceAll(/`(bootstrap user-data --[^`]+)`/g, (quoted, command: string) =>
+    /--(?:out|workers)\b/.test(command) ? quoted : `\`${command}${outOption(dir)}\``,
+  );
+}
