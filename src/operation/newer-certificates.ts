@@ -41,21 +41,29 @@ interface Search extends Pick<RenderDirectoryOptions, 'renewal' | 'renewBefore'>
 }
 
 /** Reads the certificates of the reachable nodes. Call it in parallel with another read, so that both share one request. */
-export async function readInstalledCertificates(nodes: readonly ManagedNode[]): Promise<InstalledCertificates> {
-  const { found } = await readReachable(nodes, async (node) => [node.name, await certificatesOn(node)] as const);
+export async function readInstalledCertificates(
+  nodes: readonly ManagedNode[],
+  pki: Pki,
+): Promise<InstalledCertificates> {
+  const leavesOf = ({ name }: ManagedNode) => [...(pki.nodes.get(name)?.keys() ?? [])];
+  const read = async (node: ManagedNode) => [node.name, await certificatesOn(node, leavesOf(node))] as const;
+  const withLeaves = nodes.filter((node) => leavesOf(node).length);
+  const { found } = await readReachable(withLeaves, read);
   return new Map(found);
 }
 
 /** A missing or damaged file is taken from the current revision, so that its repair does not install an older certificate. */
-async function certificatesOn({ agent, fileSet }: ManagedNode): Promise<ReadonlyMap<string, string>> {
-  const paths = fileSet.files
-    .map(({ path }) => path)
-    .filter((path) => path === ADMIN_KUBECONFIG || isCertificate(path));
-  const files = asTexts(await agent.read([...paths, CURRENT_REVISION_FILE]));
+async function certificatesOn(
+  { agent }: ManagedNode,
+  leaves: readonly NodeLeaf[],
+): Promise<ReadonlyMap<string, string>> {
+  const paths = leaves.map((leaf) => pathOf(leaf, 'crt'));
+  const files = asTexts(
+    await agent.read([...paths, ...Object.values(AUTHORITY_PATHS).map(bundleOf), CURRENT_REVISION_FILE]),
+  );
 
-  const isIntact = (path: string) =>
-    path === ADMIN_KUBECONFIG ? leafFileIn(files, 'admin', 'crt') : certificatesIn(files.get(path) ?? '').length;
-  const lost = paths.filter((path) => !isIntact(path));
+  const isLost = (leaf: NodeLeaf) => !certificatesIn(leafFileIn(files, leaf, 'crt') ?? '').length;
+  const lost = leaves.filter(isLost).map((leaf) => pathOf(leaf, 'crt'));
   const current = Number(files.get(CURRENT_REVISION_FILE));
   if (!lost.length || !Number.isInteger(current)) return files;
 
@@ -65,7 +73,10 @@ async function certificatesOn({ agent, fileSet }: ManagedNode): Promise<Readonly
   return files;
 }
 
-const isCertificate = (path: string): boolean => path.startsWith(`${PKI}/`) && path.endsWith('.crt');
+const pathOf = (leaf: NodeLeaf, extension: 'crt' | 'key'): string =>
+  leaf === 'admin' ? ADMIN_KUBECONFIG : `${leafPath(leaf)}.${extension}`;
+
+const bundleOf = (authorityPath: string): string => `${PKI}/${authorityPath}-bundle.crt`;
 
 const asTexts = (files: ReadonlyMap<string, Buffer>) => new Map([...files].map(([path, file]) => [path, String(file)]));
 
@@ -80,8 +91,7 @@ export async function findNewerLeaves(
     const newer = leaves.flatMap((entry) => compareLeaf(node.name, entry, pki, search) ?? []);
     if (!newer.length) return [];
 
-    const keyPaths = newer.map(({ leaf }) => (leaf === 'admin' ? ADMIN_KUBECONFIG : `${leafPath(leaf)}.key`));
-    const keys = asTexts(await node.agent.read(keyPaths));
+    const keys = asTexts(await node.agent.read(newer.map(({ leaf }) => pathOf(leaf, 'key'))));
     return newer.map(({ certificate, isKept, ...each }): NewerLeaf => {
       const key = new SecretPem(leafFileIn(keys, each.leaf, 'key') ?? '');
       const isUsable = isKept && !keyMismatch(certificate, key);
@@ -124,7 +134,7 @@ export function findNewerAuthorities(pki: Pki, installed: InstalledCertificates)
   return [...pki.authorities].flatMap(([name, authority]) => {
     const [own] = certificatesIn(authority.certificate);
     const onNodes = [...installed].flatMap(([node, files]) => {
-      const bundle = files.get(`${PKI}/${AUTHORITY_PATHS[name]}-bundle.crt`) ?? '';
+      const bundle = files.get(bundleOf(AUTHORITY_PATHS[name])) ?? '';
       return certificatesIn(bundle).map((certificate) => ({ node, name, certificate }));
     });
 

@@ -184,7 +184,7 @@ export async function withInstalledCertificates(
   { outdated, installed }: Generations,
   request: OpenRequest,
 ): Promise<ConnectedCluster> {
-  if (outdated || !installed || request.frozen) return opened;
+  if (outdated || !installed?.size || request.frozen) return opened;
   return keepNewerCertificates(run, opened, installed, request);
 }
 
@@ -266,7 +266,7 @@ export function beginChange<T>(
 /** Compares the cluster directory with all records that can be reached: those on the nodes, and the one in the API. */
 export async function compareWithRecords(
   connections: Connections,
-  rendered: Pick<RenderedDirectory, 'trust'>,
+  rendered: Pick<RenderedDirectory, 'trust' | 'identities'>,
   ignored: ReadonlySet<string> = new Set(),
 ): Promise<Generations> {
   const controlPlane = connections.controlPlane.filter(({ name }) => !ignored.has(name));
@@ -277,7 +277,7 @@ export async function compareWithRecords(
   // in parallel, so that both share the same request to each machine
   const [ofNodes, installed] = await Promise.all([
     compareWithNodeRecords([...controlPlane, ...workers], rendered),
-    readInstalledCertificates([...controlPlane, ...workers]),
+    readInstalledCertificates([...controlPlane, ...workers], rendered.identities),
     refreshAll(compared),
   ]);
   if (ofNodes.outdated) return ofNodes;

@@ -48,7 +48,7 @@ async function desired(dir: string, onNode: Files = new Map(), rendering: Render
 
   const warnings: string[] = [];
   const warn = (text: string, hint = '') => void warnings.push(`${text}\n${hint}`);
-  const installed = await readInstalledCertificates([node]);
+  const installed = await readInstalledCertificates([node], rendered.identities);
   const kept = await keepNewerCertificates({ warn }, opened, installed, { rendering, ...more });
   const files: Files = new Map(kept.connections.controlPlane[0]?.fileSet.files.map((it) => [it.path, it.content]));
   return { files, warnings: warnings.join('\n'), reads: read.mock.calls.length };
