@@ -8,8 +8,9 @@ import { readInstallScripts } from '../../publish/user-data/scripts.ts';
 import type { RenderedNode, UserData } from '../../publish/user-data/user-data.ts';
 import { secretPaths, withToken } from '../../publish/user-data/worker-group.ts';
 import { PKI } from '../../render/layout.ts';
+import { podUrl } from '../../render/view/kubelet.ts';
 import { type CreatedToken, extendToken } from '../../rollout/token.ts';
-import type { Diagnostic } from '../../util/errors.ts';
+import { type Diagnostic, warning } from '../../util/errors.ts';
 import { replacedFiles } from './earlier-files.ts';
 import { renderForUserData, type UserDataRendering } from './render.ts';
 import type { UserDataRequest } from './request.ts';
@@ -81,8 +82,23 @@ export async function generateUserData(
     renewed: (saved?.pki ?? []).filter(({ kind }) => kind !== 'created').map(({ path }) => path),
     undelivered: rendered.undelivered,
     needsApply,
-    warnings: [...userDataWarnings(source, request, made), ...newKeys, ...replaced, ...tracked],
+    warnings: [
+      ...userDataWarnings(source, request, made),
+      ...newKeys,
+      ...unsavedToken(source, group),
+      ...replaced,
+      ...tracked,
+    ],
   };
+}
+
+/** A group is rendered only in memory, so `bootstrap serve` never learns its token. */
+function unsavedToken({ loaded: { cluster } }: RenderedCluster, group: string | undefined): readonly Diagnostic[] {
+  const node = cluster.workers.find(({ name }) => name === group);
+  if (!node || !podUrl(cluster, node)) return [];
+
+  const message = `the machines of ${group} do not get the static pods with via: http, because their token is not saved in pki/`;
+  return [warning(message, 'use via: file for these pods, or --node for each worker')];
 }
 
 /**

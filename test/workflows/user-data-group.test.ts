@@ -1,0 +1,44 @@
+import { expect, test } from 'vitest';
+import { workspace } from '../../src/cli/workspace.ts';
+import { load, loadChecked } from '../../src/operation/load-cluster.ts';
+import { groupEntry } from '../../src/publish/user-data/worker-group.ts';
+import { generateUserData } from '../../src/workflows/user-data/generate.ts';
+import { bootstrap, clusterDir } from '../support/cli.ts';
+import { file } from '../support/spec.ts';
+
+test.each([
+  ['http', true],
+  ['file', false],
+])('user-data of a group warns of a token that exists nowhere else, for a pod via %s: %s', async (via, warns) => {
+  const pod = '{apiVersion: v1, kind: Pod, metadata: {name: web}, spec: {containers: [{name: a, image: "a.io/a:1"}]}}';
+  const dir = clusterDir(
+    file(`nodes: [{name: cp1, addresses: [10.0.0.11]}]
+serve: {endpoint: "pods.example.com:8443"}
+staticPods: [{via: ${via}, manifest: ${pod}}]`),
+  );
+  expect(bootstrap(dir, 'init').status).toBe(0);
+  const space = workspace({ dir });
+  const loaded = await loadChecked(space, { set: [groupEntry(load(space, {}).cluster, 'pool')] });
+
+  const { warnings } = await generateUserData(
+    { space, loaded },
+    {
+      ...{ nodes: new Set(['pool']), group: 'pool', hasOverrides: true },
+      ...{ output: 'stdout', isData: false, folder: dir, isNamed: false },
+      settings: {
+        isGroup: true,
+        compress: 'auto',
+        own: undefined,
+        format: 'cloud-config',
+        provider: 'none',
+        secrets: { kind: 'inline' },
+      },
+    },
+    {
+      onKey() {},
+      onRendered() {},
+      tokenFor: async () => ({ id: 'abcdef', token: 'abcdef.0123456789abcdef', expires: undefined, isNew: true }),
+    },
+  );
+  expect(warnings.some(({ message }) => message.includes('their token is not saved'))).toBe(warns);
+});
