@@ -2,7 +2,17 @@ import { readFileSync } from 'node:fs';
 import { parse } from 'yaml';
 
 /** The commits that were released, oldest first. */
-export const RELEASES = ['2285306', 'cb1ff91', 'bd70f61', 'c781eeff', '564c1ee7', '9c30d526', '4ed19357', 'a7540a9a'];
+export const RELEASES = [
+  '2285306',
+  'cb1ff91',
+  'bd70f61',
+  'c781eeff',
+  '564c1ee7',
+  '9c30d526',
+  '4ed19357',
+  'a7540a9a',
+  '5d319f60',
+];
 
 export const LAST_RELEASE = RELEASES.at(-1) ?? '';
 

@@ -9,7 +9,7 @@ export const ZX = `${join(ROOT, 'node_modules/.bin/zx')} ${join(ROOT, 'docs/depl
 export const RSYNC = 'sh nodes/.delivery/deliver.sh';
 
 /** A recipe as users of release 0.6.0 have copied it. */
-export const oldRecipe = (name: string): string => read(`test/compat/recipes-0.6.0/${name}.txt`);
+const oldRecipe = (name: string): string => read(`test/compat/recipes-0.6.0/${name}.txt`);
 
 /** Runs scripts and rsync with the paths of a node below `machines/NAME`, and skips other commands. */
 const SSH = `[ "$1" != -l ] || shift 2

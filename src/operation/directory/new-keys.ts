@@ -6,7 +6,7 @@ import { listed } from '../../util/text.ts';
 import type { Workspace } from '../load-cluster.ts';
 
 /** Secrets that cannot be issued again: without its encryption key, the data of a cluster is lost. */
-const isIrreplaceable = (path: string): boolean =>
+export const isIrreplaceable = (path: string): boolean =>
   /(?:\bencryption\/[^/]+\.key|\.token|\b[cs]a\.key)(?:\.age)?$/.test(path);
 
 /**

@@ -7,6 +7,7 @@ import {
   renderIfPossible,
 } from '../../operation/cluster-directory.ts';
 import { markApplied, overriddenEndpoints } from '../../operation/directory/endpoints.ts';
+import { isIrreplaceable } from '../../operation/directory/new-keys.ts';
 import { type CheckedCluster, loadChecked } from '../../operation/load-cluster.ts';
 import { lifeState } from '../../pki/checks/life.ts';
 import { pkiInventory } from '../../pki/inventory.ts';
@@ -44,9 +45,6 @@ export async function renderForUserData(
   return { rendered, saved: dryRun ? undefined : rendered, needsApply };
 }
 
-/** Secrets that cannot be issued again: without its encryption key, the data of a cluster is lost. */
-const IRREPLACEABLE = /(?:\/encryption\/[^/]+\.key|\.token|\bca\.key)(?:\.age)?$/;
-
 /** Renders with `--set` or `--profile`. Their effects are saved only if they include an irreplaceable secret. */
 async function renderOverridden(
   directory: ClusterDirectory,
@@ -64,7 +62,7 @@ async function renderOverridden(
     withoutOverrides && needsKeys ? await renderIfPossible({ space, loaded: withoutOverrides }, options) : undefined;
   if (saved) rendered = await renderReproducibly(directory, withoutOverrides?.cluster, options);
 
-  const secrets = rendered.unsaved.filter((path) => IRREPLACEABLE.test(path));
+  const secrets = rendered.unsaved.filter(isIrreplaceable);
   if (secrets.length) {
     const all = await renderClusterDirectory(space, loaded, options);
     const message = `the effects of --set and --profile were saved, because ${listed(secrets)} must not be lost`;

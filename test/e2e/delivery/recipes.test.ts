@@ -119,10 +119,14 @@ describe('a running cluster with one node', { timeout: 20 * 60_000 }, () => {
     expect(planned).toMatchObject({ status: 2, stderr: expect.stringContaining(SPLIT) });
   });
 
-  test.each([...RECIPES, ['Ansible of release 0.6.0', `${ANSIBLE} deliver.yaml`]])('is not split by the recipe for %s', async (_, command) => {
-    const installed = () => Promise.all(NAMES.map((node) => inHost(node, 'cat /etc/kubernetes/manifests/* | cksum')));
-    const before = await installed();
-    for (const each of [command, command.replace(/cp1[ ,]/, '')]) expect(await run(`! ${each} 2>&1`)).toContain(SPLIT);
-    expect(await installed()).toEqual(before);
-  });
+  test.each([...RECIPES, ['Ansible of release 0.6.0', `${ANSIBLE} deliver.yaml`] as const])(
+    'is not split by the recipe for %s',
+    async (_, command) => {
+      const installed = () => Promise.all(NAMES.map((node) => inHost(node, 'cat /etc/kubernetes/manifests/* | cksum')));
+      const before = await installed();
+      for (const each of [command, command.replace(/cp1[ ,]/, '')])
+        expect(await run(`! ${each} 2>&1`)).toContain(SPLIT);
+      expect(await installed()).toEqual(before);
+    },
+  );
 });

@@ -165,7 +165,9 @@ describe('a hardened cluster with encrypted keys whose files the user delivers',
     for (const _ of ['trust', 'issue', 'distrust']) {
       expect(await apiServerStatus('cp1', old)).toBe('200');
       await follow((await next(ROTATE_CAS)).steps);
-      expect(await asUser(join(CLUSTER, '../older'), `! ${DELIVER} files cp1 2>&1`)).toMatch(/out of date|does not know/);
+      expect(await asUser(join(CLUSTER, '../older'), `! ${DELIVER} files cp1 2>&1`)).toMatch(
+        /out of date|does not know/,
+      );
     }
     expect((await next(ROTATE_CAS)).outcome).toBe('done');
 

@@ -57,6 +57,11 @@ export async function certsCsr(options: CsrOptions, ...names: readonly string[])
     });
   }
 
+  if (result.founded || result.requests.some(({ keptKey }) => !keptKey))
+    io.warn(
+      `new keys were created in ${space.show(join(space.dir, 'pki'))}/: keep them, or the signed certificates are useless`,
+    );
+
   const groups = groupByIssuer(result.requests, inventory, join(space.dir, 'pki'));
   io.result(requestsData(result, groups, out, space), () => requestsText(result, groups, out, space, io));
   return 0;

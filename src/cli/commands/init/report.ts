@@ -26,7 +26,7 @@ export function reportInit(result: InitResult, unused: UnusedInventory, io: Io):
 
 /** The short report for `init --apply`. It leaves out the result and most warnings, because `apply` prints those. */
 export function reportBeforeApply(result: InitResult, unused: UnusedInventory, io: Io): void {
-  reportDiagnostics(warnOfDualStack(result), io);
+  reportDiagnostics([...warnOfDualStack(result), ...result.rendered.newKeys], io);
   const lines = [...notesOf(result, unused), ...balancerNote(result), ...initText(result, { ...io, quiet: true })];
   for (const line of lines) io.note(line);
 }
