@@ -4,7 +4,8 @@ import { judgeCertificate } from './checks/judge.ts';
 import { type LifeState, lifeState, renewalWindow } from './checks/life.ts';
 import { type AuthorityEntry, type LeafEntry, leafName, leafNode, type PkiInventory } from './inventory.ts';
 import { type AuthorityName, makePki, type Pki } from './pki.ts';
-import { NEW, readJournal } from './rotation/overlay.ts';
+import { NEW } from './rotation/journal.ts';
+import { readJournal } from './rotation/overlay.ts';
 import type { PkiStore } from './store.ts';
 import { readToken, SERVICE_ACCOUNT, storedLeaf } from './stored.ts';
 import { CHAIN, findIssuers } from './trust/chain.ts';
@@ -151,7 +152,9 @@ function listKeys(store: PkiStore): ListedKeys {
   const signingKey = isReadable ? unlessDamaged(() => privateKey(new SecretPem(key.text)), damagedKey) : undefined;
 
   const damagedPublicKeys = ({ message }: PemError) => problems.push(`its public key file ${message}`);
-  const keys = unlessDamaged(() => publicKeys(publicKeysFile?.text ?? ''), damagedPublicKeys) ?? [];
+  // during a rotation, the public keys may have to be derived from an encrypted key
+  const accepted = publicKeysFile?.isLocked ? '' : (publicKeysFile?.text ?? '');
+  const keys = unlessDamaged(() => publicKeys(accepted), damagedPublicKeys) ?? [];
 
   // an encrypted key cannot be read, so the first public key shows the algorithm
   const readableKey = key?.isLocked ? keys[0] : signingKey;

@@ -7,8 +7,10 @@ import {
   resumeOption,
 } from '../../pki/rotation/journal.ts';
 import { commandOf, phasesOf, phaseText, subjectsText } from '../../pki/rotation/phases.ts';
+import { keyNameOf } from '../../pki/secrets/encryption.ts';
 import type { JsonMap } from '../../util/json.ts';
 import { capitalized } from '../../util/text.ts';
+import type { KeyCopies } from '../../workflows/rotation/old-keys.ts';
 import type { Outcome } from '../../workflows/rotation/rotate.ts';
 import type { TextOptions } from '../io.ts';
 
@@ -22,6 +24,26 @@ export function outcomeText({ journal, pause }: Outcome, io: TextOptions): strin
   if (journal.subjects.length > 1) return `${subject} are replaced. The old ones are no longer trusted.`;
   return `${subject} is replaced. The old one is no longer trusted.`;
 }
+
+/** What the end of a rotation has left of the removed keys; empty if nothing was found. */
+export function keyCopiesLines(journal: Journal, { files, isInGit }: KeyCopies): readonly string[] {
+  const age = isRollback(journal) ? 'new' : 'old';
+  const lines: string[] = [];
+  if (files.length)
+    lines.push(
+      `These files may still contain ${age} keys; delete them, or generate them again:`,
+      ...files.map((file) => `  ${file}`),
+    );
+  if (isInGit) lines.push(`The git history still contains ${age} keys.`);
+
+  const { from, to } = journal.encryption ?? {};
+  const removed = isRollback(journal) ? to : from;
+  if (removed && keyNameOf(removed.provider) && !isNotDeployed(journal))
+    lines.push(`The ${age} key stays in pki/encryption, because etcd snapshots may need it.`);
+  return lines;
+}
+
+export const keyCopiesData = ({ files, isInGit }: KeyCopies) => ({ oldKeys: { files, inGitHistory: isInGit } });
 
 function encryptionText(journal: Journal): string {
   const inEffect = journal.encryption?.[isRollback(journal) ? 'from' : 'to'];

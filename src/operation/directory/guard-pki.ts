@@ -2,8 +2,9 @@ import { existsSync, readdirSync } from 'node:fs';
 import { dirname, join } from 'node:path';
 import type { Cluster } from '../../config/cluster.ts';
 import type { PkiInventory } from '../../pki/inventory.ts';
-import { JOURNAL } from '../../pki/rotation/journal.ts';
-import type { PkiStore } from '../../pki/store.ts';
+import { JOURNAL, NEW } from '../../pki/rotation/journal.ts';
+import { rejectLostJournal } from '../../pki/rotation/lost-journal.ts';
+import { openPlainStore, type PkiStore } from '../../pki/store.ts';
 import { wasRendered } from '../../publish/directory.ts';
 import { BootstrapError, warning } from '../../util/errors.ts';
 import { shellQuoted } from '../../util/posix-quote.ts';
@@ -22,6 +23,10 @@ export function guardPki(
   store: PkiStore,
   founding: boolean,
 ): void {
+  // `init` can restore a directory from nodes that are in a rotation; it then has their generations, but no journal
+  const isRestored = founding && !existsSync(store.shown(NEW));
+  if (!isRestored) rejectLostJournal(openPlainStore(space.dir));
+
   const nodesDir = join(space.dir, 'nodes');
   const isRendered = wasRendered(nodesDir);
   // paths in pki/ without extension; 'sa' is the service-account key pair

@@ -2,7 +2,7 @@ import { BootstrapError } from '../../util/errors.ts';
 import { parseJson } from '../../util/json.ts';
 import type { ResourceEncryption } from '../secrets/encryption.ts';
 import type { PkiStore } from '../store.ts';
-import { type Phase, phasesOf, phaseText, SUBJECTS, type Subject } from './phases.ts';
+import { type Phase, phasesOf, phaseText, type Rotated, SUBJECTS, type Subject } from './phases.ts';
 
 /** The progress of a phase, with times in ISO 8601. */
 interface PhaseRecord {
@@ -18,6 +18,25 @@ interface PhaseRecord {
   readonly workers?: readonly string[];
   /** For `trust`: when the volumes of all pods had both CAs, if that was observed. */
   readonly podsUpdated?: string;
+  /** Without SSH, for a phase that changes the signing CA: when the control plane was first seen with its files. */
+  readonly seen?: string;
+}
+
+export type Side = 'old' | 'new';
+
+interface RecordedKey {
+  /** See `keyFingerprint`. */
+  readonly fingerprint: string;
+  /** False if the private key is external, or the user has declared it lost. */
+  readonly hasKey: boolean;
+}
+
+/** The old and the new key of a CA, or of the service accounts. */
+export interface RotatedKeys extends Readonly<Record<Side, RecordedKey>> {
+  /** The fingerprints of the issuers of the old CA. */
+  readonly issuers: readonly string[];
+  /** The bundle, the chains or `sa.pub`, if they existed at the start: path → fingerprints. */
+  readonly lists: Readonly<Record<string, readonly string[]>>;
 }
 
 /** The state of a rotation: `pki/rotation.json`. The last record is the current phase. */
@@ -31,6 +50,12 @@ export interface Journal {
   readonly settings?: string;
   /** An earlier run without SSH could connect to the API. If the API does not respond now, it is therefore considered down. */
   readonly hasSeenApi?: true;
+  /** Earlier versions did not record them. */
+  readonly keys?: Readonly<Partial<Record<Rotated, RotatedKeys>>>;
+  /** The journal was lost, and the records were rebuilt from the generations. */
+  readonly isRebuilt?: true;
+  /** The new files have begun to replace the old ones. */
+  readonly isFinishing?: true;
   /** In chronological order; never empty. */
   readonly records: readonly PhaseRecord[];
 }
@@ -38,7 +63,14 @@ export interface Journal {
 /** Relative to `pki/`. */
 export const JOURNAL = 'rotation.json';
 
+/** The directory of the new keys and CA certificates during a rotation, relative to `pki/`. */
+export const NEW = 'rotation/new';
+
 export const isRollback = ({ direction }: Journal): boolean => direction === 'back';
+
+/** The side that a rotation removes and the one that it keeps: the old and the new one, or the reverse in a rollback. */
+export const sidesOf = (journal: Journal): Readonly<Record<'removed' | 'kept', Side>> =>
+  isRollback(journal) ? { removed: 'new', kept: 'old' } : { removed: 'old', kept: 'new' };
 
 /** The record of the current phase. */
 export function currentRecord({ records }: Journal): PhaseRecord {
@@ -72,7 +104,7 @@ export function changesSigner(journal: Journal): boolean {
 export function parseJournal(text: string, file: string): Journal {
   const damaged = (why: string) =>
     new BootstrapError('failed', `${file}: ${why}`, {
-      hint: 'restore it from a copy of pki/: it determines which CA the control-plane nodes use',
+      hint: 'restore it with git, or from a backup of pki/. Otherwise remove it, and repeat the command of the rotation, which continues from the last phase in pki/generations',
     });
 
   const read = parseJson(text);
@@ -107,7 +139,7 @@ function mergeSignIntoIssue(journal: Journal): Journal {
 }
 
 function isJournal(value: unknown): value is Journal {
-  const { version, subjects, direction, encryption, records } = Object(value) as Partial<Journal>;
+  const { version, subjects, direction, encryption, keys = {}, records } = Object(value) as Partial<Journal>;
   if (version !== 1 || !Array.isArray(subjects) || !Array.isArray(records)) return false;
 
   const phases: unknown[] = [...phasesOf(subjects)];
@@ -120,8 +152,16 @@ function isJournal(value: unknown): value is Journal {
     subjects.every((subject) => SUBJECTS.includes(subject)) &&
     subjects.includes('encryption') === (encryption !== undefined) &&
     records.length > 0 &&
-    records.every((record) => phases.includes(record?.phase))
+    records.every((record) => phases.includes(record?.phase) && typeof record.begun === 'string') &&
+    keys !== null &&
+    Object.values(keys).every(isRotatedKeys)
   );
+}
+
+function isRotatedKeys(value: unknown): boolean {
+  const { old, new: fresh, issuers, lists } = Object(value) as Partial<RotatedKeys>;
+  const isKey = (key: RecordedKey | undefined) => /^[0-9a-f]{64}$/.test(`${key?.fingerprint}`);
+  return isKey(old) && isKey(fresh) && [issuers, ...Object.values(lists ?? [undefined])].every(Array.isArray);
 }
 
 /** Starts a rotation whose new keys are on disk. */
@@ -182,6 +222,10 @@ export function markPlaced(journal: Journal, now: Date): Journal {
 
 export function markVerified(journal: Journal, now: Date): Journal {
   return updateRecord(journal, { proven: now.toISOString() });
+}
+
+export function markSeen(journal: Journal, now: Date): Journal {
+  return updateRecord(journal, { seen: now.toISOString() });
 }
 
 export function markPodsUpdated(journal: Journal, time: Date): Journal {

@@ -15,7 +15,9 @@ import {
   subjectText,
 } from '../x509/certificate.ts';
 import { pemBlocks, unlessDamaged } from '../x509/pem-blocks.ts';
-import { NEW, trustedBundle } from './overlay.ts';
+import { inspectFiles } from './files.ts';
+import { type Journal, NEW } from './journal.ts';
+import { trustedBundle } from './overlay.ts';
 
 /** A file that the user has named. */
 export interface NamedText {
@@ -106,7 +108,11 @@ export function isPrepared({ name, certificate, key }: GivenAuthority, store: Pk
  * The effects of a prepared rotation that the user may not expect.
  * @param store without the overlay of the rotation
  */
-export function warnAboutNewAuthority({ name, path, subject }: AuthorityEntry, store: PkiStore): readonly Diagnostic[] {
+export function warnAboutNewAuthority(
+  { name, path, subject }: AuthorityEntry,
+  store: PkiStore,
+  journal: Journal,
+): readonly Diagnostic[] {
   const [old, fresh] = readAll(store, `${path}.crt`, `${NEW}/${path}.crt`);
   if (!old || !fresh) return [];
 
@@ -126,7 +132,7 @@ export function warnAboutNewAuthority({ name, path, subject }: AuthorityEntry, s
   }
 
   const others = readAll(store, `${path}-bundle.crt`).filter((ca) => !hasSameKey(ca, old) && !hasSameKey(ca, fresh));
-  const remaining = certificatesIn(trustedBundle(store, path, 'distrust'));
+  const remaining = certificatesIn(trustedBundle(inspectFiles(store, journal, name), 'distrust'));
   const kept = others.filter((ca) => hasCertificate(remaining, ca));
   const removed = others.filter((ca) => !kept.includes(ca));
   const bundle = store.shown(`${path}-bundle.crt`);

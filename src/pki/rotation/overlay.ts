@@ -1,25 +1,17 @@
-import { BootstrapError } from '../../util/errors.ts';
-import { type Pem, SecretPem } from '../../util/secret.ts';
-import { AUTHORITY_PATHS } from '../inventory.ts';
-import type { AuthorityName } from '../pki.ts';
+import type { Pem } from '../../util/secret.ts';
+import { SecretPem } from '../../util/secret.ts';
 import type { PkiStore, StoredFile } from '../store.ts';
 import { CHAIN, findIssuers } from '../trust/chain.ts';
-import {
-  type Certificate,
-  certificatesIn,
-  hasCertificate,
-  hasSameKey,
-  joinPem,
-  readCertificates,
-  uniqueCertificates,
-} from '../x509/certificate.ts';
-import { publicKeys, publicPem, samePublicKey } from '../x509/keys.ts';
-import { type PemError, pemBlocks, unlessDamaged } from '../x509/pem-blocks.ts';
-import { currentRecord, isRollback, JOURNAL, type Journal, parseJournal } from './journal.ts';
-import { CAS, hasReached, type Phase } from './phases.ts';
+import { type Certificate, certificatesIn, hasCertificate, joinPem, uniqueCertificates } from '../x509/certificate.ts';
+import { keyFingerprint, publicPem } from '../x509/keys.ts';
+import { pemBlocks } from '../x509/pem-blocks.ts';
+import { describeFault, faultError, faultsIn, signerIn } from './faults.ts';
+import { inspectFiles, keepsKey, pathsOf, type RotationFiles } from './files.ts';
+import { currentRecord, isRollback, JOURNAL, type Journal, NEW, parseJournal, type Side } from './journal.ts';
+import { fingerprintsIn } from './key-file.ts';
+import { CAS, hasReached, type Phase, type Rotated, rotatedIn } from './phases.ts';
 
-/** The directory of the new keys and CA certificates during a rotation, relative to `pki/`. */
-export const NEW = 'rotation/new';
+export { NEW };
 
 /**
  * The current rotation, if any.
@@ -30,155 +22,169 @@ export function readJournal(store: PkiStore): Journal | undefined {
   return stored && parseJournal(stored.text, store.shown(JOURNAL));
 }
 
-/** The paths of the file that a rotation removes and of the one that it keeps: the old and the new one, or the reverse in a rollback. */
-export function sidesOf(journal: Journal, path: string): Readonly<Record<'removed' | 'kept', string>> {
-  const fresh = `${NEW}/${path}`;
-  return isRollback(journal) ? { removed: fresh, kept: path } : { removed: path, kept: fresh };
-}
-
 /**
  * The store with the files of the current rotation phase; without a rotation, the store itself. All files change to the next phase
  * with one rename, that of the journal, so `render` and `apply` never mix files of two phases.
+ *
+ * If the phase needs a file that does not match the journal, the files that depend on it exist, but reading their text throws a
+ * BootstrapError with the name of that file. So a lost key never looks like an external one.
  */
 export function withRotation(store: PkiStore): PkiStore {
   const journal = readJournal(store);
   if (!journal) return store;
 
-  const { phase } = currentRecord(journal);
-  const views: Views = new Map();
-  for (const subject of journal.subjects) {
-    // the keys of `encryption` are in separate files, and the journal selects those of each phase
-    if (subject === 'encryption') continue;
-    if (subject === 'service-account') addServiceAccountViews(views, store, phase);
-    else addAuthorityViews(views, store, subject, phase);
+  // the keys of `encryption` are in separate files, and the journal selects those of each phase
+  const subjects = new Map<string, Rotated>();
+  for (const subject of rotatedIn(journal.subjects)) {
+    const { key, certificate, trusted } = pathsOf(subject);
+    for (const path of [key.old, certificate.old, trusted]) subjects.set(path, subject);
+    if (subject === 'kubernetes') subjects.set(CHAIN, subject);
   }
+
+  const inspect = (path: string) => {
+    const subject = subjects.get(path);
+    return subject && inspectFiles(store, journal, subject);
+  };
 
   return {
     ...store,
+    shown: (path) => {
+      const files = inspect(path);
+      return store.shown(files ? pathOnDisk(files, path) : path);
+    },
     read: (path) => {
-      const view = views.get(path);
-      return view ? view() : store.read(path);
+      const files = inspect(path);
+      return files ? readInPhase(files, path) : store.read(path);
     },
   };
 }
 
-/** Path → the function that reads the file as it is in the current phase. */
-type Views = Map<string, () => StoredFile | undefined>;
+/** The file that has the signing key or its certificate in the current phase. */
+function pathOnDisk(files: RotationFiles, path: string): string {
+  const { journal, paths } = files;
+  const { phase } = currentRecord(journal);
+  if (path === paths.key.old) return paths.key[signerIn(files, phase)];
 
-function addServiceAccountViews(views: Views, store: PkiStore, phase: Phase): void {
-  if (phase === 'prepare') return;
-
-  views.set('sa.pub', () => ({ text: acceptedKeys(store, phase), mode: 0o644 }));
-  // this key has no phase `issue`: the condition is true from its phase `sign` on
-  if (hasReached(phase, 'issue')) views.set('sa.key', () => readNewKey(store, 'sa'));
+  const isCertificate = path === paths.certificate.old && path !== paths.trusted;
+  return isCertificate && hasReached(phase, 'issue') ? paths.certificate.new : path;
 }
 
-function addAuthorityViews(views: Views, store: PkiStore, name: AuthorityName, phase: Phase): void {
-  if (phase === 'prepare') return;
+function readInPhase(files: RotationFiles, path: string): StoredFile | undefined {
+  const { journal, subject, paths } = files;
+  const { phase } = currentRecord(journal);
 
-  const path = AUTHORITY_PATHS[name];
-  views.set(`${path}-bundle.crt`, () => ({ text: trustedBundle(store, path, phase), mode: 0o644 }));
-  if (name === 'kubernetes') {
-    views.set(CHAIN, () => {
-      const text = untrustedIssuers(store, phase);
-      return text ? { text, mode: 0o644 } : undefined;
-    });
-  }
+  const signingKey = pathOnDisk(files, paths.key.old);
+  const isKey = path === paths.key.old;
+  const faults = faultsIn(files, phase);
+  if (faults.some((each) => (each === signingKey) === isKey)) return unreadable(files, faults, isKey);
 
-  if (hasReached(phase, 'issue')) {
-    views.set(`${path}.key`, () => readNewKey(store, path));
-    views.set(`${path}.crt`, () => store.read(`${NEW}/${path}.crt`));
+  if (path === paths.trusted) return readTrusted(files, phase);
+  if (path === CHAIN && subject === 'kubernetes' && phase !== 'prepare') {
+    const text = untrustedIssuers(files, phase);
+    return text ? { text, mode: 0o644 } : undefined;
   }
+  return files.read(pathOnDisk(files, path));
 }
 
-function storedCertificates(store: PkiStore, file: string): readonly Certificate[] {
-  const text = store.read(file)?.text;
-  if (text === undefined) return [];
-
-  const damaged = ({ message }: PemError) => {
-    const hint = 'restore it from a copy of pki/';
-    throw new BootstrapError('failed', `${store.shown(file)}: ${message}`, { hint });
+function unreadable(files: RotationFiles, faults: readonly string[], isKey: boolean): StoredFile {
+  return {
+    mode: 0o600,
+    // commands that only list keys can continue
+    isLocked: isKey,
+    get text(): string {
+      throw faultError(faults.map((path) => describeFault(files, path)));
+    },
   };
-  return unlessDamaged(() => readCertificates(text), damaged) ?? [];
 }
 
-/** Whether the new CA has the key of the old one. Earlier versions started such rotations. */
-export function keepsKey(store: PkiStore, path: string): boolean {
-  const [old] = storedCertificates(store, `${path}.crt`);
-  const [fresh] = storedCertificates(store, `${NEW}/${path}.crt`);
-  return old !== undefined && fresh !== undefined && hasSameKey(old, fresh);
+function readTrusted(files: RotationFiles, phase: Phase): StoredFile | undefined {
+  const { journal, subject, paths } = files;
+  const stored = files.read(paths.trusted);
+  // a rollback removes the new key even if the user has restored the file from a node
+  if (phase === 'prepare' && (!stored || !isRollback(journal))) return stored;
+  if (subject !== 'service-account') return { text: trustedBundle(files, phase), mode: 0o644 };
+
+  const sources = [publicKeyFile(files, 'old'), publicKeyFile(files, 'new')];
+  const locked = sources.find((file) => file?.isLocked);
+  return locked ?? { text: acceptedKeys(files, phase), mode: 0o644 };
 }
 
-/** The key of the new CA, or the new service account key; undefined for an external CA. */
-export function readNewKey(store: PkiStore, path: string): StoredFile | undefined {
-  const key = store.read(`${NEW}/${path}.key`);
-  if (key) return key;
-  return keepsKey(store, path) ? store.read(`${path}.key`) : undefined;
-}
+const certificatesOf = ({ read }: RotationFiles, ...paths: readonly string[]): readonly Certificate[] =>
+  paths.flatMap((path) => certificatesIn(read(path)?.text ?? ''));
 
 /** All certificates that can be issuers of the old or the new CA. */
-export function knownCertificates(store: PkiStore, path: string): readonly Certificate[] {
-  const files = [`${NEW}/${path}-chain.crt`, CHAIN, `${path}-bundle.crt`, `${path}.crt`];
-  return files.flatMap((file) => storedCertificates(store, file));
+export function knownCertificates(files: RotationFiles): readonly Certificate[] {
+  const { chains, trusted, certificate } = files.paths;
+  return certificatesOf(files, ...chains, trusted, certificate.old);
 }
 
 /**
  * The trusted certificates: the old ones and the new one, without duplicates and in a stable order. The last phase removes the old CA and
  * the issuers of both CAs. If an issuer stayed trusted, a client of any CA below it could still authenticate by sending its chain.
  */
-export function trustedBundle(store: PkiStore, path: string, phase: Exclude<Phase, 'prepare'>): Pem {
-  const read = (file: string) => storedCertificates(store, file);
-  const old = read(`${path}.crt`);
-  const fresh = read(`${NEW}/${path}.crt`);
-  const all = uniqueCertificates([...read(`${path}-bundle.crt`), ...old, ...fresh]);
+export function trustedBundle(files: RotationFiles, phase: Phase): Pem {
+  const { paths, keys } = files;
+  const fingerprintOf = ({ publicKey }: Certificate) => keyFingerprint(publicKey);
+  const before = certificatesOf(files, paths.trusted, paths.certificate.old);
+  if (phase === 'prepare')
+    return joinPem(uniqueCertificates(before).filter((ca) => !isAdded(files, fingerprintOf(ca))));
+
+  const fresh = certificatesOf(files, paths.certificate.new);
+  const all = uniqueCertificates([...before, ...fresh]);
   if (phase !== 'distrust') return joinPem(all);
 
-  const removed = [...old, ...findIssuers([...old, ...fresh], knownCertificates(store, path))];
-  const isRemoved = (one: Certificate) => !hasCertificate(fresh, one) && removed.some((each) => hasSameKey(each, one));
-  return joinPem(all.filter((one) => !isRemoved(one)));
+  const old = all.filter((ca) => fingerprintOf(ca) === keys.old.fingerprint);
+  const issuers = findIssuers([...old, ...fresh], knownCertificates(files));
+  const removed = [keys.old.fingerprint, ...keys.issuers, ...issuers.map(fingerprintOf)];
+  return joinPem(all.filter((ca) => hasCertificate(fresh, ca) || !removed.includes(fingerprintOf(ca))));
+}
+
+/** Whether this is the new key, and it was not trusted before the rotation. */
+function isAdded(files: RotationFiles, fingerprint: string | undefined): boolean {
+  const { journal, subject, paths, keys } = files;
+  const wasTrusted = journal.keys?.[subject]?.lists[paths.trusted]?.includes(keys.new.fingerprint);
+  return fingerprint === keys.new.fingerprint && !keepsKey(files) && !wasTrusted;
 }
 
 /** Whether the last phase removes more than the old CAs. */
-export function removesIssuers(store: PkiStore, { subjects }: Journal): boolean {
-  return CAS.filter((name) => subjects.includes(name)).some((name) => {
-    const countIn = (phase: 'issue' | 'distrust') =>
-      certificatesIn(trustedBundle(store, AUTHORITY_PATHS[name], phase)).length;
+export function removesIssuers(store: PkiStore, journal: Journal): boolean {
+  return CAS.filter((name) => journal.subjects.includes(name)).some((name) => {
+    const files = inspectFiles(store, journal, name);
+    const countIn = (phase: Phase) => certificatesIn(trustedBundle(files, phase)).length;
     return countIn('issue') - countIn('distrust') > 1;
   });
 }
 
 /** The content of `CHAIN` in a phase; '' if the trusted cluster CAs have no other issuers. */
-export function untrustedIssuers(store: PkiStore, phase: Exclude<Phase, 'prepare'>): Pem {
-  const path = AUTHORITY_PATHS.kubernetes;
-  return joinPem(findIssuers(certificatesIn(trustedBundle(store, path, phase)), knownCertificates(store, path)));
+export function untrustedIssuers(files: RotationFiles, phase: Phase): Pem {
+  return joinPem(findIssuers(certificatesIn(trustedBundle(files, phase)), knownCertificates(files)));
 }
 
-/** The public keys whose tokens are accepted, as PEM; in the last phase without the old key. */
-export function acceptedKeys(store: PkiStore, phase: Phase): string {
-  const old = publicHalf(store, 'sa.key');
-  const fresh = freshTokenKey(store);
-  const all = [...pemBlocks(store.read('sa.pub')?.text ?? ''), ...pemBlocks(fresh)].map(({ pem }) => pem);
+/** The public keys whose tokens are accepted in a phase, as PEM. */
+export function acceptedKeys(files: RotationFiles, phase: Phase): string {
+  const { paths, keys } = files;
+  const before = files.read(paths.trusted)?.text ?? publicTokenKey(files, 'old') ?? '';
+  const fresh = phase === 'prepare' ? '' : (publicTokenKey(files, 'new') ?? '');
+  const all = `${before}\n${fresh}`;
 
-  const removesOld = phase === 'distrust' && old !== fresh;
-  const kept = removesOld ? all.filter((pem) => !isSameKey(pem, old)) : all;
-  const unique = kept.filter((pem, i) => kept.findIndex((other) => isSameKey(pem, other)) === i);
-  return unique.join('');
+  const isRemoved = (fingerprint: string | undefined) => {
+    if (phase === 'prepare') return isAdded(files, fingerprint);
+    return phase === 'distrust' && fingerprint === keys.old.fingerprint && !keepsKey(files);
+  };
+  const fingerprints = fingerprintsIn(all);
+  const isKept = (fingerprint: string, i: number) => fingerprints.indexOf(fingerprint) === i && !isRemoved(fingerprint);
+  const kept = pemBlocks(all).filter((_, i) => isKept(fingerprints[i] ?? '', i));
+  return kept.map(({ pem }) => pem).join('');
 }
 
-/** The new public service account key as PEM. If the new private key is lost, `sa.pub` is read, so that a rollback still works. */
-export function freshTokenKey(store: PkiStore): Pem {
-  const fromPrivateKey = publicHalf(store, `${NEW}/sa.key`);
-  if (fromPrivateKey) return fromPrivateKey as Pem;
-  return (store.read(`${NEW}/sa.pub`)?.text ?? '') as Pem;
+/** The file with a public service account key, or otherwise the one with its private key. */
+function publicKeyFile({ paths, read }: RotationFiles, side: Side): StoredFile | undefined {
+  return read(paths.certificate[side]) ?? read(paths.key[side]);
 }
 
-function publicHalf(store: PkiStore, keyFile: string): string {
-  const stored = store.read(keyFile);
-  return stored ? publicPem(new SecretPem(stored.text)) : '';
-}
-
-function isSameKey(a: string, b: string): boolean {
-  const one = publicKeys(a)[0];
-  const other = publicKeys(b)[0];
-  return one !== undefined && other !== undefined && samePublicKey(one, other);
+/** A public service account key as PEM; undefined if no file has it. */
+export function publicTokenKey(files: RotationFiles, side: Side): Pem | undefined {
+  const text = publicKeyFile(files, side)?.text ?? '';
+  if (text.includes('PRIVATE KEY')) return publicPem(new SecretPem(text));
+  return pemBlocks(text)[fingerprintsIn(text).indexOf(files.keys[side].fingerprint)]?.pem as Pem | undefined;
 }

@@ -7,6 +7,12 @@ export type Subject = AuthorityName | 'service-account' | 'encryption';
 export const CAS: readonly AuthorityName[] = ['kubernetes', 'etcd', 'front-proxy'];
 export const SUBJECTS: readonly Subject[] = [...CAS, 'service-account', 'encryption'];
 
+/** The subjects with a key pair. */
+export type Rotated = Exclude<Subject, 'encryption'>;
+
+export const rotatedIn = (subjects: readonly Subject[]): readonly Rotated[] =>
+  subjects.filter((subject) => subject !== 'encryption');
+
 /** Only CAs can be rotated together. */
 export type RotationKind = 'cas' | 'service-account' | 'encryption';
 

@@ -8,13 +8,16 @@ import type { PkiFile, PkiStore } from '../store.ts';
 import { CHAIN } from '../trust/chain.ts';
 import type { GivenAuthority } from '../trust/given-authority.ts';
 import { joinPem, readCertificate, readCertificates } from '../x509/certificate.ts';
-import { matchesCertificate, privateKey } from '../x509/keys.ts';
+import { matchesCertificate, privateKey, publicPem } from '../x509/keys.ts';
 import { unlessDamaged } from '../x509/pem-blocks.ts';
 import { issueAuthority } from '../x509/x509.ts';
-import { currentRecord, JOURNAL, type Journal } from './journal.ts';
+import { signerIn } from './faults.ts';
+import { inspectFiles, type RotationFiles, withFingerprints } from './files.ts';
+import { currentRecord, isNotDeployed, isRollback, JOURNAL, type Journal, NEW } from './journal.ts';
+import { probeFile } from './key-file.ts';
 import { isPrepared } from './new-authority.ts';
-import { acceptedKeys, NEW, readNewKey, trustedBundle, untrustedIssuers } from './overlay.ts';
-import type { Subject } from './phases.ts';
+import { acceptedKeys, trustedBundle, untrustedIssuers } from './overlay.ts';
+import { rotatedIn, type Subject } from './phases.ts';
 
 /**
  * Writes the new keys, then the new CA certificates to `pki/rotation/new/`, where they are not used yet. Reuses files of an
@@ -63,10 +66,18 @@ export async function prepareNew(
     await write([{ path: `${path}.crt`, content: await issueAuthority(entry, key, issuing) }]);
   }
 
-  if (subjects.includes('service-account') && !preparedKey(store, 'sa.key')) {
-    await write([{ path: `${NEW}/sa.key`, content: await sources.generateKey(inventory.serviceAccountAlgorithm) }]);
-  }
+  if (subjects.includes('service-account')) written.push(...(await prepareTokenKey(inventory, store, sources)));
   return written;
+}
+
+/** @returns the path of the key, if it was generated */
+async function prepareTokenKey(inventory: PkiInventory, store: PkiStore, sources: Sources): Promise<readonly string[]> {
+  const earlierKey = preparedKey(store, 'sa.key');
+  const key = earlierKey ?? (await sources.generateKey(inventory.serviceAccountAlgorithm));
+  const generated = earlierKey ? [] : [{ path: `${NEW}/sa.key`, content: key }];
+  // with the public key, a rollback works even if the private one is lost
+  await store.write([...generated, { path: `${NEW}/sa.pub`, content: publicPem(key) }]);
+  return generated.map(({ path }) => path);
 }
 
 /**
@@ -91,10 +102,16 @@ export async function prepareGiven(given: GivenAuthority, store: PkiStore): Prom
   return files.map((file) => file.path);
 }
 
-/** The key that an interrupted preparation left. Undefined if it equals the key in use: it is then left over from a finished rotation. */
+/**
+ * The key that an interrupted preparation left. Undefined if it is damaged, or if it equals the key in use: it is then left over from a
+ * finished rotation.
+ */
 function preparedKey(store: PkiStore, path: string): SecretPem | undefined {
   const made = store.read(`${NEW}/${path}`)?.text;
-  return made === undefined || made === store.read(path)?.text ? undefined : new SecretPem(made);
+  if (made === undefined || made === store.read(path)?.text) return undefined;
+
+  const key = new SecretPem(made);
+  return unlessDamaged(() => privateKey(key)) && key;
 }
 
 /** Whether a key and its certificate exist. */
@@ -125,47 +142,65 @@ export async function writeJournal(store: PkiStore, journal: Journal): Promise<J
  */
 export async function finishRotation(store: PkiStore, journal: Journal): Promise<void> {
   if (journal.encryption) await settle(store, journal);
-  if (currentRecord(journal).phase === 'distrust') {
-    for (const subject of journal.subjects) await replace(store, subject);
+
+  const subjects = rotatedIn(journal.subjects);
+  if (currentRecord(journal).phase === 'distrust' && subjects.length) {
+    // from here on, a bundle or chain that is missing has been removed on purpose
+    const finishing = await writeJournal(store, { ...withFingerprints(store, journal), isFinishing: true });
+    for (const subject of subjects) await replace(inspectFiles(store, finishing, subject));
+  }
+
+  if (isRollback(journal)) {
+    if (!isNotDeployed(journal))
+      for (const subject of subjects) await untrustNew(inspectFiles(store, journal, subject));
+    // before the journal: the next rotation would take over keys that are left
+    await store.removeTree('rotation');
   }
 
   await store.remove([JOURNAL]);
   await store.removeTree('rotation');
 }
 
+/** The bundle or `sa.pub` has the new key only if the user has restored it from a node. */
+async function untrustNew(files: RotationFiles): Promise<void> {
+  const { store, subject, paths, keys } = files;
+  if (!probeFile(store, paths.trusted).fingerprints.includes(keys.new.fingerprint)) return;
+
+  const content = subject === 'service-account' ? acceptedKeys(files, 'prepare') : trustedBundle(files, 'prepare');
+  await store.write([{ path: paths.trusted, content }]);
+}
+
 /** Replaces the old files of a CA or key by the new ones, in an order that allows repeating this after an interruption. */
-async function replace(store: PkiStore, subject: Subject): Promise<void> {
-  if (subject === 'encryption') return;
+async function replace(files: RotationFiles): Promise<void> {
+  const { store, subject, paths } = files;
+  const key = files.read(paths.key[signerIn(files, 'distrust')]);
   if (subject === 'service-account') {
-    const key = store.read(`${NEW}/sa.key`);
-    const accepted = acceptedKeys(store, 'distrust');
-    // sa.pub is written first, because the old sa.key shows which public key to remove from it
-    if (key) await store.write([{ path: 'sa.pub', content: accepted }, secret('sa.key', key.text)]);
+    const accepted = acceptedKeys(files, 'distrust');
+    // sa.pub is written first: for earlier versions, the old sa.key shows which public key to remove from it
+    if (key) await store.write([{ path: paths.trusted, content: accepted }, secret(paths.key.old, key.text)]);
     return;
   }
 
-  const path = AUTHORITY_PATHS[subject];
-  const key = readNewKey(store, path);
-  const certificate = store.read(`${NEW}/${path}.crt`);
+  const certificate = files.read(paths.certificate.new);
   if (!certificate) return;
 
-  const bundle = trustedBundle(store, path, 'distrust');
+  const bundle = trustedBundle(files, 'distrust');
   if (subject === 'kubernetes') {
     // the chain is written before the bundle, which may have the only copy of the root
-    const chain = untrustedIssuers(store, 'distrust');
+    const chain = untrustedIssuers(files, 'distrust');
     if (chain) await store.write([{ path: CHAIN, content: chain }]);
     else await store.remove([CHAIN]);
   }
 
-  // the bundle is written before the CA certificate, because the old certificate shows which CA to remove from it
-  if (readCertificates(bundle).length > 1) await store.write([{ path: `${path}-bundle.crt`, content: bundle }]);
-  else await store.remove([`${path}-bundle.crt`]);
+  // the bundle is written before the CA certificate: for earlier versions, the old certificate shows which CA to remove from it
+  if (readCertificates(bundle).length > 1) await store.write([{ path: paths.trusted, content: bundle }]);
+  else await store.remove([paths.trusted]);
 
   // for an external CA, the old key is removed first: next to the new certificate, it would count as the key of the new CA
-  if (!key) await store.remove([`${path}.key`]);
+  if (!key) await store.remove([paths.key.old]);
   await store.write([
-    ...(key ? [secret(`${path}.key`, key.text)] : []),
-    { path: `${path}.crt`, content: certificate.text },
+    ...(key ? [secret(paths.key.old, key.text)] : []),
+    { path: paths.certificate.old, content: certificate.text },
   ]);
 }
 

@@ -1,15 +1,15 @@
-import { SecretPem } from '../../util/secret.ts';
-import { AUTHORITY_PATHS } from '../inventory.ts';
-import type { AuthorityName } from '../pki.ts';
 import { authoritiesIn, endsWithState, type Generation, type Trust, tokenKeysIn } from '../records/generation.ts';
 import type { PkiFile, PkiStore } from '../store.ts';
 import { findIssuers } from '../trust/chain.ts';
 import { readCertificates } from '../x509/certificate.ts';
-import { publicPem } from '../x509/keys.ts';
 import { pemBlocks } from '../x509/pem-blocks.ts';
+import { inspectFiles, type RotationFiles } from './files.ts';
 import { beginJournal, beginRollback, enterPhase, type Journal, markPlaced, markVerified } from './journal.ts';
-import { knownCertificates, NEW, readJournal } from './overlay.ts';
-import { hasReached, type Phase, phasesOf } from './phases.ts';
+import { lastRotationIn } from './lost-journal.ts';
+import { knownCertificates, publicTokenKey, readJournal } from './overlay.ts';
+import { hasReached, type Phase, phasesOf, type Rotated } from './phases.ts';
+
+export type { Rotated };
 
 /** The state of a rotation on the control-plane nodes. */
 export interface TrustOnNodes {
@@ -17,8 +17,6 @@ export interface TrustOnNodes {
   /** Trusted CA certificates and public service account keys, as PEM. */
   readonly bundles: ReadonlyMap<Rotated, string>;
 }
-
-export type Rotated = AuthorityName | 'service-account';
 
 /** The old and the new key of a rotated CA or service account key pair. */
 interface RotatedKeys {
@@ -46,7 +44,11 @@ interface Restored {
  * @returns a string with the reason if the journal cannot be restored
  */
 export function restoreJournal(store: PkiStore, own: Trust, onNodes: TrustOnNodes, now: Date): Restored | string {
-  const pairs = [...onNodes.bundles].flatMap(([name, bundle]) => rotatedKeysOf(store, own, name, bundle) ?? []);
+  const ownJournal = readJournal(store);
+  const pairs = [...onNodes.bundles].flatMap(([name, bundle]) => {
+    const files = inspectFiles(store, ownJournal ?? beginJournal([name], now), name);
+    return rotatedKeysOf(files, own, bundle) ?? [];
+  });
   const subjects = pairs.map(({ name }) => name);
   if (!subjects.length) return 'the nodes trust no CA or key that this copy does not have';
 
@@ -59,14 +61,14 @@ export function restoreJournal(store: PkiStore, own: Trust, onNodes: TrustOnNode
     return 'the nodes no longer trust the CA or key of this copy, and it lacks the new one';
 
   // this copy has a journal and all new keys, so it only needs to catch up with the nodes
-  const ownJournal = readJournal(store);
   if (ownJournal && !files.length) return { journal: { ...enterPhase(ownJournal, phase, now), settings: '' }, files };
 
   // otherwise record the phases that the nodes have reached, and roll back from there
   const past = phasesOf(subjects).filter((each) => each !== 'prepare' && hasReached(phase, each));
   let journal = beginJournal(subjects, now);
   for (const each of past) {
-    journal = enterPhase(journal, each, now);
+    const rendered = lastRotationIn(onNodes.generations).find((one) => one.phase === each);
+    journal = enterPhase(journal, each, rendered?.since ?? now);
     journal = markPlaced(journal, now);
     journal = markVerified(journal, now);
   }
@@ -74,9 +76,9 @@ export function restoreJournal(store: PkiStore, own: Trust, onNodes: TrustOnNode
 }
 
 /** Undefined if this CA or key is not being rotated. */
-function rotatedKeysOf(store: PkiStore, own: Trust, name: Rotated, bundle: string): RotatedKeys | undefined {
+function rotatedKeysOf(files: RotationFiles, own: Trust, bundle: string): RotatedKeys | undefined {
+  const { subject: name, paths } = files;
   const isServiceAccount = name === 'service-account';
-  const path = isServiceAccount ? 'sa.key' : `${AUTHORITY_PATHS[name]}.crt`;
 
   const digestOf = (pem: string) => {
     // the digest is the last word of a line such as `etcd trusts DIGEST`
@@ -84,24 +86,17 @@ function rotatedKeysOf(store: PkiStore, own: Trust, name: Rotated, bundle: strin
     return line?.split(' ').at(-1) ?? '';
   };
 
-  const read = (file: string) => {
-    const text = store.read(file)?.text;
-    return text !== undefined && isServiceAccount ? publicPem(new SecretPem(text)) : text;
-  };
-
-  const old = read(path);
-  const prepared = read(`${NEW}/${path}`);
+  const old = isServiceAccount ? publicTokenKey(files, 'old') : files.read(paths.certificate.old)?.text;
+  const preparedKey = () => files.read(paths.key.new) && publicTokenKey(files, 'new');
+  const prepared = isServiceAccount ? preparedKey() : files.read(paths.certificate.new)?.text;
   const trustedOnNodes = isServiceAccount
     ? pemBlocks(bundle).map(({ pem }) => pem)
     : readCertificates(bundle).map(({ pem }) => pem);
   const fresh = prepared ?? trustedOnNodes.find((pem) => !own.has(`${name} trusts ${digestOf(pem)}`));
   if (old === undefined || fresh === undefined) return undefined;
 
-  const missing =
-    prepared === undefined ? { path: `${NEW}/${path.replace(/key$/, 'pub')}`, content: fresh } : undefined;
-  const issuers = isServiceAccount
-    ? []
-    : findIssuers(readCertificates(old + fresh), knownCertificates(store, AUTHORITY_PATHS[name]));
+  const missing = prepared === undefined ? { path: paths.certificate.new, content: fresh } : undefined;
+  const issuers = isServiceAccount ? [] : findIssuers(readCertificates(old + fresh), knownCertificates(files));
   const removed = issuers.filter(({ pem }) => !trustedOnNodes.includes(pem)).map(({ pem }) => digestOf(pem));
   return { name, old: digestOf(old), fresh: digestOf(fresh), issuers: removed, missing };
 }

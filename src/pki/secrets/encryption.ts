@@ -53,20 +53,47 @@ const KEY_BYTES = 32;
  */
 export async function makeKey(store: PkiStore, randomBytes: (size: number) => Buffer): Promise<string> {
   const text = randomBytes(KEY_BYTES).toString('base64');
-  const name = sha256(text).slice(0, 8);
+  const name = nameOfKey(text);
   await store.write([{ path: keyFile(name), content: new SecretText(`${text}\n`) }]);
   return name;
 }
 
+const nameOfKey = (text: string): string => sha256(text).slice(0, 8);
+
+/**
+ * The journal names the keys, and the name of a generated key is its fingerprint.
+ * @param used the names of the keys that the current phase needs
+ * @throws BootstrapError if one is missing, invalid or another key
+ */
+function checkRotatedKeys(store: PkiStore, journal: Journal, used: ReadonlySet<string>): void {
+  const { from, to } = journal.encryption ?? {};
+  const [old, fresh] = [from, to].map((each) => each && keyNameOf(each.provider));
+  // until the phase `encrypt`, nothing is written with the new key
+  const isUnused = !journal.records.some(({ phase }) => phase === 'encrypt');
+  const rollback = 'If it is lost, run `bootstrap encryption rotate --rollback --apply`';
+
+  for (const name of [old, fresh]) {
+    if (name === undefined || !used.has(name)) continue;
+
+    const hint = name === fresh && isUnused ? `${RESTORE_KEY}. ${rollback}` : RESTORE_KEY;
+    const text = readKey(store, name, hint).reveal();
+    // an imported key can have any name
+    const isGenerated = name === fresh || /^[0-9a-f]{8}$/.test(name);
+    if (isGenerated && nameOfKey(text) !== name)
+      throw new BootstrapError('failed', `${store.shown(keyFile(name))}: contains another key`, { hint });
+  }
+}
+
+const RESTORE_KEY =
+  'restore it from a copy of pki/. Control-plane nodes have it too: the content of the file is the `secret` of this key in /etc/kubernetes/pki/encryption/config.yaml';
+
 /** @throws BootstrapError if the key is missing or invalid */
-function readKey(store: PkiStore, name: string): SecretText {
+function readKey(store: PkiStore, name: string, hint = RESTORE_KEY): SecretText {
   const text = store.read(keyFile(name))?.text.trim();
   if (text !== undefined && Buffer.from(text, 'base64').length === KEY_BYTES) return new SecretText(text);
 
   const problem = text === undefined ? 'is missing' : 'is not a valid key';
-  throw new BootstrapError('failed', `${store.shown(keyFile(name))}: ${problem}`, {
-    hint: 'restore it from a copy of pki/. Control-plane nodes have it too: the content of the file is the `secret` of this key in /etc/kubernetes/pki/encryption/config.yaml',
-  });
+  throw new BootstrapError('failed', `${store.shown(keyFile(name))}: ${problem}`, { hint });
 }
 
 /**
@@ -162,6 +189,8 @@ export async function ensureEncryption(
   const decryptOnly = decryptOnlyEncryptions(store);
   const providers = providerLists(present, decryptOnly);
   const keyNames = new Set([...providers.values()].flat().flatMap((provider) => keyNameOf(provider) ?? []));
+
+  if (journal?.encryption) checkRotatedKeys(store, journal, keyNames);
 
   const retired = retiredIn(store);
   const unused = retired.filter(({ provider }) => !decryptOnly.some((each) => each.provider === provider));

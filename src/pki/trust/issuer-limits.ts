@@ -1,7 +1,7 @@
 import { type Diagnostic, warning } from '../../util/errors.ts';
 import { judgeIssuers } from '../checks/judge.ts';
 import type { PkiInventory } from '../inventory.ts';
-import { NEW } from '../rotation/overlay.ts';
+import { NEW } from '../rotation/journal.ts';
 import type { PkiReading } from '../stored.ts';
 import { certificatesIn, subjectText, uniqueCertificates } from '../x509/certificate.ts';
 import { CHAIN } from './chain.ts';

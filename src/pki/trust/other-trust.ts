@@ -2,7 +2,7 @@ import { type Diagnostic, warning } from '../../util/errors.ts';
 import { shellQuoted } from '../../util/posix-quote.ts';
 import { listed } from '../../util/text.ts';
 import { AUTHORITY_PATHS } from '../inventory.ts';
-import { NEW } from '../rotation/overlay.ts';
+import { JOURNAL } from '../rotation/journal.ts';
 import { CAS } from '../rotation/phases.ts';
 import type { PkiReading } from '../stored.ts';
 import { certificatesIn, hasCertificate, shareAuthority, subjectText } from '../x509/certificate.ts';
@@ -13,10 +13,13 @@ import { CHAIN, findIssuers } from './chain.ts';
  * @param store without the overlay of a rotation
  */
 export function warnAboutOtherTrust(store: PkiReading): readonly Diagnostic[] {
+  // a rotation needs the bundles, and reports at its start which of these CAs it removes
+  if (store.read(JOURNAL)) return [];
+
   const read = (file: string) => certificatesIn(store.read(file)?.text ?? '');
   return CAS.flatMap((name) => {
     const path = AUTHORITY_PATHS[name];
-    const own = [...read(`${path}.crt`), ...read(`${NEW}/${path}.crt`)];
+    const own = read(`${path}.crt`);
     const others = read(`${path}-bundle.crt`).filter((each) => !shareAuthority([each], own));
     if (!own.length || !others.length) return [];
 

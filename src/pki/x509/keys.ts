@@ -2,6 +2,7 @@ import { createPrivateKey, createPublicKey, generateKeyPair, type KeyObject } fr
 import { promisify } from 'node:util';
 import type { KeyAlgorithm } from '../../config/cluster.ts';
 import { type Pem, SecretPem } from '../../util/secret.ts';
+import { sha256 } from '../../util/sha256.ts';
 import type { Certificate } from './certificate.ts';
 import { encryptedKeyError, type PemBlock, PemError, pemBlocks } from './pem-blocks.ts';
 
@@ -44,6 +45,9 @@ export async function takeKey(pool: KeyPool | undefined, algorithm: KeyAlgorithm
 
 /** The SubjectPublicKeyInfo of a public key, in DER. */
 export const publicKeyInfoOf = (key: KeyObject): Buffer => key.export({ type: 'spki', format: 'der' });
+
+/** The SHA-256 of a public key's SubjectPublicKeyInfo, in hex. A CA keeps it when its certificate is renewed. */
+export const keyFingerprint = (key: KeyObject): string => sha256(publicKeyInfoOf(key));
 
 /**
  * The public key of a private one.

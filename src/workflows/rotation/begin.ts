@@ -6,8 +6,11 @@ import { countedKeys, rosterOf } from '../../operation/directory/certificates.ts
 import { missingPkiHint } from '../../operation/directory/guard-pki.ts';
 import { NO_LOCKS, withChange } from '../../operation/open-cluster.ts';
 import type { Run } from '../../operation/run.ts';
-import { AUTHORITY_PATHS, pkiInventory } from '../../pki/inventory.ts';
+import { isEncrypted } from '../../pki/age/keys.ts';
+import { pkiInventory } from '../../pki/inventory.ts';
 import { GENERATIONS, generationsText } from '../../pki/records/generation.ts';
+import { findLostKeys, rejectFaults } from '../../pki/rotation/faults.ts';
+import { inspectFiles, withFingerprints } from '../../pki/rotation/files.ts';
 import {
   beginJournal,
   canRollBack,
@@ -17,12 +20,14 @@ import {
   type Journal,
   resumeOption,
 } from '../../pki/rotation/journal.ts';
+import { shownOnDisk } from '../../pki/rotation/key-file.ts';
+import { lostJournalText, rebuildJournal } from '../../pki/rotation/lost-journal.ts';
 import { isPrepared, rejectSameTrust, warnAboutNewAuthority } from '../../pki/rotation/new-authority.ts';
 import { knownCertificates, readJournal } from '../../pki/rotation/overlay.ts';
 import { commandOf, type Subject, subjectsText } from '../../pki/rotation/phases.ts';
 import { finishRotation, prepareGiven, prepareNew, writeJournal } from '../../pki/rotation/prepare.ts';
 import { restoreJournal } from '../../pki/rotation/restore.ts';
-import { encryptionSettingsOf } from '../../pki/secrets/encryption.ts';
+import { encryptionSettingsOf, keyNameOf } from '../../pki/secrets/encryption.ts';
 import { findIssuers } from '../../pki/trust/chain.ts';
 import { describeIntermediate } from '../../pki/trust/given-authority.ts';
 import { warnAboutIssuers } from '../../pki/trust/issuer-limits.ts';
@@ -45,24 +50,77 @@ export async function beginRotation(
   rejectOtherRotation(journal, settings.subjects, rollback);
   rejectWithoutControlPlane(loaded.cluster);
 
-  if (rollback) return rejectIrreversible(journal);
-  if (journal && !isNotDeployed(journal)) return rejectOtherAuthority(run, journal);
+  if (rollback) return checkFiles(run, rejectIrreversible(journal), true);
+  if (journal && !isNotDeployed(journal)) return checkFiles(run, rejectOtherAuthority(run, journal), false);
 
   for (const given of settings.given) rejectSameTrust(given, store);
-  const prepared = journal && !isOutdated(journal, loaded.cluster) ? journal : await prepareJournal(run, listsFiles);
+  const isResumed = journal !== undefined && !isOutdated(journal, loaded.cluster);
+  const begun = isResumed ? journal : await prepareJournal(run, listsFiles);
 
   // no node has the prepared CAs yet, so the user can still choose others
+  const keys = { ...begun.keys };
+  const written: string[] = [];
   for (const given of settings.given) {
-    const written = await prepareGiven(given, store);
-    if (listsFiles) noteCreated(run, written);
+    written.push(...(await prepareGiven(given, store)));
+    delete keys[given.name];
+  }
+  if (listsFiles) noteCreated(run, written);
 
-    const issuers = findIssuers([given.certificate], knownCertificates(store, AUTHORITY_PATHS[given.name]));
+  const prepared = await checkFiles(run, begun.keys ? { ...begun, keys } : begun, false);
+  for (const given of settings.given) {
+    const issuers = findIssuers([given.certificate], knownCertificates(inspectFiles(store, prepared, given.name)));
     for (const note of describeIntermediate({ ...given, issuers })) run.note(note);
   }
 
   const issuerWarnings = settings.given.length ? warnAboutIssuers(pkiInventory(loaded.cluster), store) : [];
-  run.onEvent({ kind: 'diagnostics', diagnostics: [...warnAboutNewAuthorities(run), ...issuerWarnings] });
+  run.onEvent({ kind: 'diagnostics', diagnostics: [...warnAboutNewAuthorities(run, prepared), ...issuerWarnings] });
+  if (!isResumed) adviseToKeep(run, prepared);
   return prepared;
+}
+
+/**
+ * Records the fingerprints that the journal lacks, and the keys of `--lost-key`.
+ * @throws BootstrapError if the rotation needs a file that is missing or damaged
+ */
+async function checkFiles(run: RotationRun, from: Journal, rollback: boolean): Promise<Journal> {
+  const { store, settings } = run;
+  let journal = withFingerprints(store, from);
+
+  const lost = settings.isKeyLost ? findLostKeys(store, journal) : [];
+  for (const { files, side, path } of lost) {
+    const keys = { ...files.keys, [side]: { ...files.keys[side], hasKey: false } };
+    journal = { ...journal, keys: { ...journal.keys, [files.subject]: keys } };
+    const hint = `afterwards, \`${commandOf([files.subject])} --lost-key\` replaces that CA`;
+    const staysInUse = side === 'new' || rollback;
+    const text = `${shownOnDisk(store, path)} is lost: the rotation continues, but this CA cannot issue certificates`;
+    run.warn(text, staysInUse ? hint : undefined);
+  }
+  // these files are damaged
+  await store.remove(lost.map(({ path }) => path));
+
+  if (!isDeepStrictEqual(journal, readJournal(store))) await writeJournal(store, journal);
+  rejectFaults(store, journal, rollback);
+  return journal;
+}
+
+/** Rebuilds a journal that is lost or outdated. The caller must hold the lock of the cluster directory. */
+export async function repairJournal({
+  store,
+  warn,
+}: Pick<RotationRun, 'store' | 'warn'>): Promise<Journal | undefined> {
+  const rebuilt = rebuildJournal(store);
+  if (!rebuilt) return undefined;
+
+  warn(`${lostJournalText(store, rebuilt)}. It was rebuilt, and that phase is repeated`);
+  return writeJournal(store, rebuilt);
+}
+
+function adviseToKeep({ store, warn }: RotationRun, { keys = {}, encryption }: Journal): void {
+  const hasEncryptionKey = encryption?.to !== undefined && keyNameOf(encryption.to.provider) !== undefined;
+  if (!hasEncryptionKey && !Object.values(keys).some((each) => each.new.hasKey)) return;
+
+  const how = isEncrypted(store.directory) ? 'commit' : 'back up';
+  warn(`the new keys must be kept: ${how} ${store.directory} now, and after each phase`);
 }
 
 function noteCreated(run: RotationRun, paths: readonly string[]): void {
@@ -82,9 +140,12 @@ export async function discardIfRejected<T>({ store }: RotationRun, work: () => P
   }
 }
 
-export function warnAboutNewAuthorities({ loaded, store, settings }: RotationRun): readonly Diagnostic[] {
+export function warnAboutNewAuthorities(
+  { loaded, store, settings }: RotationRun,
+  journal: Journal,
+): readonly Diagnostic[] {
   const rotated = pkiInventory(loaded.cluster).authorities.filter(({ name }) => settings.subjects.includes(name));
-  return rotated.flatMap((entry) => warnAboutNewAuthority(entry, store));
+  return rotated.flatMap((entry) => warnAboutNewAuthority(entry, store, journal));
 }
 
 /** @throws BootstrapError `refused` if the user passes a new CA, but nodes may already trust a different one */
@@ -140,10 +201,11 @@ async function prepareJournal(run: RotationRun, listsFiles: boolean): Promise<Jo
   const written = await prepareNew(subjects, inventory, store, sources, given, isKeyLost);
   if (listsFiles) noteCreated(run, written);
 
-  return writeJournal(store, {
+  const journal = {
     ...beginJournal(subjects, new Date(), encryption),
     settings: settingsDigest(loaded.cluster, subjects),
-  });
+  };
+  return writeJournal(store, withFingerprints(store, journal));
 }
 
 /** @throws BootstrapError if no rotation can be rolled back */
@@ -198,7 +260,7 @@ export async function restoreRotation(
       });
 
     await store.write(restored.files);
-    await writeJournal(store, restored.journal);
+    await writeJournal(store, withFingerprints(store, restored.journal));
     // the history is written last: until then, this copy counts as stale and must not change anything
     await store.write([{ path: GENERATIONS, content: generationsText(generations) }]);
     return restored.journal;

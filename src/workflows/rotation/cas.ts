@@ -2,7 +2,7 @@ import { allNodes, type Cluster } from '../../config/cluster.ts';
 import { parseDuration } from '../../kubernetes/values/duration.ts';
 import { readyApi } from '../../operation/connections.ts';
 import type { AuthorityName } from '../../pki/pki.ts';
-import { changesSigner, isRollback, lastDeployed, placedAt } from '../../pki/rotation/journal.ts';
+import { changesSigner, currentRecord, isRollback, type Journal, lastDeployed } from '../../pki/rotation/journal.ts';
 import { serverTrustOf } from '../../pki/trust/chain.ts';
 import { authorityOf } from '../../render/credentials/kubeconfig.ts';
 import { argValue } from '../../render/manifests/flag-use.ts';
@@ -23,8 +23,9 @@ import {
   workersBehind,
 } from './context.ts';
 import { findingText, isBlocking, type RotationFinding, rejectBlocking, restartWorkloadsOrReject } from './findings.ts';
+import { CLOCK_TOLERANCE_MS, SIGNER_RELOAD_MS, type SigningTime } from './kubelet-issuer.ts';
 import { bothTrustedSince, podsUpdatedAt } from './pod-cas.ts';
-import { kubeletFinding, nodeObject, type SurveyInput, surveyBeforeDistrust, surveyBeforeIssue } from './survey.ts';
+import { kubeletFinding, type SurveyInput, surveyBeforeDistrust, surveyBeforeIssue } from './survey.ts';
 import { warnAboutUserKubeconfigs } from './user-kubeconfigs.ts';
 import { awaitPhaseChecks, waitUntil } from './wait.ts';
 
@@ -55,26 +56,28 @@ export async function checkClientsDirectly(context: DirectContext): Promise<void
   await restartWorkloadsOrReject(context, () => surveyUntilStable(context, survey), podsUpdatedAt(context.journal));
 }
 
-async function surveyCertificates(
+function surveyCertificates(
   { run, journal }: PhaseContext,
   input: SurveyInput,
   kubeletIdentities: ReadonlyMap<string, string>,
 ) {
-  const { cluster } = run.loaded;
-  // since when the new CA signs. Without SSH, that is when the steps were printed: the user renews certificates before confirming them
-  const printed = journal.records.findLast(({ phase }) => phase === 'issue')?.printed;
-  const signing = {
-    since: printed ? Date.parse(printed) : placedAt(journal, 'issue'),
-    duration: signingDuration(cluster),
-  };
+  return surveyBeforeDistrust({ ...input, signing: signingTime(journal, run.loaded.cluster), kubeletIdentities });
+}
 
-  const findings = await surveyBeforeDistrust({ ...input, signing, kubeletIdentities });
-  if (!isRollback(journal)) return findings;
+/**
+ * When the kept CA has certainly signed the requests of kubelets. Both limits allow for clocks that differ.
+ * @param journal in the phase that changes the signer
+ */
+export function signingTime(journal: Journal, cluster: Cluster): SigningTime {
+  // without SSH, the user installs the files at an unknown time after their steps were printed
+  const { seen, placed } = currentRecord(journal);
+  const switched = seen ?? placed;
+  const since = (switched ? Date.parse(switched) : Date.now()) + SIGNER_RELOAD_MS + CLOCK_TOLERANCE_MS;
+  const duration = signingDuration(cluster);
+  if (!isRollback(journal)) return { since, duration };
 
-  // a rollback ignores kubelets that are not in the cluster file: their CA can only be inferred from the expiration of their certificates,
-  // which works only for the CA that signed last
-  const listedNodes = allNodes(cluster).map(({ name }) => nodeObject(name));
-  return findings.filter(({ kind, object }) => kind !== 'kubelet' || listedNodes.includes(object));
+  const issue = journal.records.find(({ phase }) => phase === 'issue');
+  return { since, duration, before: (issue ? Date.parse(issue.begun) : Date.now()) - CLOCK_TOLERANCE_MS };
 }
 
 type Survey = (input: SurveyInput) => Promise<readonly RotationFinding[]>;
@@ -168,9 +171,10 @@ async function servingFindings(context: RotationContext): Promise<readonly Rotat
 /** Milliseconds: the default of --cluster-signing-duration of kube-controller-manager. */
 const YEAR_MS = 8760 * 3_600_000;
 
-export function signingDuration({ controlPlaneNodes: nodes }: Cluster): number {
+/** If the nodes differ, the longest one: with it, a certificate seems oldest. */
+function signingDuration({ controlPlaneNodes: nodes }: Cluster): number {
   const given = nodes.map(({ controllerManager }) => argValue(controllerManager.extraArgs, 'cluster-signing-duration'));
-  return Math.min(...given.map((text) => parseDuration(text ?? '') ?? YEAR_MS));
+  return Math.max(...given.map((text) => parseDuration(text ?? '') ?? YEAR_MS));
 }
 
 /** Waits until pods and aggregated API servers can read the trusted CAs in the API. */

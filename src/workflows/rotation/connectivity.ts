@@ -9,10 +9,10 @@ import { readLeaseHolderClock } from '../../health/state/cluster-state.ts';
 import { leasePath, readLease } from '../../health/state/node-objects.ts';
 import { type ApiStatus, type Lease, PATHS } from '../../kubernetes/api/objects.ts';
 import { newClusterState } from '../../operation/connections.ts';
-import { AUTHORITY_PATHS } from '../../pki/inventory.ts';
 import type { AuthorityName, KeyPair } from '../../pki/pki.ts';
-import { currentRecord, type Journal } from '../../pki/rotation/journal.ts';
-import { keepsKey, knownCertificates, sidesOf } from '../../pki/rotation/overlay.ts';
+import { inspectFiles, keepsKey, readPrivateKey } from '../../pki/rotation/files.ts';
+import { currentRecord, type Journal, sidesOf } from '../../pki/rotation/journal.ts';
+import { knownCertificates } from '../../pki/rotation/overlay.ts';
 import { CAS } from '../../pki/rotation/phases.ts';
 import type { PkiStore } from '../../pki/store.ts';
 import { findIssuers } from '../../pki/trust/chain.ts';
@@ -22,8 +22,8 @@ import { getOrCreate } from '../../util/cache.ts';
 import { mapConcurrent } from '../../util/concurrency.ts';
 import { errorText, isTimeout } from '../../util/errors.ts';
 import { known } from '../../util/fact.ts';
-import { type Pem, SecretPem } from '../../util/secret.ts';
-import { count } from '../../util/text.ts';
+import type { Pem, SecretPem } from '../../util/secret.ts';
+import { count, listed } from '../../util/text.ts';
 import { withSlowHint } from '../../util/timeouts.ts';
 import type { RotationContext } from './context.ts';
 import {
@@ -203,8 +203,9 @@ export async function awaitOldClientsRejected({ run, journal, rendered, connecti
   await awaitPhaseChecks(run, (options) => poll({ ...options, pauseMs: 2000 }, look));
 
   for (const result of results) if (result.outcome === 'unchecked') run.warn(text(result));
-  if (results.some(({ outcome }) => outcome === 'refused'))
-    run.note('all servers reject client certificates of the old CA');
+  const tested = new Set(results.filter(({ outcome }) => outcome === 'refused').map(({ authority }) => authority));
+  const which = tested.size < removed.length ? ` ${listed([...tested])}` : '';
+  if (tested.size) run.note(`all servers reject client certificates of the old CA${which}`);
 }
 
 /**
@@ -217,14 +218,13 @@ export function readRotatedAuthorities(
   side: 'removed' | 'kept',
 ): readonly OldAuthority[] {
   return CAS.filter((name) => journal.subjects.includes(name)).flatMap((name) => {
-    const path = sidesOf(journal, AUTHORITY_PATHS[name])[side];
-    const certificate = store.read(`${path}.crt`);
-    const key = store.read(`${path}.key`);
-    if (!certificate || keepsKey(store, AUTHORITY_PATHS[name])) return [];
+    const files = inspectFiles(store, journal, name);
+    if (keepsKey(files)) return [];
 
-    const candidates = knownCertificates(store, AUTHORITY_PATHS[name]);
-    const issuers = joinPem(findIssuers(certificatesIn(certificate.text), candidates));
-    return { name, certificate: certificate.text as Pem, issuers, key: key && new SecretPem(key.text) };
+    const which = sidesOf(journal)[side];
+    const certificate = (files.read(files.paths.certificate[which])?.text ?? '') as Pem;
+    const issuers = joinPem(findIssuers(certificatesIn(certificate), knownCertificates(files)));
+    return { name, certificate, issuers, key: certificate ? readPrivateKey(files, which) : undefined };
   });
 }
 
@@ -242,7 +242,7 @@ export interface OldAuthority {
   readonly name: AuthorityName;
   readonly certificate: Pem;
   readonly issuers?: Pem;
-  /** Undefined if it is external: then nothing can be tested. */
+  /** Undefined if it is external, or if it or the certificate is lost: then nothing can be tested. */
   readonly key: SecretPem | undefined;
 }
 
@@ -279,7 +279,8 @@ export async function checkOldClients(
 async function checkOldAuthority(input: ConnectivityInput, old: OldAuthority): Promise<readonly OldClientCheck[]> {
   const { name: authority, certificate, key } = old;
   const unchecked = (seen: string) => [{ authority, to: 'all servers', outcome: 'unchecked', seen } as const];
-  if (!key) return unchecked('cannot be created, because the key of that CA is not in this cluster directory');
+  const missing = certificate ? 'key' : 'certificate';
+  if (!key) return unchecked(`cannot be created, because the ${missing} of that CA is not in this cluster directory`);
   if (readCertificate(certificate).notAfter <= Date.now())
     return unchecked('is rejected in any case, because that CA has expired');
 

@@ -3,10 +3,9 @@ import type { Cluster } from '../../config/cluster.ts';
 import type { RenderedDirectory } from '../../operation/cluster-directory.ts';
 import { type Connections, readyApi } from '../../operation/connections.ts';
 import type { RolloutTimes, Run } from '../../operation/run.ts';
-import { AUTHORITY_PATHS } from '../../pki/inventory.ts';
 import type { AuthorityName } from '../../pki/pki.ts';
-import { currentRecord, isNotDeployed, type Journal } from '../../pki/rotation/journal.ts';
-import { sidesOf } from '../../pki/rotation/overlay.ts';
+import { inspectFiles } from '../../pki/rotation/files.ts';
+import { currentRecord, isNotDeployed, type Journal, type Side, sidesOf } from '../../pki/rotation/journal.ts';
 import type { Phase, Subject } from '../../pki/rotation/phases.ts';
 import type { PkiStore } from '../../pki/store.ts';
 import type { GivenAuthority } from '../../pki/trust/given-authority.ts';
@@ -28,7 +27,7 @@ export interface RotationSettings {
   readonly restartWorkloads: boolean;
   /** The CAs of `--new-ca`. */
   readonly given: readonly GivenAuthority[];
-  /** Create new CAs although the keys of the old ones are not in the cluster directory. */
+  /** Begin or continue although the key of a CA is not in the cluster directory. */
   readonly isKeyLost: boolean;
   readonly times: RolloutTimes;
 }
@@ -78,7 +77,9 @@ export function workersBehind(cluster: Cluster, journal: Journal): readonly stri
 /** Undefined if this CA is not rotated. */
 export function caPair({ run, journal }: PhaseContext, name: AuthorityName): CaPair | undefined {
   if (!journal.subjects.includes(name)) return undefined;
-  const { removed, kept } = sidesOf(journal, `${AUTHORITY_PATHS[name]}.crt`);
-  const read = (file: string) => (run.store.read(file)?.text ?? '') as Pem;
+  const files = inspectFiles(run.store, journal, name);
+  const { removed, kept } = sidesOf(journal);
+  // the removed certificate can only be missing in the last phase, after all checks that need it
+  const read = (side: Side) => (files.read(files.paths.certificate[side])?.text ?? '') as Pem;
   return { old: read(removed), fresh: read(kept) };
 }

@@ -14,6 +14,7 @@ import { withRotation } from '../../pki/rotation/overlay.ts';
 import { inMemory } from '../../pki/store.ts';
 import { renderCluster } from '../../render/render.ts';
 import { fileAt } from '../../rollout/renewed-files.ts';
+import { BootstrapError } from '../../util/errors.ts';
 import { type Pem, SecretPem } from '../../util/secret.ts';
 import type { PhaseContext } from './context.ts';
 
@@ -31,18 +32,22 @@ export function findPhaseChanges(context: PhaseContext): readonly PhaseChanges[]
 
 /** The files that any phase of a rotation of CAs or the service-account key changes. */
 export function findRotationChanges(context: PhaseContext): readonly PhaseChanges[] {
+  return compareWith(context, withPlaceholders(context));
+}
+
+/** Rendering with placeholders for the rotated keys shows which files depend on them. */
+function withPlaceholders(context: PhaseContext): Pki {
   const { identities } = context.rendered;
-  // rendering with placeholders for the rotated keys shows which files depend on them
   const { certificate, key } = REPLACED;
   if (context.journal.subjects.includes('service-account'))
-    return compareWith(context, { ...identities, serviceAccount: { key, publicKeys: certificate } });
+    return { ...identities, serviceAccount: { key, publicKeys: certificate } };
 
   const authorities = new Map(identities.authorities);
   for (const [name, current] of identities.authorities) {
     if (!context.journal.subjects.includes(name)) continue;
     authorities.set(name, { ...current, certificate, bundle: certificate, key: current.key ? key : undefined });
   }
-  return compareWith(context, { ...identities, authorities, nodes: replaceLeaves(context) });
+  return { ...identities, authorities, nodes: replaceLeaves(context) };
 }
 
 function compareWith(context: PhaseContext, other: Pki): readonly PhaseChanges[] {
@@ -62,11 +67,18 @@ function compareWith(context: PhaseContext, other: Pki): readonly PhaseChanges[]
 const REPLACED: KeyPair = { certificate: 'replaced' as Pem, key: new SecretPem('replaced') };
 
 /** The CAs and the service account keys as they were in the previous phase. */
-function readPreviousPhase({ run, journal }: PhaseContext): Pki {
+function readPreviousPhase(context: PhaseContext): Pki {
+  const { run, journal } = context;
   const inventory = pkiInventory(run.loaded.cluster);
   const content = JSON.stringify(enterPhase(journal, previousPhase(journal) ?? 'prepare', new Date()));
   const withPreviousJournal = inMemory(run.store, new Map([[JOURNAL, { path: JOURNAL, content }]]));
-  return availablePki(inventory, withRotation(withPreviousJournal));
+  try {
+    return availablePki(inventory, withRotation(withPreviousJournal));
+  } catch (error) {
+    // the last phase works without the certificate or public key that it removes
+    if (!(error instanceof BootstrapError)) throw error;
+    return withPlaceholders(context);
+  }
 }
 
 /** Undoes the current phase, which changes either the signer or the trusted CAs and keys. */

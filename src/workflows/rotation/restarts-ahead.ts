@@ -12,7 +12,7 @@ import { withControlPlane } from './apply-phase.ts';
 import type { RotationRun } from './context.ts';
 import { type ApiReader, listNodesForRotation, sortFindings, workloadsOf } from './findings.ts';
 import { listApiClients, podFindings } from './pod-findings.ts';
-import { signingKeyOf } from './service-account.ts';
+import { removedTokenKey } from './service-account.ts';
 import { nodeObject } from './survey.ts';
 import { surveyTokens } from './tokens.ts';
 
@@ -40,7 +40,8 @@ export async function decideOnRestarts(run: RotationRun, journal: Journal, ask: 
   if (journal.subjects.includes('kubernetes') && !pausesBeforeIssue) return decideOnCaClients(run, ask);
 
   // with a longer --tokens-last, the kubelets replace the tokens during the pause before `distrust`
-  if (journal.subjects.includes('service-account') && !pauseBefore && !tokensLastMs) return decideOnOldTokens(run, ask);
+  if (journal.subjects.includes('service-account') && !pauseBefore && !tokensLastMs)
+    return decideOnOldTokens(run, journal, ask);
   return run;
 }
 
@@ -74,8 +75,8 @@ async function decideOnCaClients(run: RotationRun, ask: Ask): Promise<RotationRu
 }
 
 /** Asks or warns, but never rejects: the user may prefer to wait for new tokens, and Secrets can get one only after `sign`. */
-async function decideOnOldTokens(run: RotationRun, ask: Ask): Promise<RotationRun> {
-  const findings = await findOldTokens(run);
+async function decideOnOldTokens(run: RotationRun, journal: Journal, ask: Ask): Promise<RotationRun> {
+  const findings = await findOldTokens(run, journal);
   const workloads = workloadsOf(findings).map(workloadLabel);
 
   let mayRestart = run.settings.restartWorkloads;
@@ -93,8 +94,8 @@ async function decideOnOldTokens(run: RotationRun, ask: Ask): Promise<RotationRu
   return mayRestart ? withRestarts(run) : run;
 }
 
-async function findOldTokens(run: RotationRun) {
-  const key = signingKeyOf(run);
+async function findOldTokens(run: RotationRun, journal: Journal) {
+  const key = removedTokenKey(run, journal);
   if (!key) return [];
 
   const now = Date.now();

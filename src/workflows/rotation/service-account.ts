@@ -1,10 +1,12 @@
-import { createPublicKey } from 'node:crypto';
+import type { ApiClient } from '../../clients/api-client.ts';
 import { isTokenAccepted, mintToken, resignToken } from '../../clients/service-account-tokens.ts';
-import { isRollback, type Journal, placedAt } from '../../pki/rotation/journal.ts';
-import { freshTokenKey, sidesOf } from '../../pki/rotation/overlay.ts';
-import { privateKey, publicPem } from '../../pki/x509/keys.ts';
+import { inspectFiles, readPrivateKey } from '../../pki/rotation/files.ts';
+import { isRollback, type Journal, placedAt, type Side, sidesOf } from '../../pki/rotation/journal.ts';
+import { publicTokenKey } from '../../pki/rotation/overlay.ts';
+import { privateKey, publicKeyOf } from '../../pki/x509/keys.ts';
 import { BootstrapError } from '../../util/errors.ts';
-import { type Pem, SecretPem } from '../../util/secret.ts';
+import { listAt, parseJson, textAt } from '../../util/json.ts';
+import type { Pem } from '../../util/secret.ts';
 import { apiOf, type ContextWithApi, type PhaseContext, type RotationContext, type RotationRun } from './context.ts';
 import { restartWorkloadsOrReject } from './findings.ts';
 import { surveyTokens } from './tokens.ts';
@@ -34,10 +36,9 @@ export function pauseForOldTokens({ run, journal }: PhaseContext): string | unde
   return `Tokens of the old key must remain valid until ${moment} UTC (--tokens-last): run the same command after that.`;
 }
 
-/** The public part of the key that a rotation replaces. */
-export function signingKeyOf({ store }: RotationRun): Pem | undefined {
-  const key = store.read('sa.key');
-  return key && publicPem(new SecretPem(key.text));
+/** The public part of the key that a rotation removes; undefined if no file has it. */
+export function removedTokenKey({ store }: RotationRun, journal: Journal): Pem | undefined {
+  return publicTokenKey(inspectFiles(store, journal, 'service-account'), sidesOf(journal).removed);
 }
 
 /** @throws BootstrapError `refused` with the Secrets and pods that have tokens of the old key */
@@ -46,8 +47,8 @@ export async function checkOldTokens(context: ContextWithApi): Promise<void> {
   const since = unusedSince(journal);
   if (since === undefined) return;
 
-  const oldKey = isRollback(journal) ? freshTokenKey(run.store) : signingKeyOf(run);
-  if (!oldKey) return;
+  const oldKey = removedTokenKey(run, journal);
+  if (!oldKey) throw new Error('a phase was rendered without one of its public keys');
 
   const api = await apiOf(context);
   const look = () => surveyTokens({ api, now: Date.now(), signal: run.signal }, oldKey, since);
@@ -69,19 +70,42 @@ export async function verifyNewTokens({ connections, run: { signal } }: Rotation
 
 /** @throws BootstrapError `failed` with the servers that still accept tokens of the removed key */
 export async function verifyOldTokensRejected({ run, journal, connections }: RotationContext): Promise<void> {
-  const { signal } = run;
-  const stored = run.store.read(sidesOf(journal, 'sa.key').removed);
-  if (!stored) return;
-
-  const key = privateKey(new SecretPem(stored.text));
   const trusting: string[] = [];
+  const unknown: string[] = [];
   for (const [node, nodeClient] of connections.nodeClients) {
-    const api = await nodeClient.api();
-    const old = resignToken(await mintToken(api, { signal }), key, createPublicKey(key));
-    if (await isTokenAccepted(api, old, { signal })) trusting.push(node);
+    const isAccepted = await acceptsTokenKey(await nodeClient.api(), { run, journal }, sidesOf(journal).removed);
+    if (isAccepted) trusting.push(node);
+    if (isAccepted === undefined) unknown.push(node);
   }
 
   const message = `the apiserver of ${trusting.join(', ')} still accepts tokens of the old key`;
   if (trusting.length) throw new BootstrapError('failed', message, REPEAT);
-  run.note('all API servers reject tokens of the old key');
+
+  if (!unknown.length) run.note('all API servers reject tokens of the old key');
+  else
+    run.warn(`not verified: that the apiserver of ${unknown.join(', ')} rejects tokens of the old key, which is lost`);
+}
+
+/**
+ * Whether an API server accepts tokens of the old or the new key. It is tested with a token that is signed here. Without the private
+ * key, the keys that the server publishes are read instead.
+ * @returns undefined if that is not possible either: only a server with an https issuer publishes its keys
+ */
+export async function acceptsTokenKey(
+  api: ApiClient,
+  { run: { store, signal }, journal }: Pick<PhaseContext, 'run' | 'journal'>,
+  side: Side,
+): Promise<boolean | undefined> {
+  const files = inspectFiles(store, journal, 'service-account');
+  const key = readPrivateKey(files, side);
+  if (key) {
+    const token = resignToken(await mintToken(api, { signal }), privateKey(key), publicKeyOf(key));
+    return isTokenAccepted(api, token, { signal });
+  }
+
+  const { status, text } = await api.request('GET', '/openid/v1/jwks', { signal });
+  const published = listAt(status === 200 ? parseJson(text) : undefined, 'keys').map((each) => textAt(each, 'kid'));
+  // the ID of a key is its fingerprint in base64url
+  const id = Buffer.from(files.keys[side].fingerprint, 'hex').toString('base64url');
+  return id && published.length ? published.includes(id) : undefined;
 }

@@ -14,6 +14,7 @@ import {
   type RotationFinding,
   sortFindings,
 } from './findings.ts';
+import { issuerOfKubelet, type SigningTime } from './kubelet-issuer.ts';
 import { listApiClients, podFindings } from './pod-findings.ts';
 import { surveyAuthentication, surveyClusterCa } from './trust-findings.ts';
 
@@ -57,7 +58,7 @@ export async function surveyBeforeDistrust(
   const issued = lastIssued(await listForRotation(input, PATHS.csrs.all, 200), kubernetes, now);
   return sortFindings([
     ...findings,
-    ...kubeletCertificateFindings(foreign, signing, renewedNodes(issued), now),
+    ...kubeletCertificateFindings(foreign, byKubelet(issued), { pair: kubernetes, signing, now }),
     ...requestFindings(issued),
     ...controlPlaneKubeletFindings(kubeletIdentities, kubernetes),
   ]);
@@ -138,15 +139,12 @@ function lastIssued(requests: readonly CertificateSigningRequest[], pair: CaPair
 
 /** The last client certificate that the cluster has signed for each kubelet, by node. */
 export async function lastKubeletCertificates(reader: ApiReader, pair: CaPair): Promise<ReadonlyMap<string, Issued>> {
-  const issued = lastIssued(await listForRotation(reader, PATHS.csrs.all, 200), pair, Date.now());
-  const ofKubelets = issued.filter(({ signer }) => signer === KUBELET_SIGNER);
-  return new Map(ofKubelets.map((each) => [each.user.replace(/^system:node:/, ''), each]));
+  return byKubelet(lastIssued(await listForRotation(reader, PATHS.csrs.all, 200), pair, Date.now()));
 }
 
-/** The nodes whose kubelet has received a client certificate from the new CA. */
-function renewedNodes(issued: readonly Issued[]): ReadonlySet<string> {
-  const renewed = issued.filter(({ signer, isOld }) => signer === KUBELET_SIGNER && !isOld);
-  return new Set(renewed.map(({ user }) => user.replace(/^system:node:/, '')));
+function byKubelet(issued: readonly Issued[]): ReadonlyMap<string, Issued> {
+  const ofKubelets = issued.filter(({ signer }) => signer === KUBELET_SIGNER);
+  return new Map(ofKubelets.map((each) => [each.user.replace(/^system:node:/, ''), each]));
 }
 
 /**
@@ -210,6 +208,9 @@ function workerBehindFinding(node: string): RotationFinding {
   return kubeletFinding(node, 'is unreachable over SSH, and was not updated yet', hint);
 }
 
+/** Workers of a pool have no kubeadm, and their user-data contains the trusted CAs. */
+const REPLACE_MACHINE = '. If it belongs to a pool, generate the user-data again, and replace the machine';
+
 /** Commands that add both CAs on a node that has joined with kubeadm: for client authentication, and in the kubelet's kubeconfig. */
 function addBothCasCommand(node: string): string {
   const installOnNode = [
@@ -218,50 +219,40 @@ function addBothCasCommand(node: string): string {
     'systemctl restart kubelet',
   ].join(' && ');
   // the CAs are not taken from kube-root-ca.crt, which can also contain a root that the kubelet must not trust
-  return `\`kubectl get configmap ${AUTHENTICATION} -n kube-system -o jsonpath='{.data.client-ca-file}' | ssh root@${node} '${installOnNode}'\``;
+  return `\`kubectl get configmap ${AUTHENTICATION} -n kube-system -o jsonpath='{.data.client-ca-file}' | ssh root@${node} '${installOnNode}'\`${REPLACE_MACHINE}`;
 }
 
-export interface SigningTime {
-  /** Since when kube-controller-manager signs with the new CA, in milliseconds since 1970. */
-  readonly since: number;
-  /** Milliseconds for which issued certificates are valid (--cluster-signing-duration). */
-  readonly duration: number;
-}
-
-/** How far kube-controller-manager backdates certificates (measured with 1.36.2: start and end, by 5 minutes). */
-const SIGNER_BACKDATING_MS = 5 * 60_000;
-/** Tolerated difference between the clocks of two machines. */
-export const CLOCK_TOLERANCE_MS = 60_000;
-
-/** Whether a certificate that expires at `ends` was signed after the new CA began to sign. */
-export function isSignedSince(ends: number, { since, duration }: SigningTime, now: number): boolean {
-  const earliestEnd = since + duration - SIGNER_BACKDATING_MS - CLOCK_TOLERANCE_MS;
-  const latestEnd = now + duration + CLOCK_TOLERANCE_MS;
-  return ends >= earliestEnd && ends <= latestEnd;
-}
-
-/**
- * Nodes whose kubelet still has a client certificate of the old CA. A kubelet reports only when its certificate expires, so the time of
- * signing, and with it the CA, is inferred from that.
- * @param renewed nodes that are known to have a certificate of the new CA
- */
+/** Nodes whose kubelet has, or may have, a client certificate of the old CA. */
 function kubeletCertificateFindings(
   kubelets: readonly KubeletLook[],
-  signing: SigningTime,
-  renewed: ReadonlySet<string>,
-  now: number,
+  requests: ReadonlyMap<string, Issued>,
+  rotation: Parameters<typeof issuerOfKubelet>[2],
 ): readonly RotationFinding[] {
-  return kubelets.flatMap(({ node, certificateEnds: ends, startedAt }) => {
-    // unreachable kubelets are reported separately
-    if (renewed.has(node) || startedAt === undefined) return [];
-    if (ends && isSignedSince(ends, signing, now)) return [];
+  // unreachable kubelets are reported separately
+  const running = kubelets.filter(({ startedAt }) => startedAt !== undefined);
+  return running.flatMap((kubelet) => {
+    const { node } = kubelet;
+    const requested = requests.get(node);
+    const issuer = issuerOfKubelet(kubelet, requested, rotation);
+    if (issuer === 'new') return [];
 
-    const message =
-      ends === undefined
-        ? 'its kubelet does not report when its client certificate expires, so it may be from the old CA'
-        : `the client certificate of its kubelet, which expires on ${isoSeconds(ends)}, was issued by the old CA`;
     const leave = `\`kubectl drain ${node} --ignore-daemonsets\`, \`kubeadm reset\` on the node, \`kubectl delete node ${node}\``;
-    const hint = `let it join again: ${leave}, then on the node the output of \`bootstrap token create\``;
-    return kubeletFinding(node, message, hint);
+    const hint = `let it join again: ${leave}, then on the node the output of \`bootstrap token create\`${REPLACE_MACHINE}`;
+    return kubeletFinding(node, describeOldCertificate(kubelet, issuer, requested), hint);
   });
+}
+
+function describeOldCertificate(
+  { certificateEnds: ends }: KubeletLook,
+  issuer: 'old' | 'unknown',
+  requested: Issued | undefined,
+): string {
+  if (requested)
+    return `the client certificate of its kubelet was issued by the old CA (CertificateSigningRequest ${requested.request})`;
+  if (ends === undefined)
+    return 'its kubelet does not report when its client certificate expires, so it may be from the old CA';
+
+  const verdict =
+    issuer === 'old' ? 'was issued by the old CA' : 'may be from the old CA: the API no longer lists its request';
+  return `the client certificate of its kubelet, which expires on ${isoSeconds(ends)}, ${verdict}`;
 }

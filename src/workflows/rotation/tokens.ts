@@ -27,11 +27,15 @@ export async function surveyTokens(
   ]);
 }
 
+const JWT = /^eyJ[\w-]+\.[\w-]+\.[\w-]+$/;
+
 /** @param old IDs of the old keys */
 function secretTokenFindings(secrets: readonly ApiSecret[], old: ReadonlySet<string>): readonly RotationFinding[] {
   const withOldToken = secrets.filter((secret) => {
-    const keyId = signedWith(new SecretToken(decodeBase64(secret.data?.['token'])));
-    return keyId !== undefined && old.has(keyId);
+    const token = decodeBase64(secret.data?.['token']);
+    const keyId = signedWith(new SecretToken(token));
+    // Kubernetes has added the ID since 1.16, so a token without one is older than the kept key
+    return keyId === undefined ? JWT.test(token) : old.has(keyId);
   });
 
   return withOldToken.map((secret) => {

@@ -1,5 +1,6 @@
 import { join } from 'node:path';
-import { untrustedIssuers } from '../../pki/rotation/overlay.ts';
+import { inspectFiles } from '../../pki/rotation/files.ts';
+import { readJournal, untrustedIssuers } from '../../pki/rotation/overlay.ts';
 import { CHAIN } from '../../pki/trust/chain.ts';
 import { PKI } from '../../render/layout.ts';
 import { shellQuoted } from '../../util/posix-quote.ts';
@@ -8,7 +9,9 @@ import type { RotationRun } from './context.ts';
 /** What the users of a cluster must do when its CA is rotated. No check can find their kubeconfigs. */
 export function describeUserKubeconfigs({ space, store, loaded: { cluster } }: RotationRun) {
   // with an intermediate CA, users also need its issuers, so they get the node's chain file
-  const bundle = untrustedIssuers(store, 'trust') ? CHAIN : 'ca-bundle.crt';
+  const journal = readJournal(store);
+  const bundle =
+    journal && untrustedIssuers(inspectFiles(store, journal, 'kubernetes'), 'trust') ? CHAIN : 'ca-bundle.crt';
   const file = space.show(join(space.dir, 'nodes', cluster.controlPlaneNodes[0]?.name ?? '', PKI, bundle));
   return {
     file,

@@ -1,6 +1,8 @@
+import { relative } from 'node:path';
 import { externalEtcdFiles, externalRenewalAdvice } from '../../../health/certificates/external-etcd.ts';
 import type { CertificateRow } from '../../../health/certificates/inventory.ts';
 import type { LiveView } from '../../../health/certificates/live.ts';
+import { findKeyFaults } from '../../../pki/checks/keys.ts';
 import {
   day,
   days,
@@ -11,6 +13,7 @@ import {
 } from '../../../pki/checks/life.ts';
 import { authorityLabel, type ListedState } from '../../../pki/list.ts';
 import { readReplaced, type Undelivered, undeliveredByNode } from '../../../pki/records/undelivered.ts';
+import { rejectLostJournal } from '../../../pki/rotation/lost-journal.ts';
 import { openPlainStore } from '../../../pki/store.ts';
 import type { CertificateFacts } from '../../../pki/x509/facts.ts';
 import { BootstrapError, EXIT_STATUS } from '../../../util/errors.ts';
@@ -32,7 +35,9 @@ import {
 /** `certs check`: lists expired, expiring and unusable certificates with the command that fixes them. Returns 2 if there are any. */
 export async function certsCheck(options: OverviewOptions): Promise<number> {
   const { io, found: overview } = await collectOverview(options);
-  const findings = findingsOf(overview);
+  rejectLostJournal(openPlainStore(overview.space.dir));
+  // with --kubeconfig, the user has no access to the keys
+  const findings = [...(options.kubeconfig === undefined ? keyFindings(overview) : []), ...findingsOf(overview)];
   const undelivered = await findUndelivered(overview, io);
   // Undelivered certificates fail the check only if `user-data` renewed them, because no delivery follows that command.
   // After `certs renew` or `render`, a script may have delivered the files without a record, and expects status 0.
@@ -127,7 +132,9 @@ function checkText(
   return lines.join('\n');
 }
 
-function problemText({ state, facts, row, where }: CertificateFinding, now: number): string {
+function problemText({ state, facts, row, where, fault }: CertificateFinding, now: number): string {
+  if (fault) return `${fault.path}: ${fault.problem}`;
+
   const place = where ? ` (${where})` : '';
   if (!facts) return `${row?.problems.join('; ') || state}${place}`;
   if (state === 'misfit') return row?.rejections.join('; ') ?? state;
@@ -167,13 +174,13 @@ function checkData(
     ok: !hasProblems && !isUnreachable(live),
     expiresWithin,
     certificates: findings.map(
-      ({ node, name, row, state, facts, where = 'in the cluster directory', command, advice }) => ({
+      ({ node, name, row, fault, state, facts, where = 'in the cluster directory', command, advice }) => ({
         name,
         node,
         where,
-        path: row?.path,
+        path: row?.path ?? fault?.path,
         state,
-        problems: row?.problems ?? [],
+        problems: fault ? [fault.problem] : (row?.problems ?? []),
         ...factsData(facts, now),
         command,
         advice,
@@ -199,6 +206,19 @@ interface CertificateFinding extends Fix {
   readonly facts: CertificateFacts | undefined;
   /** Where it was found, unless in the cluster directory: `on the node`, `shown on port 6443`. */
   readonly where?: string;
+  /** A key or another file that has no row; its path is relative to the cluster directory. */
+  readonly fault?: { readonly path: string; readonly problem: string };
+}
+
+function keyFindings({ space: { dir } }: Overview): readonly CertificateFinding[] {
+  return findKeyFaults(openPlainStore(dir)).map(({ subject, file, problem, advice }) => ({
+    node: undefined,
+    name: subject === 'service-account' ? 'service-account key' : `${subject} CA`,
+    state: 'misfit',
+    facts: undefined,
+    fault: { path: relative(dir, file), problem },
+    advice,
+  }));
 }
 
 /** All expired and expiring certificates, the first to expire on top. */

@@ -1,5 +1,6 @@
 import { join } from 'node:path';
 import { renderIfPossible } from '../../../operation/cluster-directory.ts';
+import type { ClusterOptions } from '../../../operation/load-cluster.ts';
 import {
   canRollBack,
   currentPhaseText,
@@ -16,25 +17,34 @@ import { warnAboutNewAuthorities } from '../../../workflows/rotation/begin.ts';
 import type { PhaseContext, RotationRun } from '../../../workflows/rotation/context.ts';
 import { advanceOnePhase, recordPrinted, reverseOnePhase } from '../../../workflows/rotation/manual/next-phase.ts';
 import { listDeliverySteps } from '../../../workflows/rotation/manual/steps.ts';
+import { findRemovedKeys, type KeyCopies } from '../../../workflows/rotation/old-keys.ts';
 import { findPhaseChanges } from '../../../workflows/rotation/phase-changes.ts';
 import { type Io, pick } from '../../io.ts';
 import { detailedStepLines, regeneratedText, shortStepLines } from '../../output/delivery-text.ts';
 import { wrap } from '../../output/format.ts';
-import { outcomeData, outcomeText, rotationData, rotationText } from '../../output/rotation-text.ts';
+import {
+  keyCopiesData,
+  keyCopiesLines,
+  outcomeData,
+  outcomeText,
+  rotationData,
+  rotationText,
+} from '../../output/rotation-text.ts';
 import { confirm } from '../../rollout/rollout-request.ts';
 import { printCompletely } from '../../streams.ts';
 
-type NextPhaseOptions = Partial<Readonly<Record<'yes' | 'rollback', boolean | undefined>>>;
+type NextPhaseOptions = ClusterOptions & Partial<Readonly<Record<'yes' | 'rollback', boolean | undefined>>>;
 
 /** `--next-phase`: one phase of a rotation, for users who deliver `nodes/` themselves. */
 export async function runNextPhase(
   run: RotationRun,
   from: Journal,
   io: Io,
-  { yes, rollback }: NextPhaseOptions,
+  options: NextPhaseOptions,
 ): Promise<number> {
+  const { yes, rollback } = options;
   // ask now: the new CAs cannot be changed after the phase `trust` has begun
-  if (isNotDeployed(from) && !rollback && warnAboutNewAuthorities(run).length)
+  if (isNotDeployed(from) && !rollback && warnAboutNewAuthorities(run, from).length)
     await confirm(io, 'Continue despite these warnings?', { yes });
 
   const beginsRollback = rollback && !isRollback(from);
@@ -56,10 +66,11 @@ export async function runNextPhase(
   }
 
   const result = { journal, pause: outcome.kind === 'paused' ? outcome.why : undefined };
+  const copies = outcome.kind === 'finished' ? await findRemovedKeys(run, journal, options) : undefined;
   await printCompletely(() =>
-    io.result({ ...outcomeData(result), steps: [], unverified }, () => [
+    io.result({ ...outcomeData(result), ...(copies && keyCopiesData(copies)), steps: [], unverified }, () => [
       ...unverifiedLines(unverified, io),
-      outcome.kind === 'finished' ? finishedText(journal) : outcomeText(result, io),
+      ...(copies ? finishedLines(journal, copies) : [outcomeText(result, io)]),
     ]),
   );
 
@@ -92,10 +103,13 @@ async function confirmDelivery(
 }
 
 /** Mentions only the cluster directory: which keys the nodes trust depends on the user's delivery. */
-const finishedText = (journal: Journal): string =>
-  isRollback(journal)
-    ? 'The rollback is finished. The new keys were deleted from the cluster directory.'
-    : 'The rotation is finished. The old keys were deleted from the cluster directory.';
+function finishedLines(journal: Journal, copies: KeyCopies): readonly string[] {
+  const remaining = keyCopiesLines(journal, copies);
+  const text = isRollback(journal)
+    ? 'The rollback is finished. The new keys were deleted from pki/.'
+    : 'The rotation is finished. The old keys were deleted from pki/.';
+  return [text, ...remaining];
+}
 
 /** `--status` while the user delivers a phase: prints its steps again. */
 export async function showDelivery(run: RotationRun, journal: Journal, io: Io): Promise<number> {

@@ -4,7 +4,9 @@ import { minorFacts } from '../../../kubernetes/versions/facts.ts';
 import { keepKeysOutOfGit } from '../../../operation/gitignore.ts';
 import { type CheckedCluster, loadChecked, type Workspace } from '../../../operation/load-cluster.ts';
 import type { Run } from '../../../operation/run.ts';
+import { rejectUndecryptable } from '../../../pki/rotation/faults.ts';
 import { beginRollback, currentRecord, isNotDeployed, type Journal } from '../../../pki/rotation/journal.ts';
+import { rebuildJournal, rejectLostJournal } from '../../../pki/rotation/lost-journal.ts';
 import { readJournal } from '../../../pki/rotation/overlay.ts';
 import { CAS, commandOf, kindOf, type Phase, phasesOf, type Subject } from '../../../pki/rotation/phases.ts';
 import { openPlainStore } from '../../../pki/store.ts';
@@ -12,8 +14,9 @@ import { BootstrapError } from '../../../util/errors.ts';
 import { didYouMean } from '../../../util/text.ts';
 import { loadForCertificates } from '../../../workflows/certs/load.ts';
 import { rejectionOfEdit } from '../../../workflows/render/edited-input.ts';
-import { beginRotation, discardIfRejected, restoreRotation } from '../../../workflows/rotation/begin.ts';
+import { beginRotation, discardIfRejected, repairJournal, restoreRotation } from '../../../workflows/rotation/begin.ts';
 import type { RotationRun, RotationSettings } from '../../../workflows/rotation/context.ts';
+import { findRemovedKeys } from '../../../workflows/rotation/old-keys.ts';
 import { decideOnRestarts } from '../../../workflows/rotation/restarts-ahead.ts';
 import { rollBackRotation, rotate } from '../../../workflows/rotation/rotate.ts';
 import { announceStaticPods } from '../../../workflows/rotation/static-pods.ts';
@@ -24,7 +27,14 @@ import { type Io, processIo } from '../../io.ts';
 import { awaitNewMachines } from '../../new-machines.ts';
 import { parseTime } from '../../output/format.ts';
 import { planText } from '../../output/plan-text.ts';
-import { outcomeData, outcomeText, rotationData, rotationText } from '../../output/rotation-text.ts';
+import {
+  keyCopiesData,
+  keyCopiesLines,
+  outcomeData,
+  outcomeText,
+  rotationData,
+  rotationText,
+} from '../../output/rotation-text.ts';
 import { askYesOrNo, confirm, consentFor, rejectWithoutTerminal, rolloutTimes } from '../../rollout/rollout-request.ts';
 import { withRun } from '../../run.ts';
 import { unlock } from '../../unlock.ts';
@@ -59,11 +69,14 @@ async function runRotation(options: RotationOptions, chooseSubjects: SubjectChoo
   const space = workspace(options);
   const store = openPlainStore(space.dir);
 
+  if (options.status) rejectLostJournal(store);
   const statusJournal = options.status ? readJournal(store) : undefined;
   // `--status` needs only the journal, unless `--next-phase` has printed delivery steps: repeating those needs the cluster and keys
   const awaitsDelivery = statusJournal && currentRecord(statusJournal).printed;
   if (options.status && !awaitsDelivery) return showJournal(statusJournal, io);
 
+  const stored = readJournal(store);
+  if (stored) rejectUndecryptable(store, stored);
   const loaded = await loadForRotation(space, options, io);
 
   const rotationOf = (run: Run, subjects: readonly Subject[]): RotationRun => ({
@@ -85,13 +98,16 @@ async function runRotation(options: RotationOptions, chooseSubjects: SubjectChoo
   if (!options.nextPhase) await awaitNewMachines({ io, cluster: loaded.cluster }, options);
   if (options.fromNodes) {
     const run = { command: 'bootstrap certs rotate-ca --from-nodes', locked: space };
-    const restored = await withRun(io, run, (started) => restoreRotation(started, { space, loaded, store }));
+    const restored = await withRun(io, run, async (started) => {
+      const rebuilt = await repairJournal({ ...started, store });
+      return rebuilt ?? restoreRotation(started, { space, loaded, store });
+    });
     return showJournal(restored, io);
   }
 
   if (options.apply) rejectWithoutTerminal(io, consentToRotate({ space, loaded }, options));
   // a function, because the journal must be read again under the lock
-  const subjectsOf = () => chooseSubjects(loaded.cluster, readJournal(store));
+  const subjectsOf = () => chooseSubjects(loaded.cluster, rebuildJournal(store) ?? readJournal(store));
   const command = commandOf(subjectsOf());
   const resume = `${command}${io.clusterFlags} ${options.nextPhase ? '--status' : '--apply'}`;
   const saying = `stopping; run \`${resume}\` to resume; press Ctrl-C again to exit immediately`;
@@ -123,6 +139,7 @@ function consentToRotate({ space, loaded }: Pick<RotationRun, 'space' | 'loaded'
 
 async function beginOrResume(rotation: RotationRun, options: RotationOptions, io: Io): Promise<number> {
   await keepKeysOutOfGit(rotation.space.dir, newCaFiles(options));
+  await repairJournal(rotation);
 
   const listsFiles = io.verbose || !options.nextPhase;
   const begin = () => beginRotation(rotation, { rollback: options.rollback === true, listsFiles });
@@ -156,7 +173,11 @@ async function rotateOverSsh(
     await confirm(io, 'Continue? Each phase updates and checks one control-plane node at a time.', consent);
 
     const outcome = options.rollback ? await rollBackRotation(decided, journal) : await rotate(decided, journal);
-    io.result(outcomeData(outcome), () => outcomeText(outcome, io));
+    const copies = outcome.pause === undefined ? await findRemovedKeys(rotation, outcome.journal, options) : undefined;
+    io.result({ ...outcomeData(outcome), ...(copies && keyCopiesData(copies)) }, () => [
+      outcomeText(outcome, io),
+      ...(copies ? keyCopiesLines(outcome.journal, copies) : []),
+    ]);
     return 0;
   } catch (error) {
     if (!options.rollback) notePrepared(readJournal(rotation.store), io);

@@ -1,11 +1,5 @@
 import { askKubelet, type KubeletLook } from '../../../clients/kubelet-client.ts';
-import {
-  isTokenAccepted,
-  keyIdOf,
-  mintToken,
-  resignToken,
-  signedWith,
-} from '../../../clients/service-account-tokens.ts';
+import { keyIdOf, mintToken, signedWith } from '../../../clients/service-account-tokens.ts';
 import { allNodes } from '../../../config/cluster.ts';
 import { KUBELET_OWN } from '../../../health/certificates/inventory.ts';
 import { desiredPods } from '../../../health/pods/desired.ts';
@@ -15,25 +9,25 @@ import { isOfControlPlane } from '../../../health/state/through-api.ts';
 import { nameOf, readManifest } from '../../../kubernetes/api/manifest.ts';
 import { conditionOf, PATHS } from '../../../kubernetes/api/objects.ts';
 import type { NodeFiles } from '../../../node-files/node-files.ts';
-import { changesSigner, currentRecord, isNotDeployed, removesTrust } from '../../../pki/rotation/journal.ts';
-import { sidesOf } from '../../../pki/rotation/overlay.ts';
+import { changesSigner, currentRecord, isNotDeployed, removesTrust, sidesOf } from '../../../pki/rotation/journal.ts';
 import { serverTrustOf } from '../../../pki/trust/chain.ts';
-import { trustsAll } from '../../../pki/trust/trust-bundles.ts';
+import { type CaPair, trustsAll } from '../../../pki/trust/trust-bundles.ts';
 import { readCertificate } from '../../../pki/x509/certificate.ts';
-import { privateKey, publicKeyOf } from '../../../pki/x509/keys.ts';
+import { publicKeyOf } from '../../../pki/x509/keys.ts';
 import { authorityOf, keyPairOf } from '../../../render/credentials/kubeconfig.ts';
 import { INPUTS_DIGEST, MANIFEST_DIGEST } from '../../../render/manifests/stamp.ts';
 import { ROOT_CA, waitForAuthentication, waitForRootCas } from '../../../rollout/objects/wait-for-trust.ts';
 import { mapConcurrent } from '../../../util/concurrency.ts';
 import { pendingText } from '../../../util/failed-check.ts';
 import { listAt, textAt } from '../../../util/json.ts';
-import { SecretPem } from '../../../util/secret.ts';
 import { isoSeconds, listed } from '../../../util/text.ts';
 import { CLUSTER_INFO_PATH } from '../../apply/objects/api-objects.ts';
-import { signingDuration } from '../cas.ts';
+import { signingTime } from '../cas.ts';
 import { caPair, type DirectContext } from '../context.ts';
 import { listNodesForRotation, type RotationFinding } from '../findings.ts';
-import { CLOCK_TOLERANCE_MS, isSignedSince, kubeletFinding, lastKubeletCertificates } from '../survey.ts';
+import { endsAt, issuerOfKubelet, type SigningTime } from '../kubelet-issuer.ts';
+import { acceptsTokenKey } from '../service-account.ts';
+import { kubeletFinding, lastKubeletCertificates } from '../survey.ts';
 import { bundlesInClusterInfo } from '../trust-findings.ts';
 import type { Evidence } from './evidence.ts';
 
@@ -58,7 +52,8 @@ export async function checkThroughApi(context: DirectContext, evidence: Evidence
   // the record of trusted keys is checked, because some phases change nothing else that the API shows
   if (!isUpToDate(rendered.trust, await readApiRecord(api)))
     evidence.problems.push('the phase is not recorded in the API');
-  if (journal.subjects.includes('service-account')) evidence.problems.push(...(await checkTokenKeys(context)));
+  if (journal.subjects.includes('service-account'))
+    evidence.problems.push(...(await checkTokenKeys(context, evidence)));
   else evidence.problems.push(...(await checkPublishedCas(context)));
 
   await checkKubelets(context, new Set(nodes.map(nameOf)), evidence);
@@ -83,23 +78,21 @@ async function checkPods({ run, api }: DirectContext, fileSet: NodeFiles): Promi
   });
 }
 
-async function checkTokenKeys({
-  run: { signal, store },
-  journal,
-  rendered,
-  api,
-}: DirectContext): Promise<readonly string[]> {
+async function checkTokenKeys(context: DirectContext, { unverified }: Evidence): Promise<readonly string[]> {
+  const { run, journal, rendered, api } = context;
+  const { signal } = run;
   const token = await mintToken(api, { signal });
   if (signedWith(token) !== keyIdOf(publicKeyOf(rendered.identities.serviceAccount.key)))
     return [`${api.what}: does not have the sa.key of this phase`];
 
-  // sa.pub is tested with a token that is signed here: with the removed key it must be rejected, with the kept key accepted
+  // the removed key must be rejected, the kept key accepted
   const isRemoval = removesTrust(journal, currentRecord(journal).phase);
-  const stored = store.read(sidesOf(journal, 'sa.key')[isRemoval ? 'removed' : 'kept']);
-  if (!stored) return [];
+  const isAccepted = await acceptsTokenKey(api, context, sidesOf(journal)[isRemoval ? 'removed' : 'kept']);
+  if (isAccepted === undefined) {
+    unverified.push('that the API rejects tokens of the removed key: that key is not here');
+    return [];
+  }
 
-  const key = new SecretPem(stored.text);
-  const isAccepted = await isTokenAccepted(api, resignToken(token, privateKey(key), publicKeyOf(key)), { signal });
   const mustBeAccepted = !isRemoval;
   return isAccepted === mustBeAccepted ? [] : [`${api.what}: does not have the sa.pub of this phase`];
 }
@@ -148,8 +141,15 @@ async function checkKubelets(
 
   const begun = Date.parse(currentRecord(journal).begun);
   const issued = await lastKubeletCertificates({ api, signal }, pair);
-  const findProblem = async (node: string): Promise<RotationFinding | undefined> => {
-    const kubelet = await askKubelet(api, node.toLowerCase(), Date.now(), { signal });
+  const present = all.filter((name) => !missing.includes(name));
+  const kubelets = await mapConcurrent(present, async (node) => ({
+    ...(await askKubelet(api, node.toLowerCase(), Date.now(), { signal })),
+    node,
+  }));
+  const signing = signingTimeOfSteps(context, kubelets);
+
+  const findProblem = (kubelet: KubeletLook): RotationFinding | undefined => {
+    const { node } = kubelet;
     if (kubelet.startedAt === undefined) {
       const message = `its kubelet cannot be checked (${kubelet.problem ?? 'it has no metrics'})`;
       return kubeletFinding(node, message, 'start it, and repeat the steps for this node');
@@ -160,46 +160,58 @@ async function checkKubelets(
       return kubeletFinding(node, message, 'repeat the steps for this node');
     }
 
-    if (changesSigner(journal) && hasOldCertificate(context, { ...kubelet, node }, issued.get(kubelet.node))) {
-      const hint = `on ${node}: copy its files, then \`rm ${KUBELET_OWN} && systemctl restart kubelet\``;
-      return kubeletFinding(node, 'the client certificate of its kubelet was issued by the old CA', hint);
-    }
-    return undefined;
+    if (!changesSigner(journal)) return undefined;
+    const issuer = issuerOf(context, kubelet, issued.get(node.toLowerCase()), { pair, signing });
+    if (issuer === 'new') return undefined;
+
+    const verdict = issuer === 'old' ? 'was issued by the old CA' : 'may be from the old CA';
+    const hint = `on ${node}: copy its files, then \`rm ${KUBELET_OWN} && systemctl restart kubelet\``;
+    return kubeletFinding(node, `the client certificate of its kubelet ${verdict}`, hint);
   };
 
-  const present = all.filter((name) => !missing.includes(name));
-  const findings = await mapConcurrent(present, findProblem);
-  evidence.findings.push(...findings.filter((finding) => finding !== undefined));
+  evidence.findings.push(...kubelets.flatMap((kubelet) => findProblem(kubelet) ?? []));
 }
 
 /** Linux reports the time of the boot, and so the start of a process, in whole seconds. */
 const START_PRECISION_MS = 1000;
 
+/** The ends of certificates and the starts of processes are reported in whole seconds, and are read a moment later. */
+const ESTIMATE_PRECISION_MS = 10_000;
+
 /**
- * A kubelet reports only when its certificate expires, so this compares that time with those of the known certificates.
- * @param requested the last certificate that the cluster has signed for it, if the API still lists the request
+ * The next run may come days after the delivery, and the nodes of the cluster file have got their certificates during it. Its steps
+ * restart the first kubelet of the control plane only after a wait for the controller-managers, so the new CA has signed since then.
  */
-function hasOldCertificate(
-  { run, journal, rendered }: DirectContext,
-  { node, certificateEnds: expiresAt }: KubeletLook,
+function signingTimeOfSteps({ run, journal }: DirectContext, kubelets: readonly KubeletLook[]): SigningTime {
+  const { cluster } = run.loaded;
+  const signing = signingTime(journal, cluster);
+  const controlPlane = kubelets.filter(({ node }) => cluster.controlPlaneNodes.some(({ name }) => name === node));
+  const firstRestart = Math.min(...controlPlane.map(({ startedAt = 0 }) => startedAt));
+
+  const begun = Date.parse(currentRecord(journal).begun);
+  if (firstRestart < begun) return signing;
+  return { ...signing, since: Math.min(signing.since, Math.max(begun, firstRestart - ESTIMATE_PRECISION_MS)) };
+}
+
+/** Like `issuerOfKubelet`, for a node that may also use the certificate in `nodes/`. */
+function issuerOf(
+  { journal, rendered }: DirectContext,
+  kubelet: KubeletLook,
   requested: { readonly isOld: boolean; readonly notAfter: number } | undefined,
-): boolean {
+  rotation: { readonly pair: CaPair; readonly signing: SigningTime },
+) {
+  const { node, certificateEnds: ends } = kubelet;
   // without certificate rotation, the kubelet reports no expiry, and uses the copied file
-  if (expiresAt === undefined) return false;
+  if (ends === undefined) return 'new';
+  if (requested && endsAt(requested.notAfter, ends)) return requested.isOld ? 'old' : 'new';
 
-  const isInUse = ({ notAfter }: { readonly notAfter: number }) => Math.abs(notAfter - expiresAt) < CLOCK_TOLERANCE_MS;
-  if (requested && isInUse(requested)) return requested.isOld;
-
-  const ca = authorityOf(rendered.identities, 'kubernetes');
   const copied = readCertificate(keyPairOf(rendered.identities, node, 'kubelet').certificate);
-  if (isInUse(copied)) return false;
+  if (endsAt(copied.notAfter, ends)) return 'new';
 
-  const since = Date.parse(currentRecord(journal).begun);
   // a certificate from this phase would have matched `requested` above, unless the API has already deleted its request
-  if (Date.now() - since < REQUEST_RETENTION_MS) return true;
-  // a certificate that expires together with the new CA was shortened to the lifetime of that CA
-  if (isInUse(readCertificate(ca.certificate))) return false;
-  return !isSignedSince(expiresAt, { since, duration: signingDuration(run.loaded.cluster) }, Date.now());
+  const now = Date.now();
+  if (requested?.isOld || now - Date.parse(currentRecord(journal).begun) < REQUEST_RETENTION_MS) return 'old';
+  return issuerOfKubelet(kubelet, undefined, { ...rotation, now });
 }
 
 /** How long the API lists an approved request (pkg/controller/certificates/cleaner). */

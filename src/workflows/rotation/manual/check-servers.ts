@@ -7,37 +7,69 @@ import { kubeletConfigIn, manifestsOf } from '../../../health/pods/desired.ts';
 import { formatHostPort } from '../../../kubernetes/values/addresses.ts';
 import type { NodeFiles } from '../../../node-files/node-files.ts';
 import type { KeyPair } from '../../../pki/pki.ts';
-import { currentRecord, isNotDeployed, removesTrust } from '../../../pki/rotation/journal.ts';
+import { pathsOf } from '../../../pki/rotation/files.ts';
+import { currentRecord, isNotDeployed, type Journal, removesTrust } from '../../../pki/rotation/journal.ts';
 import { comesFrom } from '../../../pki/trust/trust-bundles.ts';
+import type { Certificate } from '../../../pki/x509/certificate.ts';
 import { authorityOf } from '../../../render/credentials/kubeconfig.ts';
 import { bindAddress } from '../../../render/view/common.ts';
 import { MACHINES_AT_ONCE, mapConcurrent } from '../../../util/concurrency.ts';
-import { errorText } from '../../../util/errors.ts';
+import { BootstrapError, errorText } from '../../../util/errors.ts';
 import { below } from '../../../util/json.ts';
+import type { Pem } from '../../../util/secret.ts';
 import { listed } from '../../../util/text.ts';
 import { issueTestClient, type OldAuthority, readRotatedAuthorities, tryClient } from '../connectivity.ts';
-import type { PhaseContext } from '../context.ts';
+import type { PhaseContext, RotationRun } from '../context.ts';
 import { pollingNodes } from '../pod-server.ts';
 import { type Server, type ServerNode, serversOf, TEST_USER } from '../servers.ts';
 import { kubeletFinding } from '../survey.ts';
 import type { Evidence } from './evidence.ts';
 
-/**
- * Checks that the API servers present a certificate of the CA that issues in this phase.
- * @returns whether any address of the API responds
- */
-export async function checkApiCertificates({ run, rendered }: PhaseContext, { problems }: Evidence): Promise<boolean> {
-  const { cluster } = run.loaded;
-  const { certificate, bundle } = authorityOf(rendered.identities, 'kubernetes');
-  const served = await mapConcurrent(apiAddresses(cluster), async ({ name, host, port }) => {
-    const leaf = await servedCertificate(name, { reach: { host, port }, signal: run.signal }).catch(ignoreProbeError);
-    return { name, leaf };
-  });
+/** An address of the API that responds, with its certificate. */
+interface ServedApi {
+  readonly name: string;
+  readonly leaf: Certificate;
+  /** False for the endpoint, where a load balancer may present its own certificate. */
+  readonly isNode: boolean;
+}
 
+export async function readApiCertificates({ loaded: { cluster }, signal }: RotationRun): Promise<readonly ServedApi[]> {
+  const ofNodes = apiAddresses({ ...cluster, endpoint: undefined }).map(formatHostPort);
+  const served = await mapConcurrent(apiAddresses(cluster), async ({ name, host, port }) => {
+    const leaf = await servedCertificate(name, { reach: { host, port }, signal }).catch(ignoreProbeError);
+    return leaf ? [{ name, leaf, isNode: ofNodes.includes(formatHostPort({ host, port })) }] : [];
+  });
+  return served.flat();
+}
+
+/** @throws BootstrapError `refused` if the API has a certificate that this copy of the directory cannot have issued */
+export function rejectUnknownApi({ store }: RotationRun, journal: Journal, served: readonly ServedApi[]): void {
+  const { certificate, trusted } = pathsOf('kubernetes');
+  const hasIssued = journal.records.some(({ phase }) => phase === 'issue');
+  const files = [certificate.old, trusted, ...(hasIssued ? [certificate.new] : [])];
+  const known = files.map((path) => (store.read(path)?.text ?? '') as Pem);
+
+  const unknown = served.filter(({ leaf }) => !known.some((ca) => comesFrom(leaf, ca)));
+  const isOnlyEndpoint = unknown.length < served.length && !unknown.some(({ isNode }) => isNode);
+  if (!unknown.length || isOnlyEndpoint) return;
+
+  const addresses = listed(unknown.map(({ name }) => name));
+  const message = `the API at ${addresses} has a certificate that this cluster directory has not issued: the directory is out of date, or belongs to another cluster`;
+  throw new BootstrapError('refused', message, {
+    hint: 'run the command in the newest copy, or update this one, for example with `git pull`. If that copy is lost, `bootstrap certs rotate-ca --from-nodes` restores its rotation',
+  });
+}
+
+/** Checks that the API servers present a certificate of the CA that issues in this phase. */
+export function checkApiCertificates(
+  { rendered }: PhaseContext,
+  served: readonly ServedApi[],
+  { problems }: Evidence,
+): void {
+  const { certificate, bundle } = authorityOf(rendered.identities, 'kubernetes');
   for (const { name, leaf } of served)
-    if (leaf && comesFrom(leaf, bundle) && !comesFrom(leaf, certificate))
+    if (comesFrom(leaf, bundle) && !comesFrom(leaf, certificate))
       problems.push(`the apiserver at ${name}: still has the certificate of the previous phase`);
-  return served.some(({ leaf }) => leaf);
 }
 
 /** Checks that `bootstrap serve` has a certificate that kubelets will trust in the next phase. */
@@ -82,9 +114,12 @@ export async function checkTrustedCas(context: PhaseContext, evidence: Evidence)
     );
   }
 
+  evidence.unverified.push(...tested.filter(({ key }) => !key).map((ca) => untestedText(ca, isRemoval)));
+}
+
+function untestedText({ name, certificate }: OldAuthority, isRemoval: boolean): string {
   const expectation = isRemoval ? 'reject the removed' : 'accept the new';
-  for (const { name } of tested.filter(({ key }) => !key))
-    evidence.unverified.push(`that servers ${expectation} CA ${name}: its key is not here`);
+  return `that servers ${expectation} CA ${name}: its ${certificate ? 'key' : 'certificate'} is not here`;
 }
 
 /** Tests each server with the CA that it uses for its clients. */

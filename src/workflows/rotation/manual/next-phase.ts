@@ -13,6 +13,7 @@ import {
   markPlaced,
   markPodsUpdated,
   markPrinted,
+  markSeen,
   markVerified,
   markWorkersDone,
   nextPhase,
@@ -32,7 +33,13 @@ import { checkOldTokens, pauseForOldTokens } from '../service-account.ts';
 import { checkServingCertificates } from '../serving-certificates.ts';
 import { findOutdatedStaticPods } from '../static-pods.ts';
 import { checkThroughApi, readPodCasUpdate } from './check-api.ts';
-import { checkApiCertificates, checkServedPods, checkTrustedCas } from './check-servers.ts';
+import {
+  checkApiCertificates,
+  checkServedPods,
+  checkTrustedCas,
+  readApiCertificates,
+  rejectUnknownApi,
+} from './check-servers.ts';
 import type { Evidence } from './evidence.ts';
 
 /** The result of one run without SSH. After printing it, the caller records a delivery, or finishes the rotation. */
@@ -93,6 +100,7 @@ function isPauseRequested({ settings: { pauseBefore } }: RotationRun, journal: J
 export async function reverseOnePhase(run: RotationRun, from: Journal): Promise<ManualOutcome> {
   if (isNotDeployed(from)) return { kind: 'finished', journal: await recordRollback(run, from), unverified: [] };
 
+  if (!run.settings.force) rejectUnknownApi(run, from, await readApiCertificates(run));
   const rendered = await renderIfPossible(run, { dryRun: true });
   if (rendered) {
     const context = { run, journal: from, rendered };
@@ -144,8 +152,10 @@ function pauseBeforeNext(context: PhaseContext): string | undefined {
 async function checkDelivery(context: PhaseContext) {
   const { run, rendered } = context;
   const evidence: Evidence = { problems: [], findings: [], unverified: [] };
-  const responds = await run.step('looking for an API', () => checkApiCertificates(context, evidence));
-  if (!responds) {
+  const served = await run.step('looking for an API', () => readApiCertificates(run));
+  rejectUnknownApi(run, context.journal, served);
+  checkApiCertificates(context, served, evidence);
+  if (!served.length) {
     if (context.journal.hasSeenApi && !run.settings.force)
       throw new BootstrapError('refused', 'no API server responds, although one did earlier in this rotation', {
         hint: 'wait until the cluster is healthy again. If it is, and only this machine cannot connect to it, add --force',
@@ -171,11 +181,22 @@ async function checkDelivery(context: PhaseContext) {
   });
 }
 
-async function checkCluster(context: DirectContext, evidence: Evidence): Promise<Journal> {
-  await checkThroughApi(context, evidence);
-  await checkTrustedCas(context, evidence);
-  await checkServedPods(context, evidence);
-  if (evidence.problems.length) throw notDelivered(context, evidence.problems);
+/**
+ * Records when the control plane was first seen with the CA that signs in this phase, even if clients then stop the run. Certificates
+ * that they request afterwards are from that CA.
+ */
+async function recordSeen({ run, journal }: PhaseContext): Promise<Journal> {
+  const isDue = journal.subjects.includes('kubernetes') && changesSigner(journal) && !currentRecord(journal).seen;
+  return isDue ? writeJournal(run.store, markSeen(journal, new Date())) : journal;
+}
+
+async function checkCluster(opened: DirectContext, evidence: Evidence): Promise<Journal> {
+  await checkThroughApi(opened, evidence);
+  await checkTrustedCas(opened, evidence);
+  await checkServedPods(opened, evidence);
+  if (evidence.problems.length) throw notDelivered(opened, evidence.problems);
+
+  const context = { ...opened, journal: await recordSeen(opened) };
   if (changesSigner(context.journal)) await checkServingCertificates(context, evidence);
   if (!isNotDeployed(context.journal)) evidence.findings.push(...(await findOutdatedStaticPods(context)));
   reportFindings(context, evidence.findings);

@@ -1,0 +1,243 @@
+import { existsSync } from 'node:fs';
+import { dirname } from 'node:path';
+import { BootstrapError, type Diagnostic, error } from '../../util/errors.ts';
+import { shellQuoted } from '../../util/posix-quote.ts';
+import type { PkiStore } from '../store.ts';
+import { CHAIN } from '../trust/chain.ts';
+import { inspectFiles, keepsKey, MISSING, type RotationFiles } from './files.ts';
+import {
+  beginRollback,
+  canRollBack,
+  currentRecord,
+  isNotDeployed,
+  isRollback,
+  type Journal,
+  NEW,
+  resumeOption,
+  type Side,
+} from './journal.ts';
+import { fingerprintsIn, PKI_ON_NODES, probeFile, readRendered, shownOnDisk } from './key-file.ts';
+import { commandOf, hasReached, type Phase, phasesOf, rotatedIn } from './phases.ts';
+
+/** Which missing or damaged files a step of a rotation needs, and how to get them back. */
+
+/** The side whose private key signs in a phase. */
+export function signerIn(files: RotationFiles, phase: Phase): Side {
+  const usesOldKey = keepsKey(files) && !files.keys.new.hasKey;
+  // the service-account key has no phase `issue`: the condition is true from its phase `sign` on
+  return hasReached(phase, 'issue') && !usesOldKey ? 'new' : 'old';
+}
+
+/** The files with problems without which the certificates and the trusted keys of a phase cannot be rendered. */
+export function faultsIn(files: RotationFiles, phase: Phase): readonly string[] {
+  const { subject, paths, keys, problems } = files;
+  const needed = [paths.key[signerIn(files, phase)]];
+  needed.push(...(subject === 'service-account' ? neededPublicKeys(files, phase) : neededCertificates(files, phase)));
+
+  // without a fingerprint, only a file shows which of the trusted keys is the old one
+  const trustsOthers = keys.lists[paths.trusted]?.some((each) => each !== keys.new.fingerprint);
+  if (phase === 'distrust' && !keys.old.fingerprint && trustsOthers)
+    needed.push(subject === 'service-account' ? paths.key.old : paths.certificate.old);
+
+  return [...new Set(needed)].filter((path) => problems.has(path));
+}
+
+function neededCertificates({ journal, paths }: RotationFiles, phase: Phase): readonly string[] {
+  const usesNewChain = phase !== 'prepare' && !isRollback(journal);
+  const needed = [paths.trusted, ...paths.chains.filter((path) => usesNewChain || !path.startsWith(NEW))];
+  if (phase !== 'distrust') needed.push(paths.certificate.old);
+  if (phase !== 'prepare') needed.push(paths.certificate.new);
+  return needed;
+}
+
+/** A public key can be derived from its private key. */
+function neededPublicKeys(files: RotationFiles, phase: Phase): readonly string[] {
+  const { paths, problems } = files;
+  const needed: string[] = [];
+  if (problems.get(paths.trusted) !== MISSING || !canDeriveAccepted(files, phase)) needed.push(paths.trusted);
+  if (phase !== 'prepare' && problems.has(paths.key.new)) needed.push(paths.certificate.new);
+  return needed;
+}
+
+function canDeriveAccepted({ paths, keys, problems }: RotationFiles, phase: Phase): boolean {
+  const acceptsOthers = keys.lists[paths.trusted]?.some((each) => each !== keys.old.fingerprint);
+  return !acceptsOthers && (phase === 'distrust' || !problems.has(paths.key.old));
+}
+
+/** The faults that prevent the current phase or a later one, in the direction of the journal. */
+function faultsAhead(files: RotationFiles): readonly string[] {
+  const { journal } = files;
+  // this rollback only deletes the new files
+  if (isRollback(journal) && isNotDeployed(journal)) return [];
+
+  const phases = phasesOf(journal.subjects);
+  const at = phases.indexOf(currentRecord(journal).phase);
+  const ahead = isRollback(journal) ? phases.slice(0, at + 1) : phases.slice(at);
+  return [...new Set(ahead.flatMap((phase) => faultsIn(files, phase)))];
+}
+
+const inspectAll = (store: PkiStore, journal: Journal): readonly RotationFiles[] =>
+  rotatedIn(journal.subjects).map((subject) => inspectFiles(store, journal, subject));
+
+const canFinish = (store: PkiStore, journal: Journal): boolean =>
+  inspectAll(store, journal).every((files) => !faultsAhead(files).length);
+
+function canFinishRollback(store: PkiStore, journal: Journal): boolean {
+  return canRollBack(journal) && canFinish(store, beginRollback(journal, new Date()));
+}
+
+/** After the phase `issue`, the old CAs must issue all certificates again, which only an external CA can do without its key here. */
+function needsOldKeyElsewhere(store: PkiStore, journal: Journal): boolean {
+  const hasIssued = hasReached(currentRecord(journal).phase, 'issue');
+  return hasIssued && inspectAll(store, journal).some(({ keys }) => !keys.old.hasKey);
+}
+
+/** Whether `--lost-key` applies to a file: it is the key of a CA that signs now, and no rollback avoids it. */
+function isDispensable(files: RotationFiles, path: string): boolean {
+  const { store, journal, subject, paths, keys } = files;
+  const signer = signerIn(files, currentRecord(journal).phase);
+  if (subject === 'service-account' || path !== paths.key[signer]) return false;
+  if (!keys.old.fingerprint || !keys.new.fingerprint) return false;
+  return signer === 'old' || !canFinishRollback(store, journal) || needsOldKeyElsewhere(store, journal);
+}
+
+/** The missing or unreadable CA keys without which `--lost-key` continues. A valid key of something else is not among them. */
+export function findLostKeys(store: PkiStore, journal: Journal) {
+  return inspectAll(store, journal).flatMap((files) => {
+    const side = signerIn(files, currentRecord(journal).phase);
+    const path = files.paths.key[side];
+    const isLost = files.problems.has(path) && probeFile(store, path).state !== 'intact';
+    return isLost && isDispensable(files, path) ? [{ files, side, path }] : [];
+  });
+}
+
+/**
+ * @param store without the overlay of the rotation
+ * @param isRollingBack the command rolls the rotation back
+ * @throws BootstrapError with the files without which the rotation cannot be finished in that direction
+ */
+export function rejectFaults(store: PkiStore, journal: Journal, isRollingBack: boolean): void {
+  const directed = isRollingBack ? beginRollback(journal, new Date()) : journal;
+  const diagnostics = inspectAll(store, journal).flatMap((files) =>
+    faultsAhead({ ...files, journal: directed }).map((path) => describeFault(files, path)),
+  );
+  if (diagnostics.length) throw faultError(diagnostics);
+}
+
+/** @throws BootstrapError with the encrypted keys that are cut off: no command can open the directory with them */
+export function rejectUndecryptable(store: PkiStore, journal: Journal): void {
+  const diagnostics = inspectAll(store, journal).flatMap((files) => {
+    const damaged = [...files.problems.keys()].filter((path) => store.read(path)?.isLocked);
+    return damaged.map((path) => describeFault(files, path));
+  });
+  if (diagnostics.length) throw faultError(diagnostics);
+}
+
+/** The files of a rotation that are damaged, or missing although it needs them. */
+export function listFaults(store: PkiStore, journal: Journal) {
+  return inspectAll(store, journal).flatMap((files) => {
+    const needed = faultsAhead(files);
+    // an interrupted end has replaced some old files
+    const isWrong = (problem: string) => problem !== MISSING && !journal.isFinishing;
+    const faults = [...files.problems].filter(([path, problem]) => needed.includes(path) || isWrong(problem));
+    return faults.map(([path, problem]) => ({ subject: files.subject, path, problem, advice: adviceFor(files, path) }));
+  });
+}
+
+export function describeFault(files: RotationFiles, path: string): Diagnostic {
+  return error(`${shownOnDisk(files.store, path)}: ${files.problems.get(path)}`, adviceFor(files, path));
+}
+
+export function faultError(diagnostics: readonly Diagnostic[]): BootstrapError {
+  const [first, ...more] = diagnostics;
+  if (first && !more.length) return new BootstrapError('failed', first.message, { hint: first.hint ?? '' });
+  return new BootstrapError('failed', `the rotation needs ${diagnostics.length} files that are missing or damaged`, {
+    diagnostics,
+  });
+}
+
+function adviceFor(files: RotationFiles, path: string): string {
+  const { store, journal, paths, problems } = files;
+  const phase = currentRecord(journal).phase;
+
+  const partner = path.startsWith(NEW) ? path.slice(NEW.length + 1) : `${NEW}/${path}`;
+  const [inPartner = ''] = problems.has(partner) ? probeFile(store, partner).fingerprints : [];
+  if (wantedIn(files, path).includes(inPartner))
+    return `its content is in ${shownOnDisk(store, partner)}: exchange the two files`;
+
+  const ways = [restoreAdvice(files, path)];
+  if (path === 'sa.pub' && canDeriveAccepted(files, phase)) ways.push('Or remove it: it is derived from the keys');
+  if (path === 'sa.key' && !files.keys.old.fingerprint)
+    ways.push(`Or keep only its public key in ${store.shown(paths.trusted)}, and add the others again afterwards`);
+
+  return [...ways, ...adviceIfLost(files, path)].join('.\n  ');
+}
+
+/** How the rotation can end without a file; empty if it cannot. */
+function adviceIfLost(files: RotationFiles, path: string): readonly string[] {
+  const { store, journal, problems } = files;
+  const command = (...options: readonly string[]) =>
+    `\`${[commandOf(journal.subjects), ...options, resumeOption(journal)].join(' ')}\``;
+  const direction = isRollback(journal) ? ['--rollback'] : [];
+
+  // no command can decrypt a damaged key, and `--lost-key` does not delete a valid one
+  const isInTheWay = problems.get(path) !== MISSING && path.endsWith('.key');
+  const ifLost = `If it is lost, ${isInTheWay ? 'move the file out of pki/, and ' : ''}run`;
+  if (!faultsAhead(files).includes(path)) return [`${ifLost} ${command(...direction)}, which finishes without it`];
+  if (isDispensable(files, path)) return [`${ifLost} ${command(...direction, '--lost-key')}`];
+
+  const canStartAgain = sideOfFile(path) === 'new' && !isRollback(journal) && canFinishRollback(store, journal);
+  return canStartAgain ? [`${ifLost} ${command('--rollback')}; then you can start again`] : [];
+}
+
+/** The fingerprints that belong into a file. */
+function wantedIn({ paths, keys }: RotationFiles, path: string): readonly string[] {
+  const wanted = paths.chains.includes(path) ? keys.lists[path] : [keys[sideOfFile(path)].fingerprint];
+  return (wanted ?? []).filter(Boolean);
+}
+
+const sideOfFile = (path: string): Side => (path.startsWith(NEW) ? 'new' : 'old');
+
+function restoreAdvice(files: RotationFiles, path: string): string {
+  const { store, journal, subject, paths } = files;
+  const command = copyCommand(files, path);
+  if (command) return `\`${command}\` restores it`;
+
+  const fromBackup = 'restore it with git, or from a backup of pki/';
+  if (paths.chains.includes(path)) return `${fromBackup}, or get the certificates of the issuers from your CA`;
+  if (path === paths.trusted) return `${fromBackup}, or copy ${PKI_ON_NODES}/${path} from a control-plane node`;
+  if (!path.endsWith('.key')) {
+    const isOnNodes = sideOfFile(path) === 'old' || !isNotDeployed(journal);
+    return isOnNodes ? `${fromBackup}, or from ${PKI_ON_NODES}/${paths.trusted} on a control-plane node` : fromBackup;
+  }
+
+  // the nodes have only the key that signs, and none of the etcd CA and the front-proxy CA
+  const isSigner = path === paths.key[signerIn(files, currentRecord(journal).phase)];
+  if (!isSigner || subject === 'etcd' || subject === 'front-proxy') return fromBackup;
+
+  const fromNode = `${fromBackup}, or copy ${PKI_ON_NODES}/${paths.key.old} from a control-plane node`;
+  if (shownOnDisk(store, path) === store.shown(path)) return fromNode;
+  return `${fromNode} to ${store.shown(path)}, remove any ${shownOnDisk(store, path)}, and run \`bootstrap pki encrypt\``;
+}
+
+/** The shell command that restores a file from `nodes/`; undefined if that has no copy. */
+function copyCommand(files: RotationFiles, path: string): string | undefined {
+  const { store, journal, paths, keys } = files;
+  const target = store.shown(path);
+  const prefix = existsSync(dirname(target)) ? '' : `mkdir -p ${shellQuoted(dirname(target))} && `;
+  const wanted = [...wantedIn(files, path)];
+  if (path === paths.trusted && currentRecord(journal).phase === 'distrust') wanted.push(keys.new.fingerprint);
+
+  const sources = path.endsWith('.key') ? [paths.key.old] : [paths.trusted, CHAIN];
+  for (const { file, text } of sources.flatMap((source) => readRendered(store, source) ?? [])) {
+    const blocks = fingerprintsIn(text);
+    const numbers = wanted.map((each) => blocks.indexOf(each) + 1).filter(Boolean);
+    if (!numbers.length) continue;
+
+    const isWholeFile = path === paths.trusted || path.endsWith('.key') || numbers.length === blocks.length;
+    if (isWholeFile) return `${prefix}cp ${shellQuoted(file)} ${shellQuoted(target)}`;
+    const selection = numbers.map((n) => `n==${n}`).join('||');
+    return `${prefix}awk '/-BEGIN/{n++} ${selection}' ${shellQuoted(file)} >${shellQuoted(target)}`;
+  }
+  return undefined;
+}

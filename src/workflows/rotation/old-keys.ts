@@ -1,0 +1,110 @@
+import { readdirSync, readFileSync, statSync } from 'node:fs';
+import { join } from 'node:path';
+import { runProgram } from '../../machines/run-program.ts';
+import type { ClusterDirectory } from '../../operation/cluster-directory.ts';
+import type { ClusterOptions } from '../../operation/load-cluster.ts';
+import { inspectFiles, keepsKey, type RotationFiles } from '../../pki/rotation/files.ts';
+import { isRollback, type Journal, NEW, sidesOf } from '../../pki/rotation/journal.ts';
+import { fingerprintsIn, PKI_ON_NODES } from '../../pki/rotation/key-file.ts';
+import { rotatedIn } from '../../pki/rotation/phases.ts';
+import { SEALED } from '../../pki/store.ts';
+import { findOutdatedUserData, readSources } from '../user-data/outdated.ts';
+import type { RotationRun } from './context.ts';
+
+/** Where the private keys that a rotation has removed still are. Copies on other machines cannot be found. */
+export interface KeyCopies {
+  /** Paths for the user, sorted. */
+  readonly files: readonly string[];
+  /** The git history has keys of this CA, or service-account keys, encrypted or not. */
+  readonly isInGit: boolean;
+}
+
+/**
+ * Searches the cluster directory and the recorded user-data. Call it in the last phase, or after the end.
+ * @param options select the cluster, to compare its user-data
+ */
+export async function findRemovedKeys(run: RotationRun, journal: Journal, options: ClusterOptions): Promise<KeyCopies> {
+  const { space, store } = run;
+  const { removed: side } = sidesOf(journal);
+  const rotated = rotatedIn(journal.subjects).map((subject) => inspectFiles(store, journal, subject));
+  const removed = rotated.filter((files) => !keepsKey(files) && files.keys[side].fingerprint);
+  if (!removed.length) return { files: [], isInGit: false };
+
+  const fingerprints = removed.map(({ keys }) => keys[side].fingerprint);
+  const own = removed.map(({ paths }) => store.shown(paths.key[side])).flatMap((file) => [file, file + SEALED]);
+  // the end of the rotation deletes these
+  const isDeleted = (file: string) => own.includes(file) || file.startsWith(store.shown(NEW));
+  const copies = filesIn(space.dir, 0).filter((file) => !isDeleted(file) && hasKey(file, fingerprints));
+
+  const userData = removed.some(wasOnNodes) ? await findUserData(run, options) : [];
+  const files = [...new Set([...copies, ...userData])].sort().map(space.show);
+  return {
+    files,
+    isInGit: await isCommitted(
+      space.dir,
+      removed.map(({ paths }) => paths.key[side]),
+    ),
+  };
+}
+
+/** Control-plane nodes get only the keys that sign the certificates of kubelets and tokens. */
+function wasOnNodes({ journal, subject, keys }: RotationFiles): boolean {
+  const hasSigned = !isRollback(journal) || journal.records.some(({ phase }) => phase === 'issue' || phase === 'sign');
+  // a key that is lost now may have been here when the user-data was generated
+  const wasHere = !isRollback(journal) || keys.new.hasKey;
+  return hasSigned && wasHere && (subject === 'kubernetes' || subject === 'service-account');
+}
+
+/** User-data has many encodings, so all outdated files of control-plane nodes count. */
+async function findUserData({ space, loaded: { cluster } }: ClusterDirectory, options: ClusterOptions) {
+  const changed = cluster.controlPlaneNodes.map(({ name }) => `${name}${PKI_ON_NODES}`);
+  const outdated = await findOutdatedUserData(space, options, changed);
+
+  const sources = readSources(space.dir);
+  return outdated.filter((file) => {
+    const source = sources.get(file);
+    return !source?.isGroup && !cluster.workers.some(({ name }) => name === source?.name);
+  });
+}
+
+/** Limits the search, because the cluster directory may be the user's home. It is deep enough for a copy of `nodes/`. */
+const MAX_DEPTH = 7;
+const MAX_BYTES = 256 * 1024;
+const SKIPPED = ['.git', '.cache', 'node_modules'];
+
+function filesIn(folder: string, depth: number): readonly string[] {
+  try {
+    return readdirSync(folder, { withFileTypes: true }).flatMap((entry) => {
+      const path = join(folder, entry.name);
+      if (entry.isFile()) return path;
+      return entry.isDirectory() && depth < MAX_DEPTH && !SKIPPED.includes(entry.name) ? filesIn(path, depth + 1) : [];
+    });
+  } catch {
+    return [];
+  }
+}
+
+function textOf(file: string): string {
+  try {
+    return statSync(file).size > MAX_BYTES ? '' : readFileSync(file, 'latin1');
+  } catch {
+    return '';
+  }
+}
+
+const PRIVATE_KEY = /-----BEGIN ([A-Z ]*PRIVATE KEY)-----[^-]+-----END \1-----/g;
+
+function hasKey(file: string, fingerprints: readonly string[]): boolean {
+  const contains = (text: string) => fingerprintsIn(text).some((each) => fingerprints.includes(each));
+  const [, name] = /^(.+)\.key\.age$/.exec(file) ?? [];
+  // an encrypted key is recognized by its certificate or public key
+  if (name) return contains(textOf(`${name}.crt`) || textOf(`${name}.pub`));
+  return (textOf(file).match(PRIVATE_KEY) ?? []).some(contains);
+}
+
+/** @param keys relative to `pki/` */
+async function isCommitted(dir: string, keys: readonly string[]): Promise<boolean> {
+  const paths = keys.flatMap((key) => [`pki/${key}`, `pki/${key}${SEALED}`]);
+  const { stdout } = await runProgram(['git', '-C', dir, 'log', '--all', '-1', '--format=%h', '--', ...paths]);
+  return stdout.length > 0;
+}
