@@ -15,8 +15,9 @@ async function deliveredCluster(spec = {}) {
   const cluster = await offlineCluster(spec);
   cluster.run(0, 'init');
   const rendered = () => {
-    const { '.rendered.json': _, ...files } = contents(join(cluster.dir, 'nodes'));
-    return files;
+    const files = Object.entries(contents(join(cluster.dir, 'nodes')));
+    // the record of the rendering and the delivery scripts are not installed
+    return Object.fromEntries(files.filter(([path]) => !path.startsWith('.')));
   };
   const machines: Record<string, string> = rendered();
   /** Enters a phase, and follows its steps on a copy of the nodes' files. */
