@@ -6,6 +6,9 @@ import { keepOutOfGit } from '../operation/gitignore.ts';
 import type { Workspace } from '../operation/load-cluster.ts';
 import { openAddonFiles, sealedAddonFiles } from '../pki/age/addon-files.ts';
 import { isEncrypted, openCopies, type Sealing, unlockKeys } from '../pki/age/keys.ts';
+import { rejectUndecryptable } from '../pki/rotation/faults.ts';
+import { readJournal } from '../pki/rotation/overlay.ts';
+import { openPlainStore } from '../pki/store.ts';
 import { BootstrapError, warningAt } from '../util/errors.ts';
 import { holdsKey, SecretText } from '../util/secret.ts';
 import type { Io } from './io.ts';
@@ -23,7 +26,13 @@ export async function unlock(io: Io, space: Pick<Workspace, 'dir' | 'show'>, clu
     });
   }
 
-  await unlockKeys(root, unlocking(io, space));
+  await unlockKeys(root, unlocking(io, space)).catch((error: unknown) => {
+    // a rotation knows better what to do about one of its keys
+    const store = openPlainStore(space.dir);
+    const journal = readJournal(store);
+    if (journal) rejectUndecryptable(store, journal);
+    throw error;
+  });
   await unlockAddons(io, space);
   if (!isEncrypted(root)) return;
   await hideIdentity(space);

@@ -49,7 +49,7 @@ export interface RotationFiles {
   read(path: string): StoredFile | undefined;
 }
 
-export const SIDES: readonly Side[] = ['old', 'new'];
+const SIDES: readonly Side[] = ['old', 'new'];
 
 export const MISSING = 'is missing';
 

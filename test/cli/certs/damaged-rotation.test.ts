@@ -1,10 +1,11 @@
-import { execSync } from 'node:child_process';
+import { execFile, execSync } from 'node:child_process';
 import { cpSync, existsSync, mkdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
 import { createServer } from 'node:https';
 import { join } from 'node:path';
+import { promisify } from 'node:util';
 import { expect, onTestFinished, test } from 'vitest';
 import { newIdentity } from '../../../src/pki/age/age.ts';
-import { bootstrapHere, bootstrapWith } from '../../support/cli.ts';
+import { BOOTSTRAP, bootstrapWith } from '../../support/cli.ts';
 import { offlineCluster } from '../../support/offline-cluster.ts';
 
 // @module-tag slow: 20 s
@@ -100,7 +101,7 @@ test('the old CAs do not return if all files of the rotation are lost in its las
   const { remove, run } = await rotating(CAS, 3);
   for (const path of ['pki/rotation.json', 'pki/rotation']) remove(path);
   expect(run(76, 'render')).toContain('pki/rotation.json: is missing');
-  expect(run(1, ...CAS)).toMatch(/new\/ca\.key: is missing.*cp nodes\/cp1/);
+  expect(run(1, ...CAS)).toMatch(/new\/ca\.key: is missing.*cp \S*nodes\/cp1/);
 });
 
 test('a journal of an earlier release gets the fingerprints', async () => {
@@ -145,7 +146,8 @@ test('encrypted keys are rotated without being decrypted; a cut-off one is named
 
   const file = join(dir, 'pki/rotation/new/ca.key.age');
   writeFileSync(file, readFileSync(file).subarray(0, 200));
-  expect(run(1, ...CAS)).toMatch(/new\/ca\.key\.age: is not a complete age file.*restore it with git/s);
+  for (const command of [CAS, ['render']])
+    expect(run(1, ...command)).toMatch(/new\/ca\.key\.age: is not a complete age file.*restore it with git/s);
   execSync('git restore pki', { cwd: dir });
 
   for (const _ of ['issue', 'distrust']) run(0, ...CAS);
@@ -161,8 +163,9 @@ test('an API with a certificate of an unknown CA stops a phase and a rollback', 
 
   const journal = read('pki/rotation.json');
   for (const options of [[], ['--rollback']]) {
-    const { status, stderr } = await bootstrapHere(dir, ...CAS, ...options);
-    expect([status, stderr]).toEqual([76, expect.stringContaining('the directory is out of date')]);
+    // in another process, so that the server can respond
+    const ran = promisify(execFile)(process.execPath, [BOOTSTRAP, ...CAS, ...options], { cwd: dir });
+    await expect(ran).rejects.toMatchObject({ code: 76, stderr: expect.stringContaining('directory is out of date') });
   }
   expect(read('pki/rotation.json')).toBe(journal);
 });

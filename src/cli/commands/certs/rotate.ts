@@ -4,7 +4,6 @@ import { minorFacts } from '../../../kubernetes/versions/facts.ts';
 import { keepKeysOutOfGit } from '../../../operation/gitignore.ts';
 import { type CheckedCluster, loadChecked, type Workspace } from '../../../operation/load-cluster.ts';
 import type { Run } from '../../../operation/run.ts';
-import { rejectUndecryptable } from '../../../pki/rotation/faults.ts';
 import { beginRollback, currentRecord, isNotDeployed, type Journal } from '../../../pki/rotation/journal.ts';
 import { rebuildJournal, rejectLostJournal } from '../../../pki/rotation/lost-journal.ts';
 import { readJournal } from '../../../pki/rotation/overlay.ts';
@@ -75,8 +74,6 @@ async function runRotation(options: RotationOptions, chooseSubjects: SubjectChoo
   const awaitsDelivery = statusJournal && currentRecord(statusJournal).printed;
   if (options.status && !awaitsDelivery) return showJournal(statusJournal, io);
 
-  const stored = readJournal(store);
-  if (stored) rejectUndecryptable(store, stored);
   const loaded = await loadForRotation(space, options, io);
 
   const rotationOf = (run: Run, subjects: readonly Subject[]): RotationRun => ({
