@@ -1,0 +1,91 @@
+import { createHash } from 'node:crypto';
+import type { NodeAgent } from '../../src/machines/agent.ts';
+import type { NodeFacts } from '../../src/machines/node-facts.ts';
+import type { NodeFiles } from '../../src/node-files/node-files.ts';
+import { readIndexLine, revisionIndex } from '../../src/node-files/revision-index.ts';
+import { generationsText } from '../../src/pki/records/generation.ts';
+
+export const PKI = '/etc/kubernetes/pki';
+export const STATE = '/var/lib/bootstrap';
+
+/** The files of a machine by their absolute paths. */
+export type Machine = Map<string, string>;
+
+export interface Cluster {
+  /** Control-plane nodes first. */
+  readonly machines: ReadonlyMap<string, Machine>;
+  /** The data of the ConfigMap kube-system/bootstrap; undefined if the API is not reachable for the users. */
+  readonly api: { generations: string } | undefined;
+}
+
+const sha256 = (text: string): string => createHash('sha256').update(text).digest('hex');
+
+/** Installs a file set as `node.sh` does, but keeps only the current revision. */
+export function installRevision(machine: Machine, fileSet: NodeFiles): void {
+  for (const { path, content, sha256: known } of fileSet.files) {
+    // a file without content is one that the node keeps
+    const text = known !== undefined && !content.length ? (machine.get(path) ?? '') : content.toString();
+    machine.set(path, text);
+    machine.set(`${STATE}/revisions/1/files${path}`, text);
+  }
+  machine.set(`${STATE}/revisions/1/index`, revisionIndex(fileSet));
+  machine.set(`${STATE}/current`, '1\n');
+}
+
+/** Gives a new machine the files of its user-data. It gets a revision only if its predecessor has one to take the list from. */
+export function reinstall(machine: Machine, files: ReadonlyMap<string, string>): void {
+  const index = machine.get(`${STATE}/revisions/1/index`);
+  machine.clear();
+  for (const [path, text] of files) machine.set(path, text);
+  if (index === undefined) return;
+
+  for (const [path, text] of files) machine.set(`${STATE}/revisions/1/files${path}`, text);
+  const withNewDigest = (_: string, rest: string, path: string) => `f\t${sha256(files.get(path) ?? '')}${rest}${path}`;
+  machine.set(`${STATE}/revisions/1/index`, index.replace(/^f\t\w+(\t.*\t)(\/.*)$/gm, withNewDigest));
+  machine.set(`${STATE}/current`, '1\n');
+}
+
+/** The verbs of `node.sh` that a command uses before its tasks begin. */
+export function agentOf(node: string, machine: Machine): Partial<NodeAgent> {
+  return {
+    node,
+    lock: async () => {},
+    keepLock: async () => {},
+    unlock: async () => {},
+    facts: async () => factsOf(node, machine),
+    claim: async (generations) => void machine.set(`${STATE}/generations`, generationsText(generations)),
+    read: async (paths) =>
+      new Map(paths.filter((path) => machine.has(path)).map((path) => [path, Buffer.from(machine.get(path) ?? '')])),
+  };
+}
+
+function factsOf(hostname: string, machine: Machine): NodeFacts {
+  const lines = machine.get(`${STATE}/revisions/1/index`)?.split('\n') ?? [];
+  const index = lines.flatMap((line) => readIndexLine(line) ?? []);
+  const files = [...machine]
+    .filter(([path]) => !path.startsWith(STATE))
+    .map(([path, text]) => {
+      const { mode = 0o600, owner = 'root:root' } = index.find((entry) => entry.path === path) ?? {};
+      return [path, { type: 'file', sha256: sha256(text), mode, owner }] as const;
+    });
+
+  return {
+    hostname,
+    clock: Date.now(),
+    bootId: '1',
+    needsReboot: false,
+    kubelet: { active: 'active', enabled: 'enabled' },
+    disk: { freeBytes: 2 ** 40, writable: true },
+    etcdData: [],
+    files: new Map(files),
+    manifests: [],
+    revisions: index.length ? [{ number: 1, digest: '', at: '', by: '' }] : [],
+    current: index.length ? 1 : undefined,
+    index,
+    transaction: undefined,
+    lock: undefined,
+    backup: undefined,
+    restore: undefined,
+    reverted: undefined,
+  };
+}

@@ -1,0 +1,22 @@
+import { afterAll, beforeAll, expect, test, vi } from 'vitest';
+import { newIdentity } from '../../src/pki/age/age.ts';
+import { seedsIn } from '../world/faults/sequence.ts';
+import { play, shorten } from './play.ts';
+import { sequenceOf } from './sequence.ts';
+
+// @module-tag slow: 30 s
+/** On commit 5d319f60, each of these fails in another way. */
+const SEEDS = seedsIn(process.env['MODEL_SEEDS'] || '3,10,20,53');
+
+beforeAll(async () => void vi.stubEnv('BOOTSTRAP_AGE_IDENTITY', (await newIdentity()).secret.reveal()));
+afterAll(() => void vi.unstubAllEnvs());
+
+test.for(SEEDS)('certificates only move forward with the seed %i', { timeout: 600_000 }, async (seed) => {
+  const sequence = sequenceOf(seed);
+  const failure = await play(sequence);
+  if (!failure) return;
+
+  const { violation, story } = process.env['MODEL_SHORTEN'] ? await shorten(sequence, failure) : failure;
+  const title = `MODEL_SEEDS=${seed} ${JSON.stringify(sequence.setup)}`;
+  expect.fail([title, ...story.map((line) => `  ${line}`), violation.message].join('\n'));
+});

@@ -1,0 +1,151 @@
+import { mkdtempSync, rmSync } from 'node:fs';
+import { tmpdir } from 'node:os';
+import { join } from 'node:path';
+import { vi } from 'vitest';
+import type { Ran } from '../support/cli.ts';
+import { DONE, deliverFiles, deliverOverSsh, replaceMachine } from './deliveries.ts';
+import { type Backup, backUp, type Copy, entriesOf, injure, restore, SOURCES } from './directories.ts';
+import { judgeStaging } from './git.ts';
+import { type Purpose, Violation } from './invariants.ts';
+import { cacheKeys } from './key-cache.ts';
+import type { Sequence, Step } from './sequence.ts';
+import { clone, found, mustSucceed, newTeam, passTime, pull, push, run, type Team } from './team.ts';
+import { finishRotation, nextPhase, persist } from './user.ts';
+
+const START = '2027-01-04T09:00:00Z';
+const MONTH = 30 * 24 * 3600 * 1000;
+
+interface Failure {
+  readonly violation: Violation;
+  readonly story: readonly string[];
+}
+
+/** Plays a sequence until it violates an invariant. */
+export async function play(sequence: Sequence): Promise<Failure | undefined> {
+  const root = mkdtempSync(join(tmpdir(), 'bootstrap-model-'));
+  const team = newTeam(root, sequence.setup);
+  vi.useFakeTimers({ toFake: ['Date'], now: new Date(START) });
+  const endCache = cacheKeys();
+  try {
+    await playWith(team, sequence);
+    return undefined;
+  } catch (error) {
+    if (error instanceof Violation) return { violation: error, story: team.story };
+    throw new Error(`the model has failed after:\n${team.story.join('\n')}`, { cause: error });
+  } finally {
+    if (process.env['SHOW']) console.log(team.story.join('\n'));
+    vi.useRealTimers();
+    endCache();
+    team.shell.close();
+    rmSync(root, { recursive: true, force: true });
+  }
+}
+
+async function playWith(team: Team, { setup, installation, subjects, steps, finisher }: Sequence): Promise<void> {
+  const ann = await found(team, 'ann', setup);
+  mustSucceed(await (installation === 'ssh' ? deliverOverSsh(team, ann, 'apply') : deliverFiles(team, ann)));
+  const bob = await clone(team, 'bob');
+  mustSucceed(await run(team, bob, 'render'));
+
+  const copies = { ann, bob };
+  const backups = new Map([ann, bob].map((copy) => [copy, backUp(copy, entriesOf(copy))]));
+  for (const step of steps) {
+    const copy = copies[step.who];
+    await persist(
+      team,
+      copy,
+      async () => (await take(step, { team, copy, subjects, backups })) ?? DONE,
+      step.persists ? 2 : 0,
+    );
+    if (step.kind !== 'job' && step.kind !== 'months') await judgeStaging(team.shell, copy);
+  }
+
+  team.story.push(`${finisher} sets out to finish a rotation`);
+  await finishRotation(team, copies[finisher], subjects);
+  await judgeStaging(team.shell, copies[finisher]);
+}
+
+interface Scene {
+  readonly team: Team;
+  readonly copy: Copy;
+  readonly subjects: readonly Purpose[];
+  /** Of the complete directories. */
+  readonly backups: Map<Copy, Backup>;
+}
+
+const at = <T>(items: readonly T[], place: number): T | undefined => items[Math.floor(place * items.length)];
+
+/** @returns the result of the step's last command, if the user can react to it */
+async function take(step: Step, { team, copy, subjects, backups }: Scene): Promise<Ran | undefined> {
+  const tell = (text: string): undefined => void team.story.push(text);
+  switch (step.kind) {
+    case 'local':
+      return run(team, copy, step.command, step);
+    case 'ssh':
+      return deliverOverSsh(team, copy, step.command, step.stopsAfter);
+    case 'recipe':
+      return deliverFiles(team, copy, step.stopsAfter);
+    case 'phase':
+      return nextPhase(team, copy, { ...step, subjects });
+    case 'job':
+      return runJob(team, step);
+    case 'replace':
+      return replace(team, copy, at([...team.machines.keys()], step.place) ?? '');
+    case 'push':
+      return push(team, copy);
+    case 'pull':
+      return pull(team, copy);
+    case 'git restore':
+      await team.shell.run(copy.dir, 'git restore .');
+      return tell(`${copy.name}$ git restore .`);
+    case 'back up':
+      backups.set(copy, backUp(copy, entriesOf(copy)));
+      return tell(`${copy.name}: backs up the directory`);
+    case 'restore backup': {
+      const backup = backups.get(copy);
+      if (backup) restore(copy, { ...backup, entries: entriesOf(copy) });
+      return tell(`${copy.name}: restores the last backup of the directory`);
+    }
+    case 'injure': {
+      const paths = [...backUp(copy, SOURCES).files.keys()].filter((path) => !path.includes('/.'));
+      const path = at(
+        paths.filter((each) => step.among.test(each)),
+        step.place,
+      );
+      if (path) injure(copy, path, step.harm);
+      return tell(`${copy.name}: ${step.harm} ${path}`);
+    }
+    case 'months':
+      passTime(step.count * MONTH);
+      return tell(`${step.count} months pass`);
+  }
+}
+
+/** A job has a fresh checkout, commits nothing, and follows no advice. */
+async function runJob(team: Team, { command, thenRecipe }: Extract<Step, { kind: 'job' }>): Promise<undefined> {
+  const job = await clone(team, 'job');
+  const ran = await (thenRecipe ? run(team, job, command) : deliverOverSsh(team, job, command));
+  if (thenRecipe && !ran.status) await deliverFiles(team, job);
+  await judgeStaging(team.shell, job);
+}
+
+/** `user-data` connects to nothing, so it cannot notice an outdated copy. Its user takes the sources that were used last. */
+function replace(team: Team, copy: Copy, node: string): Promise<Ran> {
+  if (team.newest) restore(copy, team.newest);
+  team.story.push(`${copy.name}: copies cluster.yaml and pki/ from the copy that was used last`);
+  return replaceMachine(team, copy, node);
+}
+
+/** Leaves out each step that is not needed to violate the same invariant. */
+export async function shorten(sequence: Sequence, failure: Failure): Promise<Failure> {
+  let { steps } = sequence;
+  let shortest = failure;
+  for (const step of sequence.steps.toReversed()) {
+    const fewer = steps.filter((each) => each !== step);
+    const result = await play({ ...sequence, steps: fewer });
+    if (result?.violation.invariant !== failure.violation.invariant) continue;
+    steps = fewer;
+    shortest = result;
+  }
+  return shortest;
+}

@@ -1,0 +1,158 @@
+import { mkdirSync, writeFileSync } from 'node:fs';
+import { join } from 'node:path';
+import { vi } from 'vitest';
+import type { Ran } from '../support/cli.ts';
+import { type Backup, backUp, type Copy, restore, SOURCES } from './directories.ts';
+import { openShell, type Shell } from './git.ts';
+import { type Excuse, type History, judgeNodes, newHistory } from './invariants.ts';
+import type { Cluster } from './machines.ts';
+import { type Conditions, runCommand } from './simulation.ts';
+
+export interface Setup {
+  readonly controlPlaneNodes: 1 | 3;
+  readonly isEncrypted: boolean;
+  readonly hasApi: boolean;
+}
+
+/** The people, their repository and their cluster. */
+export interface Team extends Cluster {
+  readonly root: string;
+  readonly shell: Shell;
+  readonly history: History;
+  /** The commands and events so far, for the report of a failure. */
+  readonly story: string[];
+  /** The sources at the last push. Without encrypted keys, pki/ is passed on beside git. */
+  shared?: Backup;
+  /** The sources of the copy that has changed the cluster last. */
+  newest?: Backup;
+  /** The journal of the phase whose steps were carried out, as long as no other delivery has changed a node. */
+  deliveredJournal?: string | undefined;
+}
+
+export function newTeam(root: string, { controlPlaneNodes, hasApi }: Setup): Team {
+  const names = controlPlaneNodes === 1 ? ['cp1', 'w1'] : ['cp1', 'cp2', 'cp3'];
+  const machines = new Map(names.map((name) => [name, new Map<string, string>()]));
+  return {
+    root,
+    shell: openShell(),
+    machines,
+    api: hasApi ? { generations: '' } : undefined,
+    history: newHistory(),
+    story: [],
+  };
+}
+
+/** Creates the cluster directory in the first clone. */
+export async function found(team: Team, name: string, { isEncrypted }: Setup): Promise<Copy> {
+  const copy = { name, dir: join(team.root, name), injuries: [] };
+  mkdirSync(copy.dir);
+  await team.shell.run(
+    copy.dir,
+    'git init -q --bare -b main ../origin && git init -q -b main && git remote add origin ../origin',
+  );
+
+  const nodes = [...team.machines.keys()].map((node, i) => ({
+    name: node,
+    addresses: [`192.0.2.1${i}`],
+    ...(node.startsWith('w') && { role: 'worker' }),
+  }));
+  const spec = { controlPlaneEndpoint: 'api.example.com:6443', nodes };
+  writeFileSync(
+    join(copy.dir, 'cluster.yaml'),
+    JSON.stringify({ apiVersion: 'bootstrap/v1alpha1', kind: 'Cluster', spec }),
+  );
+
+  if (isEncrypted) mustSucceed(await run(team, copy, 'pki encrypt'));
+  mustSucceed(await run(team, copy, 'init'));
+  await push(team, copy);
+  return copy;
+}
+
+export function mustSucceed({ status, stderr }: Ran): void {
+  if (status !== 0) throw new Error(`the setup has failed: ${stderr}`);
+}
+
+const MINUTE = 60_000;
+
+export function passTime(milliseconds: number): void {
+  vi.setSystemTime(Date.now() + milliseconds);
+}
+
+/** Runs `bootstrap` some minutes after the previous command. */
+export async function run(team: Team, copy: Copy, command: string, conditions: Conditions = {}): Promise<Ran> {
+  passTime(10 * MINUTE);
+  const line = team.story.push(`${copy.name}$ bootstrap ${command}`) - 1;
+  const ran = await runCommand(team, copy, command.split(' '), conditions);
+
+  if (ran.status === 137) team.story[line] += `   # killed before its change number ${conditions.killAt} on disk`;
+  else if (ran.status) team.story[line] += `   # ${ran.status}: ${errorIn(ran)}`;
+  return ran;
+}
+
+/** The error with its advice, in one line. */
+export const errorIn = ({ stderr }: Ran): string =>
+  stderr
+    .slice(Math.max(0, stderr.search(/^error:/m)))
+    .replace(/^ *Log of all actions.*/m, '')
+    .replace(/\s+/g, ' ')
+    .trim();
+
+const filesOfNodes = ({ machines }: Team): string =>
+  JSON.stringify(
+    [...machines.values()].map((machine) => [...machine].filter(([path]) => path.startsWith('/etc/')).sort()),
+  );
+
+/** Changes machines with the files of a copy, and judges the result. */
+export function changeNodes(team: Team, excuse: Excuse, change: () => void): void {
+  const before = filesOfNodes(team);
+  change();
+  if (filesOfNodes(team) === before) return;
+
+  team.deliveredJournal = undefined;
+  judgeNodes(team.history, team, excuse);
+}
+
+/** Runs a delivery, and remembers the sources of its copy if it has changed the cluster. */
+export async function recordingNewest(team: Team, copy: Copy, deliver: () => Promise<Ran>): Promise<Ran> {
+  const state = () => JSON.stringify([[...team.machines.values()].map((machine) => [...machine].sort()), team.api]);
+  const before = state();
+  const ran = await deliver();
+  if (state() === before) return ran;
+
+  // what a job has issued is lost with its checkout
+  if (copy.name === 'job' && team.shared) team.newest = team.shared;
+  else team.newest = backUp(copy, SOURCES);
+  return ran;
+}
+
+const isPkiInGit = ({ shared }: Team): boolean => shared?.files.has('pki/recipients.txt') === true;
+
+export async function push(team: Team, copy: Copy): Promise<undefined> {
+  const commands = 'git add -A && git commit -q --allow-empty -m change && git push -q origin main';
+  const isRejected = (await team.shell.run(copy.dir, `${commands} || echo rejected`)).endsWith('rejected\n');
+  team.story.push(`${copy.name}$ git add -A && git commit && git push${isRejected ? '   # rejected' : ''}`);
+  if (!isRejected) team.shared = backUp(copy, SOURCES);
+}
+
+/** Discards the copy's own changes, as a user does when they conflict. Files that git ignores stay. */
+export async function pull(team: Team, copy: Copy): Promise<undefined> {
+  await team.shell.run(copy.dir, 'git fetch -q && git reset -q --hard origin/main && git clean -qfd');
+  team.story.push(`${copy.name}$ git fetch && git reset --hard origin/main && git clean -fd`);
+  receiveSources(team, copy);
+}
+
+export async function clone(team: Team, name: string): Promise<Copy> {
+  const copy = { name, dir: join(team.root, name), injuries: [] };
+  await team.shell.run(team.root, `rm -rf ${name} && git clone -q origin ${name}`);
+  team.story.push(`${name}$ git clone`);
+  receiveSources(team, copy);
+  return copy;
+}
+
+function receiveSources(team: Team, copy: Copy): void {
+  if (!team.shared) return;
+  if (isPkiInGit(team)) return void copy.injuries.push(...team.shared.injuries);
+
+  restore(copy, team.shared);
+  team.story.push(`${copy.name}: copies cluster.yaml and pki/ of the last push`);
+}
