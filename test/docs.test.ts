@@ -120,6 +120,8 @@ describe('commands', () => {
     [/sections\/access/, []],
     [/merge-kubeconfig/, ['kubeconfig']],
     [/commands\/images/, ['images login']],
+    [/plan-copy/, ['plan']],
+    [/complete-files/, ['render']],
     [/user-data/, ['user-data']],
     [/serve\//, ['serve']],
     [/static-pods\/add/, ['pods add']],

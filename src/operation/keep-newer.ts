@@ -95,7 +95,7 @@ function warnOnce(
       : '`bootstrap certs csr` creates signing requests for new ones';
     warn(
       `this cluster directory is behind: ${leavesText(leaves)}`,
-      `${copy}. If it is lost, or was a job with --frozen, ${lostWay}`,
+      `${copy}. If it is lost, or was a job with \`bootstrap apply --frozen\`, ${lostWay}`,
     );
   }
 

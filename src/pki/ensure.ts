@@ -2,13 +2,12 @@ import type { KeyAlgorithm } from '../config/cluster.ts';
 import { type Diagnostic, error, warning } from '../util/errors.ts';
 import { type SecretPem, SecretText } from '../util/secret.ts';
 import { assessLeaf, keyHasAlgorithm, type LeafVerdict, obstacles, type Renewal } from './checks/assess.ts';
-import { day, days, lifeState, RENEWED_CA_ADVICE } from './checks/life.ts';
 import type { PkiInventory } from './inventory.ts';
 import { type AuthorityName, type CertifiedAuthority, makePki, type Pki, type PkiParts } from './pki.ts';
 import { readReplacement } from './records/replacement.ts';
 import type { PkiFile, PkiStore } from './store.ts';
 import { failWith, type ParsedPki, readStoredPki, SERVICE_ACCOUNT } from './stored.ts';
-import { isSelfIssued, joinPem, readCertificate, shareAuthority } from './x509/certificate.ts';
+import { joinPem, readCertificate, shareAuthority } from './x509/certificate.ts';
 import { keyAlgorithm, privateKey, publicPem } from './x509/keys.ts';
 import { findExcludedName } from './x509/name-constraints.ts';
 import { issueReproducibly } from './x509/reproducible.ts';
@@ -88,7 +87,7 @@ export async function ensurePki(inventory: PkiInventory, store: PkiStore, option
     warnings: [
       ...stored.warnings,
       ...kept.flatMap((verdict) => leafWarnings(verdict, store)),
-      ...[...authorities.values()].flatMap((authority) => authorityAdvice(authority, inventory, verdicts, now, store)),
+      ...[...authorities.values()].flatMap((authority) => authorityAdvice(authority, inventory, verdicts, store)),
       ...sharedCaAdvice(stored, store),
       ...serviceAccountAdvice(serviceAccount.key, inventory, store),
     ],
@@ -295,36 +294,21 @@ function sharedCaAdvice({ authorities }: ParsedPki, store: PkiStore): readonly D
   return [warning(`${store.shown(`${etcd.entry.path}.crt`)}: ${text}`, hint)];
 }
 
-/** Warns if a CA expires soon, or keeps its algorithm while its certificates get another one. */
+/** Warns if a CA keeps its algorithm while its certificates get another one. */
 function authorityAdvice(
-  { entry, certificate, key }: CertifiedAuthority,
+  { entry, certificate }: CertifiedAuthority,
   inventory: PkiInventory,
   verdicts: readonly LeafVerdict[],
-  now: Date,
   store: PkiStore,
 ): readonly Diagnostic[] {
-  const warnings: Diagnostic[] = [];
-  const file = store.shown(`${entry.path}.crt`);
-
-  if (lifeState(certificate, now.getTime()) === 'ending') {
-    const end = `the CA expires on ${day(certificate.notAfter)}, in ${days(certificate.notAfter - now.getTime())}`;
-    const hint =
-      key && isSelfIssued(certificate)
-        ? `\`bootstrap certs rotate-ca ${entry.name} --apply\` replaces it`
-        : RENEWED_CA_ADVICE;
-    warnings.push(warning(`${file}: ${end}; its certificates expire with it`, hint));
-  }
-
   // an imported CA may use a different algorithm; warn only if the user changes the algorithm of the certificates
   const isChanging = verdicts.some(
     ({ change, leaf, reasons }) =>
       change && leaf.entry.authority === entry.name && reasons.some((reason) => reason.kind === 'algorithm'),
   );
   const kind = keyAlgorithm(certificate.publicKey);
-  if (isChanging && kind !== inventory.algorithm) {
-    const text = `the key of the CA is still ${kind}, but spec.pki.algorithm is ${inventory.algorithm}`;
-    warnings.push(warning(`${file}: ${text}`));
-  }
+  if (!isChanging || kind === inventory.algorithm) return [];
 
-  return warnings;
+  const text = `the key of the CA is still ${kind}, but spec.pki.algorithm is ${inventory.algorithm}`;
+  return [warning(`${store.shown(`${entry.path}.crt`)}: ${text}`)];
 }

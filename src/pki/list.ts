@@ -1,7 +1,7 @@
 import { type Pem, SecretPem, SecretText } from '../util/secret.ts';
 import { leafMismatches } from './checks/assess.ts';
 import { judgeCertificate } from './checks/judge.ts';
-import { type LifeState, lifeState, renewalWindow } from './checks/life.ts';
+import { caRenewalWindow, type LifeState, lifeState, renewalWindow } from './checks/life.ts';
 import { type AuthorityEntry, type LeafEntry, leafName, leafNode, type PkiInventory } from './inventory.ts';
 import { type AuthorityName, makePki, type Pki } from './pki.ts';
 import { NEW } from './rotation/journal.ts';
@@ -61,8 +61,7 @@ function authorityRow({ certificate, ...ca }: ListedAuthority, listing: Listing)
   const objections = ca.roles.includes('issues') ? judgeCertificate(certificate, { issues }) : [];
   const rejections = objections.map(({ text }) => text);
 
-  const lifetime = certificate.notAfter - certificate.notBefore;
-  const endingWithin = within ?? renewalWindow(Math.max(inventory.certValidity, lifetime));
+  const endingWithin = within ?? caRenewalWindow(certificate, inventory.certValidity);
   return {
     ...row,
     rejections,

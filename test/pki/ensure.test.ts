@@ -134,9 +134,6 @@ describe('expiration', () => {
     const now = later(3640);
     const first = await ensure(inventory, dir, { now });
     expect(first.changes).toHaveLength(13);
-    expect(first.warnings.map(({ message }) => message)).toContainEqual(
-      expect.stringMatching(/ca\.crt: the CA expires on \d{4}-\d\d-\d\d, in 9 days; its certificates expire with it$/),
-    );
     expect((await ensure(inventory, dir, { now })).changes).toEqual([]);
     expect((await ensure(inventory, dir, { now: later(3649) })).changes).toEqual([]);
   });

@@ -2,8 +2,7 @@ import type { Cluster } from '../../config/cluster.ts';
 import { caRenewalWindow, day, days, lifeState, RENEWED_CA_ADVICE } from '../../pki/checks/life.ts';
 import { AUTHORITY_PATHS } from '../../pki/inventory.ts';
 import type { Authority, AuthorityName, Pki } from '../../pki/pki.ts';
-import { JOURNAL } from '../../pki/rotation/journal.ts';
-import { NEW } from '../../pki/rotation/overlay.ts';
+import { JOURNAL, NEW } from '../../pki/rotation/journal.ts';
 import type { PkiReading } from '../../pki/stored.ts';
 import { findIssuers } from '../../pki/trust/chain.ts';
 import {

@@ -15,7 +15,7 @@ import {
   type Trust,
   tokenKeysIn,
 } from '../../pki/records/generation.ts';
-import type { Rotated } from '../../pki/rotation/restore.ts';
+import type { Rotated } from '../../pki/rotation/phases.ts';
 import { type ProviderLists, readProviders } from '../../pki/secrets/encryption.ts';
 import { type Certificate, certificatesIn } from '../../pki/x509/certificate.ts';
 import { PemError, unlessDamaged } from '../../pki/x509/pem-blocks.ts';

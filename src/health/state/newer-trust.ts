@@ -1,5 +1,5 @@
 import type { Generation, Trust } from '../../pki/records/generation.ts';
-import type { Rotated } from '../../pki/rotation/restore.ts';
+import type { Rotated } from '../../pki/rotation/phases.ts';
 
 /** A CA or service-account key that a node trusts. */
 export interface TrustedKey {

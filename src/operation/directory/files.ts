@@ -64,7 +64,6 @@ export async function renderFiles(
   const within = options.renewal?.within ?? options.renewBefore;
   const store = openPlainStore(space.dir);
   const expiring = findExpiring({ cluster, authorities: identities.authorities, store, now, within });
-  const isRepeated = ({ message }: Diagnostic) => expiring.some(({ warning }) => warning.message.startsWith(message));
   const rendered: RenderedDirectory = {
     ...certificates,
     fileSets,
@@ -76,7 +75,7 @@ export async function renderFiles(
     objects: options.comparesObjects ? changedObjects(directory, objects) : undefined,
     kubeconfigs: kubeconfigs.map(({ path }) => space.show(path)),
     warnings: [
-      ...certificates.warnings.filter((each) => !isRepeated(each)),
+      ...certificates.warnings,
       ...expiring.map(({ warning }) => warning),
       ...warnOfExpiredExternalCas(cluster, now),
       ...warnings,

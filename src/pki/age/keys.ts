@@ -288,8 +288,10 @@ async function openAll(files: readonly string[], getIdentities: () => Promise<Us
   identityCache.clear();
   const more = undecryptable.length > 1 ? ` and ${undecryptable.length - 1} more are` : ' is';
   const [yours] = [...mine.others, ...mine.identities];
+  const addYou = `another recipient can add you with \`${recipientCommand(yours ? [yours.recipient] : [])}\``;
+  const canOpenOthers = undecryptable.length < files.length;
   throw new BootstrapError('failed', `${show(first.file)}${more} not encrypted for your identity, or damaged`, {
-    hint: `another recipient can add you with \`${recipientCommand(yours ? [yours.recipient] : [])}\``,
+    hint: canOpenOthers ? `restore it with git, or from a backup of pki/. If it is intact, ${addYou}` : addYou,
   });
 }
 

@@ -7,11 +7,9 @@ import { keyFingerprint, publicPem } from '../x509/keys.ts';
 import { pemBlocks } from '../x509/pem-blocks.ts';
 import { describeFault, faultError, faultsIn, signerIn } from './faults.ts';
 import { inspectFiles, keepsKey, pathsOf, type RotationFiles } from './files.ts';
-import { currentRecord, isRollback, JOURNAL, type Journal, NEW, parseJournal, type Side } from './journal.ts';
+import { currentRecord, isRollback, JOURNAL, type Journal, parseJournal, type Side } from './journal.ts';
 import { fingerprintsIn } from './key-file.ts';
 import { CAS, hasReached, type Phase, type Rotated, rotatedIn } from './phases.ts';
-
-export { NEW };
 
 /**
  * The current rotation, if any.

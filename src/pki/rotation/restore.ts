@@ -9,8 +9,6 @@ import { lastRotationIn } from './lost-journal.ts';
 import { knownCertificates, publicTokenKey, readJournal } from './overlay.ts';
 import { hasReached, type Phase, phasesOf, type Rotated } from './phases.ts';
 
-export type { Rotated };
-
 /** The state of a rotation on the control-plane nodes. */
 export interface TrustOnNodes {
   readonly generations: readonly Generation[];

@@ -1,4 +1,5 @@
-import { mkdirSync, rmSync, writeFileSync } from 'node:fs';
+import { X509Certificate } from 'node:crypto';
+import { mkdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { afterAll, beforeAll, describe, expect, test } from 'vitest';
 import { bootstrap } from '../support/bootstrap.ts';
@@ -7,7 +8,7 @@ import { figure } from '../support/figures.ts';
 import { OUT } from '../support/first-boot.ts';
 import { kubectl, kubeJson } from '../support/kube.ts';
 import { CLUSTER } from '../support/places.ts';
-import { rig } from '../support/rig.ts';
+import { inHost, rig } from '../support/rig.ts';
 import { journal } from '../support/rotation.ts';
 import { until } from '../support/until.ts';
 
@@ -32,6 +33,17 @@ async function isReady(name: string): Promise<boolean> {
   return status.conditions.some((it: { type: string; status: string }) => it.type === 'Ready' && it.status === 'True');
 }
 
+/** According to the certificates on the machines. */
+async function workersOfOldCa(): Promise<readonly string[]> {
+  const { publicKey } = new X509Certificate(readFileSync(join(CLUSTER, 'pki/ca.crt')));
+  const found: string[] = [];
+  for (const name of [EARLY, LATE]) {
+    const pem = await inHost(name, "sed '/END CERTIFICATE/q' /var/lib/kubelet/pki/kubelet-client-current.pem");
+    if (new X509Certificate(pem).verify(publicKey)) found.push(name);
+  }
+  return found;
+}
+
 const secondsSinceJoin = async (name: string, moment: string | undefined) =>
   (Date.parse(moment ?? '') - Date.parse((await kubeJson('get', 'node', name)).metadata.creationTimestamp)) / 1000;
 
@@ -54,28 +66,32 @@ describe(SCENARIO, { timeout: 20 * 60_000 }, () => {
     await kubectl('rollout', 'restart', 'deployment,daemonset', '-n', 'kube-system');
     await generateUserData();
     await bootWorker(EARLY);
-    must(await bootstrap(...ROTATE, '--pause-before', 'distrust'));
+    const issuing = bootstrap(...ROTATE, '--pause-before', 'distrust');
+    await until('`issue` has begun', async () => journal()?.records.at(-1)?.phase === 'issue' || undefined);
     await bootWorker(LATE);
+    must(await issuing);
 
-    const issue = journal()?.records.at(-1);
-    expect(issue?.phase).toBe('issue');
-    const early = await secondsSinceJoin(EARLY, issue?.placed);
-    figure(SCENARIO, `${EARLY} joined before the files of \`issue\` were installed`, early, 's');
-    figure(SCENARIO, `${LATE} joined after that`, -(await secondsSinceJoin(LATE, issue?.placed)), 's');
+    const begun = journal()?.records.at(-1)?.begun;
+    figure(SCENARIO, `${EARLY} joined before \`issue\` began`, await secondsSinceJoin(EARLY, begun), 's');
+    figure(SCENARIO, `${LATE} joined after that`, -(await secondsSinceJoin(LATE, begun)), 's');
+    figure(SCENARIO, 'workers with a certificate of the old CA', (await workersOfOldCa()).length, '');
 
     const { status, stderr } = await bootstrap(...ROTATE);
     expect(status, stderr).toBe(76);
     expect(stderr).toContain('phase distrust was not started');
     expect(stderr).toContain(`Node ${EARLY}: the client certificate of its kubelet was issued by the old CA`);
     expect(stderr).toContain('generate the user-data again, and replace the machine');
-    expect(stderr).not.toContain(`Node ${LATE}`);
+    // the second one may have got its certificate before the controller-manager had the new key
+    expect([EARLY, LATE].filter((name) => stderr.includes(`Node ${name}`))).toEqual(await workersOfOldCa());
   });
 
-  test('it ends after that machine is replaced, and both workers renew their Leases', async () => {
-    await rig('kill', EARLY);
-    await kubectl('delete', 'node', EARLY);
+  test('it ends after the named machines are replaced, and both workers renew their Leases', async () => {
     await generateUserData();
-    await bootWorker(EARLY);
+    for (const name of await workersOfOldCa()) {
+      await rig('kill', name);
+      await kubectl('delete', 'node', name);
+      await bootWorker(name);
+    }
     const { stderr } = must(await bootstrap(...ROTATE));
     expect(stderr).toContain('all servers reject client certificates of the old CA');
     expect(journal()).toBeUndefined();

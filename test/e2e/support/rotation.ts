@@ -9,7 +9,12 @@ import type { CheckResult } from './test-clients.ts';
 /** `pki/rotation.json`. */
 interface Journal {
   readonly direction: 'forward' | 'back';
-  readonly records: readonly { readonly phase: string; readonly placed?: string; readonly proven?: string }[];
+  readonly records: readonly {
+    readonly phase: string;
+    readonly begun: string;
+    readonly placed?: string;
+    readonly proven?: string;
+  }[];
 }
 
 export function journal(): Journal | undefined {

@@ -10,7 +10,7 @@ import type { KeyPair } from '../../../pki/pki.ts';
 import { pathsOf } from '../../../pki/rotation/files.ts';
 import { currentRecord, isNotDeployed, type Journal, removesTrust } from '../../../pki/rotation/journal.ts';
 import { comesFrom } from '../../../pki/trust/trust-bundles.ts';
-import type { Certificate } from '../../../pki/x509/certificate.ts';
+import { alternativeNames, type Certificate } from '../../../pki/x509/certificate.ts';
 import { authorityOf } from '../../../render/credentials/kubeconfig.ts';
 import { bindAddress } from '../../../render/view/common.ts';
 import { MACHINES_AT_ONCE, mapConcurrent } from '../../../util/concurrency.ts';
@@ -49,8 +49,10 @@ export function rejectUnknownApi({ store }: RotationRun, journal: Journal, serve
   const files = [certificate.old, trusted, ...(hasIssued ? [certificate.new] : [])];
   const known = files.map((path) => (store.read(path)?.text ?? '') as Pem);
 
-  const unknown = served.filter(({ leaf }) => !known.some((ca) => comesFrom(leaf, ca)));
-  const isOnlyEndpoint = unknown.length < served.length && !unknown.some(({ isNode }) => isNode);
+  // before the machines exist, a proxy or any other server may respond at these addresses
+  const ofApis = served.filter(({ leaf }) => alternativeNames(leaf).dnsNames.includes('kubernetes.default.svc'));
+  const unknown = ofApis.filter(({ leaf }) => !known.some((ca) => comesFrom(leaf, ca)));
+  const isOnlyEndpoint = unknown.length < ofApis.length && !unknown.some(({ isNode }) => isNode);
   if (!unknown.length || isOnlyEndpoint) return;
 
   const addresses = listed(unknown.map(({ name }) => name));
