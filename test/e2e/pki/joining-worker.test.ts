@@ -92,6 +92,8 @@ describe(SCENARIO, { timeout: 20 * 60_000 }, () => {
       await kubectl('delete', 'node', name);
       await bootWorker(name);
     }
+    // the API server still has a connection to the previous machine with this address
+    await until('the new kubelet responds', () => kubectl('get', '--raw', `/api/v1/nodes/${EARLY}/proxy/healthz`));
     const { stderr } = must(await bootstrap(...ROTATE));
     expect(stderr).toContain('all servers reject client certificates of the old CA');
     expect(journal()).toBeUndefined();
