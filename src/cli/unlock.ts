@@ -2,7 +2,7 @@ import { existsSync, readFileSync, statSync } from 'node:fs';
 import { join, resolve } from 'node:path';
 import { usesStoredKey } from '../clients/kubeconfig.ts';
 import type { Cluster } from '../config/cluster.ts';
-import { keepOutOfGit } from '../operation/gitignore.ts';
+import { excludeKeys, keepOutOfGit } from '../operation/gitignore.ts';
 import type { Workspace } from '../operation/load-cluster.ts';
 import { openAddonFiles, sealedAddonFiles } from '../pki/age/addon-files.ts';
 import { isEncrypted, openCopies, type Sealing, unlockKeys } from '../pki/age/keys.ts';
@@ -26,7 +26,9 @@ export async function unlock(io: Io, space: Pick<Workspace, 'dir' | 'show'>, clu
     });
   }
 
-  await unlockKeys(root, unlocking(io, space)).catch((error: unknown) => {
+  await unlockKeys(root, unlocking(io, space)).catch(async (error: unknown) => {
+    // the cause may be unencrypted keys that git has left next to the encrypted ones; a failure must not hide the error
+    await excludeKeys(space.dir, true).catch(() => {});
     // a rotation knows better what to do about one of its keys
     const store = openPlainStore(space.dir);
     const journal = readJournal(store);

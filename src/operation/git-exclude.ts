@@ -1,8 +1,11 @@
 import { appendFileSync, existsSync, mkdirSync, readFileSync, writeFileSync } from 'node:fs';
-import { dirname } from 'node:path';
+import { dirname, join } from 'node:path';
 import { pathBelow } from '../config/read/allowed-paths.ts';
+import { isEncrypted } from '../pki/age/keys.ts';
+import { AUTHORITY_PATHS } from '../pki/inventory.ts';
+import { BUCKET_LOGIN_FILE, CONTAINERD_LOGINS, KUBERNETES } from '../render/layout.ts';
 import { systemErrorCode } from '../util/errors.ts';
-import { type WorkTree, workTreeOf } from './git.ts';
+import { trackedFiles, type WorkTree, workTreeOf } from './git.ts';
 
 /**
  * Repeats the rules for secrets in `.git/info/exclude`. A committed .gitignore is not enough: `git restore`, `stash`, `checkout` and
@@ -15,28 +18,36 @@ export const PLAIN_KEYS: readonly string[] = [
   'pki/**/*.token',
   'pki/**/*.login',
   'nodes/*/etc/kubernetes/**/*.key',
+  'nodes/*/etc/kubernetes/**/encryption/config.yaml',
+  ...[`${KUBERNETES}/admin.conf`, BUCKET_LOGIN_FILE, CONTAINERD_LOGINS].map((path) => `nodes/*${path}`),
   'snapshots/**/*.db',
 ];
 
-const ALWAYS = [...PLAIN_KEYS, 'admin.conf', 'super-admin.conf', 'serve/', '**/.*.tmp-*'];
-
-/** Secrets in `nodes/` can have any name. Users write this rule as `nodes/`, so theirs is never removed. */
-const NODES = 'nodes/**';
+const KUBECONFIGS_AND_COPIES = ['admin.conf', 'super-admin.conf', 'serve/', '**/.*.tmp-*'];
 
 const HEADING = '# added by bootstrap: files with unencrypted keys';
 
+/** Whether the team commits unencrypted keys, as with git-crypt. Git must then stage new keys too, or clones would lack them. */
+export async function commitsPlainKeys(dir: string): Promise<boolean> {
+  const root = join(dir, 'pki');
+  if (isEncrypted(root)) return false;
+  const tracked = await trackedFiles(root);
+  return [...Object.values(AUTHORITY_PATHS), 'sa'].some((path) => tracked.includes(join(root, `${path}.key`)));
+}
+
 /**
- * Excludes the secrets of a cluster directory. Call this before writing any.
- * @param hasPlainKeys `nodes/` contains unencrypted keys, or will get them
+ * Excludes the secrets of a cluster directory, unless the team commits them.
+ * @returns whether git could stage files of the directory, and must not stage its keys
  */
-export async function excludeKeys(dir: string, hasPlainKeys: boolean): Promise<void> {
+export async function excludeSecrets(dir: string): Promise<boolean> {
   const tree = await workTreeOf(dir);
-  const rules = hasPlainKeys ? [...ALWAYS, NODES] : ALWAYS;
-  if (tree)
-    addRules(
-      tree,
-      rules.map((rule) => ruleIn(tree, dir, rule)),
-    );
+  if (!tree) return false;
+
+  const rules = [...PLAIN_KEYS, ...KUBECONFIGS_AND_COPIES].map((rule) => ruleIn(tree, dir, rule));
+  const isCommitted = await commitsPlainKeys(dir);
+  if (isCommitted) removeRules(tree, rules);
+  else addRules(tree, rules);
+  return !isCommitted;
 }
 
 /** Excludes those files that are in the same work tree as `dir`. */
@@ -45,14 +56,10 @@ export async function excludeFiles(dir: string, files: readonly string[]): Promi
   if (tree) addRules(tree, files.flatMap((file) => pathBelow(tree.root, file) ?? []).map(patternFor));
 }
 
-/** Lets git stage `nodes/` again, once it contains no unencrypted key. */
-export async function includeNodes(dir: string): Promise<void> {
-  const tree = await workTreeOf(dir);
-  if (!tree) return;
-
-  const obsolete = ruleIn(tree, dir, NODES);
+function removeRules(tree: WorkTree, rules: readonly string[]): void {
   editRules(tree, (lines) => {
-    if (lines.includes(obsolete)) writeFileSync(tree.excludeFile, lines.filter((line) => line !== obsolete).join('\n'));
+    const kept = lines.filter((line) => !rules.includes(line));
+    if (kept.length < lines.length) writeFileSync(tree.excludeFile, kept.join('\n'));
   });
 }
 

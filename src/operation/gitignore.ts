@@ -1,10 +1,10 @@
-import { existsSync, readdirSync, readFileSync, statSync } from 'node:fs';
+import { existsSync, readdirSync, readFileSync, rmSync, statSync } from 'node:fs';
 import { join, resolve } from 'node:path';
 import { pathBelow } from '../config/read/allowed-paths.ts';
 import { isEncrypted } from '../pki/age/keys.ts';
 import { makeDirectory, writeFileAtomic } from '../util/atomic-file.ts';
 import { holdsKey } from '../util/secret.ts';
-import { excludeFiles, excludeKeys, includeNodes, PLAIN_KEYS, patternFor } from './git-exclude.ts';
+import { commitsPlainKeys, excludeFiles, excludeSecrets, PLAIN_KEYS, patternFor } from './git-exclude.ts';
 
 /** Secret and generated files. The cluster file and the user's profiles, templates and other files are not ignored. */
 const RULES_FOR_PLAIN_KEYS = `# made by bootstrap init: keys and what is rendered from them
@@ -24,6 +24,29 @@ ${PLAIN_KEYS.join('\n')}
 /** If keys are encrypted, `pki/` and `nodes/` contain no secrets. */
 const RULES_FOR_ENCRYPTED_KEYS = RULES_FOR_PLAIN_KEYS.replace('/pki/\n/nodes/\n', '');
 
+/** The .gitignore of `nodes/`, whose secrets can have any name. It ignores itself, so it stays, moves and goes with them. */
+const RULES_IN_NODES = '# added by bootstrap while this folder contains unencrypted keys\n*\n';
+
+/**
+ * Keeps the secrets of a cluster directory out of git, whatever happens to its .gitignore. Call this before writing any.
+ * @param sealed the keys are encrypted, and stay so
+ * @param rendersNodes `nodes/` is about to be written
+ */
+export async function excludeKeys(dir: string, sealed: boolean, rendersNodes = false): Promise<void> {
+  const isExcluded = await excludeSecrets(dir);
+  const nodes = join(dir, 'nodes');
+  if (!pathBelow(dir, nodes) || !(rendersNodes || existsSync(nodes))) return;
+
+  const path = join(nodes, '.gitignore');
+  const hasPlainKeys = () => !sealed || plainKeysIn(nodes).length > 0;
+  if (existsSync(path)) {
+    if (textOf(path) === RULES_IN_NODES && !(isExcluded && hasPlainKeys())) rmSync(path);
+  } else if (isExcluded && hasPlainKeys()) {
+    await makeDirectory(nodes, 0o700);
+    await writeFileAtomic(path, RULES_IN_NODES, 0o644);
+  }
+}
+
 /**
  * Updates the .gitignore of the cluster directory and keeps the user's own lines. Also creates `pki/`, except in a clone.
  * @param sealed the keys are encrypted
@@ -35,16 +58,16 @@ export async function writeGitignore(dir: string, sealed = isEncrypted(join(dir,
 
   const plainKeyFiles = sealed ? ['pki', 'nodes'].flatMap((name) => plainKeysIn(join(dir, name))) : [];
   const hasPlainKeys = !sealed || plainKeyFiles.length > 0;
-  await excludeKeys(dir, hasPlainKeys);
-  if (hasPlainKeys)
-    await excludeFiles(
-      dir,
-      plainKeyFiles.filter((file) => pathBelow(join(dir, 'pki'), file)),
-    );
-  else await includeNodes(dir);
+  await excludeKeys(dir, sealed);
+  await excludeFiles(
+    dir,
+    plainKeyFiles.filter((file) => pathBelow(join(dir, 'pki'), file)),
+  );
 
   const path = join(dir, '.gitignore');
   const before = textOf(path);
+  // the rules of a team that commits its keys are its own
+  if (await commitsPlainKeys(dir)) return plainKeyFiles;
   const wanted = hasPlainKeys ? RULES_FOR_PLAIN_KEYS : RULES_FOR_ENCRYPTED_KEYS;
   const isUnedited = ['', RULES_FOR_PLAIN_KEYS, RULES_FOR_ENCRYPTED_KEYS].includes(before);
   const after = isUnedited ? wanted : mergeRules(before, wanted);

@@ -1,6 +1,7 @@
-import { existsSync, lstatSync, readFileSync, statSync } from 'node:fs';
+import { existsSync, lstatSync, readdirSync, readFileSync, statSync } from 'node:fs';
 import { dirname, join } from 'node:path';
 import { pathBelow } from '../config/read/allowed-paths.ts';
+import { wasRendered } from '../publish/directory.ts';
 import { makeDirectory, writeFileAtomic } from '../util/atomic-file.ts';
 import { BootstrapError } from '../util/errors.ts';
 import { count } from '../util/text.ts';
@@ -17,7 +18,7 @@ const USE_ANOTHER = 'give --out a new directory that is only for these files';
 /**
  * Prepares the directory of `--out` for files with unencrypted keys: git cannot stage anything in it. A new one gets mode 0700.
  * @param folder an absolute path
- * @throws BootstrapError see {@link checkKeyDirectory}
+ * @throws BootstrapError `refused` if git would then ignore files of the user; see also {@link checkKeyDirectory}
  */
 export async function prepareKeyDirectory(space: Space, folder: string): Promise<void> {
   await checkKeyDirectory(space, folder);
@@ -27,8 +28,18 @@ export async function prepareKeyDirectory(space: Space, folder: string): Promise
   const path = join(folder, '.gitignore');
   const rules = lstatSync(path, { throwIfNoEntry: false })?.isFile() ? readFileSync(path, 'utf8').trimEnd() : '';
   // the last matching rule takes precedence
-  if (rules.split('\n').at(-1) !== '*') await writeFileAtomic(path, rules ? `${rules}\n*\n` : '*\n', 0o644);
+  if (rules.split('\n').at(-1) === '*') return;
+
+  if (hasFiles(folder) && !wasRendered(folder)) {
+    const message = `--out ${space.show(folder)}: git must ignore a directory with unencrypted keys, but this one contains other files`;
+    throw new BootstrapError('refused', message, { hint: USE_ANOTHER });
+  }
+  await writeFileAtomic(path, rules ? `${rules}\n*\n` : '*\n', 0o644);
 }
+
+/** Whether a directory contains more than a .gitignore. */
+export const hasFiles = (folder: string): boolean =>
+  existsSync(folder) && readdirSync(folder).some((name) => name !== '.gitignore');
 
 /**
  * The checks of {@link prepareKeyDirectory}, for use before a command changes anything.

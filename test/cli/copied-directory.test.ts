@@ -66,7 +66,10 @@ test('every command warns about a copy for another cluster, and the advice separ
   }
   expect(trusts(prod, dir)).toBe(true);
 
-  follow(dir, stderrOf(dir, 'init'), 'rm');
+  follow(dir, stderrOf(dir, 'init'), 'mkdir');
+  expect(readFileSync(join(dir, 'old-keys/pki/ca.key'))).toEqual(readFileSync(join(prod, 'pki/ca.key')));
+  const stageable = execFileSync('sh', ['-c', 'git init -q && git status --porcelain -uall'], { cwd: dir });
+  expect(String(stageable)).not.toContain('old-keys');
 
   expect(stderrOf(dir, 'init')).not.toMatch(WARNING);
   expect([trusts(prod, dir), trusts(dir, prod), trusts(dir, dir)]).toEqual([false, false, true]);
@@ -79,7 +82,6 @@ test.each<[string, readonly Edit[], readonly string[]]>([
   ['has other node names', [NAME, ADDRESSES, NODE_NAMES], []],
   ['has only cluster.yaml and pki/', [NAME, ADDRESSES], GENERATED],
   ['is a clone from an earlier release', [NAME, ADDRESSES], [RECORD, 'admin.conf', 'super-admin.conf']],
-  ['has only cluster.yaml and pki/ of an earlier release', [NAME, ADDRESSES, ENDPOINT], [RECORD, ...GENERATED]],
 ])('a copy that %s is noticed, also by the next command', (_, edits, without) => {
   const dir = copyOfProd(edits, without);
 
@@ -95,6 +97,17 @@ test.each<[string, readonly Edit[], readonly string[]]>([
   ['new addresses, from the backup of an earlier release', [ADDRESSES], [RECORD, ...GENERATED]],
 ])('a cluster with %s is not taken for a copy', (_, edits, without) => {
   expect(stderrOf(copyOfProd(edits, without), 'init')).not.toMatch(WARNING);
+});
+
+test('without the previous name, a new endpoint and new addresses are reported, but not called a copy', () => {
+  const dir = copyOfProd([ADDRESSES, ENDPOINT], [RECORD, ...GENERATED]);
+  stderrOf(dir, 'init');
+
+  const stderr = stderrOf(dir, 'init');
+  expect(stderr).toMatch(/were used with another endpoint[^`]*if it is the same cluster[^`]*`echo /);
+  expect(stderr).not.toMatch(/copy|rm -rf/);
+  follow(dir, stderr, 'echo');
+  expect(stderrOf(dir, 'init')).not.toContain('same cluster');
 });
 
 test('a cluster that is renamed, and moved later, is not taken for a copy', () => {

@@ -128,17 +128,28 @@ const ownerText = ({ name, sharedKeys }: Owner): string => `${[name, ...sharedKe
 
 const writeOwner = (store: PkiStore, owner: Owner) => store.write([{ path: CLUSTER_NAME, content: ownerText(owner) }]);
 
+/** Moves the keys and all generated files to a new folder that git ignores. They may be the only copy, so nothing is deleted. */
+function moveKeysCommand(dir: string, show: (name: string) => string): string {
+  let folder = 'old-keys';
+  for (let i = 2; existsSync(join(dir, folder)); i++) folder = `old-keys-${i}`;
+
+  const generated = ['pki', 'nodes', 'user-data', 'admin.conf', 'super-admin.conf'].map(show).join(' ');
+  const move = `for f in ${generated}; do [ ! -e "$f" ] || mv "$f" ${show(folder)}; done`;
+  return `mkdir -m 700 ${show(folder)} && echo '*' >${show(`${folder}/.gitignore`)} && ${move}`;
+}
+
 /** The message includes the advice, because `-o json` lists only the messages of warnings. */
 function copyWarning({ space, loaded: { cluster } }: ClusterDirectory, owner: Owner): Diagnostic {
   const show = (name: string) => shellQuoted(space.show(join(space.dir, name)));
-  const other = owner.name ? `another cluster, ${owner.name}` : 'another cluster';
-  const generated = ['pki', 'nodes', 'user-data', 'admin.conf', 'super-admin.conf'].map(show).join(' ');
   const encrypt = isEncrypted(join(space.dir, 'pki')) ? '`bootstrap pki encrypt` and ' : '';
+  const finding = owner.name
+    ? `${cluster.name} seems to be a copy of another cluster, ${owner.name}: with the same CAs and keys, each cluster trusts the other's admins`
+    : `the keys of ${cluster.name} were used with another endpoint and other addresses: if another cluster has the same keys, each trusts the other's admins`;
   const lines = [
-    `${cluster.name} seems to be a copy of ${other}: with the same CAs and keys, each cluster trusts the other's admins`,
-    `if ${cluster.name} is new, and the other cluster keeps its own directory, create new CAs: \`rm -rf ${generated}\`, then ${encrypt}\`bootstrap init\``,
-    'if both already run: `bootstrap certs rotate-ca all --apply`, then `bootstrap certs rotate-sa-key --apply`',
+    finding,
     `if it is the same cluster, keep its keys: \`echo ${shellQuoted(cluster.name)} >${show(`pki/${CLUSTER_NAME}`)}\``,
+    `if ${cluster.name} is new, and the other cluster keeps its own directory, move the keys away: \`${moveKeysCommand(space.dir, show)}\`, then run ${encrypt}\`bootstrap init\``,
+    'if both already run: `bootstrap certs rotate-ca all --apply`, then `bootstrap certs rotate-sa-key --apply`',
   ];
   return warning(lines.join('\n  '));
 }

@@ -3,7 +3,7 @@ import { join, resolve } from 'node:path';
 import type { RenderedCluster } from '../../operation/cluster-directory.ts';
 import { trackedFiles } from '../../operation/git.ts';
 import { keepFolderOutOfGit, keepOutOfGit } from '../../operation/gitignore.ts';
-import { prepareKeyDirectory } from '../../operation/key-directory.ts';
+import { hasFiles, prepareKeyDirectory } from '../../operation/key-directory.ts';
 import { instanceId, metaData, writeIso } from '../../publish/user-data/cloud-config.ts';
 import type { UserData } from '../../publish/user-data/user-data.ts';
 import { type AtomicFile, makeDirectory, removeStaleTemps, writeFilesAtomic } from '../../util/atomic-file.ts';
@@ -40,7 +40,7 @@ export async function writeUserData(
   const { settings, output, folder } = request;
   if (output === 'stdout' && !all.some(({ upload }) => upload)) return all.map((made) => ({ made, file: TO_STDOUT }));
 
-  if (storesDecryptedKeys(source.space, request)) await prepareKeyDirectory(source.space, folder);
+  if (storesDecryptedKeys(source.space, request) && !hasFiles(folder)) await prepareKeyDirectory(source.space, folder);
   const isNew = !existsSync(folder);
   await makeDirectory(folder, 0o700);
   if (isNew) await keepFolderOutOfGit(folder);

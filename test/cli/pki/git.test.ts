@@ -1,5 +1,5 @@
 import { execFileSync, execSync } from 'node:child_process';
-import { appendFileSync, existsSync, mkdirSync, readFileSync, statSync, writeFileSync } from 'node:fs';
+import { appendFileSync, existsSync, mkdirSync, readFileSync, rmSync, statSync, writeFileSync } from 'node:fs';
 import { dirname, join } from 'node:path';
 import { describe, expect, test } from 'vitest';
 import { newIdentity } from '../../../src/pki/age/age.ts';
@@ -110,12 +110,46 @@ describe('git stages no unencrypted secret', () => {
     expect(stagedSecrets(dir)).toEqual([]);
   });
 
+  test('after `pki decrypt`, `git restore` and `git mv`', () => {
+    const dir = committed();
+    run(dir, 'pki decrypt');
+    git(dir, 'restore', '.');
+    git(dirname(dir), 'mv', 'prod [1]', 'moved');
+    expect(stagedSecrets(join(dir, '../moved'))).toEqual([]);
+  });
+
+  test('after `pki decrypt` in one work tree, and `init` in another', () => {
+    const dir = committed();
+    const other = emptyDir();
+    git(dir, 'worktree', 'add', '-q', '--detach', other);
+    run(dir, 'pki decrypt');
+    run(join(other, 'prod [1]'), 'init');
+    git(dir, 'restore', '.');
+    expect(stagedSecrets(dir)).toEqual([]);
+  });
+
+  test('after `pki decrypt` of an earlier release, `git restore` and a command that stops', () => {
+    const dir = committed({ rules: EARLIER_RULES });
+    run(dir, 'pki decrypt');
+    for (const path of ['nodes/.gitignore', '../.git/info/exclude']) rmSync(join(dir, path));
+    git(dir, 'restore', '.');
+    run(dir, 'render', 76);
+    expect(stagedSecrets(dir)).toEqual([]);
+  });
+
   test('in a clone in which no command has run', () => {
     const clone = emptyDir();
     git(clone, 'clone', '-q', dirname(committed()), '.');
     const dir = join(clone, 'prod [1]');
     const paths = ['pki/ca.key', 'pki/pending/a.key', 'pki/a/b.login', 'pki/nodes/cp1/a.token', 'snapshots/a.db'];
-    for (const path of [...paths, 'nodes/cp1/etc/kubernetes/pki/sa.key']) write(dir, path, PASSWORD);
+    const inNodes = [
+      'kubernetes/pki/sa.key',
+      'kubernetes/admin.conf',
+      'kubernetes/pki/encryption/config.yaml',
+      'kubernetes/backup/login',
+      'containerd/bootstrap/20-logins.toml',
+    ];
+    for (const path of [...paths, ...inNodes.map((name) => `nodes/cp1/etc/${name}`)]) write(dir, path, PASSWORD);
     expect(stagedSecrets(dir)).toEqual([]);
   });
 
@@ -134,6 +168,29 @@ describe('git stages no unencrypted secret', () => {
     run(dir, 'pki decrypt');
     expect(stagedSecrets(dir)).toEqual([]);
   });
+});
+
+test('git stages a new node once the decrypted files are cleaned up', () => {
+  const dir = committed();
+  run(dir, 'pki decrypt');
+  git(dir, 'restore', '.');
+  git(dir, 'clean', '-fdxq');
+  write(dir, 'cluster.yaml', file(SPEC.replace(']}]', ']}, {name: w1, role: worker, addresses: [10.0.0.21]}]')));
+  run(dir, 'render');
+  expect(stagedSecrets(dir)).toEqual([]);
+  expect(git(dir, 'ls-files', 'nodes/w1')).toContain('kubelet.conf');
+});
+
+test('git stages new keys if the team commits unencrypted ones', () => {
+  const dir = committed({ encrypted: false });
+  write(dir, '.gitignore', `/nodes/\n${EARLIER_RULES}`);
+  git(dir, 'add', '--force', 'pki');
+  commit(dir);
+  run(dir, 'init');
+  run(dir, 'certs rotate-ca etcd');
+  commit(dir);
+  expect(git(dir, 'ls-files', 'pki')).toContain('pki/rotation/new/etcd/ca.key');
+  expect(git(dir, 'status', '--porcelain', '--ignored', 'pki')).toBe('');
 });
 
 describe('`pki encrypt` after `pki decrypt`', () => {
@@ -193,6 +250,15 @@ describe('user-data with encrypted keys', () => {
       expect(run(dir, `user-data --out ${out}`, 76).stderr).toContain('give --out a new directory');
     run(dir, 'user-data --out cluster.yaml/new', 64);
     expect(git(dir, 'status', '--porcelain')).toBe('');
+  });
+
+  test("does not hide the user's files from git", () => {
+    const dir = committed();
+    write(dir, 'terraform/main.tf', '');
+    expect(run(dir, 'render --out terraform', 76).stderr).toContain('contains other files');
+    run(dir, 'user-data --readable --out terraform');
+    expect(stagedSecrets(dir)).toEqual([]);
+    expect(git(dir, 'ls-files', 'terraform')).toBe('terraform/.gitignore\nterraform/main.tf\n');
   });
 
   test('needs no git', () => {

@@ -2,8 +2,7 @@ import { existsSync, readdirSync } from 'node:fs';
 import { dirname, join } from 'node:path';
 import { renderClusterDirectory } from '../../../operation/cluster-directory.ts';
 import { lastVersions } from '../../../operation/git.ts';
-import { excludeKeys } from '../../../operation/git-exclude.ts';
-import { keepOutOfGit, writeGitignore } from '../../../operation/gitignore.ts';
+import { excludeKeys, keepOutOfGit, writeGitignore } from '../../../operation/gitignore.ts';
 import { findKeyCopies } from '../../../operation/key-copies.ts';
 import { loadChecked, type Workspace } from '../../../operation/load-cluster.ts';
 import { USER_DATA } from '../../../operation/own-files.ts';
@@ -100,7 +99,7 @@ export async function decrypt(options: CommonOptions, ...fileNames: readonly str
   // snapshots before keys: if one cannot be read, nothing has been decrypted yet
   const decryptSnapshots = async () => {
     await rejectTrackedSecrets(space, loaded);
-    await excludeKeys(space.dir, true);
+    await excludeKeys(space.dir, false);
     snapshotResult = await rewriteSnapshots(undefined, 'others');
     const { failed: diagnostics } = snapshotResult;
     if (diagnostics.length)
@@ -202,7 +201,7 @@ async function prepareKeyChange(options: EncryptOptions) {
     changeSnapshots: (done: T) => Promise<SealedSnapshots>,
   ) => {
     return withLock(space.dir, `bootstrap pki ${name}`, io, async () => {
-      await excludeKeys(space.dir, !isEncrypted(root));
+      await excludeKeys(space.dir, isEncrypted(root));
       const serveDir = join(space.dir, 'serve');
       // decrypts the key of the static pod server; a failure is ignored here, because `changeKeys` then fails too and reports why
       await openCopies(root, [join(serveDir, KEY + SEALED)], sealing).catch(() => {});
