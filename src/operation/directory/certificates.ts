@@ -11,7 +11,7 @@ import { importPki, type PkiSource } from '../../pki/import.ts';
 import { type PkiInventory, pkiInventory } from '../../pki/inventory.ts';
 import type { Pki } from '../../pki/pki.ts';
 import { ENDPOINTS, type Endpoints, endpointsText, readEndpoints } from '../../pki/records/endpoints.ts';
-import { GENERATIONS, noteGeneration, trustOf } from '../../pki/records/generation.ts';
+import { GENERATIONS, noteGeneration, rosterEntry, trustOf } from '../../pki/records/generation.ts';
 import type { Undelivered } from '../../pki/records/undelivered.ts';
 import { currentRecord } from '../../pki/rotation/journal.ts';
 import { readJournal } from '../../pki/rotation/overlay.ts';
@@ -234,8 +234,6 @@ export function countedKeys({ keyPool }: Workspace, onKey?: CertificateOptions['
  */
 export const rosterOf = ({ controlPlaneNodes: nodes }: Cluster): readonly string[] =>
   nodes.map(({ name }) => rosterEntry(name));
-
-export const rosterEntry = (name: string): string => `control-plane node ${name}`;
 
 /** Why the trusted CAs and keys have changed since the last run. */
 function whatHasChanged(store: PkiStore): string {

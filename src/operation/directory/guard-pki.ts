@@ -25,7 +25,7 @@ export function guardPki(
 ): void {
   // `init` can restore a directory from nodes that are in a rotation; it then has their generations, but no journal
   const isRestored = founding && !existsSync(store.shown(NEW));
-  if (!isRestored) rejectLostJournal(openPlainStore(space.dir));
+  if (!isRestored) rejectLostJournal(openPlainStore(space.dir), cluster);
 
   const nodesDir = join(space.dir, 'nodes');
   const isRendered = wasRendered(nodesDir);

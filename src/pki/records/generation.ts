@@ -138,6 +138,9 @@ export function tokenKeysIn(text: string): readonly string[] {
   return digests.map((digest) => `service-account trusts ${digest}`);
 }
 
+/** The line for a control-plane node. */
+export const rosterEntry = (name: string): string => `control-plane node ${name}`;
+
 /** The lines for the encryption providers that API servers can read. */
 export function providersIn(lists: ProviderLists): readonly string[] {
   const all = new Set([...lists.values()].flat());
@@ -145,7 +148,7 @@ export function providersIn(lists: ProviderLists): readonly string[] {
 }
 
 /** The lines for the providers that encrypt. A copy from before a rotation can list the new key for reading, but still write with the old one. */
-const writersIn = (lists: ProviderLists): readonly string[] =>
+export const writersIn = (lists: ProviderLists): readonly string[] =>
   [...lists].map(([resource, [writer]]) => `encryption writes ${resource} ${writer}`);
 
 function keysIn(pem: string): readonly string[] {

@@ -76,9 +76,12 @@ interface Source extends Pick<RotationFiles, 'store' | 'journal' | 'subject' | '
 
 function expectedKeys(source: Source): RotatedKeys {
   const { journal, subject, paths, probe } = source;
-  const recorded = journal.keys?.[subject];
-  if (!recorded) return deriveKeys(source);
-  if (!isNotDeployed(journal) || subject === 'service-account') return recorded;
+  const inJournal = journal.keys?.[subject];
+  if (!inJournal) return deriveKeys(source);
+  if (!isNotDeployed(journal)) return inJournal;
+
+  const recorded = withKeyInUse(source, inJournal);
+  if (subject === 'service-account') return recorded;
 
   // until a node has the new CA, `--new-ca` may replace it, also in a version that does not update the fingerprints
   const [certificate = recorded.new.fingerprint] = probe(paths.certificate.new).fingerprints;
@@ -86,6 +89,20 @@ function expectedKeys(source: Source): RotatedKeys {
   const isPair = key.state === 'missing' || key.state === 'locked' || key.fingerprints.includes(certificate);
   if (certificate === recorded.new.fingerprint || !isPair) return recorded;
   return { ...deriveKeys(source), old: recorded.old };
+}
+
+/** A rotation that is only prepared replaces whatever is in use now: another copy of the directory may have finished its own since. */
+function withKeyInUse(source: Source, recorded: RotatedKeys): RotatedKeys {
+  const { paths, probe } = source;
+  const certified = probe(paths.certificate.old).fingerprints;
+  const key = probe(paths.key.old);
+  const [inUse] = key.state === 'intact' ? key.fingerprints : certified;
+  const isPair = inUse !== undefined && key.state !== 'damaged' && certified.includes(inUse);
+
+  const hasOldKey = (path: string) => probe(path).fingerprints.includes(recorded.old.fingerprint);
+  if (!isPair || Object.values(paths.certificate).some(hasOldKey)) return recorded;
+  const derived = deriveKeys(source);
+  return { ...derived, old: { ...derived.old, fingerprint: inUse }, new: recorded.new };
 }
 
 /** What the files show: at the start of a rotation, and for a journal of an earlier version. */

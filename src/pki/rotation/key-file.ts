@@ -1,5 +1,6 @@
 import { existsSync, readdirSync, readFileSync } from 'node:fs';
 import { dirname, join } from 'node:path';
+import { newCache } from '../../util/cache.ts';
 import { SecretPem } from '../../util/secret.ts';
 import type { PkiStore } from '../store.ts';
 import { readCertificate, readCertificates } from '../x509/certificate.ts';
@@ -16,6 +17,9 @@ export interface Probe {
   readonly damage?: string;
 }
 
+/** Each read of a rotated file compares all of them with the journal, and OpenSSL is slow to decode and export keys. */
+const cached = newCache<readonly string[]>();
+
 const AGE_FILE = /^-----BEGIN AGE ENCRYPTED FILE-----\s.+-----END AGE ENCRYPTED FILE-----\s*$/s;
 
 /** @param path of a private key, a certificate, a bundle, a chain or public keys, relative to `pki/` */
@@ -30,7 +34,10 @@ export function probeFile(store: PkiStore, path: string): Probe {
   }
 
   try {
-    return { state: 'intact', fingerprints: parseKeys(path, file.text).map(keyFingerprint) };
+    return {
+      state: 'intact',
+      fingerprints: cached(`${path} ${file.text}`, () => parseKeys(path, file.text).map(keyFingerprint)),
+    };
   } catch (error) {
     if (!(error instanceof PemError)) throw error;
     return { state: 'damaged', fingerprints: [], damage: error.message };

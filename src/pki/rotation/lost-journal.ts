@@ -1,12 +1,15 @@
+import type { Cluster } from '../../config/cluster.ts';
 import { BootstrapError } from '../../util/errors.ts';
-import { GENERATIONS, type Generation, readGenerations } from '../records/generation.ts';
+import { endsWithState, GENERATIONS, type Generation, readGenerations } from '../records/generation.ts';
 import type { PkiStore } from '../store.ts';
-import { type Certificate, certificatesIn, isIssuedBy } from '../x509/certificate.ts';
-import { BACKDATED_MS } from '../x509/x509.ts';
-import { pathsOf } from './files.ts';
-import { beginJournal, enterPhase, JOURNAL, type Journal, markPlaced, markVerified } from './journal.ts';
-import { fingerprintsIn, probeFile, readRendered } from './key-file.ts';
-import { readJournal } from './overlay.ts';
+import { findIssuers } from '../trust/chain.ts';
+import { certificatesIn } from '../x509/certificate.ts';
+import { keyFingerprint } from '../x509/keys.ts';
+import { inspectFiles, type RotationFiles } from './files.ts';
+import { beginJournal, enterPhase, isNotDeployed, JOURNAL, type Journal, markPlaced, markVerified } from './journal.ts';
+import { fingerprintsIn, readRendered } from './key-file.ts';
+import { knownCertificates, readJournal } from './overlay.ts';
+import { type KeyChange, possibleStates, shortened, stateIn } from './phase-state.ts';
 import { CAS, commandOf, type Phase, phasesOf, type Rotated, subjectsText } from './phases.ts';
 
 /** Detects and rebuilds a lost or outdated journal. Each phase that was rendered has added a generation that names it. */
@@ -49,14 +52,15 @@ export function lastRotationIn(generations: readonly Generation[]): readonly Ren
  * The journal that `pki/` should have, if its own is lost, or older than the last phase that was rendered. That phase is repeated.
  * @param store without the overlay of a rotation
  */
-export function rebuildJournal(store: PkiStore): Journal | undefined {
-  const phases = lastRotationIn(readGenerations(store.read(GENERATIONS)?.text ?? ''));
+export function rebuildJournal(store: PkiStore, cluster: Cluster | undefined): Journal | undefined {
+  const generations = readGenerations(store.read(GENERATIONS)?.text ?? '');
+  const phases = lastRotationIn(generations);
   const [first] = phases;
   const last = phases.at(-1);
   if (!first || !last) return undefined;
 
   const stored = readJournal(store);
-  if (stored ? !isBehind(stored, last) : isFinished(store, last) && !hasOldClusterCa(store, first)) return undefined;
+  if ((stored && !isBehind(stored, last)) || !isInPhase(store, cluster, stored, generations, last)) return undefined;
 
   let journal = beginJournal(last.subjects, first.since);
   for (const { phase, since } of phases)
@@ -66,43 +70,48 @@ export function rebuildJournal(store: PkiStore): Journal | undefined {
 
 /** A rollback that was rejected leaves a generation, but no record. */
 function isBehind({ subjects, records }: Journal, last: RenderedPhase): boolean {
-  const isSameRotation = `${subjects}` === `${last.subjects}` && Date.parse(records[0]?.begun ?? '') <= +last.since;
-  return isSameRotation && last.direction === 'forward' && !records.some(({ phase }) => phase === last.phase);
+  const hasSameSubjects = `${subjects}` === `${last.subjects}`;
+  return hasSameSubjects && last.direction === 'forward' && !records.some(({ phase }) => phase === last.phase);
 }
 
-/** The end of a rotation adds no generation. New files that it has left equal those in use. */
-function isFinished(store: PkiStore, { subjects, phase }: RenderedPhase): boolean {
-  if (phase !== 'distrust') return false;
+/** Whether the keys prove that `pki/` is in this phase. The description of a generation only says which phase to try. */
+function isInPhase(
+  store: PkiStore,
+  cluster: Cluster | undefined,
+  stored: Journal | undefined,
+  generations: readonly Generation[],
+  { subjects, phase, since }: RenderedPhase,
+): boolean {
+  const states = possibleStates(store, cluster);
+  const endsWithOwnKeys = (history: readonly Generation[]) => states.some((state) => endsWithState(history, state));
+  // the end of a rotation adds no generation
+  if ((!stored || isNotDeployed(stored)) && endsWithOwnKeys(generations)) return false;
 
-  return subjects.every((subject) => {
-    const { key, certificate } = pathsOf(subject);
-    const keysOf = (side: 'old' | 'new') =>
-      [certificate[side], key[side]].flatMap((path) => probeFile(store, path).fingerprints);
-    const [fresh] = keysOf('new');
-    // an interrupted preparation of the next rotation leaves new files too, but the nodes do not trust those
-    return fresh === undefined || keysOf('old').includes(fresh) || !isRendered(store, subject, fresh);
-  });
+  const rotated = subjects.map((subject) => inspectFiles(store, stored ?? beginJournal(subjects, since), subject));
+  const hasNewFiles = rotated.some(({ paths }) => store.read(paths.certificate.new) ?? store.read(paths.key.new));
+  // such a journal has no key to put into use: it only prevents a return to the keys of an earlier generation
+  if (!stored && !hasNewFiles)
+    return phase !== 'distrust' || generations.some((_, i) => endsWithOwnKeys(generations.slice(0, i)));
+
+  const changes = rotated.map((files) => changeOf(files, phase));
+  if (states.some((state) => endsWithState(generations, stateIn(phase, state, changes)))) return true;
+  // no state matches if other files of pki/ were lost or changed too
+  return phase !== 'distrust' && rotated.every(isRenderedWithBoth);
 }
 
-/** If the new files are lost too, the certificates in `pki/` show that the cluster CA next to them is the removed one. */
-function hasOldClusterCa(store: PkiStore, { subjects, since }: RenderedPhase): boolean {
-  if (!subjects.includes('kubernetes')) return false;
-
-  const [ca] = certificatesIn(store.read('ca.crt')?.text ?? '');
-  const [admin] = certificatesIn(store.read('super-admin.crt')?.text ?? '');
-  // a CA that the user has put there after the rotation is younger, or has another name
-  if (!ca || !admin || ca.notBefore + BACKDATED_MS > since.getTime()) return false;
-  return admin.issuer.equals(ca.subject) && !isIssuedBy(admin, ca) && isIssuedSince(admin, since);
+function changeOf(files: RotationFiles, phase: Phase): KeyChange {
+  const { subject: name, paths, keys } = files;
+  const cas = [paths.certificate.old, paths.certificate.new].flatMap((path) =>
+    certificatesIn(files.read(path)?.text ?? ''),
+  );
+  const removed = phase === 'distrust' ? findIssuers(cas, knownCertificates(files)) : [];
+  const issuers = removed.map(({ publicKey }) => shortened(keyFingerprint(publicKey)));
+  return { name, old: shortened(keys.old.fingerprint), fresh: shortened(keys.new.fingerprint), issuers };
 }
 
-/** Certificates have no fractions of seconds. */
-const isIssuedSince = ({ notBefore }: Certificate, since: Date): boolean =>
-  notBefore + BACKDATED_MS + 1000 > since.getTime();
-
-/** True if that is unknown. */
-function isRendered(store: PkiStore, subject: Rotated, fingerprint: string): boolean {
-  const rendered = readRendered(store, pathsOf(subject).trusted);
-  return !rendered || fingerprintsIn(rendered.text).includes(fingerprint);
+function isRenderedWithBoth({ store, paths, keys }: RotationFiles): boolean {
+  const trusted = fingerprintsIn(readRendered(store, paths.trusted)?.text ?? '');
+  return [keys.old, keys.new].every(({ fingerprint }) => trusted.includes(fingerprint));
 }
 
 /**
@@ -110,8 +119,8 @@ function isRendered(store: PkiStore, subject: Rotated, fingerprint: string): boo
  * @param store without the overlay of a rotation
  * @throws BootstrapError `refused` if the journal is lost or outdated
  */
-export function rejectLostJournal(store: PkiStore): void {
-  const rebuilt = rebuildJournal(store);
+export function rejectLostJournal(store: PkiStore, cluster: Cluster | undefined): void {
+  const rebuilt = rebuildJournal(store, cluster);
   if (!rebuilt) return;
 
   const command = `${commandOf(rebuilt.subjects)}${rebuilt.direction === 'back' ? ' --rollback' : ''}`;

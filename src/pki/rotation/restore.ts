@@ -7,7 +7,8 @@ import { inspectFiles, type RotationFiles } from './files.ts';
 import { beginJournal, beginRollback, enterPhase, type Journal, markPlaced, markVerified } from './journal.ts';
 import { lastRotationIn } from './lost-journal.ts';
 import { knownCertificates, publicTokenKey, readJournal } from './overlay.ts';
-import { hasReached, type Phase, phasesOf, type Rotated } from './phases.ts';
+import { type KeyChange, stateIn } from './phase-state.ts';
+import { hasReached, phasesOf, type Rotated } from './phases.ts';
 
 /** The state of a rotation on the control-plane nodes. */
 export interface TrustOnNodes {
@@ -16,14 +17,7 @@ export interface TrustOnNodes {
   readonly bundles: ReadonlyMap<Rotated, string>;
 }
 
-/** The old and the new key of a rotated CA or service account key pair. */
-interface RotatedKeys {
-  readonly name: Rotated;
-  /** SHA-256 of the public keys, as in generations. */
-  readonly old: string;
-  readonly fresh: string;
-  /** The issuers that the last phase has removed from the nodes. */
-  readonly issuers: readonly string[];
+interface RotatedKeys extends KeyChange {
   /** The new certificate or public key, if this copy does not have it. */
   readonly missing: PkiFile | undefined;
 }
@@ -97,28 +91,4 @@ function rotatedKeysOf(files: RotationFiles, own: Trust, bundle: string): Rotate
   const issuers = isServiceAccount ? [] : findIssuers(readCertificates(old + fresh), knownCertificates(files));
   const removed = issuers.filter(({ pem }) => !trustedOnNodes.includes(pem)).map(({ pem }) => digestOf(pem));
   return { name, old: digestOf(old), fresh: digestOf(fresh), issuers: removed, missing };
-}
-
-/** The keys that the cluster would trust and sign with in this phase, to compare with the last generation on the nodes. */
-function stateIn(phase: Phase, own: Trust, pairs: readonly RotatedKeys[]): Trust {
-  const unchanged = [...own].filter((line) => !pairs.some((pair) => isChangedByRotation(line, pair)));
-  return new Set([...unchanged, ...pairs.flatMap((pair) => linesIn(phase, own, pair))]);
-}
-
-function isChangedByRotation(line: string, { name, old, fresh, issuers }: RotatedKeys): boolean {
-  if (line.startsWith(`${name} issues `) || line.startsWith(`${name} signs `)) return true;
-  return [old, fresh, ...issuers].some((key) => line === `${name} trusts ${key}`);
-}
-
-/** The lines of `Trust` for one CA or key. */
-function linesIn(phase: Phase, own: Trust, { name, old, fresh }: RotatedKeys): readonly string[] {
-  const used = hasReached(phase, 'issue') ? fresh : old;
-  const isExternal = [...own].some((line) => line.startsWith(`${name} signs `) && line.endsWith(' elsewhere'));
-
-  const lines: string[] = [];
-  if (phase !== 'distrust') lines.push(`${name} trusts ${old}`);
-  if (phase !== 'prepare') lines.push(`${name} trusts ${fresh}`);
-  if (name !== 'service-account') lines.push(`${name} issues ${used}`);
-  lines.push(`${name} signs ${used}${isExternal ? ' elsewhere' : ''}`);
-  return lines;
 }

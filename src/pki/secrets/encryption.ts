@@ -106,15 +106,24 @@ export async function writingOf(
   randomBytes: (size: number) => Buffer,
   key?: string,
 ): Promise<ResourceEncryption> {
-  const { provider, resources, kms } = settings;
-  if (kms) return { provider: `kms:${kms.name}:${kms.endpoint}`, resources };
+  if (settings.kms) return encryptionWith(settings);
 
   let name = key ?? store.read(CURRENT)?.text.trim();
   if (name === undefined) {
     name = await makeKey(store, randomBytes);
     await store.write([{ path: CURRENT, content: `${name}\n` }]);
   }
-  return { provider: `${provider}:${name}`, resources };
+  return encryptionWith(settings, name);
+}
+
+/** The providers outside of a rotation. Unlike `ensureEncryption`, this neither reads nor generates a key. */
+export function currentProviders(settings: EncryptionSettings | undefined, store: PkiStore): ProviderLists {
+  const writing = settings && encryptionWith(settings, store.read(CURRENT)?.text.trim());
+  return providerLists([writing], decryptOnlyEncryptions(store));
+}
+
+function encryptionWith({ provider, resources, kms }: EncryptionSettings, key = ''): ResourceEncryption {
+  return { provider: kms ? `kms:${kms.name}:${kms.endpoint}` : `${provider}:${key}`, resources };
 }
 
 /** Converts an encryption back to settings. */

@@ -4,11 +4,16 @@ import { contentsOf, readContents, type SnapshotContents } from '../../health/et
 import type { DirectoryTrust } from '../../health/state/generations.ts';
 import type { SnapshotFile } from '../../machines/agent.ts';
 import type { RenderedCluster } from '../../operation/cluster-directory.ts';
-import { rosterEntry } from '../../operation/directory/certificates.ts';
 import type { Run } from '../../operation/run.ts';
 import { readOpened } from '../../pki/age/keys.ts';
 import type { Take } from '../../pki/age/stream.ts';
-import { compareGenerations, endsWithState, type Generation, readGenerations } from '../../pki/records/generation.ts';
+import {
+  compareGenerations,
+  endsWithState,
+  type Generation,
+  readGenerations,
+  rosterEntry,
+} from '../../pki/records/generation.ts';
 import { type ResourceEncryption, readAlso } from '../../pki/secrets/encryption.ts';
 import { inMemory, openPkiStore } from '../../pki/store.ts';
 import { nothingChanged } from '../../util/changed.ts';

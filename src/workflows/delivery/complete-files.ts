@@ -6,6 +6,7 @@ import {
   renderClusterDirectory,
 } from '../../operation/cluster-directory.ts';
 import { deliveryTexts, withContentsIn, writeDeliveryTexts } from '../../operation/directory/delivery-files.ts';
+import { recordRenderedCopy } from '../../operation/key-copies.ts';
 import { prepareKeyDirectory } from '../../operation/key-directory.ts';
 import { DELIVERY, planDirectory, writeDirectory } from '../../publish/directory.ts';
 import { isOfPki } from '../../rollout/renewed-files.ts';
@@ -38,6 +39,7 @@ export async function writeCompleteFiles(source: RenderedCluster, folder: string
     });
 
   await prepareKeyDirectory(source.space, folder);
+  await recordRenderedCopy(source.space.dir, folder);
   await writeDirectory(folder, fileSets, plan);
   await writeDeliveryTexts(folder, deliveryTexts(source, fileSets));
 }

@@ -10,7 +10,7 @@ import { isEncrypted } from '../../pki/age/keys.ts';
 import { pkiInventory } from '../../pki/inventory.ts';
 import { GENERATIONS, generationsText } from '../../pki/records/generation.ts';
 import { findLostKeys, rejectFaults } from '../../pki/rotation/faults.ts';
-import { inspectFiles, withFingerprints } from '../../pki/rotation/files.ts';
+import { inspectFiles, keepsKey, withFingerprints } from '../../pki/rotation/files.ts';
 import {
   beginJournal,
   canRollBack,
@@ -24,7 +24,7 @@ import { shownOnDisk } from '../../pki/rotation/key-file.ts';
 import { lostJournalText, rebuildJournal } from '../../pki/rotation/lost-journal.ts';
 import { isPrepared, rejectSameTrust, warnAboutNewAuthority } from '../../pki/rotation/new-authority.ts';
 import { knownCertificates, readJournal } from '../../pki/rotation/overlay.ts';
-import { commandOf, type Subject, subjectsText } from '../../pki/rotation/phases.ts';
+import { commandOf, rotatedIn, type Subject, subjectsText } from '../../pki/rotation/phases.ts';
 import { finishRotation, prepareGiven, prepareNew, writeJournal } from '../../pki/rotation/prepare.ts';
 import { restoreJournal } from '../../pki/rotation/restore.ts';
 import { encryptionSettingsOf, keyNameOf } from '../../pki/secrets/encryption.ts';
@@ -39,11 +39,16 @@ import { settingsDigest } from './phase-files.ts';
 /**
  * Starts a rotation, or returns the current one. With `rollback`, checks that it can be reversed. Changes no machine.
  * @param listsFiles whether to report each created file
+ * @param advises whether to warn that the new keys must be kept
  * @throws BootstrapError `refused` if another rotation is in progress, or a client would lose access
  */
 export async function beginRotation(
   run: RotationRun,
-  { rollback = false, listsFiles = true }: { readonly rollback?: boolean; readonly listsFiles?: boolean },
+  {
+    rollback = false,
+    listsFiles = true,
+    advises = true,
+  }: Partial<Readonly<Record<'rollback' | 'listsFiles' | 'advises', boolean>>>,
 ): Promise<Journal> {
   const { store, loaded, settings } = run;
   const journal = readJournal(store);
@@ -54,7 +59,7 @@ export async function beginRotation(
   if (journal && !isNotDeployed(journal)) return checkFiles(run, rejectOtherAuthority(run, journal), false);
 
   for (const given of settings.given) rejectSameTrust(given, store);
-  const isResumed = journal !== undefined && !isOutdated(journal, loaded.cluster);
+  const isResumed = journal !== undefined && !isOutdated(journal, loaded.cluster) && !isInUse(store, journal);
   const begun = isResumed ? journal : await prepareJournal(run, listsFiles);
 
   // no node has the prepared CAs yet, so the user can still choose others
@@ -74,7 +79,7 @@ export async function beginRotation(
 
   const issuerWarnings = settings.given.length ? warnAboutIssuers(pkiInventory(loaded.cluster), store) : [];
   run.onEvent({ kind: 'diagnostics', diagnostics: [...warnAboutNewAuthorities(run, prepared), ...issuerWarnings] });
-  if (!isResumed) adviseToKeep(run, prepared);
+  if (!isResumed && advises) adviseToKeep(run, prepared);
   return prepared;
 }
 
@@ -105,22 +110,23 @@ async function checkFiles(run: RotationRun, from: Journal, rollback: boolean): P
 
 /** Rebuilds a journal that is lost or outdated. The caller must hold the lock of the cluster directory. */
 export async function repairJournal({
+  loaded,
   store,
   warn,
-}: Pick<RotationRun, 'store' | 'warn'>): Promise<Journal | undefined> {
-  const rebuilt = rebuildJournal(store);
+}: Pick<RotationRun, 'loaded' | 'store' | 'warn'>): Promise<Journal | undefined> {
+  const rebuilt = rebuildJournal(store, loaded.cluster);
   if (!rebuilt) return undefined;
 
   warn(`${lostJournalText(store, rebuilt)}. It was rebuilt, and that phase is repeated`);
   return writeJournal(store, rebuilt);
 }
 
-function adviseToKeep({ store, warn }: RotationRun, { keys = {}, encryption }: Journal): void {
+function adviseToKeep({ space, store, warn }: RotationRun, { keys = {}, encryption }: Journal): void {
   const hasEncryptionKey = encryption?.to !== undefined && keyNameOf(encryption.to.provider) !== undefined;
   if (!hasEncryptionKey && !Object.values(keys).some((each) => each.new.hasKey)) return;
 
   const how = isEncrypted(store.directory) ? 'commit' : 'back up';
-  warn(`the new keys must be kept: ${how} ${store.directory} now, and after each phase`);
+  warn(`the new keys must be kept: ${how} ${space.show(store.directory)} now, and after each phase`);
 }
 
 function noteCreated(run: RotationRun, paths: readonly string[]): void {
@@ -156,6 +162,15 @@ function rejectOtherAuthority({ store, settings }: RotationRun, journal: Journal
   const message = `${other.file}: the rotation has already begun with a different certificate or key for the CA ${other.name}`;
   const hint = 'continue without --new-ca; or roll the rotation back, and start it again';
   throw new BootstrapError('refused', message, { hint });
+}
+
+/** Whether another copy of the directory has put the prepared keys into use. */
+function isInUse(store: RotationRun['store'], journal: Journal): boolean {
+  return rotatedIn(journal.subjects).some((subject) => {
+    const files = inspectFiles(store, journal, subject);
+    const recorded = journal.keys?.[subject];
+    return recorded !== undefined && keepsKey(files) && recorded.old.fingerprint !== files.keys.old.fingerprint;
+  });
 }
 
 /** Whether spec.encryption has changed before any file of this rotation was applied. */

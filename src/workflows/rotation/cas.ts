@@ -18,7 +18,6 @@ import {
   type ContextWithApi,
   caPair,
   type DirectContext,
-  type PhaseContext,
   type RotationContext,
   workersBehind,
 } from './context.ts';
@@ -42,26 +41,25 @@ export function checkBeforeDistrust(context: RotationContext): Promise<void> {
     const identities = await Promise.all(
       connections.controlPlane.map(async ({ name, agent }) => [name, await agent.kubeletIdentity()] as const),
     );
-    const findings = await surveyCertificates(context, input, new Map(identities));
+    const findings = await surveyBeforeDistrust({
+      ...input,
+      signing: signingTime(journal, context.run.loaded.cluster),
+      kubeletIdentities: new Map(identities),
+    });
     return isRollback(journal) ? findings : [...findings, ...(await servingFindings(context))];
   });
 }
 
 /** The checks before `issue` or `distrust` that need no SSH. The user has already waited for processes to reload their files. */
-export async function checkClientsDirectly(context: DirectContext): Promise<void> {
+export async function checkClientsDirectly(
+  context: DirectContext,
+  signing = signingTime(context.journal, context.run.loaded.cluster),
+): Promise<void> {
   // the journal is still at the delivered phase: if that changed the signer, the next one removes trust
   const survey: Survey = changesSigner(context.journal)
-    ? (input) => surveyCertificates(context, input, new Map())
+    ? (input) => surveyBeforeDistrust({ ...input, signing, kubeletIdentities: new Map() })
     : surveyBeforeIssue;
   await restartWorkloadsOrReject(context, () => surveyUntilStable(context, survey), podsUpdatedAt(context.journal));
-}
-
-function surveyCertificates(
-  { run, journal }: PhaseContext,
-  input: SurveyInput,
-  kubeletIdentities: ReadonlyMap<string, string>,
-) {
-  return surveyBeforeDistrust({ ...input, signing: signingTime(journal, run.loaded.cluster), kubeletIdentities });
 }
 
 /**
@@ -74,10 +72,9 @@ export function signingTime(journal: Journal, cluster: Cluster): SigningTime {
   const switched = seen ?? placed;
   const since = (switched ? Date.parse(switched) : Date.now()) + SIGNER_RELOAD_MS + CLOCK_TOLERANCE_MS;
   const duration = signingDuration(cluster);
-  if (!isRollback(journal)) return { since, duration };
-
   const issue = journal.records.find(({ phase }) => phase === 'issue');
-  return { since, duration, before: (issue ? Date.parse(issue.begun) : Date.now()) - CLOCK_TOLERANCE_MS };
+  const begun = (issue ? Date.parse(issue.begun) : Date.now()) - CLOCK_TOLERANCE_MS;
+  return isRollback(journal) ? { since, duration, before: begun } : { since, duration, notBefore: begun };
 }
 
 type Survey = (input: SurveyInput) => Promise<readonly RotationFinding[]>;

@@ -5,6 +5,8 @@ import { HOUR_MS, MINUTE_MS } from '../../util/time-units.ts';
 /** When the CA that a rotation keeps has certainly signed the requests of kubelets, in milliseconds since 1970. */
 export interface SigningTime {
   readonly since: number;
+  /** It has certainly not signed earlier. Undefined in a rollback. */
+  readonly notBefore?: number | undefined;
   /** In a rollback, it has also signed until then. */
   readonly before?: number | undefined;
   /** Milliseconds for which issued certificates are valid (--cluster-signing-duration). */
@@ -48,8 +50,7 @@ export function issuerOfKubelet(
   if (signedAt > now + CLOCK_TOLERANCE_MS) return 'unknown';
   if (signedAt >= since || signedAt < before) return 'new';
 
-  const isCloseToSwitch = since - signedAt < 2 * CLOCK_TOLERANCE_MS + SIGNER_RELOAD_MS;
-  return isCloseToSwitch || signing.before !== undefined ? 'unknown' : 'old';
+  return signing.notBefore !== undefined && signedAt < signing.notBefore ? 'old' : 'unknown';
 }
 
 /** Whether a certificate can be the one whose end a kubelet reports. */

@@ -2,6 +2,7 @@ import { readdirSync, readFileSync, statSync } from 'node:fs';
 import { join } from 'node:path';
 import { runProgram } from '../../machines/run-program.ts';
 import type { ClusterDirectory } from '../../operation/cluster-directory.ts';
+import { listRenderedCopies } from '../../operation/key-copies.ts';
 import type { ClusterOptions } from '../../operation/load-cluster.ts';
 import { inspectFiles, keepsKey, type RotationFiles } from '../../pki/rotation/files.ts';
 import { isRollback, type Journal, NEW, sidesOf } from '../../pki/rotation/journal.ts';
@@ -20,7 +21,7 @@ export interface KeyCopies {
 }
 
 /**
- * Searches the cluster directory and the recorded user-data. Call it in the last phase, or after the end.
+ * Searches the cluster directory, and what `user-data` and `render --out` have written. Call it in the last phase, or after the end.
  * @param options select the cluster, to compare its user-data
  */
 export async function findRemovedKeys(run: RotationRun, journal: Journal, options: ClusterOptions): Promise<KeyCopies> {
@@ -34,7 +35,8 @@ export async function findRemovedKeys(run: RotationRun, journal: Journal, option
   const own = removed.map(({ paths }) => store.shown(paths.key[side])).flatMap((file) => [file, file + SEALED]);
   // the end of the rotation deletes these
   const isDeleted = (file: string) => own.includes(file) || file.startsWith(store.shown(NEW));
-  const copies = filesIn(space.dir, 0).filter((file) => !isDeleted(file) && hasKey(file, fingerprints));
+  const searched = [space.dir, ...listRenderedCopies(space.dir)].flatMap((folder) => filesIn(folder, 0));
+  const copies = searched.filter((file) => !isDeleted(file) && hasKey(file, fingerprints));
 
   const userData = removed.some(wasOnNodes) ? await findUserData(run, options) : [];
   const files = [...new Set([...copies, ...userData])].sort().map(space.show);

@@ -5,7 +5,7 @@ import { join } from 'node:path';
 import { promisify } from 'node:util';
 import { expect, onTestFinished, test } from 'vitest';
 import { newIdentity } from '../../../src/pki/age/age.ts';
-import { BOOTSTRAP, bootstrapWith } from '../../support/cli.ts';
+import { BOOTSTRAP, bootstrapWith, emptyDir } from '../../support/cli.ts';
 import { offlineCluster } from '../../support/offline-cluster.ts';
 
 // @module-tag slow: 20 s
@@ -14,8 +14,8 @@ const CAS = ['certs', 'rotate-ca', 'all', '--next-phase', '--yes'];
 const TOKENS = ['certs', 'rotate-sa-key', '--next-phase', '--yes', '--tokens-last', '0s'];
 const ON_NODE = 'nodes/cp1/etc/kubernetes/pki';
 
-async function rotating(command: readonly string[], runs: number) {
-  const cluster = await offlineCluster();
+async function rotating(command: readonly string[], runs: number, spec: object = {}) {
+  const cluster = await offlineCluster(spec);
   const { dir, run, read } = cluster;
   run(0, 'init');
   const before = { ca: read('pki/ca.crt'), tokens: read('pki/sa.pub') };
@@ -104,6 +104,65 @@ test('the old CAs do not return if all files of the rotation are lost in its las
   expect(run(1, ...CAS)).toMatch(/new\/ca\.key: is missing.*cp \S*nodes\/cp1/);
 });
 
+test.each([
+  ['CAs', 1, CAS],
+  ['CAs', 3, CAS],
+  ['service-account key', 2, TOKENS],
+  ['service-account key', 3, TOKENS],
+])('without nodes/, the generations prove the phase of the %s after run %i', async (_, runs, command) => {
+  const { remove, run, json } = await rotating(command, runs - 1, { encryption: { provider: 'secretbox' } });
+  const { phase } = json(...command).rotation;
+  for (const path of ['pki/rotation.json', 'nodes']) remove(path);
+  expect(run(76, 'render')).toContain('pki/rotation.json: is missing');
+  expect(json(...command.slice(0, command.indexOf('--next-phase'))).rotation.phase).toBe(phase);
+});
+
+test.each([
+  ['CAs', CAS, 'ca.crt'],
+  ['service-account key', TOKENS, 'sa.pub'],
+])('prepared %s stay unused if another copy has finished its own rotation', async (_, command, file) => {
+  const { remove, finish, read, run, json, dir } = await rotating(command, 0);
+  const prepare = command.slice(0, command.indexOf('--next-phase'));
+  const saved = emptyDir();
+  run(0, ...prepare);
+  for (const path of ['rotation', 'rotation.json']) {
+    cpSync(join(dir, 'pki', path), join(saved, path), { recursive: true });
+    remove(`pki/${path}`);
+  }
+  run(0, ...command);
+  finish();
+  const live = read(`pki/${file}`);
+  const putBack = () => cpSync(saved, join(dir, 'pki'), { recursive: true });
+
+  putBack();
+  run(0, 'certs', 'renew');
+  run(0, ...command, '--rollback');
+
+  putBack();
+  for (const path of ['pki/rotation.json', 'nodes']) remove(path);
+  run(0, 'render');
+  expect(read(`${ON_NODE}/${file}`)).toBe(live);
+
+  putBack();
+  expect(json(...prepare).rotation.phase).toBe('prepare');
+  expect(json(...command).rotation.phase).toBe('trust');
+  expect(read(`${ON_NODE}/${file.replace('ca.', 'ca-bundle.')}`)).toContain(live);
+});
+
+test('a rotation can start although the clock was ahead during the last one', async () => {
+  const { run, json, read, dir } = await rotating(TOKENS, 4);
+  writeFileSync(join(dir, 'pki/generations'), read('pki/generations').replaceAll(/\t20\d\d-/g, '\t2099-'));
+  run(0, 'certs', 'rotate-sa-key');
+  expect(json(...TOKENS).rotation.phase).toBe('trust');
+});
+
+test('the end names old keys in a directory of `render --out`', async () => {
+  const { run, finish } = await rotating(TOKENS, 1);
+  const copy = join(emptyDir(), 'copy');
+  run(0, 'render', '--out', copy);
+  expect(finish()).toContain('copy/cp1/etc/kubernetes/pki/sa.key');
+});
+
 test('a journal of an earlier release gets the fingerprints', async () => {
   const { read, run, dir } = await rotating(CAS, 1);
   const { keys, ...earlier } = JSON.parse(read('pki/rotation.json'));
@@ -139,7 +198,7 @@ test('encrypted keys are rotated without being decrypted; a cut-off one is named
     return ran.stdout + ran.stderr;
   };
   run(0, 'pki', 'encrypt');
-  expect(run(0, ...CAS)).toContain('must be kept: commit');
+  expect(run(0, ...CAS, '-q')).toContain('must be kept: commit pki now');
   execSync('git init -q && git add -A && git -c user.name=a -c user.email=a@example.com commit -qm trust', {
     cwd: dir,
   });

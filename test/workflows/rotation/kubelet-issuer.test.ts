@@ -3,7 +3,9 @@ import type { Cluster } from '../../../src/config/cluster.ts';
 import type { Journal } from '../../../src/pki/rotation/journal.ts';
 import type { Pem } from '../../../src/util/secret.ts';
 import { signingTime } from '../../../src/workflows/rotation/cas.ts';
+import type { DirectContext } from '../../../src/workflows/rotation/context.ts';
 import { issuerOfKubelet } from '../../../src/workflows/rotation/kubelet-issuer.ts';
+import { signingTimeOfSteps } from '../../../src/workflows/rotation/manual/check-api.ts';
 
 const SECOND = 1000;
 const YEAR = 8760 * 3600;
@@ -54,3 +56,19 @@ test.each([
     expect(issuer === 'new').toBe(isSafe);
   },
 );
+
+test.each([
+  ['before the phase', -600, 'old'],
+  ['before the delivery', 300, 'unknown'],
+  ['after the delivery', 700, 'new'],
+] as const)('hours later, a worker of a pool that has joined %s (second %i) counts as %s', (_, signed, expected) => {
+  const cluster = { controlPlaneNodes: [{ name: 'cp1', controllerManager: { extraArgs: [] } }] };
+  const seenLate = journal('forward', { phase: 'issue', begun: at(0), printed: at(1), seen: at(9000) });
+  const context = { run: { loaded: { cluster } }, journal: seenLate } as unknown as DirectContext;
+  const certificateEnds = START + (signed + YEAR - 300) * SECOND;
+  const worker = { node: 'w1', problem: undefined, startedAt: START, certificateEnds, servers: [] };
+
+  const signing = signingTimeOfSteps(context, [{ ...worker, node: 'cp1', startedAt: START + 600 * SECOND }]);
+  const pair = { old: '' as Pem, fresh: '' as Pem };
+  expect(issuerOfKubelet(worker, undefined, { pair, signing, now: START + 9000 * SECOND })).toBe(expected);
+});

@@ -15,6 +15,11 @@ import { type MadeAuthority, madeAuthority } from './authorities.ts';
 
 const [old, fresh, other] = await Promise.all([madeAuthority(), madeAuthority(), madeAuthority()]);
 
+const FILES = new Map([
+  ['ca.crt', { text: old.certificate }],
+  ['rotation/new/ca.crt', { text: fresh.certificate }],
+]);
+
 const cluster = clusterOf({
   nodes: [
     { name: 'cp1', addresses: ['192.0.2.11'] },
@@ -53,7 +58,11 @@ async function kubeletWith(issuer: MadeAuthority, { isExternal = false, isApprov
       note: ignore,
       waiting: ignore,
       settings: { settleMs: 0, times: { readySeconds: 5 } },
-      store: { read: (path: string) => ({ text: (path === 'ca.crt' ? old : fresh).certificate }) },
+      store: {
+        directory: '/nonexistent/pki',
+        shown: (path: string) => `/nonexistent/pki/${path}`,
+        read: (path: string) => FILES.get(path),
+      },
       loaded: {
         cluster: {
           ...cluster,

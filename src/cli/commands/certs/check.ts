@@ -35,7 +35,7 @@ import {
 /** `certs check`: lists expired, expiring and unusable certificates with the command that fixes them. Returns 2 if there are any. */
 export async function certsCheck(options: OverviewOptions): Promise<number> {
   const { io, found: overview } = await collectOverview(options);
-  rejectLostJournal(openPlainStore(overview.space.dir));
+  rejectLostJournal(openPlainStore(overview.space.dir), overview.cluster);
   // with --kubeconfig, the user has no access to the keys
   const findings = [...(options.kubeconfig === undefined ? keyFindings(overview) : []), ...findingsOf(overview)];
   const undelivered = await findUndelivered(overview, io);

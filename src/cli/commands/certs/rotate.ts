@@ -68,7 +68,7 @@ async function runRotation(options: RotationOptions, chooseSubjects: SubjectChoo
   const space = workspace(options);
   const store = openPlainStore(space.dir);
 
-  if (options.status) rejectLostJournal(store);
+  if (options.status) rejectLostJournal(store, undefined);
   const statusJournal = options.status ? readJournal(store) : undefined;
   // `--status` needs only the journal, unless `--next-phase` has printed delivery steps: repeating those needs the cluster and keys
   const awaitsDelivery = statusJournal && currentRecord(statusJournal).printed;
@@ -96,7 +96,7 @@ async function runRotation(options: RotationOptions, chooseSubjects: SubjectChoo
   if (options.fromNodes) {
     const run = { command: 'bootstrap certs rotate-ca --from-nodes', locked: space };
     const restored = await withRun(io, run, async (started) => {
-      const rebuilt = await repairJournal({ ...started, store });
+      const rebuilt = await repairJournal({ ...started, loaded, store });
       return rebuilt ?? restoreRotation(started, { space, loaded, store });
     });
     return showJournal(restored, io);
@@ -104,7 +104,7 @@ async function runRotation(options: RotationOptions, chooseSubjects: SubjectChoo
 
   if (options.apply) rejectWithoutTerminal(io, consentToRotate({ space, loaded }, options));
   // a function, because the journal must be read again under the lock
-  const subjectsOf = () => chooseSubjects(loaded.cluster, rebuildJournal(store) ?? readJournal(store));
+  const subjectsOf = () => chooseSubjects(loaded.cluster, rebuildJournal(store, loaded.cluster) ?? readJournal(store));
   const command = commandOf(subjectsOf());
   const resume = `${command}${io.clusterFlags} ${options.nextPhase ? '--status' : '--apply'}`;
   const saying = `stopping; run \`${resume}\` to resume; press Ctrl-C again to exit immediately`;
@@ -139,7 +139,10 @@ async function beginOrResume(rotation: RotationRun, options: RotationOptions, io
   await repairJournal(rotation);
 
   const listsFiles = io.verbose || !options.nextPhase;
-  const begin = () => beginRotation(rotation, { rollback: options.rollback === true, listsFiles });
+  // the first step of a delivery gives the same advice
+  const showsSteps = options.nextPhase && !options.quiet && !io.isData && options.pauseBefore !== 'trust';
+  const begin = () =>
+    beginRotation(rotation, { rollback: options.rollback === true, listsFiles, advises: !showsSteps });
   if (options.nextPhase)
     return discardIfRejected(rotation, async () => runNextPhase(rotation, await begin(), io, options));
 

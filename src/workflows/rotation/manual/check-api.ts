@@ -147,6 +147,7 @@ async function checkKubelets(
     node,
   }));
   const signing = signingTimeOfSteps(context, kubelets);
+  evidence.signing = signing;
 
   const findProblem = (kubelet: KubeletLook): RotationFinding | undefined => {
     const { node } = kubelet;
@@ -179,10 +180,10 @@ const START_PRECISION_MS = 1000;
 const ESTIMATE_PRECISION_MS = 10_000;
 
 /**
- * The next run may come days after the delivery, and the nodes of the cluster file have got their certificates during it. Its steps
+ * The next run may come days after the delivery, and kubelets have got their certificates since, also those of pools. Its steps
  * restart the first kubelet of the control plane only after a wait for the controller-managers, so the new CA has signed since then.
  */
-function signingTimeOfSteps({ run, journal }: DirectContext, kubelets: readonly KubeletLook[]): SigningTime {
+export function signingTimeOfSteps({ run, journal }: DirectContext, kubelets: readonly KubeletLook[]): SigningTime {
   const { cluster } = run.loaded;
   const signing = signingTime(journal, cluster);
   const controlPlane = kubelets.filter(({ node }) => cluster.controlPlaneNodes.some(({ name }) => name === node));

@@ -1,4 +1,5 @@
 import type { RotationFinding } from '../findings.ts';
+import type { SigningTime } from '../kubelet-issuer.ts';
 
 /** The results of checking, without SSH, whether the user has installed the files of a rotation phase. */
 export interface Evidence {
@@ -8,4 +9,6 @@ export interface Evidence {
   readonly findings: RotationFinding[];
   /** What could not be checked, with the reason. */
   readonly unverified: string[];
+  /** Since when the kept CA signs, as the kubelets of the control plane show it. */
+  signing?: SigningTime;
 }

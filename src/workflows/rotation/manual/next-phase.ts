@@ -207,7 +207,7 @@ async function checkCluster(opened: DirectContext, evidence: Evidence): Promise<
   if (!next || isNotDeployed(journal) || pauseBeforeNext(delivered)) return journal;
 
   // the phase is delivered; now check that no client would lose access in the next one
-  if (!journal.subjects.includes('service-account')) await checkClientsDirectly(delivered);
+  if (!journal.subjects.includes('service-account')) await checkClientsDirectly(delivered, evidence.signing);
   else if (removesTrust(journal, next)) await checkOldTokens(delivered);
   return journal;
 }
