@@ -50,7 +50,7 @@ const input = ({ api }: ListsServer) => ({
 
 const distrust = (server: ListsServer) => ({
   ...input(server),
-  signing: { since: TRUSTED + HOUR / 2, duration: 8760 * HOUR },
+  signing: { notBefore: TRUSTED + HOUR / 2 - 180_000, since: TRUSTED + HOUR / 2, duration: 8760 * HOUR },
   kubeletIdentities: new Map<string, string>(),
 });
 
