@@ -28,6 +28,8 @@ async function openFiles(clusterDir) {
   const lists = path.resolve(fs.existsSync(`${__dirname}/wait.sh`) ? __dirname : `${clusterDir}/nodes/.delivery`);
   const inCluster = (command, ...rest) => run(`cd ${quoted(clusterDir)} && ${command}`, ...rest);
 
+  if (!fs.existsSync(`${lists}/wait.sh`)) throw new Error(`${lists}/wait.sh does not exist: run \`bootstrap render\``);
+
   // With encrypted keys, nodes/ lacks them. They come through a pipe, and stay in memory.
   const isPiped = !fs.existsSync(`${lists}/control-plane`) && fs.existsSync(`${clusterDir}/pki/recipients.txt`);
   const piped = isPiped && JSON.parse(await inCluster('bootstrap render --out -', '', 'bootstrap render --out -')).files;
@@ -37,7 +39,6 @@ async function openFiles(clusterDir) {
     if (piped ? file in piped : fs.existsSync(stored)) return piped ? Buffer.from(piped[file], 'base64') : fs.readFileSync(stored);
     throw new Error(`${stored} does not exist: check the names of the nodes, and run \`bootstrap render\``);
   }
-  read('.delivery/wait.sh');
 
   return {
     read,
@@ -94,7 +95,7 @@ async function deliverFiles(nodes) {
 
   for (const node of nodes) {
     const script = source.scriptOf(node);
-    await script('prepare');
+    await script('begin');
     await copy(source, node, source.list(`${node}.files`));
     await script('activate');
     await copy(source, node, source.list(`${node}.manifests`));

@@ -22,7 +22,7 @@ reports() { for node in "$@"; do on report && status=0 || status=$?; echo "end $
 # shellcheck disable=SC2046 # names of nodes have no spaces
 pods=$(reports $(printf '%s\n' "$@" | sort -u - "$lists/control-plane") | sh "$lists/check.sh" "$@")
 for node; do
-  on prepare
+  on begin
   copy files
   on activate
   copy manifests

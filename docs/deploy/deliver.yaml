@@ -47,7 +47,7 @@
   gather_facts: false
   vars: *vars
   tasks:
-    - {name: Prepare the node, command: {cmd: sh -s prepare, stdin: &script "{{ lookup('file', own ~ '.script') }}"}, changed_when: false}
+    - {name: Prepare the node, command: {cmd: sh -s begin, stdin: &script "{{ lookup('file', own ~ '.script') }}"}, changed_when: false}
     - name: Copy the files
       copy: {src: "{{ lists }}/../{{ inventory_hostname }}{{ item }}", dest: "{{ item }}"}
       loop: "{{ lookup('file', own ~ '.files').splitlines() }}"

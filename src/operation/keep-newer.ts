@@ -101,8 +101,8 @@ function warnOnce(
 
   for (const { node, name } of authorities)
     warn(
-      `this cluster directory is behind: ${node} has a renewed certificate of the ${name} CA, which is kept`,
-      'copy pki/ from the directory that has renewed it. If it is lost, copy that certificate from the node to pki/',
+      `this cluster directory is behind: ${node} has a renewed certificate of the ${name} CA or its issuer, which is kept`,
+      'copy pki/ from the directory that has renewed it. If it is lost, pass that certificate from the node to `bootstrap certs import`',
     );
 }
 

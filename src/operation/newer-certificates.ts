@@ -2,11 +2,11 @@ import { type ManagedNode, readReachable } from '../health/connect/managed-node.
 import { REVISIONS } from '../machines/revisions.ts';
 import { keyMismatch } from '../pki/checks/fit.ts';
 import { expiresWithCa, lifeState } from '../pki/checks/life.ts';
-import { isRenewedAuthority, judgeInstalled } from '../pki/checks/newer.ts';
+import { findRenewed, judgeInstalled } from '../pki/checks/newer.ts';
 import { AUTHORITY_PATHS, type LeafEntry, pkiInventory } from '../pki/inventory.ts';
 import type { Authority, AuthorityName, KeyPair, NodeLeaf, Pki } from '../pki/pki.ts';
-import { type Certificate, certificatesIn, joinPem } from '../pki/x509/certificate.ts';
-import { leafPath } from '../render/credentials/pki-files.ts';
+import { type Certificate, certificatesIn, hasSameKey, joinPem } from '../pki/x509/certificate.ts';
+import { leafPath, SERVER_TRUST_FILE } from '../render/credentials/pki-files.ts';
 import { PKI } from '../render/layout.ts';
 import { ADMIN_KUBECONFIG } from '../render/node-files.ts';
 import { SecretPem } from '../util/secret.ts';
@@ -27,7 +27,7 @@ export interface NewerLeaf {
   readonly canBeIssued: boolean;
 }
 
-/** A CA certificate on a node that was renewed for the same key. */
+/** A certificate of a CA or its issuers on a node that was renewed for the same key. */
 export interface NewerAuthority {
   readonly node: string;
   readonly name: AuthorityName;
@@ -59,7 +59,12 @@ async function certificatesOn(
 ): Promise<ReadonlyMap<string, string>> {
   const paths = leaves.map((leaf) => pathOf(leaf, 'crt'));
   const files = asTexts(
-    await agent.read([...paths, ...Object.values(AUTHORITY_PATHS).map(bundleOf), CURRENT_REVISION_FILE]),
+    await agent.read([
+      ...paths,
+      ...Object.values(AUTHORITY_PATHS).map(bundleOf),
+      SERVER_TRUST_FILE,
+      CURRENT_REVISION_FILE,
+    ]),
   );
 
   const isLost = (leaf: NodeLeaf) => !certificatesIn(leafFileIn(files, leaf, 'crt') ?? '').length;
@@ -128,20 +133,22 @@ function compareLeaf(node: string, entry: LeafEntry, pki: Pki, search: Search) {
   return { node, leaf, entry, canBeIssued, certificate: installed, isKept: verdict === 'keep' && !isDue };
 }
 
-/** For each CA, the latest certificate that a node has for its key, if that is newer than the one in `pki`. */
+/** For each CA and its issuers, the latest certificate that a node has for its key, if that is newer than the one in `pki`. */
 export function findNewerAuthorities(pki: Pki, installed: InstalledCertificates): readonly NewerAuthority[] {
   const now = Date.now();
-  return [...pki.authorities].flatMap(([name, authority]) => {
-    const [own] = certificatesIn(authority.certificate);
-    const onNodes = [...installed].flatMap(([node, files]) => {
-      const bundle = files.get(bundleOf(AUTHORITY_PATHS[name])) ?? '';
-      return certificatesIn(bundle).map((certificate) => ({ node, name, certificate }));
+  return [...pki.authorities].flatMap(([name, { bundle, chain = '' }]) => {
+    const own = [bundle, chain].flatMap(certificatesIn);
+    const renewed = [...installed].flatMap(([node, files]) => {
+      const onNode = [bundleOf(AUTHORITY_PATHS[name]), SERVER_TRUST_FILE].flatMap((path) =>
+        certificatesIn(files.get(path) ?? ''),
+      );
+      return findRenewed(onNode, own, now).map((certificate) => ({ node, name, certificate }));
     });
 
-    const isNewer = ({ certificate }: NewerAuthority) =>
-      own && !authority.bundle.includes(certificate.pem) && isRenewedAuthority({ installed: certificate, own, now });
-    const latestFirst = onNodes.filter(isNewer).sort((a, b) => b.certificate.notBefore - a.certificate.notBefore);
-    return latestFirst.slice(0, 1);
+    const latestFirst = renewed.sort((a, b) => b.certificate.notBefore - a.certificate.notBefore);
+    return latestFirst.filter(
+      (each) => latestFirst.find(({ certificate }) => hasSameKey(certificate, each.certificate)) === each,
+    );
   });
 }
 
@@ -159,6 +166,13 @@ export function withKept(pki: Pki, leaves: readonly NewerLeaf[], newer: readonly
 }
 
 function withCertificate(own: Authority, renewed: Certificate): Authority {
-  const bundle = certificatesIn(own.bundle).map((each) => (each.pem === own.certificate ? renewed : each));
-  return { ...own, certificate: renewed.pem, bundle: joinPem(bundle) };
+  const replacedIn = (pem: string) =>
+    joinPem(certificatesIn(pem).map((each) => (hasSameKey(each, renewed) ? renewed : each)));
+  const { certificate, bundle, chain } = own;
+  return {
+    ...own,
+    certificate: replacedIn(certificate),
+    bundle: replacedIn(bundle),
+    ...(chain && { chain: replacedIn(chain) }),
+  };
 }

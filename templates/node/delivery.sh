@@ -35,10 +35,15 @@ print_checksum() { [ ! -s "$1" ] || sha256sum "$1"; }
 # PATH SHA256
 print_if_different() { [ -f "$1" ] && [ "$(sha256sum <"$1")" = "$2  -" ] || echo "$1"; }
 
+has_pods() {
+  for path in /etc/kubernetes/manifests/* /var/lib/kubelet/pods/*; do [ ! -e "$path" ] || return 0; done
+  return 1
+}
+
 # An installation lists none: its pods start only after other nodes have their files, and perhaps a load balancer.
 changed_manifests() {
   [ ! -f "$unconfirmed" ] || cat "$unconfirmed"
-  [ ! -s '/var/lib/kubelet/config.yaml' ] || each_manifest print_if_different
+  ! has_pods || each_manifest print_if_different
 }
 
 # PATH MODE [OWNER]. Paths of root keep their owner: etcd must be able to write its data until it restarts as root.
@@ -91,9 +96,16 @@ do_modes() {
 }
 
 # Before any file is copied.
-do_prepare() {
+do_begin() {
   changed=$(changed_manifests | sort -u)
-  [ -z "$changed" ] || write_private "$unconfirmed" "$changed"
+  [ -z "$changed" ] || { make_parent "$unconfirmed" && write_private "$unconfirmed" "$changed"; }
+  do_prepare
+}
+
+# The recipes of release 0.6.0 begin with this verb, and confirm no pods.
+do_prepare() {
+  # the machine was wiped, and may now join another cluster
+  [ -s '/var/lib/kubelet/config.yaml' ] || [ -s '/etc/kubernetes/pki/ca-bundle.crt' ] || rm -f "$generations_file"
   each_directory make_directory
   each_file make_parent
   each_private_file make_private

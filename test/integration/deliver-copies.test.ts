@@ -53,20 +53,29 @@ describe.runIf(process.platform === 'linux' && needTool('rsync'))('the recipes',
     expect(installed('cp1')).toEqual(rolledBack);
   });
 
-  test.for([RSYNC, 'sh old/deliver.sh'])('%s fails again while a changed API server is down', async (recipe) => {
+  test('fail again while a changed API server is down', async () => {
     const { sh } = await deliverySite();
-    expect(
-      sh(`${recipe} cp1; bootstrap render --set spec.imageRepository=example.com/typo; : >api-down`),
-    ).toMatchObject(ok);
-    expect([sh(`${recipe} cp1`).status, sh(`${recipe} cp1`).status]).toEqual([1, 1]);
-    expect(sh(`bootstrap render; rm api-down; ${recipe} cp1`)).toMatchObject(ok);
+    const change = 'bootstrap render --set spec.imageRepository=example.com/typo; : >api-down';
+    expect(sh(`${RSYNC} cp1; ${change}`)).toMatchObject(ok);
+    for (const _ of [1, 2]) expect(sh(`${RSYNC} cp1`)).toMatchObject(failsWith('is not ready'));
+    expect(sh(`bootstrap render; rm api-down; ${RSYNC} cp1`)).toMatchObject(ok);
   });
 
-  test('renew without an API once the changed pods were seen ready', async () => {
+  test('install a wiped machine for a new cluster, also after a failed attempt', async () => {
+    const { sh, write } = await deliverySite();
+    const wipe = 'rm -r machines/cp1/etc/kubernetes machines/cp1/var/lib/kubelet pki nodes *.conf';
+    expect(sh(`${RSYNC} cp1; ${wipe}; bootstrap init --no-color; : >api-down`)).toMatchObject(ok);
+
+    write('bin/systemctl', '#!/bin/sh\n[ "$1" != is-active ] || [ -e "$SITE/repaired" ]');
+    expect(sh(`${RSYNC} cp1`)).toMatchObject(failsWith('the kubelet does not run'));
+    expect(sh(`: >repaired; ${RSYNC} cp1`)).toMatchObject(ok);
+  });
+
+  test.for([RSYNC, 'sh old/deliver.sh'])('%s renews without an API after a change has succeeded', async (recipe) => {
     const { sh } = await deliverySite();
-    const change = `bootstrap render --set spec.scheduler.extraArgs.v=3; ${RSYNC} cp1`;
-    const renewal = `bootstrap certs renew --set spec.scheduler.extraArgs.v=3; ${RSYNC} cp1`;
-    expect(sh(`${RSYNC} cp1; ${change}; : >api-down; ${renewal}`)).toMatchObject(ok);
+    const change = `bootstrap render --set spec.scheduler.extraArgs.v=3; ${recipe} cp1`;
+    const renewal = `bootstrap certs renew --set spec.scheduler.extraArgs.v=3; ${recipe} cp1`;
+    expect(sh(`${recipe} cp1; ${change}; : >api-down; ${renewal}`)).toMatchObject(ok);
   });
 
   test("fail for a user's changed static pod that is down, but only after all nodes have their files", async () => {

@@ -35,7 +35,7 @@ export function findNewerTrust(
 ): readonly NewerTrust[] {
   // a generation is recorded on a node before its files are installed, so the recorded one may still be incomplete there
   const recorded = own.generations.findIndex(({ id }) => id === node.generations.at(-1)?.id);
-  const pending = own.generations.slice(Math.max(recorded, 1));
+  const pending = inOrder(own.generations).slice(Math.max(recorded, 1));
 
   return [...(node.keys ?? [])].flatMap(([subject, keys]): readonly NewerTrust[] => {
     const trusted = [...own.trust].filter((line) => line.startsWith(`${subject} trusts `));
@@ -49,6 +49,15 @@ export function findNewerTrust(
 
     const kind = laterPhase(own, subject, trusted, keys);
     return kind ? [{ subject, kind }] : [];
+  });
+}
+
+/** The generations with times that never decrease: they come from several clocks, and a CA from the same one as its first generation. */
+function inOrder(generations: readonly Generation[]): readonly Generation[] {
+  let latest = '';
+  return generations.map((generation) => {
+    if (generation.since > latest) latest = generation.since;
+    return { ...generation, since: latest };
   });
 }
 

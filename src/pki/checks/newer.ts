@@ -1,5 +1,12 @@
 import { isDeepStrictEqual } from 'node:util';
-import { alternativeNames, type Certificate, commonNameOf, hasSameKey, isIssuedBy } from '../x509/certificate.ts';
+import {
+  alternativeNames,
+  type Certificate,
+  commonNameOf,
+  hasCertificate,
+  hasSameKey,
+  isIssuedBy,
+} from '../x509/certificate.ts';
 import { keyAlgorithm } from '../x509/keys.ts';
 import { unlessDamaged } from '../x509/pem-blocks.ts';
 import { type Life, lifeState } from './life.ts';
@@ -39,6 +46,12 @@ export function isRenewedAuthority({ installed, own, now }: Omit<Comparison, 'is
   return (
     isSameCa && isValid(installed, now) && installed.notBefore > own.notBefore && installed.notAfter > own.notAfter
   );
+}
+
+/** The installed CA certificates that are renewals of the directory's, and that it lacks. */
+export function findRenewed(installed: readonly Certificate[], own: readonly Certificate[], now: number) {
+  const isRenewal = (each: Certificate) => own.some((one) => isRenewedAuthority({ installed: each, own: one, now }));
+  return installed.filter((each) => !hasCertificate(own, each) && isRenewal(each));
 }
 
 const isValid = (life: Life, now: number): boolean => lifeState(life, now, 0) === 'ok';

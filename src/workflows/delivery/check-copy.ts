@@ -18,7 +18,7 @@ import { MANIFESTS, PKI } from '../../render/layout.ts';
 import { MANIFEST_DIGEST } from '../../render/manifests/stamp.ts';
 import { subnetRejections } from '../../rollout/changes/network.ts';
 import { rejectAll } from '../../rollout/changes/reject-changes.ts';
-import { readSettings } from '../../rollout/changes/settings.ts';
+import { type NodeSettings, readSettings } from '../../rollout/changes/settings.ts';
 import {
   asProcessChange,
   type ComparedNode,
@@ -91,7 +91,7 @@ export async function checkCopy(run: Run, request: CopyRequest): Promise<readonl
   const ofChosen = new Map([...reports].filter(([node]) => chosen.includes(node)));
   const outdated = outdatedTrustRejections(store, nodes, api?.record);
   rejectAll([
-    ...(outdated.length ? outdated : olderCertificateRejections(source, store, ofChosen, Date.now())),
+    ...(outdated.length ? outdated : olderCertificateRejections(source, ofChosen, Date.now())),
     ...(await findHarmfulChanges(comparison)),
     ...subnetRejections(asProcessChange(comparison), api && [...api.view.nodes.values()]),
     ...findEtcdSteps(comparison),
@@ -104,7 +104,7 @@ export async function checkCopy(run: Run, request: CopyRequest): Promise<readonl
     run.note('the pods of an installation are not checked; `bootstrap apply --objects` waits for the API');
 
   markApplied(space);
-  return nodes.flatMap((each) => podsToAwait(each, reports.get(each.node), api));
+  return podsToAwait(nodes, reports, api);
 }
 
 function compareNodes(
@@ -179,25 +179,37 @@ function rejectMissingReports(nodes: readonly ComparedNode[], api: ApiFacts | un
   });
 }
 
+/** The pods that must be ready before the next node is changed. At its end, a recipe also waits for all pods that it has changed. */
 function podsToAwait(
-  { node, now, wanted, isChosen }: ComparedNode,
-  report: NodeReport | undefined,
+  nodes: readonly ComparedNode[],
+  reports: ReadonlyMap<string, NodeReport>,
   api: ApiFacts | undefined,
 ): readonly AwaitedPod[] {
+  const chosen = nodes.filter(({ isChosen, wanted }) => isChosen && wanted.processes.size);
   // a new member is not awaited, because it becomes ready only after the others have their files
-  if (!isChosen || !now?.processes.size) return [];
+  const running = chosen.filter(({ now }) => now?.processes.size);
+  // the same applies to members with expired certificates
+  const needsOthers = running.length < chosen.length || running.some(hasExpired);
 
-  const installed = factsIn(now.contents.get(`${PKI}/apiserver.crt`)?.toString());
-  const isExpired = installed.some(({ notAfter }) => notAfter < Date.now());
-  const manifests = [...wanted.contents].filter(([path]) => path.startsWith(`${MANIFESTS}/`));
-  const restartsPods = manifests.some(
-    ([path, content]) => report?.changed.has(path) || now.contents.get(path)?.equals(content) === false,
-  );
-  // the same applies to a member with expired certificates. And without a restart, an API that is down will not come back
-  if (!api && (isExpired || !restartsPods)) return [];
+  // Without a restart, an API that is down will not come back. But a change that has failed on one node must not reach the next
+  const isUnconfirmed = ({ node }: ComparedNode) => Boolean(reports.get(node)?.changed.size);
+  const isAwaited = (each: ComparedNode) =>
+    restartsPods(each) ? !hasExpired(each) : isUnconfirmed(each) && !needsOthers && running.some(restartsPods);
 
-  return manifests.map(([, content]) => ({
-    node,
-    digest: textAt(readManifest(content), 'metadata', 'annotations', MANIFEST_DIGEST),
-  }));
+  return running
+    .filter((each) => api || isAwaited(each))
+    .flatMap(({ node, wanted }) =>
+      manifestsIn(wanted).map(([, content]) => ({
+        node,
+        digest: textAt(readManifest(content), 'metadata', 'annotations', MANIFEST_DIGEST),
+      })),
+    );
 }
+
+const manifestsIn = ({ contents }: NodeSettings) => [...contents].filter(([path]) => path.startsWith(`${MANIFESTS}/`));
+
+const restartsPods = ({ now, wanted }: ComparedNode): boolean =>
+  manifestsIn(wanted).some(([path, content]) => now?.contents.get(path)?.equals(content) === false);
+
+const hasExpired = ({ now }: ComparedNode): boolean =>
+  factsIn(now?.contents.get(`${PKI}/apiserver.crt`)?.toString()).some(({ notAfter }) => notAfter < Date.now());

@@ -5,14 +5,15 @@ import {
   outdatedDirectoryLines,
   recordInFiles,
 } from '../../health/state/generations.ts';
-import { isRenewedAuthority, judgeInstalled } from '../../pki/checks/newer.ts';
+import { findRenewed, judgeInstalled } from '../../pki/checks/newer.ts';
 import { AUTHORITY_PATHS } from '../../pki/inventory.ts';
 import { NODE_LEAVES } from '../../pki/pki.ts';
 import { authoritiesIn, GENERATIONS, readGenerations, type Trust, tokenKeysIn } from '../../pki/records/generation.ts';
 import type { PkiStore } from '../../pki/store.ts';
+import { CHAIN } from '../../pki/trust/chain.ts';
 import { type Certificate, certificatesIn, isIssuedBy, joinPem } from '../../pki/x509/certificate.ts';
 import { unlessDamaged } from '../../pki/x509/pem-blocks.ts';
-import { PKI } from '../../render/layout.ts';
+import { KUBELET_CONFIG, PKI } from '../../render/layout.ts';
 import type { Rejection } from '../../rollout/changes/rejection.ts';
 import type { ComparedNode } from '../../rollout/changes/without-apply.ts';
 import { listed } from '../../util/text.ts';
@@ -29,7 +30,9 @@ export function outdatedTrustRejections(
   const generations = readGenerations(store.read(GENERATIONS)?.text ?? '');
   const hasControlPlane = nodes.some(({ now }) => now?.processes.size);
   const ofNodes = nodes.flatMap(({ node, now }) => {
-    if (!now?.contents.size) return [];
+    // a wiped machine may still have the generations of its previous cluster
+    if (!now || ![KUBELET_CONFIG, `${PKI}/ca-bundle.crt`, `${PKI}/ca.crt`].some((path) => now.contents.has(path)))
+      return [];
     const record = recordInFiles(node, now.contents);
     // a worker that was down may have missed a whole rotation, so the CAs of the control plane take precedence
     const isOutranked = hasControlPlane && !now.processes.size;
@@ -39,68 +42,73 @@ export function outdatedTrustRejections(
   const records = generations.length ? [...ofNodes, ...(ofApi ? [ofApi] : [])] : ofNodes.map(withoutGenerations);
   const outdated = findOutdatedDirectory({ generations, trust: trustIn(store, nodes) }, records);
   if (!outdated) return [];
-  return [{ field: 'pki/', what: outdatedDirectoryLines(outdated).join('; '), way: outdatedDirectoryHint(outdated) }];
+  const way = `${outdatedDirectoryHint(outdated)}. Without SSH, see docs/guides/deliver-files.md#if-the-newest-copy-is-lost`;
+  return [{ field: 'pki/', what: outdatedDirectoryLines(outdated).join('; '), way }];
 }
 
 const withoutGenerations = (record: GenerationRecord): GenerationRecord => ({ ...record, generations: [] });
 
 /** The CAs and keys in `pki/`. The providers that encrypt Secrets depend on the cluster file, so they are read from the rendered files. */
 function trustIn(store: PkiStore, nodes: readonly ComparedNode[]): Trust {
+  const rendered = nodes.flatMap(({ node, wanted }) => [...recordInFiles(node, wanted.contents).trust]);
+  // a job may get only nodes/
+  if (!store.read('ca.crt')) return new Set(rendered);
+
   const authorities = Object.entries(AUTHORITY_PATHS).flatMap(([name, path]) => {
     const linesOf = (all: readonly Certificate[]) => (all.length ? authoritiesIn(joinPem(all), name) : []);
     const issuing = linesOf(issuerIn(store, path)).map((line) => line.replace(' trusts ', ' issues '));
     return [...linesOf(trustedIn(store, path)), ...issuing];
   });
   const tokenKeys = unlessDamaged(() => tokenKeysIn(store.read('sa.pub')?.text ?? '')) ?? [];
-  const rendered = nodes.flatMap(({ node, wanted }) => [...recordInFiles(node, wanted.contents).trust]);
   return new Set([...authorities, ...tokenKeys, ...rendered.filter((line) => line.startsWith('encryption '))]);
 }
 
 const issuerIn = (store: PkiStore, path: string) => certificatesIn(store.read(`${path}.crt`)?.text ?? '').slice(0, 1);
 
+/** The files of a node with the CAs in `pki/` and their issuers. */
+const CA_FILES = [...Object.values(AUTHORITY_PATHS).map((path) => `${path}-bundle.crt`), CHAIN];
+
 /** Rejects certificates that would replace newer ones. */
 export function olderCertificateRejections(
   source: DeliverySource,
-  store: PkiStore,
   reports: ReadonlyMap<string, NodeReport>,
   now: number,
 ): readonly Rejection[] {
-  const issuers = Object.values(AUTHORITY_PATHS).flatMap((path) => issuerIn(store, path));
   const { renderCommand } = source;
   const getNewer = `get pki/ from the copy that has renewed them (for example with \`git pull\`), and run \`${renderCommand}\``;
+  const andRender = renderCommand.includes('--out') ? ` and \`${renderCommand}\`` : '';
+  const behind = (what: string, ifLost: string): Rejection => ({
+    field: 'pki/',
+    what: `this cluster directory is behind: ${what}`,
+    way: `${getNewer}. If that copy is lost, ${ifLost}${andRender}`,
+  });
 
   return [...reports].flatMap(([node, report]) => {
-    const pairIn = (path: string) => {
-      const [own] = renderedCertificates(path, source.read(node, path));
-      const installed = report.certificateIn(path);
-      return own && installed && { own, installed, now };
-    };
+    const rendered = (path: string) => renderedCertificates(path, source.read(node, path));
+    const authorities = CA_FILES.flatMap((file) => rendered(`${PKI}/${file}`));
 
     const leaves = NODE_LEAVES.filter((leaf) => {
-      const pair = pairIn(certificatePath(leaf));
-      const issuer = pair && issuers.find((each) => isIssuedBy(pair.own, each));
-      return pair && issuer && judgeInstalled({ ...pair, issuer }) !== 'replace';
+      const [own] = rendered(certificatePath(leaf));
+      const [installed] = report.certificatesIn(certificatePath(leaf));
+      const issuer = own && authorities.find((each) => isIssuedBy(own, each));
+      return own && installed && issuer && judgeInstalled({ own, installed, issuer, now }) !== 'replace';
     });
-    const authorities = Object.values(AUTHORITY_PATHS).filter((path) => {
-      const pair = pairIn(`${PKI}/${path}.crt`);
-      return pair && isRenewedAuthority(pair);
-    });
+    const caFiles = CA_FILES.filter(
+      (file) => findRenewed(report.certificatesIn(`${PKI}/${file}`), authorities, now).length,
+    );
 
-    const rejections: Rejection[] = [];
-    if (leaves.length) {
-      const what = `this cluster directory is behind: ${node} has newer or longer valid certificates (${listed(leaves, 3)})`;
-      const andRender = renderCommand.includes('--out') ? ` and \`${renderCommand}\`` : '';
-      const way = `${getNewer}. If that copy is lost, or to go back to these settings, check this machine's clock, and run \`bootstrap certs renew\`${andRender}`;
-      rejections.push({ field: 'pki/', what, way });
-    }
-    for (const path of authorities) {
-      const way = `${getNewer}. If that copy is lost, copy ${PKI}/${path}.crt from the node to pki/ first`;
-      rejections.push({
-        field: 'pki/',
-        what: `this cluster directory is behind: ${node} has a renewed ${path}.crt`,
-        way,
-      });
-    }
-    return rejections;
+    const rejections = caFiles.map((file) =>
+      behind(
+        `${node} has a renewed CA certificate in ${PKI}/${file}`,
+        'pass that certificate to `bootstrap certs import`, and run `bootstrap render`',
+      ),
+    );
+    if (!leaves.length) return rejections;
+
+    const what = `${node} has newer or longer valid certificates (${listed(leaves, 3)})`;
+    return [
+      ...rejections,
+      behind(what, "or to go back to these settings, check this machine's clock, and run `bootstrap certs renew`"),
+    ];
   });
 }

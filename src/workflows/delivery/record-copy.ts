@@ -62,7 +62,7 @@ async function recordCertificates(run: Run, space: Workspace, reports: ReadonlyM
 
 function hasCertificates(store: PkiStore, node: string, report: NodeReport): boolean {
   return NODE_LEAVES.every((leaf) => {
-    const installed = report.certificateIn(certificatePath(leaf));
+    const [installed] = report.certificatesIn(certificatePath(leaf));
     const [stored] = certificatesIn(store.read(`nodes/${node}/${leaf}.crt`)?.text ?? '');
     return !installed || !stored || installed.fingerprint === stored.fingerprint;
   });

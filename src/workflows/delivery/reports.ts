@@ -5,8 +5,8 @@ import { type NodeSettings, readSettings } from '../../rollout/changes/settings.
 /** What a node has installed, according to `report` of templates/node/delivery.sh. */
 export interface NodeReport {
   readonly settings: NodeSettings;
-  /** The first certificate in a file, also in admin.conf. The scripts of release 0.6.0 report only that of the API server. */
-  certificateIn(path: string): Certificate | undefined;
+  /** Also for admin.conf. The scripts of release 0.6.0 report only the CAs and the certificate of the API server. */
+  certificatesIn(path: string): readonly Certificate[];
   /** The manifests that this delivery changes, and those whose pods an earlier one has not seen ready. */
   readonly changed: ReadonlySet<string>;
   /** Its kubelet has run pods, including static ones. */
@@ -44,7 +44,7 @@ function reportOf(lines: readonly (readonly string[])[]): NodeReport {
 
   return {
     settings: readSettings((path) => files.get(path)),
-    certificateIn: (path) => certificatesIn(String((path === ADMIN_KUBECONFIG ? admin : files.get(path)) ?? ''))[0],
+    certificatesIn: (path) => certificatesIn(String((path === ADMIN_KUBECONFIG ? admin : files.get(path)) ?? '')),
     changed: new Set(valuesOf('changed').map((path) => path.join(' '))),
     hasPods: pods.length > 0,
     // only pods from the API have dashes in their UIDs

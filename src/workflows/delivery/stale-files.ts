@@ -3,6 +3,7 @@ import { generationsLine } from '../../operation/directory/delivery-files.ts';
 import type { Workspace } from '../../operation/load-cluster.ts';
 import { AUTHORITY_PATHS } from '../../pki/inventory.ts';
 import { NODE_LEAVES, type NodeLeaf } from '../../pki/pki.ts';
+import { GENERATIONS } from '../../pki/records/generation.ts';
 import type { PkiStore } from '../../pki/store.ts';
 import { type Certificate, certificatesIn, uniqueCertificates } from '../../pki/x509/certificate.ts';
 import { pemBlocks, unlessDamaged } from '../../pki/x509/pem-blocks.ts';
@@ -22,7 +23,7 @@ import { type DeliverySource, readList } from './source.ts';
  * @throws BootstrapError `refused`
  */
 export function rejectStaleFiles(space: Workspace, source: DeliverySource, store: PkiStore, nodes: readonly string[]) {
-  const generations = generationsLine(space);
+  const generations = store.read(GENERATIONS) ? generationsLine(space) : '';
   const stale = nodes.flatMap((node) => {
     const paths = [...readList(source, `${node}.files`), ...readList(source, `${node}.manifests`)];
     const files = paths.filter((path) => !isCurrent(source, store, node, path)).map((path) => node + path);
@@ -45,10 +46,12 @@ function isCurrent(source: DeliverySource, store: PkiStore, node: string, path: 
   if (!source.isAsRendered(node, path)) return false;
 
   // keys and the copies for components were rendered together with these files
-  if (path === `${PKI}/sa.pub`) return isDeepStrictEqual(blocksIn(content), blocksIn(store.read('sa.pub')?.text));
-  if (path === `${PKI}/sa.key`) return isDeepStrictEqual(blocksIn(content), blocksIn(store.read('sa.key')?.text));
+  const tokenKey = [`${PKI}/sa.pub`, `${PKI}/sa.key`].includes(path) && store.read(path.slice(PKI.length + 1));
+  if (tokenKey) return isDeepStrictEqual(blocksIn(content), blocksIn(tokenKey.text));
+
+  // pki/ lacks the user's own files, such as those for an external etcd. A job may also get only nodes/
   const stored = storedCertificates(store, node, path);
-  return !stored || isDeepStrictEqual(fingerprints(renderedCertificates(path, content)), fingerprints(stored));
+  return !stored.length || isDeepStrictEqual(fingerprints(renderedCertificates(path, content)), fingerprints(stored));
 }
 
 const blocksIn = (text: Buffer | string = '') =>
@@ -69,8 +72,8 @@ export function trustedIn(store: PkiStore, authorityPath: string): readonly Cert
   return uniqueCertificates(files.flatMap((file) => certificatesIn(store.read(file)?.text ?? '')));
 }
 
-/** The certificates in `pki/` that belong into this file of a node; undefined for other files. */
-function storedCertificates(store: PkiStore, node: string, path: string): readonly Certificate[] | undefined {
+/** The certificates in `pki/` that belong into this file of a node; empty for other files. */
+function storedCertificates(store: PkiStore, node: string, path: string): readonly Certificate[] {
   const firstIn = (file: string) => certificatesIn(store.read(file)?.text ?? '').slice(0, 1);
   for (const authority of Object.values(AUTHORITY_PATHS)) {
     if (path === `${PKI}/${authority}.crt`) return firstIn(`${authority}.crt`);
@@ -78,7 +81,7 @@ function storedCertificates(store: PkiStore, node: string, path: string): readon
   }
 
   const leaf = NODE_LEAVES.find((each) => certificatePath(each) === path);
-  return leaf && firstIn(`nodes/${node}/${leaf}.crt`);
+  return leaf ? firstIn(`nodes/${node}/${leaf}.crt`) : [];
 }
 
 /** The file on a node that contains this certificate. */

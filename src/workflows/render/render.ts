@@ -60,7 +60,8 @@ export async function renderDirectory(
   if (request.publish && loaded.context.onlyCertificates) throw cannotPublish();
   const nodes = chosenNodes(loaded.cluster, request.node);
   const rejection = await rejectionOfEdit(space, request, loaded);
-  if (rejection && !isRenewalDue(space, loaded, request)) throw rejection;
+  // with encrypted keys, only --out provides the files of an earlier renewal
+  if (rejection && out === undefined && !isRenewalDue(space, loaded, request)) throw rejection;
 
   return access.withLock(async () => {
     // certificates

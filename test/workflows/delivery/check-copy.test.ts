@@ -1,43 +1,48 @@
-import { cpSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
+import { cpSync, existsSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
 import { createServer } from 'node:https';
 import { join } from 'node:path';
+import { setTimeout } from 'node:timers/promises';
 import { afterEach, describe, expect, onTestFinished, test, vi } from 'vitest';
 import { workspace } from '../../../src/cli/workspace.ts';
 import { BootstrapError } from '../../../src/util/errors.ts';
 import { checkCopy } from '../../../src/workflows/delivery/check-copy.ts';
 import { sourceOnDisk } from '../../../src/workflows/delivery/source.ts';
 import { bootstrapHere, emptyDir, filesOf } from '../../support/cli.ts';
+import { companyPki } from '../../support/company-ca.ts';
 import { offlineCluster } from '../../support/offline-cluster.ts';
+import { needTool } from '../../support/tools.ts';
+import { madeAuthority } from '../rotation/authorities.ts';
 
 afterEach(() => void vi.useRealTimers());
 
 const PKI = 'nodes/cp1/etc/kubernetes/pki';
 
 /** Ann's directory, and a copy of it. */
-async function copies() {
-  const { dir: ann } = await offlineCluster();
+async function copies(more: object = {}, init = 'init') {
+  const { dir: ann } = await offlineCluster(more);
   const start = Date.now();
   const onDay = (days: number) => vi.useFakeTimers({ toFake: ['Date'], now: start + days * 864e5 });
   const run = async (dir: string, command: string) =>
     expect(await bootstrapHere(dir, ...command.split(' '))).toMatchObject({ status: 0 });
 
-  await run(ann, 'init');
+  await run(ann, init);
   const job = emptyDir();
   cpSync(ann, job, { recursive: true });
   return { ann, job, onDay, run };
 }
 
-/** The report of cp1 if it has the files of this directory, copied without a recipe. */
-function reportOf(dir: string): string {
-  const root = join(dir, 'nodes/cp1');
+/** The report of a node if it has the files of this directory, copied without a recipe. */
+function reportOf(dir: string, node = 'cp1'): string {
+  const root = join(dir, 'nodes', node);
   const files = filesOf(root).map((path) => `file ${readFileSync(join(root, path), 'base64')} /${path}`);
-  const admin = /client-certificate-data: (\S+)/.exec(readFileSync(join(root, 'etc/kubernetes/admin.conf'), 'utf8'));
-  return [...files, `admin ${admin?.[1]}`, 'end cp1 0'].join('\n');
+  const kubeconfig = join(root, 'etc/kubernetes/admin.conf');
+  const admin = existsSync(kubeconfig) ? /client-certificate-data: (\S+)/.exec(readFileSync(kubeconfig, 'utf8')) : null;
+  return [...files, `admin ${admin?.[1] ?? ''}`, `end ${node} 0`].join('\n');
 }
 
-async function verdict(dir: string, reports: string): Promise<string> {
+async function verdict(dir: string, reports: string, node = 'cp1'): Promise<string> {
   const space = workspace({ dir });
-  const request = { space, source: sourceOnDisk(space), kubeconfig: join(dir, 'super-admin.conf'), chosen: ['cp1'] };
+  const request = { space, source: sourceOnDisk(space), kubeconfig: join(dir, 'super-admin.conf'), chosen: [node] };
   try {
     await checkCopy({ warn() {}, note() {} } as never, { ...request, reports });
     return 'accepted';
@@ -97,6 +102,32 @@ describe('the check before files are copied', () => {
     expect(await verdict(job, reportOf(ann))).toBe('accepted');
   });
 
+  test.runIf(needTool('openssl')).for([
+    ['ca', 'w1'],
+    ['root', 'cp1'],
+  ] as const)('rejects an older %s of a company on %s', async ([name, node]) => {
+    const company = companyPki(emptyDir());
+    const byRoot = name === 'ca' ? { by: 'root' } : {};
+    company.issue('root', { days: 2000 });
+    company.issue('ca', { by: 'root' });
+    company.concat('ca-chain.crt', 'root.crt');
+    const { ann, job, run } = await copies({}, `init --pki ${company.path('')}`);
+
+    // certificates count whole seconds
+    await setTimeout(1100);
+    const renewed = company.issue('renewed', {
+      ...byRoot,
+      key: name,
+      subject: `/CN=${name}`,
+      days: name === 'ca' ? 1500 : 3000,
+    });
+    for (const command of [`certs import ${renewed}`, 'render']) await run(ann, command);
+    expect(await verdict(job, reportOf(ann, node), node)).toContain(`${node} has a renewed CA certificate`);
+
+    for (const command of [`certs import ${renewed}`, 'render']) await run(job, command);
+    expect(await verdict(job, reportOf(ann, node), node)).toBe('accepted');
+  });
+
   test('rejects a directory that lacks a CA of the node or of the API', async () => {
     const { ann, job, run } = await copies();
     await run(ann, 'certs rotate-ca all --next-phase');
@@ -110,5 +141,90 @@ describe('the check before files are copied', () => {
     // an empty machine
     expect(await verdict(job, 'end cp1 0')).toContain('a CA that this cluster directory does not know');
     expect(await verdict(ann, 'end cp1 0')).toBe('accepted');
+  });
+});
+
+describe('the check accepts', () => {
+  test('files for an external etcd at the paths of kubeadm', async () => {
+    const ca = await madeAuthority();
+    const client = await ca.issue({ commonName: 'client' });
+    const external = {
+      caFile: '/etc/kubernetes/pki/etcd/ca.crt',
+      certFile: '/etc/kubernetes/pki/apiserver-etcd-client.crt',
+      keyFile: '/etc/kubernetes/pki/apiserver-etcd-client.key',
+    };
+    const contents = [ca.certificate, client.certificate, client.key.reveal()];
+    const files = Object.values(external).map((path, i) => ({ path, content: contents[i], sensitive: i === 2 }));
+    const { ann, job } = await copies({
+      etcd: { external: { endpoints: ['https://127.0.0.1:1'], ...external } },
+      files,
+    });
+    expect(await verdict(job, reportOf(ann))).toBe('accepted');
+  });
+
+  test('a job that has no pki/, unless its certificates are older', async () => {
+    const { ann, job, onDay, run } = await copies();
+    rmSync(join(job, 'pki'), { recursive: true });
+    expect(await verdict(job, reportOf(ann))).toBe('accepted');
+    onDay(10);
+    await run(ann, 'certs renew');
+    expect(await verdict(job, reportOf(ann))).toContain('is behind');
+  });
+
+  test('the rollback of a rotation that began with a wrong clock', async () => {
+    const { ann, job, onDay, run } = await copies();
+    onDay(2);
+    await run(ann, 'certs rotate-ca etcd --next-phase');
+    const inTrust = reportOf(ann);
+    onDay(0);
+    await run(ann, 'certs rotate-ca etcd --rollback --next-phase --yes');
+    expect(await verdict(ann, inTrust)).toBe('accepted');
+    expect(await verdict(job, inTrust)).toContain('unknown etcd CA');
+  });
+
+  test.for(['rotate-ca all', 'rotate-sa-key'])(
+    'an older copy that takes over a lost `%s` as the guide says',
+    async (rotation) => {
+      const { ann, job, run } = await copies();
+      for (const _ of [1, 2]) await run(ann, `certs ${rotation} --next-phase --yes`);
+      const generations = `file ${readFileSync(join(ann, 'pki/generations'), 'base64')} /var/lib/bootstrap/generations`;
+      const installed = `${generations}\n${reportOf(ann)}`;
+      expect(await verdict(job, installed)).toContain('#if-the-newest-copy-is-lost');
+
+      cpSync(join(ann, 'pki/generations'), join(job, 'pki/generations'));
+      const changed =
+        rotation === 'rotate-sa-key' ? ['sa.pub'] : ['ca', 'etcd/ca', 'front-proxy-ca'].map((ca) => `${ca}-bundle.crt`);
+      for (const file of changed) cpSync(join(ann, PKI, file), join(job, 'pki', file));
+      await run(job, 'certs renew');
+      expect(await verdict(job, installed)).toBe('accepted');
+      await run(job, `certs ${rotation} --next-phase --yes`);
+    },
+  );
+});
+
+describe('without an API, a recipe waits between nodes', () => {
+  const nodes = [1, 2, 3].map((i) => ({ name: `cp${i}`, addresses: [`192.0.2.1${i}`] }));
+  const UNCONFIRMED = 'changed /etc/kubernetes/manifests/etcd.yaml\n';
+
+  async function awaited(dir: string, reports: readonly string[]) {
+    const space = workspace({ dir });
+    const chosen = nodes.map(({ name }) => name);
+    const request = { space, source: sourceOnDisk(space), kubeconfig: join(dir, 'super-admin.conf'), chosen };
+    const pods = await checkCopy({ warn() {}, note() {} } as never, { ...request, reports: reports.join('\n') });
+    return [...new Set(pods.map(({ node }) => node))];
+  }
+
+  test('for the node on which a change has failed', async () => {
+    const { ann, job, run } = await copies({ nodes });
+    await run(ann, 'render --set spec.scheduler.extraArgs.v=3');
+    const reports = [UNCONFIRMED + reportOf(ann), reportOf(job, 'cp2'), reportOf(job, 'cp3')];
+    expect(await awaited(ann, reports)).toEqual(['cp1', 'cp2', 'cp3']);
+  });
+
+  test('but not while the others need new certificates', async () => {
+    const { ann, job, onDay, run } = await copies({ nodes });
+    onDay(400);
+    await run(ann, 'render --set spec.scheduler.extraArgs.v=3');
+    expect(await awaited(ann, [UNCONFIRMED + reportOf(ann), reportOf(job, 'cp2'), reportOf(job, 'cp3')])).toEqual([]);
   });
 });
