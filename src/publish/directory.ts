@@ -189,7 +189,8 @@ function unwantedFiles(
     if (!chosen.has(node)) skippedNodes.add(node);
   }
 
-  const isInternal = (path: string) => path === INDEX || nodeOf(path) === DELIVERY || isTemporaryName(basename(path));
+  const isInternal = (path: string) =>
+    [INDEX, '.gitignore'].includes(path) || nodeOf(path) === DELIVERY || isTemporaryName(basename(path));
   return present.filter((path) => !wanted.has(path) && !skippedNodes.has(nodeOf(path)) && !isInternal(path));
 }
 

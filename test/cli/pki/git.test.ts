@@ -104,7 +104,7 @@ describe('git stages no unencrypted secret', () => {
 
   test('in a directory of an earlier release, once a command has run, if a pull brings rules for encrypted keys', () => {
     const dir = committed({ encrypted: false, rules: `/pki/\n/nodes/\n${EARLIER_RULES}` });
-    run(dir, 'render');
+    expect(run(dir, 'render').stdout).not.toContain('.gitignore');
     expect(git(dir, 'status', '--porcelain')).toBe('');
     write(dir, '.gitignore', EARLIER_RULES);
     expect(stagedSecrets(dir)).toEqual([]);
