@@ -1,14 +1,31 @@
-import { authoritiesIn, endsWithState, type Generation, type Trust, tokenKeysIn } from '../records/generation.ts';
+import {
+  authoritiesIn,
+  endsWithState,
+  GENERATIONS,
+  type Generation,
+  readGenerations,
+  type Trust,
+  tokenKeysIn,
+  withPresent,
+} from '../records/generation.ts';
 import type { PkiFile, PkiStore } from '../store.ts';
 import { findIssuers } from '../trust/chain.ts';
 import { readCertificates } from '../x509/certificate.ts';
 import { pemBlocks } from '../x509/pem-blocks.ts';
 import { inspectFiles, type RotationFiles } from './files.ts';
-import { beginJournal, beginRollback, enterPhase, type Journal, markPlaced, markVerified } from './journal.ts';
+import {
+  beginJournal,
+  beginRollback,
+  enterPhase,
+  isNotDeployed,
+  type Journal,
+  markPlaced,
+  markVerified,
+} from './journal.ts';
 import { lastRotationIn } from './lost-journal.ts';
 import { knownCertificates, publicTokenKey, readJournal } from './overlay.ts';
 import { type KeyChange, stateIn } from './phase-state.ts';
-import { hasReached, phasesOf, type Rotated } from './phases.ts';
+import { hasReached, type Phase, phasesOf, type Rotated, subjectsText } from './phases.ts';
 
 /** The state of a rotation on the control-plane nodes. */
 export interface TrustOnNodes {
@@ -18,6 +35,8 @@ export interface TrustOnNodes {
 }
 
 interface RotatedKeys extends KeyChange {
+  /** Which of the two the node trusts. */
+  readonly trusted: Readonly<Record<'old' | 'fresh', boolean>>;
   /** The new certificate or public key, if this copy does not have it. */
   readonly missing: PkiFile | undefined;
 }
@@ -26,6 +45,8 @@ interface Restored {
   readonly journal: Journal;
   /** New certificates and public keys for the rotation. */
   readonly files: readonly PkiFile[];
+  /** Those of the nodes, with the phases that they have not recorded. */
+  readonly generations: readonly Generation[];
 }
 
 /**
@@ -44,19 +65,35 @@ export function restoreJournal(store: PkiStore, own: Trust, onNodes: TrustOnNode
   const subjects = pairs.map(({ name }) => name);
   if (!subjects.length) return 'the nodes trust no CA or key that this copy does not have';
 
-  const phase = phasesOf(subjects).find((each) => endsWithState(onNodes.generations, stateIn(each, own, pairs)));
-  if (!phase)
+  const isRecorded = (each: Phase) => endsWithState(onNodes.generations, stateIn(each, own, pairs));
+  const recorded = onNodes.generations.length ? phasesOf(subjects).find(isRecorded) : 'prepare';
+  if (!recorded)
     return 'more than a rotation of CAs or keys has changed since this copy was made, for example the control-plane nodes';
 
   const files = pairs.flatMap(({ missing }) => missing ?? []);
+  const phase = recorded === 'prepare' ? phaseInFiles(pairs, files.length ? undefined : ownJournal) : recorded;
   if (phase === 'distrust' && files.length)
     return 'the nodes no longer trust the CA or key of this copy, and it lacks the new one';
 
+  const past = phasesOf(subjects).filter((each) => each !== 'prepare' && hasReached(phase, each));
+  let generations = onNodes.generations.length
+    ? onNodes.generations
+    : readGenerations(store.read(GENERATIONS)?.text ?? '');
+  const unrecorded = past.slice(past.findIndex((each) => endsWithState(generations, stateIn(each, own, pairs))) + 1);
+  for (const each of unrecorded) {
+    const origin = {
+      since: now.toISOString(),
+      by: 'a lost copy',
+      what: `rotation of ${subjectsText(subjects)}, phase ${each}`,
+    };
+    generations = withPresent(generations, stateIn(each, own, pairs), origin);
+  }
+
   // this copy has a journal and all new keys, so it only needs to catch up with the nodes
-  if (ownJournal && !files.length) return { journal: { ...enterPhase(ownJournal, phase, now), settings: '' }, files };
+  if (ownJournal && !files.length)
+    return { journal: { ...enterPhase(ownJournal, phase, now), settings: '' }, files, generations };
 
   // otherwise record the phases that the nodes have reached, and roll back from there
-  const past = phasesOf(subjects).filter((each) => each !== 'prepare' && hasReached(phase, each));
   let journal = beginJournal(subjects, now);
   for (const each of past) {
     const rendered = lastRotationIn(onNodes.generations).find((one) => one.phase === each);
@@ -64,7 +101,19 @@ export function restoreJournal(store: PkiStore, own: Trust, onNodes: TrustOnNode
     journal = markPlaced(journal, now);
     journal = markVerified(journal, now);
   }
-  return { journal: { ...beginRollback(journal, now), settings: '' }, files };
+  return { journal: { ...beginRollback(journal, now), settings: '' }, files, generations };
+}
+
+/**
+ * The phase of nodes whose files were copied manually, which records no generation. Their bundles do not show which key signs, so a
+ * rollback assumes that the new one does.
+ * @param journal of a copy that has all new keys
+ */
+function phaseInFiles(pairs: readonly RotatedKeys[], journal: Journal | undefined): Phase {
+  if (!pairs.some(({ trusted }) => trusted.fresh)) return 'prepare';
+  if (pairs.some(({ trusted }) => !trusted.old)) return 'distrust';
+  if (journal && isNotDeployed(journal)) return 'trust';
+  return pairs[0]?.name === 'service-account' ? 'sign' : 'issue';
 }
 
 /** Undefined if this CA or key is not being rotated. */
@@ -90,5 +139,7 @@ function rotatedKeysOf(files: RotationFiles, own: Trust, bundle: string): Rotate
   const missing = prepared === undefined ? { path: paths.certificate.new, content: fresh } : undefined;
   const issuers = isServiceAccount ? [] : findIssuers(readCertificates(old + fresh), knownCertificates(files));
   const removed = issuers.filter(({ pem }) => !trustedOnNodes.includes(pem)).map(({ pem }) => digestOf(pem));
-  return { name, old: digestOf(old), fresh: digestOf(fresh), issuers: removed, missing };
+  const isTrusted = (pem: string) => trustedOnNodes.map(digestOf).includes(digestOf(pem));
+  const trusted = { old: isTrusted(old), fresh: isTrusted(fresh) };
+  return { name, old: digestOf(old), fresh: digestOf(fresh), issuers: removed, trusted, missing };
 }

@@ -261,7 +261,8 @@ export async function restoreRotation(
     if (!outdated)
       throw new BootstrapError('usage', 'this cluster directory is up to date: no rotation has to be restored');
 
-    const histories = [...records].map(([node, { generations }]) => ({ node, generations }));
+    const newer = [...records].filter(([, { name }]) => outdated.who.includes(name));
+    const histories = (newer.length ? newer : [...records]).map(([node, { generations }]) => ({ node, generations }));
     const [newest] = histories.sort((a, b) => b.generations.length - a.generations.length);
     const generations = newest?.generations ?? [];
     const bundles = newest ? await trustBundlesOn(newest.node) : new Map();
@@ -277,7 +278,7 @@ export async function restoreRotation(
     await store.write(restored.files);
     await writeJournal(store, withFingerprints(store, restored.journal));
     // the history is written last: until then, this copy counts as stale and must not change anything
-    await store.write([{ path: GENERATIONS, content: generationsText(generations) }]);
+    await store.write([{ path: GENERATIONS, content: generationsText(restored.generations) }]);
     return restored.journal;
   });
 }

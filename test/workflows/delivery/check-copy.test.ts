@@ -1,4 +1,4 @@
-import { cpSync, existsSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
+import { cpSync, existsSync, mkdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
 import { createServer } from 'node:https';
 import { join } from 'node:path';
 import { setTimeout } from 'node:timers/promises';
@@ -51,6 +51,8 @@ async function verdict(dir: string, reports: string, node = 'cp1'): Promise<stri
     return `${error.message} ${error.hint}`;
   }
 }
+
+// @module-tag slow: 20 s
 
 describe('the check before files are copied', () => {
   test.for(['apiserver', 'etcd/peer', 'admin', 'kubelet'])('rejects an older certificate %s', async (name) => {
@@ -183,7 +185,7 @@ describe('the check accepts', () => {
   });
 
   test.for(['rotate-ca all', 'rotate-sa-key'])(
-    'an older copy that takes over a lost `%s` as the guide says',
+    'an older copy that rolls back a lost `%s` as the guide says',
     async (rotation) => {
       const { ann, job, run } = await copies();
       for (const _ of [1, 2]) await run(ann, `certs ${rotation} --next-phase --yes`);
@@ -192,12 +194,22 @@ describe('the check accepts', () => {
       expect(await verdict(job, installed)).toContain('#if-the-newest-copy-is-lost');
 
       cpSync(join(ann, 'pki/generations'), join(job, 'pki/generations'));
-      const changed =
-        rotation === 'rotate-sa-key' ? ['sa.pub'] : ['ca', 'etcd/ca', 'front-proxy-ca'].map((ca) => `${ca}-bundle.crt`);
-      for (const file of changed) cpSync(join(ann, PKI, file), join(job, 'pki', file));
-      await run(job, 'certs renew');
-      expect(await verdict(job, installed)).toBe('accepted');
-      await run(job, `certs ${rotation} --next-phase --yes`);
+      const isOfCas = rotation === 'rotate-ca all';
+      const files = isOfCas
+        ? ['ca', 'etcd/ca', 'front-proxy-ca'].map((ca) => [`${ca}-bundle.crt`, `${ca}.crt`])
+        : [['sa.pub', 'sa.pub']];
+      mkdirSync(join(job, 'pki/rotation/new/etcd'), { recursive: true });
+      for (const [onNode = '', file = ''] of files) {
+        const blocks = readFileSync(join(ann, PKI, onNode), 'utf8').split(/(?=-----BEGIN)/);
+        writeFileSync(join(job, 'pki/rotation/new', file), blocks.at(-1) ?? '');
+      }
+
+      for (const _ of ['trust', 'prepare']) {
+        await run(job, `certs ${rotation} --rollback --next-phase --yes${isOfCas ? '' : ' --tokens-last 0s'}`);
+        expect(await verdict(job, installed)).toBe('accepted');
+      }
+      const trusted = join(PKI, isOfCas ? 'ca-bundle.crt' : 'sa.pub');
+      expect(readFileSync(join(job, trusted), 'utf8').match(/BEGIN/g)).toHaveLength(1);
     },
   );
 });
