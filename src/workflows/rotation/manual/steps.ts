@@ -73,8 +73,8 @@ export function listDeliverySteps(
   const isFirstPhase = currentRecord(journal).phase === 'trust' && !isRollback(journal);
 
   const steps: PlannedStep[] = [];
-  if (isFirstPhase)
-    steps.push(step('manual', 'Back up etcd and pki/: the new keys exist only in this cluster directory'));
+  const keepKeys = isEncrypted(run.store.directory) ? 'Back up etcd, and commit pki/' : 'Back up etcd and pki/';
+  if (isFirstPhase) steps.push(step('manual', `${keepKeys}: the new keys exist only in this cluster directory`));
   if (s3Of(run.loaded.cluster))
     steps.push(
       step('manual', 'Store a copy of pki/ with your backups: without SSH, the copy in the bucket is not updated'),
