@@ -34,16 +34,22 @@ export function findNewerTrust(
   node: History & { readonly keys?: TrustedKeys },
 ): readonly NewerTrust[] {
   // a generation is recorded on a node before its files are installed, so the recorded one may still be incomplete there
-  const recorded = own.generations.findIndex(({ id }) => id === node.generations.at(-1)?.id);
+  const last = node.generations.at(-1);
+  const recorded = own.generations.findIndex(({ id }) => id === last?.id);
   const pending = inOrder(own.generations).slice(Math.max(recorded, 1));
 
   return [...(node.keys ?? [])].flatMap(([subject, keys]): readonly NewerTrust[] => {
     const trusted = [...own.trust].filter((line) => line.startsWith(`${subject} trusts `));
     if (!trusted.length || !keys.length) return [];
 
+    // only the end of a rotation, or its rollback, removes a key from a node that is in the middle of it
+    const step = last && rotationStep(last);
+    const isRotating = step?.subjects.includes(subject) && !['prepare', 'distrust'].includes(step.phase);
+    const removals = isRotating ? pending.filter(rotationStep) : pending;
+
     const isUnknown = (key: TrustedKey, at: number) => {
       const isAfterKnown = keys.findLastIndex(({ line }) => own.trust.has(line)) === at - 1 && at > 0;
-      return !own.trust.has(key.line) && !pending.some((each) => mayHaveRemoved(each, subject, key, isAfterKnown));
+      return !own.trust.has(key.line) && !removals.some((each) => mayHaveRemoved(each, subject, key, isAfterKnown));
     };
     if (keys.some(isUnknown)) return [{ subject, kind: 'unknown' }];
 

@@ -4,7 +4,7 @@ import { allNodes } from '../../config/cluster.ts';
 import type { NodeFile, NodeFiles } from '../../node-files/node-files.ts';
 import { effectWord, inPlacingOrder } from '../../node-files/revision-index.ts';
 import { isEncrypted } from '../../pki/age/keys.ts';
-import { GENERATIONS, generationsText, readGenerations } from '../../pki/records/generation.ts';
+import { GENERATIONS, type Generation, generationsText, readGenerations } from '../../pki/records/generation.ts';
 import { openPlainStore } from '../../pki/store.ts';
 import { DELIVERY, renderedFile } from '../../publish/directory.ts';
 import { MANIFESTS } from '../../render/layout.ts';
@@ -121,6 +121,12 @@ function sharedTexts(space: Workspace): DeliveryTexts {
 export function generationsLine({ dir }: Pick<Workspace, 'dir'>): string {
   const generations = readGenerations(openPlainStore(dir).read(GENERATIONS)?.text ?? '');
   return `generations=${shellQuoted(generationsText(generations).trimEnd())}\n`;
+}
+
+/** The reverse of {@link generationsLine}. The scripts of release 0.6.0 have none. */
+export function generationsInScript(script: string): readonly Generation[] {
+  const [, quoted = ''] = /^generations='(.*?)'\n\n/ms.exec(script) ?? [];
+  return readGenerations(quoted);
 }
 
 function scriptWriter(space: Workspace) {

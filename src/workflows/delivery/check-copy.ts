@@ -1,3 +1,4 @@
+import { existsSync } from 'node:fs';
 import { openApi } from '../../clients/api-client.ts';
 import { servedCertificate } from '../../clients/https-client.ts';
 import { readKubeconfig } from '../../clients/kubeconfig.ts';
@@ -89,7 +90,7 @@ export async function checkCopy(run: Run, request: CopyRequest): Promise<readonl
   // only kubelets that have run are protected from changes, so that a setting with which one never started can be corrected
   const inUse = nodes.filter(({ node }) => reports.get(node)?.hasPods || api?.view.nodes.has(node.toLowerCase()));
   const ofChosen = new Map([...reports].filter(([node]) => chosen.includes(node)));
-  const outdated = outdatedTrustRejections(store, nodes, api?.record);
+  const outdated = outdatedTrustRejections(source, store, nodes, api?.record);
   rejectAll([
     ...(outdated.length ? outdated : olderCertificateRejections(source, ofChosen, Date.now())),
     ...(await findHarmfulChanges(comparison)),
@@ -136,6 +137,8 @@ async function askApi({ signal }: Run, request: CopyRequest, store: PkiStore): P
   const { space, kubeconfig } = request;
   const readStored = (path: string) => store.read(path)?.text;
   const hint = '`bootstrap render` writes it';
+  if (!existsSync(kubeconfig)) throw new BootstrapError('usage', `${space.show(kubeconfig)} does not exist`, { hint });
+
   const { server, ...access } = readKubeconfig(kubeconfig, space.show(kubeconfig), hint, readStored);
   const api = openApi({ ...access, what: `the API at ${server}` });
   try {

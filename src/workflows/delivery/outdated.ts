@@ -5,14 +5,24 @@ import {
   outdatedDirectoryLines,
   recordInFiles,
 } from '../../health/state/generations.ts';
+import { generationsInScript } from '../../operation/directory/delivery-files.ts';
 import { findRenewed, judgeInstalled } from '../../pki/checks/newer.ts';
 import { AUTHORITY_PATHS } from '../../pki/inventory.ts';
 import { NODE_LEAVES } from '../../pki/pki.ts';
-import { authoritiesIn, GENERATIONS, readGenerations, type Trust, tokenKeysIn } from '../../pki/records/generation.ts';
+import {
+  authoritiesIn,
+  endsWithState,
+  GENERATIONS,
+  readGenerations,
+  type Trust,
+  tokenKeysIn,
+} from '../../pki/records/generation.ts';
+import { possibleStates } from '../../pki/rotation/phase-state.ts';
 import type { PkiStore } from '../../pki/store.ts';
 import { CHAIN } from '../../pki/trust/chain.ts';
 import { type Certificate, certificatesIn, isIssuedBy, joinPem } from '../../pki/x509/certificate.ts';
 import { unlessDamaged } from '../../pki/x509/pem-blocks.ts';
+import { DELIVERY } from '../../publish/directory.ts';
 import { KUBELET_CONFIG, PKI } from '../../render/layout.ts';
 import type { Rejection } from '../../rollout/changes/rejection.ts';
 import type { ComparedNode } from '../../rollout/changes/without-apply.ts';
@@ -23,11 +33,15 @@ import { certificatePath, renderedCertificates, trustedIn } from './stale-files.
 
 /** Rejects a directory that predates a change of the CAs, the keys or the control-plane nodes. */
 export function outdatedTrustRejections(
+  source: DeliverySource,
   store: PkiStore,
   nodes: readonly ComparedNode[],
   ofApi: GenerationRecord | undefined,
 ): readonly Rejection[] {
-  const generations = readGenerations(store.read(GENERATIONS)?.text ?? '');
+  // without pki/generations, the scripts show what the files were rendered with
+  const stored = readGenerations(store.read(GENERATIONS)?.text ?? '');
+  const script = source.read(DELIVERY, `${nodes.find(({ isChosen }) => isChosen)?.node}.script`);
+  const generations = stored.length ? stored : generationsInScript(String(script));
   const hasControlPlane = nodes.some(({ now }) => now?.processes.size);
   const ofNodes = nodes.flatMap(({ node, now }) => {
     // a wiped machine may still have the generations of its previous cluster
@@ -42,8 +56,25 @@ export function outdatedTrustRejections(
   const records = generations.length ? [...ofNodes, ...(ofApi ? [ofApi] : [])] : ofNodes.map(withoutGenerations);
   const outdated = findOutdatedDirectory({ generations, trust: trustIn(store, nodes) }, records);
   if (!outdated) return [];
+  if (outdated.kind === 'unrelated' && hasLostHistory(store, ofNodes)) {
+    const way = `copy /var/lib/bootstrap/generations from a control-plane node to pki/, and run \`${source.renderCommand}\``;
+    return [
+      {
+        field: 'pki/',
+        what: `the nodes have the keys of this directory, but pki/${GENERATIONS} was lost or reverted`,
+        way,
+      },
+    ];
+  }
+
   const way = `${outdatedDirectoryHint(outdated)}. Without SSH, see docs/guides/deliver-files.md#if-the-newest-copy-is-lost`;
   return [{ field: 'pki/', what: outdatedDirectoryLines(outdated).join('; '), way }];
+}
+
+/** Whether the last generation of a node is exactly the present state of `pki/`. */
+function hasLostHistory(store: PkiStore, records: readonly GenerationRecord[]): boolean {
+  const [longest] = records.toSorted((a, b) => b.generations.length - a.generations.length);
+  return possibleStates(store, undefined).some((state) => endsWithState(longest?.generations ?? [], state));
 }
 
 const withoutGenerations = (record: GenerationRecord): GenerationRecord => ({ ...record, generations: [] });

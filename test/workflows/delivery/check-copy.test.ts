@@ -146,6 +146,50 @@ describe('the check before files are copied', () => {
   });
 });
 
+describe('with the generations that a recipe has recorded', () => {
+  const NEXT = 'certs rotate-ca all --next-phase --yes';
+  const recorded = (dir: string) =>
+    `file ${readFileSync(join(dir, 'pki/generations'), 'base64')} /var/lib/bootstrap/generations\n${reportOf(dir)}`;
+
+  test.for(['pki/generations', 'pki'])('a copy from the phase trust without %s brings no old CA back', async (lost) => {
+    const { ann, job, run } = await copies();
+    await run(ann, NEXT);
+    cpSync(ann, job, { recursive: true });
+    rmSync(join(job, lost), { recursive: true });
+    expect(await verdict(job, recorded(ann))).toBe('accepted');
+
+    for (const _ of [1, 2, 3]) await run(ann, NEXT);
+    expect(await verdict(job, recorded(ann))).toContain('has newer records');
+  });
+
+  test('a directory that has dropped its rotation does not remove the new CAs', async () => {
+    const { ann, job, run } = await copies();
+    for (const _ of [1, 2]) await run(ann, NEXT);
+    // as release 0.6.0 renders without the journal
+    const dropped = `${'1'.repeat(32)}\t${new Date().toISOString()}\tann@desk\tCAs, keys or control-plane nodes were changed\n`;
+    writeFileSync(join(job, 'pki/generations'), readFileSync(join(ann, 'pki/generations'), 'utf8') + dropped);
+    await run(job, 'render');
+    expect(await verdict(job, recorded(ann))).toContain('trusts an unknown etcd CA');
+  });
+
+  test.for([2, 4])(
+    'a lost pki/generations is named after %i runs of a rotation, with advice that works',
+    async (runs) => {
+      const { ann, job, run } = await copies();
+      for (let i = 0; i < runs; i++) await run(ann, NEXT);
+      const installed = recorded(ann);
+      cpSync(join(ann, 'pki/generations'), join(job, 'of-node'));
+      rmSync(join(ann, 'pki/generations'));
+      await run(ann, 'render');
+      expect(await verdict(ann, installed)).toContain('pki/generations was lost or reverted');
+
+      cpSync(join(job, 'of-node'), join(ann, 'pki/generations'));
+      await run(ann, 'render');
+      expect(await verdict(ann, installed)).toBe('accepted');
+    },
+  );
+});
+
 describe('the check accepts', () => {
   test('files for an external etcd at the paths of kubeadm', async () => {
     const ca = await madeAuthority();
