@@ -89,10 +89,10 @@ export async function run(team: Team, copy: Copy, command: string, conditions: C
   return ran;
 }
 
-/** The error with its advice, in one line. */
+/** The error with its advice, in one line. If it is about several files, their lines come before it. */
 export const errorIn = ({ stderr }: Ran): string =>
   stderr
-    .slice(Math.max(0, stderr.search(/^error:/m)))
+    .slice(Math.max(0, stderr.search(/^(?:error:|\S*pki\/\S+: )/m)))
     .replace(/^ *Log of all actions.*/m, '')
     .replace(/\s+/g, ' ')
     .trim();

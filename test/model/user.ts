@@ -105,6 +105,8 @@ async function followAdvice(team: Team, copy: Copy, failure: Ran, tried: Set<str
 
   tried.add(keyOf(advice));
   const ran = await advice.follow();
+  // with other files in pki/, `render` is worth another try
+  if (!ran) for (const key of tried) if (key.startsWith('render:')) tried.delete(key);
   if (ran?.status && (await followAdvice(team, copy, ran, tried))) tried.delete(keyOf(advice));
   return true;
 }
