@@ -5,6 +5,7 @@ import { shellQuoted } from '../../util/posix-quote.ts';
 import type { PkiStore } from '../store.ts';
 import { CHAIN } from '../trust/chain.ts';
 import { inspectFiles, keepsKey, MISSING, type RotationFiles } from './files.ts';
+import { removalAdvice } from './finished-elsewhere.ts';
 import {
   beginRollback,
   canRollBack,
@@ -81,6 +82,10 @@ const inspectAll = (store: PkiStore, journal: Journal): readonly RotationFiles[]
 
 const canFinish = (store: PkiStore, journal: Journal): boolean =>
   inspectAll(store, journal).every((files) => !faultsAhead(files).length);
+
+/** Whether the rotation needs new keys or certificates that this directory does not have. */
+export const lacksNewFiles = (store: PkiStore, journal: Journal): boolean =>
+  inspectAll(store, journal).some((files) => faultsAhead(files).some((path) => sideOfFile(path) === 'new'));
 
 function canFinishRollback(store: PkiStore, journal: Journal): boolean {
   return canRollBack(journal) && canFinish(store, beginRollback(journal, new Date()));
@@ -165,12 +170,36 @@ function adviceFor(files: RotationFiles, path: string): string {
   if (wantedIn(files, path).includes(inPartner))
     return `its content is in ${shownOnDisk(store, partner)}: exchange the two files`;
 
+  if (isOfIntactPair(files, path)) return adviceForPair(files, path);
+
   const ways = [restoreAdvice(files, path)];
   if (path === 'sa.pub' && canDeriveAccepted(files, phase)) ways.push('Or remove it: it is derived from the keys');
   if (path === 'sa.key' && !files.keys.old.fingerprint)
     ways.push(`Or keep only its public key in ${store.shown(paths.trusted)}, and add the others again afterwards`);
 
   return [...ways, ...adviceIfLost(files, path)].join('.\n  ');
+}
+
+/** Whether a file is a key that matches the certificate or public key next to it, or is that certificate. */
+function isOfIntactPair({ store, paths }: RotationFiles, path: string): boolean {
+  const pair = [paths.key[sideOfFile(path)], paths.certificate[sideOfFile(path)]];
+  const [key = [], certified = []] = pair.map((each) => probeFile(store, each).fingerprints);
+  return pair.includes(path) && key.some((each) => certified.includes(each));
+}
+
+/** Such a key may be the one that the cluster uses now, so nothing must overwrite it. */
+function adviceForPair(files: RotationFiles, path: string): string {
+  const { store, journal, paths } = files;
+  const side = sideOfFile(path);
+  const ways = [
+    `${shownOnDisk(store, paths.key[side])} matches ${store.shown(paths.certificate[side])}: do not overwrite them`,
+  ];
+  const resume = `${commandOf(journal.subjects)}${isRollback(journal) ? ' --rollback' : ''} ${resumeOption(journal)}`;
+  if (!faultsAhead(files).includes(path)) return `${ways[0]}. \`${resume}\` finishes the rotation`;
+
+  if (side === 'old') ways.push(`If they are from a copy that has finished this rotation, ${removalAdvice(store)}`);
+  ways.push('If they do not belong here, move both out of pki/, and run the same command again');
+  return ways.join('.\n  ');
 }
 
 /** How the rotation can end without a file; empty if it cannot. */
@@ -208,7 +237,10 @@ function restoreAdvice(files: RotationFiles, path: string): string {
   if (path === paths.trusted) return `${fromBackup}, or copy ${PKI_ON_NODES}/${path} from a control-plane node`;
   if (!path.endsWith('.key')) {
     const isOnNodes = sideOfFile(path) === 'old' || !isNotDeployed(journal);
-    return isOnNodes ? `${fromBackup}, or from ${PKI_ON_NODES}/${paths.trusted} on a control-plane node` : fromBackup;
+    const kind = subject === 'service-account' ? 'key' : 'certificate';
+    const block = sideOfFile(path) === 'new' ? `the last ${kind}` : `the old ${kind}`;
+    const fromNode = `${fromBackup}, or take only ${block} of ${PKI_ON_NODES}/${paths.trusted} on a control-plane node`;
+    return isOnNodes ? fromNode : fromBackup;
   }
 
   // the nodes have only the key that signs, and none of the etcd CA and the front-proxy CA

@@ -5,8 +5,18 @@ import type { PkiStore } from '../store.ts';
 import { findIssuers } from '../trust/chain.ts';
 import { certificatesIn } from '../x509/certificate.ts';
 import { keyFingerprint } from '../x509/keys.ts';
-import { inspectFiles, type RotationFiles } from './files.ts';
-import { beginJournal, enterPhase, isNotDeployed, JOURNAL, type Journal, markPlaced, markVerified } from './journal.ts';
+import { inspectFiles, keepsKey, type RotationFiles } from './files.ts';
+import { rejectFinishedElsewhere } from './finished-elsewhere.ts';
+import {
+  beginJournal,
+  enterPhase,
+  isNotDeployed,
+  JOURNAL,
+  type Journal,
+  markPlaced,
+  markVerified,
+  NEW,
+} from './journal.ts';
 import { fingerprintsIn, readRendered } from './key-file.ts';
 import { knownCertificates, readJournal } from './overlay.ts';
 import { type KeyChange, possibleStates, shortened, stateIn } from './phase-state.ts';
@@ -51,15 +61,18 @@ export function lastRotationIn(generations: readonly Generation[]): readonly Ren
 /**
  * The journal that `pki/` should have, if its own is lost, or older than the last phase that was rendered. That phase is repeated.
  * @param store without the overlay of a rotation
+ * @throws BootstrapError `refused` if its own is left over from a finished rotation
  */
 export function rebuildJournal(store: PkiStore, cluster: Cluster | undefined): Journal | undefined {
+  const stored = readJournal(store);
+  if (stored) rejectFinishedElsewhere(store, stored);
+
   const generations = readGenerations(store.read(GENERATIONS)?.text ?? '');
   const phases = lastRotationIn(generations);
   const [first] = phases;
   const last = phases.at(-1);
   if (!first || !last) return undefined;
 
-  const stored = readJournal(store);
   if ((stored && !isBehind(stored, last)) || !isInPhase(store, cluster, stored, generations, last)) return undefined;
 
   let journal = beginJournal(last.subjects, first.since);
@@ -126,6 +139,27 @@ export function rejectLostJournal(store: PkiStore, cluster: Cluster | undefined)
   const command = `${commandOf(rebuilt.subjects)}${rebuilt.direction === 'back' ? ' --rollback' : ''}`;
   throw new BootstrapError('refused', lostJournalText(store, rebuilt), {
     hint: `restore it with git, or from a backup of pki/. Otherwise \`${command}\` rebuilds it, and changes no node`,
+  });
+}
+
+/**
+ * Detects a rotation whose journal and generations are both lost. Call it after the attempt to rebuild the journal.
+ * @throws BootstrapError `refused` if `nodes/` trusts new keys of `pki/rotation/`
+ */
+export function rejectUnrecordedRotation(store: PkiStore): void {
+  if (store.read(JOURNAL)) return;
+
+  const isRendered = (subject: Rotated) => {
+    const files = inspectFiles(store, beginJournal([subject], new Date()), subject);
+    const { paths, keys } = files;
+    if (!(store.read(paths.certificate.new) ?? store.read(paths.key.new)) || keepsKey(files)) return false;
+    return fingerprintsIn(readRendered(store, paths.trusted)?.text ?? '').includes(keys.new.fingerprint);
+  };
+  if (![...CAS, 'service-account' as const].some(isRendered)) return;
+
+  const message = `${store.shown(JOURNAL)}: is missing, and ${store.shown(GENERATIONS)} shows no rotation, but nodes/ already trusts the keys in ${store.shown(NEW)}`;
+  throw new BootstrapError('refused', message, {
+    hint: 'restore both files with git, or from a backup of pki/. Otherwise copy /var/lib/bootstrap/generations from a control-plane node to pki/, and repeat the command of that rotation, which rebuilds the journal',
   });
 }
 

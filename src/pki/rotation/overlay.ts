@@ -7,6 +7,7 @@ import { keyFingerprint, publicPem } from '../x509/keys.ts';
 import { pemBlocks } from '../x509/pem-blocks.ts';
 import { describeFault, faultError, faultsIn, signerIn } from './faults.ts';
 import { inspectFiles, keepsKey, pathsOf, type RotationFiles } from './files.ts';
+import { rejectFinishedElsewhere } from './finished-elsewhere.ts';
 import { currentRecord, isRollback, JOURNAL, type Journal, parseJournal, type Side } from './journal.ts';
 import { fingerprintsIn } from './key-file.ts';
 import { CAS, hasReached, type Phase, type Rotated, rotatedIn } from './phases.ts';
@@ -30,6 +31,7 @@ export function readJournal(store: PkiStore): Journal | undefined {
 export function withRotation(store: PkiStore): PkiStore {
   const journal = readJournal(store);
   if (!journal) return store;
+  rejectFinishedElsewhere(store, journal);
 
   // the keys of `encryption` are in separate files, and the journal selects those of each phase
   const subjects = new Map<string, Rotated>();

@@ -139,8 +139,9 @@ export async function writeJournal(store: PkiStore, journal: Journal): Promise<J
  * Until the journal is removed, the store returns the files of the last phase, so an interrupted run does no harm and can be
  * resumed with the same call.
  * @param store without the overlay of a rotation
+ * @param keepsNewFiles `pki/rotation/` stays
  */
-export async function finishRotation(store: PkiStore, journal: Journal): Promise<void> {
+export async function finishRotation(store: PkiStore, journal: Journal, keepsNewFiles = false): Promise<void> {
   if (journal.encryption) await settle(store, journal);
 
   const subjects = rotatedIn(journal.subjects);
@@ -154,11 +155,11 @@ export async function finishRotation(store: PkiStore, journal: Journal): Promise
     if (!isNotDeployed(journal))
       for (const subject of subjects) await untrustNew(inspectFiles(store, journal, subject));
     // before the journal: the next rotation would take over keys that are left
-    await store.removeTree('rotation');
+    if (!keepsNewFiles) await store.removeTree('rotation');
   }
 
   await store.remove([JOURNAL]);
-  await store.removeTree('rotation');
+  if (!keepsNewFiles) await store.removeTree('rotation');
 }
 
 /** The bundle or `sa.pub` has the new key only if the user has restored it from a node. */

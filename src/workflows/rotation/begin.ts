@@ -1,4 +1,5 @@
 import { randomBytes } from 'node:crypto';
+import { existsSync } from 'node:fs';
 import { isDeepStrictEqual } from 'node:util';
 import type { Cluster } from '../../config/cluster.ts';
 import { type OutdatedDirectory, trustBundlesOn } from '../../health/state/generations.ts';
@@ -9,7 +10,7 @@ import type { Run } from '../../operation/run.ts';
 import { isEncrypted } from '../../pki/age/keys.ts';
 import { pkiInventory } from '../../pki/inventory.ts';
 import { GENERATIONS, generationsText } from '../../pki/records/generation.ts';
-import { findLostKeys, rejectFaults } from '../../pki/rotation/faults.ts';
+import { findLostKeys, lacksNewFiles, rejectFaults } from '../../pki/rotation/faults.ts';
 import { inspectFiles, keepsKey, withFingerprints } from '../../pki/rotation/files.ts';
 import {
   beginJournal,
@@ -21,7 +22,7 @@ import {
   resumeOption,
 } from '../../pki/rotation/journal.ts';
 import { shownOnDisk } from '../../pki/rotation/key-file.ts';
-import { lostJournalText, rebuildJournal } from '../../pki/rotation/lost-journal.ts';
+import { lostJournalText, rebuildJournal, rejectUnrecordedRotation } from '../../pki/rotation/lost-journal.ts';
 import { isPrepared, rejectSameTrust, warnAboutNewAuthority } from '../../pki/rotation/new-authority.ts';
 import { knownCertificates, readJournal } from '../../pki/rotation/overlay.ts';
 import { commandOf, rotatedIn, type Subject, subjectsText } from '../../pki/rotation/phases.ts';
@@ -52,10 +53,11 @@ export async function beginRotation(
 ): Promise<Journal> {
   const { store, loaded, settings } = run;
   const journal = readJournal(store);
+  rejectUnrecordedRotation(store);
   rejectOtherRotation(journal, settings.subjects, rollback);
   rejectWithoutControlPlane(loaded.cluster);
 
-  if (rollback) return checkFiles(run, rejectIrreversible(journal), true);
+  if (rollback) return checkFiles(run, rejectIrreversible(store, journal), true);
   if (journal && !isNotDeployed(journal)) return checkFiles(run, rejectOtherAuthority(run, journal), false);
 
   for (const given of settings.given) rejectSameTrust(given, store);
@@ -109,13 +111,13 @@ async function checkFiles(run: RotationRun, from: Journal, rollback: boolean): P
 }
 
 /** Rebuilds a journal that is lost or outdated. The caller must hold the lock of the cluster directory. */
-export async function repairJournal({
-  loaded,
-  store,
-  warn,
-}: Pick<RotationRun, 'loaded' | 'store' | 'warn'>): Promise<Journal | undefined> {
+export async function repairJournal(
+  { loaded, store, warn }: Pick<RotationRun, 'loaded' | 'store' | 'warn'>,
+  rollback = false,
+): Promise<Journal | undefined> {
   const rebuilt = rebuildJournal(store, loaded.cluster);
   if (!rebuilt) return undefined;
+  if (rollback) rejectIrreversible(store, rebuilt);
 
   warn(`${lostJournalText(store, rebuilt)}. It was rebuilt, and that phase is repeated`);
   return writeJournal(store, rebuilt);
@@ -133,15 +135,16 @@ function noteCreated(run: RotationRun, paths: readonly string[]): void {
   for (const path of paths) run.note(`created ${run.store.shown(path)}`);
 }
 
-/** If `work` starts a rotation but fails before its first phase, no rotation stays in progress. */
+/** If `work` starts a rotation but fails before its first phase, no rotation stays in progress. Keys that were there before stay. */
 export async function discardIfRejected<T>({ store }: RotationRun, work: () => Promise<T>): Promise<T> {
   if (readJournal(store)) return work();
 
+  const hadNewFiles = existsSync(store.shown('rotation'));
   try {
     return await work();
   } catch (error) {
     const journal = readJournal(store);
-    if (journal && isNotDeployed(journal)) await finishRotation(store, journal);
+    if (journal && isNotDeployed(journal)) await finishRotation(store, journal, hadNewFiles);
     throw error;
   }
 }
@@ -224,11 +227,13 @@ async function prepareJournal(run: RotationRun, listsFiles: boolean): Promise<Jo
 }
 
 /** @throws BootstrapError if no rotation can be rolled back */
-function rejectIrreversible(journal: Journal | undefined): Journal {
+function rejectIrreversible(store: RotationRun['store'], journal: Journal | undefined): Journal {
   if (!journal) throw new BootstrapError('usage', 'no rotation is in progress: there is nothing to roll back');
   if (!canRollBack(journal)) {
     const message = 'control-plane nodes may no longer trust the old one: a rollback is impossible';
-    const hint = `continue: ${commandOf(journal.subjects)} ${resumeOption(journal)}; to replace the new one, start another rotation afterwards`;
+    const hint = lacksNewFiles(store, journal)
+      ? 'this directory lacks the new keys: you need a newer copy of pki/, from git, a backup, or whoever ran the rotation'
+      : `continue: ${commandOf(journal.subjects)} ${resumeOption(journal)}; to replace the new one, start another rotation afterwards`;
     throw new BootstrapError('refused', message, { hint });
   }
   return journal;

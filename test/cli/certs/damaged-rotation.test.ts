@@ -228,3 +228,64 @@ test('an API with a certificate of an unknown CA stops a phase and a rollback', 
   }
   expect(read('pki/rotation.json')).toBe(journal);
 });
+
+test('a rejected command keeps the new keys that it has not created', async () => {
+  const { remove, run, read, dir } = await rotating(CAS, 2);
+  const [key, generations] = [read('pki/rotation/new/ca.key'), read('pki/generations')];
+  for (const path of ['pki/rotation.json', 'pki/generations']) remove(path);
+  for (const command of [CAS, TOKENS])
+    expect(run(76, ...command)).toMatch(/pki\/rotation\.json: is missing.*pki\/generations.*from a control-plane node/);
+  expect(existsSync(join(dir, 'pki/rotation.json'))).toBe(false);
+
+  // nothing shows any longer that the keys are in use
+  remove('nodes');
+  run(76, ...CAS);
+  writeFileSync(join(dir, 'pki/generations'), generations);
+  expect(run(0, 'certs', 'rotate-ca', 'all')).toContain('in the phase issue. It was rebuilt');
+  expect(read('pki/rotation/new/ca.key')).toBe(key);
+});
+
+test.each([
+  ['CAs', CAS, 'ca.key'],
+  ['service-account key', TOKENS, 'sa.key'],
+])('a journal of the %s is left over if another copy has finished the rotation', async (_, command, file) => {
+  const { remove, finish, run, read, dir } = await rotating(command, 1);
+  const saved = emptyDir();
+  const stale = ['pki/rotation.json', 'pki/rotation', 'nodes'];
+  for (const path of stale) cpSync(join(dir, path), join(saved, path), { recursive: true });
+  finish();
+  const live = read(`pki/${file}`);
+  cpSync(saved, dir, { recursive: true });
+
+  for (const each of [['render'], ['certs', 'check'], command])
+    expect(run(76, ...each)).toMatch(/rotation\.json: is left over.*remove \S*rotation\.json and \S*pki\/rotation\//);
+  for (const path of stale.slice(0, 2)) remove(path);
+  run(0, 'render');
+  expect(read(`${ON_NODE}/${file}`)).toBe(live);
+});
+
+test('the interrupted end of an earlier release resumes', async () => {
+  const { run, read, dir } = await rotating(CAS, 3);
+  const journal = JSON.parse(read('pki/rotation.json'));
+  const last = journal.records.at(-1);
+  Object.assign(last, { placed: last.begun, proven: last.begun });
+  writeFileSync(join(dir, 'pki/rotation.json'), JSON.stringify(journal));
+  cpSync(join(dir, 'pki/rotation/new'), join(dir, 'pki'), { recursive: true });
+  expect(run(0, ...CAS)).toContain('is finished');
+});
+
+test('no advice overwrites a key that matches its certificate, or copies a whole bundle', async () => {
+  const { remove, run, dir } = await rotating(CAS, 1);
+  for (const type of ['key', 'crt']) cpSync(join(dir, `pki/etcd/ca.${type}`), join(dir, `pki/ca.${type}`));
+  expect(run(1, 'render')).toContain('do not overwrite them');
+  expect(run(1, 'render')).not.toContain('restores it');
+  for (const path of ['nodes', 'pki/rotation/new/ca.crt']) remove(path);
+  expect(run(1, ...CAS)).toContain('only the last certificate of /etc/kubernetes/pki/ca-bundle.crt');
+});
+
+test('an impossible rollback writes no journal into an older copy', async () => {
+  const { remove, run, dir } = await rotating(CAS, 3);
+  for (const path of ['pki/rotation.json', 'pki/rotation', 'nodes']) remove(path);
+  expect(run(76, ...CAS, '--rollback')).toMatch(/rollback is impossible.*newer copy of pki\//);
+  expect(existsSync(join(dir, 'pki/rotation.json'))).toBe(false);
+});

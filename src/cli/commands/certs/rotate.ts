@@ -136,7 +136,7 @@ function consentToRotate({ space, loaded }: Pick<RotationRun, 'space' | 'loaded'
 
 async function beginOrResume(rotation: RotationRun, options: RotationOptions, io: Io): Promise<number> {
   await keepKeysOutOfGit(rotation.space.dir, newCaFiles(options));
-  await repairJournal(rotation);
+  await repairJournal(rotation, options.rollback);
 
   const listsFiles = io.verbose || !options.nextPhase;
   // the first step of a delivery gives the same advice
