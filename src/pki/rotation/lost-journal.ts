@@ -134,7 +134,10 @@ function isRenderedWithBoth({ store, paths, keys }: RotationFiles): boolean {
  */
 export function rejectLostJournal(store: PkiStore, cluster: Cluster | undefined): void {
   const rebuilt = rebuildJournal(store, cluster);
-  if (!rebuilt) return;
+  if (!rebuilt) {
+    rejectUnrecordedRotation(store);
+    return;
+  }
 
   const command = `${commandOf(rebuilt.subjects)}${rebuilt.direction === 'back' ? ' --rollback' : ''}`;
   throw new BootstrapError('refused', lostJournalText(store, rebuilt), {
@@ -153,7 +156,11 @@ export function rejectUnrecordedRotation(store: PkiStore): void {
     const files = inspectFiles(store, beginJournal([subject], new Date()), subject);
     const { paths, keys } = files;
     if (!(store.read(paths.certificate.new) ?? store.read(paths.key.new)) || keepsKey(files)) return false;
-    return fingerprintsIn(readRendered(store, paths.trusted)?.text ?? '').includes(keys.new.fingerprint);
+
+    const trusts = (file: { text: string } | undefined) =>
+      fingerprintsIn(file?.text ?? '').includes(keys.new.fingerprint);
+    // the user may have added the CA of --new-ca to the bundle beforehand
+    return trusts(readRendered(store, paths.trusted)) && !trusts(store.read(paths.trusted));
   };
   if (![...CAS, 'service-account' as const].some(isRendered)) return;
 

@@ -233,7 +233,7 @@ test('a rejected command keeps the new keys that it has not created', async () =
   const { remove, run, read, dir } = await rotating(CAS, 2);
   const [key, generations] = [read('pki/rotation/new/ca.key'), read('pki/generations')];
   for (const path of ['pki/rotation.json', 'pki/generations']) remove(path);
-  for (const command of [CAS, TOKENS])
+  for (const command of [CAS, TOKENS, ['render']])
     expect(run(76, ...command)).toMatch(/pki\/rotation\.json: is missing.*pki\/generations.*from a control-plane node/);
   expect(existsSync(join(dir, 'pki/rotation.json'))).toBe(false);
 
