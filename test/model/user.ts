@@ -1,7 +1,10 @@
+import { writeFileSync } from 'node:fs';
+import { join } from 'node:path';
 import type { Ran } from '../support/cli.ts';
 import { deliverFiles, deliverOverSsh, deliverSteps, JOURNAL, rotationIn } from './deliveries.ts';
 import { type Copy, heal, injuriesOf, readIn, restore } from './directories.ts';
 import { judgeFinished, type Purpose, Violation } from './invariants.ts';
+import { STATE } from './machines.ts';
 import { errorIn, run, type Team } from './team.ts';
 
 interface PhaseRequest {
@@ -70,6 +73,10 @@ function adviceIn(team: Team, copy: Copy, message: string): readonly Advice[] {
   const advice = injuriesOf(copy)
     .filter(({ path }) => isNamed(path))
     .map((injury) => act(`restores ${injury.path}`, () => heal(copy, injury)));
+  const ofNode = team.machines.get('cp1')?.get(`${STATE}/generations`);
+  if (ofNode && message.includes(`copy ${STATE}/generations`))
+    advice.push(act('copies the generations of cp1', () => writeFileSync(join(copy.dir, 'pki/generations'), ofNode)));
+
   const { newest } = team;
   for (const [, command] of message.matchAll(
     /`bootstrap ([^`]+)`|(?:copy|restore) (?:both )?(?:cluster\.yaml and )?pki\//gi,
