@@ -85,8 +85,14 @@ async function readReports(source, nodes) {
   };
 }
 
-// --timeout ends the wait
-const awaitPods = (source, pods) => source.runHere('wait.sh', ['999999'], pods.join('\n'), 'the wait for the changed pods');
+async function awaitPods(source, pods) {
+  const nodes = [...new Set(pods.map((line) => line.split(' ')[0]))];
+  // --timeout ends the wait
+  await source.runHere('wait.sh', ['999999'], pods.join('\n')).catch(() => {
+    const advice = '`kubectl get pods -A -o wide` and `journalctl -u kubelet` show why. Correct or undo the change, run `bootstrap render`, and repeat the recipe';
+    throw new Error(`${nodes.join(', ')}: a pod is not ready after ${timeout}\n  ${advice}`);
+  });
+}
 
 async function deliverFiles(nodes) {
   const source = await openFiles(dir);
