@@ -1,4 +1,4 @@
-import { writeFileSync } from 'node:fs';
+import { rmSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import type { Ran } from '../support/cli.ts';
 import { deliverFiles, deliverOverSsh, deliverSteps, JOURNAL, rotationIn } from './deliveries.ts';
@@ -73,6 +73,12 @@ function adviceIn(team: Team, copy: Copy, message: string): readonly Advice[] {
   const advice = injuriesOf(copy)
     .filter(({ path }) => isNamed(path))
     .map((injury) => act(`restores ${injury.path}`, () => heal(copy, injury)));
+  const [, unused] = /`rm ([^`]+)` removes the keys/.exec(message) ?? [];
+  const removeUnused = () => {
+    for (const file of unused?.split(' ') ?? []) rmSync(join(copy.dir, file));
+  };
+  if (unused) advice.push(act('removes the keys that do not match', removeUnused));
+
   const ofNode = team.machines.get('cp1')?.get(`${STATE}/generations`);
   if (ofNode && message.includes(`copy ${STATE}/generations`))
     advice.push(act('copies the generations of cp1', () => writeFileSync(join(copy.dir, 'pki/generations'), ofNode)));

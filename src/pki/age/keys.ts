@@ -13,6 +13,7 @@ import {
   readIdentities,
   sealIdentities,
 } from './age.ts';
+import { rejectDifferentCopies } from './different-copies.ts';
 import { encryptFiles } from './encrypt-files.ts';
 import { forgetKeptRecipients, keepRecipients, readKeptRecipients } from './kept-recipients.ts';
 import {
@@ -258,17 +259,6 @@ function rejectUnencrypted([first, ...more]: readonly string[], { show }: Unlock
   throw new BootstrapError('refused', `${what} not encrypted, although this directory uses encryption`, {
     hint: 'run `bootstrap pki encrypt`; if a `pki decrypt` was interrupted, run that again instead',
   });
-}
-
-/** An interrupted run can leave an encrypted and an unencrypted copy of a key. They must be the same key. */
-function rejectDifferentCopies(plain: readonly string[], { show }: Unlocking): void {
-  for (const file of plain) {
-    const sealed = readAsItIs(file + SEALED);
-    if (!sealed || openedText(sealed.text) === readAsItIs(file)?.text) continue;
-    throw new BootstrapError('refused', `${show(file)} and ${show(file + SEALED)} are different keys`, {
-      hint: 'remove the wrong one',
-    });
-  }
 }
 
 /** Decrypts the files. Does not prompt if all of them are cached. */

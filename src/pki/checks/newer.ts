@@ -14,7 +14,7 @@ import { type Life, lifeState } from './life.ts';
 /**
  * - `replace`: the directory's certificate may be installed.
  * - `keep`: the installed certificate is newer, and matches the cluster file.
- * - `reissue`: the installed certificate is newer, but has other names or another type of key. Only a new one is a step forward.
+ * - `reissue`: the installed certificate is newer, but has other names or another type of key, or both have expired. Only a new one is a step forward.
  */
 export type InstalledVerdict = 'replace' | 'keep' | 'reissue';
 
@@ -33,7 +33,9 @@ interface Comparison {
  * installed. A certificate that is not valid now is never kept, and never replaces a valid one: it has expired, or is from a wrong clock.
  */
 export function judgeInstalled({ installed, own, issuer, now }: Comparison): InstalledVerdict {
-  if (!isValid(installed, now) || !isIssuedBy(installed, issuer)) return 'replace';
+  if (!isIssuedBy(installed, issuer)) return 'replace';
+  const haveBothExpired = installed.notAfter < now && own.notAfter < now;
+  if (!isValid(installed, now)) return haveBothExpired && installed.notBefore > own.notBefore ? 'reissue' : 'replace';
   if (isValid(own, now) && installed.notBefore <= own.notBefore) return 'replace';
 
   const matches = unlessDamaged(() => isDeepStrictEqual(identityOf(installed), identityOf(own)));
