@@ -102,7 +102,7 @@ function warnOnce(
   for (const { node, name } of authorities)
     warn(
       `this cluster directory is behind: ${node} has a renewed certificate of the ${name} CA or its issuer, which is kept`,
-      'copy pki/ from the directory that has renewed it. If it is lost, pass that certificate from the node to `bootstrap certs import`',
+      'copy pki/ from the directory that has renewed it. If it is lost, replace the older certificate in pki/ by that of the node',
     );
 }
 

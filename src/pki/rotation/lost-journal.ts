@@ -43,6 +43,12 @@ function phaseOf({ what, since }: Generation): RenderedPhase | undefined {
   return phase && { subjects, phase, direction: rollback ? 'back' : 'forward', since: new Date(since) };
 }
 
+/** Whether the last change was the end of a rollback. */
+export function endsWithRollback(store: PkiStore): boolean {
+  const last = readGenerations(store.read(GENERATIONS)?.text ?? '').at(-1);
+  return last !== undefined && phaseOf(last)?.phase === 'prepare' && phaseOf(last)?.direction === 'back';
+}
+
 /** The phases of the rotation with which the generations end, oldest first. */
 export function lastRotationIn(generations: readonly Generation[]): readonly RenderedPhase[] {
   const phases: RenderedPhase[] = [];

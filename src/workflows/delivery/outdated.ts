@@ -106,12 +106,12 @@ export function olderCertificateRejections(
   now: number,
 ): readonly Rejection[] {
   const { renderCommand } = source;
-  const getNewer = `get pki/ from the copy that has renewed them (for example with \`git pull\`), and run \`${renderCommand}\``;
+  const getNewer = `copy pki/ from the directory that has renewed them (for example with \`git pull\`), and run \`${renderCommand}\``;
   const andRender = renderCommand.includes('--out') ? ` and \`${renderCommand}\`` : '';
   const behind = (what: string, ifLost: string): Rejection => ({
     field: 'pki/',
     what: `this cluster directory is behind: ${what}`,
-    way: `${getNewer}. If that copy is lost, ${ifLost}${andRender}`,
+    way: `${getNewer}. If that directory is lost, ${ifLost}${andRender}`,
   });
 
   return [...reports].flatMap(([node, report]) => {
@@ -131,7 +131,7 @@ export function olderCertificateRejections(
     const rejections = caFiles.map((file) =>
       behind(
         `${node} has a renewed CA certificate in ${PKI}/${file}`,
-        'pass that certificate to `bootstrap certs import`, and run `bootstrap render`',
+        'replace the older certificate in pki/ by that one, and run `bootstrap render`',
       ),
     );
     if (!leaves.length) return rejections;

@@ -22,7 +22,12 @@ import {
   resumeOption,
 } from '../../pki/rotation/journal.ts';
 import { shownOnDisk } from '../../pki/rotation/key-file.ts';
-import { lostJournalText, rebuildJournal, rejectUnrecordedRotation } from '../../pki/rotation/lost-journal.ts';
+import {
+  endsWithRollback,
+  lostJournalText,
+  rebuildJournal,
+  rejectUnrecordedRotation,
+} from '../../pki/rotation/lost-journal.ts';
 import { isPrepared, rejectSameTrust, warnAboutNewAuthority } from '../../pki/rotation/new-authority.ts';
 import { knownCertificates, readJournal } from '../../pki/rotation/overlay.ts';
 import { commandOf, rotatedIn, type Subject, subjectsText } from '../../pki/rotation/phases.ts';
@@ -61,6 +66,8 @@ export async function beginRotation(
   if (journal && !isNotDeployed(journal)) return checkFiles(run, rejectOtherAuthority(run, journal), false);
 
   for (const given of settings.given) rejectSameTrust(given, store);
+  // keys that a rollback has removed from the nodes are never used again
+  if (!journal && endsWithRollback(store)) await store.removeTree('rotation');
   const isResumed = journal !== undefined && !isOutdated(journal, loaded.cluster) && !isInUse(store, journal);
   const begun = isResumed ? journal : await prepareJournal(run, listsFiles);
 

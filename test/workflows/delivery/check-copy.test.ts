@@ -126,7 +126,8 @@ describe('the check before files are copied', () => {
     for (const command of [`certs import ${renewed}`, 'render']) await run(ann, command);
     expect(await verdict(job, reportOf(ann, node), node)).toContain(`${node} has a renewed CA certificate`);
 
-    for (const command of [`certs import ${renewed}`, 'render']) await run(job, command);
+    cpSync(renewed, join(job, name === 'ca' ? 'pki/ca.crt' : 'pki/ca-chain.crt'));
+    await run(job, 'render');
     expect(await verdict(job, reportOf(ann, node), node)).toBe('accepted');
   });
 
