@@ -66,8 +66,6 @@ export async function beginRotation(
   if (journal && !isNotDeployed(journal)) return checkFiles(run, rejectOtherAuthority(run, journal), false);
 
   for (const given of settings.given) rejectSameTrust(given, store);
-  // keys that a rollback has removed from the nodes are never used again
-  if (!journal && endsWithRollback(store)) await store.removeTree('rotation');
   const isResumed = journal !== undefined && !isOutdated(journal, loaded.cluster) && !isInUse(store, journal);
   const begun = isResumed ? journal : await prepareJournal(run, listsFiles);
 
@@ -219,6 +217,9 @@ async function prepareJournal(run: RotationRun, listsFiles: boolean): Promise<Jo
     const message = `${store.directory} does not contain a PKI yet`;
     throw new BootstrapError('usage', message, { hint: missingPkiHint(run.space) });
   }
+
+  // keys that a rollback has removed from the nodes are never used again
+  if (!readJournal(store) && endsWithRollback(store)) await store.removeTree('rotation');
 
   const { subjects, given, isKeyLost } = settings;
   const sources = { now: new Date(), randomBytes, generateKey: countedKeys(run.space) };
