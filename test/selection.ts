@@ -8,7 +8,7 @@ const ROOT = fileURLToPath(new URL('..', import.meta.url));
 export type Scope = 'default' | 'all';
 
 /** Only `.ci/run all` runs files whose tag has at least this duration. It keeps `.ci/run` under 40 minutes. */
-export const LONGEST_SECONDS = 90;
+export const LONGEST_SECONDS = 60;
 
 /** What only the first part runs: the checks, the files without a tag, and in `all` Helm 3. Measured like the tags. */
 const QUICK_SECONDS: Readonly<Record<Scope, number>> = { default: 800, all: 1100 };
