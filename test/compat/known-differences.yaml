@@ -15,9 +15,9 @@
 # Unreleased
 
 - changelog: user-data of clusters with IPv6 pods now turns on IPv6 forwarding
-  releases: [c781eeff, 564c1ee7, 9c30d526, 4ed19357, a7540a9a, 5d319f60]
+  releases: [a7540a9a, 5d319f60]
   differences:
-    - "{dual-stack-rhel,cilium-ipv6}: user-data/*/30-user-data.conf line[{[Service],ExecStartPre=**/all/forwarding**,ExecStartPre=** all/forwarding **}]: added"
+    - "dual-stack-rhel: user-data/*/30-user-data.conf line[{[Service],ExecStartPre=**/all/forwarding**,ExecStartPre=** all/forwarding **}]: added"
 
 # 0.6.0
 
