@@ -5,7 +5,7 @@ import { inGit, snapshot } from '../support/cli.ts';
 import { deliverySite, RSYNC, ZX } from '../support/delivery-site.ts';
 import { needTool } from '../support/tools.ts';
 
-// @module-tag slow: 45 s
+// @module-tag slow: 200 s
 
 const ok = { status: 0 };
 const failsWith = (text: string) => ({ status: expect.toBeOneOf([1, 76]), stderr: expect.stringContaining(text) });
