@@ -240,7 +240,7 @@ function rejectIrreversible(store: RotationRun['store'], journal: Journal | unde
   if (!canRollBack(journal)) {
     const message = 'control-plane nodes may no longer trust the old one: a rollback is impossible';
     const hint = lacksNewFiles(store, journal)
-      ? 'this directory lacks the new keys: you need a newer copy of pki/, from git, a backup, or whoever ran the rotation'
+      ? 'this directory lacks the new keys: you need a newer copy of pki/, from git, a backup, or the user who ran the rotation'
       : `continue: ${commandOf(journal.subjects)} ${resumeOption(journal)}; to replace the new one, start another rotation afterwards`;
     throw new BootstrapError('refused', message, { hint });
   }
