@@ -8,13 +8,18 @@ const FIRST = 16_000;
 const EACH = 2_000;
 const WORKERS = 8;
 
-/** Finds free ports. All are opened before any is closed, so that they differ. */
+/**
+ * Where the search continues. A port that is free may already be assigned, for example to an etcd member that `apply` has yet to start.
+ * So a port is returned again only after all others.
+ */
+let next = Math.floor(Math.random() * EACH);
+
+/** Finds free ports that differ from each other, and from those of earlier calls. */
 export async function freePorts(count: number): Promise<readonly number[]> {
   const from = FIRST + (Number(process.env['PORT_RANGE'] ?? process.env['VITEST_POOL_ID'] ?? 0) % WORKERS) * EACH;
-  const start = Math.floor(Math.random() * EACH);
   const held = new Map<number, Server>();
   for (let i = 0; held.size < count && i < EACH; i++) {
-    const port = from + ((start + i) % EACH);
+    const port = from + (next++ % EACH);
     const server = await listening(port);
     if (server) held.set(port, server);
   }

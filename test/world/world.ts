@@ -162,13 +162,11 @@ export async function startWorld({
     node: (name) => known(nodes, name),
     ports: (name) => known(portsOf, name),
     async move(moved) {
-      // the ports of machines without a control plane are free too
-      const free = (await freePorts(ports.length + moved.length)).filter((port) => !ports.includes(port));
+      const free = await freePorts(moved.length);
       await Promise.all(moved.map((name) => known(nodes, name).kill()));
       for (const [i, name] of moved.entries()) {
         const [old, etcdPeer = 0] = [known(portsOf, name), free[i]];
         oldAddresses.push(await occupyPort(old.etcdPeer));
-        ports.push(etcdPeer);
         portsOf.set(name, { ...old, etcdPeer });
       }
       await Promise.all(moved.map((name) => known(nodes, name).start()));
