@@ -19,7 +19,7 @@ export const clusterOptions = (command: string, formats: readonly ExtraFormat[] 
   ({
     '-f, --file <file>': 'cluster file (default: cluster.yaml in the cluster directory)',
     '-p, --profile <name>': {
-      text: 'profiles instead of those in the cluster file (repeatable, or a,b)',
+      text: 'profiles instead of those in the cluster file, by name or path (repeatable, or a,b)',
       list: collectList,
     },
     '--set <path=value>': {

@@ -60,9 +60,8 @@ export function workspace({
     // messages call the built-in folder `profiles`, unless the cluster directory has a folder with that name too
     { path: builtin, shown: existsSync(join(root, 'profiles')) ? builtin : 'profiles' },
   ];
-  checkProfileNames(profile, profileFolders);
 
-  return {
+  const space = {
     dir: root,
     clusterFile,
     show: shownPath,
@@ -72,6 +71,8 @@ export function workspace({
     keyPool,
     onNodesWritten,
   };
+  checkProfileNames(profile, space);
+  return space;
 }
 
 /** What nearly every command needs: output, paths, and a validated cluster. */

@@ -118,7 +118,7 @@ export function buildCluster(
   return {
     name,
     metadata,
-    profiles: layers.map(({ name }) => name),
+    profiles: layers.map(({ name, file, isByPath }) => (isByPath ? file : name)),
     layers,
     version,
     upgradedFrom: 'error' in previousVersion ? undefined : previousVersion,

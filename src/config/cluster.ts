@@ -3,23 +3,21 @@ import type { HostPort } from '../kubernetes/values/addresses.ts';
 import type { KubernetesVersion } from '../kubernetes/versions/version.ts';
 import type { Located, Origin, Place } from '../util/errors.ts';
 import type { Json } from '../util/json.ts';
+import type { ProfileFile } from './profiles/find.ts';
 import type { Access } from './sections/access.ts';
 import type { Chart } from './sections/charts.ts';
 import type { Registries } from './sections/registries.ts';
 import { asList, asText, at, type MapTree, type Segment, type Tree } from './tree.ts';
 
 /** A profile as a part of a cluster. */
-interface ProfileLayer {
-  readonly name: string;
-  /** The `profiles/` that contains it. */
-  readonly folder: { readonly path: string };
+interface ProfileLayer extends ProfileFile {
   readonly spec: Tree;
 }
 
 /** The cluster file after profiles, defaults and validation. Immutable; every leaf can be located. */
 export interface Cluster {
   readonly name: string;
-  /** Names of the profiles under the cluster file, in merge order. */
+  /** The profiles under the cluster file, in merge order, as `--profile` takes them: names or paths. */
   readonly profiles: readonly string[];
   /** The same profiles before they were merged. */
   readonly layers: readonly ProfileLayer[];

@@ -1,12 +1,5 @@
 import { dirname } from 'node:path';
-import {
-  BootstrapError,
-  type Diagnostic,
-  errorAt,
-  type Located,
-  type Origin,
-  uniqueDiagnostics,
-} from '../util/errors.ts';
+import { BootstrapError, type Diagnostic, errorAt, type Origin, uniqueDiagnostics } from '../util/errors.ts';
 import { count, listed } from '../util/text.ts';
 import { buildCluster } from './build-cluster.ts';
 import { checkNetworking } from './checks/networking.ts';
@@ -16,8 +9,9 @@ import type { Cluster } from './cluster.ts';
 import { withDefaults, withName } from './merge/defaults.ts';
 import { checkLayers, withListForms } from './merge/layers.ts';
 import { checkGroups, withGroups } from './merge/node-groups.ts';
-import { checkRequires, type Profile, type ProfileFolder, resolveProfiles } from './merge/profiles.ts';
+import { checkRequires, type Profile, requestsIn, resolveProfiles } from './merge/profiles.ts';
 import { applySet, parsePath } from './merge/set-option.ts';
+import type { ProfileFolder, ProfileRequest, ProfileSearch } from './profiles/find.ts';
 import { type GivenSources, readContents, type SourceFinder } from './read/contents.ts';
 import { wrongFileKind } from './read/mistaken-file.ts';
 import { checkNumbers, withFileModes } from './read/numbers.ts';
@@ -55,6 +49,8 @@ export interface LoadOptions {
   /** `--trust-cluster-file`: allow files outside of the cluster directory, and any ssh_config. */
   readonly trusted?: boolean;
   readonly profileFolders: readonly ProfileFolder[];
+  /** Formats the path of a profile for messages. */
+  readonly show?: (path: string) => string;
   /** Looks up sources in the template folders of these profiles and of the cluster. */
   readonly findTemplates?: (profiles: readonly Profile[]) => SourceFinder;
   /** `--profile`: replaces the list in the file. */
@@ -98,21 +94,21 @@ export function inspectCluster(options: LoadOptions): InspectedCluster {
   const document = readClusterFile(options);
   const schemaProblems = validateDocument(document, 'Cluster');
 
+  const { file: clusterFile, dir = dirname(clusterFile), trusted = false, show = String, profileFolders } = options;
   const { profiles, diagnostics: profileProblems } = resolveProfiles(
-    chosenProfiles(document, options.profiles),
-    options.profileFolders,
+    chosenProfiles(document, clusterFile, options.profiles),
+    { profileFolders, dir, clusterFile, trusted, show },
   );
   const spec = withDefaults(mergedSpec(profiles, document));
   const validSpec = schemaProblems.length
     ? withDefaults(mergedSpec(profiles, withoutInvalid(document, schemaProblems)))
     : spec;
 
-  const { dir, trusted, sources: given } = options;
   const contents = readContents(validSpec, {
     base: dirname(options.file),
     dir,
     trusted,
-    given,
+    given: options.sources,
     finder: options.findTemplates?.(profiles),
   });
 
@@ -149,8 +145,8 @@ export function inspectCluster(options: LoadOptions): InspectedCluster {
 }
 
 /** The `spec` of a cluster file with its profiles and the defaults. Nothing is validated. */
-export function effectiveSpec(document: Tree, folders: readonly ProfileFolder[]): MapTree {
-  const { profiles } = resolveProfiles(chosenProfiles(document, undefined), folders);
+export function effectiveSpec(document: Tree, search: ProfileSearch): MapTree {
+  const { profiles } = resolveProfiles(chosenProfiles(document, search.clusterFile), search);
   return withDefaults(mergedSpec(profiles, document));
 }
 
@@ -210,17 +206,9 @@ function readClusterFile({ file, shown, text, sets = [] }: LoadOptions): Tree {
   return sets.reduce(applySet, withListForms(document));
 }
 
-function chosenProfiles(
-  document: Tree,
-  options: readonly string[] | undefined,
-): readonly { readonly name: string; readonly at?: Located }[] {
-  if (options?.length)
-    return options.map((name) => ({ name, at: { path: '', origin: { kind: 'option', text: `--profile ${name}` } } }));
-
-  return asList(at(document, ['spec', 'profiles'])).flatMap((tree) => {
-    const name = asText(tree);
-    return name === undefined ? [] : [{ name, at: tree }];
-  });
+function chosenProfiles(document: Tree, file: string, options: readonly string[] = []): readonly ProfileRequest[] {
+  if (!options.length) return requestsIn(at(document, ['spec', 'profiles']), file);
+  return options.map((name) => ({ name, at: { path: '', origin: { kind: 'option', text: `--profile ${name}` } } }));
 }
 
 function mergedSpec(profiles: readonly Profile[], document: Tree): MapTree {

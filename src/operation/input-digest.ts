@@ -7,7 +7,7 @@ import { BootstrapError } from '../util/errors.ts';
 import { sha256 } from '../util/sha256.ts';
 import type { Workspace } from './load-cluster.ts';
 import { filesIn, referencesIn } from './own-files.ts';
-import { templateFolders } from './template-files.ts';
+import { mayRead, templateFolders } from './template-files.ts';
 
 const MAX_BYTES = 1024 * 1024;
 /** Leaves out hidden files, such as those of editors. */
@@ -19,25 +19,27 @@ const NOT_HIDDEN = /(?:^|\/)[^./][^/]*$/;
  */
 export function inputDigest(space: Workspace, document: Tree, cluster: Cluster): string {
   const base = dirname(space.clusterFile);
-  const parts: unknown[] = [toJson(document), cluster.profiles];
-  const add = (name: string, path: string, dir: string) => {
-    const mayRead = space.trusted || whyNotRead(path, dir, base) === undefined;
-    parts.push(name, mayRead ? hashOf(path) : undefined);
-  };
+  const parts: unknown[] = [toJson(document), cluster.layers.map(({ name }) => name)];
+  const add = (name: string, path: string, isAllowed: boolean) =>
+    parts.push(name, isAllowed ? hashOf(path) : undefined);
 
   const builtin = join(space.packageDir, 'profiles');
   const profiles = cluster.layers.filter(({ folder }) => folder.path !== builtin);
-  for (const { name, folder } of profiles) add(name, join(folder.path, `${name}.yaml`), dirname(folder.path));
+  for (const { name, path } of profiles) add(name, path, true);
 
-  for (const { dir, path, source } of templateFolders(space, profiles)) {
-    const folder = source === 'profile' ? dirname(path) : path;
-    const files = unlessUnreadable(() => filesIn({ ...space, dir }, folder, NOT_HIDDEN)) ?? [];
-    for (const file of files) add(file.name, file.path, dir);
+  for (const folder of templateFolders(space, profiles)) {
+    const { dir, path, source, isConfined } = folder;
+    const listed = source === 'profile' && !isConfined ? dirname(path) : path;
+    const files = unlessUnreadable(() => filesIn({ ...space, dir }, listed, NOT_HIDDEN)) ?? [];
+    for (const file of files) add(file.name, file.path, mayRead(space, folder, file.path));
   }
 
   // Helm charts and their values have no effect on nodes/
-  for (const [field, name] of referencesIn(cluster.spec))
-    if (field !== 'chart' && field !== 'valuesFiles') add(name, resolve(base, name), space.dir);
+  for (const [field, name] of referencesIn(cluster.spec)) {
+    if (field === 'chart' || field === 'valuesFiles') continue;
+    const path = resolve(base, name);
+    add(name, path, space.trusted || whyNotRead(path, space.dir, base) === undefined);
+  }
 
   return sha256(JSON.stringify(parts));
 }

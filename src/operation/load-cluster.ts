@@ -10,7 +10,8 @@ import {
   type LoadOptions,
   loadCluster,
 } from '../config/load.ts';
-import { type ProfileFolder, profileNames } from '../config/merge/profiles.ts';
+import { findProfile, type ProfileFolder } from '../config/profiles/find.ts';
+import { OUTSIDE } from '../config/read/allowed-paths.ts';
 import type { GivenSources } from '../config/read/contents.ts';
 import { loadCatalogue } from '../kubernetes/catalogue.ts';
 import { openOfflineBundle } from '../offline/bundle.ts';
@@ -29,7 +30,6 @@ import { lockedFiles, type OwnAddons } from '../rollout/addons/plan-addons.ts';
 import { BootstrapError, type Diagnostic, diagnosticsOf, uniqueDiagnostics, warningAt } from '../util/errors.ts';
 import { renewLocksInThread } from '../util/lock.ts';
 import { shellQuoted } from '../util/posix-quote.ts';
-import { didYouMean } from '../util/text.ts';
 import { checkArchives, storeCharts } from './chart-archives.ts';
 import { inputDigest } from './input-digest.ts';
 import { loadAddons, loadCharts } from './load-addons.ts';
@@ -246,6 +246,7 @@ function loadOptions(space: Workspace, options: ClusterOptions, newFile?: NewClu
     file: clusterFile,
     shown: show(clusterFile),
     profileFolders,
+    show,
     findTemplates: (profiles) => templateFinder(space, profiles),
     dir,
     trusted,
@@ -283,16 +284,19 @@ function warnAboutOtherSpelling({ clusterFile, show }: Workspace): readonly Diag
 
 /**
  * Checks the profiles from the command line.
- * @throws BootstrapError `usage` with the most similar name for an unknown one
+ * @throws BootstrapError `usage` if one does not exist, or must not be read
  */
-export function checkProfileNames(names: readonly string[], folders: readonly ProfileFolder[]): void {
-  if (!names.length) return;
-  const known = profileNames(folders);
+export function checkProfileNames(names: readonly string[], space: Workspace): void {
   for (const name of names) {
-    if (known.includes(name)) continue;
-    throw new BootstrapError('usage', `profile ${JSON.stringify(name)} does not exist`, {
-      hint: didYouMean(name, known) ?? `profiles: ${known.join(', ')}`,
-    });
+    try {
+      findProfile({ name }, space);
+    } catch (error) {
+      const [problem] = error instanceof BootstrapError ? error.diagnostics : [];
+      // a link out of profiles/ is an error of the cluster directory, which loading reports
+      if (problem?.message.endsWith(OUTSIDE)) continue;
+      if (!problem) throw error;
+      throw new BootstrapError('usage', problem.message, problem.hint ? { hint: problem.hint } : {});
+    }
   }
 }
 

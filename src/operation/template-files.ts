@@ -1,7 +1,7 @@
 import { existsSync, readdirSync, statSync } from 'node:fs';
 import { basename, dirname, join, relative, resolve, sep } from 'node:path';
 import type { Cluster } from '../config/cluster.ts';
-import { commonDir, pathBelow, TRUST_HINT, whyNotRead } from '../config/read/allowed-paths.ts';
+import { commonDir, pathBelow, TRUST_HINT, whyNotInProfile, whyNotRead } from '../config/read/allowed-paths.ts';
 import type { SourceFinder } from '../config/read/contents.ts';
 import { readTextFile } from '../config/read/read-file.ts';
 import { asText, type Tree } from '../config/tree.ts';
@@ -15,12 +15,14 @@ import { filesIn, referencesIn, rejectOutsidePaths } from './own-files.ts';
 
 /** A folder with templates of the user. */
 interface TemplateFolder {
-  /** The cluster directory or `common/`. Links must not lead out of it. */
+  /** The cluster directory, `common/`, or the folder of a profile that is loaded by path. Links must not lead out of it. */
   readonly dir: string;
   /** Relative to `dir`. */
   readonly path: string;
   readonly source: 'profile' | 'common' | 'cluster';
   readonly profile?: string;
+  /** Links must not even lead out of `path`. */
+  readonly isConfined?: boolean;
 }
 
 export interface TemplateFile {
@@ -29,10 +31,10 @@ export interface TemplateFile {
   /** For messages. */
   readonly file: string;
   readonly path: string;
-  /** The cluster directory or `common/`. */
-  readonly dir: string;
   /** `profile NAME`, `common` or `cluster`. */
   readonly source: string;
+  /** @throws BootstrapError if it must not be read */
+  readonly check: () => void;
   /** @throws BootstrapError if it cannot or must not be read */
   readonly read: () => string;
 }
@@ -44,9 +46,11 @@ export interface TemplateFile {
 export function templateFolders({ dir }: Workspace, profiles: Cluster['layers']): readonly TemplateFolder[] {
   const common = commonDir(dir);
   const folders: TemplateFolder[] = [];
-  for (const { name, folder } of profiles) {
-    const path = join('profiles', name, 'templates');
-    folders.push({ dir: dirname(folder.path), path, source: 'profile', profile: name });
+  for (const { name: profile, folder, isByPath, home } of profiles) {
+    const source = 'profile';
+    if (!isByPath)
+      folders.push({ dir: dirname(folder.path), path: join('profiles', profile, 'templates'), source, profile });
+    else if (home) folders.push({ dir: home, path: 'templates', source, profile, isConfined: true });
   }
   if (common) folders.push({ dir: common, path: 'templates', source: 'common' });
   folders.push({ dir, path: 'templates', source: 'cluster' });
@@ -57,33 +61,48 @@ export function templateFolders({ dir }: Workspace, profiles: Cluster['layers'])
  * The templates in a folder.
  * @throws BootstrapError if it cannot or must not be read
  */
-export function templateFiles(
-  space: Workspace,
-  { dir, path: folder, source, profile }: TemplateFolder,
-  pattern = /\.hbs$/,
-): readonly TemplateFile[] {
-  if (source === 'profile' && existsSync(join(dir, folder)))
-    rejectOutsidePaths({ ...space, dir }, join(dir, folder), 'cluster-file');
+export function templateFiles(space: Workspace, folder: TemplateFolder, pattern = /\.hbs$/): readonly TemplateFile[] {
+  const { dir, source, profile } = folder;
+  const root = join(dir, folder.path);
+  if (source === 'profile' && existsSync(root)) {
+    if (folder.isConfined) rejectForbidden(space, folder, root);
+    else rejectOutsidePaths({ ...space, dir }, root, 'cluster-file');
+  }
 
-  return filesIn({ ...space, dir }, folder, pattern).map(({ name, path, file }) => ({
+  return filesIn({ ...space, dir }, folder.path, pattern).map(({ name, path, file }) => ({
     name: name.replace(/\.hbs$/, ''),
     file,
     path,
-    dir,
     source: profile === undefined ? source : `profile ${profile}`,
+    check: () => rejectForbidden(space, folder, path),
     read() {
-      rejectForbidden(space, { dir, path, file });
+      rejectForbidden(space, folder, path);
       return readTextFile(path, file);
     },
   }));
 }
 
-function rejectForbidden(
-  { trusted }: Workspace,
-  { dir, path, file }: Pick<TemplateFile, 'dir' | 'path' | 'file'>,
-): void {
-  const problem = trusted ? undefined : whyNotRead(path, dir);
-  if (problem) throw new BootstrapError('cluster-file', `${file} ${problem}`, { hint: TRUST_HINT });
+/** Whether the cluster file may read this file of a template folder. */
+export const mayRead = (space: Workspace, folder: TemplateFolder, path: string): boolean =>
+  whyForbidden(space, folder, path) === undefined;
+
+function whyForbidden({ trusted }: Workspace, folder: TemplateFolder, path: string): string | undefined {
+  if (trusted) return undefined;
+  return folder.isConfined ? whyNotInProfile(path, join(folder.dir, folder.path)) : whyNotRead(path, folder.dir);
+}
+
+function rejectForbidden(space: Workspace, folder: TemplateFolder, path: string): void {
+  const problem = whyForbidden(space, folder, path);
+  if (problem) throw new BootstrapError('cluster-file', `${space.show(path)} ${problem}`, { hint: TRUST_HINT });
+}
+
+/** The template folder of the profile that has this field, or else of the cluster; for messages. */
+function folderFor(space: Workspace, profiles: Cluster['layers'], { origin }: Tree): string {
+  const owner = profiles.findLast(({ name }) => origin.kind === 'profile' && name === origin.profile);
+  if (!owner) return 'templates/';
+  return owner.isByPath
+    ? `${space.show(join(owner.folder.path, owner.name, 'templates'))}/`
+    : `profiles/${owner.name}/templates/`;
 }
 
 /** The template name for a `source`: `./templates/pods/web.yaml.hbs` gives `pods/web.yaml`. */
@@ -103,10 +122,11 @@ export function templateFinder(space: Workspace, profiles: Cluster['layers']): S
     if (exists) return undefined;
 
     const known = files.map(({ name }) => `${name}.hbs`);
+    const missing = `${folderFor(space, profiles, field)}${nameOfSource(source)}.hbs`;
+    const place =
+      field.origin.kind === 'profile' ? missing : `${missing} in the cluster directory, or below profiles/NAME/`;
     throw new BootstrapError('cluster-file', `template ${JSON.stringify(source)} does not exist`, {
-      hint:
-        didYouMean(source, known) ??
-        `create templates/${nameOfSource(source)}.hbs in the cluster directory, or below profiles/NAME/`,
+      hint: didYouMean(source, known) ?? `create ${place}`,
     });
   };
 
@@ -119,14 +139,13 @@ function findPlainFile(space: Workspace, profiles: Cluster['layers'], field: Tre
   const files = templateFolders(space, profiles).flatMap((folder) => templateFiles(space, folder, pattern));
   const found = files.findLast(({ name }) => name === nameOfSource(source));
   if (!found) {
-    const folder = field.origin.kind === 'profile' ? `profiles/${field.origin.profile}/templates/` : 'templates/';
     throw new BootstrapError('cluster-file', `${source}: cannot be read: no such file or directory`, {
-      hint: `the path is relative to the cluster file, or to ${folder}`,
+      hint: `the path is relative to the cluster file, or to ${folderFor(space, profiles, field)}`,
     });
   }
 
   rejectSharedName(field, found.name, files, profiles);
-  rejectForbidden(space, found);
+  found.check();
   return found.path;
 }
 
@@ -232,13 +251,17 @@ export function unusedFiles(
       referencedPaths.add(join(dir, path, nameOfSource(source)));
   }
 
+  const byPath = layers.filter(({ isByPath }) => isByPath);
+  const isOfProfileByPath = (path: string) =>
+    byPath.some((layer) => pathBelow(layer.path, path) === '' || (layer.home && pathBelow(layer.home, path)));
+
   const common = commonDir(space.dir);
   const dirs = common === undefined ? [space.dir] : [common, space.dir];
   return dirs.flatMap((dir) => {
-    const chosen = layers.filter(({ folder }) => dirname(folder.path) === dir).map(({ name }) => name);
+    const chosen = layers.filter(({ folder }) => folder.path === join(dir, 'profiles')).map(({ name }) => name);
     const paths = ['profiles', 'templates'].flatMap((folder) => filesBelow(dir, join(dir, folder)));
     return paths.flatMap((path) => {
-      if (referencedPaths.has(path)) return [];
+      if (referencedPaths.has(path) || isOfProfileByPath(path)) return [];
       const hint = whyUnused(dir, relative(dir, path).split(sep), chosen, dir === space.dir);
       return hint ? [warningAt(undefined, `${space.show(path)} is not used`, hint)] : [];
     });

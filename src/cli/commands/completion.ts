@@ -1,5 +1,5 @@
 import type { Command } from 'commander';
-import { profileNames } from '../../config/merge/profiles.ts';
+import { profileNames } from '../../config/profiles/find.ts';
 import { TEMPLATE_NAMES } from '../../render/template/template.ts';
 import { type CommonOptions, pathOf } from '../command-parts.ts';
 import { processIo } from '../io.ts';

@@ -1,6 +1,7 @@
-import { type ProfileFolder, profileNames, readProfile } from '../../config/merge/profiles.ts';
+import { readProfile } from '../../config/merge/profiles.ts';
+import { findProfile, profileNames } from '../../config/profiles/find.ts';
 import { toJson } from '../../config/tree.ts';
-import { checkProfileNames } from '../../operation/load-cluster.ts';
+import { checkProfileNames, type Workspace } from '../../operation/load-cluster.ts';
 import { BootstrapError, errorAt } from '../../util/errors.ts';
 import type { Json } from '../../util/json.ts';
 import type { CommonOptions } from '../command-parts.ts';
@@ -11,8 +12,8 @@ import { workspace } from '../workspace.ts';
 /** `profiles list`: lists name, description and file. A profile with errors does not hide the others. */
 export function listProfiles(options: CommonOptions): number {
   const io = processIo(options);
-  const { profileFolders } = workspace(options);
-  const listed = profileNames(profileFolders).map((name) => describeProfile(name, profileFolders));
+  const space = workspace(options);
+  const listed = profileNames(space.profileFolders).map((name) => describeProfile(name, space));
   const data = listed.map(({ diagnostics, ...profile }) => ({
     ...profile,
     ...(diagnostics.length > 0 && { faults: diagnostics.map(diagnosticData) }),
@@ -27,9 +28,9 @@ export function listProfiles(options: CommonOptions): number {
   return 0;
 }
 
-function describeProfile(name: string, folders: readonly ProfileFolder[]) {
+function describeProfile(name: string, space: Workspace) {
   try {
-    const { description, file } = readProfile(name, folders);
+    const { description, file } = readProfile(findProfile({ name }, space));
     return { name, description, file, diagnostics: [] };
   } catch (error) {
     if (!(error instanceof BootstrapError)) throw error;
@@ -40,14 +41,14 @@ function describeProfile(name: string, folders: readonly ProfileFolder[]) {
 
 /** `profiles show NAME`: prints the file, or its data. */
 export function showProfile(options: CommonOptions, name = ''): number {
-  const { profileFolders } = workspace(options);
-  checkProfileNames([name], profileFolders);
-  const profile = readProfile(name, profileFolders);
+  const space = workspace(options);
+  checkProfileNames([name], space);
+  const profile = readProfile(findProfile({ name }, space));
 
   const data: Json = {
-    name,
+    name: profile.name,
     description: profile.description,
-    extends: profile.extends,
+    extends: profile.extends.map((base) => base.name),
     requires: profile.requires as Json,
     spec: toJson(profile.writtenSpec),
   };

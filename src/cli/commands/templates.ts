@@ -99,7 +99,7 @@ async function findTemplates(space: Workspace, options: CommonOptions) {
         profiles: loaded.cluster.layers,
         diagnostics: [...loaded.diagnostics, ...loaded.broken.flatMap((part) => part.diagnostics)],
       }
-    : resolveProfiles(chosen, space.profileFolders);
+    : resolveProfiles(chosen, space);
 
   const files = templateFolders(space, profiles).flatMap((folder) => templateFiles(space, folder));
   const hasContent = (path: string) => Boolean(statSync(path, { throwIfNoEntry: false })?.size);

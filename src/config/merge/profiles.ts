@@ -1,22 +1,13 @@
-import { join } from 'node:path';
-import { hasAsset, isEmbedded, listAssets, readAsset } from '../../util/assets.ts';
-import { BootstrapError, type Diagnostic, errorAt, type Located, placedError } from '../../util/errors.ts';
-import { count, didYouMean } from '../../util/text.ts';
+import { isEmbedded, readAsset } from '../../util/assets.ts';
+import { BootstrapError, type Diagnostic, diagnosticsOf, errorAt, placedError } from '../../util/errors.ts';
+import { count } from '../../util/text.ts';
 import { controlPlaneTrees } from '../cluster.ts';
-import { OUTSIDE, pathBelow, TRUST_HINT } from '../read/allowed-paths.ts';
+import { findProfile, type ProfileFile, type ProfileRequest, type ProfileSearch } from '../profiles/find.ts';
 import { readTextFile } from '../read/read-file.ts';
 import { readYaml } from '../read/read-yaml.ts';
 import { validateDocument } from '../schema/validate-document.ts';
-import { at, locate, type MapTree, type Tree, toJson } from '../tree.ts';
+import { asList, asText, at, fromJson, locate, type MapTree, type Tree, toJson } from '../tree.ts';
 import { withListForms } from './layers.ts';
-
-/** Folders with profiles, in search order. `shown` is the name of the folder in messages. */
-export interface ProfileFolder {
-  readonly path: string;
-  readonly shown: string;
-  /** Links in the folder must not lead out of this directory; undefined = no restriction. */
-  readonly within?: string;
-}
 
 interface ProfileRequires {
   readonly nodes?: { readonly min?: number; readonly max?: number; readonly odd?: boolean };
@@ -24,12 +15,9 @@ interface ProfileRequires {
   readonly etcd?: 'local' | 'external';
 }
 
-export interface Profile {
-  readonly name: string;
-  readonly file: string;
-  readonly folder: ProfileFolder;
+export interface Profile extends ProfileFile {
   readonly description: string;
-  readonly extends: readonly string[];
+  readonly extends: readonly ProfileRequest[];
   readonly requires: ProfileRequires;
   readonly spec: Tree;
   /** Like `spec`, but `{append: […]}` and `{replace: […]}` are not converted to lists. */
@@ -37,91 +25,95 @@ export interface Profile {
   readonly text: string;
 }
 
-/** The name of a profile. It cannot be a path, and is safe in a completion script. */
-const NAME = /^[A-Za-z0-9][A-Za-z0-9._-]*$/;
-
-/** Names of all available profiles, sorted. */
-export function profileNames(folders: readonly ProfileFolder[]): readonly string[] {
-  const names = folders.flatMap(({ path }) => listAssets(path));
-  const profiles = names.filter((name) => name.endsWith('.yaml')).map((name) => name.slice(0, -'.yaml'.length));
-  return [...new Set(profiles.filter((name) => NAME.test(name)))].sort();
+/** The profiles in a list of a file. */
+export function requestsIn(list: Tree | undefined, from: string): readonly ProfileRequest[] {
+  return asList(list).flatMap((tree) => {
+    const name = asText(tree);
+    return name === undefined ? [] : [{ name, at: tree, from }];
+  });
 }
+
+/** Checked on the text, so that a profile with a syntax error is recognized too. */
+const HEAD = [/\bapiVersion["']?\s*:\s*["']?bootstrap\//, /\bkind["']?\s*:\s*["']?Profile\b/];
 
 /**
  * Reads one profile.
- * @throws BootstrapError `cluster-file` with all its problems; for an unknown name, with the most similar one
+ * @throws BootstrapError `cluster-file` with all its problems
  */
-export function readProfile(name: string, folders: readonly ProfileFolder[], requestedAt?: Located): Profile {
-  const folder = NAME.test(name) ? folders.find(({ path }) => hasAsset(join(path, `${name}.yaml`))) : undefined;
-  if (!folder) {
-    const names = profileNames(folders);
-    const message = `profile ${JSON.stringify(name.slice(0, 80))} does not exist`;
-    const available = `available: ${names.join(', ')}; your own belong in profiles/ of the cluster directory`;
-    throw placedError(requestedAt, message, didYouMean(name, names) ?? available);
-  }
-
-  const file = `${folder.shown}/${name}.yaml`;
-  const path = join(folder.path, `${name}.yaml`);
-  if (folder.within !== undefined && pathBelow(folder.within, path) === undefined)
-    throw placedError(requestedAt, `${file} ${OUTSIDE}`, TRUST_HINT);
-
+export function readProfile(found: ProfileFile, requestedAt?: ProfileRequest['at']): Profile {
+  const { name, path, file } = found;
   const text = isEmbedded(path) ? String(readAsset(path)) : readTextFile(path, file);
   const read = readYaml({ file, text, origin: (place) => ({ kind: 'profile', profile: name, place }) });
   const [written] = read.documents;
+
+  // a path can lead to any YAML file of the work tree, and the errors below would quote it
+  const isProfile = HEAD.every((line) => line.test(text)) && (!written || asText(at(written, ['kind'])) === 'Profile');
+  if (found.isByPath && !isProfile) {
+    const hint = 'a profile starts with the lines `apiVersion: bootstrap/v1alpha1` and `kind: Profile`';
+    throw placedError(requestedAt, `${file} is not a profile`, hint);
+  }
+
   const tree = written && withListForms(written);
   const diagnostics = tree ? validateDocument(tree, 'Profile') : read.diagnostics;
   if (diagnostics.length) throw new BootstrapError('cluster-file', `profile "${name}" is invalid`, { diagnostics });
   if (!tree) throw placedError(undefined, `${file}: is empty`);
 
-  const json = toJson(tree) as { description?: string; extends?: string[]; requires?: ProfileRequires };
+  const json = toJson(tree) as { description?: string; requires?: ProfileRequires };
+  const specOf = (document: Tree | undefined) => {
+    const spec = at(document, ['spec']);
+    return spec?.kind === 'map' ? spec : fromJson({}, 'spec', tree.origin);
+  };
   return {
-    name,
-    file,
-    folder,
+    ...found,
     text,
     description: json.description ?? '',
-    extends: json.extends ?? [],
+    extends: requestsIn(at(tree, ['extends']), path),
     requires: json.requires ?? {},
-    spec: at(tree, ['spec']) ?? tree,
-    writtenSpec: at(written, ['spec']) ?? tree,
+    spec: specOf(tree),
+    writtenSpec: specOf(written),
   };
 }
 
+const MAX_PROFILES = 100;
+
 /**
- * Resolves a list of profile names to the profiles in merge order: a profile comes after the ones that it extends, and each one is
+ * Resolves a list of profiles to the profiles in merge order: a profile comes after the ones that it extends, and each one is
  * listed once. Invalid profiles are left out.
  */
 export function resolveProfiles(
-  names: readonly { readonly name: string; readonly at?: Located }[],
-  folders: readonly ProfileFolder[],
+  requests: readonly ProfileRequest[],
+  search: ProfileSearch,
 ): { readonly profiles: readonly Profile[]; readonly diagnostics: readonly Diagnostic[] } {
+  const { profileFolders } = search;
   const done = new Map<string, Profile>();
-  const visit = (name: string, chain: readonly string[], requestedAt?: Located, searchedFolders = folders): void => {
-    // a repeated name is no cycle if fewer folders are searched: then a profile extends the hidden profile with the same name
-    if (chain.includes(name) && searchedFolders === folders) {
-      const cycle = [...chain.slice(chain.indexOf(name)), name].join(' → ');
-      throw placedError(requestedAt, `profiles extend each other in a cycle: ${cycle}`);
+  const visit = (request: ProfileRequest, chain: readonly Profile[], folders = profileFolders): void => {
+    const found = findProfile(request, search, folders);
+    if (done.has(found.path)) return;
+
+    const repeated = chain.findIndex(({ path }) => path === found.path);
+    if (repeated >= 0) {
+      const cycle = [...chain.slice(repeated), found].map(({ name }) => name).join(' → ');
+      throw placedError(request.at, `profiles extend each other in a cycle: ${cycle}`);
     }
+    if (chain.length + done.size >= MAX_PROFILES)
+      throw placedError(request.at, `the cluster has more than ${MAX_PROFILES} profiles`, 'merge some of them');
 
-    const profile = readProfile(name, searchedFolders, requestedAt);
-    const key = `${profile.folder.path}/${name}`;
-    if (done.has(key)) return;
-
+    const profile = readProfile(found, request.at);
     for (const base of profile.extends) {
-      // a profile that extends its own name extends the built-in one that it hides
-      const baseFolders = base === name ? searchedFolders.slice(searchedFolders.indexOf(profile.folder) + 1) : folders;
-      visit(base, [...chain, name], requestedAt, baseFolders);
+      // a profile that extends its own name extends the one that it hides
+      const hidden = profileFolders.slice(profileFolders.indexOf(profile.folder) + 1);
+      visit(base, [...chain, profile], base.name === profile.name ? hidden : profileFolders);
     }
-    done.set(key, profile);
+    done.set(profile.path, profile);
   };
 
   const diagnostics: Diagnostic[] = [];
-  for (const { name, at: requestedAt } of names) {
+  for (const request of requests) {
     try {
-      visit(name, [], requestedAt);
+      visit(request, []);
     } catch (error) {
-      if (!(error instanceof BootstrapError) || !error.diagnostics.length) throw error;
-      diagnostics.push(...error.diagnostics);
+      if (!(error instanceof BootstrapError)) throw error;
+      diagnostics.push(...diagnosticsOf(error));
     }
   }
   return { profiles: [...done.values()], diagnostics };

@@ -6,6 +6,8 @@ export const TRUST_HINT = 'allow it with --trust-cluster-file, if you trust ever
 
 export const OUTSIDE = 'is outside of the cluster directory';
 
+const OWN_SECRET = "is one of bootstrap's own secrets";
+
 /** Subdirectories of the cluster directory that the cluster file must not refer to: generated, moved or secret files. */
 export const GENERATED_DIRS: readonly string[] = ['nodes', 'pki', 'serve', 'user-data'];
 
@@ -18,7 +20,41 @@ export function whyNotRead(path: string, dir: string, base = dir): string | unde
   const common = commonDir(dir);
   const isCommon = common !== undefined && pathBelow(common, path)?.startsWith(`files${sep}`);
   if (!isCommon && pathBelow(dir, path) === undefined && pathBelow(base, path) === undefined) return OUTSIDE;
-  return isSecret(realPath(path), realPath(dir)) ? "is one of bootstrap's own secrets" : undefined;
+  return isSecret(realPath(path), realPath(dir)) ? OWN_SECRET : undefined;
+}
+
+/**
+ * Why the cluster file must not use this file as a profile; undefined if it may.
+ * @param path a real path
+ */
+export function whyNotProfile(path: string, dir: string, base: string) {
+  const workTrees = [dir, base].flatMap((each) => workTreeRoot(realPath(each)) ?? []);
+  const roots = [dir, base, commonDir(dir) ?? [], workTrees].flat();
+  if (roots.every((root) => pathBelow(root, path) === undefined)) {
+    if (workTrees.length) return { why: 'is outside of the git work tree of the cluster', hint: TRUST_HINT };
+    const hint = `run \`git init\` in a folder that contains both, or ${TRUST_HINT}`;
+    return { why: `${OUTSIDE}, which is not in a git work tree`, hint };
+  }
+
+  if (path.toLowerCase().split(sep).includes('.git')) return { why: 'is in .git', hint: TRUST_HINT };
+  return isSecret(path, realPath(dir)) ? { why: OWN_SECRET, hint: TRUST_HINT } : undefined;
+}
+
+/** Found without git, which may be missing, and whose configuration can start programs. */
+function workTreeRoot(dir: string): string | undefined {
+  if (existsSync(join(dir, '.git'))) return dir;
+  return dir === dirname(dir) ? undefined : workTreeRoot(dirname(dir));
+}
+
+/**
+ * Why a profile that is loaded by path must not read this file; undefined if it may. Anyone who can add a profile can name it after any
+ * folder of the work tree, so even links to other files of that folder are rejected.
+ * @param root the folder `templates/` of the profile, or the file itself. Links in this path are not resolved.
+ */
+export function whyNotInProfile(path: string, root: string): string | undefined {
+  const real = realPath(path);
+  if (real !== root && !real.startsWith(root + sep)) return 'is a link that leads out of the files of its profile';
+  return isSecret(real, '') ? OWN_SECRET : undefined;
 }
 
 /**
@@ -41,7 +77,7 @@ export function pathBelow(directory: string, path: string): string | undefined {
 }
 
 /** Resolves all symbolic links, also for a path that does not exist yet. */
-function realPath(path: string): string {
+export function realPath(path: string): string {
   try {
     // `native` returns the case that the path has on disk
     return realpathSync.native(path);

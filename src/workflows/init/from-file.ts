@@ -4,6 +4,7 @@ import { parse } from 'yaml';
 import { controlPlaneTrees, isWorker } from '../../config/cluster.ts';
 import { clusterFileError } from '../../config/load.ts';
 import { parsePath } from '../../config/merge/set-option.ts';
+import { profilesForFile } from '../../config/profiles/find.ts';
 import { readTextFile } from '../../config/read/read-file.ts';
 import { readYaml } from '../../config/read/read-yaml.ts';
 import { asList, asStrings, asText, at, type Tree, toJson } from '../../config/tree.ts';
@@ -46,7 +47,7 @@ export function draftFromFile(space: Workspace, description: ClusterDescription)
   const conflicting = differing.find(({ source }) => !source.startsWith('--nodes '));
   if (conflicting) throw conflict(shown, `${conflicting.source} does not match its ${conflicting.path}`);
 
-  const notes = [...temporaryProfileNotes(tree, shown, description)];
+  const notes = [...temporaryProfileNotes(tree, shown, profilesForFile(description.profile ?? [], space))];
   const paths = differing.map(({ path }) => path);
   if (paths.length) notes.push(`note: --nodes sets ${listed(paths)} for this run only; to keep that, edit ${shown}`);
   return { file: existingFile(text, settings, description), origin, settings, notes };
@@ -137,7 +138,7 @@ function nodeList(nodes: readonly Tree[]): string {
 }
 
 /** `--profile` only applies to one run; without it in the file, the next run would render something else. */
-function temporaryProfileNotes(tree: Tree, shown: string, { profile = [] }: ClusterDescription): readonly string[] {
+function temporaryProfileNotes(tree: Tree, shown: string, profile: readonly string[]): readonly string[] {
   const named = asStrings(at(tree, ['spec', 'profiles']));
   if (!profile.length || profile.join() === named.join()) return [];
   return [

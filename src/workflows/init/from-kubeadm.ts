@@ -2,6 +2,7 @@ import { resolve } from 'node:path';
 import { convertKubeadm, type KubeadmConversion } from '../../config/from-kubeadm/convert.ts';
 import type { KubeadmOptions } from '../../config/from-kubeadm/documents.ts';
 import type { NotCarried } from '../../config/from-kubeadm/sort-fields.ts';
+import { profilesForFile } from '../../config/profiles/find.ts';
 import { readTextFile } from '../../config/read/read-file.ts';
 import type { Workspace } from '../../operation/load-cluster.ts';
 import { BootstrapError, describeOrigin } from '../../util/errors.ts';
@@ -17,7 +18,7 @@ export function draftFromKubeadm(space: Workspace, { file, description }: FromKu
   const settings = clusterWideSettings(space, description);
   return withDiagnosticsAsWritten(settings, async () => {
     const text = readTextFile(resolve(file), file);
-    const conversion = convertKubeadm({ ...kubeadmOptions(description, settings), file, text });
+    const conversion = convertKubeadm({ ...kubeadmOptions(space, description, settings), file, text });
     const notes = conversion.notCarried.map(notCarriedText);
     return { file: convertedFile(file, conversion), origin: { kind: 'created' }, settings, notes, conversion };
   });
@@ -34,8 +35,13 @@ export function clusterWideSettings(space: Workspace, description: ClusterDescri
   });
 }
 
-export function kubeadmOptions(description: ClusterDescription, settings: readonly Setting[]): KubeadmOptions {
-  const { machines = [], endpoint, name, profile: profiles } = description;
+export function kubeadmOptions(
+  space: Workspace,
+  description: ClusterDescription,
+  settings: readonly Setting[],
+): KubeadmOptions {
+  const { machines = [], endpoint, name, profile = [] } = description;
+  const profiles = profilesForFile(profile, space);
   // control-plane nodes have no role
   const extraNodes = machines.filter(({ role }) => role === undefined);
   return { sets: setsOf(settings, description), extraNodes, endpoint, name, profiles };

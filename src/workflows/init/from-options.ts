@@ -3,6 +3,7 @@ import { Document, isCollection, isScalar } from 'yaml';
 import { effectiveSpec } from '../../config/load.ts';
 import { resolveProfiles } from '../../config/merge/profiles.ts';
 import { applySet, parsePath, withSets } from '../../config/merge/set-option.ts';
+import { profilesForFile } from '../../config/profiles/find.ts';
 import { checkNewClusterFile } from '../../config/read/read-file.ts';
 import { readYaml } from '../../config/read/read-yaml.ts';
 import { FILE_HEAD } from '../../config/schema/editor-schema.ts';
@@ -38,7 +39,7 @@ export function draftFromOptions(space: Workspace, description: ClusterDescripti
 
   const settings = settingsOf(description, description.machines ?? [], space);
   const givenSets = setsOf(settings, description);
-  const spec = effectiveSpec(givenSets.reduce(applySet, tree), space.profileFolders);
+  const spec = effectiveSpec(givenSets.reduce(applySet, tree), space);
   const ranges = mayBeRunning ? {} : chooseRanges(spec);
   const rangeSettings = Object.entries(ranges).map(
     ([field, value]): Setting => ({ source: 'bootstrap init', path: `spec.networking.${field}`, value }),
@@ -120,7 +121,7 @@ function specOf(space: Workspace, description: ClusterDescription) {
   const { profile: profileNames = [], machines = [], loadBalancer } = description;
   const { profiles } = resolveProfiles(
     profileNames.map((name) => ({ name })),
-    space.profileFolders,
+    space,
   );
   const inProfiles = (...path: readonly string[]) =>
     profiles.flatMap(({ spec }) => asText(at(spec, path)) ?? []).at(-1);
@@ -128,7 +129,7 @@ function specOf(space: Workspace, description: ClusterDescription) {
   const hasControlPlane = machines.some(({ role }) => role === undefined);
 
   const spec: Record<string, Json | undefined> = {};
-  if (profileNames.length) spec['profiles'] = profileNames;
+  if (profileNames.length) spec['profiles'] = profilesForFile(profileNames, space);
   spec['kubernetesVersion'] = inProfiles('kubernetesVersion') ?? DEFAULT_VERSION;
   spec['controlPlaneEndpoint'] = writtenEndpoint(description);
   if (loadBalancer) spec['loadBalancer'] = { type: loadBalancer };

@@ -21,7 +21,7 @@ export function draftFromRunningCluster(space: Workspace, source: FromRunningClu
   const read = async (run: Run) => {
     const managed = await readManagedCluster(run, space, kubeconfig, { sets, dryRun });
     if (managed) return fromStoredFile(managed, settings, sets);
-    const found = await readKubeadmCluster(run, space, kubeconfig, kubeadmOptions(description, settings));
+    const found = await readKubeadmCluster(run, space, kubeconfig, kubeadmOptions(space, description, settings));
     return fromKubeadmConfig(found, settings);
   };
 

@@ -39,7 +39,7 @@ export function notInProfiles(
   names: readonly string[] = [],
 ): readonly PackageField[] {
   const wanted = names.map((name) => ({ name }));
-  const { profiles } = resolveProfiles(wanted, space.profileFolders);
+  const { profiles } = resolveProfiles(wanted, space);
   const isSet = (field: string) => profiles.some(({ spec }) => at(spec, ['packages', ...field.split('.')]));
   return fields.filter(({ field, alternative = field }) => !isSet(field) && !isSet(alternative));
 }

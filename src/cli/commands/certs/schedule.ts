@@ -2,6 +2,7 @@ import { createHash } from 'node:crypto';
 import { existsSync, statSync } from 'node:fs';
 import { userInfo } from 'node:os';
 import { join, resolve } from 'node:path';
+import { isProfilePath } from '../../../config/profiles/find.ts';
 import { load, type Workspace } from '../../../operation/load-cluster.ts';
 import { isEncrypted, unlockKeys } from '../../../pki/age/keys.ts';
 import { renewalWindow } from '../../../pki/checks/life.ts';
@@ -101,7 +102,7 @@ function checkOptions({ onCalendar, prometheus }: CertsScheduleOptions): void {
 function clusterArguments(space: Workspace, { file, profile = [], set = [] }: CertsScheduleOptions): readonly string[] {
   const words = ['--dir', space.dir];
   if (file !== undefined) words.push('--file', space.clusterFile);
-  for (const name of profile) words.push('--profile', name);
+  for (const name of profile) words.push('--profile', isProfilePath(name, space.profileFolders) ? resolve(name) : name);
   for (const setting of set) words.push('--set', setting);
   if (space.trusted) words.push('--trust-cluster-file');
   return words;
