@@ -8,11 +8,13 @@ import {
   KUBELET_CLIENT_CERTIFICATE,
   KUBELET_CLIENT_KEY,
   KUBELET_CONFIG,
+  KUBELET_DROP_IN,
   KUBELET_KUBECONFIG,
   KUBERNETES,
   PKI,
 } from '../../render/layout.ts';
-import { templatePlace } from '../../render/template/template.ts';
+import { emitUnit, parseUnit } from '../../render/machine/systemd-unit.ts';
+import { templateOf, templatePlace } from '../../render/template/template.ts';
 import { BootstrapError, type Diagnostic, warningAt } from '../../util/errors.ts';
 import { textAt } from '../../util/json.ts';
 import { didYouMean } from '../../util/text.ts';
@@ -166,6 +168,31 @@ export function withToken(fileSet: NodeFiles, token: string): NodeFiles {
       default:
         return [file];
     }
+  });
+  return makeNodeFiles(fileSet.node, fileSet.directories, files);
+}
+
+/**
+ * Adds labels to the kubelet's `--node-labels`. It edits the rendered drop-in, so that the labels are also set if the user has replaced
+ * that flag or the template.
+ */
+export function withLabels(
+  fileSet: NodeFiles,
+  labels: Readonly<Record<string, string>>,
+  context: RenderContext,
+): NodeFiles {
+  const flag = '--node-labels=';
+  const added = Object.entries(labels).map((label) => label.join('='));
+
+  const files = fileSet.files.map((file) => {
+    if (file.path !== KUBELET_DROP_IN) return file;
+
+    const unit = parseUnit(file.content.toString(), templateOf(context, 'kubelet/20-bootstrap.conf'));
+    const command = [...unit.command];
+    const index = command.findLastIndex((word) => word.startsWith(flag));
+    const own = command[index]?.slice(flag.length);
+    command[index < 0 ? command.length : index] = flag + (own ? [own, ...added] : added).join();
+    return { ...file, content: Buffer.from(emitUnit({ ...unit, command })) };
   });
   return makeNodeFiles(fileSet.node, fileSet.directories, files);
 }

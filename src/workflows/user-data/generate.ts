@@ -1,12 +1,14 @@
 import { randomBytes } from 'node:crypto';
 import { allNodes } from '../../config/cluster.ts';
+import { poolLabels } from '../../health/state/pools.ts';
 import type { ClusterDirectory, RenderedCluster, RenderedDirectory } from '../../operation/cluster-directory.ts';
 import { withDirectApiChange } from '../../operation/open-cluster.ts';
+import { desiredPools } from '../../operation/pools.ts';
 import type { Run } from '../../operation/run.ts';
 import { userDataOf } from '../../publish/user-data/fit.ts';
 import { readInstallScripts } from '../../publish/user-data/scripts.ts';
 import type { RenderedNode, UserData } from '../../publish/user-data/user-data.ts';
-import { secretPaths, withToken } from '../../publish/user-data/worker-group.ts';
+import { secretPaths, withLabels, withToken } from '../../publish/user-data/worker-group.ts';
 import { PKI } from '../../render/layout.ts';
 import { podUrl } from '../../render/view/kubelet.ts';
 import { type CreatedToken, extendToken } from '../../rollout/token.ts';
@@ -111,10 +113,11 @@ export function extendGroupToken(run: Run, source: RenderedCluster, group: strin
 }
 
 async function documentsOf(
-  { space, loaded: { cluster }, rendered }: RenderedCluster,
+  { space, loaded, rendered }: RenderedCluster,
   request: UserDataRequest,
   token: CreatedToken | undefined,
 ): Promise<readonly UserData[]> {
+  const { cluster, context } = loaded;
   const scripts = readInstallScripts(space.packageDir);
   const settings = { ...request.settings, generations: rendered.trust.generations };
   const input = { cluster, settings, scripts };
@@ -135,7 +138,9 @@ async function documentsOf(
 
   for (const { node, fileSet } of all.filter(isChosen)) {
     if (node.role === 'control-plane') continue;
-    const worker = { node, fileSet: token ? withToken(fileSet, token.token) : fileSet };
+    const pool = token && (await desiredPools({ space, loaded }, rendered.identities, [node.name])).get(node.name);
+    const labelled = pool ? withLabels(fileSet, poolLabels(pool), context) : fileSet;
+    const worker = { node, fileSet: token ? withToken(labelled, token.token) : fileSet };
     made.push(...(await userDataOf(input, [worker])));
   }
   return made;

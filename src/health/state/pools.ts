@@ -1,0 +1,97 @@
+import type { Node } from '../../kubernetes/api/objects.ts';
+import { isDnsLabel } from '../../kubernetes/values/names.ts';
+
+/**
+ * A pool is the workers that have booted from `user-data --workers NAME`. Their kubelets register labels that record what the user-data
+ * was generated from. A kubelet can claim any label: use them for reports and selection, never for trust. It sets them only when it
+ * creates its Node, so a new machine that takes over the Node of an old one keeps the old labels.
+ */
+export const POOL_LABEL = 'bootstrap/pool';
+
+/** Why a worker can be outdated. The keys are part of labels and of the JSON output. */
+const REASONS = {
+  version: 'Kubernetes version',
+  kubelet: 'kubelet settings',
+  machine: 'files and machine settings',
+  secrets: 'registry logins or secret files',
+  endpoint: 'API endpoint or load balancer',
+  trust: 'trusted CAs',
+  signer: 'signing CA',
+} as const;
+
+export type OutdatedReason = keyof typeof REASONS;
+
+export const OUTDATED_REASONS = Object.keys(REASONS) as readonly OutdatedReason[];
+
+/** `kubelet settings, trusted CAs`. */
+export const reasonsText = (reasons: readonly OutdatedReason[]): string =>
+  reasons.map((reason) => REASONS[reason]).join(', ');
+
+/** What new user-data of a pool would be generated from. `desiredPools` in src/operation computes it. */
+export interface DesiredPool {
+  readonly name: string;
+  /**
+   * A label value for each reason: the kubelet's version, `KEY.DIGEST` for secrets, and otherwise a digest. Undefined if there is nothing
+   * to compare, or it cannot be computed, as without keys.
+   */
+  readonly values: Readonly<Record<OutdatedReason, string | undefined>>;
+  /** The cluster file sets no version, so that only a new release of `bootstrap` changes it. */
+  readonly hasDefaultVersion?: boolean;
+  /** Why `user-data --workers` would fail, and what to do. */
+  readonly obstacle?: string | undefined;
+}
+
+const labelOf = (reason: OutdatedReason) => `${POOL_LABEL}-${reason}`;
+
+/** The labels with which the kubelets of a pool register. */
+export function poolLabels({ name, values }: DesiredPool): Readonly<Record<string, string>> {
+  const labels: Record<string, string> = { [POOL_LABEL]: name };
+  for (const reason of OUTDATED_REASONS) {
+    const value = values[reason];
+    if (value !== undefined) labels[labelOf(reason)] = value;
+  }
+  return labels;
+}
+
+/** The pool that a Node claims to be in; undefined if it has joined with kubeadm, or with user-data of an earlier release. */
+export function poolOf(node: Node): string | undefined {
+  const name = node.metadata?.labels?.[POOL_LABEL];
+  return name !== undefined && isDnsLabel(name) ? name : undefined;
+}
+
+export type WorkerState =
+  { readonly kind: 'current' | 'unknown' } | { readonly kind: 'outdated'; readonly reasons: readonly OutdatedReason[] };
+
+/** Whether new user-data would give this worker different settings. It is `unknown` if its labels do not record them. */
+export function workerState(node: Node, desired: DesiredPool | undefined): WorkerState {
+  const labels = node.metadata?.labels ?? {};
+  const recorded = OUTDATED_REASONS.filter((reason) => labels[labelOf(reason)] !== undefined);
+  if (!desired || poolOf(node) !== desired.name || !recorded.length) return { kind: 'unknown' };
+
+  const reasons = recorded.filter((reason) => differs(reason, labels[labelOf(reason)] ?? '', node, desired));
+  return reasons.length ? { kind: 'outdated', reasons } : { kind: 'current' };
+}
+
+function differs(reason: OutdatedReason, recorded: string, node: Node, desired: DesiredPool): boolean {
+  const value = desired.values[reason];
+  if (value === undefined || value === recorded) return false;
+
+  // digests of secrets can only be compared if they were made with the same key
+  if (reason === 'secrets') return recorded.split('.')[0] === value.split('.')[0];
+  // The running version can only speak for a worker: if the kubelet comes from the machine's image, a new machine would have it too.
+  if (reason === 'version') return !desired.hasDefaultVersion && kubeletVersionOf(node) !== value;
+  return true;
+}
+
+/** Without the build metadata of a distribution. */
+export const kubeletVersionOf = (node: Node): string =>
+  (node.status?.nodeInfo?.kubeletVersion ?? '').replace(/\+.*/, '');
+
+/** The command that replaces the outdated workers of a pool. */
+export const replaceCommand = (pool: string): string => `bootstrap nodes replace --group ${pool} --with PROGRAM`;
+
+/** The advice for a pool with outdated workers, as a sentence without a capital letter and a period. */
+export function replaceAdvice({ name, obstacle }: Pick<DesiredPool, 'name' | 'obstacle'>): string {
+  const steps = `give new machines the output of \`bootstrap user-data --workers ${name}\`, and run \`${replaceCommand(name)}\``;
+  return obstacle ? `${obstacle}. Then ${steps}` : steps;
+}

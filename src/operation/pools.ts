@@ -1,0 +1,154 @@
+import { createHmac } from 'node:crypto';
+import { dirname } from 'node:path';
+import { buildCluster } from '../config/build-cluster.ts';
+import type { Cluster, ClusterNode } from '../config/cluster.ts';
+import { withGroups } from '../config/merge/node-groups.ts';
+import { readContents } from '../config/read/contents.ts';
+import { asText, at, fromJson, type MapTree, setAt } from '../config/tree.ts';
+import type { DesiredPool } from '../health/state/pools.ts';
+import type { Pki } from '../pki/pki.ts';
+import { certificatesIn } from '../pki/x509/certificate.ts';
+import { groupEntry } from '../publish/user-data/worker-group.ts';
+import { fillSources } from '../render/template/sources.ts';
+import { BootstrapError } from '../util/errors.ts';
+import { sha256 } from '../util/sha256.ts';
+import { compareTexts } from '../util/text.ts';
+import type { ClusterDirectory } from './cluster-directory.ts';
+import { Confidential, LOOKS_SECRET, poolSettings } from './pool-settings.ts';
+import { templateFinder } from './template-files.ts';
+
+/** The parts of the PKI that workers depend on. Missing certificates, keys and logins are not compared. */
+export type PoolPki = Pick<Pki, 'authorities' | 'serviceAccount' | 'logins'>;
+
+/**
+ * What `user-data --workers NAME` would record in the labels of each of these pools. It renders no file, and writes nothing.
+ * @param pki `rendered.identities`; during a rotation, those of the phase to compare with
+ * @returns nothing for a cluster without an API server
+ */
+export async function desiredPools(
+  directory: ClusterDirectory,
+  pki: PoolPki,
+  names: Iterable<string>,
+): Promise<ReadonlyMap<string, DesiredPool>> {
+  const { space, loaded } = directory;
+  const pools = new Map<string, DesiredPool>();
+  const unique = [...new Set(names)];
+  if (!unique.length || !loaded.cluster.controlPlaneNodes.length) return pools;
+
+  const { version, upgradedFrom, spec } = loaded.cluster;
+  const common = { version: (upgradedFrom ?? version).text, ...authorityDigests(pki) };
+  const hasDefaultVersion = !upgradedFrom && at(spec, ['kubernetesVersion'])?.origin.kind === 'default';
+
+  const { workers, sourceTemplates } = placeholders(directory, unique);
+  for (const unfilled of workers) {
+    const { name } = unfilled;
+    const { cluster, node } = await withWorker({ ...loaded.cluster, sourceTemplates }, unfilled);
+    const settings = poolSettings({ space, cluster, context: loaded.context, node });
+
+    const secrets: unknown[] = [];
+    const publicDigest = (data: object) => digest(canonical(data, secrets) ?? '');
+    const values = {
+      ...common,
+      kubelet: publicDigest(settings.kubelet),
+      machine: publicDigest(settings.machine),
+      endpoint: publicDigest(settings.endpoint),
+      secrets: secretsDigest(cluster, pki, secrets),
+    };
+    pools.set(name, { name, values, hasDefaultVersion, obstacle: obstacleOf(loaded.cluster, name) });
+  }
+  return pools;
+}
+
+/** A worker for each pool, built from the settings that are already merged. A pool without a group has the settings of an empty one. */
+function placeholders({ space, loaded: { cluster } }: ClusterDirectory, names: readonly string[]) {
+  const entries = names.map((name) => ({ name, group: name, role: 'worker', addresses: ['192.0.2.1'] }));
+  const nodes = fromJson(entries, 'spec.nodes', cluster.spec.origin);
+  // files without `nodes` go to the control-plane nodes, but to all nodes if there are none
+  const controlPlane = fromJson({ name: '-', addresses: ['192.0.2.2'] }, 'spec.nodes', cluster.spec.origin);
+  const spec = withGroups(setAt(cluster.spec, ['nodes'], setAt(nodes, [names.length], controlPlane)) as MapTree);
+
+  const base = dirname(space.clusterFile);
+  const finder = templateFinder(space, cluster.layers);
+  const contents = readContents(spec, { base, dir: space.dir, trusted: space.trusted, finder });
+  return buildCluster(cluster.metadata, cluster.layers, spec, contents, base);
+}
+
+/** Adds the worker of a pool like `user-data` does, and fills its templates, which can list the other nodes. */
+async function withWorker(cluster: Cluster, unfilled: ClusterNode) {
+  const others = cluster.workers.filter(({ name }) => name !== unfilled.name);
+  const { cluster: filled } = await fillSources({ ...cluster, workers: [...others, unfilled] });
+  return { cluster: filled, node: filled.workers.at(-1) ?? unfilled };
+}
+
+function obstacleOf(cluster: Cluster, name: string): string | undefined {
+  try {
+    groupEntry(cluster, name);
+    return undefined;
+  } catch (error) {
+    if (!(error instanceof BootstrapError)) throw error;
+    return `${error.message}: ${error.hint}`;
+  }
+}
+
+/** 40 bits: labels are short, and an accidental match only hides a note. */
+const DIGEST_LENGTH = 10;
+
+const digest = (text: string): string => sha256(text).slice(0, DIGEST_LENGTH);
+
+function authorityDigests({ authorities }: PoolPki): Pick<DesiredPool['values'], 'trust' | 'signer'> {
+  const { bundle = '', certificate = '' } = authorities.get('kubernetes') ?? {};
+  const trusted = certificatesIn(bundle).map(({ fingerprint }) => fingerprint);
+  const [signer] = certificatesIn(certificate);
+  return {
+    trust: trusted.length ? digest(trusted.sort().join()) : undefined,
+    signer: signer && digest(signer.publicKeyInfo.toString('hex')),
+  };
+}
+
+/**
+ * A text that is equal for equal data, whatever the order of its keys; undefined for empty data.
+ * @param secrets gets the secret values, which the text does not depend on. Without it, they are part of the text
+ */
+function canonical(data: unknown, secrets?: unknown[]): string | undefined {
+  if (data === undefined) return undefined;
+  if (typeof data !== 'object' || data === null) {
+    const text = String(data);
+    return JSON.stringify(secrets ? withoutSecretLines(text, secrets) : text);
+  }
+  if (data instanceof Confidential && secrets) {
+    secrets.push(data.value);
+    return 'secret';
+  }
+
+  const entries = Object.entries(data).sort(([a], [b]) => compareTexts(a, b));
+  const texts = entries.flatMap(([key, value]) => {
+    const isSecret = secrets && typeof value === 'string' && LOOKS_SECRET.test(key);
+    const text = canonical(isSecret ? new Confidential(value) : value, secrets);
+    return text === undefined ? [] : `${JSON.stringify(key)}:${text}`;
+  });
+  return texts.length ? `{${texts.join()}}` : undefined;
+}
+
+/** Also hides the next line, because a value can be below its name. */
+function withoutSecretLines(text: string, secrets: unknown[]): string {
+  const lines = text.split('\n');
+  const isSecret = (i: number) => LOOKS_SECRET.test(lines[i] ?? '') || LOOKS_SECRET.test(lines[i - 1] ?? '');
+  for (const [i, line] of lines.entries()) if (isSecret(i)) secrets.push(line);
+  return lines.map((line, i) => (isSecret(i) ? '\0' : line)).join('\n');
+}
+
+/**
+ * Anyone who can read Nodes could test guessed passwords against a plain digest, so this one is an HMAC. Its key is that of the cluster
+ * CA, because a new CA outdates all workers anyway; with an external CA, it is the service-account key.
+ * @returns `KEY.DIGEST`; undefined if there are no secrets, or a key or login is not available
+ */
+function secretsDigest({ registries }: Cluster, pki: PoolPki, secrets: readonly unknown[]): string | undefined {
+  const loginNames = [...registries.hosts.values()].flatMap(({ credentials }) => asText(credentials) ?? []);
+  const logins = [...new Set(loginNames)].map((name) => pki.logins?.get(name)?.reveal());
+  const text = canonical({ secrets, logins: logins.sort() });
+  const key = (pki.authorities.get('kubernetes')?.key ?? pki.serviceAccount.key).reveal();
+  if (text === undefined || !key || logins.includes(undefined)) return undefined;
+
+  const hmac = (message: string) => createHmac('sha256', key).update(`bootstrap/pool ${message}`).digest('hex');
+  return `${hmac('key').slice(0, 6)}.${hmac(text).slice(0, DIGEST_LENGTH)}`;
+}
