@@ -304,6 +304,7 @@ function buildNode(node: Tree, index: number, spec: MapTree, contents: SpecConte
     labels: asChecked<Record<string, string>>(at(node, ['labels'])),
     taints: asList(at(node, ['taints'])).map(asChecked<Taint>),
     ...settingsOf(blocks),
+    nodeSubnets: nodeSubnetsOf(spec, group),
     sysctls: Object.fromEntries(entriesOf(at(group, ['sysctls'])).map(([key, value]) => [key, sysctlText(value)])),
     kernelModules: asStrings(at(group, ['kernelModules'])),
     containerdConfigs: [spec, group].flatMap(
@@ -318,6 +319,14 @@ function buildNode(node: Tree, index: number, spec: MapTree, contents: SpecConte
     })),
     blocks,
   };
+}
+
+/** A Node's first address must be of the family of the first service subnet. */
+function nodeSubnetsOf(spec: MapTree, group: Tree | undefined): readonly string[] {
+  const [services] = cidrsIn(asText(at(spec, ['networking', 'serviceSubnet'])) ?? '');
+  const subnets = cidrsIn(asText(at(group, ['nodeSubnet'])) ?? '');
+  const ordered = subnets[0]?.family === services?.family ? subnets : subnets.toReversed();
+  return ordered.map(({ text }) => text);
 }
 
 function sshSettings(

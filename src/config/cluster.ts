@@ -268,6 +268,8 @@ export interface ClusterNode extends NodeSettings {
   readonly ssh: SshSettings;
   readonly labels: Readonly<Record<string, string>>;
   readonly taints: readonly Taint[];
+  /** The ranges in which the workers of its group's pool find their addresses, the cluster's first IP family first. */
+  readonly nodeSubnets: readonly string[];
   /** The kernel parameters and modules of the node's group. */
   readonly sysctls: Readonly<Record<string, string>>;
   readonly kernelModules: readonly string[];

@@ -14,6 +14,7 @@
 #   fetch.sh     instead of a payload that has to be downloaded
 #   bundle.sh    for machines without internet access
 #   packages.sh  installs spec.packages
+#   ufw.sh       opens the firewall that the file of --merge sets up
 #   root/<path>  files that are not part of the revision
 # shellcheck source-path=SCRIPTDIR source-path=SCRIPTDIR/../node
 
@@ -242,6 +243,7 @@ if [ ! -f "$state/current" ]; then
   : >"$here/begun"
   # shellcheck disable=SC2086 # words
   cause=$(load_bridge_filter $prepare 2>&1) || fail "$cause; the next boot retries"
+  (umask 022 && sh "$here/ufw.sh") || say 'ufw has rejected a rule, and may block the cluster' # if ufw
   # shellcheck source=fetch.sh
   [ "$secrets" != fetch ] || . "$here/fetch.sh" # if fetch
   # shellcheck source=packages.sh

@@ -9,7 +9,7 @@ import {
   unusableAddress,
 } from '../../kubernetes/values/addresses.ts';
 import { type Diagnostic, errorAt, warningAt } from '../../util/errors.ts';
-import { asBoolean, asList, asStrings, asText, at, type MapTree, type Tree } from '../tree.ts';
+import { asBoolean, asList, asStrings, asText, at, entriesOf, type MapTree, type Tree } from '../tree.ts';
 
 /** Service and pod networks: large enough, not overlapping each other or the nodes, with matching IP families. */
 export function* checkNetworking(spec: MapTree): Generator<Diagnostic> {
@@ -26,6 +26,76 @@ export function* checkNetworking(spec: MapTree): Generator<Diagnostic> {
   if (podTree && pods.length) yield* checkPods(podTree, pods, services);
   for (const node of asList(at(spec, ['nodes']))) yield* checkNode(node, services, pods);
   yield* checkNetworkPolicy(spec, pods);
+  yield* checkGroupSubnets(spec, services, pods);
+}
+
+function* checkGroupSubnets(spec: MapTree, services: readonly Cidr[], pods: readonly Cidr[]): Generator<Diagnostic> {
+  for (const [name, group] of entriesOf(at(spec, ['nodeGroups']))) {
+    const tree = at(group, ['nodeSubnet']);
+    const subnets = cidrsIn(asText(tree) ?? '');
+    if (!tree || !subnets.length) continue;
+
+    for (const subnet of subnets) yield* checkNodeSubnet(tree, subnet, services, pods);
+    const needsPodFamilies = asBoolean(at(spec, ['networking', 'networkPolicy']));
+    yield* checkNodeFamilies(tree, subnets, services, needsPodFamilies ? pods : []);
+    yield* checkOtherAddresses(spec, name, subnets);
+  }
+}
+
+function* checkNodeSubnet(
+  tree: Tree,
+  subnet: Cidr,
+  services: readonly Cidr[],
+  pods: readonly Cidr[],
+): Generator<Diagnostic> {
+  const hint = 'use only the network of the machines';
+  const clash = [...services, ...pods].find((other) => overlaps(subnet, other));
+  const why = unusableAddress(addressText(subnet.first, subnet.family));
+  if (clash) {
+    const network = `the ${services.includes(clash) ? 'service' : 'pod'} subnet ${clash.text}`;
+    yield errorAt(tree, `${subnet.text} overlaps ${network}, so a worker could register an address from it`, hint);
+  } else if (why) {
+    yield errorAt(tree, `${subnet.text} starts with ${why}`, hint);
+  }
+  yield* checkHostBits(tree, subnet);
+}
+
+/** @param pods the subnets whose families kube-router needs on each node */
+function* checkNodeFamilies(
+  tree: Tree,
+  subnets: readonly Cidr[],
+  services: readonly Cidr[],
+  pods: readonly Cidr[],
+): Generator<Diagnostic> {
+  const isMissing = ({ family }: Cidr) => !subnets.some((subnet) => subnet.family === family);
+  const missing = [...services.slice(0, 1), ...pods].find(isMissing);
+  if (!missing) return;
+
+  const reason = services.includes(missing) ? 'the first service subnet' : 'spec.networking.networkPolicy';
+  const hint = `add the IPv${missing.family} network of the machines, after a comma`;
+  yield errorAt(tree, `has no IPv${missing.family} range, which ${reason} needs (${missing.text})`, hint);
+}
+
+/** Other settings for the addresses of a group with `nodeSubnet`. */
+function* checkOtherAddresses(spec: MapTree, group: string, subnets: readonly Cidr[]): Generator<Diagnostic> {
+  const flag = at(spec, ['nodeGroups', group, 'kubelet', 'extraArgs', 'node-ip']);
+  if (flag) yield errorAt(flag, "conflicts with the group's nodeSubnet, which sets this flag", 'remove one of them');
+
+  const nodes = asList(at(spec, ['nodes'])).filter((node) => asText(at(node, ['group'])) === group);
+  // the entry that `user-data --workers` adds has the name of the group, and only placeholders as addresses
+  const listed = nodes.filter((node) => asText(at(node, ['name'])) !== group);
+  for (const tree of listed.flatMap((node) => asList(at(node, ['addresses'])))) {
+    const address = asText(tree) ?? '';
+    const subnet = subnets.find(({ family }) => family === familyOf(address));
+    if (!isAddress(address) || !subnet || contains(subnet, address)) continue;
+
+    const message = `${JSON.stringify(address)} is outside ${subnet.text}, the nodeSubnet of its group`;
+    yield warningAt(
+      tree,
+      message,
+      'the node uses this address anyway: nodeSubnet applies only to `user-data --workers`',
+    );
+  }
 }
 
 function* checkNetworkPolicy(spec: MapTree, pods: readonly Cidr[]): Generator<Diagnostic> {

@@ -1,5 +1,6 @@
 import { allNodes } from '../../config/cluster.ts';
 import { inboundTraffic, kubeletPort } from '../../render/machine/node-ports.ts';
+import { ufwPodCommands } from '../../render/machine/ufw.ts';
 import { groupByKey, listed } from '../../util/text.ts';
 import { type CheckContext, type Machine, willInstallPackages } from './context.ts';
 
@@ -50,11 +51,7 @@ export function checkFirewalls(context: CheckContext): void {
 }
 
 function warnOfUfw({ warn }: CheckContext, subnets: readonly string[]): void {
-  const rules = subnets.flatMap((subnet) => [
-    `ufw allow from ${subnet}`,
-    `ufw route allow from ${subnet}`,
-    `ufw route allow to ${subnet}`,
-  ]);
+  const rules = ufwPodCommands(subnets);
   warn(
     'ufw is active, and may block pods',
     `run \`ufw disable\`; or ${ALLOW_PORTS}, and run \`${rules.join(' && ')}\``,

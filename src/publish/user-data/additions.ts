@@ -8,6 +8,7 @@ import { FLEX_VOLUME_HINT, needsWritableUsr, usesContainerd } from '../../render
 import { type Diagnostic, warning } from '../../util/errors.ts';
 import { posixQuoted } from '../../util/posix-quote.ts';
 import type { Format } from './encode.ts';
+import { NODE_IP_SCRIPT, nodeIpLines } from './node-ip.ts';
 import type { Addition } from './parts.ts';
 import type { RecordFile } from './payload.ts';
 import { type Distribution, PACKAGE_MANAGERS, PROVIDERS, type ProviderName } from './providers.ts';
@@ -143,14 +144,16 @@ interface FileAdditions {
   readonly forwardsIpv6: boolean;
   /** The directory that exists while etcd has its data, if the node checks for it at boot. */
   readonly etcdData: string | undefined;
+  /** The ranges in which the machine finds its addresses. */
+  readonly nodeSubnets: readonly string[];
 }
 
 const ETCD_DATA_SERVICE = 'bootstrap-etcd-data.service';
 const ETCD_DATA_SCRIPT = `${NODE_STATE}/etcd-data.sh`;
 
-/** The files that start the backup timer and the check for etcd data with the kubelet, block the metadata service, and forward IPv6. */
+/** The files that start the backup timer and the check for etcd data with the kubelet, block the metadata service, forward IPv6, and find the address. */
 export function additionalFiles(
-  { backup, blocked, forwardsIpv6, etcdData }: FileAdditions,
+  { backup, blocked, forwardsIpv6, etcdData, nodeSubnets }: FileAdditions,
   scripts: InstallScripts,
 ): readonly RecordFile[] {
   const texts = new Map<string, string>();
@@ -167,8 +170,14 @@ export function additionalFiles(
     texts.set(ETCD_DATA_SCRIPT, scripts.etcdData);
     texts.set(`/etc/systemd/system/${ETCD_DATA_SERVICE}`, etcdDataUnit(etcdData));
   }
-  if (blocked.length || forwardsIpv6) dropIn.push('[Service]', ...blocked.map(blockingLine));
-  if (forwardsIpv6) dropIn.push(IPV6_FORWARDING_LINE);
+
+  const service = blocked.map(blockingLine);
+  if (forwardsIpv6) service.push(IPV6_FORWARDING_LINE);
+  if (nodeSubnets.length) {
+    service.push(...nodeIpLines(nodeSubnets));
+    texts.set(NODE_IP_SCRIPT, scripts.nodeIp);
+  }
+  if (service.length) dropIn.push('[Service]', ...service);
   if (dropIn.length) texts.set(DROP_IN, `${dropIn.join('\n')}\n`);
 
   return [...texts].map(([path, text]) => ({ path, content: Buffer.from(text), mode: 0o600 }));

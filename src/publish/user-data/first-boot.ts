@@ -42,6 +42,7 @@ export function firstBootFiles(
 
   const common = [text('install.sh', scripts.install, 0o700), text('settings', settings(machine, secrets, payload))];
   if (machine.offline) common.push(text('bundle.sh', scripts.bundle));
+  if (machine.ufw) common.push(text('ufw.sh', machine.ufw));
   for (const [name, content] of Object.entries(machine.packages?.files ?? {})) common.push(text(name, content));
   for (const { path, content } of machine.additional ?? []) common.push(text(`root${path}`, content.toString()));
 

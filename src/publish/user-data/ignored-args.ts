@@ -1,8 +1,8 @@
-import { gunzipSync } from 'node:zlib';
-import { asList, asText, at, type Tree } from '../../config/tree.ts';
+import { asList, at, type Tree } from '../../config/tree.ts';
 import { findIgnoredArgs } from '../../kubernetes/kubelet/kubelet-unit.ts';
 import { warningFrom } from '../../kubernetes/problem.ts';
 import type { Diagnostic } from '../../util/errors.ts';
+import { decodedContent } from './merge-lines.ts';
 
 /**
  * Reports kubelet flags that a merged script or cloud-config sets in kubeadm's variables.
@@ -15,7 +15,7 @@ export function checkKubeletVariables(file: string, text: string, config?: Tree)
   );
 
   for (const entry of asList(at(config, ['write_files']))) {
-    for (const { problem } of findIgnoredArgs(decodedContent(entry), commands))
+    for (const { problem } of findIgnoredArgs(decodedContent(entry) ?? '', commands))
       diagnostics.push(warningFrom(entry, problem));
   }
   return diagnostics;
@@ -30,18 +30,4 @@ function unitCommands(text: string): string {
 
   const commands = text.match(/ExecStart=(?:\\\n|.)*/g) ?? [];
   return commands.join(' ');
-}
-
-/** The decoded content of a `write_files` entry; '' unless it is valid base64, optionally of gzip (cloudinit/config/cc_write_files.py). */
-function decodedContent(entry: Tree): string {
-  const encoding = asText(at(entry, ['encoding'])) ?? '';
-  if (!/b(?:ase)?64/i.test(encoding)) return '';
-
-  const bytes = Buffer.from(asText(at(entry, ['content'])) ?? '', 'base64');
-  const isCompressed = /^gz/i.test(encoding);
-  try {
-    return String(isCompressed ? gunzipSync(bytes, { maxOutputLength: 1 << 20 }) : bytes);
-  } catch {
-    return '';
-  }
 }

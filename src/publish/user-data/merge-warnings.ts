@@ -1,6 +1,7 @@
 import { posix } from 'node:path';
 import { asBoolean, asList, asText, at, entriesOf, type MapTree, type Tree } from '../../config/tree.ts';
 import { type Diagnostic, type Located, warningAt } from '../../util/errors.ts';
+import { commandText } from './merge-lines.ts';
 
 /** Warnings about a cloud-config of the user that may prevent the installation of the node, or the login to it. */
 export function cloudConfigWarnings(config: MapTree): readonly Diagnostic[] {
@@ -16,8 +17,6 @@ export function cloudConfigWarnings(config: MapTree): readonly Diagnostic[] {
     ...placeholders(config),
   ];
 }
-
-const commandText = (command: Tree): string => asText(command) ?? asList(command).map(asText).join(' ');
 
 /** Words that can precede the script in a command: `sudo /bin/bash -e SCRIPT`. */
 const BEFORE_SCRIPT = /^(?:|sudo|-\w+|(?:\S*\/)?(?:ba)?sh)$/;

@@ -9,6 +9,7 @@ import { oneOf } from '../../util/text.ts';
 import { CLOUD_CONFIG, cloudConfigText } from './cloud-config.ts';
 import { FIRST_BOOT_DIR, INSTALL } from './first-boot.ts';
 import { checkKubeletVariables } from './ignored-args.ts';
+import { cloudConfigLines, type OwnLine, scriptLines } from './merge-lines.ts';
 import { cloudConfigWarnings, scriptWarnings } from './merge-warnings.ts';
 import { readLikePyYaml } from './pyyaml.ts';
 
@@ -17,6 +18,7 @@ export interface Own {
   readonly type: string;
   readonly content: string;
   readonly warnings: readonly Diagnostic[];
+  readonly lines: readonly OwnLine[];
   readonly config?: MapTree;
 }
 
@@ -65,13 +67,17 @@ export function readOwn(file: string, content: Buffer): Own {
   if (type === 'text/cloud-config') {
     const config = readCloudConfig(file, text);
     const warnings = [...cloudConfigWarnings(config), ...checkKubeletVariables(file, text, config)];
-    return { type, content: text, warnings, config };
+    return { type, content: text, warnings, lines: cloudConfigLines(config), config };
   }
-  return { type, content: text, warnings: partWarnings(file, type, text) };
+  return { type, content: text, warnings: partWarnings(file, type, text), lines: scriptLines(text, placesIn(file)) };
 }
 
+const placesIn =
+  (file: string) =>
+  (line: number): Located => ({ path: '', origin: { kind: 'file', place: { file, line, column: 1 } } });
+
 function partWarnings(file: string, type: string, text: string): readonly Diagnostic[] {
-  const placeOf = (line: number): Located => ({ path: '', origin: { kind: 'file', place: { file, line, column: 1 } } });
+  const placeOf = placesIn(file);
   if (type.includes('include')) return [warningAt(placeOf(1), 'the content of this URL is not checked')];
   if (type === 'text/part-handler')
     return [warningAt(placeOf(1), 'the node is not installed if this handler takes cloud-configs or shell scripts')];

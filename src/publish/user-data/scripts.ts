@@ -28,6 +28,8 @@ export interface InstallScripts {
   readonly backup: string;
   /** Checks for missing etcd data at boot. */
   readonly etcdData: string;
+  /** Finds the address of a pool's worker. */
+  readonly nodeIp: string;
   /** The same scripts with only the code for these features. */
   only(features: Features, layout: Layout): InstallScripts;
 }
@@ -53,7 +55,7 @@ export function readInstallScripts(packageDir: string): InstallScripts {
     const hasFiles = isReadable && !wanted['fetch'];
     // whether the scripts keep their test hooks (see `withoutTestHooks`)
     const { tests = layout === 'packed' } = wanted;
-    const features: Features = { learner: false, ...wanted, files: hasFiles, payload: !hasFiles, tests };
+    const features: Features = { learner: false, ufw: false, ...wanted, files: hasFiles, payload: !hasFiles, tests };
 
     const code = (name: string, entryPoints: readonly string[] = []) => {
       const selected = onlyFunctions(select(read(name), features), entryPoints);
@@ -76,6 +78,7 @@ export function readInstallScripts(packageDir: string): InstallScripts {
       installer: isReadable ? tidy(select(read('node/packages'), {})) : stripped('node/packages'),
       backup,
       etcdData: formatKeepingNames(code('user-data/etcd-data')),
+      nodeIp: formatKeepingNames(code('user-data/node-ip')),
       only,
     };
   };

@@ -111,6 +111,8 @@ export interface UserDataMachine {
   /** The offline bundle that is installed first: its location, and the SHA-256 of its SHA256SUMS. */
   readonly offline: { readonly bundle: string; readonly sums: string } | undefined;
   readonly packages?: PackageInstaller | undefined;
+  /** A script that opens ufw for the cluster. */
+  readonly ufw?: string | undefined;
   /** Files that are not part of the revision. */
   readonly additional?: readonly RecordFile[];
 }

@@ -14,6 +14,8 @@ import { type Compress, type Encoded, encode, type Format, fits } from './encode
 import { featuresOf, firstBootFiles, withCompressedScripts } from './first-boot.ts';
 import { ignitionConfig } from './ignition.ts';
 import { checkOwn, mergeOwn, type Own } from './merge.ts';
+import { ufwScript } from './merge-firewall.ts';
+import { withNodeIpVariable } from './node-ip.ts';
 import { ADDITIONS, type Addition } from './parts.ts';
 import { packPayload, plainFiles, tarOf } from './payload.ts';
 import { type Distribution, PROVIDERS, type ProviderName } from './providers.ts';
@@ -144,11 +146,13 @@ export async function buildUserData(
     makeNodeFiles(fileSet.node, fileSet.directories, files),
     settings.isGroup,
   );
+  const ufw = settings.own && ufwScript(cluster, node, settings.own.lines, addressesOf(node, settings.isGroup));
 
   const features = {
     ...featuresOf(withoutAdditions, settings.secrets.kind, has('containerd')),
     ...packageFeatures(cluster, added, distribution),
     learner: has('learner-check'),
+    ufw: ufw !== undefined,
   };
   const scripts = input.scripts.only(features, layout);
 
@@ -157,11 +161,13 @@ export async function buildUserData(
     blocked: has('metadata') ? metadata : [],
     forwardsIpv6: hasApi(cluster) && cluster.networking.podSubnets.some((subnet) => subnet.includes(':')),
     etcdData: has('etcd-check') ? etcdDataMarkerOf(withoutAdditions) : undefined,
+    nodeSubnets: settings.isGroup ? node.nodeSubnets : [],
   };
   const machine = {
     ...withoutAdditions,
     packages: has('packages') ? packageInstaller(cluster, node, scripts, distribution) : undefined,
     additional: additionalFiles(additional, scripts),
+    ufw,
   };
 
   const { document, upload } = await documentOf(machine, settings, scripts, layout);
@@ -231,13 +237,24 @@ function hostnameOf(node: ClusterNode, isGroup = false): string | undefined {
 const etcdDataDirOf = (cluster: Cluster, node: ClusterNode): string | undefined =>
   node.role === 'control-plane' && cluster.etcd.kind === 'local' ? node.etcd.dataDir : undefined;
 
-function machineOf(cluster: Cluster, node: ClusterNode, fileSet: NodeFiles, isGroup = false): UserDataMachine {
+/** The addresses or ranges at which other nodes connect to the machine. */
+function addressesOf({ addresses, nodeSubnets }: ClusterNode, isGroup = false): readonly string[] {
+  if (!isGroup) return addresses;
+  return nodeSubnets.length ? nodeSubnets : ['any'];
+}
+
+function machineOf(cluster: Cluster, node: ClusterNode, rendered: NodeFiles, isGroup = false): UserDataMachine {
+  const [subnet] = isGroup ? node.nodeSubnets : [];
+  const fileSet = subnet ? withNodeIpVariable(rendered) : rendered;
+  // firewalld is opened in the zone of the interface that has an address in this range
+  const located: ClusterNode = subnet ? { ...node, addresses: [subnet] } : node;
+
   return {
     fileSet,
     digest: nodeFilesDigest(fileSet),
     hostname: hostnameOf(node, isGroup),
     etcdDataDir: etcdDataDirOf(cluster, node),
-    prepare: prepareArguments(cluster, node, rejectsSwap(node)).join(' '),
+    prepare: prepareArguments(cluster, located, rejectsSwap(node)).join(' '),
     offline: cluster.bundle?.url
       ? { bundle: cluster.bundle.url, sums: sha256(openOfflineBundle(cluster.bundle.file).read(CHECKSUMS_FILE)) }
       : undefined,

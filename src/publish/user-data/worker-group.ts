@@ -42,17 +42,17 @@ export function groupEntry(cluster: Cluster, group: string): string {
     throw invalidGroup(
       group,
       `all its machines would have the node-ip ${nodeIp}`,
-      'remove it, or set only a family: 0.0.0.0 or ::',
+      `remove it, and set spec.nodeGroups.${group}.nodeSubnet to the range of the machines`,
     );
 
   const { networkPolicy, podSubnets, serviceSubnets } = cluster.networking;
   const needsBothFamilies = networkPolicy && podSubnets.length > 1;
   // without node-ip or a cloud provider, a kubelet reports only one address (pkg/kubelet/nodestatus/setters.go)
-  if (needsBothFamilies && !cluster.hasCloudProvider)
+  if (needsBothFamilies && !cluster.hasCloudProvider && !at(groupSettings, ['nodeSubnet']))
     throw invalidGroup(
       group,
       'its Nodes would have only one address, but spec.networking.networkPolicy needs one of each IP family',
-      'add each worker to spec.nodes with both addresses, and use --node',
+      `set spec.nodeGroups.${group}.nodeSubnet to the IPv4 and the IPv6 range of the machines`,
     );
 
   // validation requires addresses, so the placeholder gets ones that are reserved for documentation (RFC 5737, RFC 3849)
@@ -71,7 +71,8 @@ export function groupEntry(cluster: Cluster, group: string): string {
       ...(asBoolean(setting('serverCertificates')) && { config: { serverTLSBootstrap: true } }),
       extraArgs: {
         'hostname-override': null,
-        'node-ip': nodeIp ?? family,
+        // with nodeSubnet, user-data replaces the placeholder's addresses by a variable (node-ip.ts)
+        'node-ip': at(groupSettings, ['nodeSubnet']) ? addresses[0] : (nodeIp ?? family),
         'bootstrap-kubeconfig': BOOTSTRAP_KUBECONFIG,
       },
     },

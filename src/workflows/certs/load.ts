@@ -160,7 +160,7 @@ const PROGRAM_SETTINGS = fields(
   'registries',
   'httpProxy',
   'containerd',
-  'nodeGroups\\b.*\\.(?:labels|taints|sysctls|kernelModules|files|containerd|kubelet\\.(?:extraArgs|config))',
+  'nodeGroups\\b.*\\.(?:labels|taints|nodeSubnet|sysctls|kernelModules|files|containerd|kubelet\\.(?:extraArgs|config))',
   'scheduler',
   'staticPods',
   'taints',

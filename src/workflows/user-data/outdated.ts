@@ -131,6 +131,7 @@ function sourceDigest(
     node.hostname,
     prepareArguments(cluster, node, rejectsSwap(node)),
   ];
+  if (isGroup) parts.push(...node.nodeSubnets);
   const { bundle } = cluster;
   if (bundle?.url && existsSync(bundle.file))
     parts.push(bundle.url, sha256(openOfflineBundle(bundle.file).read(CHECKSUMS_FILE)));

@@ -1,5 +1,5 @@
 import { join } from 'node:path';
-import type { Cluster } from '../../config/cluster.ts';
+import { allNodes, type Cluster } from '../../config/cluster.ts';
 import { mayKubeletSetLabel } from '../../kubernetes/kubelet/node-labels.ts';
 import { formatHostPort } from '../../kubernetes/values/addresses.ts';
 import type { RenderedCluster } from '../../operation/cluster-directory.ts';
@@ -7,6 +7,7 @@ import { warnIfUnpublished } from '../../operation/served-pods.ts';
 import { sameEndpoint } from '../../pki/records/endpoints.ts';
 import { readStored } from '../../pki/store.ts';
 import { unsupportedSettings } from '../../publish/user-data/additions.ts';
+import { firewallWarnings } from '../../publish/user-data/merge-firewall.ts';
 import type { Addition } from '../../publish/user-data/parts.ts';
 import { PROVIDERS } from '../../publish/user-data/providers.ts';
 import type { UserData, UserDataSettings } from '../../publish/user-data/user-data.ts';
@@ -43,7 +44,10 @@ export function userDataWarnings(
   else warnings.push(...warnIfUnpublished(source, request.nodes));
   if (request.hasOverrides && !group) warnings.push(...otherEndpoint(source));
   if (request.output !== 'stdout') warnings.push(...olderFiles(made, request.folder, space));
-  if (settings.own) warnings.push(...settings.own.warnings);
+  if (settings.own) {
+    const nodes = allNodes(cluster).filter(({ name }) => request.nodes.has(name));
+    warnings.push(...settings.own.warnings, ...firewallWarnings(cluster, nodes, settings.own.lines));
+  }
   if (settings.required?.includes('packages') && !cluster.packages && !cluster.bundle) warnings.push(NO_PACKAGES);
 
   const images = PROVIDERS[settings.provider].unfitImages;

@@ -95,7 +95,7 @@ describe('user-data that is too large', () => {
       `most effective: leave out --compress none, or ${ALGORITHM}`,
     );
     const script = `#!/bin/sh\n# ${randomBytes(40_000).toString('base64')}\n`;
-    const own = { kind: 'part', type: 'text/x-shellscript', content: script, warnings: [] } as const;
+    const own = { kind: 'part', type: 'text/x-shellscript', content: script, warnings: [], lines: [] } as const;
     expect((await refused('ecdsa', { own })).hint).toBe(`most effective: a smaller --merge, or ${FETCH}`);
     expect((await refused('rsa', { own, secrets: fetch })).hint).toBe(
       'most effective: a smaller --merge, or a provider with a higher limit',

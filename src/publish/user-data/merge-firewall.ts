@@ -1,0 +1,182 @@
+import { allNodes, type Cluster, type ClusterNode } from '../../config/cluster.ts';
+import { cidrsIn, contains, isAddress, sameAddress } from '../../kubernetes/values/addresses.ts';
+import { inboundTraffic } from '../../render/machine/node-ports.ts';
+import { ufwPodCommands, ufwPortCommands } from '../../render/machine/ufw.ts';
+import { type Diagnostic, warningAt } from '../../util/errors.ts';
+import { listed } from '../../util/text.ts';
+import { type OwnLine, simpleCommands } from './merge-lines.ts';
+
+/** Patterns for the commands, and the lines of files, that concern a firewall. */
+interface Firewall {
+  /** The machine has this firewall, or will have it. */
+  readonly uses: RegExp;
+  readonly stops: RegExp;
+  /** A rule about the ports or sources that it names. */
+  readonly rule: RegExp;
+}
+
+const stopping = (name: string): string =>
+  `\\b(?:disable|mask|stop|purge|remove) (?:\\S+ ){0,20}${name}\\b|\\bservice ${name} stop`;
+
+const UFW: Firewall = {
+  uses: /\bufw (?:-\S+ )*(?:enable|allow|limit|deny|reject|default|route|insert|prepend|reload)\b|\b(?:install|enable|start|restart) (?:\S+ ){0,99}ufw\b|\/ufw\/ufw\.conf\b/,
+  stops: new RegExp(`\\bufw (?:-\\S+ )*disable\\b|/ENABLED=no/ .*ufw|ufw\\.conf ENABLED=no|${stopping('ufw')}`),
+  rule: /\bufw (?!.*\b(?:route|out|delete)\b).*\b(?:allow|limit)\b/,
+};
+
+const FIREWALLD: Firewall = {
+  uses: /\bfirewall-(?:offline-)?cmd\b|\b(?:install|enable|start|restart) (?:\S+ ){0,99}firewalld\b|^\/etc\/firewalld\//,
+  stops: new RegExp(`--set-default-zone[= ]trusted|${stopping('firewalld')}`),
+  rule: /--add-(?:port|rich-rule|protocol)\b|trusted.*--add-source|--add-source.*trusted|<(?:port|protocol) /,
+};
+
+/** Rules of iptables and nftables that drop everything that earlier rules do not accept. */
+const PACKET_FILTER: Firewall = {
+  uses: /(?:-P|--policy) (?:INPUT|FORWARD) DROP\b|:(?:INPUT|FORWARD) DROP\b|-A (?:INPUT|FORWARD) (?:-i \S+ )?(?:-p \w+ )?-j (?:DROP|REJECT)\b|\bpolicy drop\b|\.(?:nft|conf) (?:counter )?(?:drop|reject)(?: with .*)?$|\bnft add rule \w+ \w+ (?:input|forward) (?:counter )?(?:drop|reject)\b/,
+  stops: /(?:-P|--policy) INPUT ACCEPT\b.*\bFORWARD ACCEPT/,
+  rule: /-j ACCEPT\b|\baccept\b/,
+};
+
+/** The first line that sets up the firewall, unless the file ends by turning it off. */
+function findFirewall(lines: readonly OwnLine[], { uses, stops }: Firewall): OwnLine | undefined {
+  let found: OwnLine | undefined;
+  for (const line of simpleCommands(lines)) {
+    const text = line.path ? `${line.path} ${line.text}` : line.text;
+    if (stops.test(text)) found = undefined;
+    else if (uses.test(text)) found ??= line;
+  }
+  return found;
+}
+
+/** The traffic that a node needs, and about which the user's rules say nothing. */
+function unmentionedTraffic(
+  cluster: Cluster,
+  node: ClusterNode,
+  lines: readonly OwnLine[],
+  firewall: Firewall,
+): readonly string[] {
+  const texts = simpleCommands(lines).map(({ text }) => text);
+  const rules = texts.filter((text) => firewall.rule.test(text));
+  if (admitsAllNodes(cluster, rules)) return [];
+
+  // `for port in 2379 2380; do ufw allow $port; done`
+  const loops = rules.some((rule) => rule.includes('$')) ? texts.filter((text) => /^for |^\w+=/.test(text)) : [];
+  return inboundTraffic(cluster, node).filter((traffic) => ![...rules, ...loops].some((rule) => names(rule, traffic)));
+}
+
+/** Whether a rule is about this port or protocol. `8472/tcp` is not about UDP. */
+function names(rule: string, traffic: string): boolean {
+  const [, port, protocol] = /^port=(\d+)\/(\w+)$/.exec(traffic) ?? [];
+  if (!port) return /\b(?:vrrp|112)\b/.test(rule);
+
+  const protocols: readonly string[] = rule.match(/\b(?:tcp|udp)\b/g) ?? [];
+  if (protocols.length && !protocols.includes(protocol ?? '')) return false;
+  const ranges = [...rule.matchAll(/(?<![\w.:/])(\d+)(?:[:-](\d+))?(?![\w.:])/g)];
+  return ranges.some(([, first, last = first]) => Number(first) <= Number(port) && Number(port) <= Number(last));
+}
+
+/** Whether the rules accept all ports from every node, by their addresses or their interface. */
+function admitsAllNodes(cluster: Cluster, rules: readonly string[]): boolean {
+  const forAllPorts = rules.filter((rule) => !/port|\bapp\b|\bservice\b|\bproto|-p |icmp|\bstate\b/.test(rule));
+  if (
+    forAllPorts.some((rule) =>
+      /\bdefault allow(?: incoming)?$|\ballow in on (?!lo|cni|flannel|docker|tailscale|wg)\S+$/.test(rule),
+    )
+  )
+    return true;
+
+  const sources = forAllPorts.flatMap((rule) => rule.split(/[ =,]/));
+  const isAdmitted = (address: string) =>
+    sources.some((source) =>
+      isAddress(source) ? sameAddress(source, address) : cidrsIn(source).some((range) => contains(range, address)),
+    );
+  // the placeholder of a pool has an address for documentation
+  return allNodes(cluster).every(
+    ({ role, addresses: [address] }) => isAdmitted(address) || isPlaceholder(role, address),
+  );
+}
+
+const isPlaceholder = (role: ClusterNode['role'], address: string): boolean =>
+  role === 'worker' && ['192.0.2.1', '2001:db8::1'].includes(address);
+
+/**
+ * The script that lets the cluster's traffic pass the ufw of the user's file; undefined if that sets up none. Ports for which the
+ * file has rules are left alone, because the user may have restricted their sources.
+ * @param addresses see {@link ufwPortCommands}
+ */
+export function ufwScript(
+  cluster: Cluster,
+  node: ClusterNode,
+  lines: readonly OwnLine[],
+  addresses: readonly string[],
+): string | undefined {
+  if (!findFirewall(lines, UFW)) return undefined;
+
+  const commands = [
+    ...ufwPortCommands(cluster, node, unmentionedTraffic(cluster, node, lines, UFW), addresses),
+    ...ufwPodCommands(cluster.networking.podSubnets),
+  ];
+  return ['command -v ufw >/dev/null || exit 0', 's=0', ...commands.map((each) => `${each} || s=1`), 'exit $s\n'].join(
+    '\n',
+  );
+}
+
+const SEE_PORTS = 'see docs/guides/network.md#ports';
+
+/** Warnings about the firewalls that the user's file sets up on these nodes. */
+export function* firewallWarnings(
+  cluster: Cluster,
+  nodes: readonly ClusterNode[],
+  lines: readonly OwnLine[],
+): Generator<Diagnostic> {
+  const { podSubnets } = cluster.networking;
+  const portsFor = (firewall: Firewall) => {
+    const traffic = nodes.flatMap((node) => unmentionedTraffic(cluster, node, lines, firewall));
+    return [...new Set(traffic)].map((each) => each.replace(/.*=/, ''));
+  };
+  const blockedBy = (firewall: Firewall) => {
+    const admitsPods = podSubnets.every((subnet) => lines.some(({ text }) => text.includes(subnet)));
+    const pods = admitsPods ? [] : [`the pods in ${podSubnets.join(', ')}`];
+    return listed([...portsFor(firewall), ...pods], 20);
+  };
+
+  const ufw = findFirewall(lines, UFW);
+  if (ufw) yield* ufwWarnings(cluster, ufw, portsFor(UFW), lines);
+
+  const firewalld = cluster.packages?.openFirewalld ? undefined : findFirewall(lines, FIREWALLD);
+  if (firewalld && blockedBy(FIREWALLD)) {
+    const hint = `set spec.packages.openFirewalld to true, or add the rules yourself: ${SEE_PORTS}`;
+    yield warningAt(firewalld.at, `firewalld would block ${blockedBy(FIREWALLD)}`, hint);
+  }
+
+  const filter = findFirewall(lines, PACKET_FILTER);
+  if (filter && blockedBy(PACKET_FILTER)) {
+    const hint = `accept this traffic before it, or use ufw, which the user-data opens: ${SEE_PORTS}`;
+    yield warningAt(filter.at, `this firewall rule can block ${blockedBy(PACKET_FILTER)}`, hint);
+  }
+}
+
+function* ufwWarnings(
+  { networking }: Cluster,
+  ufw: OwnLine,
+  opened: readonly string[],
+  lines: readonly OwnLine[],
+): Generator<Diagnostic> {
+  if (opened.length) {
+    const message = `ufw would block the cluster, so the user-data opens ${listed(opened, 20)} to all sources`;
+    yield warningAt(ufw.at, message, 'to restrict a port, add your own rule: `ufw allow from RANGE to any port PORT`');
+  }
+
+  if (networking.plugin !== 'flannel')
+    yield warningAt(ufw.at, 'ufw can block your network plugin', `allow its ports and its pods: ${SEE_PORTS}`);
+
+  const outgoing = lines.find(({ text }) => /\bufw default (?:deny|reject) outgoing\b/.test(text));
+  if (outgoing) {
+    const hint = 'allow outgoing traffic to the nodes, pods, registries and package repositories';
+    yield warningAt(
+      outgoing.at,
+      'ufw blocks the connections of the node, and the user-data opens only incoming ones',
+      hint,
+    );
+  }
+}
