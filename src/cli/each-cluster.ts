@@ -18,7 +18,7 @@ const MAX_PARALLEL = 8;
 /** Options with a file that only one cluster can use. */
 const PER_CLUSTER_FILE_OPTIONS = ['file', 'kubeconfig', 'out', 'prometheus'] as const;
 
-type SharedOptions = CommonOptions & {
+type SharedOptions = CommonOptions & { readonly base?: string | undefined } & {
   readonly [key in (typeof PER_CLUSTER_FILE_OPTIONS)[number]]?: string | undefined;
 };
 
@@ -42,6 +42,11 @@ export async function runForEach(
   given: readonly string[],
   options: SharedOptions,
 ): Promise<number> {
+  if (options.base !== undefined) {
+    rejectOptionsForOneCluster(command, options);
+    return (await import('./commands/plan-base.ts')).planBaseForEach(options.base, given, options);
+  }
+
   const io = processIo({ ...options, dir: '.' });
   // `pki encrypt` also works in a directory that has no cluster file
   const dirs = clusterDirs(given, name === 'bootstrap pki encrypt' ? ['cluster.yaml', 'pki'] : ['cluster.yaml']);
@@ -78,8 +83,11 @@ export async function runForEach(
   if (showsFullText) io.out(outcomes.map(({ dir, stdout }) => `${io.color.bold(dir)}\n${stdout}`).join('\n\n'));
   else showAll(io, name, outcomes);
 
-  // a failure takes precedence over differences, although its status can be lower (1 and 2)
-  const statuses = outcomes.map(({ exitStatus }) => exitStatus);
+  return worstStatus(outcomes.map(({ exitStatus }) => exitStatus));
+}
+
+/** A failure takes precedence over differences, although its status can be lower (1 and 2). */
+export function worstStatus(statuses: readonly number[]): number {
   const failures = statuses.filter((status) => status === EXIT_STATUS.failed || status > EXIT_STATUS.difference);
   return failures.length ? Math.max(...failures) : Math.max(...statuses);
 }
@@ -116,18 +124,28 @@ function showAll(io: Io, name: string, outcomes: readonly Outcome[]): void {
   }));
 
   const summary = SUMMARIES[name as keyof Results];
-  const rowOf = ({ dir, result, error }: (typeof clusters)[number]) => {
-    // only the first line of an error fits into the table; the complete message was printed to stderr
-    const text = error ? `error: ${error.message.replace(/\n.*/s, '')}` : summary(result as never);
-    return [dir, oneLine(text)];
-  };
+  const rows = clusters.map(({ dir, exitStatus, result, error }) => ({
+    dir,
+    exitStatus,
+    text: error ? `error: ${error.message}` : summary(result as never),
+  }));
+  io.result({ clusters }, () => clusterTable(rows, io));
+}
+
+interface ClusterRow extends Pick<Outcome, 'dir' | 'exitStatus'> {
+  readonly text: string;
+}
+
+export function clusterTable(rows: readonly ClusterRow[], { color }: Io): string {
+  // only the first line of an error fits into the table; the complete message was printed to stderr
+  const cells = rows.map(({ dir, text }) => [dir, oneLine(text.replace(/\n.*/s, ''))]);
   const paint = (cell: string, column: number, row: number) => {
     // row 0 is the header
-    const status = clusters[row - 1]?.exitStatus ?? 0;
+    const status = rows[row - 1]?.exitStatus ?? 0;
     if (column === 0 || status === 0) return cell;
-    return status === EXIT_STATUS.difference ? io.color.yellow(cell) : io.color.red(cell);
+    return status === EXIT_STATUS.difference ? color.yellow(cell) : color.red(cell);
   };
-  io.result({ clusters }, () => table(['CLUSTER', 'RESULT'], clusters.map(rowOf), paint));
+  return table(['CLUSTER', 'RESULT'], cells, paint);
 }
 
 interface Result {
@@ -167,28 +185,30 @@ interface Results {
   readonly 'bootstrap render': { readonly [key in 'certificates' | 'files' | 'kubeconfigs']: readonly unknown[] };
 }
 
+export function summarizePlan({ changes, outdated, nodes, objects }: Results['bootstrap plan']): string {
+  if (outdated) return 'this cluster directory is out of date';
+  if (!changes) return 'no changes';
+
+  const changed = nodes.filter((node) => node.changes);
+  const restarts = changed.flatMap(({ kubelet, pods }) => {
+    const restarted = pods.filter(({ kind }) => kind === 'restart').map(({ pod }) => pod);
+    return kubelet.action === 'none' ? restarted : ['kubelet', ...restarted];
+  });
+
+  const where = changed.length ? listed(changed.map(({ node }) => node)) : 'no node';
+  const parts = [`changes on ${where}`];
+  if (restarts.length) parts.push(`restarts ${listed([...new Set(restarts)], 9)}`);
+  if (objects?.length) parts.push(count(objects.length, 'API object'));
+  return parts.join('; ');
+}
+
 const SUMMARIES: { readonly [name in keyof Results]: (found: Results[name]) => string } = {
   'bootstrap status': ({ problems: [first, ...more] }) => {
     if (!first) return 'no problems';
     const text = first.node ? `${first.node}: ${first.what}` : first.what;
     return more.length ? `${text}; ${count(more.length, 'more problem')}` : text;
   },
-  'bootstrap plan': ({ changes, outdated, nodes, objects }) => {
-    if (outdated) return 'this cluster directory is out of date';
-    if (!changes) return 'no changes';
-
-    const changed = nodes.filter((node) => node.changes);
-    const restarts = changed.flatMap(({ kubelet, pods }) => {
-      const restarted = pods.filter(({ kind }) => kind === 'restart').map(({ pod }) => pod);
-      return kubelet.action === 'none' ? restarted : ['kubelet', ...restarted];
-    });
-
-    const where = changed.length ? listed(changed.map(({ node }) => node)) : 'no node';
-    const parts = [`changes on ${where}`];
-    if (restarts.length) parts.push(`restarts ${listed([...new Set(restarts)], 9)}`);
-    if (objects?.length) parts.push(count(objects.length, 'API object'));
-    return parts.join('; ');
-  },
+  'bootstrap plan': summarizePlan,
   'bootstrap audit': ({ checks }) => {
     const failed = checks.filter(({ verdict }) => verdict === 'fail').map(({ id }) => id);
     return failed.length ? `${count(failed.length, 'check')} failed: ${listed(failed, 6)}` : 'no check failed';
@@ -253,7 +273,7 @@ function clusterDirs(given: readonly string[], entries: readonly string[]): read
 }
 
 /** The paths that match a pattern, sorted. As in a shell, `*` and `?` match no slashes and no dot at the start. */
-function expandPattern(pattern: string): readonly string[] {
+export function expandPattern(pattern: string): readonly string[] {
   // each path ends with a slash
   let found = [''];
   for (const part of pattern.split('/'))
@@ -264,10 +284,14 @@ function expandPattern(pattern: string): readonly string[] {
 /** @param part of a pattern, without slashes */
 function namesMatching(part: string, parent: string): readonly string[] {
   if (!/[*?]/.test(part)) return [part];
+  return directoriesIn(parent).filter(nameMatcher(part));
+}
 
+/** @param part of a pattern, without slashes */
+export function nameMatcher(part: string): (name: string) => boolean {
   const escaped = part.replaceAll(/[.+^${}()|[\]\\]/g, '\\$&');
   const name = new RegExp(`^(?!\\.)${escaped.replaceAll(/\*+/g, '.*').replaceAll('?', '.')}$`);
-  return directoriesIn(parent).filter((each) => name.test(each));
+  return (each) => name.test(each);
 }
 
 function directoriesIn(path: string): readonly string[] {

@@ -1,19 +1,47 @@
 import { existsSync, realpathSync, statSync } from 'node:fs';
 import { dirname, join, relative, resolve } from 'node:path';
 import { runProgram } from '../machines/run-program.ts';
+import { groupByKey } from '../util/text.ts';
 
 /** Queries about the git repository that contains a directory. Without a repository, or without git, they find nothing. */
 
 /** Enough for the files of thousands of nodes. */
 const MAX_BYTES = 256 * 1024 * 1024;
 
-/** Saves starting git for directories that it cannot know. */
-function isInWorkTree(dir: string): boolean {
-  return existsSync(join(dir, '.git')) || (dir !== dirname(dir) && isInWorkTree(dirname(dir)));
+/** The root of the work tree that contains a path, found without starting git. */
+export function findWorkTree(path: string): string | undefined {
+  if (existsSync(join(path, '.git'))) return path;
+  return path === dirname(path) ? undefined : findWorkTree(dirname(path));
+}
+
+/**
+ * The start of a git command that only reads the repository: it runs no program from the configuration, and a partial clone fetches
+ * nothing. The variables that git sets for hooks must not select another repository.
+ */
+export const readingGit = (root: string): readonly string[] => [
+  ...['env', '-u', 'GIT_DIR', '-u', 'GIT_WORK_TREE', '-u', 'GIT_INDEX_FILE'],
+  // older versions of git do not know the first variable; the second one forbids all transports
+  ...['GIT_NO_LAZY_FETCH=1', 'GIT_ALLOW_PROTOCOL=', 'GIT_OPTIONAL_LOCKS=0'],
+  ...['git', '-c', 'core.fsmonitor=', '-C', root],
+];
+
+/** Those of these absolute paths that an ignore rule matches. They need not exist. */
+export async function ignoredAmong(paths: readonly string[]): Promise<ReadonlySet<string>> {
+  const ignored = new Set<string>();
+  for (const [root, files] of groupByKey(paths.map((path) => [findWorkTree(dirname(path)), path]))) {
+    if (root === undefined) continue;
+
+    // `./` keeps git from reading a colon at the start as a pattern
+    const input = Buffer.from(files.map((file) => `./${relative(root, file)}\0`).join(''));
+    const command = [...readingGit(root), 'check-ignore', '--no-index', '--stdin', '-z'];
+    const { stdout } = await runProgram(command, { input, maxBytes: MAX_BYTES });
+    for (const name of String(stdout).split('\0')) if (name) ignored.add(join(root, name));
+  }
+  return ignored;
 }
 
 async function git(dir: string, words: readonly string[], input = ''): Promise<Buffer | undefined> {
-  if (!existsSync(dir) || !isInWorkTree(realpathSync(dir))) return undefined;
+  if (!existsSync(dir) || !findWorkTree(realpathSync(dir))) return undefined;
   const command = ['git', '--literal-pathspecs', '-C', dir, ...words];
   const { status, stdout } = await runProgram(command, { input: Buffer.from(input), maxBytes: MAX_BYTES });
   return status === 0 ? stdout : undefined;

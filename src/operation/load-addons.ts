@@ -51,7 +51,7 @@ export function loadAddons(space: Workspace, cluster: Cluster): readonly Addon[]
 }
 
 /** Sorted by name. A file of the cluster replaces one with the same name in `common/`. */
-function listAddonFiles(space: Workspace) {
+export function listAddonFiles(space: Workspace) {
   const common = commonDir(space.dir);
   const dirs = common === undefined ? [space.dir] : [common, space.dir];
 

@@ -15,7 +15,6 @@ import {
   readApiRecord,
 } from '../health/state/generations.ts';
 import { type ApiView, addressesIn, lookThroughApi } from '../health/state/through-api.ts';
-import { readManifest } from '../kubernetes/api/manifest.ts';
 import { PATHS } from '../kubernetes/api/objects.ts';
 import type { HostPort } from '../kubernetes/values/addresses.ts';
 import type { NodeFiles } from '../node-files/node-files.ts';
@@ -28,17 +27,15 @@ import { openPkiStore, type PkiStore, withoutKeys } from '../pki/store.ts';
 import { findIssuers } from '../pki/trust/chain.ts';
 import { certificatesIn, joinPem } from '../pki/x509/certificate.ts';
 import { SERVER_TRUST_FILE } from '../render/credentials/pki-files.ts';
-import { manifestPath } from '../render/draft-node.ts';
-import { INPUTS_DIGEST } from '../render/manifests/stamp.ts';
-import { renderCluster } from '../render/render.ts';
 import { BootstrapError, replaceHint } from '../util/errors.ts';
-import { jsonText, textAt } from '../util/json.ts';
+import { jsonText } from '../util/json.ts';
 import type { Pem } from '../util/secret.ts';
 import { listed } from '../util/text.ts';
 import { inventoryOf } from './directory/certificates.ts';
 import type { CheckedCluster, Workspace } from './load-cluster.ts';
 import { rejectOutsidePaths } from './own-files.ts';
 import type { Run } from './run.ts';
+import { confinedStore, inputsDigestOf, type RenderedFile, renderWithoutKeys } from './without-keys.ts';
 
 /** A cluster as seen with a kubeconfig and the public parts of its directory, without keys or SSH access. */
 export interface ReaderContext {
@@ -65,8 +62,6 @@ export interface ReaderContext {
   readonly queryEtcd: () => Promise<EtcdView | string>;
 }
 
-type RenderedFile = (node: string, path: string) => Buffer | undefined;
-
 export interface ReaderInput {
   readonly space: Workspace;
   readonly loaded: CheckedCluster;
@@ -85,11 +80,8 @@ export async function withReader<T>(
   { space, loaded, kubeconfig, unlockKeys }: ReaderInput,
   work: (context: ReaderContext) => Promise<T>,
 ): Promise<T> {
-  const storeWithKeys = openPkiStore(space.dir);
-  const read: PkiStore['read'] = (path) => {
-    rejectOutsidePaths(space, storeWithKeys.shown(path));
-    return storeWithKeys.read(path);
-  };
+  const storeWithKeys = confinedStore(space, openPkiStore(space.dir));
+  const { read } = storeWithKeys;
 
   const shown = space.show(kubeconfig);
   const { server, ...access } = readKubeconfig(kubeconfig, shown, NEW_KUBECONFIG_HINT, (path) => read(path)?.text);
@@ -109,7 +101,7 @@ export async function withReader<T>(
   try {
     const isReader = certificate.x509.subject.split('\n').includes(`O=${READERS}`);
     const api = readingOnly(client, isReader);
-    const store = withoutKeys({ ...storeWithKeys, read });
+    const store = withoutKeys(storeWithKeys);
 
     const { view, trust, outdated } = await run.step(`asking ${api.what}`, async () => {
       await rejectDenied(api, shown, run.signal);
@@ -133,11 +125,11 @@ export async function withReader<T>(
       rejectOutsidePaths(space, file);
       return existsSync(file) ? readFileSync(file) : undefined;
     };
-    const wanted = renderWithoutKeys(loaded, identities, view, rendered);
+    const wanted = renderForReader(loaded, identities, view, rendered);
 
     const loadKeys = async () => {
       await unlockKeys?.();
-      return availablePki(inventoryOf(space, loaded.cluster), { ...storeWithKeys, read });
+      return availablePki(inventoryOf(space, loaded.cluster), storeWithKeys);
     };
     const queryEtcd = async () => {
       // do not even try: the audit log would record a denied request
@@ -278,46 +270,17 @@ function withAuthority(pki: Pki, ca: Pem, { pods }: ApiView): Pki {
   return { ...pki, authorities: new Map([...pki.authorities, ['kubernetes', known]]) };
 }
 
-/**
- * Renders the desired files as far as possible without keys. Some pods read keys at startup, so the digest of their files cannot
- * be calculated. It is taken from the last rendered files if the pod's other files have not changed.
- */
-function renderWithoutKeys(
-  { cluster, context }: CheckedCluster,
-  identities: Pki,
-  { pods }: ApiView,
-  rendered: RenderedFile,
-) {
-  const { fileSets } = renderCluster(cluster, identities, context);
+/** Without a rendered manifest, this assumes that the running pod is up to date, and reports that this was not checked. */
+function renderForReader(loaded: CheckedCluster, identities: Pki, { pods }: ApiView, rendered: RenderedFile) {
   const unseen = new Set<string>();
-
-  // undefined lets `renderCluster` calculate the digest
-  const knownDigest = (node: string, pod: string): string | undefined => {
-    const files = fileSets.find((fileSet) => fileSet.node === node)?.files ?? [];
-    const startupFiles = files.filter(({ effect }) => effect.kind === 'pods' && effect.pods.includes(pod));
-    const isPublic = ({ sensitive, content }: (typeof files)[number]) => !sensitive && content.length > 0;
-    if (startupFiles.every(isPublic)) return undefined;
-
-    const renderedDigest = inputsDigestOf(readManifest(rendered(node, manifestPath(pod)) ?? ''));
-    if (renderedDigest) {
-      const isUnchanged = startupFiles
-        .filter(isPublic)
-        .every(({ path, content }) => rendered(node, path)?.equals(content));
-      return isUnchanged ? renderedDigest : undefined;
-    }
-
-    // without a rendered manifest, assume that the running pod is up to date, and report that this was not checked
+  const { fileSets } = renderWithoutKeys(loaded, identities, rendered, (node, pod) => {
     const runningDigest = inputsDigestOf(pods.get(nameOnNode(pod, node)));
     if (runningDigest) unseen.add(pod);
     return runningDigest;
-  };
+  });
 
-  const compared = renderCluster(cluster, identities, context, knownDigest);
   return {
-    fileSets: compared.fileSets,
+    fileSets,
     unseen: unseen.size ? [`whether files that ${listed([...unseen], 9)} read at startup would change`] : [],
   };
 }
-
-const inputsDigestOf = (pod: ReturnType<typeof readManifest>) =>
-  textAt(pod, 'metadata', 'annotations', INPUTS_DIGEST) || undefined;

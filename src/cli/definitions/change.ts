@@ -8,6 +8,10 @@ export const PLAN_OPTIONS = {
   '--prune': 'also show the API objects and charts that `apply --prune` would remove; removes nothing',
   '--out <file>': { text: 'save the plan for `bootstrap apply <file>`', conflicts: ['kubeconfig'] },
   ...THROUGH_API,
+  '--base <revision>': {
+    text: 'compare the working tree with this git revision, such as origin/main; needs no keys, cluster or network',
+    conflicts: ['kubeconfig', 'out', 'beforeCopy', 'afterCopy', 'from'],
+  },
   '--before-copy': {
     text: 'with --kubeconfig: check that nodes/ can be copied to the nodes; reads their reports from stdin (docs/guides/deliver-files.md)',
     conflicts: ['prune'],
@@ -25,7 +29,11 @@ export function planCommand(root: CliCommand): void {
       PLAN_OPTIONS,
     )
     .runs(async () => (await import('../commands/plan.ts')).plan)
-    .examples('bootstrap plan --node cp1 --verbose', 'bootstrap plan --out plan.json');
+    .examples(
+      'bootstrap plan --node cp1 --verbose',
+      'bootstrap plan --out plan.json',
+      "bootstrap plan --base origin/main --dir 'clusters/*'",
+    );
 }
 
 export const APPLY_OPTIONS = {

@@ -260,17 +260,19 @@ export function reportError(error: BootstrapError, io: Io): void {
 
 /** Prints the error as data for `-o json` and `-o yaml`, so that scripts always find data on stdout. */
 export function reportErrorData(error: unknown, io: Io): void {
-  if (!io.isData) return;
+  if (io.isData) io.result({ error: errorData(error) }, () => '');
+}
+
+export function errorData(error: unknown): Json {
   const { code, message, diagnostics, ...details } =
     error instanceof BootstrapError ? error : new BootstrapError('internal', String(error));
   const hint = withSlowHint(details.timedOut, details.hint);
-  const data: Json = {
+  return {
     code,
     message,
     ...(hint && { hint }),
     faults: uniqueDiagnostics(diagnostics).map(diagnosticData),
   };
-  io.result({ error: data }, () => '');
 }
 
 export function placeData({ path, origin }: Located): { readonly [key: string]: Json } {

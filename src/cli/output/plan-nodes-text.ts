@@ -133,7 +133,9 @@ function fileLines(
   const words = [...text.words];
   const details: string[] = [];
 
-  const fingerprintTexts = text.opaque && hasFingerprint(change) ? fingerprintWords(change.path, group) : [];
+  // a comparison with a git revision has no hashes
+  const showsFingerprint = text.opaque && hasFingerprint(change) && change.after?.sha256 !== '';
+  const fingerprintTexts = showsFingerprint ? fingerprintWords(change.path, group) : [];
   if (fingerprintTexts.length === 1) words[0] += ` ${fingerprintTexts[0]}`;
   if (fingerprintTexts.length > 1) {
     words[0] += ', different on each node';

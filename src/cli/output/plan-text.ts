@@ -65,7 +65,7 @@ function lastLine(plan: Plan, clusterFile: string): string {
   if (plan.outdated)
     return `${outdatedDirectoryLines(plan.outdated).join('; ')}. This directory cannot change the cluster: ${outdatedDirectoryHint(plan.outdated)}`;
 
-  const text = planChanges(plan) ? summary(plan) : nothingToDoText(plan, clusterFile);
+  const text = planChanges(plan) ? planSummary(plan) : nothingToDoText(plan, clusterFile);
   return `${text}${remainingProblems(plan.problems)}`;
 }
 
@@ -173,7 +173,7 @@ function quorumText(plan: Plan): readonly string[] {
 }
 
 /** `3 nodes change; restarts: kube-apiserver on each; nothing else stops`. */
-function summary(plan: Plan): string {
+export function planSummary(plan: Plan): string {
   const { objects, members, parts: taskParts } = plan;
   const changed = plansInFileOrder(plan).filter(nodeChanges);
   const hasOtherRestarts = taskParts.some(({ restarts }) => restarts?.length);

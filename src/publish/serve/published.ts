@@ -288,7 +288,8 @@ function listText(node: string, pods: readonly JsonMap[]): string {
   });
 }
 
-function podChanges(before: readonly JsonMap[], after: readonly JsonMap[]): ServedChange['pods'] {
+/** How a new list changes the pods that a kubelet gets by URL. */
+export function podChanges(before: readonly JsonMap[], after: readonly JsonMap[]): ServedChange['pods'] {
   const texts = (pods: readonly JsonMap[]) => new Map(pods.map((pod) => [podNameOfManifest(pod), JSON.stringify(pod)]));
   const old = texts(before);
   const next = texts(after);

@@ -3,7 +3,7 @@ import { readManifest } from '../../kubernetes/api/manifest.ts';
 import { flagsIn, valuesByName, wordsOf } from '../../kubernetes/flags/command-line.ts';
 import type { FileFacts, PlanFacts } from '../../machines/node-facts.ts';
 import type { FileEffect, NodeFile, NodeFiles } from '../../node-files/node-files.ts';
-import type { IndexEntry } from '../../node-files/revision-index.ts';
+import { effectWord, type IndexEntry } from '../../node-files/revision-index.ts';
 import { factsIn } from '../../pki/x509/facts.ts';
 import { INPUTS_DIGEST, MANIFEST_DIGEST } from '../../render/manifests/stamp.ts';
 import { podOfFile } from '../../render/static-pods/static-pod.ts';
@@ -56,6 +56,20 @@ export const stateOf = (file: NodeFile): FileState => ({
   mode: file.mode,
   owner: file.owner,
 });
+
+/** The facts of a node with these files. The state of its kubelet and other files in the manifests directory are unknown. */
+export function factsOfFiles(files: readonly NodeFile[], { isKnown }: { isKnown: boolean }): PlanFacts {
+  const index = files.map((file) => ({ path: file.path, effect: effectWord(file.effect), ...stateOf(file) }));
+  return {
+    kubelet: { active: 'unknown', enabled: 'unknown' },
+    files: new Map(index.map(({ path, sha256, mode, owner }) => [path, { type: 'file', sha256, mode, owner }])),
+    manifests: [],
+    // the revision number is unknown; 0 only says that the node is set up
+    current: isKnown ? 0 : undefined,
+    index,
+    transaction: undefined,
+  };
+}
 
 function planWrite(input: FileChangesInput, file: NodeFile, installed: FileFacts | undefined): FileChange | undefined {
   const after = stateOf(file);
@@ -149,8 +163,11 @@ function shownText(content: Buffer): string | undefined {
   const text = content.toString('utf8');
   if (text.includes('\0') || (text.includes('\ufffd') && !Buffer.from(text).equals(content))) return undefined;
   if (text.includes('-----BEGIN ')) return undefined;
-  return text.replace(DIGESTS, '$1…');
+  return withoutDigests(text);
 }
+
+/** Digests are meaningless to readers, and differ between nodes. */
+export const withoutDigests = (text: string): string => text.replace(DIGESTS, '$1…');
 
 const seenState = ({ sha256, mode, owner }: FileFacts): FileState => ({ sha256, mode, owner });
 

@@ -1,0 +1,182 @@
+import { existsSync, realpathSync } from 'node:fs';
+import { basename, dirname, join, resolve } from 'node:path';
+import { removeRunDirsNow, terminateProgramsNow } from '../../machines/run-program.ts';
+import { findWorkTree } from '../../operation/git.ts';
+import { rejectAll } from '../../rollout/changes/reject-changes.ts';
+import { getOrCreate } from '../../util/cache.ts';
+import { BootstrapError, EXIT_STATUS } from '../../util/errors.ts';
+import { convertFileError } from '../../util/file-error.ts';
+import { compareTexts, count, groupByKey } from '../../util/text.ts';
+import { type Review, reviewCluster } from '../../workflows/review/review.ts';
+import { type Entry, openRevision, type Revision } from '../../workflows/review/revision.ts';
+import type { CommonOptions } from '../command-parts.ts';
+import type { PLAN_OPTIONS } from '../definitions/change.ts';
+import { clusterTable, expandPattern, nameMatcher, summarizePlan, worstStatus } from '../each-cluster.ts';
+import { type Io, onSignal, processIo } from '../io.ts';
+import type { Parsed } from '../option-table.ts';
+import { errorData, reportDiagnostics, reportError, shownPath, wrap } from '../output/format.ts';
+import { hasChanges, reviewData, reviewSections, reviewSummary } from '../output/review-text.ts';
+import { workspace } from '../workspace.ts';
+
+type BaseOptions = CommonOptions & Partial<Pick<Parsed<typeof PLAN_OPTIONS>, 'node' | 'prune' | 'bundle'>>;
+
+/** Opens the revision in the repository of a directory. */
+type RevisionOf = (dir: string) => Promise<Revision>;
+
+/** `plan --base`. Returns 2 if there are changes. */
+export async function planBase(base: string, options: BaseOptions): Promise<number> {
+  const io = processIo(options);
+  const { review, revision } = await withRevisions(base, io, (revisionOf) => reviewDirectory(revisionOf, options));
+  reportDiagnostics(review.warnings, io);
+
+  const sections = sectionsOf(review, io, options);
+  const rejected = rejectedIn(review);
+  if (rejected.length && sections.length && !io.isData) io.out(sections.join('\n\n'));
+  rejectAll(rejected);
+
+  const summary = wrap(reviewSummary(review, base), io.columns).join('\n');
+  io.result(reviewData(review, revision), () => [...sections, summary].join('\n\n'));
+  return hasChanges(review) ? EXIT_STATUS.difference : 0;
+}
+
+/**
+ * `plan --base` for several clusters. They share one process, because they share most of their files and one git process.
+ * @param given directories and patterns, which also match clusters that only the revision has
+ */
+export async function planBaseForEach(base: string, given: readonly string[], options: BaseOptions): Promise<number> {
+  const io = processIo({ ...options, dir: '.' });
+  const outcomes = await withRevisions(base, io, async (revisionOf) => {
+    const dirs = await findClusters(given, revisionOf);
+    const all: Outcome[] = [];
+    for (const dir of dirs) {
+      io.progress(`${all.length} of ${count(dirs.length, 'cluster')}`);
+      const file = options.file?.replaceAll('{dir}', () => dir);
+      all.push(await outcomeOf(dir, revisionOf, { ...options, dir, file }));
+    }
+    return all;
+  });
+
+  // an edit of a shared profile often has the same effect on many clusters
+  const texts = outcomes.flatMap(({ dir, sections }) =>
+    sections.length ? [[sections.join('\n\n'), dir] as const] : [],
+  );
+  const details = [...groupByKey(texts)].map(([text, dirs]) => `${io.color.bold(`== ${dirs.join(', ')}`)}\n${text}`);
+  const clusters = outcomes.map(({ dir, exitStatus, data }) => ({ dir, exitStatus, ...data }));
+  io.result({ clusters }, () => [...details, clusterTable(outcomes, io)].join('\n\n'));
+  return worstStatus(outcomes.map(({ exitStatus }) => exitStatus));
+}
+
+type Outcome = Awaited<ReturnType<typeof outcomeOf>>;
+
+/** Prints the warnings and errors of one of several clusters. */
+async function outcomeOf(dir: string, revisionOf: RevisionOf, options: BaseOptions) {
+  const io = processIo(options);
+  const messages: string[] = [];
+  const collecting = { ...processIo({ ...options, dir }), err: (text: string) => void messages.push(text) };
+
+  let sections: readonly string[] = [];
+  try {
+    const { review, revision } = await reviewDirectory(revisionOf, options);
+    reportDiagnostics(review.warnings, collecting);
+    sections = sectionsOf(review, processIo({ ...options, dir: '.' }), options);
+    rejectAll(rejectedIn(review));
+
+    const result = reviewData(review, revision);
+    const changesNodes = result.nodes.some(({ changes }) => changes);
+    const text = changesNodes ? summarizePlan(result) : reviewSummary(review, revision.name);
+    return { dir, sections, text, exitStatus: result.changes ? EXIT_STATUS.difference : 0, data: { result } };
+  } catch (thrown) {
+    const error = convertFileError(thrown);
+    if (!(error instanceof BootstrapError)) throw error;
+    reportError(error, collecting);
+    const text = `error: ${error.message}`;
+    return { dir, sections, text, exitStatus: EXIT_STATUS[error.code], data: { error: errorData(error) } };
+  } finally {
+    io.progress('');
+    if (messages.length) io.err(`${io.color.bold(dir)}\n${messages.join('\n').replaceAll(/^(?=.)/gm, '  ')}`);
+  }
+}
+
+const rejectedIn = (review: Review) => (review.state === 'compared' ? review.rejected : []);
+
+function sectionsOf(review: Review, { columns, color, verbose, quiet }: Io, { prune = false }: BaseOptions) {
+  return quiet ? [] : reviewSections(review, { columns, color, verbose, prunes: prune });
+}
+
+async function reviewDirectory(revisionOf: RevisionOf, options: BaseOptions) {
+  // git knows a directory only by its real path
+  const dir = realPath(options.dir ?? '.');
+  const file = options.file === undefined ? undefined : join(realPath(dirname(options.file)), basename(options.file));
+  const revision = await revisionOf(dir);
+  const space = workspace({ ...options, dir, file });
+
+  const openWorkspace = (paths: { dir: string; file: string }) =>
+    workspace({ ...paths, trustClusterFile: space.trusted });
+  return { revision, review: await reviewCluster(revision, space, { ...options, openWorkspace }) };
+}
+
+/** Also for a directory that was deleted. */
+const realPath = (path: string): string =>
+  existsSync(path) ? realpathSync(path) : join(realPath(dirname(resolve(path))), basename(resolve(path)));
+
+/** Ends the git processes afterwards, and removes the copy of the revision if the user interrupts. */
+async function withRevisions<T>(base: string, io: Io, work: (revisionOf: RevisionOf) => Promise<T>): Promise<T> {
+  const removeSignalHandlers = onSignal((status) => {
+    removeRunDirsNow();
+    terminateProgramsNow();
+    io.progress('');
+    process.exit(status);
+  });
+
+  const revisions = new Map<string, Promise<Revision>>();
+  try {
+    return await work((dir) =>
+      getOrCreate(revisions, findWorkTree(dir) ?? dir, () => openRevision(base, dir, shownPath)),
+    );
+  } finally {
+    removeSignalHandlers();
+    for (const opened of await Promise.allSettled(revisions.values()))
+      if (opened.status === 'fulfilled') opened.value.close();
+  }
+}
+
+/** The directories that have a cluster file in the working tree or in the revision. */
+async function findClusters(given: readonly string[], revisionOf: RevisionOf): Promise<readonly string[]> {
+  const entryAt = async (path: string) => {
+    const real = realPath(path);
+    return findWorkTree(real) === undefined ? undefined : (await (await revisionOf(real)).find(real))?.entry;
+  };
+
+  const dirs = new Set<string>();
+  for (const pattern of given.map((each) => each.replace(/(?<=.)\/+$/, ''))) {
+    const matches = new Set([...expandPattern(pattern), ...(await expandInRevision(pattern, entryAt))]);
+    if (!matches.size) throw new BootstrapError('usage', `--dir ${pattern}: directory not found`);
+
+    for (const dir of [...matches].sort(compareTexts)) {
+      const file = join(dir, 'cluster.yaml');
+      if (existsSync(file) || (await entryAt(file))?.kind === 'file') dirs.add(dir);
+    }
+  }
+  if (!dirs.size) throw new BootstrapError('usage', `--dir ${given.join(' ')}: no directory contains a cluster.yaml`);
+  return [...dirs];
+}
+
+type EntryAt = (path: string) => Promise<Entry | undefined>;
+
+async function expandInRevision(pattern: string, entryAt: EntryAt): Promise<readonly string[]> {
+  // each path ends with a slash
+  let found = [''];
+  for (const part of pattern.split('/')) {
+    const children = found.map(async (parent) => {
+      if (!/[*?]/.test(part)) return [`${parent}${part}/`];
+      const entry = await entryAt(parent || '.');
+      const names = entry?.kind === 'directory' ? [...(await entry.list()).keys()] : [];
+      return names.filter(nameMatcher(part)).map((name) => `${parent}${name}/`);
+    });
+    found = (await Promise.all(children)).flat();
+  }
+
+  const paths = found.map((path) => path.slice(0, -1));
+  const entries = await Promise.all(paths.map(entryAt));
+  return paths.filter((_, i) => entries[i]?.kind === 'directory');
+}

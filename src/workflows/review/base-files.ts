@@ -1,0 +1,192 @@
+import { existsSync, lstatSync, readdirSync, readlinkSync } from 'node:fs';
+import { dirname, join, relative, resolve, sep } from 'node:path';
+import { commonDir } from '../../config/read/allowed-paths.ts';
+import { lenientText } from '../../config/read/read-file.ts';
+import { readYaml } from '../../config/read/read-yaml.ts';
+import { asText, at, type Tree } from '../../config/tree.ts';
+import { ignoredAmong } from '../../operation/git.ts';
+import type { Workspace } from '../../operation/load-cluster.ts';
+import { isFilterOutput, readIfPossible } from '../../operation/load-for-review.ts';
+import { BootstrapError } from '../../util/errors.ts';
+import type { Revision } from './revision.ts';
+
+/** The files of a revision that one cluster may read, in memory. All paths are absolute, and those of the working tree. */
+export interface BaseFiles {
+  readonly contents: ReadonlyMap<string, Buffer>;
+  /** Links with their targets. */
+  readonly links: ReadonlyMap<string, string>;
+  /** Files whose content git does not have, such as ignored ones. `contents` has them as they are in the working tree. */
+  readonly borrowed: ReadonlySet<string>;
+  /** Whether any of the added files differs from the working tree. */
+  readonly differs: () => boolean;
+  /** Adds files, and folders with their content. */
+  add(paths: readonly string[]): Promise<void>;
+  /** The content of an added file, also behind links. */
+  read(path: string): Buffer | undefined;
+}
+
+const SEARCHED_FOLDERS = ['profiles', 'templates', 'addons'];
+
+/** As in Linux. */
+const MAX_LINKS = 40;
+
+export const isBelow = (dir: string, path: string): boolean => relative(dir, path).split(sep)[0] !== '..';
+
+/**
+ * Reads the cluster file of a revision, the profiles that it names by path, and the folders that are searched for other files.
+ * @returns undefined if the revision has no such cluster file
+ * @throws BootstrapError if the clone lacks a file, or a link leads out of the repository
+ */
+export async function readBaseFiles(revision: Revision, space: Workspace): Promise<BaseFiles | undefined> {
+  const reading: Reading = {
+    revision,
+    space,
+    contents: new Map(),
+    links: new Map(),
+    borrowed: new Set(),
+    visited: new Set(),
+    absent: [],
+    differs: false,
+  };
+  const files: BaseFiles = {
+    contents: reading.contents,
+    links: reading.links,
+    borrowed: reading.borrowed,
+    differs: () => reading.differs,
+    add: async (paths) => {
+      await Promise.all(paths.map((path) => addPath(reading, path)));
+      await borrowIgnored(reading);
+    },
+    read: (path) => reading.contents.get(followLinks(reading.links, path)),
+  };
+
+  if (isBelow(revision.root, space.clusterFile)) await addPath(reading, space.clusterFile);
+  if (!files.read(space.clusterFile)) return undefined;
+
+  const dirs = [space.dir, join(dirname(space.dir), 'common')];
+  await files.add(dirs.flatMap((dir) => SEARCHED_FOLDERS.map((folder) => join(dir, folder))));
+
+  // the loop also processes the profiles that it adds
+  const isInProfiles = (path: string) => dirs.some((dir) => dirname(path) === join(dir, 'profiles'));
+  const documents = new Set([space.clusterFile, ...[...files.contents.keys()].filter(isInProfiles)]);
+  for (const document of documents) {
+    const profiles = profilePathsIn(document, files.read(document));
+    await files.add(profiles.flatMap((profile) => [profile, profile.replace(/\.ya?ml$/, '')]));
+    for (const profile of profiles) documents.add(profile);
+  }
+  return files;
+}
+
+/** One run of `readBaseFiles`. */
+interface Reading {
+  readonly revision: Revision;
+  readonly space: Workspace;
+  readonly contents: Map<string, Buffer>;
+  readonly links: Map<string, string>;
+  readonly borrowed: Set<string>;
+  readonly visited: Set<string>;
+  /** Files that only the working tree has. */
+  readonly absent: string[];
+  differs: boolean;
+}
+
+async function addPath(reading: Reading, wanted: string, linksFollowed = 0): Promise<void> {
+  const { revision, visited } = reading;
+  if (visited.has(wanted) || linksFollowed > MAX_LINKS) return;
+  visited.add(wanted);
+
+  const found = await revision.find(wanted);
+  if (!found) return addAbsent(reading, wanted);
+
+  const { entry, path } = found;
+  if (entry.kind === 'directory') {
+    const names = new Set([...(await entry.list()).keys(), ...namesOnDisk(path)]);
+    await Promise.all([...names].map((name) => addPath(reading, join(path, name))));
+  } else if (entry.kind === 'link') {
+    const target = addLink(reading, path, String(await entry.read()));
+    await addPath(reading, join(target, relative(path, wanted)), linksFollowed + 1);
+  } else {
+    addFile(reading, path, await entry.read());
+  }
+}
+
+function addFile(reading: Reading, path: string, stored: Buffer): void {
+  const current = readIfPossible(path);
+  if (current && isFilterOutput(stored) && !isFilterOutput(current)) {
+    borrow(reading, path);
+    return;
+  }
+
+  reading.contents.set(path, stored);
+  if (!current?.equals(stored)) reading.differs = true;
+}
+
+function addLink(reading: Reading, path: string, text: string): string {
+  const { revision, space } = reading;
+  const target = resolve(dirname(path), text);
+  if (!isBelow(revision.root, target))
+    throw new BootstrapError('cluster-file', `${space.show(path)} is a link that leads out of the repository`);
+
+  reading.links.set(path, target);
+  if (!statOf(path)?.isSymbolicLink() || readlinkSync(path) !== text) reading.differs = true;
+  return target;
+}
+
+function addAbsent(reading: Reading, path: string): void {
+  const { revision, space } = reading;
+  const common = commonDir(space.dir);
+  const mayBeRead = space.trusted || isBelow(revision.root, path) || (common !== undefined && isBelow(common, path));
+  const stat = mayBeRead ? statOf(path) : undefined;
+  if (stat?.isDirectory()) for (const name of namesOnDisk(path)) addAbsent(reading, join(path, name));
+  else if (stat) reading.absent.push(path);
+}
+
+/** No revision has files that are ignored or outside of the repository. Any other file that it lacks is new. */
+async function borrowIgnored(reading: Reading): Promise<void> {
+  const absent = reading.absent.splice(0);
+  const isInside = (path: string) => isBelow(reading.revision.root, path);
+  const ignored = await ignoredAmong(absent.filter(isInside));
+  for (const path of absent) {
+    if (ignored.has(path) || !isInside(path)) borrow(reading, path);
+    else reading.differs = true;
+  }
+}
+
+function borrow({ contents, borrowed }: Reading, path: string): void {
+  const content = readIfPossible(path);
+  if (content) contents.set(path, content);
+  borrowed.add(path);
+}
+
+/** `existsSync` also covers a file in the place of a parent directory, for which `lstat` throws. */
+const statOf = (path: string) => (existsSync(path) ? lstatSync(path) : undefined);
+
+const namesOnDisk = (path: string): readonly string[] =>
+  statOf(path)?.isDirectory() ? readdirSync(path).filter((name) => name !== '.git') : [];
+
+function followLinks(links: ReadonlyMap<string, string>, start: string): string {
+  let path = start;
+  for (let i = 0; i < MAX_LINKS; i++) {
+    const link = [...links].find(([from]) => isBelow(from, path));
+    if (!link) break;
+    path = join(link[1], relative(link[0], path));
+  }
+  return path;
+}
+
+/** The profiles that a cluster file or a profile names by path. */
+function profilePathsIn(file: string, content: Buffer | undefined): readonly string[] {
+  // most files need not be parsed
+  const text = content ? lenientText(content) : '';
+  if (!/\.ya?ml\b/.test(text.replace(/^\s*#.*/gm, ''))) return [];
+
+  const [document] = readYaml({ file, text }).documents;
+  const names = [at(document, ['spec', 'profiles']), at(document, ['extends'])].flatMap(textsIn);
+  return names.filter((name) => /\.ya?ml$/.test(name)).map((name) => resolve(dirname(file), name));
+}
+
+function textsIn(tree: Tree | undefined): readonly string[] {
+  if (tree?.kind === 'list') return tree.items.flatMap(textsIn);
+  if (tree?.kind === 'map') return [...tree.entries.values()].flatMap(textsIn);
+  return [asText(tree) ?? ''];
+}

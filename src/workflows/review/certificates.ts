@@ -1,0 +1,148 @@
+import { join } from 'node:path';
+import type { Cluster } from '../../config/cluster.ts';
+import { lenientText } from '../../config/read/read-file.ts';
+import type { Workspace } from '../../operation/load-cluster.ts';
+import { readIfPossible } from '../../operation/load-for-review.ts';
+import { confinedStore, isSecretPkiFile, placeholderPki } from '../../operation/without-keys.ts';
+import { type LeafEntry, leafName, leafNode, type PkiInventory, pkiInventory } from '../../pki/inventory.ts';
+import { type Endpoints, movedTo, readEndpoints, sameEndpoint } from '../../pki/records/endpoints.ts';
+import { JOURNAL } from '../../pki/rotation/journal.ts';
+import { type PkiStore, SEALED } from '../../pki/store.ts';
+import { apiPlace, hasApi } from '../../render/view/common.ts';
+import type { Entry, Revision } from './revision.ts';
+
+/** The public files of `pki/` in the revision and in the working tree. */
+export interface Stores {
+  readonly before: PkiStore;
+  readonly after: PkiStore;
+  /** Paths in `pki/` of the public files and logins that differ. */
+  readonly changed: readonly string[];
+}
+
+/** Files that no node gets. */
+const RECORDS = /^(?:generations|undelivered.*|\..*)$/;
+
+/** If git does not have `pki/`, both sides use the local one, which may be empty. */
+export async function openStores(revision: Revision, space: Workspace): Promise<Stores> {
+  const after = confinedStore(space);
+  const folder = (await revision.find(after.directory))?.entry;
+  const stored = new Map(folder && after.read('ca.crt') ? await readPublicFiles(folder, '') : []);
+  if (!stored.has('ca.crt')) return { before: after, after, changed: [] };
+
+  const read: PkiStore['read'] = (path) => {
+    const content = stored.get(path);
+    if (content && !isSecretPkiFile(path)) return { text: lenientText(content), mode: 0o644 };
+    return isSecretPkiFile(path) || path.startsWith('nodes/') ? after.read(path) : undefined;
+  };
+
+  const differs = (path: string) => {
+    const current = readIfPossible(join(after.directory, path));
+    return String(current ?? '') !== String(stored.get(path) ?? '');
+  };
+  const paths = new Set([...stored.keys(), ...OPTIONAL_FILES]);
+  return { before: { ...after, read }, after, changed: [...paths].filter(differs) };
+}
+
+/** Files that appear during the life of a cluster. */
+const OPTIONAL_FILES = [
+  JOURNAL,
+  'endpoints.json',
+  'encryption/current',
+  'ca-bundle.crt',
+  'etcd/ca-bundle.crt',
+  'front-proxy-ca-bundle.crt',
+];
+
+async function readPublicFiles(entry: Entry, path: string): Promise<readonly (readonly [string, Buffer])[]> {
+  if (entry.kind === 'directory') {
+    const entries = [...(await entry.list())].filter(([name]) => !RECORDS.test(name));
+    return (await Promise.all(entries.map(([name, child]) => readPublicFiles(child, join(path, name))))).flat();
+  }
+
+  const isKey = /\.(?:key|token)(?:\.age)?$/.test(path) || path === `identity${SEALED}`;
+  return entry.kind === 'link' || isKey ? [] : [[path, await entry.read()]];
+}
+
+/** A certificate that `apply` would install instead of the current one. */
+export interface Reissued {
+  /** As in `certs list`. */
+  readonly name: string;
+  readonly node: string | undefined;
+  /** Relative to the cluster directory. */
+  readonly path: string;
+  readonly reasons: readonly string[];
+}
+
+/** Begins the text that stands for a certificate. */
+export const PLACEHOLDER = 'placeholder of a certificate';
+
+/**
+ * The PKI of both sides, without keys. A certificate is a text that differs exactly if `apply` would replace it, so the rendered
+ * digests show which pods restart.
+ */
+export async function comparePki(base: Cluster, head: Cluster, stores: Stores) {
+  const endpoints = endpointsOf(base, head, stores);
+  const inventories = { before: pkiInventory(base, endpoints.before), after: pkiInventory(head, endpoints.after) };
+  const earlier = new Map(inventories.before.leaves.map((entry) => [entry.path, entry]));
+
+  const reissued = inventories.after.leaves.flatMap((entry): readonly Reissued[] => {
+    const old = earlier.get(entry.path);
+    if (!old) return [];
+
+    const reasons = differences(old, entry, inventories);
+    if (!reasons.length && stores.changed.includes(`${entry.path}.crt`) && stores.after.read(`${entry.path}.crt`))
+      reasons.push('a new one is in pki/');
+    return reasons.length
+      ? [{ name: leafName(entry), node: leafNode(entry), path: `pki/${entry.path}.crt`, reasons }]
+      : [];
+  });
+
+  const reissuedPaths = new Set(reissued.map(({ path }) => path));
+  const newText = ({ path }: LeafEntry) => (reissuedPaths.has(`pki/${path}.crt`) ? `${PLACEHOLDER}, new` : PLACEHOLDER);
+  const before = await placeholderPki(base, inventories.before, stores.before, () => PLACEHOLDER);
+  const after = await placeholderPki(head, inventories.after, stores.after, newText);
+  return {
+    before: { ...before, ...(endpoints.before && { endpoints: endpoints.before }) },
+    after: { ...after, ...(endpoints.after && { endpoints: endpoints.after }) },
+    reissued,
+  };
+}
+
+/** The differences for which `findMismatches` has a certificate reissued. */
+function differences(
+  old: LeafEntry,
+  entry: LeafEntry,
+  { before, after }: Record<'before' | 'after', PkiInventory>,
+): string[] {
+  const namesOf = ({ dnsNames, addresses }: LeafEntry) => [...dnsNames, ...addresses];
+  const added = namesOf(entry).filter((name) => !namesOf(old).includes(name));
+  const removed = namesOf(old).filter((name) => !namesOf(entry).includes(name) && name !== entry.subject.commonName);
+  const names = [...added.map((name) => `+${name}`), ...removed.map((name) => `-${name}`)];
+  const subjectOf = ({ subject }: LeafEntry) =>
+    `${subject.organization ? `O=${subject.organization}, ` : ''}CN=${subject.commonName}`;
+
+  const reasons: string[] = [];
+  if (subjectOf(old) !== subjectOf(entry)) reasons.push(`${subjectOf(old)} → ${subjectOf(entry)}`);
+  if (names.length) reasons.push(`names ${names.join(' ')}`);
+  if (before.algorithm !== after.algorithm) reasons.push(`key ${before.algorithm} → ${after.algorithm}`);
+  return reasons;
+}
+
+/** `apply` keeps the previous endpoint in the certificates. */
+function endpointsOf(base: Cluster, head: Cluster, stores: Stores): Record<'before' | 'after', Endpoints | undefined> {
+  if (!hasApi(base) || !hasApi(head)) return { before: undefined, after: undefined };
+
+  const from = apiPlace(base);
+  const to = apiPlace(head);
+  const recorded = readEndpoints(stores.before);
+  // a local `pki/` may already have been rendered for the working tree
+  const former = recorded?.former.filter((each) => !sameEndpoint(each, from)) ?? [];
+  const before = former.length ? { current: from, former } : undefined;
+
+  const known = (stores.after === stores.before ? before : readEndpoints(stores.after)) ?? {
+    current: from,
+    former: [],
+  };
+  const after = movedTo(known, to, new Date());
+  return { before, after: after.former.length ? after : undefined };
+}

@@ -1,0 +1,171 @@
+import { allNodes, type Cluster } from '../../config/cluster.ts';
+import { at, toJson } from '../../config/tree.ts';
+import type { NodeFile } from '../../node-files/node-files.ts';
+import type { Workspace } from '../../operation/load-cluster.ts';
+import type { ReviewedCluster } from '../../operation/load-for-review.ts';
+import { objectChanges, objectTexts } from '../../operation/rendered-objects.ts';
+import { describePodChanges, servedData } from '../../operation/served-pods.ts';
+import type { Pki } from '../../pki/pki.ts';
+import { JOURNAL } from '../../pki/rotation/journal.ts';
+import { podChanges } from '../../publish/serve/published.ts';
+import { clusterObjects } from '../../render/cluster/cluster-objects.ts';
+import type { ServedNode } from '../../render/layout.ts';
+import { renderCluster } from '../../render/render.ts';
+import { summarizeRejections } from '../../rollout/changes/reject-changes.ts';
+import type { Rejection } from '../../rollout/changes/rejection.ts';
+import { type EmulationEnd, findEmulationEnd } from '../../rollout/changes/versions.ts';
+import { asProcessChange } from '../../rollout/changes/without-apply.ts';
+import { nodeChanges } from '../../rollout/plan/has-changes.ts';
+import { loadDiffWithoutSecrets } from '../../rollout/plan/hide-secrets.ts';
+import { emptyPlan } from '../../rollout/plan/make-plan.ts';
+import type { Plan, PlanPart } from '../../rollout/plan/types.ts';
+import { sameJson } from '../../util/json.ts';
+import { count, listed, textsByName } from '../../util/text.ts';
+import type { BaseFiles } from './base-files.ts';
+import { comparePki, type Reissued, type Stores } from './certificates.ts';
+import type { BaseCluster } from './load-base.ts';
+import { pairNodes, planPair } from './nodes.ts';
+import { compareAddons, compareCharts, compareMarks, describeRendered, type ReviewedObject } from './objects.ts';
+import { checkRules, compareSettings } from './rules.ts';
+
+interface ComparisonInput {
+  readonly space: Workspace;
+  readonly base: BaseCluster;
+  readonly head: ReviewedCluster;
+  readonly files: BaseFiles;
+  readonly stores: Stores;
+  readonly chosen: ReadonlySet<string>;
+}
+
+export interface Comparison {
+  /** It has no order and no quorum. */
+  readonly plan: Omit<Plan, 'objects'> & { readonly objects: readonly ReviewedObject[] };
+  readonly reissued: readonly Reissued[];
+  /** The changes that `apply` rejects. */
+  readonly rejected: readonly Rejection[];
+  readonly emulationEnd: EmulationEnd | undefined;
+  readonly unchecked: readonly string[];
+}
+
+/** Renders both clusters without keys, and plans the change from one to the other. */
+export async function compareClusters(input: ComparisonInput): Promise<Comparison> {
+  const { space, base, head, files, stores, chosen } = input;
+  const clusters = { base: base.loaded.cluster, head: head.cluster };
+  const diff = await loadDiffWithoutSecrets();
+
+  // files of the nodes
+  const pki = await comparePki(clusters.base, clusters.head, stores);
+  const before = { cluster: clusters.base, ...renderCluster(clusters.base, pki.before, base.loaded.context) };
+  const after = { cluster: clusters.head, ...renderCluster(clusters.head, pki.after, head.context) };
+  const { pairs, removed } = pairNodes(before, after);
+  const borrowed = [...files.borrowed].flatMap((path) => files.read(path) ?? []);
+  const isPrivate = ({ content }: NodeFile) => content.length > 0 && borrowed.some((each) => each.equals(content));
+  const plans = pairs.filter(({ after }) => chosen.has(after.node)).map((pair) => planPair(pair, diff, isPrivate));
+
+  // API objects
+  const rendered = objectChanges(objectTexts(base.loaded, pki.before) ?? new Map(), checkedObjects(head, pki.after));
+  const ofUser = [
+    ...compareAddons(space, base.addons, files),
+    ...compareCharts(space, clusters.base, clusters.head, files),
+  ];
+  const objects = [
+    ...describeRendered(rendered, diff),
+    ...compareMarks(clusters.base, clusters.head, chosen),
+    ...ofUser.map((change) => ({ ...change, needsPrune: change.kind === 'delete' })),
+  ];
+
+  // rules
+  const changing = new Set(plans.filter(nodeChanges).map(({ node }) => node));
+  const settings = compareSettings(pairs, changing, { ...clusters, pki: pki.after });
+  const previousObject = (name: string) => rendered.find((each) => each.name === name)?.before;
+  const { rejected, needsApply } = await checkRules(settings, clusters.head, previousObject);
+  // a rotation changes the encryption in phases, which are applied before their result is committed
+  const isRotated = stores.after.read(JOURNAL) || stores.changed.some((path) => path.startsWith('encryption/'));
+  const doubtful = rejected.filter(({ field }) => isRotated && field === 'spec.encryption');
+
+  const controlPlane = new Set(clusters.head.controlPlaneNodes.map(({ name }) => name));
+  const emulationEnd = findEmulationEnd(asProcessChange(settings));
+  const plan = {
+    ...emptyPlan(clusters.head.name),
+    nodes: plans.filter(({ node }) => controlPlane.has(node)),
+    workers: plans.filter(({ node }) => !controlPlane.has(node)),
+    fileOrder: allNodes(clusters.head).map(({ name }) => name),
+    objects,
+    emulationEnd,
+    needsApply: summarizeRejections(needsApply),
+    warnings: summarizeRejections(doubtful).map(
+      (text) => `unless a rotation has made this change, apply rejects ${text}`,
+    ),
+    parts: [
+      ...removalPart(removed),
+      ...servedPart(before.served, after.served, chosen),
+      ...packagesPart(clusters.base, clusters.head),
+      ...rotationPart(stores),
+    ],
+  };
+
+  const logins = stores.changed.filter((path) => /\.login(?:\.age)?$/.test(path)).map((path) => `pki/${path}`);
+  return {
+    plan,
+    reissued: pki.reissued.filter(({ node }) => node === undefined || chosen.has(node)),
+    rejected: rejected.filter((each) => !doubtful.includes(each)),
+    emulationEnd,
+    unchecked: logins.length
+      ? [`whether ${listed(logins)} has a new password; for a registry, containerd would restart`]
+      : [],
+  };
+}
+
+/** @throws BootstrapError if a template of API objects has an error */
+function checkedObjects(loaded: ReviewedCluster, pki: Pki): ReadonlyMap<string, string> {
+  const texts = objectTexts(loaded, pki);
+  if (!texts) clusterObjects(loaded.cluster, pki, loaded.context);
+  return texts ?? new Map();
+}
+
+function removalPart(removed: readonly string[]): readonly PlanPart[] {
+  if (!removed.length) return [];
+  const rows = [`${removed.join(', ')}: no longer in the cluster file`];
+  return [{ label: 'removed', rows, summary: [`${count(removed.length, 'node')} to remove`], data: { removed } }];
+}
+
+function servedPart(
+  before: readonly ServedNode[],
+  after: readonly ServedNode[],
+  chosen: ReadonlySet<string>,
+): readonly PlanPart[] {
+  const changes = [...chosen].flatMap((node) => {
+    const [old, next] = [before, after].map((all) => all.find((each) => each.node === node)?.pods);
+    const pods = podChanges(old ?? [], next ?? []);
+    if (!pods.length) return [];
+
+    const kind = next ? 'change' : 'remove';
+    return [{ node, kind: old ? kind : 'create', pods } as const];
+  });
+  if (!changes.length) return [];
+
+  const rows = textsByName(changes.map((change) => [describePodChanges(change), change.node]));
+  const summary = [`new list of static pods for ${count(changes.length, 'node')}`];
+  return [{ label: 'by URL', rows, summary, data: { served: servedData(changes) } }];
+}
+
+/** The installed versions are only known on the machines. */
+function packagesPart(base: Cluster, head: Cluster): readonly PlanPart[] {
+  if (!at(head.spec, ['packages']) && !head.bundle) return [];
+
+  const settingsOf = ({ spec }: Cluster) => toJson(at(spec, ['packages']) ?? at(spec, ['bundle']) ?? spec);
+  const rows: string[] = [];
+  if (base.version.text !== head.version.text)
+    rows.push(`the kubelets are updated to ${head.version.text}, and restart`);
+  if (!sameJson(settingsOf(base), settingsOf(head)))
+    rows.push('their settings change: the kubelet and containerd restart if they get another version');
+  return rows.length
+    ? [{ label: 'packages', rows, summary: ['packages may change'], restarts: ['kubelet'], data: {} }]
+    : [];
+}
+
+function rotationPart({ changed }: Stores): readonly PlanPart[] {
+  if (!changed.includes(JOURNAL)) return [];
+  const rows = ['a rotation is in another phase; only a plan with keys shows all of its restarts'];
+  return [{ label: 'rotation', rows, summary: ['a rotation continues'], restarts: ['unknown'], data: {} }];
+}

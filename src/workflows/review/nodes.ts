@@ -1,0 +1,93 @@
+import { allNodes, type Cluster } from '../../config/cluster.ts';
+import type { UnifiedDiff } from '../../config/edit/unified-diff.ts';
+import { ETCD_MANIFEST } from '../../health/connect/managed-node.ts';
+import { kubeletSetupIn } from '../../health/pods/desired.ts';
+import type { NodeFile, NodeFiles } from '../../node-files/node-files.ts';
+import { keepingFirstFlags } from '../../render/etcd/initial-cluster.ts';
+import { readerOf } from '../../rollout/changes/settings.ts';
+import { factsOfFiles } from '../../rollout/plan/file-changes.ts';
+import { reasonWithoutSecrets } from '../../rollout/plan/hide-secrets.ts';
+import { withStaleState } from '../../rollout/plan/kubelet-state.ts';
+import { pathsToRead, planNode } from '../../rollout/plan/make-plan.ts';
+import type { FileChange, NodePlan } from '../../rollout/plan/types.ts';
+import { PLACEHOLDER } from './certificates.ts';
+
+/** A cluster with the files of its nodes. */
+export interface RenderedSide {
+  readonly cluster: Cluster;
+  readonly fileSets: readonly NodeFiles[];
+}
+
+/** A node of the working tree, with the files that its machine has in the revision. */
+export interface NodePair {
+  /** Undefined for a new machine. */
+  readonly before: NodeFiles | undefined;
+  readonly after: NodeFiles;
+}
+
+/** A new node with the address of a removed one is the same machine. */
+export function pairNodes(base: RenderedSide, head: RenderedSide) {
+  const earlier = new Map(base.fileSets.map((fileSet) => [fileSet.node, fileSet]));
+  const addresses = new Map(allNodes(head.cluster).map(({ name, addresses: [address] }) => [name, address]));
+  const gone = allNodes(base.cluster).filter(({ name }) => !addresses.has(name));
+
+  const pairs = head.fileSets.map((fileSet): NodePair => {
+    const renamed = gone.find(({ addresses: [address] }) => address === addresses.get(fileSet.node));
+    const before = earlier.get(fileSet.node) ?? earlier.get(renamed?.name ?? '');
+    return { before, after: keepingFirstFlags(fileSet, before && readerOf(before)(ETCD_MANIFEST)) };
+  });
+  const removed = gone.filter(({ name }) => !pairs.some(({ before }) => before?.node === name));
+  return { pairs, removed: removed.map(({ name }) => name) };
+}
+
+/**
+ * The plan of `apply` for a healthy node that has the files of the revision.
+ * @param isPrivate selects more files whose content must not be shown
+ */
+export function planPair(
+  { before, after }: NodePair,
+  diff: UnifiedDiff,
+  isPrivate: (file: NodeFile) => boolean,
+): NodePlan {
+  const installed = before?.files ?? [];
+  const secrets = new Set(
+    [...installed, ...after.files].filter((file) => file.sensitive || isPrivate(file)).map(({ path }) => path),
+  );
+  const fileSet = { ...after, files: after.files.map((file) => ({ ...file, sensitive: secrets.has(file.path) })) };
+
+  const facts = factsOfFiles(installed, { isKnown: before !== undefined });
+  const toRead = new Set(pathsToRead(fileSet, facts).filter((path) => !secrets.has(path)));
+  const contents = new Map(
+    installed.filter(({ path }) => toRead.has(path)).map(({ path, content }) => [path, content]),
+  );
+  const planned = planNode({ fileSet, facts, contents, now: Date.now(), diff });
+  const plan = before && planned.kubelet !== 'none' ? withDrain(planned, before, fileSet) : planned;
+
+  const isCertificate = ({ content }: NodeFile) => content.includes(PLACEHOLDER);
+  const certificates = new Set([...installed, ...after.files].filter(isCertificate).map(({ path }) => path));
+  return {
+    ...plan,
+    digest: '',
+    observed: '',
+    currentRevision: undefined,
+    changes: plan.changes.map((change) => withoutPlaceholders(change, certificates.has(change.path))),
+    pods: plan.pods.map((pod) => ({ ...pod, why: pod.why.map(reasonWithoutSecrets) })),
+  };
+}
+
+function withDrain(plan: NodePlan, before: NodeFiles, after: NodeFiles): NodePlan {
+  const { kubelet: config, kubeletFlags: flags } = kubeletSetupIn(before);
+  const facts = { kubelet: { active: 'active', enabled: 'enabled' } };
+  return withStaleState(plan, after, { facts, config, flags, contents: new Map() });
+}
+
+/** The hashes are not those of the real files, and could help to guess a password. */
+function withoutPlaceholders(change: FileChange, isCertificate: boolean): FileChange {
+  const { before, after, sensitive } = change;
+  return {
+    ...change,
+    before: before && { ...before, sha256: '' },
+    after: after && { ...after, sha256: '' },
+    ...(isCertificate && !sensitive && { diff: undefined, certificates: { before: [], after: [], at: 0 } }),
+  };
+}

@@ -1,0 +1,164 @@
+import { dirname, resolve } from 'node:path';
+import { allNodes, type Cluster } from '../../config/cluster.ts';
+import type { UnifiedDiff } from '../../config/edit/unified-diff.ts';
+import { type Chart, isArchive } from '../../config/sections/charts.ts';
+import { asText } from '../../config/tree.ts';
+import { readManifest } from '../../kubernetes/api/manifest.ts';
+import { listAddonFiles } from '../../operation/load-addons.ts';
+import type { Workspace } from '../../operation/load-cluster.ts';
+import { isFilterOutput, readIfPossible } from '../../operation/load-for-review.ts';
+import type { ObjectChange as RenderedChange } from '../../operation/rendered-objects.ts';
+import { SEALED } from '../../pki/store.ts';
+import { type AddonObject, readAddon } from '../../render/cluster/addons.ts';
+import { ciliumValues, releaseName } from '../../render/cluster/charts.ts';
+import { objectName } from '../../render/cluster/object.ts';
+import { changeOf, creationOf, deletionOf, differingFields } from '../../rollout/objects/diff-objects.ts';
+import { taintText } from '../../rollout/objects/mark-nodes.ts';
+import { subjectChanges } from '../../rollout/objects/subjects.ts';
+import { mayHoldSecret, withoutDigests } from '../../rollout/plan/file-changes.ts';
+import type { ObjectChange } from '../../rollout/plan/types.ts';
+import { unlessRejected } from '../../util/errors.ts';
+import { type JsonMap, sameJson, textAt } from '../../util/json.ts';
+import { sha256 } from '../../util/sha256.ts';
+import type { BaseFiles } from './base-files.ts';
+
+export interface ReviewedObject extends ObjectChange {
+  /** For objects from templates, unless they may contain a secret. */
+  readonly diff?: string | undefined;
+  /** Only `apply --prune` deletes it. */
+  readonly needsPrune?: boolean;
+}
+
+/** Only names fields, never their values. */
+function compareObject(name: string, before: JsonMap | undefined, after: JsonMap | undefined): readonly ObjectChange[] {
+  const subjects = subjectChanges({ kind: textAt(after ?? before, 'kind') }, before, after);
+  if (!before) return [{ ...creationOf(name), ...subjects }];
+  if (!after) return [{ ...deletionOf(name), ...subjects }];
+  return changeOf(name, differingFields(before, after)).map((change) => ({ ...change, ...subjects }));
+}
+
+/** The changes of the objects that bootstrap's templates contain. */
+export function describeRendered(changes: readonly RenderedChange[], diff: UnifiedDiff): readonly ReviewedObject[] {
+  return changes.flatMap(({ kind, name, before, after }): readonly ReviewedObject[] => {
+    if (kind === 'change' && name.startsWith('Secret ')) return changeOf(name, ['data']);
+
+    const parse = (text: string | undefined) => (text === undefined ? undefined : (readManifest(text) ?? {}));
+    const texts = [withoutDigests(before ?? ''), withoutDigests(after ?? '')] as const;
+    const isShown = kind === 'change' && !texts.some((text) => mayHoldSecret(Buffer.from(text)));
+    return compareObject(name, parse(before), parse(after)).map((change) => ({
+      ...change,
+      diff: isShown ? diff(...texts) : undefined,
+    }));
+  });
+}
+
+/** The labels and taints of the nodes that both clusters have. */
+export function compareMarks(base: Cluster, head: Cluster, chosen: ReadonlySet<string>): readonly ObjectChange[] {
+  const marksOf = (cluster: Cluster) =>
+    new Map(
+      allNodes(cluster).map(({ name, labels, taints }) => [
+        name,
+        [
+          ...Object.entries(labels).map(([key, value]) => `label ${key}=${value}`),
+          ...taints.map((taint) => `taint ${taintText(taint)}`),
+        ],
+      ]),
+    );
+
+  const earlier = marksOf(base);
+  return [...marksOf(head)].flatMap(([node, marks]) => {
+    const old = earlier.get(node);
+    if (!old || !chosen.has(node)) return [];
+
+    const added = marks.filter((mark) => !old.includes(mark));
+    const removed = old.filter((mark) => !marks.includes(mark));
+    const fields = [...added, ...removed].map((mark) => (mark.startsWith('label') ? 'metadata.labels' : 'spec.taints'));
+    const details = { ...(added.length && { added }), ...(removed.length && { removed }) };
+    return changeOf(`Node ${node}`, [...new Set(fields)]).map((change) => ({ ...change, ...details }));
+  });
+}
+
+/**
+ * Compares the objects in `addons/`, and only parses the files that differ. An encrypted file is listed by its name.
+ * @param earlier the paths of the revision's files, by name
+ */
+export function compareAddons(
+  space: Workspace,
+  earlier: ReadonlyMap<string, string>,
+  files: BaseFiles,
+): readonly ObjectChange[] {
+  const current = new Map(listAddonFiles(space).map(([name, { path }]) => [name, path]));
+  const changed = [...new Set([...current.keys(), ...earlier.keys()])].flatMap((name) => {
+    const before = readAddonFile(name, earlier.get(name), files.read);
+    const after = readAddonFile(name, current.get(name), readIfPossible);
+    if (before && after?.content.equals(before.content)) return [];
+    return { name, before, after, old: before ? before.parse() : [], next: after ? after.parse() : [] };
+  });
+
+  const readable = changed.filter(({ old, next }) => old && next);
+  const byName = (objects: readonly AddonObject[]) => new Map(objects.map((each) => [objectName(each), each.data]));
+  const old = byName(readable.flatMap((file) => file.old ?? []));
+  const next = byName(readable.flatMap((file) => file.next ?? []));
+  return [
+    ...[...new Set([...next.keys(), ...old.keys()])].flatMap((name) =>
+      compareObject(name, old.get(name), next.get(name)),
+    ),
+    ...changed
+      .filter((file) => !readable.includes(file))
+      .flatMap(({ name, before, after }) =>
+        compareObject(`addons/${name}`, before && { content: 'old' }, after && { content: 'new' }),
+      ),
+  ];
+}
+
+type ReadFile = (path: string) => Buffer | undefined;
+
+function readAddonFile(name: string, path: string | undefined, read: ReadFile) {
+  const content = path === undefined ? undefined : read(path);
+  if (!content) return undefined;
+
+  /** Undefined if the file is encrypted or invalid. */
+  const parse = () => {
+    try {
+      return path?.endsWith(SEALED) || isFilterOutput(content) ? undefined : readAddon(name, name, content).objects;
+    } catch (error) {
+      return unlessRejected(error);
+    }
+  };
+  return { content, parse };
+}
+
+/** Compares what Helm would get. It does not run Helm, so the objects of a chart are unknown. */
+export function compareCharts(
+  space: Workspace,
+  base: Cluster,
+  head: Cluster,
+  files: BaseFiles,
+): readonly ObjectChange[] {
+  const inputsOf = (cluster: Cluster, read: ReadFile) =>
+    new Map(cluster.charts.map((chart) => [releaseName(chart), chartInputs(space, cluster, chart, read)]));
+  const before = inputsOf(base, files.read);
+  const after = inputsOf(head, readIfPossible);
+
+  return [...new Set([...after.keys(), ...before.keys()])].flatMap((name) => {
+    const old = before.get(name);
+    const next = after.get(name);
+    if (!old || !next || sameJson(old['version'], next['version'])) return compareObject(name, old, next);
+
+    const others = differingFields(old, next).filter((field) => field !== 'version');
+    return changeOf(name, [`version ${old['version']} → ${next['version']}`, ...others]);
+  });
+}
+
+function chartInputs({ clusterFile }: Workspace, cluster: Cluster, chart: Chart, read: ReadFile): JsonMap {
+  const digestOf = (name: string) => sha256(read(resolve(dirname(clusterFile), name)) ?? '');
+  return {
+    chart: isArchive(chart.chart) ? digestOf(chart.chart) : chart.chart,
+    repository: chart.repository,
+    version: chart.version,
+    values: chart.values,
+    valuesFiles: chart.valuesFiles.map((name) => digestOf(asText(name) ?? '')),
+    skipCRDs: chart.skipsDefinitions,
+    defaults: chart.isCilium ? ciliumValues(cluster) : {},
+  };
+}

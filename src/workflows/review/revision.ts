@@ -1,0 +1,199 @@
+import { join, relative, sep } from 'node:path';
+import { PROGRAM_STATUS, runProgram, startProgram } from '../../machines/run-program.ts';
+import { findWorkTree, readingGit } from '../../operation/git.ts';
+import { getOrCreate } from '../../util/cache.ts';
+import { BootstrapError } from '../../util/errors.ts';
+import { shellQuoted } from '../../util/posix-quote.ts';
+import { oneLine, quote } from '../../util/text.ts';
+
+/** A file, link or directory of a commit. Its content is read on first use. */
+export type Entry =
+  | { readonly kind: 'file' | 'link'; readonly read: () => Promise<Buffer> }
+  | { readonly kind: 'directory'; readonly list: () => Promise<ReadonlyMap<string, Entry>> };
+
+/** A commit of the repository at `root`. One git process reads its objects, without filters. */
+export interface Revision {
+  /** As the user wrote it. */
+  readonly name: string;
+  readonly commit: string;
+  readonly root: string;
+  /**
+   * Looks up an absolute path in the work tree. It stops at the first link, and returns the path of that link.
+   * @throws BootstrapError if the clone lacks an object
+   */
+  find(path: string): Promise<{ readonly entry: Entry; readonly path: string } | undefined>;
+  close(): void;
+}
+
+/** @throws BootstrapError `usage` if the directory is in no repository, or that has no such revision; `failed` without git */
+export async function openRevision(name: string, dir: string, show: (path: string) => string): Promise<Revision> {
+  if (!name || name.startsWith('-'))
+    throw new BootstrapError('usage', `--base ${quote(name)}: not a git revision`, { hint: EXAMPLES });
+  const root = findWorkTree(dir);
+  if (root === undefined)
+    throw new BootstrapError('usage', `--base: ${show(dir)} is not in a git repository`, {
+      hint: 'without git, `bootstrap render --dry-run` compares the cluster file with the last rendered files',
+    });
+
+  const commit = await findCommit(name, root);
+  const readers: ObjectReader[] = [];
+
+  const repositoryAt = (repository: string, id: string): Entry => {
+    let reader: ObjectReader | undefined;
+    const objects = new Map<string, Promise<Buffer>>();
+    const read = (object: string, path: string) =>
+      getOrCreate(objects, object, async () => {
+        if (!reader) {
+          reader = objectReader(repository);
+          readers.push(reader);
+        }
+        const content = await reader.read(object);
+        if (content) return content;
+        throw repository === root ? notInClone(name, show(path)) : notInSubmodule(name, show(repository));
+      });
+
+    const directory = (object: string, path: string): Entry => {
+      let entries: Promise<ReadonlyMap<string, Entry>> | undefined;
+      const list = async () => {
+        const items = parseTree(await read(object, path), id.length / 2);
+        return new Map(items.map((item) => [item.name, entryOf(item, join(path, item.name))]));
+      };
+      return { kind: 'directory', list: () => (entries ??= list()) };
+    };
+    const entryOf = ({ mode, object }: TreeItem, path: string): Entry => {
+      if (mode === MODE.directory) return directory(object, path);
+      if (mode === MODE.submodule) return repositoryAt(path, object);
+      return { kind: mode === MODE.link ? 'link' : 'file', read: () => read(object, path) };
+    };
+    return directory(`${id}^{tree}`, repository);
+  };
+
+  const top = repositoryAt(root, commit);
+  return {
+    name,
+    commit,
+    root,
+    find: (path) => findBelow(top, root, path),
+    close: () => {
+      for (const reader of readers) reader.close();
+    },
+  };
+}
+
+async function findBelow(top: Entry, root: string, wanted: string): ReturnType<Revision['find']> {
+  let found = { entry: top, path: root };
+  for (const name of relative(root, wanted).split(sep).filter(Boolean)) {
+    if (found.entry.kind === 'link') break;
+
+    const entry = found.entry.kind === 'directory' ? (await found.entry.list()).get(name) : undefined;
+    if (!entry) return undefined;
+    found = { entry, path: join(found.path, name) };
+  }
+  return found;
+}
+
+const EXAMPLES = 'name a branch, a tag or a commit, such as origin/main or HEAD';
+
+async function findCommit(name: string, root: string): Promise<string> {
+  const query = ['rev-parse', '--is-shallow-repository', '--verify', '--quiet', `${name}^{commit}`];
+  const { status, stdout, stderr } = await runProgram([...readingGit(root), ...query]);
+  if (status === PROGRAM_STATUS.notFound)
+    throw new BootstrapError('failed', '--base needs git, which is not installed', { hint: 'install git' });
+
+  const [isShallow, commit = ''] = String(stdout).split('\n');
+  if (status === 0 && /^[0-9a-f]{40,64}$/.test(commit)) return commit;
+  if (!isShallow) throw new BootstrapError('failed', `git cannot read the repository: ${oneLine(String(stderr), 500)}`);
+
+  const hint =
+    isShallow === 'true'
+      ? 'this clone is shallow: run `git fetch --unshallow`. In CI, set `fetch-depth: 0` (GitHub) or `GIT_DEPTH: 0` (GitLab)'
+      : `${EXAMPLES}; \`git fetch\` gets those of the remote`;
+  throw new BootstrapError('usage', `--base ${quote(name)}: the repository has no such commit`, { hint });
+}
+
+function notInClone(revision: string, path: string): BootstrapError {
+  return new BootstrapError('failed', `this clone lacks ${path} of ${revision}, and --base fetches nothing`, {
+    hint: `in a partial clone, \`git diff ${shellQuoted(revision)} >/dev/null\` fetches the missing files`,
+  });
+}
+
+function notInSubmodule(revision: string, path: string): BootstrapError {
+  return new BootstrapError('failed', `the submodule ${path} lacks its commit of ${revision}`, {
+    hint: 'run `git submodule update --init`, and `git fetch` in the submodule',
+  });
+}
+
+const MODE = { directory: '40000', link: '120000', submodule: '160000' } as const;
+
+interface TreeItem {
+  readonly mode: string;
+  readonly name: string;
+  readonly object: string;
+}
+
+/** A tree object is a sequence of `MODE NAME\0` and a binary ID. Names that git would not check out are left out. */
+function parseTree(tree: Buffer, idBytes: number): readonly TreeItem[] {
+  const items: TreeItem[] = [];
+  for (let start = 0, end = tree.indexOf(0); end >= 0; end = tree.indexOf(0, start)) {
+    const space = tree.indexOf(' ', start);
+    const mode = tree.toString('latin1', start, space);
+    start = end + 1 + idBytes;
+    items.push({ mode, name: tree.toString('utf8', space + 1, end), object: tree.toString('hex', end + 1, start) });
+  }
+  return items.filter(({ name }) => !/^(?:\.{0,2}|\.git)$|\//i.test(name));
+}
+
+interface ObjectReader {
+  /** Undefined if the repository lacks the object. */
+  read(object: string): Promise<Buffer | undefined>;
+  close(): void;
+}
+
+/** For each request, `git cat-file --batch` prints the line `ID TYPE BYTES` and the content, or the line `NAME missing`. */
+function objectReader(root: string): ObjectReader {
+  const waiting: ((content: Buffer | undefined) => void)[] = [];
+  let chunks: Buffer[] = [];
+  let missingBytes = 0;
+
+  const receive = (chunk: Buffer) => {
+    chunks.push(chunk);
+    missingBytes -= chunk.length;
+    if (missingBytes > 0) return;
+
+    let output = Buffer.concat(chunks);
+    for (let start = output.indexOf('\n') + 1; start > 0; start = output.indexOf('\n') + 1) {
+      const [, bytes] = / (\d+)\n$/.exec(output.toString('latin1', 0, start)) ?? [];
+      const end = bytes === undefined ? start : start + Number(bytes) + 1;
+      missingBytes = end - output.length;
+      if (missingBytes > 0) break;
+
+      waiting.shift()?.(bytes === undefined ? undefined : output.subarray(start, end - 1));
+      output = output.subarray(end);
+    }
+    chunks = [output];
+  };
+
+  let running: ReturnType<typeof startProgram> | undefined;
+  const start = async () => {
+    const git = await startProgram([...readingGit(root), 'cat-file', '--batch']);
+    git.stdout.on('data', receive);
+    // git exits if a partial clone lacks an object; the next request starts it again
+    git.once('close', () => {
+      running = undefined;
+      for (const answer of waiting.splice(0)) answer(undefined);
+    });
+    return git;
+  };
+
+  return {
+    async read(object) {
+      running ??= start();
+      const git = await running;
+      return new Promise((answer) => {
+        waiting.push(answer);
+        git.stdin.write(`${object}\n`);
+      });
+    },
+    close: () => void running?.then((git) => git.stdin.end()),
+  };
+}
