@@ -1,7 +1,10 @@
 import { type ChildProcess, type ChildProcessWithoutNullStreams, spawnSync } from 'node:child_process';
+import { once } from 'node:events';
 import { chmodSync, mkdtempSync, rmSync } from 'node:fs';
+import type { Socket } from 'node:net';
 import { join } from 'node:path';
 import type { Readable } from 'node:stream';
+import { pause } from '../util/concurrency.ts';
 import { posixQuoted } from '../util/posix-quote.ts';
 
 interface ProgramOptions {
@@ -114,6 +117,47 @@ export async function runProgram(words: readonly string[], options: ProgramOptio
   const { exitCode } = await ended;
   signal.removeEventListener('abort', kill);
   return { status: exitCode, ...output() };
+}
+
+/** How much of its output `runUntilExit` keeps. */
+const TAIL_CHARACTERS = 16_384;
+/** Milliseconds for which output may still arrive after a program has exited. */
+const LAST_OUTPUT_MS = 200;
+
+/**
+ * Runs a program of the user, which may print any amount, and may leave processes in the background that keep its pipes open.
+ * @returns the end of stdout and stderr together
+ * @throws Error if it could not be started
+ */
+export async function runUntilExit(
+  words: readonly string[],
+  { signal, ...options }: Pick<ProgramOptions, 'env' | 'opensKeys'> & { readonly signal: AbortSignal },
+): Promise<{ readonly status: number | null; readonly output: string }> {
+  const { child } = await start(words, options, 'ignore');
+  const pipes = [child.stdout, child.stderr] as Socket[];
+  let output = '';
+  for (const pipe of pipes)
+    pipe.setEncoding('utf8').on('data', (text: string) => {
+      output = (output + text).slice(-TAIL_CHARACTERS);
+    });
+
+  const terminate = () => {
+    signalGroup(child.pid, 'SIGTERM');
+    killLater(child);
+  };
+  if (signal.aborted) terminate();
+  signal.addEventListener('abort', terminate);
+
+  const closed = new AbortController();
+  child.once('close', () => closed.abort());
+  if (child.exitCode === null && child.signalCode === null) await once(child, 'exit');
+  signal.removeEventListener('abort', terminate);
+  // the processes of a terminated program get the same time to stop as the program itself
+  await pause(signal.aborted ? GRACE_MS + LAST_OUTPUT_MS : LAST_OUTPUT_MS, closed.signal);
+
+  groups.delete(child.pid ?? 0);
+  for (const pipe of pipes) if (!pipe.destroyed) pipe.unref();
+  return { status: child.exitCode, output };
 }
 
 /** Milliseconds between SIGTERM and SIGKILL. Helm needs some of them to record its release as failed. */

@@ -20,8 +20,18 @@ export interface ObjectLock {
   hold(api: ApiClient, seconds: number): Promise<void>;
 }
 
-const NAME = 'bootstrap';
-const PATH = PATHS.leases.named('kube-system', NAME);
+/** A Lease in `kube-system`, and what it protects. */
+interface LockSubject {
+  readonly name: string;
+  /** For messages, in the plural. */
+  readonly what: string;
+}
+
+const OBJECTS: LockSubject = { name: 'bootstrap', what: 'the API objects' };
+
+/** Separate from the lock of the objects, because the program that replaces a machine may run `apply --objects`. */
+export const POOLS: LockSubject = { name: 'bootstrap-pools', what: 'the pools' };
+
 const HOLDER = 'bootstrap/holder';
 
 /** Another run takes over a Lease that it has seen unchanged for this long. So the clocks of the machines do not matter. */
@@ -36,6 +46,7 @@ type ApiServers = readonly Pick<NodeClient, 'api'>[];
 /** What one run knows about the Lease. */
 interface LockState {
   readonly run: LockingRun;
+  readonly subject: LockSubject;
   /** The `holderIdentity` of this run. */
   readonly identity: string;
   /** In the order in which they are tried. */
@@ -58,8 +69,9 @@ export async function withObjectLock<T>(
   run: LockingRun,
   apis: ApiServers,
   work: (lock: ObjectLock) => Promise<T>,
+  subject = OBJECTS,
 ): Promise<T> {
-  const state: LockState = { run, identity: randomUUID(), apis };
+  const state: LockState = { run, subject, identity: randomUUID(), apis };
   const hold: ObjectLock['hold'] = (api, seconds) => {
     state.apis = [{ api: async () => api }, ...apis];
     return awaitLock(state, seconds);
@@ -86,7 +98,7 @@ async function awaitLock(state: LockState, seconds: number): Promise<void> {
   const look = async () => {
     if (state.lost) throw state.lost;
     if (!wasRenewedRecently(state)) await startOrJoinAttempt(state).catch(throwUnlessTemporary);
-    return checkResult(wasRenewedRecently(state) ? [] : ['the lock of the API objects']);
+    return checkResult(wasRenewedRecently(state) ? [] : [`the lock of ${state.subject.what}`]);
   };
   await waitFor(look, { seconds: Number.POSITIVE_INFINITY, signal: state.run.signal });
 }
@@ -139,7 +151,7 @@ function mayOverwrite(state: LockState, live: Lease): boolean {
 
   // even if the Lease is free again, the plan of this run may be out of date
   if (state.held) {
-    state.lost = lostError(live);
+    state.lost = lostError(state.subject, live);
     throw state.lost;
   }
 
@@ -152,12 +164,12 @@ function isAbandoned(state: LockState, live: Lease): boolean {
   const holder = holderState(live);
   const version = live.metadata?.resourceVersion;
   const wasRenewed = state.watched !== undefined && state.watched.version !== version;
-  if (holder === 'running' || wasRenewed) throw lockedError(live);
+  if (holder === 'running' || wasRenewed) throw lockedError(state.subject, live);
   if (holder === 'exited') return true;
 
   if (!state.watched) {
     state.run.note(
-      `${whoHas(live)} has the lock of the API objects; if it was killed, the lock expires in ${LEASE_SECONDS} s`,
+      `${whoHas(live)} has the lock of ${state.subject.what}; if it was killed, the lock expires in ${LEASE_SECONDS} s`,
     );
     state.watched = { version, since: performance.now() };
   }
@@ -172,7 +184,7 @@ function holderState(lease: Lease): ReturnType<typeof processState> {
 }
 
 /** @param live the Lease that it replaces */
-function ownLease({ run, identity, held }: LockState, live: Lease | undefined): JsonMap {
+function ownLease({ run, subject, identity, held }: LockState, live: Lease | undefined): JsonMap {
   // the API requires microseconds
   const now = new Date().toISOString().replace('Z', '000Z');
   const annotations = { [HOLDER]: JSON.stringify({ who: run.who, ...thisProcess() }) };
@@ -180,7 +192,11 @@ function ownLease({ run, identity, held }: LockState, live: Lease | undefined): 
   return {
     apiVersion: 'coordination.k8s.io/v1',
     kind: 'Lease',
-    metadata: { name: NAME, annotations, ...(live && { resourceVersion: live.metadata?.resourceVersion ?? '' }) },
+    metadata: {
+      name: subject.name,
+      annotations,
+      ...(live && { resourceVersion: live.metadata?.resourceVersion ?? '' }),
+    },
     spec: {
       holderIdentity: identity,
       leaseDurationSeconds: LEASE_SECONDS,
@@ -191,8 +207,8 @@ function ownLease({ run, identity, held }: LockState, live: Lease | undefined): 
 }
 
 /** Sends a request for the Lease to the first API server that works. */
-function send({ apis }: LockState, method: string, body?: JsonMap): Promise<ApiAnswer> {
-  const path = method === 'POST' ? PATHS.leases.in('kube-system') : PATH;
+function send({ apis, subject }: LockState, method: string, body?: JsonMap): Promise<ApiAnswer> {
+  const path = method === 'POST' ? PATHS.leases.in('kube-system') : PATHS.leases.named('kube-system', subject.name);
   return firstAnswer(apis, async (api) => {
     const answer = await api.request(method, path, { seconds: 5, readAgain: true, ...(body && { body }) });
     const isConflict = answer.status === 409;
@@ -202,7 +218,7 @@ function send({ apis }: LockState, method: string, body?: JsonMap): Promise<ApiA
   });
 }
 
-const logFailedWrite = (error: unknown) => log('debug', `the Lease ${NAME} was not written: ${errorText(error)}`);
+const logFailedWrite = (error: unknown) => log('debug', `the Lease of a lock was not written: ${errorText(error)}`);
 
 function holderOf({ metadata }: Lease) {
   const holder = parseJson(metadata?.annotations?.[HOLDER] ?? '');
@@ -212,15 +228,15 @@ function holderOf({ metadata }: Lease) {
 
 const whoHas = (lease: Lease): string => holderOf(lease)?.who ?? 'another command';
 
-function lockedError(lease: Lease): BootstrapError {
+function lockedError({ what }: LockSubject, lease: Lease): BootstrapError {
   const since = lease.spec?.acquireTime?.replace(/\.\d+/, '') ?? 'an unknown time';
-  return new BootstrapError('locked', `the API objects of this cluster are locked since ${since}: ${whoHas(lease)}`, {
+  return new BootstrapError('locked', `${what} of this cluster are locked since ${since}: ${whoHas(lease)}`, {
     hint: 'wait for it to finish',
   });
 }
 
-const lostError = (lease: Lease): BootstrapError =>
-  new BootstrapError('locked', `the lock of the API objects has expired, and was taken over: ${whoHas(lease)}`, {
+const lostError = ({ what }: LockSubject, lease: Lease): BootstrapError =>
+  new BootstrapError('locked', `the lock of ${what} has expired, and was taken over: ${whoHas(lease)}`, {
     hint: 'wait for that command to finish, then run this one again',
   });
 

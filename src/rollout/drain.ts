@@ -7,12 +7,20 @@ import {
   messageOf,
   reasonOf,
 } from '../clients/api-client.ts';
-import { deleteObject, patchObject, pendingIfSilent, readObject, rejection, retryFor } from '../clients/api-retry.ts';
+import {
+  deleteObject,
+  patchObject,
+  pendingIfSilent,
+  readObject,
+  rejection,
+  requestWithRetry,
+  retryFor,
+} from '../clients/api-retry.ts';
 import { podsOn, watchObjects } from '../clients/api-watch.ts';
 import { listNodes } from '../health/state/node-objects.ts';
 import { hasStoppedReporting } from '../health/state/through-api.ts';
 import { fullName, nameOf } from '../kubernetes/api/manifest.ts';
-import type { ApiStatus, Node, Pod } from '../kubernetes/api/objects.ts';
+import type { ApiStatus, Node, NodeTaint, Pod } from '../kubernetes/api/objects.ts';
 import {
   controllerOf,
   isFinished,
@@ -37,7 +45,7 @@ const hasTemporaryCordon = (node: Node | undefined): boolean =>
   node?.metadata?.annotations?.[TEMPORARY_CORDON] !== undefined;
 
 /** A drain has cordoned its node, but could not evict all pods. */
-class NotDrained extends BootstrapError {}
+export class NotDrained extends BootstrapError {}
 
 export interface DrainOptions {
   readonly permit: Permit;
@@ -52,6 +60,8 @@ export interface DrainOptions {
   readonly onPending?: (pending: readonly string[]) => void;
   /** The node is only drained temporarily: `uncordonNode` uncordons it, unless another user had cordoned it. */
   readonly forAWhile?: boolean;
+  /** Only the Node with this UID is drained: another one with its name counts as drained. */
+  readonly uid?: string;
   /** Milliseconds between two checks; default 2000. */
   readonly pauseMs?: number;
 }
@@ -67,7 +77,7 @@ export interface DrainOptions {
 export async function drainNode(
   api: ApiClient,
   node: string,
-  { signal, seconds, force = false, forAWhile = false, onOverride, onPending, pauseMs = 2000 }: DrainOptions,
+  { signal, seconds, force = false, forAWhile = false, uid, onOverride, onPending, pauseMs = 2000 }: DrainOptions,
 ): Promise<readonly string[]> {
   // `evictOnce` is repeated until the node is empty, and keeps its state in these variables
   const reportedLosses = new Set<string>();
@@ -89,7 +99,7 @@ export async function drainNode(
 
   const evictOnce = async (): Promise<CheckResult> => {
     const nodeObject = await readNodeObject(api, node, signal);
-    if (!nodeObject) return { kind: 'good' };
+    if (!nodeObject || (uid && uidOf(nodeObject) !== uid)) return { kind: 'good' };
     if (!nodeObject.spec?.unschedulable) {
       await podsToEvict(); // only for its check, so that a rejected drain does not cordon the node
       const mark = { metadata: { annotations: { [TEMPORARY_CORDON]: 'true' } } };
@@ -137,6 +147,44 @@ export async function removeNodeObject(api: ApiClient, node: string, signal?: Ab
   for (const path of [PATHS.nodes.named(name), PATHS.leases.named('kube-node-lease', name)])
     await deleteObject(api, path, `the node ${node}`, retryFor(30, signal));
 }
+
+/**
+ * Like `removeNodeObject`, unless a new Node has taken the name. Kubernetes deletes the Lease, which belongs to the Node.
+ * @throws BootstrapError `failed` if the kube-apiserver rejects it
+ */
+export async function removeNodeWithUid(api: ApiClient, node: string, uid: string, signal: AbortSignal): Promise<void> {
+  const body = { apiVersion: 'v1', kind: 'DeleteOptions', preconditions: { uid } };
+  const answer = await requestWithRetry(api, 'DELETE', PATHS.nodes.named(node), { body }, retryFor(30, signal));
+  const isAnotherNode = answer.status === 409;
+  if (!isSuccess(answer) && !isMissing(answer) && !isAnotherNode) throw rejection(answer, `delete the node ${node}`);
+}
+
+/**
+ * Adds or removes a taint, and keeps the others. Does nothing if the Node with this UID is missing.
+ * @throws BootstrapError `failed` if the kube-apiserver rejects it
+ */
+export async function setTaint(
+  api: ApiClient,
+  { name, uid }: { readonly name: string; readonly uid: string },
+  taint: NodeTaint,
+  isSet: boolean,
+  signal: AbortSignal,
+): Promise<void> {
+  for (let attempt = 1; ; attempt++) {
+    const node = await readNodeObject(api, name, signal);
+    if (!node || uidOf(node) !== uid) return;
+
+    const others = (node.spec?.taints ?? []).filter(({ key }) => key !== taint.key);
+    // all taints are one field, so the version prevents overwriting those that a controller has just set
+    const metadata = { resourceVersion: node.metadata?.resourceVersion ?? '' };
+    const body = { metadata, spec: { taints: isSet ? [...others, taint] : others } };
+    const answer = await patchObject(api, PATHS.nodes.named(name), body, retryFor(30, signal));
+    if (isSuccess(answer) || isMissing(answer)) return;
+    if (answer.status !== 409 || attempt === MAX_CONFLICTS) throw rejection(answer, `change the taints of ${name}`);
+  }
+}
+
+const MAX_CONFLICTS = 10;
 
 async function evictablePods(api: ApiClient, node: string, signal: AbortSignal): Promise<readonly Pod[]> {
   return (await listPodsOn(api, node, signal)).filter(isEvictable);

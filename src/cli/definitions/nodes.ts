@@ -24,6 +24,24 @@ export const NODES_REPLACE_OPTIONS = {
     text: 'without SSH: prepare etcd through the API for a control-plane machine that you create from new user-data',
     conflicts: ['apply', 'waitForSsh', 'acceptNewHostKeys'],
   },
+  '--group <name>': {
+    text: 'without SSH: replace the outdated workers of this pool from `user-data --workers`, or the named Nodes',
+    conflicts: [
+      'apply',
+      'address',
+      'providerId',
+      'userData',
+      'bundle',
+      'confirmTimeout',
+      'waitForSsh',
+      'acceptNewHostKeys',
+    ],
+  },
+  '--with <program>': 'for --group: program to run with the name of each drained worker; it replaces that machine',
+  '--timeout <time>':
+    'time for a control-plane node to become healthy (default: 5m); with --group, for each drain, program and new worker (default: 15m)',
+  '--max-unavailable <number>':
+    'how many workers to change at the same time, such as 5 or 20% (default: 10%, at least 4; with --group: 1)',
 } as const satisfies OptionTable;
 
 export const NODES_DRAIN_OPTIONS = {
@@ -75,15 +93,19 @@ export function nodesCommand(root: CliCommand): void {
   nodes
     .forCluster(
       'replace',
-      'set up a node again on a new machine or an empty disk, or rebuild its damaged etcd member',
+      "set up a node again on a new machine or an empty disk, rebuild its damaged etcd member, or replace a pool's workers",
       NODES_REPLACE_OPTIONS,
     )
-    .argument('<name>', 'its name in the cluster file')
+    .argument(
+      '[name...]',
+      'its name in the cluster file; with --group, the Nodes to replace (default: the outdated ones)',
+    )
     .runs(async () => (await import('../commands/nodes/change.ts')).replace)
     .examples(
       'bootstrap nodes replace cp2',
       'bootstrap nodes replace cp2 --address 10.0.0.22',
       'bootstrap nodes replace cp2 --user-data',
+      'bootstrap nodes replace --group pool1 --with ./replace-machine',
     );
 
   nodes

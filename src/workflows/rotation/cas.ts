@@ -24,6 +24,7 @@ import {
 import { findingText, isBlocking, type RotationFinding, rejectBlocking, restartWorkloadsOrReject } from './findings.ts';
 import { CLOCK_TOLERANCE_MS, SIGNER_RELOAD_MS, type SigningTime } from './kubelet-issuer.ts';
 import { bothTrustedSince, podsUpdatedAt } from './pod-cas.ts';
+import { adviseOnPools } from './pools.ts';
 import { kubeletFinding, type SurveyInput, surveyBeforeDistrust, surveyBeforeIssue } from './survey.ts';
 import { warnAboutUserKubeconfigs } from './user-kubeconfigs.ts';
 import { awaitPhaseChecks, waitUntil } from './wait.ts';
@@ -125,7 +126,7 @@ async function surveyUntilStable(context: ContextWithApi, survey: Survey) {
     run.waiting(`waiting up to ${TRANSIENT_SECONDS} s for the control plane to update it: ${first}`);
   await waitFor(look, { seconds: TRANSIENT_SECONDS, pauseMs: 5000, signal: run.signal, onPending });
   run.waiting('');
-  return findings;
+  return adviseOnPools(context, findings);
 }
 
 async function surveyInput(context: ContextWithApi): Promise<SurveyInput> {

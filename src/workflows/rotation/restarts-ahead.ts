@@ -1,5 +1,6 @@
 import { ignoreProbeError } from '../../clients/probe-error.ts';
 import { allNodes } from '../../config/cluster.ts';
+import { replaceCommand } from '../../health/state/pools.ts';
 import { fullName, nameOf } from '../../kubernetes/api/manifest.ts';
 import { controllerOf } from '../../kubernetes/api/objects.ts';
 import { anyApi, refreshAll } from '../../operation/connections.ts';
@@ -12,6 +13,7 @@ import { withControlPlane } from './apply-phase.ts';
 import type { RotationRun } from './context.ts';
 import { type ApiReader, listNodesForRotation, sortFindings, workloadsOf } from './findings.ts';
 import { listApiClients, podFindings } from './pod-findings.ts';
+import { announcePools, groupByPool, REPLACED_TWICE } from './pools.ts';
 import { removedTokenKey } from './service-account.ts';
 import { nodeObject } from './survey.ts';
 import { surveyTokens } from './tokens.ts';
@@ -34,10 +36,15 @@ type Ask = (workloads: readonly string[], when: string) => Promise<boolean>;
  */
 export async function decideOnRestarts(run: RotationRun, journal: Journal, ask: Ask): Promise<RotationRun> {
   const { acceptLosses, pauseBefore, tokensLastMs } = run.settings;
-  if (!isNotDeployed(journal) || isRollback(journal) || acceptLosses) return run;
+  if (!isNotDeployed(journal) || isRollback(journal)) return run;
 
-  const pausesBeforeIssue = pauseBefore === 'trust' || pauseBefore === 'issue';
-  if (journal.subjects.includes('kubernetes') && !pausesBeforeIssue) return decideOnCaClients(run, ask);
+  if (journal.subjects.includes('kubernetes')) {
+    const pausesBeforeIssue = pauseBefore === 'trust' || pauseBefore === 'issue';
+    if (!pausesBeforeIssue && !acceptLosses) return decideOnCaClients(run, ask);
+    const nodes = await readApi(run, listNodesForRotation);
+    announcePools(run, groupByPool(nodes ?? [], run.loaded.cluster).keys());
+  }
+  if (acceptLosses) return run;
 
   // with a longer --tokens-last, the kubelets replace the tokens during the pause before `distrust`
   if (journal.subjects.includes('service-account') && !pauseBefore && !tokensLastMs)
@@ -112,13 +119,16 @@ async function findRestarts(run: RotationRun, reader: ApiReader): Promise<Restar
   const findings = sortFindings(podFindings(pods, clients.replicaSets, secrets, Number.POSITIVE_INFINITY));
 
   const listedNodes = new Set(allNodes(run.loaded.cluster).map(({ name }) => name.toLowerCase()));
-  const unlistedNodes = nodes.map(nameOf).filter((name) => !listedNodes.has(name));
+  const pools = groupByPool(nodes, run.loaded.cluster);
+  const inPools = new Set([...pools.values()].flat().map(nameOf));
+  const unlistedNodes = nodes.map(nameOf).filter((name) => !listedNodes.has(name) && !inPools.has(name));
   const withoutWorkload = findings.filter(({ workload }) => !workload);
   return {
     workloads: workloadsOf(findings).map(workloadLabel),
     manual: [
       ...withoutWorkload.map(({ object }) => `${object}: is not a Deployment, DaemonSet or StatefulSet`),
       ...unlistedNodes.map((name) => `${nodeObject(name)}: is not in the cluster file; later, it must also join again`),
+      ...[...pools.keys()].map((name) => `Pool ${name}: ${REPLACED_TWICE}, with \`${replaceCommand(name)}\``),
     ],
   };
 }

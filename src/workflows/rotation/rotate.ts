@@ -33,6 +33,7 @@ import { type RotationContext, type RotationRun, workersBehind, workersOf } from
 import { rejectOtherPhase, settingsDigest } from './phase-files.ts';
 import { stepsOf } from './phases.ts';
 import { checkPodServer } from './pod-server.ts';
+import { warnOfOutdatedPools } from './pools.ts';
 import { mayRestartStaticPods, updateStaticPods } from './static-pods.ts';
 
 export interface Outcome {
@@ -148,6 +149,7 @@ async function enterNextPhase(context: RotationContext): Promise<Outcome> {
   const next = nextPhase(journal);
   const isPauseRequested = !isRollback(journal) && run.settings.pauseBefore === next;
   await updateStaticPods(context, isPauseRequested);
+  if (!next || isPauseRequested) await warnOfOutdatedPools(context);
   if (!next) return { journal, pause: undefined };
 
   const steps = stepsOf(journal, next);

@@ -208,8 +208,9 @@ function workerBehindFinding(node: string): RotationFinding {
   return kubeletFinding(node, 'is unreachable over SSH, and was not updated yet', hint);
 }
 
-/** Workers of a pool have no kubeadm, and their user-data contains the trusted CAs. */
-const REPLACE_MACHINE = '. If it belongs to a pool, generate the user-data again, and replace the machine';
+/** User-data of earlier releases sets no labels, so these Nodes look as if they had joined with kubeadm. */
+const replaceMachine = (node: string): string =>
+  `. If it has booted from user-data of an earlier release instead, give new machines the output of \`bootstrap user-data --workers POOL\`, and run \`bootstrap nodes replace ${node} --group POOL --with PROGRAM\``;
 
 /** Commands that add both CAs on a node that has joined with kubeadm: for client authentication, and in the kubelet's kubeconfig. */
 function addBothCasCommand(node: string): string {
@@ -219,7 +220,7 @@ function addBothCasCommand(node: string): string {
     'systemctl restart kubelet',
   ].join(' && ');
   // the CAs are not taken from kube-root-ca.crt, which can also contain a root that the kubelet must not trust
-  return `\`kubectl get configmap ${AUTHENTICATION} -n kube-system -o jsonpath='{.data.client-ca-file}' | ssh root@${node} '${installOnNode}'\`${REPLACE_MACHINE}`;
+  return `\`kubectl get configmap ${AUTHENTICATION} -n kube-system -o jsonpath='{.data.client-ca-file}' | ssh root@${node} '${installOnNode}'\`${replaceMachine(node)}`;
 }
 
 /** Nodes whose kubelet has, or may have, a client certificate of the old CA. */
@@ -237,7 +238,7 @@ function kubeletCertificateFindings(
     if (issuer === 'new') return [];
 
     const leave = `\`kubectl drain ${node} --ignore-daemonsets\`, \`kubeadm reset\` on the node, \`kubectl delete node ${node}\``;
-    const hint = `let it join again: ${leave}, then on the node the output of \`bootstrap token create\`${REPLACE_MACHINE}`;
+    const hint = `let it join again: ${leave}, then on the node the output of \`bootstrap token create\`${replaceMachine(node)}`;
     return kubeletFinding(node, describeOldCertificate(kubelet, issuer, requested), hint);
   });
 }

@@ -24,6 +24,7 @@ import { withRun } from '../../run.ts';
 import { openCluster } from '../../workspace.ts';
 import { discardText } from '../recover.ts';
 import { resetText } from '../reset.ts';
+import { replacePool } from './replace-pool.ts';
 import { replaceWithUserData } from './replace-with-user-data.ts';
 
 type ReplaceOptions = OptionsOf<typeof NODES_REPLACE_OPTIONS>;
@@ -65,8 +66,19 @@ export function add(options: OptionsOf<typeof NODES_ADD_OPTIONS>, ...described: 
   return changeFile({ ...options, mayResolve: () => true }, 'nodes add', decide, applyShowingDiff(options));
 }
 
-/** `nodes replace NAME`: sets a node up again. */
-export async function replace(options: ReplaceOptions, name = ''): Promise<number> {
+/** `nodes replace`: sets a node up again, or replaces the workers of a pool. */
+export async function replace(options: ReplaceOptions, ...names: readonly string[]): Promise<number> {
+  if (options.group !== undefined) return replacePool(options, options.group, names);
+
+  const [name, second] = names;
+  const hint = 'for the workers of a pool, use `bootstrap nodes replace --group NAME --with PROGRAM`';
+  if (options.with !== undefined) throw new BootstrapError('usage', '--with only works with --group', { hint });
+  if (name === undefined) throw new BootstrapError('usage', "missing required argument 'name'", { hint });
+  if (second !== undefined)
+    throw new BootstrapError('usage', 'too many arguments: nodes of the cluster file are replaced one at a time', {
+      hint,
+    });
+
   const addresses = options.address?.split(',').filter(Boolean);
   const decide = (input: ChangeInput, isResumed = false) => {
     if (!options.userData) return replaceNode(input, name, addresses, options.providerId);

@@ -174,7 +174,7 @@ export function drainAndReport(
   { signal, waiting, warn }: Run,
   api: ApiClient,
   node: string,
-  options: Pick<DrainOptions, 'permit' | 'seconds' | 'force' | 'forAWhile'>,
+  options: Pick<DrainOptions, 'permit' | 'seconds' | 'force' | 'forAWhile' | 'uid'>,
 ): Promise<readonly string[]> {
   const limit = secondsText(options.seconds);
   return drainNode(api, node, {

@@ -28,6 +28,7 @@ import { checkClientsDirectly } from '../cas.ts';
 import { type DirectContext, type PhaseContext, type RotationRun, workersBehind, workersOf } from '../context.ts';
 import { reportFindings } from '../findings.ts';
 import { settingsDigest } from '../phase-files.ts';
+import { announceNextReplacement, warnOfOutdatedPools } from '../pools.ts';
 import { recordRollback } from '../rotate.ts';
 import { checkOldTokens, pauseForOldTokens } from '../service-account.ts';
 import { checkServingCertificates } from '../serving-certificates.ts';
@@ -204,11 +205,14 @@ async function checkCluster(opened: DirectContext, evidence: Evidence): Promise<
   const journal = markDelivered(context, await readPodCasUpdate(context));
   const delivered = { ...context, journal };
   const next = nextPhase(journal);
+  if (!next) await warnOfOutdatedPools(delivered);
+  if (isNotDeployed(journal)) await announceNextReplacement(delivered);
   if (!next || isNotDeployed(journal) || pauseBeforeNext(delivered)) return journal;
 
   // the phase is delivered; now check that no client would lose access in the next one
   if (!journal.subjects.includes('service-account')) await checkClientsDirectly(delivered, evidence.signing);
   else if (removesTrust(journal, next)) await checkOldTokens(delivered);
+  await announceNextReplacement(delivered);
   return journal;
 }
 

@@ -5,6 +5,7 @@ import { ETCD_MANIFEST } from '../../../health/connect/managed-node.ts';
 import { type DesiredPod, desiredPods } from '../../../health/pods/desired.ts';
 import { nameOnNode } from '../../../health/pods/manifest.ts';
 import { type MountingPod, restartCommandOf, runtimeNameOf } from '../../../health/pods/mounting-pods.ts';
+import { replaceAdvice } from '../../../health/state/pools.ts';
 import type { NodeFile, NodeFiles } from '../../../node-files/node-files.ts';
 import { nodeNamed } from '../../../operation/nodes.ts';
 import { isEncrypted } from '../../../pki/age/keys.ts';
@@ -315,6 +316,8 @@ function updateObjects(context: PhaseContext, applyFlags: string): readonly Plan
   return steps;
 }
 
+const POOL_STEPS = replaceAdvice({ name: 'NAME' });
+
 function updateTrustOfClients(context: PhaseContext): readonly PlannedStep[] {
   const { run, rendered } = context;
   const { objects } = clusterObjects(run.loaded.cluster, rendered.identities, run.loaded.context);
@@ -333,7 +336,7 @@ function updateTrustOfClients(context: PhaseContext): readonly PlannedStep[] {
     ...(commands.length ? [step('restart', `Restart ${listed(workloads.map(({ name }) => name))}`, { commands })] : []),
     step(
       'manual',
-      'Restart your own pods that use the API, and give both CAs to kubelets that the cluster file does not list. The next run lists what is left',
+      `Restart your own pods that use the API, and give both CAs to kubelets that the cluster file does not list. For a pool, ${POOL_STEPS}. The next run lists what is left`,
       { summary: 'Restart your pods that use the API, and give both CAs to unlisted kubelets' },
     ),
     step('manual', `Before you continue, ${need}. ${trust}`, {
@@ -346,7 +349,7 @@ function replaceOtherCertificates({ run, journal }: PhaseContext): readonly Plan
   const steps = [
     step(
       'manual',
-      'Replace copies of admin.conf, and the kubeconfigs of users with client certificates (`bootstrap kubeconfig NAME`; for admins, `bootstrap kubeconfig NAME --admin`). Let nodes that the cluster file does not list join again',
+      `Replace copies of admin.conf, and the kubeconfigs of users with client certificates (\`bootstrap kubeconfig NAME\`; for admins, \`bootstrap kubeconfig NAME --admin\`). Let nodes that the cluster file does not list join again. For a pool, ${POOL_STEPS}`,
       { summary: "Replace copies of admin.conf and users' client certificates, and let unlisted nodes join again" },
     ),
   ];

@@ -25,12 +25,14 @@ export interface TestPodImage extends Pick<NonNullable<Pod['spec']>, 'serviceAcc
   readonly image: string;
 }
 
-interface TestWorkload {
+export interface TestWorkload {
   readonly name: string;
   readonly node: Node;
   readonly program: TestPodImage;
   /** The API server of the node, which has issued the pod's token. */
   readonly apiServer: HostPort | undefined;
+  /** For a node without SSH: the pod becomes ready only if it reaches the API, and gets a response to this DNS query. */
+  readonly readinessQuery?: Buffer | undefined;
 }
 
 const CORDON_TAINT_KEY = 'node.kubernetes.io/unschedulable';
@@ -39,7 +41,33 @@ const CORDON_TAINT_KEY = 'node.kubernetes.io/unschedulable';
 const isConditionTaint = ({ key = '' }: NodeTaint): boolean =>
   key.startsWith('node.kubernetes.io/') && key !== CORDON_TAINT_KEY;
 
-function buildContainer({ program: testImage, apiServer }: TestWorkload): JsonMap {
+/** The port of CoreDNS's plugin `ready`, which responds with 200 once it has read the Services from the API. */
+const READY_PORT = 8181;
+/** DNS over HTTP (RFC 8484), with which a probe of the kubelet makes the pod query cluster DNS. */
+const QUERY_PORT = 8053;
+
+/**
+ * CoreDNS responds with 200 even if forwarding fails. But with `max_fails 0`, it keeps trying for five seconds
+ * (plugin/forward/forward.go), so the probe times out first.
+ */
+const buildProbes = (query: Buffer): JsonMap => ({
+  startupProbe: { httpGet: { path: '/ready', port: READY_PORT }, periodSeconds: 1, failureThreshold: 3600 },
+  readinessProbe: {
+    httpGet: { path: `/dns-query?dns=${query.toString('base64url')}`, port: QUERY_PORT },
+    periodSeconds: 2,
+    timeoutSeconds: 2,
+  },
+});
+
+const QUERY_SERVER = `https://.:${QUERY_PORT} {
+  forward . /etc/resolv.conf {
+    max_fails 0
+    prefer_udp
+  }
+}
+`;
+
+function buildContainer({ program: testImage, apiServer, readinessQuery }: TestWorkload): JsonMap {
   const env = apiServer && [
     { name: 'KUBERNETES_SERVICE_HOST', value: apiServer.host },
     { name: 'KUBERNETES_SERVICE_PORT', value: String(apiServer.port) },
@@ -50,6 +78,7 @@ function buildContainer({ program: testImage, apiServer }: TestWorkload): JsonMa
     imagePullPolicy: 'IfNotPresent',
     args: testImage.kind === 'coredns' ? ['-conf', '/etc/coredns/Corefile'] : [],
     env: env ?? [],
+    ...(readinessQuery && buildProbes(readinessQuery)),
     resources: { requests: { cpu: '10m', memory: '32Mi' }, limits: { cpu: '1', memory: '170Mi' } },
     volumeMounts: [{ name: 'config', mountPath: '/etc/coredns', readOnly: true }],
     securityContext: {
@@ -83,15 +112,15 @@ export function buildPodTemplate(workload: TestWorkload) {
   return { metadata: { labels: { [APP_LABEL]: TEST_APP_NAME, [INSTANCE_LABEL]: name } }, spec };
 }
 
-const buildCorefile = (name: string): string => `.:${POD_PORT} {
-  errors
+const buildCorefile = ({ name, readinessQuery }: TestWorkload): string => `.:${POD_PORT} {
+  errors${readinessQuery ? `\n  ready :${READY_PORT}` : ''}
   kubernetes ${TEST_DNS_DOMAIN} {
     labels ${INSTANCE_LABEL}=${name}
     noendpoints
   }
   forward . /etc/resolv.conf
 }
-`;
+${readinessQuery ? QUERY_SERVER : ''}`;
 
 /** The objects of one test with their collections, in the order of their creation. */
 export function buildSmokeTestObjects(workload: TestWorkload): readonly (readonly [path: string, object: JsonMap])[] {
@@ -110,7 +139,7 @@ export function buildSmokeTestObjects(workload: TestWorkload): readonly (readonl
   return [
     // only a PriorityClass can keep a pod from evicting others
     [PRIORITY_CLASSES_PATH, build('scheduling.k8s.io/v1', 'PriorityClass', { value: 0, preemptionPolicy: 'Never' })],
-    [PATHS.configMaps.in(NAMESPACE), build('v1', 'ConfigMap', { data: { Corefile: buildCorefile(name) } })],
+    [PATHS.configMaps.in(NAMESPACE), build('v1', 'ConfigMap', { data: { Corefile: buildCorefile(workload) } })],
     [PATHS.services.in(NAMESPACE), build('v1', 'Service', { spec: service })],
     [
       PATHS.deployments.in(NAMESPACE),

@@ -29,6 +29,7 @@ import {
   NAMESPACE,
   TEST_APP_NAME,
   type TestPodImage,
+  type TestWorkload,
 } from './objects.ts';
 import { judgeDeploymentWithoutPod, judgeScheduling, testPodStart } from './pod.ts';
 import {
@@ -69,7 +70,10 @@ export interface WorkloadTestInput extends AdmissionInput, NetworkTestInput {
 
 export const generateTestName = (): string => `${TEST_APP_NAME}-${randomBytes(4).toString('hex')}`;
 
-async function createWorkload(input: WorkloadTestInput, node: Node): Promise<TestOutcome> {
+type CreationInput = AdmissionInput & Omit<TestWorkload, 'node'> & Pick<WorkloadTestInput, 'onCreate'>;
+
+/** @throws ProbeError */
+export async function createWorkload(input: CreationInput, node: Node): Promise<TestOutcome> {
   // A dry run tests this node's API server: the controller that creates the real pod may use a different one.
   const admission = await testPodAdmission(input, NAMESPACE, buildPodTemplate({ ...input, node }));
   if (admission.state !== 'passed') return admission;

@@ -1,0 +1,186 @@
+import { approve, requestName } from '../../../rollout/objects/kubelet-requests.ts';
+import { mapConcurrent } from '../../../util/concurrency.ts';
+import { BootstrapError } from '../../../util/errors.ts';
+import { shellQuoted } from '../../../util/posix-quote.ts';
+import { listed, secondsText } from '../../../util/text.ts';
+import { scaled } from '../../../util/timeouts.ts';
+import { checkResult, waitFor } from '../../../util/wait.ts';
+import { listPendingKubeletCsrs } from '../../apply/finish/kubelet-certificates.ts';
+import { describeStep, testNodeThroughApi } from '../../smoke-test/through-api.ts';
+import { type PoolContext, readWorkers, templateAdvice } from './context.ts';
+import { type Arrivals, findArrivals, withRejected } from './decide.ts';
+import { forgetCommand, type Removal } from './record.ts';
+import { removeReturned, runProgramFor } from './remove.ts';
+import type { Worker } from './workers.ts';
+
+export interface Replaced {
+  readonly node: string;
+  readonly by: string;
+}
+
+/** The longest pause between two reads of all Nodes, in milliseconds. */
+const PAUSE_MS = 3000;
+
+/** Runs the program for the machines that an earlier run has removed, unless it may have created their replacements. */
+export async function resumeRemovals(context: PoolContext): Promise<void> {
+  const { run, program, seconds } = context;
+  const isMissing = async ({ uid }: Removal) => {
+    const arrivals = findArrivals(context.record(), await readWorkers(context));
+    await removeReturned(context, arrivals.returned);
+    await rejectOutdated(context, arrivals);
+    return arrivals.pairs.some(({ removal, replacement }) => removal.uid === uid && !replacement);
+  };
+
+  for (const removal of context.record().removals) {
+    const { name, step, since } = removal;
+    if (step === 'ran') continue;
+
+    // a killed run does not know whether the program has finished, so its machine gets the usual time
+    const left = step === 'started' ? Math.min(seconds, seconds - (Date.now() - Date.parse(since)) / 1000) : 0;
+    const text = `${program.shown} may have finished after the last run was killed; waiting up to ${secondsText(left)} for a new worker before it is repeated (--retry repeats it now)`;
+    const onPending = () => left > 0 && run.note(text, name);
+    const look = async () => checkResult((await isMissing(removal)) ? [name] : []);
+    const pending = await waitFor(look, { seconds: left || 0, pauseMs: PAUSE_MS, signal: run.signal, onPending });
+
+    if (pending.length) await runProgramFor(context, removal);
+    else run.warn(`${program.shown} may not have finished for ${name}`, 'check that the old machine was deleted');
+  }
+}
+
+/**
+ * Waits until each removed machine has a current replacement that is ready, and passes the smoke test. Only then are they forgotten.
+ * @throws BootstrapError `failed` for the first replacement that is outdated, fails, or does not register
+ */
+export async function awaitReplacements(context: PoolContext): Promise<readonly Replaced[]> {
+  const { run } = context;
+  if (!context.record().removals.length) return [];
+
+  const { pairs } = await run.step('waiting for new workers', () => awaitReady(context));
+  const replaced = pairs.flatMap(({ removal, replacement }) => (replacement ? { removal, replacement } : []));
+  await mapConcurrent(replaced, ({ replacement }) => test(context, replacement));
+  await approveCertificates(context, new Set(replaced.map(({ replacement }) => replacement.name)));
+
+  const record = context.record();
+  const rejected = record.rejected.filter((uid) => !replaced.some(({ replacement }) => replacement.uid === uid));
+  await context.save({ ...record, removals: [], rejected });
+
+  const results = replaced.map(({ removal, replacement }) => ({ node: removal.name, by: replacement.name }));
+  for (const { node, by } of results) run.note(`is replaced by ${by === node ? 'a new machine' : by}`, node);
+  return results;
+}
+
+async function awaitReady(context: PoolContext): Promise<Arrivals> {
+  const { run, seconds } = context;
+  let arrivals = findArrivals(context.record(), []);
+
+  const look = async () => {
+    arrivals = findArrivals(context.record(), await readWorkers(context));
+    await removeReturned(context, arrivals.returned);
+    await rejectOutdated(context, arrivals);
+
+    const pending = arrivals.pairs.flatMap(({ removal, replacement }) => {
+      const text = replacement ? `${replacement.name} to become ready` : 'a new worker to register';
+      if (replacement?.isReady) return [];
+      run.onEvent({ kind: 'readiness', node: removal.name, pending: [text] });
+      return `${removal.name}: ${text}`;
+    });
+    return checkResult(pending);
+  };
+  const pending = await waitFor(look, { seconds, pauseMs: PAUSE_MS, signal: run.signal });
+  if (!pending.length) return arrivals;
+
+  const missing = arrivals.pairs.filter(({ replacement }) => !replacement).map(({ removal }) => removal.name);
+  if (missing.length) throw notRegistered(context, missing);
+
+  const unready = arrivals.pairs.flatMap(({ replacement }) => (replacement?.isReady === false ? replacement : []));
+  throw await failedReplacement(context, unready, `is not ready after ${secondsText(seconds)}`);
+}
+
+function notRegistered({ desired: { name: pool }, seconds }: PoolContext, missing: readonly string[]): BootstrapError {
+  const hints = [
+    `check that a machine was created, and read /var/log/cloud-init-output.log on it. If its user-data or token is old, ${templateAdvice(pool)}`,
+    'the same command continues to wait; with --retry, it runs the program again',
+    `if the pool should stay smaller, run \`${forgetCommand(pool)}\``,
+  ];
+  const message = `no new worker has registered for ${listed(missing)} within ${secondsText(seconds)}`;
+  return new BootstrapError('failed', message, { hint: hints.join('\n  ') });
+}
+
+/** @throws BootstrapError `failed` if new machines boot from old user-data */
+async function rejectOutdated(context: PoolContext, arrivals: Arrivals): Promise<void> {
+  const pool = context.desired.name;
+  const [outdated] = arrivals.outdated;
+  if (outdated) {
+    await context.save(withRejected(context.record(), arrivals, arrivals.outdated));
+    const what = outdated.state === 'outdated' ? `is outdated too (${outdated.why})` : `lacks the labels of ${pool}`;
+    throw new BootstrapError('failed', `the new worker ${outdated.name} ${what}, so it has booted from old user-data`, {
+      hint: `${templateAdvice(pool)}, and run the same command again, which replaces ${outdated.name} first`,
+    });
+  }
+
+  const [stranger] = arrivals.strangers;
+  const isAwaited = arrivals.pairs.some(({ removal, replacement }) => !replacement && removal.step !== 'removed');
+  if (!stranger || !isAwaited) return;
+
+  const { name } = stranger;
+  throw new BootstrapError(
+    'failed',
+    `the new Node ${name} lacks the labels of ${pool}, so it may have booted from old user-data`,
+    {
+      hint: `${templateAdvice(pool)}, and run \`bootstrap nodes replace ${name} --group ${pool} --with ${shellQuoted(context.program.shown)}\`. If ${name} does not belong to ${pool}, run the same command again once the new worker has registered`,
+    },
+  );
+}
+
+/** Seconds for the smoke test, unless --timeout is shorter. The node may have to pull its image first. */
+const TEST_SECONDS = scaled(300);
+
+async function test(context: PoolContext, worker: Worker): Promise<void> {
+  const { run, api, loaded, skipWorkChecks } = context;
+  const node = worker.name;
+  if (skipWorkChecks) return;
+
+  const onPending = (pending: readonly string[]) => run.onEvent({ kind: 'readiness', node, pending });
+  const options = { seconds: Math.min(context.seconds, TEST_SECONDS), signal: run.signal, onPending };
+  const open = await run.step(`testing ${node}`, () => testNodeThroughApi(api, loaded.cluster, node, options));
+  if (!open) return run.note('is ready, and its pods reach Services', node);
+
+  const exists = (await readWorkers(context)).some(({ uid }) => uid === worker.uid);
+  if (!exists)
+    throw new BootstrapError('failed', `the new worker ${node} has disappeared during its test`, {
+      hint: 'the same command waits for another one; with --retry, it runs the program again',
+    });
+
+  if (open.state === 'blocked') return run.onEvent({ kind: 'unchecked', node, what: [describeStep(open)] });
+  throw await failedReplacement(
+    context,
+    [worker],
+    `fails the smoke test: ${describeStep(open)}`,
+    '; --skip-work-checks skips the test',
+  );
+}
+
+/** Their removals stay open, so the next run checks them again. */
+async function failedReplacement(context: PoolContext, workers: readonly Worker[], what: string, more = '') {
+  const record = context.record();
+  await context.save({ ...record, rejected: [...record.rejected, ...workers.map(({ uid }) => uid)] });
+
+  const name = workers[0]?.name;
+  return new BootstrapError('failed', `the new worker ${name} ${what}`, {
+    hint: `\`bootstrap status\` and \`kubectl describe node ${name}\` show more. The same command checks it again; with --retry, it replaces ${name} again${more}`,
+  });
+}
+
+/** As `apply` does. Without their serving certificates, `kubectl logs` and the checks of a rotation fail on these nodes. */
+async function approveCertificates({ run, api, loaded, rendered }: PoolContext, nodes: ReadonlySet<string>) {
+  const requests = await listPendingKubeletCsrs(api, loaded.cluster, rendered.identities);
+  for (const request of requests.filter(({ node }) => nodes.has(node))) {
+    const object = requestName(request);
+    if (request.problem !== undefined) {
+      run.warn(`${object} is not approved: ${request.problem}`);
+      continue;
+    }
+    await approve(api, request, { signal: run.signal });
+    run.onEvent({ kind: 'object', object, what: 'approved' });
+  }
+}

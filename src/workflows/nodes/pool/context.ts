@@ -1,0 +1,51 @@
+import { retryFor, retryingApi } from '../../../clients/api-retry.ts';
+import { listNodes } from '../../../health/state/node-objects.ts';
+import type { DesiredPool } from '../../../health/state/pools.ts';
+import type { RenderedCluster } from '../../../operation/cluster-directory.ts';
+import type { LockedApi } from '../../../operation/object-lock.ts';
+import type { Run } from '../../../operation/run.ts';
+import { scaled } from '../../../util/timeouts.ts';
+import type { ReplacementProgram } from './program.ts';
+import type { PoolRecord } from './record.ts';
+import { type Worker, workersOf } from './workers.ts';
+
+/** A pool whose cluster is connected. */
+export interface OpenedPool extends RenderedCluster {
+  readonly run: Run;
+  /** Except in a dry run, it changes objects only while this run has the lock of the pools. */
+  readonly api: LockedApi;
+  readonly desired: DesiredPool;
+}
+
+export interface PoolSettings {
+  /** Seconds for each drain, each run of the program, and each wait for new workers. */
+  readonly seconds: number;
+  /** Also evicts pods that lose data or have no controller. */
+  readonly force: boolean;
+  readonly skipWorkChecks: boolean;
+  readonly gate: string | undefined;
+}
+
+/** What the steps of a confirmed replacement use. */
+export interface PoolContext extends OpenedPool, PoolSettings {
+  readonly program: ReplacementProgram;
+  /** The record as it is stored in the API. */
+  readonly record: () => PoolRecord;
+  readonly save: (record: PoolRecord) => Promise<void>;
+}
+
+/** Seconds for which the API may be unavailable. */
+const API_SECONDS = scaled(60);
+
+/** All Nodes of the cluster. */
+export async function readWorkers(
+  { run, api, loaded, desired }: OpenedPool,
+  signal = run.signal,
+): Promise<readonly Worker[]> {
+  const nodes = await listNodes(retryingApi(api, retryFor(API_SECONDS, signal)));
+  return workersOf(nodes, loaded.cluster, desired);
+}
+
+/** The advice for a template that may be old. */
+export const templateAdvice = (pool: string): string =>
+  `give new machines the output of \`bootstrap user-data --workers ${pool}\``;

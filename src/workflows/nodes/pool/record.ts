@@ -1,0 +1,93 @@
+import { type ApiClient, isSuccess } from '../../../clients/api-client.ts';
+import { deleteObject, readObject, rejection, requestWithRetry, retryFor } from '../../../clients/api-retry.ts';
+import { PATHS } from '../../../kubernetes/api/objects.ts';
+import { BootstrapError } from '../../../util/errors.ts';
+import { parseJson } from '../../../util/json.ts';
+
+/** What identifies the machine of a Node, also after the Node was deleted. */
+export interface Machine {
+  readonly name: string;
+  readonly uid: string;
+  /** These three are '' if the kubelet has not reported them. */
+  readonly address: string;
+  readonly providerID: string;
+  readonly bootID: string;
+}
+
+/**
+ * - `removed`: it is drained, and its Node is being deleted
+ * - `started`: the program is running, or the command was killed in the meantime
+ * - `failed`: the program has failed, or was stopped
+ * - `ran`: the program has succeeded
+ */
+const STEPS = ['removed', 'started', 'failed', 'ran'] as const;
+
+/** A machine that the pool lacks until its replacement has passed the checks. */
+export interface Removal extends Machine {
+  readonly step: (typeof STEPS)[number];
+  /** When the step has begun, in ISO 8601. */
+  readonly since: string;
+}
+
+/** What a later run must know, wherever and whenever it runs. Each step is recorded before it is taken. */
+export interface PoolRecord {
+  readonly removals: readonly Removal[];
+  /** The UIDs of the Nodes that cannot be their replacements. */
+  readonly known: readonly string[];
+  /** The labels that their replacements were expected to have, as one text. */
+  readonly desired: string;
+  /** The UIDs of replacements that have failed. They are the first to be replaced again. */
+  readonly rejected: readonly string[];
+  /** The Nodes that the user has named last, with their UIDs. A new machine with such a name is not replaced again. */
+  readonly named: readonly Pick<Machine, 'name' | 'uid'>[];
+}
+
+export const EMPTY_RECORD: PoolRecord = { removals: [], known: [], desired: '', rejected: [], named: [] };
+
+const nameOf = (pool: string) => `bootstrap-pool-${pool}`;
+const pathOf = (pool: string) => PATHS.configMaps.named('kube-system', nameOf(pool));
+
+/** Makes the next run forget the machines that are missing. */
+export const forgetCommand = (pool: string): string => `kubectl delete configmap ${nameOf(pool)} -n kube-system`;
+
+/** Without the signal of the run, so that an interrupted run still records its last step. */
+const RETRY = retryFor(30);
+
+/** @throws BootstrapError `failed` if it is damaged, or cannot be read */
+export async function readPoolRecord(api: ApiClient, pool: string): Promise<PoolRecord> {
+  const what = `ConfigMap kube-system/${nameOf(pool)}`;
+  const object = await readObject(api, pathOf(pool), what, RETRY);
+  if (!object) return EMPTY_RECORD;
+
+  const record = parseJson(object.data?.['replacement'] ?? '');
+  if (isPoolRecord(record)) return record;
+  throw new BootstrapError('failed', `${what} is not a record of a replacement that this version supports`, {
+    hint: `check that no machine of ${pool} is missing, then run \`${forgetCommand(pool)}\``,
+  });
+}
+
+function isPoolRecord(value: unknown): value is PoolRecord {
+  const { removals, known, rejected, named } = Object(value) as Partial<PoolRecord>;
+  if (![removals, known, rejected, named].every(Array.isArray)) return false;
+
+  const hasName = (each: Pick<Machine, 'name'> | undefined) => typeof each?.name === 'string';
+  return Boolean(named?.every(hasName) && removals?.every((each) => hasName(each) && STEPS.includes(each.step)));
+}
+
+/**
+ * Deletes the ConfigMap if nothing is left to remember. The caller must hold the lock of the pools.
+ * @throws BootstrapError `failed`
+ */
+export async function writePoolRecord(api: ApiClient, pool: string, record: PoolRecord): Promise<void> {
+  const { removals, rejected, named } = record;
+  const name = nameOf(pool);
+  if (!removals.length && !rejected.length && !named.length)
+    return deleteObject(api, pathOf(pool), `ConfigMap kube-system/${name}`, RETRY);
+
+  const data = { replacement: JSON.stringify(removals.length ? record : { ...record, known: [] }) };
+  const body = { apiVersion: 'v1', kind: 'ConfigMap', metadata: { name, namespace: 'kube-system' }, data };
+  const query = { fieldManager: 'bootstrap', force: true };
+  const request = { body, query, contentType: 'application/apply-patch+yaml' };
+  const answer = await requestWithRetry(api, 'PATCH', pathOf(pool), request, RETRY);
+  if (!isSuccess(answer)) throw rejection(answer, `store ConfigMap kube-system/${name}`);
+}

@@ -1,0 +1,115 @@
+import type { Permit } from '../../../machines/permit.ts';
+import { disruptNode, only } from '../../../rollout/disrupt-node.ts';
+import { NotDrained, removeNodeWithUid } from '../../../rollout/drain.ts';
+import { mapConcurrent, pause } from '../../../util/concurrency.ts';
+import { BootstrapError, replaceHint, unlessRejected } from '../../../util/errors.ts';
+import { drainAndReport } from '../../apply/finish/removed-nodes.ts';
+import { type PoolContext, readWorkers } from './context.ts';
+import { findArrivals } from './decide.ts';
+import { runReplacementProgram } from './program.ts';
+import type { Machine, Removal } from './record.ts';
+import type { Worker } from './workers.ts';
+
+/**
+ * Drains workers together, so that no pod moves to another one of them. Then it runs the program for one at a time, because tools such
+ * as Terraform lock their state.
+ */
+export async function removeWorkers(context: PoolContext, batch: readonly Worker[]): Promise<void> {
+  const { run, api } = context;
+  await mapConcurrent(
+    batch,
+    (worker) => run.step(`draining ${worker.name}`, () => drain(context, worker)),
+    batch.length,
+  );
+
+  for (const worker of batch) {
+    const uids = (await readWorkers(context)).map(({ uid }) => uid);
+    // an autoscaler may have removed it
+    if (!uids.includes(worker.uid)) continue;
+
+    run.note('is drained', worker.name);
+    const record = context.record();
+    const removal = removalOf(worker, 'removed');
+    const known = record.removals.length ? record.known : uids;
+    await context.save({ ...record, known, removals: [...record.removals, removal] });
+
+    // a kubelet sets its labels only if it creates the Node, and the new machine may have the same name
+    await removeNodeWithUid(api, worker.name, worker.uid, run.signal);
+    await runProgramFor(context, removal);
+  }
+}
+
+const removalOf = ({ name, uid, address, providerID, bootID }: Machine, step: Removal['step']): Removal => ({
+  ...{ name, uid, address, providerID, bootID },
+  step,
+  since: new Date().toISOString(),
+});
+
+async function drain({ run, api, seconds, force, gate }: PoolContext, { name, uid }: Worker): Promise<void> {
+  const evict = async (permit: Permit) => {
+    const left = await drainAndReport(run, api, name, { permit, seconds, force, uid, forAWhile: true });
+    if (left.length) run.note(`its kubelet does not respond, so these pods may still run: ${left.join(', ')}`, name);
+  };
+
+  await disruptNode({ ...run, gate }, { node: name, drain: evict, begin: only() }).catch((error: unknown) => {
+    if (!(error instanceof NotDrained)) throw error;
+    const ways =
+      error.code === 'refused'
+        ? 'make the pods of that budget ready, add replicas or workers, or relax the budget (`kubectl get pdb -A`)'
+        : 'find out why these pods do not terminate, or allow more time with --timeout';
+    throw replaceHint(error, `${ways}; then run the same command again to resume`);
+  });
+}
+
+/** @throws BootstrapError `failed` with the output of the program */
+export async function runProgramFor(context: PoolContext, removal: Removal): Promise<void> {
+  const { run, program, seconds, desired } = context;
+  const { name } = removal;
+  const enter = (step: Removal['step']) => {
+    const record = context.record();
+    const removals = record.removals.map((each) => (each.uid === removal.uid ? removalOf(each, step) : each));
+    return context.save({ ...record, removals });
+  };
+
+  const failure = await run.step(`running ${program.shown} ${name}`, async () => {
+    await enter('started');
+    run.note(`running ${program.shown}`, name);
+
+    const ended = new AbortController();
+    const guard = keepNamesFree(context, AbortSignal.any([run.signal, ended.signal]));
+    const result = await runReplacementProgram(program, removal, { pool: desired.name, seconds, signal: run.signal });
+    ended.abort();
+    await guard;
+    return result;
+  });
+
+  await enter(failure ? 'failed' : 'ran');
+  if (!failure) return;
+
+  const next = `run the same command again to resume: it repeats the program, unless a new worker has registered. If the old machine still exists, a reboot makes it join again`;
+  const hint = [...failure.lines.map((line) => `| ${line}`), next].join('\n  ');
+  throw new BootstrapError('failed', `${name} is drained and its Node is deleted, but ${failure.text}`, { hint });
+}
+
+/** Milliseconds between two checks while the program runs. */
+const GUARD_PAUSE_MS = 2000;
+
+async function keepNamesFree(context: PoolContext, signal: AbortSignal): Promise<void> {
+  const check = async () => {
+    const { returned } = findArrivals(context.record(), await readWorkers(context, signal));
+    await removeReturned({ ...context, run: { ...context.run, signal } }, returned);
+  };
+
+  for (await pause(GUARD_PAUSE_MS, signal); !signal.aborted; await pause(GUARD_PAUSE_MS, signal))
+    await check().catch((error: unknown) => signal.aborted || unlessRejected(error));
+}
+
+/** Deletes the Nodes that old kubelets have registered again: a new machine with that name would inherit their labels. */
+export async function removeReturned(context: PoolContext, returned: readonly Worker[]): Promise<void> {
+  const { run, api } = context;
+  for (const worker of returned) {
+    await drain({ ...context, gate: undefined }, worker);
+    await removeNodeWithUid(api, worker.name, worker.uid, run.signal);
+    run.note('the old machine has registered again, so its Node was deleted again', worker.name);
+  }
+}

@@ -1,0 +1,238 @@
+import { poolLabels } from '../../../health/state/pools.ts';
+import { type ClusterDirectory, renderInMemory } from '../../../operation/cluster-directory.ts';
+import { lockedApi, POOLS, withObjectLock } from '../../../operation/object-lock.ts';
+import { type RecordChange, withDirectApiChange } from '../../../operation/open-cluster.ts';
+import { desiredPools } from '../../../operation/pools.ts';
+import type { Run } from '../../../operation/run.ts';
+import { GATE_SECONDS } from '../../../rollout/control-plane/gates.ts';
+import { setTaint, uncordonNode } from '../../../rollout/drain.ts';
+import { atOnce, type MaxUnavailable } from '../../../rollout/workers/plan.ts';
+import { mapConcurrent } from '../../../util/concurrency.ts';
+import { BootstrapError, errorText, unlessRejected } from '../../../util/errors.ts';
+import { listed } from '../../../util/text.ts';
+import { checkResult, waitFor } from '../../../util/wait.ts';
+import { readAwaitedWorkers } from '../../rotation/pools.ts';
+import { deleteTestObjects } from '../../smoke-test/steps/objects.ts';
+import { awaitReplacements, type Replaced, resumeRemovals } from './await-replacements.ts';
+import { rejectIfNoWorkerCanJoin, rejectLosses, rejectUnknownPool, warnOfDrainObstacles } from './checks.ts';
+import { type OpenedPool, type PoolContext, type PoolSettings, readWorkers } from './context.ts';
+import { type Batch, nextBatch, type PoolPlan, planPool } from './decide.ts';
+import type { ReplacementProgram } from './program.ts';
+import { readPoolRecord, writePoolRecord } from './record.ts';
+import { removeWorkers } from './remove.ts';
+import { isInPool, replacementTaint, type Worker } from './workers.ts';
+
+export interface ReplacePoolRequest extends ClusterDirectory, PoolSettings {
+  readonly pool: string;
+  /** The Nodes to replace. Without any, the outdated workers are replaced. */
+  readonly names: readonly string[];
+  /** Undefined in a dry run. */
+  readonly program: ReplacementProgram | undefined;
+  /** Default: one worker. */
+  readonly maxUnavailable: MaxUnavailable | undefined;
+  readonly retry: boolean;
+  /**
+   * Shows the plan, and asks the user.
+   * @throws if the answer is no
+   */
+  readonly confirm: (plan: ReplacementPlan) => Promise<void>;
+}
+
+export interface ReplacementPlan extends PoolPlan {
+  /** All Nodes of the cluster. */
+  readonly workers: readonly Worker[];
+  /** How many workers of the pool may be unavailable. */
+  readonly limit: number;
+}
+
+export interface ReplacementResult {
+  readonly plan: ReplacementPlan;
+  readonly replaced: readonly Replaced[];
+  /** Workers of the plan whose Nodes have disappeared before their turn. */
+  readonly vanished: readonly string[];
+  /** Outdated workers that are left, because they have joined in the meantime, or were not named. */
+  readonly outdated: readonly string[];
+}
+
+export const hasWork = ({ targets, record }: PoolPlan): boolean => targets.length + record.removals.length > 0;
+
+/**
+ * Replaces workers of a pool, with only the API. The cluster directory is not locked, because the program may generate user-data.
+ * @throws BootstrapError `refused` before a drain that the cluster cannot afford; `failed` at the first replacement that fails; `locked`
+ */
+export function replaceWorkers(run: Run, request: ReplacePoolRequest): Promise<ReplacementResult> {
+  return withPool(run, request, async (pool, withHistoryEntry) => {
+    const { program, force } = request;
+    const plan = await run.step('comparing the workers', () => makePlan(pool, request));
+    const unchanged = { plan, replaced: [], vanished: [], outdated: outdatedIn(plan.workers) };
+    if (hasWork(plan)) await rejectIfNoWorkerCanJoin(pool);
+
+    if (!program) {
+      await warnOfDrainObstacles(pool, plan.targets, force);
+      const batch = batchOf(plan.workers, plan, 1);
+      if (batch.kind === 'short')
+        run.warn(shortError(request.pool, batch).message, shortError(request.pool, batch).hint);
+      return unchanged;
+    }
+
+    if (!hasWork(plan)) {
+      await releaseWorkers(pool, []);
+      if (!request.names.length) await writePoolRecord(pool.api, request.pool, plan.record);
+      return unchanged;
+    }
+
+    if (!force) await rejectLosses(pool, plan.targets);
+    await request.confirm(plan);
+    return withHistoryEntry(() => carryOut(contextOf(pool, { ...request, program }, plan), plan));
+  });
+}
+
+/** Connects to the API, rejects an outdated cluster directory, and takes the lock of the pools, except in a dry run. */
+async function withPool<T>(
+  run: Run,
+  { space, loaded, pool: name, program }: ReplacePoolRequest,
+  work: (pool: OpenedPool, withHistoryEntry: RecordChange) => Promise<T>,
+): Promise<T> {
+  const source = await run.step('rendering', () => renderInMemory({ space, loaded }));
+  const desired = (await desiredPools(source, source.rendered.identities, [name])).get(name);
+  if (!desired)
+    throw new BootstrapError('usage', `--group ${name}: a cluster without control-plane nodes has no pools`);
+
+  return withDirectApiChange(run, source, (direct, withHistoryEntry) =>
+    withObjectLock(
+      run,
+      [],
+      async (lock) => {
+        const api = program ? await lockedApi(lock, direct) : { ...direct, holdLock: async () => {} };
+        return work({ ...source, run, api, desired }, withHistoryEntry);
+      },
+      POOLS,
+    ),
+  );
+}
+
+async function makePlan(pool: OpenedPool, request: ReplacePoolRequest): Promise<ReplacementPlan> {
+  const { names, retry, maxUnavailable = { nodes: 1 } } = request;
+  const [record, workers, awaited] = await Promise.all([
+    readPoolRecord(pool.api, request.pool),
+    readWorkers(pool),
+    readAwaitedWorkers(pool),
+  ]);
+  if (!names.length && !record.removals.length && !record.rejected.length) await rejectUnknownPool(pool, workers);
+
+  const desired = JSON.stringify(poolLabels(pool.desired));
+  const plan = planPool({ record, workers, names, awaited, desired, retry });
+  const size = workers.filter((worker) => isInPool(worker) || names.includes(worker.name)).length;
+  return { ...plan, workers, limit: atOnce(size + plan.record.removals.length, maxUnavailable) };
+}
+
+function contextOf(
+  pool: OpenedPool,
+  settings: PoolSettings & Pick<PoolContext, 'program'>,
+  plan: PoolPlan,
+): PoolContext {
+  const { seconds, force, skipWorkChecks, gate, program } = settings;
+  let stored = plan.record;
+  const save: PoolContext['save'] = async (record) => {
+    stored = record;
+    await writePoolRecord(pool.api, pool.desired.name, record);
+  };
+  return { ...pool, seconds, force, skipWorkChecks, gate, program, record: () => stored, save };
+}
+
+async function carryOut(context: PoolContext, plan: ReplacementPlan): Promise<ReplacementResult> {
+  const { run, api, desired } = context;
+  const targets = plan.targets.map(({ worker }) => worker);
+  const replaced: Replaced[] = [];
+
+  try {
+    await context.save(plan.record);
+    await releaseWorkers(context, targets);
+    const taint = replacementTaint(desired.name);
+    await mapConcurrent(targets, (worker) => setTaint(api, worker, taint, true, run.signal));
+
+    // a killed run may have left a test pod, which would keep its node from being drained
+    if (plan.record.removals.length) await deleteTestObjects(api).catch(unlessRejected);
+    await resumeRemovals(context);
+    replaced.push(...(await awaitReplacements(context)));
+
+    for (;;) {
+      // the first replacement shows whether the program and the user-data work
+      const batch = await awaitBatch(context, plan, replaced.length ? plan.limit : 1);
+      if (!batch.length) break;
+      await removeWorkers(context, batch);
+      replaced.push(...(await awaitReplacements(context)));
+    }
+  } catch (error) {
+    throw await afterFailure(context, error);
+  }
+
+  await context.save({ ...context.record(), rejected: [] });
+  const vanished = targets.map(({ name }) => name).filter((name) => !replaced.some(({ node }) => node === name));
+  return { plan, replaced, vanished, outdated: outdatedIn(await readWorkers(context)) };
+}
+
+const outdatedIn = (workers: readonly Worker[]) =>
+  workers.filter(({ state }) => state === 'outdated').map(({ name }) => name);
+
+function batchOf(workers: readonly Worker[], { targets, limit }: ReplacementPlan, size: number): Batch {
+  const uids = targets.map(({ worker }) => worker.uid);
+  return nextBatch(workers, uids, { size, maxUnavailable: limit });
+}
+
+/** Waits a while for workers that are unavailable, because an autoscaler may just have added them. */
+async function awaitBatch(context: PoolContext, plan: ReplacementPlan, size: number): Promise<readonly Worker[]> {
+  const { run, desired, seconds } = context;
+  let batch = batchOf(plan.workers, plan, size);
+  const look = async () => {
+    batch = batchOf(await readWorkers(context), plan, size);
+    return checkResult(batch.kind === 'short' ? [unavailableText(batch.unavailable)] : []);
+  };
+  const onPending = ([text]: readonly string[]) =>
+    run.onEvent({ kind: 'progress', text: `waiting before the next drain: ${text}` });
+  await waitFor(look, { seconds: Math.min(seconds, GATE_SECONDS), pauseMs: 3000, signal: run.signal, onPending });
+
+  if (batch.kind === 'short') throw shortError(desired.name, batch);
+  return batch.workers;
+}
+
+const unavailableText = (workers: readonly Worker[]): string =>
+  listed(workers.map(({ name, isReady }) => `${name} is ${isReady ? 'cordoned' : 'not ready'}`));
+
+function shortError(pool: string, { unavailable }: Extract<Batch, { kind: 'short' }>): BootstrapError {
+  const names = unavailable.map(({ name }) => name).join(' ');
+  const repair = unavailable.every(({ isReady }) => isReady)
+    ? `run \`bootstrap nodes uncordon ${names}\``
+    : 'repair that';
+  return new BootstrapError('refused', `${pool} cannot spare another worker: ${unavailableText(unavailable)}`, {
+    hint: `${repair}, or run \`bootstrap nodes replace ${names} --group ${pool} --with PROGRAM\` first; --max-unavailable ${unavailable.length + 1} continues anyway`,
+  });
+}
+
+/** Removes the taint and the cordon that this run, or a killed one, has set. It also works after an interruption. */
+async function releaseWorkers(pool: OpenedPool, kept: readonly Worker[]): Promise<void> {
+  const { run, api, desired } = pool;
+  const { signal } = new AbortController();
+  const tainted = (await readWorkers(pool, signal)).filter(({ isTainted }) => isTainted);
+
+  await mapConcurrent(tainted, async (worker) => {
+    if (kept.some(({ uid }) => uid === worker.uid)) return;
+    if (worker.isCordoned && (await uncordonNode(api, worker.name, signal)))
+      run.note('was uncordoned again', worker.name);
+    await setTaint(api, worker, replacementTaint(desired.name), false, signal);
+  });
+}
+
+/** @returns the error to report */
+async function afterFailure(context: PoolContext, error: unknown): Promise<unknown> {
+  const { run, desired } = context;
+  await releaseWorkers(context, []).catch((cause: unknown) => {
+    const what = `workers of ${desired.name} may still be cordoned, or have the taint ${replacementTaint(desired.name).key}`;
+    run.warn(`${what}: ${errorText(cause)}`, 'the next run of this command removes both');
+  });
+  if (!run.signal.aborted) return error;
+
+  const missing = context.record().removals.map(({ name }) => name);
+  const message = missing.length ? `interrupted before ${listed(missing)} had a verified replacement` : 'interrupted';
+  return new BootstrapError('failed', message, { hint: 'run the same command again to resume' });
+}

@@ -1,0 +1,65 @@
+import { type Cluster, nodeNames } from '../../../config/cluster.ts';
+import { type DesiredPool, poolOf, reasonsText, workerState } from '../../../health/state/pools.ts';
+import { nameOf } from '../../../kubernetes/api/manifest.ts';
+import { isReady, type Node, type NodeTaint, nodeAddresses, uidOf } from '../../../kubernetes/api/objects.ts';
+import { CONTROL_PLANE_LABEL } from '../../../render/cluster/object.ts';
+import type { Machine } from './record.ts';
+
+/** A Node, as the replacement of one pool sees it. */
+export interface Worker extends Machine {
+  /**
+   * - `current`, `outdated`, `unknown`: it is in the pool
+   * - `unlabelled`: it is in no pool, or its user-data is from an earlier release
+   * - `foreign`: it must never be replaced
+   */
+  readonly state: 'current' | 'outdated' | 'unknown' | 'unlabelled' | 'foreign';
+  /** The pool that it claims to be in. */
+  readonly pool: string | undefined;
+  /** Why it is outdated or foreign. */
+  readonly why: string;
+  readonly isReady: boolean;
+  readonly isCordoned: boolean;
+  /** It has the taint of a run for this pool. */
+  readonly isTainted: boolean;
+}
+
+export const isInPool = ({ state }: Worker): boolean => state !== 'unlabelled' && state !== 'foreign';
+
+/** Keeps evicted pods off the workers that are drained next. It also marks the Nodes that a killed run may have cordoned. */
+export const replacementTaint = (pool: string): NodeTaint => ({
+  key: 'bootstrap/to-be-replaced',
+  value: pool,
+  effect: 'PreferNoSchedule',
+});
+
+/** Pure. */
+export function workersOf(nodes: readonly Node[], cluster: Cluster, desired: DesiredPool): readonly Worker[] {
+  const listed = new Set(nodeNames(cluster).map((name) => name.toLowerCase()));
+  const taint = replacementTaint(desired.name);
+
+  return nodes.map((node) => ({
+    name: nameOf(node),
+    uid: uidOf(node),
+    address: nodeAddresses(node, 'InternalIP', 'ExternalIP')[0] ?? '',
+    providerID: node.spec?.providerID ?? '',
+    bootID: node.status?.nodeInfo?.bootID ?? '',
+    pool: poolOf(node),
+    ...stateOf(node, listed, desired),
+    isReady: isReady(node),
+    isCordoned: node.spec?.unschedulable === true,
+    isTainted: node.spec?.taints?.some(({ key, value }) => key === taint.key && value === taint.value) === true,
+  }));
+}
+
+function stateOf(node: Node, listed: ReadonlySet<string>, desired: DesiredPool): Pick<Worker, 'state' | 'why'> {
+  // A kubelet can claim to be in any pool. It cannot change the cluster file, or remove the label of its role.
+  if (CONTROL_PLANE_LABEL in (node.metadata?.labels ?? {})) return { state: 'foreign', why: 'a control-plane node' };
+  if (listed.has(nameOf(node))) return { state: 'foreign', why: 'a node of the cluster file' };
+
+  const pool = poolOf(node);
+  if (pool === undefined) return { state: 'unlabelled', why: '' };
+  if (pool !== desired.name) return { state: 'foreign', why: `a worker of the pool ${pool}` };
+
+  const state = workerState(node, desired);
+  return { state: state.kind, why: state.kind === 'outdated' ? reasonsText(state.reasons) : '' };
+}
