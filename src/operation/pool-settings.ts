@@ -158,16 +158,17 @@ function ownTemplates({ cluster, context, node }: PoolInput, names: readonly Tem
 /** The fields of a map without defaults. Those of built-in profiles are replaced by the names of these profiles. */
 function setByUser(input: PoolInput, map: Tree | undefined, ignored: readonly string[] = []): object {
   const profiles = new Set<string>();
-  const dataOf = (tree: Tree, key: string): unknown => {
-    if (key === HEADER) return new Confidential(toJson(tree));
-    if (tree.kind !== 'scalar' && itemsOf(tree).length)
-      return tree.kind === 'map' ? fieldsOf(entriesOf(tree)) : itemsOf(tree).flatMap((item) => dataOf(item, '') ?? []);
-
+  const leafOf = (tree: Tree): unknown => {
     const profile = builtinSource(input, tree);
     if (profile) profiles.add(profile);
     if (profile || tree.origin.kind === 'default') return undefined;
     // an empty list or map overrides a default of the kubelet
     return tree.kind !== 'scalar' && tree.path.includes('.config.') ? 'empty' : toJson(tree);
+  };
+  const dataOf = (tree: Tree, key: string): unknown => {
+    if (key === HEADER) return new Confidential(toJson(tree));
+    if (!itemsOf(tree).length) return leafOf(tree);
+    return tree.kind === 'map' ? fieldsOf(entriesOf(tree)) : itemsOf(tree).flatMap((item) => dataOf(item, '') ?? []);
   };
   const fieldsOf = (entries: ReturnType<typeof entriesOf>) =>
     Object.fromEntries(entries.map(([key, value]) => [key, dataOf(value, key)]));

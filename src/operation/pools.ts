@@ -1,14 +1,14 @@
 import { createHmac } from 'node:crypto';
-import { dirname } from 'node:path';
+import { dirname, resolve } from 'node:path';
 import { buildCluster } from '../config/build-cluster.ts';
 import type { Cluster, ClusterNode } from '../config/cluster.ts';
 import { withGroups } from '../config/merge/node-groups.ts';
-import { readContents } from '../config/read/contents.ts';
-import { asText, at, fromJson, type MapTree, setAt } from '../config/tree.ts';
+import { type GivenSources, readContents } from '../config/read/contents.ts';
+import { asList, asText, at, fromJson, type MapTree, setAt } from '../config/tree.ts';
 import type { DesiredPool } from '../health/state/pools.ts';
 import type { Pki } from '../pki/pki.ts';
 import { certificatesIn } from '../pki/x509/certificate.ts';
-import { groupEntry } from '../publish/user-data/worker-group.ts';
+import { groupEntry, lacksGroup } from '../publish/user-data/worker-group.ts';
 import { fillSources } from '../render/template/sources.ts';
 import { BootstrapError } from '../util/errors.ts';
 import { sha256 } from '../util/sha256.ts';
@@ -35,9 +35,13 @@ export async function desiredPools(
   const unique = [...new Set(names)];
   if (!unique.length || !loaded.cluster.controlPlaneNodes.length) return pools;
 
-  const { version, upgradedFrom, spec } = loaded.cluster;
+  const { version, upgradedFrom, spec, packages } = loaded.cluster;
   const common = { version: (upgradedFrom ?? version).text, ...authorityDigests(pki) };
-  const hasDefaultVersion = !upgradedFrom && at(spec, ['kubernetesVersion'])?.origin.kind === 'default';
+  const aboutVersion = {
+    hasDefaultVersion: at(spec, ['kubernetesVersion'])?.origin.kind === 'default',
+    isUpgrading: upgradedFrom !== undefined,
+    installsKubelet: packages !== undefined,
+  };
 
   const { workers, sourceTemplates } = placeholders(directory, unique);
   for (const unfilled of workers) {
@@ -54,7 +58,7 @@ export async function desiredPools(
       endpoint: publicDigest(settings.endpoint),
       secrets: secretsDigest(cluster, pki, secrets),
     };
-    pools.set(name, { name, values, hasDefaultVersion, obstacle: obstacleOf(loaded.cluster, name) });
+    pools.set(name, { name, values, ...aboutVersion, obstacle: obstacleOf(loaded.cluster, name) });
   }
   return pools;
 }
@@ -69,8 +73,20 @@ function placeholders({ space, loaded: { cluster } }: ClusterDirectory, names: r
 
   const base = dirname(space.clusterFile);
   const finder = templateFinder(space, cluster.layers);
-  const contents = readContents(spec, { base, dir: space.dir, trusted: space.trusted, finder });
+  const given = manifestsOf(cluster, base);
+  const contents = readContents(spec, { base, dir: space.dir, trusted: space.trusted, finder, given });
   return buildCluster(cluster.metadata, cluster.layers, spec, contents, base);
+}
+
+/** The manifests of static pods that are already read. `pods add` writes a new one only after its plan. */
+function manifestsOf({ spec, controlPlaneNodes: [first] }: Cluster, base: string): GivenSources {
+  const manifests = new Map<string, { readonly file: string; readonly text: string }>();
+  for (const entry of asList(at(spec, ['staticPods']))) {
+    const path = asText(at(entry, ['source']));
+    const { from, template } = first?.staticPods.find(({ source }) => source.at === entry)?.source ?? {};
+    if (path !== undefined && from?.kind === 'file' && !template) manifests.set(resolve(base, path), from);
+  }
+  return manifests;
 }
 
 /** Adds the worker of a pool like `user-data` does, and fills its templates, which can list the other nodes. */
@@ -81,12 +97,14 @@ async function withWorker(cluster: Cluster, unfilled: ClusterNode) {
 }
 
 function obstacleOf(cluster: Cluster, name: string): string | undefined {
+  if (lacksGroup(cluster, name)) return `add \`${name}: {}\` to spec.nodeGroups, which lacks this group`;
+
   try {
     groupEntry(cluster, name);
     return undefined;
   } catch (error) {
     if (!(error instanceof BootstrapError)) throw error;
-    return `${error.message}: ${error.hint}`;
+    return `fix this error first: ${error.message}; ${error.hint}`;
   }
 }
 

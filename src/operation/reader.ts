@@ -15,7 +15,8 @@ import {
   readApiRecord,
 } from '../health/state/generations.ts';
 import { type ApiView, addressesIn, lookThroughApi } from '../health/state/through-api.ts';
-import { PATHS } from '../kubernetes/api/objects.ts';
+import { readManifest } from '../kubernetes/api/manifest.ts';
+import { decodeBase64, PATHS } from '../kubernetes/api/objects.ts';
 import type { HostPort } from '../kubernetes/values/addresses.ts';
 import type { NodeFiles } from '../node-files/node-files.ts';
 import { day } from '../pki/checks/life.ts';
@@ -23,17 +24,19 @@ import { availablePki } from '../pki/list.ts';
 import type { Authority, Pki } from '../pki/pki.ts';
 import { READERS } from '../pki/reader.ts';
 import { GENERATIONS, readGenerations } from '../pki/records/generation.ts';
+import { readLogins } from '../pki/secrets/logins.ts';
 import { openPkiStore, type PkiStore, withoutKeys } from '../pki/store.ts';
 import { findIssuers } from '../pki/trust/chain.ts';
 import { certificatesIn, joinPem } from '../pki/x509/certificate.ts';
 import { SERVER_TRUST_FILE } from '../render/credentials/pki-files.ts';
-import { BootstrapError, replaceHint } from '../util/errors.ts';
-import { jsonText } from '../util/json.ts';
+import { BootstrapError, replaceHint, unlessRejected } from '../util/errors.ts';
+import { jsonText, textAt } from '../util/json.ts';
 import type { Pem } from '../util/secret.ts';
 import { listed } from '../util/text.ts';
 import { inventoryOf } from './directory/certificates.ts';
 import type { CheckedCluster, Workspace } from './load-cluster.ts';
 import { rejectOutsidePaths } from './own-files.ts';
+import type { PoolPki } from './pools.ts';
 import type { Run } from './run.ts';
 import { confinedStore, inputsDigestOf, type RenderedFile, renderWithoutKeys } from './without-keys.ts';
 
@@ -60,6 +63,8 @@ export interface ReaderContext {
    * @returns their state, or why it is unknown
    */
   readonly queryEtcd: () => Promise<EtcdView | string>;
+  /** What the workers of pools are compared with. `withSecrets` reads the keys like `queryEtcd`; they are left out if that fails. */
+  readonly readPoolPki: (options: { readonly withSecrets: boolean }) => Promise<PoolPki>;
 }
 
 export interface ReaderInput {
@@ -72,7 +77,8 @@ export interface ReaderInput {
 }
 
 /**
- * Works only with the API: does not use SSH, and sends only GET requests. It reads no private key but that of its user, except in `queryEtcd`.
+ * Works only with the API: does not use SSH, and sends only GET requests. It reads no private key but that of its user, except in `queryEtcd`
+ * and `readPoolPki`.
  * @throws BootstrapError if the kubeconfig or the cluster does not allow that
  */
 export async function withReader<T>(
@@ -137,9 +143,21 @@ export async function withReader<T>(
       return queryMembers(client, wanted.fileSets, loadKeys, run.signal);
     };
 
+    const readPoolPki: ReaderContext['readPoolPki'] = async ({ withSecrets }) => {
+      const stored = availablePki(inventoryOf(space, loaded.cluster), store);
+      // a kubeconfig keeps the CAs of the day when it was created
+      if (!stored.authorities.get('kubernetes')?.certificate) return withPublishedCa(stored, api, view);
+      if (!withSecrets || isReader) return stored;
+
+      const logins = () => readLogins(loaded.cluster.registries, { ...storeWithKeys, read });
+      const withKeys = loadKeys().then((pki) => ({ ...pki, logins: logins() }));
+      return (await withKeys.catch(unlessRejected)) ?? stored;
+    };
+
     return await work({
       api,
       queryEtcd,
+      readPoolPki,
       place: access.reach,
       view,
       store,
@@ -268,6 +286,18 @@ function withAuthority(pki: Pki, ca: Pem, { pods }: ApiView): Pki {
     key: hasCaKey ? storedCa.key : undefined,
   };
   return { ...pki, authorities: new Map([...pki.authorities, ['kubernetes', known]]) };
+}
+
+/** Uses the trusted CAs from the ConfigMap `cluster-info`. If there are several, as during a rotation, the one that signs is unknown. */
+async function withPublishedCa(pki: Pki, api: ReadingApi, view: ApiView): Promise<Pki> {
+  const clusterInfo = await api.get(PATHS.configMaps.named('kube-public', 'cluster-info')).catch(unlessRejected);
+  const kubeconfig = readManifest(clusterInfo?.data?.['kubeconfig'] ?? '');
+  const published = decodeBase64(textAt(kubeconfig, 'clusters', 0, 'cluster', 'certificate-authority-data'));
+
+  const ca = withAuthority(pki, published as Pem, view).authorities.get('kubernetes');
+  if (!ca) return pki;
+  const certificate = certificatesIn(ca.bundle).length === 1 ? ca.bundle : ('' as Pem);
+  return { ...pki, authorities: new Map([['kubernetes', { ...ca, certificate }]]) };
 }
 
 /** Without a rendered manifest, this assumes that the running pod is up to date, and reports that this was not checked. */

@@ -92,7 +92,9 @@ export async function applyOpened(
   if (!planChanges(applied.plan)) warnOfUnmanagedPods(io, applied.plan);
   const data = { ...appliedData(applied), warnings: [...warnings] };
   // with `-o json`, only the last step of a command prints a result
-  if (!options.isStep || !io.isData) io.result(data, () => appliedText(applied, opened));
+  // pools are replaced once, after the last step
+  const shown = options.isStep ? { ...applied, plan: { ...applied.plan, pools: [] } } : applied;
+  if (!options.isStep || !io.isData) io.result(data, () => appliedText(shown, opened));
   if (applied.lacksSchedulableNode) io.note(wrap(NO_SCHEDULABLE_NODE, io).join('\n'));
   return exitStatusWithSkipped(io, applied.unreached, 0);
 }

@@ -1,4 +1,5 @@
 import { problemsData } from '../../health/causes/diagnose.ts';
+import { poolData, reasonsOf, type UnlistedNode } from '../../health/checks/status/pools.ts';
 import type { NodeStatus, Status } from '../../health/checks/status/status.ts';
 import { statusOf } from '../../health/checks/status/status-of.ts';
 import { endpointData } from '../../health/endpoints/report.ts';
@@ -53,6 +54,8 @@ export function statusData(status: Status): Data {
     ok: problems.length === 0,
     applied: areAllUnreachable ? null : applied,
     nodes: nodes.map(nodeData),
+    pools: status.unlisted?.pools.map(poolData),
+    unlistedNodes: status.unlisted?.nodes.map(unlistedData),
     etcd: etcd && {
       members: etcd.members.map((member) => ({
         ...pick(member, 'name', 'id', 'healthy', 'learner', 'leader', 'lag'),
@@ -83,6 +86,11 @@ export function statusData(status: Status): Data {
     notes: status.notes.map((each) => ({ ...each })),
     problems: problemsData(problems),
   };
+}
+
+function unlistedData(node: UnlistedNode): Data {
+  const { name, pool, isReady, state } = node;
+  return { name, pool, ready: isReady, poolState: state.kind, reasons: reasonsOf(node) };
 }
 
 function nodeData(status: NodeStatus): Data {

@@ -220,9 +220,10 @@ async function adviseKubelets({ io, space, loaded, cluster }: OpenedCluster): Pr
       `the versions of the kubelets are unknown: ${silent}; run \`bootstrap nodes list\` when the API is available`,
     );
 
-  const behind = nodes.filter(({ api }) => {
+  // the result has already said how to replace the workers of pools
+  const behind = nodes.filter(({ api, unlisted }) => {
     const kubelet = releaseOf(api?.version ?? '');
-    return kubelet && kubelet.minor < version.minor;
+    return !unlisted?.pool && kubelet && kubelet.minor < version.minor;
   });
   if (!behind.length) return;
   const names = listed(behind.map(({ name }) => name));

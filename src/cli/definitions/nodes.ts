@@ -1,6 +1,6 @@
 import type { CliCommand } from '../command-parts.ts';
 import type { OptionTable } from '../option-table.ts';
-import { APPLYING, DRAIN, FILE_CHANGE, MAINTENANCE, NEVER_ASKS, NEW_MACHINES } from '../shared-options.ts';
+import { APPLYING, DRAIN, FILE_CHANGE, MAINTENANCE, NEVER_ASKS, NEW_MACHINES, THROUGH_API } from '../shared-options.ts';
 
 export const NODES_ADD_OPTIONS = {
   ...FILE_CHANGE,
@@ -74,9 +74,9 @@ export function nodesCommand(root: CliCommand): void {
   const nodes = root.group('nodes', 'list, add, remove, replace, drain and reboot control-plane nodes and workers');
 
   nodes
-    .forCluster('list', 'compare the nodes in the cluster file, the API and etcd')
+    .forCluster('list', 'compare the nodes in the cluster file, the API and etcd, and show pools', THROUGH_API)
     .runs(async () => (await import('../commands/nodes/list.ts')).list)
-    .examples('bootstrap nodes list', 'bootstrap nodes list -o json');
+    .examples('bootstrap nodes list', 'bootstrap nodes list -o json', 'bootstrap nodes list --kubeconfig ann.conf');
 
   nodes
     .forCluster('add', 'add nodes to the cluster file and to the cluster', NODES_ADD_OPTIONS)

@@ -2,6 +2,7 @@ import { join } from 'node:path';
 import { problemsData } from '../../health/causes/diagnose.ts';
 import { podNetworkHint } from '../../health/causes/network.ts';
 import { allPlans } from '../../rollout/plan/has-changes.ts';
+import { poolsData } from '../../rollout/plan/plan-data.ts';
 import { shellQuoted } from '../../util/posix-quote.ts';
 import { count, groupByKey, listed } from '../../util/text.ts';
 import { describeRepairResults, serializeRepair } from '../../workflows/apply/repair/results.ts';
@@ -9,6 +10,7 @@ import type { ApplyResult } from '../../workflows/apply/run-tasks.ts';
 import type { Data } from '../io.ts';
 import type { OpenedCluster } from '../workspace.ts';
 import { machinesIn } from './format.ts';
+import { leftBehindLines } from './pool-text.ts';
 import { remainingProblems } from './problem-text.ts';
 
 /** The result of `apply` and of repairs, and the next steps for a new cluster. */
@@ -16,6 +18,7 @@ export function appliedText(applied: ApplyResult, opened: OpenedCluster): string
   return [
     `${changesText(applied, opened)}${remainingProblems(applied.problems)}`,
     ...keptLines(applied.kept ?? new Map()),
+    ...leftBehindLines(applied.plan.pools, opened.io),
   ].join('\n');
 }
 
@@ -77,6 +80,7 @@ export function appliedData(applied: ApplyResult): { readonly [key: string]: Dat
     objects,
     unreached: [...unreached.keys()],
     problems: problemsData(problems),
+    ...poolsData(plan.pools),
     ...(repairs && { repairs: repairs.map(({ repair, outcome }) => ({ ...serializeRepair(repair), outcome })) }),
     ...(restored && { restored }),
     ...(kept && { kept: Object.fromEntries(kept) }),

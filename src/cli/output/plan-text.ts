@@ -7,6 +7,7 @@ import type { TextOptions } from '../io.ts';
 import { endpointLines } from './endpoint-text.ts';
 import { wrap } from './format.ts';
 import { nodeSections, PODS_DO } from './plan-nodes-text.ts';
+import { leftBehindLines, outdatedPoolsText, workersWithOldEndpoint } from './pool-text.ts';
 import { problemLines, remainingProblems } from './problem-text.ts';
 
 export interface PlanTextOptions extends TextOptions {
@@ -53,8 +54,9 @@ function clusterRows(plan: Plan, io: PlanTextOptions): readonly string[] {
     else if (plan.nodes.some(nodeChanges)) rows.push('objects  all are applied when the API server responds');
   }
 
-  const managed = plan.workers.map(({ node }) => node);
+  const managed = [...plan.workers.map(({ node }) => node), ...workersWithOldEndpoint(plan.pools)];
   rows.push(...endpointLines(endpointsAfter(plan), managed, io));
+  rows.push(...leftBehindLines(plan.pools, io, 'pool     '));
   add('note', plan.notes ?? []);
   add('unknown', plan.unchecked ?? []);
   return rows;
@@ -66,7 +68,7 @@ function lastLine(plan: Plan, clusterFile: string): string {
     return `${outdatedDirectoryLines(plan.outdated).join('; ')}. This directory cannot change the cluster: ${outdatedDirectoryHint(plan.outdated)}`;
 
   const text = planChanges(plan) ? planSummary(plan) : nothingToDoText(plan, clusterFile);
-  return `${text}${remainingProblems(plan.problems)}`;
+  return `${text}${outdatedPoolsText(plan.pools)}${remainingProblems(plan.problems)}`;
 }
 
 /** Leaves out objects that the plan itself switches to the new endpoint. */

@@ -1,5 +1,6 @@
 import { NO_SCHEDULABLE_NODE } from '../../health/checks/schedulable.ts';
 import { skewInWords } from '../../health/checks/status/clocks.ts';
+import { otherNodesText, poolText } from '../../health/checks/status/pools.ts';
 import type { CertificateStatus, EtcdStatus, NodeStatus, Status } from '../../health/checks/status/status.ts';
 import type { NodeComponent } from '../../health/state/node-state.ts';
 import { subjectsText } from '../../pki/rotation/phases.ts';
@@ -7,6 +8,7 @@ import { bytesInWords, count, groupByKey, listed, oneLine, timeInWords } from '.
 import type { TextOptions } from '../io.ts';
 import { endpointLines } from './endpoint-text.ts';
 import { machinesIn, table, withClusterFlags, wrap } from './format.ts';
+import { workersWithOldEndpoint } from './pool-text.ts';
 import { problemLines } from './problem-text.ts';
 
 /**
@@ -42,6 +44,11 @@ function topicLines(status: Status, io: TextOptions): readonly string[] {
     for (const text of texts) lines.push(...labelled(topic, text, columns));
   };
 
+  const pools = status.unlisted?.pools ?? [];
+  const otherNodes = status.unlisted && otherNodesText(status.unlisted);
+  add('pool', ...pools.map(poolText));
+  if (otherNodes) add('other nodes', otherNodes);
+
   if (status.etcd) add('etcd', etcdLine(status.etcd));
   if (status.externalEtcd) add('etcd', status.externalEtcd.endpoints.join(', '));
   if (verbose && status.etcd) lines.push(...memberTable(status.etcd, columns));
@@ -57,7 +64,7 @@ function topicLines(status: Status, io: TextOptions): readonly string[] {
 
   const workers = status.nodes.filter(({ role }) => role === 'worker').map(({ node }) => node);
   add('endpoint', ...localEndpointLines(status));
-  lines.push(...endpointLines(status.endpoints, workers, io));
+  lines.push(...endpointLines(status.endpoints, [...workers, ...workersWithOldEndpoint(pools)], io));
 
   if (status.schedulable === false) add('pods', withClusterFlags(NO_SCHEDULABLE_NODE, io.clusterFlags));
   for (const { topic, text } of status.notes) add(topic, withClusterFlags(text, io.clusterFlags));
@@ -81,10 +88,10 @@ function localEndpointLines({ cluster, looks: probes }: Status): readonly string
   return [`${cluster.endpoint ?? ''} responds to the nodes, but not to this machine: ${why}`];
 }
 
-function header({ cluster, nodes }: Status): string {
+function header({ cluster, nodes, unlisted }: Status): string {
   const etcd = cluster.etcd === 'external' ? ', external etcd' : '';
   const workers = nodes.filter(({ role }) => role === 'worker').length;
-  const machines = machinesIn(nodes.length - workers, workers);
+  const machines = machinesIn(nodes.length - workers, workers + (unlisted?.nodes.length ?? 0));
   const endpoint = cluster.endpoint === undefined ? '' : `, ${cluster.endpoint}`;
 
   const unfinished: string[] = [];

@@ -1,6 +1,6 @@
 import type { SeenApi } from '../../health/connect/find-api.ts';
 import { notRegistered } from '../../rollout/objects/mark-nodes.ts';
-import { objectData } from '../../rollout/plan/plan-data.ts';
+import { objectData, poolsData } from '../../rollout/plan/plan-data.ts';
 import { BootstrapError, EXIT_STATUS } from '../../util/errors.ts';
 import type { JsonMap } from '../../util/json.ts';
 import { count, secondsText, textsByName } from '../../util/text.ts';
@@ -8,6 +8,7 @@ import { applyOnlyObjects, hasObjectChanges, type ObjectsPlan } from '../../work
 import type { PhaseListBuilder } from '../../workflows/apply/task.ts';
 import { reportDiagnostics, reportError, wrap } from '../output/format.ts';
 import { objectLines, objectSummaries, type PlanTextOptions } from '../output/plan-text.ts';
+import { leftBehindLines, outdatedPoolsText } from '../output/pool-text.ts';
 import { waitingLine } from '../output/progress.ts';
 import { warnOfUndelivered } from '../output/undelivered-text.ts';
 import { withRun } from '../run.ts';
@@ -52,16 +53,16 @@ export async function objectsAlone(options: ApplyOptions, tasks: PhaseListBuilde
   );
 
   const { name } = cluster;
+  const data = { cluster: name, ...applied, ...poolsData(planned.pools) };
   const isChange = hasObjectChanges(planned);
   if (dryRun || !isChange) {
-    const data = dryRun ? plannedData(name, planned) : { cluster: name, ...applied };
-    io.result(data, () => plannedText(planned, io));
+    io.result(dryRun ? plannedData(name, planned) : data, () => plannedText(planned, io));
     return isChange ? EXIT_STATUS.difference : 0;
   }
 
   const { objects } = applied;
   const done = objects.length ? `${count(objects.length, 'API object')} applied` : 'no API objects were changed';
-  io.result({ cluster: name, ...applied }, () => done);
+  io.result(data, () => [done, ...leftBehindLines(planned.pools, io)]);
   if (!applied.unregistered.length) return 0;
 
   // the result lists the applied objects; this reports the missing nodes
@@ -79,7 +80,7 @@ function rejectCombination({ node, confirmTimeout, dropEndpoint }: ApplyOptions,
   if (confirmTimeout !== undefined) throw clash('--confirm-timeout', 'no node is changed');
 }
 
-export function plannedText({ changes, parts = [], unregistered }: ObjectsPlan, io: PlanTextOptions): string {
+export function plannedText({ changes, parts = [], pools, unregistered }: ObjectsPlan, io: PlanTextOptions): string {
   const rows = parts.flatMap((part) => part.rows.flatMap((row) => wrap(row, io.columns, part.label.padEnd(9))));
   rows.push(...objectLines(changes, io));
   const summaries = [...objectSummaries(changes)];
@@ -90,7 +91,9 @@ export function plannedText({ changes, parts = [], unregistered }: ObjectsPlan, 
     summaries.push(`${count(unregistered.length, 'control-plane node')} to wait for`);
   }
 
-  const last = summaries.join('; ') || 'nothing to do: the API objects match the cluster file';
+  rows.push(...leftBehindLines(pools, io, 'pool     '));
+  const summary = summaries.join('; ') || 'nothing to do: the API objects match the cluster file';
+  const last = `${summary}${outdatedPoolsText(pools)}`;
   return io.quiet || !rows.length ? last : `${rows.join('\n')}\n\n${last}`;
 }
 
@@ -100,6 +103,7 @@ function plannedData(cluster: string, planned: ObjectsPlan): JsonMap {
     changes: hasObjectChanges(planned),
     objects: planned.changes.map(objectData),
     unregistered: planned.unregistered,
+    ...poolsData(planned.pools),
     ...Object.fromEntries(planned.parts?.flatMap(({ data }) => Object.entries(data)) ?? []),
   };
 }

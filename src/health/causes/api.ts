@@ -1,4 +1,5 @@
-import { listed } from '../../util/text.ts';
+import { listed, timeInWords } from '../../util/text.ts';
+import { replaceCommand } from '../state/pools.ts';
 import { cause, type Part, type ProblemPlace, readLog, rollbackOr } from './cause.ts';
 
 /** A webhook or a policy, and the object that activates it. */
@@ -67,6 +68,18 @@ function partsBehindEndpoint({ hasVirtualIp, hasResponded }: EndpointFailure): r
 }
 
 /** Causes in the API, its objects and its endpoint. */
+/** Nodes that the cluster file does not list. Their machines may have no SSH. */
+interface UnlistedDown {
+  /** The one that has been down for the longest time is the first. */
+  readonly nodes: readonly string[];
+  readonly pools: readonly string[];
+  readonly shortestMs: number;
+  /** From the first Node. */
+  readonly message: string;
+  /** A pool in which one of them is outdated. */
+  readonly outdatedPool: string | undefined;
+}
+
 export const API_CAUSES = {
   'webhook-fails': cause<Admission & RejectedWrites>({
     code: 'admission',
@@ -267,6 +280,21 @@ export const API_CAUSES = {
     breaks: ['pod-network', 'services', 'workloads'],
     follows: KUBELET_NEEDS,
     mayBeCausedBySettings: true,
+  }),
+  'unlisted-not-ready': cause<UnlistedDown>({
+    code: 'node',
+    what: ({ nodes, pools, shortestMs, message }) => {
+      const inPools = pools.length ? ` (${pools.length > 1 ? 'pools' : 'pool'} ${listed(pools)})` : '';
+      const time = timeInWords(shortestMs);
+      if (nodes.length === 1) return `its Node${inPools} has not been ready for ${time}: ${message}`;
+      return `${nodes.length} Nodes${inPools} have not been ready for at least ${time}: ${listed(nodes, 5)}. ${nodes[0]}: ${message}`;
+    },
+    repair: ({ nodes: [node], outdatedPool }, { kubectl }) => {
+      const replace = outdatedPool
+        ? `Outdated user-data can lock a worker out: \`${replaceCommand(outdatedPool)}\` replaces these`
+        : 'Otherwise reboot it, or replace it and delete its Node';
+      return `\`${kubectl} describe node ${node}\` and the machine's console log show more. If the machine no longer exists, run \`${kubectl} delete node ${node}\`. ${replace}`;
+    },
   }),
   'node-pressure': cause<{ readonly resource: 'disk space' | 'memory' | 'process IDs' }>({
     code: 'node',

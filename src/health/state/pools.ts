@@ -37,7 +37,11 @@ export interface DesiredPool {
   readonly values: Readonly<Record<OutdatedReason, string | undefined>>;
   /** The cluster file sets no version, so that only a new release of `bootstrap` changes it. */
   readonly hasDefaultVersion?: boolean;
-  /** Why `user-data --workers` would fail, and what to do. */
+  /** An upgrade is not finished. Until it is, no version is outdated: new workers would have to be replaced again. */
+  readonly isUpgrading?: boolean;
+  /** The user-data installs the kubelet. Otherwise it comes from the machine's image. */
+  readonly installsKubelet?: boolean;
+  /** What the user must do before `user-data --workers` works, and why. */
   readonly obstacle?: string | undefined;
 }
 
@@ -59,6 +63,9 @@ export function poolOf(node: Node): string | undefined {
   return name !== undefined && isDnsLabel(name) ? name : undefined;
 }
 
+/** Whether the user-data of this worker had secrets besides its token. */
+export const hasSecrets = (node: Node): boolean => node.metadata?.labels?.[labelOf('secrets')] !== undefined;
+
 export type WorkerState =
   { readonly kind: 'current' | 'unknown' } | { readonly kind: 'outdated'; readonly reasons: readonly OutdatedReason[] };
 
@@ -79,9 +86,12 @@ function differs(reason: OutdatedReason, recorded: string, node: Node, desired: 
   // digests of secrets can only be compared if they were made with the same key
   if (reason === 'secrets') return recorded.split('.')[0] === value.split('.')[0];
   // The running version can only speak for a worker: if the kubelet comes from the machine's image, a new machine would have it too.
-  if (reason === 'version') return !desired.hasDefaultVersion && kubeletVersionOf(node) !== value;
+  if (reason === 'version') return comparesVersion(desired) && kubeletVersionOf(node) !== value;
   return true;
 }
+
+export const comparesVersion = ({ hasDefaultVersion, isUpgrading }: DesiredPool): boolean =>
+  !hasDefaultVersion && !isUpgrading;
 
 /** Without the build metadata of a distribution. */
 export const kubeletVersionOf = (node: Node): string =>

@@ -91,10 +91,15 @@ function checkGroupName(cluster: Cluster, group: string): void {
   if (!cluster.controlPlaneNodes.length)
     throw reject('needs a cluster with an API server', 'use --node for each worker');
 
-  const groups = entriesOf(at(cluster.spec, ['nodeGroups'])).map(([name]) => name);
-  if (groups.length && !at(cluster.spec, ['nodeGroups', group]))
-    throw reject('is not in spec.nodeGroups', didYouMean(group, groups) ?? `add \`${group}: {}\` there`);
+  if (lacksGroup(cluster, group))
+    throw reject('is not in spec.nodeGroups', didYouMean(group, groupNames(cluster)) ?? `add \`${group}: {}\` there`);
 }
+
+const groupNames = ({ spec }: Cluster) => entriesOf(at(spec, ['nodeGroups'])).map(([name]) => name);
+
+/** A pool needs no group, unless the cluster file has some: then its name may be a typo. */
+export const lacksGroup = (cluster: Cluster, group: string): boolean =>
+  groupNames(cluster).length > 0 && !groupNames(cluster).includes(group);
 
 const invalidGroup = (group: string, why: string, hint: string): BootstrapError =>
   new BootstrapError('usage', `--workers ${group}: ${why}`, { hint });

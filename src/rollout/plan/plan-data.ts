@@ -1,6 +1,7 @@
 import type { ClusterNode } from '../../config/cluster.ts';
 import { problemsData } from '../../health/causes/diagnose.ts';
 import { octal } from '../../health/checks/drift.ts';
+import { poolData } from '../../health/checks/status/pools.ts';
 import { endpointData } from '../../health/endpoints/report.ts';
 import { outdatedDirectoryLines } from '../../health/state/generations.ts';
 import { daysLeft } from '../../pki/checks/life.ts';
@@ -49,10 +50,14 @@ export function planData(plan: Plan) {
     warnings: plan.warnings,
     ...(plan.needsApply && { needsApply: plan.needsApply }),
     ...(plan.notes?.length && { notes: plan.notes }),
+    ...poolsData(plan.pools),
     problems: problemsData(plan.problems),
     leaves: plan.emulationEnd?.from ?? null,
   };
 }
+
+/** The key `pools` for `-o json`; left out if there are none. */
+export const poolsData = (pools: Plan['pools'] = []): Data => (pools.length ? { pools: pools.map(poolData) } : {});
 
 /** A change of an API object, for `-o json`. */
 export const objectData = ({ kind, object, fields, added, removed }: ObjectChange) => ({

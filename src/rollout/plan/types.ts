@@ -1,5 +1,6 @@
 import type { Problem } from '../../health/causes/diagnose.ts';
 import type { Drift } from '../../health/checks/drift.ts';
+import type { PoolStatus } from '../../health/checks/status/pools.ts';
 import type { EndpointReport } from '../../health/endpoints/report.ts';
 import type { OutdatedDirectory } from '../../health/state/generations.ts';
 import type { KubeletAction } from '../../machines/agent.ts';
@@ -59,6 +60,8 @@ export interface Plan {
   readonly parts: readonly PlanPart[];
   /** What stays as it is, although the cluster file differs. */
   readonly notes?: readonly string[];
+  /** Compared with the desired state. The plan changes none of their workers. */
+  readonly pools?: readonly PoolStatus[];
   /** Previous endpoints whose names are kept in the certificates, and names that are removed; left out if there are none. */
   readonly endpoints?: EndpointReport | undefined;
   /**

@@ -11,7 +11,7 @@ import { GENERATIONS, readGenerations } from '../../pki/records/generation.ts';
 import { openPlainStore } from '../../pki/store.ts';
 import { keptWarning } from '../../rollout/objects/apply-objects.ts';
 import { notRegistered } from '../../rollout/objects/mark-nodes.ts';
-import type { ObjectChange, PlanPart } from '../../rollout/plan/types.ts';
+import type { ObjectChange, Plan, PlanPart } from '../../rollout/plan/types.ts';
 import { BootstrapError } from '../../util/errors.ts';
 import { createChangeProgress } from './change.ts';
 import type { ApiTaskContext } from './context.ts';
@@ -42,6 +42,7 @@ export interface ObjectsPlan {
   readonly changes: readonly ObjectChange[];
   /** The effects of these changes. */
   readonly parts?: readonly PlanPart[];
+  readonly pools?: Plan['pools'];
   /** Control-plane nodes that have not registered yet. They get their labels and taints afterwards. */
   readonly unregistered: readonly string[];
 }
@@ -126,7 +127,7 @@ async function planAndReport(run: Run, request: ApplyObjectsRequest, input: ApiT
   for (const note of plan.notes ?? []) run.note(note);
 
   const { kept = [], unregistered = [] } = (await input.read.objectDiff()) ?? {};
-  const planned = { changes: plan.objects ?? [], parts: plan.parts, unregistered };
+  const planned = { changes: plan.objects ?? [], parts: plan.parts, pools: plan.pools, unregistered };
   // if the objects are going to be applied, the kept fields are reported then
   if (request.dryRun || !hasObjectChanges(planned))
     run.onEvent({ kind: 'diagnostics', diagnostics: kept.map(keptWarning) });

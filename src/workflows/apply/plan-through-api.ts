@@ -11,6 +11,7 @@ import { foundFile, manifestEffect, type NodeFile, type NodeFiles } from '../../
 import { effectWord } from '../../node-files/revision-index.ts';
 import { inventoryOf } from '../../operation/directory/certificates.ts';
 import { removedNodeNames } from '../../operation/directory/files.ts';
+import { observePoolsAsReader } from '../../operation/observe-pools.ts';
 import { type ReaderContext, type ReaderInput, withReader } from '../../operation/reader.ts';
 import type { Run } from '../../operation/run.ts';
 import { listPki } from '../../pki/list.ts';
@@ -72,7 +73,8 @@ async function compareCluster({ signal, warn }: Run, input: ApiPlanRequest, cont
     ...(await compareKubeletConfig(loaded, context, plan)),
   ];
 
-  const unchecked = listUnchecked(cluster, context, { knowsFormer });
+  const { pools, unchecked: ofPools } = await observePoolsAsReader(input, context);
+  const unchecked = [...listUnchecked(cluster, context, { knowsFormer }), ...ofPools];
   if (emulationEnd) unchecked.push(`flags with which \`apply\` keeps a downgrade to ${emulationEnd.from} possible`);
   if (hidden.length) unchecked.push(listed(hidden, 4));
 
@@ -82,6 +84,7 @@ async function compareCluster({ signal, warn }: Run, input: ApiPlanRequest, cont
     nodes: plans.filter(isControlPlaneNode),
     workers: plans.filter((plan) => !isControlPlaneNode(plan)),
     outdated,
+    pools,
     needsApply: outdated ? [] : summarizeRejections(applyOnly),
     parts: removed.length ? [...plan.parts, describeNodeRemovals(removed)] : plan.parts,
     unchecked,

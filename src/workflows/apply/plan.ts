@@ -115,6 +115,7 @@ function addPlanEntries(plan: Plan, tasks: readonly PlanContribution[]): Plan {
     objects: objects.every((each) => each !== 'unknown') ? objects.flat() : undefined,
     problems: tasks.flatMap(({ problems = [] }) => problems),
     notes: tasks.flatMap(({ notes = [] }) => notes),
+    pools: tasks.flatMap(({ pools = [] }) => pools),
     warnings: [...plan.warnings, ...tasks.flatMap(({ warnings = [] }) => warnings)],
   };
 }

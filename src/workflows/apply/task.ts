@@ -1,5 +1,6 @@
 import type { Cluster } from '../../config/cluster.ts';
 import type { Problem } from '../../health/causes/diagnose.ts';
+import type { PoolStatus } from '../../health/checks/status/pools.ts';
 import type { ObjectChange, Plan, PlanPart } from '../../rollout/plan/types.ts';
 import type { ApiTaskContext, TaskContext } from './context.ts';
 import type { ApiTaskInput, NodePlanningInput, NodePlans, TaskInput } from './input.ts';
@@ -41,6 +42,7 @@ export interface PlanContribution {
   readonly warnings?: readonly string[];
   /** What is not changed, although the cluster file differs; and how the change is tested. */
   readonly notes?: readonly string[];
+  readonly pools?: readonly PoolStatus[];
   /** What fails in the cluster, and is not repaired by the plan. */
   readonly problems?: readonly Problem[];
   /** Workers that are not selected, but that the change reaches. The run connects to them for its tests, and plans again. */

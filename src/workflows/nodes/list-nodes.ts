@@ -1,10 +1,14 @@
-import { allNodes, type ClusterNode } from '../../config/cluster.ts';
+import { allNodes, type Cluster, type ClusterNode } from '../../config/cluster.ts';
+import type { PoolStatus, UnlistedNode, UnlistedNodes } from '../../health/checks/status/pools.ts';
+import type { EtcdView } from '../../health/etcd/quorum.ts';
 import { listNodes as listNodeObjects } from '../../health/state/node-objects.ts';
 import { nameOf } from '../../kubernetes/api/manifest.ts';
 import type { Node } from '../../kubernetes/api/objects.ts';
 import { isReady, nodeAddresses } from '../../kubernetes/api/objects.ts';
 import { readyApi, refreshAll } from '../../operation/connections.ts';
+import { observePools, observePoolsAsReader } from '../../operation/observe-pools.ts';
 import { type ConnectedCluster, type OpenRequest, withCluster } from '../../operation/open-cluster.ts';
+import { type ReaderInput, withReader } from '../../operation/reader.ts';
 import type { Run } from '../../operation/run.ts';
 import { BootstrapError, errorText } from '../../util/errors.ts';
 
@@ -16,10 +20,15 @@ export interface ListedNode {
   /** Undefined if it has no Node object, or the API is unavailable. */
   readonly api: { readonly version: string; readonly state: string; readonly address: string } | undefined;
   readonly etcd: 'voter' | 'learner' | undefined;
+  /** Set for a Node that is not in the cluster file. */
+  readonly unlisted?: UnlistedNode | undefined;
 }
 
 interface NodeList {
   readonly nodes: readonly ListedNode[];
+  readonly pools: readonly PoolStatus[];
+  /** What could not be compared. */
+  readonly unchecked?: readonly string[];
   /** Why the API is unavailable. */
   readonly silent: string | undefined;
   /** No control-plane node is reachable either. */
@@ -31,17 +40,36 @@ export async function listNodes(run: Run, request: OpenRequest): Promise<NodeLis
   const { cluster } = request.loaded;
   const declared = allNodes(cluster).map((node) => ({ name: node.name, node, api: undefined, etcd: undefined }));
   if (!cluster.controlPlaneNodes.length)
-    return { nodes: declared, silent: 'the cluster has no control-plane nodes', isUnreachable: false };
+    return { nodes: declared, pools: [], silent: 'the cluster has no control-plane nodes', isUnreachable: false };
 
   try {
     return await withCluster(run, request, (opened) => readNodes(run, opened));
   } catch (error) {
     if (!(error instanceof BootstrapError) || error.code !== 'unreachable') throw error;
-    return { nodes: declared, silent: error.message, isUnreachable: true };
+    return { nodes: declared, pools: [], silent: error.message, isUnreachable: true };
   }
 }
 
-async function readNodes(run: Run, { cluster, connections }: ConnectedCluster): Promise<NodeList> {
+/** Like `listNodes`, with only the API and the public parts of the cluster directory. */
+export function listNodesThroughApi(run: Run, input: ReaderInput): Promise<NodeList> {
+  const { cluster } = input.loaded;
+  return withReader(run, input, async (context) => {
+    const observed = await observePoolsAsReader(input, context);
+    const etcd = cluster.etcd.kind === 'local' ? await context.queryEtcd() : undefined;
+    const members = typeof etcd === 'object' ? etcd.members : [];
+
+    return {
+      nodes: combine(cluster, [...context.view.nodes.values()], members, observed),
+      pools: observed.pools,
+      unchecked: typeof etcd === 'string' ? [...observed.unchecked, `the etcd members: ${etcd}`] : observed.unchecked,
+      silent: undefined,
+      isUnreachable: false,
+    };
+  });
+}
+
+async function readNodes(run: Run, opened: ConnectedCluster): Promise<NodeList> {
+  const { cluster, connections, rendered } = opened;
   await refreshAll(connections);
   const [{ etcd }, objectsOrError] = await Promise.all([
     connections.observer.cluster(),
@@ -52,30 +80,43 @@ async function readNodes(run: Run, { cluster, connections }: ConnectedCluster): 
 
   // a string is the error of an unavailable API
   const isApiDown = typeof objectsOrError === 'string';
-  const objects = new Map(isApiDown ? [] : objectsOrError.map((object) => [nameOf(object), object]));
-  const members = new Map(etcd.members.map((member) => [member.endpointNode ?? member.name, member]));
+  const objects = isApiDown ? [] : objectsOrError;
+  const observed = await observePools(opened, rendered.identities, objects);
+  return {
+    nodes: combine(cluster, objects, etcd.members, observed),
+    pools: observed.pools,
+    silent: isApiDown ? objectsOrError : undefined,
+    isUnreachable: isApiDown && !connections.controlPlane.length,
+  };
+}
+
+function combine(
+  cluster: Cluster,
+  nodeObjects: readonly Node[],
+  etcdMembers: EtcdView['members'],
+  observed: UnlistedNodes,
+): readonly ListedNode[] {
+  const objects = new Map(nodeObjects.map((object) => [nameOf(object), object]));
+  const members = new Map(etcdMembers.map((member) => [member.endpointNode ?? member.name, member]));
+  const unlisted = new Map(observed.nodes.map((each) => [each.name, each]));
   const declared = allNodes(cluster);
   // the names of Node objects are in lower case
   const declaredNames = new Set(declared.map(({ name }) => name.toLowerCase()));
   const undeclared = [...objects.keys(), ...members.keys()].filter(
     (name) => name && !declaredNames.has(name.toLowerCase()),
   );
-  const names = [...declared.map(({ name }) => name), ...new Set(undeclared)];
 
-  return {
-    nodes: names.map((name) => {
-      const object = objects.get(name.toLowerCase());
-      const member = members.get(name);
-      return {
-        name,
-        node: declared.find((node) => node.name === name),
-        api: object && stateOf(object),
-        etcd: member && (member.learner ? 'learner' : 'voter'),
-      };
-    }),
-    silent: isApiDown ? objectsOrError : undefined,
-    isUnreachable: isApiDown && !connections.controlPlane.length,
-  };
+  return [...declared.map(({ name }) => name), ...new Set(undeclared)].map((name) => {
+    const object = objects.get(name.toLowerCase());
+    const member = members.get(name);
+    return {
+      name,
+      node: declared.find((node) => node.name === name),
+      api: object && stateOf(object),
+      etcd: member && (member.learner ? 'learner' : 'voter'),
+      unlisted: unlisted.get(name),
+    };
+  });
 }
 
 function stateOf(object: Node): ListedNode['api'] {

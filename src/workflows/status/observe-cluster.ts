@@ -2,7 +2,7 @@ import { join } from 'node:path';
 import type { ReadingApi } from '../../clients/api-client.ts';
 import type { ObjectApi } from '../../clients/api-retry.ts';
 import { ignoreProbeError } from '../../clients/probe-error.ts';
-import { type Cluster, s3Of } from '../../config/cluster.ts';
+import { type Cluster, nodeNames, s3Of } from '../../config/cluster.ts';
 import { type Finding, finding } from '../../health/causes/table.ts';
 import { addonFindings } from '../../health/checks/addons.ts';
 import { checkAggregatedApis } from '../../health/checks/api-checks.ts';
@@ -18,10 +18,11 @@ import { isReached, type NodeState } from '../../health/state/node-state.ts';
 import { readOpenReplacement } from '../../health/state/replacement.ts';
 import { type ApiView, hasStoppedReporting, nodeThroughApi, servedThroughApi } from '../../health/state/through-api.ts';
 import { formerRevisions } from '../../machines/node-facts.ts';
-import type { RenderedDirectory } from '../../operation/cluster-directory.ts';
+import type { RenderedCluster, RenderedDirectory } from '../../operation/cluster-directory.ts';
 import { type Connections, newClusterState } from '../../operation/connections.ts';
 import type { Workspace } from '../../operation/load-cluster.ts';
 import type { NodeSelection } from '../../operation/nodes.ts';
+import { observePools, observePoolsAsReader } from '../../operation/observe-pools.ts';
 import type { OpenRequest } from '../../operation/open-cluster.ts';
 import { compareWithRecords, withCluster, withInstalledCertificates } from '../../operation/open-cluster.ts';
 import type { ReaderContext, ReaderInput } from '../../operation/reader.ts';
@@ -86,6 +87,7 @@ export function observeCluster(run: Run, request: OpenRequest & Omit<NodeSelecti
 
     return {
       ...health,
+      unlisted: await observeUnlisted({ space, loaded, rendered }, chosen, { ...health, outdated }),
       ...(outdated ? { outdated } : { removedTrust: removedTrustOn(health.nodes, rendered.trust) }),
       ...aboutCluster(space, cluster),
       generationForBucket: s3Of(cluster) && !outdated ? rendered.trust.generations.at(-1)?.id : undefined,
@@ -97,6 +99,20 @@ export function observeCluster(run: Run, request: OpenRequest & Omit<NodeSelecti
     };
   });
 }
+
+/** Reuses the Nodes that the checks of the pod network have listed. */
+async function observeUnlisted(
+  source: RenderedCluster,
+  chosen: ReadonlySet<string>,
+  { podNetwork, outdated }: Pick<ClusterObservation, 'podNetwork' | 'outdated'>,
+) {
+  if (!podNetwork?.objects || !isWholeCluster(source.loaded.cluster, chosen)) return undefined;
+  return observePools(source, outdated ? undefined : source.rendered.identities, podNetwork.objects);
+}
+
+/** With `--node`, other Nodes are not reported. */
+const isWholeCluster = (cluster: Cluster, chosen: ReadonlySet<string>): boolean =>
+  nodeNames(cluster).every((name) => chosen.has(name));
 
 function kubeletCertificateFinding(node: string, why: string): Finding {
   const on = { node: oneLine(node, 63), component: 'kubelet' };
@@ -171,7 +187,8 @@ function aboutCluster({ dir }: Workspace, cluster: Cluster) {
 export function observeThroughApi(run: Run, input: ReaderInput & Pick<NodeSelection, 'chosen'>): Promise<Observed> {
   const { space, loaded, chosen } = input;
   const { cluster } = loaded;
-  return withReader(run, input, async ({ api, place, view, fileSets, outdated, unseen, queryEtcd }) => {
+  return withReader(run, input, async (context) => {
+    const { api, place, view, fileSets, outdated, unseen, queryEtcd } = context;
     const members = cluster.controlPlaneNodes.map(({ name }) => name);
     const isThroughEndpoint = cluster.endpoint && sameEndpoint(place, cluster.endpoint);
     const [served, probeFailures] = await run.step('looking at the endpoint', () =>
@@ -190,11 +207,14 @@ export function observeThroughApi(run: Run, input: ReaderInput & Pick<NodeSelect
         .map(({ certificate }) => ({ ...certificate, path: API_SERVER_CERTIFICATE })),
     }));
     const etcd = await observeEtcdThroughApi(cluster, states, queryEtcd);
+    const unlisted = isWholeCluster(cluster, chosen) ? await observePoolsAsReader(input, context) : undefined;
 
     return {
       ...aboutCluster(space, cluster),
       ...(outdated && { outdated }),
       nodes: states.filter(({ node }) => chosen.has(node)),
+      unlisted,
+      kubeconfig: space.show(input.kubeconfig),
       etcd,
       ...(probeFailures.length && {
         looks: [{ from: undefined, tries: probeFailures.length, failed: probeFailures.flatMap((why) => why ?? []) }],
@@ -210,6 +230,7 @@ export function observeThroughApi(run: Run, input: ReaderInput & Pick<NodeSelect
       notes: await readPolicyNotes(api, cluster, run.signal),
       unchecked: [
         ...unseen,
+        ...(unlisted?.unchecked ?? []),
         'files, revisions, clocks and disks of the nodes',
         ...(etcd.kind === 'pods' ? [`the status of the etcd members: ${oneLine(etcd.why)}`] : []),
         'whether the API accepts writes, and whether the scheduler and the controllers do their work',

@@ -14,6 +14,7 @@ import { podUrl } from '../../render/view/kubelet.ts';
 import { type CreatedToken, extendToken } from '../../rollout/token.ts';
 import { type Diagnostic, warning } from '../../util/errors.ts';
 import { replacedFiles } from './earlier-files.ts';
+import { warnOfPoolOverrides } from './pool-overrides.ts';
 import { renderForUserData, type UserDataRendering } from './render.ts';
 import type { UserDataRequest } from './request.ts';
 import { checkRequired } from './required.ts';
@@ -88,6 +89,7 @@ export async function generateUserData(
       ...userDataWarnings(source, request, made),
       ...newKeys,
       ...unsavedToken(source, group),
+      ...(await warnOfPoolOverrides(source, group)),
       ...replaced,
       ...tracked,
     ],

@@ -2,12 +2,14 @@ import { existsSync, readdirSync, readFileSync } from 'node:fs';
 import { dirname, join, relative, resolve } from 'node:path';
 import { allNodes } from '../../config/cluster.ts';
 import { readBytes } from '../../config/read/read-file.ts';
+import { poolLabels } from '../../health/state/pools.ts';
 import { nodeFilesDigest } from '../../node-files/node-files.ts';
 import { CHECKSUMS_FILE, openOfflineBundle } from '../../offline/bundle.ts';
 import { type RenderedCluster, renderClusterDirectory } from '../../operation/cluster-directory.ts';
 import { keepFolderOutOfGit } from '../../operation/gitignore.ts';
 import { type ClusterOptions, loadChecked, type Workspace } from '../../operation/load-cluster.ts';
 import { USER_DATA } from '../../operation/own-files.ts';
+import { desiredPools } from '../../operation/pools.ts';
 import type { UserDataSettings } from '../../publish/user-data/user-data.ts';
 import { groupEntry, withToken } from '../../publish/user-data/worker-group.ts';
 import { joining } from '../../render/etcd/initial-cluster.ts';
@@ -35,6 +37,8 @@ interface Source {
   readonly provider?: string;
   /** The result of `sourceDigest` when the file was generated. */
   readonly digest: string | undefined;
+  /** The labels with which the workers of a group register. Earlier versions set none. */
+  readonly labels?: string | undefined;
   /** The hash of the file. If it differs, something else has written the file since. */
   readonly sha256: string;
 }
@@ -51,7 +55,8 @@ export async function recordUserData(
   const { dir } = cluster.space;
   const sources = readSources(dir);
   for (const [path, name] of files) {
-    const machine = { name, isGroup, provider, canInstallPackages: format === 'cloud-config' };
+    const labels = isGroup ? await labelsText(cluster, name) : undefined;
+    const machine = { name, isGroup, provider, labels, canInstallPackages: format === 'cloud-config' };
     sources.set(path, { ...machine, digest: sourceDigest(cluster, machine), sha256: sha256(readFileSync(path)) });
   }
 
@@ -96,6 +101,8 @@ async function currentDigest(
   { profile, set = [] }: ClusterOptions,
 ): Promise<string | undefined> {
   if (!source.isGroup) return sourceDigest(cluster, source);
+  // only the labels show a new version without spec.packages, or another signing CA
+  if (source.labels !== undefined && source.labels !== (await labelsText(cluster, source.name))) return undefined;
 
   const withGroup = await tryRendering(cluster.space, () => ({
     profile,
@@ -103,6 +110,11 @@ async function currentDigest(
     onlyWorkers: [source.name],
   }));
   return withGroup && sourceDigest(withGroup, source);
+}
+
+async function labelsText(cluster: RenderedCluster, group: string): Promise<string | undefined> {
+  const pool = (await desiredPools(cluster, cluster.rendered.identities, [group])).get(group);
+  return pool && JSON.stringify(poolLabels(pool));
 }
 
 /** A digest of the files of the machine and the settings for its first boot. Undefined if the cluster has no such machine. */

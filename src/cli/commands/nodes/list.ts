@@ -1,25 +1,32 @@
+import { reasonsOf, type UnlistedNode } from '../../../health/checks/status/pools.ts';
+import { reasonsText } from '../../../health/state/pools.ts';
 import { EXIT_STATUS } from '../../../util/errors.ts';
-import { type ListedNode, listNodes } from '../../../workflows/nodes/list-nodes.ts';
-import type { CommonOptions } from '../../command-parts.ts';
+import { type ListedNode, listNodes, listNodesThroughApi } from '../../../workflows/nodes/list-nodes.ts';
+import type { ReaderOptions } from '../../command-parts.ts';
 import { table } from '../../output/format.ts';
+import { poolLines } from '../../output/pool-text.ts';
 import { withRun } from '../../run.ts';
+import { givenIdentity, unlock } from '../../unlock.ts';
 import { openCluster } from '../../workspace.ts';
 
 /** `nodes list`: compares the nodes in the cluster file, the API and etcd. */
-export async function list(options: CommonOptions): Promise<number> {
+export async function list(options: ReaderOptions): Promise<number> {
   const opened = await openCluster(options, 'keep');
-  const { io, space } = opened;
-  const {
-    nodes,
-    silent: apiError,
-    isUnreachable,
-  } = await withRun(io, { command: 'bootstrap nodes list' }, (run) =>
-    listNodes(run, { ...opened, fallsBackToApi: true }),
+  const { io, space, loaded } = opened;
+  const { kubeconfig } = options;
+  // with a kubeconfig, the keys are optional, and not worth a prompt
+  const unlockKeys = givenIdentity() ? () => unlock(io, space) : undefined;
+  const found = await withRun(io, { command: 'bootstrap nodes list' }, (run) =>
+    kubeconfig === undefined
+      ? listNodes(run, { ...opened, fallsBackToApi: true })
+      : listNodesThroughApi(run, { space, loaded, kubeconfig, unlockKeys }),
   );
+
+  const { nodes, pools, silent: apiError, unchecked = [] } = found;
   if (apiError !== undefined) io.warn(`cannot connect to the API: ${apiError}`);
 
   const file = space.show(space.clusterFile);
-  const data = nodes.map(({ name, node, api, etcd }) => ({
+  const data = nodes.map(({ name, node, api, etcd, unlisted }) => ({
     name,
     role: node?.role,
     addresses: node?.addresses ?? (api ? [api.address] : []),
@@ -27,20 +34,35 @@ export async function list(options: CommonOptions): Promise<number> {
     state: api?.state,
     etcd,
     declared: node !== undefined,
+    pool: unlisted?.pool,
+    poolState: unlisted?.state.kind,
+    reasons: unlisted ? reasonsOf(unlisted) : [],
   }));
   const rows = nodes.map((each) => row(each, file, apiError === undefined));
-  io.result(data, () => table(['NAME', 'ROLE', 'ADDRESS', 'ETCD', 'VERSION', 'STATE'], rows));
-  return isUnreachable ? EXIT_STATUS.unreachable : 0;
+  io.result(data, () => [
+    table(['NAME', 'ROLE', 'ADDRESS', 'ETCD', 'VERSION', 'STATE'], rows),
+    ...(pools.length ? ['', ...poolLines(pools, io)] : []),
+  ]);
+  for (const text of unchecked) io.note(`not checked: ${text}`);
+  return found.isUnreachable ? EXIT_STATUS.unreachable : 0;
 }
 
-function row({ name, node, api, etcd }: ListedNode, file: string, isApiAvailable: boolean): readonly string[] {
-  const state = api?.state ?? (isApiAvailable ? 'not in the API' : 'unknown');
+function row({ name, node, api, etcd, unlisted }: ListedNode, file: string, isApiUp: boolean): readonly string[] {
+  const states = [api?.state ?? (isApiUp ? 'not in the API' : 'unknown')];
+  if (!node) states.push(unlisted?.pool ? `pool ${unlisted.pool}` : `not in ${file}`);
+  if (unlisted) states.push(settingsText(unlisted));
+
   return [
     name,
-    node?.role ?? '-',
+    node?.role ?? (unlisted?.pool ? 'worker' : '-'),
     node?.addresses.join(',') ?? (api?.address || '-'),
     etcd ?? '-',
     api?.version || '-',
-    node ? state : `${state}, not in ${file}`,
+    states.join(', '),
   ];
+}
+
+function settingsText({ state }: UnlistedNode): string {
+  if (state.kind === 'outdated') return `outdated (${reasonsText(state.reasons)})`;
+  return state.kind === 'current' ? 'current' : 'settings unknown';
 }

@@ -18,6 +18,7 @@ import { BALANCER_PODS } from '../../pods/containers.ts';
 import { type OutdatedDirectory, revisionTrustPaths } from '../../state/generations.ts';
 import { isReached, type NodeParts, type NodeState, readNodeState } from '../../state/node-state.ts';
 import type { PodNetwork } from '../network/findings.ts';
+import type { UnlistedNodes } from './pools.ts';
 import type { ClusterSummary, Note } from './status.ts';
 
 /** Everything that `status` has observed. Errors are part of the data, not exceptions. */
@@ -47,6 +48,8 @@ export interface ClusterObservation extends ClusterSummary {
   /** The results of checks in the API. */
   readonly findings?: readonly Finding[];
   readonly notes?: readonly Note[];
+  /** Only `status` sets it, so that these Nodes have no effect on a change. */
+  readonly unlisted?: UnlistedNodes | undefined;
   /** For checks of the machines; left out if only the API was used. */
   readonly cluster?: Cluster;
   /** The kubeconfig for suggested commands. */

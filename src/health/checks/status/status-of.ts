@@ -20,6 +20,7 @@ import { etcdFindings, etcdStatus } from './etcd.ts';
 import { externalEtcdFindings } from './external-etcd.ts';
 import { nodeFindings, olderKubeletNotes } from './nodes.ts';
 import type { ClusterObservation } from './observe.ts';
+import { poolAdvice, unlistedFindings } from './pools.ts';
 import { portFindings } from './ports.ts';
 import type { NodeStatus, Note, RevisionStatus, Status } from './status.ts';
 
@@ -62,6 +63,7 @@ export function statusOf(
     ...clockFindings(nodes),
     ...directory.findings,
     ...apiFindings(observed),
+    ...(observed.unlisted ? unlistedFindings(observed.unlisted, now) : []),
     ...(applied ? endpointFindings(observed) : []),
   ];
 
@@ -70,6 +72,7 @@ export function statusOf(
     cluster: summaryOf(observed),
     applied,
     nodes,
+    unlisted: observed.unlisted,
     etcd: applied ? etcd : undefined,
     externalEtcd:
       observed.etcd.kind === 'external' ? { endpoints: observed.etcd.endpoints.map(({ url }) => url) } : undefined,
@@ -103,7 +106,8 @@ function summaryOf(observed: ClusterObservation): Status['cluster'] {
 }
 
 function notesOf(observed: ClusterObservation, advice: Advice, now: number): readonly Note[] {
-  const notes: Note[] = [];
+  const ofPools = observed.unlisted?.pools.flatMap(poolAdvice) ?? [];
+  const notes = ofPools.map((text): Note => ({ topic: 'pool', text }));
   if (directServer(observed))
     notes.push({ topic: 'endpoint', text: `until it works again, use \`${advice(undefined).kubectl} get nodes\`` });
   notes.push(...(observed.notes ?? []), ...olderKubeletNotes(observed));

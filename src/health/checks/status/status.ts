@@ -9,6 +9,7 @@ import type { EtcdMemberView } from '../../etcd/quorum.ts';
 import type { NodeComponent } from '../../state/node-state.ts';
 import type { NodeNetwork } from '../network/probe.ts';
 import type { ComponentVerdict } from './components.ts';
+import type { UnlistedNodes } from './pools.ts';
 
 /** The cluster according to its directory. A type, not an interface, so that it can be printed as data. */
 export type ClusterSummary = {
@@ -30,6 +31,8 @@ export interface Status {
   /** False if nothing was ever applied to any reachable node. */
   readonly applied: boolean;
   readonly nodes: readonly NodeStatus[];
+  /** The Nodes that the cluster file does not list; undefined if no API server responds, or only some nodes were selected. */
+  readonly unlisted?: UnlistedNodes | undefined;
   /** Undefined with an external etcd. */
   readonly etcd: EtcdStatus | undefined;
   /** Undefined with a local etcd. */
@@ -55,7 +58,7 @@ export interface Status {
 }
 
 export interface Note {
-  readonly topic: 'endpoint' | 'admission' | 'policies' | 'version';
+  readonly topic: 'endpoint' | 'admission' | 'policies' | 'version' | 'pool';
   readonly text: string;
 }
 

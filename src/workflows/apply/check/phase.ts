@@ -5,6 +5,7 @@ import { rejectPartialFirstBoot } from './first-boot.ts';
 import { checkOidcIssuers } from './issuers.ts';
 import { warnOfCidrMismatch } from './networks.ts';
 import { rejectLossOfPods } from './pod-capacity.ts';
+import { comparePools } from './pools.ts';
 import { checkMirrors, runPreflightChecks } from './preflight.ts';
 import { rejectMovedContainerdDirs } from './runtime-places.ts';
 import { warnOfPodsThatNeedOldLabels } from './selected-labels.ts';
@@ -22,4 +23,5 @@ export const CHECK_PHASE = definePhase('check', [
   rejectLossOfPods,
   warnOfPodsThatNeedOldLabels,
   checkOidcIssuers,
+  comparePools,
 ]);

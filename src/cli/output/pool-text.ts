@@ -1,0 +1,28 @@
+import { leftBehindTexts, type PoolStatus, poolAdvice, poolText } from '../../health/checks/status/pools.ts';
+import { listed } from '../../util/text.ts';
+import type { TextOptions } from '../io.ts';
+import { wrap } from './format.ts';
+
+/** A line for each pool, and then what to do about them. */
+export function poolLines(pools: readonly PoolStatus[], io: TextOptions): readonly string[] {
+  return [...pools.map(poolText), ...pools.flatMap(poolAdvice)].flatMap((text) => wrap(text, io, 'pool  ', 2));
+}
+
+/** The pools that a change leaves behind, each with the command that replaces its workers. */
+export function leftBehindLines(
+  pools: readonly PoolStatus[] = [],
+  io: TextOptions,
+  label = 'pool  ',
+): readonly string[] {
+  return leftBehindTexts(pools).flatMap((text) => wrap(text, io, label));
+}
+
+/** For the last line of a plan, which `--quiet` prints too; '' if no pool is outdated. */
+export function outdatedPoolsText(pools: readonly PoolStatus[] = []): string {
+  const names = pools.filter(({ outdated }) => outdated.length).map(({ name }) => name);
+  return names.length ? `; \`apply\` does not update the outdated workers of ${listed(names)}` : '';
+}
+
+/** Workers that get the current API endpoint when they are replaced, so that they need no advice for SSH. */
+export const workersWithOldEndpoint = (pools: readonly PoolStatus[] = []): readonly string[] =>
+  pools.flatMap(({ outdated, reasons }) => (reasons.includes('endpoint') ? outdated.map(({ name }) => name) : []));

@@ -1,0 +1,64 @@
+import { nodeNames } from '../config/cluster.ts';
+import { judgeUnlisted, leftBehindTexts, type UnlistedNodes } from '../health/checks/status/pools.ts';
+import { hasSecrets, poolOf } from '../health/state/pools.ts';
+import { nameOf } from '../kubernetes/api/manifest.ts';
+import type { Node } from '../kubernetes/api/objects.ts';
+import { listed } from '../util/text.ts';
+import type { ClusterDirectory } from './cluster-directory.ts';
+import { desiredPools, type PoolPki } from './pools.ts';
+import type { ReaderContext } from './reader.ts';
+
+/**
+ * Compares the Nodes that the cluster file does not list with their pools. It sends no request, and computes nothing without a pool.
+ * @param pki undefined if the cluster directory is out of date: then all workers are unknown
+ * @param nodes all Nodes of the cluster
+ */
+export async function observePools(
+  directory: ClusterDirectory,
+  pki: PoolPki | undefined,
+  nodes: readonly Node[],
+): Promise<UnlistedNodes> {
+  const unlisted = unlistedIn(directory, nodes);
+  const names = unlisted.flatMap((node) => poolOf(node) ?? []);
+  return judgeUnlisted(unlisted, pki ? await desiredPools(directory, pki, names) : new Map());
+}
+
+function unlistedIn({ loaded }: ClusterDirectory, nodes: readonly Node[]): readonly Node[] {
+  // the names of Node objects are in lower case
+  const names = new Set(nodeNames(loaded.cluster).map((name) => name.toLowerCase()));
+  return nodes.filter((node) => !names.has(nameOf(node)));
+}
+
+/**
+ * A text for each pool whose workers must be replaced: how many, why, and the command that replaces them.
+ * @param pki during a rotation, `rendered.identities` of the phase that the workers need
+ */
+export async function poolsLeftBehind(
+  directory: ClusterDirectory,
+  pki: PoolPki,
+  nodes: readonly Node[],
+): Promise<readonly string[]> {
+  return leftBehindTexts((await observePools(directory, pki, nodes)).pools);
+}
+
+/**
+ * Like `observePools`, with `--kubeconfig`.
+ * @returns also what could not be compared
+ */
+export async function observePoolsAsReader(
+  directory: ClusterDirectory,
+  { view, outdated, readPoolPki }: ReaderContext,
+): Promise<UnlistedNodes & { readonly unchecked: readonly string[] }> {
+  const nodes = [...view.nodes.values()];
+  const workers = unlistedIn(directory, nodes).filter(poolOf);
+  const withSecrets = workers.some(hasSecrets);
+  const pki = workers.length && !outdated ? await readPoolPki({ withSecrets }) : undefined;
+  const observed = await observePools(directory, pki, nodes);
+
+  const uncompared = observed.pools
+    .filter((pool) => pool.desired?.values.secrets === undefined)
+    .filter((pool) => pool.workers.some(({ object, state }) => hasSecrets(object) && state.kind === 'current'))
+    .map(({ name }) => name);
+  const text = `whether the registry logins and secret files of ${listed(uncompared)} are current: that needs the keys`;
+  return { ...observed, unchecked: uncompared.length ? [text] : [] };
+}
