@@ -53,7 +53,9 @@ test('`templates show` can be redirected to the copy, also without a cluster fil
   write(`templates/${SCHEDULER}`, '');
   const { stdout, stderr } = await run('templates', 'show', 'manifests/kube-scheduler.yaml');
   expect(stdout.split(/^\{\{! origin: built-in \w{12} \}\}\n/)).toEqual(['', BUILTIN]);
-  expect(stderr).toMatch(/bindAddress, .*clusterName, nodeName/);
+  expect(stderr).toBe('');
+  const { names } = JSON.parse((await run('templates', 'show', SCHEDULER, '-o', 'json')).stdout);
+  expect(names.join()).toMatch(/bindAddress,.*clusterName,.*controlPlaneNodes,.*nodeName/);
   expect(await run('templates', 'show', 'scheduler')).toMatchObject({ status: 64 });
 });
 

@@ -37,7 +37,7 @@ export async function listTemplates(options: CommonOptions): Promise<number> {
   return 0;
 }
 
-/** `templates show NAME`: prints the template. The variables that it can use go to stderr, so that stdout can be saved as a copy. */
+/** `templates show NAME`: prints the template. On a terminal, it also lists the variables that the template can use. */
 export async function showTemplate(options: CommonOptions, given = ''): Promise<number> {
   const io = processIo(options);
   const { all, versionsOf, loaded, diagnostics } = await findTemplates(workspace(options), options);
@@ -61,8 +61,12 @@ export async function showTemplate(options: CommonOptions, given = ''): Promise<
   const names = [...new Set([...viewNames.sort(), ...sharedNamesOf(name), ...values])];
 
   const text = source === 'cluster' ? read() : withOrigin(source, read());
-  io.result({ name: `${name}.hbs`, source, file, names, text }, () => text.replace(/\n$/, ''));
-  if (!io.isData) io.note(`names in this template: ${names.join(', ')}, and values.NAME for each of spec.values`);
+  if (io.isData) io.result({ name: `${name}.hbs`, source, file, names, text }, () => text);
+  // not as a result, in which the commands in comments would be adapted to this run
+  else io.out(text.replace(/\n$/, ''));
+
+  if (!io.isData && process.stdout.isTTY)
+    io.note(`names in this template: ${names.join(', ')}, and values.NAME for each of spec.values`);
   return 0;
 }
 

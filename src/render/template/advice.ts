@@ -1,22 +1,32 @@
-import { nearest } from '../../util/text.ts';
 import { EMITTERS } from './helpers.ts';
 import { COMMENT_TAG, problemAt, TAGS, type TemplateProblem } from './limits.ts';
 import type { TemplateKind } from './template.ts';
 
-/** Converts a name of Helm, Jinja or plain Handlebars to the one that our templates use: `.Values.a` → `values.a`. */
-function translateName(name: string): string {
-  if (/^(?:\$?\.|\$\w+)$/.test(name)) return 'this';
+/** Converts a name of Helm or Jinja to the one that our templates use: `.Values.a` → `values.a`. */
+export function translateName(name: string): string {
+  if (name === '.') return 'this';
   if (/^\$?\.?(?:Capabilities\.KubeVersion|Chart\.(?:App)?Version)/.test(name)) return 'kubernetesVersion';
   if (/^\$?\.?(?:Release|Chart)\.Name$/.test(name)) return 'clusterName';
   return name
-    .replace(/^(?:\$|@root)\./, '../')
-    .replace(/^(?:this|\$\w+)?\.(?![./])/, '')
-    .replace(/^((?:\.\.\/)*)(?:Values|spec\.values)\b/, '$1values');
+    .replace(/^\$\./, '@root.')
+    .replace(/^\.(?![./])|^\$(?=\w)/, '')
+    .replace(/^((?:\.\.\/)*|@root\.)(?:Values|spec\.values)\b/, '$1values');
 }
 
+const contentOf = (tag: string): string => tag.replace(/^\{+~?[-{&#]?|[-~]?\}+~?\}*$/g, '').trim();
+
 /** The quoted texts, words and pipes in a tag. */
-const wordsOf = (tag: string): readonly string[] =>
-  tag.replace(/^\{+[-~&#]?|[-~]?\}+$/g, '').match(/"(?:\\"|[^"])*"|'[^']*'|[^\s()|]+|\|/g) ?? [];
+const wordsOf = (tag: string): readonly string[] => contentOf(tag).match(/"(?:\\"|[^"])*"|'[^']*'|[^\s()|]+|\|/g) ?? [];
+
+/** An expression with our names, and with its parentheses. */
+const translated = (expression: string): string =>
+  expression.replace(/"(?:\\"|[^"])*"|'[^']*'|[^\s()]+/g, (word) => translateName(word));
+
+const FUNCTION = /^(?:eq|ne|and|or|not|default|join|lookup)\s/;
+
+/** An expression as one argument: a call needs parentheses. */
+const asArgument = (expression: string): string =>
+  FUNCTION.test(expression) ? `(${translated(expression)})` : translated(expression);
 
 /** The name that a tag most likely refers to. */
 function nameIn(tag: string): string {
@@ -26,12 +36,25 @@ function nameIn(tag: string): string {
 
 /** The arguments that `{{yaml …}}` or `{{word …}}` needs to insert the value that this tag was meant to insert. */
 function argumentsOf(tag: string): readonly string[] {
+  const content = contentOf(tag);
   const [helper = '', ...words] = wordsOf(tag);
-  if (!/^(?:yaml|word|flag)$/.test(helper) || !words.length || words.includes('|')) return [nameIn(tag)];
+  if (words.includes('|')) return [withPipes(nameIn(tag), words)];
+  if (FUNCTION.test(content) || content.startsWith('(')) return [asArgument(content)];
+  if (!/^(?:yaml|word|text|flag)$/.test(helper) || !words.length) return [nameIn(tag)];
 
-  const [first = '', ...rest] = words.map(translateName);
-  if (helper !== 'flag') return [first, ...rest];
-  return [first.startsWith('"') ? first.replace(/^"-*(.*)"$/, '"--$1="') : `"--" ${first} "="`, ...rest];
+  const all = translated(content.slice(helper.length).trim());
+  if (helper !== 'flag') return [all];
+  return [all.startsWith('"') ? all.replace(/^"-*([^"]*)"/, '"--$1="') : all.replace(/^\S+/, '"--" $& "="')];
+}
+
+/** Converts `| default 1` and `| join ","` to subexpressions. */
+function withPipes(name: string, words: readonly string[]): string {
+  let expression = name;
+  for (const [i, word] of words.entries()) {
+    const isConverted = words[i - 1] === '|' && (word === 'default' || word === 'join');
+    if (isConverted) expression = `(${word} ${expression} ${translateName(words[i + 1] ?? '""')})`;
+  }
+  return expression;
 }
 
 /** An item of `[a, b]` or `{a: b}`, with its tags and quoted texts. */
@@ -63,6 +86,7 @@ export function findTextLines(lines: readonly string[]): ReadonlySet<number> {
   return found;
 }
 
+const HAS_BLOCK_TAG = /\{\{~?\s*(?:[#/^>]|else\b)/;
 const YAML_LINE = /^ *((?:- +)*(?:(?:[\w./-]+|"[^"{]*"|\{\{[^{}]*\}\}): +)?)(.*)$/;
 
 /** The right form for a tag that inserts a value. In YAML, it includes the text around the tag. */
@@ -71,11 +95,12 @@ export function suggestInsertion(line: string, tag: string, kind: TemplateKind):
   if (kind === 'words' && wordsOf(tag)[0] === 'yaml')
     return `if this is the source of a YAML or JSON file, end its name with .yaml.hbs or .json.hbs; otherwise ${tagAdvice}`;
   if (kind !== 'yaml') return tagAdvice;
+  if (HAS_BLOCK_TAG.test(line)) return `${tagAdvice} as a complete value, or in a text in double quotes`;
 
   // `start` has the dashes and the key
   const [, start = '', rest = ''] = YAML_LINE.exec(line) ?? [];
   if (!rest.includes(tag)) return tagAdvice;
-  if (rest.startsWith('#')) return 'remove it from the comment, or write the comment as {{!-- … --}}';
+  if (rest.startsWith('#')) return tagAdvice.replace('yaml', 'text');
   const isFlowCollection = /^(?:\[|\{(?!\{))/.test(rest);
   if (isFlowCollection) {
     const item = rest.match(FLOW_ITEM)?.find((each) => each.includes(tag));
@@ -109,7 +134,7 @@ function suggestWholeValue(start: string, rest: string): string {
   return TRAILING_COMMENT.test(rest) ? `write ${form}, and move the comment to its own line` : `write ${form}`;
 }
 
-const NO_FUNCTIONS = 'there are no functions or pipes, so put the finished value or its default in spec.values';
+const NO_FUNCTIONS = 'there are no other functions, so put the finished value in spec.values';
 
 /** @param open the names of the blocks that were suggested and are not closed yet; it is updated */
 function suggestForHelm(line: string, tag: string, kind: TemplateKind, open: string[]): string {
@@ -119,40 +144,45 @@ function suggestForHelm(line: string, tag: string, kind: TemplateKind, open: str
 
   if (first.startsWith('/*')) return 'write a comment as {{! text }}';
   if (first === 'end') return `write {{/${open.pop() ?? 'if'}}}`;
-  if (first === 'else') return second ? `write {{else if ${name}}}` : 'write {{else}}';
-  if (/^(?:include|template|define|block|tpl)$/.test(first))
-    return 'a template cannot include others, so write the text here';
-  if (/^(?:if|unless|with|range|each)$/.test(first)) return suggestBlock(words, name, open);
+  if (first === 'else')
+    return second ? `write {{else if ${asArgument(contentOf(tag).replace(/^else\s+\w+\s*/, ''))}}}` : 'write {{else}}';
+  if (/^(?:include|template|define|block)$/.test(first)) {
+    const partial = second?.replace(/\W+/g, '-').replace(/^-|-$/g, '');
+    return `put the text in templates/partials/${partial}.hbs, and write {{> ${partial}}}`;
+  }
+  if (/^(?:if|unless|with|range|each)$/.test(first)) return suggestBlock(first, tag, open);
 
-  if (words.includes(':=')) return `there are no variables, so write ${name} where you need it`;
+  if (words.includes(':=')) return `write {{#with ${name} as |${translateName(first)}|}} … {{/with}}`;
   if (/^(?:Release|Chart|Files|Template|Capabilities)\b/.test(name))
     return `add it to spec.values, and write {{${EMITTERS[kind][0]} values.NAME}}`;
   if (first === 'printf') return `join values and texts as in {{${EMITTERS[kind][0]} ${name} ":" values.OTHER}}`;
   if (first === 'flag') return `write {{flag ${second} ${name}}}`;
 
   const functions = words.filter((word) => /^[a-z]\w*$/.test(word) && word !== name);
-  const isFormatting = functions.every((word) => /^(?:yaml|word|s?quote|toYaml|toJson|n?indent)$/.test(word));
+  const isFormatting = functions.every((word) =>
+    /^(?:yaml|word|text|default|join|s?quote|toYaml|toJson|n?indent)$/.test(word),
+  );
   return `${suggestInsertion(line, tag, kind)}${isFormatting ? '' : `; ${NO_FUNCTIONS}`}`;
 }
 
-function suggestBlock(words: readonly string[], name: string, open: string[]): string {
-  const block = blockFor(words);
+function suggestBlock(keyword: string, tag: string, open: string[]): string {
+  const block = keyword === 'range' ? 'each' : keyword;
   open.push(block);
 
-  const compares = words.some((word) => /^(?:eq|ne|[lg][te]|and|or)$/.test(word));
-  return `write {{#${block} ${name}}} on its own line${compares ? ', with a value that is true or false: there are no comparisons' : ''}`;
-}
-
-function blockFor([first, second]: readonly string[]): string {
-  if (first === 'range' || first === 'each') return 'each';
-  return first === 'unless' || second === 'not' ? 'unless' : 'if';
+  // `range $key, $item := .Values.map`
+  const [subject = '', variables = ''] = contentOf(tag).slice(keyword.length).split(':=').reverse();
+  const aliases = (variables.match(/\w+/g) ?? []).reverse().join(' ');
+  const isConvertible = FUNCTION.test(subject.trim()) && !subject.includes('|');
+  const argument = isConvertible ? asArgument(subject.trim()) : withPipes(nameIn(tag), wordsOf(tag));
+  const form = `write {{#${block} ${argument}${aliases && ` as |${aliases}|`}}}`;
+  return /\b[lg][te]\s/.test(subject) ? `${form} with a value that is true or false: only eq and ne compare` : form;
 }
 
 const MOST_PROBLEMS = 20;
 
 /** What only Helm has: `{{-` and `-}}`, its comments and keywords, names that begin with `$` or `.`, and pipes. */
 const HELM =
-  /^\{\{-|\s-\}\}$|^\{\{\s*(?:\/\*|(?:if|with|range|end|include|template|define)\b)|[\s{(](?:\$|\.(?![./]))|^(?!.* as \|).*\|/;
+  /^\{\{-|\s-\}\}$|^\{\{\s*(?:\/\*|(?:if|with|range|end|include|template|define)\b)|[\s{(](?:\$|\.[A-Za-z])|^\{\{\s*\.\s*\}|^(?!.* as \|).*\|/;
 
 /** Finds tags in the syntax of Helm, and blocks that do not match. Handlebars would only list the tokens that it expects. */
 export function findSyntaxProblems(source: string, kind: TemplateKind): readonly TemplateProblem[] {
@@ -201,8 +231,6 @@ export function findSyntaxProblems(source: string, kind: TemplateKind): readonly
 /** The right form for an argument that is not a valid name. */
 export function suggestName(name: string): string {
   if (translateName(name) !== name) return `write ${translateName(name)}`;
-  if (name.startsWith('@')) return 'in a loop, use this for the item, or the name of one of its fields';
-  const [first = '', ...rest] = name.split('.');
-  if (nearest(first, ['values']) && first !== 'values') return `write ${['values', ...rest].join('.')}`;
+  if (name.startsWith('@')) return 'write @index, @key, @first, @last or @root';
   return 'write values.NAME, with letters, digits, _ and - in NAME';
 }

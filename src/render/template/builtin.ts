@@ -1,7 +1,8 @@
 import Handlebars from 'handlebars/runtime.js';
 import { templates } from '../../generated/templates.ts';
+import { BLOCK_HELPERS } from './blocks.ts';
 import { makeTemplate } from './fill.ts';
-import { HELPERS } from './helpers.ts';
+import { INSERTING_HELPERS } from './helpers.ts';
 import { type CompiledTemplate, TEMPLATE_NAMES, type TemplateSet, templateKindOf } from './template.ts';
 
 /** The type of `handlebars/runtime.js`, which has no useful types itself. */
@@ -16,7 +17,7 @@ const runtime = Handlebars as unknown as Runtime;
 /** The built-in templates, precompiled by the build. */
 export function builtinTemplates(): TemplateSet {
   const instance = runtime.create();
-  instance.registerHelper(HELPERS);
+  instance.registerHelper({ ...INSERTING_HELPERS, ...BLOCK_HELPERS });
 
   return new Map(
     TEMPLATE_NAMES.map((name) => {

@@ -125,7 +125,7 @@ function unusedValues({ spec }: Cluster, context: RenderContext, rendered: reado
     valuesBelow(tree, parent).flatMap(([name, value]) => {
       const isDefault = value.origin.kind === 'profile';
       const { used, parents } = isDefault ? inAny : inScope;
-      if (used.has(name) || (isDefault && hasIdleSources)) return [];
+      if (used.has(name) || used.has('values') || (isDefault && hasIdleSources)) return [];
       return parents.has(name) ? findUnused(value, name, inScope) : [[name, value] as const];
     });
 
@@ -150,7 +150,7 @@ function unusedValues({ spec }: Cluster, context: RenderContext, rendered: reado
 
 /** The names of values, and those of the maps that contain them. */
 function indexNames(names: readonly string[]) {
-  const used = new Set(names.filter((name) => name.startsWith('values.')));
+  const used = new Set(names.filter((name) => /^values(?:\.|$)/.test(name)));
   const parents = new Set(
     [...used].flatMap((name) => [...name.matchAll(/[.[]/g)].map(({ index }) => name.slice(0, index))),
   );

@@ -1,96 +1,181 @@
 import Handlebars from 'handlebars';
-import { BootstrapError, type Diagnostic, errorAt, errorText, warningAt } from '../../util/errors.ts';
+import { BootstrapError, type Diagnostic, errorAt, errorText, placedError, warningAt } from '../../util/errors.ts';
+import { didYouMean } from '../../util/text.ts';
 import { findSyntaxProblems } from './advice.ts';
-import { BLOCKS, type Context, EMITTERS, HELPERS, lineMark } from './helpers.ts';
-import { findExcess, type TemplateProblem } from './limits.ts';
-import { lintTemplate, nameOf, walk } from './lint.ts';
-import { type FlagLine, type TemplateKind, templatePlace } from './template.ts';
+import { BLOCK_HELPERS } from './blocks.ts';
+import { FUNCTIONS } from './functions.ts';
+import { type Context, EMITTERS, INSERTING_HELPERS } from './helpers.ts';
+import { findExcess, newTally, type Tally, type TemplateProblem } from './limits.ts';
+import { lintTemplate, lintWholeValues } from './lint.ts';
+import { hasOldSyntax, markLines, rewrite, trimClosingTag } from './rewrite.ts';
+import { type Call, callsIn, isPartial, nameOf } from './syntax-tree.ts';
+import { type Partials, type TemplateKind, type TemplateText, templatePlace } from './template.ts';
+import { type Flags, flagLines, usedNames } from './uses.ts';
 
-/** A flag in the text: `    - --client-cert-auth=true`, or a line of ExecStart=. */
-const LITERAL_FLAG = /^\s*(?:- )?--([a-z0-9][a-z0-9-]*)=/;
+const MOST_ERRORS = 50;
 
 /**
- * Parses and validates a template. Only this module loads Handlebars' compiler.
- * @returns its syntax tree, the flags that it sets, and the names that it uses
- * @throws BootstrapError with all errors in the template and their places
+ * Parses and validates one file. Only this module loads Handlebars' compiler.
+ * @param srcName the number of a partial, which helpers get as a part of their place
  */
-export function parseTemplate(file: string, source: string, kind: TemplateKind) {
-  const excess = findExcess(source);
+function parseFile({ file, text }: TemplateText, kind: TemplateKind, tally: Tally, srcName?: string): hbs.AST.Program {
+  const excess = findExcess(text, tally);
   if (excess) throw invalid(file, [excess]);
 
   const reject = (problems: readonly TemplateProblem[]) => {
-    const explained = findSyntaxProblems(source, kind);
+    const explained = findSyntaxProblems(text, kind);
     return invalid(file, explained.length ? explained : problems.slice(0, MOST_ERRORS));
   };
 
   let ast: hbs.AST.Program;
   try {
-    ast = Handlebars.parseWithoutProcessing(source);
+    ast = Handlebars.parseWithoutProcessing(text, srcName ? { srcName } : {});
   } catch (error) {
     throw reject([parseProblem(error, kind)]);
   }
 
-  const problems = lintTemplate(ast, source, kind);
+  const problems = lintTemplate(ast, text, kind);
   if (problems.length) throw reject(problems);
 
-  // for a syntax tree, this only removes the whitespace around block tags
-  Handlebars.parse(ast as unknown as string);
+  // for a syntax tree, this only removes the whitespace around tags
+  return Handlebars.parse(ast as unknown as string);
+}
+
+/**
+ * Parses and validates a built-in template.
+ * @returns its syntax tree, the flags that it sets, and the names that it uses
+ * @throws BootstrapError with all errors in the template and their places
+ */
+export function parseTemplate(file: string, source: string, kind: TemplateKind) {
+  const ast = parseFile({ file, text: source }, kind, newTally());
+  const problems = kind === 'yaml' ? lintWholeValues(ast, source) : [];
+  if (problems.length) throw invalid(file, problems);
+
   const flags = flagLines(ast, source);
   const names = [...new Set(usedNames(ast))];
-  nameParams(ast, 0);
+  rewrite(ast);
   return { ast, flags, names };
 }
 
-const MOST_ERRORS = 50;
+interface Parsed extends TemplateText {
+  /** The name of a partial; '' for the template. */
+  readonly name: string;
+  readonly ast: hbs.AST.Program;
+}
 
 /**
- * Compiles a template of the user. Its result has marks with the lines of the template.
+ * Compiles a template of the user with the partials that it includes. Its result has marks with the lines of these files.
+ * @param partials from `findPartials` in src/operation; they have the format of the template
+ * @returns `sources`: the template, then its partials
  * @throws BootstrapError like `parseTemplate`
  */
-export function compileTemplate(file: string, source: string, kind: TemplateKind) {
-  const { ast, flags, names } = parseTemplate(file, source.replaceAll('\r\n', '\n'), kind);
+export function compileTemplate(file: string, source: string, kind: TemplateKind, partials: Partials = new Map()) {
+  const parsed = parseWithPartials({ file, text: source }, kind, partials);
+  const flags = flagsOf(parsed);
+  const names = [...new Set(parsed.flatMap(({ ast }) => usedNames(ast)))];
+  const warnings = parsed.flatMap(adjustBlocks);
 
-  const warnings: Diagnostic[] = [];
-  walk(ast, (node) => {
-    if (node.type === 'ContentStatement') markLine(node as Content);
-    const { type, path, inverse, loc } = node as hbs.AST.BlockStatement;
-    if (type !== 'BlockStatement' || nameOf(path) !== 'each' || !inverse) return;
-    const place = templatePlace(file, loc.start.line, loc.start.column + 1);
-    warnings.push(warningAt(place, 'the {{else}} of {{#each}} is never rendered', 'use {{#unless}} for an empty list'));
-  });
-
+  const functions = Object.fromEntries([...FUNCTIONS].map(([name, { run }]) => [name, run]));
+  const helpers = { ...INSERTING_HELPERS, ...BLOCK_HELPERS, ...functions };
   const instance = Handlebars.create();
-  instance.registerHelper(HELPERS);
-  return {
-    flags,
-    names,
-    warnings,
-    run: instance.compile<Context>(ast, { ...COMPILE_OPTIONS(kind), ignoreStandalone: true }),
+  instance.registerHelper(helpers);
+
+  const compiled = parsed.map(({ name, ast }, index) => {
+    markLines(ast, index);
+    rewrite(ast);
+    const options = { ...compileOptions(Object.keys(helpers)), data: true, ignoreStandalone: true };
+    return [name, instance.compile<Context>(ast, options)] as const;
+  });
+  const templates = Object.fromEntries(compiled);
+
+  // without these options, Handlebars prints a message for names such as `toString`
+  const options = { partials: templates, allowProtoMethodsByDefault: false, allowProtoPropertiesByDefault: false };
+  const sources: readonly TemplateText[] = parsed.map((each) => ({ file: each.file, text: each.text }));
+  return { flags, names, warnings, sources, run: (context: Context) => templates['']?.(context, options) ?? '' };
+}
+
+/** The template, then each partial that it includes, also indirectly. The limits apply to all of them together. */
+function parseWithPartials(template: TemplateText, kind: TemplateKind, partials: Partials): readonly Parsed[] {
+  const tally = newTally();
+  const parsed: Parsed[] = [];
+  const add = (name: string, file: string, given: string) => {
+    const text = given.replaceAll('\r\n', '\n');
+    const ast = parseFile({ file, text }, kind, tally, name && String(parsed.length));
+    parsed.push({ name, file, text, ast });
   };
+  add('', template.file, template.text);
+
+  // the list grows while it is read
+  for (const { ast } of parsed) {
+    for (const { name: tagName } of callsIn(ast).filter(isPartial)) {
+      const name = nameOf(tagName);
+      const partial = partials.get(withoutPath(name));
+      if (partial && !parsed.some((each) => each.name === name)) add(name, partial.file, partial.read());
+    }
+  }
+
+  rejectMissingPartials(parsed, partials);
+  return parsed;
 }
 
-interface Content extends hbs.AST.Node {
-  value: string;
-  readonly original: string;
+/** A tag can also have the path of a partial in its template folder. */
+const withoutPath = (name: string): string => name.replace(/^partials\/|\.hbs$/g, '');
+
+const placeOf = (file: string, { loc }: Call) => templatePlace(file, loc.start.line, loc.start.column + 1);
+
+function rejectMissingPartials(parsed: readonly Parsed[], partials: Partials): void {
+  const calls = parsed.flatMap(({ file, ast }) => callsIn(ast).map((call) => ({ file, call })));
+  const inline = calls.flatMap(({ call }) => (call.type === 'DecoratorBlock' ? nameOf(call.params[0]) : []));
+  const known = new Set(['@partial-block', ...inline, ...parsed.map(({ name }) => name)]);
+
+  // the block of `{{#> name}}` is the fallback for its partial, so that one may be missing
+  const missing = calls.find(({ call }) => call.type === 'PartialStatement' && !known.has(nameOf(call.name)));
+  if (!missing) return;
+
+  const name = withoutPath(nameOf(missing.call.name));
+  const path = `templates/partials/${/^\w+(?:[./-]\w+)*$/.test(name) ? name : 'NAME'}.hbs`;
+  const similar = didYouMean(name, [...partials.keys(), ...inline]);
+  const hint = similar ?? `create ${path} in the folder of a profile, or in the cluster directory`;
+  throw placedError(placeOf(missing.file, missing.call), `partial "${name}" does not exist`, hint);
 }
 
-function markLine(node: Content): void {
-  // the line break after a block tag was removed
-  const removed = node.original.split('\n').length - node.value.split('\n').length;
-  if (node.value) node.value = lineMark(node.loc.start.line + removed) + node.value;
+/** The flags of the template, including those in its partials. */
+function flagsOf(parsed: readonly Parsed[]): Flags {
+  const flagsByName = new Map<string, Flags>();
+  // a partial comes after the first file that includes it
+  for (const { name, ast, text } of parsed.toReversed())
+    flagsByName.set(
+      name,
+      flagLines(ast, text, (partial) => flagsByName.get(partial) ?? {}),
+    );
+  return flagsByName.get('') ?? {};
 }
 
+/** Corrects the whitespace of blocks, and removes each `else` that earlier releases did not render. */
+function adjustBlocks({ file, text, ast }: Parsed): readonly Diagnostic[] {
+  const lines = text.split('\n');
+  const warnings: Diagnostic[] = [];
+  for (const block of callsIn(ast)) {
+    trimClosingTag(block, lines);
+    if (nameOf(block.path) !== 'each' || !block.inverse || !hasOldSyntax(block)) continue;
+
+    block.inverse = { ...block.inverse, body: [], chained: false };
+    const hint = 'to render it for an empty list, add "as |item|" to the end of the opening tag';
+    warnings.push(warningAt(placeOf(file, block), 'the {{else}} of this {{#each}} is never rendered', hint));
+  }
+  return warnings;
+}
+
+function compileOptions(helpers: readonly string[]): CompileOptions {
+  const known = Object.fromEntries(helpers.map((name) => [name, true]));
+  const knownHelpers = { log: false, lookup: false, ...known } as KnownHelpers;
+  return { noEscape: true, data: false, knownHelpersOnly: true, knownHelpers };
+}
+
+/** For built-in templates. They only insert variables and switch blocks, so their lookups need no checks for missing parents. */
 export const COMPILE_OPTIONS = (kind: TemplateKind): CompileOptions => ({
-  noEscape: true,
+  ...compileOptions(EMITTERS[kind]),
   strict: true,
-  data: false,
-  knownHelpersOnly: true,
-  knownHelpers: {
-    ...Object.fromEntries([...EMITTERS[kind], ...BLOCKS].map((name) => [name, true])),
-    log: false,
-    lookup: false,
-    with: false,
-  } as KnownHelpers,
 });
 
 function invalid(file: string, problems: readonly TemplateProblem[]): BootstrapError {
@@ -112,98 +197,4 @@ function parseProblem(error: unknown, kind: TemplateKind): TemplateProblem {
     column: Number(atColumn ?? 0) + 1,
     message: `Handlebars cannot read this tag; write ${forms}`,
   };
-}
-
-/**
- * Rewrites the syntax tree for the helpers in helpers.ts:
- * - Each call gets the names of its arguments in the option `of`, for error messages: a helper otherwise gets only their values.
- * - `values.a.b` becomes `item["values.a.b"]`: Handlebars would throw an error without a place if `a` is missing.
- * @param loops the number of `each` blocks around it
- */
-function nameParams(program: hbs.AST.Program | undefined, loops: number): void {
-  for (const node of program?.body ?? []) {
-    if (node.type !== 'MustacheStatement' && node.type !== 'BlockStatement') continue;
-
-    const call = node as hbs.AST.BlockStatement;
-    const { loc, params } = call;
-    const names = params.map((param) => (isPath(param) ? param.original : ''));
-
-    for (const path of params.filter(isPath)) {
-      const parts = path.parts.length ? ['item', path.parts.join('.')] : ['item'];
-      // a name with more `../` than there are loops is redirected to a property that never exists, so that it is reported as missing
-      Object.assign(path, path.depth > loops ? { depth: 0, parts: ['missing'] } : { parts });
-    }
-
-    const value = { type: 'StringLiteral', value: names.join('\n'), original: '', loc };
-    call.hash = { type: 'Hash', pairs: [{ type: 'HashPair', key: 'of', value, loc }], loc };
-
-    nameParams(call.program, nameOf(call.path) === 'each' ? loops + 1 : loops);
-    nameParams(call.inverse, loops);
-  }
-}
-
-const isPath = (node: hbs.AST.Node): node is hbs.AST.PathExpression => node.type === 'PathExpression';
-
-/**
- * The names in a template; `servers[].name` for a field of the items in a list.
- * @param lists the names of the lists that the enclosing `each` blocks iterate over, outermost first
- */
-function usedNames(program: hbs.AST.Program | undefined, lists: readonly string[] = []): readonly string[] {
-  return (program?.body ?? []).flatMap((node) => {
-    if (node.type !== 'MustacheStatement' && node.type !== 'BlockStatement') return [];
-
-    const { path, params, program: inner, inverse } = node as hbs.AST.BlockStatement;
-    const names = params.filter(isPath).map(({ depth, parts }) => {
-      const list = lists.at(-1 - depth);
-      return (list === undefined ? parts : [`${list}[]`, ...parts]).join('.');
-    });
-
-    const within = nameOf(path) === 'each' ? [...lists, ...names] : lists;
-    return [...names.filter((name) => !name.endsWith('[]')), ...usedNames(inner, within), ...usedNames(inverse, lists)];
-  });
-}
-
-/** All flags that the template sets, with the names on which their values and the blocks around them depend. */
-function flagLines(ast: hbs.AST.Program, source: string): Readonly<Record<string, FlagLine>> {
-  const lines = source.split('\n');
-  const found: Record<string, FlagLine> = {};
-  const add = (name: string, line: number, uses: readonly string[]) => {
-    found[name] ??= { line, uses: [...new Set(uses)] };
-  };
-
-  const addLiteralFlags = (node: hbs.AST.Node, blockNames: readonly string[]) => {
-    for (let line = node.loc.start.line; line <= node.loc.end.line; line++) {
-      const name = LITERAL_FLAG.exec(lines[line - 1] ?? '')?.[1];
-      if (name) add(name, line, blockNames);
-    }
-  };
-
-  const addFlagTag = ({ path, params, loc }: hbs.AST.MustacheStatement, blockNames: readonly string[]) => {
-    const [name, ...values] = params;
-    if ((path as hbs.AST.PathExpression).original === 'flag' && name?.type === 'StringLiteral') {
-      add((name as hbs.AST.StringLiteral).value, loc.start.line, [...blockNames, ...values.flatMap(namesIn)]);
-    }
-  };
-
-  const visit = (program: hbs.AST.Program | undefined, blockNames: readonly string[]): void => {
-    for (const node of program?.body ?? []) {
-      if (node.type === 'ContentStatement') {
-        addLiteralFlags(node, blockNames);
-      } else if (node.type === 'MustacheStatement') {
-        addFlagTag(node as hbs.AST.MustacheStatement, blockNames);
-      } else if (node.type === 'BlockStatement') {
-        const block = node as hbs.AST.BlockStatement;
-        const inner = [...blockNames, ...namesIn(block.params[0])];
-        visit(block.program, inner);
-        visit(block.inverse, inner);
-      }
-    }
-  };
-
-  visit(ast, []);
-  return found;
-}
-
-function namesIn(node: hbs.AST.Expression | undefined): readonly string[] {
-  return node?.type === 'PathExpression' ? [(node as hbs.AST.PathExpression).original.replace(/^(?:\.\.\/)+/, '')] : [];
 }

@@ -1,21 +1,29 @@
 import { readKubernetesYaml } from '../../config/read/read-yaml.ts';
 import { child, type Segment, type Tree } from '../../config/tree.ts';
+import { BootstrapError, errorAt, type Located, type Origin, type Place, warningAt } from '../../util/errors.ts';
 import {
-  BootstrapError,
-  describeOrigin,
-  errorAt,
-  type Located,
-  type Origin,
-  type Place,
-  warningAt,
-} from '../../util/errors.ts';
-import { isMap, type Json } from '../../util/json.ts';
-import { didYouMean, listed } from '../../util/text.ts';
-import { type Context, checkSize, FillError, type FillState, LINE_MARKS, SLOT } from './helpers.ts';
-import { type Quote, quoteForJson, quoteForWords, quoteForYaml } from './quote.ts';
+  type Argument,
+  type Context,
+  checkBrackets,
+  checkSize,
+  FillError,
+  type FillState,
+  LINE_MARKS,
+  SLOT,
+} from './helpers.ts';
+import { hintFor } from './hints.ts';
+import { type Quote, quoteForWords } from './quote.ts';
 import { quoteForSystemd } from './quote-systemd.ts';
-import { NODE_NAMES, placeOfValue, type Scope, sharedNames, valuesOf } from './scope.ts';
-import { type Filled, type Template, type TemplateKind, templatePlace } from './template.ts';
+import { quoteForJson, quoteForYaml } from './quote-yaml.ts';
+import { type EarlyScope, type Scope, sharedNames, valuesOf } from './scope.ts';
+import {
+  type Filled,
+  placeOfResultLine,
+  type Template,
+  type TemplateKind,
+  type TemplateText,
+  templatePlace,
+} from './template.ts';
 
 /** A template that Handlebars has compiled. */
 export interface Fillable {
@@ -26,6 +34,8 @@ export interface Fillable {
   readonly isStrict?: boolean;
   /** The names that it uses; only for templates of the user. */
   readonly names?: readonly string[];
+  /** The template, then its partials; only for templates of the user. */
+  readonly sources?: readonly TemplateText[];
   readonly run: (context: Context) => string;
 }
 
@@ -51,54 +61,61 @@ const exhausted = new WeakMap<Fillable, BootstrapError>();
  * Fills a template, and quotes its values.
  * @throws BootstrapError with the line and the name of a missing or invalid value
  */
-export function fillTemplate(template: Fillable, view: object, scope: Scope): Filled {
-  const { file, builtin, isStrict = false } = template;
+export function fillTemplate(template: Fillable, view: object, scope: Scope | EarlyScope): Filled {
+  const { file, builtin, sources = [], isStrict = false } = template;
   if (exhausted.has(template)) throw exhausted.get(template);
 
-  const variables = builtin ? view : { ...sharedNames(scope), ...valuesOf(scope, template.names ?? []), ...view };
-  const state: FillState = { isStrict, insertions: [], warnings: new Map(), steps: 0, size: 0 };
+  const fileOf = (source: number) => sources[source]?.file ?? file;
+  const placeOf = ({ source, line, column }: Argument) => templatePlace(fileOf(source), line, column);
+  const subjectOf = ({ of }: Argument) => (of ? `"${of}"` : 'the text');
+
+  const root = builtin ? view : { ...sharedNames(scope), values: {}, ...valuesOf(scope, ['values']), ...view };
+  const state: FillState = { isStrict, root, insertions: [], warnings: new Map(), steps: 0, depth: 0, size: 0 };
   try {
-    const { text, lines } = readLineMarks(template.run({ item: variables, state }));
+    const { text, lines, files } = readLineMarks(template.run({ item: root, state }), fileOf);
     const quoted = insertValues(template, text, state);
     // the warnings are collected after `insertValues`, because quoting adds some
-    const warnings = [...state.warnings.values()].map(([{ of, line, column }, problem]) =>
-      warningAt(templatePlace(file, line, column), `"${of}" ${problem}`),
+    const warnings = [...state.warnings.values()].map(([argument, problem]) =>
+      warningAt(placeOf(argument), `${subjectOf(argument)} ${problem}`),
     );
-    return { file, text: quoted, lines, warnings };
+    return { file, text: quoted, lines, files, warnings };
   } catch (error) {
     if (!(error instanceof FillError)) throw error;
 
-    const { of, line, column } = error.argument;
-    const subject = of ? `"${of}"` : 'the text';
-    const message = `${subject} ${error.message}`;
+    const { argument } = error;
+    const hint = hintFor(error, root, scope, sources[argument.source]?.text ?? '');
     const failure = new BootstrapError(builtin ? 'internal' : 'cluster-file', `the template ${file} cannot be filled`, {
-      diagnostics: [errorAt(templatePlace(file, line, column), message, hintFor(error, variables, scope))],
+      diagnostics: [errorAt(placeOf(argument), `${subjectOf(argument)} ${error.message}`, hint)],
     });
     if (error.reason === 'limit' && !builtin) exhausted.set(template, failure);
     throw failure;
   }
 }
 
-/** Removes the line marks, and returns for each line of the result the line of the template that it comes from. */
-function readLineMarks(marked: string): Pick<Filled, 'text' | 'lines'> {
-  // line numbers and texts alternate in `parts`
+/** Removes the line marks, and returns for each line of the result the file and line that it comes from. */
+function readLineMarks(marked: string, fileOf: (source: number) => string): Pick<Filled, 'text' | 'lines' | 'files'> {
+  // each text in `parts` follows the numbers of its file and line
   const [start = '', ...parts] = marked.split(LINE_MARKS);
   const texts = [start];
   const lines = [1];
-  for (let i = 0; i < parts.length; i += 2) {
-    let line = Number(parts[i]);
-    const text = parts[i + 1] ?? '';
+  const files = [fileOf(0)];
+  for (let i = 0; i < parts.length; i += 3) {
+    const file = fileOf(Number(parts[i]));
+    let line = Number(parts[i + 1]);
+    const text = parts[i + 2] ?? '';
     lines[lines.length - 1] = line;
+    files[files.length - 1] = file;
     for (let end = text.indexOf('\n'); end >= 0; end = text.indexOf('\n', end + 1)) {
       line++;
       lines.push(line);
+      files.push(file);
     }
     texts.push(text);
   }
-  return { text: texts.join(''), lines };
+  return { text: texts.join(''), lines, files };
 }
 
-function quotingFor({ kind, name, builtin }: Fillable, text: string, state: FillState): Quote {
+function quotingFor({ kind, name, file, builtin }: Fillable, text: string, state: FillState): Quote {
   switch (kind) {
     case 'yaml':
       return quoteForYaml(state, builtin ? undefined : text);
@@ -107,7 +124,7 @@ function quotingFor({ kind, name, builtin }: Fillable, text: string, state: Fill
     case 'systemd':
       return quoteForSystemd(state);
     case 'words':
-      return quoteForWords(state, name);
+      return quoteForWords(state, name, file, text);
   }
 }
 
@@ -116,7 +133,7 @@ const LONE_SURROGATE = /\p{Cs}/u;
 function insertValues(template: Fillable, text: string, state: FillState): string {
   // each value still has a placeholder of one byte, which does not count
   let size = Buffer.byteLength(text) - state.insertions.length;
-  checkSize(size, state.insertions.at(-1) ?? { value: '', of: '', line: 1, column: 1 });
+  checkSize(size, state.insertions.at(-1) ?? { value: '', of: '', source: 0, line: 1, column: 1 });
   if (!state.insertions.length) return text;
 
   const quote = quotingFor(template, text, state);
@@ -127,6 +144,8 @@ function insertValues(template: Fillable, text: string, state: FillState): strin
     if (argument.of.includes('values.') && typeof argument.value === 'string' && LONE_SURROGATE.test(argument.value))
       throw new FillError(argument, 'is not valid Unicode text');
 
+    // HAProxy takes the text after the last colon as the port
+    if (!template.builtin && !template.name.endsWith('haproxy.cfg')) checkBrackets(state, argument, after);
     const value = quote(argument, before, after);
     size += Buffer.byteLength(value);
     if (!template.builtin) checkSize(size, argument);
@@ -135,37 +154,17 @@ function insertValues(template: Fillable, text: string, state: FillState): strin
   return (parts[0] + filled.join('')).slice(0, -1);
 }
 
-function hintFor({ argument: { of }, reason }: FillError, view: object, scope: Scope): string | undefined {
-  const name = of.replace(/^(?:\.\.\/)+/, '');
-  const place = placeOfValue(scope, name);
-  if (reason !== 'missing') return place && `it is set at ${describeOrigin(place.origin)}`;
-
-  const values = valuesOf(scope, [name, `values.${name}`, name.replace(/\.[^.]*$/, '')]);
-  if (Object.hasOwn(view, name) || Object.hasOwn(values, name))
-    return name === of ? `inside {{#each}}, write ../${of}` : 'write one "../" for each {{#each}} around it';
-  if (Object.hasOwn(values, `values.${name}`)) return `write values.${name}`;
-  if (NODE_NAMES.includes(name)) return 'this template belongs to the cluster, not to a node';
-
-  const names = Object.keys(view);
-  if (!place) return didYouMean(name, names) ?? `names in this template: ${listed(names, 100)}`;
-
-  const siblings = Object.entries(values)
-    .filter(([, value]) => isMap(value as Json))
-    .flatMap(([parent, map]) => Object.keys(map as object).map((key) => `${parent}.${key}`))
-    .filter((each) => each !== name);
-  const similar = didYouMean(name, siblings);
-  return [`set spec.${name} in the cluster file or in a profile`, similar].filter(Boolean).join(', or ');
-}
-
 /** Converts a place in the result to the place in the template. */
 export const originIn =
-  ({ file, lines }: Filled) =>
+  (filled: Filled) =>
   ({ line, column }: Place): Origin =>
-    templatePlace(file, lines[line - 1] ?? lines.at(-1) ?? 1, column).origin;
+    placeOfResultLine(filled, line, column).origin;
 
 /** The place in a template that a line of its last result comes from. */
 export function placeOfLine({ file, builtin, lastResult }: Template, line: number, column = 1): Located {
-  return builtin ? templatePlace(file, 1, 1) : templatePlace(file, lastResult()?.lines[line - 1] ?? line, column);
+  if (builtin) return templatePlace(file, 1, 1);
+  const filled = lastResult();
+  return filled ? placeOfResultLine(filled, line, column) : templatePlace(file, line, column);
 }
 
 const documents = new WeakMap<Filled, Tree | undefined>();

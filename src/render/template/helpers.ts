@@ -2,7 +2,7 @@ import { bytesInWords } from '../../util/text.ts';
 import { LIMITS } from './limits.ts';
 import type { TemplateKind } from './template.ts';
 
-/** Helpers that insert a value; lint.ts checks their positions. */
+/** Helpers that quote a value for the format. `text` inserts one too, but only where no quotes are needed. */
 export const EMITTERS: Readonly<Record<TemplateKind, readonly string[]>> = {
   yaml: ['yaml', 'flag'],
   json: ['yaml'],
@@ -10,31 +10,46 @@ export const EMITTERS: Readonly<Record<TemplateKind, readonly string[]>> = {
   words: ['word'],
 };
 
-export const BLOCKS: readonly string[] = ['if', 'unless', 'each'];
-
 /** The form of Kubernetes and etcd flags; other names could be confused with values. */
 export const FLAG_NAME = /^[a-z0-9][a-z0-9-]*$/;
 
 /** Stands for a value until the text around it is known, which determines the quoting. Text files cannot contain it. */
 export const SLOT = '\0';
 
-/** Marks the line of the template at which a text starts. The marker is half of a surrogate pair, which no text file can contain. */
-export const lineMark = (line: number): string => `\udfff${line};`;
-export const LINE_MARKS = /\udfff(\d+);/gu;
+/** Marks the file and line at which a text starts. The marker is half of a surrogate pair, which no text file can contain. */
+export const lineMark = (source: number, line: number): string => `\udfff${source}:${line};`;
+export const LINE_MARKS = /\udfff(\d+):(\d+);/gu;
 
 /** An argument of a tag, with its name and place in the template; line and column count from 1. */
 export interface Argument {
   readonly value: unknown;
   /** The name in the tag, such as `values.level`; '' for a literal. */
   readonly of: string;
+  /** 0 for the template, and from 1 for its partials. */
+  readonly source: number;
   readonly line: number;
   readonly column: number;
+  /** Where the name was looked up. */
+  readonly context?: Context;
+  /** The items and the literal separator from which `join` has made the value. */
+  readonly joined?: { readonly texts: readonly string[]; readonly separator: string };
+  /** It is inserted with `text`. */
+  readonly isText?: boolean;
+}
+
+/** The result of a subexpression. It keeps the name of the value, for messages. */
+export class Computed {
+  readonly argument: Argument;
+
+  constructor(argument: Argument) {
+    this.argument = argument;
+  }
 }
 
 /** A value that cannot be used at its place in a template. */
 export class FillError extends Error {
   readonly argument: Argument;
-  readonly reason: 'missing' | 'invalid' | 'limit';
+  readonly reason: 'missing' | 'invalid' | 'misplaced' | 'limit';
 
   constructor(argument: Argument, problem: string, reason: FillError['reason'] = 'invalid') {
     super(problem);
@@ -56,17 +71,21 @@ export class SpelledNumber {
 export interface FillState {
   /** Rejects values that only get a warning in copies of built-in templates, where earlier releases accepted them. */
   readonly isStrict: boolean;
+  /** The variables of the template: `@root`. */
+  readonly root: object;
   /** The value for each {@link SLOT}. */
   readonly insertions: Argument[];
-  /** By line of the template. */
-  readonly warnings: Map<number, readonly [argument: Argument, problem: string]>;
+  /** One for each line of the template. */
+  readonly warnings: Map<string, readonly [argument: Argument, problem: string]>;
   steps: number;
+  /** The open blocks and partials. */
+  depth: number;
   /** A lower bound for the length of the result. */
   size: number;
 }
 
 function warn(state: FillState, argument: Argument, problem: string): void {
-  state.warnings.set(argument.line, [argument, problem]);
+  state.warnings.set(`${argument.source}:${argument.line}`, [argument, problem]);
 }
 
 /**
@@ -84,25 +103,31 @@ export function checkSize(size: number, argument: Argument): void {
   throw new FillError(argument, `makes the result exceed the limit of ${bytesInWords(LIMITS.outputBytes)}`, 'limit');
 }
 
-/** The context of a template, or of one item in a loop. compile.ts prefixes all names with `item`. */
+/** The context of a template, a partial, a `with` block or one item in a loop. rewrite.ts prefixes names with `item`. */
 export interface Context {
   readonly item: unknown;
   readonly state: FillState;
+  /** What `../` refers to. */
+  readonly parent?: Context;
 }
 
-/** The last argument of each Handlebars helper. compile.ts puts the names of the other arguments into `hash.of`. */
-interface HelperOptions {
+/** The last argument of each Handlebars helper. rewrite.ts fills `hash`; `of` has the names of the other arguments. */
+export interface HelperOptions {
   readonly name: string;
-  readonly hash: { readonly of: string };
-  readonly loc: { readonly start: { readonly line: number; readonly column: number } };
-  fn(context: Context): string;
+  readonly hash: { readonly of: string; readonly [option: string]: string };
+  readonly loc: { readonly source?: string; readonly start: { readonly line: number; readonly column: number } };
+  /** `@index` and the other variables of the enclosing loop. */
+  readonly data?: object;
+  fn(context: Context, options?: { readonly data?: object; readonly blockParams: readonly unknown[] }): string;
   inverse(context: Context): string;
 }
 
-type Arguments = readonly [Argument, ...Argument[]];
+export type Arguments = readonly [Argument, ...Argument[]];
+type Run<T> = (given: Arguments, context: Context, options: HelperOptions) => T;
 
-function countStep(state: FillState, argument: Argument): void {
-  state.steps++;
+/** @throws FillError if the template has had too many */
+export function countSteps(state: FillState, argument: Argument, steps = 1): void {
+  state.steps += steps;
   if (state.steps <= LIMITS.steps) return;
   throw new FillError(
     argument,
@@ -111,22 +136,46 @@ function countStep(state: FillState, argument: Argument): void {
   );
 }
 
-/** Wraps `run` as a Handlebars helper: adds name and place to each argument, and rejects arguments without a value. */
-const helper = (run: (given: Arguments, context: Context, options: HelperOptions) => string) =>
-  function (this: Context, ...values: unknown[]): string {
+/** Handlebars has no literal for lists, and reads this as a name. */
+export const EMPTY_LIST = '[]';
+
+/** In the cluster file, a key without a value is the same as a missing one. */
+export const missingIfEmpty = (value: unknown, of: string): unknown =>
+  value === null && /(?:^|[./])values\./.test(of) ? undefined : value;
+
+/** Wraps `run` as a Handlebars helper, which also accepts missing values: adds name and place to each argument. */
+export const lenientHelper = <T>(run: Run<T>) =>
+  function (this: Context, ...values: unknown[]): T {
     const options = values.pop() as HelperOptions;
-    const { line, column } = options.loc.start;
-    const given = options.hash.of.split('\n').map((of, i) => ({ value: values[i], of, line, column: column + 1 }));
+    const { source = 0, start } = options.loc;
+    const given = options.hash.of.split('\n').map((of, i): Argument => {
+      const value = values[i];
+      if (value instanceof Computed) return value.argument;
 
-    if (options.name === 'flag' && given[0] && values[0] === undefined)
-      throw new FillError(given[0], `has no value; if it is the name of the flag, write {{flag "${given[0].of}" …}}`);
-    for (const argument of given) {
-      countStep(this.state, argument);
-      if (argument.value === undefined) throw new FillError(argument, 'has no value', 'missing');
-    }
+      const place = { source: Number(source), line: start.line, column: start.column + 1, context: this };
+      return { value: of === EMPTY_LIST ? [] : missingIfEmpty(value, of), of, ...place };
+    });
 
+    for (const argument of given) countSteps(this.state, argument);
     return run(given as unknown as Arguments, this, options);
   };
+
+/** @throws FillError if the argument has no value */
+export function required(argument: Argument): Argument {
+  if (argument.value === undefined) throw new FillError(argument, 'has no value', 'missing');
+  return argument;
+}
+
+/** Like {@link lenientHelper}, but rejects arguments without a value. */
+export const helper = <T>(run: Run<T>) =>
+  lenientHelper((given, context, options) => {
+    const [first] = given;
+    if (options.name === 'flag' && first.value === undefined)
+      throw new FillError(first, `has no value; if it is the name of the flag, write {{flag "${first.of}" …}}`);
+
+    given.forEach(required);
+    return run(given, context, options);
+  });
 
 function insert(state: FillState, argument: Argument): string {
   state.insertions.push(argument);
@@ -137,49 +186,40 @@ function insert(state: FillState, argument: Argument): string {
 function joinTexts(state: FillState, prefix: string, given: Arguments): Argument {
   const named = given.findLast(({ of }) => of !== '') ?? given[0];
   let value = prefix;
-  for (const argument of given) {
+  for (const [i, argument] of given.entries()) {
     const text = joinItems(state, argument);
+    checkBrackets(state, argument, given[i + 1]?.value);
     state.size += text.length;
     checkSize(state.size, argument);
     value += text;
   }
-  return { ...named, value };
+
+  const { joined: _, ...place } = named;
+  return { ...place, value };
 }
 
-const emit = helper((given, { state }) => insert(state, given.length > 1 ? joinTexts(state, '', given) : given[0]));
+/** Warns if a port follows the IPv6 address of a node. */
+export function checkBrackets(state: FillState, argument: Argument, next: unknown): void {
+  const isBeforePort = typeof next === 'string' && /^:(?:$|[\d\0])/.test(next);
+  if (isBeforePort && /(?:^|[./])address$/.test(argument.of) && /^[\da-f]*:[\da-f]*:/i.test(String(argument.value)))
+    warn(state, argument, 'is an IPv6 address, which needs brackets before a port; for a node, write urlHost');
+}
 
-/** All helpers by name. They throw {@link FillError}. */
-export const HELPERS = {
+const oneValue = (state: FillState, given: Arguments) => (given.length > 1 ? joinTexts(state, '', given) : given[0]);
+
+const emit = helper((given, { state }) => insert(state, oneValue(state, given)));
+
+/** The helpers that insert a value, by name. They throw {@link FillError}. */
+export const INSERTING_HELPERS = {
   yaml: emit,
   word: emit,
+  text: helper((given, { state }) => insert(state, { ...oneValue(state, given), isText: true })),
 
   // lint.ts ensures that a value follows the name; the default of `first` only satisfies the compiler
   flag: helper(([name, first = name, ...rest], { state }) => {
     if (typeof name.value !== 'string' || !FLAG_NAME.test(name.value))
       throw new FillError(name, 'is not a flag name; write a name without dashes in front, such as "v"');
     return insert(state, joinTexts(state, `--${name.value}=`, [first, ...rest]));
-  }),
-
-  if: helper(([test], context, { fn, inverse }) => (isTrue(context.state, test) ? fn(context) : inverse(context))),
-  unless: helper(([test], context, { fn, inverse }) => (isTrue(context.state, test) ? inverse(context) : fn(context))),
-
-  each: helper(([list], { state }, { fn }) => {
-    if (!Array.isArray(list.value))
-      throw new FillError(list, 'is not a list; write its value as [a, b] or [{name: a}, {name: b}]');
-
-    let text = '';
-    for (const item of list.value) {
-      if (item === null) throw new FillError(list, 'has an empty item');
-
-      countStep(state, list);
-      const before = state.size;
-      // always a new object: Handlebars skips a level of `../` if an item equals that of the outer loop
-      const part = fn({ item, state });
-      state.size = Math.max(state.size, before + part.replace(LINE_MARKS, '').length);
-      checkSize(state.size, list);
-      text += part;
-    }
-    return text;
   }),
 };
 
@@ -210,11 +250,16 @@ export function joinItems(state: FillState, argument: Argument): string {
   return texts.join(',');
 }
 
-/** Rejects numbers, so that a 0 cannot disable a block by accident. */
-function isTrue(state: FillState, argument: Argument): boolean {
-  const { value } = argument;
-  if (typeof value === 'number' || value instanceof SpelledNumber)
-    throw new FillError(argument, 'is a number, not true or false');
+/** Whether a value is a map, and not a list or a scalar. */
+export const isValueMap = (value: unknown): value is Readonly<Record<string, unknown>> =>
+  typeof value === 'object' && value !== null && !Array.isArray(value) && !(value instanceof SpelledNumber);
+
+/** Rejects numbers other than counters, so that a 0 cannot disable a block by accident. */
+export function isTrue(state: FillState, argument: Argument): boolean {
+  const { value, of } = required(argument);
+  const isNumber = typeof value === 'number' || value instanceof SpelledNumber;
+  if (isNumber && !/^@(?:\.\.\/)*index$|\.length$/.test(of))
+    throw new FillError(argument, `is a number, not true or false; compare it: (ne ${of || value} 0)`);
   if (typeof value === 'string' && /^(?:false|no|off)$/i.test(value))
     warn(state, argument, `is the text "${value}", which counts as true; write false without quotes`);
   return Array.isArray(value) ? value.length > 0 : Boolean(value);

@@ -1,6 +1,6 @@
 import type { Cluster } from '../../config/cluster.ts';
 import { type Diagnostic, warningAt } from '../../util/errors.ts';
-import { type Filled, templatePlace } from './template.ts';
+import { type Filled, placeOfResultLine } from './template.ts';
 
 /** The value of the key `image`, in block or flow style. */
 const IMAGE = /(?:^ *(?:- )?|[{,] *)"?image"?: +["']?([^\s"',}]+)/;
@@ -22,14 +22,10 @@ const releaseOf = (tag: string) => tag.replace(/^v|[-+_].*/g, '');
  * Warns about images in a template of the user that do not follow the cluster's versions.
  * @param view the values for the built-in template, which include the images that it would use
  */
-export function checkImages(
-  { file, text, lines }: Filled,
-  { version }: Cluster,
-  view: object = {},
-): readonly Diagnostic[] {
-  const used = text.split('\n').flatMap((line, i) => {
+export function checkImages(filled: Filled, { version }: Cluster, view: object = {}): readonly Diagnostic[] {
+  const used = filled.text.split('\n').flatMap((line, i) => {
     const image = (IMAGE.exec(line) ?? PATCHED_IMAGE.exec(line))?.[1];
-    return image ? { image, ...splitImage(image), line: lines[i] ?? 1 } : [];
+    return image ? { image, ...splitImage(image), line: i + 1 } : [];
   });
 
   const desired = Object.entries(view)
@@ -51,6 +47,6 @@ export function checkImages(
     if (!wanted || releaseOf(tag) === releaseOf(wanted.tag)) return [];
 
     const message = `the image ${image} does not have the cluster's version, ${wanted.tag}`;
-    return warningAt(templatePlace(file, line, 1), message, `write ${wanted.form}, which follows upgrades`);
+    return warningAt(placeOfResultLine(filled, line), message, `write ${wanted.form}, which follows upgrades`);
   });
 }

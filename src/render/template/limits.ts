@@ -1,9 +1,10 @@
-/** Limits of one template. The built-in ones need less than a twentieth of each; docs/reference/templates.md lists them. */
+/** Limits of one template with its partials. The built-in ones need less than a twentieth of each; docs/reference/templates.md lists them. */
 export const LIMITS = {
+  characters: 1024 * 1024,
   tags: 4000,
   /** Names and texts in all tags. */
   arguments: 8000,
-  /** Blocks inside each other; each `else if` is one more. */
+  /** Blocks and partials, or parentheses, inside each other; each `else if` is one more. */
   depth: 64,
   /** Characters in a line with a tag. */
   line: 4096,
@@ -35,15 +36,31 @@ export function problemAt(source: string, offset: number, message: string): Temp
   return { line: lines.length, column: (lines.at(-1)?.length ?? 0) + 1, message };
 }
 
-/** The first limit that the text exceeds. This runs before the parser, which would need too much time or memory. */
-export function findExcess(source: string): TemplateProblem | undefined {
-  return findExcessInText(source) ?? findExcessInTags(source);
+/** What a template and its partials have used so far. */
+export interface Tally {
+  characters: number;
+  tags: number;
+  words: number;
+}
+
+export const newTally = (): Tally => ({ characters: 0, tags: 0, words: 0 });
+
+/**
+ * The first limit that the text exceeds. This runs before the parser, which would need too much time or memory.
+ * @param tally is updated
+ */
+export function findExcess(source: string, tally: Tally): TemplateProblem | undefined {
+  return findExcessInText(source, tally) ?? findExcessInTags(source, tally);
 }
 
 const excess = (source: string, offset: number, what: string, hint: string) =>
   problemAt(source, offset, `exceeds the limit of ${what}; ${hint}`);
 
-function findExcessInText(source: string): TemplateProblem | undefined {
+function findExcessInText(source: string, tally: Tally): TemplateProblem | undefined {
+  tally.characters += source.length;
+  if (tally.characters > LIMITS.characters)
+    return excess(source, 0, '1 MiB for a template with its partials', 'split the template');
+
   for (const { 0: blanks, index } of source.matchAll(/\s{2,}/g))
     if (blanks.length > LIMITS.blanks) return excess(source, index, `${LIMITS.blanks} blanks in a row`, 'remove some');
 
@@ -51,20 +68,18 @@ function findExcessInText(source: string): TemplateProblem | undefined {
     if (line.length > LIMITS.line && line.includes('{{'))
       return excess(source, index, `${LIMITS.line} characters in a line with a tag`, 'move long texts to spec.values');
 
-  let tags = 0;
   for (const { index } of source.matchAll(/\{\{/g)) {
-    tags++;
-    if (tags > LIMITS.tags)
+    tally.tags++;
+    if (tally.tags > LIMITS.tags)
       return excess(source, index, `${LIMITS.tags} tags`, 'use {{#each}} with a list in spec.values');
   }
   return undefined;
 }
 
-function findExcessInTags(source: string): TemplateProblem | undefined {
+function findExcessInTags(source: string, tally: Tally): TemplateProblem | undefined {
   /** The depth before each open block. */
   const open: number[] = [];
   let depth = 0;
-  let words = 0;
   for (const { 0: tag, index } of source.matchAll(TAGS)) {
     if (COMMENT_TAG.test(tag)) continue;
 
@@ -78,10 +93,27 @@ function findExcessInTags(source: string): TemplateProblem | undefined {
     }
     if (depth > LIMITS.depth) return excess(source, index, `${LIMITS.depth} nested blocks`, 'close some blocks first');
 
-    // the first word is the helper
-    words += (tag.match(WORDS_IN_TAG)?.length ?? 1) - 1;
-    if (words > LIMITS.arguments)
-      return excess(source, index, `${LIMITS.arguments} arguments in all tags`, 'split the template');
+    const inArguments = findExcessInArguments(tag, tally);
+    if (inArguments) return excess(source, index, inArguments, 'split the template');
   }
   return undefined;
+}
+
+/** @returns the limit */
+function findExcessInArguments(tag: string, tally: Tally): string | undefined {
+  if (hasDeepParentheses(tag)) return `${LIMITS.depth} nested parentheses`;
+
+  // the first word is the helper
+  tally.words += (tag.match(WORDS_IN_TAG)?.length ?? 1) - 1;
+  return tally.words > LIMITS.arguments ? `${LIMITS.arguments} arguments in all tags` : undefined;
+}
+
+function hasDeepParentheses(tag: string): boolean {
+  let depth = 0;
+  for (const [token] of tag.matchAll(/"(?:\\"|[^"])*"|'(?:\\'|[^'])*'|\[[^\]]*\]|[()]/g)) {
+    if (token === '(') depth++;
+    if (token === ')') depth--;
+    if (depth > LIMITS.depth) return true;
+  }
+  return false;
 }

@@ -1,181 +1,166 @@
 import { findTextLines, OUTSIDE_OF_BLOCK, suggestInsertion, suggestName } from './advice.ts';
-import { BLOCKS, EMITTERS, FLAG_NAME } from './helpers.ts';
-import type { TemplateProblem } from './limits.ts';
+import { BLOCKS } from './blocks.ts';
+import { FUNCTIONS } from './functions.ts';
+import { EMITTERS, FLAG_NAME } from './helpers.ts';
+import { LIMITS, type TemplateProblem } from './limits.ts';
+import { isWholeValue } from './quote-yaml.ts';
+import { argumentsIn, type Call, callsIn, isCall, isPartial, isPath, type Node, nameOf } from './syntax-tree.ts';
 import type { TemplateKind } from './template.ts';
 
-type Node = hbs.AST.Node;
 type Problems = readonly TemplateProblem[];
 
-/** Where a complete YAML scalar may be: after `- ` and `key: `; the key may come from a helper too. */
-const YAML_BEFORE = /^ *(?:- +)*(?:(?:[\w./-]+|"[\w./ -]+"|\{\{yaml [^{}]*\}\}): +)?$/;
-const YAML_AFTER_KEY = /^:(?: |$)/;
-const LIST_ITEM = /^ *(?:- +)+$/;
-
-/** A valid name: `this`, a name in the view, or `values.a.b`. Each leading `../` leaves one `each`; `..` is the item of the outer loop. */
-const PATH = /^(?:this|(?:\.\.\/)*(?:\.\.|[A-Za-z][\w-]*|values(?:\.[A-Za-z][\w-]*)+))$/;
-
 /**
- * Ensures that a template can only insert complete, quoted values, so that a value cannot change the structure of the result (`a: b` in
- * `--f={{x}}` would turn a list item into a map).
+ * Ensures that a template inserts values only through helpers that quote them. The right quotes depend on the text around a tag, so
+ * they are chosen, and its position is checked, after the template has run.
  * @param ast from Handlebars' `parseWithoutProcessing`
  */
 export function lintTemplate(ast: hbs.AST.Program, source: string, kind: TemplateKind): Problems {
-  const lines = source.split('\n');
-  const textLines = findTextLines(kind === 'yaml' ? lines : []);
+  const adviceFor = adviser(source, kind);
+  const lintCall = (call: Call): Problems => {
+    if (call.type === 'MustacheStatement') return lintEmitter(call as hbs.AST.MustacheStatement, kind, adviceFor);
+    if (call.type === 'BlockStatement') return lintBlock(call);
+    return isPartial(call) ? lintPartial(call) : lintDecorator(call);
+  };
 
-  const nodes: Node[] = [];
-  walk(ast, (node) => nodes.push(node));
-  const comments = nodes.filter((node) => node.type === 'CommentStatement');
-
-  const problems = [
-    ...nodes.flatMap((node) => lintNode(node, kind, lines, textLines)),
-    ...lintBlockLines(lines, comments),
-    ...comments.flatMap((node) => lintComment(node, lines)),
-  ];
+  const problems = callsIn(ast).flatMap(lintCall);
   return problems.sort((a, b) => a.line - b.line || a.column - b.column);
 }
 
-/** Calls `visit` for every statement, outer ones first. */
-export function walk(program: hbs.AST.Program | undefined, visit: (node: Node) => void): void {
-  for (const node of program?.body ?? []) {
-    visit(node);
-    if (node.type !== 'BlockStatement') continue;
-    walk((node as hbs.AST.BlockStatement).program, visit);
-    walk((node as hbs.AST.BlockStatement).inverse, visit);
-  }
+/** Ensures that each tag of a built-in YAML template is a complete value. To save time, their results are not checked. */
+export function lintWholeValues(ast: hbs.AST.Program, source: string): Problems {
+  const lines = source.split('\n');
+  const adviceFor = adviser(source, 'yaml');
+  return callsIn(ast).flatMap((node) => {
+    if (node.type !== 'MustacheStatement') return [];
+
+    const { start, end } = node.loc;
+    const name = nameOf(node.path);
+    const line = lines[start.line - 1] ?? '';
+    const before = line.slice(0, start.column).replace(/\{\{yaml [^{}]*\}\}/, 'key');
+    const isInPlace = name === 'yaml' || /^ *(?:- +)+$/.test(before);
+    if (isInPlace && isWholeValue(before, line.slice(end.column))) return [];
+
+    const message = `{{${name}}} must be a complete value after "key: " or "- ", with nothing else in it`;
+    return [problemAtNode(node, message, adviceFor(node))];
+  });
+}
+
+/** Returns a function that shows the right form of a tag. */
+function adviser(source: string, kind: TemplateKind): (tag: Node) => string {
+  const lines = source.split('\n');
+  const textLines = findTextLines(kind === 'yaml' ? lines : []);
+  return ({ loc: { start, end } }) => {
+    const line = lines[start.line - 1] ?? '';
+    if (textLines.has(start.line)) return OUTSIDE_OF_BLOCK;
+    return suggestInsertion(line, line.slice(start.column, end.line === start.line ? end.column : undefined), kind);
+  };
 }
 
 function problemAtNode({ loc }: Node, message: string, hint?: string): TemplateProblem {
   return { line: loc.start.line, column: loc.start.column + 1, message: hint ? `${message}; ${hint}` : message };
 }
 
-function lintNode(node: Node, kind: TemplateKind, lines: readonly string[], textLines: ReadonlySet<number>): Problems {
-  switch (node.type) {
-    case 'ContentStatement':
-    case 'CommentStatement':
-      return [];
-    case 'MustacheStatement':
-      return lintEmitter(node as hbs.AST.MustacheStatement, kind, lines, textLines);
-    case 'BlockStatement':
-      return lintBlock(node as hbs.AST.BlockStatement);
-    default:
-      return [problemAtNode(node, 'partials and decorators are not supported', 'write the text here')];
-  }
-}
-
-export function nameOf(path: Node): string {
-  return 'original' in path ? String(path.original) : path.type;
-}
-
-function lintEmitter(
-  node: hbs.AST.MustacheStatement,
-  kind: TemplateKind,
-  lines: readonly string[],
-  textLines: ReadonlySet<number>,
-): Problems {
+function lintEmitter(node: hbs.AST.MustacheStatement, kind: TemplateKind, adviceFor: (tag: Node) => string): Problems {
   const name = nameOf(node.path);
   const emitters = EMITTERS[kind];
-  const line = lines[node.loc.start.line - 1] ?? '';
-  const advice = () =>
-    textLines.has(node.loc.start.line)
-      ? OUTSIDE_OF_BLOCK
-      : suggestInsertion(line, line.slice(node.loc.start.column, node.loc.end.column), kind);
-
-  if (!node.escaped) return [problemAtNode(node, `triple braces and "&" are not supported; ${advice()}`)];
-  if (node.strip.open || node.strip.close) return [problemAtNode(node, '"~" is not supported: it joins lines')];
-  if (!emitters.includes(name)) {
-    const helpers = node.params.length ? `; the helpers are ${emitters.join(', ')}` : '';
-    return [problemAtNode(node, `{{${name}}} does not quote its value${helpers}`, advice())];
+  if (!node.escaped) return [problemAtNode(node, 'triple braces and "&" are not supported', adviceFor(node))];
+  if (!emitters.includes(name) && name !== 'text') {
+    const helpers = node.params.length && !FUNCTIONS.has(name) ? `; the helpers are ${emitters.join(', ')}` : '';
+    return [problemAtNode(node, `{{${name || '(…)'}}} does not quote its value${helpers}`, adviceFor(node))];
   }
-  if (node.loc.start.line !== node.loc.end.line) return [problemAtNode(node, `{{${name}}} must be on one line`)];
-
-  const problems = [...lintParams(node, name === 'flag' ? 2 : 1), ...(name === 'flag' ? lintFlagName(node) : [])];
-  if (kind !== 'yaml' || isWholeValue(node, name, line)) return problems;
-  return [
-    ...problems,
-    problemAtNode(
-      node,
-      `{{${name}}} must be a complete value after "key: " or "- ", with nothing else in it`,
-      advice(),
-    ),
-  ];
+  return [...lintParams(node, name === 'flag' ? 2 : 1), ...(name === 'flag' ? lintFlagName(node) : [])];
 }
 
-function lintFlagName({ params: [name, value] }: hbs.AST.MustacheStatement): Problems {
+function lintFlagName({ params: [name, value] }: Call): Problems {
   if (name?.type !== 'StringLiteral' || !value || FLAG_NAME.test(nameOf(name))) return [];
   const meant = nameOf(name)
     .replace(/(?<=[a-z])(?=[A-Z])|[^A-Za-z0-9]+/g, '-')
     .replace(/^-|-$/g, '')
     .toLowerCase();
-  return [problemAtNode(name, `"${nameOf(name)}" is not a flag name`, `write {{flag "${meant}" ${nameOf(value)}}}`)];
+  const form = `{{flag "${meant}" ${nameOf(value) || '…'}}}`;
+  return [problemAtNode(name, `"${nameOf(name)}" is not a flag name`, `write ${form}`)];
 }
 
-function isWholeValue({ loc }: Node, name: string, line: string): boolean {
-  const before = line.slice(0, loc.start.column);
-  const after = line.slice(loc.end.column);
-  const endsLine = after.trim() === '';
-  if (name === 'flag') return LIST_ITEM.test(before) && endsLine;
-
-  const isKey = /^ *(?:- )*$/.test(before) && YAML_AFTER_KEY.test(after);
-  return YAML_BEFORE.test(before) && (endsLine || isKey);
+/** Arguments as they are written, without the content of subexpressions. */
+function written(params: readonly Node[]): string {
+  return params.map((each) => (each.type === 'StringLiteral' ? `"${nameOf(each)}"` : nameOf(each) || '(…)')).join(' ');
 }
 
-function lintBlock(node: hbs.AST.BlockStatement): Problems {
+function lintBlock(node: Call): Problems {
   const name = nameOf(node.path);
-  if (!BLOCKS.includes(name))
-    return [problemAtNode(node, `{{#${name}}} is unknown; the blocks are ${BLOCKS.join(', ')}`)];
+  if (FUNCTIONS.has(name))
+    return [problemAtNode(node, `{{#${name}}} is not a block`, `write {{#if (${name} ${written(node.params)})}}`)];
 
-  const problems: TemplateProblem[] = [];
-  const strips = [node.openStrip, node.inverseStrip, node.closeStrip].some((strip) => strip?.open || strip?.close);
-  if (strips) problems.push(problemAtNode(node, '"~" is not supported: it joins lines'));
-  if (node.program?.blockParams?.length)
-    problems.push(
-      problemAtNode(node, '"as |name|" is not supported', 'write this for the item, or the name of one of its fields'),
-    );
-  return [...problems, ...lintParams(node, 1)];
+  const mostAliases = BLOCKS.get(name);
+  if (mostAliases === undefined)
+    return [problemAtNode(node, `{{#${name}}} is unknown; the blocks are ${[...BLOCKS.keys()].join(', ')}`)];
+  if ((node.program?.blockParams?.length ?? 0) > mostAliases || node.inverse?.blockParams?.length) {
+    const forms = 'write {{#each LIST as |item key|}} or {{#with VALUE as |name|}}';
+    return [problemAtNode(node, `{{#${name}}} has no values for these names in "as |…|"`, forms)];
+  }
+  return lintParams(node, 1);
 }
 
-function lintParams(node: hbs.AST.MustacheStatement | hbs.AST.BlockStatement, expectedCount: number): Problems {
+function lintParams(node: Call, expectedCount: number): Problems {
   const name = nameOf(node.path);
   const arity = expectedCount === 1 ? 'one value' : 'a name and a value';
   const isBlock = node.type === 'BlockStatement';
-  // more arguments are allowed if they join values with a literal text
-  const isJoined = !isBlock && node.params.slice(expectedCount - 1).some(({ type }) => type === 'StringLiteral');
-
+  const values = node.params.slice(expectedCount - 1);
   const start = `${isBlock ? '#' : ''}${name}${expectedCount > 1 ? ' "name"' : ''}`;
+  if (values.length > 1 && values[0] && isPath(values[0]) && FUNCTIONS.has(nameOf(values[0])))
+    return [problemAtNode(node, `${nameOf(values[0])} needs parentheses`, `write {{${start} (${written(values)})}}`)];
+
+  // more arguments are allowed if they join values with a literal text
+  const isJoined = !isBlock && values.some(({ type }) => type === 'StringLiteral');
   const form = `write {{${start} values.NAME}}`;
-  const joined = isBlock ? '' : `, or {{${start} values.A ":" values.B}} to join values with a text`;
+  const several = isBlock ? '(eq values.A "b")}} to compare' : 'values.A ":" values.B}} to join values with a text';
 
   const problems: TemplateProblem[] = [];
-  if (node.params.length !== expectedCount && !isJoined)
-    problems.push(problemAtNode(node, `{{${name}}} takes ${arity}`, form + joined));
+  if (values.length !== 1 && !isJoined)
+    problems.push(problemAtNode(node, `{{${name}}} takes ${arity}`, `${form}, or {{${start} ${several}`));
   if (node.hash?.pairs.length) problems.push(problemAtNode(node, `{{${name}}} takes no options`, form));
-  return [...problems, ...node.params.flatMap((param) => lintParam(param, form))];
+  return [...problems, ...node.params.flatMap(lintArgument)];
 }
 
-function lintParam(param: Node, form: string): Problems {
-  if (param.type === 'SubExpression') return [problemAtNode(param, 'a helper cannot be used inside another', form)];
-  const isName = param.type !== 'PathExpression' || PATH.test(nameOf(param));
-  return isName ? [] : [problemAtNode(param, `"${nameOf(param)}" is not a name`, suggestName(nameOf(param)))];
+function lintArgument(node: Node): Problems {
+  if (isCall(node)) return lintSubexpression(node);
+  if (!isPath(node) || isName(node)) return [];
+  return [problemAtNode(node, `"${nameOf(node)}" is not a name`, suggestName(nameOf(node)))];
 }
 
-const BLOCK_TAG_START = /(?<!\\)\{\{~?(?:[#/^]|\s*else\b)/;
-
-const ONLY_ONE_TAG = /^\s*\{\{[^{}]*\}\}\s*$/;
-
-/** Block tags on the same line as text would add or remove blank lines. */
-function lintBlockLines(lines: readonly string[], comments: readonly Node[]): Problems {
-  const inComment = new Uint8Array(lines.length);
-  for (const { loc } of comments) inComment.fill(1, loc.start.line - 1, loc.end.line);
-  return lines.flatMap((line, i) => {
-    const column = line.search(BLOCK_TAG_START);
-    if (inComment[i] || column < 0 || ONLY_ONE_TAG.test(line)) return [];
-    return [{ line: i + 1, column: column + 1, message: 'a block tag must stand alone on its line' }];
-  });
+function isName({ data, parts }: hbs.AST.PathExpression): boolean {
+  const [first = ''] = parts;
+  if (parts.length > LIMITS.depth || parts.some((part) => /^__proto__$|\p{Cc}/u.test(part))) return false;
+  if (data) return first === 'root' || (parts.length === 1 && ['index', 'key', 'first', 'last'].includes(first));
+  return !first.startsWith('$');
 }
 
-function lintComment(node: Node, lines: readonly string[]): Problems {
-  const before = lines[node.loc.start.line - 1]?.slice(0, node.loc.start.column) ?? '';
-  const after = lines[node.loc.end.line - 1]?.slice(node.loc.end.column) ?? '';
-  return before.trim() || after.trim() ? [problemAtNode(node, 'a comment must stand alone on its lines')] : [];
+function lintSubexpression(node: Call): Problems {
+  const name = nameOf(node.path);
+  const form = FUNCTIONS.get(name)?.form;
+  if (!form) {
+    const hint = `the helpers in parentheses are ${[...FUNCTIONS.keys()].join(', ')}`;
+    return [problemAtNode(node, `"${name}" cannot be used inside another helper`, hint)];
+  }
+
+  const { length } = node.params;
+  const hasRightCount = form.includes('…') ? length >= form.length - 1 : length === form.length;
+  if (hasRightCount && !node.hash) return node.params.flatMap(lintArgument);
+  return [problemAtNode(node, `${name} has the wrong arguments`, `write (${name} ${form.join(' ')})`)];
+}
+
+function lintPartial(node: Call): Problems {
+  const name = nameOf(node.name);
+  if (!name)
+    return [problemAtNode(node, 'a value cannot choose a partial', 'write {{#if (eq values.A "b")}}{{> NAME}}{{/if}}')];
+  if (node.params.length > 1 || node.hash?.pairs.some(({ key }) => !/^[A-Za-z][\w-]*$/.test(key)))
+    return [problemAtNode(node, `{{> ${name}}} has the wrong arguments`, `write {{> ${name} CONTEXT name=VALUE}}`)];
+  return argumentsIn(node).flatMap(lintArgument);
+}
+
+function lintDecorator(node: Call): Problems {
+  const [name, ...others] = argumentsIn(node);
+  const isInline = node.type === 'DecoratorBlock' && nameOf(node.path) === 'inline' && !node.program?.blockParams;
+  if (isInline && name?.type === 'StringLiteral' && !others.length) return [];
+  return [problemAtNode(node, 'this decorator is not supported', 'to define a partial, write {{#*inline "NAME"}}')];
 }

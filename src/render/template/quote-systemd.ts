@@ -1,6 +1,6 @@
 import { hexEscape, PLAIN, systemdWord } from '../machine/systemd-word.ts';
 import { type Argument, discourage, FillError, type FillState, joinItems, SLOT, textsOf } from './helpers.ts';
-import type { Quote } from './quote.ts';
+import { lineOfText, type Quote } from './quote.ts';
 
 // Each setting has its own parser in systemd (src/core/load-fragment.c). These are the groups with the same rules for quoting.
 const COMMAND = /^Exec(?:Condition|Start|StartPre|StartPost|Reload|Stop|StopPost|StopPre)$/;
@@ -115,6 +115,8 @@ export function quoteForSystemd(state: FillState): Quote {
 
 function quoteSlot(state: FillState, slot: Slot): string {
   const { argument, key, word, isWord } = slot;
+  if (argument.isText) return textInComment(state, slot);
+
   const texts = textsOf(state, argument);
   if (texts.some((text) => /[\0\p{Noncharacter_Code_Point}]/u.test(text)))
     throw new FillError(argument, 'contains a character that systemd cannot read');
@@ -139,6 +141,16 @@ function quoteSlot(state: FillState, slot: Slot): string {
   const isJoined = !isWord || isOneVariable || TEXT.test(key) || COMMA_LIST.test(key);
   const items = isJoined ? [joinItems(state, argument)] : texts;
   return items.map((text) => (ENVIRONMENT.test(key) ? quoteVariable(slot, text) : quoteValue(slot, text))).join(' ');
+}
+
+function textInComment(state: FillState, { argument, isComment }: Slot): string {
+  if (!isComment)
+    throw new FillError(argument, `needs quotes in a unit, which {{text}} does not add; write {{word ${argument.of}}}`);
+
+  const text = lineOfText(state, argument);
+  // older versions of systemd continue a comment after a backslash
+  if (text.includes('\\')) throw new FillError(argument, `has a backslash; write {{word ${argument.of}}}`);
+  return text;
 }
 
 /** For a value in front of the `=`, where it would become the name of the setting. */

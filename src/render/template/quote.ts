@@ -1,15 +1,11 @@
-import { Lexer } from 'yaml';
-import { flowValue, type YamlValue } from '../../util/yaml-emit.ts';
-import { OUTSIDE_OF_BLOCK } from './advice.ts';
 import {
   type Argument,
   discourage,
   FillError,
   type FillState,
+  isValueMap,
   joinItems,
-  readNumber,
   SLOT,
-  SpelledNumber,
   textsOf,
 } from './helpers.ts';
 
@@ -20,74 +16,43 @@ import {
  */
 export type Quote = (argument: Argument, before: string, after: string) => string;
 
-/**
- * Quotes values for YAML.
- * @param text the result with a `SLOT` for each value; undefined if every slot is known to be a complete YAML value
- */
-export function quoteForYaml(state: FillState, text: string | undefined): Quote {
-  const places = text === undefined ? [] : findYamlPlaces(text);
-  let next = 0;
-
+/** Also passes the line up to the slot, with a `SLOT` for each earlier value. */
+export function withLine(quote: (argument: Argument, before: string, after: string, line: string) => string): Quote {
+  let line = '';
   return (argument, before, after) => {
-    const place = places[next++];
-    const value = plainValue(argument.value, (number) => readNumber(state, argument, number));
+    const start = before.lastIndexOf('\n') + 1;
+    line = start ? before.slice(start) : line + before;
+    // a loop can make a line so long that searching it for each value would take minutes
+    if (line.length > LONGEST_TRACKED_LINE) line = SLOT + line.slice(-LONGEST_TRACKED_LINE / 2);
 
-    const isQuoted = typeof value === 'string' || typeof value === 'object';
-    const problem = `is inside a longer text, where its quotes would be kept; write the whole text as {{yaml "text " ${argument.of}}}`;
-    if (isQuoted && place === 'scalar') throw new FillError(argument, problem);
-    // a block can contain YAML, in which the quotes after a key or dash are right
-    const looksLikeYaml = /[:-] $/.test(before) || after.startsWith(':');
-    if (isQuoted && place === 'block' && !looksLikeYaml)
-      discourage(state, argument, `is inside a longer text, where its quotes would be kept; ${OUTSIDE_OF_BLOCK}`);
-
-    try {
-      return flowValue(value);
-    } catch (error) {
-      if (!(error instanceof RangeError)) throw error;
-      throw new FillError(argument, 'contains a number that is not finite');
-    }
+    const text = quote(argument, before, after, line);
+    line += SLOT;
+    return text;
   };
 }
 
-/** Inserts a complete JSON value, or escaped text inside a string. */
-export function quoteForJson(state: FillState): Quote {
-  const quoteValue = quoteForYaml(state, undefined);
-  let isInString = false;
-  return (argument, before, after) => {
-    const withoutEscapes = before.replace(/\\(?:u\w{4}|[^u])/g, '');
-    if (withoutEscapes.includes('\\'))
-      throw new FillError(argument, 'would become part of an escape; put a space before it');
+const LONGEST_TRACKED_LINE = 1000;
 
-    const quotes = withoutEscapes.split('"').length - 1;
-    if (quotes % 2 === 1) isInString = !isInString;
-    return isInString ? flowValue(joinItems(state, argument)).slice(1, -1) : quoteValue(argument, before, after);
-  };
+/** The value for `text`: one line without control characters. */
+export function lineOfText(state: FillState, argument: Argument): string {
+  const { value, of } = argument;
+  if (Array.isArray(value)) throw new FillError(argument, `is a list; write {{text (join ${of} ", ")}}`);
+  if (isValueMap(value)) throw new FillError(argument, `is a map, not text; use {{#each ${of}}}`);
+
+  const text = textsOf(state, argument).join();
+  if (/(?!\t)[\p{Cc}\p{Cs}\p{Zl}\p{Zp}\p{Noncharacter_Code_Point}\ufeff]/u.test(text))
+    throw new FillError(argument, 'has a line break or a control character; use a list of lines with {{#each}}');
+  return text;
 }
 
-function plainValue(value: unknown, read: (number: SpelledNumber) => number): YamlValue {
-  if (value instanceof SpelledNumber) return read(value);
-  if (typeof value !== 'object' || value === null) return value as YamlValue;
-  if (Array.isArray(value)) return value.map((item) => plainValue(item, read));
-  return Object.fromEntries(Object.entries(value).map(([key, item]) => [key, plainValue(item, read)]));
-}
+const PLAIN_TEXT = /(?:^|\/)(?:motd|issue)(?:\.d\/[^/]*|\.net|\.tail)?$|\.(?:txt|md)$/;
+const WITH_EXTENSION_OR_SYNTAX =
+  /[^/]\.\w+$|\.d\/|\/\.?\w*(?:tab|rc|config|profile|_keys|hosts)$|\/(?:cron[^/]*|default|sysconfig|s?bin|ssh|security)\/|\/(?:environment|sudoers|passwd|shadow|group|exports|aliases|modules|hostname|Corefile)$/;
 
-/** For each slot: whether it is a complete value, or a part of a block scalar or of another scalar with several lines. */
-function findYamlPlaces(text: string): readonly ('value' | 'block' | 'scalar')[] {
-  const places: ('value' | 'block' | 'scalar')[] = [];
-  let isBlock = false;
-  let isScalarContent = false;
-  // each slot is put in quotes, so it is a separate token only if it is a complete value
-  for (const token of new Lexer().lex(text.replaceAll(SLOT, `"${SLOT}"`))) {
-    const scalarKind = isBlock ? 'block' : 'scalar';
-    const place = token === `"${SLOT}"` ? 'value' : scalarKind;
-    for (let i = token.indexOf(SLOT); i >= 0; i = token.indexOf(SLOT, i + 1)) places.push(place);
-
-    // a block lasts from its header, `|` or `>`, to the end of its content
-    isBlock = !isScalarContent && (isBlock || /^[|>]/.test(token));
-    // the lexer puts this character before the content of a plain or block scalar
-    isScalarContent = token === '\x1f';
-  }
-  return places;
+/** Whether programs parse this file, judging by its path and its first line. The name of a template can say that they do not. */
+function hasSyntax(name: string, file: string, text: string): boolean {
+  if (text.startsWith('#!')) return true;
+  return !PLAIN_TEXT.test(name) && !file.endsWith('.txt.hbs') && WITH_EXTENSION_OR_SYNTAX.test(name);
 }
 
 /** The characters besides letters and digits that have no meaning in the syntax of a file. */
@@ -98,36 +63,66 @@ function punctuationOf(name: string): string {
 
 const OPEN_ESCAPE_OR_VARIABLE = /(?:\\|\$\{?\w*)$/;
 
-/** For HAProxy, CoreDNS, keepalived, scripts and unknown formats: accepts only values that need no quotes. */
-export function quoteForWords(state: FillState, name: string): Quote {
+/**
+ * For HAProxy, CoreDNS, keepalived, scripts and unknown formats: accepts only values that need no quotes.
+ * @param name the path of the result
+ * @param file the path of the template
+ */
+export function quoteForWords(state: FillState, name: string, file: string, text: string): Quote {
   const punctuation = punctuationOf(name);
-  const plainWord = new RegExp(`^[\\p{L}\\p{N}${punctuation.replace(']', '\\]')}]+(?<!,)$`, 'u');
+  const characters = `\\p{L}\\p{N}${punctuation.replace(']', '\\]')}`;
+  const plainWord = new RegExp(`^[${characters}]+(?<!,)$`, 'u');
   const hasKeywords = /(?:haproxy\.cfg|keepalived\.conf|Corefile|\.sh)$/.test(name);
 
-  let line = '';
-  return (argument, before, after) => {
-    line = (line + before).slice((line + before).lastIndexOf('\n') + 1);
-    const lineBeforeSlot = line;
-    line += SLOT;
+  const quoteText = (argument: Argument, line: string) => {
+    const value = lineOfText(state, argument);
+    if (!hasSyntax(name, file, text)) return value;
 
-    const texts = textsOf(state, argument);
+    checkTextPlace(argument, line);
+    if (new RegExp(`^[ ${characters}]*$`, 'u').test(value)) return value;
+    const hint = `use letters, digits, spaces and ${punctuation} only`;
+    throw new FillError(argument, `has characters that can be syntax in this file; ${hint}`);
+  };
+
+  return withLine((argument, before, after, lineBeforeSlot) => {
+    if (argument.isText) return quoteText(argument, lineBeforeSlot);
+
+    const texts = argument.joined?.texts ?? textsOf(state, argument);
     if (!texts.length || texts.includes(''))
       throw new FillError(argument, `is empty; put the line inside {{#if ${argument.of}}}`);
     if (!texts.every((text) => plainWord.test(text))) {
-      const hint = `use letters, digits and ${punctuation} only, and a list for several words`;
+      const hint = `use letters, digits and ${punctuation} only, a list for several words, or {{text}} for free text`;
       throw new FillError(argument, `is not a single word without special characters; ${hint}`);
     }
-    if (OPEN_ESCAPE_OR_VARIABLE.test(lineBeforeSlot))
-      throw new FillError(argument, 'would become part of a variable or an escape; put a space before it');
+    checkNoOpenEscape(argument, lineBeforeSlot);
 
     // a value may begin a line if it is the zone of a CoreDNS server block, or continues a shell command
     const isZone = name.endsWith('Corefile') && lineBeforeSlot === '' && /^[^\n]*\{ *\n/.test(after);
     const isContinued = name.endsWith('.sh') && before.endsWith(`\\\n${lineBeforeSlot}`);
     if (hasKeywords && !lineBeforeSlot.trim() && !isZone && !isContinued) checkFirstWord(state, argument, texts);
 
-    const isSeparateWord = /(?:^|\s)$/.test(lineBeforeSlot) && /^(?:\s|$)/.test(after);
-    return isSeparateWord ? texts.join(' ') : joinList(state, argument, lineBeforeSlot);
-  };
+    return joinWords(state, argument, lineBeforeSlot, after);
+  });
+}
+
+function checkNoOpenEscape(argument: Argument, line: string): void {
+  if (OPEN_ESCAPE_OR_VARIABLE.test(line))
+    throw new FillError(argument, 'would become part of a variable or an escape; put a space before it');
+}
+
+/** In a file with a syntax, spaces are harmless only in a comment and between double quotes. */
+function checkTextPlace(argument: Argument, line: string): void {
+  checkNoOpenEscape(argument, line);
+  const isComment = /^\s*#+\s/.test(line);
+  const withoutStrings = line.replace(/\\.|'[^']*'|"(?:\\.|[^"\\])*(?:(")|$)/g, (all, closed) =>
+    all.startsWith('"') && !closed ? all : '',
+  );
+  const isQuoted = /^[^'"]*"/.test(withoutStrings) && !/\$\(|`/.test(withoutStrings);
+  if (isComment || isQuoted) return;
+
+  const forms = `write {{word ${argument.of}}}, or "{{text ${argument.of}}}" in double quotes`;
+  const hint = `${forms}. If the file is plain text, end the name of the template with .txt.hbs`;
+  throw new FillError(argument, `could change the structure of this file; ${hint}`);
 }
 
 const ADDRESS_OR_CIDR = /^(?=.*[.:])[\da-f.:/]+$/i;
@@ -140,12 +135,21 @@ function checkFirstWord(state: FillState, argument: Argument, [text = '', second
   discourage(state, argument, problem);
 }
 
-/** Joins a list with commas, but only after `=`: in `{{word servers}}:53`, only the last item would get the port. */
-function joinList(state: FillState, argument: Argument, lineBeforeSlot: string): string {
-  if (textsOf(state, argument).length > 1 && !/=["']?$/.test(lineBeforeSlot))
-    throw new FillError(
-      argument,
-      `is a list, so it must be a separate word or follow "="; use {{#each ${argument.of}}}`,
-    );
+/** Joins a list with spaces, or with commas after `=`. In `{{word servers}}:53`, only the last item would get the port. */
+function joinWords(state: FillState, argument: Argument, lineBeforeSlot: string, after: string): string {
+  const { joined, of } = argument;
+  // the separator is a text of the template
+  if (joined && /[\\$]/.test(joined.separator))
+    throw new FillError(argument, `would become part of a variable or an escape; use another separator`);
+  if (joined) return joined.texts.join(joined.separator);
+
+  const texts = textsOf(state, argument);
+  const isSeparateWord = !/\S/.test(lineBeforeSlot.slice(-1)) && /^(?:\s|$)/.test(after);
+  if (isSeparateWord) return texts.join(' ');
+
+  if (texts.length > 1 && !/=["']?$/.test(lineBeforeSlot)) {
+    const hint = `write {{word (join ${of} " ")}}, or use {{#each ${of}}}`;
+    throw new FillError(argument, `is a list, so it must be a separate word or follow "="; ${hint}`);
+  }
   return joinItems(state, argument);
 }

@@ -14,7 +14,7 @@ import {
 import { type Fillable, fillTemplate, originIn, placeInResult } from './fill.ts';
 import { checkImages } from './images.ts';
 import { NODE_NAMES } from './scope.ts';
-import { type Filled, type TemplateKind, templatePlace } from './template.ts';
+import { type Filled, type Partials, placeOfResultLine, type TemplateKind, templatePlace } from './template.ts';
 
 const UNIT = /\/systemd\/.*\.(?:service|socket|timer|(?:auto)?mount|path|slice|scope|swap|target|conf)$/;
 
@@ -34,10 +34,10 @@ interface FilledSources {
 }
 
 /** Fills the templates of `files`, `staticPods` and `patches` for each node. Entries with errors or an empty result are left out. */
-export async function fillSources(cluster: Cluster): Promise<FilledSources> {
+export async function fillSources(cluster: Cluster, partials?: Partials): Promise<FilledSources> {
   if (!cluster.sourceTemplates.length) return { cluster, names: [], diagnostics: [] };
 
-  const { compiled, diagnostics } = await compileSources(cluster);
+  const { compiled, diagnostics } = await compileSources(cluster, partials);
   // by entry of the cluster file, and then by `cacheKey`
   const resultCache = new Map<object, Map<string, readonly unknown[]>>();
 
@@ -111,7 +111,8 @@ export async function fillSources(cluster: Cluster): Promise<FilledSources> {
 /** Nodes with the same values share the result, unless the template uses the names of a node. */
 function cacheKey(template: Fillable, node: ClusterNode): string {
   // `isControlPlane` depends only on the role, which is part of the shared key
-  const isPerNode = NODE_NAMES.some((name) => name !== 'isControlPlane' && template.names?.includes(name));
+  const ofOneNode = ['this', ...NODE_NAMES].filter((name) => name !== 'isControlPlane');
+  const isPerNode = template.names?.some((name) => ofOneNode.includes(name.replace(/\..*/, '')));
   if (isPerNode) return node.name;
   return [node.role, ...node.values.map(({ path, origin }) => path + JSON.stringify(origin))].join();
 }
@@ -123,7 +124,7 @@ function hasContent({ text }: Filled, kind: TemplateKind): boolean {
 }
 
 /** @returns `compiled`: undefined for an invalid template, and no entry for a file that is not a template for bootstrap */
-async function compileSources({ sourceTemplates }: Cluster) {
+async function compileSources({ sourceTemplates }: Cluster, partials: Partials | undefined) {
   const { compileTemplate } = await import('./compile.ts');
   const compiled = new Map<SourceTemplate, Fillable | undefined>();
   const diagnostics: (readonly Diagnostic[])[] = [];
@@ -140,8 +141,8 @@ async function compileSources({ sourceTemplates }: Cluster) {
           'is empty',
           'remove it; to install nothing, write {{! nothing }} in it',
         );
-      const { names, run, warnings } = compileTemplate(file, text, kind);
-      compiled.set(template, { name: path ?? file, file, kind, names, run, builtin: false, isStrict: true });
+      const { warnings, ...result } = compileTemplate(file, text, kind, partials);
+      compiled.set(template, { ...result, name: path ?? file, file, kind, builtin: false, isStrict: true });
       diagnostics.push(warnings);
     } catch (error) {
       if (!(error instanceof BootstrapError)) throw error;
@@ -164,17 +165,18 @@ function reportUnfilled({ file, text }: SourceTemplate, [first]: readonly Diagno
   return [warningAt(first?.at ?? templatePlace(file, 1, 1), message, hint)];
 }
 
-function checkJson({ file, text, lines }: Filled): void {
+function checkJson(filled: Filled): void {
+  const { text } = filled;
   try {
     JSON.parse(text);
   } catch (error) {
     // only the position is taken from the parser's message, because the rest can quote secrets
     const offset = Number(/at position (\d+)/.exec(String(error))?.[1] ?? 0);
-    const place = templatePlace(file, lines[text.slice(0, offset).split('\n').length - 1] ?? 1, 1);
+    const place = placeOfResultLine(filled, text.slice(0, offset).split('\n').length);
     throw placedError(
       place,
       'the result is not valid JSON',
-      'check its commas and quotes; {{yaml values.NAME}} inserts a complete list or map',
+      'check its commas and quotes; in a loop, write {{#unless @last}},{{/unless}}. {{yaml values.NAME}} inserts a complete list or map',
     );
   }
 }

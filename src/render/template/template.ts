@@ -60,12 +60,27 @@ export interface CompiledTemplate extends Pick<Template, 'file' | 'flags' | 'dig
   readonly spec: object;
 }
 
+/** A template or partial of the user. */
+export interface TemplateText {
+  /** For messages. */
+  readonly file: string;
+  readonly text: string;
+}
+
+/** The subfolder of template folders for partials. */
+export const PARTIALS = 'partials/';
+
+/** The partials that templates can include, by their names below `partials/`. `read` throws a BootstrapError. */
+export type Partials = ReadonlyMap<string, { readonly file: string; readonly read: () => string }>;
+
 /** The result of a template. */
 export interface Filled {
   readonly file: string;
   readonly text: string;
   /** For each line of the text, the line of the template; only for templates of the user. */
   readonly lines: readonly number[];
+  /** For each line of the text, the file that this line number refers to: the template or a partial. */
+  readonly files: readonly string[];
   readonly warnings: readonly Diagnostic[];
 }
 
@@ -84,6 +99,8 @@ export interface Template {
   readonly text?: string;
   /** The names that it uses; only for templates of the user. */
   readonly names?: readonly string[];
+  /** The template, then its partials; only for templates of the user. */
+  readonly sources?: readonly TemplateText[];
   /** The template of the same name with the next lower precedence. */
   readonly replaces?: Template | undefined;
   /** It is offered to all clusters, so this one does not need to render it. */
@@ -110,4 +127,10 @@ export function templateOf({ templates }: { readonly templates: TemplateSet }, n
 
 export function templatePlace(file: string, line: number, column: number): Located {
   return { path: '', origin: { kind: 'file', place: { file, line, column } } };
+}
+
+/** The place in a template or partial that a line of the result comes from. */
+export function placeOfResultLine({ file, files, lines }: Filled, line: number, column = 1): Located {
+  const index = Math.min(line, lines.length) - 1;
+  return templatePlace(files[index] ?? file, lines[index] ?? 1, column);
 }

@@ -2,7 +2,14 @@ import { BootstrapError, errorAt } from '../../util/errors.ts';
 import { didYouMean } from '../../util/text.ts';
 import { makeTemplate } from './fill.ts';
 import { digestOf } from './origin.ts';
-import { TEMPLATE_NAMES, type TemplateSet, templateKindOf, templatePlace } from './template.ts';
+import {
+  PARTIALS,
+  type Partials,
+  TEMPLATE_NAMES,
+  type TemplateSet,
+  templateKindOf,
+  templatePlace,
+} from './template.ts';
 
 /** A template of the user: `name` is its path below the templates directory without `.hbs`. */
 export interface UserTemplate {
@@ -20,13 +27,20 @@ export interface UserTemplate {
  * only insert values, because the result runs on every control-plane node.
  * @throws BootstrapError with all errors and their places
  */
-export async function withUserTemplates(base: TemplateSet, sources: readonly UserTemplate[]): Promise<TemplateSet> {
+export async function withUserTemplates(
+  base: TemplateSet,
+  sources: readonly UserTemplate[],
+  partials?: Partials,
+): Promise<TemplateSet> {
   if (!sources.length) return base;
 
   const { compileTemplate } = await import('./compile.ts');
   const templates = new Map(base);
   const diagnostics = [];
   for (const { name: given, file, text, isOptional, source = 'cluster' } of sources) {
+    // a partial is compiled with each template that includes it
+    if (given.startsWith(PARTIALS)) continue;
+
     const name = TEMPLATE_NAMES.find((each) => each === given);
     if (!name) {
       const similar = didYouMean(given, TEMPLATE_NAMES) ?? '`bootstrap templates list` shows the built-in names.';
@@ -37,7 +51,7 @@ export async function withUserTemplates(base: TemplateSet, sources: readonly Use
 
     try {
       const kind = templateKindOf(name);
-      const compiled = compileTemplate(file, text, kind);
+      const compiled = compileTemplate(file, text, kind, partials);
       const origin = { source, digest: digestOf(text), replaces: templates.get(name) };
       templates.set(name, makeTemplate({ name, file, kind, builtin: false, text, isOptional, ...origin, ...compiled }));
     } catch (error) {
