@@ -120,7 +120,7 @@ describe('commands', () => {
     [/sections\/access/, []],
     [/merge-kubeconfig/, ['kubeconfig']],
     [/commands\/images/, ['images login']],
-    [/plan-copy/, ['plan']],
+    [/plan-copy|workflows\/review/, ['plan']],
     [/complete-files/, ['render']],
     [/user-data/, ['user-data']],
     [/serve\//, ['serve']],

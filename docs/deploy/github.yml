@@ -1,38 +1,29 @@
 name: clusters
 on:
   pull_request:
-    paths: ['clusters/**']
+    paths: ['clusters/**', 'shared/**']
   push:
     branches: [main]
-    paths: ['clusters/**']
+    paths: ['clusters/**', 'shared/**']
   schedule:
     - cron: '17 6 * * 2'    # renews certificates
 
 jobs:
   plan:
     if: github.event_name == 'pull_request'
-    runs-on: {group: plan}    # can connect to the APIs of the clusters, and never gets keys
+    runs-on: {group: plan}    # needs no access to the clusters, and never gets keys
     container: registry.example.com/bootstrap-kubernetes:0.6.0
     permissions:
       contents: read
       pull-requests: write
     steps:
       - uses: actions/checkout@v6
+        with:
+          fetch-depth: 2    # GitHub checks out a merge commit, whose first parent is the target branch
+      # the clone belongs to the user of the runner, not to that of the container
+      - run: git config --global --add safe.directory "$PWD"
       - name: Plan
-        env:
-          KUBECONFIGS: ${{ secrets.KUBECONFIGS }}
-        run: |
-          echo "$KUBECONFIGS" | base64 -d | tar -xz
-          for file in clusters/*/cluster.yaml; do
-            dir=${file%/*}
-            echo "== $dir"
-            if [ -f "$dir/ci.conf" ]; then
-              bootstrap plan --dir "$dir" --kubeconfig "$dir/ci.conf" --prune --verbose --log-level off || test $? -eq 2 || failed=yes
-            else
-              bootstrap config validate --dir "$dir" || failed=yes    # a new cluster
-            fi
-          done >plan.txt 2>&1
-          test -z "$failed"
+        run: bootstrap plan --base HEAD^ --dir 'clusters/*' --prune >plan.txt 2>&1 || test $? -eq 2
       - name: Comment
         if: always()
         uses: actions/github-script@v8

@@ -2,25 +2,18 @@ default:
   image:
     name: registry.example.com/bootstrap-kubernetes:0.6.0
     entrypoint: ['']
-  tags: [plan]    # a runner that can connect to the APIs of the clusters, and never gets keys
+  tags: [plan]    # a runner that needs no access to the clusters, and never gets keys
 
 plan:
   rules: &merge-request
     - if: $CI_PIPELINE_SOURCE == 'merge_request_event'
-      changes: ['clusters/**/*']
+      changes: ['clusters/**/*', 'shared/**/*']
+  variables:
+    GIT_DEPTH: 0    # to have the base commit
   script:
-    - base64 -d "$KUBECONFIGS" | tar -xz
-    - |
-      for file in clusters/*/cluster.yaml; do
-        dir=${file%/*}
-        echo "== $dir"
-        if [ -f "$dir/ci.conf" ]; then
-          bootstrap plan --dir "$dir" --kubeconfig "$dir/ci.conf" --prune --verbose --log-level off || test $? -eq 2 || failed=yes
-        else
-          bootstrap config validate --dir "$dir" || failed=yes    # a new cluster
-        fi
-      done >plan.txt 2>&1
-    - test -z "$failed"
+    # only merged results pipelines have the first variable
+    - base=${CI_MERGE_REQUEST_TARGET_BRANCH_SHA:-$CI_MERGE_REQUEST_DIFF_BASE_SHA}
+    - bootstrap plan --base "$base" --dir 'clusters/*' --prune >plan.txt 2>&1 || test $? -eq 2
   after_script:
     - cat plan.txt
   artifacts:
@@ -44,7 +37,7 @@ apply:
   tags: [apply]    # a protected runner, which takes no jobs of other branches, and can connect to the nodes with SSH
   rules:
     - if: $CI_COMMIT_BRANCH == $CI_DEFAULT_BRANCH
-      changes: ['clusters/**/*']    # always true in a scheduled pipeline
+      changes: ['clusters/**/*', 'shared/**/*']    # always true in a scheduled pipeline
   environment: clusters
   resource_group: clusters    # one at a time
   timeout: 6h

@@ -4,6 +4,7 @@ import { usesStoredKey } from '../clients/kubeconfig.ts';
 import type { Cluster } from '../config/cluster.ts';
 import { excludeKeys, keepOutOfGit } from '../operation/gitignore.ts';
 import type { Workspace } from '../operation/load-cluster.ts';
+import { lacksKeys } from '../operation/without-keys.ts';
 import { openAddonFiles, sealedAddonFiles } from '../pki/age/addon-files.ts';
 import { isEncrypted, openCopies, type Sealing, unlockKeys } from '../pki/age/keys.ts';
 import { rejectUndecryptable } from '../pki/rotation/faults.ts';
@@ -40,6 +41,10 @@ export async function unlock(io: Io, space: Pick<Workspace, 'dir' | 'show'>, clu
   await hideIdentity(space);
   await warnOfPlainSnapshots(io, space);
 }
+
+/** Whether the user has no keys of this cluster, or no way to decrypt them. */
+export const hasNoKeys = (io: Io, space: Pick<Workspace, 'dir'>): boolean =>
+  lacksKeys(space, { hasIdentity: givenIdentity() !== undefined, canPrompt: () => io.interactive });
 
 /** Whether a command needs the keys with this `--kubeconfig`. */
 export const needsKeys = ({ show }: Pick<Workspace, 'show'>, kubeconfig: string | undefined): boolean =>

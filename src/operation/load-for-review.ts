@@ -5,7 +5,7 @@ import { whyNotRead } from '../config/read/allowed-paths.ts';
 import { readBytes } from '../config/read/read-file.ts';
 import { asText, at, type Tree } from '../config/tree.ts';
 import { checkCluster } from '../render/render.ts';
-import { BootstrapError, type Diagnostic, uniqueDiagnostics, unlessRejected } from '../util/errors.ts';
+import { BootstrapError, type Diagnostic, uniqueDiagnostics, unlessRejected, warning } from '../util/errors.ts';
 import { ignoredAmong } from './git.ts';
 import {
   type CheckedCluster,
@@ -63,6 +63,11 @@ export async function checkAvailableParts(space: Workspace, unchecked: Unchecked
   if (all.some(({ severity }) => severity === 'error')) throw clusterFileError(space.show(space.clusterFile), all);
   return { ...loaded, warnings: all, unavailable };
 }
+
+export const warnOfUnavailable = ({ show }: Workspace, { unavailable }: ReviewedCluster): readonly Diagnostic[] =>
+  unavailable.map((path) =>
+    warning(`${show(path)} is ignored by git or encrypted, and not readable here, so it is left out`),
+  );
 
 /** See {@link ReviewedCluster.unavailable}. */
 export async function unavailableAmong(paths: readonly string[]): Promise<readonly string[]> {

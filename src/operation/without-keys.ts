@@ -23,7 +23,7 @@ import { rejectOutsidePaths } from './own-files.ts';
 /** How the user could decrypt keys. */
 interface Credentials {
   readonly hasIdentity: boolean;
-  readonly canPrompt: boolean;
+  readonly canPrompt: () => boolean;
 }
 
 /** Whether this copy of the directory has no keys that the user can read. False for a damaged one, which the usual checks report. */
@@ -32,7 +32,7 @@ export function lacksKeys({ dir }: Pick<Workspace, 'dir'>, { hasIdentity, canPro
   const keys = ['ca.key', 'sa.key'];
   if (keys.some(has)) return false;
 
-  if (keys.some((key) => has(key + SEALED))) return !hasIdentity && !(canPrompt && has(OWN_IDENTITY));
+  if (keys.some((key) => has(key + SEALED))) return !hasIdentity && !(has(OWN_IDENTITY) && canPrompt());
   return has('ca.crt') || !wasRendered(join(dir, 'nodes'));
 }
 
@@ -47,7 +47,10 @@ export function confinedStore(space: Workspace, store = openPlainStore(space.dir
   };
 }
 
-export const isSecretPkiFile = (path: string): boolean => /\.(?:key|token|login)$/.test(path);
+const isSecretPkiFile = (path: string): boolean => /\.(?:key|token|login)$/.test(path);
+
+/** Begins the text that stands for a certificate. */
+export const PLACEHOLDER = 'placeholder of a certificate';
 
 /** Has the size of an encryption key. */
 const NO_KEY = Buffer.alloc(32);
@@ -70,14 +73,15 @@ export async function placeholderPki(
   }
 
   // only a directory with keys shows that the key of a CA is external
-  const hasKeys = store.read('sa.key') !== undefined;
+  const exists = (path: string) => ['', SEALED].some((suffix) => existsSync(store.shown(path) + suffix));
+  const hasKeys = exists('sa.key');
   const authorityKeys = new Set(inventory.authorities.map(({ path }) => `${path}.key`));
   const read: PkiStore['read'] = (path) => {
     const text = texts.get(path);
     if (text !== undefined) return { text, mode: 0o600 };
     if (!isSecretPkiFile(path)) return store.read(path);
 
-    const isExternal = hasKeys && authorityKeys.has(path) && !store.read(path);
+    const isExternal = hasKeys && authorityKeys.has(path) && !exists(path);
     return isExternal ? undefined : { text: NO_KEY.toString('base64'), mode: 0o600 };
   };
 

@@ -8,15 +8,21 @@ import { makeNodeFiles, type NodeFile, type NodeFiles } from '../node-files/node
 import type { RenderedDirectory } from '../operation/cluster-directory.ts';
 import { renderClusterDirectory } from '../operation/cluster-directory.ts';
 import { anyApi, type Connections } from '../operation/connections.ts';
+import { inventoryOf } from '../operation/directory/certificates.ts';
 import type { CheckedCluster } from '../operation/load-cluster.ts';
 import type { NodeSelection } from '../operation/nodes.ts';
 import type { OpenRequest } from '../operation/open-cluster.ts';
 import { withCluster } from '../operation/open-cluster.ts';
 import type { Run } from '../operation/run.ts';
+import { confinedStore, placeholderPki } from '../operation/without-keys.ts';
+import { ADMIN } from '../pki/inventory.ts';
+import { inMemory, openPkiStore } from '../pki/store.ts';
+import { issueTemporary } from '../pki/x509/temporary.ts';
 import { type Audited, auditNodeFiles, isKubeletUnit, type ProxyConfig } from '../render/check/audit.ts';
 import { clusterObjects } from '../render/cluster/cluster-objects.ts';
 import { type ClusterObject, objectPath } from '../render/cluster/object.ts';
 import { withNames } from '../render/etcd/etcd-user.ts';
+import { renderCluster } from '../render/render.ts';
 import { hasApi } from '../render/view/common.ts';
 import { sha256 } from '../util/sha256.ts';
 
@@ -44,10 +50,35 @@ export async function auditRendered({
   chosen,
   onRendered,
 }: AuditInput): Promise<readonly AuditFinding[]> {
-  // in CI there are no keys: generate temporary ones in memory
+  // a missing CA is generated in memory
   const rendered = await renderClusterDirectory(space, loaded, { dryRun: true, founding: true });
   onRendered?.(rendered);
+  return auditFiles(loaded, rendered, chosen);
+}
 
+/** Like {@link auditRendered}, for users without keys. No check depends on the content of a key. */
+export async function auditWithoutKeys({ space, loaded, chosen }: AuditInput): Promise<readonly AuditFinding[]> {
+  const { cluster, context } = loaded;
+  const inventory = inventoryOf(space, cluster);
+  const store = inMemory(confinedStore(space, openPkiStore(space.dir)));
+
+  // a check compares the CAs; without their certificates, it assumes separate ones, as `init` creates them
+  for (const { path } of inventory.authorities.filter((each) => !store.read(`${each.path}.crt`))) {
+    const { authority } = await issueTemporary(ADMIN.subject);
+    await store.write([{ path: `${path}.crt`, content: authority.certificate }]);
+  }
+
+  const identities = await placeholderPki(cluster, inventory, store);
+  return auditFiles(loaded, { identities, ...renderCluster(cluster, identities, context) }, chosen);
+}
+
+type RenderedFiles = Pick<RenderedDirectory, 'fileSets' | 'identities'>;
+
+function auditFiles(
+  loaded: CheckedCluster,
+  rendered: RenderedFiles,
+  chosen: ReadonlySet<string>,
+): readonly AuditFinding[] {
   const fileSets = rendered.fileSets.filter(({ node }) => chosen.has(node)).map(withNames);
   const wanted = { fileSets, proxy: configIn(proxyObject(loaded, rendered)?.data) };
   // no node is read, so the desired files also stand for the current ones
@@ -79,7 +110,7 @@ export function auditNodes(run: Run, { chosen, ...request }: AuditInput): Promis
 }
 
 /** The ConfigMap with the configuration of kube-proxy; undefined if bootstrap does not manage kube-proxy. */
-function proxyObject({ cluster, context }: CheckedCluster, { identities }: RenderedDirectory) {
+function proxyObject({ cluster, context }: CheckedCluster, { identities }: RenderedFiles) {
   if (!hasApi(cluster) || cluster.proxy.disabled) return undefined;
   const { objects } = clusterObjects(cluster, identities, context);
   return objects.find(({ kind, name }) => kind === 'ConfigMap' && name === 'kube-proxy');

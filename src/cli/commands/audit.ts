@@ -2,6 +2,7 @@ import { dirname } from 'node:path/posix';
 import { CIS_BENCHMARK, CIS_CHECKS } from '../../kubernetes/cis-checks.ts';
 import type { Component } from '../../kubernetes/component.ts';
 import type { RenderedDirectory } from '../../operation/cluster-directory.ts';
+import { loadForReview, warnOfUnavailable } from '../../operation/load-for-review.ts';
 import { chosenNodes, nodeNamed } from '../../operation/nodes.ts';
 import { openPlainStore } from '../../pki/store.ts';
 import { warnAboutOtherTrust } from '../../pki/trust/other-trust.ts';
@@ -10,29 +11,33 @@ import { explainFlag } from '../../render/explain.ts';
 import { KUBELET_DROP_IN } from '../../render/layout.ts';
 import { BootstrapError, EXIT_STATUS } from '../../util/errors.ts';
 import { didYouMean } from '../../util/text.ts';
-import { type AuditFinding, auditNodes, auditRendered } from '../../workflows/audit.ts';
+import { type AuditFinding, auditNodes, auditRendered, auditWithoutKeys } from '../../workflows/audit.ts';
 import type { OptionsOf } from '../command-parts.ts';
 import type { AUDIT_OPTIONS } from '../definitions/secure.ts';
+import { processIo } from '../io.ts';
 import { type AuditLine, auditText, junitText, sarifText } from '../output/audit-text.ts';
 import { placeData, reportDiagnostics } from '../output/format.ts';
 import { withRun } from '../run.ts';
-import { type OpenedCluster, openCluster } from '../workspace.ts';
+import { hasNoKeys } from '../unlock.ts';
+import { type OpenedCluster, openCluster, workspace } from '../workspace.ts';
 import { whyFlag, words } from './explain.ts';
 
 type AuditOptions = OptionsOf<typeof AUDIT_OPTIONS>;
 
 /** `audit`: runs all checks of the CIS benchmark. Returns 2 if one fails. */
 export async function audit(options: AuditOptions): Promise<number> {
-  const opened = await openCluster(options, 'keep');
+  const keyless = options.live ? undefined : await openWithoutKeys(options);
+  const opened = keyless ?? (await openCluster(options, 'keep'));
   const { io, space, loaded, cluster } = opened;
   const chosen = chosenNodes(cluster, options.node);
   const skipped = new Set(options.skip?.map(knownCheck));
 
   const onRendered = ({ warnings }: RenderedDirectory) => reportDiagnostics([...loaded.warnings, ...warnings], io);
   const request = { space, loaded, chosen, onRendered };
+  const auditFiles = keyless ? auditWithoutKeys : auditRendered;
   const all = await (options.live
     ? withRun(io, { command: 'bootstrap audit' }, (run) => auditNodes(run, request))
-    : auditRendered(request));
+    : auditFiles(request));
   const findings = all.filter(({ check }) => !skipped.has(check.id));
 
   io.progress('');
@@ -45,6 +50,17 @@ export async function audit(options: AuditOptions): Promise<number> {
     return auditText(lines, chosen.size, cluster.profiles, io);
   });
   return findings.some(({ verdict }) => verdict === 'fail') ? EXIT_STATUS.difference : 0;
+}
+
+/** Undefined if the user can read the keys. */
+async function openWithoutKeys(options: AuditOptions): Promise<OpenedCluster | undefined> {
+  const io = processIo(options);
+  const space = workspace(options);
+  if (!hasNoKeys(io, space)) return undefined;
+
+  const loaded = await loadForReview(space, options, 'keep');
+  reportDiagnostics([...loaded.warnings, ...warnOfUnavailable(space, loaded)], io);
+  return { io, space, loaded, cluster: loaded.cluster };
 }
 
 /** @throws BootstrapError `usage` if the check does not exist */

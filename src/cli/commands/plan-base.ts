@@ -1,5 +1,6 @@
-import { existsSync, realpathSync } from 'node:fs';
+import { existsSync } from 'node:fs';
 import { basename, dirname, join, resolve } from 'node:path';
+import { realPath } from '../../config/read/allowed-paths.ts';
 import { removeRunDirsNow, terminateProgramsNow } from '../../machines/run-program.ts';
 import { findWorkTree } from '../../operation/git.ts';
 import { rejectAll } from '../../rollout/changes/reject-changes.ts';
@@ -105,8 +106,9 @@ function sectionsOf(review: Review, { columns, color, verbose, quiet }: Io, { pr
 
 async function reviewDirectory(revisionOf: RevisionOf, options: BaseOptions) {
   // git knows a directory only by its real path
-  const dir = realPath(options.dir ?? '.');
-  const file = options.file === undefined ? undefined : join(realPath(dirname(options.file)), basename(options.file));
+  const dir = realPath(resolve(options.dir ?? '.'));
+  const file =
+    options.file === undefined ? undefined : join(realPath(resolve(dirname(options.file))), basename(options.file));
   const revision = await revisionOf(dir);
   const space = workspace({ ...options, dir, file });
 
@@ -114,10 +116,6 @@ async function reviewDirectory(revisionOf: RevisionOf, options: BaseOptions) {
     workspace({ ...paths, trustClusterFile: space.trusted });
   return { revision, review: await reviewCluster(revision, space, { ...options, openWorkspace }) };
 }
-
-/** Also for a directory that was deleted. */
-const realPath = (path: string): string =>
-  existsSync(path) ? realpathSync(path) : join(realPath(dirname(resolve(path))), basename(resolve(path)));
 
 /** Ends the git processes afterwards, and removes the copy of the revision if the user interrupts. */
 async function withRevisions<T>(base: string, io: Io, work: (revisionOf: RevisionOf) => Promise<T>): Promise<T> {
@@ -143,7 +141,7 @@ async function withRevisions<T>(base: string, io: Io, work: (revisionOf: Revisio
 /** The directories that have a cluster file in the working tree or in the revision. */
 async function findClusters(given: readonly string[], revisionOf: RevisionOf): Promise<readonly string[]> {
   const entryAt = async (path: string) => {
-    const real = realPath(path);
+    const real = realPath(resolve(path));
     return findWorkTree(real) === undefined ? undefined : (await (await revisionOf(real)).find(real))?.entry;
   };
 

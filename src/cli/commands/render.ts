@@ -1,15 +1,17 @@
-import { resolve } from 'node:path';
+import { join, resolve } from 'node:path';
 import { describePodChanges, type ServePlan, servedData, serveFolder } from '../../operation/served-pods.ts';
+import { wasRendered } from '../../publish/directory.ts';
 import { BootstrapError } from '../../util/errors.ts';
 import { shellQuoted } from '../../util/posix-quote.ts';
 import { readCompleteFiles } from '../../workflows/delivery/complete-files.ts';
-import { type Rendered, renderDirectory } from '../../workflows/render/render.ts';
+import { type Rendered, renderDirectory, renderForReview } from '../../workflows/render/render.ts';
 import type { OptionsOf } from '../command-parts.ts';
 import type { RENDER_OPTIONS } from '../definitions/change.ts';
 import { type Data, type Io, processIo } from '../io.ts';
 import { parseTime, reportDiagnostics } from '../output/format.ts';
 import { deliverySteps, noteRendered, renderedData, renderedDiff, renderedLines } from '../output/render-text.ts';
 import { printCompletely } from '../streams.ts';
+import { hasNoKeys } from '../unlock.ts';
 import { directoryAccess, keyProgress, openForRenewal, workspace } from '../workspace.ts';
 
 /** `render`: reads the options, runs the workflow, and prints its result. */
@@ -23,7 +25,9 @@ export async function render(options: OptionsOf<typeof RENDER_OPTIONS>): Promise
 
   const access = directoryAccess(io, space, 'bootstrap render', options);
   const out = options.out === undefined ? undefined : resolve(options.out);
-  const result = await renderDirectory(space, { ...options, out, dryRun, renewBefore, onKey: keyProgress(io) }, access);
+  const request = { ...options, out, dryRun, renewBefore, onKey: keyProgress(io) };
+  const isKeyless = dryRun && hasNoKeys(io, space);
+  const result = await (isKeyless ? renderForReview(space, request) : renderDirectory(space, request, access));
 
   io.progress('');
   const { rendered } = result;
@@ -33,12 +37,19 @@ export async function render(options: OptionsOf<typeof RENDER_OPTIONS>): Promise
     throw result.rejection;
   }
   reportDiagnostics([...result.warnings, ...result.needsApply], io);
+  if (isKeyless) io.note(noteWithoutKeys(result));
   if (dryRun && !rendered.objects && rendered.nodes.unchanged)
     io.note(`API objects were not compared; \`bootstrap plan${io.clusterFlags}\` shows their changes`);
   const copy = out && space.show(out);
   const text = io.isData ? [] : await renderText(result, { dryRun, copy }, io);
   io.result(renderData(result, copy), () => text);
   return 0;
+}
+
+function noteWithoutKeys({ space }: Rendered): string {
+  const text = 'no keys can be read here, so secret files are left out';
+  if (wasRendered(join(space.dir, 'nodes'))) return text;
+  return `${text}. Without nodes/, all files are new; \`bootstrap plan --base HEAD\` shows the effect of an edit`;
 }
 
 /** `render --out -`: the files of `nodes/` with their keys, for the zx recipe. */
@@ -76,7 +87,7 @@ async function renderText(
   io: Io,
 ): Promise<readonly string[]> {
   const { space, rendered, published } = result;
-  const files = renderedLines(rendered, { dryRun, summary: false });
+  const files = renderedLines(rendered, { dryRun, summary: false, groupsNodes: dryRun });
   const pods = published ? describePublished(space.show(serveFolder({ space })), published, { dryRun }) : [];
   if (io.quiet) return [...files.slice(-1), ...pods.slice(0, 1)];
 

@@ -1,7 +1,9 @@
-import { loadUnifiedDiff } from '../../config/edit/unified-diff.ts';
 import type { RenderedCluster, RenderedDirectory } from '../../operation/cluster-directory.ts';
+import { PLACEHOLDER } from '../../operation/without-keys.ts';
 import { type CertificateFacts, factsIn } from '../../pki/x509/facts.ts';
 import type { DirectoryChange } from '../../publish/directory.ts';
+import { withoutDigests } from '../../rollout/plan/file-changes.ts';
+import { loadDiffWithoutSecrets } from '../../rollout/plan/hide-secrets.ts';
 import type { JsonMap } from '../../util/json.ts';
 import { count, groupByKey, isoTime } from '../../util/text.ts';
 import type { Io, TextOptions } from '../io.ts';
@@ -25,6 +27,14 @@ export function renderedData(rendered: RenderedDirectory): JsonMap {
 
 const nodeOf = ({ path }: DirectoryChange): string => path.split('/')[0] ?? '';
 
+/** Groups the changes of one file that have the same key. `others` are the names of the nodes after the first one. */
+function equalOnNodes<T extends DirectoryChange>(changes: readonly T[], keyOf: (change: T) => string) {
+  const groups = groupByKey(
+    changes.map((change) => [`${change.path.slice(nodeOf(change).length)} ${keyOf(change)}`, change]),
+  );
+  return [...groups.values()].flatMap(([first, ...others]) => (first ? { first, others: others.map(nodeOf) } : []));
+}
+
 /** One summary line, instead of a line per file, for each node that is entirely new or was removed. The keys are node names. */
 function newOrRemovedNodeLines({ nodes, placed }: RenderedDirectory, dryRun: boolean): ReadonlyMap<string, string> {
   const lines = new Map<string, string>();
@@ -39,14 +49,21 @@ function newOrRemovedNodeLines({ nodes, placed }: RenderedDirectory, dryRun: boo
   return lines;
 }
 
+interface LineOptions {
+  readonly dryRun: boolean;
+  readonly summary: boolean;
+  /** One line for a file that changes on several nodes. */
+  readonly groupsNodes?: boolean;
+}
+
 /** The result as text: a line for each certificate, with the reasons, and each file. */
 export function renderedLines(
   rendered: RenderedDirectory,
-  { dryRun, summary }: { readonly dryRun: boolean; readonly summary: boolean },
+  { dryRun, summary, groupsNodes = false }: LineOptions,
 ): readonly string[] {
   const lines = rendered.imported.map((path) => `${dryRun ? 'would import' : 'imported'} ${path}`);
   if (!summary) lines.push(...issuedLines(rendered, dryRun));
-  return [...lines, ...changeLines(rendered, dryRun), totalLine(rendered, dryRun)];
+  return [...lines, ...changeLines(rendered, dryRun, groupsNodes), totalLine(rendered, dryRun)];
 }
 
 function issuedLines({ pki }: RenderedDirectory, dryRun: boolean): readonly string[] {
@@ -58,14 +75,16 @@ function issuedLines({ pki }: RenderedDirectory, dryRun: boolean): readonly stri
   });
 }
 
-function changeLines(rendered: RenderedDirectory, dryRun: boolean): readonly string[] {
+function changeLines(rendered: RenderedDirectory, dryRun: boolean, groupsNodes: boolean): readonly string[] {
   const { changes, strays } = rendered.nodes;
   const lines: string[] = [];
 
   const summaries = newOrRemovedNodeLines(rendered, dryRun);
-  for (const change of changes) {
-    if (summaries.has(nodeOf(change))) continue;
-    lines.push(`  ${MARK[change.kind]} nodes/${change.path}${change.edited ? ' (had been edited manually)' : ''}`);
+  const listed = changes.filter((change) => !summaries.has(nodeOf(change)));
+  const keyOf = (change: DirectoryChange) => (groupsNodes ? `${change.kind} ${change.edited}` : change.path);
+  for (const { first, others } of equalOnNodes(listed, keyOf)) {
+    const also = others.length ? `, also on ${others.join(', ')}` : '';
+    lines.push(`  ${MARK[first.kind]} nodes/${first.path}${first.edited ? ' (had been edited manually)' : ''}${also}`);
   }
   lines.push(...summaries.values());
 
@@ -114,27 +133,49 @@ export function noteRendered(io: Io, rendered: RenderedDirectory): void {
   for (const line of renderedLines(rendered, { dryRun: false, summary: false })) io.note(line);
 }
 
-/** The changes of each file and API object as unified diffs, without the contents of secret files. */
+/** The changes of each file and API object as unified diffs, once for equal nodes, and without secrets. */
 export async function renderedDiff(
   { nodes, fileSets, objects = [] }: RenderedDirectory,
   color: Io['color'],
 ): Promise<string> {
-  const diff = await loadUnifiedDiff();
+  const diff = await loadDiffWithoutSecrets();
   const currentNodes = new Set(fileSets.map((fileSet) => fileSet.node));
   const block = (path: string, before: Buffer | string | undefined, after: Buffer | string | undefined) => {
-    const text = (content: typeof before) => certificateText(content?.toString() ?? '');
+    const [old = '', next = ''] = [before, after].map((content) =>
+      withoutDigests(certificateText(String(content ?? ''))),
+    );
+    if (next.startsWith(PLACEHOLDER)) return `--- ${path}\n(a new certificate)`;
+    if (old === next && String(before ?? '') !== String(after ?? ''))
+      return `--- ${path}\n(only the digest of the files that it reads)`;
+
     const names = { path, before: before ? 'now' : 'missing', after: after ? 'new' : 'removed' };
-    return diff(text(before), text(after), names) ?? `--- ${path}\n(too long or too different for a diff)`;
+    return diff(old, next, names) ?? `--- ${path}\n(too long or too different for a diff)`;
   };
 
-  const files = nodes.changes
+  const changes = nodes.changes
     .filter((change) => currentNodes.has(nodeOf(change)))
-    .map(({ path, before, after, sensitive }) =>
-      sensitive ? `--- nodes/${path}\n(secret: not shown)` : block(`nodes/${path}`, before, after),
-    );
+    .map((change) => {
+      const { path, before, after, sensitive } = change;
+      return {
+        ...change,
+        text: sensitive ? `--- nodes/${path}\n(secret: not shown)` : block(`nodes/${path}`, before, after),
+      };
+    });
+  const files = equalOnNodes(changes, ({ text }) => changedLines(text)).map(({ first, others }) =>
+    others.length ? `${first.text.replace(/\n$/, '')}\n(the same change on ${others.join(', ')})\n` : first.text,
+  );
+
   const blocks = [...files, ...objects.map(({ name, before, after }) => block(name, before, after))];
   const lines = blocks.flatMap((each) => each.split('\n'));
   return paintedDiff(lines, color).join('\n');
+}
+
+/** What a diff changes, without its header and the details in which all new certificates differ. */
+function changedLines(diff: string): string {
+  const lines = diff.split('\n').filter((line) => /^[-+(]/.test(line));
+  return lines
+    .filter((line) => !/^(?:(?:---|\+\+\+) nodes\/|[-+] {2}(?:from \S+ to|serial number) \S+$)/.test(line))
+    .join('\n');
 }
 
 const ONLY_PEM_CERTIFICATES = /^(-----BEGIN CERTIFICATE-----\n[^-]+-----END CERTIFICATE-----\n?)+$/;

@@ -26,6 +26,7 @@ export function reviewData(review: Review, { name, commit }: Revision) {
   const stateIfCompared = changes ? 'changed' : 'unchanged';
   return {
     removed: [],
+    outdatedPools: [],
     needsApply: [],
     ...planData({ ...plan, unchecked: review.unchecked }),
     changes,

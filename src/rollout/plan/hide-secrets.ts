@@ -5,7 +5,7 @@ import { HIDDEN } from '../../config/read/read-yaml.ts';
 /** For output that is posted in reviews: hides the values of flags and settings that are named like secrets, and passwords in URLs. */
 
 /** Matches `discovery-password` and `clientSecret`, but not `token-auth-file`. */
-const NAME = String.raw`[\w.-]{0,60}(?:password|passwd|passphrase|auth_pass|secret|token|credentials?|url-header|(?:api|access|secret)[-_]?key)`;
+const NAME = String.raw`[\w.-]{0,60}(?:password|passwd|passphrase|[_-]pass|[_-]pwd|secret|token|credentials?|url-header|(?:api|access|secret)[-_]?key)`;
 
 /** What precedes a secret. It reaches to the end of its line. */
 const BEFORE_SECRET = [

@@ -9,6 +9,7 @@ import { withCopyCheck } from '../../operation/directory/copied.ts';
 import { renderFiles } from '../../operation/directory/files.ts';
 import { checkKeyDirectory } from '../../operation/key-directory.ts';
 import type { ClusterOptions, Workspace } from '../../operation/load-cluster.ts';
+import { loadForReview } from '../../operation/load-for-review.ts';
 import { chosenNodes } from '../../operation/nodes.ts';
 import { planServeFolder, type ServePlan, warnIfUnpublished } from '../../operation/served-pods.ts';
 import { BootstrapError, type Diagnostic, warning } from '../../util/errors.ts';
@@ -16,6 +17,7 @@ import { forRenewal, loadForCertificates } from '../certs/load.ts';
 import { writeCompleteFiles } from '../delivery/complete-files.ts';
 import { warnOfCopying } from '../delivery/warnings.ts';
 import { isRenewalDue, rejectionOfEdit } from './edited-input.ts';
+import { previewWithoutKeys } from './without-keys.ts';
 
 interface RenderRequest extends ClusterOptions, Pick<CertificateOptions, 'renewBefore' | 'onKey'> {
   /** Default: all nodes. */
@@ -81,6 +83,17 @@ export async function renderDirectory(
     const needsApply = await warnOfCopying(result, dryRun);
     return { ...result, kind: 'rendered', published, needsApply, warnings: warningsOf(result, nodes, published) };
   });
+}
+
+/** `render --dry-run` for users without keys. */
+export async function renderForReview(space: Workspace, request: RenderRequest): Promise<Rendered> {
+  const loaded = await loadForReview(space, request);
+  const nodes = chosenNodes(loaded.cluster, request.node);
+  const result = await previewWithoutKeys(space, loaded, { ...request, nodes });
+
+  const published = request.publish ? planServeFolder(result, nodes) : undefined;
+  const warnings = [...loaded.warnings, ...result.rendered.warnings];
+  return { ...result, kind: 'rendered', published, needsApply: await warnOfCopying(result, true), warnings };
 }
 
 function cannotPublish(): BootstrapError {

@@ -71,10 +71,21 @@ export async function readBaseFiles(revision: Revision, space: Workspace): Promi
   const documents = new Set([space.clusterFile, ...[...files.contents.keys()].filter(isInProfiles)]);
   for (const document of documents) {
     const profiles = profilePathsIn(document, files.read(document));
-    await files.add(profiles.flatMap((profile) => [profile, profile.replace(/\.ya?ml$/, '')]));
-    for (const profile of profiles) documents.add(profile);
+    await files.add(profiles);
+    for (const profile of profiles.map((path) => followLinks(files.links, path))) {
+      await files.add(await partsOfProfile(revision, profile));
+      documents.add(profile);
+    }
   }
   return files;
+}
+
+/** Its templates and its schema. A profile can be named after any folder, so the rest of that folder is not read. */
+async function partsOfProfile(revision: Revision, profile: string): Promise<readonly string[]> {
+  const home = profile.replace(/\.ya?ml$/, '');
+  const folder = (await revision.find(home))?.entry;
+  const names = [...(folder?.kind === 'directory' ? (await folder.list()).keys() : []), ...namesOnDisk(home)];
+  return ['templates', ...names.filter((name) => /\.(?:hbs|json|ya?ml)$/.test(name))].map((name) => join(home, name));
 }
 
 /** One run of `readBaseFiles`. */

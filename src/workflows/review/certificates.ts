@@ -1,9 +1,10 @@
 import { join } from 'node:path';
 import type { Cluster } from '../../config/cluster.ts';
+import { pathBelow } from '../../config/read/allowed-paths.ts';
 import { lenientText } from '../../config/read/read-file.ts';
 import type { Workspace } from '../../operation/load-cluster.ts';
 import { readIfPossible } from '../../operation/load-for-review.ts';
-import { confinedStore, isSecretPkiFile, placeholderPki } from '../../operation/without-keys.ts';
+import { confinedStore, PLACEHOLDER, placeholderPki } from '../../operation/without-keys.ts';
 import { type LeafEntry, leafName, leafNode, type PkiInventory, pkiInventory } from '../../pki/inventory.ts';
 import { type Endpoints, movedTo, readEndpoints, sameEndpoint } from '../../pki/records/endpoints.ts';
 import { JOURNAL } from '../../pki/rotation/journal.ts';
@@ -24,15 +25,17 @@ const RECORDS = /^(?:generations|undelivered.*|\..*)$/;
 
 /** If git does not have `pki/`, both sides use the local one, which may be empty. */
 export async function openStores(revision: Revision, space: Workspace): Promise<Stores> {
-  const after = confinedStore(space);
+  const local = confinedStore(space);
+  // `pki/` may be a link to a safer place, which an untrusted directory must not read
+  const isOutside = !space.trusted && pathBelow(space.dir, local.directory) === undefined;
+  const after = isOutside ? { ...local, read: () => undefined } : local;
   const folder = (await revision.find(after.directory))?.entry;
   const stored = new Map(folder && after.read('ca.crt') ? await readPublicFiles(folder, '') : []);
   if (!stored.has('ca.crt')) return { before: after, after, changed: [] };
 
   const read: PkiStore['read'] = (path) => {
     const content = stored.get(path);
-    if (content && !isSecretPkiFile(path)) return { text: lenientText(content), mode: 0o644 };
-    return isSecretPkiFile(path) || path.startsWith('nodes/') ? after.read(path) : undefined;
+    return content && { text: lenientText(content), mode: 0o644 };
   };
 
   const differs = (path: string) => {
@@ -72,9 +75,6 @@ export interface Reissued {
   readonly path: string;
   readonly reasons: readonly string[];
 }
-
-/** Begins the text that stands for a certificate. */
-export const PLACEHOLDER = 'placeholder of a certificate';
 
 /**
  * The PKI of both sides, without keys. A certificate is a text that differs exactly if `apply` would replace it, so the rendered

@@ -1,5 +1,6 @@
 import { allNodes, type Cluster } from '../../config/cluster.ts';
 import { at, toJson } from '../../config/tree.ts';
+import { reasonsText } from '../../health/state/pools.ts';
 import type { NodeFile } from '../../node-files/node-files.ts';
 import type { Workspace } from '../../operation/load-cluster.ts';
 import type { ReviewedCluster } from '../../operation/load-for-review.ts';
@@ -26,6 +27,7 @@ import { comparePki, type Reissued, type Stores } from './certificates.ts';
 import type { BaseCluster } from './load-base.ts';
 import { pairNodes, planPair } from './nodes.ts';
 import { compareAddons, compareCharts, compareMarks, describeRendered, type ReviewedObject } from './objects.ts';
+import type { OutdatedPool } from './pools.ts';
 import { checkRules, compareSettings } from './rules.ts';
 
 interface ComparisonInput {
@@ -99,6 +101,7 @@ export async function compareClusters(input: ComparisonInput): Promise<Compariso
     parts: [
       ...removalPart(removed),
       ...servedPart(before.served, after.served, chosen),
+      ...poolsPart(base.pools),
       ...packagesPart(clusters.base, clusters.head),
       ...rotationPart(stores),
     ],
@@ -147,6 +150,15 @@ function servedPart(
   const rows = textsByName(changes.map((change) => [describePodChanges(change), change.node]));
   const summary = [`new list of static pods for ${count(changes.length, 'node')}`];
   return [{ label: 'by URL', rows, summary, data: { served: servedData(changes) } }];
+}
+
+function poolsPart(pools: readonly OutdatedPool[]): readonly PlanPart[] {
+  if (!pools.length) return [];
+  const rows = textsByName(
+    pools.map(({ name, reasons }) => [`workers from user-data become outdated (${reasonsText(reasons)})`, name]),
+  );
+  const data = { outdatedPools: pools.map(({ name, reasons }) => ({ name, reasons })) };
+  return [{ label: 'pools', rows, summary: [`new user-data for ${count(pools.length, 'pool')}`], data }];
 }
 
 /** The installed versions are only known on the machines. */

@@ -1,17 +1,17 @@
-import { randomUUID } from 'node:crypto';
-import { existsSync, mkdirSync, symlinkSync, writeFileSync } from 'node:fs';
 import { basename, dirname, join, resolve } from 'node:path';
-import type { Cluster, ClusterNode } from '../../config/cluster.ts';
+import type { Cluster } from '../../config/cluster.ts';
 import { whyNotRead } from '../../config/read/allowed-paths.ts';
-import { lenientText, textOf } from '../../config/read/read-file.ts';
+import { textOf } from '../../config/read/read-file.ts';
 import { makeRunDir, removeRunDir } from '../../machines/run-program.ts';
+import type { ClusterDirectory } from '../../operation/cluster-directory.ts';
 import { listAddonFiles } from '../../operation/load-addons.ts';
 import { loadUnchecked, type UncheckedCluster, type Workspace } from '../../operation/load-cluster.ts';
 import { checkAvailableParts, type ReviewedCluster } from '../../operation/load-for-review.ts';
 import { referencesIn } from '../../operation/own-files.ts';
 import { BootstrapError, describeDiagnostic, diagnosticsOf } from '../../util/errors.ts';
-import { holdsKey } from '../../util/secret.ts';
-import type { BaseFiles } from './base-files.ts';
+import { type BaseFiles, isBelow } from './base-files.ts';
+import { newCopy } from './copy.ts';
+import { findOutdatedPools, type OutdatedPool } from './pools.ts';
 import type { Revision } from './revision.ts';
 
 /** Creates the workspace of a cluster directory, with the profiles next to it. */
@@ -21,6 +21,7 @@ export interface BaseCluster {
   readonly loaded: ReviewedCluster;
   /** The files in `addons/` by name, with their paths in the working tree. */
   readonly addons: ReadonlyMap<string, string>;
+  readonly pools: readonly OutdatedPool[];
 }
 
 /** The cluster of the revision cannot be rendered. */
@@ -42,17 +43,16 @@ export function namedFiles(space: Workspace, { spec }: Cluster): readonly string
 
 /**
  * Loads the cluster of a revision from a private copy of its files. The copy has no keys, and exists only during this call.
- * @param space in the working tree
  */
 export async function loadBase(
-  revision: Revision,
-  space: Workspace,
+  { root }: Revision,
+  { space, loaded: head }: ClusterDirectory,
   files: BaseFiles,
   openWorkspace: OpenWorkspace,
 ): Promise<BaseCluster | InvalidBase> {
   const temp = makeRunDir(process.env['XDG_RUNTIME_DIR']);
   try {
-    const copy = newCopy(temp, revision, space, files);
+    const copy = newCopy(temp, { root, space, files, head: head.cluster });
     const load = async () => {
       copy.write();
       const copySpace = openWorkspace({ dir: join(temp, space.dir), file: join(temp, space.clusterFile) });
@@ -63,11 +63,14 @@ export async function loadBase(
     // only the loaded cluster shows which other files it names
     let { copySpace, unchecked } = await load();
     const known = files.contents.size;
-    await files.add(namedFiles(space, unchecked.cluster));
+    const inCopy = namedFiles(copySpace, unchecked.cluster).filter((path) => isBelow(temp, path));
+    await files.add(inCopy.map((path) => path.slice(temp.length)));
     if (files.contents.size > known) ({ copySpace, unchecked } = await load());
 
     const addons = listAddonFiles(copySpace).map(([name, { path }]) => [name, path.slice(temp.length)] as const);
-    return { loaded: await checkBase(space, copy.restore(unchecked)), addons: new Map(addons) };
+    const loaded = await checkBase(space, withBundledPackages(copy.restore(unchecked), head.cluster));
+    const pools = await findOutdatedPools({ space: copySpace, loaded }, { space, loaded: head }, copy.isComplete());
+    return { loaded, addons: new Map(addons), pools };
   } catch (error) {
     if (!(error instanceof BootstrapError) || error.code === 'failed') throw error;
 
@@ -91,64 +94,9 @@ function checkBase(space: Workspace, unchecked: UncheckedCluster): Promise<Revie
   });
 }
 
-/** Files are stored at their absolute paths below `temp`, so that relative paths lead to the same files as in the working tree. */
-function newCopy(temp: string, { root }: Revision, space: Workspace, files: BaseFiles) {
-  /** Files that are only in memory, by the text that the copy has instead. */
-  const withheld = new Map<string, { readonly path: string; readonly content: Buffer }>();
-
-  const contentOnDisk = (path: string, content: Buffer): Buffer | string => {
-    // these are not read from the copy
-    if (path === space.clusterFile || /\.tgz$/.test(path)) return '';
-
-    const text = content.toString('latin1');
-    const isProfileOrTemplate = path.endsWith('.hbs') || /^kind: *["']?Profile/m.test(text);
-    if (isProfileOrTemplate || !holdsKey(text)) return content;
-
-    // these two words give a file the mode of a key
-    const placeholder = `# ${randomUUID()} stands for a ${text.includes('PRIVATE KEY') ? 'PRIVATE KEY' : 'secret'}\n`;
-    withheld.set(placeholder, { path, content });
-    return placeholder;
-  };
-
-  const create = (path: string, write: (target: string) => void) => {
-    const target = join(temp, path);
-    mkdirSync(dirname(target), { recursive: true, mode: 0o700 });
-    if (!written.has(path)) write(target);
-    written.add(path);
-  };
-  const written = new Set<string>();
-
-  const restoreNode = (node: ClusterNode): ClusterNode => ({
-    ...node,
-    files: node.files.map((file) => ({
-      ...file,
-      content: withheld.get(String(file.content))?.content ?? file.content,
-    })),
-  });
-
-  return {
-    write(): void {
-      // profiles by path must be in a work tree
-      for (const dir of [join(root, '.git'), space.dir]) mkdirSync(join(temp, dir), { recursive: true, mode: 0o700 });
-      for (const [path, content] of files.contents)
-        create(path, (target) => writeFileSync(target, contentOnDisk(path, content), { mode: 0o600, flag: 'wx' }));
-      for (const [path, to] of files.links)
-        create(path, (target) => existsSync(target) || symlinkSync(join(temp, to), target));
-    },
-
-    withheldSources: () =>
-      new Map(
-        [...withheld.values()].map(({ path, content }) => [
-          join(temp, path),
-          { file: space.show(path), text: lenientText(content) },
-        ]),
-      ),
-
-    restore(unchecked: UncheckedCluster): UncheckedCluster {
-      if (!withheld.size) return unchecked;
-      const { cluster } = unchecked;
-      const controlPlaneNodes = cluster.controlPlaneNodes.map(restoreNode);
-      return { ...unchecked, cluster: { ...cluster, controlPlaneNodes, workers: cluster.workers.map(restoreNode) } };
-    },
-  };
+/** The copy has no bundle, so it is assumed to have packages if that of the working tree does. */
+function withBundledPackages(unchecked: UncheckedCluster, head: Cluster): UncheckedCluster {
+  const { cluster } = unchecked;
+  const isBundled = cluster.bundle && !cluster.packages && head.packages?.kubelet.kind === 'bundle';
+  return isBundled ? { ...unchecked, cluster: { ...cluster, packages: head.packages } } : unchecked;
 }

@@ -60,7 +60,7 @@ export async function reviewCluster(revision: Revision, space: Workspace, reques
   const isOverridden = request.set?.length || request.profile?.length || request.bundle !== undefined;
   if (!files.differs() && !stores.changed.length && !isOverridden) return { ...found, unchecked, state: 'unchanged' };
 
-  const base = await loadBase(revision, space, files, request.openWorkspace);
+  const base = await loadBase(revision, { space, loaded: head }, files, request.openWorkspace);
   if ('errors' in base) return { ...found, ...base, state: 'invalid-base' };
 
   const input = { space, base, files, stores, chosen };

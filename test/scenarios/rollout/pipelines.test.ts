@@ -83,6 +83,7 @@ describe.runIf(needTool('etcd') && needTool('sshd') && needTool('openssl') && ne
       });
       const given = {
         ...{ CI_PIPELINE_SOURCE: 'schedule', CI_DEFAULT_BRANCH: 'main', CI_COMMIT_SHA: commit, GITHUB_SHA: commit },
+        CI_MERGE_REQUEST_DIFF_BASE_SHA: commit,
         ...{
           SSH_KEY: join(home, 'empty'),
           SSH_KNOWN_HOSTS: join(home, 'empty'),
@@ -125,18 +126,16 @@ describe.runIf(needTool('etcd') && needTool('sshd') && needTool('openssl') && ne
     }
 
     test('show the plan of a pull request, also with a new cluster, without keys', async () => {
-      const { world, home, clone, runSteps } = await runner();
+      const { world, clone, runSteps } = await runner();
       cpSync(join(clone, 'clusters/canary'), join(clone, 'clusters/new'), { recursive: true });
       world.clusterFile({ scheduler: { extraArgs: { v: 4 } } });
       cpSync(join(world.dir, 'cluster.yaml'), join(clone, 'clusters/canary/cluster.yaml'));
-      const file = join(home, 'kubeconfigs');
-      const create = `bootstrap kubeconfig ci --dir clusters/canary --out clusters/canary/ci.conf
-        tar -cz clusters/*/ci.conf | base64 -w 0 >${file}; rm clusters/*/ci.conf`;
-      expect(await runSteps([{ script: create }])).toMatchObject({ isOk: true });
-      const PLAN = /^== clusters\/canary$.*--v=4.*^== clusters\/new$.* is valid/ms;
+      const commit = 'git add --all && git -c user.name=ann -c user.email=ann@example.com commit -qm edit';
+      expect(await runSteps([{ script: commit }])).toMatchObject({ isOk: true });
+      const PLAN = /^== clusters\/canary$.*--v=4.*^clusters\/new +new since/ms;
       const withoutKeys = { BOOTSTRAP_AGE_IDENTITY: undefined };
-      const planned = await runSteps(github('plan'), { ...withoutKeys, KUBECONFIGS: readFileSync(file, 'utf8') });
-      const { stdout: plan } = await runSteps([{ script: 'cat plan.txt; rm plan.txt clusters/*/ci.conf' }]);
+      const planned = await runSteps(github('plan'), withoutKeys);
+      const { stdout: plan } = await runSteps([{ script: 'cat plan.txt; rm plan.txt' }]);
       expect(plan).toMatch(PLAN);
       expect(planned.isOk, plan).toBe(true);
 
@@ -148,7 +147,7 @@ describe.runIf(needTool('etcd') && needTool('sshd') && needTool('openssl') && ne
       }).listen(0, '127.0.0.1');
       onTestFinished(() => void server.close());
       await once(server, 'listening');
-      expect(await runSteps(gitlab('plan'), { ...withoutKeys, KUBECONFIGS: file })).toMatchObject({ isOk: true });
+      expect(await runSteps(gitlab('plan'), withoutKeys)).toMatchObject({ isOk: true });
       const api = `http://127.0.0.1:${(server.address() as AddressInfo).port}`;
       const request = {
         COMMENT_TOKEN: 'token',

@@ -1,0 +1,99 @@
+import { join } from 'node:path';
+import type { NodeFiles } from '../../node-files/node-files.ts';
+import type { RenderedCluster, RenderedDirectory } from '../../operation/cluster-directory.ts';
+import { knownEndpoints } from '../../operation/directory/endpoints.ts';
+import type { Workspace } from '../../operation/load-cluster.ts';
+import { type ReviewedCluster, warnOfUnavailable } from '../../operation/load-for-review.ts';
+import { rejectOutsidePaths } from '../../operation/own-files.ts';
+import { objectChanges, objectTexts } from '../../operation/rendered-objects.ts';
+import { confinedStore, PLACEHOLDER, placeholderPki, renderWithoutKeys } from '../../operation/without-keys.ts';
+import type { PkiChange } from '../../pki/ensure.ts';
+import { type PkiInventory, pkiInventory } from '../../pki/inventory.ts';
+import { listPki } from '../../pki/list.ts';
+import { openPkiStore, type PkiStore, withoutKeys } from '../../pki/store.ts';
+import { type DirectoryPlan, planDirectory, recordedObjects, renderedFile } from '../../publish/directory.ts';
+
+interface PreviewRequest {
+  readonly nodes: ReadonlySet<string>;
+  /** Milliseconds. */
+  readonly renewBefore?: number | undefined;
+}
+
+/** `render --dry-run` in a directory without readable keys. It leaves out the secret files, and certificates that do not exist. */
+export async function previewWithoutKeys(
+  space: Workspace,
+  loaded: ReviewedCluster,
+  { nodes: chosen, renewBefore }: PreviewRequest,
+): Promise<RenderedCluster> {
+  const { cluster } = loaded;
+  const root = join(space.dir, 'nodes');
+  rejectOutsidePaths(space, root);
+
+  // certificates
+  const store = confinedStore(space, openPkiStore(space.dir));
+  const { endpoints } = knownEndpoints(space, cluster, store, new Date());
+  const inventory = pkiInventory(cluster, endpoints);
+  const due = dueCertificates(inventory, store, renewBefore);
+  const isDue = (path: string) => due.some((each) => each.path === `pki/${path}.crt`);
+  const pki = await placeholderPki(cluster, inventory, store, ({ path }) => (isDue(path) ? PLACEHOLDER : undefined));
+  const identities = { ...pki, ...(endpoints && { endpoints }) };
+
+  // files
+  const lastRendered = (node: string, path: string) => {
+    rejectOutsidePaths(space, join(root, node, path));
+    return renderedFile(root, node, path);
+  };
+  const { fileSets, served, warnings } = renderWithoutKeys(loaded, identities, lastRendered);
+  const placed = fileSets.map((fileSet) => ({
+    ...fileSet,
+    files: fileSet.files.filter(({ path, sensitive, content }) => !sensitive && (content.length || !isOfPki(path))),
+  }));
+
+  const recorded = recordedObjects(root);
+  const objects = recorded.size && chosen.size === fileSets.length ? objectTexts(loaded, identities) : undefined;
+  const rendered: RenderedDirectory = {
+    ...{ unsaved: [], elsewhere: [], undelivered: [], imported: [], notes: [], newKeys: [], expiring: [] },
+    ...{ trust: { generations: [], trust: new Set() }, former: new Set(), kubeconfigs: [] },
+    identities,
+    pki: due,
+    fileSets,
+    placed,
+    served,
+    nodes: comparePublicFiles(root, fileSets, placed, chosen),
+    objects: objects && objectChanges(recorded, objects),
+    warnings: [...warnings, ...warnOfUnavailable(space, loaded)],
+  };
+  return { space, loaded, rendered };
+}
+
+const isOfPki = (path: string): boolean => /\.(?:crt|pub)$/.test(path);
+
+/** Empty if the directory has no certificates: those of the cluster are then unknown. */
+function dueCertificates(inventory: PkiInventory, store: PkiStore, within: number | undefined): readonly PkiChange[] {
+  if (!store.read('admin.crt')) return [];
+
+  const { certificates } = listPki(inventory, withoutKeys(store), { now: new Date(), within });
+  return certificates
+    .filter(({ kind, state }) => kind === 'leaf' && state !== 'ok')
+    .map(({ path, state, problems }) => {
+      if (state === 'missing') return { kind: 'created', path, reasons: [] };
+      return { kind: 'reissued', path, reasons: problems.length ? problems : ['is due for renewal'] };
+    });
+}
+
+/** Git does not keep the modes of files, so only their contents count. */
+function comparePublicFiles(
+  root: string,
+  all: readonly NodeFiles[],
+  placed: readonly NodeFiles[],
+  chosen: ReadonlySet<string>,
+): DirectoryPlan {
+  const plan = planDirectory(root, placed, chosen);
+  const desired = new Set(all.flatMap(({ node, files }) => files.map(({ path }) => node + path)));
+  const changes = plan.changes.filter(({ path, before, after }) =>
+    after ? !before?.equals(after) : !desired.has(path),
+  );
+  const withOtherMode = plan.changes.filter(({ before, after }) => after && before?.equals(after));
+  const strays = plan.strays.filter((path) => !desired.has(path));
+  return { ...plan, changes, strays, unchanged: plan.unchanged + withOtherMode.length };
+}

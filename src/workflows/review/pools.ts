@@ -1,0 +1,47 @@
+import { allNodes, type Cluster } from '../../config/cluster.ts';
+import { asText, at, entriesOf } from '../../config/tree.ts';
+import { OUTDATED_REASONS, type OutdatedReason } from '../../health/state/pools.ts';
+import type { ClusterDirectory } from '../../operation/cluster-directory.ts';
+import { desiredPools, type PoolPki } from '../../operation/pools.ts';
+import { type Pem, SecretPem, SecretText } from '../../util/secret.ts';
+
+export interface OutdatedPool {
+  readonly name: string;
+  readonly reasons: readonly OutdatedReason[];
+}
+
+const groupsOf = ({ spec }: Cluster): readonly string[] => entriesOf(at(spec, ['nodeGroups'])).map(([name]) => name);
+
+/**
+ * Compares the node groups that no listed node is in: only `user-data --workers` uses them, so no rendered file shows their changes.
+ * @param hasSecrets the secret files of the base can be read
+ */
+export async function findOutdatedPools(
+  base: ClusterDirectory,
+  head: ClusterDirectory,
+  hasSecrets: boolean,
+): Promise<readonly OutdatedPool[]> {
+  const { cluster } = head.loaded;
+  const hasListedNodes = (name: string) => allNodes(cluster).some(({ group }) => group === name);
+  const names = groupsOf(cluster).filter(
+    (name) => groupsOf(base.loaded.cluster).includes(name) && !hasListedNodes(name),
+  );
+
+  const before = await desiredPools(base, placeholders(base.loaded.cluster), names);
+  const after = await desiredPools(head, placeholders(cluster), names);
+  const compared = OUTDATED_REASONS.filter((reason) => hasSecrets || reason !== 'secrets');
+  return [...after].flatMap(([name, { values }]) => {
+    const reasons = compared.filter((reason) => before.get(name)?.values[reason] !== values[reason]);
+    return reasons.length ? [{ name, reasons }] : [];
+  });
+}
+
+/** The digests are only compared with each other, so any key will do. */
+function placeholders({ registries }: Cluster): PoolPki {
+  const names = [...registries.hosts.values()].flatMap(({ credentials }) => asText(credentials) ?? []);
+  return {
+    authorities: new Map(),
+    serviceAccount: { key: new SecretPem('placeholder'), publicKeys: '' as Pem },
+    logins: new Map(names.map((name) => [name, new SecretText(name)])),
+  };
+}
