@@ -171,11 +171,21 @@ keep_kubelet() {
   (add_kubelet) || { say 'using the kubelet of the image'; update; }
 }
 
+# Whether the machine's containerd supports this Kubernetes version. $supported has the oldest release of each minor version.
+is_supported() {
+  find_program containerd && found=$("$tool" --version | grep -oE '[0-9]+\.[0-9]+\.[0-9]+' | head -n 1) || return 1
+  least=${supported##* }
+  for each in $supported; do [ "${each%.*}" != "${found%.*}" ] || least=$each; done
+  printf '%s\n' "$least" "$found" | sort -CV
+}
+
 what='containerd and the kubelet cannot be installed'
 umask 022
 command -v "$manager" >/dev/null || untouched "$manager not found: this user-data is for a different --distribution" # if distribution
 # a machine keeps its own containerd, but one that an earlier boot has installed may not be held or enabled yet
 find_program containerd || : >"$here/new"
+# the file of --merge has installed it
+is_supported || : >"$here/new" # if old-runtime
 [ -e "$here/new" ] || [ ! "$any" ] || runtime=
 use_dnf # if dnf
 ! command -v apt-get >/dev/null || [ ! -d "$root/etc/apt" ] || use_apt # if apt

@@ -25,5 +25,6 @@ kubelet_version=''
 runtime=''  # the names of its package; '' if it is not containerd
 versions='' # of containerd, in the order of preference
 any=''      # `-` unless the cluster file sets a version
+supported='' # if an old containerd is replaced
 runtime_repo=''
 runtime_apt=''

@@ -42,9 +42,9 @@ function machineFor(dir: string, root?: string, ...args: readonly string[]): Scr
   onTestFinished(() => boot.remove());
   // the real one would wait for all disks of this machine
   if (root !== undefined) symlinkSync('/bin/true', join(boot.beside, 'instead/sync'));
-  const { write_files: files } = parse(
-    bootstrap(dir, 'user-data', '--node', 'cp1', '--out', '-', '--compress', 'none', ...args).stdout,
-  );
+  const { stdout } = bootstrap(dir, 'user-data', '--node', 'cp1', '--out', '-', '--compress', 'none', ...args);
+  // with --merge, it is the last part of a MIME document
+  const { write_files: files } = parse(stdout.replace(/^MIME.*\n\n(?=#cloud-config\n)|\n--bootstrap--\n$/gs, ''));
   for (const { path, content, encoding, permissions } of files)
     boot.write(path, Buffer.from(content, encoding ? 'base64' : 'utf8'), Number.parseInt(permissions, 8));
   return boot;
@@ -195,6 +195,26 @@ describe('spec.packages in user-data', () => {
     expect(ran.status, ran.stderr).toBe(0);
     expect(boot.read('/usr/bin/containerd')).toContain(expected);
     expect(ran.stderr.includes('was not found, using')).toBe(suffix !== '');
+  });
+
+  test.runIf(needTool('apt-get') && needTool('curl')).each([
+    ['replaces', 'containerd', '1.6.20', 'v2.3.4'],
+    ['keeps', 'containerd', '2.2.1', '2.2.1~ds1'],
+    ['keeps', 'containerd, docker.io', '1.6.20', '1.6.20~ds1'],
+  ])('%s the containerd of a merged file with the packages %s, in version %s', (_, packages, local, expected) => {
+    const box = makeAptBox();
+    onTestFinished(() => box.remove());
+    box.publish(box.packageOf('kubelet', '1.36.2-1.1', 'Kubernetes v1.36.2'), ...box.debianContainerd(local));
+    const docker = box.publishAtDocker(box.dockerContainerd('2.3.4'));
+    const dir = cluster('packages: {containerd: {aptRepository: "https://127.0.0.1:1"}}');
+    writeFileSync(join(dir, 'own.yaml'), `#cloud-config\npackages: [${packages}]\n`);
+    const boot = machineFor(dir, box.root, '--merge', 'own.yaml');
+    boot.write(SETTINGS, boot.read(SETTINGS).replace('https://127.0.0.1:1', docker));
+
+    const env = { ...box.env, PATH: `${boot.path}:${process.env['PATH']}` };
+    expect(boot.run(env, ['sh', '-c', 'apt-get update && apt-get -y install containerd'])).toMatchObject({ status: 0 });
+    expect(boot.run(env)).toMatchObject({ status: 0 });
+    expect(boot.read('/usr/bin/containerd')).toContain(expected);
   });
 
   test.runIf(needTool('apt-get'))('holds containerd at the next boot if the first one could not', () => {
@@ -436,7 +456,7 @@ describe('user-data for AWS', () => {
 test('Ignition causes a warning while kube-controller-manager needs a writable /usr', () => {
   const ignition = ['--format', 'ignition', '--set'];
   expect(warnings(cluster(), ...ignition, 'spec.kubernetesVersion=v1.34.3')).toContain('flex-volume-plugin-dir');
-  expect(warnings(cluster(), ...ignition, 'spec.kubernetesVersion=v1.36.6')).toBe('');
+  expect(warnings(cluster(), ...ignition, 'spec.kubernetesVersion=v1.36.6')).not.toContain('/usr');
 });
 
 describe('the metadata service', () => {

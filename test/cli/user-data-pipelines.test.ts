@@ -93,11 +93,30 @@ describe('user-data in a pipeline', { timeout: 180_000 }, () => {
     const aws = '--provider aws --merge own.sh --out - -o json';
     expect(run(dir, `${aws} --require packages`, 65)).toMatchObject({
       stdout: expect.not.stringContaining('base64'),
-      stderr: expect.stringMatching(/--require packages: does not fit.*--distribution/s),
+      stderr: expect.stringMatching(
+        /--require packages: does not fit.*needs \d+ more bytes.*shorten the file of --merge/s,
+      ),
     });
     expect(JSON.parse(run(dir, `${aws} --require metadata,backup`).stdout).nodes[0].leftOut).toContain('packages');
     expect(run(dir, '--format ignition --require packages', 65).stderr).toContain('use --format cloud-config');
     expect(run(dir, '--require kubelet', 64).stderr).toContain('packages');
+  });
+
+  test('gets only advice that makes a part fit', () => {
+    const dir = cluster('--install-packages');
+    const withNoise = (outputLength: number) => {
+      const noise = createHash('shake256', { outputLength }).digest('base64');
+      writeFileSync(join(dir, 'own.sh'), `#!/bin/sh\n# ${noise}\n`);
+      return '--provider aws --merge own.sh --node cp1 --out - -o json --require packages';
+    };
+    const far = run(dir, withNoise(2500), 65).stderr;
+    expect(far).not.toContain('--distribution');
+    run(dir, `${withNoise(2500)} --secrets fetch --url https://127.0.0.1:1/`);
+
+    const missing = Number(/needs (\d+) more bytes/.exec(far)?.[1]);
+    const near = withNoise(2500 - missing);
+    expect(run(dir, near, 65).stderr).toContain('use --distribution debian or rhel');
+    for (const name of ['debian', 'rhel']) run(dir, `${near} --distribution ${name}`);
   });
 
   test("fits AWS with all parts after gzip, and after Terraform's base64gzip", () => {

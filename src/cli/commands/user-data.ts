@@ -1,10 +1,9 @@
-import { readFileSync } from 'node:fs';
 import { join, resolve } from 'node:path';
 import { s3Of } from '../../config/cluster.ts';
 import { load } from '../../operation/load-cluster.ts';
 import { chosenNodes } from '../../operation/nodes.ts';
 import { USER_DATA } from '../../operation/own-files.ts';
-import { type Own, readOwn } from '../../publish/user-data/merge.ts';
+import { type Own, readOwn, readOwnBytes } from '../../publish/user-data/merge.ts';
 import { ADDITIONS, type Addition } from '../../publish/user-data/parts.ts';
 import type { UserDataSettings } from '../../publish/user-data/user-data.ts';
 import { groupEntry } from '../../publish/user-data/worker-group.ts';
@@ -97,7 +96,7 @@ function print(result: UserDataResult, { settings, output }: UserDataRequest, { 
   if (contents.controlPlane && s3Of(cluster))
     io.note('Uploads to the bucket start after the first `bootstrap apply` over SSH.');
   const lacking = made.filter(({ leftOut }) => leftOut.includes('packages'));
-  if (lacking.length) io.note(['', ...wrap(withoutPackages(lacking, settings), io, '', 2)].join('\n'));
+  if (lacking.length) io.note(['', ...wrap(withoutPackages(lacking), io, '', 2)].join('\n'));
 }
 
 /** For `--workers GROUP`: adds a placeholder worker named like the group with `--set`, and selects it. The file is not changed. */
@@ -109,7 +108,7 @@ function withGroup(options: UserDataOptions, group: string): UserDataOptions {
 /** @throws BootstrapError `usage` if it cannot be read */
 function readOwnFile(file: string): Own {
   try {
-    return readOwn(file, readFileSync(file));
+    return readOwn(file, readOwnBytes(file));
   } catch (error) {
     if (error instanceof BootstrapError) throw error;
     throw new BootstrapError('usage', `--merge ${file}: ${systemErrorReason(error)}`);

@@ -1,10 +1,10 @@
 import { KEPT_ON_THE_MACHINE, PROVIDERS } from '../../publish/user-data/providers.ts';
+import { shortfallOf } from '../../publish/user-data/shortfall.ts';
 import type { UserData, UserDataSettings } from '../../publish/user-data/user-data.ts';
 import type { CreatedToken } from '../../rollout/token.ts';
 import { shellQuoted } from '../../util/posix-quote.ts';
 import { listed } from '../../util/text.ts';
 import type { Contents, UserDataResult } from '../../workflows/user-data/generate.ts';
-import { waysToShrink } from '../../workflows/user-data/warnings.ts';
 import { TO_STDOUT, type Written } from '../../workflows/user-data/write-files.ts';
 import type { Data, TextOptions } from '../io.ts';
 import { table, wrap } from './format.ts';
@@ -161,9 +161,7 @@ function handOver({ made, iso, file }: Written, { format, provider, isGroup }: U
 }
 
 /** The last lines of the output if packages are left out, because a stock image would start without a kubelet. */
-export function withoutPackages(lacking: readonly UserData[], settings: UserDataSettings): string {
-  const ways = [...waysToShrink(lacking, settings)];
-  if (settings.own) ways.push('shorten the file of --merge');
-  ways.push('remove static pods or files from these nodes');
-  return `Before you start ${listed(lacking.map(({ node }) => node))}: the image must contain containerd and the kubelet, because the user-data has no room for spec.packages. To make room, ${ways.join('; or ')}.`;
+export function withoutPackages(lacking: readonly UserData[]): string {
+  const { ways } = shortfallOf(lacking, ['packages']);
+  return `Before you start ${listed(lacking.map(({ node }) => node))}: the image must contain containerd and the kubelet, because the user-data has no room for spec.packages. To make room, ${ways}.`;
 }

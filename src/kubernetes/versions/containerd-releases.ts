@@ -41,7 +41,8 @@ export function minimumContainerd({ minor }: Minor): string {
   return supportedWith(minor).at(-1) ?? `${VERSIONS.defaultContainerd}.0`;
 }
 
-const supportedWith = (minor: number): readonly string[] => VERSIONS.containerd[`1.${minor}`]?.split(' ') ?? [];
+/** The oldest supported release of each minor version of containerd, in ascending order. */
+export const supportedWith = (minor: number): readonly string[] => VERSIONS.containerd[`1.${minor}`]?.split(' ') ?? [];
 
 /** How many minor versions after the default one a node looks for. */
 const NEWER_CHOICES = 4;

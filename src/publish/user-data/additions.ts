@@ -1,5 +1,10 @@
 import { type Cluster, type ClusterNode, holdsAddress, type PackageSettings } from '../../config/cluster.ts';
-import { containerdChoices, unsupportedContainerd } from '../../kubernetes/versions/containerd-releases.ts';
+import {
+  containerdChoices,
+  minimumContainerd,
+  supportedWith,
+  unsupportedContainerd,
+} from '../../kubernetes/versions/containerd-releases.ts';
 import { fallbackArguments } from '../../machines/packages.ts';
 import { type Generation, generationsText } from '../../pki/records/generation.ts';
 import { KUBELET_DROP_IN, NODE_STATE } from '../../render/layout.ts';
@@ -41,12 +46,18 @@ export interface PackageInstaller {
   readonly settings: Readonly<Record<string, string>>;
 }
 
+interface InstallerOptions {
+  readonly distribution?: Distribution | undefined;
+  /** A containerd that the machine already has is replaced if it is too old. */
+  readonly replacesRuntime?: boolean;
+}
+
 /** @returns undefined if the cluster has no spec.packages, or the machine cannot download them */
 export function packageInstaller(
   cluster: Cluster,
   node: ClusterNode,
   scripts: InstallScripts,
-  distribution?: Distribution,
+  { distribution, replacesRuntime }: InstallerOptions = {},
 ): PackageInstaller | undefined {
   const { packages, bundle } = cluster;
   if (!packages || bundle) return undefined;
@@ -57,6 +68,8 @@ export function packageInstaller(
   const settings = repositorySettings(cluster, node, packages);
   if (settings) {
     if (distribution) settings['manager'] = PACKAGE_MANAGERS[distribution];
+    if (replacesRuntime)
+      settings['supported'] = supportedWith(cluster.version.minor).join(' ') || minimumContainerd(cluster.version);
     return { files: { 'packages.sh': proxyExport(cluster) + scripts.packages, ...key }, settings };
   }
 

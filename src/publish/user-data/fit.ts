@@ -1,10 +1,13 @@
+import { deflateSync } from 'node:zlib';
 import type { Cluster } from '../../config/cluster.ts';
 import { BootstrapError } from '../../util/errors.ts';
-import { type Encoded, fits } from './encode.ts';
+import { fits } from './encode.ts';
 import { compressFully } from './gzip.ts';
+import { DOWNLOAD_HINT } from './merge.ts';
 import { ADDITIONS, type Addition, REQUIRES } from './parts.ts';
 import { PROVIDERS } from './providers.ts';
 import type { Layout } from './scripts.ts';
+import { fitsWithFetch, measureShortfalls } from './shortfall.ts';
 import {
   buildUserData,
   checkSettings,
@@ -24,6 +27,7 @@ export async function userDataOf(
   nodes: readonly RenderedNode[],
   peers: readonly RenderedNode[] = [],
 ): Promise<readonly UserData[]> {
+  checkOwnSize(input.settings);
   for (const node of nodes) checkSettings(input, node);
 
   const packed = await fitAdditions(input, nodes, peers);
@@ -32,8 +36,28 @@ export async function userDataOf(
 
   const oversized = withoutPeers.find((each) => !allFit(input, [each]));
   if (oversized?.layout === 'readable') throw tooLargeToRead(oversized, input.settings);
-  if (oversized) throw tooLarge(input.cluster, oversized.node, oversized.document, input.settings);
-  return withoutPeers;
+  if (oversized) throw await tooLarge(input, nodes, oversized);
+
+  const leftOut = withoutPeers.flatMap((each) => each.leftOut);
+  const shortfalls = await measureShortfalls(input, packed.nodes, leftOut);
+  return withoutPeers.map((each) => ({ ...each, shortfalls }));
+}
+
+/** No real script shrinks more than this. */
+const MAX_COMPRESSION = 32;
+
+/** Rejects a file that cannot fit by itself, before the slow compression of the user-data. */
+function checkOwnSize({ own, provider }: UserDataSettings): void {
+  const { title, limit } = PROVIDERS[provider];
+  if (!own || limit === undefined) return;
+
+  const bytes = Buffer.byteLength(own.content);
+  // `compressFully` saves a few percent more
+  const mayFit = bytes <= MAX_COMPRESSION * limit && deflateSync(own.content).length * 0.9 <= limit;
+  if (mayFit) return;
+  throw new BootstrapError('cluster-file', `--merge: the file has ${bytes} bytes, but ${title} allows ${limit}`, {
+    hint: DOWNLOAD_HINT,
+  });
 }
 
 /** One way to generate the user-data of some nodes. */
@@ -137,18 +161,23 @@ function tooLargeToRead({ node, document }: UserData, { provider }: UserDataSett
 }
 
 /** The size depends on the content of the cluster file, so this is an error in it. */
-function tooLarge(cluster: Cluster, node: string, { counted }: Encoded, settings: UserDataSettings): BootstrapError {
+async function tooLarge(input: UserDataInput, nodes: readonly RenderedNode[], oversized: UserData) {
+  const { cluster, settings } = input;
+  const {
+    node,
+    document: { counted },
+  } = oversized;
   const { title, limit = 0, limitNote, counts } = PROVIDERS[settings.provider];
   const size = `${counted} bytes of user-data${counts === 'base64' ? ' in base64' : ''}`;
   const maximum = limitNote ? `${limit} (${limitNote})` : limit;
   const message = `${node}: ${size}, ${counted - limit} more than the limit of ${title}: ${maximum}`;
 
-  const best = waysToFit(cluster, settings).slice(0, 2);
+  const best = waysToFit(cluster, settings, await fitsWithFetch(input, nodes)).slice(0, 2);
   return new BootstrapError('cluster-file', message, { hint: `most effective: ${best.join(', or ')}` });
 }
 
 /** The most effective ones come first. */
-function waysToFit({ pki }: Cluster, settings: UserDataSettings): readonly string[] {
+function waysToFit({ pki }: Cluster, settings: UserDataSettings, helpsFetch: boolean): readonly string[] {
   const { limit = 0, gzip } = PROVIDERS[settings.provider];
   const { own, secrets, format, compress, isGroup } = settings;
   const isOwnTooLarge = own !== undefined && own.content.length > limit;
@@ -158,7 +187,8 @@ function waysToFit({ pki }: Cluster, settings: UserDataSettings): readonly strin
   if (compress === 'none' && gzip !== 'no') ways.push('leave out --compress none');
   if (secrets.kind !== 'fetch') {
     if (pki.algorithm.startsWith('RSA')) ways.push('spec.pki.algorithm: ECDSA-P256');
-    if (!isGroup && format !== 'tar') ways.push('--secrets fetch --url URL: the machine downloads its files');
+    if (helpsFetch && !isGroup && format !== 'tar')
+      ways.push('--secrets fetch --url URL: the machine downloads its files');
   }
   if (own && !isOwnTooLarge) ways.push('a smaller --merge');
   ways.push('a provider with a higher limit');

@@ -1,8 +1,11 @@
 import { basename } from 'node:path/posix';
+import type { ClusterNode } from '../../config/cluster.ts';
 import type { NodeDirectory, NodeFile } from '../../node-files/node-files.ts';
 import { inPlacingOrder } from '../../node-files/revision-index.ts';
 import { KUBELET_DROP_IN, KUBELET_UNIT } from '../../render/layout.ts';
+import { type Diagnostic, warning } from '../../util/errors.ts';
 import type { Json } from '../../util/json.ts';
+import { listed } from '../../util/text.ts';
 import {
   FIRST_BOOT_DIR,
   FIRST_BOOT_SERVICE,
@@ -54,8 +57,26 @@ function document(ignition: object, contents: IgnitionContents | object): Buffer
 
 function contentsOf({ machine, secrets, scripts, payload, packed }: IgnitionInput): IgnitionContents {
   if (secrets.kind === 'fetch' || (secrets.kind === 'inline' && packed))
-    return firstBootContents(firstBootFiles(machine, secrets, payload, scripts), machine.hostname);
+    return firstBootContents(firstBootFiles(machine, secrets, payload, scripts), machine);
   return nodeFileContents(machine, secrets.kind === 'inline', scripts);
+}
+
+/** The files that configure locksmithd of Flatcar, or Zincati of Fedora CoreOS. */
+const REBOOT_SETTINGS = /^\/etc\/(?:flatcar\/update\.conf$|zincati\/|systemd\/system\/(?:locksmithd|zincati)\.service)/;
+
+/**
+ * Warns about nodes that keep the automatic reboots of their image. They are not turned off, because the machines would then get no
+ * security updates unless the user knows about it.
+ */
+export function rebootWarnings(nodes: readonly ClusterNode[]): readonly Diagnostic[] {
+  const rebooting = nodes.filter(({ files }) => !files.some(({ path }) => REBOOT_SETTINGS.test(path)));
+  if (!rebooting.length) return [];
+
+  const names = listed(rebooting.map(({ name }) => name));
+  const message = `${names}: Flatcar (locksmithd) and Fedora CoreOS (Zincati) reboot after each update, without a drain or a check of the etcd quorum`;
+  const hint =
+    'add /etc/flatcar/update.conf with REBOOT_STRATEGY=off, or a file in /etc/zincati/config.d, to the files of these nodes: see docs/guides/user-data.md#automatic-reboots';
+  return [warning(message, hint)];
 }
 
 type Entry = Readonly<Record<string, Json>>;
@@ -108,11 +129,13 @@ function nodeFileContents(
 }
 
 /** The first-boot script, its files, and a unit that runs it. */
-function firstBootContents(files: readonly FirstBootFile[], hostname: string | undefined): IgnitionContents {
+function firstBootContents(files: readonly FirstBootFile[], { hostname, fileSet }: UserDataMachine): IgnitionContents {
+  // the update services read these before the script has installed them
+  const early = fileSet.files.filter(({ path, sensitive }) => REBOOT_SETTINGS.test(path) && !sensitive);
   return {
     storage: {
       directories: [directoryEntry({ path: FIRST_BOOT_DIR, mode: 0o700, owner: ROOT })],
-      files: [...hostnameEntries(hostname), ...files.map((file) => fileEntry(file))],
+      files: [...hostnameEntries(hostname), ...[...early, ...files].map((file) => fileEntry(file))],
     },
     systemd: {
       units: [kubeletEntry([], false), { name: FIRST_BOOT_SERVICE, enabled: true, contents: FIRST_BOOT_UNIT }],

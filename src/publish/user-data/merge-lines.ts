@@ -43,9 +43,14 @@ export function scriptLines(script: string, placeOf: (line: number) => Located):
   return lines;
 }
 
+/** Keeps the patterns fast on lines of data. */
+const MAX_COMMAND = 2000;
+
 /** Splits lines at the operators of the shell. */
 export const simpleCommands = (lines: readonly OwnLine[]): readonly OwnLine[] =>
-  lines.flatMap((line) => line.text.split(/[;&|]+/).map((text) => ({ ...line, text: text.trim() })));
+  lines.flatMap((line) =>
+    line.text.split(/[;&|]+/).map((text) => ({ ...line, text: text.slice(0, MAX_COMMAND).trim() })),
+  );
 
 /** The content of a `write_files` entry that is base64, optionally of gzip (cloudinit/config/cc_write_files.py); '' if it is invalid. */
 export function decodedContent(entry: Tree): string | undefined {

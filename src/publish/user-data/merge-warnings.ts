@@ -1,7 +1,7 @@
 import { posix } from 'node:path';
 import { asBoolean, asList, asText, at, entriesOf, type MapTree, type Tree } from '../../config/tree.ts';
 import { type Diagnostic, type Located, warningAt } from '../../util/errors.ts';
-import { commandText } from './merge-lines.ts';
+import { commandText, decodedContent } from './merge-lines.ts';
 
 /** Warnings about a cloud-config of the user that may prevent the installation of the node, or the login to it. */
 export function cloudConfigWarnings(config: MapTree): readonly Diagnostic[] {
@@ -11,8 +11,8 @@ export function cloudConfigWarnings(config: MapTree): readonly Diagnostic[] {
     ...asList(at(config, ['write_files'])).flatMap((file) => [...fileWarnings(file)]),
     ...commands.flatMap((command) => scriptWarnings(commandText(command), () => command)),
     ...commands.flatMap(changedWords),
-    ...startedScripts(config, commands).flatMap((script) =>
-      scriptWarnings(asText(script)?.replaceAll('\r', '') ?? '', () => script),
+    ...startedScripts(config, commands).flatMap(({ text, place }) =>
+      scriptWarnings(text.replaceAll('\r', ''), () => place),
     ),
     ...placeholders(config),
   ];
@@ -21,12 +21,19 @@ export function cloudConfigWarnings(config: MapTree): readonly Diagnostic[] {
 /** Words that can precede the script in a command: `sudo /bin/bash -e SCRIPT`. */
 const BEFORE_SCRIPT = /^(?:|sudo|-\w+|(?:\S*\/)?(?:ba)?sh)$/;
 
-/** The contents of the files that these commands run. */
-function startedScripts(config: MapTree, commands: readonly Tree[]): readonly Tree[] {
+/** cloud-init runs the files in these directories before the installation. */
+const RUN_BY_CLOUD_INIT = /^\/var\/lib\/cloud\/scripts\/per-/;
+
+/** The contents of the files that these commands or cloud-init run. */
+function startedScripts(config: MapTree, commands: readonly Tree[]) {
   const lines = commands.flatMap((command) => commandText(command).split(/[\n;&|]/));
   const programs = new Set(lines.map((line) => line.split(' ').find((word) => !BEFORE_SCRIPT.test(word))));
-  const files = asList(at(config, ['write_files'])).filter((file) => programs.has(asText(at(file, ['path']))));
-  return files.flatMap((file) => at(file, ['content']) ?? []);
+  return asList(at(config, ['write_files'])).flatMap((file) => {
+    const path = asText(at(file, ['path'])) ?? '';
+    const place = at(file, ['content']);
+    const isStarted = programs.has(path) || programs.has(`./${posix.basename(path)}`) || RUN_BY_CLOUD_INIT.test(path);
+    return place && isStarted ? { text: decodedContent(file) ?? asText(place) ?? '', place } : [];
+  });
 }
 
 /** Decimal numbers without extra zeros, and dates. */
@@ -98,8 +105,22 @@ const CRLF = {
   hint: 'convert them to LF',
 };
 
+const USES_API =
+  /\bkubectl (?:[^;&|]{0,200} )?(?:get|apply|create|wait|label|taint|annotate|patch|rollout|cluster-info)(?![\w.=-])|\bhelm (?:install|upgrade)\b/;
+const WAITS_FOR_NODE =
+  /(?:\b(?:until|while) |\b(?:curl|wget|nc|wait-for-it\S{0,3}) (?=.{0,200}(?:--retry|&& break|6443 -t))).{0,200}(?:\b(?:6443|1025\d|1024[89]|kube-apiserver)\b|(?<!\/bin\/\S{0,30})\bkubectl |is-active .{0,20}kubelet|\/etc\/kubernetes\/|\/run\/flannel\/)/;
+const IN_BACKGROUND = /\bsystemd-run\b|[^&]&\s{0,9}$|^\s{0,99}(?:echo [^|;&]*$|Exec\w+=)/;
+
+interface ScriptRule {
+  readonly pattern: RegExp;
+  /** Lines that are harmless anyway. */
+  readonly except?: RegExp;
+  readonly message: string;
+  readonly hint: string;
+}
+
 /** Commands of the user that break the installation, which runs after them. `.{0,200}` keeps matching fast on very long lines. */
-const SCRIPT_RULES = [
+const SCRIPT_RULES: readonly ScriptRule[] = [
   CRLF,
   {
     pattern:
@@ -124,7 +145,13 @@ const SCRIPT_RULES = [
     message: 'sets up Kubernetes in another way, which prevents or breaks the installation of the node',
     hint: 'remove it: the user-data sets up the node',
   },
-] as const;
+  {
+    pattern: new RegExp([USES_API, WAITS_FOR_NODE].map(({ source }) => source).join('|')),
+    except: IN_BACKGROUND,
+    message: 'needs Kubernetes, but the node is installed only after this command: it fails, or waits forever',
+    hint: 'start it with `systemd-run --no-block`, or put the objects into addons/',
+  },
+];
 
 /**
  * Warnings about commands of the user.
@@ -133,8 +160,8 @@ const SCRIPT_RULES = [
 export function scriptWarnings(script: string, placeOf: (line: number) => Located): readonly Diagnostic[] {
   // comment lines are emptied, except for a carriage return, which the CRLF rule must find
   const lines = script.split('\n').map((line) => line.replace(/^\s*#[^\r]*/, ''));
-  return SCRIPT_RULES.flatMap(({ pattern, message, hint }) => {
-    const index = lines.findIndex((line) => pattern.test(line));
+  return SCRIPT_RULES.flatMap(({ pattern, except, message, hint }) => {
+    const index = lines.findIndex((line) => pattern.test(line) && !except?.test(line));
     return index < 0 ? [] : warningAt(placeOf(index + 1), message, hint);
   });
 }

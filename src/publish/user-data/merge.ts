@@ -1,3 +1,4 @@
+import { closeSync, openSync, readSync } from 'node:fs';
 import { posix } from 'node:path';
 import { show } from '../../config/edit/masked.ts';
 import { asList, asText, at, locate, type MapTree, type Tree } from '../../config/tree.ts';
@@ -5,7 +6,7 @@ import { NODE_STATE } from '../../render/layout.ts';
 import { isWithin } from '../../render/view/common.ts';
 import { BootstrapError, type Diagnostic, errorAt, type Located, warningAt } from '../../util/errors.ts';
 import type { Json } from '../../util/json.ts';
-import { oneOf } from '../../util/text.ts';
+import { bytesInWords, oneOf } from '../../util/text.ts';
 import { CLOUD_CONFIG, cloudConfigText } from './cloud-config.ts';
 import { FIRST_BOOT_DIR, INSTALL } from './first-boot.ts';
 import { checkKubeletVariables } from './ignored-args.ts';
@@ -37,6 +38,31 @@ const TYPES: ReadonlyMap<string, string> = new Map([
 /** YAML that begins with a marker, or with comments before the header. */
 const LATE_HEADER = /^[ \r\n]*(?:---\s|%YAML|#(?!# *template:).*\n#cloud-config\s)/s;
 
+const MAX_BYTES = 4 * 1024 * 1024;
+
+export const DOWNLOAD_HINT = 'let the machine download large files, with a command in `runcmd`';
+
+/**
+ * Reads the file of `--merge`, which can be a pipe.
+ * @throws BootstrapError `usage` if it is too large; an error of the system if it cannot be read
+ */
+export function readOwnBytes(file: string): Buffer {
+  const buffer = Buffer.alloc(MAX_BYTES + 1);
+  const handle = openSync(file, 'r');
+  try {
+    let length = 0;
+    while (length <= MAX_BYTES) {
+      const count = readSync(handle, buffer, length, buffer.length - length, null);
+      if (!count) return buffer.subarray(0, length);
+      length += count;
+    }
+  } finally {
+    closeSync(handle);
+  }
+  const message = `--merge ${file}: is larger than the limit of ${bytesInWords(MAX_BYTES)}`;
+  throw new BootstrapError('usage', message, { hint: DOWNLOAD_HINT });
+}
+
 /**
  * Reads a file of the user that will be included in the user-data.
  * @param file its name in messages
@@ -48,6 +74,8 @@ export function readOwn(file: string, content: Buffer): Own {
   const [beginning = ''] = /^(?:#!|#[a-z-]+)/i.exec(text.trimStart()) ?? [];
   // a byte-order mark needs its own check, because `trimStart` removes it
   const type = text.startsWith('\ufeff') ? undefined : TYPES.get(beginning.toLowerCase());
+
+  checkLineEnds(file, text, type);
 
   if (type === undefined && LATE_HEADER.test(text))
     throw new BootstrapError(
@@ -70,6 +98,17 @@ export function readOwn(file: string, content: Buffer): Own {
     return { type, content: text, warnings, lines: cloudConfigLines(config), config };
   }
   return { type, content: text, warnings: partWarnings(file, type, text), lines: scriptLines(text, placesIn(file)) };
+}
+
+/** A script may contain a carriage return, unless that makes all of it a part of its first line. */
+function checkLineEnds(file: string, text: string, type: string | undefined): void {
+  const index = text.search(/\r(?!\n)/);
+  const line = text.slice(0, index).split('\n').length;
+  if (index < 0 || text.includes('\0') || (line > 1 && type !== 'text/cloud-config')) return;
+
+  throw new BootstrapError('usage', `${file}:${line}: this line ends with CR (carriage return) instead of LF`, {
+    hint: 'save the file with Unix line endings',
+  });
 }
 
 const placesIn =

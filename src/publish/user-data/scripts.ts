@@ -55,7 +55,15 @@ export function readInstallScripts(packageDir: string): InstallScripts {
     const hasFiles = isReadable && !wanted['fetch'];
     // whether the scripts keep their test hooks (see `withoutTestHooks`)
     const { tests = layout === 'packed' } = wanted;
-    const features: Features = { learner: false, ufw: false, ...wanted, files: hasFiles, payload: !hasFiles, tests };
+    const features: Features = {
+      learner: false,
+      ufw: false,
+      'old-runtime': false,
+      ...wanted,
+      files: hasFiles,
+      payload: !hasFiles,
+      tests,
+    };
 
     const code = (name: string, entryPoints: readonly string[] = []) => {
       const selected = onlyFunctions(select(read(name), features), entryPoints);

@@ -14,6 +14,7 @@ import { type Compress, type Encoded, encode, type Format, fits } from './encode
 import { featuresOf, firstBootFiles, withCompressedScripts } from './first-boot.ts';
 import { ignitionConfig } from './ignition.ts';
 import { checkOwn, mergeOwn, type Own } from './merge.ts';
+import { mayReplaceContainerd } from './merge-containerd.ts';
 import { ufwScript } from './merge-firewall.ts';
 import { withNodeIpVariable } from './node-ip.ts';
 import { ADDITIONS, type Addition } from './parts.ts';
@@ -29,6 +30,7 @@ import {
   urlFor,
   withoutSecretFiles,
 } from './seal.ts';
+import type { Shortfalls } from './shortfall.ts';
 
 export interface UserDataSettings {
   readonly format: Format;
@@ -62,6 +64,8 @@ export interface UserData {
   readonly hostname: string | undefined;
   /** What the machine should get, but the provider has no space for. */
   readonly leftOut: readonly Addition[];
+  /** For each of `leftOut`; set by `userDataOf`. */
+  readonly shortfalls?: Shortfalls;
   readonly added: readonly Addition[];
   readonly layout: 'readable' | 'packed';
   /** The digest of the node's files in the user-data. */
@@ -147,12 +151,14 @@ export async function buildUserData(
     settings.isGroup,
   );
   const ufw = settings.own && ufwScript(cluster, node, settings.own.lines, addressesOf(node, settings.isGroup));
+  const replacesRuntime = mayReplaceContainerd(settings.own?.lines ?? []);
 
   const features = {
     ...featuresOf(withoutAdditions, settings.secrets.kind, has('containerd')),
     ...packageFeatures(cluster, added, distribution),
     learner: has('learner-check'),
     ufw: ufw !== undefined,
+    'old-runtime': replacesRuntime,
   };
   const scripts = input.scripts.only(features, layout);
 
@@ -165,7 +171,7 @@ export async function buildUserData(
   };
   const machine = {
     ...withoutAdditions,
-    packages: has('packages') ? packageInstaller(cluster, node, scripts, distribution) : undefined,
+    packages: has('packages') ? packageInstaller(cluster, node, scripts, { distribution, replacesRuntime }) : undefined,
     additional: additionalFiles(additional, scripts),
     ufw,
   };

@@ -7,10 +7,13 @@ import { warnIfUnpublished } from '../../operation/served-pods.ts';
 import { sameEndpoint } from '../../pki/records/endpoints.ts';
 import { readStored } from '../../pki/store.ts';
 import { unsupportedSettings } from '../../publish/user-data/additions.ts';
+import { rebootWarnings } from '../../publish/user-data/ignition.ts';
+import { containerdWarnings } from '../../publish/user-data/merge-containerd.ts';
 import { firewallWarnings } from '../../publish/user-data/merge-firewall.ts';
 import type { Addition } from '../../publish/user-data/parts.ts';
 import { PROVIDERS } from '../../publish/user-data/providers.ts';
-import type { UserData, UserDataSettings } from '../../publish/user-data/user-data.ts';
+import { shortfallOf } from '../../publish/user-data/shortfall.ts';
+import type { UserData } from '../../publish/user-data/user-data.ts';
 import { checkGroupTemplates } from '../../publish/user-data/worker-group.ts';
 import { serverIn } from '../../render/credentials/kubeconfig.ts';
 import { apiPlace, hasApi } from '../../render/view/common.ts';
@@ -37,22 +40,37 @@ export function userDataWarnings(
     ...loaded.warnings,
     ...rendered.warnings,
     ...unsupportedSettings(cluster, settings.format, settings.provider),
-    ...tooLargeFor(made, settings),
+    ...tooLargeFor(made),
   ];
 
   if (group) warnings.push(...checkGroupTemplates(cluster, loaded.context, group), ...unsetLabels(cluster, group));
   else warnings.push(...warnIfUnpublished(source, request.nodes));
   if (request.hasOverrides && !group) warnings.push(...otherEndpoint(source));
   if (request.output !== 'stdout') warnings.push(...olderFiles(made, request.folder, space));
-  if (settings.own) {
-    const nodes = allNodes(cluster).filter(({ name }) => request.nodes.has(name));
-    warnings.push(...settings.own.warnings, ...firewallWarnings(cluster, nodes, settings.own.lines));
-  }
+  warnings.push(...bootWarnings(cluster, request, made));
   if (settings.required?.includes('packages') && !cluster.packages && !cluster.bundle) warnings.push(NO_PACKAGES);
 
   const images = PROVIDERS[settings.provider].unfitImages;
   if (images && images.distribution === settings.distribution) warnings.push(warning(images.problem, images.fix));
   return warnings;
+}
+
+/** What the user's own file or the machine's image would do to the nodes. */
+function bootWarnings(cluster: Cluster, request: UserDataRequest, made: readonly UserData[]): readonly Diagnostic[] {
+  const { own, format } = request.settings;
+  const nodes = allNodes(cluster).filter(({ name }) => request.nodes.has(name));
+  if (format === 'ignition') return rebootWarnings(nodes);
+  if (!own) return [];
+
+  // `custom-images` applies only to user-data that installs packages from repositories
+  const installsPackages = made.every(
+    ({ added, leftOut }) => added.includes('packages') && [...added, ...leftOut].includes('custom-images'),
+  );
+  return [
+    ...own.warnings,
+    ...firewallWarnings(cluster, nodes, own.lines),
+    ...containerdWarnings(cluster, own.lines, installsPackages),
+  ];
 }
 
 /** The effects of `--set` and `--profile` are not saved, so the kubeconfigs may not lead to the machines. */
@@ -94,29 +112,16 @@ const LEFT_OUT: Readonly<Record<Addition, readonly [what: string, otherwise: str
   'custom-images': ['support images with their own kubelet, package keys, versions or excludes', 'use a stock image'],
 };
 
-/** The options that would make this user-data smaller. */
-export function waysToShrink(
-  made: readonly UserData[],
-  { secrets, isGroup, distribution }: UserDataSettings,
-): readonly string[] {
-  const ways: string[] = [];
-  // `custom-images` applies only to user-data that installs packages from repositories
-  const usesRepositories = made.some(({ added, leftOut }) => [...added, ...leftOut].includes('custom-images'));
-  if (secrets.kind === 'inline' && !isGroup) ways.push('use --secrets fetch with --url');
-  if (usesRepositories && !distribution) ways.push('save about 0.5 KiB with --distribution');
-  return ways;
-}
-
-function tooLargeFor(made: readonly UserData[], settings: UserDataSettings): readonly Diagnostic[] {
+function tooLargeFor(made: readonly UserData[]): readonly Diagnostic[] {
   // `custom-images` is a part of `packages`, so it gets no separate warning if both are left out
   const reported = ({ leftOut }: UserData) =>
     leftOut.filter((each) => each !== 'custom-images' || !leftOut.includes('packages'));
   const nodes = groupByKey(made.flatMap((data) => reported(data).map((each) => [each, data.node] as const)));
-  const fix = waysToShrink(made, settings).join(', or ') || 'make it smaller';
 
   return [...nodes].map(([addition, names]) => {
     const [what, otherwise] = LEFT_OUT[addition];
-    const message = `${listed(names)}: the user-data does not ${what}, because it would be too large for the provider`;
-    return warning(message, `${fix}; otherwise ${otherwise}`);
+    const { bytes, ways } = shortfallOf(made, [addition]);
+    const message = `${listed(names)}: the user-data does not ${what}, because it would be too large for the provider: that needs ${bytes}`;
+    return warning(message, `${ways}; otherwise ${otherwise}`);
   });
 }

@@ -2,7 +2,7 @@ import { readFileSync } from 'node:fs';
 import { gzipSync } from 'node:zlib';
 import { describe, expect, it } from 'vitest';
 import { cloudConfigText } from '../../../src/publish/user-data/cloud-config.ts';
-import { checkOwn, mergeOwn, type Own, readOwn } from '../../../src/publish/user-data/merge.ts';
+import { checkOwn, mergeOwn, type Own, readOwn, readOwnBytes } from '../../../src/publish/user-data/merge.ts';
 import { BootstrapError, describeDiagnostic } from '../../../src/util/errors.ts';
 import { needTool } from '../../support/tools.ts';
 import { handled } from './python.ts';
@@ -154,6 +154,36 @@ describe('a user-supplied cloud-config', () => {
       'defer: true',
       'write_files: [{path: /a, owner: b, defer: yes}]',
     ],
+    [
+      'runcmd: ["until kubectl --kubeconfig /a get nodes; do sleep 5; done"]',
+      'waits forever',
+      'runcmd: [kubectl completion bash]',
+    ],
+    [
+      'runcmd: [[kubectl, apply, -f, /a]]',
+      'needs Kubernetes',
+      'runcmd: [[systemd-run, --no-block, kubectl, apply, -f, /a]]',
+    ],
+    [
+      'runcmd: ["while ! nc -z localhost 6443; do sleep 1; done"]',
+      'waits forever',
+      'runcmd: ["until nc -z a 6443; do :; done &"]',
+    ],
+    [
+      'runcmd: [curl -k --retry 999 https://localhost:6443/readyz]',
+      'waits forever',
+      'runcmd: [curl --retry 5 -O https://a/bin/kubectl]',
+    ],
+    [
+      'bootcmd: ["until test -f /etc/kubernetes/admin.conf; do :; done"]',
+      'waits forever',
+      'runcmd: [mkdir /etc/kubernetes/a]',
+    ],
+    [
+      `write_files: [{path: /var/lib/cloud/scripts/per-once/a, encoding: b64, content: ${btoa('helm install a b')}}]`,
+      'needs Kubernetes',
+      'write_files: [{path: /root/later.sh, content: helm install a b}]',
+    ],
     ['runcmd: [cloud-init clean]', 'can stop cloud-init', 'runcmd: ["# cloud-init clean"]'],
   ])('causes a warning if it contains %s', (harmful, message, harmless) => {
     expect(cloudConfig(harmful).warnings.map(describeDiagnostic)).toEqual([expect.stringContaining(message)]);
@@ -201,6 +231,15 @@ describe('a user-supplied file', () => {
 
   it.each(['---', '# mine'])('is rejected with the reason if %j comes before #cloud-config', (line) => {
     expect(told(() => read(`${line}\n#cloud-config\na: 1\n`))[0]).toContain('unless its first line is #cloud-config');
+  });
+
+  it.each(['#cloud-config\rlocale: C\r', '#!/bin/sh\rdate\r\n', '#cloud-config\nlocale: C\rtimezone: UTC\n'])(
+    'is rejected with the cause if its lines end with CR: %j',
+    (text) => expect(told(() => read(text))[0]).toMatch(/ends? with CR/),
+  );
+
+  it('is not read to its end if it is huge', () => {
+    expect(told(() => readOwnBytes('/dev/zero'))[0]).toMatch(/larger than the limit of 4.* MiB; .*download/);
   });
 
   it('is reported as not checked if it refers to other URLs', () => {

@@ -1,6 +1,7 @@
 import { randomBytes } from 'node:crypto';
 import { beforeAll, describe, expect, test } from 'vitest';
 import type { NodeFiles } from '../../../src/node-files/node-files.ts';
+import { readOwn } from '../../../src/publish/user-data/merge.ts';
 import type { UserDataSettings } from '../../../src/publish/user-data/user-data.ts';
 import { BootstrapError } from '../../../src/util/errors.ts';
 import { clusterOf, file } from '../../support/spec.ts';
@@ -94,11 +95,23 @@ describe('user-data that is too large', () => {
     expect((await refused('rsa', { compress: 'none' })).hint).toBe(
       `most effective: leave out --compress none, or ${ALGORITHM}`,
     );
-    const script = `#!/bin/sh\n# ${randomBytes(40_000).toString('base64')}\n`;
+    const script = `#!/bin/sh\n# ${randomBytes(14_500).toString('base64')}\n`;
     const own = { kind: 'part', type: 'text/x-shellscript', content: script, warnings: [], lines: [] } as const;
-    expect((await refused('ecdsa', { own })).hint).toBe(`most effective: a smaller --merge, or ${FETCH}`);
+    expect((await refused('ecdsa', { own })).hint).toBe(
+      'most effective: a smaller --merge, or a provider with a higher limit',
+    );
     expect((await refused('rsa', { own, secrets: fetch })).hint).toBe(
       'most effective: a smaller --merge, or a provider with a higher limit',
     );
   });
+
+  test.each([randomBytes(40_000).toString('base64'), 'a'.repeat(1_000_000)])(
+    'is blamed on a merged file that cannot fit by itself (%#)',
+    async (data) => {
+      const { message, hint } = await refused('ecdsa', {
+        own: readOwn('own.sh', Buffer.from(`#!/bin/sh\n# ${data}\n`)),
+      });
+      expect(`${message}; ${hint}`).toMatch(/^--merge: the file has \d+ bytes, but AWS EC2 allows 16384; .*download/);
+    },
+  );
 });
