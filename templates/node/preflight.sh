@@ -192,6 +192,10 @@ others() { # PORTS
 firewalls() {
   unit firewalld
   [ "$active" != active ] || say firewall firewalld "$(trusted_sources)"
+  of_ufw
+}
+
+of_ufw() {
   # its unit is active even if the firewall is disabled, and the file is not changed if the unit is disabled or the package removed
   grep -qiE "^ENABLED=[\"']?yes" "$root/etc/ufw/ufw.conf" || return 0
   if find_program ufw; then
@@ -343,6 +347,7 @@ recheck() { # SOCKET NAME PEERS DATA IP
   [ -z "$3" ] || all_connect "$3" || peers "$3" &
   [ -z "$2" ] || resolves "$2" &
   kubelet_http_proxy &
+  of_ufw &
   case $socket in *containerd*) service=containerd ;; *crio*) service=crio ;; *) service= ;; esac
   [ -z "$service" ] || { unit "$service" && say runtime-unit "$service" "$load" "$active" "$([ "$active" != inactive ] || "$tool" is-enabled "$service.service" 2>/dev/null)"; }
   of_kubelet=$(kubelet_dir)

@@ -327,6 +327,19 @@ test('preflight rejects a read-only /usr while kube-controller-manager needs a d
   expect(errors({ kubernetesVersion: 'v1.36.6' })).toEqual([]);
 });
 
+test.each([
+  ['yes', true],
+  ['no', false],
+])('a running node reports ufw with ENABLED=%s: %s', (enabled, isReported) => {
+  const root = temporaryDirectory();
+  for (const dir of ['etc/ufw', 'usr/bin']) mkdirSync(join(root, dir), { recursive: true });
+  writeFileSync(join(root, 'etc/ufw/ufw.conf'), `ENABLED=${enabled}\n`);
+  writeFileSync(join(root, 'usr/bin/ufw'), '#!/bin/sh\necho Status: active\n', { mode: 0o755 });
+  const env = { PATH: '/usr/bin:/bin', BOOTSTRAP_NODE_ROOT: root };
+  const report = String(execFileSync('sh', [SCRIPT, 'recheck', '/none', '', '', '', ''], { env }));
+  expect(report.includes('firewall\tufw\n')).toBe(isReported);
+});
+
 test('preflight advises `ufw disable`, and accepts a ufw that was turned off in other ways', () => {
   const enabled = { 'etc/ufw/ufw.conf': 'ENABLED=yes\n' };
   expect(firewallHints({ ...enabled, 'usr/bin/ufw': says('Status: active') })).toEqual([

@@ -77,6 +77,7 @@ export const OWN_PODS = [
  * - `node`: the Node object
  * - `space`: the kubelet's file system
  * - `api-service`: the Service `kubernetes`
+ * - `tunnels`: the connections that carry the packets of pods between nodes
  * - `agreement`: that all etcd members have the same data
  */
 export type Part =
@@ -88,6 +89,8 @@ export type Part =
   | 'login'
   | 'space'
   | 'files'
+  | 'firewall'
+  | 'tunnels'
   | 'node'
   | 'pod-network'
   | 'policies'

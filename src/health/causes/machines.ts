@@ -205,6 +205,16 @@ export const MACHINE_CAUSES = {
     repair: (_, { node, apply }) => `reboot the machine, with \`systemctl reboot\` on ${node}; then run ${apply}`,
     breaks: [...WHOLE_NODE, 'files'],
   }),
+  'ufw-blocks': cause<{ readonly nodes: readonly string[]; readonly commands: readonly string[] }>({
+    code: 'port',
+    what: ({ nodes }) => `ufw is active on ${listed(nodes, 9)}, where connections of the cluster fail`,
+    repair: ({ commands }) =>
+      `on each of them, run \`${commands.join(' && ')}\`. If ufw has these rules, allow the traffic in the security group`,
+    breaks: ['firewall'],
+    isOnlyCause: true,
+    leavesBackOff: true,
+    identity: () => 'ufw',
+  }),
   'port-blocked': cause<{
     readonly user: PortUser;
     readonly port: number;
@@ -222,6 +232,7 @@ export const MACHINE_CAUSES = {
     repair: ({ port }, { node }) =>
       `allow TCP port ${port} between the nodes, in the security group and in the firewall: \`iptables-save; nft list ruleset\` on ${node} shows its rules`,
     breaks: ({ user }) => PORT_USERS[user].breaks,
+    follows: ['firewall'],
     leavesBackOff: true,
   }),
   'external-etcd': cause<{ readonly endpoints: readonly string[]; readonly isAll: boolean }>({

@@ -1,4 +1,5 @@
 import { listed } from '../../util/text.ts';
+import { replaceAdvice } from '../state/pools.ts';
 import { cause, type Part, type ProblemPlace, readLog } from './cause.ts';
 
 /** What keeps a pod from being ready, in the component's own words. */
@@ -204,7 +205,7 @@ export const NETWORK_CAUSES = {
     what: (evidence) => `${noApiText(evidence)}, but it responds to the node`,
     repair: forwardingHint,
     breaks: ['services'],
-    follows: ['services', 'pod-network', 'api-service'],
+    follows: ['services', 'pod-network', 'api-service', 'firewall'],
   }),
   'cloud-provider': cause<{ readonly nodes: readonly string[] }>({
     code: 'cloud-provider',
@@ -214,6 +215,29 @@ export const NETWORK_CAUSES = {
       'add its chart to spec.charts. If it runs, its log shows why: it finds a machine by providerID, or by the name of its node',
     breaks: ['workloads'],
     follows: ['writes'],
+  }),
+  'address-outside': cause<{
+    /** '' for workers without the label of a pool. */
+    readonly pool: string;
+    readonly workers: readonly { readonly node: string; readonly address: string }[];
+    readonly network: string;
+    /** Packets to other nodes are not lost. */
+    readonly explainsLosses: boolean;
+    readonly vxlanPort: number | undefined;
+  }>({
+    code: 'pod-network',
+    what: ({ workers, network }) => {
+      const names = workers.map(({ node, address }) => `${node} (${address})`);
+      const registered = workers.length > 1 ? 'they have registered addresses' : 'it has registered an address';
+      return `the pods on ${listed(names, 5)} cannot be reached: ${registered} outside the nodes' network ${network}`;
+    },
+    repair: ({ pool, network, vxlanPort }) => {
+      const name = pool || 'NAME';
+      const traffic = vxlanPort ? `UDP port ${vxlanPort}` : 'the traffic of the pod network';
+      return `set spec.nodeGroups.${name}.nodeSubnet to ${network}, ${replaceAdvice({ name })}. If the machines have no address there, allow ${traffic} between both networks instead`;
+    },
+    breaks: ({ explainsLosses }) => (explainsLosses ? ['tunnels'] : []),
+    identity: ({ pool }) => `outside ${pool}`,
   }),
   'packets-lost': cause<
     Subnets & {
@@ -240,7 +264,7 @@ export const NETWORK_CAUSES = {
       return `${tunnel}. Also, ${forwardingHint(evidence)}`;
     },
     breaks: ['dns'],
-    follows: ['pod-network'],
+    follows: ['pod-network', 'firewall', 'tunnels'],
   }),
   'large-packets-lost': cause<{
     readonly pairs: readonly (readonly [from: string, to: string])[];

@@ -111,6 +111,22 @@ export function contains(cidr: Cidr, address: string): boolean {
   return familyOf(address) === cidr.family && value >= cidr.first && value <= cidr.last;
 }
 
+/** A network without the host bits of its text. */
+export const networkText = ({ first, family, bits }: Cidr): string => `${addressText(first, family)}/${bits}`;
+
+/** The smallest network that contains these addresses, but at least a usual subnet: /24 or /64. Other families than the first are ignored. */
+export function networkOf(addresses: readonly string[]): Cidr | undefined {
+  const [first = ''] = addresses;
+  const family = familyOf(first);
+  const ofFamily = addresses.filter((address) => familyOf(address) === family);
+  for (let bits = family === 4 ? 24 : 64; bits >= 0; bits--) {
+    const [network] = cidrsIn(`${first}/${bits}`);
+    if (network && ofFamily.every((address) => contains(network, address)))
+      return { ...network, text: networkText(network) };
+  }
+  return undefined;
+}
+
 export function nthAddress(cidr: Cidr, index: number): string {
   return addressText(cidr.first + BigInt(index), cidr.family);
 }

@@ -1,5 +1,4 @@
 import type { Cluster, ClusterNode } from '../../config/cluster.ts';
-import { isAddress } from '../../kubernetes/values/addresses.ts';
 import { inboundTraffic, portsOf } from './node-ports.ts';
 
 /** Open ports are not enough: ufw also drops packets that are forwarded for pods (flannel#2055). */
@@ -26,8 +25,9 @@ export function ufwPortCommands(
   const apiPorts = node.role === 'control-plane' ? [apiServer[0]?.port, cluster.endpoint?.port] : [];
   const destinationsOf = (port: number) => {
     if (apiPorts.includes(port)) return ['any'];
-    const hosts = etcd.filter((place) => place.port === port).map(({ host }) => (isAddress(host) ? host : 'any'));
-    return hosts.length ? hosts : addresses;
+    // a flag can make etcd advertise a different address
+    const isElsewhere = etcd.some((place) => place.port === port && !node.addresses.includes(place.host));
+    return isElsewhere ? ['any'] : addresses;
   };
 
   return traffic.flatMap((each) => {
@@ -35,7 +35,8 @@ export function ufwPortCommands(
     if (port) return destinationsOf(Number(port)).map((to) => `ufw allow to ${to} port ${port} proto ${protocol}`);
 
     // ufw knows the protocol VRRP only since 0.36.2, and Ubuntu 22.04 has 0.36.1
-    const peers = cluster.controlPlaneNodes.filter(({ name }) => name !== node.name);
-    return peers.map(({ addresses: [peer] }) => `{ ufw allow from ${peer} proto vrrp || ufw allow from ${peer}; }`);
+    return cluster.controlPlaneNodes.map(
+      ({ addresses: [peer] }) => `{ ufw allow from ${peer} proto vrrp || ufw allow from ${peer}; }`,
+    );
   });
 }

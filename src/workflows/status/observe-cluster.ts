@@ -219,7 +219,9 @@ export function observeThroughApi(run: Run, input: ReaderInput & Pick<NodeSelect
       ...(probeFailures.length && {
         looks: [{ from: undefined, tries: probeFailures.length, failed: probeFailures.flatMap((why) => why ?? []) }],
       }),
-      podNetwork: await observePodNetwork({ cluster, api, signal: run.signal }, []).catch(handleNetworkProbeError),
+      podNetwork: await observePodNetwork({ cluster, api, signal: run.signal, testsThroughApi: true }, []).catch(
+        handleNetworkProbeError,
+      ),
       findings: [
         ...findDownNodes(await findReplacedNode(space, api), cluster, view).filter(({ node = '' }) => chosen.has(node)),
         ...(await addonFindings(api, cluster)),

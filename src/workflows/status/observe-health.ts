@@ -114,7 +114,9 @@ async function observeNetwork(input: HealthInput, api: ApiClient) {
 
   const [endpointProbes, podNetwork, flannel] = await Promise.all([
     runEndpointProbes(input),
-    observePodNetwork({ cluster, api, signal }, probingNodes).catch(handleNetworkProbeError),
+    observePodNetwork({ cluster, api, signal, testsThroughApi: input.depth === 'thorough' }, probingNodes).catch(
+      handleNetworkProbeError,
+    ),
     readFlannelReadyTimes(api, cluster, signal),
   ]);
   return { looks: endpointProbes, podNetwork, flannel };

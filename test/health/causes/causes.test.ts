@@ -3,6 +3,7 @@ import { diagnose, type Problem } from '../../../src/health/causes/diagnose.ts';
 import { CAUSES, finding } from '../../../src/health/causes/table.ts';
 import { outdatedRange } from '../../../src/health/checks/status/flannel.ts';
 import type { ClusterObservation } from '../../../src/health/checks/status/observe.ts';
+import type { NodeState } from '../../../src/health/state/node-state.ts';
 import { BLOCKED, disk, etcdExits, FREED, FROZEN, FULL, MIB, problemsOf } from '../../support/incident-fixtures.ts';
 import { read } from '../../support/manual.ts';
 import { facts, NOW, nodeOf, reached, wellCluster, withMember, withNode } from '../../support/status-fixtures.ts';
@@ -12,6 +13,11 @@ const outline = (problems: readonly Problem[]) =>
   problems.map(({ causedBy, cause, node, component }) =>
     [causedBy && '-', cause, node, component].filter(Boolean).join(' '),
   );
+
+const withUfw = (node: NodeState): NodeState => ({
+  ...node,
+  machine: new Map([...node.machine, ['firewall', [['ufw']]]]),
+});
 
 const crictlFails = (problem: string) =>
   withNode('cp2', {
@@ -56,6 +62,12 @@ describe('`status`', () => {
       /dmesg/,
     ],
     ['a blocked peer port', BLOCKED, ['port-blocked cp3', '- unhealthy cp3 etcd'], /^allow TCP port 2380/],
+    [
+      'ufw',
+      { ...BLOCKED, nodes: BLOCKED.nodes.map(withUfw) },
+      ['ufw-blocks', '- port-blocked cp3', '- unhealthy cp3 etcd'],
+      /ufw allow to 10\.0\.0\.0\/24 port 2380 proto tcp && /,
+    ],
     ['a frozen process', FROZEN, ['frozen cp3 etcd', '- unhealthy cp3 etcd'], /^`bootstrap apply/],
     ['a deleted Node', withNode('cp2', { object: 'missing' }), ['node-missing cp2'], /^`bootstrap apply/],
     [
@@ -90,6 +102,10 @@ describe('`status`', () => {
     const problems = problemsOf(observed);
     expect(outline(problems)).toEqual(expected);
     expect(problems[0]?.hint).toMatch(repair);
+  });
+
+  test('does not report ufw while all connections work', () => {
+    expect(problemsOf(wellCluster({ nodes: wellCluster().nodes.map(withUfw) }))).toEqual([]);
   });
 
   test('does not blame an unrelated problem on a different node', () => {

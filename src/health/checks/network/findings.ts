@@ -20,6 +20,7 @@ import { type Finding, finding } from '../../causes/table.ts';
 import type { ManagedNode } from '../../connect/managed-node.ts';
 import { listNodes } from '../../state/node-objects.ts';
 import { hasSchedulableNode } from '../schedulable.ts';
+import { findOutsiders, type Outsider } from './outsiders.ts';
 import {
   DNS_PODS,
   errorOf,
@@ -40,6 +41,8 @@ export interface PodNetwork extends NetworkChecks {
   readonly schedulable?: boolean;
   /** All Nodes of the cluster. */
   readonly objects?: readonly Node[];
+  /** Unlisted workers in a different network whose pods cannot be reached. */
+  readonly outsiders?: readonly Outsider[];
 }
 
 /**
@@ -54,8 +57,11 @@ export async function observePodNetwork(
   const input = await readNetworkInput(request);
   const { objects } = input;
   const checks = await checkNetwork(input, nodes);
-  const findings = await networkFindings(input, checks.nodes);
-  return { ...checks, findings, objects, schedulable: hasSchedulableNode(objects) };
+  const [findings, outsiders] = await Promise.all([
+    networkFindings(input, checks.nodes),
+    findOutsiders(input, checks.nodes),
+  ]);
+  return { ...checks, findings, outsiders, objects, schedulable: hasSchedulableNode(objects) };
 }
 
 /**

@@ -58,6 +58,8 @@ export interface NetworkInput {
   readonly sources?: readonly string[] | undefined;
   /** How long a new container must have run before it counts as ready; 0 by default. */
   readonly settleMs?: number;
+  /** Whether an API server may connect to pods on workers that no node has tested. */
+  readonly testsThroughApi?: boolean;
   readonly signal: AbortSignal;
 }
 

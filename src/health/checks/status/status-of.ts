@@ -18,6 +18,7 @@ import { componentsOf } from './components.ts';
 import { clientFindings, directServer, endpointFindings } from './endpoint.ts';
 import { etcdFindings, etcdStatus } from './etcd.ts';
 import { externalEtcdFindings } from './external-etcd.ts';
+import { networkCauses } from './network-causes.ts';
 import { nodeFindings, olderKubeletNotes } from './nodes.ts';
 import type { ClusterObservation } from './observe.ts';
 import { poolAdvice, unlistedFindings } from './pools.ts';
@@ -84,7 +85,7 @@ export function statusOf(
     unchecked: [...(observed.unchecked ?? []), ...(podNetwork?.unchecked ?? [])],
     uploadedDirectory: directory.status,
     notes: notesOf(observed, advice, now),
-    problems: diagnose(findings, advice, surroundingsOf(observed, isRetry)),
+    problems: diagnose([...findings, ...networkCauses(observed, findings)], advice, surroundingsOf(observed, isRetry)),
   };
 }
 

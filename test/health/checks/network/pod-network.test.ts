@@ -4,7 +4,8 @@ import { type AddressInfo, createServer, type Server } from 'node:net';
 import { createColors } from 'picocolors';
 import { afterEach, describe, expect, test, vi } from 'vitest';
 import { statusText } from '../../../../src/cli/output/status-text.ts';
-import type { ApiClient } from '../../../../src/clients/api-client.ts';
+import type { ApiAnswer, ApiClient } from '../../../../src/clients/api-client.ts';
+import { ProbeError } from '../../../../src/clients/probe-error.ts';
 import type { ClusterNode } from '../../../../src/config/cluster.ts';
 import { diagnose } from '../../../../src/health/causes/diagnose.ts';
 import { observePodNetwork, type PodNetwork } from '../../../../src/health/checks/network/findings.ts';
@@ -71,6 +72,8 @@ interface Given {
   /** Other objects by path. */
   readonly lists?: Readonly<Record<string, readonly JsonMap[]>>;
   readonly log?: string;
+  /** The response of the API server's proxy to pods. */
+  readonly proxy?: () => ApiAnswer;
   readonly settleMs?: number;
   /** What the kubelets are configured with. */
   readonly kubelet?: string;
@@ -96,7 +99,10 @@ async function observe(given: Given = {}) {
       return given.lists?.[path] ?? [];
     }),
     get: getting((path) => pods.find((pod) => path.endsWith(`/${(pod['metadata'] as JsonMap)['name']}`))),
-    request: async (_, path) => ({ status: 200, body: { items: given.lists?.[path] ?? [] }, text: given.log ?? '' }),
+    request: async (_, path) => {
+      if (given.proxy && path.endsWith('/proxy/')) return given.proxy();
+      return { status: 200, body: { items: given.lists?.[path] ?? [] }, text: given.log ?? '' };
+    },
   };
   const asked: string[] = [];
   const content = Buffer.from(given.kubelet ?? 'clusterDNS:\n- 10.96.0.10\nclusterDomain: cluster.local\n');
@@ -116,7 +122,8 @@ async function observe(given: Given = {}) {
     },
   })) as unknown as readonly ManagedNode[];
   const { settleMs } = given;
-  const network = await observePodNetwork({ cluster, api, signal, ...(settleMs && { settleMs }) }, nodes);
+  const request = { cluster, api, signal, testsThroughApi: true, ...(settleMs && { settleMs }) };
+  const network = await observePodNetwork(request, given.proxy ? [] : nodes);
   return { ...network, problems: diagnose(network.findings), asked };
 }
 
@@ -301,6 +308,63 @@ describe('an error with the layer, the message of its component and the fix', ()
     });
     expect(problems.map(({ node, what }) => `${node} ${what}`)).toEqual(
       NODES.map((node) => expect.stringMatching(`${node} it has no pod network.* flannel: ErrImagePull: `)),
+    );
+  });
+});
+
+describe('a worker of a pool', () => {
+  function withWorker(address: string, pool = {}): Given {
+    const worker = nodeObject('w9');
+    const status = { ...(worker['status'] as JsonMap), addresses: [{ type: 'InternalIP', address }] };
+    const metadata = { name: 'w9', labels: { 'bootstrap/pool': 'pool1' } };
+    return {
+      spec: { ...FLANNEL, nodeGroups: { pool1: pool } },
+      nodes: [...NODES.map((name) => nodeObject(name)), { ...worker, metadata, status }],
+    };
+  }
+  const toWorker: Given['probe'] = (_, { address }) => (address.startsWith('10.244.9.') ? silent : undefined);
+  const causesOf = async (given: Given) => {
+    const { problems } = statusOf(wellCluster({ podNetwork: await observe(given) }), BUNDLES, NOW);
+    return problems.filter(({ causedBy }) => !causedBy).map(({ cause }) => cause);
+  };
+
+  test('is named with the advice to set a range if its address is in a different network and its pods are cut off', async () => {
+    const given = { ...withWorker('203.0.113.9'), probe: toWorker };
+    expect(await causesOf(given)).toEqual(['address-outside']);
+    expect(shown(await observe(given))).toMatch(
+      /w9 \(203\.0\.113\.9\).*network 10\.0\.0\.0\/24.*pool1\.nodeSubnet to 10\.0\.0\.0\/24.*nodes replace --group pool1/s,
+    );
+  });
+
+  test.each<[string, Given, string[]]>([
+    ['its pods can be reached', withWorker('203.0.113.9'), []],
+    ['it is in the same network', { ...withWorker('10.0.0.99'), probe: toWorker }, ['packets-lost']],
+    [
+      'it is in its range',
+      { ...withWorker('10.0.7.9', { nodeSubnet: '10.0.7.0/24' }), probe: toWorker },
+      ['packets-lost'],
+    ],
+    [
+      'no node reaches another one',
+      { ...withWorker('203.0.113.9'), probe: (_, { address }) => (address.startsWith('10.244.') ? silent : undefined) },
+      ['packets-lost'],
+    ],
+  ])('is not blamed for its address if %s', async (_, given, causes) => expect(await causesOf(given)).toEqual(causes));
+
+  const fails = (status: number, message: string) => () => ({ status, body: { message }, text: '' });
+  const hangs = () => {
+    throw new ProbeError('the API', 'timeout', 'no response');
+  };
+
+  test.each<[string, Given, string[]]>([
+    ['gets no response', { proxy: hangs }, ['address-outside']],
+    ['has no route', { proxy: fails(503, 'dial tcp 10.244.9.7:1: connect: no route to host') }, ['address-outside']],
+    ['is refused', { proxy: fails(503, 'dial tcp 10.244.9.7:1: connect: connection refused') }, []],
+    ['must not be used', { proxy: fails(403, 'cannot get resource "pods/proxy"') }, []],
+    ['can be blocked by a policy', { proxy: hangs, lists: { [POLICIES]: [policy('Ingress')] } }, []],
+  ])('is tested through the API without SSH, which %s', async (_, given, causes) => {
+    expect(await causesOf({ ...withWorker('203.0.113.9'), pods: [podObject('kube-dns', 'w9')], ...given })).toEqual(
+      causes,
     );
   });
 });

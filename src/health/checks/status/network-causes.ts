@@ -1,0 +1,70 @@
+import { allNodes } from '../../../config/cluster.ts';
+import { cidrsIn, contains, familyOf, networkOf, networkText } from '../../../kubernetes/values/addresses.ts';
+import { PORTS } from '../../../render/layout.ts';
+import { ufwPodCommands, ufwPortCommands } from '../../../render/machine/ufw.ts';
+import { groupByKey } from '../../../util/text.ts';
+import { type Finding, finding } from '../../causes/table.ts';
+import type { ClusterObservation } from './observe.ts';
+
+/** What explains these failed connections: ufw, or workers with an address in the wrong network. */
+export function networkCauses(observed: ClusterObservation, failures: readonly Finding[]): readonly Finding[] {
+  return [...ufwFindings(observed, failures), ...outsiderFindings(observed, failures)];
+}
+
+/** The nodes at both ends of the connections that a firewall can have blocked. */
+function endsOf(found: Finding): readonly (string | undefined)[] {
+  switch (found.cause) {
+    case 'port-blocked':
+      return [found.node, ...found.evidence.from, ...found.evidence.to];
+    case 'packets-lost':
+      return found.evidence.losses.flatMap(({ from, to }) => [from, ...to]);
+    case 'pods-not-forwarded':
+      return [found.node];
+    default:
+      return [];
+  }
+}
+
+function ufwFindings({ cluster, nodes }: ClusterObservation, failures: readonly Finding[]): readonly Finding[] {
+  const ends = new Set(failures.flatMap(endsOf).map((name) => name?.toLowerCase()));
+  const withUfw = nodes
+    .filter(({ node, machine }) => ends.has(node.toLowerCase()) && machine.get('firewall')?.[0]?.[0] === 'ufw')
+    .map(({ node }) => node);
+  // control-plane nodes come first, and need all ports of workers
+  const first = cluster && allNodes(cluster).find(({ name }) => withUfw.includes(name));
+  if (!first) return [];
+
+  const addresses = allNodes(cluster).flatMap((node) => node.addresses);
+  const networks = [4, 6].flatMap((family) => networkOf(addresses.filter((each) => familyOf(each) === family)) ?? []);
+  const commands = [
+    ...ufwPortCommands(cluster, first, undefined, networks.map(networkText)),
+    ...ufwPodCommands(cluster.networking.podSubnets),
+  ];
+  return [finding('warning', 'ufw-blocks', { nodes: withUfw, commands })];
+}
+
+function outsiderFindings(observed: ClusterObservation, failures: readonly Finding[]): readonly Finding[] {
+  const { podNetwork, nodes, cluster } = observed;
+  const { outsiders = [] } = podNetwork ?? {};
+  if (!outsiders.length) return [];
+
+  // the machines know their network, which can be larger than their addresses show
+  const listed = cluster ? allNodes(cluster).map(({ addresses: [first] }) => first) : [];
+  const attached = nodes
+    .flatMap(({ machine }) => machine.get('address') ?? [])
+    .flatMap(([, cidr = '']) => (listed.includes(cidr.replace(/\/.*/, '')) ? cidrsIn(cidr) : []));
+  const outside = outsiders.filter(({ address }) => !attached.some((network) => contains(network, address)));
+
+  const names = new Set(outside.map(({ node }) => node));
+  const losses = failures.flatMap((each) => (each.cause === 'packets-lost' ? each.evidence.losses : []));
+  const explainsLosses = losses.every(({ to }) => to.every((name) => names.has(name)));
+  const vxlanPort =
+    cluster?.networking.plugin === 'flannel' ? (cluster.networking.vxlanPort ?? PORTS.vxlan) : undefined;
+
+  return [...groupByKey(outside.map((each) => [each.pool ?? '', each]))].map(([pool, workers]) => {
+    const candidates = [...cidrsIn(workers[0]?.network ?? ''), ...attached];
+    const [widest] = candidates.toSorted((a, b) => a.bits - b.bits);
+    const network = widest ? networkText(widest) : '';
+    return finding('error', 'address-outside', { pool, workers, network, explainsLosses, vxlanPort });
+  });
+}
