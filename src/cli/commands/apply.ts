@@ -68,8 +68,12 @@ export async function applyOpened(
   const { io, loaded } = opened;
   const { frozen, dropEndpoint, force, retry, renewal } = options;
   const warnings = new Set<string>();
+  // pools are replaced once, after the last step
+  const toShow = (plan: Plan): Plan => (options.isStep ? { ...plan, pools: [] } : plan);
+  const rollout = rolloutRequest(opened, options);
   const request: ApplyClusterRequest = {
-    ...rolloutRequest(opened, options),
+    ...rollout,
+    show: (plan, unreached) => rollout.show(toShow(plan), unreached),
     frozen,
     dropEndpoint,
     force,
@@ -92,8 +96,7 @@ export async function applyOpened(
   if (!planChanges(applied.plan)) warnOfUnmanagedPods(io, applied.plan);
   const data = { ...appliedData(applied), warnings: [...warnings] };
   // with `-o json`, only the last step of a command prints a result
-  // pools are replaced once, after the last step
-  const shown = options.isStep ? { ...applied, plan: { ...applied.plan, pools: [] } } : applied;
+  const shown = { ...applied, plan: toShow(applied.plan) };
   if (!options.isStep || !io.isData) io.result(data, () => appliedText(shown, opened));
   if (applied.lacksSchedulableNode) io.note(wrap(NO_SCHEDULABLE_NODE, io).join('\n'));
   return exitStatusWithSkipped(io, applied.unreached, 0);

@@ -291,7 +291,7 @@ export const API_CAUSES = {
     },
     repair: ({ nodes: [node], outdatedPool }, { kubectl }) => {
       const replace = outdatedPool
-        ? `Outdated user-data can lock a worker out: \`${replaceCommand(outdatedPool)}\` replaces these`
+        ? `Outdated user-data can lock a worker out: \`${replaceCommand(outdatedPool)}\` replaces such workers`
         : 'Otherwise reboot it, or replace it and delete its Node';
       return `\`${kubectl} describe node ${node}\` and the machine's console log show more. If the machine no longer exists, run \`${kubectl} delete node ${node}\`. ${replace}`;
     },

@@ -1,3 +1,4 @@
+import { replaceCommand } from '../../health/state/pools.ts';
 import {
   KNOWN_MINORS,
   minorsBetween,
@@ -214,7 +215,9 @@ function kubeletSkew(
 
     const versions = [...new Set(nodes.map(({ release }) => minorText(release)))].sort();
     const whose = `the kubelet of ${listed(nodes.map(({ node }) => node))} is ${listed(versions)}`;
-    const way = `first install and restart kubelet ${minorText(skew === 'too new' ? apiServer : before.oldest)} there`;
+    const install = `first install and restart kubelet ${minorText(skew === 'too new' ? apiServer : before.oldest)} there`;
+    const way =
+      skew === 'too old' ? `${install}, or replace a pool's workers with \`${replaceCommand('NAME')}\`` : install;
     return [{ field: FIELD, what: `${whose}, ${why} ${API_SERVER} ${minorText(apiServer)}`, way }];
   };
 

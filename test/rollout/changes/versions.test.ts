@@ -184,7 +184,7 @@ describe('kubelets', () => {
 
   test('may be at most three minor versions behind, also on workers', () => {
     expect(verdict(change('v1.36.2', 'v1.37.4', { kubelets }))).toBe(
-      'the kubelet of w1 and w2 is 1.33, more than three minors older than kube-apiserver 1.37 → first install and restart kubelet 1.36 there',
+      "the kubelet of w1 and w2 is 1.33, more than three minors older than kube-apiserver 1.37 → first install and restart kubelet 1.36 there, or replace a pool's workers with `bootstrap nodes replace --group NAME --with PROGRAM`",
     );
     expect(verdict(change('v1.35.2', 'v1.36.4', { kubelets }))).toBe('allowed');
     // the skew already exists: continuing does not increase it
