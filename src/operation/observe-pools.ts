@@ -1,5 +1,5 @@
 import { nodeNames } from '../config/cluster.ts';
-import { judgeUnlisted, leftBehindTexts, type UnlistedNodes } from '../health/checks/status/pools.ts';
+import { judgeUnlisted, type UnlistedNodes } from '../health/checks/status/pools.ts';
 import { hasSecrets, poolOf } from '../health/state/pools.ts';
 import { nameOf } from '../kubernetes/api/manifest.ts';
 import type { Node } from '../kubernetes/api/objects.ts';
@@ -27,18 +27,6 @@ function unlistedIn({ loaded }: ClusterDirectory, nodes: readonly Node[]): reado
   // the names of Node objects are in lower case
   const names = new Set(nodeNames(loaded.cluster).map((name) => name.toLowerCase()));
   return nodes.filter((node) => !names.has(nameOf(node)));
-}
-
-/**
- * A text for each pool whose workers must be replaced: how many, why, and the command that replaces them.
- * @param pki during a rotation, `rendered.identities` of the phase that the workers need
- */
-export async function poolsLeftBehind(
-  directory: ClusterDirectory,
-  pki: PoolPki,
-  nodes: readonly Node[],
-): Promise<readonly string[]> {
-  return leftBehindTexts((await observePools(directory, pki, nodes)).pools);
 }
 
 /**

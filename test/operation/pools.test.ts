@@ -2,11 +2,12 @@ import { mkdirSync, writeFileSync } from 'node:fs';
 import { dirname, join } from 'node:path';
 import { describe, expect, test } from 'vitest';
 import { workspace } from '../../src/cli/workspace.ts';
+import { leftBehindTexts } from '../../src/health/checks/status/pools.ts';
 import { type OutdatedReason, poolLabels, workerState } from '../../src/health/state/pools.ts';
 import type { Node } from '../../src/kubernetes/api/objects.ts';
 import { renderInMemory } from '../../src/operation/cluster-directory.ts';
 import { loadChecked } from '../../src/operation/load-cluster.ts';
-import { observePools, poolsLeftBehind } from '../../src/operation/observe-pools.ts';
+import { observePools } from '../../src/operation/observe-pools.ts';
 import { desiredPools, type PoolPki } from '../../src/operation/pools.ts';
 import type { Authority } from '../../src/pki/pki.ts';
 import { readAsset } from '../../src/util/assets.ts';
@@ -55,6 +56,9 @@ async function reasonsFor(worker: Node, directory: Directory, pki = PKI): Promis
   expect(state.kind).not.toBe('unknown');
   return state.kind === 'outdated' ? state.reasons : [];
 }
+
+const poolsLeftBehind = async (directory: Directory, pki: PoolPki, nodes: readonly Node[]) =>
+  leftBehindTexts((await observePools(directory, pki, nodes)).pools);
 
 const group = (settings: object) => ({ nodeGroups: { pool1: settings } });
 const config = (settings: object) => ({ kubelet: { config: settings } });
@@ -265,13 +269,21 @@ test('a pool whose group was removed gets the advice to add one, without which `
   expect(advice.join()).toContain('add `pool1: {}` to spec.nodeGroups');
 });
 
-test('listed nodes are in no pool, and labels that record nothing are unknown', async () => {
+test('listed and control-plane nodes are in no pool, and labels that record nothing are unknown', async () => {
   const node = (name: string, pool?: string): Node => ({
     metadata: { name, labels: pool ? { 'bootstrap/pool': pool } : {} },
   });
-  const nodes = [node('cp1', 'pool1'), node('w1', 'pool1'), node('w2'), node('w3', 'Not.A_Group')];
+  const labels = { 'bootstrap/pool': 'pool1', 'node-role.kubernetes.io/control-plane': '' };
+  const nodes = [
+    node('cp1', 'pool1'),
+    { metadata: { name: 'cp9', labels } },
+    node('w1', 'pool1'),
+    node('w2'),
+    node('w3', 'Not.A_Group'),
+  ];
   const observed = await observePools(await directoryOf({}), PKI, nodes);
   expect(observed.nodes.map(({ name, pool, state }) => [name, pool, state.kind])).toEqual([
+    ['cp9', undefined, 'unknown'],
     ['w1', 'pool1', 'unknown'],
     ['w2', undefined, 'unknown'],
     ['w3', undefined, 'unknown'],

@@ -3,6 +3,7 @@ import { skewInWords } from '../../health/checks/status/clocks.ts';
 import { otherNodesText, poolText } from '../../health/checks/status/pools.ts';
 import type { CertificateStatus, EtcdStatus, NodeStatus, Status } from '../../health/checks/status/status.ts';
 import type { NodeComponent } from '../../health/state/node-state.ts';
+import { isWorkerNode } from '../../health/state/pools.ts';
 import { subjectsText } from '../../pki/rotation/phases.ts';
 import { bytesInWords, count, groupByKey, listed, oneLine, timeInWords } from '../../util/text.ts';
 import type { TextOptions } from '../io.ts';
@@ -91,7 +92,8 @@ function localEndpointLines({ cluster, looks: probes }: Status): readonly string
 function header({ cluster, nodes, unlisted }: Status): string {
   const etcd = cluster.etcd === 'external' ? ', external etcd' : '';
   const workers = nodes.filter(({ role }) => role === 'worker').length;
-  const machines = machinesIn(nodes.length - workers, workers + (unlisted?.nodes.length ?? 0));
+  const unlistedWorkers = unlisted?.nodes.filter(({ object }) => isWorkerNode(object)).length ?? 0;
+  const machines = machinesIn(nodes.length - workers, workers + unlistedWorkers);
   const endpoint = cluster.endpoint === undefined ? '' : `, ${cluster.endpoint}`;
 
   const unfinished: string[] = [];

@@ -1,12 +1,13 @@
 import type { Node } from '../../kubernetes/api/objects.ts';
 import { isDnsLabel } from '../../kubernetes/values/names.ts';
+import { CONTROL_PLANE_LABEL } from '../../render/cluster/object.ts';
 
 /**
  * A pool is the workers that have booted from `user-data --workers NAME`. Their kubelets register labels that record what the user-data
  * was generated from. A kubelet can claim any label: use them for reports and selection, never for trust. It sets them only when it
  * creates its Node, so a new machine that takes over the Node of an old one keeps the old labels.
  */
-export const POOL_LABEL = 'bootstrap/pool';
+const POOL_LABEL = 'bootstrap/pool';
 
 /** Why a worker can be outdated. The keys are part of labels and of the JSON output. */
 const REASONS = {
@@ -60,8 +61,10 @@ export function poolLabels({ name, values }: DesiredPool): Readonly<Record<strin
 /** The pool that a Node claims to be in; undefined if it has joined with kubeadm, or with user-data of an earlier release. */
 export function poolOf(node: Node): string | undefined {
   const name = node.metadata?.labels?.[POOL_LABEL];
-  return name !== undefined && isDnsLabel(name) ? name : undefined;
+  return name !== undefined && isDnsLabel(name) && isWorkerNode(node) ? name : undefined;
 }
+
+export const isWorkerNode = (node: Node): boolean => node.metadata?.labels?.[CONTROL_PLANE_LABEL] === undefined;
 
 /** Whether the user-data of this worker had secrets besides its token. */
 export const hasSecrets = (node: Node): boolean => node.metadata?.labels?.[labelOf('secrets')] !== undefined;
