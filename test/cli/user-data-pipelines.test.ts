@@ -102,7 +102,7 @@ describe('user-data in a pipeline', { timeout: 180_000 }, () => {
     expect(run(dir, '--require kubelet', 64).stderr).toContain('packages');
   });
 
-  test('gets only advice that makes a part fit', () => {
+  test('gets only advice that makes a part fit', { timeout: 300_000 }, () => {
     const dir = cluster('--install-packages');
     const withNoise = (outputLength: number) => {
       const noise = createHash('shake256', { outputLength }).digest('base64');

@@ -21,7 +21,7 @@ const stopping = (name: string): string =>
 const UFW: Firewall = {
   uses: /\bufw (?:-\S+ )*(?:enable|allow|limit|deny|reject|default|route|insert|prepend|reload)\b|\b(?:install|enable|start|restart) (?:\S+ ){0,99}ufw\b|\/ufw\/ufw\.conf\b/,
   stops: new RegExp(`\\bufw (?:-\\S+ )*disable\\b|/ENABLED=no/ .*ufw|ufw\\.conf ENABLED=no|${stopping('ufw')}`),
-  rule: /\bufw (?!.*\b(?:route|out|delete)\b).*\b(?:allow|limit)\b/,
+  rule: /\bufw (?!.*\b(?:route|out|delete)\b).*\b(?:allow|limit|deny|reject)\b/,
 };
 
 const FIREWALLD: Firewall = {
@@ -48,21 +48,36 @@ function findFirewall(lines: readonly OwnLine[], { uses, stops }: Firewall): Own
   return found;
 }
 
-/** The traffic that a node needs, and about which the user's rules say nothing. */
-function unmentionedTraffic(
-  cluster: Cluster,
-  node: ClusterNode,
-  lines: readonly OwnLine[],
-  firewall: Firewall,
-): readonly string[] {
+/**
+ * The traffic that a node needs, and that the user's rules do not accept from all nodes. They say nothing about the `unmentioned`
+ * traffic, and accept the `restricted` traffic only from other sources.
+ */
+function missingTraffic(cluster: Cluster, node: ClusterNode, lines: readonly OwnLine[], firewall: Firewall) {
   const texts = simpleCommands(lines).map(({ text }) => text);
   const rules = texts.filter((text) => firewall.rule.test(text));
-  if (admitsAllNodes(cluster, rules)) return [];
-
+  const forAllPorts = rules.filter((rule) => accepts(rule) && !FOR_SOME_PORTS.test(rule));
+  const isOpen = forAllPorts.some((rule) => FOR_ALL_SOURCES.test(rule)) || admitsAllNodes(cluster, forAllPorts);
   // `for port in 2379 2380; do ufw allow $port; done`
   const loops = rules.some((rule) => rule.includes('$')) ? texts.filter((text) => /^for |^\w+=/.test(text)) : [];
-  return inboundTraffic(cluster, node).filter((traffic) => ![...rules, ...loops].some((rule) => names(rule, traffic)));
+
+  const unmentioned: string[] = [];
+  const restricted: string[] = [];
+  for (const traffic of isOpen ? [] : inboundTraffic(cluster, node)) {
+    const mentions = [...rules, ...loops].filter((rule) => names(rule, traffic));
+    const accepting = mentions.filter(accepts);
+    const isAccepted =
+      accepting.some((rule) => !HAS_SOURCE.test(rule)) || admitsAllNodes(cluster, [...accepting, ...forAllPorts]);
+    if (!mentions.length) unmentioned.push(traffic);
+    else if (!isAccepted) restricted.push(traffic);
+  }
+  return { unmentioned, restricted };
 }
+
+const accepts = (rule: string): boolean => !/\b(?:deny|reject)\b/.test(rule);
+
+const FOR_SOME_PORTS = /port|\bapp\b|\bservice\b|\bproto|-p |icmp|\bstate\b/;
+const FOR_ALL_SOURCES = /\bdefault allow(?: incoming)?$|\ballow in on (?!lo|cni|flannel|docker|tailscale|wg)\S+$/;
+const HAS_SOURCE = /(?:\bfrom| -s| --source|\bsaddr|\bsource address)[ =](?!0\.0\.0\.0|::\/0)[\da-f]*[.:]/;
 
 /** Whether a rule is about this port or protocol. `8472/tcp` is not about UDP. */
 function names(rule: string, traffic: string): boolean {
@@ -75,17 +90,9 @@ function names(rule: string, traffic: string): boolean {
   return ranges.some(([, first, last = first]) => Number(first) <= Number(port) && Number(port) <= Number(last));
 }
 
-/** Whether the rules accept all ports from every node, by their addresses or their interface. */
+/** Whether these rules name an address or a range of every node. */
 function admitsAllNodes(cluster: Cluster, rules: readonly string[]): boolean {
-  const forAllPorts = rules.filter((rule) => !/port|\bapp\b|\bservice\b|\bproto|-p |icmp|\bstate\b/.test(rule));
-  if (
-    forAllPorts.some((rule) =>
-      /\bdefault allow(?: incoming)?$|\ballow in on (?!lo|cni|flannel|docker|tailscale|wg)\S+$/.test(rule),
-    )
-  )
-    return true;
-
-  const sources = forAllPorts.flatMap((rule) => rule.split(/[ =,]/));
+  const sources = rules.flatMap((rule) => rule.split(/[ =,]/));
   const isAdmitted = (address: string) =>
     sources.some((source) =>
       isAddress(source) ? sameAddress(source, address) : cidrsIn(source).some((range) => contains(range, address)),
@@ -113,7 +120,7 @@ export function ufwScript(
   if (!findFirewall(lines, UFW)) return undefined;
 
   const commands = [
-    ...ufwPortCommands(cluster, node, unmentionedTraffic(cluster, node, lines, UFW), addresses),
+    ...ufwPortCommands(cluster, node, missingTraffic(cluster, node, lines, UFW).unmentioned, addresses),
     ...ufwPodCommands(cluster.networking.podSubnets),
   ];
   return ['command -v ufw >/dev/null || exit 0', 's=0', ...commands.map((each) => `${each} || s=1`), 'exit $s\n'].join(
@@ -130,18 +137,18 @@ export function* firewallWarnings(
   lines: readonly OwnLine[],
 ): Generator<Diagnostic> {
   const { podSubnets } = cluster.networking;
-  const portsFor = (firewall: Firewall) => {
-    const traffic = nodes.flatMap((node) => unmentionedTraffic(cluster, node, lines, firewall));
+  const portsFor = (firewall: Firewall, kind: 'unmentioned' | 'restricted') => {
+    const traffic = nodes.flatMap((node) => missingTraffic(cluster, node, lines, firewall)[kind]);
     return [...new Set(traffic)].map((each) => each.replace(/.*=/, ''));
   };
   const blockedBy = (firewall: Firewall) => {
     const admitsPods = podSubnets.every((subnet) => lines.some(({ text }) => text.includes(subnet)));
     const pods = admitsPods ? [] : [`the pods in ${podSubnets.join(', ')}`];
-    return listed([...portsFor(firewall), ...pods], 20);
+    return listed([...portsFor(firewall, 'unmentioned'), ...portsFor(firewall, 'restricted'), ...pods], 20);
   };
 
   const ufw = findFirewall(lines, UFW);
-  if (ufw) yield* ufwWarnings(cluster, ufw, portsFor(UFW), lines);
+  if (ufw) yield* ufwWarnings(cluster, ufw, portsFor(UFW, 'unmentioned'), portsFor(UFW, 'restricted'), lines);
 
   const firewalld = cluster.packages?.openFirewalld ? undefined : findFirewall(lines, FIREWALLD);
   if (firewalld && blockedBy(FIREWALLD)) {
@@ -160,11 +167,17 @@ function* ufwWarnings(
   { networking }: Cluster,
   ufw: OwnLine,
   opened: readonly string[],
+  restricted: readonly string[],
   lines: readonly OwnLine[],
 ): Generator<Diagnostic> {
   if (opened.length) {
     const message = `ufw would block the cluster, so the user-data opens ${listed(opened, 20)} to all sources`;
     yield warningAt(ufw.at, message, 'to restrict a port, add your own rule: `ufw allow from RANGE to any port PORT`');
+  }
+
+  if (restricted.length) {
+    const message = `your ufw rules do not allow ${listed(restricted, 20)} from all nodes, and the user-data does not widen them`;
+    yield warningAt(ufw.at, message, "allow these ports from the nodes' network too");
   }
 
   if (networking.plugin !== 'flannel')

@@ -12,7 +12,7 @@ import {
 } from './user-data.ts';
 
 /** How far an addition is from fitting, together with all more important ones. */
-export interface Shortfall {
+interface Shortfall {
   /** As the provider counts them. */
   readonly bytes: number;
   /** What makes it fit. Each way was tried. */

@@ -11,7 +11,7 @@ function listWorkers(networkPolicy: boolean, more = {}): readonly string[] {
   return clusterOf({ ...spec, nodes: [NODE, ...added] }).workers.map(({ name }) => name);
 }
 
-test('with dual stack and NetworkPolicies, a worker group needs a cloud provider to report both addresses', () => {
+test('with dual stack and NetworkPolicies, a worker group needs a cloud provider or nodeSubnet to report both addresses', () => {
   expect(listWorkers(false)).toEqual(['pool']);
   expect(listWorkers(true, { cloudProvider: 'external' })).toEqual(['pool']);
   expect(() => listWorkers(true)).toThrow('its Nodes would have only one address');

@@ -56,7 +56,7 @@ describe('a merged file with ufw', () => {
   });
 
   test.each([
-    ['ufw allow from 198.51.100.1 to any port 6443', ALL.slice(1)],
+    ['ufw allow 6443/tcp', ALL.slice(1)],
     ['ufw allow from 10.0.0.0/24 to any port 2379:2380,10250 proto tcp', ['6443', '8472']],
     ['for p in 6443 8472; do ufw allow from 10.0.0.0/24 to any port $p; done', ['2379', '2380', '10250']],
     ['ufw allow from 10.0.0.0/24', []],
@@ -67,6 +67,16 @@ describe('a merged file with ufw', () => {
     expect(scriptFor(text)).toContain('ufw route allow to 10.244.0.0/16');
     expect(warningsFor(text)).toHaveLength(ports.length ? 1 : 0);
   });
+
+  test.each(['ufw allow from 198.51.100.1 to any port 6443', 'ufw deny 6443/tcp'])(
+    'causes a warning if `%s` keeps the nodes out',
+    (rule) => {
+      expect(openedPorts(`runcmd: [${rule}]`)).toEqual(ALL.slice(1));
+      expect(warningsFor(`runcmd: [${rule}]`)).toContainEqual(
+        expect.stringContaining('not allow 6443/tcp from all nodes'),
+      );
+    },
+  );
 
   test('opens only the API on other addresses than that of the node', async () => {
     expect(scriptFor('packages: [ufw]')).toMatch(/to any port 6443 .*to 10\.0\.0\.11 port 8472 proto udp/s);
