@@ -27,6 +27,14 @@ export interface RenderContext {
 export const narrowWorkers = (cluster: Cluster, { onlyWorkers }: Pick<RenderContext, 'onlyWorkers'>): Cluster =>
   onlyWorkers ? { ...cluster, workers: cluster.workers.filter(({ name }) => onlyWorkers.includes(name)) } : cluster;
 
+/** Whether a template of the user can list all nodes, so that a change of one worker can change the files of others. */
+export function listsNodes({ templates, sourceNames = [] }: RenderContext): boolean {
+  // in this template, `nodes` has only the control-plane nodes
+  const others = [...templates.values()].filter(({ name }) => name !== 'cluster/kube-vip.yaml');
+  const names = [...sourceNames, ...others.flatMap((template) => template.names ?? [])];
+  return names.some((name) => /^(?:nodes|this)(?:$|[.[])/.test(name));
+}
+
 /** The input for rendering and checking one node. */
 export interface NodeInput extends RenderContext {
   readonly cluster: Cluster;

@@ -1,6 +1,7 @@
 import { loadUnifiedDiff } from '../../config/edit/unified-diff.ts';
 import type { Workspace } from '../../operation/load-cluster.ts';
 import { nodeOptions } from '../../operation/nodes.ts';
+import { listsNodes } from '../../render/context.ts';
 import {
   applyChange,
   type Change,
@@ -46,7 +47,8 @@ export async function changeFile(
   const checked = await checkChange(space, options, decide);
   if (willApply) await unlock(io, space, checked.loaded.cluster);
 
-  const { loaded, nodes = [], isEdit } = checked;
+  const { loaded, isEdit } = checked;
+  const nodes = affectedNodes(checked);
   const summary = `${checked.current.shown}: ${checked.said}`;
   const data = { ...checked.data, changed: isEdit, applied: false };
   const opened: OpenedCluster = { io, space, loaded, cluster: loaded.cluster };
@@ -78,6 +80,12 @@ export async function changeFile(
     return lines;
   });
   return 0;
+}
+
+/** The nodes that get the change; empty = all. */
+function affectedNodes({ nodes = [], staysWanted, loaded }: CheckedChange): readonly string[] {
+  // only changes of `spec.nodes` stay wanted
+  return staysWanted && listsNodes(loaded.context) ? [] : nodes;
 }
 
 /** The change of the cluster file as a diff, and the files that are added. */

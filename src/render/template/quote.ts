@@ -74,17 +74,19 @@ export function quoteForWords(state: FillState, name: string, file: string, text
   const plainWord = new RegExp(`^[${characters}]+(?<!,)$`, 'u');
   const hasKeywords = /(?:haproxy\.cfg|keepalived\.conf|Corefile|\.sh)$/.test(name);
 
+  let openQuote = '';
   const quoteText = (argument: Argument, line: string) => {
     const value = lineOfText(state, argument);
     if (!hasSyntax(name, file, text)) return value;
 
-    checkTextPlace(argument, line);
+    checkTextPlace(argument, line, openQuote);
     if (new RegExp(`^[ ${characters}]*$`, 'u').test(value)) return value;
     const hint = `use letters, digits, spaces and ${punctuation} only`;
     throw new FillError(argument, `has characters that can be syntax in this file; ${hint}`);
   };
 
   return withLine((argument, before, after, lineBeforeSlot) => {
+    openQuote = quoteAfter(openQuote, before);
     if (argument.isText) return quoteText(argument, lineBeforeSlot);
 
     const texts = argument.joined?.texts ?? textsOf(state, argument);
@@ -110,15 +112,22 @@ function checkNoOpenEscape(argument: Argument, line: string): void {
     throw new FillError(argument, 'would become part of a variable or an escape; put a space before it');
 }
 
+/** The quotation mark that is open after `text`: '' for none, and `?` if a command substitution makes that unknown. */
+function quoteAfter(earlier: string, text: string): string {
+  const start = text.lastIndexOf('\n') + 1;
+  let open = start ? '' : earlier;
+  for (const [token] of text.slice(start).matchAll(/\\.|\$\(|[`'"]/g)) {
+    if (open === '?' || /^[`$]/.test(token)) return '?';
+    if (token === open) open = '';
+    else if (!open && token.length === 1) open = token;
+  }
+  return open;
+}
+
 /** In a file with a syntax, spaces are harmless only in a comment and between double quotes. */
-function checkTextPlace(argument: Argument, line: string): void {
+function checkTextPlace(argument: Argument, line: string, openQuote: string): void {
   checkNoOpenEscape(argument, line);
-  const isComment = /^\s*#+\s/.test(line);
-  const withoutStrings = line.replace(/\\.|'[^']*'|"(?:\\.|[^"\\])*(?:(")|$)/g, (all, closed) =>
-    all.startsWith('"') && !closed ? all : '',
-  );
-  const isQuoted = /^[^'"]*"/.test(withoutStrings) && !/\$\(|`/.test(withoutStrings);
-  if (isComment || isQuoted) return;
+  if (openQuote === '"' || /^\s*#+\s/.test(line)) return;
 
   const forms = `write {{word ${argument.of}}}, or "{{text ${argument.of}}}" in double quotes`;
   const hint = `${forms}. If the file is plain text, end the name of the template with .txt.hbs`;

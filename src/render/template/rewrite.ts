@@ -84,7 +84,7 @@ function partialInBlock(partial: Call & { readonly indent?: string }, aliases: r
 export function markLines(program: Body, source: number): void {
   for (const node of statementsIn(program).filter(isContent)) {
     // the line breaks after a tag may have been removed
-    const removed = node.original.slice(0, node.original.indexOf(node.value)).split('\n').length - 1;
+    const removed = node.original.slice(0, node.original.lastIndexOf(node.value)).split('\n').length - 1;
     if (node.value) node.value = lineMark(source, node.loc.start.line + removed) + node.value;
   }
 }

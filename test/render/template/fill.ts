@@ -1,6 +1,6 @@
 import type { Cluster } from '../../../src/config/cluster.ts';
 import { readYaml } from '../../../src/config/read/read-yaml.ts';
-import { type MapTree, setAt } from '../../../src/config/tree.ts';
+import { child, type MapTree, mergeTrees } from '../../../src/config/tree.ts';
 import { compileTemplate } from '../../../src/render/template/compile.ts';
 import { fillTemplate } from '../../../src/render/template/fill.ts';
 import type { TemplateKind } from '../../../src/render/template/template.ts';
@@ -31,8 +31,7 @@ export function templateFor(path: string, text: string, { partials = {}, cluster
 
   return (values: string) => {
     const [tree] = readYaml({ file: 'cluster.yaml', text: `spec:\n values: ${values}` }).documents;
-    const own = ((tree as MapTree).entries.get('spec') as MapTree).entries.get('values') as MapTree;
-    const spec = setAt(cluster.spec, ['values'], own) as MapTree;
+    const spec = mergeTrees(cluster.spec, child(tree, 'spec')) as MapTree;
     const [node] = cluster.controlPlaneNodes;
     const filled = fillTemplate(template, {}, { cluster: { ...cluster, spec }, ...(node && { node }) });
     return { ...filled, warnings: [...compiled.warnings, ...filled.warnings].map(describeDiagnostic) };

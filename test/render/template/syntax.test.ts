@@ -134,6 +134,13 @@ test.each(['/etc/hosts', '/etc/cron.d/a', '/etc/sudoers', '/etc/ssh/sshd_config'
   },
 );
 
+test.each(['a "b" X', `a '"' X`, 'a \\" X', 'a "$(b X)"', 'a "b\nX', '#X', `${'"a" '.repeat(300)}X`])(
+  '`text` is rejected at X in the script %j',
+  (line) => {
+    expect(fill('/a.sh', line.replace('X', '{{text values.owner}}'), VALUES)).toContain('could change the structure');
+  },
+);
+
 test('the place of a tag is judged in the branch that is rendered', () => {
   const text = 'a: {{#if values.quoted}}"{{else}}x{{/if}}{{yaml values.x}}{{#if values.quoted}}"{{/if}}';
   expect(fill('/a.yaml', text, '{quoted: true, x: "b\\": c"}')).toBe('a: "b\\": c"');

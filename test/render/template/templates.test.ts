@@ -1,7 +1,9 @@
+import { readFileSync } from 'node:fs';
 import { describe, expect, it } from 'vitest';
+import { clusterObjects } from '../../../src/render/cluster/cluster-objects.ts';
 import { renderCluster } from '../../../src/render/render.ts';
 import { builtinTemplates } from '../../../src/render/template/builtin.ts';
-import type { Template, TemplateName } from '../../../src/render/template/template.ts';
+import { TEMPLATE_NAMES, type Template, type TemplateName } from '../../../src/render/template/template.ts';
 import { withUserTemplates } from '../../../src/render/template/user.ts';
 import { BootstrapError, describeDiagnostic } from '../../../src/util/errors.ts';
 import { clusterOf, contextFor, fakePki, specOf } from '../../support/render-fixtures.ts';
@@ -83,6 +85,23 @@ describe('a custom template', () => {
     expect(await rendered(minimal("    workingDir: '/a b' # a note\n"))).toContain(
       'image: registry.k8s.io/kube-scheduler:v1.36.2',
     );
+  });
+
+  it.each(['kube-vip', 'haproxy-keepalived'])('gives the same bytes as its original, with %s', async (type) => {
+    const controlPlaneEndpoint = type === 'kube-vip' ? '10.0.0.100' : '10.0.0.100:8443';
+    const cluster = clusterOf(specOf(3, { controlPlaneEndpoint, loadBalancer: { type } }));
+    const copies = TEMPLATE_NAMES.map((name) => ({
+      name,
+      file: name,
+      text: readFileSync(new URL(`../../../templates/${name}.hbs`, import.meta.url), 'utf8'),
+    }));
+
+    const resultOf = async (sources: typeof copies) => {
+      const context = await contextFor(cluster, await withUserTemplates(builtinTemplates(), sources));
+      const pki = fakePki(cluster);
+      return JSON.stringify([renderCluster(cluster, pki, context).fileSets, clusterObjects(cluster, pki, context)]);
+    };
+    expect(await resultOf(copies)).toBe(await resultOf([]));
   });
 
   it('may have CRLF line endings', async () => {
