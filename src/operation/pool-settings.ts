@@ -7,6 +7,7 @@ import { mayKubeletSetLabel } from '../kubernetes/kubelet/node-labels.ts';
 import { formatHostPort } from '../kubernetes/values/addresses.ts';
 import type { RenderContext } from '../render/context.ts';
 import { managesContainerd, needsBridgeFilter } from '../render/machine/machine-options.ts';
+import { readName } from '../render/template/names.ts';
 import { sharedNames, valuesOf } from '../render/template/scope.ts';
 import type { TemplateName } from '../render/template/template.ts';
 import { localEndpoint, machinesPlace } from '../render/view/common.ts';
@@ -141,18 +142,28 @@ function endpointSettings(input: PoolInput): object {
   };
 }
 
-/** The user's templates among these, with the values that they insert. */
+/** The user's templates among these, with their partials and the values that they use. */
 function ownTemplates({ cluster, context, node }: PoolInput, names: readonly TemplateName[]): object {
+  const scope = { cluster, node };
   const templates = names.flatMap((name) => {
-    const { text, names: used = [] } = context.templates.get(name) ?? {};
-    if (text === undefined) return [];
+    const { sources, names: used = [], builtin = true } = context.templates.get(name) ?? {};
+    if (builtin) return [];
 
-    const scope = { cluster, node };
-    const isUsed = (variable: string) => used.some((each) => each.split('.')[0] === variable);
-    const shared = Object.entries(sharedNames(scope)).filter(([variable]) => isUsed(variable));
-    return [[name, { text, values: valuesOf(scope, used), shared: Object.fromEntries(shared) }]];
+    const variables = { ...sharedNames(scope), ...valuesOf(scope, ['values']) };
+    // only the used fields of a list count, because a new release may add others
+    const leaves = used.filter((each) => !used.some((other) => other.startsWith(`${each}[]`)));
+    const values = leaves.map((each) => [each, each === 'this' ? variables : valueAt(variables, readName(each).keys)]);
+    return [[name, { texts: sources?.map(({ text }) => text), values: Object.fromEntries(values) }]];
   });
   return Object.fromEntries(templates);
+}
+
+/** @param keys '' stands for all items */
+function valueAt(data: unknown, [key, ...rest]: readonly string[]): unknown {
+  if (key === undefined) return data;
+  if (typeof data !== 'object' || data === null) return undefined;
+  if (key === '') return Object.entries(data).map(([index, item]) => [index, valueAt(item, rest)]);
+  return Object.hasOwn(data, key) ? valueAt(Reflect.get(data, key), rest) : undefined;
 }
 
 /** The fields of a map without defaults. Those of built-in profiles are replaced by the names of these profiles. */

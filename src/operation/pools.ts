@@ -10,10 +10,12 @@ import type { Pki } from '../pki/pki.ts';
 import { certificatesIn } from '../pki/x509/certificate.ts';
 import { groupEntry, lacksGroup } from '../publish/user-data/worker-group.ts';
 import { fillSources } from '../render/template/sources.ts';
+import type { Partials } from '../render/template/template.ts';
 import { BootstrapError } from '../util/errors.ts';
 import { sha256 } from '../util/sha256.ts';
 import { compareTexts } from '../util/text.ts';
 import type { ClusterDirectory } from './cluster-directory.ts';
+import { findPartials } from './partials.ts';
 import { Confidential, LOOKS_SECRET, poolSettings } from './pool-settings.ts';
 import { templateFinder } from './template-files.ts';
 
@@ -44,9 +46,10 @@ export async function desiredPools(
   };
 
   const { workers, sourceTemplates } = placeholders(directory, unique);
+  const partials = sourceTemplates.length ? findPartials(space, loaded.cluster.layers) : undefined;
   for (const unfilled of workers) {
     const { name } = unfilled;
-    const { cluster, node } = await withWorker({ ...loaded.cluster, sourceTemplates }, unfilled);
+    const { cluster, node } = await withWorker({ ...loaded.cluster, sourceTemplates }, unfilled, partials);
     const settings = poolSettings({ space, cluster, context: loaded.context, node });
 
     const secrets: unknown[] = [];
@@ -90,9 +93,9 @@ function manifestsOf({ spec, controlPlaneNodes: [first] }: Cluster, base: string
 }
 
 /** Adds the worker of a pool like `user-data` does, and fills its templates, which can list the other nodes. */
-async function withWorker(cluster: Cluster, unfilled: ClusterNode) {
+async function withWorker(cluster: Cluster, unfilled: ClusterNode, partials: Partials | undefined) {
   const others = cluster.workers.filter(({ name }) => name !== unfilled.name);
-  const { cluster: filled } = await fillSources({ ...cluster, workers: [...others, unfilled] });
+  const { cluster: filled } = await fillSources({ ...cluster, workers: [...others, unfilled] }, partials);
   return { cluster: filled, node: filled.workers.at(-1) ?? unfilled };
 }
 

@@ -127,6 +127,20 @@ describe('templates', () => {
     expect(await reasonsFor(worker, await directoryOf(spec('b'), files))).toEqual(['machine']);
   });
 
+  test("outdate workers if a value changes that the user's copy uses", async () => {
+    const name = 'templates/kubelet/config.yaml.hbs';
+    const builtin = readAsset(join(workspace({}).packageDir, name));
+    const own = 'maxPods: {{yaml values.pods}}\n{{#each controlPlaneNodes}}\n# {{yaml name}}\n{{/each}}\n';
+    const directoryWith = (spec: object) =>
+      directoryOf({ values: { pods: 50 }, ...spec }, { [name]: `${builtin}${own}` });
+    const worker = await workerOf(await directoryWith({}));
+    const changedTo = async (spec: object) => reasonsFor(worker, await directoryWith(spec));
+
+    expect(await changedTo({ values: { pods: 60 } })).toEqual(['kubelet']);
+    expect(await changedTo({ nodes: [cp(2)] })).toEqual(['kubelet']);
+    expect(await changedTo({ values: { pods: 50, other: 1 }, nodes: [{ ...cp(1), labels: { a: 'b' } }] })).toEqual([]);
+  });
+
   test("outdate workers if the user's copy changes, but not if a release changes the built-in one", async () => {
     const directory = await directoryOf({});
     const { space, loaded } = directory;
@@ -223,11 +237,11 @@ test('each phase of a CA rotation outdates the workers of the phase before', asy
     const bundle = trusted.map(({ certificate }) => certificate).join('') as Pem;
     return { ...PKI, authorities: new Map([['kubernetes', { ...signer, bundle }]]) };
   };
-  const after = async (from: PoolPki, to: PoolPki) => reasonsFor(await workerOf(directory, from), directory, to);
+  const changedTo = async (from: PoolPki, to: PoolPki) => reasonsFor(await workerOf(directory, from), directory, to);
 
-  expect(await after(phase(old, old), phase(old, old, fresh))).toEqual(['trust']);
-  expect(await after(phase(old, old, fresh), phase(fresh, fresh, old))).toEqual(['signer']);
-  expect(await after(phase(fresh, old, fresh), phase(fresh, fresh))).toEqual(['trust']);
+  expect(await changedTo(phase(old, old), phase(old, old, fresh))).toEqual(['trust']);
+  expect(await changedTo(phase(old, old, fresh), phase(fresh, fresh, old))).toEqual(['signer']);
+  expect(await changedTo(phase(fresh, old, fresh), phase(fresh, fresh))).toEqual(['trust']);
   expect(await poolsLeftBehind(directory, phase(fresh, fresh), [await workerOf(directory, phase(old, old))])).toEqual([
     expect.stringMatching(
       /1 outdated \(trusted CAs, signing CA\).*`bootstrap nodes replace --group pool1 --with PROGRAM`/,
