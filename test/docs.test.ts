@@ -125,7 +125,7 @@ describe('commands', () => {
     [/user-data/, ['user-data']],
     [/serve\//, ['serve']],
     [/static-pods\/add/, ['pods add']],
-    [/change-nodes|nodes\/(?:change|replacement)/, ['nodes replace']],
+    [/change-nodes|nodes\/(?:change|replacement|replace-pool|pool\/)/, ['nodes replace']],
     [/reset\.ts/, ['reset']],
     [/check-snapshot/, ['etcd restore']],
     [/recover\.ts|check-cluster-file|backup\/directory|stored-directory/, ['recover']],

@@ -18,7 +18,7 @@ type OnCall = (node: string) => Promise<unknown>;
 const PROGRAM = `#!/bin/sh
 echo "$1 $BOOTSTRAP_NODE $BOOTSTRAP_GROUP $BOOTSTRAP_NODE_ADDRESS $BOOTSTRAP_PROVIDER_ID $$" > call.tmp
 mv call.tmp call
-until [ -e "reply.$$" ]; do sleep 0.05; done
+until [ -e "reply.$$" ]; do [ -e replace ] || exit 9; sleep 0.05; done
 echo "output of the program" >&2
 exit "$(cat "reply.$$")"
 `;

@@ -153,12 +153,11 @@ export async function rejectUndeliveredPhase(opened: OpenedCluster): Promise<voi
 }
 
 /** What a rotation needs of a pool, as text that follows its name. */
-export const REPLACED_TWICE = 'its workers must be replaced twice, before the phases `issue` and `distrust`';
+export const REPLACED_TWICE = 'its workers must be replaced twice, after the phases `trust` and `issue`';
 
 /** At the start of a rotation. */
 export function announcePools({ warn }: Pick<Run, 'warn'>, pools: Iterable<string>): void {
-  for (const name of pools)
-    warn(`pool ${name}: ${REPLACED_TWICE}`, `each time, after the phase before: ${replaceAdvice({ name })}`);
+  for (const name of pools) warn(`pool ${name}: ${REPLACED_TWICE}`, `each time, ${replaceAdvice({ name })}`);
 }
 
 /** Without SSH, before the steps of the next phase are printed. */

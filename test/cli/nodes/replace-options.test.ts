@@ -44,3 +44,17 @@ test('a replacement needs no provider ID, and its end does not outdate the user-
   expect(stdout + stderr).toContain('etcd');
   expect(stdout + stderr).not.toContain('user-data/cp1');
 });
+
+test.each([
+  [[], /missing required argument.*--group/],
+  [['cp1', 'w1'], /too many arguments/],
+  [['w1', '--with', 'true'], /--with only works with --group/],
+  [['--group', 'pool1'], /--group needs --with/],
+  [['--group', 'Pool 1', '--with', 'true'], /not a valid name/],
+  [['--group', 'pool1', '--with', 'true --fast'], /without a shell/],
+  [['--group', 'pool1', '--with', 'true', '--user-data'], /--group.*--user-data/],
+  [['--group', 'pool1', '--with', 'true', '--max-unavailable', '0'], /--max-unavailable 0/],
+])('`nodes replace` rejects %j', async (args, message) => {
+  const ran = await bootstrapHere(emptyDir(), 'nodes', 'replace', ...args);
+  expect([ran.status, ran.stderr.replace(/\s+/g, ' ')]).toEqual([64, expect.stringMatching(message)]);
+});

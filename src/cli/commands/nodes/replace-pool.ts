@@ -13,7 +13,7 @@ import { isInPool } from '../../../workflows/nodes/pool/workers.ts';
 import type { OptionsOf } from '../../command-parts.ts';
 import type { NODES_REPLACE_OPTIONS } from '../../definitions/nodes.ts';
 import type { Io } from '../../io.ts';
-import { parseTime, table, wrap } from '../../output/format.ts';
+import { parseTime, reportError, table, wrap } from '../../output/format.ts';
 import { confirm, maxUnavailable, withRollout } from '../../rollout/rollout-request.ts';
 import { openCluster } from '../../workspace.ts';
 
@@ -45,9 +45,10 @@ export async function replacePool(options: ReplaceOptions, pool: string, given: 
   if (isPending) return EXIT_STATUS.difference;
   if (dryRun || names.length || !result.outdated.length) return 0;
 
-  throw new BootstrapError('failed', `outdated workers have joined in the meantime: ${listed(result.outdated)}`, {
-    hint: `check that all new machines get the output of \`bootstrap user-data --workers ${pool}\`, and run the same command again`,
-  });
+  const message = `outdated workers have joined in the meantime: ${listed(result.outdated)}`;
+  const hint = `check that all new machines get the output of \`bootstrap user-data --workers ${pool}\`, and run the same command again`;
+  reportError(new BootstrapError('failed', message, { hint }), io);
+  return EXIT_STATUS.failed;
 }
 
 /** @throws BootstrapError `usage` */

@@ -27,7 +27,7 @@ export async function resumeRemovals(context: PoolContext): Promise<void> {
   const isMissing = async ({ uid }: Removal) => {
     const arrivals = findArrivals(context.record(), await readWorkers(context));
     await removeReturned(context, arrivals.returned);
-    await rejectOutdated(context, arrivals);
+    await rejectWrongArrivals(context, arrivals);
     return arrivals.pairs.some(({ removal, replacement }) => removal.uid === uid && !replacement);
   };
 
@@ -63,6 +63,7 @@ export async function awaitReplacements(context: PoolContext): Promise<readonly 
   const record = context.record();
   const rejected = record.rejected.filter((uid) => !replaced.some(({ replacement }) => replacement.uid === uid));
   await context.save({ ...record, removals: [], rejected });
+  for (const { replacement } of replaced) context.counted.add(replacement.uid);
 
   const results = replaced.map(({ removal, replacement }) => ({ node: removal.name, by: replacement.name }));
   for (const { node, by } of results) run.note(`is replaced by ${by === node ? 'a new machine' : by}`, node);
@@ -76,7 +77,7 @@ async function awaitReady(context: PoolContext): Promise<Arrivals> {
   const look = async () => {
     arrivals = findArrivals(context.record(), await readWorkers(context));
     await removeReturned(context, arrivals.returned);
-    await rejectOutdated(context, arrivals);
+    await rejectWrongArrivals(context, arrivals);
 
     const pending = arrivals.pairs.flatMap(({ removal, replacement }) => {
       const text = replacement ? `${replacement.name} to become ready` : 'a new worker to register';
@@ -88,12 +89,30 @@ async function awaitReady(context: PoolContext): Promise<Arrivals> {
   };
   const pending = await waitFor(look, { seconds, pauseMs: PAUSE_MS, signal: run.signal });
   if (!pending.length) return arrivals;
+  if ((await countSurplus(context, arrivals)) && (await look()).kind === 'good') return arrivals;
 
   const missing = arrivals.pairs.filter(({ replacement }) => !replacement).map(({ removal }) => removal.name);
   if (missing.length) throw notRegistered(context, missing);
 
   const unready = arrivals.pairs.flatMap(({ replacement }) => (replacement?.isReady === false ? replacement : []));
   throw await failedReplacement(context, unready, `is not ready after ${secondsText(seconds)}`);
+}
+
+/**
+ * An autoscaler that has added workers earlier in this run may not replace a machine. The pool then still has enough of them.
+ * @returns whether such workers now count as the replacements
+ */
+async function countSurplus(context: PoolContext, { pairs }: Arrivals): Promise<boolean> {
+  const record = context.record();
+  const missing = pairs.filter(({ replacement }) => !replacement).map(({ removal }) => removal.name);
+  const isSurplus = ({ uid, state, isReady }: Worker) =>
+    state === 'current' && isReady && record.known.includes(uid) && !context.counted.has(uid);
+  const surplus = (await readWorkers(context)).filter(isSurplus).map(({ uid }) => uid);
+  if (!missing.length || surplus.length < missing.length) return false;
+
+  context.run.warn(`no new worker has registered for ${listed(missing)}, but the pool has grown by as many`);
+  await context.save({ ...record, known: record.known.filter((uid) => !surplus.includes(uid)) });
+  return true;
 }
 
 function notRegistered({ desired: { name: pool }, seconds }: PoolContext, missing: readonly string[]): BootstrapError {
@@ -106,9 +125,18 @@ function notRegistered({ desired: { name: pool }, seconds }: PoolContext, missin
   return new BootstrapError('failed', message, { hint: hints.join('\n  ') });
 }
 
-/** @throws BootstrapError `failed` if new machines boot from old user-data */
-async function rejectOutdated(context: PoolContext, arrivals: Arrivals): Promise<void> {
+/** @throws BootstrapError `failed` if new machines boot from old user-data, or from that of another node */
+async function rejectWrongArrivals(context: PoolContext, arrivals: Arrivals): Promise<void> {
   const pool = context.desired.name;
+  const [namesake] = arrivals.namesakes;
+  if (namesake) {
+    const record = context.record();
+    await context.save({ ...record, removals: record.removals.filter(({ name }) => name !== namesake.name) });
+    throw new BootstrapError('failed', `${namesake.name} is ${namesake.why} now, so ${pool} lacks that machine`, {
+      hint: `check that the program uses the user-data of ${pool}, and create the missing worker yourself; then run the same command again`,
+    });
+  }
+
   const [outdated] = arrivals.outdated;
   if (outdated) {
     await context.save(withRejected(context.record(), arrivals, arrivals.outdated));

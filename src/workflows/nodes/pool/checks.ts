@@ -1,3 +1,4 @@
+import { comparesVersion } from '../../../health/state/pools.ts';
 import { releaseOf } from '../../../kubernetes/versions/version.ts';
 import { authorityOf } from '../../../render/credentials/kubeconfig.ts';
 import { drainObstacles, rejectLossesOn } from '../../../rollout/drain.ts';
@@ -36,7 +37,8 @@ export async function rejectIfNoWorkerCanJoin(pool: OpenedPool): Promise<void> {
 
   const served = textAt(await api.get('/version', { signal }), 'gitVersion');
   const kubelet = desired.values.version ?? '';
-  if ((releaseOf(kubelet)?.minor ?? 0) > (releaseOf(served)?.minor ?? Number.POSITIVE_INFINITY))
+  const isTooNew = (releaseOf(kubelet)?.minor ?? 0) > (releaseOf(served)?.minor ?? Number.POSITIVE_INFINITY);
+  if (isTooNew && comparesVersion(desired))
     throw new BootstrapError('refused', `new workers would have the kubelet ${kubelet}, but the API serves ${served}`, {
       hint: 'upgrade the control plane first, with `bootstrap upgrade`',
     });
@@ -45,14 +47,11 @@ export async function rejectIfNoWorkerCanJoin(pool: OpenedPool): Promise<void> {
   const { bundle } = authorityOf(rendered.identities, 'kubernetes');
   const wanted = { 'client-ca-file': bundle, 'requestheader-client-ca-file': undefined };
   const pending = await waitForAuthentication(api, wanted, { seconds: 0, signal });
-  if (pending.length)
-    throw new BootstrapError(
-      'refused',
-      `the cluster does not have the CAs of this directory: ${pendingLine(pending)}`,
-      {
-        hint: 'update the control plane first, with `bootstrap apply`',
-      },
-    );
+  if (pending.length) {
+    const message = `the cluster does not have the CAs of this directory: ${pendingLine(pending)}`;
+    const hint = 'update the control plane with `bootstrap apply`. If you have just done that, try again in a minute';
+    throw new BootstrapError('refused', message, { hint });
+  }
 
   await warnOfMissingToken(pool);
 }

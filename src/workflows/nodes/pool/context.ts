@@ -29,6 +29,8 @@ export interface PoolSettings {
 /** What the steps of a confirmed replacement use. */
 export interface PoolContext extends OpenedPool, PoolSettings {
   readonly program: ReplacementProgram;
+  /** The UIDs of the Nodes from before this run, and of the replacements so far. An autoscaler has added all others. */
+  readonly counted: Set<string>;
   /** The record as it is stored in the API. */
   readonly record: () => PoolRecord;
   readonly save: (record: PoolRecord) => Promise<void>;

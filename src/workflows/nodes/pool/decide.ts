@@ -15,6 +15,8 @@ export interface Arrivals {
   readonly outdated: readonly Worker[];
   /** New Nodes without the labels of a pool, and with new names. They may be replacements, or unrelated. */
   readonly strangers: readonly Worker[];
+  /** Nodes outside of the pool that have the name of a removed machine. The program must never get such a name. */
+  readonly namesakes: readonly Worker[];
 }
 
 const isSameMachine = (removal: Removal, { name, uid, bootID }: Worker): boolean =>
@@ -46,7 +48,9 @@ export function findArrivals(
   });
 
   const outdated = arrived.filter(({ state }) => state !== 'current');
-  return { pairs, returned, outdated, strangers: added.filter((worker) => !arrived.includes(worker)) };
+  const strangers = added.filter((worker) => !arrived.includes(worker));
+  const namesakes = workers.filter((worker) => worker.state === 'foreign' && hasRemovedName(worker));
+  return { pairs, returned, outdated, strangers, namesakes };
 }
 
 /** The record without the removals that these Nodes stand for. The Nodes are remembered, so that they are replaced first. */
@@ -179,10 +183,9 @@ function resume(input: PlanInput): PoolRecord {
 const isCreating = ({ step }: Removal): boolean => step === 'started' || step === 'ran';
 
 function isReplacedAgain({ record, names, desired, retry }: PlanInput, removal: Removal, replacement: Worker): boolean {
-  const isNamed = names.includes(replacement.name);
   // a name that the last run was given too means the machine of that time
-  if (isNamed && !earlierNamed(record, replacement.name)) return true;
-  if (record.rejected.includes(replacement.uid) && (retry || isNamed)) return true;
+  if (names.includes(replacement.name) && !earlierNamed(record, replacement.name)) return true;
+  if (record.rejected.includes(replacement.uid) && retry) return true;
 
   // it shows an old template only if the program has created it, and the settings are still the same
   const isExplained = !isCreating(removal) || record.desired !== desired;

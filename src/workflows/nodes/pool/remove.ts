@@ -46,8 +46,10 @@ const removalOf = ({ name, uid, address, providerID, bootID }: Machine, step: Re
 });
 
 async function drain({ run, api, seconds, force, gate }: PoolContext, { name, uid }: Worker): Promise<void> {
+  // also without a terminal, because a budget can block it for long
+  const waiting = (text: string) => run.onEvent({ kind: 'progress', text });
   const evict = async (permit: Permit) => {
-    const left = await drainAndReport(run, api, name, { permit, seconds, force, uid, forAWhile: true });
+    const left = await drainAndReport({ ...run, waiting }, api, name, { permit, seconds, force, uid, forAWhile: true });
     if (left.length) run.note(`its kubelet does not respond, so these pods may still run: ${left.join(', ')}`, name);
   };
 
@@ -76,7 +78,7 @@ export async function runProgramFor(context: PoolContext, removal: Removal): Pro
     run.note(`running ${program.shown}`, name);
 
     const ended = new AbortController();
-    const guard = keepNamesFree(context, AbortSignal.any([run.signal, ended.signal]));
+    const guard = watchDuringProgram(context, name, AbortSignal.any([run.signal, ended.signal]));
     const result = await runReplacementProgram(program, removal, { pool: desired.name, seconds, signal: run.signal });
     ended.abort();
     await guard;
@@ -94,8 +96,9 @@ export async function runProgramFor(context: PoolContext, removal: Removal): Pro
 /** Milliseconds between two checks while the program runs. */
 const GUARD_PAUSE_MS = 2000;
 
-async function keepNamesFree(context: PoolContext, signal: AbortSignal): Promise<void> {
+async function watchDuringProgram(context: PoolContext, node: string, signal: AbortSignal): Promise<void> {
   const check = async () => {
+    context.run.onEvent({ kind: 'readiness', node, pending: [context.program.shown] });
     const { returned } = findArrivals(context.record(), await readWorkers(context, signal));
     await removeReturned({ ...context, run: { ...context.run, signal } }, returned);
   };

@@ -129,7 +129,7 @@ async function makePlan(pool: OpenedPool, request: ReplacePoolRequest): Promise<
 function contextOf(
   pool: OpenedPool,
   settings: PoolSettings & Pick<PoolContext, 'program'>,
-  plan: PoolPlan,
+  plan: ReplacementPlan,
 ): PoolContext {
   const { seconds, force, skipWorkChecks, gate, program } = settings;
   let stored = plan.record;
@@ -137,7 +137,8 @@ function contextOf(
     stored = record;
     await writePoolRecord(pool.api, pool.desired.name, record);
   };
-  return { ...pool, seconds, force, skipWorkChecks, gate, program, record: () => stored, save };
+  const counted = new Set(plan.workers.map(({ uid }) => uid));
+  return { ...pool, seconds, force, skipWorkChecks, gate, program, counted, record: () => stored, save };
 }
 
 async function carryOut(context: PoolContext, plan: ReplacementPlan): Promise<ReplacementResult> {

@@ -1,17 +1,30 @@
 // @module-tag slow: 35 s
 import { beforeEach, describe, expect, test } from 'vitest';
-import { poolCloud } from '../support/pool-cloud.ts';
-import { realApi } from '../support/real-api.ts';
-import { needTool } from '../support/tools.ts';
+import { workspace } from '../../../src/cli/workspace.ts';
+import { renderInMemory } from '../../../src/operation/cluster-directory.ts';
+import { loadChecked } from '../../../src/operation/load-cluster.ts';
+import { withDirectApiChange } from '../../../src/operation/open-cluster.ts';
+import { startRun } from '../../../src/operation/run.ts';
+import { enterPhase, type Journal, markPlaced } from '../../../src/pki/rotation/journal.ts';
+import { readJournal } from '../../../src/pki/rotation/overlay.ts';
+import { writeJournal } from '../../../src/pki/rotation/prepare.ts';
+import { openPlainStore } from '../../../src/pki/store.ts';
+import type { DirectContext } from '../../../src/workflows/rotation/context.ts';
+import { adviseOnPools } from '../../../src/workflows/rotation/pools.ts';
+import { kubeletFinding } from '../../../src/workflows/rotation/survey.ts';
+import { poolCloud } from '../../support/pool-cloud.ts';
+import { realApi } from '../../support/real-api.ts';
+import { needTool } from '../../support/tools.ts';
 
 const COMMAND = ['nodes', 'replace', '--group', 'pool1', '--with', './replace', '--yes'];
 const BUDGETS = '/apis/policy/v1/namespaces/default/poddisruptionbudgets';
 const RECORD = '/api/v1/namespaces/kube-system/configmaps/bootstrap-pool-pool1';
 const TEST_PODS = '/api/v1/namespaces/kube-system/pods?labelSelector=app.kubernetes.io/name%3Dbootstrap-smoke-test';
+const AUTHENTICATION = '/api/v1/namespaces/kube-system/configmaps/extension-apiserver-authentication';
 const SETTINGS = { kubelet: { config: { maxPods: 50 } } };
 
 describe.runIf(needTool('etcd') && needTool('kube-apiserver'))('`nodes replace --group`', { timeout: 180_000 }, () => {
-  const api = realApi();
+  const api = realApi({ flags: { 'client-ca-file': 'nodes/cp1/etc/kubernetes/pki/ca-bundle.crt' } });
   const cloud = poolCloud(api);
   const replace = (status: number, ...more: readonly string[]) => api.run(status, ...COMMAND, ...more);
   const called = () => cloud.calls.map((call) => call.split(' ')[0]);
@@ -100,7 +113,12 @@ describe.runIf(needTool('etcd') && needTool('kube-apiserver'))('`nodes replace -
     expect(await replace(1, '--timeout', '1s')).toContain('did not finish within 1 s');
 
     cloud.onCall = async () => 0;
-    expect(await replace(1, '--timeout', '3s')).toMatch(/no new worker has registered for w1.*--retry/);
+    const waiting = cloud.background(...COMMAND);
+    await waiting.until('the program has succeeded', async () =>
+      /"ran"/.test((await api.get(RECORD)).data.replacement),
+    );
+    await waiting.stop('SIGKILL');
+    expect(await replace(1, '--timeout', '1s')).toMatch(/no new worker has registered for w1.*--retry/);
 
     cloud.onCall = (node) => cloud.boot(node, fresh);
     await replace(0, '--retry', '--skip-work-checks');
@@ -117,15 +135,15 @@ describe.runIf(needTool('etcd') && needTool('kube-apiserver'))('`nodes replace -
     await unprotect();
   });
 
-  test('takes no worker from a pool that lacks one, but replaces broken ones', async () => {
-    await cloud.start({ w1: old, w2: old, w3: fresh });
-    for (const name of ['w2', 'w3']) await cloud.setReady(name, false);
-    cloud.onCall = (node) => cloud.boot(node, fresh);
-    const output = await replace(76, '--timeout', '3s', '--skip-work-checks');
-    expect(output).toMatch(/cannot spare another worker: w3 is not ready.*nodes replace w3 --group pool1/);
+  test('takes no worker from a pool that lacks one, until the broken one is replaced', async () => {
+    await cloud.start({ w1: old, w2: fresh });
+    await cloud.setReady('w2', false);
+    const output = await replace(76, '--timeout', '1s');
+    expect(output).toMatch(/cannot spare another worker: w2 is not ready.*nodes replace w2 --group pool1/);
 
-    await replace(0, 'w3', '--skip-work-checks');
-    expect(called()).toEqual(['w2', 'w3']);
+    cloud.onCall = (node) => cloud.boot(node, fresh);
+    await replace(0, 'w2', '--skip-work-checks');
+    expect(called()).toEqual(['w2']);
   });
 
   test('does not take the old machine for the new one if it registers again', async () => {
@@ -139,15 +157,7 @@ describe.runIf(needTool('etcd') && needTool('kube-apiserver'))('`nodes replace -
     expect(await replace(0, '--skip-work-checks')).toContain('the old machine has registered again');
   });
 
-  test('stops at a new worker whose pods reach no Service', async () => {
-    await cloud.start({ w1: old, w2: old });
-    cloud.hasNetwork = false;
-    cloud.onCall = (node) => cloud.boot(node, fresh);
-    expect(await replace(1, '--timeout', '3s')).toContain('the new worker w1 fails the smoke test');
-    expect(called()).toEqual(['w1']);
-  });
-
-  test('resumes after a kill at each step, and runs the program once', async () => {
+  test('resumes after a kill at each step, runs the program once, and stops while the pods reach no Service', async () => {
     await cloud.start({ w1: old });
     await cloud.runPod('db', 'w1');
     const unprotect = await protect('db');
@@ -175,6 +185,7 @@ describe.runIf(needTool('etcd') && needTool('kube-apiserver'))('`nodes replace -
     const testing = cloud.background(...COMMAND);
     await testing.until('the test runs', async () => (await api.get(TEST_PODS)).items.length);
     await testing.stop('SIGKILL');
+    expect(await replace(1, '--timeout', '1s')).toContain('the new worker w1 fails the smoke test');
 
     cloud.hasNetwork = true;
     expect(await replace(0)).toContain('1 worker of pool1 replaced');
@@ -201,5 +212,34 @@ describe.runIf(needTool('etcd') && needTool('kube-apiserver'))('`nodes replace -
     expect(await replace(76)).toContain('upgrade');
     api.setSpec(SETTINGS);
     expect(await cloud.workers()).toEqual(['w1']);
+  });
+
+  // this is the last test, because the rotation stays open
+  test('replaces the workers that a rotation waits for, also current ones', async () => {
+    await api.run(0, 'certs', 'rotate-ca', 'kubernetes');
+    const store = openPlainStore(api.dir);
+    const begun = await writeJournal(store, enterPhase(readJournal(store) as Journal, 'trust', new Date()));
+    await api.run(0, 'render');
+    const trusting = await cloud.generate();
+    await cloud.start({ w1: fresh, w2: trusting, w3: trusting });
+    expect(await replace(76)).toContain('the control plane does not have the phase trust');
+
+    const journal = await writeJournal(store, markPlaced(begun, new Date()));
+    const clientCas = async () => (await api.get(AUTHENTICATION)).data['client-ca-file'].match(/BEGIN/g).length;
+    await expect.poll(clientCas, { timeout: 120_000 }).toBe(2);
+
+    const space = workspace({ dir: api.dir });
+    const source = await renderInMemory({ space, loaded: await loadChecked(space, {}) });
+    const run = startRun('test', { signal: new AbortController().signal, onEvent: () => {} });
+    const findings = await withDirectApiChange(run, source, (client) => {
+      const context = { run: { ...run, ...source }, journal, rendered: source.rendered, api: client };
+      return adviseOnPools(context as unknown as DirectContext, [kubeletFinding('w2', 'has started early', 'ssh')]);
+    });
+    const hint = expect.stringContaining('`bootstrap nodes replace --group pool1 --with PROGRAM`');
+    expect(findings).toMatchObject([{ message: expect.stringContaining('w1 and w2 must be replaced'), hint }]);
+
+    cloud.onCall = (node) => cloud.boot(node, trusting);
+    await replace(0, '--skip-work-checks');
+    expect(called()).toEqual(['w1', 'w2']);
   });
 });
