@@ -1,6 +1,5 @@
 import type { ApiClient } from '../../clients/api-client.ts';
 import { retryFor } from '../../clients/api-retry.ts';
-import { ignoreProbeError } from '../../clients/probe-error.ts';
 import { type Cluster, nodeNames } from '../../config/cluster.ts';
 import { annotateRecord, GENERATIONS_PATH, isUpToDate, readApiRecord } from '../../health/state/generations.ts';
 import { type DesiredPool, type OutdatedReason, poolOf, replaceAdvice, workerState } from '../../health/state/pools.ts';
@@ -21,8 +20,7 @@ import {
 import { readJournal } from '../../pki/rotation/overlay.ts';
 import { commandOf } from '../../pki/rotation/phases.ts';
 import { openPlainStore } from '../../pki/store.ts';
-import { CONTROL_PLANE_LABEL } from '../../render/cluster/object.ts';
-import { BootstrapError } from '../../util/errors.ts';
+import { BootstrapError, unlessRejected } from '../../util/errors.ts';
 import { listAt, parseJson, textAt } from '../../util/json.ts';
 import { count, groupByKey, listed } from '../../util/text.ts';
 import { apiOf, type ContextWithApi } from './context.ts';
@@ -31,7 +29,7 @@ import { nodeObject } from './survey.ts';
 
 /** The workers of a pool have no SSH, so a rotation of the cluster CA has them replaced with `nodes replace --group`. */
 
-export interface Pool {
+interface Pool {
   readonly desired: DesiredPool;
   readonly workers: readonly Node[];
 }
@@ -39,12 +37,10 @@ export interface Pool {
 /** The Nodes that `nodes replace --group` may replace, by pool. */
 export function groupByPool(nodes: readonly Node[], cluster: Cluster): ReadonlyMap<string, readonly Node[]> {
   const listedNodes = new Set(nodeNames(cluster).map((name) => name.toLowerCase()));
-  const isWorker = (node: Node) =>
-    !listedNodes.has(nameOf(node)) && !(CONTROL_PLANE_LABEL in (node.metadata?.labels ?? {}));
   return groupByKey(
-    nodes.filter(isWorker).flatMap((node) => {
+    nodes.flatMap((node) => {
       const pool = poolOf(node);
-      return pool === undefined ? [] : [[pool, node] as const];
+      return pool === undefined || listedNodes.has(nameOf(node)) ? [] : [[pool, node] as const];
     }),
   );
 }
@@ -182,7 +178,7 @@ export async function warnOfOutdatedPools(context: ContextWithApi): Promise<void
 
   const next = nextPhase(journal);
   const removed = isRollback(journal) ? 'new' : 'old';
-  for (const pool of (await readPools(context).catch(ignoreProbeError)) ?? []) {
+  for (const pool of (await readPools(context).catch(unlessRejected)) ?? []) {
     const { length } = workersWithout(pool, changesSigner(journal) ? 'signer' : 'trust');
     const what = next
       ? `${count(length, 'worker')} must be replaced before the phase ${next}`

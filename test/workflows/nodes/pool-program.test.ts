@@ -18,14 +18,14 @@ const run = (text: string) =>
     signal: new AbortController().signal,
   });
 
-test.for([
+test.for<[string, () => string, string]>([
   ['is missing', () => 'no-such-program', 'not found'],
   ['is a directory', emptyDir, 'not found'],
   ['is not executable', () => script('#!/bin/sh\n', 0o644), 'is not executable'],
   ['has Windows line ends', () => script('#!/bin/sh\r\n'), 'Windows line ends'],
   ['lacks its interpreter', () => script('#!/no/such/shell\n'), '/no/such/shell was not found'],
   ['lacks the interpreter for env', () => script('#!/usr/bin/env no-such-shell\n'), 'no-such-shell was not found'],
-] as const)('a program that %s is rejected before it is needed', ([, path, message]) => {
+])('a program that %s is rejected before it is needed', ([, path, message]) => {
   expect(() => findProgram(path())).toThrow(message);
 });
 

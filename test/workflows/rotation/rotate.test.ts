@@ -66,6 +66,7 @@ vi.mock(import('../../../src/workflows/apply/run-tasks.ts'), () => ({
     return { unreached: new Map() } as never;
   },
 }));
+vi.mock(import('../../../src/workflows/rotation/pools.ts'), () => ({ warnOfOutdatedPools: async () => {} }));
 vi.mock(import('../../../src/workflows/rotation/phases.ts'), () => ({
   stepsOf: (_journal, phase) => ({ phase, verify: [async () => void seen.done.push(`${phase} proven`)] }),
 }));

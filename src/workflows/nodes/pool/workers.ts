@@ -1,8 +1,7 @@
 import { type Cluster, nodeNames } from '../../../config/cluster.ts';
-import { type DesiredPool, poolOf, reasonsText, workerState } from '../../../health/state/pools.ts';
+import { type DesiredPool, isWorkerNode, poolOf, reasonsText, workerState } from '../../../health/state/pools.ts';
 import { nameOf } from '../../../kubernetes/api/manifest.ts';
 import { isReady, type Node, type NodeTaint, nodeAddresses, uidOf } from '../../../kubernetes/api/objects.ts';
-import { CONTROL_PLANE_LABEL } from '../../../render/cluster/object.ts';
 import type { Machine } from './record.ts';
 
 /** A Node, as the replacement of one pool sees it. */
@@ -53,7 +52,7 @@ export function workersOf(nodes: readonly Node[], cluster: Cluster, desired: Des
 
 function stateOf(node: Node, listed: ReadonlySet<string>, desired: DesiredPool): Pick<Worker, 'state' | 'why'> {
   // A kubelet can claim to be in any pool. It cannot change the cluster file, or remove the label of its role.
-  if (CONTROL_PLANE_LABEL in (node.metadata?.labels ?? {})) return { state: 'foreign', why: 'a control-plane node' };
+  if (!isWorkerNode(node)) return { state: 'foreign', why: 'a control-plane node' };
   if (listed.has(nameOf(node))) return { state: 'foreign', why: 'a node of the cluster file' };
 
   const pool = poolOf(node);
