@@ -1,5 +1,5 @@
 import { chmod, rm } from 'node:fs/promises';
-import { join } from 'node:path';
+import { basename, join, relative } from 'node:path';
 import { fileURLToPath } from 'node:url';
 import { type BuildOptions, build, type Metafile, type Plugin } from 'esbuild';
 import { writeCodeCache } from './code-cache.ts';
@@ -21,6 +21,7 @@ const SEPARATE_MODULES: Readonly<Record<string, { readonly imported: RegExp; rea
   forge: { imported: /\/forge-library\.ts$/, source: './src/pki/x509/forge-library.ts' },
   age: { imported: /\/age-library\.ts$/, source: './src/pki/age/age-library.ts' },
   curves: { imported: /\/curves-library\.ts$/, source: './src/pki/x509/curves-library.ts' },
+  ajv: { imported: /\/ajv-library\.ts$/, source: './src/config/profiles/ajv-library.ts' },
   flags: { imported: /^\.\/data\.ts$/, source: './src/kubernetes/data.ts' },
   'plan-schema': { imported: /\/generated\/validate-plan\.ts$/, source: './src/generated/validate-plan.ts' },
   handlebars: { imported: /^handlebars$/, source: 'handlebars' },
@@ -63,6 +64,29 @@ const lazyBuiltins: Plugin = {
   },
 };
 
+/** Synchronous code cannot use `import()`. These modules need a large library, and are loaded when their export is first used. */
+const LAZY_EXPORTS: Readonly<Record<string, string>> = {
+  'check-values.ts': 'checkValues',
+  'profile-template.ts': 'fillProfile',
+};
+
+const lazyModules: Plugin = {
+  name: 'lazy-modules',
+  setup({ onResolve, onLoad }) {
+    const filter = new RegExp(`/(?:${Object.keys(LAZY_EXPORTS).join('|')})$`);
+    onResolve({ filter }, ({ path, namespace, resolveDir }) =>
+      namespace === 'on-use' ? undefined : { path: relative(root, join(resolveDir, path)), namespace: 'on-use' },
+    );
+    onLoad({ filter, namespace: 'on-use' }, ({ path }) => {
+      const name = LAZY_EXPORTS[basename(path)];
+      return {
+        contents: `export const ${name} = (...args) => require('./${path}').${name}(...args);`,
+        resolveDir: root,
+      };
+    });
+  },
+};
+
 export const options: BuildOptions = {
   bundle: true,
   format: 'cjs',
@@ -79,7 +103,7 @@ export const options: BuildOptions = {
     'yaml/util': join(root, 'node_modules/yaml/browser/dist/util.js'),
   },
   define: { 'import.meta.url': 'importMetaUrl' },
-  plugins: [redirectToSeparateModules, lazyBuiltins],
+  plugins: [redirectToSeparateModules, lazyBuiltins, lazyModules],
   logLevel: 'warning',
 };
 

@@ -3,7 +3,8 @@ import type { HostPort } from '../kubernetes/values/addresses.ts';
 import type { KubernetesVersion } from '../kubernetes/versions/version.ts';
 import type { Located, Origin, Place } from '../util/errors.ts';
 import type { Json } from '../util/json.ts';
-import type { ProfileFile } from './profiles/find.ts';
+import type { ProfileFile, ProfileText } from './profiles/find.ts';
+import type { ValuesSchema } from './profiles/values-schema.ts';
 import type { Access } from './sections/access.ts';
 import type { Chart } from './sections/charts.ts';
 import type { Registries } from './sections/registries.ts';
@@ -11,6 +12,9 @@ import { asList, asText, at, type MapTree, type Segment, type Tree } from './tre
 
 /** A profile as a part of a cluster. */
 interface ProfileLayer extends ProfileFile {
+  readonly schema: ValuesSchema | undefined;
+  readonly template: ProfileText | undefined;
+  /** With the result of `template`. */
   readonly spec: Tree;
 }
 

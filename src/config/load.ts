@@ -1,5 +1,12 @@
 import { dirname } from 'node:path';
-import { BootstrapError, type Diagnostic, errorAt, type Origin, uniqueDiagnostics } from '../util/errors.ts';
+import {
+  BootstrapError,
+  type Diagnostic,
+  describeOrigin,
+  errorAt,
+  type Origin,
+  uniqueDiagnostics,
+} from '../util/errors.ts';
 import { count, listed } from '../util/text.ts';
 import { buildCluster } from './build-cluster.ts';
 import { checkNetworking } from './checks/networking.ts';
@@ -9,9 +16,11 @@ import type { Cluster } from './cluster.ts';
 import { withDefaults, withName } from './merge/defaults.ts';
 import { checkLayers, withListForms } from './merge/layers.ts';
 import { checkGroups, withGroups } from './merge/node-groups.ts';
-import { checkRequires, type Profile, requestsIn, resolveProfiles } from './merge/profiles.ts';
+import { checkRequires, hasTooFewNodes, type Profile, requestsIn, resolveProfiles } from './merge/profiles.ts';
 import { applySet, parsePath } from './merge/set-option.ts';
 import type { ProfileFolder, ProfileRequest, ProfileSearch } from './profiles/find.ts';
+import { withValueDefaults } from './profiles/values-schema.ts';
+import { checkDeclaredValues, type FilledProfiles, type FillProfile, fillProfiles } from './profiles/with-values.ts';
 import { type GivenSources, readContents, type SourceFinder } from './read/contents.ts';
 import { wrongFileKind } from './read/mistaken-file.ts';
 import { checkNumbers, withFileModes } from './read/numbers.ts';
@@ -34,6 +43,7 @@ import {
   pruneNulls,
   setAt,
   type Tree,
+  toJson,
 } from './tree.ts';
 
 export interface LoadOptions {
@@ -53,6 +63,8 @@ export interface LoadOptions {
   readonly show?: (path: string) => string;
   /** Looks up sources in the template folders of these profiles and of the cluster. */
   readonly findTemplates?: (profiles: readonly Profile[]) => SourceFinder;
+  /** Fills `cluster.yaml.hbs` of a profile. */
+  readonly fillProfile?: FillProfile;
   /** `--profile`: replaces the list in the file. */
   readonly profiles?: readonly string[];
   /** `--set` options, in order. */
@@ -73,6 +85,10 @@ export interface InspectedCluster {
   readonly document: Tree;
   /** Paths of the values that the cluster lacks, because they do not match the schema. */
   readonly omitted: readonly string[];
+  /** The variables that the templates of the cluster file use. */
+  readonly templateNames: readonly string[];
+  /** The values do not match the schema of a profile. */
+  readonly hasInvalidValues: boolean;
 }
 
 /**
@@ -95,14 +111,19 @@ export function inspectCluster(options: LoadOptions): InspectedCluster {
   const schemaProblems = validateDocument(document, 'Cluster');
 
   const { file: clusterFile, dir = dirname(clusterFile), trusted = false, show = String, profileFolders } = options;
-  const { profiles, diagnostics: profileProblems } = resolveProfiles(
+  const { profiles: unfilled, diagnostics: profileProblems } = resolveProfiles(
     chosenProfiles(document, clusterFile, options.profiles),
     { profileFolders, dir, clusterFile, trusted, show },
   );
-  const spec = withDefaults(mergedSpec(profiles, document));
+  const filled = fillProfiles(document, unfilled, options.fillProfile);
+  const { profiles } = filled;
+  const spec = withDefaults(mergedSpec(filled, document));
   const validSpec = schemaProblems.length
-    ? withDefaults(mergedSpec(profiles, withoutInvalid(document, schemaProblems)))
+    ? withDefaults(mergedSpec(filled, withoutInvalid(document, schemaProblems)))
     : spec;
+
+  const valueProblems = checkDeclaredValues(document, spec, profiles);
+  const hasInvalidValues = valueProblems.some(({ severity }) => severity === 'error');
 
   const contents = readContents(validSpec, {
     base: dirname(options.file),
@@ -116,8 +137,11 @@ export function inspectCluster(options: LoadOptions): InspectedCluster {
   const diagnostics = [
     ...schemaProblems,
     ...profileProblems,
-    ...checkLayers([...profiles.map((profile) => profile.spec), at(document, ['spec']) ?? document]),
-    ...checkNodes(spec),
+    ...valueProblems,
+    // the errors of templates would only repeat those of the values
+    ...(hasInvalidValues ? [] : filled.diagnostics),
+    ...checkLayers([...defaultsOfSchemas(filled), ...filled.specs, at(document, ['spec']) ?? document]),
+    ...checkNodes(spec, hasTooFewNodes(spec, profiles)),
     ...checkNetworking(spec),
     ...checkSettings(spec),
     ...checkRegistries(validSpec),
@@ -131,7 +155,8 @@ export function inspectCluster(options: LoadOptions): InspectedCluster {
   ];
 
   const omitted = schemaProblems.map((diagnostic) => diagnostic.at?.path ?? '');
-  if (profileProblems.length) omitted.push('spec.profiles');
+  const isWronglyFilled = hasInvalidValues && profiles.some(({ template }) => template);
+  if (profileProblems.length || filled.hasFailed || isWronglyFilled) omitted.push('spec.profiles');
 
   const hasValidNode = asList(at(validSpec, ['nodes'])).some(isCompleteNode);
   return {
@@ -141,13 +166,29 @@ export function inspectCluster(options: LoadOptions): InspectedCluster {
     diagnostics: uniqueDiagnostics(diagnostics.map((diagnostic) => withPlaceInFile(diagnostic, spec))),
     document,
     omitted,
+    templateNames: filled.names,
+    hasInvalidValues,
   };
 }
 
-/** The `spec` of a cluster file with its profiles and the defaults. Nothing is validated. */
-export function effectiveSpec(document: Tree, search: ProfileSearch): MapTree {
+/** The profiles of a cluster file. Nothing is validated. */
+export function profilesOf(document: Tree, search: ProfileSearch, fill: FillProfile): FilledProfiles {
   const { profiles } = resolveProfiles(chosenProfiles(document, search.clusterFile), search);
+  return fillProfiles(document, profiles, fill);
+}
+
+/** The `spec` of a cluster file with its profiles and the defaults. */
+export function effectiveSpec(document: Tree, profiles: FilledProfiles): MapTree {
   return withDefaults(mergedSpec(profiles, document));
+}
+
+/** A layer with the defaults of the schemas, to which other layers can append. */
+function defaultsOfSchemas({ schemas }: FilledProfiles): readonly Tree[] {
+  if (!schemas.length) return [];
+
+  const origin: Origin = { kind: 'default', rule: 'values.schema.json' };
+  const defaults = schemas.reduceRight(withValueDefaults, fromJson({}, 'spec.values', origin));
+  return [fromJson({ values: toJson(defaults) }, 'spec', origin)];
 }
 
 const isCompleteNode = (node: Tree) =>
@@ -167,11 +208,21 @@ function withoutInvalid(tree: Tree, diagnostics: readonly Diagnostic[]): Tree {
 /** The error for a cluster file with these problems, including warnings. */
 export function clusterFileError(shown: string, diagnostics: readonly Diagnostic[]): BootstrapError {
   const errors = diagnostics.filter((diagnostic) => diagnostic.severity === 'error');
-  const places = errors.map(({ at }) => (at?.origin.kind === 'file' ? at.origin.place.file : ''));
+  const places = errors.map(({ at }) => (at && 'place' in at.origin ? at.origin.place.file : ''));
   // the summary names templates; errors in all other places count as those of the cluster file
-  const files = [...new Set(places.map((file) => (file.endsWith('.hbs') ? file : shown)))];
+  const files = [...new Set(places.map((file) => (/\.hbs$|values\.schema\.json$/.test(file) ? file : shown)))];
   const message = `${listed(files) || shown} ${files.length > 1 ? 'have' : 'has'} ${count(errors.length, 'error')}`;
-  return new BootstrapError('cluster-file', message, { diagnostics });
+  return new BootstrapError('cluster-file', message, { diagnostics: diagnostics.map(withUsedValues) });
+}
+
+/** For a problem in the result of a profile's template, adds where the values of that line are set. */
+function withUsedValues(diagnostic: Diagnostic): Diagnostic {
+  const origin = diagnostic.at?.origin;
+  if (origin?.kind !== 'profile' || !origin.uses?.length) return diagnostic;
+
+  const uses = `this line uses ${listed(origin.uses.map((use) => `${use.path} (${describeOrigin(use.origin)})`))}`;
+  if (diagnostic.hint?.includes('this line uses ')) return diagnostic;
+  return { ...diagnostic, hint: [diagnostic.hint, uses].filter(Boolean).join('; ') };
 }
 
 /** A problem in a default value has no place in the file, so it is reported at "spec". */
@@ -208,15 +259,16 @@ function readClusterFile({ file, shown, text, sets = [] }: LoadOptions): Tree {
 
 function chosenProfiles(document: Tree, file: string, options: readonly string[] = []): readonly ProfileRequest[] {
   if (!options.length) return requestsIn(at(document, ['spec', 'profiles']), file);
-  return options.map((name) => ({ name, at: { path: '', origin: { kind: 'option', text: `--profile ${name}` } } }));
+  return options.map((name) => ({ name, at: fromJson(name, '', { kind: 'option', text: `--profile ${name}` }) }));
 }
 
-function mergedSpec(profiles: readonly Profile[], document: Tree): MapTree {
+function mergedSpec({ specs, values, schemas }: FilledProfiles, document: Tree): MapTree {
   const own = at(document, ['spec']);
   const empty = fromJson({}, 'spec', document.origin);
-  const layers = [...profiles.map((profile) => profile.spec), own ?? empty];
+  const layers = [...specs, own ?? empty];
   const merged = pruneNulls(layers.reduce<Tree>((base, over) => mergeTrees(base, over) ?? base, empty));
   if (merged.kind !== 'map') return empty as MapTree;
 
-  return withGroups(withHelmValues(withFileModes(merged) as MapTree));
+  const complete = schemas.length ? setAt(merged, ['values'], values) : merged;
+  return withGroups(withHelmValues(withFileModes(complete) as MapTree));
 }

@@ -27,6 +27,10 @@ export function inputDigest(space: Workspace, document: Tree, cluster: Cluster):
   const profiles = cluster.layers.filter(({ folder }) => folder.path !== builtin);
   for (const { name, path } of profiles) add(name, path, true);
 
+  // those of other profiles are listed with their folders
+  for (const { schema, template } of profiles.filter(({ isByPath }) => isByPath))
+    parts.push(schema?.text, template?.text);
+
   for (const folder of templateFolders(space, profiles)) {
     const { dir, path, source, isConfined } = folder;
     const listed = source === 'profile' && !isConfined ? dirname(path) : path;

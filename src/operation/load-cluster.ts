@@ -4,15 +4,19 @@ import { HelmMissing, hasHelm } from '../clients/helm.ts';
 import { allNodes, type Cluster, type PackageSettings } from '../config/cluster.ts';
 import {
   clusterFileError,
+  effectiveSpec,
   type InspectedCluster,
   inspectCluster,
   type LoadedCluster,
   type LoadOptions,
   loadCluster,
+  profilesOf,
 } from '../config/load.ts';
 import { findProfile, type ProfileFolder } from '../config/profiles/find.ts';
+import type { FillProfile } from '../config/profiles/with-values.ts';
 import { OUTSIDE } from '../config/read/allowed-paths.ts';
 import type { GivenSources } from '../config/read/contents.ts';
+import { mergeTrees, type Tree } from '../config/tree.ts';
 import { loadCatalogue } from '../kubernetes/catalogue.ts';
 import { openOfflineBundle } from '../offline/bundle.ts';
 import type { KeyPool } from '../pki/x509/keys.ts';
@@ -27,15 +31,24 @@ import { fillSources } from '../render/template/sources.ts';
 import { TEMPLATE_NAMES } from '../render/template/template.ts';
 import { withUserTemplates } from '../render/template/user.ts';
 import { lockedFiles, type OwnAddons } from '../rollout/addons/plan-addons.ts';
-import { BootstrapError, type Diagnostic, diagnosticsOf, uniqueDiagnostics, warningAt } from '../util/errors.ts';
+import {
+  BootstrapError,
+  type Diagnostic,
+  diagnosticsOf,
+  placedError,
+  uniqueDiagnostics,
+  warningAt,
+} from '../util/errors.ts';
 import { renewLocksInThread } from '../util/lock.ts';
 import { shellQuoted } from '../util/posix-quote.ts';
 import { checkArchives, storeCharts } from './chart-archives.ts';
 import { inputDigest } from './input-digest.ts';
 import { loadAddons, loadCharts } from './load-addons.ts';
+import { fillProfile } from './profile-template.ts';
 import { renderCharts } from './render-charts.ts';
 import {
   checkSourceFiles,
+  misnamedFiles,
   sourceMatcher,
   type TemplateFile,
   templateFiles,
@@ -89,7 +102,7 @@ interface BrokenPart {
 /** A cluster with all of its errors that can be found without rendering it. */
 export interface UncheckedCluster
   extends Omit<CheckedCluster, 'warnings'>,
-    Omit<InspectedCluster, 'cluster' | 'document'> {
+    Omit<InspectedCluster, 'cluster' | 'document' | 'templateNames'> {
   readonly broken: readonly BrokenPart[];
 }
 
@@ -112,10 +125,18 @@ export async function loadChecked(
   newFile?: NewClusterFile,
   purpose: 'validate' | 'install' | 'keep' = 'install',
 ): Promise<CheckedCluster> {
-  const { diagnostics, broken, omitted: _, ...unchecked } = await loadUnchecked(space, options, newFile);
+  const {
+    diagnostics,
+    broken,
+    omitted: _,
+    hasInvalidValues,
+    ...unchecked
+  } = await loadUnchecked(space, options, newFile);
   // an error in the cluster file can be the reason why a template is unknown or lacks a value
   const errors = diagnostics.filter(({ severity }) => severity === 'error');
   const fatal = broken.filter(({ changesFiles }) => changesFiles || purpose !== 'keep');
+  // the templates would report the same values again
+  if (hasInvalidValues) throw clusterFileError(space.show(space.clusterFile), diagnostics);
   rejectBroken(fatal, errors);
 
   const loaded = { ...unchecked, context: { ...unchecked.context, keepsSettings: purpose === 'keep' } };
@@ -164,7 +185,8 @@ export async function loadUnchecked(
   newFile?: NewClusterFile,
 ): Promise<UncheckedCluster> {
   const loadingOptions = loadOptions(space, options, newFile);
-  const { cluster: unfilled, document, diagnostics, omitted } = withHint(space, () => inspectCluster(loadingOptions));
+  const inspected = withHint(space, () => inspectCluster(loadingOptions));
+  const { cluster: unfilled, document, diagnostics, omitted, templateNames, hasInvalidValues } = inspected;
   if (!unfilled) throw clusterFileError(loadingOptions.shown, diagnostics);
   renewLocksInThread(allNodes(unfilled).length > MANY_NODES);
 
@@ -181,15 +203,21 @@ export async function loadUnchecked(
 
   return {
     cluster: { ...cluster, packages },
-    context: { ...context, onlyWorkers: options.onlyWorkers },
+    context: {
+      ...context,
+      sourceNames: [...(context.sourceNames ?? []), ...templateNames],
+      onlyWorkers: options.onlyWorkers,
+    },
     diagnostics: [
       ...warnAboutOtherSpelling(space),
       ...unusedFiles(space, cluster, omitted),
+      ...misnamedFiles(space, cluster),
       ...diagnostics,
       ...warnings,
     ],
     input: inputDigest(space, document, unfilled),
     omitted,
+    hasInvalidValues,
     broken,
     ...lazyAddons(space, cluster, options),
   };
@@ -248,6 +276,7 @@ function loadOptions(space: Workspace, options: ClusterOptions, newFile?: NewClu
     profileFolders,
     show,
     findTemplates: (profiles) => templateFinder(space, profiles),
+    fillProfile: fillerFor(space),
     dir,
     trusted,
     ...(newFile && { text: newFile.text }),
@@ -256,6 +285,19 @@ function loadOptions(space: Workspace, options: ClusterOptions, newFile?: NewClu
     sets,
   };
 }
+
+const fillerFor =
+  (space: Workspace): FillProfile =>
+  (template, view) =>
+    fillProfile(space, template, view);
+
+/** What the profiles of a cluster file set. Nothing is validated. */
+export const specOfProfiles = (space: Workspace, document: Tree): Tree | undefined =>
+  profilesOf(document, space, fillerFor(space)).specs.reduce<Tree | undefined>(mergeTrees, undefined);
+
+/** The `spec` of a cluster file with its profiles and the defaults. Nothing is validated. */
+export const uncheckedSpec = (space: Workspace, document: Tree): Tree =>
+  effectiveSpec(document, profilesOf(document, space, fillerFor(space)));
 
 /** Adds a hint to the error for a missing cluster file. */
 export function withHint<T>({ clusterFile, show }: Workspace, read: () => T): T {
@@ -389,6 +431,8 @@ async function loadTemplates(space: Workspace, cluster: Cluster) {
     const markBroken = (error: unknown, changesFiles: boolean) =>
       broken.push({ kind, changesFiles, diagnostics: diagnosticsOf(error), error });
     const add = async ({ name, file, source, read }: TemplateFile) => {
+      if (name === 'cluster.yaml' && folder.source === 'profile')
+        throw placedError(undefined, `${file} is in the wrong folder`, 'move it up, next to templates/');
       templates = await withUserTemplates(templates, [{ name, file, source, text: read(), isOptional: isCommon }]);
     };
 

@@ -268,6 +268,24 @@ export function unusedFiles(
   });
 }
 
+/** Likely mistakes in the folder of a profile, with what to do. */
+const MISNAMED: Readonly<Record<string, string>> = {
+  'cluster.yaml': 'its folder counts as a cluster directory, and is not read; rename a template to cluster.yaml.hbs',
+  'cluster.yml.hbs': 'rename it to cluster.yaml.hbs',
+  'values.yaml': 'set defaults in spec.values of the profile, or in values.schema.json',
+  'values.schema.yaml': 'convert it to values.schema.json',
+};
+
+/** The folder of a profile that is loaded by path can serve other purposes too, so only some names are reported there. */
+export function misnamedFiles({ dir, show }: Workspace, { layers }: Cluster): readonly Diagnostic[] {
+  const homes = layers.filter(({ isByPath }) => isByPath).map(({ folder, name }) => join(folder.path, name));
+  return homes
+    .filter((home) => pathBelow(dir, home) !== '')
+    .flatMap((home) => Object.entries(MISNAMED).map(([name, hint]) => ({ path: join(home, name), hint })))
+    .filter(({ path }) => existsSync(path))
+    .map(({ path, hint }) => warningAt(undefined, `${show(path)} is not used`, hint));
+}
+
 /** Without hidden files and documentation. It follows no link below `path`, and none that leads out of `dir`. */
 function filesBelow(dir: string, path: string): readonly string[] {
   try {
@@ -300,6 +318,7 @@ function whyUnused(
 
   if (chosen.includes(profile)) {
     if (folder === 'templates') return whyNoTemplate(below.join('/'), true);
+    if (folder === 'cluster.yaml.hbs' || folder === 'values.schema.json') return undefined;
     return `the templates of this profile belong in profiles/${profile}/templates/`;
   }
 

@@ -64,7 +64,8 @@ export interface Place {
 /** Where a value comes from. */
 export type Origin =
   | { readonly kind: 'file'; readonly place: Place }
-  | { readonly kind: 'profile'; readonly profile: string; readonly place: Place }
+  /** `uses`: in the template of a profile, the settings on which this line depends. */
+  | { readonly kind: 'profile'; readonly profile: string; readonly place: Place; readonly uses?: readonly Located[] }
   /** An option of the command line, as the user would write it: `--set spec.x=1`. */
   | { readonly kind: 'option'; readonly text: string }
   /** A default; `rule` explains it to the user. */

@@ -18,7 +18,7 @@ import {
 import { chosenNodes } from '../operation/nodes.ts';
 import type { Run } from '../operation/run.ts';
 import { type AtomicFile, makeDirectory, removeFiles, writeFilesAtomic } from '../util/atomic-file.ts';
-import { BootstrapError, type Diagnostic, errorText } from '../util/errors.ts';
+import { BootstrapError, type Diagnostic, errorText, warningAt } from '../util/errors.ts';
 import type { Json } from '../util/json.ts';
 import { type ApplyClusterRequest, applyCluster } from './apply/apply.ts';
 import type { ApplyResult } from './apply/run-tasks.ts';
@@ -106,11 +106,23 @@ export async function checkChange(
 
   try {
     const loaded = await loadChecked(space, options, { text: asRead(text), sources });
-    return { ...change, current, loaded, options, isEdit, write };
+    const warnings = [...loaded.warnings, ...newOverrides(cluster, loaded.cluster)];
+    return { ...change, current, loaded: { ...loaded, warnings }, options, isEdit, write };
   } catch (error) {
     if (!(error instanceof BootstrapError)) throw error;
     throw explained ? explained(error) : atCurrentLines(error, errors);
   }
+}
+
+/** Warns if the edit sets a field that the cluster had inherited: it then ignores later edits of that profile. */
+function newOverrides(before: Cluster, after: Cluster): readonly Diagnostic[] {
+  return ['kubernetesVersion', 'imageRepository'].flatMap((field) => {
+    const origin = at(before.spec, [field])?.origin;
+    if (origin?.kind !== 'profile' || at(after.spec, [field])?.origin.kind !== 'file') return [];
+
+    const message = `spec.${field} in the cluster file now overrides profile "${origin.profile}"`;
+    return warningAt(undefined, message, 'remove it when the profile has the same value');
+  });
 }
 
 /** @throws BootstrapError if the file has errors that the change cannot resolve */

@@ -113,7 +113,8 @@ describe('init', () => {
     writeFileSync(join(dir, 'profiles/company.yaml'), profile);
     expect(bootstrap(dir, 'init', '-q', '--profile', 'company', '--node', 'cp1=192.0.2.1').status).toBe(0);
     expect(readFileSync(join(dir, 'cluster.yaml'), 'utf8')).not.toContain('flannel');
-    expect(readFileSync(join(dir, 'cluster.yaml'), 'utf8')).toContain('kubernetesVersion: v1.35.3');
+    expect(readFileSync(join(dir, 'cluster.yaml'), 'utf8')).not.toContain('kubernetesVersion');
+    expect(bootstrap(dir, 'config', 'validate').stdout).toContain('v1.35.3');
     expect(existsSync(join(dir, 'nodes/cp1'))).toBe(true);
   });
 

@@ -28,7 +28,7 @@ export interface Example {
 }
 
 const CODE_BLOCK = /^( *)```ya?ml\b.*\n(?<body>[\s\S]*?)^\1```/gim;
-const HERE_DOCUMENT = /^( *)(?=.*(?:\.ya?ml|-f -)).*<<-? ?['"]?(\w+).*\n(?<body>[\s\S]*?)^\1\2$/gm;
+const HERE_DOCUMENT = /^( *)(?=.*(?:\.ya?ml(?!\.hbs)|-f -)).*<<-? ?['"]?(\w+).*\n(?<body>[\s\S]*?)^\1\2$/gm;
 
 /** The YAML in the code blocks of a page, and in its here-documents for a YAML file or for kubectl. */
 export function yamlExamplesOf(page: string): readonly (Example & { readonly line: number })[] {
@@ -123,7 +123,5 @@ export async function problemsOfExample(example: Example): Promise<readonly stri
   }
   const { stdout } = await bootstrapHere(dir, 'config', 'validate', '-o', 'json', '--trust-cluster-file');
   const { faults = [{ path: '', message: stdout }] } = JSON.parse(stdout);
-  const problems: readonly string[] = faults.map(({ path, message }: Record<string, string>) => `${path}: ${message}`);
-  // the README writes its template with a command, which test/cli/readme.test.ts runs
-  return problems.filter((problem) => example.page !== 'README.md' || !problem.includes('not used by any template'));
+  return faults.map(({ path, message }: Record<string, string>) => `${path}: ${message}`);
 }

@@ -1,13 +1,15 @@
 import { allNodes, type Cluster } from '../../config/cluster.ts';
 import { maskSecrets } from '../../config/edit/masked.ts';
 import { changeClass, type FieldChange, fieldChange, insteadLines } from '../../config/field-changes.ts';
-import { withCompleteLists } from '../../config/merge/layers.ts';
+import { isTemplateValue, withCompleteLists } from '../../config/merge/layers.ts';
 import { parsePath } from '../../config/merge/set-option.ts';
+import { declarationIn, declarationOf, keywordOf } from '../../config/profiles/values-schema.ts';
 import { CLUSTER_SCHEMA, type SchemaNode, schemaAt } from '../../config/schema/schema.ts';
-import { at, itemsOf, type Segment, type Tree, toJson } from '../../config/tree.ts';
+import { asText, at, itemsOf, type Segment, type Tree, toJson } from '../../config/tree.ts';
 import { COMPONENTS } from '../../kubernetes/component.ts';
 import { load, prepareRendering, type Workspace } from '../../operation/load-cluster.ts';
 import { nodeNamed } from '../../operation/nodes.ts';
+import { usersOfValue } from '../../operation/value-users.ts';
 import { openPkiStore } from '../../pki/store.ts';
 import {
   explainFlag,
@@ -18,23 +20,25 @@ import {
 import { KUBELET_CONFIG } from '../../render/layout.ts';
 import { BootstrapError, describeOrigin, type Located, type Origin } from '../../util/errors.ts';
 import type { Json, JsonMap } from '../../util/json.ts';
+import { shellQuoted } from '../../util/posix-quote.ts';
 import { didYouMean } from '../../util/text.ts';
 import type { CommonOptions } from '../command-parts.ts';
 import { processIo } from '../io.ts';
 import { wrap } from '../output/format.ts';
 import { workspace } from '../workspace.ts';
+import { search } from './explain-search.ts';
 
 interface Explanation {
   readonly data: JsonMap;
   readonly lines: readonly string[];
 }
 
-/** `explain spec.…` for a field, `explain NODE COMPONENT --FLAG` for a rendered flag. */
+/** `explain spec.…` for a field, `explain WORD` to search, `explain NODE COMPONENT --FLAG` for a rendered flag. */
 export async function explain(options: CommonOptions, ...args: readonly string[]): Promise<number> {
   const space = workspace(options);
   const [first = ''] = args;
   const { data, lines } =
-    args.length === 1 ? await explainField(space, options, first) : await explainRendered(space, options, args);
+    args.length === 1 ? await explainOne(space, options, first) : await explainRendered(space, options, args);
   processIo(options).result(data, () => lines);
   return 0;
 }
@@ -45,11 +49,31 @@ export function words(origin: Origin): string {
   return origin.kind === 'default' ? `default: ${origin.rule}` : describeOrigin(origin);
 }
 
-const sourceData = ({ path, origin }: Located): JsonMap => ({ path, source: words(origin) });
+/** For a line of a profile's template, the settings that it uses. */
+const usesOf = (origin: Origin): readonly Located[] => (origin.kind === 'profile' ? (origin.uses ?? []) : []);
+
+function sourceData({ path, origin }: Located): JsonMap {
+  const uses = usesOf(origin).map(sourceData);
+  return { path, source: words(origin), ...(uses.length > 0 && { uses }) };
+}
+
+const useLines = (origin: Origin): readonly string[] =>
+  usesOf(origin).map((use) => `    uses ${use.path}: ${words(use.origin)}`);
 
 const shown = (value: Json): string => (typeof value === 'string' ? value : JSON.stringify(value));
 
 const schemaOf = (path: readonly Segment[]) => schemaAt(CLUSTER_SCHEMA as SchemaNode, path);
+
+async function explainOne(space: Workspace, options: CommonOptions, text: string): Promise<Explanation> {
+  const isWord = /^[\w-]{2,}$/.test(text) && !schemaOf([text]);
+  const matches = isWord ? await search(space, options, text) : [];
+  const [first] = matches;
+  if (!first) return explainField(space, options, text);
+
+  const lines = matches.map(({ path, set }) => (set ? `${path}  (set)` : path));
+  processIo(options).note(`to see one of them, run \`bootstrap explain ${shellQuoted(first.path)}\``);
+  return { data: { search: text, matches }, lines };
+}
 
 async function explainField(space: Workspace, options: CommonOptions, path: string): Promise<Explanation> {
   const segments = parsePath(path);
@@ -65,22 +89,53 @@ async function explainField(space: Workspace, options: CommonOptions, path: stri
   const change = fieldChange(segments)?.change;
   if (!change) return { data, lines };
 
+  const ofValue = isTemplateValue(path) ? explainUsers(space, cluster, specPath) : undefined;
   const { columns } = processIo(options);
-  const sentences = changeSentences(change).flatMap((text) => {
+  const sentences = (ofValue?.effects ?? changeSentences(change)).flatMap((text) => {
     // `changeSentences` indents the steps of an alternative
     const isStep = text.startsWith(' ');
     const indent = isStep ? { first: 6, others: 9 } : { first: 4, others: 6 };
     return wrap(text.trimStart(), columns, ' '.repeat(indent.first), indent.others);
   });
   return {
-    data: { ...data, change: { class: changeClass(change), ...change } },
-    lines: [...lines, '  If you change it on a running cluster:', ...sentences],
+    data: { ...data, ...ofValue?.data, change: { class: changeClass(change), ...change } },
+    lines: [...lines, ...(ofValue?.lines ?? []), '  If you change it on a running cluster:', ...sentences],
   };
+}
+
+/** The effect of changing a value depends on the templates that use it. */
+function explainUsers(space: Workspace, cluster: Cluster, specPath: readonly Segment[]) {
+  const name = specPath.slice(specPath.indexOf('values')).join('.');
+  const { lines, fields } = usersOfValue(space, cluster, name);
+
+  const effects = fields.flatMap((field) => {
+    const change = fieldChange(parsePath(field))?.change;
+    return change ? `for ${field}, ${changeSentences(change)[0]}` : [];
+  });
+  const isOnlyInFields = lines.every((line) =>
+    cluster.layers.some(({ template }) => line.startsWith(`${template?.file}:`)),
+  );
+  if (!lines.length) effects.push('nothing restarts, because no template uses it');
+  else if (!isOnlyInFields || !effects.length)
+    effects.push('only the programs that read the results of these templates restart; `bootstrap plan` lists them');
+
+  return { data: { usedIn: lines, sets: fields }, lines: lines.map((line) => `  used in ${line}`), effects };
+}
+
+/** A value has the description that the schema of a profile gives it. */
+function descriptionOf({ layers }: Cluster, specPath: readonly Segment[]): string {
+  const isValue = specPath[0] === 'values' && specPath.length > 1;
+  if (!isValue) return schemaOf(['spec', ...specPath])?.description ?? '';
+
+  const declarations = layers.flatMap(({ schema }) =>
+    schema ? specPath.slice(1).reduce(declarationIn, declarationOf(schema)) : [],
+  );
+  return declarations.map((each) => asText(keywordOf(each, 'description'))).findLast(Boolean) ?? '';
 }
 
 async function explainValue(space: Workspace, cluster: Cluster, path: string, specPath: readonly Segment[]) {
   const tree = at(withCompleteLists(maskSecrets(cluster.spec)), specPath);
-  const { description = '' } = schemaOf(['spec', ...specPath]) ?? {};
+  const description = descriptionOf(cluster, specPath);
   const descriptionLines = description ? [`  ${description}`] : [];
 
   if (!tree) {
@@ -94,9 +149,14 @@ async function explainValue(space: Workspace, cluster: Cluster, path: string, sp
   const leaves = leavesOf(tree);
   const value = toJson(tree);
   const data = { path, set: true, value, description, from: leaves.map(sourceData) };
+  const linesOf = (name: string, leaf: Tree, { origin }: Tree) => [
+    `${name} = ${shown(toJson(leaf))}`,
+    `  ${words(origin)}`,
+    ...useLines(origin),
+  ];
   if (tree.kind !== 'scalar' && leaves.length > 1)
-    return { data, lines: leaves.map((leaf) => `${leaf.path} = ${shown(toJson(leaf))}\n  ${words(leaf.origin)}`) };
-  return { data, lines: [`${path} = ${shown(value)}`, `  ${words((leaves[0] ?? tree).origin)}`, ...descriptionLines] };
+    return { data, lines: leaves.flatMap((leaf) => linesOf(leaf.path, leaf, leaf)) };
+  return { data, lines: [...linesOf(path, tree, leaves[0] ?? tree), ...descriptionLines] };
 }
 
 /** The value of a KubeletConfiguration field that the cluster file does not set. */
@@ -184,7 +244,11 @@ function flagExplanation(node: string, found: FlagExplanation): Explanation {
       ...(line && { template: line }),
       sources: places.map(sourceData),
     },
-    lines: [...valueLines(found), `  ${reason}`, ...places.map((at) => `  ${at.path}: ${words(at.origin)}`)],
+    lines: [
+      ...valueLines(found),
+      `  ${reason}`,
+      ...places.flatMap((at) => [`  ${at.path}: ${words(at.origin)}`, ...useLines(at.origin)]),
+    ],
   };
 }
 

@@ -1,9 +1,12 @@
-import { readProfile } from '../../config/merge/profiles.ts';
+import { readProfile, resolveProfiles } from '../../config/merge/profiles.ts';
 import { findProfile, profileNames } from '../../config/profiles/find.ts';
+import { type DeclaredValue, listValues } from '../../config/profiles/list-values.ts';
 import { toJson } from '../../config/tree.ts';
 import { checkProfileNames, type Workspace } from '../../operation/load-cluster.ts';
+import { asWarnings } from '../../render/context.ts';
 import { BootstrapError, errorAt } from '../../util/errors.ts';
 import type { Json } from '../../util/json.ts';
+import { oneLine } from '../../util/text.ts';
 import type { CommonOptions } from '../command-parts.ts';
 import { processIo } from '../io.ts';
 import { diagnosticData, reportDiagnostics, table } from '../output/format.ts';
@@ -30,7 +33,7 @@ export function listProfiles(options: CommonOptions): number {
 
 function describeProfile(name: string, space: Workspace) {
   try {
-    const { description, file } = readProfile(findProfile({ name }, space));
+    const { description, file } = readProfile(findProfile({ name }, space), space);
     return { name, description, file, diagnostics: [] };
   } catch (error) {
     if (!(error instanceof BootstrapError)) throw error;
@@ -39,11 +42,17 @@ function describeProfile(name: string, space: Workspace) {
   }
 }
 
-/** `profiles show NAME`: prints the file, or its data. */
+/** `profiles show NAME`: prints the file and its values, or their data. */
 export function showProfile(options: CommonOptions, name = ''): number {
   const space = workspace(options);
   checkProfileNames([name], space);
-  const profile = readProfile(findProfile({ name }, space));
+  const profile = readProfile(findProfile({ name }, space), space);
+  const io = processIo(options);
+
+  const { profiles, diagnostics } = resolveProfiles([{ name }], space);
+  reportDiagnostics(asWarnings(diagnostics), io);
+  const chain = diagnostics.length ? [profile] : profiles;
+  const values = listValues(chain);
 
   const data: Json = {
     name: profile.name,
@@ -51,7 +60,21 @@ export function showProfile(options: CommonOptions, name = ''): number {
     extends: profile.extends.map((base) => base.name),
     requires: profile.requires as Json,
     spec: toJson(profile.writtenSpec),
+    values,
   };
-  processIo(options).result(data, () => profile.text.trimEnd());
+  const hasSchema = chain.some(({ schema }) => schema);
+  io.result(data, () => [profile.text.trimEnd(), ...(hasSchema ? valueComments(values) : [])].join('\n'));
   return 0;
+}
+
+/** As comments, so that the output is still a profile. */
+function valueComments(values: readonly DeclaredValue[]): readonly string[] {
+  const rows = values.map((value) => {
+    const withoutDefault = value.required ? 'required' : '-';
+    const type = value.allowed?.map((each) => JSON.stringify(each)) ?? value.types;
+    const fallback = value.default === undefined ? withoutDefault : JSON.stringify(value.default);
+    return [value.name, type.join('|') || 'any', fallback, value.description].map((text) => oneLine(text, 500));
+  });
+  const lines = table(['VALUE', 'TYPE', 'DEFAULT', 'DESCRIPTION'], rows).split('\n');
+  return ['', '# Set these in spec.values of the cluster file:', ...lines.map((line) => `# ${line}`)];
 }

@@ -25,11 +25,15 @@ export function configCommand(root: CliCommand): void {
 export function explainCommand(root: CliCommand): void {
   root
     .forCluster('explain', 'show where a field or flag gets its value, and the effect of changing a field')
-    .argument('<what...>', 'a field (spec.…), or a node, a component and a flag')
+    .argument('<what...>', 'a field (spec.…); a word to search for; or a node, a component and a flag')
     // the flag to explain, such as --etcd-servers, is an argument
     .allowUnknownOption()
     .runs(async () => (await import('../commands/explain.ts')).explain)
-    .examples('bootstrap explain spec.networking.podSubnet', 'bootstrap explain cp1 kube-apiserver --etcd-servers');
+    .examples(
+      'bootstrap explain spec.networking.podSubnet',
+      'bootstrap explain audit',
+      'bootstrap explain cp1 kube-apiserver --etcd-servers',
+    );
 }
 
 export function profilesCommand(root: CliCommand): void {
@@ -41,8 +45,8 @@ export function profilesCommand(root: CliCommand): void {
     .examples('bootstrap profiles list', 'bootstrap profiles list -o json');
 
   profiles
-    .forCluster('show', 'print a profile')
-    .argument('<name>', 'profile name')
+    .forCluster('show', 'print a profile, and the values that it declares')
+    .argument('<name>', 'name or path of the profile')
     .runs(async () => (await import('../commands/profiles.ts')).showProfile)
     .examples('bootstrap profiles show ha', 'bootstrap profiles show small > profiles/tiny.yaml');
 }

@@ -3,8 +3,11 @@ import { type Diagnostic, errorAt, warningAt } from '../../util/errors.ts';
 import { controlPlaneTrees } from '../cluster.ts';
 import { asList, asStrings, asText, at, locate, type MapTree, type Tree } from '../tree.ts';
 
-/** Names and addresses of the nodes: unique, usable, with matching IP families. */
-export function* checkNodes(spec: MapTree): Generator<Diagnostic> {
+/**
+ * Names and addresses of the nodes: unique, usable, with matching IP families.
+ * @param hasTooFew a profile already reports their number, and other advice would contradict it
+ */
+export function* checkNodes(spec: MapTree, hasTooFew = false): Generator<Diagnostic> {
   const list = at(spec, ['nodes']);
   if (!list) {
     const message = 'is missing: a cluster needs at least one node';
@@ -26,7 +29,7 @@ export function* checkNodes(spec: MapTree): Generator<Diagnostic> {
   }
 
   yield* checkTransport(spec, nodes);
-  yield* checkMembers(spec, list);
+  if (!hasTooFew) yield* checkMembers(spec, list);
 }
 
 /** Reports duplicates. Addresses are compared by value: `fd00::1` equals `fd00:0::1`. */

@@ -48,6 +48,15 @@ export function show(value: Tree | undefined): string {
   return typeof value.value === 'string' ? quote(withoutLogin(value.value)) : value.source.slice(0, 80);
 }
 
+/** Whether the name of a flag or value suggests a secret: `clientSecret`, but not `token-ttl`. */
+export const isSecretName = (name: string): boolean =>
+  /(?:passw(?:or)?d|passphrase|pass|pwd?|secret|token|credentials?|key)s?["\]\d[]*$/i.test(name);
+
+/** Like `show`, for a part of `spec.values`. */
+export function showValue(value: Tree): string {
+  return show(isSecretName(value.path) ? { ...value, path: 'spec.values' } : { ...value, path: '' });
+}
+
 /** Replaces secrets by `[secret]`. */
 export function maskSecrets(tree: Tree): Tree {
   const secrets = new Set([...secretsIn(tree)].map(({ scalar }) => scalar));

@@ -2,7 +2,15 @@ import { isEmbedded, readAsset } from '../../util/assets.ts';
 import { BootstrapError, type Diagnostic, diagnosticsOf, errorAt, placedError } from '../../util/errors.ts';
 import { count } from '../../util/text.ts';
 import { controlPlaneTrees } from '../cluster.ts';
-import { findProfile, type ProfileFile, type ProfileRequest, type ProfileSearch } from '../profiles/find.ts';
+import {
+  findProfile,
+  type ProfileFile,
+  type ProfileRequest,
+  type ProfileSearch,
+  type ProfileText,
+  readInHome,
+} from '../profiles/find.ts';
+import { readValuesSchema, type ValuesSchema } from '../profiles/values-schema.ts';
 import { readTextFile } from '../read/read-file.ts';
 import { readYaml } from '../read/read-yaml.ts';
 import { validateDocument } from '../schema/validate-document.ts';
@@ -23,6 +31,10 @@ export interface Profile extends ProfileFile {
   /** Like `spec`, but `{append: […]}` and `{replace: […]}` are not converted to lists. */
   readonly writtenSpec: Tree;
   readonly text: string;
+  /** `values.schema.json` in its folder. */
+  readonly schema: ValuesSchema | undefined;
+  /** `cluster.yaml.hbs` in its folder. */
+  readonly template: ProfileText | undefined;
 }
 
 /** The profiles in a list of a file. */
@@ -40,7 +52,7 @@ const HEAD = [/\bapiVersion["']?\s*:\s*["']?bootstrap\//, /\bkind["']?\s*:\s*["'
  * Reads one profile.
  * @throws BootstrapError `cluster-file` with all its problems
  */
-export function readProfile(found: ProfileFile, requestedAt?: ProfileRequest['at']): Profile {
+export function readProfile(found: ProfileFile, search: ProfileSearch, requestedAt?: Tree): Profile {
   const { name, path, file } = found;
   const text = isEmbedded(path) ? String(readAsset(path)) : readTextFile(path, file);
   const read = readYaml({ file, text, origin: (place) => ({ kind: 'profile', profile: name, place }) });
@@ -63,8 +75,11 @@ export function readProfile(found: ProfileFile, requestedAt?: ProfileRequest['at
     const spec = at(document, ['spec']);
     return spec?.kind === 'map' ? spec : fromJson({}, 'spec', tree.origin);
   };
+  const schema = readInHome(found, 'values.schema.json', search);
   return {
     ...found,
+    schema: schema && readValuesSchema(name, schema),
+    template: readInHome(found, 'cluster.yaml.hbs', search),
     text,
     description: json.description ?? '',
     extends: requestsIn(at(tree, ['extends']), path),
@@ -98,7 +113,7 @@ export function resolveProfiles(
     if (chain.length + done.size >= MAX_PROFILES)
       throw placedError(request.at, `the cluster has more than ${MAX_PROFILES} profiles`, 'merge some of them');
 
-    const profile = readProfile(found, request.at);
+    const profile = readProfile(found, search, request.at);
     for (const base of profile.extends) {
       // a profile that extends its own name extends the one that it hides
       const hidden = profileFolders.slice(profileFolders.indexOf(profile.folder) + 1);
@@ -129,6 +144,10 @@ export function* checkRequires(spec: MapTree, profiles: readonly Profile[]): Gen
     yield* checkRequiredFields(spec, profile);
   }
 }
+
+/** Whether a profile requires more control-plane nodes than the cluster has. */
+export const hasTooFewNodes = (spec: MapTree, profiles: readonly Profile[]): boolean =>
+  profiles.some(({ requires }) => controlPlaneTrees(spec).length < (requires.nodes?.min ?? 0));
 
 const hasExternalEtcd = (spec: MapTree): boolean => at(spec, ['etcd', 'external']) !== undefined;
 

@@ -2,7 +2,7 @@ import { type Document, isMap, isSeq, parseDocument } from 'yaml';
 import { BootstrapError, type Origin } from '../../util/errors.ts';
 import { nearest } from '../../util/text.ts';
 import { NUMBERS_AS_WRITTEN } from '../../util/yaml-document.ts';
-import { withoutLogin } from '../edit/masked.ts';
+import { isSecretName, withoutLogin } from '../edit/masked.ts';
 import { HIDDEN, readYaml } from '../read/read-yaml.ts';
 import { definition, fieldPaths } from '../schema/schema.ts';
 import {
@@ -18,7 +18,7 @@ import {
   setAt,
   type Tree,
 } from '../tree.ts';
-import { withListForms } from './layers.ts';
+import { isTemplateValue, withListForms } from './layers.ts';
 
 /**
  * Parses a path in the notation of messages: `spec.nodes[0].labels["a.b/c"]`.
@@ -45,8 +45,9 @@ export function parsePath(text: string): readonly Segment[] {
   return segments;
 }
 
-/** A path or a value with a field that can contain a secret. */
-const SECRET_FIELD = /\b(?:env|extraEnvs|content|credentials|values)\b|(?:passw(?:or)?d|secret|token)["\]]*[=:]/i;
+/** A path or a value with a field that can contain a secret. These words are also parts of flag names: `kube-api-content-type`. */
+const SECRET_FIELD =
+  /(?<![\w-])(?:env|extraEnvs|content|credentials|values)(?![\w-])|(?:passw(?:or)?d|secret|token)["\]]*[=:]/i;
 
 /** The `=` between the path and the value: the first one that is not followed by the `]` of an open bracket. */
 const EQUALS = /=(?![^[]*\])/;
@@ -55,8 +56,16 @@ const EQUALS = /=(?![^[]*\])/;
 function shownSet(option: string): string {
   const start = option.search(EQUALS) + 1;
   const raw = option.slice(start);
-  const isSecret = start > 0 && SECRET_FIELD.test(option);
+  const isSecret = start > 0 && mayContainSecret(option.slice(0, start - 1), raw);
   return option.slice(0, start) + (isSecret ? HIDDEN : withoutLogin(raw));
+}
+
+function mayContainSecret(path: string, raw: string): boolean {
+  if (/^(?:true|false|null)$/.test(raw)) return false;
+  // `config show` prints the values of templates too
+  const isOneValue = isTemplateValue(path) && !path.endsWith('.values') && !/^[[{]|PRIVATE KEY/.test(raw);
+  if (isOneValue) return isSecretName(path) || SECRET_FIELD.test(`${path.replace('.values', '')}=${raw}`);
+  return SECRET_FIELD.test(`${path}=${raw}`);
 }
 
 /** A parsed `--set` option. */

@@ -3,7 +3,17 @@ import { basename, dirname, join, relative, resolve, sep } from 'node:path';
 import { hasAsset, listAssets } from '../../util/assets.ts';
 import { type Located, placedError } from '../../util/errors.ts';
 import { didYouMean, quote } from '../../util/text.ts';
-import { OUTSIDE, pathBelow, realPath, TRUST_HINT, whyNotProfile } from '../read/allowed-paths.ts';
+import {
+  OUTSIDE,
+  pathBelow,
+  realPath,
+  TRUST_HINT,
+  whyNotInProfile,
+  whyNotProfile,
+  whyNotRead,
+} from '../read/allowed-paths.ts';
+import { readTextFile } from '../read/read-file.ts';
+import type { Tree } from '../tree.ts';
 
 /** Folders with profiles, in search order; the last one has the built-in profiles. `shown` is the name of the folder in messages. */
 export interface ProfileFolder {
@@ -29,7 +39,7 @@ export interface ProfileSearch {
 export interface ProfileRequest {
   /** A name or a path. */
   readonly name: string;
-  readonly at?: Located;
+  readonly at?: Tree;
   /** The file that a path is relative to; undefined for the working directory. */
   readonly from?: string;
 }
@@ -43,8 +53,16 @@ export interface ProfileFile {
   readonly folder: ProfileFolder;
   /** It is in none of the profile folders, so only a path leads to it. */
   readonly isByPath: boolean;
-  /** The folder with its templates: its path without the extension. Undefined if that is a cluster directory. */
+  /** The folder with its schema and templates: its path without the extension. Undefined if that is a cluster directory. */
   readonly home: string | undefined;
+}
+
+/** A file in the folder of a profile. */
+export interface ProfileText {
+  readonly path: string;
+  /** For messages. */
+  readonly file: string;
+  readonly text: string;
 }
 
 /** The name of a profile. It cannot be a path, and is safe in a completion script. */
@@ -139,4 +157,19 @@ function findByPath({ name: given, at, from }: ProfileRequest, search: ProfileSe
   const home = join(folder.path, name);
   const isCluster = home === realPath(dir) || existsSync(join(home, 'cluster.yaml'));
   return { name, path, file: show(path), folder, isByPath: true, home: isCluster ? undefined : home };
+}
+
+/**
+ * Reads a file in the folder of a profile; undefined if it does not exist.
+ * @throws BootstrapError if it cannot or must not be read
+ */
+export function readInHome(profile: ProfileFile, name: string, search: ProfileSearch): ProfileText | undefined {
+  const { home, folder, isByPath } = profile;
+  const path = home && join(home, name);
+  if (!path || !existsSync(path)) return undefined;
+
+  const file = search.show(path);
+  const problem = isByPath ? whyNotInProfile(path, path) : whyNotRead(path, dirname(folder.path));
+  if (problem && !search.trusted) throw placedError(undefined, `${file} ${problem}`, TRUST_HINT);
+  return { path, file, text: readTextFile(path, file) };
 }

@@ -22,6 +22,7 @@ const FOR_OTHER_PROGRAM = /legendFormat|\bApplicationSets?\b/i;
 const ANY_TAG = /\{\{\s{0,9}[A-Za-z][^{}]{0,200}\}\}/;
 
 export const USE_TEMPLATE = 'to fill them, use a "source" whose name ends in .hbs';
+const IN_PROFILE = ". Values and clusterName also work in cluster.yaml.hbs, in the profile's folder";
 const WRITE_VALUE = 'write the value itself';
 
 export const hasOwnTags = (text: string): boolean => findTag(text) >= 0;
@@ -57,7 +58,10 @@ export function* checkTags(tree: Tree): Generator<Diagnostic> {
   if (/\.files\[\d+\]\.content$/.test(path)) return;
 
   const isFlag = COMPONENT.test(path) && path.includes('.extraArgs');
-  if (hasOwnTags(source) || (isFlag && ANY_TAG.test(source))) yield unfilledTags(tree, adviceFor(path));
+  if (!hasOwnTags(source) && !(isFlag && ANY_TAG.test(source))) return;
+
+  const isInProfile = origin.kind === 'profile' && !origin.uses && !path.startsWith('spec.values');
+  yield unfilledTags(tree, adviceFor(path) + (isInProfile ? IN_PROFILE : ''));
 }
 
 const COMPONENT =

@@ -194,7 +194,7 @@ function unknownFieldHint(
   return kubeadmHint(name) ?? (known.length ? `allowed: ${known.join(', ')}` : undefined);
 }
 
-const TYPE_WORDS: Readonly<Record<string, string>> = {
+export const TYPE_WORDS: Readonly<Record<string, string>> = {
   object: 'a map',
   array: 'a list',
   string: 'a text',
@@ -279,7 +279,7 @@ function exampleOf({ properties = {}, required = [], enum: allowed }: SchemaNode
 }
 
 /** Splits ajv's JSON pointer; the tree decides whether `0` is an index or a key. */
-function segmentsOf(instancePath: string, tree: Tree): readonly Segment[] {
+export function segmentsOf(instancePath: string, tree: Tree): readonly Segment[] {
   const out: Segment[] = [];
   let here: Tree | undefined = tree;
   for (const raw of instancePath.split('/').slice(1)) {

@@ -2,7 +2,7 @@ import type { Cluster } from '../../config/cluster.ts';
 import { asList, at, entriesOf, type Tree } from '../../config/tree.ts';
 import type { Authority } from '../../pki/pki.ts';
 import { BootstrapError, type Diagnostic, diagnosticsOf, uniqueDiagnostics, warningAt } from '../../util/errors.ts';
-import { didYouMean, groupByKey } from '../../util/text.ts';
+import { groupByKey, nearest } from '../../util/text.ts';
 import { POLICY_TEMPLATES, policyPath } from '../api-server/policies.ts';
 import { clusterObjects, fillObjectTemplates } from '../cluster/cluster-objects.ts';
 import type { RenderContext } from '../context.ts';
@@ -141,11 +141,21 @@ function unusedValues({ spec }: Cluster, context: RenderContext, rendered: reado
   const warnings = unused.slice(0, MOST_UNUSED).map(([name, { path, origin }]) => {
     if (inRendered.used.has(name))
       return warningAt({ path, origin }, 'is only used by templates that belong to no node', `set spec.${name}`);
-    const hint = didYouMean(name, inRendered.used) ?? `remove it, or use it in a template as ${name}`;
+    const hint = similarValue(name, inRendered.used) ?? `remove it, or use it in a template as ${name}`;
     return warningAt({ path, origin }, 'is not used by any template of this cluster', hint);
   });
   const more = unused.length - warnings.length;
   return more ? [...warnings, warningAt(undefined, `more values are not used by any template: ${more}`)] : warnings;
+}
+
+/** Compares only the last keys of values in the same map: with the common beginning, any two short names would be similar. */
+function similarValue(name: string, used: ReadonlySet<string>): string | undefined {
+  const parent = name.slice(0, name.lastIndexOf('.') + 1);
+  const siblings = [...used].flatMap((each) =>
+    each.startsWith(parent) ? each.slice(parent.length).split(/[.[]/, 1) : [],
+  );
+  const key = nearest(name.slice(parent.length), siblings);
+  return key && `did you mean "${parent}${key}"?`;
 }
 
 /** The names of values, and those of the maps that contain them. */

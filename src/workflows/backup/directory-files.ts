@@ -7,6 +7,7 @@ import type { Workspace } from '../../operation/load-cluster.ts';
 import { referencesIn } from '../../operation/own-files.ts';
 import { UNDELIVERED } from '../../pki/records/undelivered.ts';
 import type { TarFile } from '../../util/tar.ts';
+import { filesOfProfiles, withPathsInCopy } from './profile-files.ts';
 
 export const CLUSTER_FILE = 'cluster.yaml';
 
@@ -32,7 +33,7 @@ interface Entry {
 export function ownFiles(space: Workspace, cluster: Cluster, maxBytes: number): readonly TarFile[] {
   // a chart with a .sha256 file was downloaded, and can be downloaded again
   const below = entriesBelow(space.dir, [...FOLDERS, 'charts']).filter(({ path }) => !existsSync(`${path}.sha256`));
-  const entries = [...below, ...namedEntries(space, cluster)].filter(
+  const entries = [...below, ...namedEntries(space, cluster), ...profileEntries(space, cluster)].filter(
     ({ name, path }) => isOwn(name) && isOwnIn(space.dir, path) && statSync(path).size < maxBytes,
   );
   return readWithClusterFile(space, entries);
@@ -63,17 +64,24 @@ export function backupFiles(space: Workspace, cluster: Cluster, maxBytes: number
     return !isUsed && existsSync(join(dir, folder, `${profile}.yaml`));
   };
 
+  const ofProfiles = profileEntries(space, cluster);
   const all = [
     ...(common ? entriesBelow(common, FOLDERS).filter((entry) => !isOfShadowedProfile(entry)) : []),
     // the record of undelivered certificates changes after the upload of a renewal, and a recovery installs all certificates
     ...entriesBelow(dir, [...FOLDERS, 'charts', 'pki']).filter(({ name }) => name !== join('pki', UNDELIVERED)),
     ...namedEntries(space, cluster),
+    ...ofProfiles,
   ];
 
-  const kept = new Set(all.filter((entry) => isAllowed(entry) && statSync(entry.path).size < maxBytes));
+  // `filesOfProfiles` lists only files that the cluster file may read
+  const mayKeep = (entry: Entry) => (ofProfiles.includes(entry) ? isOwn(entry.name) : isAllowed(entry));
+  const kept = new Set(all.filter((entry) => mayKeep(entry) && statSync(entry.path).size < maxBytes));
   const names = new Set([CLUSTER_FILE, ...[...kept].map(({ name }) => name)]);
   const missing = all.filter(({ name, isOptional }: NamedEntry) => !names.has(name) && !isOptional);
-  return { files: readWithClusterFile(space, [...kept]), missing: [...new Set(missing.map(({ path }) => show(path)))] };
+  const files = readWithClusterFile(space, [...kept], (entry, content) =>
+    withPathsInCopy(space, cluster, entry, content),
+  );
+  return { files, missing: [...new Set(missing.map(({ path }) => show(path)))] };
 }
 
 function isOwnIn(dir: string, path: string): boolean {
@@ -82,14 +90,21 @@ function isOwnIn(dir: string, path: string): boolean {
 }
 
 /** Later entries replace earlier ones with the same name. */
-function readWithClusterFile({ clusterFile }: Workspace, entries: readonly Entry[]): readonly TarFile[] {
+function readWithClusterFile(
+  { clusterFile }: Workspace,
+  entries: readonly Entry[],
+  convert = (_: Entry, content: Buffer) => content,
+): readonly TarFile[] {
   const pathsByName = new Map(entries.map(({ name, path }) => [name, path]));
   const sorted = [...pathsByName].sort(([a], [b]) => (a < b ? -1 : 1));
   const all = [[CLUSTER_FILE, clusterFile] as const, ...sorted];
-  return all.map(([name, path]) => ({ path: name, content: readFileSync(path) }));
+  return all.map(([name, path]) => ({ path: name, content: convert({ name, path }, readFileSync(path)) }));
 }
 
 const isFile = (path: string): boolean => existsSync(path) && statSync(path).isFile();
+
+const profileEntries = (space: Workspace, cluster: Cluster): readonly Entry[] =>
+  filesOfProfiles(space, cluster).filter(({ path }) => isFile(path));
 
 /** The files in these folders, following symbolic links. A file next to its `.age` file is a decrypted copy, and is left out. */
 function entriesBelow(dir: string, folders: readonly string[], ancestors: readonly string[] = []): readonly Entry[] {

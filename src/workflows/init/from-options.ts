@@ -1,20 +1,17 @@
-import { basename, dirname } from 'node:path';
 import { Document, isCollection, isScalar } from 'yaml';
-import { effectiveSpec } from '../../config/load.ts';
-import { resolveProfiles } from '../../config/merge/profiles.ts';
 import { applySet, parsePath, withSets } from '../../config/merge/set-option.ts';
 import { profilesForFile } from '../../config/profiles/find.ts';
 import { checkNewClusterFile } from '../../config/read/read-file.ts';
 import { readYaml } from '../../config/read/read-yaml.ts';
 import { FILE_HEAD } from '../../config/schema/editor-schema.ts';
-import { FORMATS } from '../../config/schema/formats.ts';
-import { asText, at } from '../../config/tree.ts';
+import { at, isNull, type Tree } from '../../config/tree.ts';
 import { formatHostPort, parseEndpoint } from '../../kubernetes/values/addresses.ts';
 import { DEFAULT_VERSION } from '../../kubernetes/versions/version.ts';
-import { load, type Workspace } from '../../operation/load-cluster.ts';
+import { load, uncheckedSpec, type Workspace } from '../../operation/load-cluster.ts';
 import { BootstrapError, type Diagnostic, type Origin } from '../../util/errors.ts';
 import type { Json } from '../../util/json.ts';
 import type { Draft, GeneratedFile } from './draft.ts';
+import { inheritedSpec, nameInFleet } from './inherited.ts';
 import type { NewNode } from './new-node.ts';
 import { notInProfiles, PUBLIC_REPOSITORIES } from './packages.ts';
 import { chooseRanges } from './ranges.ts';
@@ -39,7 +36,7 @@ export function draftFromOptions(space: Workspace, description: ClusterDescripti
 
   const settings = settingsOf(description, description.machines ?? [], space);
   const givenSets = setsOf(settings, description);
-  const spec = effectiveSpec(givenSets.reduce(applySet, tree), space);
+  const spec = uncheckedSpec(space, givenSets.reduce(applySet, tree));
   const ranges = mayBeRunning ? {} : chooseRanges(spec);
   const rangeSettings = Object.entries(ranges).map(
     ([field, value]): Setting => ({ source: 'bootstrap init', path: `spec.networking.${field}`, value }),
@@ -82,7 +79,8 @@ const COMMENTS = {
 /** Fields that are undefined are left out. */
 function clusterFileText(space: Workspace, description: ClusterDescription): string {
   const name = description.name ?? nameInFleet(space);
-  const spec = specOf(space, description);
+  const inherited = inheritedSpec(space, description);
+  const spec = specOf(space, description, inherited);
   const document = new Document({
     apiVersion: 'bootstrap/v1alpha1',
     kind: 'Cluster',
@@ -90,7 +88,7 @@ function clusterFileText(space: Workspace, description: ClusterDescription): str
     spec,
   });
 
-  const repositories = 'packages' in spec ? notInProfiles(PUBLIC_REPOSITORIES, space, description.profile) : [];
+  const repositories = 'packages' in spec ? notInProfiles(PUBLIC_REPOSITORIES, inherited) : [];
   for (const { field, value } of repositories)
     document.setIn(parsePath(`spec.packages.${field}`), document.createNode(value));
 
@@ -107,35 +105,24 @@ function clusterFileText(space: Workspace, description: ClusterDescription): str
   return document.toString({ lineWidth: 0, flowCollectionPadding: false });
 }
 
-/** The name of the directory, if it is `clusters/NAME`: the clusters of a fleet need different names in metrics and kubeconfigs. */
-function nameInFleet({ dir }: Workspace): string | undefined {
-  if (basename(dirname(dir)) !== 'clusters') return undefined;
-
-  const name = basename(dir);
-  const problem = FORMATS['name']?.(name);
-  return problem ? undefined : name;
-}
-
-/** The spec contains the profiles and the version, so that later runs give the same result. */
-function specOf(space: Workspace, description: ClusterDescription) {
+/** The spec contains the profiles, and the version unless they set it, so that later runs give the same result. */
+function specOf(space: Workspace, description: ClusterDescription, inherited: Tree | undefined) {
   const { profile: profileNames = [], machines = [], loadBalancer } = description;
-  const { profiles } = resolveProfiles(
-    profileNames.map((name) => ({ name })),
-    space,
-  );
-  const inProfiles = (...path: readonly string[]) =>
-    profiles.flatMap(({ spec }) => asText(at(spec, path)) ?? []).at(-1);
+  const inProfiles = (...path: readonly string[]) => {
+    const field = at(inherited, path);
+    return field !== undefined && !isNull(field);
+  };
   // control-plane nodes have no role
   const hasControlPlane = machines.some(({ role }) => role === undefined);
 
   const spec: Record<string, Json | undefined> = {};
   if (profileNames.length) spec['profiles'] = profilesForFile(profileNames, space);
-  spec['kubernetesVersion'] = inProfiles('kubernetesVersion') ?? DEFAULT_VERSION;
+  if (!inProfiles('kubernetesVersion')) spec['kubernetesVersion'] = DEFAULT_VERSION;
   spec['controlPlaneEndpoint'] = writtenEndpoint(description);
   if (loadBalancer) spec['loadBalancer'] = { type: loadBalancer };
   if (hasControlPlane && !inProfiles('networking', 'plugin')) spec['networking'] = { plugin: 'flannel' };
   // encryption is not part of the profile: on a running cluster, `encryption rotate` must introduce it
-  if (profileNames.includes('hardened')) spec['encryption'] = { provider: 'secretbox' };
+  if (profileNames.includes('hardened') && !inProfiles('encryption')) spec['encryption'] = { provider: 'secretbox' };
   if (description.installPackages || machines.some(({ lacksKubelet }) => lacksKubelet)) spec['packages'] = {};
   return { ...spec, nodes: machines.map((machine) => nodeEntry(machine, profileNames)) };
 }

@@ -1,7 +1,5 @@
 import { PUBLIC_PACKAGES } from '../../config/merge/defaults.ts';
-import { resolveProfiles } from '../../config/merge/profiles.ts';
-import { at } from '../../config/tree.ts';
-import type { Workspace } from '../../operation/load-cluster.ts';
+import { at, type Tree } from '../../config/tree.ts';
 
 /** A field below `spec.packages`. */
 interface PackageField {
@@ -32,14 +30,8 @@ export const INSTALL_PACKAGES: readonly PackageField[] = [
   { field: 'permissiveSelinux', value: true },
 ];
 
-/** Leaves out the fields that one of these profiles sets, such as a company's mirror. */
-export function notInProfiles(
-  fields: readonly PackageField[],
-  space: Workspace,
-  names: readonly string[] = [],
-): readonly PackageField[] {
-  const wanted = names.map((name) => ({ name }));
-  const { profiles } = resolveProfiles(wanted, space);
-  const isSet = (field: string) => profiles.some(({ spec }) => at(spec, ['packages', ...field.split('.')]));
+/** Leaves out the fields that a profile sets, such as a company's mirror. */
+export function notInProfiles(fields: readonly PackageField[], inherited: Tree | undefined): readonly PackageField[] {
+  const isSet = (field: string) => at(inherited, ['packages', ...field.split('.')]) !== undefined;
   return fields.filter(({ field, alternative = field }) => !isSet(field) && !isSet(alternative));
 }

@@ -7,6 +7,7 @@ import type { Workspace } from '../../operation/load-cluster.ts';
 import { BootstrapError, type Diagnostic } from '../../util/errors.ts';
 import type { Json } from '../../util/json.ts';
 import { emitYaml } from '../../util/yaml-emit.ts';
+import { inheritedSpec } from './inherited.ts';
 import { type NewNode, SSH_FIELDS } from './new-node.ts';
 import { INSTALL_PACKAGES, notInProfiles } from './packages.ts';
 import type { ClusterDescription } from './source.ts';
@@ -64,10 +65,10 @@ function optionSettings(options: ClusterDescription): readonly Setting[] {
   return settings;
 }
 
-function packageSettings({ installPackages, profile }: ClusterDescription, space: Workspace): readonly Setting[] {
-  if (!installPackages) return [];
+function packageSettings(description: ClusterDescription, space: Workspace): readonly Setting[] {
+  if (!description.installPackages) return [];
 
-  const fields = notInProfiles(INSTALL_PACKAGES, space, profile);
+  const fields = notInProfiles(INSTALL_PACKAGES, inheritedSpec(space, description));
   return fields.map(({ field, value }) => ({ source: '--install-packages', path: `spec.packages.${field}`, value }));
 }
 

@@ -1,10 +1,11 @@
-import { mkdirSync, writeFileSync } from 'node:fs';
+import { mkdirSync, symlinkSync, writeFileSync } from 'node:fs';
 import { dirname, join } from 'node:path';
 import { expect, test } from 'vitest';
 import { workspace } from '../../../src/cli/workspace.ts';
-import { load } from '../../../src/operation/load-cluster.ts';
+import { load, loadChecked } from '../../../src/operation/load-cluster.ts';
 import { backupFiles } from '../../../src/workflows/backup/directory-files.ts';
 import { emptyDir } from '../../support/cli.ts';
+import { ACME, CLUSTER, clusterWith, repository, SHARED } from '../../support/shared-profiles.ts';
 import { file, THREE } from '../../support/spec.ts';
 
 const TEMPLATE = 'templates/policy/audit.yaml.hbs';
@@ -26,4 +27,23 @@ test('a backup has the templates of profiles, except those of a hidden profile',
   const space = workspace({ dir: join(root, 'eu') });
   const paths = backupFiles(space, load(space, {}).cluster, 1 << 20).files.map(({ path }) => path);
   expect(paths.filter((path) => path.endsWith('.hbs'))).toEqual([`profiles/shared/${TEMPLATE}`]);
+});
+
+test('a backup with profiles by path works without their repository', async () => {
+  const { root } = repository({ ...SHARED, 'shared/acme/notes': 'hush', [CLUSTER]: clusterWith(ACME) });
+  symlinkSync('../notes', join(root, 'shared/acme/templates/link'));
+  const space = workspace({ dir: join(root, dirname(CLUSTER)) });
+  const { files, missing } = backupFiles(space, load(space, {}).cluster, 1 << 20);
+  expect(missing).toEqual([]);
+  expect(files.map(({ content }) => content).join()).not.toContain('hush');
+
+  const copy = emptyDir();
+  for (const { path, content } of files) {
+    mkdirSync(dirname(join(copy, path)), { recursive: true });
+    writeFileSync(join(copy, path), content);
+  }
+  const { cluster, warnings } = await loadChecked(workspace({ dir: copy }), {});
+  expect(warnings).toEqual([]);
+  expect(cluster.version.text).toBe('v1.35.3');
+  expect(cluster.controlPlaneNodes[0]?.files.map(({ content }) => String(content))).toEqual(['eu\n', 'Acme\n']);
 });

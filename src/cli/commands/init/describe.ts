@@ -89,7 +89,12 @@ export function sshKeyProblems({ sshKey }: InitOptions): readonly Diagnostic[] {
  * Completes the options for a new cluster: with prompts on a terminal, or with this machine.
  * @throws BootstrapError `usage` with all missing options and a command that works
  */
-export async function describeCluster(given: InitOptions, io: Io, check: AnswerCheck): Promise<InitOptions> {
+export async function describeCluster(
+  given: InitOptions,
+  io: Io,
+  check: AnswerCheck,
+  inheritsEndpoint: boolean,
+): Promise<InitOptions> {
   const { machines = [], profile: givenProfiles = [] } = given;
   // only workers have a role
   const controlPlaneCount = machines.filter(({ role }) => role === undefined).length;
@@ -103,7 +108,9 @@ export async function describeCluster(given: InitOptions, io: Io, check: AnswerC
     if (machine) return { ...known, machines: [machine, ...machines] };
   }
 
-  const missing = missingOptions(known, controlPlaneCount);
+  const missing = missingOptions(known, controlPlaneCount).filter(
+    (option) => option !== '--endpoint' || !inheritsEndpoint,
+  );
   // a quorum that survives the loss of one node needs three
   const missingNodes = (profiles: readonly string[]) => (isHa(profiles) ? Math.max(0, 3 - controlPlaneCount) : 0);
   const canAsk = io.interactive && !given.yes;

@@ -8,6 +8,7 @@ import { type Diagnostic, warning } from '../../../util/errors.ts';
 import { count } from '../../../util/text.ts';
 import { atTheirSource } from '../../../workflows/init/draft.ts';
 import { notCarriedText } from '../../../workflows/init/from-kubeadm.ts';
+import { overrideNotes } from '../../../workflows/init/inherited.ts';
 import type { InitResult } from '../../../workflows/init/init.ts';
 import { diagnosticsAsWritten } from '../../../workflows/init/settings.ts';
 import type { Data, Io, TextOptions } from '../../io.ts';
@@ -58,6 +59,8 @@ function notesOf(
   unused: UnusedInventory = [],
 ): readonly string[] {
   const notes = [...unused.map(notCarriedText), ...draft.notes];
+  if (draft.file.kind === 'generated')
+    notes.push(...overrideNotes(draft.file.tree, loaded.cluster, space.show(space.clusterFile)));
   const endOfLife = endOfLifeNote(loaded.cluster.version.text, Date.now());
   if (endOfLife) notes.push(endOfLife);
   if (originalKeys.length && rendered.imported.length)
