@@ -1,4 +1,4 @@
-import { rmSync } from 'node:fs';
+import { cpSync, readFileSync, rmSync } from 'node:fs';
 import { join } from 'node:path';
 import { describe, expect, test } from 'vitest';
 import { bootstrap, snapshot } from '../../support/cli.ts';
@@ -217,4 +217,20 @@ describe('the plan for several clusters', () => {
     expect(repo.plan('--dir', 'clusters/lab').status).toBe(2);
     expect(repo.plan('--dir', 'clusters/none').status).toBe(64);
   });
+});
+
+test("renders the base with its profile's template of the cluster file, and with its schema", () => {
+  const repo = repository({});
+  cpSync(new URL('../../../docs/examples', import.meta.url), repo.root, { recursive: true });
+  repo.commit();
+  const edit = (path: string, from: RegExp, to: string) =>
+    repo.write({ [path]: readFileSync(join(repo.root, path), 'utf8').replace(from, to) });
+
+  edit('clusters/staging/cluster.yaml', /days: 7/, 'days: 8');
+  const { stdout, stderr } = repo.plan('--dir', 'clusters/*');
+  expect(stdout, stderr).toMatch(/kube-apiserver restarts: --audit-log-maxage: 7 → 8.*prod-eu +no changes/s);
+
+  repo.commit();
+  edit('shared/acme/cluster.yaml.hbs', /\.k8s\./, '.kube.');
+  expect(repo.plan('--dir', 'clusters/*').stdout.match(/^reissued apiserver/gm)).toHaveLength(3);
 });
