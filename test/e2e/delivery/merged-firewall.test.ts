@@ -16,7 +16,7 @@ const MERGED = join(HOME, 'firewall.yaml');
 async function boot(name: string, userData: string): Promise<void> {
   await rig('fresh', name);
   await rig('guise', name, 'ufw');
-  await rig('seed', name, join(OUT, `${userData}.yaml`));
+  await rig('seed', name, join(OUT, `${userData}.mime`));
   await rig('start', name);
 }
 
