@@ -74,12 +74,14 @@ describe(`${SCENARIO} with two networks and without an SSH key`, { timeout: 60 *
   test('gets a new CA', async () => {
     await withoutFailedRequests('CA rotation', async (program) => {
       const rotate = ['certs', 'rotate-ca', 'kubernetes', '--apply', '--yes', '--restart-workloads', '--settle', '5s'];
-      let ran = await bootstrap(...rotate);
-      for (let stops = 0; ran.status !== 0 && stops < 2; stops++) {
-        await followAdvice(output(ran), program);
-        ran = await bootstrap(...rotate);
+      expect((await bootstrap(...rotate)).stderr).toMatch(/must be replaced twice[\s\S]*add `--pause-before issue`/);
+      must(await bootstrap(...rotate, '--pause-before', 'issue'));
+      for (const phase of ['issue', 'distrust']) {
+        const { stderr } = await bootstrap(...rotate);
+        expect(stderr).toContain(`phase ${phase} was not started`);
+        await followAdvice(stderr, program);
       }
-      must(ran);
+      const ran = must(await bootstrap(...rotate));
       expect(journal()).toBeUndefined();
       await followAdvice(output(ran), program);
     });
