@@ -35,7 +35,7 @@ export interface RenderedDirectory extends Certificates {
   readonly expiring: readonly Expiring[];
   /** Call this before the files leave the directory: clients may then use their endpoint. Undefined in a dry run. */
   readonly markApplied?: () => void;
-  /** Call this when these nodes have the rendered certificates. Undefined in a dry run. */
+  /** Call this after a rollout, with the nodes that have got their renewed certificates. Undefined in a dry run. */
   readonly markDelivered?: (nodes: readonly string[]) => Promise<void>;
 }
 

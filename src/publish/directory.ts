@@ -26,6 +26,9 @@ import { sha256 } from '../util/sha256.ts';
 /** Lists the rendered files and their hashes: only these files are ever replaced or deleted. */
 const INDEX = '.rendered.json';
 
+/** Earlier settings of the control plane, which `user-data` compares with. */
+export const INSTALLED = '.installed.json';
+
 /** The folder with the scripts and lists for copying the files to the nodes. */
 export const DELIVERY = '.delivery';
 
@@ -190,7 +193,7 @@ function unwantedFiles(
   }
 
   const isInternal = (path: string) =>
-    [INDEX, '.gitignore'].includes(path) || nodeOf(path) === DELIVERY || isTemporaryName(basename(path));
+    [INDEX, INSTALLED, '.gitignore'].includes(path) || nodeOf(path) === DELIVERY || isTemporaryName(basename(path));
   return present.filter((path) => !wanted.has(path) && !skippedNodes.has(nodeOf(path)) && !isInternal(path));
 }
 

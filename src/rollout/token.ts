@@ -91,23 +91,50 @@ export async function createToken(api: ObjectApi, options: TokenOptions): Promis
 
 const expiryOf = ({ ttl, now }: TokenOptions) => (ttl > 0 ? isoSeconds(now.getTime() + ttl * 1000) : undefined);
 
+/** The hash replaces the random bytes, so that the same purpose always gets the same ID. */
+const idFor = (purpose: string): string => randomWord(ID_LENGTH, () => createHash('sha256').update(purpose).digest());
+
+async function findToken(api: ObjectApi, id: string): Promise<CreatedToken | undefined> {
+  const found = await readObject(api, tokenPath(id), `the bootstrap token ${id}`, RETRY);
+  if (!found) return undefined;
+  const value = (key: string) => decodeBase64(found.data?.[key]);
+  return { id, token: `${id}.${value('token-secret')}`, expires: value('expiration') || undefined, isNew: false };
+}
+
+/** @param ttl in seconds; 0 = forever */
+const lasts = ({ expires }: CreatedToken, { ttl, now }: Pick<TokenOptions, 'ttl' | 'now'>): boolean =>
+  expires === undefined || (ttl > 0 && Date.parse(expires) >= now.getTime() + ttl * 1000);
+
 /**
- * The token for a purpose. While it exists, each call returns the same one and extends its lifetime.
+ * The token for a purpose. While it exists, each call returns the same one, and extends its lifetime to `ttl`. It never shortens it,
+ * because earlier user-data relies on it.
  * @throws BootstrapError `failed` if the kube-apiserver rejects it
  */
 export async function extendToken(api: ObjectApi, purpose: string, options: TokenOptions): Promise<CreatedToken> {
-  // the hash replaces the random bytes, so that the same purpose always gets the same ID
-  const id = randomWord(ID_LENGTH, () => createHash('sha256').update(purpose).digest());
-  const path = tokenPath(id);
-  const found = await readObject(api, path, `the bootstrap token ${id}`, RETRY);
+  const id = idFor(purpose);
+  const found = await findToken(api, id);
   if (!found) return createToken(api, { ...options, id, description: purpose });
+  if (lasts(found, options)) return found;
 
   const expires = expiryOf(options);
   const data = { expiration: expires === undefined ? null : base64(expires) };
-  const answer = await patchObject(api, path, { data }, RETRY);
+  const answer = await patchObject(api, tokenPath(id), { data }, RETRY);
   if (!isSuccess(answer))
     throw new BootstrapError('failed', `the apiserver does not extend the bootstrap token ${id} (${reasonOf(answer)})`);
-  return { id, token: `${id}.${decodeBase64(found.data?.['token-secret'])}`, expires, isNew: false };
+  return { ...found, expires };
+}
+
+/**
+ * Like {@link extendToken}, but changes nothing. A missing token gets a placeholder as its secret.
+ * @returns `isDue`: it is missing, or has less than half of `ttl` left
+ */
+export async function previewToken(api: ObjectApi, purpose: string, options: TokenOptions) {
+  const id = idFor(purpose);
+  const found = await findToken(api, id);
+  if (found) return { token: found, isDue: !lasts(found, { ...options, ttl: options.ttl / 2 }) };
+
+  const token = { id, token: `${id}.${'0'.repeat(SECRET_LENGTH)}`, expires: expiryOf(options), isNew: true };
+  return { token, isDue: true };
 }
 
 /** The group of workers whose user-data contains this token; undefined for other tokens. */

@@ -141,10 +141,14 @@ export function describeOrigin(origin: Origin): string {
 
 /** Formats a diagnostic: `cluster.yaml:12:9: spec.nodes[1].addresses[0]: "10.0.0.999" is not an IP address`. */
 export function describeDiagnostic(diagnostic: Diagnostic): string {
-  const { at, message, hint } = diagnostic;
+  const text = placedMessage(diagnostic);
+  return diagnostic.hint ? `${text}; ${diagnostic.hint}` : text;
+}
+
+/** The message with its place and field, but without the hint. */
+export function placedMessage({ at, message }: Diagnostic): string {
   const place = at ? [describeOrigin(at.origin), at.path].filter(Boolean) : [];
-  const text = [...place, message].join(': ');
-  return hint ? `${text}; ${hint}` : text;
+  return [...place, message].join(': ');
 }
 
 /** Removes duplicates (a cluster-wide value is checked once for every node) and sorts by position. */

@@ -1,7 +1,10 @@
-// @module-tag slow: 15 s
+// @module-tag slow: 22 s
 import { spawnSync } from 'node:child_process';
+import { readFileSync } from 'node:fs';
+import { join } from 'node:path';
 import { describe, expect, test } from 'vitest';
-import { BOOTSTRAP } from '../support/cli.ts';
+import { parse } from 'yaml';
+import { BOOTSTRAP, snapshot } from '../support/cli.ts';
 import { realApi } from '../support/real-api.ts';
 import { needTool } from '../support/tools.ts';
 
@@ -25,6 +28,78 @@ describe.runIf(needTool('etcd') && needTool('kube-apiserver'))('`user-data --wor
     const created = await quietly();
     expect(created).toContain('"isNew": true');
     expect(created).toMatch(/new token .* launch template/);
+  });
+
+  test('with --dry-run neither creates nor extends a token', async () => {
+    const tokens = () => api.get('/api/v1/namespaces/kube-system/secrets').then(({ items }) => items);
+    const review = (...args: readonly string[]) => api.run(0, 'user-data', '--dry-run', '-o', 'json', ...args);
+    const before = await tokens();
+    const files = snapshot(join(api.dir, 'user-data'));
+
+    expect(await review('--workers', 'other')).toMatch(/"needsRun": true/);
+    expect(await review('--workers', 'pool', '--ttl', '90d')).toMatch(/"needsRun": true/);
+    expect(await review('--workers', 'pool')).toMatch(/"needsRun": false/);
+    expect(await tokens()).toEqual(before);
+    expect(snapshot(join(api.dir, 'user-data'))).toEqual(files);
+  });
+
+  const PODS = '/api/v1/namespaces/kube-system/pods';
+  /** Creates the mirror pod of a manifest of cp1, as its kubelet would. */
+  async function mirror(component: string, edit = (text: string) => text) {
+    const pod = parse(
+      edit(readFileSync(join(api.dir, `nodes/cp1/etc/kubernetes/manifests/${component}.yaml`), 'utf8')),
+    );
+    const name = `${component}-cp1`;
+    const annotations = { ...pod.metadata.annotations, 'kubernetes.io/config.mirror': 'mirror' };
+    await api.send('DELETE', `${PODS}/${name}?gracePeriodSeconds=0`);
+    const body = { metadata: { ...pod.metadata, name, annotations }, spec: { ...pod.spec, nodeName: 'cp1' } };
+    expect(await api.send('POST', PODS, body)).toMatchObject({ status: 201 });
+  }
+
+  test('never gives a kubelet that is newer than the oldest API server', async () => {
+    const userData = async (spec: object, status = 0) => {
+      api.setSpec({ packages: {}, ...spec });
+      const output = await api.run(status, 'user-data', '--workers', 'pool', '--readable');
+      return { output, text: readFileSync(join(api.dir, 'user-data/pool.yaml'), 'utf8') };
+    };
+    const { text } = await userData({});
+    const warning = expect.stringContaining('the workers get Kubernetes v1.34.3 instead of v1.35.10');
+    const upgrade = { from: 'v1.35.10', since: '2026-01-01T00:00:00Z' };
+    expect(await userData({ kubernetesVersion: 'v1.35.10' })).toEqual({ text, output: warning });
+    expect(await userData({ kubernetesVersion: 'v1.36.2', upgrade })).toEqual({ text, output: warning });
+
+    // an API server that is not the one that responds
+    await mirror('kube-apiserver', (manifest) => manifest.replace(':v1.34.3', ':v1.34.1'));
+    expect((await userData({ kubernetesVersion: 'v1.35.10' })).text).toContain('kubelet_version=1.34.1');
+    await mirror('kube-apiserver', (manifest) =>
+      manifest.replace(/( +- )kube-apiserver\n/, '$&$1--emulated-version=1.33\n'),
+    );
+    expect((await userData({})).text).toContain('kubelet_version=1.33.');
+
+    const kubelet = { source: 'https://localhost/kubelet', sha256: '0'.repeat(64) };
+    expect((await userData({ packages: { kubelet } }, 76)).output).toContain('has only one version of the kubelet');
+    await mirror('kube-apiserver');
+    api.setSpec({});
+    await generate();
+  });
+
+  test('`--compare` trusts the API more than the first settings', async () => {
+    const review = [BOOTSTRAP, 'user-data', '--dry-run', '-o', 'json'];
+    const upgraded = { kubernetesVersion: 'v1.35.10' };
+    api.setSpec(upgraded);
+    api.write('first.json', spawnSync(process.execPath, review, { cwd: api.dir }).stdout);
+    for (const component of ['kube-apiserver', 'kube-controller-manager', 'etcd']) await mirror(component);
+
+    const compare = (status: number, spec: object) => {
+      api.setSpec(spec);
+      return api.run(status, 'user-data', '--dry-run', '--compare', 'first.json');
+    };
+    const moved = { controlPlaneEndpoint: '127.0.0.1:1' };
+    const nodes = [1, 2, 3].map((i) => ({ name: `cp${i}`, addresses: [`192.0.2.1${i}`] }));
+    expect(await compare(76, upgraded)).toContain('an upgrade needs SSH');
+    expect(await compare(76, { nodes })).toContain('etcd on cp2 and cp3 would not join');
+    expect(await compare(76, moved)).toContain('only new machines would use 127.0.0.1:1');
+    await compare(0, {});
   });
 
   test('fails on a full disk', () => {

@@ -8,6 +8,7 @@ import {
   extendToken,
   joinCommand,
   listTokens,
+  previewToken,
   TOKEN_GROUP,
 } from '../../src/rollout/token.ts';
 import { below } from '../../src/util/json.ts';
@@ -72,6 +73,27 @@ describe('a bootstrap token', () => {
     const next = await extendToken(api, 'workers pool1', options);
     expect([first.isNew, next.isNew]).toEqual([true, true]);
     expect([next.id, next.token === first.token]).toEqual([first.id, false]);
+  });
+
+  it.each([
+    [604_800, 3600],
+    [0, 604_800],
+  ])('a token for %i seconds is not shortened to %i', async (ttl, shorter) => {
+    const { api } = await objectsServer();
+    const first = await extendToken(api, 'workers pool1', { ...options, ttl });
+    expect(await extendToken(api, 'workers pool1', { ...options, ttl: shorter })).toEqual({ ...first, isNew: false });
+    expect((await previewToken(api, 'workers pool1', options)).token.expires).toBe(first.expires);
+  });
+
+  it('a token is due if it is missing, or after half of its lifetime', async () => {
+    const { api, stored } = await objectsServer();
+    const isDue = async (seconds: number, ttl = 100) => {
+      const now = new Date(options.now.getTime() + seconds * 1000);
+      return (await previewToken(api, 'workers pool1', { ...options, ttl, now })).isDue;
+    };
+    expect([await isDue(0), stored.size]).toEqual([true, 0]);
+    await extendToken(api, 'workers pool1', { ...options, ttl: 100 });
+    expect([await isDue(40), await isDue(60), await isDue(0, 0)]).toEqual([false, true, true]);
   });
 
   it('uses all characters with the same probability', async () => {

@@ -24,7 +24,7 @@ staticPods: [{via: ${via}, manifest: ${pod}}]`),
     { space, loaded },
     {
       ...{ nodes: new Set(['pool']), group: 'pool', hasOverrides: true },
-      ...{ output: 'stdout', isData: false, folder: dir, isNamed: false },
+      ...{ output: 'stdout', isData: false, folder: dir, isNamed: false, clusterOptions: {}, dryRun: false },
       settings: {
         isGroup: true,
         compress: 'auto',
@@ -37,7 +37,12 @@ staticPods: [{via: ${via}, manifest: ${pod}}]`),
     {
       onKey() {},
       onRendered() {},
-      tokenFor: async () => ({ id: 'abcdef', token: 'abcdef.0123456789abcdef', expires: undefined, isNew: true }),
+      async compare() {},
+      openGroup: async () => ({
+        token: { id: 'abcdef', token: 'abcdef.0123456789abcdef', expires: undefined, isNew: true },
+        isDue: false,
+        oldestApi: undefined,
+      }),
     },
   );
   expect(warnings.some(({ message }) => message.includes('their token is not saved'))).toBe(warns);

@@ -1,5 +1,6 @@
 import { join, resolve } from 'node:path';
 import { s3Of } from '../../config/cluster.ts';
+import { readBytes } from '../../config/read/read-file.ts';
 import { load } from '../../operation/load-cluster.ts';
 import { chosenNodes } from '../../operation/nodes.ts';
 import { USER_DATA } from '../../operation/own-files.ts';
@@ -8,22 +9,31 @@ import { ADDITIONS, type Addition } from '../../publish/user-data/parts.ts';
 import type { UserDataSettings } from '../../publish/user-data/user-data.ts';
 import { groupEntry } from '../../publish/user-data/worker-group.ts';
 import { BootstrapError, systemErrorReason } from '../../util/errors.ts';
+import { parseJson, textAt } from '../../util/json.ts';
 import { oneOf } from '../../util/text.ts';
 import {
-  extendGroupToken,
   generateUserData,
+  openGroup,
   type UserDataHooks,
   type UserDataResult,
 } from '../../workflows/user-data/generate.ts';
 import { checkRequest, type UserDataRequest } from '../../workflows/user-data/request.ts';
+import { decodeSettings, type FirstSettings, rejectSplit } from '../../workflows/user-data/running-cluster.ts';
 import { TO_STDOUT } from '../../workflows/user-data/write-files.ts';
 import type { OptionsOf } from '../command-parts.ts';
 import type { USER_DATA_OPTIONS } from '../definitions/create.ts';
-import type { Io } from '../io.ts';
+import { type Io, MAX_INPUT_BYTES, readStdin } from '../io.ts';
 import { parseTime, reportDiagnostics, wrap } from '../output/format.ts';
 import { noteRendered } from '../output/render-text.ts';
 import { reportRenewal, warnOfUndelivered } from '../output/undelivered-text.ts';
-import { adviceText, newTokenText, userDataData, userDataText, withoutPackages } from '../output/user-data-text.ts';
+import {
+  adviceText,
+  NEEDS_RUN,
+  newTokenText,
+  userDataData,
+  userDataText,
+  withoutPackages,
+} from '../output/user-data-text.ts';
 import { withRun } from '../run.ts';
 import { requireCompleteOutput } from '../streams.ts';
 import { keyProgress, type OpenedCluster, openCluster, withLockInTurn, workspace } from '../workspace.ts';
@@ -36,50 +46,70 @@ const COMMAND = 'bootstrap user-data';
 export async function userData(given: UserDataOptions): Promise<number> {
   const mergedFile = given.merge === undefined ? undefined : readOwnFile(given.merge);
   const settings = settingsOf(given, mergedFile);
+  const first = await readCompared(given);
 
-  const options = given.workers === undefined ? given : withGroup(given, given.workers);
-  const opened = await openCluster({ ...options, onlyWorkers: options.node?.length ? options.node : undefined });
+  const selected = given.workers === undefined ? given : withGroup(given, given.workers);
+  const options = { ...selected, onlyWorkers: selected.node?.length ? selected.node : undefined };
+  const opened = await openCluster(options);
   const { io } = opened;
 
   const request = requestOf(options, settings, opened);
   await checkRequest(opened, request);
 
-  const result = await withLockInTurn(opened, COMMAND, () => generateUserData(opened, request, hooksOf(options, io)));
+  const generate = () => generateUserData(opened, request, hooksOf(options, first, io));
+  const result = await (request.dryRun ? generate() : withLockInTurn(opened, COMMAND, generate));
   print(result, request, opened);
   return 0;
 }
 
 function requestOf(
-  { node, workers, out, iso, set, profile }: UserDataOptions,
+  options: UserDataOptions,
   settings: UserDataSettings,
   { cluster, space, io }: OpenedCluster,
 ): UserDataRequest {
+  const { node, workers, out, iso, set, profile, dryRun = false } = options;
   const hasOverrides = Boolean(set?.length || profile?.length);
-  const common = { nodes: chosenNodes(cluster, node), group: workers, hasOverrides, settings, isData: io.isData };
+  const common = {
+    nodes: chosenNodes(cluster, node),
+    group: workers,
+    hasOverrides,
+    clusterOptions: options,
+    dryRun,
+    settings,
+    isData: io.isData,
+  };
   const folder = join(space.dir, USER_DATA);
   if (out === TO_STDOUT) return { ...common, output: 'stdout', folder, isNamed: false };
   return { ...common, output: iso ? 'iso' : 'files', folder: resolve(out ?? folder), isNamed: Boolean(out) };
 }
 
-function hooksOf({ ttl = '7d' }: UserDataOptions, io: Io): UserDataHooks {
+function hooksOf(
+  { ttl = '7d', dryRun = false }: UserDataOptions,
+  first: FirstSettings | undefined,
+  io: Io,
+): UserDataHooks {
   return {
     onKey: keyProgress(io),
     onRendered({ rendered, saved, needsApply }) {
       io.progress('');
       // user-data contains no API objects
-      if (saved) noteRendered(io, { ...saved, objects: undefined });
-      const hasRenewed = saved?.pki.some(({ kind }) => kind !== 'created');
+      if (saved && !dryRun) noteRendered(io, { ...saved, objects: undefined });
+      const hasRenewed = !dryRun && saved?.pki.some(({ kind }) => kind !== 'created');
       if (hasRenewed) reportRenewal(io, rendered.undelivered);
       else warnOfUndelivered(io, rendered.undelivered);
-      // report these now, because this run may still fail, and the next one finds no change
+      // report these now, because this run may still fail
       reportDiagnostics([...(saved?.newKeys ?? []), ...needsApply], io);
     },
-    async tokenFor(group, source) {
-      const seconds = parseTime('--ttl', ttl) / 1000;
-      const token = await withRun(io, { command: COMMAND }, (run) => extendGroupToken(run, source, group, seconds));
+    async compare(source) {
+      if (first) await withRun(io, { command: COMMAND }, (run) => rejectSplit(run, source, first));
+    },
+    async openGroup(group, source) {
+      const options = { ttl: parseTime('--ttl', ttl) / 1000, dryRun };
+      const access = await withRun(io, { command: COMMAND }, (run) => openGroup(run, source, group, options));
+      const { token } = access;
       // report a new token now, because this run may still fail, and the next one only extends the token
-      if (token.isNew) io.err(wrap(newTokenText(token, group), io, '', 2).join('\n'));
-      return token;
+      if (token.isNew && !dryRun) io.err(wrap(newTokenText(token, group), io, '', 2).join('\n'));
+      return access;
     },
   };
 }
@@ -92,6 +122,11 @@ function print(result: UserDataResult, { settings, output }: UserDataRequest, { 
   if (output === 'stdout' && !io.isData) io.document(made[0]?.document.content ?? Buffer.alloc(0));
   else io.result(userDataData(result, settings), () => userDataText(written, settings));
 
+  if (result.review) {
+    if (result.review.needsRun) io.warn(NEEDS_RUN);
+    io.note('This was a dry run: nothing was written or changed.');
+    return;
+  }
   for (const line of adviceText(result, settings, io)) io.note(line);
   if (contents.controlPlane && s3Of(cluster))
     io.note('Uploads to the bucket start after the first `bootstrap apply` over SSH.');
@@ -103,6 +138,21 @@ function print(result: UserDataResult, { settings, output }: UserDataRequest, { 
 function withGroup(options: UserDataOptions, group: string): UserDataOptions {
   const { cluster } = load(workspace(options), options);
   return { ...options, node: [group], set: [groupEntry(cluster, group), ...(options.set ?? [])] };
+}
+
+/** @throws BootstrapError `usage` unless the file of `--compare` has the result of an earlier dry run */
+async function readCompared({ compare: file, dryRun }: UserDataOptions): Promise<FirstSettings | undefined> {
+  if (file === undefined) return undefined;
+  if (!dryRun) reject('--compare only works with --dry-run', 'add --dry-run');
+
+  const limit = 16 * MAX_INPUT_BYTES;
+  const bytes = file === '-' ? await readStdin(limit) : readBytes(resolve(file), file, limit);
+  const first = decodeSettings(textAt(parseJson(bytes.toString()), 'settings'));
+  if (first) return first;
+  reject(
+    `--compare ${file}: has no valid \`settings\``,
+    'give it the result of `bootstrap user-data --dry-run -o json` from the time when the machines were created',
+  );
 }
 
 /** @throws BootstrapError `usage` if it cannot be read */

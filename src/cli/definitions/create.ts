@@ -101,7 +101,7 @@ export const USER_DATA_OPTIONS = {
     text: 'one file for any number of workers, for example of an autoscaler; run it again to extend their bootstrap token',
     conflicts: ['node', 'iso'],
   },
-  '--ttl <time>': 'with --workers: lifetime of the bootstrap token; 0 = never expires (default: 7d)',
+  '--ttl <time>': 'with --workers: minimum lifetime of the bootstrap token; 0 = never expires (default: 7d)',
   '--format <format>': { text: 'format of the user-data', choices: USER_DATA_FORMATS, default: 'cloud-config' },
   '--provider <name>': {
     text: 'cloud provider; sets size limits and file formats',
@@ -134,6 +134,11 @@ export const USER_DATA_OPTIONS = {
   '--iso': 'with --provider nocloud: also create an ISO image with the label cidata',
   '--out <dir>':
     'directory for the files; - for stdout, in base64 with -o json (default: user-data in the cluster directory)',
+  '--dry-run': 'write no file, and neither create nor extend a token',
+  '--compare <file>': {
+    text: 'with --dry-run: reject changes that would split or skew the running cluster; without its API, compare with this JSON of an earlier dry run (- for stdin)',
+    conflicts: ['workers'],
+  },
 } as const satisfies OptionTable;
 
 export function userDataCommand(root: CliCommand): void {

@@ -4,6 +4,7 @@ import { type CertificateFacts, factsIn } from '../../pki/x509/facts.ts';
 import type { DirectoryChange } from '../../publish/directory.ts';
 import { withoutDigests } from '../../rollout/plan/file-changes.ts';
 import { loadDiffWithoutSecrets } from '../../rollout/plan/hide-secrets.ts';
+import { placedMessage } from '../../util/errors.ts';
 import type { JsonMap } from '../../util/json.ts';
 import { count, groupByKey, isoTime } from '../../util/text.ts';
 import type { Io, TextOptions } from '../io.ts';
@@ -21,7 +22,7 @@ export function renderedData(rendered: RenderedDirectory): JsonMap {
     strays: nodes.strays.map((path) => `nodes/${path}`),
     unchanged: nodes.unchanged,
     undelivered: undeliveredData(undelivered),
-    warnings: warnings.map(({ message }) => message),
+    warnings: warnings.map(placedMessage),
   };
 }
 

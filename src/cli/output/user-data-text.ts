@@ -2,6 +2,7 @@ import { KEPT_ON_THE_MACHINE, PROVIDERS } from '../../publish/user-data/provider
 import { shortfallOf } from '../../publish/user-data/shortfall.ts';
 import type { UserData, UserDataSettings } from '../../publish/user-data/user-data.ts';
 import type { CreatedToken } from '../../rollout/token.ts';
+import { describeDiagnostic } from '../../util/errors.ts';
 import { shellQuoted } from '../../util/posix-quote.ts';
 import { listed } from '../../util/text.ts';
 import type { Contents, UserDataResult } from '../../workflows/user-data/generate.ts';
@@ -23,7 +24,7 @@ export function userDataText(written: readonly Written[], settings: UserDataSett
 
 /** The result for `-o json`, without URLs. It contains the user-data, and so keys, only with `--out -`. */
 export function userDataData(
-  { written, contents: { token }, renewed, undelivered, warnings, needsApply }: UserDataResult,
+  { written, contents: { token }, renewed, undelivered, warnings, needsApply, review }: UserDataResult,
   { format, provider, secrets }: UserDataSettings,
 ): Data {
   const { limit } = PROVIDERS[provider];
@@ -34,7 +35,8 @@ export function userDataData(
     ...(token && { token: { id: token.id, expires: token.expires, isNew: token.isNew } }),
     renewed,
     undelivered: undeliveredData(undelivered),
-    warnings: [...warnings, ...needsApply].map(({ message }) => message),
+    warnings: [...warnings, ...needsApply].map(describeDiagnostic),
+    ...review,
     nodes: written.map(({ made: { node, document, upload, layout, leftOut }, file, metaData, iso, ...files }) => ({
       node,
       file,
@@ -50,6 +52,9 @@ export function userDataData(
     })),
   };
 }
+
+export const NEEDS_RUN =
+  'do not start a machine with this user-data: only a run without --dry-run saves the keys and records, or provides the token';
 
 export const newTokenText = ({ id }: CreatedToken, group: string): string =>
   `Created a new token for ${group} (ID ${id}). Machines cannot join with earlier user-data of this group: update your launch template.`;

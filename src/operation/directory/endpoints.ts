@@ -3,7 +3,14 @@ import { join } from 'node:path';
 import type { Cluster } from '../../config/cluster.ts';
 import { isFor, reachableBy } from '../../health/endpoints/report.ts';
 import { formatHostPort, type HostPort, parseEndpoint } from '../../kubernetes/values/addresses.ts';
-import { type Endpoints, keptEndpoints, movedTo, readEndpoints, sameEndpoint } from '../../pki/records/endpoints.ts';
+import {
+  ENDPOINTS,
+  type Endpoints,
+  keptEndpoints,
+  movedTo,
+  readEndpoints,
+  sameEndpoint,
+} from '../../pki/records/endpoints.ts';
 import { type PkiStore, readStored } from '../../pki/store.ts';
 import { serverIn } from '../../render/credentials/kubeconfig.ts';
 import { API_SERVER_CERTIFICATE } from '../../render/layout.ts';
@@ -96,6 +103,12 @@ function isServed({ host }: HostPort, { controlPlaneNodes: [node] }: Cluster, st
   const names = text === undefined ? [] : reachableBy([{ path: API_SERVER_CERTIFICATE, text }]).names;
   return !names.length || isFor(names, host);
 }
+
+export const isMarkedUnapplied = ({ dir }: Workspace): boolean => existsSync(join(dir, UNAPPLIED));
+
+/** False if no files have left this directory since its cluster was initialized. */
+export const mayHaveMachines = (space: Workspace): boolean =>
+  !isMarkedUnapplied(space) || existsSync(join(space.dir, 'pki', ENDPOINTS));
 
 /** Clients may use the rendered endpoint from now on. */
 export const markApplied = ({ dir }: Workspace): void => rmSync(join(dir, UNAPPLIED), { force: true });

@@ -26,6 +26,7 @@ import { type ObjectChange, objectChanges, objectTexts } from '../rendered-objec
 import type { CertificateOptions, Certificates } from './certificates.ts';
 import { writeDeliveryFiles } from './delivery-files.ts';
 import { markApplied, recordUnapplied } from './endpoints.ts';
+import { forgetInstalled, keepInstalled } from './installed-settings.ts';
 import { warnAboutMountedCertificates } from './mounted-certificates.ts';
 
 export interface FileOptions extends Pick<CertificateOptions, 'renewal' | 'renewBefore'> {
@@ -86,6 +87,7 @@ export async function renderFiles(
   if (options.dryRun) return rendered;
 
   removeStaleTemps(space.dir);
+  await keepInstalled({ space, loaded, rendered }, objects);
   const changedPaths = nodesPlan.changes.map(({ path }) => path);
   space.onNodesWritten?.(space, changedPaths);
 
@@ -103,7 +105,10 @@ export async function renderFiles(
   return {
     ...rendered,
     markApplied: () => markApplied(space),
-    markDelivered: (names) => markDelivered(openPlainStore(space.dir), names),
+    markDelivered(names) {
+      forgetInstalled(space);
+      return markDelivered(openPlainStore(space.dir), names);
+    },
   };
 }
 

@@ -8,6 +8,7 @@ import { type ApiView, lookThroughApi } from '../../health/state/through-api.ts'
 import { readManifest } from '../../kubernetes/api/manifest.ts';
 import { CONTROL_PLANE_LIST } from '../../operation/directory/delivery-files.ts';
 import { markApplied } from '../../operation/directory/endpoints.ts';
+import { forgetInstalled } from '../../operation/directory/installed-settings.ts';
 import type { Workspace } from '../../operation/load-cluster.ts';
 import type { Run } from '../../operation/run.ts';
 import { lifeState } from '../../pki/checks/life.ts';
@@ -105,6 +106,7 @@ export async function checkCopy(run: Run, request: CopyRequest): Promise<readonl
     run.note('the pods of an installation are not checked; `bootstrap apply --objects` waits for the API');
 
   markApplied(space);
+  if (nodes.some(({ isChosen, wanted }) => isChosen && wanted.processes.size)) forgetInstalled(space);
   return podsToAwait(nodes, reports, api);
 }
 

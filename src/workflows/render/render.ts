@@ -80,7 +80,7 @@ export async function renderDirectory(
       await published?.publish(nodes);
       await storeCharts(loaded.charts(), loaded.cluster, false);
     }
-    const needsApply = await warnOfCopying(result, dryRun);
+    const needsApply = await warnOfCopying(result);
     return { ...result, kind: 'rendered', published, needsApply, warnings: warningsOf(result, nodes, published) };
   });
 }
@@ -93,7 +93,7 @@ export async function renderForReview(space: Workspace, request: RenderRequest):
 
   const published = request.publish ? planServeFolder(result, nodes) : undefined;
   const warnings = [...loaded.warnings, ...result.rendered.warnings];
-  return { ...result, kind: 'rendered', published, needsApply: await warnOfCopying(result, true), warnings };
+  return { ...result, kind: 'rendered', published, needsApply: await warnOfCopying(result), warnings };
 }
 
 function cannotPublish(): BootstrapError {

@@ -2,45 +2,63 @@ import { existsSync, readFileSync } from 'node:fs';
 import { join } from 'node:path';
 import type { Workspace } from '../../operation/load-cluster.ts';
 import { decode } from '../../publish/user-data/encode.ts';
-import type { UserData } from '../../publish/user-data/user-data.ts';
+import type { UserData, UserDataSettings } from '../../publish/user-data/user-data.ts';
 import { type Diagnostic, warning } from '../../util/errors.ts';
 import { groupByKey, listed } from '../../util/text.ts';
-import { readSources } from './outdated.ts';
-import type { UserDataRequest } from './request.ts';
+import { lastingOptions, readSources } from './outdated.ts';
+import { isNoCloudSeed, type UserDataRequest } from './request.ts';
 
 /** With `--merge`, `cp1.yaml` becomes `cp1.mime`. Returns the former name, which the user's scripts may still read. */
 export function nameWithoutMerge({ node, document: { extension } }: UserData): string | undefined {
   return extension.startsWith('mime') ? `${node}.${extension.replace('mime', 'yaml')}` : undefined;
 }
 
-/** Warns if user-data for no particular provider will overwrite files for a named one. Call it before the files are written. */
+/** Warns if files will be overwritten that were generated with options that this run lacks. Call it before the files are written. */
 export function replacedFiles(
   { dir, show }: Workspace,
-  { folder, output, settings }: UserDataRequest,
+  request: UserDataRequest,
   made: readonly UserData[],
 ): readonly Diagnostic[] {
-  if (output === 'stdout' || settings.provider !== 'none') return [];
+  const { folder, output, settings } = request;
+  if (output === 'stdout') return [];
 
   const sources = readSources(dir);
-  const replaced: (readonly [provider: string, file: string])[] = [];
-  for (const each of made) {
-    const names = [`${each.node}.${each.document.extension}`];
-    const formerName = nameWithoutMerge(each);
-    if (formerName) names.push(formerName);
+  const names = made.flatMap((each) => {
+    if (isNoCloudSeed(request)) return `${each.node}/user-data`;
+    return [`${each.node}.${each.document.extension}`, nameWithoutMerge(each) ?? []].flat();
+  });
 
-    for (const name of names) {
-      const path = join(folder, name);
-      const { provider = 'none' } = sources.get(path) ?? {};
-      if (provider !== 'none') replaced.push([provider, show(path)]);
-    }
+  const providers: (readonly [provider: string, file: string])[] = [];
+  const dropped: (readonly [options: string, file: string])[] = [];
+  for (const path of names.map((name) => join(folder, name))) {
+    const { provider = 'none', options = [] } = sources.get(path) ?? {};
+    if (provider !== 'none' && settings.provider === 'none') providers.push([provider, show(path)]);
+
+    const missing = options.filter((option) => isDropped(option, settings));
+    if (missing.length) dropped.push([missing.join(' '), show(path)]);
   }
 
-  return [...groupByKey(replaced)].map(([provider, files]) =>
-    warning(
-      `${listed(files)}: the user-data for ${provider} was overwritten, and may no longer fit`,
-      `generate it again with --provider ${provider}; for a review, use a different --out`,
+  const was = request.dryRun ? 'would be' : 'was';
+  const hint = (options: string) => `generate it again with ${options}; for a review, use a different --out`;
+  return [
+    ...[...groupByKey(providers)].map(([provider, files]) =>
+      warning(
+        `${listed(files)}: the user-data for ${provider} ${was} overwritten, and may no longer fit`,
+        hint(`--provider ${provider}`),
+      ),
     ),
-  );
+    ...[...groupByKey(dropped)].map(([options, files]) => {
+      const keys = options.includes('--secrets') ? ' by one that gives access to private keys' : '';
+      return warning(`${listed(files)}: the user-data with ${options} ${was} overwritten${keys}`, hint(options));
+    }),
+  ];
+}
+
+function isDropped(option: string, settings: UserDataSettings): boolean {
+  // these are deliberate choices, which add no keys
+  if (option.startsWith('--secrets') && settings.secrets.kind === 'none') return false;
+  if (option.startsWith('--distribution') && settings.distribution) return false;
+  return !lastingOptions(settings).includes(option);
 }
 
 const CLOUD_CONFIG_EXTENSIONS = ['yaml', 'yaml.gz', 'yaml.gz.b64', 'mime', 'mime.gz', 'mime.gz.b64'];

@@ -1,6 +1,7 @@
 import { randomBytes } from 'node:crypto';
 import { allNodes } from '../../config/cluster.ts';
 import { poolLabels } from '../../health/state/pools.ts';
+import type { Release } from '../../kubernetes/versions/version.ts';
 import type { ClusterDirectory, RenderedCluster, RenderedDirectory } from '../../operation/cluster-directory.ts';
 import { withDirectApiChange } from '../../operation/open-cluster.ts';
 import { desiredPools } from '../../operation/pools.ts';
@@ -11,13 +12,15 @@ import type { RenderedNode, UserData } from '../../publish/user-data/user-data.t
 import { secretPaths, withLabels, withToken } from '../../publish/user-data/worker-group.ts';
 import { PKI } from '../../render/layout.ts';
 import { podUrl } from '../../render/view/kubelet.ts';
-import { type CreatedToken, extendToken } from '../../rollout/token.ts';
+import { type CreatedToken, extendToken, previewToken } from '../../rollout/token.ts';
 import { type Diagnostic, warning } from '../../util/errors.ts';
 import { replacedFiles } from './earlier-files.ts';
 import { warnOfPoolOverrides } from './pool-overrides.ts';
-import { renderForUserData, type UserDataRendering } from './render.ts';
+import { limitToApi, oldestApiServer } from './pool-version.ts';
+import { needsSaving, renderForUserData, type UserDataRendering } from './render.ts';
 import type { UserDataRequest } from './request.ts';
 import { checkRequired } from './required.ts';
+import { type Review, reviewOf } from './review.ts';
 import { userDataWarnings } from './warnings.ts';
 import { type Written, warnOfTracked, writeUserData } from './write-files.ts';
 
@@ -30,6 +33,8 @@ export interface UserDataResult {
   readonly renewed: readonly string[];
   readonly undelivered: RenderedDirectory['undelivered'];
   readonly needsApply: UserDataRendering['needsApply'];
+  /** Only for a dry run. */
+  readonly review: Review | undefined;
 }
 
 /** What the generated user-data contains, and so reveals to anyone who can read it. */
@@ -47,15 +52,27 @@ export interface Contents {
   readonly sharedSecrets: readonly string[];
 }
 
+/** What a group of workers needs from the running cluster. */
+export interface GroupAccess {
+  readonly token: CreatedToken;
+  /** Only in a dry run: the token must be created or extended. */
+  readonly isDue: boolean;
+  readonly oldestApi: Release | undefined;
+}
+
+/** The steps that print, or that connect to the cluster. */
 export interface UserDataHooks {
   onKey(generated: number): void;
   onRendered(rendering: UserDataRendering): void;
-  /** Calls {@link extendGroupToken}, the only step that connects to the cluster. */
-  tokenFor(group: string, cluster: RenderedCluster): Promise<CreatedToken>;
+  /** For `--compare`. @throws to reject the rendered files */
+  compare(cluster: RenderedCluster): Promise<void>;
+  /** Calls {@link openGroup}. */
+  openGroup(group: string, cluster: RenderedCluster): Promise<GroupAccess>;
 }
 
 /**
- * Renders the files like `apply`, and writes user-data for the first boot of each machine. The caller locks the directory.
+ * Renders the files like `apply`, and writes user-data for the first boot of each machine. Except in a dry run, the caller locks the
+ * directory.
  * @throws BootstrapError if a document is too large for the provider, or cannot be written
  */
 export async function generateUserData(
@@ -63,16 +80,19 @@ export async function generateUserData(
   request: UserDataRequest,
   hooks: UserDataHooks,
 ): Promise<UserDataResult> {
-  const { nodes, group } = request;
-  const { rendered, saved, needsApply } = await renderForUserData({ space, loaded }, request, hooks.onKey);
-  hooks.onRendered({ rendered, saved, needsApply });
+  const { nodes, group, dryRun } = request;
+  const rendering = await renderForUserData({ space, loaded }, request, hooks.onKey);
+  const { rendered, saved, needsApply } = rendering;
+  const desired = { space, loaded, rendered };
+  await hooks.compare(desired);
+  hooks.onRendered(rendering);
 
-  const source = { space, loaded, rendered };
-  const token = group === undefined ? undefined : await hooks.tokenFor(group, source);
+  const { token, isDue = false, oldestApi } = group === undefined ? NO_GROUP : await hooks.openGroup(group, desired);
+  const { source, warnings: ofVersion } = await limitToApi(desired, request.clusterOptions, oldestApi);
   const made = await documentsOf(source, request, token);
-  checkRequired(loaded.cluster, request.settings, made);
+  checkRequired(source.loaded.cluster, request.settings, made);
 
-  rendered.markApplied?.();
+  if (!dryRun) rendered.markApplied?.();
   const replaced = replacedFiles(space, request, made);
   const written = await writeUserData(source, request, made);
   const tracked = await warnOfTracked(source, request, written);
@@ -85,16 +105,20 @@ export async function generateUserData(
     renewed: (saved?.pki ?? []).filter(({ kind }) => kind !== 'created').map(({ path }) => path),
     undelivered: rendered.undelivered,
     needsApply,
+    review: dryRun ? reviewOf(source, isDue || needsSaving(source, rendering), group !== undefined) : undefined,
     warnings: [
       ...userDataWarnings(source, request, made),
+      ...ofVersion,
       ...newKeys,
       ...unsavedToken(source, group),
-      ...(await warnOfPoolOverrides(source, group)),
+      ...(await warnOfPoolOverrides(desired, group)),
       ...replaced,
       ...tracked,
     ],
   };
 }
+
+const NO_GROUP: Partial<GroupAccess> = {};
 
 /** A group is rendered only in memory, so `bootstrap serve` never learns its token. */
 function unsavedToken({ loaded: { cluster } }: RenderedCluster, group: string | undefined): readonly Diagnostic[] {
@@ -106,12 +130,22 @@ function unsavedToken({ loaded: { cluster } }: RenderedCluster, group: string | 
 }
 
 /**
- * Creates or extends the bootstrap token for the workers of a group.
+ * Creates or extends the bootstrap token for the workers of a group, and reads the version of the API servers.
  * @param ttl in seconds; 0 = never expires
  */
-export function extendGroupToken(run: Run, source: RenderedCluster, group: string, ttl: number): Promise<CreatedToken> {
+export function openGroup(
+  run: Run,
+  source: RenderedCluster,
+  group: string,
+  { ttl, dryRun }: { readonly ttl: number; readonly dryRun: boolean },
+): Promise<GroupAccess> {
+  const purpose = `workers ${group}`;
   const options = { ttl, now: new Date(), random: randomBytes };
-  return withDirectApiChange(run, source, (api, record) => record(() => extendToken(api, `workers ${group}`, options)));
+  return withDirectApiChange(run, source, async (api, record) => {
+    const oldestApi = await oldestApiServer(api, source, run.signal);
+    if (dryRun) return { ...(await previewToken(api, purpose, options)), oldestApi };
+    return { token: await record(() => extendToken(api, purpose, options)), isDue: false, oldestApi };
+  });
 }
 
 async function documentsOf(

@@ -35,12 +35,23 @@ interface Source {
   readonly canInstallPackages: boolean;
   /** Earlier versions did not record it. */
   readonly provider?: string;
+  /** See {@link lastingOptions}. Earlier versions did not record them. */
+  readonly options?: readonly string[];
   /** The result of `sourceDigest` when the file was generated. */
   readonly digest: string | undefined;
   /** The labels with which the workers of a group register. Earlier versions set none. */
   readonly labels?: string | undefined;
   /** The hash of the file. If it differs, something else has written the file since. */
   readonly sha256: string;
+}
+
+/** The options that are easily forgotten in a later run, although the machines depend on them. */
+export function lastingOptions({ secrets, distribution, allowsMetadata }: UserDataSettings): readonly string[] {
+  const options: string[] = [];
+  if (secrets.kind !== 'inline') options.push(`--secrets ${secrets.kind}`);
+  if (distribution) options.push(`--distribution ${distribution}`);
+  if (allowsMetadata) options.push('--allow-metadata');
+  return options;
 }
 
 /**
@@ -50,13 +61,15 @@ interface Source {
 export async function recordUserData(
   cluster: RenderedCluster,
   files: ReadonlyMap<string, string>,
-  { isGroup = false, format, provider }: UserDataSettings,
+  settings: UserDataSettings,
 ): Promise<void> {
+  const { isGroup = false, format, provider } = settings;
+  const options = lastingOptions(settings);
   const { dir } = cluster.space;
   const sources = readSources(dir);
   for (const [path, name] of files) {
     const labels = isGroup ? await labelsText(cluster, name) : undefined;
-    const machine = { name, isGroup, provider, labels, canInstallPackages: format === 'cloud-config' };
+    const machine = { name, isGroup, provider, options, labels, canInstallPackages: format === 'cloud-config' };
     sources.set(path, { ...machine, digest: sourceDigest(cluster, machine), sha256: sha256(readFileSync(path)) });
   }
 

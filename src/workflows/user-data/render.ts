@@ -6,7 +6,8 @@ import {
   renderClusterDirectory,
   renderIfPossible,
 } from '../../operation/cluster-directory.ts';
-import { markApplied, overriddenEndpoints } from '../../operation/directory/endpoints.ts';
+import { isMarkedUnapplied, markApplied, overriddenEndpoints } from '../../operation/directory/endpoints.ts';
+import { readInstalled } from '../../operation/directory/installed-settings.ts';
 import { isIrreplaceable } from '../../operation/directory/new-keys.ts';
 import { type CheckedCluster, loadChecked } from '../../operation/load-cluster.ts';
 import { lifeState } from '../../pki/checks/life.ts';
@@ -24,7 +25,7 @@ import type { UserDataRequest } from './request.ts';
 export interface UserDataRendering {
   /** The files for the user-data. */
   readonly rendered: RenderedDirectory;
-  /** What was written to the cluster directory, if anything. */
+  /** What was written to the cluster directory, if anything, or would be without `--dry-run`. */
   readonly saved: RenderedDirectory | undefined;
   /** Changes that new machines cannot make on a running cluster. */
   readonly needsApply: readonly Diagnostic[];
@@ -33,16 +34,26 @@ export interface UserDataRendering {
 /** Renders the files like `apply`. What exists only in this run is not saved: the node of a group, and the effects of `--set`. */
 export async function renderForUserData(
   directory: ClusterDirectory,
-  { group, hasOverrides }: UserDataRequest,
+  { group, hasOverrides, dryRun }: UserDataRequest,
   onKey: RenderDirectoryOptions['onKey'],
 ): Promise<UserDataRendering> {
-  const options = { onKey, byUserData: true, comparesObjects: true };
-  const dryRun = group !== undefined;
-  if (hasOverrides && !dryRun) return renderOverridden(directory, options);
+  const isGroup = group !== undefined;
+  const options = { onKey, byUserData: true, comparesObjects: true, dryRun: dryRun || isGroup };
+  if (hasOverrides && !isGroup) return renderOverridden(directory, options);
 
-  const rendered = await renderClusterDirectory(directory.space, directory.loaded, { ...options, dryRun });
-  const needsApply = await warnOfBooting({ ...directory, rendered });
-  return { rendered, saved: dryRun ? undefined : rendered, needsApply };
+  const installed = readInstalled(directory.space);
+  const rendered = await renderClusterDirectory(directory.space, directory.loaded, options);
+  const needsApply = await warnOfBooting({ ...directory, rendered }, installed);
+  if (isGroup) return { rendered, saved: undefined, needsApply };
+  return { rendered: { ...rendered, markApplied: () => markApplied(directory.space) }, saved: rendered, needsApply };
+}
+
+const changesPki = ({ pki, unsaved }: RenderedDirectory): boolean => pki.length > 0 || unsaved.length > 0;
+
+/** Whether a dry run has left out something that the cluster directory must have before a machine boots. */
+export function needsSaving({ space }: ClusterDirectory, { rendered, saved }: UserDataRendering): boolean {
+  const marksApplied = rendered.markApplied !== undefined && isMarkedUnapplied(space);
+  return marksApplied || (saved !== undefined && changesPki(saved));
 }
 
 /** Renders with `--set` or `--profile`. Their effects are saved only if they include an irreplaceable secret. */
@@ -57,12 +68,13 @@ async function renderOverridden(
   const needsApply = await warnOfBooting({ ...directory, rendered });
 
   // renewed certificates, and keys that the cluster file needs even without overrides, are saved as in any run
-  const needsKeys = rendered.pki.length > 0 || rendered.unsaved.length > 0;
+  const needsKeys = changesPki(rendered);
   const saved =
     withoutOverrides && needsKeys ? await renderIfPossible({ space, loaded: withoutOverrides }, options) : undefined;
   if (saved) rendered = await renderReproducibly(directory, withoutOverrides?.cluster, options);
 
   const secrets = rendered.unsaved.filter(isIrreplaceable);
+  if (secrets.length && options.dryRun) return { rendered, saved: rendered, needsApply };
   if (secrets.length) {
     const all = await renderClusterDirectory(space, loaded, options);
     const message = `the effects of --set and --profile were saved, because ${listed(secrets)} must not be lost`;

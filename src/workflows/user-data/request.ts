@@ -1,6 +1,7 @@
 import { join } from 'node:path';
 import type { ClusterDirectory } from '../../operation/cluster-directory.ts';
 import { checkKeyDirectory } from '../../operation/key-directory.ts';
+import type { ClusterOptions } from '../../operation/load-cluster.ts';
 import { isEncrypted } from '../../pki/age/keys.ts';
 import { checkUrl } from '../../publish/user-data/seal.ts';
 import type { UserDataSettings } from '../../publish/user-data/user-data.ts';
@@ -13,6 +14,10 @@ export interface UserDataRequest {
   readonly group: string | undefined;
   /** `--set` or `--profile` changes the cluster file for this run. */
   readonly hasOverrides: boolean;
+  /** The options that the cluster was loaded with. */
+  readonly clusterOptions: ClusterOptions;
+  /** Nothing is written, and no token is created or extended. */
+  readonly dryRun: boolean;
   readonly settings: UserDataSettings;
   /** `iso`: files, and a NoCloud image of them. `stdout`: the caller prints the document. */
   readonly output: 'files' | 'iso' | 'stdout';
@@ -46,6 +51,10 @@ export async function checkRequest({ space }: ClusterDirectory, request: UserDat
   const omit = `leave the keys out with --secrets none${secrets.kind === 'fetch' ? ', without --url' : ''}`;
   throw new BootstrapError('refused', what, { hint: `${named}; or ${pipe}; or ${omit}` });
 }
+
+/** NoCloud needs a folder for each node, with `user-data` and `meta-data`. */
+export const isNoCloudSeed = ({ output, settings }: UserDataRequest): boolean =>
+  output !== 'stdout' && settings.provider === 'nocloud' && settings.format === 'cloud-config';
 
 /** Whether the files give access to the keys in `pki/`. A group of workers gets none of them. */
 export const storesKeys = ({ output, group, settings }: UserDataRequest): boolean =>

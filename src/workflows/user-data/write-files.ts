@@ -12,7 +12,7 @@ import { shellQuoted } from '../../util/posix-quote.ts';
 import { listed } from '../../util/text.ts';
 import { nameWithoutMerge } from './earlier-files.ts';
 import { readSources, recordUserData } from './outdated.ts';
-import { storesDecryptedKeys, storesKeys, type UserDataRequest } from './request.ts';
+import { isNoCloudSeed, storesDecryptedKeys, storesKeys, type UserDataRequest } from './request.ts';
 
 export const TO_STDOUT = '-';
 
@@ -38,6 +38,7 @@ export async function writeUserData(
   all: readonly UserData[],
 ): Promise<readonly Written[]> {
   const { settings, output, folder } = request;
+  if (request.dryRun) return planFiles(source, request, all).written;
   if (output === 'stdout' && !all.some(({ upload }) => upload)) return all.map((made) => ({ made, file: TO_STDOUT }));
 
   if (storesDecryptedKeys(source.space, request) && !hasFiles(folder)) await prepareKeyDirectory(source.space, folder);
@@ -66,7 +67,7 @@ export async function warnOfTracked(
   request: UserDataRequest,
   written: readonly Written[],
 ): Promise<readonly Diagnostic[]> {
-  if (!storesKeys(request)) return [];
+  if (!storesKeys(request) || request.dryRun) return [];
   const paths = nodesByPath(written);
   const tracked = (await trackedFiles(request.folder)).filter((file) => paths.has(file)).map(space.show);
   if (!tracked.length) return [];
@@ -74,10 +75,6 @@ export async function warnOfTracked(
   const hint = `before you commit, run \`git rm --cached -- ${tracked.map(shellQuoted).join(' ')}\``;
   return [warning(`git tracks user-data that now contains unencrypted keys: ${listed(tracked, 5)}`, hint)];
 }
-
-/** NoCloud needs a folder for each node, with `user-data` and `meta-data`. */
-const isNoCloudSeed = ({ output, settings }: UserDataRequest): boolean =>
-  output !== 'stdout' && settings.provider === 'nocloud' && settings.format === 'cloud-config';
 
 /** The files to write, and their paths for the user. */
 function planFiles({ space, loaded }: RenderedCluster, request: UserDataRequest, all: readonly UserData[]) {

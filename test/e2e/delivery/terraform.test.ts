@@ -103,6 +103,15 @@ describe('the Terraform example, with encrypted keys and without an SSH key', { 
     }
   });
 
+  test('rejects a new endpoint and a new node, although the first settings are replaced', async () => {
+    const edit = `sed -i 's/^\\( *controlPlaneEndpoint:\\).*/\\1 ${NODE_ADDRESSES.cp1}:6443/; s/cp3/cp4/' cluster/cluster.yaml`;
+    const plan = await run(
+      `${CLONE}\nrm -r cluster/nodes\n${edit}\n! terraform plan -replace terraform_data.first_settings`,
+    );
+    expect(plan).toContain('spec.controlPlaneEndpoint:');
+    expect(plan).toContain('spec.nodes:');
+  });
+
   test('is maintained through the API', () => checkCommandsWithoutSsh(bootstrap, 'w1'));
 
   test('serves renewed certificates after its machines were replaced, and keeps its data', async () => {
@@ -126,7 +135,9 @@ describe('the Terraform example, with encrypted keys and without an SSH key', { 
 
   test('adds a worker after the token has expired', async () => {
     const old = await poolToken();
-    await run('terraform plan -detailed-exitcode -var token_ttl=5s');
+    // no command shortens the life of a token
+    const expired = JSON.stringify({ stringData: { expiration: new Date().toISOString().replace(/\.\d+/, '') } });
+    await kubectl('-n', 'kube-system', 'patch', 'secret', `bootstrap-token-${old?.slice(0, 6)}`, '--patch', expired);
     await until('Kubernetes deletes the expired token', async () => (await poolToken()) === undefined || undefined);
 
     await run(guide('Add workers'));
@@ -143,5 +154,18 @@ describe('the Terraform example, with encrypted keys and without an SSH key', { 
 
     for (const name of [...NAMES, 'w1', 'w2', 'w3'])
       expect(await inHost(name, 'journalctl -q -u ssh | grep Accepted || :')).toBe('');
+  });
+
+  test('replaces an outdated worker with its program', async () => {
+    await run(`echo 'workers = ["w3"]' >workers.auto.tfvars
+sed -i 's/^spec:$/&\\n  nodeGroups: {pool: {labels: {tier: new}}}/' cluster/cluster.yaml
+terraform apply`);
+    await kubectl('delete', 'node', 'w1', 'w2');
+
+    // `bootstrap` runs in the namespaces of the administrator, but the rig creates hosts outside of them
+    const outside = `printf '#!/bin/sh\\nexec nsenter -t %s -m -n %s "$@"\\n' ${process.pid} "$PWD/replace-worker.sh" >../outside.sh`;
+    const replace = guide('Keep the workers current').replace('./replace-worker.sh', `${DIR}/outside.sh --yes`);
+    await run(`${outside}\nchmod +x ../outside.sh\n${replace}`);
+    expect(await kubectl('get', 'nodes', '-l', 'tier=new', '-o', 'name')).toContain('w3');
   });
 });

@@ -23,6 +23,7 @@ import { checkCopy } from '../../../src/workflows/delivery/check-copy.ts';
 import { sourceOnDisk } from '../../../src/workflows/delivery/source.ts';
 import { warnOfBooting, warnOfCopying } from '../../../src/workflows/delivery/warnings.ts';
 import { rejectHarmfulSettings } from '../../../src/workflows/nodes/replacement/settings.ts';
+import { compareWithFirst, decodeSettings, encodeSettings } from '../../../src/workflows/user-data/running-cluster.ts';
 import { apiOf, changeBetween } from '../../rollout/changes/change.ts';
 import { bootstrap, emptyDir } from '../../support/cli.ts';
 import { changed } from '../../support/field-changes.ts';
@@ -173,7 +174,7 @@ function viewOf({ fileSets }: State): ApiView {
 /** The decision of each command, with stand-ins for the API, etcd and the machines. Each returns warnings, or throws. */
 const PATHS: Readonly<Record<Path, (before: State, after: State) => Promise<unknown>>> = {
   apply: async (before, after) => rejectAll(await rejectionsOf(changeBetween(before, after))),
-  render: (_, after) => warnOfCopying(after, true),
+  render: (_, after) => warnOfCopying(after),
   'user-data': (_, after) => warnOfBooting(after),
   async plan(before, after) {
     const rendered = (name: string, path: string) =>
@@ -232,6 +233,13 @@ test.for(ROWS)('on the cluster %s, %s = %j is reported by %j', { timeout: 120_00
     if (found !== '[]') said.set(name, found);
   }
   expect([...said.keys()], [...said.values()].join('\n')).toEqual(objecting);
+
+  // `user-data --compare` needs no previous files, and also rejects a new endpoint
+  const first = decodeSettings(encodeSettings(before) ?? '');
+  const rejected = first && (await compareWithFirst(after, first));
+  const splits = objecting.includes('user-data') || path === 'spec.controlPlaneEndpoint';
+  expect(rejected?.length !== 0, JSON.stringify(rejected)).toBe(splits);
+
   // without the machines, a new name looks like another change of the nodes
   const named = field === 'spec.ssh' || field === 'spec.nodes[].name' ? /spec\.(?:ssh|nodes)/ : field;
   for (const text of said.values()) expect(text).toMatch(named);
@@ -254,7 +262,7 @@ test('plan finds a kubelet setting in the API after it was rendered', { timeout:
   expect(found).toMatchObject([{ field: 'spec.kubelet.config.podLogsDir' }]);
 });
 
-test('render and the next user-data both warn, also with --quiet, and exit with 0', { timeout: 120_000 }, async () => {
+test('render warns once and user-data always, also with --quiet, and exit with 0', { timeout: 120_000 }, async () => {
   const dir = emptyDir();
   cpSync((installed.get('one') ?? (await install('one'))).space.dir, dir, { recursive: true });
   const warns = (...args: readonly string[]) => {
@@ -270,7 +278,7 @@ test('render and the next user-data both warn, also with --quiet, and exit with 
   writeFileSync(join(dir, 'cluster.yaml'), JSON.stringify(grown));
   expect(warns('certs', 'renew', '--dry-run')).toBe(true);
   expect([warns('render', '--dry-run', '-q'), warns('render'), warns('user-data', '-q')]).toEqual([true, true, true]);
-  expect([warns('render'), warns('user-data')]).toEqual([false, false]);
+  expect([warns('render'), warns('user-data')]).toEqual([false, true]);
 });
 
 test.for([

@@ -1,5 +1,8 @@
 #!/bin/sh
 # Runs `bootstrap ARGUMENT… -o json` for the data source `external`, which accepts only a map of strings.
-# Status 2 means that a check has found problems. They are in the result.
-result=$(bootstrap "$@" -o json </dev/null) || [ $? = 2 ] || exit 1
+# If a check has found problems (2), or --compare has rejected a change (76), the result says so.
+case " $* " in
+  *' --compare=- '*) result=$(bootstrap "$@" -o json) || [ $? = 76 ] || exit 1 ;;
+  *) result=$(bootstrap "$@" -o json </dev/null) || [ $? = 2 ] || exit 1 ;;
+esac
 printf '{"base64": "%s"}' "$(printf %s "$result" | base64 | tr -d '\n')"

@@ -35,7 +35,7 @@ variable "control_plane_options" {
 variable "token_ttl" {
   type        = string
   default     = "7d"
-  description = "How long workers can join after each plan"
+  description = "Lifetime of the workers' token. An apply extends it when half of that has passed"
 }
 
 variable "renewing" {
@@ -47,6 +47,7 @@ variable "renewing" {
 locals {
   bootstrap = ["sh", "${path.module}/bootstrap-json.sh"]
   user_data = concat(local.bootstrap, ["user-data", "--dir=${var.dir}", "--out=-", "--require=packages"], var.options)
+  nothing   = ["echo", "{}"]
 }
 
 # Control plane
@@ -55,16 +56,76 @@ data "external" "cluster_file" {
   program = concat(local.bootstrap, ["config", "show", "--dir=${var.dir}"])
 }
 
-data "external" "control_plane" {
-  for_each = local.addresses
-  program  = concat(local.user_data, ["--node=${each.key}"], var.control_plane_options)
-}
-
 locals {
   nodes     = jsondecode(base64decode(data.external.cluster_file.result.base64)).spec.nodes
   addresses = { for node in local.nodes : node.name => node.addresses[0] if try(node.role, "") != "worker" }
 
-  control_plane = { for name, run in data.external.control_plane : name => jsondecode(base64decode(sensitive(run.result.base64))) }
+  control_plane_command = concat(local.user_data, formatlist("--node=%s", keys(local.addresses)), var.control_plane_options)
+}
+
+# A plan changes nothing
+data "external" "review" {
+  program = concat(local.control_plane_command, ["--dry-run"])
+}
+
+# What the cluster was created with. It contains no secret, but is too long for a plan
+resource "terraform_data" "first_settings" {
+  triggers_replace = local.review.settings
+
+  lifecycle {
+    ignore_changes = all
+
+    precondition {
+      condition     = local.has_keys
+      error_message = "The cluster file needs a new key, which must not be lost. Run `bootstrap render --dir ${var.dir}`, and commit the result."
+    }
+  }
+}
+
+# Compares the cluster directory with the running cluster, or with its first settings if the API does not respond
+data "external" "comparison" {
+  program = local.has_keys ? concat(local.control_plane_command, ["--dry-run", "--compare=-"]) : local.nothing
+  query   = { settings = local.first_settings }
+}
+
+locals {
+  review   = jsondecode(base64decode(sensitive(data.external.review.result.base64)))
+  has_keys = nonsensitive(local.review.settings != null)
+  # a direct reference to the resource would postpone the comparison until the apply
+  first_settings = terraform_data.first_settings.triggers_replace
+  rejection      = try(jsondecode(base64decode(data.external.comparison.result.base64)).error, null)
+  is_safe        = local.rejection == null
+}
+
+data "external" "guard" {
+  program = local.nothing
+
+  lifecycle {
+    precondition {
+      condition     = local.is_safe
+      error_message = <<-END
+        ${try(local.rejection.message, "")}
+
+        Undo the edit, or make the change as described above. If the API is down and the cluster already has this change, or if no machine exists yet, add `-replace terraform_data.first_settings`.
+      END
+    }
+  }
+}
+
+locals {
+  needs_run = nonsensitive(local.review.needsRun)
+  # you upload these files between the plan and the apply
+  has_uploads = nonsensitive(local.review.secrets) == "fetch"
+}
+
+# Saves new certificates before a machine gets them. timestamp() postpones this until the apply
+data "external" "control_plane_run" {
+  program = local.has_keys && local.is_safe && (local.needs_run || local.has_uploads) ? local.control_plane_command : local.nothing
+  query   = { time = local.needs_run && !local.has_uploads ? timestamp() : "" }
+}
+
+locals {
+  control_plane = jsondecode(base64decode(sensitive(lookup(data.external.control_plane_run.result, "base64", data.external.review.result.base64))))
 }
 
 module "control_plane" {
@@ -72,12 +133,14 @@ module "control_plane" {
   for_each  = local.addresses
   name      = each.key
   address   = each.value
-  user_data = local.control_plane[each.key].nodes[0].base64
+  user_data = one([for node in local.control_plane.nodes : node.base64 if node.node == each.key])
+
+  depends_on = [data.external.guard]
 }
 
-# Waits for the API, creates objects such as CoreDNS, and finishes the replacement of a machine
+# Waits for the API, applies objects such as CoreDNS and addons, and finishes the replacement of a machine
 resource "terraform_data" "objects" {
-  triggers_replace = [for machine in module.control_plane : machine.id]
+  triggers_replace = concat([for machine in module.control_plane : machine.id], [nonsensitive(local.review.objectsDigest)])
 
   provisioner "local-exec" {
     command     = "bootstrap apply --objects --dir \"$DIR\" --yes --timeout 15m"
@@ -87,15 +150,28 @@ resource "terraform_data" "objects" {
 
 # Workers
 
-# Each plan extends the token of the pool, or creates a new one if it has expired or was revoked
+locals {
+  pool_command = concat(local.user_data, ["--workers=pool", "--ttl=${var.token_ttl}"])
+}
+
 data "external" "pool" {
   count      = length(var.workers) > 0 ? 1 : 0
-  program    = concat(local.user_data, ["--workers=pool", "--ttl=${var.token_ttl}"])
+  program    = concat(local.pool_command, ["--dry-run"])
   depends_on = [terraform_data.objects]
 }
 
 locals {
-  pool = [for run in data.external.pool : jsondecode(base64decode(sensitive(run.result.base64)))]
+  needs_token = anytrue([for run in data.external.pool : lookup(jsondecode(base64decode(run.result.base64)), "needsRun", false)])
+}
+
+# Creates or extends the token during the apply, if it is missing or half of its lifetime has passed
+data "external" "token" {
+  program = local.needs_token ? local.pool_command : local.nothing
+  query   = { time = local.needs_token ? timestamp() : "" }
+}
+
+locals {
+  pool = [for run in data.external.pool : jsondecode(base64decode(sensitive(lookup(data.external.token.result, "base64", run.result.base64))))]
 }
 
 module "worker" {
@@ -105,18 +181,26 @@ module "worker" {
   user_data = local.pool[0].nodes[0].base64
 }
 
+output "workers" {
+  value       = join("\n", [for name, machine in module.worker : "${name} ${try(machine.hostname, name)}"])
+  description = "For replace-worker.sh: a line with the name and the host name of each worker"
+}
+
 # Checks
 
 data "external" "certificates" {
   program = concat(local.bootstrap, ["certs", "check", "--dir=${var.dir}"])
-  # `user-data` renews certificates that expire soon, but only in the cluster directory
-  depends_on = [data.external.control_plane]
+  # unlike depends_on, this also waits for a postponed data source
+  query = { after = data.external.control_plane_run.id }
 }
 
 locals {
   certificates = jsondecode(base64decode(data.external.certificates.result.base64))
-  expiring     = [for old in local.certificates.undelivered : "${old.node} (${old.notAfter})" if old.state != "ok"]
-  warnings     = distinct(flatten([for run in concat(values(local.control_plane), local.pool) : nonsensitive(run.warnings)]))
+  # `user-data` renews certificates that expire soon, but only in the cluster directory
+  expiring = [for old in nonsensitive(local.review.undelivered) : "${old.node} (${old.notAfter})" if old.state != "ok"]
+
+  warnings       = nonsensitive(local.review.warnings)
+  later_warnings = setsubtract(flatten([for run in concat([local.control_plane], local.pool) : nonsensitive(run.warnings)]), local.warnings)
 }
 
 # The data source hides what a successful program prints
@@ -124,6 +208,11 @@ check "user_data" {
   assert {
     condition     = length(local.warnings) == 0
     error_message = join("\n", local.warnings)
+  }
+
+  assert {
+    condition     = length(local.later_warnings) == 0
+    error_message = join("\n", local.later_warnings)
   }
 }
 

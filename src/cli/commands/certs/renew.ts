@@ -8,7 +8,7 @@ import type { PkiChange } from '../../../pki/ensure.ts';
 import { type LeafEntry, leafName, leafNode, type PkiInventory } from '../../../pki/inventory.ts';
 import type { Pki } from '../../../pki/pki.ts';
 import { readCertificate } from '../../../pki/x509/certificate.ts';
-import { BootstrapError, EXIT_STATUS, errorTextOn, isTimeout } from '../../../util/errors.ts';
+import { BootstrapError, EXIT_STATUS, errorTextOn, isTimeout, placedMessage } from '../../../util/errors.ts';
 import { count, groupByKey, listed } from '../../../util/text.ts';
 import { renewCertificates, renewOnNodes } from '../../../workflows/certs/renew.ts';
 import { warnOfCopying } from '../../../workflows/delivery/warnings.ts';
@@ -62,7 +62,7 @@ async function renewInDirectory(selection: Selection, dryRun: boolean): Promise<
   const renew = async () => {
     const rendered = await renewCertificates({ space, loaded, renewal, onKey: keyProgress(io), dryRun });
     // a renewal also renders pending edits of the cluster file, which may be unsafe to copy to the nodes without `apply`
-    const copyingWarnings = await warnOfCopying({ ...opened, rendered }, dryRun);
+    const copyingWarnings = await warnOfCopying({ ...opened, rendered });
     const served = dryRun ? undefined : await renewServedCertificate({ ...opened, rendered });
     return { renewed: rendered, needsApply: copyingWarnings, served };
   };
@@ -257,7 +257,7 @@ function renewedData({ rendered, renewed, others }: RenewalResult): { readonly [
     files: rendered.nodes.changes.map(({ kind, path }) => ({ kind, path: `nodes/${path}` })),
     kubeconfigs: rendered.kubeconfigs,
     restarts: Object.fromEntries(restartsOf(rendered)),
-    warnings: rendered.warnings.map(({ message }) => message),
+    warnings: rendered.warnings.map(placedMessage),
   };
 }
 

@@ -1,4 +1,4 @@
-# One machine. Replace the resource with that of your provider, or write the script that it runs.
+# One machine. Replace this file with one from ../providers, or write the script that it runs.
 
 variable "name" {
   type        = string

@@ -1,0 +1,214 @@
+import { existsSync, rmSync } from 'node:fs';
+import { join } from 'node:path';
+import { allNodes } from '../../config/cluster.ts';
+import type { NodeFiles } from '../../node-files/node-files.ts';
+import { readStored } from '../../pki/store.ts';
+import { INSTALLED, recordedObjects, renderedFile, wasRendered } from '../../publish/directory.ts';
+import { manifestPath } from '../../render/draft-node.ts';
+import { renderedObjectRejections, subnetRejections } from '../../rollout/changes/network.ts';
+import { findKeyFile, type OwnKeys } from '../../rollout/changes/own-keys.ts';
+import type { Rejection } from '../../rollout/changes/rejection.ts';
+import { apiServerFlag } from '../../rollout/changes/releases.ts';
+import { type NodeSettings, readerOf, readSettings } from '../../rollout/changes/settings.ts';
+import { targetMinor } from '../../rollout/changes/versions.ts';
+import {
+  asProcessChange,
+  type FileComparison,
+  findEtcdSteps,
+  findHarmfulChanges,
+} from '../../rollout/changes/without-apply.ts';
+import { writeFileAtomic } from '../../util/atomic-file.ts';
+import { below, isMap, type Json, listAt, parseJson, textAt } from '../../util/json.ts';
+import type { RenderedCluster } from '../cluster-directory.ts';
+import type { Workspace } from '../load-cluster.ts';
+import { objectChanges, objectTexts } from '../rendered-objects.ts';
+import { mayHaveMachines } from './endpoints.ts';
+
+/** What the machines of a cluster are taken to run, if they cannot be queried. */
+export interface InstalledSettings {
+  readonly nodes: ReadonlyMap<string, NodeSettings>;
+  /** The texts of API objects, by their names. */
+  readonly objects: ReadonlyMap<string, string>;
+}
+
+/** This file exists while `nodes/` has a change that new machines cannot make. It has the settings from before that change. */
+export const installedFile = ({ dir }: Pick<Workspace, 'dir'>): string => join(dir, 'nodes', INSTALLED);
+
+/** Call this when the control-plane nodes have got the rendered files. */
+export const forgetInstalled = (space: Workspace): void => rmSync(installedFile(space), { force: true });
+
+export const readInstalled = (space: Workspace): InstalledSettings | undefined =>
+  parseSettings(parseJson(readStored(installedFile(space))?.text ?? ''));
+
+/**
+ * Keeps the settings in `nodes/` for as long as new machines could not replace them. Call this before `nodes/` is written.
+ * @param objects the API objects that are about to be recorded
+ */
+export async function keepInstalled(
+  source: RenderedCluster,
+  objects: ReadonlyMap<string, string> | undefined,
+): Promise<void> {
+  const { space, loaded, rendered } = source;
+  const root = join(space.dir, 'nodes');
+  if (loaded.context.onlyCertificates || !wasRendered(root) || !mayHaveMachines(space)) return;
+
+  const wasKept = existsSync(installedFile(space));
+  const changesObjects = () => objects !== undefined && objectChanges(recordedObjects(root), objects).length > 0;
+  if (!wasKept && !rendered.nodes.changes.length && !changesObjects()) return;
+
+  const kept = readInstalled(space);
+  const installed = kept ?? previousSettings(source);
+  const obstacles = await findBootObstacles(source, compareSettings(installed, source), installed.objects);
+  if (!obstacles.length) forgetInstalled(space);
+  else if (!kept) await writeFileAtomic(installedFile(space), JSON.stringify(settingsData(installed, source)), 0o600);
+}
+
+const isControlPlane = (fileSet: NodeFiles): boolean => readerOf(fileSet)(manifestPath('kube-apiserver')) !== undefined;
+
+/** The nodes whose files this run changes in `nodes/`. The paths of the changes start with their names. */
+export const changedNodes = ({ rendered }: RenderedCluster): ReadonlySet<string> =>
+  new Set(rendered.nodes.changes.map(({ path }) => path.slice(0, path.indexOf('/'))));
+
+/** What `nodes/` had before this run, for the control-plane nodes and the nodes that change. */
+export function previousSettings(source: RenderedCluster): InstalledSettings {
+  const { space, rendered } = source;
+  const root = join(space.dir, 'nodes');
+  const changes = new Map(rendered.nodes.changes.map((change) => [change.path, change]));
+  const settingsOf = (node: string) =>
+    readSettings((path) => {
+      const change = changes.get(node + path);
+      return change ? change.before : renderedFile(root, node, path);
+    });
+  const names = new Set([...rendered.placed.filter(isControlPlane).map(({ node }) => node), ...changedNodes(source)]);
+
+  const objects = new Map(recordedObjects(root));
+  for (const { name, before } of rendered.objects ?? []) {
+    if (before === undefined) objects.delete(name);
+    else objects.set(name, before);
+  }
+  return { nodes: new Map([...names].map((node) => [node, settingsOf(node)])), objects };
+}
+
+/** The settings that machines get from these rendered files. */
+export function desiredSettings({ loaded, rendered }: RenderedCluster): InstalledSettings {
+  const controlPlane = rendered.fileSets.filter(isControlPlane);
+  return {
+    nodes: new Map(controlPlane.map((fileSet) => [fileSet.node, readSettings(readerOf(fileSet))])),
+    objects: objectTexts(loaded, rendered.identities) ?? new Map(),
+  };
+}
+
+/**
+ * Pairs the installed settings of each node with the rendered ones.
+ * @param fileSets default: as in `nodes/`, which lacks the secrets if the keys are encrypted
+ */
+export function compareSettings(
+  installed: InstalledSettings,
+  { loaded, rendered }: RenderedCluster,
+  fileSets = rendered.placed,
+): FileComparison {
+  const { cluster } = loaded;
+  const renderedNames = new Set(fileSets.map(({ node }) => node));
+  const currentNames = new Set(allNodes(cluster).map(({ name }) => name));
+  // a worker that this run has not rendered still exists, but no longer as a control-plane node
+  const removed = new Map(
+    [...installed.nodes].filter(([node, { processes }]) => !(processes.size ? renderedNames : currentNames).has(node)),
+  );
+
+  const nodes = fileSets
+    .filter((fileSet) => installed.nodes.has(fileSet.node) || isControlPlane(fileSet))
+    .map((fileSet) => {
+      const { node } = fileSet;
+      const wanted = readSettings(readerOf(fileSet));
+      // a removed node with the same address was only renamed
+      const [oldName = node] = [...removed].find(([, settings]) => isSameMachine(settings, wanted)) ?? [];
+      removed.delete(oldName);
+      return { node, now: installed.nodes.get(oldName) ?? readSettings(() => undefined), wanted, isChosen: true };
+    });
+
+  const previous = [...nodes.map(({ node, now }) => [node, now] as const), ...removed];
+  return {
+    nodes,
+    members: previous.filter(([, { processes }]) => processes.has('etcd')).map(([node]) => node),
+    isInstalled: false,
+    endpointAnswers: async () => cluster.endpoint !== undefined,
+    retired: rendered.identities.encryption?.retired ?? new Set(),
+  };
+}
+
+function isSameMachine(one: NodeSettings, other: NodeSettings): boolean {
+  const address = apiServerFlag(one, 'advertise-address');
+  return address !== undefined && address === apiServerFlag(other, 'advertise-address');
+}
+
+/**
+ * The changes that neither copied files nor new machines can make on a running cluster.
+ * @param objects the installed API objects
+ */
+export async function findClusterObstacles(
+  { loaded, rendered }: RenderedCluster,
+  comparison: FileComparison,
+  objects: InstalledSettings['objects'],
+): Promise<readonly Rejection[]> {
+  const desired = objects.size ? objectTexts(loaded, rendered.identities) : undefined;
+  const ifChanged = (name: string) =>
+    desired && desired.get(name) !== objects.get(name) ? objects.get(name) : undefined;
+  return [
+    ...(await findHarmfulChanges(comparison)),
+    ...subnetRejections(asProcessChange(comparison)),
+    ...renderedObjectRejections(ifChanged, loaded.cluster.networking),
+    ...findEtcdSteps(comparison),
+  ];
+}
+
+/** Like {@link findClusterObstacles}, for user-data. `nodes replace --user-data` also rejects a machine with a new minor version. */
+export async function findBootObstacles(
+  source: RenderedCluster,
+  comparison: FileComparison,
+  objects: InstalledSettings['objects'],
+): Promise<readonly Rejection[]> {
+  const found = await findClusterObstacles(source, comparison, objects);
+  const field = 'spec.kubernetesVersion';
+  const minor = targetMinor(asProcessChange(comparison));
+  if (minor === undefined || found.some((each) => each.field === field)) return found;
+
+  const what = `the first new machine would upgrade the stored data to 1.${minor}, without checks or a rollback`;
+  return [...found, { field, what, way: 'run `bootstrap apply`: an upgrade needs SSH' }];
+}
+
+/** The settings of the control plane as JSON. It may be committed, so it lacks all files with secrets. */
+export function settingsData({ nodes, objects }: InstalledSettings, { rendered }: RenderedCluster) {
+  const secret = new Set(
+    rendered.fileSets.flatMap(({ files }) => files.flatMap((file) => (file.sensitive ? file.path : []))),
+  );
+  const nodeData = (settings: NodeSettings) => {
+    const files = [...settings.contents].filter(([path]) => !secret.has(path) && path !== findKeyFile(settings));
+    return {
+      files: Object.fromEntries(files.map(([path, content]) => [path, content.toString()])),
+      ownKeys: [...(settings.ownKeys ?? [])],
+    };
+  };
+
+  const controlPlane = [...nodes].filter(([, { processes }]) => processes.size);
+  return {
+    nodes: Object.fromEntries(controlPlane.map(([node, settings]) => [node, nodeData(settings)])),
+    objects: Object.fromEntries([...objects].filter(([name]) => /^(?:ConfigMap|DaemonSet) /.test(name))),
+  };
+}
+
+/** The reverse of {@link settingsData}; undefined for other data. */
+export function parseSettings(data: Json | undefined): InstalledSettings | undefined {
+  const nodes = below(data, 'nodes');
+  const objects = below(data, 'objects');
+  if (!isMap(nodes) || !isMap(objects)) return undefined;
+
+  const settingsOf = (node: Json): NodeSettings => {
+    const settings = readSettings((path) => Buffer.from(textAt(node, 'files', path)));
+    const keys = listAt(node, 'ownKeys').map((entry) => [textAt(entry, 0), listAt(entry, 1)] as const);
+    return { ...settings, ownKeys: keys.length ? (new Map(keys) as unknown as OwnKeys) : undefined };
+  };
+  return {
+    nodes: new Map(Object.entries(nodes).map(([name, node]) => [name, settingsOf(node)])),
+    objects: new Map(Object.keys(objects).map((name) => [name, textAt(objects, name)])),
+  };
+}

@@ -1,0 +1,163 @@
+import { gunzipSync, gzipSync } from 'node:zlib';
+import type { ApiClient } from '../../clients/api-client.ts';
+import { ignoreProbeError } from '../../clients/probe-error.ts';
+import {
+  findOutdatedDirectory,
+  outdatedDirectoryHint,
+  outdatedDirectoryLines,
+  readApiRecord,
+  recordInFiles,
+} from '../../health/state/generations.ts';
+import { lookThroughApi } from '../../health/state/through-api.ts';
+import { formatHostPort } from '../../kubernetes/values/addresses.ts';
+import { tryDirectApi } from '../../operation/api-fallback.ts';
+import type { RenderedCluster } from '../../operation/cluster-directory.ts';
+import {
+  compareSettings,
+  desiredSettings,
+  findBootObstacles,
+  type InstalledSettings,
+  parseSettings,
+  settingsData,
+} from '../../operation/directory/installed-settings.ts';
+import { isIrreplaceable } from '../../operation/directory/new-keys.ts';
+import type { Run } from '../../operation/run.ts';
+import { serverIn } from '../../render/credentials/kubeconfig.ts';
+import { hasApi, machinesPlace } from '../../render/view/common.ts';
+import { networkRejections } from '../../rollout/changes/network.ts';
+import { rejectAll } from '../../rollout/changes/reject-changes.ts';
+import type { Rejection } from '../../rollout/changes/rejection.ts';
+import { apiServerFlag } from '../../rollout/changes/releases.ts';
+import { readerOf, readSettings } from '../../rollout/changes/settings.ts';
+import type { FileComparison } from '../../rollout/changes/without-apply.ts';
+import { BootstrapError } from '../../util/errors.ts';
+import { type Json, parseJson, textAt } from '../../util/json.ts';
+import { etcdNodesIn } from '../apply/needs-apply.ts';
+import { CLUSTER_INFO_PATH } from '../apply/objects/api-objects.ts';
+import { buildNodeApiView } from '../apply/plan-through-api.ts';
+
+/** What the machines of a cluster were created with. The caller stores it, for example in Terraform's state. */
+export interface FirstSettings extends InstalledSettings {
+  /** `host:port` of the API, for the machines. */
+  readonly endpoint: string;
+}
+
+const endpointOf = ({ loaded: { cluster } }: RenderedCluster): string => formatHostPort(machinesPlace(cluster));
+
+/**
+ * The {@link FirstSettings} of machines from these files, as one word without secrets.
+ * @returns undefined without an API server, or if a key is not saved yet, because the machines would get a different one
+ */
+export function encodeSettings(source: RenderedCluster): string | undefined {
+  if (!hasApi(source.loaded.cluster) || source.rendered.unsaved.some(isIrreplaceable)) return undefined;
+  const data = { ...settingsData(desiredSettings(source), source), endpoint: endpointOf(source) };
+  return gzipSync(JSON.stringify(data)).toString('base64');
+}
+
+const MAX_BYTES = 64 * 1024 * 1024;
+
+/** The reverse of {@link encodeSettings}; undefined for any other text. */
+export function decodeSettings(text: string): FirstSettings | undefined {
+  let data: Json | undefined;
+  try {
+    data = parseJson(gunzipSync(Buffer.from(text, 'base64'), { maxOutputLength: MAX_BYTES }).toString());
+  } catch {
+    return undefined;
+  }
+  const settings = parseSettings(data);
+  return settings && { ...settings, endpoint: textAt(data, 'endpoint') };
+}
+
+/**
+ * Rejects changes with which new machines would split or skew a running cluster. Its API takes precedence over the first settings,
+ * because the cluster may have been changed over SSH since.
+ * @throws BootstrapError `refused`
+ */
+export async function rejectSplit(run: Run, source: RenderedCluster, first: FirstSettings): Promise<void> {
+  const { loaded, rendered } = source;
+  if (!hasApi(loaded.cluster)) return rejectAll(await compareWithFirst(source, first));
+
+  const api = await run.step('looking for an API', () => tryDirectApi(loaded.cluster, rendered.identities, run.signal));
+  const ofApi =
+    api instanceof BootstrapError
+      ? undefined
+      : await compareWithApi(run, source, api)
+          .catch(ignoreProbeError)
+          .finally(() => api.close());
+  rejectAll(ofApi ?? (await compareWithFirst(source, first)));
+}
+
+/** Undefined if the API does not show its control plane, as just after the first boot. */
+async function compareWithApi(
+  { signal }: Run,
+  source: RenderedCluster,
+  api: ApiClient,
+): Promise<readonly Rejection[] | undefined> {
+  const { loaded, rendered } = source;
+  const record = await readApiRecord(api);
+  const outdated = findOutdatedDirectory(rendered.trust, [record]);
+  if (outdated)
+    return [{ field: 'pki/', what: outdatedDirectoryLines(outdated).join('; '), way: outdatedDirectoryHint(outdated) }];
+
+  const view = await lookThroughApi(api, { signal });
+  const server = serverIn((await api.get(CLUSTER_INFO_PATH, { signal }))?.data?.['kubeconfig'] ?? '');
+  const hasApiServers = [...view.pods.keys()].some((name) => name.startsWith('kube-apiserver-'));
+  if (!hasApiServers || !server) return undefined;
+
+  const nodes = rendered.fileSets.map((fileSet) => {
+    const { wanted, files } = buildNodeApiView(fileSet, { view, rendered: () => undefined, isRendered: () => false });
+    const now = readSettings(readerOf({ files }));
+    return { node: fileSet.node, now, wanted: readSettings(readerOf(wanted)), isChosen: true };
+  });
+  const comparison = { nodes, members: etcdNodesIn(view), isInstalled: true };
+  return [
+    ...(await findBootObstacles(source, comparison, new Map())),
+    ...(await networkRejections(api, loaded.cluster.networking)),
+    ...movedMachines(comparison),
+    ...movedEndpoint(source, formatHostPort(server)),
+  ];
+}
+
+export async function compareWithFirst(source: RenderedCluster, first: FirstSettings): Promise<readonly Rejection[]> {
+  const comparison = compareSettings(first, source, source.rendered.fileSets);
+  return [
+    ...otherAuthorities(source, first),
+    ...(await findBootObstacles(source, comparison, first.objects)),
+    ...movedMachines(comparison),
+    ...movedEndpoint(source, first.endpoint),
+  ];
+}
+
+function otherAuthorities({ rendered }: RenderedCluster, { nodes }: FirstSettings): readonly Rejection[] {
+  const records = [...nodes].map(([node, { contents }]) => recordInFiles(node, contents));
+  if (findOutdatedDirectory(rendered.trust, records)?.kind !== 'unrelated') return [];
+
+  const what = 'it has other CAs or keys than the running machines, so new machines would not join them';
+  const way =
+    'restore pki/ from git or a backup. With SSH, `bootstrap init --from-cluster` restores it in an empty directory';
+  return [{ field: 'pki/', what, way }];
+}
+
+/** Only for a node without etcd peers. The rules for etcd cover the others. */
+function movedMachines({ nodes, members }: FileComparison): readonly Rejection[] {
+  if (members.length > 1) return [];
+
+  return nodes.flatMap(({ node, now, wanted }) => {
+    const from = now && apiServerFlag(now, 'advertise-address');
+    const to = apiServerFlag(wanted, 'advertise-address');
+    if (!from || !to || from === to) return [];
+
+    const what = `${node} runs at ${from}, and a new machine at ${to} would not take its place`;
+    return [
+      { field: 'spec.nodes[].addresses', what, way: 'change the address of the machine, and run `bootstrap apply`' },
+    ];
+  });
+}
+
+function movedEndpoint(source: RenderedCluster, installed: string): readonly Rejection[] {
+  if (!hasApi(source.loaded.cluster) || endpointOf(source) === installed) return [];
+
+  const what = `the running machines use the API at ${installed}, and only new machines would use ${endpointOf(source)}`;
+  const way = 'run `bootstrap apply`, which gives the API servers certificates for it, and then moves their clients';
+  return [{ field: 'spec.controlPlaneEndpoint', what, way }];
+}
