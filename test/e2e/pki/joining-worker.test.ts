@@ -79,10 +79,10 @@ describe(SCENARIO, { timeout: 20 * 60_000 }, () => {
     const { status, stderr } = await bootstrap(...ROTATE);
     expect(status, stderr).toBe(76);
     expect(stderr).toContain('phase distrust was not started');
-    expect(stderr).toContain(`Node ${EARLY}: the client certificate of its kubelet was issued by the old CA`);
-    expect(stderr).toContain('generate the user-data again, and replace the machine');
+    expect(stderr).toContain(`${EARLY}: the client certificate of its kubelet was issued by the old CA`);
+    expect(stderr).toContain('bootstrap nodes replace --group pool1 --with PROGRAM');
     // the second one may have got its certificate before the controller-manager had the new key
-    expect([EARLY, LATE].filter((name) => stderr.includes(`Node ${name}`))).toEqual(await workersOfOldCa());
+    expect(/Pool pool1: (.*) must be replaced/.exec(stderr)?.[1]?.split(' and ')).toEqual(await workersOfOldCa());
   });
 
   test('it ends after the named machines are replaced, and both workers renew their Leases', async () => {

@@ -64,7 +64,12 @@ const machineFunctions = (guises: readonly string[]) => `set -e
 export RIG=${RIG} RIG_NO_CNI=1
 rig() { nsenter --target ${process.pid} --mount --net ${join(RIG_SCRIPTS, 'rig')} "$@"; }
 delete() { rig fresh $1; }
-create() { rig fresh $1; rig guise $1 no-kubelet no-login ${guises.join(' ')}; rig seed $1 ${TEMPLATE}; rig start $1; }`;
+create() {
+  rig fresh $1; rig guise $1 no-kubelet no-login ${guises.join(' ')}
+  # as in a cloud, its name does not lead the kubelet to its address
+  sed -i "/\\s$1$/d" $RIG/hosts/$1/upper/etc/hosts
+  rig seed $1 ${TEMPLATE}; rig start $1
+}`;
 
 /** Starts machines from the template, and waits until their Nodes are Ready. Nobody can log in to them. */
 export async function bootWorkers(names: readonly string[], guises: readonly string[] = []): Promise<void> {
