@@ -66,7 +66,7 @@ describe('a cluster of docs/examples', { timeout: 20 * 60_000 }, () => {
 
   test('restarts only the API servers for a value in one of their flags, as `plan --base` says', async () => {
     const { review, restarted } = await applyEdit({ 'spec.values.audit.days': 14 });
-    expect(review).toContain('restarts: kube-apiserver on cp1, cp2, cp3');
+    expect(review).toContain('restarts: kube-apiserver on each; nothing else stops');
     expect(restarted).toEqual(NAMES.map((node) => `kube-apiserver-${node}`));
     expect(await inHost('cp2', 'pgrep -a kube-apiserver')).toContain('--audit-log-maxage=14');
   });
