@@ -7,7 +7,7 @@ import { FUNCTIONS } from './functions.ts';
 import { type Context, EMITTERS, INSERTING_HELPERS } from './helpers.ts';
 import { findExcess, newTally, type Tally, type TemplateProblem } from './limits.ts';
 import { lintTemplate, lintWholeValues } from './lint.ts';
-import { hasOldSyntax, markLines, rewrite, trimClosingTag } from './rewrite.ts';
+import { hasNewSyntax, keepsIndentation, markLines, rewrite, trimClosingTag } from './rewrite.ts';
 import { type Call, callsIn, isPartial, nameOf } from './syntax-tree.ts';
 import { type Partials, type TemplateKind, type TemplateText, templatePlace } from './template.ts';
 import { type Flags, flagLines, usedNames } from './uses.ts';
@@ -73,7 +73,9 @@ export function compileTemplate(file: string, source: string, kind: TemplateKind
   const parsed = parseWithPartials({ file, text: source }, kind, partials);
   const flags = flagsOf(parsed);
   const names = [...new Set(parsed.flatMap(({ ast }) => usedNames(ast)))];
-  const warnings = parsed.flatMap(adjustBlocks);
+  const isOld = isOldTemplate(parsed, names);
+  const warnings = parsed.flatMap((each) => (isOld ? keepOldResults(each, kind) : []));
+  if (!isOld) parsed.forEach(trimClosingTags);
 
   const functions = Object.fromEntries([...FUNCTIONS].map(([name, { run }]) => [name, run]));
   const helpers = { ...INSERTING_HELPERS, ...BLOCK_HELPERS, ...functions };
@@ -151,13 +153,30 @@ function flagsOf(parsed: readonly Parsed[]): Flags {
   return flagsByName.get('') ?? {};
 }
 
-/** Corrects the whitespace of blocks, and removes each `else` that earlier releases did not render. */
-function adjustBlocks({ file, text, ast }: Parsed): readonly Diagnostic[] {
+/** Whether version 0.6 could fill this template. It then keeps its result, even a surprising one: a changed file restarts processes. */
+function isOldTemplate(parsed: readonly Parsed[], names: readonly string[]): boolean {
+  // the template of kube-vip has always had its own `nodes`
+  const listsNodes = names.includes('nodes') && !parsed[0]?.file.endsWith('cluster/kube-vip.yaml.hbs');
+  return (
+    !listsNodes && !names.includes('controlPlaneNodes') && !parsed.some(({ ast }) => callsIn(ast).some(hasNewSyntax))
+  );
+}
+
+function trimClosingTags({ text, ast }: Parsed): void {
+  const lines = text.split('\n');
+  for (const block of callsIn(ast)) if (keepsIndentation(block, lines)) trimClosingTag(block);
+}
+
+/** Removes the `else` of each loop, and warns about results that are probably not intended. */
+function keepOldResults({ file, text, ast }: Parsed, kind: TemplateKind): readonly Diagnostic[] {
   const lines = text.split('\n');
   const warnings: Diagnostic[] = [];
   for (const block of callsIn(ast)) {
-    trimClosingTag(block, lines);
-    if (nameOf(block.path) !== 'each' || !block.inverse || !hasOldSyntax(block)) continue;
+    if (kind === 'yaml' && keepsIndentation(block, lines)) {
+      const message = 'after {{else if}}, the indentation of this tag can shift the next line';
+      warnings.push(warningAt(templatePlace(file, block.loc.end.line, 1), message, 'remove the spaces before it'));
+    }
+    if (nameOf(block.path) !== 'each' || !block.inverse) continue;
 
     block.inverse = { ...block.inverse, body: [], chained: false };
     const hint = 'to render it for an empty list, add "as |item|" to the end of the opening tag';
@@ -189,12 +208,13 @@ function parseProblem(error: unknown, kind: TemplateKind): TemplateProblem {
   const [, onLine] = /on line (\d+)/.exec(text) ?? [];
   const [, atLine, atColumn] = / - (\d+):(\d+)$/.exec(text) ?? [];
 
+  const place = { line: Number(onLine ?? atLine ?? 1), column: Number(atColumn ?? 0) + 1 };
+  // as at the end of `{"a": {{yaml b}}}`
+  if (text.includes("got 'CLOSE_UNESCAPED'") || text.includes("got 'CLOSE_RAW_BLOCK'"))
+    return { ...place, message: 'Handlebars cannot read "}}}"; put a space after the tag: "}} }"' };
+
   const forms = text.includes('../this')
     ? '.. for the item of the outer loop'
     : `{{${EMITTERS[kind][0]} values.NAME}}, {{#if values.NAME}} … {{else}} … {{/if}}, or \\{{ for the text "{{"`;
-  return {
-    line: Number(onLine ?? atLine ?? 1),
-    column: Number(atColumn ?? 0) + 1,
-    message: `Handlebars cannot read this tag; write ${forms}`,
-  };
+  return { ...place, message: `Handlebars cannot read this tag; write ${forms}` };
 }

@@ -112,7 +112,7 @@ export interface Context {
 }
 
 /** The last argument of each Handlebars helper. rewrite.ts fills `hash`; `of` has the names of the other arguments. */
-export interface HelperOptions {
+interface HelperOptions {
   readonly name: string;
   readonly hash: { readonly of: string; readonly [option: string]: string };
   readonly loc: { readonly source?: string; readonly start: { readonly line: number; readonly column: number } };

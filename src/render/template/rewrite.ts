@@ -3,7 +3,6 @@ import {
   argumentsIn,
   type Body,
   type Call,
-  callsIn,
   isCall,
   isContent,
   isPartial,
@@ -89,25 +88,21 @@ export function markLines(program: Body, source: number): void {
   }
 }
 
-/**
- * Whether a block has only the syntax that version 0.6 accepted. Such a block keeps its result even where that is surprising, because a
- * changed file restarts processes.
- */
-export function hasOldSyntax(block: Call): boolean {
-  return ![block, ...callsIn(block.program), ...callsIn(block.inverse)].some((call) => {
-    const isOnOneLine = call.type === 'BlockStatement' && call.loc.start.line === call.loc.end.line;
-    const isNewTag = isPartial(call) || ['with', 'text', 'inline'].includes(nameOf(call.path));
-    return isOnOneLine || isNewTag || call.program?.blockParams?.length || call.params.some(isNewArgument);
-  });
+/** Whether a tag has syntax that version 0.6 rejected. */
+export function hasNewSyntax(call: Call): boolean {
+  const isOnOneLine = call.type === 'BlockStatement' && call.loc.start.line === call.loc.end.line;
+  const isNewTag = isPartial(call) || ['with', 'text', 'inline'].includes(nameOf(call.path));
+  return isOnOneLine || isNewTag || Boolean(call.program?.blockParams?.length) || call.params.some(isNewArgument);
 }
 
 const isNewArgument = (node: Node): boolean => isCall(node) || (isPath(node) && node.data);
 
-/** After `else if`, Handlebars leaves the indentation of the closing tag in the result, where it would shift the next line. */
-export function trimClosingTag(block: Call, lines: readonly string[]): void {
-  const isIndented = /^[ \t]+\{\{\/\w+\}\}\s*$/.test(lines[block.loc.end.line - 1] ?? '');
-  if (!block.inverse?.chained || !isIndented || hasOldSyntax(block)) return;
+/** After `else if`, Handlebars leaves the indentation of the closing tag in the result, where it shifts the next line. */
+export const keepsIndentation = (block: Call, lines: readonly string[]): boolean =>
+  Boolean(block.inverse?.chained) && /^[ \t]+\{\{\/\w+\}\}\s*$/.test(lines[block.loc.end.line - 1] ?? '');
 
+/** Removes the indentation of the closing tag from the last branch of a block. */
+export function trimClosingTag(block: Call): void {
   let branch: Body | undefined = block.inverse;
   while (branch?.chained) {
     const inner = branch.body[0] as Call;

@@ -1,6 +1,6 @@
 import { describe, expect, test } from 'vitest';
-import { originIn } from '../../../src/render/template/fill.ts';
 import { compileTemplate } from '../../../src/render/template/compile.ts';
+import { originIn } from '../../../src/render/template/fill.ts';
 import { describeOrigin } from '../../../src/util/errors.ts';
 import { fill, templateFor } from './fill.ts';
 
@@ -121,6 +121,7 @@ describe('an error shows a form that works', () => {
     ['{{word (join values.list "a")}}', /has an item with "a"/],
     ['{{word (join values.list "\\n")}}', /one item on each line/],
     ['{{word (upper values.site)}}', /helpers in parentheses are eq, /],
+    ['{a: {{word values.site}}}', /put a space after the tag/],
     ['{{word values.owner}}', /\{\{text\}\} for free text/],
   ])('for %j', (text, expected) => {
     expect(words(text)).toMatch(expected);
@@ -151,9 +152,14 @@ test('the place of a tag is judged in the branch that is rendered', () => {
 test('an indented closing tag after `else if` does not shift the next line', () => {
   const text = 'a:\n  {{#if (eq values.site "us")}}\n  b: 1\n  {{else if values.list}}\n  b: 2\n  {{/if}}\nc: 3\n';
   expect(yaml(text)).toBe('a:\n  b: 2\nc: 3\n');
+
+  const loop = '{{#each nodes}}\n  {{#if group}}\n- a\n  {{else if name}}\n- b\n  {{/if}}\n{{/each}}\n';
+  expect(yaml(loop)).toBe('- b\n- b\n- b\n');
 });
 
-test('blocks in the syntax of earlier releases keep their result', () => {
+test('templates of earlier releases keep their result', () => {
+  const indented = 'a:\n  {{#if values.off}}\n  b: 1\n  {{else if values.list}}\n  b: 2\n  {{/if}}\n';
+  expect(templateFor('/a.yaml', indented)(VALUES).warnings).toEqual([expect.stringMatching(/^t\.hbs:6:1: .*shift/)]);
   expect(words('{{#if values.off}}\na\n{{else if values.list}}\nb\n  {{/if}}\nc\n')).toBe('b\n  c\n');
 
   const loop = '{{#each values.nothing}}\na\n{{else}}\nb\n{{/each}}\n';
