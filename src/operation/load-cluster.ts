@@ -28,7 +28,7 @@ import { checkCluster } from '../render/render.ts';
 import { builtinTemplates } from '../render/template/builtin.ts';
 import { checkUserTemplates } from '../render/template/check.ts';
 import { fillSources } from '../render/template/sources.ts';
-import { TEMPLATE_NAMES } from '../render/template/template.ts';
+import { type Partials, TEMPLATE_NAMES } from '../render/template/template.ts';
 import { withUserTemplates } from '../render/template/user.ts';
 import { lockedFiles, type OwnAddons } from '../rollout/addons/plan-addons.ts';
 import {
@@ -44,6 +44,7 @@ import { shellQuoted } from '../util/posix-quote.ts';
 import { checkArchives, storeCharts } from './chart-archives.ts';
 import { inputDigest } from './input-digest.ts';
 import { loadAddons, loadCharts } from './load-addons.ts';
+import { findPartials } from './partials.ts';
 import { fillProfile } from './profile-template.ts';
 import { renderCharts } from './render-charts.ts';
 import {
@@ -379,8 +380,9 @@ export async function prepareRendering(
  * @param unfilled the cluster before the templates of its files, static pods and patches are filled in
  */
 async function loadRendering(space: Workspace, unfilled: Cluster) {
-  const { templates, broken, warnings, hasIdleSources } = await loadTemplates(space, unfilled);
-  const { cluster, names: sourceNames, diagnostics } = await fillSources(unfilled);
+  const partials = findPartials(space, unfilled.layers);
+  const { templates, broken, warnings, hasIdleSources } = await loadTemplates(space, unfilled, partials);
+  const { cluster, names: sourceNames, diagnostics } = await fillSources(unfilled, partials);
   const errors = diagnostics.filter(({ severity }) => severity === 'error');
   if (errors.length) broken.push({ kind: 'template', changesFiles: true, diagnostics: errors, error: undefined });
 
@@ -419,7 +421,7 @@ export async function withAddonWarnings(loaded: CheckedCluster): Promise<Checked
 }
 
 /** The built-in templates, replaced by those of the user in the order of {@link templateFolders}. */
-async function loadTemplates(space: Workspace, cluster: Cluster) {
+async function loadTemplates(space: Workspace, cluster: Cluster, partials: Partials) {
   let templates = builtinTemplates();
   const broken: BrokenPart[] = [];
   const sources: TemplateFile[] = [];
@@ -433,7 +435,8 @@ async function loadTemplates(space: Workspace, cluster: Cluster) {
     const add = async ({ name, file, source, read }: TemplateFile) => {
       if (name === 'cluster.yaml' && folder.source === 'profile')
         throw placedError(undefined, `${file} is in the wrong folder`, 'move it up, next to templates/');
-      templates = await withUserTemplates(templates, [{ name, file, source, text: read(), isOptional: isCommon }]);
+      const own = { name, file, source, text: read(), isOptional: isCommon };
+      templates = await withUserTemplates(templates, [own], partials);
     };
 
     try {

@@ -4,8 +4,11 @@ import { asText, at, itemsOf, type Tree } from '../tree.ts';
 /** The variables of our templates. */
 const OWN_VARIABLES = String.raw`values\.|node(?:Name|Address)|isControlPlane|clusterName|imageRepository|(?:kubernetes|emulated)Version`;
 
-const OWN_HELPER = /\{\{\s{0,9}(?:(?:yaml|word|flag) |#(?:if|unless) isControlPlane)/;
-const OWN_NAME = new RegExp(String.raw`\{\{[^{}]{0,200}\b(?:${OWN_VARIABLES})`);
+/** Other programs may have these names too, so they count only together with one of our helpers. */
+const CLUSTER_VARIABLES = String.raw`(?:nodes|controlPlane(?:Nodes|Endpoint)|endpoint(?:Host|Port)|(?:pod|service)Subnets|dnsDomain)\b`;
+
+const OWN_HELPER = /\{\{~?\s{0,9}(?:(?:yaml|word|text|flag) |#(?:if|unless) isControlPlane|#each controlPlaneNodes)/;
+const OWN_NAME = new RegExp(String.raw`\{\{[^{}]{0,200}\b(?:${OWN_VARIABLES}|${CLUSTER_VARIABLES})`);
 
 /** Whether a `.hbs` file is for bootstrap. It needs both a helper and a variable of ours: templates for other programs can match one. */
 export const isOwnTemplate = (text: string): boolean => OWN_HELPER.test(text) && OWN_NAME.test(text);

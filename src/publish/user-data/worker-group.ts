@@ -106,7 +106,7 @@ const invalidGroup = (group: string, why: string, hint: string): BootstrapError 
 
 /** A template tag that uses `nodeName` or `nodeAddress`, except in the flags that {@link groupEntry} removes. */
 const NODE_TAG =
-  /(?<!\\)\{\{\s*(?:yaml|word|flag(?! "(?:hostname-override|node-ip)"))[^{}]*[ /](nodeName|nodeAddress)\b/;
+  /(?<!\\)\{\{~?\s*(?:yaml|word|text|flag(?! "(?:hostname-override|node-ip)"))[^{}]*(?:[ /]|@root\.)(nodeName|nodeAddress)\b/;
 
 /** Warns about templates of the user that need the name or address of a machine, which a group does not have. */
 export function checkGroupTemplates(
