@@ -14,7 +14,7 @@ import { until } from './until.ts';
 
 export const POOL = 'pool1';
 /** The user-data that new machines get. */
-export const TEMPLATE = join(OUT, `${POOL}.yaml`);
+const TEMPLATE = join(OUT, `${POOL}.yaml`);
 const SHELF = join(HOME, 'packages');
 const PROGRAM = join(HOME, 'replace-machine');
 const CALLS = join(HOME, 'replaced-machines');
