@@ -50,13 +50,14 @@ function findFirewall(lines: readonly OwnLine[], { uses, stops }: Firewall): Own
 
 /**
  * The traffic that a node needs, and that the user's rules do not accept from all nodes. They say nothing about the `unmentioned`
- * traffic, and accept the `restricted` traffic only from other sources.
+ * traffic. They accept the `restricted` traffic only from other sources, or from sources that only the machine knows.
  */
 function missingTraffic(cluster: Cluster, node: ClusterNode, lines: readonly OwnLine[], firewall: Firewall) {
   const texts = simpleCommands(lines).map(({ text }) => text);
   const rules = texts.filter((text) => firewall.rule.test(text));
   const forAllPorts = rules.filter((rule) => accepts(rule) && !FOR_SOME_PORTS.test(rule));
   const isOpen = forAllPorts.some((rule) => FOR_ALL_SOURCES.test(rule)) || admitsAllNodes(cluster, forAllPorts);
+  const mayBeOpen = forAllPorts.some((rule) => HAS_UNKNOWN_SOURCE.test(rule) && !HAS_SOURCE.test(rule));
   // `for port in 2379 2380; do ufw allow $port; done`
   const loops = rules.some((rule) => rule.includes('$')) ? texts.filter((text) => /^for |^\w+=/.test(text)) : [];
 
@@ -67,7 +68,7 @@ function missingTraffic(cluster: Cluster, node: ClusterNode, lines: readonly Own
     const accepting = mentions.filter(accepts);
     const isAccepted =
       accepting.some((rule) => !HAS_SOURCE.test(rule)) || admitsAllNodes(cluster, [...accepting, ...forAllPorts]);
-    if (!mentions.length) unmentioned.push(traffic);
+    if (!mentions.length && !mayBeOpen) unmentioned.push(traffic);
     else if (!isAccepted) restricted.push(traffic);
   }
   return { unmentioned, restricted };
@@ -77,6 +78,8 @@ const accepts = (rule: string): boolean => !/\b(?:deny|reject)\b/.test(rule);
 
 const FOR_SOME_PORTS = /port|\bapp\b|\bservice\b|\bproto|-p |icmp|\bstate\b/;
 const FOR_ALL_SOURCES = /\bdefault allow(?: incoming)?$|\ballow in on (?!lo|cni|flannel|docker|tailscale|wg)\S+$/;
+/** A variable, or an interface such as that of a VPN. The cluster may be private behind it. */
+const HAS_UNKNOWN_SOURCE = /\bfrom \S*[$`]|\bon (?!lo\b|cni|flannel|docker)/;
 const HAS_SOURCE = /(?:\bfrom| -s| --source|\bsaddr|\bsource address)[ =](?!0\.0\.0\.0|::\/0)[\da-f]*[.:]/;
 
 /** Whether a rule is about this port or protocol. `8472/tcp` is not about UDP. */
@@ -90,19 +93,21 @@ function names(rule: string, traffic: string): boolean {
   return ranges.some(([, first, last = first]) => Number(first) <= Number(port) && Number(port) <= Number(last));
 }
 
-/** Whether these rules name an address or a range of every node. */
+/** Whether these rules name an address or a range of every node. Only a range can admit the workers of a pool. */
 function admitsAllNodes(cluster: Cluster, rules: readonly string[]): boolean {
   const sources = rules.flatMap((rule) => rule.split(/[ =,]/));
-  const isAdmitted = (address: string) =>
-    sources.some((source) =>
-      isAddress(source) ? sameAddress(source, address) : cidrsIn(source).some((range) => contains(range, address)),
-    );
-  // the placeholder of a pool has an address for documentation
-  return allNodes(cluster).every(
-    ({ role, addresses: [address] }) => isAdmitted(address) || isPlaceholder(role, address),
-  );
+  const ranges = sources.flatMap((source) => (isAddress(source) ? [] : cidrsIn(source)));
+  const isInRange = (address: string) => ranges.some((range) => contains(range, address));
+
+  const nodes = allNodes(cluster);
+  return nodes.every(({ role, addresses: [address], nodeSubnets: [subnet] }) => {
+    if (!isPlaceholder(role, address))
+      return isInRange(address) || sources.some((source) => isAddress(source) && sameAddress(source, address));
+    return subnet ? isInRange(subnet.replace(/\/.*/, '')) : nodes.some(({ addresses: [first] }) => isInRange(first));
+  });
 }
 
+/** The placeholder of a pool has an address for documentation. */
 const isPlaceholder = (role: ClusterNode['role'], address: string): boolean =>
   role === 'worker' && ['192.0.2.1', '2001:db8::1'].includes(address);
 
@@ -176,8 +181,8 @@ function* ufwWarnings(
   }
 
   if (restricted.length) {
-    const message = `your ufw rules do not allow ${listed(restricted, 20)} from all nodes, and the user-data does not widen them`;
-    yield warningAt(ufw.at, message, "allow these ports from the nodes' network too");
+    const message = `your ufw rules may not allow ${listed(restricted, 20)} from all nodes, and the user-data does not widen them`;
+    yield warningAt(ufw.at, message, "unless they do, allow these ports from the nodes' network too");
   }
 
   if (networking.plugin !== 'flannel')

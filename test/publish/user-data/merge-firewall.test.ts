@@ -38,6 +38,7 @@ describe('a merged file with ufw', () => {
     'write_files: [{path: /etc/ufw/ufw.conf, content: ENABLED=yes}]',
     `write_files: [{path: /opt/setup, encoding: b64, content: ${btoa('#!/bin/sh\nufw enable\n')}}]`,
     '#!/bin/sh\nufw \\\n  --force enable\n',
+    'runcmd: [ufw allow in on lo, ufw allow in on wg0 to any port 22, ufw allow from $ADMIN to any port 22]',
     'runcmd: [ufw allow 8472/tcp, ufw allow from 192.168.0.0/16, ufw allow from 10.0.0.0/24 to any port 22]',
   ])('gets rules for the cluster, and a warning that lists the ports: %j', (text) => {
     expect(openedPorts(text)).toEqual(ALL);
@@ -77,6 +78,28 @@ describe('a merged file with ufw', () => {
       );
     },
   );
+
+  test.each(['in on tailscale0', 'in on wg0', 'in on eth1 to any', 'from $NODES', 'from $(cat /etc/network)'])(
+    'opens no port, but warns, if `ufw allow %s` may keep the cluster private',
+    (rule) => {
+      const text = `#!/bin/sh\nufw allow ${rule}\nufw enable\n`;
+      expect(openedPorts(text)).toEqual([]);
+      expect(warningsFor(text)).toEqual([
+        expect.stringMatching(/may not allow 6443\/tcp, .* 8472\/udp from all nodes/),
+      ]);
+    },
+  );
+
+  test.each([
+    ['10.0.0.11 10.0.0.12 10.0.0.13', {}, true],
+    ['10.0.0.0/24', { nodeSubnet: '10.0.7.0/24' }, true],
+    ['10.0.0.0/16', { nodeSubnet: '10.0.7.0/24' }, false],
+    ['10.0.0.0/24', {}, false],
+  ])('lets the workers of a pool reach each other if it allows %s, with %j', async (sources, pool, needsRule) => {
+    const rules = sources.split(' ').map((source) => `ufw allow from ${source}`);
+    const made = await poolUserData({ ...SPEC, ...{ nodeGroups: { pool } } }, { own: own(`runcmd: [${rules}]`) });
+    expect(String(made).includes('port 8472')).toBe(needsRule);
+  });
 
   test('opens only the API on other addresses than that of the node', async () => {
     expect(scriptFor('packages: [ufw]')).toMatch(/to any port 6443 .*to 10\.0\.0\.11 port 8472 proto udp/s);
