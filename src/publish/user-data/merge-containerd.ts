@@ -42,7 +42,11 @@ export function containerdWarnings(
   const problem = `installs a containerd that can be too old for Kubernetes 1.${version.minor}, such as 1.6 on Debian 12`;
   if (installsPackages && mayReplaceContainerd(lines))
     return [
-      warningAt(line.at, `${problem}; the first boot then replaces it`, 'remove it: spec.packages installs containerd'),
+      warningAt(
+        line.at,
+        `${problem}; the first boot then replaces it if it finds a newer one`,
+        'remove it: spec.packages installs containerd',
+      ),
     ];
 
   const instead = installsPackages

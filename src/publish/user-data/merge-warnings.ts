@@ -107,8 +107,11 @@ const CRLF = {
 
 const USES_API =
   /\bkubectl (?:[^;&|]{0,200} )?(?:get|apply|create|wait|label|taint|annotate|patch|rollout|cluster-info)(?![\w.=-])|\bhelm (?:install|upgrade)\b/;
+/** In a loop, the request is often on a line of its own. */
+const CONNECTS_TO_API =
+  /(?:\b(?:curl|wget|nc|wait-for-it\S{0,3}) |\/dev\/tcp\/)[^;&|]{0,200}(?:\b6443\b|\/(?:readyz|livez)\b|:8443\/(?:healthz|version))/;
 const WAITS_FOR_NODE =
-  /(?:\b(?:until|while) |\b(?:curl|wget|nc|wait-for-it\S{0,3}) (?=.{0,200}(?:--retry|&& break|6443 -t))).{0,200}(?:\b(?:6443|1025\d|1024[89]|kube-apiserver)\b|(?<!\/bin\/\S{0,30})\bkubectl |is-active .{0,20}kubelet|\/etc\/kubernetes\/|\/run\/flannel\/)/;
+  /(?:\b(?:until|while) |\b(?:curl|wget|nc) (?=.{0,200}(?:--retry|&& break))).{0,200}(?:\b(?:6443|1025\d|1024[89]|kube-apiserver)\b|(?<!\/bin\/\S{0,30})\bkubectl |is-active .{0,20}kubelet|\/etc\/kubernetes\/|\/run\/flannel\/)/;
 const IN_BACKGROUND = /\bsystemd-run\b|[^&]&\s{0,9}$|^\s{0,99}(?:echo [^|;&]*$|Exec\w+=)/;
 
 interface ScriptRule {
@@ -146,7 +149,7 @@ const SCRIPT_RULES: readonly ScriptRule[] = [
     hint: 'remove it: the user-data sets up the node',
   },
   {
-    pattern: new RegExp([USES_API, WAITS_FOR_NODE].map(({ source }) => source).join('|')),
+    pattern: new RegExp([USES_API, CONNECTS_TO_API, WAITS_FOR_NODE].map(({ source }) => source).join('|')),
     except: IN_BACKGROUND,
     message: 'needs Kubernetes, but the node is installed only after this command: it fails, or waits forever',
     hint: 'start it with `systemd-run --no-block`, or put the objects into addons/',

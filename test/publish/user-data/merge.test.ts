@@ -175,6 +175,16 @@ describe('a user-supplied cloud-config', () => {
       'runcmd: [curl --retry 5 -O https://a/bin/kubectl]',
     ],
     [
+      'runcmd: ["while true; do\\n  if curl -k https://a:6443/healthz; then break; fi\\ndone"]',
+      'waits forever',
+      'runcmd: [apt-get install curl && ufw allow 6443]',
+    ],
+    [
+      'runcmd: ["until curl -k https://a:8443/readyz; do sleep 1; done"]',
+      'waits forever',
+      'runcmd: ["until curl https://a:8443/agent.sh; do sleep 1; done"]',
+    ],
+    [
       'bootcmd: ["until test -f /etc/kubernetes/admin.conf; do :; done"]',
       'waits forever',
       'runcmd: [mkdir /etc/kubernetes/a]',
