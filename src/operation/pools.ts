@@ -11,7 +11,7 @@ import { certificatesIn } from '../pki/x509/certificate.ts';
 import { groupEntry, lacksGroup } from '../publish/user-data/worker-group.ts';
 import { fillSources } from '../render/template/sources.ts';
 import type { Partials } from '../render/template/template.ts';
-import { BootstrapError } from '../util/errors.ts';
+import { BootstrapError, type Diagnostic, describeDiagnostic } from '../util/errors.ts';
 import { sha256 } from '../util/sha256.ts';
 import { compareTexts } from '../util/text.ts';
 import type { ClusterDirectory } from './cluster-directory.ts';
@@ -49,7 +49,7 @@ export async function desiredPools(
   const partials = sourceTemplates.length ? findPartials(space, loaded.cluster.layers) : undefined;
   for (const unfilled of workers) {
     const { name } = unfilled;
-    const { cluster, node } = await withWorker({ ...loaded.cluster, sourceTemplates }, unfilled, partials);
+    const { cluster, node, error } = await withWorker({ ...loaded.cluster, sourceTemplates }, unfilled, partials);
     const settings = poolSettings({ space, cluster, context: loaded.context, node });
 
     const secrets: unknown[] = [];
@@ -61,7 +61,7 @@ export async function desiredPools(
       endpoint: publicDigest(settings.endpoint),
       secrets: secretsDigest(cluster, pki, secrets),
     };
-    pools.set(name, { name, values, ...aboutVersion, obstacle: obstacleOf(loaded.cluster, name) });
+    pools.set(name, { name, values, ...aboutVersion, obstacle: obstacleOf(loaded.cluster, name, error) });
   }
   return pools;
 }
@@ -92,15 +92,20 @@ function manifestsOf({ spec, controlPlaneNodes: [first] }: Cluster, base: string
   return manifests;
 }
 
-/** Adds the worker of a pool like `user-data` does, and fills its templates, which can list the other nodes. */
+/**
+ * Adds the worker of a pool like `user-data` does, and fills its templates, which can list the other nodes.
+ * @returns also the first error in these templates. Loading the cluster file fills only those of listed nodes
+ */
 async function withWorker(cluster: Cluster, unfilled: ClusterNode, partials: Partials | undefined) {
   const others = cluster.workers.filter(({ name }) => name !== unfilled.name);
-  const { cluster: filled } = await fillSources({ ...cluster, workers: [...others, unfilled] }, partials);
-  return { cluster: filled, node: filled.workers.at(-1) ?? unfilled };
+  const { cluster: filled, diagnostics } = await fillSources({ ...cluster, workers: [...others, unfilled] }, partials);
+  const error = diagnostics.find(({ severity }) => severity === 'error');
+  return { cluster: filled, node: filled.workers.at(-1) ?? unfilled, error };
 }
 
-function obstacleOf(cluster: Cluster, name: string): string | undefined {
+function obstacleOf(cluster: Cluster, name: string, templateError: Diagnostic | undefined): string | undefined {
   if (lacksGroup(cluster, name)) return `add \`${name}: {}\` to spec.nodeGroups, which lacks this group`;
+  if (templateError) return `fix this error first: ${describeDiagnostic(templateError)}`;
 
   try {
     groupEntry(cluster, name);

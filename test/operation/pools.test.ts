@@ -283,6 +283,17 @@ test('a pool whose group was removed gets the advice to add one, without which `
   expect(advice.join()).toContain('add `pool1: {}` to spec.nodeGroups');
 });
 
+test('an error in a template that only a pool uses must be fixed before its workers are replaced', async () => {
+  const files = { 'templates/files/site.yaml.hbs': 'site: {{yaml values.site}}\n' };
+  const spec = (values: object) =>
+    group({ values, files: [{ path: '/etc/site.yaml', source: 'files/site.yaml.hbs' }] });
+  const working = await directoryOf(spec({ site: 'a' }), files);
+  expect((await poolIn(working)).obstacle).toBeUndefined();
+
+  const advice = await poolsLeftBehind(await directoryOf(spec({ side: 'a' }), files), PKI, [await workerOf(working)]);
+  expect(advice.join()).toMatch(/fix this error first: .*site\.yaml\.hbs:1.*values\.site.*Then give new machines/s);
+});
+
 test('listed and control-plane nodes are in no pool, and labels that record nothing are unknown', async () => {
   const node = (name: string, pool?: string): Node => ({
     metadata: { name, labels: pool ? { 'bootstrap/pool': pool } : {} },
