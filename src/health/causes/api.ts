@@ -67,7 +67,6 @@ function partsBehindEndpoint({ hasVirtualIp, hasResponded }: EndpointFailure): r
   return parts;
 }
 
-/** Causes in the API, its objects and its endpoint. */
 /** Nodes that the cluster file does not list. Their machines may have no SSH. */
 interface UnlistedDown {
   /** The one that has been down for the longest time is the first. */
@@ -80,6 +79,7 @@ interface UnlistedDown {
   readonly outdatedPool: string | undefined;
 }
 
+/** Causes in the API, its objects and its endpoint. */
 export const API_CAUSES = {
   'webhook-fails': cause<Admission & RejectedWrites>({
     code: 'admission',

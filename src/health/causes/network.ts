@@ -231,10 +231,12 @@ export const NETWORK_CAUSES = {
       const registered = workers.length > 1 ? 'they have registered addresses' : 'it has registered an address';
       return `the pods on ${listed(names, 5)} cannot be reached: ${registered} outside the nodes' network ${network}`;
     },
-    repair: ({ pool, network, vxlanPort }) => {
+    repair: ({ pool, workers, network, vxlanPort }) => {
       const name = pool || 'NAME';
+      // workers in no pool are never outdated, so they must be named
+      const nodes = pool ? [] : workers.slice(0, 5).map(({ node }) => node);
       const traffic = vxlanPort ? `UDP port ${vxlanPort}` : 'the traffic of the pod network';
-      return `set spec.nodeGroups.${name}.nodeSubnet to ${network}, ${replaceAdvice({ name })}. If the machines have no address there, allow ${traffic} between both networks instead`;
+      return `set spec.nodeGroups.${name}.nodeSubnet to ${network}, ${replaceAdvice({ name }, nodes)}. If the machines have no address there, allow ${traffic} between both networks instead`;
     },
     breaks: ({ explainsLosses }) => (explainsLosses ? ['tunnels'] : []),
     identity: ({ pool }) => `outside ${pool}`,

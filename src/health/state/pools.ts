@@ -100,11 +100,15 @@ export const comparesVersion = ({ hasDefaultVersion, isUpgrading }: DesiredPool)
 export const kubeletVersionOf = (node: Node): string =>
   (node.status?.nodeInfo?.kubeletVersion ?? '').replace(/\+.*/, '');
 
-/** The command that replaces the outdated workers of a pool. */
-export const replaceCommand = (pool: string): string => `bootstrap nodes replace --group ${pool} --with PROGRAM`;
+/** The command that replaces these Nodes by workers of a pool; by default, its outdated workers. */
+export const replaceCommand = (pool: string, nodes: readonly string[] = []): string =>
+  ['bootstrap nodes replace', ...nodes, `--group ${pool} --with PROGRAM`].join(' ');
 
 /** The advice for a pool with outdated workers, as a sentence without a capital letter and a period. */
-export function replaceAdvice({ name, obstacle }: Pick<DesiredPool, 'name' | 'obstacle'>): string {
-  const steps = `give new machines the output of \`bootstrap user-data --workers ${name}\`, and run \`${replaceCommand(name)}\``;
+export function replaceAdvice(
+  { name, obstacle }: Pick<DesiredPool, 'name' | 'obstacle'>,
+  nodes?: readonly string[],
+): string {
+  const steps = `give new machines the output of \`bootstrap user-data --workers ${name}\`, and run \`${replaceCommand(name, nodes)}\``;
   return obstacle ? `${obstacle}. Then ${steps}` : steps;
 }

@@ -313,10 +313,10 @@ describe('an error with the layer, the message of its component and the fix', ()
 });
 
 describe('a worker of a pool', () => {
-  function withWorker(address: string, pool = {}): Given {
+  function withWorker(address: string, pool = {}, labels: JsonMap = { 'bootstrap/pool': 'pool1' }): Given {
     const worker = nodeObject('w9');
     const status = { ...(worker['status'] as JsonMap), addresses: [{ type: 'InternalIP', address }] };
-    const metadata = { name: 'w9', labels: { 'bootstrap/pool': 'pool1' } };
+    const metadata = { name: 'w9', labels };
     return {
       spec: { ...FLANNEL, nodeGroups: { pool1: pool } },
       nodes: [...NODES.map((name) => nodeObject(name)), { ...worker, metadata, status }],
@@ -334,6 +334,11 @@ describe('a worker of a pool', () => {
     expect(shown(await observe(given))).toMatch(
       /w9 \(203\.0\.113\.9\).*network 10\.0\.0\.0\/24.*pool1\.nodeSubnet to 10\.0\.0\.0\/24.*nodes replace --group pool1/s,
     );
+  });
+
+  test('is named in that command if it has no labels, because it is never outdated', async () => {
+    const given = { ...withWorker('203.0.113.9', {}, {}), probe: toWorker };
+    expect(shown(await observe(given))).toContain('nodes replace w9 --group NAME');
   });
 
   test.each<[string, Given, string[]]>([
