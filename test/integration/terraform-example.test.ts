@@ -103,6 +103,9 @@ esac`,
     expect(run(0, `${policy}\nterraform apply`).done).toEqual(['objects']);
     expect(run(0, `rm ${home}/token\n./replace-worker.sh w1`).done.sort()).toEqual(['create w1', 'delete w1', 'token']);
     expect(run(1, './replace-worker.sh cp1').output).toContain('cp1 is not a worker');
+    const cp1 = `'module.control_plane["cp1"].terraform_data.machine'`;
+    const tainted = run(0, `terraform taint ${cp1}\n./replace-worker.sh w1 && exit 1\nterraform untaint ${cp1}`);
+    expect(tainted).toEqual({ output: expect.stringContaining('has pending changes'), done: [] });
 
     const files = 'find cluster -type f | sort | xargs cksum';
     const unchanged = `rm -r cluster/nodes\n${files} >../files\nterraform plan -detailed-exitcode\n${files} | cmp - ../files`;

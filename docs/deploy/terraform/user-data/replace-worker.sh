@@ -13,6 +13,12 @@ if [ -z "$name" ]; then
   exit 1
 fi
 
+# -target includes what a worker depends on, and nobody has reviewed this apply
+"$terraform" plan -detailed-exitcode -input=false -lock-timeout=30m -target module.control_plane || {
+  echo "The control plane has pending changes, or its plan has failed. Run \`$terraform apply\` first." >&2
+  exit 1
+}
+
 module="module.worker[\"$name\"]"
 resources=$("$terraform" state list)
 set --
