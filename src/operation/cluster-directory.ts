@@ -35,8 +35,11 @@ export interface RenderedDirectory extends Certificates {
   readonly expiring: readonly Expiring[];
   /** Call this before the files leave the directory: clients may then use their endpoint. Undefined in a dry run. */
   readonly markApplied?: () => void;
-  /** Call this after a rollout, with the nodes that have got their renewed certificates. Undefined in a dry run. */
-  readonly markDelivered?: (nodes: readonly string[]) => Promise<void>;
+  /**
+   * Call this after a rollout, with the nodes that have got their renewed certificates. Undefined in a dry run.
+   * @param toControlPlane it included a control-plane node, and not only workers or API objects
+   */
+  readonly markDelivered?: (nodes: readonly string[], toControlPlane: boolean) => Promise<void>;
 }
 
 /** A cluster directory with its checked cluster file. */

@@ -106,15 +106,19 @@ const lasts = ({ expires }: CreatedToken, { ttl, now }: Pick<TokenOptions, 'ttl'
   expires === undefined || (ttl > 0 && Date.parse(expires) >= now.getTime() + ttl * 1000);
 
 /**
- * The token for a purpose. While it exists, each call returns the same one, and extends its lifetime to `ttl`. It never shortens it,
- * because earlier user-data relies on it.
+ * The token for a purpose. While it exists, each call returns the same one, and extends its lifetime to `ttl`. Only `mayShorten`
+ * shortens it, because earlier user-data relies on it.
  * @throws BootstrapError `failed` if the kube-apiserver rejects it
  */
-export async function extendToken(api: ObjectApi, purpose: string, options: TokenOptions): Promise<CreatedToken> {
+export async function extendToken(
+  api: ObjectApi,
+  purpose: string,
+  options: TokenOptions & { readonly mayShorten?: boolean },
+): Promise<CreatedToken> {
   const id = idFor(purpose);
   const found = await findToken(api, id);
   if (!found) return createToken(api, { ...options, id, description: purpose });
-  if (lasts(found, options)) return found;
+  if (!options.mayShorten && lasts(found, options)) return found;
 
   const expires = expiryOf(options);
   const data = { expiration: expires === undefined ? null : base64(expires) };

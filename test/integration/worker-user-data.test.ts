@@ -1,4 +1,4 @@
-// @module-tag slow: 22 s
+// @module-tag slow: 28 s
 import { spawnSync } from 'node:child_process';
 import { readFileSync } from 'node:fs';
 import { join } from 'node:path';
@@ -41,6 +41,17 @@ describe.runIf(needTool('etcd') && needTool('kube-apiserver'))('`user-data --wor
     expect(await review('--workers', 'pool')).toMatch(/"needsRun": false/);
     expect(await tokens()).toEqual(before);
     expect(snapshot(join(api.dir, 'user-data'))).toEqual(files);
+  });
+
+  test('shortens the life of a token only for --ttl', async () => {
+    const daysLeft = async (...args: readonly string[]) => {
+      const output = await api.run(0, 'user-data', '--workers', 'pool', '-o', 'json', ...args);
+      return Math.round((Date.parse(/"expires": "(.*?)"/.exec(output)?.[1] ?? '') - Date.now()) / 86_400_000);
+    };
+    expect(await daysLeft('--ttl', '365d')).toBe(365);
+    expect(await daysLeft()).toBe(365);
+    expect(await daysLeft('--ttl', '1d')).toBe(1);
+    expect(await daysLeft()).toBe(7);
   });
 
   const PODS = '/api/v1/namespaces/kube-system/pods';
@@ -130,5 +141,19 @@ describe.runIf(needTool('etcd') && needTool('kube-apiserver'))('`user-data --wor
     expect(output).toContain('do not get the label node-role.kubernetes.io/pool');
     expect(output).not.toContain('hunter2');
     expect(await api.run(64, 'user-data', '--workers', 'pool', '--secrets', 'none')).not.toContain('no keys');
+  });
+
+  test('warns of a new version until the API servers have it, whichever copy of the directory has applied it', async () => {
+    const pool = () => api.run(0, 'user-data', '--workers', 'pool');
+    api.setSpec({});
+    await api.run(0, 'user-data');
+    api.setSpec({ kubernetesVersion: 'v1.35.10' });
+    await api.run(0, 'render');
+    await api.apply();
+    expect(await api.run(0, 'user-data')).toContain('an upgrade needs SSH');
+    expect(await pool()).toContain('an upgrade needs SSH');
+
+    for (const component of ['kube-apiserver', 'kube-controller-manager', 'etcd']) await mirror(component);
+    expect(await pool()).not.toContain('cannot change');
   });
 });

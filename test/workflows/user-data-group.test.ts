@@ -37,7 +37,7 @@ staticPods: [{via: ${via}, manifest: ${pod}}]`),
     {
       onKey() {},
       onRendered() {},
-      async compare() {},
+      compare: async () => false,
       openGroup: async () => ({
         token: { id: 'abcdef', token: 'abcdef.0123456789abcdef', expires: undefined, isNew: true },
         isDue: false,

@@ -18,7 +18,12 @@ import {
   type UserDataResult,
 } from '../../workflows/user-data/generate.ts';
 import { checkRequest, type UserDataRequest } from '../../workflows/user-data/request.ts';
-import { decodeSettings, type FirstSettings, rejectSplit } from '../../workflows/user-data/running-cluster.ts';
+import {
+  decodeSettings,
+  type FirstSettings,
+  findSplitsInApi,
+  rejectSplit,
+} from '../../workflows/user-data/running-cluster.ts';
 import { TO_STDOUT } from '../../workflows/user-data/write-files.ts';
 import type { OptionsOf } from '../command-parts.ts';
 import type { USER_DATA_OPTIONS } from '../definitions/create.ts';
@@ -84,7 +89,7 @@ function requestOf(
 }
 
 function hooksOf(
-  { ttl = '7d', dryRun = false }: UserDataOptions,
+  { ttl, workers, dryRun = false }: UserDataOptions,
   first: FirstSettings | undefined,
   io: Io,
 ): UserDataHooks {
@@ -100,11 +105,13 @@ function hooksOf(
       // report these now, because this run may still fail
       reportDiagnostics([...(saved?.newKeys ?? []), ...needsApply], io);
     },
-    async compare(source) {
-      if (first) await withRun(io, { command: COMMAND }, (run) => rejectSplit(run, source, first));
+    async compare(source, hasWarnings) {
+      if (first) return withRun(io, { command: COMMAND }, (run) => rejectSplit(run, source, first));
+      if (workers === undefined || !hasWarnings) return false;
+      return (await withRun(io, { command: COMMAND }, (run) => findSplitsInApi(run, source)))?.length === 0;
     },
     async openGroup(group, source) {
-      const options = { ttl: parseTime('--ttl', ttl) / 1000, dryRun };
+      const options = { ttl: parseTime('--ttl', ttl ?? '7d') / 1000, mayShorten: ttl !== undefined, dryRun };
       const access = await withRun(io, { command: COMMAND }, (run) => openGroup(run, source, group, options));
       const { token } = access;
       // report a new token now, because this run may still fail, and the next one only extends the token

@@ -101,7 +101,7 @@ export const USER_DATA_OPTIONS = {
     text: 'one file for any number of workers, for example of an autoscaler; run it again to extend their bootstrap token',
     conflicts: ['node', 'iso'],
   },
-  '--ttl <time>': 'with --workers: minimum lifetime of the bootstrap token; 0 = never expires (default: 7d)',
+  '--ttl <time>': 'with --workers: lifetime of the bootstrap token; 0 = never expires (default: at least 7d)',
   '--format <format>': { text: 'format of the user-data', choices: USER_DATA_FORMATS, default: 'cloud-config' },
   '--provider <name>': {
     text: 'cloud provider; sets size limits and file formats',

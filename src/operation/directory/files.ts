@@ -105,8 +105,8 @@ export async function renderFiles(
   return {
     ...rendered,
     markApplied: () => markApplied(space),
-    markDelivered(names) {
-      forgetInstalled(space);
+    markDelivered(names, toControlPlane) {
+      if (toControlPlane && !context.onlyCertificates) forgetInstalled(space);
       return markDelivered(openPlainStore(space.dir), names);
     },
   };

@@ -105,7 +105,7 @@ async function carryOutPlan(
   }
 
   const { results } = context;
-  await input.rendered.markDelivered?.(listDeliveredNodes(input, plan, results.revisions));
+  await input.rendered.markDelivered?.(listDeliveredNodes(input, plan, results.revisions), plan.nodes.length > 0);
   return { ...results, revisions: mapInOrderOf(plan.fileOrder, results.revisions), plan, unreached: input.unreached };
 }
 

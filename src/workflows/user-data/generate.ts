@@ -64,8 +64,12 @@ export interface GroupAccess {
 export interface UserDataHooks {
   onKey(generated: number): void;
   onRendered(rendering: UserDataRendering): void;
-  /** For `--compare`. @throws to reject the rendered files */
-  compare(cluster: RenderedCluster): Promise<void>;
+  /**
+   * Compares with the running cluster, for `--compare`, or to check the warnings of a run that connects anyway.
+   * @returns true if the API shows that new machines would fit in
+   * @throws to reject the rendered files
+   */
+  compare(cluster: RenderedCluster, hasWarnings: boolean): Promise<boolean>;
   /** Calls {@link openGroup}. */
   openGroup(group: string, cluster: RenderedCluster): Promise<GroupAccess>;
 }
@@ -82,10 +86,11 @@ export async function generateUserData(
 ): Promise<UserDataResult> {
   const { nodes, group, dryRun } = request;
   const rendering = await renderForUserData({ space, loaded }, request, hooks.onKey);
-  const { rendered, saved, needsApply } = rendering;
+  const { rendered, saved } = rendering;
   const desired = { space, loaded, rendered };
-  await hooks.compare(desired);
-  hooks.onRendered(rendering);
+  // a pipeline or another copy of the directory may have applied the change
+  const needsApply = (await hooks.compare(desired, rendering.needsApply.length > 0)) ? [] : rendering.needsApply;
+  hooks.onRendered({ ...rendering, needsApply });
 
   const { token, isDue = false, oldestApi } = group === undefined ? NO_GROUP : await hooks.openGroup(group, desired);
   const { source, warnings: ofVersion } = await limitToApi(desired, request.clusterOptions, oldestApi);
@@ -132,19 +137,24 @@ function unsavedToken({ loaded: { cluster } }: RenderedCluster, group: string | 
 /**
  * Creates or extends the bootstrap token for the workers of a group, and reads the version of the API servers.
  * @param ttl in seconds; 0 = never expires
+ * @param mayShorten the user has given the `ttl`
  */
 export function openGroup(
   run: Run,
   source: RenderedCluster,
   group: string,
-  { ttl, dryRun }: { readonly ttl: number; readonly dryRun: boolean },
+  { ttl, mayShorten, dryRun }: { readonly ttl: number; readonly mayShorten: boolean; readonly dryRun: boolean },
 ): Promise<GroupAccess> {
   const purpose = `workers ${group}`;
   const options = { ttl, now: new Date(), random: randomBytes };
   return withDirectApiChange(run, source, async (api, record) => {
     const oldestApi = await oldestApiServer(api, source, run.signal);
     if (dryRun) return { ...(await previewToken(api, purpose, options)), oldestApi };
-    return { token: await record(() => extendToken(api, purpose, options)), isDue: false, oldestApi };
+    return {
+      token: await record(() => extendToken(api, purpose, { ...options, mayShorten })),
+      isDue: false,
+      oldestApi,
+    };
   });
 }
 

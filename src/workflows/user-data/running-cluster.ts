@@ -3,15 +3,17 @@ import type { ApiClient } from '../../clients/api-client.ts';
 import { ignoreProbeError } from '../../clients/probe-error.ts';
 import {
   findOutdatedDirectory,
+  type GenerationRecord,
   outdatedDirectoryHint,
   outdatedDirectoryLines,
   readApiRecord,
   recordInFiles,
 } from '../../health/state/generations.ts';
-import { lookThroughApi } from '../../health/state/through-api.ts';
+import { type ApiView, lookThroughApi } from '../../health/state/through-api.ts';
 import { formatHostPort } from '../../kubernetes/values/addresses.ts';
 import { tryDirectApi } from '../../operation/api-fallback.ts';
 import type { RenderedCluster } from '../../operation/cluster-directory.ts';
+import { rosterOf } from '../../operation/directory/certificates.ts';
 import {
   compareSettings,
   desiredSettings,
@@ -22,14 +24,19 @@ import {
 } from '../../operation/directory/installed-settings.ts';
 import { isIrreplaceable } from '../../operation/directory/new-keys.ts';
 import type { Run } from '../../operation/run.ts';
+import { endsWithState, rosterEntry } from '../../pki/records/generation.ts';
+import { readJournal } from '../../pki/rotation/overlay.ts';
+import { openPkiStore } from '../../pki/store.ts';
 import { serverIn } from '../../render/credentials/kubeconfig.ts';
-import { hasApi, machinesPlace } from '../../render/view/common.ts';
+import { PORTS } from '../../render/layout.ts';
+import { hasApi, loopback, machinesPlace } from '../../render/view/common.ts';
+import { encryptionFlag } from '../../rollout/changes/etcd.ts';
 import { networkRejections } from '../../rollout/changes/network.ts';
 import { rejectAll } from '../../rollout/changes/reject-changes.ts';
 import type { Rejection } from '../../rollout/changes/rejection.ts';
 import { apiServerFlag } from '../../rollout/changes/releases.ts';
 import { readerOf, readSettings } from '../../rollout/changes/settings.ts';
-import type { FileComparison } from '../../rollout/changes/without-apply.ts';
+import { asProcessChange, type FileComparison } from '../../rollout/changes/without-apply.ts';
 import { BootstrapError } from '../../util/errors.ts';
 import { type Json, parseJson, textAt } from '../../util/json.ts';
 import { etcdNodesIn } from '../apply/needs-apply.ts';
@@ -71,27 +78,34 @@ export function decodeSettings(text: string): FirstSettings | undefined {
 /**
  * Rejects changes with which new machines would split or skew a running cluster. Its API takes precedence over the first settings,
  * because the cluster may have been changed over SSH since.
+ * @returns whether the API was compared
  * @throws BootstrapError `refused`
  */
-export async function rejectSplit(run: Run, source: RenderedCluster, first: FirstSettings): Promise<void> {
-  const { loaded, rendered } = source;
-  if (!hasApi(loaded.cluster)) return rejectAll(await compareWithFirst(source, first));
-
-  const api = await run.step('looking for an API', () => tryDirectApi(loaded.cluster, rendered.identities, run.signal));
-  const ofApi =
-    api instanceof BootstrapError
-      ? undefined
-      : await compareWithApi(run, source, api)
-          .catch(ignoreProbeError)
-          .finally(() => api.close());
+export async function rejectSplit(run: Run, source: RenderedCluster, first: FirstSettings): Promise<boolean> {
+  const ofApi = await findSplitsInApi(run, source);
   rejectAll(ofApi ?? (await compareWithFirst(source, first)));
+  return ofApi !== undefined;
+}
+
+/** Undefined if the API does not respond, or does not show its control plane. */
+export async function findSplitsInApi(run: Run, source: RenderedCluster): Promise<readonly Rejection[] | undefined> {
+  const { loaded, rendered } = source;
+  const { signal } = run;
+  if (!hasApi(loaded.cluster)) return undefined;
+
+  const api = await run.step('looking for an API', () => tryDirectApi(loaded.cluster, rendered.identities, signal));
+  if (api instanceof BootstrapError) return undefined;
+  return lookThroughApi(api, { signal })
+    .then((view) => compareWithApi(source, api, view))
+    .catch(ignoreProbeError)
+    .finally(() => api.close());
 }
 
 /** Undefined if the API does not show its control plane, as just after the first boot. */
-async function compareWithApi(
-  { signal }: Run,
+export async function compareWithApi(
   source: RenderedCluster,
   api: ApiClient,
+  view: ApiView,
 ): Promise<readonly Rejection[] | undefined> {
   const { loaded, rendered } = source;
   const record = await readApiRecord(api);
@@ -99,10 +113,9 @@ async function compareWithApi(
   if (outdated)
     return [{ field: 'pki/', what: outdatedDirectoryLines(outdated).join('; '), way: outdatedDirectoryHint(outdated) }];
 
-  const view = await lookThroughApi(api, { signal });
-  const server = serverIn((await api.get(CLUSTER_INFO_PATH, { signal }))?.data?.['kubeconfig'] ?? '');
+  const published = serverIn((await api.get(CLUSTER_INFO_PATH))?.data?.['kubeconfig'] ?? '');
   const hasApiServers = [...view.pods.keys()].some((name) => name.startsWith('kube-apiserver-'));
-  if (!hasApiServers || !server) return undefined;
+  if (!hasApiServers || !published) return undefined;
 
   const nodes = rendered.fileSets.map((fileSet) => {
     const { wanted, files } = buildNodeApiView(fileSet, { view, rendered: () => undefined, isRendered: () => false });
@@ -110,12 +123,40 @@ async function compareWithApi(
     return { node: fileSet.node, now, wanted: readSettings(readerOf(wanted)), isChosen: true };
   });
   const comparison = { nodes, members: etcdNodesIn(view), isInstalled: true };
+  const change = asProcessChange(comparison);
+
+  // cluster-info has the endpoint for clients, which machines with their own load balancer do not use
+  const [node] = loaded.cluster.controlPlaneNodes;
+  const isLocal = node && nodes.some(({ now }) => now.hasOwnBalancer);
+  const installed = isLocal ? { host: loopback(node), port: PORTS.ownBalancer } : published;
+  const ofFlag = encryptionFlag(change);
   return [
     ...(await findBootObstacles(source, comparison, new Map())),
     ...(await networkRejections(api, loaded.cluster.networking)),
+    ...(ofFlag.length ? ofFlag : unappliedEncryption(source, record, [...change.running.keys()])),
     ...movedMachines(comparison),
-    ...movedEndpoint(source, formatHostPort(server)),
+    ...movedEndpoint(source, formatHostPort(installed)),
   ];
+}
+
+/**
+ * The API does not show the encryption keys, but it records a digest of them and of the control-plane nodes.
+ * @param running the control-plane nodes that exist
+ */
+function unappliedEncryption(
+  { space, loaded: { cluster }, rendered }: RenderedCluster,
+  { generations }: GenerationRecord,
+  running: readonly string[],
+): readonly Rejection[] {
+  // the files of each phase of a rotation work with those of the previous phase
+  if (!cluster.encryption.length || !generations.length || readJournal(openPkiStore(space.dir))) return [];
+
+  const isRecorded = (roster: readonly string[]) =>
+    endsWithState(generations, new Set([...rendered.trust.trust, ...roster]));
+  if (isRecorded(rosterOf(cluster)) || isRecorded(running.map(rosterEntry))) return [];
+
+  const what = 'the keys, the encrypted resources or the control-plane nodes differ from those that were last applied';
+  return [{ field: 'spec.encryption', what, way: 'run `bootstrap apply`: changing them needs SSH' }];
 }
 
 export async function compareWithFirst(source: RenderedCluster, first: FirstSettings): Promise<readonly Rejection[]> {

@@ -16,14 +16,19 @@ import { networkRejections } from '../../../src/rollout/changes/network.ts';
 import { rejectAll, rejectionsOf } from '../../../src/rollout/changes/reject-changes.ts';
 import { readerOf } from '../../../src/rollout/changes/settings.ts';
 import { BootstrapError } from '../../../src/util/errors.ts';
-import { type Json, textAt } from '../../../src/util/json.ts';
+import { below, type Json, textAt } from '../../../src/util/json.ts';
 import { compareKubeletConfig, listApplyOnlyChanges } from '../../../src/workflows/apply/needs-apply.ts';
 import { buildNodeApiView, rejectHarmfulChanges } from '../../../src/workflows/apply/plan-through-api.ts';
 import { checkCopy } from '../../../src/workflows/delivery/check-copy.ts';
 import { sourceOnDisk } from '../../../src/workflows/delivery/source.ts';
 import { warnOfBooting, warnOfCopying } from '../../../src/workflows/delivery/warnings.ts';
 import { rejectHarmfulSettings } from '../../../src/workflows/nodes/replacement/settings.ts';
-import { compareWithFirst, decodeSettings, encodeSettings } from '../../../src/workflows/user-data/running-cluster.ts';
+import {
+  compareWithApi,
+  compareWithFirst,
+  decodeSettings,
+  encodeSettings,
+} from '../../../src/workflows/user-data/running-cluster.ts';
 import { apiOf, changeBetween } from '../../rollout/changes/change.ts';
 import { bootstrap, emptyDir } from '../../support/cli.ts';
 import { changed } from '../../support/field-changes.ts';
@@ -37,6 +42,7 @@ const SPECS = {
   ...SITES,
   one: BASE,
   issuer: { ...BASE, apiServer: { extraArgs: { 'service-account-issuer': 'https://tokens.example.com' } } },
+  local: { ...BASE, loadBalancer: { type: 'local' } },
   encrypted: { ...BASE, encryption: { provider: 'secretbox' } },
 };
 
@@ -124,6 +130,7 @@ const ROWS: readonly Row[] = [
   ['encrypted', 'spec.apiServer.extraArgs.v', 3, []],
   ['plain', 'spec.etcd.local.extraArgs.quota-backend-bytes', 8_000_000_000, []],
   ['one', 'spec.kubelet.config.maxPods', 200, []],
+  ['local', 'spec.kubelet.config.maxPods', 200, []],
   ['one', 'spec.kubernetesVersion', 'v1.34.10', []],
   ['one', 'spec.controlPlaneEndpoint', 'other.example.com:6443', []],
   ['one', 'spec.nodes', [node(1), { ...node(2), role: 'worker' }], []],
@@ -239,6 +246,16 @@ test.for(ROWS)('on the cluster %s, %s = %j is reported by %j', { timeout: 120_00
   const rejected = first && (await compareWithFirst(after, first));
   const splits = objecting.includes('user-data') || path === 'spec.controlPlaneEndpoint';
   expect(rejected?.length !== 0, JSON.stringify(rejected)).toBe(splits);
+
+  // the same if the API responds
+  const get = async (object: string) => ({
+    data: object.endsWith('/cluster-info')
+      ? below(before.objects.find(({ kind, name }) => kind === 'ConfigMap' && name === 'cluster-info')?.data, 'data')
+      : { generations: generationsText(before.rendered.trust.generations) },
+  });
+  const ofApi = await compareWithApi(after, { ...apiOf(before), get } as never, viewOf(before));
+  // the API does not show the socket, and a new machine has no old containers
+  expect(ofApi?.length !== 0, JSON.stringify(ofApi)).toBe(splits && field !== 'spec.kubelet.criSocket');
 
   // without the machines, a new name looks like another change of the nodes
   const named = field === 'spec.ssh' || field === 'spec.nodes[].name' ? /spec\.(?:ssh|nodes)/ : field;

@@ -199,8 +199,9 @@ locals {
   # `user-data` renews certificates that expire soon, but only in the cluster directory
   expiring = [for old in nonsensitive(local.review.undelivered) : "${old.node} (${old.notAfter})" if old.state != "ok"]
 
-  warnings       = nonsensitive(local.review.warnings)
-  later_warnings = setsubtract(flatten([for run in concat([local.control_plane], local.pool) : nonsensitive(run.warnings)]), local.warnings)
+  # the comparison leaves out warnings about changes that the cluster already has
+  warnings       = try(jsondecode(base64decode(data.external.comparison.result.base64)).warnings, nonsensitive(local.review.warnings))
+  later_warnings = setsubtract(flatten([for run in concat([local.control_plane], local.pool) : nonsensitive(run.warnings)]), nonsensitive(local.review.warnings))
 }
 
 # The data source hides what a successful program prints
