@@ -28,6 +28,11 @@ const SYSTEM_PODS = '/api/v1/namespaces/kube-system/pods';
 const SMOKE_TESTS =
   '/apis/apps/v1/namespaces/kube-system/deployments?labelSelector=app.kubernetes.io/name%3Dbootstrap-smoke-test';
 
+const UNSCHEDULABLE = {
+  phase: 'Pending',
+  conditions: [{ type: 'PodScheduled', status: 'False', message: '0/3 nodes are available: 1 Insufficient memory.' }],
+};
+
 const readyStatus = (isReady: boolean) => ({ conditions: [{ type: 'Ready', status: isReady ? 'True' : 'False' }] });
 
 /** A stand-in for the cloud and the kubelets of the pool `pool1`, on a real API server. */
@@ -52,7 +57,8 @@ export function poolCloud(api: ReturnType<typeof realApi>) {
       const containerStatuses = [{ ...container, state: { running: {} } }];
       const status = { ...readyStatus(isReady), containerStatuses };
       const podMetadata = { ...spec.template.metadata, name: metadata.name };
-      await addPod('kube-system', podMetadata, { ...spec.template.spec, nodeName }, status);
+      if (cloud.hasMemory) await addPod('kube-system', podMetadata, { ...spec.template.spec, nodeName }, status);
+      else await addPod('kube-system', podMetadata, spec.template.spec, UNSCHEDULABLE);
     }
   }
 
@@ -61,6 +67,8 @@ export function poolCloud(api: ReturnType<typeof realApi>) {
     calls: [] as string[],
     /** Whether the pods of new workers reach Services. */
     hasNetwork: true,
+    /** Whether pods fit on new workers. */
+    hasMemory: true,
     onCall: (async () => 0) as OnCall,
     programPid: 0,
 
@@ -80,9 +88,13 @@ export function poolCloud(api: ReturnType<typeof realApi>) {
       return Object.fromEntries([...text.matchAll(/(bootstrap\/pool[\w-]*)=([\w.-]+)/g)].map((each) => each.slice(1)));
     },
 
-    async boot(name: string, labels: Labels, { isReady = true, bootID = randomUUID() as string } = {}) {
+    async boot(
+      name: string,
+      labels: Labels,
+      { isReady = true, bootID = randomUUID() as string, kubeletVersion = 'v1.34.3' } = {},
+    ) {
       const addresses = [{ type: 'InternalIP', address: '127.0.0.9' }];
-      const status = { ...readyStatus(isReady), addresses, nodeInfo: { bootID, kubeletVersion: 'v1.34.3' } };
+      const status = { ...readyStatus(isReady), addresses, nodeInfo: { bootID, kubeletVersion } };
       await api.send('POST', NODES, { metadata: { name, labels }, spec: { providerID: `cloud://${name}` }, status });
     },
 
@@ -112,7 +124,7 @@ export function poolCloud(api: ReturnType<typeof realApi>) {
       await api.send('DELETE', '/api/v1/namespaces/default/pods');
       await api.send('DELETE', '/api/v1/namespaces/kube-system/configmaps/bootstrap-pool-pool1');
       for (const [name, labels] of Object.entries(workers)) await cloud.boot(name, labels);
-      Object.assign(cloud, { calls: [], hasNetwork: true });
+      Object.assign(cloud, { calls: [], hasNetwork: true, hasMemory: true });
 
       let isRunning = true;
       const serving = (async () => {

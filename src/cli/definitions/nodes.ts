@@ -37,6 +37,7 @@ export const NODES_REPLACE_OPTIONS = {
       'acceptNewHostKeys',
     ],
   },
+  '--retry': `${FILE_CHANGE['--retry']}. With --group, only repeats the program for a missing or failed new worker`,
   '--with <program>': 'for --group: program to run with the name of each drained worker; it replaces that machine',
   '--timeout <time>':
     'time for a control-plane node to become healthy (default: 5m); with --group, for each drain, program and new worker (default: 15m)',

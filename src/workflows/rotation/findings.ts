@@ -36,6 +36,8 @@ export interface RotationFinding extends Required<Pick<Diagnostic, 'severity' | 
   readonly object: string;
   /** The workload whose restart resolves it. */
   readonly workload?: Workload;
+  /** The kubelet does not respond, so it may be up to date. */
+  readonly isUnchecked?: boolean;
 }
 
 export interface ApiReader {

@@ -66,6 +66,9 @@ function workersWithout({ desired, workers }: Pool, reason: OutdatedReason): rea
 
 const NAMES_SHOWN = 10;
 
+const uncheckedAdvice = (node: string, pool: string): string =>
+  `let the API servers connect to its kubelet, which may need \`bootstrap apply --objects\` to approve its certificate. If its machine is broken, run \`bootstrap nodes replace ${node} --group ${pool} --with PROGRAM\`; if it no longer exists, \`kubectl delete node ${node}\``;
+
 /**
  * Turns the findings about the kubelets of each pool into one, and adds the workers whose user-data lacks the new CA. Labels only add
  * findings: a kubelet can claim any. Pure.
@@ -79,11 +82,18 @@ export function mergePoolFindings(findings: readonly RotationFinding[], pools: r
 
   for (const pool of pools) {
     const distrusting = new Set(checksTrust ? workersWithout(pool, 'trust') : []);
+    const outdated = new Set([...distrusting, ...workersWithout(pool, 'signer')]);
     const blocking = pool.workers.flatMap((worker) => {
-      const found = ofKubelets.get(nodeObject(nameOf(worker))) ?? [];
+      const name = nameOf(worker);
+      const found = ofKubelets.get(nodeObject(name)) ?? [];
       for (const finding of found) merged.delete(finding);
+
+      // a new machine would be behind the same firewall
+      const unchecked = found.find(({ isUnchecked }) => isUnchecked && !outdated.has(worker));
+      if (unchecked) merged.add({ ...unchecked, hint: uncheckedAdvice(name, pool.desired.name) });
+
       const why = distrusting.has(worker) ? 'its labels do not show that it trusts the new CA' : found[0]?.message;
-      return why === undefined ? [] : { name: nameOf(worker), uid: uidOf(worker), why };
+      return why === undefined || unchecked ? [] : { name, uid: uidOf(worker), why };
     });
 
     const [first] = blocking;

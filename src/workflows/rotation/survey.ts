@@ -194,7 +194,8 @@ function kubeletTrustFindings(kubelets: readonly KubeletLook[], trustedSince: nu
 
     if (startedAt === undefined) {
       const message = `its kubelet does not report when it was started (${problem ?? 'its metrics lack it'}), so it may trust only the old CA`;
-      return kubeletFinding(node, message, `start it, or \`kubectl delete node ${node}\` if it is permanently lost`);
+      const hint = `start it, or \`kubectl delete node ${node}\` if it is permanently lost`;
+      return { ...kubeletFinding(node, message, hint), isUnchecked: true };
     }
 
     const message = `its kubelet has been running since ${isoSeconds(startedAt)}, before both CAs were trusted; it reads trusted CAs only at startup`;

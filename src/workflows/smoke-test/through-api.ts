@@ -78,8 +78,9 @@ async function findOpenStep(input: TestInput, nodeName: string): Promise<StepRes
   const pod = pods.find((each) => !isFinished(each)) ?? pods[0];
   if (!pod) return { step: 'creation', ...judgeDeploymentWithoutPod(deployment ?? {}) };
 
-  const scheduling = judgeScheduling(pod, node, { allocatable: node.status?.allocatable ?? {} });
-  if (scheduling.state !== 'passed') return { step: 'scheduling', ...scheduling };
+  const scheduling = judgeScheduling(pod, node, {});
+  // a new node has no earlier state that could excuse it: if it is full or under pressure, its settings or its image may be the cause
+  if (scheduling.state !== 'passed') return { step: 'scheduling', ...failedOutcome(scheduling.text) };
 
   if (!isReady(pod)) return findStepOfUnreadyPod(input, pod, nodeName);
   return input.readinessQuery ? undefined : { step: 'dns-service', ...blockedOutcome('no built-in CoreDNS runs') };

@@ -14,6 +14,8 @@ function worker(text: string): Worker {
     isReady: !flags.includes('down'),
     isCordoned: flags.includes('cordoned'),
     isTainted: false,
+    needsUpgrade: false,
+    wrongKubelet: undefined,
   };
 }
 

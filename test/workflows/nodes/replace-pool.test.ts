@@ -1,4 +1,4 @@
-// @module-tag slow: 35 s
+// @module-tag slow: 45 s
 import { beforeEach, describe, expect, test } from 'vitest';
 import { workspace } from '../../../src/cli/workspace.ts';
 import { renderInMemory } from '../../../src/operation/cluster-directory.ts';
@@ -60,10 +60,15 @@ describe.runIf(needTool('etcd') && needTool('kube-apiserver'))('`nodes replace -
     );
     expect((await api.get('/api/v1/nodes')).items).toEqual(before.items);
 
+    // this budget allows the drain of w3 only once w2 has a new machine
+    await cloud.runPod('db', 'w3');
+    const unprotect = await protect('db');
     const seen: string[] = [];
     cloud.onCall = async (node) => {
+      if (node === 'w2') await expect.poll(cloud.workers, { timeout: 60_000 }).toContain('w3 cordoned tainted');
       seen.push((await cloud.workers()).join());
       await cloud.boot(node === 'w2' ? 'w9' : node, fresh);
+      if (node === 'w2') await unprotect();
     };
     expect(await replace(0, '--max-unavailable', '2')).toMatch(
       /w9 is ready, and its pods reach.* 3 workers of pool1 replaced/,
@@ -89,8 +94,52 @@ describe.runIf(needTool('etcd') && needTool('kube-apiserver'))('`nodes replace -
 
     cloud.onCall = (node) => cloud.boot(node, fresh);
     await api.run(0, ...advice.split(' '), '--yes');
-    expect(await api.run(0, ...advice.split(' '), '--yes')).toContain('nothing to do');
     expect(called()).toEqual(['w1', 'w8', 'w9']);
+  });
+
+  test('replaces a named worker each time that it is asked to', async () => {
+    await cloud.start({ w1: fresh });
+    cloud.onCall = (node) => cloud.boot(node, fresh);
+    await replace(0, 'w1', '--skip-work-checks');
+    await replace(0, 'w1', '--skip-work-checks');
+    expect(called()).toEqual(['w1', 'w1']);
+  });
+
+  test('stops at a new worker on which no pod fits', async () => {
+    await cloud.start({ w1: old, w2: old });
+    cloud.hasMemory = false;
+    cloud.onCall = (node) => cloud.boot(node, fresh);
+    const run = cloud.background(...COMMAND);
+    await run.until('the test runs', async () => (await api.get(TEST_PODS)).items.length);
+    expect(await run.stop('SIGINT')).toBe(130);
+    expect(await replace(1, '--timeout', '2s')).toContain('the new worker w1 fails the smoke test');
+    expect(called()).toEqual(['w1']);
+  });
+
+  test('stops an upgrade at a machine whose image has the old kubelet', async () => {
+    const oldImage = { kubeletVersion: 'v1.33.5' };
+    await cloud.start({});
+    for (const name of ['w1', 'w2'])
+      await cloud.boot(name, { ...fresh, 'bootstrap/pool-version': 'v1.33.5' }, oldImage);
+    cloud.onCall = (node) => cloud.boot(node, fresh, oldImage);
+    expect(await replace(1)).toMatch(/w1 has the kubelet v1.33.5 instead of v1.34.3.* image .*--retry/);
+
+    cloud.onCall = (node) => cloud.boot(node, fresh);
+    await replace(0, '--retry');
+    expect(called()).toEqual(['w1', 'w1', 'w2']);
+  });
+
+  test('stops the drains of a batch if the program fails', async () => {
+    await cloud.start({ w1: old, w2: old, w3: old });
+    await cloud.runPod('db', 'w3');
+    const unprotect = await protect('db');
+    cloud.onCall = async (node) => (node === 'w1' ? cloud.boot(node, fresh) : 3);
+    expect(await replace(1, '--max-unavailable', '2', '--skip-work-checks')).toMatch(/w2 is drained .* status 3/);
+    expect([called(), await cloud.workers()]).toEqual([
+      ['w1', 'w2'],
+      ['w1', 'w3'],
+    ]);
+    await unprotect();
   });
 
   test('continues while an autoscaler adds and removes workers', async () => {
@@ -139,7 +188,9 @@ describe.runIf(needTool('etcd') && needTool('kube-apiserver'))('`nodes replace -
     await cloud.start({ w1: old, w2: fresh });
     await cloud.setReady('w2', false);
     const output = await replace(76, '--timeout', '1s');
-    expect(output).toMatch(/cannot spare another worker: w2 is not ready.*nodes replace w2 --group pool1/);
+    expect(output).toMatch(
+      /cannot spare another worker: w2 is not ready.*kubectl delete node.*nodes replace w2 --group pool1/,
+    );
 
     cloud.onCall = (node) => cloud.boot(node, fresh);
     await replace(0, 'w2', '--skip-work-checks');

@@ -27,3 +27,15 @@ test.for([
   expect(findings).toMatchObject([joined, ...ofPool]);
   expect(awaited).toEqual(why ? ['uid'] : []);
 });
+
+test.for([
+  ['a current worker stops the rotation, but is not replaced', {}, 'Node w1', /kubectl delete node w1/, []],
+  ['an outdated worker is replaced', { signer: 'other' }, 'Pool pool1', /nodes replace --group/, ['uid']],
+] as const)('if its kubelet does not respond, %s', ([, values, object, hint, uids]) => {
+  const workers = [{ metadata: { name: 'w1', uid: 'uid', labels: madeWith(values) } }];
+  const found = [{ ...evidence('w1'), isUnchecked: true }];
+  expect(mergePoolFindings(found, [{ desired, workers }], true)).toMatchObject({
+    findings: [{ severity: 'error', object, hint: expect.stringMatching(hint) }],
+    awaited: uids,
+  });
+});

@@ -80,12 +80,16 @@ function planLines({ targets, record, limit, workers }: ReplacementPlan, pool: s
   const steps = `Each is drained, its Node is deleted, and ${program} replaces its machine. Data on these machines is lost.`;
   const isAlone = rows.length === 1 && workers.filter(isInPool).length <= 1;
   const outage = isAlone ? ' The pool has no other worker for its pods.' : '';
+  const hasBroken = targets.some(({ worker }) => !worker.isReady);
+  const stale = hasBroken
+    ? ' If an autoscaler has already deleted a machine, first run `kubectl delete node NAME`.'
+    : '';
 
   return [
     table(['NODE', 'STATE', 'REASON'], rows),
     '',
     ...wrap(
-      `${count(rows.length, 'worker')} of ${pool} to replace${rows.length > 1 ? `, ${pace}` : ''}. ${steps}${outage}`,
+      `${count(rows.length, 'worker')} of ${pool} to replace${rows.length > 1 ? `, ${pace}` : ''}. ${steps}${outage}${stale}`,
       io,
     ),
   ];
@@ -104,12 +108,6 @@ function notesOn({ plan, outdated }: ReplacementResult, pool: string, names: rea
   const notes: string[] = [];
   const command = (nodes: string) => `\`bootstrap nodes replace ${nodes}--group ${pool} --with PROGRAM\``;
   const isPlanned = (name: string) => plan.targets.some(({ worker }) => worker.name === name);
-
-  const kept = plan.workers.filter(({ name }) => plan.done.includes(name)).map(({ name }) => name);
-  if (kept.length)
-    notes.push(
-      `The new machines of ${listed(kept)} are kept. To replace one again, first run \`bootstrap nodes drain ${kept[0]}\`.`,
-    );
 
   const left = outdated.filter((name) => !isPlanned(name));
   if (names.length && left.length) notes.push(`Still outdated: ${listed(left)}. Run ${command('')}.`);

@@ -11,7 +11,7 @@ import { type PoolContext, readWorkers, templateAdvice } from './context.ts';
 import { type Arrivals, findArrivals, withRejected } from './decide.ts';
 import { forgetCommand, type Removal } from './record.ts';
 import { removeReturned, runProgramFor } from './remove.ts';
-import type { Worker } from './workers.ts';
+import { isInPool, type Worker } from './workers.ts';
 
 export interface Replaced {
   readonly node: string;
@@ -57,6 +57,7 @@ export async function awaitReplacements(context: PoolContext): Promise<readonly 
 
   const { pairs } = await run.step('waiting for new workers', () => awaitReady(context));
   const replaced = pairs.flatMap(({ removal, replacement }) => (replacement ? { removal, replacement } : []));
+  for (const { replacement } of replaced) await checkKubelet(context, replacement);
   await mapConcurrent(replaced, ({ replacement }) => test(context, replacement));
   await approveCertificates(context, new Set(replaced.map(({ replacement }) => replacement.name)));
 
@@ -95,7 +96,12 @@ async function awaitReady(context: PoolContext): Promise<Arrivals> {
   if (missing.length) throw notRegistered(context, missing);
 
   const unready = arrivals.pairs.flatMap(({ replacement }) => (replacement?.isReady === false ? replacement : []));
-  throw await failedReplacement(context, unready, `is not ready after ${secondsText(seconds)}`);
+  throw await failedReplacement(
+    context,
+    unready,
+    `is not ready after ${secondsText(seconds)}`,
+    showMore(unready[0]?.name),
+  );
 }
 
 /**
@@ -160,6 +166,22 @@ async function rejectWrongArrivals(context: PoolContext, arrivals: Arrivals): Pr
   );
 }
 
+/**
+ * Labels show only the version of the user-data, but the kubelet may come from the machine's image.
+ * @throws BootstrapError `failed` if more workers would be replaced for a version that they would not get
+ */
+async function checkKubelet(context: PoolContext, worker: Worker): Promise<void> {
+  const { run, desired, skipWorkChecks } = context;
+  if (worker.wrongKubelet === undefined) return;
+
+  const what = `has the kubelet ${worker.wrongKubelet} instead of ${desired.values.version}`;
+  const advice = 'update the kubelet in the image of the machines';
+  if (skipWorkChecks || !(await readWorkers(context)).some((each) => isInPool(each) && each.needsUpgrade))
+    return run.warn(`the new worker ${worker.name} ${what}`, advice);
+
+  throw await failedReplacement(context, [worker], what, `${advice}, or accept it with --skip-work-checks`);
+}
+
 /** Seconds for the smoke test, unless --timeout is shorter. The node may have to pull its image first. */
 const TEST_SECONDS = scaled(300);
 
@@ -180,22 +202,20 @@ async function test(context: PoolContext, worker: Worker): Promise<void> {
     });
 
   if (open.state === 'blocked') return run.onEvent({ kind: 'unchecked', node, what: [describeStep(open)] });
-  throw await failedReplacement(
-    context,
-    [worker],
-    `fails the smoke test: ${describeStep(open)}`,
-    '; --skip-work-checks skips the test',
-  );
+  const advice = `${showMore(node)}; --skip-work-checks skips the test`;
+  throw await failedReplacement(context, [worker], `fails the smoke test: ${describeStep(open)}`, advice);
 }
 
+const showMore = (node: string | undefined) => `\`bootstrap status\` and \`kubectl describe node ${node}\` show more`;
+
 /** Their removals stay open, so the next run checks them again. */
-async function failedReplacement(context: PoolContext, workers: readonly Worker[], what: string, more = '') {
+async function failedReplacement(context: PoolContext, workers: readonly Worker[], what: string, advice: string) {
   const record = context.record();
   await context.save({ ...record, rejected: [...record.rejected, ...workers.map(({ uid }) => uid)] });
 
   const name = workers[0]?.name;
   return new BootstrapError('failed', `the new worker ${name} ${what}`, {
-    hint: `\`bootstrap status\` and \`kubectl describe node ${name}\` show more. The same command checks it again; with --retry, it replaces ${name} again${more}`,
+    hint: `${advice}. The same command checks ${name} again; with --retry, it replaces it again`,
   });
 }
 

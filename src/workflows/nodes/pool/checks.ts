@@ -1,5 +1,5 @@
 import { comparesVersion } from '../../../health/state/pools.ts';
-import { releaseOf } from '../../../kubernetes/versions/version.ts';
+import { minorText, releaseOf } from '../../../kubernetes/versions/version.ts';
 import { authorityOf } from '../../../render/credentials/kubeconfig.ts';
 import { drainObstacles, rejectLossesOn } from '../../../rollout/drain.ts';
 import { waitForAuthentication } from '../../../rollout/objects/wait-for-trust.ts';
@@ -7,9 +7,9 @@ import { listTokens, workerGroupOf } from '../../../rollout/token.ts';
 import { mapConcurrent } from '../../../util/concurrency.ts';
 import { BootstrapError } from '../../../util/errors.ts';
 import { pendingLine } from '../../../util/failed-check.ts';
-import { textAt } from '../../../util/json.ts';
 import { didYouMean } from '../../../util/text.ts';
 import { rejectUndeliveredPhase } from '../../rotation/pools.ts';
+import { oldestApiServer } from '../../user-data/pool-version.ts';
 import { type OpenedPool, templateAdvice } from './context.ts';
 import type { Target } from './decide.ts';
 import { isInPool, type Worker } from './workers.ts';
@@ -35,13 +35,16 @@ export async function rejectIfNoWorkerCanJoin(pool: OpenedPool): Promise<void> {
   const { signal } = run;
   if (desired.obstacle) throw new BootstrapError('refused', `new workers cannot be created: ${desired.obstacle}`);
 
-  const served = textAt(await api.get('/version', { signal }), 'gitVersion');
   const kubelet = desired.values.version ?? '';
-  const isTooNew = (releaseOf(kubelet)?.minor ?? 0) > (releaseOf(served)?.minor ?? Number.POSITIVE_INFINITY);
-  if (isTooNew && comparesVersion(desired))
-    throw new BootstrapError('refused', `new workers would have the kubelet ${kubelet}, but the API serves ${served}`, {
-      hint: 'upgrade the control plane first, with `bootstrap upgrade`',
-    });
+  const oldest = comparesVersion(desired) ? await oldestApiServer(api, pool, signal) : undefined;
+  if (oldest && (releaseOf(kubelet)?.minor ?? 0) > oldest.minor)
+    throw new BootstrapError(
+      'refused',
+      `new workers would have the kubelet ${kubelet}, but an API server serves ${minorText(oldest)}`,
+      {
+        hint: 'upgrade the control plane first, with `bootstrap upgrade`',
+      },
+    );
 
   await rejectUndeliveredPhase(pool);
   const { bundle } = authorityOf(rendered.identities, 'kubernetes');

@@ -38,7 +38,7 @@ export interface PoolRecord {
   readonly desired: string;
   /** The UIDs of replacements that have failed. They are the first to be replaced again. */
   readonly rejected: readonly string[];
-  /** The Nodes that the user has named last, with their UIDs. A new machine with such a name is not replaced again. */
+  /** The Nodes that the user has named for an unfinished run, with their UIDs. It does not replace their new machines again. */
   readonly named: readonly Pick<Machine, 'name' | 'uid'>[];
 }
 

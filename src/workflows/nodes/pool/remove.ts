@@ -1,7 +1,7 @@
 import type { Permit } from '../../../machines/permit.ts';
 import { disruptNode, only } from '../../../rollout/disrupt-node.ts';
 import { NotDrained, removeNodeWithUid } from '../../../rollout/drain.ts';
-import { mapConcurrent, pause } from '../../../util/concurrency.ts';
+import { pause, Semaphore } from '../../../util/concurrency.ts';
 import { BootstrapError, replaceHint, unlessRejected } from '../../../util/errors.ts';
 import { drainAndReport } from '../../apply/finish/removed-nodes.ts';
 import { type PoolContext, readWorkers } from './context.ts';
@@ -11,32 +11,39 @@ import type { Machine, Removal } from './record.ts';
 import type { Worker } from './workers.ts';
 
 /**
- * Drains workers together, so that no pod moves to another one of them. Then it runs the program for one at a time, because tools such
- * as Terraform lock their state.
+ * Drains workers together, and removes each as soon as it is drained: a budget may block the others until its pods run on the new machine.
+ * The program runs for one at a time, because tools such as Terraform lock their state. A failure stops the drains, but not a program.
  */
 export async function removeWorkers(context: PoolContext, batch: readonly Worker[]): Promise<void> {
+  const { run } = context;
+  const failed = new AbortController();
+  const stop = (error: unknown) => failed.abort(error);
+  const draining = { ...context, run: { ...run, signal: AbortSignal.any([run.signal, failed.signal]) } };
+  const programs = new Semaphore(1);
+
+  const replace = async (worker: Worker) => {
+    await run.step(`draining ${worker.name}`, () => drain(draining, worker)).catch(stop);
+    await programs.use(async () => failed.signal.aborted || removeDrained(context, worker).catch(stop));
+  };
+  await Promise.all(batch.map(replace));
+  failed.signal.throwIfAborted();
+}
+
+async function removeDrained(context: PoolContext, worker: Worker): Promise<void> {
   const { run, api } = context;
-  await mapConcurrent(
-    batch,
-    (worker) => run.step(`draining ${worker.name}`, () => drain(context, worker)),
-    batch.length,
-  );
+  const uids = (await readWorkers(context)).map(({ uid }) => uid);
+  // an autoscaler may have removed it
+  if (!uids.includes(worker.uid)) return;
 
-  for (const worker of batch) {
-    const uids = (await readWorkers(context)).map(({ uid }) => uid);
-    // an autoscaler may have removed it
-    if (!uids.includes(worker.uid)) continue;
+  run.note('is drained', worker.name);
+  const record = context.record();
+  const removal = removalOf(worker, 'removed');
+  const known = record.removals.length ? record.known : uids;
+  await context.save({ ...record, known, removals: [...record.removals, removal] });
 
-    run.note('is drained', worker.name);
-    const record = context.record();
-    const removal = removalOf(worker, 'removed');
-    const known = record.removals.length ? record.known : uids;
-    await context.save({ ...record, known, removals: [...record.removals, removal] });
-
-    // a kubelet sets its labels only if it creates the Node, and the new machine may have the same name
-    await removeNodeWithUid(api, worker.name, worker.uid, run.signal);
-    await runProgramFor(context, removal);
-  }
+  // a kubelet sets its labels only if it creates the Node, and the new machine may have the same name
+  await removeNodeWithUid(api, worker.name, worker.uid, run.signal);
+  await runProgramFor(context, removal);
 }
 
 const removalOf = ({ name, uid, address, providerID, bootID }: Machine, step: Removal['step']): Removal => ({

@@ -18,7 +18,7 @@ import { rejectIfNoWorkerCanJoin, rejectLosses, rejectUnknownPool, warnOfDrainOb
 import { type OpenedPool, type PoolContext, type PoolSettings, readWorkers } from './context.ts';
 import { type Batch, nextBatch, type PoolPlan, planPool } from './decide.ts';
 import type { ReplacementProgram } from './program.ts';
-import { readPoolRecord, writePoolRecord } from './record.ts';
+import { EMPTY_RECORD, readPoolRecord, writePoolRecord } from './record.ts';
 import { removeWorkers } from './remove.ts';
 import { isInPool, replacementTaint, type Worker } from './workers.ts';
 
@@ -77,7 +77,7 @@ export function replaceWorkers(run: Run, request: ReplacePoolRequest): Promise<R
 
     if (!hasWork(plan)) {
       await releaseWorkers(pool, []);
-      if (!request.names.length) await writePoolRecord(pool.api, request.pool, plan.record);
+      await writePoolRecord(pool.api, request.pool, EMPTY_RECORD);
       return unchanged;
     }
 
@@ -168,7 +168,7 @@ async function carryOut(context: PoolContext, plan: ReplacementPlan): Promise<Re
     throw await afterFailure(context, error);
   }
 
-  await context.save({ ...context.record(), rejected: [] });
+  await context.save(EMPTY_RECORD);
   const vanished = targets.map(({ name }) => name).filter((name) => !replaced.some(({ node }) => node === name));
   return { plan, replaced, vanished, outdated: outdatedIn(await readWorkers(context)) };
 }
@@ -204,7 +204,7 @@ function shortError(pool: string, { unavailable }: Extract<Batch, { kind: 'short
   const names = unavailable.map(({ name }) => name).join(' ');
   const repair = unavailable.every(({ isReady }) => isReady)
     ? `run \`bootstrap nodes uncordon ${names}\``
-    : 'repair that';
+    : 'if a machine no longer exists, run `kubectl delete node NAME`. Otherwise repair it';
   return new BootstrapError('refused', `${pool} cannot spare another worker: ${unavailableText(unavailable)}`, {
     hint: `${repair}, or run \`bootstrap nodes replace ${names} --group ${pool} --with PROGRAM\` first; --max-unavailable ${unavailable.length + 1} continues anyway`,
   });

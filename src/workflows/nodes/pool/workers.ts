@@ -1,7 +1,16 @@
 import { type Cluster, nodeNames } from '../../../config/cluster.ts';
-import { type DesiredPool, isWorkerNode, poolOf, reasonsText, workerState } from '../../../health/state/pools.ts';
+import {
+  comparesVersion,
+  type DesiredPool,
+  isWorkerNode,
+  kubeletVersionOf,
+  poolOf,
+  reasonsText,
+  workerState,
+} from '../../../health/state/pools.ts';
 import { nameOf } from '../../../kubernetes/api/manifest.ts';
 import { isReady, type Node, type NodeTaint, nodeAddresses, uidOf } from '../../../kubernetes/api/objects.ts';
+import { releaseOf } from '../../../kubernetes/versions/version.ts';
 import type { Machine } from './record.ts';
 
 /** A Node, as the replacement of one pool sees it. */
@@ -16,6 +25,10 @@ export interface Worker extends Machine {
   readonly pool: string | undefined;
   /** Why it is outdated or foreign. */
   readonly why: string;
+  /** Its user-data was for another Kubernetes version. */
+  readonly needsUpgrade: boolean;
+  /** The version of its kubelet, if that is not of the desired minor version. */
+  readonly wrongKubelet: string | undefined;
   readonly isReady: boolean;
   readonly isCordoned: boolean;
   /** It has the taint of a run for this pool. */
@@ -44,6 +57,7 @@ export function workersOf(nodes: readonly Node[], cluster: Cluster, desired: Des
     bootID: node.status?.nodeInfo?.bootID ?? '',
     pool: poolOf(node),
     ...stateOf(node, listed, desired),
+    ...versionOf(node, desired),
     isReady: isReady(node),
     isCordoned: node.spec?.unschedulable === true,
     isTainted: node.spec?.taints?.some(({ key, value }) => key === taint.key && value === taint.value) === true,
@@ -61,4 +75,15 @@ function stateOf(node: Node, listed: ReadonlySet<string>, desired: DesiredPool):
 
   const state = workerState(node, desired);
   return { state: state.kind, why: state.kind === 'outdated' ? reasonsText(state.reasons) : '' };
+}
+
+function versionOf(node: Node, desired: DesiredPool): Pick<Worker, 'needsUpgrade' | 'wrongKubelet'> {
+  const state = workerState(node, desired);
+  const kubelet = kubeletVersionOf(node);
+  const minor = releaseOf(kubelet)?.minor;
+  const isWrong = minor !== undefined && minor !== releaseOf(desired.values.version ?? '')?.minor;
+  return {
+    needsUpgrade: state.kind === 'outdated' && state.reasons.includes('version'),
+    wrongKubelet: isWrong && comparesVersion(desired) ? kubelet : undefined,
+  };
 }
