@@ -41,7 +41,7 @@ describe('a cluster of docs/examples', { timeout: 20 * 60_000 }, () => {
     for (const path of [REPOSITORY, CLUSTER]) rmSync(path, { recursive: true, force: true });
     cpSync(join(ROOT, 'docs/examples'), REPOSITORY, { recursive: true });
     symlinkSync(join(REPOSITORY, 'clusters/staging'), CLUSTER);
-    git('init');
+    git('init', '--quiet');
 
     addRigSettings();
     edit({
