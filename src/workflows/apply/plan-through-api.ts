@@ -6,9 +6,7 @@ import { etcdDataDir } from '../../health/components/process.ts';
 import { ETCD_MANIFEST } from '../../health/connect/managed-node.ts';
 import { isOfControlPlane, nodeThroughApi } from '../../health/state/through-api.ts';
 import { nodeNameOf } from '../../kubernetes/api/objects.ts';
-import type { PlanFacts } from '../../machines/node-facts.ts';
 import { foundFile, manifestEffect, type NodeFile, type NodeFiles } from '../../node-files/node-files.ts';
-import { effectWord } from '../../node-files/revision-index.ts';
 import { inventoryOf } from '../../operation/directory/certificates.ts';
 import { removedNodeNames } from '../../operation/directory/files.ts';
 import { observePoolsAsReader } from '../../operation/observe-pools.ts';
@@ -22,7 +20,7 @@ import { processRejections, rejectAll, summarizeRejections } from '../../rollout
 import type { ProcessChange } from '../../rollout/changes/rejection.ts';
 import { runningBy, runningWith } from '../../rollout/changes/running.ts';
 import { type EmulationEnd, findEmulationEnd, versions } from '../../rollout/changes/versions.ts';
-import { stateOf } from '../../rollout/plan/file-changes.ts';
+import { factsOfFiles, stateOf } from '../../rollout/plan/file-changes.ts';
 import { planNode } from '../../rollout/plan/make-plan.ts';
 import type { FileChange, NodePlan, Plan } from '../../rollout/plan/types.ts';
 import { listed } from '../../util/text.ts';
@@ -177,7 +175,7 @@ function planNodeFromApi(
   const contents = new Map(files.map(({ path, content }) => [path, content]));
   const plan = planNode({
     fileSet: wanted,
-    facts: inferNodeFacts(files, { isKnown }),
+    facts: factsOfFiles(files, { isKnown }),
     contents,
     now: Date.now(),
     diff,
@@ -218,19 +216,6 @@ function inferCurrentFiles(
   const desiredPaths = new Set(files.map(({ path }) => path));
   const removed = [...manifests].filter(([path]) => !desiredPaths.has(path));
   return [...current, ...removed.map(([path, content]) => foundFile(path, content, manifestEffect('')))];
-}
-
-/** The facts of a node with these files. The state of its kubelet and other files in the manifests directory are unknown. */
-function inferNodeFacts(files: readonly NodeFile[], { isKnown }: { isKnown: boolean }): PlanFacts {
-  return {
-    kubelet: { active: 'unknown', enabled: 'unknown' },
-    files: new Map(files.map((file) => [file.path, { type: 'file', ...stateOf(file) }])),
-    manifests: [],
-    // the API does not show the revision number; 0 only says that the node is set up
-    current: isKnown ? 0 : undefined,
-    index: files.map((file) => ({ path: file.path, effect: effectWord(file.effect), ...stateOf(file) })),
-    transaction: undefined,
-  };
 }
 
 /** Which certificates would be issued again because they expire soon or no longer match the cluster file. */
