@@ -57,6 +57,7 @@ import {
   templateFolders,
   unusedFiles,
 } from './template-files.ts';
+import { overridesWithoutEffect } from './value-users.ts';
 
 /** Command-line options that override the cluster file, or apply to `addons/`. */
 export interface ClusterOptions {
@@ -213,6 +214,7 @@ export async function loadUnchecked(
       ...warnAboutOtherSpelling(space),
       ...unusedFiles(space, cluster, omitted),
       ...misnamedFiles(space, cluster),
+      ...(broken.length ? [] : overridesWithoutEffect(cluster, templateNames, context)),
       ...diagnostics,
       ...warnings,
     ],

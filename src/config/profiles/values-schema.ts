@@ -135,7 +135,7 @@ export const sizeOf = (tree: Tree | undefined): number =>
   tree ? itemsOf(tree).reduce((sum, item) => sum + sizeOf(item), 1) : 0;
 
 /**
- * Adds the defaults of a schema to `spec.values`. A missing map is created for the defaults of its fields, unless it has required fields.
+ * Adds the defaults of a schema to `spec.values`. A missing map is created for the defaults of its fields, unless a required field has none.
  * @throws BootstrapError if long lists would get too many defaults
  */
 export function withValueDefaults(values: Tree, schema: ValuesSchema): Tree {
@@ -162,7 +162,6 @@ function complete(
   count(declaration.parts.length + names.length + sizeOf(fallback));
 
   const value = mergeTrees(fallback && copyToPath(fallback, path), given);
-  if (!value && requiredOf(declaration).length) return undefined;
 
   const below = (item: Tree | undefined, segment: Segment) =>
     complete(item, declarationIn(declaration, segment), childPath(path, segment), count);
@@ -174,7 +173,8 @@ function complete(
     const added = below(undefined, name);
     if (added) entries.set(name, added);
   }
-  return value || entries.size ? { ...completed, entries } : undefined;
+  const isComplete = entries.size > 0 && requiredOf(declaration).every((name) => entries.has(name));
+  return value || isComplete ? { ...completed, entries } : undefined;
 }
 
 const emptyMap = (path: string, origin: Origin): Tree => ({ kind: 'map', path, origin, entries: new Map() });

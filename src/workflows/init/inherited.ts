@@ -1,7 +1,9 @@
 import { basename, dirname } from 'node:path';
 import type { Cluster } from '../../config/cluster.ts';
+import { resolveProfiles } from '../../config/merge/profiles.ts';
 import { applySet } from '../../config/merge/set-option.ts';
 import { profilesForFile } from '../../config/profiles/find.ts';
+import { variablesIn } from '../../config/profiles/uses.ts';
 import { FORMATS } from '../../config/schema/formats.ts';
 import { asText, at, child, entriesOf, fromJson, isNull, mergeTrees, type Tree } from '../../config/tree.ts';
 import { specOfProfiles, type Workspace } from '../../operation/load-cluster.ts';
@@ -29,6 +31,12 @@ export function inheritsEndpoint(space: Workspace, description: ClusterDescripti
   );
 }
 
+/** The names of the chosen profiles, and of all that they extend. */
+export function namesWithBases(space: Workspace, { profile = [] }: ClusterDescription): readonly string[] {
+  const requests = profile.map((name) => ({ name }));
+  return resolveProfiles(requests, space).profiles.map(({ name }) => name);
+}
+
 /** The name of the directory, if it is `clusters/NAME`: the clusters of a fleet need different names in metrics and kubeconfigs. */
 export function nameInFleet({ dir }: Workspace): string | undefined {
   if (basename(dirname(dir)) !== 'clusters') return undefined;
@@ -36,6 +44,15 @@ export function nameInFleet({ dir }: Workspace): string | undefined {
   const name = basename(dir);
   const problem = FORMATS['name']?.(name);
   return problem ? undefined : name;
+}
+
+/** Clusters that all have the default name would get equal DNS names or OIDC clients from the template of a profile. */
+export function defaultNameNotes({ name, metadata, layers }: Cluster, shown: string): readonly string[] {
+  const user = layers.find(({ template }) => variablesIn(template?.text ?? '').includes('clusterName'));
+  if (!user || child(metadata, 'name')?.origin.kind !== 'default') return [];
+  return [
+    `note: profile "${user.name}" puts the cluster's name into its settings, and that is the default "${name}"; set metadata.name in ${shown}`,
+  ];
 }
 
 /** Notes about the fields of a new cluster file that override a profile. Values are left out: they exist to be overridden. */

@@ -47,6 +47,13 @@ test('defaults apply below all other values, but create no map that has required
   expect((await spec('--set', 'spec.values.login.url=https://a')).values.login.claim).toBe('email');
 });
 
+test('a missing map is created if all of its required fields have defaults', async () => {
+  const audit = { required: ['days'], properties: { days: { default: 30 } } };
+  expect((await withSchema({ required: ['audit'], properties: { audit } }, '').spec()).values).toEqual({
+    audit: { days: 30 },
+  });
+});
+
 test('all wrong values are reported in one run, at their lines, and not again by templates', async () => {
   const values = 'values:\n  ownr: a\n  audit: {days: "7"}\n  names: [a b]\n  login: {url: "ftp://a"}';
   const { run } = withSchema(SCHEMA, `${values}\nnodeGroups: {a: {values: {owner: 1}}}`, {

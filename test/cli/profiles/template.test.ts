@@ -74,9 +74,32 @@ test.each([
   expect({ status, stderr }).toEqual({ status: 65, stderr: expect.stringMatching(expected) });
 });
 
+test('a value of a group gets a warning if only the template of the cluster file uses it', async () => {
+  const spec = 'values: {keepsEvents: true, ttl: 2h}\nnodeGroups: {a: {values: {ttl: 3h}}}';
+  const { run, write } = withTemplate(SETTINGS, spec);
+  expect((await run('config', 'validate')).stderr).toMatch(/:7:\d+: spec.nodeGroups.a.values.ttl: has no effect/);
+
+  write('shared/acme.yaml', profile('spec: {files: [{path: /etc/ttl, source: files/ttl.hbs}]}'));
+  write('shared/acme/templates/files/ttl.hbs', '{{word values.ttl}}\n');
+  expect((await run('config', 'validate')).stderr).toBe('');
+});
+
+test('init reports that a template gets the default name of the cluster', async () => {
+  const { run } = withTemplate(SETTINGS);
+  expect((await run('init', '--dry-run')).stderr).toMatch(/the default "kubernetes"; set metadata.name/);
+  expect((await run('init', '--dry-run', '--set', 'metadata.name=eu')).stderr).not.toContain('metadata.name in');
+});
+
+test('the example in an error of init works with a profile that extends `single`', async () => {
+  const { run } = repository({ 'one.yaml': profile('extends: [single]') });
+  const [, example = ''] =
+    /for example `.*? (init .*?) --dir/.exec((await run('init', '--profile', 'one.yaml')).stderr) ?? [];
+  expect((await run(...example.split(' '), '--dry-run')).status).toBe(0);
+});
+
 test('certificates are not renewed without the names from a broken template', async () => {
   const { run, write } = withTemplate(SETTINGS);
-  expect(await run('init')).toMatchObject({ status: 0, stderr: '' });
+  expect((await run('init')).status).toBe(0);
   write(TEMPLATE, `${SETTINGS}{{#if}}`);
   expect((await run('certs', 'renew')).status).toBe(65);
 });
@@ -130,9 +153,9 @@ test('the files of the guide work together', async () => {
     'shared/acme/values.schema.json': schema,
   });
   const options = ['--profile', './shared/acme.yaml', '--endpoint', '192.0.2.10', '--set', 'spec.values.site=eu'];
-  expect(await run('init', ...options, ...nodes)).toMatchObject({ status: 0, stderr: '' });
+  expect(await run('init', '--name', 'prod', ...options, ...nodes)).toMatchObject({ status: 0, stderr: '' });
   expect((await spec()).apiServer).toMatchObject({
-    certSANs: ['kubernetes.eu.example.com'],
+    certSANs: ['prod.eu.example.com'],
     extraArgs: { 'event-ttl': '1h' },
   });
 });

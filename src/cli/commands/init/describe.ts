@@ -93,7 +93,7 @@ export async function describeCluster(
   given: InitOptions,
   io: Io,
   check: AnswerCheck,
-  inheritsEndpoint: boolean,
+  inherited: { readonly hasEndpoint: boolean; readonly profiles: () => readonly string[] },
 ): Promise<InitOptions> {
   const { machines = [], profile: givenProfiles = [] } = given;
   // only workers have a role
@@ -109,7 +109,7 @@ export async function describeCluster(
   }
 
   const missing = missingOptions(known, controlPlaneCount).filter(
-    (option) => option !== '--endpoint' || !inheritsEndpoint,
+    (option) => option !== '--endpoint' || !inherited.hasEndpoint,
   );
   // a quorum that survives the loss of one node needs three
   const missingNodes = (profiles: readonly string[]) => (isHa(profiles) ? Math.max(0, 3 - controlPlaneCount) : 0);
@@ -119,7 +119,9 @@ export async function describeCluster(
 
   const message = `the cluster file does not exist yet; to create one, add ${missing.join(' and ')}`;
   const prompts = given.yes ? '' : '\n  In a terminal, `bootstrap init` prompts for them.';
-  throw new BootstrapError('usage', message, { hint: `for example \`${example(profile)}\`${prompts}` });
+  throw new BootstrapError('usage', message, {
+    hint: `for example \`${example(profile, inherited.profiles())}\`${prompts}`,
+  });
 }
 
 function defaultProfiles(controlPlaneCount: number): readonly string[] {
@@ -140,10 +142,14 @@ function missingOptions(
   return missing;
 }
 
-/** A command that works, with the profiles that the user has chosen. */
-function example(chosen: readonly string[]): string {
-  if (chosen.includes('single')) return `bootstrap init --profile ${chosen.join()} --node cp1=10.0.0.11`;
-  const profiles = isHa(chosen) ? chosen : ['ha', ...chosen];
+/**
+ * A command that works, with the profiles that the user has chosen.
+ * @param bases the profiles that they extend
+ */
+function example(chosen: readonly string[], bases: readonly string[]): string {
+  const all = [...chosen, ...bases];
+  if (all.includes('single')) return `bootstrap init --profile ${chosen.join()} --node cp1=10.0.0.11`;
+  const profiles = isHa(all) ? chosen : ['ha', ...chosen];
   return `bootstrap init --profile ${profiles.join()} --endpoint api.example.com --node cp1=10.0.0.11 --node cp2=10.0.0.12 --node cp3=10.0.0.13`;
 }
 

@@ -8,7 +8,7 @@ import { type Diagnostic, warning } from '../../../util/errors.ts';
 import { count } from '../../../util/text.ts';
 import { atTheirSource } from '../../../workflows/init/draft.ts';
 import { notCarriedText } from '../../../workflows/init/from-kubeadm.ts';
-import { overrideNotes } from '../../../workflows/init/inherited.ts';
+import { defaultNameNotes, overrideNotes } from '../../../workflows/init/inherited.ts';
 import type { InitResult } from '../../../workflows/init/init.ts';
 import { diagnosticsAsWritten } from '../../../workflows/init/settings.ts';
 import type { Data, Io, TextOptions } from '../../io.ts';
@@ -59,8 +59,9 @@ function notesOf(
   unused: UnusedInventory = [],
 ): readonly string[] {
   const notes = [...unused.map(notCarriedText), ...draft.notes];
-  if (draft.file.kind === 'generated')
-    notes.push(...overrideNotes(draft.file.tree, loaded.cluster, space.show(space.clusterFile)));
+  const shown = space.show(space.clusterFile);
+  if (draft.file.kind === 'generated') notes.push(...overrideNotes(draft.file.tree, loaded.cluster, shown));
+  if (draft.origin.kind === 'created') notes.push(...defaultNameNotes(loaded.cluster, shown));
   const endOfLife = endOfLifeNote(loaded.cluster.version.text, Date.now());
   if (endOfLife) notes.push(endOfLife);
   if (originalKeys.length && rendered.imported.length)
