@@ -4,12 +4,13 @@ import type { Command } from 'commander';
 import { MEBIBYTE, runProgram } from '../machines/run-program.ts';
 import type { planData } from '../rollout/plan/plan-data.ts';
 import { mapConcurrent } from '../util/concurrency.ts';
-import { BootstrapError, EXIT_STATUS } from '../util/errors.ts';
+import { BootstrapError, EXIT_STATUS, warning } from '../util/errors.ts';
+import { shellQuoted } from '../util/posix-quote.ts';
 import { count, listed, oneLine } from '../util/text.ts';
 import { type CommonOptions, isPattern } from './command-parts.ts';
 import { ownProgram } from './entry/started-as.ts';
 import { type Data, type Io, processIo } from './io.ts';
-import { table } from './output/format.ts';
+import { reportDiagnostics, table } from './output/format.ts';
 import { withRun } from './run.ts';
 
 /** Clusters that are processed in parallel. Each is a process that needs about 100 MiB. */
@@ -51,6 +52,7 @@ export async function runForEach(
   // `pki encrypt` also works in a directory that has no cluster file
   const dirs = clusterDirs(given, name === 'bootstrap pki encrypt' ? ['cluster.yaml', 'pki'] : ['cluster.yaml']);
   rejectOptionsForOneCluster(command, options);
+  warnOfSkippedClusters(given, dirs, io);
 
   // with --verbose, the text of each cluster is shown; otherwise the processes print JSON, which is summarized
   const showsFullText = io.verbose && !io.isData;
@@ -270,6 +272,30 @@ function clusterDirs(given: readonly string[], entries: readonly string[]): read
   const dirs = [...new Set(found)].filter((dir) => entries.some((entry) => existsSync(join(dir, entry))));
   if (dirs.length) return dirs;
   throw new BootstrapError('usage', `--dir ${given.join(' ')}: no directory contains a cluster.yaml`);
+}
+
+/** `clusters/*` does not select `clusters/prod/asia`, and a pipeline would silently skip it. */
+export function warnOfSkippedClusters(given: readonly string[], selected: readonly string[], io: Io): void {
+  const isCluster = (dir: string) => existsSync(join(dir, 'cluster.yaml'));
+  for (const pattern of given.filter(isPattern).map((each) => each.replace(/\/+$/, ''))) {
+    const folders = expandPattern(pattern).filter((dir) => !isCluster(dir));
+    const skipped = folders
+      .flatMap((folder) => subfoldersOf(folder).map((name) => `${folder}/${name}`))
+      .filter((dir) => isCluster(dir) && !selected.includes(dir));
+    if (!skipped.length) continue;
+
+    const hint = `to include them, add --dir ${shellQuoted(`${pattern}/*`)}`;
+    reportDiagnostics([warning(`--dir ${pattern} does not select the clusters in ${listed(skipped, 6)}`, hint)], io);
+  }
+}
+
+/** A pattern can also match folders of other users, and links to files. */
+function subfoldersOf(folder: string): readonly string[] {
+  try {
+    return namesMatching('*', folder);
+  } catch {
+    return [];
+  }
 }
 
 /** The paths that match a pattern, sorted. As in a shell, `*` and `?` match no slashes and no dot at the start. */

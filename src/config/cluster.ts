@@ -3,7 +3,7 @@ import type { HostPort } from '../kubernetes/values/addresses.ts';
 import type { KubernetesVersion } from '../kubernetes/versions/version.ts';
 import type { Located, Origin, Place } from '../util/errors.ts';
 import type { Json } from '../util/json.ts';
-import type { ProfileFile, ProfileText } from './profiles/find.ts';
+import type { ProfileFile, ProfileRequest, ProfileText } from './profiles/find.ts';
 import type { ValuesSchema } from './profiles/values-schema.ts';
 import type { Access } from './sections/access.ts';
 import type { Chart } from './sections/charts.ts';
@@ -12,6 +12,7 @@ import { asList, asText, at, type MapTree, type Segment, type Tree } from './tre
 
 /** A profile as a part of a cluster. */
 interface ProfileLayer extends ProfileFile {
+  readonly extends: readonly ProfileRequest[];
   readonly schema: ValuesSchema | undefined;
   readonly template: ProfileText | undefined;
   /** With the result of `template`. */

@@ -1,5 +1,6 @@
 import { existsSync, realpathSync, statSync } from 'node:fs';
 import { dirname, join, relative, resolve } from 'node:path';
+import { workTreeRoot } from '../config/read/allowed-paths.ts';
 import { runProgram } from '../machines/run-program.ts';
 import { groupByKey } from '../util/text.ts';
 
@@ -7,12 +8,6 @@ import { groupByKey } from '../util/text.ts';
 
 /** Enough for the files of thousands of nodes. */
 const MAX_BYTES = 256 * 1024 * 1024;
-
-/** The root of the work tree that contains a path, found without starting git. */
-export function findWorkTree(path: string): string | undefined {
-  if (existsSync(join(path, '.git'))) return path;
-  return path === dirname(path) ? undefined : findWorkTree(dirname(path));
-}
 
 /**
  * The start of a git command that only reads the repository: it runs no program from the configuration, and a partial clone fetches
@@ -25,15 +20,15 @@ export const readingGit = (root: string): readonly string[] => [
   ...['git', '-c', 'core.fsmonitor=', '-C', root],
 ];
 
-/** Those of these absolute paths that an ignore rule matches. They need not exist. */
+/** Those of these absolute paths that git ignores: a rule matches them, and they are not tracked. They need not exist. */
 export async function ignoredAmong(paths: readonly string[]): Promise<ReadonlySet<string>> {
   const ignored = new Set<string>();
-  for (const [root, files] of groupByKey(paths.map((path) => [findWorkTree(dirname(path)), path]))) {
+  for (const [root, files] of groupByKey(paths.map((path) => [workTreeRoot(dirname(path)), path]))) {
     if (root === undefined) continue;
 
     // `./` keeps git from reading a colon at the start as a pattern
     const input = Buffer.from(files.map((file) => `./${relative(root, file)}\0`).join(''));
-    const command = [...readingGit(root), 'check-ignore', '--no-index', '--stdin', '-z'];
+    const command = [...readingGit(root), 'check-ignore', '--stdin', '-z'];
     const { stdout } = await runProgram(command, { input, maxBytes: MAX_BYTES });
     for (const name of String(stdout).split('\0')) if (name) ignored.add(join(root, name));
   }
@@ -41,7 +36,7 @@ export async function ignoredAmong(paths: readonly string[]): Promise<ReadonlySe
 }
 
 async function git(dir: string, words: readonly string[], input = ''): Promise<Buffer | undefined> {
-  if (!existsSync(dir) || !findWorkTree(realpathSync(dir))) return undefined;
+  if (!existsSync(dir) || !workTreeRoot(realpathSync(dir))) return undefined;
   const command = ['git', '--literal-pathspecs', '-C', dir, ...words];
   const { status, stdout } = await runProgram(command, { input: Buffer.from(input), maxBytes: MAX_BYTES });
   return status === 0 ? stdout : undefined;

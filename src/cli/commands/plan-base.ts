@@ -1,8 +1,7 @@
 import { existsSync } from 'node:fs';
 import { basename, dirname, join, resolve } from 'node:path';
-import { realPath } from '../../config/read/allowed-paths.ts';
+import { realPath, workTreeRoot } from '../../config/read/allowed-paths.ts';
 import { removeRunDirsNow, terminateProgramsNow } from '../../machines/run-program.ts';
-import { findWorkTree } from '../../operation/git.ts';
 import { rejectAll } from '../../rollout/changes/reject-changes.ts';
 import { getOrCreate } from '../../util/cache.ts';
 import { BootstrapError, EXIT_STATUS } from '../../util/errors.ts';
@@ -12,7 +11,14 @@ import { type Review, reviewCluster } from '../../workflows/review/review.ts';
 import { type Entry, openRevision, type Revision } from '../../workflows/review/revision.ts';
 import type { CommonOptions } from '../command-parts.ts';
 import type { PLAN_OPTIONS } from '../definitions/change.ts';
-import { clusterTable, expandPattern, nameMatcher, summarizePlan, worstStatus } from '../each-cluster.ts';
+import {
+  clusterTable,
+  expandPattern,
+  nameMatcher,
+  summarizePlan,
+  warnOfSkippedClusters,
+  worstStatus,
+} from '../each-cluster.ts';
 import { type Io, onSignal, processIo } from '../io.ts';
 import type { Parsed } from '../option-table.ts';
 import { errorData, reportDiagnostics, reportError, shownPath, wrap } from '../output/format.ts';
@@ -48,6 +54,8 @@ export async function planBaseForEach(base: string, given: readonly string[], op
   const io = processIo({ ...options, dir: '.' });
   const outcomes = await withRevisions(base, io, async (revisionOf) => {
     const dirs = await findClusters(given, revisionOf);
+    warnOfSkippedClusters(given, dirs, io);
+
     const all: Outcome[] = [];
     for (const dir of dirs) {
       io.progress(`${all.length} of ${count(dirs.length, 'cluster')}`);
@@ -129,7 +137,7 @@ async function withRevisions<T>(base: string, io: Io, work: (revisionOf: Revisio
   const revisions = new Map<string, Promise<Revision>>();
   try {
     return await work((dir) =>
-      getOrCreate(revisions, findWorkTree(dir) ?? dir, () => openRevision(base, dir, shownPath)),
+      getOrCreate(revisions, workTreeRoot(dir) ?? dir, () => openRevision(base, dir, shownPath)),
     );
   } finally {
     removeSignalHandlers();
@@ -142,7 +150,7 @@ async function withRevisions<T>(base: string, io: Io, work: (revisionOf: Revisio
 async function findClusters(given: readonly string[], revisionOf: RevisionOf): Promise<readonly string[]> {
   const entryAt = async (path: string) => {
     const real = realPath(resolve(path));
-    return findWorkTree(real) === undefined ? undefined : (await (await revisionOf(real)).find(real))?.entry;
+    return workTreeRoot(real) === undefined ? undefined : (await (await revisionOf(real)).find(real))?.entry;
   };
 
   const dirs = new Set<string>();

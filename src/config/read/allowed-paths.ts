@@ -40,8 +40,8 @@ export function whyNotProfile(path: string, dir: string, base: string) {
   return isSecret(path, realPath(dir)) ? { why: OWN_SECRET, hint: TRUST_HINT } : undefined;
 }
 
-/** Found without git, which may be missing, and whose configuration can start programs. */
-function workTreeRoot(dir: string): string | undefined {
+/** The root of the git work tree that contains a path. Found without git, which may be missing, and whose configuration can start programs. */
+export function workTreeRoot(dir: string): string | undefined {
   if (existsSync(join(dir, '.git'))) return dir;
   return dir === dirname(dir) ? undefined : workTreeRoot(dirname(dir));
 }

@@ -22,6 +22,10 @@ const SECRET = new RegExp(String.raw`(?<![\w.-])(${BEFORE_SECRET.join('|')})(?!(
 
 const SECRET_FLAG = new RegExp(`(?<![\\w.-])--${NAME}(?=[=:])`, 'i');
 
+const SECRET_NAME = new RegExp(`${NAME}s?$`, 'i');
+
+export const isNamedLikeSecret = (name: string): boolean => SECRET_NAME.test(name);
+
 /** @param placeholderOf gets the secret */
 function replaceSecrets(text: string, placeholderOf: (secret: string) => string): string {
   const lines = text

@@ -1,4 +1,5 @@
 import { allNodes, type Cluster } from '../../config/cluster.ts';
+import type { UnifiedDiff } from '../../config/edit/unified-diff.ts';
 import { at, toJson } from '../../config/tree.ts';
 import { reasonsText } from '../../health/state/pools.ts';
 import type { NodeFile } from '../../node-files/node-files.ts';
@@ -26,9 +27,17 @@ import type { BaseFiles } from './base-files.ts';
 import { comparePki, type Reissued, type Stores } from './certificates.ts';
 import type { BaseCluster } from './load-base.ts';
 import { pairNodes, planPair } from './nodes.ts';
-import { compareAddons, compareCharts, compareMarks, describeRendered, type ReviewedObject } from './objects.ts';
+import {
+  compareAddons,
+  compareCharts,
+  compareMarks,
+  describeRendered,
+  keptObjects,
+  type ReviewedObject,
+} from './objects.ts';
 import type { OutdatedPool } from './pools.ts';
 import { checkRules, compareSettings } from './rules.ts';
+import { secretValueHider } from './secret-values.ts';
 
 interface ComparisonInput {
   readonly space: Workspace;
@@ -53,7 +62,9 @@ export interface Comparison {
 export async function compareClusters(input: ComparisonInput): Promise<Comparison> {
   const { space, base, head, files, stores, chosen } = input;
   const clusters = { base: base.loaded.cluster, head: head.cluster };
-  const diff = await loadDiffWithoutSecrets();
+  const hide = secretValueHider(clusters.base, clusters.head);
+  const diffTexts = await loadDiffWithoutSecrets();
+  const diff: UnifiedDiff = (old, next, names) => diffTexts(hide(old), hide(next), names);
 
   // files of the nodes
   const pki = await comparePki(clusters.base, clusters.head, stores);
@@ -62,7 +73,9 @@ export async function compareClusters(input: ComparisonInput): Promise<Compariso
   const { pairs, removed } = pairNodes(before, after);
   const borrowed = [...files.borrowed].flatMap((path) => files.read(path) ?? []);
   const isPrivate = ({ content }: NodeFile) => content.length > 0 && borrowed.some((each) => each.equals(content));
-  const plans = pairs.filter(({ after }) => chosen.has(after.node)).map((pair) => planPair(pair, diff, isPrivate));
+  const plans = pairs
+    .filter(({ after }) => chosen.has(after.node))
+    .map((pair) => planPair(pair, { diff, hide, isPrivate }));
 
   // API objects
   const rendered = objectChanges(objectTexts(base.loaded, pki.before) ?? new Map(), checkedObjects(head, pki.after));
@@ -70,8 +83,12 @@ export async function compareClusters(input: ComparisonInput): Promise<Compariso
     ...compareAddons(space, base.addons, files),
     ...compareCharts(space, clusters.base, clusters.head, files),
   ];
+  const kept = keptObjects(rendered, () => clusterObjects(clusters.head, pki.after, head.context));
   const objects = [
-    ...describeRendered(rendered, diff),
+    ...describeRendered(
+      rendered.filter(({ name }) => !kept.includes(name)),
+      diff,
+    ),
     ...compareMarks(clusters.base, clusters.head, chosen),
     ...ofUser.map((change) => ({ ...change, needsPrune: change.kind === 'delete' })),
   ];
@@ -94,6 +111,7 @@ export async function compareClusters(input: ComparisonInput): Promise<Compariso
     fileOrder: allNodes(clusters.head).map(({ name }) => name),
     objects,
     emulationEnd,
+    notes: kept.length ? [`apply no longer manages ${listed(kept, 10)}, but does not delete them`] : [],
     needsApply: summarizeRejections(needsApply),
     warnings: summarizeRejections(doubtful).map(
       (text) => `unless a rotation has made this change, apply rejects ${text}`,

@@ -1,14 +1,15 @@
-import { basename, dirname, join, resolve } from 'node:path';
+import { basename, dirname, isAbsolute, join, resolve } from 'node:path';
 import type { Cluster } from '../../config/cluster.ts';
-import { whyNotRead } from '../../config/read/allowed-paths.ts';
+import { realPath, whyNotRead } from '../../config/read/allowed-paths.ts';
 import { textOf } from '../../config/read/read-file.ts';
+import { asStrings, at, type MapTree } from '../../config/tree.ts';
 import { makeRunDir, removeRunDir } from '../../machines/run-program.ts';
 import type { ClusterDirectory } from '../../operation/cluster-directory.ts';
 import { listAddonFiles } from '../../operation/load-addons.ts';
 import { loadUnchecked, type UncheckedCluster, type Workspace } from '../../operation/load-cluster.ts';
 import { checkAvailableParts, type ReviewedCluster } from '../../operation/load-for-review.ts';
 import { referencesIn } from '../../operation/own-files.ts';
-import { BootstrapError, describeDiagnostic, diagnosticsOf } from '../../util/errors.ts';
+import { BootstrapError, describeDiagnostic, diagnosticsOf, placedError } from '../../util/errors.ts';
 import { type BaseFiles, isBelow } from './base-files.ts';
 import { newCopy } from './copy.ts';
 import { findOutdatedPools, type OutdatedPool } from './pools.ts';
@@ -29,11 +30,15 @@ export interface InvalidBase {
   readonly errors: readonly string[];
 }
 
+const withoutPackages = (spec: MapTree): MapTree => ({
+  ...spec,
+  entries: new Map([...spec.entries].filter(([field]) => field !== 'packages')),
+});
+
 /** The files that a cluster names and may read, without bundles and packages: they are large, and no rendered file depends on them. */
 export function namedFiles(space: Workspace, { spec }: Cluster): readonly string[] {
   const base = dirname(space.clusterFile);
-  const entries = new Map([...spec.entries].filter(([field]) => field !== 'packages'));
-  const named = [...referencesIn({ ...spec, entries })].filter(
+  const named = [...referencesIn(withoutPackages(spec))].filter(
     ([field, name]) => field !== 'chart' || /\.tgz$/.test(name),
   );
   return [...new Set(named.map(([, name]) => resolve(base, name)))].filter(
@@ -62,6 +67,7 @@ export async function loadBase(
 
     // only the loaded cluster shows which other files it names
     let { copySpace, unchecked } = await load();
+    rejectAbsolutePaths(root, unchecked.cluster);
     const known = files.contents.size;
     const inCopy = namedFiles(copySpace, unchecked.cluster).filter((path) => isBelow(temp, path));
     await files.add(inCopy.map((path) => path.slice(temp.length)));
@@ -80,6 +86,22 @@ export async function loadBase(
   } finally {
     removeRunDir(temp);
   }
+}
+
+/** In the copy, such a path would still lead to the working tree, and hide the changes of its file. */
+function rejectAbsolutePaths(root: string, { spec, layers }: Cluster): void {
+  const names = [
+    ...asStrings(at(spec, ['profiles'])),
+    ...layers.flatMap((layer) => layer.extends.map(({ name }) => name)),
+    ...[...referencesIn(withoutPackages(spec))].map(([, name]) => name),
+  ];
+  const absolute = names.find((name) => isAbsolute(name) && isBelow(root, realPath(name)));
+  if (absolute)
+    throw placedError(
+      undefined,
+      `${absolute} is an absolute path, so it leads to the working tree`,
+      'make it relative',
+    );
 }
 
 /** A cluster may run with settings that this version rejects, and the edit may be their correction. */

@@ -40,15 +40,16 @@ export function pairNodes(base: RenderedSide, head: RenderedSide) {
   return { pairs, removed: removed.map(({ name }) => name) };
 }
 
-/**
- * The plan of `apply` for a healthy node that has the files of the revision.
- * @param isPrivate selects more files whose content must not be shown
- */
-export function planPair(
-  { before, after }: NodePair,
-  diff: UnifiedDiff,
-  isPrivate: (file: NodeFile) => boolean,
-): NodePlan {
+interface Hiding {
+  readonly diff: UnifiedDiff;
+  /** Removes secrets from a text. */
+  readonly hide: (text: string) => string;
+  /** Selects more files whose content must not be shown. */
+  readonly isPrivate: (file: NodeFile) => boolean;
+}
+
+/** The plan of `apply` for a healthy node that has the files of the revision. */
+export function planPair({ before, after }: NodePair, { diff, hide, isPrivate }: Hiding): NodePlan {
   const installed = before?.files ?? [];
   const secrets = new Set(
     [...installed, ...after.files].filter((file) => file.sensitive || isPrivate(file)).map(({ path }) => path),
@@ -71,7 +72,7 @@ export function planPair(
     observed: '',
     currentRevision: undefined,
     changes: plan.changes.map((change) => withoutPlaceholders(change, certificates.has(change.path))),
-    pods: plan.pods.map((pod) => ({ ...pod, why: pod.why.map(reasonWithoutSecrets) })),
+    pods: plan.pods.map((pod) => ({ ...pod, why: pod.why.map(hide).map(reasonWithoutSecrets) })),
   };
 }
 

@@ -3,6 +3,7 @@ import { allNodes, type Cluster } from '../../config/cluster.ts';
 import type { UnifiedDiff } from '../../config/edit/unified-diff.ts';
 import { type Chart, isArchive } from '../../config/sections/charts.ts';
 import { asText } from '../../config/tree.ts';
+import { KUBE_ROUTER } from '../../health/checks/network/pods.ts';
 import { readManifest } from '../../kubernetes/api/manifest.ts';
 import { listAddonFiles } from '../../operation/load-addons.ts';
 import type { Workspace } from '../../operation/load-cluster.ts';
@@ -11,7 +12,7 @@ import type { ObjectChange as RenderedChange } from '../../operation/rendered-ob
 import { SEALED } from '../../pki/store.ts';
 import { type AddonObject, readAddon } from '../../render/cluster/addons.ts';
 import { ciliumValues, releaseName } from '../../render/cluster/charts.ts';
-import { objectName } from '../../render/cluster/object.ts';
+import { type ClusterObjects, objectName } from '../../render/cluster/object.ts';
 import { changeOf, creationOf, deletionOf, differingFields } from '../../rollout/objects/diff-objects.ts';
 import { taintText } from '../../rollout/objects/mark-nodes.ts';
 import { subjectChanges } from '../../rollout/objects/subjects.ts';
@@ -50,6 +51,17 @@ export function describeRendered(changes: readonly RenderedChange[], diff: Unifi
       diff: isShown ? diff(...texts) : undefined,
     }));
   });
+}
+
+/** `apply` has its own tasks that remove kube-router and the permission of kube-vip. */
+const isRemovedByTask = (name: string): boolean =>
+  name.endsWith(KUBE_ROUTER.name) || name === 'RoleBinding kube-system/kube-vip';
+
+/** The objects that the templates no longer contain, and that `apply` leaves in the cluster, such as a disabled CoreDNS. */
+export function keptObjects(changes: readonly RenderedChange[], desired: () => ClusterObjects): readonly string[] {
+  const removed = changes.filter(({ kind }) => kind === 'remove').map(({ name }) => name);
+  const deleted = removed.length ? (desired().unused ?? []).map(objectName) : [];
+  return removed.filter((name) => !deleted.includes(name) && !isRemovedByTask(name));
 }
 
 /** The labels and taints of the nodes that both clusters have. */

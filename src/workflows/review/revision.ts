@@ -1,6 +1,7 @@
 import { join, relative, sep } from 'node:path';
+import { workTreeRoot } from '../../config/read/allowed-paths.ts';
 import { PROGRAM_STATUS, runProgram, startProgram } from '../../machines/run-program.ts';
-import { findWorkTree, readingGit } from '../../operation/git.ts';
+import { readingGit } from '../../operation/git.ts';
 import { getOrCreate } from '../../util/cache.ts';
 import { BootstrapError } from '../../util/errors.ts';
 import { shellQuoted } from '../../util/posix-quote.ts';
@@ -29,7 +30,7 @@ export interface Revision {
 export async function openRevision(name: string, dir: string, show: (path: string) => string): Promise<Revision> {
   if (!name || name.startsWith('-'))
     throw new BootstrapError('usage', `--base ${quote(name)}: not a git revision`, { hint: EXAMPLES });
-  const root = findWorkTree(dir);
+  const root = workTreeRoot(dir);
   if (root === undefined)
     throw new BootstrapError('usage', `--base: ${show(dir)} is not in a git repository`, {
       hint: 'without git, `bootstrap render --dry-run` compares the cluster file with the last rendered files',

@@ -96,6 +96,21 @@ test('follows links of the revision within the repository, and no others', () =>
   expect(stdout).not.toContain('hunter2');
 });
 
+test('compares a tracked file, even if an ignore rule matches it', () => {
+  const repo = repository({ 'cluster.yaml': clusterText(), '.gitignore': 'secret*\n' });
+  repo.write({ 'addons/secret-store.yaml': '{apiVersion: v1, kind: Namespace, metadata: {name: a}}' });
+  expect(repo.plan().status).toBe(0);
+  repo.git('add', '--force', 'addons');
+  expect(repo.plan()).toMatchObject({ status: 2, stdout: expect.stringContaining('+ Namespace a') });
+});
+
+test.each([[[]], [['--trust-cluster-file']]])('does not compare a profile by absolute path with itself: %j', (args) => {
+  const repo = repository({ 'acme.yaml': profileText(flag(2)) });
+  repo.commit({ 'cluster.yaml': clusterText({ profiles: [join(repo.root, 'acme.yaml')] }) });
+  repo.write({ 'acme.yaml': profileText(flag(4)) });
+  expect(repo.plan(...args)).toMatchObject({ status: 2, stdout: expect.stringMatching(/make\s+it\s+relative/) });
+});
+
 test('reads a submodule at its commit of the revision', () => {
   const shared = repository({ 'acme.yaml': profileText(flag(2)) });
   const repo = repository({ 'cluster.yaml': clusterText({ profiles: ['./shared/acme.yaml'] }) });

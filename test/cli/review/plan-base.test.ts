@@ -103,6 +103,18 @@ describe('the plan for one cluster', () => {
     ['a pod by URL', pod('a:1'), pod('a:2'), /by URL cp1, cp2, cp3: default\/web is replaced/],
     ['a chart', chart('1.0.0'), chart('1.1.0'), /Helm release \S+: version 1.0.0 → 1.1.0/],
     [
+      'objects that `apply` leaves in the cluster',
+      {},
+      { proxy: { disabled: true } },
+      /^(?!.*to delete).*no longer manages .*DaemonSet kube-system\/kube-proxy.* but does not delete them/,
+    ],
+    [
+      'objects that `apply` deletes',
+      { access: { admins: { users: ['ann'] } }, networking: { plugin: 'flannel', networkPolicy: true } },
+      { networking: { plugin: 'flannel' } },
+      /^(?!.*no longer manages).*- ClusterRoleBinding bootstrap:admins.*- DaemonSet \S*kube-router/,
+    ],
+    [
       'a pool',
       { nodeGroups: { gpu: {} } },
       { nodeGroups: { gpu: { labels: { a: 'b' } } } },
@@ -160,6 +172,23 @@ describe('the plan for one cluster', () => {
   });
 });
 
+test('hides a value that is named like a secret, wherever a template writes it', () => {
+  const withLogin = (dbPassword: string) =>
+    clusterText({ profiles: ['./acme.yaml'], values: { dbPassword, site: 'europe' } });
+  const repo = repository({
+    'acme.yaml': profileText({ files: [{ path: '/etc/dsn', source: 'files/dsn.hbs' }] }),
+    'acme/templates/files/dsn.hbs': '{{text values.site}} {{text values.dbPassword}}\n',
+    'acme/cluster.yaml.hbs':
+      'spec:\n  apiServer:\n    extraArgs:\n      api-audiences: {{yaml "a:" values.dbPassword}}\n',
+    'cluster.yaml': withLogin('hunter1'),
+  });
+  repo.write({ 'cluster.yaml': withLogin('x\\hunter1+') });
+
+  const { stdout, stderr } = repo.plan('--verbose');
+  expect(stdout, stderr).toMatch(/-europe \[secret]\n +\+europe \[another secret]\n.*restarts: --api-audiences/s);
+  expect(stdout + repo.plan('-o', 'json').stdout).not.toContain('hunter');
+});
+
 describe('the plan for several clusters', () => {
   const motd = (source: string) => ({ files: [{ path: '/etc/motd', source }] });
   const company = () =>
@@ -196,6 +225,17 @@ describe('the plan for several clusters', () => {
     repo.write({ 'clusters/eu/cluster.yaml': clusterText(), 'clusters/lab/cluster.yaml': clusterText() });
     expect(repo.plan('--dir', 'clusters/eu').stdout).toMatch(/- \/etc\/motd.*--v=2 is removed/s);
     expect(bootstrap(join(repo.root, 'clusters/lab'), 'plan', '--base', 'main').stdout).toContain('- /etc/motd');
+  });
+
+  test('warns about clusters one level below the pattern, and its advice selects them', () => {
+    const repo = repository({ 'clusters/eu/cluster.yaml': clusterText() });
+    repo.write({ 'clusters/prod/asia/cluster.yaml': clusterText() });
+    for (const ran of [
+      repo.plan('--dir', 'clusters/*'),
+      bootstrap(repo.root, 'config', 'validate', '--dir=clusters/*'),
+    ])
+      expect(ran.stderr).toMatch(/not select the clusters in clusters\/prod\/asia.*add --dir 'clusters\/\*\/\*'/s);
+    expect(repo.plan('--dir', 'clusters/*', '--dir', 'clusters/*/*')).toMatchObject({ status: 2, stderr: '' });
   });
 
   test('has a line for new, deleted and invalid clusters', () => {
