@@ -5,12 +5,12 @@ import { findSyntaxProblems } from './advice.ts';
 import { BLOCK_HELPERS } from './blocks.ts';
 import { FUNCTIONS } from './functions.ts';
 import { type Context, EMITTERS, INSERTING_HELPERS } from './helpers.ts';
-import { findExcess, newTally, type Tally, type TemplateProblem } from './limits.ts';
+import { findExcess, LIMITS, newTally, type Tally, type TemplateProblem } from './limits.ts';
 import { lintTemplate, lintWholeValues } from './lint.ts';
 import { hasNewSyntax, keepsIndentation, markLines, rewrite, trimClosingTag } from './rewrite.ts';
 import { type Call, callsIn, isPartial, nameOf } from './syntax-tree.ts';
 import { type Partials, type TemplateKind, type TemplateText, templatePlace } from './template.ts';
-import { type Flags, flagLines, usedNames } from './uses.ts';
+import { flagLines, usedNames } from './uses.ts';
 
 const MOST_ERRORS = 50;
 
@@ -51,7 +51,7 @@ export function parseTemplate(file: string, source: string, kind: TemplateKind) 
   const problems = kind === 'yaml' ? lintWholeValues(ast, source) : [];
   if (problems.length) throw invalid(file, problems);
 
-  const flags = flagLines(ast, source);
+  const flags = flagLines([{ name: '', ast, text: source }]);
   const names = [...new Set(usedNames(ast))];
   rewrite(ast);
   return { ast, flags, names };
@@ -71,7 +71,7 @@ interface Parsed extends TemplateText {
  */
 export function compileTemplate(file: string, source: string, kind: TemplateKind, partials: Partials = new Map()) {
   const parsed = parseWithPartials({ file, text: source }, kind, partials);
-  const flags = flagsOf(parsed);
+  const flags = flagLines(parsed);
   const names = [...new Set(parsed.flatMap(({ ast }) => usedNames(ast)))];
   const isOld = isOldTemplate(parsed, names);
   const warnings = parsed.flatMap((each) => (isOld ? keepOldResults(each, kind) : []));
@@ -107,12 +107,23 @@ function parseWithPartials(template: TemplateText, kind: TemplateKind, partials:
   };
   add('', template.file, template.text);
 
+  let count = 0;
+  const countPartial = (file: string, call: Call) => {
+    count++;
+    if (count > LIMITS.partials)
+      throw placedError(placeOf(file, call), `exceeds the limit of ${LIMITS.partials} partials`, 'merge some');
+  };
+
   // the list grows while it is read
-  for (const { ast } of parsed) {
-    for (const { name: tagName } of callsIn(ast).filter(isPartial)) {
-      const name = nameOf(tagName);
-      const partial = partials.get(withoutPath(name));
-      if (partial && !parsed.some((each) => each.name === name)) add(name, partial.file, partial.read());
+  for (const { file, ast } of parsed) {
+    for (const call of callsIn(ast)) {
+      if (call.type === 'DecoratorBlock') countPartial(file, call);
+
+      const name = nameOf(call.name);
+      const partial = isPartial(call) && partials.get(withoutPath(name));
+      if (!partial || parsed.some((each) => each.name === name)) continue;
+      countPartial(file, call);
+      add(name, partial.file, partial.read());
     }
   }
 
@@ -139,18 +150,6 @@ function rejectMissingPartials(parsed: readonly Parsed[], partials: Partials): v
   const similar = didYouMean(name, [...partials.keys(), ...inline]);
   const hint = similar ?? `create ${path} in the folder of a profile, or in the cluster directory`;
   throw placedError(placeOf(missing.file, missing.call), `partial "${name}" does not exist`, hint);
-}
-
-/** The flags of the template, including those in its partials. */
-function flagsOf(parsed: readonly Parsed[]): Flags {
-  const flagsByName = new Map<string, Flags>();
-  // a partial comes after the first file that includes it
-  for (const { name, ast, text } of parsed.toReversed())
-    flagsByName.set(
-      name,
-      flagLines(ast, text, (partial) => flagsByName.get(partial) ?? {}),
-    );
-  return flagsByName.get('') ?? {};
 }
 
 /** Whether version 0.6 could fill this template. It then keeps its result, even a surprising one: a changed file restarts processes. */

@@ -5,6 +5,7 @@ import {
   Computed,
   checkSize,
   countSteps,
+  EMPTY_LIST,
   FillError,
   type FillState,
   helper,
@@ -25,12 +26,15 @@ function scalarOf(state: FillState, argument: Argument): string | null {
   return value === null ? null : textsOf(state, argument).join();
 }
 
+/** The result of a test, with the name of the tested value for messages. */
+const truthOf = ({ joined: _, ...tested }: Argument, value: boolean) => new Computed({ ...tested, value });
+
 /** As in Helm, the first argument is compared with each of the others. */
 const comparison = (expected: boolean) =>
   helper(([first, ...others], { state }) => {
     const text = scalarOf(state, first);
     const isEqual = others.some((other) => scalarOf(state, other) === text);
-    return new Computed({ ...first, value: isEqual === expected });
+    return truthOf(first, isEqual === expected);
   });
 
 /** As in Helm, the result is the argument that decides, and later ones may be missing. */
@@ -47,12 +51,18 @@ function isOutOfReach({ of, context }: Argument): boolean {
   return !isRoot && keys[0] === 'values' && !(isValueMap(item) && Object.hasOwn(item, 'values'));
 }
 
+const isLiteral = ({ of }: Argument): boolean => of === '' || of === EMPTY_LIST;
+
 function withDefault(given: Arguments): Computed {
   // Helm has the default first, and Handlebars last
   const [first, second = first] = given;
-  const [value, fallback] = first.of === '' ? [second, first] : [first, second];
+  const [value, fallback] = isLiteral(first) ? [second, first] : [first, second];
   if (value.value !== undefined && value.value !== null) return new Computed(value);
-  return new Computed(isOutOfReach(value) ? required(value) : fallback);
+  if (isOutOfReach(value)) required(value);
+
+  // messages put this name into their advice, as in `{{#if NAME}}`
+  const of = isLiteral(fallback) ? `(default ${value.of} ${JSON.stringify(fallback.value)})` : fallback.of;
+  return new Computed({ ...fallback, of });
 }
 
 function join([first, second = first]: Arguments, state: FillState): Computed {
@@ -81,9 +91,11 @@ function join([first, second = first]: Arguments, state: FillState): Computed {
 
 function lookup([collection, key = collection]: Arguments, state: FillState): Computed {
   const { value } = collection;
+  // as in `values.a.b`, the key of a missing map is missing too, so that `default` covers both
+  if (value === undefined) return new Computed(collection);
   if (!Array.isArray(value) && !isValueMap(value)) throw new FillError(collection, 'is not a list or a map');
 
-  const name = scalarOf(state, key) ?? '';
+  const name = scalarOf(state, required(key)) ?? '';
   const of = `${collection.of}.${keyName(name.slice(0, 100))}`;
   const found = Object.getOwnPropertyDescriptor(value, name)?.value;
   return new Computed({ ...collection, of, value: missingIfEmpty(found, of) });
@@ -101,8 +113,8 @@ export const FUNCTIONS: ReadonlyMap<string, TemplateFunction> = new Map<string, 
   ['ne', { form: ['A', 'B', '…'], run: comparison(false) }],
   ['and', { form: ['A', 'B', '…'], run: firstThatIs(false) }],
   ['or', { form: ['A', 'B', '…'], run: firstThatIs(true) }],
-  ['not', { form: ['A'], run: helper(([test], { state }) => new Computed({ ...test, value: !isTrue(state, test) })) }],
+  ['not', { form: ['A'], run: helper(([test], { state }) => truthOf(test, !isTrue(state, test))) }],
   ['default', { form: ['values.NAME', '"text"'], run: lenientHelper(withDefault) }],
   ['join', { form: ['LIST', '","'], run: helper((given, { state }) => join(given, state)) }],
-  ['lookup', { form: ['MAP', 'KEY'], run: helper((given, { state }) => lookup(given, state)) }],
+  ['lookup', { form: ['MAP', 'KEY'], run: lenientHelper((given, { state }) => lookup(given, state)) }],
 ]);

@@ -198,11 +198,19 @@ function joinTexts(state: FillState, prefix: string, given: Arguments): Argument
   return { ...place, value };
 }
 
-/** Warns if a port follows the IPv6 address of a node. */
+const WITH_BRACKETS: ReadonlyMap<string, string> = new Map([
+  ['address', 'for a node, write urlHost'],
+  ['nodeAddress', 'write {{#each nodes}}{{#if (eq name ../nodeName)}}…{{/if}}{{/each}}, with urlHost inside'],
+  ['endpointHost', 'controlPlaneEndpoint has the brackets and the port'],
+]);
+
+/** Warns if a port follows the IPv6 address of a node or of the endpoint. */
 export function checkBrackets(state: FillState, argument: Argument, next: unknown): void {
   const isBeforePort = typeof next === 'string' && /^:(?:$|[\d\0])/.test(next);
-  if (isBeforePort && /(?:^|[./])address$/.test(argument.of) && /^[\da-f]*:[\da-f]*:/i.test(String(argument.value)))
-    warn(state, argument, 'is an IPv6 address, which needs brackets before a port; for a node, write urlHost');
+  if (!isBeforePort || !/^[\da-f]*:[\da-f]*:/i.test(String(argument.value))) return;
+
+  const hint = WITH_BRACKETS.get(argument.of.replace(/.*[./]/, ''));
+  if (hint) warn(state, argument, `is an IPv6 address, which needs brackets before a port; ${hint}`);
 }
 
 const oneValue = (state: FillState, given: Arguments) => (given.length > 1 ? joinTexts(state, '', given) : given[0]);
@@ -254,12 +262,14 @@ export function joinItems(state: FillState, argument: Argument): string {
 export const isValueMap = (value: unknown): value is Readonly<Record<string, unknown>> =>
   typeof value === 'object' && value !== null && !Array.isArray(value) && !(value instanceof SpelledNumber);
 
-/** Rejects numbers other than counters, so that a 0 cannot disable a block by accident. */
+/** Rejects 0, except in counters, so that a value such as a log level cannot disable a block by accident. */
 export function isTrue(state: FillState, argument: Argument): boolean {
   const { value, of } = required(argument);
-  const isNumber = typeof value === 'number' || value instanceof SpelledNumber;
-  if (isNumber && !/^@(?:\.\.\/)*index$|\.length$/.test(of))
-    throw new FillError(argument, `is a number, not true or false; compare it: (ne ${of || value} 0)`);
+  const isZero = (value instanceof SpelledNumber ? value.value : value) === 0;
+  if (isZero && !/^@(?:\.\.\/)*index$|\.length$/.test(of)) {
+    const forms = `write (ne ${of || 0} 0), or (ne (default ${of || 0} "") "") to test whether it is set`;
+    throw new FillError(argument, `is 0, which can mean "off" or be a real value; ${forms}`);
+  }
   if (typeof value === 'string' && /^(?:false|no|off)$/i.test(value))
     warn(state, argument, `is the text "${value}", which counts as true; write false without quotes`);
   return Array.isArray(value) ? value.length > 0 : Boolean(value);

@@ -6,6 +6,8 @@ export const LIMITS = {
   arguments: 8000,
   /** Blocks and partials, or parentheses, inside each other; each `else if` is one more. */
   depth: 64,
+  /** Files and inline partials. Handlebars copies their list whenever it enters a block with an inline partial. */
+  partials: 50,
   /** Characters in a line with a tag. */
   line: 4096,
   /** Spaces and line breaks in a row, for which Handlebars needs quadratic time. */

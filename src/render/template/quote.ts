@@ -47,7 +47,7 @@ export function lineOfText(state: FillState, argument: Argument): string {
 
 const PLAIN_TEXT = /(?:^|\/)(?:motd|issue)(?:\.d\/[^/]*|\.net|\.tail)?$|\.(?:txt|md)$/;
 const WITH_EXTENSION_OR_SYNTAX =
-  /[^/]\.\w+$|\.d\/|\/\.?\w*(?:tab|rc|config|profile|_keys|hosts)$|\/(?:cron[^/]*|default|sysconfig|s?bin|ssh|security)\/|\/(?:environment|sudoers|passwd|shadow|group|exports|aliases|modules|hostname|Corefile)$/;
+  /[^/]\.\w+$|\.d\/|\/\.?\w*(?:tab|rc|conf|config|file|env|_keys|hosts)$|\/(?:cron[^/]*|default|sysconfig|s?bin|ssh|security)\/|\/(?:environment|sudoers|passwd|shadow|group|exports|aliases|modules|hostname|interfaces)$/;
 
 /** Whether programs parse this file, judging by its path and its first line. The name of a template can say that they do not. */
 function hasSyntax(name: string, file: string, text: string): boolean {

@@ -69,50 +69,63 @@ function prefixesIn(block: Call, subject: string, outer: Prefixes): Prefixes {
 /** A flag in the text: `    - --client-cert-auth=true`, or a line of ExecStart=. */
 const LITERAL_FLAG = /^\s*(?:- )?--([a-z0-9][a-z0-9-]*)=/;
 
-export type Flags = Readonly<Record<string, FlagLine>>;
+/** Only the innermost names of a flag are kept, so that thousands of flags inside thousands of names stay cheap. */
+const MOST_USES = 100;
+
+interface Source {
+  /** The name of a partial; '' for the template. */
+  readonly name: string;
+  readonly ast: hbs.AST.Program;
+  readonly text: string;
+}
 
 /**
- * All flags that the template sets, with the names on which their values and the blocks around them depend.
- * @param flagsOfPartial these flags get the line of the tag that includes the partial
+ * All flags that a template sets, with the names on which their values and the blocks around them depend. The flags of a partial get the
+ * line of the first tag that includes it.
  */
-export function flagLines(
-  ast: hbs.AST.Program,
-  source: string,
-  flagsOfPartial = (_name: string): Flags => ({}),
-): Flags {
-  const lines = source.split('\n');
+export function flagLines(sources: readonly Source[]): Readonly<Record<string, FlagLine>> {
   const found: Record<string, FlagLine> = {};
-  const add = (name: string, line: number, uses: readonly string[]) => {
-    found[name] ??= { line, uses: [...new Set(uses)] };
+  const unread = new Map(sources.map((source) => [source.name, source]));
+
+  const read = (sourceName: string, outerNames: readonly string[], includedAt?: number): void => {
+    const source = unread.get(sourceName);
+    if (!source) return;
+    unread.delete(sourceName);
+
+    const lines = source.text.split('\n');
+    const add = (name: string, line: number, uses: readonly string[]) => {
+      found[name] ??= { line: includedAt ?? line, uses };
+    };
+
+    const addLiteralFlags = (node: Node, blockNames: readonly string[]) => {
+      for (let line = node.loc.start.line; line <= node.loc.end.line; line++) {
+        const name = LITERAL_FLAG.exec(lines[line - 1] ?? '')?.[1];
+        if (name) add(name, line, blockNames);
+      }
+    };
+
+    const addCall = (call: Call, blockNames: readonly string[]) => {
+      const { line } = call.loc.start;
+      const own = pathsIn(call).map((path) => readName(spell(path)).name);
+      const names = [...new Set([...blockNames, ...own])].slice(-MOST_USES);
+      const [flag] = call.params;
+      if (nameOf(call.path) === 'flag' && flag?.type === 'StringLiteral') add(nameOf(flag), line, names);
+      if (isPartial(call)) read(nameOf(call.name), names, includedAt ?? line);
+
+      visit(call.program, names);
+      visit(call.inverse, names);
+    };
+
+    const visit = (program: hbs.AST.Program | undefined, blockNames: readonly string[]): void => {
+      for (const node of program?.body ?? []) {
+        if (isCall(node)) addCall(node, blockNames);
+        else if (isContent(node)) addLiteralFlags(node, blockNames);
+      }
+    };
+
+    visit(source.ast, outerNames);
   };
 
-  const addLiteralFlags = (node: Node, blockNames: readonly string[]) => {
-    for (let line = node.loc.start.line; line <= node.loc.end.line; line++) {
-      const name = LITERAL_FLAG.exec(lines[line - 1] ?? '')?.[1];
-      if (name) add(name, line, blockNames);
-    }
-  };
-
-  const addCall = (call: Call, blockNames: readonly string[]) => {
-    const { line } = call.loc.start;
-    const names = [...blockNames, ...pathsIn(call).map((path) => readName(spell(path)).name)];
-    const [flag] = call.params;
-    if (nameOf(call.path) === 'flag' && flag?.type === 'StringLiteral') add(nameOf(flag), line, names);
-
-    const included = isPartial(call) ? Object.entries(flagsOfPartial(nameOf(call.name))) : [];
-    for (const [name, { uses }] of included) if (!found[name]) add(name, line, [...names, ...uses]);
-
-    visit(call.program, names);
-    visit(call.inverse, names);
-  };
-
-  const visit = (program: hbs.AST.Program | undefined, blockNames: readonly string[]): void => {
-    for (const node of program?.body ?? []) {
-      if (isCall(node)) addCall(node, blockNames);
-      else if (isContent(node)) addLiteralFlags(node, blockNames);
-    }
-  };
-
-  visit(ast, []);
+  read('', []);
   return found;
 }

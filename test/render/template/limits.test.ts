@@ -14,16 +14,21 @@ const doubling = (last: string, indent = '') => ({
   p30: last,
 });
 
+const FLAGS = Array.from({ length: 20_000 }, (_, i) => `--a${i}=\n`).join('');
+
 const EXCESSIVE: readonly (readonly [limit: string, partials: Readonly<Record<string, string>>])[] = [
   ['64 nested blocks and partials', { p0: '{{> p0}}{{> p0}}' }],
   ['64 nested blocks and partials', { p0: '{{#each @root.nodes}}{{> p1 a=this}}{{/each}}', p1: '{{> p0}}' }],
   ['200000 evaluated tags', doubling('')],
   ['1 MiB', doubling('a'.repeat(2000))],
+  ['1 MiB', { p0: '{{> p1}}\n'.repeat(1000), p1: FLAGS }],
   ['1 MiB', { p0: `${' '.repeat(499)}{{> p1}}\n`, p1: 'a\n'.repeat(400_000) }],
 ];
 
 test.each<(typeof EXCESSIVE)[number]>([
   ...EXCESSIVE,
+  ['50 partials', { p0: '{{#*inline "a"}}{{/inline}}\n'.repeat(50) }],
+  ['50 partials', Object.fromEntries(Array.from({ length: 51 }, (_, i) => [`p${i}`, `{{> p${i + 1}}}`]))],
   ['4000 tags', { p0: `{{> p1}}\n${'{{! a }}\n'.repeat(2000)}`, p1: '{{! a }}\n'.repeat(2000) }],
   ['1 MiB for a template with its partials', { p0: `{{> p1}}\n${'a\n'.repeat(300_000)}`, p1: 'a\n'.repeat(300_000) }],
   ['64 nested parentheses', { p0: `{{word ${'(not\n'.repeat(1000)}true${')'.repeat(1000)}}}` }],

@@ -2,6 +2,7 @@ import { describe, expect, test } from 'vitest';
 import { compileTemplate } from '../../../src/render/template/compile.ts';
 import { originIn } from '../../../src/render/template/fill.ts';
 import { describeOrigin } from '../../../src/util/errors.ts';
+import { clusterOf } from '../../support/render-fixtures.ts';
 import { fill, templateFor } from './fill.ts';
 
 const VALUES = `{site: eu, port: 80, zero: 0, off: false, none: null, empty: "", owner: Platform Team, list: [a, b], nothing: [],
@@ -25,6 +26,10 @@ test.each([
   ['(default values.missing.too false)', false],
   ['(default values.off true)', false],
   ['values.nothing.length', false],
+  ['(default values.port false)', true],
+  ['(ne (default values.zero "") "")', true],
+  ['(ne (default values.missing "") "")', false],
+  ['(default (lookup (lookup values.map nodeName) "a") false)', false],
 ])('the condition %s is %s', (condition, expected) => {
   expect(words(`a {{#if ${condition}}}true{{else}}false{{/if}}`)).toBe(`a ${expected}`);
 });
@@ -32,7 +37,9 @@ test.each([
 test.each([
   ['{{word (default values.missing 5)}} {{word (default 5 values.missing)}}', '5 5'],
   ['{{word (default values.none "a")}} {{word (default values.zero 5)}} {{word (default 5 values.zero)}}', 'a 0 0'],
+  ['{{word (default [] values.list)}} {{word (default (default values.missing 1) 2)}}', 'a b 1'],
   ['{{word (or values.empty "a")}}', 'a'],
+  ['{{word (eq (join values.list ",") "a")}} {{word (not (join values.list ","))}}', 'false false'],
   ['{{word (join values.list ",")}} {{word (join ", " values.list)}};', 'a,b a, b;'],
   ['{{word (lookup values.map "a.b/c")}} {{word values.map.[a.b/c]}} {{word values.list.[1]}}', '2 2 b'],
   ['{{word (default (lookup values.map nodeName) "a")}}', 'a'],
@@ -114,6 +121,11 @@ describe('an error shows a form that works', () => {
     ['{{word values.list.toString}}', /has no value/],
     ['{{word @index}}', /only inside \{\{#each\}\}$/],
     ['{{#if (not values.zero)}}{{/if}}', /\(ne values\.zero 0\)/],
+    ['{{word (default values.missing "")}}', /inside \{\{#if \(default values\.missing ""\)\}\}$/],
+    ['{{word (lookup values.missing "a")}}', /"values\.missing" has no value/],
+    ['{{word (default (lookup values.map nodeNam) 1)}}', /did you mean "nodeName"\?$/],
+    ['{{#each nodes}}{{word (default (lookup values.map name) 1)}}{{/each}}', /write \.\.\/values\.map$/],
+    ['{{word values.ttl}}', /or write \(default values\.ttl …\)$/],
     ['{{#if (eq values.list "a")}}{{/if}}', /is a list, not a single value/],
     ['{{#if (eq values.site)}}{{/if}}', /write \(eq A B …\)$/],
     ['{{#eq values.site "eu"}}{{/eq}}', /write \{\{#if \(eq values\.site "eu"\)\}\}$/],
@@ -128,12 +140,19 @@ describe('an error shows a form that works', () => {
   });
 });
 
-test.each(['/etc/hosts', '/etc/cron.d/a', '/etc/sudoers', '/etc/ssh/sshd_config', '/usr/local/bin/a', '/a.toml'])(
-  '`text` is rejected in %s, which has a syntax',
-  (path) => {
-    expect(fill(path, 'a {{text values.owner}}', VALUES)).toContain('could change the structure');
-  },
-);
+test.each([
+  '/etc/hosts',
+  '/etc/cron.d/a',
+  '/etc/sudoers',
+  '/etc/ssh/sshd_config',
+  '/usr/local/bin/a',
+  '/a.toml',
+  '/etc/caddy/Caddyfile',
+  '/etc/network/interfaces',
+  '/etc/a/env',
+])('`text` is rejected in %s, which has a syntax', (path) => {
+  expect(fill(path, 'a {{text values.owner}}', VALUES)).toContain('could change the structure');
+});
 
 test.each(['a "b" X', `a '"' X`, 'a \\" X', 'a "$(b X)"', 'a "b\nX', '#X', `${'"a" '.repeat(300)}X`])(
   '`text` is rejected at X in the script %j',
@@ -155,6 +174,19 @@ test('an indented closing tag after `else if` does not shift the next line', () 
 
   const loop = '{{#each nodes}}\n  {{#if group}}\n- a\n  {{else if name}}\n- b\n  {{/if}}\n{{/each}}\n';
   expect(yaml(loop)).toBe('- b\n- b\n- b\n');
+});
+
+test('an IPv6 address before a port gets a warning, and its advice adds the brackets', () => {
+  const cluster = clusterOf({
+    controlPlaneEndpoint: '[fd00::10]:6443',
+    networking: { serviceSubnet: 'fd00:96::/112', podSubnet: 'fd00:10:244::/56' },
+    nodes: [{ name: 'cp1', addresses: ['fd00::11'] }],
+  });
+  const filled = (text: string) => templateFor('/a.conf', text, { cluster })('{}');
+  expect(filled('{{word endpointHost ":" endpointPort}}').warnings.join()).toContain('controlPlaneEndpoint has');
+
+  const [form = ''] = /\{\{.*\}\}/.exec(filled('{{word nodeAddress}}:80').warnings.join()) ?? [];
+  expect(filled(form.replace('…', '{{word urlHost}}:80'))).toMatchObject({ text: '[fd00::11]:80', warnings: [] });
 });
 
 test('templates of earlier releases keep their result', () => {

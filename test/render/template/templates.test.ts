@@ -43,7 +43,7 @@ describe('filling a template', () => {
     ['{{#each nope}}\n- 1\n{{/each}}\n', '1:1: "nope" has no value'],
     ['- {{flag "x" nope}}\n', '1:3: "nope" has no value'],
     ['{{#each image}}\n- 1\n{{/each}}\n', '1:1: "image" is not a list'],
-    ['{{#if port}}\na: 1\n{{/if}}\n', '1:1: "port" is a number, not true or false'],
+    ['{{#if port}}\na: 1\n{{/if}}\n', '1:1: "port" is 0, which can mean "off" or be a real value'],
     ['- {{flag "x" none}}\n', '1:3: "none" is null, not text'],
     ['- {{flag image image}}\n', '1:3: "image" is not a flag name'],
     ['a: {{yaml constructor}}\n', '1:4: "constructor" has no value'],
