@@ -29,8 +29,12 @@ export interface ServePlan {
 
 export const serveFolder = ({ space }: Pick<RenderedCluster, 'space'>): string => join(space.dir, 'serve');
 
-/** @param chosen nodes whose pods may change */
-export function planServeFolder(directory: RenderedCluster, chosen: ReadonlySet<string>): ServePlan {
+/** @param selected nodes whose pods may change. Those with an invalid pod keep their published list. */
+export function planServeFolder(directory: RenderedCluster, selected: ReadonlySet<string>): ServePlan {
+  const invalid = directory.rendered.served.filter(({ isInvalid }) => isInvalid).map(({ node }) => node);
+  const held = invalid.filter((node) => selected.has(node));
+  const chosen = new Set([...selected].filter((node) => !held.includes(node)));
+
   const root = serveFolder(directory);
   const index = publishedIndex(root);
   const wanted = wantedServed(directory);
@@ -52,7 +56,10 @@ export function planServeFolder(directory: RenderedCluster, chosen: ReadonlySet<
   return {
     changes,
     outdated,
-    warnings: describeMove(index?.endpoint, wanted?.endpoint),
+    warnings: [
+      ...describeMove(index?.endpoint, wanted?.endpoint),
+      ...(held.length ? [`the pods by URL of ${listed(held)} are not updated, because one of them is invalid`] : []),
+    ],
     publish: async (nodes) => {
       const changing = new Set([...nodes].filter((node) => chosen.has(node)));
       if (wanted || chosen.size) await publishServed(root, wanted, changing);

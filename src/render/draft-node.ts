@@ -108,7 +108,8 @@ function draftParts(
     ...pods.map(({ component }) => manifestPath(component)),
     ...balancer.pods.map(({ name }) => manifestPath(name)),
   ];
-  const staticPods = collect(planStaticPods(input, renderedPaths));
+  const balancerNames = balancer.pods.map(({ name }) => name);
+  const staticPods = collect(planStaticPods(input, renderedPaths, balancerNames));
 
   const listeners = [
     ...pods.flatMap((pod) => podListeners(input, pod)),

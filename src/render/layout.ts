@@ -99,6 +99,8 @@ export interface ServedNode {
   readonly node: string;
   /** With their digests, sorted by namespace and name. Never empty. */
   readonly pods: readonly JsonMap[];
+  /** The kubelet would reject one of the pods, and with it the entire list. Such a list must not be published. */
+  readonly isInvalid?: true;
 }
 
 /** The settings that are added to containerd's own, and the script that does it. */

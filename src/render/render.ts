@@ -66,13 +66,22 @@ export function renderCluster(cluster: Cluster, pki: Pki, context: RenderContext
   const nodes = plans.map((plan) => nodeOutput(plan, pki, known));
   // the etcd member of a replaced node joins the running cluster, instead of bootstrapping a new one
   const { replacement } = pki;
+  const withInvalidList = plans
+    .filter(({ staticPods }) =>
+      staticPods.some(({ via, isStopped, isInvalid }) => via === 'http' && isInvalid && !isStopped),
+    )
+    .map(({ input }) => input.node.name);
   return {
     fileSets: nodes.map(({ fileSet }) =>
       fileSet.node === replacement?.node ? joining(fileSet, replacement.initialCluster) : fileSet,
     ),
     served: nodes
       .filter(({ served }) => served.length)
-      .map(({ fileSet, served }) => ({ node: fileSet.node, pods: served })),
+      .map(({ fileSet, served }) => ({
+        node: fileSet.node,
+        pods: served,
+        ...(withInvalidList.includes(fileSet.node) && { isInvalid: true as const }),
+      })),
     warnings: diagnostics,
   };
 }

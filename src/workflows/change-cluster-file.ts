@@ -81,6 +81,9 @@ export interface CheckOptions extends ClusterOptions {
   readonly node?: readonly string[] | undefined;
   /** Whether the change may resolve this error in the current file, such as too few nodes for a profile. */
   readonly mayResolve?: (error: Diagnostic) => boolean;
+  /** The change only takes a pod away, which may be an invalid one. Errors in settings then only prevent applying the result. */
+  readonly removesPod?: boolean;
+  readonly apply?: boolean | undefined;
 }
 
 /**
@@ -105,7 +108,8 @@ export async function checkChange(
   };
 
   try {
-    const loaded = await loadChecked(space, options, { text: asRead(text), sources });
+    const purpose = options.removesPod && options.apply === false ? 'keep' : 'install';
+    const loaded = await loadChecked(space, options, { text: asRead(text), sources }, purpose);
     const warnings = [...loaded.warnings, ...newOverrides(cluster, loaded.cluster)];
     return { ...change, current, loaded: { ...loaded, warnings }, options, isEdit, write };
   } catch (error) {
@@ -129,7 +133,7 @@ function newOverrides(before: Cluster, after: Cluster): readonly Diagnostic[] {
 async function loadBeforeChange(space: Workspace, options: CheckOptions, current: CurrentFile) {
   const file = { text: asRead(current.text) };
   try {
-    const { cluster } = await loadChecked(space, options, file);
+    const { cluster } = await loadChecked(space, options, file, options.removesPod ? 'keep' : 'install');
     return { cluster, errors: [] };
   } catch (error) {
     if (!options.mayResolve || !(error instanceof BootstrapError) || error.code !== 'cluster-file') throw error;

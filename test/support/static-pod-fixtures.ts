@@ -2,6 +2,7 @@ import { stringify } from 'yaml';
 import { checkPod, type Where } from '../../src/render/static-pods/check-pod.ts';
 import { readPods } from '../../src/render/static-pods/read-pods.ts';
 import type { StaticPod } from '../../src/render/static-pods/static-pod.ts';
+import { validatePod } from '../../src/render/static-pods/validate-pod.ts';
 import { type Diagnostic, describeDiagnostic } from '../../src/util/errors.ts';
 import { emitYaml } from '../../src/util/yaml-emit.ts';
 
@@ -49,5 +50,10 @@ export function podOf(object: object): StaticPod {
 /** All that is said of an object on its way to one node, in short. */
 export function told(object: object, where: Partial<Where> = {}): readonly string[] {
   const { pods, diagnostics } = read(stringify(object));
-  return short([...diagnostics, ...pods.flatMap((pod) => checkPod(pod, { ...WHERE, ...where }))]);
+  return short([...diagnostics, ...pods.flatMap((pod) => checkAll(pod, { ...WHERE, ...where }))]);
 }
+
+export const checkAll = (pod: StaticPod, where = WHERE) => [
+  ...checkPod(pod, where),
+  ...validatePod(pod.tree, where.minor),
+];

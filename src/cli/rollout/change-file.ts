@@ -31,7 +31,7 @@ export type ChangeOptions = ApplyOptions & Parsed<typeof FILE_CHANGE>;
  * @param carryOut applies the changed file, and may do more
  */
 export async function changeFile(
-  options: ChangeOptions & Pick<CheckOptions, 'mayResolve'>,
+  options: ChangeOptions & Pick<CheckOptions, 'mayResolve' | 'removesPod'>,
   name: string,
   decide: (input: ChangeInput) => Change | Promise<Change>,
   carryOut: typeof applyChange = applyChange,
@@ -60,6 +60,7 @@ export async function changeFile(
       io.note(lines);
       return planOpened(opened, { ...options, node: nodes });
     }
+    reportDiagnostics(loaded.warnings, io);
     io.result(data, () => lines);
     return 0;
   }

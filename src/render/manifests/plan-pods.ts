@@ -13,7 +13,7 @@ import { VIEWS } from '../view/control-plane.ts';
 import { podFlags } from './flag-use.ts';
 import { overlayPod } from './overlay.ts';
 import { applyPatches } from './patch.ts';
-import { checkSchema } from './pod-schema.ts';
+import { checkSchema, checkValues } from './pod-schema.ts';
 
 export interface Checked<T> {
   readonly value: T;
@@ -88,6 +88,9 @@ function planPod(input: NodeInput, component: PodComponent, signs: boolean): Che
 
 /** All checks of a pod that matches the schema. */
 function checkPod(input: NodeInput, pod: PlannedPod): readonly Diagnostic[] {
+  const ofRequests = checkRequests(input, pod);
+  // `checkRequests` has better advice, because it knows which requests are from the template
+  const ofValues = checkValues(input, pod).filter(({ field }) => !ofRequests.length || !field?.includes('requests'));
   return inSettings(input, [
     ...checkFlags(input, pod.component, pod.flags, input.node[BLOCK_OF[pod.component]].extraArgs),
     ...checkAdmissionPlugins(input, pod),
@@ -95,6 +98,7 @@ function checkPod(input: NodeInput, pod: PlannedPod): readonly Diagnostic[] {
     ...checkCover(input, pod),
     ...checkSources(input, pod),
     ...checkProbePorts(input, pod),
-    ...checkRequests(input, pod),
+    ...ofRequests,
+    ...ofValues,
   ]);
 }

@@ -7,6 +7,8 @@ import type { NodeInput, PlannedPod } from '../context.ts';
 import { BLOCK_OF, type PodComponent } from '../layout.ts';
 import { checkPod } from '../static-pods/check-pod.ts';
 import { readPodTrees } from '../static-pods/read-pods.ts';
+import { asKubernetesReads } from '../static-pods/static-pod.ts';
+import { validatePod } from '../static-pods/validate-pod.ts';
 import { placeOfField } from '../template/fill.ts';
 import { templateOf } from '../template/template.ts';
 import { flagSources } from '../view/control-plane.ts';
@@ -48,6 +50,18 @@ export function checkSchema(input: NodeInput, { component, data }: PlannedPod): 
     problems.push(problem(`spec.containers[${index}].command[0]`, message));
   }
   return problems;
+}
+
+/** Checks the values of a pod like the kubelet. The pod must match the schema. */
+export function checkValues(input: NodeInput, { component, data }: PlannedPod): readonly FieldDiagnostic[] {
+  if (!isCustomized(input, component)) return [];
+
+  const tree = asKubernetesReads(fromJson(data, '', { kind: 'default', rule: 'rendered' }));
+  return validatePod(tree, input.cluster.version.minor).map((diagnostic) => {
+    const path = diagnostic.at?.path ?? '';
+    const message = `${component}: ${path}: ${diagnostic.message}`;
+    return { ...diagnostic, at: settingOf(input, component, path), message, field: parsePath(path) };
+  });
 }
 
 /** Whether the pod needs the schema check. The built-in templates alone give valid pods (test/render/manifests/pod-schema.test.ts). */

@@ -6,7 +6,7 @@ import { didYouMean, quote } from '../../util/text.ts';
 import { MANIFESTS } from '../layout.ts';
 import { isWithin, normalPath } from '../view/common.ts';
 import { eachField } from './field-problems.ts';
-import { containersOf, isSetIn, keysIn, locateKey, numberIn, textIn, volumesOf } from './parts.ts';
+import { containersOf, duplicates, isSetIn, keysIn, locateKey, numberIn, textIn, volumesOf } from './parts.ts';
 import type { StaticPod, Via } from './static-pod.ts';
 
 /** The node on which a pod is to run. */
@@ -24,7 +24,7 @@ export interface Where {
 /**
  * Checks what the kubelet does not report, or reports only after the running pod was removed: references to API objects,
  * names, ports and mounts that conflict, and pods that `apply` would wait for in vain. Field names and types are checked
- * when the manifest is read; the kubelet validates all other values.
+ * when the manifest is read, and all other values by `validatePod`.
  */
 export function checkPod(pod: StaticPod, where: Where): readonly Diagnostic[] {
   return uniqueDiagnostics([
@@ -110,8 +110,6 @@ function checkFields(tree: Tree, { minor }: Where): readonly Diagnostic[] {
     const place = locateKey(parent, name);
     if (addedIn > minor)
       diagnostics.push(errorAt(place, `exists since 1.${addedIn}; the kubelet of 1.${minor} ignores it`, 'remove it'));
-    if (type === 'ContainerPort' && name.endsWith('Port') && Number(asNumber(value)) > 65535)
-      diagnostics.push(errorAt(value, `${asNumber(value)} is not a port: 1 to 65535`));
 
     const isSecretOfDriver = name === 'secretRef' && type.endsWith('VolumeSource');
     const [object, instead] = REFERENCES[`${type}.${name}`] ?? (isSecretOfDriver ? ['a Secret', ON_NODE] : []);
@@ -121,15 +119,6 @@ function checkFields(tree: Tree, { minor }: Where): readonly Diagnostic[] {
     diagnostics.push(errorAt(place, `a static pod cannot use ${object}: ${effect}`, instead));
   });
   return diagnostics;
-}
-
-/** Items of a list that have the same value in a field as an earlier item. */
-function duplicates(items: readonly Tree[], field: string, message: (value: string) => string): readonly Diagnostic[] {
-  const values = items.map((item) => textIn(item, field));
-  return items.flatMap((item, i) => {
-    const value = values[i];
-    return value && values.indexOf(value) < i ? [errorAt(locate(item, [field]), message(quote(value)))] : [];
-  });
 }
 
 /** Containers, volumes and host ports that conflict within the pod, and mounts of volumes that it does not have. */

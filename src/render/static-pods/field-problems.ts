@@ -84,8 +84,7 @@ function objectProblems(map: MapTree, type: string): readonly Diagnostic[] {
     // like in Kubernetes, a field without a value counts as missing
     if (!field) diagnostics.push(unknownField(map, name, type));
     else if (!isNull(value)) diagnostics.push(...fieldProblems(value, field.type));
-    // `value` may be empty; other required strings may not
-    const needsText = field?.required && field.type === 'string' && name !== 'value';
+    const needsText = field?.required && field.type === 'string';
     if (needsText && value.kind === 'scalar' && value.value === '')
       diagnostics.push(errorAt(value, 'must not be empty'));
   }
@@ -129,7 +128,10 @@ const SCALARS: Readonly<Record<string, readonly [is: string, accepts: (value: Va
   boolean: [BOOLEAN, (value) => typeof value === 'boolean'],
   int32: [INTEGER, isInt32],
   int64: [INTEGER, Number.isSafeInteger],
-  quantity: ['a quantity such as 500m or 64Mi', isQuantity],
+  quantity: [
+    'a quantity such as 500m or 64Mi',
+    (value) => isQuantity(typeof value === 'string' ? value.trim() : value),
+  ],
   'int-or-string': ['a whole number or a text', (value) => isText(value) || isInt32(value)],
 };
 

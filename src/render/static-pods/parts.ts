@@ -1,5 +1,6 @@
 import { asBoolean, asList, asNumber, asText, at, locate, type Segment, type Tree } from '../../config/tree.ts';
-import type { Located } from '../../util/errors.ts';
+import { type Diagnostic, errorAt, type Located } from '../../util/errors.ts';
+import { quote } from '../../util/text.ts';
 
 const CONTAINER_LISTS = ['initContainers', 'containers', 'ephemeralContainers'] as const;
 
@@ -52,6 +53,19 @@ export function locateKey(tree: Tree, ...path: readonly Segment[]): Located {
   const parent = at(tree, path.slice(0, -1));
   const origin = parent?.kind === 'map' ? parent.keys?.get(String(path.at(-1))) : undefined;
   return { path: found.path, origin: origin ?? found.origin };
+}
+
+/** Items of a list that have the same value in a field as an earlier item. */
+export function duplicates(
+  items: readonly Tree[],
+  field: string,
+  message: (value: string) => string,
+): readonly Diagnostic[] {
+  const values = items.map((item) => textIn(item, field));
+  return items.flatMap((item, i) => {
+    const value = values[i];
+    return value && values.indexOf(value) < i ? [errorAt(locate(item, [field]), message(quote(value)))] : [];
+  });
 }
 
 /**

@@ -3,13 +3,14 @@ import { asText, setAt, type Tree, toJson } from '../../config/tree.ts';
 import { warningFrom } from '../../kubernetes/problem.ts';
 import { type Diagnostic, errorAt } from '../../util/errors.ts';
 import type { JsonMap } from '../../util/json.ts';
-import type { NodeInput } from '../context.ts';
+import { asWarnings, inSettings, type NodeInput } from '../context.ts';
 import { inputsDigest, stampPod, withSortedKeys } from '../manifests/stamp.ts';
 import { hasApi, isWithin, normalPath } from '../view/common.ts';
 import { checkPod } from './check-pod.ts';
-import { checkPodNames } from './pod-conflicts.ts';
+import { checkBalancerNames, checkPodNames } from './pod-conflicts.ts';
 import { type ReadPods, readPods, readPodTrees } from './read-pods.ts';
 import { type PlannedStaticPod, podNameOf, type StaticPod, type Via } from './static-pod.ts';
+import { validatePod } from './validate-pod.ts';
 
 /** All nodes share the same source objects, so each is only parsed once. */
 const cache = new WeakMap<StaticPodSource, ReadPods>();
@@ -17,8 +18,10 @@ const cache = new WeakMap<StaticPodSource, ReadPods>();
 /**
  * The user's pods of one node, and their errors. Stopped pods are checked too, because starting them only moves their file.
  * @param rendered paths of bootstrap's own files
+ * @param balancers names of the node's load-balancer pods
  */
-export function planStaticPods({ cluster, node }: NodeInput, rendered: readonly string[]) {
+export function planStaticPods(input: NodeInput, rendered: readonly string[], balancers: readonly string[]) {
+  const { cluster, node } = input;
   const read = node.staticPods.map(({ source, isStopped }) => ({ ...readCached(source), via: source.via, isStopped }));
   const pods = read.flatMap(({ pods: found, via, isStopped }) => found.map((pod) => ({ pod, via, isStopped })));
   if (!read.length) return { value: pods, diagnostics: [] };
@@ -26,13 +29,31 @@ export function planStaticPods({ cluster, node }: NodeInput, rendered: readonly 
   const where = { node: node.name, minor: cluster.version.minor, standsAlone: !hasApi(cluster) };
   // pods by URL, and pods on workers, are checked on the node itself
   const isCheckedByMirror = (via: Via) => node.role === 'control-plane' && via === 'file';
+  const validated = pods.map((placed) => ({ placed, found: validateCached(placed.pod, where.minor) }));
+  // a cluster runs with these errors, so it must stay manageable, and stopping a pod is a way out
+  const ofValues = validated.flatMap(({ placed, found }) => (placed.isStopped ? asWarnings(found) : found));
   const diagnostics = [
     ...read.flatMap((one) => one.diagnostics),
     ...pods.flatMap(({ pod, via }) => checkPod(pod, { ...where, via, byMirror: isCheckedByMirror(via) })),
     ...pods.flatMap(({ pod }) => checkFileMounts(pod, rendered)),
     ...checkPodNames(node, pods),
+    ...inSettings(input, [...ofValues, ...checkBalancerNames(node, balancers, pods)]),
   ];
-  return { value: pods, diagnostics };
+  const value = validated.map(({ placed, found }) => ({
+    ...placed,
+    isInvalid: found.some(({ severity }) => severity === 'error'),
+  }));
+  return { value, diagnostics };
+}
+
+/** The last result for each pod: thousands of nodes can have the same. */
+const validations = new WeakMap<StaticPod, { readonly minor: number; readonly found: readonly Diagnostic[] }>();
+
+function validateCached(pod: StaticPod, minor: number): readonly Diagnostic[] {
+  const known = validations.get(pod);
+  const found = known?.minor === minor ? known.found : validatePod(pod.tree, minor);
+  validations.set(pod, { minor, found });
+  return found;
 }
 
 /**

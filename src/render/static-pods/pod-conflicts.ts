@@ -1,7 +1,7 @@
 import type { ClusterNode } from '../../config/cluster.ts';
 import { locate } from '../../config/tree.ts';
 import { isWildcard } from '../../kubernetes/values/addresses.ts';
-import { type Diagnostic, errorAt } from '../../util/errors.ts';
+import { type Diagnostic, errorAt, warningAt } from '../../util/errors.ts';
 import { POD_COMPONENTS } from '../layout.ts';
 import type { Listener } from '../machine/listeners.ts';
 import type { PlannedStaticPod, StaticPod } from './static-pod.ts';
@@ -66,4 +66,19 @@ export function checkPodNames(
     const message = `${node} has two pods with the name ${mine.key}: this and ${other.who}; ${condition}${consequence}`;
     return errorAt(locate(mine.pod.tree, ['metadata', 'name']), message, 'use a different name or node');
   });
+}
+
+/** Reports pods of the user that have the name of a load-balancer pod, which the kubelet may then stop. */
+export function checkBalancerNames(
+  { name: node }: Pick<ClusterNode, 'name'>,
+  balancers: readonly string[],
+  pods: readonly PlannedStaticPod[],
+): readonly Diagnostic[] {
+  return pods
+    .filter(({ pod }) => pod.namespace === 'kube-system' && balancers.includes(pod.name))
+    .map(({ pod, isStopped }) => {
+      const message = `${node} has two pods with the name kube-system/${pod.name}: this and the one of spec.loadBalancer, which holds the address of the API`;
+      const report = isStopped ? warningAt : errorAt;
+      return report(locate(pod.tree, ['metadata', 'name']), message, 'use a different name or node');
+    });
 }

@@ -4,6 +4,7 @@ import { parse } from 'yaml';
 import { checkPorts } from '../../../src/render/check/node.ts';
 import { checkPod } from '../../../src/render/static-pods/check-pod.ts';
 import { checkPodNames, staticPodListeners } from '../../../src/render/static-pods/pod-conflicts.ts';
+import { validatePod } from '../../../src/render/static-pods/validate-pod.ts';
 import { container, emitPod, manifest, read } from '../../support/static-pod-fixtures.ts';
 
 const KINDS = ['Pod', 'PodList', 'List', 'Deployment', 'StatefulSet', 'Job', 'Service', 'pod', ''];
@@ -36,6 +37,7 @@ function use(text: string) {
   const where = { node: 'node01', minor: 34 } as const;
   const more = pods.flatMap((pod) => [
     ...checkPod(pod, { ...where, via: 'file' }),
+    ...validatePod(pod.tree, where.minor),
     ...checkPod(pod, { ...where, via: 'http' }),
   ]);
   const planned = pods.map((pod) => ({ pod, via: 'file', isStopped: false }) as const);

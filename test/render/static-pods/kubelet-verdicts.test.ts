@@ -1,7 +1,6 @@
 import { readFileSync } from 'node:fs';
 import { describe, expect, it } from 'vitest';
-import { checkPod } from '../../../src/render/static-pods/check-pod.ts';
-import { read, WHERE } from '../../support/static-pod-fixtures.ts';
+import { checkAll, read } from '../../support/static-pod-fixtures.ts';
 
 // @module-tag slow: 10 s
 
@@ -21,7 +20,7 @@ function isRefused(path: string, value: unknown): boolean {
   const parent = steps.reduce<Record<string, unknown>>((at, step) => at[step] as Record<string, unknown>, pod);
   parent[last] = value;
   const { pods, diagnostics } = read(JSON.stringify(pod));
-  const told = [...diagnostics, ...pods.flatMap((one) => checkPod(one, WHERE))];
+  const told = [...diagnostics, ...pods.flatMap((one) => checkAll(one))];
   // what the kubelet runs, but apply would wait for in vain
   const ofKubelet = told.filter(({ message }) => !/^apply waits|has no RuntimeClass/.test(message));
   return ofKubelet.some(({ severity }) => severity === 'error');

@@ -1,0 +1,83 @@
+import { at, entriesOf, type Tree, toJson } from '../../../config/tree.ts';
+import { errorFrom, type ValueProblem, warningFrom } from '../../../kubernetes/problem.ts';
+import { isQualifiedName } from '../../../kubernetes/values/names.ts';
+import { isQuantity, thousandthsOf } from '../../../kubernetes/values/quantity.ts';
+import type { Diagnostic } from '../../../util/errors.ts';
+import { didYouMean } from '../../../util/text.ts';
+import { keysIn, locateKey } from '../parts.ts';
+
+const STANDARD = ['cpu', 'memory', 'ephemeral-storage'];
+const HUGE_PAGES = 'hugepages-';
+
+const isHugePages = (name: string) => name.startsWith(HUGE_PAGES);
+/** A resource of a device plugin, such as `nvidia.com/gpu` (pkg/apis/core/helper, IsExtendedResourceName). */
+const isExtended = (name: string) => name.includes('/') && !name.includes('kubernetes.io/');
+
+/** Checks `resources` of a container like validateResourceRequirements of pkg/apis/core/validation. */
+export function checkResources(resources: Tree): readonly Diagnostic[] {
+  const diagnostics = ['requests', 'limits'].flatMap((list) =>
+    entriesOf(at(resources, [list])).flatMap(([name, value]) => checkAmount(resources, list, name, value) ?? []),
+  );
+
+  const names = [...keysIn(resources, 'requests'), ...keysIn(resources, 'limits')];
+  if (names.some(isHugePages) && !names.includes('cpu') && !names.includes('memory'))
+    diagnostics.push(errorFrom(resources, 'huge pages also need a request or limit of cpu or memory'));
+  return diagnostics;
+}
+
+function checkAmount(resources: Tree, list: string, name: string, value: Tree): Diagnostic | undefined {
+  const amount = String(toJson(value)).trim();
+  // a wrong type is reported when the manifest is read
+  if (value.kind !== 'scalar' || !isQuantity(amount)) return undefined;
+
+  const problem =
+    nameProblem(name) ||
+    amountProblem(name, amount) ||
+    (list === 'requests' && requestProblem(name, amount, at(resources, ['limits', name])));
+  if (problem) return errorFrom(locateKey(resources, list, name), problem);
+
+  const doubt = fractionProblem(name, amount);
+  return doubt ? warningFrom(value, doubt) : undefined;
+}
+
+/** validateContainerResourceName */
+function nameProblem(name: string): ValueProblem {
+  const isKnown = STANDARD.includes(name) || isHugePages(name) || name.includes('/');
+  if (isKnown && isQualifiedName(name) && !(isExtended(name) && name.startsWith('requests.'))) return false;
+
+  const all = `use ${STANDARD.join(', ')}, hugepages-SIZE, or a name with a domain, such as nvidia.com/gpu`;
+  return `is not a resource; ${didYouMean(name, STANDARD) ?? all}`;
+}
+
+/** ValidateResourceQuantityValue, validateResourceQuantityHugePageValue */
+function amountProblem(name: string, amount: string): ValueProblem {
+  const thousandths = thousandthsOf(amount);
+  if (thousandths < 0) return `${amount} is negative`;
+  if (isExtended(name)) return thousandths % 1000 !== 0 && `${amount} is not a whole number`;
+  if (!isHugePages(name)) return false;
+
+  const pageSize = name.slice(HUGE_PAGES.length);
+  const isMultiple = Math.ceil(thousandths / 1000) % (thousandthsOf(pageSize) / 1000) === 0;
+  return !isMultiple && `${amount} is not a multiple of the page size ${pageSize}`;
+}
+
+function requestProblem(name: string, request: string, limitTree: Tree | undefined): ValueProblem {
+  const mustEqual = isExtended(name) || isHugePages(name);
+  if (!limitTree) return mustEqual && `needs a limit; set limits.${name} to ${request}`;
+
+  const limit = toJson(limitTree);
+  if (!isQuantity(limit)) return false;
+  const excess = thousandthsOf(request) - thousandthsOf(limit);
+  if (mustEqual) return excess !== 0 && `${request} must equal the limit of ${limit}`;
+  return excess > 0 && `${request} is more than the limit of ${limit}; lower the request, or raise the limit`;
+}
+
+/** The API server warns about fractions of bytes (pkg/api/pod/warnings.go). `1000m` is a whole byte, but the same mistake. */
+function fractionProblem(name: string, amount: string): ValueProblem {
+  const thousandths = thousandthsOf(amount);
+  if ((name !== 'memory' && name !== 'ephemeral-storage') || !thousandths) return false;
+
+  if (amount.endsWith('m'))
+    return `${amount} is ${thousandths / 1000} bytes, because "m" means thousandths; write ${amount.slice(0, -1)}Mi`;
+  return thousandths % 1000 !== 0 && `${amount} is not a whole number of bytes; use a smaller unit, such as Mi`;
+}

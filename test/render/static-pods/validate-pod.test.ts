@@ -1,0 +1,24 @@
+import { describe, expect, test } from 'vitest';
+import { INVALID_PODS, NEWER_PODS, VALID_PODS } from '../../support/pod-mistakes.ts';
+import { container, manifest, told } from '../../support/static-pod-fixtures.ts';
+
+describe.each([33, 36])('the rules of the kubelet 1.%i', (minor) => {
+  test.each(INVALID_PODS)('reject a pod with one error: %s', (error, pod) => {
+    expect(told(pod, { minor })).toEqual([expect.stringMatching(/^error (spec|metadata)\./)]);
+    expect(told(pod, { minor })[0]).toContain(error);
+  });
+
+  test.each(VALID_PODS)('accept %s', (_, pod) => {
+    expect(told(pod, { minor })).toEqual([]);
+  });
+});
+
+test.each(NEWER_PODS)('%s needs 1.35', (_, pod) => {
+  expect(told(pod, { minor: 34 })).toEqual([expect.stringMatching(/^error /)]);
+  expect(told(pod, { minor: 35 })).toEqual([]);
+});
+
+test('memory in thousandths of a byte gets a warning', () => {
+  const pod = manifest({ containers: [container({ resources: { limits: { memory: '512m', cpu: '500m' } } })] });
+  expect(told(pod)).toEqual([expect.stringMatching(/^warning .*memory: 512m is 0.512 bytes.*write 512Mi/s)]);
+});
