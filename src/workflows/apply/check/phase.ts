@@ -5,6 +5,7 @@ import { rejectPartialFirstBoot } from './first-boot.ts';
 import { checkOidcIssuers } from './issuers.ts';
 import { warnOfCidrMismatch } from './networks.ts';
 import { rejectLossOfPods } from './pod-capacity.ts';
+import { rejectInvalidPods } from './pod-dry-run.ts';
 import { comparePools } from './pools.ts';
 import { checkMirrors, runPreflightChecks } from './preflight.ts';
 import { rejectMovedContainerdDirs } from './runtime-places.ts';
@@ -20,6 +21,7 @@ export const CHECK_PHASE = definePhase('check', [
   checkUpgrade,
   checkMirrors,
   rejectMovedContainerdDirs,
+  rejectInvalidPods,
   rejectLossOfPods,
   warnOfPodsThatNeedOldLabels,
   checkOidcIssuers,

@@ -1,0 +1,57 @@
+import { OWN_PODS } from '../../../health/causes/cause.ts';
+import { judgeByApi } from '../../../health/pods/dry-run.ts';
+import { podNameIn } from '../../../health/pods/manifest.ts';
+import { readManifest } from '../../../kubernetes/api/manifest.ts';
+import { planServeFolder } from '../../../operation/served-pods.ts';
+import { startingPods } from '../../../rollout/plan/has-changes.ts';
+import { nothingChanged } from '../../../util/changed.ts';
+import { BootstrapError } from '../../../util/errors.ts';
+import type { JsonMap } from '../../../util/json.ts';
+import type { TaskInput } from '../input.ts';
+import type { Task } from '../task.ts';
+
+/** Rejects new or changed static pods that the API server finds invalid. It knows more rules than those of rendering. */
+export const rejectInvalidPods: Task = async (input) => {
+  const { loaded, read, force, signal } = input;
+  const { cluster, context } = loaded;
+  // commands that keep the settings, such as a recovery, must not fail because of them
+  if (context.keepsSettings || context.onlyCertificates || !cluster.controlPlaneNodes.length) return undefined;
+
+  const manifests = [...changedFiles(input), ...changedByUrl(input)];
+  const api = manifests.length ? await read.anyApi() : undefined;
+  const problems = api ? await judgeByApi(api, manifests, cluster.version.minor, signal) : [];
+  if (!problems.length) return undefined;
+
+  return {
+    warnings: problems.map((problem) => `the API server finds an invalid static pod: ${problem}`),
+    check: () => {
+      if (force) return;
+      const lines = [`the kubelet would reject a static pod, so ${nothingChanged()}:`, ...problems];
+      throw new BootstrapError('cluster-file', lines.join('\n  '), { hint: 'correct its manifest or patch' });
+    },
+  };
+};
+
+/** The manifests of the user's pods and of patched pods that start or restart. */
+function changedFiles({ changing, loaded }: TaskInput): readonly JsonMap[] {
+  return changing.flatMap(({ node: { name, fileSet }, plan }) => {
+    const patches = loaded.cluster.controlPlaneNodes.find((node) => node.name === name)?.patches ?? [];
+    const isFromUser = (pod: string) =>
+      !OWN_PODS.some((own) => own === pod) || patches.some(({ target }) => target === pod);
+    const pods = startingPods(plan).filter(isFromUser);
+
+    return fileSet.files
+      .filter(({ effect }) => effect.kind === 'manifest' && pods.includes(effect.pod))
+      .map(({ content }) => readManifest(content) ?? {});
+  });
+}
+
+function changedByUrl(input: TaskInput): readonly JsonMap[] {
+  const { served } = input.rendered;
+  if (!served.length) return [];
+
+  return planServeFolder(input, input.chosen).changes.flatMap(({ node, pods }) => {
+    const list = served.find((each) => each.node === node)?.pods ?? [];
+    return list.filter((manifest) => pods.some(({ name }) => name === podNameIn(manifest)));
+  });
+}
