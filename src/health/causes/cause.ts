@@ -8,6 +8,7 @@ export type ProblemCode =
   | 'unreachable'
   | 'never-applied'
   | 'component'
+  | 'static-pod'
   | 'runtime'
   | 'machine'
   | 'port'

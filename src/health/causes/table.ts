@@ -7,6 +7,7 @@ import { ETCD_CAUSES } from './etcd.ts';
 import { FILE_CAUSES } from './files.ts';
 import { MACHINE_CAUSES } from './machines.ts';
 import { NETWORK_CAUSES } from './network.ts';
+import { STATIC_POD_CAUSES } from './static-pods.ts';
 import { WORK_CAUSES } from './work.ts';
 
 // The next three groups only move causes forward in `CAUSES`, where an earlier cause takes precedence over a later one.
@@ -51,6 +52,7 @@ export const CAUSES = {
   ...API_CAUSES,
   ...WORK_CAUSES,
   ...NETWORK_CAUSES,
+  ...STATIC_POD_CAUSES,
   ...BACKUP_CAUSES,
 };
 

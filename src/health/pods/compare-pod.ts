@@ -4,6 +4,7 @@ import { digestIn, nameOnNode } from './manifest.ts';
 import type { MirrorPod } from './mirror-pod.ts';
 import type { DeclaredPod, MirrorsSeen, ObservedPods } from './observe.ts';
 import { isOfStart, lastKubeletError, lastMessage } from './problems.ts';
+import { admissionRejection, fileRejection, listRejection, mirrorRejection } from './rejections.ts';
 import type { MirrorState, PodProblem, PodRow } from './state.ts';
 import type { PodVerdict } from './verdict.ts';
 
@@ -61,6 +62,9 @@ function runProblem(comparison: Comparison, seen: PodsOnNode): Problem | undefin
   if (!source.isGiven) return run.pod?.ready ? problem('still-running', `still runs${reason}`, hint) : undefined;
 
   const error = lastKubeletError(logs.get('kubelet') ?? '', nameOnNode(podName, node), isOfStart);
+  const isMissing = run.state === 'absent' || run.isOld;
+  const rejection = isMissing && !reason && !error ? rejectionProblem(comparison, seen) : undefined;
+  if (rejection) return rejection;
   if (run.state === 'absent')
     return problem('not-running', `does not run${reason || quoted(error)}`, error ? journalHint(node) : hint);
   if (run.isOld) {
@@ -70,6 +74,33 @@ function runProblem(comparison: Comparison, seen: PodsOnNode): Problem | undefin
   }
   return containerProblem(comparison, seen, error);
 }
+
+/** Why the kubelet has not accepted the manifest that it was given, according to its log. */
+function rejectionProblem({ pod, declared, path, run }: Comparison, { node, logs }: PodsOnNode): Problem | undefined {
+  const log = logs.get('kubelet') ?? '';
+  const state = run.state === 'absent' ? 'does not run' : 'runs an older manifest';
+  const rejected = (why: string, error: string, hint: string) =>
+    problem(
+      run.state === 'absent' ? 'not-running' : 'older',
+      `${state}, because the kubelet ${why}${quoted(error)}`,
+      hint,
+    );
+  const correct = 'correct or remove the pod that `bootstrap config validate` reports, then run `bootstrap apply`';
+
+  const ofFile = path === undefined ? '' : fileRejection(log, path);
+  if (ofFile) return rejected('rejects its manifest', ofFile, declared ? correct : `correct ${path} on ${node}`);
+
+  const ofList = declared?.via === 'http' ? listRejection(log) : '';
+  if (ofList.startsWith('invalid pod')) return rejected('rejects all pods at its URL', ofList, correct);
+  if (ofList) return rejected('cannot read its URL', ofList, serverHint(node));
+
+  const ofAdmission = admissionRejection(log, nameOnNode(pod, node));
+  const hint = `change the pod, or free what it needs on ${node} and run \`systemctl restart kubelet\` there`;
+  return ofAdmission ? rejected('does not admit it', ofAdmission, hint) : undefined;
+}
+
+const serverHint = (node: string) =>
+  `check that \`bootstrap serve\` runs with this directory, and that ${node} can connect to it`;
 
 const quoted = (text: string | undefined) => (text ? `: "${text}"` : '');
 
@@ -85,8 +116,7 @@ function kubeletHint({ declared, run }: Comparison, seen: PodsOnNode): string {
   // measured with 1.36.2: a kubelet removes no pod before it has connected to all of its sources, the API too
   if (mirrors.kind === 'silent' && run.state !== 'absent')
     return 'a kubelet removes pods only after it has connected to the API once; restore that first';
-  if (declared?.via === 'http')
-    return `check that \`bootstrap serve\` runs with this directory, and that ${node} can connect to it`;
+  if (declared?.via === 'http') return serverHint(node);
   return `the kubelet needs up to 20 s; after that ${journalHint(node)}`;
 }
 
@@ -132,7 +162,9 @@ function mirrorProblem(
   // the kubelet updates the API some seconds later
   if (run.isYoung) return undefined;
   if (mirror.kind === 'missing') {
-    const error = lastKubeletError(logs.get('kubelet') ?? '', nameOnNode(podName, node));
+    const log = logs.get('kubelet') ?? '';
+    const name = nameOnNode(podName, node);
+    const error = lastKubeletError(log, name) || mirrorRejection(log, name);
     return problem('no-mirror', `runs, but has no mirror pod${error && `: "${error}"`}`, journalHint(node));
   }
   if (mirror.kind === 'stale') {

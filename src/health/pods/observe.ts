@@ -23,7 +23,7 @@ import {
 } from '../state/node-state.ts';
 import { type ManifestPod, manifestPod, nameOnNode, podNameIn } from './manifest.ts';
 import { type MirrorPod, mirrorEntry } from './mirror-pod.ts';
-import { KUBELET_LINES } from './problems.ts';
+import { REJECTION_LINES } from './rejections.ts';
 import type { DesiredPods } from './state.ts';
 import { judgePod, type PodVerdict } from './verdict.ts';
 
@@ -178,15 +178,18 @@ async function readLogs(agent: NodeAgent, state: ReachedNode, wanted: DesiredPod
 
   const runs = [...pods].map((pod) => {
     const manifest = manifests.find((each) => each.pod === pod) ?? manifestPod(declared.get(pod)?.manifest);
-    return { pod, state: runOf(pod, state, manifest).state };
+    const run = runOf(pod, state, manifest);
+    return { pod, state: run.state, isOld: run.isOld };
   });
   const lacksMirror = (pod: string) => mirrors.kind === 'seen' && !mirrors.pods.has(nameOnNode(pod, node));
-  const areAllHealthy = runs.every((run) => ['running', 'unknown'].includes(run.state) && !lacksMirror(run.pod));
+  const areAllHealthy = runs.every(
+    (run) => ['running', 'unknown'].includes(run.state) && !run.isOld && !lacksMirror(run.pod),
+  );
   if (areAllHealthy) return new Map<string, string>();
 
   const exited = runs.filter((run) => run.state === 'exited').map(({ pod }) => pod);
   const read = async (name: string, lines: number) => [name, await agent.logs(name, lines)] as const;
-  const logs = Promise.all([read('kubelet', KUBELET_LINES), ...exited.map((pod) => read(pod, POD_LOG_LINES))]);
+  const logs = Promise.all([read('kubelet', REJECTION_LINES), ...exited.map((pod) => read(pod, POD_LOG_LINES))]);
   return new Map(await logs.catch(() => []));
 }
 

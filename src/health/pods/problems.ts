@@ -226,7 +226,7 @@ function structuredMessage(text: string): string {
 }
 
 /** Go's quoting is similar to JSON; if it differs, the text is not changed. */
-const unquote = (text: string): string => String(parseJson(text) ?? text);
+export const unquote = (text: string): string => String(parseJson(text) ?? text);
 
 /** etcd writes one JSON object per line. */
 function etcdEntry(line: string): Line | undefined {

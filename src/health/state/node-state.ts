@@ -48,6 +48,8 @@ export interface NodeState {
   readonly runtime: RuntimePods | undefined;
   /** Mirror pods of the control plane by component; undefined if no API server responds. */
   readonly pods: ReadonlyMap<PodComponent, MirrorPod> | undefined;
+  /** The API server's response to mirror pods of the control plane that it rejects. Only `status` reads it. */
+  readonly rejectedMirrors?: ReadonlyMap<PodComponent, string>;
   /** The results of the health endpoints that were checked. */
   readonly health: Readonly<Partial<Record<Exclude<NodeComponent, 'etcd'>, Health>>>;
   /** The last log lines of unhealthy pods and the kubelet, by component. */

@@ -1,21 +1,17 @@
-import { existsSync, readFileSync } from 'node:fs';
-import { join } from 'node:path';
 import { allNodes, type Cluster } from '../../config/cluster.ts';
 import type { ManagedNode } from '../../health/connect/managed-node.ts';
-import { manifestPod, withoutNodeSuffix } from '../../health/pods/manifest.ts';
-import { declaredPods, type ObservedPods, type ObservePodsInput, observePods } from '../../health/pods/observe.ts';
+import { withoutNodeSuffix } from '../../health/pods/manifest.ts';
+import { type ObservedPods, type ObservePodsInput, observePods } from '../../health/pods/observe.ts';
 import type { DesiredPods } from '../../health/pods/state.ts';
 import type { ContainerLog, ContainerLogsOptions } from '../../machines/agent.ts';
-import type { NodeFiles } from '../../node-files/node-files.ts';
 import type { RenderedCluster } from '../../operation/cluster-directory.ts';
 import { type Connections, readyApi, refreshAll } from '../../operation/connections.ts';
 import { withCluster } from '../../operation/open-cluster.ts';
 import type { Run } from '../../operation/run.ts';
-import { INDEX, listFile, parseIndex } from '../../publish/serve/published.ts';
+import { desiredStaticPods, readPublished } from '../../operation/static-pods.ts';
 import { podNameOf } from '../../render/static-pods/static-pod.ts';
 import { pause } from '../../util/concurrency.ts';
 import { errorText, errorTextOn } from '../../util/errors.ts';
-import { isMap, type Json, listAt } from '../../util/json.ts';
 import { withSlowHint } from '../../util/timeouts.ts';
 import { findPod, podOfName } from './entries.ts';
 
@@ -29,12 +25,10 @@ export interface PodsContext extends RenderedCluster {
 
 export function podsContext({ space, loaded, rendered }: RenderedCluster, chosen: ReadonlySet<string>): PodsContext {
   const { cluster } = loaded;
-  const declared = declaredPods(cluster, rendered.fileSets, rendered.served);
-  const manifests = new Map(rendered.fileSets.map((fileSet) => [fileSet.node, podsByPath(fileSet)]));
   const nodes = allNodes(cluster)
     .map(({ name }) => name)
     .filter((name) => chosen.has(name));
-  return { space, loaded, cluster, rendered, wanted: { declared, manifests }, nodes };
+  return { space, loaded, cluster, rendered, wanted: desiredStaticPods({ loaded, rendered }), nodes };
 }
 
 /** Observes static pods on the nodes, in the API, and in what `bootstrap serve` publishes. */
@@ -56,39 +50,6 @@ async function apiOf(connections: Connections, cluster: Cluster): Promise<Observ
   if (!cluster.controlPlaneNodes.length) return undefined;
   await refreshAll(connections);
   return readyApi(connections).catch((error: unknown) => ({ why: errorText(error) }));
-}
-
-function podsByPath({ files }: NodeFiles): ReadonlyMap<string, string> {
-  const pods = new Map<string, string>();
-  for (const { path, effect } of files) {
-    if (effect.kind === 'manifest') pods.set(path, effect.pod);
-  }
-  return pods;
-}
-
-/** The pods that `bootstrap serve` publishes from the cluster directory; undefined if there are none. */
-export function readPublished(dir: string): ObservedPods['published'] {
-  const root = join(dir, 'serve');
-  if (!existsSync(join(root, INDEX))) return undefined;
-
-  try {
-    const { nodes } = parseIndex(readFileSync(join(root, INDEX), 'utf8'));
-    const withList = Object.entries(nodes).filter(([, { list }]) => list);
-    return new Map(withList.map(([node]) => [node, podsIn(readFileSync(join(root, listFile(node)), 'utf8'))]));
-  } catch {
-    return undefined;
-  }
-}
-
-/** Digests by pod, from a PodList. */
-function podsIn(text: string): ReadonlyMap<string, string> {
-  const items = listAt(JSON.parse(text) as Json, 'items').filter(isMap);
-  const digests = new Map<string, string>();
-  for (const manifest of items) {
-    const { pod, digest = '' } = manifestPod(manifest);
-    if (pod !== undefined) digests.set(pod, digest);
-  }
-  return digests;
 }
 
 export interface PodLogsRequest extends Omit<ContainerLogsOptions, 'after'> {

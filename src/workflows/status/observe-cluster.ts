@@ -10,9 +10,11 @@ import { observePodNetwork } from '../../health/checks/network/findings.ts';
 import { unenforcedPolicies } from '../../health/checks/network/policies.ts';
 import { findRecordedTestFailures } from '../../health/checks/smoke-test-record.ts';
 import type { ClusterObservation, EtcdObservation } from '../../health/checks/status/observe.ts';
+import { staticPodFindingsThroughApi } from '../../health/checks/status/static-pods.ts';
 import { checkWorkloads } from '../../health/checks/work/workloads.ts';
 import { probeConnection } from '../../health/endpoints/reach.ts';
 import { observeExternalEtcd } from '../../health/etcd/external.ts';
+import { declaredPods } from '../../health/pods/observe.ts';
 import { type DirectoryTrust, revisionsWithRemovedTrust } from '../../health/state/generations.ts';
 import { isReached, type NodeState } from '../../health/state/node-state.ts';
 import { readOpenReplacement } from '../../health/state/replacement.ts';
@@ -44,6 +46,7 @@ import {
   observeHealth,
   POD_NETWORK_CHECK_TEXT,
 } from './observe-health.ts';
+import { observeStaticPodHealth } from './observe-pods.ts';
 
 /** The observed state of the nodes, and their desired files. */
 type Observed = ClusterObservation & Pick<RenderedDirectory, 'fileSets'>;
@@ -84,9 +87,11 @@ export function observeCluster(run: Run, request: OpenRequest & Omit<NodeSelecti
     // An outdated directory does not know which objects should exist, so missing ones are not reported.
     const healthFindings = (health.findings ?? []).filter(({ cause }) => !outdated || cause !== 'objects-missing');
     const replacedNode = api && (await findReplacedNode(space, api));
+    const ofPods = await observeStaticPodHealth({ space, loaded, rendered }, connections, api, health.nodes);
 
     return {
       ...health,
+      nodes: ofPods.nodes,
       unlisted: await observeUnlisted({ space, loaded, rendered }, chosen, { ...health, outdated }),
       ...(outdated ? { outdated } : { removedTrust: removedTrustOn(health.nodes, rendered.trust) }),
       ...aboutCluster(space, cluster),
@@ -94,7 +99,13 @@ export function observeCluster(run: Run, request: OpenRequest & Omit<NodeSelecti
       commandsWithoutSsh: commandsWithoutSsh(space, cluster, connections),
       endpoints,
       notes: [...(health.notes ?? []), ...policyNotes],
-      findings: [...findUnfinishedReplacement(replacedNode, health), ...healthFindings, ...addons, ...ofKubelets],
+      findings: [
+        ...findUnfinishedReplacement(replacedNode, health),
+        ...healthFindings,
+        ...addons,
+        ...ofKubelets,
+        ...ofPods.findings,
+      ],
       fileSets: (withoutChecks?.rendered ?? rendered).fileSets,
     };
   });
@@ -207,6 +218,10 @@ export function observeThroughApi(run: Run, input: ReaderInput & Pick<NodeSelect
         .map(({ certificate }) => ({ ...certificate, path: API_SERVER_CERTIFICATE })),
     }));
     const etcd = await observeEtcdThroughApi(cluster, states, queryEtcd);
+    const reporting = states
+      .filter(({ node, health }) => chosen.has(node) && health.kubelet?.ok)
+      .map(({ node }) => node);
+    const userPods = declaredPods(cluster, [], []).filter(({ node }) => reporting.includes(node));
     const unlisted = isWholeCluster(cluster, chosen) ? await observePoolsAsReader(input, context) : undefined;
 
     return {
@@ -225,6 +240,7 @@ export function observeThroughApi(run: Run, input: ReaderInput & Pick<NodeSelect
       findings: [
         ...findDownNodes(await findReplacedNode(space, api), cluster, view).filter(({ node = '' }) => chosen.has(node)),
         ...(await addonFindings(api, cluster)),
+        ...(await staticPodFindingsThroughApi(api, userPods, run.signal)),
         ...(await checkAggregatedApis(api, run.signal)),
         ...((await findRecordedTestFailures(api).catch(ignoreProbeError)) ?? []),
         ...((await checkWorkloads({ cluster, api, signal: run.signal }).catch(ignoreProbeError)) ?? []),

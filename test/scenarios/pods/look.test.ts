@@ -145,6 +145,8 @@ describe.runIf(needTool('etcd') && needTool('sshd') && needTool('openssl'))(
         /its container web has exited \(\d+ restarts?\): ".*no such upstream/,
       );
       expect(problems()).toContain('its file on the node was changed manually');
+      const causes = () => listAt(parsed(run(given().dir, ['status', '-o', 'json'], { status: 2 })), 'problems');
+      await eventually('`status` reports it', () => causes().some((each) => at(each, 'cause') === 'static-pod-down'));
       // a container that has just been restarted has no output yet
       await eventually('it writes why', () => pods(['logs', 'static-web'], 0).stdout.includes('no such upstream'));
       expect(pods(['logs', 'static-web', '--previous'], 0).stdout).toContain('no such upstream');

@@ -184,7 +184,8 @@ function findMissingManifest({ component, own }: Evidence, { manifests }: NodeFa
 }
 
 function judgeHealthyProcess({ node, component, reported, isApiCurrent }: Evidence): ComponentVerdict {
-  if (!isApiCurrent) return OK;
+  // a rejected mirror pod is reported separately
+  if (!isApiCurrent || node.rejectedMirrors?.has(component)) return OK;
 
   if (!reported) return starting('responds, but the kubelet has not reported its pod to the API');
   const isFirstStart = reported.cause === 'starting' && !node.pods?.get(component)?.restarts;

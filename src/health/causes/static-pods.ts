@@ -1,0 +1,42 @@
+import { listed } from '../../util/text.ts';
+import { cause } from './cause.ts';
+
+interface PodTrouble {
+  /** `default/web`. */
+  readonly pod: string;
+  readonly what: string;
+  readonly hint: string;
+}
+
+interface RejectedMirror {
+  readonly pod: string;
+  readonly namespace: string;
+  /** The API server's response, from the kubelet's log. */
+  readonly message: string;
+  /** The LimitRanges of the namespace, if the message is about resources. */
+  readonly limitRanges: readonly string[];
+}
+
+/** Only `status` looks for these causes, so they neither block a change nor roll it back. */
+export const STATIC_POD_CAUSES = {
+  'static-pod-down': cause<PodTrouble>({
+    code: 'static-pod',
+    what: ({ pod, what }) => `static pod ${pod}: ${what}`,
+    repair: ({ hint }) => hint,
+    follows: ['runtime', 'kubelet', 'pod-network'],
+    identity: ({ pod }) => pod,
+  }),
+  'mirror-rejected': cause<RejectedMirror>({
+    code: 'admission',
+    what: ({ pod, message }) => `${pod} runs, but the API server rejects its mirror pod: "${message}"`,
+    repair: ({ namespace, limitRanges }, { kubectl }) => {
+      const inNamespace = `${kubectl} -n ${namespace}`;
+      const step = limitRanges.length
+        ? `change the LimitRange ${listed(limitRanges)}, or remove it: \`${inNamespace} delete limitrange ${limitRanges.join(' ')}\``
+        : `correct what the message names, or exempt the namespace ${namespace} from that quota, policy or webhook`;
+      return `${step}. The kubelet tries again within two minutes`;
+    },
+    follows: ['writes'],
+    identity: ({ pod }) => pod,
+  }),
+};

@@ -1,0 +1,109 @@
+import { listPodsOn, type ReadingApi } from '../../../clients/api-client.ts';
+import { ignoreProbeError } from '../../../clients/probe-error.ts';
+import { nameOf } from '../../../kubernetes/api/manifest.ts';
+import { isMirrorPod } from '../../../kubernetes/api/objects.ts';
+import { POD_COMPONENTS } from '../../../render/layout.ts';
+import { parsePodName } from '../../../render/static-pods/static-pod.ts';
+import { mapConcurrent } from '../../../util/concurrency.ts';
+import { oneLine } from '../../../util/text.ts';
+import { type Finding, finding } from '../../causes/table.ts';
+import type { ManagedNode } from '../../connect/managed-node.ts';
+import { nameOnNode } from '../../pods/manifest.ts';
+import { type MirrorPod, mirrorEntry } from '../../pods/mirror-pod.ts';
+import type { DeclaredPod, ObservedPods } from '../../pods/observe.ts';
+import { mirrorRejection, REJECTION_LINES } from '../../pods/rejections.ts';
+import { comparePods, type DesiredPods, type PodProblem, type PodRow } from '../../pods/state.ts';
+import { mirrorState } from '../../pods/verdict.ts';
+import { isReached, type NodeState } from '../../state/node-state.ts';
+
+/** Adds the mirror pods of the control plane that the API server rejects. Only the kubelet's log shows that. */
+export async function withRejectedMirrors(state: NodeState, machines: readonly ManagedNode[]): Promise<NodeState> {
+  const { node, pods } = state;
+  const machine = machines.find(({ name }) => name === node);
+  if (!machine || !pods || !isReached(state)) return state;
+
+  const { manifests } = state.contact.facts;
+  const missing = POD_COMPONENTS.filter((component) => !pods.has(component) && manifests.includes(`${component}.yaml`));
+  if (!missing.length) return state;
+
+  const log = await machine.agent.logs('kubelet', REJECTION_LINES).catch(() => '');
+  const errors = missing.map((component) => [component, mirrorRejection(log, nameOnNode(component, node))] as const);
+  return { ...state, rejectedMirrors: new Map(errors.filter(([, message]) => message)) };
+}
+
+/** @param pod without the node name */
+export async function rejectedMirrorFinding(
+  api: ReadingApi | undefined,
+  node: string,
+  pod: string,
+  message: string,
+): Promise<Finding> {
+  const { namespace } = parsePodName(pod);
+  // the messages of the LimitRanger do not name the object
+  const isAboutLimits = /usage per (?:Container|Pod)|limit to request ratio|\.resources\.requests/.test(message);
+  const path = `/api/v1/namespaces/${namespace}/limitranges`;
+  const ranges = isAboutLimits ? await api?.list(path).catch(ignoreProbeError) : undefined;
+  const limitRanges = (ranges ?? []).map((range) => oneLine(nameOf(range), 253));
+  return finding('warning', 'mirror-rejected', { pod, namespace, message, limitRanges }, { node });
+}
+
+/** The pods of the cluster file that their kubelets were given, but do not run, or that have no mirror pod. */
+export async function staticPodFindings(
+  wanted: DesiredPods,
+  seen: ObservedPods,
+  api: ReadingApi | undefined,
+): Promise<readonly Finding[]> {
+  const { rows, problems } = comparePods(wanted, seen);
+  const findings: Finding[] = [];
+  for (const row of rows.filter(({ declared }) => declared && !declared.isStopped)) {
+    const { node, pod } = row;
+    const own = problems.filter((each) => each.node === node && each.pod === pod);
+    findings.push(...own.flatMap((problem) => downFinding(row, problem) ?? []));
+    if (!own.some(({ code }) => code === 'no-mirror')) continue;
+
+    const log = seen.nodes.find((each) => each.node === node)?.logs.get('kubelet') ?? '';
+    const message = mirrorRejection(log, nameOnNode(pod, node));
+    if (message) findings.push(await rejectedMirrorFinding(api, node, pod, message));
+  }
+  return findings;
+}
+
+function downFinding({ node, pod, declared, run }: PodRow, { code, what, hint }: PodProblem): Finding | undefined {
+  // Files that are not applied are reported with the revision of the node. A copy of the cluster directory may lack `serve/`.
+  const isUnpublished = code === 'not-applied' && declared?.via === 'http' && run.state === 'absent';
+  if (code !== 'not-running' && code !== 'older' && !isUnpublished) return undefined;
+
+  const severity = code === 'not-running' && !run.isYoung ? 'error' : 'warning';
+  return finding(severity, 'static-pod-down', { pod, what, hint }, { node });
+}
+
+/** Judges the pods of the cluster file by their mirror pods. Nodes whose pods cannot be listed are left out. */
+export async function staticPodFindingsThroughApi(
+  api: ReadingApi,
+  declared: readonly DeclaredPod[],
+  signal: AbortSignal,
+): Promise<readonly Finding[]> {
+  const started = declared.filter(({ isStopped }) => !isStopped);
+  const found = await mapConcurrent([...new Set(started.map(({ node }) => node))], async (node) => {
+    const pods = await listPodsOn(api, node, signal).catch(ignoreProbeError);
+    if (!pods) return [];
+
+    const mirrors = new Map(pods.filter(isMirrorPod).map(mirrorEntry));
+    const hint = `\`bootstrap pods list --node ${node}\` shows more over SSH, and \`journalctl -u kubelet\` on ${node}`;
+    return started
+      .filter((each) => each.node === node)
+      .flatMap(({ podName: pod }) => {
+        const what = mirrorTrouble(mirrors.get(nameOnNode(pod, node)));
+        return what ? [finding('warning', 'static-pod-down', { pod, what, hint }, { node })] : [];
+      });
+  });
+  return found.flat();
+}
+
+function mirrorTrouble(mirror: MirrorPod | undefined): string | undefined {
+  if (!mirror) return 'has no mirror pod: it does not run, or the API server rejects that pod';
+  if (['running', 'starting'].includes(mirrorState(mirror))) return undefined;
+
+  const reason = [mirror.waitingReason ?? mirror.phase, mirror.waitingMessage].filter(Boolean).join(': ');
+  return `does not run: "${oneLine(reason, 400)}"`;
+}
