@@ -59,6 +59,9 @@ export function isQuantity(value: unknown): boolean {
   return parse(value) !== undefined;
 }
 
+/** Whether the text is a suffix without a number, such as `Gi`. */
+export const isOnlyUnit = (text: string): boolean => text !== '' && [...BINARY, ...DECIMAL].includes(text);
+
 /** -1, 0 or 1 if `a` is less than, equal to or greater than `b`; undefined if either is not a quantity. */
 export function compareQuantities(a: unknown, b: unknown): number | undefined {
   const one = parse(a)?.billionths;

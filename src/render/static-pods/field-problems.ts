@@ -2,7 +2,7 @@ import { isEnvValue, show } from '../../config/edit/masked.ts';
 import { wordAsText } from '../../config/read/read-yaml.ts';
 import { childPath, isNull, itemsOf, type MapTree, mapValues, type ScalarTree, type Tree } from '../../config/tree.ts';
 import { fieldsOf, type PodField } from '../../kubernetes/api/pod-fields.ts';
-import { isQuantity } from '../../kubernetes/values/quantity.ts';
+import { isOnlyUnit, isQuantity } from '../../kubernetes/values/quantity.ts';
 import { type Diagnostic, errorAt } from '../../util/errors.ts';
 import { didYouMean } from '../../util/text.ts';
 
@@ -117,6 +117,8 @@ type Value = ScalarTree['value'];
 
 const isInt32 = (value: Value) => Number.isSafeInteger(value) && Number(value) === (Number(value) | 0);
 const isText = (value: Value) => typeof value === 'string';
+/** Kubernetes ignores surrounding spaces, and reads a unit without a number as 0. */
+const isPodQuantity = (value: Value) => isQuantity(String(value).trim()) || isOnlyUnit(String(value));
 const TEXT = 'a text';
 const BOOLEAN = 'true or false';
 const INTEGER = 'a whole number';
@@ -128,10 +130,7 @@ const SCALARS: Readonly<Record<string, readonly [is: string, accepts: (value: Va
   boolean: [BOOLEAN, (value) => typeof value === 'boolean'],
   int32: [INTEGER, isInt32],
   int64: [INTEGER, Number.isSafeInteger],
-  quantity: [
-    'a quantity such as 500m or 64Mi',
-    (value) => isQuantity(typeof value === 'string' ? value.trim() : value),
-  ],
+  quantity: ['a quantity such as 500m or 64Mi', isPodQuantity],
   'int-or-string': ['a whole number or a text', (value) => isText(value) || isInt32(value)],
 };
 

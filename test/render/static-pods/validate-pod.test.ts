@@ -22,3 +22,8 @@ test('memory in thousandths of a byte gets a warning', () => {
   const pod = manifest({ containers: [container({ resources: { limits: { memory: '512m', cpu: '500m' } } })] });
   expect(told(pod)).toEqual([expect.stringMatching(/^warning .*memory: 512m is 0.512 bytes.*write 512Mi/s)]);
 });
+
+test('a unit without a number gets a warning', () => {
+  const pod = manifest({ containers: [container({ resources: { limits: { memory: 'Gi' } } })] });
+  expect(told(pod)).toEqual([expect.stringMatching(/^warning .*counts as 0/)]);
+});

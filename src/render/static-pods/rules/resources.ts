@@ -1,7 +1,7 @@
 import { at, entriesOf, type Tree, toJson } from '../../../config/tree.ts';
 import { errorFrom, type ValueProblem, warningFrom } from '../../../kubernetes/problem.ts';
 import { isQualifiedName } from '../../../kubernetes/values/names.ts';
-import { isQuantity, thousandthsOf } from '../../../kubernetes/values/quantity.ts';
+import { isOnlyUnit, isQuantity, thousandthsOf } from '../../../kubernetes/values/quantity.ts';
 import type { Diagnostic } from '../../../util/errors.ts';
 import { didYouMean } from '../../../util/text.ts';
 import { keysIn, locateKey } from '../parts.ts';
@@ -27,6 +27,7 @@ export function checkResources(resources: Tree): readonly Diagnostic[] {
 
 function checkAmount(resources: Tree, list: string, name: string, value: Tree): Diagnostic | undefined {
   const amount = String(toJson(value)).trim();
+  if (isOnlyUnit(amount)) return warningFrom(value, `${amount} has no number, so it counts as 0; add one`);
   // a wrong type is reported when the manifest is read
   if (value.kind !== 'scalar' || !isQuantity(amount)) return undefined;
 
