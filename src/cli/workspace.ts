@@ -87,7 +87,7 @@ export interface OpenedCluster extends ClusterDirectory {
  */
 export async function openCluster(
   options: ReaderOptions & ClusterOptions,
-  use: 'install' | 'keep' = 'install',
+  use: 'install' | 'keep' | 'keep-pods' = 'install',
 ): Promise<OpenedCluster> {
   const io = processIo(options);
   const space = workspace(options);

@@ -118,14 +118,14 @@ export const load = (space: Workspace, options: ClusterOptions, newFile?: NewClu
 /**
  * Loads the cluster and also runs the checks that need rendering: flags, patches, files, ports.
  * @param purpose with `validate`, files that the cluster file does not install count as missing. With `keep`, the command installs no
- * settings, so errors in them are only warnings.
+ * settings, so errors in them are only warnings. With `keep-pods`, that applies only to invalid static pods of the user.
  * @throws BootstrapError with all errors from loading and from these checks
  */
 export async function loadChecked(
   space: Workspace,
   options: ClusterOptions,
   newFile?: NewClusterFile,
-  purpose: 'validate' | 'install' | 'keep' = 'install',
+  purpose: 'validate' | 'install' | 'keep' | 'keep-pods' = 'install',
 ): Promise<CheckedCluster> {
   const {
     diagnostics,
@@ -141,7 +141,8 @@ export async function loadChecked(
   if (hasInvalidValues) throw clusterFileError(space.show(space.clusterFile), diagnostics);
   rejectBroken(fatal, errors);
 
-  const loaded = { ...unchecked, context: { ...unchecked.context, keepsSettings: purpose === 'keep' } };
+  const context = { ...unchecked.context, keepsSettings: purpose === 'keep', keepsPods: purpose === 'keep-pods' };
+  const loaded = { ...unchecked, context };
   const found = [
     ...asWarnings(broken.flatMap((part) => part.diagnostics)),
     ...diagnostics,

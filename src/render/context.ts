@@ -19,6 +19,8 @@ export interface RenderContext {
   readonly onlyWorkers?: readonly string[] | undefined;
   /** Errors in settings are warnings, because the command does not install any: a cluster that runs with them must stay manageable. */
   readonly keepsSettings?: boolean;
+  /** Invalid static pods of the user are warnings, because the command must work despite them, as a recovery must. */
+  readonly keepsPods?: boolean;
   /** All errors are warnings, because the command uses only the rendered certificates and keys. Other files may be wrong. */
   readonly onlyCertificates?: boolean;
 }

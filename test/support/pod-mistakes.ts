@@ -11,6 +11,7 @@ const somaxconn = { sysctls: [{ name: 'net.core.somaxconn', value: '1024' }] };
 /** Pods that every version rejects, each with a part of our error. */
 export const INVALID_PODS: readonly (readonly [error: string, pod: object])[] = [
   ['write "node-exporter"', inContainer({ name: 'node_exporter' })],
+  ['needs a container', manifest({ containers: [], initContainers: [container()] })],
   ['white space', inContainer({ image: 'nginx ' })],
   ['not a valid label value', manifest({}, { labels: { app: 'my app' } })],
   ['not a valid key', manifest({}, { annotations: { 'a/b/c': 'd' } })],

@@ -52,7 +52,7 @@ export async function recover(options: RecoverOptions): Promise<number> {
     io.note(`${change.current.shown}: ${change.said}`);
   }
 
-  const opened = await openCluster(options);
+  const opened = await openCluster(options, 'keep-pods');
   await awaitNewMachines(opened, options);
 
   const { cluster } = opened;
@@ -107,7 +107,7 @@ async function verifyBackup(io: Io, space: Workspace, options: RecoverOptions): 
   const optionsFor = (dir: string) => ({ ...options, dir, file: undefined });
   const opener = {
     workspace: (dir: string) => selectIdentities(io, workspace({ ...optionsFor(dir), profile: [] })),
-    cluster: (dir: string) => openCluster(optionsFor(dir)),
+    cluster: (dir: string) => openCluster(optionsFor(dir), 'keep-pods'),
   };
   const opened = isS3Url(from) && !existsSync(space.clusterFile) ? undefined : await openCluster(options, 'keep');
   const backups = await withRun(io, { command: COMMAND }, async (run): Promise<readonly ProvenBackup[]> => {

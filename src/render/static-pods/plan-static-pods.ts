@@ -32,12 +32,13 @@ export function planStaticPods(input: NodeInput, rendered: readonly string[], ba
   const validated = pods.map((placed) => ({ placed, found: validateCached(placed.pod, where.minor) }));
   // a cluster runs with these errors, so it must stay manageable, and stopping a pod is a way out
   const ofValues = validated.flatMap(({ placed, found }) => (placed.isStopped ? asWarnings(found) : found));
+  const ofUser = [...ofValues, ...checkBalancerNames(node, balancers, pods)];
   const diagnostics = [
     ...read.flatMap((one) => one.diagnostics),
     ...pods.flatMap(({ pod, via }) => checkPod(pod, { ...where, via, byMirror: isCheckedByMirror(via) })),
     ...pods.flatMap(({ pod }) => checkFileMounts(pod, rendered)),
     ...checkPodNames(node, pods),
-    ...inSettings(input, [...ofValues, ...checkBalancerNames(node, balancers, pods)]),
+    ...(input.keepsPods ? asWarnings(ofUser) : inSettings(input, ofUser)),
   ];
   const value = validated.map(({ placed, found }) => ({
     ...placed,

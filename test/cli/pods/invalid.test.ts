@@ -50,7 +50,7 @@ test('an invalid pod is not published, blocks no renewal, and can be stopped or 
 
   // as `recover` loads and publishes it
   const space = workspace({ dir });
-  const loaded = await loadChecked(space, {}, undefined, 'keep');
+  const loaded = await loadChecked(space, {}, undefined, 'keep-pods');
   const plan = planServeFolder(await renderInMemory({ space, loaded }), new Set(['cp1']));
   await plan.publish(new Set(['cp1']));
   expect(plan.warnings).toEqual([expect.stringContaining('cp1 are not updated')]);

@@ -24,7 +24,7 @@ type ExportOptions = OptionsOf<typeof CERTS_EXPORT_OPTIONS>;
 
 /** `certs export`: copies certificates and keys of CAs; `--remove-key` then deletes the keys here. */
 export async function certsExport(options: ExportOptions, ...names: readonly string[]): Promise<number> {
-  const { io, space, loaded } = await openCluster(options);
+  const { io, space, loaded } = await openCluster(options, 'keep-pods');
   await unlockCopies(io, space, [options.out]);
   const inventory = inventoryOf(space, loaded.cluster);
   const chosen = authorityNames(inventory, names);

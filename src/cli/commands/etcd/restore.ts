@@ -12,7 +12,7 @@ import { openCluster } from '../../workspace.ts';
 
 /** `etcd restore`: restores a snapshot on all control-plane nodes. */
 export async function etcdRestore(options: OptionsOf<typeof ETCD_RESTORE_OPTIONS>, source = ''): Promise<number> {
-  const { io, space, loaded, cluster } = await openCluster(options);
+  const { io, space, loaded, cluster } = await openCluster(options, 'keep-pods');
   if (cluster.etcd.kind === 'external') {
     throw new BootstrapError('usage', 'the etcd of this cluster is external', {
       hint: 'restore the snapshot on its machines, with `etcdutl snapshot restore`',

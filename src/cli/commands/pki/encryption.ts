@@ -171,7 +171,8 @@ async function prepareKeyChange(options: EncryptOptions) {
   const io = processIo(options);
   const space = workspace(options);
   rejectWrongDirectory(space);
-  const loaded = existsSync(space.clusterFile) ? await loadChecked(space, options) : undefined;
+  const hasFile = existsSync(space.clusterFile);
+  const loaded = hasFile ? await loadChecked(space, options, undefined, 'keep-pods') : undefined;
 
   const nodes = join(space.dir, 'nodes');
   const root = join(space.dir, 'pki');

@@ -7,6 +7,7 @@ import { didYouMean } from '../../../util/text.ts';
 import { keysIn, locateKey } from '../parts.ts';
 
 const STANDARD = ['cpu', 'memory', 'ephemeral-storage'];
+const MEGABYTE_IN_THOUSANDTHS = 1e9;
 const HUGE_PAGES = 'hugepages-';
 
 const isHugePages = (name: string) => name.startsWith(HUGE_PAGES);
@@ -77,8 +78,10 @@ function requestProblem(name: string, request: string, limitTree: Tree | undefin
 function fractionProblem(name: string, amount: string): ValueProblem {
   const thousandths = thousandthsOf(amount);
   if ((name !== 'memory' && name !== 'ephemeral-storage') || !thousandths) return false;
+  // 0.1Gi is a fraction too, and is stored as 107374182400m, but rounding it does no harm
+  if (thousandths >= MEGABYTE_IN_THOUSANDTHS) return false;
 
   if (amount.endsWith('m'))
     return `${amount} is ${thousandths / 1000} bytes, because "m" means thousandths; write ${amount.slice(0, -1)}Mi`;
-  return thousandths % 1000 !== 0 && `${amount} is not a whole number of bytes; use a smaller unit, such as Mi`;
+  return thousandths % 1000 !== 0 && `${amount} is not a whole number of bytes; write an amount such as 512Mi`;
 }

@@ -15,7 +15,8 @@ export const rejectInvalidPods: Task = async (input) => {
   const { loaded, read, force, signal } = input;
   const { cluster, context } = loaded;
   // commands that keep the settings, such as a recovery, must not fail because of them
-  if (context.keepsSettings || context.onlyCertificates || !cluster.controlPlaneNodes.length) return undefined;
+  const keepsPods = context.keepsSettings || context.keepsPods || context.onlyCertificates;
+  if (keepsPods || !cluster.controlPlaneNodes.length) return undefined;
 
   const manifests = [...changedFiles(input), ...changedByUrl(input)];
   const api = manifests.length ? await read.anyApi() : undefined;
