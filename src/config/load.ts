@@ -28,17 +28,16 @@ import { checkNewClusterFile, readTextFile } from './read/read-file.ts';
 import { readYaml } from './read/read-yaml.ts';
 import { checkTags } from './read/template-tags.ts';
 import { validateDocument } from './schema/validate-document.ts';
+import { withoutInvalid } from './schema/without-invalid.ts';
 import { checkCertificateLinks } from './sections/ca-directories.ts';
 import { checkCharts, withHelmValues } from './sections/charts.ts';
 import { checkRegistries } from './sections/registries.ts';
 import {
   asList,
-  asText,
   at,
   fromJson,
   locate,
   type MapTree,
-  mapValues,
   mergeTrees,
   pruneNulls,
   setAt,
@@ -158,7 +157,7 @@ export function inspectCluster(options: LoadOptions): InspectedCluster {
   const isWronglyFilled = hasInvalidValues && profiles.some(({ template }) => template);
   if (profileProblems.length || filled.hasFailed || isWronglyFilled) omitted.push('spec.profiles');
 
-  const hasValidNode = asList(at(validSpec, ['nodes'])).some(isCompleteNode);
+  const hasValidNode = asList(at(validSpec, ['nodes'])).length > 0;
   return {
     cluster: hasValidNode
       ? buildCluster(withName(at(document, ['metadata'])), profiles, validSpec, contents, dirname(options.file))
@@ -189,20 +188,6 @@ function defaultsOfSchemas({ schemas }: FilledProfiles): readonly Tree[] {
   const origin: Origin = { kind: 'default', rule: 'values.schema.json' };
   const defaults = schemas.reduceRight(withValueDefaults, fromJson({}, 'spec.values', origin));
   return [fromJson({ values: toJson(defaults) }, 'spec', origin)];
-}
-
-const isCompleteNode = (node: Tree) =>
-  asText(at(node, ['name'])) !== undefined && asList(at(node, ['addresses'])).length > 0;
-
-/** Removes the values that have an error, and nodes that are then incomplete. */
-function withoutInvalid(tree: Tree, diagnostics: readonly Diagnostic[]): Tree {
-  const paths = new Set(diagnostics.map((diagnostic) => diagnostic.at?.path));
-  const prune = (value: Tree): Tree | undefined => (paths.has(value.path) ? undefined : mapValues(value, prune));
-  const pruned = mapValues(tree, prune);
-
-  const nodes = at(pruned, ['spec', 'nodes']);
-  if (nodes?.kind !== 'list') return pruned;
-  return setAt(pruned, ['spec', 'nodes'], { ...nodes, items: nodes.items.filter(isCompleteNode) });
 }
 
 /** The error for a cluster file with these problems, including warnings. */

@@ -13,6 +13,7 @@ import {
 } from '../publish/serve/published.ts';
 import { authorityOf } from '../render/credentials/kubeconfig.ts';
 import { type Diagnostic, warning } from '../util/errors.ts';
+import { entryOf } from '../util/json.ts';
 import { sha256 } from '../util/sha256.ts';
 import { listed } from '../util/text.ts';
 import type { RenderedCluster } from './cluster-directory.ts';
@@ -44,7 +45,7 @@ export function planServeFolder(directory: RenderedCluster, selected: ReadonlySe
   if (index && wanted) {
     const withNewToken = [...wanted.tokens]
       .filter(([node, token]) => {
-        const published = index.nodes[node];
+        const published = entryOf(index.nodes, node);
         return chosen.has(node) && published?.list && published.token !== sha256(token.reveal());
       })
       .map(([node]) => node);

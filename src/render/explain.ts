@@ -2,7 +2,7 @@ import type { Cluster, ClusterNode } from '../config/cluster.ts';
 import { at, locate } from '../config/tree.ts';
 import { lastFlag } from '../kubernetes/flags/command-line.ts';
 import type { Located } from '../util/errors.ts';
-import { below, type Json, mapOf } from '../util/json.ts';
+import { below, entryOf, type Json, mapOf } from '../util/json.ts';
 import { didYouMean } from '../util/text.ts';
 import { patchOfField } from './check/place.ts';
 import type { RenderContext } from './context.ts';
@@ -108,10 +108,10 @@ function templateLine(
 ): TemplateLine | undefined {
   const { template: name, sources } = flagSources(component);
   const template = templates.get(name);
-  const found = template?.flags[flag];
+  const found = entryOf(template?.flags, flag);
   if (!template || !found) return undefined;
 
-  const fields = found.uses.flatMap((use) => sources[use] ?? []);
+  const fields = found.uses.flatMap((use) => entryOf(sources, use) ?? []);
   const values = found.uses.flatMap((use) => placeOfValue({ cluster, node }, use) ?? []);
   return { file: template.file, line: found.line, from: [...locateSources(cluster, node, fields), ...values] };
 }

@@ -31,6 +31,11 @@ export function below(value: Json | undefined, ...keys: readonly (string | numbe
   return found;
 }
 
+/** Looks up a name from a user in a table. Unlike `table[name]`, it does not find inherited members such as `constructor`. */
+export function entryOf<T>(table: Readonly<Record<string, T>> | undefined, name: string): T | undefined {
+  return table && Object.hasOwn(table, name) ? table[name] : undefined;
+}
+
 /** The string at `keys`; '' if it does not exist, which means the same in Kubernetes. */
 export function textAt(value: Json | undefined, ...keys: readonly (string | number)[]): string {
   const found = below(value, ...keys);

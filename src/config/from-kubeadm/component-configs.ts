@@ -4,7 +4,7 @@ import { cidrsIn, nthAddress } from '../../kubernetes/values/addresses.ts';
 import { parseDuration } from '../../kubernetes/values/duration.ts';
 import { availableIn } from '../../kubernetes/versions/history.ts';
 import { KNOWN_MINORS } from '../../kubernetes/versions/version.ts';
-import { type Json, sameJson } from '../../util/json.ts';
+import { entryOf, type Json, sameJson } from '../../util/json.ts';
 import { didYouMean } from '../../util/text.ts';
 import { wordAsText } from '../read/read-yaml.ts';
 import { childPath, isNull, type MapTree, namesBelow, type Tree, toJson } from '../tree.ts';
@@ -77,7 +77,7 @@ function changedFields(map: MapTree, fields: ConfigFields, outcome: Conversion, 
   const entries = new Map<string, Tree>();
   for (const [key, value] of map.entries) {
     const path = childPath(parent, key);
-    if (path === 'apiVersion' || path === 'kind' || sameJson(toJson(value), fields.rendered[path])) continue;
+    if (path === 'apiVersion' || path === 'kind' || sameJson(toJson(value), entryOf(fields.rendered, path))) continue;
 
     const why = fields.types.has(path) ? FIXED.get(path) : unknownField(key, parent, fields);
     if (why !== undefined) {

@@ -1,3 +1,4 @@
+import { entryOf } from '../../util/json.ts';
 import { groupByKey } from '../../util/text.ts';
 import schema from '../cluster.schema.json' with { type: 'json' };
 import { childPath, fromJson, type Segment, type Tree } from '../tree.ts';
@@ -13,6 +14,7 @@ export interface SchemaNode {
   readonly additionalProperties?: boolean | SchemaNode;
   readonly propertyNames?: SchemaNode;
   readonly items?: SchemaNode;
+  readonly minItems?: number;
   readonly enum?: readonly unknown[];
 }
 
@@ -36,7 +38,7 @@ export function schemaChild(node: SchemaNode, segment: Segment): SchemaNode | un
   if (typeof segment === 'number') return here.items && resolveReference(here.items);
 
   const otherFields = typeof here.additionalProperties === 'object' ? here.additionalProperties : undefined;
-  const found = here.properties?.[segment] ?? otherFields;
+  const found = entryOf(here.properties, segment) ?? otherFields;
   return found && resolveReference(found);
 }
 

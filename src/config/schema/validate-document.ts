@@ -1,5 +1,6 @@
 import { validateCluster, validateProfile } from '../../generated/validate-cluster.ts';
 import { type Diagnostic, errorAt, type Located } from '../../util/errors.ts';
+import { entryOf } from '../../util/json.ts';
 import { didYouMean, oneOf } from '../../util/text.ts';
 import { mayBeSecret, show, withoutLogin } from '../edit/masked.ts';
 import { KUBEADM_FIELDS } from '../from-kubeadm/fields.ts';
@@ -184,7 +185,7 @@ function unknownFieldHint(
   if (withSameEnding) return `did you mean "${withSameEnding}"?`;
 
   // `etcd.extraArgs` for `etcd.local.extraArgs`
-  const parentsOfName = known.filter((each) => schemaAt(schema, [...segments, each])?.properties?.[name]);
+  const parentsOfName = known.filter((each) => entryOf(schemaAt(schema, [...segments, each])?.properties, name));
   if (segments.length > 1 && parentsOfName.length === 1)
     return `use ${locate(tree, [...segments, ...parentsOfName, name]).path}`;
 

@@ -1,5 +1,5 @@
 import { dirname, resolve } from 'node:path/posix';
-import { below, isMap, type Json, listAt, numberAt, textAt } from '../../util/json.ts';
+import { below, entryOf, isMap, type Json, listAt, numberAt, textAt } from '../../util/json.ts';
 import { quote } from '../../util/text.ts';
 import type { ValueProblem } from '../problem.ts';
 import { isDnsLabel, isLabelValue, isObjectName, isQualifiedName } from '../values/names.ts';
@@ -135,7 +135,7 @@ const PLUGINS: Readonly<Record<string, Plugin>> = {
 };
 
 function isEnabled(name: string, settings: Settings): boolean {
-  const isDefault = PLUGINS[name]?.isDefault === true;
+  const isDefault = entryOf(PLUGINS, name)?.isDefault === true;
   return (
     (isDefault || settings.list('enable-admission-plugins').includes(name)) &&
     !settings.list('disable-admission-plugins').includes(name)
@@ -148,7 +148,9 @@ const unconfiguredPlugins: FieldCheck = (plugins, settings) => {
     .map((plugin) => textAt(plugin, 'name'));
 
   return Object.keys(PLUGINS)
-    .filter((name) => PLUGINS[name]?.needsConfiguration && isEnabled(name, settings) && !configured.includes(name))
+    .filter(
+      (name) => entryOf(PLUGINS, name)?.needsConfiguration && isEnabled(name, settings) && !configured.includes(name),
+    )
     .map((name) => `${name} is enabled, but not configured; add it, or disable it`);
 };
 
@@ -157,7 +159,7 @@ const pluginConfiguration =
   (directory: string): FieldCheck =>
   (plugin, settings, root) => {
     const name = textAt(plugin, 'name');
-    const { reading, since = 0 } = PLUGINS[name] ?? {};
+    const { reading, since = 0 } = entryOf(PLUGINS, name) ?? {};
     // the first entry of a plugin is used
     const isUsed = listAt(root, 'plugins').find((other) => textAt(other, 'name') === name) === plugin;
     if (!reading || settings.minor < since || !isUsed || !isEnabled(name, settings)) return undefined;

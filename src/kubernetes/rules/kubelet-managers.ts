@@ -1,4 +1,4 @@
-import { isMap, type Json, type JsonMap, listAt, textAt, textsAt } from '../../util/json.ts';
+import { entryOf, isMap, type Json, type JsonMap, listAt, textAt, textsAt } from '../../util/json.ts';
 import { didYouMean, oneOf, quote } from '../../util/text.ts';
 import type { ValueProblem } from '../problem.ts';
 import { parseGoBool } from '../values/go-values.ts';
@@ -70,7 +70,7 @@ function cpuOptionViolations(
 
   const enabled = options.filter(([, optionValue]) => parseGoBool(optionValue)).map(([name]) => name);
   return options.flatMap(([name, optionValue]) => {
-    const [beta = 0, stable = 0] = CPU_OPTIONS[name] ?? [];
+    const [beta = 0, stable = 0] = entryOf(CPU_OPTIONS, name) ?? [];
     const gate = `CPUManagerPolicy${settings.minor < beta ? 'Alpha' : 'Beta'}Options`;
     const conflict = CPU_CONFLICTS.find(
       ([first, other]) => first === name && enabled.includes(name) && enabled.includes(other),

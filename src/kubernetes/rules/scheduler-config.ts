@@ -1,4 +1,4 @@
-import { below, isList, isMap, type Json, listAt, numberAt, sameJson, textAt } from '../../util/json.ts';
+import { below, entryOf, isList, isMap, type Json, listAt, numberAt, sameJson, textAt } from '../../util/json.ts';
 import { didYouMean, quote } from '../../util/text.ts';
 import type { ValueProblem } from '../problem.ts';
 import { isLabelValue, isQualifiedName } from '../values/names.ts';
@@ -48,7 +48,7 @@ const REMOVED = ['AzureDiskLimits', 'CinderLimits', 'EBSLimits', 'GCEPDLimits'];
 
 function extendsPoint(name: string, point: string, minor: number): boolean {
   if (point === 'multiPoint') return true;
-  if (!PLUGINS[name]?.split(' ').includes(point)) return false;
+  if (!entryOf(PLUGINS, name)?.split(' ').includes(point)) return false;
 
   // these points were added or removed later
   if (name === 'DynamicResources' && point === 'score') return minor >= 35;
@@ -86,7 +86,7 @@ function pluginProblem(name: string, point: string, minor: number): ValueProblem
   if (!known.includes(name))
     return ['is not a plugin of the scheduler', didYouMean(name, known)].filter(Boolean).join('; ');
 
-  const points = PLUGINS[name]?.replaceAll(' ', ', ');
+  const points = entryOf(PLUGINS, name)?.replaceAll(' ', ', ');
   return !extendsPoint(name, point, minor) && `does not support this extension point; it supports ${points}`;
 }
 

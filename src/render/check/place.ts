@@ -2,7 +2,7 @@ import type { ClusterNode, Patch } from '../../config/cluster.ts';
 import { childPath, locate, type Segment } from '../../config/tree.ts';
 import type { FieldFinding } from '../../kubernetes/kubelet/kubelet-config.ts';
 import type { Diagnostic, Located } from '../../util/errors.ts';
-import { below, sameJson } from '../../util/json.ts';
+import { below, entryOf, sameJson } from '../../util/json.ts';
 import type { NodeInput } from '../context.ts';
 import type { PlannedKubelet } from '../draft-node.ts';
 import { BLOCK_OF, type PodComponent } from '../layout.ts';
@@ -30,14 +30,14 @@ export function placeOfFlag(
 
   const { template: name, sources } = flagSources(component);
   const template = input.templates.get(name);
-  const line = template?.flags[flag];
+  const line = entryOf(template?.flags, flag);
   const valuePlace = line?.uses.map((each) => placeOfValue(input, each)).at(-1);
   if (valuePlace) return valuePlace;
 
   const isDecidedByTemplate = line !== undefined || use === undefined;
   if (template && !template.builtin && isDecidedByTemplate) return templatePlace(template.file, line?.line ?? 1, 1);
 
-  const paths = (line?.uses ?? []).flatMap((viewField) => sources[viewField] ?? []);
+  const paths = (line?.uses ?? []).flatMap((viewField) => entryOf(sources, viewField) ?? []);
   return (
     locateSources(input.cluster, input.node, paths)[0] ??
     locateUnset(input.cluster, input.node, paths) ??
@@ -50,7 +50,7 @@ function removedAt({ node, templates }: NodeInput, component: PodComponent | 'ku
   const arg = node[BLOCK_OF[component]].extraArgs.find(({ name, values }) => name === flag && !values?.length);
   if (arg) return arg.at;
 
-  const hasDefault = templates.get(flagSources(component).template)?.flags[flag];
+  const hasDefault = entryOf(templates.get(flagSources(component).template)?.flags, flag);
   if (!hasDefault) return undefined;
   return node.patches.findLast(({ target }) => target === component)?.at;
 }

@@ -32,7 +32,7 @@ export function startFiles(
   own: Readonly<Record<string, string>>,
   replaced: readonly RegExp[],
 ): ReadonlyMap<string, Buffer | string> {
-  const isKept = (flag: string) => !(flag in own) && !replaced.some((pattern) => pattern.test(flag));
+  const isKept = (flag: string) => !Object.hasOwn(own, flag) && !replaced.some((pattern) => pattern.test(flag));
 
   const copies = new Map<string, Buffer>();
   /** If the value is the path of a known file, copies the file and returns the path of the copy. */

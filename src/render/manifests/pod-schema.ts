@@ -2,7 +2,7 @@ import { basename } from 'node:path/posix';
 import { parsePath } from '../../config/merge/set-option.ts';
 import { at, fromJson, locate } from '../../config/tree.ts';
 import { type Diagnostic, errorAt } from '../../util/errors.ts';
-import { below, listAt } from '../../util/json.ts';
+import { below, entryOf, listAt } from '../../util/json.ts';
 import type { NodeInput, PlannedPod } from '../context.ts';
 import { BLOCK_OF, type PodComponent } from '../layout.ts';
 import { checkPod } from '../static-pods/check-pod.ts';
@@ -98,7 +98,7 @@ const SETTING_BY_POD_FIELD: Readonly<Record<string, string>> = {
 function settingOf({ node, templates }: NodeInput, component: PodComponent, path: string) {
   const setting = path
     .split(/[.[]/)
-    .map((step) => SETTING_BY_POD_FIELD[step])
+    .map((step) => entryOf(SETTING_BY_POD_FIELD, step))
     .find(Boolean);
 
   const place = setting === undefined ? undefined : [BLOCK_OF[component], setting];

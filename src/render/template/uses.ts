@@ -84,7 +84,8 @@ interface Source {
  * line of the first tag that includes it.
  */
 export function flagLines(sources: readonly Source[]): Readonly<Record<string, FlagLine>> {
-  const found: Record<string, FlagLine> = {};
+  // without a prototype, because a flag can have any name
+  const found: Record<string, FlagLine> = Object.create(null);
   const unread = new Map(sources.map((source) => [source.name, source]));
 
   const read = (sourceName: string, outerNames: readonly string[], includedAt?: number): void => {
