@@ -54,7 +54,7 @@ export function celProblem(text: string, variable: Variable, mustBeBool: boolean
   const unrecognized = text.replace(TOKEN, '');
   const problem = unrecognized
     ? `unexpected ${quote(unrecognized)}`
-    : syntaxProblem(tokens) || nameProblem(tokens, variable);
+    : syntaxProblem(tokens) || separatorProblem(tokens) || nameProblem(tokens, variable);
   if (problem) return `is not a valid CEL expression: ${problem}`;
 
   const hint = 'does not return true or false; compare it with a value, such as == true';
@@ -86,11 +86,50 @@ function isAllowedAt(tokens: readonly string[], i: number, needsValue: boolean):
   // an empty list, or a comma after the last item
   if (CLOSING_BRACKETS.has(token)) return !needsValue || CLOSING.has(before) || before === ',';
   if (token === '.') return NAME.test(after) || after === '?';
-  // an optional field or item, as in `claims.?email`
-  if (token === '?' && ['.', '[', '{', ','].includes(before)) return true;
+  if (marksOptional(tokens, i)) return true;
   // either a sign or a subtraction
   if (token === '-') return true;
   return BINARY.has(token) ? !needsValue : needsValue;
+}
+
+/** An optional field or item, as in `claims.?email`. */
+const marksOptional = (tokens: readonly string[], i: number): boolean =>
+  tokens[i] === '?' && ['.', '[', '{', ','].includes(tokens[i - 1] ?? '');
+
+/**
+ * Checks `?`, `:` and `,` in an expression whose brackets match. Between `?` and `:`, another conditional needs parentheses
+ * (github.com/google/cel-spec, doc/langdef.md, "Syntax").
+ */
+function separatorProblem(tokens: readonly string[]): ValueProblem {
+  const outer: { bracket: string; separators: string }[] = [];
+  let level = { bracket: '', separators: '' };
+  for (const [i, token] of tokens.entries()) {
+    if (CLOSING.has(token)) {
+      outer.push(level);
+      level = { bracket: token, separators: '' };
+    } else if (CLOSING_BRACKETS.has(token)) {
+      const problem = levelProblem(level.bracket, level.separators + (needsComma(tokens[i - 1]) ? ',' : ''));
+      if (problem) return problem;
+      level = outer.pop() ?? level;
+    } else if (['?', ':', ','].includes(token) && !marksOptional(tokens, i)) {
+      level.separators += token;
+    }
+  }
+  return levelProblem('', level.separators);
+}
+
+/** Whether a token before a closing bracket ends an item. */
+const needsComma = (last = ''): boolean => last !== ',' && !CLOSING.has(last);
+
+/** @param separators all `?`, `:` and `,` directly within the bracket, with a comma after each item */
+function levelProblem(bracket: string, separators: string): ValueProblem {
+  if (separators.includes('??')) return 'a conditional between "?" and ":" needs parentheses';
+
+  const rest = separators.replaceAll('?:', '');
+  if (rest.includes('?')) return 'a conditional has no ":" with the value for false';
+  if (bracket === '{') return !/^(?::,)*$/.test(rest) && 'each entry of a map needs a key, ":" and a value';
+  if (rest.includes(':')) return 'unexpected ":"';
+  return bracket === '' && rest !== '' && 'unexpected ","';
 }
 
 /** The type of the value before a dot, `any` for claims, whose types are only known when the expression is evaluated. */
