@@ -4,10 +4,11 @@ import { oneOf, quote } from '../../util/text.ts';
 import { isBase64 } from '../kubelet/kubelet-config.ts';
 import type { ValueProblem } from '../problem.ts';
 import { isObjectName } from '../values/names.ts';
+import { loggedCredentials } from './audit-secrets.ts';
 import { celProblem } from './cel.ts';
 import { gated, isSet, type Reading, text, unique } from './documents.ts';
 import { checkKubeconfig, hasCertificates, missing } from './kubeconfig.ts';
-import { type FieldCheck, type FieldChecks, valuesAt, violation } from './rule.ts';
+import { type FieldCheck, type FieldChecks, valuesAt, violation, warns } from './rule.ts';
 import { endpointProblem } from './shared.ts';
 import { findUrlMistake } from './urls.ts';
 
@@ -274,6 +275,7 @@ const EGRESS_SELECTOR: FieldChecks = {
 
 /** staging/src/k8s.io/apiserver/pkg/apis/audit/validation/validation.go, ValidatePolicy. */
 const AUDIT: FieldChecks = {
+  rules: warns(loggedCredentials),
   'rules[].nonResourceURLs[]': (url) => {
     if (typeof url !== 'string' || url === '*') return undefined;
     if (!url.startsWith('/')) return `${quote(url)} does not begin with /`;

@@ -1,4 +1,5 @@
 import { describe, expect, test } from 'vitest';
+import { parse } from 'yaml';
 import type { Component } from '../../../src/kubernetes/component.ts';
 import { contentsOfFlags } from '../../../src/kubernetes/rules/files.ts';
 import { checkFlagRules } from '../../../src/kubernetes/rules/rule.ts';
@@ -243,7 +244,7 @@ each(
   { apiVersion: 'audit.k8s.io/v1', kind: 'Policy', rules: [{ level: 'Metadata' }] },
   [
     ['rules', [{ level: 'None' }], [], 'rules is missing'],
-    ['rules.0.level', 'Request', 'metadata', 'did you mean "Metadata"?'],
+    ['rules.0.level', 'None', 'metadata', 'did you mean "Metadata"?'],
     ['rules.0.nonResourceURLs', ['/healthz*', '*'], ['/api/*/x'], 'not at the end'],
     ['rules.0.resources', [{ group: 'apps' }], [{ group: 'apps/v1' }], 'not an API group'],
     ['rules.0.resources', [{ group: 'apps' }], [{ group: '*' }], 'not an API group', { minor: 35 }],
@@ -472,6 +473,42 @@ each(
     ],
   ],
 );
+
+describe('an audit policy', () => {
+  const core = (...resources: readonly string[]) => [{ group: '', resources }];
+  const SAFE = {
+    level: 'Metadata',
+    resources: [...core('secrets', 'serviceaccounts/token'), { group: 'authentication.k8s.io', resources: ['tokenreviews'] }],
+  };
+  const check = (rules: readonly Json[]) =>
+    problems({ apiVersion: 'audit.k8s.io/v1', kind: 'Policy', rules }, { flag: 'audit-policy-file' });
+
+  test.each<[string, readonly Json[]]>([
+    ['the content of Secrets', [{ level: 'RequestResponse', resources: core('secrets', 'configmaps') }]],
+    ['the content of Secrets', [{ level: 'Request', resources: [{ group: '' }] }]],
+    ['the content of Secrets', [{ level: 'RequestResponse', verbs: ['list'], resources: core('secrets/*') }]],
+    ['the content of Secrets', [{ ...SAFE, verbs: ['get', 'list'] }, { level: 'Request' }]],
+    ['the content of Secrets', [{ ...SAFE, namespaces: ['kube-system'] }, { level: 'Request' }]],
+    ['the content of Secrets', [{ level: 'None', resources: [{ resources: ['secrets'], resourceNames: ['a'] }] }, { level: 'Request' }]],
+    ['new service-account tokens', [{ level: 'RequestResponse', resources: core('*/token') }]],
+    ['the tokens in TokenReviews', [{ level: 'Metadata', resources: core('secrets') }, { level: 'Request' }]],
+  ])('gets a warning if it logs %s: %j', (content, rules) => {
+    const [warning = '', ...others] = check(rules);
+    expect([warning, others]).toEqual([expect.stringContaining(`warning rules[${rules.length - 1}] writes ${content}`), []]);
+
+    const advised = parse(warning.replace(/^.*put this rule before it: /, ''));
+    expect(check(rules.toSpliced(-1, 0, advised))).toEqual([]);
+  });
+
+  test.each<[readonly Json[]]>([
+    [[SAFE, { level: 'RequestResponse' }]],
+    [[{ level: 'Metadata' }, { level: 'RequestResponse' }]],
+    [[{ ...SAFE, namespaces: ['a', 'b'] }, { level: 'RequestResponse', namespaces: ['a'] }]],
+    [[{ level: 'Request', verbs: ['get', 'list', 'watch'] }]],
+    [[{ level: 'RequestResponse', resources: [...core('pods'), { group: 'apps' }] }]],
+    [[{ level: 'RequestResponse', nonResourceURLs: ['*'] }]],
+  ])('gets no warning if it logs no credentials: %j', (rules) => expect(check(rules)).toEqual([]));
+});
 
 describe('files without fields', () => {
   test.each([
