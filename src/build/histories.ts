@@ -31,16 +31,23 @@ export async function writeHistories(root: string, out: string): Promise<void> {
   };
 
   const measuredMinors: readonly number[] = KNOWN_MINORS.filter((minor) => existsSync(pathOf(`1.${minor}`)));
+  // until the programs of a minor version are measured, its flags can come from its reference pages
+  const documentedMinors = KNOWN_MINORS.filter(
+    (minor) => !measuredMinors.includes(minor) && existsSync(pathOf(`flags-1.${minor}`)),
+  );
   const notes = (await read('release-notes')) as Readonly<Record<string, Tables>>;
   const kubernetes = [
     ...(await Promise.all(measuredMinors.map((minor) => readMeasured(`1.${minor}`, minor)))),
+    ...(await Promise.all(documentedMinors.map((minor) => readMeasured(`flags-1.${minor}`, minor)))),
     ...Object.entries(notes)
       .map(([minor, tables]) => ({ minor: Number(minor), tables, isWhole: false }))
       // measured tables replace the release notes, except in the oldest version: without a predecessor, they cannot show removals
       .filter(({ minor }) => !measuredMinors.slice(1).includes(minor)),
   ];
 
-  await writeFile(join(out, 'measured.ts'), `export const NEWEST_MEASURED_MINOR = ${Math.max(...measuredMinors)};\n`);
+  await writeFile(join(out, 'measured.ts'), `export const NEWEST_MEASURED_MINOR = ${Math.max(...measuredMinors)};
+export const NEWEST_MINOR_WITH_FLAGS = ${Math.max(...measuredMinors, ...documentedMinors)};
+`);
   const etcd = await Promise.all(
     ETCD_MINORS.map((minor) => readMeasured(`etcd-${minor}`, Number(minor.slice('3.'.length)))),
   );

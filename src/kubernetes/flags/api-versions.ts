@@ -66,7 +66,7 @@ function checkKey(program: Program, versions: Histories, key: string, emulated: 
   const versionsOfGroup = Object.keys(versions).filter((name) => name.startsWith(`${group}/`));
   // a well-formed version of a known group may be new, not a typo: consecutive versions differ by only one character
   const isPlausible = versionsOfGroup.length > 0 && /^v\d+(?:(?:alpha|beta)\d+)?$/.test(version);
-  const absent = absence(program, versions, groupVersion, `API version ${groupVersion}`, isPlausible);
+  const absent = absence(program, versions, groupVersion, `API version ${groupVersion}`, { isPlausible });
   if (absent) return { ...absent, hint: absent.hint ?? `its group has ${versionsOfGroup.join(', ') || 'no versions'}` };
 
   if (resource !== undefined && resource !== resource.toLowerCase())

@@ -1,4 +1,4 @@
-import { NEWEST_MEASURED_MINOR } from '../../generated/measured.ts';
+import { NEWEST_MEASURED_MINOR, NEWEST_MINOR_WITH_FLAGS } from '../../generated/measured.ts';
 import { type Diagnostic, error, warning } from '../../util/errors.ts';
 import { didYouMean } from '../../util/text.ts';
 import type { Component } from '../component.ts';
@@ -63,17 +63,22 @@ export function isCompletelyKnown({ major, minor }: Pick<Program, 'major' | 'min
   return major !== 1 || minor <= NEWEST_MEASURED_MINOR;
 }
 
+/** Whether all flags of this version are known, also if the rest of its data is incomplete. */
+export const hasFlagTable = (program: Program): boolean =>
+  isCompletelyKnown(program) || program.minor <= NEWEST_MINOR_WITH_FLAGS;
+
 /**
  * Reports a name that this version of the program does not have.
  * @param what for messages: `feature gate WatchList`
  * @param isPlausible whether the name may be a new one, although it is similar to a known one
+ * @param isComplete whether `histories` has all names of this version
  */
 export function absence(
   program: Program,
   histories: Histories,
   name: string,
   what: string,
-  isPlausible = false,
+  { isPlausible = false, isComplete = isCompletelyKnown(program) } = {},
 ): Diagnostic | undefined {
   const found = availabilityIn(program, histories, name);
   const message = `${programText(program)} has no ${what}`;
@@ -83,7 +88,7 @@ export function absence(
 
   const hint = name === '' ? undefined : didYouMean(name, availableIn(program, histories).keys());
   const isMistake = name === '' || (hint && !isPlausible);
-  if (isMistake || isCompletelyKnown(program)) return error(message, hint);
+  if (isMistake || isComplete) return error(message, hint);
   return warning(`unknown ${what} of ${programText(program)}`, 'if it does not exist, the program will not start');
 }
 

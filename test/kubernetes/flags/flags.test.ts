@@ -132,14 +132,9 @@ describe('an unknown flag', () => {
     },
   );
 
-  it.each(INCOMPLETE)('is only a warning in 1.%i, whose data is incomplete', (minor) => {
-    expect(check('kube-scheduler', 'quite-unheard-of', 'x', 36)).toMatchObject([{ severity: 'error' }]);
-    expect(check('kube-scheduler', 'quite-unheard-of', 'x', minor)).toEqual([
-      {
-        severity: 'warning',
-        message: `unknown flag --quite-unheard-of of kube-scheduler 1.${minor}`,
-        hint: 'if it does not exist, the program will not start',
-      },
+  it.each(KNOWN_MINORS)('is an error in 1.%i, which has a table of flags', (minor) => {
+    expect(check('kube-scheduler', 'quite-unheard-of', 'x', minor)).toMatchObject([
+      { severity: 'error', message: `kube-scheduler 1.${minor} has no flag --quite-unheard-of` },
     ]);
     expect(check('kube-scheduler', 'profilng', 'x', minor)).toMatchObject([{ severity: 'error' }]);
     expect(check('kube-scheduler', '', 'x', 37)).toMatchObject([{ severity: 'error' }]);
