@@ -141,6 +141,7 @@ export function buildCluster(
       vxlanPort: asNumber(at(spec, ['networking', 'vxlanPort'])),
     },
     imageRepository: text('imageRepository'),
+    mirrorsThirdPartyImages: text('imageRepository') !== 'registry.k8s.io' && text('thirdPartyImages') !== 'upstream',
     etcd: buildEtcd(at(spec, ['etcd']), name, contents),
     encryption: buildEncryption(at(spec, ['encryption'])),
     bundle: contents.bundle === undefined ? undefined : { file: contents.bundle, url: text('bundle', 'url') },

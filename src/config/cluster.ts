@@ -53,6 +53,8 @@ export interface Cluster {
     readonly vxlanPort: number | undefined;
   };
   readonly imageRepository: string;
+  /** Whether `imageRepository` also provides the images that registry.k8s.io lacks, such as flannel. */
+  readonly mirrorsThirdPartyImages: boolean;
   readonly etcd: ClusterEtcd;
   /** How the API server encrypts stored resources; empty if it does not. Two entries exist only during a key rotation. */
   readonly encryption: readonly EncryptionSettings[];

@@ -1,4 +1,5 @@
 import type { Component } from '../kubernetes/component.ts';
+import { entryOf } from '../util/json.ts';
 import type { Segment } from './tree.ts';
 
 /** What a change can restart. `static pods`: the user's own pods. `load balancer`: the one that runs on the cluster's machines. */
@@ -49,6 +50,10 @@ const MANAGER_POLICY = {
 const NEEDS_EMPTY_NODE = {
   restarts: ['kubelet'],
   note: 'before the restart, bootstrap drains the node, because the state of running pods depends on this setting',
+} as const;
+const ADMITS_FEWER_PODS = {
+  restarts: ['kubelet'],
+  note: 'if the new value is stricter, bootstrap drains the node first, because the kubelet stops running pods that it no longer admits',
 } as const;
 const LOSES_ACCESS = 'all pods would lose access to the API';
 
@@ -260,6 +265,11 @@ export const FIELD_CHANGES = {
     restarts: [...CONTROL_PLANE, 'CoreDNS', 'kube-proxy'],
     note: 'if `spec.registries` is not set, containerd still uses the old `pause` image. To switch to the new image, run `bootstrap preflight --fix`',
   },
+  'spec.thirdPartyImages': {
+    restarts: ['load balancer'],
+    only: 'if its image changes',
+    note: 'the pods of flannel, kube-router and kube-rbac-proxy are replaced if their images change',
+  },
 
   'spec.apiServer': { restarts: ['kube-apiserver'] },
   'spec.apiServer.bindPort': {
@@ -406,6 +416,9 @@ export const FIELD_CHANGES = {
   'spec.kubelet.config.cgroupRoot': NEEDS_EMPTY_NODE,
   'spec.kubelet.config.cgroupDriver': NEEDS_EMPTY_NODE,
   'spec.kubelet.config.cgroupsPerQOS': NEEDS_EMPTY_NODE,
+  'spec.kubelet.config.allowedUnsafeSysctls': ADMITS_FEWER_PODS,
+  'spec.kubelet.config.topologyManagerPolicy': ADMITS_FEWER_PODS,
+  'spec.kubelet.config.topologyManagerScope': ADMITS_FEWER_PODS,
   'spec.kubelet.config.podLogsDir': NEEDS_EMPTY_NODE,
   'spec.kubelet.config.userNamespaces': NEEDS_EMPTY_NODE,
   'spec.kubelet.config.enableControllerAttachDetach': NEEDS_EMPTY_NODE,
@@ -497,6 +510,9 @@ const EQUIVALENT_FIELDS: Readonly<Record<string, keyof Fields>> = {
   'spec.kubelet.extraArgs.register-with-taints': 'spec.kubelet.config.registerWithTaints',
   'spec.kubelet.extraArgs.cpu-manager-policy': 'spec.kubelet.config.cpuManagerPolicy',
   'spec.kubelet.extraArgs.memory-manager-policy': 'spec.kubelet.config.memoryManagerPolicy',
+  'spec.kubelet.extraArgs.allowed-unsafe-sysctls': 'spec.kubelet.config.allowedUnsafeSysctls',
+  'spec.kubelet.extraArgs.topology-manager-policy': 'spec.kubelet.config.topologyManagerPolicy',
+  'spec.kubelet.extraArgs.topology-manager-scope': 'spec.kubelet.config.topologyManagerScope',
   'spec.kubelet.extraArgs.cgroup-root': 'spec.kubelet.config.cgroupRoot',
   'spec.kubelet.extraArgs.cgroup-driver': 'spec.kubelet.config.cgroupDriver',
   'spec.kubelet.extraArgs.cgroups-per-qos': 'spec.kubelet.config.cgroupsPerQOS',
@@ -520,7 +536,7 @@ export function fieldChange(
   const field = [`${fullPath}[]`, ...pathAndParents]
     .filter((path) => !path.endsWith('[]') || path.length >= fullPath.length)
     .flatMap((path) => [path, path.replace(/^spec\.nodes\[\]\./, 'spec.')])
-    .map((path) => EQUIVALENT_FIELDS[path] ?? path)
+    .map((path) => entryOf(EQUIVALENT_FIELDS, path) ?? path)
     .find((path) => Object.hasOwn(CHANGE_BY_PATH, path));
 
   if (field === undefined) return undefined;

@@ -115,6 +115,10 @@ function machineSettings(input: PoolInput): object {
     registries: Object.fromEntries(hosts),
     httpProxy: setByUser(input, at(cluster.spec, ['httpProxy'])),
     imageRepository: cluster.imageRepository,
+    // of the third-party images, only that of the local load balancer is in the files of a worker
+    ...(cluster.loadBalancer.type === 'local' &&
+      cluster.imageRepository !== 'registry.k8s.io' &&
+      !cluster.mirrorsThirdPartyImages && { hasUpstreamBalancer: true }),
     packages: setByUser(input, at(cluster.spec, ['packages']), ['drain']),
     hasPrivateUnits: cluster.leastPrivilege,
     forwards: [networking.plugin === 'flannel', networking.podSubnets.some((subnet) => subnet.includes(':'))],

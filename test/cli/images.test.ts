@@ -76,6 +76,7 @@ test('images mirror copies the images with skopeo, then selects the registry in 
   // the names of other images do not change
   expect(copied).toContain('docker://example.com/web:2 docker://registry.example.com/k8s/example.com/web:2\n');
   expect(readFileSync(join(dir, 'cluster.yaml'), 'utf8')).toContain('imageRepository: registry.example.com/k8s');
+  expect(bootstrap(dir, 'config', 'validate').stderr).not.toContain('thirdPartyImages');
   expect(bootstrap(dir, 'images', 'list').stdout).not.toMatch(/registry\.k8s\.io|ghcr\.io/);
   expect(bootstrap(dir, 'init').status).toBe(0);
   expect(readFileSync(join(dir, 'nodes/cp1/etc/containerd/certs.d/example.com/hosts.toml'), 'utf8')).toBe(

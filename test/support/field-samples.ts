@@ -298,6 +298,7 @@ export const SAMPLES: Readonly<Record<Site, Block>> = {
     'spec.nodes[0].name': 'cp9',
     'spec.kubernetesVersion': 'v1.37.4',
     'spec.imageRepository': 'mirror.example.com',
+    'spec.thirdPartyImages': 'upstream',
     'spec.cloudProvider': 'external',
     'spec.nodes[0].providerID': 'hcloud://4711',
     'spec.values': { logLevel: 4 },

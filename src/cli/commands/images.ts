@@ -1,6 +1,7 @@
 import { existsSync } from 'node:fs';
 import { withImages, withSpec } from '../../config/edit/edit-lists.ts';
 import { FORMATS } from '../../config/schema/formats.ts';
+import { unconfirmedImages } from '../../config/sections/registries.ts';
 import { fullImageName, imagesIn } from '../../kubernetes/api/manifest.ts';
 import { PATHS } from '../../kubernetes/api/objects.ts';
 import { isImageReference } from '../../kubernetes/values/image-references.ts';
@@ -98,11 +99,13 @@ export function mirrorImages(options: OptionsOf<typeof IMAGES_MIRROR_OPTIONS>, r
       'On machines that already have containerd, run `bootstrap preflight --fix`: it makes containerd use this registry.',
     );
 
+    // the registry now has these images, so the warning about them does not apply
+    const thirdPartyImages = unconfirmedImages(cluster.spec).length ? 'mirrored' : undefined;
     const images = count(copies.length, 'image');
     return {
       said: options.dryRun ? `would copy ${images} to ${registry}` : `${images} copied to ${registry}`,
       data: { images: copies.map(({ from, to }) => ({ from, to })) },
-      text: withSpec(current, { imageRepository: registry, registryMirrors }),
+      text: withSpec(current, { imageRepository: registry, thirdPartyImages, registryMirrors }),
       nodes: undefined,
     };
   });

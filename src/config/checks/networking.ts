@@ -11,7 +11,7 @@ import {
 import { type Diagnostic, errorAt, warningAt } from '../../util/errors.ts';
 import { asBoolean, asList, asStrings, asText, at, entriesOf, type MapTree, type Tree } from '../tree.ts';
 
-/** Service and pod networks: large enough, not overlapping each other or the nodes, with matching IP families. */
+/** Service and pod networks: large enough, apart from each other and the nodes, with matching IP families. */
 export function* checkNetworking(spec: MapTree): Generator<Diagnostic> {
   const port = at(spec, ['networking', 'vxlanPort']);
   if (port && asText(at(spec, ['networking', 'plugin'])) !== 'flannel')
@@ -148,8 +148,7 @@ function* checkServices(spec: MapTree, tree: Tree, services: readonly Cidr[]): G
 function* checkPods(tree: Tree, pods: readonly Cidr[], services: readonly Cidr[]): Generator<Diagnostic> {
   for (const pod of pods) {
     yield* checkHostBits(tree, pod);
-    for (const service of services)
-      if (overlaps(service, pod)) yield errorAt(tree, `${pod.text} overlaps the service subnet ${service.text}`);
+    for (const service of services) yield* checkOverlap(tree, pod, service);
   }
 
   for (const [i, service] of services.entries()) {
@@ -158,6 +157,21 @@ function* checkPods(tree: Tree, pods: readonly Cidr[], services: readonly Cidr[]
     // such services never get endpoints; for the second family, this affects only Services that request it
     yield i === 0 ? errorAt(tree, message) : warningAt(tree, message);
   }
+}
+
+/**
+ * kube-controller-manager gives no node a range that overlaps a service subnet (pkg/controller/nodeipam/ipam/range_allocator.go,
+ * filterOutServiceRange). So a service subnet within the pod subnet works, as in kubeadm's guide to dual stack.
+ */
+function* checkOverlap(tree: Tree, pod: Cidr, service: Cidr): Generator<Diagnostic> {
+  if (!overlaps(service, pod)) return;
+  if (service.bits <= pod.bits) {
+    yield errorAt(tree, `${pod.text} overlaps the service subnet ${service.text}`);
+    return;
+  }
+
+  const message = `${pod.text} contains the service subnet ${service.text}: kube-controller-manager assigns that part to no new node, but a network plugin with its own address management may use it`;
+  yield warningAt(tree, message, 'for a new cluster, choose separate ranges');
 }
 
 function* checkHostBits(tree: Tree, cidr: Cidr): Generator<Diagnostic> {

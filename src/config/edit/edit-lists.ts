@@ -103,6 +103,7 @@ export function withImages(file: ClusterFileText, current: readonly string[], ad
 /** Fields of the spec that commands change; undefined changes nothing. */
 export interface SpecFields {
   readonly imageRepository?: string | undefined;
+  readonly thirdPartyImages?: 'mirrored' | undefined;
   /** Entries to set; the others are kept. */
   readonly registryMirrors?: Readonly<Record<string, string>>;
   readonly kubernetesVersion?: string | undefined;

@@ -1,9 +1,10 @@
 import { X509Certificate } from 'node:crypto';
 import { parse, stringify, TomlError } from 'smol-toml';
 import { registryOf } from '../../kubernetes/api/manifest.ts';
+import type { ImageName } from '../../kubernetes/versions/default-versions.ts';
 import { type Diagnostic, errorAt, placedError, warningAt } from '../../util/errors.ts';
 import { holdsKey } from '../../util/secret.ts';
-import { groupByKey } from '../../util/text.ts';
+import { groupByKey, listed } from '../../util/text.ts';
 import { asBoolean, asList, asStrings, asText, at, entriesOf, type Tree } from '../tree.ts';
 
 /** `spec.registries` and `spec.registryMirrors`. */
@@ -74,6 +75,35 @@ function settingsOf(targets: ReturnType<typeof targetsOf>, host: string) {
 export function* checkRegistries(spec: Tree): Generator<Diagnostic> {
   yield* checkHosts(spec);
   yield* checkApiServerProxy(spec);
+  yield* checkThirdPartyImages(spec);
+}
+
+/** The cluster's images that registry.k8s.io lacks, unless `spec.thirdPartyImages` says where they are. */
+export function unconfirmedImages(spec: Tree): readonly ImageName[] {
+  if (at(spec, ['thirdPartyImages'])) return [];
+
+  const balancer = asText(at(spec, ['loadBalancer', 'type']));
+  const images: ImageName[] = [];
+  if (asText(at(spec, ['networking', 'plugin'])) === 'flannel') images.push('flannel', 'flannel-cni-plugin');
+  if (asBoolean(at(spec, ['networking', 'networkPolicy']))) images.push('kube-router');
+  if (balancer === 'kube-vip') images.push('kube-vip');
+  if (balancer === 'local' || balancer === 'haproxy-keepalived') images.push('haproxy');
+  if (balancer === 'haproxy-keepalived' && !at(spec, ['loadBalancer', 'keepalivedImage'])) images.push('keepalived');
+  if (at(spec, ['monitoring'])) images.push('kube-rbac-proxy');
+  return images;
+}
+
+/** As with kubeadm, `imageRepository` is often a mirror of only registry.k8s.io. The nodes of an offline bundle pull nothing. */
+function* checkThirdPartyImages(spec: Tree): Generator<Diagnostic> {
+  const repository = at(spec, ['imageRepository']);
+  const images = unconfirmedImages(spec);
+  if (asText(repository) === 'registry.k8s.io' || !images.length || at(spec, ['bundle'])) return;
+
+  yield warningAt(
+    repository,
+    `nodes also pull ${listed(images)} from this registry, but a mirror of registry.k8s.io has no such images`,
+    'set spec.thirdPartyImages to "upstream" to use the original registries, or to "mirrored" if yours has copies',
+  );
 }
 
 /** containerd has one CA, login and protocol for each host. */

@@ -5,7 +5,7 @@ import { type FlagCheck, type FlagRules, type Violation, violation, warns } from
 import type { Settings } from '../../kubernetes/rules/settings.ts';
 import { canonicalAddress, isWildcard, parseCidr, parseEtcdUrl } from '../../kubernetes/values/addresses.ts';
 import { minorFacts } from '../../kubernetes/versions/facts.ts';
-import { below, type Json, listAt } from '../../util/json.ts';
+import { below, type Json, listAt, textAt } from '../../util/json.ts';
 import { quote } from '../../util/text.ts';
 import type { NodeInput, PlannedPod } from '../context.ts';
 import { KUBELET_CONFIG, KUBELET_KUBECONFIG } from '../layout.ts';
@@ -51,6 +51,12 @@ function isSetByUser(flags: readonly FlagUse[], flag: string): boolean {
 function apiServerChecks({ cluster, node }: NodeInput, flags: readonly FlagUse[]): FlagChecks {
   const { serviceSubnets } = cluster.networking;
   return {
+    'authorization-mode': warns((_, settings, flag) => missingAuthorizers(settings.list(flag))),
+    'authorization-config': warns((path, settings) => {
+      const authorizers = listAt(settings.file(path)?.data, 'authorizers');
+      return missingAuthorizers(authorizers.map((authorizer) => textAt(authorizer, 'type')));
+    }),
+
     'service-cluster-ip-range': (value) =>
       !sameNetworks(value, serviceSubnets) &&
       `the certificate of kube-apiserver and the kubelet's clusterDNS follow spec.networking.serviceSubnet (${serviceSubnets.join(',')}), not this flag; set spec.networking.serviceSubnet`,
@@ -66,6 +72,24 @@ function apiServerChecks({ cluster, node }: NodeInput, flags: readonly FlagUse[]
       return { ...violation([], problem), isHarmless: true };
     },
   };
+}
+
+/** The cluster's own clients get their permissions from these authorizers. */
+const NEEDED_AUTHORIZERS = [
+  ['Node', 'kubelets cannot register their Nodes or read their pods'],
+  ['RBAC', 'the controller-manager, the scheduler and admin.conf have no permissions'],
+] as const;
+
+/** Only a warning: a webhook or the user's own role bindings can grant the same permissions. */
+function missingAuthorizers(types: readonly string[]): readonly string[] {
+  if (!types.length || types.includes('AlwaysAllow')) return [];
+
+  // other rules report a wrong spelling
+  const isListed = (needed: string) => types.some((type) => type.trim().toLowerCase() === needed.toLowerCase());
+  return NEEDED_AUTHORIZERS.filter(([type]) => !isListed(type)).map(
+    ([type, effect]) =>
+      `without the authorizer ${type}, ${effect}; add ${type}, unless you grant this access in another way`,
+  );
 }
 
 function controllerManagerChecks(input: NodeInput): FlagChecks {

@@ -65,10 +65,10 @@ export function hasApi({ controlPlaneNodes: nodes }: Pick<Cluster, 'controlPlane
   return nodes.length > 0;
 }
 
-/** An image that is not in Kubernetes' registry: from its own repository, or from a custom `imageRepository`, which must mirror it. */
-export function defaultImage({ imageRepository }: Pick<Cluster, 'imageRepository'>, name: ImageName): string {
+/** An image that is not in Kubernetes' registry: from its own repository, or from a custom `imageRepository` that mirrors it. */
+export function defaultImage({ imageRepository, mirrorsThirdPartyImages }: Cluster, name: ImageName): string {
   const { repository, tag } = VERSIONS.images[name];
-  return `${imageRepository === 'registry.k8s.io' ? repository : imageRepository}/${name}:${tag}`;
+  return `${mirrorsThirdPartyImages ? imageRepository : repository}/${name}:${tag}`;
 }
 
 /** The API endpoint for clients: the load balancer, or the only control-plane node. */

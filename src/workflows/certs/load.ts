@@ -164,6 +164,7 @@ const PROGRAM_SETTINGS = fields(
   'scheduler',
   'staticPods',
   'taints',
+  'thirdPartyImages',
   'timeouts',
   'values',
 );
