@@ -45,9 +45,12 @@ export async function writeHistories(root: string, out: string): Promise<void> {
       .filter(({ minor }) => !measuredMinors.slice(1).includes(minor)),
   ];
 
-  await writeFile(join(out, 'measured.ts'), `export const NEWEST_MEASURED_MINOR = ${Math.max(...measuredMinors)};
+  await writeFile(
+    join(out, 'measured.ts'),
+    `export const NEWEST_MEASURED_MINOR = ${Math.max(...measuredMinors)};
 export const NEWEST_MINOR_WITH_FLAGS = ${Math.max(...measuredMinors, ...documentedMinors)};
-`);
+`,
+  );
   const etcd = await Promise.all(
     ETCD_MINORS.map((minor) => readMeasured(`etcd-${minor}`, Number(minor.slice('3.'.length)))),
   );

@@ -6,7 +6,12 @@ import { clusterOf, contextFor, diagnosticsOf, specOf } from '../support/render-
 
 function inspect(more: object): readonly string[] {
   const text = JSON.stringify({ apiVersion: 'bootstrap/v1alpha1', kind: 'Cluster', spec: specOf(1, more) });
-  const { diagnostics } = inspectCluster({ file: '/nowhere/cluster.yaml', shown: 'cluster.yaml', profileFolders: [], text });
+  const { diagnostics } = inspectCluster({
+    file: '/nowhere/cluster.yaml',
+    shown: 'cluster.yaml',
+    profileFolders: [],
+    text,
+  });
   return diagnostics.map((diagnostic) => `${diagnostic.severity} ${describeDiagnostic(diagnostic)}`);
 }
 
@@ -32,7 +37,11 @@ describe('a custom imageRepository', () => {
     const thirdParty = original.filter((image) => !image.startsWith('registry.k8s.io/'));
     const notMirrored = async (thirdPartyImages?: string) =>
       (await imagesOf({ ...more, ...MIRROR, thirdPartyImages })).filter((image) => !image.startsWith('mirror.'));
-    expect([await notMirrored(), await notMirrored('mirrored'), await notMirrored('upstream')]).toEqual([[], [], thirdParty]);
+    expect([await notMirrored(), await notMirrored('mirrored'), await notMirrored('upstream')]).toEqual([
+      [],
+      [],
+      thirdParty,
+    ]);
 
     const [warning = '', ...others] = inspect({ ...more, ...MIRROR });
     const named = /^warning .*spec\.imageRepository: nodes also pull (.*) from this registry/.exec(warning)?.[1];
@@ -63,9 +72,16 @@ describe('the authorizers', () => {
   const byFlag = (types: readonly string[]) => ({ apiServer: { extraArgs: { 'authorization-mode': types.join() } } });
   const byFile = (types: readonly string[]) => {
     const authorizers = types.map((type) => ({ type, name: type.toLowerCase() }));
-    const content = JSON.stringify({ apiVersion: 'apiserver.config.k8s.io/v1', kind: 'AuthorizationConfiguration', authorizers });
+    const content = JSON.stringify({
+      apiVersion: 'apiserver.config.k8s.io/v1',
+      kind: 'AuthorizationConfiguration',
+      authorizers,
+    });
     const volume = { name: 'authz', hostPath: '/etc/kubernetes/authz', mountPath: '/etc/kubernetes/authz' };
-    return { files: [{ path: PATH, content }], apiServer: { extraArgs: { 'authorization-config': PATH }, extraVolumes: [volume] } };
+    return {
+      files: [{ path: PATH, content }],
+      apiServer: { extraArgs: { 'authorization-config': PATH }, extraVolumes: [volume] },
+    };
   };
 
   test.each([

@@ -2,10 +2,10 @@ import { writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import fc from 'fast-check';
 import { expect, test } from 'vitest';
+import { workspace } from '../../src/cli/workspace.ts';
 import { fieldOf } from '../../src/config/field-changes.ts';
 import { CLUSTER_SCHEMA, resolveReference, type SchemaNode, schemaAt } from '../../src/config/schema/schema.ts';
 import type { Segment } from '../../src/config/tree.ts';
-import { workspace } from '../../src/cli/workspace.ts';
 import { loadChecked } from '../../src/operation/load-cluster.ts';
 import { renderCluster } from '../../src/render/render.ts';
 import { BootstrapError } from '../../src/util/errors.ts';
@@ -240,7 +240,10 @@ test('no required field causes an internal error if it is invalid, or is removed
   expect(await findCrashes(fields, [undefined, 'not valid!'], 2)).toEqual([]);
 });
 
-test('no field causes an internal error with a wrong value, or none', { tags: ['slow'], timeout: 900_000 }, async () => {
+test('no field causes an internal error with a wrong value, or none', {
+  tags: ['slow'],
+  timeout: 900_000,
+}, async () => {
   expect(await findCrashes(FIELDS, [undefined, ...WRONG], VALUES_PER_FIELD)).toEqual([]);
 });
 

@@ -478,7 +478,10 @@ describe('an audit policy', () => {
   const core = (...resources: readonly string[]) => [{ group: '', resources }];
   const SAFE = {
     level: 'Metadata',
-    resources: [...core('secrets', 'serviceaccounts/token'), { group: 'authentication.k8s.io', resources: ['tokenreviews'] }],
+    resources: [
+      ...core('secrets', 'serviceaccounts/token'),
+      { group: 'authentication.k8s.io', resources: ['tokenreviews'] },
+    ],
   };
   const check = (rules: readonly Json[]) =>
     problems({ apiVersion: 'audit.k8s.io/v1', kind: 'Policy', rules }, { flag: 'audit-policy-file' });
@@ -489,12 +492,18 @@ describe('an audit policy', () => {
     ['the content of Secrets', [{ level: 'RequestResponse', verbs: ['list'], resources: core('secrets/*') }]],
     ['the content of Secrets', [{ ...SAFE, verbs: ['get', 'list'] }, { level: 'Request' }]],
     ['the content of Secrets', [{ ...SAFE, namespaces: ['kube-system'] }, { level: 'Request' }]],
-    ['the content of Secrets', [{ level: 'None', resources: [{ resources: ['secrets'], resourceNames: ['a'] }] }, { level: 'Request' }]],
+    [
+      'the content of Secrets',
+      [{ level: 'None', resources: [{ resources: ['secrets'], resourceNames: ['a'] }] }, { level: 'Request' }],
+    ],
     ['new service-account tokens', [{ level: 'RequestResponse', resources: core('*/token') }]],
     ['the tokens in TokenReviews', [{ level: 'Metadata', resources: core('secrets') }, { level: 'Request' }]],
   ])('gets a warning if it logs %s: %j', (content, rules) => {
     const [warning = '', ...others] = check(rules);
-    expect([warning, others]).toEqual([expect.stringContaining(`warning rules[${rules.length - 1}] writes ${content}`), []]);
+    expect([warning, others]).toEqual([
+      expect.stringContaining(`warning rules[${rules.length - 1}] writes ${content}`),
+      [],
+    ]);
 
     const advised = parse(warning.replace(/^.*put this rule before it: /, ''));
     expect(check(rules.toSpliced(-1, 0, advised))).toEqual([]);
@@ -503,7 +512,12 @@ describe('an audit policy', () => {
   test.each<[readonly Json[]]>([
     [[SAFE, { level: 'RequestResponse' }]],
     [[{ level: 'Metadata' }, { level: 'RequestResponse' }]],
-    [[{ ...SAFE, namespaces: ['a', 'b'] }, { level: 'RequestResponse', namespaces: ['a'] }]],
+    [
+      [
+        { ...SAFE, namespaces: ['a', 'b'] },
+        { level: 'RequestResponse', namespaces: ['a'] },
+      ],
+    ],
     [[{ level: 'Request', verbs: ['get', 'list', 'watch'] }]],
     [[{ level: 'RequestResponse', resources: [...core('pods'), { group: 'apps' }] }]],
     [[{ level: 'RequestResponse', nonResourceURLs: ['*'] }]],

@@ -119,7 +119,7 @@ describe('files that flags refer to', () => {
       pathType: 'File',
     };
     const authorization =
-      'apiVersion: apiserver.config.k8s.io/v1\nkind: AuthorizationConfiguration\nauthorizers: [{type: RBAC, name: rbac}]\n';
+      'apiVersion: apiserver.config.k8s.io/v1\nkind: AuthorizationConfiguration\nauthorizers: [{type: Node, name: node}, {type: RBAC, name: rbac}]\n';
     const apiServer = { extraArgs: { 'authorization-config': '/etc/kubernetes/authn.yaml' }, extraVolumes: [volume] };
     const files = [{ path: '/etc/kubernetes/authn.yaml', content: authorization }];
     expect(await diagnostics({ apiServer, files })).toEqual([
