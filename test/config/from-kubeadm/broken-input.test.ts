@@ -97,7 +97,7 @@ describe('an invalid value', () => {
     ['etcd: {local: {dataDir: /a}, external: {endpoints: ["http://e:2379"]}}', 'etcd is either local or external'],
     ['etcd: {local: {dataDir: var}}', '3:25: etcd.local.dataDir: "var" is not an absolute path'],
     ['dns: {disabled: 5}', '3:17: dns.disabled: must be true or false, not 5'],
-    ['networking: {serviceSubnet: 10.0.0.0/16, podSubnet: 10.0.0.0/8}', 'networking.podSubnet: 10.0.0.0/8'],
+    ['networking: {serviceSubnet: 10.0.0.0/16, podSubnet: 10.0.0.0/16}', 'networking.podSubnet: 10.0.0.0/16'],
   ])('is reported at its place in the kubeadm configuration: %s', (fields, expected) => {
     const all = diagnostics(both(fields));
     expect(all.join('\n')).toContain(expected);
