@@ -51,10 +51,6 @@ const NEEDS_EMPTY_NODE = {
   restarts: ['kubelet'],
   note: 'before the restart, bootstrap drains the node, because the state of running pods depends on this setting',
 } as const;
-const ADMITS_FEWER_PODS = {
-  restarts: ['kubelet'],
-  note: 'if the new value is stricter, bootstrap drains the node first, because the kubelet stops running pods that it no longer admits',
-} as const;
 const LOSES_ACCESS = 'all pods would lose access to the API';
 
 /**
@@ -416,9 +412,6 @@ export const FIELD_CHANGES = {
   'spec.kubelet.config.cgroupRoot': NEEDS_EMPTY_NODE,
   'spec.kubelet.config.cgroupDriver': NEEDS_EMPTY_NODE,
   'spec.kubelet.config.cgroupsPerQOS': NEEDS_EMPTY_NODE,
-  'spec.kubelet.config.allowedUnsafeSysctls': ADMITS_FEWER_PODS,
-  'spec.kubelet.config.topologyManagerPolicy': ADMITS_FEWER_PODS,
-  'spec.kubelet.config.topologyManagerScope': ADMITS_FEWER_PODS,
   'spec.kubelet.config.podLogsDir': NEEDS_EMPTY_NODE,
   'spec.kubelet.config.userNamespaces': NEEDS_EMPTY_NODE,
   'spec.kubelet.config.enableControllerAttachDetach': NEEDS_EMPTY_NODE,
@@ -510,9 +503,6 @@ const EQUIVALENT_FIELDS: Readonly<Record<string, keyof Fields>> = {
   'spec.kubelet.extraArgs.register-with-taints': 'spec.kubelet.config.registerWithTaints',
   'spec.kubelet.extraArgs.cpu-manager-policy': 'spec.kubelet.config.cpuManagerPolicy',
   'spec.kubelet.extraArgs.memory-manager-policy': 'spec.kubelet.config.memoryManagerPolicy',
-  'spec.kubelet.extraArgs.allowed-unsafe-sysctls': 'spec.kubelet.config.allowedUnsafeSysctls',
-  'spec.kubelet.extraArgs.topology-manager-policy': 'spec.kubelet.config.topologyManagerPolicy',
-  'spec.kubelet.extraArgs.topology-manager-scope': 'spec.kubelet.config.topologyManagerScope',
   'spec.kubelet.extraArgs.cgroup-root': 'spec.kubelet.config.cgroupRoot',
   'spec.kubelet.extraArgs.cgroup-driver': 'spec.kubelet.config.cgroupDriver',
   'spec.kubelet.extraArgs.cgroups-per-qos': 'spec.kubelet.config.cgroupsPerQOS',

@@ -39,5 +39,7 @@ export const SHARED = {
   'shared/acme/templates/files/motd.hbs': '{{word values.site}}\n',
   'shared/acme/templates/files/issue': 'Acme\n',
   'shared/acme/values.schema.json': '{"properties": {"site": {"default": "eu"}}}',
-  'base/acme.yaml': profile('extends: [single]\nspec: {kubernetesVersion: v1.35.3, imageRepository: example.com/k8s}'),
+  'base/acme.yaml': profile(
+    'extends: [single]\nspec: {kubernetesVersion: v1.35.3, imageRepository: example.com/k8s, thirdPartyImages: mirrored}',
+  ),
 };

@@ -66,6 +66,7 @@ const UNSEEN: Readonly<Record<string, readonly Field[]>> = {
   'they need real pulls or imports, and the rig only uses them for new clusters': [
     'spec.httpProxy',
     'spec.extraImages',
+    'spec.thirdPartyImages',
   ],
   'it takes the same steps as the CPU manager policy': [
     'spec.kubelet.config.memoryManagerPolicy',
