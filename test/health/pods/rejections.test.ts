@@ -58,6 +58,11 @@ test('`status` quotes why the kubelet rejects a list, although it has logged suc
   expect(await problems(BY_URL, polling(), log)).toMatch(/runs an older manifest, .*node_exporter/);
 });
 
+test('a pod that runs as declared is no problem if another copy of the directory has published it', async () => {
+  expect(await problems({ ...BY_URL, digest: OLD }, polling(), [])).toBe('');
+  expect(await problems(BY_URL, polling(), [])).toContain('but should run');
+});
+
 test('`status` quotes an error of the connection only while it lasts, and never the response', async () => {
   const refused = badList('dial tcp 127.0.0.1:8443: connect: connection refused');
   expect(await problems(BY_URL, polling([]), [refused])).toMatch(/connection refused.*bootstrap serve/);

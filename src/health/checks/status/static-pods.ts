@@ -8,7 +8,7 @@ import { mapConcurrent } from '../../../util/concurrency.ts';
 import { oneLine } from '../../../util/text.ts';
 import { type Finding, finding } from '../../causes/table.ts';
 import type { ManagedNode } from '../../connect/managed-node.ts';
-import { nameOnNode } from '../../pods/manifest.ts';
+import { digestIn, nameOnNode } from '../../pods/manifest.ts';
 import { type MirrorPod, mirrorEntry } from '../../pods/mirror-pod.ts';
 import type { DeclaredPod, ObservedPods } from '../../pods/observe.ts';
 import { mirrorRejection, REJECTION_LINES } from '../../pods/rejections.ts';
@@ -71,7 +71,9 @@ export async function staticPodFindings(
 function downFinding({ node, pod, declared, run }: PodRow, { code, what, hint }: PodProblem): Finding | undefined {
   // Files that are not applied are reported with the revision of the node. A copy of the cluster directory may lack `serve/`.
   const isUnpublished = code === 'not-applied' && declared?.via === 'http' && run.state === 'absent';
-  if (code !== 'not-running' && code !== 'older' && !isUnpublished) return undefined;
+  // If another copy has published the current manifest, only `serve/` is outdated.
+  const isOlder = code === 'older' && digestIn(run.pod?.annotations) !== declared?.digest;
+  if (code !== 'not-running' && !isOlder && !isUnpublished) return undefined;
 
   const severity = code === 'not-running' && !run.isYoung ? 'error' : 'warning';
   return finding(severity, 'static-pod-down', { pod, what, hint }, { node });
