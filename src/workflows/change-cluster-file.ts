@@ -83,8 +83,12 @@ export interface CheckOptions extends ClusterOptions {
   readonly mayResolve?: (error: Diagnostic) => boolean;
   /** The change only takes a pod away, which may be an invalid one. Errors in settings then only prevent applying the result. */
   readonly removesPod?: boolean;
+  /** The change must work despite invalid static pods, as a recovery must. */
+  readonly keepsPods?: boolean;
   readonly apply?: boolean | undefined;
 }
+
+const purposeOf = ({ keepsPods }: CheckOptions) => (keepsPods ? 'keep-pods' : 'install');
 
 /**
  * Decides on a change of the cluster file and checks the resulting cluster.
@@ -108,7 +112,7 @@ export async function checkChange(
   };
 
   try {
-    const purpose = options.removesPod && options.apply === false ? 'keep' : 'install';
+    const purpose = options.removesPod && options.apply === false ? 'keep' : purposeOf(options);
     const loaded = await loadChecked(space, options, { text: asRead(text), sources }, purpose);
     const warnings = [...loaded.warnings, ...newOverrides(cluster, loaded.cluster)];
     return { ...change, current, loaded: { ...loaded, warnings }, options, isEdit, write };
@@ -133,7 +137,7 @@ function newOverrides(before: Cluster, after: Cluster): readonly Diagnostic[] {
 async function loadBeforeChange(space: Workspace, options: CheckOptions, current: CurrentFile) {
   const file = { text: asRead(current.text) };
   try {
-    const { cluster } = await loadChecked(space, options, file, options.removesPod ? 'keep' : 'install');
+    const { cluster } = await loadChecked(space, options, file, options.removesPod ? 'keep' : purposeOf(options));
     return { cluster, errors: [] };
   } catch (error) {
     if (!options.mayResolve || !(error instanceof BootstrapError) || error.code !== 'cluster-file') throw error;

@@ -46,7 +46,7 @@ export async function recover(options: RecoverOptions): Promise<number> {
     await withRun(io, { command: COMMAND, locked: space }, (run) => restoreDirectory(run, space, from));
   }
   if (address.length) {
-    const change = await checkChange(space, options, (input) => moveNodes(input, address));
+    const change = await checkChange(space, { ...options, keepsPods: true }, (input) => moveNodes(input, address));
     await withLock(space.dir, COMMAND, io, change.write);
     if (change.isEdit) markChanged();
     io.note(`${change.current.shown}: ${change.said}`);

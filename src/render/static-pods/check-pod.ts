@@ -126,10 +126,9 @@ function checkContainers({ tree, ports }: StaticPod): readonly Diagnostic[] {
   const containers = containersOf(tree).map((container) => container.tree);
   const volumes = volumesOf(tree);
   const names = volumes.map((volume) => textIn(volume, 'name'));
-  const hasContainer = containersOf(tree).some(({ list }) => list === 'containers');
 
   return [
-    ...(hasContainer ? [] : [errorAt(locateKey(tree, 'spec', 'containers'), 'a pod needs a container')]),
+    ...(containers.length ? [] : [errorAt(locateKey(tree, 'spec', 'containers'), 'a pod needs a container')]),
     ...duplicates(containers, 'name', (name) => `two containers of this pod are called ${name}`),
     ...duplicates(volumes, 'name', (name) => `two volumes are called ${name}`),
     ...checkHostPorts(ports),

@@ -5,6 +5,8 @@ import { workspace } from '../../../src/cli/workspace.ts';
 import { renderInMemory } from '../../../src/operation/cluster-directory.ts';
 import { loadChecked } from '../../../src/operation/load-cluster.ts';
 import { planServeFolder } from '../../../src/operation/served-pods.ts';
+import { type ChangeInput, checkChange } from '../../../src/workflows/change-cluster-file.ts';
+import { moveNodes } from '../../../src/workflows/nodes/change-nodes.ts';
 import { bootstrapHere, emptyDir } from '../../support/cli.ts';
 import { container, manifest } from '../../support/static-pod-fixtures.ts';
 
@@ -61,6 +63,21 @@ test('an invalid pod is not published, blocks no renewal, and can be stopped or 
   await run('pods start b --no-apply', 65);
   await run('render --publish');
   expect(JSON.parse(published()).items).toMatchObject([{ metadata: { name: 'c' } }]);
+});
+
+test('a pod with only init containers blocks neither its removal nor a recovery at a new address', async () => {
+  const { dir, run, writePod } = await createCluster(ONE_NODE);
+  writePod('a');
+  await run('pods add a.yaml --no-apply');
+  const pod = manifest({ containers: [], initContainers: [container()] }, { name: 'a' });
+  writeFileSync(join(dir, 'a.yaml'), JSON.stringify(pod));
+  expect(await run('config validate', 65)).toContain('a pod needs a container');
+
+  // as `recover --address` edits the file
+  const move = (input: ChangeInput) => moveNodes(input, ['cp1=192.0.2.12']);
+  const moved = await checkChange(workspace({ dir }), { keepsPods: true }, move);
+  expect(moved.text).toContain('192.0.2.12');
+  await run('pods remove a --no-apply');
 });
 
 test('a patch that makes a control-plane pod invalid is reported', async () => {

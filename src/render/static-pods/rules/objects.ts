@@ -42,6 +42,7 @@ function exactlyOne(object: Tree, fields: readonly string[]): readonly Diagnosti
 
 /** ValidatePodCreate, validatePodSpecSecurityContext, validateHostUsers, validatePodDNSConfig, ValidateSpreadConstraintNotRepeat */
 const podSpec: ObjectRule = (spec, { minor }) => {
+  const hasOnlyInit = isSetIn(spec, 'initContainers') && !isSetIn(spec, 'containers');
   const unsupported = ['ephemeralContainers', 'schedulingGates'].filter((field) => isSetIn(spec, field));
   const ofHost = ['hostPID', 'hostIPC', ...(ignoresGates(minor) ? ['hostNetwork'] : [])];
   const needHostUsers = isFalseIn(spec, 'hostUsers') ? ofHost.filter((field) => isTrueIn(spec, field)) : [];
@@ -55,6 +56,7 @@ const podSpec: ObjectRule = (spec, { minor }) => {
   const repeated = constraints.filter((_, i) => spreads.indexOf(spreads[i] ?? '') < i);
 
   return [
+    ...report(spec, 'containers', hasOnlyInit && 'a pod needs a container'),
     ...unsupported.flatMap((field) => report(spec, field, 'cannot be set in a static pod; remove it')),
     ...needHostUsers.flatMap((field) => report(spec, field, 'cannot be true with hostUsers: false')),
     ...report(spec, 'shareProcessNamespace', sharesTwice && 'cannot be true with hostPID; remove it'),
