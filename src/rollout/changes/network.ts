@@ -8,7 +8,15 @@ import { nameOf, readManifest } from '../../kubernetes/api/manifest.ts';
 import type { ApiPath, ConfigMap, Node } from '../../kubernetes/api/objects.ts';
 import { PATHS } from '../../kubernetes/api/objects.ts';
 import { lastFlag } from '../../kubernetes/flags/command-line.ts';
-import { contains, formatHostPort, type HostPort, nthAddress, parseCidr } from '../../kubernetes/values/addresses.ts';
+import {
+  cidrsIn,
+  contains,
+  formatHostPort,
+  type HostPort,
+  nthAddress,
+  overlaps,
+  parseCidr,
+} from '../../kubernetes/values/addresses.ts';
 import { keptEndpoints, sameEndpoint } from '../../pki/records/endpoints.ts';
 import { serverIn } from '../../render/credentials/kubeconfig.ts';
 import { PORTS } from '../../render/layout.ts';
@@ -93,7 +101,8 @@ export function subnetRejections(
     if (!to.serviceSubnets.length || isTaken({ running }, hasSubnets)) return [];
 
     const services = serviceRejections(apiAddress(from.serviceSubnets), to);
-    if (nodes && to.podSubnets.length) return [...services, ...podRejections(nodes, to)];
+    if (nodes && to.podSubnets.length)
+      return [...services, ...podRejections(nodes, to), ...overlapRejections(nodes, to)];
     if (!losesPodRanges(from, to)) return services;
     const what = `nodes have pod ranges in ${from.podSubnets.join()}, and kube-controller-manager exits if one is outside of ${to.podSubnets.join()}`;
     return [...services, { field: 'spec.networking.podSubnet', what }];
@@ -162,10 +171,13 @@ export async function networkRejections(
   const text = configMap?.data?.['ClusterConfiguration'];
   const before = below(text === undefined ? undefined : readManifest(text), 'networking');
   const changesPodSubnet = below(before, 'podSubnet') !== networking.podSubnets.join();
+  const changesServiceSubnet = below(before, 'serviceSubnet') !== networking.serviceSubnets.join();
+  const nodes = (changesPodSubnet || changesServiceSubnet) && networking.podSubnets.length ? await listNodes(api) : [];
 
   return [
     ...serviceRejections(service?.spec?.clusterIP, networking),
-    ...(changesPodSubnet && networking.podSubnets.length ? podRejections(await listNodes(api), networking) : []),
+    ...(changesPodSubnet ? podRejections(nodes, networking) : []),
+    ...overlapRejections(nodes, networking),
     ...domainRejections(below(before, 'dnsDomain'), networking),
     ...(await pluginRejections(api, networking)),
     ...(await vxlanRejections(api, networking)),
@@ -287,6 +299,20 @@ function podRejections(nodes: readonly Node[], { podSubnets }: Subnets): readonl
   });
   if (!outside.length) return [];
   return [{ field: 'spec.networking.podSubnet', what: `${listed(outside, 2)}, outside of ${podSubnets.join()}` }];
+}
+
+/** A service subnet may be within the pod subnet, but only new nodes get their pod ranges outside of it. */
+function overlapRejections(nodes: readonly Node[], { podSubnets, serviceSubnets }: Subnets): readonly Rejection[] {
+  const nested = serviceSubnets.filter((range) => podSubnets.some((subnet) => isWithin(range, subnet)));
+  const services = nested.flatMap(cidrsIn);
+  const overlapping = nodes.flatMap((node) => {
+    const range = node.spec?.podCIDRs?.flatMap(cidrsIn).find((pods) => services.some((each) => overlaps(pods, each)));
+    return range ? [`${nameOf(node)} has the pod range ${range.text}`] : [];
+  });
+  if (!overlapping.length) return [];
+
+  const what = `${listed(overlapping, 2)}, so Services in ${nested.join()} could get the addresses of pods`;
+  return [{ field: 'spec.networking.serviceSubnet', what }];
 }
 
 function isWithin(range: string, subnet: string): boolean {
