@@ -104,7 +104,9 @@ function expectRenderedOrRejected(dir: string, choices: Choices): void {
   writeInput(fresh, choices);
   cpSync(join(dir, 'pki'), join(fresh, 'pki'), { recursive: true });
   run(fresh, 0, 'user-data');
-  expect(contents(join(dir, 'nodes'))).toEqual(contents(join(fresh, 'nodes')));
+  // only a directory with a history can have this record of earlier settings
+  const { '.installed.json': _, ...rendered } = contents(join(dir, 'nodes'));
+  expect(rendered).toEqual(contents(join(fresh, 'nodes')));
   const [kept, desired] = [contents(join(dir, 'user-data')), contents(join(fresh, 'user-data'))];
   expect(namedIn(stderr)).toEqual(NODES.filter((node) => kept[`${node}.yaml`] !== desired[`${node}.yaml`]));
 }
