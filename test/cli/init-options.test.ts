@@ -56,7 +56,7 @@ describe('options of init', () => {
       ...['--node', 'cp1=10.0.0.11', '--control-plane-endpoint', 'api.example.com:6443'],
       ...['--kubernetes-version', 'v1.34.3', '--pod-network-cidr', '10.200.0.0/16', '--service-cidr', '10.32.0.0/16'],
       ...['--service-dns-domain', 'k8s.local', '--image-repository', 'registry.example.com/k8s'],
-      ...['--apiserver-cert-extra-sans', 'a.example.com,203.0.113.1'],
+      ...['--apiserver-cert-extra-sans', 'a.example.com,203.0.113.1', '--set', 'spec.thirdPartyImages=mirrored'],
     );
     expect(spec).toMatchObject({
       controlPlaneEndpoint: 'api.example.com:6443',
