@@ -107,7 +107,7 @@ const CRLF = {
 
 const USES_API =
   /\bkubectl (?:[^;&|]{0,200} )?(?:get|apply|create|wait|label|taint|annotate|patch|rollout|cluster-info)(?![\w.=-])|\bhelm (?:install|upgrade)\b/;
-/** In a loop, the request is often on a line of its own. */
+/** In a loop, the request is often on a separate line. */
 const CONNECTS_TO_API =
   /(?:\b(?:curl|wget|nc|wait-for-it\S{0,3}) |\/dev\/tcp\/)[^;&|]{0,200}(?:\b6443\b|\/(?:readyz|livez)\b|:8443\/(?:healthz|version))/;
 const WAITS_FOR_NODE =

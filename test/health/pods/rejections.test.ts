@@ -39,7 +39,7 @@ async function problems(pod: DeclaredPod, state: NodeState, log: readonly string
   return found.map(({ severity, what, hint }) => `${severity} ${what}; ${hint}`).join('\n');
 }
 
-test('a running pod is no problem, whatever the kubelet has logged before', async () => {
+test('a running pod is not reported, even if the kubelet has logged errors for it', async () => {
   expect(await problems(declared(), node(), [badFile(FILE)])).toBe('');
 });
 

@@ -36,9 +36,9 @@ describe('a new Node', () => {
     ['with the same name is the replacement', 'ran', 'w1 current new', { replacement: 'w1' }],
     ['with another name is the replacement', 'ran', 'w2 current, w3 current', { replacement: 'w3' }],
     ['that is ready is preferred', 'ran', 'w3 current down, w4 current', { replacement: 'w4' }],
-    ['from before the program is no replacement', 'removed', 'w3 current', {}],
+    ['from before the program is not a replacement', 'removed', 'w3 current', {}],
     ['of another pool is ignored', 'ran', 'w3 foreign', {}],
-    ['of the old machine is no replacement', 'ran', 'w1 current again', { returned: 'w1' }],
+    ['of the old machine is not a replacement', 'ran', 'w1 current again', { returned: 'w1' }],
     ['that is outdated shows an old template', 'ran', 'w3 outdated', { replacement: 'w3', outdated: 'w3' }],
     [
       'that is outdated counts beside a current one',
