@@ -1,7 +1,9 @@
 import { describe, expect, test } from 'vitest';
+import type { Cluster } from '../../../src/config/cluster.ts';
+import type { DesiredPool } from '../../../src/health/state/pools.ts';
 import { findArrivals, nextBatch, type PlanInput, planPool } from '../../../src/workflows/nodes/pool/decide.ts';
 import { EMPTY_RECORD, type PoolRecord, type Removal } from '../../../src/workflows/nodes/pool/record.ts';
-import type { Worker } from '../../../src/workflows/nodes/pool/workers.ts';
+import { workersOf as classify, type Worker } from '../../../src/workflows/nodes/pool/workers.ts';
 
 /** `NAME STATE`, then any of `down`, `cordoned`, `new` (another machine with this name) and `again` (the same one, with a new Node). */
 function worker(text: string): Worker {
@@ -124,4 +126,15 @@ test.for([
 ] as const)('the next batch %s', ([, workers, size, maxUnavailable, expected]) => {
   const batch = nextBatch(workersOf(workers), ['a', 'b', 'c'], { size, maxUnavailable });
   expect(batch.kind === 'short' ? `short: ${namesOf(batch.unavailable)}` : namesOf(batch.workers)).toBe(expected);
+});
+
+test.each([
+  ['w1', {}, 'outdated'],
+  ['listed', {}, 'foreign'],
+  ['unlisted-control-plane', { 'node-role.kubernetes.io/control-plane': '' }, 'foreign'],
+])('the labels of a pool count only on unlisted workers: %s', (name, role, state) => {
+  const labels = { 'bootstrap/pool': 'pool1', 'bootstrap/pool-kubelet': 'old', ...role };
+  const cluster = { controlPlaneNodes: [], workers: [{ name: 'listed' }] } as unknown as Cluster;
+  const desired = { name: 'pool1', values: { kubelet: 'new' } } as DesiredPool;
+  expect(classify([{ metadata: { name, labels } }], cluster, desired)).toMatchObject([{ state }]);
 });
