@@ -10,6 +10,8 @@ interface OptionDetails {
   /** Options that cannot be used with it, by their names after parsing: `fromKubeadm`. */
   readonly conflicts?: readonly string[];
   readonly hidden?: true;
+  /** Its heading in the help. */
+  readonly group?: string;
 }
 
 /** Options by their flags, such as `-n, --node <name>`, with their help texts. Parser, help and types are made from it. */
@@ -23,13 +25,27 @@ export const collectList = (value: string, all: readonly string[] = []): readonl
   return [...all, ...names];
 };
 
+const detailsOf = (entry: string | OptionDetails): OptionDetails =>
+  typeof entry === 'string' ? { text: entry } : entry;
+
+type WithDetails<Table> = {
+  readonly [Flags in keyof Table]: Table[Flags] extends string ? { readonly text: string } : Table[Flags];
+};
+
+/** Lists these options below a heading in the help. */
+export function inGroup<const Table extends OptionTable>(group: string, table: Table): WithDetails<Table> {
+  const entries = Object.entries(table).map(([flags, entry]) => [flags, { ...detailsOf(entry), group }]);
+  return Object.fromEntries(entries);
+}
+
 export function commanderOptions(table: OptionTable): readonly Option[] {
   return Object.entries(table).map(([flags, entry]) => {
-    const details: OptionDetails = typeof entry === 'string' ? { text: entry } : entry;
-    const { text, choices, list, conflicts = [], required = false, hidden = false } = details;
+    const details = detailsOf(entry);
+    const { text, choices, list, group, conflicts = [], required = false, hidden = false } = details;
     const option = new Option(flags, text).default(details.default).conflicts([...conflicts]);
     if (choices) option.choices(choices);
     if (list) option.argParser(list);
+    if (group) option.helpGroup(group);
     return option.makeOptionMandatory(required).hideHelp(hidden);
   });
 }

@@ -7,7 +7,7 @@ import {
   type ProviderName,
 } from '../../publish/user-data/providers.ts';
 import type { CliCommand } from '../command-parts.ts';
-import { collect, collectList, type OptionTable } from '../option-table.ts';
+import { collect, collectList, inGroup, type OptionTable } from '../option-table.ts';
 import { APPLYING, BUNDLE, NEW_MACHINES, NODES, nodeOption, RENEW, YES } from '../shared-options.ts';
 
 /** Options of `init` that take the nodes from an existing cluster. */
@@ -15,47 +15,53 @@ const CONVERTING = ['fromKubeadm', 'config', 'fromCluster'];
 
 export const INIT_OPTIONS = {
   '--name <name>': 'name of the cluster',
-  '--endpoint <host[:port]>': 'address of the API: your load balancer, or an unused IP for the nodes',
-  '--load-balancer <type>': {
-    text: 'external: your own; kube-vip, haproxy-keepalived: on the control-plane nodes, which hold the endpoint address; local: one on each node',
-    choices: ['external', 'kube-vip', 'haproxy-keepalived', 'local'],
-  },
-  '-n, --node <name=[user@]address>': {
-    text: 'control-plane node, such as cp1=ubuntu@10.0.0.11 or cp1=10.0.0.11,fd00::11 (repeatable)',
-    list: collect,
-  },
-  '--worker <name=[user@]address>': { text: 'worker node (repeatable)', list: collect, conflicts: CONVERTING },
-  '--host <name=[user@]address>': { text: 'same as --worker', list: collect, conflicts: CONVERTING },
-  '--nodes <file>': {
-    text: 'read the machines from `terraform output -json`, `ansible-inventory --list`, CSV or a list of NAME=ADDRESS; - for stdin',
-    conflicts: ['node', 'worker', 'host', ...CONVERTING],
-  },
-  '--ssh-user <user>': 'root, or a user who can run sudo without a password',
-  '--ssh-key <file>': 'private key for ssh',
-  '--ssh-jump <[user@]host[:port]>': 'connect to the machines through this host',
-  '--install-packages':
-    'let `apply` install containerd and the kubelet, open firewalld and make SELinux permissive (writes spec.packages)',
-  '--schedulable': { text: 'run ordinary pods on the control-plane nodes too', conflicts: [...CONVERTING] },
   '--kubernetes-version <version>': 'such as v1.34.3',
-  '--pod-network-cidr <cidr>': 'address range of pods',
-  '--service-cidr <cidr>': 'address range of Services',
-  '--service-dns-domain <domain>': 'DNS domain of the cluster',
   '--image-repository <registry>': 'registry of the control-plane images',
-  '--apiserver-cert-extra-sans <names>': {
-    text: "other names in the API server's certificate (a,b)",
-    list: collectList,
-  },
-  '--control-plane-endpoint <address>': { text: 'same as --endpoint', conflicts: ['endpoint'] },
-  '--from-kubeadm <file>': { text: 'read a kubeadm configuration (v1beta2 to v1beta4)', conflicts: ['loadBalancer'] },
-  '--config <file>': { text: 'same as --from-kubeadm', conflicts: ['fromKubeadm', 'fromCluster', 'loadBalancer'] },
-  '--from-cluster [kubeconfig]': {
-    text: 'take over a kubeadm cluster, or restore a lost cluster directory, through the API and SSH; changes no node',
-    conflicts: ['fromKubeadm', 'pki', 'loadBalancer'],
-  },
-  '--pki <dir>': 'use the CAs and the service-account key in this directory',
   ...RENEW,
   '--dry-run': { text: 'show what would be created, write nothing', conflicts: ['apply'] },
   '--apply': 'then run `bootstrap apply`; with --from-cluster, also replace CAs whose keys are lost',
+  ...inGroup('Machines:', {
+    '-n, --node <name=[user@]address>': {
+      text: 'control-plane node, such as cp1=ubuntu@10.0.0.11 or cp1=10.0.0.11,fd00::11 (repeatable)',
+      list: collect,
+    },
+    '--worker <name=[user@]address>': { text: 'worker node (repeatable)', list: collect, conflicts: CONVERTING },
+    '--host <name=[user@]address>': { text: 'same as --worker', list: collect, conflicts: CONVERTING },
+    '--nodes <file>': {
+      text: 'read the machines from `terraform output -json`, `ansible-inventory --list`, CSV or a list of NAME=ADDRESS; - for stdin',
+      conflicts: ['node', 'worker', 'host', ...CONVERTING],
+    },
+    '--ssh-user <user>': 'root, or a user who can run sudo without a password',
+    '--ssh-key <file>': 'private key for ssh',
+    '--ssh-jump <[user@]host[:port]>': 'connect to the machines through this host',
+    '--install-packages':
+      'let `apply` install containerd and the kubelet, open firewalld and make SELinux permissive (writes spec.packages)',
+    '--schedulable': { text: 'run ordinary pods on the control-plane nodes too', conflicts: [...CONVERTING] },
+  }),
+  ...inGroup('Network:', {
+    '--endpoint <host[:port]>': 'address of the API: your load balancer, or an unused IP for the nodes',
+    '--control-plane-endpoint <address>': { text: 'same as --endpoint', conflicts: ['endpoint'] },
+    '--load-balancer <type>': {
+      text: 'external: your own; kube-vip, haproxy-keepalived: on the control-plane nodes, which hold the endpoint address; local: one on each node',
+      choices: ['external', 'kube-vip', 'haproxy-keepalived', 'local'],
+    },
+    '--apiserver-cert-extra-sans <names>': {
+      text: "other names in the API server's certificate (a,b)",
+      list: collectList,
+    },
+    '--pod-network-cidr <cidr>': 'address range of pods',
+    '--service-cidr <cidr>': 'address range of Services',
+    '--service-dns-domain <domain>': 'DNS domain of the cluster',
+  }),
+  ...inGroup('Existing cluster or CAs:', {
+    '--from-kubeadm <file>': { text: 'read a kubeadm configuration (v1beta2 to v1beta4)', conflicts: ['loadBalancer'] },
+    '--config <file>': { text: 'same as --from-kubeadm', conflicts: ['fromKubeadm', 'fromCluster', 'loadBalancer'] },
+    '--from-cluster [kubeconfig]': {
+      text: 'take over a kubeadm cluster, or restore a lost cluster directory, through the API and SSH; changes no node',
+      conflicts: ['fromKubeadm', 'pki', 'loadBalancer'],
+    },
+    '--pki <dir>': 'use the CAs and the service-account key in this directory',
+  }),
   ...APPLYING,
 } as const satisfies OptionTable;
 
@@ -102,36 +108,7 @@ export const USER_DATA_OPTIONS = {
     conflicts: ['node', 'iso'],
   },
   '--ttl <time>': 'with --workers: lifetime of the bootstrap token; 0 = never expires (default: at least 7d)',
-  '--format <format>': { text: 'format of the user-data', choices: USER_DATA_FORMATS, default: 'cloud-config' },
-  '--provider <name>': {
-    text: 'cloud provider; sets size limits and file formats',
-    choices: Object.keys(PROVIDERS) as readonly ProviderName[],
-    default: 'none',
-  },
-  '--readable': {
-    text: 'files and scripts as text that you can review (default if that fits the named provider)',
-    conflicts: ['packed'],
-  },
-  '--packed': 'compressed files and minified scripts, even if the readable form fits',
-  '--distribution <name>': {
-    text: 'of the machines, or the one it derives from; saves the space of the other package manager',
-    choices: Object.keys(PACKAGE_MANAGERS) as readonly Distribution[],
-  },
-  '--require <part>': {
-    text: 'fail if this part does not fit, instead of leaving it out (repeatable)',
-    choices: ADDITIONS,
-    list: collectList,
-  },
-  '--compress <how>': { text: 'compression; auto: if the provider supports it', choices: COMPRESS, default: 'auto' },
-  '--secrets <how>': {
-    text: 'inline: in the user-data; none: installed later by `apply`; fetch: downloaded by the machine, encrypted',
-    choices: ['inline', 'none', 'fetch'],
-    default: 'inline',
-  },
-  '--url <address>': 'URL for --secrets fetch; a final / gets the file name; {node} and {file} are replaced',
   '--merge <file>': 'your own cloud-config or script, added for every machine',
-  '--allow-metadata': 'let pods on control-plane nodes connect to the metadata service, which returns the keys',
-  '--iso': 'with --provider nocloud: also create an ISO image with the label cidata',
   '--out <dir>':
     'directory for the files; - for stdout, in base64 with -o json (default: user-data in the cluster directory)',
   '--dry-run': 'write no file, and neither create nor extend a token',
@@ -139,6 +116,39 @@ export const USER_DATA_OPTIONS = {
     text: 'with --dry-run: reject changes that would split or skew the running cluster; without its API, compare with this JSON of an earlier dry run (- for stdin)',
     conflicts: ['workers'],
   },
+  ...inGroup('Format and size:', {
+    '--format <format>': { text: 'format of the user-data', choices: USER_DATA_FORMATS, default: 'cloud-config' },
+    '--provider <name>': {
+      text: 'cloud provider; sets size limits and file formats',
+      choices: Object.keys(PROVIDERS) as readonly ProviderName[],
+      default: 'none',
+    },
+    '--readable': {
+      text: 'files and scripts as text that you can review (default if that fits the named provider)',
+      conflicts: ['packed'],
+    },
+    '--packed': 'compressed files and minified scripts, even if the readable form fits',
+    '--distribution <name>': {
+      text: 'of the machines, or the one it derives from; saves the space of the other package manager',
+      choices: Object.keys(PACKAGE_MANAGERS) as readonly Distribution[],
+    },
+    '--require <part>': {
+      text: 'fail if this part does not fit, instead of leaving it out (repeatable)',
+      choices: ADDITIONS,
+      list: collectList,
+    },
+    '--compress <how>': { text: 'compression; auto: if the provider supports it', choices: COMPRESS, default: 'auto' },
+    '--iso': 'with --provider nocloud: also create an ISO image with the label cidata',
+  }),
+  ...inGroup('Secrets:', {
+    '--secrets <how>': {
+      text: 'inline: in the user-data; none: installed later by `apply`; fetch: downloaded by the machine, encrypted',
+      choices: ['inline', 'none', 'fetch'],
+      default: 'inline',
+    },
+    '--url <address>': 'URL for --secrets fetch; a final / gets the file name; {node} and {file} are replaced',
+    '--allow-metadata': 'let pods on control-plane nodes connect to the metadata service, which returns the keys',
+  }),
 } as const satisfies OptionTable;
 
 export function userDataCommand(root: CliCommand): void {
