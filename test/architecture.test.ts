@@ -44,15 +44,45 @@ function findCycles(names: readonly string[], importsOf: (name: string) => reado
   return names.flatMap((name) => cyclesFrom(name, []));
 }
 
+/** The modules that are loaded together with this one: without types and dynamic imports. */
+function staticImportsOf(file: string): readonly string[] {
+  const text = readFileSync(join(ROOT, file), 'utf8');
+  const found = text.matchAll(/^(?:import|export) (?!type )(?:[^;']*from )?'(\.[^']+\.ts)'/gm);
+  return [...found].map(([, path = '']) => join(dirname(file), path));
+}
+
 test('no module imports itself through others at run time', () => {
-  const importsOf = (file: string) =>
-    [
-      ...readFileSync(join(ROOT, file), 'utf8').matchAll(
-        /^(?:import|export) (?!type )(?:[^;']*from )?'(\.[^']+\.ts)'/gm,
-      ),
-    ].map(([, path = '']) => join(dirname(file), path));
   const files = sources.map(({ file }) => file);
-  expect(findCycles(files, importsOf)).toEqual([]);
+  expect(findCycles(files, staticImportsOf)).toEqual([]);
+});
+
+const FOR_RUNNING_CLUSTERS = ['rollout', 'health', 'machines', 'clients'];
+
+const isForRunningClusters = (file: string): boolean => FOR_RUNNING_CLUSTERS.includes(folderOf(file));
+
+test('generating files loads no code for running clusters', () => {
+  const entries = [
+    'src/cli/main.ts',
+    'src/cli/commands/init/init.ts',
+    'src/cli/commands/render.ts',
+    'src/cli/commands/user-data.ts',
+    'src/workflows/user-data/outdated.ts',
+  ];
+  // for each module, the imports that lead to it; the loop also visits those that it adds
+  const chains = new Map(entries.map((file) => [file, file]));
+  for (const [file, chain] of chains) {
+    if (isForRunningClusters(file)) continue;
+    for (const path of staticImportsOf(file)) if (!chains.has(path)) chains.set(path, `${chain} → ${path}`);
+  }
+
+  expect([...chains.keys()]).toContain('src/changes/without-apply.ts');
+  expect([...chains].filter(([file]) => isForRunningClusters(file)).map(([, chain]) => chain)).toEqual([]);
+});
+
+test('the rules in src/changes import nothing from the code for running clusters, not even types', () => {
+  const imports = between.filter(({ file }) => folderOf(file) === 'changes');
+  expect(imports).not.toEqual([]);
+  expect(imports.filter(({ path }) => isForRunningClusters(path))).toEqual([]);
 });
 
 test('no workflow imports itself through others, not even types', () => {
@@ -123,7 +153,7 @@ test('only run-program.ts starts programs', () => {
         readFileSync(join(ROOT, file), 'utf8'),
       ),
     );
-  expect(starting.map(({ file }) => file)).toEqual(['src/machines/run-program.ts']);
+  expect(starting.map(({ file }) => file)).toEqual(['src/util/run-program.ts']);
 });
 
 test('`status` imports nothing from `apply`', () => {

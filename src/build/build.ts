@@ -35,7 +35,7 @@ const SEPARATE_MODULES: Readonly<Record<string, { readonly imported: RegExp; rea
 const MORE_EXPORTS: Readonly<Record<string, string>> = {
   handlebars: "export { default } from 'handlebars';",
   // code-cache.ts calls it
-  main: "export { startProgram } from './src/machines/run-program.ts';",
+  main: "export { startProgram } from './src/util/run-program.ts';",
 };
 
 const redirectToSeparateModules: Plugin = {

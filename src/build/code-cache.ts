@@ -4,7 +4,7 @@ import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { cacheName, loadScript } from '../cli/entry/load-program.ts';
 
-type Bundle = typeof import('../cli/main.ts') & Pick<typeof import('../machines/run-program.ts'), 'startProgram'>;
+type Bundle = typeof import('../cli/main.ts') & Pick<typeof import('../util/run-program.ts'), 'startProgram'>;
 
 /** Runs the built program once for each type of command and stores V8's compiled code. */
 export async function writeCodeCache(outdir: string): Promise<void> {

@@ -1,11 +1,11 @@
 import { existsSync, readdirSync } from 'node:fs';
 import { basename, join } from 'node:path';
 import type { Command } from 'commander';
-import { MEBIBYTE, runProgram } from '../machines/run-program.ts';
 import type { planData } from '../rollout/plan/plan-data.ts';
 import { mapConcurrent } from '../util/concurrency.ts';
 import { BootstrapError, EXIT_STATUS, warning } from '../util/errors.ts';
 import { shellQuoted } from '../util/posix-quote.ts';
+import { MEBIBYTE, runProgram } from '../util/run-program.ts';
 import { count, listed, oneLine } from '../util/text.ts';
 import { type CommonOptions, isPattern } from './command-parts.ts';
 import { ownProgram } from './entry/started-as.ts';

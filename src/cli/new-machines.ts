@@ -1,5 +1,4 @@
 import { allNodes, type Cluster, type ClusterNode } from '../config/cluster.ts';
-import { awaitLogins } from '../machines/first-login.ts';
 import { chosenNodes } from '../operation/nodes.ts';
 import type { Run } from '../operation/run.ts';
 import { BootstrapError } from '../util/errors.ts';
@@ -53,6 +52,8 @@ export async function awaitNewMachines(
 /** Like `awaitNewMachines`, during a run. */
 export async function awaitMachines(run: Run, nodes: readonly ClusterNode[], options: SshOptions): Promise<void> {
   if (!hasSshOptions(options)) return;
+
+  const { awaitLogins } = await import('../machines/first-login.ts');
   await awaitLogins(
     nodes.filter(({ transport }) => transport === 'ssh'),
     {

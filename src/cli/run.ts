@@ -1,6 +1,5 @@
 import { setMaxListeners } from 'node:events';
 import { join } from 'node:path';
-import { closeAllNow } from '../machines/open-transport.ts';
 import type { Workspace } from '../operation/load-cluster.ts';
 import { type Run, startRun } from '../operation/run.ts';
 import { writeFileAtomic } from '../util/atomic-file.ts';
@@ -30,6 +29,8 @@ interface RunOptions {
 export async function withRun<T>(io: Io, options: RunOptions, work: (run: Run) => Promise<T>): Promise<T> {
   const { command, locked, saying = 'stopping' } = options;
   checkTimeoutFactor();
+  // imported here, because commands that only generate files must not load src/machines
+  const { closeAllNow } = await import('../machines/open-transport.ts');
   const lock = locked && acquireLock(locked.dir, command, new Date());
 
   const controller = new AbortController();

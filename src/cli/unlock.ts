@@ -1,8 +1,8 @@
 import { existsSync, readFileSync, statSync } from 'node:fs';
 import { join, resolve } from 'node:path';
-import { usesStoredKey } from '../clients/kubeconfig.ts';
 import type { Cluster } from '../config/cluster.ts';
 import { excludeKeys, keepOutOfGit } from '../operation/gitignore.ts';
+import { usesStoredKey } from '../operation/kubeconfig.ts';
 import type { Workspace } from '../operation/load-cluster.ts';
 import { lacksKeys } from '../operation/without-keys.ts';
 import { openAddonFiles, sealedAddonFiles } from '../pki/age/addon-files.ts';
@@ -12,6 +12,7 @@ import { readJournal } from '../pki/rotation/overlay.ts';
 import { openPlainStore } from '../pki/store.ts';
 import { BootstrapError, warningAt } from '../util/errors.ts';
 import { holdsKey, SecretText } from '../util/secret.ts';
+import { plainSnapshots } from '../workflows/backup/snapshot-files.ts';
 import type { Io } from './io.ts';
 import { declined, reportDiagnostics } from './output/format.ts';
 
@@ -76,7 +77,6 @@ const warned = new Set<string>();
 
 /** Warns about unencrypted etcd snapshots, because they contain all Secrets of the cluster. */
 async function warnOfPlainSnapshots(io: Io, { dir, show }: Pick<Workspace, 'dir' | 'show'>): Promise<void> {
-  const { plainSnapshots } = await import('../workflows/backup/seal-snapshots.ts');
   const [first, ...more] = plainSnapshots(dir);
   if (first === undefined || warned.has(dir)) return;
   warned.add(dir);

@@ -1,20 +1,14 @@
-import { dirname, join } from 'node:path';
+import { join } from 'node:path';
 import { readAsset } from '../util/assets.ts';
 import { getOrCreate } from '../util/cache.ts';
 import { nothingChanged } from '../util/changed.ts';
 import { BootstrapError, type ErrorCode } from '../util/errors.ts';
 import { logAction } from '../util/log.ts';
+import { MEBIBYTE, PROGRAM_STATUS } from '../util/run-program.ts';
+import { INCLUDE, readScript } from '../util/shell-script.ts';
 import { groupByKey } from '../util/text.ts';
 import { FACTOR_VARIABLE, scaled, timeoutFactor } from '../util/timeouts.ts';
-import { MEBIBYTE, PROGRAM_STATUS } from './run-program.ts';
 import type { CommandResult, Transport } from './transport.ts';
-
-/** A line with which a script sources another file: `. "${0%/*}/parts/guards.sh"`. */
-const INCLUDE = /^\. "\$\{0%\/\*\}\/(.+)"\n/gm;
-
-/** Reads a script and inserts the files that it sources. */
-export const readScript = (path: string): string =>
-  String(readAsset(path)).replace(INCLUDE, (_, name: string) => readScript(join(dirname(path), name)));
 
 interface NodeScript {
   /** With all verbs, as it is installed on nodes. */
@@ -55,19 +49,6 @@ function assembleNodeScript(packageDir: string): NodeScript {
     complete: Buffer.from(withParts(parts)),
     forVerb: (verb) => getOrCreate(reduced, verb, () => reduceTo(verb)),
   };
-}
-
-/** A function of a script with the comment above it: on one line, or up to the closing bracket at the start of a line. */
-const FUNCTION = /^(?:#(?!!).*\n)*(\w+)\(\) (?:\{ (?!#).*\}.*|[{(].*\n(?:.*\n)*?[})])\n/gm;
-
-/** Removes the functions that neither these functions nor the top level of a script refer to. */
-export function onlyFunctions(script: string, entries: readonly string[]): string {
-  const bodies = new Map([...script.matchAll(FUNCTION)].map(([body, name]) => [name, body]));
-  const wordsOf = (text = '') => text.replace(/^ *#.*/gm, '').match(/\w+/g) ?? [];
-  const used = new Set([...entries, ...wordsOf(script.replace(FUNCTION, ''))]);
-  // the loop also visits the words that it adds
-  for (const name of used) for (const word of wordsOf(bodies.get(name))) used.add(word);
-  return script.replace(FUNCTION, (body, name: string) => (used.has(name) ? body : ''));
 }
 
 /**

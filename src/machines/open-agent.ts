@@ -5,6 +5,7 @@ import { generationsText } from '../pki/records/generation.ts';
 import { batchRequests } from '../util/concurrency.ts';
 import { BootstrapError, errorText } from '../util/errors.ts';
 import { logAction } from '../util/log.ts';
+import { MEBIBYTE } from '../util/run-program.ts';
 import { packFiles, unpackFiles } from '../util/tar.ts';
 import type { CompleteAgent, InstalledFiles, TriedSnapshot } from './agent.ts';
 import { parseContainerLogs } from './container-logs.ts';
@@ -12,7 +13,6 @@ import { type Holder, thisHolder } from './lock-holder.ts';
 import { type LockFacts, parseFacts, readLock } from './node-facts.ts';
 import { PART_BYTES, readNodeScript, recordsIn, scriptCommand, scriptError, sendInParts } from './node-script.ts';
 import { formatGuards } from './rollback-guards.ts';
-import { MEBIBYTE } from './run-program.ts';
 import { parseEnds, parseImages, parsePull, parseRuntimePods } from './runtime-pods.ts';
 import type { CommandResult, Transport } from './transport.ts';
 

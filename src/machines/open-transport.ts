@@ -1,5 +1,6 @@
 import type { ClusterNode } from '../config/cluster.ts';
 import { BootstrapError } from '../util/errors.ts';
+import { removeRunDirsNow, runProgram, terminateProgramsNow } from '../util/run-program.ts';
 import { scaled } from '../util/timeouts.ts';
 import {
   type Link,
@@ -11,7 +12,6 @@ import {
   THIS_MACHINE,
   terminateOnNodesNow,
 } from './run-on-node.ts';
-import { removeRunDirsNow, runProgram, terminateProgramsNow } from './run-program.ts';
 import { newMark, type ShellResult } from './shell.ts';
 import { closeSshNow, SshTransport } from './ssh.ts';
 import { lastLine } from './ssh-errors.ts';

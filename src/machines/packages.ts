@@ -1,6 +1,7 @@
 import { createReadStream } from 'node:fs';
-import type { FallbackRepositories, PackageOrigin } from '../config/cluster.ts';
+import type { PackageOrigin } from '../config/cluster.ts';
 import type { BundledFile } from '../offline/bundle.ts';
+import { fallbackArguments } from '../render/machine/machine-options.ts';
 import { BootstrapError } from '../util/errors.ts';
 import { PART_BYTES, type Records, runScript, type ScriptOptions, sendInParts } from './node-script.ts';
 import { STOPPING_SECONDS } from './open-agent.ts';
@@ -89,10 +90,6 @@ const TIMEOUT_SECONDS = {
   ready: 600,
   'upload-programs': 900,
 } as const;
-
-/** The last arguments of the verbs `prepare-repository` and `collect`. */
-export const fallbackArguments = (fallback: FallbackRepositories | undefined): readonly string[] =>
-  fallback ? [fallback.dnf, fallback.apt, fallback.minimum, fallback.choices.join(' ')] : [];
 
 type CallVerb = (verb: keyof typeof TIMEOUT_SECONDS, args: readonly string[], payload?: Buffer) => Promise<Records>;
 

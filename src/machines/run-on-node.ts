@@ -1,6 +1,6 @@
 import { BootstrapError } from '../util/errors.ts';
+import { MEBIBYTE, PROGRAM_STATUS, spawnNow } from '../util/run-program.ts';
 import { scaled } from '../util/timeouts.ts';
-import { MEBIBYTE, PROGRAM_STATUS, spawnNow } from './run-program.ts';
 import { openShell, type Shell, type ShellRequest, type ShellResult, shellLine } from './shell.ts';
 import type { RunOptions } from './transport.ts';
 

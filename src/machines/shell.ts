@@ -1,7 +1,7 @@
 import { randomBytes } from 'node:crypto';
 import type { Readable } from 'node:stream';
 import { posixQuoted } from '../util/posix-quote.ts';
-import { PROGRAM_STATUS, type Program, startProgram } from './run-program.ts';
+import { PROGRAM_STATUS, type Program, startProgram } from '../util/run-program.ts';
 
 /** A random word that cannot appear in other output. */
 export const newMark = (): string => `bootstrap-${randomBytes(8).toString('hex')}`;

@@ -1,6 +1,5 @@
-import { homedir } from 'node:os';
-import { join } from 'node:path';
 import type { SshSettings } from '../config/cluster.ts';
+import { expandHome } from '../config/read/read-file.ts';
 import { shellQuoted } from '../util/posix-quote.ts';
 import { scaled } from '../util/timeouts.ts';
 
@@ -66,7 +65,7 @@ const NOT_SHARED = ['ControlPath=none'];
 function connectCommand(ssh: SshSettings, words: readonly string[], sharing: readonly string[], line: string) {
   const common = [...words, '-T', ...asOptions(...commonOptions())];
   const own = asOptions(...sharing, ...jumpOptions(ssh, common));
-  return ['ssh', ...settingArguments(ssh, absolute), ...common, ...own, '--', ssh.host, line];
+  return ['ssh', ...settingArguments(ssh, expandHome), ...common, ...own, '--', ssh.host, line];
 }
 
 /** Connects through the jump host with a ProxyCommand: `ssh -J` would pass on neither the key nor the `common` options. */
@@ -76,8 +75,8 @@ function jumpOptions(
 ): readonly string[] {
   if (!jumpHost) return [];
 
-  const words = ['ssh', ...settingArguments({ ...jumpHost, configFile, identityFile: undefined }, absolute)];
-  if (identityFile !== undefined) words.push('-i', absolute(identityFile));
+  const words = ['ssh', ...settingArguments({ ...jumpHost, configFile, identityFile: undefined }, expandHome)];
+  if (identityFile !== undefined) words.push('-i', expandHome(identityFile));
   words.push(...common, ...asOptions(...NOT_SHARED));
 
   // ssh expands `%` in a ProxyCommand
@@ -129,8 +128,5 @@ function settingArguments({ configFile, port, user, identityFile }: SshSettings,
   if (identityFile !== undefined) words.push('-i', path(identityFile), ...asOptions('IdentitiesOnly=yes'));
   return words;
 }
-
-/** Expands a path for `ssh -F`. For -i, ssh does this itself. */
-export const absolute = (path: string): string => (path.startsWith('~/') ? join(homedir(), path.slice(2)) : path);
 
 const asOptions = (...texts: readonly string[]): readonly string[] => texts.flatMap((text) => ['-o', text]);

@@ -1,9 +1,10 @@
 import { existsSync } from 'node:fs';
 import type { SshSettings } from '../config/cluster.ts';
+import { expandHome } from '../config/read/read-file.ts';
 import { BootstrapError } from '../util/errors.ts';
 import { shellQuoted } from '../util/posix-quote.ts';
 import type { RemoteMachine } from './run-on-node.ts';
-import { absolute, sshForPeople, targetOf } from './ssh-command.ts';
+import { sshForPeople, targetOf } from './ssh-command.ts';
 
 /** A known error message of ssh, its meaning and a solution. */
 interface KnownError {
@@ -60,7 +61,7 @@ const KNOWN: readonly KnownError[] = [
     pattern: /Permission denied \(([^)]*)\)/,
     means: ([, methods = ''], ssh) => {
       const file = ssh.identityFile;
-      if (file !== undefined && !existsSync(absolute(file)))
+      if (file !== undefined && !existsSync(expandHome(file)))
         return { what: `the key file ${file} does not exist`, hint: 'check spec.ssh.identityFile' };
       return {
         what: `it rejects ${ssh.user ?? 'this user'} with ${file ?? 'all available keys'} (it accepts: ${methods})`,

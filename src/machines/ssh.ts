@@ -6,6 +6,7 @@ import type { ClusterNode, SshSettings } from '../config/cluster.ts';
 import { formatHostPort } from '../kubernetes/values/addresses.ts';
 import { pause, Semaphore } from '../util/concurrency.ts';
 import { BootstrapError, errorText } from '../util/errors.ts';
+import { PROGRAM_STATUS, runLogin, spawnNow } from '../util/run-program.ts';
 import { scaled } from '../util/timeouts.ts';
 import {
   openLink,
@@ -15,7 +16,6 @@ import {
   rootCheckPassed,
   runOn,
 } from './run-on-node.ts';
-import { PROGRAM_STATUS, runLogin, spawnNow } from './run-program.ts';
 import { attachShell, newMark, type Shell, type ShellResult, shellCommand } from './shell.ts';
 import {
   directSshCommand,

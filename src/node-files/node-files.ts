@@ -1,4 +1,5 @@
 import { createHash } from 'node:crypto';
+import { sha256 } from '../util/sha256.ts';
 import { compareTexts } from '../util/text.ts';
 
 /** What to do on a node after the content of a file has changed. */
@@ -86,3 +87,9 @@ export function nodeFilesDigest(fileSet: NodeFiles): string {
   }
   return hash.digest('hex');
 }
+
+export const stateOf = (file: NodeFile): Required<Pick<NodeFile, 'sha256' | 'mode' | 'owner'>> => ({
+  sha256: file.sha256 ?? sha256(file.content),
+  mode: file.mode,
+  owner: file.owner,
+});

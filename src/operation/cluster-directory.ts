@@ -1,7 +1,7 @@
 import type { Cluster } from '../config/cluster.ts';
-import type { Expiring } from '../health/certificates/expiring.ts';
 import type { NodeFiles } from '../node-files/node-files.ts';
 import type { DirectoryPlan } from '../publish/directory.ts';
+import type { Expiring } from '../render/credentials/expiring.ts';
 import type { ServedNode } from '../render/layout.ts';
 import { BootstrapError } from '../util/errors.ts';
 import {

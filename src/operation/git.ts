@@ -1,7 +1,7 @@
 import { existsSync, realpathSync, statSync } from 'node:fs';
 import { dirname, join, relative, resolve } from 'node:path';
 import { workTreeRoot } from '../config/read/allowed-paths.ts';
-import { runProgram } from '../machines/run-program.ts';
+import { runProgram } from '../util/run-program.ts';
 import { groupByKey } from '../util/text.ts';
 
 /** Queries about the git repository that contains a directory. Without a repository, or without git, they find nothing. */

@@ -2,12 +2,12 @@ import { type ApiClient, bodyOf, isSuccess, messageOf } from '../clients/api-cli
 import { firstAnswer, type NodeClient } from '../health/connect/node-client.ts';
 import { GENERATIONS_PATH } from '../health/state/generations.ts';
 import type { ConfigMap } from '../kubernetes/api/objects.ts';
-import { runProgram } from '../machines/run-program.ts';
 import { markChanged } from '../util/changed.ts';
 import { errorText } from '../util/errors.ts';
 import { isMap, type JsonMap, mapOf, parseJson, textAt } from '../util/json.ts';
 import { thisUser } from '../util/lock.ts';
 import { log, loggedCommand } from '../util/log.ts';
+import { runProgram } from '../util/run-program.ts';
 import { oneLine } from '../util/text.ts';
 import type { Connections } from './connections.ts';
 import type { Workspace } from './load-cluster.ts';

@@ -1,6 +1,5 @@
 import { existsSync } from 'node:fs';
 import { resolve } from 'node:path';
-import { HelmMissing, hasHelm } from '../clients/helm.ts';
 import { allNodes, type Cluster, type PackageSettings } from '../config/cluster.ts';
 import {
   clusterFileError,
@@ -21,7 +20,7 @@ import { loadCatalogue } from '../kubernetes/catalogue.ts';
 import { openOfflineBundle } from '../offline/bundle.ts';
 import type { KeyPool } from '../pki/x509/keys.ts';
 import { type Addon, addonWarnings } from '../render/cluster/addons.ts';
-import type { RenderedChart } from '../render/cluster/charts.ts';
+import { lockedFiles, type OwnAddons, type RenderedChart } from '../render/cluster/charts.ts';
 import { missingProxy, policiesWithoutEffect } from '../render/cluster/network-addons.ts';
 import { asWarnings, type RenderContext } from '../render/context.ts';
 import { checkCluster } from '../render/render.ts';
@@ -30,7 +29,6 @@ import { checkUserTemplates } from '../render/template/check.ts';
 import { fillSources } from '../render/template/sources.ts';
 import { type Partials, TEMPLATE_NAMES } from '../render/template/template.ts';
 import { withUserTemplates } from '../render/template/user.ts';
-import { lockedFiles, type OwnAddons } from '../rollout/addons/plan-addons.ts';
 import {
   BootstrapError,
   type Diagnostic,
@@ -41,6 +39,7 @@ import {
 } from '../util/errors.ts';
 import { renewLocksInThread } from '../util/lock.ts';
 import { shellQuoted } from '../util/posix-quote.ts';
+import { HelmMissing, hasHelm } from '../util/run-helm.ts';
 import { checkArchives, storeCharts } from './chart-archives.ts';
 import { inputDigest } from './input-digest.ts';
 import { loadAddons, loadCharts } from './load-addons.ts';

@@ -1,6 +1,6 @@
+import { hasSecrets, poolOf } from '../changes/pools.ts';
 import { nodeNames } from '../config/cluster.ts';
 import { judgeUnlisted, type UnlistedNodes } from '../health/checks/status/pools.ts';
-import { hasSecrets, poolOf } from '../health/state/pools.ts';
 import { nameOf } from '../kubernetes/api/manifest.ts';
 import type { Node } from '../kubernetes/api/objects.ts';
 import { listed } from '../util/text.ts';

@@ -1,11 +1,11 @@
 import { createHmac } from 'node:crypto';
 import { dirname, resolve } from 'node:path';
+import type { DesiredPool } from '../changes/pools.ts';
 import { buildCluster } from '../config/build-cluster.ts';
 import type { Cluster, ClusterNode } from '../config/cluster.ts';
 import { withGroups } from '../config/merge/node-groups.ts';
 import { type GivenSources, readContents } from '../config/read/contents.ts';
 import { asList, asText, at, fromJson, type MapTree, setAt } from '../config/tree.ts';
-import type { DesiredPool } from '../health/state/pools.ts';
 import type { Pki } from '../pki/pki.ts';
 import { certificatesIn } from '../pki/x509/certificate.ts';
 import { groupEntry, lacksGroup } from '../publish/user-data/worker-group.ts';

@@ -1,12 +1,10 @@
 import { existsSync, readFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { type ApiClient, isSuccess, messageOf, openApi, type ReadingApi, reasonOf } from '../clients/api-client.ts';
-import { readKubeconfig, unusedProxy } from '../clients/kubeconfig.ts';
 import { ProbeError } from '../clients/probe-error.ts';
 import type { Cluster } from '../config/cluster.ts';
 import { withEtcdThroughApi } from '../health/etcd/etcd-through-api.ts';
 import { type EtcdView, etcdView } from '../health/etcd/quorum.ts';
-import { nameOnNode } from '../health/pods/manifest.ts';
 import {
   type DirectoryTrust,
   findOutdatedDirectory,
@@ -29,11 +27,13 @@ import { openPkiStore, type PkiStore, withoutKeys } from '../pki/store.ts';
 import { findIssuers } from '../pki/trust/chain.ts';
 import { certificatesIn, joinPem } from '../pki/x509/certificate.ts';
 import { SERVER_TRUST_FILE } from '../render/credentials/pki-files.ts';
+import { nameOnNode } from '../render/static-pods/static-pod.ts';
 import { BootstrapError, replaceHint, unlessRejected } from '../util/errors.ts';
 import { jsonText, textAt } from '../util/json.ts';
 import type { Pem } from '../util/secret.ts';
 import { listed } from '../util/text.ts';
 import { inventoryOf } from './directory/certificates.ts';
+import { readKubeconfig, unusedProxy } from './kubeconfig.ts';
 import type { CheckedCluster, Workspace } from './load-cluster.ts';
 import { rejectOutsidePaths } from './own-files.ts';
 import type { PoolPki } from './pools.ts';

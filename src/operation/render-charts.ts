@@ -1,14 +1,14 @@
 import { writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { gzipSync } from 'node:zlib';
-import { runHelm } from '../clients/helm.ts';
 import type { Cluster } from '../config/cluster.ts';
-import { makeRunDir, removeRunDir } from '../machines/run-program.ts';
 import { type Addon, type AddonObject, isDefinition, readAddon } from '../render/cluster/addons.ts';
 import { type LoadedChart, type RenderedChart, releaseName } from '../render/cluster/charts.ts';
 import { mapConcurrent } from '../util/concurrency.ts';
 import { BootstrapError } from '../util/errors.ts';
 import { below, listAt, textAt } from '../util/json.ts';
+import { runHelm } from '../util/run-helm.ts';
+import { makeRunDir, removeRunDir } from '../util/run-program.ts';
 import { packFiles } from '../util/tar.ts';
 import { openChart } from './chart-archives.ts';
 

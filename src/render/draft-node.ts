@@ -1,6 +1,6 @@
 import { allNodes, type Cluster } from '../config/cluster.ts';
 import type { Diagnostic } from '../util/errors.ts';
-import type { JsonMap } from '../util/json.ts';
+import { below, type JsonMap } from '../util/json.ts';
 import { type Policy, policiesOf, policyTemplates } from './api-server/policies.ts';
 import { blameTemplates, explainListPatches, withoutConsequences } from './check/causes.ts';
 import { checkContradictions } from './check/contradictions.ts';
@@ -230,3 +230,11 @@ export function draftCluster(cluster: Cluster, context: RenderContext, signs: bo
   draftCache.set(cluster, { context, signs, plans });
   return plans;
 }
+
+/** The nodes whose kubelet renews its client certificate itself. */
+export const selfRotatingKubelets = (plans: readonly NodeDraft[]): ReadonlySet<string> =>
+  new Set(
+    plans
+      .filter(({ kubelet }) => below(kubelet?.config, 'rotateCertificates') === true)
+      .map(({ input }) => input.node.name),
+  );

@@ -1,9 +1,9 @@
 import type { NodeAgent } from '../machines/agent.ts';
 import type { Guarded, Permit } from '../machines/permit.ts';
-import { runProgram } from '../machines/run-program.ts';
 import { markChanged } from '../util/changed.ts';
 import { BootstrapError, replaceHint } from '../util/errors.ts';
 import { type Pending, pendingLine } from '../util/failed-check.ts';
+import { runProgram } from '../util/run-program.ts';
 import { oneLine } from '../util/text.ts';
 import { type CheckResult, retryable, type Watch, waitFor } from '../util/wait.ts';
 import { transferLeadership } from './control-plane/change-members.ts';

@@ -1,13 +1,13 @@
 import { isDeepStrictEqual } from 'node:util';
+import { isOfPki, withoutDigests } from '../changes/renewal.ts';
 import { readManifest } from '../kubernetes/api/manifest.ts';
 import type { RollbackGuards } from '../machines/rollback-guards.ts';
-import type { NodeFile, NodeFiles } from '../node-files/node-files.ts';
+import { type NodeFile, type NodeFiles, stateOf } from '../node-files/node-files.ts';
 import { type CertificateFacts, factsIn } from '../pki/x509/facts.ts';
 import { ENDPOINTS_FILE, KUBELET_KUBECONFIG } from '../render/layout.ts';
 import { ADMIN_KUBECONFIG } from '../render/node-files.ts';
-import { stateOf } from './plan/file-changes.ts';
 import type { FileChange } from './plan/types.ts';
-import { isOfPki, isRenewal, withoutDigests } from './renewed-files.ts';
+import { isRenewal } from './renewed-files.ts';
 import { isTrust } from './rotated-files.ts';
 
 /** The fields of a certificate chain that a renewal does not change. */

@@ -1,9 +1,9 @@
+import { isOfPki } from '../changes/renewal.ts';
 import { BootstrapError, errorTextOn } from '../util/errors.ts';
 import { type Pending, pendingLine, pendingText } from '../util/failed-check.ts';
 import { scaled } from '../util/timeouts.ts';
 import { waitFor } from '../util/wait.ts';
 import { keepStep, withRetries } from './end-transaction.ts';
-import { isOfPki } from './renewed-files.ts';
 import type { NodeChecks, RevisionStep, StepContext, StepWithPermit } from './step.ts';
 
 /** Timeout in seconds for a node to become healthy after a rollback. */

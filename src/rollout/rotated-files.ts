@@ -1,6 +1,7 @@
+import { asDesired, fileAt, isOfPki, originalOf, withCertificates } from '../changes/renewal.ts';
 import { ETCD_MANIFEST } from '../health/connect/managed-node.ts';
 import { containerOf, readManifest } from '../kubernetes/api/manifest.ts';
-import { makeNodeFiles, type NodeFile, type NodeFiles } from '../node-files/node-files.ts';
+import { makeNodeFiles, type NodeFile, type NodeFiles, stateOf } from '../node-files/node-files.ts';
 import type { Subject } from '../pki/rotation/phases.ts';
 import { SERVER_TRUST_FILE } from '../render/credentials/pki-files.ts';
 import { manifestPath } from '../render/draft-node.ts';
@@ -11,8 +12,7 @@ import { restampPod } from '../render/manifests/stamp.ts';
 import { isWithin } from '../render/view/common.ts';
 import { below, isMap, type Json, type JsonMap, listAt, sameJson, textAt, withEntries } from '../util/json.ts';
 import { emitYaml } from '../util/yaml-emit.ts';
-import { stateOf } from './plan/file-changes.ts';
-import { asDesired, fileAt, hasSameFiles, isOfPki, originalOf, withCertificates } from './renewed-files.ts';
+import { hasSameFiles } from './renewed-files.ts';
 
 /** Files that a rotation can add to a node or remove from it, and the parts of the pod that uses them. */
 interface OptionalFiles {

@@ -1,10 +1,10 @@
-import { shutdownDelay, shutdownDelayText } from '../health/components/process.ts';
 import type { ManagedNode } from '../health/connect/managed-node.ts';
 import { manifestsOf } from '../health/pods/desired.ts';
 import type { NodeFacts } from '../machines/node-facts.ts';
 import type { Permit } from '../machines/permit.ts';
 import { transactionJournal } from '../machines/revisions.ts';
 import type { RollbackGuards } from '../machines/rollback-guards.ts';
+import { shutdownDelay, shutdownDelayText } from '../render/manifests/process.ts';
 import { BootstrapError, errorTextOn } from '../util/errors.ts';
 import { anyTimedOut, errorCheck, type FailedCheck, type Pending, pendingLine } from '../util/failed-check.ts';
 import { scaled } from '../util/timeouts.ts';

@@ -1,6 +1,6 @@
 import { posix } from 'node:path';
+import { RUNNING_PATHS, type Running, runningBy } from '../changes/running.ts';
 import type { UnifiedDiff } from '../config/edit/unified-diff.ts';
-import { fileTexts } from '../health/components/process.ts';
 import { ETCD_MANIFEST, type ManagedNode } from '../health/connect/managed-node.ts';
 import { isEtcdStuck, readContainers } from '../health/pods/containers.ts';
 import { manifestsOf } from '../health/pods/desired.ts';
@@ -12,8 +12,8 @@ import { readNodeState } from '../health/state/node-state.ts';
 import type { NodeFacts } from '../machines/node-facts.ts';
 import { revisionFiles } from '../machines/revisions.ts';
 import { COMPONENT_MANIFESTS, KUBELET_UNIT } from '../render/layout.ts';
-import { loadOwnKeys } from './changes/own-keys.ts';
-import { RUNNING_PATHS, type Running, runningBy } from './changes/running.ts';
+import { fileTexts } from '../render/manifests/process.ts';
+import { loadOwnKeys } from './changes/cluster-change.ts';
 import type { ClusterView, Observer } from './control-plane/observer.ts';
 import { type Expired, expiredOn, NONE_EXPIRED } from './plan/expired.ts';
 import { stateFilesOf, withStaleState } from './plan/kubelet-state.ts';

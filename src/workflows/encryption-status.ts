@@ -1,3 +1,5 @@
+import { ownEncryption } from '../changes/etcd.ts';
+import { runningWith } from '../changes/running.ts';
 import type { HttpClient } from '../clients/https-client.ts';
 import type { Cluster } from '../config/cluster.ts';
 import { FORMATS } from '../config/schema/formats.ts';
@@ -19,9 +21,7 @@ import {
 import type { PkiStore } from '../pki/store.ts';
 import { ENCRYPTION_PROVIDERS } from '../render/layout.ts';
 import { argValue } from '../render/manifests/flag-use.ts';
-import { ownEncryption } from '../rollout/changes/etcd.ts';
-import type { ClusterChange } from '../rollout/changes/rejection.ts';
-import { runningWith } from '../rollout/changes/running.ts';
+import type { ClusterChange } from '../rollout/changes/cluster-change.ts';
 import { getOrCreate } from '../util/cache.ts';
 import { BootstrapError } from '../util/errors.ts';
 

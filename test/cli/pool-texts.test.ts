@@ -1,11 +1,11 @@
 import { createColors } from 'picocolors';
 import { describe, expect, test } from 'vitest';
+import { type DesiredPool, poolLabels } from '../../src/changes/pools.ts';
 import { statusData } from '../../src/cli/commands/status.ts';
 import { planText } from '../../src/cli/output/plan-text.ts';
 import { statusText } from '../../src/cli/output/status-text.ts';
 import { judgeUnlisted } from '../../src/health/checks/status/pools.ts';
 import { statusOf } from '../../src/health/checks/status/status-of.ts';
-import { type DesiredPool, poolLabels } from '../../src/health/state/pools.ts';
 import type { Node } from '../../src/kubernetes/api/objects.ts';
 import { planChanges } from '../../src/rollout/plan/has-changes.ts';
 import { emptyPlan } from '../../src/rollout/plan/make-plan.ts';

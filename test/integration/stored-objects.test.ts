@@ -3,7 +3,7 @@ import { join } from 'node:path';
 import { describe, expect, test } from 'vitest';
 import { readContents } from '../../src/health/etcd/data/contents.ts';
 import { apiOfStored, type StoredObject } from '../../src/health/etcd/data/stored-objects.ts';
-import { balancerRejections, networkRejections } from '../../src/rollout/changes/network.ts';
+import { balancerRejections, networkRejections } from '../../src/rollout/changes/network-objects.ts';
 import { realApi } from '../support/real-api.ts';
 import { clusterOf, specOf } from '../support/render-fixtures.ts';
 import { needTool } from '../support/tools.ts';

@@ -19,8 +19,6 @@ src/health/etcd/quorum.ts:
   without a list of members, no leader is found in it:
     - "needed > 0 => true"
     - "needed > 0 => needed >= 0"
-  the default quota is not part of a decision here, and test/health/checks/status/status.test.ts fails for it:
-    - "2 * 1024 ** 3 => 2 / 1024 ** 3"
   IDs are unique:
     - "a.id < b.id => a.id <= b.id"
   a text is neither older nor newer than a version:

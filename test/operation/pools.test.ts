@@ -1,9 +1,9 @@
 import { mkdirSync, writeFileSync } from 'node:fs';
 import { dirname, join } from 'node:path';
 import { describe, expect, test } from 'vitest';
+import { type OutdatedReason, poolLabels, workerState } from '../../src/changes/pools.ts';
 import { workspace } from '../../src/cli/workspace.ts';
 import { leftBehindTexts } from '../../src/health/checks/status/pools.ts';
-import { type OutdatedReason, poolLabels, workerState } from '../../src/health/state/pools.ts';
 import type { Node } from '../../src/kubernetes/api/objects.ts';
 import { renderInMemory } from '../../src/operation/cluster-directory.ts';
 import { loadChecked } from '../../src/operation/load-cluster.ts';

@@ -4,9 +4,9 @@ import { setTimeout as delay } from 'node:timers/promises';
 import { onTestFinished } from 'vitest';
 import type { ClusterNode, SshSettings } from '../../src/config/cluster.ts';
 import { openTransport } from '../../src/machines/open-transport.ts';
-import { makeRunDir, removeRunDir } from '../../src/machines/run-program.ts';
 import type { RunOptions, Transport } from '../../src/machines/transport.ts';
 import { BootstrapError } from '../../src/util/errors.ts';
+import { makeRunDir, removeRunDir } from '../../src/util/run-program.ts';
 import { emptyDir } from './cli.ts';
 import { type Sshd, type SshdOptions, startSshd } from './sshd.ts';
 

@@ -1,8 +1,8 @@
 import { expect, test } from 'vitest';
+import { RejectedChange } from '../../src/changes/reject-changes.ts';
 import { declined } from '../../src/cli/output/format.ts';
 import { scriptError } from '../../src/machines/node-script.ts';
 import { recordInHistory } from '../../src/operation/history.ts';
-import { RejectedChange } from '../../src/rollout/changes/reject-changes.ts';
 import { withoutGates } from '../../src/rollout/disrupt-node.ts';
 import { nothingChanged } from '../../src/util/changed.ts';
 import { emptyDir } from '../support/cli.ts';

@@ -1,4 +1,4 @@
-import { NO_SCHEDULABLE_NODE } from '../../health/checks/schedulable.ts';
+import { NO_SCHEDULABLE_NODE } from '../../kubernetes/api/schedulable.ts';
 import { planChanges, plansInFileOrder } from '../../rollout/plan/has-changes.ts';
 import { readPlanDocument } from '../../rollout/plan/plan-document.ts';
 import type { Plan } from '../../rollout/plan/types.ts';
@@ -11,13 +11,8 @@ import { appliedData, appliedText } from '../output/apply-text.ts';
 import { reportDiagnostics, wrap } from '../output/format.ts';
 import { noteRendered } from '../output/render-text.ts';
 import { objectsAlone } from '../rollout/apply-objects.ts';
-import {
-  type ApplyOptions,
-  exitStatusWithSkipped,
-  rolloutRequest,
-  rolloutTimes,
-  withRollout,
-} from '../rollout/rollout-request.ts';
+import { type ApplyOptions, exitStatusWithSkipped, rolloutRequest, withRollout } from '../rollout/rollout-request.ts';
+import { rolloutTimes } from '../rollout/rollout-times.ts';
 import { keyProgress, type OpenedCluster, openCluster } from '../workspace.ts';
 import { plan, planOpened, readPlanFile, tasksFor } from './plan.ts';
 

@@ -1,11 +1,11 @@
 import { existsSync } from 'node:fs';
 import { basename, dirname, join, resolve } from 'node:path';
+import { rejectAll } from '../../changes/reject-changes.ts';
 import { realPath, workTreeRoot } from '../../config/read/allowed-paths.ts';
-import { removeRunDirsNow, terminateProgramsNow } from '../../machines/run-program.ts';
-import { rejectAll } from '../../rollout/changes/reject-changes.ts';
 import { getOrCreate } from '../../util/cache.ts';
 import { BootstrapError, EXIT_STATUS } from '../../util/errors.ts';
 import { convertFileError } from '../../util/file-error.ts';
+import { removeRunDirsNow, terminateProgramsNow } from '../../util/run-program.ts';
 import { compareTexts, count, groupByKey } from '../../util/text.ts';
 import { type Review, reviewCluster } from '../../workflows/review/review.ts';
 import { type Entry, openRevision, type Revision } from '../../workflows/review/revision.ts';

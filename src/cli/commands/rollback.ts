@@ -8,13 +8,8 @@ import { awaitNewMachines } from '../new-machines.ts';
 import { appliedData } from '../output/apply-text.ts';
 import { reportDiagnostics } from '../output/format.ts';
 import { planText } from '../output/plan-text.ts';
-import {
-  exitStatusWithSkipped,
-  rolloutRequest,
-  rolloutTimes,
-  warnAboutSkipped,
-  withRollout,
-} from '../rollout/rollout-request.ts';
+import { exitStatusWithSkipped, rolloutRequest, warnAboutSkipped, withRollout } from '../rollout/rollout-request.ts';
+import { rolloutTimes } from '../rollout/rollout-times.ts';
 import { openCluster } from '../workspace.ts';
 
 /** `rollback`: returns nodes to a revision stored on them, with the same health checks as `apply`. */

@@ -11,19 +11,9 @@ import { groupEntry } from '../../publish/user-data/worker-group.ts';
 import { BootstrapError, systemErrorReason } from '../../util/errors.ts';
 import { parseJson, textAt } from '../../util/json.ts';
 import { oneOf } from '../../util/text.ts';
-import {
-  generateUserData,
-  openGroup,
-  type UserDataHooks,
-  type UserDataResult,
-} from '../../workflows/user-data/generate.ts';
+import { decodeSettings, type FirstSettings } from '../../workflows/user-data/first-settings.ts';
+import { generateUserData, type UserDataHooks, type UserDataResult } from '../../workflows/user-data/generate.ts';
 import { checkRequest, type UserDataRequest } from '../../workflows/user-data/request.ts';
-import {
-  decodeSettings,
-  type FirstSettings,
-  findSplitsInApi,
-  rejectSplit,
-} from '../../workflows/user-data/running-cluster.ts';
 import { TO_STDOUT } from '../../workflows/user-data/write-files.ts';
 import type { OptionsOf } from '../command-parts.ts';
 import type { USER_DATA_OPTIONS } from '../definitions/create.ts';
@@ -106,11 +96,15 @@ function hooksOf(
       reportDiagnostics([...(saved?.newKeys ?? []), ...needsApply], io);
     },
     async compare(source, hasWarnings) {
+      const checksWarnings = workers !== undefined && hasWarnings;
+      if (!first && !checksWarnings) return false;
+
+      const { findSplitsInApi, rejectSplit } = await import('../../workflows/user-data/running-cluster.ts');
       if (first) return withRun(io, { command: COMMAND }, (run) => rejectSplit(run, source, first));
-      if (workers === undefined || !hasWarnings) return false;
       return (await withRun(io, { command: COMMAND }, (run) => findSplitsInApi(run, source)))?.length === 0;
     },
     async openGroup(group, source) {
+      const { openGroup } = await import('../../workflows/user-data/open-group.ts');
       const options = { ttl: parseTime('--ttl', ttl ?? '7d') / 1000, mayShorten: ttl !== undefined, dryRun };
       const access = await withRun(io, { command: COMMAND }, (run) => openGroup(run, source, group, options));
       const { token } = access;

@@ -308,3 +308,5 @@ export class Interrupted extends Error {
 export function declined(): Interrupted {
   return new Interrupted(`${capitalized(nothingChanged())}.`);
 }
+
+export const MARK = { create: '+', change: '~', remove: '-' } as const;

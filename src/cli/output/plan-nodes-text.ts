@@ -7,9 +7,8 @@ import { fingerprint, hasFingerprint } from '../../rollout/plan/plan-data.ts';
 import type { CertificatesChange, FileChange, NodePlan, PodChange } from '../../rollout/plan/types.ts';
 import { count, groupByKey, isoTime } from '../../util/text.ts';
 import type { TextOptions } from '../io.ts';
-import { paintedDiff, wrap } from './format.ts';
+import { MARK, paintedDiff, wrap } from './format.ts';
 
-export const MARK = { create: '+', change: '~', remove: '-' } as const;
 const PAINT = { create: 'green', change: 'yellow', remove: 'red' } as const;
 /** If a node has more new files, they are counted instead of listed. */
 const MAX_LISTED_FILES = 8;

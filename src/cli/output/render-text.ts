@@ -1,15 +1,14 @@
+import { loadDiffWithoutSecrets } from '../../config/edit/hide-secrets.ts';
 import type { RenderedCluster, RenderedDirectory } from '../../operation/cluster-directory.ts';
 import { PLACEHOLDER } from '../../operation/without-keys.ts';
 import { type CertificateFacts, factsIn } from '../../pki/x509/facts.ts';
 import type { DirectoryChange } from '../../publish/directory.ts';
-import { withoutDigests } from '../../rollout/plan/file-changes.ts';
-import { loadDiffWithoutSecrets } from '../../rollout/plan/hide-secrets.ts';
+import { withoutDigests } from '../../render/manifests/stamp.ts';
 import { placedMessage } from '../../util/errors.ts';
 import type { JsonMap } from '../../util/json.ts';
 import { count, groupByKey, isoTime } from '../../util/text.ts';
 import type { Io, TextOptions } from '../io.ts';
-import { paintedDiff } from './format.ts';
-import { MARK } from './plan-nodes-text.ts';
+import { MARK, paintedDiff } from './format.ts';
 import { undeliveredData } from './undelivered-text.ts';
 
 export function renderedData(rendered: RenderedDirectory): JsonMap {

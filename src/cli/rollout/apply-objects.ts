@@ -13,7 +13,8 @@ import { waitingLine } from '../output/progress.ts';
 import { warnOfUndelivered } from '../output/undelivered-text.ts';
 import { withRun } from '../run.ts';
 import { openCluster } from '../workspace.ts';
-import { type ApplyOptions, bootSeconds, confirm, rejectIfCannotAsk } from './rollout-request.ts';
+import { type ApplyOptions, confirm, rejectIfCannotAsk } from './rollout-request.ts';
+import { bootSeconds } from './rollout-times.ts';
 
 /** `apply --objects`: connects only to the API, not to machines. */
 export async function objectsAlone(options: ApplyOptions, tasks: PhaseListBuilder, planFile?: string): Promise<number> {

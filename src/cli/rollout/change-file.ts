@@ -19,7 +19,8 @@ import { paintedDiff, reportDiagnostics } from '../output/format.ts';
 import type { FILE_CHANGE } from '../shared-options.ts';
 import { unlock } from '../unlock.ts';
 import { type OpenedCluster, withLock, workspace } from '../workspace.ts';
-import { type ApplyOptions, rejectIfCannotAsk, rolloutTimes } from './rollout-request.ts';
+import { type ApplyOptions, rejectIfCannotAsk } from './rollout-request.ts';
+import { rolloutTimes } from './rollout-times.ts';
 
 /** Options of commands that change the cluster file and then apply it. */
 export type ChangeOptions = ApplyOptions & Parsed<typeof FILE_CHANGE>;

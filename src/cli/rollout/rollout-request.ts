@@ -1,25 +1,23 @@
-import { existsSync } from 'node:fs';
 import { hostname } from 'node:os';
 import { allNodes, type Cluster } from '../../config/cluster.ts';
 import type { Workspace } from '../../operation/load-cluster.ts';
 import { type NodeSelection, selectNodes } from '../../operation/nodes.ts';
-import type { RolloutTimes, Run } from '../../operation/run.ts';
+import type { Run } from '../../operation/run.ts';
 import type { Renewal } from '../../pki/checks/assess.ts';
-import type { MaxUnavailable } from '../../rollout/workers/plan.ts';
 import { BootstrapError, EXIT_STATUS, errorTextOn, isTimeout } from '../../util/errors.ts';
-import { scaled } from '../../util/timeouts.ts';
 import type { ApplyRequest } from '../../workflows/apply/run-tasks.ts';
 import type { PhaseListBuilder } from '../../workflows/apply/task.ts';
 import type { OptionsOf } from '../command-parts.ts';
 import type { APPLY_OPTIONS } from '../definitions/change.ts';
 import type { Io } from '../io.ts';
 import type { Parsed } from '../option-table.ts';
-import { declined, parseTime, printable, reportError } from '../output/format.ts';
+import { declined, printable, reportError } from '../output/format.ts';
 import { planText } from '../output/plan-text.ts';
 import { isNews } from '../output/repeats.ts';
 import { withRun } from '../run.ts';
 import type { DRY_RUN, NODES, ROLLOUT } from '../shared-options.ts';
 import type { OpenedCluster } from '../workspace.ts';
+import { rolloutTimes } from './rollout-times.ts';
 
 /**
  * The request for a workflow that changes machines: nodes, timeouts, and functions that show the plan and ask the user.
@@ -78,57 +76,6 @@ export type ApplyOptions = RolloutOptions &
     /** Another step follows, which prints the result of the command. */
     readonly isStep?: boolean;
   };
-
-/** Seconds to read the logs of a failing container and roll back, before the node rolls back automatically. */
-const MARGIN_SECONDS = 60;
-
-/** Default timeout for a new cluster, in seconds. */
-const BOOT_SECONDS = 15 * 60;
-
-/** @throws BootstrapError `usage` if a time is invalid, or the node would roll back before bootstrap can confirm */
-export function rolloutTimes(options: RolloutOptions): RolloutTimes {
-  const { timeout = `${scaled(5)}m`, confirmTimeout = `${scaled(10)}m` } = options;
-  if (options.gate?.includes('/') && !existsSync(options.gate))
-    throw new BootstrapError('usage', `--gate ${options.gate}: file not found`);
-
-  const readySeconds = Math.ceil(parseTime('--timeout', timeout) / 1000);
-  const confirmSeconds = Math.ceil(parseTime('--confirm-timeout', confirmTimeout) / 1000);
-  if (readySeconds < 1) throw new BootstrapError('usage', `--timeout ${timeout}: must be at least 1s`);
-  if (confirmSeconds < readySeconds + MARGIN_SECONDS) {
-    const what = `--confirm-timeout ${confirmTimeout} must be at least ${MARGIN_SECONDS} s longer than --timeout (${timeout})`;
-    throw new BootstrapError('usage', what, {
-      hint: 'otherwise a node would roll back while its new revision is still being checked',
-    });
-  }
-
-  return {
-    readySeconds,
-    bootSeconds: bootSeconds(options),
-    confirmSeconds,
-    maxUnavailable: maxUnavailable(options.maxUnavailable),
-    gate: options.gate,
-  };
-}
-
-/** `5`, or `20%` of the workers to update. */
-export function maxUnavailable(text: string | undefined): MaxUnavailable | undefined {
-  if (text === undefined) return undefined;
-  const [, digits = '', percent] = /^([1-9]\d{0,3})(%?)$/.exec(text) ?? [];
-  const value = Number(digits);
-  if (value && !percent) return { nodes: value };
-  if (value && value <= 100) return { percent: value };
-  throw new BootstrapError('usage', `--max-unavailable ${text}: must be a number or a percentage of workers`, {
-    hint: 'for example 5, or 20%',
-  });
-}
-
-/**
- * Seconds for control-plane nodes that start together, or from user-data.
- * @throws BootstrapError `usage`
- */
-export function bootSeconds({ timeout }: Pick<RolloutOptions, 'timeout'>): number {
-  return timeout === undefined ? scaled(BOOT_SECONDS) : Math.ceil(parseTime('--timeout', timeout) / 1000);
-}
 
 interface Consent {
   readonly yes: boolean | undefined;

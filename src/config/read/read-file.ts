@@ -1,4 +1,6 @@
 import { closeSync, constants, fstatSync, openSync, readFileSync } from 'node:fs';
+import { homedir } from 'node:os';
+import { join } from 'node:path';
 import { BootstrapError, systemErrorCode, systemErrorReason } from '../../util/errors.ts';
 import { bytesInWords } from '../../util/text.ts';
 
@@ -105,3 +107,6 @@ export function readBytes(path: string, shown: string, limit: number): Buffer {
     closeSync(handle);
   }
 }
+
+/** Replaces a leading `~/` by the home directory, as a shell does. */
+export const expandHome = (path: string): string => (path.startsWith('~/') ? join(homedir(), path.slice(2)) : path);

@@ -1,5 +1,5 @@
+import { replaceCommand } from '../../changes/pools.ts';
 import { listed, timeInWords } from '../../util/text.ts';
-import { replaceCommand } from '../state/pools.ts';
 import { cause, type Part, type ProblemPlace, readLog, rollbackOr } from './cause.ts';
 
 /** A webhook or a policy, and the object that activates it. */

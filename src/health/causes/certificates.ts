@@ -1,6 +1,6 @@
 import { lifeInWords } from '../../pki/checks/life.ts';
+import { type ExternalRenewal, externalRenewalAdvice } from '../../render/credentials/external-etcd.ts';
 import { listed } from '../../util/text.ts';
-import { type ExternalRenewal, externalRenewalAdvice } from '../certificates/external-etcd.ts';
 import { cause, type Part } from './cause.ts';
 
 interface Certificates {

@@ -1,5 +1,5 @@
+import { replaceAdvice } from '../../changes/pools.ts';
 import { listed } from '../../util/text.ts';
-import { replaceAdvice } from '../state/pools.ts';
 import { cause, type Part, type ProblemPlace, readLog } from './cause.ts';
 
 /** What keeps a pod from being ready, in the component's own words. */

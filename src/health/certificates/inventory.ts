@@ -7,12 +7,17 @@ import type { ListedCertificate, ListedPki, PkiListOptions } from '../../pki/lis
 import { type Authority, type KeyPair, makePki, type Pki } from '../../pki/pki.ts';
 import { factsOf } from '../../pki/x509/facts.ts';
 import type { RenderContext } from '../../render/context.ts';
-import { draftCluster, type NodeDraft } from '../../render/draft-node.ts';
+import {
+  certificatesOf,
+  desiredExternalCertificates,
+  type ExternalEtcdCertificate,
+} from '../../render/credentials/external-etcd.ts';
+import { draftCluster, type NodeDraft, selfRotatingKubelets } from '../../render/draft-node.ts';
 import { ETCD_PART, PKI, PKI_PARTS } from '../../render/layout.ts';
 import { renderCluster } from '../../render/render.ts';
-import { below } from '../../util/json.ts';
 import { type Pem, SecretPem, SecretText } from '../../util/secret.ts';
-import { desiredExternalCertificates } from './external-etcd.ts';
+import type { ExternalEtcd } from '../etcd/external.ts';
+import type { NodeState } from '../state/node-state.ts';
 import { type FileUse, fileUses, type OnChange, onChange } from './uses.ts';
 
 /** A user of a certificate: a process (by a flag, a kubeconfig or a field), or a person (by a kubeconfig). */
@@ -115,10 +120,6 @@ export function externalEtcdRows(
     };
   });
 }
-
-/** The nodes whose kubelet renews its client certificate itself. */
-export const selfRotatingKubelets = (plans: readonly NodeDraft[]): ReadonlySet<string> =>
-  new Set(plans.filter(({ kubelet }) => below(kubelet?.config, 'rotateCertificates') === true).map(nameOf));
 
 /** The files of one node that contain this certificate or its key. */
 export function placesOf(
@@ -248,4 +249,20 @@ function markedPki(inventory: PkiInventory, mark: (place: string, part: string) 
   const serviceAccount = { key, publicKeys: certificate };
   const tokens = new Map(inventory.tokens.map(({ node }) => [node, new SecretText('token')]));
   return makePki({ authorities: new Map(authorities), serviceAccount, leaves, tokens });
+}
+
+/** The certificates of the members and on the nodes. For a file that was not read, `spec.files` is used. */
+export function seenExternalCertificates(
+  { files, endpoints }: ExternalEtcd,
+  nodes: readonly NodeState[],
+  now: number,
+): readonly ExternalEtcdCertificate[] {
+  const controlPlane = nodes.filter(({ isWorker }) => !isWorker);
+  const members = endpoints.flatMap(({ served }) => [...served.values()]);
+  const found = controlPlane.flatMap(({ node, contents }) => certificatesOf(node, files, contents, { members, now }));
+  for (const { url, served } of endpoints) {
+    for (const [node, certificate] of served)
+      found.push({ node, role: 'server', name: 'external-etcd/server', path: url, certificate, renewal: 'member' });
+  }
+  return found;
 }

@@ -1,8 +1,8 @@
 import { type LifeState, lifeState, renewalWindow } from '../../pki/checks/life.ts';
 import { type Certificate, certificatesIn, hasCertificate, uniqueCertificates } from '../../pki/x509/certificate.ts';
 import { type CertificateFacts, factsOf } from '../../pki/x509/facts.ts';
+import type { ExternalEtcdCertificate } from '../../render/credentials/external-etcd.ts';
 import { isReached, type NodeState, type ReachedNode } from '../state/node-state.ts';
-import type { ExternalEtcdCertificate } from './external-etcd.ts';
 import { type CertificateInventory, type CertificateRow, KUBELET_OWN, type PlacedFile, placesOf } from './inventory.ts';
 import { SERVING, type ServedCertificate, type Server } from './served.ts';
 import type { FileUse } from './uses.ts';

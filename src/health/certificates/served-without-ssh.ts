@@ -4,16 +4,16 @@ import { type LeafOptions, servedCertificate } from '../../clients/https-client.
 import { forwardToPod } from '../../clients/port-forward.ts';
 import { ignoreProbeError, seenIn } from '../../clients/probe-error.ts';
 import type { ClusterNode } from '../../config/cluster.ts';
-import { makeRunDir, removeRunDir } from '../../machines/run-program.ts';
 import type { NodeFiles } from '../../node-files/node-files.ts';
 import type { Pki } from '../../pki/pki.ts';
 import { comesFrom } from '../../pki/trust/trust-bundles.ts';
 import type { Certificate } from '../../pki/x509/certificate.ts';
+import { nodeEndpoints } from '../../render/manifests/process.ts';
+import { nameOnNode } from '../../render/static-pods/static-pod.ts';
 import { advertiseAddress, bindAddress } from '../../render/view/common.ts';
-import { nodeEndpoints } from '../components/process.ts';
+import { makeRunDir, removeRunDir } from '../../util/run-program.ts';
 import { tlsEndpoint } from '../connect/node-client.ts';
 import { manifestsOf } from '../pods/desired.ts';
-import { nameOnNode } from '../pods/manifest.ts';
 import { SERVING, type ServedCertificate, type Server } from './served.ts';
 
 interface NodeAccess {

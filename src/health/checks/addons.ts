@@ -4,6 +4,7 @@ import type { ReleaseRef } from '../../clients/helm.ts';
 import type { Cluster } from '../../config/cluster.ts';
 import { nameOf } from '../../kubernetes/api/manifest.ts';
 import { type ConfigMap, conditionOf, type Node, PATHS } from '../../kubernetes/api/objects.ts';
+import { hasSchedulableNode } from '../../kubernetes/api/schedulable.ts';
 import { releaseName } from '../../render/cluster/charts.ts';
 import { type ClusterObject, objectName, objectPath } from '../../render/cluster/object.ts';
 import { mapConcurrent } from '../../util/concurrency.ts';
@@ -13,7 +14,6 @@ import { listed, oneLine } from '../../util/text.ts';
 import { type Finding, finding } from '../causes/table.ts';
 import { rolloutOf, type WorkloadObject } from '../pods/workload-rollout.ts';
 import { listNodes } from '../state/node-objects.ts';
-import { hasSchedulableNode } from './schedulable.ts';
 
 export type ObjectRef = Omit<ClusterObject, 'data'>;
 

@@ -1,3 +1,4 @@
+import { isFor, namesOf } from '../../changes/reachable.ts';
 import { type ApiClient, type ApiOptions, openApi } from '../../clients/api-client.ts';
 import type { RetryOptions } from '../../clients/api-retry.ts';
 import { servedLeaf } from '../../clients/https-client.ts';
@@ -8,7 +9,6 @@ import { advertiseAddress, apiPlace, bindAddress, securePort } from '../../rende
 import { BootstrapError } from '../../util/errors.ts';
 import { secondsText } from '../../util/text.ts';
 import { type Health, notOk, readyz } from '../components/component-health.ts';
-import { isFor, namesOf } from '../endpoints/report.ts';
 
 /** An address at which an API server can be reached directly from this machine. */
 interface ApiAddress extends HostPort {

@@ -5,6 +5,7 @@ import { ProbeError } from '../../clients/probe-error.ts';
 import { parseEtcdUrl } from '../../kubernetes/values/addresses.ts';
 import type { Reach, Transport } from '../../machines/transport.ts';
 import type { Pki } from '../../pki/pki.ts';
+import { type Endpoint, type ManifestText, type NodeEndpoints, nodeEndpoints } from '../../render/manifests/process.ts';
 import { getOrCreate } from '../../util/cache.ts';
 import { BootstrapError, errorText, errorTextOn, isTimeout } from '../../util/errors.ts';
 import type { ServedCertificate, Server } from '../certificates/served.ts';
@@ -17,7 +18,6 @@ import {
   readyz,
   uncheckedHealth,
 } from '../components/component-health.ts';
-import { type Endpoint, type ManifestText, type NodeEndpoints, nodeEndpoints } from '../components/process.ts';
 import { etcdReport, type MemberReport, unreachableMember } from '../etcd/etcd-report.ts';
 import { credentials, superAdmin } from './find-api.ts';
 

@@ -1,22 +1,14 @@
+import { isFor, namesOf, type Reachable } from '../../changes/reachable.ts';
 import { CUT_OFF } from '../../clients/kubelet-client.ts';
-import {
-  canonicalAddress,
-  canonicalHost,
-  formatHostPort,
-  type HostPort,
-  parseEndpoint,
-} from '../../kubernetes/values/addresses.ts';
+import { formatHostPort, type HostPort, parseEndpoint } from '../../kubernetes/values/addresses.ts';
 import {
   type Endpoints,
   keptEndpoints,
   mergeEndpoints,
-  parseEndpoints,
   sameEndpoint,
   withFormer,
   withoutFormer,
 } from '../../pki/records/endpoints.ts';
-import { factsIn, hostIn } from '../../pki/x509/facts.ts';
-import { API_SERVER_CERTIFICATE, ENDPOINTS_FILE } from '../../render/layout.ts';
 import { BootstrapError } from '../../util/errors.ts';
 import type { Json } from '../../util/json.ts';
 import { ENDPOINT_ANNOTATION, KUBE_PROXY, type ObservedClients, type ObservedWorker } from './clients.ts';
@@ -164,41 +156,6 @@ export function endpointData(report: EndpointReport | undefined): Json {
   if (!report) return null;
   const { current, former, unknownWorkers, skippedWorkers, isApiDown, gone } = report;
   return { current, former, unseen: unknownWorkers, complete: !isApiDown && !skippedWorkers, gone };
-}
-
-/** Endpoint information in the files of a control-plane node. */
-export interface Reachable {
-  /** DNS names and addresses in the API server's certificate; empty without a certificate. */
-  readonly names: readonly string[];
-  /** Undefined if the endpoint of the cluster has never changed. */
-  readonly endpoints: Endpoints | undefined;
-}
-
-export const REACHABLE_PATHS: readonly string[] = [API_SERVER_CERTIFICATE, ENDPOINTS_FILE];
-
-export function reachableBy(files: readonly { readonly path: string; readonly text: string }[]): Reachable {
-  const textOf = (path: string) => files.find((each) => each.path === path)?.text;
-  const [certificate] = factsIn(textOf(API_SERVER_CERTIFICATE));
-  const known = textOf(ENDPOINTS_FILE);
-  return {
-    names: namesOf(certificate?.sans ?? []),
-    endpoints: known === undefined ? undefined : parseEndpoints(known),
-  };
-}
-
-/** The names of a certificate in a canonical form. */
-export function namesOf(sans: readonly string[]): readonly string[] {
-  return sans.map((san) => canonicalHost(hostIn(san)));
-}
-
-/** Whether a certificate with these names is valid for a host. */
-export function isFor(names: readonly string[], host: string): boolean {
-  const name = canonicalHost(host);
-  if (names.includes(name)) return true;
-
-  const isDnsName = canonicalAddress(host) === undefined;
-  // a wildcard matches exactly one label (RFC 6125 section 6.4.3)
-  return isDnsName && names.includes(name.replace(/^[^.]+/, '*'));
 }
 
 /**

@@ -4,14 +4,14 @@ import { openEtcd } from '../../clients/etcd-client.ts';
 import { type HttpClient, type LeafOptions, servedLeaf } from '../../clients/https-client.ts';
 import { forwardToPod, type PortForward } from '../../clients/port-forward.ts';
 import { ignoreProbeError } from '../../clients/probe-error.ts';
-import { makeRunDir, removeRunDir } from '../../machines/run-program.ts';
 import type { NodeFiles } from '../../node-files/node-files.ts';
 import type { Pki } from '../../pki/pki.ts';
+import { nodeEndpoints } from '../../render/manifests/process.ts';
+import { nameOnNode } from '../../render/static-pods/static-pod.ts';
 import { BootstrapError } from '../../util/errors.ts';
-import { nodeEndpoints } from '../components/process.ts';
+import { makeRunDir, removeRunDir } from '../../util/run-program.ts';
 import { credentials } from '../connect/find-api.ts';
 import { manifestsOf } from '../pods/desired.ts';
-import { nameOnNode } from '../pods/manifest.ts';
 import { etcdReport, type MemberReport } from './etcd-report.ts';
 
 /**

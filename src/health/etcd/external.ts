@@ -3,8 +3,8 @@ import { ProbeError } from '../../clients/probe-error.ts';
 import type { Cluster } from '../../config/cluster.ts';
 import { isAddress, parseEtcdUrl } from '../../kubernetes/values/addresses.ts';
 import type { Certificate } from '../../pki/x509/certificate.ts';
+import { type ExternalEtcdFile, externalEtcdFiles } from '../../render/credentials/external-etcd.ts';
 import { BootstrapError } from '../../util/errors.ts';
-import { type ExternalEtcdFile, externalEtcdFiles } from '../certificates/external-etcd.ts';
 import type { NodeClient } from '../connect/node-client.ts';
 
 /** What is known about an external etcd without its client key. */

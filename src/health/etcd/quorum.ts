@@ -175,9 +175,6 @@ function disagreementsOf(reports: readonly MemberReport[], list: readonly EtcdMe
  */
 export const MAX_LAG_ENTRIES = 1000;
 
-/** The default size limit of the database in bytes (etcd, server/storage/quota.go). */
-export const DEFAULT_QUOTA = 2 * 1024 ** 3;
-
 /** The alarm of a database that has reached its quota. */
 export const NO_SPACE = 'NOSPACE';
 

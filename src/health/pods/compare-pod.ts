@@ -1,6 +1,7 @@
+import { nameOnNode } from '../../render/static-pods/static-pod.ts';
 import { count, listed, oneLine } from '../../util/text.ts';
 import type { ReachedNode } from '../state/node-state.ts';
-import { digestIn, nameOnNode } from './manifest.ts';
+import { digestIn } from './manifest.ts';
 import type { MirrorPod } from './mirror-pod.ts';
 import type { DeclaredPod, MirrorsSeen, ObservedPods } from './observe.ts';
 import { isOfStart, lastKubeletError, lastMessage } from './problems.ts';

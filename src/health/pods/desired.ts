@@ -1,11 +1,12 @@
+import { flagsInDropIn } from '../../changes/running.ts';
 import { readManifest } from '../../kubernetes/api/manifest.ts';
-import { kubeletFlagsOf, unitCommand } from '../../kubernetes/kubelet/kubelet-unit.ts';
 import type { KubeletSetup } from '../../kubernetes/kubelet/pod-state.ts';
 import type { NodeFiles } from '../../node-files/node-files.ts';
 import { KUBELET_CONFIG, KUBELET_DROP_IN, PORTS } from '../../render/layout.ts';
+import type { ManifestText } from '../../render/manifests/process.ts';
+import { nameOnNode } from '../../render/static-pods/static-pod.ts';
 import { below, type JsonMap } from '../../util/json.ts';
-import type { ManifestText } from '../components/process.ts';
-import { type ManifestPod, manifestPod, nameOnNode } from './manifest.ts';
+import { type ManifestPod, manifestPod } from './manifest.ts';
 
 export function manifestsOf({ files }: NodeFiles): readonly ManifestText[] {
   return files
@@ -26,9 +27,6 @@ export function kubeletConfigIn({ files }: NodeFiles): JsonMap | undefined {
   const file = files.find(({ path }) => path === KUBELET_CONFIG);
   return file && readManifest(file.content);
 }
-
-export const flagsInDropIn = (content: Buffer | undefined): KubeletSetup['kubeletFlags'] =>
-  content && kubeletFlagsOf(unitCommand(new Map([[KUBELET_DROP_IN, content.toString()]])));
 
 export const kubeletSetupIn = (fileSet: NodeFiles): KubeletSetup => ({
   kubelet: kubeletConfigIn(fileSet),

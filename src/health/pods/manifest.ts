@@ -1,5 +1,5 @@
 import { MANIFEST_DIGEST } from '../../render/manifests/stamp.ts';
-import { podNameOf } from '../../render/static-pods/static-pod.ts';
+import { nameOnNode, podNameOf } from '../../render/static-pods/static-pod.ts';
 import { below, type Json, type JsonMap, listAt, textAt } from '../../util/json.ts';
 
 /** The pod that a manifest declares: `etcd`, `default/static-web`. */
@@ -7,11 +7,6 @@ export function podNameIn(manifest: JsonMap): string | undefined {
   const name = textAt(manifest, 'metadata', 'name');
   // the kubelet fills in `default` (pkg/kubelet/config/common.go)
   return name ? podNameOf(textAt(manifest, 'metadata', 'namespace') || 'default', name) : undefined;
-}
-
-/** The name of a static pod in the container runtime and the API (pkg/kubelet/config/common.go, generatePodName): `etcd-cp1`. */
-export function nameOnNode(pod: string, node: string): string {
-  return `${pod}-${node.toLowerCase()}`;
 }
 
 /** The reverse of `nameOnNode`; undefined if the name does not end with that of the node. */

@@ -7,7 +7,7 @@ import type { NodeAgent } from '../../machines/agent.ts';
 import type { NodeFiles } from '../../node-files/node-files.ts';
 import { MANIFESTS, type ServedNode } from '../../render/layout.ts';
 import { podsOfSource } from '../../render/static-pods/plan-static-pods.ts';
-import { manifestFile, podNameOf, stoppedFile } from '../../render/static-pods/static-pod.ts';
+import { manifestFile, nameOnNode, podNameOf, stoppedFile } from '../../render/static-pods/static-pod.ts';
 import type { Located } from '../../util/errors.ts';
 import { errorText } from '../../util/errors.ts';
 import type { JsonMap } from '../../util/json.ts';
@@ -21,7 +21,7 @@ import {
   readNodeState,
   readNodeStates,
 } from '../state/node-state.ts';
-import { type ManifestPod, manifestPod, nameOnNode, podNameIn } from './manifest.ts';
+import { type ManifestPod, manifestPod, podNameIn } from './manifest.ts';
 import { type MirrorPod, mirrorEntry } from './mirror-pod.ts';
 import { REJECTION_LINES } from './rejections.ts';
 import type { DesiredPods } from './state.ts';

@@ -1,6 +1,6 @@
 import type { RuntimePod } from '../../machines/runtime-pods.ts';
 import { MANIFESTS, POD_SERVER_CA, STOPPED_PODS } from '../../render/layout.ts';
-import { manifestFile, podNameOf, podOfFile, stoppedFile } from '../../render/static-pods/static-pod.ts';
+import { manifestFile, nameOnNode, podNameOf, podOfFile, stoppedFile } from '../../render/static-pods/static-pod.ts';
 import { groupByKey, listed, oneLine } from '../../util/text.ts';
 import type { ClusterProblem } from '../causes/problem.ts';
 import { isReached, type ManifestSeen, type NodeState, type ReachedNode } from '../state/node-state.ts';
@@ -13,7 +13,7 @@ import {
   problem,
   type Source,
 } from './compare-pod.ts';
-import { digestIn, manifestPod, nameOnNode, withoutNodeSuffix } from './manifest.ts';
+import { digestIn, manifestPod, withoutNodeSuffix } from './manifest.ts';
 import type { MirrorPod } from './mirror-pod.ts';
 import { type DeclaredPod, fileDigestsOn, type MirrorsSeen, type ObservedPods, runOf } from './observe.ts';
 import { instancesOf, type PodVerdict } from './verdict.ts';

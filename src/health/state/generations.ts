@@ -4,7 +4,6 @@ import type { ConfigMap } from '../../kubernetes/api/objects.ts';
 import { PATHS } from '../../kubernetes/api/objects.ts';
 import type { NodeAgent } from '../../machines/agent.ts';
 import { REVISIONS } from '../../machines/revisions.ts';
-import type { AuthorityName } from '../../pki/pki.ts';
 import {
   authoritiesIn,
   compareGenerations,
@@ -21,18 +20,19 @@ import { type Certificate, certificatesIn } from '../../pki/x509/certificate.ts'
 import { PemError, unlessDamaged } from '../../pki/x509/pem-blocks.ts';
 import { BACKDATED_MS } from '../../pki/x509/x509.ts';
 import type { ClusterObject } from '../../render/cluster/object.ts';
-import { ENCRYPTION_PROVIDERS, ETCD_PKI, PKI } from '../../render/layout.ts';
+import {
+  BUNDLES,
+  NODE_GENERATIONS_FILE,
+  RECORD_PATHS,
+  TOKEN_KEYS,
+  TRUST_PATHS,
+} from '../../render/credentials/trust-paths.ts';
+import { ENCRYPTION_PROVIDERS, PKI } from '../../render/layout.ts';
 import { nothingChanged } from '../../util/changed.ts';
 import { BootstrapError, unlessRejected } from '../../util/errors.ts';
 import { HOUR_MS } from '../../util/time-units.ts';
 import { readReachable } from '../connect/managed-node.ts';
 import { findNewerTrust, newerTrustText, type TrustedKey, type TrustedKeys } from './newer-trust.ts';
-
-/**
- * A generation records one change of the cluster's CAs or keys. The cluster directory, the nodes and the API each keep the list of
- * generations, which shows whether a copy of the directory is out of date. This is the file on a node (templates/node/node.sh).
- */
-const NODE_GENERATIONS_FILE = '/var/lib/bootstrap/generations';
 
 /** The trusted CAs and keys according to the cluster directory. */
 export interface DirectoryTrust {
@@ -264,21 +264,7 @@ export function rejectOutdatedDirectory(outdated: OutdatedDirectory | undefined,
   });
 }
 
-/** CA bundles on a node, including kubeadm's; none contain keys. */
-const BUNDLES: readonly (readonly [AuthorityName, string])[] = [
-  ['kubernetes', `${PKI}/ca-bundle.crt`],
-  ['kubernetes', `${PKI}/ca.crt`],
-  ['etcd', `${ETCD_PKI}/ca-bundle.crt`],
-  ['etcd', `${ETCD_PKI}/ca.crt`],
-  ['front-proxy', `${PKI}/front-proxy-ca-bundle.crt`],
-  ['front-proxy', `${PKI}/front-proxy-ca.crt`],
-];
-const TOKEN_KEYS = `${PKI}/sa.pub`;
 const SIGNING = { certificate: `${PKI}/ca.crt`, key: `${PKI}/ca.key` } as const;
-
-const TRUST_PATHS: readonly string[] = [...BUNDLES.map(([, path]) => path), TOKEN_KEYS, ENCRYPTION_PROVIDERS];
-
-export const RECORD_PATHS: readonly string[] = [NODE_GENERATIONS_FILE, ...TRUST_PATHS];
 
 /** The trusted CAs and keys in these files. Damaged files are ignored. */
 function trustIn(contentOf: (path: string) => Buffer | undefined): Trust {

@@ -1,9 +1,9 @@
 import { existsSync, readdirSync } from 'node:fs';
 import { join } from 'node:path';
+import { isFor, reachableBy } from '../../changes/reachable.ts';
 import type { Cluster } from '../../config/cluster.ts';
 import { readYaml } from '../../config/read/read-yaml.ts';
 import { asList, asText, at } from '../../config/tree.ts';
-import { isFor, reachableBy } from '../../health/endpoints/report.ts';
 import { isEncrypted } from '../../pki/age/keys.ts';
 import { AUTHORITY_PATHS } from '../../pki/inventory.ts';
 import { authoritiesIn, tokenKeysIn } from '../../pki/records/generation.ts';

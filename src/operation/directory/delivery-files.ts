@@ -1,5 +1,6 @@
 import { existsSync, readdirSync, readFileSync } from 'node:fs';
 import { join } from 'node:path';
+import { comparedPaths, readerOf } from '../../changes/settings.ts';
 import { allNodes } from '../../config/cluster.ts';
 import type { NodeFile, NodeFiles } from '../../node-files/node-files.ts';
 import { effectWord, inPlacingOrder } from '../../node-files/revision-index.ts';
@@ -9,7 +10,6 @@ import { openPlainStore } from '../../pki/store.ts';
 import { DELIVERY, renderedFile } from '../../publish/directory.ts';
 import { MANIFESTS } from '../../render/layout.ts';
 import { ROOT } from '../../render/node-files.ts';
-import { comparedPaths, readerOf } from '../../rollout/changes/settings.ts';
 import { hasAsset, RECIPES, readAsset } from '../../util/assets.ts';
 import { makeDirectory, removeFiles, writeFilesAtomic } from '../../util/atomic-file.ts';
 import { shellQuoted } from '../../util/posix-quote.ts';

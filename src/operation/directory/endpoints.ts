@@ -1,7 +1,7 @@
 import { existsSync, rmSync } from 'node:fs';
 import { join } from 'node:path';
+import { isFor, reachableBy } from '../../changes/reachable.ts';
 import type { Cluster } from '../../config/cluster.ts';
-import { isFor, reachableBy } from '../../health/endpoints/report.ts';
 import { formatHostPort, type HostPort, parseEndpoint } from '../../kubernetes/values/addresses.ts';
 import {
   ENDPOINTS,

@@ -1,7 +1,7 @@
 import { existsSync, readdirSync, readFileSync, statSync } from 'node:fs';
 import { join } from 'node:path';
+import { withCertificates } from '../../changes/renewal.ts';
 import { allNodes, type Cluster } from '../../config/cluster.ts';
-import { findExpiring, warnOfExpiredExternalCas } from '../../health/certificates/expiring.ts';
 import { makeNodeFiles, type NodeFiles } from '../../node-files/node-files.ts';
 import { isEncrypted } from '../../pki/age/keys.ts';
 import type { Pki } from '../../pki/pki.ts';
@@ -14,9 +14,9 @@ import {
   wasRendered,
   writeDirectory,
 } from '../../publish/directory.ts';
+import { findExpiring, warnOfExpiredExternalCas } from '../../render/credentials/expiring.ts';
 import { clusterKubeconfigs, renderCluster } from '../../render/render.ts';
 import { apiPlace, hasApi } from '../../render/view/common.ts';
-import { withCertificates } from '../../rollout/renewed-files.ts';
 import { type AtomicFile, removeStaleTemps, writeFilesAtomic } from '../../util/atomic-file.ts';
 import { BootstrapError, type Diagnostic, errorAt, warningAt } from '../../util/errors.ts';
 import { listed } from '../../util/text.ts';

@@ -1,22 +1,22 @@
 import { existsSync, rmSync } from 'node:fs';
 import { join } from 'node:path';
-import { allNodes } from '../../config/cluster.ts';
-import type { NodeFiles } from '../../node-files/node-files.ts';
-import { readStored } from '../../pki/store.ts';
-import { INSTALLED, recordedObjects, renderedFile, wasRendered } from '../../publish/directory.ts';
-import { manifestPath } from '../../render/draft-node.ts';
-import { renderedObjectRejections, subnetRejections } from '../../rollout/changes/network.ts';
-import { findKeyFile, type OwnKeys } from '../../rollout/changes/own-keys.ts';
-import type { Rejection } from '../../rollout/changes/rejection.ts';
-import { apiServerFlag } from '../../rollout/changes/releases.ts';
-import { type NodeSettings, readerOf, readSettings } from '../../rollout/changes/settings.ts';
-import { targetMinor } from '../../rollout/changes/versions.ts';
+import { renderedObjectRejections, subnetRejections } from '../../changes/network.ts';
+import { findKeyFile, type OwnKeys } from '../../changes/own-keys.ts';
+import type { Rejection } from '../../changes/rejection.ts';
+import { apiServerFlag } from '../../changes/releases.ts';
+import { type NodeSettings, readerOf, readSettings } from '../../changes/settings.ts';
+import { targetMinor } from '../../changes/versions.ts';
 import {
   asProcessChange,
   type FileComparison,
   findEtcdSteps,
   findHarmfulChanges,
-} from '../../rollout/changes/without-apply.ts';
+} from '../../changes/without-apply.ts';
+import { allNodes } from '../../config/cluster.ts';
+import type { NodeFiles } from '../../node-files/node-files.ts';
+import { readStored } from '../../pki/store.ts';
+import { INSTALLED, recordedObjects, renderedFile, wasRendered } from '../../publish/directory.ts';
+import { manifestPath } from '../../render/draft-node.ts';
 import { writeFileAtomic } from '../../util/atomic-file.ts';
 import { below, isMap, type Json, listAt, parseJson, textAt } from '../../util/json.ts';
 import type { RenderedCluster } from '../cluster-directory.ts';

@@ -1,12 +1,12 @@
+import { isOfPki } from '../../changes/renewal.ts';
 import { allNodes } from '../../config/cluster.ts';
-import { findMountingPods, restartCommandOf } from '../../health/pods/mounting-pods.ts';
 import type { PkiChange } from '../../pki/ensure.ts';
 import { pkiInventory } from '../../pki/inventory.ts';
 import { readJournal } from '../../pki/rotation/overlay.ts';
 import { openPlainStore } from '../../pki/store.ts';
 import type { DirectoryPlan } from '../../publish/directory.ts';
 import { ADMIN_KUBECONFIG } from '../../render/node-files.ts';
-import { isOfPki } from '../../rollout/renewed-files.ts';
+import { findMountingPods, restartCommandOf } from '../../render/static-pods/mounting-pods.ts';
 import type { Diagnostic } from '../../util/errors.ts';
 import { groupByKey, listed } from '../../util/text.ts';
 import type { ClusterDirectory } from '../cluster-directory.ts';

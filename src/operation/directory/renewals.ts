@@ -1,5 +1,4 @@
 import { allNodes } from '../../config/cluster.ts';
-import { selfRotatingKubelets } from '../../health/certificates/inventory.ts';
 import { lifeState } from '../../pki/checks/life.ts';
 import {
   type ReplacedCertificate,
@@ -10,7 +9,7 @@ import {
 import { JOURNAL } from '../../pki/rotation/journal.ts';
 import type { PkiFile, PkiStore } from '../../pki/store.ts';
 import { type Certificate, certificatesIn } from '../../pki/x509/certificate.ts';
-import { draftCluster } from '../../render/draft-node.ts';
+import { draftCluster, selfRotatingKubelets } from '../../render/draft-node.ts';
 import { DAY_MS } from '../../util/time-units.ts';
 import type { CheckedCluster } from '../load-cluster.ts';
 

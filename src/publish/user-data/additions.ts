@@ -5,11 +5,15 @@ import {
   supportedWith,
   unsupportedContainerd,
 } from '../../kubernetes/versions/containerd-releases.ts';
-import { fallbackArguments } from '../../machines/packages.ts';
 import { type Generation, generationsText } from '../../pki/records/generation.ts';
 import { KUBELET_DROP_IN, NODE_STATE } from '../../render/layout.ts';
 import { proxyExport } from '../../render/machine/containerd.ts';
-import { FLEX_VOLUME_HINT, needsWritableUsr, usesContainerd } from '../../render/machine/machine-options.ts';
+import {
+  FLEX_VOLUME_HINT,
+  fallbackArguments,
+  needsWritableUsr,
+  usesContainerd,
+} from '../../render/machine/machine-options.ts';
 import { type Diagnostic, warning } from '../../util/errors.ts';
 import { posixQuoted } from '../../util/posix-quote.ts';
 import type { Format } from './encode.ts';

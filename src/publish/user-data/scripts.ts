@@ -1,6 +1,6 @@
 import { join } from 'node:path';
-import { onlyFunctions, readScript } from '../../machines/node-script.ts';
 import { getOrCreate } from '../../util/cache.ts';
+import { onlyFunctions, readScript } from '../../util/shell-script.ts';
 
 /**
  * `readable`: files as text, and scripts with their lines and comments. `packed`: one compressed payload, and minified scripts.

@@ -4,7 +4,7 @@ import { familyOf } from '../../kubernetes/values/addresses.ts';
 import type { BootstrapError } from '../../util/errors.ts';
 import { isMap, type JsonMap, mapOf } from '../../util/json.ts';
 import { machinesPlace } from '../view/common.ts';
-import type { AddonObject } from './addons.ts';
+import type { Addon, AddonObject } from './addons.ts';
 
 /** A chart with its values, and with its archive in the cluster directory. */
 export interface LoadedChart extends Chart {
@@ -73,3 +73,20 @@ export function ciliumValues(cluster: Cluster): JsonMap {
     ...(allNodes(cluster).length === 1 && { operator: { replicas: 1 } }),
   };
 }
+
+/** The files in `addons/` of the cluster directory, and the charts of the cluster file. */
+export interface OwnAddons {
+  /** Loaded on first use, since they may be megabytes. Undefined if the directory is missing or empty. */
+  readonly addons: () => readonly Addon[] | undefined;
+  readonly charts: () => readonly LoadedChart[];
+  /** Downloads missing archives, and runs Helm. */
+  readonly renderCharts: () => Promise<readonly RenderedChart[]>;
+  /** Whether to delete this object or release, which is in no file. */
+  readonly prunes: (object: string) => boolean;
+}
+
+/** Encrypted files that were not decrypted. */
+export const lockedFiles = ({ addons, charts }: OwnAddons): readonly string[] => [
+  ...(addons() ?? []).flatMap(({ locked }) => locked ?? []),
+  ...charts().flatMap(({ locked }) => locked),
+];

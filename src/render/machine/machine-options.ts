@@ -1,4 +1,4 @@
-import type { Cluster, ClusterNode } from '../../config/cluster.ts';
+import type { Cluster, ClusterNode, FallbackRepositories } from '../../config/cluster.ts';
 import { FLEX_VOLUME, minorFacts } from '../../kubernetes/versions/facts.ts';
 import { below } from '../../util/json.ts';
 import { argValue } from '../manifests/flag-use.ts';
@@ -72,3 +72,7 @@ export function needsWritableUsr({ version }: Cluster, node: ClusterNode): boole
 }
 
 export const FLEX_VOLUME_HINT = `set spec.controllerManager.extraArgs.${FLEX_VOLUME.flag} to /var/lib/kubelet/volumeplugins`;
+
+/** The last arguments of the verbs `prepare-repository` and `collect`. */
+export const fallbackArguments = (fallback: FallbackRepositories | undefined): readonly string[] =>
+  fallback ? [fallback.dnf, fallback.apt, fallback.minimum, fallback.choices.join(' ')] : [];

@@ -72,3 +72,8 @@ function annotated(pod: JsonMap, name: string, value: string | undefined): JsonM
     metadata: withEntries(metadata, { annotations: withEntries(annotations, { [name]: value }) }),
   });
 }
+
+const DIGESTS = new RegExp(`^(\\s*(?:${INPUTS_DIGEST}|${MANIFEST_DIGEST}): )"?[0-9a-f]{64}"?$`, 'gm');
+
+/** Digests are meaningless to readers, and differ between nodes. */
+export const withoutDigests = (text: string): string => text.replace(DIGESTS, '$1…');

@@ -81,3 +81,8 @@ export function asKubernetesReads(tree: Tree): Tree {
   const isOctal = typeof tree.value === 'number' && /^[-+]?0[0-7]+$/.test(tree.source);
   return isOctal ? { ...tree, value: Number.parseInt(tree.source, 8) } : tree;
 }
+
+/** The name of a static pod in the container runtime and the API (pkg/kubelet/config/common.go, generatePodName): `etcd-cp1`. */
+export function nameOnNode(pod: string, node: string): string {
+  return `${pod}-${node.toLowerCase()}`;
+}

@@ -1,8 +1,9 @@
-import { type HelmRelease, hasHelm, listRevisions } from '../../clients/helm.ts';
+import { type HelmRelease, listRevisions } from '../../clients/helm.ts';
 import { type AddonRecord, warningEvents, workloadKind } from '../../health/checks/addons.ts';
 import { type RenderedChart, releaseName } from '../../render/cluster/charts.ts';
 import type { ClusterObject } from '../../render/cluster/object.ts';
 import { BootstrapError, errorText, isTimeout } from '../../util/errors.ts';
+import { hasHelm } from '../../util/run-helm.ts';
 import { withoutSecrets } from '../../util/secret.ts';
 import { listed } from '../../util/text.ts';
 import type { ObjectChange } from '../plan/types.ts';

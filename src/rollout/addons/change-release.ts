@@ -5,7 +5,7 @@ import {
   listRevisions,
   type ReleaseRef,
   readRelease,
-  runHelm,
+  runHelmOnCluster,
 } from '../../clients/helm.ts';
 import type { HelmGuard } from '../../clients/helm-proxy.ts';
 import { type ApiObject, PATHS } from '../../kubernetes/api/objects.ts';
@@ -163,14 +163,14 @@ export async function runRollback(
   const guard = { ...guardFor(run, releaseName(chart), spared.flat()), hidden };
 
   const args = ['rollback', release, String(target.version), `--namespace=${namespace}`, timeoutOf(run)];
-  await runHelm([...args, ...(await clientSide())], { what, api, guard, secrets, signal });
+  await runHelmOnCluster([...args, ...(await clientSide())], { what, api, guard, secrets, signal });
 }
 
 export async function runUninstall(run: AddonsRun, ref: ReleaseRef, removed: readonly Removal[]): Promise<void> {
   const { api, signal } = run;
   const what = releaseName(ref);
   const guard = guardFor(run, what, await handOverAndListSpared(run, removed));
-  await runHelm(['uninstall', ref.release, `--namespace=${ref.namespace}`, timeoutOf(run)], {
+  await runHelmOnCluster(['uninstall', ref.release, `--namespace=${ref.namespace}`, timeoutOf(run)], {
     what,
     api,
     guard,

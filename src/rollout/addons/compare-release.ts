@@ -1,6 +1,6 @@
 import { type ApiClient, bodyOf, isSuccess } from '../../clients/api-client.ts';
 import { type ObjectApi, readObject, retryFor } from '../../clients/api-retry.ts';
-import { clientSide, type HelmRelease, listRevisions, runHelm } from '../../clients/helm.ts';
+import { clientSide, type HelmRelease, listRevisions, runHelmOnCluster } from '../../clients/helm.ts';
 import type { HelmGuard } from '../../clients/helm-proxy.ts';
 import { type ApiObject, isTerminating } from '../../kubernetes/api/objects.ts';
 import { type AddonObject, isDefinition, isHook, readAddon } from '../../render/cluster/addons.ts';
@@ -38,7 +38,9 @@ export async function upgradeRelease(
     ...(await clientSide()),
     change?.timeoutOption ?? '--dry-run=server',
   ];
-  return JSON.parse(await runHelm(args, { what, api, guard: change?.guard, values, secrets, signal })) as HelmRelease;
+  return JSON.parse(
+    await runHelmOnCluster(args, { what, api, guard: change?.guard, values, secrets, signal }),
+  ) as HelmRelease;
 }
 
 /** Parses a manifest, if necessary, and resolves its objects with API discovery. Objects of unknown kinds get no `resource`. */

@@ -2,7 +2,13 @@ import type { ApiClient, ReadingApi } from '../../clients/api-client.ts';
 import { retryFor } from '../../clients/api-retry.ts';
 import { type AddonRecord, readAddonInventory, unreadyIn } from '../../health/checks/addons.ts';
 import type { Addon, AddonObject } from '../../render/cluster/addons.ts';
-import { type LoadedChart, type RenderedChart, releaseName } from '../../render/cluster/charts.ts';
+import {
+  type LoadedChart,
+  lockedFiles,
+  type OwnAddons,
+  type RenderedChart,
+  releaseName,
+} from '../../render/cluster/charts.ts';
 import { type ClusterObject, objectName } from '../../render/cluster/object.ts';
 import { mapConcurrent } from '../../util/concurrency.ts';
 import { BootstrapError } from '../../util/errors.ts';
@@ -26,16 +32,6 @@ import { releaseObjects } from './compare-release.ts';
 import { notCompared, planByDigest, planRelease, planReleaseObjects, planUninstalls } from './plan-charts.ts';
 import { keptObjectWarning, openProtection } from './protected-objects.ts';
 import { isUpgrade, needsHelm, releaseState, runsHelm } from './release-state.ts';
-
-/** The files in `addons/` of the cluster directory, and the charts of the cluster file. */
-export interface OwnAddons {
-  /** Loaded on first use, since they may be megabytes. Undefined if the directory is missing or empty. */
-  readonly addons: () => readonly Addon[] | undefined;
-  readonly charts: () => readonly LoadedChart[];
-  /** Downloads missing archives, and runs Helm. */
-  readonly renderCharts: () => Promise<readonly RenderedChart[]>;
-  readonly prunes: DesiredAddons['prunes'];
-}
 
 /**
  * Rejects objects that bootstrap manages itself, or that a file and a chart both contain: they would overwrite each other's fields.
@@ -190,12 +186,6 @@ function unchangedChart(chart: LoadedChart, record: AddonRecord | undefined, isU
   if (isHandover) return changeOf(releaseName(chart), ['updates']);
   return changeOf(releaseName(chart), isUnready ? AWAITED : []);
 }
-
-/** Encrypted files that were not decrypted. */
-export const lockedFiles = ({ addons, charts }: OwnAddons): readonly string[] => [
-  ...(addons() ?? []).flatMap(({ locked }) => locked ?? []),
-  ...charts().flatMap(({ locked }) => locked),
-];
 
 /** Seconds of retries that all objects share. With a broken webhook, a separate limit would be used up once per object. */
 const COMPARE_SECONDS = 10;

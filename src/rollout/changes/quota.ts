@@ -1,20 +1,13 @@
-import { etcdSetting } from '../../health/components/process.ts';
-import { DEFAULT_QUOTA, NO_SPACE } from '../../health/etcd/quorum.ts';
+import { quotaOf } from '../../changes/etcd.ts';
+import type { Rejection, Rule } from '../../changes/rejection.ts';
+import type { Running } from '../../changes/running.ts';
+import { NO_SPACE } from '../../health/etcd/quorum.ts';
 import { bytesInWords } from '../../util/text.ts';
 import type { ClusterView } from '../control-plane/observer.ts';
-import type { Rejection, Rule } from './rejection.ts';
-import type { Running } from './running.ts';
-
-/** The quota of etcd in bytes. A negative setting disables the quota (etcd, server/storage/quota.go). */
-export function quotaOf({ processes }: Running): number {
-  const etcd = processes.get('etcd');
-  const setting = etcd && etcdSetting(etcd, 'quota-backend-bytes');
-  const quota = Number(setting) || DEFAULT_QUOTA;
-  return quota < 0 ? Number.POSITIVE_INFINITY : quota;
-}
+import type { ClusterChange } from './cluster-change.ts';
 
 /** One member that exceeds its quota stops the writes of all. */
-export const etcdQuota: Rule = ({ controlPlane, etcd }) =>
+export const etcdQuota: Rule<ClusterChange> = ({ controlPlane, etcd }) =>
   controlPlane.flatMap(({ node, now, wanted }) => {
     if (quotaOf(wanted) === quotaOf(now)) return [];
 

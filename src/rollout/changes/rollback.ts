@@ -1,11 +1,11 @@
+import { findKeyFile, findKeyFileToKeep, findLostKeys } from '../../changes/own-keys.ts';
+import { apiServerFlag, runsApiServer } from '../../changes/releases.ts';
+import type { Running } from '../../changes/running.ts';
 import { parseGoBool } from '../../kubernetes/values/go-values.ts';
 import type { RollbackGuards } from '../../machines/rollback-guards.ts';
 import { IDENTITY } from '../../pki/secrets/encryption.ts';
-import { findKeyFile, findKeyFileToKeep, findLostKeys } from './own-keys.ts';
-import { rejectionsOf } from './reject-changes.ts';
-import type { ClusterChange } from './rejection.ts';
-import { apiServerFlag, runsApiServer } from './releases.ts';
-import type { Running } from './running.ts';
+import type { ClusterChange } from './cluster-change.ts';
+import { rejectionsOf } from './cluster-rules.ts';
 
 /** The return of one control-plane node from an unconfirmed revision. */
 interface NodeRollback {

@@ -1,12 +1,13 @@
+import type { AskingRule, Rule } from '../../changes/rejection.ts';
+import { minorSteps } from '../../changes/releases.ts';
+import { targetMinor } from '../../changes/versions.ts';
 import { seenIn } from '../../clients/probe-error.ts';
 import { deadWebhooks, removedApis, unreadableObjects } from '../../health/checks/upgrade-findings.ts';
 import { listed } from '../../util/text.ts';
-import type { AskingRule, ClusterChange, Rule } from './rejection.ts';
-import { minorSteps } from './releases.ts';
-import { targetMinor } from './versions.ts';
+import type { ClusterChange } from './cluster-change.ts';
 
 /** An alarm means that etcd rejects writes or has found corrupt data. It must be resolved before an upgrade. */
-export const noEtcdAlarms: Rule = (change) => {
+export const noEtcdAlarms: Rule<ClusterChange> = (change) => {
   if (targetMinor(change) === undefined && !minorSteps(change, 'etcd').length) return [];
 
   return change.etcd.members
@@ -19,7 +20,7 @@ export const noEtcdAlarms: Rule = (change) => {
 };
 
 /** Stored objects that the next minor version cannot read. */
-export const readableObjects: AskingRule = async (change) => {
+export const readableObjects: AskingRule<ClusterChange> = async (change) => {
   const nextMinor = targetMinor(change);
   if (nextMinor === undefined) return [];
   const api = await change.api();

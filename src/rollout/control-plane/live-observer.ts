@@ -3,7 +3,6 @@ import type { ApiClient } from '../../clients/api-client.ts';
 import { podsOn, watchObjects } from '../../clients/api-watch.ts';
 import { servedToClients } from '../../health/certificates/served.ts';
 import { healthFailure, kubeletProblem } from '../../health/components/component-health.ts';
-import { fileTexts, type ManifestText } from '../../health/components/process.ts';
 import type { ManagedNode } from '../../health/connect/managed-node.ts';
 import {
   type ComponentWithHealth,
@@ -24,6 +23,7 @@ import type { PodRun } from '../../machines/agent.ts';
 import { foundFile, makeNodeFiles, manifestEffect } from '../../node-files/node-files.ts';
 import { factsIn } from '../../pki/x509/facts.ts';
 import { COMPONENT_MANIFESTS, KUBELET_CONFIG, POD_COMPONENTS, type PodComponent } from '../../render/layout.ts';
+import { fileTexts, type ManifestText } from '../../render/manifests/process.ts';
 import { getOrCreate } from '../../util/cache.ts';
 import { BootstrapError, errorText, isTimeout } from '../../util/errors.ts';
 import { blame, type FailedCheck } from '../../util/failed-check.ts';

@@ -1,21 +1,16 @@
-import { etcdSetting, type Process } from '../../health/components/process.ts';
+import { type DesiredMember, desiredMembers, peerUrlsOf } from '../../changes/desired-members.ts';
 import { ETCD_MANIFEST, type ManagedNode } from '../../health/connect/managed-node.ts';
 import { type EtcdMemberView, quorumOf } from '../../health/etcd/quorum.ts';
 import { nodeFilesDigest } from '../../node-files/node-files.ts';
 import { joining, keepingFirstFlags } from '../../render/etcd/initial-cluster.ts';
 import { BootstrapError } from '../../util/errors.ts';
 import { listed } from '../../util/text.ts';
-import { runningWith } from '../changes/running.ts';
 import type { MemberChange } from '../plan/types.ts';
 import type { Survey } from '../survey.ts';
 import type { RolloutRequest } from './plan.ts';
 
 /** A control-plane node whose etcd member is not a voter yet. */
-export interface PendingMember {
-  readonly node: string;
-  readonly peerUrls: readonly string[];
-  /** In the format of `--initial-cluster`: `cp4=https://10.0.0.14:2380`. */
-  readonly entries: readonly string[];
+export interface PendingMember extends Omit<DesiredMember, 'name'> {
   /** Undefined if it has not been added yet. */
   readonly member: EtcdMemberView | undefined;
   /** The previous member of this node, or of another machine with this name, whose data is lost. */
@@ -120,24 +115,6 @@ export function movedMember(node: ManagedNode, members: readonly EtcdMemberView[
   // a single member has no peers
   return member && members.length > 1 && !isAt(member, own.peerUrls) ? { member, to: own.peerUrls } : undefined;
 }
-
-export type DesiredMember = Pick<PendingMember, 'node' | 'peerUrls' | 'entries'> & { readonly name: string };
-
-/** The desired etcd member of a node; none with an external etcd. */
-export function desiredMembers({
-  name: node,
-  fileSet,
-}: Pick<ManagedNode, 'name' | 'fileSet'>): readonly DesiredMember[] {
-  const etcd = runningWith(fileSet).processes.get('etcd');
-  if (!etcd) return [];
-
-  const name = etcdSetting(etcd, 'name') ?? node;
-  const peerUrls = peerUrlsOf(etcd);
-  return [{ node, name, peerUrls, entries: peerUrls.map((url) => `${name}=${url}`) }];
-}
-
-const peerUrlsOf = (etcd: Process): readonly string[] =>
-  (etcdSetting(etcd, 'initial-advertise-peer-urls') ?? '').split(',').map((url) => url.trim());
 
 const samePlaces = (one: readonly string[], other: readonly string[]) =>
   one.toSorted().join() === other.toSorted().join();

@@ -1,6 +1,6 @@
+import type { EtcdState } from '../../changes/rejection.ts';
 import { moveLeader } from '../../clients/etcd-client.ts';
 import type { HttpClient } from '../../clients/https-client.ts';
-import type { ManifestText } from '../../health/components/process.ts';
 import type { ManagedNode } from '../../health/connect/managed-node.ts';
 import {
   type EtcdView,
@@ -13,7 +13,7 @@ import {
 import { podStartErrors } from '../../health/pods/problems.ts';
 import type { ClusterState } from '../../health/state/cluster-state.ts';
 import { runtimeOf } from '../../health/state/node-state.ts';
-import type { Release } from '../../kubernetes/versions/version.ts';
+import type { ManifestText } from '../../render/manifests/process.ts';
 import { listed } from '../../util/text.ts';
 import type { Watch } from '../../util/wait.ts';
 import type { StepContext, StepExpectations } from '../step.ts';
@@ -23,20 +23,10 @@ import type { ReadinessInput } from './readiness.ts';
 export interface ClusterView {
   /** Nodes with a ready kube-apiserver. */
   readonly readyApis: ReadonlySet<string>;
-  readonly etcd: {
-    /** Nodes on which definitely no member runs. Other members that do not respond may be healthy but unreachable. */
-    readonly dead: ReadonlySet<string>;
+  readonly etcd: EtcdState & {
     /** Nodes on which a request to the member timed out. */
     readonly slow?: readonly string[];
-    /** Nodes whose member responds. */
-    readonly answering: ReadonlySet<string>;
-    /** Nodes whose member is a healthy voter in a cluster with a quorum. */
-    readonly healthy: ReadonlySet<string>;
     readonly leader: string | undefined;
-    /** Versions reported by the members, by node: `3.6.16`. */
-    readonly versions: ReadonlyMap<string, string>;
-    /** The cluster version, see `etcdClusterVersion`. */
-    readonly worksAs: Release | undefined;
     /** The member list of etcd; empty if no member returns it. */
     readonly members: EtcdView['members'];
     /** Why this node's member must not be stopped now; always empty with an external etcd. See `Gates` for the options. */

@@ -1,6 +1,7 @@
+import type { DesiredMember } from '../../changes/desired-members.ts';
 import { type EtcdMemberView, type EtcdView, quorumOf, reasonsNotToAdd } from '../../health/etcd/quorum.ts';
 import type { Replacement } from '../../pki/records/replacement.ts';
-import { type DesiredMember, isAt, isOf } from './members.ts';
+import { isAt, isOf } from './members.ts';
 
 /** What the decisions about replacing a machine without SSH are based on. */
 export interface ReplacementFacts {

@@ -1,8 +1,7 @@
+import { type Running, runningWith } from '../../changes/running.ts';
 import type { RollbackGuards } from '../../machines/rollback-guards.ts';
-import { loadOwnKeys } from '../changes/own-keys.ts';
-import type { ClusterChange } from '../changes/rejection.ts';
+import { type ClusterChange, loadOwnKeys } from '../changes/cluster-change.ts';
 import { judgeRollback } from '../changes/rollback.ts';
-import { type Running, runningWith } from '../changes/running.ts';
 import { hasActivationStarted } from '../step.ts';
 import { currentRevisionFiles, type PlannedNode } from '../survey.ts';
 

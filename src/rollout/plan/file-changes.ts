@@ -2,14 +2,13 @@ import type { UnifiedDiff } from '../../config/edit/unified-diff.ts';
 import { readManifest } from '../../kubernetes/api/manifest.ts';
 import { flagsIn, valuesByName, wordsOf } from '../../kubernetes/flags/command-line.ts';
 import type { FileFacts, PlanFacts } from '../../machines/node-facts.ts';
-import type { FileEffect, NodeFile, NodeFiles } from '../../node-files/node-files.ts';
+import { type FileEffect, type NodeFile, type NodeFiles, stateOf } from '../../node-files/node-files.ts';
 import { effectWord, type IndexEntry } from '../../node-files/revision-index.ts';
 import { factsIn } from '../../pki/x509/facts.ts';
-import { INPUTS_DIGEST, MANIFEST_DIGEST } from '../../render/manifests/stamp.ts';
+import { INPUTS_DIGEST, withoutDigests } from '../../render/manifests/stamp.ts';
 import { podOfFile } from '../../render/static-pods/static-pod.ts';
 import { below, isMap, type Json, type JsonMap, listAt, sameJson, textAt } from '../../util/json.ts';
 import { holdsKey } from '../../util/secret.ts';
-import { sha256 } from '../../util/sha256.ts';
 import { emitYaml } from '../../util/yaml-emit.ts';
 import type { FileChange, FileState } from './types.ts';
 
@@ -50,12 +49,6 @@ export function leftovers(fileSet: NodeFiles, facts: PlanFacts): readonly IndexE
   const wanted = new Set(fileSet.files.map((file) => file.path));
   return facts.index.filter(({ path }) => !wanted.has(path) && facts.files.has(path));
 }
-
-export const stateOf = (file: NodeFile): FileState => ({
-  sha256: file.sha256 ?? sha256(file.content),
-  mode: file.mode,
-  owner: file.owner,
-});
 
 /** The facts of a node with these files. The state of its kubelet and other files in the manifests directory are unknown. */
 export function factsOfFiles(files: readonly NodeFile[], { isKnown }: { isKnown: boolean }): PlanFacts {
@@ -156,8 +149,6 @@ function describeContent(
   return { sensitive: false, diff: areTexts ? diff(oldText, newText) : undefined };
 }
 
-const DIGESTS = new RegExp(`^(\\s*(?:${INPUTS_DIGEST}|${MANIFEST_DIGEST}): )"?[0-9a-f]{64}"?$`, 'gm');
-
 /** Undefined for binary files and for text that is not readable for people: keys, damaged certificates. */
 function shownText(content: Buffer): string | undefined {
   const text = content.toString('utf8');
@@ -165,9 +156,6 @@ function shownText(content: Buffer): string | undefined {
   if (text.includes('-----BEGIN ')) return undefined;
   return withoutDigests(text);
 }
-
-/** Digests are meaningless to readers, and differ between nodes. */
-export const withoutDigests = (text: string): string => text.replace(DIGESTS, '$1…');
 
 const seenState = ({ sha256, mode, owner }: FileFacts): FileState => ({ sha256, mode, owner });
 

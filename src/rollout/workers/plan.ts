@@ -1,11 +1,11 @@
+import { otherNode, otherRuntime } from '../../changes/node.ts';
+import { type Running, runningWith } from '../../changes/running.ts';
 import type { UnifiedDiff } from '../../config/edit/unified-diff.ts';
 import { ETCD_MANIFEST, readReachable, type WorkerNode } from '../../health/connect/managed-node.ts';
 import type { ClusterState } from '../../health/state/cluster-state.ts';
 import { KUBELET_CONFIG, KUBELET_KUBECONFIG } from '../../render/layout.ts';
 import { BootstrapError } from '../../util/errors.ts';
 import { sameJson } from '../../util/json.ts';
-import { otherNode, otherRuntime } from '../changes/node.ts';
-import { type Running, runningWith } from '../changes/running.ts';
 import { nodeChanges } from '../plan/has-changes.ts';
 import type { NodePlan } from '../plan/types.ts';
 import { hasActivationStarted } from '../step.ts';

@@ -1,7 +1,7 @@
+import { isOfPki } from '../../changes/renewal.ts';
 import type { NodeFiles } from '../../node-files/node-files.ts';
 import { allPlans } from '../../rollout/plan/has-changes.ts';
 import type { Plan } from '../../rollout/plan/types.ts';
-import { isOfPki } from '../../rollout/renewed-files.ts';
 import type { DesiredState } from '../desired/endpoints.ts';
 
 /**

@@ -1,3 +1,6 @@
+import type { Rejection } from '../../changes/rejection.ts';
+import { readerOf, readSettings } from '../../changes/settings.ts';
+import { findEtcdSteps, findMachineSteps, kubeletState } from '../../changes/without-apply.ts';
 import type { ApiView } from '../../health/state/through-api.ts';
 import { readManifest } from '../../kubernetes/api/manifest.ts';
 import { nodeNameOf, PATHS } from '../../kubernetes/api/objects.ts';
@@ -6,9 +9,6 @@ import type { CheckedCluster } from '../../operation/load-cluster.ts';
 import type { ReaderContext } from '../../operation/reader.ts';
 import { clusterObjects } from '../../render/cluster/cluster-objects.ts';
 import { objectName } from '../../render/cluster/object.ts';
-import type { Rejection } from '../../rollout/changes/rejection.ts';
-import { readerOf, readSettings } from '../../rollout/changes/settings.ts';
-import { findEtcdSteps, findMachineSteps, kubeletState } from '../../rollout/changes/without-apply.ts';
 import type { Plan } from '../../rollout/plan/types.ts';
 import { type Json, textAt } from '../../util/json.ts';
 

@@ -22,7 +22,8 @@ import {
   isEarlier,
   originIn,
 } from './instances.ts';
-import { makeFolderOf, SNAPSHOT_FOLDERS, takenAt } from './snapshot.ts';
+import { makeFolderOf, takenAt } from './snapshot.ts';
+import { SNAPSHOT_FOLDERS } from './snapshot-files.ts';
 
 export const isS3Url = (text = ''): boolean => text.startsWith('s3://');
 

@@ -19,7 +19,8 @@ import { inMemory, openPkiStore } from '../../pki/store.ts';
 import { nothingChanged } from '../../util/changed.ts';
 import { BootstrapError, systemErrorReason } from '../../util/errors.ts';
 import { unreadable } from '../encryption-status.ts';
-import { originOf, readNote, type SnapshotNote, snapshotsIn } from './snapshot.ts';
+import { originOf, readNote, type SnapshotNote } from './snapshot.ts';
+import { snapshotsIn } from './snapshot-files.ts';
 
 /** A snapshot that is damaged or belongs to another cluster. Callers may fall back to an older one. */
 export class UnusableSnapshot extends BootstrapError {

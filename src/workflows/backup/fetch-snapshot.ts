@@ -12,7 +12,8 @@ import { removeFiles } from '../../util/atomic-file.ts';
 import { BootstrapError } from '../../util/errors.ts';
 import { clusterIdOf, downloadSnapshot, isS3Url } from './bucket.ts';
 import { instanceOn, originText } from './instances.ts';
-import { SNAPSHOT_FOLDERS, snapshotEnding, timeInName, writeSnapshot } from './snapshot.ts';
+import { snapshotEnding, timeInName, writeSnapshot } from './snapshot.ts';
+import { SNAPSHOT_FOLDERS } from './snapshot-files.ts';
 
 /** Splits `NODE:/PATH`; undefined for a file or a URL. */
 export function parseNodePath(source: string): { readonly node: string; readonly path: string } | undefined {

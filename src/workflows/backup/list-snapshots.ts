@@ -7,7 +7,8 @@ import type { Run } from '../../operation/run.ts';
 import { BootstrapError } from '../../util/errors.ts';
 import { clusterIdOf, listBackups } from './bucket.ts';
 import { type Instance, originIn } from './instances.ts';
-import { originOf, readNote, snapshotsIn, takenAt } from './snapshot.ts';
+import { originOf, readNote, takenAt } from './snapshot.ts';
+import { snapshotsIn } from './snapshot-files.ts';
 
 type Reading = Pick<Run, 'signal' | 'step'>;
 

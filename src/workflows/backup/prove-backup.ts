@@ -1,11 +1,11 @@
 import { join } from 'node:path';
-import { makeRunDir, removeRunDir } from '../../machines/run-program.ts';
 import { type ClusterDirectory, type RenderedCluster, renderInMemory } from '../../operation/cluster-directory.ts';
 import { rejectLocked } from '../../operation/load-addons.ts';
 import type { Workspace } from '../../operation/load-cluster.ts';
 import type { Run } from '../../operation/run.ts';
 import { makeDirectory } from '../../util/atomic-file.ts';
 import { BootstrapError } from '../../util/errors.ts';
+import { makeRunDir, removeRunDir } from '../../util/run-program.ts';
 import { listed } from '../../util/text.ts';
 import { encryptsItself } from '../encryption-status.ts';
 import { type Backup, downloadTo, type Listing, listBackups, noSnapshotAt, snapshotsAt } from './bucket.ts';

@@ -11,7 +11,7 @@ import { notWrittenCorrectly, removeFiles, removeStaleTemps, streamFileAtomic } 
 import { BootstrapError, type Diagnostic, errorAt } from '../../util/errors.ts';
 import { convertFileError } from '../../util/file-error.ts';
 import { bytesInWords } from '../../util/text.ts';
-import { SNAPSHOT_FOLDERS, snapshotsIn } from './snapshot.ts';
+import { SNAPSHOT_FOLDERS, snapshotsIn } from './snapshot-files.ts';
 
 /** The result of encrypting or decrypting the snapshots in a cluster directory. */
 export interface SealedSnapshots {
@@ -20,16 +20,6 @@ export interface SealedSnapshots {
   /** Snapshots that were not changed, with the reason. */
   readonly failed: readonly Diagnostic[];
 }
-
-/** Unencrypted snapshots, judged by their content, as far as this user can read them. */
-export const plainSnapshots = (dir: string): readonly string[] =>
-  snapshotsIn(dir).filter((file) => {
-    try {
-      return !isAgeFile(file);
-    } catch {
-      return false;
-    }
-  });
 
 /**
  * Encrypts or decrypts the etcd snapshots in a cluster directory, like its keys. A snapshot is replaced only after the new file

@@ -1,5 +1,5 @@
 import { createHash } from 'node:crypto';
-import { existsSync, readdirSync, readFileSync } from 'node:fs';
+import { readdirSync, readFileSync } from 'node:fs';
 import { dirname, join } from 'node:path';
 import { etcdRead, readSnapshot } from '../../clients/etcd-client.ts';
 import type { HttpClient } from '../../clients/https-client.ts';
@@ -25,6 +25,7 @@ import { BootstrapError, errorTextOn } from '../../util/errors.ts';
 import { bytesInWords, isoSeconds } from '../../util/text.ts';
 import { withSlowHint } from '../../util/timeouts.ts';
 import { type BackupOrigin, type Instance, instanceOn, originIn } from './instances.ts';
+import { AUTOMATIC, ENDING, FOLDER } from './snapshot-files.ts';
 
 /** The JSON metadata next to a snapshot: its cluster, and what is needed to restore it. */
 export interface SnapshotNote {
@@ -69,21 +70,6 @@ interface SnapshotAccess {
   verify(node: string, snapshot: SnapshotFile): Promise<Verification>;
   instance(): Promise<Instance | null>;
 }
-
-/** Relative to the cluster directory. */
-const FOLDER = 'snapshots';
-/** For snapshots that are taken automatically before a change. */
-const AUTOMATIC = join(FOLDER, 'automatic');
-/** A snapshot may be encrypted. */
-const ENDING = /\.db(\.age)?$/;
-export const SNAPSHOT_FOLDERS = [FOLDER, AUTOMATIC] as const;
-
-/** Absolute paths of the snapshots in a cluster directory. With a different `ending`, their metadata files. */
-export const snapshotsIn = (dir: string, ending = ENDING): readonly string[] =>
-  SNAPSHOT_FOLDERS.map((folder) => join(dir, folder))
-    .filter((folder) => existsSync(folder))
-    .flatMap((folder) => readdirSync(folder).map((name) => join(folder, name)))
-    .filter((path) => ending.test(path));
 
 const KEPT_SNAPSHOTS = 5;
 

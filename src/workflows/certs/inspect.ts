@@ -1,10 +1,8 @@
 import { ignoreProbeError } from '../../clients/probe-error.ts';
-import { externalEtcdPaths, seenExternalCertificates } from '../../health/certificates/external-etcd.ts';
-import type { CertificateInventory } from '../../health/certificates/inventory.ts';
+import { type CertificateInventory, seenExternalCertificates } from '../../health/certificates/inventory.ts';
 import type { LiveInput } from '../../health/certificates/live.ts';
 import { allServed } from '../../health/certificates/served.ts';
 import { servedWithoutSsh } from '../../health/certificates/served-without-ssh.ts';
-import { fileTexts } from '../../health/components/process.ts';
 import type { ManagedNode } from '../../health/connect/managed-node.ts';
 import type { NodeClient } from '../../health/connect/node-client.ts';
 import { observeExternalEtcd } from '../../health/etcd/external.ts';
@@ -15,8 +13,10 @@ import { tryDirectApi } from '../../operation/api-fallback.ts';
 import { type StoredCertificates, withStoredCertificates } from '../../operation/open-cluster.ts';
 import { type ReaderInput, withReader } from '../../operation/reader.ts';
 import type { Run } from '../../operation/run.ts';
+import { externalEtcdPaths } from '../../render/credentials/external-etcd.ts';
 import { COMPONENT_MANIFESTS } from '../../render/layout.ts';
 import { kubeletListeners } from '../../render/machine/listeners.ts';
+import { fileTexts } from '../../render/manifests/process.ts';
 import { BootstrapError } from '../../util/errors.ts';
 import { sha256 } from '../../util/sha256.ts';
 

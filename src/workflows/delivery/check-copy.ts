@@ -1,7 +1,17 @@
 import { existsSync } from 'node:fs';
+import { subnetRejections } from '../../changes/network.ts';
+import { rejectAll } from '../../changes/reject-changes.ts';
+import { type NodeSettings, readSettings } from '../../changes/settings.ts';
+import {
+  asProcessChange,
+  type ComparedNode,
+  type FileComparison,
+  findEtcdSteps,
+  findHarmfulChanges,
+  findMachineSteps,
+} from '../../changes/without-apply.ts';
 import { openApi } from '../../clients/api-client.ts';
 import { servedCertificate } from '../../clients/https-client.ts';
-import { readKubeconfig } from '../../clients/kubeconfig.ts';
 import { ignoreProbeError, ProbeError } from '../../clients/probe-error.ts';
 import { type GenerationRecord, readApiRecord } from '../../health/state/generations.ts';
 import { type ApiView, lookThroughApi } from '../../health/state/through-api.ts';
@@ -9,6 +19,7 @@ import { readManifest } from '../../kubernetes/api/manifest.ts';
 import { CONTROL_PLANE_LIST } from '../../operation/directory/delivery-files.ts';
 import { markApplied } from '../../operation/directory/endpoints.ts';
 import { forgetInstalled } from '../../operation/directory/installed-settings.ts';
+import { readKubeconfig } from '../../operation/kubeconfig.ts';
 import type { Workspace } from '../../operation/load-cluster.ts';
 import type { Run } from '../../operation/run.ts';
 import { lifeState } from '../../pki/checks/life.ts';
@@ -18,17 +29,6 @@ import { certificatesIn, isIssuedBy } from '../../pki/x509/certificate.ts';
 import { factsIn } from '../../pki/x509/facts.ts';
 import { MANIFESTS, PKI } from '../../render/layout.ts';
 import { MANIFEST_DIGEST } from '../../render/manifests/stamp.ts';
-import { subnetRejections } from '../../rollout/changes/network.ts';
-import { rejectAll } from '../../rollout/changes/reject-changes.ts';
-import { type NodeSettings, readSettings } from '../../rollout/changes/settings.ts';
-import {
-  asProcessChange,
-  type ComparedNode,
-  type FileComparison,
-  findEtcdSteps,
-  findHarmfulChanges,
-  findMachineSteps,
-} from '../../rollout/changes/without-apply.ts';
 import { nothingChanged } from '../../util/changed.ts';
 import { BootstrapError } from '../../util/errors.ts';
 import { textAt } from '../../util/json.ts';

@@ -1,4 +1,5 @@
 import { join } from 'node:path';
+import { isOfPki } from '../../changes/renewal.ts';
 import type { NodeFiles } from '../../node-files/node-files.ts';
 import {
   type ClusterDirectory,
@@ -9,7 +10,6 @@ import { deliveryTexts, withContentsIn, writeDeliveryTexts } from '../../operati
 import { recordRenderedCopy } from '../../operation/key-copies.ts';
 import { prepareKeyDirectory } from '../../operation/key-directory.ts';
 import { DELIVERY, planDirectory, writeDirectory } from '../../publish/directory.ts';
-import { isOfPki } from '../../rollout/renewed-files.ts';
 import { BootstrapError } from '../../util/errors.ts';
 import { listed } from '../../util/text.ts';
 

@@ -1,3 +1,5 @@
+import type { Rejection } from '../../changes/rejection.ts';
+import type { ComparedNode } from '../../changes/without-apply.ts';
 import {
   findOutdatedDirectory,
   type GenerationRecord,
@@ -24,8 +26,6 @@ import { type Certificate, certificatesIn, isIssuedBy, joinPem } from '../../pki
 import { unlessDamaged } from '../../pki/x509/pem-blocks.ts';
 import { DELIVERY } from '../../publish/directory.ts';
 import { KUBELET_CONFIG, PKI } from '../../render/layout.ts';
-import type { Rejection } from '../../rollout/changes/rejection.ts';
-import type { ComparedNode } from '../../rollout/changes/without-apply.ts';
 import { listed } from '../../util/text.ts';
 import type { NodeReport } from './reports.ts';
 import type { DeliverySource } from './source.ts';

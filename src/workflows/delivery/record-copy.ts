@@ -1,4 +1,5 @@
-import { manifestPod, nameOnNode } from '../../health/pods/manifest.ts';
+import { RUNNING_PATHS } from '../../changes/running.ts';
+import { manifestPod } from '../../health/pods/manifest.ts';
 import { readManifest } from '../../kubernetes/api/manifest.ts';
 import { CONTROL_PLANE_LIST } from '../../operation/directory/delivery-files.ts';
 import type { Workspace } from '../../operation/load-cluster.ts';
@@ -7,7 +8,7 @@ import { NODE_LEAVES } from '../../pki/pki.ts';
 import { readReplaced } from '../../pki/records/undelivered.ts';
 import { openPlainStore, type PkiStore } from '../../pki/store.ts';
 import { certificatesIn } from '../../pki/x509/certificate.ts';
-import { RUNNING_PATHS } from '../../rollout/changes/running.ts';
+import { nameOnNode } from '../../render/static-pods/static-pod.ts';
 import { BootstrapError } from '../../util/errors.ts';
 import { listed } from '../../util/text.ts';
 import { recordDelivery } from '../certs/confirm-delivery.ts';

@@ -1,6 +1,6 @@
+import { type NodeSettings, readSettings } from '../../changes/settings.ts';
 import { type Certificate, certificatesIn } from '../../pki/x509/certificate.ts';
 import { ADMIN_KUBECONFIG } from '../../render/node-files.ts';
-import { type NodeSettings, readSettings } from '../../rollout/changes/settings.ts';
 
 /** What a node has installed, according to `report` of templates/node/delivery.sh. */
 export interface NodeReport {

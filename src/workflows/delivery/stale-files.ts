@@ -1,4 +1,5 @@
 import { isDeepStrictEqual } from 'node:util';
+import { isOfPki } from '../../changes/renewal.ts';
 import { generationsLine } from '../../operation/directory/delivery-files.ts';
 import type { Workspace } from '../../operation/load-cluster.ts';
 import { AUTHORITY_PATHS } from '../../pki/inventory.ts';
@@ -11,7 +12,6 @@ import { DELIVERY } from '../../publish/directory.ts';
 import { leafPath } from '../../render/credentials/pki-files.ts';
 import { PKI } from '../../render/layout.ts';
 import { ADMIN_KUBECONFIG } from '../../render/node-files.ts';
-import { isOfPki } from '../../rollout/renewed-files.ts';
 import { nothingChanged } from '../../util/changed.ts';
 import { BootstrapError } from '../../util/errors.ts';
 import { listed } from '../../util/text.ts';

@@ -1,3 +1,6 @@
+import { summarizeRejections } from '../../changes/reject-changes.ts';
+import type { Rejection } from '../../changes/rejection.ts';
+import { type FileComparison, findMachineSteps } from '../../changes/without-apply.ts';
 import type { RenderedCluster } from '../../operation/cluster-directory.ts';
 import {
   changedNodes,
@@ -9,9 +12,6 @@ import {
   previousSettings,
   readInstalled,
 } from '../../operation/directory/installed-settings.ts';
-import { summarizeRejections } from '../../rollout/changes/reject-changes.ts';
-import type { Rejection } from '../../rollout/changes/rejection.ts';
-import { type FileComparison, findMachineSteps } from '../../rollout/changes/without-apply.ts';
 import { type Diagnostic, warning } from '../../util/errors.ts';
 import { listed } from '../../util/text.ts';
 

@@ -1,4 +1,6 @@
 import { isDeepStrictEqual } from 'node:util';
+import { isFor, type Reachable } from '../../changes/reachable.ts';
+import { runningWith } from '../../changes/running.ts';
 import type { ApiClient } from '../../clients/api-client.ts';
 import { ignoreProbeError } from '../../clients/probe-error.ts';
 import type { Cluster } from '../../config/cluster.ts';
@@ -10,8 +12,6 @@ import {
   endpointReport,
   endpointsFound,
   endpointsRecorded,
-  isFor,
-  type Reachable,
 } from '../../health/endpoints/report.ts';
 import type { ClusterState } from '../../health/state/cluster-state.ts';
 import type { HostPort } from '../../kubernetes/values/addresses.ts';
@@ -25,7 +25,7 @@ import { openPkiStore } from '../../pki/store.ts';
 import { serverIn } from '../../render/credentials/kubeconfig.ts';
 import { ADMIN_KUBECONFIG } from '../../render/node-files.ts';
 import { apiPlace } from '../../render/view/common.ts';
-import { runningOn, runningWith } from '../../rollout/changes/running.ts';
+import { runningOn } from '../../rollout/changes/cluster-change.ts';
 import { BootstrapError } from '../../util/errors.ts';
 import { valueIfKnown } from '../../util/fact.ts';
 import type { MissingServingCertificates } from './kubelet-certificates.ts';

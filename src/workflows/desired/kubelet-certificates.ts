@@ -1,3 +1,5 @@
+import { runsApiServer } from '../../changes/releases.ts';
+import { type Running, runningWith } from '../../changes/running.ts';
 import { openHttp } from '../../clients/https-client.ts';
 import { ProbeError } from '../../clients/probe-error.ts';
 import type { Cluster } from '../../config/cluster.ts';
@@ -14,8 +16,7 @@ import type { Pki } from '../../pki/pki.ts';
 import { authorityOf } from '../../render/credentials/kubeconfig.ts';
 import { PORTS } from '../../render/layout.ts';
 import { renderCluster } from '../../render/render.ts';
-import { runsApiServer } from '../../rollout/changes/releases.ts';
-import { type Running, runningOn, runningWith } from '../../rollout/changes/running.ts';
+import { runningOn } from '../../rollout/changes/cluster-change.ts';
 import { mapConcurrent } from '../../util/concurrency.ts';
 import { BootstrapError } from '../../util/errors.ts';
 import { inOrderOf } from '../../util/order.ts';

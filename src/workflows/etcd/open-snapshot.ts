@@ -1,6 +1,5 @@
 import { randomBytes } from 'node:crypto';
 import { type ApiClient, openApi } from '../../clients/api-client.ts';
-import { manifestFor, processOf } from '../../health/components/process.ts';
 import type { ManagedNode } from '../../health/connect/managed-node.ts';
 import { etcdReports } from '../../health/etcd/etcd-report.ts';
 import { manifestsOf } from '../../health/pods/desired.ts';
@@ -18,6 +17,7 @@ import { issueTemporary } from '../../pki/x509/temporary.ts';
 import { encryptionConfig } from '../../render/api-server/encryption.ts';
 import { API_SERVER_REPLACED, ETCD_REPLACED, startFiles } from '../../render/etcd/opened-snapshot.ts';
 import type { PodComponent } from '../../render/layout.ts';
+import { manifestFor, processOf } from '../../render/manifests/process.ts';
 import { pause } from '../../util/concurrency.ts';
 import { BootstrapError, errorText } from '../../util/errors.ts';
 import { scaled } from '../../util/timeouts.ts';

@@ -18,7 +18,6 @@ import { type Draft, loadDraft, saveDraft } from './draft.ts';
 import { draftFromFile, keepExistingFile } from './from-file.ts';
 import { draftFromKubeadm } from './from-kubeadm.ts';
 import { draftFromOptions } from './from-options.ts';
-import { draftFromRunningCluster } from './from-running-cluster.ts';
 import type { ClusterSource } from './source.ts';
 
 interface InitRequest extends Pick<CertificateOptions, 'renewBefore' | 'onKey'> {
@@ -76,8 +75,10 @@ async function draftClusterFile(space: Workspace, { source, dryRun, pkiDir }: In
       return draftFromFile(space, source.description);
     case 'kubeadm':
       return keepExistingFile(space, await draftFromKubeadm(space, source), source);
-    case 'running cluster':
+    case 'running cluster': {
+      const { draftFromRunningCluster } = await import('./from-running-cluster.ts');
       return keepExistingFile(space, await draftFromRunningCluster(space, source, dryRun), source);
+    }
   }
 }
 

@@ -1,6 +1,5 @@
 import { existsSync } from 'node:fs';
 import { type ApiClient, openApi } from '../../clients/api-client.ts';
-import { readKubeconfig, unusedProxy } from '../../clients/kubeconfig.ts';
 import { ProbeError } from '../../clients/probe-error.ts';
 import { allNodes } from '../../config/cluster.ts';
 import type { Source } from '../../config/from-kubeadm/config-maps.ts';
@@ -8,14 +7,15 @@ import { convertKubeadm, type KubeadmInput } from '../../config/from-kubeadm/con
 import type { KubeadmOptions } from '../../config/from-kubeadm/documents.ts';
 import { clusterFileError } from '../../config/load.ts';
 import { readTextFile } from '../../config/read/read-file.ts';
-import { TEMPORARY_TAINT } from '../../health/checks/schedulable.ts';
 import { readApiRecord } from '../../health/state/generations.ts';
 import { listNodes } from '../../health/state/node-objects.ts';
 import { nameOf, parseManifest } from '../../kubernetes/api/manifest.ts';
 import { type Node, nodeAddresses, nodeNameOf, PATHS, type Pod } from '../../kubernetes/api/objects.ts';
+import { TEMPORARY_TAINT } from '../../kubernetes/api/schedulable.ts';
 import { familyOf, isAddress, parseEndpoint } from '../../kubernetes/values/addresses.ts';
 import { openAgent } from '../../machines/open-agent.ts';
 import { withTransports } from '../../operation/connections.ts';
+import { readKubeconfig, unusedProxy } from '../../operation/kubeconfig.ts';
 import { loadUnchecked, type Workspace } from '../../operation/load-cluster.ts';
 import { readPkiOnNodes } from '../../operation/read-managed-nodes.ts';
 import type { Run } from '../../operation/run.ts';

@@ -1,6 +1,5 @@
 import { allNodes, type Cluster, type ClusterNode } from '../../config/cluster.ts';
 import { withEntry } from '../../config/edit/edit-lists.ts';
-import { shutdownDelay, shutdownDelayText } from '../../health/components/process.ts';
 import { ETCD_MANIFEST, type ManagedNode } from '../../health/connect/managed-node.ts';
 import { desiredPods, manifestsOf } from '../../health/pods/desired.ts';
 import { hasRunningContainer, instancesOf } from '../../health/pods/verdict.ts';
@@ -24,6 +23,7 @@ import {
 } from '../../operation/open-cluster.ts';
 import type { Run } from '../../operation/run.ts';
 import { MANIFESTS, POD_COMPONENTS } from '../../render/layout.ts';
+import { shutdownDelay, shutdownDelayText } from '../../render/manifests/process.ts';
 import { podNameOf, podOfFile } from '../../render/static-pods/static-pod.ts';
 import type { ClusterView } from '../../rollout/control-plane/observer.ts';
 import { withoutGates } from '../../rollout/disrupt-node.ts';

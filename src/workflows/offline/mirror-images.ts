@@ -1,12 +1,12 @@
 import type { Cluster } from '../../config/cluster.ts';
 import { fullImageName, registryOf } from '../../kubernetes/api/manifest.ts';
-import { PROGRAM_STATUS, runProgram } from '../../machines/run-program.ts';
 import { allAddons } from '../../operation/load-addons.ts';
 import { type ClusterOptions, loadChecked, type Workspace } from '../../operation/load-cluster.ts';
 import type { Run } from '../../operation/run.ts';
 import { usedImages } from '../../render/images.ts';
 import { mapConcurrent } from '../../util/concurrency.ts';
 import { BootstrapError } from '../../util/errors.ts';
+import { PROGRAM_STATUS, runProgram } from '../../util/run-program.ts';
 
 interface ImageCopy {
   readonly from: string;

@@ -17,7 +17,8 @@ import { inspectSnapshot, rejectOtherSnapshot, UnusableSnapshot } from '../backu
 import { parseNodePath } from '../backup/fetch-snapshot.ts';
 import type { Instance } from '../backup/instances.ts';
 import { type ListedSnapshot, listOwnSnapshots } from '../backup/list-snapshots.ts';
-import { originOf, readNote, snapshotsIn } from '../backup/snapshot.ts';
+import { originOf, readNote } from '../backup/snapshot.ts';
+import { snapshotsIn } from '../backup/snapshot-files.ts';
 import { type Candidate, clustersOf, newestFirst } from './choose-data.ts';
 
 export type ReadCandidate = Candidate<ReadData>;

@@ -1,7 +1,7 @@
+import { runningWith } from '../../changes/running.ts';
 import { endpointStatus, openEtcd } from '../../clients/etcd-client.ts';
 import { addressesOf } from '../../health/checks/status/flannel.ts';
 import { readyz } from '../../health/components/component-health.ts';
-import { etcdSetting } from '../../health/components/process.ts';
 import { credentials } from '../../health/connect/find-api.ts';
 import type { ManagedNode } from '../../health/connect/managed-node.ts';
 import { apiAt } from '../../health/endpoints/reach.ts';
@@ -11,9 +11,9 @@ import { formatHostPort, type HostPort, parseEtcdUrl, sameAddress } from '../../
 import type { Reach } from '../../machines/transport.ts';
 import { type Connections, refreshAll } from '../../operation/connections.ts';
 import type { ConnectedCluster } from '../../operation/open-cluster.ts';
+import { etcdSetting } from '../../render/manifests/process.ts';
 import { securePort } from '../../render/view/common.ts';
 import { lacksQuorumAfter, surveyMove } from '../../rollout/changes/addresses.ts';
-import { runningWith } from '../../rollout/changes/running.ts';
 import { survey } from '../../rollout/survey.ts';
 import { nothingChanged } from '../../util/changed.ts';
 import { BootstrapError } from '../../util/errors.ts';

@@ -1,4 +1,5 @@
 import { basename } from 'node:path';
+import { desiredMembers } from '../../changes/desired-members.ts';
 import type { Cluster } from '../../config/cluster.ts';
 import { ETCD_MANIFEST, factsRequest, type ManagedNode } from '../../health/connect/managed-node.ts';
 import { findDamage, reportOf } from '../../health/etcd/data/members.ts';
@@ -8,7 +9,6 @@ import { begunRestore, type NodeFacts } from '../../machines/node-facts.ts';
 import { type Connections, refreshAll } from '../../operation/connections.ts';
 import type { Run } from '../../operation/run.ts';
 import { surveyMove } from '../../rollout/changes/addresses.ts';
-import { desiredMembers } from '../../rollout/control-plane/members.ts';
 import { type Survey, survey } from '../../rollout/survey.ts';
 import { markChanged } from '../../util/changed.ts';
 import { pause } from '../../util/concurrency.ts';

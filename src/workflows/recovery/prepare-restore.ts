@@ -1,4 +1,3 @@
-import { etcdDataDir, etcdSetting, processOf } from '../../health/components/process.ts';
 import { ETCD_MANIFEST, type ManagedNode } from '../../health/connect/managed-node.ts';
 import { type EtcdMemberView, quorumOf } from '../../health/etcd/quorum.ts';
 import { manifestsOf } from '../../health/pods/desired.ts';
@@ -9,6 +8,7 @@ import type { Run } from '../../operation/run.ts';
 import { GENERATIONS, generationsText } from '../../pki/records/generation.ts';
 import { openPkiStore } from '../../pki/store.ts';
 import { MANIFESTS } from '../../render/layout.ts';
+import { etcdDataDir, etcdSetting, processOf } from '../../render/manifests/process.ts';
 import { BootstrapError } from '../../util/errors.ts';
 import { isoSeconds, listed } from '../../util/text.ts';
 import { type CheckedSnapshot, noteOf, objectsIn, rejectOtherCluster } from '../backup/check-snapshot.ts';

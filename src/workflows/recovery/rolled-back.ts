@@ -1,6 +1,6 @@
+import type { Rejection } from '../../changes/rejection.ts';
 import { ETCD_MANIFEST } from '../../health/connect/managed-node.ts';
 import { keepingFirstFlags } from '../../render/etcd/initial-cluster.ts';
-import type { Rejection } from '../../rollout/changes/rejection.ts';
 import { hasSameSettings } from '../../rollout/renewals.ts';
 import { userPaths } from '../../rollout/renewed-files.ts';
 import { currentRevisionFiles, type PlannedNode } from '../../rollout/survey.ts';

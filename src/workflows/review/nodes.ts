@@ -1,13 +1,13 @@
+import { readerOf } from '../../changes/settings.ts';
 import { allNodes, type Cluster } from '../../config/cluster.ts';
+import { reasonWithoutSecrets } from '../../config/edit/hide-secrets.ts';
 import type { UnifiedDiff } from '../../config/edit/unified-diff.ts';
 import { ETCD_MANIFEST } from '../../health/connect/managed-node.ts';
 import { kubeletSetupIn } from '../../health/pods/desired.ts';
 import type { NodeFile, NodeFiles } from '../../node-files/node-files.ts';
 import { PLACEHOLDER } from '../../operation/without-keys.ts';
 import { keepingFirstFlags } from '../../render/etcd/initial-cluster.ts';
-import { readerOf } from '../../rollout/changes/settings.ts';
 import { factsOfFiles } from '../../rollout/plan/file-changes.ts';
-import { reasonWithoutSecrets } from '../../rollout/plan/hide-secrets.ts';
 import { withStaleState } from '../../rollout/plan/kubelet-state.ts';
 import { pathsToRead, planNode } from '../../rollout/plan/make-plan.ts';
 import type { FileChange, NodePlan } from '../../rollout/plan/types.ts';

@@ -1,6 +1,6 @@
+import { OUTDATED_REASONS, type OutdatedReason } from '../../changes/pools.ts';
 import { allNodes, type Cluster } from '../../config/cluster.ts';
 import { asText, at, entriesOf } from '../../config/tree.ts';
-import { OUTDATED_REASONS, type OutdatedReason } from '../../health/state/pools.ts';
 import type { ClusterDirectory } from '../../operation/cluster-directory.ts';
 import { desiredPools, type PoolPki } from '../../operation/pools.ts';
 import { type Pem, SecretPem, SecretText } from '../../util/secret.ts';

@@ -1,10 +1,10 @@
 import { join, relative, sep } from 'node:path';
 import { workTreeRoot } from '../../config/read/allowed-paths.ts';
-import { PROGRAM_STATUS, runProgram, startProgram } from '../../machines/run-program.ts';
 import { readingGit } from '../../operation/git.ts';
 import { getOrCreate } from '../../util/cache.ts';
 import { BootstrapError } from '../../util/errors.ts';
 import { shellQuoted } from '../../util/posix-quote.ts';
+import { PROGRAM_STATUS, runProgram, startProgram } from '../../util/run-program.ts';
 import { oneLine, quote } from '../../util/text.ts';
 
 /** A file, link or directory of a commit. Its content is read on first use. */

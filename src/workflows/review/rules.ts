@@ -1,15 +1,15 @@
-import type { Cluster } from '../../config/cluster.ts';
-import type { Pki } from '../../pki/pki.ts';
-import { renderedObjectRejections, subnetRejections } from '../../rollout/changes/network.ts';
-import type { Rejection } from '../../rollout/changes/rejection.ts';
-import { readerOf, readSettings } from '../../rollout/changes/settings.ts';
+import { renderedObjectRejections, subnetRejections } from '../../changes/network.ts';
+import type { Rejection } from '../../changes/rejection.ts';
+import { readerOf, readSettings } from '../../changes/settings.ts';
 import {
   asProcessChange,
   type FileComparison,
   findEtcdSteps,
   findHarmfulChanges,
   findMachineSteps,
-} from '../../rollout/changes/without-apply.ts';
+} from '../../changes/without-apply.ts';
+import type { Cluster } from '../../config/cluster.ts';
+import type { Pki } from '../../pki/pki.ts';
 import type { NodePair } from './nodes.ts';
 
 /**

@@ -1,7 +1,7 @@
 import { allNodes, type Cluster } from '../../config/cluster.ts';
+import { isNamedLikeSecret } from '../../config/edit/hide-secrets.ts';
 import { HIDDEN } from '../../config/read/read-yaml.ts';
 import { at, entriesOf, itemsOf, type Tree } from '../../config/tree.ts';
-import { isNamedLikeSecret } from '../../rollout/plan/hide-secrets.ts';
 
 /** Shorter texts, such as `true`, occur in many places, and hiding them there would reveal them. */
 const MIN_LENGTH = 6;

@@ -1,6 +1,5 @@
 import { readdirSync, readFileSync, statSync } from 'node:fs';
 import { join } from 'node:path';
-import { runProgram } from '../../machines/run-program.ts';
 import type { ClusterDirectory } from '../../operation/cluster-directory.ts';
 import { listRenderedCopies } from '../../operation/key-copies.ts';
 import type { ClusterOptions } from '../../operation/load-cluster.ts';
@@ -9,6 +8,7 @@ import { isRollback, type Journal, NEW, sidesOf } from '../../pki/rotation/journ
 import { fingerprintsIn, PKI_ON_NODES } from '../../pki/rotation/key-file.ts';
 import { rotatedIn } from '../../pki/rotation/phases.ts';
 import { SEALED } from '../../pki/store.ts';
+import { runProgram } from '../../util/run-program.ts';
 import { findOutdatedUserData, readSources } from '../user-data/outdated.ts';
 import type { RotationRun } from './context.ts';
 

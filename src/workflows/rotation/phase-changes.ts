@@ -1,3 +1,4 @@
+import { fileAt } from '../../changes/renewal.ts';
 import type { NodeFile, NodeFiles } from '../../node-files/node-files.ts';
 import { pkiInventory } from '../../pki/inventory.ts';
 import { availablePki } from '../../pki/list.ts';
@@ -13,7 +14,6 @@ import {
 import { withRotation } from '../../pki/rotation/overlay.ts';
 import { inMemory } from '../../pki/store.ts';
 import { renderCluster } from '../../render/render.ts';
-import { fileAt } from '../../rollout/renewed-files.ts';
 import { BootstrapError } from '../../util/errors.ts';
 import { type Pem, SecretPem } from '../../util/secret.ts';
 import type { PhaseContext } from './context.ts';

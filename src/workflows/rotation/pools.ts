@@ -1,8 +1,8 @@
+import { type DesiredPool, type OutdatedReason, poolOf, replaceAdvice, workerState } from '../../changes/pools.ts';
 import type { ApiClient } from '../../clients/api-client.ts';
 import { retryFor } from '../../clients/api-retry.ts';
 import { type Cluster, nodeNames } from '../../config/cluster.ts';
 import { annotateRecord, GENERATIONS_PATH, isUpToDate, readApiRecord } from '../../health/state/generations.ts';
-import { type DesiredPool, type OutdatedReason, poolOf, replaceAdvice, workerState } from '../../health/state/pools.ts';
 import { nameOf } from '../../kubernetes/api/manifest.ts';
 import { type Node, uidOf } from '../../kubernetes/api/objects.ts';
 import type { RenderedCluster } from '../../operation/cluster-directory.ts';

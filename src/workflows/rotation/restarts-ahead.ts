@@ -1,6 +1,6 @@
+import { replaceCommand } from '../../changes/pools.ts';
 import { ignoreProbeError } from '../../clients/probe-error.ts';
 import { allNodes } from '../../config/cluster.ts';
-import { replaceCommand } from '../../health/state/pools.ts';
 import { fullName, nameOf } from '../../kubernetes/api/manifest.ts';
 import { controllerOf } from '../../kubernetes/api/objects.ts';
 import { anyApi, refreshAll } from '../../operation/connections.ts';

@@ -1,18 +1,18 @@
+import { fileAt } from '../../changes/renewal.ts';
 import { poll } from '../../clients/api-retry.ts';
 import { ignoreProbeError } from '../../clients/probe-error.ts';
 import { allNodes } from '../../config/cluster.ts';
 import { factsRequest, type ManagedNode } from '../../health/connect/managed-node.ts';
+import { fullName, imagesIn, readManifest } from '../../kubernetes/api/manifest.ts';
+import { isServing, type List, PATHS, type Pod } from '../../kubernetes/api/objects.ts';
+import { renderIfPossible } from '../../operation/cluster-directory.ts';
+import { currentRecord, isNotDeployed, type Journal, nextPhase } from '../../pki/rotation/journal.ts';
 import {
   findMountingPods,
   type MountingPod,
   restartCommandOf,
   runtimeNameOf,
-} from '../../health/pods/mounting-pods.ts';
-import { fullName, imagesIn, readManifest } from '../../kubernetes/api/manifest.ts';
-import { isServing, type List, PATHS, type Pod } from '../../kubernetes/api/objects.ts';
-import { renderIfPossible } from '../../operation/cluster-directory.ts';
-import { currentRecord, isNotDeployed, type Journal, nextPhase } from '../../pki/rotation/journal.ts';
-import { fileAt } from '../../rollout/renewed-files.ts';
+} from '../../render/static-pods/mounting-pods.ts';
 import { findStartProblem } from '../../rollout/runtime.ts';
 import { mapConcurrent } from '../../util/concurrency.ts';
 import {

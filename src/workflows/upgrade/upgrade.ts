@@ -1,3 +1,4 @@
+import type { EmulationEnd } from '../../changes/versions.ts';
 import type { Cluster } from '../../config/cluster.ts';
 import { withSpec } from '../../config/edit/edit-lists.ts';
 import { at } from '../../config/tree.ts';
@@ -7,7 +8,6 @@ import type { HistoryEntry } from '../../operation/history.ts';
 import type { ClusterOptions, Workspace } from '../../operation/load-cluster.ts';
 import type { Run } from '../../operation/run.ts';
 import type { Renewal } from '../../pki/checks/assess.ts';
-import type { EmulationEnd } from '../../rollout/changes/versions.ts';
 import type { Plan } from '../../rollout/plan/types.ts';
 import { BootstrapError, describeOrigin } from '../../util/errors.ts';
 import { isoSeconds, listed } from '../../util/text.ts';

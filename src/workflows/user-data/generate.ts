@@ -1,22 +1,19 @@
-import { randomBytes } from 'node:crypto';
+import { poolLabels } from '../../changes/pools.ts';
 import { allNodes } from '../../config/cluster.ts';
-import { poolLabels } from '../../health/state/pools.ts';
-import type { Release } from '../../kubernetes/versions/version.ts';
 import type { ClusterDirectory, RenderedCluster, RenderedDirectory } from '../../operation/cluster-directory.ts';
-import { withDirectApiChange } from '../../operation/open-cluster.ts';
 import { desiredPools } from '../../operation/pools.ts';
-import type { Run } from '../../operation/run.ts';
 import { userDataOf } from '../../publish/user-data/fit.ts';
 import { readInstallScripts } from '../../publish/user-data/scripts.ts';
 import type { RenderedNode, UserData } from '../../publish/user-data/user-data.ts';
 import { secretPaths, withLabels, withToken } from '../../publish/user-data/worker-group.ts';
 import { PKI } from '../../render/layout.ts';
 import { podUrl } from '../../render/view/kubelet.ts';
-import { type CreatedToken, extendToken, previewToken } from '../../rollout/token.ts';
+import type { CreatedToken } from '../../rollout/token.ts';
 import { type Diagnostic, warning } from '../../util/errors.ts';
 import { replacedFiles } from './earlier-files.ts';
+import type { GroupAccess } from './open-group.ts';
 import { warnOfPoolOverrides } from './pool-overrides.ts';
-import { limitToApi, oldestApiServer } from './pool-version.ts';
+import { limitToApi } from './pool-version.ts';
 import { needsSaving, renderForUserData, type UserDataRendering } from './render.ts';
 import type { UserDataRequest } from './request.ts';
 import { checkRequired } from './required.ts';
@@ -52,14 +49,6 @@ export interface Contents {
   readonly sharedSecrets: readonly string[];
 }
 
-/** What a group of workers needs from the running cluster. */
-export interface GroupAccess {
-  readonly token: CreatedToken;
-  /** Only in a dry run: the token must be created or extended. */
-  readonly isDue: boolean;
-  readonly oldestApi: Release | undefined;
-}
-
 /** The steps that print, or that connect to the cluster. */
 export interface UserDataHooks {
   onKey(generated: number): void;
@@ -70,7 +59,7 @@ export interface UserDataHooks {
    * @throws to reject the rendered files
    */
   compare(cluster: RenderedCluster, hasWarnings: boolean): Promise<boolean>;
-  /** Calls {@link openGroup}. */
+  /** Calls `openGroup` in open-group.ts. */
   openGroup(group: string, cluster: RenderedCluster): Promise<GroupAccess>;
 }
 
@@ -132,30 +121,6 @@ function unsavedToken({ loaded: { cluster } }: RenderedCluster, group: string | 
 
   const message = `the machines of ${group} do not get the static pods with via: http, because their token is not saved in pki/`;
   return [warning(message, 'use via: file for these pods, or --node for each worker')];
-}
-
-/**
- * Creates or extends the bootstrap token for the workers of a group, and reads the version of the API servers.
- * @param ttl in seconds; 0 = never expires
- * @param mayShorten the user has given the `ttl`
- */
-export function openGroup(
-  run: Run,
-  source: RenderedCluster,
-  group: string,
-  { ttl, mayShorten, dryRun }: { readonly ttl: number; readonly mayShorten: boolean; readonly dryRun: boolean },
-): Promise<GroupAccess> {
-  const purpose = `workers ${group}`;
-  const options = { ttl, now: new Date(), random: randomBytes };
-  return withDirectApiChange(run, source, async (api, record) => {
-    const oldestApi = await oldestApiServer(api, source, run.signal);
-    if (dryRun) return { ...(await previewToken(api, purpose, options)), oldestApi };
-    return {
-      token: await record(() => extendToken(api, purpose, { ...options, mayShorten })),
-      isDue: false,
-      oldestApi,
-    };
-  });
 }
 
 async function documentsOf(

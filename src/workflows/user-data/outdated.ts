@@ -1,8 +1,9 @@
 import { existsSync, readdirSync, readFileSync } from 'node:fs';
 import { dirname, join, relative, resolve } from 'node:path';
+import { desiredMembers } from '../../changes/desired-members.ts';
+import { poolLabels } from '../../changes/pools.ts';
 import { allNodes } from '../../config/cluster.ts';
 import { readBytes } from '../../config/read/read-file.ts';
-import { poolLabels } from '../../health/state/pools.ts';
 import { nodeFilesDigest } from '../../node-files/node-files.ts';
 import { CHECKSUMS_FILE, openOfflineBundle } from '../../offline/bundle.ts';
 import { type RenderedCluster, renderClusterDirectory } from '../../operation/cluster-directory.ts';
@@ -15,7 +16,6 @@ import { groupEntry, withToken } from '../../publish/user-data/worker-group.ts';
 import { joining } from '../../render/etcd/initial-cluster.ts';
 import { BUCKET_DIR } from '../../render/layout.ts';
 import { prepareArguments, rejectsSwap } from '../../render/machine/machine-options.ts';
-import { desiredMembers } from '../../rollout/control-plane/members.ts';
 import { makeDirectory, writeFileAtomic } from '../../util/atomic-file.ts';
 import { BootstrapError } from '../../util/errors.ts';
 import { isMap, parseJson } from '../../util/json.ts';

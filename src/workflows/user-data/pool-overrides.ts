@@ -1,4 +1,4 @@
-import { OUTDATED_REASONS, reasonsText } from '../../health/state/pools.ts';
+import { OUTDATED_REASONS, reasonsText } from '../../changes/pools.ts';
 import type { RenderedCluster } from '../../operation/cluster-directory.ts';
 import { load, prepareRendering } from '../../operation/load-cluster.ts';
 import { desiredPools } from '../../operation/pools.ts';

@@ -4,7 +4,7 @@ import type { RenderedCluster } from '../../operation/cluster-directory.ts';
 import { clusterObjects } from '../../render/cluster/cluster-objects.ts';
 import { hasApi } from '../../render/view/common.ts';
 import { sha256 } from '../../util/sha256.ts';
-import { encodeSettings } from './running-cluster.ts';
+import { encodeSettings } from './first-settings.ts';
 
 /** What a dry run adds to its result, so that a tool such as Terraform can plan its steps. */
 export interface Review {

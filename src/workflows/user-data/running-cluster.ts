@@ -1,4 +1,9 @@
-import { gunzipSync, gzipSync } from 'node:zlib';
+import { encryptionFlag } from '../../changes/etcd.ts';
+import { rejectAll } from '../../changes/reject-changes.ts';
+import type { Rejection } from '../../changes/rejection.ts';
+import { apiServerFlag } from '../../changes/releases.ts';
+import { readerOf, readSettings } from '../../changes/settings.ts';
+import { asProcessChange, type FileComparison } from '../../changes/without-apply.ts';
 import type { ApiClient } from '../../clients/api-client.ts';
 import { ignoreProbeError } from '../../clients/probe-error.ts';
 import {
@@ -14,66 +19,20 @@ import { formatHostPort } from '../../kubernetes/values/addresses.ts';
 import { tryDirectApi } from '../../operation/api-fallback.ts';
 import type { RenderedCluster } from '../../operation/cluster-directory.ts';
 import { rosterOf } from '../../operation/directory/certificates.ts';
-import {
-  compareSettings,
-  desiredSettings,
-  findBootObstacles,
-  type InstalledSettings,
-  parseSettings,
-  settingsData,
-} from '../../operation/directory/installed-settings.ts';
-import { isIrreplaceable } from '../../operation/directory/new-keys.ts';
+import { compareSettings, findBootObstacles } from '../../operation/directory/installed-settings.ts';
 import type { Run } from '../../operation/run.ts';
 import { endsWithState, rosterEntry } from '../../pki/records/generation.ts';
 import { readJournal } from '../../pki/rotation/overlay.ts';
 import { openPkiStore } from '../../pki/store.ts';
 import { serverIn } from '../../render/credentials/kubeconfig.ts';
 import { PORTS } from '../../render/layout.ts';
-import { hasApi, loopback, machinesPlace } from '../../render/view/common.ts';
-import { encryptionFlag } from '../../rollout/changes/etcd.ts';
-import { networkRejections } from '../../rollout/changes/network.ts';
-import { rejectAll } from '../../rollout/changes/reject-changes.ts';
-import type { Rejection } from '../../rollout/changes/rejection.ts';
-import { apiServerFlag } from '../../rollout/changes/releases.ts';
-import { readerOf, readSettings } from '../../rollout/changes/settings.ts';
-import { asProcessChange, type FileComparison } from '../../rollout/changes/without-apply.ts';
+import { hasApi, loopback } from '../../render/view/common.ts';
+import { networkRejections } from '../../rollout/changes/network-objects.ts';
 import { BootstrapError } from '../../util/errors.ts';
-import { type Json, parseJson, textAt } from '../../util/json.ts';
 import { etcdNodesIn } from '../apply/needs-apply.ts';
 import { CLUSTER_INFO_PATH } from '../apply/objects/api-objects.ts';
 import { buildNodeApiView } from '../apply/plan-through-api.ts';
-
-/** What the machines of a cluster were created with. The caller stores it, for example in Terraform's state. */
-export interface FirstSettings extends InstalledSettings {
-  /** `host:port` of the API, for the machines. */
-  readonly endpoint: string;
-}
-
-const endpointOf = ({ loaded: { cluster } }: RenderedCluster): string => formatHostPort(machinesPlace(cluster));
-
-/**
- * The {@link FirstSettings} of machines from these files, as one word without secrets.
- * @returns undefined without an API server, or if a key is not saved yet, because the machines would get a different one
- */
-export function encodeSettings(source: RenderedCluster): string | undefined {
-  if (!hasApi(source.loaded.cluster) || source.rendered.unsaved.some(isIrreplaceable)) return undefined;
-  const data = { ...settingsData(desiredSettings(source), source), endpoint: endpointOf(source) };
-  return gzipSync(JSON.stringify(data)).toString('base64');
-}
-
-const MAX_BYTES = 64 * 1024 * 1024;
-
-/** The reverse of {@link encodeSettings}; undefined for any other text. */
-export function decodeSettings(text: string): FirstSettings | undefined {
-  let data: Json | undefined;
-  try {
-    data = parseJson(gunzipSync(Buffer.from(text, 'base64'), { maxOutputLength: MAX_BYTES }).toString());
-  } catch {
-    return undefined;
-  }
-  const settings = parseSettings(data);
-  return settings && { ...settings, endpoint: textAt(data, 'endpoint') };
-}
+import { endpointOf, type FirstSettings } from './first-settings.ts';
 
 /**
  * Rejects changes with which new machines would split or skew a running cluster. Its API takes precedence over the first settings,

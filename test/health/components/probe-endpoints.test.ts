@@ -2,7 +2,7 @@ import { readFileSync } from 'node:fs';
 import { fileURLToPath } from 'node:url';
 import { describe, expect, test } from 'vitest';
 import { listensIn } from '../../../src/health/components/component-health.ts';
-import { nodeEndpoints } from '../../../src/health/components/process.ts';
+import { nodeEndpoints } from '../../../src/render/manifests/process.ts';
 
 const COMPONENTS = ['etcd', 'kube-apiserver', 'kube-controller-manager', 'kube-scheduler'];
 

@@ -1,4 +1,5 @@
 import { describe, expect, test } from 'vitest';
+import { isFor, namesOf, type Reachable } from '../../../src/changes/reachable.ts';
 import type { ObservedClients, ObservedWorker } from '../../../src/health/endpoints/clients.ts';
 import { hasClientsToMove } from '../../../src/health/endpoints/reach.ts';
 import {
@@ -6,9 +7,6 @@ import {
   type EndpointsSeen,
   endpointReport,
   endpointsFound,
-  isFor,
-  namesOf,
-  type Reachable,
 } from '../../../src/health/endpoints/report.ts';
 import { type Endpoints, keptEndpoints, movedTo } from '../../../src/pki/records/endpoints.ts';
 import { failureOf } from '../../support/failure-of.ts';

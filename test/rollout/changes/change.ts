@@ -1,8 +1,8 @@
+import { runningWith } from '../../../src/changes/running.ts';
 import type { ApiClient } from '../../../src/clients/api-client.ts';
-import { etcdSetting } from '../../../src/health/components/process.ts';
 import type { EtcdMemberView } from '../../../src/health/etcd/quorum.ts';
-import type { ClusterChange } from '../../../src/rollout/changes/rejection.ts';
-import { runningWith } from '../../../src/rollout/changes/running.ts';
+import { etcdSetting } from '../../../src/render/manifests/process.ts';
+import type { ClusterChange } from '../../../src/rollout/changes/cluster-change.ts';
 import type { JsonMap } from '../../../src/util/json.ts';
 import type { State } from '../../support/field-changes.ts';
 

@@ -1,7 +1,7 @@
 import { expect, test } from 'vitest';
+import { encryption } from '../../../src/changes/etcd.ts';
 import { readProviders, storedUnencrypted } from '../../../src/pki/secrets/encryption.ts';
-import { encryption } from '../../../src/rollout/changes/etcd.ts';
-import type { ClusterChange } from '../../../src/rollout/changes/rejection.ts';
+import type { ClusterChange } from '../../../src/rollout/changes/cluster-change.ts';
 
 const WRITER = 'secretbox:3f2a91bc';
 const WRITES = `secrets ${WRITER} identity`;

@@ -1,8 +1,8 @@
 import { expect, test } from 'vitest';
+import type { Running } from '../../../src/changes/running.ts';
 import { flagsIn } from '../../../src/kubernetes/flags/command-line.ts';
+import type { ClusterChange } from '../../../src/rollout/changes/cluster-change.ts';
 import { etcdQuota, relievesAlarm } from '../../../src/rollout/changes/quota.ts';
-import type { ClusterChange } from '../../../src/rollout/changes/rejection.ts';
-import type { Running } from '../../../src/rollout/changes/running.ts';
 
 const GIB = 1024 ** 3;
 

@@ -1,9 +1,8 @@
 import { afterAll, beforeAll, expect, test } from 'vitest';
-import { loadOwnKeys } from '../../../src/rollout/changes/own-keys.ts';
-import { rejectionsOf } from '../../../src/rollout/changes/reject-changes.ts';
-import type { ClusterChange } from '../../../src/rollout/changes/rejection.ts';
+import { runningWith } from '../../../src/changes/running.ts';
+import { type ClusterChange, loadOwnKeys } from '../../../src/rollout/changes/cluster-change.ts';
+import { rejectionsOf } from '../../../src/rollout/changes/cluster-rules.ts';
 import { judgeRollback } from '../../../src/rollout/changes/rollback.ts';
-import { runningWith } from '../../../src/rollout/changes/running.ts';
 import type { Json } from '../../../src/util/json.ts';
 import { type State, type States, startStates } from '../../support/field-changes.ts';
 import { aescbc, KEY_FILE, ownEncryptionSpec } from '../../support/own-keys.ts';

@@ -1,11 +1,11 @@
 import { describe, expect, test } from 'vitest';
-import type { Process } from '../../../src/health/components/process.ts';
+import type { Running } from '../../../src/changes/running.ts';
+import { unknownVersions, versions } from '../../../src/changes/versions.ts';
 import { newestEtcdTag } from '../../../src/kubernetes/versions/etcd-releases.ts';
 import { newestVersion, type Release, releaseOf } from '../../../src/kubernetes/versions/version.ts';
 import type { PodComponent } from '../../../src/render/layout.ts';
-import type { ClusterChange } from '../../../src/rollout/changes/rejection.ts';
-import type { Running } from '../../../src/rollout/changes/running.ts';
-import { unknownVersions, versions } from '../../../src/rollout/changes/versions.ts';
+import type { Process } from '../../../src/render/manifests/process.ts';
+import type { ClusterChange } from '../../../src/rollout/changes/cluster-change.ts';
 
 const [ETCD_35, ETCD_36] = [newestEtcdTag('3.5'), newestEtcdTag('3.6')];
 const NODES = ['cp1', 'cp2', 'cp3'];

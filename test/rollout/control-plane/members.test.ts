@@ -1,12 +1,12 @@
 import fc from 'fast-check';
 import { describe, expect, test } from 'vitest';
-import { etcdSetting } from '../../../src/health/components/process.ts';
+import { desiredMembers } from '../../../src/changes/desired-members.ts';
+import { runningWith } from '../../../src/changes/running.ts';
 import type { ManagedNode } from '../../../src/health/connect/managed-node.ts';
 import type { EtcdMemberView } from '../../../src/health/etcd/quorum.ts';
 import { makeNodeFiles, type NodeFile } from '../../../src/node-files/node-files.ts';
-import { runningWith } from '../../../src/rollout/changes/running.ts';
+import { etcdSetting } from '../../../src/render/manifests/process.ts';
 import {
-  desiredMembers,
   memberChanges,
   memberSteps,
   movedMember,

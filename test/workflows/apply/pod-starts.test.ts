@@ -1,7 +1,7 @@
 import { expect, test } from 'vitest';
+import { runningBy } from '../../../src/changes/running.ts';
 import { recordsIn } from '../../../src/machines/node-script.ts';
 import { runtimeWords } from '../../../src/machines/runtime-pods.ts';
-import { runningBy } from '../../../src/rollout/changes/running.ts';
 import { needsCredentials } from '../../../src/rollout/runtime.ts';
 import { checkPodStartsForRotation, checkThatPodsCanStart } from '../../../src/workflows/apply/prepare/pod-starts.ts';
 import { nodeWith, planned } from '../../support/plan-fixtures.ts';

@@ -2,6 +2,8 @@ import { cpSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:f
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { afterAll, expect, test } from 'vitest';
+import { rejectAll } from '../../../src/changes/reject-changes.ts';
+import { readerOf } from '../../../src/changes/settings.ts';
 import { workspace } from '../../../src/cli/workspace.ts';
 import { FIELD_CHANGES, type FieldChange } from '../../../src/config/field-changes.ts';
 import { parsePath } from '../../../src/config/merge/set-option.ts';
@@ -12,9 +14,8 @@ import { loadChecked } from '../../../src/operation/load-cluster.ts';
 import { generationsText } from '../../../src/pki/records/generation.ts';
 import { openPkiStore } from '../../../src/pki/store.ts';
 import { clusterObjects } from '../../../src/render/cluster/cluster-objects.ts';
-import { networkRejections } from '../../../src/rollout/changes/network.ts';
-import { rejectAll, rejectionsOf } from '../../../src/rollout/changes/reject-changes.ts';
-import { readerOf } from '../../../src/rollout/changes/settings.ts';
+import { rejectionsOf } from '../../../src/rollout/changes/cluster-rules.ts';
+import { networkRejections } from '../../../src/rollout/changes/network-objects.ts';
 import { BootstrapError } from '../../../src/util/errors.ts';
 import { below, type Json, textAt } from '../../../src/util/json.ts';
 import { compareKubeletConfig, listApplyOnlyChanges } from '../../../src/workflows/apply/needs-apply.ts';
@@ -23,12 +24,8 @@ import { checkCopy } from '../../../src/workflows/delivery/check-copy.ts';
 import { sourceOnDisk } from '../../../src/workflows/delivery/source.ts';
 import { warnOfBooting, warnOfCopying } from '../../../src/workflows/delivery/warnings.ts';
 import { rejectHarmfulSettings } from '../../../src/workflows/nodes/replacement/settings.ts';
-import {
-  compareWithApi,
-  compareWithFirst,
-  decodeSettings,
-  encodeSettings,
-} from '../../../src/workflows/user-data/running-cluster.ts';
+import { decodeSettings, encodeSettings } from '../../../src/workflows/user-data/first-settings.ts';
+import { compareWithApi, compareWithFirst } from '../../../src/workflows/user-data/running-cluster.ts';
 import { apiOf, changeBetween } from '../../rollout/changes/change.ts';
 import { bootstrap, emptyDir } from '../../support/cli.ts';
 import { changed } from '../../support/field-changes.ts';

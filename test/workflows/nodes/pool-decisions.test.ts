@@ -1,6 +1,6 @@
 import { describe, expect, test } from 'vitest';
+import type { DesiredPool } from '../../../src/changes/pools.ts';
 import type { Cluster } from '../../../src/config/cluster.ts';
-import type { DesiredPool } from '../../../src/health/state/pools.ts';
 import { findArrivals, nextBatch, type PlanInput, planPool } from '../../../src/workflows/nodes/pool/decide.ts';
 import { EMPTY_RECORD, type PoolRecord, type Removal } from '../../../src/workflows/nodes/pool/record.ts';
 import { workersOf as classify, type Worker } from '../../../src/workflows/nodes/pool/workers.ts';

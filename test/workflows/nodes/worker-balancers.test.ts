@@ -1,7 +1,7 @@
 import { expect, test } from 'vitest';
+import { desiredMembers } from '../../../src/changes/desired-members.ts';
 import { readManifest } from '../../../src/kubernetes/api/manifest.ts';
 import type { Pod } from '../../../src/kubernetes/api/objects.ts';
-import { desiredMembers } from '../../../src/rollout/control-plane/members.ts';
 import { getOrCreate } from '../../../src/util/cache.ts';
 import { checkWorkerBalancers } from '../../../src/workflows/nodes/replacement/balancers.ts';
 import { member } from '../../support/member-fixtures.ts';

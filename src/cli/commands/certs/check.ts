@@ -1,5 +1,4 @@
 import { relative } from 'node:path';
-import { externalEtcdFiles, externalRenewalAdvice } from '../../../health/certificates/external-etcd.ts';
 import type { CertificateRow } from '../../../health/certificates/inventory.ts';
 import type { LiveView } from '../../../health/certificates/live.ts';
 import { findKeyFaults } from '../../../pki/checks/keys.ts';
@@ -16,6 +15,7 @@ import { readReplaced, type Undelivered, undeliveredByNode } from '../../../pki/
 import { rejectLostJournal } from '../../../pki/rotation/lost-journal.ts';
 import { openPlainStore } from '../../../pki/store.ts';
 import type { CertificateFacts } from '../../../pki/x509/facts.ts';
+import { externalEtcdFiles, externalRenewalAdvice } from '../../../render/credentials/external-etcd.ts';
 import { BootstrapError, EXIT_STATUS } from '../../../util/errors.ts';
 import { count, groupByKey, listed } from '../../../util/text.ts';
 import { isDelivered, recordDelivery } from '../../../workflows/certs/confirm-delivery.ts';

@@ -1,6 +1,5 @@
 import { join } from 'node:path';
 import { allNodes, type Cluster } from '../../../config/cluster.ts';
-import { warnOfExpiredExternalCas } from '../../../health/certificates/expiring.ts';
 import {
   type CertificateInventory,
   certificateInventory,
@@ -19,6 +18,7 @@ import { warnAboutIssuers } from '../../../pki/trust/issuer-limits.ts';
 import { warnAboutOtherTrust } from '../../../pki/trust/other-trust.ts';
 import { factsIn } from '../../../pki/x509/facts.ts';
 import { CERTIFICATE } from '../../../publish/serve/published.ts';
+import { warnOfExpiredExternalCas } from '../../../render/credentials/expiring.ts';
 import { BootstrapError } from '../../../util/errors.ts';
 import { count, groupByKey, textsByName } from '../../../util/text.ts';
 import { DAY_MS, HOUR_MS, MINUTE_MS } from '../../../util/time-units.ts';

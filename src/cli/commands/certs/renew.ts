@@ -20,7 +20,8 @@ import { appliedData, appliedText } from '../../output/apply-text.ts';
 import { reportDiagnostics, reportError, wrap } from '../../output/format.ts';
 import { deliverySteps, renderedLines } from '../../output/render-text.ts';
 import { undeliveredData } from '../../output/undelivered-text.ts';
-import { exitStatusWithSkipped, rolloutRequest, rolloutTimes, withRollout } from '../../rollout/rollout-request.ts';
+import { exitStatusWithSkipped, rolloutRequest, withRollout } from '../../rollout/rollout-request.ts';
+import { rolloutTimes } from '../../rollout/rollout-times.ts';
 import { keyProgress, openForRenewal, withLock } from '../../workspace.ts';
 import { certificates, chosenLeaves, daySpan, expiresWithin, leafLines } from './overview.ts';
 

@@ -34,7 +34,8 @@ import {
   rotationData,
   rotationText,
 } from '../../output/rotation-text.ts';
-import { askYesOrNo, confirm, consentFor, rejectWithoutTerminal, rolloutTimes } from '../../rollout/rollout-request.ts';
+import { askYesOrNo, confirm, consentFor, rejectWithoutTerminal } from '../../rollout/rollout-request.ts';
+import { rolloutTimes } from '../../rollout/rollout-times.ts';
 import { withRun } from '../../run.ts';
 import { unlock } from '../../unlock.ts';
 import { workspace } from '../../workspace.ts';

@@ -3,10 +3,10 @@ import { type AddressInfo, connect, createServer, type Socket } from 'node:net';
 import { join } from 'node:path';
 import { pipeline } from 'node:stream';
 import { DATABASE } from '../../../health/etcd/data/members.ts';
-import { makeRunDir, removeRunDir } from '../../../machines/run-program.ts';
 import { personKubeconfig } from '../../../render/credentials/kubeconfig.ts';
 import { writeFileAtomic } from '../../../util/atomic-file.ts';
 import { BootstrapError } from '../../../util/errors.ts';
+import { makeRunDir, removeRunDir } from '../../../util/run-program.ts';
 import { readSnapshotFile } from '../../../workflows/backup/check-snapshot.ts';
 import { fetchSnapshot, parseNodePath } from '../../../workflows/backup/fetch-snapshot.ts';
 import {

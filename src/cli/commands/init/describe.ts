@@ -1,9 +1,9 @@
 import { createSocket } from 'node:dgram';
 import { existsSync } from 'node:fs';
 import { hostname, networkInterfaces } from 'node:os';
+import { expandHome } from '../../../config/read/read-file.ts';
 import { FORMATS } from '../../../config/schema/formats.ts';
 import { packageVersionProblem } from '../../../kubernetes/versions/version.ts';
-import { absolute } from '../../../machines/ssh-command.ts';
 import { BootstrapError, type Diagnostic } from '../../../util/errors.ts';
 import { count } from '../../../util/text.ts';
 import { type NewNode, nodeFaults, optionProblem, readNodes } from '../../../workflows/init/new-node.ts';
@@ -73,7 +73,7 @@ export function sshKeyProblems({ sshKey }: InitOptions): readonly Diagnostic[] {
 
   const option = `--ssh-key ${sshKey}`;
   const isPublic = sshKey.endsWith('.pub');
-  const exists = existsSync(absolute(sshKey));
+  const exists = existsSync(expandHome(sshKey));
   const usePrivate = `use the private key, usually ${sshKey.replace(/\.pub$/, '')}`;
   if (isPublic && !exists)
     return [optionProblem(option, 'the file does not exist, and has the name of a public key', usePrivate)];

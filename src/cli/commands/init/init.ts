@@ -15,7 +15,7 @@ import type { Io } from '../../io.ts';
 import { processIo } from '../../io.ts';
 import { checkSshOptions } from '../../new-machines.ts';
 import { parseTime, reportDiagnostics } from '../../output/format.ts';
-import { rolloutTimes } from '../../rollout/rollout-request.ts';
+import { rolloutTimes } from '../../rollout/rollout-times.ts';
 import { withRun } from '../../run.ts';
 import { directoryAccess, keyProgress, workspace } from '../../workspace.ts';
 import { describeCluster, readOptions, sshKeyProblems } from './describe.ts';

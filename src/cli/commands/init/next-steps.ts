@@ -1,7 +1,7 @@
 import { join } from 'node:path';
 import { allNodes, type Cluster } from '../../../config/cluster.ts';
 import { PUBLIC_PACKAGES } from '../../../config/merge/defaults.ts';
-import { isSchedulable } from '../../../health/checks/schedulable.ts';
+import { isSchedulable } from '../../../kubernetes/api/schedulable.ts';
 import { formatHostPort, isAddress } from '../../../kubernetes/values/addresses.ts';
 import type { AuthorityName } from '../../../pki/pki.ts';
 import { subjectsText } from '../../../pki/rotation/phases.ts';

@@ -1,5 +1,5 @@
+import { reasonsText } from '../../../changes/pools.ts';
 import { reasonsOf, type UnlistedNode } from '../../../health/checks/status/pools.ts';
-import { reasonsText } from '../../../health/state/pools.ts';
 import { EXIT_STATUS } from '../../../util/errors.ts';
 import { type ListedNode, listNodes, listNodesThroughApi } from '../../../workflows/nodes/list-nodes.ts';
 import type { ReaderOptions } from '../../command-parts.ts';

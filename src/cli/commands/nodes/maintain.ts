@@ -15,7 +15,8 @@ import type {
 } from '../../definitions/nodes.ts';
 import { awaitNewMachines, withControlPlane } from '../../new-machines.ts';
 import { parseTime, table } from '../../output/format.ts';
-import { confirm, consentFor, maxUnavailable, rejectIfCannotAsk, withRollout } from '../../rollout/rollout-request.ts';
+import { confirm, consentFor, rejectIfCannotAsk, withRollout } from '../../rollout/rollout-request.ts';
+import { maxUnavailable } from '../../rollout/rollout-times.ts';
 import { openCluster } from '../../workspace.ts';
 
 /** `nodes drain`: evicts the pods of nodes whose machines will be shut down. */

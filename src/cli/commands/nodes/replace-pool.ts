@@ -14,7 +14,8 @@ import type { OptionsOf } from '../../command-parts.ts';
 import type { NODES_REPLACE_OPTIONS } from '../../definitions/nodes.ts';
 import type { Io } from '../../io.ts';
 import { parseTime, reportError, table, wrap } from '../../output/format.ts';
-import { confirm, maxUnavailable, withRollout } from '../../rollout/rollout-request.ts';
+import { confirm, withRollout } from '../../rollout/rollout-request.ts';
+import { maxUnavailable } from '../../rollout/rollout-times.ts';
 import { openCluster } from '../../workspace.ts';
 
 type ReplaceOptions = OptionsOf<typeof NODES_REPLACE_OPTIONS>;

@@ -14,7 +14,8 @@ import {
 import { processIo, type TextOptions } from '../../io.ts';
 import { reportDiagnostics, wrap } from '../../output/format.ts';
 import { type ChangeOptions, changedLines } from '../../rollout/change-file.ts';
-import { confirm, rejectIfCannotAsk, rolloutTimes } from '../../rollout/rollout-request.ts';
+import { confirm, rejectIfCannotAsk } from '../../rollout/rollout-request.ts';
+import { rolloutTimes } from '../../rollout/rollout-times.ts';
 import { withRun } from '../../run.ts';
 import { unlock } from '../../unlock.ts';
 import { workspace } from '../../workspace.ts';

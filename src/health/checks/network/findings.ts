@@ -10,6 +10,7 @@ import {
   PATHS,
   uidOf,
 } from '../../../kubernetes/api/objects.ts';
+import { hasSchedulableNode } from '../../../kubernetes/api/schedulable.ts';
 import { runtimeWords } from '../../../machines/runtime-pods.ts';
 import { PORTS } from '../../../render/layout.ts';
 import { apiServiceAddress } from '../../../render/view/kubelet.ts';
@@ -19,7 +20,6 @@ import type { PodError } from '../../causes/network.ts';
 import { type Finding, finding } from '../../causes/table.ts';
 import type { ManagedNode } from '../../connect/managed-node.ts';
 import { listNodes } from '../../state/node-objects.ts';
-import { hasSchedulableNode } from '../schedulable.ts';
 import { findOutsiders, type Outsider } from './outsiders.ts';
 import {
   DNS_PODS,

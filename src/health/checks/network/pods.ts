@@ -3,6 +3,7 @@ import type { Cluster } from '../../../config/cluster.ts';
 import { nameOf } from '../../../kubernetes/api/manifest.ts';
 import type { ApiEvent, ApiObject, DaemonSet, Node, Pod } from '../../../kubernetes/api/objects.ts';
 import { conditionOf, isReady, namespaceOf, nodeNameOf, PATHS, uidOf } from '../../../kubernetes/api/objects.ts';
+import { UNINITIALIZED } from '../../../kubernetes/api/schedulable.ts';
 import type { Permit } from '../../../machines/permit.ts';
 import { runtimeWords } from '../../../machines/runtime-pods.ts';
 import { objectPath } from '../../../render/cluster/object.ts';
@@ -12,7 +13,6 @@ import { mirrorPodOf } from '../../pods/mirror-pod.ts';
 import { lastMessage } from '../../pods/problems.ts';
 import { STARTING_REASONS } from '../../pods/verdict.ts';
 import { listNodes } from '../../state/node-objects.ts';
-import { UNINITIALIZED } from '../schedulable.ts';
 import { type NetworkInput, withoutPodNetwork } from './probe.ts';
 
 /** The state of the pods of CoreDNS, kube-proxy, flannel and kube-router, according to the API. */

@@ -1,11 +1,12 @@
 import type { NodeFacts } from '../../../machines/node-facts.ts';
 import { MANIFESTS, POD_COMPONENTS, type PodComponent } from '../../../render/layout.ts';
+import { nameOnNode } from '../../../render/static-pods/static-pod.ts';
 import { count, listed, oneLine } from '../../../util/text.ts';
 import type { Health } from '../../components/component-health.ts';
 import { damageText } from '../../etcd/data/damage.ts';
 import { type DataVerdict, NO_DAMAGE } from '../../etcd/data/verdict.ts';
 import { type EtcdMemberView, type EtcdView, MAX_LAG_ENTRIES } from '../../etcd/quorum.ts';
-import { digestIn, nameOnNode } from '../../pods/manifest.ts';
+import { digestIn } from '../../pods/manifest.ts';
 import type { MirrorPod } from '../../pods/mirror-pod.ts';
 import { exitMessage, fatalMessage, lastMessage } from '../../pods/problems.ts';
 import { judgePod, mirrorState } from '../../pods/verdict.ts';

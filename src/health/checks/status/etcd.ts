@@ -1,7 +1,8 @@
+import { DEFAULT_QUOTA } from '../../../changes/etcd.ts';
 import { argValue } from '../../../render/manifests/flag-use.ts';
 import { oneLine } from '../../../util/text.ts';
 import { type Finding, finding } from '../../causes/table.ts';
-import { DEFAULT_QUOTA, type EtcdMemberView, etcdView, quorumOf } from '../../etcd/quorum.ts';
+import { type EtcdMemberView, etcdView, quorumOf } from '../../etcd/quorum.ts';
 import { isReached } from '../../state/node-state.ts';
 import type { ClusterObservation, EtcdObservation } from './observe.ts';
 import type { EtcdStatus, MemberStatus } from './status.ts';

@@ -1,8 +1,8 @@
 import type { Cluster } from '../../../config/cluster.ts';
 import { formerRevisions } from '../../../machines/node-facts.ts';
+import { externalEtcdPaths } from '../../../render/credentials/external-etcd.ts';
 import { MANIFESTS, POD_COMPONENTS } from '../../../render/layout.ts';
 import { type Finding, finding } from '../../causes/table.ts';
-import { externalEtcdPaths } from '../../certificates/external-etcd.ts';
 import { factsRequest, type ManagedNode } from '../../connect/managed-node.ts';
 import type { NodeClient } from '../../connect/node-client.ts';
 import type { EndpointProbe } from '../../endpoints/reach.ts';

@@ -1,8 +1,3 @@
-import { nameOf } from '../../../kubernetes/api/manifest.ts';
-import { conditionOf, isReady, type Node } from '../../../kubernetes/api/objects.ts';
-import { releaseOf } from '../../../kubernetes/versions/version.ts';
-import { compareTexts, count, groupByKey, listed, oneLine } from '../../../util/text.ts';
-import { type Finding, finding } from '../../causes/table.ts';
 import {
   comparesVersion,
   type DesiredPool,
@@ -15,7 +10,12 @@ import {
   replaceCommand,
   type WorkerState,
   workerState,
-} from '../../state/pools.ts';
+} from '../../../changes/pools.ts';
+import { nameOf } from '../../../kubernetes/api/manifest.ts';
+import { conditionOf, isReady, type Node } from '../../../kubernetes/api/objects.ts';
+import { releaseOf } from '../../../kubernetes/versions/version.ts';
+import { compareTexts, count, groupByKey, listed, oneLine } from '../../../util/text.ts';
+import { type Finding, finding } from '../../causes/table.ts';
 import { withoutPodNetwork } from '../network/probe.ts';
 
 /** A Node that the cluster file does not list. */

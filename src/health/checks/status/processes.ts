@@ -1,10 +1,10 @@
 import { isTurnedOff } from '../../../machines/node-facts.ts';
 import { MANIFESTS } from '../../../render/layout.ts';
+import { nameOnNode } from '../../../render/static-pods/static-pod.ts';
 import { oneLine } from '../../../util/text.ts';
 import { type Finding, finding } from '../../causes/table.ts';
 import { canRebuild, NO_DAMAGE } from '../../etcd/data/verdict.ts';
 import { BALANCER_PODS } from '../../pods/containers.ts';
-import { nameOnNode } from '../../pods/manifest.ts';
 import { endsWithoutError, fatalMessage, lastMessage } from '../../pods/problems.ts';
 import { judgePod } from '../../pods/verdict.ts';
 import { isReached, type NodeState, type ReachedNode } from '../../state/node-state.ts';

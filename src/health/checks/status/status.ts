@@ -1,7 +1,7 @@
 import type { LifeState } from '../../../pki/checks/life.ts';
 import type { Phase, Subject } from '../../../pki/rotation/phases.ts';
+import type { ExternalRenewal } from '../../../render/credentials/external-etcd.ts';
 import type { Problem } from '../../causes/diagnose.ts';
-import type { ExternalRenewal } from '../../certificates/external-etcd.ts';
 import type { Server } from '../../certificates/served.ts';
 import type { EndpointProbe } from '../../endpoints/reach.ts';
 import type { EndpointReport } from '../../endpoints/report.ts';

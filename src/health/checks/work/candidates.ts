@@ -3,9 +3,9 @@ import { lastFlag } from '../../../kubernetes/flags/command-line.ts';
 import { lacksDefaultProfile, listDisabledControllers } from '../../../kubernetes/rules/disabled-work.ts';
 import { parseDuration } from '../../../kubernetes/values/duration.ts';
 import { onHost } from '../../../render/check/mounts.ts';
+import { manifestFor, type Process, processOf } from '../../../render/manifests/process.ts';
 import { below, type JsonMap, textAt } from '../../../util/json.ts';
 import { type Finding, finding } from '../../causes/table.ts';
-import { manifestFor, type Process, processOf } from '../../components/process.ts';
 import type { ManagedNode } from '../../connect/managed-node.ts';
 import type { NodeClient } from '../../connect/node-client.ts';
 

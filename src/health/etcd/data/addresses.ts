@@ -1,10 +1,10 @@
 import type { EtcdMember } from '../../../clients/etcd-client.ts';
 import type { NodeFacts } from '../../../machines/node-facts.ts';
 import { REVISIONS } from '../../../machines/revisions.ts';
+import { etcdSetting, processOf } from '../../../render/manifests/process.ts';
 import { BootstrapError } from '../../../util/errors.ts';
 import { below, listAt, parseJson, textAt } from '../../../util/json.ts';
 import { listed, oneLine } from '../../../util/text.ts';
-import { etcdSetting, processOf } from '../../components/process.ts';
 import { ETCD_MANIFEST, type ManagedNode } from '../../connect/managed-node.ts';
 import { type EtcdMemberView, quorumOf } from '../quorum.ts';
 import { allEntries, DamagedDatabase, type ReadPart } from './bbolt.ts';

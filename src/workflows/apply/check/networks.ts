@@ -1,11 +1,11 @@
+import { rejectAll } from '../../../changes/reject-changes.ts';
 import { ignoreProbeError } from '../../../clients/probe-error.ts';
 import {
   balancerRejections,
   networkRejections,
   podRangeWarnings,
   serviceRangeWarnings,
-} from '../../../rollout/changes/network.ts';
-import { rejectAll } from '../../../rollout/changes/reject-changes.ts';
+} from '../../../rollout/changes/network-objects.ts';
 import { defineApiTask } from '../task.ts';
 
 /** Rejects changes of the cluster's networks. With SSH, the plan of the control-plane nodes does that, also without an API. */

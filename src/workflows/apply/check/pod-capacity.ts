@@ -1,6 +1,5 @@
 import { type ApiClient, listPodsOn } from '../../../clients/api-client.ts';
 import { kubeletSetupIn } from '../../../health/pods/desired.ts';
-import { nameOnNode } from '../../../health/pods/manifest.ts';
 import { readNode } from '../../../health/state/node-objects.ts';
 import { fullName, nameOf, readManifest } from '../../../kubernetes/api/manifest.ts';
 import {
@@ -18,7 +17,7 @@ import {
   type Shortage,
 } from '../../../kubernetes/kubelet/allocatable.ts';
 import { KUBELET_DROP_IN } from '../../../render/layout.ts';
-import { podNameOf } from '../../../render/static-pods/static-pod.ts';
+import { nameOnNode, podNameOf } from '../../../render/static-pods/static-pod.ts';
 import { startingPods } from '../../../rollout/plan/has-changes.ts';
 import { nothingChanged } from '../../../util/changed.ts';
 import { mapConcurrent } from '../../../util/concurrency.ts';

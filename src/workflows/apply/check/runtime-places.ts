@@ -1,8 +1,8 @@
+import { containerdDirectories, describeMove } from '../../../changes/containerd.ts';
+import { rejectAll } from '../../../changes/reject-changes.ts';
+import type { Rejection } from '../../../changes/rejection.ts';
 import type { ManagedNode } from '../../../health/connect/managed-node.ts';
 import { hasRunningContainer } from '../../../health/pods/verdict.ts';
-import { containerdDirectories, describeMove } from '../../../rollout/changes/containerd.ts';
-import { rejectAll } from '../../../rollout/changes/reject-changes.ts';
-import type { Rejection } from '../../../rollout/changes/rejection.ts';
 import { restartsRuntime } from '../../../rollout/plan/has-changes.ts';
 import { mapConcurrent } from '../../../util/concurrency.ts';
 import type { Task } from '../task.ts';

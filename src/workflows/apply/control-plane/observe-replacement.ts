@@ -1,3 +1,4 @@
+import { desiredMembers } from '../../../changes/desired-members.ts';
 import { type ApiAnswer, type ApiClient, buildApi, messageOf } from '../../../clients/api-client.ts';
 import { requestWithRetry, retryFor } from '../../../clients/api-retry.ts';
 import { connectedPeers } from '../../../clients/etcd-client.ts';
@@ -13,7 +14,6 @@ import { readOpenReplacement } from '../../../health/state/replacement.ts';
 import { type ApiView, hasReadyApiServer, lookThroughApi, nodeThroughApi } from '../../../health/state/through-api.ts';
 import type { NodeFiles } from '../../../node-files/node-files.ts';
 import type { PkiStore } from '../../../pki/store.ts';
-import { desiredMembers } from '../../../rollout/control-plane/members.ts';
 import type { ReplacementFacts } from '../../../rollout/control-plane/replacement.ts';
 import { scaled } from '../../../util/timeouts.ts';
 

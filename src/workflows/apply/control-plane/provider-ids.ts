@@ -1,12 +1,12 @@
+import { rejectAll } from '../../../changes/reject-changes.ts';
+import type { Rejection } from '../../../changes/rejection.ts';
 import { isSuccess } from '../../../clients/api-client.ts';
 import { patchObject, rejection, retryFor } from '../../../clients/api-retry.ts';
-import { UNINITIALIZED } from '../../../health/checks/schedulable.ts';
 import { listNodes } from '../../../health/state/node-objects.ts';
 import { nameOf } from '../../../kubernetes/api/manifest.ts';
 import { PATHS } from '../../../kubernetes/api/objects.ts';
+import { UNINITIALIZED } from '../../../kubernetes/api/schedulable.ts';
 import { readyApi } from '../../../operation/connections.ts';
-import { rejectAll } from '../../../rollout/changes/reject-changes.ts';
-import type { Rejection } from '../../../rollout/changes/rejection.ts';
 import { removeNodeObject } from '../../../rollout/drain.ts';
 import { changeOf, deletionOf } from '../../../rollout/objects/diff-objects.ts';
 import { listed } from '../../../util/text.ts';

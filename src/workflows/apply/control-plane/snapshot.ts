@@ -1,6 +1,7 @@
 import { existsSync } from 'node:fs';
 import { join } from 'node:path';
-import { SNAPSHOT_FOLDERS, takeSnapshot } from '../../backup/snapshot.ts';
+import { takeSnapshot } from '../../backup/snapshot.ts';
+import { SNAPSHOT_FOLDERS } from '../../backup/snapshot-files.ts';
 import type { TaskInput } from '../input.ts';
 import type { PlannedTask, Task } from '../task.ts';
 

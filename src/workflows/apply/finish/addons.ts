@@ -1,9 +1,9 @@
 import { retryFor } from '../../../clients/api-retry.ts';
-import { hasHelm, INSTALL_HELM } from '../../../clients/helm.ts';
 import { storeCharts } from '../../../operation/chart-archives.ts';
 import { rejectLocked } from '../../../operation/load-addons.ts';
 import { renderCharts } from '../../../operation/render-charts.ts';
 import { addonWarnings, isDefinition } from '../../../render/cluster/addons.ts';
+import type { OwnAddons } from '../../../render/cluster/charts.ts';
 import { policiesWithoutEffect } from '../../../render/cluster/network-addons.ts';
 import type { ClusterObject } from '../../../render/cluster/object.ts';
 import { currentInventory } from '../../../rollout/addons/addon-inventory.ts';
@@ -15,14 +15,10 @@ import {
 } from '../../../rollout/addons/addon-run.ts';
 import { applyAddons, applyCilium } from '../../../rollout/addons/apply-addons.ts';
 import { rejectRivals } from '../../../rollout/addons/chart-definitions.ts';
-import {
-  type OwnAddons,
-  planAddons,
-  planAddonsAsReader,
-  rejectSharedObjects,
-} from '../../../rollout/addons/plan-addons.ts';
+import { planAddons, planAddonsAsReader, rejectSharedObjects } from '../../../rollout/addons/plan-addons.ts';
 import { keptWarning } from '../../../rollout/objects/apply-objects.ts';
 import { BootstrapError, describeDiagnostic } from '../../../util/errors.ts';
+import { hasHelm, INSTALL_HELM } from '../../../util/run-helm.ts';
 import { listed } from '../../../util/text.ts';
 import type { ApiTaskContext } from '../context.ts';
 import type { ApiTaskInput } from '../input.ts';

@@ -1,7 +1,7 @@
 import { listPodsOn, type ReadingApi } from '../../../clients/api-client.ts';
 import { retryFor } from '../../../clients/api-retry.ts';
-import { tolerates } from '../../../health/checks/schedulable.ts';
 import { isFinished, isMirrorPod, type Node, type NodeTaint, type Pod } from '../../../kubernetes/api/objects.ts';
+import { tolerates } from '../../../kubernetes/api/schedulable.ts';
 import type { Permit } from '../../../machines/permit.ts';
 import type { NodeMarks } from '../../../render/cluster/object.ts';
 import { disruptNode, only } from '../../../rollout/disrupt-node.ts';

@@ -1,6 +1,5 @@
 import type { ApiClient } from '../../../clients/api-client.ts';
 import { allNodes, type ClusterNode } from '../../../config/cluster.ts';
-import { etcdSetting, processOf } from '../../../health/components/process.ts';
 import { ETCD_MANIFEST } from '../../../health/connect/managed-node.ts';
 import type { EtcdMemberView } from '../../../health/etcd/quorum.ts';
 import { listNodes, readNode } from '../../../health/state/node-objects.ts';
@@ -14,6 +13,7 @@ import type { Permit } from '../../../machines/permit.ts';
 import { readyApi, withTransports } from '../../../operation/connections.ts';
 import type { Run } from '../../../operation/run.ts';
 import { CONTROL_PLANE_LABEL } from '../../../render/cluster/object.ts';
+import { etcdSetting, processOf } from '../../../render/manifests/process.ts';
 import { removeEtcdMember } from '../../../rollout/control-plane/change-members.ts';
 import { disruptNode, only } from '../../../rollout/disrupt-node.ts';
 import { type DrainOptions, drainNode, removeNodeObject } from '../../../rollout/drain.ts';

@@ -1,5 +1,5 @@
+import { behaviourOf } from '../../../changes/releases.ts';
 import type { ApiClient } from '../../../clients/api-client.ts';
-import { processOf } from '../../../health/components/process.ts';
 import type { ManagedNode } from '../../../health/connect/managed-node.ts';
 import { readKubeletLease } from '../../../health/readiness/heartbeat.ts';
 import { nodeNameOf, PATHS } from '../../../kubernetes/api/objects.ts';
@@ -9,7 +9,7 @@ import type { Permit } from '../../../machines/permit.ts';
 import { type Connections, readyApi } from '../../../operation/connections.ts';
 import type { Run } from '../../../operation/run.ts';
 import { COMPONENT_MANIFESTS } from '../../../render/layout.ts';
-import { behaviourOf } from '../../../rollout/changes/releases.ts';
+import { processOf } from '../../../render/manifests/process.ts';
 import { controlPlaneChecks } from '../../../rollout/control-plane/steps.ts';
 import { type Action, disruptNode, NotReady, runAction, type StepActions } from '../../../rollout/disrupt-node.ts';
 import { uncordonAfterFailure, uncordonNode } from '../../../rollout/drain.ts';

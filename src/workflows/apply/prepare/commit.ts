@@ -1,9 +1,9 @@
 import type { ObjectApi } from '../../../clients/api-retry.ts';
 import { ignoreProbeError } from '../../../clients/probe-error.ts';
 import { annotateRecord, recordAnnotation } from '../../../health/state/generations.ts';
-import { runProgram } from '../../../machines/run-program.ts';
 import { anyApi } from '../../../operation/connections.ts';
 import { BootstrapError } from '../../../util/errors.ts';
+import { runProgram } from '../../../util/run-program.ts';
 import { isoSeconds } from '../../../util/text.ts';
 import type { ApiTaskContext } from '../context.ts';
 import type { ApiTaskInput } from '../input.ts';

@@ -1,12 +1,11 @@
+import { otherRuntime } from '../../../changes/node.ts';
+import { runningWith } from '../../../changes/running.ts';
 import { failingComponents } from '../../../health/components/failing-processes.ts';
 import type { ManagedNode } from '../../../health/connect/managed-node.ts';
-import { nameOnNode } from '../../../health/pods/manifest.ts';
 import { runtimeOf } from '../../../health/state/node-state.ts';
 import { imagesIn } from '../../../kubernetes/api/manifest.ts';
 import { POD_COMPONENTS } from '../../../render/layout.ts';
-import { podNameOf } from '../../../render/static-pods/static-pod.ts';
-import { otherRuntime } from '../../../rollout/changes/node.ts';
-import { runningWith } from '../../../rollout/changes/running.ts';
+import { nameOnNode, podNameOf } from '../../../render/static-pods/static-pod.ts';
 import { restartsRuntime } from '../../../rollout/plan/has-changes.ts';
 import { listReplacedPods, mayCure, onlyRenews } from '../../../rollout/plan/pod-restarts.ts';
 import type { NodePlan } from '../../../rollout/plan/types.ts';

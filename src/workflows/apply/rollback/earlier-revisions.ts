@@ -1,3 +1,5 @@
+import { findKeyFile, findKeyFileToKeep } from '../../../changes/own-keys.ts';
+import { runningWith } from '../../../changes/running.ts';
 import { loadUnifiedDiff } from '../../../config/edit/unified-diff.ts';
 import { factsRequest, type ManagedNode } from '../../../health/connect/managed-node.ts';
 import {
@@ -13,8 +15,7 @@ import { revisionFiles } from '../../../machines/revisions.ts';
 import type { NodeFile } from '../../../node-files/node-files.ts';
 import type { RenderedDirectory } from '../../../operation/cluster-directory.ts';
 import { storedUnencrypted } from '../../../pki/secrets/encryption.ts';
-import { findKeyFile, findKeyFileToKeep, loadOwnKeys } from '../../../rollout/changes/own-keys.ts';
-import { runningWith } from '../../../rollout/changes/running.ts';
+import { loadOwnKeys } from '../../../rollout/changes/cluster-change.ts';
 import type { RolloutRequest } from '../../../rollout/control-plane/plan.ts';
 import { findRenewedPaths, isOnlyRenewal } from '../../../rollout/renewals.ts';
 import { planNodeChanges, type SurveyedNode, surveyNode } from '../../../rollout/survey.ts';

@@ -1,5 +1,5 @@
+import { RejectedChange } from '../../../changes/reject-changes.ts';
 import { factsRequest, readReachable } from '../../../health/connect/managed-node.ts';
-import { RejectedChange } from '../../../rollout/changes/reject-changes.ts';
 import { findRenewedPaths, isOnlyRenewal } from '../../../rollout/renewals.ts';
 import { describeKeptFiles } from '../../../rollout/roll-back-node.ts';
 import { mapConcurrent } from '../../../util/concurrency.ts';

@@ -13,9 +13,9 @@ import { diagnose, type Problem, withSubject } from '../../../health/causes/diag
 import { observePodNetwork } from '../../../health/checks/network/findings.ts';
 import { DNS_PODS } from '../../../health/checks/network/pods.ts';
 import { withoutPodNetwork } from '../../../health/checks/network/probe.ts';
-import { hasSchedulableNode, isSchedulable } from '../../../health/checks/schedulable.ts';
 import { annotateRecord, recordAnnotation } from '../../../health/state/generations.ts';
 import { listNodes } from '../../../health/state/node-objects.ts';
+import { hasSchedulableNode, isSchedulable } from '../../../kubernetes/api/schedulable.ts';
 import { type Connections, readyApi } from '../../../operation/connections.ts';
 import { MIN_READY_MS } from '../../../rollout/step.ts';
 import { BootstrapError } from '../../../util/errors.ts';

@@ -1,8 +1,8 @@
+import { runningWith } from '../../../changes/running.ts';
 import { type Problem, withSubject } from '../../../health/causes/diagnose.ts';
 import { RECORD_ANNOTATION } from '../../../health/checks/smoke-test-record.ts';
 import { refreshAll } from '../../../operation/connections.ts';
 import { relievesAlarm } from '../../../rollout/changes/quota.ts';
-import { runningWith } from '../../../rollout/changes/running.ts';
 import { planChanges } from '../../../rollout/plan/has-changes.ts';
 import { BootstrapError } from '../../../util/errors.ts';
 import type { TaskContext } from '../context.ts';

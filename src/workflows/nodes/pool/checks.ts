@@ -1,4 +1,4 @@
-import { comparesVersion } from '../../../health/state/pools.ts';
+import { comparesVersion } from '../../../changes/pools.ts';
 import { minorText, releaseOf } from '../../../kubernetes/versions/version.ts';
 import { authorityOf } from '../../../render/credentials/kubeconfig.ts';
 import { drainObstacles, rejectLossesOn } from '../../../rollout/drain.ts';
@@ -9,7 +9,7 @@ import { BootstrapError } from '../../../util/errors.ts';
 import { pendingLine } from '../../../util/failed-check.ts';
 import { didYouMean } from '../../../util/text.ts';
 import { rejectUndeliveredPhase } from '../../rotation/pools.ts';
-import { oldestApiServer } from '../../user-data/pool-version.ts';
+import { oldestApiServer } from '../../user-data/open-group.ts';
 import { type OpenedPool, templateAdvice } from './context.ts';
 import type { Target } from './decide.ts';
 import { isInPool, type Worker } from './workers.ts';

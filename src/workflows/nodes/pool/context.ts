@@ -1,6 +1,6 @@
+import type { DesiredPool } from '../../../changes/pools.ts';
 import { retryFor, retryingApi } from '../../../clients/api-retry.ts';
 import { listNodes } from '../../../health/state/node-objects.ts';
-import type { DesiredPool } from '../../../health/state/pools.ts';
 import type { RenderedCluster } from '../../../operation/cluster-directory.ts';
 import type { LockedApi } from '../../../operation/object-lock.ts';
 import type { Run } from '../../../operation/run.ts';

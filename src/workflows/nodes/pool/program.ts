@@ -1,7 +1,7 @@
 import { accessSync, closeSync, constants, openSync, readSync, statSync } from 'node:fs';
 import { delimiter, resolve } from 'node:path';
-import { runUntilExit } from '../../../machines/run-program.ts';
 import { BootstrapError, errorText } from '../../../util/errors.ts';
+import { runUntilExit } from '../../../util/run-program.ts';
 import { secondsText } from '../../../util/text.ts';
 import type { Machine } from './record.ts';
 

@@ -1,4 +1,4 @@
-import { poolLabels } from '../../../health/state/pools.ts';
+import { poolLabels } from '../../../changes/pools.ts';
 import { type ClusterDirectory, renderInMemory } from '../../../operation/cluster-directory.ts';
 import { lockedApi, POOLS, withObjectLock } from '../../../operation/object-lock.ts';
 import { type RecordChange, withDirectApiChange } from '../../../operation/open-cluster.ts';

@@ -1,4 +1,3 @@
-import { type Cluster, nodeNames } from '../../../config/cluster.ts';
 import {
   comparesVersion,
   type DesiredPool,
@@ -7,7 +6,8 @@ import {
   poolOf,
   reasonsText,
   workerState,
-} from '../../../health/state/pools.ts';
+} from '../../../changes/pools.ts';
+import { type Cluster, nodeNames } from '../../../config/cluster.ts';
 import { nameOf } from '../../../kubernetes/api/manifest.ts';
 import { isReady, type Node, type NodeTaint, nodeAddresses, uidOf } from '../../../kubernetes/api/objects.ts';
 import { releaseOf } from '../../../kubernetes/versions/version.ts';

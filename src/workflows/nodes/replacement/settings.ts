@@ -1,3 +1,6 @@
+import { providersIn } from '../../../changes/own-keys.ts';
+import { rejectAll } from '../../../changes/reject-changes.ts';
+import { runningWith } from '../../../changes/running.ts';
 import { storedWith } from '../../../health/etcd/stored-encryption.ts';
 import { readApiRecord } from '../../../health/state/generations.ts';
 import type { RenderedCluster } from '../../../operation/cluster-directory.ts';
@@ -5,11 +8,8 @@ import { rosterOf } from '../../../operation/directory/certificates.ts';
 import { endsWithState } from '../../../pki/records/generation.ts';
 import { readJournal } from '../../../pki/rotation/overlay.ts';
 import type { Provider } from '../../../pki/secrets/encryption.ts';
-import { networkRejections } from '../../../rollout/changes/network.ts';
-import { providersIn } from '../../../rollout/changes/own-keys.ts';
+import { networkRejections } from '../../../rollout/changes/network-objects.ts';
 import { quotaRejections } from '../../../rollout/changes/quota.ts';
-import { rejectAll } from '../../../rollout/changes/reject-changes.ts';
-import { runningWith } from '../../../rollout/changes/running.ts';
 import { BootstrapError } from '../../../util/errors.ts';
 import {
   type ObservedReplacement,

@@ -1,7 +1,6 @@
 import { openHttp, servedCertificate } from '../../../clients/https-client.ts';
 import { failureIn, ignoreProbeError, ProbeError } from '../../../clients/probe-error.ts';
 import { allNodes, type ClusterNode } from '../../../config/cluster.ts';
-import { type Endpoint, nodeEndpoints } from '../../../health/components/process.ts';
 import { apiAddresses } from '../../../health/connect/find-api.ts';
 import { kubeletConfigIn, manifestsOf } from '../../../health/pods/desired.ts';
 import { formatHostPort } from '../../../kubernetes/values/addresses.ts';
@@ -12,6 +11,7 @@ import { currentRecord, isNotDeployed, type Journal, removesTrust } from '../../
 import { comesFrom } from '../../../pki/trust/trust-bundles.ts';
 import { alternativeNames, type Certificate } from '../../../pki/x509/certificate.ts';
 import { authorityOf } from '../../../render/credentials/kubeconfig.ts';
+import { type Endpoint, nodeEndpoints } from '../../../render/manifests/process.ts';
 import { bindAddress } from '../../../render/view/common.ts';
 import { MACHINES_AT_ONCE, mapConcurrent } from '../../../util/concurrency.ts';
 import { BootstrapError, errorText } from '../../../util/errors.ts';

@@ -1,8 +1,8 @@
 import { join } from 'node:path';
 import { KUBE_ROUTER } from '../../../../health/checks/network/pods.ts';
-import { readScript } from '../../../../machines/node-script.ts';
 import type { ClusterObject } from '../../../../render/cluster/object.ts';
 import { below, type JsonMap, listAt, textAt } from '../../../../util/json.ts';
+import { readScript } from '../../../../util/shell-script.ts';
 
 const CONTAINER = 'remove-rules';
 

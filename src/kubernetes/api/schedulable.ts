@@ -1,4 +1,4 @@
-import type { Node, NodeTaint, Toleration } from '../../kubernetes/api/objects.ts';
+import type { Node, NodeTaint, Toleration } from './objects.ts';
 
 /** The advice for a running cluster. It uses kubectl, because `apply` does not remove taints. */
 export const NO_SCHEDULABLE_NODE =

@@ -1,18 +1,17 @@
-import { etcdDataDir, etcdSetting } from '../../health/components/process.ts';
-import { readManifest } from '../../kubernetes/api/manifest.ts';
-import { type KubeletSetup, listStateChanges } from '../../kubernetes/kubelet/pod-state.ts';
-import { manifestPath } from '../../render/draft-node.ts';
-import { etcdOwner } from '../../render/etcd/etcd-user.ts';
-import { ROOT } from '../../render/node-files.ts';
-import { bytesInWords, listed } from '../../util/text.ts';
+import { readManifest } from '../kubernetes/api/manifest.ts';
+import { type KubeletSetup, listStateChanges } from '../kubernetes/kubelet/pod-state.ts';
+import { manifestPath } from '../render/draft-node.ts';
+import { etcdOwner } from '../render/etcd/etcd-user.ts';
+import { etcdDataDir, etcdSetting } from '../render/manifests/process.ts';
+import { ROOT } from '../render/node-files.ts';
+import { bytesInWords, listed } from '../util/text.ts';
 import { containerdDirectories, describeMove } from './containerd.ts';
-import { demotedNodes, encryption } from './etcd.ts';
+import { demotedNodes, encryption, quotaOf } from './etcd.ts';
 import { otherDomain } from './network.ts';
 import { otherNode, otherRuntime } from './node.ts';
 import { ownKeys } from './own-keys.ts';
-import { quotaOf } from './quota.ts';
 import { processRejections } from './reject-changes.ts';
-import type { ClusterChange, ProcessChange, Rejection } from './rejection.ts';
+import type { DataChange, ProcessChange, Rejection } from './rejection.ts';
 import type { NodeSettings } from './settings.ts';
 
 export interface ComparedNode {
@@ -24,7 +23,7 @@ export interface ComparedNode {
 }
 
 /** A change that reaches the machines without `apply`: as copied files, or as user-data. */
-export interface FileComparison extends Partial<Pick<ClusterChange, 'kubelets' | 'endpointAnswers' | 'retired'>> {
+export interface FileComparison extends Partial<Pick<DataChange, 'kubelets' | 'endpointAnswers' | 'retired'>> {
   /** All control-plane nodes, and the workers that may change. */
   readonly nodes: readonly ComparedNode[];
   /** Nodes that are known to have an etcd member, including removed ones. */

@@ -1,6 +1,6 @@
-import { withoutLogin } from '../../config/edit/masked.ts';
-import { loadUnifiedDiff, type UnifiedDiff } from '../../config/edit/unified-diff.ts';
-import { HIDDEN } from '../../config/read/read-yaml.ts';
+import { HIDDEN } from '../read/read-yaml.ts';
+import { withoutLogin } from './masked.ts';
+import { loadUnifiedDiff, type UnifiedDiff } from './unified-diff.ts';
 
 /** For output that is posted in reviews: hides the values of flags and settings that are named like secrets, and passwords in URLs. */
 

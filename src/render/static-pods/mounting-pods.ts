@@ -1,10 +1,9 @@
 import type { ClusterNode } from '../../config/cluster.ts';
-import { KUBERNETES, MANIFESTS } from '../../render/layout.ts';
-import { podsOfSource } from '../../render/static-pods/plan-static-pods.ts';
-import { manifestFile, parsePodName, podNameOf } from '../../render/static-pods/static-pod.ts';
-import { isWithin, normalPath } from '../../render/view/common.ts';
 import { textAt } from '../../util/json.ts';
-import { nameOnNode } from './manifest.ts';
+import { KUBERNETES, MANIFESTS } from '../layout.ts';
+import { isWithin, normalPath } from '../view/common.ts';
+import { podsOfSource } from './plan-static-pods.ts';
+import { manifestFile, nameOnNode, parsePodName, podNameOf } from './static-pod.ts';
 
 /** A pod of `spec.staticPods` on one node that mounts rendered files. Its manifest does not change with them. */
 export interface MountingPod {

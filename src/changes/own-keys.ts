@@ -1,16 +1,13 @@
-import { readManifest } from '../../kubernetes/api/manifest.ts';
-import type { NodeAgent } from '../../machines/agent.ts';
-import type { NodeFacts } from '../../machines/node-facts.ts';
-import { REVISIONS } from '../../machines/revisions.ts';
-import type { NodeFiles } from '../../node-files/node-files.ts';
-import { IDENTITY, type Provider } from '../../pki/secrets/encryption.ts';
-import { onHost } from '../../render/check/mounts.ts';
-import { ENCRYPTION_CONFIG } from '../../render/layout.ts';
-import { below, type Json, listAt, textAt } from '../../util/json.ts';
-import { sha256 } from '../../util/sha256.ts';
-import { groupByKey, listed } from '../../util/text.ts';
+import { readManifest } from '../kubernetes/api/manifest.ts';
+import type { NodeFiles } from '../node-files/node-files.ts';
+import { IDENTITY, type Provider } from '../pki/secrets/encryption.ts';
+import { onHost } from '../render/check/mounts.ts';
+import { ENCRYPTION_CONFIG } from '../render/layout.ts';
+import { below, type Json, listAt, textAt } from '../util/json.ts';
+import { sha256 } from '../util/sha256.ts';
+import { groupByKey, listed } from '../util/text.ts';
 import { ownEncryption } from './etcd.ts';
-import type { AskingRule, ClusterChange, ControlPlaneNodeChange, Rejection } from './rejection.ts';
+import type { AskingRule, ControlPlaneNodeChange, DataChange, Rejection } from './rejection.ts';
 import { runsApiServer } from './releases.ts';
 import type { Running } from './running.ts';
 
@@ -50,36 +47,6 @@ function parseProvider(provider: Json): readonly OwnKey[] {
       digest: sha256(Buffer.from(textAt(key, 'secret'), 'base64')),
     })),
   );
-}
-
-interface KeySource {
-  readonly agent: Pick<NodeAgent, 'read'>;
-  /** The files to take the EncryptionConfiguration from. If this is left out or lacks the file, the installed file is read. */
-  readonly fileSet?: NodeFiles;
-  /** The node's stored revisions. If the file set has only the SHA-256 of the file, its content is looked up in them. */
-  readonly revisions?: NodeFacts['revisions'];
-}
-
-/**
- * Adds `ownKeys` to a configuration.
- * @throws BootstrapError if the node cannot be read
- */
-export async function loadOwnKeys(running: Running, source: KeySource): Promise<Running> {
-  const path = findKeyFile(running);
-  if (path === undefined) return running;
-
-  const content = await readKeyFile(path, source);
-  return { ...running, ownKeys: content && parseOwnKeys(content) };
-}
-
-async function readKeyFile(path: string, { agent, fileSet, revisions = [] }: KeySource): Promise<Buffer | undefined> {
-  const file = fileSet?.files.find((each) => each.path === path);
-  if (!file) return (await agent.read([path])).get(path);
-  if (!file.sha256) return file.content;
-
-  const copies = revisions.map(({ number }) => `${REVISIONS}/${number}/files${path}`);
-  const found = await agent.read([path, ...copies]);
-  return [...found.values()].find((each) => sha256(each) === file.sha256);
 }
 
 /** The most specific entry applies (k8s.io/apiserver, encryptionconfig: transformerFromOverrides). */
@@ -133,7 +100,7 @@ export function findLostKeys(now: Running, wanted: Running): readonly LostKey[] 
   );
 }
 
-type KeyChange = Pick<ClusterChange, 'controlPlane' | 'running' | 'readyApis' | 'isStored' | 'rollback'>;
+type KeyChange = Pick<DataChange, 'controlPlane' | 'running' | 'readyApis' | 'isStored' | 'rollback'>;
 
 /** No API server may lose a key of the user's own file that data may have been written with. */
 export const ownKeys: AskingRule<KeyChange> = async (change) => {

@@ -1,5 +1,6 @@
 import { existsSync, statSync } from 'node:fs';
 import { dirname, resolve } from 'node:path';
+import type { ApiOptions } from '../clients/api-client.ts';
 import { readTextFile } from '../config/read/read-file.ts';
 import { readKubernetesYaml } from '../config/read/read-yaml.ts';
 import { toJson } from '../config/tree.ts';
@@ -8,7 +9,6 @@ import { bypassesProxy } from '../kubernetes/values/no-proxy.ts';
 import { BootstrapError, describeDiagnostic } from '../util/errors.ts';
 import { type Json, listAt, textAt } from '../util/json.ts';
 import { SecretPem } from '../util/secret.ts';
-import type { ApiOptions } from './api-client.ts';
 
 const HINT = 'use the admin.conf of a control-plane node (/etc/kubernetes/admin.conf)';
 

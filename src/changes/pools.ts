@@ -1,6 +1,6 @@
-import type { Node } from '../../kubernetes/api/objects.ts';
-import { isDnsLabel } from '../../kubernetes/values/names.ts';
-import { CONTROL_PLANE_LABEL } from '../../render/cluster/object.ts';
+import type { Node } from '../kubernetes/api/objects.ts';
+import { isDnsLabel } from '../kubernetes/values/names.ts';
+import { CONTROL_PLANE_LABEL } from '../render/cluster/object.ts';
 
 /**
  * A pool is the workers that have booted from `user-data --workers NAME`. Their kubelets register labels that record what the user-data

@@ -4,8 +4,8 @@ import { chmodSync, mkdtempSync, rmSync } from 'node:fs';
 import type { Socket } from 'node:net';
 import { join } from 'node:path';
 import type { Readable } from 'node:stream';
-import { pause } from '../util/concurrency.ts';
-import { posixQuoted } from '../util/posix-quote.ts';
+import { pause } from './concurrency.ts';
+import { posixQuoted } from './posix-quote.ts';
 
 interface ProgramOptions {
   readonly input?: Buffer;

@@ -7,10 +7,8 @@ import {
   uniqueCertificates,
 } from '../../pki/x509/certificate.ts';
 import { pemBlocks, unlessDamaged } from '../../pki/x509/pem-blocks.ts';
-import { PKI } from '../../render/layout.ts';
-import { normalPath } from '../../render/view/common.ts';
-import type { ExternalEtcd } from '../etcd/external.ts';
-import type { NodeState } from '../state/node-state.ts';
+import { PKI } from '../layout.ts';
+import { normalPath } from '../view/common.ts';
 
 /** `caFile` or `certFile` of `spec.etcd.external`. */
 export interface ExternalEtcdFile {
@@ -101,22 +99,6 @@ export function expiredExternalCas(
   });
 }
 
-/** The certificates of the members and on the nodes. For a file that was not read, `spec.files` is used. */
-export function seenExternalCertificates(
-  { files, endpoints }: ExternalEtcd,
-  nodes: readonly NodeState[],
-  now: number,
-): readonly ExternalEtcdCertificate[] {
-  const controlPlane = nodes.filter(({ isWorker }) => !isWorker);
-  const members = endpoints.flatMap(({ served }) => [...served.values()]);
-  const found = controlPlane.flatMap(({ node, contents }) => certificatesOf(node, files, contents, { members, now }));
-  for (const { url, served } of endpoints) {
-    for (const [node, certificate] of served)
-      found.push({ node, role: 'server', name: 'external-etcd/server', path: url, certificate, renewal: 'member' });
-  }
-  return found;
-}
-
 /** What shows which CAs of a bundle are in use. */
 interface Evidence {
   /** The certificates that the members serve, if they were seen. */
@@ -125,10 +107,10 @@ interface Evidence {
 }
 
 /** For each file, the certificate whose expiry breaks the connection first: in the client's chain, and among the CAs of the members. */
-function certificatesOf(
+export function certificatesOf(
   node: string,
   files: readonly ExternalEtcdFile[],
-  installed: NodeState['contents'],
+  installed: ReadonlyMap<string, Buffer>,
   evidence: Evidence,
 ): readonly ExternalEtcdCertificate[] {
   return files.flatMap(({ role, path, desired }) => {

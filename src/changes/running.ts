@@ -1,11 +1,9 @@
-import { fileTexts, manifestFor, processOf } from '../../health/components/process.ts';
-import { REACHABLE_PATHS, reachableBy } from '../../health/endpoints/report.ts';
-import { flagsInDropIn } from '../../health/pods/desired.ts';
-import { readManifest } from '../../kubernetes/api/manifest.ts';
-import { formatHostPort, type HostPort, parseEndpoint } from '../../kubernetes/values/addresses.ts';
-import type { NodeAgent } from '../../machines/agent.ts';
-import type { NodeFiles } from '../../node-files/node-files.ts';
-import { readProviders } from '../../pki/secrets/encryption.ts';
+import { readManifest } from '../kubernetes/api/manifest.ts';
+import { kubeletFlagsOf, unitCommand } from '../kubernetes/kubelet/kubelet-unit.ts';
+import type { KubeletSetup } from '../kubernetes/kubelet/pod-state.ts';
+import { formatHostPort, type HostPort, parseEndpoint } from '../kubernetes/values/addresses.ts';
+import type { NodeFiles } from '../node-files/node-files.ts';
+import { readProviders } from '../pki/secrets/encryption.ts';
 import {
   COMPONENT_MANIFESTS,
   ENCRYPTION_PROVIDERS,
@@ -16,17 +14,12 @@ import {
   KUBELET_KUBECONFIG,
   POD_COMPONENTS,
   PORTS,
-} from '../../render/layout.ts';
-import { KUBE_VIP_KUBECONFIG, KUBE_VIP_MANIFEST } from '../../render/load-balancer/kube-vip.ts';
-import { below, type JsonMap, listAt, textAt } from '../../util/json.ts';
-import type { Observer } from '../control-plane/observer.ts';
-import type { RolloutRequest } from '../control-plane/plan.ts';
-import { unconfirmedIn } from '../plan/has-changes.ts';
-import { isFirstBootUnfinished } from '../plan/order.ts';
-import type { Survey } from '../survey.ts';
-import { loadOwnKeys, type OwnKeys } from './own-keys.ts';
-import type { ClusterChange, ControlPlaneNodeChange } from './rejection.ts';
-import { changesApiServerMinor } from './versions.ts';
+} from '../render/layout.ts';
+import { KUBE_VIP_KUBECONFIG, KUBE_VIP_MANIFEST } from '../render/load-balancer/kube-vip.ts';
+import { fileTexts, manifestFor, processOf } from '../render/manifests/process.ts';
+import { below, type JsonMap, listAt, textAt } from '../util/json.ts';
+import type { OwnKeys } from './own-keys.ts';
+import { REACHABLE_PATHS, reachableBy } from './reachable.ts';
 
 /** What a control-plane node runs, or should run, according to its manifests and kubelet configuration. */
 export type Running = ReturnType<typeof runningBy> & {
@@ -106,59 +99,10 @@ function heldBy(by: HeldPlace['by'], text: string): HeldPlace | undefined {
   return 'error' in place ? undefined : { ...place, by };
 }
 
-/**
- * Reads the files of a control-plane node.
- * @throws BootstrapError if they cannot be read
- */
-export const runningOn = async (agent: Pick<NodeAgent, 'read'>): Promise<Running> =>
-  runningBy(await agent.read(RUNNING_PATHS));
-
 /** What a control-plane node runs once it has the files of this file set. */
 export function runningWith({ files }: NodeFiles): Running {
   return runningBy(new Map(files.map(({ path, content }) => [path, content])));
 }
 
-/** Compares the running cluster with the desired one. A cluster that has never started has no restrictions. */
-export async function clusterChange(
-  request: Pick<RolloutRequest, 'nodes' | 'chosen' | (keyof RolloutRequest & keyof ClusterChange)>,
-  { running, nodes: surveyedNodes, situation, view }: Survey,
-  observer: Pick<Observer, 'kubelets'>,
-): Promise<ClusterChange> {
-  const { controlPlane, nodes: allNames, chosen, api } = request;
-  const compared = controlPlane.map(
-    async ({ name: node, fileSet, digest, agent }): Promise<readonly ControlPlaneNodeChange[]> => {
-      const now = running.get(node);
-      const facts = surveyedNodes.get(node)?.facts;
-      if (!now || !facts || !chosen.has(node)) return [];
-
-      const { current, revisions, etcdData } = facts;
-      // a new machine has nothing to lose
-      if (!now.processes.size && !etcdData.length) return [];
-
-      const wantsCurrentRevision = revisions.some((each) => each.number === current && each.digest === digest);
-      const isRollback = wantsCurrentRevision && unconfirmedIn(facts) !== undefined;
-      const hasServed = facts.transaction?.state === 'placed' && view.readyApis.has(node);
-      const wanted = await loadOwnKeys(runningWith(fileSet), { agent, fileSet, revisions });
-      return [{ node, now, wanted, isRollback, hasServed, etcdData }];
-    },
-  );
-  const changes = (await Promise.all(compared)).flat();
-
-  const isNewCluster = isFirstBootUnfinished(situation);
-  // includes new machines: their kube-apiservers write too
-  const writers = isNewCluster ? [] : controlPlane.filter(({ name }) => chosen.has(name));
-  const change: ClusterChange = {
-    ...request,
-    controlPlane: isNewCluster ? [] : changes,
-    running,
-    unseen: allNames.filter((node) => !surveyedNodes.has(node)),
-    etcd: view.etcd,
-    kubelets: undefined,
-    readyApis: view.readyApis,
-    encryption: new Map(writers.map(({ name, fileSet }) => [name, runningWith(fileSet).encryption])),
-    api: () => api(view),
-  };
-
-  if (!changesApiServerMinor(change)) return change;
-  return { ...change, kubelets: await observer.kubelets() };
-}
+export const flagsInDropIn = (content: Buffer | undefined): KubeletSetup['kubeletFlags'] =>
+  content && kubeletFlagsOf(unitCommand(new Map([[KUBELET_DROP_IN, content.toString()]])));

@@ -4,7 +4,7 @@ import { join } from 'node:path';
 import { setFlagsFromString } from 'node:v8';
 import { runInNewContext } from 'node:vm';
 import { expect, onTestFinished, test, vi } from 'vitest';
-import { MEBIBYTE, runProgram, startProgram, terminateProgramsNow } from '../../src/machines/run-program.ts';
+import { MEBIBYTE, runProgram, startProgram, terminateProgramsNow } from '../../src/util/run-program.ts';
 import { emptyDir } from '../support/cli.ts';
 
 test('the output of a running program is not kept after it was read', async () => {

@@ -1,5 +1,5 @@
-import type { RejectedField } from '../../config/field-changes.ts';
-import { valuesByName } from '../../kubernetes/flags/command-line.ts';
+import type { RejectedField } from '../config/field-changes.ts';
+import { valuesByName } from '../kubernetes/flags/command-line.ts';
 import { isTaken, type ProcessChange, type Rejection, type Rule } from './rejection.ts';
 import type { Running } from './running.ts';
 

@@ -1,21 +1,17 @@
-import { FIELD_CHANGES, insteadLines } from '../../config/field-changes.ts';
-import { nothingChanged } from '../../util/changed.ts';
-import { BootstrapError } from '../../util/errors.ts';
-import { dataDirectory, earlierMembers, encryption, etcdMembership, storedData } from './etcd.ts';
-import { apiPort, endpoints, heldAddress, networks, ownBalancers } from './network.ts';
+import { FIELD_CHANGES, insteadLines } from '../config/field-changes.ts';
+import { nothingChanged } from '../util/changed.ts';
+import { BootstrapError } from '../util/errors.ts';
+import { dataDirectory, storedData } from './etcd.ts';
+import { apiPort, endpoints, heldAddress } from './network.ts';
 import { containerRuntime, nodeName, serviceTokens } from './node.ts';
-import { ownKeys } from './own-keys.ts';
-import { etcdQuota } from './quota.ts';
 import {
   type AskingRule,
-  type ClusterChange,
   type ControlPlaneNodeChange,
   leavesUnusedRevision,
   type ProcessChange,
   type Rejection,
   type Rule,
 } from './rejection.ts';
-import { noEtcdAlarms, readableObjects } from './upgrade.ts';
 import { versions } from './versions.ts';
 
 /** Applies a rule only to some of the nodes that change. */
@@ -26,13 +22,13 @@ function forNodes(isProtected: (node: ControlPlaneNodeChange) => boolean) {
 }
 
 /** For settings that clients and other nodes rely on only after the revision was confirmed. */
-const onceConfirmed = forNodes(({ isRollback }) => !isRollback);
+export const onceConfirmed = forNodes(({ isRollback }) => !isRollback);
 
 /** For settings that stored data and tokens depend on as soon as the API server has served. */
-const onceServed = forNodes((node) => !leavesUnusedRevision(node));
+export const onceServed = forNodes((node) => !leavesUnusedRevision(node));
 
 /** Rules that compare only how the processes are configured, which the Kubernetes API also shows. */
-const PROCESS_RULES = [
+export const PROCESS_RULES = [
   versions,
   onceConfirmed(nodeName),
   onceConfirmed(dataDirectory),
@@ -43,24 +39,6 @@ const PROCESS_RULES = [
   onceConfirmed(containerRuntime),
   onceConfirmed<ProcessChange>(endpoints),
 ];
-
-/** Rules that need more than that, such as the state of etcd or the encryption keys. */
-const RULES = [
-  etcdMembership,
-  earlierMembers,
-  encryption,
-  ownKeys,
-  onceConfirmed(ownBalancers),
-  onceServed(networks),
-  onceConfirmed(noEtcdAlarms),
-  onceServed(etcdQuota),
-  onceConfirmed(readableObjects),
-];
-
-/** Finds all changes that would harm a running cluster. Rollbacks pass the same rules. */
-export async function rejectionsOf(change: ClusterChange): Promise<readonly Rejection[]> {
-  return (await Promise.all([...PROCESS_RULES, ...RULES].map((rule) => rule(change)))).flat();
-}
 
 /** Finds the harmful changes among those that a `ProcessChange` describes. */
 export async function processRejections(change: ProcessChange): Promise<readonly Rejection[]> {

@@ -1,7 +1,7 @@
-import { RECORD_PATHS } from '../../health/state/generations.ts';
-import type { NodeFiles } from '../../node-files/node-files.ts';
-import { manifestPath } from '../../render/draft-node.ts';
-import { CONTAINERD_DIR } from '../../render/layout.ts';
+import type { NodeFiles } from '../node-files/node-files.ts';
+import { RECORD_PATHS } from '../render/credentials/trust-paths.ts';
+import { manifestPath } from '../render/draft-node.ts';
+import { CONTAINERD_DIR } from '../render/layout.ts';
 import { findKeyFile, parseOwnKeys } from './own-keys.ts';
 import { RUNNING_PATHS, type Running, runningBy } from './running.ts';
 

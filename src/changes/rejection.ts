@@ -1,8 +1,6 @@
-import type { ApiClient } from '../../clients/api-client.ts';
-import type { Cluster } from '../../config/cluster.ts';
-import type { RejectedField } from '../../config/field-changes.ts';
-import type { Provider, ProviderLists } from '../../pki/secrets/encryption.ts';
-import type { ClusterView } from '../control-plane/observer.ts';
+import type { RejectedField } from '../config/field-changes.ts';
+import type { Release } from '../kubernetes/versions/version.ts';
+import type { Provider, ProviderLists } from '../pki/secrets/encryption.ts';
 import type { Running } from './running.ts';
 
 /** A control-plane node that is updated, with its current and its desired configuration. */
@@ -18,6 +16,20 @@ export interface ControlPlaneNodeChange {
   readonly hasServed?: boolean;
 }
 
+/** The state of the etcd members, by node. */
+export interface EtcdState {
+  /** Nodes on which definitely no member runs. Other members that do not respond may be healthy but unreachable. */
+  readonly dead: ReadonlySet<string>;
+  /** Nodes whose member responds. */
+  readonly answering: ReadonlySet<string>;
+  /** Nodes whose member is a healthy voter in a cluster with a quorum. */
+  readonly healthy: ReadonlySet<string>;
+  /** Versions reported by the members, by node: `3.6.16`. */
+  readonly versions: ReadonlyMap<string, string>;
+  /** The cluster version, see `etcdClusterVersion`. */
+  readonly worksAs: Release | undefined;
+}
+
 /** How the processes of a running control plane would change: the part of a change that is also visible in the API. */
 export interface ProcessChange {
   /** Nodes that run or have run a control plane, in the order of the cluster file. */
@@ -26,26 +38,17 @@ export interface ProcessChange {
   readonly running: ReadonlyMap<string, Running>;
   /** Control-plane nodes that could not be checked. */
   readonly unseen: readonly string[];
-  readonly etcd: Pick<ClusterView['etcd'], 'answering' | 'healthy'> &
-    Partial<Pick<ClusterView['etcd'], 'dead' | 'versions' | 'worksAs'>>;
+  readonly etcd: Pick<EtcdState, 'answering' | 'healthy'> & Partial<EtcdState>;
   /** Kubelet versions by Node name, or the reason why they are unknown. Undefined if they do not matter. */
   readonly kubelets: ReadonlyMap<string, string> | string | undefined;
-  readonly readyApis: ClusterView['readyApis'];
+  /** Nodes with a ready kube-apiserver. */
+  readonly readyApis: ReadonlySet<string>;
   /** Whether an API server responds at spec.controlPlaneEndpoint; false without such an endpoint. Undefined if that was not checked. */
   readonly endpointAnswers?: () => Promise<boolean>;
 }
 
-export interface ClusterChange extends ProcessChange {
-  readonly etcd: ClusterView['etcd'];
-  readonly endpointAnswers: () => Promise<boolean>;
-  /** Names of the worker nodes in the cluster file. */
-  readonly workers: readonly string[];
-  /** Reachable nodes that are updated, including workers. */
-  readonly served: readonly string[];
-  /** The desired networking in the API; undefined if no API objects are applied. */
-  readonly networking: Cluster['networking'] | undefined;
-  /** Undefined if no kube-apiserver is ready. */
-  readonly api: () => Promise<ApiClient | undefined>;
+/** Adds what the rules about stored data need: the encryption keys, and whether the change is a rollback. */
+export interface DataChange extends ProcessChange {
   /** The desired encryption providers by control-plane node. */
   readonly encryption: ReadonlyMap<string, ProviderLists>;
   /** Providers that no longer encrypt anything. */
@@ -80,10 +83,10 @@ export type Rejection = {
 );
 
 /** Checks for one kind of change. Returns an empty list if it does not occur or is harmless. */
-export type Rule<Change = ClusterChange> = (change: Change) => readonly Rejection[];
+export type Rule<Change> = (change: Change) => readonly Rejection[];
 
 /** A rule that has to query the API or etcd. */
-export type AskingRule<Change = ClusterChange> = (change: Change) => Promise<readonly Rejection[]>;
+export type AskingRule<Change> = (change: Change) => Promise<readonly Rejection[]>;
 
 /**
  * Whether a control-plane node already runs with this cluster-wide setting, because an earlier change was interrupted. Then both

@@ -1,6 +1,6 @@
 import { parse } from 'smol-toml';
-import { CONTAINERD_DIR } from '../../render/layout.ts';
-import { type Json, textAt } from '../../util/json.ts';
+import { CONTAINERD_DIR } from '../render/layout.ts';
+import { type Json, textAt } from '../util/json.ts';
 
 /** The settings that tell containerd where its containers are, with their defaults. */
 const DIRECTORIES = [

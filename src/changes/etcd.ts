@@ -1,15 +1,14 @@
-import { etcdDataDir, etcdSetting, type Process } from '../../health/components/process.ts';
-import { lastFlag, valuesByName } from '../../kubernetes/flags/command-line.ts';
-import { parseEtcdUrl } from '../../kubernetes/values/addresses.ts';
-import { etcdNeededBefore, etcdStopsBetween } from '../../kubernetes/versions/etcd-releases.ts';
-import { isOlder, minorsBetween, minorText, type Release } from '../../kubernetes/versions/version.ts';
-import { IDENTITY, type ProviderLists } from '../../pki/secrets/encryption.ts';
-import { onHost } from '../../render/check/mounts.ts';
-import { ENCRYPTION_CONFIG, MANIFESTS } from '../../render/layout.ts';
-import type { NodePlan } from '../plan/types.ts';
+import { lastFlag, valuesByName } from '../kubernetes/flags/command-line.ts';
+import { parseEtcdUrl } from '../kubernetes/values/addresses.ts';
+import { etcdNeededBefore, etcdStopsBetween } from '../kubernetes/versions/etcd-releases.ts';
+import { isOlder, minorsBetween, minorText, type Release } from '../kubernetes/versions/version.ts';
+import { IDENTITY, type ProviderLists } from '../pki/secrets/encryption.ts';
+import { onHost } from '../render/check/mounts.ts';
+import { ENCRYPTION_CONFIG, MANIFESTS } from '../render/layout.ts';
+import { etcdDataDir, etcdSetting, type Process } from '../render/manifests/process.ts';
 import {
   type AskingRule,
-  type ClusterChange,
+  type DataChange,
   isTaken,
   type ProcessChange,
   type Rejection,
@@ -96,16 +95,6 @@ export function mayStart(
   return [...releases].some(([node, other]) => healthy.has(node) && minorsBetween(other, release) >= 0);
 }
 
-/** Rejects turning a node with an etcd member into a worker: its static pods would keep running. */
-export const etcdMembership: Rule = ({ etcd, workers }) =>
-  etcd.members
-    .filter(({ name }) => workers.includes(name))
-    .map(({ name, id }) => ({
-      field: 'spec.nodes[].role',
-      // etcdctl prints and reads member IDs in this format
-      what: `${name} is a control-plane node with an etcd member (ID ${BigInt(id).toString(16)})`,
-    }));
-
 /** Like `etcdMembership`, but from the manifests alone, if the etcd members cannot be listed. */
 export const demotedNodes: Rule<ProcessChange> = ({ controlPlane }) =>
   controlPlane
@@ -116,7 +105,7 @@ export const demotedNodes: Rule<ProcessChange> = ({ controlPlane }) =>
     }));
 
 /** Rejects a rollback after the members have changed: the previous revisions contain the addresses of the old control-plane nodes. */
-export const earlierMembers: Rule = ({ rollback }) => {
+export const earlierMembers: Rule<DataChange> = ({ rollback }) => {
   if (!rollback?.hasNewMembers) return [];
   const what = 'the members of etcd have changed since the previous revisions';
   return [{ field: 'spec.nodes', what, way: 'keep the nodes, and make your other changes with `bootstrap apply`' }];
@@ -126,7 +115,7 @@ export const earlierMembers: Rule = ({ rollback }) => {
 type Store = NonNullable<ReturnType<typeof storeOf>>;
 
 /** A kube-apiserver with a different etcd or prefix finds an empty cluster and reports that it is healthy. */
-export const storedData: Rule<ProcessChange & Pick<ClusterChange, 'rollback'>> = (change) =>
+export const storedData: Rule<ProcessChange & Pick<DataChange, 'rollback'>> = (change) =>
   change.controlPlane.flatMap(({ node, now, wanted }): readonly Rejection[] => {
     const from = storeOf(now);
     const to = storeOf(wanted);
@@ -167,7 +156,10 @@ const onlyDecrypts = ({ ownKeys }: Running): boolean =>
  * Whether the stored data will be read or written differently: by another minor version of etcd or kube-apiserver, with another
  * emulated version, or with other encryption keys.
  */
-export function rewritesData(change: ProcessChange, plans: readonly Pick<NodePlan, 'changes'>[]): boolean {
+export function rewritesData(
+  change: ProcessChange,
+  plans: readonly { readonly changes: readonly { readonly path: string }[] }[],
+): boolean {
   const changesMinor = minorSteps(change, 'etcd').length + minorSteps(change, 'kube-apiserver').length > 0;
   const changesEmulation = change.controlPlane.some(({ now, wanted }) => behaviourOf(now) !== behaviourOf(wanted));
   const keyFiles = change.controlPlane.flatMap(({ wanted }) => ownEncryption(wanted) ?? []);
@@ -280,7 +272,7 @@ function logDir(process: Process): string {
   return dir ? onHost(process.mounts, dir) : '';
 }
 
-type EncryptionChange = Pick<ClusterChange, 'encryption' | 'running' | 'retired' | 'isStored'>;
+type EncryptionChange = Pick<DataChange, 'encryption' | 'running' | 'retired' | 'isStored'>;
 
 /**
  * During a rollout some kube-apiservers have the new files and some the old ones. Each must be able to decrypt what the others
@@ -358,3 +350,14 @@ async function unreadableByUpdated(
 }
 
 const providersOf = (lists: ProviderLists, resource: string) => lists.get(resource) ?? [IDENTITY];
+
+/** The default size limit of the database in bytes (etcd, server/storage/quota.go). */
+export const DEFAULT_QUOTA = 2 * 1024 ** 3;
+
+/** The quota of etcd in bytes. A negative setting disables the quota (etcd, server/storage/quota.go). */
+export function quotaOf({ processes }: Running): number {
+  const etcd = processes.get('etcd');
+  const setting = etcd && etcdSetting(etcd, 'quota-backend-bytes');
+  const quota = Number(setting) || DEFAULT_QUOTA;
+  return quota < 0 ? Number.POSITIVE_INFINITY : quota;
+}

@@ -3,9 +3,9 @@ import { containerOf, parseManifest } from '../../kubernetes/api/manifest.ts';
 import { type Flag, flagsIn, lastFlag, wordsOf } from '../../kubernetes/flags/command-line.ts';
 import { isWildcard, localAddress, parseEtcdUrl } from '../../kubernetes/values/addresses.ts';
 import { parseDuration } from '../../kubernetes/values/duration.ts';
-import { type Mount, mountsOf, onHost } from '../../render/check/mounts.ts';
-import { PORTS, type PodComponent } from '../../render/layout.ts';
 import { listAt, textAt } from '../../util/json.ts';
+import { type Mount, mountsOf, onHost } from '../check/mounts.ts';
+import { PORTS, type PodComponent } from '../layout.ts';
 
 /** A static pod manifest: a rendered one, or one from a node, from any source. */
 export interface ManifestText {

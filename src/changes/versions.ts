@@ -1,4 +1,3 @@
-import { replaceCommand } from '../../health/state/pools.ts';
 import {
   KNOWN_MINORS,
   minorsBetween,
@@ -7,10 +6,11 @@ import {
   type Release,
   releaseOf,
   skewOf,
-} from '../../kubernetes/versions/version.ts';
-import type { PodComponent } from '../../render/layout.ts';
-import { listed } from '../../util/text.ts';
+} from '../kubernetes/versions/version.ts';
+import type { PodComponent } from '../render/layout.ts';
+import { listed } from '../util/text.ts';
 import { etcdVersions } from './etcd.ts';
+import { replaceCommand } from './pools.ts';
 import { leavesUnusedRevision, type ProcessChange, type Rejection, type Rule } from './rejection.ts';
 import {
   API_SERVER,

@@ -1,13 +1,13 @@
-import { lastFlag } from '../../kubernetes/flags/command-line.ts';
+import { lastFlag } from '../kubernetes/flags/command-line.ts';
 import {
   emulatedMinor,
   minorsBetween,
   type Release,
   releaseOf,
   releaseOfImage,
-} from '../../kubernetes/versions/version.ts';
-import type { PodComponent } from '../../render/layout.ts';
-import { groupByKey, listed } from '../../util/text.ts';
+} from '../kubernetes/versions/version.ts';
+import type { PodComponent } from '../render/layout.ts';
+import { groupByKey, listed } from '../util/text.ts';
 import type { ProcessChange } from './rejection.ts';
 import type { Running } from './running.ts';
 

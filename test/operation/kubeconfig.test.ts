@@ -1,7 +1,7 @@
 import { writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { expect, test } from 'vitest';
-import { readKubeconfig, unusedProxy } from '../../src/clients/kubeconfig.ts';
+import { readKubeconfig, unusedProxy } from '../../src/operation/kubeconfig.ts';
 import { emptyDir } from '../support/cli.ts';
 
 const CONFIG = `current-context: a

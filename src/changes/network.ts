@@ -1,0 +1,260 @@
+import type { Cluster } from '../config/cluster.ts';
+import { nameOf, readManifest } from '../kubernetes/api/manifest.ts';
+import type { Node } from '../kubernetes/api/objects.ts';
+import { lastFlag } from '../kubernetes/flags/command-line.ts';
+import {
+  cidrsIn,
+  contains,
+  formatHostPort,
+  type HostPort,
+  nthAddress,
+  overlaps,
+  parseCidr,
+} from '../kubernetes/values/addresses.ts';
+import { keptEndpoints, sameEndpoint } from '../pki/records/endpoints.ts';
+import { PORTS } from '../render/layout.ts';
+import { below, type Json, listAt, parseJson, sameJson, textAt } from '../util/json.ts';
+import { listed } from '../util/text.ts';
+import { isFor } from './reachable.ts';
+import { type AskingRule, isTaken, type ProcessChange, type Rejection, type Rule } from './rejection.ts';
+import { apiServerFlag, runsApiServer } from './releases.ts';
+import type { HeldPlace, Running } from './running.ts';
+
+export type Networking = Cluster['networking'];
+
+/**
+ * Checks the subnets as `networks` does, but compares the flags of the components instead of querying the API.
+ * @param nodes the Node objects; without them, any range of the old pod subnet may be in use
+ */
+export function subnetRejections(
+  { controlPlane, running }: ProcessChange,
+  nodes?: readonly Node[],
+): readonly Rejection[] {
+  const rejectionsPerNode = controlPlane.map(({ now, wanted }): readonly Rejection[] => {
+    const from = readSubnets(now);
+    const to = readSubnets(wanted);
+    const hasSubnets = (other: Running) => sameJson(readSubnets(other), to);
+    if (!to.serviceSubnets.length || isTaken({ running }, hasSubnets)) return [];
+
+    const services = serviceRejections(apiAddress(from.serviceSubnets), to);
+    if (nodes && to.podSubnets.length)
+      return [...services, ...podRejections(nodes, to), ...overlapRejections(nodes, to)];
+    if (!losesPodRanges(from, to)) return services;
+    const what = `nodes have pod ranges in ${from.podSubnets.join()}, and kube-controller-manager exits if one is outside of ${to.podSubnets.join()}`;
+    return [...services, { field: 'spec.networking.podSubnet', what }];
+  });
+
+  return rejectionsPerNode.find((rejections) => rejections.length) ?? [];
+}
+
+/**
+ * Rejects a new `dnsDomain`, which shows in the names of the API server certificate. A new `clusterDomain` of only the kubelets
+ * is allowed. The domain is cluster-wide, so checking one node is enough.
+ */
+export const otherDomain: Rule<ProcessChange> = ({ controlPlane }) =>
+  controlPlane.slice(0, 1).flatMap(({ now, wanted }) => {
+    const domain = textAt(now.kubelet, 'clusterDomain');
+    const isServed = ({ reachable }: Running) => reachable.names.includes(`kubernetes.default.svc.${domain}`);
+    if (!isServed(now) || isServed(wanted)) return [];
+    return domainRejections(domain, { dnsDomain: textAt(wanted.kubelet, 'clusterDomain') });
+  });
+
+/**
+ * Checks the DNS domain, the network plugin and the VXLAN port as `networkRejections` does, but from rendered objects.
+ * @param previous the last rendered text of an API object that has changed since
+ */
+export function renderedObjectRejections(
+  previous: (object: string) => string | undefined,
+  networking: Networking,
+): readonly Rejection[] {
+  const dataOf = (name: string) => below(readManifest(previous(`ConfigMap ${name}`) ?? ''), 'data');
+  const domain = below(dataOf('kube-system/kubeadm-config'), 'ClusterConfiguration', 'networking', 'dnsDomain');
+  const plugin = PLUGINS.find(([, namespace, name]) => previous(`DaemonSet ${namespace}/${name}`));
+  const flannel = listAt(dataOf('kube-flannel/kube-flannel-cfg'), 'net-conf.json').join('\n');
+
+  return [
+    ...domainRejections(domain, networking),
+    ...(plugin ? pluginChangeRejections(plugin, networking.plugin) : []),
+    ...(usesDefaultPort(networking) ? customPortRejections(flannel) : []),
+  ];
+}
+
+export const losesPodRanges = (from: Subnets, to: Subnets): boolean =>
+  to.podSubnets.length > 0 && from.podSubnets.some((range, i) => !isWithin(range, to.podSubnets[i] ?? ''));
+
+type Subnets = Pick<Networking, 'serviceSubnets' | 'podSubnets'>;
+
+export const readSubnets = (running: Running): Subnets => ({
+  serviceSubnets: apiServerFlag(running, 'service-cluster-ip-range')?.split(',') ?? [],
+  podSubnets:
+    lastFlag(running.processes.get('kube-controller-manager')?.flags ?? [], 'cluster-cidr')?.value?.split(',') ?? [],
+});
+
+/** The DaemonSets of network plugins, where their manifests and charts create them. */
+export const PLUGINS = [
+  ['flannel', 'kube-flannel', 'kube-flannel-ds'],
+  ['cilium', 'kube-system', 'cilium'],
+  ['calico', 'calico-system', 'calico-node'],
+  ['calico', 'kube-system', 'calico-node'],
+] as const;
+
+export function pluginChangeRejections(
+  [running, namespace, name]: (typeof PLUGINS)[number],
+  plugin: string,
+): readonly Rejection[] {
+  if (plugin === running || plugin === 'none') return [];
+  const what = `the cluster runs ${running} (DaemonSet ${namespace}/${name}), whose pods could not connect to those of ${plugin}`;
+  const way = `keep ${running}, or set \`plugin: none\` and migrate by hand, as the documentation of ${plugin} describes`;
+  return [{ field: 'spec.networking.plugin', what, way }];
+}
+
+/** The default of Linux, which flannel uses if its configuration has no port. */
+const VXLAN_PORT = 8472;
+
+export const usesDefaultPort = ({ plugin, vxlanPort }: Networking): boolean =>
+  plugin === 'flannel' && vxlanPort === undefined;
+
+export function customPortRejections(netConf: string): readonly Rejection[] {
+  const port = below(parseJson(netConf), 'Backend', 'Port');
+  if (typeof port !== 'number' || port === VXLAN_PORT) return [];
+  const what = `nodes would keep the port ${port} until they reboot, and then use ${VXLAN_PORT}`;
+  return [{ field: 'spec.networking.vxlanPort', what }];
+}
+
+/** The API gets the first address of the first range (kubernetes, pkg/controlplane: ServiceIPRange). */
+export function apiAddress([range = '']: readonly string[]): string | undefined {
+  const cidr = parseCidr(range);
+  return 'error' in cidr ? undefined : nthAddress(cidr, 1);
+}
+
+export function serviceRejections(address: string | undefined, { serviceSubnets }: Subnets): readonly Rejection[] {
+  const wanted = apiAddress(serviceSubnets);
+  if (address === undefined || address === wanted) return [];
+  const what = `the Service \`kubernetes\` has the address ${address}; with ${serviceSubnets.join()} it would need ${wanted}`;
+  return [{ field: 'spec.networking.serviceSubnet', what }];
+}
+
+/**
+ * The n-th pod range of a node must be within the n-th range of the cluster (pkg/controller/nodeipam/ipam/range_allocator.go,
+ * occupyCIDRs).
+ */
+export function podRejections(nodes: readonly Node[], { podSubnets }: Subnets): readonly Rejection[] {
+  const outside = nodes.flatMap((node) => {
+    const range = node.spec?.podCIDRs?.find((each, i) => !isWithin(each, podSubnets[i] ?? ''));
+    return range === undefined ? [] : [`${nameOf(node)} has ${range}`];
+  });
+  if (!outside.length) return [];
+  return [{ field: 'spec.networking.podSubnet', what: `${listed(outside, 2)}, outside of ${podSubnets.join()}` }];
+}
+
+/** A service subnet may be within the pod subnet, but only new nodes get their pod ranges outside of it. */
+export function overlapRejections(
+  nodes: readonly Node[],
+  { podSubnets, serviceSubnets }: Subnets,
+): readonly Rejection[] {
+  const nested = serviceSubnets.filter((range) => podSubnets.some((subnet) => isWithin(range, subnet)));
+  const services = nested.flatMap(cidrsIn);
+  const overlapping = nodes.flatMap((node) => {
+    const range = node.spec?.podCIDRs?.flatMap(cidrsIn).find((pods) => services.some((each) => overlaps(pods, each)));
+    return range ? [`${nameOf(node)} has the pod range ${range.text}`] : [];
+  });
+  if (!overlapping.length) return [];
+
+  const what = `${listed(overlapping, 2)}, so Services in ${nested.join()} could get the addresses of pods`;
+  return [{ field: 'spec.networking.serviceSubnet', what }];
+}
+
+export function isWithin(range: string, subnet: string): boolean {
+  const inner = parseCidr(range);
+  const outer = parseCidr(subnet);
+  if ('error' in inner || 'error' in outer) return false;
+
+  const [address = ''] = range.split('/');
+  return inner.bits >= outer.bits && contains(outer, address);
+}
+
+export function domainRejections(
+  before: Json | undefined,
+  { dnsDomain }: Pick<Networking, 'dnsDomain'>,
+): readonly Rejection[] {
+  if (typeof before !== 'string' || before === dnsDomain) return [];
+  return [{ field: 'spec.networking.dnsDomain', what: `pods use names in ${before}, which CoreDNS would not resolve` }];
+}
+
+/**
+ * The endpoint and all previous endpoints stay in the kube-apiserver certificate until they are explicitly removed. An older
+ * revision or an old copy of the cluster directory may lack some of them.
+ */
+export const endpoints = ({ controlPlane }: Pick<ProcessChange, 'controlPlane'>): readonly Rejection[] =>
+  controlPlane.flatMap(({ node, now, wanted }) => {
+    const known = now.reachable.endpoints;
+    if (!known) return [];
+
+    const former = wanted.reachable.endpoints?.former ?? [];
+    const isDropped = (place: HostPort) =>
+      former.some((each) => each.dropped !== undefined && sameEndpoint(each, place));
+    const losesName = ({ host }: HostPort) => isFor(now.reachable.names, host) && !isFor(wanted.reachable.names, host);
+    const lost = [known.current, ...keptEndpoints(known)].filter((place) => losesName(place) && !isDropped(place));
+    if (!lost.length) return [];
+
+    const places = lost.map(formatHostPort).join(' and ');
+    const what = `${node}: clients connect to the API at ${places}, and its certificate would no longer be valid for that`;
+    const way =
+      'set the new endpoint in the cluster file, and run `bootstrap apply`: it keeps all names that are in use';
+    return [{ field: 'spec.controlPlaneEndpoint', what, way }];
+  });
+
+/**
+ * Rejects a change that releases the virtual IP address or its port, because clients keep using them.
+ * With keepalived, HAProxy listens on that address at its own port. With kube-vip, kube-apiserver itself responds there, because
+ * it listens on all addresses of its machine; it still does after a switch to keepalived.
+ */
+export const heldAddress: Rule<ProcessChange> = ({ controlPlane, unseen, readyApis }) => {
+  const addressOf = (running: Running) => apiServerFlag(running, 'advertise-address');
+  const hasMoved = controlPlane.every(({ now, wanted }) => addressOf(now) !== addressOf(wanted));
+  // all nodes have moved to another network and the API is down, so the old virtual IP is of no use to any client
+  if (hasMoved && !readyApis.size && !unseen.length) return [];
+
+  const changing = controlPlane.find(({ now, wanted }) => now.held && !isHeldAsBefore(now.held, wanted.held));
+  const now = changing?.now.held;
+  const next = changing?.wanted.held;
+  if (!now) return [];
+
+  const field = 'spec.loadBalancer';
+  const place = formatHostPort(now);
+  // the user has removed the load balancer manually from one node, as the hint of the error recommends
+  const isReleased = controlPlane.some(({ now: { held } }) => !held || !sameEndpoint(held, now));
+  if (!keepsResponding(now, next) && !isReleased) {
+    const then = next === undefined ? 'nothing would respond there' : `it would use ${formatHostPort(next)}`;
+    return [{ field, what: `clients connect to the API at ${place}, which ${now.by} provides; afterwards ${then}` }];
+  }
+
+  if (now.by === next?.by || !unseen.length) return [];
+  const what = `${unseen.join(', ')} cannot be checked, and would return with ${now.by}, which takes ${place} from the other nodes`;
+  const way =
+    'wait until it is reachable. If it is permanently lost, remove it from the cluster file, and wipe its disk before it is connected to the network again';
+  return [{ field, what, way }];
+};
+
+function keepsResponding(now: HeldPlace, next: HeldPlace | undefined): boolean {
+  if (!next) return false;
+  return sameEndpoint(now, next) || (now.by === 'kube-vip' && now.host === next.host);
+}
+
+const isHeldAsBefore = (now: HeldPlace, next: HeldPlace | undefined): boolean =>
+  now.by === next?.by && keepsResponding(now, next);
+
+/** Clients connect through a load balancer with its own list of backends: at least one kube-apiserver must keep its port. */
+export const apiPort: AskingRule<ProcessChange> = async ({ controlPlane, running, endpointAnswers }) => {
+  const moved = controlPlane.filter(({ now, wanted }) => runsApiServer(now) && portOf(now) !== portOf(wanted));
+  const staying = [...running].filter(([name, now]) => runsApiServer(now) && !moved.some(({ node }) => node === name));
+  if (!moved.length || staying.length) return [];
+  // if the endpoint does not respond anyway, there is nothing to lose, and this change may fix it
+  if (endpointAnswers && !(await endpointAnswers())) return [];
+
+  const ports = moved.map(({ node, now, wanted }) => `${node} from port ${portOf(now)} to ${portOf(wanted)}`);
+  const what = `all API servers would change their port together (${ports.join(', ')}), and controlPlaneEndpoint would no longer lead to them`;
+  return [{ field: 'spec.apiServer.bindPort', what }];
+};
+
+const portOf = (running: Running): string => apiServerFlag(running, 'secure-port') ?? String(PORTS.apiServer);

@@ -1,0 +1,58 @@
+import { existsSync } from 'node:fs';
+import type { RolloutTimes } from '../../operation/run.ts';
+import type { MaxUnavailable } from '../../rollout/workers/plan.ts';
+import { BootstrapError } from '../../util/errors.ts';
+import { scaled } from '../../util/timeouts.ts';
+import { parseTime } from '../output/format.ts';
+import type { RolloutOptions } from './rollout-request.ts';
+
+/** Seconds to read the logs of a failing container and roll back, before the node rolls back automatically. */
+const MARGIN_SECONDS = 60;
+
+/** Default timeout for a new cluster, in seconds. */
+const BOOT_SECONDS = 15 * 60;
+
+/** @throws BootstrapError `usage` if a time is invalid, or the node would roll back before bootstrap can confirm */
+export function rolloutTimes(options: RolloutOptions): RolloutTimes {
+  const { timeout = `${scaled(5)}m`, confirmTimeout = `${scaled(10)}m` } = options;
+  if (options.gate?.includes('/') && !existsSync(options.gate))
+    throw new BootstrapError('usage', `--gate ${options.gate}: file not found`);
+
+  const readySeconds = Math.ceil(parseTime('--timeout', timeout) / 1000);
+  const confirmSeconds = Math.ceil(parseTime('--confirm-timeout', confirmTimeout) / 1000);
+  if (readySeconds < 1) throw new BootstrapError('usage', `--timeout ${timeout}: must be at least 1s`);
+  if (confirmSeconds < readySeconds + MARGIN_SECONDS) {
+    const what = `--confirm-timeout ${confirmTimeout} must be at least ${MARGIN_SECONDS} s longer than --timeout (${timeout})`;
+    throw new BootstrapError('usage', what, {
+      hint: 'otherwise a node would roll back while its new revision is still being checked',
+    });
+  }
+
+  return {
+    readySeconds,
+    bootSeconds: bootSeconds(options),
+    confirmSeconds,
+    maxUnavailable: maxUnavailable(options.maxUnavailable),
+    gate: options.gate,
+  };
+}
+
+/** `5`, or `20%` of the workers to update. */
+export function maxUnavailable(text: string | undefined): MaxUnavailable | undefined {
+  if (text === undefined) return undefined;
+  const [, digits = '', percent] = /^([1-9]\d{0,3})(%?)$/.exec(text) ?? [];
+  const value = Number(digits);
+  if (value && !percent) return { nodes: value };
+  if (value && value <= 100) return { percent: value };
+  throw new BootstrapError('usage', `--max-unavailable ${text}: must be a number or a percentage of workers`, {
+    hint: 'for example 5, or 20%',
+  });
+}
+
+/**
+ * Seconds for control-plane nodes that start together, or from user-data.
+ * @throws BootstrapError `usage`
+ */
+export function bootSeconds({ timeout }: Pick<RolloutOptions, 'timeout'>): number {
+  return timeout === undefined ? scaled(BOOT_SECONDS) : Math.ceil(parseTime('--timeout', timeout) / 1000);
+}

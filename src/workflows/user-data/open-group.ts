@@ -1,0 +1,99 @@
+import { randomBytes } from 'node:crypto';
+import { type ApiClient, openApi } from '../../clients/api-client.ts';
+import { ignoreProbeError } from '../../clients/probe-error.ts';
+import { apiAddresses, superAdmin } from '../../health/connect/find-api.ts';
+import { PATHS } from '../../kubernetes/api/objects.ts';
+import {
+  emulatedMinor,
+  isOlder,
+  newestPatch,
+  type Release,
+  releaseOf,
+  releaseOfImage,
+} from '../../kubernetes/versions/version.ts';
+import type { RenderedCluster } from '../../operation/cluster-directory.ts';
+import { withDirectApiChange } from '../../operation/open-cluster.ts';
+import type { Run } from '../../operation/run.ts';
+import { nameOnNode } from '../../render/static-pods/static-pod.ts';
+import { type CreatedToken, extendToken, previewToken } from '../../rollout/token.ts';
+import { textAt } from '../../util/json.ts';
+import { scaled } from '../../util/timeouts.ts';
+
+/** What a group of workers needs from the running cluster. */
+export interface GroupAccess {
+  readonly token: CreatedToken;
+  /** Only in a dry run: the token must be created or extended. */
+  readonly isDue: boolean;
+  readonly oldestApi: Release | undefined;
+}
+
+/**
+ * Creates or extends the bootstrap token for the workers of a group, and reads the version of the API servers.
+ * @param ttl in seconds; 0 = never expires
+ * @param mayShorten the user has given the `ttl`
+ */
+export function openGroup(
+  run: Run,
+  source: RenderedCluster,
+  group: string,
+  { ttl, mayShorten, dryRun }: { readonly ttl: number; readonly mayShorten: boolean; readonly dryRun: boolean },
+): Promise<GroupAccess> {
+  const purpose = `workers ${group}`;
+  const options = { ttl, now: new Date(), random: randomBytes };
+  return withDirectApiChange(run, source, async (api, record) => {
+    const oldestApi = await oldestApiServer(api, source, run.signal);
+    if (dryRun) return { ...(await previewToken(api, purpose, options)), oldestApi };
+    return {
+      token: await record(() => extendToken(api, purpose, { ...options, mayShorten })),
+      isDue: false,
+      oldestApi,
+    };
+  });
+}
+
+/** A firewall may drop the connections to single API servers, so the wait is short. */
+const DIRECT_SECONDS = 2;
+
+/**
+ * The oldest version that an API server runs or emulates, because a load balancer can lead a kubelet to any of them. It asks their
+ * pods, which also show the servers that are down, and the servers themselves.
+ * @returns undefined if none reports a version
+ * @throws ProbeError if `api` does not respond
+ */
+export async function oldestApiServer(
+  api: ApiClient,
+  { loaded: { cluster }, rendered }: RenderedCluster,
+  signal: AbortSignal,
+): Promise<Release | undefined> {
+  const credentials = superAdmin(rendered.identities);
+  const direct = apiAddresses({ ...cluster, endpoint: undefined }).map(async ({ host, port, identity }) => {
+    const server = credentials && openApi({ reach: { host, port }, identity, ...credentials });
+    if (!server) return undefined;
+    return servedVersion(server, { signal, seconds: scaled(DIRECT_SECONDS) })
+      .catch(ignoreProbeError)
+      .finally(() => server.close());
+  });
+  const ofPods = cluster.controlPlaneNodes.map(({ name }) => versionOfPod(api, name, signal));
+
+  const found = await Promise.all([servedVersion(api, { signal }), ...direct, ...ofPods]);
+  const releases = found.filter((release) => release !== undefined);
+  return releases.find((release) => !releases.some((other) => isOlder(other, release)));
+}
+
+async function servedVersion(api: ApiClient, options: { signal: AbortSignal; seconds?: number }) {
+  const { body } = await api.request('GET', '/version', options);
+  return asEmulated(releaseOf(textAt(body, 'gitVersion')), emulatedMinor(`1.${textAt(body, 'emulationMinor')}`));
+}
+
+async function versionOfPod(api: ApiClient, node: string, signal: AbortSignal) {
+  const pod = await api.get(PATHS.pods.named('kube-system', nameOnNode('kube-apiserver', node)), { signal });
+  const { image = '', command = [] } = pod?.spec?.containers?.[0] ?? {};
+  const flag = '--emulated-version=';
+  const emulated = command.findLast((word) => word.startsWith(flag))?.slice(flag.length);
+  return asEmulated(releaseOfImage(image), emulatedMinor(emulated));
+}
+
+function asEmulated(release: Release | undefined, minor: number | undefined): Release | undefined {
+  if (minor === undefined || minor === release?.minor) return release;
+  return { major: 1, minor, patch: newestPatch(minor) ?? 0 };
+}
