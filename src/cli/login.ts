@@ -1,7 +1,6 @@
 import { textOf } from '../config/read/read-file.ts';
 import { writeGitignore } from '../operation/gitignore.ts';
-import { isEncrypted } from '../pki/age/keys.ts';
-import { openPlainStore, SEALED } from '../pki/store.ts';
+import { isEncrypted, openPlainStore, SEALED } from '../pki/store.ts';
 import { BootstrapError } from '../util/errors.ts';
 import { SecretText } from '../util/secret.ts';
 import { capitalized } from '../util/text.ts';

@@ -6,10 +6,12 @@ import { usesStoredKey } from '../operation/kubeconfig.ts';
 import type { Workspace } from '../operation/load-cluster.ts';
 import { lacksKeys } from '../operation/without-keys.ts';
 import { openAddonFiles, sealedAddonFiles } from '../pki/age/addon-files.ts';
-import { isEncrypted, openCopies, type Sealing, unlockKeys } from '../pki/age/keys.ts';
+import { type IdentityCache, identitySource } from '../pki/age/identities.ts';
+import { openCopies, type Sealing, unlockKeys } from '../pki/age/keys.ts';
+import type { IdentitySource } from '../pki/age/stream.ts';
 import { rejectUndecryptable } from '../pki/rotation/faults.ts';
 import { readJournal } from '../pki/rotation/overlay.ts';
-import { openPlainStore } from '../pki/store.ts';
+import { isEncrypted, openPlainStore } from '../pki/store.ts';
 import { BootstrapError, warningAt } from '../util/errors.ts';
 import { holdsKey, SecretText } from '../util/secret.ts';
 import { plainSnapshots } from '../workflows/backup/snapshot-files.ts';
@@ -53,11 +55,7 @@ export const needsKeys = ({ show }: Pick<Workspace, 'show'>, kubeconfig: string 
 
 /** Decrypts the encrypted addons and values files. If one cannot be decrypted, only commands that need it fail. */
 export async function unlockAddons(io: Io, space: Pick<Workspace, 'dir' | 'show'>): Promise<void> {
-  const files = sealedAddonFiles(space.dir);
-  if (!files.length) return;
-  // with an empty list, this only selects the user's age identities, which `openAddonFiles` needs
-  await unlockCopies(io, space, []);
-  await openAddonFiles(files);
+  await openAddonFiles(sealedAddonFiles(space.dir), userIdentities(io, space));
 }
 
 /** Keeps the age identity out of git if it is in the cluster directory. */
@@ -94,12 +92,21 @@ export function unlockCopies(io: Io, space: Pick<Workspace, 'dir' | 'show'>, pat
   return openCopies(join(space.dir, 'pki'), paths, unlocking(io, space));
 }
 
+/** The user's identities for this cluster directory. They are read only when a file needs them. */
+export function userIdentities(io: Io, space: Pick<Workspace, 'dir' | 'show'>): IdentitySource {
+  return identitySource(join(space.dir, 'pki'), unlocking(io, space));
+}
+
+/** One for the process, because a command may open its cluster directory several times. */
+const identityCache: IdentityCache = new Map();
+
 /** How to decrypt: with an age identity, or with a passphrase that the user is prompted for. */
 export function unlocking(io: Io, { show }: Pick<Workspace, 'show'>): Omit<Sealing, 'recipients'> {
   const asked = new Map<string, Promise<SecretText>>();
   return {
     show,
     identity: givenIdentity(),
+    cache: identityCache,
     askPassphrase: (file) => {
       const answer = asked.get(file) ?? askSecret(io, `Passphrase of ${file}`);
       asked.set(file, answer);

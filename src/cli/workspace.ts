@@ -12,7 +12,7 @@ import { forRenewal, loadForCertificates } from '../workflows/certs/load.ts';
 import type { CommonOptions, ReaderOptions } from './command-parts.ts';
 import { type Io, onSignal, processIo } from './io.ts';
 import { shownPath } from './output/format.ts';
-import { needsKeys, unlock, unlockCopies } from './unlock.ts';
+import { needsKeys, unlock, unlockCopies, userIdentities } from './unlock.ts';
 
 /** Files of the package that the program needs. */
 const OWN_FILES = ['package.json', 'profiles', 'templates/node/node.sh'];
@@ -68,6 +68,8 @@ export function workspace({
     packageDir,
     profileFolders,
     trusted: trustClusterFile,
+    // no option affects the prompt for a passphrase
+    ageIdentities: userIdentities(processIo({}), { dir: root, show: shownPath }),
     keyPool,
     onNodesWritten,
   };

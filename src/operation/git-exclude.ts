@@ -1,8 +1,8 @@
 import { appendFileSync, existsSync, mkdirSync, readFileSync, writeFileSync } from 'node:fs';
 import { dirname, join } from 'node:path';
 import { pathBelow } from '../config/read/allowed-paths.ts';
-import { isEncrypted } from '../pki/age/keys.ts';
 import { AUTHORITY_PATHS } from '../pki/inventory.ts';
+import { isEncrypted } from '../pki/store.ts';
 import { BUCKET_LOGIN_FILE, CONTAINERD_LOGINS, KUBERNETES } from '../render/layout.ts';
 import { systemErrorCode } from '../util/errors.ts';
 import { trackedFiles, type WorkTree, workTreeOf } from './git.ts';

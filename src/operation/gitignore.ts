@@ -1,7 +1,7 @@
 import { existsSync, readdirSync, readFileSync, rmSync, statSync } from 'node:fs';
 import { join, resolve } from 'node:path';
 import { pathBelow } from '../config/read/allowed-paths.ts';
-import { isEncrypted } from '../pki/age/keys.ts';
+import { isEncrypted } from '../pki/store.ts';
 import { makeDirectory, writeFileAtomic } from '../util/atomic-file.ts';
 import { holdsKey } from '../util/secret.ts';
 import { commitsPlainKeys, excludeFiles, excludeSecrets, PLAIN_KEYS, patternFor } from './git-exclude.ts';

@@ -18,6 +18,7 @@ import type { GivenSources } from '../config/read/contents.ts';
 import { mergeTrees, type Tree } from '../config/tree.ts';
 import { loadCatalogue } from '../kubernetes/catalogue.ts';
 import { openOfflineBundle } from '../offline/bundle.ts';
+import type { IdentitySource } from '../pki/age/stream.ts';
 import type { KeyPool } from '../pki/x509/keys.ts';
 import { type Addon, addonWarnings } from '../render/cluster/addons.ts';
 import { lockedFiles, type OwnAddons, type RenderedChart } from '../render/cluster/charts.ts';
@@ -359,6 +360,8 @@ export interface Workspace {
    * programs on this machine or change it, unless the user allows it on the command line or in the environment.
    */
   readonly trusted: boolean;
+  /** The user's identities, which decrypt the snapshots and addons of this directory. */
+  readonly ageIdentities: IdentitySource;
   readonly keyPool?: KeyPool | undefined;
   /** Called whenever `nodes/` was written, with the paths there that have changed. */
   readonly onNodesWritten?: ((space: Workspace, changed: readonly string[]) => void) | undefined;

@@ -2,7 +2,7 @@ import { existsSync } from 'node:fs';
 import { join } from 'node:path';
 import type { Cluster } from '../config/cluster.ts';
 import { readManifest } from '../kubernetes/api/manifest.ts';
-import { OWN_IDENTITY } from '../pki/age/keys.ts';
+import { OWN_IDENTITY } from '../pki/age/identities.ts';
 import type { LeafEntry, PkiInventory } from '../pki/inventory.ts';
 import { availablePki } from '../pki/list.ts';
 import type { Pki } from '../pki/pki.ts';

@@ -257,3 +257,9 @@ function removeTemporaryFiles(root: string): void {
   const names = readdirSync(root, { recursive: true }).map(String);
   for (const name of names.filter((each) => isTemporaryName(basename(each)))) rmSync(join(root, name), { force: true });
 }
+
+/**
+ * Whether secret files under `pki/` are encrypted.
+ * @param root `pki` of a cluster directory
+ */
+export const isEncrypted = (root: string): boolean => existsSync(join(root, RECIPIENTS));

@@ -43,6 +43,7 @@ const CHANGES: Readonly<Record<string, (root: string, by: Sealing) => Promise<un
 const sealing: Sealing = {
   identity: process.env['BOOTSTRAP_AGE_IDENTITY'] || undefined,
   recipients: [],
+  cache: new Map(),
   show: (path) => path,
   askPassphrase: async () => new SecretText('old'),
   askNewPassphrase: async () => new SecretText('new'),

@@ -192,6 +192,7 @@ test(
     const by = (passphrase: string) => ({
       identity: undefined,
       recipients: [],
+      cache: new Map(),
       show: (path: string) => path,
       askPassphrase: async () => new SecretText(passphrase),
       askNewPassphrase: async () => new SecretText(passphrase),

@@ -1,6 +1,6 @@
 import { join, resolve } from 'node:path';
 import type { Workspace } from '../../operation/load-cluster.ts';
-import { isEncrypted } from '../../pki/age/keys.ts';
+import { isEncrypted } from '../../pki/store.ts';
 import { BootstrapError } from '../../util/errors.ts';
 import { checkCopy } from '../../workflows/delivery/check-copy.ts';
 import { readCompleteFiles } from '../../workflows/delivery/complete-files.ts';

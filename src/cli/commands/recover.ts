@@ -22,7 +22,6 @@ import { type Io, processIo } from '../io.ts';
 import { awaitNewMachines, checkSshOptions } from '../new-machines.ts';
 import { confirm, consentFor } from '../rollout/rollout-request.ts';
 import { withRun } from '../run.ts';
-import { unlockCopies } from '../unlock.ts';
 import { openCluster, withLock, workspace } from '../workspace.ts';
 import { applyOpened } from './apply.ts';
 import { restoreSummary } from './etcd/restore.ts';
@@ -42,7 +41,6 @@ export async function recover(options: RecoverOptions): Promise<number> {
   // the cluster directory is lost too: restore it from the bucket first
   if (from !== undefined && isS3Url(from) && !existsSync(space.clusterFile)) {
     await makeDirectory(space.dir, 0o755);
-    await selectIdentities(io, space);
     await withRun(io, { command: COMMAND, locked: space }, (run) => restoreDirectory(run, space, from));
   }
   if (address.length) {
@@ -79,13 +77,6 @@ export async function recover(options: RecoverOptions): Promise<number> {
   );
 }
 
-/** Selects the user's age identities for later decryption. */
-async function selectIdentities(io: Io, space: Workspace): Promise<Workspace> {
-  // with an empty list, nothing is decrypted yet
-  await unlockCopies(io, space, []);
-  return space;
-}
-
 async function restoreDirectory(run: Run, space: Workspace, url: string): Promise<void> {
   const listing = await listBackups(run, undefined, url);
   const copy = directoryFor(listing, snapshotAt(listing));
@@ -106,7 +97,7 @@ async function verifyBackup(io: Io, space: Workspace, options: RecoverOptions): 
   // `opener` opens the copy of the cluster directory that is downloaded with a backup
   const optionsFor = (dir: string) => ({ ...options, dir, file: undefined });
   const opener = {
-    workspace: (dir: string) => selectIdentities(io, workspace({ ...optionsFor(dir), profile: [] })),
+    workspace: (dir: string) => workspace({ ...optionsFor(dir), profile: [] }),
     cluster: (dir: string) => openCluster(optionsFor(dir), 'keep-pods'),
   };
   const opened = isS3Url(from) && !existsSync(space.clusterFile) ? undefined : await openCluster(options, 'keep');

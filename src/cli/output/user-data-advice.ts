@@ -1,6 +1,6 @@
 import { join, resolve } from 'node:path';
 import { USER_DATA } from '../../operation/own-files.ts';
-import { isEncrypted } from '../../pki/age/keys.ts';
+import { isEncrypted } from '../../pki/store.ts';
 import { shellQuoted } from '../../util/posix-quote.ts';
 import { shownPath } from './format.ts';
 

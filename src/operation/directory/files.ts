@@ -3,10 +3,9 @@ import { join } from 'node:path';
 import { withCertificates } from '../../changes/renewal.ts';
 import { allNodes, type Cluster } from '../../config/cluster.ts';
 import { makeNodeFiles, type NodeFiles } from '../../node-files/node-files.ts';
-import { isEncrypted } from '../../pki/age/keys.ts';
 import type { Pki } from '../../pki/pki.ts';
 import { markDelivered } from '../../pki/records/undelivered.ts';
-import { openPlainStore } from '../../pki/store.ts';
+import { isEncrypted, openPlainStore } from '../../pki/store.ts';
 import {
   type DirectoryPlan,
   planDirectory,

@@ -1,5 +1,4 @@
-import { isEncrypted } from '../../pki/age/keys.ts';
-import { type PkiStore, SEALED } from '../../pki/store.ts';
+import { isEncrypted, type PkiStore, SEALED } from '../../pki/store.ts';
 import { type Diagnostic, warning } from '../../util/errors.ts';
 import { Secret } from '../../util/secret.ts';
 import { listed } from '../../util/text.ts';

@@ -5,7 +5,7 @@ import { removeFiles, writeFilesAtomic } from '../../util/atomic-file.ts';
 import { BootstrapError } from '../../util/errors.ts';
 import { SEALED } from '../store.ts';
 import { seal } from './age.ts';
-import { readOpened } from './keys.ts';
+import { type IdentitySource, readDecrypted } from './stream.ts';
 
 /** The user's encrypted manifests and values files. If one cannot be decrypted, addons cannot be applied, but the rest still works. */
 
@@ -28,13 +28,13 @@ export function sealedAddonFiles(dir: string): readonly string[] {
 }
 
 /**
- * Decrypts these files into memory, with the same age identities that decrypt the keys in `pki/`.
+ * Decrypts these files into memory.
  * @returns those that cannot be decrypted
  */
-export async function openAddonFiles(paths: readonly string[]): Promise<readonly string[]> {
+export async function openAddonFiles(paths: readonly string[], identities: IdentitySource): Promise<readonly string[]> {
   for (const path of paths) {
     try {
-      opened.set(path, await buffer(readOpened(path)));
+      opened.set(path, await buffer(readDecrypted(path, identities)));
     } catch (error) {
       if (!(error instanceof BootstrapError)) throw error;
     }
@@ -48,10 +48,15 @@ export async function rekeyAddonFiles(paths: readonly string[], recipients: read
 }
 
 /** Replaces a file by an encrypted one. */
-export async function encryptAddonFile(path: string, text: string, recipients: readonly string[]): Promise<void> {
+export async function encryptAddonFile(
+  path: string,
+  text: string,
+  recipients: readonly string[],
+  identities: IdentitySource,
+): Promise<void> {
   await writeSealed(path + SEALED, Buffer.from(text), recipients);
 
-  await openAddonFiles([path + SEALED]);
+  await openAddonFiles([path + SEALED], identities);
   if (opened.get(path + SEALED)?.toString() !== text)
     throw new BootstrapError('failed', `${path}${SEALED}: cannot be decrypted again, so ${path} is kept`);
 

@@ -1,20 +1,20 @@
-import { existsSync, readdirSync, readFileSync, statSync } from 'node:fs';
+import { existsSync, readdirSync, statSync } from 'node:fs';
 import { dirname, join } from 'node:path';
 import { makeDirectory, removeFiles, writeFilesAtomic } from '../../util/atomic-file.ts';
-import { BootstrapError, systemErrorReason } from '../../util/errors.ts';
+import { BootstrapError } from '../../util/errors.ts';
 import { SecretText } from '../../util/secret.ts';
 import { filesToWrite, openPlainStore, RECIPIENTS, readAsItIs, readRecipients, readStored, SEALED } from '../store.ts';
-import {
-  checkRecipients,
-  type Identity,
-  newIdentity,
-  open,
-  openedText,
-  readIdentities,
-  sealIdentities,
-} from './age.ts';
+import { checkRecipients, type Identity, newIdentity, open, openedText, sealIdentities } from './age.ts';
 import { rejectDifferentCopies } from './different-copies.ts';
 import { encryptFiles } from './encrypt-files.ts';
+import {
+  allOf,
+  forgetIdentities,
+  loadIdentities,
+  OWN_IDENTITY,
+  rememberIdentities,
+  type Unlocking,
+} from './identities.ts';
 import { forgetKeptRecipients, keepRecipients, readKeptRecipients } from './kept-recipients.ts';
 import {
   commonRecipients,
@@ -25,15 +25,6 @@ import {
   withoutRecipients,
   writeRecipients,
 } from './recipients.ts';
-import { readDecrypted } from './stream.ts';
-
-/** How the user can decrypt keys. */
-export interface Unlocking {
-  /** The value of BOOTSTRAP_AGE_IDENTITY: an age identity, or the path of a file with identities. */
-  readonly identity: string | undefined;
-  readonly askPassphrase: (file: string) => Promise<SecretText>;
-  readonly show: (path: string) => string;
-}
 
 /** Options for encrypting or re-encrypting all keys. */
 export interface Sealing extends Unlocking {
@@ -56,34 +47,12 @@ export interface Sealed {
 /** Secret files under `pki/`: keys, the tokens of nodes, and logins. Other files are never encrypted. */
 const SECRET = /\.(key|token|login)(\.tmp-[0-9a-f]+)?$/;
 
-/** Relative to `pki/`: an identity that is encrypted with a passphrase, for users without their own identity. */
-export const OWN_IDENTITY = `identity${SEALED}`;
-
-/** Returns the user's identities for `readOpened`, which decrypts files on demand. `identityLoader` sets it. */
-let loadIdentities: () => Promise<readonly Identity[]> = async () => [];
-
-/** Cached identities by input and `pki` directory: a pipe can be read only once, and users should be prompted only once. */
-const identityCache = new Map<string, UserIdentities>();
-
-/**
- * Reads a file of any size and decrypts it if necessary.
- * @throws BootstrapError if the user has no matching identity
- */
-export const readOpened = (file: string): AsyncIterable<Buffer> => readDecrypted(file, () => loadIdentities());
-
-/**
- * Whether secret files under `pki/` are encrypted.
- * @param root `pki` of a cluster directory
- */
-export const isEncrypted = (root: string): boolean => existsSync(join(root, RECIPIENTS));
-
 /**
  * Decrypts the files under `pki/`, only into the memory of this process.
  * @param root `pki` of a cluster directory
  * @throws BootstrapError if a secret file is not encrypted, or if no identity can decrypt a file
  */
 export async function unlockKeys(root: string, unlocking: Unlocking): Promise<void> {
-  const getIdentities = identityLoader(root, unlocking);
   const recipients = readRecipients(root);
   if (!recipients) {
     // every cluster has these two: if neither is encrypted, there is no need to list the files of thousands of nodes
@@ -93,7 +62,7 @@ export async function unlockKeys(root: string, unlocking: Unlocking): Promise<vo
 
   const { plain, sealed } = secretsIn(root);
   rejectUnencrypted(plain, unlocking);
-  await openAll(sealed, getIdentities, unlocking);
+  await openAll(root, sealed, unlocking);
   rejectChangedRecipients(root, sealed, recipients, unlocking);
 }
 
@@ -102,7 +71,7 @@ export async function unlockKeys(root: string, unlocking: Unlocking): Promise<vo
  * @param paths files, or directories with the layout of `pki/`; unencrypted and missing files are ignored
  */
 export async function openCopies(root: string, paths: readonly string[], unlocking: Unlocking): Promise<void> {
-  await openAll(paths.flatMap(encryptedFilesAt), identityLoader(root, unlocking), unlocking);
+  await openAll(root, paths.flatMap(encryptedFilesAt), unlocking);
 }
 
 function encryptedFilesAt(path: string): readonly string[] {
@@ -128,10 +97,9 @@ export async function encryptKeys(
 
   const identityFile = join(root, OWN_IDENTITY);
   const needsIdentity = sealing.identity === undefined && !existsSync(identityFile) && !sealed.length;
-  const getIdentities = identityLoader(root, sealing);
-  const mine = needsIdentity ? { identities: [await newIdentity()], others: [] } : await getIdentities();
+  const mine = needsIdentity ? { identities: [await newIdentity()], others: [] } : await loadIdentities(root, sealing);
   const { identities } = mine;
-  await openAll(sealed, async () => mine, sealing);
+  await openAll(root, sealed, sealing);
 
   rejectDifferentCopies(plain, sealing);
   const before = readRecipients(root);
@@ -174,9 +142,9 @@ export async function rekeyKeys(root: string, sealing: Sealing): Promise<Sealed>
   const { plain, sealed } = secretsIn(root);
 
   await checkRecipients(sealing.recipients);
-  const mine = await identityLoader(root, sealing)();
+  const mine = await loadIdentities(root, sealing);
   const { identities, others, file } = mine;
-  await openAll(sealed, async () => mine, sealing);
+  await openAll(root, sealed, sealing);
 
   rejectDifferentCopies(plain, sealing);
   // an identity from the passphrase-protected file is replaced below, so it is removed from the recipients
@@ -220,12 +188,14 @@ export async function decryptKeys(
   removeStaleTemps(root);
   const { plain, sealed } = secretsIn(root);
 
-  const getIdentities = identityLoader(root, unlocking);
-  await openAll(sealed, getIdentities, unlocking);
+  await openAll(root, sealed, unlocking);
   rejectDifferentCopies(plain, unlocking);
 
   await decryptOtherFiles();
-  if (sealed.length) await keepRecipients(root, commonRecipients(sealed), (await getIdentities()).identities);
+  if (sealed.length) {
+    const { identities } = await loadIdentities(root, unlocking);
+    await keepRecipients(root, commonRecipients(sealed), identities);
+  }
 
   const files = sealed.map(plainPathOf);
   const secrets = files.map((path) => ({ path, content: new SecretText(readStored(path)?.text ?? '') }));
@@ -262,20 +232,21 @@ function rejectUnencrypted([first, ...more]: readonly string[], { show }: Unlock
 }
 
 /** Decrypts the files. Does not prompt if all of them are cached. */
-async function openAll(files: readonly string[], getIdentities: () => Promise<UserIdentities>, { show }: Unlocking) {
+async function openAll(root: string, files: readonly string[], unlocking: Unlocking): Promise<void> {
+  const { show } = unlocking;
   const locked = files
     .map((file) => ({ file, text: readAsItIs(file)?.text ?? '' }))
     .filter(({ text }) => openedText(text) === undefined);
   if (!locked.length) return;
 
-  const mine = await getIdentities();
+  const mine = await loadIdentities(root, unlocking);
   const opened = await Promise.all(locked.map(({ text }) => open(text, allOf(mine))));
   const undecryptable = locked.filter((_, i) => opened[i] === undefined);
   const [first] = undecryptable;
   if (!first) return;
 
   // `serve` retries this, possibly with a changed identity file
-  identityCache.clear();
+  forgetIdentities(unlocking);
   const more = undecryptable.length > 1 ? ` and ${undecryptable.length - 1} more are` : ' is';
   const [yours] = [...mine.others, ...mine.identities];
   const addYou = `another recipient can add you with \`${recipientCommand(yours ? [yours.recipient] : [])}\``;
@@ -283,82 +254,4 @@ async function openAll(files: readonly string[], getIdentities: () => Promise<Us
   throw new BootstrapError('failed', `${show(first.file)}${more} not encrypted for your identity, or damaged`, {
     hint: canOpenOthers ? `restore it with git, or from a backup of pki/. If it is intact, ${addYou}` : addYou,
   });
-}
-
-interface UserIdentities {
-  readonly identities: readonly Identity[];
-  /** Identities that are not recipients of these keys, but may decrypt older files. */
-  readonly others: readonly Identity[];
-  /** The passphrase-protected file under `pki/`, if `identities` were read from it. */
-  readonly file?: string;
-}
-
-const allOf = ({ identities, others }: UserIdentities): readonly Identity[] => [...identities, ...others];
-
-const cacheKey = (root: string, { identity = '' }: Unlocking): string => `${root}\n${identity}`;
-
-/**
- * Determines the identities on first use, so that users are prompted only if something must be decrypted. From now on, `readOpened`
- * uses these identities too.
- */
-function identityLoader(root: string, unlocking: Unlocking): () => Promise<UserIdentities> {
-  const getIdentities = async () => {
-    const mine = identityCache.get(cacheKey(root, unlocking)) ?? (await identitiesFor(root, unlocking));
-    return rememberIdentities(root, unlocking, mine);
-  };
-  loadIdentities = async () => allOf(await getIdentities());
-  return getIdentities;
-}
-
-function rememberIdentities(root: string, unlocking: Unlocking, mine: UserIdentities): UserIdentities {
-  identityCache.set(cacheKey(root, unlocking), mine);
-  return mine;
-}
-
-/** The identities from BOOTSTRAP_AGE_IDENTITY, or those that a passphrase decrypts. */
-async function identitiesFor(root: string, { identity, askPassphrase, show }: Unlocking): Promise<UserIdentities> {
-  const given = identity === undefined ? [] : await givenIdentities(identity, askPassphrase);
-
-  const file = join(root, OWN_IDENTITY);
-  const recipients = existsSync(file) ? (readRecipients(root) ?? []) : [];
-  // users with an unrelated identity may still know the passphrase
-  const isUnrelated = recipients.length > 0 && !given.some((each) => recipients.includes(each.recipient));
-  if (existsSync(file) && (!given.length || isUnrelated)) {
-    const name = show(file);
-    const identities = await readIdentities(name, readFileSync(file), () => askPassphrase(name));
-    return { identities, others: given, file };
-  }
-  if (given.length) return { identities: given, others: [] };
-
-  const what = isEncrypted(root)
-    ? `the keys in ${show(root)} are encrypted, and no identity is configured`
-    : 'the file is encrypted, and no identity is configured';
-  throw new BootstrapError('usage', what, {
-    hint: [
-      'set BOOTSTRAP_AGE_IDENTITY=FILE to your age identity. If you have none, run `age-keygen -o FILE`,',
-      'and ask another recipient to add you: `bootstrap pki rekey --recipient age1…`',
-    ].join('\n  '),
-  });
-}
-
-const VARIABLE = 'BOOTSTRAP_AGE_IDENTITY';
-
-async function givenIdentities(identity: string, askPassphrase: Unlocking['askPassphrase']) {
-  const isPath = !identity.includes('AGE-SECRET-KEY-');
-  const name = isPath ? identity : VARIABLE;
-  const content = isPath ? readIdentityFile(identity) : Buffer.from(identity);
-  return readIdentities(name, content, () => askPassphrase(name));
-}
-
-/** The path can also be a pipe, for example from a password manager. */
-function readIdentityFile(path: string): Buffer {
-  try {
-    return readFileSync(path);
-  } catch (cause) {
-    if (existsSync(path)) throw new BootstrapError('usage', `${VARIABLE}: ${path}: ${systemErrorReason(cause)}`);
-    // the value may be a damaged key or a passphrase, so it must not be shown, not even in the cause
-    throw new BootstrapError('usage', `${VARIABLE} is not the path of a readable file`, {
-      hint: 'set it to a path (the shell does not expand ~ in quotes), or to the line AGE-SECRET-KEY-1… itself',
-    });
-  }
 }

@@ -3,7 +3,8 @@ import { writeFileAtomic } from '../../util/atomic-file.ts';
 import { BootstrapError } from '../../util/errors.ts';
 import { RECIPIENTS, readAsItIs, readRecipients, recipientsIn, SEALED } from '../store.ts';
 import { checkRecipients, type Identity, recipientsOf } from './age.ts';
-import type { Sealing, Unlocking } from './keys.ts';
+import type { Unlocking } from './identities.ts';
+import type { Sealing } from './keys.ts';
 
 /** The list of recipients in `pki/`, and the checks that it matches the encrypted keys. */
 

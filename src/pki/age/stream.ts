@@ -49,15 +49,15 @@ export async function encrypting<T>(
 /** The header of a file was decrypted, so the identity is right, but its content is damaged. */
 export class DamagedAgeFile extends BootstrapError {}
 
+/** Returns the user's identities. It may prompt for a passphrase. */
+export type IdentitySource = () => Promise<readonly Identity[]>;
+
 /**
  * Reads a file and decrypts it if it is encrypted, by `bootstrap` or `age`.
  * @param identities called only if the file is encrypted
  * @throws BootstrapError if no identity matches, or if the file is damaged
  */
-export async function* readDecrypted(
-  file: string,
-  identities: () => Promise<readonly Identity[]>,
-): AsyncGenerator<Buffer> {
+export async function* readDecrypted(file: string, identities: IdentitySource): AsyncGenerator<Buffer> {
   const start = readStart(file);
   const pieces: AsyncIterable<Buffer> = createReadStream(file, { highWaterMark: 1 << 20 });
   if (!AGE_FILE.test(start)) {

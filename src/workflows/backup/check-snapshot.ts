@@ -5,8 +5,7 @@ import type { DirectoryTrust } from '../../health/state/generations.ts';
 import type { SnapshotFile } from '../../machines/agent.ts';
 import type { RenderedCluster } from '../../operation/cluster-directory.ts';
 import type { Run } from '../../operation/run.ts';
-import { readOpened } from '../../pki/age/keys.ts';
-import type { Take } from '../../pki/age/stream.ts';
+import { type IdentitySource, readDecrypted, type Take } from '../../pki/age/stream.ts';
 import {
   compareGenerations,
   endsWithState,
@@ -33,9 +32,9 @@ export class UnusableSnapshot extends BootstrapError {
  * Verifies a snapshot, which ends with the SHA-256 of everything before it. A file that is encrypted with age is decrypted.
  * @param shown its name in messages
  */
-export async function readSnapshotFile(file: string, shown: string): Promise<SnapshotFile> {
-  const { size, sha256 } = await verifyChecksum(readOpened(file), shown, async () => {});
-  return { read: () => readOpened(file), size, sha256 };
+export async function readSnapshotFile(file: string, shown: string, identities: IdentitySource): Promise<SnapshotFile> {
+  const { size, sha256 } = await verifyChecksum(readDecrypted(file, identities), shown, async () => {});
+  return { read: () => readDecrypted(file, identities), size, sha256 };
 }
 
 /** Like `readSnapshotFile` and `objectsIn`, in one pass. */
@@ -101,7 +100,7 @@ export interface CheckedSnapshot {
 export function checkSnapshot(run: Run, own: RenderedCluster, file: string, shown: string): Promise<CheckedSnapshot> {
   const { space, loaded, rendered } = own;
   return run.step('checking the snapshot', async () => {
-    const snapshot = await readSnapshotFile(file, shown);
+    const snapshot = await readSnapshotFile(file, shown, space.ageIdentities);
     const contents = await objectsIn(snapshot, shown);
     const newer = rejectOtherSnapshot(own, file, snapshot.sha256, contents);
 

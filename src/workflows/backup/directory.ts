@@ -9,7 +9,8 @@ import { writeGitignore } from '../../operation/gitignore.ts';
 import type { Workspace } from '../../operation/load-cluster.ts';
 import type { Run } from '../../operation/run.ts';
 import { encrypterFor } from '../../pki/age/age.ts';
-import { OWN_IDENTITY, readOpened } from '../../pki/age/keys.ts';
+import { OWN_IDENTITY } from '../../pki/age/identities.ts';
+import { type IdentitySource, readDecrypted } from '../../pki/age/stream.ts';
 import { makeDirectory, removeFiles, writeFileAtomic, writeFilesAtomic } from '../../util/atomic-file.ts';
 import { BootstrapError, errorText } from '../../util/errors.ts';
 import { packFiles, unpackFiles } from '../../util/tar.ts';
@@ -63,7 +64,7 @@ export function directoryFor({ address, backups }: Listing, snapshot: Backup | u
  */
 export async function downloadDirectory(
   run: Run,
-  { dir, clusterFile, show }: Workspace,
+  { dir, clusterFile, show, ageIdentities }: Workspace,
   listing: Listing,
   copy: Backup,
 ): Promise<string> {
@@ -75,7 +76,7 @@ export async function downloadDirectory(
   await writeFileAtomic(archive, encrypted, 0o600);
 
   const hint = 'delete it from the bucket, then run this command again to use the copy before it';
-  const files = await unpack(archive).catch((cause: unknown) => {
+  const files = await unpack(archive, ageIdentities).catch((cause: unknown) => {
     if (!(cause instanceof BootstrapError))
       throw new BootstrapError('refused', `${copy.url} is damaged: ${errorText(cause)}`, { hint, cause });
     // the message must name the copy in the bucket, not the temporary file
@@ -116,8 +117,8 @@ async function downloadIdentity(dir: string, { bucket, keys }: Listing, copy: Ba
   await writeFileAtomic(file, await readS3Object(bucket, key, buffer), 0o600);
 }
 
-async function unpack(archive: string): Promise<ReadonlyMap<string, Buffer>> {
-  const packed = await buffer(readOpened(archive)).finally(() => removeFiles([archive]));
+async function unpack(archive: string, identities: IdentitySource): Promise<ReadonlyMap<string, Buffer>> {
+  const packed = await buffer(readDecrypted(archive, identities)).finally(() => removeFiles([archive]));
   return unpackFiles(gunzipSync(packed, { maxOutputLength: 2 * MAX_BYTES }));
 }
 

@@ -24,8 +24,7 @@ export type ProvenBackup = {
 
 /** Opens directories like the command line does. */
 export interface Opener {
-  /** Also selects the age identities with which the user decrypts its files. */
-  readonly workspace: (dir: string) => Promise<Workspace>;
+  readonly workspace: (dir: string) => Workspace;
   readonly cluster: (dir: string) => Promise<ClusterDirectory>;
 }
 
@@ -70,7 +69,7 @@ async function proveSnapshotWithDirectory(
 ): Promise<ProvenBackup> {
   const copy = directoryFor(listing, snapshot);
   await makeDirectory(dir, 0o700);
-  const missing = await downloadDirectory(run, await open.workspace(dir), listing, copy);
+  const missing = await downloadDirectory(run, open.workspace(dir), listing, copy);
   run.note(`checking ${snapshot.url} with ${copy.url}`);
   if (missing) throw incompleteError(copy.url, missing);
 

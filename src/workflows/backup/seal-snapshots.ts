@@ -4,8 +4,7 @@ import { join } from 'node:path';
 import { PIECE_SECONDS } from '../../health/etcd/data/members.ts';
 import { keepFolderOutOfGit } from '../../operation/gitignore.ts';
 import type { Workspace } from '../../operation/load-cluster.ts';
-import { readOpened } from '../../pki/age/keys.ts';
-import { encrypting, isAgeFile, type Take } from '../../pki/age/stream.ts';
+import { encrypting, isAgeFile, readDecrypted, type Take } from '../../pki/age/stream.ts';
 import { SEALED } from '../../pki/store.ts';
 import { notWrittenCorrectly, removeFiles, removeStaleTemps, streamFileAtomic } from '../../util/atomic-file.ts';
 import { BootstrapError, type Diagnostic, errorAt } from '../../util/errors.ts';
@@ -28,7 +27,7 @@ export interface SealedSnapshots {
  * @param only `others` skips the snapshots that are already encrypted or unencrypted as desired; `all` rewrites those too
  */
 export async function sealSnapshots(
-  { dir, show }: Pick<Workspace, 'dir' | 'show'>,
+  { dir, show, ageIdentities }: Workspace,
   recipients: readonly string[] | undefined,
   { only, tell }: { readonly only: 'others' | 'all'; readonly tell: (what: string) => void },
 ): Promise<SealedSnapshots> {
@@ -39,7 +38,7 @@ export async function sealSnapshots(
   // a folder that the user has created is not excluded from git yet
   if (files.length) await keepFolderOutOfGit(join(dir, SNAPSHOT_FOLDERS[0]));
 
-  const reporter = { show, tell };
+  const reader = { show, tell, ageIdentities };
   const written: string[] = [];
   const convert = async (file: string): Promise<void> => {
     const target = file.replace(/\.age$/, '') + (recipients ? SEALED : '');
@@ -48,9 +47,9 @@ export async function sealSnapshots(
     if (isSkipped) return;
 
     if (isRenamed && existsSync(target)) {
-      await rejectDifferent(reporter, file, target);
+      await rejectDifferent(reader, file, target);
     } else {
-      await writeAndVerify(reporter, file, target, recipients);
+      await writeAndVerify(reader, file, target, recipients);
       written.push(target);
     }
     if (isRenamed) await removeFiles([file]);
@@ -69,45 +68,45 @@ export async function sealSnapshots(
   return { written, failed };
 }
 
-interface Reporter extends Pick<Workspace, 'show'> {
+interface Reader extends Pick<Workspace, 'show' | 'ageIdentities'> {
   /** Reports progress. */
   readonly tell: (what: string) => void;
 }
 
 async function writeAndVerify(
-  reporter: Reporter,
+  reader: Reader,
   file: string,
   target: string,
   recipients: readonly string[] | undefined,
 ): Promise<void> {
-  const shown = reporter.show(target);
+  const shown = reader.show(target);
   const verify = async (temporary: string, digest: string) => {
-    const written = await digestOf({ ...reporter, show: () => shown }, temporary).catch((error: unknown) => {
+    const written = await digestOf({ ...reader, show: () => shown }, temporary).catch((error: unknown) => {
       // a damaged file cannot be decrypted
       if (!(error instanceof BootstrapError)) throw error;
     });
     if (written !== digest) throw notWrittenCorrectly(shown);
   };
 
-  const copy = (write: Take) => encrypting(write, recipients, (take) => digestOf(reporter, file, take));
+  const copy = (write: Take) => encrypting(write, recipients, (take) => digestOf(reader, file, take));
   await streamFileAtomic(target, 0o600, copy, verify);
 }
 
 /** An interrupted run may have left both files, which are then identical. If they differ, one of them may be damaged. */
-async function rejectDifferent(reporter: Reporter, file: string, target: string): Promise<void> {
-  if ((await digestOf(reporter, file)) === (await digestOf(reporter, target))) return;
+async function rejectDifferent(reader: Reader, file: string, target: string): Promise<void> {
+  if ((await digestOf(reader, file)) === (await digestOf(reader, target))) return;
 
-  const { show } = reporter;
+  const { show } = reader;
   throw new BootstrapError('refused', `${show(file)} and ${show(target)} are two different snapshots`, {
     hint: 'remove the damaged one: it may be incomplete',
   });
 }
 
 /** The SHA-256 of the decrypted content, which is also passed to `take`. */
-async function digestOf({ show, tell }: Reporter, file: string, take?: Take): Promise<string> {
+async function digestOf({ show, tell, ageIdentities }: Reader, file: string, take?: Take): Promise<string> {
   const hash = createHash('sha256');
   let bytes = 0;
-  for await (const piece of readOpened(file)) {
+  for await (const piece of readDecrypted(file, ageIdentities)) {
     hash.update(piece);
     bytes += piece.length;
     tell(`${show(file)}: ${bytesInWords(bytes)}`);

@@ -15,10 +15,9 @@ import { type Connections, clientOf, refreshAll } from '../../operation/connecti
 import { keepFolderOutOfGit, keepOutOfGit } from '../../operation/gitignore.ts';
 import type { ConnectedCluster } from '../../operation/open-cluster.ts';
 import type { Run } from '../../operation/run.ts';
-import { isEncrypted, readOpened } from '../../pki/age/keys.ts';
-import { encrypting, type Take } from '../../pki/age/stream.ts';
+import { encrypting, readDecrypted, type Take } from '../../pki/age/stream.ts';
 import { tokenKeysIn } from '../../pki/records/generation.ts';
-import { readRecipients, SEALED } from '../../pki/store.ts';
+import { isEncrypted, readRecipients, SEALED } from '../../pki/store.ts';
 import { factsIn } from '../../pki/x509/facts.ts';
 import { makeDirectory, removeFiles, streamFileAtomic, writeFileAtomic } from '../../util/atomic-file.ts';
 import { BootstrapError, errorTextOn } from '../../util/errors.ts';
@@ -228,7 +227,8 @@ async function downloadSnapshot(
   await writeSnapshot(input.space.dir, file, download);
 
   const sha256 = hash.digest('hex');
-  const verification = await access.verify(node, { read: () => readOpened(file), size: bytes, sha256 });
+  const read = () => readDecrypted(file, input.space.ageIdentities);
+  const verification = await access.verify(node, { read, size: bytes, sha256 });
 
   const { identities, trust } = rendered;
   const note: SnapshotNote = {

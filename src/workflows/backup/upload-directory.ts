@@ -5,7 +5,7 @@ import type { NodeFacts } from '../../machines/node-facts.ts';
 import type { RenderedCluster } from '../../operation/cluster-directory.ts';
 import type { ConnectedCluster } from '../../operation/open-cluster.ts';
 import type { Run } from '../../operation/run.ts';
-import { OWN_IDENTITY } from '../../pki/age/keys.ts';
+import { OWN_IDENTITY } from '../../pki/age/identities.ts';
 import { BUCKET_DIR } from '../../render/layout.ts';
 import { BootstrapError, errorText } from '../../util/errors.ts';
 import type { TarFile } from '../../util/tar.ts';

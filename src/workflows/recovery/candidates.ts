@@ -7,8 +7,7 @@ import { lastRevision } from '../../health/etcd/data/contents.ts';
 import { databaseOf, readMember } from '../../health/etcd/data/members.ts';
 import type { ConnectedCluster } from '../../operation/open-cluster.ts';
 import type { Run } from '../../operation/run.ts';
-import { readOpened } from '../../pki/age/keys.ts';
-import { DamagedAgeFile, isAgeFile } from '../../pki/age/stream.ts';
+import { DamagedAgeFile, isAgeFile, readDecrypted } from '../../pki/age/stream.ts';
 import { pause } from '../../util/concurrency.ts';
 import { BootstrapError } from '../../util/errors.ts';
 import { listed, oneLine } from '../../util/text.ts';
@@ -212,7 +211,7 @@ async function readSnapshot(
     const stored = snapshotsIn(opened.space.dir);
     file = place === 'bucket' ? await downloadSnapshot(run, opened, source) : resolve(source);
     if (!stored.includes(file)) fetched.add(file);
-    return readOpened(file);
+    return readDecrypted(file, opened.space.ageIdentities);
   };
 
   try {

@@ -361,11 +361,12 @@ async function selectData(
 }
 
 async function unfinishedSnapshot(
-  { dir }: Workspace,
+  { dir, ageIdentities }: Workspace,
   { begun, restore: { sha256, time } }: Unfinished,
 ): Promise<string> {
   for (const file of snapshotsIn(dir).toSorted((a, b) => takenAt(b).localeCompare(takenAt(a)))) {
-    const sum = readNote(file)?.sha256 ?? (await readSnapshotFile(file, file).catch(() => undefined))?.sha256;
+    const sum =
+      readNote(file)?.sha256 ?? (await readSnapshotFile(file, file, ageIdentities).catch(() => undefined))?.sha256;
     if (sum === sha256) return file;
   }
 

@@ -119,7 +119,8 @@ export async function restore(run: Run, request: RestoreRequest): Promise<Restor
   const { cluster } = loaded;
   const needed = request.nodes ?? new Set(cluster.controlPlaneNodes.map(({ name }) => name));
   const snapshot =
-    request.snapshot ?? (await run.step('reading the snapshot', () => readSnapshotFile(file, space.show(file))));
+    request.snapshot ??
+    (await run.step('reading the snapshot', () => readSnapshotFile(file, space.show(file), space.ageIdentities)));
 
   return withChange(run, { space, loaded, needed, machines: needed }, async (opened, { record, generations }) => {
     const connections = withDesiredFiles(opened.connections, movedFiles ?? []);

@@ -7,7 +7,6 @@ import { countedKeys, rosterOf } from '../../operation/directory/certificates.ts
 import { missingPkiHint } from '../../operation/directory/guard-pki.ts';
 import { NO_LOCKS, withChange } from '../../operation/open-cluster.ts';
 import type { Run } from '../../operation/run.ts';
-import { isEncrypted } from '../../pki/age/keys.ts';
 import { pkiInventory } from '../../pki/inventory.ts';
 import { GENERATIONS, generationsText } from '../../pki/records/generation.ts';
 import { findLostKeys, lacksNewFiles, rejectFaults } from '../../pki/rotation/faults.ts';
@@ -34,6 +33,7 @@ import { commandOf, rotatedIn, type Subject, subjectsText } from '../../pki/rota
 import { finishRotation, prepareGiven, prepareNew, writeJournal } from '../../pki/rotation/prepare.ts';
 import { restoreJournal } from '../../pki/rotation/restore.ts';
 import { encryptionSettingsOf, keyNameOf } from '../../pki/secrets/encryption.ts';
+import { isEncrypted } from '../../pki/store.ts';
 import { findIssuers } from '../../pki/trust/chain.ts';
 import { describeIntermediate } from '../../pki/trust/given-authority.ts';
 import { warnAboutIssuers } from '../../pki/trust/issuer-limits.ts';

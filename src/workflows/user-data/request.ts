@@ -2,7 +2,7 @@ import { join } from 'node:path';
 import type { ClusterDirectory } from '../../operation/cluster-directory.ts';
 import { checkKeyDirectory } from '../../operation/key-directory.ts';
 import type { ClusterOptions } from '../../operation/load-cluster.ts';
-import { isEncrypted } from '../../pki/age/keys.ts';
+import { isEncrypted } from '../../pki/store.ts';
 import { checkUrl } from '../../publish/user-data/seal.ts';
 import type { UserDataSettings } from '../../publish/user-data/user-data.ts';
 import { BootstrapError } from '../../util/errors.ts';

@@ -2,7 +2,9 @@ import { existsSync, mkdirSync, readFileSync, rmSync, writeFileSync } from 'node
 import { join } from 'node:path';
 import { expect, test, vi } from 'vitest';
 import { newIdentity } from '../../../src/pki/age/age.ts';
+import { identitySource } from '../../../src/pki/age/identities.ts';
 import type { Sealing } from '../../../src/pki/age/keys.ts';
+import { readDecrypted } from '../../../src/pki/age/stream.ts';
 import { SecretText } from '../../../src/util/secret.ts';
 import { temporaryDirectory } from '../../support/pki-tools.ts';
 
@@ -12,12 +14,13 @@ const KEY = 'a key\n';
 const by = (identity?: string): Sealing => ({
   identity,
   recipients: [],
+  cache: new Map(),
   show: (path) => path,
   askPassphrase: async () => new SecretText('a passphrase'),
   askNewPassphrase: async () => new SecretText('a passphrase'),
 });
 
-/** A new module instance, with an empty cache like in a new process. */
+/** A new module instance, without decrypted files, like in a new process. */
 function newInstance() {
   vi.resetModules();
   return import('../../../src/pki/age/keys.ts');
@@ -49,11 +52,12 @@ test('a command that reads keys several times reads the identity once, because i
   const { dir, root } = directory();
   const file = await identityFile(dir);
   await (await newInstance()).encryptKeys(root, by(file));
-  const { unlockKeys, readOpened } = await newInstance();
-  await unlockKeys(root, by(file));
+  const { unlockKeys } = await newInstance();
+  const user = by(file);
+  await unlockKeys(root, user);
   rmSync(file);
-  await unlockKeys(root, by(file));
-  expect(await textOf(readOpened(join(root, 'sa.key.age')))).toBe(KEY);
+  await unlockKeys(root, user);
+  expect(await textOf(readDecrypted(join(root, 'sa.key.age'), identitySource(root, user)))).toBe(KEY);
 });
 
 test('`pki decrypt` keeps the passphrase-protected identity, and a kept identity decrypts older files', async () => {
@@ -70,8 +74,21 @@ test('`pki decrypt` keeps the passphrase-protected identity, and a kept identity
   const recipients = (await encryptKeys(root, by())).recipients;
   expect(readFileSync(join(root, 'recipients.txt'), 'utf8')).toContain(recipients[0]);
 
-  const { unlockKeys, readOpened } = await newInstance();
-  await unlockKeys(root, by(kept));
-  expect(await textOf(readOpened(older))).toBe(KEY);
-  expect(await textOf(readOpened(join(root, 'sa.key.age')))).toBe(KEY);
+  const { unlockKeys } = await newInstance();
+  const user = by(kept);
+  await unlockKeys(root, user);
+  expect(await textOf(readDecrypted(older, identitySource(root, user)))).toBe(KEY);
+  expect(await textOf(readDecrypted(join(root, 'sa.key.age'), identitySource(root, user)))).toBe(KEY);
+});
+
+test('the files of a directory are read with its identity, also after another directory was unlocked', async () => {
+  const { encryptKeys } = await newInstance();
+  const [one, other] = [directory(), directory()];
+  const user = by(await identityFile(one.dir));
+  await encryptKeys(one.root, user);
+  const identities = identitySource(one.root, user);
+
+  await encryptKeys(other.root, { ...user, identity: await identityFile(other.dir) });
+  expect(await textOf(readDecrypted(join(one.root, 'sa.key.age'), identities))).toBe(KEY);
+  await expect(textOf(readDecrypted(join(other.root, 'sa.key.age'), identities))).rejects.toThrow('your identity');
 });

@@ -109,7 +109,7 @@ describe.runIf(needTool('etcd') && needTool('etcdctl'))('a snapshot', () => {
       );
       const file = etcd.snapshot();
       const cluster = { common: { apiServer: { extraArgs: [] } }, controlPlaneNodes: [] } as unknown as Cluster;
-      const snapshot = await readSnapshotFile(file, file);
+      const snapshot = await readSnapshotFile(file, file, async () => []);
       const kms = { name: 'vault', endpoint: 'unix:///run/kms/vault.sock' };
       for (const wanted of [
         [],
@@ -137,7 +137,7 @@ describe.runIf(needTool('etcd') && needTool('etcdctl'))('a snapshot', () => {
         put('deployments/default/web', `k8s:enc:secretbox:v1:${keyNameOf(from.provider)}:${'x'.repeat(2000)}`),
       ]);
       const file = etcd.snapshot();
-      const snapshot = await readSnapshotFile(file, file);
+      const snapshot = await readSnapshotFile(file, file, async () => []);
       const cluster = { common: { apiServer: { extraArgs: [] } }, controlPlaneNodes: [] } as unknown as Cluster;
       const unread = async () => {
         const encryption = await ensureEncryption([], beginJournal(['encryption'], new Date(), {}), store, randomBytes);

@@ -3,12 +3,11 @@ import { renderClusterDirectory } from '../../../operation/cluster-directory.ts'
 import { inventoryOf } from '../../../operation/directory/certificates.ts';
 import { keepOutOfGit } from '../../../operation/gitignore.ts';
 import type { Workspace } from '../../../operation/load-cluster.ts';
-import { isEncrypted } from '../../../pki/age/keys.ts';
 import { type ExportedAuthority, exportAuthorities, renderedKeys } from '../../../pki/external/export.ts';
 import type { PkiInventory } from '../../../pki/inventory.ts';
 import type { AuthorityName } from '../../../pki/pki.ts';
 import { rejectDuringRotation } from '../../../pki/rotation/journal.ts';
-import { openPkiStore } from '../../../pki/store.ts';
+import { isEncrypted, openPkiStore } from '../../../pki/store.ts';
 import { removeFiles } from '../../../util/atomic-file.ts';
 import { BootstrapError } from '../../../util/errors.ts';
 import { didYouMean } from '../../../util/text.ts';

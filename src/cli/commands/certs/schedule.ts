@@ -4,8 +4,9 @@ import { userInfo } from 'node:os';
 import { join, resolve } from 'node:path';
 import { isProfilePath } from '../../../config/profiles/find.ts';
 import { load, type Workspace } from '../../../operation/load-cluster.ts';
-import { isEncrypted, unlockKeys } from '../../../pki/age/keys.ts';
+import { unlockKeys } from '../../../pki/age/keys.ts';
 import { renewalWindow } from '../../../pki/checks/life.ts';
+import { isEncrypted } from '../../../pki/store.ts';
 import { systemdWord } from '../../../render/machine/systemd-word.ts';
 import { BootstrapError } from '../../../util/errors.ts';
 import { posixQuoted } from '../../../util/posix-quote.ts';
@@ -158,7 +159,7 @@ async function identityFile({ dir, show }: Workspace): Promise<string | undefine
     Promise.reject(
       unusable(file === identity ? `${file} needs a passphrase` : `${identity} is not one of their recipients`),
     );
-  await unlockKeys(root, { identity, show, askPassphrase });
+  await unlockKeys(root, { identity, show, askPassphrase, cache: new Map() });
   return identity;
 }
 

@@ -33,7 +33,8 @@ export async function etcdOpen(options: OptionsOf<typeof ETCD_OPEN_OPTIONS>, sna
     throw new BootstrapError('usage', `a snapshot is opened on one node, not on ${nodeName} and ${conflictingNode}`);
 
   await withRun(io, { command: 'bootstrap etcd open', saying: 'closing the snapshot' }, async (run) => {
-    const read = (file: string) => run.step('reading the snapshot', () => readSnapshotFile(file, space.show(file)));
+    const read = (file: string) =>
+      run.step('reading the snapshot', () => readSnapshotFile(file, space.show(file), space.ageIdentities));
     // a snapshot on the node is opened in place; the database file of an etcd member must be fetched as a snapshot first
     const isSnapshotOnNode = path && !path.endsWith(DATABASE);
     const source = isSnapshotOnNode ? { path } : await read(await fetchSnapshot(run, opened, snapshot));

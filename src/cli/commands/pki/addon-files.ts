@@ -33,7 +33,8 @@ export async function encryptFiles(options: OptionsOf<typeof RECIPIENT>, names: 
   const texts = unencrypted.map((path) =>
     textOf(readBytes(path, space.show(path), MAX_ADDON_BYTES), space.show(path), MAX_ADDON_BYTES),
   );
-  for (const [i, path] of unencrypted.entries()) await encryptAddonFile(path, texts[i] ?? '', recipients);
+  for (const [i, path] of unencrypted.entries())
+    await encryptAddonFile(path, texts[i] ?? '', recipients, space.ageIdentities);
 
   const files = paths.map((path) => space.show(path + SEALED));
   io.result({ files, recipients: [...recipients] }, () => `encrypted: ${files.join(', ')}`);

@@ -8,10 +8,11 @@ import { loadChecked, type Workspace } from '../../../operation/load-cluster.ts'
 import { USER_DATA } from '../../../operation/own-files.ts';
 import { rejectTrackedSecrets, warnOfDeletedKeys } from '../../../operation/tracked-keys.ts';
 import { openAddonFiles, rekeyAddonFiles, sealedAddonFiles } from '../../../pki/age/addon-files.ts';
+import { identitySource } from '../../../pki/age/identities.ts';
 import { KEPT_RECIPIENTS } from '../../../pki/age/kept-recipients.ts';
-import { decryptKeys, encryptKeys, isEncrypted, openCopies, rekeyKeys, type Sealed } from '../../../pki/age/keys.ts';
+import { decryptKeys, encryptKeys, openCopies, rekeyKeys, type Sealed } from '../../../pki/age/keys.ts';
 import { recipientCommand } from '../../../pki/age/recipients.ts';
-import { RECIPIENTS, readRecipients, SEALED } from '../../../pki/store.ts';
+import { isEncrypted, RECIPIENTS, readRecipients, SEALED } from '../../../pki/store.ts';
 import { wasRendered } from '../../../publish/directory.ts';
 import { KEY, sealServedKey } from '../../../publish/serve/published.ts';
 import { BootstrapError, errorAt, warningAt } from '../../../util/errors.ts';
@@ -208,7 +209,7 @@ async function prepareKeyChange(options: EncryptOptions) {
       await openCopies(root, [join(serveDir, KEY + SEALED)], sealing).catch(() => {});
 
       const addons = name === 'rekey' ? sealedAddonFiles(space.dir) : [];
-      const undecryptable = await openAddonFiles(addons);
+      const undecryptable = await openAddonFiles(addons, identitySource(root, sealing));
 
       const done = await changeKeys(root);
 
