@@ -1,6 +1,6 @@
 import { textOf } from '../config/read/read-file.ts';
 import { writeGitignore } from '../operation/gitignore.ts';
-import { isEncrypted, openPlainStore, SEALED } from '../pki/store.ts';
+import { AGE_SUFFIX, isEncrypted, openPlainStore } from '../pki/store.ts';
 import { BootstrapError } from '../util/errors.ts';
 import { SecretText } from '../util/secret.ts';
 import { capitalized } from '../util/text.ts';
@@ -43,7 +43,7 @@ export async function storeLogin(options: CommonOptions, command: string, login:
     await store.write([{ path, content: new SecretText(`${user}:${password}\n`) }]);
   });
 
-  const file = space.show(store.shown(path)) + (isEncrypted(store.directory) ? SEALED : '');
+  const file = space.show(store.shown(path)) + (isEncrypted(store.directory) ? AGE_SUFFIX : '');
   io.result({ ...(name && { name }), file }, () => `wrote ${file}\nnext: ${next}, then bootstrap apply`);
   return 0;
 }

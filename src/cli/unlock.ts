@@ -5,9 +5,9 @@ import { excludeKeys, keepOutOfGit } from '../operation/gitignore.ts';
 import { usesStoredKey } from '../operation/kubeconfig.ts';
 import type { Workspace } from '../operation/load-cluster.ts';
 import { lacksKeys } from '../operation/without-keys.ts';
-import { openAddonFiles, sealedAddonFiles } from '../pki/age/addon-files.ts';
+import { encryptedAddonFiles, openAddonFiles } from '../pki/age/addon-files.ts';
 import { type IdentityCache, identitySource } from '../pki/age/identities.ts';
-import { openCopies, type Sealing, unlockKeys } from '../pki/age/keys.ts';
+import { type EncryptionOptions, openCopies, unlockKeys } from '../pki/age/keys.ts';
 import type { IdentitySource } from '../pki/age/stream.ts';
 import { rejectUndecryptable } from '../pki/rotation/faults.ts';
 import { readJournal } from '../pki/rotation/overlay.ts';
@@ -55,7 +55,7 @@ export const needsKeys = ({ show }: Pick<Workspace, 'show'>, kubeconfig: string 
 
 /** Decrypts the encrypted addons and values files. If one cannot be decrypted, only commands that need it fail. */
 export async function unlockAddons(io: Io, space: Pick<Workspace, 'dir' | 'show'>): Promise<void> {
-  await openAddonFiles(sealedAddonFiles(space.dir), userIdentities(io, space));
+  await openAddonFiles(encryptedAddonFiles(space.dir), userIdentities(io, space));
 }
 
 /** Keeps the age identity out of git if it is in the cluster directory. */
@@ -101,7 +101,7 @@ export function userIdentities(io: Io, space: Pick<Workspace, 'dir' | 'show'>): 
 const identityCache: IdentityCache = new Map();
 
 /** How to decrypt: with an age identity, or with a passphrase that the user is prompted for. */
-export function unlocking(io: Io, { show }: Pick<Workspace, 'show'>): Omit<Sealing, 'recipients'> {
+export function unlocking(io: Io, { show }: Pick<Workspace, 'show'>): Omit<EncryptionOptions, 'recipients'> {
   const asked = new Map<string, Promise<SecretText>>();
   return {
     show,

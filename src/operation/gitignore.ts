@@ -29,16 +29,16 @@ const RULES_IN_NODES = '# added by bootstrap while this folder contains unencryp
 
 /**
  * Keeps the secrets of a cluster directory out of git, whatever happens to its .gitignore. Call this before writing any.
- * @param sealed the keys are encrypted, and stay so
+ * @param encrypted the keys are encrypted, and stay so
  * @param rendersNodes `nodes/` is about to be written
  */
-export async function excludeKeys(dir: string, sealed: boolean, rendersNodes = false): Promise<void> {
+export async function excludeKeys(dir: string, encrypted: boolean, rendersNodes = false): Promise<void> {
   const isExcluded = await excludeSecrets(dir);
   const nodes = join(dir, 'nodes');
   if (!pathBelow(dir, nodes) || !(rendersNodes || existsSync(nodes))) return;
 
   const path = join(nodes, '.gitignore');
-  const hasPlainKeys = () => !sealed || plainKeysIn(nodes).length > 0;
+  const hasPlainKeys = () => !encrypted || plainKeysIn(nodes).length > 0;
   if (existsSync(path)) {
     if (textOf(path) === RULES_IN_NODES && !(isExcluded && hasPlainKeys())) rmSync(path);
   } else if (isExcluded && hasPlainKeys()) {
@@ -49,16 +49,19 @@ export async function excludeKeys(dir: string, sealed: boolean, rendersNodes = f
 
 /**
  * Updates the .gitignore of the cluster directory and keeps the user's own lines. Also creates `pki/`, except in a clone.
- * @param sealed the keys are encrypted
+ * @param encrypted the keys are encrypted
  * @returns files that still contain an unencrypted key: as long as there are any, `pki/` and `nodes/` stay ignored
  */
-export async function writeGitignore(dir: string, sealed = isEncrypted(join(dir, 'pki'))): Promise<readonly string[]> {
+export async function writeGitignore(
+  dir: string,
+  encrypted = isEncrypted(join(dir, 'pki')),
+): Promise<readonly string[]> {
   // create pki/ before .gitignore: otherwise an interruption would leave a directory that `isCloneWithoutPki` takes for a clone
   if (!isCloneWithoutPki(dir)) await makeDirectory(join(dir, 'pki'), 0o700);
 
-  const plainKeyFiles = sealed ? ['pki', 'nodes'].flatMap((name) => plainKeysIn(join(dir, name))) : [];
-  const hasPlainKeys = !sealed || plainKeyFiles.length > 0;
-  await excludeKeys(dir, sealed);
+  const plainKeyFiles = encrypted ? ['pki', 'nodes'].flatMap((name) => plainKeysIn(join(dir, name))) : [];
+  const hasPlainKeys = !encrypted || plainKeyFiles.length > 0;
+  await excludeKeys(dir, encrypted);
   await excludeFiles(
     dir,
     plainKeyFiles.filter((file) => pathBelow(join(dir, 'pki'), file)),

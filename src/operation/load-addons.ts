@@ -7,7 +7,7 @@ import { readBytes } from '../config/read/read-file.ts';
 import { chartName, isArchive } from '../config/sections/charts.ts';
 import { asText, at, type Tree } from '../config/tree.ts';
 import { openedAddonFile } from '../pki/age/addon-files.ts';
-import { isEncrypted, SEALED } from '../pki/store.ts';
+import { AGE_SUFFIX, isEncrypted } from '../pki/store.ts';
 import { type Addon, MAX_ADDON_BYTES, readAddon, readValues } from '../render/cluster/addons.ts';
 import { ciliumValues, type LoadedChart, lockedFiles, mergeValues, type OwnAddons } from '../render/cluster/charts.ts';
 import { checkNetworkAddons } from '../render/cluster/network-addons.ts';
@@ -66,7 +66,7 @@ export function listAddonFiles(space: Workspace) {
 }
 
 function readFile({ dir }: Workspace, name: string, path: string, file: string): Addon {
-  if (path.endsWith(SEALED)) {
+  if (path.endsWith(AGE_SUFFIX)) {
     const misplaced = `${file}: an encrypted file must be in addons/ of the cluster directory`;
     if (!path.startsWith(join(dir, 'addons'))) throw new BootstrapError('cluster-file', misplaced);
 
@@ -105,8 +105,10 @@ export function loadCharts(space: Workspace, cluster: Cluster, isRetried = false
     const archiveDigest = storedDigest(chart, archive);
     const digestOf = (values: JsonMap) =>
       sha256(`${archiveDigest}${jsonText(values)}${chart.skipsDefinitions ? 'skipCRDs' : ''}`);
-    const publicDigest = digestOf(valuesWith(files.filter((each) => !isSealed(each))));
-    const encryptedPaths = chart.valuesFiles.map(pathOf).filter((path) => path.endsWith(SEALED) && existsSync(path));
+    const publicDigest = digestOf(valuesWith(files.filter((each) => !isEncryptedFile(each))));
+    const encryptedPaths = chart.valuesFiles
+      .map(pathOf)
+      .filter((path) => path.endsWith(AGE_SUFFIX) && existsSync(path));
 
     return {
       ...chart,
@@ -117,7 +119,7 @@ export function loadCharts(space: Workspace, cluster: Cluster, isRetried = false
       publicDigest,
       sourceDigest: sha256([publicDigest, ...encryptedPaths.map((path) => sha256(readFileSync(path)))].join()),
       isRetried,
-      secrets: files.filter(isSealed).flatMap(({ values = {} }) => textsIn(values)),
+      secrets: files.filter(isEncryptedFile).flatMap(({ values = {} }) => textsIn(values)),
       locked: files.filter(({ values }) => !values).map(({ name }) => name),
     };
   });
@@ -129,18 +131,18 @@ interface ValuesFile {
   readonly values: JsonMap | undefined;
 }
 
-const isSealed = ({ name }: ValuesFile): boolean => name.endsWith(SEALED);
+const isEncryptedFile = ({ name }: ValuesFile): boolean => name.endsWith(AGE_SUFFIX);
 
 function readValuesFile(place: Tree, path: string): ValuesFile {
   const name = asText(place) ?? '';
   // the decrypted copy of an encrypted file is used while the user edits it
   const found = [path.replace(/\.age$/, ''), path].find(existsSync);
   if (!found) {
-    const hint = existsSync(path + SEALED) ? `it is encrypted: write ${name}${SEALED}` : undefined;
+    const hint = existsSync(path + AGE_SUFFIX) ? `it is encrypted: write ${name}${AGE_SUFFIX}` : undefined;
     throw placedError(place, `file ${JSON.stringify(name)} not found`, hint);
   }
 
-  const content = found.endsWith(SEALED) ? openedAddonFile(found) : readBytes(found, name, MAX_ADDON_BYTES);
+  const content = found.endsWith(AGE_SUFFIX) ? openedAddonFile(found) : readBytes(found, name, MAX_ADDON_BYTES);
   return { name, values: content && readValues(name, content).reduce(mergeValues, {}) };
 }
 

@@ -1,6 +1,6 @@
 import { existsSync } from 'node:fs';
 import { join } from 'node:path';
-import { SEALED } from '../pki/store.ts';
+import { AGE_SUFFIX } from '../pki/store.ts';
 import { BootstrapError, type Diagnostic, warning } from '../util/errors.ts';
 import { shellQuoted } from '../util/posix-quote.ts';
 import { count, listed } from '../util/text.ts';
@@ -25,7 +25,8 @@ export async function rejectTrackedSecrets(space: Workspace, loaded: CheckedClus
     for (const { path, sensitive } of files) if (sensitive) secrets.add(join(dir, 'nodes', node, path));
 
   const isDecrypted = (file: string) =>
-    ['pki/', 'serve/', 'snapshots/'].some((folder) => file.startsWith(join(dir, folder))) && existsSync(file + SEALED);
+    ['pki/', 'serve/', 'snapshots/'].some((folder) => file.startsWith(join(dir, folder))) &&
+    existsSync(file + AGE_SUFFIX);
   const files = tracked.filter((file) => secrets.has(file) || isDecrypted(file)).map(show);
   if (!files.length) return;
 
@@ -37,7 +38,7 @@ export async function rejectTrackedSecrets(space: Workspace, loaded: CheckedClus
 /** The encrypted files cannot stay next to the decrypted ones: every release takes that for an interrupted run. */
 export async function warnOfDeletedKeys({ dir }: Workspace): Promise<readonly Diagnostic[]> {
   const tracked = await trackedFiles(join(dir, 'pki'));
-  const deleted = tracked.filter((file) => file.endsWith(SEALED) && !existsSync(file));
+  const deleted = tracked.filter((file) => file.endsWith(AGE_SUFFIX) && !existsSync(file));
   if (!deleted.length) return [];
 
   const message = `git shows ${count(deleted.length, 'encrypted key')} as deleted: a commit now would remove them from the branch`;

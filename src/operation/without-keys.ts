@@ -9,7 +9,7 @@ import type { Pki } from '../pki/pki.ts';
 import { readReplacement } from '../pki/records/replacement.ts';
 import { readBucketKeys } from '../pki/secrets/bucket-keys.ts';
 import { ensureEncryption } from '../pki/secrets/encryption.ts';
-import { inMemory, openPlainStore, type PkiStore, SEALED } from '../pki/store.ts';
+import { AGE_SUFFIX, inMemory, openPlainStore, type PkiStore } from '../pki/store.ts';
 import { wasRendered } from '../publish/directory.ts';
 import { manifestPath } from '../render/draft-node.ts';
 import { INPUTS_DIGEST } from '../render/manifests/stamp.ts';
@@ -32,7 +32,7 @@ export function lacksKeys({ dir }: Pick<Workspace, 'dir'>, { hasIdentity, canPro
   const keys = ['ca.key', 'sa.key'];
   if (keys.some(has)) return false;
 
-  if (keys.some((key) => has(key + SEALED))) return !hasIdentity && !(has(OWN_IDENTITY) && canPrompt());
+  if (keys.some((key) => has(key + AGE_SUFFIX))) return !hasIdentity && !(has(OWN_IDENTITY) && canPrompt());
   return has('ca.crt') || !wasRendered(join(dir, 'nodes'));
 }
 
@@ -73,7 +73,7 @@ export async function placeholderPki(
   }
 
   // only a directory with keys shows that the key of a CA is external
-  const exists = (path: string) => ['', SEALED].some((suffix) => existsSync(store.shown(path) + suffix));
+  const exists = (path: string) => ['', AGE_SUFFIX].some((suffix) => existsSync(store.shown(path) + suffix));
   const hasKeys = exists('sa.key');
   const authorityKeys = new Set(inventory.authorities.map(({ path }) => `${path}.key`));
   const read: PkiStore['read'] = (path) => {

@@ -15,7 +15,7 @@ import { type AtomicFile, isTemporaryName, makeDirectory, removeFiles, writeFile
 import { BootstrapError, systemErrorCode } from '../util/errors.ts';
 import { fileError } from '../util/file-error.ts';
 import { Secret } from '../util/secret.ts';
-import { openedText, seal } from './age/age.ts';
+import { encryptTexts, openedText } from './age/age.ts';
 import { withRotation } from './rotation/overlay.ts';
 
 /** A file to write under `pki/`. A secret one gets mode 0600 and is encrypted if `pki/` is, others get 0644. */
@@ -35,7 +35,7 @@ export interface StoredFile {
 }
 
 /** Extension of encrypted files. */
-export const SEALED = '.age';
+export const AGE_SUFFIX = '.age';
 
 /**
  * The recipients of the secret files under `pki/`, one per line, as for `age -R`. If this file exists, no secret is written
@@ -76,15 +76,15 @@ export async function filesToWrite(
   recipients: readonly string[] | undefined,
 ): Promise<readonly AtomicFile[]> {
   const secrets = files.flatMap(({ content }) => (content instanceof Secret ? [content.reveal()] : []));
-  const sealedTexts = recipients ? [...(await seal(secrets, recipients))] : [];
+  const encryptedTexts = recipients ? [...(await encryptTexts(secrets, recipients))] : [];
 
   return files.map(({ path, content }) => {
     if (!(content instanceof Secret)) return { path, content, mode: 0o644 };
 
     // the encrypted texts are in the order of the secret files
-    const sealed = sealedTexts.shift();
-    if (sealed === undefined) return { path, content: content.reveal(), mode: 0o600 };
-    return { path: path + SEALED, content: sealed, mode: 0o600 };
+    const encrypted = encryptedTexts.shift();
+    if (encrypted === undefined) return { path, content: content.reveal(), mode: 0o600 };
+    return { path: path + AGE_SUFFIX, content: encrypted, mode: 0o600 };
   });
 }
 
@@ -167,7 +167,7 @@ export function openPlainStore(directory: string): PkiStore {
     },
 
     remove: async (paths) => {
-      await removeFiles(paths.map(shown).flatMap((path) => [path, path + SEALED]));
+      await removeFiles(paths.map(shown).flatMap((path) => [path, path + AGE_SUFFIX]));
     },
 
     removeTree: async (path) => {
@@ -186,12 +186,12 @@ export function readStored(file: string): StoredFile | undefined {
   const plain = readAsItIs(file);
   if (plain) return plain;
 
-  const sealed = readAsItIs(file + SEALED);
-  if (!sealed) return undefined;
+  const encrypted = readAsItIs(file + AGE_SUFFIX);
+  if (!encrypted) return undefined;
 
-  const text = openedText(sealed.text);
+  const text = openedText(encrypted.text);
   return text === undefined
-    ? lockedFile(`${file}${SEALED}: is encrypted and was not decrypted`)
+    ? lockedFile(`${file}${AGE_SUFFIX}: is encrypted and was not decrypted`)
     : { text, mode: 0o600 };
 }
 
@@ -210,12 +210,12 @@ function lockedFile(why: string): StoredFile {
  * that are missing on disk are still reported as missing.
  */
 export function withoutKeys(store: PkiStore): PkiStore {
-  const isSealed = store.read(RECIPIENTS) !== undefined;
+  const hasRecipients = store.read(RECIPIENTS) !== undefined;
   return {
     ...store,
     read: (path) => {
       if (!/\.(key|token|login)$/.test(path)) return store.read(path);
-      return isSealed && !store.read(path) ? undefined : lockedFile(`${store.shown(path)}: not read here`);
+      return hasRecipients && !store.read(path) ? undefined : lockedFile(`${store.shown(path)}: not read here`);
     },
   };
 }

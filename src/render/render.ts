@@ -93,13 +93,13 @@ function encryptedBy(cluster: Cluster, encryption: Cluster['encryption']): Clust
 
 /**
  * `admin.conf` and `super-admin.conf` of the cluster directory; empty without an API server.
- * @param sealedDir the cluster directory if its keys are encrypted: then the kubeconfigs contain none
+ * @param encryptedDir the cluster directory if its keys are encrypted: then the kubeconfigs contain none
  */
 export function clusterKubeconfigs(
   cluster: Cluster,
   pki: Pki,
   context: RenderContext,
-  sealedDir?: string,
+  encryptedDir?: string,
 ): readonly ClusterFile[] {
   if (!hasApi(cluster)) return [];
 
@@ -108,7 +108,7 @@ export function clusterKubeconfigs(
     { identity: 'admin', user: 'kubernetes-admin', pair: pki.admin },
     { identity: 'super-admin', user: 'kubernetes-super-admin', pair: pki.superAdmin },
   ].map(({ identity, user, pair }) => {
-    const ask = sealedDir === undefined ? undefined : ['pki', 'credential', identity, '--dir', sealedDir];
+    const ask = encryptedDir === undefined ? undefined : ['pki', 'credential', identity, '--dir', encryptedDir];
     const text = personKubeconfig(context, cluster, user, authority, pair, { ask });
     return { name: `${identity}.conf`, content: Buffer.from(text) };
   });

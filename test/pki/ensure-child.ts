@@ -2,7 +2,7 @@ import './kill-at.ts';
 import { randomBytes } from 'node:crypto';
 import { readFileSync } from 'node:fs';
 import { join } from 'node:path';
-import { decryptKeys, encryptKeys, rekeyKeys, type Sealing } from '../../src/pki/age/keys.ts';
+import { decryptKeys, type EncryptionOptions, encryptKeys, rekeyKeys } from '../../src/pki/age/keys.ts';
 import { ensurePki } from '../../src/pki/ensure.ts';
 import { acceptGiven, takeIn } from '../../src/pki/external/accept.ts';
 import { pkiInventory } from '../../src/pki/inventory.ts';
@@ -18,7 +18,7 @@ import { testCluster, threeMasters } from '../support/pki-clusters.ts';
 async function main([dir = '', ...words]: readonly string[]): Promise<void> {
   if (words[0] === 'import') return importFile(dir, words[1] ?? '');
   const change = words[0] === undefined ? undefined : CHANGES[words[0]];
-  if (change) return void (await change(join(dir, 'pki'), sealing));
+  if (change) return void (await change(join(dir, 'pki'), options));
   const renews = words[0]?.startsWith('renew') === true;
   const inventory = pkiInventory(
     testCluster({ nodes: threeMasters, serve: 'pods.example.com', certSANs: renews ? [] : words }),
@@ -34,13 +34,13 @@ async function main([dir = '', ...words]: readonly string[]): Promise<void> {
   });
 }
 
-const CHANGES: Readonly<Record<string, (root: string, by: Sealing) => Promise<unknown>>> = {
+const CHANGES: Readonly<Record<string, (root: string, by: EncryptionOptions) => Promise<unknown>>> = {
   encrypt: encryptKeys,
   rekey: rekeyKeys,
   decrypt: (root, by) => decryptKeys(root, by, async () => undefined),
 };
 
-const sealing: Sealing = {
+const options: EncryptionOptions = {
   identity: process.env['BOOTSTRAP_AGE_IDENTITY'] || undefined,
   recipients: [],
   cache: new Map(),

@@ -152,8 +152,8 @@ test.each([
     const whole = temporaryDirectory();
     await ensure(pkiInventory(testCluster()), whole);
     const keys = Object.entries(contents(whole)).filter(([path]) => path.endsWith('.key'));
-    const isSealed = what !== 'encrypt';
-    if (isSealed) run(0, whole, 'encrypt');
+    const startsEncrypted = what !== 'encrypt';
+    if (startsEncrypted) run(0, whole, 'encrypt');
     const copy = () => {
       const dir = temporaryDirectory();
       cpSync(whole, dir, { recursive: true });

@@ -18,7 +18,7 @@ import { subjectsText } from '../../pki/rotation/phases.ts';
 import { readBucketKeys } from '../../pki/secrets/bucket-keys.ts';
 import { ensureEncryption } from '../../pki/secrets/encryption.ts';
 import { readLogins } from '../../pki/secrets/logins.ts';
-import { inMemory, isEncrypted, openPkiStore, type PkiFile, type PkiStore, SEALED } from '../../pki/store.ts';
+import { AGE_SUFFIX, inMemory, isEncrypted, openPkiStore, type PkiFile, type PkiStore } from '../../pki/store.ts';
 import { type generateKey, takeKey } from '../../pki/x509/keys.ts';
 import { narrowWorkers } from '../../render/context.ts';
 import { hasApi } from '../../render/view/common.ts';
@@ -198,7 +198,7 @@ async function withOtherSecrets(
 }
 
 function pathsToKeep(onDisk: PkiStore, files: readonly PkiFile[]): readonly string[] {
-  const suffix = isEncrypted(onDisk.directory) ? SEALED : '';
+  const suffix = isEncrypted(onDisk.directory) ? AGE_SUFFIX : '';
   return files
     .filter(({ path }) => mustBeKept(onDisk, path))
     .map(({ path, content }) => onDisk.shown(content instanceof Secret ? path + suffix : path));

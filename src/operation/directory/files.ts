@@ -122,13 +122,13 @@ function planNodes(
 ) {
   const { onlyWorkers, onlyCertificates } = loaded.context;
   const root = join(space.dir, 'nodes');
-  const sealed = isEncrypted(join(space.dir, 'pki'));
-  const placed = sealed ? fileSets.map(withoutSecrets) : fileSets;
+  const encrypted = isEncrypted(join(space.dir, 'pki'));
+  const placed = encrypted ? fileSets.map(withoutSecrets) : fileSets;
 
   // the files of workers that were not rendered must not be taken for those of removed nodes
   const skipped = loaded.cluster.workers.filter(({ name }) => onlyWorkers?.includes(name) === false);
   const all = [...placed, ...skipped.map(({ name }) => makeNodeFiles(name, [], []))];
-  const nodesPlan = planDirectory(root, all, chosen, sealed ? secretPaths(fileSets) : undefined);
+  const nodesPlan = planDirectory(root, all, chosen, encrypted ? secretPaths(fileSets) : undefined);
 
   const toWrite = placed.filter(({ node }) => chosen.has(node));
   if (onlyCertificates) return { ...limitToCertificates(root, toWrite, nodesPlan), placed, isComplete: false };

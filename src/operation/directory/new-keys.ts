@@ -1,4 +1,4 @@
-import { isEncrypted, type PkiStore, SEALED } from '../../pki/store.ts';
+import { AGE_SUFFIX, isEncrypted, type PkiStore } from '../../pki/store.ts';
 import { type Diagnostic, warning } from '../../util/errors.ts';
 import { Secret } from '../../util/secret.ts';
 import { listed } from '../../util/text.ts';
@@ -14,14 +14,14 @@ export const isIrreplaceable = (path: string): boolean =>
  * @returns `store`: write through it
  */
 export function trackNewKeys(store: PkiStore, mustBeKept: (path: string) => boolean) {
-  const sealed = isEncrypted(store.directory);
+  const encrypted = isEncrypted(store.directory);
   const created = new Set<string>();
 
   const note = (path: string): void => {
     const node = /^nodes\/[^/]+/.exec(path)?.[0];
-    if (isIrreplaceable(path)) created.add(sealed ? path + SEALED : path);
+    if (isIrreplaceable(path)) created.add(encrypted ? path + AGE_SUFFIX : path);
     // encrypted keys are shared through git, and other clones need to know a new node
-    else if (sealed && node) created.add(node);
+    else if (encrypted && node) created.add(node);
   };
 
   const write: PkiStore['write'] = async (files) => {
@@ -38,7 +38,7 @@ export function trackNewKeys(store: PkiStore, mustBeKept: (path: string) => bool
       paths.map((path) => show(store.shown(path))),
       5,
     );
-    const keep = `${sealed ? 'commit' : 'back up'} ${show(store.directory)}/`;
+    const keep = `${encrypted ? 'commit' : 'back up'} ${show(store.directory)}/`;
     const hint = paths.some((path) => path.startsWith('encryption/'))
       ? 'without the encryption key, the Secrets in etcd and in its snapshots cannot be read'
       : 'other copies of the cluster directory would create different keys';

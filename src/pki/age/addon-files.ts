@@ -3,8 +3,8 @@ import { join } from 'node:path';
 import { buffer } from 'node:stream/consumers';
 import { removeFiles, writeFilesAtomic } from '../../util/atomic-file.ts';
 import { BootstrapError } from '../../util/errors.ts';
-import { SEALED } from '../store.ts';
-import { seal } from './age.ts';
+import { AGE_SUFFIX } from '../store.ts';
+import { encryptTexts } from './age.ts';
 import { type IdentitySource, readDecrypted } from './stream.ts';
 
 /** The user's encrypted manifests and values files. If one cannot be decrypted, addons cannot be applied, but the rest still works. */
@@ -19,7 +19,7 @@ const opened = new Map<string, Buffer>();
 export const openedAddonFile = (path: string): Buffer | undefined => opened.get(path);
 
 /** The absolute paths of the encrypted addon files of a cluster directory. */
-export function sealedAddonFiles(dir: string): readonly string[] {
+export function encryptedAddonFiles(dir: string): readonly string[] {
   return ADDON_FOLDERS.map((name) => join(dir, name))
     .filter(existsSync)
     .flatMap((folder) => readdirSync(folder, { recursive: true, encoding: 'utf8' }).map((name) => join(folder, name)))
@@ -44,7 +44,7 @@ export async function openAddonFiles(paths: readonly string[], identities: Ident
 
 /** Encrypts the decrypted files among these for other recipients. */
 export async function rekeyAddonFiles(paths: readonly string[], recipients: readonly string[]): Promise<void> {
-  for (const [path, content] of opened) if (paths.includes(path)) await writeSealed(path, content, recipients);
+  for (const [path, content] of opened) if (paths.includes(path)) await writeEncrypted(path, content, recipients);
 }
 
 /** Replaces a file by an encrypted one. */
@@ -54,16 +54,16 @@ export async function encryptAddonFile(
   recipients: readonly string[],
   identities: IdentitySource,
 ): Promise<void> {
-  await writeSealed(path + SEALED, Buffer.from(text), recipients);
+  await writeEncrypted(path + AGE_SUFFIX, Buffer.from(text), recipients);
 
-  await openAddonFiles([path + SEALED], identities);
-  if (opened.get(path + SEALED)?.toString() !== text)
-    throw new BootstrapError('failed', `${path}${SEALED}: cannot be decrypted again, so ${path} is kept`);
+  await openAddonFiles([path + AGE_SUFFIX], identities);
+  if (opened.get(path + AGE_SUFFIX)?.toString() !== text)
+    throw new BootstrapError('failed', `${path}${AGE_SUFFIX}: cannot be decrypted again, so ${path} is kept`);
 
   await removeFiles([path]);
 }
 
-async function writeSealed(path: string, content: Buffer, recipients: readonly string[]): Promise<void> {
-  const [sealed = ''] = await seal([content.toString()], recipients);
-  await writeFilesAtomic([{ path, content: sealed, mode: 0o600 }], { readBack: true });
+async function writeEncrypted(path: string, content: Buffer, recipients: readonly string[]): Promise<void> {
+  const [encrypted = ''] = await encryptTexts([content.toString()], recipients);
+  await writeFilesAtomic([{ path, content: encrypted, mode: 0o600 }], { readBack: true });
 }

@@ -14,7 +14,7 @@ export const AGE_FILE = /^(-----BEGIN AGE ENCRYPTED FILE-----|age-encryption\.or
 const opened = new Map<string, SecretText>();
 
 /** The cached text of an age file; undefined if it has not been opened yet. */
-export const openedText = (sealed: string): string | undefined => opened.get(sealed)?.reveal();
+export const openedText = (encrypted: string): string | undefined => opened.get(encrypted)?.reveal();
 
 /** Loads the library on first use: this takes about 40 ms, and most directories are not encrypted. */
 const loadAge = () => import('./age-library.ts');
@@ -31,15 +31,18 @@ export interface Identity {
  * Encrypts each text for all recipients.
  * @throws BootstrapError for an invalid recipient
  */
-export async function seal(texts: readonly string[], recipients: readonly string[]): Promise<readonly string[]> {
+export async function encryptTexts(
+  texts: readonly string[],
+  recipients: readonly string[],
+): Promise<readonly string[]> {
   const { armor } = await loadAge();
   const encrypter = await encrypterFor(recipients);
 
   return Promise.all(
     texts.map(async (text) => {
-      const sealed = armor.encode(await encrypter.encrypt(text));
-      opened.set(sealed, new SecretText(text));
-      return sealed;
+      const encrypted = armor.encode(await encrypter.encrypt(text));
+      opened.set(encrypted, new SecretText(text));
+      return encrypted;
     }),
   );
 }
@@ -71,17 +74,17 @@ function addRecipient(encrypter: { addRecipient(recipient: string): void }, reci
 /** @throws BootstrapError for an invalid recipient */
 export async function checkRecipients(recipients: readonly string[]): Promise<void> {
   // encrypts nothing, but the library parses each recipient
-  await seal([], recipients);
+  await encryptTexts([], recipients);
 }
 
 /** Decrypts an age file; undefined if no identity matches, or if the file is damaged. */
-export async function open(sealed: string, identities: readonly Identity[]): Promise<string | undefined> {
+export async function open(encrypted: string, identities: readonly Identity[]): Promise<string | undefined> {
   const { armor } = await loadAge();
   const decrypter = await decrypterFor(identities);
 
   try {
-    const text = await decrypter.decrypt(armor.decode(sealed), 'text');
-    opened.set(sealed, new SecretText(text));
+    const text = await decrypter.decrypt(armor.decode(encrypted), 'text');
+    opened.set(encrypted, new SecretText(text));
     return text;
   } catch {
     return undefined;
@@ -99,8 +102,8 @@ export async function decrypterFor(identities: readonly Identity[]) {
  * The recipients that an age file lists in its header; empty if a different program wrote it. Only recipients can change the list,
  * because the header is authenticated with the key of the file.
  */
-export function recipientsOf(sealed: string): readonly string[] {
-  const withoutArmor = Buffer.from(sealed.replace(/^-----.*$/gm, ''), 'base64');
+export function recipientsOf(encrypted: string): readonly string[] {
+  const withoutArmor = Buffer.from(encrypted.replace(/^-----.*$/gm, ''), 'base64');
   // the header ends with the line `--- MAC`, and each stanza starts with the line `-> TYPE ARGUMENTS…`
   const [header = ''] = withoutArmor.toString('latin1').split('\n--- ');
   const line = header.split('\n').find((each) => each.startsWith(`-> ${RECIPIENTS_STANZA} `));
@@ -118,7 +121,7 @@ async function identityOf(secret: string): Promise<Identity> {
 }
 
 /** Encrypts identities with a passphrase, in the format that `age -d -i` reads. */
-export async function sealIdentities(identities: readonly Identity[], passphrase: SecretText): Promise<string> {
+export async function encryptIdentities(identities: readonly Identity[], passphrase: SecretText): Promise<string> {
   const { armor, Encrypter } = await loadAge();
   const encrypter = new Encrypter();
   encrypter.setPassphrase(passphrase.reveal());

@@ -1,6 +1,6 @@
 import { type AtomicFile, notWrittenCorrectly, removeFiles, writeFilesAtomic } from '../../util/atomic-file.ts';
-import { readStored, SEALED } from '../store.ts';
-import { type Identity, open, recipientsOf, seal } from './age.ts';
+import { AGE_SUFFIX, readStored } from '../store.ts';
+import { encryptTexts, type Identity, open, recipientsOf } from './age.ts';
 
 /**
  * Encrypts secret files for these recipients. No file is replaced or removed before all new ones were decrypted and read back.
@@ -15,7 +15,7 @@ export async function encryptFiles(
   earlierCopy?: (path: string) => string | undefined,
 ): Promise<void> {
   const encrypt = async (file: string): Promise<AtomicFile> => {
-    const path = file + SEALED;
+    const path = file + AGE_SUFFIX;
     const text = readStored(file)?.text ?? '';
     const isRight = async (copy: string) =>
       isSameSet(recipientsOf(copy), recipients) && (await open(copy, identities)) === text;
@@ -23,7 +23,7 @@ export async function encryptFiles(
     const earlier = earlierCopy?.(path);
     if (earlier && (await isRight(earlier))) return { path, content: earlier, mode: 0o600 };
 
-    const [content = ''] = await seal([text], recipients);
+    const [content = ''] = await encryptTexts([text], recipients);
     if (!(await isRight(content))) throw notWrittenCorrectly(path);
     return { path, content, mode: 0o600 };
   };

@@ -2,7 +2,7 @@ import { existsSync, readFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { BootstrapError, systemErrorReason } from '../../util/errors.ts';
 import type { SecretText } from '../../util/secret.ts';
-import { isEncrypted, readRecipients, SEALED } from '../store.ts';
+import { AGE_SUFFIX, isEncrypted, readRecipients } from '../store.ts';
 import { type Identity, readIdentities } from './age.ts';
 import type { IdentitySource } from './stream.ts';
 
@@ -19,7 +19,7 @@ export interface Unlocking {
 export type IdentityCache = Map<string, UserIdentities>;
 
 /** Relative to `pki/`: an identity that is encrypted with a passphrase, for users without their own identity. */
-export const OWN_IDENTITY = `identity${SEALED}`;
+export const OWN_IDENTITY = `identity${AGE_SUFFIX}`;
 
 interface UserIdentities {
   readonly identities: readonly Identity[];

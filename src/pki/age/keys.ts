@@ -3,8 +3,16 @@ import { dirname, join } from 'node:path';
 import { makeDirectory, removeFiles, writeFilesAtomic } from '../../util/atomic-file.ts';
 import { BootstrapError } from '../../util/errors.ts';
 import { SecretText } from '../../util/secret.ts';
-import { filesToWrite, openPlainStore, RECIPIENTS, readAsItIs, readRecipients, readStored, SEALED } from '../store.ts';
-import { checkRecipients, type Identity, newIdentity, open, openedText, sealIdentities } from './age.ts';
+import {
+  AGE_SUFFIX,
+  filesToWrite,
+  openPlainStore,
+  RECIPIENTS,
+  readAsItIs,
+  readRecipients,
+  readStored,
+} from '../store.ts';
+import { checkRecipients, encryptIdentities, type Identity, newIdentity, open, openedText } from './age.ts';
 import { rejectDifferentCopies } from './different-copies.ts';
 import { encryptFiles } from './encrypt-files.ts';
 import {
@@ -27,14 +35,14 @@ import {
 } from './recipients.ts';
 
 /** Options for encrypting or re-encrypting all keys. */
-export interface Sealing extends Unlocking {
+export interface EncryptionOptions extends Unlocking {
   /** Additional recipients: `age1…`. */
   readonly recipients: readonly string[];
   /** Prompts for a new passphrase. */
   readonly askNewPassphrase: () => Promise<SecretText>;
 }
 
-export interface Sealed {
+export interface EncryptedKeys {
   /** Absolute paths of the files, without `.age`. */
   readonly files: readonly string[];
   readonly recipients: readonly string[];
@@ -56,14 +64,14 @@ export async function unlockKeys(root: string, unlocking: Unlocking): Promise<vo
   const recipients = readRecipients(root);
   if (!recipients) {
     // every cluster has these two: if neither is encrypted, there is no need to list the files of thousands of nodes
-    if (!['ca.key', 'sa.key'].some((name) => existsSync(join(root, name + SEALED)))) return;
+    if (!['ca.key', 'sa.key'].some((name) => existsSync(join(root, name + AGE_SUFFIX)))) return;
     throw withoutRecipients(root, unlocking);
   }
 
-  const { plain, sealed } = secretsIn(root);
+  const { plain, encrypted } = secretsIn(root);
   rejectUnencrypted(plain, unlocking);
-  await openAll(root, sealed, unlocking);
-  rejectChangedRecipients(root, sealed, recipients, unlocking);
+  await openAll(root, encrypted, unlocking);
+  rejectChangedRecipients(root, encrypted, recipients, unlocking);
 }
 
 /**
@@ -75,8 +83,8 @@ export async function openCopies(root: string, paths: readonly string[], unlocki
 }
 
 function encryptedFilesAt(path: string): readonly string[] {
-  if (statSync(path, { throwIfNoEntry: false })?.isDirectory()) return secretsIn(path).sealed;
-  return path.endsWith(SEALED) && existsSync(path) ? [path] : [];
+  if (statSync(path, { throwIfNoEntry: false })?.isDirectory()) return secretsIn(path).encrypted;
+  return path.endsWith(AGE_SUFFIX) && existsSync(path) ? [path] : [];
 }
 
 /**
@@ -87,45 +95,46 @@ function encryptedFilesAt(path: string): readonly string[] {
  */
 export async function encryptKeys(
   root: string,
-  sealing: Sealing,
+  options: EncryptionOptions,
   earlierCopies?: (files: readonly string[]) => Promise<ReadonlyMap<string, string>>,
-): Promise<Sealed> {
-  await checkRecipients(sealing.recipients);
+): Promise<EncryptedKeys> {
+  await checkRecipients(options.recipients);
   await makeDirectory(root, 0o700);
   removeStaleTemps(root);
-  const { plain, sealed } = secretsIn(root);
+  const { plain, encrypted } = secretsIn(root);
 
   const identityFile = join(root, OWN_IDENTITY);
-  const needsIdentity = sealing.identity === undefined && !existsSync(identityFile) && !sealed.length;
-  const mine = needsIdentity ? { identities: [await newIdentity()], others: [] } : await loadIdentities(root, sealing);
+  const needsIdentity = options.identity === undefined && !existsSync(identityFile) && !encrypted.length;
+  const mine = needsIdentity ? { identities: [await newIdentity()], others: [] } : await loadIdentities(root, options);
   const { identities } = mine;
-  await openAll(root, sealed, sealing);
+  await openAll(root, encrypted, options);
 
-  rejectDifferentCopies(plain, sealing);
+  rejectDifferentCopies(plain, options);
   const before = readRecipients(root);
-  if (!before && sealed.length) throw withoutRecipients(root, sealing);
-  if (before) rejectChangedRecipients(root, sealed, before, sealing);
+  if (!before && encrypted.length) throw withoutRecipients(root, options);
+  if (before) rejectChangedRecipients(root, encrypted, before, options);
 
-  const added = sealing.recipients.filter((recipient) => !before?.includes(recipient));
-  if (sealed.length && added.length) {
-    throw new BootstrapError('refused', `${sealing.show(root)} is already encrypted`, {
+  const added = options.recipients.filter((recipient) => !before?.includes(recipient));
+  if (encrypted.length && added.length) {
+    throw new BootstrapError('refused', `${options.show(root)} is already encrypted`, {
       hint: `\`${recipientCommand(added)}\` adds recipients`,
     });
   }
 
   const kept = readKeptRecipients(root, allOf(mine));
-  const approvedRecipients = [...sealing.recipients, ...kept.verified];
-  if (plain.length) rejectUnknownRecipients(root, sealed, identities, { ...sealing, recipients: approvedRecipients });
+  const approvedRecipients = [...options.recipients, ...kept.verified];
+  if (plain.length)
+    rejectUnknownRecipients(root, encrypted, identities, { ...options, recipients: approvedRecipients });
 
   if (needsIdentity) {
-    const passphrase = await sealing.askNewPassphrase();
+    const passphrase = await options.askNewPassphrase();
     await writeIdentities(identityFile, identities, passphrase);
   }
-  rememberIdentities(root, sealing, mine);
+  rememberIdentities(root, options, mine);
 
   // from here on, new secrets are written encrypted, and all other commands reject unencrypted ones
-  const recipients = await writeRecipients(root, sealing.recipients, identities, { initial: kept.list });
-  const earlier = plain.length ? await earlierCopies?.(plain.map((file) => file + SEALED)) : undefined;
+  const recipients = await writeRecipients(root, options.recipients, identities, { initial: kept.list });
+  const earlier = plain.length ? await earlierCopies?.(plain.map((file) => file + AGE_SUFFIX)) : undefined;
   await encryptFiles(plain, recipients, identities, (file) => readAsItIs(file)?.text ?? earlier?.get(file));
   await forgetKeptRecipients(root);
 
@@ -137,41 +146,41 @@ export async function encryptKeys(
  * Re-encrypts all files for the recipients in `recipients.txt`, and replaces a passphrase by a new one. The caller can decrypt all
  * files at any time, even after an interrupted run, and must hold the lock on the cluster directory.
  */
-export async function rekeyKeys(root: string, sealing: Sealing): Promise<Sealed> {
+export async function rekeyKeys(root: string, options: EncryptionOptions): Promise<EncryptedKeys> {
   removeStaleTemps(root);
-  const { plain, sealed } = secretsIn(root);
+  const { plain, encrypted } = secretsIn(root);
 
-  await checkRecipients(sealing.recipients);
-  const mine = await loadIdentities(root, sealing);
+  await checkRecipients(options.recipients);
+  const mine = await loadIdentities(root, options);
   const { identities, others, file } = mine;
-  await openAll(root, sealed, sealing);
+  await openAll(root, encrypted, options);
 
-  rejectDifferentCopies(plain, sealing);
+  rejectDifferentCopies(plain, options);
   // an identity from the passphrase-protected file is replaced below, so it is removed from the recipients
   const givenUp = file === undefined ? [] : identities;
-  rejectUnknownRecipients(root, sealed, identities, sealing, givenUp);
+  rejectUnknownRecipients(root, encrypted, identities, options, givenUp);
 
-  const before = [...new Set(sealed.flatMap(listedRecipients))];
-  const files = [...new Set([...plain, ...sealed.map(plainPathOf)])];
+  const before = [...new Set(encrypted.flatMap(listedRecipients))];
+  const files = [...new Set([...plain, ...encrypted.map(plainPathOf)])];
 
   let nextIdentities = identities;
   if (file !== undefined) {
     const fresh = await newIdentity();
-    const passphrase = await sealing.askNewPassphrase();
+    const passphrase = await options.askNewPassphrase();
     // the old identities are still needed for files elsewhere: etcd snapshots, older copies
     const all = [fresh, ...identities];
     await writeIdentities(file, all, passphrase);
-    rememberIdentities(root, sealing, { identities: all, others, file });
+    rememberIdentities(root, options, { identities: all, others, file });
     nextIdentities = [fresh];
   }
 
-  const recipients = await writeRecipients(root, sealing.recipients, nextIdentities, { givenUp });
+  const recipients = await writeRecipients(root, options.recipients, nextIdentities, { givenUp });
   await encryptFiles(files, recipients, nextIdentities);
   return { files, recipients, before };
 }
 
 async function writeIdentities(path: string, identities: readonly Identity[], passphrase: SecretText): Promise<void> {
-  const content = await sealIdentities(identities, passphrase);
+  const content = await encryptIdentities(identities, passphrase);
   await writeFilesAtomic([{ path, content, mode: 0o600 }], { readBack: true });
 }
 
@@ -186,40 +195,40 @@ export async function decryptKeys(
   decryptOtherFiles: () => Promise<unknown>,
 ): Promise<readonly string[]> {
   removeStaleTemps(root);
-  const { plain, sealed } = secretsIn(root);
+  const { plain, encrypted } = secretsIn(root);
 
-  await openAll(root, sealed, unlocking);
+  await openAll(root, encrypted, unlocking);
   rejectDifferentCopies(plain, unlocking);
 
   await decryptOtherFiles();
-  if (sealed.length) {
+  if (encrypted.length) {
     const { identities } = await loadIdentities(root, unlocking);
-    await keepRecipients(root, commonRecipients(sealed), identities);
+    await keepRecipients(root, commonRecipients(encrypted), identities);
   }
 
-  const files = sealed.map(plainPathOf);
+  const files = encrypted.map(plainPathOf);
   const secrets = files.map((path) => ({ path, content: new SecretText(readStored(path)?.text ?? '') }));
   await writeFilesAtomic(await filesToWrite(secrets, undefined), { readBack: true });
 
   // the list of recipients is removed last, because an interrupted run is detected by that file
-  await removeFiles([...sealed, join(root, RECIPIENTS)]);
+  await removeFiles([...encrypted, join(root, RECIPIENTS)]);
   return files;
 }
 
-const plainPathOf = (sealedPath: string): string => sealedPath.slice(0, -SEALED.length);
+const plainPathOf = (encryptedPath: string): string => encryptedPath.slice(0, -AGE_SUFFIX.length);
 
 const removeStaleTemps = (root: string): void => openPlainStore(dirname(root)).removeStaleTemps();
 
 /** Absolute paths of the secret files below `pki/`, including unencrypted temporary files of interrupted runs. */
-function secretsIn(root: string): { readonly plain: readonly string[]; readonly sealed: readonly string[] } {
-  if (!existsSync(root)) return { plain: [], sealed: [] };
+function secretsIn(root: string): { readonly plain: readonly string[]; readonly encrypted: readonly string[] } {
+  if (!existsSync(root)) return { plain: [], encrypted: [] };
   const files = readdirSync(root, { recursive: true, withFileTypes: true })
     .filter((entry) => !entry.isDirectory())
     .map((entry) => join(entry.parentPath, entry.name))
     .sort();
   return {
     plain: files.filter((file) => SECRET.test(file)),
-    sealed: files.filter((file) => file.endsWith(SEALED) && file !== join(root, OWN_IDENTITY)),
+    encrypted: files.filter((file) => file.endsWith(AGE_SUFFIX) && file !== join(root, OWN_IDENTITY)),
   };
 }
 

@@ -1,10 +1,10 @@
 import { join } from 'node:path';
 import { writeFileAtomic } from '../../util/atomic-file.ts';
 import { BootstrapError } from '../../util/errors.ts';
-import { RECIPIENTS, readAsItIs, readRecipients, recipientsIn, SEALED } from '../store.ts';
+import { AGE_SUFFIX, RECIPIENTS, readAsItIs, readRecipients, recipientsIn } from '../store.ts';
 import { checkRecipients, type Identity, recipientsOf } from './age.ts';
 import type { Unlocking } from './identities.ts';
-import type { Sealing } from './keys.ts';
+import type { EncryptionOptions } from './keys.ts';
 
 /** The list of recipients in `pki/`, and the checks that it matches the encrypted keys. */
 
@@ -29,12 +29,12 @@ export const commonRecipients = (files: readonly string[]): readonly string[] =>
 /** Detects changes of `recipients.txt` by someone who cannot decrypt keys: the keys themselves list their recipients. */
 export function rejectChangedRecipients(
   root: string,
-  sealed: readonly string[],
+  encrypted: readonly string[],
   recipients: readonly string[],
   { show }: Unlocking,
 ): void {
   const listFile = show(join(root, RECIPIENTS));
-  for (const file of sealed) {
+  for (const file of encrypted) {
     const inHeader = listedRecipients(file);
     const added = recipients.filter((recipient) => !inHeader.includes(recipient));
     const removed = inHeader.filter((recipient) => !recipients.includes(recipient));
@@ -60,17 +60,17 @@ export function rejectChangedRecipients(
  */
 export function rejectUnknownRecipients(
   root: string,
-  sealed: readonly string[],
+  encrypted: readonly string[],
   mine: readonly Identity[],
-  { recipients, show }: Sealing,
+  { recipients, show }: EncryptionOptions,
   givenUp: readonly Identity[] = [],
 ): void {
   const has = (identities: readonly Identity[], name: string) => identities.some(({ recipient }) => recipient === name);
 
   // Every cluster has sa.key. If it is not encrypted, anyone could have created the encrypted files, because encrypting needs no identity.
   // Their headers are then ignored, as if there were a single key that lists no recipients.
-  const isEncryptedHere = sealed.includes(join(root, `sa.key${SEALED}`));
-  const recipientsPerKey = isEncryptedHere ? sealed.map(listedRecipients) : [[]];
+  const isEncryptedHere = encrypted.includes(join(root, `sa.key${AGE_SUFFIX}`));
+  const recipientsPerKey = isEncryptedHere ? encrypted.map(listedRecipients) : [[]];
   const isInAllKeys = (name: string) =>
     recipientsPerKey.every((inHeader) => (inHeader.length ? inHeader.includes(name) : has(mine, name)));
   const isKnown = (name: string) => recipients.includes(name) || has(givenUp, name) || isInAllKeys(name);

@@ -3,7 +3,7 @@ import { join } from 'node:path';
 import { isObjectName } from '../../kubernetes/values/names.ts';
 import { openedText } from '../../pki/age/age.ts';
 import type { KeyPair } from '../../pki/pki.ts';
-import { filesToWrite, readAsItIs, readStored, SEALED } from '../../pki/store.ts';
+import { AGE_SUFFIX, filesToWrite, readAsItIs, readStored } from '../../pki/store.ts';
 import type { ServedNode } from '../../render/layout.ts';
 import { podNameOf } from '../../render/static-pods/static-pod.ts';
 import {
@@ -178,7 +178,7 @@ export async function publishCertificate(dir: string, index: ServedIndex, wanted
 
 /** Removes the unencrypted key file if the key is stored encrypted, and the encrypted file otherwise. */
 const removeUnusedKey = (dir: string, { recipients }: WantedServed): void =>
-  rmSync(join(dir, recipients ? KEY : KEY + SEALED), { force: true });
+  rmSync(join(dir, recipients ? KEY : KEY + AGE_SUFFIX), { force: true });
 
 const hashKeyPair = ({ certificate, key }: KeyPair) => ({
   certificate: sha256(certificate),
@@ -225,13 +225,13 @@ function filesOf(
 /** The server's key file; empty if it is already stored encrypted. */
 async function keyFiles(dir: string, { tls, recipients }: WantedServed): Promise<readonly AtomicFile[]> {
   const path = join(dir, KEY);
-  const sealed = recipients && readAsItIs(path + SEALED)?.text;
-  if (sealed !== undefined && openedText(sealed) === tls.key.reveal()) return [];
+  const encrypted = recipients && readAsItIs(path + AGE_SUFFIX)?.text;
+  if (encrypted !== undefined && openedText(encrypted) === tls.key.reveal()) return [];
   return filesToWrite([{ path, content: tls.key }], recipients);
 }
 
 /** Encrypts or decrypts the server's key, like the keys in `pki/`. */
-export async function sealServedKey(dir: string, recipients: readonly string[] | undefined): Promise<void> {
+export async function convertServedKey(dir: string, recipients: readonly string[] | undefined): Promise<void> {
   const path = join(dir, KEY);
   const stored = readStored(path);
   // `apply` replaces a key that cannot be decrypted
@@ -240,7 +240,7 @@ export async function sealServedKey(dir: string, recipients: readonly string[] |
   await writeFilesAtomic(await filesToWrite([{ path, content: new SecretPem(stored.text) }], recipients), {
     readBack: true,
   });
-  await removeFiles([recipients ? path : path + SEALED]);
+  await removeFiles([recipients ? path : path + AGE_SUFFIX]);
 }
 
 /** Deletes everything that is published. A server that still runs then reports an error. */

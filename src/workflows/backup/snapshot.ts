@@ -17,7 +17,7 @@ import type { ConnectedCluster } from '../../operation/open-cluster.ts';
 import type { Run } from '../../operation/run.ts';
 import { encrypting, readDecrypted, type Take } from '../../pki/age/stream.ts';
 import { tokenKeysIn } from '../../pki/records/generation.ts';
-import { isEncrypted, readRecipients, SEALED } from '../../pki/store.ts';
+import { AGE_SUFFIX, isEncrypted, readRecipients } from '../../pki/store.ts';
 import { factsIn } from '../../pki/x509/facts.ts';
 import { makeDirectory, removeFiles, streamFileAtomic, writeFileAtomic } from '../../util/atomic-file.ts';
 import { BootstrapError, errorTextOn } from '../../util/errors.ts';
@@ -113,7 +113,7 @@ export function snapshotFile({ space, loaded: { cluster } }: ClusterDirectory, f
   return join(space.dir, folder, name + snapshotEnding(space.dir));
 }
 
-export const snapshotEnding = (dir: string): string => (isEncrypted(join(dir, 'pki')) ? `.db${SEALED}` : '.db');
+export const snapshotEnding = (dir: string): string => (isEncrypted(join(dir, 'pki')) ? `.db${AGE_SUFFIX}` : '.db');
 
 /** Writes the pieces that `produce` passes to `take`, encrypted if the directory's keys are. The file appears only once complete. */
 export async function writeSnapshot(dir: string, file: string, produce: (take: Take) => Promise<void>): Promise<void> {

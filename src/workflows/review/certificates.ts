@@ -8,7 +8,7 @@ import { confinedStore, PLACEHOLDER, placeholderPki } from '../../operation/with
 import { type LeafEntry, leafName, leafNode, type PkiInventory, pkiInventory } from '../../pki/inventory.ts';
 import { type Endpoints, movedTo, readEndpoints, sameEndpoint } from '../../pki/records/endpoints.ts';
 import { JOURNAL } from '../../pki/rotation/journal.ts';
-import { type PkiStore, SEALED } from '../../pki/store.ts';
+import { AGE_SUFFIX, type PkiStore } from '../../pki/store.ts';
 import { apiPlace, hasApi } from '../../render/view/common.ts';
 import type { Entry, Revision } from './revision.ts';
 
@@ -62,7 +62,7 @@ async function readPublicFiles(entry: Entry, path: string): Promise<readonly (re
     return (await Promise.all(entries.map(([name, child]) => readPublicFiles(child, join(path, name))))).flat();
   }
 
-  const isKey = /\.(?:key|token)(?:\.age)?$/.test(path) || path === `identity${SEALED}`;
+  const isKey = /\.(?:key|token)(?:\.age)?$/.test(path) || path === `identity${AGE_SUFFIX}`;
   return entry.kind === 'link' || isKey ? [] : [[path, await entry.read()]];
 }
 

@@ -9,7 +9,7 @@ import { listAddonFiles } from '../../operation/load-addons.ts';
 import type { Workspace } from '../../operation/load-cluster.ts';
 import { isFilterOutput, readIfPossible } from '../../operation/load-for-review.ts';
 import type { ObjectChange as RenderedChange } from '../../operation/rendered-objects.ts';
-import { SEALED } from '../../pki/store.ts';
+import { AGE_SUFFIX } from '../../pki/store.ts';
 import { type AddonObject, readAddon } from '../../render/cluster/addons.ts';
 import { ciliumValues, releaseName } from '../../render/cluster/charts.ts';
 import { type ClusterObjects, objectName } from '../../render/cluster/object.ts';
@@ -133,7 +133,7 @@ function readAddonFile(name: string, path: string | undefined, read: ReadFile) {
   /** Undefined if the file is encrypted or invalid. */
   const parse = () => {
     try {
-      return path?.endsWith(SEALED) || isFilterOutput(content) ? undefined : readAddon(name, name, content).objects;
+      return path?.endsWith(AGE_SUFFIX) || isFilterOutput(content) ? undefined : readAddon(name, name, content).objects;
     } catch (error) {
       return unlessRejected(error);
     }

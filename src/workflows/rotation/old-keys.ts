@@ -7,7 +7,7 @@ import { inspectFiles, keepsKey, type RotationFiles } from '../../pki/rotation/f
 import { isRollback, type Journal, NEW, sidesOf } from '../../pki/rotation/journal.ts';
 import { fingerprintsIn, PKI_ON_NODES } from '../../pki/rotation/key-file.ts';
 import { rotatedIn } from '../../pki/rotation/phases.ts';
-import { SEALED } from '../../pki/store.ts';
+import { AGE_SUFFIX } from '../../pki/store.ts';
 import { runProgram } from '../../util/run-program.ts';
 import { findOutdatedUserData, readSources } from '../user-data/outdated.ts';
 import type { RotationRun } from './context.ts';
@@ -32,7 +32,7 @@ export async function findRemovedKeys(run: RotationRun, journal: Journal, option
   if (!removed.length) return { files: [], isInGit: false };
 
   const fingerprints = removed.map(({ keys }) => keys[side].fingerprint);
-  const own = removed.map(({ paths }) => store.shown(paths.key[side])).flatMap((file) => [file, file + SEALED]);
+  const own = removed.map(({ paths }) => store.shown(paths.key[side])).flatMap((file) => [file, file + AGE_SUFFIX]);
   // the end of the rotation deletes these
   const isDeleted = (file: string) => own.includes(file) || file.startsWith(store.shown(NEW));
   const searched = [space.dir, ...listRenderedCopies(space.dir)].flatMap((folder) => filesIn(folder, 0));
@@ -106,7 +106,7 @@ function hasKey(file: string, fingerprints: readonly string[]): boolean {
 
 /** @param keys relative to `pki/` */
 async function isCommitted(dir: string, keys: readonly string[]): Promise<boolean> {
-  const paths = keys.flatMap((key) => [`pki/${key}`, `pki/${key}${SEALED}`]);
+  const paths = keys.flatMap((key) => [`pki/${key}`, `pki/${key}${AGE_SUFFIX}`]);
   const { stdout } = await runProgram(['git', '-C', dir, 'log', '--all', '-1', '--format=%h', '--', ...paths]);
   return stdout.length > 0;
 }

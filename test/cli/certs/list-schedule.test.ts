@@ -2,7 +2,7 @@ import { spawnSync } from 'node:child_process';
 import { mkdirSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { describe, expect, test } from 'vitest';
-import { newIdentity, sealIdentities } from '../../../src/pki/age/age.ts';
+import { encryptIdentities, newIdentity } from '../../../src/pki/age/age.ts';
 import { readSystemdWord } from '../../../src/render/machine/systemd-word.ts';
 import { SecretText } from '../../../src/util/secret.ts';
 import { BOOTSTRAP, bootstrap, bootstrapWith, emptyDir } from '../../support/cli.ts';
@@ -157,7 +157,7 @@ describe('certs schedule', () => {
     test('prints no job that could not decrypt them, and never the identity', async () => {
       const { dir, identity } = await encrypted();
       writeFileSync(join(dir, '../other.txt'), (await newIdentity()).secret.reveal());
-      writeFileSync(join(dir, '../locked.age'), await sealIdentities([identity], new SecretText('passphrase')));
+      writeFileSync(join(dir, '../locked.age'), await encryptIdentities([identity], new SecretText('passphrase')));
       for (const [value, why] of [
         ['', `${VARIABLE} is not set`],
         [identity.secret.reveal(), 'is not the path of a regular file'],

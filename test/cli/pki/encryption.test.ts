@@ -30,7 +30,7 @@ const as = ({ secret }: typeof ann) => ({ BOOTSTRAP_AGE_IDENTITY: secret.reveal(
 const ONE = 'nodes: [{name: cp1, addresses: [10.0.0.11]}]';
 
 /** As any other program for age does it. */
-async function sealedByOthers(text: string, recipient: string): Promise<string> {
+async function encryptedByOthers(text: string, recipient: string): Promise<string> {
   const encrypter = new Encrypter();
   encrypter.addRecipient(recipient);
   return armor.encode(await encrypter.encrypt(text));
@@ -115,10 +115,10 @@ describe('an encrypted cluster directory', () => {
         expect(ran.status).toBe(0);
         return readFileSync(log, 'utf8').match(/BEGIN (\w+ )*PRIVATE KEY|BEGIN AGE/g) ?? [];
       };
-      const [plain, sealed] = [clusterDir(file(ONE)), clusterDir(file(ONE))];
-      succeeds(bootstrapWith(as(ann), sealed, 'pki', 'encrypt'));
+      const [plain, encrypted] = [clusterDir(file(ONE)), clusterDir(file(ONE))];
+      succeeds(bootstrapWith(as(ann), encrypted, 'pki', 'encrypt'));
       expect(new Set(written(plain))).toEqual(new Set(['BEGIN EC PRIVATE KEY', 'BEGIN RSA PRIVATE KEY']));
-      expect(new Set(written(sealed))).toEqual(new Set(['BEGIN AGE']));
+      expect(new Set(written(encrypted))).toEqual(new Set(['BEGIN AGE']));
     },
   );
 
@@ -268,7 +268,10 @@ describe('an encrypted cluster directory', () => {
     succeeds(bootstrapWith(as(ann), dir, 'pki', 'rekey', '--recipient', bob.recipient));
     for (const path of filesOf(join(dir, 'pki')).filter((name) => name.endsWith('.age'))) {
       const file = join(dir, 'pki', path);
-      writeFileSync(file, await sealedByOthers((await open(readFileSync(file, 'utf8'), [ann])) ?? '', ann.recipient));
+      writeFileSync(
+        file,
+        await encryptedByOthers((await open(readFileSync(file, 'utf8'), [ann])) ?? '', ann.recipient),
+      );
     }
     const list = join(dir, 'pki/recipients.txt');
     writeFileSync(list, readFileSync(list, 'utf8').replace(bob.recipient, eve.recipient));
@@ -374,11 +377,11 @@ describe('an encrypted cluster directory', () => {
     writeFileSync(join(dir, 'cluster.yaml'), file(ONE));
     succeeds(bootstrapWith({}, dir, 'init'));
     const whole = 'what etcd holds\n'.repeat(9000);
-    const sealed = await sealedByOthers(whole, ann.recipient);
+    const encrypted = await encryptedByOthers(whole, ann.recipient);
     const files = {
-      'a-broken.db.age': sealed.slice(0, 9000),
+      'a-broken.db.age': encrypted.slice(0, 9000),
       'b-half.db': whole.slice(0, 1000),
-      'b-half.db.age': sealed,
+      'b-half.db.age': encrypted,
       'c.db': whole,
       '.d.db.tmp-0123456789ab': 'still being taken',
     };
@@ -391,7 +394,7 @@ describe('an encrypted cluster directory', () => {
     expect(filesOf(folder)).toEqual(
       ['.gitignore', ...Object.keys(files)].sort().map((name) => name.replace(/^c.db$/, 'c.db.age')),
     );
-    expect([read('b-half.db'), read('b-half.db.age')]).toEqual([whole.slice(0, 1000), sealed]);
+    expect([read('b-half.db'), read('b-half.db.age')]).toEqual([whole.slice(0, 1000), encrypted]);
     expect(succeeds(bootstrapWith(as(ann), dir, 'render')).stderr).toMatch(
       /b-half\.db is not encrypted, although the keys are/,
     );
@@ -413,7 +416,7 @@ describe('an encrypted cluster directory', () => {
     expect(snapshot(join(dir, 'pki'))).toEqual(before);
     for (const name of ['a-broken.db.age', 'b-half.db']) rmSync(join(folder, name));
     // as `etcd snapshot --out` leaves it
-    writeFileSync(join(folder, 'e.db'), sealed);
+    writeFileSync(join(folder, 'e.db'), encrypted);
     succeeds(bootstrapWith(as(ann), dir, 'pki', 'decrypt'));
     expect(['b-half.db', 'c.db', 'e.db'].map(read)).toEqual([whole, whole, whole]);
   });
@@ -484,8 +487,8 @@ describe('an encrypted cluster directory', () => {
     const opened = spawnSync('age', ['-d', '-i', mine, 'pki/ca.key.age'], { cwd: dir, encoding: 'utf8' });
     expect(opened).toMatchObject({ status: 0, stdout: expect.stringMatching(/^-----BEGIN EC PRIVATE KEY-----\n/) });
     // a file that was added manually
-    const sealed = ['-a', '-R', 'pki/recipients.txt', '-o', 'pki/ca.key.age'];
-    spawnSync('age', sealed, { cwd: dir, input: opened.stdout });
+    const encrypted = ['-a', '-R', 'pki/recipients.txt', '-o', 'pki/ca.key.age'];
+    spawnSync('age', encrypted, { cwd: dir, input: opened.stdout });
     expect(bootstrapProcessWith(mine, dir, 'render').stderr).toContain('pki/ca.key.age does not list its recipients');
     succeeds(bootstrapWith({ BOOTSTRAP_AGE_IDENTITY: mine }, dir, 'pki', 'rekey'));
     expect(bootstrapProcessWith(mine, dir, 'render').stdout).toContain('nothing to change');

@@ -3,7 +3,7 @@ import { join } from 'node:path';
 import { expect, test, vi } from 'vitest';
 import { newIdentity } from '../../../src/pki/age/age.ts';
 import { identitySource } from '../../../src/pki/age/identities.ts';
-import type { Sealing } from '../../../src/pki/age/keys.ts';
+import type { EncryptionOptions } from '../../../src/pki/age/keys.ts';
 import { readDecrypted } from '../../../src/pki/age/stream.ts';
 import { SecretText } from '../../../src/util/secret.ts';
 import { temporaryDirectory } from '../../support/pki-tools.ts';
@@ -11,7 +11,7 @@ import { temporaryDirectory } from '../../support/pki-tools.ts';
 // @module-tag slow: 5 s
 
 const KEY = 'a key\n';
-const by = (identity?: string): Sealing => ({
+const by = (identity?: string): EncryptionOptions => ({
   identity,
   recipients: [],
   cache: new Map(),

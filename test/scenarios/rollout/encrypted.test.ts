@@ -32,8 +32,8 @@ describe.runIf(needTool('etcd') && needTool('sshd') && needTool('openssl'))(
       for (const path of filesOf(pki).filter((name) => name.endsWith('.key.age'))) {
         // the command may have moved it in the meantime
         if (!existsSync(join(pki, path))) continue;
-        const sealed = readFileSync(join(pki, path), 'utf8');
-        if (!lines.has(sealed)) lines.set(sealed, { path, line: lineOf((await open(sealed, [me])) ?? '') });
+        const encrypted = readFileSync(join(pki, path), 'utf8');
+        if (!lines.has(encrypted)) lines.set(encrypted, { path, line: lineOf((await open(encrypted, [me])) ?? '') });
       }
     };
     const known = (only = /./) => [...lines.values()].filter(({ path }) => only.test(path)).map(({ line }) => line);

@@ -8,7 +8,7 @@ import { type Accepted, acceptGiven, type GivenFile, takeIn } from '../../../pki
 import { stillMissing } from '../../../pki/external/requests.ts';
 import { type LeafEntry, leafName, leafNode, type PkiInventory } from '../../../pki/inventory.ts';
 import { rejectDuringRotation } from '../../../pki/rotation/journal.ts';
-import { openPkiStore, readStored, SEALED } from '../../../pki/store.ts';
+import { AGE_SUFFIX, openPkiStore, readStored } from '../../../pki/store.ts';
 import { subjectText } from '../../../pki/x509/certificate.ts';
 import { BootstrapError, systemErrorReason } from '../../../util/errors.ts';
 import type { OptionsOf } from '../../command-parts.ts';
@@ -111,7 +111,7 @@ function givenFiles(path: string, { authorities }: PkiInventory): readonly Given
   const keys = new Set(authorities.map((entry) => `${entry.path}.key`));
   const all = readdirSync(path, { recursive: true, withFileTypes: true })
     .filter((entry) => !entry.isDirectory() && !entry.name.startsWith('.'))
-    .map((entry) => withoutSealedSuffix(join(entry.parentPath, entry.name)));
+    .map((entry) => withoutAgeSuffix(join(entry.parentPath, entry.name)));
   const found = all
     .filter((file) => CERTIFICATE_FILE.test(basename(file)) || keys.has(relative(root, resolve(file))))
     .sort();
@@ -124,11 +124,12 @@ function givenFiles(path: string, { authorities }: PkiInventory): readonly Given
 }
 
 /** Encrypted files are read by their name without the suffix. */
-const withoutSealedSuffix = (path: string): string => (path.endsWith(SEALED) ? path.slice(0, -SEALED.length) : path);
+const withoutAgeSuffix = (path: string): string =>
+  path.endsWith(AGE_SUFFIX) ? path.slice(0, -AGE_SUFFIX.length) : path;
 
 /** @param named the file must be usable; false for a file that was only found in a directory, and may be unrelated */
 function readGivenFile(path: string, named: boolean): GivenFile {
-  const text = readStored(withoutSealedSuffix(path))?.text;
+  const text = readStored(withoutAgeSuffix(path))?.text;
   if (text === undefined) throw new BootstrapError('usage', `${path}: file not found`);
   return { name: path, text, named };
 }

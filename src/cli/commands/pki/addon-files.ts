@@ -4,7 +4,7 @@ import { pathBelow } from '../../../config/read/allowed-paths.ts';
 import { readBytes, textOf } from '../../../config/read/read-file.ts';
 import { keepOutOfGit } from '../../../operation/gitignore.ts';
 import { ADDON_FOLDERS, encryptAddonFile, openedAddonFile } from '../../../pki/age/addon-files.ts';
-import { readRecipients, SEALED } from '../../../pki/store.ts';
+import { AGE_SUFFIX, readRecipients } from '../../../pki/store.ts';
 import { MAX_ADDON_BYTES } from '../../../render/cluster/addons.ts';
 import { writeFileAtomic } from '../../../util/atomic-file.ts';
 import { BootstrapError } from '../../../util/errors.ts';
@@ -27,7 +27,7 @@ export async function encryptFiles(options: OptionsOf<typeof RECIPIENT>, names: 
       hint: 'run `bootstrap pki encrypt` without a file first',
     });
 
-  const isAlreadyEncrypted = (path: string) => !existsSync(path) && existsSync(path + SEALED);
+  const isAlreadyEncrypted = (path: string) => !existsSync(path) && existsSync(path + AGE_SUFFIX);
   const unencrypted = paths.filter((path) => !isAlreadyEncrypted(path));
   // read all files first, so that an unreadable one changes nothing
   const texts = unencrypted.map((path) =>
@@ -36,7 +36,7 @@ export async function encryptFiles(options: OptionsOf<typeof RECIPIENT>, names: 
   for (const [i, path] of unencrypted.entries())
     await encryptAddonFile(path, texts[i] ?? '', recipients, space.ageIdentities);
 
-  const files = paths.map((path) => space.show(path + SEALED));
+  const files = paths.map((path) => space.show(path + AGE_SUFFIX));
   io.result({ files, recipients: [...recipients] }, () => `encrypted: ${files.join(', ')}`);
   return 0;
 }
@@ -46,9 +46,12 @@ export async function decryptFiles(options: CommonOptions, names: readonly strin
   const { io, space, paths } = await unlockAndResolve(options, names);
   for (const path of paths) {
     const shown = space.show(path);
-    const content = openedAddonFile(path + SEALED);
+    const content = openedAddonFile(path + AGE_SUFFIX);
     if (!content)
-      throw new BootstrapError('failed', `${shown}${SEALED} is missing, damaged, or not encrypted for your identity`);
+      throw new BootstrapError(
+        'failed',
+        `${shown}${AGE_SUFFIX} is missing, damaged, or not encrypted for your identity`,
+      );
     if (existsSync(path))
       throw new BootstrapError('refused', `${shown} already exists`, { hint: 'edit it, or delete it first' });
 

@@ -1,5 +1,5 @@
 import { join } from 'node:path';
-import { openPkiStore, SEALED } from '../../../pki/store.ts';
+import { AGE_SUFFIX, openPkiStore } from '../../../pki/store.ts';
 import { BootstrapError } from '../../../util/errors.ts';
 import { processIo } from '../../io.ts';
 import type { Parsed } from '../../option-table.ts';
@@ -18,7 +18,7 @@ export async function credential(options: Parsed<typeof DIRECTORY>, identity = '
   const io = processIo(options);
   const space = workspace(options);
   // decrypt only this key, because kubectl runs this command every time
-  await unlockCopies(io, space, [join(space.dir, 'pki', `${identity}.key${SEALED}`)]);
+  await unlockCopies(io, space, [join(space.dir, 'pki', `${identity}.key${AGE_SUFFIX}`)]);
 
   const store = openPkiStore(space.dir);
   const certificate = store.read(`${identity}.crt`)?.text;

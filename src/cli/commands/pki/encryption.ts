@@ -7,18 +7,18 @@ import { findKeyCopies } from '../../../operation/key-copies.ts';
 import { loadChecked, type Workspace } from '../../../operation/load-cluster.ts';
 import { USER_DATA } from '../../../operation/own-files.ts';
 import { rejectTrackedSecrets, warnOfDeletedKeys } from '../../../operation/tracked-keys.ts';
-import { openAddonFiles, rekeyAddonFiles, sealedAddonFiles } from '../../../pki/age/addon-files.ts';
+import { encryptedAddonFiles, openAddonFiles, rekeyAddonFiles } from '../../../pki/age/addon-files.ts';
 import { identitySource } from '../../../pki/age/identities.ts';
 import { KEPT_RECIPIENTS } from '../../../pki/age/kept-recipients.ts';
-import { decryptKeys, encryptKeys, openCopies, rekeyKeys, type Sealed } from '../../../pki/age/keys.ts';
+import { decryptKeys, type EncryptedKeys, encryptKeys, openCopies, rekeyKeys } from '../../../pki/age/keys.ts';
 import { recipientCommand } from '../../../pki/age/recipients.ts';
-import { isEncrypted, RECIPIENTS, readRecipients, SEALED } from '../../../pki/store.ts';
+import { AGE_SUFFIX, isEncrypted, RECIPIENTS, readRecipients } from '../../../pki/store.ts';
 import { wasRendered } from '../../../publish/directory.ts';
-import { KEY, sealServedKey } from '../../../publish/serve/published.ts';
+import { convertServedKey, KEY } from '../../../publish/serve/published.ts';
 import { BootstrapError, errorAt, warningAt } from '../../../util/errors.ts';
 import { shellQuoted } from '../../../util/posix-quote.ts';
 import { count, listed } from '../../../util/text.ts';
-import { type SealedSnapshots, sealSnapshots } from '../../../workflows/backup/seal-snapshots.ts';
+import { type ConvertedSnapshots, convertSnapshots } from '../../../workflows/backup/convert-snapshots.ts';
 import type { CommonOptions, OptionsOf } from '../../command-parts.ts';
 import type { RECIPIENT } from '../../definitions/secure.ts';
 import { type Io, processIo } from '../../io.ts';
@@ -32,10 +32,10 @@ type EncryptOptions = OptionsOf<typeof RECIPIENT>;
 /** `pki encrypt`: encrypts all current and future secrets in the cluster directory; also before there is a cluster. */
 export async function encrypt(options: EncryptOptions, ...fileNames: readonly string[]): Promise<number> {
   if (fileNames.length) return encryptFiles(options, fileNames);
-  const { io, space, sealing, snapshots: rewriteSnapshots, change } = await prepareKeyChange(options);
+  const { io, space, ageOptions, snapshots: rewriteSnapshots, change } = await prepareKeyChange(options);
   const result = await change(
     'encrypt',
-    (root) => encryptKeys(root, sealing, (files) => lastVersions(root, RECIPIENTS, files)),
+    (root) => encryptKeys(root, ageOptions, (files) => lastVersions(root, RECIPIENTS, files)),
     ({ recipients }) => rewriteSnapshots(recipients, 'others'),
   );
 
@@ -71,11 +71,11 @@ export async function encrypt(options: EncryptOptions, ...fileNames: readonly st
 
 /** `pki rekey`: encrypts all keys for other recipients, or with a new passphrase. */
 export async function rekey(options: EncryptOptions): Promise<number> {
-  const { io, space, sealing, snapshots: rewriteSnapshots, change } = await prepareKeyChange(options);
+  const { io, space, ageOptions, snapshots: rewriteSnapshots, change } = await prepareKeyChange(options);
   if (!isEncrypted(join(space.dir, 'pki'))) throw notEncrypted(space);
   const result = await change(
     'rekey',
-    (root) => rekeyKeys(root, sealing),
+    (root) => rekeyKeys(root, ageOptions),
     ({ recipients }) => rewriteSnapshots(recipients, 'all'),
   );
 
@@ -87,7 +87,7 @@ export async function rekey(options: EncryptOptions): Promise<number> {
 
 export async function decrypt(options: CommonOptions, ...fileNames: readonly string[]): Promise<number> {
   if (fileNames.length) return decryptFiles(options, fileNames);
-  const { io, space, sealing, loaded, snapshots: rewriteSnapshots, change } = await prepareKeyChange(options);
+  const { io, space, ageOptions, loaded, snapshots: rewriteSnapshots, change } = await prepareKeyChange(options);
   if (loaded?.cluster.pki.mustBeEncrypted) {
     throw new BootstrapError('refused', `${space.show(space.clusterFile)}: spec.pki.encryption is age`, {
       hint: 'remove that field first',
@@ -96,7 +96,7 @@ export async function decrypt(options: CommonOptions, ...fileNames: readonly str
   // do not require encrypted keys, only pki/: an interrupted run may have decrypted all of them already
   if (!existsSync(join(space.dir, 'pki'))) throw notEncrypted(space);
 
-  let snapshotResult: SealedSnapshots = { written: [], failed: [] };
+  let snapshotResult: ConvertedSnapshots = { written: [], failed: [] };
   // snapshots before keys: if one cannot be read, nothing has been decrypted yet
   const decryptSnapshots = async () => {
     await rejectTrackedSecrets(space, loaded);
@@ -112,7 +112,7 @@ export async function decrypt(options: CommonOptions, ...fileNames: readonly str
   };
   const { done: files } = await change(
     'decrypt',
-    (root) => decryptKeys(root, sealing, decryptSnapshots),
+    (root) => decryptKeys(root, ageOptions, decryptSnapshots),
     async () => snapshotResult,
   );
 
@@ -185,13 +185,13 @@ async function prepareKeyChange(options: EncryptOptions) {
     throw new BootstrapError('usage', message, { hint: 'select the cluster file with `--file FILE`' });
   }
 
-  const sealing = { ...unlocking(io, space), recipients: options.recipient ?? [] };
+  const ageOptions = { ...unlocking(io, space), recipients: options.recipient ?? [] };
   /**
    * @param recipients undefined decrypts the snapshots
    * @param only `others` skips snapshots that are already stored that way
    */
   const snapshots = async (recipients: readonly string[] | undefined, only: 'others' | 'all') => {
-    const written = await sealSnapshots(space, recipients, { only, tell: io.progress });
+    const written = await convertSnapshots(space, recipients, { only, tell: io.progress });
     io.progress('');
     return written;
   };
@@ -200,16 +200,16 @@ async function prepareKeyChange(options: EncryptOptions) {
   const change = async <T>(
     name: string,
     changeKeys: (root: string) => Promise<T>,
-    changeSnapshots: (done: T) => Promise<SealedSnapshots>,
+    changeSnapshots: (done: T) => Promise<ConvertedSnapshots>,
   ) => {
     return withLock(space.dir, `bootstrap pki ${name}`, io, async () => {
       await excludeKeys(space.dir, isEncrypted(root));
       const serveDir = join(space.dir, 'serve');
       // decrypts the key of the static pod server; a failure is ignored here, because `changeKeys` then fails too and reports why
-      await openCopies(root, [join(serveDir, KEY + SEALED)], sealing).catch(() => {});
+      await openCopies(root, [join(serveDir, KEY + AGE_SUFFIX)], ageOptions).catch(() => {});
 
-      const addons = name === 'rekey' ? sealedAddonFiles(space.dir) : [];
-      const undecryptable = await openAddonFiles(addons, identitySource(root, sealing));
+      const addons = name === 'rekey' ? encryptedAddonFiles(space.dir) : [];
+      const undecryptable = await openAddonFiles(addons, identitySource(root, ageOptions));
 
       const done = await changeKeys(root);
 
@@ -220,7 +220,7 @@ async function prepareKeyChange(options: EncryptOptions) {
         ),
         io,
       );
-      await sealServedKey(serveDir, readRecipients(root));
+      await convertServedKey(serveDir, readRecipients(root));
 
       if (loaded && isRendered) {
         // rewrites the copies of the keys; `renewBefore: 0` avoids renewing certificates that are still valid
@@ -235,7 +235,7 @@ async function prepareKeyChange(options: EncryptOptions) {
     });
   };
 
-  return { io, space, loaded, sealing, snapshots, change };
+  return { io, space, loaded, ageOptions, snapshots, change };
 }
 
 function plainKeyError(file: string) {
@@ -247,7 +247,7 @@ function plainKeyError(file: string) {
 }
 
 /** `12 keys and 2 etcd snapshots` */
-function countedFiles(keys: readonly string[], { written }: SealedSnapshots): string {
+function countedFiles(keys: readonly string[], { written }: ConvertedSnapshots): string {
   const text = count(keys.length, 'key');
   return written.length ? `${text} and ${count(written.length, 'etcd snapshot')}` : text;
 }
@@ -259,7 +259,7 @@ function countedFiles(keys: readonly string[], { written }: SealedSnapshots): st
 function report(
   io: Io,
   { dir, show }: Workspace,
-  { done: keyResult, after: snapshotResult }: { readonly done: Sealed; readonly after: SealedSnapshots },
+  { done: keyResult, after: snapshotResult }: { readonly done: EncryptedKeys; readonly after: ConvertedSnapshots },
   heading: string,
   advice: readonly string[],
 ): number {

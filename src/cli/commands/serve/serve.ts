@@ -3,7 +3,7 @@ import { createServer } from 'node:http';
 import { dirname, join, resolve } from 'node:path';
 import { formatHostPort, type HostPort, parseEndpoint } from '../../../kubernetes/values/addresses.ts';
 import { openCopies } from '../../../pki/age/keys.ts';
-import { SEALED } from '../../../pki/store.ts';
+import { AGE_SUFFIX } from '../../../pki/store.ts';
 import { type ServeMetrics, serveMetrics } from '../../../publish/serve/metrics.ts';
 import { INDEX, KEY, publishedIndex } from '../../../publish/serve/published.ts';
 import { answer, listen, type PodServer, type ServeState, startServer } from '../../../publish/serve/server.ts';
@@ -39,9 +39,9 @@ async function serveUntilStopped(options: ServeOptions, io: Io): Promise<number>
   const index = publishedIndex(dir);
   const place = listenAt(options, index?.endpoint);
 
-  const sealing = unlocking(io, { show: (path) => path });
+  const ageOptions = unlocking(io, { show: (path) => path });
   // decrypts the key of the server, if it is encrypted
-  const openKey = () => openCopies(resolve(dir, '../pki'), [join(dir, KEY + SEALED)], sealing);
+  const openKey = () => openCopies(resolve(dir, '../pki'), [join(dir, KEY + AGE_SUFFIX)], ageOptions);
   await openKey();
 
   const writer = logWriter(STDOUT, (why) => io.warn(`dropping lines of the access log: ${why}`));

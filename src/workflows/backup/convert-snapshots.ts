@@ -5,7 +5,7 @@ import { PIECE_SECONDS } from '../../health/etcd/data/members.ts';
 import { keepFolderOutOfGit } from '../../operation/gitignore.ts';
 import type { Workspace } from '../../operation/load-cluster.ts';
 import { encrypting, isAgeFile, readDecrypted, type Take } from '../../pki/age/stream.ts';
-import { SEALED } from '../../pki/store.ts';
+import { AGE_SUFFIX } from '../../pki/store.ts';
 import { notWrittenCorrectly, removeFiles, removeStaleTemps, streamFileAtomic } from '../../util/atomic-file.ts';
 import { BootstrapError, type Diagnostic, errorAt } from '../../util/errors.ts';
 import { convertFileError } from '../../util/file-error.ts';
@@ -13,7 +13,7 @@ import { bytesInWords } from '../../util/text.ts';
 import { SNAPSHOT_FOLDERS, snapshotsIn } from './snapshot-files.ts';
 
 /** The result of encrypting or decrypting the snapshots in a cluster directory. */
-export interface SealedSnapshots {
+export interface ConvertedSnapshots {
   /** Absolute paths of the written snapshots. */
   readonly written: readonly string[];
   /** Snapshots that were not changed, with the reason. */
@@ -26,11 +26,11 @@ export interface SealedSnapshots {
  * @param recipients undefined: store them unencrypted
  * @param only `others` skips the snapshots that are already encrypted or unencrypted as desired; `all` rewrites those too
  */
-export async function sealSnapshots(
+export async function convertSnapshots(
   { dir, show, ageIdentities }: Workspace,
   recipients: readonly string[] | undefined,
   { only, tell }: { readonly only: 'others' | 'all'; readonly tell: (what: string) => void },
-): Promise<SealedSnapshots> {
+): Promise<ConvertedSnapshots> {
   // a recent temporary file may belong to a snapshot in progress, which takes no lock. That gives up after `PIECE_SECONDS`
   // without data, so much older files are safe to delete
   for (const folder of SNAPSHOT_FOLDERS) removeStaleTemps(join(dir, folder), 4 * PIECE_SECONDS);
@@ -41,7 +41,7 @@ export async function sealSnapshots(
   const reader = { show, tell, ageIdentities };
   const written: string[] = [];
   const convert = async (file: string): Promise<void> => {
-    const target = file.replace(/\.age$/, '') + (recipients ? SEALED : '');
+    const target = file.replace(/\.age$/, '') + (recipients ? AGE_SUFFIX : '');
     const isRenamed = target !== file;
     const isSkipped = only === 'others' && !isRenamed && isAgeFile(file) === Boolean(recipients);
     if (isSkipped) return;
