@@ -196,7 +196,7 @@ const PATHS: Readonly<Record<Path, (before: State, after: State) => Promise<unkn
     const input = { ...after, node: 'cp1', api: { ...apiOf(before), get }, etcd, store: openPkiStore(after.space.dir) };
     const members = [{ voter: true, healthy: true, endpointNode: 'cp2' }];
     const observed = { objects: viewOf(before), view: { members }, fileSet: after.fileSets[0] };
-    return rejectHarmfulSettings(input as never, observed as never);
+    return rejectHarmfulSettings(input as never, after as never, observed as never);
   },
   async recipe(before, { space, fileSets }) {
     const kubeconfig = join(space.dir, 'super-admin.conf');

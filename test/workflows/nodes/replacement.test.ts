@@ -4,7 +4,7 @@ import { type ApiClient, buildApi } from '../../../src/clients/api-client.ts';
 import type { Cluster } from '../../../src/config/cluster.ts';
 import { withNewConnections } from '../../../src/workflows/apply/control-plane/observe-replacement.ts';
 import { withoutApiOf } from '../../../src/workflows/nodes/replacement/endpoint.ts';
-import { rejectUnconfirmed } from '../../../src/workflows/nodes/replacement/prepare.ts';
+import { rejectUnconfirmed } from '../../../src/workflows/nodes/replacement/plan.ts';
 import { compareWithStored } from '../../../src/workflows/nodes/replacement/settings.ts';
 
 test.each([

@@ -8,9 +8,9 @@ import { type Change, type ChangeInput, checkChange } from '../../../workflows/c
 import {
   changesMembers,
   type PlanWithChange,
-  prepareReplacement,
   type ReplacementPlan,
-} from '../../../workflows/nodes/replacement/prepare.ts';
+} from '../../../workflows/nodes/replacement/plan.ts';
+import { prepareReplacement } from '../../../workflows/nodes/replacement/prepare.ts';
 import { processIo, type TextOptions } from '../../io.ts';
 import { reportDiagnostics, wrap } from '../../output/format.ts';
 import { type ChangeOptions, changedLines } from '../../rollout/change-file.ts';
@@ -34,9 +34,9 @@ export async function replaceWithUserData(
   const space = workspace(options);
   // pki/ records a replacement that an earlier run has begun; the workflow then chooses between the new and the resumed change
   const isRecorded = readReplacement(openPlainStore(space.dir))?.node === node;
-  const change = await checkChange(space, options, (input) => decide(input, false));
+  const firstChange = await checkChange(space, options, (input) => decide(input, false));
   const resumedChange = isRecorded ? await checkChange(space, options, (input) => decide(input, true)) : undefined;
-  const { cluster, warnings } = change.loaded;
+  const { cluster, warnings } = firstChange.loaded;
   await unlock(io, space, cluster);
   reportDiagnostics(warnings, io);
 
@@ -47,7 +47,7 @@ export async function replaceWithUserData(
   const plan = await withRun(io, { command: 'bootstrap nodes replace', locked: dryRun ? undefined : space }, (run) =>
     prepareReplacement(run, {
       space,
-      change,
+      firstChange,
       resumedChange,
       node,
       dryRun,

@@ -19,16 +19,18 @@ import {
 import { buildNodeApiView, rejectHarmfulChanges } from '../../apply/plan-through-api.ts';
 import { rootOf } from '../../encryption-status.ts';
 
-type Input = ReplacementAccess & RenderedCluster;
-
 /**
  * The new machine gets the current cluster file, so its changes must pass the rules of `apply`. They are checked for all nodes, because
  * the API may have no pods of the old machine.
  * @throws BootstrapError `refused`
  */
-export async function rejectHarmfulSettings(input: Input, observed: ObservedReplacement): Promise<void> {
-  const { api, fileSets } = input;
-  const { cluster } = input.loaded;
+export async function rejectHarmfulSettings(
+  access: ReplacementAccess,
+  directory: RenderedCluster,
+  observed: ObservedReplacement,
+): Promise<void> {
+  const { api, fileSets } = access;
+  const { cluster } = directory.loaded;
   const context = { view: observed.objects, rendered: () => undefined, isRendered: () => false };
   const nodes = fileSets.map((fileSet) => buildNodeApiView(fileSet, context));
   const upgrade = await rejectHarmfulChanges(nodes, new Set(fileSets.map(({ node }) => node)), context);
@@ -44,8 +46,12 @@ export async function rejectHarmfulSettings(input: Input, observed: ObservedRepl
   const way = 'restore the encryption settings that the other nodes run with. Changing them needs SSH';
   rejectAll([
     ...(await networkRejections(api, cluster.networking)),
-    ...quotaRejections(input.node, runningWith(observed.fileSet), dbSize),
-    ...(await findEncryptionChanges(input, observed)).map((what) => ({ field: 'spec.encryption', what, way })),
+    ...quotaRejections(access.node, runningWith(observed.fileSet), dbSize),
+    ...(await findEncryptionChanges(access, directory, observed)).map((what) => ({
+      field: 'spec.encryption',
+      what,
+      way,
+    })),
   ]);
 }
 
@@ -53,9 +59,14 @@ export async function rejectHarmfulSettings(input: Input, observed: ObservedRepl
  * How the encryption settings of the new machine would conflict with those of the other API servers. The API does not show
  * their keys, so this compares with the last applied state that it records, and with the objects in etcd.
  */
-async function findEncryptionChanges(input: Input, observed: ObservedReplacement): Promise<readonly string[]> {
-  const { api, store, rendered, signal } = input;
-  const { cluster } = input.loaded;
+async function findEncryptionChanges(
+  access: ReplacementAccess,
+  directory: RenderedCluster,
+  observed: ObservedReplacement,
+): Promise<readonly string[]> {
+  const { api, store, signal } = access;
+  const { rendered } = directory;
+  const { cluster } = directory.loaded;
   const desired = providersIn(observed.fileSet, runningWith(observed.fileSet));
   const journal = readJournal(store);
   // a key rotation needs no check, because the files of each phase work with those of the previous phase
@@ -67,7 +78,7 @@ async function findEncryptionChanges(input: Input, observed: ObservedReplacement
   if (cluster.encryption.length && generations.length && !journal && !isRecorded)
     changes.push('the keys or the encrypted resources differ from those that were last applied');
 
-  const { client } = otherVoter(input, observed);
+  const { client } = otherVoter(access, observed);
   for (const [resource, providers] of desired) {
     const stored = await storedWith(client, resource, rootOf(cluster), { signal });
     changes.push(...compareWithStored(resource, providers, [...stored.keys()]));

@@ -1,0 +1,55 @@
+import { isDeepStrictEqual } from 'node:util';
+import { retryFor } from '../../../clients/api-retry.ts';
+import { generationsObject } from '../../../health/state/generations.ts';
+import { type RenderedCluster, renderClusterDirectory } from '../../../operation/cluster-directory.ts';
+import { rosterOf } from '../../../operation/directory/certificates.ts';
+import type { Run } from '../../../operation/run.ts';
+import { addGeneration } from '../../../pki/records/generation.ts';
+import { REPLACEMENT, REPLACEMENT_OF, type Replacement, writeReplacement } from '../../../pki/records/replacement.ts';
+import { applyObjects } from '../../../rollout/objects/apply-objects.ts';
+import { thisUser } from '../../../util/lock.ts';
+import { scaled } from '../../../util/timeouts.ts';
+import type { LockedAccess, PlanWithChange } from './plan.ts';
+
+/**
+ * Records the replacement in the cluster directory and the API, and renders the files of the new machine. It adds a generation,
+ * which marks other copies of the directory as outdated: they would render the old files.
+ */
+export async function recordReplacement(
+  run: Run,
+  { store, node, api, signal }: LockedAccess,
+  { space, loaded, rendered }: RenderedCluster,
+  { step, observed, change }: PlanWithChange,
+): Promise<void> {
+  const { own, others, recorded } = observed;
+  let oldMemberId = recorded?.node === node ? recorded.oldMemberId : '';
+  if (step.kind === 'remove' && step.member.voter) oldMemberId = step.member.id;
+  const replacement: Replacement = {
+    node,
+    oldMemberId,
+    initialCluster: [...others, own].flatMap(({ entries }) => entries),
+  };
+
+  await api.holdLock();
+  await change.write();
+  if (change.isEdit) run.note(`${change.current.shown}: ${change.said}`);
+
+  if (!isDeepStrictEqual(replacement, recorded)) {
+    // first delete the record of a replacement that another copy of the directory has finished: the new generation would reopen it
+    if (!recorded && store.read(REPLACEMENT)) await store.remove([REPLACEMENT]);
+    const state = new Set([...rendered.trust.trust, ...rosterOf(loaded.cluster)]);
+    await addGeneration(store, state, {
+      since: new Date().toISOString(),
+      by: thisUser(),
+      what: REPLACEMENT_OF + node,
+    });
+    await writeReplacement(store, replacement);
+  }
+
+  const { trust } = await renderClusterDirectory(space, loaded, {});
+  await applyObjects(
+    api,
+    { objects: [generationsObject(trust)], nodes: [] },
+    { signal, retry: retryFor(scaled(60), signal) },
+  );
+}
