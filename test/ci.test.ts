@@ -3,8 +3,16 @@ import { createHash } from 'node:crypto';
 import { mkdirSync, readdirSync, rmdirSync, utimesSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { describe, expect, test } from 'vitest';
-import { changedSinceBuild } from './fresh-build.ts';
-import { filesOfPart, LONGEST_SECONDS, leftToAll, longestFiles, secondsOf, testFiles, unitFiles } from './selection.ts';
+import { changedSinceBuild } from './runner/global-setup.ts';
+import {
+  filesOfPart,
+  LONGEST_SECONDS,
+  leftToAll,
+  longestFiles,
+  secondsOf,
+  testFiles,
+  unitFiles,
+} from './runner/selection.ts';
 import { emptyDir } from './support/cli.ts';
 import { below, ROOT, read } from './support/manual.ts';
 import { needTool } from './support/tools.ts';

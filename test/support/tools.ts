@@ -115,7 +115,7 @@ export function findBesidePath(folder: string): string | undefined {
 /** For programs in directories that only root has in PATH. */
 export const withSbin = (): NodeJS.ProcessEnv => ({ ...process.env, PATH: `${process.env['PATH']}:/usr/sbin:/sbin` });
 
-/** Reports why tests are skipped; the run repeats it at the end (test/left-out.ts). */
+/** Reports why tests are skipped; the run repeats it at the end (test/runner/skipped-tests.ts). */
 export function leftOut(why: string): void {
   console.warn(`${LEFT_OUT}${why}`);
 }

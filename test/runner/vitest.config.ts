@@ -2,9 +2,9 @@ import { availableParallelism } from 'node:os';
 import { fileURLToPath } from 'node:url';
 import { configDefaults, defineConfig } from 'vitest/config';
 import { BaseSequencer, type TestSpecification } from 'vitest/node';
-import { isSeenAtOnce, leftOutReporter, provenBefore, slowFiles } from './left-out.ts';
-import { scratchDir } from './scratch.ts';
 import { filesOfPart, secondsOf } from './selection.ts';
+import { isSeenAtOnce, leftOutReporter, provenBefore, slowFiles } from './skipped-tests.ts';
+import { scratchDir } from './temp-dir.ts';
 
 /** Set by .ci/run. */
 const PART = process.env['TEST_PART'];
@@ -21,9 +21,9 @@ class LongestFirst extends BaseSequencer {
 
 export default defineConfig({
   test: {
-    root: fileURLToPath(new URL('..', import.meta.url)),
+    root: fileURLToPath(new URL('../..', import.meta.url)),
     include: PART ? [...filesOfPart(PART, SCOPE)] : ['test/**/*.test.ts'],
-    globalSetup: ['test/fresh-build.ts'],
+    globalSetup: ['test/runner/global-setup.ts'],
     // needs the rig: npm run e2e
     exclude: [
       ...configDefaults.exclude,
@@ -45,7 +45,7 @@ export default defineConfig({
     env: {
       TMPDIR: scratchDir(),
       // so that suggested commands start with `bootstrap`, as for users
-      PATH: `${fileURLToPath(new URL('support/bin', import.meta.url))}:${process.env['PATH']}`,
+      PATH: `${fileURLToPath(new URL('../support/bin', import.meta.url))}:${process.env['PATH']}`,
       // reading all CAs of the machine would take 60 ms at each start of Node, and no test needs them
       NODE_EXTRA_CA_CERTS: '',
       // fewer garbage collections in kube-apiserver, Helm and other programs in Go
@@ -56,7 +56,7 @@ export default defineConfig({
     // tests do not change modules, and restore what they change in the process (umask, environment). Loading all modules only once
     // saves half a minute for every hundred files
     isolate: false,
-    setupFiles: ['test/less-cpu.ts', 'test/as-found.ts'],
+    setupFiles: ['test/runner/tune-v8.ts', 'test/runner/setup.ts'],
     testTimeout: 60_000,
     hookTimeout: 60_000,
   },

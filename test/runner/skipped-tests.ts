@@ -2,13 +2,13 @@ import { existsSync, readdirSync, readFileSync, writeFileSync } from 'node:fs';
 import { join, relative } from 'node:path';
 import { fileURLToPath } from 'node:url';
 import type { Reporter, TestModule } from 'vitest/node';
+import { LEFT_OUT } from '../support/tools.ts';
 import { secondsOf } from './selection.ts';
-import { LEFT_OUT } from './support/tools.ts';
 
 /** For `onConsoleLog`: whether to print this immediately. The reasons for skipped tests are printed once, at the end. */
 export const isSeenAtOnce = (text: string): boolean => !text.startsWith(LEFT_OUT);
 
-const TESTS = fileURLToPath(new URL('.', import.meta.url));
+const TESTS = fileURLToPath(new URL('..', import.meta.url));
 
 /** The files that `npm test` does not load: Vitest would run their top level, only to skip all their tests. */
 export const slowFiles = (

@@ -1,4 +1,4 @@
-import { setup } from './fresh-build.ts';
+import { setup } from './global-setup.ts';
 
 // The first step of `npm test`. In a fresh clone, `npm ci` has just built the program.
 setup();

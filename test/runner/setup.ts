@@ -1,8 +1,8 @@
 import fc from 'fast-check';
 import { afterAll, beforeEach, expect } from 'vitest';
-import { forgetChanges } from '../src/util/changed.ts';
-import { isProvenBefore } from './left-out.ts';
-import { SEED } from './support/random.ts';
+import { forgetChanges } from '../../src/util/changed.ts';
+import { SEED } from '../support/random.ts';
+import { isProvenBefore } from './skipped-tests.ts';
 
 fc.configureGlobal({ seed: SEED });
 

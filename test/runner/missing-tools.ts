@@ -1,4 +1,4 @@
-import { isHere, type Need, TOOLS, type Tool } from './support/tools.ts';
+import { isHere, type Need, TOOLS, type Tool } from '../support/tools.ts';
 
 /** `missing-tools.ts [conda-forge]`: prints the packages of Debian or conda-forge that this machine lacks for `npm run test:all`. */
 const missing = (Object.keys(TOOLS) as Tool[]).filter((name) => !isHere(name)).map((name): Need => TOOLS[name]);
