@@ -135,8 +135,8 @@ const API_SERVER_STAGE: Stage = {
   steps: [...ADMISSION_STAGE.steps, 'token-volume', 'existing-token'],
   test: testApiServer,
 };
-const WORKLOAD_STAGE: Stage = { steps: WORKLOAD_STEPS, test: testWorkload };
-const NETWORK_STAGE: Stage = { steps: NODE_NETWORK_STEPS, test: testNodeNetwork };
+const WORKLOAD_STAGE: Stage = { steps: WORKLOAD_STEPS, test: (input) => testWorkload(input) };
+const NETWORK_STAGE: Stage = { steps: NODE_NETWORK_STEPS, test: (input) => testNodeNetwork(input) };
 
 interface StageTarget {
   readonly node: string;

@@ -1,0 +1,278 @@
+import { onTestFinished, vi } from 'vitest';
+import { diagnose } from '../../../src/health/causes/diagnose.ts';
+import type { Finding } from '../../../src/health/causes/table.ts';
+import * as records from '../../../src/health/checks/smoke-test-record.ts';
+import * as work from '../../../src/health/checks/work/work.ts';
+import type { ManagedNode } from '../../../src/health/connect/managed-node.ts';
+import * as connecting from '../../../src/operation/connections.ts';
+import { BootstrapError } from '../../../src/util/errors.ts';
+import { createChangeProgress } from '../../../src/workflows/apply/change.ts';
+import type { TaskContext } from '../../../src/workflows/apply/context.ts';
+import * as restored from '../../../src/workflows/apply/finish/restored-network.ts';
+import type { TaskInput } from '../../../src/workflows/apply/input.ts';
+import * as problems from '../../../src/workflows/apply/repair/problems.ts';
+import { handleApplyFailure } from '../../../src/workflows/apply/rollback/run.ts';
+import * as undo from '../../../src/workflows/apply/rollback/undo.ts';
+import * as testPlan from '../../../src/workflows/apply/verify/test-plan.ts';
+import { testAfterChange, testBeforeChange } from '../../../src/workflows/apply/verify/tests.ts';
+import { beginUpdateTests } from '../../../src/workflows/nodes/update-tests.ts';
+import * as admission from '../../../src/workflows/smoke-test/steps/admission.ts';
+import * as network from '../../../src/workflows/smoke-test/steps/network.ts';
+import * as objects from '../../../src/workflows/smoke-test/steps/objects.ts';
+import {
+  buildResultsStuckAtStep,
+  PASSED,
+  type Step,
+  type TestOutcome,
+} from '../../../src/workflows/smoke-test/steps/steps.ts';
+import * as workload from '../../../src/workflows/smoke-test/steps/workload.ts';
+import * as tokens from '../../../src/workflows/smoke-test/tokens.ts';
+import * as health from '../../../src/workflows/status/observe-health.ts';
+
+/**
+ * Runs the tests of `apply` and `nodes update`, and their decisions about rollbacks, with fake timers. A test scripts what they
+ * observe. The plan, the loop over the nodes, and the installation and rollback of files are simulated.
+ */
+
+const NODES = ['cp1', 'w1', 'w2', 'w3'];
+
+export interface ScriptedCluster {
+  /** The name of each node's settings, at first `old`. */
+  readonly settings: Map<string, string>;
+  /** The nodes with an unconfirmed revision, and their settings before it. */
+  readonly unconfirmed: Map<string, string>;
+  /** The annotation with the test record. */
+  record: string | undefined;
+  /** Undefined if the step passes. */
+  outcomeOf: (node: string, step: Step) => TestOutcome | undefined;
+  findings: () => readonly Finding[];
+  /** The reason for which the user's pod on this node has failed; undefined if it runs. */
+  podFailure: (node: string) => string | undefined;
+}
+
+interface ApplyOptions {
+  readonly hasNewThresholds?: boolean;
+  readonly killedAfter?: `${'installing' | 'confirming'} ${string}`;
+}
+
+const MACHINES = NODES.map(
+  (name) =>
+    ({
+      name,
+      nodeName: name,
+      node: { role: name === 'cp1' ? 'control-plane' : 'worker' },
+      agent: { logs: async () => '' },
+    }) as unknown as ManagedNode,
+);
+
+const { signal } = new AbortController();
+const ignore = () => {};
+const step = (_title: string, act: () => unknown) => act();
+const RUN = { signal, step, note: ignore, warn: ignore, waiting: ignore, onEvent: ignore } as never;
+
+export function scriptCluster(): ScriptedCluster {
+  const cluster: ScriptedCluster = {
+    settings: new Map(NODES.map((node) => [node, 'old'])),
+    unconfirmed: new Map(),
+    record: undefined,
+    outcomeOf: () => undefined,
+    findings: () => [],
+    podFailure: () => undefined,
+  };
+  vi.useFakeTimers({ toFake: ['setTimeout', 'clearTimeout', 'performance'] });
+  onTestFinished(() => void vi.useRealTimers().restoreAllMocks());
+
+  scriptApi(cluster);
+  scriptSteps(cluster);
+  scriptProblems(cluster);
+  return cluster;
+}
+
+function scriptApi(cluster: ScriptedCluster): void {
+  const list = async (_path: string, { query }: { query: { fieldSelector: string } }) => {
+    const [field, node = ''] = query.fieldSelector.split('=');
+    if (field !== 'spec.nodeName') return [];
+
+    const reason = cluster.podFailure(node);
+    const running = { phase: 'Running', conditions: [{ type: 'Ready', status: 'True' }] };
+    return [
+      {
+        metadata: { namespace: 'shop', name: 'web', uid: node },
+        status: reason ? { phase: 'Failed', reason } : running,
+      },
+    ];
+  };
+  const api = { list, get: async () => undefined } as never;
+  const state = {
+    nodeClients: new Map(),
+    readyApi: async () => ({ isKnown: true, value: api }),
+    listUnknown: () => [],
+  };
+  vi.spyOn(connecting, 'readyApi').mockResolvedValue(api);
+  vi.spyOn(connecting, 'anyApi').mockResolvedValue(api);
+  vi.spyOn(connecting, 'newClusterState').mockReturnValue(state as never);
+  vi.spyOn(restored, 'isRestored').mockResolvedValue(false);
+
+  vi.spyOn(records, 'readTestRecord').mockImplementation(async () =>
+    records.parseTestRecord({ metadata: { annotations: { 'bootstrap/smoke-test': cluster.record } } } as never),
+  );
+  vi.spyOn(records, 'writeTestRecord').mockImplementation(async (_api, record) => {
+    cluster.record = JSON.stringify(record);
+  });
+}
+
+function scriptSteps(cluster: ScriptedCluster): void {
+  const runSteps = ({ name }: ManagedNode, steps: readonly Step[]) =>
+    steps.map((step) => ({ step, ...(cluster.outcomeOf(name, step) ?? PASSED) }));
+
+  vi.spyOn(workload, 'testWorkload').mockImplementation(async ({ machine }) => {
+    const steps = workload.WORKLOAD_STEPS;
+    const results = runSteps(machine, steps);
+    // without a running pod, no later step can run
+    const stuck = results.slice(0, steps.indexOf('log')).find(({ state }) => state !== 'passed');
+    if (!stuck) return results;
+
+    const { step, ...outcome } = stuck;
+    return buildResultsStuckAtStep(steps, step, outcome);
+  });
+  vi.spyOn(network, 'testNodeNetwork').mockImplementation(async ({ machine }) =>
+    runSteps(machine, network.NODE_NETWORK_STEPS),
+  );
+  vi.spyOn(workload, 'chooseTestImage').mockResolvedValue({ kind: 'coredns' } as never);
+  vi.spyOn(objects, 'deleteTestObjects').mockResolvedValue();
+  vi.spyOn(admission, 'testDaemonSetAdmission').mockResolvedValue(PASSED);
+  vi.spyOn(admission, 'testWebhooks').mockResolvedValue(PASSED);
+  vi.spyOn(tokens, 'testTokenVolume').mockResolvedValue(PASSED);
+  vi.spyOn(tokens, 'testExistingToken').mockResolvedValue(PASSED);
+}
+
+function scriptProblems(cluster: ScriptedCluster): void {
+  const findOn = async (name: string | undefined) => cluster.findings().filter(({ node }) => node === name);
+  const readHealth = async () => ({ problems: diagnose(cluster.findings()), unknown: [] }) as never;
+  vi.spyOn(work, 'checkKubeletWork').mockImplementation((_input, { name }) => findOn(name));
+  vi.spyOn(work, 'checkClusterWork').mockImplementation(() => findOn(undefined));
+  vi.spyOn(work, 'checkStandbys').mockResolvedValue([]);
+  vi.spyOn(health, 'findClusterProblems').mockImplementation(async () => diagnose(cluster.findings()));
+  vi.spyOn(problems, 'readKnownAndNewProblems').mockImplementation(readHealth);
+  vi.spyOn(problems, 'runQuickHealthCheck').mockImplementation(readHealth);
+}
+
+const CONNECTED = {
+  loaded: { cluster: { controlPlaneNodes: [{}], workers: [] } },
+  connections: {
+    signal,
+    names: NODES,
+    controlPlane: MACHINES.slice(0, 1),
+    workers: MACHINES.slice(1),
+    nodeClients: new Map([['cp1', { node: 'cp1', api: async () => ({}), endpoints: () => ({}) }]]),
+    observer: { asFound: async (machine: ManagedNode) => machine },
+  },
+};
+
+/** @returns the message of the error; '' after a success */
+async function runToEnd(command: Promise<void>): Promise<string> {
+  const result = command.then(
+    () => '',
+    ({ message }: Error) => message,
+  );
+  await vi.runAllTimersAsync();
+  return result;
+}
+
+function planApply({ settings, unconfirmed }: ScriptedCluster, desired: string, options: ApplyOptions): TaskInput {
+  const { hasNewThresholds = false } = options;
+  const machines = MACHINES.filter(({ name }) => settings.get(name) !== desired || unconfirmed.has(name));
+  const planned = machines.map((machine) => ({
+    machine,
+    kind: '',
+    restarted: ['kubelet'],
+    drains: false,
+    hasNewThresholds,
+  }));
+  vi.spyOn(testPlan, 'planTestsForReconfiguredNodes').mockReturnValue(planned);
+  vi.spyOn(testPlan, 'listPostponedTestSteps').mockReturnValue([]);
+  vi.spyOn(testPlan, 'computeSettingsDigest').mockReturnValue(desired);
+
+  const changing = machines.map((node) => ({
+    node,
+    plan: { currentRevision: 1, unfinished: unconfirmed.has(node.name) ? {} : undefined },
+  }));
+  const read = { workloads: async () => [], packages: ignore, desiredObjects: ignore, anyApi: async () => ({}) };
+  return { ...CONNECTED, changing, read } as never;
+}
+
+/** Gives all kubelets the settings with this name, one node at a time. */
+export async function apply(cluster: ScriptedCluster, desired: string, options: ApplyOptions = {}) {
+  const { settings, unconfirmed } = cluster;
+  const input = planApply(cluster, desired, options);
+  const results = { revisions: new Map(), objects: [] };
+  const context: TaskContext = {
+    run: RUN,
+    signal,
+    results,
+    plan: {},
+    times: { readySeconds: 300 },
+    change: createChangeProgress(),
+  } as never;
+
+  const previous = new Map([...settings, ...unconfirmed]);
+  const rolledBack: string[] = [];
+  const rollBack = (node: string) => {
+    settings.set(node, previous.get(node) ?? '');
+    rolledBack.push(node);
+  };
+  vi.spyOn(undo, 'undoChanges').mockImplementation(async (_input, _context, { nodes }) => {
+    for (const { node } of nodes) rollBack(node.name);
+    return { lines: [], isComplete: true };
+  });
+
+  const change = async () => {
+    const task = await testBeforeChange(input);
+    await task?.run?.(context);
+    const tests = task?.onNodes?.(context).tests;
+
+    for (const name of input.changing.map(({ node }) => node.name)) {
+      await tests?.checkEarlierNodes(name);
+      await tests?.recordPods(name);
+      settings.set(name, desired);
+      unconfirmed.set(name, previous.get(name) ?? '');
+      if (options.killedAfter === `installing ${name}`) throw new Error('killed');
+
+      const failures = (await tests?.test(name)) ?? [];
+      unconfirmed.delete(name);
+      if (failures.length) {
+        rollBack(name);
+        tests?.onRolledBack(name);
+        throw new BootstrapError('failed', failures.map(({ text }) => text).join('\n'));
+      }
+
+      results.revisions.set(name, 2);
+      if (options.killedAfter === `confirming ${name}`) throw new Error('killed');
+    }
+    await (await testAfterChange(input))?.run?.(context);
+  };
+  const handleFailure = async (error: unknown) => {
+    await handleApplyFailure(input, context, error);
+    throw error;
+  };
+
+  return { error: await runToEnd(change().catch(handleFailure)), rolledBack };
+}
+
+/** Like `nodes update`. The settings of an updated machine are named `updated`. */
+export function updateMachines({ settings }: ScriptedCluster): Promise<string> {
+  const update = async () => {
+    const tests = await beginUpdateTests(RUN, CONNECTED as never, MACHINES, { readySeconds: 300, untouched: NODES });
+    try {
+      for (const machine of MACHINES) {
+        settings.set(machine.name, 'updated');
+        await tests?.testNode(machine);
+      }
+      await tests?.testAll();
+    } catch (error) {
+      await tests?.abandon();
+      throw error;
+    }
+  };
+  return runToEnd(update());
+}
