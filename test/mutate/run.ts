@@ -26,6 +26,7 @@ const DECISIONS: Readonly<Record<string, string>> = {
   'src/workflows/recovery/choose-data.ts': 'test/workflows/recovery/choose-data.test.ts',
   'src/workflows/recovery/data-state.ts': 'test/workflows/recovery/data-state.test.ts',
   'src/workflows/recovery/decide.ts': 'test/workflows/recovery/decide.test.ts',
+  'src/workflows/smoke-test/check-key.ts': 'test/workflows/smoke-test/check-key.test.ts',
   'src/workflows/smoke-test/earlier-runs.ts': 'test/workflows/smoke-test/earlier-runs.test.ts',
   'src/workflows/smoke-test/verdict.ts': 'test/workflows/smoke-test/verdict.test.ts',
 };

@@ -58,14 +58,15 @@ src/workflows/recovery/data-state.ts:
 src/workflows/apply/rollback/decide.ts:
   an earlier row decides if a failure has no node:
     - "failure.node?.toLowerCase => failure.node.toLowerCase"
+src/workflows/smoke-test/check-key.ts:
+  only the key of a step has the field `step`:
+    - "key.kind === 'step' => true"
 src/workflows/smoke-test/earlier-runs.ts:
-  no key continues after these words:
-    - "/ is down$/ => / is down/"
   no node is named undefined:
     - "node !== undefined => true"
 src/workflows/smoke-test/verdict.ts:
   both sides of the comparison use this key:
-    - "node?.toLowerCase() => node?.toUpperCase()"
+    - "node.toLowerCase() => node.toUpperCase()"
   no node has that name:
     - '[] => ["Stryker was here"]'
 src/rollout/plan/mode.ts:

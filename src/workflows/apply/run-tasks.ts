@@ -136,7 +136,7 @@ function createContext(
         change.revisions.set(event.node, event.revision);
         results.revisions.set(event.node, event.revision);
       }
-      if (event.kind === 'rolled-back') change.hasRolledBack = true;
+      if (event.kind === 'rolled-back') change.rollback.onRollback();
       run.onEvent(event);
     },
     runMore: async (desired, phases, overrides) => {

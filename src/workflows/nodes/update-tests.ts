@@ -5,25 +5,14 @@ import { newClusterState } from '../../operation/connections.ts';
 import type { Run } from '../../operation/run.ts';
 import { BootstrapError } from '../../util/errors.ts';
 import type { CheckWithVerdict } from '../smoke-test/await-verdict.ts';
-import {
-  type BaselineRequest,
-  beginTestSession,
-  endTestSession,
-  rejectStillFailingChange,
-} from '../smoke-test/baseline.ts';
+import type { BaselineRequest } from '../smoke-test/baseline.ts';
+import { beginTests, type ChangeTests } from '../smoke-test/begin-tests.ts';
 import { listCanaryCandidates } from '../smoke-test/canaries.ts';
-import {
-  explainFailures,
-  failIfTestUnfinished,
-  testCluster,
-  testEarlierNodes,
-  testNode,
-} from '../smoke-test/change-test.ts';
 import type { ClusterUnderTest } from '../smoke-test/smoke-test.ts';
 import { findClusterProblems } from '../status/observe-health.ts';
 
 /** Smoke tests for `nodes update` and `nodes reboot`. Updates cannot be rolled back, so a failure is recorded and stops the command. */
-export interface UpdateTests {
+export interface UpdateTests extends Pick<ChangeTests, 'abandon'> {
   isCanary(node: string): boolean;
   /**
    * Tests an updated node while it is still cordoned.
@@ -32,8 +21,6 @@ export interface UpdateTests {
   testNode(machine: ManagedNode): Promise<void>;
   /** @throws BootstrapError `failed` */
   testAll(): Promise<void>;
-  /** Ends the session after an error outside the tests, so that a run weeks later does not use today's baseline. Never throws. */
-  abandon(): Promise<void>;
 }
 
 /** The test record identifies a change by the digest of its settings. Updates change no settings, so they use this fixed value. */
@@ -66,10 +53,10 @@ export async function beginUpdateTests(
 ): Promise<UpdateTests | undefined> {
   // all machines get the same kind of change
   const candidates = listCanaryCandidates(machines.map((machine) => ({ machine, kind: '' })));
-  const session = await run.step('smoke test before the change', async () => {
+  const tests: ChangeTests | undefined = await run.step('smoke test before the change', async () => {
     const state = newClusterState(cluster.connections);
     const problems = await findClusterProblems(cluster, 'quick', state);
-    return beginTestSession(run, {
+    return beginTests(run, {
       ...cluster,
       candidates,
       changing: machines.map(({ name }) => name),
@@ -82,49 +69,39 @@ export async function beginUpdateTests(
       postponed: [],
     });
   });
-  if (!session) return undefined;
+  if (!tests) return undefined;
 
   // an earlier failure blocks only runs for several machines: updating or restarting a single one may be the repair
-  if (machines.length > 1)
-    await rejectStillFailingChange(session, HINT, { isFinishing: untouched.length < machines.length });
+  if (machines.length > 1) await tests.rejectIfStillFailing(HINT, { isFinishing: untouched.length < machines.length });
 
-  let hasEnded = false;
-  const end = (failures: Parameters<typeof endTestSession>[1]) => {
-    hasEnded = true;
-    return endTestSession(session, failures);
-  };
   const reject = async (what: string, failures: readonly CheckWithVerdict[]) => {
-    const lines = [what, ...(await explainFailures(session, failures))];
+    const lines = [what, ...(await tests.explain(failures))];
     throw new BootstrapError('failed', lines.join('\n  '), { hint: HINT });
   };
 
   return {
-    isCanary: (node) => session.baseline.nodes.includes(node),
+    isCanary: (node) => tests.listCanaries().includes(node),
 
     testNode: async (machine) => {
       const { name } = machine;
-      const checks = await testNode(session, { machine, restarted: [], hasNewThresholds: false }, 'end');
+      const checks = await tests.testNode({ machine, restarted: [], hasNewThresholds: false }, 'end');
       // only definite failures count here, because the cordon itself can keep CoreDNS from running
       const failures = checks.filter(({ state }) => state === 'failed');
-      const earlierFailures = failures.length ? [] : await testEarlierNodes(session, name);
+      const earlierFailures = failures.length ? [] : await tests.testEarlierNodes(name);
       if (!failures.length && !earlierFailures.length) return;
 
-      await end([...session.baseline.failures, ...failures, ...earlierFailures]);
+      await tests.stop([...failures, ...earlierFailures]);
       if (earlierFailures.length)
         await reject(`an earlier node has failed, and ${name} stays cordoned:`, earlierFailures);
       await reject(`${name} fails its test, and stays cordoned:`, failures);
     },
 
     testAll: async () => {
-      const failures = await run.step('smoke test after the change', () => testCluster(session, 'end'));
-      hasEnded = true;
-      failIfTestUnfinished(failures);
-      await endTestSession(session, failures);
+      const failures = await run.step('smoke test after the change', () => tests.testCluster('end'));
+      await tests.finish(failures);
       if (failures.length) await reject('the cluster fails its test:', failures);
     },
 
-    abandon: async () => {
-      if (!hasEnded) await end(session.baseline.failures);
-    },
+    abandon: tests.abandon,
   };
 }

@@ -29,6 +29,9 @@ export interface VerdictOptions {
 
 export type CheckWithVerdict = CheckOutcome & { readonly verdict: Verdict };
 
+/** Checks with the verdict `roll-back` or `fail`. */
+export type Failures = readonly CheckWithVerdict[];
+
 export const isFailure = ({ verdict }: CheckWithVerdict): boolean => verdict === 'roll-back' || verdict === 'fail';
 
 /** `w1: start of a new pod: its container is not running`. */

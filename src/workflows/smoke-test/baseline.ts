@@ -20,21 +20,20 @@ import {
   FAILURE_GRACE_SECONDS,
   type VerdictOptions,
 } from './await-verdict.ts';
-import { FAILED_READS_CHECK_KEY, reportUntested, type TestSession } from './change-test.ts';
+import { FAILED_READS_CHECK_KEY, listNodesOfSteps } from './check-key.ts';
 import {
   filterRecordByNode,
   findFailuresSinceUnfinishedRun,
-  listBlockingFailures,
   mergeBaselineWithEarlierRun,
   mergeTestRecords,
-  type ResumeOptions,
   type RunStartFacts,
 } from './earlier-runs.ts';
+import { reportUntested } from './report.ts';
+import { createTestProgress, type TestInputs, type TestSession } from './session.ts';
 import {
   type ClusterUnderTest,
   cleanUpTestObjects,
   findMachine,
-  parseNodeFromStepKey,
   READ_RETRY_TIMEOUT_SECONDS,
   runChecksWithoutPod,
   runSmokeTest,
@@ -44,6 +43,7 @@ import {
 import { deleteTestObjects } from './steps/objects.ts';
 import type { Step } from './steps/steps.ts';
 import { chooseTestImage, WORKLOAD_STEPS } from './steps/workload.ts';
+import type { ExistingToken } from './tokens.ts';
 import { type CheckOutcome, listBaselineFailureKeys } from './verdict.ts';
 
 /** Finds out what works before a change, and keeps that in the API until the change has passed its tests. */
@@ -60,6 +60,8 @@ export interface BaselineRequest extends ClusterUnderTest, RunStartFacts {
   readonly readySeconds: number;
   /** The current problems of the cluster. */
   readonly problems: readonly Problem[];
+  /** The run undoes a change so recent that running pods still have their tokens from before it. */
+  readonly undoesRecentChange?: boolean | undefined;
 }
 
 const EMPTY_TEST_RECORD: TestRecord = { change: '', nodes: [], passed: [], broken: [], failures: [] };
@@ -109,24 +111,20 @@ function buildBaselineVerdictOptions(run: Run, problems: readonly Problem[], sec
   return { run, limitFor, describe };
 }
 
-async function runBaselineChecks(
-  tester: SmokeTestContext,
-  verdictOptions: VerdictOptions,
-  { candidates, changing }: Pick<BaselineRequest, 'candidates' | 'changing'>,
-  earlier: TestRecord,
-) {
+async function runBaselineChecks(tester: SmokeTestContext, earlier: TestRecord) {
+  const { candidates, changing, baselineJudge } = tester.inputs;
   const tests = new Map<string, Promise<readonly CheckWithVerdict[]>>();
   const findCanary = async (nodes: readonly string[]) => {
     for (const node of nodes) {
-      const checks = await getOrCreate(tests, node, () => runSmokeTest(tester, verdictOptions, node));
+      const checks = await getOrCreate(tests, node, () => runSmokeTest(tester, baselineJudge, node));
       if (canBeCanary(checks, earlier)) return;
     }
   };
 
   const nonCanaries = changing.filter((node) => !candidates.some(([first]) => first === node));
   const [endpoint, checksWithoutPod] = await Promise.all([
-    awaitVerdicts(verdictOptions, () => testEndpoint(tester)),
-    runChecksWithoutPod(tester, verdictOptions, nonCanaries),
+    awaitVerdicts(baselineJudge, () => testEndpoint(tester.inputs)),
+    runChecksWithoutPod(tester, baselineJudge, nonCanaries),
     ...candidates.map(findCanary),
   ]);
 
@@ -150,7 +148,8 @@ function splitRecordByReachability(record: TestRecord, { connections }: ClusterU
   };
 }
 
-async function measureBaseline(run: Run, request: BaselineRequest): Promise<TestSession> {
+/** @throws BootstrapError if the API does not work */
+export async function measureBaseline(run: Run, request: BaselineRequest): Promise<TestSession> {
   const { space, loaded, rendered, connections, change, postponed, unconfirmed, untouched, hasUnknown } = request;
   const ready = await readyApi(connections, READ_RETRY_TIMEOUT_SECONDS);
   const api = { ...ready, ...retryingApi(ready, retryFor(READ_RETRY_TIMEOUT_SECONDS, run.signal)) };
@@ -161,81 +160,49 @@ async function measureBaseline(run: Run, request: BaselineRequest): Promise<Test
   else await writeTestRecord(api, EMPTY_TEST_RECORD).catch(ignoreProbeError);
 
   const { earlier, elsewhere } = splitRecordByReachability(storedRecord ?? EMPTY_TEST_RECORD, request);
-  const nodeBaselines = new Map(Object.entries(earlier.firstSights ?? {}));
-  const tester: SmokeTestContext = {
+  const seconds = Math.min(FAILURE_GRACE_SECONDS, request.readySeconds);
+  const inputs: TestInputs = {
+    run,
     space,
     loaded,
     rendered,
     connections,
-    program: image,
-    firstSights: nodeBaselines,
-    undeleted: new Set(),
-    testPods: new Set(),
-    requiredPeers: new Set(),
-    existingToken: {},
+    image,
+    seconds,
+    postponed,
+    baselineJudge: buildBaselineVerdictOptions(run, request.problems, seconds),
+    // the nodes that an earlier run has tested are tested again
+    candidates: [...request.candidates, ...earlier.nodes.map((node) => [node])],
+    changing: [...new Set([...request.changing, ...listNodesOfSteps(earlier.passed)])],
   };
 
-  const seconds = Math.min(FAILURE_GRACE_SECONDS, request.readySeconds);
-  const candidates = [...request.candidates, ...earlier.nodes.map((node) => [node])];
-  const testedEarlier = earlier.passed.flatMap((key) => parseNodeFromStepKey(key) ?? []);
-  const changing = [...new Set([...request.changing, ...testedEarlier])];
-  const baselineJudge = buildBaselineVerdictOptions(run, request.problems, seconds);
-  const { nodes, checks } = await runBaselineChecks(tester, baselineJudge, { candidates, changing }, earlier);
-  // the token may come from a revision that is about to be undone
-  if (unconfirmed.length) tester.existingToken.issued = undefined;
+  const progress = createTestProgress();
+  const firstSights = new Map(Object.entries(earlier.firstSights ?? {}));
+  const existingToken: ExistingToken = {};
+  const tester = { inputs, baseline: { firstSights, existingToken }, progress };
+  const { nodes, checks } = await runBaselineChecks(tester, earlier);
+  // the token may come from settings that are about to be undone, so it need not stay valid
+  if (unconfirmed.length || request.undoesRecentChange) existingToken.issued = undefined;
 
   const broken = [...listBaselineFailureKeys(request.problems), ...(hasUnknown ? [FAILED_READS_CHECK_KEY] : [])];
   const thisRun = {
     change,
     nodes,
     broken,
-    firstSights: Object.fromEntries(nodeBaselines),
+    firstSights: Object.fromEntries(firstSights),
     unconfirmed,
     untouched,
     hasUnknown,
   };
   const componentFailures = findFailuresSinceUnfinishedRun(earlier, request.problems);
-  const baseline = mergeBaselineWithEarlierRun(earlier, thisRun, [...checks, ...componentFailures]);
-  await writeTestRecord(api, mergeTestRecords(baseline, elsewhere)).catch(ignoreProbeError);
+  const record = mergeBaselineWithEarlierRun(earlier, thisRun, [...checks, ...componentFailures]);
+  await writeTestRecord(api, mergeTestRecords(record, elsewhere)).catch(ignoreProbeError);
 
-  const changed = {
-    nodes: new Set<string>(),
-    thresholds: new Set<string>(),
-    hasControlPlane: false,
-    hasApiServer: false,
-    hasNetwork: false,
-  };
-  const test: TestSession = {
-    ...tester,
-    run,
-    seconds,
-    baseline,
-    startErrors: new Map(checks.filter(isPodStartFailure).map(({ node = '', text }) => [node, text])),
-    baselineJudge,
-    candidates,
-    changing,
-    elsewhere,
-    postponed,
-    changed,
-    runningPods: new Map(),
-    settling: new Map(),
-    reported: new Set(),
-  };
-
-  const unrecorded = checks.filter(({ key }) => !baseline.failures.some((each) => each.key === key));
+  const startErrors = new Map(checks.filter(isPodStartFailure).map(({ node = '', text }) => [node, text]));
+  const test = { inputs, baseline: { record, elsewhere, startErrors, firstSights, existingToken }, progress };
+  const unrecorded = checks.filter(({ key }) => !record.failures.some((each) => each.key === key));
   reportUntested(test, unrecorded);
   return test;
-}
-
-/** @returns undefined if the API does not work, which may be what the change repairs */
-export async function beginTestSession(run: Run, request: BaselineRequest): Promise<TestSession | undefined> {
-  try {
-    return await measureBaseline(run, request);
-  } catch (error) {
-    if (!(error instanceof BootstrapError) || run.signal.aborted) throw error;
-    run.warn(`the smoke test is skipped: ${errorText(error)}`);
-    return undefined;
-  }
 }
 
 /** The error for a run that must repeat the test of an earlier change, but cannot start it. */
@@ -249,21 +216,25 @@ export async function endTestSession(
   test: TestSession,
   remaining: readonly (CheckWithVerdict | RecordedFailure)[],
 ): Promise<void> {
-  const { run, connections, baseline, undeleted } = test;
+  const { run, connections } = test.inputs;
+  const { record: before, elsewhere } = test.baseline;
+  const { undeleted } = test.progress;
+  test.progress.hasEnded = true;
+
   const toFailure = (each: CheckWithVerdict | RecordedFailure): RecordedFailure => {
     if ('change' in each) return each;
     // A failure that was already recorded stays blamed on its original change, unless it calls for a rollback of this one.
-    const recorded = baseline.failures.find(({ key }) => key === each.key);
-    const { change } = recorded && each.verdict !== 'roll-back' ? recorded : baseline;
+    const recorded = before.failures.find(({ key }) => key === each.key);
+    const { change } = recorded && each.verdict !== 'roll-back' ? recorded : before;
     return { key: each.key, text: describeCheck(each), change };
   };
   const failures = [...new Map(remaining.map((each) => [each.key, toFailure(each)])).values()];
 
   for (const name of undeleted) await cleanUpTestObjects(test, name);
 
-  const nodes = [...new Set(failures.flatMap(({ key }) => parseNodeFromStepKey(key) ?? []))];
+  const nodes = listNodesOfSteps(failures.map(({ key }) => key));
   try {
-    const record = mergeTestRecords({ ...EMPTY_TEST_RECORD, nodes, failures }, test.elsewhere);
+    const record = mergeTestRecords({ ...EMPTY_TEST_RECORD, nodes, failures }, elsewhere);
     const isNeeded = record.failures.length + record.passed.length + undeleted.size > 0;
     await writeTestRecord(await readyApi(connections, 0), isNeeded ? record : undefined);
   } catch (error) {
@@ -279,20 +250,4 @@ export async function discardTestRecord(run: Run, api: ApiClient): Promise<void>
   await deleteTestObjects(api).catch(unlessRejected);
   await writeTestRecord(api, undefined);
   for (const text of new Set(record.failures.map((each) => each.text))) run.warn(`this failure is accepted: ${text}`);
-}
-
-/**
- * Rejects a change that has failed its test before and still fails, so that a pipeline's retries do not spread it to more nodes.
- * @throws BootstrapError `failed`
- */
-export async function rejectStillFailingChange(test: TestSession, hint: string, options: ResumeOptions): Promise<void> {
-  const blocking = listBlockingFailures(test, options);
-  if (!blocking.length) return;
-
-  await endTestSession(test, test.baseline.failures);
-  const lines = [
-    'this change has not passed its test, so no further node gets it:',
-    ...new Set(blocking.map(({ text }) => text)),
-  ];
-  throw new BootstrapError('failed', lines.join('\n  '), { hint });
 }

@@ -1,8 +1,8 @@
 import type { Problem } from '../../health/causes/diagnose.ts';
 import type { RecordedFailure, TestRecord } from '../../health/checks/smoke-test-record.ts';
 import { describeCheck } from './await-verdict.ts';
-import type { TestSession } from './change-test.ts';
-import { parseNodeFromStepKey } from './smoke-test.ts';
+import { isCheckKeyForAnyNode, isKeyOfStep, nodeOfKey } from './check-key.ts';
+import type { Step } from './steps/steps.ts';
 import { type CheckOutcome, convertProblemToCheck, findNewFailures } from './verdict.ts';
 
 /** Decides what the test record of a failed or interrupted run means for this run. Everything here is pure. */
@@ -17,21 +17,11 @@ export interface RunStartFacts {
 }
 
 /**
- * The node that a check is about; '' for the control plane as a whole. A key is `NODE STEP`, `CODE,NODE,…` or `NODE is down`.
- * The last form is shortened to two words, so that it is parsed like the first.
- */
-const parseNodeFromCheckKey = (key: string): string =>
-  parseNodeFromStepKey(key.replace(/ is down$/, ' down')) ?? key.split(',')[1] ?? '';
-
-export const isCheckKeyForAnyNode = (key: string, nodes: readonly string[]): boolean =>
-  nodes.some((node) => node.toLowerCase() === parseNodeFromCheckKey(key).toLowerCase());
-
-/**
  * The part of a record that is about these nodes.
  * @param isSelected gets '' for the control plane as a whole
  */
 export function filterRecordByNode(record: TestRecord, isSelected: (node: string) => boolean): TestRecord {
-  const hasKey = (key: string) => isSelected(parseNodeFromCheckKey(key));
+  const hasKey = (key: string) => isSelected(nodeOfKey(key));
   return {
     ...record,
     nodes: record.nodes.filter(isSelected),
@@ -61,7 +51,10 @@ export function findFailuresSinceUnfinishedRun(
   return findNewFailures(problems, new Set(broken), scope).map(convertProblemToCheck);
 }
 
-/** Combines what works now with what an earlier run has left. */
+/**
+ * Combines what works now with what an earlier run has left. In the result, a step in `passed`, or a problem that is not in `broken`,
+ * counts as having worked before, so it can cause a rollback. A step that is only in `failures` can fail the run, but causes none.
+ */
 export function mergeBaselineWithEarlierRun(
   earlier: TestRecord,
   request: Omit<TestRecord, 'passed' | 'failures'> & RunStartFacts,
@@ -111,10 +104,10 @@ export interface ResumeOptions {
 
 /** The failures that this change has caused in earlier runs, except those that only result from an interruption. */
 export function listBlockingFailures(
-  { baseline, elsewhere, postponed }: Pick<TestSession, 'baseline' | 'elsewhere' | 'postponed'>,
+  { baseline, elsewhere, postponed }: { baseline: TestRecord; elsewhere: TestRecord; postponed: readonly Step[] },
   { isFinishing }: ResumeOptions,
 ): readonly RecordedFailure[] {
-  const isPostponed = (key: string) => postponed.some((step) => step === key.split(' ').at(-1));
+  const isPostponed = (key: string) => postponed.some((step) => isKeyOfStep(key, step));
   const isFromInterruption = (key: string) => baseline.passed.includes(key) && (isFinishing || isPostponed(key));
   return [...baseline.failures, ...elsewhere.failures].filter(
     ({ key, change }) => change === baseline.change && !isFromInterruption(key),

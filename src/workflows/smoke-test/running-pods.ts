@@ -4,6 +4,7 @@ import { readNode } from '../../health/state/node-objects.ts';
 import { isMirrorPod, isServing, PATHS, uidOf } from '../../kubernetes/api/objects.ts';
 import { mapConcurrent } from '../../util/concurrency.ts';
 import { listed, oneLine } from '../../util/text.ts';
+import { formatCheckKey, parseCheckKey } from './check-key.ts';
 import { failedOutcome } from './steps/steps.ts';
 import type { CheckOutcome } from './verdict.ts';
 
@@ -46,9 +47,8 @@ const SAMPLE_SIZE = 5;
 /** A failure must last this long, so it is read again: the pod may only have been deleted between the reads of pods and events. */
 const CONFIRMATION_SECONDS = 1;
 
-const KEY_PREFIX = 'stopped-pods,';
-
-export const isAboutStoppedPods = ({ key }: Pick<CheckOutcome, 'key'>): boolean => key.startsWith(KEY_PREFIX);
+export const isAboutStoppedPods = ({ key }: Pick<CheckOutcome, 'key'>): boolean =>
+  parseCheckKey(key).kind === 'stopped-pods';
 
 /**
  * @returns a failed check if the restart has stopped pods.
@@ -83,5 +83,6 @@ export async function findStoppedPods(
 
   const names = stopped.map(({ name }) => name);
   const text = `${node}: the restart has stopped running pods: ${listed(names, 10)} (${oneLine(first.evidence, 300)})`;
-  return [{ key: KEY_PREFIX + node, node, ...failedOutcome(text), seconds: CONFIRMATION_SECONDS }];
+  const key = formatCheckKey({ kind: 'stopped-pods', node });
+  return [{ key, node, ...failedOutcome(text), seconds: CONFIRMATION_SECONDS }];
 }

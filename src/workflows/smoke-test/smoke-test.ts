@@ -1,5 +1,4 @@
 import type { ApiClient } from '../../clients/api-client.ts';
-import type { NodeBaseline } from '../../health/checks/smoke-test-record.ts';
 import type { ManagedNode } from '../../health/connect/managed-node.ts';
 import { firstAnswer } from '../../health/connect/node-client.ts';
 import { probeEndpoint } from '../../health/endpoints/reach.ts';
@@ -14,6 +13,8 @@ import { scaled } from '../../util/timeouts.ts';
 import { checkResult, waitFor } from '../../util/wait.ts';
 import type { HealthInput } from '../status/observe-health.ts';
 import { awaitVerdicts, type CheckWithVerdict, isFailure, type VerdictOptions } from './await-verdict.ts';
+import { formatCheckKey } from './check-key.ts';
+import type { Baseline, TestInputs, TestProgress } from './session.ts';
 import { testDaemonSetAdmission, testWebhooks } from './steps/admission.ts';
 import { NODE_NETWORK_STEPS, testNodeNetwork } from './steps/network.ts';
 import { deleteTestObjects, type TestPodImage } from './steps/objects.ts';
@@ -33,24 +34,16 @@ import {
   WORKLOAD_STEPS,
   type WorkloadTestInput,
 } from './steps/workload.ts';
-import { type ExistingToken, testExistingToken, testTokenVolume } from './tokens.ts';
+import { testExistingToken, testTokenVolume } from './tokens.ts';
 import type { CheckOutcome } from './verdict.ts';
 
 export type ClusterUnderTest = Pick<HealthInput, 'space' | 'loaded' | 'rendered' | 'connections'>;
 
-/** What the smoke tests of one run share. */
-export interface SmokeTestContext extends ClusterUnderTest {
-  /** The image of the test pod. */
-  readonly program: TestPodImage;
-  /** What the first test on each node has observed, by node name. Later tests compare with it. */
-  readonly firstSights: Map<string, NodeBaseline>;
-  /** The names of tests whose objects may exist. */
-  readonly undeleted: Set<string>;
-  /** The UIDs of their pods. */
-  readonly testPods: Set<string>;
-  /** The nodes with a new kube-proxy or flannel. Connections to them must work, unless they failed before. */
-  readonly requiredPeers: Set<string>;
-  readonly existingToken: ExistingToken;
+/** The part of a `TestSession` that the steps use. It exists before the baseline is measured. */
+export interface SmokeTestContext {
+  readonly inputs: TestInputs;
+  readonly baseline: Pick<Baseline, 'firstSights' | 'existingToken'>;
+  readonly progress: Pick<TestProgress, 'undeleted' | 'testPods' | 'requiredPeers'>;
 }
 
 export const findMachine = ({ controlPlane, workers }: Connections, node: string): ManagedNode | undefined =>
@@ -65,10 +58,11 @@ export const openNodeApiClient = (state: ClusterState, node: string): Promise<Ap
 
 /** A result that names a control-plane component is blamed on that component, so its check has no `node`. */
 const convertResultsToChecks = (node: string, results: readonly StepResult[]): readonly CheckOutcome[] =>
-  results.map((result) => ({ ...result, key: `${node} ${result.step}`, node: result.component ? undefined : node }));
-
-/** The node of a step's key; undefined for other checks. */
-export const parseNodeFromStepKey = (key: string): string | undefined => /^([\w.-]+) [a-z-]+$/.exec(key)?.[1];
+  results.map((result) => ({
+    ...result,
+    key: formatCheckKey({ kind: 'step', node, step: result.step }),
+    node: result.component ? undefined : node,
+  }));
 
 async function buildWorkloadTestInput(
   tester: SmokeTestContext,
@@ -76,7 +70,8 @@ async function buildWorkloadTestInput(
   name: string,
   state: ClusterState,
 ): Promise<WorkloadTestInput> {
-  const { connections, loaded, program: image, firstSights: nodeBaselines, undeleted, testPods } = tester;
+  const { connections, loaded, image } = tester.inputs;
+  const { undeleted, testPods, requiredPeers } = tester.progress;
   const { nodeClients, signal } = connections;
   const others = [...nodeClients.values()].filter(({ node }) => node !== machine.name);
   const otherApis = await Promise.all(others.map((client) => client.api().catch(unlessRejected)));
@@ -91,14 +86,14 @@ async function buildWorkloadTestInput(
     signal,
     program: image,
     testPods,
-    requiredPeers: tester.requiredPeers,
+    requiredPeers,
     otherApis: otherApis.filter((api) => api !== undefined),
     // `identity` is the API server's address, or the fallback name `kubernetes` if its manifest has no address.
     apiServer:
       localServer && localServer.identity !== 'kubernetes'
         ? { host: localServer.identity, port: localServer.port }
         : undefined,
-    first: getOrCreate(nodeBaselines, machine.name, () => ({})),
+    first: getOrCreate(tester.baseline.firstSights, machine.name, () => ({})),
     onCreate: () => undeleted.add(name),
   };
 }
@@ -115,7 +110,7 @@ async function testApiServer(input: WorkloadTestInput, tester: SmokeTestContext)
   const [admission, volume, token] = await Promise.all([
     testAdmission(input),
     testTokenVolume(input),
-    testExistingToken(input, tester.existingToken),
+    testExistingToken(input, tester.baseline.existingToken),
   ]);
   return [
     ...admission,
@@ -150,7 +145,7 @@ async function runStage(
   tester: SmokeTestContext,
   { steps, test }: Stage,
   { node, machine, name }: StageTarget,
-  state = newClusterState(tester.connections),
+  state = newClusterState(tester.inputs.connections),
 ): Promise<readonly CheckOutcome[]> {
   const stopAtFirstStep = (outcome: TestOutcome) =>
     convertResultsToChecks(node, buildResultsStuckAtStep(steps, steps[0] as Step, outcome));
@@ -181,11 +176,11 @@ export function runChecksWithoutPod(
   verdictOptions: VerdictOptions,
   nodes: readonly string[],
 ): Promise<readonly CheckWithVerdict[]> {
-  const { connections } = tester;
+  const { connections } = tester.inputs;
   // Nodes with a final result are not tested again while others are repeated.
   const settled = new Map<string, readonly CheckOutcome[]>();
   const checkNode = async (node: string, state: ClusterState) => {
-    const target = { node, machine: await readMachineWithInstalledFiles(tester, node), name: '' };
+    const target = { node, machine: await readMachineWithInstalledFiles(tester.inputs, node), name: '' };
     const stages = connections.nodeClients.has(node) ? [API_SERVER_STAGE, NETWORK_STAGE] : [NETWORK_STAGE];
     const checks = (await Promise.all(stages.map((stage) => runStage(tester, stage, target, state)))).flat();
     if (checks.every((check) => check.state === 'passed' || check.state === 'blocked')) settled.set(node, checks);
@@ -200,11 +195,7 @@ export function runChecksWithoutPod(
 }
 
 /** Switches from `pause` to the image of CoreDNS if the change has repaired CoreDNS. */
-async function chooseTestImageAgain({
-  program: image,
-  connections,
-  loaded: { cluster },
-}: SmokeTestContext): Promise<TestPodImage> {
+async function chooseTestImageAgain({ image, connections, loaded: { cluster } }: TestInputs): Promise<TestPodImage> {
   if (image.kind === 'coredns' || cluster.dns.disabled) return image;
   const api = await readyApi(connections, 0).catch(unlessRejected);
   return api ? chooseTestImage(api, cluster) : image;
@@ -214,10 +205,7 @@ async function chooseTestImageAgain({
 export const READ_RETRY_TIMEOUT_SECONDS = scaled(10);
 
 /** The machine with its installed files, or why it cannot be read. */
-async function readMachineWithInstalledFiles(
-  { connections }: SmokeTestContext,
-  node: string,
-): Promise<ManagedNode | string> {
+async function readMachineWithInstalledFiles({ connections }: TestInputs, node: string): Promise<ManagedNode | string> {
   const machine = findMachine(connections, node);
   if (!machine) return 'this run is not connected to the node';
 
@@ -240,15 +228,15 @@ export async function runSmokeTest(
   node: string,
 ): Promise<readonly CheckWithVerdict[]> {
   const name = generateTestName();
-  const machine = await readMachineWithInstalledFiles(tester, node);
-  const image = await chooseTestImageAgain(tester);
-  const admission = tester.connections.nodeClients.has(node) ? API_SERVER_STAGE : ADMISSION_STAGE;
+  const machine = await readMachineWithInstalledFiles(tester.inputs, node);
+  const image = await chooseTestImageAgain(tester.inputs);
+  const admission = tester.inputs.connections.nodeClients.has(node) ? API_SERVER_STAGE : ADMISSION_STAGE;
 
   const checks: CheckWithVerdict[] = [];
   try {
     // The order matters: the network stage connects from the pod that the workload stage has started.
     for (const stage of [admission, WORKLOAD_STAGE, NETWORK_STAGE]) {
-      const read = () => runStage({ ...tester, program: image }, stage, { node, machine, name });
+      const read = () => runStage({ ...tester, inputs: { ...tester.inputs, image } }, stage, { node, machine, name });
       checks.push(...(await awaitVerdicts(verdictOptions, read)));
       if (checks.some(({ verdict }) => verdict === 'roll-back')) break;
     }
@@ -258,7 +246,7 @@ export async function runSmokeTest(
 
   if (!checks.some(isFailure)) return checks;
 
-  const machineOrError = await readMachineWithInstalledFiles(tester, node);
+  const machineOrError = await readMachineWithInstalledFiles(tester.inputs, node);
   if (typeof machineOrError !== 'string') return checks;
   // The machine can no longer be read. No setting explains that, so its checks count as blocked instead of failed.
   return awaitVerdicts(verdictOptions, async () =>
@@ -267,8 +255,9 @@ export async function runSmokeTest(
 }
 
 /** Deletes the objects of a test. It uses no health check, so it also works after an interruption. Never throws. */
-export async function cleanUpTestObjects({ connections, undeleted }: SmokeTestContext, name: string): Promise<void> {
-  const { nodeClients, apiThroughWorker } = connections;
+export async function cleanUpTestObjects({ inputs, progress }: SmokeTestContext, name: string): Promise<void> {
+  const { nodeClients, apiThroughWorker } = inputs.connections;
+  const { undeleted } = progress;
   const servers = nodeClients.size ? [...nodeClients.values()] : [{ api: apiThroughWorker }];
   if (!undeleted.has(name)) return;
   await firstAnswer(servers, (api) => deleteTestObjects(api, name)).then(() => undeleted.delete(name), unlessRejected);
@@ -289,7 +278,7 @@ export async function testEndpoint({
   }));
   const thisMachine = { name: undefined, forward: async (host: string, port: number) => ({ host, port }) };
 
-  const check = { key: 'endpoint', step: 'endpoint', node: undefined } as const;
+  const check = { key: formatCheckKey({ kind: 'endpoint' }), step: 'endpoint', node: undefined } as const;
   let error = '';
   // one node first, and all other machines only if it fails
   for (const machines of [nodes.slice(0, 1), [...nodes.slice(1), thisMachine]]) {

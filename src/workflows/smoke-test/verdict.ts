@@ -1,13 +1,14 @@
 import { diagnose, type Problem, withSubject } from '../../health/causes/diagnose.ts';
 import { listed } from '../../util/text.ts';
 import { scaled } from '../../util/timeouts.ts';
+import { formatCheckKey } from './check-key.ts';
 import { blockedOutcome, type Step, type TestOutcome } from './steps/steps.ts';
 
 /** Decides whether a change is rolled back. Everything here is pure. */
 
 /** The result of a step of the smoke test, or a problem of one of our own components. */
 export interface CheckOutcome extends TestOutcome {
-  /** Identifies the check before and after the change, and in later runs. */
+  /** A `CheckKey` as text. */
   readonly key: string;
   /** Undefined for the problem of a component. */
   readonly step?: Step;
@@ -19,7 +20,7 @@ export interface CheckOutcome extends TestOutcome {
   readonly cause?: Problem['cause'];
 }
 
-/** What is known about a check when it is judged. */
+/** What is known about a check when it is judged. `verdict-options.ts` derives it from the baseline and the progress of a run. */
 export interface CheckFacts {
   readonly state: CheckOutcome['state'];
   /** It has stayed in this state for longer than its time limit. */
@@ -67,7 +68,8 @@ export const isInChangeScope = ({ nodes, hasControlPlane }: ChangeScope, node: s
 /** Pressure is only a warning, but counts here because such a node accepts no pods. */
 const isSevereProblem = ({ severity, cause }: Problem): boolean => severity === 'error' || cause === 'node-pressure';
 
-const buildNodeDownKey = ({ node }: Problem): string => `${node?.toLowerCase()} is down`;
+const buildNodeDownKey = ({ node = '' }: Problem): string =>
+  formatCheckKey({ kind: 'node-down', node: node.toLowerCase() });
 
 const isNodeDownProblem = ({ severity, code, component, node }: Problem): boolean =>
   severity === 'error' && node !== undefined && (component === 'kubelet' || NODE_DOWN_CODES.includes(code));

@@ -57,9 +57,10 @@ test.each([
       connections: { nodeClients: new Map(), workers: [{}], apiThroughWorker: anyApi },
     } as never;
   };
-  const change = { ...createChangeProgress(), hasRolledBack: true };
+  const change = createChangeProgress();
+  change.rollback.onRollback();
   await (await rememberRolledBackChange(await inputFor(specOf(3))))?.run?.({ change } as never);
-  await change.rememberRollback?.();
+  await change.rollback.remember();
   expect(await isChangeCorrected(await inputFor(spec), [rolledBackAt])).toBe(expected);
 });
 

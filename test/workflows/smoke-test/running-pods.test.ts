@@ -1,11 +1,9 @@
 import { expect, test } from 'vitest';
 import { type ApiClient, buildApi } from '../../../src/clients/api-client.ts';
-import {
-  recordRunningPods,
-  type TestSession,
-  testEarlierNodes,
-} from '../../../src/workflows/smoke-test/change-test.ts';
+import { testEarlierNodes } from '../../../src/workflows/smoke-test/change-test.ts';
+import { recordRunningPods } from '../../../src/workflows/smoke-test/component-checks.ts';
 import { findStoppedPods, readRunningPods } from '../../../src/workflows/smoke-test/running-pods.ts';
+import type { TestSession } from '../../../src/workflows/smoke-test/session.ts';
 
 test.each([
   ['counts if the node had no pressure before', 'False', 1],
@@ -29,17 +27,17 @@ test('an eviction on a node that has just passed keeps the next node from being 
     return { status: 200, text: '', body } as never;
   });
   const session = {
-    run: { signal: new AbortController().signal },
-    connections: {
-      nodeClients: new Map(),
-      controlPlane: [],
-      workers: [{ name: 'w3', nodeName: 'w3' }],
-      apiThroughWorker: async () => api,
+    inputs: {
+      run: { signal: new AbortController().signal },
+      connections: {
+        nodeClients: new Map(),
+        controlPlane: [],
+        workers: [{ name: 'w3', nodeName: 'w3' }],
+        apiThroughWorker: async () => api,
+      },
     },
-    baseline: { nodes: [], passed: [], broken: [], failures: [] },
-    changed: { nodes: new Set(['w2']) },
-    settling: new Map([['w2', Infinity]]),
-    runningPods: new Map(),
+    baseline: { record: { nodes: [], passed: [], broken: [], failures: [] } },
+    progress: { changed: { nodes: new Set(['w2']) }, settling: new Map([['w2', Infinity]]), runningPods: new Map() },
   } as unknown as TestSession;
   await recordRunningPods(session, 'w2', ['evicted']);
   expect(await testEarlierNodes(session, 'w3')).toEqual([]);

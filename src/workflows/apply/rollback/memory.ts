@@ -77,16 +77,14 @@ export const rememberRolledBackChange: Task = (input) => {
   // the nodes date their records by their own clocks
   const aheadMs = Math.max(0, ...[...input.surveyed.values()].map(({ facts }) => facts.clock - Date.now()));
   return {
-    run: async ({ change }) => {
+    run: async ({ change: { rollback } }) => {
       if (!input.loaded.cluster.controlPlaneNodes.length) return;
 
-      change.rememberRollback = async () => {
-        if (!change.hasRolledBack) return;
-
+      rollback.rememberWith(async () => {
         // if a restart has stopped a node's pods, only different files on that node are a correction, so the overall record is removed
-        const record = change.failures.some(isAboutStoppedPods) ? undefined : await describeChange(input, aheadMs);
+        const record = rollback.failures.some(isAboutStoppedPods) ? undefined : await describeChange(input, aheadMs);
         await annotate(input, CHANGE_ANNOTATION, record);
-      };
+      });
     },
   };
 };

@@ -8,6 +8,9 @@ export const FAILED_TEST_HINT =
 const STOPPED_PODS_HINT =
   'correct cluster.yaml and run `bootstrap apply` again. If pods may stop, drain each node and update it with `bootstrap apply --node NAME --retry --skip-work-checks`';
 
+export const describeRegressions = (lines: readonly string[]): string =>
+  ['the change has broken what worked before:', ...lines].join('\n  ');
+
 export interface RollbackEnd {
   /** `kept`: the step that has failed could not be undone, and has reported why. `rejected`: the rollback would do harm. */
   readonly last: 'nothing' | 'kept' | 'rejected' | 'incomplete' | 'tested';

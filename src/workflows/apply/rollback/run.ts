@@ -2,19 +2,13 @@ import { objectName } from '../../../render/cluster/object.ts';
 import { BootstrapError, unlessRejected } from '../../../util/errors.ts';
 import { inOrderOf } from '../../../util/order.ts';
 import { type CheckWithVerdict, describeChecks } from '../../smoke-test/await-verdict.ts';
-import { endTestSession } from '../../smoke-test/baseline.ts';
-import {
-  describeRegressions,
-  retestAfterRollback,
-  type TestSession,
-  testCluster,
-} from '../../smoke-test/change-test.ts';
+import type { ApplyTests } from '../../smoke-test/begin-tests.ts';
 import { isAboutStoppedPods } from '../../smoke-test/running-pods.ts';
 import type { TaskContext } from '../context.ts';
 import type { NodeToUpdate, TaskInput } from '../input.ts';
 import { hasSettingsChange } from '../verify/test-plan.ts';
 import { decideRollback, type RollbackDecision, type RollbackFacts } from './decide.ts';
-import { describeRollbackEnd, type RollbackEnd } from './report.ts';
+import { describeRegressions, describeRollbackEnd, type RollbackEnd } from './report.ts';
 import { restoreSettingsConfigMaps } from './settings.ts';
 import { undoChanges } from './undo.ts';
 
@@ -29,6 +23,9 @@ function listChangedNodes({ changing }: TaskInput, { results }: TaskContext): re
 /**
  * After any failure of a run: rolls back what the tests blame, tests again, and records what still fails. An interrupted run keeps its
  * record, so that the next one finishes the tests.
+ *
+ * A node or workload that has failed in its own step was already handled by that step. `decideRollback` chooses among the others that
+ * this run has changed. A revision that an earlier run has confirmed is never rolled back.
  * @throws BootstrapError that replaces `error`, if a test has failed
  */
 export async function handleApplyFailure(input: TaskInput, context: TaskContext, error: unknown): Promise<void> {
@@ -36,8 +33,8 @@ export async function handleApplyFailure(input: TaskInput, context: TaskContext,
   try {
     await rollBackIfBlamed(input, context, error);
   } finally {
-    await change.rememberRollback?.();
-    for (const { own, isTested } of change.workloads.values())
+    await change.rollback.remember();
+    for (const { own, isTested } of change.rollback.workloads.values())
       if (own.kind === 'DaemonSet' && !isTested && results.objects.includes(objectName(own)))
         run.warn(
           `the rollout of ${own.workload} is paused, and not fully tested`,
@@ -48,36 +45,40 @@ export async function handleApplyFailure(input: TaskInput, context: TaskContext,
 
 async function rollBackIfBlamed(input: TaskInput, context: TaskContext, error: unknown): Promise<void> {
   const { run, change, signal } = context;
-  const { test, failures } = change;
+  const { test, rollback } = change;
   if (!test || signal.aborted || !(error instanceof BootstrapError)) return;
-  if (!failures.length && error.code !== 'failed' && error.code !== 'refused') return;
 
   const lines = [error.message];
-  const hasChanged = listChangedNodes(input, context).length > 0 || change.workloads.size > 0;
-  if (!failures.length && hasChanged) {
-    // the earlier nodes may be the cause of the error
-    failures.push(...(await run.step('testing the changed nodes', () => testCluster(test, 'midway'))));
-    if (failures.length) lines.push(await describeRegressions(test, failures));
+  if (!rollback.failures.length) {
+    // no test has failed, but the nodes that were changed earlier may have caused such an error
+    if (error.code !== 'failed' && error.code !== 'refused') return;
+
+    const hasChanged = listChangedNodes(input, context).length > 0 || rollback.workloads.size > 0;
+    const failures = hasChanged ? await run.step('testing the changed nodes', () => test.testCluster('midway')) : [];
+    if (!failures.length) return endWithoutRollback(test, hasChanged);
+
+    rollback.onTestFailed(failures);
+    lines.push(describeRegressions(await test.explain(failures)));
   }
 
-  // keep the test session open if the change is half applied: the run that finishes it needs the session for the postponed test steps
-  const isHalfApplied = hasChanged || test.baseline.failures.some(({ key }) => test.baseline.passed.includes(key));
-  if (!failures.length && test.postponed.length && isHalfApplied) return;
-  if (!failures.length) return endTestSession(test, test.baseline.failures);
-
   const result = await rollBackAndRetest(input, context, test);
-  const older = test.baseline.failures.filter(({ key }) => !failures.some((each) => each.key === key));
-  await endTestSession(test, [...older, ...result.remaining]);
+  await test.stop(result.remaining, rollback.failures);
 
   const hint = result.hint ?? error.hint ?? FIX_CONFIG_HINT;
   throw new BootstrapError('failed', [...lines, ...result.lines].join('\n'), { hint, cause: error });
 }
 
+/** A change that is half applied keeps its record: the run that finishes it needs the baseline for the postponed steps. */
+async function endWithoutRollback(test: ApplyTests, hasChanged: boolean): Promise<void> {
+  const isHalfApplied = hasChanged || test.hasFailureFromInterruption();
+  if (!test.postponed.length || !isHalfApplied) await test.abandon();
+}
+
 /** Repeats the failed checks. If they pass, tests the nodes that keep the change, because the last test stopped at its first failure. */
-async function testAgain(test: TestSession, failures: readonly CheckWithVerdict[], keepsChange: boolean) {
-  const remaining = await retestAfterRollback(test, failures);
+async function testAgain(test: ApplyTests, failures: readonly CheckWithVerdict[], keepsChange: boolean) {
+  const remaining = await test.retestAfterRollback(failures);
   if (remaining.length || !keepsChange) return remaining;
-  return testCluster(test, 'midway');
+  return test.testCluster('midway');
 }
 
 /** How far a rollback has come. Each step updates it. */
@@ -94,12 +95,12 @@ interface RollbackProgress {
 }
 
 /** Takes the steps of `decideRollback`. */
-async function rollBackAndRetest(input: TaskInput, context: TaskContext, test: TestSession) {
-  const { change } = context;
-  const { workloads, failedSteps } = change;
+async function rollBackAndRetest(input: TaskInput, context: TaskContext, test: ApplyTests) {
+  const { rollback } = context.change;
+  const { workloads, failedSteps } = rollback;
   const progress: RollbackProgress = {
     lines: [],
-    failures: change.failures,
+    failures: rollback.failures,
     nodes: listChangedNodes(input, context),
     last: 'nothing',
     sinceTest: failedSteps.size ? 'rolled-back' : 'nothing',
@@ -120,26 +121,26 @@ async function rollBackAndRetest(input: TaskInput, context: TaskContext, test: T
 
   const tested = [...workloads.values()].filter(({ isTested }) => isTested);
   const kept = [...nodes.map(({ node }) => node.name), ...tested.map(({ own }) => own.workload)];
-  const hasStoppedPods = change.failures.some(isAboutStoppedPods);
+  const hasStoppedPods = rollback.failures.some(isAboutStoppedPods);
   const end = describeRollbackEnd({ last, remaining: failures, kept, hasStoppedPods });
   return { ...end, lines: [...lines, ...end.lines], remaining: failures };
 }
 
-function decideNextStep({ change }: TaskContext, test: TestSession, progress: RollbackProgress): RollbackDecision {
+function decideNextStep({ change }: TaskContext, test: ApplyTests, progress: RollbackProgress): RollbackDecision {
   const { failures, sinceTest, mustWiden, nodes } = progress;
   return decideRollback({
     failures,
     sinceTest,
     mustWiden,
     postponed: test.postponed,
-    hasWorkloads: change.workloads.size > 0,
+    hasWorkloads: change.rollback.workloads.size > 0,
     nodes: nodes.map(({ node: { name, node } }) => ({ name, isWorker: node.role === 'worker', group: node.group })),
   });
 }
 
-async function takeTestStep({ run, change }: TaskContext, test: TestSession, progress: RollbackProgress) {
+async function takeTestStep({ run, change }: TaskContext, test: ApplyTests, progress: RollbackProgress) {
   const known = progress.failures;
-  const keepsChange = progress.nodes.length + change.workloads.size > 0;
+  const keepsChange = progress.nodes.length + change.rollback.workloads.size > 0;
   const failures = await run.step('testing again', () => testAgain(test, known, keepsChange));
 
   const added = failures.filter(
@@ -157,11 +158,11 @@ async function takeRollbackStep(
   decision: Extract<RollbackDecision, { kind: 'roll-back' }>,
   progress: RollbackProgress,
 ) {
-  const { change } = context;
+  const { rollback } = context.change;
   const chosen = progress.nodes.filter(({ node }) => decision.nodes.includes(node.name));
-  const isEverything = chosen.length === progress.nodes.length && (decision.workloads || !change.workloads.size);
+  const isEverything = chosen.length === progress.nodes.length && (decision.workloads || !rollback.workloads.size);
 
-  change.hasRolledBack = true;
+  rollback.onRollback();
   const [why = ''] = describeChecks(progress.failures);
   const result = await undoChanges(input, context, { ...decision, nodes: chosen }, why);
   progress.lines.push(...result.lines);

@@ -24,6 +24,6 @@ export async function restoreSettingsConfigMaps(
   input: TaskInput,
   { run, results, change }: TaskContext,
 ): Promise<void> {
-  const objects = change.previousSettings?.filter((each) => results.objects.includes(objectName(each))) ?? [];
+  const objects = change.rollback.previousSettings.filter((each) => results.objects.includes(objectName(each)));
   if (objects.length) await applyAndReportObjects(run, await openApiWithObjectLock(input), { objects, nodes: [] });
 }

@@ -32,7 +32,7 @@ export async function undoChanges(
   chosen: { readonly nodes: readonly NodeToUpdate[]; readonly workloads: boolean },
   why: string,
 ): Promise<RollbackSummary> {
-  const listWorkloads = () => (chosen.workloads ? [...context.change.workloads.values()] : []);
+  const listWorkloads = () => (chosen.workloads ? [...context.change.rollback.workloads.values()] : []);
   const revertWorkloads = () => rollBackWorkloads(input, context, listWorkloads());
 
   let workloadLines: readonly string[] | undefined;

@@ -12,7 +12,7 @@ import { processChanges } from '../../../rollout/plan/has-changes.ts';
 import type { Plan } from '../../../rollout/plan/types.ts';
 import { below, isMap, jsonText, sameJson, textAt } from '../../../util/json.ts';
 import { sha256 } from '../../../util/sha256.ts';
-import type { NodeChange } from '../../smoke-test/change-test.ts';
+import type { NodeChange } from '../../smoke-test/session.ts';
 import type { Step } from '../../smoke-test/steps/steps.ts';
 import type { ChangeProgress } from '../change.ts';
 import type { NodeToUpdate, TaskInput } from '../input.ts';

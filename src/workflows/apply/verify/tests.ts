@@ -10,24 +10,9 @@ import { BootstrapError, unlessRejected } from '../../../util/errors.ts';
 import { listed } from '../../../util/text.ts';
 import { scaled } from '../../../util/timeouts.ts';
 import { describeChecks } from '../../smoke-test/await-verdict.ts';
-import {
-  type BaselineRequest,
-  beginTestSession,
-  buildUntestedChangeError,
-  discardTestRecord,
-  endTestSession,
-  rejectStillFailingChange,
-} from '../../smoke-test/baseline.ts';
+import { type BaselineRequest, buildUntestedChangeError, discardTestRecord } from '../../smoke-test/baseline.ts';
+import { beginTests } from '../../smoke-test/begin-tests.ts';
 import { listCanaryCandidates } from '../../smoke-test/canaries.ts';
-import {
-  describeRegressions,
-  explainFailures,
-  failIfTestUnfinished,
-  recordRunningPods,
-  testCluster,
-  testEarlierNodes,
-  testNode,
-} from '../../smoke-test/change-test.ts';
 import { findMachine } from '../../smoke-test/smoke-test.ts';
 import type { ChangeProgress } from '../change.ts';
 import type { TaskContext } from '../context.ts';
@@ -35,7 +20,7 @@ import { isRestored } from '../finish/restored-network.ts';
 import type { TaskInput } from '../input.ts';
 import { isKubeletOrRuntimeMissing } from '../prepare/package-changes.ts';
 import { readKnownAndNewProblems, runQuickHealthCheck } from '../repair/problems.ts';
-import { FAILED_TEST_HINT } from '../rollback/report.ts';
+import { describeRegressions, FAILED_TEST_HINT } from '../rollback/report.ts';
 import { readSettingsConfigMaps } from '../rollback/settings.ts';
 import { alwaysRun, type Task } from '../task.ts';
 import {
@@ -49,52 +34,49 @@ import {
   undoesRecentChange,
 } from './test-plan.ts';
 
-/** Tests each of these nodes before its change is confirmed. */
+/** Tests each of these nodes before its change is confirmed. If `test` returns a failure, the step of the node rolls it back. */
 export function createNodeTests(change: ChangeProgress, nodes: readonly PlannedTest[]): NodeTests {
+  const { rollback } = change;
   const byName = new Map(nodes.map((each) => [each.machine.name, each]));
   return {
-    isCanary: (name) => byName.has(name) && change.test?.baseline.nodes.includes(name) === true,
+    isCanary: (name) => byName.has(name) && change.test?.listCanaries().includes(name) === true,
     checkEarlierNodes: async (next) => {
-      const { test: session } = change;
-      if (!session || !byName.has(next)) return;
-      const failures = await testEarlierNodes(session, next);
+      const { test } = change;
+      if (!test || !byName.has(next)) return;
+      const failures = await test.testEarlierNodes(next);
       if (!failures.length) return;
 
       // workers that are updated in parallel find the same failure, so only the first one describes it
-      const lines = change.failures.length ? [] : [await describeRegressions(session, failures)];
-      change.failures.push(...failures);
+      const lines = rollback.failures.length ? [] : [describeRegressions(await test.explain(failures))];
+      rollback.onTestFailed(failures);
       throw new BootstrapError('failed', [...lines, `${next} was not changed`].join('\n'));
     },
 
     recordPods: async (name) => {
-      const { test: session } = change;
+      const { test } = change;
       const node = byName.get(name);
-      if (!session || !node) return;
+      if (!test || !node) return;
 
       // the plan has announced that the node is too small, so the test pod need not fit either
-      if (change.overfullNodes.has(name))
-        session.firstSights.set(name, { ...session.firstSights.get(name), allocatable: {} });
-      await recordRunningPods(session, name, listUnannouncedStops(node, change));
+      if (change.overfullNodes.has(name)) test.acceptOverfullNode(name);
+      await test.recordRunningPods(name, listUnannouncedStops(node, change));
     },
 
     test: async (name) => {
-      const { test: session } = change;
+      const { test } = change;
       const node = byName.get(name);
-      if (!session || !node) return [];
-      const failures = await testNode(session, node);
+      if (!test || !node) return [];
+      const failures = await test.testNode(node, 'midway');
       if (!failures.length) return [];
 
-      change.failures.push(...failures);
-      // `onRolledBack` changes this to `undone`
-      change.failedSteps.set(name, 'kept');
-      const lines = await explainFailures(session, failures);
+      rollback.onNodeFailed(name, failures);
+      const lines = await test.explain(failures);
       return lines.map((line) => ({ code: 'not-working', text: line.replace(`${name}: `, '') }));
     },
 
     onRolledBack: (name) => {
-      change.hasRolledBack = true;
-      change.test?.runningPods.delete(name);
-      if (change.failedSteps.has(name)) change.failedSteps.set(name, 'undone');
+      rollback.onNodeRolledBack(name);
+      change.test?.forgetRunningPods(name);
     },
   };
 }
@@ -102,7 +84,7 @@ export function createNodeTests(change: ChangeProgress, nodes: readonly PlannedT
 async function runBaselineTest(
   input: TaskInput,
   { run, times, change }: TaskContext,
-  request: Pick<BaselineRequest, 'candidates' | 'changing' | 'postponed'>,
+  request: Pick<BaselineRequest, 'candidates' | 'changing' | 'postponed' | 'undoesRecentChange'>,
 ) {
   // the health is read again after a repair or an update: a problem that this run has fixed must not excuse a later failure
   const hasActed = change.repairs.results.size > 0 || change.revisions.size > 0;
@@ -110,7 +92,7 @@ async function runBaselineTest(
   // etcd rejects writes while it is over its quota, so the smoke test cannot run
   if (problems.some(({ cause }) => cause === 'quota-exceeded')) return undefined;
 
-  return beginTestSession(run, {
+  return beginTests(run, {
     ...input,
     ...request,
     problems,
@@ -170,27 +152,24 @@ export const testBeforeChange: Task = async (input) => {
 
   const run = async (context: TaskContext) => {
     const { plan, change } = context;
-    const session = await runBaselineTest(input, context, {
+    const test = await runBaselineTest(input, context, {
       candidates,
       changing: planned.map(({ machine }) => machine.name),
       postponed: listPostponedTestSteps(input, plan, workloads),
+      undoesRecentChange: input.controlPlane?.nodes.some(
+        ({ facts, node, plan }) => !plan.recorded && undoesRecentChange(facts, node.digest),
+      ),
     });
-    if (!session && hasFailedBefore && !input.retry) throw buildUntestedChangeError();
-    if (!session) return;
+    if (!test && hasFailedBefore && !input.retry) throw buildUntestedChangeError();
+    if (!test) return;
 
     const isInterrupted = [...input.changing.map((each) => each.plan), ...workloads].some((each) => each.unfinished);
     const options = { isFinishing: isInterrupted || !input.changing.length };
     if (!input.retry)
-      await rejectStillFailingChange(session, 'correct cluster.yaml, or add --retry to continue anyway', options);
+      await test.rejectIfStillFailing('correct cluster.yaml, or add --retry to continue anyway', options);
 
-    // if a recent change is undone, running pods still have their tokens from before it, so the token just issued need not stay valid
-    const undoesChange = input.controlPlane?.nodes.some(
-      ({ facts, node, plan }) => !plan.recorded && undoesRecentChange(facts, node.digest),
-    );
-    if (undoesChange) session.existingToken.issued = undefined;
-
-    change.test = session;
-    change.previousSettings = await readSettingsConfigMaps(input, plan);
+    change.test = test;
+    change.rollback.saveSettings(await readSettingsConfigMaps(input, plan));
   };
 
   return {
@@ -214,37 +193,37 @@ async function repeatPendingSmokeTest(input: TaskInput, context: TaskContext) {
     return undefined;
   }
 
-  const session = await context.run.step('repeating the smoke test', () =>
+  const test = await context.run.step('repeating the smoke test', () =>
     runBaselineTest(input, context, { candidates: [], changing: [], postponed: [] }),
   );
   const hasEarlierResults = record.failures.length + record.passed.length > 0;
-  if (!session && hasEarlierResults) throw buildUntestedChangeError();
-  return session;
+  if (!test && hasEarlierResults) throw buildUntestedChangeError();
+  return test;
 }
 
 /**
  * Runs the smoke test after the last change.
- * @throws BootstrapError `failed`; the runner then rolls back
+ * @throws BootstrapError `failed`; the runner then rolls back if a check has the verdict `roll-back`
  */
 export const testAfterChange: Task = (input) => ({
   when: alwaysRun,
   run: async (context) => {
     const { run, change } = context;
-    const session = change.test ?? (await repeatPendingSmokeTest(input, context));
-    if (!session) return;
+    const test = change.test ?? (await repeatPendingSmokeTest(input, context));
+    if (!test) return;
 
-    const failures = await run.step('smoke test after the change', () => testCluster(session, 'end'));
+    const failures = await run.step('smoke test after the change', () => test.testCluster('end'));
     const broken = failures.filter(({ verdict }) => verdict === 'roll-back');
     if (broken.length) {
-      change.failures.push(...broken);
-      throw new BootstrapError('failed', await describeRegressions(session, broken));
+      change.rollback.onTestFailed(broken);
+      throw new BootstrapError('failed', describeRegressions(await test.explain(broken)));
     }
 
+    // no check blames the change, so no later error rolls it back
     change.test = undefined;
-    failIfTestUnfinished(failures);
-    await endTestSession(session, failures);
+    await test.finish(failures);
 
-    const untested = new Set(session.elsewhere.failures.map(({ text }) => `${text} (this run is not connected there)`));
+    const untested = new Set(test.failuresElsewhere.map(({ text }) => `${text} (this run is not connected there)`));
     if (!failures.length && !untested.size) return;
     const lines = ['this has failed since an earlier change:', ...describeChecks(failures), ...untested];
     throw new BootstrapError('failed', lines.join('\n  '), { hint: FAILED_TEST_HINT });

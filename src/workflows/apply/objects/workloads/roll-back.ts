@@ -49,19 +49,19 @@ export async function rollBackWorkloads(
   changes: readonly WorkloadChange[],
 ) {
   if (!changes.length) return [];
-  const { run, signal, change } = context;
+  const { run, signal } = context;
+  const { rollback } = context.change;
   const names = listed(changes.map(({ own }) => own.workload));
 
   try {
     const api = await openApiWithObjectLock(input);
-    change.hasRolledBack = true;
-    change.revertedDigests.push(...changes.map(({ digest }) => digest));
-    await annotateRecord(api, REVERTED_ANNOTATION, change.revertedDigests.join()).catch(unlessRejected);
+    rollback.onRollback(changes);
+    await annotateRecord(api, REVERTED_ANNOTATION, rollback.revertedDigests.join()).catch(unlessRejected);
 
     for (const each of changes) {
       await restoreObjects(api, each, signal);
       await writeRolloutAnnotation(api, each.own, undefined);
-      change.workloads.delete(each.own);
+      rollback.onWorkloadRolledBack(each.own);
       run.onEvent({ kind: 'object', object: objectName(each.own), what: 'rolled back' });
     }
 

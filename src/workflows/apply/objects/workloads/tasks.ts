@@ -6,7 +6,6 @@ import { listReadyNodes, type Rollout, readRollout, targetOf } from '../../../..
 import { rolloutOf } from '../../../../health/pods/workload-rollout.ts';
 import { nameOf } from '../../../../kubernetes/api/manifest.ts';
 import { isServing, nodeNameOf } from '../../../../kubernetes/api/objects.ts';
-import { objectName } from '../../../../render/cluster/object.ts';
 import { applyOne } from '../../../../rollout/objects/server-side-apply.ts';
 import type { PlanPart } from '../../../../rollout/plan/types.ts';
 import { BootstrapError } from '../../../../util/errors.ts';
@@ -14,7 +13,6 @@ import { groupByKey, listed } from '../../../../util/text.ts';
 import { scaled } from '../../../../util/timeouts.ts';
 import { checkResult, waitFor } from '../../../../util/wait.ts';
 import { type CheckWithVerdict, describeChecks } from '../../../smoke-test/await-verdict.ts';
-import { explainFailures, markNetworkChanged, testNetworkChange } from '../../../smoke-test/change-test.ts';
 import type { WorkloadChange } from '../../change.ts';
 import type { ApiTaskContext } from '../../context.ts';
 import type { ApiTaskInput } from '../../input.ts';
@@ -96,7 +94,7 @@ async function chooseCanaryAndRollbackTarget(
 ): Promise<WorkloadChange | undefined> {
   const { run, change } = context;
   const { own, digest, unfinished } = planned;
-  const testNodes = change.test?.baseline.nodes.map((node) => node.toLowerCase()) ?? [];
+  const testNodes = change.test?.listCanaries().map((node) => node.toLowerCase()) ?? [];
   const rollout = await awaitPodOnTestNode(api, context, own, unfinished ? [] : testNodes);
   if (!rollout) return undefined;
 
@@ -144,7 +142,7 @@ export const saveWorkloadsForRollback = defineApiTask(async (input) => {
         previous: change.previous,
       };
       if (record || each.unfinished) await writeRolloutAnnotation(api, own, record);
-      if (change) context.change.workloads.set(own, change);
+      if (change) context.change.rollback.saveWorkload(change);
     }
   };
 
@@ -160,7 +158,7 @@ async function rollBackAndFail(
   failures: readonly CheckWithVerdict[],
 ): Promise<never> {
   const { change } = context;
-  const evidence = change.test ? await explainFailures(change.test, failures) : describeChecks(failures);
+  const evidence = change.test ? await change.test.explain(failures) : describeChecks(failures);
 
   // failures of the smoke test have a `step`. The others come from the rollout, and list nodes that are cut off in `peers`
   const cutOffNodes = failures.filter(({ step }) => !step).flatMap(({ peers = [] }) => peers);
@@ -168,10 +166,7 @@ async function rollBackAndFail(
   const workingNodes = new Set([...workload.workingNodes].filter((node) => !cutOffNodes.includes(node)));
   const lines = await rollBackWorkloads(input, context, [{ ...workload, workingNodes }]);
   const hasFailedSmokeTest = failures.some(({ step }) => step);
-  if (hasFailedSmokeTest) {
-    change.failures.push(...failures);
-    change.failedSteps.set(objectName(workload.own), change.workloads.has(workload.own) ? 'kept' : 'undone');
-  }
+  if (hasFailedSmokeTest) change.rollback.onWorkloadFailed(workload.own, failures);
 
   const message = [`the change breaks ${workload.own.workload}:`, ...evidence.map((line) => `  ${line}`), ...lines];
   if (cutOffNodes.length)
@@ -194,10 +189,10 @@ async function testNetworkOn(
   if (!test) return [];
 
   // any node uses the new pod of CoreDNS, but only its own pod of a DaemonSet
-  const node = [...test.baseline.nodes, ...test.changing].find(
+  const node = [...test.listCanaries(), ...test.changing].find(
     (name) => own.kind === 'Deployment' || name.toLowerCase() === canary,
   );
-  if (node) return testNetworkChange(test, node);
+  if (node) return test.testNetworkChange(node);
 
   run.note(`not tested on ${canary}: its new pod of ${own.workload} runs, but the smoke test has not run there before`);
   return [];
@@ -241,7 +236,7 @@ async function testCanaryOrRollBack(
 /** The workers by node group, with the nodes of the smoke test first. Those that the cluster file does not list are one more group. */
 function groupWorkers(input: ApiTaskInput, { change }: ApiTaskContext, { workingNodes }: WorkloadChange) {
   const groups = new Map(input.loaded.cluster.workers.map(({ name, group }) => [name.toLowerCase(), group ?? '']));
-  const testNodes = change.test?.baseline.nodes.map((node) => node.toLowerCase()) ?? [];
+  const testNodes = change.test?.listCanaries().map((node) => node.toLowerCase()) ?? [];
   const workers = [...new Set([...testNodes, ...workingNodes])].filter(
     (node) => workingNodes.has(node) && !isControlPlaneNode(input, node),
   );
@@ -290,7 +285,7 @@ const createCanaryTestTask = (kind: OwnWorkload['kind']) =>
     const run = async (context: ApiTaskContext) => {
       for (const { own, needsRestart } of planned) {
         if (needsRestart) await restartPods(await openApiWithObjectLock(input), own, context.signal);
-        const workload = context.change.workloads.get(own);
+        const workload = context.change.rollback.workloads.get(own);
         if (workload) await testFirstPod(input, context, workload);
       }
     };
@@ -308,7 +303,7 @@ export const testNetworkPodsOnWorkers = defineApiTask(async (input) => {
 
   const run = async (context: ApiTaskContext) => {
     for (const { own } of planned) {
-      const workload = context.change.workloads.get(own);
+      const workload = context.change.rollback.workloads.get(own);
       if (workload?.passedNodes.size) await testWorkersAndRelease(input, context, workload);
     }
   };
@@ -323,7 +318,7 @@ export const finishRollouts = defineApiTask(async (input) => {
     const { run, readySeconds, change } = context;
     const api = await openApiWithObjectLock(input);
 
-    for (const workload of [...change.workloads.values()].filter(({ isTested }) => isTested)) {
+    for (const workload of [...change.rollback.workloads.values()].filter(({ isTested }) => isTested)) {
       const job = { ...workload, run, api, readySeconds };
       const untested = groupWorkers(input, context, workload)
         .flat()
@@ -331,7 +326,7 @@ export const finishRollouts = defineApiTask(async (input) => {
       const pending = (await awaitAllPods(job)) ?? (await awaitHeartbeats(job, untested));
       if (pending?.verdict === 'roll-back') await rollBackAndFail(input, context, workload, [pending]);
 
-      if (change.test) markNetworkChanged(change.test, await readUpdatedNodes(job));
+      if (change.test) change.test.markNetworkChanged(await readUpdatedNodes(job));
       if (pending) change.undelivered.push(pending.text);
       else await writeRolloutAnnotation(api, workload.own, undefined);
     }
