@@ -65,8 +65,7 @@ cni_places() { printf '%s ' /opt/cni/bin /usr/lib/cni /usr/libexec/cni "$cni_dir
 # WANTED: whether the settings suit a kubelet; flannel and most other pod networks install their plugins to /opt/cni/bin.
 is_suitable() {
   [ "${mirrors:-},$hosts" != yes,no ] && ! lacks_pause || return 1 # if registry
-  case $cri,$systemd_cgroup,$cni_dirs in "on,$1,"*/opt/cni/bin*) return 0 ;; esac
-  return 1
+  case $cri,$systemd_cgroup,$cni_dirs in "on,$1,"*/opt/cni/bin*) ;; *) return 1 ;; esac
 }
 
 # A pause image that the user has chosen is kept.
@@ -102,9 +101,11 @@ edit_settings() {
   # version 1 has other plugin names; Docker's file only contains disabled_plugins
   if ! grep -q '^ *version *=' "$new"; then
     ! grep -q '^ *\[plugins' "$new" || return 1
-    cp -p "$new" "$new.old"
-    { echo 'version = 2'; cat "$new.old"; } >"$new"
-    rm -f "$new.old"
+    # These releases reject an import with a higher version than this file (containerd#12891). Older ones would lose the settings of an
+    # import with a lower version. Version 4 has other names for tables such as [grpc].
+    format=2
+    ! "$containerd" --version | grep -q '[ v]2\.3\.[0-4]\b' || grep -q '^[^#=]*[.[]' "$new" || format=4
+    { echo "version = $format"; cat "$root$config"; } >"$new"
   fi
   plugin=io.containerd.cri.v1.runtime
   ! grep -q '^ *version *= *2' "$new" || plugin=io.containerd.grpc.v1.cri

@@ -18,6 +18,10 @@
   releases: [a7540a9a, 5d319f60]
   differences:
     - "dual-stack-rhel: user-data/*/30-user-data.conf line[{[Service],ExecStartPre=**/all/forwarding**,ExecStartPre=** all/forwarding **}]: added"
+- changelog: user-data has new scripts
+  releases: [5d319f60]
+  differences:
+    - "*: user-data/*/{install,machine}.sh bytes: * → *"
 
 # 0.6.0
 

@@ -69,6 +69,24 @@ test('containerd from Docker enables its CRI plugin, and a missing configuration
   }
 });
 
+test.each([
+  ['2.1.9', '', 2],
+  ['2.3.0', '#[grpc]\n#  address = "/run/a.sock"\n', 4],
+  ['2.3.4', 'root = "/data.1"\n', 4],
+  ['2.3.4', '[grpc]\ngid = 5\n', 2],
+  ['2.3.4', 'grpc.gid = 5\n', 2],
+  ['2.3.5', '', 2],
+  ['2.3.10', '', 2],
+])("for containerd %s, Docker's file with %j gets version %i, and restarts once", async (release, more, version) => {
+  box.write('/usr/bin/containerd', fakeContainerd('2.1.9').replaceAll('2.1.9', release), 0o755);
+  box.write(CONFIG, `disabled_plugins = ["cri"]\n${more}`);
+  await prepare();
+  await prepare();
+  expect(box.read(CONFIG)).toContain(`version = ${version}\ndisabled_plugins = []\n${more}`);
+  expect(box.read(CONFIG)).toContain(version === 2 ? 'grpc.v1.cri".containerd' : 'cri.v1.runtime".containerd');
+  expect(box.systemctl().filter((call) => call.startsWith('restart'))).toHaveLength(1);
+});
+
 test('a configuration with unknown syntax is left unchanged, and instructions are shown', async () => {
   box.write('/usr/bin/containerd', fakeContainerd('1.7.24'), 0o755);
   const old = 'disabled_plugins = ["cri"]\n[plugins.linux]\nshim_debug = true\n';
