@@ -1,3 +1,4 @@
+import type { CpuLayout } from '../kubernetes/kubelet/reserved-cpus.ts';
 import { type IndexEntry, readIndexLine } from '../node-files/revision-index.ts';
 import { recordsIn } from './node-script.ts';
 
@@ -19,6 +20,8 @@ export interface NodeFacts {
   readonly kubeletProcess?: KubeletProcess;
   /** The command line of the running kubelet. Only on a node without a revision. */
   readonly kubeletCommand?: readonly string[];
+  /** Left out if the kernel does not report them. */
+  readonly cpus?: CpuLayout & { readonly hasOneNumaNode: boolean };
   /** The file system of the revisions. */
   readonly disk: { readonly freeBytes: number; readonly writable: boolean };
   /** Directories with etcd data: the configured one, and those of older manifests. */
@@ -200,6 +203,7 @@ export function parseFacts(output: string): NodeFacts {
   const [hostname = '', nanoseconds = '', bootId = ''] = requiredRecord('node');
   const [active = '', enabled = ''] = requiredRecord('kubelet');
   const [freeBytes, writable] = requiredRecord('disk');
+  const [firstCore = '', firstNumaNode, numaNodes] = firstRecord('cpus') ?? [];
   // every word is followed by a tab, so an empty last field is not a word; other words may be empty
   const kubeletCommand = firstRecord('kubelet-command')?.filter((word, i, words) => word || i < words.length - 1);
 
@@ -222,6 +226,7 @@ export function parseFacts(output: string): NodeFacts {
     kubelet: { active, enabled },
     ...readKubeletProcess(firstRecord('kubelet-process')),
     ...(kubeletCommand?.length && { kubeletCommand }),
+    ...(firstNumaNode && { cpus: { firstCore, firstNumaNode, hasOneNumaNode: numaNodes === '0' } }),
     disk: { freeBytes: Number(freeBytes), writable: writable === 'yes' },
     etcdData: records('etcd-data').map(([place = '']) => place),
     ...(path && { shutOut: { path, owner, wanted } }),

@@ -30,7 +30,7 @@ const EVICTION_SIGNALS = { memory: 'memory.available', 'ephemeral-storage': 'nod
 const DEFAULT_MAX_PODS = 110;
 
 /** Reads a map from a flag, such as `cpu=1,memory=1Gi` or `memory.available<5%`, or else from the field of the configuration. */
-function readMap({ config, flag }: KubeletSettings, field: string, flagName: string): Json | undefined {
+export function readMap({ config, flag }: KubeletSettings, field: string, flagName: string): Json | undefined {
   const pairs = flag(flagName)
     ?.split(',')
     .map((pair) => pair.split(/[=<]/));
@@ -82,7 +82,11 @@ function computePodLimit({ config, flag }: KubeletSettings, cpuCapacity: number)
 }
 
 /** The amount that is not available to pods. A list of reserved CPUs replaces the reserved amounts of CPU. */
-function computeReserved(settings: KubeletSettings, resource: Exclude<Resource, 'pods'>, capacity: number): number {
+export function computeReserved(
+  settings: KubeletSettings,
+  resource: Exclude<Resource, 'pods'>,
+  capacity: number,
+): number {
   const reservations = [
     readMap(settings, 'kubeReserved', 'kube-reserved'),
     readMap(settings, 'systemReserved', 'system-reserved'),

@@ -1,6 +1,7 @@
 import { posix } from 'node:path';
 import { below, type JsonMap, sameJson } from '../../util/json.ts';
 import { parseGoBool } from '../values/go-values.ts';
+import type { KubeletSettings } from './allocatable.ts';
 
 /** The kubelet settings that the state of running pods depends on. They can only change on an empty node. Everything here is pure. */
 
@@ -10,6 +11,11 @@ export interface KubeletSetup {
   /** Undefined if the command line is unknown. */
   readonly kubeletFlags?: ReadonlyMap<string, readonly string[]> | undefined;
 }
+
+export const asSettings = ({ kubelet, kubeletFlags }: KubeletSetup): KubeletSettings => ({
+  config: kubelet,
+  flag: (name) => kubeletFlags?.get(name)?.at(-1),
+});
 
 export interface StateSetting {
   readonly field?: string;

@@ -1,5 +1,6 @@
 import { below, isList, type Json, type JsonMap, listAt, sameJson, textAt, textsAt } from '../../util/json.ts';
 import { listed, quote } from '../../util/text.ts';
+import { normalizeSysctl } from '../kubelet/admission.ts';
 import { EVICTION_DEFAULTS } from '../kubelet/allocatable.ts';
 import type { ValueProblem } from '../problem.ts';
 import { parseDuration } from '../values/duration.ts';
@@ -301,10 +302,8 @@ function sysctlProblem(item: Json | undefined): ValueProblem {
   if (!SYSCTL.test(name))
     return `${quote(name)} is not a sysctl name or prefix; write it like net.core.somaxconn or net.*`;
 
-  // if the first separator is a slash, slashes separate the parts, and dots belong to a part
-  const dotted = /^[^.]*\//.test(name) ? name.replaceAll('.', ' ').replaceAll('/', '.') : name;
   return (
-    !NAMESPACED.test(dotted.replace(/\*.*$/, '')) &&
+    !NAMESPACED.test(normalizeSysctl(name).replace(/\*.*$/, '')) &&
     `${quote(name)} applies to the whole machine, not to single pods; remove it`
   );
 }

@@ -3,6 +3,7 @@ import { keepsExiting } from '../../health/checks/work/kubelet.ts';
 import { kubeletSetupIn } from '../../health/pods/desired.ts';
 import { kubeletFlagsOf } from '../../kubernetes/kubelet/kubelet-unit.ts';
 import {
+  asSettings,
   CGROUP_SETTINGS,
   type KubeletSetup,
   listStateChanges,
@@ -11,6 +12,7 @@ import {
   readSetting,
   settingName,
 } from '../../kubernetes/kubelet/pod-state.ts';
+import { rejectsCpuState } from '../../kubernetes/kubelet/reserved-cpus.ts';
 import type { NodeFacts } from '../../machines/node-facts.ts';
 import type { NodeFiles } from '../../node-files/node-files.ts';
 import { type JsonMap, parseJson, textAt } from '../../util/json.ts';
@@ -25,7 +27,7 @@ export function stateFilesOf(fileSet: NodeFiles): readonly string[] {
 }
 
 interface KubeletNow {
-  readonly facts: Pick<NodeFacts, 'kubelet' | 'kubeletProcess' | 'kubeletCommand'>;
+  readonly facts: Pick<NodeFacts, 'kubelet' | 'kubeletProcess' | 'kubeletCommand' | 'cpus'>;
   /** The kubelet's configuration file. */
   readonly config: JsonMap | undefined;
   /** The flags in the kubelet's systemd drop-in. */
@@ -47,11 +49,15 @@ export function withStaleState(
 
   const currentSetup = { kubelet: config, kubeletFlags: kubeletFlagsOf(facts.kubeletCommand ?? []) ?? flags };
   const desiredSetup = kubeletSetupIn(fileSet);
-  const recordedPolicy = (file: string) => {
-    const text = contents.get(inRootDir(desiredSetup, file))?.toString() ?? '';
-    return textAt(parseJson(text), 'policyName');
-  };
-  const changed = listStateChanges(currentSetup, desiredSetup, recordedPolicy);
+  const readState = (file: string) => parseJson(contents.get(inRootDir(desiredSetup, file))?.toString() ?? '');
+  const changed = [...listStateChanges(currentSetup, desiredSetup, (file) => textAt(readState(file), 'policyName'))];
+  const names = changed.map(settingName);
+
+  const [cpuManager] = MANAGERS;
+  if (rejectsCpuState(asSettings(currentSetup), asSettings(desiredSetup), readState(cpuManager.file), facts.cpus)) {
+    changed.push(cpuManager);
+    names.push('number of reserved CPUs');
+  }
   if (!changed.length) return plan;
 
   const files = MANAGERS.filter((each) => changed.includes(each)).map(({ file }) => inRootDir(desiredSetup, file));
@@ -66,6 +72,6 @@ export function withStaleState(
   if (podDirs) effects.push('its remaining pods with volumes restart, with empty emptyDirs');
   if (CGROUP_SETTINGS.some((each) => changed.includes(each))) effects.push('its static and DaemonSet pods may restart');
 
-  const why = `its ${listed(changed.map(settingName))} changes${drains ? ', so' : ':'} ${listed(effects)}`;
+  const why = `its ${listed(names)} changes${drains ? ', so' : ':'} ${listed(effects)}`;
   return { ...plan, staleState: { files, drains, ...(podDirs && { podDirs }) }, kubeletWhy: [...plan.kubeletWhy, why] };
 }

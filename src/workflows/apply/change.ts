@@ -31,6 +31,8 @@ export interface ChangeProgress {
   readonly rollback: RollbackState;
   /** The nodes whose pods no longer fit, which the user has accepted. */
   readonly overfullNodes: Set<string>;
+  /** The nodes whose kubelet rejects running pods for their sysctls, which the user has accepted. */
+  readonly rejectingNodes: Set<string>;
   /** Why changes of workloads have not reached their pods. The run fails only at its end, so that they block nothing else. */
   readonly undelivered: string[];
   /** Why the new machine of a node has not joined. That also fails the run only at its end. */
@@ -43,6 +45,7 @@ export const createChangeProgress = (): ChangeProgress => ({
   skippedCharts: new Set(),
   rollback: createRollbackState(),
   overfullNodes: new Set(),
+  rejectingNodes: new Set(),
   undelivered: [],
 });
 

@@ -4,6 +4,7 @@ import { findEtcdSteps, findMachineSteps, kubeletState } from '../../changes/wit
 import type { ApiView } from '../../health/state/through-api.ts';
 import { readManifest } from '../../kubernetes/api/manifest.ts';
 import { nodeNameOf, PATHS } from '../../kubernetes/api/objects.ts';
+import { describeRestartRisks } from '../../kubernetes/kubelet/restart-risks.ts';
 import type { NodeFile, NodeFiles } from '../../node-files/node-files.ts';
 import type { CheckedCluster } from '../../operation/load-cluster.ts';
 import type { ReaderContext } from '../../operation/reader.ts';
@@ -47,19 +48,24 @@ export async function compareKubeletConfig(
   return kubeletState({ node: 'on each node', now: setupIn(applied), wanted: setupIn(desired?.data) });
 }
 
-/** The changes that copying files cannot make. */
-export function listApplyOnlyChanges(
-  seen: readonly NodeInApi[],
-  chosen: ReadonlySet<string>,
-  view: ApiView,
-): readonly Rejection[] {
-  const nodes = seen.map(({ wanted, files }) => ({
+const compareNodes = (seen: readonly NodeInApi[], chosen: ReadonlySet<string>) =>
+  seen.map(({ wanted, files }) => ({
     node: wanted.node,
     now: readSettings(readerOf({ files })),
     wanted: readSettings(readerOf(wanted)),
     isChosen: chosen.has(wanted.node),
   }));
 
-  const comparison = { nodes, members: etcdNodesIn(view), isInstalled: true };
+/** The warnings about new kubelet settings that harm some nodes. */
+export const listRestartRisks = (seen: readonly NodeInApi[], chosen: ReadonlySet<string>): readonly string[] =>
+  describeRestartRisks(compareNodes(seen, chosen));
+
+/** The changes that copying files cannot make. */
+export function listApplyOnlyChanges(
+  seen: readonly NodeInApi[],
+  chosen: ReadonlySet<string>,
+  view: ApiView,
+): readonly Rejection[] {
+  const comparison = { nodes: compareNodes(seen, chosen), members: etcdNodesIn(view), isInstalled: true };
   return [...findEtcdSteps(comparison), ...findMachineSteps(comparison)];
 }

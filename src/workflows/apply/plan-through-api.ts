@@ -25,7 +25,7 @@ import { planNode } from '../../rollout/plan/make-plan.ts';
 import type { FileChange, NodePlan, Plan } from '../../rollout/plan/types.ts';
 import { listed } from '../../util/text.ts';
 import { describeNodeRemovals, listRemovedNodes } from './finish/removed-nodes.ts';
-import { compareKubeletConfig, kubeletVersionsIn, listApplyOnlyChanges } from './needs-apply.ts';
+import { compareKubeletConfig, kubeletVersionsIn, listApplyOnlyChanges, listRestartRisks } from './needs-apply.ts';
 import { APPLY, buildApiOnlyPhases, selectTasksForOutdatedDirectory } from './phases.ts';
 import { planApiTasks } from './plan.ts';
 import { addApiReaders } from './readers.ts';
@@ -83,6 +83,7 @@ async function compareCluster({ signal, warn }: Run, input: ApiPlanRequest, cont
     workers: plans.filter((plan) => !isControlPlaneNode(plan)),
     outdated,
     pools,
+    warnings: [...plan.warnings, ...listRestartRisks(nodesSeen, chosen)],
     needsApply: outdated ? [] : summarizeRejections(applyOnly),
     parts: removed.length ? [...plan.parts, describeNodeRemovals(removed)] : plan.parts,
     unchecked,

@@ -16,6 +16,7 @@ import { ignoreProbeError, ProbeError } from '../../clients/probe-error.ts';
 import { type GenerationRecord, readApiRecord } from '../../health/state/generations.ts';
 import { type ApiView, lookThroughApi } from '../../health/state/through-api.ts';
 import { readManifest } from '../../kubernetes/api/manifest.ts';
+import { describeRestartRisks } from '../../kubernetes/kubelet/restart-risks.ts';
 import { CONTROL_PLANE_LIST } from '../../operation/directory/delivery-files.ts';
 import { markApplied } from '../../operation/directory/endpoints.ts';
 import { forgetInstalled } from '../../operation/directory/installed-settings.ts';
@@ -100,6 +101,7 @@ export async function checkCopy(run: Run, request: CopyRequest): Promise<readonl
     ...findMachineSteps({ ...comparison, nodes: inUse }),
   ]);
 
+  for (const risk of describeRestartRisks(inUse)) run.warn(risk);
   if (answer instanceof ProbeError && nodes.some(({ now }) => now?.processes.size))
     run.warn(`only the files on the nodes were compared, because the API cannot be used: ${answer.seen}`);
   else if (!api && nodes.some(({ isChosen, wanted }) => isChosen && wanted.processes.size))

@@ -1,6 +1,7 @@
 import { summarizeRejections } from '../../changes/reject-changes.ts';
 import type { Rejection } from '../../changes/rejection.ts';
 import { type FileComparison, findMachineSteps } from '../../changes/without-apply.ts';
+import { describeRestartRisks } from '../../kubernetes/kubelet/restart-risks.ts';
 import type { RenderedCluster } from '../../operation/cluster-directory.ts';
 import {
   changedNodes,
@@ -12,6 +13,7 @@ import {
   previousSettings,
   readInstalled,
 } from '../../operation/directory/installed-settings.ts';
+import { KUBELET_CONFIG, KUBELET_DROP_IN } from '../../render/layout.ts';
 import { type Diagnostic, warning } from '../../util/errors.ts';
 import { listed } from '../../util/text.ts';
 
@@ -50,6 +52,18 @@ export async function warnOfBooting(
   const hint =
     kept && `if the cluster does not exist yet, or already has this change, delete ${space.show(installedFile(space))}`;
   return summarizeRejections(found).map((text) => asWarning('user-data', text, hint));
+}
+
+/** Warns of kubelet settings since the last rendering that can be copied, but that harm some nodes. */
+export function warnOfKubeletRestarts(source: RenderedCluster): readonly Diagnostic[] {
+  const changesKubelet = source.rendered.nodes.changes.some(
+    ({ path, before }) => before && (path.endsWith(KUBELET_CONFIG) || path.endsWith(KUBELET_DROP_IN)),
+  );
+  if (!changesKubelet) return [];
+
+  const changed = changedNodes(source);
+  const { nodes } = compareSettings(previousSettings(source), source);
+  return describeRestartRisks(nodes.filter(({ node }) => changed.has(node))).map((text) => warning(text));
 }
 
 const hasChanges = ({ loaded, rendered }: RenderedCluster): boolean =>

@@ -15,7 +15,7 @@ import { planServeFolder, type ServePlan, warnIfUnpublished } from '../../operat
 import { BootstrapError, type Diagnostic, warning } from '../../util/errors.ts';
 import { forRenewal, loadForCertificates } from '../certs/load.ts';
 import { writeCompleteFiles } from '../delivery/complete-files.ts';
-import { warnOfCopying } from '../delivery/warnings.ts';
+import { warnOfCopying, warnOfKubeletRestarts } from '../delivery/warnings.ts';
 import { isRenewalDue, rejectionOfEdit } from './edited-input.ts';
 import { previewWithoutKeys } from './without-keys.ts';
 
@@ -92,7 +92,7 @@ export async function renderForReview(space: Workspace, request: RenderRequest):
   const result = await previewWithoutKeys(space, loaded, { ...request, nodes });
 
   const published = request.publish ? planServeFolder(result, nodes) : undefined;
-  const warnings = [...loaded.warnings, ...result.rendered.warnings];
+  const warnings = [...loaded.warnings, ...result.rendered.warnings, ...warnOfKubeletRestarts(result)];
   return { ...result, kind: 'rendered', published, needsApply: await warnOfCopying(result), warnings };
 }
 
@@ -107,7 +107,7 @@ function warningsOf(
   nodes: ReadonlySet<string>,
   published: ServePlan | undefined,
 ): readonly Diagnostic[] {
-  const warnings = [...result.loaded.warnings, ...result.rendered.warnings];
+  const warnings = [...result.loaded.warnings, ...result.rendered.warnings, ...warnOfKubeletRestarts(result)];
   if (published) warnings.push(...published.warnings.map((text) => warning(text)));
   else if (!result.loaded.context.onlyCertificates) warnings.push(...warnIfUnpublished(result, nodes));
   return warnings;

@@ -7,6 +7,7 @@ import { allNodes, type Cluster } from '../../config/cluster.ts';
 import { loadDiffWithoutSecrets } from '../../config/edit/hide-secrets.ts';
 import type { UnifiedDiff } from '../../config/edit/unified-diff.ts';
 import { at, toJson } from '../../config/tree.ts';
+import { describeRestartRisks } from '../../kubernetes/kubelet/restart-risks.ts';
 import type { NodeFile } from '../../node-files/node-files.ts';
 import type { Workspace } from '../../operation/load-cluster.ts';
 import type { ReviewedCluster } from '../../operation/load-for-review.ts';
@@ -113,9 +114,10 @@ export async function compareClusters(input: ComparisonInput): Promise<Compariso
     emulationEnd,
     notes: kept.length ? [`apply no longer manages ${listed(kept, 10)}, but does not delete them`] : [],
     needsApply: summarizeRejections(needsApply),
-    warnings: summarizeRejections(doubtful).map(
-      (text) => `unless a rotation has made this change, apply rejects ${text}`,
-    ),
+    warnings: [
+      ...summarizeRejections(doubtful).map((text) => `unless a rotation has made this change, apply rejects ${text}`),
+      ...describeRestartRisks(settings.nodes),
+    ],
     parts: [
       ...removalPart(removed),
       ...servedPart(before.served, after.served, chosen),

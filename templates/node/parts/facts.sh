@@ -18,6 +18,7 @@ do_facts() {
   facts_manifests "$root$2"
   facts_state "$1"
   [ -n "$current" ] || facts_kubelet_command
+  facts_cpus
   facts_index
   facts_etcd "$1" "$2"
   ! cannot_read_data "$root$2/etcd.yaml" || printf 'shut-out\t%s\t%s\n' "$whose" "${foreign%%"$nl"*}"
@@ -70,6 +71,14 @@ facts_kubelet_command() {
     printf 'kubelet-command\t%s\n' "$(tr '\t\n\0' '  \t' <"$root/proc/$pid/cmdline")"
     return
   done
+}
+
+# The CPUs of the first core and of the first NUMA node, and all NUMA nodes.
+facts_cpus() {
+  set -- "$root/sys/devices/system"
+  { read -r core <"$1/cpu/cpu0/topology/thread_siblings_list" && read -r cpus <"$1/node/node0/cpulist" &&
+    read -r numa <"$1/node/online"; } 2>/dev/null || return 0
+  printf 'cpus\t%s\t%s\t%s\n' "$core" "$cpus" "$numa"
 }
 
 facts_manifests() {

@@ -89,6 +89,12 @@ describe('the plan for one cluster', () => {
       { controlPlaneEndpoint: 'new.example.com' },
       /reissued apiserver of cp1, cp2, cp3: names \+new.example.com objects/,
     ],
+    [
+      'a removed sysctl',
+      { kubelet: { config: { allowedUnsafeSysctls: ['net.*'] } } },
+      {},
+      /allowedUnsafeSysctls loses net/,
+    ],
     ['new keys', {}, { pki: { algorithm: 'RSA-4096' } }, /key ECDSA-P256 → RSA-4096/],
     ['new members, which restart no other', {}, { nodes: fiveNodes }, /^cp4, cp5 first revision.*nothing stops/],
     ['a removed worker', { nodes: [...THREE_NODES, WORKER] }, {}, /removed w1: .*1 node to remove/],

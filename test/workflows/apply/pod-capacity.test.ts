@@ -1,7 +1,8 @@
 import { expect, test } from 'vitest';
 import { ProbeError } from '../../../src/clients/probe-error.ts';
+import { createChangeProgress } from '../../../src/workflows/apply/change.ts';
 import { announceLossOfPods, rejectLossOfPods } from '../../../src/workflows/apply/check/pod-capacity.ts';
-import { planTestsForReconfiguredNodes } from '../../../src/workflows/apply/verify/test-plan.ts';
+import { listUnannouncedStops, planTestsForReconfiguredNodes } from '../../../src/workflows/apply/verify/test-plan.ts';
 import { listCanaryCandidates } from '../../../src/workflows/smoke-test/canaries.ts';
 import { planKubeletChange } from '../../support/kubelet-changes.ts';
 
@@ -66,4 +67,53 @@ test.each([
 ] as const)('when %s thresholds are replaced, %j are watched for pressure', async (origin, canaries) => {
   const planned = planTestsForReconfiguredNodes(await reserving('500Mi', origin));
   expect(listCanaryCandidates(planned).map(([first]) => first)).toEqual(canaries);
+});
+
+/** The task for a change of kubelets whose pod sets this sysctl. */
+async function planWithSysctl(name: string, now: object, wanted: object, { onWorkers = false, force = false } = {}) {
+  const { nodes, cluster } = await planKubeletChange(now, wanted, 'applied');
+  const pod = { ...POD, spec: { securityContext: { sysctls: [{ name, value: '1' }] } } };
+  return rejectLossOfPods({
+    changing: nodes,
+    workers: onWorkers ? nodes : [],
+    surveyed: new Map([['cp1', { facts: { cpus: { hasOneNumaNode: true } } }]]),
+    loaded: { cluster },
+    read: { anyApi: async () => ({ get: async () => ({}), list: async () => [pod] }) },
+    force,
+  } as never);
+}
+
+const allowing = (...allowedUnsafeSysctls: readonly string[]) => ({ allowedUnsafeSysctls });
+
+test.each(['net.core.somaxconn', 'net/core/somaxconn'])('%s must stay allowed while a pod sets it', async (name) => {
+  const task = await planWithSysctl(name, allowing('net.*'), allowing('net.ipv6.*'));
+  expect(task?.check).toThrow('cp1: shop/web sets net.core.somaxconn, which would no longer be allowed');
+});
+
+test.each([
+  ['is still allowed', 'net.ipv6.conf.all.forwarding'],
+  ['is safe', 'net.ipv4.tcp_syncookies'],
+  ['was not allowed by these settings', 'kernel.msgmax'],
+])("sysctls can be removed if the pod's sysctl %s", async (_, name) => {
+  expect(await planWithSysctl(name, allowing('net.*'), allowing('net.ipv6.*'))).toEqual({ warnings: [] });
+});
+
+test('one change can remove a sysctl from an addon and from the workers', async () => {
+  const task = await planWithSysctl('kernel.msgmax', allowing('kernel.msgmax'), {}, { onWorkers: true });
+  const changing = (kind: string) => () => task?.check?.({ objects: [{ kind: 'change', ref: { kind } }] } as never);
+  expect(changing('DaemonSet')).not.toThrow();
+  expect(changing('ConfigMap')).toThrow('shop/web sets kernel.msgmax');
+});
+
+test.each([true, false])('a pod that loses its sysctl rolls its node back, unless forced: %s', async (force) => {
+  const task = await planWithSysctl('kernel.msgmax', allowing('kernel.msgmax'), {}, { onWorkers: true, force });
+  const change = createChangeProgress();
+  await task?.run?.({ change } as never);
+  const stops = listUnannouncedStops({ machine: { name: 'cp1' }, restarted: ['kubelet'] } as never, change);
+  expect(stops.includes('rejected')).toBe(!force);
+});
+
+test('a stricter topology policy gets a warning, except on machines with one NUMA node', async () => {
+  const task = await planWithSysctl('', {}, { topologyManagerPolicy: 'restricted' });
+  expect(task).toEqual({ warnings: [expect.stringMatching(/^cp2 and cp3: the stricter topology manager/)] });
 });

@@ -11,7 +11,7 @@ import { readCertificate } from '../../../pki/x509/certificate.ts';
 import { BootstrapError, EXIT_STATUS, errorTextOn, isTimeout, placedMessage } from '../../../util/errors.ts';
 import { count, groupByKey, listed } from '../../../util/text.ts';
 import { renewCertificates, renewOnNodes } from '../../../workflows/certs/renew.ts';
-import { warnOfCopying } from '../../../workflows/delivery/warnings.ts';
+import { warnOfCopying, warnOfKubeletRestarts } from '../../../workflows/delivery/warnings.ts';
 import type { OptionsOf } from '../../command-parts.ts';
 import type { CERTS_RENEW_OPTIONS } from '../../definitions/certs.ts';
 import type { Data, Io, TextOptions } from '../../io.ts';
@@ -63,8 +63,9 @@ async function renewInDirectory(selection: Selection, dryRun: boolean): Promise<
   const renew = async () => {
     const rendered = await renewCertificates({ space, loaded, renewal, onKey: keyProgress(io), dryRun });
     // a renewal also renders pending edits of the cluster file, which may be unsafe to copy to the nodes without `apply`
-    const copyingWarnings = await warnOfCopying({ ...opened, rendered });
-    const served = dryRun ? undefined : await renewServedCertificate({ ...opened, rendered });
+    const source = { ...opened, rendered };
+    const copyingWarnings = [...(await warnOfCopying(source)), ...warnOfKubeletRestarts(source)];
+    const served = dryRun ? undefined : await renewServedCertificate(source);
     return { renewed: rendered, needsApply: copyingWarnings, served };
   };
   const {

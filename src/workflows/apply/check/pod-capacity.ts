@@ -11,19 +11,27 @@ import {
   type Pod,
 } from '../../../kubernetes/api/objects.ts';
 import {
+  hasStricterTopology,
+  listForbiddenSysctls,
+  listRemovedSysctls,
+  TOPOLOGY_HARM,
+} from '../../../kubernetes/kubelet/admission.ts';
+import {
   findShortages,
   listFittingPods,
   type Resource,
   type Shortage,
 } from '../../../kubernetes/kubelet/allocatable.ts';
+import { asSettings } from '../../../kubernetes/kubelet/pod-state.ts';
 import { KUBELET_DROP_IN } from '../../../render/layout.ts';
 import { nameOnNode, podNameOf } from '../../../render/static-pods/static-pod.ts';
 import { startingPods } from '../../../rollout/plan/has-changes.ts';
+import type { Plan } from '../../../rollout/plan/types.ts';
 import { nothingChanged } from '../../../util/changed.ts';
 import { mapConcurrent } from '../../../util/concurrency.ts';
 import { BootstrapError, unlessRejected } from '../../../util/errors.ts';
 import { listed } from '../../../util/text.ts';
-import type { NodeToUpdate } from '../input.ts';
+import type { NodeToUpdate, TaskInput } from '../input.ts';
 import type { Task } from '../task.ts';
 import { hasSettingsChange, listChangedKubeletFields, revertsKubeletEdit } from '../verify/test-plan.ts';
 
@@ -46,16 +54,16 @@ function mayLoseCapacity(node: NodeToUpdate): boolean {
 }
 
 /**
- * The resources that would be too scarce for the pods of a node after its update.
+ * Describes the pods that the update of a node would stop: for a shortage of resources, or for forbidden sysctls.
  * @throws ProbeError
  */
-async function readShortages(
+async function readLosses(
   api: ApiClient,
-  { node: { name, fileSet }, plan }: NodeToUpdate,
+  { node: { name, fileSet }, plan, running }: NodeToUpdate,
   signal: AbortSignal,
-): Promise<readonly Shortage[]> {
+): Promise<Record<'shortages' | 'forbidden', readonly string[]>> {
   const [nodeObject, pods] = await Promise.all([readNode(api, name, { signal }), listPodsOn(api, name, signal)]);
-  if (!nodeObject) return [];
+  if (!nodeObject) return { shortages: [], forbidden: [] };
 
   const replaced = plan.pods.map(({ pod }) => nameOnNode(pod, name));
   const active = pods.filter((pod) => !isFinished(pod) && !isTerminating(pod));
@@ -69,9 +77,15 @@ async function readShortages(
     .filter(({ effect }) => effect.kind === 'manifest' && startingPods(plan).includes(effect.pod))
     .map(({ content }): Pod => readManifest(content) ?? {});
 
-  const { kubelet, kubeletFlags } = kubeletSetupIn(fileSet);
-  const settings = { config: kubelet, flag: (flag: string) => kubeletFlags?.get(flag)?.at(-1) };
-  return findShortages(nodeObject, settings, staying, added);
+  const wanted = kubeletSetupIn(fileSet);
+  const shortages = findShortages(nodeObject, asSettings(wanted), staying, added);
+  const forbidden = staying.flatMap((pod) => {
+    const sysctls = pod.status?.phase === 'Running' ? listForbiddenSysctls(pod, running, wanted) : [];
+    return sysctls.length
+      ? [`${name}: ${fullName(pod)} sets ${listed(sysctls)}, which would no longer be allowed`]
+      : [];
+  });
+  return { shortages: shortages.map((each) => describeShortage(name, each)), forbidden };
 }
 
 function formatAmount(resource: Resource, thousandths: number): string {
@@ -85,38 +99,68 @@ function describeShortage(node: string, { resource, allocatable, requested, pods
   return `${node}: ${listed(pods.map(fullName), 10)} would no longer fit (${resource}: ${amounts})`;
 }
 
-/** Rejects settings that leave too few resources for the pods that run on a node. With `--force`, the plan announces that they stop. */
-export const rejectLossOfPods: Task = async ({ changing, loaded, read, force, signal }) => {
-  const due = changing.filter(mayLoseCapacity);
-  if (!due.length || !loaded.cluster.controlPlaneNodes.length) return undefined;
+const losesSysctls = ({ node, running, plan }: NodeToUpdate): boolean =>
+  plan.kubelet !== 'start' && listRemovedSysctls(running, kubeletSetupIn(node.fileSet)).length > 0;
+
+function warnOfStricterTopology({ changing, surveyed }: TaskInput): readonly string[] {
+  const nodes = changing
+    .filter(({ node, running }) => hasStricterTopology(asSettings(running), asSettings(kubeletSetupIn(node.fileSet))))
+    .filter(({ node, plan }) => !plan.staleState?.drains && !surveyed.get(node.name)?.facts.cpus?.hasOneNumaNode)
+    .map(({ node }) => node.name);
+  return nodes.length ? [`${listed(nodes, 10)}: ${TOPOLOGY_HARM}`] : [];
+}
+
+/** Whether the plan changes or deletes a workload or a Helm release, which has no reference. */
+const changesWorkloads = ({ objects = [] }: Plan): boolean =>
+  objects.some(({ kind, ref }) => kind !== 'create' && (!ref || /^(Deployment|\w+Set|Pod)$/.test(ref.kind)));
+
+function rejection(rows: readonly string[], overfullNode: string | undefined): BootstrapError {
+  const lines = [`the new settings would make the kubelet stop running pods, so ${nothingChanged()}:`, ...rows];
+  const advice = overfullNode
+    ? `leave more resources for pods, or move the pods first: \`bootstrap nodes drain ${overfullNode}\`, the same command with \`--node ${overfullNode}\`, then \`bootstrap nodes uncordon ${overfullNode}\``
+    : 'keep these sysctls in allowedUnsafeSysctls, or remove them from the pods first';
+  const hint = `${advice}. --force stops them, regardless of disruption budgets`;
+  return new BootstrapError('refused', lines.join('\n  '), { hint });
+}
+
+/**
+ * Rejects settings that leave too few resources for the pods that run on a node, or that forbid their sysctls. With `--force`, the plan
+ * announces that they stop.
+ */
+export const rejectLossOfPods: Task = async (input) => {
+  const { changing, workers, loaded, read, force, signal } = input;
+  const warnings = [...warnOfStricterTopology(input)];
+  const due = changing.filter((each) => mayLoseCapacity(each) || losesSysctls(each));
+  if (!due.length || !loaded.cluster.controlPlaneNodes.length) return warnings.length ? { warnings } : undefined;
 
   const api = await read.anyApi();
-  const readNodeShortages = async (each: NodeToUpdate) => ({
+  const results = await mapConcurrent(due, async (each) => ({
     node: each.node.name,
-    shortages: api && (await readShortages(api, each, signal).catch(unlessRejected)),
-  });
-  const results = await mapConcurrent(due, readNodeShortages);
+    losses: api && (await readLosses(api, each, signal).catch(unlessRejected)),
+  }));
 
-  const unread = results.filter(({ shortages }) => !shortages).map(({ node }) => node);
-  const warnings = unread.length
-    ? [`not checked: whether the pods on ${listed(unread)} still fit, because the API does not list them`]
-    : [];
-  const overfull = results.filter(({ shortages }) => shortages?.length).map(({ node }) => node);
-  if (!overfull.length) return { warnings };
+  const unread = results.filter(({ losses }) => !losses).map(({ node }) => node);
+  if (unread.length)
+    warnings.push(`not checked: whether the pods on ${listed(unread)} still fit, because the API does not list them`);
+  const rows = results.flatMap(({ losses }) => (losses ? [...losses.shortages, ...losses.forbidden] : []));
+  if (!rows.length) return { warnings };
 
-  const rows = results.flatMap(({ node, shortages = [] }) => shortages.map((each) => describeShortage(node, each)));
-  const summary = [`pods stop on ${listed(overfull)}${force ? '' : ', so this needs --force'}`];
+  const overfull = results.filter(({ losses }) => losses?.shortages.length).map(({ node }) => node);
+  const rejecting = results.filter(({ losses }) => losses?.forbidden.length).map(({ node }) => node);
+  // Addons are applied before workers, and may drop the sysctl in time. Otherwise, the stopped pods roll the first worker back.
+  const mayChangeInTime = !overfull.length && rejecting.every((name) => workers.some(({ node }) => node.name === name));
+  const condition = mayChangeInTime ? ', unless they are changed first' : ', so this needs --force';
+  const summary = [`pods stop on ${listed([...new Set([...overfull, ...rejecting])])}${force ? '' : condition}`];
   return {
     warnings,
     part: { label: 'stop', rows, summary, restarts: ['pods'], data: { stoppedPods: rows } },
-    check: () => {
-      if (force) return;
-      const lines = [`the new settings would make the kubelet stop running pods, so ${nothingChanged()}:`, ...rows];
-      const hint = `leave more resources for pods, or move the pods first: \`bootstrap nodes drain ${overfull[0]}\`, the same command with \`--node ${overfull[0]}\`, then \`bootstrap nodes uncordon ${overfull[0]}\`. --force stops them, regardless of disruption budgets`;
-      throw new BootstrapError('refused', lines.join('\n  '), { hint });
+    check: (plan) => {
+      if (force || (mayChangeInTime && changesWorkloads(plan))) return;
+      throw rejection(rows, overfull[0]);
     },
     run: async ({ change }) => {
       for (const node of overfull) change.overfullNodes.add(node);
+      for (const node of force ? rejecting : []) change.rejectingNodes.add(node);
     },
   };
 };

@@ -76,12 +76,12 @@ export type PlannedTest = NodeChange & { readonly kind: string; readonly drains:
 /** The ways in which this change could stop pods without the plan having announced it. The test watches for these. */
 export function listUnannouncedStops(
   { machine: { name }, restarted, hasNewThresholds, drains }: PlannedTest,
-  { overfullNodes, repairs }: Pick<ChangeProgress, 'overfullNodes' | 'repairs'>,
+  { overfullNodes, rejectingNodes, repairs }: Pick<ChangeProgress, 'overfullNodes' | 'rejectingNodes' | 'repairs'>,
 ): readonly StopKind[] {
   const kinds: StopKind[] = overfullNodes.has(name) ? [] : ['displaced'];
   if (!restarted.some((each) => NODE_DAEMONS.includes(each))) return kinds;
 
-  kinds.push('rejected');
+  if (!rejectingNodes.has(name)) kinds.push('rejected');
   if (hasNewThresholds && !overfullNodes.has(name)) kinds.push('evicted');
   if (!drains && !repairs.planned.some(({ node }) => node === name)) kinds.push('recreated');
   return kinds;

@@ -1,0 +1,83 @@
+import { below, isMap, type Json, textAt, textsAt } from '../../util/json.ts';
+import { parseGoBool } from '../values/go-values.ts';
+import { computeReserved, type KubeletSettings, readMap } from './allocatable.ts';
+
+/**
+ * Without `reservedSystemCPUs`, the static CPU policy rounds `kubeReserved` and `systemReserved` up to whole CPUs, and chooses them
+ * itself. It does not start if they contradict its state file (pkg/kubelet/cm/cpumanager/policy_static.go, validateState). Pure.
+ */
+
+/** Lists of CPUs as the kernel writes them: `0-3,8-11`. */
+export interface CpuLayout {
+  readonly firstCore: string;
+  readonly firstNumaNode: string;
+}
+
+function parseCpuList(list: string): readonly number[] {
+  const ranges = list.split(',').map((range) => range.split('-').map(Number));
+  return ranges.flatMap(([first = 0, last = first]) => Array.from({ length: last - first + 1 }, (_, i) => first + i));
+}
+
+/** Undefined if the kubelet does not choose them, or if unknown files in `--config-dir` can override the settings. */
+function countChosenCpus(settings: KubeletSettings): number | undefined {
+  const { config, flag } = settings;
+  const isStatic = (flag('cpu-manager-policy') ?? textAt(config, 'cpuManagerPolicy')) === 'static';
+  const listedCpus = flag('reserved-cpus') ?? textAt(config, 'reservedSystemCPUs');
+  if (!isStatic || listedCpus || flag('config-dir')) return undefined;
+  return Math.ceil(computeReserved(settings, 'cpu', 0) / 1000);
+}
+
+function hasOption(settings: KubeletSettings, name: string): boolean {
+  const options = readMap(settings, 'cpuManagerPolicyOptions', 'cpu-manager-policy-options');
+  return parseGoBool(String(below(options, name))) === true;
+}
+
+/** The old and the new number of reserved CPUs, if this change can contradict the state file. */
+export function findReservationChange(now: KubeletSettings, wanted: KubeletSettings) {
+  const from = countChosenCpus(now);
+  const to = countChosenCpus(wanted);
+  if (!from || !to || from === to) return undefined;
+
+  // only with this option, the state file leaves the reserved CPUs out
+  const isStrict = hasOption(wanted, 'strict-cpu-reservation');
+  return isStrict || to > from ? { from, to, isStrict } : undefined;
+}
+
+/**
+ * The kubelet takes whole cores from the start of the first NUMA node (cpu_assignment.go, takeByTopologyNUMAPacked).
+ * @returns undefined if its choice is unknown
+ */
+function predictReservedCpus(settings: KubeletSettings, count: number, layout: CpuLayout | undefined) {
+  if (!layout || hasOption(settings, 'distribute-cpus-across-cores')) return undefined;
+
+  const threads = parseCpuList(layout.firstCore);
+  const inOrder = new Set<number>();
+  for (const cpu of parseCpuList(layout.firstNumaNode)) {
+    if (inOrder.has(cpu)) continue;
+    for (const offset of threads) inOrder.add(cpu + offset);
+  }
+  return count <= inOrder.size ? [...inOrder].slice(0, count) : undefined;
+}
+
+/**
+ * Whether the kubelet would reject its state file because of a new number of reserved CPUs.
+ * @param state the content of cpu_manager_state; undefined if it is missing or unknown
+ */
+export function rejectsCpuState(
+  now: KubeletSettings,
+  wanted: KubeletSettings,
+  state: Json | undefined,
+  layout: CpuLayout | undefined,
+): boolean {
+  const change = findReservationChange(now, wanted);
+  const sharedCpus = textAt(state, 'defaultCpuSet');
+  if (!change || !sharedCpus) return false;
+  if (change.isStrict) return true;
+
+  const pods = below(state, 'entries');
+  const assigned = Object.values(isMap(pods) ? pods : {})
+    .flatMap((containers) => Object.values(textsAt(containers)))
+    .flatMap(parseCpuList);
+  const reserved = predictReservedCpus(wanted, change.to, layout);
+  return assigned.some((cpu) => !reserved || reserved.includes(cpu));
+}

@@ -1,0 +1,44 @@
+import { listed } from '../../util/text.ts';
+import { hasStricterTopology, listRemovedSysctls, TOPOLOGY_HARM } from './admission.ts';
+import { asSettings, type KubeletSetup } from './pod-state.ts';
+import { findReservationChange } from './reserved-cpus.ts';
+
+interface KubeletChange {
+  readonly node: string;
+  /** Undefined if its files are unknown. */
+  readonly now: KubeletSetup | undefined;
+  readonly wanted: KubeletSetup;
+  readonly isChosen: boolean;
+}
+
+function listRisks(now: KubeletSetup, wanted: KubeletSetup): readonly string[] {
+  const risks: string[] = [];
+  const cpus = findReservationChange(asSettings(now), asSettings(wanted));
+  if (cpus) {
+    const condition = cpus.isStrict ? '' : ' if a pod has one of them for itself';
+    risks.push(
+      `the number of reserved CPUs changes from ${cpus.from} to ${cpus.to}, so the kubelet rejects its cpu_manager_state and does not start${condition}. \`bootstrap apply\` drains such a node, and removes that file`,
+    );
+  }
+
+  const sysctls = listRemovedSysctls(now, wanted);
+  if (sysctls.length)
+    risks.push(
+      `allowedUnsafeSysctls loses ${listed(sysctls)}, so the kubelet stops running pods with such a sysctl. Change those pods first; \`bootstrap apply\` checks for them`,
+    );
+
+  if (hasStricterTopology(asSettings(now), asSettings(wanted))) risks.push(TOPOLOGY_HARM);
+  return risks;
+}
+
+/** Warnings for commands that know only files: whether these changes do harm depends on the pods and the state of each node. Pure. */
+export function describeRestartRisks(changes: readonly KubeletChange[]): readonly string[] {
+  const found = changes.flatMap(({ node, now, wanted, isChosen }) =>
+    now && isChosen ? listRisks(now, wanted).map((risk) => ({ node, risk })) : [],
+  );
+
+  return [...new Set(found.map(({ risk }) => risk))].map((risk) => {
+    const nodes = found.filter((each) => each.risk === risk).map(({ node }) => node);
+    return `${listed(nodes, 10)}: ${risk}`;
+  });
+}
