@@ -21,7 +21,7 @@
 - changelog: user-data has new scripts
   releases: [5d319f60]
   differences:
-    - "*: user-data/*/{install,machine}.sh bytes: * → *"
+    - "*: user-data/*/{install,fetch,packages,machine}.sh bytes: * → *"
 
 # 0.6.0
 

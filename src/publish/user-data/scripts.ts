@@ -130,19 +130,20 @@ const tidy = (script: string): string =>
 /** These names are not shortened: generated code uses them (additions.ts), and so does the script for single files. */
 const KEPT_NAMES = ['find_program', 'here', 'what', 'root'];
 
-const LETTERS = 'abcdefghijklmnopqrstuvwxyz';
+const LETTERS = 'abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ';
 
-/** `a` to `z`, then `_0`, `_1` and so on. */
+/** `a` to `Z`, then `_0`, `_1` and so on. */
 const shortName = (index: number): string => LETTERS[index] ?? `_${(index - LETTERS.length).toString(36)}`;
 
 /** A name with an underscore, in the definition of a function or in an indented assignment. */
 const NAME_WITH_UNDERSCORE = /\b[a-z]+_\w+(?=\(\) )|(?<=^ +)[a-z]+_\w+(?==)/gm;
 
 /**
- * The places where a word is certainly a variable: an expansion, an assignment that begins a line, or the variable of a loop.
+ * The places where a word is certainly a variable: an expansion, an assignment that begins a command, or the variable of a loop.
  * `source=*)` is a pattern of `case`.
  */
-const VARIABLE = /(?<=\$\{?)[a-z]\w+|(?<=^ *)[a-z]\w+(?==(?![^\s(]*\)))|(?<=\bfor )[a-z]\w+(?= in |; do)/gm;
+const VARIABLE =
+  /(?<=\$\{?)[a-z]\w+|(?<=^ *|(?:\|\||&&|\)|\bif) )[a-z]\w+(?==(?![^\s(]*\)))|(?<=\bfor )[a-z]\w+(?= in |; do)/gm;
 
 /**
  * Returns a function that joins the lines of a script, and shortens the names that cannot be words of a message or names of programs.
