@@ -129,6 +129,11 @@ describe('an application that fills its nodes', () => {
     await kubectl('rollout', 'status', 'daemonset/tuned', '--timeout=120s');
     keepClusterFile();
     edit({ [place]: [] });
+    expect(await apply('a sysctl of a DaemonSet is removed')).toMatchObject({ status: 76, reached: [] });
+
+    // with this flag, the plan cannot tell which sysctls are allowed
+    for (const node of WORKERS) await inHost(node, 'mkdir -p /etc/kubelet.d');
+    edit({ 'spec.nodeGroups.workers.kubelet.extraArgs.config-dir': '/etc/kubelet.d' });
     const { output, ...result } = await apply('a sysctl of a DaemonSet is no longer allowed');
     await kubectl('delete', 'daemonset/tuned');
     expect(result, output).toEqual({ status: 1, reached: ['w1'] });
