@@ -10,10 +10,6 @@ import { createRollbackState, type RollbackState } from './rollback/state.ts';
 export interface WorkloadChange extends WorkloadPlan, UnfinishedRollout {
   /** The nodes on which it worked before. */
   readonly workingNodes: ReadonlySet<string>;
-  /** The canaries whose new pod has passed. */
-  readonly passedNodes: Set<string>;
-  /** All canaries have passed. */
-  isTested: boolean;
 }
 
 /** What a run has done so far. Tasks fill it in for later tasks. */
@@ -52,7 +48,7 @@ export const createChangeProgress = (): ChangeProgress => ({
 /** Keeps a DaemonSet from replacing any pod itself, until its canaries have passed. */
 export function pauseUntestedDaemonSet({ rollback }: ChangeProgress, object: ClusterObject): ClusterObject {
   const change = [...rollback.workloads.values()].find(({ own }) => objectName(own) === objectName(object));
-  if (!change || change.isTested) return object;
+  if (!change || rollback.testedWorkloads.has(change.own)) return object;
   const spec = below(object.data, 'spec');
   if (object.kind !== 'DaemonSet' || !isMap(spec)) return object;
 

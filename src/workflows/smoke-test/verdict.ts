@@ -107,6 +107,7 @@ export function findNewFailures(problems: readonly Problem[], broken: ReadonlySe
     const isProven = isCertain && cause !== 'node-pressure';
     if (!isProven && broken.has(buildNodeDownKey(problem))) return false;
 
+    // Pressure counts only on nodes whose eviction thresholds have changed.
     const scope = cause === 'node-pressure' ? { ...changed, nodes: changed.thresholds } : changed;
     return isInChangeScope(scope, node);
   });

@@ -34,8 +34,12 @@ export async function handleApplyFailure(input: TaskInput, context: TaskContext,
     await rollBackIfBlamed(input, context, error);
   } finally {
     await change.rollback.remember();
-    for (const { own, isTested } of change.rollback.workloads.values())
-      if (own.kind === 'DaemonSet' && !isTested && results.objects.includes(objectName(own)))
+    for (const own of change.rollback.workloads.keys())
+      if (
+        own.kind === 'DaemonSet' &&
+        !change.rollback.testedWorkloads.has(own) &&
+        results.objects.includes(objectName(own))
+      )
         run.warn(
           `the rollout of ${own.workload} is paused, and not fully tested`,
           'only new pods get the change, until `bootstrap apply` resumes it',
@@ -119,7 +123,7 @@ async function rollBackAndRetest(input: TaskInput, context: TaskContext, test: A
   const isKeptOnAllNodes = nodes.length > 0 && nodes.length >= input.changing.filter(hasSettingsChange).length;
   if (last === 'tested' && !isKeptOnAllNodes) await restoreSettingsConfigMaps(input, context).catch(unlessRejected);
 
-  const tested = [...workloads.values()].filter(({ isTested }) => isTested);
+  const tested = [...workloads.values()].filter(({ own }) => context.change.rollback.testedWorkloads.has(own));
   const kept = [...nodes.map(({ node }) => node.name), ...tested.map(({ own }) => own.workload)];
   const hasStoppedPods = rollback.failures.some(isAboutStoppedPods);
   const end = describeRollbackEnd({ last, remaining: failures, kept, hasStoppedPods });

@@ -11,6 +11,10 @@ export interface RollbackState {
   readonly failedSteps: ReadonlyMap<string, 'kept' | 'undone'>;
   /** The workloads that worked, and that this run changes; without those that it has rolled back. */
   readonly workloads: ReadonlyMap<OwnWorkload, WorkloadChange>;
+  /** The workloads whose canaries have all passed. */
+  readonly testedWorkloads: ReadonlySet<OwnWorkload>;
+  /** The canaries on which the new pod of a workload has passed. */
+  readonly passedCanaries: (own: OwnWorkload) => readonly string[];
   /** The digests of the workload changes that this run has begun to roll back. */
   readonly revertedDigests: readonly string[];
   /** The ConfigMaps with the settings of the nodes, with their previous data. */
@@ -19,9 +23,12 @@ export interface RollbackState {
   readonly saveSettings: (configMaps: readonly ClusterObject[]) => void;
   readonly saveWorkload: (workload: WorkloadChange) => void;
 
+  readonly onCanaryPassed: (own: OwnWorkload, node: string) => void;
+  readonly onWorkloadPassed: (own: OwnWorkload) => void;
+
   /** A test has failed outside the step of a node or workload, so nothing is rolled back yet. */
   readonly onTestFailed: (failures: Failures) => void;
-  /** Call this before the step of the node tries to roll it back. */
+  /** Call this before the step of the node tries to roll it back (`rollout/roll-back-node.ts`). */
   readonly onNodeFailed: (node: string, failures: Failures) => void;
   /** Call this after the step of the workload has tried to roll it back. */
   readonly onWorkloadFailed: (own: OwnWorkload, failures: Failures) => void;
@@ -41,6 +48,9 @@ export function createRollbackState(): RollbackState {
   const failures: CheckWithVerdict[] = [];
   const failedSteps = new Map<string, 'kept' | 'undone'>();
   const workloads = new Map<OwnWorkload, WorkloadChange>();
+  const testedWorkloads = new Set<OwnWorkload>();
+  const canaries = new Map<OwnWorkload, readonly string[]>();
+  const passedCanaries = (own: OwnWorkload) => canaries.get(own) ?? [];
   const revertedDigests: string[] = [];
   const previousSettings: ClusterObject[] = [];
   let hasRolledBack = false;
@@ -50,11 +60,16 @@ export function createRollbackState(): RollbackState {
     failures,
     failedSteps,
     workloads,
+    testedWorkloads,
+    passedCanaries,
     revertedDigests,
     previousSettings,
 
     saveSettings: (configMaps) => previousSettings.push(...configMaps),
     saveWorkload: (workload) => workloads.set(workload.own, workload),
+
+    onCanaryPassed: (own, node) => canaries.set(own, [...passedCanaries(own), node]),
+    onWorkloadPassed: (own) => testedWorkloads.add(own),
 
     onTestFailed: (checks) => failures.push(...checks),
     onNodeFailed: (node, checks) => {

@@ -120,7 +120,7 @@ async function chooseCanaryAndRollbackTarget(
     own.kind === 'DaemonSet' ? rollout.nodes.map(nameOf).filter((node) => !workingNodes.has(node)) : undefined;
 
   const previous = resumed?.previous ?? (await readObjectsForRollback(api, planned));
-  return { ...planned, canary, workingNodes, deadNodes, previous, passedNodes: new Set(), isTested: false };
+  return { ...planned, canary, workingNodes, deadNodes, previous };
 }
 
 /** Before the API objects change: keeps their previous versions, also for a run that resumes this one. */
@@ -229,7 +229,7 @@ async function testCanaryOrRollBack(
   if (missingHeartbeat?.verdict === 'roll-back') return fail([missingHeartbeat]);
   if (failures.length) return fail(failures);
 
-  if (!missingHeartbeat) workload.passedNodes.add(canary);
+  if (!missingHeartbeat) context.change.rollback.onCanaryPassed(workload.own, canary);
   return missingHeartbeat;
 }
 
@@ -252,7 +252,7 @@ async function testWorkersAndRelease(
   const { change, signal } = context;
   for (const group of groupWorkers(input, context, workload)) {
     for (const node of group) {
-      if (group.some((each) => workload.passedNodes.has(each))) break;
+      if (group.some((each) => change.rollback.passedCanaries(workload.own).includes(each))) break;
       const pending = await testCanaryOrRollBack(input, context, workload, node);
       // if the node has failed before it got the new pod, the next one takes its place
       if (!pending || pending.state === 'blocked') continue;
@@ -263,7 +263,7 @@ async function testWorkersAndRelease(
   }
 
   // applying the desired DaemonSet removes the `OnDelete` strategy that has paused it
-  workload.isTested = true;
+  change.rollback.onWorkloadPassed(workload.own);
   for (const object of workload.objects.filter(({ kind }) => kind === 'DaemonSet'))
     await applyOne(await openApiWithObjectLock(input), object, retryFor(scaled(60), signal));
 }
@@ -271,7 +271,7 @@ async function testWorkersAndRelease(
 async function testFirstPod(input: ApiTaskInput, context: ApiTaskContext, workload: WorkloadChange): Promise<void> {
   const pending = await testCanaryOrRollBack(input, context, workload, workload.canary);
   if (pending) context.change.undelivered.push(pending.text);
-  else if (workload.own.kind === 'Deployment') workload.isTested = true;
+  else if (workload.own.kind === 'Deployment') context.change.rollback.onWorkloadPassed(workload.own);
   // a split network must not last while the workers are updated
   else if (workload.splitsNetwork) await testWorkersAndRelease(input, context, workload);
 }
@@ -304,7 +304,8 @@ export const testNetworkPodsOnWorkers = defineApiTask(async (input) => {
   const run = async (context: ApiTaskContext) => {
     for (const { own } of planned) {
       const workload = context.change.rollback.workloads.get(own);
-      if (workload?.passedNodes.size) await testWorkersAndRelease(input, context, workload);
+      if (workload && context.change.rollback.passedCanaries(workload.own).length)
+        await testWorkersAndRelease(input, context, workload);
     }
   };
   return { step: `${listed(planned.map(({ own }) => own.workload))} on the first workers`, run };
@@ -318,11 +319,12 @@ export const finishRollouts = defineApiTask(async (input) => {
     const { run, readySeconds, change } = context;
     const api = await openApiWithObjectLock(input);
 
-    for (const workload of [...change.rollback.workloads.values()].filter(({ isTested }) => isTested)) {
+    const { workloads, testedWorkloads, passedCanaries } = change.rollback;
+    for (const workload of [...workloads.values()].filter(({ own }) => testedWorkloads.has(own))) {
       const job = { ...workload, run, api, readySeconds };
       const untested = groupWorkers(input, context, workload)
         .flat()
-        .filter((node) => !workload.passedNodes.has(node));
+        .filter((node) => !passedCanaries(workload.own).includes(node));
       const pending = (await awaitAllPods(job)) ?? (await awaitHeartbeats(job, untested));
       if (pending?.verdict === 'roll-back') await rollBackAndFail(input, context, workload, [pending]);
 
