@@ -1,44 +1,54 @@
-import { readdirSync, rmSync } from 'node:fs';
 import { join } from 'node:path';
-import { beforeAll, describe, expect, test } from 'vitest';
+import { beforeAll, describe, expect, test, vi } from 'vitest';
+import { isReady } from '../../../src/kubernetes/api/objects.ts';
 import { LAST_RELEASE } from '../../compat/known-differences.ts';
 import { bootstrap, earlierRelease } from '../support/bootstrap.ts';
-import { must, NAMES, waitUntilHealthy } from '../support/cluster.ts';
+import { edit, initAgainWith, must, NAMES, waitUntilHealthy } from '../support/cluster.ts';
 import { figure } from '../support/figures.ts';
+import { OUT } from '../support/first-boot.ts';
 import { kubectl } from '../support/kube.ts';
-import { CLUSTER } from '../support/places.ts';
+import { listWorkers, POOL } from '../support/pool.ts';
 import { flannelCluster, probeCluster } from '../support/probe.ts';
 import { restarted, runningInstances } from '../support/processes.ts';
-import { inHost } from '../support/rig.ts';
+import { inHost, rig } from '../support/rig.ts';
 import { expectNoClientErrors } from '../support/rotation.ts';
 import { withTestClients } from '../support/test-clients.ts';
+import { until } from '../support/until.ts';
 
 const SCENARIO = `after ${LAST_RELEASE}`;
+const WORKER = 'w1';
 
 /** Values that change when a process of the control plane, a kubelet, containerd or any pod restarts. */
 async function everything(): Promise<ReadonlyMap<string, string>> {
   const columns = 'custom-columns=:.metadata.name,:.status.containerStatuses[*].containerID';
   const pods = (await kubectl('get', 'pods', '-A', '--no-headers', '-o', columns)).trim().split('\n');
-  const runtimes = NAMES.map(
+  const runtimes = [...NAMES, WORKER].map(
     async (node) => [`${node} containerd`, await inHost(node, 'systemctl show -P InvocationID containerd')] as const,
   );
   return new Map([
     ...pods.map((line) => line.split(/\s+/) as [string, string]),
     ...(await runningInstances()),
+    [`${WORKER} kubelet`, await inHost(WORKER, 'systemctl show -P InvocationID kubelet')],
     ...(await Promise.all(runtimes)),
   ]);
 }
 
-describe(`a cluster of release ${LAST_RELEASE}`, { timeout: 15 * 60_000 }, () => {
+describe(`a cluster of release ${LAST_RELEASE} with a pool`, { timeout: 15 * 60_000 }, () => {
   beforeAll(async () => {
+    const earlier = earlierRelease(LAST_RELEASE);
     await flannelCluster(async (...args) => {
-      // this version has written the cluster file, and the earlier one creates the rest
-      for (const name of readdirSync(CLUSTER))
-        if (!/^(cluster\.yaml|ssh_config|known_hosts|id_)/.test(name)) rmSync(join(CLUSTER, name), { recursive: true });
-      const earlier = earlierRelease(LAST_RELEASE);
-      must(await earlier('init'));
+      edit({ 'spec.nodeGroups': { [POOL]: {} } });
+      await initAgainWith(earlier);
       return earlier(...args);
     });
+
+    must(await earlier('user-data', '--workers', POOL, '--out', OUT));
+    vi.stubEnv('RIG_NO_CNI', '1');
+    await rig('new', WORKER);
+    await rig('seed', WORKER, join(OUT, `${POOL}.yaml`));
+    await rig('start', WORKER);
+    vi.unstubAllEnvs();
+    await until(`${WORKER} is Ready`, async () => (await listWorkers()).some(isReady) || undefined, 300);
     await waitUntilHealthy();
   }, 15 * 60_000);
 
@@ -52,7 +62,7 @@ describe(`a cluster of release ${LAST_RELEASE}`, { timeout: 15 * 60_000 }, () =>
       expectNoClientErrors(SCENARIO, seen);
       expect(gone).toEqual([]);
     };
-    expect(await probeCluster(checkPods)).toBe('');
+    expect(await probeCluster(checkPods, [...NAMES, WORKER])).toBe('');
     must(await bootstrap('plan'));
     must(await bootstrap('status'));
   });

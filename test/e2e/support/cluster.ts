@@ -1,4 +1,4 @@
-import { existsSync, mkdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
+import { existsSync, mkdirSync, readdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { parse, parseDocument } from 'yaml';
 import { bootstrap } from './bootstrap.ts';
@@ -46,6 +46,13 @@ export async function newHosts(...options: readonly string[]): Promise<void> {
   edit({ 'spec.networking.serviceSubnet': '10.32.0.0/16' });
   // the load balancers of the rig need two failed checks, 2 s apart; with the default, each rollout would wait for 90 s
   if (!options.length) edit({ 'spec.loadBalancer.shutdownDelay': '6s' });
+}
+
+/** Keeps the cluster file, and lets another release create the rest of the directory. */
+export async function initAgainWith(release: typeof bootstrap): Promise<void> {
+  for (const name of readdirSync(CLUSTER))
+    if (!/^(cluster\.yaml|ssh_config|known_hosts|id_)/.test(name)) rmSync(join(CLUSTER, name), { recursive: true });
+  must(await release('init'));
 }
 
 /** Restarts hosts with new disks, without any data. */
