@@ -35,8 +35,8 @@ export async function keepNewerCertificates(
 
   const keepIn = async (first: RenderedDirectory, known: RenderDirectoryOptions): Promise<RenderedDirectory> => {
     for (const certificate of issuedIn(first)) issued.add(certificate);
-    const leaves = await findNewerLeaves(opened, first.identities, { ...rendering, installed, issued });
     const authorities = findNewerAuthorities(first.identities, installed);
+    const leaves = await findNewerLeaves(opened, first.identities, { ...rendering, installed, issued, authorities });
     if (!leaves.length && !authorities.length) return first;
 
     warnOnce(run, space, leaves, authorities);

@@ -2,7 +2,7 @@ import { type ManagedNode, readReachable } from '../health/connect/managed-node.
 import { REVISIONS } from '../machines/revisions.ts';
 import { keyMismatch } from '../pki/checks/fit.ts';
 import { expiresWithCa, lifeState } from '../pki/checks/life.ts';
-import { findRenewed, judgeInstalled } from '../pki/checks/newer.ts';
+import { findRenewed, isCutShort, judgeInstalled } from '../pki/checks/newer.ts';
 import { AUTHORITY_PATHS, type LeafEntry, pkiInventory } from '../pki/inventory.ts';
 import type { Authority, AuthorityName, KeyPair, NodeLeaf, Pki } from '../pki/pki.ts';
 import { type Certificate, certificatesIn, hasSameKey, joinPem } from '../pki/x509/certificate.ts';
@@ -36,8 +36,9 @@ export interface NewerAuthority {
 
 interface Search extends Pick<RenderDirectoryOptions, 'renewal' | 'renewBefore'> {
   readonly installed: InstalledCertificates;
-  /** The certificates that this run has issued, as PEM. They are always installed, whatever clock the others are from. */
+  /** The certificates that this run has issued, as PEM. They count as the newest, whatever clock the others are from. */
   readonly issued: ReadonlySet<string>;
+  readonly authorities: readonly NewerAuthority[];
 }
 
 /** Reads the certificates of the reachable nodes. Call it in parallel with another read, so that both share one request. */
@@ -114,7 +115,7 @@ function compareLeaf(node: string, entry: LeafEntry, pki: Pki, search: Search) {
   const { leaf } = use;
   const ownText = pki.nodes.get(node)?.get(leaf)?.certificate;
   const installedText = leafFileIn(search.installed.get(node) ?? new Map(), leaf, 'crt');
-  if (!ownText || !installedText || installedText === ownText || search.issued.has(ownText)) return undefined;
+  if (!ownText || !installedText || installedText === ownText) return undefined;
 
   const authority = pki.authorities.get(entry.authority);
   const [issuer] = certificatesIn(authority?.certificate ?? '');
@@ -123,14 +124,24 @@ function compareLeaf(node: string, entry: LeafEntry, pki: Pki, search: Search) {
   if (!issuer || !installed || !own) return undefined;
 
   const now = Date.now();
-  const verdict = judgeInstalled({ installed, own, issuer, now });
-  if (verdict === 'replace') return undefined;
+  const comparison = { installed, own, issuer, now };
+  const canBeIssued = authority?.key !== undefined;
+  const newer = { node, leaf, entry, canBeIssued, certificate: installed };
+  if (keepsLongerLife(entry, search) && isCutShort(comparison)) return { ...newer, isKept: true };
+
+  const verdict = judgeInstalled(comparison);
+  if (verdict === 'replace' || search.issued.has(ownText)) return undefined;
 
   // with a shorter validity, the newer certificate is due before the one in the directory
   const within = search.renewal?.paths.has(entry.path) ? search.renewal.within : search.renewBefore;
-  const canBeIssued = authority?.key !== undefined;
   const isDue = canBeIssued && lifeState(installed, now, within) !== 'ok' && !expiresWithCa(installed, issuer);
-  return { node, leaf, entry, canBeIssued, certificate: installed, isKept: verdict === 'keep' && !isDue };
+  return { ...newer, isKept: verdict === 'keep' && !isDue };
+}
+
+/** A directory that lacks the renewal of a CA issues certificates that end early. Only an unconditional renewal installs them. */
+function keepsLongerLife({ path, authority }: LeafEntry, { renewal, authorities }: Search): boolean {
+  const isRequested = renewal?.paths.has(path) && renewal.within === undefined;
+  return !isRequested && authorities.some(({ name }) => name === authority);
 }
 
 /** For each CA and its issuers, the latest certificate that a node has for its key, if that is newer than the one in `pki`. */

@@ -1,58 +1,15 @@
 import { cpSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { afterEach, beforeEach, expect, test, vi } from 'vitest';
-import { workspace } from '../../src/cli/workspace.ts';
-import type { ManagedNode } from '../../src/health/connect/managed-node.ts';
-import { type RenderDirectoryOptions, renderClusterDirectory } from '../../src/operation/cluster-directory.ts';
-import type { Connections } from '../../src/operation/connections.ts';
-import { keepNewerCertificates } from '../../src/operation/keep-newer.ts';
-import { loadChecked } from '../../src/operation/load-cluster.ts';
-import { readInstalledCertificates } from '../../src/operation/newer-certificates.ts';
-import { readCertificate } from '../../src/pki/x509/certificate.ts';
 import { bootstrapHere, clusterDir, emptyDir, snapshot } from '../support/cli.ts';
 import { DAY } from '../support/pki-tools.ts';
-import { file } from '../support/spec.ts';
+import { API_SERVER, dayOf, desired, onDay, renewalOf, specOf } from './desired-files.ts';
 
 // @module-tag slow: 10 s
-const START = Date.parse('2030-01-01T12:00:00Z');
-const API_SERVER = '/etc/kubernetes/pki/apiserver.crt';
 const ONE_HOUR = 1 / 24;
-
-type Files = Map<string, Buffer>;
-
-const onDay = (day: number) => vi.setSystemTime(START + day * DAY);
-const dayOf = (files: Files, path = API_SERVER) =>
-  Math.round((readCertificate(String(files.get(path))).notBefore - START) / DAY) || 0;
-const specOf = (pki = '', more = '') =>
-  file(`nodes: [{name: cp1, addresses: [10.0.0.11]}]\npki: {algorithm: ECDSA-P256${pki}}\n${more}`);
-const renewalOf = (name: string, within?: number): RenderDirectoryOptions => ({
-  renewBefore: 0,
-  renewal: { paths: new Set([`nodes/cp1/${name}`]), named: false, within, keepKeys: false },
-});
 
 beforeEach(() => void vi.useFakeTimers({ toFake: ['Date'] }));
 afterEach(() => void vi.useRealTimers());
-
-/** The files that a command in this directory would install on a node with these files. */
-async function desired(dir: string, onNode: Files = new Map(), rendering: RenderDirectoryOptions = {}, more = {}) {
-  const space = workspace({ dir });
-  const loaded = await loadChecked(space, {});
-  const renderWith = (known: RenderDirectoryOptions) =>
-    renderClusterDirectory(space, loaded, { ...rendering, ...known });
-  const rendered = await renderWith({});
-
-  const read = vi.fn(async (paths: readonly string[]) => new Map([...onNode].filter(([path]) => paths.includes(path))));
-  const node = { name: 'cp1', agent: { node: 'cp1', read }, fileSet: rendered.fileSets[0] } as unknown as ManagedNode;
-  const connections = { controlPlane: [node], workers: [] } as unknown as Connections;
-  const opened = { space, loaded, cluster: loaded.cluster, rendered, connections, renderWith };
-
-  const warnings: string[] = [];
-  const warn = (text: string, hint = '') => void warnings.push(`${text}\n${hint}`);
-  const installed = await readInstalledCertificates([node], rendered.identities);
-  const kept = await keepNewerCertificates({ warn }, opened, installed, { rendering, ...more });
-  const files: Files = new Map(kept.connections.controlPlane[0]?.fileSet.files.map((it) => [it.path, it.content]));
-  return { files, warnings: warnings.join('\n'), reads: read.mock.calls.length };
-}
 
 /** A copy from day 0, and a node whose certificates were renewed on this day in the original, with this cluster file. */
 async function renewedOn(day: number, spec = specOf()) {

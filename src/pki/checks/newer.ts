@@ -9,7 +9,7 @@ import {
 } from '../x509/certificate.ts';
 import { keyAlgorithm } from '../x509/keys.ts';
 import { unlessDamaged } from '../x509/pem-blocks.ts';
-import { type Life, lifeState } from './life.ts';
+import { expiresWithCa, type Life, lifeState } from './life.ts';
 
 /**
  * - `replace`: the directory's certificate may be installed.
@@ -38,8 +38,13 @@ export function judgeInstalled({ installed, own, issuer, now }: Comparison): Ins
   if (!isValid(installed, now)) return haveBothExpired && installed.notBefore > own.notBefore ? 'reissue' : 'replace';
   if (isValid(own, now) && installed.notBefore <= own.notBefore) return 'replace';
 
-  const matches = unlessDamaged(() => isDeepStrictEqual(identityOf(installed), identityOf(own)));
-  return matches ? 'keep' : 'reissue';
+  return hasSameIdentity(installed, own) ? 'keep' : 'reissue';
+}
+
+/** Whether the directory's certificate ends with its CA, and a matching installed one lasts longer. */
+export function isCutShort({ installed, own, issuer, now }: Comparison): boolean {
+  if (!expiresWithCa(own, issuer) || installed.notAfter <= own.notAfter) return false;
+  return isIssuedBy(installed, issuer) && isValid(installed, now) && hasSameIdentity(installed, own);
 }
 
 /** Whether a node has a renewed certificate of the same CA. A CA with another key is a rotation, not a renewal. */
@@ -57,6 +62,9 @@ export function findRenewed(installed: readonly Certificate[], own: readonly Cer
 }
 
 const isValid = (life: Life, now: number): boolean => lifeState(life, now, 0) === 'ok';
+
+const hasSameIdentity = (a: Certificate, b: Certificate): boolean =>
+  unlessDamaged(() => isDeepStrictEqual(identityOf(a), identityOf(b))) ?? false;
 
 /** What the cluster file determines. External CAs add other attributes to the subject, and the common name to the names. */
 function identityOf(certificate: Certificate) {
