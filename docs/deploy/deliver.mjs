@@ -122,9 +122,22 @@ async function openChecked(clusterDir, steps) {
   return source;
 }
 
-async function followSteps({ directory, steps = [], outcome, why, error }) {
+/** The steps of another phase would copy the wrong selection of the current files. A job may have only nodes/, without the journal. */
+function rejectOtherPhase(clusterDir, rotation) {
+  const journal = fs.readJsonSync(`${clusterDir}/pki/rotation.json`, { throws: false });
+  if (!journal?.records?.length) return;
+
+  const nameOf = ({ records, direction }) => `the phase ${records.at(-1).phase}${direction === 'back' ? ' of a rollback' : ''}`;
+  if (nameOf(rotation) === nameOf(journal)) return;
+  const advice = "the rotation's command with `--status -o json` prints the current steps";
+  throw new Error(`these steps are for ${nameOf(rotation)}, but the cluster directory is in ${nameOf(journal)}\n  ${advice}`);
+}
+
+async function followSteps({ directory, rotation, steps = [], outcome, why, error }) {
   if (error) throw new Error(`bootstrap has not started a phase: ${error.message}`);
   if (!Number.isInteger(from) || from < 1 || from > steps.length + 1) throw new Error(`--from ${from}: no such step`);
+  if (rotation && steps.length) rejectOtherPhase(path.dirname(directory), rotation);
+
   let source;
   for (let number = from; number <= steps.length; number++) {
     const { action, text, nodes, files, commands } = steps[number - 1];
