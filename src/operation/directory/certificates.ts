@@ -10,7 +10,15 @@ import { importPki, type PkiSource } from '../../pki/import.ts';
 import { type PkiInventory, pkiInventory } from '../../pki/inventory.ts';
 import type { Pki } from '../../pki/pki.ts';
 import { ENDPOINTS, type Endpoints, endpointsText, readEndpoints } from '../../pki/records/endpoints.ts';
-import { GENERATIONS, noteGeneration, rosterEntry, trustOf } from '../../pki/records/generation.ts';
+import {
+  GENERATIONS,
+  newlyExternal,
+  noteGeneration,
+  readGenerations,
+  rosterEntry,
+  type Trust,
+  trustOf,
+} from '../../pki/records/generation.ts';
 import type { Undelivered } from '../../pki/records/undelivered.ts';
 import { currentRecord } from '../../pki/rotation/journal.ts';
 import { readJournal } from '../../pki/rotation/overlay.ts';
@@ -22,7 +30,7 @@ import { AGE_SUFFIX, inMemory, isEncrypted, openPkiStore, type PkiFile, type Pki
 import { type generateKey, takeKey } from '../../pki/x509/keys.ts';
 import { narrowWorkers } from '../../render/context.ts';
 import { hasApi } from '../../render/view/common.ts';
-import { BootstrapError, type Diagnostic } from '../../util/errors.ts';
+import { BootstrapError, type Diagnostic, warning } from '../../util/errors.ts';
 import { thisUser } from '../../util/lock.ts';
 import { Secret } from '../../util/secret.ts';
 import type { ClusterDirectory } from '../cluster-directory.ts';
@@ -43,6 +51,8 @@ export interface CertificateOptions {
   readonly renewal?: Renewal | undefined;
   /** The run generates user-data, so running nodes do not get what it renews. */
   readonly byUserData?: boolean;
+  /** The user has asked to remove the keys of CAs. */
+  readonly removesKeys?: boolean;
   /** Allow the creation of CAs. */
   readonly founding?: boolean;
   /** Import the CAs and the service-account key from here first. */
@@ -151,11 +161,13 @@ export async function ensureCertificates(
   const identities = await withOtherSecrets(ensured.pki, loaded, created.store, plan);
 
   const trust = trustOf(identities);
-  const change = { since: new Date().toISOString(), by: thisUser(), what: whatHasChanged(onDisk) };
-  const generations = await noteGeneration(store, new Set([...trust, ...rosterOf(loaded.cluster)]), change);
+  const state = new Set([...trust, ...rosterOf(loaded.cluster)]);
+  const removedKeys = findRemovedCaKeys(plan, state);
+  const change = { since: new Date().toISOString(), by: thisUser(), what: whatHasChanged(onDisk, removedKeys) };
+  const generations = await noteGeneration(store, state, change);
 
   const newKeys = options.dryRun || isFirstInit ? [] : created.warnings(space);
-  const warnings = [...ensured.warnings, ...newKeys];
+  const warnings = [...ensured.warnings, ...newKeys, ...warnOfRemovedKeys(removedKeys, options)];
   if (plan.isClone && !importFrom && !options.dryRun) warnings.push(NEW_CAS_IN_CLONE);
   if (known.forgotten && ensured.changes.length) warnings.push(forgottenEndpoint(known.forgotten));
 
@@ -172,6 +184,23 @@ export async function ensureCertificates(
     newKeys,
     endpointMove: isNewCluster ? 'new' : known.move,
   };
+}
+
+/** The files of CA keys that have disappeared since the last run. A rotation and an import report these themselves. */
+function findRemovedCaKeys({ onDisk, inventory, options }: CertificatePlan, state: Trust): readonly string[] {
+  if (options.importFrom || readJournal(onDisk)) return [];
+
+  const names = newlyExternal(readGenerations(onDisk.read(GENERATIONS)?.text ?? ''), state);
+  const suffix = isEncrypted(onDisk.directory) ? AGE_SUFFIX : '';
+  return inventory.authorities.filter(({ name }) => names.includes(name)).map(({ path }) => `pki/${path}.key${suffix}`);
+}
+
+function warnOfRemovedKeys(files: readonly string[], { removesKeys }: CertificateOptions): readonly Diagnostic[] {
+  if (removesKeys) return [];
+
+  const hint =
+    'if you did not intend this, restore that file and pki/generations before you deliver files. Otherwise other copies of this directory are rejected as outdated';
+  return files.map((file) => warning(`${file} is missing, so this CA now counts as external`, hint));
 }
 
 async function saveEndpoints(
@@ -235,7 +264,9 @@ export const rosterOf = ({ controlPlaneNodes: nodes }: Cluster): readonly string
   nodes.map(({ name }) => rosterEntry(name));
 
 /** Why the trusted CAs and keys have changed since the last run. */
-function whatHasChanged(store: PkiStore): string {
+function whatHasChanged(store: PkiStore, removedKeys: readonly string[]): string {
+  if (removedKeys.length) return removedKeys.map((file) => `${file} was removed`).join(', ');
+
   const journal = readJournal(store);
   if (journal) {
     const { direction, subjects } = journal;

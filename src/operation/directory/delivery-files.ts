@@ -19,6 +19,9 @@ import type { Workspace } from '../load-cluster.ts';
 /** Lists the names of the control-plane nodes. It exists only next to complete files. */
 export const CONTROL_PLANE_LIST = 'control-plane';
 
+/** Only in a directory of `render --out`: the digest of the `nodes/` that it is a copy of. */
+export const COPY_OF = 'copy-of';
+
 /** The files of `.delivery/` by name. */
 type DeliveryTexts = Map<string, string>;
 

@@ -54,6 +54,19 @@ export function withPresent(
 export const endsWithState = (generations: readonly Generation[], trust: Trust): boolean =>
   generations.at(-1)?.id === idAfter(generations.at(-2), trust);
 
+/** The CAs whose keys were here in the last generation, if their absence is the only difference of this state. */
+export function newlyExternal(generations: readonly Generation[], trust: Trust): readonly string[] {
+  // a generation is only a hash, so each combination is tried
+  let combinations: (readonly string[])[] = [[]];
+  for (const line of trust)
+    if (line.endsWith(EXTERNAL)) combinations = combinations.flatMap((lines) => [lines, [...lines, line]]);
+
+  const withKeys = (lines: readonly string[]) =>
+    new Set([...trust].map((line) => (lines.includes(line) ? line.replace(EXTERNAL, '') : line)));
+  const changed = combinations.find((lines) => endsWithState(generations, withKeys(lines))) ?? [];
+  return changed.map((line) => line.slice(0, line.indexOf(' ')));
+}
+
 function idAfter(before: Generation | undefined, trust: Trust): string {
   const state = [before?.id ?? '', ...[...trust].sort()];
   return sha256(state.join('\n')).slice(0, 32);
@@ -101,6 +114,9 @@ export function compareGenerations(own: readonly Generation[], other: readonly G
  */
 export type Trust = ReadonlySet<string>;
 
+/** The end of the line for a CA whose key is not in `pki/`. */
+const EXTERNAL = ' elsewhere';
+
 export function trustOf({
   authorities,
   serviceAccount,
@@ -109,7 +125,7 @@ export function trustOf({
   const lines = [...authorities].flatMap(([name, { certificate, key, bundle }]) => [
     ...authoritiesIn(bundle, name),
     ...keysIn(certificate).map((digest) => `${name} issues ${digest}`),
-    ...keysIn(certificate).map((digest) => `${name} signs ${digest}${key ? '' : ' elsewhere'}`),
+    ...keysIn(certificate).map((digest) => `${name} signs ${digest}${key ? '' : EXTERNAL}`),
   ]);
   const [tokenKey] = publicKeys(publicPem(serviceAccount.key)).map(keyDigest);
 

@@ -6,10 +6,15 @@ import {
   type RenderedCluster,
   renderClusterDirectory,
 } from '../../operation/cluster-directory.ts';
-import { deliveryTexts, withContentsIn, writeDeliveryTexts } from '../../operation/directory/delivery-files.ts';
+import {
+  COPY_OF,
+  deliveryTexts,
+  withContentsIn,
+  writeDeliveryTexts,
+} from '../../operation/directory/delivery-files.ts';
 import { recordRenderedCopy } from '../../operation/key-copies.ts';
 import { prepareKeyDirectory } from '../../operation/key-directory.ts';
-import { DELIVERY, planDirectory, writeDirectory } from '../../publish/directory.ts';
+import { DELIVERY, digestOfRendered, planDirectory, writeDirectory } from '../../publish/directory.ts';
 import { BootstrapError } from '../../util/errors.ts';
 import { listed } from '../../util/text.ts';
 
@@ -41,7 +46,10 @@ export async function writeCompleteFiles(source: RenderedCluster, folder: string
   await prepareKeyDirectory(source.space, folder);
   await recordRenderedCopy(source.space.dir, folder);
   await writeDirectory(folder, fileSets, plan);
-  await writeDeliveryTexts(folder, deliveryTexts(source, fileSets));
+
+  const texts = deliveryTexts(source, fileSets);
+  texts.set(COPY_OF, digestOfRendered(join(source.space.dir, 'nodes')) ?? '');
+  await writeDeliveryTexts(folder, texts);
 }
 
 /**

@@ -1,6 +1,7 @@
+import { join } from 'node:path';
 import { isDeepStrictEqual } from 'node:util';
 import { isOfPki } from '../../changes/renewal.ts';
-import { generationsLine } from '../../operation/directory/delivery-files.ts';
+import { COPY_OF, generationsLine } from '../../operation/directory/delivery-files.ts';
 import type { Workspace } from '../../operation/load-cluster.ts';
 import { AUTHORITY_PATHS } from '../../pki/inventory.ts';
 import { NODE_LEAVES, type NodeLeaf } from '../../pki/pki.ts';
@@ -8,7 +9,7 @@ import { GENERATIONS } from '../../pki/records/generation.ts';
 import type { PkiStore } from '../../pki/store.ts';
 import { type Certificate, certificatesIn, uniqueCertificates } from '../../pki/x509/certificate.ts';
 import { pemBlocks, unlessDamaged } from '../../pki/x509/pem-blocks.ts';
-import { DELIVERY } from '../../publish/directory.ts';
+import { DELIVERY, digestOfRendered } from '../../publish/directory.ts';
 import { leafPath } from '../../render/credentials/pki-files.ts';
 import { PKI } from '../../render/layout.ts';
 import { ADMIN_KUBECONFIG } from '../../render/node-files.ts';
@@ -19,10 +20,16 @@ import { type DeliverySource, readList } from './source.ts';
 
 /**
  * Rejects files that were not rendered from the present `pki/`: it was pulled or restored afterwards, a command was killed, or a file was
- * lost or damaged.
+ * lost or damaged. Also rejects an outdated directory of `render --out`.
  * @throws BootstrapError `refused`
  */
 export function rejectStaleFiles(space: Workspace, source: DeliverySource, store: PkiStore, nodes: readonly string[]) {
+  const hint = `run \`${source.renderCommand}\`, and repeat the recipe`;
+  if (isOutdatedCopy(space, source)) {
+    const message = `nodes/ has changed since ${source.shown} was written, so ${nothingChanged()}`;
+    throw new BootstrapError('refused', message, { hint });
+  }
+
   const generations = store.read(GENERATIONS) ? generationsLine(space) : '';
   const stale = nodes.flatMap((node) => {
     const paths = [...readList(source, `${node}.files`), ...readList(source, `${node}.manifests`)];
@@ -36,7 +43,13 @@ export function rejectStaleFiles(space: Workspace, source: DeliverySource, store
   if (!stale.length) return;
 
   const message = `${source.shown} does not match pki/, so ${nothingChanged()}: ${listed(stale, 3)}`;
-  throw new BootstrapError('refused', message, { hint: `run \`${source.renderCommand}\`, and repeat the recipe` });
+  throw new BootstrapError('refused', message, { hint });
+}
+
+function isOutdatedCopy({ dir }: Workspace, source: DeliverySource): boolean {
+  const copied = source.read(DELIVERY, COPY_OF);
+  const current = copied && digestOfRendered(join(dir, 'nodes'));
+  return current !== undefined && current !== String(copied);
 }
 
 function isCurrent(source: DeliverySource, store: PkiStore, node: string, path: string): boolean {

@@ -49,7 +49,7 @@ export async function certsExport(options: ExportOptions, ...names: readonly str
       await store.remove([`${entry.path}.key`]);
     }
 
-    const { warnings } = await renderClusterDirectory(space, loaded, {});
+    const { warnings } = await renderClusterDirectory(space, loaded, { removesKeys: true });
     return { exported, warnings };
   };
   const { exported, warnings } = await withLock(space.dir, 'bootstrap certs export', io, exportAndRemove);

@@ -1,0 +1,45 @@
+import { cpSync, existsSync, readFileSync } from 'node:fs';
+import { join } from 'node:path';
+import { expect, vi } from 'vitest';
+import { workspace } from '../../../src/cli/workspace.ts';
+import { BootstrapError } from '../../../src/util/errors.ts';
+import { checkCopy } from '../../../src/workflows/delivery/check-copy.ts';
+import { sourceOnDisk } from '../../../src/workflows/delivery/source.ts';
+import { bootstrapHere, emptyDir, filesOf } from '../../support/cli.ts';
+import { offlineCluster } from '../../support/offline-cluster.ts';
+
+/** Ann's directory, and a copy of it. */
+export async function copies(more: object = {}, init = 'init') {
+  const { dir: ann } = await offlineCluster(more);
+  const start = Date.now();
+  const onDay = (days: number) => vi.useFakeTimers({ toFake: ['Date'], now: start + days * 864e5 });
+  const run = async (dir: string, command: string) =>
+    expect(await bootstrapHere(dir, ...command.split(' '))).toMatchObject({ status: 0 });
+
+  await run(ann, init);
+  const job = emptyDir();
+  cpSync(ann, job, { recursive: true });
+  return { ann, job, onDay, run };
+}
+
+/** The report of a node if it has the files of this directory, copied without a recipe. */
+export function reportOf(dir: string, node = 'cp1'): string {
+  const root = join(dir, 'nodes', node);
+  const files = filesOf(root).map((path) => `file ${readFileSync(join(root, path), 'base64')} /${path}`);
+  const kubeconfig = join(root, 'etc/kubernetes/admin.conf');
+  const admin = existsSync(kubeconfig) ? /client-certificate-data: (\S+)/.exec(readFileSync(kubeconfig, 'utf8')) : null;
+  return [...files, `admin ${admin?.[1] ?? ''}`, `end ${node} 0`].join('\n');
+}
+
+export async function verdict(dir: string, reports: string, node = 'cp1', from = 'nodes'): Promise<string> {
+  const space = workspace({ dir });
+  const source = sourceOnDisk(space, join(dir, from));
+  const request = { space, source, kubeconfig: join(dir, 'super-admin.conf'), chosen: [node] };
+  try {
+    await checkCopy({ warn() {}, note() {} } as never, { ...request, reports });
+    return 'accepted';
+  } catch (error) {
+    if (!(error instanceof BootstrapError) || error.code !== 'refused') throw error;
+    return `${error.message} ${error.hint}`;
+  }
+}
