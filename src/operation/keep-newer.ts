@@ -16,7 +16,7 @@ import {
 import type { ConnectedCluster, OpenRequest } from './open-cluster.ts';
 import type { Run } from './run.ts';
 
-type KeepRequest = Pick<OpenRequest, 'rendering' | 'onRendered' | 'chosen' | 'hasSavedPlan'>;
+type KeepRequest = Pick<OpenRequest, 'rendering' | 'onRendered' | 'chosen' | 'hasSavedPlan' | 'frozen'>;
 
 /**
  * The same cluster, whose desired files keep the certificates that are newer on the nodes than in the cluster directory. Their keys stay
@@ -36,7 +36,8 @@ export async function keepNewerCertificates(
   const keepIn = async (first: RenderedDirectory, known: RenderDirectoryOptions): Promise<RenderedDirectory> => {
     for (const certificate of issuedIn(first)) issued.add(certificate);
     const authorities = findNewerAuthorities(first.identities, installed);
-    const leaves = await findNewerLeaves(opened, first.identities, { ...rendering, installed, issued, authorities });
+    const search = { ...rendering, installed, issued, authorities };
+    const leaves = request.frozen ? [] : await findNewerLeaves(opened, first.identities, search);
     if (!leaves.length && !authorities.length) return first;
 
     warnOnce(run, space, leaves, authorities);

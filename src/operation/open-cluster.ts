@@ -85,7 +85,7 @@ export interface OpenRequest extends ClusterDirectory, Pick<ConnectionsInput, 'n
   readonly fallsBackToApi?: boolean;
   /** The nodes that get files. Default: all. */
   readonly chosen?: ReadonlySet<string>;
-  /** `--frozen`: the command takes newer certificates from the nodes itself, and renews them in memory. */
+  /** `--frozen`: the command takes newer leaf certificates from the nodes itself, and renews them in memory. */
   readonly frozen?: boolean | undefined;
   /** The plan is saved or was saved, so no certificate may be issued for it. */
   readonly hasSavedPlan?: boolean;
@@ -184,7 +184,7 @@ export async function withInstalledCertificates(
   { outdated, installed }: Generations,
   request: OpenRequest,
 ): Promise<ConnectedCluster> {
-  if (outdated || !installed?.size || request.frozen) return opened;
+  if (outdated || !installed?.size) return opened;
   return keepNewerCertificates(run, opened, installed, request);
 }
 

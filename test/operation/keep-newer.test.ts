@@ -2,8 +2,8 @@ import { cpSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { afterEach, beforeEach, expect, test, vi } from 'vitest';
 import { bootstrapHere, clusterDir, emptyDir, snapshot } from '../support/cli.ts';
+import { API_SERVER, dayOf, desired, onDay, renewalOf, specOf } from '../support/desired-files.ts';
 import { DAY } from '../support/pki-tools.ts';
-import { API_SERVER, dayOf, desired, onDay, renewalOf, specOf } from './desired-files.ts';
 
 // @module-tag slow: 10 s
 const ONE_HOUR = 1 / 24;

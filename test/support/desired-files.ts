@@ -3,12 +3,13 @@ import { workspace } from '../../src/cli/workspace.ts';
 import type { ManagedNode } from '../../src/health/connect/managed-node.ts';
 import { type RenderDirectoryOptions, renderClusterDirectory } from '../../src/operation/cluster-directory.ts';
 import type { Connections } from '../../src/operation/connections.ts';
-import { keepNewerCertificates } from '../../src/operation/keep-newer.ts';
 import { loadChecked } from '../../src/operation/load-cluster.ts';
 import { readInstalledCertificates } from '../../src/operation/newer-certificates.ts';
+import { withInstalledCertificates } from '../../src/operation/open-cluster.ts';
 import { readCertificate } from '../../src/pki/x509/certificate.ts';
-import { DAY } from '../support/pki-tools.ts';
-import { file } from '../support/spec.ts';
+import { withNewerCertificates } from '../../src/workflows/desired/endpoints.ts';
+import { DAY } from './pki-tools.ts';
+import { file } from './spec.ts';
 
 const START = Date.parse('2030-01-01T12:00:00Z');
 export const API_SERVER = '/etc/kubernetes/pki/apiserver.crt';
@@ -46,7 +47,9 @@ export async function desired(
   const warnings: string[] = [];
   const warn = (text: string, hint = '') => void warnings.push(`${text}\n${hint}`);
   const installed = await readInstalledCertificates([node], rendered.identities);
-  const kept = await keepNewerCertificates({ warn }, opened, installed, { rendering, ...more });
+  const request = { space, loaded, rendering, ...more };
+  const compared = await withInstalledCertificates({ warn }, opened, { installed } as never, request as never);
+  const kept = 'frozen' in more ? await withNewerCertificates(compared) : compared;
   const files: Files = new Map(kept.connections.controlPlane[0]?.fileSet.files.map((it) => [it.path, it.content]));
   return { files, warnings: warnings.join('\n'), reads: read.mock.calls.length };
 }
