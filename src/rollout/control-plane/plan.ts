@@ -75,6 +75,17 @@ export interface Planned {
  * @throws BootstrapError if nodes cannot be read, or `refused` in a state that `apply` cannot fix
  */
 export async function planAll(request: RolloutRequest, observer: Observer, state?: ClusterState): Promise<Planned> {
+  const planned = await planFromNodes(request, observer, state);
+  await rejectSecondCluster(request, planned);
+  return planned;
+}
+
+/** Like `planAll`, for a caller that runs `rejectSecondCluster` in parallel with its other checks. */
+export async function planFromNodes(
+  request: RolloutRequest,
+  observer: Observer,
+  state?: ClusterState,
+): Promise<Planned> {
   const { chosen, cluster, diff, now, isOutdated = false, keepsMembers = false } = request;
   const found = await survey(request, observer, state);
   if (!isOutdated) await rejectMovedCluster(request, found);
@@ -117,9 +128,6 @@ export async function planAll(request: RolloutRequest, observer: Observer, state
   });
   const plan: Plan = emulationEnd ? { ...basePlan, emulationEnd } : basePlan;
 
-  const startsNewCluster = plan.mode === 'first-boot' && !situation.nodes.some(({ facts }) => facts.transaction);
-  if (startsNewCluster) await rejectSecondCluster(request);
-
   const nodes = plan.nodes.flatMap((nodePlan) => chosenNodes.filter((each) => each.plan === nodePlan));
   return {
     plan,
@@ -136,7 +144,14 @@ export async function planAll(request: RolloutRequest, observer: Observer, state
   };
 }
 
-async function rejectSecondCluster(request: RolloutRequest): Promise<void> {
+/**
+ * Before a first boot, this takes three seconds or more if no machine has the address of the endpoint yet.
+ * @throws BootstrapError `refused` if the plan creates a cluster that already runs on other machines
+ */
+export async function rejectSecondCluster(request: RolloutRequest, planned: Planned): Promise<void> {
+  const hasBegun = planned.survey.situation.nodes.some(({ facts }) => facts.transaction);
+  if (planned.plan.mode !== 'first-boot' || hasBegun) return;
+
   const at = await request.findRunningApi();
   if (at === undefined) return;
 

@@ -14,7 +14,7 @@ import type { TaskContext } from './context.ts';
 import type { ApiTaskInput, NodePlanningInput, NodePlans, TaskInput } from './input.ts';
 import { collectPlanBlockers } from './obstacles.ts';
 import { addClusterReaders } from './readers.ts';
-import type { AnyTask, NodeUpdateTask, Phase, PlanContribution } from './task.ts';
+import type { AnyTask, NodeUpdateTask, Phase, PlanContribution, PlannedNodeUpdate } from './task.ts';
 import { isApiTask, type PlannedTask } from './task.ts';
 
 export type TaskInPhase<Context = TaskContext> = PlannedTask<Context> & { readonly phase: Phase['name'] };
@@ -49,7 +49,7 @@ async function planPhases(planningInput: NodePlanningInput, phases: readonly Pha
   const input = buildTaskInput(planningInput, nodePlans);
 
   const onPlanError = phases.find((each) => each.onPlanError)?.onPlanError;
-  const tasks = await planTasksInOrder(phases, async (task) => {
+  const planning = planTasksInOrder(phases, async (task) => {
     if ('planNodes' in task) return nodeTasks.get(task);
     try {
       return await task(input);
@@ -59,11 +59,16 @@ async function planPhases(planningInput: NodePlanningInput, phases: readonly Pha
     }
   });
 
+  const slowChecks = Promise.all([...nodeTasks.values()].map((task) => task?.slowCheck?.()));
+  await Promise.allSettled([planning, slowChecks]);
+  await slowChecks;
+
+  const tasks = await planning;
   return { plan: addPlanEntries(combineNodePlans(input), tasks), input, tasks, ...collectPlanBlockers(tasks) };
 }
 
 async function planNodeUpdateTasks(planningInput: NodePlanningInput, phases: readonly Phase[]) {
-  const nodeTasks = new Map<NodeUpdateTask, PlannedTask | undefined>();
+  const nodeTasks = new Map<NodeUpdateTask, PlannedNodeUpdate | undefined>();
   let nodePlans: NodePlans = { controlPlane: undefined, api: undefined, workers: [], unreached: new Map() };
   for (const task of phases.flatMap(({ tasks }) => tasks).filter((each) => 'planNodes' in each)) {
     const planned = await task.planNodes(planningInput);

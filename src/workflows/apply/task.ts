@@ -69,7 +69,15 @@ export const isApiTask = (task: AnyTask): task is ApiTask => 'needsOnlyApi' in t
 
 /** A task that installs revisions. It runs at its place in the list, but is planned first: the other tasks depend on its plan. */
 export interface NodeUpdateTask {
-  readonly planNodes: (input: NodePlanningInput) => Promise<(PlannedTask & Partial<NodePlans>) | undefined>;
+  readonly planNodes: (input: NodePlanningInput) => Promise<PlannedNodeUpdate | undefined>;
+}
+
+export interface PlannedNodeUpdate extends PlannedTask, Partial<NodePlans> {
+  /**
+   * Runs while the other tasks plan themselves.
+   * @throws to reject the plan, whatever they find
+   */
+  readonly slowCheck?: () => Promise<void>;
 }
 
 export type AnyTask = Task | NodeUpdateTask;

@@ -5,7 +5,7 @@ import { findRunningApi } from '../../../health/connect/find-api.ts';
 import type { ManagedNode } from '../../../health/connect/managed-node.ts';
 import type { NodeClient } from '../../../health/connect/node-client.ts';
 import type { Provider } from '../../../pki/secrets/encryption.ts';
-import { planAll, type RolloutRequest } from '../../../rollout/control-plane/plan.ts';
+import { planFromNodes, type RolloutRequest, rejectSecondCluster } from '../../../rollout/control-plane/plan.ts';
 import { rollOutPlan } from '../../../rollout/control-plane/roll-out.ts';
 import { thisUser } from '../../../util/lock.ts';
 import { stillStored } from '../../encryption-status.ts';
@@ -26,12 +26,13 @@ export function createControlPlaneTask(overrides: Partial<RolloutRequest>): Node
       if (!isControlPlaneSelected(input)) return undefined;
 
       const request = { ...(await buildRolloutRequest(input)), ...overrides };
-      const controlPlane = await planAll(request, input.connections.observer, input.state);
+      const controlPlane = await planFromNodes(request, input.connections.observer, input.state);
       return {
         controlPlane,
         api: await request.api(controlPlane.survey.view),
         step: 'control-plane nodes',
         obstacles: controlPlane.obstacles,
+        slowCheck: () => rejectSecondCluster(request, controlPlane),
         run: (context) => rollOutPlan(context, { ...request, controlPlane: controlPlane.controlPlane }, controlPlane),
       };
     },
