@@ -98,10 +98,10 @@ test.each([
   expect(await planWithSysctl(name, allowing('net.*'), allowing('net.ipv6.*'))).toEqual({ warnings: [] });
 });
 
-test('one change can remove a sysctl from an addon and from the workers', async () => {
+test('a change of an addon does not save its pods, because addons are applied after the workers', async () => {
   const task = await planWithSysctl('kernel.msgmax', allowing('kernel.msgmax'), {}, { onWorkers: true });
   const changing = (kind: string) => () => task?.check?.({ objects: [{ kind: 'change', ref: { kind } }] } as never);
-  expect(changing('DaemonSet')).not.toThrow();
+  expect(changing('DaemonSet')).toThrow('shop/web sets kernel.msgmax');
   expect(changing('ConfigMap')).toThrow('shop/web sets kernel.msgmax');
 });
 

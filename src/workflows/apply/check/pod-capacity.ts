@@ -26,7 +26,6 @@ import { asSettings } from '../../../kubernetes/kubelet/pod-state.ts';
 import { KUBELET_DROP_IN } from '../../../render/layout.ts';
 import { nameOnNode, podNameOf } from '../../../render/static-pods/static-pod.ts';
 import { startingPods } from '../../../rollout/plan/has-changes.ts';
-import type { Plan } from '../../../rollout/plan/types.ts';
 import { nothingChanged } from '../../../util/changed.ts';
 import { mapConcurrent } from '../../../util/concurrency.ts';
 import { BootstrapError, unlessRejected } from '../../../util/errors.ts';
@@ -110,15 +109,11 @@ function warnOfStricterTopology({ changing, surveyed }: TaskInput): readonly str
   return nodes.length ? [`${listed(nodes, 10)}: ${TOPOLOGY_HARM}`] : [];
 }
 
-/** Whether the plan changes or deletes a workload or a Helm release, which has no reference. */
-const changesWorkloads = ({ objects = [] }: Plan): boolean =>
-  objects.some(({ kind, ref }) => kind !== 'create' && (!ref || /^(Deployment|\w+Set|Pod)$/.test(ref.kind)));
-
 function rejection(rows: readonly string[], overfullNode: string | undefined): BootstrapError {
   const lines = [`the new settings would make the kubelet stop running pods, so ${nothingChanged()}:`, ...rows];
   const advice = overfullNode
     ? `leave more resources for pods, or move the pods first: \`bootstrap nodes drain ${overfullNode}\`, the same command with \`--node ${overfullNode}\`, then \`bootstrap nodes uncordon ${overfullNode}\``
-    : 'keep these sysctls in allowedUnsafeSysctls, or remove them from the pods first';
+    : 'keep these sysctls in allowedUnsafeSysctls, or remove them from the pods first, in a separate change';
   const hint = `${advice}. --force stops them, regardless of disruption budgets`;
   return new BootstrapError('refused', lines.join('\n  '), { hint });
 }
@@ -128,7 +123,7 @@ function rejection(rows: readonly string[], overfullNode: string | undefined): B
  * announces that they stop.
  */
 export const rejectLossOfPods: Task = async (input) => {
-  const { changing, workers, loaded, read, force, signal } = input;
+  const { changing, loaded, read, force, signal } = input;
   const warnings = [...warnOfStricterTopology(input)];
   const due = changing.filter((each) => mayLoseCapacity(each) || losesSysctls(each));
   if (!due.length || !loaded.cluster.controlPlaneNodes.length) return warnings.length ? { warnings } : undefined;
@@ -147,16 +142,13 @@ export const rejectLossOfPods: Task = async (input) => {
 
   const overfull = results.filter(({ losses }) => losses?.shortages.length).map(({ node }) => node);
   const rejecting = results.filter(({ losses }) => losses?.forbidden.length).map(({ node }) => node);
-  // Addons are applied before workers, and may drop the sysctl in time. Otherwise, the stopped pods roll the first worker back.
-  const mayChangeInTime = !overfull.length && rejecting.every((name) => workers.some(({ node }) => node.name === name));
-  const condition = mayChangeInTime ? ', unless they are changed first' : ', so this needs --force';
-  const summary = [`pods stop on ${listed([...new Set([...overfull, ...rejecting])])}${force ? '' : condition}`];
+  const losing = [...new Set([...overfull, ...rejecting])];
+  const summary = [`pods stop on ${listed(losing)}${force ? '' : ', so this needs --force'}`];
   return {
     warnings,
     part: { label: 'stop', rows, summary, restarts: ['pods'], data: { stoppedPods: rows } },
-    check: (plan) => {
-      if (force || (mayChangeInTime && changesWorkloads(plan))) return;
-      throw rejection(rows, overfull[0]);
+    check: () => {
+      if (!force) throw rejection(rows, overfull[0]);
     },
     run: async ({ change }) => {
       for (const node of overfull) change.overfullNodes.add(node);
