@@ -175,7 +175,7 @@ export function buildRevisionActions(given: StepContext, checks: NodeChecks, ste
 
 /** An interrupted run may also have drained the node. */
 async function uncordonIfDrained({ drains }: StepContext, { node, plan }: RevisionStep): Promise<void> {
-  if (plan.staleState?.drains || plan.unfinished) await drains?.uncordon(node.name);
+  if (plan.staleState?.drains || plan.unfinished || plan.cpuStateAtRisk) await drains?.uncordon(node.name);
 }
 
 /** Decides whether the error of a step calls for a rollback, and carries it out. */

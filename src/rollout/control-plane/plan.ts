@@ -10,6 +10,7 @@ import { type ClusterChange, clusterChange } from '../changes/cluster-change.ts'
 import { rejectionsOf } from '../changes/cluster-rules.ts';
 import { upgradeFindings } from '../changes/upgrade.ts';
 import { nodeChanges } from '../plan/has-changes.ts';
+import { withDrainsForMovedPods } from '../plan/kubelet-state.ts';
 import { makePlan } from '../plan/make-plan.ts';
 import { hasOnlyBegun } from '../plan/order.ts';
 import type { Plan } from '../plan/types.ts';
@@ -100,13 +101,14 @@ export async function planFromNodes(
   if (emulationEnd) request.onEmulationEnd?.(emulationEnd);
   if (!isOutdated) rejectAll(await rejectionsOf(change));
 
-  const chosenNodes = controlPlane
+  const plannedAlone = controlPlane
     .filter(({ name }) => chosen.has(name))
     .map((node): PlannedNode => {
       const seen = found.nodes.get(node.name);
       if (!seen) throw new Error(`${node.name} was not read`);
       return { ...seen, node, plan: planNodeChanges(node, seen, now(), diff) };
     });
+  const chosenNodes = withDrainsForMovedPods(plannedAlone);
 
   // a client for each ready API server: a view with only one ready node makes `request.api` choose that node
   const apis = [...found.view.readyApis].map((node) => request.api({ ...found.view, readyApis: new Set([node]) }));

@@ -12,7 +12,7 @@ import {
   readSetting,
   settingName,
 } from '../../kubernetes/kubelet/pod-state.ts';
-import { rejectsCpuState } from '../../kubernetes/kubelet/reserved-cpus.ts';
+import { findReservationChange, rejectsCpuState } from '../../kubernetes/kubelet/reserved-cpus.ts';
 import type { NodeFacts } from '../../machines/node-facts.ts';
 import type { NodeFiles } from '../../node-files/node-files.ts';
 import { type JsonMap, parseJson, textAt } from '../../util/json.ts';
@@ -58,20 +58,48 @@ export function withStaleState(
     changed.push(cpuManager);
     names.push('number of reserved CPUs');
   }
-  if (!changed.length) return plan;
+
+  // without a running kubelet, evicted pods would never terminate
+  const drains = facts.kubelet.active === 'active' && !keepsExiting(facts.kubeletProcess);
+  const isAtRisk = drains && findReservationChange(asSettings(currentSetup), asSettings(desiredSetup));
+  const marked = isAtRisk ? { ...plan, cpuStateAtRisk: inRootDir(desiredSetup, cpuManager.file) } : plan;
+  if (!changed.length) return marked;
 
   const files = MANAGERS.filter((each) => changed.includes(each)).map(({ file }) => inRootDir(desiredSetup, file));
   const podDirs = changed.includes(ROOT_DIR)
     ? [inRootDir(currentSetup, 'pods'), inRootDir(desiredSetup, 'pods')]
     : undefined;
-  // without a running kubelet, evicted pods would never terminate
-  const drains = facts.kubelet.active === 'active' && !keepsExiting(facts.kubeletProcess);
 
+  const staleState = { files, drains, ...(podDirs && { podDirs }) };
+  const changesCgroups = CGROUP_SETTINGS.some((each) => changed.includes(each));
+  const why = `its ${listed(names)} changes${drains ? ', so' : ':'} ${listed(listEffects(staleState, changesCgroups))}`;
+  return { ...marked, staleState, kubeletWhy: [...plan.kubeletWhy, why] };
+}
+
+function listEffects({ files, drains, podDirs }: NonNullable<NodePlan['staleState']>, changesCgroups: boolean) {
   const effects = [drains ? 'the node is drained' : 'the node cannot be drained while its kubelet is down'];
   if (files.length) effects.push(`${listed(files)} ${files.length > 1 ? 'are' : 'is'} removed`);
   if (podDirs) effects.push('its remaining pods with volumes restart, with empty emptyDirs');
-  if (CGROUP_SETTINGS.some((each) => changed.includes(each))) effects.push('its static and DaemonSet pods may restart');
+  if (changesCgroups) effects.push('its static and DaemonSet pods may restart');
+  return effects;
+}
 
-  const why = `its ${listed(names)} changes${drains ? ', so' : ':'} ${listed(effects)}`;
-  return { ...plan, staleState: { files, drains, ...(podDirs && { podDirs }) }, kubeletWhy: [...plan.kubeletWhy, why] };
+/**
+ * A drain moves pods to nodes that are not updated yet, where they get the first free CPUs: those that are about to be reserved. So
+ * if one of the nodes with new reserved CPUs is drained, all of them are. Pure.
+ */
+export function withDrainsForMovedPods<Node extends { readonly plan: NodePlan }>(
+  nodes: readonly Node[],
+): readonly Node[] {
+  if (!nodes.some(({ plan }) => plan.cpuStateAtRisk && plan.staleState)) return nodes;
+
+  return nodes.map((node) => {
+    const { cpuStateAtRisk: file, staleState, kubeletWhy } = node.plan;
+    const files = staleState?.files ?? [];
+    if (!file || files.includes(file)) return node;
+
+    const why = `pods from drained nodes may take its new reserved CPUs, so the node is drained and ${file} is removed`;
+    const drained = { ...staleState, files: [...files, file], drains: true };
+    return { ...node, plan: { ...node.plan, staleState: drained, kubeletWhy: [...kubeletWhy, why] } };
+  });
 }

@@ -135,6 +135,8 @@ export interface NodePlan {
     /** The old and the new directory for the volumes of pods, if they differ. */
     readonly podDirs?: readonly string[];
   };
+  /** Set if a running kubelet gets a new number of reserved CPUs: the state file that it rejects while a pod has one of them. */
+  readonly cpuStateAtRisk?: string;
   /** Pods that the kubelet creates, replaces or terminates. */
   readonly pods: readonly PodChange[];
   /** A revision that was interrupted or never confirmed. */

@@ -7,6 +7,7 @@ import { KUBELET_CONFIG, KUBELET_KUBECONFIG } from '../../render/layout.ts';
 import { BootstrapError } from '../../util/errors.ts';
 import { sameJson } from '../../util/json.ts';
 import { nodeChanges } from '../plan/has-changes.ts';
+import { withDrainsForMovedPods } from '../plan/kubelet-state.ts';
 import type { NodePlan } from '../plan/types.ts';
 import { hasActivationStarted } from '../step.ts';
 import { findBlockers, type PlannedNode, planNodeChanges, surveyNode } from '../survey.ts';
@@ -32,7 +33,7 @@ export interface WorkerPlanOptions {
 }
 
 /**
- * Plans the changes of each worker independently. Nodes with an unfinished change come first.
+ * Plans the changes of each worker. Nodes with an unfinished change come first.
  * @returns also what prevents changes (each entry starts with the node's name), and nodes that became unreachable
  * @throws BootstrapError if a reachable node cannot be read
  */
@@ -53,9 +54,10 @@ export async function planWorkers(nodes: readonly WorkerNode[], options: WorkerP
     }),
   );
 
-  const plans = found
+  const ordered = found
     .filter((each) => each !== undefined)
     .sort((a, b) => Number(hasActivationStarted(b.plan)) - Number(hasActivationStarted(a.plan)));
+  const plans = withDrainsForMovedPods(ordered);
   const obstacles = skip ? [] : plans.flatMap((each) => obstaclesOf(each).map((what) => `${each.node.name}: ${what}`));
   return { plans, obstacles, unreachable };
 }

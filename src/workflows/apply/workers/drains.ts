@@ -31,8 +31,8 @@ function listRootDirObstacles({ changing, controlPlane, force }: TaskInput): rea
 export const drainForKubeletPolicyChange: Task = async (input) => {
   const { changing, connections, force = false, signal } = input;
   const drained = changing.filter(({ plan }) => plan.staleState?.drains).map(({ node }) => node.name);
-  // an interrupted run may have drained these nodes
-  const resumed = changing.filter(({ plan }) => plan.unfinished).map(({ node }) => node.name);
+  // an interrupted run may have drained these nodes. Once a drain has freed the reserved CPUs, the next plan has none
+  const resumed = changing.filter(({ plan }) => plan.unfinished || plan.cpuStateAtRisk).map(({ node }) => node.name);
   if (!drained.length && !resumed.length) return undefined;
   if (!input.loaded.cluster.controlPlaneNodes.length) return undefined;
 
