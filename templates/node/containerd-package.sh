@@ -159,6 +159,15 @@ add_repo_file() {
   return 1
 }
 
+# VERSION: before 2.3, containerd 2 does not start with a configuration of version 4, and containerd 1 ignores its settings.
+check_config_version() (
+  [ "$program" = containerd ] && find_containerd && grep -qs '^ *version *= *4' "$root$config" || return 0
+  case ${1#?:}. in
+    1.*) refuse "containerd $1 cannot read $config, which has version 4: rewrite it in version 2 first" ;;
+    2.[012].*) refuse "containerd $1 cannot read $config, which has version 4: set version = 3 there first" ;;
+  esac
+)
+
 # Saves what a different package replaces or removes, besides the programs.
 keep_containerd_files() {
   [ -n "$before" ] && has_apt || return 0

@@ -32,6 +32,7 @@ download() { # URL FILE
 do_prepare_repository() {
   [ $# -ge 4 ] || exit 64
   program=$1 wanted=$2 name=$3 repository=$4 kind=repository
+  check_config_version "$wanted" || exit
   [ "$program" = kubelet ] || set_choices "${8:-}"
   mkdir -p -- "$state" || exit 1
   case $repository in
@@ -98,5 +99,6 @@ run \`mount -o remount,exec $(findmnt -n -o TARGET -T "$file")\`, or use a .deb 
       kind=program ;;
     *) refuse "${url:-the file} is not a .deb, .rpm or program" ;;
   esac
+  check_config_version "$version" || exit
   printf '%s %s %s\n' "${wanted:--}" "$kind" "$file" >"$state/$program.next"
 }

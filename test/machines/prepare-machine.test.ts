@@ -204,3 +204,18 @@ test.each(['1.6.20', '1.7.24', '2.1.9'] as const)(
     expect(box.read(CONFIG)).toBe(configured);
   },
 );
+
+test.each([
+  ['2.2', 4, 'set version = 3'],
+  ['1.7.28', 4, 'rewrite it in version 2'],
+  // these pass the check, and reach the package manager
+  ['2.2', 2, 'neither apt nor dnf'],
+  ['2.3.1', 4, 'neither apt nor dnf'],
+  ['', 4, 'neither apt nor dnf'],
+])('a move to containerd "%s" with a configuration of version %i ends with "%s"', async (release, version, error) => {
+  box.write('/usr/bin/containerd', fakeContainerd('2.1.9').replaceAll('2.1.9', '2.3.4'), 0o755);
+  box.write(CONFIG, `version = ${version}\n`);
+  const packages = openPackages(box.transport(), { packageDir: PACKAGE, signal: new AbortController().signal });
+  const origin = { kind: 'repository', name: 'containerd', url: '', key: '' } as const;
+  await expect(packages.prepare('containerd', release, origin)).rejects.toThrow(error);
+});
