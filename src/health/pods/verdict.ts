@@ -15,7 +15,7 @@ const MAX_RESTARTS = 3;
 const CREATION_MS = 60_000;
 
 /** Milliseconds after which a pod that is not ready counts as failed; the same limit as in kubeadm. */
-const READINESS_MS = 4 * 60_000;
+export const READINESS_MS = 4 * 60_000;
 
 /** Temporary reasons for waiting. All others (CrashLoopBackOff, ErrImagePull, …) are errors. */
 export const STARTING_REASONS = new Set(['ContainerCreating', 'PodInitializing']);

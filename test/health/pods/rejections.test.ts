@@ -120,3 +120,21 @@ test('without SSH, the mirror pods show which pods do not run', async () => {
     expect.stringContaining('default/c: has no mirror pod'),
   ]);
 });
+
+test.each([
+  [1, []],
+  [10, ['static pod default/a: does not run: "ContainerCreating"']],
+])('without SSH, a pod that has been pending for %i minutes has the problems %j', async (minutes, expected) => {
+  const creationTimestamp = new Date(Date.now() - minutes * 60_000).toISOString();
+  const annotations = { 'kubernetes.io/config.mirror': 'a' };
+  const metadata = { name: 'a-cp1', namespace: 'default', annotations, creationTimestamp };
+  const status = { phase: 'Pending', containerStatuses: [{ state: { waiting: { reason: 'ContainerCreating' } } }] };
+  const api = { list: async () => [{ metadata, status }] };
+
+  const found = await staticPodFindingsThroughApi(
+    api as never,
+    [declared({ name: 'a' })],
+    new AbortController().signal,
+  );
+  expect(diagnose(found).map(({ what }) => what)).toEqual(expected);
+});

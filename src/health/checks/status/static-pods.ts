@@ -1,19 +1,19 @@
 import { listPodsOn, type ReadingApi } from '../../../clients/api-client.ts';
 import { ignoreProbeError } from '../../../clients/probe-error.ts';
 import { nameOf } from '../../../kubernetes/api/manifest.ts';
-import { isMirrorPod } from '../../../kubernetes/api/objects.ts';
+import { isMirrorPod, namespaceOf, type Pod } from '../../../kubernetes/api/objects.ts';
 import { POD_COMPONENTS } from '../../../render/layout.ts';
-import { nameOnNode, parsePodName } from '../../../render/static-pods/static-pod.ts';
+import { nameOnNode, parsePodName, podNameOf } from '../../../render/static-pods/static-pod.ts';
 import { mapConcurrent } from '../../../util/concurrency.ts';
 import { oneLine } from '../../../util/text.ts';
 import { type Finding, finding } from '../../causes/table.ts';
 import type { ManagedNode } from '../../connect/managed-node.ts';
 import { digestIn } from '../../pods/manifest.ts';
-import { type MirrorPod, mirrorEntry } from '../../pods/mirror-pod.ts';
+import { mirrorPodOf } from '../../pods/mirror-pod.ts';
 import type { DeclaredPod, ObservedPods } from '../../pods/observe.ts';
 import { mirrorRejection, REJECTION_LINES } from '../../pods/rejections.ts';
 import { comparePods, type DesiredPods, type PodProblem, type PodRow } from '../../pods/state.ts';
-import { mirrorState } from '../../pods/verdict.ts';
+import { mirrorState, READINESS_MS } from '../../pods/verdict.ts';
 import { isReached, type NodeState } from '../../state/node-state.ts';
 
 /** Adds the mirror pods of the control plane that the API server rejects. Only the kubelet's log shows that. */
@@ -90,7 +90,7 @@ export async function staticPodFindingsThroughApi(
     const pods = await listPodsOn(api, node, signal).catch(ignoreProbeError);
     if (!pods) return [];
 
-    const mirrors = new Map(pods.filter(isMirrorPod).map(mirrorEntry));
+    const mirrors = new Map(pods.filter(isMirrorPod).map((pod) => [podNameOf(namespaceOf(pod), nameOf(pod)), pod]));
     const hint = `\`bootstrap pods list --node ${node}\` shows more over SSH, and \`journalctl -u kubelet\` on ${node}`;
     return started
       .filter((each) => each.node === node)
@@ -102,9 +102,14 @@ export async function staticPodFindingsThroughApi(
   return found.flat();
 }
 
-function mirrorTrouble(mirror: MirrorPod | undefined): string | undefined {
-  if (!mirror) return 'has no mirror pod: it does not run, or the API server rejects that pod';
-  if (['running', 'starting'].includes(mirrorState(mirror))) return undefined;
+function mirrorTrouble(pod: Pod | undefined): string | undefined {
+  if (!pod) return 'has no mirror pod: it does not run, or the API server rejects that pod';
+
+  const mirror = mirrorPodOf(pod);
+  // with a volume that cannot be mounted, or an init container that fails, a pod is starting forever
+  const age = Date.now() - Date.parse(pod.metadata?.creationTimestamp ?? '');
+  const isStuck = mirror.phase === 'Pending' && age > READINESS_MS;
+  if (!isStuck && ['running', 'starting'].includes(mirrorState(mirror))) return undefined;
 
   const reason = [mirror.waitingReason ?? mirror.phase, mirror.waitingMessage].filter(Boolean).join(': ');
   return `does not run: "${oneLine(reason, 400)}"`;
