@@ -27,3 +27,10 @@ test('a unit without a number gets a warning', () => {
   const pod = manifest({ containers: [container({ resources: { limits: { memory: 'Gi' } } })] });
   expect(told(pod)).toEqual([expect.stringMatching(/^warning .*counts as 0/)]);
 });
+
+test('since 1.35, the request of a whole pod must not exceed its limit', () => {
+  const requesting = (cpu: number) => manifest({ resources: { requests: { cpu }, limits: { cpu: 1 } } });
+  expect(told(requesting(2), { minor: 35 })).toEqual([expect.stringMatching(/^error .*more than the limit of 1/)]);
+  expect(told(requesting(1), { minor: 35 })).toEqual([]);
+  expect(told(requesting(2), { minor: 34 })).toEqual([]);
+});

@@ -10,7 +10,7 @@ import { canonicalQuantity } from '../../../kubernetes/values/quantity.ts';
 import type { Diagnostic } from '../../../util/errors.ts';
 import { didYouMean, quote } from '../../../util/text.ts';
 import { containersOf, isSetIn, isTrueIn, keysIn, locateKey, numberIn, textIn, volumesOf } from '../parts.ts';
-import { checkResources } from './resources.ts';
+import { checkPodResources, checkResources } from './resources.ts';
 import { ignoresGates, labelValue, NEEDS_GATES } from './values.ts';
 
 interface Context {
@@ -54,8 +54,10 @@ const podSpec: ObjectRule = (spec, { minor }) => {
   const constraints = listIn(spec, 'topologySpreadConstraints');
   const spreads = constraints.map((each) => `${textIn(each, 'topologyKey')} ${textIn(each, 'whenUnsatisfiable')}`);
   const repeated = constraints.filter((_, i) => spreads.indexOf(spreads[i] ?? '') < i);
+  const resources = ignoresGates(minor) ? undefined : at(spec, ['resources']);
 
   return [
+    ...(resources ? checkPodResources(resources) : []),
     ...report(spec, 'containers', hasOnlyInit && 'a pod needs a container'),
     ...unsupported.flatMap((field) => report(spec, field, 'cannot be set in a static pod; remove it')),
     ...needHostUsers.flatMap((field) => report(spec, field, 'cannot be true with hostUsers: false')),

@@ -26,6 +26,15 @@ export function checkResources(resources: Tree): readonly Diagnostic[] {
   return diagnostics;
 }
 
+/** Checks `spec.resources` like validatePodResources, except for huge pages, which get defaults from the containers. */
+export function checkPodResources(resources: Tree): readonly Diagnostic[] {
+  return ['requests', 'limits'].flatMap((list) =>
+    entriesOf(at(resources, [list]))
+      .filter(([name]) => !isHugePages(name))
+      .flatMap(([name, value]) => checkAmount(resources, list, name, value) ?? []),
+  );
+}
+
 function checkAmount(resources: Tree, list: string, name: string, value: Tree): Diagnostic | undefined {
   const amount = String(toJson(value)).trim();
   if (isOnlyUnit(amount)) return warningFrom(value, `${amount} has no number, so it counts as 0; add one`);
