@@ -44,6 +44,8 @@ import { type CheckFailure, checkReadiness, type ReadinessInput } from './readin
  * node, and running them often would delay the pods that are starting there.
  */
 const RECHECK_MS = 5000;
+/** Milliseconds for which the pods of a new cluster may take to start, before the container runtime is asked why they do not run. */
+const FIRST_START_MS = 30_000;
 /** Milliseconds for which the checks of all nodes share one view of etcd. */
 const SHARED_VIEW_MS = 400;
 
@@ -53,6 +55,8 @@ const NO_SLOW_FAILURES: SlowChecks = { kubelet: undefined, crashes: new Map(), c
 
 /** State of a node that is kept between two checks. */
 interface Memory extends Pick<StepExpectations, 'isFirstBoot'> {
+  /** `performance.now()` until which pods that have not crashed are assumed to be starting. */
+  readonly startingUntil?: number;
   /** Restarts of each pod that are not crashes, by UID: those before the step, and those while etcd or kube-apiserver was down. */
   restarts: ReadonlyMap<string, number>;
   readonly stops: readonly string[];
@@ -100,6 +104,7 @@ export function liveObserver(
     begin: async ({ name, agent }, { stops, changed, heartbeat, isFirstBoot }) => {
       memories.set(name, {
         isFirstBoot,
+        startingUntil: isFirstBoot ? performance.now() + FIRST_START_MS : 0,
         restarts: restartsIn(await agent.pods()),
         stops,
         changed: new Set(changed),
@@ -183,7 +188,9 @@ async function readinessOf(
 
   const [apiServer, view] = await Promise.all([healthOf('kube-apiserver'), has('etcd') ? etcd() : undefined]);
   const isOwnApiUp = apiServer === undefined;
-  const apiServers = isOwnApiUp ? [nodeClient] : [...nodeClients.values()].filter((other) => other !== nodeClient);
+  // at first boot, the other API servers are starting too, and have no mirror pods of this node until its own is up
+  const others = memory.isFirstBoot ? [] : [...nodeClients.values()].filter((other) => other !== nodeClient);
+  const apiServers = isOwnApiUp ? [nodeClient] : others;
   const podNames = [...pods.map(({ name }) => name), ...memory.stops];
   const ownPods = isOwnApiUp ? { node: node.name, pods } : undefined;
   const [controllerManager, scheduler, mirrors] = await Promise.all([
@@ -216,12 +223,13 @@ async function readinessOf(
     if (performance.now() - memory.slow.at < RECHECK_MS) return { ...quickChecks, ...memory.slow.seen };
   }
 
-  const [kubelet, runs, certificates, startErrors] = await Promise.all([
+  const [kubelet, runs, certificates] = await Promise.all([
     observeKubelet(node, apiServers, memory),
     node.agent.pods(),
     checkCertificates(node, nodeClient),
-    passesQuickChecks ? NO_START_ERRORS : readStartErrors(node, pods),
   ]);
+
+  const startErrors = passesQuickChecks ? NO_START_ERRORS : await findStartErrors(node, pods, runs, memory);
 
   // restarts of a component whose dependency is down are added to the baseline, so that they do not count as crashes
   const isExcused = (need: 'etcd' | 'apiServer' | undefined) => need !== undefined && quickChecks[need] !== undefined;
@@ -236,6 +244,16 @@ async function readinessOf(
   return { ...quickChecks, ...seen };
 }
 
+async function findStartErrors(
+  node: ManagedNode,
+  pods: ReadinessInput['pods'],
+  runs: readonly PodRun[],
+  { startingUntil = 0 }: Memory,
+): Promise<StartErrors> {
+  const isStarting = performance.now() < startingUntil && runs.every(({ restarts }) => restarts === 0);
+  return isStarting ? NO_START_ERRORS : readStartErrors(node, pods);
+}
+
 /**
  * Asks the container runtime about components whose new mirror pod has no status yet. In a new cluster, the kubelet sends it up to ten
  * seconds later, and API servers do not have the permission to ask the kubelet yet.
@@ -246,6 +264,8 @@ async function withStartTimes(
   mirrors: ReadonlyMap<string, MirrorPod>,
 ) {
   const withLateStatus = pods.filter((pod) => {
+    if (!mirrors.has(pod.name)) return false;
+
     const { state, isOld } = judgePod(pod, { mirrors });
     if (pod.component === 'kube-vip') return state !== 'running' && !isOld;
     return COMPONENTS.has(pod.component) && state === 'starting' && !isOld && !mirrors.get(pod.name)?.startedAt;

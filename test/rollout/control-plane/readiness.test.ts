@@ -249,6 +249,28 @@ describe('the checks of a running node', () => {
     expect(await look()).toEqual(['kube-apiserver: connection refused']);
   });
 
+  test.each([
+    { isFirstBoot: true, seconds: 10, restarts: 0, isReported: false },
+    { isFirstBoot: true, seconds: 30, restarts: 0, isReported: true },
+    { isFirstBoot: true, seconds: 10, restarts: 1, isReported: true },
+    { isFirstBoot: false, seconds: 10, restarts: 0, isReported: true },
+  ])('ask the container runtime for a reason, unless a new cluster is still starting: %j', async (row) => {
+    vi.useFakeTimers({ toFake: ['performance'] });
+    onTestFinished(() => void vi.useRealTimers());
+    const { state, observer, controlPlaneNode, look } = node();
+    vi.spyOn(controlPlaneNode.agent, 'runtimePods').mockResolvedValue({ source: 'cgroup', pods: [], problem: 'EOF' });
+    await observer.begin(controlPlaneNode, { stops: [], changed: [], heartbeat: false, isFirstBoot: row.isFirstBoot });
+    state.apiServer = 'connection refused';
+    await look();
+
+    state.runs = [{ pod: 'kube-apiserver-cp1', uid: 'u', restarts: row.restarts }];
+    vi.advanceTimersByTime(row.seconds * 1000);
+    const pending = await look();
+
+    expect(pending).toContain('kube-apiserver: connection refused');
+    expect(pending.includes('container runtime: does not respond: EOF')).toBe(row.isReported);
+  });
+
   test('ignore earlier restarts, but count those of a re-created pod', async () => {
     const { state, observer, controlPlaneNode } = node();
     const run = (restarts: number) => [{ pod: 'kube-apiserver-cp1', uid: 'u', restarts }];

@@ -10,8 +10,8 @@ import { watchObjects } from '../../../clients/api-watch.ts';
 import { ignoreProbeError } from '../../../clients/probe-error.ts';
 import { allNodes, type Cluster } from '../../../config/cluster.ts';
 import { diagnose, type Problem, withSubject } from '../../../health/causes/diagnose.ts';
-import { observePodNetwork } from '../../../health/checks/network/findings.ts';
-import { DNS_PODS } from '../../../health/checks/network/pods.ts';
+import { observePodNetwork, readNetworkInput } from '../../../health/checks/network/findings.ts';
+import { DNS_PODS, isUp } from '../../../health/checks/network/pods.ts';
 import { withoutPodNetwork } from '../../../health/checks/network/probe.ts';
 import { annotateRecord, recordAnnotation } from '../../../health/state/generations.ts';
 import { listNodes } from '../../../health/state/node-objects.ts';
@@ -22,13 +22,16 @@ import { BootstrapError } from '../../../util/errors.ts';
 import { anyTimedOut, type Pending, pendingText } from '../../../util/failed-check.ts';
 import { count } from '../../../util/text.ts';
 import { scaled } from '../../../util/timeouts.ts';
-import { type CheckResult, waitFor } from '../../../util/wait.ts';
+import { type CheckResult, checkResult, waitFor } from '../../../util/wait.ts';
 import type { TaskContext } from '../context.ts';
 import type { TaskInput } from '../input.ts';
 import { alwaysRun, type Task } from '../task.ts';
 
 /** Seconds after which errors that need a user's action stop the wait. Crashed containers get a few restarts. */
 const ERROR_GRACE_SECONDS = scaled(120);
+
+/** Seconds after which the nodes probe the network, although no pod of cluster DNS is up. */
+const DNS_START_SECONDS = 20;
 
 /** Annotates the ConfigMap `kube-system/bootstrap` until pods can use a new cluster: the next `apply` continues to wait. */
 const PENDING_CHECK_ANNOTATION = 'pod-network';
@@ -94,17 +97,38 @@ async function awaitPodNetwork(context: TaskContext, input: TaskInput): Promise<
   }
 
   await run.step('waiting until pods can use the cluster', async () => {
-    await pollPodNetwork(context, input, api);
+    const began = performance.now();
+    if (isFirstBoot) await awaitDnsPod(context, cluster, api);
+    const secondsLeft = context.times.bootSeconds - (performance.now() - began) / 1000;
+
+    await pollPodNetwork(context, input, api, secondsLeft);
     await annotateRecord(api, PENDING_CHECK_ANNOTATION, undefined, retry);
   });
   return false;
 }
 
+/** Probes cannot pass before that, and their processes would delay the pods that are starting. */
+async function awaitDnsPod({ run, times }: TaskContext, cluster: Cluster, api: ApiClient): Promise<void> {
+  const check = async () => {
+    const input = await readNetworkInput({ cluster, api, settleMs: MIN_READY_MS, signal: run.signal });
+    const isStarting = input.dnsPods.length > 0 && !input.dnsPods.some((pod) => isUp(input, pod));
+    return checkResult(isStarting ? ['CoreDNS is starting'] : []);
+  };
+
+  await waitFor<Pending>(() => check().catch(pendingIfSilent), {
+    seconds: Math.min(DNS_START_SECONDS, times.bootSeconds / 2),
+    signal: run.signal,
+    pauseMs: 500,
+    onPending: (texts) => run.onEvent({ kind: 'progress', text: describeProgress(texts) }),
+  });
+}
+
 /** @throws BootstrapError `failed` with each problem */
 async function pollPodNetwork(
-  { run, times }: TaskContext,
+  { run }: TaskContext,
   { loaded, connections }: TaskInput,
   api: ApiClient,
+  seconds: number,
 ): Promise<void> {
   const { cluster } = loaded;
   let problems: readonly Problem[] = [];
@@ -130,7 +154,7 @@ async function pollPodNetwork(
   };
 
   const pending = await waitFor(check, {
-    seconds: times.bootSeconds,
+    seconds,
     signal: run.signal,
     pauseMs: 1000,
     watch: watchObjects(api, [DNS_PODS]),
