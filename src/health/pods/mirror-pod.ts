@@ -25,6 +25,8 @@ export interface MirrorPod {
   readonly configHash: string | undefined;
   /** The kubelet is deleting it, because its manifest was removed or replaced. */
   readonly isDeleted: boolean;
+  /** The API has no pod of this name, so the state is that of the kubelet. */
+  readonly isMissingInApi?: true;
 }
 
 /**
@@ -74,7 +76,7 @@ function updateFromKubelets(
 
   for (const { name, digest } of outdated) {
     const [, current] = ofKubelets.find(([each, pod]) => each === name && digestIn(pod.annotations) === digest) ?? [];
-    if (current) found.set(name, current);
+    if (current) found.set(name, found.has(name) ? current : { ...current, isMissingInApi: true });
   }
 }
 

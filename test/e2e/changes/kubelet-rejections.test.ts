@@ -22,9 +22,9 @@ const podOf = (name: string, spec: object) => ({
   spec: { terminationGracePeriodSeconds: 1, containers: [SLEEPER], ...spec },
 });
 
-function writeStaticPod(name: string, container: string): void {
+function writeStaticPod(name: string, container: string, resources = {}): void {
   const tolerations = [{ operator: 'Exists', effect: 'NoExecute' }];
-  const pod = podOf(name, { hostNetwork: true, tolerations, containers: [{ ...SLEEPER, name: container }] });
+  const pod = podOf(name, { hostNetwork: true, tolerations, containers: [{ ...SLEEPER, name: container, resources }] });
   writeFileSync(join(CLUSTER, `${name}.yaml`), JSON.stringify(pod));
 }
 
@@ -114,6 +114,19 @@ describe('pods and settings that Kubernetes rejects', () => {
       await awaitReady(pod);
     }
     await waitUntilHealthy();
+  });
+
+  test('`status` quotes why the kubelet does not admit a pod that is too large', async () => {
+    onTestFinished(async () => {
+      writeStaticPod('exporter', 'node-exporter');
+      must(await bootstrap('render', '--publish'));
+      await until('the pod runs again', () => containerOf('exporter-w1'));
+    });
+    writeStaticPod('exporter', 'node-exporter', { requests: { memory: '10Ti' } });
+    must(await bootstrap('render', '--publish'));
+
+    await awaitProblem('static-pod-down', /default\/exporter: .*memory/);
+    expect(await containerOf('valid-w1')).toBeDefined();
   });
 
   test('`status` names a LimitRange that keeps a mirror pod out', async () => {

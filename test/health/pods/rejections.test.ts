@@ -7,6 +7,7 @@ import {
   staticPodFindingsThroughApi,
   withRejectedMirrors,
 } from '../../../src/health/checks/status/static-pods.ts';
+import { mirrorPods } from '../../../src/health/pods/mirror-pod.ts';
 import type { DeclaredPod, MirrorsSeen } from '../../../src/health/pods/observe.ts';
 import type { NodeState } from '../../../src/health/state/node-state.ts';
 import { declared, FILE, NEW, node, OLD, POLLS, runtimePod, shown } from '../../support/pods-fixtures.ts';
@@ -96,6 +97,25 @@ test.each([
   expect(componentsOf(after, wellCluster().etcd, NOW).at(-1)).toMatchObject({ component: 'kube-scheduler', state });
   expect([...(after.rejectedMirrors?.values() ?? [])]).toEqual(state === 'ok' ? [error] : []);
 });
+
+test.each([true, false])(
+  'a pod that its kubelet lists is reported only without a mirror pod: %s',
+  async (isMissing) => {
+    const name = 'kube-scheduler-cp1';
+    const error = `pods "${name}" is forbidden: minimum cpu usage per Container is 150m, but request is 100m`;
+    const machine = { name: 'cp1', agent: { logs: async () => noMirror(`kube-system/${name}`, error) } };
+    const pod = { metadata: { name, namespace: 'kube-system', annotations: { 'bootstrap/manifest-digest': NEW } } };
+    const mirror = isMissing ? undefined : pod;
+    const api = { get: async (path: string) => (path.endsWith('/proxy/pods') ? { items: [pod] } : mirror) };
+
+    const found = await mirrorPods(api as never, [name], { node: 'cp1', pods: [{ name, digest: NEW }] });
+    expect(found.has(name)).toBe(true);
+    const state = nodeOf('cp1', { pods: podsWith('kube-scheduler', found.get(name)) });
+    const { rejectedMirrors } = await withRejectedMirrors(state, [machine as never]);
+
+    expect(rejectedMirrors?.get('kube-scheduler')).toBe(isMissing ? error : undefined);
+  },
+);
 
 test('the advice names the LimitRange', async () => {
   const api = {

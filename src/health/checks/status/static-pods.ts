@@ -23,7 +23,8 @@ export async function withRejectedMirrors(state: NodeState, machines: readonly M
   if (!machine || !pods || !isReached(state)) return state;
 
   const { manifests } = state.contact.facts;
-  const missing = POD_COMPONENTS.filter((component) => !pods.has(component) && manifests.includes(`${component}.yaml`));
+  const installed = POD_COMPONENTS.filter((component) => manifests.includes(`${component}.yaml`));
+  const missing = installed.filter((component) => !pods.has(component) || pods.get(component)?.isMissingInApi);
   if (!missing.length) return state;
 
   const log = await machine.agent.logs('kubelet', REJECTION_LINES).catch(() => '');
