@@ -6,7 +6,7 @@ import { sequenceOf } from './sequence.ts';
 
 // @module-tag slow: 30 s
 /** On commit 5d319f60, the first four fail in different ways. The others have found later faults. */
-const SEEDS = seedsIn(process.env['MODEL_SEEDS'] || '3,10,20,53,128,151');
+const SEEDS = seedsIn(process.env['MODEL_SEEDS'] || '3,10,20,53,128,151,430');
 
 beforeAll(async () => void vi.stubEnv('BOOTSTRAP_AGE_IDENTITY', (await newIdentity()).secret.reveal()));
 afterAll(() => void vi.unstubAllEnvs());

@@ -57,6 +57,8 @@ interface Advice {
 /** The commands that work without a running cluster, and have no placeholder. */
 const RUNNABLE = /^(render|apply|certs renew|pki (en|de)crypt)( [a-z0-9 -]+)?$/;
 
+const COPY_SOURCES = 'copies cluster.yaml and pki/ from the copy that was used last';
+
 /** The advice in a message: the lost or damaged files that it names, then the rest in its order. */
 function adviceIn(team: Team, copy: Copy, message: string): readonly Advice[] {
   const words = message.split(/[^\w./-]+/).map((word) => word.replace(/(\.age)?\.?$/, ''));
@@ -87,8 +89,7 @@ function adviceIn(team: Team, copy: Copy, message: string): readonly Advice[] {
   for (const [, command] of message.matchAll(
     /`bootstrap ([^`]+)`|(?:copy|restore) (?:both )?(?:cluster\.yaml and )?pki\//gi,
   )) {
-    if (command === undefined && newest)
-      advice.push(act('copies cluster.yaml and pki/ from the copy that was used last', () => restore(copy, newest)));
+    if (command === undefined && newest) advice.push(act(COPY_SOURCES, () => restore(copy, newest)));
     else if (command && RUNNABLE.test(command))
       advice.push({ name: command, follow: () => runAdvised(team, copy, command, message) });
   }
@@ -120,6 +121,8 @@ async function followAdvice(team: Team, copy: Copy, failure: Ran, tried: Set<str
   const ran = await advice.follow();
   // with other files in pki/, `render` is worth another try
   if (!ran) for (const key of tried) if (key.startsWith('render:')) tried.delete(key);
+  // the copied pki/ may lack the same file
+  if (advice.name === COPY_SOURCES) for (const key of tried) if (key.startsWith('restores ')) tried.delete(key);
   if (ran?.status && (await followAdvice(team, copy, ran, tried))) tried.delete(keyOf(advice));
   return true;
 }
