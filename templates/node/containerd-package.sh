@@ -161,10 +161,10 @@ add_repo_file() {
 
 # VERSION: before 2.3, containerd 2 does not start with a configuration of version 4, and containerd 1 ignores its settings.
 check_config_version() (
-  [ "$program" = containerd ] && find_containerd && grep -qs '^ *version *= *4' "$root$config" || return 0
+  [ "$program" = containerd ] && find_containerd && grep -qs '^ *version *= *4' "$root$config" "$root${config%/*}"/conf.d/*.toml || return 0
   case ${1#?:}. in
-    1.*) refuse "containerd $1 cannot read $config, which has version 4: rewrite it in version 2 first" ;;
-    2.[012].*) refuse "containerd $1 cannot read $config, which has version 4: set version = 3 there first" ;;
+    1.*) refuse "containerd $1 cannot read a configuration of version 4: rewrite it in version 2, first the imported files, then $config" ;;
+    2.[012].*) refuse "containerd $1 cannot read a configuration of version 4: set version = 3, first in the imported files, then in $config" ;;
   esac
 )
 

@@ -219,3 +219,12 @@ test.each([
   const origin = { kind: 'repository', name: 'containerd', url: '', key: '' } as const;
   await expect(packages.prepare('containerd', release, origin)).rejects.toThrow(error);
 });
+
+test('a move to containerd 2.2 is rejected while a drop-in has version 4', async () => {
+  box.write('/usr/bin/containerd', fakeContainerd('2.1.9').replaceAll('2.1.9', '2.3.4'), 0o755);
+  box.write(CONFIG, 'version = 3\n');
+  box.write('/etc/containerd/conf.d/99-gpu.toml', 'version = 4\n');
+  const packages = openPackages(box.transport(), { packageDir: PACKAGE, signal: new AbortController().signal });
+  const origin = { kind: 'repository', name: 'containerd', url: '', key: '' } as const;
+  await expect(packages.prepare('containerd', '2.2', origin)).rejects.toThrow('first in the imported files');
+});
