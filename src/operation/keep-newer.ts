@@ -37,7 +37,10 @@ export async function keepNewerCertificates(
     for (const certificate of issuedIn(first)) issued.add(certificate);
     const authorities = findNewerAuthorities(first.identities, installed);
     const search = { ...rendering, installed, issued, authorities };
-    const leaves = request.frozen ? [] : await findNewerLeaves(opened, first.identities, search);
+    if (request.frozen && !authorities.length) return first;
+
+    const found = await findNewerLeaves(opened, first.identities, search);
+    const leaves = request.frozen ? found.filter(({ lastsLonger, pair }) => lastsLonger && pair) : found;
     if (!leaves.length && !authorities.length) return first;
 
     warnOnce(run, space, leaves, authorities);
@@ -88,6 +91,12 @@ function warnOnce(
 ): void {
   if (warned.has(space)) return;
   warned.add(space);
+
+  if (leaves.some(({ lastsLonger, pair }) => lastsLonger && pair))
+    warn(
+      'certificates in pki/ that end with an outdated CA certificate are not installed, even if you have just renewed them',
+      'update that CA certificate, and renew them again',
+    );
 
   const copy = 'copy pki/ from the directory that has renewed them';
   if (leaves.length) {

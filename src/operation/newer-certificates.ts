@@ -25,6 +25,8 @@ export interface NewerLeaf {
   /** Undefined if the node cannot keep it: it does not match the cluster file or its key, or must be renewed. */
   readonly pair: KeyPair | undefined;
   readonly canBeIssued: boolean;
+  /** It may be older, but the directory's certificate ends with an outdated CA certificate. */
+  readonly lastsLonger?: boolean;
 }
 
 /** A certificate of a CA or its issuers on a node that was renewed for the same key. */
@@ -127,7 +129,7 @@ function compareLeaf(node: string, entry: LeafEntry, pki: Pki, search: Search) {
   const comparison = { installed, own, issuer, now };
   const canBeIssued = authority?.key !== undefined;
   const newer = { node, leaf, entry, canBeIssued, certificate: installed };
-  if (keepsLongerLife(entry, search) && isCutShort(comparison)) return { ...newer, isKept: true };
+  if (keepsLongerLife(entry, search) && isCutShort(comparison)) return { ...newer, lastsLonger: true, isKept: true };
 
   const verdict = judgeInstalled(comparison);
   if (verdict === 'replace' || search.issued.has(ownText)) return undefined;

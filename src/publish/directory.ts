@@ -46,9 +46,9 @@ export const recordedInput = (root: string): string | undefined => readIndex(roo
 /** The SHA-256 of each file when it was rendered, by its path: `cp1/etc/kubernetes/…`. */
 export const recordedDigests = (root: string): Index => readIndex(root);
 
-/** One digest for all files of the last run; undefined if none are recorded. */
+/** One digest for the files of the last run, and for its input, which has the secrets that `nodes/` may omit. Undefined without a record. */
 export function digestOfRendered(root: string): string | undefined {
-  const files = Object.entries(readIndex(root)).filter(([key]) => key !== INPUT_KEY && !key.startsWith(OBJECT_PREFIX));
+  const files = Object.entries(readIndex(root)).filter(([key]) => !key.startsWith(OBJECT_PREFIX));
   return files.length ? sha256(files.map(String).sort().join('\n')) : undefined;
 }
 

@@ -39,3 +39,16 @@ test('certificates that end with an outdated CA certificate replace longer ones 
   expect(dayOf((await desired(copy, node)).files)).toBe(300);
   expect(dayOf((await desired(copy, node, renewalOf('apiserver'))).files)).toBe(350);
 });
+
+test.each([{}, { frozen: true }])(
+  'a stored renewal that ends early is reported, and not installed: %j',
+  async (more) => {
+    const { copy, node } = await renewedElsewhere();
+    onDay(350);
+    await bootstrapHere(copy, 'certs', 'renew');
+
+    const { files, warnings } = await desired(copy, node, { dryRun: true }, more);
+    expect(dayOf(files)).toBe(300);
+    expect(warnings).toContain('are not installed, even if you have just renewed them');
+  },
+);

@@ -1,6 +1,7 @@
 import { readFileSync, rmSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
-import { expect, test } from 'vitest';
+import { expect, onTestFinished, test, vi } from 'vitest';
+import { newIdentity } from '../../../src/pki/age/age.ts';
 import { bootstrapHere, emptyDir } from '../../support/cli.ts';
 import { copies, reportOf, verdict } from './copies.ts';
 
@@ -16,6 +17,22 @@ test('the check rejects a directory of --out that lacks a later change of nodes/
   expect(await fromCopy()).toMatch(/nodes\/ has changed.*render --out \S*plain`/);
   await run(ann, `render ${edit} ${out}`);
   expect(await fromCopy()).toBe('accepted');
+});
+
+test('the check rejects a directory of --out that lacks a changed secret, which nodes/ omits', async () => {
+  const { ann, job, run } = await copies();
+  const { secret, recipient } = await newIdentity();
+  vi.stubEnv('BOOTSTRAP_AGE_IDENTITY', secret.reveal());
+  onTestFinished(() => void vi.unstubAllEnvs());
+  await run(ann, `pki encrypt --recipient ${recipient}`);
+  const render = 'render --set spec.files=[{"path":"/etc/token","source":"token","sensitive":true}]';
+  writeFileSync(join(ann, 'token'), 'old');
+  await run(ann, `${render} --out ${join(ann, 'plain')}`);
+
+  writeFileSync(join(ann, 'token'), 'new');
+  await run(ann, render);
+
+  expect(await verdict(ann, reportOf(job), 'cp1', 'plain')).toMatch(/nodes\/ has changed/);
 });
 
 test('the check names a CA key that was missing in the copy of the last delivery', async () => {
