@@ -34,3 +34,18 @@ test('since 1.35, the request of a whole pod must not exceed its limit', () => {
   expect(told(requesting(1), { minor: 35 })).toEqual([]);
   expect(told(requesting(2), { minor: 34 })).toEqual([]);
 });
+
+test.each([
+  [{ requests: { cpu: '300m' } }, []],
+  [{ requests: { cpu: '250m' } }, ['less than the requests of the containers']],
+  [{ limits: { cpu: '150m' } }, ['less than the limits of the containers']],
+  [{ limits: { 'nvidia.com/gpu': 1 } }, ['cannot be set for a whole pod']],
+])('the resources %j of a whole pod are compared with its containers', (resources, errors) => {
+  const containers = [
+    container({ name: 'a', resources: { requests: { cpu: 0.1 } } }),
+    container({ name: 'b', resources: { limits: { cpu: 0.2 } } }),
+  ];
+  expect(told(manifest({ containers, resources }), { minor: 36 })).toEqual(
+    errors.map((text) => expect.stringContaining(text)),
+  );
+});

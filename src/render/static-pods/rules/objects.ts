@@ -57,7 +57,7 @@ const podSpec: ObjectRule = (spec, { minor }) => {
   const resources = ignoresGates(minor) ? undefined : at(spec, ['resources']);
 
   return [
-    ...(resources ? checkPodResources(resources) : []),
+    ...(resources ? checkPodResources(resources, spec) : []),
     ...report(spec, 'containers', hasOnlyInit && 'a pod needs a container'),
     ...unsupported.flatMap((field) => report(spec, field, 'cannot be set in a static pod; remove it')),
     ...needHostUsers.flatMap((field) => report(spec, field, 'cannot be true with hostUsers: false')),

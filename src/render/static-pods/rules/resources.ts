@@ -1,4 +1,4 @@
-import { at, entriesOf, type Tree, toJson } from '../../../config/tree.ts';
+import { asList, at, entriesOf, type Tree, toJson } from '../../../config/tree.ts';
 import { errorFrom, type ValueProblem, warningFrom } from '../../../kubernetes/problem.ts';
 import { isQualifiedName } from '../../../kubernetes/values/names.ts';
 import { isOnlyUnit, isQuantity, thousandthsOf } from '../../../kubernetes/values/quantity.ts';
@@ -27,11 +27,35 @@ export function checkResources(resources: Tree): readonly Diagnostic[] {
 }
 
 /** Checks `spec.resources` like validatePodResources, except for huge pages, which get defaults from the containers. */
-export function checkPodResources(resources: Tree): readonly Diagnostic[] {
+export function checkPodResources(resources: Tree, spec: Tree): readonly Diagnostic[] {
+  const check = (list: string, name: string, value: Tree) => {
+    const problem = podAmountProblem(spec, list, name, value);
+    return problem ? errorFrom(locateKey(resources, list, name), problem) : checkAmount(resources, list, name, value);
+  };
+
   return ['requests', 'limits'].flatMap((list) =>
     entriesOf(at(resources, [list]))
       .filter(([name]) => !isHugePages(name))
-      .flatMap(([name, value]) => checkAmount(resources, list, name, value) ?? []),
+      .flatMap(([name, value]) => check(list, name, value) ?? []),
+  );
+}
+
+/** validatePodResourceName, and validatePodResourceConsistency without init containers */
+function podAmountProblem(spec: Tree, list: string, name: string, value: Tree): ValueProblem {
+  if (name !== 'cpu' && name !== 'memory') return 'cannot be set for a whole pod; move it to a container';
+
+  const amount = toJson(value);
+  if (!isQuantity(amount)) return false;
+  const ofContainers = asList(at(spec, ['containers'])).map((container) => {
+    // a request defaults to the limit
+    const found = at(container, ['resources', list, name]) ?? at(container, ['resources', 'limits', name]);
+    const own = found && toJson(found);
+    return isQuantity(own) ? thousandthsOf(own) : 0;
+  });
+
+  const needed = list === 'requests' ? ofContainers.reduce((sum, each) => sum + each, 0) : Math.max(...ofContainers);
+  return (
+    needed > 0 && needed > thousandthsOf(amount) && `${amount} is less than the ${list} of the containers; raise it`
   );
 }
 
