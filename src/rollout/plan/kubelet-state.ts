@@ -86,12 +86,12 @@ function listEffects({ files, drains, podDirs }: NonNullable<NodePlan['staleStat
 
 /**
  * A drain moves pods to nodes that are not updated yet, where they get the first free CPUs: those that are about to be reserved. So
- * if one of the nodes with new reserved CPUs is drained, all of them are. Pure.
+ * if any node is drained, all nodes with new reserved CPUs are. Pure.
  */
 export function withDrainsForMovedPods<Node extends { readonly plan: NodePlan }>(
   nodes: readonly Node[],
 ): readonly Node[] {
-  if (!nodes.some(({ plan }) => plan.cpuStateAtRisk && plan.staleState)) return nodes;
+  if (!nodes.some(({ plan }) => plan.staleState?.drains)) return nodes;
 
   return nodes.map((node) => {
     const { cpuStateAtRisk: file, staleState, kubeletWhy } = node.plan;

@@ -37,6 +37,19 @@ test('a node that reserves another CPU is drained if an evicted pod may take tha
   expect(plans.map((each) => each.plan.staleState)).toEqual([drain, drain, undefined]);
 });
 
+test('it is also drained if another node is drained for a different setting', async () => {
+  const withPolicy = (cpuManagerPolicy: string) =>
+    makeNodeFiles('w1', [], [kubeletFile(JSON.stringify({ cpuManagerPolicy }))]);
+  const other = fakeHost('w1', withPolicy('none'), withPolicy('static'));
+  other.host.instead.set(
+    'read',
+    async () => new Map(withPolicy('static').files.map(({ path, content }) => [path, content])),
+  );
+
+  const plans = await plan(other, worker('w2', '2'));
+  expect(plans.map((each) => each.plan.staleState?.drains)).toEqual([true, true]);
+});
+
 test('a node is uncordoned if an interrupted run has drained it, although it needs no drain now', async () => {
   const drained = worker('w1', '2');
   const changing = await plan(drained);
