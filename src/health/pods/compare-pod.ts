@@ -1,11 +1,11 @@
-import { nameOnNode } from '../../render/static-pods/static-pod.ts';
+import { nameOnNode, podNameOf } from '../../render/static-pods/static-pod.ts';
 import { count, listed, oneLine } from '../../util/text.ts';
 import type { ReachedNode } from '../state/node-state.ts';
 import { digestIn } from './manifest.ts';
 import type { MirrorPod } from './mirror-pod.ts';
 import type { DeclaredPod, MirrorsSeen, ObservedPods } from './observe.ts';
 import { isOfStart, lastKubeletError, lastMessage } from './problems.ts';
-import { admissionRejection, fileRejection, listRejection, mirrorRejection } from './rejections.ts';
+import { admissionRejection, fileRejection, listRejection, mirrorRejection, sinceArrivalOf } from './rejections.ts';
 import type { MirrorState, PodProblem, PodRow } from './state.ts';
 import type { PodVerdict } from './verdict.ts';
 
@@ -77,8 +77,9 @@ function runProblem(comparison: Comparison, seen: PodsOnNode): Problem | undefin
 }
 
 /** Why the kubelet has not accepted the manifest that it was given, according to its log. */
-function rejectionProblem({ pod, declared, path, run }: Comparison, { node, logs }: PodsOnNode): Problem | undefined {
-  const log = logs.get('kubelet') ?? '';
+function rejectionProblem({ pod, declared, path, run }: Comparison, seen: PodsOnNode): Problem | undefined {
+  const { node, logs } = seen;
+  const log = sinceArrivalOf(logs.get('kubelet') ?? '', [nameOnNode(pod, node)]);
   const state = run.state === 'absent' ? 'does not run' : 'runs an older manifest';
   const rejected = (why: string, error: string, hint: string) =>
     problem(
@@ -91,13 +92,18 @@ function rejectionProblem({ pod, declared, path, run }: Comparison, { node, logs
   const ofFile = path === undefined ? '' : fileRejection(log, path);
   if (ofFile) return rejected('rejects its manifest', ofFile, declared ? correct : `correct ${path} on ${node}`);
 
-  const ofList = declared?.via === 'http' ? listRejection(log) : '';
+  const ofList = declared?.via === 'http' ? listRejection(sinceArrivalOf(log, podsByUrl(seen))) : '';
   if (ofList.startsWith('invalid pod')) return rejected('rejects all pods at its URL', ofList, correct);
   if (ofList) return rejected('cannot read its URL', ofList, serverHint(node));
 
   const ofAdmission = admissionRejection(log, nameOnNode(pod, node));
   const hint = `change the pod, or free what it needs on ${node} and run \`systemctl restart kubelet\` there`;
   return ofAdmission ? rejected('does not admit it', ofAdmission, hint) : undefined;
+}
+
+function podsByUrl({ runtime }: PodsOnNode): readonly string[] {
+  const pods = runtime?.pods.filter(({ configSource }) => configSource === 'http') ?? [];
+  return pods.map(({ namespace, name }) => podNameOf(namespace, name));
 }
 
 const serverHint = (node: string) =>

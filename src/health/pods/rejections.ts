@@ -19,6 +19,18 @@ function lastLineAbout(log: string, message: string, podName: string): string | 
     .findLast((line) => line.includes(`"${message}"`) && valueIn(line, 'pod') === `${namespace}/${name}`);
 }
 
+/**
+ * The log from the last line that shows the arrival of one of these pods. The kubelet does not log that an error is over, but
+ * this line shows that it has accepted a later file or list.
+ * @param podNames including the node name
+ */
+export function sinceArrivalOf(log: string, podNames: readonly string[]): string {
+  const lines = ['Creating a mirror pod for static pod', 'Pod admission denied'].flatMap((message) =>
+    podNames.flatMap((podName) => lastLineAbout(log, message, podName) ?? []),
+  );
+  return log.slice(Math.max(0, ...lines.map((line) => log.lastIndexOf(line))));
+}
+
 /** Why the kubelet ignores a manifest file (pkg/kubelet/config/file.go); '' if the log does not say. */
 export function fileRejection(log: string, path: string): string {
   const isAboutFile = (line: string) =>

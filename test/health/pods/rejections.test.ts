@@ -78,6 +78,21 @@ test('`status` quotes why the kubelet does not admit a pod', async () => {
   expect(await problems(declared(), node({ pods: [] }), log)).toContain("OutOfmemory: Node didn't have enough");
 });
 
+test('`status` does not quote the error of a list after a later one has arrived', async () => {
+  const fields = { pod: 'default/static-web-cp1', reason: 'OutOfmemory' };
+  const denied = klog('I', 'allocation_manager.go:619', 'Pod admission denied', fields);
+  expect(await problems(BY_URL, polling([]), [badList(INVALID), denied])).toContain('OutOfmemory');
+  expect(await problems(BY_URL, polling([]), [denied, badList(INVALID)])).toContain('node_exporter');
+
+  const log = [
+    badList(INVALID),
+    klog('I', 'kubelet.go:3499', 'Creating a mirror pod for static pod', { pod: 'default/other-cp1' }),
+  ];
+  const beside = (configSource: 'http' | 'file') => polling([{ ...runtimePod({ configSource }), name: 'other-cp1' }]);
+  expect(await problems(BY_URL, beside('http'), log)).toMatch(/does not run; .*bootstrap serve/);
+  expect(await problems(BY_URL, beside('file'), log)).toContain('node_exporter');
+});
+
 test("`status` quotes why admission rejects the mirror pod of a user's pod", async () => {
   const log = [noMirror('default/static-web-cp1', 'pods "static-web-cp1" is forbidden: failed quota: small')];
   expect(await problems(declared(), node(), log, shown())).toMatch(
