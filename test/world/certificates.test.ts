@@ -124,6 +124,7 @@ describe.runIf(needTool('etcd') && needTool('sshd') && needTool('openssl'))('cer
     const { kid } = JSON.parse(Buffer.from(token.split('.')[0] ?? '', 'base64url').toString()) as { kid: string };
     expect(listAt((await api.request('/openid/v1/jwks')).body, 'keys').map((key) => textAt(key, 'kid'))).toEqual([kid]);
 
+    await eventually('the node is registered', async () => (await api.request('/api/v1/nodes/cp1')).status === 200);
     expect((await api.request('/api/v1/nodes/cp1/proxy/healthz')).text).toBe('ok');
     const lease = async () =>
       textAt(
