@@ -29,6 +29,6 @@ export const forRig = (command: string): string =>
     command.startsWith('bootstrap init') ? `${command} ${FOR_RIG}` : command,
   );
 
-/** Output with the addresses of the README. */
+/** Output with the addresses of the README, and without the path of this clone. */
 export const asInReadme = (output: string): string =>
-  ADDRESSES.reduce((text, [readme, rig]) => text.replaceAll(rig, readme), output);
+  ADDRESSES.reduce((text, [readme, rig]) => text.replaceAll(rig, readme), output.replaceAll(ROOT, ''));
