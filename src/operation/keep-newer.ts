@@ -36,9 +36,9 @@ export async function keepNewerCertificates(
   const keepIn = async (first: RenderedDirectory, known: RenderDirectoryOptions): Promise<RenderedDirectory> => {
     for (const certificate of issuedIn(first)) issued.add(certificate);
     const authorities = findNewerAuthorities(first.identities, installed);
-    const search = { ...rendering, installed, issued, authorities };
     if (request.frozen && !authorities.length) return first;
 
+    const search = { ...rendering, installed, issued, authorities };
     const found = await findNewerLeaves(opened, first.identities, search);
     const leaves = request.frozen ? found.filter(({ lastsLonger, pair }) => lastsLonger && pair) : found;
     if (!leaves.length && !authorities.length) return first;

@@ -48,10 +48,12 @@ function computeEvictionThreshold(settings: KubeletSettings, signal: string, cap
   return (capacity * (Number.parseFloat(threshold) % 100)) / 100;
 }
 
+/** `[[0, 1], [4]]` for `0-1,4`. */
+export const parseCpuRanges = (list: string) => list.split(',').map((range) => range.split('-').map(Number));
+
 /** The number of CPUs in a list: 3 for `0-1,4`. */
 function countCpus(list: string): number {
-  const ranges = list.split(',').map((range) => range.split('-').map(Number));
-  return sum(ranges.map(([first = 0, last = first]) => last - first + 1));
+  return sum(parseCpuRanges(list).map(([first = 0, last = first]) => last - first + 1));
 }
 
 const sum = (amounts: readonly number[]): number => amounts.reduce((total, each) => total + each, 0);

@@ -1,6 +1,6 @@
 import { below, isMap, type Json, textAt, textsAt } from '../../util/json.ts';
 import { parseGoBool } from '../values/go-values.ts';
-import { computeReserved, type KubeletSettings, readMap } from './allocatable.ts';
+import { computeReserved, type KubeletSettings, parseCpuRanges, readMap } from './allocatable.ts';
 
 /**
  * Without `reservedSystemCPUs`, the static CPU policy rounds `kubeReserved` and `systemReserved` up to whole CPUs, and chooses them
@@ -14,7 +14,7 @@ export interface CpuLayout {
 }
 
 function parseCpuList(list: string): readonly number[] {
-  const ranges = list.split(',').map((range) => range.split('-').map(Number));
+  const ranges = parseCpuRanges(list);
   return ranges.flatMap(([first = 0, last = first]) => Array.from({ length: last - first + 1 }, (_, i) => first + i));
 }
 

@@ -1,4 +1,4 @@
-import { listed } from '../../util/text.ts';
+import { groupByKey, listed } from '../../util/text.ts';
 import { hasStricterTopology, listRemovedSysctls, TOPOLOGY_HARM } from './admission.ts';
 import { asSettings, type KubeletSetup } from './pod-state.ts';
 import { findReservationChange } from './reserved-cpus.ts';
@@ -34,11 +34,8 @@ function listRisks(now: KubeletSetup, wanted: KubeletSetup): readonly string[] {
 /** Warnings for commands that know only files: whether these changes do harm depends on the pods and the state of each node. Pure. */
 export function describeRestartRisks(changes: readonly KubeletChange[]): readonly string[] {
   const found = changes.flatMap(({ node, now, wanted, isChosen }) =>
-    now && isChosen ? listRisks(now, wanted).map((risk) => ({ node, risk })) : [],
+    now && isChosen ? listRisks(now, wanted).map((risk) => [risk, node] as const) : [],
   );
 
-  return [...new Set(found.map(({ risk }) => risk))].map((risk) => {
-    const nodes = found.filter((each) => each.risk === risk).map(({ node }) => node);
-    return `${listed(nodes, 10)}: ${risk}`;
-  });
+  return [...groupByKey(found)].map(([risk, nodes]) => `${listed(nodes, 10)}: ${risk}`);
 }
