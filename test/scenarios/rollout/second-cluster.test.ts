@@ -7,7 +7,6 @@ import { describe, expect, onTestFinished, test } from 'vitest';
 import { needTool } from '../../support/tools.ts';
 import { begin, run, sharedWorld, TIMEOUT_MS } from '../../world/commands.ts';
 
-// @module-tag slow: 8 s
 describe.runIf(needTool('etcd') && needTool('sshd') && needTool('openssl'))(
   'a new machine',
   { timeout: TIMEOUT_MS },
