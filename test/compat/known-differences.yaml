@@ -12,7 +12,7 @@
 #   values/RELEASE                 the values of a chart in a new cluster
 #   update, update/values/RELEASE  the exit status and the values after `apply` in the cluster of the earlier release
 
-# Unreleased
+# 0.7.0
 
 - changelog: user-data of clusters with IPv6 pods now turns on IPv6 forwarding
   releases: [a7540a9a, 5d319f60]
