@@ -79,6 +79,15 @@ export async function beginUpdateTests(
     throw new BootstrapError('failed', lines.join('\n  '), { hint: HINT });
   };
 
+  // Workers can fail in parallel. Each write replaces the record, so it contains all failures so far, and waits for the previous one.
+  const allFailures: CheckWithVerdict[] = [];
+  let lastWrite = Promise.resolve();
+  const recordFailures = (failures: readonly CheckWithVerdict[]) => {
+    allFailures.push(...failures);
+    lastWrite = lastWrite.then(() => tests.stop(allFailures));
+    return lastWrite;
+  };
+
   return {
     isCanary: (node) => tests.listCanaries().includes(node),
 
@@ -90,7 +99,7 @@ export async function beginUpdateTests(
       const earlierFailures = failures.length ? [] : await tests.testEarlierNodes(name);
       if (!failures.length && !earlierFailures.length) return;
 
-      await tests.stop([...failures, ...earlierFailures]);
+      await recordFailures([...failures, ...earlierFailures]);
       if (earlierFailures.length)
         await reject(`an earlier node has failed, and ${name} stays cordoned:`, earlierFailures);
       await reject(`${name} fails its test, and stays cordoned:`, failures);

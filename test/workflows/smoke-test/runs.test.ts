@@ -113,3 +113,17 @@ test('`nodes update` stops at a machine that fails, and does not continue until 
   expect(await updateMachines(cluster)).toBe('');
   expect(cluster.record).toBeUndefined();
 });
+
+test.each(['w2', 'w3'])('after two workers have failed in parallel, a repair of %s is not enough', async (repaired) => {
+  const failing = new Set(['w2', 'w3']);
+  const notReady = (node: string) => finding('error', 'node-not-ready', { message: 'runtime is down' }, { node });
+  cluster.findings = () => [...failing].filter((node) => has(node, 'updated')).map(notReady);
+  expect(await updateMachines(cluster, [['cp1'], ['w1'], ['w2', 'w3']])).toContain('fails its test');
+
+  failing.delete(repaired);
+  expect(await updateMachines(cluster)).toContain('no further node gets it');
+
+  failing.clear();
+  expect(await updateMachines(cluster)).toBe('');
+  expect(cluster.record).toBeUndefined();
+});

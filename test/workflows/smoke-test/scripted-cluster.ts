@@ -259,14 +259,23 @@ export async function apply(cluster: ScriptedCluster, desired: string, options: 
   return { error: await runToEnd(change().catch(handleFailure)), rolledBack };
 }
 
-/** Like `nodes update`. The settings of an updated machine are named `updated`. */
-export function updateMachines({ settings }: ScriptedCluster): Promise<string> {
+/**
+ * Like `nodes update`. The settings of an updated machine are named `updated`.
+ * @param batches the nodes in each are updated in parallel
+ */
+export function updateMachines({ settings }: ScriptedCluster, batches = NODES.map((node) => [node])): Promise<string> {
   const update = async () => {
     const tests = await beginUpdateTests(RUN, CONNECTED as never, MACHINES, { readySeconds: 300, untouched: NODES });
+    const updateMachine = async (machine: ManagedNode) => {
+      settings.set(machine.name, 'updated');
+      await tests?.testNode(machine);
+    };
     try {
-      for (const machine of MACHINES) {
-        settings.set(machine.name, 'updated');
-        await tests?.testNode(machine);
+      for (const batch of batches) {
+        const results = await Promise.allSettled(
+          MACHINES.filter(({ name }) => batch.includes(name)).map(updateMachine),
+        );
+        for (const result of results) if (result.status === 'rejected') throw result.reason;
       }
       await tests?.testAll();
     } catch (error) {
