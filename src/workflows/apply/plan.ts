@@ -49,8 +49,12 @@ async function planPhases(planningInput: NodePlanningInput, phases: readonly Pha
   const input = buildTaskInput(planningInput, nodePlans);
 
   const onPlanError = phases.find((each) => each.onPlanError)?.onPlanError;
-  const planning = planTasksInOrder(phases, async (task) => {
+  const slowChecks = Promise.all([...nodeTasks.values()].map((task) => task?.slowCheck?.()));
+  const planning = planTasksInOrder(phases, async (task, phase) => {
     if ('planNodes' in task) return nodeTasks.get(task);
+
+    // later phases parse addons, which can block the event loop until a probe times out with its response unread
+    if (phase !== 'check') await slowChecks;
     try {
       return await task(input);
     } catch (error) {
@@ -59,7 +63,6 @@ async function planPhases(planningInput: NodePlanningInput, phases: readonly Pha
     }
   });
 
-  const slowChecks = Promise.all([...nodeTasks.values()].map((task) => task?.slowCheck?.()));
   await Promise.allSettled([planning, slowChecks]);
   await slowChecks;
 
@@ -82,12 +85,12 @@ async function planNodeUpdateTasks(planningInput: NodePlanningInput, phases: rea
 
 async function planTasksInOrder<Context>(
   phases: readonly Phase[],
-  planTask: (task: AnyTask) => Promise<PlannedTask<Context> | undefined>,
+  planTask: (task: AnyTask, phase: Phase['name']) => Promise<PlannedTask<Context> | undefined>,
 ) {
   const all: TaskInPhase<Context>[] = [];
   for (const { name, tasks } of phases)
     for (const task of tasks) {
-      const planned = await planTask(task);
+      const planned = await planTask(task, name);
       if (planned) all.push({ ...planned, phase: name });
     }
   return all;

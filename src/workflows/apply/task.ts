@@ -74,7 +74,7 @@ export interface NodeUpdateTask {
 
 export interface PlannedNodeUpdate extends PlannedTask, Partial<NodePlans> {
   /**
-   * Runs while the other tasks plan themselves.
+   * Runs while the tasks of the phase `check` plan themselves.
    * @throws to reject the plan, whatever they find
    */
   readonly slowCheck?: () => Promise<void>;
