@@ -58,6 +58,8 @@ export interface StepExpectations {
   readonly heartbeat: boolean;
   /** The cluster has no API objects yet. */
   readonly isFirstBoot?: boolean | undefined;
+  /** How long pods may take to start, before the container runtime is asked why they do not run. Default: 0. */
+  readonly startSeconds?: number | undefined;
 }
 
 /** The readiness checks of a node. Control-plane nodes and workers share all steps, but have different checks. */

@@ -13,6 +13,9 @@ import { controlPlaneChecks } from './steps.ts';
 /** Why the gates are skipped and all nodes change at the same time: the cluster is new, or its control plane is already down. */
 export const exceptionOf = (mode: Mode) => (mode === 'first-boot' ? 'new' : 'dead');
 
+/** Seconds that the pods of a new cluster usually need at most. Asking the container runtime earlier would only delay them. */
+const FIRST_START_SECONDS = 30;
+
 const NOT_UP = {
   failure: 'the control plane did not start',
   hint: 'nothing was rolled back, so that you can find the cause; fix it and run `bootstrap apply` again',
@@ -83,7 +86,7 @@ export async function startAllAtOnce(context: ApplyContext, steps: readonly Revi
 
 /** @param givesUp whether checks that are still pending count as failed */
 function startupChecks(
-  { observer }: ApplyContext,
+  { observer, readySeconds }: ApplyContext,
   { node }: RevisionStep,
   mode: Mode,
   givesUp: () => boolean,
@@ -94,7 +97,10 @@ function startupChecks(
     begin: (expected) => {
       // at first boot there was no kube-apiserver for the kubelet to connect to
       const heartbeat = expected.heartbeat && mode === 'renewal';
-      return standardChecks.begin({ ...expected, heartbeat, isFirstBoot: mode === 'first-boot' });
+      const isFirstBoot = mode === 'first-boot';
+      // a short --timeout must still leave time to find out why a pod does not start
+      const startSeconds = isFirstBoot ? Math.min(FIRST_START_SECONDS, readySeconds / 2) : 0;
+      return standardChecks.begin({ ...expected, heartbeat, isFirstBoot, startSeconds });
     },
 
     isReady: async () => {

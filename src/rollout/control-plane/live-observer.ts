@@ -44,8 +44,6 @@ import { type CheckFailure, checkReadiness, type ReadinessInput } from './readin
  * node, and running them often would delay the pods that are starting there.
  */
 const RECHECK_MS = 5000;
-/** Milliseconds for which the pods of a new cluster may take to start, before the container runtime is asked why they do not run. */
-const FIRST_START_MS = 30_000;
 /** Milliseconds for which the checks of all nodes share one view of etcd. */
 const SHARED_VIEW_MS = 400;
 
@@ -101,10 +99,10 @@ export function liveObserver(
     getOrCreate(memories, name, () => ({ restarts: new Map(), stops: [], changed: new Set<string>() }));
 
   return {
-    begin: async ({ name, agent }, { stops, changed, heartbeat, isFirstBoot }) => {
+    begin: async ({ name, agent }, { stops, changed, heartbeat, isFirstBoot, startSeconds = 0 }) => {
       memories.set(name, {
         isFirstBoot,
-        startingUntil: isFirstBoot ? performance.now() + FIRST_START_MS : 0,
+        startingUntil: performance.now() + startSeconds * 1000,
         restarts: restartsIn(await agent.pods()),
         stops,
         changed: new Set(changed),

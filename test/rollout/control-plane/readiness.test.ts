@@ -259,7 +259,8 @@ describe('the checks of a running node', () => {
     onTestFinished(() => void vi.useRealTimers());
     const { state, observer, controlPlaneNode, look } = node();
     vi.spyOn(controlPlaneNode.agent, 'runtimePods').mockResolvedValue({ source: 'cgroup', pods: [], problem: 'EOF' });
-    await observer.begin(controlPlaneNode, { stops: [], changed: [], heartbeat: false, isFirstBoot: row.isFirstBoot });
+    const firstBoot = row.isFirstBoot ? { isFirstBoot: true, startSeconds: 30 } : {};
+    await observer.begin(controlPlaneNode, { stops: [], changed: [], heartbeat: false, ...firstBoot });
     state.apiServer = 'connection refused';
     await look();
 

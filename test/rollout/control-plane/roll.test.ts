@@ -352,6 +352,17 @@ describe('the etcd quorum', () => {
 });
 
 describe('all control-plane nodes are updated together', () => {
+  test.each([
+    ['first-boot', 900, 30],
+    ['first-boot', 30, 15],
+    ['cold-start', 900, 0],
+  ] as const)('in a %s with a timeout of %i s, start errors are read after %i s', async (mode, timeout, seconds) => {
+    const { context, stepOf, began } = fakeCluster();
+    const steps = [stepOf('cp1', {}, false)];
+    expect(await outcome(startAllAtOnce({ ...context, readySeconds: timeout }, steps, mode))).toBe('done');
+    expect(began.get('cp1')?.startSeconds).toBe(seconds);
+  });
+
   test('if one node fails at the start, the others do not wait for it, and all are reported', async () => {
     const { context, stepOf, instead, changes } = fakeCluster();
     instead.set(
