@@ -151,7 +151,8 @@ async function startingPodsOf(input: PodsInput, own: OwnWorkload, nodes: readonl
 export const isUninitialized = ({ spec }: Node): boolean =>
   spec?.taints?.some(({ key }) => key === UNINITIALIZED) === true;
 
-const hasFailed = (pod: Pod): boolean => mirrorPodOf(pod).restarts > 0 || blockedContainer(pod) !== undefined;
+/** Whether a container has restarted, or cannot be started. */
+export const hasFailed = (pod: Pod): boolean => mirrorPodOf(pod).restarts > 0 || blockedContainer(pod) !== undefined;
 
 const containersOf = ({ status }: Pod) => [
   ...(status?.initContainerStatuses ?? []),

@@ -11,7 +11,7 @@ import { ignoreProbeError } from '../../../clients/probe-error.ts';
 import { allNodes, type Cluster } from '../../../config/cluster.ts';
 import { diagnose, type Problem, withSubject } from '../../../health/causes/diagnose.ts';
 import { observePodNetwork, readNetworkInput } from '../../../health/checks/network/findings.ts';
-import { DNS_PODS, isUp } from '../../../health/checks/network/pods.ts';
+import { DNS_PODS, hasFailed, isUp } from '../../../health/checks/network/pods.ts';
 import { withoutPodNetwork } from '../../../health/checks/network/probe.ts';
 import { annotateRecord, recordAnnotation } from '../../../health/state/generations.ts';
 import { listNodes } from '../../../health/state/node-objects.ts';
@@ -107,11 +107,11 @@ async function awaitPodNetwork(context: TaskContext, input: TaskInput): Promise<
   return false;
 }
 
-/** Probes cannot pass before that, and their processes would delay the pods that are starting. */
+/** Waits until one is up or has failed. Probes cannot pass before that, and their processes would delay the pods that are starting. */
 async function awaitDnsPod({ run, times }: TaskContext, cluster: Cluster, api: ApiClient): Promise<void> {
   const check = async () => {
     const input = await readNetworkInput({ cluster, api, settleMs: MIN_READY_MS, signal: run.signal });
-    const isStarting = input.dnsPods.length > 0 && !input.dnsPods.some((pod) => isUp(input, pod));
+    const isStarting = input.dnsPods.length > 0 && !input.dnsPods.some((pod) => isUp(input, pod) || hasFailed(pod));
     return checkResult(isStarting ? ['CoreDNS is starting'] : []);
   };
 
