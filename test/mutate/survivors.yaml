@@ -84,4 +84,4 @@ src/operation/object-lock.ts:
     - "held?.lease.spec?.acquireTime => held?.lease.spec.acquireTime"
     - "lease.spec?.acquireTime => lease.spec.acquireTime"
   it removes only a line of the debug log:
-    - "(error: unknown) => log('debug', `the Lease ${NAME} was not written: $ => () => undefined"
+    - "(error: unknown) => log('debug', `the Lease of a lock was not written: => () => undefined"

@@ -1,7 +1,7 @@
 import { afterEach, beforeEach, expect, test, vi } from 'vitest';
 import type { ApiClient, ApiRequest } from '../../src/clients/api-client.ts';
 import type { Lease } from '../../src/kubernetes/api/objects.ts';
-import { lockedApi, type ObjectLock, withObjectLock } from '../../src/operation/object-lock.ts';
+import { lockedApi, type ObjectLock, POOLS, withObjectLock } from '../../src/operation/object-lock.ts';
 import type { BootstrapError } from '../../src/util/errors.ts';
 import { thisProcess } from '../../src/util/lock.ts';
 
@@ -32,7 +32,7 @@ function track(promise: Promise<unknown>) {
 }
 
 /** An API server that stores one Lease, and rejects writes of an outdated version. */
-function fakeServer(lease?: Lease) {
+function fakeServer(lease?: Lease, name = 'bootstrap') {
   const server = {
     lease,
     calls: [] as string[],
@@ -41,7 +41,7 @@ function fakeServer(lease?: Lease) {
   };
 
   function handle(method: string, path: string, body: Lease | undefined): number {
-    if (path !== (method === 'POST' ? LEASES : `${LEASES}/bootstrap`)) return 405;
+    if (path !== (method === 'POST' ? LEASES : `${LEASES}/${name}`)) return 405;
     if (!body) return server.lease ? 200 : 404;
 
     const version = server.lease?.metadata?.resourceVersion;
@@ -136,6 +136,14 @@ test('the lock is acquired once, renewed while the run works, and released at it
   expect(await end()).toEqual(DONE);
   await pass(10);
   expect(server.lease?.spec).toEqual({});
+});
+
+test('the pools have their own Lease, and a second replacement is rejected', async () => {
+  const server = fakeServer(leaseOf(RUNNING), 'bootstrap-pools');
+  const run = { who: 'ann', signal: new AbortController().signal, note: () => {} };
+  const result = track(withObjectLock(run, [], (lock) => lock.hold(server.api, 0), POOLS));
+  await pass(0);
+  expect(result.state).toContain('the pools of this cluster are locked since');
 });
 
 test.each<[string, Lease]>([
