@@ -3,7 +3,8 @@ import { desiredPods } from '../health/pods/desired.ts';
 import { hasOwnLog } from '../health/pods/problems.ts';
 import { judgePod } from '../health/pods/verdict.ts';
 import { runtimeOf } from '../health/state/node-state.ts';
-import { isBlamed, type Pending } from '../util/failed-check.ts';
+import { isBlamed, type Pending, pendingText } from '../util/failed-check.ts';
+import { NO_START_ERRORS, readStartErrors } from './control-plane/observer.ts';
 
 /** Maximum length of a log line in messages: etcd logs complete traces in one line. */
 const MAX_LINE = 400;
@@ -25,7 +26,24 @@ export async function lastLogLines(node: ManagedNode, pending: readonly Pending[
     .join('\n');
 }
 
-export const blamedPods = ({ fileSet }: ManagedNode, pending: readonly Pending[]) =>
+/**
+ * Why the failed pods in `pending` do not run; '' if unknown. Errors such as a failed image pull or a missing directory appear in
+ * no container log, and there may be no API that reports them.
+ */
+export async function whyNotRunning(node: ManagedNode, pending: readonly Pending[]): Promise<string> {
+  const blamed = blamedPods(node, pending);
+  if (!blamed.length) return '';
+
+  const { runtime, startErrors } = await readStartErrors(node, blamed).catch(() => NO_START_ERRORS);
+  const lines: string[] = [];
+  if (runtime !== undefined) lines.push(`the container runtime ${pendingText(runtime)}`);
+  for (const { component, name } of blamed) {
+    if (startErrors.has(name)) lines.push(`${component}: ${startErrors.get(name)}`);
+  }
+  return lines.join('\n');
+}
+
+const blamedPods = ({ fileSet }: ManagedNode, pending: readonly Pending[]) =>
   desiredPods(fileSet).filter(({ component }) => isBlamed(component, pending));
 
 const linesOf = (text: string) => text.split('\n').map((line) => `  ${line.slice(0, MAX_LINE)}`);

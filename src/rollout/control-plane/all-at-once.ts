@@ -1,9 +1,9 @@
 import { BootstrapError } from '../../util/errors.ts';
-import { anyTimedOut, errorCheck, pendingLine } from '../../util/failed-check.ts';
+import { anyTimedOut, errorCheck, type Pending, pendingLine } from '../../util/failed-check.ts';
 import { retryable } from '../../util/wait.ts';
 import { runAction, withoutGates } from '../disrupt-node.ts';
 import { commitStep } from '../end-transaction.ts';
-import { lastLogLines } from '../failure-logs.ts';
+import { lastLogLines, whyNotRunning } from '../failure-logs.ts';
 import type { Mode } from '../plan/types.ts';
 import { buildActivationAction, buildContainerdActions, type NodeChecks, type RevisionStep } from '../step.ts';
 import { interrupted } from '../take-steps.ts';
@@ -74,15 +74,20 @@ export async function startAllAtOnce(context: ApplyContext, steps: readonly Revi
   }
   if (!failed.length) return;
 
-  const reports = await Promise.all(
-    failed.map(async ({ step: { node }, pending }) =>
-      [`${node.name}: ${pendingLine(pending)}`, await lastLogLines(node, pending)].filter(Boolean).join('\n'),
-    ),
-  );
+  const reports = await Promise.all(failed.map(({ step, pending }) => describeFailure(step, pending, isAnyNodeLost)));
   const timedOut = failed.some(({ pending }) => anyTimedOut(pending));
   const { failure, hint } = isRenewal ? NOT_HEALTHY : NOT_UP;
   throw new BootstrapError('failed', [failure, ...reports].join('\n'), { hint, timedOut });
 }
+
+/** @param isCutShort a failed node has ended the wait, perhaps before the checks asked the container runtime */
+async function describeFailure({ node }: RevisionStep, pending: readonly Pending[], isCutShort: boolean) {
+  const why = isCutShort && !pending.some(isFromRuntime) ? await whyNotRunning(node, pending) : '';
+  return [`${node.name}: ${pendingLine(pending)}`, why, await lastLogLines(node, pending)].filter(Boolean).join('\n');
+}
+
+const isFromRuntime = (check: Pending): boolean =>
+  typeof check !== 'string' && (check.code === 'start-error' || check.component === 'container runtime');
 
 /** @param givesUp whether checks that are still pending count as failed */
 function startupChecks(

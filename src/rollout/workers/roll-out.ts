@@ -7,12 +7,11 @@ import { sameEndpoint } from '../../pki/records/endpoints.ts';
 import { serverIn } from '../../render/credentials/kubeconfig.ts';
 import { KUBELET_KUBECONFIG, PORTS } from '../../render/layout.ts';
 import { BootstrapError } from '../../util/errors.ts';
-import { type Pending, pendingText } from '../../util/failed-check.ts';
+import type { Pending } from '../../util/failed-check.ts';
 import type { Watch } from '../../util/wait.ts';
-import { NO_START_ERRORS, readStartErrors } from '../control-plane/observer.ts';
 import { disruptNode, only, type StepActions } from '../disrupt-node.ts';
 import { rollBackUnwanted } from '../end-transaction.ts';
-import { blamedPods } from '../failure-logs.ts';
+import { whyNotRunning } from '../failure-logs.ts';
 import { nodeChanges, restartsRuntime, startingPods, unconfirmedIn } from '../plan/has-changes.ts';
 import { describeUnhealthyRollback, isHealthyAfterRollback } from '../roll-back-node.ts';
 import {
@@ -184,21 +183,4 @@ async function rejectLossOfAccess({ node, plan }: WorkerPlan): Promise<void> {
   const message = `${node.name} would lose access to the API: it cannot connect to ${formatHostPort(nextEndpoint)}: ${why}`;
   const hint = `it keeps using ${formatHostPort(currentEndpoint)}; check the name, the load balancer, firewalls, and the sshd of ${node.name}, which forwarded the connection (AllowTcpForwarding, PermitOpen)`;
   throw new BootstrapError('refused', message, { hint });
-}
-
-/**
- * Why the failed pods in `pending` do not run; '' if unknown. Errors such as a failed image pull or a missing directory appear in
- * no container log, and there may be no API that reports them.
- */
-async function whyNotRunning(node: WorkerNode, pending: readonly Pending[]): Promise<string> {
-  const blamed = blamedPods(node, pending);
-  if (!blamed.length) return '';
-
-  const { runtime, startErrors } = await readStartErrors(node, blamed).catch(() => NO_START_ERRORS);
-  const lines: string[] = [];
-  if (runtime !== undefined) lines.push(`the container runtime ${pendingText(runtime)}`);
-  for (const { component, name } of blamed) {
-    if (startErrors.has(name)) lines.push(`${component}: ${startErrors.get(name)}`);
-  }
-  return lines.join('\n');
 }

@@ -382,6 +382,25 @@ describe('all control-plane nodes are updated together', () => {
     expect(changes().some((call) => /commit|revert/.test(call))).toBe(false);
   });
 
+  test.each([
+    ['before', undefined],
+    ['after', 'does not respond: EOF'],
+  ])('if a node fails %s another one asks its container runtime, that error is reported once', async (_, runtime) => {
+    const { context, stepOf, instead } = fakeCluster();
+    instead.set('cp2 activate', failing(1000, new BootstrapError('failed', 'no space left', { node: 'cp2' })));
+    instead.set('cp1 proofs', async () => ({ ...GOOD, apiServer: 'connection refused', runtime }));
+    instead.set('cp1 runtime', async () => ({ source: 'cgroup', pods: [], problem: 'EOF' }));
+    const first = stepOf('cp1', {}, false);
+    const effect = { kind: 'manifest', pod: 'kube-apiserver' } as const;
+    const files = first.node.fileSet.files.map((file) => ({ ...file, content: Buffer.from('kind: Pod'), effect }));
+    const node = { ...first.node, fileSet: { ...first.node.fileSet, files } };
+    const steps = [{ ...first, node }, stepOf('cp2', {}, false)];
+
+    const said = textOf(await outcome(startAllAtOnce(context, steps, 'first-boot')));
+
+    expect(said.match(/container runtime:? does not respond: EOF/g), said).toHaveLength(1);
+  });
+
   test('working nodes are committed even if another one is down by then', async () => {
     const { context, stepOf, instead, changes } = fakeCluster();
     instead.set('cp1 commit', failing(1000, lost('cp1')));
