@@ -51,6 +51,7 @@ export async function beginUpdateTests(
   machines: readonly ManagedNode[],
   { readySeconds, untouched }: Pick<BaselineRequest, 'readySeconds' | 'untouched'>,
 ): Promise<UpdateTests | undefined> {
+  const changing = machines.map(({ name }) => name);
   // all machines get the same kind of change
   const candidates = listCanaryCandidates(machines.map((machine) => ({ machine, kind: '' })));
   const tests: ChangeTests | undefined = await run.step('smoke test before the change', async () => {
@@ -59,9 +60,10 @@ export async function beginUpdateTests(
     return beginTests(run, {
       ...cluster,
       candidates,
-      changing: machines.map(({ name }) => name),
+      changing,
       unconfirmed: [],
       untouched,
+      cordoned: changing.filter((name) => !untouched.includes(name)),
       problems,
       hasUnknown: state.listUnknown({ needsApi: true }).length > 0,
       readySeconds,

@@ -192,6 +192,7 @@ export async function measureBaseline(run: Run, request: BaselineRequest): Promi
     firstSights: Object.fromEntries(firstSights),
     unconfirmed,
     untouched,
+    cordoned: request.cordoned,
     hasUnknown,
   };
   const componentFailures = findFailuresSinceUnfinishedRun(earlier, request.problems);

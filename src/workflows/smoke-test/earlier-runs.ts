@@ -12,6 +12,8 @@ export interface RunStartFacts {
   readonly unconfirmed: readonly string[];
   /** The nodes that no earlier run has given this change. */
   readonly untouched: readonly string[];
+  /** The nodes that an earlier `nodes update` or `nodes reboot` has left cordoned, and that this run finishes. */
+  readonly cordoned?: readonly string[] | undefined;
   /** Some reads have failed, so problems may have gone unnoticed. */
   readonly hasUnknown: boolean;
 }
@@ -60,7 +62,7 @@ export function mergeBaselineWithEarlierRun(
   request: Omit<TestRecord, 'passed' | 'failures'> & RunStartFacts,
   checks: readonly CheckOutcome[],
 ): TestRecord {
-  const { unconfirmed, untouched, hasUnknown, ...thisRun } = request;
+  const { unconfirmed, untouched, cordoned = [], hasUnknown, ...thisRun } = request;
   const isResumed = earlier.change === thisRun.change;
   // If the interrupted run never reached a node, it has not caused that node's failures.
   const isUntouched = (key: string) => isResumed && isCheckKeyForAnyNode(key, untouched);
@@ -86,7 +88,12 @@ export function mergeBaselineWithEarlierRun(
   };
   const undone = unnoticed.filter(({ node, step }) => step && node !== undefined && unconfirmed.includes(node));
   const passedBefore = isResumed ? passedEarlier : undone.map(({ key }) => key);
-  const broken = thisRun.broken.filter((key) => !usesEarlierBaseline(key) || earlier.broken.includes(key));
+  // The failure of another node, or a later run, may have removed the baseline of a node that was never tested.
+  const hasFailure = (node: string) => earlier.failures.some(({ key }) => isCheckKeyForAnyNode(key, [node]));
+  const untested = cordoned.filter((node) => !hasFailure(node));
+  const broken = thisRun.broken.filter((key) =>
+    usesEarlierBaseline(key) ? earlier.broken.includes(key) : !isCheckKeyForAnyNode(key, untested),
+  );
 
   return { ...thisRun, passed: [...new Set([...passed, ...passedBefore])], broken, failures };
 }

@@ -181,3 +181,22 @@ test('a run that was killed during its first test leaves nothing to blame', () =
   const earlier = filterRecordByNode(read(BEFORE_FIRST_TEST), () => true);
   expect(startRun(earlier, [NO_DNS])).toMatchObject({ passed: [], failures: [] });
 });
+
+describe('a problem of a node that an update has left cordoned', () => {
+  const key = 'node,w3,,';
+  const none = read(BEFORE_FIRST_TEST);
+  const failuresOf = (...nodes: string[]) => nodes.map((node) => ({ key: `${node} dns`, text: '', change: CHANGE }));
+
+  test.each([
+    ['is new if there is no baseline', none, []],
+    ['is new if only another node has failed its test', { ...none, failures: failuresOf('w2') }, []],
+    ['is old if the node was tested without failing for it', { ...none, failures: failuresOf('w2', 'w3') }, [key]],
+    ['is old if the baseline has it', { ...none, change: CHANGE, broken: [key] }, [key]],
+  ])('%s', (_, earlier, broken) => {
+    expect(startRun(earlier, [], { broken: [key], cordoned: ['w3'] }).broken).toEqual(broken);
+  });
+
+  test('does not make the problems of other nodes new', () => {
+    expect(startRun(none, [], { broken: [key], cordoned: ['w2'] }).broken).toEqual([key]);
+  });
+});

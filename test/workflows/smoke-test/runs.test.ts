@@ -1,4 +1,4 @@
-import { beforeEach, expect, test } from 'vitest';
+import { beforeEach, describe, expect, test } from 'vitest';
 import { finding } from '../../../src/health/causes/table.ts';
 import { blockedOutcome, failedOutcome, type Step } from '../../../src/workflows/smoke-test/steps/steps.ts';
 import { apply, type ScriptedCluster, scriptCluster, updateMachines } from './scripted-cluster.ts';
@@ -114,11 +114,19 @@ test('`nodes update` stops at a machine that fails, and does not continue until 
   expect(cluster.record).toBeUndefined();
 });
 
-test.each(['w2', 'w3'])('after two workers have failed in parallel, a repair of %s is not enough', async (repaired) => {
-  const failing = new Set(['w2', 'w3']);
+const batches = [['cp1'], ['w1'], ['w2', 'w3']];
+
+/** @returns the nodes that their updates break. Delete one to repair it */
+function breakByUpdates(...nodes: readonly string[]) {
+  const failing = new Set(nodes);
   const notReady = (node: string) => finding('error', 'node-not-ready', { message: 'runtime is down' }, { node });
   cluster.findings = () => [...failing].filter((node) => has(node, 'updated')).map(notReady);
-  expect(await updateMachines(cluster, [['cp1'], ['w1'], ['w2', 'w3']])).toContain('fails its test');
+  return failing;
+}
+
+test.each(['w2', 'w3'])('after two workers have failed in parallel, a repair of %s is not enough', async (repaired) => {
+  const failing = breakByUpdates('w2', 'w3');
+  expect(await updateMachines(cluster, { batches })).toContain('fails its test');
 
   failing.delete(repaired);
   expect(await updateMachines(cluster)).toContain('no further node gets it');
@@ -126,4 +134,35 @@ test.each(['w2', 'w3'])('after two workers have failed in parallel, a repair of 
   failing.clear();
   expect(await updateMachines(cluster)).toBe('');
   expect(cluster.record).toBeUndefined();
+});
+
+describe('a worker that breaks next to a failed one still fails a later run', () => {
+  async function expectFailureAfterRepair(failing: Set<string>) {
+    failing.delete('w2');
+    expect(await updateMachines(cluster)).toContain('w3 fails its test');
+
+    failing.clear();
+    expect(await updateMachines(cluster)).toBe('');
+    expect(cluster.record).toBeUndefined();
+  }
+
+  test.each([
+    ['nothing', async () => {}],
+    ['a retry', async () => expect(await updateMachines(cluster)).toContain('no further node gets it')],
+    ['a run that removes the record', async () => void Object.assign(cluster, { record: undefined })],
+  ])('if it was not tested, with %s in between', async (_, between) => {
+    const failing = breakByUpdates('w2', 'w3');
+    expect(await updateMachines(cluster, { batches, untested: 'w3' })).toContain('w2 fails its test');
+
+    await between();
+    await expectFailureAfterRepair(failing);
+  });
+
+  test('if its failure could not be recorded', async () => {
+    const failing = breakByUpdates('w2', 'w3');
+    cluster.rejectsRecord = (record) => record?.failures.length === 2;
+    expect(await updateMachines(cluster, { batches })).toContain('w2 fails its test');
+
+    await expectFailureAfterRepair(failing);
+  });
 });

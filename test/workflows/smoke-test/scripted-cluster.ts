@@ -41,6 +41,10 @@ export interface ScriptedCluster {
   readonly settings: Map<string, string>;
   /** The nodes with an unconfirmed revision, and their settings before it. */
   readonly unconfirmed: Map<string, string>;
+  /** The nodes that `nodes update` has cordoned. */
+  readonly cordoned: Set<string>;
+  /** Whether the API rejects a write of this test record. */
+  rejectsRecord: (record: records.TestRecord | undefined) => boolean;
   /** The annotation with the test record. */
   record: string | undefined;
   /** Undefined if the step passes. */
@@ -74,6 +78,8 @@ export function scriptCluster(): ScriptedCluster {
   const cluster: ScriptedCluster = {
     settings: new Map(NODES.map((node) => [node, 'old'])),
     unconfirmed: new Map(),
+    cordoned: new Set(),
+    rejectsRecord: () => false,
     record: undefined,
     outcomeOf: () => undefined,
     findings: () => [],
@@ -117,6 +123,7 @@ function scriptApi(cluster: ScriptedCluster): void {
     records.parseTestRecord({ metadata: { annotations: { 'bootstrap/smoke-test': cluster.record } } } as never),
   );
   vi.spyOn(records, 'writeTestRecord').mockImplementation(async (_api, record) => {
+    if (cluster.rejectsRecord(record)) throw new BootstrapError('unreachable', 'the API does not respond');
     cluster.record = JSON.stringify(record);
   });
 }
@@ -259,16 +266,25 @@ export async function apply(cluster: ScriptedCluster, desired: string, options: 
   return { error: await runToEnd(change().catch(handleFailure)), rolledBack };
 }
 
-/**
- * Like `nodes update`. The settings of an updated machine are named `updated`.
- * @param batches the nodes in each are updated in parallel
- */
-export function updateMachines({ settings }: ScriptedCluster, batches = NODES.map((node) => [node])): Promise<string> {
+interface UpdateOptions {
+  /** The nodes in each are updated in parallel. */
+  readonly batches?: readonly (readonly string[])[];
+  /** This node gets its updates, but is not tested, as if the run was killed or its health check has failed. */
+  readonly untested?: string;
+}
+
+/** Like `nodes update`. The settings of an updated machine are named `updated`. */
+export function updateMachines({ settings, cordoned }: ScriptedCluster, options: UpdateOptions = {}): Promise<string> {
+  const { batches = NODES.map((node) => [node]), untested } = options;
   const update = async () => {
-    const tests = await beginUpdateTests(RUN, CONNECTED as never, MACHINES, { readySeconds: 300, untouched: NODES });
+    const untouched = NODES.filter((node) => !cordoned.has(node));
+    const tests = await beginUpdateTests(RUN, CONNECTED as never, MACHINES, { readySeconds: 300, untouched });
     const updateMachine = async (machine: ManagedNode) => {
+      cordoned.add(machine.name);
       settings.set(machine.name, 'updated');
+      if (machine.name === untested) throw new BootstrapError('failed', `${machine.name} is not healthy`);
       await tests?.testNode(machine);
+      cordoned.delete(machine.name);
     };
     try {
       for (const batch of batches) {
@@ -279,7 +295,7 @@ export function updateMachines({ settings }: ScriptedCluster, batches = NODES.ma
       }
       await tests?.testAll();
     } catch (error) {
-      await tests?.abandon();
+      if (!cordoned.size) await tests?.abandon();
       throw error;
     }
   };
