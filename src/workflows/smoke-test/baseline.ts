@@ -150,7 +150,8 @@ function splitRecordByReachability(record: TestRecord, { connections }: ClusterU
 
 /** @throws BootstrapError if the API does not work */
 export async function measureBaseline(run: Run, request: BaselineRequest): Promise<TestSession> {
-  const { space, loaded, rendered, connections, change, postponed, unconfirmed, untouched, hasUnknown } = request;
+  const { space, loaded, rendered, connections, change, postponed } = request;
+  const { unconfirmed, untouched, cordoned, hasUnknown } = request;
   const ready = await readyApi(connections, READ_RETRY_TIMEOUT_SECONDS);
   const api = { ...ready, ...retryingApi(ready, retryFor(READ_RETRY_TIMEOUT_SECONDS, run.signal)) };
 
@@ -192,7 +193,7 @@ export async function measureBaseline(run: Run, request: BaselineRequest): Promi
     firstSights: Object.fromEntries(firstSights),
     unconfirmed,
     untouched,
-    cordoned: request.cordoned,
+    cordoned,
     hasUnknown,
   };
   const componentFailures = findFailuresSinceUnfinishedRun(earlier, request.problems);

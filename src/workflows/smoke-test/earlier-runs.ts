@@ -13,7 +13,7 @@ export interface RunStartFacts {
   /** The nodes that no earlier run has given this change. */
   readonly untouched: readonly string[];
   /** The nodes that an earlier `nodes update` or `nodes reboot` has left cordoned, and that this run finishes. */
-  readonly cordoned?: readonly string[] | undefined;
+  readonly cordoned: readonly string[];
   /** Some reads have failed, so problems may have gone unnoticed. */
   readonly hasUnknown: boolean;
 }
@@ -62,7 +62,7 @@ export function mergeBaselineWithEarlierRun(
   request: Omit<TestRecord, 'passed' | 'failures'> & RunStartFacts,
   checks: readonly CheckOutcome[],
 ): TestRecord {
-  const { unconfirmed, untouched, cordoned = [], hasUnknown, ...thisRun } = request;
+  const { unconfirmed, untouched, cordoned, hasUnknown, ...thisRun } = request;
   const isResumed = earlier.change === thisRun.change;
   // If the interrupted run never reached a node, it has not caused that node's failures.
   const isUntouched = (key: string) => isResumed && isCheckKeyForAnyNode(key, untouched);

@@ -26,6 +26,7 @@ const now = (change: string) => ({
   broken: ['old', 'new'],
   unconfirmed: [],
   untouched: [],
+  cordoned: [],
   hasUnknown: false,
 });
 

@@ -56,7 +56,15 @@ const check = (node: string, step: Step, state: CheckOutcome['state']): CheckOut
 type Request = Parameters<typeof mergeBaselineWithEarlierRun>[1];
 
 function startRun(earlier: TestRecord, checks: readonly CheckOutcome[], request: Partial<Request> = {}) {
-  const usual = { change: CHANGE, nodes: ['cp1', 'w1'], broken: [], unconfirmed: [], untouched: [], hasUnknown: false };
+  const usual = {
+    change: CHANGE,
+    nodes: ['cp1', 'w1'],
+    broken: [],
+    unconfirmed: [],
+    untouched: [],
+    cordoned: [],
+    hasUnknown: false,
+  };
   return mergeBaselineWithEarlierRun(earlier, { ...usual, ...request }, checks);
 }
 
