@@ -12,7 +12,7 @@ export interface RunStartFacts {
   readonly unconfirmed: readonly string[];
   /** The nodes that no earlier run has given this change. */
   readonly untouched: readonly string[];
-  /** The nodes that an earlier `nodes update` or `nodes reboot` has left cordoned, and that this run finishes. */
+  /** The nodes that an earlier run has left cordoned, and that this run tests and uncordons. */
   readonly cordoned: readonly string[];
   /** Some reads have failed, so problems may have gone unnoticed. */
   readonly hasUnknown: boolean;
@@ -88,9 +88,11 @@ export function mergeBaselineWithEarlierRun(
   };
   const undone = unnoticed.filter(({ node, step }) => step && node !== undefined && unconfirmed.includes(node));
   const passedBefore = isResumed ? passedEarlier : undone.map(({ key }) => key);
-  // The failure of another node, or a later run, may have removed the baseline of a node that was never tested.
+
+  // The first failure of a change removes the baseline, also of the nodes that were changed in parallel and are not tested yet.
+  const hasChangeFailed = earlier.failures.some(({ change }) => change === thisRun.change);
   const hasFailure = (node: string) => earlier.failures.some(({ key }) => isCheckKeyForAnyNode(key, [node]));
-  const untested = cordoned.filter((node) => !hasFailure(node));
+  const untested = cordoned.filter((node) => hasChangeFailed && !hasFailure(node));
   const broken = thisRun.broken.filter((key) =>
     usesEarlierBaseline(key) ? earlier.broken.includes(key) : !isCheckKeyForAnyNode(key, untested),
   );

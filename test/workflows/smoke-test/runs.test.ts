@@ -149,7 +149,6 @@ describe('a worker that breaks next to a failed one still fails a later run', ()
   test.each([
     ['nothing', async () => {}],
     ['a retry', async () => expect(await updateMachines(cluster)).toContain('no further node gets it')],
-    ['a run that removes the record', async () => void Object.assign(cluster, { record: undefined })],
   ])('if it was not tested, with %s in between', async (_, between) => {
     const failing = breakByUpdates('w2', 'w3');
     expect(await updateMachines(cluster, { batches, untested: 'w3' })).toContain('w2 fails its test');
@@ -165,4 +164,12 @@ describe('a worker that breaks next to a failed one still fails a later run', ()
 
     await expectFailureAfterRepair(failing);
   });
+});
+
+test('an old problem of a node that stayed cordoned does not fail an update after an `apply`', async () => {
+  cluster.findings = () => [finding('error', 'node-not-ready', { message: 'runtime is down' }, { node: 'w3' })];
+  expect(await updateMachines(cluster, { untested: 'w3' })).toContain('w3 is not healthy');
+  expect(await apply(cluster, 'new')).toEqual(SUCCESS);
+
+  expect(await updateMachines(cluster)).toBe('');
 });
