@@ -1,4 +1,4 @@
-import { afterAll, beforeAll, describe, expect, test } from 'vitest';
+import { afterAll, beforeAll, describe, expect, test, vi } from 'vitest';
 import { rejectAll } from '../../../src/changes/reject-changes.ts';
 import { parsePath } from '../../../src/config/merge/set-option.ts';
 import type { ClusterChange } from '../../../src/rollout/changes/cluster-change.ts';
@@ -128,8 +128,11 @@ test('if the API does not report the current IP ranges, none of them may change'
   try {
     const { api, mishaps } = await objectsServer();
     mishaps.push(403, 403);
+    const request = vi.spyOn(api, 'request');
     const change = { ...changeBetween(states.first, states.first), api: async () => api };
     await expect(rejectionsOf(change)).rejects.toThrow(/^the apiserver does not return .* \(403 Mishap\)/);
+    // if the server closed before the second response, that read would be retried during later tests
+    await Promise.all(request.mock.results.map(({ value }) => value));
   } finally {
     states.end();
   }
