@@ -80,7 +80,7 @@ export async function startAllAtOnce(context: ApplyContext, steps: readonly Revi
   throw new BootstrapError('failed', [failure, ...reports].join('\n'), { hint, timedOut });
 }
 
-/** @param isCutShort a failed node has ended the wait, perhaps before the checks asked the container runtime */
+/** @param isCutShort a node has failed and ended the wait, so the checks may not have queried the container runtime yet */
 async function describeFailure({ node }: RevisionStep, pending: readonly Pending[], isCutShort: boolean) {
   const why = isCutShort && !pending.some(isFromRuntime) ? await whyNotRunning(node, pending) : '';
   return [`${node.name}: ${pendingLine(pending)}`, why, await lastLogLines(node, pending)].filter(Boolean).join('\n');

@@ -89,7 +89,7 @@ export function mergeBaselineWithEarlierRun(
   const undone = unnoticed.filter(({ node, step }) => step && node !== undefined && unconfirmed.includes(node));
   const passedBefore = isResumed ? passedEarlier : undone.map(({ key }) => key);
 
-  // The first failure of a change removes the baseline, also of the nodes that were changed in parallel and are not tested yet.
+  // A failure removes the baseline, even if other nodes of the run are not tested yet. Their problems then count as new.
   const hasChangeFailed = earlier.failures.some(({ change }) => change === thisRun.change);
   const hasFailure = (node: string) => earlier.failures.some(({ key }) => isCheckKeyForAnyNode(key, [node]));
   const untested = cordoned.filter((node) => hasChangeFailed && !hasFailure(node));

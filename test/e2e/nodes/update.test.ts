@@ -33,6 +33,11 @@ rm -f /etc/apt/sources.list.d/*; echo 'deb [trusted=yes] file:/srv/packages ./' 
 
 const onAll = (command: string) => Promise.all(ALL.map(async (name) => (await inHost(name, command)).trim()));
 
+const cordoned = async () =>
+  (await kubeJson('get', 'nodes')).items
+    .filter(({ spec }: { spec: { unschedulable?: boolean } }) => spec.unschedulable)
+    .map(({ metadata }: { metadata: { name: string } }) => metadata.name);
+
 describe('three control-plane nodes and two workers', { timeout: 30 * 60_000 }, () => {
   beforeAll(async () => {
     await ensureCluster();
@@ -67,8 +72,7 @@ describe('three control-plane nodes and two workers', { timeout: 30 * 60_000 }, 
     expect(await onAll('containerd --version; apt-mark showhold')).toEqual(runtimes);
     const now = await onAll('cat /proc/sys/kernel/random/boot_id');
     expect(ALL.filter((_, i) => now[i] !== boots[i])).toEqual(REBOOTED);
-    const { items } = await kubeJson('get', 'nodes');
-    expect(items.filter(({ spec }: { spec: { unschedulable?: boolean } }) => spec.unschedulable)).toEqual([]);
+    expect(await cordoned()).toEqual([]);
     expect(must(await bootstrap('nodes', 'update', '--all', '--yes')).stdout).toContain('nothing to do');
   });
 
@@ -83,10 +87,6 @@ describe('three control-plane nodes and two workers', { timeout: 30 * 60_000 }, 
     await inHost('w2', offerUpdates(breakKubelet));
     await inHost('w3', offerUpdates(`${breakKubelet}; until [ -e /run/continue ]; do sleep 1; done`));
     const update = ['nodes', 'update', 'w1', 'w2', 'w3', '--max-unavailable', '2', '--yes'];
-    const cordoned = async () =>
-      (await kubeJson('get', 'nodes')).items
-        .filter(({ spec }: { spec: { unschedulable?: boolean } }) => spec.unschedulable)
-        .map(({ metadata }: { metadata: { name: string } }) => metadata.name);
 
     const killed = startBootstrap(...update);
     const readRecord = async () => JSON.stringify(await kubeJson('-n', 'kube-system', 'get', 'configmap', 'bootstrap'));

@@ -382,13 +382,21 @@ describe('all control-plane nodes are updated together', () => {
     expect(changes().some((call) => /commit|revert/.test(call))).toBe(false);
   });
 
+  const START_ERROR = {
+    pods: [{ component: 'kube-apiserver', name: 'kube-apiserver-cp1', digest: 'new', containers: [] }],
+    startErrors: new Map([['kube-apiserver-cp1', 'ErrImagePull']]),
+  };
+
   test.each([
-    ['before', undefined],
-    ['after', 'does not respond: EOF'],
-  ])('if a node fails %s another one asks its container runtime, that error is reported once', async (_, runtime) => {
+    ['adds its error if another node has ended the wait', true, {}, 1],
+    ['does not repeat its error', true, { runtime: 'does not respond: EOF' }, 1],
+    ['adds nothing to a known start error', true, START_ERROR, 0],
+    ['adds nothing after a complete wait', false, {}, 0],
+  ])('a last query of the container runtime %s', async (_, doesOtherFail, seen, mentions) => {
     const { context, stepOf, instead } = fakeCluster();
-    instead.set('cp2 activate', failing(1000, new BootstrapError('failed', 'no space left', { node: 'cp2' })));
-    instead.set('cp1 proofs', async () => ({ ...GOOD, apiServer: 'connection refused', runtime }));
+    if (doesOtherFail)
+      instead.set('cp2 activate', failing(1000, new BootstrapError('failed', 'no space left', { node: 'cp2' })));
+    instead.set('cp1 proofs', async () => ({ ...GOOD, apiServer: 'connection refused', ...seen }));
     instead.set('cp1 runtime', async () => ({ source: 'cgroup', pods: [], problem: 'EOF' }));
     const first = stepOf('cp1', {}, false);
     const effect = { kind: 'manifest', pod: 'kube-apiserver' } as const;
@@ -398,7 +406,8 @@ describe('all control-plane nodes are updated together', () => {
 
     const said = textOf(await outcome(startAllAtOnce(context, steps, 'first-boot')));
 
-    expect(said.match(/container runtime:? does not respond: EOF/g), said).toHaveLength(1);
+    expect(said).toContain('the control plane did not start');
+    expect(said.match(/container runtime:? does not respond: EOF/g) ?? [], said).toHaveLength(mentions);
   });
 
   test('working nodes are committed even if another one is down by then', async () => {

@@ -204,7 +204,11 @@ describe('a problem of a node that an update has left cordoned', () => {
       { ...none, failures: [OTHER_FAILURE, ...failuresOf('w2')] },
       [],
     ],
-    ['is old if the node was tested without failing for it', { ...none, failures: failuresOf('w2', 'w3') }, [key]],
+    [
+      'is old if the node has failed its test for a different reason',
+      { ...none, failures: failuresOf('w2', 'w3') },
+      [key],
+    ],
     ['is old if the baseline has it', { ...none, change: CHANGE, broken: [key], failures: failuresOf('w2') }, [key]],
   ])('%s', (_, earlier, broken) => {
     expect(startRun(earlier, [], { broken: [key], cordoned: ['w3'] }).broken).toEqual(broken);

@@ -173,3 +173,14 @@ test('an old problem of a node that stayed cordoned does not fail an update afte
 
   expect(await updateMachines(cluster)).toBe('');
 });
+
+test('after a failed update, an old problem of a node that it has not reached is still old', async () => {
+  const failing = breakByUpdates('w2');
+  const newProblems = cluster.findings;
+  const oldProblem = finding('error', 'node-not-ready', { message: 'runtime is down' }, { node: 'w3' });
+  cluster.findings = () => [oldProblem, ...newProblems()];
+  expect(await updateMachines(cluster)).toContain('w2 fails its test');
+
+  failing.clear();
+  expect(await updateMachines(cluster)).toBe('');
+});
