@@ -89,10 +89,11 @@ export function mergeBaselineWithEarlierRun(
   const undone = unnoticed.filter(({ node, step }) => step && node !== undefined && unconfirmed.includes(node));
   const passedBefore = isResumed ? passedEarlier : undone.map(({ key }) => key);
 
-  // A failure removes the baseline, even if other nodes of the run are not tested yet. Their problems then count as new.
-  const hasChangeFailed = earlier.failures.some(({ change }) => change === thisRun.change);
-  const hasFailure = (node: string) => earlier.failures.some(({ key }) => isCheckKeyForAnyNode(key, [node]));
-  const untested = cordoned.filter((node) => hasChangeFailed && !hasFailure(node));
+  // A node that fails its test removes the baseline of those that are updated in parallel. Their problems then count as new.
+  const failedKeys = earlier.failures.filter(({ change }) => change === thisRun.change).map(({ key }) => key);
+  const hasFailed = (node: string) => failedKeys.some((key) => isCheckKeyForAnyNode(key, [node]));
+  const isBaselineLost = cordoned.some(hasFailed);
+  const untested = cordoned.filter((node) => isBaselineLost && !hasFailed(node));
   const broken = thisRun.broken.filter((key) =>
     usesEarlierBaseline(key) ? earlier.broken.includes(key) : !isCheckKeyForAnyNode(key, untested),
   );

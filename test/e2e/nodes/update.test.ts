@@ -100,6 +100,7 @@ describe('three control-plane nodes and two workers', { timeout: 30 * 60_000 }, 
     await inHost('w3', 'touch /run/continue');
     await inHost('w2', `rm ${dropIn}; ${restart}`);
 
+    expect((await bootstrap('status')).stdout).toMatch(/w3.*keeps exiting/);
     expect((await bootstrap(...update)).stderr).toContain('w3 fails its test');
     expect(await cordoned()).toEqual(['w3']);
 

@@ -193,15 +193,16 @@ test('a run that was killed during its first test leaves nothing to blame', () =
 describe('a problem of a node that an update has left cordoned', () => {
   const key = 'node,w3,,';
   const none = read(BEFORE_FIRST_TEST);
-  const OTHER_FAILURE = { key: 'w1 dns', text: '', change: OTHER_CHANGE };
+  const OTHER_FAILURE = { key: 'w2 dns', text: '', change: OTHER_CHANGE };
   const failuresOf = (...nodes: string[]) => nodes.map((node) => ({ key: `${node} dns`, text: '', change: CHANGE }));
 
   test.each([
     ['is old if nothing has failed', none, [key]],
+    ['is old if only an uncordoned node has failed', { ...none, failures: failuresOf('w1') }, [key]],
     ['is old if only a different change has failed', { ...none, failures: [OTHER_FAILURE] }, [key]],
     [
-      'is new if only another node has failed its test',
-      { ...none, failures: [OTHER_FAILURE, ...failuresOf('w2')] },
+      'is new if another cordoned node has failed its test',
+      { ...none, failures: [OTHER_FAILURE, ...failuresOf('w1', 'w2')] },
       [],
     ],
     [
@@ -211,11 +212,11 @@ describe('a problem of a node that an update has left cordoned', () => {
     ],
     ['is old if the baseline has it', { ...none, change: CHANGE, broken: [key], failures: failuresOf('w2') }, [key]],
   ])('%s', (_, earlier, broken) => {
-    expect(startRun(earlier, [], { broken: [key], cordoned: ['w3'] }).broken).toEqual(broken);
+    expect(startRun(earlier, [], { broken: [key], cordoned: ['w2', 'w3'] }).broken).toEqual(broken);
   });
 
   test('does not make the problems of other nodes new', () => {
     const earlier = { ...none, failures: failuresOf('w1') };
-    expect(startRun(earlier, [], { broken: [key], cordoned: ['w2'] }).broken).toEqual([key]);
+    expect(startRun(earlier, [], { broken: [key], cordoned: ['w1', 'w2'] }).broken).toEqual([key]);
   });
 });

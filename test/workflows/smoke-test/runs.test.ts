@@ -184,3 +184,12 @@ test('after a failed update, an old problem of a node that it has not reached is
   failing.clear();
   expect(await updateMachines(cluster)).toBe('');
 });
+
+test('a node that has passed, but stays cordoned because an earlier one has failed, keeps its old problems', async () => {
+  const notReady = (node: string) => finding('error', 'node-not-ready', { message: 'runtime is down' }, { node });
+  cluster.findings = () => (has('w2', 'updated') ? ['w1', 'w2'] : ['w2']).map(notReady);
+  expect(await updateMachines(cluster)).toContain('an earlier node has failed, and w2 stays cordoned');
+
+  cluster.findings = () => [notReady('w2')];
+  expect(await updateMachines(cluster)).toBe('');
+});
