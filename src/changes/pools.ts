@@ -1,4 +1,4 @@
-import type { Node } from '../kubernetes/api/objects.ts';
+import type { Node, NodeTaint } from '../kubernetes/api/objects.ts';
 import { isDnsLabel } from '../kubernetes/values/names.ts';
 import { CONTROL_PLANE_LABEL } from '../render/cluster/object.ts';
 
@@ -46,7 +46,7 @@ export interface DesiredPool {
   readonly obstacle?: string | undefined;
 }
 
-const labelOf = (reason: OutdatedReason) => `${POOL_LABEL}-${reason}`;
+export const labelOf = (reason: OutdatedReason) => `${POOL_LABEL}-${reason}`;
 
 /** The labels with which the kubelets of a pool register. */
 export function poolLabels({ name, values }: DesiredPool): Readonly<Record<string, string>> {
@@ -82,6 +82,21 @@ export function workerState(node: Node, desired: DesiredPool | undefined): Worke
   return reasons.length ? { kind: 'outdated', reasons } : { kind: 'current' };
 }
 
+/** A label that a replacement would change. A type, so that it can be printed as data. */
+export type LabelChange = { readonly reason: OutdatedReason; readonly from: string; readonly to: string };
+
+export function labelChanges(node: Node, desired: DesiredPool): readonly LabelChange[] {
+  const state = workerState(node, desired);
+  if (state.kind !== 'outdated') return [];
+
+  const labels = node.metadata?.labels ?? {};
+  return state.reasons.map((reason) => ({
+    reason,
+    from: labels[labelOf(reason)] ?? '',
+    to: desired.values[reason] ?? '',
+  }));
+}
+
 function differs(reason: OutdatedReason, recorded: string, node: Node, desired: DesiredPool): boolean {
   const value = desired.values[reason];
   if (value === undefined || value === recorded) return false;
@@ -99,6 +114,13 @@ export const comparesVersion = ({ hasDefaultVersion, isUpgrading }: DesiredPool)
 /** Without the build metadata of a distribution. */
 export const kubeletVersionOf = (node: Node): string =>
   (node.status?.nodeInfo?.kubeletVersion ?? '').replace(/\+.*/, '');
+
+/** Keeps evicted pods off the workers that are drained next. It also marks the Nodes that a killed run may have cordoned. */
+export const replacementTaint = (pool: string): NodeTaint => ({
+  key: 'bootstrap/to-be-replaced',
+  value: pool,
+  effect: 'PreferNoSchedule',
+});
 
 /** The command that replaces these Nodes by workers of a pool; by default, its outdated workers. */
 export const replaceCommand = (pool: string, nodes: readonly string[] = []): string =>

@@ -35,7 +35,8 @@ export async function ignoredAmong(paths: readonly string[]): Promise<ReadonlySe
   return ignored;
 }
 
-async function git(dir: string, words: readonly string[], input = ''): Promise<Buffer | undefined> {
+/** @returns its output; undefined if it fails */
+export async function git(dir: string, words: readonly string[], input = ''): Promise<Buffer | undefined> {
   if (!existsSync(dir) || !workTreeRoot(realpathSync(dir))) return undefined;
   const command = ['git', '--literal-pathspecs', '-C', dir, ...words];
   const { status, stdout } = await runProgram(command, { input: Buffer.from(input), maxBytes: MAX_BYTES });

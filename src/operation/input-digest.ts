@@ -1,3 +1,4 @@
+import { existsSync } from 'node:fs';
 import { dirname, join, resolve } from 'node:path';
 import type { Cluster } from '../config/cluster.ts';
 import { whyNotRead } from '../config/read/allowed-paths.ts';
@@ -18,34 +19,45 @@ const NOT_HIDDEN = /(?:^|\/)[^./][^/]*$/;
  * that they refer to. It depends neither on the version of bootstrap, nor on the place of the directory.
  */
 export function inputDigest(space: Workspace, document: Tree, cluster: Cluster): string {
-  const base = dirname(space.clusterFile);
   const parts: unknown[] = [toJson(document), cluster.layers.map(({ name }) => name)];
-  const add = (name: string, path: string, isAllowed: boolean) =>
-    parts.push(name, isAllowed ? hashOf(path) : undefined);
-
-  const builtin = join(space.packageDir, 'profiles');
-  const profiles = cluster.layers.filter(({ folder }) => folder.path !== builtin);
-  for (const { name, path } of profiles) add(name, path, true);
+  const profiles = ownProfiles(space, cluster);
+  for (const { name, path } of profiles) parts.push(name, hashOf(path));
 
   // those of other profiles are listed with their folders
   for (const { schema, template } of profiles.filter(({ isByPath }) => isByPath))
     parts.push(schema?.text, template?.text);
 
-  for (const folder of templateFolders(space, profiles)) {
+  for (const { name, path, isAllowed } of otherInputs(space, cluster))
+    parts.push(name, isAllowed ? hashOf(path) : undefined);
+  return sha256(JSON.stringify(parts));
+}
+
+/** The paths of the same files. */
+export function inputPaths(space: Workspace, cluster: Cluster): readonly string[] {
+  const others = [...otherInputs(space, cluster)].filter(({ isAllowed }) => isAllowed);
+  const paths = [...ownProfiles(space, cluster), ...others].map(({ path }) => path);
+  return [space.clusterFile, ...paths].filter((path) => existsSync(path));
+}
+
+const ownProfiles = ({ packageDir }: Workspace, { layers }: Cluster) =>
+  layers.filter(({ folder }) => folder.path !== join(packageDir, 'profiles'));
+
+/** The user's templates, and the files that the settings refer to. */
+function* otherInputs(space: Workspace, cluster: Cluster) {
+  for (const folder of templateFolders(space, ownProfiles(space, cluster))) {
     const { dir, path, source, isConfined } = folder;
     const listed = source === 'profile' && !isConfined ? dirname(path) : path;
     const files = unlessUnreadable(() => filesIn({ ...space, dir }, listed, NOT_HIDDEN)) ?? [];
-    for (const file of files) add(file.name, file.path, mayRead(space, folder, file.path));
+    for (const file of files) yield { ...file, isAllowed: mayRead(space, folder, file.path) };
   }
 
   // Helm charts and their values have no effect on nodes/
+  const base = dirname(space.clusterFile);
   for (const [field, name] of referencesIn(cluster.spec)) {
     if (field === 'chart' || field === 'valuesFiles') continue;
     const path = resolve(base, name);
-    add(name, path, space.trusted || whyNotRead(path, space.dir, base) === undefined);
+    yield { name, path, isAllowed: space.trusted || whyNotRead(path, space.dir, base) === undefined };
   }
-
-  return sha256(JSON.stringify(parts));
 }
 
 function hashOf(path: string): string | undefined {

@@ -176,6 +176,16 @@ function isAbandoned(state: LockState, live: Lease): boolean {
   return performance.now() - state.watched.since > LEASE_SECONDS * 1000;
 }
 
+/**
+ * Whether a run holds this lock now. It only reads, and relies on the clocks.
+ * @throws ProbeError
+ */
+export async function isLockHeld(api: Pick<ApiClient, 'get'>, { name }: LockSubject): Promise<boolean> {
+  const lease = await api.get(PATHS.leases.named('kube-system', name));
+  if (!lease?.spec?.holderIdentity || holderState(lease) === 'exited') return false;
+  return Date.now() - Date.parse(lease.spec.renewTime ?? '') < LEASE_SECONDS * 1000;
+}
+
 function holderState(lease: Lease): ReturnType<typeof processState> {
   const holder = holderOf(lease);
   // a restored snapshot can contain an earlier Lease of this process

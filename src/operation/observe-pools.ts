@@ -1,15 +1,18 @@
 import { hasSecrets, poolOf } from '../changes/pools.ts';
+import type { ObjectApi } from '../clients/api-retry.ts';
 import { nodeNames } from '../config/cluster.ts';
 import { judgeUnlisted, type UnlistedNodes } from '../health/checks/status/pools.ts';
 import { nameOf } from '../kubernetes/api/manifest.ts';
 import type { Node } from '../kubernetes/api/objects.ts';
+import { unlessRejected } from '../util/errors.ts';
 import { listed } from '../util/text.ts';
 import type { ClusterDirectory } from './cluster-directory.ts';
+import { findNewerVersion, newerPoolTexts, readPoolHistory } from './pool-history.ts';
 import { desiredPools, type PoolPki } from './pools.ts';
 import type { ReaderContext } from './reader.ts';
 
 /**
- * Compares the Nodes that the cluster file does not list with their pools. It sends no request, and computes nothing without a pool.
+ * Compares the Nodes that the cluster file does not list with their pools. It sends a request only for a pool with outdated workers.
  * @param pki undefined if the cluster directory is out of date: then all workers are unknown
  * @param nodes all Nodes of the cluster
  */
@@ -17,10 +20,26 @@ export async function observePools(
   directory: ClusterDirectory,
   pki: PoolPki | undefined,
   nodes: readonly Node[],
+  api?: ObjectApi,
 ): Promise<UnlistedNodes> {
   const unlisted = unlistedIn(directory, nodes);
   const names = unlisted.flatMap((node) => poolOf(node) ?? []);
-  return judgeUnlisted(unlisted, pki ? await desiredPools(directory, pki, names) : new Map());
+  const desired = new Map(pki && (await desiredPools(directory, pki, names)));
+
+  const newer = new Map<string, string>();
+  for (const { name, outdated, desired: wanted } of judgeUnlisted(unlisted, desired).pools) {
+    if (!api || !wanted || !outdated.length) continue;
+    const history = (await readPoolHistory(api, name).catch(unlessRejected)) ?? [];
+    const labels = outdated.map(({ object }) => object.metadata?.labels ?? {});
+    const version = await findNewerVersion(directory, history, wanted, labels);
+    if (!version) continue;
+
+    newer.set(name, newerPoolTexts(name, version).join('; '));
+    desired.delete(name);
+  }
+
+  const judged = judgeUnlisted(unlisted, desired);
+  return { ...judged, pools: judged.pools.map((pool) => ({ ...pool, newer: newer.get(pool.name) })) };
 }
 
 function unlistedIn({ loaded }: ClusterDirectory, nodes: readonly Node[]): readonly Node[] {
@@ -35,13 +54,13 @@ function unlistedIn({ loaded }: ClusterDirectory, nodes: readonly Node[]): reado
  */
 export async function observePoolsAsReader(
   directory: ClusterDirectory,
-  { view, outdated, readPoolPki }: ReaderContext,
+  { api, view, outdated, readPoolPki }: ReaderContext,
 ): Promise<UnlistedNodes & { readonly unchecked: readonly string[] }> {
   const nodes = [...view.nodes.values()];
   const workers = unlistedIn(directory, nodes).filter(poolOf);
   const withSecrets = workers.some(hasSecrets);
   const pki = workers.length && !outdated ? await readPoolPki({ withSecrets }) : undefined;
-  const observed = await observePools(directory, pki, nodes);
+  const observed = await observePools(directory, pki, nodes, api);
 
   const uncompared = observed.pools
     .filter((pool) => pool.desired?.values.secrets === undefined)

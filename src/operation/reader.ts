@@ -28,6 +28,7 @@ import { findIssuers } from '../pki/trust/chain.ts';
 import { certificatesIn, joinPem } from '../pki/x509/certificate.ts';
 import { SERVER_TRUST_FILE } from '../render/credentials/pki-files.ts';
 import { nameOnNode } from '../render/static-pods/static-pod.ts';
+import { type ListedToken, listTokens } from '../rollout/token.ts';
 import { BootstrapError, replaceHint, unlessRejected } from '../util/errors.ts';
 import { jsonText, textAt } from '../util/json.ts';
 import type { Pem } from '../util/secret.ts';
@@ -58,6 +59,10 @@ export interface ReaderContext {
   readonly isRendered: (node: string) => boolean;
   /** Files that pods read at startup and that cannot be checked. */
   readonly unseen: readonly string[];
+  /** The kubeconfig has only the permissions of `bootstrap:readers`. Any other request would be a denial in the audit log. */
+  readonly isReader: boolean;
+  /** The only Secrets that are ever read. The result lacks their secret parts. */
+  readonly readTokens: () => Promise<readonly ListedToken[]>;
   /**
    * Queries the etcd members. That needs the permission for port-forwards, and the keys in the cluster directory.
    * @returns their state, or why it is unknown
@@ -158,6 +163,8 @@ export async function withReader<T>(
       api,
       queryEtcd,
       readPoolPki,
+      readTokens: () => listTokens(client),
+      isReader,
       place: access.reach,
       view,
       store,

@@ -62,6 +62,8 @@ export interface DrainOptions {
   readonly forAWhile?: boolean;
   /** Only the Node with this UID is drained: another one with its name counts as drained. */
   readonly uid?: string;
+  /** No pod is evicted while a PodDisruptionBudget blocks one of them. The node is cordoned, because operators react to that. */
+  readonly awaitsBudgets?: boolean;
   /** Milliseconds between two checks; default 2000. */
   readonly pauseMs?: number;
 }
@@ -74,11 +76,9 @@ export interface DrainOptions {
  * @throws BootstrapError `refused` before any change for pods that need `force`, or if a PodDisruptionBudget blocks the eviction
  *   until the timeout; `failed` if it is interrupted, a pod does not terminate or the kube-apiserver returns an error
  */
-export async function drainNode(
-  api: ApiClient,
-  node: string,
-  { signal, seconds, force = false, forAWhile = false, uid, onOverride, onPending, pauseMs = 2000 }: DrainOptions,
-): Promise<readonly string[]> {
+export async function drainNode(api: ApiClient, node: string, options: DrainOptions): Promise<readonly string[]> {
+  const { signal, seconds, force = false, forAWhile = false, uid, onOverride, onPending, pauseMs = 2000 } = options;
+
   // `evictOnce` is repeated until the node is empty, and keeps its state in these variables
   const reportedLosses = new Set<string>();
   let podsOfUnreachableKubelet: readonly string[] = [];
@@ -97,6 +97,19 @@ export async function drainNode(
     return pods;
   };
 
+  /** @returns the pods that are still there */
+  const evictAll = async (nodeObject: Node, evictable: readonly Pod[]) => {
+    const checksBudgets = options.awaitsBudgets && !initialUids && !hasStoppedReporting(nodeObject);
+    const blocked = checksBudgets ? await blockedPods(api, evictable, signal) : [];
+    if (blocked.length) return blocked;
+
+    // pods that tolerate the cordon are evicted only if they ran at the start, because their replacements may return to this node
+    initialUids ??= new Set(evictable.map(uidOf));
+    const pods = evictable.filter((pod) => initialUids?.has(uidOf(pod)) || !toleratesCordon(pod));
+    const evictions = await mapConcurrent(pods, (pod) => evict(api, pod, signal));
+    return evictions.filter((one) => one !== undefined);
+  };
+
   const evictOnce = async (): Promise<CheckResult> => {
     const nodeObject = await readNodeObject(api, node, signal);
     if (!nodeObject || (uid && uidOf(nodeObject) !== uid)) return { kind: 'good' };
@@ -106,12 +119,7 @@ export async function drainNode(
       await patchNode(api, node, 'cordon', { ...(forAWhile && mark), spec: { unschedulable: true } }, signal);
     }
 
-    const evictable = await podsToEvict();
-    // pods that tolerate the cordon are evicted only if they ran at the start, because their replacements may return to this node
-    initialUids ??= new Set(evictable.map(uidOf));
-    const pods = evictable.filter((pod) => initialUids?.has(uidOf(pod)) || !toleratesCordon(pod));
-    const evictions = await mapConcurrent(pods, (pod) => evict(api, pod, signal));
-    const stillPresent = evictions.filter((one) => one !== undefined);
+    const stillPresent = await evictAll(nodeObject, await podsToEvict());
 
     // an unreachable kubelet never confirms that its pods have terminated, so waiting for them is useless
     const isReporting = !hasStoppedReporting(nodeObject);
@@ -126,8 +134,8 @@ export async function drainNode(
   };
 
   const began = performance.now();
-  const options = { seconds, pauseMs, signal, onPending, watch: watchObjects(api, [podsOn(node)]) };
-  const pending = await waitFor<Pending>(() => evictOnce().catch(pendingIfSilent), options);
+  const waiting = { seconds, pauseMs, signal, onPending, watch: watchObjects(api, [podsOn(node)]) };
+  const pending = await waitFor<Pending>(() => evictOnce().catch(pendingIfSilent), waiting);
   if (pending.length) {
     const text = `${node} is not drained after ${secondsText((performance.now() - began) / 1000)}: ${pendingLine(pending)}`;
     throw new NotDrained(isBlockedByBudget ? 'refused' : 'failed', text, {
@@ -149,7 +157,7 @@ export async function removeNodeObject(api: ApiClient, node: string, signal?: Ab
 }
 
 /**
- * Like `removeNodeObject`, unless a new Node has taken the name. Kubernetes deletes the Lease, which belongs to the Node.
+ * Like `removeNodeObject`, unless a new Node has taken the name. The Lease is left to its owner.
  * @throws BootstrapError `failed` if the kube-apiserver rejects it
  */
 export async function removeNodeWithUid(api: ApiClient, node: string, uid: string, signal: AbortSignal): Promise<void> {
@@ -186,7 +194,7 @@ export async function setTaint(
 
 const MAX_CONFLICTS = 10;
 
-async function evictablePods(api: ApiClient, node: string, signal: AbortSignal): Promise<readonly Pod[]> {
+export async function evictablePods(api: ApiClient, node: string, signal: AbortSignal): Promise<readonly Pod[]> {
   return (await listPodsOn(api, node, signal)).filter(isEvictable);
 }
 
@@ -215,12 +223,15 @@ export async function drainObstacles(
   node: string,
   signal: AbortSignal,
 ): Promise<{ readonly losses: readonly string[]; readonly held: readonly string[] }> {
-  const pods = (await evictablePods(api, node, signal)).filter((pod) => !isTerminating(pod));
-  const stillPresent = await mapConcurrent(pods, (pod) => evict(api, pod, signal, true));
-  return {
-    losses: lossesOf(pods),
-    held: stillPresent.flatMap((one) => (one?.byBudget ? [`pod ${one.pod} ${one.why}`] : [])),
-  };
+  const pods = await evictablePods(api, node, signal);
+  const held = await blockedPods(api, pods, signal);
+  return { losses: lossesOf(pods), held: held.map(({ pod, why }) => `pod ${pod} ${why}`) };
+}
+
+/** The pods whose eviction a PodDisruptionBudget would reject now. */
+async function blockedPods(api: ApiClient, pods: readonly Pod[], signal: AbortSignal) {
+  const results = await mapConcurrent(pods, (pod) => evict(api, pod, signal, true));
+  return results.flatMap((one) => (one?.byBudget ? one : []));
 }
 
 /** Nodes that an earlier run has drained temporarily and that are still cordoned. */
@@ -283,7 +294,8 @@ export async function rejectUnknownNode(api: ApiClient, node: string, signal: Ab
 const readNodeObject = (api: ApiClient, node: string, signal: AbortSignal) =>
   readObject(api, PATHS.nodes.named(node.toLowerCase()), `the node ${node}`, retryFor(30, signal));
 
-async function patchNode(api: ApiClient, node: string, what: string, body: JsonMap, signal?: AbortSignal) {
+/** @param what the verb for an error */
+export async function patchNode(api: ApiClient, node: string, what: string, body: JsonMap, signal?: AbortSignal) {
   const answer = await patchObject(api, PATHS.nodes.named(node.toLowerCase()), body, retryFor(30, signal));
   if (!isSuccess(answer) && !isMissing(answer)) throw rejection(answer, `${what} the node ${node}`);
 }

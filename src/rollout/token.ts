@@ -145,6 +145,12 @@ export async function previewToken(api: ObjectApi, purpose: string, options: Tok
 export const workerGroupOf = ({ description }: ListedToken): string | undefined =>
   /^workers (\S+)$/.exec(description)?.[1];
 
+/** @param now milliseconds since the epoch */
+export function poolsWithValidToken(tokens: readonly ListedToken[], now: number): ReadonlySet<string> {
+  const valid = tokens.filter(({ expires }) => expires === undefined || Date.parse(expires) > now);
+  return new Set(valid.flatMap((token) => workerGroupOf(token) ?? []));
+}
+
 export async function listTokens(api: ObjectApi): Promise<readonly ListedToken[]> {
   const query = { fieldSelector: `type=${TYPE}` };
   const answer = await requestWithRetry(api, 'GET', SECRETS, { query }, RETRY);

@@ -39,8 +39,9 @@ export const NODES_REPLACE_OPTIONS = {
   },
   '--retry': `${FILE_CHANGE['--retry']}. With --group, only repeats the program for a missing or failed new worker`,
   '--with <program>': 'for --group: program to run with the name of each drained worker; it replaces that machine',
+  '--accept-losses': 'for --group: also destroy the local PersistentVolumes that the plan names',
   '--timeout <time>':
-    'time for a control-plane node to become healthy (default: 5m); with --group, for each drain, program and new worker (default: 15m)',
+    'time for a control-plane node to become healthy (default: 5m); with --group, for each drain, program, new worker and the evicted pods (default: 15m)',
   '--max-unavailable <number>':
     'how many workers to change at the same time, such as 5 or 20% (default: 10%, at least 4; with --group: 1)',
 } as const satisfies OptionTable;

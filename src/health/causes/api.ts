@@ -36,6 +36,13 @@ interface Objects {
   readonly users: readonly Part[];
 }
 
+interface StoppedReplacement {
+  readonly pool: string;
+  /** Machines whose Nodes were deleted. */
+  readonly removed: readonly string[];
+  readonly cordoned: readonly string[];
+}
+
 /** What a kubelet needs to report that its Node is ready. */
 const KUBELET_NEEDS: readonly Part[] = ['runtime', 'kubelet', 'node', 'etcd', 'kube-apiserver', 'writes', 'endpoint'];
 
@@ -295,6 +302,26 @@ export const API_CAUSES = {
         : 'Otherwise reboot it, or replace it and delete its Node';
       return `\`${kubectl} describe node ${node}\` and the machine's console log show more. If the machine no longer exists, run \`${kubectl} delete node ${node}\`. ${replace}`;
     },
+  }),
+  'node-shared': cause<{ readonly addresses: readonly string[] }>({
+    code: 'node',
+    what: ({ addresses }) =>
+      `several machines use this Node${addresses.length > 1 ? ` (${listed(addresses, 5)})` : ''}, so each of its pods runs on all of them`,
+    repair: () =>
+      'turn all but one of them off. Then give each machine its own host name before it boots: clones keep that of their image',
+    identity: () => 'shared',
+  }),
+  'replacement-stopped': cause<StoppedReplacement>({
+    code: 'unfinished',
+    what: ({ pool, removed, cordoned }) => {
+      const details = [
+        ...(removed.length ? [`the replacement of ${listed(removed)} is not verified`] : []),
+        ...(cordoned.length ? [`cordoned: ${listed(cordoned)}`] : []),
+      ];
+      return `\`nodes replace\` has stopped half way in the pool ${pool}: ${details.join('; ') || 'workers still have its taint'}`;
+    },
+    repair: ({ pool }) => `\`${replaceCommand(pool)}\` resumes it, or says what is missing`,
+    identity: ({ pool }) => pool,
   }),
   'node-pressure': cause<{ readonly resource: 'disk space' | 'memory' | 'process IDs' }>({
     code: 'node',

@@ -26,6 +26,21 @@ export async function findNode(api: Pick<ApiClient, 'list'>, name: string): Prom
 export const readNode = (api: Pick<ApiClient, 'get'>, name: string, options: CallOptions = {}) =>
   api.get(PATHS.nodes.named(name.toLowerCase()), options);
 
+/**
+ * The Node as it was before its last change. etcd keeps earlier versions for at least five minutes.
+ * @returns undefined if it did not exist
+ */
+export async function readPreviousNode(api: Pick<ApiClient, 'list'>, node: Node): Promise<Node | undefined> {
+  const version = node.metadata?.resourceVersion ?? '';
+  if (!/^\d+$/.test(version)) return undefined;
+
+  const exact = { resourceVersion: String(BigInt(version) - 1n), resourceVersionMatch: 'Exact' };
+  const [previous] = await api.list(PATHS.nodes.all, {
+    query: { ...exact, fieldSelector: `metadata.name=${nameOf(node)}` },
+  });
+  return previous;
+}
+
 /** The path of the Lease of a kubelet, or of a leader in this namespace. */
 export const leasePath = (name: string, namespace = 'kube-node-lease') =>
   PATHS.leases.named(namespace, name.toLowerCase());

@@ -25,6 +25,7 @@ export type ApiObject = Wire<models.KubernetesObject>;
 export type ConfigMap = Wire<models.V1ConfigMap>;
 export type Node = Wire<models.V1Node>;
 export type Pod = Wire<models.V1Pod>;
+export type PersistentVolume = Wire<models.V1PersistentVolume>;
 export type Secret = Wire<models.V1Secret>;
 export type CertificateSigningRequest = Wire<models.V1CertificateSigningRequest>;
 export type DaemonSet = Wire<models.V1DaemonSet>;
@@ -41,6 +42,7 @@ export type CustomResourceDefinition = Wire<models.V1CustomResourceDefinition>;
 export type WebhookConfiguration = Wire<models.V1ValidatingWebhookConfiguration>;
 export type TokenRequest = Wire<models.AuthenticationV1TokenRequest>;
 export type TokenReview = Wire<models.V1TokenReview>;
+export type NodeSelectorTerm = Wire<models.V1NodeSelectorTerm>;
 export type NodeTaint = Wire<models.V1Taint>;
 export type Toleration = Wire<models.V1Toleration>;
 export type Webhook = Wire<models.V1ValidatingWebhook>;
@@ -82,13 +84,17 @@ export const PATHS = {
   events: namespaced<ApiEvent>(CORE, 'events'),
   namespaces: clusterScoped<Namespace>(CORE, 'namespaces'),
   nodes: clusterScoped<Node>(CORE, 'nodes'),
+  persistentVolumes: clusterScoped<PersistentVolume>(CORE, 'persistentvolumes'),
+  persistentVolumeClaims: namespaced<ApiObject>(CORE, 'persistentvolumeclaims'),
   pods: namespaced<Pod>(CORE, 'pods'),
+  replicationControllers: namespaced<ApiObject>(CORE, 'replicationcontrollers'),
   secrets: namespaced<Secret>(CORE, 'secrets'),
   services: namespaced<Service>(CORE, 'services'),
   daemonSets: namespaced<DaemonSet>(APPS, 'daemonsets'),
   deployments: namespaced<Deployment>(APPS, 'deployments'),
   replicaSets: namespaced<ReplicaSet>(APPS, 'replicasets'),
   statefulSets: namespaced<StatefulSet>(APPS, 'statefulsets'),
+  jobs: namespaced<ApiObject>('/apis/batch/v1', 'jobs'),
   mutatingWebhooks: clusterScoped<WebhookConfiguration>(ADMISSION, 'mutatingwebhookconfigurations'),
   validatingWebhooks: clusterScoped<WebhookConfiguration>(ADMISSION, 'validatingwebhookconfigurations'),
   apiServices: clusterScoped<ApiService>('/apis/apiregistration.k8s.io/v1', 'apiservices'),

@@ -8,6 +8,7 @@ import { type EmulationEnd, findEmulationEnd, versions } from '../../changes/ver
 import { allNodes, type Cluster } from '../../config/cluster.ts';
 import { loadUnifiedDiff, type UnifiedDiff } from '../../config/edit/unified-diff.ts';
 import { ETCD_MANIFEST } from '../../health/connect/managed-node.ts';
+import { tryLocalVolumes } from '../../health/state/local-volumes.ts';
 import { isOfControlPlane, nodeThroughApi } from '../../health/state/through-api.ts';
 import { nodeNameOf } from '../../kubernetes/api/objects.ts';
 import { foundFile, manifestEffect, type NodeFile, type NodeFiles, stateOf } from '../../node-files/node-files.ts';
@@ -57,6 +58,7 @@ async function compareCluster({ signal, warn }: Run, input: ApiPlanRequest, cont
   const knowsFormer = existsSync(join(space.dir, 'pki/nodes'));
   const former = knowsFormer ? removedNodeNames(space, cluster) : findRemovedControlPlaneNodes(cluster, context);
   const removed = await listRemovedNodes(api, former);
+  const volumes = removed.length && !context.isReader ? await tryLocalVolumes(api, removed, signal) : undefined;
 
   // API objects
   const hidden: string[] = [];
@@ -74,6 +76,7 @@ async function compareCluster({ signal, warn }: Run, input: ApiPlanRequest, cont
   const { pools, unchecked: ofPools } = await observePoolsAsReader(input, context);
   const unchecked = [...listUnchecked(cluster, context, { knowsFormer }), ...ofPools];
   if (emulationEnd) unchecked.push(`flags with which \`apply\` keeps a downgrade to ${emulationEnd.from} possible`);
+  if (removed.length && !volumes) unchecked.push('the local volumes of the removed nodes');
   if (hidden.length) unchecked.push(listed(hidden, 4));
 
   const isControlPlaneNode = ({ node }: NodePlan) => cluster.controlPlaneNodes.some(({ name }) => name === node);
@@ -85,7 +88,7 @@ async function compareCluster({ signal, warn }: Run, input: ApiPlanRequest, cont
     pools,
     warnings: [...plan.warnings, ...listRestartRisks(nodesSeen, chosen)],
     needsApply: outdated ? [] : summarizeRejections(applyOnly),
-    parts: removed.length ? [...plan.parts, describeNodeRemovals(removed)] : plan.parts,
+    parts: removed.length ? [...plan.parts, describeNodeRemovals(removed, volumes ?? [])] : plan.parts,
     unchecked,
   };
 }

@@ -81,7 +81,8 @@ async function readNodes(run: Run, opened: ConnectedCluster): Promise<NodeList> 
   // a string is the error of an unavailable API
   const isApiDown = typeof objectsOrError === 'string';
   const objects = isApiDown ? [] : objectsOrError;
-  const observed = await observePools(opened, rendered.identities, objects);
+  const api = isApiDown ? undefined : await readyApi(connections);
+  const observed = await observePools(opened, rendered.identities, objects, api);
   return {
     nodes: combine(cluster, objects, etcd.members, observed),
     pools: observed.pools,

@@ -35,6 +35,7 @@ import { currentRecord } from '../../pki/rotation/journal.ts';
 import { readJournal } from '../../pki/rotation/overlay.ts';
 import { openPlainStore } from '../../pki/store.ts';
 import { API_SERVER_CERTIFICATE } from '../../render/layout.ts';
+import { listTokens } from '../../rollout/token.ts';
 import { valueIfKnown } from '../../util/fact.ts';
 import { shellQuoted } from '../../util/posix-quote.ts';
 import { oneLine } from '../../util/text.ts';
@@ -47,6 +48,7 @@ import {
   POD_NETWORK_CHECK_TEXT,
 } from './observe-health.ts';
 import { observeStaticPodHealth } from './observe-pods.ts';
+import { NO_WORKERS, observeWorkers } from './observe-workers.ts';
 
 /** The observed state of the nodes, and their desired files. */
 type Observed = ClusterObservation & Pick<RenderedDirectory, 'fileSets'>;
@@ -88,23 +90,26 @@ export function observeCluster(run: Run, request: OpenRequest & Omit<NodeSelecti
     const healthFindings = (health.findings ?? []).filter(({ cause }) => !outdated || cause !== 'objects-missing');
     const replacedNode = api && (await findReplacedNode(space, api));
     const ofPods = await observeStaticPodHealth({ space, loaded, rendered }, connections, api, health.nodes);
+    const ofWorkers = await observeUnlisted({ space, loaded, rendered }, chosen, api, { ...health, outdated });
 
     return {
       ...health,
       nodes: ofPods.nodes,
-      unlisted: await observeUnlisted({ space, loaded, rendered }, chosen, { ...health, outdated }),
+      unlisted: ofWorkers.unlisted,
       ...(outdated ? { outdated } : { removedTrust: removedTrustOn(health.nodes, rendered.trust) }),
       ...aboutCluster(space, cluster),
       generationForBucket: s3Of(cluster) && !outdated ? rendered.trust.generations.at(-1)?.id : undefined,
       commandsWithoutSsh: commandsWithoutSsh(space, cluster, connections),
       endpoints,
-      notes: [...(health.notes ?? []), ...policyNotes],
+      notes: [...(health.notes ?? []), ...policyNotes, ...ofWorkers.notes],
+      unchecked: [...(health.unchecked ?? []), ...ofWorkers.unchecked],
       findings: [
         ...findUnfinishedReplacement(replacedNode, health),
         ...healthFindings,
         ...addons,
         ...ofKubelets,
         ...ofPods.findings,
+        ...ofWorkers.findings,
       ],
       fileSets: (withoutChecks?.rendered ?? rendered).fileSets,
     };
@@ -115,10 +120,14 @@ export function observeCluster(run: Run, request: OpenRequest & Omit<NodeSelecti
 async function observeUnlisted(
   source: RenderedCluster,
   chosen: ReadonlySet<string>,
+  api: ReadingApi | undefined,
   { podNetwork, outdated }: Pick<ClusterObservation, 'podNetwork' | 'outdated'>,
 ) {
-  if (!podNetwork?.objects || !isWholeCluster(source.loaded.cluster, chosen)) return undefined;
-  return observePools(source, outdated ? undefined : source.rendered.identities, podNetwork.objects);
+  const nodes = podNetwork?.objects;
+  if (!api || !nodes || !isWholeCluster(source.loaded.cluster, chosen)) return { ...NO_WORKERS, unlisted: undefined };
+
+  const unlisted = await observePools(source, outdated ? undefined : source.rendered.identities, nodes, api);
+  return { ...(await observeWorkers({ api, readTokens: () => listTokens(api) }, nodes)), unlisted };
 }
 
 /** With `--node`, other Nodes are not reported. */
@@ -223,6 +232,7 @@ export function observeThroughApi(run: Run, input: ReaderInput & Pick<NodeSelect
       .map(({ node }) => node);
     const userPods = declaredPods(cluster, [], []).filter(({ node }) => reporting.includes(node));
     const unlisted = isWholeCluster(cluster, chosen) ? await observePoolsAsReader(input, context) : undefined;
+    const ofWorkers = unlisted ? await observeWorkers(context, [...view.nodes.values()]) : NO_WORKERS;
 
     return {
       ...aboutCluster(space, cluster),
@@ -244,11 +254,13 @@ export function observeThroughApi(run: Run, input: ReaderInput & Pick<NodeSelect
         ...(await checkAggregatedApis(api, run.signal)),
         ...((await findRecordedTestFailures(api).catch(ignoreProbeError)) ?? []),
         ...((await checkWorkloads({ cluster, api, signal: run.signal }).catch(ignoreProbeError)) ?? []),
+        ...ofWorkers.findings,
       ],
-      notes: await readPolicyNotes(api, cluster, run.signal),
+      notes: [...(await readPolicyNotes(api, cluster, run.signal)), ...ofWorkers.notes],
       unchecked: [
         ...unseen,
         ...(unlisted?.unchecked ?? []),
+        ...ofWorkers.unchecked,
         'files, revisions, clocks and disks of the nodes',
         ...(etcd.kind === 'pods' ? [`the status of the etcd members: ${oneLine(etcd.why)}`] : []),
         'whether the API accepts writes, and whether the scheduler and the controllers do their work',

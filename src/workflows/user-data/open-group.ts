@@ -13,6 +13,8 @@ import {
 } from '../../kubernetes/versions/version.ts';
 import type { RenderedCluster } from '../../operation/cluster-directory.ts';
 import { withDirectApiChange } from '../../operation/open-cluster.ts';
+import { findNewerVersion, newerPoolTexts, readPoolHistory, recordPoolVersion } from '../../operation/pool-history.ts';
+import { desiredPools } from '../../operation/pools.ts';
 import type { Run } from '../../operation/run.ts';
 import { nameOnNode } from '../../render/static-pods/static-pod.ts';
 import { type CreatedToken, extendToken, previewToken } from '../../rollout/token.ts';
@@ -42,6 +44,7 @@ export function openGroup(
   const options = { ttl, now: new Date(), random: randomBytes };
   return withDirectApiChange(run, source, async (api, record) => {
     const oldestApi = await oldestApiServer(api, source, run.signal);
+    await compareWithHistory(run, api, source, group, dryRun);
     if (dryRun) return { ...(await previewToken(api, purpose, options)), oldestApi };
     return {
       token: await record(() => extendToken(api, purpose, { ...options, mayShorten })),
@@ -49,6 +52,18 @@ export function openGroup(
       oldestApi,
     };
   });
+}
+
+/** Warns if this user-data would take a pool back to older settings. Otherwise records them, for the same check in other checkouts. */
+async function compareWithHistory(run: Run, api: ApiClient, source: RenderedCluster, pool: string, dryRun: boolean) {
+  const desired = (await desiredPools(source, source.rendered.identities, [pool])).get(pool);
+  if (!desired) return;
+
+  const history = await readPoolHistory(api, pool);
+  const latest = history.slice(-1).map(({ labels }) => labels);
+  const newer = await findNewerVersion(source, history, desired, latest);
+  if (newer) run.warn(...newerPoolTexts(pool, newer));
+  else if (!dryRun) await recordPoolVersion(api, source, desired);
 }
 
 /** A firewall may drop the connections to single API servers, so the wait is short. */

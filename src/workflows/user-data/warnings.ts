@@ -93,7 +93,7 @@ function unsetLabels({ workers }: Cluster, group: string): readonly Diagnostic[]
     .map(([key, value]) =>
       warning(
         `the machines do not get the label ${key}: kubelets must not set it themselves`,
-        `kubectl label node NAME ${key}=${value}`,
+        `kubectl label node NAME ${key}=${value}, for each new machine; pods should select a label that the kubelet can set`,
       ),
     );
 }

@@ -2,7 +2,7 @@ import { describe, expect, test } from 'vitest';
 import type { DesiredPool } from '../../../src/changes/pools.ts';
 import type { Cluster } from '../../../src/config/cluster.ts';
 import { findArrivals, nextBatch, type PlanInput, planPool } from '../../../src/workflows/nodes/pool/decide.ts';
-import { EMPTY_RECORD, type PoolRecord, type Removal } from '../../../src/workflows/nodes/pool/record.ts';
+import { EMPTY_RECORD, type PoolRecord, type Removal } from '../../../src/health/state/pool-record.ts';
 import { workersOf as classify, type Worker } from '../../../src/workflows/nodes/pool/workers.ts';
 
 /** `NAME STATE`, then any of `down`, `cordoned`, `new` (another machine with this name) and `again` (the same one, with a new Node). */
@@ -16,6 +16,9 @@ function worker(text: string): Worker {
     isReady: !flags.includes('down'),
     isCordoned: flags.includes('cordoned'),
     isTainted: false,
+    hasFailedTest: false,
+    labels: {},
+    changes: [],
     needsUpgrade: false,
     wrongKubelet: undefined,
   };

@@ -1,6 +1,9 @@
+import { reasonsText } from '../../../changes/pools.ts';
+import { localVolumeText } from '../../../health/state/local-volumes.ts';
 import { isDnsLabel } from '../../../kubernetes/values/names.ts';
+import { checkoutText, versionText } from '../../../operation/pool-history.ts';
 import { BootstrapError, EXIT_STATUS } from '../../../util/errors.ts';
-import { count, listed } from '../../../util/text.ts';
+import { count, listed, oneLine } from '../../../util/text.ts';
 import { scaled } from '../../../util/timeouts.ts';
 import { findProgram } from '../../../workflows/nodes/pool/program.ts';
 import {
@@ -54,7 +57,15 @@ export async function replacePool(options: ReplaceOptions, pool: string, given: 
 
 /** @throws BootstrapError `usage` */
 function settingsOf(options: ReplaceOptions, pool: string) {
-  const { dryRun, gate, force = false, retry = false, skipWorkChecks = false, timeout = `${scaled(15)}m` } = options;
+  const {
+    dryRun,
+    gate,
+    force = false,
+    acceptLosses = false,
+    retry = false,
+    skipWorkChecks = false,
+    timeout = `${scaled(15)}m`,
+  } = options;
   if (!isDnsLabel(pool))
     throw new BootstrapError('usage', `--group ${pool}: is not a valid name for a pool`, {
       hint: 'use the name from `bootstrap user-data --workers NAME`',
@@ -69,10 +80,20 @@ function settingsOf(options: ReplaceOptions, pool: string) {
 
   const program = options.with === undefined ? undefined : findProgram(options.with);
   const limit = maxUnavailable(options.maxUnavailable);
-  return { program: dryRun ? undefined : program, maxUnavailable: limit, seconds, force, retry, skipWorkChecks, gate };
+  return {
+    program: dryRun ? undefined : program,
+    maxUnavailable: limit,
+    seconds,
+    force,
+    acceptLosses,
+    retry,
+    skipWorkChecks,
+    gate,
+  };
 }
 
-function planLines({ targets, record, limit, workers }: ReplacementPlan, pool: string, program: string, io: Io) {
+function planLines(plan: ReplacementPlan, pool: string, program: string, io: Io) {
+  const { targets, record, limit, workers, losses } = plan;
   const rows = [
     ...record.removals.map(({ name }) => [name, 'removed', 'an earlier run has not finished its replacement']),
     ...targets.map(({ worker, why }) => [worker.name, worker.isReady ? 'ready' : 'not ready', why]),
@@ -88,11 +109,27 @@ function planLines({ targets, record, limit, workers }: ReplacementPlan, pool: s
 
   return [
     table(['NODE', 'STATE', 'REASON'], rows),
+    ...changeLines(plan, io),
+    ...[...losses.volumes.map(localVolumeText), ...losses.directories].flatMap((text) => wrap(text, io, 'loses   ')),
     '',
     ...wrap(
       `${count(rows.length, 'worker')} of ${pool} to replace${rows.length > 1 ? `, ${pace}` : ''}. ${steps}${outage}${stale}`,
       io,
     ),
+  ];
+}
+
+/** The settings that the workers have, and those that their replacements get. */
+function changeLines({ targets, from, to }: ReplacementPlan, io: Io): readonly string[] {
+  const changes = targets.flatMap(({ worker }) => worker.changes);
+  const texts = changes.map((each) => `${reasonsText([each.reason])}: from ${oneLine(each.from, 63)} to ${each.to}`);
+  if (!texts.length) return [];
+
+  return [
+    '',
+    ...[...new Set(texts)].flatMap((text) => wrap(text, io, 'changes ')),
+    ...from.flatMap((version) => wrap(versionText(version), io, 'from    ')),
+    ...wrap(`this checkout: ${checkoutText(to)}`, io, 'to      '),
   ];
 }
 
@@ -127,7 +164,8 @@ function resultData({ plan, replaced, vanished }: ReplacementResult, pool: strin
   return {
     group: pool,
     changes: hasWork(plan),
-    planned: plan.targets.map(({ worker, why }) => ({ node: worker.name, reason: why })),
+    planned: plan.targets.map(({ worker, why }) => ({ node: worker.name, reason: why, changes: worker.changes })),
+    volumes: plan.losses.volumes,
     resumed: plan.record.removals.map(({ name }) => name),
     replaced: replaced.map(({ node, by }) => ({ node, by })),
     vanished,

@@ -1,5 +1,6 @@
 import type { Cluster } from '../../../config/cluster.ts';
 import { quorumOf } from '../../../health/etcd/quorum.ts';
+import { localVolumeText } from '../../../health/state/local-volumes.ts';
 import { load } from '../../../operation/load-cluster.ts';
 import { readReplacement } from '../../../pki/records/replacement.ts';
 import { openPlainStore } from '../../../pki/store.ts';
@@ -67,6 +68,7 @@ export async function replaceWithUserData(
     changed: plan.change.isEdit,
     prepared: !isPending,
     needsMachine: needsMachine(plan),
+    ...(plan.volumes.length && { volumes: plan.volumes }),
   };
   const lines = isPending ? await describe(plan) : nextLines(plan, io);
   io.result(data, () => lines);
@@ -79,7 +81,7 @@ function needsMachine({ step }: ReplacementPlan): boolean {
 }
 
 function planLines(
-  { step, drains, observed }: ReplacementPlan,
+  { step, drains, observed, volumes }: PlanWithChange,
   { loadBalancer }: Cluster,
   io: TextOptions,
 ): readonly string[] {
@@ -109,6 +111,7 @@ function planLines(
   return [
     `To prepare a new machine for ${node}:`,
     ...actions.flatMap((action) => wrap(action, io, '  - ')),
+    ...volumes.flatMap((volume) => wrap(localVolumeText(volume), io, 'loses ')),
     ...wrap(notes.join(' '), io),
   ];
 }

@@ -36,6 +36,8 @@ export interface PoolStatus {
   readonly reasons: readonly OutdatedReason[];
   /** Undefined if the cluster directory is out of date, so that nothing was compared. */
   readonly desired: DesiredPool | undefined;
+  /** Set if its workers are newer than this checkout, so that nothing was compared: that fact, and what to do. */
+  readonly newer?: string | undefined;
 }
 
 export interface UnlistedNodes {
@@ -102,6 +104,7 @@ export function otherNodesText({ nodes }: UnlistedNodes): string | undefined {
 /** What to do about the workers of a pool, as sentences without a final period; empty if nothing. */
 export function poolAdvice(pool: PoolStatus): readonly string[] {
   const { name, outdated, reasons, desired } = pool;
+  if (pool.newer) return [pool.newer];
   if (!desired) return [];
 
   const advice: string[] = [];

@@ -4,6 +4,7 @@ import { definePhase } from '../task.ts';
 import { rejectPartialFirstBoot } from './first-boot.ts';
 import { checkOidcIssuers } from './issuers.ts';
 import { warnOfCidrMismatch } from './networks.ts';
+import { warnOfVolumesOnOldMachines } from './old-volumes.ts';
 import { rejectLossOfPods } from './pod-capacity.ts';
 import { rejectInvalidPods } from './pod-dry-run.ts';
 import { comparePools } from './pools.ts';
@@ -24,6 +25,7 @@ export const CHECK_PHASE = definePhase('check', [
   rejectInvalidPods,
   rejectLossOfPods,
   warnOfPodsThatNeedOldLabels,
+  warnOfVolumesOnOldMachines,
   checkOidcIssuers,
   comparePools,
 ]);

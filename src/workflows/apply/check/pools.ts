@@ -10,5 +10,5 @@ export const comparePools = defineApiTask(async (input) => {
   if (!api || input.access === 'read-only') return undefined;
 
   const nodes = await listNodes(api, { signal }).catch(ignoreProbeError);
-  return nodes && { pools: (await observePools(input, rendered.identities, nodes)).pools };
+  return nodes && { pools: (await observePools(input, rendered.identities, nodes, api)).pools };
 });

@@ -1,37 +1,14 @@
 import { listPodsOn } from '../../../clients/api-client.ts';
 import { fullName } from '../../../kubernetes/api/manifest.ts';
-import { isFinished, type Pod } from '../../../kubernetes/api/objects.ts';
+import { selectsNode } from '../../../kubernetes/api/node-selector.ts';
+import { isFinished } from '../../../kubernetes/api/objects.ts';
 import { compareMarks } from '../../../rollout/objects/mark-nodes.ts';
 import { mapConcurrent } from '../../../util/concurrency.ts';
 import { unlessRejected } from '../../../util/errors.ts';
-import { below, isMap, type JsonMap } from '../../../util/json.ts';
+import { below, isMap } from '../../../util/json.ts';
 import { listed } from '../../../util/text.ts';
 import { readNodes } from '../finish/node-marks.ts';
 import { defineApiTask } from '../task.ts';
-
-/** Whether a node with these labels meets the `nodeSelector` and the required node affinity of a pod. Pure. */
-function matchesNodeLabels({ spec }: Pod, labels: JsonMap): boolean {
-  if (Object.entries(spec?.nodeSelector ?? {}).some(([key, value]) => labels[key] !== value)) return false;
-
-  const terms = spec?.affinity?.nodeAffinity?.requiredDuringSchedulingIgnoredDuringExecution?.nodeSelectorTerms;
-  if (!terms) return true;
-  return terms.some(({ matchExpressions = [] }) =>
-    matchExpressions.every(({ key = '', operator = '', values = [] }) => {
-      // a label that a patch removes is null
-      const value = labels[key] ?? undefined;
-      const isListed = values.some((each) => each === value);
-      const results: Record<string, boolean> = {
-        In: isListed,
-        NotIn: !isListed,
-        Exists: value !== undefined,
-        DoesNotExist: value === undefined,
-        Gt: Number(value) > Number(values[0]),
-        Lt: Number(value) < Number(values[0]),
-      };
-      return results[operator];
-    }),
-  );
-}
 
 /** A kubelet that restarts rejects the pods that no longer match the labels of its node (kubernetes#124586). */
 export const warnOfPodsThatNeedOldLabels = defineApiTask(async (input) => {
@@ -54,7 +31,8 @@ export const warnOfPodsThatNeedOldLabels = defineApiTask(async (input) => {
   const warnings = await mapConcurrent(changes, async ({ name, before, after }) => {
     const pods = (await listPodsOn(api, name, input.signal).catch(unlessRejected)) ?? [];
     const mismatchedPods = pods.filter(
-      (pod) => !isFinished(pod) && matchesNodeLabels(pod, before) && !matchesNodeLabels(pod, after),
+      (pod) =>
+        !isFinished(pod) && selectsNode(pod, { name, labels: before }) && !selectsNode(pod, { name, labels: after }),
     );
     if (!mismatchedPods.length) return [];
     return [

@@ -2,6 +2,7 @@ import type { ApiClient } from '../../../clients/api-client.ts';
 import { allNodes, type ClusterNode } from '../../../config/cluster.ts';
 import { ETCD_MANIFEST } from '../../../health/connect/managed-node.ts';
 import type { EtcdMemberView } from '../../../health/etcd/quorum.ts';
+import { type LocalVolume, localVolumeText, tryLocalVolumes } from '../../../health/state/local-volumes.ts';
 import { listNodes, readNode } from '../../../health/state/node-objects.ts';
 import { nameOf } from '../../../kubernetes/api/manifest.ts';
 import { type Node, nodeAddresses } from '../../../kubernetes/api/objects.ts';
@@ -40,9 +41,10 @@ export const createNodeRemovalTask =
     const names = api && areAllChosen ? await listRemovedNodes(api, rendered.former) : [];
     if (!names.length && !controlPlane?.members.leaving.length) return undefined;
 
+    const volumes = api && names.length ? await tryLocalVolumes(api, names, input.signal) : [];
     return {
       step: 'removing nodes from the cluster',
-      ...(names.length && { part: describeNodeRemovals(names) }),
+      ...(names.length && { part: describeNodeRemovals(names, volumes) }),
       run: (context) => removeNodes(context, { ...input, ...removal }, names),
     };
   };
@@ -51,12 +53,12 @@ export const deleteRemovedNodes = createNodeRemovalTask({ removed: [], willReset
 
 const NODE_REMOVAL_TEXT = 'which is not in the cluster file: its pods are evicted, and its Node object is deleted';
 
-export const describeNodeRemovals = (nodes: readonly string[]): PlanPart => ({
+export const describeNodeRemovals = (nodes: readonly string[], volumes: readonly LocalVolume[]): PlanPart => ({
   label: 'removes',
-  rows: nodes.map((node) => `${node}, ${NODE_REMOVAL_TEXT}`),
+  rows: [...nodes.map((node) => `${node}, ${NODE_REMOVAL_TEXT}`), ...volumes.map(localVolumeText)],
   summary: nodes.map((node) => `${node} is removed from the cluster`),
   done: `${nodes.join(', ')} ${nodes.length === 1 ? 'is' : 'are'} removed from the cluster`,
-  data: { departs: nodes },
+  data: { departs: nodes, ...(volumes.length && { volumes }) },
 });
 
 /**
@@ -174,7 +176,7 @@ export function drainAndReport(
   { signal, waiting, warn }: Run,
   api: ApiClient,
   node: string,
-  options: Pick<DrainOptions, 'permit' | 'seconds' | 'force' | 'forAWhile' | 'uid'>,
+  options: Pick<DrainOptions, 'permit' | 'seconds' | 'force' | 'forAWhile' | 'uid' | 'awaitsBudgets'>,
 ): Promise<readonly string[]> {
   const limit = secondsText(options.seconds);
   return drainNode(api, node, {

@@ -1,3 +1,7 @@
+import { findSharedNodes } from '../../../health/checks/status/shared-nodes.ts';
+import { readNode } from '../../../health/state/node-objects.ts';
+import { forgetCommand, type Removal } from '../../../health/state/pool-record.ts';
+import { patchNode } from '../../../rollout/drain.ts';
 import { approve, requestName } from '../../../rollout/objects/kubelet-requests.ts';
 import { mapConcurrent } from '../../../util/concurrency.ts';
 import { BootstrapError } from '../../../util/errors.ts';
@@ -7,11 +11,12 @@ import { scaled } from '../../../util/timeouts.ts';
 import { checkResult, waitFor } from '../../../util/wait.ts';
 import { listPendingKubeletCsrs } from '../../apply/finish/kubelet-certificates.ts';
 import { describeStep, testNodeThroughApi } from '../../smoke-test/through-api.ts';
-import { type PoolContext, readWorkers, templateAdvice } from './context.ts';
+import { awaitWork } from './await-work.ts';
+import { type PoolContext, readingApi, readWorkers, templateAdvice } from './context.ts';
 import { type Arrivals, findArrivals, withRejected } from './decide.ts';
-import { forgetCommand, type Removal } from './record.ts';
 import { removeReturned, runProgramFor } from './remove.ts';
-import { isInPool, type Worker } from './workers.ts';
+import { whileOldMachinesStop } from './return-to-service.ts';
+import { FAILED_TEST, isInPool, type Worker } from './workers.ts';
 
 export interface Replaced {
   readonly node: string;
@@ -48,27 +53,58 @@ export async function resumeRemovals(context: PoolContext): Promise<void> {
 }
 
 /**
- * Waits until each removed machine has a current replacement that is ready, and passes the smoke test. Only then are they forgotten.
- * @throws BootstrapError `failed` for the first replacement that is outdated, fails, or does not register
+ * Waits until each removed machine has stopped, has a current replacement that passes the smoke test, and its work runs again. Only then
+ * are they forgotten.
+ * @throws BootstrapError `failed` at the first of these steps that fails
  */
 export async function awaitReplacements(context: PoolContext): Promise<readonly Replaced[]> {
   const { run } = context;
-  if (!context.record().removals.length) return [];
-
-  const { pairs } = await run.step('waiting for new workers', () => awaitReady(context));
+  const { pairs } = await run.step('waiting for new workers', () =>
+    whileOldMachinesStop(context, () => awaitReady(context)),
+  );
   const replaced = pairs.flatMap(({ removal, replacement }) => (replacement ? { removal, replacement } : []));
   for (const { replacement } of replaced) await checkKubelet(context, replacement);
-  await mapConcurrent(replaced, ({ replacement }) => test(context, replacement));
+  await mapConcurrent(replaced, ({ replacement }) => test(context, replacement), replaced.length);
   await approveCertificates(context, new Set(replaced.map(({ replacement }) => replacement.name)));
+
+  await recordLostLabels(context, replaced);
+  await awaitWork(context);
+  for (const { replacement } of replaced) await rejectSharedNode(context, replacement);
 
   const record = context.record();
   const rejected = record.rejected.filter((uid) => !replaced.some(({ replacement }) => replacement.uid === uid));
-  await context.save({ ...record, removals: [], rejected });
+  await context.save({ ...record, removals: [], rejected, work: [] });
   for (const { replacement } of replaced) context.counted.add(replacement.uid);
 
   const results = replaced.map(({ removal, replacement }) => ({ node: removal.name, by: replacement.name }));
   for (const { node, by } of results) run.note(`is replaced by ${by === node ? 'a new machine' : by}`, node);
   return results;
+}
+
+/** Labels that were set with kubectl do not reach a new machine. */
+async function recordLostLabels(
+  context: PoolContext,
+  replaced: readonly { readonly removal: Removal; readonly replacement: Worker }[],
+) {
+  const workers = await readWorkers(context);
+  const lost = replaced.flatMap(({ removal, replacement }) => {
+    const { labels } = workers.find(({ uid }) => uid === replacement.uid) ?? replacement;
+    return Object.keys(removal.labels ?? {}).filter((key) => !(key in labels));
+  });
+
+  const record = context.record();
+  if (lost.length) await context.save({ ...record, lostLabels: [...new Set([...record.lostLabels, ...lost])] });
+}
+
+/** @throws BootstrapError `failed` if a second machine uses this Node, such as the old one */
+async function rejectSharedNode(context: PoolContext, worker: Worker): Promise<void> {
+  const api = readingApi(context);
+  const node = await readNode(api, worker.name);
+  const [shared] = await findSharedNodes(api, node ? [node] : [], Date.now());
+  if (!shared) return;
+
+  const advice = 'delete the old machine, or give each machine its own host name';
+  throw await failedReplacement(context, [worker], 'shares its Node with another machine', advice);
 }
 
 async function awaitReady(context: PoolContext): Promise<Arrivals> {
@@ -188,11 +224,17 @@ const TEST_SECONDS = scaled(300);
 async function test(context: PoolContext, worker: Worker): Promise<void> {
   const { run, api, loaded, skipWorkChecks } = context;
   const node = worker.name;
-  if (skipWorkChecks) return;
+  const setCordon = async (isSet: boolean) => {
+    const metadata = { uid: worker.uid, annotations: { [FAILED_TEST]: isSet ? 'true' : null } };
+    await patchNode(api, node, isSet ? 'cordon' : 'uncordon', { metadata, spec: { unschedulable: isSet || null } });
+  };
+  const accept = async () => worker.hasFailedTest && setCordon(false);
+  if (skipWorkChecks) return void (await accept());
 
   const onPending = (pending: readonly string[]) => run.onEvent({ kind: 'readiness', node, pending });
   const options = { seconds: Math.min(context.seconds, TEST_SECONDS), signal: run.signal, onPending };
   const open = await run.step(`testing ${node}`, () => testNodeThroughApi(api, loaded.cluster, node, options));
+  if (!open || open.state === 'blocked') await accept();
   if (!open) return run.note('is ready, and its pods reach Services', node);
 
   const exists = (await readWorkers(context)).some(({ uid }) => uid === worker.uid);
@@ -202,7 +244,9 @@ async function test(context: PoolContext, worker: Worker): Promise<void> {
     });
 
   if (open.state === 'blocked') return run.onEvent({ kind: 'unchecked', node, what: [describeStep(open)] });
-  const advice = `${showMore(node)}; --skip-work-checks skips the test`;
+
+  await setCordon(true);
+  const advice = `${node} is cordoned until it passes. ${showMore(node)}; --skip-work-checks skips the test`;
   throw await failedReplacement(context, [worker], `fails the smoke test: ${describeStep(open)}`, advice);
 }
 

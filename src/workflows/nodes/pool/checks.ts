@@ -1,16 +1,24 @@
 import { comparesVersion } from '../../../changes/pools.ts';
+import { failureIn } from '../../../clients/probe-error.ts';
+import { rejectUnknownEndpoint } from '../../../health/connect/find-api.ts';
+import { apiAt } from '../../../health/endpoints/reach.ts';
+import { PATHS } from '../../../kubernetes/api/objects.ts';
+import { formatHostPort } from '../../../kubernetes/values/addresses.ts';
 import { minorText, releaseOf } from '../../../kubernetes/versions/version.ts';
-import { authorityOf } from '../../../render/credentials/kubeconfig.ts';
+import { sameEndpoint } from '../../../pki/records/endpoints.ts';
+import { authorityOf, serverIn } from '../../../render/credentials/kubeconfig.ts';
+import { apiPlace } from '../../../render/view/common.ts';
 import { drainObstacles, rejectLossesOn } from '../../../rollout/drain.ts';
 import { waitForAuthentication } from '../../../rollout/objects/wait-for-trust.ts';
-import { listTokens, workerGroupOf } from '../../../rollout/token.ts';
+import { listTokens, poolsWithValidToken, workerGroupOf } from '../../../rollout/token.ts';
 import { mapConcurrent } from '../../../util/concurrency.ts';
 import { BootstrapError } from '../../../util/errors.ts';
 import { pendingLine } from '../../../util/failed-check.ts';
-import { didYouMean } from '../../../util/text.ts';
+import { didYouMean, listed } from '../../../util/text.ts';
+import { scaled } from '../../../util/timeouts.ts';
 import { rejectUndeliveredPhase } from '../../rotation/pools.ts';
 import { oldestApiServer } from '../../user-data/open-group.ts';
-import { type OpenedPool, templateAdvice } from './context.ts';
+import { type OpenedPool, readingApi, templateAdvice } from './context.ts';
 import type { Target } from './decide.ts';
 import { isInPool, type Worker } from './workers.ts';
 
@@ -55,18 +63,68 @@ export async function rejectIfNoWorkerCanJoin(pool: OpenedPool): Promise<void> {
     const hint = 'update the control plane with `bootstrap apply`. If you have just done that, try again in a minute';
     throw new BootstrapError('refused', message, { hint });
   }
-
-  await warnOfMissingToken(pool);
 }
 
-/** Only a warning, because the program may generate the user-data. */
-async function warnOfMissingToken({ run, api, desired: { name } }: OpenedPool): Promise<void> {
-  const tokens = (await listTokens(api)).filter((token) => workerGroupOf(token) === name);
-  if (tokens.some(({ expires }) => expires === undefined || Date.parse(expires) > Date.now())) return;
-  run.warn(
-    `${name} has no valid bootstrap token, so no machine can join with its existing user-data`,
-    `unless your program does this, first ${templateAdvice(name)}`,
+/**
+ * Connects to the API endpoint like a new kubelet. This machine may be in another network, so the endpoint that the cluster already
+ * uses need not respond.
+ */
+export async function endpointError(pool: OpenedPool): Promise<BootstrapError | undefined> {
+  const { run, loaded, rendered } = pool;
+  const { cluster } = loaded;
+  // each worker's HAProxy finds the API servers that work
+  if (cluster.loadBalancer.type === 'local') return undefined;
+
+  const place = apiPlace(cluster);
+  const client = await apiAt(place, async (host, port) => ({ host, port }), rendered.identities);
+  const failure = await client
+    .request('GET', '/livez', { seconds: scaled(5), signal: run.signal })
+    .then(() => undefined, failureIn)
+    .finally(() => client.close());
+
+  const info = await readingApi(pool).get(PATHS.configMaps.named('kube-public', 'cluster-info'));
+  const applied = serverIn(info?.data?.['kubeconfig'] ?? '');
+  const isApplied = applied !== undefined && sameEndpoint(applied, place);
+  if (!failure && isApplied) return undefined;
+  // a load balancer may have chosen the only API server that has the new name
+  if (!failure) return rejectUnknownEndpoint(cluster, run.signal).then(() => undefined, asRefusal);
+
+  const what = `the API endpoint ${formatHostPort(place)} does not work: ${failure.seen}`;
+  const hasResponded = ['tls', 'wrong-name', 'expired', 'answer'].includes(failure.problem);
+  if (isApplied && !hasResponded) return void run.warn(what, 'check that new workers can connect to it');
+
+  const hint = isApplied
+    ? '`bootstrap status` shows why'
+    : 'the cluster does not use it yet: run `bootstrap apply` first, or undo the edit';
+  return new BootstrapError('refused', `no new worker could join, because ${what}`, { hint });
+}
+
+function asRefusal(error: unknown): BootstrapError {
+  if (error instanceof BootstrapError && error.code === 'refused') return error;
+  throw error;
+}
+
+/** The program may create a token, so a missing one is only a reason to keep the last workers that are ready. */
+export async function tokenError(
+  { run, api, desired: { name } }: OpenedPool,
+  workers: readonly Worker[],
+  batch: readonly Worker[],
+  isFirst: boolean,
+): Promise<BootstrapError | undefined> {
+  if (poolsWithValidToken(await listTokens(api), Date.now()).has(name)) return undefined;
+
+  const what = `${name} has no valid bootstrap token, so no machine can join with its existing user-data`;
+  const leaving = batch.filter(({ isReady }) => isReady);
+  const staying = workers.filter(
+    (each) => isInPool(each) && each.isReady && !batch.some(({ uid }) => uid === each.uid),
   );
+  if (leaving.length && !staying.length) {
+    const message = `${what}, and it has no ready worker besides ${listed(leaving.map((each) => each.name))}`;
+    return new BootstrapError('refused', message, { hint: `first ${templateAdvice(name)}` });
+  }
+
+  if (isFirst) run.warn(what, `unless your program does this, first ${templateAdvice(name)}`);
+  return undefined;
 }
 
 /** @throws BootstrapError `refused` with the pods that only --force evicts */

@@ -1,12 +1,13 @@
 import type { DesiredPool } from '../../../changes/pools.ts';
+import type { ReadingApi } from '../../../clients/api-client.ts';
 import { retryFor, retryingApi } from '../../../clients/api-retry.ts';
 import { listNodes } from '../../../health/state/node-objects.ts';
+import type { PoolRecord } from '../../../health/state/pool-record.ts';
 import type { RenderedCluster } from '../../../operation/cluster-directory.ts';
 import type { LockedApi } from '../../../operation/object-lock.ts';
 import type { Run } from '../../../operation/run.ts';
 import { scaled } from '../../../util/timeouts.ts';
 import type { ReplacementProgram } from './program.ts';
-import type { PoolRecord } from './record.ts';
 import { type Worker, workersOf } from './workers.ts';
 
 /** A pool whose cluster is connected. */
@@ -22,6 +23,8 @@ export interface PoolSettings {
   readonly seconds: number;
   /** Also evicts pods that lose data or have no controller. */
   readonly force: boolean;
+  /** Also destroys the PersistentVolumes in the plan. */
+  readonly acceptLosses: boolean;
   readonly skipWorkChecks: boolean;
   readonly gate: string | undefined;
 }
@@ -31,6 +34,8 @@ export interface PoolContext extends OpenedPool, PoolSettings {
   readonly program: ReplacementProgram;
   /** The UIDs of the Nodes from before this run, and of the replacements so far. An autoscaler has added all others. */
   readonly counted: Set<string>;
+  /** The claims that the plan has named as lost, if the user has accepted that. */
+  readonly acceptedClaims: ReadonlySet<string>;
   /** The record as it is stored in the API. */
   readonly record: () => PoolRecord;
   readonly save: (record: PoolRecord) => Promise<void>;
@@ -39,14 +44,19 @@ export interface PoolContext extends OpenedPool, PoolSettings {
 /** Seconds for which the API may be unavailable. */
 const API_SECONDS = scaled(60);
 
+/** For reads, which are repeated while the API is unavailable. */
+export const readingApi = ({ run, api }: OpenedPool): ReadingApi => retryingApi(api, retryFor(API_SECONDS, run.signal));
+
 /** All Nodes of the cluster. */
-export async function readWorkers(
-  { run, api, loaded, desired }: OpenedPool,
-  signal = run.signal,
-): Promise<readonly Worker[]> {
-  const nodes = await listNodes(retryingApi(api, retryFor(API_SECONDS, signal)));
-  return workersOf(nodes, loaded.cluster, desired);
+export async function readWorkers(pool: OpenedPool): Promise<readonly Worker[]> {
+  return workersOf(await listNodes(readingApi(pool)), pool.loaded.cluster, pool.desired);
 }
+
+/** The same pool for steps that end with another signal. By default, nothing interrupts them. */
+export const withSignal = <T extends OpenedPool>(pool: T, signal = new AbortController().signal): T => ({
+  ...pool,
+  run: { ...pool.run, signal },
+});
 
 /** The advice for a template that may be old. */
 export const templateAdvice = (pool: string): string =>

@@ -1,6 +1,6 @@
+import type { PoolRecord, Removal } from '../../../health/state/pool-record.ts';
 import { BootstrapError } from '../../../util/errors.ts';
 import { compareTexts, didYouMean } from '../../../util/text.ts';
-import type { PoolRecord, Removal } from './record.ts';
 import { isInPool, type Worker } from './workers.ts';
 
 /** The decisions of `nodes replace --group`. All of them are pure. */
@@ -19,8 +19,10 @@ export interface Arrivals {
   readonly namesakes: readonly Worker[];
 }
 
-const isSameMachine = (removal: Removal, { name, uid, bootID }: Worker): boolean =>
-  removal.name === name && (removal.uid === uid || (bootID !== '' && removal.bootID === bootID));
+export const isSameMachine = (
+  removal: Removal,
+  { name, uid, bootID }: Pick<Worker, 'name' | 'uid' | 'bootID'>,
+): boolean => removal.name === name && (removal.uid === uid || (bootID !== '' && removal.bootID === bootID));
 
 /**
  * Finds the replacements of removed machines. Any new worker of the pool counts, so an autoscaler may add or remove others meanwhile.
@@ -64,6 +66,19 @@ export function withRejected(record: PoolRecord, { pairs }: Arrivals, rejected: 
     removals: open.map(({ removal }) => removal),
     known: [...record.known, ...uids],
     rejected: [...new Set([...record.rejected, ...uids])],
+  };
+}
+
+/** The record after a machine that was not replaced has got a Node with this UID. It is the first to be replaced again. */
+export function withReturned(record: PoolRecord, removal: Removal, uid: string): PoolRecord {
+  const removals = record.removals.filter((each) => each.uid !== removal.uid);
+  const earlier = record.rejected.filter((each) => each !== removal.uid);
+  return {
+    ...record,
+    removals,
+    known: [...record.known, uid],
+    rejected: [...earlier, uid],
+    work: removals.length ? record.work : [],
   };
 }
 
@@ -126,7 +141,10 @@ export function planPool(input: PlanInput): PoolPlan {
   const rejected = record.rejected.filter((uid) =>
     [...underTest, ...targets.map(({ worker }) => worker)].some((each) => each?.uid === uid),
   );
-  return { record: { ...record, named: [...kept, ...named], rejected }, targets, done };
+  // pods that an earlier run has evicted still count, unless all its machines are back in service
+  const isDisrupted = isUnfinished || workers.some(({ isTainted, isCordoned }) => isTainted && isCordoned);
+  const work = isDisrupted ? record.work : [];
+  return { record: { ...record, named: [...kept, ...named], rejected, work }, targets, done };
 }
 
 function reasonToReplace({ record, names, awaited, retry }: PlanInput, worker: Worker): string | undefined {

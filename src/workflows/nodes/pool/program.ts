@@ -1,9 +1,9 @@
 import { accessSync, closeSync, constants, openSync, readSync, statSync } from 'node:fs';
 import { delimiter, resolve } from 'node:path';
+import type { Machine } from '../../../health/state/pool-record.ts';
 import { BootstrapError, errorText } from '../../../util/errors.ts';
 import { runUntilExit } from '../../../util/run-program.ts';
 import { secondsText } from '../../../util/text.ts';
-import type { Machine } from './record.ts';
 
 /** The user's program that replaces one machine. */
 export interface ReplacementProgram {

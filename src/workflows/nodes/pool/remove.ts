@@ -1,13 +1,17 @@
+import { readNode } from '../../../health/state/node-objects.ts';
+import type { Removal } from '../../../health/state/pool-record.ts';
+import { uidOf } from '../../../kubernetes/api/objects.ts';
 import type { Permit } from '../../../machines/permit.ts';
 import { disruptNode, only } from '../../../rollout/disrupt-node.ts';
-import { NotDrained, removeNodeWithUid } from '../../../rollout/drain.ts';
+import { NotDrained } from '../../../rollout/drain.ts';
 import { pause, Semaphore } from '../../../util/concurrency.ts';
 import { BootstrapError, replaceHint, unlessRejected } from '../../../util/errors.ts';
 import { drainAndReport } from '../../apply/finish/removed-nodes.ts';
-import { type PoolContext, readWorkers } from './context.ts';
+import { type PoolContext, readingApi, readWorkers, withSignal } from './context.ts';
 import { findArrivals } from './decide.ts';
+import { rejectLostVolumes } from './losses.ts';
+import { copyOf, deleteNode, testLease } from './old-machine.ts';
 import { runReplacementProgram } from './program.ts';
-import type { Machine, Removal } from './record.ts';
 import type { Worker } from './workers.ts';
 
 /**
@@ -18,7 +22,7 @@ export async function removeWorkers(context: PoolContext, batch: readonly Worker
   const { run } = context;
   const failed = new AbortController();
   const stop = (error: unknown) => failed.abort(error);
-  const draining = { ...context, run: { ...run, signal: AbortSignal.any([run.signal, failed.signal]) } };
+  const draining = withSignal(context, AbortSignal.any([run.signal, failed.signal]));
   const programs = new Semaphore(1);
 
   const replace = async (worker: Worker) => {
@@ -30,33 +34,39 @@ export async function removeWorkers(context: PoolContext, batch: readonly Worker
 }
 
 async function removeDrained(context: PoolContext, worker: Worker): Promise<void> {
-  const { run, api } = context;
-  const uids = (await readWorkers(context)).map(({ uid }) => uid);
+  const { name, uid, address, providerID } = worker;
+  const uids = (await readWorkers(context)).map((each) => each.uid);
+  const node = await readNode(readingApi(context), name);
   // an autoscaler may have removed it
-  if (!uids.includes(worker.uid)) return;
+  if (!node || uidOf(node) !== uid) return;
 
-  run.note('is drained', worker.name);
+  // a volume may have been created during the drain
+  const lostClaims = await rejectLostVolumes(context, [worker]);
+  context.run.note('is drained', name);
+
+  const machine = { name, uid, address, providerID, bootID: node.status?.nodeInfo?.bootID ?? '' };
+  const carried = { node: copyOf(node), labels: node.metadata?.labels ?? {}, lostClaims };
+  const removal: Removal = { ...machine, ...carried, step: 'removed', since: new Date().toISOString() };
   const record = context.record();
-  const removal = removalOf(worker, 'removed');
   const known = record.removals.length ? record.known : uids;
   await context.save({ ...record, known, removals: [...record.removals, removal] });
 
-  // a kubelet sets its labels only if it creates the Node, and the new machine may have the same name
-  await removeNodeWithUid(api, worker.name, worker.uid, run.signal);
+  await deleteNode(context, removal);
   await runProgramFor(context, removal);
 }
-
-const removalOf = ({ name, uid, address, providerID, bootID }: Machine, step: Removal['step']): Removal => ({
-  ...{ name, uid, address, providerID, bootID },
-  step,
-  since: new Date().toISOString(),
-});
 
 async function drain({ run, api, seconds, force, gate }: PoolContext, { name, uid }: Worker): Promise<void> {
   // also without a terminal, because a budget can block it for long
   const waiting = (text: string) => run.onEvent({ kind: 'progress', text });
   const evict = async (permit: Permit) => {
-    const left = await drainAndReport({ ...run, waiting }, api, name, { permit, seconds, force, uid, forAWhile: true });
+    const left = await drainAndReport({ ...run, waiting }, api, name, {
+      permit,
+      seconds,
+      force,
+      uid,
+      forAWhile: true,
+      awaitsBudgets: true,
+    });
     if (left.length) run.note(`its kubelet does not respond, so these pods may still run: ${left.join(', ')}`, name);
   };
 
@@ -64,7 +74,7 @@ async function drain({ run, api, seconds, force, gate }: PoolContext, { name, ui
     if (!(error instanceof NotDrained)) throw error;
     const ways =
       error.code === 'refused'
-        ? 'make the pods of that budget ready, add replicas or workers, or relax the budget (`kubectl get pdb -A`)'
+        ? 'make the pods of that budget ready, add replicas or workers, or relax the budget (`kubectl get pdb -A`). If it waits for the other pods to leave, as that of Longhorn does, evict them with `kubectl drain`'
         : 'find out why these pods do not terminate, or allow more time with --timeout';
     throw replaceHint(error, `${ways}; then run the same command again to resume`);
   });
@@ -74,9 +84,11 @@ async function drain({ run, api, seconds, force, gate }: PoolContext, { name, ui
 export async function runProgramFor(context: PoolContext, removal: Removal): Promise<void> {
   const { run, program, seconds, desired } = context;
   const { name } = removal;
+  const renews = removal.renews ?? (await testLease(context, removal));
   const enter = (step: Removal['step']) => {
     const record = context.record();
-    const removals = record.removals.map((each) => (each.uid === removal.uid ? removalOf(each, step) : each));
+    const entered = { step, since: new Date().toISOString(), renews };
+    const removals = record.removals.map((each) => (each.uid === removal.uid ? { ...each, ...entered } : each));
     return context.save({ ...record, removals });
   };
 
@@ -95,9 +107,9 @@ export async function runProgramFor(context: PoolContext, removal: Removal): Pro
   await enter(failure ? 'failed' : 'ran');
   if (!failure) return;
 
-  const next = `run the same command again to resume: it repeats the program, unless a new worker has registered. If the old machine still exists, a reboot makes it join again`;
+  const next = 'run the same command again to resume: it repeats the program, unless a new worker has registered';
   const hint = [...failure.lines.map((line) => `| ${line}`), next].join('\n  ');
-  throw new BootstrapError('failed', `${name} is drained and its Node is deleted, but ${failure.text}`, { hint });
+  throw new BootstrapError('failed', `${name} was drained, but ${failure.text}`, { hint });
 }
 
 /** Milliseconds between two checks while the program runs. */
@@ -106,8 +118,8 @@ const GUARD_PAUSE_MS = 2000;
 async function watchDuringProgram(context: PoolContext, node: string, signal: AbortSignal): Promise<void> {
   const check = async () => {
     context.run.onEvent({ kind: 'readiness', node, pending: [context.program.shown] });
-    const { returned } = findArrivals(context.record(), await readWorkers(context, signal));
-    await removeReturned({ ...context, run: { ...context.run, signal } }, returned);
+    const watching = withSignal(context, signal);
+    await removeReturned(watching, findArrivals(context.record(), await readWorkers(watching)).returned);
   };
 
   for (await pause(GUARD_PAUSE_MS, signal); !signal.aborted; await pause(GUARD_PAUSE_MS, signal))
@@ -116,10 +128,10 @@ async function watchDuringProgram(context: PoolContext, node: string, signal: Ab
 
 /** Deletes the Nodes that old kubelets have registered again: a new machine with that name would inherit their labels. */
 export async function removeReturned(context: PoolContext, returned: readonly Worker[]): Promise<void> {
-  const { run, api } = context;
+  const { run } = context;
   for (const worker of returned) {
     await drain({ ...context, gate: undefined }, worker);
-    await removeNodeWithUid(api, worker.name, worker.uid, run.signal);
+    await deleteNode(context, worker);
     run.note('the old machine has registered again, so its Node was deleted again', worker.name);
   }
 }

@@ -1,7 +1,17 @@
-import { poolLabels } from '../../../changes/pools.ts';
+import { poolLabels, replacementTaint } from '../../../changes/pools.ts';
+import { EMPTY_RECORD, readPoolRecord, writePoolRecord } from '../../../health/state/pool-record.ts';
+import { type Checkout, readCheckout } from '../../../operation/checkout.ts';
 import { type ClusterDirectory, renderInMemory } from '../../../operation/cluster-directory.ts';
 import { lockedApi, POOLS, withObjectLock } from '../../../operation/object-lock.ts';
 import { type RecordChange, withDirectApiChange } from '../../../operation/open-cluster.ts';
+import {
+  findNewerVersion,
+  newerPoolTexts,
+  type PoolVersion,
+  readPoolHistory,
+  recordPoolVersion,
+  versionOf,
+} from '../../../operation/pool-history.ts';
 import { desiredPools } from '../../../operation/pools.ts';
 import type { Run } from '../../../operation/run.ts';
 import { GATE_SECONDS } from '../../../rollout/control-plane/gates.ts';
@@ -9,18 +19,28 @@ import { setTaint, uncordonNode } from '../../../rollout/drain.ts';
 import { atOnce, type MaxUnavailable } from '../../../rollout/workers/plan.ts';
 import { mapConcurrent } from '../../../util/concurrency.ts';
 import { BootstrapError, errorText, unlessRejected } from '../../../util/errors.ts';
+import { isMap, parseJson } from '../../../util/json.ts';
 import { listed } from '../../../util/text.ts';
 import { checkResult, waitFor } from '../../../util/wait.ts';
 import { readAwaitedWorkers } from '../../rotation/pools.ts';
 import { deleteTestObjects } from '../../smoke-test/steps/objects.ts';
 import { awaitReplacements, type Replaced, resumeRemovals } from './await-replacements.ts';
-import { rejectIfNoWorkerCanJoin, rejectLosses, rejectUnknownPool, warnOfDrainObstacles } from './checks.ts';
-import { type OpenedPool, type PoolContext, type PoolSettings, readWorkers } from './context.ts';
+import { recordWork } from './await-work.ts';
+import {
+  endpointError,
+  rejectIfNoWorkerCanJoin,
+  rejectLosses,
+  rejectUnknownPool,
+  tokenError,
+  warnOfDrainObstacles,
+} from './checks.ts';
+import { type OpenedPool, type PoolContext, type PoolSettings, readWorkers, withSignal } from './context.ts';
 import { type Batch, nextBatch, type PoolPlan, planPool } from './decide.ts';
+import { type Losses, lossError, readLosses, rejectLostVolumes, rejectStrandedPods } from './losses.ts';
 import type { ReplacementProgram } from './program.ts';
-import { EMPTY_RECORD, readPoolRecord, writePoolRecord } from './record.ts';
 import { removeWorkers } from './remove.ts';
-import { isInPool, replacementTaint, type Worker } from './workers.ts';
+import { returnUnreplaced } from './return-to-service.ts';
+import { isInPool, type Worker } from './workers.ts';
 
 export interface ReplacePoolRequest extends ClusterDirectory, PoolSettings {
   readonly pool: string;
@@ -43,6 +63,12 @@ export interface ReplacementPlan extends PoolPlan {
   readonly workers: readonly Worker[];
   /** How many workers of the pool may be unavailable. */
   readonly limit: number;
+  readonly losses: Losses;
+  /** Where the settings of the targets came from, if that is known. */
+  readonly from: readonly PoolVersion[];
+  readonly to: Checkout;
+  /** The settings of workers that this checkout would revert. */
+  readonly newer: PoolVersion | undefined;
 }
 
 export interface ReplacementResult {
@@ -65,13 +91,10 @@ export function replaceWorkers(run: Run, request: ReplacePoolRequest): Promise<R
     const { program, force } = request;
     const plan = await run.step('comparing the workers', () => makePlan(pool, request));
     const unchanged = { plan, replaced: [], vanished: [], outdated: outdatedIn(plan.workers) };
-    if (hasWork(plan)) await rejectIfNoWorkerCanJoin(pool);
+    const obstacles = hasWork(plan) ? await findObstacles(pool, request, plan) : [];
 
     if (!program) {
-      await warnOfDrainObstacles(pool, plan.targets, force);
-      const batch = batchOf(plan.workers, plan, 1);
-      if (batch.kind === 'short')
-        run.warn(shortError(request.pool, batch).message, shortError(request.pool, batch).hint);
+      await warnOfObstacles(pool, plan, obstacles, force);
       return unchanged;
     }
 
@@ -81,10 +104,43 @@ export function replaceWorkers(run: Run, request: ReplacePoolRequest): Promise<R
       return unchanged;
     }
 
+    if (obstacles[0]) throw obstacles[0];
     if (!force) await rejectLosses(pool, plan.targets);
     await request.confirm(plan);
     return withHistoryEntry(() => carryOut(contextOf(pool, { ...request, program }, plan), plan));
   });
+}
+
+/**
+ * What visibly cannot end well. A dry run reports these, and a real one stops at the first.
+ * @throws BootstrapError `refused` if there can be no current worker at all
+ */
+async function findObstacles(pool: OpenedPool, settings: PoolSettings, plan: ReplacementPlan) {
+  const [message, hint] = plan.newer ? newerPoolTexts(pool.desired.name, plan.newer) : [];
+  if (message && hint) return [new BootstrapError('refused', message, { hint })];
+
+  await rejectIfNoWorkerCanJoin(pool);
+  // the machines of an earlier run come first, and their program may create the token
+  const first = plan.record.removals.length ? [] : plan.targets.slice(0, 1).map(({ worker }) => worker);
+  const found = [
+    await endpointError(pool),
+    await tokenError(pool, plan.workers, first, true),
+    lossError(plan.losses, settings),
+  ];
+  return found.filter((error) => error !== undefined);
+}
+
+/** For a dry run: reports what would stop the run now. */
+async function warnOfObstacles(
+  pool: OpenedPool,
+  plan: ReplacementPlan,
+  found: readonly BootstrapError[],
+  force: boolean,
+) {
+  const batch = batchOf(plan.workers, plan, 1);
+  const errors = batch.kind === 'short' ? [...found, shortError(pool.desired.name, batch)] : found;
+  for (const { message, hint } of errors) pool.run.warn(message, hint);
+  await warnOfDrainObstacles(pool, plan.targets, force);
 }
 
 /** Connects to the API, rejects an outdated cluster directory, and takes the lock of the pools, except in a dry run. */
@@ -113,17 +169,36 @@ async function withPool<T>(
 
 async function makePlan(pool: OpenedPool, request: ReplacePoolRequest): Promise<ReplacementPlan> {
   const { names, retry, maxUnavailable = { nodes: 1 } } = request;
-  const [record, workers, awaited] = await Promise.all([
+  const [record, workers, awaited, history] = await Promise.all([
     readPoolRecord(pool.api, request.pool),
     readWorkers(pool),
     readAwaitedWorkers(pool),
+    readPoolHistory(pool.api, request.pool),
   ]);
   if (!names.length && !record.removals.length && !record.rejected.length) await rejectUnknownPool(pool, workers);
 
   const desired = JSON.stringify(poolLabels(pool.desired));
   const plan = planPool({ record, workers, names, awaited, desired, retry });
   const size = workers.filter((worker) => isInPool(worker) || names.includes(worker.name)).length;
-  return { ...plan, workers, limit: atOnce(size + plan.record.removals.length, maxUnavailable) };
+  const targets = plan.targets.map(({ worker }) => worker);
+  // a stopped run of a newer checkout may have left no worker with its settings
+  const awaitedLabels = record.removals.length ? labelsIn(record.desired) : [];
+  const inPool = [...workers.filter(isInPool).map(({ labels }) => labels), ...awaitedLabels];
+
+  return {
+    ...plan,
+    workers,
+    limit: atOnce(size + plan.record.removals.length, maxUnavailable),
+    losses: await readLosses(pool, targets),
+    from: [...new Set(targets.flatMap(({ labels }) => versionOf(history, labels) ?? []))],
+    to: await readCheckout(pool),
+    newer: await findNewerVersion(pool, history, pool.desired, inPool),
+  };
+}
+
+function labelsIn(text: string): readonly Worker['labels'][] {
+  const labels = parseJson(text);
+  return isMap(labels) ? [labels as Worker['labels']] : [];
 }
 
 function contextOf(
@@ -131,14 +206,16 @@ function contextOf(
   settings: PoolSettings & Pick<PoolContext, 'program'>,
   plan: ReplacementPlan,
 ): PoolContext {
-  const { seconds, force, skipWorkChecks, gate, program } = settings;
+  const { seconds, force, acceptLosses, skipWorkChecks, gate, program } = settings;
   let stored = plan.record;
   const save: PoolContext['save'] = async (record) => {
     stored = record;
     await writePoolRecord(pool.api, pool.desired.name, record);
   };
   const counted = new Set(plan.workers.map(({ uid }) => uid));
-  return { ...pool, seconds, force, skipWorkChecks, gate, program, counted, record: () => stored, save };
+  const acceptedClaims = new Set(plan.losses.volumes.map(({ claim }) => claim));
+  const state = { counted, acceptedClaims, record: () => stored, save };
+  return { ...pool, seconds, force, acceptLosses, skipWorkChecks, gate, program, ...state };
 }
 
 async function carryOut(context: PoolContext, plan: ReplacementPlan): Promise<ReplacementResult> {
@@ -147,20 +224,25 @@ async function carryOut(context: PoolContext, plan: ReplacementPlan): Promise<Re
   const replaced: Replaced[] = [];
 
   try {
+    await recordPoolVersion(api, context, desired);
     await context.save(plan.record);
     await releaseWorkers(context, targets);
     const taint = replacementTaint(desired.name);
     await mapConcurrent(targets, (worker) => setTaint(api, worker, taint, true, run.signal));
 
-    // a killed run may have left a test pod, which would keep its node from being drained
-    if (plan.record.removals.length) await deleteTestObjects(api).catch(unlessRejected);
-    await resumeRemovals(context);
-    replaced.push(...(await awaitReplacements(context)));
+    if (plan.record.removals.length) {
+      // a killed run may have left a test pod, which would keep its node from being drained
+      await deleteTestObjects(api).catch(unlessRejected);
+      await resumeRemovals(context);
+      replaced.push(...(await awaitReplacements(context)));
+    }
 
     for (;;) {
       // the first replacement shows whether the program and the user-data work
       const batch = await awaitBatch(context, plan, replaced.length ? plan.limit : 1);
       if (!batch.length) break;
+      await checkBatch(context, batch);
+      await recordWork(context, batch);
       await removeWorkers(context, batch);
       replaced.push(...(await awaitReplacements(context)));
     }
@@ -171,6 +253,14 @@ async function carryOut(context: PoolContext, plan: ReplacementPlan): Promise<Re
   await context.save(EMPTY_RECORD);
   const vanished = targets.map(({ name }) => name).filter((name) => !replaced.some(({ node }) => node === name));
   return { plan, replaced, vanished, outdated: outdatedIn(await readWorkers(context)) };
+}
+
+/** @throws BootstrapError `refused` for what has changed since the plan */
+async function checkBatch(context: PoolContext, batch: readonly Worker[]): Promise<void> {
+  const error = await tokenError(context, await readWorkers(context), batch, false);
+  if (error) throw error;
+  await rejectLostVolumes(context, batch);
+  await rejectStrandedPods(context, batch);
 }
 
 const outdatedIn = (workers: readonly Worker[]) =>
@@ -210,11 +300,11 @@ function shortError(pool: string, { unavailable }: Extract<Batch, { kind: 'short
   });
 }
 
-/** Removes the taint and the cordon that this run, or a killed one, has set. It also works after an interruption. */
+/** Removes the taint and the cordon that this run, or a killed one, has set. */
 async function releaseWorkers(pool: OpenedPool, kept: readonly Worker[]): Promise<void> {
   const { run, api, desired } = pool;
-  const { signal } = new AbortController();
-  const tainted = (await readWorkers(pool, signal)).filter(({ isTainted }) => isTainted);
+  const { signal } = run;
+  const tainted = (await readWorkers(pool)).filter(({ isTainted }) => isTainted);
 
   await mapConcurrent(tainted, async (worker) => {
     if (kept.some(({ uid }) => uid === worker.uid)) return;
@@ -227,7 +317,15 @@ async function releaseWorkers(pool: OpenedPool, kept: readonly Worker[]): Promis
 /** @returns the error to report */
 async function afterFailure(context: PoolContext, error: unknown): Promise<unknown> {
   const { run, desired } = context;
-  await releaseWorkers(context, []).catch((cause: unknown) => {
+  // both steps must also run after an interruption
+  const ending = withSignal(context);
+  await returnUnreplaced(ending).catch((cause: unknown) => {
+    run.warn(
+      `a machine of ${desired.name} may be running without its Node: ${errorText(cause)}`,
+      'run the same command again',
+    );
+  });
+  await releaseWorkers(ending, []).catch((cause: unknown) => {
     const what = `workers of ${desired.name} may still be cordoned, or have the taint ${replacementTaint(desired.name).key}`;
     run.warn(`${what}: ${errorText(cause)}`, 'the next run of this command removes both');
   });

@@ -3,15 +3,18 @@ import {
   type DesiredPool,
   isWorkerNode,
   kubeletVersionOf,
+  type LabelChange,
+  labelChanges,
   poolOf,
   reasonsText,
+  replacementTaint,
   workerState,
 } from '../../../changes/pools.ts';
 import { type Cluster, nodeNames } from '../../../config/cluster.ts';
+import type { Machine } from '../../../health/state/pool-record.ts';
 import { nameOf } from '../../../kubernetes/api/manifest.ts';
-import { isReady, type Node, type NodeTaint, nodeAddresses, uidOf } from '../../../kubernetes/api/objects.ts';
+import { isReady, type Node, nodeAddresses, uidOf } from '../../../kubernetes/api/objects.ts';
 import { releaseOf } from '../../../kubernetes/versions/version.ts';
-import type { Machine } from './record.ts';
 
 /** A Node, as the replacement of one pool sees it. */
 export interface Worker extends Machine {
@@ -23,8 +26,11 @@ export interface Worker extends Machine {
   readonly state: 'current' | 'outdated' | 'unknown' | 'unlabelled' | 'foreign';
   /** The pool that it claims to be in. */
   readonly pool: string | undefined;
+  readonly labels: Readonly<Record<string, string>>;
   /** Why it is outdated or foreign. */
   readonly why: string;
+  /** What a replacement would change. */
+  readonly changes: readonly LabelChange[];
   /** Its user-data was for another Kubernetes version. */
   readonly needsUpgrade: boolean;
   /** The version of its kubelet, if that is not of the desired minor version. */
@@ -33,16 +39,14 @@ export interface Worker extends Machine {
   readonly isCordoned: boolean;
   /** It has the taint of a run for this pool. */
   readonly isTainted: boolean;
+  /** It was cordoned because it has failed its test. */
+  readonly hasFailedTest: boolean;
 }
 
 export const isInPool = ({ state }: Worker): boolean => state !== 'unlabelled' && state !== 'foreign';
 
-/** Keeps evicted pods off the workers that are drained next. It also marks the Nodes that a killed run may have cordoned. */
-export const replacementTaint = (pool: string): NodeTaint => ({
-  key: 'bootstrap/to-be-replaced',
-  value: pool,
-  effect: 'PreferNoSchedule',
-});
+/** Marks our cordon of a new worker, which is removed once that worker passes its test. */
+export const FAILED_TEST = 'bootstrap/failed-test';
 
 /** Pure. */
 export function workersOf(nodes: readonly Node[], cluster: Cluster, desired: DesiredPool): readonly Worker[] {
@@ -56,11 +60,14 @@ export function workersOf(nodes: readonly Node[], cluster: Cluster, desired: Des
     providerID: node.spec?.providerID ?? '',
     bootID: node.status?.nodeInfo?.bootID ?? '',
     pool: poolOf(node),
+    labels: node.metadata?.labels ?? {},
+    changes: labelChanges(node, desired),
     ...stateOf(node, listed, desired),
     ...versionOf(node, desired),
     isReady: isReady(node),
     isCordoned: node.spec?.unschedulable === true,
     isTainted: node.spec?.taints?.some(({ key, value }) => key === taint.key && value === taint.value) === true,
+    hasFailedTest: node.metadata?.annotations?.[FAILED_TEST] !== undefined,
   }));
 }
 

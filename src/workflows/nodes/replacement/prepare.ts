@@ -1,6 +1,7 @@
 import type { ApiClient } from '../../../clients/api-client.ts';
 import type { Cluster } from '../../../config/cluster.ts';
 import { type EtcdThroughApi, withEtcdThroughApi } from '../../../health/etcd/etcd-through-api.ts';
+import { tryLocalVolumes } from '../../../health/state/local-volumes.ts';
 import { readOpenReplacement } from '../../../health/state/replacement.ts';
 import type { Permit } from '../../../machines/permit.ts';
 import { type RenderedCluster, renderInMemory } from '../../../operation/cluster-directory.ts';
@@ -118,7 +119,8 @@ async function planAndPrepare(
   const directory = resumed ? await renderInMemory({ space, loaded: resumed.loaded }) : initial;
 
   const access = { node, api, etcd, store, fileSets: directory.rendered.fileSets, signal };
-  const plan = { ...(await run.step('checking etcd', () => planReplacement(run, access))), change };
+  const ofEtcd = await run.step('checking etcd', () => planReplacement(run, access));
+  const plan = { ...ofEtcd, change, volumes: await tryLocalVolumes(api, [node], signal) };
   await rejectHarmfulSettings(access, directory, plan.observed);
   checkWorkerBalancers(run, plan, request.force);
   if (plan.drains && !request.force) await rejectLossesOn(api, [node], signal);

@@ -1,8 +1,15 @@
-import { type ApiClient, isSuccess } from '../../../clients/api-client.ts';
-import { deleteObject, readObject, rejection, requestWithRetry, retryFor } from '../../../clients/api-retry.ts';
-import { PATHS } from '../../../kubernetes/api/objects.ts';
-import { BootstrapError } from '../../../util/errors.ts';
-import { parseJson } from '../../../util/json.ts';
+import { isSuccess } from '../../clients/api-client.ts';
+import {
+  deleteObject,
+  type ObjectApi,
+  readObject,
+  rejection,
+  requestWithRetry,
+  retryFor,
+} from '../../clients/api-retry.ts';
+import { type Node, PATHS } from '../../kubernetes/api/objects.ts';
+import { BootstrapError } from '../../util/errors.ts';
+import { parseJson } from '../../util/json.ts';
 
 /** What identifies the machine of a Node, also after the Node was deleted. */
 export interface Machine {
@@ -27,6 +34,27 @@ export interface Removal extends Machine {
   readonly step: (typeof STEPS)[number];
   /** When the step has begun, in ISO 8601. */
   readonly since: string;
+  /** A copy of its Node, until the machine is known to have stopped. */
+  readonly node?: Node | undefined;
+  /** When its kubelet renews its Lease: also without its Node, only with it, or not at all. Known once the program has started. */
+  readonly renews?: 'always' | 'with-node' | 'never';
+  /** The labels of its Node. */
+  readonly labels?: Readonly<Record<string, string>>;
+  /** `namespace/name` of the claims whose volumes the user has given up. */
+  readonly lostClaims?: readonly string[];
+}
+
+/** The owner of pods that were ready on a drained machine. */
+export interface PodOwner {
+  /** With its API group: `apps/Deployment`. */
+  readonly kind: string;
+  readonly namespace: string;
+  readonly name: string;
+  readonly uid: string;
+  /** Its ready pods before the drain. Of a DaemonSet, only those on the drained machines. */
+  readonly ready: number;
+  /** A digest of its pod template. Another one means that it is being rolled out. */
+  readonly template: string;
 }
 
 /** What a later run must know, wherever and whenever it runs. Each step is recorded before it is taken. */
@@ -40,11 +68,25 @@ export interface PoolRecord {
   readonly rejected: readonly string[];
   /** The Nodes that the user has named for an unfinished run, with their UIDs. It does not replace their new machines again. */
   readonly named: readonly Pick<Machine, 'name' | 'uid'>[];
+  /** What must run again before the next drain. */
+  readonly work: readonly PodOwner[];
+  /** The keys of labels that a replaced machine had, and that its replacement lacks. */
+  readonly lostLabels: readonly string[];
 }
 
-export const EMPTY_RECORD: PoolRecord = { removals: [], known: [], desired: '', rejected: [], named: [] };
+export const EMPTY_RECORD: PoolRecord = {
+  removals: [],
+  known: [],
+  desired: '',
+  rejected: [],
+  named: [],
+  work: [],
+  lostLabels: [],
+};
 
-const nameOf = (pool: string) => `bootstrap-pool-${pool}`;
+export const RECORD_PREFIX = 'bootstrap-pool-';
+
+const nameOf = (pool: string) => RECORD_PREFIX + pool;
 const pathOf = (pool: string) => PATHS.configMaps.named('kube-system', nameOf(pool));
 
 /** Makes the next run forget the machines that are missing. */
@@ -54,21 +96,22 @@ export const forgetCommand = (pool: string): string => `kubectl delete configmap
 const RETRY = retryFor(30);
 
 /** @throws BootstrapError `failed` if it is damaged, or cannot be read */
-export async function readPoolRecord(api: ApiClient, pool: string): Promise<PoolRecord> {
+export async function readPoolRecord(api: ObjectApi, pool: string): Promise<PoolRecord> {
   const what = `ConfigMap kube-system/${nameOf(pool)}`;
   const object = await readObject(api, pathOf(pool), what, RETRY);
   if (!object) return EMPTY_RECORD;
 
   const record = parseJson(object.data?.['replacement'] ?? '');
-  if (isPoolRecord(record)) return record;
+  // 0.7.0 stores neither `work` nor `lostLabels`
+  if (isPoolRecord(record)) return Object.assign({}, EMPTY_RECORD, record);
   throw new BootstrapError('failed', `${what} is not a record of a replacement that this version supports`, {
     hint: `check that no machine of ${pool} is missing, then run \`${forgetCommand(pool)}\``,
   });
 }
 
 function isPoolRecord(value: unknown): value is PoolRecord {
-  const { removals, known, rejected, named } = Object(value) as Partial<PoolRecord>;
-  if (![removals, known, rejected, named].every(Array.isArray)) return false;
+  const { removals, known, rejected, named, work = [], lostLabels = [] } = Object(value) as Partial<PoolRecord>;
+  if (![removals, known, rejected, named, work, lostLabels].every(Array.isArray)) return false;
 
   const hasName = (each: Pick<Machine, 'name'> | undefined) => typeof each?.name === 'string';
   return Boolean(named?.every(hasName) && removals?.every((each) => hasName(each) && STEPS.includes(each.step)));
@@ -78,10 +121,10 @@ function isPoolRecord(value: unknown): value is PoolRecord {
  * Deletes the ConfigMap if nothing is left to remember. The caller must hold the lock of the pools.
  * @throws BootstrapError `failed`
  */
-export async function writePoolRecord(api: ApiClient, pool: string, record: PoolRecord): Promise<void> {
-  const { removals, rejected, named } = record;
+export async function writePoolRecord(api: ObjectApi, pool: string, record: PoolRecord): Promise<void> {
+  const { removals, rejected, named, work, lostLabels } = record;
   const name = nameOf(pool);
-  if (!removals.length && !rejected.length && !named.length)
+  if ([removals, rejected, named, work, lostLabels].every(({ length }) => !length))
     return deleteObject(api, pathOf(pool), `ConfigMap kube-system/${name}`, RETRY);
 
   const data = { replacement: JSON.stringify(removals.length ? record : { ...record, known: [] }) };
