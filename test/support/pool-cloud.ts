@@ -15,7 +15,7 @@ type Labels = Readonly<Record<string, string>>;
 type OnCall = (node: string) => Promise<unknown>;
 
 /** Hands its argument and environment to the test, and exits with the status that the test chooses. */
-const PROGRAM = `#!/bin/sh
+export const PROGRAM = `#!/bin/sh
 echo "$1 $BOOTSTRAP_NODE $BOOTSTRAP_GROUP $BOOTSTRAP_NODE_ADDRESS $BOOTSTRAP_PROVIDER_ID $$" > call.tmp
 mv call.tmp call
 until [ -e "reply.$$" ]; do [ -e replace ] || exit 9; sleep 0.05; done

@@ -22,13 +22,15 @@ interface ApiOptions {
   readonly spec?: (directory: { write(name: string, content: string | Buffer): void }) => object;
   /** More flags of kube-apiserver. */
   readonly flags?: object;
+  /** Runs the real scheduler and these controllers instead of their stand-in. */
+  readonly controllers?: readonly string[];
 }
 
 /**
  * The real etcd and kube-apiserver on loopback, with a cluster directory for `apply --objects`. No pod runs: a stand-in for the controllers
  * and the kubelet only writes the status of workloads and Jobs.
  */
-export function realApi({ spec = () => ({}), flags = {} }: ApiOptions = {}) {
+export function realApi({ spec = () => ({}), flags = {}, controllers }: ApiOptions = {}) {
   const dir = mkdtempSync(join(tmpdir(), 'bootstrap-api-'));
   const program = reusedProcess(dir);
   const servers: ChildProcess[] = [];
@@ -110,7 +112,14 @@ export function realApi({ spec = () => ({}), flags = {} }: ApiOptions = {}) {
     const isReady = async () => (await api.request('/readyz').catch(() => undefined))?.status === 200;
     await eventually('the API server is ready', isReady, 120);
     await send('POST', '/api/v1/nodes', { metadata: { name: 'cp1' } });
-    stopStatusWriter = startStatusWriter(port, identity);
+    if (!controllers) {
+      stopStatusWriter = startStatusWriter(port, identity);
+      return;
+    }
+
+    const asAdmin = { kubeconfig: 'super-admin.conf', 'leader-elect': false, 'secure-port': 0 };
+    start('kube-scheduler', asAdmin);
+    start('kube-controller-manager', { ...asAdmin, controllers: controllers.join(), 'node-monitor-period': '1s' });
   }, 180_000);
   afterAll(async () => {
     stopStatusWriter();
