@@ -49,6 +49,51 @@ describe('a review of user-data', { timeout: 120_000 }, () => {
     expect(existsSync(join(dir, 'nodes/.installed.json'))).toBe(false);
   });
 
+  /** A directory without `nodes/`, whose cluster was created with these nodes. */
+  function freshCheckout(...numbers: readonly number[]) {
+    const made = cluster();
+    made.edit({ nodes: numbers.map(node) });
+    made.run('user-data --out - -o json');
+    rmSync(join(made.dir, 'nodes'), { recursive: true });
+    return made;
+  }
+
+  test.each(['render', 'user-data --node cp2 --out -'])('warns without nodes/, also after `%s`', (command) => {
+    const { edit, run } = freshCheckout(1);
+    edit(GROWN);
+    for (const args of ['user-data --dry-run', command, 'user-data --node cp3 --out -'])
+      expect(run(args).stderr.replace(/\s+/g, ' '), args).toMatch(/etcd on cp2 and cp3 would not join .*empty cluster/);
+
+    edit({});
+    expect(run('user-data').stderr).not.toContain('cannot change');
+  });
+
+  test.each([
+    { from: [1], to: [2], warning: 'etcd on cp2 would not join' },
+    { from: [1, 2, 3], to: [1, 2, 4], warning: 'etcd on cp4 would not join' },
+    { from: [1, 2, 3], to: [1], warning: 'etcd would still count cp2 and cp3' },
+  ])('warns without nodes/ if the nodes $from become $to', ({ from, to, warning }) => {
+    const { edit, run } = freshCheckout(...from);
+    edit({ nodes: to.map(node) });
+    expect(run('user-data').stderr.replace(/\s+/g, ' ')).toContain(warning);
+  });
+
+  test('does not warn without nodes/ of a new worker, of lost certificates, or of nodes that were removed earlier', () => {
+    const { dir, edit, run } = freshCheckout(1, 2, 3);
+    const expectNoWarning = () => {
+      expect(run('user-data').stderr).not.toContain('cannot change');
+      rmSync(join(dir, 'nodes'), { recursive: true });
+    };
+    edit({ nodes: [...GROWN.nodes, { ...node(4), role: 'worker' }] });
+    rmSync(join(dir, 'pki/nodes/cp2'), { recursive: true });
+    expectNoWarning();
+
+    edit({});
+    run('render');
+    rmSync(join(dir, 'nodes'), { recursive: true });
+    expectNoWarning();
+  });
+
   test('stops warning about a cluster that does not exist yet', () => {
     const { dir, edit, run } = cluster();
     edit({ kubernetesVersion: 'v1.35.10' });
@@ -114,6 +159,15 @@ describe('a review of user-data', { timeout: 120_000 }, () => {
 
     expect(run('user-data --compare first.json', 64).stderr).toContain('add --dry-run');
     expect(run('user-data --dry-run --compare cluster.yaml', 64).stderr).toContain('no valid `settings`');
+  });
+
+  test('for a pool without the key of the cluster CA recommends listed workers, and no signing request', () => {
+    const { dir, run } = cluster();
+    for (const path of ['pki/ca.key', 'nodes']) rmSync(join(dir, path), { recursive: true });
+    run('render');
+    const { stderr } = run('user-data --workers pool1 --dry-run', 1);
+    expect(stderr.replace(/\s+/g, ' ')).toMatch(/pki\/ca\.key is missing.*list each worker in spec\.nodes/);
+    expect(stderr).not.toContain('certs csr');
   });
 
   test('has warnings with their place and field in JSON', () => {

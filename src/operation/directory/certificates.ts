@@ -11,6 +11,7 @@ import { type PkiInventory, pkiInventory } from '../../pki/inventory.ts';
 import type { Pki } from '../../pki/pki.ts';
 import { ENDPOINTS, type Endpoints, endpointsText, readEndpoints } from '../../pki/records/endpoints.ts';
 import {
+  endsWithState,
   GENERATIONS,
   newlyExternal,
   noteGeneration,
@@ -90,6 +91,8 @@ export interface Certificates {
   readonly identities: Pki;
   /** The CAs and keys that the cluster trusts, with their history. */
   readonly trust: DirectoryTrust;
+  /** This run has changed the control-plane nodes or the keys that an earlier run has recorded in `pki/`. */
+  readonly isNewGeneration?: boolean;
   readonly imported: readonly string[];
   /** Information for the user about the imported files. */
   readonly notes: readonly string[];
@@ -164,6 +167,7 @@ export async function ensureCertificates(
   const state = new Set([...trust, ...rosterOf(loaded.cluster)]);
   const removedKeys = findRemovedCaKeys(plan, state);
   const change = { since: new Date().toISOString(), by: thisUser(), what: whatHasChanged(onDisk, removedKeys) };
+  const isNewGeneration = differsFromRecord(store, state);
   const generations = await noteGeneration(store, state, change);
 
   const newKeys = options.dryRun || isFirstInit ? [] : created.warnings(space);
@@ -174,6 +178,7 @@ export async function ensureCertificates(
   return {
     identities,
     trust: { generations, trust },
+    isNewGeneration,
     pki: ensured.changes,
     elsewhere: ensured.elsewhere,
     undelivered: renewals.undelivered(),
@@ -184,6 +189,11 @@ export async function ensureCertificates(
     newKeys,
     endpointMove: isNewCluster ? 'new' : known.move,
   };
+}
+
+function differsFromRecord(store: PkiStore, state: Trust): boolean {
+  const recorded = readGenerations(store.read(GENERATIONS)?.text ?? '');
+  return recorded.length > 0 && !endsWithState(recorded, state);
 }
 
 /** The files of CA keys that have disappeared since the last run. A rotation and an import report these themselves. */

@@ -14,10 +14,11 @@ import {
 } from '../../changes/without-apply.ts';
 import { allNodes } from '../../config/cluster.ts';
 import type { NodeFiles } from '../../node-files/node-files.ts';
+import { endsWithState, rosterEntry } from '../../pki/records/generation.ts';
 import { readStored } from '../../pki/store.ts';
 import { INSTALLED, recordedObjects, renderedFile, wasRendered } from '../../publish/directory.ts';
 import { manifestPath } from '../../render/draft-node.ts';
-import { writeFileAtomic } from '../../util/atomic-file.ts';
+import { makeDirectory, writeFileAtomic } from '../../util/atomic-file.ts';
 import { below, isMap, type Json, listAt, parseJson, textAt } from '../../util/json.ts';
 import type { RenderedCluster } from '../cluster-directory.ts';
 import type { Workspace } from '../load-cluster.ts';
@@ -50,7 +51,8 @@ export async function keepInstalled(
 ): Promise<void> {
   const { space, loaded, rendered } = source;
   const root = join(space.dir, 'nodes');
-  if (loaded.context.onlyCertificates || !wasRendered(root) || !mayHaveMachines(space)) return;
+  const hasEvidence = wasRendered(root) || rendered.isNewGeneration;
+  if (loaded.context.onlyCertificates || !hasEvidence || !mayHaveMachines(space)) return;
 
   const wasKept = existsSync(installedFile(space));
   const changesObjects = () => objects !== undefined && objectChanges(recordedObjects(root), objects).length > 0;
@@ -59,8 +61,11 @@ export async function keepInstalled(
   const kept = readInstalled(space);
   const installed = kept ?? previousSettings(source);
   const obstacles = await findBootObstacles(source, compareSettings(installed, source), installed.objects);
-  if (!obstacles.length) forgetInstalled(space);
-  else if (!kept) await writeFileAtomic(installedFile(space), JSON.stringify(settingsData(installed, source)), 0o600);
+  if (!obstacles.length) return forgetInstalled(space);
+  if (kept) return;
+
+  await makeDirectory(root, 0o700);
+  await writeFileAtomic(installedFile(space), JSON.stringify(settingsData(installed, source)), 0o600);
 }
 
 const isControlPlane = (fileSet: NodeFiles): boolean => readerOf(fileSet)(manifestPath('kube-apiserver')) !== undefined;
@@ -86,7 +91,44 @@ export function previousSettings(source: RenderedCluster): InstalledSettings {
     if (before === undefined) objects.delete(name);
     else objects.set(name, before);
   }
-  return { nodes: new Map([...names].map((node) => [node, settingsOf(node)])), objects };
+  const nodes = new Map([...names].map((node) => [node, settingsOf(node)]));
+  const hasControlPlane = [...nodes.values()].some(({ processes }) => processes.size);
+  return { nodes: hasControlPlane ? nodes : new Map([...nodes, ...membersInPki(source)]), objects };
+}
+
+/**
+ * For a checkout without `nodes/`: the nodes that had etcd before this run, according to `pki/`. Their settings are unknown, and are taken
+ * to be the rendered ones.
+ */
+function membersInPki({ space, rendered }: RenderedCluster): readonly (readonly [string, NodeSettings])[] {
+  const controlPlane = rendered.placed.filter(isControlPlane);
+  const [first] = controlPlane;
+  if (!rendered.isNewGeneration || !first) return [];
+
+  const created = new Set(rendered.pki.filter(({ kind }) => kind === 'created').map(({ path }) => path));
+  const wasMember = (node: string) => {
+    const certificate = `pki/nodes/${node}/etcd/peer.crt`;
+    return existsSync(join(space.dir, certificate)) && !created.has(certificate);
+  };
+  const kept = controlPlane.filter(({ node }) => wasMember(node));
+
+  // the certificates of a removed node stay in pki/, so only the previous generation shows whether it was removed just now
+  const former = [...rendered.former].filter(wasMember);
+  const roster = [...kept.map(({ node }) => node), ...former].map(rosterEntry);
+  const { generations, trust } = rendered.trust;
+  const isJustRemoved = !kept.length || endsWithState(generations.slice(0, -1), new Set([...trust, ...roster]));
+  const removed = isJustRemoved ? former : [];
+
+  const etcd = manifestPath('etcd');
+  // this flag would list the new nodes as initial members
+  const earlierEtcd = (fileSet: NodeFiles) =>
+    Buffer.from(String(readerOf(fileSet)(etcd) ?? '').replace(/^.*--initial-cluster=.*\n/m, ''));
+  const settingsOf = (fileSet: NodeFiles, others = readerOf(fileSet)) =>
+    readSettings((path) => (path === etcd ? earlierEtcd(fileSet) : others(path)));
+  return [
+    ...kept.map((fileSet) => [fileSet.node, settingsOf(fileSet)] as const),
+    ...removed.map((node) => [node, settingsOf(first, () => undefined)] as const),
+  ];
 }
 
 /** The settings that machines get from these rendered files. */

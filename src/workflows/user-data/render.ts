@@ -42,10 +42,25 @@ export async function renderForUserData(
   if (hasOverrides && !isGroup) return renderOverridden(directory, options);
 
   const installed = readInstalled(directory.space);
-  const rendered = await renderClusterDirectory(directory.space, directory.loaded, options);
+  const rendered = await renderClusterDirectory(directory.space, directory.loaded, options).catch((error: unknown) => {
+    if (isGroup && error instanceof BootstrapError && error.code === 'failed') requireCaKey(directory, group);
+    throw error;
+  });
   const needsApply = await warnOfBooting({ ...directory, rendered }, installed);
   if (isGroup) return { rendered, saved: undefined, needsApply };
   return { rendered: { ...rendered, markApplied: () => markApplied(directory.space) }, saved: rendered, needsApply };
+}
+
+/** The kubelets of a pool get their certificates from kube-controller-manager, so no signing request for an external CA can help. */
+function requireCaKey({ space }: ClusterDirectory, group: string): void {
+  const store = openPkiStore(space.dir);
+  if (!store.read('ca.crt') || store.read('ca.key')) return;
+
+  const key = space.show(store.shown('ca.key'));
+  const message = `--workers ${group}: ${key} is missing, and without the key of its CA, the cluster cannot sign the certificates of a pool's kubelets`;
+  const hint =
+    'with an external CA, list each worker in spec.nodes, and use --node (docs/guides/certs.md#external-cas). For a pool, restore the key, and run `bootstrap apply`';
+  throw new BootstrapError('failed', message, { hint });
 }
 
 const changesPki = ({ pki, unsaved }: RenderedDirectory): boolean => pki.length > 0 || unsaved.length > 0;
