@@ -11,9 +11,10 @@ export function cloudConfigWarnings(config: MapTree): readonly Diagnostic[] {
     ...asList(at(config, ['write_files'])).flatMap((file) => [...fileWarnings(file)]),
     ...commands.flatMap((command) => scriptWarnings(commandText(command), () => command)),
     ...commands.flatMap(changedWords),
-    ...startedScripts(config, commands).flatMap(({ text, place }) =>
-      scriptWarnings(text.replaceAll('\r', ''), () => place),
-    ),
+    ...startedScripts(config, commands)
+      .flatMap(({ text, place }) => scriptWarnings(text.replaceAll('\r', ''), () => place))
+      // `fileWarnings` reports this for all files
+      .filter(({ hint }) => hint !== INSTANCE_DATA.hint),
     ...placeholders(config),
   ];
 }
@@ -83,6 +84,8 @@ function* fileWarnings(file: Tree): Generator<Diagnostic> {
   const content = at(file, ['content']);
   const text = asText(content) ?? '';
   if (content && /^#!.*\r/.test(text)) yield warningAt(content, CRLF.message, CRLF.hint);
+  if (content && INSTANCE_DATA.pattern.test(text) && !INSTANCE_DATA.except.test(text))
+    yield warningAt(content, INSTANCE_DATA.message, INSTANCE_DATA.hint);
 
   if (asBoolean(at(file, ['defer']))) return;
   const owner = at(file, ['owner']);
@@ -122,9 +125,18 @@ interface ScriptRule {
   readonly hint: string;
 }
 
+/** Jinja with cloud-init's instance data. Other double braces may belong to a program, as in `docker ps --format '{{.ID}}'`. */
+const INSTANCE_DATA = {
+  pattern: /\{\{[- ]{0,9}(?:v1\.|ds\.|local_hostname\b|instance_id\b)/,
+  except: /\bcloud-init (?:query|devel render)\b|^## *template: *jinja/,
+  message: 'contains a Jinja variable, which is not replaced in a merged file',
+  hint: 'read the value in a command, such as `$(cloud-init query v1.local_hostname)`',
+};
+
 /** Commands of the user that break the installation, which runs after them. `.{0,200}` keeps matching fast on very long lines. */
 const SCRIPT_RULES: readonly ScriptRule[] = [
   CRLF,
+  INSTANCE_DATA,
   {
     pattern:
       /(?:^|[;&|]|\b(?:then|sudo|systemctl|sh -c) )\s*['"]?(?:\/[\w/]*\/)?(?:reboot|poweroff|halt|shutdown)(?![\w.=-])/,
@@ -170,9 +182,10 @@ export function scriptWarnings(script: string, placeOf: (line: number) => Locate
 }
 
 /** Settings in which no shell or module of cloud-init replaces variables. */
-const LITERAL_SETTINGS = /^(?:ssh[_-].*|users?|groups|password|chpasswd|packages|fqdn|timezone|mounts|ca[_-]certs)$/;
+const LITERAL_SETTINGS =
+  /^(?:ssh[_-].*|users?|groups|password|chpasswd|packages|hostname|fqdn|timezone|mounts|ca[_-]certs)$/;
 
-const TEMPLATE_VARIABLE = /\$\{.{1,200}\}|\{\{.{1,200}\}\}/;
+export const TEMPLATE_VARIABLE = /\$\{.{1,200}\}|\{\{.{1,200}\}\}/;
 
 /** Variables of Terraform or Jinja, which remain if the user passes a template instead of its result. */
 function* placeholders(config: MapTree): Generator<Diagnostic> {

@@ -11,7 +11,7 @@ import { CLOUD_CONFIG, cloudConfigText } from './cloud-config.ts';
 import { FIRST_BOOT_DIR, INSTALL } from './first-boot.ts';
 import { checkKubeletVariables } from './ignored-args.ts';
 import { cloudConfigLines, type OwnLine, scriptLines } from './merge-lines.ts';
-import { cloudConfigWarnings, scriptWarnings } from './merge-warnings.ts';
+import { cloudConfigWarnings, scriptWarnings, TEMPLATE_VARIABLE } from './merge-warnings.ts';
 import { readLikePyYaml } from './pyyaml.ts';
 
 /** A file of the user that becomes a part of the user-data, unchanged. */
@@ -201,8 +201,11 @@ const OUR_DIRS = [FIRST_BOOT_DIR, NODE_STATE];
 /** The machines of a group register with their host names, so these must differ. */
 function fixedNames(config: MapTree): readonly Diagnostic[] {
   const names = ['hostname', 'fqdn'].flatMap((field) => at(config, [field]) ?? []);
-  const fixed = names.filter((name) => !asText(name)?.includes('{{'));
-  return fixed.map((name) => errorAt(name, 'all machines of the group would be the same Node', 'remove it'));
+  return names.map((name) => {
+    const why = TEMPLATE_VARIABLE.test(asText(name) ?? '') ? 'its template variable is not replaced, so ' : '';
+    const hint = 'remove it: each machine gets its host name from the cloud';
+    return errorAt(name, `${why}all machines of the group would be the same Node`, hint);
+  });
 }
 
 /** Settings that conflict with the cluster. */

@@ -138,6 +138,17 @@ describe('a user-supplied cloud-config', () => {
     ['write_files: [{path: /a, content: "#!/bin/sh\\r\\n"}]', 'CRLF', 'runcmd:\r\n- |\r\n  date\r\n  id\r\n'],
     ['users: [{ssh_authorized_keys: ["${ssh_key}"]}]', 'template variable', 'runcmd: ["echo ${HOME}"]'],
     ['ssh_authorized_keys: ["{{ key }}"]', 'template variable', 'ssh_authorized_keys: [ssh-ed25519 AAAA]'],
+    ['hostname: "{{ v1.local_hostname }}"', 'template variable', 'hostname: cp1'],
+    [
+      'runcmd: ["hostnamectl set-hostname {{ ds.meta_data.local_hostname }}"]',
+      'Jinja variable',
+      'runcmd: ["cloud-init query -f {{v1.region}}", "docker ps --format {{.ID}}"]',
+    ],
+    [
+      'write_files: [{path: /a, content: "{{v1.local_hostname}}"}]\nruncmd: [sh /a]',
+      'Jinja variable',
+      'write_files: [{path: /a, content: "## template: jinja\\n{{v1.local_hostname}}"}]',
+    ],
     ['bootcmd: [[/sbin/reboot]]', 'power_state', 'power_state: {mode: reboot}'],
     ['runcmd: [date && systemctl poweroff]', 'power_state', 'runcmd: [rm /run/reboot-required, echo no reboot]'],
     ['runcmd: [[cloud-init, status, --wait]]', 'waits for cloud-init', 'runcmd: [cloud-init status]'],
