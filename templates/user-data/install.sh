@@ -197,6 +197,26 @@ place() {
   sync
 }
 
+# Hetzner attaches a private network while the machine boots, and cloud-init can miss its interface. systemd-networkd uses the first
+# file that matches, so this one applies only to an interface without other settings, whenever that appears.
+add_dhcp_fallback() {
+  mkdir -p "$root/etc/systemd/network"
+  printf '%s\n' '[Match]' Driver=virtio_net 'Name=!eth0' '[Link]' RequiredForOnline=no \
+    '[Network]' DHCP=ipv4 KeepConfiguration=static '[DHCPv4]' UseMTU=yes UseDNS=no RouteMetric=2048 \
+    >"$root/etc/systemd/network/zz-bootstrap.network"
+  # the command would start systemd-networkd on an image that does not use it
+  [ "$root" ] || ! systemd -q is-active systemd-networkd.service || networkctl reload
+}
+
+# The cloud controller of AWS finds the machine by this ID, whatever its host name is.
+save_provider_id() {
+  provider_id=$(cloud-init query --format 'aws:///{{v1.availability_zone}}/{{v1.instance_id}}') || :
+  case $provider_id in
+    */i-*) echo "PROVIDER_ID=$provider_id" >"$root/var/lib/kubelet/provider-id.env" ;;
+    *) say 'cloud-init reports no EC2 instance ID, so the cloud controller may not find this machine' ;;
+  esac
+}
+
 # Afterwards plan, apply and rollback know the files of this machine.
 record() {
   what='the revision cannot be recorded'
@@ -243,6 +263,7 @@ if [ ! -f "$state/current" ]; then
   : >"$here/begun"
   # shellcheck disable=SC2086 # words
   cause=$(load_bridge_filter $prepare 2>&1) || fail "$cause; the next boot retries"
+  (umask 022 && add_dhcp_fallback) || say 'the private network may get no address' # if late-network
   (umask 022 && sh "$here/ufw.sh") || say 'ufw has rejected a rule, and may block the cluster' # if ufw
   # shellcheck source=fetch.sh
   [ "$secrets" != fetch ] || . "$here/fetch.sh" # if fetch
@@ -277,6 +298,7 @@ else
   check_user # if etcd-user
   check_learner # if learner
   place
+  save_provider_id # if provider-id
   # shellcheck disable=SC2086 # words
   { prepare_machine $prepare || :; } 2>&1 | while read -r line; do say "$line"; done
   # shellcheck disable=SC2086 # words

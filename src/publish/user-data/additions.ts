@@ -20,6 +20,7 @@ import type { Format } from './encode.ts';
 import { NODE_IP_SCRIPT, nodeIpLines } from './node-ip.ts';
 import type { Addition } from './parts.ts';
 import type { RecordFile } from './payload.ts';
+import { PROVIDER_ID_LINE } from './provider-id.ts';
 import { type Distribution, PACKAGE_MANAGERS, PROVIDERS, type ProviderName } from './providers.ts';
 import type { InstallScripts } from './scripts.ts';
 
@@ -163,6 +164,8 @@ interface FileAdditions {
   readonly etcdData: string | undefined;
   /** The ranges in which the machine finds its addresses. */
   readonly nodeSubnets: readonly string[];
+  /** The first boot saves the machine's provider ID. */
+  readonly hasProviderId?: boolean;
 }
 
 const ETCD_DATA_SERVICE = 'bootstrap-etcd-data.service';
@@ -170,7 +173,7 @@ const ETCD_DATA_SCRIPT = `${NODE_STATE}/etcd-data.sh`;
 
 /** The files that start the backup timer and the check for etcd data with the kubelet, block the metadata service, forward IPv6, and find the address. */
 export function additionalFiles(
-  { backup, blocked, forwardsIpv6, etcdData, nodeSubnets }: FileAdditions,
+  { backup, blocked, forwardsIpv6, etcdData, nodeSubnets, hasProviderId }: FileAdditions,
   scripts: InstallScripts,
 ): readonly RecordFile[] {
   const texts = new Map<string, string>();
@@ -190,6 +193,7 @@ export function additionalFiles(
 
   const service = blocked.map(blockingLine);
   if (forwardsIpv6) service.push(IPV6_FORWARDING_LINE);
+  if (hasProviderId) service.push(PROVIDER_ID_LINE);
   if (nodeSubnets.length) {
     service.push(...nodeIpLines(nodeSubnets));
     texts.set(NODE_IP_SCRIPT, scripts.nodeIp);

@@ -59,6 +59,8 @@ export function readInstallScripts(packageDir: string): InstallScripts {
       learner: false,
       ufw: false,
       'old-runtime': false,
+      'provider-id': false,
+      'late-network': false,
       ...wanted,
       files: hasFiles,
       payload: !hasFiles,

@@ -19,6 +19,7 @@ import { ufwScript } from './merge-firewall.ts';
 import { withNodeIpVariable } from './node-ip.ts';
 import { ADDITIONS, type Addition } from './parts.ts';
 import { packPayload, plainFiles, tarOf } from './payload.ts';
+import { findsProviderId, withProviderIdVariable } from './provider-id.ts';
 import { type Distribution, PROVIDERS, type ProviderName } from './providers.ts';
 import type { InstallScripts, Layout } from './scripts.ts';
 import {
@@ -144,12 +145,10 @@ export async function buildUserData(
     // without these files, snapshots are not uploaded before the first `apply`. That tests the bucket, and uploads the keys that a restore
     // needs
     .filter((file) => dirname(file.path) !== BUCKET_DIR);
-  const withoutAdditions = machineOf(
-    cluster,
-    node,
-    makeNodeFiles(fileSet.node, fileSet.directories, files),
-    settings.isGroup,
-  );
+  const included = makeNodeFiles(fileSet.node, fileSet.directories, files);
+  const hasProviderId = findsProviderId(cluster, settings);
+  const installed = hasProviderId ? withProviderIdVariable(included) : included;
+  const withoutAdditions = machineOf(cluster, node, installed, settings.isGroup);
   const ufw = settings.own && ufwScript(cluster, node, settings.own.lines, addressesOf(node, settings.isGroup));
   const replacesRuntime = mayReplaceContainerd(settings.own?.lines ?? []);
 
@@ -159,6 +158,8 @@ export async function buildUserData(
     learner: has('learner-check'),
     ufw: ufw !== undefined,
     'old-runtime': replacesRuntime,
+    'provider-id': hasProviderId,
+    'late-network': settings.provider === 'hetzner' && settings.format === 'cloud-config',
   };
   const scripts = input.scripts.only(features, layout);
 
@@ -168,6 +169,7 @@ export async function buildUserData(
     forwardsIpv6: hasApi(cluster) && cluster.networking.podSubnets.some((subnet) => subnet.includes(':')),
     etcdData: has('etcd-check') ? etcdDataMarkerOf(withoutAdditions) : undefined,
     nodeSubnets: settings.isGroup ? node.nodeSubnets : [],
+    hasProviderId,
   };
   const machine = {
     ...withoutAdditions,

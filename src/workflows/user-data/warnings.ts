@@ -1,5 +1,5 @@
 import { join } from 'node:path';
-import { allNodes, type Cluster } from '../../config/cluster.ts';
+import { allNodes, type Cluster, type ClusterNode } from '../../config/cluster.ts';
 import { mayKubeletSetLabel } from '../../kubernetes/kubelet/node-labels.ts';
 import { formatHostPort } from '../../kubernetes/values/addresses.ts';
 import type { RenderedCluster } from '../../operation/cluster-directory.ts';
@@ -11,6 +11,7 @@ import { rebootWarnings } from '../../publish/user-data/ignition.ts';
 import { containerdWarnings } from '../../publish/user-data/merge-containerd.ts';
 import { firewallWarnings } from '../../publish/user-data/merge-firewall.ts';
 import type { Addition } from '../../publish/user-data/parts.ts';
+import { providerIdWarnings } from '../../publish/user-data/provider-id.ts';
 import { PROVIDERS } from '../../publish/user-data/providers.ts';
 import { shortfallOf } from '../../publish/user-data/shortfall.ts';
 import type { UserData } from '../../publish/user-data/user-data.ts';
@@ -47,7 +48,8 @@ export function userDataWarnings(
   else warnings.push(...warnIfUnpublished(source, request.nodes));
   if (request.hasOverrides && !group) warnings.push(...otherEndpoint(source));
   if (request.output !== 'stdout') warnings.push(...olderFiles(made, request.folder, space));
-  warnings.push(...bootWarnings(cluster, request, made));
+  const nodes = allNodes(cluster).filter(({ name }) => request.nodes.has(name));
+  warnings.push(...bootWarnings(cluster, nodes, request, made), ...providerIdWarnings(cluster, settings, nodes));
   if (settings.required?.includes('packages') && !cluster.packages && !cluster.bundle) warnings.push(NO_PACKAGES);
 
   const images = PROVIDERS[settings.provider].unfitImages;
@@ -56,9 +58,13 @@ export function userDataWarnings(
 }
 
 /** What the user's own file or the machine's image would do to the nodes. */
-function bootWarnings(cluster: Cluster, request: UserDataRequest, made: readonly UserData[]): readonly Diagnostic[] {
+function bootWarnings(
+  cluster: Cluster,
+  nodes: readonly ClusterNode[],
+  request: UserDataRequest,
+  made: readonly UserData[],
+): readonly Diagnostic[] {
   const { own, format } = request.settings;
-  const nodes = allNodes(cluster).filter(({ name }) => request.nodes.has(name));
   if (format === 'ignition') return rebootWarnings(nodes);
   if (!own) return [];
 

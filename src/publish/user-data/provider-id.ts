@@ -1,0 +1,53 @@
+import type { Cluster, ClusterNode } from '../../config/cluster.ts';
+import { makeNodeFiles, type NodeFiles } from '../../node-files/node-files.ts';
+import { KUBELET_DROP_IN } from '../../render/layout.ts';
+import { type Diagnostic, warning } from '../../util/errors.ts';
+import { listed } from '../../util/text.ts';
+import type { UserDataSettings } from './user-data.ts';
+
+/**
+ * The cloud controller of AWS finds a machine only by its provider ID, or by a Node name that is its instance ID or its full private DNS
+ * name (cloud-provider-aws, getInstanceByNodeName). On Ubuntu and Debian, cloud-init sets the short name.
+ */
+const usesAwsController = ({ hasCloudProvider }: Cluster, { provider }: UserDataSettings): boolean =>
+  hasCloudProvider && provider === 'aws';
+
+/** Whether the machines read their provider ID from cloud-init at the first boot (templates/user-data/install.sh). */
+export const findsProviderId = (cluster: Cluster, settings: UserDataSettings): boolean =>
+  usesAwsController(cluster, settings) && settings.isGroup === true && settings.format === 'cloud-config';
+
+/** The line of a drop-in of the kubelet that sets `PROVIDER_ID`. */
+export const PROVIDER_ID_LINE = 'EnvironmentFile=-/var/lib/kubelet/provider-id.env';
+
+/** Makes the kubelet of a pool use `PROVIDER_ID`, unless the user has set the flag. Rendering would escape the variable. */
+export function withProviderIdVariable({ node, directories, files }: NodeFiles): NodeFiles {
+  const changed = files.map((file) => {
+    if (file.path !== KUBELET_DROP_IN || file.content.includes('--provider-id')) return file;
+    const text = file.content
+      .toString()
+      .replace('--bootstrap-kubeconfig=', (flag) => `--provider-id=\${PROVIDER_ID} ${flag}`);
+    return { ...file, content: Buffer.from(text) };
+  });
+  return makeNodeFiles(node, directories, changed);
+}
+
+const EC2_NAME = /^i-[0-9a-f]+(?:\.|$)|^ip-[\d-]+\..+\.internal$/;
+
+/** Warns about the nodes that the cloud controller of AWS would not find. */
+export function providerIdWarnings(
+  cluster: Cluster,
+  settings: UserDataSettings,
+  nodes: readonly ClusterNode[],
+): readonly Diagnostic[] {
+  if (!usesAwsController(cluster, settings) || findsProviderId(cluster, settings)) return [];
+
+  const unknown = nodes.filter(({ name, hostname, providerID }) => !providerID && !EC2_NAME.test(hostname ?? name));
+  if (!unknown.length) return [];
+
+  const names = listed(unknown.map(({ name }) => name));
+  const message = `${names}: the cloud controller of AWS finds a Node without a provider ID only by the full private DNS name of its machine`;
+  const hint = settings.isGroup
+    ? 'make sure that the image sets this host name, or use --format cloud-config, which sets the provider ID'
+    : 'name each node like ip-10-0-0-11.eu-west-1.compute.internal, or set its providerID';
+  return [warning(message, hint)];
+}
