@@ -1,4 +1,5 @@
 # One machine. Replace this file with one from ../providers, or write the script that it runs.
+# Upgrades and recovery need SSH. Let the script install your key, or see "SSH keys" in ../README.md.
 
 variable "name" {
   type        = string

@@ -1,5 +1,6 @@
 # One machine on AWS. Copy this file to machine/main.tf, and edit the locals. It has not run on AWS.
 # Set AWS_REGION and your credentials, and `options = ["--provider=aws", "--distribution=debian"]`.
+# With spec.cloudProvider, also read "AWS" in README.md.
 
 terraform {
   required_providers {
@@ -10,11 +11,13 @@ terraform {
 locals {
   # IDs by address range. The machines download packages and images, so the subnets need a route to the internet
   subnets = { "10.0.0.0/24" = "subnet-00000000000000000" }
-  # They must allow all traffic between the machines, and port 6443 from the load balancer and from this computer
+  # A route through an internet gateway needs a public address. Set this to false if the subnets use a NAT gateway
+  has_public_address = true
+  # They must allow all traffic between the machines, port 6443 from the load balancer and from this computer, and SSH
   security_groups = ["sg-00000000000000000"]
   instance_type   = "m6i.large"
   disk_gib        = 40
-  # A key pair for SSH, which you need for upgrades and after the loss of the quorum
+  # The name of a key pair for the user ubuntu. You need SSH for upgrades and after the loss of the quorum
   key_name = null
 }
 
@@ -64,6 +67,8 @@ resource "aws_instance" "machine" {
   user_data_base64       = var.user_data
   tags                   = { Name = var.name }
 
+  associate_public_ip_address = local.has_public_address
+
   root_block_device {
     volume_type = "gp3"
     volume_size = local.disk_gib
@@ -85,6 +90,13 @@ resource "aws_instance" "machine" {
       condition     = local.range != null
       error_message = "The address of ${var.name} is in none of the subnets in machine/main.tf."
     }
+  }
+}
+
+check "login" {
+  assert {
+    condition     = local.key_name != null
+    error_message = "Set key_name in machine/main.tf before you create machines: upgrades and recovery need SSH. If you install a key in another way, delete this check."
   }
 }
 

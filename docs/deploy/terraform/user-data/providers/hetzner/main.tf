@@ -1,5 +1,5 @@
 # One machine in the Hetzner Cloud. Copy this file to machine/main.tf, and edit the locals. It has not run at Hetzner.
-# Set HCLOUD_TOKEN, and `options = ["--provider=hetzner"]`.
+# Set HCLOUD_TOKEN, and `options = ["--provider=hetzner"]`. With that option, the user-data configures a private network that cloud-init has missed.
 # The machines also have public addresses, so set spec.nodeGroups.pool.nodeSubnet to the range of the private subnet.
 
 terraform {
@@ -16,8 +16,9 @@ locals {
   firewall_ids = [1234567]
   location     = "nbg1"
   server_type  = "ccx13"
-  image        = "ubuntu-24.04"
-  # Names of SSH keys, which you need for upgrades and after the loss of the quorum. Without one, Hetzner mails a root password
+  # It must use systemd-networkd, as Ubuntu does, or configure an interface that is attached during the boot
+  image = "ubuntu-24.04"
+  # Names of your project's SSH keys, for the user root. You need SSH for upgrades and after the loss of the quorum
   ssh_keys = []
 }
 
@@ -56,6 +57,13 @@ resource "hcloud_server" "machine" {
   # Keep this. Otherwise new user-data, a new image or a new size stops all etcd members at the same time
   lifecycle {
     ignore_changes = all
+  }
+}
+
+check "login" {
+  assert {
+    condition     = length(local.ssh_keys) > 0
+    error_message = "Set ssh_keys in machine/main.tf before you create machines: upgrades and recovery need SSH. If you install a key in another way, delete this check."
   }
 }
 

@@ -27,6 +27,8 @@ locals {
   prefix_length = 24
   gateway       = "10.0.0.1"
   dns_servers   = ["10.0.0.1"]
+  # Public keys for the image's user, such as debian, who has no password. You need SSH for upgrades and after the loss of the quorum
+  ssh_keys = []
 }
 
 variable "name" {
@@ -46,22 +48,37 @@ variable "user_data" {
   description = "User-data in base64"
 }
 
+# A VM does not start without its snippets, so they stay in place if you edit the locals. To move a machine, replace this resource and the VM
+resource "terraform_data" "place" {
+  triggers_replace = { host = local.host, datastore = local.snippet_datastore, prefix = local.prefix }
+
+  lifecycle {
+    ignore_changes = all
+  }
+}
+
+locals {
+  place = terraform_data.place.triggers_replace
+  # The provider's user_account has no effect with a snippet for the user-data, so the keys are in the meta-data
+  meta_data = yamlencode({ instance-id = var.name, local-hostname = var.name, public-keys = local.ssh_keys })
+}
+
 # Without `ignore_changes`, so that a new VM always gets current user-data. A running one keeps its instance-id, and does not run it again
 resource "proxmox_virtual_environment_file" "snippet" {
   for_each     = toset(["user", "meta"])
   content_type = "snippets"
-  datastore_id = local.snippet_datastore
-  node_name    = local.host
+  datastore_id = local.place.datastore
+  node_name    = local.place.host
 
   source_raw {
-    file_name = "${local.prefix}-${var.name}-${each.key}.yaml"
-    data      = each.key == "user" ? base64decode(var.user_data) : yamlencode({ instance-id = var.name, local-hostname = var.name })
+    file_name = "${local.place.prefix}-${var.name}-${each.key}.yaml"
+    data      = each.key == "user" ? base64decode(var.user_data) : local.meta_data
   }
 }
 
 resource "proxmox_virtual_environment_vm" "machine" {
   name      = var.name
-  node_name = local.host
+  node_name = local.place.host
   # without a guest agent, a shutdown could hang
   stop_on_destroy = true
 
@@ -112,6 +129,13 @@ resource "proxmox_virtual_environment_vm" "machine" {
   # Keep this. Otherwise new user-data, a new image or a new size stops all etcd members at the same time
   lifecycle {
     ignore_changes = all
+  }
+}
+
+check "login" {
+  assert {
+    condition     = length(local.ssh_keys) > 0
+    error_message = "Set ssh_keys in machine/main.tf before you create machines: upgrades and recovery need SSH. If you install a key in another way, delete this check."
   }
 }
 
