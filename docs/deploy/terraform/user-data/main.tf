@@ -1,5 +1,5 @@
 # Creates a cluster from user-data, without SSH. The state contains the keys of the cluster.
-# The guide is docs/guides/terraform.md. Only machine/main.tf depends on your provider.
+# The guide is docs/guides/terraform.md, and README.md has details. Only machine/main.tf depends on your provider.
 
 terraform {
   required_version = ">= 1.6"
@@ -18,6 +18,12 @@ variable "workers" {
   type        = set(string)
   default     = ["w1", "w2"]
   description = "Host names of the workers in the pool"
+}
+
+variable "autoscaling" {
+  type        = bool
+  default     = false
+  description = "Whether other machines, such as an autoscaling group, boot from local.pool[0]. It then also exists without `workers`"
 }
 
 variable "options" {
@@ -44,10 +50,20 @@ variable "renewing" {
   description = "Whether to continue although certificates expire soon, so that you can replace the machines"
 }
 
+variable "replaced_nodes" {
+  type        = string
+  default     = ""
+  description = "Set only by replace-worker.sh"
+}
+
 locals {
   bootstrap = ["sh", "${path.module}/bootstrap-json.sh"]
   user_data = concat(local.bootstrap, ["user-data", "--dir=${var.dir}", "--out=-", "--require=packages"], var.options)
   nothing   = ["echo", "{}"]
+
+  has_pool = var.autoscaling || length(var.workers) > 0
+  # for the errors that stop a plan
+  token_warning = local.has_pool ? " Until an apply succeeds, the workers' token is not extended: it expires within ${var.token_ttl}, and new workers cannot join then." : ""
 }
 
 # Control plane
@@ -57,7 +73,8 @@ data "external" "cluster_file" {
 }
 
 locals {
-  nodes     = jsondecode(base64decode(data.external.cluster_file.result.base64)).spec.nodes
+  spec      = jsondecode(base64decode(data.external.cluster_file.result.base64)).spec
+  nodes     = local.spec.nodes
   addresses = { for node in local.nodes : node.name => node.addresses[0] if try(node.role, "") != "worker" }
 
   control_plane_command = concat(local.user_data, formatlist("--node=%s", keys(local.addresses)), var.control_plane_options)
@@ -77,7 +94,7 @@ resource "terraform_data" "first_settings" {
 
     precondition {
       condition     = local.has_keys
-      error_message = "The cluster file needs a new key, which must not be lost. Run `bootstrap render --dir ${var.dir}`, and commit the result."
+      error_message = "The cluster file needs a new key, which must not be lost. Run `bootstrap render --dir ${var.dir}`, and commit the result.${local.token_warning}"
     }
   }
 }
@@ -106,7 +123,7 @@ data "external" "guard" {
       error_message = <<-END
         ${try(local.rejection.message, "")}
 
-        Undo the edit, or make the change as described above. If the API is down and the cluster already has this change, or if no machine exists yet, add `-replace terraform_data.first_settings`.
+        Undo the edit, or make the change as described above. If the API is down and the cluster already has this change, or if no machine exists yet, add `-replace terraform_data.first_settings`.${local.token_warning}
       END
     }
   }
@@ -155,7 +172,7 @@ locals {
 }
 
 data "external" "pool" {
-  count      = length(var.workers) > 0 ? 1 : 0
+  count      = local.has_pool ? 1 : 0
   program    = concat(local.pool_command, ["--dry-run"])
   depends_on = [terraform_data.objects]
 }
@@ -181,9 +198,50 @@ module "worker" {
   user_data = local.pool[0].nodes[0].base64
 }
 
+locals {
+  hostnames = { for name, machine in module.worker : name => try(machine.hostname, name) }
+
+  requests_certificates = try(local.spec.nodeGroups.pool.kubelet.serverCertificates, local.spec.kubelet.serverCertificates, false) == true
+}
+
+# Kubernetes does not approve the serving certificates that kubelets request, as with the profile `hardened`
+resource "terraform_data" "serving_certificates" {
+  count            = local.requests_certificates && length(var.workers) > 0 ? 1 : 0
+  triggers_replace = [for machine in module.worker : machine.id]
+
+  provisioner "local-exec" {
+    command     = "sh \"$MODULE/approve-workers.sh\" \"$DIR\" $HOSTS"
+    environment = { MODULE = path.module, DIR = var.dir, HOSTS = join(" ", values(local.hostnames)) }
+  }
+}
+
 output "workers" {
-  value       = join("\n", [for name, machine in module.worker : "${name} ${try(machine.hostname, name)}"])
+  value       = join("\n", [for name, hostname in local.hostnames : "${name} ${hostname}"])
   description = "For replace-worker.sh: a line with the name and the host name of each worker"
+}
+
+# A new machine can get another host name, but `nodes replace --retry` names the old Node. The state keeps that name for all checkouts
+resource "terraform_data" "replaced_nodes" {
+  triggers_replace = var.replaced_nodes
+
+  lifecycle {
+    ignore_changes = all
+
+    precondition {
+      condition     = var.replaced_nodes == "" || contains(var.workers, split(" ", var.replaced_nodes)[0])
+      error_message = "${split(" ", var.replaced_nodes)[0]} is not in `workers`, so it would be destroyed without a replacement. Update your checkout, or apply its changes first."
+    }
+  }
+}
+
+output "replaced_nodes" {
+  value       = terraform_data.replaced_nodes.triggers_replace
+  description = "For replace-worker.sh: a line with the name of a worker and of a Node that it had, the latest first"
+}
+
+output "dir" {
+  value       = var.dir
+  description = "For replace-worker.sh: the cluster directory"
 }
 
 # Checks
@@ -224,17 +282,23 @@ check "renewal" {
   }
 }
 
+locals {
+  # While the token is due, its ID is unknown in the plan. With autoscaling, the next checks then fail only after the apply has extended it
+  ignores_expiry = var.renewing || (var.autoscaling ? data.external.token.id == "" : false)
+  token_advice   = local.has_pool && !var.autoscaling ? "${local.token_warning} To extend it now, apply with -var renewing=true." : ""
+}
+
 output "kubeconfig" {
   value       = "${var.dir}/admin.conf"
   description = "Path of the kubeconfig for administrators"
 
   precondition {
-    condition     = var.renewing || length(local.expiring) == 0
-    error_message = "The installed certificates expire on ${join(", ", local.expiring)}. Replace these machines one at a time, with -var renewing=true: see \"Renew the certificates\" in the guide."
+    condition     = local.ignores_expiry || length(local.expiring) == 0
+    error_message = "The installed certificates expire on ${join(", ", local.expiring)}. Replace these machines one at a time, with -var renewing=true: see \"Renew the certificates\" in the guide.${local.token_advice}"
   }
 
   precondition {
-    condition     = var.renewing || length(local.expiring) > 0 || local.certificates.ok
-    error_message = "A certificate or a CA needs attention. Run `bootstrap certs check --dir ${var.dir}`."
+    condition     = local.ignores_expiry || length(local.expiring) > 0 || local.certificates.ok
+    error_message = "A certificate or a CA needs attention. Run `bootstrap certs check --dir ${var.dir}`.${local.token_advice}"
   }
 }

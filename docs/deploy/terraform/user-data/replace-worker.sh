@@ -4,24 +4,38 @@ set -eu
 node=${1:?usage: replace-worker.sh NODE}
 cd "$(dirname "$0")"
 terraform=${TERRAFORM:-$(command -v terraform || echo tofu)}
+# shellcheck source=nodes.sh source-path=SCRIPTDIR
+. ./nodes.sh
 
-# A Node has the host name of its machine, in lowercase, and with or without the domain
-workers=$("$terraform" output -raw workers)
-name=$(printf '%s\n' "$workers" | awk -v node="$node" '{ host = tolower($2) } host == node || index(host, node ".") == 1 || index(node, host ".") == 1 { print $1; exit }')
-if [ -z "$name" ]; then
-  echo "$node is not a worker of this Terraform state. Replace its machine with the tool that has created it." >&2
-  exit 1
-fi
-
-# -target includes what a worker depends on, and nobody has reviewed this apply
-"$terraform" plan -detailed-exitcode -input=false -lock-timeout=30m -target module.control_plane || {
-  echo "The control plane has pending changes, or its plan has failed. Run \`$terraform apply\` first." >&2
+fail() {
+  echo "$*" >&2
   exit 1
 }
 
+workers=$("$terraform" output -raw workers)
+# without the output, some versions print a warning instead
+replaced=$("$terraform" output -raw replaced_nodes 2>/dev/null | grep -E '^[^ ]+ [a-z0-9.-]+$' || :)
+name=$(printf '%s\n' "$workers" | lines_of "$node" | awk '{ print $1; exit }')
+
+# A retry names the old Node, although the worker has a machine with another host name by now
+if [ -z "$name" ]; then
+  name=$(printf '%s\n' "$replaced" | awk -v node="$node" '$2 == node { print $1; exit }')
+  [ "$name" ] || fail "$node is not a worker of this Terraform state. Replace its machine with the tool that has created it."
+
+  # That machine is not drained, and the old name may belong to a foreign machine by now
+  host=$(printf '%s\n' "$workers" | awk -v name="$name" '$1 == name { print $2 }')
+  joined=$(list_nodes "$("$terraform" output -raw dir)" | lines_of "$host")
+  [ -z "$joined" ] || fail "$node was the Node of $name, whose new machine has joined as ${joined#* }. To replace that machine, name its Node."
+fi
+
+# -target includes what a worker depends on, and nobody has reviewed this apply
+"$terraform" plan -detailed-exitcode -input=false -lock-timeout=30m -target module.control_plane -target terraform_data.objects ||
+  fail "The control plane or an API object has pending changes, or the plan has failed. Update your checkout, or run \`$terraform apply\` first."
+
 module="module.worker[\"$name\"]"
 resources=$("$terraform" state list)
-set --
+replaced=$(printf '%s\n' "$name $node" "$replaced" | awk 'NF && !seen[$2]++ && ++count <= 20')
+set -- -target terraform_data.replaced_nodes -replace terraform_data.replaced_nodes -var "replaced_nodes=$replaced"
 while IFS= read -r resource; do
   case $resource in
     "$module".data.*) ;;
