@@ -15,6 +15,8 @@ export interface RecordedFailure {
   readonly text: string;
   /** The digest of the settings that were being applied when the test failed; '' if no change is blamed. */
   readonly change: string;
+  /** The step worked before an interrupted run, and failed when the next one began. The rest of the change may end the failure. */
+  readonly isFromInterruption: boolean;
 }
 
 /** What the first test on a node has seen. Later tests compare with it, to tell the effects of the change from those of users. */
@@ -45,14 +47,20 @@ export interface TestRecord {
 
 export function parseTestRecord(configMap: ConfigMap | undefined): TestRecord | undefined {
   const text = configMap?.metadata?.annotations?.[`bootstrap/${RECORD_ANNOTATION}`];
-  if (text === undefined) return undefined;
+  return text === undefined ? undefined : parseTestRecordText(text);
+}
 
+/** Missing and damaged fields are empty. */
+export function parseTestRecordText(text: string): TestRecord {
   const data = parseJson(text);
   const readTexts = (field: string) => listAt(data, field).map(String);
+  const passed = readTexts('passed');
   const readFailure = (each: Json) => ({
     key: textAt(each, 'key'),
     text: oneLine(textAt(each, 'text'), 600),
     change: textAt(each, 'change'),
+    // earlier releases have no such field, and list the key in `passed` too
+    isFromInterruption: (below(each, 'isFromInterruption') ?? passed.includes(textAt(each, 'key'))) === true,
   });
 
   const baselines = below(data, 'firstSights');
@@ -61,7 +69,7 @@ export function parseTestRecord(configMap: ConfigMap | undefined): TestRecord | 
     ...(hasValidBaselines && { firstSights: baselines as Record<string, NodeBaseline> }),
     change: textAt(data, 'change'),
     nodes: readTexts('nodes'),
-    passed: readTexts('passed'),
+    passed,
     broken: readTexts('broken'),
     failures: listAt(data, 'failures').map(readFailure),
   };

@@ -13,15 +13,14 @@ import { type StepOutcome, takeSteps } from '../../rollout/take-steps.ts';
 import { createWorkerChecks } from '../../rollout/workers/check-pods.ts';
 import { atOnce, type MaxUnavailable } from '../../rollout/workers/plan.ts';
 import { MACHINES_AT_ONCE, mapConcurrent } from '../../util/concurrency.ts';
-import { BootstrapError, replaceHint, unlessRejected } from '../../util/errors.ts';
+import { BootstrapError, replaceHint } from '../../util/errors.ts';
 import { toFact } from '../../util/fact.ts';
 import { anyTimedOut, type Pending } from '../../util/failed-check.ts';
 import { count, secondsText } from '../../util/text.ts';
 import type { CheckResult } from '../../util/wait.ts';
 import { drainAndReport } from '../apply/finish/removed-nodes.ts';
-import { buildUntestedChangeError, discardTestRecord } from '../smoke-test/baseline.ts';
 import { type Maintenance, type MaintenanceRequest, withMaintenance } from './maintain-nodes.ts';
-import { beginUpdateTests, hasOpenUpdateTest, type UpdateTests } from './update-tests.ts';
+import { beginUpdateTests, discardUpdateTests, type UpdateTests } from './update-tests.ts';
 
 export interface UpdateRequest extends MaintenanceRequest {
   readonly installsUpdates: boolean;
@@ -70,31 +69,28 @@ export function updateNodes(run: Run, request: UpdateRequest): Promise<UpdateRes
     const pending = found.filter(({ packages, reboots, isCordoned }) => packages.length || reboots || isCordoned);
     if (request.dryRun) return { pending, restarted: [] };
 
-    // the smoke test of an earlier run has failed or was interrupted; it must be repeated even if no machine needs anything
-    const isTestOpen = await hasOpenUpdateTest(await readyApi(connections));
-    const beginTests = async (changing: readonly ManagedNode[]) => {
-      if (request.skipWorkChecks) {
-        await discardTestRecord(run, await readyApi(connections));
-        return undefined;
-      }
+    const pendingNames = pending.map(({ node }) => node);
+    if (pending.length) {
+      if (!request.force) await rejectLossesOn(await readyApi(connections), pendingNames, run.signal);
+      await request.confirm(pending);
+    }
 
-      const untouched = pending.filter(({ isCordoned }) => !isCordoned).map(({ node }) => node);
-      const tests = await beginUpdateTests(run, maintenance, changing, { readySeconds: request.seconds, untouched });
-      if (!tests && isTestOpen) throw buildUntestedChangeError();
-      return tests;
-    };
+    const changing = nodes.filter(({ name }) => pendingNames.includes(name));
+    let tests: UpdateTests | undefined;
+    if (!request.skipWorkChecks)
+      tests = await beginUpdateTests(run, maintenance, {
+        selected: nodes,
+        machines: changing,
+        readySeconds: request.seconds,
+      });
+    else await discardUpdateTests(run, await readyApi(connections));
 
     if (!pending.length) {
-      const tests = isTestOpen ? await beginTests([]) : undefined;
+      // the smoke test of an earlier run may have failed, or was interrupted
       await tests?.testAll();
       return { pending, restarted: [] };
     }
 
-    const pendingNames = pending.map(({ node }) => node);
-    if (!request.force) await rejectLossesOn(await readyApi(connections), pendingNames, run.signal);
-    await request.confirm(pending);
-
-    const tests = await beginTests(nodes.filter(({ name }) => pendingNames.includes(name)));
     const restarted = await updateInOrder({ run, request, maintenance, tests }, nodes, pending);
     return { pending, restarted };
   });
@@ -115,6 +111,7 @@ async function updateInOrder(
     isWorker: !connections.controlPlane.includes(node),
     isCanary: () => request.installsUpdates && tests?.isCanary(node.name),
     take: async (): Promise<StepOutcome> => {
+      await tests?.testEarlierUpdates(node);
       const wasRestarted = await updateNode({ ...update, node }, due);
       if (wasRestarted) restarted.push(node.name);
       return { kind: 'done' };
@@ -136,17 +133,13 @@ async function updateInOrder(
   return restarted;
 }
 
-async function endAfterError({ run, maintenance, tests }: ClusterUpdate, error: unknown): Promise<never> {
+async function endAfterError({ run, tests }: ClusterUpdate, error: unknown): Promise<never> {
   if (run.signal.aborted) {
     const hint = 'run the same command again to resume; until then, the node that was being changed stays cordoned';
     throw new BootstrapError('failed', 'interrupted', { hint });
   }
 
-  // Keep the record of the smoke test while a node is cordoned: the next run tests that node. The 0 avoids waiting for the API.
-  const cordonedNow = await readyApi(maintenance.connections, 0)
-    .then((api) => nodesToUncordon(api, run.signal))
-    .catch(unlessRejected);
-  if (cordonedNow?.size === 0) await tests?.abandon();
+  await tests?.abandon();
   throw error;
 }
 
@@ -252,6 +245,7 @@ async function buildDrainingStep(
   const evict = async (permit: Permit) => {
     await drainAndReport(run, await readyApi(connections), name, { permit, seconds, force, forAWhile: true });
     run.note('is drained', name);
+    await update.tests?.recordNode(node);
   };
 
   const begin = async (permit: Permit): Promise<StepActions> => ({

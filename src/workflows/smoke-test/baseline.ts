@@ -22,11 +22,13 @@ import {
 } from './await-verdict.ts';
 import { FAILED_READS_CHECK_KEY, listNodesOfSteps } from './check-key.ts';
 import {
+  addBaselineOfNode,
   filterRecordByNode,
   findFailuresSinceUnfinishedRun,
   mergeBaselineWithEarlierRun,
   mergeTestRecords,
   type RunStartFacts,
+  withoutBaseline,
 } from './earlier-runs.ts';
 import { reportUntested } from './report.ts';
 import { createTestProgress, type TestInputs, type TestSession } from './session.ts';
@@ -44,6 +46,7 @@ import { deleteTestObjects } from './steps/objects.ts';
 import type { Step } from './steps/steps.ts';
 import { chooseTestImage, WORKLOAD_STEPS } from './steps/workload.ts';
 import type { ExistingToken } from './tokens.ts';
+import { deleteUpdateRecords, UPDATES_CHANGE, type UpdateRecords } from './update-records.ts';
 import { type CheckOutcome, listBaselineFailureKeys } from './verdict.ts';
 
 /** Finds out what works before a change, and keeps that in the API until the change has passed its tests. */
@@ -62,6 +65,8 @@ export interface BaselineRequest extends ClusterUnderTest, RunStartFacts {
   readonly problems: readonly Problem[];
   /** The run undoes a change so recent that running pods still have their tokens from before it. */
   readonly undoesRecentChange?: boolean | undefined;
+  /** Set for OS updates, which keep their baseline on the Nodes instead of in the test record: the stored ones that this run uses. */
+  readonly updateRecords?: UpdateRecords;
 }
 
 const EMPTY_TEST_RECORD: TestRecord = { change: '', nodes: [], passed: [], broken: [], failures: [] };
@@ -151,7 +156,7 @@ function splitRecordByReachability(record: TestRecord, { connections }: ClusterU
 /** @throws BootstrapError if the API does not work */
 export async function measureBaseline(run: Run, request: BaselineRequest): Promise<TestSession> {
   const { space, loaded, rendered, connections, change, postponed } = request;
-  const { unconfirmed, untouched, cordoned, hasUnknown } = request;
+  const { unconfirmed, untouched, hasUnknown, updateRecords } = request;
   const ready = await readyApi(connections, READ_RETRY_TIMEOUT_SECONDS);
   const api = { ...ready, ...retryingApi(ready, retryFor(READ_RETRY_TIMEOUT_SECONDS, run.signal)) };
 
@@ -161,6 +166,7 @@ export async function measureBaseline(run: Run, request: BaselineRequest): Promi
   else await writeTestRecord(api, EMPTY_TEST_RECORD).catch(ignoreProbeError);
 
   const { earlier, elsewhere } = splitRecordByReachability(storedRecord ?? EMPTY_TEST_RECORD, request);
+  const allEarlier = [...(updateRecords?.values() ?? [])].reduce(mergeTestRecords, earlier);
   const seconds = Math.min(FAILURE_GRACE_SECONDS, request.readySeconds);
   const inputs: TestInputs = {
     run,
@@ -173,15 +179,15 @@ export async function measureBaseline(run: Run, request: BaselineRequest): Promi
     postponed,
     baselineJudge: buildBaselineVerdictOptions(run, request.problems, seconds),
     // the nodes that an earlier run has tested are tested again
-    candidates: [...request.candidates, ...earlier.nodes.map((node) => [node])],
-    changing: [...new Set([...request.changing, ...listNodesOfSteps(earlier.passed)])],
+    candidates: [...request.candidates, ...allEarlier.nodes.map((node) => [node])],
+    changing: [...new Set([...request.changing, ...listNodesOfSteps(allEarlier.passed)])],
   };
 
   const progress = createTestProgress();
-  const firstSights = new Map(Object.entries(earlier.firstSights ?? {}));
+  const firstSights = new Map(Object.entries(allEarlier.firstSights ?? {}));
   const existingToken: ExistingToken = {};
   const tester = { inputs, baseline: { firstSights, existingToken }, progress };
-  const { nodes, checks } = await runBaselineChecks(tester, earlier);
+  const { nodes, checks } = await runBaselineChecks(tester, allEarlier);
   // the token may come from settings that are about to be undone, so it need not stay valid
   if (unconfirmed.length || request.undoesRecentChange) existingToken.issued = undefined;
 
@@ -193,12 +199,13 @@ export async function measureBaseline(run: Run, request: BaselineRequest): Promi
     firstSights: Object.fromEntries(firstSights),
     unconfirmed,
     untouched,
-    cordoned,
     hasUnknown,
   };
   const componentFailures = findFailuresSinceUnfinishedRun(earlier, request.problems);
-  const record = mergeBaselineWithEarlierRun(earlier, thisRun, [...checks, ...componentFailures]);
-  await writeTestRecord(api, mergeTestRecords(record, elsewhere)).catch(ignoreProbeError);
+  let record = mergeBaselineWithEarlierRun(earlier, thisRun, [...checks, ...componentFailures]);
+  for (const [node, stored] of updateRecords ?? []) record = addBaselineOfNode(record, node, stored);
+  const shared = updateRecords ? withoutBaseline(record) : record;
+  await writeTestRecord(api, mergeTestRecords(shared, elsewhere)).catch(ignoreProbeError);
 
   const startErrors = new Map(checks.filter(isPodStartFailure).map(({ node = '', text }) => [node, text]));
   const test = { inputs, baseline: { record, elsewhere, startErrors, firstSights, existingToken }, progress };
@@ -208,9 +215,9 @@ export async function measureBaseline(run: Run, request: BaselineRequest): Promi
 }
 
 /** The error for a run that must repeat the test of an earlier change, but cannot start it. */
-export const buildUntestedChangeError = (): BootstrapError =>
+export const buildUntestedChangeError = (accept = '`bootstrap apply --skip-work-checks`'): BootstrapError =>
   new BootstrapError('failed', 'an earlier change has not passed its smoke test, and the test cannot run now', {
-    hint: '`bootstrap status` may show the cause. Fix it and run the same command again, or accept the change with `bootstrap apply --skip-work-checks`',
+    hint: `\`bootstrap status\` may show the cause. Fix it and run the same command again, or accept the change with ${accept}`,
   });
 
 /** Replaces the record with the failures that remain, or removes it. Never throws. */
@@ -228,15 +235,14 @@ export async function endTestSession(
     // A failure that was already recorded stays blamed on its original change, unless it calls for a rollback of this one.
     const recorded = before.failures.find(({ key }) => key === each.key);
     const { change } = recorded && each.verdict !== 'roll-back' ? recorded : before;
-    return { key: each.key, text: describeCheck(each), change };
+    return { key: each.key, text: describeCheck(each), change, isFromInterruption: false };
   };
   const failures = [...new Map(remaining.map((each) => [each.key, toFailure(each)])).values()];
 
   for (const name of undeleted) await cleanUpTestObjects(test, name);
 
-  const nodes = listNodesOfSteps(failures.map(({ key }) => key));
   try {
-    const record = mergeTestRecords({ ...EMPTY_TEST_RECORD, nodes, failures }, elsewhere);
+    const record = mergeTestRecords(withoutBaseline({ failures }), elsewhere);
     const isNeeded = record.failures.length + record.passed.length + undeleted.size > 0;
     await writeTestRecord(await readyApi(connections, 0), isNeeded ? record : undefined);
   } catch (error) {
@@ -250,6 +256,8 @@ export async function discardTestRecord(run: Run, api: ApiClient): Promise<void>
   if (!record) return;
 
   await deleteTestObjects(api).catch(unlessRejected);
+  // otherwise, the next update would find the accepted failure again
+  if (record.failures.some(({ change }) => change === UPDATES_CHANGE)) await deleteUpdateRecords(api);
   await writeTestRecord(api, undefined);
   for (const text of new Set(record.failures.map((each) => each.text))) run.warn(`this failure is accepted: ${text}`);
 }

@@ -1,4 +1,4 @@
-import type { RecordedFailure } from '../../health/checks/smoke-test-record.ts';
+import type { RecordedFailure, TestRecord } from '../../health/checks/smoke-test-record.ts';
 import type { StopKind } from '../../health/pods/stopped.ts';
 import type { Run } from '../../operation/run.ts';
 import { BootstrapError, errorText } from '../../util/errors.ts';
@@ -8,8 +8,9 @@ import { retestAfterRollback, testCluster, testEarlierNodes, testNetworkChange, 
 import { recordRunningPods } from './component-checks.ts';
 import { listBlockingFailures, type ResumeOptions } from './earlier-runs.ts';
 import { explainFailures } from './report.ts';
-import { markNetworkChanged, type NodeChange, type TestSession } from './session.ts';
+import { markNetworkChanged, markNodeChanged, type NodeChange, type TestSession } from './session.ts';
 import type { Step } from './steps/steps.ts';
+import { UPDATES_CHANGE } from './update-records.ts';
 import type { RolloutStage } from './verdict-options.ts';
 
 /**
@@ -26,6 +27,10 @@ export interface ChangeTests {
   readonly rejectIfStillFailing: (hint: string, options: ResumeOptions) => Promise<void>;
   /** The nodes that run a test pod. A substitute may be added during the run. */
   readonly listCanaries: () => readonly string[];
+  /** What worked before the change. */
+  readonly readBaseline: () => TestRecord;
+  /** Blames the failures of this node on the change, although an earlier run has changed it. */
+  readonly markNodeChanged: (change: NodeChange) => void;
   /**
    * Tests a node that has passed its health checks. From now on, its failures are blamed on the change.
    * @throws BootstrapError if it is unreachable
@@ -95,6 +100,8 @@ function createTests(test: TestSession): ApplyTests {
   return {
     rejectIfStillFailing: (hint, options) => rejectStillFailingChange(test, hint, options),
     listCanaries: () => baseline.record.nodes,
+    readBaseline: () => baseline.record,
+    markNodeChanged: (change) => markNodeChanged(progress, change),
     testNode: (change, stage) => testNode(test, change, stage),
     testEarlierNodes: (except) => testEarlierNodes(test, except),
     testCluster: (stage) => testCluster(test, stage),
@@ -112,7 +119,7 @@ function createTests(test: TestSession): ApplyTests {
     postponed: inputs.postponed,
     startErrors: baseline.startErrors,
     failuresElsewhere: baseline.elsewhere.failures,
-    hasFailureFromInterruption: () => baseline.record.failures.some(({ key }) => baseline.record.passed.includes(key)),
+    hasFailureFromInterruption: () => baseline.record.failures.some(({ isFromInterruption }) => isFromInterruption),
     acceptOverfullNode: (node) => {
       // without its earlier capacity, `judgeScheduling` blames no shortage on the change
       baseline.firstSights.set(node, { ...baseline.firstSights.get(node), allocatable: {} });
@@ -125,16 +132,15 @@ function createTests(test: TestSession): ApplyTests {
   };
 }
 
+export const NO_FURTHER_NODE = 'this change has not passed its test, so no further node gets it:';
+
 async function rejectStillFailingChange(test: TestSession, hint: string, options: ResumeOptions): Promise<void> {
   const { record, elsewhere } = test.baseline;
   const blocking = listBlockingFailures({ baseline: record, elsewhere, postponed: test.inputs.postponed }, options);
   if (!blocking.length) return;
 
   await endTestSession(test, record.failures);
-  const lines = [
-    'this change has not passed its test, so no further node gets it:',
-    ...new Set(blocking.map(({ text }) => text)),
-  ];
+  const lines = [NO_FURTHER_NODE, ...new Set(blocking.map(({ text }) => text))];
   throw new BootstrapError('failed', lines.join('\n  '), { hint });
 }
 
@@ -143,7 +149,8 @@ async function finishTests(test: TestSession, failures: Failures): Promise<void>
 
   test.progress.hasEnded = true;
   const lines = ['the change is installed, but its test could not be finished:', ...describeChecks(failures)];
+  const command = test.baseline.record.change === UPDATES_CHANGE ? 'the same command' : '`bootstrap apply`';
   throw new BootstrapError('failed', lines.join('\n  '), {
-    hint: '`bootstrap status` may show the cause. Once the API works, `bootstrap apply` repeats the test',
+    hint: `\`bootstrap status\` may show the cause. Once the API works, ${command} repeats the test`,
   });
 }

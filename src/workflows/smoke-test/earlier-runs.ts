@@ -1,7 +1,7 @@
 import type { Problem } from '../../health/causes/diagnose.ts';
 import type { RecordedFailure, TestRecord } from '../../health/checks/smoke-test-record.ts';
 import { describeCheck } from './await-verdict.ts';
-import { isCheckKeyForAnyNode, isKeyOfStep, nodeOfKey } from './check-key.ts';
+import { isCheckKeyForAnyNode, isKeyOfStep, listNodesOfSteps, nodeOfKey } from './check-key.ts';
 import type { Step } from './steps/steps.ts';
 import { type CheckOutcome, convertProblemToCheck, findNewFailures } from './verdict.ts';
 
@@ -12,8 +12,6 @@ export interface RunStartFacts {
   readonly unconfirmed: readonly string[];
   /** The nodes that no earlier run has given this change. */
   readonly untouched: readonly string[];
-  /** The nodes that an earlier run has left cordoned, and that this run tests and uncordons. */
-  readonly cordoned: readonly string[];
   /** Some reads have failed, so problems may have gone unnoticed. */
   readonly hasUnknown: boolean;
 }
@@ -41,6 +39,30 @@ export const mergeTestRecords = (own: TestRecord, other: TestRecord): TestRecord
   firstSights: { ...own.firstSights, ...other.firstSights },
 });
 
+/** The record that a finished run leaves. */
+export function withoutBaseline({ failures }: Pick<TestRecord, 'failures'>): TestRecord {
+  return {
+    change: '',
+    nodes: listNodesOfSteps(failures.map(({ key }) => key)),
+    passed: [],
+    broken: [],
+    failures: failures.map((each) => ({ ...each, isFromInterruption: false })),
+  };
+}
+
+/** What worked on a node, and in the control plane as a whole. */
+export function selectBaselineOfNode(record: TestRecord, node: string): TestRecord {
+  const isSelected = (name: string) => ['', node.toLowerCase()].includes(name.toLowerCase());
+  const broken = record.broken.filter((key) => isSelected(nodeOfKey(key)));
+  return { ...filterRecordByNode(record, isSelected), broken, failures: [] };
+}
+
+/** Adds the stored baseline of a node: a step has worked if it passed then or now, and a problem is old only if it existed both times. */
+export function addBaselineOfNode(record: TestRecord, node: string, stored: TestRecord): TestRecord {
+  const isOld = (key: string) => !isCheckKeyForAnyNode(key, ['', node]) || stored.broken.includes(key);
+  return { ...record, passed: [...new Set([...record.passed, ...stored.passed])], broken: record.broken.filter(isOld) };
+}
+
 /** The components that have failed since an unfinished run began, on its canaries or in the control plane as a whole. */
 export function findFailuresSinceUnfinishedRun(
   { change, nodes, broken }: TestRecord,
@@ -62,7 +84,7 @@ export function mergeBaselineWithEarlierRun(
   request: Omit<TestRecord, 'passed' | 'failures'> & RunStartFacts,
   checks: readonly CheckOutcome[],
 ): TestRecord {
-  const { unconfirmed, untouched, cordoned, hasUnknown, ...thisRun } = request;
+  const { unconfirmed, untouched, hasUnknown, ...thisRun } = request;
   const isResumed = earlier.change === thisRun.change;
   // If the interrupted run never reached a node, it has not caused that node's failures.
   const isUntouched = (key: string) => isResumed && isCheckKeyForAnyNode(key, untouched);
@@ -79,7 +101,6 @@ export function mergeBaselineWithEarlierRun(
     if (wasRepeated) return !passed.includes(key);
     return hasUnknown || thisRun.broken.includes(key);
   };
-  const failures = [...earlier.failures.filter(stillFails), ...unnoticed.map((check) => toFailureOf(earlier, check))];
 
   // a resumed change is compared with the cluster before its first attempt, and so is a node whose revision is undone
   const usesEarlierBaseline = (key: string) => {
@@ -89,14 +110,13 @@ export function mergeBaselineWithEarlierRun(
   const undone = unnoticed.filter(({ node, step }) => step && node !== undefined && unconfirmed.includes(node));
   const passedBefore = isResumed ? passedEarlier : undone.map(({ key }) => key);
 
-  // A node that fails its test removes the baseline of those that are updated in parallel. Their problems then count as new.
-  const failedKeys = earlier.failures.filter(({ change }) => change === thisRun.change).map(({ key }) => key);
-  const hasFailed = (node: string) => failedKeys.some((key) => isCheckKeyForAnyNode(key, [node]));
-  const isBaselineLost = cordoned.some(hasFailed);
-  const untested = cordoned.filter((node) => isBaselineLost && !hasFailed(node));
-  const broken = thisRun.broken.filter((key) =>
-    usesEarlierBaseline(key) ? earlier.broken.includes(key) : !isCheckKeyForAnyNode(key, untested),
-  );
+  const broken = thisRun.broken.filter((key) => !usesEarlierBaseline(key) || earlier.broken.includes(key));
+
+  // a failure is only excused as an interruption while its step is still compared with the earlier baseline
+  const failures = [
+    ...earlier.failures.filter(stillFails),
+    ...unnoticed.map((check) => toFailureOf(earlier, check)),
+  ].map((each) => ({ ...each, isFromInterruption: each.isFromInterruption && passedBefore.includes(each.key) }));
 
   return { ...thisRun, passed: [...new Set([...passed, ...passedBefore])], broken, failures };
 }
@@ -104,7 +124,12 @@ export function mergeBaselineWithEarlierRun(
 /** Only a step that has failed blames the earlier change. A component or a read may have failed for any reason. */
 function toFailureOf(earlier: TestRecord, check: CheckOutcome): RecordedFailure {
   const blamesChange = check.step !== undefined && !check.isUnread;
-  return { key: check.key, text: describeCheck(check), change: blamesChange ? earlier.change : '' };
+  return {
+    key: check.key,
+    text: describeCheck(check),
+    change: blamesChange ? earlier.change : '',
+    isFromInterruption: true,
+  };
 }
 
 export interface ResumeOptions {
@@ -118,8 +143,8 @@ export function listBlockingFailures(
   { isFinishing }: ResumeOptions,
 ): readonly RecordedFailure[] {
   const isPostponed = (key: string) => postponed.some((step) => isKeyOfStep(key, step));
-  const isFromInterruption = (key: string) => baseline.passed.includes(key) && (isFinishing || isPostponed(key));
-  return [...baseline.failures, ...elsewhere.failures].filter(
-    ({ key, change }) => change === baseline.change && !isFromInterruption(key),
-  );
+  const mayEnd = ({ key, isFromInterruption }: RecordedFailure) =>
+    isFromInterruption && (isFinishing || isPostponed(key));
+  const failures = [...baseline.failures.filter((each) => !mayEnd(each)), ...elsewhere.failures];
+  return failures.filter(({ change }) => change === baseline.change);
 }

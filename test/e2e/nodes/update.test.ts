@@ -38,6 +38,12 @@ const cordoned = async () =>
     .filter(({ spec }: { spec: { unschedulable?: boolean } }) => spec.unschedulable)
     .map(({ metadata }: { metadata: { name: string } }) => metadata.name);
 
+/** The nodes whose state before their update is stored. */
+const recorded = async () =>
+  (await kubeJson('get', 'nodes')).items
+    .filter(({ metadata }: { metadata: { annotations: object } }) => 'bootstrap/before-update' in metadata.annotations)
+    .map(({ metadata }: { metadata: { name: string } }) => metadata.name);
+
 describe('three control-plane nodes and two workers', { timeout: 30 * 60_000 }, () => {
   beforeAll(async () => {
     await ensureCluster();
@@ -103,9 +109,11 @@ describe('three control-plane nodes and two workers', { timeout: 30 * 60_000 }, 
     expect((await bootstrap('status')).stdout).toMatch(/w3.*keeps exiting/);
     expect((await bootstrap(...update)).stderr).toContain('w3 fails its test');
     expect(await cordoned()).toEqual(['w3']);
+    expect(await recorded()).toEqual(['w1', 'w2', 'w3']);
 
     await inHost('w3', `rm ${dropIn}; ${restart}`);
     must(await bootstrap(...update));
+    expect(await recorded()).toEqual([]);
     expect(await cordoned()).toEqual([]);
   });
 });

@@ -1,10 +1,9 @@
 import { expect, test } from 'vitest';
-import { hasOpenUpdateTest } from '../../../src/workflows/nodes/update-tests.ts';
+import { hasFailedUpdateTest } from '../../../src/workflows/nodes/update-tests.ts';
 
 const failedBy = (change: string) => [{ key: 'cp1 start', text: 'no', change }];
 
 test.each([
-  ['an interrupted update', true, { change: 'updates' }],
   ['a failed update', true, { failures: failedBy('updates') }],
   ['a failure that no change is blamed for', true, { failures: failedBy('') }],
   ['a failed `apply`', false, { failures: failedBy('digest') }],
@@ -12,5 +11,5 @@ test.each([
   ['a change that has passed', false, undefined],
 ])('after %s, `nodes update` with nothing to do repeats the test: %s', async (_, isRepeated, record) => {
   const annotations = { 'bootstrap/smoke-test': JSON.stringify(record) };
-  expect(await hasOpenUpdateTest({ get: async () => ({ metadata: { annotations } }) as never })).toBe(isRepeated);
+  expect(await hasFailedUpdateTest({ get: async () => ({ metadata: { annotations } }) as never })).toBe(isRepeated);
 });

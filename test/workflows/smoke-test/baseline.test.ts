@@ -19,14 +19,18 @@ const start = (state: CheckWithVerdict['state']) => [
 ];
 const killed = { change: 'bad', nodes: ['cp1'], passed: [KEY], broken: ['old'], failures: [] };
 const NOTHING = { ...killed, passed: [] };
-const recorded = { ...killed, change: '', passed: [], failures: [{ key: KEY, text: 'no', change: 'bad' }] };
+const recorded = {
+  ...killed,
+  change: '',
+  passed: [],
+  failures: [{ key: KEY, text: 'no', change: 'bad', isFromInterruption: false }],
+};
 const now = (change: string) => ({
   change,
   nodes: ['cp1'],
   broken: ['old', 'new'],
   unconfirmed: [],
   untouched: [],
-  cordoned: [],
   hasUnknown: false,
 });
 
@@ -52,7 +56,12 @@ test('a different change is blamed on a node whose unconfirmed revision is undon
 });
 
 test('a run with other nodes leaves the record of a worker alone', () => {
-  const failures = ['w1 dns', 'node,w1,,', 'endpoint', KEY].map((key) => ({ key, text: '', change: '' }));
+  const failures = ['w1 dns', 'node,w1,,', 'endpoint', KEY].map((key) => ({
+    key,
+    text: '',
+    change: '',
+    isFromInterruption: false,
+  }));
   const record = { ...killed, nodes: ['cp1', 'w1'], passed: [KEY, 'w1 start'], failures };
   expect(filterRecordByNode(record, (node) => node === 'w1')).toMatchObject({
     nodes: ['w1'],
@@ -115,7 +124,10 @@ test('a resumed change is not blamed for what has happened on a node that it had
 });
 
 test('the recorded failure of a component ends only if all reads have succeeded', () => {
-  const earlier = { ...NOTHING, failures: [{ key: 'node,w1,,', text: 'no', change: 'bad' }] };
+  const earlier = {
+    ...NOTHING,
+    failures: [{ key: 'node,w1,,', text: 'no', change: 'bad', isFromInterruption: false }],
+  };
   const count = (hasUnknown: boolean) =>
     mergeBaselineWithEarlierRun(earlier, { ...now('bad'), hasUnknown }, []).failures.length;
   expect([count(true), count(false)]).toEqual([1, 0]);

@@ -3,11 +3,14 @@ import { diagnose } from '../../../src/health/causes/diagnose.ts';
 import { finding } from '../../../src/health/causes/table.ts';
 import { parseTestRecord, type TestRecord } from '../../../src/health/checks/smoke-test-record.ts';
 import {
+  addBaselineOfNode,
   filterRecordByNode,
   findFailuresSinceUnfinishedRun,
   listBlockingFailures,
   mergeBaselineWithEarlierRun,
   mergeTestRecords,
+  selectBaselineOfNode,
+  withoutBaseline,
 } from '../../../src/workflows/smoke-test/earlier-runs.ts';
 import type { Step } from '../../../src/workflows/smoke-test/steps/steps.ts';
 import type { CheckOutcome } from '../../../src/workflows/smoke-test/verdict.ts';
@@ -62,7 +65,6 @@ function startRun(earlier: TestRecord, checks: readonly CheckOutcome[], request:
     broken: [],
     unconfirmed: [],
     untouched: [],
-    cordoned: [],
     hasUnknown: false,
   };
   return mergeBaselineWithEarlierRun(earlier, { ...usual, ...request }, checks);
@@ -119,6 +121,29 @@ describe.each(STORED)('after a killed run of $releases', ({ killed }) => {
     expect(listBlocking(baseline, ['log', 'dns'])).toEqual(['endpoint']);
     expect(listBlocking(baseline, ['endpoint'])).toEqual(['w1 dns']);
     expect(listBlocking(baseline, [], true)).toEqual([]);
+  });
+
+  test.each([
+    ['this release', (text: string) => text],
+    ['an earlier release', (text: string) => text.replace(',"isFromInterruption":true', '')],
+  ])('such a failure is still excused if %s was killed again, but not after a different change', (_, convert) => {
+    const killedAgain = read(convert(JSON.stringify(startRun(earlier, [NO_DNS]))));
+    expect(listBlocking(startRun(killedAgain, [NO_DNS]), [], true)).toEqual([]);
+
+    const afterOther = startRun(killedAgain, [NO_DNS], { change: OTHER_CHANGE });
+    expect(listBlocking(startRun(afterOther, [NO_DNS]), [], true)).toContain('w1 dns');
+  });
+
+  test('a failure that a test has reported is not excused, although its step has passed before', () => {
+    const failures = [{ key: 'w1 dns', text: '', change: CHANGE, isFromInterruption: false }];
+    const stored = read(JSON.stringify({ ...earlier, failures }));
+    expect(listBlocking(startRun(stored, [NO_DNS]), [], true)).toEqual(['w1 dns']);
+  });
+
+  test('a run that ends leaves only its failures, and no longer excuses them', () => {
+    const failures = [{ key: 'w1 dns', text: expect.any(String), change: CHANGE, isFromInterruption: false }];
+    const expected = { change: '', nodes: ['w1'], passed: [], broken: [], failures };
+    expect(withoutBaseline(startRun(earlier, [NO_DNS]))).toEqual(expected);
   });
 
   test('the same change is not blamed on a node that it had not reached', () => {
@@ -190,33 +215,31 @@ test('a run that was killed during its first test leaves nothing to blame', () =
   expect(startRun(earlier, [NO_DNS])).toMatchObject({ passed: [], failures: [] });
 });
 
-describe('a problem of a node that an update has left cordoned', () => {
-  const key = 'node,w3,,';
+describe('the stored baseline of a node', () => {
   const none = read(BEFORE_FIRST_TEST);
-  const OTHER_FAILURE = { key: 'w2 dns', text: '', change: OTHER_CHANGE };
-  const failuresOf = (...nodes: string[]) => nodes.map((node) => ({ key: `${node} dns`, text: '', change: CHANGE }));
+  const passed = ['endpoint', 'W1 dns', 'w2 dns'];
+  const broken = ['work,,kube-scheduler,', 'w1 is down', 'w2 is down'];
+  const failures = [{ key: 'W1 start', text: '', change: CHANGE, isFromInterruption: false }];
+  const stored = selectBaselineOfNode({ ...none, nodes: ['W1', 'w2'], passed, broken, failures }, 'W1');
 
-  test.each([
-    ['is old if nothing has failed', none, [key]],
-    ['is old if only an uncordoned node has failed', { ...none, failures: failuresOf('w1') }, [key]],
-    ['is old if only a different change has failed', { ...none, failures: [OTHER_FAILURE] }, [key]],
-    [
-      'is new if another cordoned node has failed its test',
-      { ...none, failures: [OTHER_FAILURE, ...failuresOf('w1', 'w2')] },
-      [],
-    ],
-    [
-      'is old if the node has failed its test for a different reason',
-      { ...none, failures: failuresOf('w2', 'w3') },
-      [key],
-    ],
-    ['is old if the baseline has it', { ...none, change: CHANGE, broken: [key], failures: failuresOf('w2') }, [key]],
-  ])('%s', (_, earlier, broken) => {
-    expect(startRun(earlier, [], { broken: [key], cordoned: ['w2', 'w3'] }).broken).toEqual(broken);
+  test('has the state of that node and of the control plane, and no failures', () => {
+    expect(stored).toMatchObject({
+      nodes: ['W1'],
+      passed: ['endpoint', 'W1 dns'],
+      broken: ['work,,kube-scheduler,', 'w1 is down'],
+      failures: [],
+    });
   });
 
-  test('does not make the problems of other nodes new', () => {
-    const earlier = { ...none, failures: failuresOf('w1') };
-    expect(startRun(earlier, [], { broken: [key], cordoned: ['w1', 'w2'] }).broken).toEqual([key]);
+  test('makes later problems of that node and of the control plane new, but not those of other nodes', () => {
+    const now = {
+      ...none,
+      passed: ['endpoint', 'W1 log'],
+      broken: ['w1 is down', 'node,w1,,', 'unknown', 'node,w3,,'],
+    };
+    expect(addBaselineOfNode(now, 'w1', stored)).toMatchObject({
+      passed: ['endpoint', 'W1 log', 'W1 dns'],
+      broken: ['w1 is down', 'node,w3,,'],
+    });
   });
 });

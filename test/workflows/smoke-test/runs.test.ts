@@ -1,7 +1,7 @@
-import { beforeEach, describe, expect, test } from 'vitest';
+import { beforeEach, expect, test } from 'vitest';
 import { finding } from '../../../src/health/causes/table.ts';
 import { blockedOutcome, failedOutcome, type Step } from '../../../src/workflows/smoke-test/steps/steps.ts';
-import { apply, type ScriptedCluster, scriptCluster, updateMachines } from './scripted-cluster.ts';
+import { apply, type ScriptedCluster, scriptCluster } from './scripted-cluster.ts';
 
 let cluster: ScriptedCluster;
 beforeEach(() => {
@@ -101,95 +101,4 @@ test('a failure that has outlasted a rollback fails a different change, but does
   expect(await apply(cluster, 'new')).toEqual(failure('the rollback has not helped', ['w1', 'cp1']));
   expect(await apply(cluster, 'other')).toEqual(failure('has failed since an earlier change', []));
   expect(listNodesWith('other')).toHaveLength(4);
-});
-
-test('`nodes update` stops at a machine that fails, and does not continue until it works', async () => {
-  breakStep('start', (node) => node === 'w1' && has(node, 'updated'));
-  expect(await updateMachines(cluster)).toContain('w1 fails its test, and stays cordoned');
-  expect(await updateMachines(cluster)).toContain('no further node gets it');
-  expect(listNodesWith('updated')).toEqual(['cp1', 'w1']);
-
-  breakStep('start', () => false);
-  expect(await updateMachines(cluster)).toBe('');
-  expect(cluster.record).toBeUndefined();
-});
-
-const batches = [['cp1'], ['w1'], ['w2', 'w3']];
-
-/** @returns the nodes that their updates break. Delete one to repair it */
-function breakByUpdates(...nodes: readonly string[]) {
-  const failing = new Set(nodes);
-  const notReady = (node: string) => finding('error', 'node-not-ready', { message: 'runtime is down' }, { node });
-  cluster.findings = () => [...failing].filter((node) => has(node, 'updated')).map(notReady);
-  return failing;
-}
-
-test.each(['w2', 'w3'])('after two workers have failed in parallel, a repair of %s is not enough', async (repaired) => {
-  const failing = breakByUpdates('w2', 'w3');
-  expect(await updateMachines(cluster, { batches })).toContain('fails its test');
-
-  failing.delete(repaired);
-  expect(await updateMachines(cluster)).toContain('no further node gets it');
-
-  failing.clear();
-  expect(await updateMachines(cluster)).toBe('');
-  expect(cluster.record).toBeUndefined();
-});
-
-describe('a worker that breaks next to a failed one still fails a later run', () => {
-  async function expectFailureAfterRepair(failing: Set<string>) {
-    failing.delete('w2');
-    expect(await updateMachines(cluster)).toContain('w3 fails its test');
-
-    failing.clear();
-    expect(await updateMachines(cluster)).toBe('');
-    expect(cluster.record).toBeUndefined();
-  }
-
-  test.each([
-    ['nothing', async () => {}],
-    ['a retry', async () => expect(await updateMachines(cluster)).toContain('no further node gets it')],
-  ])('if it was not tested, with %s in between', async (_, between) => {
-    const failing = breakByUpdates('w2', 'w3');
-    expect(await updateMachines(cluster, { batches, untested: 'w3' })).toContain('w2 fails its test');
-
-    await between();
-    await expectFailureAfterRepair(failing);
-  });
-
-  test('if its failure could not be recorded', async () => {
-    const failing = breakByUpdates('w2', 'w3');
-    cluster.rejectsRecord = (record) => record?.failures.length === 2;
-    expect(await updateMachines(cluster, { batches })).toContain('w2 fails its test');
-
-    await expectFailureAfterRepair(failing);
-  });
-});
-
-test('an old problem of a node that stayed cordoned does not fail an update after an `apply`', async () => {
-  cluster.findings = () => [finding('error', 'node-not-ready', { message: 'runtime is down' }, { node: 'w3' })];
-  expect(await updateMachines(cluster, { untested: 'w3' })).toContain('w3 is not healthy');
-  expect(await apply(cluster, 'new')).toEqual(SUCCESS);
-
-  expect(await updateMachines(cluster)).toBe('');
-});
-
-test('after a failed update, an old problem of a node that it has not reached is still old', async () => {
-  const failing = breakByUpdates('w2');
-  const newProblems = cluster.findings;
-  const oldProblem = finding('error', 'node-not-ready', { message: 'runtime is down' }, { node: 'w3' });
-  cluster.findings = () => [oldProblem, ...newProblems()];
-  expect(await updateMachines(cluster)).toContain('w2 fails its test');
-
-  failing.clear();
-  expect(await updateMachines(cluster)).toBe('');
-});
-
-test('a node that has passed, but stays cordoned because an earlier one has failed, keeps its old problems', async () => {
-  const notReady = (node: string) => finding('error', 'node-not-ready', { message: 'runtime is down' }, { node });
-  cluster.findings = () => (has('w2', 'updated') ? ['w1', 'w2'] : ['w2']).map(notReady);
-  expect(await updateMachines(cluster)).toContain('an earlier node has failed, and w2 stays cordoned');
-
-  cluster.findings = () => [notReady('w2')];
-  expect(await updateMachines(cluster)).toBe('');
 });

@@ -5,9 +5,12 @@ import * as records from '../../../src/health/checks/smoke-test-record.ts';
 import * as work from '../../../src/health/checks/work/work.ts';
 import type { ManagedNode } from '../../../src/health/connect/managed-node.ts';
 import * as connecting from '../../../src/operation/connections.ts';
+import { NotReady } from '../../../src/rollout/disrupt-node.ts';
+import * as drain from '../../../src/rollout/drain.ts';
 import { BootstrapError } from '../../../src/util/errors.ts';
 import { createChangeProgress } from '../../../src/workflows/apply/change.ts';
 import type { TaskContext } from '../../../src/workflows/apply/context.ts';
+import * as removed from '../../../src/workflows/apply/finish/removed-nodes.ts';
 import * as restored from '../../../src/workflows/apply/finish/restored-network.ts';
 import type { TaskInput } from '../../../src/workflows/apply/input.ts';
 import * as problems from '../../../src/workflows/apply/repair/problems.ts';
@@ -15,7 +18,8 @@ import { handleApplyFailure } from '../../../src/workflows/apply/rollback/run.ts
 import * as undo from '../../../src/workflows/apply/rollback/undo.ts';
 import * as testPlan from '../../../src/workflows/apply/verify/test-plan.ts';
 import { testAfterChange, testBeforeChange } from '../../../src/workflows/apply/verify/tests.ts';
-import { beginUpdateTests } from '../../../src/workflows/nodes/update-tests.ts';
+import * as maintain from '../../../src/workflows/nodes/maintain-nodes.ts';
+import { updateNodes } from '../../../src/workflows/nodes/update-nodes.ts';
 import * as admission from '../../../src/workflows/smoke-test/steps/admission.ts';
 import * as network from '../../../src/workflows/smoke-test/steps/network.ts';
 import * as objects from '../../../src/workflows/smoke-test/steps/objects.ts';
@@ -31,7 +35,7 @@ import * as health from '../../../src/workflows/status/observe-health.ts';
 
 /**
  * Runs the tests of `apply` and `nodes update`, and their decisions about rollbacks, with fake timers. A test scripts what they
- * observe. The plan, the loop over the nodes, and the installation and rollback of files are simulated.
+ * observe. The plan of `apply` and its loop over the nodes, drains, and the installation of files and packages are simulated.
  */
 
 const NODES = ['cp1', 'w1', 'w2', 'w3'];
@@ -43,6 +47,14 @@ export interface ScriptedCluster {
   readonly unconfirmed: Map<string, string>;
   /** The nodes that `nodes update` has cordoned. */
   readonly cordoned: Set<string>;
+  /** The nodes that have all their updates. */
+  readonly updated: Set<string>;
+  /** The annotations of each Node. */
+  readonly annotations: Map<string, Record<string, string>>;
+  /** The nodes whose Node cannot be changed. */
+  readonly readOnlyNodes: Set<string>;
+  /** The warnings of `nodes update`. */
+  readonly warnings: string[];
   /** Whether the API rejects a write of this test record. */
   rejectsRecord: (record: records.TestRecord | undefined) => boolean;
   /** The annotation with the test record. */
@@ -56,6 +68,7 @@ export interface ScriptedCluster {
 
 interface ApplyOptions {
   readonly hasNewThresholds?: boolean;
+  readonly skipWorkChecks?: boolean;
   readonly killedAfter?: `${'installing' | 'confirming'} ${string}`;
 }
 
@@ -64,7 +77,8 @@ const MACHINES = NODES.map(
     ({
       name,
       nodeName: name,
-      node: { role: name === 'cp1' ? 'control-plane' : 'worker' },
+      node: { role: name === 'cp1' ? 'control-plane' : 'worker', etcd: {} },
+      fileSet: { files: [] },
       agent: { logs: async () => '' },
     }) as unknown as ManagedNode,
 );
@@ -72,13 +86,17 @@ const MACHINES = NODES.map(
 const { signal } = new AbortController();
 const ignore = () => {};
 const step = (_title: string, act: () => unknown) => act();
-const RUN = { signal, step, note: ignore, warn: ignore, waiting: ignore, onEvent: ignore } as never;
+const RUN = { signal, step, note: ignore, warn: ignore, waiting: ignore, onEvent: ignore };
 
 export function scriptCluster(): ScriptedCluster {
   const cluster: ScriptedCluster = {
     settings: new Map(NODES.map((node) => [node, 'old'])),
     unconfirmed: new Map(),
     cordoned: new Set(),
+    updated: new Set(),
+    annotations: new Map(NODES.map((node) => [node, {}])),
+    readOnlyNodes: new Set(),
+    warnings: [],
     rejectsRecord: () => false,
     record: undefined,
     outcomeOf: () => undefined,
@@ -95,8 +113,11 @@ export function scriptCluster(): ScriptedCluster {
 }
 
 function scriptApi(cluster: ScriptedCluster): void {
-  const list = async (_path: string, { query }: { query: { fieldSelector: string } }) => {
-    const [field, node = ''] = query.fieldSelector.split('=');
+  const list = async (path: string, { query }: { query?: { fieldSelector: string } } = {}) => {
+    if (path === '/api/v1/nodes')
+      return [...cluster.annotations].map(([name, annotations]) => ({ metadata: { name, annotations } }));
+
+    const [field, node = ''] = query?.fieldSelector.split('=') ?? [];
     if (field !== 'spec.nodeName') return [];
 
     const reason = cluster.podFailure(node);
@@ -108,7 +129,19 @@ function scriptApi(cluster: ScriptedCluster): void {
       },
     ];
   };
-  const api = { list, get: async () => undefined } as never;
+  const patchNode = async (
+    _method: string,
+    path: string,
+    { body }: { body: { metadata: { annotations: object } } },
+  ) => {
+    const name = path.replace('/api/v1/nodes/', '');
+    if (cluster.readOnlyNodes.has(name)) return { status: 403, text: 'denied by a policy' };
+
+    const merged = Object.entries({ ...cluster.annotations.get(name), ...body.metadata.annotations });
+    cluster.annotations.set(name, Object.fromEntries(merged.filter(([, value]) => value !== null)));
+    return { status: 200, text: '' };
+  };
+  const api = { list, get: async () => undefined, request: patchNode } as never;
   const state = {
     nodeClients: new Map(),
     readyApi: async () => ({ isKnown: true, value: api }),
@@ -177,7 +210,7 @@ const CONNECTED = {
 };
 
 /** @returns the message of the error; '' after a success */
-async function runToEnd(command: Promise<void>): Promise<string> {
+async function runToEnd(command: Promise<unknown>): Promise<string> {
   const result = command.then(
     () => '',
     ({ message }: Error) => message,
@@ -205,7 +238,7 @@ function planApply({ settings, unconfirmed }: ScriptedCluster, desired: string, 
     plan: { currentRevision: 1, unfinished: unconfirmed.has(node.name) ? {} : undefined },
   }));
   const read = { workloads: async () => [], packages: ignore, desiredObjects: ignore, anyApi: async () => ({}) };
-  return { ...CONNECTED, changing, read } as never;
+  return { ...CONNECTED, changing, read, skipWorkChecks: options.skipWorkChecks } as never;
 }
 
 /** Gives all kubelets the settings with this name, one node at a time. */
@@ -267,37 +300,69 @@ export async function apply(cluster: ScriptedCluster, desired: string, options: 
 }
 
 interface UpdateOptions {
-  /** The nodes in each are updated in parallel. */
-  readonly batches?: readonly (readonly string[])[];
-  /** This node gets its updates, but is not tested, as if the run was killed or its health check has failed. */
-  readonly untested?: string;
+  /** Default: all. */
+  readonly nodes?: readonly string[];
+  /** How many workers are updated in parallel, after the first one. */
+  readonly atOnce?: number;
+  /** These nodes get their updates, but fail their health check, and so are not tested. */
+  readonly unhealthy?: readonly string[];
+  /** The command is killed when this node has got its updates. */
+  readonly killedAt?: string;
+  /** A disruption budget blocks the drain of this node. */
+  readonly blocked?: string;
+  readonly skipWorkChecks?: boolean;
 }
 
-/** Like `nodes update`. The settings of an updated machine are named `updated`. */
-export function updateMachines({ settings, cordoned }: ScriptedCluster, options: UpdateOptions = {}): Promise<string> {
-  const { batches = NODES.map((node) => [node]), untested } = options;
-  const update = async () => {
-    const untouched = NODES.filter((node) => !cordoned.has(node));
-    const tests = await beginUpdateTests(RUN, CONNECTED as never, MACHINES, { readySeconds: 300, untouched });
-    const updateMachine = async (machine: ManagedNode) => {
-      cordoned.add(machine.name);
-      settings.set(machine.name, 'updated');
-      if (machine.name === untested) throw new BootstrapError('failed', `${machine.name} is not healthy`);
-      await tests?.testNode(machine);
-      cordoned.delete(machine.name);
-    };
-    try {
-      for (const batch of batches) {
-        const results = await Promise.allSettled(
-          MACHINES.filter(({ name }) => batch.includes(name)).map(updateMachine),
-        );
-        for (const result of results) if (result.status === 'rejected') throw result.reason;
-      }
-      await tests?.testAll();
-    } catch (error) {
-      if (!cordoned.size) await tests?.abandon();
-      throw error;
-    }
+function scriptDrains({ cordoned }: ScriptedCluster, blocked: string | undefined): void {
+  vi.spyOn(drain, 'nodesToUncordon').mockImplementation(async () => new Set(cordoned));
+  vi.spyOn(drain, 'uncordonNode').mockImplementation(async (_api, node) => cordoned.delete(node));
+  vi.spyOn(removed, 'drainAndReport').mockImplementation(async (_run, _api, node) => {
+    cordoned.add(node);
+    if (node === blocked) throw new BootstrapError('failed', `${node} is not drained`);
+    return [];
+  });
+}
+
+/** Runs `nodes update`. */
+export function updateMachines(cluster: ScriptedCluster, options: UpdateOptions = {}): Promise<string> {
+  const { nodes = NODES, atOnce = 1, unhealthy = [], killedAt, blocked, skipWorkChecks } = options;
+  scriptDrains(cluster, blocked);
+
+  const facts = async () => ({ kubelet: { enabled: 'enabled' }, needsReboot: false });
+  const connect = (machine: ManagedNode) => ({
+    ...machine,
+    agent: { ...machine.agent, facts },
+    updates: {
+      list: async () => ({ packages: cluster.updated.has(machine.name) ? [] : ['libc6'] }),
+      install: async () => cluster.updated.add(machine.name),
+    },
+  });
+  const connections = {
+    ...CONNECTED.connections,
+    controlPlane: CONNECTED.connections.controlPlane.map(connect),
+    workers: CONNECTED.connections.workers.filter(({ name }) => nodes.includes(name)).map(connect),
   };
-  return runToEnd(update());
+
+  let kill = (_error: Error) => {};
+  const killed = new Promise((_, reject) => {
+    kill = reject;
+  });
+  const permit = { use: (target: unknown) => target } as never;
+  const disrupt: maintain.Maintenance['disrupt'] = async (node, change) => {
+    await change.drain?.(permit);
+    const { actions, recover } = await change.begin(permit);
+    for (const action of actions) await action.run?.();
+    // a killed command never continues, and cleans nothing up
+    if (node === killedAt) await new Promise(() => kill(new Error('killed')));
+    if (unhealthy.includes(node)) await recover(new NotReady(['its kubelet does not respond']));
+  };
+  const record = (change: () => unknown) => change();
+  vi.spyOn(maintain, 'withMaintenance').mockImplementation((_run, _request, _machines, work) =>
+    work({ ...CONNECTED, connections, record, disrupt } as never),
+  );
+
+  const run = { ...RUN, warn: (text: string) => cluster.warnings.push(text) };
+  const settings = { installsUpdates: true, alwaysReboots: false, force: true, seconds: 300, confirm: async () => {} };
+  const request = { ...CONNECTED, ...settings, nodes, skipWorkChecks, maxUnavailable: { nodes: atOnce } };
+  return runToEnd(Promise.race([updateNodes(run as never, request as never), killed]));
 }

@@ -98,7 +98,6 @@ async function runBaselineTest(
     problems,
     hasUnknown: unknown.length > 0,
     untouched: input.changing.filter(({ plan }) => !plan.unfinished).map(({ node }) => node.name),
-    cordoned: [],
     unconfirmed: input.changing.filter(({ plan }) => hasActivationStarted(plan)).map(({ node }) => node.name),
     change: computeSettingsDigest(input),
     readySeconds: times.readySeconds,

@@ -1,0 +1,67 @@
+import { type ApiClient, isMissing, isSuccess } from '../../clients/api-client.ts';
+import { patchObject, rejection, retryFor } from '../../clients/api-retry.ts';
+import {
+  parseTestRecordText,
+  readTestRecord,
+  type TestRecord,
+  writeTestRecord,
+} from '../../health/checks/smoke-test-record.ts';
+import { listNodes } from '../../health/state/node-objects.ts';
+import { nameOf } from '../../kubernetes/api/manifest.ts';
+import { PATHS } from '../../kubernetes/api/objects.ts';
+import { mapConcurrent } from '../../util/concurrency.ts';
+import { jsonText } from '../../util/json.ts';
+import { listNodesOfSteps } from './check-key.ts';
+import { selectBaselineOfNode, withoutBaseline } from './earlier-runs.ts';
+
+/**
+ * What worked on a node before its OS update or reboot. It is stored on the Node, so it is deleted with the Node, and earlier releases
+ * ignore it. It does not expire: an old record can only make a test stricter, and the node has still not passed that test.
+ */
+const ANNOTATION = 'bootstrap/before-update';
+
+/** The test record identifies a change by the digest of its settings. Updates change no settings, so they use this fixed value. */
+export const UPDATES_CHANGE = 'updates';
+
+/** By the name of the Node. */
+export type UpdateRecords = ReadonlyMap<string, TestRecord>;
+
+async function annotateNode(api: ApiClient, node: string, value: string | null): Promise<void> {
+  const body = { metadata: { annotations: { [ANNOTATION]: value } } };
+  const answer = await patchObject(api, PATHS.nodes.named(node.toLowerCase()), body, retryFor(30));
+  if (!isSuccess(answer) && !isMissing(answer)) throw rejection(answer, `annotate the node ${node}`);
+}
+
+/** Stores the part of `baseline` that is about this node. */
+export const writeUpdateRecord = (api: ApiClient, node: string, baseline: TestRecord): Promise<void> =>
+  annotateNode(api, node, jsonText(selectBaselineOfNode(baseline, node)));
+
+/** @param nodes default: all that have a record */
+export async function deleteUpdateRecords(api: ApiClient, nodes?: Iterable<string>): Promise<void> {
+  const names = nodes ?? (await listUpdateRecords(api)).keys();
+  await mapConcurrent([...names], (node) => annotateNode(api, node, null));
+}
+
+/** The records of the nodes that have not passed the last test of their update. */
+export async function listUpdateRecords(api: ApiClient): Promise<UpdateRecords> {
+  const records = new Map<string, TestRecord>();
+  for (const node of await listNodes(api)) {
+    const text = node.metadata?.annotations?.[ANNOTATION];
+    if (text !== undefined) records.set(nameOf(node), parseTestRecordText(text));
+  }
+  return records;
+}
+
+/** Earlier releases kept the baseline of an unfinished update in the test record. That does not show which nodes it had reached, so all get a record. */
+export async function migrateUpdateBaseline(api: ApiClient): Promise<void> {
+  const old = await readTestRecord(api);
+  if (old?.change !== UPDATES_CHANGE) return;
+
+  const existing = await listUpdateRecords(api);
+  const nodes = listNodesOfSteps(old.passed).filter((node) => !existing.has(node.toLowerCase()));
+  await mapConcurrent(nodes, (node) => writeUpdateRecord(api, node, old));
+
+  // the new records lead to these failures again, after the interrupted step is finished
+  const failures = old.failures.filter(({ isFromInterruption }) => !isFromInterruption);
+  await writeTestRecord(api, withoutBaseline({ ...old, failures }));
+}
