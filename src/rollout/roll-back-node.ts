@@ -1,13 +1,17 @@
 import { isOfPki } from '../changes/renewal.ts';
-import { BootstrapError, errorTextOn } from '../util/errors.ts';
+import { isReady } from '../kubernetes/api/objects.ts';
+import { BootstrapError, errorTextOn, unlessRejected } from '../util/errors.ts';
 import { type Pending, pendingLine, pendingText } from '../util/failed-check.ts';
 import { scaled } from '../util/timeouts.ts';
-import { waitFor } from '../util/wait.ts';
+import { checkResult, waitFor } from '../util/wait.ts';
 import { keepStep, withRetries } from './end-transaction.ts';
 import type { NodeChecks, RevisionStep, StepContext, StepWithPermit } from './step.ts';
 
 /** Timeout in seconds for a node to become healthy after a rollback. */
 const ROLLBACK_TIMEOUT_SECONDS = scaled(120);
+
+/** Timeout in seconds for its Node to become ready after that. It may never do so, for example without a pod network. */
+const NODE_READY_TIMEOUT_SECONDS = scaled(60);
 
 /** Whether the node became ready, but then failed the functional tests (`NodeTests`). */
 const hasTestFailure = (pending: readonly Pending[]): boolean =>
@@ -87,11 +91,13 @@ async function keepIfRollbackIsUnsafe(
 
 /** Waits for a node that was rolled back, and describes its state. */
 async function verifyRollback(
-  { onEvent, signal }: StepContext,
+  context: StepContext,
   checks: NodeChecks,
   { node: { name }, plan, wasActive }: RevisionStep,
 ): Promise<string> {
-  const healthy = await isHealthyAfterRollback(checks, signal);
+  const { onEvent, signal } = context;
+  const hasHealthyComponents = await isHealthyAfterRollback(checks, signal);
+  const healthy = hasHealthyComponents && (await awaitReadyNode(context, name));
   onEvent({ kind: 'rolled-back', node: name, healthy });
 
   // node.sh does not restart a kubelet that another tool had set up when it restores the previous files
@@ -100,7 +106,22 @@ async function verifyRollback(
     const restart = 'its kubelet reads them only at startup: run `systemctl restart kubelet` there';
     return `${name} has its previous files again, but ${restart}`;
   }
-  return healthy ? `${name} was rolled back, and is healthy` : describeUnhealthyRollback(name, signal);
+  if (healthy) return `${name} was rolled back, and is healthy`;
+  if (!hasHealthyComponents) return describeUnhealthyRollback(name, signal);
+  return `${name} was rolled back, and its components run, but its Node is not ready: \`bootstrap status\` shows more`;
+}
+
+/**
+ * The pods of a node stay out of service until its kubelet has reported that it is ready.
+ * @returns false if the API still shows it as not ready
+ */
+async function awaitReadyNode({ readNode, signal }: StepContext, name: string): Promise<boolean> {
+  const look = async () => {
+    const node = await readNode?.(name);
+    return checkResult(node && !isReady(node) ? ['its Node is not ready'] : []);
+  };
+  const pending = await waitFor(look, { seconds: NODE_READY_TIMEOUT_SECONDS, signal }).catch(unlessRejected);
+  return pending?.length === 0;
 }
 
 /** The advice if a rollback would do harm. */

@@ -1,5 +1,6 @@
 import type { ManagedNode } from '../health/connect/managed-node.ts';
 import { manifestsOf } from '../health/pods/desired.ts';
+import type { Node } from '../kubernetes/api/objects.ts';
 import type { NodeFacts } from '../machines/node-facts.ts';
 import type { Permit } from '../machines/permit.ts';
 import { transactionJournal } from '../machines/revisions.ts';
@@ -133,6 +134,8 @@ export interface StepContext {
    */
   readonly checkPodStarts?: ((node: string) => Promise<void>) | undefined;
   readonly tests?: NodeTests | undefined;
+  /** Returns undefined if the Node does not exist, or cannot be read. */
+  readonly readNode?: ((node: string) => Promise<Node | undefined>) | undefined;
   /** Left out without an API. */
   readonly drains?: NodeDrainer | undefined;
 }

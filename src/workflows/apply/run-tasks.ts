@@ -1,11 +1,14 @@
 import type { ClusterState } from '../../health/state/cluster-state.ts';
+import { readNode } from '../../health/state/node-objects.ts';
 import type { RenderedDirectory } from '../../operation/cluster-directory.ts';
+import { readyApi } from '../../operation/connections.ts';
 import { withMoreWorkers } from '../../operation/more-workers.ts';
 import type { OpenedChange } from '../../operation/open-cluster.ts';
 import type { RolloutTimes, Run } from '../../operation/run.ts';
 import { GATE_SECONDS } from '../../rollout/control-plane/gates.ts';
 import { allPlans, planChanges, processChanges } from '../../rollout/plan/has-changes.ts';
 import type { Plan } from '../../rollout/plan/types.ts';
+import { unlessRejected } from '../../util/errors.ts';
 import { mapInOrderOf } from '../../util/order.ts';
 import type { DesiredState } from '../desired/endpoints.ts';
 import { createChangeProgress } from './change.ts';
@@ -127,6 +130,12 @@ function createContext(
     results,
     change,
     observer: input.connections.observer,
+    readNode: async (node) => {
+      if (!loaded.cluster.controlPlaneNodes.length) return undefined;
+      return readyApi(input.connections, 0)
+        .then((api) => readNode(api, node))
+        .catch(unlessRejected);
+    },
     gate: times.gate,
     gateSeconds: GATE_SECONDS,
     readySeconds: plan.mode === 'rolling' ? times.readySeconds : times.bootSeconds,

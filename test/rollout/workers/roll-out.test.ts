@@ -124,6 +124,27 @@ describe('workers', () => {
     expect(told.at(-1)).toEqual({ kind: 'rolled-back', node: 'node01', healthy: true });
   });
 
+  test.each([
+    [30, 'was rolled back, and is healthy', true],
+    [Infinity, 'was rolled back, and its components run, but its Node is not ready', false],
+  ])('a worker whose Node needs %d s to become ready %s', async (seconds, text, healthy) => {
+    const all = hosts(1);
+    for (const host of all) breaks(host);
+    const run = fakeRun(all);
+    let firstRead: number | undefined;
+    let status = '';
+    const readNode = async () => {
+      firstRead ??= performance.now();
+      status = performance.now() - firstRead >= seconds * 1000 ? 'True' : 'Unknown';
+      return { status: { conditions: [{ type: 'Ready', status }] } };
+    };
+
+    const { result, told } = await carriedOut(all, { ...run, context: { ...run.context, readNode } });
+    expect(result).toContain(`node01 ${text}`);
+    expect(status).toBe(healthy ? 'True' : 'Unknown');
+    expect(told.at(-1)).toEqual({ kind: 'rolled-back', node: 'node01', healthy });
+  });
+
   test('if a worker fails, the updates in progress are finished and no others are started', async () => {
     const all = hosts(7);
     const [, second] = all;

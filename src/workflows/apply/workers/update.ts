@@ -42,8 +42,11 @@ export function createWorkerUpdateTask({
         unreached: mapInOrderOf(connections.names, [...disconnected, ...unreachable]),
         step: 'workers',
         obstacles,
-        run: ({ run: { who }, signal, onEvent, times, tests, drains, checkPodStarts }) =>
-          rollOutWorkers({ ...rollout, ...times, who, signal, onEvent, tests, drains, checkPodStarts }, plans),
+        run: ({ run: { who }, signal, onEvent, times, tests, drains, checkPodStarts, readNode }) =>
+          rollOutWorkers(
+            { ...rollout, ...times, who, signal, onEvent, tests, drains, checkPodStarts, readNode },
+            plans,
+          ),
       };
     },
   };
