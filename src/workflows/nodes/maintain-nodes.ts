@@ -1,4 +1,9 @@
+import { poolOf } from '../../changes/pools.ts';
+import type { ApiClient } from '../../clients/api-client.ts';
 import { ignoreProbeError } from '../../clients/probe-error.ts';
+import { allNodes, type Cluster } from '../../config/cluster.ts';
+import { listNodes } from '../../health/state/node-objects.ts';
+import { nameOf } from '../../kubernetes/api/manifest.ts';
 import type { ClusterDirectory } from '../../operation/cluster-directory.ts';
 import { anyApi, type Connections, readyApi, refreshAll } from '../../operation/connections.ts';
 import type { ObjectLock } from '../../operation/object-lock.ts';
@@ -76,6 +81,17 @@ export function uncordonNodes(run: Run, request: Omit<MaintenanceRequest, 'force
     const cordoned = Object.fromEntries(request.nodes.map((node) => [node.toLowerCase(), false]));
     await record(uncordonAll, { changes: () => ({ cordoned }) });
   });
+}
+
+/** The pool of each worker that is in one, and not in the cluster file. */
+export async function listPoolWorkers(api: ApiClient, cluster: Cluster): Promise<ReadonlyMap<string, string>> {
+  const listed = new Set(allNodes(cluster).map(({ name }) => name.toLowerCase()));
+  const pools = new Map<string, string>();
+  for (const node of await listNodes(api)) {
+    const pool = poolOf(node);
+    if (pool !== undefined && !listed.has(nameOf(node))) pools.set(nameOf(node), pool);
+  }
+  return pools;
 }
 
 type Change = Pick<DisruptiveStep, 'drain' | 'begin'>;

@@ -19,7 +19,7 @@ import { anyTimedOut, type Pending } from '../../util/failed-check.ts';
 import { count, secondsText } from '../../util/text.ts';
 import type { CheckResult } from '../../util/wait.ts';
 import { drainAndReport } from '../apply/finish/removed-nodes.ts';
-import { type Maintenance, type MaintenanceRequest, withMaintenance } from './maintain-nodes.ts';
+import { listPoolWorkers, type Maintenance, type MaintenanceRequest, withMaintenance } from './maintain-nodes.ts';
 import { beginUpdateTests, discardUpdateTests, type UpdateTests } from './update-tests.ts';
 
 export interface UpdateRequest extends MaintenanceRequest {
@@ -50,6 +50,8 @@ export interface UpdateResult {
   /** Only the machines that needed something. */
   readonly pending: readonly PendingUpdate[];
   readonly restarted: readonly string[];
+  /** The pools of the cluster. Their workers are not in the cluster file, and so get no updates. */
+  readonly pools: readonly string[];
 }
 
 /**
@@ -67,7 +69,9 @@ export function updateNodes(run: Run, request: UpdateRequest): Promise<UpdateRes
       mapConcurrent(nodes, (node) => findPending(run, request, node, cordoned), MACHINES_AT_ONCE),
     );
     const pending = found.filter(({ packages, reboots, isCordoned }) => packages.length || reboots || isCordoned);
-    if (request.dryRun) return { pending, restarted: [] };
+    const poolWorkers = await listPoolWorkers(await readyApi(connections), request.loaded.cluster);
+    const pools = [...new Set(poolWorkers.values())].sort();
+    if (request.dryRun) return { pending, restarted: [], pools };
 
     const pendingNames = pending.map(({ node }) => node);
     if (pending.length) {
@@ -88,11 +92,11 @@ export function updateNodes(run: Run, request: UpdateRequest): Promise<UpdateRes
     if (!pending.length) {
       // the smoke test of an earlier run may have failed, or was interrupted
       await tests?.testAll();
-      return { pending, restarted: [] };
+      return { pending, restarted: [], pools };
     }
 
     const restarted = await updateInOrder({ run, request, maintenance, tests }, nodes, pending);
-    return { pending, restarted };
+    return { pending, restarted, pools };
   });
 }
 

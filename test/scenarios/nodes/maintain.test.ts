@@ -12,6 +12,9 @@ import { eventually, type World } from '../../world/world.ts';
 const isCordoned = async (world: World, node: string): Promise<boolean> =>
   at((await world.api('cp1').request(`/api/v1/nodes/${node}`)).body, 'spec', 'unschedulable') === true;
 
+const annotationsOf = async (world: World, node: string): Promise<string> =>
+  JSON.stringify(at((await world.api('cp1').request(`/api/v1/nodes/${node}`)).body, 'metadata', 'annotations') ?? {});
+
 /** Restarts a machine as soon as the command has called `systemctl reboot` there. */
 async function restartWhenAsked(world: World, name: string, command: Running): Promise<void> {
   const node = world.node(name);
@@ -53,12 +56,14 @@ describe.runIf(needTool('etcd') && needTool('sshd') && needTool('openssl'))(
       const names = ['cp1', 'cp2', 'cp3', 'w1'];
       const running = begin(world.dir, ['nodes', 'reboot', ...names, '--yes', '--timeout', '90s']);
       for (const name of names) await restartWhenAsked(world, name, running);
+      expect(await annotationsOf(world, 'w1')).toContain('bootstrap/before-update');
       const { status, stdout, stderr } = await running.ended;
       expect([status, stdout], stderr).toEqual([0, 'cp1, cp2, cp3, w1 restarted\n']);
       expect(stderr).toMatch(/^cp\d +etcd leadership transferred to/m);
       for (const name of names) {
         expect(stderr).toMatch(new RegExp(`^${name} +was restarted, and is healthy`, 'm'));
         expect(await isCordoned(world, name)).toBe(false);
+        expect(await annotationsOf(world, name)).not.toContain('bootstrap/before-update');
       }
     });
 
@@ -86,6 +91,19 @@ describe.runIf(needTool('etcd') && needTool('sshd') && needTool('openssl'))(
       expect(await running.ended).toMatchObject({ status: 0, stdout: 'w1 restarted\n' });
       expect(run(world.dir, ['status']).stdout).not.toContain('reboots');
       expect(run(world.dir, ['nodes', 'reboot', '--yes'], { status: 64 }).stderr).toContain('no machine selected');
+    });
+
+    test('update says how the workers of a pool get OS updates', async () => {
+      const world = given();
+      const metadata = { name: 'web-1', labels: { 'bootstrap/pool': 'web' } };
+      await world
+        .api('cp1')
+        .request('/api/v1/nodes', { method: 'POST', body: { apiVersion: 'v1', kind: 'Node', metadata } });
+      const update = (name: string) => run(world.dir, ['nodes', 'update', name, '--yes'], { status: 64 });
+
+      expect(update('web-1').stderr).toContain('`bootstrap nodes replace web-1 --group web --with PROGRAM`');
+      expect(update('web-2').stderr).toContain('node "web-2" does not exist');
+      await world.api('cp1').request('/api/v1/nodes/web-1', { method: 'DELETE' });
     });
 
     test('images collect adds the images of running pods to the cluster file, once', async () => {

@@ -198,7 +198,7 @@ function scriptProblems(cluster: ScriptedCluster): void {
 }
 
 const CONNECTED = {
-  loaded: { cluster: { controlPlaneNodes: [{}], workers: [] } },
+  loaded: { cluster: { controlPlaneNodes: [{ name: 'cp1' }], workers: [] } },
   connections: {
     signal,
     names: NODES,
