@@ -50,15 +50,19 @@ terraform init`,
 }
 
 describe.runIf(hasTools)('the workers of the Terraform example', { timeout: 10 * 60_000 }, () => {
-  test('are not replaced from a checkout that would change more', () => {
+  test('are replaced without any other change of the checkout', () => {
     const run = example('workers = ["w1"]');
     run(0, 'terraform apply');
 
     const addon = `mkdir cluster/addons\necho '{apiVersion: v1, kind: ConfigMap, metadata: {name: a}}' >cluster/addons/a.yaml`;
-    const edited = run(1, `${addon}\n./replace-worker.sh w1`);
-    expect(edited).toEqual({ output: expect.stringContaining('API object has pending changes'), done: [] });
+    expect(run(0, `${addon}\n./replace-worker.sh w1`).done).toEqual(['delete w1', 'create w1']);
+    expect(run(0, 'terraform apply').done).toEqual(['objects']);
 
-    const shrunk = run(1, `rm -r cluster/addons\necho 'workers = ["w2"]' >own.auto.tfvars\n./replace-worker.sh w1`);
+    const tainted = run(1, 'terraform taint terraform_data.objects\n./replace-worker.sh w1');
+    expect(tainted).toEqual({ output: expect.stringContaining('has pending changes'), done: [] });
+    run(0, 'terraform untaint terraform_data.objects');
+
+    const shrunk = run(1, `echo 'workers = ["w2"]' >own.auto.tfvars\n./replace-worker.sh w1`);
     expect(shrunk).toEqual({ output: expect.stringContaining('w1 is not in `workers`'), done: [] });
   });
 

@@ -56,6 +56,12 @@ variable "replaced_nodes" {
   description = "Set only by replace-worker.sh"
 }
 
+variable "applied_objects" {
+  type        = string
+  default     = ""
+  description = "Set only by replace-worker.sh, so that it applies no API objects"
+}
+
 locals {
   bootstrap = ["sh", "${path.module}/bootstrap-json.sh"]
   user_data = concat(local.bootstrap, ["user-data", "--dir=${var.dir}", "--out=-", "--require=packages"], var.options)
@@ -157,12 +163,17 @@ module "control_plane" {
 
 # Waits for the API, applies objects such as CoreDNS and addons, and finishes the replacement of a machine
 resource "terraform_data" "objects" {
-  triggers_replace = concat([for machine in module.control_plane : machine.id], [nonsensitive(local.review.objectsDigest)])
+  triggers_replace = concat([for machine in module.control_plane : machine.id], [var.applied_objects != "" ? var.applied_objects : nonsensitive(local.review.objectsDigest)])
 
   provisioner "local-exec" {
     command     = "bootstrap apply --objects --dir \"$DIR\" --yes --timeout 15m"
     environment = { DIR = var.dir }
   }
+}
+
+output "applied_objects" {
+  value       = reverse(terraform_data.objects.triggers_replace)[0]
+  description = "For replace-worker.sh: the digest of the API objects that were applied last"
 }
 
 # Workers

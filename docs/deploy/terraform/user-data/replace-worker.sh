@@ -28,14 +28,16 @@ if [ -z "$name" ]; then
   [ -z "$joined" ] || fail "$node was the Node of $name, whose new machine has joined as ${joined#* }. To replace that machine, name its Node."
 fi
 
-# -target includes what a worker depends on, and nobody has reviewed this apply
-"$terraform" plan -detailed-exitcode -input=false -lock-timeout=30m -target module.control_plane -target terraform_data.objects ||
-  fail "The control plane or an API object has pending changes, or the plan has failed. Update your checkout, or run \`$terraform apply\` first."
+# -target includes what a worker depends on, and nobody has reviewed this apply. With the digest from the state, the API objects stay unchanged
+objects=$("$terraform" output -raw applied_objects 2>/dev/null | grep -Ex '[0-9a-f]{64}' || :)
+set -- -input=false -lock-timeout=30m -var "applied_objects=$objects"
+"$terraform" plan -detailed-exitcode "$@" -target module.control_plane -target terraform_data.objects ||
+  fail "The control plane has pending changes, or its plan has failed. Update your checkout, and run \`$terraform apply\` first."
 
 module="module.worker[\"$name\"]"
 resources=$("$terraform" state list)
 replaced=$(printf '%s\n' "$name $node" "$replaced" | awk 'NF && !seen[$2]++ && ++count <= 20')
-set -- -target terraform_data.replaced_nodes -replace terraform_data.replaced_nodes -var "replaced_nodes=$replaced"
+set -- "$@" -target terraform_data.replaced_nodes -replace terraform_data.replaced_nodes -var "replaced_nodes=$replaced"
 while IFS= read -r resource; do
   case $resource in
     "$module".data.*) ;;
@@ -46,4 +48,4 @@ $resources
 END
 
 # The programs of a batch wait for each other's lock
-exec "$terraform" apply -auto-approve -input=false -lock-timeout=30m -target "$module" "$@"
+exec "$terraform" apply -auto-approve -target "$module" "$@"
