@@ -220,10 +220,10 @@ describe('the stored baseline of a node', () => {
   const passed = ['endpoint', 'W1 dns', 'w2 dns'];
   const broken = ['work,,kube-scheduler,', 'w1 is down', 'w2 is down'];
   const failures = [{ key: 'W1 start', text: '', change: CHANGE, isFromInterruption: false }];
-  const stored = selectBaselineOfNode({ ...none, nodes: ['W1', 'w2'], passed, broken, failures }, 'W1');
+  const store = () => selectBaselineOfNode({ ...none, nodes: ['W1', 'w2'], passed, broken, failures }, 'W1');
 
   test('has the state of that node and of the control plane, and no failures', () => {
-    expect(stored).toMatchObject({
+    expect(store()).toMatchObject({
       nodes: ['W1'],
       passed: ['endpoint', 'W1 dns'],
       broken: ['work,,kube-scheduler,', 'w1 is down'],
@@ -237,7 +237,7 @@ describe('the stored baseline of a node', () => {
       passed: ['endpoint', 'W1 log'],
       broken: ['w1 is down', 'node,w1,,', 'unknown', 'node,w3,,'],
     };
-    expect(addBaselineOfNode(now, 'w1', stored)).toMatchObject({
+    expect(addBaselineOfNode(now, 'w1', store())).toMatchObject({
       passed: ['endpoint', 'W1 log', 'W1 dns'],
       broken: ['w1 is down', 'node,w3,,'],
     });
