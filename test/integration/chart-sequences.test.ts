@@ -2,7 +2,7 @@ import { setTimeout as delay } from 'node:timers/promises';
 import { gunzipSync } from 'node:zlib';
 import { describe, expect, onTestFinished, test } from 'vitest';
 import { claim, configMap, deployment, documents, hookJob, notesDefinition } from '../support/charts.ts';
-import { seededRandom, seedsIn } from '../support/random.ts';
+import { seededRandom } from '../support/random.ts';
 import { hasChartTools, realApi } from '../support/real-api.ts';
 import { running } from '../support/running.ts';
 import { BROKEN } from '../support/workload-status.ts';
@@ -10,7 +10,10 @@ import { BROKEN } from '../support/workload-status.ts';
 // @module-tag slow: 190 s
 
 /** `CHART_SEEDS=1-30`, or `4,7`. Seed 2 rolls back a protected object, and seed 8 an object that has moved to a file. */
-const SEEDS = seedsIn(process.env['CHART_SEEDS'] ?? '2,8');
+const SEEDS = (process.env['CHART_SEEDS'] ?? '2,8').split(',').flatMap((range) => {
+  const [first = 0, last = first] = range.split('-').map(Number);
+  return Array.from({ length: last - first + 1 }, (_, i) => first + i);
+});
 const STEPS = 10;
 
 const CORE = '/api/v1/namespaces/default';

@@ -5,8 +5,9 @@ import { describe, expect, test } from 'vitest';
 import { emptyDir } from '../support/cli.ts';
 import type { AnyObject, Machine } from '../support/pool-machines.ts';
 import { COLLECTIONS, poolWorld } from '../support/pool-world.ts';
-import { seededRandom, seedsIn } from '../support/random.ts';
+import { seededRandom } from '../support/random.ts';
 import { needTool } from '../support/tools.ts';
+import { seedsIn } from '../world/faults/sequence.ts';
 
 // @module-tag slow: 55 s
 
@@ -130,7 +131,7 @@ describe.runIf(needTool('etcd') && needTool('kube-apiserver'))("a pool's life", 
     let isRepaired = false;
     let booted = 0;
 
-    const crashing = { 'crashing DaemonSet': 'agent', 'crashing pods': 'shop' }[life.fragile as string];
+    const crashing = { 'crashing DaemonSet': 'agent', 'crashing pods': 'shop' }[life.fragile as string] ?? 'nothing';
     machines.crashes = (pod, machine) => !isRepaired && !isOriginal(machine) && pod.metadata.labels.app === crashing;
 
     // the machines that were destroyed since all applications were last ready

@@ -24,6 +24,7 @@ exit "$(cat "reply.$$")"
 `;
 
 const NODES = '/api/v1/nodes';
+const LEASES = '/apis/coordination.k8s.io/v1/namespaces/kube-node-lease/leases';
 const SYSTEM_PODS = '/api/v1/namespaces/kube-system/pods';
 const SMOKE_TESTS =
   '/apis/apps/v1/namespaces/kube-system/deployments?labelSelector=app.kubernetes.io/name%3Dbootstrap-smoke-test';
@@ -96,6 +97,8 @@ export function poolCloud(api: ReturnType<typeof realApi>) {
       const addresses = [{ type: 'InternalIP', address: '127.0.0.9' }];
       const status = { ...readyStatus(isReady), addresses, nodeInfo: { bootID, kubeletVersion } };
       await api.send('POST', NODES, { metadata: { name, labels }, spec: { providerID: `cloud://${name}` }, status });
+      // it is never renewed, so the machine counts as stopped as soon as the program has run
+      await api.send('POST', LEASES, { metadata: { name }, spec: { leaseDurationSeconds: 1 } });
     },
 
     /** A pod that terminates at once. */

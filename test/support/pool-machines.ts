@@ -21,6 +21,8 @@ const LEASES = '/apis/coordination.k8s.io/v1/namespaces/kube-node-lease/leases';
 /** Instead of 40, so that a stopped machine is noticed sooner. */
 const LEASE_SECONDS = 3;
 
+const readyNow = () => [{ type: 'Ready', status: 'True', lastHeartbeatTime: new Date().toISOString() }];
+
 export const isPodReady = (pod: AnyObject): boolean =>
   !pod.metadata.deletionTimestamp &&
   pod.status.conditions?.some(({ type, status }: AnyObject) => type === 'Ready' && status === 'True');
@@ -47,7 +49,7 @@ export function poolMachines({ get, send }: Pick<ReturnType<typeof realApi>, 'ge
       const machine = { name, bootID: randomUUID(), labels, isBroken, isRunning: true };
       const status = {
         allocatable: { cpu: '4', memory: '8Gi', pods: '50' },
-        conditions: [{ type: 'Ready', status: 'True' }],
+        conditions: readyNow(),
         nodeInfo: { bootID: machine.bootID, kubeletVersion: labels['bootstrap/pool-version'] ?? 'v1.34.3' },
       };
       const metadata = { name, labels: { ...labels, 'kubernetes.io/hostname': name, 'kubernetes.io/os': 'linux' } };
@@ -77,9 +79,10 @@ export function poolMachines({ get, send }: Pick<ReturnType<typeof realApi>, 'ge
   async function renewLease({ name }: Machine) {
     const lease = await get(`${LEASES}/${name}`);
     const hasOwner = lease?.metadata.ownerReferences?.length > 0;
-    const needsNode = !hasOwner || world.renewsOnlyWithNode;
-    const node = needsNode && (await get(`${NODES}/${name}`));
-    if (needsNode && !node) return;
+    const node = await get(`${NODES}/${name}`);
+    if (!node && (!hasOwner || world.renewsOnlyWithNode)) return;
+    if (node?.status.conditions[0].status === 'Unknown')
+      await send('PATCH', `${NODES}/${name}/status`, { status: { conditions: readyNow() } });
 
     const owner = { apiVersion: 'v1', kind: 'Node', name, uid: node?.metadata?.uid };
     const metadata = { name, ...lease?.metadata, ...(!hasOwner && { ownerReferences: [owner] }) };

@@ -221,6 +221,8 @@ export function poolWorld() {
         async () => (await get('/api/v1/nodes')).items.every(hasNoTaint),
         120,
       );
+      const dnsPods = '/api/v1/namespaces/kube-system/pods?labelSelector=k8s-app%3Dkube-dns';
+      await eventually('CoreDNS is ready', async () => (await get(dnsPods)).items.some(isPodReady), 120);
     },
   };
 

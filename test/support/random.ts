@@ -14,10 +14,3 @@ export function seededRandom(seed = SEED): () => number {
 
 /** An integer from 0 to `limit - 1`. It depends only on the seed, not on the tests that ran before. */
 export const seededOffset = (limit: number): number => Math.floor(seededRandom()() * limit);
-
-/** The seeds in a text such as `1-30` or `4,7`. */
-export const seedsIn = (text: string): readonly number[] =>
-  text.split(',').flatMap((range) => {
-    const [first = 0, last = first] = range.split('-').map(Number);
-    return Array.from({ length: last - first + 1 }, (_, i) => first + i);
-  });

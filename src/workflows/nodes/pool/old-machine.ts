@@ -9,7 +9,8 @@ import { controllerOf, isReady, namespaceOf, PATHS, uidOf } from '../../../kuber
 import { removeNodeWithUid, setTaint } from '../../../rollout/drain.ts';
 import { mapConcurrent, pause } from '../../../util/concurrency.ts';
 import type { Json } from '../../../util/json.ts';
-import { type CheckResult, waitFor } from '../../../util/wait.ts';
+import { scaled } from '../../../util/timeouts.ts';
+import { checkResult, waitFor } from '../../../util/wait.ts';
 import { type PoolContext, readingApi, readWorkers } from './context.ts';
 import { isSameMachine } from './decide.ts';
 
@@ -30,6 +31,12 @@ export function copyOf({ metadata, spec = {}, status }: Node): Node {
   const { name = '', labels = {}, annotations = {} } = metadata ?? {};
   const { images: _images, volumesAttached: _attached, volumesInUse: _used, ...rest } = status ?? {};
   return { metadata: { name, labels, annotations }, spec, status: rest };
+}
+
+/** A kubelet creates its Lease just after its Node. */
+export async function awaitLease(context: PoolContext, name: string): Promise<void> {
+  const look = async () => checkResult((await readLease(readingApi(context), name)) ? [] : [`the Lease of ${name}`]);
+  await waitFor(look, { seconds: scaled(3), signal: context.run.signal });
 }
 
 /** Deletes a Node and the pods of its DaemonSets, which a new machine with its name would inherit. Its Lease is kept. */
@@ -71,10 +78,10 @@ export async function testLease(
   const first = await readLease(readingApi(context), name);
   if (!first || !node || hasStoppedReporting(node)) return 'never';
 
-  const look = async (): Promise<CheckResult> => {
+  const look = async () => {
     const lease = await readLease(readingApi(context), name);
     const isRenewed = lease && lease.spec?.renewTime !== first.spec?.renewTime;
-    return isRenewed ? { kind: 'good' } : { kind: 'pending', pending: [`the Lease of ${name}`] };
+    return checkResult(isRenewed ? [] : [`the Lease of ${name}`]);
   };
   const pending = await waitFor(look, { seconds: durationOf(first) / 2, signal: context.run.signal });
   return pending.length ? 'with-node' : 'always';

@@ -10,7 +10,7 @@ import { drainAndReport } from '../../apply/finish/removed-nodes.ts';
 import { type PoolContext, readingApi, readWorkers, withSignal } from './context.ts';
 import { findArrivals } from './decide.ts';
 import { rejectLostVolumes } from './losses.ts';
-import { copyOf, deleteNode, testLease } from './old-machine.ts';
+import { awaitLease, copyOf, deleteNode, testLease } from './old-machine.ts';
 import { runReplacementProgram } from './program.ts';
 import type { Worker } from './workers.ts';
 
@@ -35,6 +35,7 @@ export async function removeWorkers(context: PoolContext, batch: readonly Worker
 
 async function removeDrained(context: PoolContext, worker: Worker): Promise<void> {
   const { name, uid, address, providerID } = worker;
+  if (worker.isReady) await awaitLease(context, name);
   const uids = (await readWorkers(context)).map((each) => each.uid);
   const node = await readNode(readingApi(context), name);
   // an autoscaler may have removed it
