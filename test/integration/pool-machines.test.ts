@@ -1,6 +1,8 @@
+import { once } from 'node:events';
 import { readFileSync } from 'node:fs';
+import { type AddressInfo, connect, createServer } from 'node:net';
 import { join } from 'node:path';
-import { describe, expect, test } from 'vitest';
+import { describe, expect, onTestFinished, test } from 'vitest';
 import { poolWorld } from '../support/pool-world.ts';
 import { needTool } from '../support/tools.ts';
 import { eventually } from '../world/world.ts';
@@ -21,7 +23,7 @@ describe.runIf(needTool('etcd') && needTool('kube-apiserver'))('the machines of 
 
   async function status(kubeconfig = 'admin.conf') {
     const { problems, notes } = JSON.parse(
-      (await world.start(['status', '--kubeconfig', kubeconfig, '-o', 'json', '-q']).ended).output,
+      (await world.start(['status', '--kubeconfig', kubeconfig, '-o', 'json', '-q']).ended).stdout,
     );
     const ofPools = problems.filter(({ cause }: { cause: string }) =>
       ['replacement-stopped', 'node-shared'].includes(cause),
@@ -67,13 +69,14 @@ describe.runIf(needTool('etcd') && needTool('kube-apiserver'))('the machines of 
 
   test('that are missing are a problem in `status`, but not while the command runs', async () => {
     await begin('w1');
+    let whileRunning: unknown;
     world.onCall = async (name) => {
       world.stopMachine(name);
-      expect((await status()).problems).toEqual([]);
+      whileRunning = (await status()).problems;
       return 3;
     };
     await replace(1);
-    expect(await world.nodes()).toEqual([]);
+    expect([whileRunning, await world.nodes()]).toEqual([[], []]);
     const { problems } = await status();
     expect(problems).toMatchObject([
       { severity: 'error', message: expect.stringContaining('the replacement of w1 is not verified') },
@@ -122,14 +125,24 @@ describe.runIf(needTool('etcd') && needTool('kube-apiserver'))('the machines of 
   test('are kept if the endpoint was edited, but not applied', async () => {
     await begin('w1', 'w2');
     const { controlPlaneEndpoint } = JSON.parse(readFileSync(join(api.dir, 'cluster.yaml'), 'utf8')).spec;
+    const balancer = createServer((client) => {
+      const server = connect(Number(controlPlaneEndpoint.split(':')[1]), '127.0.0.1');
+      for (const socket of [client, server]) socket.on('error', () => {});
+      client.pipe(server).pipe(client);
+    });
+    await once(balancer.listen(0, '127.0.0.1'), 'listening');
+    onTestFinished(() => {
+      balancer.close();
+      api.setSpec({});
+    });
+
     // the first leads to the API server, whose certificate lacks this address; nothing listens at the second
-    for (const endpoint of [controlPlaneEndpoint.replace('localhost', '127.0.0.1'), 'localhost:1']) {
+    for (const endpoint of [`127.0.0.1:${(balancer.address() as AddressInfo).port}`, 'localhost:1']) {
       api.setSpec({ controlPlaneEndpoint: endpoint });
       expect(await replace(76)).toMatch(
         /no new worker could join, because the API endpoint .* run `bootstrap apply` first/,
       );
     }
-    api.setSpec({});
     expect([world.calls, await world.nodes()]).toEqual([[], ['w1', 'w2']]);
   });
 

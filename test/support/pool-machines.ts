@@ -102,7 +102,12 @@ export function poolMachines({ get, send }: Pick<ReturnType<typeof realApi>, 'ge
     const machine = world.all.find(({ name, isRunning }) => isRunning && name === spec.nodeName);
     const path = `/api/v1/namespaces/${metadata.namespace}/pods/${metadata.name}`;
     if (!machine) return;
-    if (metadata.deletionTimestamp) return send('DELETE', `${path}?gracePeriodSeconds=0`);
+    if (metadata.deletionTimestamp) {
+      // the finalizer of a Job waits for this
+      const ended = { metadata: { uid: metadata.uid }, status: { phase: 'Failed' } };
+      if (status.phase === 'Running' && metadata.finalizers) await send('PATCH', `${path}/status`, ended);
+      return send('DELETE', `${path}?gracePeriodSeconds=0`);
+    }
     if (status.phase === 'Succeeded') return;
     if (spec.containers[0].image === 'finishes')
       return send('PATCH', `${path}/status`, { status: { phase: 'Succeeded' } });

@@ -75,8 +75,10 @@ export function poolWorld() {
       const child = spawn(process.execPath, [TESTED, ...args], { cwd });
       let output = '';
       for (const stream of [child.stdout, child.stderr]) stream.on('data', (text) => (output += text));
+      let stdout = '';
+      child.stdout.on('data', (text) => (stdout += text));
       onTestFinished(() => void child.kill('SIGKILL'));
-      const ended = once(child, 'close').then(([status]) => ({ status, output: output.replace(/\s+/g, ' ') }));
+      const ended = once(child, 'close').then(([status]) => ({ status, stdout, output: output.replace(/\s+/g, ' ') }));
       return { ended, kill: (signal: NodeJS.Signals) => child.kill(signal) };
     },
 

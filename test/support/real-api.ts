@@ -119,7 +119,12 @@ export function realApi({ spec = () => ({}), flags = {}, controllers }: ApiOptio
 
     const asAdmin = { kubeconfig: 'super-admin.conf', 'leader-elect': false, 'secure-port': 0 };
     start('kube-scheduler', asAdmin);
-    start('kube-controller-manager', { ...asAdmin, controllers: controllers.join(), 'node-monitor-period': '1s' });
+    start('kube-controller-manager', {
+      ...asAdmin,
+      controllers: controllers.join(),
+      'node-monitor-period': '1s',
+      'pvclaimbinder-sync-period': '1s',
+    });
   }, 180_000);
   afterAll(async () => {
     stopStatusWriter();

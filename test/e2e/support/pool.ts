@@ -68,8 +68,12 @@ create() {
   rig fresh $1; rig guise $1 no-kubelet no-login ${guises.join(' ')}
   # as in a cloud, its name does not lead the kubelet to its address
   sed -i "/\\s$1$/d" $RIG/hosts/$1/upper/etc/hosts
-  rig seed $1 ${TEMPLATE}; rig start $1
+  printf 'instance-id: i-%s-%s\\nlocal-hostname: %s\\n' $1 $(date +%s) \${2:-$1} >${HOME}/meta-data
+  rig seed $1 ${TEMPLATE} ${HOME}/meta-data; rig start $1
 }`;
+
+/** Runs `create NAME [HOST_NAME]` or `delete NAME`. */
+export const changeMachines = (commands: string) => execFileSync('sh', ['-c', `${machineFunctions([])}\n${commands}`]);
 
 /** Starts machines from the template, and waits until their Nodes are Ready. Nobody can log in to them. */
 export async function bootWorkers(names: readonly string[], guises: readonly string[] = []): Promise<void> {
