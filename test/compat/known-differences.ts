@@ -12,6 +12,7 @@ export const RELEASES = [
   '4ed19357',
   'a7540a9a',
   '5d319f60',
+  'c1bb7c5c',
 ];
 
 export const LAST_RELEASE = RELEASES.at(-1) ?? '';

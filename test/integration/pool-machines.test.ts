@@ -79,7 +79,7 @@ describe.runIf(needTool('etcd') && needTool('kube-apiserver'))('the machines of 
     expect([whileRunning, await world.nodes()]).toEqual([[], []]);
     const { problems } = await status();
     expect(problems).toMatchObject([
-      { severity: 'error', message: expect.stringContaining('the replacement of w1 is not verified') },
+      { severity: 'error', what: expect.stringContaining('the replacement of w1 is not verified') },
     ]);
 
     // a machine with the same name creates its own Node
@@ -105,7 +105,7 @@ describe.runIf(needTool('etcd') && needTool('kube-apiserver'))('the machines of 
     await report(machines.running()[0]?.bootID ?? '', '192.0.2.21');
     await world.label('ubuntu', { changed: 'by someone' });
     expect((await status('ann.conf')).problems).toMatchObject([
-      { node: 'ubuntu', message: expect.stringContaining('192.0.2.21 and 192.0.2.22') },
+      { node: 'ubuntu', what: expect.stringContaining('192.0.2.21 and 192.0.2.22') },
     ]);
   });
 
