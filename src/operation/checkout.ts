@@ -9,7 +9,7 @@ import { inputPaths } from './input-digest.ts';
 export type Checkout = {
   /** Seconds since 1970: the time of the commit, or of the last edit if the files are not committed. */
   readonly time: number;
-  /** Undefined without git. */
+  /** The last commit that has changed these files; undefined without git. */
   readonly commit?: string;
   readonly isModified: boolean;
   /** These two identify the commit after a rebase or a squash: its author date, and a digest of the user's files in it. */
@@ -36,9 +36,9 @@ function parseCommit(line: string) {
 }
 
 export async function readCheckout(directory: ClusterDirectory): Promise<Checkout> {
-  const { paths, ask, askAboutFiles, filesIn } = gitOn(directory);
+  const { paths, askAboutFiles, filesIn } = gitOn(directory);
   const edited = Math.floor(Math.max(...paths.map((path) => statSync(path).mtimeMs)) / 1000);
-  const line = await ask(...LOG, '-1');
+  const line = await askAboutFiles(...LOG, '-1');
   if (!line) return { time: edited, isModified: true };
 
   const head = parseCommit(line);
@@ -61,11 +61,12 @@ export async function containsCommit(directory: ClusterDirectory, other: Checkou
 
   const log = await askAboutFiles(...LOG, `-${MAX_CANDIDATES}`);
   const commits = (log ?? '').split('\n').filter(Boolean).map(parseCommit);
-  // the user's files have not changed since this commit, so later commits that it lacks do not matter
-  for (const { commit, time, authored } of commits) {
-    if (authored === other.authored && time > other.time) return true;
-    const mayHaveFiles = commit === commits[0]?.commit || time >= (other.authored ?? 0);
-    if (mayHaveFiles && (await filesIn(commit)) === other.files) return true;
+  // an even earlier commit with the same files would hide that the other one has reverted a change
+  const lastBefore = commits.find(({ time }) => time < (other.authored ?? 0));
+  for (const each of commits) {
+    if (each.authored === other.authored && each.time > other.time) return true;
+    if ((await filesIn(each.commit)) === other.files) return true;
+    if (each === lastBefore) break;
   }
   return (await ask('rev-parse', '--is-shallow-repository')) === 'false' && log ? false : undefined;
 }

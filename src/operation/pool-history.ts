@@ -58,7 +58,7 @@ export async function findNewerVersion(
   return undefined;
 }
 
-/** Adds the settings of this checkout, unless it is behind the last ones. A cluster without its API objects has no history. */
+/** Adds the settings of this checkout, which must not be behind the workers. A cluster without its API objects has no history. */
 export async function recordPoolVersion(api: ObjectApi, directory: ClusterDirectory, desired: DesiredPool) {
   const history = await readPoolHistory(api, desired.name);
   const version = { ...(await readCheckout(directory)), labels: poolLabels(desired), by: thisUser() };
@@ -69,7 +69,7 @@ export async function recordPoolVersion(api: ObjectApi, directory: ClusterDirect
     // the earliest commit rejects the fewest checkouts, so it is only replaced if others cannot pull it
     const isLost = last.isModified || (await containsCommit(directory, last)) === false;
     if (!isLost || version.isModified || version.time < last.time) return;
-  } else if (last && (await isBehind(directory, last))) return;
+  }
 
   const versions = [...(isSame ? history.slice(0, -1) : history), version].slice(-MAX_VERSIONS);
   const answer = await patchObject(

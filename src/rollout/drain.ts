@@ -100,7 +100,7 @@ export async function drainNode(api: ApiClient, node: string, options: DrainOpti
   /** @returns the pods that are still there */
   const evictAll = async (nodeObject: Node, evictable: readonly Pod[]) => {
     const checksBudgets = options.awaitsBudgets && !initialUids && !hasStoppedReporting(nodeObject);
-    const blocked = checksBudgets ? await blockedPods(api, evictable, signal) : [];
+    const blocked = checksBudgets ? await blockedPods(api, evictable.filter(leavesFirst), signal) : [];
     if (blocked.length) return blocked;
 
     // pods that tolerate the cordon are evicted only if they ran at the start, because their replacements may return to this node
@@ -302,6 +302,9 @@ export async function patchNode(api: ApiClient, node: string, what: string, body
 
 const isEvictable = (pod: Pod): boolean =>
   !isMirrorPod(pod) && !isFinished(pod) && controllerOf(pod)?.kind !== 'DaemonSet';
+
+/** The budget of Longhorn's instance manager is only deleted after the other pods have released their volumes. */
+const leavesFirst = (pod: Pod): boolean => pod.metadata?.labels?.['longhorn.io/component'] !== 'instance-manager';
 
 function toleratesCordon(pod: Pod): boolean {
   return (pod.spec?.tolerations ?? []).some(({ key }) => !key || key === 'node.kubernetes.io/unschedulable');

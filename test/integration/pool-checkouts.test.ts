@@ -13,7 +13,7 @@ const NEWER = /pool1 has newer settings than this checkout/;
 describe.runIf(needTool('etcd') && needTool('kube-apiserver'))('two checkouts of a pool', { timeout: 300_000 }, () => {
   const world = poolWorld();
   const { api } = world;
-  let clock = Math.floor(Date.now() / 1000) - 86_400;
+  let clock = 0;
 
   function git(dir: string, ...args: readonly string[]) {
     const date = `${++clock} +0000`;
@@ -51,6 +51,7 @@ describe.runIf(needTool('etcd') && needTool('kube-apiserver'))('two checkouts of
   /** A repository whose settings the pool has. */
   async function begin() {
     await world.begin([]);
+    clock = Math.floor(Date.now() / 1000) - 86_400;
     await api.send('PATCH', '/api/v1/namespaces/kube-system/configmaps/bootstrap', { data: { 'pool-pool1': null } });
     world.onCall = (name) => world.replaceMachine(name, name);
 
@@ -90,6 +91,36 @@ describe.runIf(needTool('etcd') && needTool('kube-apiserver'))('two checkouts of
     git(ann, 'revert', '--no-edit', 'HEAD');
     expect(await roll(clone(ann, '--depth=1'))).toContain('1 worker of pool1 replaced');
     await roll(beforeRevert, 76);
+  });
+
+  function commitOtherFile(dir: string) {
+    writeFileSync(join(dir, 'README'), String(clock));
+    git(dir, 'add', 'README');
+    git(dir, 'commit', '-qm', 'readme');
+  }
+
+  test('user-data from an experiment, and commits of other files, change nothing', async () => {
+    const ann = await begin();
+    const bob = clone(ann);
+    git(ann, 'checkout', '-qb', 'experiment');
+    commit(ann, { maxPods: 99 });
+    await world.generate(ann);
+    git(ann, 'checkout', '-q', 'main');
+    commit(ann, { maxPods: 60 });
+
+    git(ann, 'checkout', '-qb', 'unmerged');
+    commitOtherFile(ann);
+    await world.generate(ann);
+    await roll(ann);
+    await roll(bob, 76);
+
+    git(ann, 'checkout', '-q', 'main');
+    edit(ann, { maxPods: 70 });
+    const carl = clone(ann);
+    await roll(ann);
+    clock = Math.floor(Date.now() / 1000) + 60;
+    commitOtherFile(carl);
+    await roll(carl, 76);
   });
 
   test('a commit that was squashed after it was used still counts, and an abandoned one can be forgotten', async () => {

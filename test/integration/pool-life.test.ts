@@ -28,7 +28,8 @@ function draw(seed: number) {
   const random = seededRandom(seed);
   const chance = (probability: number) => random() < probability;
   const pick = <T>(...items: readonly T[]) => items[Math.floor(random() * items.length)] as T;
-  const maybe = <const T>(probability: number, ...items: readonly T[]) => (chance(probability) ? pick(...items) : undefined);
+  const maybe = <const T>(probability: number, ...items: readonly T[]) =>
+    chance(probability) ? pick(...items) : undefined;
 
   return {
     size: pick(2, 3, 3, 4),

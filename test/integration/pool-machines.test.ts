@@ -2,6 +2,7 @@ import { once } from 'node:events';
 import { readFileSync } from 'node:fs';
 import { type AddressInfo, connect, createServer } from 'node:net';
 import { join } from 'node:path';
+import { setTimeout as delay } from 'node:timers/promises';
 import { describe, expect, onTestFinished, test } from 'vitest';
 import { poolWorld } from '../support/pool-world.ts';
 import { needTool } from '../support/tools.ts';
@@ -64,6 +65,23 @@ describe.runIf(needTool('etcd') && needTool('kube-apiserver'))('the machines of 
         ['new-w1', 'scaled-for-w1', 'w2'],
         undefined,
       ]);
+    },
+  );
+
+  test.for(['is still Ready', 'is not ready'])(
+    'that the cloud deletes too late are replaced by the worker from the first run, if their Node %s',
+    async (state) => {
+      await begin('w1');
+      world.onCall = (name) => machines.boot(`new-${name}`, world.template);
+      await replace(1, '--timeout', '1s');
+      world.stopMachine('w1');
+      const silent = { status: { conditions: [{ type: 'Ready', status: 'Unknown' }] } };
+      await delay(1000);
+      if (state === 'is not ready') await api.send('PATCH', '/api/v1/nodes/w1/status', silent);
+
+      world.onCall = async () => 0;
+      expect(await replace(0, '--timeout', '2s', '--skip-work-checks')).toContain('w1 is replaced by new-w1');
+      expect(await world.nodes()).toEqual(['new-w1']);
     },
   );
 
@@ -172,6 +190,8 @@ describe.runIf(needTool('etcd') && needTool('kube-apiserver'))('the machines of 
     await eventually('`status` reports it', async () => (await status()).problems.length === 1, 10);
 
     world.onCall = (name) => world.replaceMachine(name, name);
-    expect(await replace(0)).toContain('2 workers of pool1 replaced');
+    await world.addVolume('data', 'w1', 'hostPath');
+    expect(await replace(76)).toContain('w1 has the only copy of the claim default/data');
+    expect(await replace(0, '--accept-losses')).toContain('2 workers of pool1 replaced');
   });
 });

@@ -91,6 +91,37 @@ describe.runIf(needTool('etcd') && needTool('kube-apiserver'))('`nodes replace -
     expect(await replace(0, '--skip-work-checks')).toContain('2 workers of pool1 replaced');
   });
 
+  test('still waits for a pod that a failed run has evicted', async () => {
+    await begin('w1', 'w2');
+    await world.deploy('Deployment', 'slow', { replicas: 2, cpu: '3' });
+    await world.awaitReady('slow', 2);
+    const old = (await world.pods('slow')).map(({ metadata }) => metadata.uid);
+    machines.crashes = ({ metadata }) => metadata.labels.app === 'slow' && !old.includes(metadata.uid);
+
+    world.onCall = async () => 3;
+    await replace(1);
+    world.onCall = keepsName;
+    expect(await replace(1, '--timeout', '5s')).toContain('default/slow has 1 of 2 pods ready');
+    expect(world.calls).toEqual(['w1', 'w1']);
+  });
+
+  test("evicts the other pods first if the budget is that of Longhorn's instance manager", async () => {
+    await begin('w1');
+    for (const app of ['manager', 'shop']) await world.deploy('Deployment', app);
+    await world.protect('manager', { minAvailable: 1 });
+    for (const app of ['manager', 'shop']) await world.awaitReady(app, 1);
+    const [[manager], [shop]] = [await world.pods('manager'), await world.pods('shop')];
+    const labels = { 'longhorn.io/component': 'instance-manager' };
+    await api.send('PATCH', `/api/v1/namespaces/default/pods/${manager.metadata.name}`, { metadata: { labels } });
+
+    const replacing = replace(0, '--skip-work-checks');
+    await expect
+      .poll(() => api.get(`/api/v1/namespaces/default/pods/${shop.metadata.name}`), { timeout: 60_000 })
+      .toBeUndefined();
+    await world.remove('PodDisruptionBudget', 'manager');
+    await replacing;
+  });
+
   test('evicts no pod while a budget blocks another one', async () => {
     await begin('w1');
     for (const app of ['db', 'shop']) await world.deploy('Deployment', app);

@@ -38,7 +38,9 @@ export async function readLocalVolumes(
     name: nameOf(node),
     labels: node.metadata?.labels ?? {},
   }));
-  const leaving = nodes.filter(({ name }) => names.some((each) => each.toLowerCase() === name));
+  const leaving = names
+    .map((name) => name.toLowerCase())
+    .map((name) => nodes.find((node) => node.name === name) ?? deletedNode(name, volumes));
   const staying = nodes.filter((node) => !leaving.includes(node));
   const needsPods = volumes.some(({ spec }) => spec?.hostPath || spec?.local);
 
@@ -57,6 +59,15 @@ export async function readLocalVolumes(
 /** For the plans of commands that only name the volumes: empty if they cannot be read. */
 export const tryLocalVolumes: typeof readLocalVolumes = async (api, names, signal) =>
   (await readLocalVolumes(api, names, signal).catch(unlessRejected)) ?? [];
+
+/** Of a deleted Node, only the labels with its name are known. */
+function deletedNode(name: string, volumes: readonly PersistentVolume[]): SelectedNode {
+  const terms = volumes.flatMap(({ spec }) => spec?.nodeAffinity?.required?.nodeSelectorTerms ?? []);
+  const naming = terms
+    .flatMap(({ matchExpressions = [] }) => matchExpressions)
+    .filter(({ values }) => values?.includes(name));
+  return { name, labels: Object.fromEntries(naming.map(({ key }) => [key, name])) };
+}
 
 const claimOf = ({ spec }: PersistentVolume) => `${spec?.claimRef?.namespace}/${spec?.claimRef?.name}`;
 

@@ -70,6 +70,10 @@ export interface PoolRecord {
   readonly named: readonly Pick<Machine, 'name' | 'uid'>[];
   /** What must run again before the next drain. */
   readonly work: readonly PodOwner[];
+  /** When that was last added to, in ISO 8601. */
+  readonly workSince: string;
+  /** Like `known`, for a machine that has returned to service: a slow cloud may still delete it, and may have created its replacement. */
+  readonly knownAtReturn: readonly string[];
   /** The keys of labels that a replaced machine had, and that its replacement lacks. */
   readonly lostLabels: readonly string[];
 }
@@ -81,6 +85,8 @@ export const EMPTY_RECORD: PoolRecord = {
   rejected: [],
   named: [],
   work: [],
+  workSince: '',
+  knownAtReturn: [],
   lostLabels: [],
 };
 
@@ -102,7 +108,7 @@ export async function readPoolRecord(api: ObjectApi, pool: string): Promise<Pool
   if (!object) return EMPTY_RECORD;
 
   const record = parseJson(object.data?.['replacement'] ?? '');
-  // 0.7.0 stores neither `work` nor `lostLabels`
+  // 0.7.0 stores only the first five fields
   if (isPoolRecord(record)) return Object.assign({}, EMPTY_RECORD, record);
   throw new BootstrapError('failed', `${what} is not a record of a replacement that this version supports`, {
     hint: `check that no machine of ${pool} is missing, then run \`${forgetCommand(pool)}\``,

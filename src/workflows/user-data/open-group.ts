@@ -1,7 +1,9 @@
 import { randomBytes } from 'node:crypto';
+import { poolOf } from '../../changes/pools.ts';
 import { type ApiClient, openApi } from '../../clients/api-client.ts';
 import { ignoreProbeError } from '../../clients/probe-error.ts';
 import { apiAddresses, superAdmin } from '../../health/connect/find-api.ts';
+import { listNodes } from '../../health/state/node-objects.ts';
 import { PATHS } from '../../kubernetes/api/objects.ts';
 import {
   emulatedMinor,
@@ -54,16 +56,20 @@ export function openGroup(
   });
 }
 
-/** Warns if this user-data would take a pool back to older settings. Otherwise records them, for the same check in other checkouts. */
+/** Warns if this user-data would take a pool back to older settings. Records them for the same check in other checkouts. */
 async function compareWithHistory(run: Run, api: ApiClient, source: RenderedCluster, pool: string, dryRun: boolean) {
   const desired = (await desiredPools(source, source.rendered.identities, [pool])).get(pool);
   if (!desired) return;
 
   const history = await readPoolHistory(api, pool);
+  const nodes = await listNodes(api, { signal: run.signal });
+  const workers = nodes.filter((node) => poolOf(node) === pool).map(({ metadata }) => metadata?.labels ?? {});
+  const ofWorkers = await findNewerVersion(source, history, desired, workers);
   const latest = history.slice(-1).map(({ labels }) => labels);
-  const newer = await findNewerVersion(source, history, desired, latest);
+  const newer = ofWorkers ?? (await findNewerVersion(source, history, desired, latest));
   if (newer) run.warn(...newerPoolTexts(pool, newer));
-  else if (!dryRun) await recordPoolVersion(api, source, desired);
+  // the latest settings may be those of an experiment, from which no machine has booted
+  if (!ofWorkers && !dryRun) await recordPoolVersion(api, source, desired);
 }
 
 /** A firewall may drop the connections to single API servers, so the wait is short. */

@@ -1,8 +1,8 @@
 import { describe, expect, test } from 'vitest';
 import type { DesiredPool } from '../../../src/changes/pools.ts';
 import type { Cluster } from '../../../src/config/cluster.ts';
-import { findArrivals, nextBatch, type PlanInput, planPool } from '../../../src/workflows/nodes/pool/decide.ts';
 import { EMPTY_RECORD, type PoolRecord, type Removal } from '../../../src/health/state/pool-record.ts';
+import { findArrivals, nextBatch, type PlanInput, planPool } from '../../../src/workflows/nodes/pool/decide.ts';
 import { workersOf as classify, type Worker } from '../../../src/workflows/nodes/pool/workers.ts';
 
 /** `NAME STATE`, then any of `down`, `cordoned`, `new` (another machine with this name) and `again` (the same one, with a new Node). */
@@ -64,7 +64,14 @@ describe('a new Node', () => {
 
 describe('the plan', () => {
   const plan = (workers: string, input: Partial<PlanInput> = {}) => {
-    const defaults = { record: EMPTY_RECORD, names: [], awaited: new Set<string>(), desired: 'now', retry: false };
+    const defaults = {
+      record: EMPTY_RECORD,
+      names: [],
+      awaited: new Set<string>(),
+      desired: 'now',
+      retry: false,
+      now: 0,
+    };
     return planPool({ ...defaults, workers: workersOf(workers), ...input });
   };
   const named = { named: [{ name: 'w1', uid: 'w1' }] };
@@ -107,6 +114,16 @@ describe('the plan', () => {
       ...targets.map((each) => each.worker.name),
     ];
     expect(steps.join(' ')).toBe(expected);
+  });
+
+  test.for([
+    ['a minute ago', 60_000, EMPTY_RECORD, 1],
+    ['a day ago, by a machine that is back', 86_400_000, EMPTY_RECORD, 0],
+    ['a day ago, by a machine that is missing', 86_400_000, removed('ran'), 1],
+  ] as const)('decides whether to wait for pods that were evicted %s', ([, now, record, expected]) => {
+    const work = [{ kind: 'apps/Deployment', namespace: 'shop', name: 'web', uid: 'web', ready: 2, template: '' }];
+    const stored = { ...record, work, workSince: new Date(0).toISOString() };
+    expect(plan('w2 outdated', { record: stored, now }).record.work).toHaveLength(expected);
   });
 
   test('rejects the names of missing and of foreign Nodes', () => {

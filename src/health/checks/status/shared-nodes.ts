@@ -13,8 +13,8 @@ import { readPreviousNode } from '../../state/node-objects.ts';
  */
 const RECENT_MS = 30_000;
 /** How far back their versions are read. */
-const HISTORY_MS = 60_000;
-const MAX_VERSIONS = 8;
+const HISTORY_MS = 40_000;
+const MAX_VERSIONS = 20;
 
 const reportedAt = (node: Node): number => Date.parse(conditionOf(node, 'Ready')?.lastHeartbeatTime ?? '');
 const bootOf = (node: Node): string => node.status?.nodeInfo?.bootID ?? '';

@@ -73,7 +73,7 @@ export async function awaitReplacements(context: PoolContext): Promise<readonly 
 
   const record = context.record();
   const rejected = record.rejected.filter((uid) => !replaced.some(({ replacement }) => replacement.uid === uid));
-  await context.save({ ...record, removals: [], rejected, work: [] });
+  await context.save({ ...record, removals: [], rejected, work: [], knownAtReturn: [] });
   for (const { replacement } of replaced) context.counted.add(replacement.uid);
 
   const results = replaced.map(({ removal, replacement }) => ({ node: removal.name, by: replacement.name }));

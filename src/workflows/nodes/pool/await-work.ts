@@ -13,7 +13,7 @@ export async function recordWork(context: PoolContext, batch: readonly Worker[])
   const names = batch.map(({ name }) => name);
   const current = await readWork(readingApi(context), names, context.run.signal);
   const record = context.record();
-  await context.save({ ...record, work: mergeWork(record.work, current) });
+  await context.save({ ...record, work: mergeWork(record.work, current), workSince: new Date().toISOString() });
 }
 
 /** A container without a readiness probe is ready until it crashes, so the pods must stay ready for this long. */

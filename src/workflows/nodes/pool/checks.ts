@@ -115,9 +115,7 @@ export async function tokenError(
 
   const what = `${name} has no valid bootstrap token, so no machine can join with its existing user-data`;
   const leaving = batch.filter(({ isReady }) => isReady);
-  const staying = workers.filter(
-    (each) => isInPool(each) && each.isReady && !batch.some(({ uid }) => uid === each.uid),
-  );
+  const staying = workers.filter((each) => each.isReady && !batch.some(({ uid }) => uid === each.uid));
   if (leaving.length && !staying.length) {
     const message = `${what}, and it has no ready worker besides ${listed(leaving.map((each) => each.name))}`;
     return new BootstrapError('refused', message, { hint: `first ${templateAdvice(name)}` });

@@ -78,7 +78,7 @@ export function withReturned(record: PoolRecord, removal: Removal, uid: string):
     removals,
     known: [...record.known, uid],
     rejected: [...earlier, uid],
-    work: removals.length ? record.work : [],
+    knownAtReturn: [...(record.knownAtReturn.length ? record.knownAtReturn : record.known), uid],
   };
 }
 
@@ -93,6 +93,8 @@ export interface PlanInput {
   readonly desired: string;
   /** Repeats the program for machines that are missing, or whose replacements have failed. */
   readonly retry: boolean;
+  /** Milliseconds since the epoch. */
+  readonly now: number;
 }
 
 export interface Target {
@@ -141,11 +143,13 @@ export function planPool(input: PlanInput): PoolPlan {
   const rejected = record.rejected.filter((uid) =>
     [...underTest, ...targets.map(({ worker }) => worker)].some((each) => each?.uid === uid),
   );
-  // pods that an earlier run has evicted still count, unless all its machines are back in service
-  const isDisrupted = isUnfinished || workers.some(({ isTainted, isCordoned }) => isTainted && isCordoned);
-  const work = isDisrupted ? record.work : [];
+  const isRecent = input.now - Date.parse(record.workSince) < EVICTED_MS;
+  const work = isRecent || input.record.removals.length ? record.work : [];
   return { record: { ...record, named: [...kept, ...named], rejected, work }, targets, done };
 }
+
+/** Pods that an earlier run has evicted may still be starting. After this time, they count as broken for another reason. */
+const EVICTED_MS = 60 * 60_000;
 
 function reasonToReplace({ record, names, awaited, retry }: PlanInput, worker: Worker): string | undefined {
   const isNamed = names.includes(worker.name);

@@ -17,7 +17,7 @@ export interface Losses {
   readonly directories: readonly string[];
 }
 
-export async function readLosses(pool: OpenedPool, workers: readonly Worker[]): Promise<Losses> {
+export async function readLosses(pool: OpenedPool, workers: readonly Pick<Worker, 'name'>[]): Promise<Losses> {
   const { api, run } = pool;
   const names = workers.map(({ name }) => name);
   const directories = await mapConcurrent(names, async (node) => {

@@ -88,8 +88,8 @@ export async function testLease(
 }
 
 const POLL_MS = 500;
-/** One renewal can be the last of a machine that shuts down, or the first of a new one that has not registered yet. */
-const RENEWALS = 2;
+/** A cloud takes a while to stop a machine, and a new one may renew the Lease just before it registers. */
+const RENEWALS = 4;
 
 interface Patience {
   /** How long the machine may keep running. */

@@ -49,7 +49,9 @@ async function removeDrained(context: PoolContext, worker: Worker): Promise<void
   const carried = { node: copyOf(node), labels: node.metadata?.labels ?? {}, lostClaims };
   const removal: Removal = { ...machine, ...carried, step: 'removed', since: new Date().toISOString() };
   const record = context.record();
-  const known = record.removals.length ? record.known : uids;
+  const hasDiedSinceReturn = !worker.isReady && record.knownAtReturn.includes(uid) && record.rejected.includes(uid);
+  const knownNow = hasDiedSinceReturn ? record.knownAtReturn : uids;
+  const known = record.removals.length ? record.known : knownNow;
   await context.save({ ...record, known, removals: [...record.removals, removal] });
 
   await deleteNode(context, removal);
@@ -75,7 +77,7 @@ async function drain({ run, api, seconds, force, gate }: PoolContext, { name, ui
     if (!(error instanceof NotDrained)) throw error;
     const ways =
       error.code === 'refused'
-        ? 'make the pods of that budget ready, add replicas or workers, or relax the budget (`kubectl get pdb -A`). If it waits for the other pods to leave, as that of Longhorn does, evict them with `kubectl drain`'
+        ? 'make the pods of that budget ready, add replicas or workers, or relax the budget (`kubectl get pdb -A`). If it waits for the other pods to leave, evict them with `kubectl drain`'
         : 'find out why these pods do not terminate, or allow more time with --timeout';
     throw replaceHint(error, `${ways}; then run the same command again to resume`);
   });

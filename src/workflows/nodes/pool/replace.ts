@@ -124,7 +124,7 @@ async function findObstacles(pool: OpenedPool, settings: PoolSettings, plan: Rep
   const first = plan.record.removals.length ? [] : plan.targets.slice(0, 1).map(({ worker }) => worker);
   const found = [
     await endpointError(pool),
-    await tokenError(pool, plan.workers, first, true),
+    await tokenError(pool, membersOf(plan.workers, plan), first, true),
     lossError(plan.losses, settings),
   ];
   return found.filter((error) => error !== undefined);
@@ -178,9 +178,11 @@ async function makePlan(pool: OpenedPool, request: ReplacePoolRequest): Promise<
   if (!names.length && !record.removals.length && !record.rejected.length) await rejectUnknownPool(pool, workers);
 
   const desired = JSON.stringify(poolLabels(pool.desired));
-  const plan = planPool({ record, workers, names, awaited, desired, retry });
+  const plan = planPool({ record, workers, names, awaited, desired, retry, now: Date.now() });
   const size = workers.filter((worker) => isInPool(worker) || names.includes(worker.name)).length;
   const targets = plan.targets.map(({ worker }) => worker);
+  // 0.7.0 has deleted Nodes without this check, and their machines may still exist
+  const unchecked = plan.record.removals.filter(({ lostClaims, step }) => !lostClaims && step !== 'ran');
   // a stopped run of a newer checkout may have left no worker with its settings
   const awaitedLabels = record.removals.length ? labelsIn(record.desired) : [];
   const inPool = [...workers.filter(isInPool).map(({ labels }) => labels), ...awaitedLabels];
@@ -189,7 +191,7 @@ async function makePlan(pool: OpenedPool, request: ReplacePoolRequest): Promise<
     ...plan,
     workers,
     limit: atOnce(size + plan.record.removals.length, maxUnavailable),
-    losses: await readLosses(pool, targets),
+    losses: await readLosses(pool, [...targets, ...unchecked]),
     from: [...new Set(targets.flatMap(({ labels }) => versionOf(history, labels) ?? []))],
     to: await readCheckout(pool),
     newer: await findNewerVersion(pool, history, pool.desired, inPool),
@@ -212,7 +214,8 @@ function contextOf(
     stored = record;
     await writePoolRecord(pool.api, pool.desired.name, record);
   };
-  const counted = new Set(plan.workers.map(({ uid }) => uid));
+  const { knownAtReturn } = plan.record;
+  const counted = new Set(knownAtReturn.length ? knownAtReturn : plan.workers.map(({ uid }) => uid));
   const acceptedClaims = new Set(plan.losses.volumes.map(({ claim }) => claim));
   const state = { counted, acceptedClaims, record: () => stored, save };
   return { ...pool, seconds, force, acceptLosses, skipWorkChecks, gate, program, ...state };
@@ -241,7 +244,7 @@ async function carryOut(context: PoolContext, plan: ReplacementPlan): Promise<Re
       // the first replacement shows whether the program and the user-data work
       const batch = await awaitBatch(context, plan, replaced.length ? plan.limit : 1);
       if (!batch.length) break;
-      await checkBatch(context, batch);
+      await checkBatch(context, plan, batch);
       await recordWork(context, batch);
       await removeWorkers(context, batch);
       replaced.push(...(await awaitReplacements(context)));
@@ -256,12 +259,16 @@ async function carryOut(context: PoolContext, plan: ReplacementPlan): Promise<Re
 }
 
 /** @throws BootstrapError `refused` for what has changed since the plan */
-async function checkBatch(context: PoolContext, batch: readonly Worker[]): Promise<void> {
-  const error = await tokenError(context, await readWorkers(context), batch, false);
+async function checkBatch(context: PoolContext, plan: PoolPlan, batch: readonly Worker[]): Promise<void> {
+  const error = await tokenError(context, membersOf(await readWorkers(context), plan), batch, false);
   if (error) throw error;
   await rejectLostVolumes(context, batch);
   await rejectStrandedPods(context, batch);
 }
+
+/** Named Nodes belong to the pool too. */
+const membersOf = (workers: readonly Worker[], { targets }: PoolPlan) =>
+  workers.filter((each) => isInPool(each) || targets.some(({ worker }) => worker.uid === each.uid));
 
 const outdatedIn = (workers: readonly Worker[]) =>
   workers.filter(({ state }) => state === 'outdated').map(({ name }) => name);
