@@ -95,10 +95,9 @@ async function verifyRollback(
   checks: NodeChecks,
   { node: { name }, plan, wasActive }: RevisionStep,
 ): Promise<string> {
-  const { onEvent, signal } = context;
+  const { signal } = context;
   const hasHealthyComponents = await isHealthyAfterRollback(checks, signal);
-  const healthy = hasHealthyComponents && (await awaitReadyNode(context, name));
-  onEvent({ kind: 'rolled-back', node: name, healthy });
+  const healthy = await reportRollback(context, name, hasHealthyComponents);
 
   // node.sh does not restart a kubelet that another tool had set up when it restores the previous files
   const wasSetUpByOtherTool = wasActive && plan.currentRevision === undefined && plan.kubelet === 'start';
@@ -109,6 +108,20 @@ async function verifyRollback(
   if (healthy) return `${name} was rolled back, and is healthy`;
   if (!hasHealthyComponents) return describeUnhealthyRollback(name, signal);
   return `${name} was rolled back, and its components run, but its Node is not ready: \`bootstrap status\` shows more`;
+}
+
+/**
+ * Reports a node that was rolled back. It only counts as healthy once its Node is ready too.
+ * @returns whether it is healthy
+ */
+export async function reportRollback(
+  context: StepContext,
+  node: string,
+  hasHealthyComponents: boolean,
+): Promise<boolean> {
+  const healthy = hasHealthyComponents && (await awaitReadyNode(context, node));
+  context.onEvent({ kind: 'rolled-back', node, healthy });
+  return healthy;
 }
 
 /**

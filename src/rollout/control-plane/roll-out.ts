@@ -16,7 +16,7 @@ import { modeOf } from '../plan/mode.ts';
 import { observedDigest } from '../plan/plan-document.ts';
 import { onlyRenews } from '../plan/pod-restarts.ts';
 import type { Plan } from '../plan/types.ts';
-import { describeUnhealthyRollback, isHealthyAfterRollback } from '../roll-back-node.ts';
+import { describeUnhealthyRollback, isHealthyAfterRollback, reportRollback } from '../roll-back-node.ts';
 import { type RevisionStep, replacesExistingFiles, type StepWithPermit, stageNodeRevision } from '../step.ts';
 import { currentRevisionFiles, type PlannedNode, survey } from '../survey.ts';
 import { interrupted, takeSteps } from '../take-steps.ts';
@@ -205,7 +205,7 @@ async function checkRolledBack(
  */
 async function rollBackUnconfirmed(context: ApplyContext, request: RolloutRequest, planned: Planned) {
   const { plan, survey, nodes } = planned;
-  const { observer, signal, onEvent } = context;
+  const { observer, signal } = context;
   const unconfirmedNodes = nodes.flatMap((each) => {
     const transaction = unconfirmedIn(each.facts);
     return transaction && transaction.digest !== each.node.digest ? [{ ...each, revision: transaction.to }] : [];
@@ -232,7 +232,7 @@ async function rollBackUnconfirmed(context: ApplyContext, request: RolloutReques
     const checks = controlPlaneChecks(observer, node, { heartbeat: false });
     const healthy = isRolling ? await isHealthyAfterRollback(checks, signal) : undefined;
     rolledBack.set(name, healthy);
-    if (healthy !== undefined) onEvent({ kind: 'rolled-back', node: name, healthy });
+    if (healthy !== undefined) await reportRollback(context, name, healthy);
   }
 
   if (!isRolling) await awaitEtcdStop(context, unconfirmedNodes);

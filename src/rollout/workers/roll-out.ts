@@ -13,7 +13,7 @@ import { disruptNode, only, type StepActions } from '../disrupt-node.ts';
 import { rollBackUnwanted } from '../end-transaction.ts';
 import { whyNotRunning } from '../failure-logs.ts';
 import { nodeChanges, restartsRuntime, startingPods, unconfirmedIn } from '../plan/has-changes.ts';
-import { describeUnhealthyRollback, isHealthyAfterRollback } from '../roll-back-node.ts';
+import { describeUnhealthyRollback, isHealthyAfterRollback, reportRollback } from '../roll-back-node.ts';
 import {
   buildDrainAction,
   buildRevisionActions,
@@ -154,7 +154,8 @@ async function settleUnwantedRevision(context: WorkerContext, planned: WorkerPla
   const healthy =
     facts.kubelet.active !== 'active' ||
     (await isHealthyAfterRollback({ isReadyAsBefore: checks.isReady }, context.signal));
-  context.onEvent({ kind: 'rolled-back', node: node.name, healthy });
+  // a Node that is not ready does not fail the run, because the cluster may have no pod network yet
+  await reportRollback(context, node.name, healthy);
   if (!healthy) throw new BootstrapError('failed', describeUnhealthyRollback(node.name, context.signal));
 
   const { current: revision } = replanned.facts;

@@ -144,6 +144,31 @@ test('an unconfirmed revision is rolled back first, and its old pods must be run
   expect([reverted, proven, begun]).toEqual([reverted, proven, begun].sort((a = 0, b = 0) => a - b));
 });
 
+test.each([
+  [30, true],
+  [Infinity, false],
+])('a rolled-back node whose Node needs %d s to become ready is reported as healthy: %s', async (seconds, healthy) => {
+  const { rolloutRequest, observer, context, facts, instead } = site();
+  facts.set('cp2', { transaction: { state: 'placed', to: 7, digest: 'of another', from: 1 } });
+  instead.set('cp2 revert', async () => void facts.delete('cp2'));
+  const planned = await planAll(rolloutRequest, observer);
+
+  vi.useFakeTimers({ toFake: ['setTimeout', 'clearTimeout', 'performance'] });
+  onTestFinished(() => void vi.useRealTimers());
+  const readyAt = performance.now() + seconds * 1000;
+  const isReady = () => performance.now() >= readyAt;
+  const readNode = async () => ({ status: { conditions: [{ type: 'Ready', status: isReady() ? 'True' : 'False' }] } });
+  const reports: object[] = [];
+  const onEvent: typeof context.onEvent = (event) => {
+    if (event.kind === 'rolled-back') reports.push({ healthy: event.healthy, isReady: isReady() });
+  };
+
+  const result = failure(rollOutPlan({ ...context, readNode, onEvent }, rolloutRequest, planned));
+  await vi.runAllTimersAsync();
+  expect(await result).toBe('done');
+  expect(reports).toEqual([{ healthy, isReady: healthy }]);
+});
+
 test('an unconfirmed revision on one of two etcd members is rolled back before a third one joins', async () => {
   const { rolloutRequest, observer, context, see, view, facts, instead, changes } = site();
   const mayNotLose = (_: string, isRollback = false) =>

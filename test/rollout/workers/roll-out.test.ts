@@ -290,6 +290,17 @@ describe('a step on a worker', () => {
     expect(last).toEqual({ kind: 'rolled-back', node: 'node01', healthy: false });
   });
 
+  test.each([
+    ['True', true],
+    ['False', false],
+  ])('after the rollback of an unfinished revision, a Node with Ready=%s is healthy: %s', async (status, healthy) => {
+    const { host, run } = only('node01', bundleOf('node01', webFile('web:1')), bundleOf('node01', webFile('web:1')));
+    host.host.leave(bundleOf('node01', webFile('web:9')));
+    const readNode = async () => ({ status: { conditions: [{ type: 'Ready', status }] } });
+    expect(await take({ host, run: { ...run, context: { ...run.context, readNode } } })).toBe('done');
+    expect(run.told).toContainEqual({ kind: 'rolled-back', node: 'node01', healthy });
+  });
+
   test('reports which nodes roll back automatically if it is interrupted, and changes no others', async () => {
     const all = hosts(2);
     const run = fakeRun(all);
