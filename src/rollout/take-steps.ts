@@ -32,9 +32,15 @@ export async function runOrSkip<T>(node: string, skip: SkipNode | undefined, wor
 /**
  * Updates the first node and the canaries one at a time, and then the others, `atOnce` in parallel. After a failure, running
  * steps are finished and no new ones are started.
+ * @param later the nodes that the caller updates afterwards
  * @throws BootstrapError with the reason for each failed node, and the nodes that were not changed
  */
-export async function takeSteps(steps: readonly NodeStep[], signal: AbortSignal, atOnce = 1): Promise<void> {
+export async function takeSteps(
+  steps: readonly NodeStep[],
+  signal: AbortSignal,
+  atOnce = 1,
+  later: readonly string[] = [],
+): Promise<void> {
   const queue = [...steps];
   const outcomes = new Map<string, StepOutcome>();
   // thrown after the running steps have finished
@@ -69,20 +75,24 @@ export async function takeSteps(steps: readonly NodeStep[], signal: AbortSignal,
   if (internalErrors.length) throw internalErrors[0];
   const names = steps.map(({ node }) => node);
   const untouched = queue.map(({ node }) => node);
-  throwUnlessAllDone(mapInOrderOf(names, outcomes), untouched);
+  throwUnlessAllDone(mapInOrderOf(names, outcomes), untouched, later);
 }
 
-function throwUnlessAllDone(outcomes: ReadonlyMap<string, StepOutcome>, untouched: readonly string[]): void {
+function throwUnlessAllDone(
+  outcomes: ReadonlyMap<string, StepOutcome>,
+  untouched: readonly string[],
+  later: readonly string[],
+): void {
   const steps = [...outcomes].map(([node, outcome]) => ({ node, ...outcome }));
   const errors = steps.filter((step) => step.kind === 'failed').map(({ error }) => error);
-  if (errors.length) throw combineErrors(errors, untouched);
+  if (errors.length) throw combineErrors(errors, [...untouched, ...later]);
 
   const stopped = steps.filter((step) => step.kind === 'interrupted');
   if (!stopped.length && !untouched.length) return;
 
   const placed = stopped.filter(({ isPlaced }) => isPlaced);
   const unchanged = stopped.filter(({ isPlaced }) => !isPlaced).map(({ node }) => node);
-  throw interrupted(placed, [...unchanged, ...untouched]);
+  throw interrupted(placed, [...unchanged, ...untouched, ...later]);
 }
 
 function combineErrors(errors: readonly BootstrapError[], untouched: readonly string[]): BootstrapError {

@@ -85,9 +85,10 @@ export function updateNodes(run: Run, request: UpdateRequest): Promise<UpdateRes
       tests = await beginUpdateTests(run, maintenance, {
         selected: nodes,
         machines: changing,
+        cordoned,
         readySeconds: request.seconds,
       });
-    else await discardUpdateTests(run, await readyApi(connections));
+    else await discardUpdateTests(run, await readyApi(connections), pending.length > 0);
 
     if (!pending.length) {
       // the smoke test of an earlier run may have failed, or was interrupted
@@ -113,9 +114,10 @@ async function updateInOrder(
   const stepFor = (node: ManagedNode, due: PendingUpdate) => ({
     node: node.name,
     isWorker: !connections.controlPlane.includes(node),
+    isCordoned: due.isCordoned,
+    hasRecord: tests?.hasRecord(node) === true,
     isCanary: () => request.installsUpdates && tests?.isCanary(node.name),
     take: async (): Promise<StepOutcome> => {
-      await tests?.testEarlierUpdates(node);
       const wasRestarted = await updateNode({ ...update, node }, due);
       if (wasRestarted) restarted.push(node.name);
       return { kind: 'done' };
@@ -126,12 +128,25 @@ async function updateInOrder(
   );
 
   // only workers that install updates go in parallel; control-plane nodes and plain reboots go one at a time, in the given order
-  const parallelSteps = steps.filter(({ isWorker }) => isWorker && request.installsUpdates);
-  const serialSteps = steps.filter((step) => !parallelSteps.includes(step));
+  const isParallel = ({ isWorker }: { isWorker: boolean }) => isWorker && request.installsUpdates;
+  const limit = atOnce(steps.filter(isParallel).length, request.maxUnavailable ?? { percent: 10 });
+  const takeGroup = async (group: typeof steps, later: typeof steps = []) => {
+    const laterNodes = later.map(({ node }) => node);
+    const serialSteps = group.filter((step) => !isParallel(step));
+    await takeSteps(serialSteps, run.signal, 1, laterNodes);
+    await takeSteps(group.filter(isParallel), run.signal, limit, laterNodes);
+  };
+
+  // Cordoned nodes return to service first, because the tests of the others may need their pods, such as a DNS server.
+  const cordoned = steps.filter(({ isCordoned }) => isCordoned);
+  const recorded = steps.filter(({ isCordoned, hasRecord }) => !isCordoned && hasRecord);
+  const further = steps.filter(({ isCordoned, hasRecord }) => !isCordoned && !hasRecord);
 
   await record(async () => {
-    await takeSteps(serialSteps, run.signal);
-    await takeSteps(parallelSteps, run.signal, atOnce(parallelSteps.length, request.maxUnavailable ?? { percent: 10 }));
+    await takeGroup(cordoned, [...recorded, ...further]);
+    await takeGroup(recorded, further);
+    if (further.length) await tests?.testEarlierUpdates();
+    await takeGroup(further);
     await tests?.testAll();
   }).catch((error: unknown) => endAfterError(update, error));
   return restarted;
@@ -143,6 +158,7 @@ async function endAfterError({ run, tests }: ClusterUpdate, error: unknown): Pro
     throw new BootstrapError('failed', 'interrupted', { hint });
   }
 
+  await tests?.testFinishedNodes();
   await tests?.abandon();
   throw error;
 }

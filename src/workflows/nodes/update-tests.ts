@@ -1,11 +1,12 @@
 import type { ApiClient } from '../../clients/api-client.ts';
 import { readTestRecord } from '../../health/checks/smoke-test-record.ts';
+import { describeUntestedUpdate } from '../../health/checks/untested-updates.ts';
 import type { ManagedNode } from '../../health/connect/managed-node.ts';
 import { newClusterState, readyApi } from '../../operation/connections.ts';
 import type { Run } from '../../operation/run.ts';
-import { BootstrapError } from '../../util/errors.ts';
+import { BootstrapError, unlessRejected } from '../../util/errors.ts';
 import { listed } from '../../util/text.ts';
-import type { CheckWithVerdict } from '../smoke-test/await-verdict.ts';
+import { type CheckWithVerdict, describeChecks } from '../smoke-test/await-verdict.ts';
 import { buildUntestedChangeError, discardTestRecord } from '../smoke-test/baseline.ts';
 import { beginTests, type ChangeTests, NO_FURTHER_NODE } from '../smoke-test/begin-tests.ts';
 import { listCanaryCandidates } from '../smoke-test/canaries.ts';
@@ -24,11 +25,13 @@ import { findClusterProblems } from '../status/observe-health.ts';
 /** Smoke tests for `nodes update` and `nodes reboot`. Updates cannot be rolled back, so a failure is recorded and stops the command. */
 export interface UpdateTests extends Pick<ChangeTests, 'abandon'> {
   isCanary(node: string): boolean;
+  /** Whether an earlier run has begun the update of this node, and its last test is still open. */
+  hasRecord(machine: ManagedNode): boolean;
   /**
-   * Before the first node that no earlier run has updated, tests those that one has.
+   * Tests the nodes that earlier runs have updated. Call this when they are finished, before further nodes.
    * @throws BootstrapError `failed`
    */
-  testEarlierUpdates(next: ManagedNode): Promise<void>;
+  testEarlierUpdates(): Promise<void>;
   /** Stores what works on a node. Call this before its first package or its reboot. */
   recordNode(machine: ManagedNode): Promise<void>;
   /**
@@ -37,10 +40,12 @@ export interface UpdateTests extends Pick<ChangeTests, 'abandon'> {
    */
   testNode(machine: ManagedNode): Promise<void>;
   /**
-   * Tests the selected nodes that have a record. Only a success deletes their records.
+   * Tests the connected nodes that have a record. Only a success deletes their records.
    * @throws BootstrapError `failed`
    */
   testAll(): Promise<void>;
+  /** After an error: if the run has stopped between two nodes, the finished nodes still get their last test. Its failure is a warning. */
+  testFinishedNodes(): Promise<void>;
 }
 
 const HINT =
@@ -51,6 +56,8 @@ interface UpdateTestsRequest {
   readonly selected: readonly ManagedNode[];
   /** The selected nodes that need something. */
   readonly machines: readonly ManagedNode[];
+  /** The nodes that an earlier run has drained, and not returned to service. */
+  readonly cordoned: ReadonlySet<string>;
   readonly readySeconds: number;
 }
 
@@ -65,30 +72,34 @@ export async function hasFailedUpdateTest(api: Pick<ApiClient, 'get'>): Promise<
   return record.failures.some(({ change }) => change === UPDATES_CHANGE || (!change && !record.change));
 }
 
-/** For --skip-work-checks: accepts all nodes as they are. */
-export async function discardUpdateTests(run: Run, api: ApiClient): Promise<void> {
-  await discardTestRecord(run, api);
+/** For --skip-work-checks: accepts all nodes as they are. A run that changes no machine keeps the failures of `apply`. */
+export async function discardUpdateTests(run: Run, api: ApiClient, changesMachines: boolean): Promise<void> {
+  const isOfEarlierRelease = (await readTestRecord(api))?.change === UPDATES_CHANGE;
+  if (changesMachines || isOfEarlierRelease || (await hasFailedUpdateTest(api))) await discardTestRecord(run, api);
   await deleteUpdateRecords(api);
 }
 
-/** The records of the selected nodes. Warns of other nodes that have one. */
-async function readSelectedRecords(
-  run: Run,
-  api: ApiClient,
-  names: readonly string[],
-  selected: readonly ManagedNode[],
-) {
-  await migrateUpdateBaseline(api);
-  const all = await listUpdateRecords(api);
-  const records = new Map([...all].filter(([node]) => selected.some(({ nodeName }) => nodeName === node)));
+const listConnected = ({ connections }: ClusterUnderTest) => [...connections.controlPlane, ...connections.workers];
 
-  const others = names.filter((name) => all.has(name.toLowerCase()) && !records.has(name.toLowerCase()));
-  if (others.length)
-    run.warn(
-      `the update or reboot of ${listed(others)} has not passed its last test`,
-      'run this command for these nodes too',
-    );
-  return records;
+/** The records of the connected nodes: the control-plane nodes and the selected workers. Warns of other nodes that have one. */
+function selectConnectedRecords(run: Run, cluster: ClusterUnderTest, all: UpdateRecords): UpdateRecords {
+  const connected = new Set(listConnected(cluster).map(({ nodeName }) => nodeName));
+  const others = cluster.connections.names.filter(
+    (name) => all.has(name.toLowerCase()) && !connected.has(name.toLowerCase()),
+  );
+  if (others.length) run.warn(...describeUntestedUpdate(others));
+  return new Map([...all].filter(([node]) => connected.has(node)));
+}
+
+/** The advice after a failed test. A node whose drain has timed out has no record, and its evicted pods may have nowhere to run. */
+function buildHints({ machines, cordoned }: UpdateTestsRequest, all: UpdateRecords) {
+  const drained = [...cordoned].filter((node) => !all.has(node));
+  const selected = new Set(machines.map(({ nodeName }) => nodeName));
+  const adviceFor = (nodes: readonly string[]) => {
+    if (!nodes.length) return HINT;
+    return `the cause may be the unfinished drain of ${listed(nodes)}: run \`bootstrap nodes uncordon ${nodes.join(' ')}\`, then the same command again. Otherwise, ${HINT}`;
+  };
+  return { atStart: adviceFor(drained), later: adviceFor(drained.filter((node) => !selected.has(node))) };
 }
 
 /**
@@ -101,10 +112,14 @@ export async function beginUpdateTests(
   cluster: ClusterUnderTest,
   request: UpdateTestsRequest,
 ): Promise<UpdateTests | undefined> {
-  const { selected, machines, readySeconds } = request;
+  const { machines, cordoned, readySeconds } = request;
   const { connections } = cluster;
   const api = await readyApi(connections);
-  const updateRecords = await readSelectedRecords(run, api, connections.names, selected);
+  const untouched = machines.map(({ nodeName }) => nodeName).filter((node) => !cordoned.has(node));
+  await migrateUpdateBaseline(api, untouched);
+
+  const allRecords = await listUpdateRecords(api);
+  const updateRecords = selectConnectedRecords(run, cluster, allRecords);
   const isTestOpen = updateRecords.size > 0 || (await hasFailedUpdateTest(api));
   if (!machines.length && !isTestOpen) return undefined;
 
@@ -130,25 +145,36 @@ export async function beginUpdateTests(
   if (!tests && isTestOpen) throw buildUntestedChangeError('--skip-work-checks');
   if (!tests) return undefined;
 
+  const hints = buildHints(request, allRecords);
   // an earlier failure blocks only runs for several machines: updating or restarting a single one may be the repair
-  if (machines.length > 1) await tests.rejectIfStillFailing(HINT, { isFinishing: false });
-  return createUpdateTests(run, cluster, request, { tests, updateRecords });
+  if (machines.length > 1) await tests.rejectIfStillFailing(hints.atStart, { isFinishing: false });
+  return createUpdateTests(run, cluster, request, { tests, updateRecords, hint: hints.later });
+}
+
+interface BegunTests {
+  readonly tests: ChangeTests;
+  readonly updateRecords: UpdateRecords;
+  readonly hint: string;
 }
 
 function createUpdateTests(
   run: Run,
-  { connections }: ClusterUnderTest,
+  cluster: ClusterUnderTest,
   { selected, machines }: UpdateTestsRequest,
-  { tests, updateRecords }: { readonly tests: ChangeTests; readonly updateRecords: UpdateRecords },
+  { tests, updateRecords, hint }: BegunTests,
 ): UpdateTests {
+  const { connections } = cluster;
   const changeOf = (machine: ManagedNode) => ({ machine, restarted: [], hasNewThresholds: false });
   const hasRecord = ({ nodeName }: ManagedNode) => updateRecords.has(nodeName);
-  // the other nodes with a record count as changed once this run has finished their update
-  const finished = selected.filter((machine) => hasRecord(machine) && !machines.includes(machine));
+  // the nodes that only lack the last test
+  const finished = listConnected(cluster).filter((machine) => hasRecord(machine) && !machines.includes(machine));
+  // the nodes that this run has begun to change, and that have not passed their own test
+  const unfinished = new Set<ManagedNode>();
+  let hasBegunLastTest = false;
 
   const reject = async (what: string, failures: readonly CheckWithVerdict[]) => {
     const lines = [what, ...(await tests.explain(failures))];
-    throw new BootstrapError('failed', lines.join('\n  '), { hint: HINT });
+    throw new BootstrapError('failed', lines.join('\n  '), { hint });
   };
 
   // Workers can fail in parallel. Each write replaces the record, so it contains all failures so far, and waits for the previous one.
@@ -165,24 +191,46 @@ function createUpdateTests(
     return run.step(title, () => tests.testCluster(stage));
   };
 
-  let earlierUpdatesTest: Promise<void> | undefined;
-  const testEarlierUpdates = async () => {
-    const failures = await testCluster('smoke test of the updated nodes', 'midway');
-    if (!failures.length) return;
-    await recordFailures(failures);
-    await reject(NO_FURTHER_NODE, failures);
+  const runLastTest = () => {
+    hasBegunLastTest = true;
+    return testCluster('smoke test after the change', 'end');
+  };
+
+  const deleteRecords = async () => {
+    const names = finished.map(({ name }) => name);
+    await deleteUpdateRecords(await readyApi(connections), names);
+  };
+
+  const testFinishedNodes = async () => {
+    const failures = await runLastTest();
+    if (!failures.length) {
+      await tests.finish([]);
+      return deleteRecords();
+    }
+
+    // these failures are not recorded, because they may only last while the next node is cordoned
+    const [what] = describeUntestedUpdate(finished.map(({ name }) => name));
+    run.warn([`${what}:`, ...describeChecks(failures)].join('\n  '), 'the same command repeats the test');
   };
 
   return {
     isCanary: (node) => tests.listCanaries().includes(node),
+    hasRecord,
 
-    testEarlierUpdates: async (next) => {
-      if (!updateRecords.size || hasRecord(next)) return;
-      earlierUpdatesTest ??= testEarlierUpdates();
-      await earlierUpdatesTest;
+    testEarlierUpdates: async () => {
+      // a run for a single node may be the repair
+      if (!updateRecords.size || selected.length === 1) return;
+
+      const failures = await testCluster('smoke test of the updated nodes', 'midway');
+      if (!failures.length) return;
+      await recordFailures(failures);
+      await reject(NO_FURTHER_NODE, failures);
     },
 
-    recordNode: async ({ name }) => writeUpdateRecord(await readyApi(connections), name, tests.readBaseline()),
+    recordNode: async (machine) => {
+      await writeUpdateRecord(await readyApi(connections), machine.name, tests.readBaseline());
+      unfinished.add(machine);
+    },
 
     testNode: async (machine) => {
       const { name } = machine;
@@ -190,7 +238,11 @@ function createUpdateTests(
       // only definite failures count here, because the cordon itself can keep CoreDNS from running
       const failures = checks.filter(({ state }) => state === 'failed');
       const earlierFailures = failures.length ? [] : await tests.testEarlierNodes(name);
-      if (!failures.length && !earlierFailures.length) return;
+      if (!failures.length && !earlierFailures.length) {
+        unfinished.delete(machine);
+        finished.push(machine);
+        return;
+      }
 
       await recordFailures([...failures, ...earlierFailures]);
       if (earlierFailures.length)
@@ -199,12 +251,15 @@ function createUpdateTests(
     },
 
     testAll: async () => {
-      const failures = await testCluster('smoke test after the change', 'end');
+      const failures = await runLastTest();
       await tests.finish(failures);
       if (failures.length) await reject('the cluster fails its test:', failures);
+      await deleteRecords();
+    },
 
-      const tested = [...finished, ...machines].map(({ name }) => name);
-      await deleteUpdateRecords(await readyApi(connections), tested);
+    testFinishedNodes: async () => {
+      const isBetweenNodes = !unfinished.size && !allFailures.length && !hasBegunLastTest;
+      if (isBetweenNodes && finished.length) await testFinishedNodes().catch(unlessRejected);
     },
 
     abandon: tests.abandon,

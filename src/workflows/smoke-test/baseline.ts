@@ -203,7 +203,10 @@ export async function measureBaseline(run: Run, request: BaselineRequest): Promi
   };
   const componentFailures = findFailuresSinceUnfinishedRun(earlier, request.problems);
   let record = mergeBaselineWithEarlierRun(earlier, thisRun, [...checks, ...componentFailures]);
-  for (const [node, stored] of updateRecords ?? []) record = addBaselineOfNode(record, node, stored);
+  for (const [node, stored] of updateRecords ?? []) {
+    const isWorker = connections.workers.some(({ nodeName }) => nodeName === node);
+    record = addBaselineOfNode(record, node, stored, isWorker);
+  }
   const shared = updateRecords ? withoutBaseline(record) : record;
   await writeTestRecord(api, mergeTestRecords(shared, elsewhere)).catch(ignoreProbeError);
 

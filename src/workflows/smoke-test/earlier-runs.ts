@@ -1,7 +1,7 @@
 import type { Problem } from '../../health/causes/diagnose.ts';
 import type { RecordedFailure, TestRecord } from '../../health/checks/smoke-test-record.ts';
 import { describeCheck } from './await-verdict.ts';
-import { isCheckKeyForAnyNode, isKeyOfStep, listNodesOfSteps, nodeOfKey } from './check-key.ts';
+import { FAILED_READS_CHECK_KEY, isCheckKeyForAnyNode, isKeyOfStep, listNodesOfSteps, nodeOfKey } from './check-key.ts';
 import type { Step } from './steps/steps.ts';
 import { type CheckOutcome, convertProblemToCheck, findNewFailures } from './verdict.ts';
 
@@ -57,10 +57,16 @@ export function selectBaselineOfNode(record: TestRecord, node: string): TestReco
   return { ...filterRecordByNode(record, isSelected), broken, failures: [] };
 }
 
-/** Adds the stored baseline of a node: a step has worked if it passed then or now, and a problem is old only if it existed both times. */
-export function addBaselineOfNode(record: TestRecord, node: string, stored: TestRecord): TestRecord {
-  const isOld = (key: string) => !isCheckKeyForAnyNode(key, ['', node]) || stored.broken.includes(key);
-  return { ...record, passed: [...new Set([...record.passed, ...stored.passed])], broken: record.broken.filter(isOld) };
+/**
+ * Adds the stored baseline of a node: a step has worked if it passed then or now, and a problem is old only if it existed both times.
+ * The update of a worker is not blamed for the control plane as a whole.
+ */
+export function addBaselineOfNode(record: TestRecord, node: string, stored: TestRecord, isWorker: boolean): TestRecord {
+  // failed reads can hide the problems of any node
+  const isCovered = (key: string) =>
+    key === FAILED_READS_CHECK_KEY || isCheckKeyForAnyNode(key, isWorker ? [node] : ['', node]);
+  const passed = [...new Set([...record.passed, ...stored.passed.filter(isCovered)])];
+  return { ...record, passed, broken: record.broken.filter((key) => !isCovered(key) || stored.broken.includes(key)) };
 }
 
 /** The components that have failed since an unfinished run began, on its canaries or in the control plane as a whole. */

@@ -6,6 +6,7 @@ import {
   type TestRecord,
   writeTestRecord,
 } from '../../health/checks/smoke-test-record.ts';
+import { UPDATE_ANNOTATION } from '../../health/checks/untested-updates.ts';
 import { listNodes } from '../../health/state/node-objects.ts';
 import { nameOf } from '../../kubernetes/api/manifest.ts';
 import { PATHS } from '../../kubernetes/api/objects.ts';
@@ -14,12 +15,6 @@ import { jsonText } from '../../util/json.ts';
 import { listNodesOfSteps } from './check-key.ts';
 import { selectBaselineOfNode, withoutBaseline } from './earlier-runs.ts';
 
-/**
- * What worked on a node before its OS update or reboot. It is stored on the Node, so it is deleted with the Node, and earlier releases
- * ignore it. It does not expire: an old record can only make a test stricter, and the node has still not passed that test.
- */
-const ANNOTATION = 'bootstrap/before-update';
-
 /** The test record identifies a change by the digest of its settings. Updates change no settings, so they use this fixed value. */
 export const UPDATES_CHANGE = 'updates';
 
@@ -27,7 +22,7 @@ export const UPDATES_CHANGE = 'updates';
 export type UpdateRecords = ReadonlyMap<string, TestRecord>;
 
 async function annotateNode(api: ApiClient, node: string, value: string | null): Promise<void> {
-  const body = { metadata: { annotations: { [ANNOTATION]: value } } };
+  const body = { metadata: { annotations: { [UPDATE_ANNOTATION]: value } } };
   const answer = await patchObject(api, PATHS.nodes.named(node.toLowerCase()), body, retryFor(30));
   if (!isSuccess(answer) && !isMissing(answer)) throw rejection(answer, `annotate the node ${node}`);
 }
@@ -46,19 +41,22 @@ export async function deleteUpdateRecords(api: ApiClient, nodes?: Iterable<strin
 export async function listUpdateRecords(api: ApiClient): Promise<UpdateRecords> {
   const records = new Map<string, TestRecord>();
   for (const node of await listNodes(api)) {
-    const text = node.metadata?.annotations?.[ANNOTATION];
+    const text = node.metadata?.annotations?.[UPDATE_ANNOTATION];
     if (text !== undefined) records.set(nameOf(node), parseTestRecordText(text));
   }
   return records;
 }
 
-/** Earlier releases kept the baseline of an unfinished update in the test record. That does not show which nodes it had reached, so all get a record. */
-export async function migrateUpdateBaseline(api: ApiClient): Promise<void> {
+/**
+ * Earlier releases kept the baseline of an unfinished update in the test record, which does not show which nodes it had reached.
+ * @param untouched the Nodes that still need their update and are not cordoned. All others get a record
+ */
+export async function migrateUpdateBaseline(api: ApiClient, untouched: readonly string[]): Promise<void> {
   const old = await readTestRecord(api);
   if (old?.change !== UPDATES_CHANGE) return;
 
-  const existing = await listUpdateRecords(api);
-  const nodes = listNodesOfSteps(old.passed).filter((node) => !existing.has(node.toLowerCase()));
+  const skipped = new Set([...untouched, ...(await listUpdateRecords(api)).keys()]);
+  const nodes = listNodesOfSteps(old.passed).filter((node) => !skipped.has(node.toLowerCase()));
   await mapConcurrent(nodes, (node) => writeUpdateRecord(api, node, old));
 
   // the new records lead to these failures again, after the interrupted step is finished

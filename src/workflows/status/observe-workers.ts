@@ -3,6 +3,7 @@ import type { ReadingApi } from '../../clients/api-client.ts';
 import { type Finding, finding } from '../../health/causes/table.ts';
 import { findSharedNodes } from '../../health/checks/status/shared-nodes.ts';
 import type { Note } from '../../health/checks/status/status.ts';
+import { describeUntestedUpdate, hasUpdateRecord } from '../../health/checks/untested-updates.ts';
 import { RECORD_PREFIX, readPoolRecord } from '../../health/state/pool-record.ts';
 import { nameOf } from '../../kubernetes/api/manifest.ts';
 import { type Node, PATHS } from '../../kubernetes/api/objects.ts';
@@ -34,7 +35,7 @@ export async function observeWorkers({ api, isReader, readTokens }: WorkerAccess
   const isChecked = !pools.length || (stopped && tokens);
   return {
     findings: [...shared, ...(stopped ?? [])],
-    notes: tokens ? pools.filter((pool) => !valid.has(pool)).map(tokenNote) : [],
+    notes: [...(tokens ? pools.filter((pool) => !valid.has(pool)).map(tokenNote) : []), ...updateNotes(nodes)],
     unchecked: isChecked ? [] : ['the tokens of the pools, and whether a replacement has stopped half way'],
   };
 }
@@ -65,6 +66,14 @@ async function findStoppedReplacements(api: ReadingApi, nodes: readonly Node[]):
     });
   });
   return found.flat();
+}
+
+function updateNotes(nodes: readonly Node[]): readonly Note[] {
+  const untested = nodes.filter(hasUpdateRecord).map(nameOf);
+  if (!untested.length) return [];
+
+  const [what, hint] = describeUntestedUpdate(untested);
+  return [{ topic: 'update', text: `${what}. If it is no longer in progress, ${hint}` }];
 }
 
 const tokenNote = (pool: string): Note => ({

@@ -1,6 +1,7 @@
 import { beforeEach, describe, expect, test } from 'vitest';
 import { finding } from '../../../src/health/causes/table.ts';
 import { failedOutcome } from '../../../src/workflows/smoke-test/steps/steps.ts';
+import { observeWorkers } from '../../../src/workflows/status/observe-workers.ts';
 import { apply, type ScriptedCluster, scriptCluster, updateMachines } from '../smoke-test/scripted-cluster.ts';
 
 interface Fault {
@@ -36,6 +37,8 @@ function update(options: Parameters<typeof updateMachines>[1] = {}): Promise<str
   const unhealthy = [...faults].filter(([, { kind }]) => kind === 'health').map(([node]) => node);
   return updateMachines(cluster, { ...options, unhealthy: [...unhealthy, ...(options.unhealthy ?? [])] });
 }
+
+const recorded = () => [...cluster.annotations].filter(([, each]) => Object.keys(each).length).map(([node]) => node);
 
 async function expectCleanFinish() {
   expect(await update()).toBe('');
@@ -153,6 +156,88 @@ test('a node whose state cannot be stored gets no package', async () => {
   expect([...cluster.updated]).toEqual(['cp1']);
 });
 
+describe.each(['network', 'component'] as const)('after a killed update has broken the %s of cp1', (kind) => {
+  beforeEach(async () => {
+    faults.set('cp1', { kind });
+    await update({ killedAt: 'cp1' });
+  });
+
+  test('no worker gets the update, and `apply` fails too', async () => {
+    expect(await update({ nodes: ['w1', 'w2', 'w3'] })).toMatch(/no further node gets it:\n {2}cp1/);
+    expect([...cluster.updated]).toEqual(['cp1']);
+    expect((await apply(cluster, 'old')).error).toContain('cp1');
+  });
+
+  test('a single worker is updated, because that may be the repair, but the run fails', async () => {
+    expect(await update({ nodes: ['w1'] })).toMatch(/the cluster fails its test:\n {2}cp1/);
+    expect(cluster.updated.has('w1')).toBe(true);
+  });
+});
+
+describe('after a drain has evicted the DNS server from w1, and then timed out', () => {
+  beforeEach(async () => {
+    cluster.outcomeOf = (node, step) =>
+      step === 'dns-service' && node !== 'w1' && cluster.cordoned.has('w1') ? failedOutcome('no response') : undefined;
+    expect(await update({ nodes: ['cp1', 'w1'], blocked: 'w1' })).toBe('w1 is not drained');
+    expect(cluster.warnings).toEqual([expect.stringMatching(/cp1 has not passed its last test:\n.*DNS/)]);
+  });
+
+  test.each([
+    ['is up to date', () => {}],
+    ['has new updates', () => cluster.updated.clear()],
+  ])('the next run finishes if cp1 %s', async (_, between) => {
+    between();
+    await expectCleanFinish();
+  });
+
+  test('a run without w1 names its drain, and so does the next one', async () => {
+    for (const options of [{ nodes: ['w2', 'w3'] }, {}]) {
+      expect(await update(options)).toContain('DNS');
+      expect(cluster.hints.at(-1)).toContain('`bootstrap nodes uncordon w1`');
+    }
+    cluster.cordoned.clear();
+    await expectCleanFinish();
+  });
+});
+
+describe('if a budget blocks the drain of w3', () => {
+  test('a later fault of a finished node is not blamed on the update', async () => {
+    expect(await update({ blocked: 'w3' })).toBe('w3 is not drained');
+    expect(recorded()).toEqual([]);
+
+    cluster.updated.clear();
+    faults.set('w1', { kind: 'component', isOld: true });
+    await expectCleanFinish();
+  });
+
+  test('a node that the update has broken is reported, and fails the next run', async () => {
+    faults.set('w2', { kind: 'network' });
+    expect(await update({ blocked: 'w3' })).toBe('w3 is not drained');
+    expect(cluster.warnings.join()).toContain('w2: the Service of the API');
+    expect(await update()).toContain('w2: the Service of the API');
+  });
+});
+
+test('the record of a worker does not blame cp1 for an older problem of the control plane', async () => {
+  await update({ nodes: ['w1'], killedAt: 'w1' });
+  cluster.findings = () => [finding('error', 'writes-fail', { resources: ['pods'], message: 'denied' })];
+  await expectCleanFinish();
+});
+
+test('a failure on a resumed node names the nodes that were not changed', async () => {
+  faults.set('w1', { kind: 'component' });
+  await update({ killedAt: 'w1' });
+  expect(await update()).toContain('not changed: w2, w3');
+});
+
+test('--skip-work-checks with nothing to do keeps a failure of `apply`', async () => {
+  await expectCleanFinish();
+  faults.set('w1', { kind: 'pods' });
+  cluster.record = JSON.stringify({ nodes: ['w1'], failures: [{ key: 'w1 start', text: 'w1: no', change: 'new' }] });
+  expect(await update({ skipWorkChecks: true })).toBe('');
+  expect((await apply(cluster, 'old')).error).toContain('this has failed since an earlier change');
+});
+
 describe('after a killed update has broken w2', () => {
   beforeEach(async () => {
     faults.set('w2', { kind: 'network' });
@@ -170,8 +255,42 @@ describe('after a killed update has broken w2', () => {
 
   test('a run for another node succeeds, and names the untested ones', async () => {
     expect(await update({ nodes: ['w3'] })).toBe('');
-    expect(cluster.warnings).toEqual(['the update or reboot of cp1, w1 and w2 has not passed its last test']);
+    expect(cluster.warnings).toEqual(['the update or reboot of w1 and w2 has not passed its last test']);
     expect(await update()).toContain('w2: the Service of the API');
+  });
+
+  test.each([1, 2])('w2 is tested before w3 although all have new updates, with %d at once', async (atOnce) => {
+    faults.set('w2', { kind: 'network', isOld: true });
+    cluster.cordoned.clear();
+    cluster.updated.clear();
+    expect(await update({ nodes: ['w3', 'w1', 'w2'], atOnce })).toContain('no further node gets it');
+    expect([...cluster.updated]).toEqual(['w1', 'w2']);
+  });
+
+  test('the advised command tests the other nodes, and neither installs nor restarts anything', async () => {
+    await update({ nodes: ['w3'], reboot: 'always' });
+    expect(cluster.hints).toEqual([expect.stringContaining('`bootstrap nodes reboot --if-needed w1 w2`')]);
+
+    faults.set('w2', { kind: 'network', isOld: true });
+    cluster.updated.clear();
+    const advised = { nodes: ['w1', 'w2'], reboot: 'if-needed' } as const;
+    expect(await update(advised)).toContain('w2: the Service of the API');
+    faults.clear();
+    expect(await update(advised)).toBe('');
+    expect([recorded(), [...cluster.updated], cluster.rebooted]).toEqual([[], [], ['w3']]);
+  });
+
+  test('`status` has a note with that command until the test has passed', async () => {
+    const observe = () => {
+      const nodes = [...cluster.annotations].map(([name, annotations]) => ({ metadata: { name, annotations } }));
+      return observeWorkers({ api: { list: async () => [] }, isReader: true } as never, nodes);
+    };
+    const text = expect.stringContaining('`bootstrap nodes reboot --if-needed cp1 w1 w2`');
+    expect(await observe()).toMatchObject({ findings: [], notes: [{ topic: 'update', text }] });
+
+    faults.clear();
+    await expectCleanFinish();
+    expect((await observe()).notes).toEqual([]);
   });
 
   test('a new machine with that name inherits nothing', async () => {
@@ -222,8 +341,21 @@ describe('the record of an update that an earlier release has left when it was k
     const error = await update();
     expect(error).toContain('w2: the Service of the API');
     expect(error).not.toContain('no further node gets it');
+    expect(cluster.updated.has('w3')).toBe(false);
 
     faults.delete('w2');
+    await expectCleanFinish();
+  });
+
+  test('does not blame a node that it never reached', async () => {
+    cluster.record = JSON.stringify({ ...killed, broken: [] });
+    faults.delete('w2');
+    await expectCleanFinish();
+  });
+
+  test('is discarded by --skip-work-checks, even with nothing to do', async () => {
+    cluster.record = JSON.stringify(killed);
+    expect(await update({ nodes: ['w1'], skipWorkChecks: true })).toBe('');
     await expectCleanFinish();
   });
 

@@ -237,7 +237,7 @@ describe('the stored baseline of a node', () => {
       passed: ['endpoint', 'W1 log'],
       broken: ['w1 is down', 'node,w1,,', 'unknown', 'node,w3,,'],
     };
-    expect(addBaselineOfNode(now, 'w1', store())).toMatchObject({
+    expect(addBaselineOfNode(now, 'w1', store(), false)).toMatchObject({
       passed: ['endpoint', 'W1 log', 'W1 dns'],
       broken: ['w1 is down', 'node,w3,,'],
     });

@@ -55,6 +55,10 @@ export interface ScriptedCluster {
   readonly readOnlyNodes: Set<string>;
   /** The warnings of `nodes update`. */
   readonly warnings: string[];
+  /** The hints of its warnings and errors. */
+  readonly hints: string[];
+  /** The machines that were restarted. */
+  readonly rebooted: string[];
   /** Whether the API rejects a write of this test record. */
   rejectsRecord: (record: records.TestRecord | undefined) => boolean;
   /** The annotation with the test record. */
@@ -97,6 +101,8 @@ export function scriptCluster(): ScriptedCluster {
     annotations: new Map(NODES.map((node) => [node, {}])),
     readOnlyNodes: new Set(),
     warnings: [],
+    hints: [],
+    rebooted: [],
     rejectsRecord: () => false,
     record: undefined,
     outcomeOf: () => undefined,
@@ -310,6 +316,8 @@ interface UpdateOptions {
   readonly killedAt?: string;
   /** A disruption budget blocks the drain of this node. */
   readonly blocked?: string;
+  /** Runs `nodes reboot` instead. */
+  readonly reboot?: 'always' | 'if-needed';
   readonly skipWorkChecks?: boolean;
 }
 
@@ -325,13 +333,13 @@ function scriptDrains({ cordoned }: ScriptedCluster, blocked: string | undefined
 
 /** Runs `nodes update`. */
 export function updateMachines(cluster: ScriptedCluster, options: UpdateOptions = {}): Promise<string> {
-  const { nodes = NODES, atOnce = 1, unhealthy = [], killedAt, blocked, skipWorkChecks } = options;
+  const { nodes = NODES, atOnce = 1, unhealthy = [], killedAt, blocked, reboot, skipWorkChecks } = options;
   scriptDrains(cluster, blocked);
 
   const facts = async () => ({ kubelet: { enabled: 'enabled' }, needsReboot: false });
   const connect = (machine: ManagedNode) => ({
     ...machine,
-    agent: { ...machine.agent, facts },
+    agent: { ...machine.agent, facts, reboot: async () => cluster.rebooted.push(machine.name) },
     updates: {
       list: async () => ({ packages: cluster.updated.has(machine.name) ? [] : ['libc6'] }),
       install: async () => cluster.updated.add(machine.name),
@@ -361,8 +369,17 @@ export function updateMachines(cluster: ScriptedCluster, options: UpdateOptions 
     work({ ...CONNECTED, connections, record, disrupt } as never),
   );
 
-  const run = { ...RUN, warn: (text: string) => cluster.warnings.push(text) };
-  const settings = { installsUpdates: true, alwaysReboots: false, force: true, seconds: 300, confirm: async () => {} };
+  const warn = (text: string, hint = '') => {
+    cluster.warnings.push(text);
+    cluster.hints.push(hint);
+  };
+  const keepHint = (error: BootstrapError) => {
+    cluster.hints.push(error.hint ?? '');
+    throw error;
+  };
+  const run = { ...RUN, warn };
+  const kind = { installsUpdates: !reboot, alwaysReboots: reboot === 'always' };
+  const settings = { ...kind, force: true, seconds: 300, confirm: async () => {} };
   const request = { ...CONNECTED, ...settings, nodes, skipWorkChecks, maxUnavailable: { nodes: atOnce } };
-  return runToEnd(Promise.race([updateNodes(run as never, request as never), killed]));
+  return runToEnd(Promise.race([updateNodes(run as never, request as never).catch(keepHint), killed]));
 }

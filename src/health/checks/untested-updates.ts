@@ -1,0 +1,17 @@
+import type { Node } from '../../kubernetes/api/objects.ts';
+import { listed } from '../../util/text.ts';
+
+/**
+ * What worked on a node before its OS update or reboot. It is stored on the Node, so it is deleted with the Node, and earlier releases
+ * ignore it. It does not expire: an old record can only make a test stricter, and the node has still not passed that test.
+ */
+export const UPDATE_ANNOTATION = 'bootstrap/before-update';
+
+/** Whether the update of this node has begun, and has not passed its last test. */
+export const hasUpdateRecord = (node: Node): boolean => node.metadata?.annotations?.[UPDATE_ANNOTATION] !== undefined;
+
+/** The message for nodes that have a record, and the command that tests them without installing anything. */
+export const describeUntestedUpdate = (nodes: readonly string[]): readonly [what: string, hint: string] => [
+  `the update or reboot of ${listed(nodes)} has not passed its last test`,
+  `\`bootstrap nodes reboot --if-needed ${nodes.join(' ')}\` runs the test, and restarts only machines whose updates need it`,
+];
