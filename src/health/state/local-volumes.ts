@@ -79,7 +79,7 @@ interface Placement {
 }
 
 /** Whether the data of a volume is on this node, and on none that stays. Pure. */
-export function isOnlyOn(volume: PersistentVolume, { node, pods, staying }: Placement): boolean {
+function isOnlyOn(volume: PersistentVolume, { node, pods, staying }: Placement): boolean {
   const { hostPath, local, nodeAffinity } = volume.spec ?? {};
   const terms = nodeAffinity?.required?.nodeSelectorTerms ?? [];
   const matching = terms.filter((term) => matchesTerm(term, node));

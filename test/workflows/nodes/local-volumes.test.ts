@@ -1,0 +1,100 @@
+import { describe, expect, test } from 'vitest';
+import { readLocalVolumes } from '../../../src/health/state/local-volumes.ts';
+import { warnOfVolumesOnOldMachines } from '../../../src/workflows/apply/check/old-volumes.ts';
+import { deleteRemovedNodes } from '../../../src/workflows/apply/finish/removed-nodes.ts';
+
+const { signal } = new AbortController();
+const HOST = 'kubernetes.io/hostname';
+const LOCAL = { local: { path: '/mnt/ssd' } };
+const CSI = { csi: { driver: 'example.com' } };
+
+const on = (key: string, ...values: readonly string[]) => ({
+  nodeAffinity: { required: { nodeSelectorTerms: [{ matchExpressions: [{ key, operator: 'In', values }] }] } },
+});
+
+/** The nodes w1 to w3, each in its own zone, and one volume. */
+function cluster(spec: object, { claim = {} as object | null, isMounted = false, ready = 'True' } = {}) {
+  const nodes = ['w1', 'w2', 'w3'].map((name) => ({
+    metadata: { name, labels: { [HOST]: name, zone: `zone-${name}`, 'openebs.io/nodeid': `id-${name}` } },
+    status: {
+      conditions: [{ type: 'Ready', status: ready }],
+      addresses: [{ type: 'InternalIP', address: '192.0.2.21' }],
+    },
+  }));
+  const volume = { metadata: { name: 'pv1' }, spec: { claimRef: { namespace: 'shop', name: 'data' }, ...spec } };
+  const pod = {
+    metadata: { namespace: 'shop' },
+    spec: { volumes: [{ persistentVolumeClaim: { claimName: 'data' } }] },
+  };
+  const lists: Record<string, unknown> = { nodes, persistentvolumes: [volume], pods: isMounted ? [pod] : [] };
+  return {
+    list: async (path: string) => lists[path.split('/').at(-1) ?? ''],
+    get: async () => claim ?? undefined,
+  } as never;
+}
+
+const OF_A_POD = { metadata: { ownerReferences: [{ kind: 'Pod', controller: true }] } };
+
+test.for([
+  ['a local disk', cluster({ ...LOCAL, ...on(HOST, 'w1') }), ['w1']],
+  ['a local disk that is selected by another label', cluster({ ...LOCAL, ...on('zone', 'zone-w1') }), ['w1']],
+  ['a disk of another node', cluster({ ...LOCAL, ...on(HOST, 'w3') }), []],
+  [
+    'a mounted hostPath without an affinity',
+    cluster({ hostPath: { path: '/data' } }, { isMounted: true }),
+    ['w1', 'w2'],
+  ],
+  ['a CSI volume on one node', cluster({ ...CSI, ...on('openebs.io/nodeid', 'id-w2') }), ['w2']],
+  ['a CSI volume whose replicas all go', cluster({ ...CSI, ...on(HOST, 'w1', 'w2') }), ['w1', 'w2']],
+  ['a CSI volume with a replica that stays', cluster({ ...CSI, ...on(HOST, 'w1', 'w3') }), []],
+  ['a disk in the zone of only that node', cluster({ ...CSI, ...on('zone', 'zone-w1') }), []],
+  ['a network file system', cluster({ nfs: {} }, { isMounted: true }), []],
+  ['a disk that was never claimed', cluster({ ...LOCAL, ...on(HOST, 'w1'), claimRef: undefined }), []],
+  ['an ephemeral volume', cluster({ ...LOCAL, ...on(HOST, 'w1') }, { claim: OF_A_POD }), []],
+  ['a released disk', cluster({ ...LOCAL, ...on(HOST, 'w1') }, { claim: null }), []],
+  [
+    'a released disk that is retained',
+    cluster({ ...LOCAL, ...on(HOST, 'w1'), persistentVolumeReclaimPolicy: 'Retain' }, { claim: null }),
+    ['w1'],
+  ],
+] as const)('the nodes that %s is lost with, if w1 and w2 are destroyed', async ([, api, expected]) => {
+  expect((await readLocalVolumes(api, ['w1', 'w2'], signal)).map(({ node }) => node)).toEqual(expected);
+});
+
+describe('the plan of `apply`', () => {
+  const volume = { ...LOCAL, ...on(HOST, 'w1') };
+  const text = 'w1 has the only copy of the claim shop/data (PersistentVolume pv1)';
+  const loadedWith = (...workers: readonly object[]) => ({ cluster: { controlPlaneNodes: [], workers } });
+
+  test('names the volumes of a node that is removed, and is not rejected', async () => {
+    const input = {
+      api: cluster(volume),
+      loaded: loadedWith(),
+      chosen: new Set(),
+      rendered: { former: new Set(['w1']) },
+      signal,
+    };
+    const planned = await deleteRemovedNodes(input as never);
+    expect(planned?.part?.rows).toContain(text);
+    expect([planned?.obstacles, planned?.check]).toEqual([undefined, undefined]);
+  });
+
+  test.for([
+    ['an empty machine at a new address', '192.0.2.22', 'True', [], true],
+    ['an empty machine whose Node is down', '192.0.2.21', 'Unknown', [], true],
+    ['a running machine of kubeadm', '192.0.2.21', 'True', [], false],
+    ['the same machine, which is down', '192.0.2.21', 'Unknown', [{ number: 1 }], false],
+  ] as const)('warns of lost volumes for %s', async ([, address, ready, revisions, warns]) => {
+    const surveyed = new Map([['w1', { facts: { revisions } }]]);
+    const input = {
+      api: cluster(volume, { ready }),
+      loaded: loadedWith({ name: 'w1', addresses: [address] }),
+      chosen: new Set(['w1']),
+      surveyed,
+      signal,
+    };
+    expect((await warnOfVolumesOnOldMachines(input as never))?.warnings).toEqual(
+      warns ? [`the old machine of ${text}`] : undefined,
+    );
+  });
+});
