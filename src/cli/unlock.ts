@@ -1,7 +1,7 @@
 import { existsSync, readFileSync, statSync } from 'node:fs';
 import { join, resolve } from 'node:path';
 import type { Cluster } from '../config/cluster.ts';
-import { excludeKeys, keepOutOfGit } from '../operation/gitignore.ts';
+import { ignoreSecretFiles, protectKeysFromCheckouts } from '../operation/gitignore.ts';
 import { usesStoredKey } from '../operation/kubeconfig.ts';
 import type { Workspace } from '../operation/load-cluster.ts';
 import { lacksKeys } from '../operation/without-keys.ts';
@@ -32,7 +32,7 @@ export async function unlock(io: Io, space: Pick<Workspace, 'dir' | 'show'>, clu
 
   await unlockKeys(root, unlocking(io, space)).catch(async (error: unknown) => {
     // the cause may be unencrypted keys that git has left next to the encrypted ones; a failure must not hide the error
-    await excludeKeys(space.dir, true).catch(() => {});
+    await protectKeysFromCheckouts(space.dir, true).catch(() => {});
     // a rotation knows better what to do about one of its keys
     const store = openPlainStore(space.dir);
     const journal = readJournal(store);
@@ -64,7 +64,7 @@ export async function hideIdentity({ dir }: Pick<Workspace, 'dir'>): Promise<voi
   // read only a regular file: the identity may be a pipe, which can be read only once
   if (existsSync(file) && statSync(file).isFile() && holdsKey(readFileSync(file, 'latin1')))
     // a failure is harmless: it happens in a read-only directory, where nothing can be committed either
-    await keepOutOfGit(dir, file).catch(() => {});
+    await ignoreSecretFiles(dir, file).catch(() => {});
 }
 
 /** An age identity, or the path of its file. */

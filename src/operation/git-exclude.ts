@@ -39,7 +39,7 @@ export async function commitsPlainKeys(dir: string): Promise<boolean> {
  * Excludes the secrets of a cluster directory, unless the team commits them.
  * @returns whether git could stage files of the directory, and must not stage its keys
  */
-export async function excludeSecrets(dir: string): Promise<boolean> {
+export async function updateExcludeFile(dir: string): Promise<boolean> {
   const tree = await workTreeOf(dir);
   if (!tree) return false;
 
@@ -51,7 +51,7 @@ export async function excludeSecrets(dir: string): Promise<boolean> {
 }
 
 /** Excludes those files that are in the same work tree as `dir`. */
-export async function excludeFiles(dir: string, files: readonly string[]): Promise<void> {
+export async function addToExcludeFile(dir: string, files: readonly string[]): Promise<void> {
   const tree = files.length ? await workTreeOf(dir) : undefined;
   if (tree) addRules(tree, files.flatMap((file) => pathBelow(tree.root, file) ?? []).map(patternFor));
 }

@@ -4,7 +4,7 @@ import { pathBelow } from '../config/read/allowed-paths.ts';
 import { isEncrypted } from '../pki/store.ts';
 import { makeDirectory, writeFileAtomic } from '../util/atomic-file.ts';
 import { holdsKey } from '../util/secret.ts';
-import { commitsPlainKeys, excludeFiles, excludeSecrets, PLAIN_KEYS, patternFor } from './git-exclude.ts';
+import { addToExcludeFile, commitsPlainKeys, PLAIN_KEYS, patternFor, updateExcludeFile } from './git-exclude.ts';
 
 /** Secret and generated files. The cluster file and the user's profiles, templates and other files are not ignored. */
 const RULES_FOR_PLAIN_KEYS = `# made by bootstrap init: keys and what is rendered from them
@@ -32,8 +32,8 @@ const RULES_IN_NODES = '# added by bootstrap while this folder contains unencryp
  * @param encrypted the keys are encrypted, and stay so
  * @param rendersNodes `nodes/` is about to be written
  */
-export async function excludeKeys(dir: string, encrypted: boolean, rendersNodes = false): Promise<void> {
-  const isExcluded = await excludeSecrets(dir);
+export async function protectKeysFromCheckouts(dir: string, encrypted: boolean, rendersNodes = false): Promise<void> {
+  const isExcluded = await updateExcludeFile(dir);
   const nodes = join(dir, 'nodes');
   if (!pathBelow(dir, nodes) || !(rendersNodes || existsSync(nodes))) return;
 
@@ -61,8 +61,8 @@ export async function writeGitignore(
 
   const plainKeyFiles = encrypted ? ['pki', 'nodes'].flatMap((name) => plainKeysIn(join(dir, name))) : [];
   const hasPlainKeys = !encrypted || plainKeyFiles.length > 0;
-  await excludeKeys(dir, encrypted);
-  await excludeFiles(
+  await protectKeysFromCheckouts(dir, encrypted);
+  await addToExcludeFile(
     dir,
     plainKeyFiles.filter((file) => pathBelow(join(dir, 'pki'), file)),
   );
@@ -91,14 +91,14 @@ function plainKeysIn(root: string): readonly string[] {
 }
 
 /** Adds secret files that the user has created in the cluster directory to its .gitignore. */
-export async function keepOutOfGit(dir: string, ...files: readonly string[]): Promise<void> {
+export async function ignoreSecretFiles(dir: string, ...files: readonly string[]): Promise<void> {
   const path = join(dir, '.gitignore');
   const before = textOf(path);
   const patterns = files.flatMap((file) => pathBelow(dir, file) ?? []).map(patternFor);
   const present = rulesInEffect(before);
   if (present.includes('*') && patterns.length === files.length) return;
 
-  await excludeFiles(dir, files);
+  await addToExcludeFile(dir, files);
   const missing = patterns.filter((line) => !present.includes(line));
   if (missing.length) await writeFileAtomic(path, appendLines(before, missing), 0o644);
 }
@@ -116,14 +116,14 @@ function appendLines(text: string, lines: readonly string[]): string {
 }
 
 /** @param paths files and folders from which keys are imported; those outside of the cluster directory are skipped */
-export async function keepKeysOutOfGit(dir: string, paths: readonly string[]): Promise<void> {
+export async function ignoreImportedKeys(dir: string, paths: readonly string[]): Promise<void> {
   const inside = paths.map((path) => resolve(path)).filter((path) => existsSync(path) && pathBelow(dir, path));
   const keys = inside.flatMap((path) => {
     const stat = statSync(path);
     if (stat.isDirectory()) return plainKeysIn(path);
     return stat.isFile() && holdsKey(readFileSync(path, 'latin1')) ? path : [];
   });
-  await keepOutOfGit(dir, ...keys);
+  await ignoreSecretFiles(dir, ...keys);
 }
 
 /** Whether `init` has run in another copy of this directory, whose `pki/` git has left out. */
@@ -134,7 +134,7 @@ export function isCloneWithoutPki(dir: string): boolean {
 }
 
 /** Ignores a complete directory of secrets, in any git repository. */
-export async function keepFolderOutOfGit(folder: string): Promise<void> {
+export async function ignoreWholeFolder(folder: string): Promise<void> {
   const path = join(folder, '.gitignore');
   if (!existsSync(path)) await writeFileAtomic(path, '*\n', 0o644);
 }

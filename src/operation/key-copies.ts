@@ -7,7 +7,7 @@ import { openPlainStore, readAsItIs } from '../pki/store.ts';
 import { makeDirectory, writeFileAtomic } from '../util/atomic-file.ts';
 import { parseJson } from '../util/json.ts';
 import { holdsKey } from '../util/secret.ts';
-import { keepFolderOutOfGit } from './gitignore.ts';
+import { ignoreWholeFolder } from './gitignore.ts';
 import { USER_DATA } from './own-files.ts';
 
 /** Limits the search, because the cluster directory may be the user's home. It is deep enough for `secrets/company/etcd/ca.key`. */
@@ -70,7 +70,7 @@ export async function recordRenderedCopy(dir: string, folder: string): Promise<v
 
   if (!existsSync(join(dir, USER_DATA))) {
     await makeDirectory(join(dir, USER_DATA), 0o700);
-    await keepFolderOutOfGit(join(dir, USER_DATA));
+    await ignoreWholeFolder(join(dir, USER_DATA));
   }
   const record = [...known, folder].map((path) => relative(dir, path));
   await writeFileAtomic(join(dir, RECORD), `${JSON.stringify(record)}\n`, 0o600);

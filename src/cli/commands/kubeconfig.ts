@@ -6,7 +6,7 @@ import type { Cluster } from '../../config/cluster.ts';
 import { CLIENT_SECRET_HINT } from '../../config/sections/access.ts';
 import { readManifest } from '../../kubernetes/api/manifest.ts';
 import { type RenderedCluster, type RenderedDirectory, renderInMemory } from '../../operation/cluster-directory.ts';
-import { keepOutOfGit } from '../../operation/gitignore.ts';
+import { ignoreSecretFiles } from '../../operation/gitignore.ts';
 import { day } from '../../pki/checks/life.ts';
 import type { Authority } from '../../pki/pki.ts';
 import { issueUserCertificate, READERS, readerUser } from '../../pki/reader.ts';
@@ -47,7 +47,7 @@ export async function kubeconfig(options: KubeconfigOptions, name?: string): Pro
   } else if (out !== undefined) {
     rejectForeignFile(out, text);
     // an OIDC kubeconfig contains no secret
-    if (!oidc) await keepOutOfGit(space.dir, resolve(out));
+    if (!oidc) await ignoreSecretFiles(space.dir, resolve(out));
     await writeFileAtomic(resolve(out), text, oidc ? 0o644 : 0o600);
     io.result({ file: out, ...data }, () => `${out}: ${what}`);
   } else {

@@ -3,7 +3,7 @@ import { resolve } from 'node:path';
 import { gzipSync } from 'node:zlib';
 import { statusOf } from '../../health/checks/status/status-of.ts';
 import { renderInMemory } from '../../operation/cluster-directory.ts';
-import { keepOutOfGit } from '../../operation/gitignore.ts';
+import { ignoreSecretFiles } from '../../operation/gitignore.ts';
 import { selectNodes } from '../../operation/nodes.ts';
 import { writeFileAtomic } from '../../util/atomic-file.ts';
 import { BootstrapError, describeDiagnostic, diagnosticsOf } from '../../util/errors.ts';
@@ -76,7 +76,7 @@ export async function support(options: OptionsOf<typeof SUPPORT_OPTIONS>): Promi
     path: `${name}/${path}`,
     content: Buffer.from(`${redact(text).trimEnd()}\n`),
   }));
-  await keepOutOfGit(space.dir, file);
+  await ignoreSecretFiles(space.dir, file);
   await writeFileAtomic(file, gzipSync(await packFiles(entries)), 0o600);
 
   const paths = files.map(([path]) => path);

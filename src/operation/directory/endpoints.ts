@@ -17,7 +17,7 @@ import { API_SERVER_CERTIFICATE } from '../../render/layout.ts';
 import { apiPlace, hasApi } from '../../render/view/common.ts';
 import { writeFilesAtomic } from '../../util/atomic-file.ts';
 import { type Diagnostic, warningAt } from '../../util/errors.ts';
-import { keepOutOfGit } from '../gitignore.ts';
+import { ignoreSecretFiles } from '../gitignore.ts';
 import type { Workspace } from '../load-cluster.ts';
 
 /** This file contains an API endpoint that was rendered, but not applied yet. Without the file, clients may already use the endpoint. */
@@ -31,7 +31,7 @@ function isUnapplied(dir: string, place: HostPort): boolean {
 export async function recordUnapplied({ dir }: Workspace, place: HostPort): Promise<void> {
   const path = join(dir, UNAPPLIED);
   await writeFilesAtomic([{ path, content: `${formatHostPort(place)}\n`, mode: 0o644 }], { durable: false });
-  if (existsSync(join(dir, '.gitignore'))) await keepOutOfGit(dir, path);
+  if (existsSync(join(dir, '.gitignore'))) await ignoreSecretFiles(dir, path);
 }
 
 export const forgottenEndpoint = (place: HostPort): Diagnostic =>

@@ -2,7 +2,7 @@ import { createHash } from 'node:crypto';
 import { existsSync } from 'node:fs';
 import { join } from 'node:path';
 import { PIECE_SECONDS } from '../../health/etcd/data/members.ts';
-import { keepFolderOutOfGit } from '../../operation/gitignore.ts';
+import { ignoreWholeFolder } from '../../operation/gitignore.ts';
 import type { Workspace } from '../../operation/load-cluster.ts';
 import { encrypting, isAgeFile, readDecrypted, type Take } from '../../pki/age/stream.ts';
 import { AGE_SUFFIX } from '../../pki/store.ts';
@@ -36,7 +36,7 @@ export async function convertSnapshots(
   for (const folder of SNAPSHOT_FOLDERS) removeStaleTemps(join(dir, folder), 4 * PIECE_SECONDS);
   const files = snapshotsIn(dir);
   // a folder that the user has created is not excluded from git yet
-  if (files.length) await keepFolderOutOfGit(join(dir, SNAPSHOT_FOLDERS[0]));
+  if (files.length) await ignoreWholeFolder(join(dir, SNAPSHOT_FOLDERS[0]));
 
   const reader = { show, tell, ageIdentities };
   const written: string[] = [];

@@ -12,7 +12,7 @@ import { type EtcdThroughApi, withEtcdThroughApi } from '../../health/etcd/etcd-
 import type { NodeAgent, SnapshotFile, TriedSnapshot } from '../../machines/agent.ts';
 import type { ClusterDirectory, RenderedCluster } from '../../operation/cluster-directory.ts';
 import { type Connections, clientOf, refreshAll } from '../../operation/connections.ts';
-import { keepFolderOutOfGit, keepOutOfGit } from '../../operation/gitignore.ts';
+import { ignoreSecretFiles, ignoreWholeFolder } from '../../operation/gitignore.ts';
 import type { ConnectedCluster } from '../../operation/open-cluster.ts';
 import type { Run } from '../../operation/run.ts';
 import { encrypting, readDecrypted, type Take } from '../../pki/age/stream.ts';
@@ -260,8 +260,8 @@ async function downloadSnapshot(
 export async function makeFolderOf(file: string, dir: string): Promise<void> {
   await makeDirectory(dirname(file), 0o700);
   const own = join(dir, FOLDER);
-  if (file.startsWith(`${own}/`)) await keepFolderOutOfGit(own);
-  else await keepOutOfGit(dir, file, noteFile(file));
+  if (file.startsWith(`${own}/`)) await ignoreWholeFolder(own);
+  else await ignoreSecretFiles(dir, file, noteFile(file));
 }
 
 type Source = MemberReport & { readonly status: NonNullable<MemberReport['status']> };

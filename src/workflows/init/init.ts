@@ -8,7 +8,7 @@ import {
 } from '../../operation/directory/certificates.ts';
 import { withCopyCheck } from '../../operation/directory/copied.ts';
 import { renderFiles } from '../../operation/directory/files.ts';
-import { keepKeysOutOfGit } from '../../operation/gitignore.ts';
+import { ignoreImportedKeys } from '../../operation/gitignore.ts';
 import type { Workspace } from '../../operation/load-cluster.ts';
 import { pkiDirectory } from '../../pki/import.ts';
 import { AUTHORITY_PATHS } from '../../pki/inventory.ts';
@@ -58,7 +58,7 @@ export async function initCluster(
     const plan = await planCertificates(directory, { ...request, ...keysToImport(draft, request), founding: true });
     // saved only after the keys were imported: if the file existed after a failed import, the next run would create new CAs
     if (!dryRun) await saveDraft(space, draft);
-    if (!dryRun && pkiDir !== undefined) await keepKeysOutOfGit(space.dir, [pkiDir, ...originalKeys]);
+    if (!dryRun && pkiDir !== undefined) await ignoreImportedKeys(space.dir, [pkiDir, ...originalKeys]);
     const certificates = await withCopyCheck(directory, dryRun, () => ensureCertificates(directory, plan));
 
     // files

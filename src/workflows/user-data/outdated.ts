@@ -7,7 +7,7 @@ import { readBytes } from '../../config/read/read-file.ts';
 import { nodeFilesDigest } from '../../node-files/node-files.ts';
 import { CHECKSUMS_FILE, openOfflineBundle } from '../../offline/bundle.ts';
 import { type RenderedCluster, renderClusterDirectory } from '../../operation/cluster-directory.ts';
-import { keepFolderOutOfGit } from '../../operation/gitignore.ts';
+import { ignoreWholeFolder } from '../../operation/gitignore.ts';
 import { type ClusterOptions, loadChecked, type Workspace } from '../../operation/load-cluster.ts';
 import { USER_DATA } from '../../operation/own-files.ts';
 import { desiredPools } from '../../operation/pools.ts';
@@ -75,7 +75,7 @@ export async function recordUserData(
 
   if (!existsSync(join(dir, USER_DATA))) {
     await makeDirectory(join(dir, USER_DATA), 0o700);
-    await keepFolderOutOfGit(join(dir, USER_DATA));
+    await ignoreWholeFolder(join(dir, USER_DATA));
   }
   const record = Object.fromEntries([...sources].map(([path, source]) => [relative(dir, path), source]));
   await writeFileAtomic(join(dir, RECORD), `${JSON.stringify(record, undefined, 1)}\n`, 0o600);

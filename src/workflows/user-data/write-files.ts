@@ -2,7 +2,7 @@ import { existsSync } from 'node:fs';
 import { join, resolve } from 'node:path';
 import type { RenderedCluster } from '../../operation/cluster-directory.ts';
 import { trackedFiles } from '../../operation/git.ts';
-import { keepFolderOutOfGit, keepOutOfGit } from '../../operation/gitignore.ts';
+import { ignoreSecretFiles, ignoreWholeFolder } from '../../operation/gitignore.ts';
 import { hasFiles, prepareKeyDirectory } from '../../operation/key-directory.ts';
 import { instanceId, metaData, writeIso } from '../../publish/user-data/cloud-config.ts';
 import type { UserData } from '../../publish/user-data/user-data.ts';
@@ -44,7 +44,7 @@ export async function writeUserData(
   if (storesDecryptedKeys(source.space, request) && !hasFiles(folder)) await prepareKeyDirectory(source.space, folder);
   const isNew = !existsSync(folder);
   await makeDirectory(folder, 0o700);
-  if (isNew) await keepFolderOutOfGit(folder);
+  if (isNew) await ignoreWholeFolder(folder);
   removeStaleTemps(folder);
 
   const { files, written } = planFiles(source, request, all);
@@ -53,7 +53,7 @@ export async function writeUserData(
 
   const images = output === 'iso' ? all.map(({ node }) => join(folder, `${node}.iso`)) : [];
   // in an existing folder, only exclude these files from git
-  await keepOutOfGit(folder, ...files.map(({ path }) => path), ...images);
+  await ignoreSecretFiles(folder, ...files.map(({ path }) => path), ...images);
   await writeFilesAtomic(files, { durable: false });
   for (const image of images) await writeIso(image.replace(/\.iso$/, ''), image);
 

@@ -1,7 +1,7 @@
 import { join, resolve } from 'node:path';
 import { renderClusterDirectory } from '../../../operation/cluster-directory.ts';
 import { inventoryOf } from '../../../operation/directory/certificates.ts';
-import { keepOutOfGit } from '../../../operation/gitignore.ts';
+import { ignoreSecretFiles } from '../../../operation/gitignore.ts';
 import type { Workspace } from '../../../operation/load-cluster.ts';
 import { type ExportedAuthority, exportAuthorities, renderedKeys } from '../../../pki/external/export.ts';
 import type { PkiInventory } from '../../../pki/inventory.ts';
@@ -35,7 +35,7 @@ export async function certsExport(options: ExportOptions, ...names: readonly str
     rejectDuringRotation(store, 'exported');
 
     const authorities = inventory.authorities.filter(({ name }) => chosen.includes(name));
-    await keepOutOfGit(space.dir, ...authorities.map(({ path }) => join(out, `${path}.key`)));
+    await ignoreSecretFiles(space.dir, ...authorities.map(({ path }) => join(out, `${path}.key`)));
     const exported = await exportAuthorities(inventory, store, chosen, out);
     if (!removesKeys) return { exported, warnings: [] };
 

@@ -2,7 +2,7 @@ import { existsSync, readdirSync, statSync } from 'node:fs';
 import { basename, join, relative, resolve } from 'node:path';
 import { inventoryOf } from '../../../operation/directory/certificates.ts';
 import { trackRenewals } from '../../../operation/directory/renewals.ts';
-import { keepKeysOutOfGit } from '../../../operation/gitignore.ts';
+import { ignoreImportedKeys } from '../../../operation/gitignore.ts';
 import { day } from '../../../pki/checks/life.ts';
 import { type Accepted, acceptGiven, type GivenFile, takeIn } from '../../../pki/external/accept.ts';
 import { stillMissing } from '../../../pki/external/requests.ts';
@@ -39,7 +39,7 @@ export async function certsImport(
     if (accepted.authorities.length) rejectDuringRotation(store, 'imported');
 
     const fileNames = files.map(({ name }) => name);
-    if (!dryRun) await keepKeysOutOfGit(space.dir, fileNames);
+    if (!dryRun) await ignoreImportedKeys(space.dir, fileNames);
 
     const renewals = trackRenewals(store, loaded, { now, isRequested: false });
     const written = dryRun ? [] : await takeIn(accepted, renewals.store);

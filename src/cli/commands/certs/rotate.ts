@@ -1,7 +1,7 @@
 import type { Cluster } from '../../../config/cluster.ts';
 import { reloadSeconds } from '../../../kubernetes/flags/file-flags.ts';
 import { minorFacts } from '../../../kubernetes/versions/facts.ts';
-import { keepKeysOutOfGit } from '../../../operation/gitignore.ts';
+import { ignoreImportedKeys } from '../../../operation/gitignore.ts';
 import { type CheckedCluster, loadChecked, type Workspace } from '../../../operation/load-cluster.ts';
 import type { Run } from '../../../operation/run.ts';
 import { beginRollback, currentRecord, isNotDeployed, type Journal } from '../../../pki/rotation/journal.ts';
@@ -136,7 +136,7 @@ function consentToRotate({ space, loaded }: Pick<RotationRun, 'space' | 'loaded'
 }
 
 async function beginOrResume(rotation: RotationRun, options: RotationOptions, io: Io): Promise<number> {
-  await keepKeysOutOfGit(rotation.space.dir, newCaFiles(options));
+  await ignoreImportedKeys(rotation.space.dir, newCaFiles(options));
   await repairJournal(rotation, options.rollback);
 
   const listsFiles = io.verbose || !options.nextPhase;

@@ -2,7 +2,7 @@ import { existsSync } from 'node:fs';
 import { join, resolve, sep } from 'node:path';
 import { pathBelow } from '../../../config/read/allowed-paths.ts';
 import { readBytes, textOf } from '../../../config/read/read-file.ts';
-import { keepOutOfGit } from '../../../operation/gitignore.ts';
+import { ignoreSecretFiles } from '../../../operation/gitignore.ts';
 import { ADDON_FOLDERS, encryptAddonFile, openedAddonFile } from '../../../pki/age/addon-files.ts';
 import { AGE_SUFFIX, readRecipients } from '../../../pki/store.ts';
 import { MAX_ADDON_BYTES } from '../../../render/cluster/addons.ts';
@@ -55,7 +55,7 @@ export async function decryptFiles(options: CommonOptions, names: readonly strin
     if (existsSync(path))
       throw new BootstrapError('refused', `${shown} already exists`, { hint: 'edit it, or delete it first' });
 
-    await keepOutOfGit(space.dir, path);
+    await ignoreSecretFiles(space.dir, path);
     await writeFileAtomic(path, content, 0o600);
   }
 

@@ -2,7 +2,7 @@ import { existsSync, readdirSync } from 'node:fs';
 import { dirname, join } from 'node:path';
 import { renderClusterDirectory } from '../../../operation/cluster-directory.ts';
 import { lastVersions } from '../../../operation/git.ts';
-import { excludeKeys, keepOutOfGit, writeGitignore } from '../../../operation/gitignore.ts';
+import { ignoreSecretFiles, protectKeysFromCheckouts, writeGitignore } from '../../../operation/gitignore.ts';
 import { findKeyCopies } from '../../../operation/key-copies.ts';
 import { loadChecked, type Workspace } from '../../../operation/load-cluster.ts';
 import { USER_DATA } from '../../../operation/own-files.ts';
@@ -46,7 +46,7 @@ export async function encrypt(options: EncryptOptions, ...fileNames: readonly st
     );
 
   const copies = findKeyCopies(space.dir);
-  await keepOutOfGit(space.dir, ...copies);
+  await ignoreSecretFiles(space.dir, ...copies);
   for (const file of copies)
     io.warn(
       `${space.show(file)} is an unencrypted key of this cluster, so .gitignore lists it; move it to a safe place`,
@@ -100,7 +100,7 @@ export async function decrypt(options: CommonOptions, ...fileNames: readonly str
   // snapshots before keys: if one cannot be read, nothing has been decrypted yet
   const decryptSnapshots = async () => {
     await rejectTrackedSecrets(space, loaded);
-    await excludeKeys(space.dir, false);
+    await protectKeysFromCheckouts(space.dir, false);
     snapshotResult = await rewriteSnapshots(undefined, 'others');
     const { failed: diagnostics } = snapshotResult;
     if (diagnostics.length)
@@ -203,7 +203,7 @@ async function prepareKeyChange(options: EncryptOptions) {
     changeSnapshots: (done: T) => Promise<ConvertedSnapshots>,
   ) => {
     return withLock(space.dir, `bootstrap pki ${name}`, io, async () => {
-      await excludeKeys(space.dir, isEncrypted(root));
+      await protectKeysFromCheckouts(space.dir, isEncrypted(root));
       const serveDir = join(space.dir, 'serve');
       // decrypts the key of the static pod server; a failure is ignored here, because `changeKeys` then fails too and reports why
       await openCopies(root, [join(serveDir, KEY + AGE_SUFFIX)], ageOptions).catch(() => {});
