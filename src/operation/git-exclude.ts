@@ -1,11 +1,11 @@
 import { appendFileSync, existsSync, mkdirSync, readFileSync, writeFileSync } from 'node:fs';
 import { dirname, join } from 'node:path';
 import { pathBelow } from '../config/read/allowed-paths.ts';
-import { AUTHORITY_PATHS } from '../pki/inventory.ts';
 import { isEncrypted } from '../pki/store.ts';
 import { BUCKET_LOGIN_FILE, CONTAINERD_LOGINS, KUBERNETES } from '../render/layout.ts';
 import { systemErrorCode } from '../util/errors.ts';
-import { trackedFiles, type WorkTree, workTreeOf } from './git.ts';
+import { git, type WorkTree, workTreeOf } from './git.ts';
+import { type Choices, FOLDERS, type Folder } from './git-choices.ts';
 
 /**
  * Repeats the rules for secrets in `.git/info/exclude`. A committed .gitignore is not enough: `git restore`, `stash`, `checkout` and
@@ -13,41 +13,72 @@ import { trackedFiles, type WorkTree, workTreeOf } from './git.ts';
  */
 
 /** Names that only unencrypted secrets have, so these rules are right whether the keys are encrypted or not. */
-export const PLAIN_KEYS: readonly string[] = [
-  'pki/**/*.key',
-  'pki/**/*.token',
-  'pki/**/*.login',
-  'nodes/*/etc/kubernetes/**/*.key',
-  'nodes/*/etc/kubernetes/**/encryption/config.yaml',
-  ...[`${KUBERNETES}/admin.conf`, BUCKET_LOGIN_FILE, CONTAINERD_LOGINS].map((path) => `nodes/*${path}`),
-  'snapshots/**/*.db',
-];
+export const PLAIN_KEYS: Readonly<Record<Folder | 'snapshots', readonly string[]>> = {
+  pki: ['pki/**/*.key', 'pki/**/*.token', 'pki/**/*.login'],
+  nodes: [
+    'nodes/*/etc/kubernetes/**/*.key',
+    'nodes/*/etc/kubernetes/**/encryption/config.yaml',
+    ...[`${KUBERNETES}/admin.conf`, BUCKET_LOGIN_FILE, CONTAINERD_LOGINS].map((path) => `nodes/*${path}`),
+  ],
+  snapshots: ['snapshots/**/*.db'],
+};
 
-const KUBECONFIGS_AND_COPIES = ['admin.conf', 'super-admin.conf', 'serve/', '**/.*.tmp-*'];
+const OTHER_SECRETS = ['admin.conf', 'super-admin.conf', 'serve/', ...PLAIN_KEYS.snapshots];
+const TEMPORARY_COPIES = '**/.*.tmp-*';
+const ALL_BY_NAME = [...PLAIN_KEYS.pki, ...PLAIN_KEYS.nodes, ...OTHER_SECRETS, TEMPORARY_COPIES];
 
 const HEADING = '# added by bootstrap: files with unencrypted keys';
 
-/** Whether the team commits unencrypted keys, as with git-crypt. Git must then stage new keys too, or clones would lack them. */
-export async function commitsPlainKeys(dir: string): Promise<boolean> {
-  const root = join(dir, 'pki');
-  if (isEncrypted(root)) return false;
-  const tracked = await trackedFiles(root);
-  return [...Object.values(AUTHORITY_PATHS), 'sa'].some((path) => tracked.includes(join(root, `${path}.key`)));
+/**
+ * Excludes the secrets of a cluster directory that the user does not commit, and removes our earlier rules for the others.
+ * @param gitignore the lines of its .gitignore
+ */
+export async function updateExcludeFile(
+  tree: WorkTree,
+  dir: string,
+  choices: Choices,
+  gitignore: readonly string[],
+): Promise<void> {
+  const isListed = (rule: string) => gitignore.includes(rule) || gitignore.includes(`/${rule}`);
+  const others = choices.pki.commits === 'with keys' ? OTHER_SECRETS.filter(isListed) : OTHER_SECRETS;
+  const roots = await allWorkTrees(tree);
+  const prefix = pathBelow(tree.root, dir) ?? '';
+  const isEncryptedElsewhere = roots.some((root) => isEncrypted(join(root, prefix, 'pki')));
+  const inFolders = FOLDERS.flatMap((folder) => {
+    const { commits } = choices[folder];
+    // one rule for the whole folder: a `!` line overrides it immediately, and git never gets certificates without their keys
+    if (commits === 'nothing' && !isEncryptedElsewhere) return [`${folder}/`];
+    return commits === 'with keys' ? [] : PLAIN_KEYS[folder];
+  });
+
+  const inDir = (rule: string) => ruleIn(tree, dir, rule);
+  const wanted = [...inFolders, ...others, TEMPORARY_COPIES].map(inDir);
+  const known = [...ALL_BY_NAME, 'pki/', 'nodes/'].map(inDir);
+  const isOnCommittedKey = (line: string) => choices.pki.commits === 'with keys' && line.startsWith(inDir('pki/'));
+  const misplaced = prefix ? misplacedRules(tree, roots) : [];
+
+  addRules(tree, wanted);
+  removeRules(
+    tree,
+    (line) => !wanted.includes(line) && (known.includes(line) || misplaced.includes(line) || isOnCommittedKey(line)),
+  );
 }
 
-/**
- * Excludes the secrets of a cluster directory, unless the team commits them.
- * @returns whether git could stage files of the directory, and must not stage its keys
- */
-export async function updateExcludeFile(dir: string): Promise<boolean> {
-  const tree = await workTreeOf(dir);
-  if (!tree) return false;
+/** The top folders of all work trees that share the exclude file. */
+async function allWorkTrees({ root, excludeFile }: WorkTree): Promise<readonly string[]> {
+  if (!existsSync(join(excludeFile, '../../worktrees'))) return [root];
+  const listing = String((await git(root, ['worktree', 'list', '--porcelain'])) ?? '');
+  return [root, ...(listing.match(/(?<=^worktree ).*/gm) ?? [])];
+}
 
-  const rules = [...PLAIN_KEYS, ...KUBECONFIGS_AND_COPIES].map((rule) => ruleIn(tree, dir, rule));
-  const isCommitted = await commitsPlainKeys(dir);
-  if (isCommitted) removeRules(tree, rules);
-  else addRules(tree, rules);
-  return !isCommitted;
+/** In a git hook, an earlier release wrote its rules for the top of the work tree, although no cluster directory is there. */
+function misplacedRules(tree: WorkTree, roots: readonly string[]): readonly string[] {
+  const rules = ALL_BY_NAME.map((rule) => `/${rule}`);
+  const lines = readRules(tree);
+  if (!rules.every((rule) => lines.includes(rule))) return [];
+
+  const secrets = ['pki', 'nodes', 'snapshots', 'admin.conf', 'super-admin.conf'];
+  return roots.some((root) => secrets.some((name) => existsSync(join(root, name)))) ? [] : rules;
 }
 
 /** Excludes those files that are in the same work tree as `dir`. */
@@ -56,9 +87,11 @@ export async function addToExcludeFile(dir: string, files: readonly string[]): P
   if (tree) addRules(tree, files.flatMap((file) => pathBelow(tree.root, file) ?? []).map(patternFor));
 }
 
-function removeRules(tree: WorkTree, rules: readonly string[]): void {
+/** The lines above our heading are the user's. */
+function removeRules(tree: WorkTree, isObsolete: (line: string) => boolean): void {
   editRules(tree, (lines) => {
-    const kept = lines.filter((line) => !rules.includes(line));
+    const start = lines.indexOf(HEADING);
+    const kept = lines.filter((line, i) => start < 0 || i < start || !isObsolete(line));
     if (kept.length < lines.length) writeFileSync(tree.excludeFile, kept.join('\n'));
   });
 }
@@ -74,6 +107,14 @@ function addRules(tree: WorkTree, rules: readonly string[]): void {
     // appended, because commands for other clusters of this repository may run in parallel
     appendFileSync(tree.excludeFile, [...separator, ...heading, ...missing, ''].join('\n'));
   });
+}
+
+function readRules({ excludeFile }: WorkTree): readonly string[] {
+  try {
+    return readFileSync(excludeFile, 'utf8').split('\n');
+  } catch {
+    return [''];
+  }
 }
 
 function editRules({ excludeFile }: WorkTree, edit: (lines: readonly string[]) => void): void {

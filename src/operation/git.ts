@@ -9,12 +9,12 @@ import { groupByKey } from '../util/text.ts';
 /** Enough for the files of thousands of nodes. */
 const MAX_BYTES = 256 * 1024 * 1024;
 
-/**
- * The start of a git command that only reads the repository: it runs no program from the configuration, and a partial clone fetches
- * nothing. The variables that git sets for hooks must not select another repository.
- */
+/** The variables that git sets for hooks would select another repository, or make any directory the top of the work tree. */
+const WITHOUT_HOOK_VARIABLES = ['env', '-u', 'GIT_DIR', '-u', 'GIT_WORK_TREE', '-u', 'GIT_INDEX_FILE'];
+
+/** The start of a git command that only reads the repository: it runs no program from the configuration, and a partial clone fetches nothing. */
 export const readingGit = (root: string): readonly string[] => [
-  ...['env', '-u', 'GIT_DIR', '-u', 'GIT_WORK_TREE', '-u', 'GIT_INDEX_FILE'],
+  ...WITHOUT_HOOK_VARIABLES,
   // older versions of git do not know the first variable; the second one forbids all transports
   ...['GIT_NO_LAZY_FETCH=1', 'GIT_ALLOW_PROTOCOL=', 'GIT_OPTIONAL_LOCKS=0'],
   ...['git', '-c', 'core.fsmonitor=', '-C', root],
@@ -38,9 +38,34 @@ export async function ignoredAmong(paths: readonly string[]): Promise<ReadonlySe
 /** @returns its output; undefined if it fails */
 export async function git(dir: string, words: readonly string[], input = ''): Promise<Buffer | undefined> {
   if (!existsSync(dir) || !workTreeRoot(realpathSync(dir))) return undefined;
-  const command = ['git', '--literal-pathspecs', '-C', dir, ...words];
+  const command = [...WITHOUT_HOOK_VARIABLES, 'git', '--literal-pathspecs', '-C', dir, ...words];
   const { status, stdout } = await runProgram(command, { input: Buffer.from(input), maxBytes: MAX_BYTES });
   return status === 0 ? stdout : undefined;
+}
+
+export interface IgnoringRule {
+  readonly path: string;
+  readonly pattern: string;
+  /** The file with the rule: absolute, or relative to the top of the work tree. */
+  readonly source: string;
+  readonly line: string;
+}
+
+/** The rules that ignore these paths, which are relative to `dir`. Paths that git tracks or would stage are left out. */
+export async function ignoringRules(dir: string, paths: readonly string[]): Promise<readonly IgnoringRule[]> {
+  const input = Buffer.from(paths.map((path) => `${path}\0`).join(''));
+  const command = [...readingGit(dir), 'check-ignore', '--stdin', '-z', '--verbose'];
+  const { stdout } = await runProgram(command, { input, maxBytes: MAX_BYTES });
+  return [...String(stdout).matchAll(/(.*?)\0(.*?)\0(.*?)\0(.*?)\0/gs)]
+    .map(([, source = '', line = '', pattern = '', path = '']) => ({ source, line, pattern, path }))
+    .filter(({ pattern }) => !pattern.startsWith('!'));
+}
+
+/** The names of the filters that .gitattributes sets for these paths, which are relative to `dir` and need not exist. */
+export async function filtersOf(dir: string, paths: readonly string[]): Promise<ReadonlyMap<string, string>> {
+  const output = String((await git(dir, ['check-attr', '-z', 'filter', '--', ...paths])) ?? '');
+  const all = [...output.matchAll(/(.*?)\0filter\0(.*?)\0/gs)].map(([, path = '', name = '']) => [path, name] as const);
+  return new Map(all.filter(([, name]) => !['', 'unspecified', 'unset', 'set'].includes(name)));
 }
 
 /** The files at or below a path that git tracks, even if they were deleted, as absolute paths. No ignore rule applies to them. */

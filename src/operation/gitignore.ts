@@ -3,48 +3,115 @@ import { join, resolve } from 'node:path';
 import { pathBelow } from '../config/read/allowed-paths.ts';
 import { isEncrypted } from '../pki/store.ts';
 import { makeDirectory, writeFileAtomic } from '../util/atomic-file.ts';
+import { type Diagnostic, warning } from '../util/errors.ts';
+import { shellQuoted } from '../util/posix-quote.ts';
 import { holdsKey } from '../util/secret.ts';
-import { addToExcludeFile, commitsPlainKeys, PLAIN_KEYS, patternFor, updateExcludeFile } from './git-exclude.ts';
+import { listed } from '../util/text.ts';
+import { ignoringRules, workTreeOf } from './git.ts';
+import { type Choices, FOLDERS, HOW_TO_COMMIT, MADE_BY_INIT, readChoices } from './git-choices.ts';
+import { addToExcludeFile, PLAIN_KEYS, patternFor, updateExcludeFile } from './git-exclude.ts';
+import type { Workspace } from './load-cluster.ts';
 
-/** Secret and generated files. The cluster file and the user's profiles, templates and other files are not ignored. */
-const RULES_FOR_PLAIN_KEYS = `# made by bootstrap init: keys and what is rendered from them
-/pki/
-/nodes/
-/admin.conf
-/super-admin.conf
-/serve/
-/.bootstrap.lock*
-/.bootstrap-unapplied
-# copies that a killed command has left
-.*.tmp-*
-# unencrypted keys and snapshots
-${PLAIN_KEYS.join('\n')}
-`;
+/** All lines that we write. The cluster file and the user's profiles, templates and other files are not ignored. */
+const RULES = [
+  `${MADE_BY_INIT}: keys and what is rendered from them`,
+  HOW_TO_COMMIT,
+  '/pki/',
+  '/nodes/',
+  '/admin.conf',
+  '/super-admin.conf',
+  '/serve/',
+  '/.bootstrap.lock*',
+  '/.bootstrap-unapplied',
+  '# copies that a killed command has left',
+  '.*.tmp-*',
+  '# unencrypted keys and snapshots',
+  ...Object.values(PLAIN_KEYS).flat(),
+];
 
 /** If keys are encrypted, `pki/` and `nodes/` contain no secrets. */
-const RULES_FOR_ENCRYPTED_KEYS = RULES_FOR_PLAIN_KEYS.replace('/pki/\n/nodes/\n', '');
+const ONLY_FOR_PLAIN_KEYS = [HOW_TO_COMMIT, '/pki/', '/nodes/'];
 
 /** The .gitignore of `nodes/`, whose secrets can have any name. It ignores itself, so it stays, moves and goes with them. */
 const RULES_IN_NODES = '# added by bootstrap while this folder contains unencrypted keys\n*\n';
 
 /**
- * Keeps the secrets of a cluster directory out of git, whatever happens to its .gitignore. Call this before writing any.
+ * Keeps the secrets of a cluster directory out of git, whatever happens to its .gitignore, unless the user has chosen to commit them.
+ * Call this before writing any.
  * @param encrypted the keys are encrypted, and stay so
  * @param rendersNodes `nodes/` is about to be written
+ * @returns undefined outside of a git repository
  */
-export async function protectKeysFromCheckouts(dir: string, encrypted: boolean, rendersNodes = false): Promise<void> {
-  const isExcluded = await updateExcludeFile(dir);
-  const nodes = join(dir, 'nodes');
-  if (!pathBelow(dir, nodes) || !(rendersNodes || existsSync(nodes))) return;
+export async function protectKeysFromCheckouts(
+  dir: string,
+  encrypted: boolean,
+  rendersNodes = false,
+): Promise<Choices | undefined> {
+  const tree = await workTreeOf(dir);
+  if (!tree) return undefined;
 
-  const path = join(nodes, '.gitignore');
-  const hasPlainKeys = () => !encrypted || plainKeysIn(nodes).length > 0;
-  if (existsSync(path)) {
-    if (textOf(path) === RULES_IN_NODES && !(isExcluded && hasPlainKeys())) rmSync(path);
-  } else if (isExcluded && hasPlainKeys()) {
+  const path = join(dir, '.gitignore');
+  const before = textOf(path);
+  const choices = await readChoices(dir, linesOf(before));
+  const after = withoutLines(before, overruledLines(linesOf(before), choices));
+  if (after !== before) await writeFileAtomic(path, after, 0o644);
+  await updateExcludeFile(tree, dir, choices, linesOf(after));
+
+  const nodes = join(dir, 'nodes');
+  if (!pathBelow(dir, nodes) || !(rendersNodes || existsSync(nodes))) return choices;
+
+  const inNodes = join(nodes, '.gitignore');
+  const hidesNodes = choices.nodes.commits === 'encrypted' && (!encrypted || plainKeysIn(nodes).length > 0);
+  if (!hidesNodes && textOf(inNodes) === RULES_IN_NODES) rmSync(inNodes);
+  if (hidesNodes && !existsSync(inNodes)) {
     await makeDirectory(nodes, 0o700);
-    await writeFileAtomic(path, RULES_IN_NODES, 0o644);
+    await writeFileAtomic(inNodes, RULES_IN_NODES, 0o644);
   }
+  return choices;
+}
+
+/** Our lines in .gitignore that would keep out keys that the user commits. */
+function overruledLines(lines: readonly string[], choices: Choices): readonly string[] {
+  return FOLDERS.flatMap((folder) => {
+    const { commits, isFiltered, hasException } = choices[folder];
+    if (commits !== 'with keys') return [];
+    if (isFiltered && hasOnlyOurLines(lines)) return [`/${folder}/`, ...PLAIN_KEYS[folder]];
+    return isFiltered || (hasException && folder === 'pki') ? PLAIN_KEYS[folder] : [];
+  });
+}
+
+const hasOnlyOurLines = (lines: readonly string[]): boolean => lines.every((line) => RULES.includes(line));
+
+/**
+ * Warns if the user seems to commit `pki/`, but git ignores unencrypted keys in it.
+ * @param choices the result of {@link protectKeysFromCheckouts}
+ */
+export async function warnOfIgnoredKeys(
+  { dir, show }: Pick<Workspace, 'dir' | 'show'>,
+  choices: Choices | undefined,
+): Promise<readonly Diagnostic[]> {
+  const commits = choices?.pki.commits;
+  if (commits === undefined || commits === 'encrypted' || !existsSync(join(dir, 'pki'))) return [];
+  if (commits === 'nothing' && linesOf(textOf(join(dir, '.gitignore'))).includes('/pki/')) return [];
+
+  const names = readdirSync(join(dir, 'pki'), { recursive: true, encoding: 'utf8' });
+  const keys = names.filter((name) => /\.(key|token|login)$/.test(name)).map((name) => `pki/${name}`);
+  const rules = (await ignoringRules(dir, keys.sort())).filter(
+    // otherwise the user's own rule is the choice
+    ({ source, pattern }) =>
+      commits === 'with keys' || source.endsWith('info/exclude') || PLAIN_KEYS.pki.includes(pattern),
+  );
+  const [first] = rules;
+  if (!first) return [];
+
+  const files = rules.map(({ path }) => show(join(dir, path)));
+  const gitignore = shellQuoted(show(join(dir, '.gitignore')));
+  const hint =
+    commits === 'with keys'
+      ? 'to commit them, remove that line. First check that your filter, such as git-crypt, is set up and covers these files'
+      : `to commit them, run \`echo '!/pki/' >>${gitignore}\` and \`git add --force ${shellQuoted(show(join(dir, 'pki')))}\`; to keep the folder out of git, run \`echo /pki/ >>${gitignore}\``;
+  const message = `git does not have ${listed(files, 3)}, so a clone lacks these keys: ${first.source}:${first.line} ignores ${first.pattern}`;
+  return [warning(message, hint)];
 }
 
 /**
@@ -60,8 +127,7 @@ export async function writeGitignore(
   if (!isCloneWithoutPki(dir)) await makeDirectory(join(dir, 'pki'), 0o700);
 
   const plainKeyFiles = encrypted ? ['pki', 'nodes'].flatMap((name) => plainKeysIn(join(dir, name))) : [];
-  const hasPlainKeys = !encrypted || plainKeyFiles.length > 0;
-  await protectKeysFromCheckouts(dir, encrypted);
+  const choices = await protectKeysFromCheckouts(dir, encrypted);
   await addToExcludeFile(
     dir,
     plainKeyFiles.filter((file) => pathBelow(join(dir, 'pki'), file)),
@@ -69,14 +135,37 @@ export async function writeGitignore(
 
   const path = join(dir, '.gitignore');
   const before = textOf(path);
-  // the rules of a team that commits its keys are its own
-  if (await commitsPlainKeys(dir)) return plainKeyFiles;
-  const wanted = hasPlainKeys ? RULES_FOR_PLAIN_KEYS : RULES_FOR_ENCRYPTED_KEYS;
-  const isUnedited = ['', RULES_FOR_PLAIN_KEYS, RULES_FOR_ENCRYPTED_KEYS].includes(before);
-  const after = isUnedited ? wanted : mergeRules(before, wanted);
+  const lines = linesOf(before);
+  // the rules of a team that commits these folders are its own
+  const isCommitted = Object.values(choices ?? {}).some(({ commits }) =>
+    ['with keys', 'without keys'].includes(commits),
+  );
+  if (isCommitted && lines.some((line) => line.startsWith(MADE_BY_INIT))) return plainKeyFiles;
+
+  // `/pki/` covers its keys, and is the only line that a user must change to commit them
+  let unwanted = [...PLAIN_KEYS.pki, ...linesAgainst(choices)];
+  if (encrypted) unwanted = plainKeyFiles.length ? [HOW_TO_COMMIT] : ONLY_FOR_PLAIN_KEYS;
+
+  const kept = hasOnlyOurLines(lines) ? '' : withoutLines(before, unwanted);
+  const missing = RULES.filter((line) => !unwanted.includes(line) && !linesOf(kept).includes(line));
+  const after = missing.length ? appendLines(kept, missing) : kept;
   if (after !== before) await writeFileAtomic(path, after, 0o644);
   return plainKeyFiles;
 }
+
+/** The lines that a new .gitignore leaves out, because the user has already chosen to commit a folder. */
+function linesAgainst(choices: Choices | undefined): readonly string[] {
+  return FOLDERS.flatMap((folder) => {
+    const { isFiltered, hasException, commits } = choices?.[folder] ?? {};
+    if (isFiltered) return [`/${folder}/`, ...PLAIN_KEYS[folder]];
+    return hasException || commits === 'without keys' ? [`/${folder}/`] : [];
+  });
+}
+
+const linesOf = (text: string): readonly string[] => text.split(/\r?\n/).filter(Boolean);
+
+const withoutLines = (text: string, lines: readonly string[]): string =>
+  text.replace(/^(.+)(\r?\n|$)/gm, (whole, line: string) => (lines.includes(line) ? '' : whole));
 
 const textOf = (path: string): string => (existsSync(path) ? readFileSync(path, 'utf8') : '');
 
@@ -130,25 +219,11 @@ export async function ignoreImportedKeys(dir: string, paths: readonly string[]):
 export function isCloneWithoutPki(dir: string): boolean {
   const path = join(dir, '.gitignore');
   if (existsSync(join(dir, 'pki')) || !existsSync(path)) return false;
-  return readFileSync(path, 'utf8').includes('# made by bootstrap init');
+  return readFileSync(path, 'utf8').includes(MADE_BY_INIT);
 }
 
 /** Ignores a complete directory of secrets, in any git repository. */
 export async function ignoreWholeFolder(folder: string): Promise<void> {
   const path = join(folder, '.gitignore');
   if (!existsSync(path)) await writeFileAtomic(path, '*\n', 0o644);
-}
-
-/** Replaces our own lines in a file that the user has edited. */
-function mergeRules(present: string, wanted: string): string {
-  const lines = (text: string) => text.split(/\r?\n/).filter(Boolean);
-  const obsolete = lines(RULES_FOR_PLAIN_KEYS).filter((line) => !lines(wanted).includes(line));
-
-  // with a newline before it, the first line matches like the others
-  let padded = `\n${present}`;
-  for (const line of obsolete) padded = padded.replace(`\n${line}\n`, '\n');
-  const kept = padded.slice(1);
-
-  const missing = lines(wanted).filter((line) => !lines(kept).includes(line));
-  return missing.length ? appendLines(kept, missing) : kept;
 }

@@ -32,6 +32,7 @@ export const TOOLS = {
   faketime: { install: 'faketime', tests: 'commands on later days' },
   fish: { install: 'fish', tests: 'completion in fish' },
   genisoimage: { install: 'genisoimage', tests: 'NoCloud images created by genisoimage' },
+  'git-crypt': { install: 'git-crypt', tests: 'teams that commit their keys with git-crypt' },
   gpg: { install: 'gnupg', tests: 'expired keys of package repositories', also: ['gpg-agent', 'gpgconf'] },
   haproxy: { install: 'haproxy', tests: 'the load balancer of the control-plane nodes' },
   helm: { install: 'kubernetes-helm', from: 'conda-forge', tests: 'charts with the real Helm' },

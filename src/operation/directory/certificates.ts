@@ -35,7 +35,7 @@ import { BootstrapError, type Diagnostic, warning } from '../../util/errors.ts';
 import { thisUser } from '../../util/lock.ts';
 import { Secret } from '../../util/secret.ts';
 import type { ClusterDirectory } from '../cluster-directory.ts';
-import { isCloneWithoutPki, protectKeysFromCheckouts } from '../gitignore.ts';
+import { isCloneWithoutPki, protectKeysFromCheckouts, warnOfIgnoredKeys } from '../gitignore.ts';
 import type { CheckedCluster, Workspace } from '../load-cluster.ts';
 import { rejectOutsidePaths } from '../own-files.ts';
 import { forgottenEndpoint, type KnownEndpoints, knownEndpoints } from './endpoints.ts';
@@ -147,7 +147,9 @@ export async function ensureCertificates(
   // the first `init` says itself that all of pki/ must be kept
   const isFirstInit = options.founding && !onDisk.read('sa.pub');
 
-  if (!options.dryRun) await protectKeysFromCheckouts(space.dir, isEncrypted(onDisk.directory), true);
+  const inGit = options.dryRun
+    ? undefined
+    : await protectKeysFromCheckouts(space.dir, isEncrypted(onDisk.directory), true);
   const imported = importFrom && (await importPki(importFrom, inventory, store, { now }));
   // record the endpoints first: a certificate that is issued without a previous endpoint could be copied to a node immediately
   await saveEndpoints(store, plan);
@@ -172,6 +174,7 @@ export async function ensureCertificates(
 
   const newKeys = options.dryRun || isFirstInit ? [] : created.warnings(space);
   const warnings = [...ensured.warnings, ...newKeys, ...warnOfRemovedKeys(removedKeys, options)];
+  warnings.push(...(await warnOfIgnoredKeys(space, inGit)));
   if (plan.isClone && !importFrom && !options.dryRun) warnings.push(NEW_CAS_IN_CLONE);
   if (known.forgotten && ensured.changes.length) warnings.push(forgottenEndpoint(known.forgotten));
 

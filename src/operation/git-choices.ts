@@ -1,0 +1,129 @@
+import { join } from 'node:path';
+import { isEncrypted, RECIPIENTS } from '../pki/store.ts';
+import { filtersOf, git, ignoringRules, trackedFiles } from './git.ts';
+
+/**
+ * What the user has chosen to commit of `pki/` and `nodes/`. A checkout, stash or pull can replace .gitignore, so a missing rule is a
+ * choice only if git cannot have removed it.
+ */
+
+export const FOLDERS = ['pki', 'nodes'] as const;
+export type Folder = (typeof FOLDERS)[number];
+
+export type Choice =
+  /** The default for unencrypted keys. */
+  | 'nothing'
+  /** The keys are encrypted with age, or are so in git. Unencrypted ones are temporary. */
+  | 'encrypted'
+  | 'without keys'
+  /** Git must stage new keys too, or clones would lack them. */
+  | 'with keys';
+
+export interface FolderChoice {
+  readonly commits: Choice;
+  /** This clone has a filter, such as git-crypt, for every file of the folder. */
+  readonly isFiltered?: boolean;
+  /** A `!` line in .gitignore includes the folder. */
+  readonly hasException?: boolean;
+}
+
+export type Choices = Readonly<Record<Folder, FolderChoice>>;
+
+/** The first line of our rules in every release. */
+export const MADE_BY_INIT = '# made by bootstrap init';
+
+/** Only the rules for unencrypted keys have this line. */
+export const HOW_TO_COMMIT = '# these folders contain unencrypted keys; to commit one anyway, put ! before its line';
+
+/** A key first, and then other places that can have a secret. */
+const SAMPLES = {
+  pki: ['pki/sa.key', 'pki/etcd/ca.key', 'pki/nodes/a/b.key', 'pki/nodes/a/b.token', 'pki/s3.login'],
+  nodes: ['nodes/a/etc/kubernetes/pki/sa.key', 'nodes/a/etc/kubernetes/admin.conf', 'nodes/a/etc/b'],
+} as const;
+
+/** An exception for some files of `pki/`, such as the certificates, says nothing about its keys. */
+const EXCEPTIONS = { pki: /^!(\/|\*\*\/)?pki(\/\**|\/\*\*\/\*)? *$/, nodes: /^!(\/|\*\*\/)?nodes(\/| *$)/ } as const;
+
+/** @param lines of the cluster directory's .gitignore */
+export async function readChoices(dir: string, lines: readonly string[]): Promise<Choices> {
+  if (isEncrypted(join(dir, 'pki'))) return { pki: { commits: 'encrypted' }, nodes: { commits: 'encrypted' } };
+
+  const [filters, inPki, inNodes] = await Promise.all([
+    keyFilters(dir),
+    trackedFiles(join(dir, 'pki')),
+    trackedFiles(join(dir, 'nodes')),
+  ]);
+  const facts = { dir, lines, filters, isDecrypted: inPki.includes(join(dir, 'pki', RECIPIENTS)) };
+  const [pki, nodes] = await Promise.all([readChoice('pki', inPki, facts), readChoice('nodes', inNodes, facts)]);
+
+  // copies of keys that git has in plain text need no protection
+  const sharesPlainKeys = pki.commits === 'with keys' && !filters.has(SAMPLES.pki[0]);
+  return { pki, nodes: sharesPlainKeys && nodes.commits === 'without keys' ? { commits: 'with keys' } : nodes };
+}
+
+interface Facts {
+  readonly dir: string;
+  readonly lines: readonly string[];
+  readonly filters: ReadonlyMap<string, string>;
+  /** Git still has the keys that `pki decrypt` has removed. */
+  readonly isDecrypted: boolean;
+}
+
+/** @param tracked the files of the folder that git has */
+async function readChoice(folder: Folder, tracked: readonly string[], facts: Facts): Promise<FolderChoice> {
+  const { dir, lines, filters } = facts;
+  const [filter, ...others] = SAMPLES[folder].map((path) => filters.get(path));
+  const coversAll = filter !== undefined && others.every((other) => other === filter);
+  if (coversAll && (await isInstalled(dir, filter))) return { commits: 'with keys', isFiltered: true };
+  if (facts.isDecrypted) return { commits: 'encrypted' };
+
+  const exception = lines.findLastIndex((line) => EXCEPTIONS[folder].test(line));
+  const hasException = exception > lines.lastIndexOf(`/${folder}/`);
+  // `*.key filter=…` is meant for pki/: many secrets in nodes/ have other names
+  const hasFilter = folder === 'pki' ? filter !== undefined : coversAll;
+  if (hasFilter || tracked.some((file) => /\/[cs]a\.key$/.test(file))) return { commits: 'with keys', hasException };
+
+  const isTracked = tracked.length > 0;
+  if (!(await isIncluded(folder, facts, { hasException, isTracked }))) return { commits: 'nothing' };
+  if (folder === 'nodes') return { commits: 'without keys' };
+
+  const overridesOurRule = hasException && lines.slice(0, exception).includes('pki/**/*.key');
+  return { commits: overridesOurRule || !(await ignoresKeys(dir)) ? 'with keys' : 'without keys', hasException };
+}
+
+/** The filters of {@link SAMPLES}, without those that are not meant for secrets. */
+async function keyFilters(dir: string): Promise<ReadonlyMap<string, string>> {
+  const filters = await filtersOf(dir, ['cluster.yaml', ...SAMPLES.pki, ...SAMPLES.nodes]);
+  // Git LFS is often set for `*.key`, the files of Keynote. A filter for all files may only format them
+  const isForSecrets = (name: string) => /crypt/.test(name) || (name !== 'lfs' && name !== filters.get('cluster.yaml'));
+  return new Map([...filters].filter(([, name]) => isForSecrets(name)));
+}
+
+/** Git silently skips a filter that the configuration of the clone does not define. */
+async function isInstalled(dir: string, filter: string): Promise<boolean> {
+  const get = async (key: string) => String((await git(dir, ['config', `filter.${filter}.${key}`])) ?? '').trim();
+  return Boolean((await get('clean')) || (await get('process')));
+}
+
+/** Whether the user has overridden or removed our rule for a folder. */
+async function isIncluded(
+  folder: Folder,
+  { dir, lines }: Facts,
+  { hasException, isTracked }: { readonly hasException: boolean; readonly isTracked: boolean },
+): Promise<boolean> {
+  if (lines.includes(`/${folder}/`)) return hasException;
+  // a stash or checkout may have restored the file from before `init`
+  if (!hasException && !lines.some((line) => line.startsWith(MADE_BY_INIT))) return false;
+  if ((await ignoringRules(dir, [folder])).some(({ source }) => source.endsWith('.gitignore'))) return false;
+  if (lines.includes(HOW_TO_COMMIT)) return true;
+
+  // the rules for encrypted keys lack both folders
+  const wasEncrypted = Boolean((await git(dir, ['log', '-1', '--format=%H', '--', `pki/${RECIPIENTS}`]))?.length);
+  return !wasEncrypted && (hasException || isTracked || FOLDERS.some((each) => lines.includes(`/${each}/`)));
+}
+
+/** Whether a .gitignore ignores the keys in `pki/`, regardless of `.git/info/exclude`. */
+async function ignoresKeys(dir: string): Promise<boolean> {
+  const command = ['ls-files', '--others', '--ignored', '--exclude-per-directory=.gitignore'];
+  return Boolean((await git(dir, [...command, '--', 'pki/ca.key', 'pki/sa.key']))?.length);
+}

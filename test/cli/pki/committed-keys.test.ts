@@ -1,0 +1,212 @@
+import { execSync } from 'node:child_process';
+import { mkdirSync, writeFileSync } from 'node:fs';
+import { join } from 'node:path';
+import { describe, expect, test } from 'vitest';
+import { newIdentity } from '../../../src/pki/age/age.ts';
+import { bootstrapWith, emptyDir } from '../../support/cli.ts';
+import { file } from '../../support/spec.ts';
+import { needTool } from '../../support/tools.ts';
+
+// @module-tag slow: 30 s
+
+const identity = { BOOTSTRAP_AGE_IDENTITY: (await newIdentity()).secret.reveal() };
+const SPEC = 'nodes: [{name: cp1, addresses: [10.0.0.11]}]';
+const WITH_WORKER = SPEC.replace(']}]', ']}, {name: w1, role: worker, addresses: [10.0.0.21]}]');
+const WARNING = 'git does not have';
+
+const KEY_RULES = ['pki/**/*.key', 'pki/**/*.token', 'pki/**/*.login'];
+const ALL_RULES = [
+  ...KEY_RULES,
+  'nodes/*/etc/kubernetes/**/*.key',
+  'nodes/*/etc/kubernetes/**/encryption/config.yaml',
+  'nodes/*/etc/kubernetes/admin.conf',
+  'nodes/*/etc/kubernetes/backup/login',
+  'nodes/*/etc/containerd/bootstrap/20-logins.toml',
+  ...['snapshots/**/*.db', 'admin.conf', 'super-admin.conf', 'serve/', '**/.*.tmp-*'],
+];
+const HEADING = '# added by bootstrap: files with unencrypted keys';
+
+/** A repository with a commit, and a cluster file in `prod/`. The commands run in that folder. */
+function repository(setup = 'true') {
+  const dir = join(emptyDir(), 'prod');
+  mkdirSync(dir);
+  const sh = (command: string) => execSync(command, { cwd: dir, encoding: 'utf8', stdio: 'pipe' });
+  const write = (path: string, ...lines: string[]) => writeFileSync(join(dir, path), `${lines.join('\n')}\n`);
+  const run = (command: string, env = {}) => {
+    const { status, stderr } = bootstrapWith({ ...identity, ...env }, dir, ...command.split(' '));
+    expect(status, stderr).toBe(0);
+    return stderr.replace(/\s+/g, ' ');
+  };
+  const staged = () => sh('git add -A :/ && git ls-files').split('\n');
+  const plainKeys = () => sh("git add -A :/ && git grep --cached -laE 'PRIVATE KEY|client-key-data' || test $? = 1");
+
+  sh('git init -q .. && git config user.name a && git config user.email a@example.com');
+  sh(`${setup} && git add -A :/ && git commit -qm first --allow-empty`);
+  write('cluster.yaml', file(SPEC));
+  return { dir, sh, write, run, staged, plainKeys };
+}
+
+/** Leaves the rules that the previous release wrote for unencrypted keys. */
+function withEarlierRules({ write, run }: ReturnType<typeof repository>): void {
+  run('init');
+  const folders = ['/pki/', '/nodes/', '/admin.conf', '/super-admin.conf'];
+  write('.gitignore', '# made by bootstrap init: keys', ...folders, ...ALL_RULES.slice(0, 9));
+  write('../.git/info/exclude', 'mine', HEADING, ...ALL_RULES.map((rule) => `/prod/${rule}`));
+  write('nodes/.gitignore', '# added by bootstrap while this folder contains unencrypted keys', '*');
+}
+
+describe.skipIf(!needTool('git-crypt'))('with git-crypt', () => {
+  const filter = (pattern: string) => `git-crypt init && echo '${pattern} filter=git-crypt' >.gitattributes`;
+
+  test.each(['pki/**', '**'])('for %s, git gets the keys of a new cluster, and only encrypted', (pattern) => {
+    const { run, staged, plainKeys } = repository(`${filter(pattern)} && echo '.git* !filter' >>.gitattributes`);
+    expect(run('init')).not.toContain(WARNING);
+    expect(staged()).toEqual(expect.arrayContaining(['pki/ca.key', 'pki/sa.key', 'pki/etcd/ca.key']));
+    expect(plainKeys()).toBe('');
+  });
+
+  test('for only some secrets, `init` names the line to remove, and that is enough', () => {
+    const { sh, run, staged, plainKeys } = repository(filter('*.key'));
+    expect(run('init')).toMatch(/git does not have .* prod\/\.gitignore:3 ignores \/pki\//);
+    sh('sed -i 3d .gitignore');
+    expect(staged()).toContain('pki/ca.key');
+    expect(plainKeys()).toBe('');
+  });
+
+  test('a command adds the keys that the previous release has left out of a commit', () => {
+    const repo = repository(filter('pki/**'));
+    withEarlierRules(repo);
+    repo.sh("sed -i '/^.pki.$/d' .gitignore");
+    expect(repo.staged()).not.toContain('pki/ca.key');
+    expect(repo.run('render')).not.toContain(WARNING);
+    expect(repo.staged()).toContain('pki/ca.key');
+    expect(repo.plainKeys()).toBe('');
+    expect(repo.sh('cat ../.git/info/exclude')).toMatch(/^mine\n/);
+  });
+});
+
+describe('a choice in .gitignore wins', () => {
+  test('immediately with `!/pki/`, and `init` keeps it', () => {
+    const { sh, run, staged } = repository();
+    run('init');
+    sh("echo '!/pki/' >>.gitignore");
+    expect(staged()).toContain('pki/ca.key');
+    sh('git reset -q');
+    run('init');
+    expect(staged()).toContain('pki/ca.key');
+    expect(staged().join()).not.toMatch(/admin\.conf|,nodes\//);
+  });
+
+  test('after a command if the lines were removed; before it, git gets no certificates without keys', () => {
+    const { sh, run, staged } = repository();
+    run('init');
+    sh("sed -i '/^.pki.$/d; /^.nodes.$/d' .gitignore");
+    expect(staged().join()).not.toContain('pki/');
+    expect(run('init')).not.toContain(WARNING);
+    expect(staged()).toEqual(expect.arrayContaining(['pki/ca.key', 'nodes/cp1/etc/kubernetes/manifests/etcd.yaml']));
+  });
+
+  test.each(["echo '!/pki/' >>.gitignore", 'sed -i /pki/d .gitignore'])('over earlier rules: %s', (edit) => {
+    const repo = repository();
+    withEarlierRules(repo);
+    repo.sh(edit);
+    expect(repo.run('render')).not.toContain(WARNING);
+    expect(repo.staged()).toContain('pki/ca.key');
+  });
+
+  test.each(["echo '!/nodes/' >>.gitignore", 'sed -i /nodes/d .gitignore'])('for nodes/, without keys: %s', (edit) => {
+    const repo = repository();
+    withEarlierRules(repo);
+    repo.sh(edit);
+    repo.write('cluster.yaml', file(WITH_WORKER));
+    repo.run('render');
+    expect(repo.staged()).toContain('nodes/w1/var/lib/kubelet/config.yaml');
+    expect(repo.plainKeys()).toBe('');
+  });
+});
+
+describe('without a choice, the keys are protected', () => {
+  test.each([
+    ['nothing', 'true'],
+    ['Git LFS', "echo '*.key filter=lfs' >.gitattributes"],
+    ['a formatter', "git config filter.trim.clean cat && echo '* filter=trim' >.gitattributes"],
+    ['a list of allowed files', "printf '*\\n!*/\\n!*.yaml\\n!.gitignore\\n' >../.gitignore"],
+  ])('from a stash in a repository with %s', (_, setup) => {
+    const { sh, run, plainKeys } = repository(setup);
+    expect(run('init')).not.toContain(WARNING);
+    expect(plainKeys()).toBe('');
+    sh('git stash -qu');
+    expect(plainKeys()).toBe('');
+  });
+
+  test('if this clone lacks the filter', () => {
+    const { run, plainKeys } = repository("echo 'pki/** filter=git-crypt' >.gitattributes");
+    expect(run('init')).toContain(WARNING);
+    expect(plainKeys()).toBe('');
+  });
+
+  test('if the team commits only the certificates', () => {
+    const { sh, run, staged, plainKeys } = repository();
+    run('init');
+    sh("printf '!/pki/\\n*.key\\n' >>.gitignore");
+    expect(run('render')).not.toContain(WARNING);
+    expect(staged()).toContain('pki/ca.crt');
+    sh('rm .gitignore');
+    expect(plainKeys()).toBe('');
+  });
+
+  test.each([
+    ['is missing', 'rm .gitignore'],
+    ['is from before `init`', "echo '*.swp' >.gitignore"],
+    ['has the rules for encrypted keys', "printf '# made by bootstrap init\\n/admin.conf\\n' >.gitignore"],
+  ])('if .gitignore %s, with a warning whose advice works', (_, change) => {
+    const { sh, run, staged, plainKeys } = repository();
+    run('init');
+    sh(change);
+    const warning = run('render');
+    expect(warning).toContain(WARNING);
+    expect(plainKeys()).toBe('');
+
+    const [, first, second] = /run `([^`]+)` and `([^`]+)`/.exec(warning) ?? [];
+    sh(`${first} && ${second}`);
+    expect(run('certs rotate-ca etcd')).not.toContain(WARNING);
+    expect(staged()).toContain('pki/rotation/new/etcd/ca.key');
+  });
+
+  test('after `pki decrypt`, although `!` lines include the encrypted folders', () => {
+    const { sh, run, plainKeys } = repository();
+    run('pki encrypt');
+    run('init');
+    sh("printf '!/pki/\\n!/nodes/\\n' >>.gitignore && git add -A && git commit -qm cluster");
+    run('pki decrypt');
+    expect(plainKeys()).toBe('');
+    sh('git checkout HEAD -- .gitignore');
+    run('render');
+    expect(plainKeys()).toBe('');
+  });
+});
+
+test('in a hook of a linked work tree, the rules apply only to the cluster directory', () => {
+  const { dir, sh, write, run } = repository();
+  run('init');
+  const linked = emptyDir();
+  sh(`git add -A && git commit -qm cluster && git worktree add -q --detach ${linked} && cp -r pki ${linked}/prod`);
+  // as the previous release has left it
+  write('../.git/info/exclude', HEADING, ...ALL_RULES.map((rule) => `/${rule}`));
+
+  const GIT_DIR = sh(`git -C ${linked} rev-parse --absolute-git-dir`).trim();
+  run(`render --dir ${linked}/prod`, { GIT_DIR, GIT_INDEX_FILE: join(GIT_DIR, 'index') });
+  expect(sh(`git -C ${dir}/.. check-ignore serve/main.go admin.conf || true`)).toBe('');
+  expect(sh('cat ../.git/info/exclude')).toContain('/prod/pki/');
+});
+
+test('a work tree with unencrypted keys does not hide the encrypted ones of another', () => {
+  const { sh, run, plainKeys } = repository();
+  run('init');
+  const linked = emptyDir();
+  sh(`git add -A && git commit -qm cluster && git worktree add -q --detach ${linked} && cp -r pki ${linked}/prod`);
+  run(`pki encrypt --dir ${linked}/prod`);
+  run('render');
+  expect(sh(`git -C ${linked} status --porcelain -uall`)).toContain('pki/ca.key.age');
+  expect(plainKeys()).toBe('');
+});
