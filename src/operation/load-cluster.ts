@@ -153,8 +153,11 @@ export async function loadChecked(
       purpose === 'validate' && diagnostic.dependsOnNode ? { ...diagnostic, severity: 'error' } : diagnostic,
     ),
   );
-  if (all.some((diagnostic) => diagnostic.severity === 'error'))
-    throw clusterFileError(space.show(space.clusterFile), all);
+  if (all.some((diagnostic) => diagnostic.severity === 'error')) {
+    // a warning about a template can be the cause, such as one of joined lines
+    const causes = [...context.templates.values()].flatMap((template) => template.lastResult()?.warnings ?? []);
+    throw clusterFileError(space.show(space.clusterFile), [...causes, ...all]);
+  }
 
   const templateDiagnostics = checkUserTemplates(loaded.cluster, loaded.context);
   // other commands only warn here, and fail later if they need the API objects of these templates

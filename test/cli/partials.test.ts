@@ -54,3 +54,37 @@ test.each([
   run('init');
   expect(read('etc/motd')).toBe(expected);
 });
+
+const JOINED =
+  /motd\.hbs:\d+:\d+: .*joined with the next line, because \S*partials\/owner\.hbs does not end with a newline/;
+const flat = (text: string) => text.replace(/\s+/g, ' ');
+
+test.each([
+  ['{{> owner}}\nb\n', 'ab\n', true],
+  ['{{#each values.two}}\n  {{> owner}}\n{{/each}}\n', '  a  a', true],
+  ['{{> owner}}\n', 'a', false],
+  ['{{> owner}}\n\nb\n', 'a\nb\n', false],
+  ['{{> owner~}}\nb\n', 'ab\n', false],
+  ['b {{> owner}} c\nb {{> owner}}\nc\n', 'b a c\nb a\nc\n', false],
+])(
+  'a partial without a final newline keeps its bytes in %j, with a warning if lines are joined',
+  (template, result, warns) => {
+    write(
+      'cluster.yaml',
+      file('profiles: [team]\nnodes: [{name: cp1, addresses: [192.0.2.11]}]\nvalues: {two: [1, 2]}'),
+    );
+    write('profiles/team/templates/files/motd.hbs', template);
+    write('profiles/team/templates/partials/owner.hbs', 'a');
+    const { status, stderr } = run('init');
+    expect(status, stderr).toBe(0);
+    expect(read('etc/motd')).toBe(result);
+    expect(JOINED.test(flat(stderr)), stderr).toBe(warns);
+  },
+);
+
+test.each(['- --v=4', '- "--v=4"'])('a manifest names the partial %s, which lacks its final newline', (partial) => {
+  const copy = run('templates', 'show', SCHEDULER).stdout;
+  write(`templates/${SCHEDULER}`, copy.replace('    - --leader-elect=true\n', '    {{> flags}}\n$&'));
+  write('templates/partials/flags.hbs', partial);
+  expect(flat(run('init').stderr)).toContain('templates/partials/flags.hbs does not end with a newline');
+});

@@ -10,6 +10,8 @@ import {
   isTrue,
   isValueMap,
   LINE_MARKS,
+  OPEN_LINE_MARKS,
+  openLineMark,
 } from './helpers.ts';
 import { LIMITS } from './limits.ts';
 
@@ -32,7 +34,7 @@ function render(state: FillState, argument: Argument, run: () => string): string
   const before = state.size;
   const text = run();
   state.depth--;
-  state.size = Math.max(state.size, before + text.replace(LINE_MARKS, '').length);
+  state.size = Math.max(state.size, before + text.replace(LINE_MARKS, '').replace(OPEN_LINE_MARKS, '').length);
   checkSize(state.size, argument);
   return text;
 }
@@ -109,14 +111,15 @@ export const BLOCK_HELPERS = {
   }),
 
   // rewrite.ts puts this block around each tag of a partial
-  partial: helper(([base, ...values], caller, { fn, hash: { name, names = '', indent = '' } }) => {
+  partial: helper(([base, ...values], caller, { fn, hash: { name, names = '', indent = '', isLine } }) => {
     const { state } = caller;
     const call = { ...base, of: `{{> ${name}}}` };
     const context = contextOfPartial(caller, base, names, values);
     try {
       return render(state, call, () => {
         const text = fn(context);
-        return indented(state, call, text, indent);
+        const isOpen = isLine && !/(?:^|\n|\udffe\d+;)$/u.test(text.replace(LINE_MARKS, ''));
+        return indented(state, call, text, indent) + (isOpen ? openLineMark(state.openLines.push(call) - 1) : '');
       });
     } catch (error) {
       if (error instanceof FillError) throw error;

@@ -9,7 +9,9 @@ import {
   FillError,
   type FillState,
   LINE_MARKS,
+  OPEN_LINE_MARKS,
   SLOT,
+  warn,
 } from './helpers.ts';
 import { hintFor } from './hints.ts';
 import { type Quote, quoteForWords } from './quote.ts';
@@ -70,9 +72,20 @@ export function fillTemplate(template: Fillable, view: object, scope: Scope | Ea
   const subjectOf = ({ of }: Argument) => (of ? `"${of}"` : 'the text');
 
   const root = builtin ? view : { ...sharedNames(scope), values: {}, ...valuesOf(scope, ['values']), ...view };
-  const state: FillState = { isStrict, root, insertions: [], warnings: new Map(), steps: 0, depth: 0, size: 0 };
+  const state: FillState = {
+    isStrict,
+    root,
+    insertions: [],
+    openLines: [],
+    warnings: new Map(),
+    steps: 0,
+    depth: 0,
+    size: 0,
+  };
   try {
-    const { text, lines, files } = readLineMarks(template.run({ item: root, state }), fileOf);
+    const marked = template.run({ item: root, state });
+    if (state.openLines.length && template.kind !== 'json') warnOfJoinedLines(marked, state, sources);
+    const { text, lines, files } = readLineMarks(marked.replace(OPEN_LINE_MARKS, ''), fileOf);
     const quoted = insertValues(template, text, state);
     // the warnings are collected after `insertValues`, because quoting adds some
     const warnings = [...state.warnings.values()].map(([argument, problem]) =>
@@ -89,6 +102,20 @@ export function fillTemplate(template: Fillable, view: object, scope: Scope | Ea
     });
     if (error.reason === 'limit' && !builtin) exhausted.set(template, failure);
     throw failure;
+  }
+}
+
+/** The line break is not added: a template may rely on the result, and a changed file restarts processes. */
+function warnOfJoinedLines(marked: string, state: FillState, sources: readonly TemplateText[]): void {
+  const text = marked.replace(LINE_MARKS, '');
+  for (const { 0: mark, 1: number, index } of text.matchAll(OPEN_LINE_MARKS)) {
+    const call = state.openLines[Number(number)];
+    if (!call || !/^[ \t]*\S/.test(text.slice(index + mark.length))) continue;
+
+    const name = call.of.replace(/^\{\{> (?:partials\/)?|(?:\.hbs)?\}\}$/g, '');
+    const partial = sources.find(({ file }) => file.endsWith(`partials/${name}.hbs`))?.file ?? 'the partial';
+    const problem = `is joined with the next line, because ${partial} does not end with a newline`;
+    warn(state, call, `${problem}; add one, or end the tag with ~}} to join the lines on purpose`);
   }
 }
 

@@ -20,6 +20,10 @@ export const SLOT = '\0';
 export const lineMark = (source: number, line: number): string => `\udfff${source}:${line};`;
 export const LINE_MARKS = /\udfff(\d+):(\d+);/gu;
 
+/** Marks the end of a partial that stands for whole lines, but lacks the last line break. The number is its index in `openLines`. */
+export const openLineMark = (index: number): string => `\udffe${index};`;
+export const OPEN_LINE_MARKS = /\udffe(\d+);/gu;
+
 /** An argument of a tag, with its name and place in the template; line and column count from 1. */
 export interface Argument {
   readonly value: unknown;
@@ -77,6 +81,8 @@ export interface FillState {
   readonly insertions: Argument[];
   /** One for each line of the template. */
   readonly warnings: Map<string, readonly [argument: Argument, problem: string]>;
+  /** The tag for each {@link openLineMark}. */
+  readonly openLines: Argument[];
   steps: number;
   /** The open blocks and partials. */
   depth: number;
@@ -84,7 +90,7 @@ export interface FillState {
   size: number;
 }
 
-function warn(state: FillState, argument: Argument, problem: string): void {
+export function warn(state: FillState, argument: Argument, problem: string): void {
   state.warnings.set(`${argument.source}:${argument.line}`, [argument, problem]);
 }
 

@@ -28,12 +28,12 @@ export function rewrite(program: Body | undefined, outerAliases: readonly string
   const aliases = [...outerAliases, ...own];
   if (own.length) program.blockParams = own.map((name) => `$${name}`);
 
-  program.body = program.body.map((node) => {
+  program.body = program.body.map((node, i, body) => {
     if (!isCall(node)) return node;
 
     rewrite(node.program, aliases);
     rewrite(node.inverse, aliases);
-    if (isPartial(node)) return partialInBlock(node, aliases);
+    if (isPartial(node)) return partialInBlock(node, aliases, takesLineBreak(node, body[i + 1]));
     if (node.type !== 'DecoratorBlock') rewriteCall(node, aliases);
     return node;
   });
@@ -61,7 +61,17 @@ function redirected(path: hbs.AST.PathExpression, aliases: readonly string[]): P
   return { parts: ['item', ...path.parts] };
 }
 
-function partialInBlock(partial: Call & { readonly indent?: string }, aliases: readonly string[]): Call {
+/** Handlebars removes the line break after a tag that is alone on its line. With `~}}`, the user has asked for that. */
+function takesLineBreak(partial: Call, next: Node | undefined): boolean {
+  const { strip, closeStrip = strip } = partial as { strip?: hbs.AST.StripFlags; closeStrip?: hbs.AST.StripFlags };
+  return !closeStrip?.close && next !== undefined && 'rightStripped' in next && next.rightStripped === true;
+}
+
+function partialInBlock(
+  partial: Call & { readonly indent?: string },
+  aliases: readonly string[],
+  isLine: boolean,
+): Call {
   const { loc, params, hash, indent = '' } = partial;
   const path = (...parts: string[]) => ({ type: 'PathExpression', depth: 0, parts, original: parts[0] ?? 'this', loc });
 
@@ -75,7 +85,7 @@ function partialInBlock(partial: Call & { readonly indent?: string }, aliases: r
     loc,
   };
   const names = (hash?.pairs ?? []).map(({ key }) => key).join('\n');
-  rewriteCall(block, aliases, { name: nameOf(partial.name), names, indent });
+  rewriteCall(block, aliases, { name: nameOf(partial.name), names, indent, isLine: isLine ? 'yes' : '' });
   return block;
 }
 
