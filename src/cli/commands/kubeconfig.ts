@@ -12,7 +12,7 @@ import type { Authority } from '../../pki/pki.ts';
 import { issueUserCertificate, READERS, readerUser } from '../../pki/reader.ts';
 import { certificatesIn, readCertificate, shareAuthority } from '../../pki/x509/certificate.ts';
 import { mergeKubeconfig } from '../../publish/merge-kubeconfig.ts';
-import { authorityOf, oidcKubeconfig, personKubeconfig } from '../../render/credentials/kubeconfig.ts';
+import { authorityOf, oidcKubeconfig, oidcLogins, personKubeconfig } from '../../render/credentials/kubeconfig.ts';
 import { normalPath } from '../../render/view/common.ts';
 import { writeFileAtomic } from '../../util/atomic-file.ts';
 import { BootstrapError } from '../../util/errors.ts';
@@ -90,10 +90,14 @@ async function mergeIntoDefault(text: string, io: Io) {
 const GOOGLE = 'https://accounts.google.com';
 
 function forOidcLogin({ loaded: { cluster }, rendered }: RenderedCluster) {
-  const issuers = cluster.access.oidc.map(({ url }) => url);
-  if (!issuers.length) throw new BootstrapError('usage', '--oidc: the cluster file has no spec.access.oidc');
+  const logins = oidcLogins(cluster, rendered.fileSets);
+  const issuers = logins.map(({ url }) => url);
+  if (!issuers.length)
+    throw new BootstrapError('usage', '--oidc: the cluster file has no spec.access.oidc', {
+      hint: 'add an issuer there, or to `jwt` in an AuthenticationConfiguration that bootstrap installs',
+    });
 
-  const text = oidcKubeconfig(cluster, authorityOf(rendered.identities, 'kubernetes'));
+  const text = oidcKubeconfig(cluster, authorityOf(rendered.identities, 'kubernetes'), logins);
   let advice = 'it contains no secret; its users need kubelogin';
   if (issuers.includes(GOOGLE)) advice += `. Google also requires the client secret: ${CLIENT_SECRET_HINT}`;
   return { text, data: { issuers }, what: `login at ${listed(issuers)}`, advice };

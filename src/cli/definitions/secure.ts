@@ -88,7 +88,7 @@ export function pkiCommand(root: CliCommand): void {
 export const KUBECONFIG_OPTIONS = {
   '--admin': 'with full access, as long as the name is in spec.access.admins.users',
   '--oidc': {
-    text: 'for everyone who logs in at an issuer of spec.access.oidc; contains no secret',
+    text: 'for everyone who logs in at an OIDC issuer of the cluster; contains no secret',
     conflicts: ['admin', 'validityPeriod'],
   },
   '--merge': { text: 'add it to ~/.kube/config', conflicts: ['out'] },

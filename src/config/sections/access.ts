@@ -23,12 +23,13 @@ export interface Issuer {
 
 const prefixOf = (entry: Tree): string => asText(at(entry, ['prefix'])) ?? 'oidc:';
 
+export const defaultScope = (usernameClaim: string): string => (usernameClaim === 'email' ? 'email' : 'profile');
+
 /** @param cas the contents of the CA files, by their names in the cluster file */
 export function buildAccess(spec: Tree, cas: ReadonlyMap<string, string>): Access {
   const oidc = asList(at(spec, ['access', 'oidc'])).map((entry): Issuer => {
     const text = (field: string) => asText(at(entry, [field]));
     const usernameClaim = text('usernameClaim') ?? 'email';
-    const defaultScope = usernameClaim === 'email' ? 'email' : 'profile';
     const scopes = at(entry, ['scopes']);
 
     return {
@@ -37,7 +38,7 @@ export function buildAccess(spec: Tree, cas: ReadonlyMap<string, string>): Acces
       usernameClaim,
       groupsClaim: text('groupsClaim'),
       prefix: prefixOf(entry),
-      scopes: scopes ? asStrings(scopes) : [defaultScope],
+      scopes: scopes ? asStrings(scopes) : [defaultScope(usernameClaim)],
       ca: cas.get(text('caFile') ?? ''),
     };
   });

@@ -1,14 +1,19 @@
 import { type Cluster, type ClusterNode, hasKubeVip } from '../../config/cluster.ts';
+import { defaultScope, type Issuer } from '../../config/sections/access.ts';
+import { readManifest } from '../../kubernetes/api/manifest.ts';
 import { formatHostPort, type HostPort, parseEndpoint } from '../../kubernetes/values/addresses.ts';
+import type { NodeFiles } from '../../node-files/node-files.ts';
 import { kubeVipUser } from '../../pki/inventory.ts';
 import type { Authority, KeyPair, NodeLeaf, Pki } from '../../pki/pki.ts';
 import { serverTrustOf } from '../../pki/trust/chain.ts';
 import type { JsonMap } from '../../util/json.ts';
+import { below, listAt, textAt } from '../../util/json.ts';
 import type { SecretText } from '../../util/secret.ts';
 import { emitYaml } from '../../util/yaml-emit.ts';
 import type { RenderContext } from '../context.ts';
 import { KUBELET_CLIENT_CERTIFICATE, KUBELET_CLIENT_KEY, KUBELET_KUBECONFIG, KUBERNETES, PKI } from '../layout.ts';
 import { KUBE_VIP_KUBECONFIG } from '../load-balancer/kube-vip.ts';
+import { argValue } from '../manifests/flag-use.ts';
 import { fillAndParse } from '../template/parse.ts';
 import { apiPlace, hasApi, localEndpoint, machinesPlace } from '../view/common.ts';
 
@@ -105,9 +110,37 @@ interface PersonOptions {
   readonly isOnNode?: boolean;
 }
 
+type Login = Pick<Issuer, 'url' | 'clientId' | 'scopes' | 'ca' | 'prefix'>;
+
+/** The issuers of `spec.access.oidc`, or otherwise those in the user's own AuthenticationConfiguration. */
+export function oidcLogins(cluster: Cluster, fileSets: readonly NodeFiles[]): readonly Login[] {
+  const [node] = cluster.controlPlaneNodes;
+  if (cluster.access.oidc.length || !node) return cluster.access.oidc;
+
+  const path = argValue(node.apiServer.extraArgs, 'authentication-config');
+  const file = fileSets.find((each) => each.node === node.name)?.files.find((each) => each.path === path);
+  const taken = new Set<string>();
+  return listAt(file && readManifest(file.content), 'jwt').map((entry, i) => {
+    const username = below(entry, 'claimMappings', 'username');
+    const claim = textAt(username, 'claim') || /claims\.(\w+)/.exec(textAt(username, 'expression'))?.[1];
+    // the prefix names the context, but is optional here, and need not be unique
+    const name = /\w[\w.-]*(?=\W*$)/.exec(textAt(username, 'prefix'))?.[0] ?? 'oidc';
+    const prefix = taken.has(name) ? `${name}-${i + 1}:` : `${name}:`;
+    taken.add(name);
+
+    return {
+      url: textAt(entry, 'issuer', 'url'),
+      clientId: textAt(entry, 'issuer', 'audiences', 0),
+      scopes: [defaultScope(claim ?? '')],
+      ca: textAt(entry, 'issuer', 'certificateAuthority') || undefined,
+      prefix,
+    };
+  });
+}
+
 /** A kubeconfig without secrets that logs in with kubelogin. It has a context for each issuer: `oidc@prod`. */
-export function oidcKubeconfig(cluster: Cluster, authority: Authority): string {
-  const logins = cluster.access.oidc.map(({ url, clientId, scopes, ca, prefix }) => {
+export function oidcKubeconfig(cluster: Cluster, authority: Authority, issuers: readonly Login[]): string {
+  const logins = issuers.map(({ url, clientId, scopes, ca, prefix }) => {
     const args = [
       ...['oidc-login', 'get-token', `--oidc-issuer-url=${url}`, `--oidc-client-id=${clientId}`],
       ...scopes.map((scope) => `--oidc-extra-scope=${scope}`),

@@ -103,11 +103,14 @@ function compareResults(template: Template, original: Template, { view, scope }:
   return { omissions, changed };
 }
 
+/** Helpers quote many values that a user writes without quotes. */
+const unquoted = (line: string): string => line.replace(/["']/g, '');
+
 /** Subtracts `others` from `lines`. Each removes only one equal line: `- get` in one rule does not replace it in another. */
 function without(lines: readonly string[], others: readonly string[]): readonly string[] {
-  const left = [...others];
+  const left = others.map(unquoted);
   return lines.filter((line) => {
-    const index = left.indexOf(line);
+    const index = left.indexOf(unquoted(line));
     if (index >= 0) left.splice(index, 1);
     return index < 0;
   });
