@@ -2,6 +2,7 @@ import type { KeyObject } from 'node:crypto';
 import { BootstrapError, type Diagnostic, error, warning } from '../util/errors.ts';
 import { shellQuoted } from '../util/posix-quote.ts';
 import { type Pem, SecretPem, SecretText } from '../util/secret.ts';
+import { hasConflictMarkers } from '../util/text.ts';
 import type { AuthorityEntry, LeafEntry, PkiInventory, TokenEntry } from './inventory.ts';
 import type { AuthorityName } from './pki.ts';
 import type { PkiStore, StoredFile } from './store.ts';
@@ -23,7 +24,7 @@ import {
   samePublicKey,
   signatureDigest,
 } from './x509/keys.ts';
-import { canonicalPem, PemError, unlessDamaged } from './x509/pem-blocks.ts';
+import { canonicalPem, MERGE_CONFLICT, PemError, RESOLVE_CONFLICT, unlessDamaged } from './x509/pem-blocks.ts';
 
 /** The parsed files under `pki/`, with all checks that do not depend on the time. */
 export interface ParsedPki {
@@ -214,7 +215,8 @@ class PkiReader {
 
     this.#noteMode(entry.path, stored);
     const token = readToken(stored.text);
-    if (!token) {
+    if (hasConflictMarkers(stored.text)) this.#report(entry.path, MERGE_CONFLICT, RESOLVE_CONFLICT);
+    else if (!token) {
       this.#report(
         entry.path,
         'is not a token: 43 letters, digits, "-" and "_" on one line',

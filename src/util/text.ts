@@ -146,3 +146,7 @@ export function didYouMean(name: string, candidates: Iterable<string>): string |
 }
 
 export const capitalized = (text: string): string => text.charAt(0).toUpperCase() + text.slice(1);
+
+/** Whether git has left an unresolved merge conflict in a text. */
+export const hasConflictMarkers = (text: string): boolean =>
+  /^<{7}(?: |\r?$)/m.test(text) && /^>{7}(?: |\r?$)/m.test(text);

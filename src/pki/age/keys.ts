@@ -3,6 +3,7 @@ import { dirname, join } from 'node:path';
 import { makeDirectory, removeFiles, writeFilesAtomic } from '../../util/atomic-file.ts';
 import { BootstrapError } from '../../util/errors.ts';
 import { SecretText } from '../../util/secret.ts';
+import { hasConflictMarkers, listed } from '../../util/text.ts';
 import {
   AGE_SUFFIX,
   filesToWrite,
@@ -12,6 +13,7 @@ import {
   readRecipients,
   readStored,
 } from '../store.ts';
+import { RESOLVE_CONFLICT } from '../x509/pem-blocks.ts';
 import { checkRecipients, encryptIdentities, type Identity, newIdentity, open, openedText } from './age.ts';
 import { rejectDifferentCopies } from './different-copies.ts';
 import { encryptFiles } from './encrypt-files.ts';
@@ -247,6 +249,12 @@ async function openAll(root: string, files: readonly string[], unlocking: Unlock
     .map((file) => ({ file, text: readAsItIs(file)?.text ?? '' }))
     .filter(({ text }) => openedText(text) === undefined);
   if (!locked.length) return;
+
+  const conflicts = locked.filter(({ text }) => hasConflictMarkers(text)).map(({ file }) => show(file));
+  if (conflicts.length)
+    throw new BootstrapError('failed', `unresolved merge conflict in ${listed(conflicts, 5)}`, {
+      hint: RESOLVE_CONFLICT,
+    });
 
   const mine = await loadIdentities(root, unlocking);
   const opened = await Promise.all(locked.map(({ text }) => open(text, allOf(mine))));

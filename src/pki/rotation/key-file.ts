@@ -2,10 +2,11 @@ import { existsSync, readdirSync, readFileSync } from 'node:fs';
 import { dirname, join } from 'node:path';
 import { newCache } from '../../util/cache.ts';
 import { SecretPem } from '../../util/secret.ts';
+import { hasConflictMarkers } from '../../util/text.ts';
 import type { PkiStore } from '../store.ts';
 import { readCertificate, readCertificates } from '../x509/certificate.ts';
 import { keyFingerprint, publicKeyOf, publicKeys } from '../x509/keys.ts';
-import { type PemBlock, PemError, pemBlocks, unlessDamaged } from '../x509/pem-blocks.ts';
+import { MERGE_CONFLICT, type PemBlock, PemError, pemBlocks, unlessDamaged } from '../x509/pem-blocks.ts';
 
 /** Which keys a file contains. */
 export interface Probe {
@@ -30,7 +31,8 @@ export function probeFile(store: PkiStore, path: string): Probe {
   if (file.isLocked) {
     const encrypted = store.read(`${path}.age`)?.text;
     if (encrypted === undefined || AGE_FILE.test(encrypted)) return { state: 'locked', fingerprints: [] };
-    return { state: 'damaged', fingerprints: [], damage: 'is not a complete age file' };
+    const damage = hasConflictMarkers(encrypted) ? MERGE_CONFLICT : 'is not a complete age file';
+    return { state: 'damaged', fingerprints: [], damage };
   }
 
   try {

@@ -3,11 +3,12 @@ import type { EncryptionSettings } from '../../config/cluster.ts';
 import { BootstrapError } from '../../util/errors.ts';
 import { SecretText } from '../../util/secret.ts';
 import { sha256 } from '../../util/sha256.ts';
-import { groupByKey } from '../../util/text.ts';
+import { groupByKey, hasConflictMarkers } from '../../util/text.ts';
 import { currentRecord, isNotDeployed, isRollback, type Journal } from '../rotation/journal.ts';
 import { readJournal } from '../rotation/overlay.ts';
 import { hasReached } from '../rotation/phases.ts';
 import { inMemory, type PkiFile, type PkiStore } from '../store.ts';
+import { MERGE_CONFLICT, RESOLVE_CONFLICT } from '../x509/pem-blocks.ts';
 
 /**
  * Identifies a provider of an EncryptionConfiguration: `secretbox:3f2a91bc` (with the name of its key),
@@ -90,6 +91,8 @@ const RESTORE_KEY =
 /** @throws BootstrapError if the key is missing or invalid */
 function readKey(store: PkiStore, name: string, hint = RESTORE_KEY): SecretText {
   const text = store.read(keyFile(name))?.text.trim();
+  if (hasConflictMarkers(text ?? ''))
+    throw new BootstrapError('failed', `${store.shown(keyFile(name))}: ${MERGE_CONFLICT}`, { hint: RESOLVE_CONFLICT });
   if (text !== undefined && Buffer.from(text, 'base64').length === KEY_BYTES) return new SecretText(text);
 
   const problem = text === undefined ? 'is missing' : 'is not a valid key';

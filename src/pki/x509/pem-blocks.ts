@@ -1,3 +1,5 @@
+import { hasConflictMarkers } from '../../util/text.ts';
+
 /** What is wrong with a PEM file, as a phrase that follows the file name: `is truncated`. Never contains any content of the file. */
 export class PemError extends Error {
   override readonly name = 'PemError';
@@ -18,15 +20,21 @@ export interface PemBlock {
   readonly der: Buffer;
 }
 
+export const MERGE_CONFLICT = 'has an unresolved merge conflict';
+export const RESOLVE_CONFLICT =
+  'take all of pki/ from the side that the cluster runs with, so that keys and certificates match: `git checkout BRANCH -- pki`';
+
 const begin = '-----BEGIN ';
 const dashes = '-----';
 const base64 = /^[A-Za-z0-9+/\s]*={0,2}\s*$/;
 
 /**
  * Parses the PEM blocks of a text in order, in any layout. Like Go and OpenSSL, it skips other text.
- * @throws PemError if a block is truncated or not base64
+ * @throws PemError if a block is truncated or not base64, or if the text has conflict markers
  */
 export function pemBlocks(text: string): readonly PemBlock[] {
+  if (hasConflictMarkers(text)) throw new PemError(MERGE_CONFLICT, RESOLVE_CONFLICT);
+
   const blocks: PemBlock[] = [];
   let start = text.indexOf(begin);
   while (start >= 0) {

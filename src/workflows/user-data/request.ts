@@ -44,6 +44,7 @@ export async function checkRequest({ space }: ClusterDirectory, request: UserDat
 
   if (!storesDecryptedKeys(space, request)) return;
   if (request.isNamed) return checkKeyDirectory(space, folder);
+  if (request.dryRun) return;
 
   const what = 'the keys of this cluster are encrypted, but user-data would contain them unencrypted';
   const named = `name a directory, which git will ignore: \`--out ${shellQuoted(space.show(folder))}\``;

@@ -193,6 +193,21 @@ test('git stages new keys if the team commits unencrypted ones', () => {
   expect(git(dir, 'status', '--porcelain', '--ignored', 'pki')).toBe('');
 });
 
+test.each([
+  ['pki/ca.key.age', true],
+  ['pki/ca.key', false],
+  ['pki/sa.key', false],
+])('%s is reported as a merge conflict if two branches have created it', (path, encrypted) => {
+  const [dir, other] = [committed({ encrypted }), committed({ encrypted })];
+  write(dir, 'base', '');
+  expect(() => git(dir, 'merge-file', path, 'base', join(other, path))).toThrow();
+
+  const { stderr } = run(dir, 'render', 1);
+  expect(stderr).toContain(path);
+  expect(stderr).toContain('unresolved merge conflict');
+  expect(stderr).not.toContain('damaged');
+});
+
 describe('`pki encrypt` after `pki decrypt`', () => {
   test.each([
     ['nothing', () => {}],
@@ -223,6 +238,12 @@ describe('`pki encrypt` after `pki decrypt`', () => {
 });
 
 describe('user-data with encrypted keys', () => {
+  test('needs no --out for a dry run, which writes nothing', () => {
+    const dir = committed();
+    expect(run(dir, 'user-data --dry-run').stdout).toContain('cp1');
+    expect(existsSync(join(dir, 'user-data'))).toBe(false);
+  });
+
   test('is written to a named directory that git ignores, as `init` and errors suggest', () => {
     const dir = emptyDir();
     git(dir, 'init', '-q');
