@@ -2,6 +2,7 @@ import { spawn } from 'node:child_process';
 import { createInterface } from 'node:readline';
 import { type Copy, readIn } from './directories.ts';
 import { Violation } from './invariants.ts';
+import type { Team } from './team.ts';
 
 const ENV = {
   GIT_CONFIG_GLOBAL: '/dev/null',
@@ -40,10 +41,27 @@ export function openShell(): Shell {
 }
 
 /** @throws Violation */
-export async function judgeStaging(shell: Shell, copy: Copy): Promise<void> {
+export async function judgeStaging(
+  { shell, usesGitCrypt }: Pick<Team, 'shell' | 'usesGitCrypt'>,
+  copy: Copy,
+): Promise<void> {
+  if (usesGitCrypt) return judgeFilteredStaging(shell, copy);
+
   const output = await shell.run(copy.dir, 'git add -A --dry-run');
   const staged = [...output.matchAll(/^add '(.*)'$/gm)].map(([, path = '']) => path);
   const keys = staged.filter((path) => /PRIVATE KEY|client-key-data/.test(readIn(copy, path) ?? ''));
   if (keys.length)
     throw new Violation('git stages no plain key', `${keys.length} files of ${copy.name}, such as ${keys.at(-1)}`);
+}
+
+/** Stages into a copy of the index, and reads what the filter has made of the files. */
+async function judgeFilteredStaging(shell: Shell, copy: Copy): Promise<void> {
+  const git = 'GIT_INDEX_FILE=.git/trial git';
+  await shell.run(copy.dir, `cp -p .git/index .git/trial && ${git} add -A`);
+
+  const plain = await shell.run(copy.dir, `${git} grep --cached -laE 'PRIVATE KEY|client-key-data' || test $? = 1`);
+  if (plain) throw new Violation('git stages no plain key', `${copy.name}: ${plain}`);
+
+  const left = await shell.run(copy.dir, `${git} ls-files --others -- pki ':!*.tmp-*'`);
+  if (left) throw new Violation('a clone has all keys', `git leaves out these files of ${copy.name}: ${left}`);
 }

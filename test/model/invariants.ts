@@ -9,6 +9,7 @@ type Invariant =
   | 'removed trust stays removed'
   | 'a finished rotation has removed the trust'
   | 'git stages no plain key'
+  | 'a clone has all keys'
   | 'no internal error'
   | 'the advice leads to a finished rotation';
 

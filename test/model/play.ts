@@ -4,15 +4,26 @@ import { join } from 'node:path';
 import { vi } from 'vitest';
 import type { Ran } from '../support/cli.ts';
 import { DONE, deliverFiles, deliverOverSsh, replaceMachine } from './deliveries.ts';
-import { type Backup, backUp, type Copy, entriesOf, injure, restore, SOURCES } from './directories.ts';
+import {
+  type Backup,
+  backUp,
+  type Copy,
+  entriesOf,
+  heal,
+  injure,
+  injuriesOf,
+  restore,
+  SOURCES,
+} from './directories.ts';
 import { judgeStaging } from './git.ts';
 import { type Purpose, Violation } from './invariants.ts';
 import { cacheKeys } from './key-cache.ts';
 import type { Sequence, Step } from './sequence.ts';
-import { clone, found, mustSucceed, newTeam, passTime, pull, push, run, type Team } from './team.ts';
+import { clone, errorIn, found, mustSucceed, newTeam, passTime, pull, push, run, type Team } from './team.ts';
 import { finishRotation, nextPhase, persist } from './user.ts';
 
 const START = '2027-01-04T09:00:00Z';
+const SERVING_CERTIFICATE = '/etc/kubernetes/pki/apiserver.crt';
 const MONTH = 30 * 24 * 3600 * 1000;
 
 interface Failure {
@@ -57,12 +68,27 @@ async function playWith(team: Team, { setup, installation, subjects, steps, fini
       async () => (await take(step, { team, copy, subjects, backups })) ?? DONE,
       step.persists ? 2 : 0,
     );
-    if (step.kind !== 'job' && step.kind !== 'months') await judgeStaging(team.shell, copy);
+    if (step.kind !== 'job' && step.kind !== 'months') await judgeStaging(team, copy);
   }
 
   team.story.push(`${finisher} sets out to finish a rotation`);
   await finishRotation(team, copies[finisher], subjects);
-  await judgeStaging(team.shell, copies[finisher]);
+  await judgeStaging(team, copies[finisher]);
+  if (team.usesGitCrypt) await renewInClone(team, copies[finisher]);
+}
+
+/** With nothing but what git has, a new clone renews the certificates, and the nodes accept them. */
+async function renewInClone(team: Team, copy: Copy): Promise<void> {
+  for (const injury of injuriesOf(copy)) heal(copy, injury);
+  await team.shell.run(copy.dir, 'git push -q --force origin main');
+  await push(team, copy);
+
+  const fresh = await clone(team, 'carl');
+  const before = team.machines.get('cp1')?.get(SERVING_CERTIFICATE);
+  const ran = await deliverOverSsh(team, fresh, 'certs renew --apply');
+  if (ran.status) throw new Violation('a clone has all keys', errorIn(ran));
+  if (team.machines.get('cp1')?.get(SERVING_CERTIFICATE) === before)
+    throw new Violation('a clone has all keys', 'its renewal has not replaced the certificate of the API server');
 }
 
 interface Scene {
@@ -126,7 +152,7 @@ async function runJob(team: Team, { command, thenRecipe }: Extract<Step, { kind:
   const job = await clone(team, 'job');
   const ran = await (thenRecipe ? run(team, job, command) : deliverOverSsh(team, job, command));
   if (thenRecipe && !ran.status) await deliverFiles(team, job);
-  await judgeStaging(team.shell, job);
+  await judgeStaging(team, job);
 }
 
 /** `user-data` connects to nothing, so it cannot notice an outdated copy. Its user takes the sources that were used last. */

@@ -142,3 +142,9 @@ export function sequenceOf(seed: number): Sequence {
   }
   return { setup, subjects, steps, installation: any(['ssh', 'ssh', 'recipe']), finisher: any(['ann', 'ann', 'bob']) };
 }
+
+/** The same steps for a team that encrypts its keys with git-crypt instead of age. */
+export function withGitCrypt(sequence: Sequence, gitCrypt: NonNullable<Setup['gitCrypt']>): Sequence {
+  const steps = sequence.steps.filter((step) => !(step.kind === 'local' && step.command.startsWith('pki ')));
+  return { ...sequence, setup: { ...sequence.setup, isEncrypted: false, gitCrypt }, steps };
+}

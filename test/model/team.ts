@@ -12,12 +12,15 @@ export interface Setup {
   readonly controlPlaneNodes: 1 | 3;
   readonly isEncrypted: boolean;
   readonly hasApi: boolean;
+  /** The team commits `pki/` with git-crypt, which it sets up at this time. */
+  readonly gitCrypt?: 'before init' | 'after init';
 }
 
 /** The people, their repository and their cluster. */
 export interface Team extends Cluster {
   readonly root: string;
   readonly shell: Shell;
+  readonly usesGitCrypt: boolean;
   readonly history: History;
   /** The commands and events so far, for the report of a failure. */
   readonly story: string[];
@@ -29,12 +32,13 @@ export interface Team extends Cluster {
   deliveredJournal?: string | undefined;
 }
 
-export function newTeam(root: string, { controlPlaneNodes, hasApi }: Setup): Team {
+export function newTeam(root: string, { controlPlaneNodes, hasApi, gitCrypt }: Setup): Team {
   const names = controlPlaneNodes === 1 ? ['cp1', 'w1'] : ['cp1', 'cp2', 'cp3'];
   const machines = new Map(names.map((name) => [name, new Map<string, string>()]));
   return {
     root,
     shell: openShell(),
+    usesGitCrypt: gitCrypt !== undefined,
     machines,
     api: hasApi ? { generations: '' } : undefined,
     history: newHistory(),
@@ -43,7 +47,7 @@ export function newTeam(root: string, { controlPlaneNodes, hasApi }: Setup): Tea
 }
 
 /** Creates the cluster directory in the first clone. */
-export async function found(team: Team, name: string, { isEncrypted }: Setup): Promise<Copy> {
+export async function found(team: Team, name: string, { isEncrypted, gitCrypt }: Setup): Promise<Copy> {
   const copy = { name, dir: join(team.root, name), injuries: [] };
   mkdirSync(copy.dir);
   await team.shell.run(
@@ -63,10 +67,18 @@ export async function found(team: Team, name: string, { isEncrypted }: Setup): P
   );
 
   if (isEncrypted) mustSucceed(await run(team, copy, 'pki encrypt'));
+  if (gitCrypt === 'before init') await team.shell.run(copy.dir, SET_UP_GIT_CRYPT);
   mustSucceed(await run(team, copy, 'init'));
+  if (gitCrypt === 'after init') await team.shell.run(copy.dir, `${SET_UP_GIT_CRYPT} && echo '!/pki/' >>.gitignore`);
   await push(team, copy);
   return copy;
 }
+
+const SET_UP_GIT_CRYPT = [
+  'git-crypt init',
+  'git-crypt export-key ../git-crypt.key',
+  "echo 'pki/** filter=git-crypt diff=git-crypt' >.gitattributes",
+].join(' && ');
 
 export function mustSucceed({ status, stderr }: Ran): void {
   if (status !== 0) throw new Error(`the setup has failed: ${stderr}`);
@@ -125,7 +137,8 @@ export async function recordingNewest(team: Team, copy: Copy, deliver: () => Pro
   return ran;
 }
 
-const isPkiInGit = ({ shared }: Team): boolean => shared?.files.has('pki/recipients.txt') === true;
+const isPkiInGit = ({ shared, usesGitCrypt }: Team): boolean =>
+  usesGitCrypt || shared?.files.has('pki/recipients.txt') === true;
 
 export async function push(team: Team, copy: Copy): Promise<undefined> {
   const commands = 'git add -A && git commit -q --allow-empty -m change && git push -q origin main';
@@ -144,6 +157,7 @@ export async function pull(team: Team, copy: Copy): Promise<undefined> {
 export async function clone(team: Team, name: string): Promise<Copy> {
   const copy = { name, dir: join(team.root, name), injuries: [] };
   await team.shell.run(team.root, `rm -rf ${name} && git clone -q origin ${name}`);
+  if (team.usesGitCrypt) await team.shell.run(copy.dir, 'git-crypt unlock ../git-crypt.key');
   team.story.push(`${name}$ git clone`);
   receiveSources(team, copy);
   return copy;
