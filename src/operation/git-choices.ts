@@ -32,9 +32,6 @@ export type Choices = Readonly<Record<Folder, FolderChoice>>;
 /** The first line of our rules in every release. */
 export const MADE_BY_INIT = '# made by bootstrap init';
 
-/** Only the rules for unencrypted keys have this line. */
-export const HOW_TO_COMMIT = '# these folders contain unencrypted keys; to commit one anyway, put ! before its line';
-
 /** A key first, and then other places that can have a secret. */
 const SAMPLES = {
   pki: ['pki/sa.key', 'pki/etcd/ca.key', 'pki/nodes/a/b.key', 'pki/nodes/a/b.token', 'pki/s3.login'],
@@ -115,7 +112,8 @@ async function isIncluded(
   // a stash or checkout may have restored the file from before `init`
   if (!hasException && !lines.some((line) => line.startsWith(MADE_BY_INIT))) return false;
   if ((await ignoringRules(dir, [folder])).some(({ source }) => source.endsWith('.gitignore'))) return false;
-  if (lines.includes(HOW_TO_COMMIT)) return true;
+  // rules for encrypted keys have both of these lines, or neither
+  if (lines.includes('snapshots/**/*.db') && !lines.includes('pki/**/*.key')) return true;
 
   // the rules for encrypted keys lack both folders
   const wasEncrypted = Boolean((await git(dir, ['log', '-1', '--format=%H', '--', `pki/${RECIPIENTS}`]))?.length);

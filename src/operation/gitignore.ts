@@ -8,9 +8,11 @@ import { shellQuoted } from '../util/posix-quote.ts';
 import { holdsKey } from '../util/secret.ts';
 import { listed } from '../util/text.ts';
 import { ignoringRules, workTreeOf } from './git.ts';
-import { type Choices, FOLDERS, HOW_TO_COMMIT, MADE_BY_INIT, readChoices } from './git-choices.ts';
+import { type Choices, FOLDERS, MADE_BY_INIT, readChoices } from './git-choices.ts';
 import { addToExcludeFile, PLAIN_KEYS, patternFor, updateExcludeFile } from './git-exclude.ts';
 import type { Workspace } from './load-cluster.ts';
+
+const HOW_TO_COMMIT = '# these folders contain unencrypted keys; to commit one anyway, put ! before its line';
 
 /** All lines that we write. The cluster file and the user's profiles, templates and other files are not ignored. */
 const RULES = [

@@ -106,13 +106,16 @@ describe('a choice in .gitignore wins', () => {
     expect(staged()).toEqual(expect.arrayContaining(['pki/ca.key', 'nodes/cp1/etc/kubernetes/manifests/etcd.yaml']));
   });
 
-  test.each(["echo '!/pki/' >>.gitignore", 'sed -i /pki/d .gitignore'])('over earlier rules: %s', (edit) => {
-    const repo = repository();
-    withEarlierRules(repo);
-    repo.sh(edit);
-    expect(repo.run('render')).not.toContain(WARNING);
-    expect(repo.staged()).toContain('pki/ca.key');
-  });
+  test.each(["echo '!/pki/' >>.gitignore", 'sed -i /pki/d .gitignore', "sed -i '/pki/d; /nodes/d' .gitignore"])(
+    'over earlier rules: %s',
+    (edit) => {
+      const repo = repository();
+      withEarlierRules(repo);
+      repo.sh(edit);
+      expect(repo.run('render')).not.toContain(WARNING);
+      expect(repo.staged()).toContain('pki/ca.key');
+    },
+  );
 
   test.each(["echo '!/nodes/' >>.gitignore", 'sed -i /nodes/d .gitignore'])('for nodes/, without keys: %s', (edit) => {
     const repo = repository();
