@@ -74,18 +74,23 @@ async function playWith(team: Team, { setup, installation, subjects, steps, fini
   team.story.push(`${finisher} sets out to finish a rotation`);
   await finishRotation(team, copies[finisher], subjects);
   await judgeStaging(team, copies[finisher]);
-  if (team.usesGitCrypt) await renewInClone(team, copies[finisher]);
+  if (team.usesGitCrypt) await renewInClone(team, copies[finisher], installation);
 }
 
 /** With nothing but what git has, a new clone renews the certificates, and the nodes accept them. */
-async function renewInClone(team: Team, copy: Copy): Promise<void> {
+async function renewInClone(team: Team, copy: Copy, installation: Sequence['installation']): Promise<void> {
   for (const injury of injuriesOf(copy)) heal(copy, injury);
   await team.shell.run(copy.dir, 'git push -q --force origin main');
   await push(team, copy);
 
   const fresh = await clone(team, 'carl');
   const before = team.machines.get('cp1')?.get(SERVING_CERTIFICATE);
-  const ran = await deliverOverSsh(team, fresh, 'certs renew --apply');
+  const renew = async () => {
+    if (installation === 'ssh') return deliverOverSsh(team, fresh, 'certs renew --apply');
+    const renewed = await run(team, fresh, 'certs renew');
+    return renewed.status ? renewed : deliverFiles(team, fresh);
+  };
+  const ran = await renew();
   if (ran.status) throw new Violation('a clone has all keys', errorIn(ran));
   if (team.machines.get('cp1')?.get(SERVING_CERTIFICATE) === before)
     throw new Violation('a clone has all keys', 'its renewal has not replaced the certificate of the API server');
