@@ -10,7 +10,7 @@ import { filtersOf, git, ignoringRules, trackedFiles } from './git.ts';
 export const FOLDERS = ['pki', 'nodes'] as const;
 export type Folder = (typeof FOLDERS)[number];
 
-export type Choice =
+type Choice =
   /** The default for unencrypted keys. */
   | 'nothing'
   /** The keys are encrypted with age, or are so in git. Unencrypted ones are temporary. */
@@ -19,7 +19,7 @@ export type Choice =
   /** Git must stage new keys too, or clones would lack them. */
   | 'with keys';
 
-export interface FolderChoice {
+interface FolderChoice {
   readonly commits: Choice;
   /** This clone has a filter, such as git-crypt, for every file of the folder. */
   readonly isFiltered?: boolean;
