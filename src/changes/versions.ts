@@ -102,7 +102,9 @@ function unfinishedEmulation({ controlPlane }: ProcessChange): readonly Rejectio
   if (!nodes.length) return [];
 
   const what = `${listed(nodes.map(({ node }) => node))}: ${API_SERVER} still emulates its previous minor version, and would skip its own`;
-  return [{ field: FIELD, what, way: 'restore kubernetesVersion and upgrade.from, then `bootstrap upgrade --finish`' }];
+  const way =
+    'restore kubernetesVersion, and first finish its upgrade with `bootstrap upgrade --finish` or spec.upgrade.finished';
+  return [{ field: FIELD, what, way }];
 }
 
 /** The hint for an upgrade over several minor versions: the first step as a command, then the other versions. */

@@ -122,7 +122,8 @@ export function buildCluster(
     layers,
     version,
     upgradedFrom: 'error' in previousVersion ? undefined : previousVersion,
-    soaksUntil: (Date.parse(text('upgrade', 'since')) || 0) + duration('upgrade', 'soak'),
+    upgradedAt: Date.parse(text('upgrade', 'since')) || undefined,
+    upgradeSoak: duration('upgrade', 'soak'),
     isUpgradeFinished: text('upgrade', 'finished').replace(/^v/, '').startsWith(`1.${version.minor}.`),
     endpoint: 'host' in endpoint ? endpoint : undefined,
     loadBalancer: {

@@ -29,8 +29,10 @@ export interface Cluster {
   readonly version: KubernetesVersion;
   /** The version before an unfinished upgrade, to which the cluster can still be downgraded. */
   readonly upgradedFrom: KubernetesVersion | undefined;
-  /** Until when a downgrade must stay possible, in milliseconds since the epoch; 0 if not configured. */
-  readonly soaksUntil: number;
+  /** When that upgrade started, in milliseconds since the epoch; undefined if the cluster file does not record it. */
+  readonly upgradedAt: number | undefined;
+  /** How long a downgrade must stay possible, in milliseconds; 0 if not configured. */
+  readonly upgradeSoak: number;
   /** `apply` ends the emulation of the previous minor version. */
   readonly isUpgradeFinished: boolean;
   /** Where clients connect to the API: the load balancer, or undefined for the address of the only node. */

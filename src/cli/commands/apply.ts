@@ -2,6 +2,7 @@ import { NO_SCHEDULABLE_NODE } from '../../kubernetes/api/schedulable.ts';
 import { planChanges, plansInFileOrder } from '../../rollout/plan/has-changes.ts';
 import { readPlanDocument } from '../../rollout/plan/plan-document.ts';
 import type { Plan } from '../../rollout/plan/types.ts';
+import { BootstrapError } from '../../util/errors.ts';
 import { type ApplyClusterRequest, applyCluster } from '../../workflows/apply/apply.ts';
 import { addRolledBackChangeCheck } from '../../workflows/apply/check/rolled-back.ts';
 import { applyKeepingEmulation } from '../../workflows/upgrade/upgrade.ts';
@@ -10,6 +11,7 @@ import { awaitNewMachines, checkSshOptions, hasSshOptions } from '../new-machine
 import { appliedData, appliedText } from '../output/apply-text.ts';
 import { reportDiagnostics, wrap } from '../output/format.ts';
 import { noteRendered } from '../output/render-text.ts';
+import { adviseKubelets } from '../rollout/advise-kubelets.ts';
 import { objectsAlone } from '../rollout/apply-objects.ts';
 import { type ApplyOptions, exitStatusWithSkipped, rolloutRequest, withRollout } from '../rollout/rollout-request.ts';
 import { rolloutTimes } from '../rollout/rollout-times.ts';
@@ -34,7 +36,24 @@ export async function apply(options: ApplyOptions, planFile?: string): Promise<n
   const tasks = addRolledBackChangeCheck(tasksFor(options), options);
 
   if (planFile !== undefined) return applySavedPlan(opened, { ...options, tasks }, planFile);
-  return applyOpened(opened, { ...options, tasks }, (run, request) => applyKeepingEmulation(run, request, options));
+
+  let hasFinishedUpgrade = false;
+  const status = await applyOpened(opened, { ...options, tasks }, async (run, request) => {
+    const applied = await applyKeepingEmulation(run, request, options);
+    hasFinishedUpgrade = applied.plan.emulationEnd !== undefined;
+    return applied;
+  });
+  if (hasFinishedUpgrade) await noteFinishedUpgrade(opened);
+  return status;
+}
+
+async function noteFinishedUpgrade(opened: OpenedCluster): Promise<void> {
+  opened.io.note(`the upgrade to ${opened.cluster.version.text} is finished, and can no longer be undone`);
+  // the change has succeeded, so missing advice must not fail the command
+  await adviseKubelets(opened).catch((error: unknown) => {
+    if (!(error instanceof BootstrapError)) throw error;
+    opened.io.warn(`the versions of the kubelets are unknown: ${error.message}`);
+  });
 }
 
 async function applySavedPlan(opened: OpenedCluster, options: ApplyOptions, file: string): Promise<number> {

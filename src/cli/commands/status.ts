@@ -4,7 +4,9 @@ import type { NodeStatus, Status } from '../../health/checks/status/status.ts';
 import { statusOf } from '../../health/checks/status/status-of.ts';
 import { endpointData } from '../../health/endpoints/report.ts';
 import type { RenderedDirectory } from '../../operation/cluster-directory.ts';
+import { loadChecked } from '../../operation/load-cluster.ts';
 import { selectNodes } from '../../operation/nodes.ts';
+import type { OpenRequest } from '../../operation/open-cluster.ts';
 import { EXIT_STATUS } from '../../util/errors.ts';
 import { observeCluster, observeThroughApi } from '../../workflows/status/observe-cluster.ts';
 import type { OptionsOf } from '../command-parts.ts';
@@ -29,11 +31,19 @@ export async function status(options: OptionsOf<typeof STATUS_OPTIONS>): Promise
 
   // with a kubeconfig, the keys are optional, and not worth a prompt
   const unlockKeys = givenIdentity() ? () => unlock(io, space) : undefined;
-  const observed = await withRun(io, { command: 'bootstrap status' }, (run) =>
-    kubeconfig === undefined
-      ? observeCluster(run, { space, loaded, chosen, machines, onRendered })
-      : observeThroughApi(run, { space, loaded, chosen, kubeconfig, unlockKeys }),
-  );
+  const observed = await withRun(io, { command: 'bootstrap status' }, async (run) => {
+    const observe = (request: Pick<OpenRequest, 'loaded' | 'onRendered'>) =>
+      kubeconfig === undefined
+        ? observeCluster(run, { ...request, space, chosen, machines })
+        : observeThroughApi(run, { loaded: request.loaded, space, chosen, kubeconfig, unlockKeys });
+    const first = await observe({ loaded, onRendered });
+    if (!first.upgradedFrom || cluster.upgradedFrom || cluster.isUpgradeFinished) return first;
+
+    // `apply` would keep the emulation, so the nodes are compared with those files
+    const set = [...(options.set ?? []), `spec.upgrade.from=${first.upgradedFrom}`];
+    const emulating = await loadChecked(space, { ...options, set }, undefined, 'keep').catch(() => undefined);
+    return emulating ? observe({ loaded: emulating }) : first;
+  });
 
   io.progress('');
   const now = Date.now();

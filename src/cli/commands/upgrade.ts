@@ -1,23 +1,24 @@
 import type { Cluster } from '../../config/cluster.ts';
 import { endOfLife, endOfLifeNote } from '../../kubernetes/versions/end-of-life.ts';
-import { isNewerThanKnown, releaseOf } from '../../kubernetes/versions/version.ts';
+import { isNewerThanKnown } from '../../kubernetes/versions/version.ts';
 import { loadChecked, type Workspace } from '../../operation/load-cluster.ts';
 import { BootstrapError, describeDiagnostic, EXIT_STATUS } from '../../util/errors.ts';
-import { count, listed } from '../../util/text.ts';
 import { addRolledBackChangeCheck } from '../../workflows/apply/check/rolled-back.ts';
 import { APPLY } from '../../workflows/apply/phases.ts';
-import { checkChange } from '../../workflows/change-cluster-file.ts';
-import { listNodes } from '../../workflows/nodes/list-nodes.ts';
+import { type Change, type ChangeInput, checkChange } from '../../workflows/change-cluster-file.ts';
 import { readHistory } from '../../workflows/read-history.ts';
 import { firstStepOnly, renewalOfFirstStep, type UpgradeStep, upgradeCluster } from '../../workflows/upgrade/steps.ts';
 import {
   applyFinish,
   applyUndo,
   FINISH,
+  findUpgradeOnNodes,
+  finishAtNextApply,
   finishUpgrade,
   isLastCommandUnfinished,
   resumeUpgrade,
   UNDO,
+  undoAtNextApply,
   undoUpgrade,
   upgradeTo,
   versionsAhead,
@@ -29,9 +30,10 @@ import type { UPGRADE_OPTIONS } from '../definitions/change.ts';
 import { type Io, processIo } from '../io.ts';
 import { awaitNewMachines, checkSshOptions, hasSshOptions } from '../new-machines.ts';
 import { table } from '../output/format.ts';
+import { adviseKubelets } from '../rollout/advise-kubelets.ts';
 import { changeFile } from '../rollout/change-file.ts';
 import { withRun } from '../run.ts';
-import { type OpenedCluster, openCluster, workspace } from '../workspace.ts';
+import { openCluster, workspace } from '../workspace.ts';
 
 type UpgradeOptions = OptionsOf<typeof UPGRADE_OPTIONS>;
 
@@ -83,9 +85,9 @@ async function finish(options: UpgradeOptions): Promise<number> {
   const { cluster } = await loadChecked(workspace(options), options);
   noteEndOfLife(processIo(options), cluster.version.text);
 
-  const decide = (await isResumed(cluster, options, FINISH)) ? resumeUpgrade : finishUpgrade;
+  const decide = willApply ? await chooseEdit(cluster, options, FINISH, finishUpgrade) : finishAtNextApply;
   const tasks = addRolledBackChangeCheck(APPLY, options);
-  const status = await changeFile({ ...options, tasks }, 'upgrade', (input) => decide(input, !willApply), applyFinish);
+  const status = await changeFile({ ...options, tasks }, 'upgrade', decide, applyFinish);
 
   if (willApply && !dryRun && status === 0) await adviseKubelets(await openCluster(options));
   return status;
@@ -95,7 +97,7 @@ async function undo(options: UpgradeOptions): Promise<number> {
   const { cluster } = await loadChecked(workspace(options), options);
   noteEndOfLife(processIo(options), (cluster.upgradedFrom ?? cluster.version).text);
 
-  const decide = (await isResumed(cluster, options, UNDO)) ? resumeUpgrade : undoUpgrade;
+  const decide = options.apply === false ? undoAtNextApply : await chooseEdit(cluster, options, UNDO, undoUpgrade);
   // newer kubelets work with the older API server, and updating them could delay the rollback
   return changeFile({ ...options, tasks: WITHOUT_PACKAGES }, 'upgrade', decide, applyUndo);
 }
@@ -146,18 +148,30 @@ async function rehearse(options: UpgradeOptions): Promise<number> {
   return passed ? 0 : EXIT_STATUS.difference;
 }
 
-/** Whether an earlier run of this command has edited the cluster file, but has not finished. */
-async function isResumed(cluster: Cluster, options: UpgradeOptions, command: string): Promise<boolean> {
-  // `--finish` and `--undo` remove `upgradedFrom`, so if it is still set, the file has not been edited
-  if (cluster.upgradedFrom || options.apply === false) return false;
+/**
+ * The edit of `--finish` or `--undo`. If the cluster file records no upgrade, either an earlier run has edited it and has not finished, or
+ * `apply --frozen` has started the upgrade.
+ */
+async function chooseEdit(
+  cluster: Cluster,
+  options: UpgradeOptions,
+  command: string,
+  edit: typeof finishUpgrade,
+): Promise<(input: ChangeInput) => Change> {
+  if (cluster.upgradedFrom) return edit;
   const opened = await openCluster(options);
 
   try {
-    const { entries } = await withRun(opened.io, { command: 'bootstrap upgrade' }, (run) => readHistory(run, opened));
-    return isLastCommandUnfinished(entries, command);
+    return await withRun(opened.io, { command: 'bootstrap upgrade' }, async (run) => {
+      const { entries } = await readHistory(run, opened);
+      if (isLastCommandUnfinished(entries, command)) return resumeUpgrade;
+
+      const onNodes = await findUpgradeOnNodes(run, opened);
+      return (input: ChangeInput) => edit(input, onNodes);
+    });
   } catch (error) {
-    // without the history, the command fails with a hint to run `apply`, which also resumes the upgrade
-    if (error instanceof BootstrapError && error.code === 'unreachable') return false;
+    // without the nodes, the command fails with a hint to run `apply`, which also resumes the upgrade
+    if (error instanceof BootstrapError && error.code === 'unreachable') return edit;
     throw error;
   }
 }
@@ -205,32 +219,4 @@ async function obstaclesTo(space: Workspace, options: UpgradeOptions, release: s
     if (!(error instanceof BootstrapError)) throw error;
     return error.diagnostics.length ? error.diagnostics.map(describeDiagnostic) : [error.message];
   }
-}
-
-/** If spec.packages is not set, shows how to upgrade kubelets that are older than the control plane. */
-async function adviseKubelets({ io, space, loaded, cluster }: OpenedCluster): Promise<void> {
-  const { packages, upgradedFrom, version } = cluster;
-  if (packages || upgradedFrom) return;
-
-  const { nodes, silent } = await withRun(io, { command: 'bootstrap upgrade' }, (run) =>
-    listNodes(run, { space, loaded }),
-  );
-  if (silent !== undefined)
-    io.warn(
-      `the versions of the kubelets are unknown: ${silent}; run \`bootstrap nodes list\` when the API is available`,
-    );
-
-  // the result has already said how to replace the workers of pools
-  const behind = nodes.filter(({ api, unlisted }) => {
-    const kubelet = releaseOf(api?.version ?? '');
-    return !unlisted?.pool && kubelet && kubelet.minor < version.minor;
-  });
-  if (!behind.length) return;
-  const names = listed(behind.map(({ name }) => name));
-  io.note(
-    `${count(behind.length, 'kubelet')} with an older minor version: ${names}. They keep working. Upgrade them yourself, one node at a time (or set spec.packages):
-  bootstrap nodes drain NODE${io.clusterFlags}
-  on NODE: apt-get install --allow-change-held-packages 'kubelet=${version.text.slice(1)}-*' && systemctl restart kubelet
-  bootstrap nodes uncordon NODE${io.clusterFlags}`,
-  );
 }

@@ -63,19 +63,27 @@ function* checkVersion(spec: MapTree): Generator<Diagnostic> {
 function* checkUpgrade(spec: MapTree): Generator<Diagnostic> {
   const [fromTree, soak, since] = ['from', 'soak', 'since'].map((name) => at(spec, ['upgrade', name]));
   if (!fromTree) return;
-  if (soak && !since)
+  // an option adds `from` for an upgrade whose start only the nodes know
+  if (soak && !since && fromTree.origin.kind !== 'option')
     yield errorAt(soak, 'has no effect: spec.upgrade.since is missing', 'set it to the start time of the upgrade');
 
   const from = parseVersion(asText(fromTree) ?? '');
   const to = parseVersion(asText(at(spec, ['kubernetesVersion'])) ?? '');
-  if ('error' in from || 'error' in to || from.minor === to.minor - 1) return;
+  if ('error' in from || 'error' in to) return;
+
+  const finished = at(spec, ['upgrade', 'finished']);
+  if (releaseOf(asText(finished) ?? '')?.minor === to.minor && fromTree.origin.kind !== 'option') {
+    const hint = `to finish the upgrade, remove that field at ${describeOrigin(fromTree.origin)}`;
+    yield warningAt(finished, 'has no effect while spec.upgrade.from is set', hint);
+  }
+  if (from.minor === to.minor - 1) return;
 
   const message = `the minor version of ${from.text} is not the one before ${to.text}, the kubernetesVersion`;
-  yield errorAt(
-    fromTree,
-    message,
-    'restore kubernetesVersion, then run `bootstrap upgrade --finish` or `bootstrap upgrade --undo` first',
-  );
+  const hint =
+    from.minor === to.minor
+      ? 'to undo the upgrade, remove this field too'
+      : 'restore kubernetesVersion, then run `bootstrap upgrade --finish` or `bootstrap upgrade --undo` first';
+  yield errorAt(fromTree, message, hint);
 }
 
 function* checkEndpoint(spec: MapTree): Generator<Diagnostic> {

@@ -17,6 +17,7 @@ import { observeExternalEtcd } from '../../health/etcd/external.ts';
 import { declaredPods } from '../../health/pods/observe.ts';
 import { type DirectoryTrust, revisionsWithRemovedTrust } from '../../health/state/generations.ts';
 import { isReached, type NodeState } from '../../health/state/node-state.ts';
+import { findPreviousVersion } from '../../health/state/open-upgrade.ts';
 import { readOpenReplacement } from '../../health/state/replacement.ts';
 import { type ApiView, hasStoppedReporting, nodeThroughApi, servedThroughApi } from '../../health/state/through-api.ts';
 import { formerRevisions } from '../../machines/node-facts.ts';
@@ -91,13 +92,14 @@ export function observeCluster(run: Run, request: OpenRequest & Omit<NodeSelecti
     const replacedNode = api && (await findReplacedNode(space, api));
     const ofPods = await observeStaticPodHealth({ space, loaded, rendered }, connections, api, health.nodes);
     const ofWorkers = await observeUnlisted({ space, loaded, rendered }, chosen, api, { ...health, outdated });
+    const upgradedFrom = await findPreviousVersion(health.nodes, rendered.fileSets, connections.controlPlane);
 
     return {
       ...health,
       nodes: ofPods.nodes,
       unlisted: ofWorkers.unlisted,
       ...(outdated ? { outdated } : { removedTrust: removedTrustOn(health.nodes, rendered.trust) }),
-      ...aboutCluster(space, cluster),
+      ...aboutCluster(space, cluster, upgradedFrom),
       generationForBucket: s3Of(cluster) && !outdated ? rendered.trust.generations.at(-1)?.id : undefined,
       commandsWithoutSsh: commandsWithoutSsh(space, cluster, connections),
       endpoints,
@@ -186,12 +188,12 @@ function findDownNodes(replacedNode: string | undefined, cluster: Cluster, view:
   });
 }
 
-function aboutCluster({ dir }: Workspace, cluster: Cluster) {
+function aboutCluster({ dir }: Workspace, cluster: Cluster, upgradedOnNodes: string | undefined) {
   const journal = readJournal(openPlainStore(dir));
   return {
     name: cluster.name,
     kubernetesVersion: cluster.version.text,
-    upgradedFrom: cluster.upgradedFrom?.text,
+    upgradedFrom: cluster.upgradedFrom?.text ?? upgradedOnNodes,
     rotation: journal && {
       subjects: journal.subjects,
       phase: currentRecord(journal).phase,
@@ -235,7 +237,7 @@ export function observeThroughApi(run: Run, input: ReaderInput & Pick<NodeSelect
     const ofWorkers = unlisted ? await observeWorkers(context, [...view.nodes.values()]) : NO_WORKERS;
 
     return {
-      ...aboutCluster(space, cluster),
+      ...aboutCluster(space, cluster, await findPreviousVersion(states, fileSets)),
       ...(outdated && { outdated }),
       nodes: states.filter(({ node }) => chosen.has(node)),
       unlisted,

@@ -1,11 +1,12 @@
-import type { EmulationEnd } from '../../changes/versions.ts';
 import type { Cluster } from '../../config/cluster.ts';
 import { withSpec } from '../../config/edit/edit-lists.ts';
 import { at } from '../../config/tree.ts';
+import { type OpenUpgrade, readOpenUpgrade } from '../../health/state/open-upgrade.ts';
 import { KNOWN_MINORS, newestPatch, packageVersionProblem, parseVersion } from '../../kubernetes/versions/version.ts';
 import { inventoryOf } from '../../operation/directory/certificates.ts';
 import type { HistoryEntry } from '../../operation/history.ts';
 import type { ClusterOptions, Workspace } from '../../operation/load-cluster.ts';
+import { type OpenRequest, withCluster } from '../../operation/open-cluster.ts';
 import type { Run } from '../../operation/run.ts';
 import type { Renewal } from '../../pki/checks/assess.ts';
 import type { Plan } from '../../rollout/plan/types.ts';
@@ -19,8 +20,9 @@ import { editTasks, removeTask, replaceTask } from '../apply/edit-tasks.ts';
 import { APPLY } from '../apply/phases.ts';
 import { downloadAndInstallPackages, upgradeInstalledPackages } from '../apply/prepare/packages.ts';
 import type { ApplyResult } from '../apply/run-tasks.ts';
-import { definePhase, type PhaseListBuilder, type Task } from '../apply/task.ts';
+import { definePhase, type NodeUpdateTask, type PhaseListBuilder, type Task } from '../apply/task.ts';
 import { applyChange, type Change, type ChangeInput, type CheckedChange, checkChange } from '../change-cluster-file.ts';
+import { nextUpgradeSteps } from './next-steps.ts';
 
 /** The newest known releases of the minor version in the cluster file and of the next one, if they are newer. */
 export function versionsAhead({ version, upgradedFrom }: Pick<Cluster, 'version' | 'upgradedFrom'>) {
@@ -94,36 +96,78 @@ export function upgradeTo({ cluster, current }: ChangeInput, to: string, allowsD
 
 /**
  * Ends the emulation of the previous minor version. Afterwards a downgrade is impossible.
- * @param isLater only the file is edited (--no-apply). It then gets spec.upgrade.finished, or a later `apply` would keep the emulation
+ * @param onNodes an upgrade that the cluster file does not record. The file then records its end, for reviews
  * @throws BootstrapError `usage` if no upgrade is in progress; `refused` before the end of the waiting time (spec.upgrade.soak)
  */
-export function finishUpgrade(input: ChangeInput, isLater = false): Change {
-  const { version, upgradedFrom, soaksUntil } = input.cluster;
-  if (!upgradedFrom) throw noUpgradeError();
-  if (soaksUntil > Date.now()) {
-    const message = `the upgrade to ${version.text} cannot be finished before ${isoSeconds(soaksUntil)} (spec.upgrade.soak)`;
-    const hint = 'run the same command then, or set a shorter time in the cluster file';
-    throw new BootstrapError('refused', message, { hint });
-  }
-  const said = `the upgrade from ${upgradedFrom.text} to ${version.text} is finished`;
-  const fields = { kubernetesVersion: version.text, from: undefined, ...(isLater && { finished: version.text }) };
+export function finishUpgrade(input: ChangeInput, onNodes?: OpenUpgrade): Change {
+  const { cluster } = input;
+  const { text } = cluster.version;
+  const from = cluster.upgradedFrom?.text ?? onNodes?.from;
+  if (!from) throw noUpgradeError();
+  rejectUnsoaked(cluster, onNodes?.since ?? cluster.upgradedAt);
+
+  const recordsEnd = onNodes && !cluster.isUpgradeFinished;
+  const fields = { kubernetesVersion: text, from: undefined, ...(recordsEnd && { finished: text }) };
+  return { ...versionChange(input, fields, `the upgrade from ${from} to ${text} is finished`), endsEmulation: true };
+}
+
+/**
+ * Sets spec.upgrade.finished, so that the next `apply` ends the emulation. Without spec.upgrade.from, only the nodes know whether there
+ * is one; otherwise the field has no effect.
+ * @throws BootstrapError `usage` if it is already set; `refused` before the end of the waiting time (spec.upgrade.soak)
+ */
+export function finishAtNextApply(input: ChangeInput): Change {
+  const { cluster } = input;
+  const { version, upgradedFrom, isUpgradeFinished, upgradeSoak } = cluster;
+  if (!upgradedFrom && isUpgradeFinished) throw noUpgradeError();
+
+  // `apply` checks the waiting time again, and must get the same result
+  const since = upgradedFrom && upgradeSoak ? cluster.upgradedAt : undefined;
+  rejectUnsoaked(cluster, since);
+
+  const said = upgradedFrom
+    ? `the upgrade from ${upgradedFrom.text} to ${version.text} is finished`
+    : `spec.upgrade.finished is ${version.text}: if the nodes can still undo the upgrade to it, the next apply finishes it`;
+  const fields = { kubernetesVersion: version.text, from: undefined, finished: version.text, since };
   return { ...versionChange(input, fields, said), endsEmulation: true };
+}
+
+/** @param since when the upgrade started; nothing is rejected if that is unknown */
+function rejectUnsoaked({ version, upgradeSoak }: Cluster, since: number | undefined): void {
+  if (!upgradeSoak || since === undefined || since + upgradeSoak <= Date.now()) return;
+  const message = `the upgrade to ${version.text} cannot be finished before ${isoSeconds(since + upgradeSoak)} (spec.upgrade.soak)`;
+  const hint = 'run the same command then, or set a shorter time in the cluster file';
+  throw new BootstrapError('refused', message, { hint });
 }
 
 /**
  * Returns to the previous version.
+ * @param onNodes an upgrade that the cluster file does not record
  * @throws BootstrapError `usage` if no upgrade is in progress
  */
-export function undoUpgrade(input: ChangeInput): Change {
+export function undoUpgrade(input: ChangeInput, onNodes?: OpenUpgrade): Change {
   const { version, upgradedFrom } = input.cluster;
-  if (!upgradedFrom) throw noUpgradeError();
-  const said = `Kubernetes goes back from ${version.text} to ${upgradedFrom.text}`;
-  return versionChange(input, { kubernetesVersion: upgradedFrom.text, from: undefined }, said);
+  const from = upgradedFrom?.text ?? onNodes?.from;
+  if (!from) throw noUpgradeError();
+  const said = `Kubernetes goes back from ${version.text} to ${from}`;
+  return versionChange(input, { kubernetesVersion: from, from: undefined }, said);
+}
+
+/** Like `undoUpgrade`, without connecting to the nodes. */
+export function undoAtNextApply(input: ChangeInput): Change {
+  if (input.cluster.upgradedFrom) return undoUpgrade(input);
+  throw noUpgradeError(
+    'if `bootstrap apply --frozen` has started one, revert the commit that raised spec.kubernetesVersion',
+  );
 }
 
 /** The two commands that end an upgrade, as the history records them. */
 export const UNDO = 'upgrade --undo';
 export const FINISH = 'upgrade --finish';
+
+/** Reads from the nodes an upgrade that `apply --frozen` has started. */
+export const findUpgradeOnNodes = (run: Run, request: OpenRequest): Promise<OpenUpgrade | undefined> =>
+  withCluster(run, request, ({ connections }) => readOpenUpgrade(connections.controlPlane));
 
 /** Whether this command was the last change of the cluster, and did not succeed. It has already edited the cluster file. */
 export function isLastCommandUnfinished(history: readonly HistoryEntry[], command: string): boolean {
@@ -134,8 +178,8 @@ export function isLastCommandUnfinished(history: readonly HistoryEntry[], comman
 /** Continues an interrupted `--undo` or `--finish`. */
 export const resumeUpgrade = (input: ChangeInput): Change => upgradeTo(input, input.cluster.version.text, false);
 
-function noUpgradeError(): BootstrapError {
-  const hint = 'run `bootstrap apply` to resume an interrupted one; `bootstrap upgrade` shows the available versions';
+function noUpgradeError(advice = 'run `bootstrap apply` to resume an interrupted one'): BootstrapError {
+  const hint = `${advice}; \`bootstrap upgrade\` shows the available versions`;
   return new BootstrapError('usage', 'no upgrade is in progress', { hint });
 }
 
@@ -144,12 +188,14 @@ interface VersionFields {
   readonly kubernetesVersion: string;
   readonly from: string | undefined;
   readonly finished?: string;
+  /** Default: now, if `from` is set. */
+  readonly since?: number | undefined;
 }
 
 /** The edit that sets these fields in the cluster file. */
 function versionChange(
   { cluster, current }: Pick<ChangeInput, 'cluster' | 'current'>,
-  { kubernetesVersion, from, finished }: VersionFields,
+  { kubernetesVersion, from, finished, since = from === undefined ? undefined : Date.now() }: VersionFields,
   said: string,
 ): Change {
   const { upgradedFrom, version } = cluster;
@@ -159,10 +205,10 @@ function versionChange(
     throw new BootstrapError('usage', message, { hint: 'leave that option out: this changes the cluster file' });
   }
 
-  const isSame = version.text === kubernetesVersion && upgradedFrom?.text === from;
+  const isSame = version.text === kubernetesVersion && upgradedFrom?.text === from && finished === undefined;
   const fields = {
     kubernetesVersion: version.text === kubernetesVersion ? undefined : kubernetesVersion,
-    upgrade: { from, since: from === undefined ? undefined : isoSeconds(Date.now()), finished },
+    upgrade: { from, since: since === undefined ? undefined : isoSeconds(since), finished },
   };
   return {
     text: isSame ? current.text : withSpec(current, fields),
@@ -173,9 +219,9 @@ function versionChange(
 }
 
 /** Adds the emulation that `upgrade --to` would have kept, if the user has changed the minor version in the cluster file directly. */
-function keepEmulation({ cluster, current }: ChangeInput, { from }: EmulationEnd): Change {
+function keepEmulation({ cluster, current }: ChangeInput, { from, since }: OpenUpgrade): Change {
   const said = `a downgrade to ${from} stays possible until \`bootstrap upgrade --finish\``;
-  return versionChange({ cluster, current }, { kubernetesVersion: cluster.version.text, from }, said);
+  return versionChange({ cluster, current }, { kubernetesVersion: cluster.version.text, from, since }, said);
 }
 
 /** The version or upgrade field, if it comes from a command-line option instead of the cluster file. */
@@ -186,7 +232,7 @@ const versionOption = ({ spec }: Pick<Cluster, 'spec'>) =>
  * The error if the emulation is missing in the cluster file, and must not be added now.
  * @param consequence what is not possible
  */
-function noDowngradeError({ from }: EmulationEnd, consequence: string): BootstrapError {
+function noDowngradeError({ from }: OpenUpgrade, consequence: string): BootstrapError {
   const message = `with this cluster file, the upgrade from ${from} can no longer be undone, so ${consequence}`;
   const hint = `first add \`upgrade: {from: ${from}}\` to spec in the cluster file; \`bootstrap upgrade --to\` does this automatically`;
   return new BootstrapError('refused', message, { hint });
@@ -208,36 +254,53 @@ export function stepTasks(way: readonly string[], keepsPackages: boolean): Phase
 
 /** The plan would end the emulation of the previous minor version, which the cluster file does not ask for. */
 class EmulationEnds extends Error {
-  readonly end: EmulationEnd;
+  readonly end: OpenUpgrade;
 
-  constructor(end: EmulationEnd) {
+  constructor(end: OpenUpgrade) {
     super(`the plan ends the emulation of ${end.from}`);
     this.end = end;
   }
 }
 
-const updateUnlessEmulationEnds = createControlPlaneTask({
-  onEmulationEnd: (end) => {
-    throw new EmulationEnds(end);
+const updateWithoutEmulationEnd = createControlPlaneTask({
+  onEmulationEnd: ({ from }) => {
+    throw new EmulationEnds({ from, since: Date.now() });
   },
 });
 
-const rejectUntriedFinish: Task = ({ loaded }) => ({
-  check: rejectUntried(loaded.cluster, 'apply it without spec.upgrade.finished first'),
-});
+/** If the upgrade has started in an earlier run, only the revisions of the nodes have its time and the previous patch release. */
+const updateUnlessEmulationEnds: NodeUpdateTask = {
+  planNodes: (input) =>
+    updateWithoutEmulationEnd.planNodes(input).catch(async (error: unknown) => {
+      const end = emulationEndIn(error);
+      throw new EmulationEnds((await readOpenUpgrade(input.connections.controlPlane)) ?? end);
+    }),
+};
+
+/** For spec.upgrade.finished: the new version must have run on all control-plane nodes, and for long enough. */
+const rejectEarlyFinish: Task = async ({ loaded: { cluster }, controlPlane, connections }) => {
+  const mustSoak = controlPlane?.plan.emulationEnd && cluster.upgradeSoak > 0;
+  const since = mustSoak ? (cluster.upgradedAt ?? (await readOpenUpgrade(connections.controlPlane))?.since) : undefined;
+  return {
+    check: (plan) => {
+      rejectUntried(cluster, 'apply it without spec.upgrade.finished first')(plan);
+      rejectUnsoaked(cluster, since);
+    },
+  };
+};
 
 /** Protects against a manual edit of the version that would make a downgrade impossible: planning then throws `EmulationEnds`. */
 const guardEmulation =
   (tasks: PhaseListBuilder): PhaseListBuilder =>
   (cluster) => {
-    if (cluster.isUpgradeFinished) return [definePhase('check', [rejectUntriedFinish]), ...tasks(cluster)];
+    if (cluster.isUpgradeFinished) return [definePhase('check', [rejectEarlyFinish]), ...tasks(cluster)];
     // a version from a command-line option cannot be kept in the cluster file
     if (versionOption(cluster)) return tasks(cluster);
     return editTasks(tasks, replaceTask(updateControlPlane, updateUnlessEmulationEnds))(cluster);
   };
 
 /** Rethrows any error except `EmulationEnds`. After that one, no node has changed, and the caller can retry with the emulation. */
-function emulationEndIn(error: unknown): EmulationEnd {
+function emulationEndIn(error: unknown): OpenUpgrade {
   if (error instanceof EmulationEnds) return error.end;
   throw error;
 }
@@ -251,8 +314,15 @@ export async function applyKeepingEmulation(
   request: ApplyClusterRequest,
   options: ClusterOptions,
 ): Promise<ApplyResult> {
+  const { cluster } = request.loaded;
+  const noteNextSteps = (from: string | undefined) => {
+    if (request.frozen && from) run.note(nextUpgradeSteps(cluster, from));
+  };
+
   try {
-    return await applyCluster(run, { ...request, tasks: guardEmulation(request.tasks) });
+    const applied = await applyCluster(run, { ...request, tasks: guardEmulation(request.tasks) });
+    noteNextSteps(cluster.upgradedFrom?.text);
+    return applied;
   } catch (error) {
     const end = emulationEndIn(error);
     const change = await checkChange(request.space, options, (input) => keepEmulation(input, end));
@@ -260,8 +330,9 @@ export async function applyKeepingEmulation(
     if (!request.frozen) return applyChange(run, { ...request, loaded }, change);
 
     // --frozen must not write the cluster file, so the edit applies only in memory
-    run.note(`a downgrade to ${end.from} stays possible until spec.upgrade.finished is ${loaded.cluster.version.text}`);
-    return applyCluster(run, { ...request, loaded });
+    const applied = await applyCluster(run, { ...request, loaded });
+    noteNextSteps(end.from);
+    return applied;
   }
 }
 
@@ -282,7 +353,7 @@ export async function planKeepingEmulation(
     if (options.out !== undefined) throw noDowngradeError(end, 'this plan cannot be saved');
 
     const { loaded, current, said } = await checkChange(request.space, options, (input) => keepEmulation(input, end));
-    run.note(`${current.shown}: ${said}`);
+    run.note(request.frozen ? nextUpgradeSteps(request.loaded.cluster, end.from) : `${current.shown}: ${said}`);
     return planCluster(run, { ...request, loaded });
   }
 }
