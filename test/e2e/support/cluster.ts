@@ -12,15 +12,15 @@ export type NodeName = keyof typeof NODE_ADDRESSES;
 export const NAMES = Object.keys(NODE_ADDRESSES) as readonly NodeName[];
 const FILE = join(CLUSTER, 'cluster.yaml');
 
-/** Sets fields of the cluster file; undefined removes a field. */
-export function edit(changes: Readonly<Record<string, unknown>>): void {
-  const document = parseDocument(readFileSync(FILE, 'utf8'));
+/** Sets fields of the cluster file, or of another YAML file; undefined removes a field. */
+export function edit(changes: Readonly<Record<string, unknown>>, file = FILE): void {
+  const document = parseDocument(readFileSync(file, 'utf8'));
   for (const [path, value] of Object.entries(changes)) {
     const keys = path.split('.');
     if (value === undefined) document.deleteIn(keys);
     else document.setIn(keys, document.createNode(value));
   }
-  writeFileSync(FILE, String(document));
+  writeFileSync(file, String(document));
 }
 
 /** Toggles the log level of a component, which restarts it on every control-plane node. Returns the new flag. */
