@@ -19,11 +19,18 @@ jobs:
     steps:
       - uses: actions/checkout@v6
         with:
-          fetch-depth: 2    # GitHub checks out a merge commit, whose first parent is the target branch
+          fetch-depth: 0    # to find unfinished upgrades
       # the clone belongs to the user of the runner, not to that of the container
       - run: git config --global --add safe.directory "$PWD"
+      # GitHub checks out a merge commit, whose first parent is the target branch
       - name: Plan
         run: bootstrap plan --base HEAD^ --dir 'clusters/*' --prune >plan.txt 2>&1 || test $? -eq 2
+      - name: Prerequisites    # fails if the list of any cluster is not empty
+        run: |
+          bootstrap plan --base HEAD^ --dir 'clusters/*' -o json >plan.json || test $? -eq 2
+          if grep -q '"prerequisites": \[$' plan.json; then
+            echo 'Someone with the keys must first run the commands in the plan, and commit the result.'; exit 1
+          fi
       - name: Comment
         if: always()
         uses: actions/github-script@v8

@@ -9,11 +9,17 @@ plan:
     - if: $CI_PIPELINE_SOURCE == 'merge_request_event'
       changes: ['clusters/**/*', 'shared/**/*']
   variables:
-    GIT_DEPTH: 0    # to have the base commit
+    GIT_DEPTH: 0    # to have the base commit, and to find unfinished upgrades
   script:
     # only merged results pipelines have the first variable
     - base=${CI_MERGE_REQUEST_TARGET_BRANCH_SHA:-$CI_MERGE_REQUEST_DIFF_BASE_SHA}
     - bootstrap plan --base "$base" --dir 'clusters/*' --prune >plan.txt 2>&1 || test $? -eq 2
+    # fails if the list of any cluster is not empty
+    - bootstrap plan --base "$base" --dir 'clusters/*' -o json >plan.json || test $? -eq 2
+    - |
+      if grep -q '"prerequisites": \[$' plan.json; then
+        echo 'Someone with the keys must first run the commands in the plan, and commit the result.'; exit 1
+      fi
   after_script:
     - cat plan.txt
   artifacts:
@@ -63,5 +69,5 @@ apply:
     - test -z "$failed"
   artifacts:    # snapshots from before risky changes, encrypted
     when: always
-    access: none
+    access: developer    # not guests or the public
     paths: ['clusters/*/snapshots/**/*.age']

@@ -187,7 +187,7 @@ interface Results {
   readonly 'bootstrap render': { readonly [key in 'certificates' | 'files' | 'kubeconfigs']: readonly unknown[] };
 }
 
-export function summarizePlan({ changes, outdated, nodes, objects }: Results['bootstrap plan']): string {
+function summarizePlan({ changes, outdated, nodes, objects }: Results['bootstrap plan']): string {
   if (outdated) return 'this cluster directory is out of date';
   if (!changes) return 'no changes';
 

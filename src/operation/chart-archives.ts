@@ -40,6 +40,10 @@ export function storedDigest(chart: Chart, archive: string): string {
   return source === sourceLine(chart) ? line.slice(0, 64) : '';
 }
 
+/** Whether `charts/` lacks the archive of a chart from a repository or registry. */
+export const needsDownload = (chart: LoadedChart): boolean =>
+  !isArchive(chart.chart) && (storedDigest(chart, chart.archive) === '' || !existsSync(chart.archive));
+
 /**
  * Downloads the archives that `charts/` lacks, and verifies the others.
  * @param frozen nothing may be downloaded
@@ -57,7 +61,7 @@ export async function storeCharts(
       throw placedError(chart.at, `a chart from a different source is also stored as ${name}`);
 
     const expected = storedDigest(chart, archive);
-    const isStored = expected !== '' && existsSync(archive);
+    const isStored = !needsDownload(chart);
     if (!isStored && frozen)
       throw new BootstrapError('refused', `--frozen: ${name} must be downloaded first`, {
         hint: 'run `bootstrap render`, and commit charts/',

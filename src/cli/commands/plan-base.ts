@@ -1,24 +1,20 @@
 import { existsSync } from 'node:fs';
 import { basename, dirname, join, resolve } from 'node:path';
 import { rejectAll } from '../../changes/reject-changes.ts';
+import { allNodes } from '../../config/cluster.ts';
 import { realPath, workTreeRoot } from '../../config/read/allowed-paths.ts';
+import { canonicalHost, formatHostPort } from '../../kubernetes/values/addresses.ts';
+import { apiPlace, hasApi } from '../../render/view/common.ts';
 import { getOrCreate } from '../../util/cache.ts';
-import { BootstrapError, EXIT_STATUS } from '../../util/errors.ts';
+import { BootstrapError, type Diagnostic, EXIT_STATUS, warning } from '../../util/errors.ts';
 import { convertFileError } from '../../util/file-error.ts';
 import { removeRunDirsNow, terminateProgramsNow } from '../../util/run-program.ts';
-import { compareTexts, count, groupByKey } from '../../util/text.ts';
+import { compareTexts, count, groupByKey, listed } from '../../util/text.ts';
 import { type Review, reviewCluster } from '../../workflows/review/review.ts';
 import { type Entry, openRevision, type Revision } from '../../workflows/review/revision.ts';
 import type { CommonOptions } from '../command-parts.ts';
 import type { PLAN_OPTIONS } from '../definitions/change.ts';
-import {
-  clusterTable,
-  expandPattern,
-  nameMatcher,
-  summarizePlan,
-  warnOfSkippedClusters,
-  worstStatus,
-} from '../each-cluster.ts';
+import { clusterTable, expandPattern, nameMatcher, warnOfSkippedClusters, worstStatus } from '../each-cluster.ts';
 import { type Io, onSignal, processIo } from '../io.ts';
 import type { Parsed } from '../option-table.ts';
 import { errorData, reportDiagnostics, reportError, shownPath, wrap } from '../output/format.ts';
@@ -41,7 +37,10 @@ export async function planBase(base: string, options: BaseOptions): Promise<numb
   if (rejected.length && sections.length && !io.isData) io.out(sections.join('\n\n'));
   rejectAll(rejected);
 
-  const summary = wrap(reviewSummary(review, base), io.columns).join('\n');
+  const summary = wrap(
+    reviewSummary(review, base, { prunes: options.prune === true, isBrief: false }),
+    io.columns,
+  ).join('\n');
   io.result(reviewData(review, revision), () => [...sections, summary].join('\n\n'));
   return hasChanges(review) ? EXIT_STATUS.difference : 0;
 }
@@ -65,11 +64,8 @@ export async function planBaseForEach(base: string, given: readonly string[], op
     return all;
   });
 
-  // an edit of a shared profile often has the same effect on many clusters
-  const texts = outcomes.flatMap(({ dir, sections }) =>
-    sections.length ? [[sections.join('\n\n'), dir] as const] : [],
-  );
-  const details = [...groupByKey(texts)].map(([text, dirs]) => `${io.color.bold(`== ${dirs.join(', ')}`)}\n${text}`);
+  reportDiagnostics(findTwins(outcomes), io);
+  const details = detailsOf(outcomes, io, options);
   const clusters = outcomes.map(({ dir, exitStatus, data }) => ({ dir, exitStatus, ...data }));
   io.result({ clusters }, () => [...details, clusterTable(outcomes, io)].join('\n\n'));
   return worstStatus(outcomes.map(({ exitStatus }) => exitStatus));
@@ -77,29 +73,68 @@ export async function planBaseForEach(base: string, given: readonly string[], op
 
 type Outcome = Awaited<ReturnType<typeof outcomeOf>>;
 
+/** An edit of a shared profile often has the same effect on many clusters: equal texts are printed once, and so are equal diffs. */
+function detailsOf(outcomes: readonly Outcome[], io: Io, options: BaseOptions): readonly string[] {
+  const reviewed = outcomes.flatMap(({ dir, review }) => (review ? [{ dir, review }] : []));
+  const groups = groupByKey(reviewed.map((each) => [sectionsOf(each.review, io, options).join('\n\n'), each]));
+
+  const shownDiffs = new Map<string, string>();
+  const details: string[] = [];
+  for (const [ownText, [first, ...others]] of groups) {
+    if (!ownText || !first) continue;
+    const shown = new Map(shownDiffs);
+    const text = sectionsOf(first.review, io, options, shown).join('\n\n');
+    for (const [diff, place] of shown) if (!shownDiffs.has(diff)) shownDiffs.set(diff, `${place} of ${first.dir}`);
+
+    const dirs = [first, ...others].map(({ dir }) => dir);
+    details.push(`${io.color.bold(`== ${dirs.join(', ')}`)}\n${text}`);
+  }
+  return details;
+}
+
+/** Warns of clusters with the same endpoint and a common address. Addresses alone can repeat in separate networks. */
+function findTwins(outcomes: readonly Outcome[]): readonly Diagnostic[] {
+  const places = outcomes.flatMap(({ dir, review }) => {
+    if (!review || review.state === 'deleted' || !hasApi(review.cluster)) return [];
+    const { host, port } = apiPlace(review.cluster);
+    const endpoint = formatHostPort({ host: canonicalHost(host), port });
+    const addresses = new Set(allNodes(review.cluster).flatMap((node) => node.addresses));
+    return [...addresses].map((address) => [`${endpoint} ${address}`, { dir, endpoint, address }] as const);
+  });
+
+  const shared = [...groupByKey(places).values()].flatMap(([first, ...others]) => {
+    if (!first || !others.length) return [];
+    const dirs = listed([first, ...others].map(({ dir }) => dir));
+    return [[`${dirs} have the same endpoint, ${first.endpoint}`, first.address] as const];
+  });
+  const hint = 'unless they are in separate networks, give each cluster its own machines and endpoint';
+  return [...groupByKey(shared)].map(([text, addresses]) =>
+    warning(`${text}, and the same addresses: ${listed(addresses)}`, hint),
+  );
+}
+
 /** Prints the warnings and errors of one of several clusters. */
 async function outcomeOf(dir: string, revisionOf: RevisionOf, options: BaseOptions) {
   const io = processIo(options);
   const messages: string[] = [];
   const collecting = { ...processIo({ ...options, dir }), err: (text: string) => void messages.push(text) };
 
-  let sections: readonly string[] = [];
+  let reviewed: Review | undefined;
   try {
     const { review, revision } = await reviewDirectory(revisionOf, options);
     reportDiagnostics(review.warnings, collecting);
-    sections = sectionsOf(review, processIo({ ...options, dir: '.' }), options);
+    reviewed = review;
     rejectAll(rejectedIn(review));
 
     const result = reviewData(review, revision);
-    const changesNodes = result.nodes.some(({ changes }) => changes);
-    const text = changesNodes ? summarizePlan(result) : reviewSummary(review, revision.name);
-    return { dir, sections, text, exitStatus: result.changes ? EXIT_STATUS.difference : 0, data: { result } };
+    const text = reviewSummary(review, revision.name, { prunes: options.prune === true, isBrief: true });
+    return { dir, review, text, exitStatus: result.changes ? EXIT_STATUS.difference : 0, data: { result } };
   } catch (thrown) {
     const error = convertFileError(thrown);
     if (!(error instanceof BootstrapError)) throw error;
     reportError(error, collecting);
     const text = `error: ${error.message}`;
-    return { dir, sections, text, exitStatus: EXIT_STATUS[error.code], data: { error: errorData(error) } };
+    return { dir, review: reviewed, text, exitStatus: EXIT_STATUS[error.code], data: { error: errorData(error) } };
   } finally {
     io.progress('');
     if (messages.length) io.err(`${io.color.bold(dir)}\n${messages.join('\n').replaceAll(/^(?=.)/gm, '  ')}`);
@@ -108,8 +143,13 @@ async function outcomeOf(dir: string, revisionOf: RevisionOf, options: BaseOptio
 
 const rejectedIn = (review: Review) => (review.state === 'compared' ? review.rejected : []);
 
-function sectionsOf(review: Review, { columns, color, verbose, quiet }: Io, { prune = false }: BaseOptions) {
-  return quiet ? [] : reviewSections(review, { columns, color, verbose, prunes: prune });
+function sectionsOf(
+  review: Review,
+  { columns, color, verbose, quiet }: Io,
+  { prune = false }: BaseOptions,
+  shownDiffs?: Map<string, string>,
+) {
+  return quiet ? [] : reviewSections(review, { columns, color, verbose, prunes: prune }, shownDiffs);
 }
 
 async function reviewDirectory(revisionOf: RevisionOf, options: BaseOptions) {

@@ -16,12 +16,16 @@ const MAX_LISTED_FILES = 8;
 /**
  * A section for each node, or for several nodes with the same changes.
  * @param isThroughApi the plan was made through the API, so revisions are unknown
+ * @param firstNodeByDiff a diff is printed only once; later sections refer to the node that has shown it
  */
-export function nodeSections(nodes: readonly NodePlan[], isThroughApi: boolean, io: TextOptions): readonly string[] {
+export function nodeSections(
+  nodes: readonly NodePlan[],
+  isThroughApi: boolean,
+  io: TextOptions,
+  firstNodeByDiff = new Map<string, string>(),
+): readonly string[] {
   const keyOf = (node: NodePlan) => JSON.stringify([revisionText(node, isThroughApi), ...shownParts(node, io.verbose)]);
   const groups = groupByKey(nodes.map((node) => [keyOf(node), node]));
-  // a diff is printed only once; later sections refer to the node that has shown it
-  const firstNodeByDiff = new Map<string, string>();
   return [...groups.values()].map((group) => section(group, isThroughApi, firstNodeByDiff, io).join('\n'));
 }
 

@@ -139,14 +139,14 @@ function workerOrderText({ nodes, workers, unchecked }: Plan): readonly string[]
 }
 
 /** `cp4 joins (not an etcd member yet): 4 members, 3 needed, 4 up`. */
-function memberLines({ members }: Plan): readonly string[] {
+export function memberLines({ members }: Plan): readonly string[] {
   return members.map(
     ({ kind, name, why, voters, needed, up }) =>
       `${name} ${kind} (${why}): ${count(voters, 'member')}, ${needed} needed, ${up} up`,
   );
 }
 
-function noDowngradeWarnings({ emulationEnd }: Plan): readonly string[] {
+export function noDowngradeWarnings({ emulationEnd }: Plan): readonly string[] {
   return emulationEnd === undefined
     ? []
     : [`afterwards, only restoring an etcd snapshot can undo the upgrade from ${emulationEnd.from}`];

@@ -250,7 +250,7 @@ function pathsToKeep(onDisk: PkiStore, files: readonly PkiFile[]): readonly stri
  * False for files in `pki/` that can be read from the nodes, or issued again without any effect. The first certificates of a node must
  * be kept: only nodes with a directory in `pki/nodes` are ever removed from the cluster.
  */
-function mustBeKept({ directory }: PkiStore, path: string): boolean {
+export function mustBeKept({ directory }: PkiStore, path: string): boolean {
   const [, node] = /^(nodes\/[^/]+)\/.+\.(?:crt|key)$/.exec(path) ?? [];
   if (node) return !existsSync(join(directory, node));
 

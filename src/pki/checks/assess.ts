@@ -115,7 +115,7 @@ function reusableKey(key: SecretPem | undefined, { algorithm }: CertificateRequi
 }
 
 /** `certs import` rejects unsupported certificates. A cluster that already runs with one must stay manageable. */
-const preventsRendering = ({ kind, harmful }: Mismatch): boolean => harmful && kind !== 'unsupported';
+export const preventsRendering = ({ kind, harmful }: Mismatch): boolean => harmful && kind !== 'unsupported';
 
 /**
  * Finds everything that is wrong with a leaf certificate and its key; empty if there is no certificate.

@@ -46,9 +46,7 @@ export function findMismatches(
     if (objections.some(({ kind }) => kind === 'issuer')) return objections;
 
     const found: (Mismatch | undefined)[] = [
-      subjectMismatch(leaf, entry),
-      ...nameMismatches(leaf, entry),
-      algorithmMismatch(leaf, demands.algorithm),
+      ...contentMismatches(contentOf(leaf), entry, demands.algorithm),
       ...objections,
       ...extensionMismatches(leaf, issuer),
       lifeMismatch(leaf, issuer, demands),
@@ -59,6 +57,47 @@ export function findMismatches(
     return [harmful('unreadable', error.message)];
   }
 }
+
+/** The parts of a certificate that depend on the cluster file. */
+interface Content {
+  readonly subject: string;
+  readonly commonName: string | undefined;
+  readonly groups: readonly string[];
+  readonly names: readonly AltName[];
+  readonly algorithm: string | undefined;
+}
+
+type AltName = readonly [comparable: string, description: string];
+
+const contentOf = (leaf: Certificate): Content => ({
+  subject: subjectText(leaf),
+  commonName: attributeValues(leaf.subject, COMMON_NAME).at(-1),
+  groups: attributeValues(leaf.subject, ORGANIZATION),
+  names: namesIn(leaf.extensions.get(SUBJECT_ALT_NAME)),
+  algorithm: keyAlgorithm(leaf.publicKey),
+});
+
+/** The content of a certificate that was issued for this entry. */
+export const issuedContent = (entry: LeafEntry, algorithm: KeyAlgorithm): Content => ({
+  subject: nameText(entry.subject),
+  commonName: entry.subject.commonName,
+  groups: entry.subject.organization === undefined ? [] : [entry.subject.organization],
+  names: requiredNames(entry),
+  algorithm,
+});
+
+/** The mismatches that an edit of the cluster file can cause. */
+export function contentMismatches(content: Content, entry: LeafEntry, algorithm: KeyAlgorithm): readonly Mismatch[] {
+  const found = [
+    subjectMismatch(content, entry),
+    ...nameMismatches(content, entry),
+    algorithmMismatch(content, algorithm),
+  ];
+  return found.filter((mismatch) => mismatch !== undefined);
+}
+
+export const nameText = ({ organization, commonName }: DistinguishedName): string =>
+  `${organization ? `O=${organization}, ` : ''}CN=${commonName}`;
 
 /** Compares a certificate with the key next to it. */
 export function keyMismatch(leaf: Certificate, key: SecretPem): Mismatch | undefined {
@@ -111,25 +150,25 @@ function attributeValues(name: Buffer, type: string): readonly string[] {
 const RESERVED_GROUP = /^(system|kubeadm|bootstrap):/;
 
 /** Kubernetes reads the user from the last CN and the groups from O. It ignores other attributes, and the subject of a server. */
-function subjectMismatch(leaf: Certificate, { subject: wanted, usages }: LeafEntry): Mismatch | undefined {
-  const groups = attributeValues(leaf.subject, ORGANIZATION);
+function subjectMismatch(
+  { subject, commonName, groups }: Content,
+  { subject: wanted, usages }: LeafEntry,
+): Mismatch | undefined {
   const otherGroups = groups.filter((group) => group !== wanted.organization);
-  const isUser = attributeValues(leaf.subject, COMMON_NAME).at(-1) === wanted.commonName;
+  const isUser = commonName === wanted.commonName;
   const hasIdentity = isUser && (wanted.organization === undefined || groups.includes(wanted.organization));
   if (hasIdentity && !otherGroups.length) return undefined;
 
-  const expected = [wanted.organization && `O=${wanted.organization}`, `CN=${wanted.commonName}`].filter(Boolean);
-  const text = `has the subject ${subjectText(leaf)} instead of ${expected.join(', ')}`;
+  const text = `has the subject ${subject} instead of ${nameText(wanted)}`;
   const gainsRights = otherGroups.some((group) => RESERVED_GROUP.test(group));
   const isWrongClient = !hasIdentity && usages.includes('clientAuth');
   return gainsRights || isWrongClient ? harmful('subject', text) : harmless('subject', text);
 }
 
-function nameMismatches(leaf: Certificate, entry: LeafEntry): readonly Mismatch[] {
-  const names = leaf.extensions.get(SUBJECT_ALT_NAME);
-  const { missing } = compareNames(names, entry);
+function nameMismatches({ names }: Content, entry: LeafEntry): readonly Mismatch[] {
+  const { missing } = differingNames(names, entry);
   // the common name does not count as an unneeded name, because Vault adds it
-  const { extra } = compareNames(names, { ...entry, dnsNames: [...entry.dnsNames, entry.subject.commonName] });
+  const { extra } = differingNames(names, { ...entry, dnsNames: [...entry.dnsNames, entry.subject.commonName] });
 
   const mismatches: Mismatch[] = [];
   if (missing.length) mismatches.push(harmful('names', `lacks ${missing.join(', ')}`));
@@ -137,22 +176,31 @@ function nameMismatches(leaf: Certificate, entry: LeafEntry): readonly Mismatch[
   return mismatches;
 }
 
-/** Compares a subjectAltName with the required names; returns the differences as text. */
-export function compareNames(extension: Buffer | undefined, entry: Pick<LeafEntry, 'dnsNames' | 'addresses'>) {
-  const wanted = new Map<string, string>();
-  for (const name of entry.dnsNames) wanted.set(`DNS:${name}`, `the DNS name ${name}`);
-  for (const address of entry.addresses)
-    wanted.set(`IP:${addressBytes(address).toString('hex')}`, `the address ${address}`);
+type RequiredNames = Pick<LeafEntry, 'dnsNames' | 'addresses'>;
 
+/** Compares a subjectAltName with the required names; returns the differences as text. */
+export const compareNames = (extension: Buffer | undefined, entry: RequiredNames) =>
+  differingNames(namesIn(extension), entry);
+
+const namesIn = (extension: Buffer | undefined): readonly AltName[] =>
+  extension ? derElements(extension).map((name) => [comparableName(name), describeName(name)]) : [];
+
+const requiredNames = ({ dnsNames, addresses }: RequiredNames): readonly AltName[] => [
+  ...dnsNames.map((name) => [`DNS:${name}`, `the DNS name ${name}`] as const),
+  ...addresses.map((address) => [`IP:${addressBytes(address).toString('hex')}`, `the address ${address}`] as const),
+];
+
+function differingNames(names: readonly AltName[], entry: RequiredNames) {
+  const wanted = new Map(requiredNames(entry));
   const extra: string[] = [];
-  for (const name of extension ? derElements(extension) : []) {
-    const isWanted = wanted.delete(comparableName(name));
-    if (!isWanted) extra.push(describeName(name));
+  for (const [name, description] of names) {
+    const isWanted = wanted.delete(name);
+    if (!isWanted) extra.push(description);
   }
   return { missing: [...wanted.values()], extra };
 }
 
-/** An entry of a subjectAltName, in the form of the keys in `compareNames`. The first byte is its type. */
+/** An entry of a subjectAltName, in the form of the keys in `requiredNames`. The first byte is its type. */
 function comparableName(name: Buffer): string {
   const content = derContent(name);
   if (name[0] === DNS_NAME) return `DNS:${content.toString('latin1')}`;
@@ -169,8 +217,7 @@ function describeName(name: Buffer): string {
   return `the address ${groups.join(':')}`;
 }
 
-function algorithmMismatch(leaf: Certificate, wanted: KeyAlgorithm): Mismatch | undefined {
-  const actual = keyAlgorithm(leaf.publicKey);
+function algorithmMismatch({ algorithm: actual }: Content, wanted: KeyAlgorithm): Mismatch | undefined {
   return actual === wanted ? undefined : harmless('algorithm', `has a key of type ${actual} instead of ${wanted}`);
 }
 

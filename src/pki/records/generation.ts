@@ -117,17 +117,17 @@ export type Trust = ReadonlySet<string>;
 /** The end of the line for a CA whose key is not in `pki/`. */
 const EXTERNAL = ' elsewhere';
 
-export function trustOf({
-  authorities,
-  serviceAccount,
-  encryption,
-}: Pick<Pki, 'authorities' | 'serviceAccount' | 'encryption'>): Trust {
+/** @param signer the public key of the service account, if its private key cannot be read */
+export function trustOf(
+  { authorities, serviceAccount, encryption }: Pick<Pki, 'authorities' | 'serviceAccount' | 'encryption'>,
+  signer: string = publicPem(serviceAccount.key),
+): Trust {
   const lines = [...authorities].flatMap(([name, { certificate, key, bundle }]) => [
     ...authoritiesIn(bundle, name),
     ...keysIn(certificate).map((digest) => `${name} issues ${digest}`),
     ...keysIn(certificate).map((digest) => `${name} signs ${digest}${key ? '' : EXTERNAL}`),
   ]);
-  const [tokenKey] = publicKeys(publicPem(serviceAccount.key)).map(keyDigest);
+  const [tokenKey] = publicKeys(signer).map(keyDigest);
 
   return new Set([
     ...lines,

@@ -1,6 +1,8 @@
 import { type DesiredMember, desiredMembers, peerUrlsOf } from '../../changes/desired-members.ts';
+import type { Running } from '../../changes/running.ts';
 import { ETCD_MANIFEST, type ManagedNode } from '../../health/connect/managed-node.ts';
 import { type EtcdMemberView, quorumOf } from '../../health/etcd/quorum.ts';
+import type { NodeFacts } from '../../machines/node-facts.ts';
 import { nodeFilesDigest } from '../../node-files/node-files.ts';
 import { joining, keepingFirstFlags } from '../../render/etcd/initial-cluster.ts';
 import { BootstrapError } from '../../util/errors.ts';
@@ -8,6 +10,21 @@ import { listed } from '../../util/text.ts';
 import type { MemberChange } from '../plan/types.ts';
 import type { Survey } from '../survey.ts';
 import type { RolloutRequest } from './plan.ts';
+
+type DesiredNode = Pick<ManagedNode, 'name' | 'fileSet'>;
+
+/** The parts of a `Survey` that decide about members. */
+interface MemberSurvey {
+  readonly nodes: ReadonlyMap<
+    string,
+    { readonly facts: Pick<NodeFacts, 'etcdData'>; readonly running: Pick<Running, 'processes'> }
+  >;
+  readonly view: { readonly etcd: Pick<Survey['view']['etcd'], 'leader' | 'members' | 'answering'> };
+}
+
+interface MemberRequest extends Pick<RolloutRequest, 'nodes' | 'chosen' | 'replaced'> {
+  readonly controlPlane: readonly DesiredNode[];
+}
 
 /** A control-plane node whose etcd member is not a voter yet. */
 export interface PendingMember extends Omit<DesiredMember, 'name'> {
@@ -39,8 +56,8 @@ export const NO_MEMBER_CHANGES: MemberChanges = { dead: [], joining: [], leaving
  * @throws BootstrapError `refused` if a node has the data of a removed member
  */
 export function memberChanges(
-  { controlPlane, nodes, chosen, replaced }: Pick<RolloutRequest, 'controlPlane' | 'nodes' | 'chosen' | 'replaced'>,
-  { nodes: seen, view }: Pick<Survey, 'nodes' | 'view'>,
+  { controlPlane, nodes, chosen, replaced }: MemberRequest,
+  { nodes: seen, view }: MemberSurvey,
 ): MemberChanges {
   const { etcd } = view;
   if (etcd.leader === undefined) return NO_MEMBER_CHANGES;
@@ -87,8 +104,8 @@ export function memberChanges(
  * @param replaced a node whose learner was added for a new machine. Until that has started, the data is from the old member
  */
 export function outsiders(
-  controlPlane: readonly ManagedNode[],
-  { nodes, view: { etcd } }: Pick<Survey, 'nodes' | 'view'>,
+  controlPlane: readonly DesiredNode[],
+  { nodes, view: { etcd } }: MemberSurvey,
   replaced?: string,
 ): readonly string[] {
   if (etcd.leader === undefined) return [];
@@ -101,7 +118,11 @@ export function outsiders(
     .map(({ node }) => node);
 }
 
-function isMisplaced(node: ManagedNode, seen: Survey['nodes'], { members }: Survey['view']['etcd']): boolean {
+function isMisplaced(
+  node: DesiredNode,
+  seen: MemberSurvey['nodes'],
+  { members }: MemberSurvey['view']['etcd'],
+): boolean {
   const moved = movedMember(node, members);
   // only if the member already runs with the desired address; otherwise, the step that changes its manifest also updates etcd
   const now = seen.get(node.name)?.running.processes.get('etcd');
@@ -109,7 +130,7 @@ function isMisplaced(node: ManagedNode, seen: Survey['nodes'], { members }: Surv
 }
 
 /** The member of a node and its desired peer URLs, if etcd lists other ones. */
-export function movedMember(node: ManagedNode, members: readonly EtcdMemberView[]) {
+export function movedMember(node: DesiredNode, members: readonly EtcdMemberView[]) {
   const [own] = desiredMembers(node);
   const member = own && members.find(({ name }) => name === own.name);
   // a single member has no peers

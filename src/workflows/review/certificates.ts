@@ -5,6 +5,7 @@ import { lenientText } from '../../config/read/read-file.ts';
 import type { Workspace } from '../../operation/load-cluster.ts';
 import { readIfPossible } from '../../operation/load-for-review.ts';
 import { confinedStore, PLACEHOLDER, placeholderPki } from '../../operation/without-keys.ts';
+import { contentMismatches, issuedContent, type Mismatch, nameText } from '../../pki/checks/fit.ts';
 import { type LeafEntry, leafName, leafNode, type PkiInventory, pkiInventory } from '../../pki/inventory.ts';
 import { type Endpoints, movedTo, readEndpoints, sameEndpoint } from '../../pki/records/endpoints.ts';
 import { JOURNAL } from '../../pki/rotation/journal.ts';
@@ -14,6 +15,8 @@ import type { Entry, Revision } from './revision.ts';
 
 /** The public files of `pki/` in the revision and in the working tree. */
 export interface Stores {
+  /** If not, both sides use the local `pki/`, which may be empty. */
+  readonly isInGit: boolean;
   readonly before: PkiStore;
   readonly after: PkiStore;
   /** Paths in `pki/` of the public files and logins that differ. */
@@ -23,15 +26,14 @@ export interface Stores {
 /** Files that no node gets. */
 const RECORDS = /^(?:generations|undelivered.*|\..*)$/;
 
-/** If git does not have `pki/`, both sides use the local one, which may be empty. */
-export async function openStores(revision: Revision, space: Workspace): Promise<Stores> {
+export async function openStores(revision: Revision, space: Workspace, head: Cluster): Promise<Stores> {
   const local = confinedStore(space);
   // `pki/` may be a link to a safer place, which an untrusted directory must not read
   const isOutside = !space.trusted && pathBelow(space.dir, local.directory) === undefined;
   const after = isOutside ? { ...local, read: () => undefined } : local;
   const folder = (await revision.find(after.directory))?.entry;
   const stored = new Map(folder && after.read('ca.crt') ? await readPublicFiles(folder, '') : []);
-  if (!stored.has('ca.crt')) return { before: after, after, changed: [] };
+  if (!stored.has('ca.crt')) return { isInGit: false, before: after, after, changed: [] };
 
   const read: PkiStore['read'] = (path) => {
     const content = stored.get(path);
@@ -42,8 +44,9 @@ export async function openStores(revision: Revision, space: Workspace): Promise<
     const current = readIfPossible(join(after.directory, path));
     return String(current ?? '') !== String(stored.get(path) ?? '');
   };
-  const paths = new Set([...stored.keys(), ...OPTIONAL_FILES]);
-  return { before: { ...after, read }, after, changed: [...paths].filter(differs) };
+  const certificates = pkiInventory(head).leaves.map(({ path }) => `${path}.crt`);
+  const paths = new Set([...stored.keys(), ...certificates, ...OPTIONAL_FILES]);
+  return { isInGit: true, before: { ...after, read }, after, changed: [...paths].filter(differs) };
 }
 
 /** Files that appear during the life of a cluster. */
@@ -108,25 +111,25 @@ export async function comparePki(base: Cluster, head: Cluster, stores: Stores) {
   };
 }
 
-/** The differences for which `findMismatches` has a certificate reissued. */
+/** Why `apply` reissues the certificate of the revision, as in a plan. */
 function differences(
   old: LeafEntry,
   entry: LeafEntry,
   { before, after }: Record<'before' | 'after', PkiInventory>,
 ): string[] {
-  const namesOf = ({ dnsNames, addresses }: LeafEntry) => [...dnsNames, ...addresses];
-  const added = namesOf(entry).filter((name) => !namesOf(old).includes(name));
-  const removed = namesOf(old).filter((name) => !namesOf(entry).includes(name) && name !== entry.subject.commonName);
-  const names = [...added.map((name) => `+${name}`), ...removed.map((name) => `-${name}`)];
-  const subjectOf = ({ subject }: LeafEntry) =>
-    `${subject.organization ? `O=${subject.organization}, ` : ''}CN=${subject.commonName}`;
+  const onlyIn = (one: LeafEntry, other: LeafEntry) => namesOf(one).filter((name) => !namesOf(other).includes(name));
+  const names = [...onlyIn(entry, old).map((name) => `+${name}`), ...onlyIn(old, entry).map((name) => `-${name}`)];
+  const texts: Partial<Record<Mismatch['kind'], string>> = {
+    subject: `${nameText(old.subject)} → ${nameText(entry.subject)}`,
+    names: `names ${names.join(' ')}`,
+    algorithm: `key ${before.algorithm} → ${after.algorithm}`,
+  };
 
-  const reasons: string[] = [];
-  if (subjectOf(old) !== subjectOf(entry)) reasons.push(`${subjectOf(old)} → ${subjectOf(entry)}`);
-  if (names.length) reasons.push(`names ${names.join(' ')}`);
-  if (before.algorithm !== after.algorithm) reasons.push(`key ${before.algorithm} → ${after.algorithm}`);
-  return reasons;
+  const mismatches = contentMismatches(issuedContent(old, before.algorithm), entry, after.algorithm);
+  return [...new Set(mismatches.map(({ kind, text }) => texts[kind] ?? text))];
 }
+
+const namesOf = ({ dnsNames, addresses }: LeafEntry) => [...dnsNames, ...addresses];
 
 /** `apply` keeps the previous endpoint in the certificates. */
 function endpointsOf(base: Cluster, head: Cluster, stores: Stores): Record<'before' | 'after', Endpoints | undefined> {
@@ -139,7 +142,7 @@ function endpointsOf(base: Cluster, head: Cluster, stores: Stores): Record<'befo
   const former = recorded?.former.filter((each) => !sameEndpoint(each, from)) ?? [];
   const before = former.length ? { current: from, former } : undefined;
 
-  const known = (stores.after === stores.before ? before : readEndpoints(stores.after)) ?? {
+  const known = (stores.isInGit ? readEndpoints(stores.after) : before) ?? {
     current: from,
     former: [],
   };

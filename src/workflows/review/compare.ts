@@ -20,14 +20,17 @@ import { clusterObjects } from '../../render/cluster/cluster-objects.ts';
 import type { ServedNode } from '../../render/layout.ts';
 import { renderCluster } from '../../render/render.ts';
 import { nodeChanges } from '../../rollout/plan/has-changes.ts';
+import { withDrainsForMovedPods } from '../../rollout/plan/kubelet-state.ts';
 import { emptyPlan } from '../../rollout/plan/make-plan.ts';
-import type { Plan, PlanPart } from '../../rollout/plan/types.ts';
+import type { NodePlan, Plan, PlanPart } from '../../rollout/plan/types.ts';
 import { sameJson } from '../../util/json.ts';
 import { count, listed, textsByName } from '../../util/text.ts';
+import { describeNodeRemovals } from '../apply/finish/removed-nodes.ts';
+import { describePackages, type PlannedPackages } from '../apply/prepare/packages.ts';
 import type { BaseFiles } from './base-files.ts';
 import { comparePki, type Reissued, type Stores } from './certificates.ts';
 import type { BaseCluster } from './load-base.ts';
-import { pairNodes, planPair } from './nodes.ts';
+import { pairNodes, planMembers, planPackages, planPair } from './nodes.ts';
 import {
   compareAddons,
   compareCharts,
@@ -40,7 +43,7 @@ import type { OutdatedPool } from './pools.ts';
 import { checkRules, compareSettings } from './rules.ts';
 import { secretValueHider } from './secret-values.ts';
 
-interface ComparisonInput {
+export interface ComparisonInput {
   readonly space: Workspace;
   readonly base: BaseCluster;
   readonly head: ReviewedCluster;
@@ -52,6 +55,9 @@ interface ComparisonInput {
 export interface Comparison {
   /** It has no order and no quorum. */
   readonly plan: Omit<Plan, 'objects'> & { readonly objects: readonly ReviewedObject[] };
+  /** The nodes that leave the cluster. */
+  readonly removed: readonly string[];
+  readonly packages: readonly PlannedPackages[];
   readonly reissued: readonly Reissued[];
   /** The changes that `apply` rejects. */
   readonly rejected: readonly Rejection[];
@@ -71,12 +77,14 @@ export async function compareClusters(input: ComparisonInput): Promise<Compariso
   const pki = await comparePki(clusters.base, clusters.head, stores);
   const before = { cluster: clusters.base, ...renderCluster(clusters.base, pki.before, base.loaded.context) };
   const after = { cluster: clusters.head, ...renderCluster(clusters.head, pki.after, head.context) };
-  const { pairs, removed } = pairNodes(before, after);
+  const { pairs, removed: unlisted } = pairNodes(before, after);
   const borrowed = [...files.borrowed].flatMap((path) => files.read(path) ?? []);
   const isPrivate = ({ content }: NodeFile) => content.length > 0 && borrowed.some((each) => each.equals(content));
-  const plans = pairs
-    .filter(({ after }) => chosen.has(after.node))
-    .map((pair) => planPair(pair, { diff, hide, isPrivate }));
+  const chosenPairs = pairs.filter(({ after }) => chosen.has(after.node));
+  const plans = chosenPairs.map((pair) => planPair(pair, { diff, hide, isPrivate }));
+  const packages = planPackages(clusters.base, clusters.head, chosenPairs);
+  // with --node, `apply` removes no node
+  const removed = chosenPairs.length === pairs.length ? unlisted : [];
 
   // API objects
   const rendered = objectChanges(objectTexts(base.loaded, pki.before) ?? new Map(), checkedObjects(head, pki.after));
@@ -104,11 +112,15 @@ export async function compareClusters(input: ComparisonInput): Promise<Compariso
   const doubtful = rejected.filter(({ field }) => isRotated && field === 'spec.encryption');
 
   const controlPlane = new Set(clusters.head.controlPlaneNodes.map(({ name }) => name));
+  // like `apply`, which plans the two kinds of nodes separately
+  const withDrains = (group: readonly NodePlan[]) =>
+    withDrainsForMovedPods(group.map((plan) => ({ plan }))).map(({ plan }) => plan);
   const emulationEnd = findEmulationEnd(asProcessChange(settings));
   const plan = {
     ...emptyPlan(clusters.head.name),
-    nodes: plans.filter(({ node }) => controlPlane.has(node)),
-    workers: plans.filter(({ node }) => !controlPlane.has(node)),
+    nodes: withDrains(plans.filter(({ node }) => controlPlane.has(node))),
+    workers: withDrains(plans.filter(({ node }) => !controlPlane.has(node))),
+    members: planMembers(before, pairs, chosen),
     fileOrder: allNodes(clusters.head).map(({ name }) => name),
     objects,
     emulationEnd,
@@ -119,24 +131,37 @@ export async function compareClusters(input: ComparisonInput): Promise<Compariso
       ...describeRestartRisks(settings.nodes),
     ],
     parts: [
-      ...removalPart(removed),
+      ...(removed.length ? [describeNodeRemovals(removed, [])] : []),
       ...servedPart(before.served, after.served, chosen),
       ...poolsPart(base.pools),
-      ...packagesPart(clusters.base, clusters.head),
+      ...(packages.length ? [describePackages(packages, () => '')] : packageSettingsPart(clusters.base, clusters.head)),
       ...rotationPart(stores),
     ],
   };
 
   const logins = stores.changed.filter((path) => /\.login(?:\.age)?$/.test(path)).map((path) => `pki/${path}`);
+  const unchecked: string[] = [];
+  if (logins.length)
+    unchecked.push(`whether ${listed(logins)} has a new password; for a registry, containerd would restart`);
+  if (emulationEnd && clusters.head.upgradeSoak)
+    unchecked.push('whether spec.upgrade.soak has passed: until then, apply rejects this change');
+
   return {
     plan,
+    removed,
+    packages,
     reissued: pki.reissued.filter(({ node }) => node === undefined || chosen.has(node)),
-    rejected: rejected.filter((each) => !doubtful.includes(each)),
+    rejected: [...rejected.filter((each) => !doubtful.includes(each)), ...untriedFinish(clusters.head, emulationEnd)],
     emulationEnd,
-    unchecked: logins.length
-      ? [`whether ${listed(logins)} has a new password; for a registry, containerd would restart`]
-      : [],
+    unchecked,
   };
+}
+
+/** `apply` finishes an upgrade only after all control-plane nodes have run the new version. */
+function untriedFinish({ version, isUpgradeFinished }: Cluster, end: EmulationEnd | undefined): readonly Rejection[] {
+  if (!isUpgradeFinished || !end?.untried.length) return [];
+  const what = `the upgrade would be finished before ${version.text} has run on ${listed(end.untried)}`;
+  return [{ field: 'spec.upgrade', what, way: 'set spec.upgrade.finished in a later commit' }];
 }
 
 /** @throws BootstrapError if a template of API objects has an error */
@@ -144,12 +169,6 @@ function checkedObjects(loaded: ReviewedCluster, pki: Pki): ReadonlyMap<string, 
   const texts = objectTexts(loaded, pki);
   if (!texts) clusterObjects(loaded.cluster, pki, loaded.context);
   return texts ?? new Map();
-}
-
-function removalPart(removed: readonly string[]): readonly PlanPart[] {
-  if (!removed.length) return [];
-  const rows = [`${removed.join(', ')}: no longer in the cluster file`];
-  return [{ label: 'removed', rows, summary: [`${count(removed.length, 'node')} to remove`], data: { removed } }];
 }
 
 function servedPart(
@@ -181,19 +200,14 @@ function poolsPart(pools: readonly OutdatedPool[]): readonly PlanPart[] {
   return [{ label: 'pools', rows, summary: [`new user-data for ${count(pools.length, 'pool')}`], data }];
 }
 
-/** The installed versions are only known on the machines. */
-function packagesPart(base: Cluster, head: Cluster): readonly PlanPart[] {
+/** The installed versions and the firewall rules are only known on the machines. */
+function packageSettingsPart(base: Cluster, head: Cluster): readonly PlanPart[] {
   if (!at(head.spec, ['packages']) && !head.bundle) return [];
 
   const settingsOf = ({ spec }: Cluster) => toJson(at(spec, ['packages']) ?? at(spec, ['bundle']) ?? spec);
-  const rows: string[] = [];
-  if (base.version.text !== head.version.text)
-    rows.push(`the kubelets are updated to ${head.version.text}, and restart`);
-  if (!sameJson(settingsOf(base), settingsOf(head)))
-    rows.push('their settings change: the kubelet and containerd restart if they get another version');
-  return rows.length
-    ? [{ label: 'packages', rows, summary: ['packages may change'], restarts: ['kubelet'], data: {} }]
-    : [];
+  if (sameJson(settingsOf(base), settingsOf(head))) return [];
+  const rows = ['their settings change: the kubelet and containerd restart if they get another version'];
+  return [{ label: 'packages', rows, summary: ['packages may change'], restarts: ['kubelet'], data: {} }];
 }
 
 function rotationPart({ changed }: Stores): readonly PlanPart[] {

@@ -54,6 +54,7 @@ export async function loadBase(
   { space, loaded: head }: ClusterDirectory,
   files: BaseFiles,
   openWorkspace: OpenWorkspace,
+  set: readonly string[] = [],
 ): Promise<BaseCluster | InvalidBase> {
   const temp = makeRunDir(process.env['XDG_RUNTIME_DIR']);
   try {
@@ -62,7 +63,10 @@ export async function loadBase(
       copy.write();
       const copySpace = openWorkspace({ dir: join(temp, space.dir), file: join(temp, space.clusterFile) });
       const text = textOf(files.read(space.clusterFile) ?? Buffer.alloc(0), space.show(space.clusterFile));
-      return { copySpace, unchecked: await loadUnchecked(copySpace, {}, { text, sources: copy.withheldSources() }) };
+      return {
+        copySpace,
+        unchecked: await loadUnchecked(copySpace, { set }, { text, sources: copy.withheldSources() }),
+      };
     };
 
     // only the loaded cluster shows which other files it names

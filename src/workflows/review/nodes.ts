@@ -1,16 +1,21 @@
+import { type DesiredMember, desiredMembers } from '../../changes/desired-members.ts';
 import { readerOf } from '../../changes/settings.ts';
 import { allNodes, type Cluster } from '../../config/cluster.ts';
 import { reasonWithoutSecrets } from '../../config/edit/hide-secrets.ts';
 import type { UnifiedDiff } from '../../config/edit/unified-diff.ts';
 import { ETCD_MANIFEST } from '../../health/connect/managed-node.ts';
+import type { EtcdMemberView } from '../../health/etcd/quorum.ts';
 import { kubeletSetupIn } from '../../health/pods/desired.ts';
 import type { NodeFile, NodeFiles } from '../../node-files/node-files.ts';
 import { PLACEHOLDER } from '../../operation/without-keys.ts';
 import { keepingFirstFlags } from '../../render/etcd/initial-cluster.ts';
+import { memberChanges, memberSteps, movedMember } from '../../rollout/control-plane/members.ts';
 import { factsOfFiles } from '../../rollout/plan/file-changes.ts';
 import { withStaleState } from '../../rollout/plan/kubelet-state.ts';
 import { pathsToRead, planNode } from '../../rollout/plan/make-plan.ts';
-import type { FileChange, NodePlan } from '../../rollout/plan/types.ts';
+import type { FileChange, MemberChange, NodePlan } from '../../rollout/plan/types.ts';
+import { chooseKubeletVersion, planPrograms } from '../apply/prepare/package-changes.ts';
+import type { PlannedPackages } from '../apply/prepare/packages.ts';
 
 /** A cluster with the files of its nodes. */
 export interface RenderedSide {
@@ -38,6 +43,56 @@ export function pairNodes(base: RenderedSide, head: RenderedSide) {
   });
   const removed = gone.filter(({ name }) => !pairs.some(({ before }) => before?.node === name));
   return { pairs, removed: removed.map(({ name }) => name) };
+}
+
+/** The changes of the etcd membership that `apply` makes if all members of the revision are healthy. */
+export function planMembers(
+  base: RenderedSide,
+  pairs: readonly NodePair[],
+  chosen: ReadonlySet<string>,
+): readonly MemberChange[] {
+  const members = base.fileSets
+    .flatMap((fileSet) => desiredMembers({ name: fileSet.node, fileSet }))
+    .map(healthyMember);
+  const controlPlane = pairs
+    .map(({ after }) => ({ name: after.node, fileSet: after }))
+    .filter((node) => desiredMembers(node).length);
+  // a switch to an external etcd is rejected
+  if (!controlPlane.length) return [];
+
+  const answering = new Set(
+    pairs.filter(({ before }) => members.some(({ id }) => id === before?.node)).map(({ after }) => after.node),
+  );
+  const survey = { nodes: new Map(), view: { etcd: { leader: members[0]?.id, members, answering } } };
+  const changes = memberChanges({ controlPlane, nodes: controlPlane.map(({ name }) => name), chosen }, survey);
+  const misplaced = controlPlane.filter((node) => chosen.has(node.name) && movedMember(node, members));
+  return memberSteps({ ...changes, misplaced: misplaced.map(({ name }) => name) }, members);
+}
+
+const healthyMember = ({ node, name, peerUrls }: DesiredMember): EtcdMemberView => ({
+  ...{ id: node, name, peerUrls, clientUrls: [], endpointNode: node },
+  ...{ voter: true, learner: false, leader: false, healthy: true, out: false, problem: undefined, alarms: [] },
+  ...{ lag: 0, dbSize: undefined, dbSizeInUse: undefined, dbSizeQuota: undefined, version: undefined },
+  ...{ storageVersion: undefined, isDowngrading: false },
+});
+
+/** The packages that `apply` installs if the machines have those of the revision. */
+export function planPackages(base: Cluster, head: Cluster, pairs: readonly NodePair[]): readonly PlannedPackages[] {
+  const { packages } = head;
+  if (!packages) return [];
+
+  // without a version in the revision, that of containerd is only known on the machines
+  const containerd = base.packages?.containerdVersion || 'unknown';
+  const running = { kubelet: chooseKubeletVersion(base, ''), containerd };
+  return allNodes(head).flatMap((node) => {
+    const pair = pairs.find(({ after }) => after.node === node.name);
+    if (!pair) return [];
+
+    const versions = pair.before ? running : { kubelet: '', containerd: '' };
+    const installed = { versions, stale: new Set<never>(), platform: '' };
+    const planned = planPrograms(head, packages, node, installed, { isBundled: head.bundle !== undefined });
+    return planned.programs.length ? [{ ...planned, node: node.name, isCordoned: false }] : [];
+  });
 }
 
 interface Hiding {

@@ -1,16 +1,21 @@
 import { existsSync } from 'node:fs';
 import type { Cluster } from '../../config/cluster.ts';
-import { at } from '../../config/tree.ts';
+import { newestVersion } from '../../kubernetes/versions/version.ts';
+import type { ClusterDirectory } from '../../operation/cluster-directory.ts';
 import { listAddonFiles } from '../../operation/load-addons.ts';
 import { type ClusterOptions, type Workspace, withAddonWarnings } from '../../operation/load-cluster.ts';
 import { loadForReview, type ReviewedCluster, unavailableAmong } from '../../operation/load-for-review.ts';
 import { chosenNodes } from '../../operation/nodes.ts';
 import { BootstrapError, type Diagnostic } from '../../util/errors.ts';
 import { listed } from '../../util/text.ts';
-import { readBaseFiles } from './base-files.ts';
+import { nextUpgradeSteps } from '../upgrade/next-steps.ts';
+import { versionOption } from '../upgrade/upgrade.ts';
+import { type BaseFiles, readBaseFiles } from './base-files.ts';
 import { openStores } from './certificates.ts';
-import { type Comparison, compareClusters } from './compare.ts';
+import { type Comparison, type ComparisonInput, compareClusters } from './compare.ts';
 import { type InvalidBase, loadBase, namedFiles, type OpenWorkspace } from './load-base.ts';
+import { findOpenUpgrade } from './open-upgrade.ts';
+import { findPrerequisites, type Prerequisite } from './prerequisites.ts';
 import type { Revision } from './revision.ts';
 
 export interface ReviewRequest extends ClusterOptions {
@@ -33,6 +38,7 @@ export type Review = Outcome & {
   readonly warnings: readonly Diagnostic[];
   /** What could not be compared. */
   readonly unchecked: readonly string[];
+  readonly prerequisites: readonly Prerequisite[];
 };
 
 /**
@@ -41,38 +47,94 @@ export type Review = Outcome & {
  */
 export async function reviewCluster(revision: Revision, space: Workspace, request: ReviewRequest): Promise<Review> {
   const files = await readBaseFiles(revision, space).catch(asInvalidBase);
-  if (files && !existsSync(space.clusterFile)) return { state: 'deleted', warnings: [], unchecked: [] };
+  if (files && !existsSync(space.clusterFile))
+    return { state: 'deleted', warnings: [], unchecked: [], prerequisites: [] };
 
   const head = await loadHead(space, request);
   const { cluster, warnings } = head;
   const chosen = chosenNodes(cluster, request.node);
-  const found = { cluster, warnings, unchecked: listUnchecked(space, head.unavailable, []) };
-  if (!files) return { ...found, state: 'new' };
-  if ('errors' in files) return { ...found, ...files, state: 'invalid-base' };
+  const stores = await openStores(revision, space, cluster);
+  const foundSince = async (base: Cluster | 'new') => ({
+    ...{ cluster, warnings, unchecked: listUnchecked(space, head.unavailable, []) },
+    prerequisites: await findPrerequisites(space, head, stores.after, base),
+  });
+  if (!files) return { ...(await foundSince('new')), state: 'new' };
+  if ('errors' in files) return { ...(await foundSince(cluster)), ...files, state: 'invalid-base' };
 
   const named = namedFiles(space, cluster);
   const invalid = await files.add(named).catch(asInvalidBase);
-  if (invalid) return { ...found, ...invalid, state: 'invalid-base' };
+  if (invalid) return { ...(await foundSince(cluster)), ...invalid, state: 'invalid-base' };
 
-  const stores = await openStores(revision, space);
   const borrowed = [...files.borrowed].filter((path) => named.includes(path) || /\.(?:ya?ml|json|hbs)$/.test(path));
   const unchecked = listUnchecked(space, head.unavailable, borrowed);
   const isOverridden = request.set?.length || request.profile?.length || request.bundle !== undefined;
-  if (!files.differs() && !stores.changed.length && !isOverridden) return { ...found, unchecked, state: 'unchanged' };
+  const isUnchanged = !files.differs() && !stores.changed.length && !isOverridden;
+  if (isUnchanged) return { ...(await foundSince(cluster)), unchecked, state: 'unchanged' };
 
-  const base = await loadBase(revision, { space, loaded: head }, files, request.openWorkspace);
-  if ('errors' in base) return { ...found, ...base, state: 'invalid-base' };
+  const { base, assumed } = await loadAppliedBase(revision, { space, loaded: head }, files, request.openWorkspace);
+  if ('errors' in base) return { ...(await foundSince(cluster)), ...base, state: 'invalid-base' };
 
-  const input = { space, base, files, stores, chosen };
-  let comparison = await compareClusters({ ...input, head });
+  const comparison = await compareKeepingEmulation({ space, base, head, files, stores, chosen }, request);
+  return {
+    ...(await foundSince(base.loaded.cluster)),
+    ...comparison,
+    unchecked: [...unchecked, ...assumed, ...comparison.unchecked],
+    state: 'compared',
+  };
+}
+
+/**
+ * The cluster of the revision as its nodes run it: `apply --frozen` starts an upgrade without writing spec.upgrade.from.
+ * @returns `assumed`: what only the nodes can confirm
+ */
+async function loadAppliedBase(revision: Revision, head: ClusterDirectory, files: BaseFiles, open: OpenWorkspace) {
+  const base = await loadBase(revision, head, files, open);
+  const asWritten = { base, assumed: [] };
+  if ('errors' in base) return asWritten;
+
+  const before = base.loaded.cluster;
+  const after = head.loaded.cluster;
+  const finishes = after.isUpgradeFinished && !before.isUpgradeFinished;
+  const minors = after.version.minor - before.version.minor;
+  const concernsUpgrade = finishes || after.upgradedFrom || after.version.text !== before.version.text;
+  if (before.upgradedFrom || !concernsUpgrade) return asWritten;
+
+  const found = await findOpenUpgrade(revision, head, before, open);
+  // without the history, a commit that ends an upgrade is the evidence that there is one
+  const endsUpgrade = minors === -1 || (minors === 0 && finishes);
+  if (found.state === 'none' || (found.state === 'unknown' && !endsUpgrade)) return asWritten;
+
+  const previous = minors < 0 ? after.version.text : newestVersion(before.version.minor - 1);
+  const from = found.state === 'open' ? found.from : previous;
+  const doubt = `whether the upgrade from ${from} is still unfinished on the nodes`;
+  // an upgrade that was finished before it was committed looks the same in git
+  if (minors > 0) return { base, assumed: [`${doubt}: if so, apply rejects the next one`] };
+
+  const emulating = await loadBase(revision, head, files, open, [`spec.upgrade.from=${from}`]);
+  return 'errors' in emulating ? asWritten : { base: emulating, assumed: [`${doubt}: this plan assumes it`] };
+}
+
+/** Like `applyKeepingEmulation`, a new minor version emulates the previous one unless the upgrade is finished. */
+async function compareKeepingEmulation(input: ComparisonInput, request: ReviewRequest): Promise<Comparison> {
+  const { cluster } = input.head;
+  const comparison = await compareClusters(input);
   const { emulationEnd } = comparison;
-  if (emulationEnd && mayKeepEmulation(cluster)) {
-    const set = [...(request.set ?? []), `spec.upgrade.from=${emulationEnd.from}`];
-    comparison = await compareClusters({ ...input, head: await loadHead(space, { ...request, set }) });
-    const note = `apply adds spec.upgrade.from, so that a downgrade to ${emulationEnd.from} stays possible`;
-    comparison = { ...comparison, plan: { ...comparison.plan, notes: [...(comparison.plan.notes ?? []), note] } };
-  }
-  return { ...found, ...comparison, unchecked: [...unchecked, ...comparison.unchecked], state: 'compared' };
+  if (!emulationEnd || cluster.isUpgradeFinished || versionOption(cluster))
+    return withNextSteps(comparison, input, cluster.upgradedFrom?.text);
+
+  const set = [...(request.set ?? []), `spec.upgrade.from=${emulationEnd.from}`];
+  const emulating = await compareClusters({ ...input, head: await loadHead(input.space, { ...request, set }) });
+  return withNextSteps(emulating, input, emulationEnd.from);
+}
+
+/** @param from the version to which a downgrade stays possible */
+function withNextSteps(comparison: Comparison, { base, head }: ComparisonInput, from: string | undefined): Comparison {
+  if (!from || base.loaded.cluster.version.minor === head.cluster.version.minor) return comparison;
+
+  const { plan } = comparison;
+  const notes = [...(plan.notes ?? []), nextUpgradeSteps(head.cluster, from)];
+  if (head.cluster.packages) notes.push('the kubelets keep their version until the upgrade is finished');
+  return { ...comparison, plan: { ...plan, notes } };
 }
 
 function asInvalidBase(error: unknown): InvalidBase {
@@ -92,12 +154,6 @@ async function loadHead(space: Workspace, options: ClusterOptions): Promise<Revi
     if (unavailable.length === loaded.unavailable.length) throw error;
     return { ...loaded, unavailable };
   }
-}
-
-/** As in `applyKeepingEmulation`. */
-function mayKeepEmulation({ spec, isUpgradeFinished }: Cluster): boolean {
-  const isOption = (field: string) => at(spec, [field])?.origin.kind === 'option';
-  return !isUpgradeFinished && !isOption('kubernetesVersion') && !isOption('upgrade');
 }
 
 function listUnchecked({ show }: Workspace, unavailable: readonly string[], borrowed: readonly string[]): string[] {

@@ -225,7 +225,7 @@ function keepEmulation({ cluster, current }: ChangeInput, { from, since }: OpenU
 }
 
 /** The version or upgrade field, if it comes from a command-line option instead of the cluster file. */
-const versionOption = ({ spec }: Pick<Cluster, 'spec'>) =>
+export const versionOption = ({ spec }: Pick<Cluster, 'spec'>) =>
   [at(spec, ['kubernetesVersion']), at(spec, ['upgrade'])].find((tree) => tree?.origin.kind === 'option');
 
 /**

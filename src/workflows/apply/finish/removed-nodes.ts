@@ -57,6 +57,7 @@ export const describeNodeRemovals = (nodes: readonly string[], volumes: readonly
   label: 'removes',
   rows: [...nodes.map((node) => `${node}, ${NODE_REMOVAL_TEXT}`), ...volumes.map(localVolumeText)],
   summary: nodes.map((node) => `${node} is removed from the cluster`),
+  restarts: ['pods'],
   done: `${nodes.join(', ')} ${nodes.length === 1 ? 'is' : 'are'} removed from the cluster`,
   data: { departs: nodes, ...(volumes.length && { volumes }) },
 });

@@ -1,4 +1,4 @@
-import type { Cluster, PackageSettings } from '../../../config/cluster.ts';
+import type { Cluster, ClusterNode, PackageSettings } from '../../../config/cluster.ts';
 import type { ManagedNode } from '../../../health/connect/managed-node.ts';
 import { unsupportedContainerd } from '../../../kubernetes/versions/containerd-releases.ts';
 import { VERSIONS } from '../../../kubernetes/versions/default-versions.ts';
@@ -47,11 +47,12 @@ export async function comparePackages({ read, machines, signal, loaded: { cluste
       return [];
     }
 
-    const programs = listVersionChanges(cluster, settings, machine, installed, { isBundled: files.length > 0 });
+    const { programs, drains } = planPrograms(cluster, settings, machine.node, installed, {
+      isBundled: files.length > 0,
+    });
     const isCordoned = cordoned.has(node.toLowerCase());
     if (!programs.length && !isCordoned) return [];
 
-    const drains = settings.drain && programs.some(isKubeletMinorChange);
     const change = { node, machine, programs, drains, isCordoned, files };
     recordContainerd(change, installed);
     return [change];
@@ -101,24 +102,25 @@ export interface PackageChange {
 export const isKubeletOrRuntimeMissing = ({ programs }: PackageChange): boolean =>
   programs.some(({ from }) => from === '');
 
-function listVersionChanges(
+/** Decides which programs a machine gets, and whether it is drained first. Pure. */
+export function planPrograms(
   cluster: Pick<Cluster, 'version' | 'upgradedFrom'>,
   settings: PackageSettings,
-  machine: ManagedNode,
+  node: ClusterNode,
   installed: InstalledPrograms,
   { isBundled }: { isBundled: boolean },
-): readonly PackageVersionChange[] {
+): Pick<PackageChange, 'programs' | 'drains'> {
   const { kubelet, containerd } = installed.versions;
   const changes: PackageVersionChange[] = [];
 
-  if (usesContainerd(machine.node) && shouldInstallContainerd(cluster, settings, installed, { isBundled }))
+  if (usesContainerd(node) && shouldInstallContainerd(cluster, settings, installed, { isBundled }))
     changes.push({ program: 'containerd', from: containerd, to: settings.containerdVersion });
 
   const wanted = chooseKubeletVersion(cluster, kubelet);
   // `stale`: the package is installed, but the old kubelet still runs
   if (wanted !== kubelet || installed.stale.has('kubelet'))
     changes.push({ program: 'kubelet', from: kubelet, to: wanted });
-  return changes;
+  return { programs: changes, drains: settings.drain && changes.some(isKubeletMinorChange) };
 }
 
 /**

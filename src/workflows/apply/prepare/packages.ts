@@ -11,6 +11,7 @@ import type { Run } from '../../../operation/run.ts';
 import { prepareArguments, rejectsSwap } from '../../../render/machine/machine-options.ts';
 import { withoutGates } from '../../../rollout/disrupt-node.ts';
 import { drainObstacles } from '../../../rollout/drain.ts';
+import type { PlanPart } from '../../../rollout/plan/types.ts';
 import { mapConcurrent } from '../../../util/concurrency.ts';
 import { BootstrapError } from '../../../util/errors.ts';
 import { bytesInWords, count, groupByKey, listed, textsByName } from '../../../util/text.ts';
@@ -73,17 +74,7 @@ async function planPackageDownloadAndInstall(
       ...checkContainerdUpgradePaths(changes, defaultContainerdOf),
     ],
     step: 'kubelets and container runtimes',
-    part: {
-      label: 'packages',
-      rows: textsByName(
-        changes.map((change) => [describePackageChange(change, defaultContainerdOf(change)), change.node]),
-      ),
-      summary: [`packages on ${count(changes.length, 'node')}`],
-      done: `packages installed on ${changes.map(({ node }) => node).join(', ')}`,
-      data: {
-        packages: changes.map(({ node, drains, isCordoned, programs }) => ({ node, drains, isCordoned, programs })),
-      },
-    },
+    part: describePackages(changes, defaultContainerdOf),
     run: async ({ run }) => {
       await preparePackages(run, input, settings, changes);
 
@@ -139,8 +130,29 @@ function checkContainerdUpgradePaths(
   return [...groupByKey(found)].map(([why, nodes]) => `${listed(nodes)}: ${why}`);
 }
 
+export type PlannedPackages = Omit<PackageChange, 'machine' | 'files'>;
+
+/** @param defaultContainerdOf the version of containerd that a node gets if the cluster file sets none */
+export function describePackages<Change extends PlannedPackages>(
+  changes: readonly Change[],
+  defaultContainerdOf: (change: Change) => string,
+): PlanPart {
+  return {
+    label: 'packages',
+    rows: textsByName(
+      changes.map((change) => [describePackageChange(change, defaultContainerdOf(change)), change.node]),
+    ),
+    summary: [`packages on ${count(changes.length, 'node')}`],
+    restarts: changes.flatMap(({ programs }) => programs.filter(({ from }) => from).map(({ program }) => program)),
+    done: `packages installed on ${changes.map(({ node }) => node).join(', ')}`,
+    data: {
+      packages: changes.map(({ node, drains, isCordoned, programs }) => ({ node, drains, isCordoned, programs })),
+    },
+  };
+}
+
 /** `kubelet 1.35.6 → 1.36.6, after draining`. */
-function describePackageChange({ programs, drains, isCordoned }: PackageChange, containerd: string): string {
+function describePackageChange({ programs, drains, isCordoned }: PlannedPackages, containerd: string): string {
   const defaultVersion = containerd ? `${containerd}, if available` : 'the newest version';
   const parts = programs.map(({ program, from, to }) => {
     if (!from) return to ? `${program} ${to} installed` : `${program} installed`;
