@@ -30,7 +30,7 @@ import { describePackages, type PlannedPackages } from '../apply/prepare/package
 import type { BaseFiles } from './base-files.ts';
 import { comparePki, type Reissued, type Stores } from './certificates.ts';
 import type { BaseCluster } from './load-base.ts';
-import { pairNodes, planMembers, planPackages, planPair } from './nodes.ts';
+import { pairNodes, planMembers, planPackages, planPair, withRecreatedPods } from './nodes.ts';
 import {
   compareAddons,
   compareCharts,
@@ -81,8 +81,8 @@ export async function compareClusters(input: ComparisonInput): Promise<Compariso
   const borrowed = [...files.borrowed].flatMap((path) => files.read(path) ?? []);
   const isPrivate = ({ content }: NodeFile) => content.length > 0 && borrowed.some((each) => each.equals(content));
   const chosenPairs = pairs.filter(({ after }) => chosen.has(after.node));
-  const plans = chosenPairs.map((pair) => planPair(pair, { diff, hide, isPrivate }));
   const packages = planPackages(clusters.base, clusters.head, chosenPairs);
+  const plans = chosenPairs.map((pair) => withRecreatedPods(planPair(pair, { diff, hide, isPrivate }), pair, packages));
   // with --node, `apply` removes no node
   const removed = chosenPairs.length === pairs.length ? unlisted : [];
 

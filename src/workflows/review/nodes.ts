@@ -14,6 +14,7 @@ import { factsOfFiles } from '../../rollout/plan/file-changes.ts';
 import { withStaleState } from '../../rollout/plan/kubelet-state.ts';
 import { pathsToRead, planNode } from '../../rollout/plan/make-plan.ts';
 import type { FileChange, MemberChange, NodePlan } from '../../rollout/plan/types.ts';
+import { willRecreateStaticPods } from '../apply/finish/upgrade-packages.ts';
 import { chooseKubeletVersion, planPrograms } from '../apply/prepare/package-changes.ts';
 import type { PlannedPackages } from '../apply/prepare/packages.ts';
 
@@ -93,6 +94,18 @@ export function planPackages(base: Cluster, head: Cluster, pairs: readonly NodeP
     const planned = planPrograms(head, packages, node, installed, { isBundled: head.bundle !== undefined });
     return planned.programs.length ? [{ ...planned, node: node.name, isCordoned: false }] : [];
   });
+}
+
+/** Adds the static pods that restart with a new kubelet, although their manifests may stay the same. */
+export function withRecreatedPods(plan: NodePlan, { after }: NodePair, packages: readonly PlannedPackages[]): NodePlan {
+  const programs = packages.find(({ node }) => node === plan.node)?.programs ?? [];
+  if (!programs.some((each) => each.from && willRecreateStaticPods(each))) return plan;
+
+  const facts = factsOfFiles([], { isKnown: false });
+  const all = planNode({ fileSet: after, facts, contents: new Map(), now: Date.now(), diff: () => '' }).pods;
+  const others = all.filter(({ pod }) => !plan.pods.some((each) => each.pod === pod));
+  const why = ['a kubelet of another minor version re-creates it'];
+  return { ...plan, pods: [...plan.pods, ...others.map(({ pod }) => ({ pod, kind: 'restart', why }) as const)] };
 }
 
 interface Hiding {

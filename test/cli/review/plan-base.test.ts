@@ -97,7 +97,12 @@ describe('the plan for one cluster', () => {
     ],
     ['new keys', {}, { pki: { algorithm: 'RSA-4096' } }, /key ECDSA-P256 → RSA-4096/],
     ['new members, which restart no other', {}, { nodes: fiveNodes }, /^cp4, cp5 first revision.*nothing stops/],
-    ['a removed worker', { nodes: [...THREE_NODES, WORKER] }, {}, /removed w1: .*1 node to remove/],
+    [
+      'a removed worker',
+      { nodes: [...THREE_NODES, WORKER] },
+      {},
+      /^removes w1, .*its pods are evicted.*removes w1; drains w1/,
+    ],
     [
       'a taint',
       { nodes: [...THREE_NODES, WORKER] },
@@ -204,8 +209,14 @@ describe('the plan for several clusters', () => {
       'shared/deep/logs.yaml': profileText(flag(2)),
       'clusters/common/files/motd': 'one\n',
       'clusters/eu/cluster.yaml': clusterText({ profiles: ['../../shared/acme.yaml'] }),
-      'clusters/us/cluster.yaml': clusterText({ profiles: ['../../shared/acme.yaml'] }),
-      'clusters/lab/cluster.yaml': clusterText(motd('../common/files/motd')),
+      'clusters/us/cluster.yaml': clusterText({
+        profiles: ['../../shared/acme.yaml'],
+        controlPlaneEndpoint: 'us.example.com',
+      }),
+      'clusters/lab/cluster.yaml': clusterText({
+        ...motd('../common/files/motd'),
+        controlPlaneEndpoint: 'lab.example.com',
+      }),
     });
 
   test('shows which clusters an edit of a shared file changes, and equal changes once', () => {
@@ -216,7 +227,7 @@ describe('the plan for several clusters', () => {
     expect(stdout).toMatch(/^== clusters\/eu, clusters\/us\n/);
     expect(stdout.match(/--v=4/g)).toHaveLength(1);
     expect(stdout).toMatch(
-      /^clusters\/eu +changes on .* restarts kube-scheduler.*\nclusters\/lab +no changes since HEAD$/m,
+      /^clusters\/eu +restarts kube-scheduler; changes on .*\nclusters\/lab +no changes since HEAD$/m,
     );
 
     repo.commit();
@@ -228,14 +239,17 @@ describe('the plan for several clusters', () => {
     const repo = company();
     rmSync(join(repo.root, 'shared'), { recursive: true });
     rmSync(join(repo.root, 'clusters/common'), { recursive: true });
-    repo.write({ 'clusters/eu/cluster.yaml': clusterText(), 'clusters/lab/cluster.yaml': clusterText() });
+    repo.write({
+      'clusters/eu/cluster.yaml': clusterText(),
+      'clusters/lab/cluster.yaml': clusterText({ controlPlaneEndpoint: 'lab.example.com' }),
+    });
     expect(repo.plan('--dir', 'clusters/eu').stdout).toMatch(/- \/etc\/motd.*--v=2 is removed/s);
     expect(bootstrap(join(repo.root, 'clusters/lab'), 'plan', '--base', 'main').stdout).toContain('- /etc/motd');
   });
 
   test('warns about clusters one level below the pattern, and its advice selects them', () => {
     const repo = repository({ 'clusters/eu/cluster.yaml': clusterText() });
-    repo.write({ 'clusters/prod/asia/cluster.yaml': clusterText() });
+    repo.write({ 'clusters/prod/asia/cluster.yaml': clusterText({ controlPlaneEndpoint: 'asia.example.com' }) });
     for (const ran of [
       repo.plan('--dir', 'clusters/*'),
       bootstrap(repo.root, 'config', 'validate', '--dir=clusters/*'),
@@ -252,7 +266,7 @@ describe('the plan for several clusters', () => {
     const { status, stdout, stderr } = repo.plan('--dir', 'clusters/*');
     expect([status, stderr]).toEqual([65, expect.stringMatching(/^clusters\/us\n {2}clusters\/us\/cluster.yaml:4:/)]);
     expect(stdout).toMatch(
-      /eu +no changes.*\n.*lab +deleted since HEAD.*\n.*test +new since HEAD: 3 control-plane nodes\n.*us +error: /,
+      /eu +no changes.*\n.*lab +deleted since HEAD.*\n.*test +new since HEAD: 3 control-plane nodes; .*init`\n.*us +error: /,
     );
     expect(JSON.parse(repo.plan('--dir', 'clusters/*', '-o', 'json').stdout).clusters).toMatchObject([
       { dir: 'clusters/eu', exitStatus: 0, result: { state: 'unchanged', changes: false } },

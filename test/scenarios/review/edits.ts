@@ -15,8 +15,8 @@ export const kubeletPackage = (version: string): Edit => ({
   },
 });
 
-export const VERSION = 'v1.35.3';
-export const NEXT_VERSION = 'v1.36.2';
+export const VERSION = 'v1.34.3';
+export const NEXT_VERSION = 'v1.35.3';
 
 /** The files that the edits name. */
 export const FILES = {
@@ -44,8 +44,8 @@ const VALUES: Readonly<Record<keyof typeof FIELD_CHANGES, Edit | string | number
   'metadata.name': 'other',
   'spec.profiles': ['./quiet.yaml', './team.yaml'],
   'spec.values': { 'spec.values.site': 'eu' },
-  'spec.kubernetesVersion': 'v1.33.4',
-  'spec.upgrade': { 'spec.upgrade.from': 'v1.34.3' },
+  'spec.kubernetesVersion': 'v1.36.2',
+  'spec.upgrade': { 'spec.upgrade.from': 'v1.33.4' },
   'spec.bundle': { 'spec.bundle.file': 'missing.tar' },
   'spec.packages': kubeletPackage(VERSION),
   'spec.packages.openFirewalld': true,
@@ -65,7 +65,10 @@ const VALUES: Readonly<Record<keyof typeof FIELD_CHANGES, Edit | string | number
   'spec.networking.serviceSubnet': '10.112.0.0/16',
   'spec.networking.podSubnet': '10.244.0.0/16',
   'spec.networking.plugin': FLANNEL,
-  'spec.networking.cilium': { 'spec.networking.plugin': 'cilium', 'spec.networking.cilium': { chart: 'oci://127.0.0.1:1/cilium', version: '1.18.0' } },
+  'spec.networking.cilium': {
+    'spec.networking.plugin': 'cilium',
+    'spec.networking.cilium': { chart: 'oci://127.0.0.1:1/cilium', version: '1.18.0' },
+  },
   'spec.charts': [{ name: 'a', namespace: 'a', chart: 'oci://127.0.0.1:1/a', version: '1.0.0' }],
   'spec.cloudProvider': 'external',
   'spec.nodes[].providerID': { 'w1.providerID': 'fake://1' },
@@ -97,7 +100,7 @@ const VALUES: Readonly<Record<keyof typeof FIELD_CHANGES, Edit | string | number
   'spec.scheduler': { 'spec.scheduler.extraEnvs': [{ name: 'GOGC', value: '77' }] },
   'spec.etcd.local': { 'spec.etcd.local.extraArgs.snapshot-count': 777 },
   'spec.etcd.local.dataDir': '/var/lib/etcd-new',
-  'spec.etcd.local.imageTag': '3.5.21-0',
+  'spec.etcd.local.imageTag': '3.6.16-0',
   'spec.etcd.local.extraArgs.quota-backend-bytes': 4_000_000_000,
   'spec.etcd.local.extraArgs.wal-dir': '/var/lib/etcd/wal',
   'spec.etcd.local.extraArgs.initial-advertise-peer-urls': 'https://127.0.0.1:1',

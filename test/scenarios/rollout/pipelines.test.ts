@@ -161,6 +161,26 @@ describe.runIf(needTool('etcd') && needTool('sshd') && needTool('openssl') && ne
       expect(comments).toEqual([['/projects/7/merge_requests/8/notes', 'token', expect.stringMatching(PLAN)]]);
     });
 
+    test('fail a pull request with a new worker until its keys are committed', async () => {
+      const { world, clone, runSteps } = await runner();
+      await world.host('w1');
+      cpSync(world.clusterFile(), join(clone, 'clusters/canary/cluster.yaml'));
+      const commit = 'git add clusters && git -c user.name=ann -c user.email=ann@example.com commit -qm edit';
+      const arePassing = async () => {
+        const withoutKeys = { BOOTSTRAP_AGE_IDENTITY: undefined };
+        return [await runSteps(github('plan'), withoutKeys), await runSteps(gitlab('plan'), withoutKeys)].map(
+          ({ isOk }) => isOk,
+        );
+      };
+
+      await runSteps([{ script: commit }]);
+      expect(await arePassing()).toEqual([false, false]);
+      const [, command] =
+        /must run `(.+?)`/.exec(readFileSync(join(clone, 'plan.txt'), 'utf8').replace(/\s+/g, ' ')) ?? [];
+      await runSteps([{ script: `${command} && ${commit}` }]);
+      expect(await arePassing()).toEqual([true, true]);
+    });
+
     test.each([
       ['GitHub', github('apply')],
       ['GitLab', gitlab('apply')],

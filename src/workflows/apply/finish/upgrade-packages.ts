@@ -239,7 +239,7 @@ function buildUpgradeReadinessChecks(
  * pods while the old ones still use their ports. With equal versions, an earlier run has installed the package, but the old kubelet
  * still runs.
  */
-const willRecreateStaticPods = ({ program, from, to }: PackageVersionChange): boolean =>
+export const willRecreateStaticPods = ({ program, from, to }: PackageVersionChange): boolean =>
   program === 'kubelet' && (from === to || releaseOf(from)?.minor !== releaseOf(to)?.minor);
 
 /** Timeout in seconds for a node to become healthy with its previous version. */
