@@ -21,6 +21,8 @@ interface ProfileLayer extends ProfileFile {
 
 /** The cluster file after profiles, defaults and validation. Immutable; every leaf can be located. */
 export interface Cluster {
+  /** In a review, the secret for each placeholder in `values`. Templates compare with it, but never insert it. */
+  readonly originalValues?: ReadonlyMap<string, string> | undefined;
   readonly name: string;
   /** The profiles under the cluster file, in merge order, as `--profile` takes them: names or paths. */
   readonly profiles: readonly string[];

@@ -5,6 +5,7 @@ import { whyNotRead } from '../config/read/allowed-paths.ts';
 import { readBytes } from '../config/read/read-file.ts';
 import { type Tree, toJson } from '../config/tree.ts';
 import { BootstrapError } from '../util/errors.ts';
+import { withLf } from '../util/line-ends.ts';
 import { sha256 } from '../util/sha256.ts';
 import type { Workspace } from './load-cluster.ts';
 import { filesIn, referencesIn } from './own-files.ts';
@@ -16,7 +17,7 @@ const NOT_HIDDEN = /(?:^|\/)[^./][^/]*$/;
 
 /**
  * A hash of everything that the user has written for `nodes/`: the cluster file, its overrides, profiles and templates, and the files
- * that they refer to. It depends neither on the version of bootstrap, nor on the place of the directory.
+ * that they refer to. It depends neither on the version of bootstrap, nor on the place or the line ends of the checkout.
  */
 export function inputDigest(space: Workspace, document: Tree, cluster: Cluster): string {
   const parts: unknown[] = [toJson(document), cluster.layers.map(({ name }) => name)];
@@ -61,7 +62,7 @@ function* otherInputs(space: Workspace, cluster: Cluster) {
 }
 
 function hashOf(path: string): string | undefined {
-  return unlessUnreadable(() => sha256(readBytes(path, path, MAX_BYTES)));
+  return unlessUnreadable(() => sha256(withLf(readBytes(path, path, MAX_BYTES))));
 }
 
 /** Undefined if reading fails. The error is dropped, because loading the cluster reports every needed file that is unreadable. */

@@ -42,6 +42,7 @@ import { renewLocksInThread } from '../util/lock.ts';
 import { shellQuoted } from '../util/posix-quote.ts';
 import { HelmMissing, hasHelm } from '../util/run-helm.ts';
 import { checkArchives, storeCharts } from './chart-archives.ts';
+import { type ValuesEditor, withEditedValues } from './edit-values.ts';
 import { inputDigest } from './input-digest.ts';
 import { loadAddons, loadCharts } from './load-addons.ts';
 import { findPartials } from './partials.ts';
@@ -196,7 +197,10 @@ export async function loadUnchecked(
   if (!unfilled) throw clusterFileError(loadingOptions.shown, diagnostics);
   renewLocksInThread(allNodes(unfilled).length > MANY_NODES);
 
-  const { cluster, context, broken, warnings } = await loadRendering(space, unfilled);
+  const { cluster, context, broken, warnings } = await loadRendering(
+    space,
+    withEditedValues(unfilled, space.valuesEditor),
+  );
 
   let { packages } = cluster;
   try {
@@ -365,6 +369,8 @@ export interface Workspace {
   readonly trusted: boolean;
   /** The user's identities, which decrypt the snapshots and addons of this directory. */
   readonly ageIdentities: IdentitySource;
+  /** Only in a review. */
+  readonly valuesEditor?: ValuesEditor | undefined;
   readonly keyPool?: KeyPool | undefined;
   /** Called whenever `nodes/` was written, with the paths there that have changed. */
   readonly onNodesWritten?: ((space: Workspace, changed: readonly string[]) => void) | undefined;

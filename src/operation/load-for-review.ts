@@ -80,12 +80,12 @@ export const isFilterOutput = (content: Buffer | undefined): boolean =>
   /^(?:\0GITCRYPT\0|version https:\/\/git-lfs\.)/.test(content?.toString('latin1', 0, 30) ?? '');
 
 /** The limit of addons and chart archives. Other files have lower ones. */
-const MAX_BYTES = 32 << 20;
+export const MAX_FILE_BYTES = 32 << 20;
 
 /** Undefined unless this is a readable file that a cluster could use. */
 export function readIfPossible(path: string): Buffer | undefined {
   try {
-    return readBytes(path, path, MAX_BYTES);
+    return readBytes(path, path, MAX_FILE_BYTES);
   } catch (error) {
     return unlessRejected(error);
   }

@@ -7,6 +7,7 @@ import { fillTemplate } from '../render/template/fill.ts';
 import { sharedNamesOf } from '../render/template/scope.ts';
 import { type TemplateText, templatePlace } from '../render/template/template.ts';
 import { BootstrapError, errorAt } from '../util/errors.ts';
+import { schemasOf } from './edit-values.ts';
 import type { Workspace } from './load-cluster.ts';
 import { findPartials } from './partials.ts';
 
@@ -15,11 +16,13 @@ import { findPartials } from './partials.ts';
  * @throws BootstrapError with the errors in the template
  */
 export function fillProfile(space: Workspace, { file, text }: ProfileText, view: ProfileView): FilledProfile {
-  const { values, name, profiles } = view;
+  const { name, profiles } = view;
+  const values = space.valuesEditor?.edit(view.values, schemasOf(profiles)) ?? view.values;
   const compiled = compileTemplate(file, text, 'yaml', findPartials(space, profiles));
   rejectLaterNames(compiled.names, compiled.sources);
 
-  const cluster = { name: asText(name) ?? '', spec: setAt(undefined, ['values'], values, 'spec') as MapTree };
+  const spec = setAt(undefined, ['values'], values, 'spec') as MapTree;
+  const cluster = { name: asText(name) ?? '', spec, originalValues: space.valuesEditor?.originals };
   const template = { ...compiled, name: file, file, kind: 'yaml', builtin: false, isStrict: true } as const;
   const filled = fillTemplate(template, {}, { cluster });
 

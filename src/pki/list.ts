@@ -303,7 +303,8 @@ function listAuthorities(entry: AuthorityEntry, store: PkiStore): readonly Liste
 
 /** The existing parts of the PKI, only for inspecting control-plane nodes: missing files are empty, and nothing is verified. */
 export function availablePki(inventory: PkiInventory, store: PkiStore): Pki {
-  const readPublic = (path: string) => (store.read(path)?.text ?? '') as Pem;
+  // a checkout can have CRLF, which rendered files never have
+  const readPublic = (path: string) => (store.read(path)?.text ?? '').replaceAll('\r\n', '\n') as Pem;
   const readSecret = (path: string) => {
     const file = store.read(path);
     return file && !file.isLocked ? file.text : '';

@@ -21,6 +21,7 @@ import {
 } from '../util/atomic-file.ts';
 import { BootstrapError, systemErrorCode } from '../util/errors.ts';
 import { fileError } from '../util/file-error.ts';
+import { withLf } from '../util/line-ends.ts';
 import { sha256 } from '../util/sha256.ts';
 
 /** Lists the rendered files and their hashes: only these files are ever replaced or deleted. */
@@ -69,13 +70,23 @@ export interface DirectoryChange {
   readonly edited: boolean;
 }
 
+interface RestoredFile {
+  /** Relative to the directory. */
+  readonly path: string;
+  readonly content: Buffer;
+  readonly mode: number;
+}
+
 export interface DirectoryPlan {
   readonly changes: readonly DirectoryChange[];
   /** Unmanaged files in the directory of a node. They are not changed. */
   readonly strays: readonly string[];
   /** Unmanaged files that would be overwritten by rendered ones. */
   readonly foreign: readonly string[];
+  /** Includes `restored`. */
   readonly unchanged: number;
+  /** Unchanged files that are written again, because a checkout or a copy has given them other modes or line ends. */
+  readonly restored: readonly RestoredFile[];
 }
 
 export function wasRendered(root: string): boolean {
@@ -88,6 +99,18 @@ export function wasRendered(root: string): boolean {
  */
 export const renderedFile = (root: string, node: string, path: string): Buffer | undefined =>
   contentOf(join(root, node, path));
+
+/** Returns a function like {@link renderedFile} that undoes git's conversion of line ends. */
+export function readerOfRendered(root: string): (node: string, path: string) => Buffer | undefined {
+  const index = readIndex(root);
+  return (node, path) => asRendered(renderedFile(root, node, path), index[node + path]);
+}
+
+/** The content with LF, if it was rendered so. */
+function asRendered(content: Buffer | undefined, digest: string | undefined): Buffer | undefined {
+  const converted = content && withLf(content);
+  return converted && converted !== content && sha256(converted) === digest ? converted : content;
+}
 
 function readIndex(root: string): Index {
   const text = contentOf(join(root, INDEX))?.toString() ?? '{}';
@@ -138,37 +161,58 @@ function walk(root: string, below = ''): readonly string[] {
  * @param all the file sets of the complete cluster; directories of other nodes belong to removed nodes
  * @param chosen the nodes to write; others are not changed
  * @param banned files that must be deleted from the directories of all nodes, even if they are unmanaged: `/etc/kubernetes/…`
+ * @param editableModes files for which another mode is a change, because the user may have edited it. git does not keep modes
  */
 export function planDirectory(
   root: string,
   all: readonly NodeFiles[],
   chosen: ReadonlySet<string>,
   banned: ReadonlySet<string> = new Set(),
+  editableModes: ReadonlySet<string> = new Set(),
 ): DirectoryPlan {
   const present = walk(root);
   const index = readIndex(root);
 
   const chosenSets = all.filter(({ node }) => chosen.has(node));
-  const { writes, unchanged } = planWrites(root, chosenSets, index);
+  const { writes, unchanged, restored } = planWrites(root, chosenSets, index, editableModes);
   const foreign = writes.filter((change) => overwritesUnmanaged(change, index)).map(({ path }) => path);
 
   const { removals, strays } = planRemovals(root, unwantedFiles(present, all, chosen), index, banned);
-  return { changes: [...writes, ...removals], strays, foreign, unchanged };
+  return { changes: [...writes, ...removals], strays, foreign, unchanged, restored };
 }
 
-function planWrites(root: string, fileSets: readonly NodeFiles[], index: Index) {
+function planWrites(root: string, fileSets: readonly NodeFiles[], index: Index, editableModes: ReadonlySet<string>) {
   const writes: DirectoryChange[] = [];
+  const restored: RestoredFile[] = [];
   let unchanged = 0;
   for (const { node, files } of fileSets) {
     const isNew = !existsSync(join(root, node));
     for (const file of files) {
       const path = node + file.path;
-      const before = isNew ? undefined : contentOf(join(root, path));
-      if (before?.equals(file.content) && modeOf(join(root, path)) === file.mode) unchanged++;
-      else writes.push(planWrite(path, file, before, index));
+      const found = isNew ? undefined : fileAt(join(root, path));
+      const state = stateOf(file, found, index[path], editableModes);
+      if (state === 'changed') writes.push(planWrite(path, file, asRendered(found?.content, index[path]), index));
+      else unchanged++;
+      if (state === 'converted') restored.push({ path, content: file.content, mode: file.mode });
     }
   }
-  return { writes, unchanged };
+  return { writes, unchanged, restored };
+}
+
+function fileAt(path: string): Pick<NodeFile, 'content' | 'mode'> | undefined {
+  const content = contentOf(path);
+  return content && { content, mode: modeOf(path) };
+}
+
+function stateOf(
+  file: NodeFile,
+  found: Pick<NodeFile, 'content' | 'mode'> | undefined,
+  digest: string | undefined,
+  editableModes: ReadonlySet<string>,
+): 'equal' | 'converted' | 'changed' {
+  if (!found || (found.mode !== file.mode && editableModes.has(file.path))) return 'changed';
+  if (found.content.equals(file.content)) return found.mode === file.mode ? 'equal' : 'converted';
+  return asRendered(found.content, digest)?.equals(file.content) ? 'converted' : 'changed';
 }
 
 function planWrite(path: string, file: NodeFile, before: Buffer | undefined, index: Index): DirectoryChange {
@@ -210,7 +254,7 @@ function planRemovals(root: string, unwanted: readonly string[], index: Index, b
   for (const path of unwanted) {
     const isBanned = banned.has(path.slice(nodeOf(path).length));
     const isRecorded = index[path] !== undefined;
-    const before = isRecorded || isBanned ? contentOf(join(root, path)) : undefined;
+    const before = isRecorded || isBanned ? asRendered(contentOf(join(root, path)), index[path]) : undefined;
     const isOurs = before !== undefined && index[path] === sha256(before);
 
     if (before && (isOurs || isBanned))
@@ -242,7 +286,7 @@ export async function writeDirectory(
   input?: string,
 ): Promise<void> {
   await makeDirectory(root, 0o700);
-  const changedNodes = new Set(plan.changes.map(({ path }) => nodeOf(path)));
+  const changedNodes = new Set([...plan.changes, ...plan.restored].map(({ path }) => nodeOf(path)));
   const umask = process.umask();
   for (const fileSet of fileSets) if (changedNodes.has(fileSet.node)) makeDirectories(root, fileSet, umask);
 
@@ -273,13 +317,13 @@ async function recordNewFiles(root: string, { changes }: DirectoryPlan): Promise
 function writesInOrder(
   root: string,
   fileSets: readonly NodeFiles[],
-  { changes }: DirectoryPlan,
+  { changes, restored }: DirectoryPlan,
 ): readonly AtomicFile[] {
   const modes = new Map(
     fileSets.flatMap(({ node, files }) => files.map(({ path, mode }) => [node + path, mode] as const)),
   );
 
-  const writes: AtomicFile[] = [];
+  const writes: AtomicFile[] = restored.map((file) => ({ ...file, path: join(root, file.path) }));
   for (const { path, after } of changes) {
     if (after) writes.push({ path: join(root, path), content: after, mode: modes.get(path) ?? 0o600 });
   }

@@ -10,8 +10,9 @@ import { BootstrapError, type Diagnostic, EXIT_STATUS, warning } from '../../uti
 import { convertFileError } from '../../util/file-error.ts';
 import { removeRunDirsNow, terminateProgramsNow } from '../../util/run-program.ts';
 import { compareTexts, count, groupByKey, listed } from '../../util/text.ts';
-import { type Review, reviewCluster } from '../../workflows/review/review.ts';
+import type { Review } from '../../workflows/review/review.ts';
 import { type Entry, openRevision, type Revision } from '../../workflows/review/revision.ts';
+import { reviewWithoutSecrets } from '../../workflows/review/without-secrets.ts';
 import type { CommonOptions } from '../command-parts.ts';
 import type { PLAN_OPTIONS } from '../definitions/change.ts';
 import { clusterTable, expandPattern, nameMatcher, warnOfSkippedClusters, worstStatus } from '../each-cluster.ts';
@@ -162,7 +163,7 @@ async function reviewDirectory(revisionOf: RevisionOf, options: BaseOptions) {
 
   const openWorkspace = (paths: { dir: string; file: string }) =>
     workspace({ ...paths, trustClusterFile: space.trusted });
-  return { revision, review: await reviewCluster(revision, space, { ...options, openWorkspace }) };
+  return { revision, review: await reviewWithoutSecrets(revision, space, { ...options, openWorkspace }) };
 }
 
 /** Ends the git processes afterwards, and removes the copy of the revision if the user interrupts. */
@@ -177,7 +178,7 @@ async function withRevisions<T>(base: string, io: Io, work: (revisionOf: Revisio
   const revisions = new Map<string, Promise<Revision>>();
   try {
     return await work((dir) =>
-      getOrCreate(revisions, workTreeRoot(dir) ?? dir, () => openRevision(base, dir, shownPath)),
+      getOrCreate(revisions, workTreeRoot(dir) ?? dir, () => openRevision(base, dir, shownPath, process.cwd())),
     );
   } finally {
     removeSignalHandlers();

@@ -76,7 +76,7 @@ function issuedLines({ pki }: RenderedDirectory, dryRun: boolean): readonly stri
 }
 
 function changeLines(rendered: RenderedDirectory, dryRun: boolean, groupsNodes: boolean): readonly string[] {
-  const { changes, strays } = rendered.nodes;
+  const { changes, strays, restored } = rendered.nodes;
   const lines: string[] = [];
 
   const summaries = newOrRemovedNodeLines(rendered, dryRun);
@@ -90,6 +90,10 @@ function changeLines(rendered: RenderedDirectory, dryRun: boolean, groupsNodes: 
 
   for (const path of rendered.kubeconfigs) lines.push(`  ~ ${path}`);
   for (const path of strays) lines.push(`  ? nodes/${path}: not managed by bootstrap, not changed`);
+  if (restored.length)
+    lines.push(
+      `${dryRun ? 'would restore' : 'restored'} the modes or line ends of ${count(restored.length, 'unchanged file')} in nodes/`,
+    );
   for (const { kind, name } of rendered.objects ?? []) lines.push(`  ${MARK[kind]} ${name}`);
   return lines;
 }

@@ -22,9 +22,14 @@ const SECRET = new RegExp(String.raw`(?<![\w.-])(${BEFORE_SECRET.join('|')})(?!(
 
 const SECRET_FLAG = new RegExp(`(?<![\\w.-])--${NAME}(?=[=:])`, 'i');
 
-const SECRET_NAME = new RegExp(`${NAME}s?$`, 'i');
+const SECRET_NAME = new RegExp(
+  String.raw`(?:${NAME}|(?:^|[_.-])(?:pass|pwd?)|(?:private|license|encryption|signing)[-_]?key)s?[-_]?\d*$`,
+  'i',
+);
 
-export const isNamedLikeSecret = (name: string): boolean => SECRET_NAME.test(name);
+/** Matches `dbPass`, `passwords` and `TOKEN_2`, but not `bypass`, `topologyKey` or `secretName`. */
+export const isNamedLikeSecret = (name: string): boolean =>
+  SECRET_NAME.test(name) || SECRET_NAME.test(name.replace(/([a-z\d])([A-Z])/g, '$1_$2'));
 
 /** @param placeholderOf gets the secret */
 function replaceSecrets(text: string, placeholderOf: (secret: string) => string): string {

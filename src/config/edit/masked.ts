@@ -53,8 +53,8 @@ export const isSecretName = (name: string): boolean =>
   /(?:passw(?:or)?d|passphrase|pass|pwd?|secret|token|credentials?|key)s?["\]\d[]*$/i.test(name);
 
 /** Like `show`, for a part of `spec.values`. */
-export function showValue(value: Tree): string {
-  return show(isSecretName(value.path) ? { ...value, path: 'spec.values' } : { ...value, path: '' });
+export function showValue(value: Tree, isSecret: boolean): string {
+  return show(isSecret || isSecretName(value.path) ? { ...value, path: 'spec.values' } : { ...value, path: '' });
 }
 
 /** Replaces secrets by `[secret]`. */
@@ -89,6 +89,13 @@ export function maskedTexts(before: string, after: string): readonly [string, st
 
 /** Environment variables of the Go runtime, which are not secret. Profiles set them. */
 const GO_RUNTIME = /^GO(?:DEBUG|GC|MAXPROCS|MEMLIMIT)$/;
+
+/** Other variables that diffs show. Any name that is not listed here may be that of a password. */
+const PLAIN_VARIABLE =
+  /(?:^|_)(?:LOG_?LEVEL|LEVEL|LOG|FORMAT|VERBOSE|VERBOSITY|DEBUG|MODE|ENABLED?|DISABLED?|PORT|TIMEOUT|INTERVAL|SECONDS|RETRIES|LIMIT|SIZE|COUNT|THREADS|WORKERS|DIR|PATH|FILE|NAMESPACE|REGION|ZONE|VERSION|ENV|ENVIRONMENT|TZ|LANG|LC_ALL|NO_PROXY)$/i;
+
+const isPlainVariable = (name: string, { source }: ScalarTree): boolean =>
+  PLAIN_VARIABLE.test(name) && !/pass|secret|token|key|cred|auth/i.test(name) && !source.includes('@');
 
 interface Secret {
   readonly scalar: ScalarTree;
@@ -125,7 +132,11 @@ const SUSPICIOUS = /\b(?:env|extraEnvs|sensitive)\b|PRIVATE KEY/;
 function secretsOf(text: string): readonly Secret[] | undefined {
   if (!SUSPICIOUS.test(text)) return [];
   const { documents, diagnostics } = readYaml({ file: '', text });
-  return diagnostics.length ? undefined : documents.flatMap((document) => [...secretsIn(document)]);
+  if (diagnostics.length) return undefined;
+
+  const variableOf = ({ where }: Secret) => /\/(\w+)\/value$/.exec(where)?.[1] ?? '';
+  const all = documents.flatMap((document) => [...secretsIn(document)]);
+  return all.filter((secret) => !isPlainVariable(variableOf(secret), secret.scalar));
 }
 
 /** Replaces each secret in the text by its placeholder. */

@@ -19,6 +19,7 @@ import {
   type Tree,
 } from '../tree.ts';
 import { compileSchema, placeOfPattern } from './compile-schema.ts';
+import { isSecretValue } from './secret-values.ts';
 import {
   type Declaration,
   declarationIn,
@@ -163,7 +164,7 @@ function explain(error: ErrorObject, values: Tree, schema: ValuesSchema, checkin
   const extra = params['additionalProperty'] ?? params['unevaluatedProperty'];
   if (extra !== undefined) return unknown(extra, { value, segments, schema }, checking);
 
-  const [message, hint] = describe(error, value);
+  const [message, hint] = describe(error, value, isSecretValue(segments, [schema, ...checking.otherSchemas]));
   return errorAt(value, message, hint ?? `see ${schema.file}`);
 }
 
@@ -190,8 +191,12 @@ function unknown(name: string, { value, segments, schema }: Spot, { otherSchemas
   return errorAt({ path, origin: keyOrigin ?? origin }, 'unknown value', hint);
 }
 
-function describe({ keyword, params, message }: ErrorObject, value: Tree): readonly [string, (string | undefined)?] {
-  const shown = showValue(value);
+function describe(
+  { keyword, params, message }: ErrorObject,
+  value: Tree,
+  isSecret: boolean,
+): readonly [string, (string | undefined)?] {
+  const shown = showValue(value, isSecret);
   if (keyword === 'type') {
     const types = [params['type']].flat().map((type) => TYPE_WORDS[String(type)]);
     const needsQuotes = types.includes('a text') && value.kind === 'scalar';

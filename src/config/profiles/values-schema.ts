@@ -76,7 +76,7 @@ function expandedSize(root: Tree): number {
 const LOCAL_HINT = 'copy the definition to "$defs" in this file, and write "$ref": "#/$defs/NAME"';
 
 /** What the `$ref` of a schema refers to; undefined if it has none. */
-function targetOf(root: Tree, schema: Tree): Tree | undefined {
+export function targetOf(root: Tree, schema: Tree): Tree | undefined {
   const dynamic = ['$dynamicRef', '$recursiveRef', '$async'].map((key) => child(schema, key)).find(Boolean);
   if (dynamic) throw placedError(dynamic, 'is not supported', 'remove it');
 

@@ -9,6 +9,7 @@ import { isEncrypted, openPlainStore } from '../../pki/store.ts';
 import {
   type DirectoryPlan,
   planDirectory,
+  recordedInput,
   recordedObjects,
   wasRendered,
   writeDirectory,
@@ -92,7 +93,7 @@ export async function renderFiles(
 
   // the input digest is recorded only if the input was checked and rendered completely
   const input = objects && !context.keepsSettings ? loaded.input : undefined;
-  if (!context.onlyCertificates || nodesPlan.changes.length)
+  if (!context.onlyCertificates || nodesPlan.changes.length || nodesPlan.restored.length)
     await writeDirectory(root, toWrite, nodesPlan, objects, input);
   const chosen = placed.filter(({ node }) => options.nodes?.has(node) ?? true);
   await writeDeliveryFiles(directory, chosen);
@@ -128,7 +129,9 @@ function planNodes(
   // the files of workers that were not rendered must not be taken for those of removed nodes
   const skipped = loaded.cluster.workers.filter(({ name }) => onlyWorkers?.includes(name) === false);
   const all = [...placed, ...skipped.map(({ name }) => makeNodeFiles(name, [], []))];
-  const nodesPlan = planDirectory(root, all, chosen, encrypted ? secretPaths(fileSets) : undefined);
+  const ownFiles = recordedInput(root) === loaded.input ? [] : allNodes(loaded.cluster).flatMap(({ files }) => files);
+  const editableModes = new Set(ownFiles.map(({ path }) => path));
+  const nodesPlan = planDirectory(root, all, chosen, encrypted ? secretPaths(fileSets) : undefined, editableModes);
 
   const toWrite = placed.filter(({ node }) => chosen.has(node));
   if (onlyCertificates) return { ...limitToCertificates(root, toWrite, nodesPlan), placed, isComplete: false };

@@ -16,7 +16,7 @@ import { allNodes } from '../../config/cluster.ts';
 import type { NodeFiles } from '../../node-files/node-files.ts';
 import { endsWithState, rosterEntry } from '../../pki/records/generation.ts';
 import { readStored } from '../../pki/store.ts';
-import { INSTALLED, recordedObjects, renderedFile, wasRendered } from '../../publish/directory.ts';
+import { INSTALLED, readerOfRendered, recordedObjects, wasRendered } from '../../publish/directory.ts';
 import { manifestPath } from '../../render/draft-node.ts';
 import { makeDirectory, writeFileAtomic } from '../../util/atomic-file.ts';
 import { below, isMap, type Json, listAt, parseJson, textAt } from '../../util/json.ts';
@@ -79,10 +79,11 @@ export function previousSettings(source: RenderedCluster): InstalledSettings {
   const { space, rendered } = source;
   const root = join(space.dir, 'nodes');
   const changes = new Map(rendered.nodes.changes.map((change) => [change.path, change]));
+  const readRendered = readerOfRendered(root);
   const settingsOf = (node: string) =>
     readSettings((path) => {
       const change = changes.get(node + path);
-      return change ? change.before : renderedFile(root, node, path);
+      return change ? change.before : readRendered(node, path);
     });
   const names = new Set([...rendered.placed.filter(isControlPlane).map(({ node }) => node), ...changedNodes(source)]);
 

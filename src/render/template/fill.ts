@@ -72,16 +72,9 @@ export function fillTemplate(template: Fillable, view: object, scope: Scope | Ea
   const subjectOf = ({ of }: Argument) => (of ? `"${of}"` : 'the text');
 
   const root = builtin ? view : { ...sharedNames(scope), values: {}, ...valuesOf(scope, ['values']), ...view };
-  const state: FillState = {
-    isStrict,
-    root,
-    insertions: [],
-    openLines: [],
-    warnings: new Map(),
-    steps: 0,
-    depth: 0,
-    size: 0,
-  };
+  const inputs = { isStrict, root, originalValues: builtin ? undefined : scope.cluster.originalValues };
+  const counters = { steps: 0, depth: 0, size: 0 };
+  const state: FillState = { ...inputs, ...counters, insertions: [], openLines: [], warnings: new Map() };
   try {
     const marked = template.run({ item: root, state });
     if (state.openLines.length && template.kind !== 'json') warnOfJoinedLines(marked, state, sources);

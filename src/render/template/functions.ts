@@ -26,14 +26,17 @@ function scalarOf(state: FillState, argument: Argument): string | null {
   return value === null ? null : textsOf(state, argument).join();
 }
 
+/** A placeholder must select the same branches and keys as its secret. The result must not be inserted. */
+const originalOf = ({ originalValues }: FillState, text: string | null) => originalValues?.get(text ?? '') ?? text;
+
 /** The result of a test, with the name of the tested value for messages. */
 const truthOf = ({ joined: _, ...tested }: Argument, value: boolean) => new Computed({ ...tested, value });
 
 /** As in Helm, the first argument is compared with each of the others. */
 const comparison = (expected: boolean) =>
   helper(([first, ...others], { state }) => {
-    const text = scalarOf(state, first);
-    const isEqual = others.some((other) => scalarOf(state, other) === text);
+    const text = originalOf(state, scalarOf(state, first));
+    const isEqual = others.some((other) => originalOf(state, scalarOf(state, other)) === text);
     return truthOf(first, isEqual === expected);
   });
 
@@ -97,7 +100,7 @@ function lookup([collection, key = collection]: Arguments, state: FillState): Co
 
   const name = scalarOf(state, required(key)) ?? '';
   const of = `${collection.of}.${keyName(name.slice(0, 100))}`;
-  const found = Object.getOwnPropertyDescriptor(value, name)?.value;
+  const found = Object.getOwnPropertyDescriptor(value, originalOf(state, name) ?? name)?.value;
   return new Computed({ ...collection, of, value: missingIfEmpty(found, of) });
 }
 

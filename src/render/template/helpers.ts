@@ -77,6 +77,8 @@ export interface FillState {
   readonly isStrict: boolean;
   /** The variables of the template: `@root`. */
   readonly root: object;
+  /** The secret for each placeholder among the values. */
+  readonly originalValues?: ReadonlyMap<string, string> | undefined;
   /** The value for each {@link SLOT}. */
   readonly insertions: Argument[];
   /** One for each line of the template. */

@@ -14,7 +14,7 @@ export interface Scope {
 
 /** A profile's template for the cluster file is filled before the cluster is built, when only its name and values are known. */
 export interface EarlyScope {
-  readonly cluster: Pick<Cluster, 'name' | 'spec'>;
+  readonly cluster: Pick<Cluster, 'name' | 'spec' | 'originalValues'>;
   readonly node?: undefined;
 }
 

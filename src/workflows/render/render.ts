@@ -17,6 +17,7 @@ import { forRenewal, loadForCertificates } from '../certs/load.ts';
 import { writeCompleteFiles } from '../delivery/complete-files.ts';
 import { warnOfCopying, warnOfKubeletRestarts } from '../delivery/warnings.ts';
 import { isRenewalDue, rejectionOfEdit } from './edited-input.ts';
+import { warnOfConvertedFiles } from './line-ends.ts';
 import { previewWithoutKeys } from './without-keys.ts';
 
 interface RenderRequest extends ClusterOptions, Pick<CertificateOptions, 'renewBefore' | 'onKey'> {
@@ -71,6 +72,7 @@ export async function renderDirectory(
     const certificates = await withCopyCheck(directory, dryRun, () => ensureCertificates(directory, plan));
 
     // files
+    const converted = warnOfConvertedFiles(directory);
     const rendered = await renderFiles(directory, certificates, { ...request, nodes, comparesObjects: true });
     const result = { space, loaded, rendered };
     if (out !== undefined) await writeCompleteFiles(result, out);
@@ -81,7 +83,8 @@ export async function renderDirectory(
       await storeCharts(loaded.charts(), loaded.cluster, false);
     }
     const needsApply = await warnOfCopying(result);
-    return { ...result, kind: 'rendered', published, needsApply, warnings: warningsOf(result, nodes, published) };
+    const warnings = [...warningsOf(result, nodes, published), ...converted];
+    return { ...result, kind: 'rendered', published, needsApply, warnings };
   });
 }
 
@@ -93,6 +96,7 @@ export async function renderForReview(space: Workspace, request: RenderRequest):
 
   const published = request.publish ? planServeFolder(result, nodes) : undefined;
   const warnings = [...loaded.warnings, ...result.rendered.warnings, ...warnOfKubeletRestarts(result)];
+  warnings.push(...warnOfConvertedFiles(result));
   return { ...result, kind: 'rendered', published, needsApply: await warnOfCopying(result), warnings };
 }
 

@@ -11,7 +11,7 @@ import type { PkiChange } from '../../pki/ensure.ts';
 import { type PkiInventory, pkiInventory } from '../../pki/inventory.ts';
 import { listPki } from '../../pki/list.ts';
 import { openPkiStore, type PkiStore, withoutKeys } from '../../pki/store.ts';
-import { type DirectoryPlan, planDirectory, recordedObjects, renderedFile } from '../../publish/directory.ts';
+import { type DirectoryPlan, planDirectory, readerOfRendered, recordedObjects } from '../../publish/directory.ts';
 
 interface PreviewRequest {
   readonly nodes: ReadonlySet<string>;
@@ -39,9 +39,10 @@ export async function previewWithoutKeys(
   const identities = { ...pki, ...(endpoints && { endpoints }) };
 
   // files
+  const readRendered = readerOfRendered(root);
   const lastRendered = (node: string, path: string) => {
     rejectOutsidePaths(space, join(root, node, path));
-    return renderedFile(root, node, path);
+    return readRendered(node, path);
   };
   const { fileSets, served, warnings } = renderWithoutKeys(loaded, identities, lastRendered);
   const placed = fileSets.map((fileSet) => ({
@@ -81,7 +82,7 @@ function dueCertificates(inventory: PkiInventory, store: PkiStore, within: numbe
     });
 }
 
-/** Git does not keep the modes of files, so only their contents count. */
+/** Only the contents count. */
 function comparePublicFiles(
   root: string,
   all: readonly NodeFiles[],
@@ -90,10 +91,7 @@ function comparePublicFiles(
 ): DirectoryPlan {
   const plan = planDirectory(root, placed, chosen);
   const desired = new Set(all.flatMap(({ node, files }) => files.map(({ path }) => node + path)));
-  const changes = plan.changes.filter(({ path, before, after }) =>
-    after ? !before?.equals(after) : !desired.has(path),
-  );
-  const withOtherMode = plan.changes.filter(({ before, after }) => after && before?.equals(after));
+  const changes = plan.changes.filter(({ path, after }) => after || !desired.has(path));
   const strays = plan.strays.filter((path) => !desired.has(path));
-  return { ...plan, changes, strays, unchanged: plan.unchanged + withOtherMode.length };
+  return { ...plan, changes, strays, restored: [] };
 }

@@ -5,9 +5,11 @@ import { lenientText } from '../../config/read/read-file.ts';
 import { readYaml } from '../../config/read/read-yaml.ts';
 import { asText, at, type Tree } from '../../config/tree.ts';
 import { ignoredAmong } from '../../operation/git.ts';
+import { convertedAmong } from '../../operation/git-line-ends.ts';
 import type { Workspace } from '../../operation/load-cluster.ts';
-import { isFilterOutput, readIfPossible } from '../../operation/load-for-review.ts';
+import { isFilterOutput, MAX_FILE_BYTES, readIfPossible } from '../../operation/load-for-review.ts';
 import { BootstrapError } from '../../util/errors.ts';
+import { withCrlf } from '../../util/line-ends.ts';
 import type { Revision } from './revision.ts';
 
 /** The files of a revision that one cluster may read, in memory. All paths are absolute, and those of the working tree. */
@@ -17,6 +19,8 @@ export interface BaseFiles {
   readonly links: ReadonlyMap<string, string>;
   /** Files whose content git does not have, such as ignored ones. `contents` has them as they are in the working tree. */
   readonly borrowed: ReadonlySet<string>;
+  /** The sizes of the files that are too large for any use. `contents` lacks them. */
+  readonly oversized: ReadonlyMap<string, number>;
   /** Whether any of the added files differs from the working tree. */
   readonly differs: () => boolean;
   /** Adds files, and folders with their content. */
@@ -44,7 +48,9 @@ export async function readBaseFiles(revision: Revision, space: Workspace): Promi
     contents: new Map(),
     links: new Map(),
     borrowed: new Set(),
+    oversized: new Map(),
     visited: new Set(),
+    withCrlf: new Map(),
     absent: [],
     differs: false,
   };
@@ -52,10 +58,12 @@ export async function readBaseFiles(revision: Revision, space: Workspace): Promi
     contents: reading.contents,
     links: reading.links,
     borrowed: reading.borrowed,
+    oversized: reading.oversized,
     differs: () => reading.differs,
     add: async (paths) => {
       await Promise.all(paths.map((path) => addPath(reading, path)));
       await borrowIgnored(reading);
+      await convertLineEnds(reading);
     },
     read: (path) => reading.contents.get(followLinks(reading.links, path)),
   };
@@ -95,7 +103,10 @@ interface Reading {
   readonly contents: Map<string, Buffer>;
   readonly links: Map<string, string>;
   readonly borrowed: Set<string>;
+  readonly oversized: Map<string, number>;
   readonly visited: Set<string>;
+  /** The contents in the working tree of files that differ, perhaps only because git has converted their line ends. */
+  readonly withCrlf: Map<string, Buffer>;
   /** Files that only the working tree has. */
   readonly absent: string[];
   differs: boolean;
@@ -116,6 +127,9 @@ async function addPath(reading: Reading, wanted: string, linksFollowed = 0): Pro
   } else if (entry.kind === 'link') {
     const target = addLink(reading, path, String(await entry.read()));
     await addPath(reading, join(target, relative(path, wanted)), linksFollowed + 1);
+  } else if (path !== reading.space.clusterFile && (await entry.size()) > MAX_FILE_BYTES) {
+    reading.oversized.set(path, await entry.size());
+    reading.differs = true;
   } else {
     addFile(reading, path, await entry.read());
   }
@@ -129,7 +143,26 @@ function addFile(reading: Reading, path: string, stored: Buffer): void {
   }
 
   reading.contents.set(path, stored);
-  if (!current?.equals(stored)) reading.differs = true;
+  if (current?.equals(stored)) return;
+  if (current?.includes('\r\n')) reading.withCrlf.set(path, current);
+  else reading.differs = true;
+}
+
+/** Gives the files of the revision the line ends that a checkout would have here. */
+async function convertLineEnds(reading: Reading): Promise<void> {
+  const candidates = [...reading.withCrlf];
+  reading.withCrlf.clear();
+
+  const converted = await convertedAmong(candidates.map(([path]) => path));
+  for (const [path, current] of candidates) {
+    const stored = reading.contents.get(path) ?? Buffer.alloc(0);
+    const isConverted = converted.has(path) && !stored.includes('\r\n');
+    const checkedOut = isConverted ? withCrlf(stored) : stored;
+    // git also reads a file with mixed line ends as unchanged
+    const isSame = isConverted && checkedOut.equals(withCrlf(current));
+    reading.contents.set(path, isSame ? current : checkedOut);
+    if (!isSame) reading.differs = true;
+  }
 }
 
 function addLink(reading: Reading, path: string, text: string): string {

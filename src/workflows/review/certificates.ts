@@ -3,7 +3,7 @@ import type { Cluster } from '../../config/cluster.ts';
 import { pathBelow } from '../../config/read/allowed-paths.ts';
 import { lenientText } from '../../config/read/read-file.ts';
 import type { Workspace } from '../../operation/load-cluster.ts';
-import { readIfPossible } from '../../operation/load-for-review.ts';
+import { MAX_FILE_BYTES, readIfPossible } from '../../operation/load-for-review.ts';
 import { confinedStore, PLACEHOLDER, placeholderPki } from '../../operation/without-keys.ts';
 import { contentMismatches, issuedContent, type Mismatch, nameText } from '../../pki/checks/fit.ts';
 import { type LeafEntry, leafName, leafNode, type PkiInventory, pkiInventory } from '../../pki/inventory.ts';
@@ -42,7 +42,7 @@ export async function openStores(revision: Revision, space: Workspace, head: Clu
 
   const differs = (path: string) => {
     const current = readIfPossible(join(after.directory, path));
-    return String(current ?? '') !== String(stored.get(path) ?? '');
+    return String(current ?? '').replaceAll('\r', '') !== String(stored.get(path) ?? '').replaceAll('\r', '');
   };
   const certificates = pkiInventory(head).leaves.map(({ path }) => `${path}.crt`);
   const paths = new Set([...stored.keys(), ...certificates, ...OPTIONAL_FILES]);
@@ -66,7 +66,7 @@ async function readPublicFiles(entry: Entry, path: string): Promise<readonly (re
   }
 
   const isKey = /\.(?:key|token)(?:\.age)?$/.test(path) || path === `identity${AGE_SUFFIX}`;
-  return entry.kind === 'link' || isKey ? [] : [[path, await entry.read()]];
+  return entry.kind === 'link' || isKey || (await entry.size()) > MAX_FILE_BYTES ? [] : [[path, await entry.read()]];
 }
 
 /** A certificate that `apply` would install instead of the current one. */

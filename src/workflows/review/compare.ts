@@ -5,7 +5,6 @@ import { type EmulationEnd, findEmulationEnd } from '../../changes/versions.ts';
 import { asProcessChange } from '../../changes/without-apply.ts';
 import { allNodes, type Cluster } from '../../config/cluster.ts';
 import { loadDiffWithoutSecrets } from '../../config/edit/hide-secrets.ts';
-import type { UnifiedDiff } from '../../config/edit/unified-diff.ts';
 import { at, toJson } from '../../config/tree.ts';
 import { describeRestartRisks } from '../../kubernetes/kubelet/restart-risks.ts';
 import type { NodeFile } from '../../node-files/node-files.ts';
@@ -41,7 +40,6 @@ import {
 } from './objects.ts';
 import type { OutdatedPool } from './pools.ts';
 import { checkRules, compareSettings } from './rules.ts';
-import { secretValueHider } from './secret-values.ts';
 
 export interface ComparisonInput {
   readonly space: Workspace;
@@ -69,9 +67,7 @@ export interface Comparison {
 export async function compareClusters(input: ComparisonInput): Promise<Comparison> {
   const { space, base, head, files, stores, chosen } = input;
   const clusters = { base: base.loaded.cluster, head: head.cluster };
-  const hide = secretValueHider(clusters.base, clusters.head);
-  const diffTexts = await loadDiffWithoutSecrets();
-  const diff: UnifiedDiff = (old, next, names) => diffTexts(hide(old), hide(next), names);
+  const diff = await loadDiffWithoutSecrets();
 
   // files of the nodes
   const pki = await comparePki(clusters.base, clusters.head, stores);
@@ -82,7 +78,7 @@ export async function compareClusters(input: ComparisonInput): Promise<Compariso
   const isPrivate = ({ content }: NodeFile) => content.length > 0 && borrowed.some((each) => each.equals(content));
   const chosenPairs = pairs.filter(({ after }) => chosen.has(after.node));
   const packages = planPackages(clusters.base, clusters.head, chosenPairs);
-  const plans = chosenPairs.map((pair) => withRecreatedPods(planPair(pair, { diff, hide, isPrivate }), pair, packages));
+  const plans = chosenPairs.map((pair) => withRecreatedPods(planPair(pair, { diff, isPrivate }), pair, packages));
   // with --node, `apply` removes no node
   const removed = chosenPairs.length === pairs.length ? unlisted : [];
 

@@ -1,15 +1,23 @@
-import { randomUUID } from 'node:crypto';
-import { existsSync, mkdirSync, symlinkSync, writeFileSync } from 'node:fs';
-import { dirname, join, resolve } from 'node:path';
+import { lstatSync, mkdirSync, symlinkSync, truncateSync, writeFileSync } from 'node:fs';
+import { basename, dirname, join, resolve } from 'node:path';
 import { allNodes, type Cluster, type ClusterNode } from '../../config/cluster.ts';
+import type { GivenSources } from '../../config/read/contents.ts';
 import { lenientText } from '../../config/read/read-file.ts';
 import { asText, at, type Tree } from '../../config/tree.ts';
-import type { UncheckedCluster, Workspace } from '../../operation/load-cluster.ts';
+import type { Workspace } from '../../operation/load-cluster.ts';
 import { referencesIn } from '../../operation/own-files.ts';
 import { holdsKey } from '../../util/secret.ts';
+import { sha256 } from '../../util/sha256.ts';
 import { type BaseFiles, isBelow } from './base-files.ts';
 
+/**
+ * The loader reads files, so a revision is copied to a temporary directory. This module keeps secret files off that disk.
+ * It does not decide what a review prints: `without-secrets.ts` does.
+ */
+
 interface CopyInput {
+  /** Files keep their absolute paths below it, so that relative paths lead to the same files as in the working tree. */
+  readonly temp: string;
   /** Of the work tree. */
   readonly root: string;
   readonly space: Workspace;
@@ -18,104 +26,131 @@ interface CopyInput {
   readonly head: Cluster;
 }
 
-/**
- * The files of a revision in the directory `temp`, at their absolute paths, so that relative paths lead to the same files as in the
- * working tree. Secret files stay in memory: the copy has placeholders, which `restore` replaces in the loaded cluster.
- */
-export function newCopy(temp: string, input: CopyInput) {
-  const { root, space, files } = input;
-  const useOf = fileUses(input);
-  /** By the text of their placeholders. */
-  const withheld = new Map<string, { readonly path: string; readonly content: Buffer }>();
-  const written = new Set<string>();
+/** A secret file that stays in memory. */
+export interface WithheldFile {
+  /** In the working tree. */
+  readonly path: string;
+  readonly content: Buffer;
+  /** The text that the copy has instead. */
+  readonly placeholder: string;
+}
 
-  const contentOnDisk = (path: string, content: Buffer): Buffer | string => {
-    const use = useOf(path, content);
-    if (use !== 'secret') return use === 'listed' ? '' : content;
+type Treatment = 'empty' | 'copied' | 'withheld';
 
-    // these two words give a file the mode of a key
-    const placeholder = `# ${randomUUID()} stands for a ${content.includes('PRIVATE KEY') ? 'PRIVATE KEY' : 'secret'}\n`;
-    withheld.set(placeholder, { path, content });
-    return placeholder;
-  };
+/** The first rule that matches decides. */
+function treatmentOf(path: string, content: Buffer, uses: FileUses): Treatment {
+  // these are compared in memory, so only their names are needed
+  if (path === uses.clusterFile || uses.ofCharts.has(path) || uses.isAddon(path)) return 'empty';
 
-  const create = (path: string, write: (target: string) => void) => {
-    if (written.has(path)) return;
-    written.add(path);
+  // the loader must parse these, so it cannot do with a placeholder
+  const text = content.toString('latin1');
+  const isTemplateOrSchema = /\.(?:hbs|schema\.\w+)$/.test(path);
+  const isProfile = /^kind: *["']?Profile/m.test(text);
+  if (isTemplateOrSchema || isProfile || uses.patchesAndSettings.has(path)) return 'copied';
 
-    const target = join(temp, path);
-    mkdirSync(dirname(target), { recursive: true, mode: 0o700 });
-    if (!existsSync(target)) write(target);
-  };
+  if (holdsKey(text) || uses.markedSensitive.has(path) || uses.notInGit.has(path)) return 'withheld';
+  return 'copied';
+}
 
-  const restoreNode = (node: ClusterNode): ClusterNode => ({
-    ...node,
-    files: node.files.map((file) => ({
-      ...file,
-      content: withheld.get(String(file.content))?.content ?? file.content,
-    })),
-  });
+/** What a cluster uses its files for, by their absolute paths. */
+interface FileUses {
+  readonly clusterFile: string;
+  /** Archives and values files. */
+  readonly ofCharts: ReadonlySet<string>;
+  /** It is in a folder `addons/`, and no field names it. */
+  readonly isAddon: (path: string) => boolean;
+  /** Patches, `caFile`s and the configuration of containerd. */
+  readonly patchesAndSettings: ReadonlySet<string>;
+  /** The sources of the `files` that are sensitive. */
+  readonly markedSensitive: ReadonlySet<string>;
+  /** Ignored or encrypted files, which were taken from the working tree. */
+  readonly notInGit: ReadonlySet<string>;
+}
+
+function fileUses({ space, files, head }: CopyInput): FileUses {
+  const toPath = (name: string) => resolve(dirname(space.clusterFile), name);
+  const pathsIn = (tree: Tree | undefined, fields = /./) =>
+    [...(tree ? referencesIn(tree) : [])].filter(([field]) => fields.test(field)).map(([, name]) => toPath(name));
+
+  const namedByFields = new Set(pathsIn(head.spec));
+  const addonFolders = [join(space.dir, 'addons'), join(dirname(space.dir), 'common/addons')];
+  const sensitiveFiles = allNodes(head).flatMap((node) => node.files.filter(({ sensitive }) => sensitive));
+  const sourceOf = (entry: object) => ('kind' in entry ? (asText(at(entry as Tree, ['source'])) ?? []) : []);
 
   return {
-    /** Also writes the files that were added since the last call. */
-    write(): void {
-      // profiles by path must be in a work tree
-      for (const dir of [join(root, '.git'), space.dir]) mkdirSync(join(temp, dir), { recursive: true, mode: 0o700 });
-      for (const [path, content] of files.contents)
-        create(path, (target) => writeFileSync(target, contentOnDisk(path, content), { mode: 0o600, flag: 'wx' }));
-      for (const [path, to] of files.links) create(path, (target) => symlinkSync(join(temp, to), target));
-      // files in `common/` may only be named if it exists
-      create(join(dirname(space.dir), 'common'), (target) => mkdirSync(target));
-    },
-
-    isComplete: () => !withheld.size,
-
-    /** For the manifests of static pods. */
-    withheldSources: () =>
-      new Map(
-        [...withheld.values()].map(({ path, content }) => [
-          join(temp, path),
-          { file: space.show(path), text: lenientText(content) },
-        ]),
-      ),
-
-    restore(unchecked: UncheckedCluster): UncheckedCluster {
-      if (!withheld.size) return unchecked;
-      const { cluster } = unchecked;
-      const controlPlaneNodes = cluster.controlPlaneNodes.map(restoreNode);
-      return { ...unchecked, cluster: { ...cluster, controlPlaneNodes, workers: cluster.workers.map(restoreNode) } };
-    },
+    clusterFile: space.clusterFile,
+    ofCharts: new Set(pathsIn(head.spec, /^(?:chart|valuesFiles)$/)),
+    isAddon: (path) => !namedByFields.has(path) && addonFolders.some((folder) => isBelow(folder, path)),
+    patchesAndSettings: new Set([...pathsIn(at(head.spec, ['patches'])), ...pathsIn(head.spec, /^(?:caFile|config)$/)]),
+    markedSensitive: new Set(sensitiveFiles.flatMap((file) => sourceOf(file.at)).map(toPath)),
+    notInGit: files.borrowed,
   };
 }
 
-/** `listed`: only its name is read from the copy. */
-type FileUse = 'read' | 'listed' | 'secret';
+/** The name of the temporary directory is random, so no real file has this text. */
+function placeholderOf(temp: string, path: string, content: Buffer): string {
+  // the words PRIVATE KEY give a file the mode of a key
+  const kind = content.includes('PRIVATE KEY') ? 'PRIVATE KEY' : 'secret';
+  return `# ${sha256(basename(temp) + path)} stands for a ${kind}\n`;
+}
 
-function fileUses({ space, files, head }: CopyInput): (path: string, content: Buffer) => FileUse {
-  const pathsOf = (names: readonly string[]) => new Set(names.map((name) => resolve(dirname(space.clusterFile), name)));
-  const references = [...referencesIn(head.spec)];
-  const named = pathsOf(references.map(([, name]) => name));
-  const ofCharts = pathsOf(
-    references.filter(([field]) => /^(?:chart|valuesFiles)$/.test(field)).map(([, name]) => name),
+/**
+ * Writes the files that the copy does not have yet.
+ * @returns all files that it has placeholders for
+ */
+export function writeCopy(input: CopyInput): readonly WithheldFile[] {
+  const { temp, root, space, files } = input;
+  const makeFolder = (path: string) => mkdirSync(join(temp, path), { recursive: true, mode: 0o700 });
+  const create = (path: string, write: (target: string) => void) => {
+    makeFolder(dirname(path));
+    if (!lstatSync(join(temp, path), { throwIfNoEntry: false })) write(join(temp, path));
+  };
+  const createFile = (path: string, content: Buffer | string) =>
+    create(path, (target) => writeFileSync(target, content, { mode: 0o600, flag: 'wx' }));
+
+  // profiles by path must be in a work tree
+  makeFolder(join(root, '.git'));
+  makeFolder(space.dir);
+
+  const uses = fileUses(input);
+  const withheld: WithheldFile[] = [];
+  for (const [path, content] of files.contents) {
+    const treatment = treatmentOf(path, content, uses);
+    const placeholder = treatment === 'withheld' ? placeholderOf(temp, path, content) : '';
+    if (placeholder) withheld.push({ path, content, placeholder });
+    createFile(path, treatment === 'copied' ? content : placeholder);
+  }
+
+  // sparse files, which the loader rejects by their size if it needs them
+  for (const [path, size] of files.oversized) {
+    createFile(path, '');
+    truncateSync(join(temp, path), size);
+  }
+
+  for (const [path, to] of files.links) create(path, (target) => symlinkSync(join(temp, to), target));
+  // files in `common/` may only be named if it exists
+  create(join(dirname(space.dir), 'common'), (target) => mkdirSync(target));
+  return withheld;
+}
+
+/** The withheld files for the loader, which takes the manifests of static pods from memory. */
+export const asSources = (withheld: readonly WithheldFile[], { temp, space }: CopyInput): GivenSources =>
+  new Map(
+    withheld.map(({ path, content }) => [join(temp, path), { file: space.show(path), text: lenientText(content) }]),
   );
 
-  const patches = at(head.spec, ['patches']);
-  const settings = references.filter(([field]) => /^(?:caFile|config)$/.test(field));
-  const parsed = pathsOf([...settings, ...(patches ? referencesIn(patches) : [])].map(([, name]) => name));
+/** Replaces the placeholders in the `files` of a cluster that was loaded from the copy. */
+export function withWithheldFiles(cluster: Cluster, withheld: readonly WithheldFile[]): Cluster {
+  if (!withheld.length) return cluster;
 
-  const secretFiles = allNodes(head).flatMap((node) => node.files.filter(({ sensitive }) => sensitive));
-  const sensitive = pathsOf(
-    secretFiles.flatMap((file) => ('kind' in file.at ? (asText(at(file.at as Tree, ['source'])) ?? []) : [])),
-  );
-  const addonFolders = [join(space.dir, 'addons'), join(dirname(space.dir), 'common/addons')];
-
-  return (path, content) => {
-    const isAddon = !named.has(path) && addonFolders.some((folder) => isBelow(folder, path));
-    if (path === space.clusterFile || isAddon || ofCharts.has(path)) return 'listed';
-
-    const text = content.toString('latin1');
-    const isOfProfile = /\.(?:hbs|schema\.\w+)$/.test(path) || /^kind: *["']?Profile/m.test(text);
-    if (isOfProfile || parsed.has(path)) return 'read';
-    return holdsKey(text) || sensitive.has(path) || files.borrowed.has(path) ? 'secret' : 'read';
+  const contents = new Map(withheld.map(({ placeholder, content }) => [placeholder, content]));
+  const restore = (node: ClusterNode): ClusterNode => ({
+    ...node,
+    files: node.files.map((file) => ({ ...file, content: contents.get(String(file.content)) ?? file.content })),
+  });
+  return {
+    ...cluster,
+    controlPlaneNodes: cluster.controlPlaneNodes.map(restore),
+    workers: cluster.workers.map(restore),
   };
 }

@@ -11,7 +11,7 @@ import { referencesIn } from '../../operation/own-files.ts';
 import { BootstrapError, describeDiagnostic, diagnosticsOf, placedError } from '../../util/errors.ts';
 import { makeRunDir, removeRunDir } from '../../util/run-program.ts';
 import { type BaseFiles, isBelow } from './base-files.ts';
-import { newCopy } from './copy.ts';
+import { asSources, withWithheldFiles, writeCopy } from './copy.ts';
 import { findOutdatedPools, type OutdatedPool } from './pools.ts';
 import type { Revision } from './revision.ts';
 
@@ -58,28 +58,28 @@ export async function loadBase(
 ): Promise<BaseCluster | InvalidBase> {
   const temp = makeRunDir(process.env['XDG_RUNTIME_DIR']);
   try {
-    const copy = newCopy(temp, { root, space, files, head: head.cluster });
+    const copy = { temp, root, space, files, head: head.cluster };
     const load = async () => {
-      copy.write();
+      const withheld = writeCopy(copy);
       const copySpace = openWorkspace({ dir: join(temp, space.dir), file: join(temp, space.clusterFile) });
       const text = textOf(files.read(space.clusterFile) ?? Buffer.alloc(0), space.show(space.clusterFile));
-      return {
-        copySpace,
-        unchecked: await loadUnchecked(copySpace, { set }, { text, sources: copy.withheldSources() }),
-      };
+      const unchecked = await loadUnchecked(copySpace, { set }, { text, sources: asSources(withheld, copy) });
+      return { copySpace, withheld, unchecked };
     };
 
     // only the loaded cluster shows which other files it names
-    let { copySpace, unchecked } = await load();
+    let { copySpace, withheld, unchecked } = await load();
     rejectAbsolutePaths(root, unchecked.cluster);
-    const known = files.contents.size;
+    const countFiles = () => files.contents.size + files.oversized.size;
+    const known = countFiles();
     const inCopy = namedFiles(copySpace, unchecked.cluster).filter((path) => isBelow(temp, path));
     await files.add(inCopy.map((path) => path.slice(temp.length)));
-    if (files.contents.size > known) ({ copySpace, unchecked } = await load());
+    if (countFiles() > known) ({ copySpace, withheld, unchecked } = await load());
 
     const addons = listAddonFiles(copySpace).map(([name, { path }]) => [name, path.slice(temp.length)] as const);
-    const loaded = await checkBase(space, withBundledPackages(copy.restore(unchecked), head.cluster));
-    const pools = await findOutdatedPools({ space: copySpace, loaded }, { space, loaded: head }, copy.isComplete());
+    const restored = { ...unchecked, cluster: withWithheldFiles(unchecked.cluster, withheld) };
+    const loaded = await checkBase(space, withBundledPackages(restored, head.cluster));
+    const pools = await findOutdatedPools({ space: copySpace, loaded }, { space, loaded: head }, !withheld.length);
     return { loaded, addons: new Map(addons), pools };
   } catch (error) {
     if (!(error instanceof BootstrapError) || error.code === 'failed') throw error;

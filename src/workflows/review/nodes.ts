@@ -110,14 +110,12 @@ export function withRecreatedPods(plan: NodePlan, { after }: NodePair, packages:
 
 interface Hiding {
   readonly diff: UnifiedDiff;
-  /** Removes secrets from a text. */
-  readonly hide: (text: string) => string;
   /** Selects more files whose content must not be shown. */
   readonly isPrivate: (file: NodeFile) => boolean;
 }
 
 /** The plan of `apply` for a healthy node that has the files of the revision. */
-export function planPair({ before, after }: NodePair, { diff, hide, isPrivate }: Hiding): NodePlan {
+export function planPair({ before, after }: NodePair, { diff, isPrivate }: Hiding): NodePlan {
   const installed = before?.files ?? [];
   const secrets = new Set(
     [...installed, ...after.files].filter((file) => file.sensitive || isPrivate(file)).map(({ path }) => path),
@@ -140,7 +138,7 @@ export function planPair({ before, after }: NodePair, { diff, hide, isPrivate }:
     observed: '',
     currentRevision: undefined,
     changes: plan.changes.map((change) => withoutPlaceholders(change, certificates.has(change.path))),
-    pods: plan.pods.map((pod) => ({ ...pod, why: pod.why.map(hide).map(reasonWithoutSecrets) })),
+    pods: plan.pods.map((pod) => ({ ...pod, why: pod.why.map(reasonWithoutSecrets) })),
   };
 }
 

@@ -22,6 +22,8 @@ export interface ReviewRequest extends ClusterOptions {
   /** Default: all nodes. */
   readonly node?: readonly string[] | undefined;
   readonly openWorkspace: OpenWorkspace;
+  /** See `loadForReview`. */
+  readonly purpose?: 'install' | 'keep';
 }
 
 type Outcome =
@@ -143,8 +145,8 @@ function asInvalidBase(error: unknown): InvalidBase {
 }
 
 /** Also checks `addons/` and the charts, unless the clone lacks one of their files. */
-async function loadHead(space: Workspace, options: ClusterOptions): Promise<ReviewedCluster> {
-  const loaded = await loadForReview(space, options);
+async function loadHead(space: Workspace, options: ReviewRequest): Promise<ReviewedCluster> {
+  const loaded = await loadForReview(space, options, options.purpose);
   try {
     return { ...loaded, ...(await withAddonWarnings(loaded)) };
   } catch (error) {

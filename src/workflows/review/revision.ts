@@ -1,18 +1,24 @@
-import { join, relative, sep } from 'node:path';
+import { dirname, join, relative, sep } from 'node:path';
 import { workTreeRoot } from '../../config/read/allowed-paths.ts';
 import { readingGit } from '../../operation/git.ts';
+import { MAX_FILE_BYTES } from '../../operation/load-for-review.ts';
 import { getOrCreate } from '../../util/cache.ts';
 import { BootstrapError } from '../../util/errors.ts';
 import { shellQuoted } from '../../util/posix-quote.ts';
 import { PROGRAM_STATUS, runProgram, startProgram } from '../../util/run-program.ts';
-import { oneLine, quote } from '../../util/text.ts';
+import { bytesInWords, oneLine, quote } from '../../util/text.ts';
 
 /** A file, link or directory of a commit. Its content is read on first use. */
 export type Entry =
-  | { readonly kind: 'file' | 'link'; readonly read: () => Promise<Buffer> }
+  | {
+      readonly kind: 'file' | 'link';
+      readonly size: () => Promise<number>;
+      /** @throws BootstrapError `cluster-file` above {@link MAX_FILE_BYTES} */
+      readonly read: () => Promise<Buffer>;
+    }
   | { readonly kind: 'directory'; readonly list: () => Promise<ReadonlyMap<string, Entry>> };
 
-/** A commit of the repository at `root`. One git process reads its objects, without filters. */
+/** A commit of the repository at `root`. git reads its objects, without filters. */
 export interface Revision {
   /** As the user wrote it. */
   readonly name: string;
@@ -27,31 +33,48 @@ export interface Revision {
 }
 
 /** @throws BootstrapError `usage` if the directory is in no repository, or that has no such revision; `failed` without git */
-export async function openRevision(name: string, dir: string, show: (path: string) => string): Promise<Revision> {
+export async function openRevision(
+  name: string,
+  dir: string,
+  show: (path: string) => string,
+  cwd = dir,
+): Promise<Revision> {
   if (!name || name.startsWith('-'))
     throw new BootstrapError('usage', `--base ${quote(name)}: not a git revision`, { hint: EXAMPLES });
-  const root = workTreeRoot(dir);
-  if (root === undefined)
+  const own = workTreeRoot(dir);
+  if (own === undefined)
     throw new BootstrapError('usage', `--base: ${show(dir)} is not in a git repository`, {
       hint: 'without git, `bootstrap render --dry-run` compares the cluster file with the last rendered files',
     });
 
-  const commit = await findCommit(name, root);
+  // as in git, a name means a commit of the current repository, which records those of its submodules
+  const current = workTreeRoot(cwd) ?? own;
+  const open = async (root: string) => ({ root, commit: await findCommit(name, root) });
+  const isInSubmodule = await isSubmoduleOf(current, own);
+  const { root, commit } = await (isInSubmodule ? open(current).catch(() => open(own)) : open(own));
   const readers: ObjectReader[] = [];
 
   const repositoryAt = (repository: string, id: string): Entry => {
-    let reader: ObjectReader | undefined;
-    const objects = new Map<string, Promise<Buffer>>();
-    const read = (object: string, path: string) =>
-      getOrCreate(objects, object, async () => {
-        if (!reader) {
-          reader = objectReader(repository);
-          readers.push(reader);
-        }
-        const content = await reader.read(object);
-        if (content) return content;
-        throw repository === root ? notInClone(name, show(path)) : notInSubmodule(name, show(repository));
-      });
+    const asker = (option: ReaderOption) => {
+      const reader = objectReader(repository, option);
+      readers.push(reader);
+      const answers = new Map<string, Promise<GitObject>>();
+      return (object: string, path: string) =>
+        getOrCreate(answers, object, async () => {
+          const answer = await reader.read(object);
+          if (answer) return answer;
+          throw repository === root ? notInClone(name, show(path)) : notInSubmodule(name, show(repository));
+        });
+    };
+    const askSize = asker('--batch-check');
+    const askContent = asker('--batch');
+
+    const sizeOf = async (object: string, path: string) => (await askSize(object, path)).size;
+    const read = async (object: string, path: string) => {
+      const size = await sizeOf(object, path);
+      if (size > MAX_FILE_BYTES) throw tooLarge(name, show(path), size);
+      return (await askContent(object, path)).content;
+    };
 
     const directory = (object: string, path: string): Entry => {
       let entries: Promise<ReadonlyMap<string, Entry>> | undefined;
@@ -64,7 +87,11 @@ export async function openRevision(name: string, dir: string, show: (path: strin
     const entryOf = ({ mode, object }: TreeItem, path: string): Entry => {
       if (mode === MODE.directory) return directory(object, path);
       if (mode === MODE.submodule) return repositoryAt(path, object);
-      return { kind: mode === MODE.link ? 'link' : 'file', read: () => read(object, path) };
+      return {
+        kind: mode === MODE.link ? 'link' : 'file',
+        size: () => sizeOf(object, path),
+        read: () => read(object, path),
+      };
     };
     return directory(`${id}^{tree}`, repository);
   };
@@ -79,6 +106,15 @@ export async function openRevision(name: string, dir: string, show: (path: strin
       for (const reader of readers) reader.close();
     },
   };
+}
+
+/** Whether the repository `inner` is a submodule of `outer`, at any depth. */
+async function isSubmoduleOf(outer: string, inner: string): Promise<boolean> {
+  const parent = inner === outer || inner === dirname(inner) ? undefined : workTreeRoot(dirname(inner));
+  if (parent === undefined) return false;
+
+  const { stdout } = await runProgram([...readingGit(inner), 'rev-parse', '--show-superproject-working-tree']);
+  return stdout.length > 0 && (parent === outer || isSubmoduleOf(outer, parent));
 }
 
 async function findBelow(top: Entry, root: string, wanted: string): ReturnType<Revision['find']> {
@@ -124,6 +160,11 @@ function notInSubmodule(revision: string, path: string): BootstrapError {
   });
 }
 
+function tooLarge(revision: string, path: string, size: number): BootstrapError {
+  const message = `${path}: is ${bytesInWords(size)} in ${revision}, larger than ${bytesInWords(MAX_FILE_BYTES)}`;
+  return new BootstrapError('cluster-file', message);
+}
+
 const MODE = { directory: '40000', link: '120000', submodule: '160000' } as const;
 
 interface TreeItem {
@@ -144,15 +185,23 @@ function parseTree(tree: Buffer, idBytes: number): readonly TreeItem[] {
   return items.filter(({ name }) => !/^(?:\.{0,2}|\.git)$|\//i.test(name));
 }
 
+interface GitObject {
+  readonly size: number;
+  /** Empty with `--batch-check`. */
+  readonly content: Buffer;
+}
+
+type ReaderOption = '--batch' | '--batch-check';
+
 interface ObjectReader {
   /** Undefined if the repository lacks the object. */
-  read(object: string): Promise<Buffer | undefined>;
+  read(object: string): Promise<GitObject | undefined>;
   close(): void;
 }
 
-/** For each request, `git cat-file --batch` prints the line `ID TYPE BYTES` and the content, or the line `NAME missing`. */
-function objectReader(root: string): ObjectReader {
-  const waiting: ((content: Buffer | undefined) => void)[] = [];
+/** For each request, `git cat-file` prints the line `NAME missing`, or the line `ID TYPE BYTES` and, with `--batch`, the content. */
+function objectReader(root: string, option: ReaderOption): ObjectReader {
+  const waiting: ((answer: GitObject | undefined) => void)[] = [];
   let chunks: Buffer[] = [];
   let missingBytes = 0;
 
@@ -164,11 +213,13 @@ function objectReader(root: string): ObjectReader {
     let output = Buffer.concat(chunks);
     for (let start = output.indexOf('\n') + 1; start > 0; start = output.indexOf('\n') + 1) {
       const [, bytes] = / (\d+)\n$/.exec(output.toString('latin1', 0, start)) ?? [];
-      const end = bytes === undefined ? start : start + Number(bytes) + 1;
+      const end = bytes === undefined || option === '--batch-check' ? start : start + Number(bytes) + 1;
       missingBytes = end - output.length;
       if (missingBytes > 0) break;
 
-      waiting.shift()?.(bytes === undefined ? undefined : output.subarray(start, end - 1));
+      waiting.shift()?.(
+        bytes === undefined ? undefined : { size: Number(bytes), content: output.subarray(start, end - 1) },
+      );
       output = output.subarray(end);
     }
     chunks = [output];
@@ -176,7 +227,7 @@ function objectReader(root: string): ObjectReader {
 
   let running: ReturnType<typeof startProgram> | undefined;
   const start = async () => {
-    const git = await startProgram([...readingGit(root), 'cat-file', '--batch']);
+    const git = await startProgram([...readingGit(root), 'cat-file', option]);
     git.stdout.on('data', receive);
     // git exits if a partial clone lacks an object; the next request starts it again
     git.once('close', () => {

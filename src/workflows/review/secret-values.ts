@@ -1,37 +1,108 @@
-import { allNodes, type Cluster } from '../../config/cluster.ts';
-import { isNamedLikeSecret } from '../../config/edit/hide-secrets.ts';
+import { isSecretValue } from '../../config/profiles/secret-values.ts';
 import { HIDDEN } from '../../config/read/read-yaml.ts';
-import { at, entriesOf, itemsOf, type Tree } from '../../config/tree.ts';
+import { mapValues, type ScalarTree, type Segment, type Tree } from '../../config/tree.ts';
+import type { ValuesEditor } from '../../operation/edit-values.ts';
+import { getOrCreate } from '../../util/cache.ts';
 
-/** Shorter texts, such as `true`, occur in many places, and hiding them there would reveal them. */
-const MIN_LENGTH = 6;
+type Side = 'base' | 'head';
 
-/**
- * Returns a function that hides the values with names such as `dbPassword`. A template can write them anywhere, so they are found by
- * their text. Those that only `head` has become `[another secret]`.
- */
-export function secretValueHider(base: Cluster, head: Cluster): (text: string) => string {
-  const known = new Set(secretsOf(base));
-  // a secret can be a part of a longer one
-  const all = [...new Set([...known, ...secretsOf(head)])].sort((a, b) => b.length - a.length);
-  if (!all.length) return (text) => text;
+/** Shorter texts, such as `eu` or `80`, are equal by chance. */
+const MIN_COPY_LENGTH = 6;
 
-  const pattern = new RegExp(all.map((secret) => secret.replace(/[^\w\s]/g, '\\$&')).join('|'), 'g');
-  return (text) => text.replace(pattern, (secret) => (known.has(secret) || !known.size ? HIDDEN : '[another secret]'));
+/** A placeholder is a number for a number, and otherwise a word that every format accepts unchanged. */
+const FIRST_PLACEHOLDER = 1_987_600_000;
+const PLACEHOLDERS = /x(19876\d{5})x|(19876\d{5})/g;
+
+/** The secret values of a cluster in a revision and in the working tree. What is secret in one of them is secret in both. */
+export function newSecretValues() {
+  /** The number in the placeholder of each secret. Two placeholders are equal exactly if their secrets are. */
+  const numbers = new Map<string, number>();
+  const paths = new Set<string>();
+  /** As they were written, such as `007`. */
+  const sources = new Set<string>();
+  const numbersInBase = new Set<number>();
+  const originals = new Map<string, string>();
+
+  const numberOf = (secret: ScalarTree) =>
+    getOrCreate(numbers, String(secret.value), () => FIRST_PLACEHOLDER + numbers.size);
+
+  const isCopy = ({ value }: ScalarTree) => String(value).length >= MIN_COPY_LENGTH && numbers.has(String(value));
+
+  const placeholderOf = (secret: ScalarTree, side: Side): ScalarTree => {
+    const number = numberOf(secret);
+    if (side === 'base') numbersInBase.add(number);
+
+    const value = typeof secret.value === 'number' ? number : `x${number}x`;
+    originals.set(String(value), String(secret.value));
+    return { kind: 'scalar', path: secret.path, origin: secret.origin, value, source: String(value) };
+  };
+
+  /** Records the secrets, and changes nothing. */
+  const finder: ValuesEditor = {
+    edit: (values, schemas) =>
+      mapScalars(values, (scalar, path) => {
+        if (!isSecretValue(path, schemas)) return scalar;
+        paths.add(JSON.stringify(path));
+        sources.add(scalar.source);
+        numberOf(scalar);
+        return scalar;
+      }),
+  };
+
+  return {
+    finder,
+
+    /** Replaces the secrets by placeholders, after `finder` has seen both sides. */
+    replacer: (side: Side): ValuesEditor => ({
+      originals,
+      edit: (values, schemas) =>
+        mapScalars(values, (scalar, path) => {
+          const isSecret = isSecretValue(path, schemas) || paths.has(JSON.stringify(path)) || isCopy(scalar);
+          return isSecret ? placeholderOf(scalar, side) : scalar;
+        }),
+    }),
+
+    texts: (): readonly string[] => [...numbers.keys(), ...sources],
+
+    /** Writes `[secret]` for each placeholder, and `[another secret]` if it replaces those of the revision. */
+    labelPlaceholders: (text: string): string =>
+      text.replace(PLACEHOLDERS, (found, inWord, alone) => {
+        if (!originals.has(found)) return found;
+        return !numbersInBase.size || numbersInBase.has(Number(inWord ?? alone)) ? HIDDEN : '[another secret]';
+      }),
+  };
 }
 
-function secretsOf(cluster: Cluster): readonly string[] {
-  const groups = entriesOf(at(cluster.spec, ['nodeGroups'])).map(([, group]) => group);
-  const shared = [cluster.spec, ...groups].flatMap((owner) => at(owner, ['values']) ?? []);
-  const lines = [...shared, ...allNodes(cluster).flatMap(({ values }) => values)]
-    .flatMap(secretsIn)
-    .flatMap((text) => text.split('\n'));
-
-  // YAML and JSON files have them in quotes
-  return lines.filter((line) => line.length >= MIN_LENGTH).flatMap((line) => [line, JSON.stringify(line).slice(1, -1)]);
+/** Changes the texts and numbers. `true`, `false` and empty values hide nothing, and conditions depend on them. */
+function mapScalars(
+  tree: Tree,
+  change: (scalar: ScalarTree, path: readonly Segment[]) => Tree,
+  path: readonly Segment[] = [],
+): Tree {
+  if (tree.kind !== 'scalar') return mapValues(tree, (item, segment) => mapScalars(item, change, [...path, segment]));
+  return tree.value === null || tree.value === '' || typeof tree.value === 'boolean' ? tree : change(tree, path);
 }
 
-function secretsIn(tree: Tree): readonly string[] {
-  if (tree.kind !== 'scalar') return itemsOf(tree).flatMap(secretsIn);
-  return isNamedLikeSecret(tree.path.replace(/(?:\[\d+\]|"\])+$/, '')) ? [String(tree.value)] : [];
+/** A message can quote a part of a value, such as its start or an item of a list. */
+const PART_LENGTH = { least: 4, enough: 8 } as const;
+
+/** Returns a function that hides these secrets and their parts in a message. */
+export function messageHider(secrets: readonly string[]): (message: string) => string {
+  const parts = new Set<string>();
+  const spellings = secrets.flatMap((secret) => [secret, ...secret.split(/[\s,=]+/)]);
+  // a short secret is only recognized by its quotes
+  const quoted = secrets.filter(({ length }) => length < PART_LENGTH.least).map((secret) => `"${secret}"`);
+  for (const text of [...quoted, ...spellings.flatMap((each) => [each, JSON.stringify(each).slice(1, -1)])]) {
+    const length = Math.min(text.length, PART_LENGTH.enough);
+    for (let start = 0; start + length <= text.length; start++) parts.add(text.slice(start, start + length));
+  }
+
+  return (message) => {
+    const characters = message.split('');
+    for (let length: number = PART_LENGTH.least; length <= PART_LENGTH.enough; length++) {
+      for (let start = 0; start + length <= message.length; start++)
+        if (parts.has(message.slice(start, start + length))) characters.fill('\0', start, start + length);
+    }
+    return characters.join('').replace(/\0+/g, HIDDEN);
+  };
 }

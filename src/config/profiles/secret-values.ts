@@ -1,0 +1,43 @@
+import { isNamedLikeSecret } from '../edit/hide-secrets.ts';
+import { asBoolean, asList, at, child, entriesOf, type Segment, type Tree } from '../tree.ts';
+import { targetOf, type ValuesSchema } from './values-schema.ts';
+
+/**
+ * Whether a template value is secret: it, or a map or list around it, is named like a secret or is `writeOnly` in a schema.
+ * @param path below `values`
+ */
+export function isSecretValue(path: readonly Segment[], schemas: readonly ValuesSchema[]): boolean {
+  if (path.some((segment) => typeof segment === 'string' && isNamedLikeSecret(segment))) return true;
+  return schemas.some(({ root }) => isWriteOnly(root, root, path));
+}
+
+/** A mark counts in every schema that may apply to the value, whatever the conditions are. */
+function isWriteOnly(root: Tree, schema: Tree, path: readonly Segment[]): boolean {
+  if (asBoolean(child(schema, 'writeOnly'))) return true;
+  if (alternativesOf(root, schema).some((other) => isWriteOnly(root, other, path))) return true;
+
+  const [segment, ...rest] = path;
+  return segment !== undefined && schemasIn(schema, segment).some((inner) => isWriteOnly(root, inner, rest));
+}
+
+const valuesIn = (map: Tree | undefined): readonly Tree[] => entriesOf(map).map(([, value]) => value);
+
+/** The other schemas for the same value. */
+const alternativesOf = (root: Tree, schema: Tree): readonly Tree[] => [
+  ...[targetOf(root, schema), child(schema, 'then'), child(schema, 'else')].flatMap((each) => each ?? []),
+  ...['allOf', 'anyOf', 'oneOf'].flatMap((keyword) => asList(child(schema, keyword))),
+  ...['dependentSchemas', 'dependencies'].flatMap((keyword) => valuesIn(child(schema, keyword))),
+];
+
+/** The schemas for a field or an item. Patterns are not tested, because one can run for hours. */
+function schemasIn(schema: Tree, segment: Segment): readonly Tree[] {
+  const named = (...keywords: readonly string[]) => keywords.flatMap((keyword) => child(schema, keyword) ?? []);
+  if (typeof segment === 'number') {
+    const byPosition = at(schema, ['prefixItems', segment]) ?? at(schema, ['items', segment]);
+    return byPosition ? [byPosition] : named('items', 'additionalItems', 'unevaluatedItems');
+  }
+
+  const declared = at(schema, ['properties', segment]);
+  const others = declared ? [declared] : named('additionalProperties', 'unevaluatedProperties');
+  return [...others, ...valuesIn(child(schema, 'patternProperties'))];
+}

@@ -1,0 +1,40 @@
+import type { Cluster, ClusterNode } from '../config/cluster.ts';
+import type { Profile } from '../config/merge/profiles.ts';
+import type { ValuesSchema } from '../config/profiles/values-schema.ts';
+import { at, entriesOf, type MapTree, setAt, type Tree } from '../config/tree.ts';
+import { getOrCreate } from '../util/cache.ts';
+
+/** Gets each map of `values` after the schemas have checked it, and before any template is filled with it. */
+export interface ValuesEditor {
+  edit(values: Tree, schemas: readonly ValuesSchema[]): Tree;
+  /** See {@link Cluster.originalValues}. */
+  readonly originals?: ReadonlyMap<string, string>;
+}
+
+export const schemasOf = (profiles: readonly Pick<Profile, 'schema'>[]): readonly ValuesSchema[] =>
+  profiles.flatMap(({ schema }) => schema ?? []);
+
+/** Edits the values of the cluster, its node groups and its nodes. */
+export function withEditedValues(cluster: Cluster, editor: ValuesEditor | undefined): Cluster {
+  if (!editor) return cluster;
+
+  // the nodes of a group share its values
+  const edited = new Map<Tree, Tree>();
+  const edit = (values: Tree) => getOrCreate(edited, values, () => editor.edit(values, schemasOf(cluster.layers)));
+  const editNode = (node: ClusterNode): ClusterNode => ({ ...node, values: node.values.map(edit) });
+
+  let { spec } = cluster;
+  const ofGroups = entriesOf(at(spec, ['nodeGroups'])).map(([name]) => ['nodeGroups', name, 'values']);
+  for (const path of [['values'], ...ofGroups]) {
+    const values = at(spec, path);
+    if (values) spec = setAt(spec, path, edit(values)) as MapTree;
+  }
+
+  return {
+    ...cluster,
+    spec,
+    controlPlaneNodes: cluster.controlPlaneNodes.map(editNode),
+    workers: cluster.workers.map(editNode),
+    originalValues: editor.originals,
+  };
+}

@@ -1,0 +1,22 @@
+import { join } from 'node:path';
+import { allNodes } from '../../config/cluster.ts';
+import type { ClusterDirectory } from '../../operation/cluster-directory.ts';
+import { recordedDigests } from '../../publish/directory.ts';
+import { type Diagnostic, warning } from '../../util/errors.ts';
+import { withLf } from '../../util/line-ends.ts';
+import { sha256 } from '../../util/sha256.ts';
+import { listed } from '../../util/text.ts';
+
+/** Plain sources are installed byte for byte, so the nodes would get the line ends of this checkout. Call it before `nodes/` is written. */
+export function warnOfConvertedFiles({ space, loaded }: ClusterDirectory): readonly Diagnostic[] {
+  const recorded = recordedDigests(join(space.dir, 'nodes'));
+  const paths = allNodes(loaded.cluster).flatMap(({ name, files }) =>
+    files
+      .filter(({ path, content }) => content.includes('\r\n') && recorded[name + path] === sha256(withLf(content)))
+      .map(({ path }) => path),
+  );
+  if (!paths.length) return [];
+
+  const message = `${listed([...new Set(paths)], 5)} had LF line ends in the last render, and would now be installed with CRLF`;
+  return [warning(message, 'if git has converted them, add `* text=auto eol=lf` to .gitattributes, and clone again')];
+}

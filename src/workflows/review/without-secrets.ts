@@ -1,0 +1,106 @@
+import type { ValuesEditor } from '../../operation/edit-values.ts';
+import type { Workspace } from '../../operation/load-cluster.ts';
+import type { FileChange, NodePlan } from '../../rollout/plan/types.ts';
+import { BootstrapError } from '../../util/errors.ts';
+import { type Review, type ReviewRequest, reviewCluster } from './review.ts';
+import type { Revision } from './revision.ts';
+import { messageHider, newSecretValues } from './secret-values.ts';
+
+/**
+ * A review that can be published. A cluster with secret values is reviewed twice:
+ * 1. With its real values. This decides what changes, restarts, or is rejected.
+ * 2. With placeholders. All diffs and all reasons for restarts come from this run, whose templates never insert a secret.
+ *
+ * Any other text is shown unchanged if the second run has it too. Otherwise it may quote a secret, and is searched for its parts.
+ * @throws BootstrapError like {@link reviewCluster}
+ */
+export async function reviewWithoutSecrets(revision: Revision, space: Workspace, request: ReviewRequest) {
+  const run = (base: ValuesEditor, head: ValuesEditor, purpose: 'install' | 'keep') => {
+    const openWorkspace: ReviewRequest['openWorkspace'] = (paths) => ({
+      ...request.openWorkspace(paths),
+      valuesEditor: base,
+    });
+    const review = reviewCluster(revision, { ...space, valuesEditor: head }, { ...request, openWorkspace, purpose });
+    return review.catch(asResult);
+  };
+
+  const secrets = newSecretValues();
+  const real = await run(secrets.finder, secrets.finder, 'install');
+  if (!secrets.texts().length) {
+    if (real instanceof BootstrapError) throw real;
+    return real;
+  }
+
+  // `keep` accepts a placeholder that is not a valid value of its flag
+  const harmless = await run(secrets.replacer('base'), secrets.replacer('head'), 'keep');
+  const harmlessTexts = textsIn(harmless instanceof BootstrapError ? detailsOf(harmless) : harmless);
+  const hideParts = messageHider(secrets.texts());
+  const hide = (text: string) => (harmlessTexts.has(text) ? secrets.labelPlaceholders(text) : hideParts(text));
+
+  if (!(real instanceof BootstrapError)) return mapTexts(withContentsOf(harmless, real), hide);
+  const { message, hint, diagnostics } = mapTexts(detailsOf(real), hide);
+  throw new BootstrapError(real.code, message, { diagnostics, ...(hint && { hint }) });
+}
+
+function asResult(error: unknown): BootstrapError {
+  if (error instanceof BootstrapError) return error;
+  throw error;
+}
+
+const detailsOf = ({ message, hint, diagnostics }: BootstrapError) => ({ message, hint, diagnostics });
+
+const NO_CONTENTS = 'the changed lines: a secret value is used in a setting that does not accept a placeholder';
+
+/** Replaces all that a review quotes from rendered files and objects. What `harmless` lacks is not shown. */
+function withContentsOf(harmless: Review | BootstrapError, real: Review): Review {
+  if (real.state !== 'compared') return real;
+
+  const shown = !(harmless instanceof BootstrapError) && harmless.state === 'compared' ? harmless.plan : undefined;
+  const nodes = new Map([...(shown?.nodes ?? []), ...(shown?.workers ?? [])].map((plan) => [plan.node, plan]));
+  const diffs = new Map(shown?.objects.map(({ object, diff }) => [object, diff]));
+  const replaceIn = (plan: NodePlan) => withNodeContentsOf(nodes.get(plan.node), plan);
+
+  const plan = {
+    ...real.plan,
+    nodes: real.plan.nodes.map(replaceIn),
+    workers: real.plan.workers.map(replaceIn),
+    objects: real.plan.objects.map((change) => ({ ...change, diff: change.diff && diffs.get(change.object) })),
+  };
+  return { ...real, plan, unchecked: shown ? real.unchecked : [...real.unchecked, NO_CONTENTS] };
+}
+
+function withNodeContentsOf(harmless: NodePlan | undefined, real: NodePlan): NodePlan {
+  const replaceIn = (change: FileChange): FileChange => {
+    const shown = change.sensitive ? undefined : harmless?.changes.find(({ path }) => path === change.path);
+    return { ...change, sensitive: shown?.sensitive ?? true, diff: shown?.diff, certificates: shown?.certificates };
+  };
+  const reasonsFor = (name: string) => harmless?.pods.find(({ pod }) => pod === name)?.why ?? ['its manifest changes'];
+
+  return {
+    ...real,
+    changes: real.changes.map(replaceIn),
+    pods: real.pods.map((pod) => ({ ...pod, why: pod.why.length ? reasonsFor(pod.pod) : [] })),
+  };
+}
+
+/** Words such as `restart` are codes, on which the output depends. */
+const CODE = /^[a-z-]*$/;
+
+/** Changes the texts in lists and plain objects. It skips the loaded cluster, which is not printed. */
+function mapTexts<T>(data: T, change: (text: string) => string): T {
+  if (typeof data === 'string') return (CODE.test(data) ? data : change(data)) as T;
+  if (Array.isArray(data)) return data.map((item) => mapTexts(item, change)) as T;
+  if (!data || Object.getPrototypeOf(data) !== Object.prototype) return data;
+
+  const fields = Object.entries(data).map(([key, value]) => [key, key === 'cluster' ? value : mapTexts(value, change)]);
+  return Object.fromEntries(fields) as T;
+}
+
+function textsIn(data: unknown): ReadonlySet<string> {
+  const texts = new Set<string>();
+  mapTexts(data, (text) => {
+    texts.add(text);
+    return text;
+  });
+  return texts;
+}
