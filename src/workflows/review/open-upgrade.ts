@@ -1,5 +1,6 @@
-import { relative } from 'node:path';
+import { dirname, relative } from 'node:path';
 import type { Cluster } from '../../config/cluster.ts';
+import { workTreeRoot } from '../../config/read/allowed-paths.ts';
 import type { ClusterDirectory } from '../../operation/cluster-directory.ts';
 import { readingGit } from '../../operation/git.ts';
 import { BootstrapError } from '../../util/errors.ts';
@@ -61,7 +62,10 @@ async function* earlierClusters({ root, commit }: Revision, head: ClusterDirecto
       if ('errors' in found) break;
       yield found.loaded.cluster;
 
-      const paths = [...files.contents.keys(), ...files.links.keys()].map((path) => relative(root, path));
+      const read = [...files.contents.keys(), ...files.links.keys()];
+      // the history has only the commits of a submodule, not its files
+      const submodules = new Set(read.flatMap((path) => workTreeRoot(dirname(path)) ?? []));
+      const paths = [...read, ...submodules].map((path) => relative(root, path)).filter(Boolean);
       const changed = await git('rev-list', '-1', '--first-parent', name, '--', ...paths);
       // unlike `rev-list`, the commit object also names a parent that a shallow clone lacks
       const [, parent] = /^tree \w+\nparent (\w+)/.exec(await git('cat-file', 'commit', changed)) ?? [];
