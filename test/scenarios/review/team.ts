@@ -36,7 +36,7 @@ const NEEDS_KEYS = 'someone with keys must act first';
 const REJECTED = 'rejected';
 
 /** Errors of `apply` that no file in git shows (docs/reference/safeguards.md#reviews). */
-const NOT_IN_GIT = /`bootstrap bundle create`|the issuer \S+ cannot be used/;
+const NOT_IN_GIT = /`bootstrap bundle create`|the issuer \S+ cannot be used|cannot pull|could not read secrets that/;
 
 export type Team = Awaited<ReturnType<typeof startTeam>>;
 
@@ -88,7 +88,7 @@ export async function startTeam(machines: number, first: Settings = {}) {
     // a failed rollout may have changed some nodes
     if (results.at(-1)?.status === 1) run(world.dir, ['apply', '--frozen', '--yes'], { status: 0 });
     // `apply` checks the keys first, so it only rejects the change itself after `render`
-    const isRejectedLater = results.length > 1 && results.every(({ predicted }) => predicted.includes(REJECTED));
+    const isRejectedLater = results[0]?.predicted.includes(REJECTED) && results[1]?.observed.includes(REJECTED);
     const compared = results.slice(isRejectedLater ? 1 : 0).filter(({ said }) => !NOT_IN_GIT.test(said.apply));
     for (const { title, predicted, observed, said } of compared)
       expect.soft(predicted, `${title}\n${said.review}${said.apply}`).toEqual(observed);

@@ -9,7 +9,7 @@ import { join } from 'node:path';
 import { text } from 'node:stream/consumers';
 import { promisify } from 'node:util';
 import { afterAll, beforeAll, describe, expect, onTestFinished, test, vi } from 'vitest';
-import { parse } from 'yaml';
+import { parse, stringify } from 'yaml';
 import { newIdentity } from '../../../src/pki/age/age.ts';
 import { BOOTSTRAP, emptyDir } from '../../support/cli.ts';
 import { leftOut, needTool } from '../../support/tools.ts';
@@ -162,9 +162,11 @@ describe.runIf(needTool('etcd') && needTool('sshd') && needTool('openssl') && ne
     });
 
     test('fail a pull request with a new worker until its keys are committed', async () => {
-      const { world, clone, runSteps } = await runner();
-      await world.host('w1');
-      cpSync(world.clusterFile(), join(clone, 'clusters/canary/cluster.yaml'));
+      const { clone, runSteps } = await runner();
+      const path = join(clone, 'clusters/canary/cluster.yaml');
+      const file = parse(readFileSync(path, 'utf8'));
+      file.spec.nodes.push({ name: 'w1', role: 'worker', addresses: ['10.250.0.101'] });
+      writeFileSync(path, stringify(file));
       const commit = 'git add clusters && git -c user.name=ann -c user.email=ann@example.com commit -qm edit';
       const arePassing = async () => {
         const withoutKeys = { BOOTSTRAP_AGE_IDENTITY: undefined };
@@ -175,9 +177,8 @@ describe.runIf(needTool('etcd') && needTool('sshd') && needTool('openssl') && ne
 
       await runSteps([{ script: commit }]);
       expect(await arePassing()).toEqual([false, false]);
-      const [, command] =
-        /must run `(.+?)`/.exec(readFileSync(join(clone, 'plan.txt'), 'utf8').replace(/\s+/g, ' ')) ?? [];
-      await runSteps([{ script: `${command} && ${commit}` }]);
+      expect(readFileSync(join(clone, 'plan.txt'), 'utf8')).toMatch(/render\s+--dir\s+clusters\/canary`/);
+      await runSteps([{ script: `bootstrap render --dir clusters/canary && ${commit}` }]);
       expect(await arePassing()).toEqual([true, true]);
     });
 
