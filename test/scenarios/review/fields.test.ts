@@ -1,4 +1,4 @@
-import { expect, test } from 'vitest';
+import { test } from 'vitest';
 import { SEED, seededRandom } from '../../support/random.ts';
 import { needTool } from '../../support/tools.ts';
 import { TIMEOUT_MS } from '../../world/commands.ts';
@@ -47,9 +47,8 @@ test.runIf(HAS_TOOLS)(
   `a review names what \`apply --frozen\` then does (BOOTSTRAP_SEED=${SEED})`,
   { timeout: COUNT * TIMEOUT_MS },
   async () => {
-    const runs: Promise<void>[] = [];
-    for (const seed of SEEDS) runs.push(mergeCommits(await startTeam(1), seed));
-    const outcomes = await Promise.allSettled(runs);
-    expect(outcomes.filter(({ status }) => status === 'rejected')).toEqual([]);
+    const teams: Team[] = [];
+    for (const _ of SEEDS) teams.push(await startTeam(1));
+    await Promise.all(teams.map((team, i) => mergeCommits(team, SEED + i)));
   },
 );

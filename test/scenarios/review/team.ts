@@ -13,7 +13,7 @@ import { repository } from '../../support/repository.ts';
 import { alive, begin, run } from '../../world/commands.ts';
 import { runEtcdctl } from '../../world/etcdctl.ts';
 import { at, type Json, type JsonMap, listAt, textAt } from '../../world/json.ts';
-import { startWorld, type World } from '../../world/world.ts';
+import { eventually, startWorld, type World } from '../../world/world.ts';
 import { type Edit, FILES, VERSION } from './edits.ts';
 
 /** The content of a commit. */
@@ -36,7 +36,7 @@ const NEEDS_KEYS = 'someone with keys must act first';
 const REJECTED = 'rejected';
 
 /** Errors of `apply` that no file in git shows (docs/reference/safeguards.md#reviews). */
-const NOT_IN_GIT = /`bootstrap bundle create`|the issuer \S+ cannot be used|cannot pull|could not read secrets that/;
+const NOT_IN_GIT = /`bootstrap bundle create`|the issuer \S+ cannot be used|could not read secrets that/;
 
 export type Team = Awaited<ReturnType<typeof startTeam>>;
 
@@ -99,7 +99,8 @@ export async function startTeam(machines: number, first: Settings = {}) {
 }
 
 async function installContainerd(world: World, name: string): Promise<void> {
-  const { root } = world.node(name);
+  const { root, state } = world.node(name);
+  writeFileSync(join(state, 'has-registry'), '');
   writeFileSync(join(root, 'usr/bin/containerd'), fakeContainerd('2.1.9'), { mode: 0o755 });
   const unit = '[Service]\nExecStart=/usr/bin/containerd\n[Install]\nWantedBy=multi-user.target\n';
   writeFileSync(join(root, 'usr/lib/systemd/system/containerd.service'), unit);
@@ -214,18 +215,38 @@ function differences(
 const readNodes = async (world: World) => listAt((await world.api('cp1').request('/api/v1/nodes')).body, 'items');
 
 async function readCluster(world: World, names: readonly string[]) {
+  let nodes: readonly Json[] = [];
+  await eventually('the API lists the Nodes', async () => {
+    nodes = await readNodes(world).catch(() => []);
+    return nodes.length > 0;
+  });
   const members = listAt(JSON.parse(runEtcdctl(world, 'member', 'list', '-w', 'json')), 'members');
   const readMachine = (name: string) => ({
     files: readFiles(world.node(name).root),
-    pods: new Map(Object.entries(alive(world, name).pods).filter(([, pid]) => pid)),
+    pods: readPods(world, name),
     systemctl: world.node(name).systemctl(),
     kubelet: /v[\d.]+/.exec(world.node(name).read('/usr/bin/kubelet') ?? '')?.[0],
   });
   return {
-    nodes: (await readNodes(world)).map((node) => textAt(node, 'metadata', 'name')),
+    nodes: nodes.map((node) => textAt(node, 'metadata', 'name')),
     members: new Map(members.map((each) => [textAt(each, 'name'), listAt(each, 'peerURLs').join()])),
     machines: new Map(names.map((name) => [name, readMachine(name)])),
   };
+}
+
+/**
+ * A value for each running pod that changes when it restarts. The machines have no cgroups, so `apply` does not find the API server that
+ * it stops before etcd: it only reinstalls the manifest.
+ */
+function readPods(world: World, node: string): ReadonlyMap<string, string> {
+  const manifest = join(world.node(node).root, 'etc/kubernetes/manifests/kube-apiserver.yaml');
+  const running = Object.entries(alive(world, node).pods).filter(([, pid]) => pid);
+  return new Map(
+    running.map(([pod, pid]) => [
+      pod,
+      `${pid} ${pod === 'kube-apiserver' ? lstatSync(manifest, { throwIfNoEntry: false })?.ino : ''}`,
+    ]),
+  );
 }
 
 /** Programs, their data, the revisions, and the units that roll them back. */
