@@ -55,7 +55,8 @@ const VALUES: Readonly<Record<keyof typeof FIELD_CHANGES, Edit | string | number
   'spec.nodes[].name': { 'w1.name': 'other' },
   'spec.nodes[].hostname': { 'cp1.hostname': 'cp1.example.com' },
   'spec.nodes[].role': { 'cp1.role': 'worker' },
-  'spec.nodes[].addresses': { 'w1.addresses': ['10.250.0.201'] },
+  // the simulated kubelet never updates the first address of its Node
+  'spec.nodes[].addresses': { 'w1.addresses': ['10.250.0.101', 'fd00::101'] },
   'spec.nodes[].labels': { 'w1.labels': { zone: 'a' } },
   'spec.nodes[].taints': { 'w1.taints': [{ key: 'busy', effect: 'NoSchedule' }] },
   'spec.transport': 'ssh',
