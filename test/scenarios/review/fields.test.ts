@@ -5,7 +5,7 @@ import { TIMEOUT_MS } from '../../world/commands.ts';
 import { EDITS, type Edit } from './edits.ts';
 import { startTeam, type Team } from './team.ts';
 
-// @module-tag slow: 30 s
+// @module-tag slow: 40 s
 const HAS_TOOLS = needTool('etcd') && needTool('sshd') && needTool('openssl');
 
 const FIELDS = [...EDITS.keys()];

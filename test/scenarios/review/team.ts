@@ -36,7 +36,7 @@ const NEEDS_KEYS = 'someone with keys must act first';
 const REJECTED = 'rejected';
 
 /** Errors of `apply` that no file in git shows (docs/reference/safeguards.md#reviews). */
-const NOT_IN_GIT = /`bootstrap bundle create`|the issuer \S+ cannot be used|could not read secrets that/;
+const NOT_IN_GIT = /`bootstrap bundle create`|the issuer \S+ cannot be used|could not read secrets that|no CNI plugins/;
 
 export type Team = Awaited<ReturnType<typeof startTeam>>;
 
