@@ -19,7 +19,8 @@ const NOT_HIDDEN = /(?:^|\/)[^./][^/]*$/;
  * A hash of everything that the user has written for `nodes/`: the cluster file, its overrides, profiles and templates, and the files
  * that they refer to. It depends neither on the version of bootstrap, nor on the place or the line ends of the checkout.
  */
-export function inputDigest(space: Workspace, document: Tree, cluster: Cluster): string {
+export function inputDigest(space: Workspace, document: Tree, cluster: Cluster, convert = withLf): string {
+  const hashOf = (path: string) => unlessUnreadable(() => sha256(convert(readBytes(path, path, MAX_BYTES))));
   const parts: unknown[] = [toJson(document), cluster.layers.map(({ name }) => name)];
   const profiles = ownProfiles(space, cluster);
   for (const { name, path } of profiles) parts.push(name, hashOf(path));
@@ -59,10 +60,6 @@ function* otherInputs(space: Workspace, cluster: Cluster) {
     const path = resolve(base, name);
     yield { name, path, isAllowed: space.trusted || whyNotRead(path, space.dir, base) === undefined };
   }
-}
-
-function hashOf(path: string): string | undefined {
-  return unlessUnreadable(() => sha256(withLf(readBytes(path, path, MAX_BYTES))));
 }
 
 /** Undefined if reading fails. The error is dropped, because loading the cluster reports every needed file that is unreadable. */

@@ -90,6 +90,8 @@ export interface CheckedCluster extends OwnAddons {
   readonly context: RenderContext;
   /** See {@link inputDigest}. */
   readonly input: string;
+  /** The digest that 0.7.0 has recorded, which depends on line ends. */
+  readonly inputOfBytes?: (() => string) | undefined;
   readonly warnings: readonly Diagnostic[];
 }
 
@@ -227,6 +229,7 @@ export async function loadUnchecked(
       ...warnings,
     ],
     input: inputDigest(space, document, unfilled),
+    inputOfBytes: () => inputDigest(space, document, unfilled, (bytes) => bytes),
     omitted,
     hasInvalidValues,
     broken,

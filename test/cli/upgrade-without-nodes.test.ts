@@ -23,26 +23,24 @@ function cluster(inFile?: object, inProfile: object = {}) {
 describe('`upgrade --finish --no-apply`', () => {
   const FINISH = ['upgrade', '--finish', '--no-apply'];
 
-  test.each([
-    ['no record of the upgrade', undefined],
-    ['the end of an earlier upgrade', { finished: FROM }],
-    ['a stale start time', { finished: FROM, since: '2020-01-01T00:00:00Z' }],
-  ])('sets only spec.upgrade.finished in a file with %s, and only once', (_, upgrade) => {
-    const { run, spec } = cluster(upgrade, { upgrade: { soak: '24h' } });
-    expect(run(...FINISH)).toMatchObject({ status: 0, stdout: expect.stringContaining('the next apply finishes it') });
-    expect(spec().upgrade).toEqual({ finished: VERSION });
-    expect(spec().kubernetesVersion).toBeUndefined();
-    expect(run(...FINISH).status).toBe(64);
+  test('names the field to set if the file has no record of the upgrade, and changes nothing', () => {
+    const { run, spec } = cluster();
+    const { status, stderr } = run(...FINISH);
+    expect([status, stderr.replace(/\s+/g, ' ')]).toEqual([
+      64,
+      expect.stringContaining(`spec.upgrade.finished to ${VERSION}`),
+    ]);
+    expect(spec().upgrade).toBeUndefined();
   });
 
-  test('waits for spec.upgrade.soak, and keeps the start time for `apply`', () => {
+  test('waits for spec.upgrade.soak, and leaves no start time for the next upgrade', () => {
     const early = cluster({ from: FROM, since: `${new Date().toISOString().slice(0, 19)}Z`, soak: '1h' });
     expect(early.run(...FINISH).status).toBe(76);
 
     const since = '2020-01-01T00:00:00Z';
     const { run, spec } = cluster({ from: FROM, since, soak: '1h' });
     expect(run(...FINISH).status).toBe(0);
-    expect(spec().upgrade).toEqual({ since, soak: '1h', finished: VERSION });
+    expect(spec().upgrade).toEqual({ soak: '1h', finished: VERSION });
   });
 });
 

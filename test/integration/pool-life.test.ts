@@ -236,6 +236,7 @@ describe.runIf(needTool('etcd') && needTool('kube-apiserver'))("a pool's life", 
 
     // the users do what the messages say
     isRepaired = true;
+    for (const machine of machines.running()) machine.isBroken = false;
     for (const { name } of machines.running()) await world.label(name, ROLE);
     await world.remove('PodDisruptionBudget', 'web');
     await world.remove('StatefulSet', 'db');

@@ -12,7 +12,7 @@ export interface Machine {
   readonly bootID: string;
   readonly labels: Labels;
   /** Its pods reach no Service. */
-  readonly isBroken: boolean;
+  isBroken: boolean;
   isRunning: boolean;
 }
 

@@ -38,7 +38,7 @@ export interface CertifiableCluster extends CheckedCluster {
  */
 export async function loadForCertificates(space: Workspace, options: ClusterOptions): Promise<CertifiableCluster> {
   const unchecked = await loadUnchecked(space, options);
-  const { cluster, input, addons, charts, renderCharts, prunes } = unchecked;
+  const { cluster, input, inputOfBytes, addons, charts, renderCharts, prunes } = unchecked;
   const store = openPkiStore(space.dir);
   const hasCaKey = store.read('ca.key') !== undefined;
   const check = (context: RenderContext) => checkCluster(cluster, context, hasCaKey);
@@ -76,6 +76,7 @@ export async function loadForCertificates(space: Workspace, options: ClusterOpti
     cluster,
     context,
     input,
+    inputOfBytes,
     addons,
     charts,
     renderCharts,

@@ -37,7 +37,7 @@ async function inputState(space: Workspace, options: ClusterOptions, loaded: Cer
 
   const recorded = recordedInput(root);
   if (recorded === undefined) return compareWithEarlierRendering(space, options, loaded);
-  return recorded === loaded.input ? 'unchanged' : 'edited';
+  return recorded === loaded.input || recorded === loaded.inputOfBytes?.() ? 'unchanged' : 'edited';
 }
 
 interface RenewalTime {

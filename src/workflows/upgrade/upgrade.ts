@@ -112,23 +112,19 @@ export function finishUpgrade(input: ChangeInput, onNodes?: OpenUpgrade): Change
 }
 
 /**
- * Sets spec.upgrade.finished, so that the next `apply` ends the emulation. Without spec.upgrade.from, only the nodes know whether there
- * is one; otherwise the field has no effect.
- * @throws BootstrapError `usage` if it is already set; `refused` before the end of the waiting time (spec.upgrade.soak)
+ * Sets spec.upgrade.finished, so that the next `apply` ends the emulation.
+ * @throws BootstrapError `usage` without spec.upgrade.from, because only the nodes know of such an upgrade; `refused` like `finishUpgrade`
  */
 export function finishAtNextApply(input: ChangeInput): Change {
-  const { cluster } = input;
-  const { version, upgradedFrom, isUpgradeFinished, upgradeSoak } = cluster;
-  if (!upgradedFrom && isUpgradeFinished) throw noUpgradeError();
+  const { version, upgradedFrom, upgradedAt } = input.cluster;
+  if (!upgradedFrom)
+    throw new BootstrapError('usage', 'the cluster file records no upgrade in progress', {
+      hint: `to finish one that \`apply --frozen\` has started, set spec.upgrade.finished to ${version.text}, in the cluster file or in its profile`,
+    });
+  rejectUnsoaked(input.cluster, upgradedAt);
 
-  // `apply` checks the waiting time again, and must get the same result
-  const since = upgradedFrom && upgradeSoak ? cluster.upgradedAt : undefined;
-  rejectUnsoaked(cluster, since);
-
-  const said = upgradedFrom
-    ? `the upgrade from ${upgradedFrom.text} to ${version.text} is finished`
-    : `spec.upgrade.finished is ${version.text}: if the nodes can still undo the upgrade to it, the next apply finishes it`;
-  const fields = { kubernetesVersion: version.text, from: undefined, finished: version.text, since };
+  const said = `the upgrade from ${upgradedFrom.text} to ${version.text} is finished`;
+  const fields = { kubernetesVersion: version.text, from: undefined, finished: version.text };
   return { ...versionChange(input, fields, said), endsEmulation: true };
 }
 
@@ -280,7 +276,8 @@ const updateUnlessEmulationEnds: NodeUpdateTask = {
 /** For spec.upgrade.finished: the new version must have run on all control-plane nodes, and for long enough. */
 const rejectEarlyFinish: Task = async ({ loaded: { cluster }, controlPlane, connections }) => {
   const mustSoak = controlPlane?.plan.emulationEnd && cluster.upgradeSoak > 0;
-  const since = mustSoak ? (cluster.upgradedAt ?? (await readOpenUpgrade(connections.controlPlane))?.since) : undefined;
+  // spec.upgrade.since may be left from an earlier upgrade
+  const since = mustSoak ? (await readOpenUpgrade(connections.controlPlane))?.since : undefined;
   return {
     check: (plan) => {
       rejectUntried(cluster, 'apply it without spec.upgrade.finished first')(plan);

@@ -76,7 +76,7 @@ describe.runIf(needTool('etcd') && needTool('sshd') && needTool('openssl'))(
       setProfile(NEW, { soak: '24h' });
       expect(apply()).toContain('To finish the upgrade after 24h');
       expect(command(76, 'upgrade', '--finish', '--yes').said).toContain('cannot be finished before');
-      setProfile(NEW, { soak: '24h', finished: NEW });
+      setProfile(NEW, { soak: '24h', finished: NEW, since: '2020-01-01T00:00:00Z' });
       expect(apply(76)).toContain('cannot be finished before');
       expect(manifest('kube-apiserver')).toContain('--emulated-version=1.36');
     });
@@ -88,8 +88,9 @@ describe.runIf(needTool('etcd') && needTool('sshd') && needTool('openssl'))(
       expect(said).toContain(`upgrade: {finished: ${NEW}}`);
     });
 
-    test('is finished by the result of `upgrade --finish --no-apply`, and then the kubelets are next', () => {
-      command(0, 'upgrade', '--finish', '--no-apply');
+    test('is finished by the field that `upgrade --finish --no-apply` names, and then the kubelets are next', () => {
+      expect(command(64, 'upgrade', '--finish', '--no-apply').said).toContain(`spec.upgrade.finished to ${NEW}`);
+      setProfile(NEW, { soak: '1s', finished: NEW });
       const said = apply();
       expect(said).toContain(`the upgrade to ${NEW} is finished`);
       expect(said).toContain('1 kubelet with an older minor version: cp1');
