@@ -1,4 +1,4 @@
-import { join } from 'node:path';
+import { extname, join } from 'node:path';
 import { isEncrypted, RECIPIENTS } from '../pki/store.ts';
 import { filtersOf, git, ignoringRules, trackedFiles } from './git.ts';
 
@@ -25,6 +25,10 @@ interface FolderChoice {
   readonly isFiltered?: boolean;
   /** A `!` line in .gitignore includes the folder. */
   readonly hasException?: boolean;
+  /** .gitattributes has a filter for the keys, which this clone may lack. */
+  readonly hasFilter?: boolean;
+  /** The endings of the secrets that this filter leaves out, and that git does not have yet. */
+  readonly unfiltered?: readonly string[];
 }
 
 export type Choices = Readonly<Record<Folder, FolderChoice>>;
@@ -69,23 +73,34 @@ interface Facts {
 /** @param tracked the files of the folder that git has */
 async function readChoice(folder: Folder, tracked: readonly string[], facts: Facts): Promise<FolderChoice> {
   const { dir, lines, filters } = facts;
-  const [filter, ...others] = SAMPLES[folder].map((path) => filters.get(path));
-  const coversAll = filter !== undefined && others.every((other) => other === filter);
-  if (coversAll && (await isInstalled(dir, filter))) return { commits: 'with keys', isFiltered: true };
-  if (facts.isDecrypted) return { commits: 'encrypted' };
-
+  const filter = filters.get(SAMPLES[folder][0]);
+  const uncovered = SAMPLES[folder].filter((path) => filters.get(path) !== filter);
+  const filterWorks = filter !== undefined && (await isInstalled(dir, filter));
   const exception = lines.findLastIndex((line) => EXCEPTIONS[folder].test(line));
   const hasException = exception > lines.lastIndexOf(`/${folder}/`);
-  // `*.key filter=…` is meant for pki/: many secrets in nodes/ have other names
-  const hasFilter = folder === 'pki' ? filter !== undefined : coversAll;
-  if (hasFilter || tracked.some((file) => /\/[cs]a\.key$/.test(file))) return { commits: 'with keys', hasException };
+  const tracksKey = tracked.some((file) => /\/[cs]a\.key$/.test(file));
 
-  const isTracked = tracked.length > 0;
-  if (!(await isIncluded(folder, facts, { hasException, isTracked }))) return { commits: 'nothing' };
-  if (folder === 'nodes') return { commits: 'without keys' };
+  // a filter does not overrule our line for the folder: another branch may have the line without the filter
+  const isIgnored = lines.includes(`/${folder}/`) && !hasException;
+  if (filterWorks && !uncovered.length && (tracksKey || !isIgnored)) return { commits: 'with keys', isFiltered: true };
+  if (facts.isDecrypted) return { commits: 'encrypted' };
+
+  const isChosen = tracksKey || (await isIncluded(folder, facts, { hasException, isTracked: tracked.length > 0 }));
+  const withoutKeys = isChosen ? 'without keys' : 'nothing';
+  if (folder === 'nodes') return { commits: tracksKey ? 'with keys' : withoutKeys };
+
+  const endings = uncovered.map((path) => extname(path));
+  const unfiltered = endings.filter((ending) => !tracked.some((file) => file.endsWith(ending)));
+  const details = { hasException, hasFilter: filter !== undefined, unfiltered };
 
   const overridesOurRule = hasException && lines.slice(0, exception).includes('pki/**/*.key');
-  return { commits: overridesOurRule || !(await ignoresKeys(dir)) ? 'with keys' : 'without keys', hasException };
+  const withKeys = isChosen && (tracksKey || filterWorks || (await wantsPlainKeys(dir, tracked, overridesOurRule)));
+  return { commits: withKeys ? 'with keys' : withoutKeys, ...details };
+}
+
+/** For a team that commits `pki/` without a filter. If git has certificates but no key, that may be all that the team wants. */
+async function wantsPlainKeys(dir: string, tracked: readonly string[], overridesOurRule: boolean): Promise<boolean> {
+  return !tracked.includes(join(dir, 'pki/ca.crt')) && (overridesOurRule || !(await ignoresKeys(dir)));
 }
 
 /** The filters of {@link SAMPLES}, without those that are not meant for secrets. */

@@ -29,16 +29,22 @@ const ALL_BY_NAME = [...PLAIN_KEYS.pki, ...PLAIN_KEYS.nodes, ...OTHER_SECRETS, T
 
 const HEADING = '# added by bootstrap: files with unencrypted keys';
 
+/** The rules of {@link PLAIN_KEYS} for secrets that a partial filter would let through unencrypted. */
+export const rulesForUnfiltered = ({ pki }: Choices): readonly string[] =>
+  PLAIN_KEYS.pki.filter((rule) => pki.hasFilter && pki.unfiltered?.some((ending) => rule.endsWith(ending)));
+
 /**
  * Excludes the secrets of a cluster directory that the user does not commit, and removes our earlier rules for the others.
  * @param gitignore the lines of its .gitignore
+ * @param keepsKeyRules the rules for keys that the user commits stay for now
+ * @returns the removed rules for such keys
  */
 export async function updateExcludeFile(
   tree: WorkTree,
   dir: string,
   choices: Choices,
-  gitignore: readonly string[],
-): Promise<void> {
+  { gitignore, keepsKeyRules }: { readonly gitignore: readonly string[]; readonly keepsKeyRules: boolean },
+): Promise<readonly string[]> {
   const isListed = (rule: string) => gitignore.includes(rule) || gitignore.includes(`/${rule}`);
   const others = choices.pki.commits === 'with keys' ? OTHER_SECRETS.filter(isListed) : OTHER_SECRETS;
   const roots = await allWorkTrees(tree);
@@ -52,16 +58,21 @@ export async function updateExcludeFile(
   });
 
   const inDir = (rule: string) => ruleIn(tree, dir, rule);
-  const wanted = [...inFolders, ...others, TEMPORARY_COPIES].map(inDir);
+  const wanted = [...new Set([...inFolders, ...rulesForUnfiltered(choices), ...others, TEMPORARY_COPIES])].map(inDir);
   const known = [...ALL_BY_NAME, 'pki/', 'nodes/'].map(inDir);
-  const isOnCommittedKey = (line: string) => choices.pki.commits === 'with keys' && line.startsWith(inDir('pki/'));
+  const committed = FOLDERS.filter((folder) => choices[folder].commits === 'with keys');
+  const isOnCommittedKey = (line: string) =>
+    committed.some((folder) => line.startsWith(inDir(`${folder}/`)) && (folder === 'pki' || known.includes(line)));
   const misplaced = prefix ? misplacedRules(tree, roots) : [];
 
   addRules(tree, wanted);
-  removeRules(
-    tree,
-    (line) => !wanted.includes(line) && (known.includes(line) || misplaced.includes(line) || isOnCommittedKey(line)),
-  );
+  const before = readRules(tree);
+  removeRules(tree, (line) => {
+    if (wanted.includes(line)) return false;
+    return isOnCommittedKey(line) ? !keepsKeyRules : known.includes(line) || misplaced.includes(line);
+  });
+  const after = readRules(tree);
+  return before.filter((line) => isOnCommittedKey(line) && !after.includes(line));
 }
 
 /** The top folders of all work trees that share the exclude file. */

@@ -9,14 +9,24 @@ import { holdsKey } from '../util/secret.ts';
 import { listed } from '../util/text.ts';
 import { ignoringRules, workTreeOf } from './git.ts';
 import { type Choices, FOLDERS, MADE_BY_INIT, readChoices } from './git-choices.ts';
-import { addToExcludeFile, PLAIN_KEYS, patternFor, updateExcludeFile } from './git-exclude.ts';
+import { addToExcludeFile, PLAIN_KEYS, patternFor, rulesForUnfiltered, updateExcludeFile } from './git-exclude.ts';
 import type { Workspace } from './load-cluster.ts';
 
 const HOW_TO_COMMIT = '# these folders contain unencrypted keys; to commit one anyway, put ! before its line';
 
+/**
+ * For a team with a filter, removing `/pki/` takes effect at once, whereas a checkout that removes the whole file leaves the keys
+ * excluded. The brackets keep the line from being removed with those that name the folder. It must come before `/pki/`.
+ */
+const OVERRIDE_OF_EXCLUDE = [
+  '# overrides .git/info/exclude once you remove the rule for this folder below',
+  '!/pk[i]/',
+];
+
 /** All lines that we write. The cluster file and the user's profiles, templates and other files are not ignored. */
 const RULES = [
   `${MADE_BY_INIT}: keys and what is rendered from them`,
+  ...OVERRIDE_OF_EXCLUDE,
   HOW_TO_COMMIT,
   '/pki/',
   '/nodes/',
@@ -37,30 +47,40 @@ const ONLY_FOR_PLAIN_KEYS = [HOW_TO_COMMIT, '/pki/', '/nodes/'];
 /** The .gitignore of `nodes/`, whose secrets can have any name. It ignores itself, so it stays, moves and goes with them. */
 const RULES_IN_NODES = '# added by bootstrap while this folder contains unencrypted keys\n*\n';
 
+interface Protection extends Choices {
+  /** Our rules, removed just now, for keys that the user commits. */
+  readonly removedRules: readonly string[];
+}
+
 /**
  * Keeps the secrets of a cluster directory out of git, whatever happens to its .gitignore, unless the user has chosen to commit them.
  * Call this before writing any.
  * @param encrypted the keys are encrypted, and stay so
- * @param rendersNodes `nodes/` is about to be written
+ * @param rendersNodes `nodes/` is about to be written. Only then are rules for keys removed, and the caller must report {@link warningsAboutGit}
  * @returns undefined outside of a git repository
  */
 export async function protectKeysFromCheckouts(
   dir: string,
   encrypted: boolean,
   rendersNodes = false,
-): Promise<Choices | undefined> {
+): Promise<Protection | undefined> {
   const tree = await workTreeOf(dir);
   if (!tree) return undefined;
 
   const path = join(dir, '.gitignore');
   const before = textOf(path);
   const choices = await readChoices(dir, linesOf(before));
-  const after = withoutLines(before, overruledLines(linesOf(before), choices));
+  const overruled = rendersNodes ? overruledLines(linesOf(before), choices) : [];
+  const after = withoutLines(before, overruled);
   if (after !== before) await writeFileAtomic(path, after, 0o644);
-  await updateExcludeFile(tree, dir, choices, linesOf(after));
+  const rules = { gitignore: linesOf(after), keepsKeyRules: !rendersNodes };
+  const protection = {
+    ...choices,
+    removedRules: [...overruled, ...(await updateExcludeFile(tree, dir, choices, rules))],
+  };
 
   const nodes = join(dir, 'nodes');
-  if (!pathBelow(dir, nodes) || !(rendersNodes || existsSync(nodes))) return choices;
+  if (!pathBelow(dir, nodes) || !(rendersNodes || existsSync(nodes))) return protection;
 
   const inNodes = join(nodes, '.gitignore');
   const hidesNodes = choices.nodes.commits === 'encrypted' && (!encrypted || plainKeysIn(nodes).length > 0);
@@ -69,49 +89,68 @@ export async function protectKeysFromCheckouts(
     await makeDirectory(nodes, 0o700);
     await writeFileAtomic(inNodes, RULES_IN_NODES, 0o644);
   }
-  return choices;
+  return protection;
 }
 
-/** Our lines in .gitignore that would keep out keys that the user commits. */
+/** Our lines in .gitignore that would keep out keys that the user commits. Only the user removes `/pki/` and `/nodes/`. */
 function overruledLines(lines: readonly string[], choices: Choices): readonly string[] {
-  return FOLDERS.flatMap((folder) => {
+  const overruled = FOLDERS.flatMap((folder) => {
     const { commits, isFiltered, hasException } = choices[folder];
-    if (commits !== 'with keys') return [];
-    if (isFiltered && hasOnlyOurLines(lines)) return [`/${folder}/`, ...PLAIN_KEYS[folder]];
-    return isFiltered || (hasException && folder === 'pki') ? PLAIN_KEYS[folder] : [];
+    return commits === 'with keys' && (isFiltered || hasException) ? PLAIN_KEYS[folder] : [];
   });
+  return overruled.filter((line) => lines.includes(line) && !rulesForUnfiltered(choices).includes(line));
 }
 
 const hasOnlyOurLines = (lines: readonly string[]): boolean => lines.every((line) => RULES.includes(line));
 
-/**
- * Warns if the user seems to commit `pki/`, but git ignores unencrypted keys in it.
- * @param choices the result of {@link protectKeysFromCheckouts}
- */
-export async function warnOfIgnoredKeys(
-  { dir, show }: Pick<Workspace, 'dir' | 'show'>,
-  choices: Choices | undefined,
+/** @param protection the result of {@link protectKeysFromCheckouts} */
+export async function warningsAboutGit(
+  space: Pick<Workspace, 'dir' | 'show'>,
+  protection: Protection | undefined,
 ): Promise<readonly Diagnostic[]> {
-  const commits = choices?.pki.commits;
-  if (commits === undefined || commits === 'encrypted' || !existsSync(join(dir, 'pki'))) return [];
-  if (commits === 'nothing' && linesOf(textOf(join(dir, '.gitignore'))).includes('/pki/')) return [];
+  if (!protection) return [];
+  const ignored = await warnOfIgnoredKeys(space, protection);
+  if (!protection.removedRules.length) return ignored;
+
+  const files = `${space.show(join(space.dir, '.gitignore'))} or .git/info/exclude`;
+  const message = `git can now stage keys, because you commit their folder: removed ${listed(protection.removedRules, 3)} from ${files}`;
+  const hint =
+    'without a filter such as git-crypt, git stores them in plain text. Check `git status` before you commit';
+  return [warning(message, hint), ...ignored];
+}
+
+/** Warns if the user seems to commit `pki/`, but git ignores unencrypted keys in it. */
+async function warnOfIgnoredKeys(
+  { dir, show }: Pick<Workspace, 'dir' | 'show'>,
+  choices: Choices,
+): Promise<readonly Diagnostic[]> {
+  const { commits, hasFilter } = choices.pki;
+  if (commits === 'encrypted' || !existsSync(join(dir, 'pki'))) return [];
+  const hasOurRule = linesOf(textOf(join(dir, '.gitignore'))).includes('/pki/');
+  if (commits === 'nothing' && hasOurRule && !hasFilter) return [];
 
   const names = readdirSync(join(dir, 'pki'), { recursive: true, encoding: 'utf8' });
   const keys = names.filter((name) => /\.(key|token|login)$/.test(name)).map((name) => `pki/${name}`);
   const rules = (await ignoringRules(dir, keys.sort())).filter(
     // otherwise the user's own rule is the choice
     ({ source, pattern }) =>
-      commits === 'with keys' || source.endsWith('info/exclude') || PLAIN_KEYS.pki.includes(pattern),
+      commits === 'with keys' || source.endsWith('info/exclude') || ['/pki/', ...PLAIN_KEYS.pki].includes(pattern),
   );
   const [first] = rules;
   if (!first) return [];
 
   const files = rules.map(({ path }) => show(join(dir, path)));
   const gitignore = shellQuoted(show(join(dir, '.gitignore')));
+  const checkFilter = 'first check that your filter, such as git-crypt, is set up and covers all of pki/';
+  const add = `run \`echo '!/pki/' >>${gitignore}\` and \`git add --force ${shellQuoted(show(join(dir, 'pki')))}\`, and then \`bootstrap render\``;
+  const keepOut =
+    commits === 'nothing'
+      ? `to keep the folder out of git, run \`echo /pki/ >>${gitignore}\``
+      : `to commit only the certificates, add the lines *.key, *.token and *.login to ${gitignore}`;
   const hint =
-    commits === 'with keys'
-      ? 'to commit them, remove that line. First check that your filter, such as git-crypt, is set up and covers these files'
-      : `to commit them, run \`echo '!/pki/' >>${gitignore}\` and \`git add --force ${shellQuoted(show(join(dir, 'pki')))}\`; to keep the folder out of git, run \`echo /pki/ >>${gitignore}\``;
+    commits === 'with keys' || (commits === 'nothing' && hasOurRule)
+      ? `to commit them, ${checkFilter}. Then remove that line, and run \`bootstrap render\``
+      : `to commit them, ${hasFilter ? `${checkFilter}. Then` : 'in plain text,'} ${add}; ${keepOut}`;
   const message = `git does not have ${listed(files, 3)}, so a clone lacks these keys: ${first.source}:${first.line} ignores ${first.pattern}`;
   return [warning(message, hint)];
 }
@@ -145,8 +184,11 @@ export async function writeGitignore(
   if (isCommitted && lines.some((line) => line.startsWith(MADE_BY_INIT))) return plainKeyFiles;
 
   // `/pki/` covers its keys, and is the only line that a user must change to commit them
-  let unwanted = [...PLAIN_KEYS.pki, ...linesAgainst(choices)];
+  let unwanted = [...PLAIN_KEYS.pki, ...linesAgainst(choices).filter((line) => !lines.includes(line))];
   if (encrypted) unwanted = plainKeyFiles.length ? [HOW_TO_COMMIT] : ONLY_FOR_PLAIN_KEYS;
+  const isNewWithFilter = choices?.pki.commits === 'nothing' && choices.pki.hasFilter && !lines.includes('/pki/');
+  const hasOverride = OVERRIDE_OF_EXCLUDE.every((line) => lines.includes(line));
+  if (encrypted || !(isNewWithFilter || hasOverride)) unwanted = [...unwanted, ...OVERRIDE_OF_EXCLUDE];
 
   const kept = hasOnlyOurLines(lines) ? '' : withoutLines(before, unwanted);
   const missing = RULES.filter((line) => !unwanted.includes(line) && !linesOf(kept).includes(line));

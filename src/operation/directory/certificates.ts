@@ -35,7 +35,7 @@ import { BootstrapError, type Diagnostic, warning } from '../../util/errors.ts';
 import { thisUser } from '../../util/lock.ts';
 import { Secret } from '../../util/secret.ts';
 import type { ClusterDirectory } from '../cluster-directory.ts';
-import { isCloneWithoutPki, protectKeysFromCheckouts, warnOfIgnoredKeys } from '../gitignore.ts';
+import { isCloneWithoutPki, protectKeysFromCheckouts, warningsAboutGit } from '../gitignore.ts';
 import type { CheckedCluster, Workspace } from '../load-cluster.ts';
 import { rejectOutsidePaths } from '../own-files.ts';
 import { forgottenEndpoint, type KnownEndpoints, knownEndpoints } from './endpoints.ts';
@@ -174,7 +174,7 @@ export async function ensureCertificates(
 
   const newKeys = options.dryRun || isFirstInit ? [] : created.warnings(space);
   const warnings = [...ensured.warnings, ...newKeys, ...warnOfRemovedKeys(removedKeys, options)];
-  warnings.push(...(await warnOfIgnoredKeys(space, inGit)));
+  warnings.push(...(await warningsAboutGit(space, inGit)));
   if (plan.isClone && !importFrom && !options.dryRun) warnings.push(NEW_CAS_IN_CLONE);
   if (known.forgotten && ensured.changes.length) warnings.push(forgottenEndpoint(known.forgotten));
 

@@ -14,6 +14,8 @@ const SPEC = 'nodes: [{name: cp1, addresses: [10.0.0.11]}]';
 const WITH_WORKER = SPEC.replace(']}]', ']}, {name: w1, role: worker, addresses: [10.0.0.21]}]');
 const WARNING = 'git does not have';
 
+const REMOVED = 'git can now stage keys';
+
 const KEY_RULES = ['pki/**/*.key', 'pki/**/*.token', 'pki/**/*.login'];
 const ALL_RULES = [
   ...KEY_RULES,
@@ -66,10 +68,26 @@ describe.skipIf(!needTool('git-crypt'))('with git-crypt', () => {
   });
 
   test('for only some secrets, `init` names the line to remove, and that is enough', () => {
-    const { sh, run, staged, plainKeys } = repository(filter('*.key'));
-    expect(run('init')).toMatch(/git does not have .* prod\/\.gitignore:3 ignores \/pki\//);
-    sh('sed -i 3d .gitignore');
+    const { sh, write, run, staged, plainKeys } = repository(filter('*.key'));
+    expect(run('init')).toMatch(/git does not have .* prod\/\.gitignore:5 ignores \/pki\//);
+    write('pki/s3.login', 'user:password');
+    sh('sed -i 5d .gitignore');
     expect(staged()).toContain('pki/ca.key');
+    expect(run('render')).toContain(`${WARNING} pki/s3.login`);
+    expect(staged()).not.toContain('pki/s3.login');
+    expect(plainKeys()).toBe('');
+  });
+
+  test('on one branch, `/pki/` stays, and protects the keys on the others', () => {
+    const { sh, run, plainKeys } = repository();
+    run('init');
+    sh('git add -A && git commit -qm cluster && git checkout -qb crypt');
+    sh(`${filter('pki/**')} && git add -A && git commit -qm filter`);
+    expect(run('render')).toMatch(/git does not have .* ignores \/pki\//);
+    expect(sh('git status --porcelain')).toBe('');
+    sh('git checkout -q -');
+    expect(plainKeys()).toBe('');
+    sh('git checkout -q HEAD^');
     expect(plainKeys()).toBe('');
   });
 
@@ -112,7 +130,9 @@ describe('a choice in .gitignore wins', () => {
       const repo = repository();
       withEarlierRules(repo);
       repo.sh(edit);
-      expect(repo.run('render')).not.toContain(WARNING);
+      const output = repo.run('render');
+      expect(output).not.toContain(WARNING);
+      expect(output).toContain(REMOVED);
       expect(repo.staged()).toContain('pki/ca.key');
     },
   );
@@ -142,10 +162,29 @@ describe('without a choice, the keys are protected', () => {
     expect(plainKeys()).toBe('');
   });
 
-  test('if this clone lacks the filter', () => {
-    const { run, plainKeys } = repository("echo 'pki/** filter=git-crypt' >.gitattributes");
+  test.each(['pki/**', '*.key'])('if this clone lacks the filter for %s, until the user removes `/pki/`', (pattern) => {
+    const { sh, run, staged, plainKeys } = repository(`echo '${pattern} filter=git-crypt' >.gitattributes`);
     expect(run('init')).toContain(WARNING);
     expect(plainKeys()).toBe('');
+    sh('git commit -qm cluster && git checkout -q HEAD^');
+    expect(plainKeys()).toBe('');
+    sh('git checkout -q - && sed -i /pki/d .gitignore');
+    expect(staged()).toContain('pki/ca.key');
+  });
+
+  test('if earlier rules have let git have only the certificates, with a warning whose advice works', () => {
+    const repo = repository();
+    withEarlierRules(repo);
+    repo.sh("echo '!/pki/' >>.gitignore && git add -A && git commit -qm cluster");
+    const warning = repo.run('render');
+    expect(warning).toContain(WARNING);
+    expect(repo.plainKeys()).toBe('');
+
+    const [, first, second] = /run `([^`]+)` and `([^`]+)`/.exec(warning) ?? [];
+    repo.sh(`${first} && ${second}`);
+    expect(repo.run('render')).toContain(REMOVED);
+    repo.run('certs rotate-ca etcd');
+    expect(repo.staged()).toContain('pki/rotation/new/etcd/ca.key');
   });
 
   test('if the team commits only the certificates', () => {
@@ -201,6 +240,16 @@ test('in a hook of a linked work tree, the rules apply only to the cluster direc
   run(`render --dir ${linked}/prod`, { GIT_DIR, GIT_INDEX_FILE: join(GIT_DIR, 'index') });
   expect(sh(`git -C ${dir}/.. check-ignore serve/main.go admin.conf || true`)).toBe('');
   expect(sh('cat ../.git/info/exclude')).toContain('/prod/pki/');
+});
+
+test('`render` removes the rules for whole folders that `pki encrypt` of the previous release leaves', () => {
+  const { sh, run, staged } = repository();
+  run('init');
+  sh('cp ../.git/info/exclude ../.git/before');
+  run('pki encrypt');
+  sh('cp ../.git/before ../.git/info/exclude');
+  run('render');
+  expect(staged()).toEqual(expect.arrayContaining(['pki/ca.key.age', 'nodes/cp1/etc/kubernetes/manifests/etcd.yaml']));
 });
 
 test('a work tree with unencrypted keys does not hide the encrypted ones of another', () => {
