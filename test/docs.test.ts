@@ -154,7 +154,7 @@ describe('commands', () => {
     const problems = sources.flatMap(({ path, text }) => {
       const own = /^src\/cli\/commands\/(.*)\.ts$/.exec(path)?.[1]?.replace('/', ' ');
       const commands = PRINTED_BY.find(([file]) => file.test(path))?.[1] ?? (own === undefined ? undefined : [own]);
-      const bare = text.replaceAll(/`(?:bootstrap|kubectl|kubeadm|etcdctl|helm) [^`]*`/g, '');
+      const bare = text.replaceAll(/`(?:bootstrap|kubectl|kubeadm|etcdctl|helm|git) [^`]*`/g, '');
       return [...bare.matchAll(ADVISED)].flatMap(([, option = '']) =>
         commands
           ? commands.flatMap((name) =>
