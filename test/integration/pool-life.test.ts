@@ -215,10 +215,11 @@ describe.runIf(needTool('etcd') && needTool('kube-apiserver'))("a pool's life", 
       const alive = machines.running();
       const inService = alive.filter(({ name }) => nodes.includes(name) || nodes.includes(`${name} tainted`));
       const withoutNode = alive.filter(({ name }) => !nodes.some((each) => each.split(' ')[0] === name));
-      const hasEnded = status !== null && status !== 130;
+      // a run that is rejected at its start changes nothing, also after a killed one
+      const isRejected = status === 76 && !output.includes('to replace,');
+      const hasEnded = status !== null && status !== 130 && !isRejected;
       if (inService.length < life.size - life.batch) violations.push(`more than one batch is out of service: ${nodes}`);
-      if (hasEnded && !run.isOldCheckout && withoutNode.length)
-        violations.push(`W5: ${withoutNode[0]?.name} runs without its Node`);
+      if (hasEnded && withoutNode.length) violations.push(`W5: ${withoutNode[0]?.name} runs without its Node`);
       if (machines.heirs.length) violations.push(`${machines.heirs} has inherited a Node`);
       if (mustFinish && status !== 0) violations.push('nothing is wrong, but the run has not finished');
       if (status === 0 && !output.includes('nothing to do')) {
