@@ -12,6 +12,13 @@
 #   values/RELEASE                 the values of a chart in a new cluster
 #   update, update/values/RELEASE  the exit status and the values after `apply` in the cluster of the earlier release
 
+# Unreleased
+
+- changelog: user-data changes with `--provider hetzner`
+  releases: [c1bb7c5c]
+  differences:
+    - "packages-merge: user-data/merged/*/install.sh bytes: * → *"
+
 # 0.7.0
 
 - changelog: user-data of clusters with IPv6 pods now turns on IPv6 forwarding
