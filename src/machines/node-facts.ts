@@ -278,7 +278,8 @@ function readReverted(fields: Fields | undefined, [storedCode]: Fields = []): Re
 
 function readKubeletProcess([state = '', restarts = '', startMicroseconds, uptimeSeconds]: Fields = []) {
   if (!restarts) return undefined;
-  const seconds = Number(uptimeSeconds) - Number(startMicroseconds) / 1e6;
+  // while systemd starts the unit, the time is not that of the new process yet
+  const seconds = state.startsWith('start') ? 0 : Number(uptimeSeconds) - Number(startMicroseconds) / 1e6;
   return { kubeletProcess: { isWaiting: state.startsWith('auto-restart'), restarts: Number(restarts), seconds } };
 }
 

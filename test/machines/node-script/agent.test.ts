@@ -3,6 +3,7 @@ import { mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { describe, expect, test } from 'vitest';
+import { keepsExiting } from '../../../src/health/checks/work/kubelet.ts';
 import { parseFacts } from '../../../src/machines/node-facts.ts';
 import { openAgent } from '../../../src/machines/open-agent.ts';
 import type { CommandResult, Transport } from '../../../src/machines/transport.ts';
@@ -150,3 +151,16 @@ describe('the input for a node', () => {
     }
   });
 });
+
+test.for([
+  ['start-pre', 0, true],
+  ['running', 990_000_000, true],
+  ['running', 900_000_000, false],
+] as const)(
+  'a restarted kubelet in the state %s, started at %i µs, keeps exiting: %s',
+  ([state, started, expected]) => {
+    const lines = ['node cp1 1 boot', 'kubelet active enabled', 'disk 1 yes', 'owners yes'];
+    const output = [...lines, `kubelet-process ${state} 9 ${started} 1000`, 'end', ''].join('\n').replaceAll(' ', '\t');
+    expect(keepsExiting(parseFacts(output).kubeletProcess)).toBe(expected);
+  },
+);
