@@ -27,7 +27,7 @@ export const readNode = (api: Pick<ApiClient, 'get'>, name: string, options: Cal
   api.get(PATHS.nodes.named(name.toLowerCase()), options);
 
 /**
- * The Node as it was before its last change. etcd keeps earlier versions for at least five minutes.
+ * The previous version of a Node. etcd keeps earlier versions for at least five minutes.
  * @returns undefined if it did not exist
  */
 export async function readPreviousNode(api: Pick<ApiClient, 'list'>, node: Node): Promise<Node | undefined> {

@@ -40,7 +40,7 @@ export interface Removal extends Machine {
   readonly renews?: 'always' | 'with-node' | 'never';
   /** The labels of its Node. */
   readonly labels?: Readonly<Record<string, string>>;
-  /** `namespace/name` of the claims whose volumes the user has given up. */
+  /** `namespace/name` of the claims whose loss the user has accepted. */
   readonly lostClaims?: readonly string[];
 }
 

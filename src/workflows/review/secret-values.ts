@@ -18,7 +18,7 @@ export function newSecretValues() {
   /** The number in the placeholder of each secret. Two placeholders are equal exactly if their secrets are. */
   const numbers = new Map<string, number>();
   const paths = new Set<string>();
-  /** As they were written, such as `007`. */
+  /** Their source text, such as `007`. */
   const sources = new Set<string>();
   const numbersInBase = new Set<number>();
   const originals = new Map<string, string>();

@@ -1,14 +1,13 @@
 import { beforeAll, describe, expect, test } from 'vitest';
 import { bootstrap } from '../support/bootstrap.ts';
 import { edit, must } from '../support/cluster.ts';
-import { figure } from '../support/figures.ts';
 import { kubectl, kubeJson } from '../support/kube.ts';
 import { VERSION } from '../support/places.ts';
 import {
   bootWorkers,
   changeMachines,
   clusterForPool,
-  countRequests,
+  expectNoFailedRequests,
   generateTemplate,
   listWorkers,
   machineProgram,
@@ -62,13 +61,8 @@ describe(SCENARIO, { timeout: 30 * 60_000 }, () => {
     return stop;
   }, 20 * 60_000);
 
-  async function withoutFailedRequests(what: string, action: () => Promise<unknown>): Promise<void> {
-    const began = performance.now();
-    const { sent, failed } = await countRequests(shop, action);
-    figure(SCENARIO, `${what}: time`, (performance.now() - began) / 1000, 's');
-    figure(SCENARIO, `${what}: failed requests, without retries`, `${failed.length} of ${sent}`);
-    expect.soft(failed).toEqual([]);
-  }
+  const withoutFailedRequests = (what: string, action: () => Promise<unknown>) =>
+    expectNoFailedRequests(SCENARIO, shop, what, action);
 
   test.for([
     ['fails at once', 'exit 3', 'exited with status 3'],

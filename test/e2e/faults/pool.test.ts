@@ -1,13 +1,12 @@
 import { beforeAll, describe, expect, test } from 'vitest';
 import { bootstrap, startBootstrap } from '../support/bootstrap.ts';
 import { edit, must } from '../support/cluster.ts';
-import { figure } from '../support/figures.ts';
 import { kubectl } from '../support/kube.ts';
 import { CLUSTER, KUBE_BIN, VERSION } from '../support/places.ts';
 import {
   bootWorkers,
   clusterForPool,
-  countRequests,
+  expectNoFailedRequests,
   generateTemplate,
   listWorkers,
   machineProgram,
@@ -46,11 +45,8 @@ describe(SCENARIO, { timeout: 30 * 60_000 }, () => {
     return stop;
   }, 20 * 60_000);
 
-  async function withoutFailedRequests(what: string, action: () => Promise<unknown>): Promise<void> {
-    const { sent, failed } = await countRequests(shop, action);
-    figure(SCENARIO, `${what}: failed requests, without retries`, `${failed.length} of ${sent}`);
-    expect.soft(failed).toEqual([]);
-  }
+  const withoutFailedRequests = (what: string, action: () => Promise<unknown>) =>
+    expectNoFailedRequests(SCENARIO, shop, what, action);
 
   test('a failing program stops it, and the other workers stay in service', () =>
     withoutFailedRequests('failing program', async () => {

@@ -1,9 +1,11 @@
 import { execFileSync } from 'node:child_process';
 import { copyFileSync, existsSync, mkdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
+import { expect } from 'vitest';
 import { isReady, type Node } from '../../../src/kubernetes/api/objects.ts';
 import { bootstrap } from './bootstrap.ts';
 import { addRigSettings, edit, must, NODE_ADDRESSES } from './cluster.ts';
+import { figure } from './figures.ts';
 import { OUT } from './first-boot.ts';
 import { kubectl, kubeJson } from './kube.ts';
 import { needNetworkImages } from './network-images.ts';
@@ -163,6 +165,20 @@ export async function countRequests(address: string, action: () => Promise<unkno
     customer.stdin?.end();
   }
   return JSON.parse(must(await result).stdout) as { readonly sent: number; readonly failed: readonly string[] };
+}
+
+/** Reports the duration of an action, and expects that no request to this Service fails during it. */
+export async function expectNoFailedRequests(
+  scenario: string,
+  address: string,
+  what: string,
+  action: () => Promise<unknown>,
+) {
+  const began = performance.now();
+  const { sent, failed } = await countRequests(address, action);
+  figure(scenario, `${what}: time`, (performance.now() - began) / 1000, 's');
+  figure(scenario, `${what}: failed requests, without retries`, `${failed.length} of ${sent}`);
+  expect.soft(failed).toEqual([]);
 }
 
 /** Asks CoreDNS on the control-plane node for the API's Service, from the network of a pod on this worker. */

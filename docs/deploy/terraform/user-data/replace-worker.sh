@@ -28,7 +28,7 @@ if [ -z "$name" ]; then
   [ -z "$joined" ] || fail "$node was the Node of $name, whose new machine has joined as ${joined#* }. To replace that machine, name its Node."
 fi
 
-# -target includes what a worker depends on, and nobody has reviewed this apply. With the digest from the state, the API objects stay unchanged
+# -target includes what a worker depends on, and this apply is not reviewed. With the digest from the state, the API objects stay unchanged
 objects=$("$terraform" output -raw applied_objects 2>/dev/null | grep -Ex '[0-9a-f]{64}' || :)
 set -- -input=false -lock-timeout=30m -var "applied_objects=$objects"
 "$terraform" plan -detailed-exitcode "$@" -target module.control_plane -target terraform_data.objects ||

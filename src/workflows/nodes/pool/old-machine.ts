@@ -70,7 +70,7 @@ export async function releaseLease(context: PoolContext, name: string): Promise<
   await deleteObject(api, leasePath(name), `the Lease of ${name}`, retryFor(30, run.signal));
 }
 
-/** Tests the Lease of a deleted Node while its machine still runs: only then does a Lease that stops mean that the machine has stopped. */
+/** Checks that the kubelet renews its Lease without its Node. Otherwise an expired Lease would not show that the machine has stopped. */
 export async function testLease(
   context: PoolContext,
   { name, node }: Removal,
