@@ -44,7 +44,7 @@ async function drainServer(pods: readonly JsonMap[], first: JsonMap = ready('Tru
   const { changes, evictions }: Omit<DrainServer, 'api'> = server;
   let node = first;
   const gone = { status: 404, body: { kind: 'Status', reason: 'NotFound' } };
-  const answer = (method: string, url: URL): Answer => {
+  const answer = (method: string, url: URL, isDryRun: boolean): Answer => {
     const path = url.pathname;
     if (path === '/api/v1/pods') {
       const isItsNode = url.searchParams.get('fieldSelector') === 'spec.nodeName=w1';
@@ -53,7 +53,7 @@ async function drainServer(pods: readonly JsonMap[], first: JsonMap = ready('Tru
     const [, namespace, name] = /^\/api\/v1\/namespaces\/(.+)\/pods\/(.+)\/eviction$/.exec(path) ?? [];
     if (namespace === undefined) return path === NODE || method === 'DELETE' ? { status: 200, body: node } : gone;
     const refusal = evictions.get(`${namespace}/${name}`);
-    if (!refusal) server.pods.delete(`${namespace}/${name}`);
+    if (!refusal && !isDryRun) server.pods.delete(`${namespace}/${name}`);
     return refusal ?? { status: 201, body: { kind: 'Status', status: 'Success' } };
   };
   const reach = await httpsServer({ leaf, clientCa: authority.ca }, async (request, response) => {
@@ -61,7 +61,7 @@ async function drainServer(pods: readonly JsonMap[], first: JsonMap = ready('Tru
     const sent = Buffer.concat(await request.toArray()).toString();
     if (method !== 'GET') changes.push([method, url.split('?')[0], sent].filter(Boolean).join(' '));
     if (method === 'PATCH') node = { ...node, ...JSON.parse(sent) };
-    const { status, body } = answer(method, new URL(url, 'https://x'));
+    const { status, body } = answer(method, new URL(url, 'https://x'), sent.includes('"dryRun"'));
     response.writeHead(status).end(JSON.stringify(body));
   });
   const api = openApi({ reach, identity: '10.0.0.11', ca: authority.ca, cert: client.certificate, key: client.key });
@@ -141,6 +141,17 @@ test('a drain waits for a PodDisruptionBudget, and names it if it times out', as
   };
   await drainNode(api, 'w1', within(10, { onPending }));
   expect(said).toEqual([BLOCKED, 'pod default/web has not terminated yet']);
+  expect([...pods]).toEqual([]);
+});
+
+test('a drain that waits for budgets evicts no pod while one is blocked', async () => {
+  const { api, pods, evictions } = await drainServer([pod('web', 'ReplicaSet'), pod('shop', 'ReplicaSet')]);
+  evictions.set('default/web', blocked);
+  await expect(drainNode(api, 'w1', within(0.05, { awaitsBudgets: true }))).rejects.toMatchObject({ code: 'refused' });
+  expect([...pods.keys()]).toEqual(['default/web', 'default/shop']);
+
+  evictions.clear();
+  await drainNode(api, 'w1', within(10, { awaitsBudgets: true }));
   expect([...pods]).toEqual([]);
 });
 
