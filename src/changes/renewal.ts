@@ -1,6 +1,7 @@
 import { readManifest } from '../kubernetes/api/manifest.ts';
 import { makeNodeFiles, type NodeFile, type NodeFiles, stateOf } from '../node-files/node-files.ts';
-import { ENDPOINTS_FILE, ETCD_PART, ETCD_PKI, HAPROXY_DIR, PKI, PKI_PARTS, POD_SERVER_CA } from '../render/layout.ts';
+import { originalOf } from '../render/credentials/pki-parts.ts';
+import { ENDPOINTS_FILE, ETCD_PART, HAPROXY_DIR, PKI, POD_SERVER_CA } from '../render/layout.ts';
 import { inputsDigest, stampPod, unstampedPod } from '../render/manifests/stamp.ts';
 import { ADMIN_KUBECONFIG } from '../render/node-files.ts';
 import { isWithin } from '../render/view/common.ts';
@@ -39,13 +40,6 @@ export function withCertificates(
 export function isOfPki(path: string): boolean {
   const isInPkiDirectory = [PKI, ETCD_PART, HAPROXY_DIR, POD_SERVER_CA].some((dir) => isWithin(path, dir));
   return path === ADMIN_KUBECONFIG || path === ENDPOINTS_FILE || (isInPkiDirectory && /\.(crt|key|pub)$/.test(path));
-}
-
-/** With spec.leastPrivilege, each component has its own copies of PKI files. Returns the path of the original in `PKI`. */
-export function originalOf(path: string): string {
-  return isWithin(path, ETCD_PART)
-    ? path.replace(ETCD_PART, ETCD_PKI)
-    : path.replace(new RegExp(`^${PKI_PARTS}/[^/]+`), PKI);
 }
 
 const isReadAtStart = ({ effect }: NodeFile, manifest: NodeFile): boolean =>

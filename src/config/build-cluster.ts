@@ -164,6 +164,7 @@ export function buildCluster(
       serviceAccountAlgorithm: text('pki', 'serviceAccountAlgorithm') as KeyAlgorithm,
       caValidityHours: duration('pki', 'caValidity') / HOUR_MS,
       certValidityHours: duration('pki', 'certValidity') / HOUR_MS,
+      ...(asBoolean(at(spec, ['pki', 'extendOnNodes'])) && { extendOnNodes: true as const }),
       mustBeEncrypted: text('pki', 'encryption') === 'age',
     },
     serve: buildServe(at(spec, ['serve'])),

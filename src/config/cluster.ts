@@ -229,6 +229,8 @@ interface PkiSettings {
   readonly serviceAccountAlgorithm: KeyAlgorithm;
   readonly caValidityHours: number;
   readonly certValidityHours: number;
+  /** Left out if it is off. */
+  readonly extendOnNodes?: true;
   /** Whether unencrypted keys in the cluster directory are rejected. */
   readonly mustBeEncrypted: boolean;
 }

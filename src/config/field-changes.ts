@@ -464,6 +464,10 @@ export const FIELD_CHANGES = {
     restarts: [],
     note: 'the new lifetime applies only to certificates that are issued after the change',
   },
+  'spec.pki.extendOnNodes': {
+    restarts: [],
+    note: 'the certificates of the control-plane nodes are reissued. If you turn it on, these nodes get the keys of the etcd CA and the front-proxy CA. If you turn it off, these keys are deleted there, with the revisions that contain them',
+  },
   'spec.pki.encryption': {
     restarts: [],
     note: 'to encrypt the keys in the cluster directory, run `bootstrap pki encrypt`',

@@ -42,6 +42,8 @@ export interface NodeFacts {
   readonly lock: LockFacts | undefined;
   /** The automatic etcd snapshots of the node; undefined if it takes none. */
   readonly backup: BackupFacts | undefined;
+  /** The timer that extends its certificates; left out if it has none. */
+  readonly extension?: ExtensionFacts;
   /** Only with a bucket: its newest snapshot of this node, and the last upload. */
   readonly upload?: Pick<BackupFacts, 'taken' | 'problem'>;
   /** Why its newest snapshot could not have been restored there while etcd is down. */
@@ -58,6 +60,12 @@ export interface NodeFacts {
   readonly reverted: Reverted | undefined;
   /** Failed repairs since the last boot and the last revision; left out if there are none. */
   readonly failedRepairs?: readonly FailedRepair[];
+}
+
+interface ExtensionFacts {
+  readonly isScheduled: boolean;
+  /** Why its last run has failed; '' if it has succeeded. */
+  readonly problem: string;
 }
 
 /** A repair that did not help. */
@@ -172,7 +180,7 @@ export interface RestoreFacts {
 export interface FileFacts {
   /** `other` files have no SHA-256. Links to files are files. */
   readonly type: 'file' | 'other';
-  /** Hex; '' for `other`. */
+  /** Hex; '' for `other`. A certificate that the node has extended counts as the one in its current revision. */
   readonly sha256: string;
   readonly mode: number;
   /** `user:group`; numeric if the user has no name, or if the file was installed with numeric IDs. */
@@ -209,6 +217,10 @@ export function parseFacts(output: string): NodeFacts {
 
   const index = records('index').flatMap((fields) => readIndexLine(fields.join('\t')) ?? []);
   const owners = new Map(index.map(({ path, owner }) => [path, owner]));
+  for (const [earlier = '', later, path = ''] of records('extended')) {
+    const isInstalled = index.some((entry) => entry.path === path && entry.sha256 === earlier);
+    if (isInstalled && hashes.get(path) === later) hashes.set(path, earlier);
+  }
   const mayChown = requiredRecord('owners')[0] === 'yes';
 
   const [current] = firstRecord('current') ?? [];
@@ -240,6 +252,7 @@ export function parseFacts(output: string): NodeFacts {
     transaction: readTransaction(firstRecord('transaction')),
     lock: readLock(firstRecord('lock')),
     backup: readBackup(firstRecord('backup')),
+    ...readExtension(firstRecord('extension')),
     ...readUploadFacts(firstRecord),
     ...(instance && /^\w+$/.test(instance) && { instance }),
     restore: readRestore(firstRecord('restore')),
@@ -264,6 +277,15 @@ function readUploadFacts(
     ...(directory && { directory: readDirectory(directory) }),
     ...(pending && { pendingDirectory: { ...readDirectory(pending), problem } }),
   };
+}
+
+function readExtension(fields: Fields | undefined): Pick<NodeFacts, 'extension'> {
+  if (!fields) return {};
+
+  const [timer, service, recorded = ''] = fields;
+  // on a full disk, the error cannot be recorded
+  const problem = recorded || (service === 'failed' ? 'its service has failed' : '');
+  return { extension: { isScheduled: timer === 'active', problem } };
 }
 
 const readUpload = ([taken, problem = '']: Fields) => ({ taken: timeOf(taken), problem });

@@ -43,7 +43,8 @@ export async function keepNewerCertificates(
     const leaves = request.frozen ? found.filter(({ lastsLonger, pair }) => lastsLonger && pair) : found;
     if (!leaves.length && !authorities.length) return first;
 
-    warnOnce(run, space, leaves, authorities);
+    const renewed = leaves.filter(({ isExtended }) => !isExtended);
+    warnOnce(run, space, renewed, authorities);
     const toIssue = leaves.filter(({ node, pair, canBeIssued }) => !pair && canBeIssued && (chosen?.has(node) ?? true));
     const rendered = toIssue.length ? await reissue(first, toIssue, known) : first;
 

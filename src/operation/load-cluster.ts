@@ -24,6 +24,7 @@ import { type Addon, addonWarnings } from '../render/cluster/addons.ts';
 import { lockedFiles, type OwnAddons, type RenderedChart } from '../render/cluster/charts.ts';
 import { missingProxy, policiesWithoutEffect } from '../render/cluster/network-addons.ts';
 import { asWarnings, type RenderContext } from '../render/context.ts';
+import { readExtensionScript } from '../render/credentials/extension.ts';
 import { checkCluster } from '../render/render.ts';
 import { builtinTemplates } from '../render/template/builtin.ts';
 import { checkUserTemplates } from '../render/template/check.ts';
@@ -408,6 +409,7 @@ async function loadRendering(space: Workspace, unfilled: Cluster) {
     templates,
     sourceNames,
     hasIdleSources,
+    ...(cluster.pki.extendOnNodes && { extensionScript: readExtensionScript(space.packageDir) }),
   };
   return {
     cluster,

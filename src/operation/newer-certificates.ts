@@ -27,6 +27,8 @@ export interface NewerLeaf {
   readonly canBeIssued: boolean;
   /** It may be older, but the directory's certificate ends with an outdated CA certificate. */
   readonly lastsLonger?: boolean;
+  /** It is the directory's own certificate, which the node has extended. */
+  readonly isExtended?: boolean;
 }
 
 /** A certificate of a CA or its issuers on a node that was renewed for the same key. */
@@ -137,7 +139,8 @@ function compareLeaf(node: string, entry: LeafEntry, pki: Pki, search: Search) {
   // with a shorter validity, the newer certificate is due before the one in the directory
   const within = search.renewal?.paths.has(entry.path) ? search.renewal.within : search.renewBefore;
   const isDue = canBeIssued && lifeState(installed, now, within) !== 'ok' && !expiresWithCa(installed, issuer);
-  return { ...newer, isKept: verdict === 'keep' && !isDue };
+  const isExtended = installed.isExtendable && installed.notBefore === own.notBefore;
+  return { ...newer, isExtended, isKept: verdict === 'keep' && !isDue };
 }
 
 /** A directory that lacks the renewal of a CA issues certificates that end early. Only an unconditional renewal installs them. */

@@ -3,6 +3,7 @@ import { type Diagnostic, error, warning } from '../util/errors.ts';
 import { type SecretPem, SecretText } from '../util/secret.ts';
 import { assessLeaf, keyHasAlgorithm, type LeafVerdict, obstacles, type Renewal } from './checks/assess.ts';
 import type { PkiInventory } from './inventory.ts';
+import { checkExternalCa } from './inventory.ts';
 import { type AuthorityName, type CertifiedAuthority, makePki, type Pki, type PkiParts } from './pki.ts';
 import { readReplacement } from './records/replacement.ts';
 import type { PkiFile, PkiStore } from './store.ts';
@@ -51,6 +52,12 @@ export async function ensurePki(inventory: PkiInventory, store: PkiStore, option
   failWith(obstacles(stored, now, store), store.directory);
 
   const authorities = await makeAuthorities(stored, inventory, options);
+  const external = [...authorities.values()].filter(({ key }) => !key);
+  failWith(
+    external.flatMap(({ entry }) => checkExternalCa(inventory, entry.name, store.shown(`${entry.path}.crt`))),
+    store.directory,
+  );
+
   const demands = { algorithm, certValidity, now, renewBefore };
   const assessed = stored.leaves.map((leaf) => {
     const issuer = authorities.get(leaf.entry.authority);

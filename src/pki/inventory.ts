@@ -1,7 +1,7 @@
 import { allNodes, type Cluster, type ClusterNode, hasKubeVip, type KeyAlgorithm } from '../config/cluster.ts';
 import { canonicalAddress, isAddress, serviceAddress } from '../kubernetes/values/addresses.ts';
 import { kubeletClientOrganization } from '../kubernetes/versions/facts.ts';
-import { BootstrapError } from '../util/errors.ts';
+import { BootstrapError, type Diagnostic, error } from '../util/errors.ts';
 import { didYouMean } from '../util/text.ts';
 import { HOUR_MS } from '../util/time-units.ts';
 import type { AuthorityName, NodeLeaf } from './pki.ts';
@@ -39,6 +39,8 @@ export interface LeafEntry {
   readonly dnsNames: readonly string[];
   /** Canonical, without duplicates. */
   readonly addresses: readonly string[];
+  /** Its node extends it (spec.pki.extendOnNodes). */
+  readonly isExtendable?: true;
 }
 
 /** A token with which a node authenticates to `bootstrap serve`. Its file is `pki/<path>`. */
@@ -61,7 +63,9 @@ export interface PkiInventory {
   readonly certValidity: number;
 }
 
-type LeafSpec = Pick<LeafEntry, 'authority' | 'subject' | 'usages'> & { readonly names?: readonly string[] };
+type LeafSpec = Pick<LeafEntry, 'authority' | 'subject' | 'usages' | 'isExtendable'> & {
+  readonly names?: readonly string[];
+};
 
 /** The paths of the CAs under `pki/`, without extension. */
 export const AUTHORITY_PATHS: Readonly<Record<AuthorityName, string>> = {
@@ -88,8 +92,8 @@ export function pkiInventory(cluster: Cluster, endpoints?: Endpoints): PkiInvent
   const nodes = allNodes(cluster);
   const formerHosts = endpoints ? keptEndpoints(endpoints).map(({ host }) => host) : [];
   const leaves = nodes.flatMap((node) =>
-    Object.entries(nodeLeaves(cluster, node, formerHosts)).map(([leaf, spec]) =>
-      leafEntry({ kind: 'node', node: node.name, leaf: leaf as NodeLeaf }, `nodes/${node.name}/${leaf}`, spec),
+    leavesOfNode(cluster, node, formerHosts).map(([leaf, spec]) =>
+      leafEntry({ kind: 'node', node: node.name, leaf }, `nodes/${node.name}/${leaf}`, spec),
     ),
   );
 
@@ -137,6 +141,27 @@ function server(host: string): LeafSpec {
 }
 
 export const ADMIN = client('kubernetes', 'kubernetes-admin', 'kubeadm:cluster-admins');
+
+/** The certificates of a node, with their names. */
+export function leavesOfNode(
+  cluster: Cluster,
+  node: ClusterNode,
+  formerHosts: readonly string[] = [],
+): readonly (readonly [NodeLeaf, LeafSpec])[] {
+  const isExtendable = node.role === 'control-plane' && cluster.pki.extendOnNodes !== undefined;
+  return Object.entries(nodeLeaves(cluster, node, formerHosts)).map(([leaf, spec]) => [
+    leaf as NodeLeaf,
+    isExtendable ? { ...spec, isExtendable } : spec,
+  ]);
+}
+
+/** The errors for a CA whose key is not in the cluster directory. */
+export function checkExternalCa({ leaves }: PkiInventory, name: AuthorityName, file: string): readonly Diagnostic[] {
+  if (!leaves.some(({ authority, isExtendable }) => authority === name && isExtendable)) return [];
+
+  const message = `${file}: spec.pki.extendOnNodes needs the key of the ${name} CA, with which the nodes sign`;
+  return [error(message, 'keep that key in pki/, or turn the field off and apply that')];
+}
 
 function nodeLeaves(
   cluster: Cluster,

@@ -110,19 +110,24 @@ function leafRow(entry: LeafEntry, listing: Listing): ListedCertificate {
   const rejections = objections.filter(({ kind }) => kind !== 'issuer' || !isRotating).map(({ text }) => text);
 
   const endingWithin = within ?? renewalWindow(certValidity);
-  return { rejections, ...row, ...conditionOf(certificate, problems, endingWithin, listing) };
+  return { rejections, ...row, ...conditionOf(certificate, problems, endingWithin, listing, entry.isExtendable) };
 }
 
 type Condition = Pick<ListedCertificate, 'state' | 'time' | 'problems' | 'facts'>;
 
-/** @param endingWithin a certificate that expires within this time is `ending`, in milliseconds */
+/**
+ * @param endingWithin a certificate that expires within this time is `ending`, in milliseconds
+ * @param isExtendable by the cluster file. If the certificate was issued so, its node has one that lasts longer
+ */
 function conditionOf(
   certificate: Certificate,
   problems: readonly string[],
   endingWithin: number,
   { now, issuerOf }: Listing,
+  isExtendable = false,
 ): Condition {
-  const time = lifeState(certificate, now.getTime(), endingWithin);
+  const state = lifeState(certificate, now.getTime(), endingWithin);
+  const time = isExtendable && certificate.isExtendable && state !== 'not-yet-valid' ? 'ok' : state;
   const isMisfit = problems.length > 0 && (time === 'ok' || time === 'ending');
   return { state: isMisfit ? 'misfit' : time, time, problems, facts: factsOf(certificate, issuerOf(certificate)) };
 }

@@ -11,6 +11,8 @@ export interface RenderContext {
   /** For the cluster's Kubernetes minor version. */
   readonly catalogue: Catalogue;
   readonly templates: TemplateSet;
+  /** Only with spec.pki.extendOnNodes; see `readExtensionScript`. */
+  readonly extensionScript?: string;
   /** The names that the templates of files, static pods and patches use. */
   readonly sourceNames?: readonly string[];
   /** A profile has a template for a file, static pod or patch that this cluster replaces or does not use. */

@@ -22,6 +22,7 @@ import { checkOtherNodes } from './check/other-nodes.ts';
 import { checkPodUrl } from './check/pod-url.ts';
 import { checkKubeletRules, checkPodRules, knownFiles } from './check/rules.ts';
 import { inSettings, type NodeInput, narrowWorkers, type PlannedPod, type RenderContext } from './context.ts';
+import { extendedPaths, extensionFiles } from './credentials/extension.ts';
 import { type ProcessKubeconfig, processKubeconfigs } from './credentials/kubeconfig.ts';
 import { pkiFiles } from './credentials/pki-files.ts';
 import { pkiParts } from './credentials/pki-parts.ts';
@@ -101,7 +102,12 @@ function draftParts(
   const read = dataReader(new Map(documents.map(({ path, data }) => [path, data])), node.files);
   const pki = [...certificates, ...pkiParts(pods, certificates, read)];
   const runtime = plan(() => containerdFiles(input)) ?? [];
-  const files = [...pki, ...configurationFiles(input, pods, documents, balancer.files, kubelet, unit), ...runtime];
+  const files = [
+    ...pki,
+    ...extensionFiles(cluster, extendedPaths(cluster, node, pki), input.extensionScript),
+    ...configurationFiles(input, pods, documents, balancer.files, kubelet, unit),
+    ...runtime,
+  ];
 
   const renderedPaths = [
     ...files.map(({ path }) => path),

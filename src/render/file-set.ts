@@ -1,4 +1,5 @@
 import { dirname, resolve } from 'node:path/posix';
+import { locate } from '../config/tree.ts';
 import type { Component } from '../kubernetes/component.ts';
 import { valuesByName } from '../kubernetes/flags/command-line.ts';
 import { pathsInFlag, readsFileOnlyAtStart } from '../kubernetes/flags/file-flags.ts';
@@ -11,10 +12,12 @@ import {
   type NodeFiles,
 } from '../node-files/node-files.ts';
 import type { Pki } from '../pki/pki.ts';
+import { type Diagnostic, errorAt } from '../util/errors.ts';
 import type { Json, JsonMap } from '../util/json.ts';
 import { emitYaml } from '../util/yaml-emit.ts';
 import { type Mount, mountsOf, onHost } from './check/mounts.ts';
 import type { PlannedPod } from './context.ts';
+import { extendedPaths } from './credentials/extension.ts';
 import { manifestPath, type NodeDraft } from './draft-node.ts';
 import { etcdOwner } from './etcd/etcd-user.ts';
 import {
@@ -52,30 +55,57 @@ interface NodeOutput {
 /** The digest of the files that a pod reads at startup, if known from other sources. */
 export type KnownInputs = (node: string, pod: string) => string | undefined;
 
-/** Adds certificates and digests to a node's plan, and returns its files and the pods that are served by URL. */
-export function nodeOutput(plan: NodeDraft, pki: Pki, knownDigest: KnownInputs = () => undefined): NodeOutput {
+/** The files that each process of a node reads only at startup. */
+function startFilesOf(plan: NodeDraft) {
   const { cluster, node } = plan.input;
   const minor = cluster.version.minor;
-  const files = [...draftContents(plan, pki), ...userFiles(plan)];
   const documents = [...plan.kubeconfigs, ...plan.policies].map(({ path, data }) => [path, data] as const);
   const read = dataReader(new Map<string, Json>(documents), node.files);
+
+  const byPod = new Map<string, ReadonlySet<string>>([
+    // an emulated older minor version reads files like that version
+    ...plan.pods.map((pod) => [pod.component, podStartFiles(pod, cluster.upgradedFrom?.minor ?? minor, read)] as const),
+    ...plan.balancer.pods.map(({ name, starts: files }) => [name, files] as const),
+  ]);
+  const ofKubelet = new Set([
+    ...kubeletStartFiles(plan.kubelet?.flags ?? [], minor, read),
+    // crypto/x509, SystemCertPool: all files in SSL_CERT_DIR are only read once
+    ...(podUrl(cluster, node) ? [POD_SERVER_CA] : []),
+  ]);
+  return { byPod, ofKubelet };
+}
+
+/** Rejects spec.pki.extendOnNodes if a process would not notice that its certificate was extended. */
+export function checkExtension(plan: NodeDraft): readonly Diagnostic[] {
+  const { cluster, node } = plan.input;
+  const paths = [...extendedPaths(cluster, node, plan.pkiFiles).values()].flat();
+  if (!paths.length) return [];
+
+  const { byPod, ofKubelet } = startFilesOf(plan);
+  // a bind mount of a single file never shows the file that has replaced it
+  const mounted = plan.pods.map((pod) => [pod.component, new Set(mountsOf(pod).map((each) => each.hostPath))] as const);
+  return paths.flatMap((path) => {
+    const readsOnce = [...byPod, ['kubelet', ofKubelet] as const].filter(([, files]) => isStartFile(files, path));
+    const [process] = [...readsOnce, ...mounted.filter(([, files]) => files.has(path))].map(([name]) => name);
+    if (process === undefined) return [];
+
+    const message = `${process} reads ${path} only at startup, and nodes restart nothing when they extend a certificate`;
+    const hint = 'change the flag or volume that names this file, or use `bootstrap certs schedule` instead';
+    return [errorAt(locate(cluster.spec, ['pki', 'extendOnNodes']), message, hint)];
+  });
+}
+
+/** Adds certificates and digests to a node's plan, and returns its files and the pods that are served by URL. */
+export function nodeOutput(plan: NodeDraft, pki: Pki, knownDigest: KnownInputs = () => undefined): NodeOutput {
+  const { node } = plan.input;
+  const files = [...draftContents(plan, pki), ...userFiles(plan)];
 
   const userPods = stampStaticPods(plan.staticPods, node.files);
   const running = userPods.filter(({ via, isStopped }) => via === 'file' && !isStopped);
   const stopped = userPods.filter(({ via, isStopped }) => via === 'file' && isStopped);
 
-  // the files that each process reads only at startup
-  const startFilesByPod = new Map<string, ReadonlySet<string>>([
-    // an emulated older minor version reads files like that version
-    ...plan.pods.map((pod) => [pod.component, podStartFiles(pod, cluster.upgradedFrom?.minor ?? minor, read)] as const),
-    ...plan.balancer.pods.map(({ name, starts: files }) => [name, files] as const),
-    ...running.map((pod) => [pod.podName, pod.starts] as const),
-  ]);
-  const startFilesOfKubelet = new Set([
-    ...kubeletStartFiles(plan.kubelet?.flags ?? [], minor, read),
-    // crypto/x509, SystemCertPool: all files in SSL_CERT_DIR are only read once
-    ...(podUrl(cluster, node) ? [POD_SERVER_CA] : []),
-  ]);
+  const { byPod, ofKubelet: startFilesOfKubelet } = startFilesOf(plan);
+  const startFilesByPod = new Map([...byPod, ...running.map((pod) => [pod.podName, pod.starts] as const)]);
 
   const pods = [...plan.pods, ...plan.balancer.pods.map(({ name, data }) => ({ component: name, data }))];
   const manifests = [

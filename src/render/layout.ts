@@ -43,6 +43,11 @@ export const RESOLV_CONF = '/run/kubelet-resolv.conf';
 /** The service that takes etcd snapshots, and its timer; managed by templates/node/node.sh. */
 export const BACKUP_SERVICE = '/etc/systemd/system/bootstrap-backup.service';
 export const BACKUP_TIMER = '/etc/systemd/system/bootstrap-backup.timer';
+/** The files of spec.pki.extendOnNodes. templates/node/parts/timers.sh and templates/node/delivery.sh start the timer. */
+export const EXTENSION_SCRIPT = `${KUBERNETES}/extend-certificates.sh`;
+export const EXTENSION_SERVICE = '/etc/systemd/system/bootstrap-extend.service';
+export const EXTENSION_TIMER = '/etc/systemd/system/bootstrap-extend.timer';
+export const EXTENSION_START = '/etc/systemd/system/multi-user.target.d/bootstrap-extend.conf';
 export const AUTHENTICATION_CONFIG = `${KUBERNETES}/policy/authentication.yaml`;
 /** With spec.access.oidc: the part of that file which kube-apiserver does not reload. Only a change of this copy restarts it. */
 export const AUTHENTICATION_AT_START = `${KUBERNETES}/policy/authentication-at-start.yaml`;

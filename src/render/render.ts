@@ -7,9 +7,9 @@ import { findUnknowns, knownFiles } from './check/rules.ts';
 import { asWarnings, type RenderContext } from './context.ts';
 import { authorityOf, personKubeconfig } from './credentials/kubeconfig.ts';
 import { withChainForPods } from './credentials/pki-files.ts';
-import { draftCluster } from './draft-node.ts';
+import { draftCluster, type NodeDraft } from './draft-node.ts';
 import { joining } from './etcd/initial-cluster.ts';
-import { type KnownInputs, nodeOutput } from './file-set.ts';
+import { checkExtension, type KnownInputs, nodeOutput } from './file-set.ts';
 import type { ServedNode } from './layout.ts';
 import { hasApi } from './view/common.ts';
 
@@ -32,8 +32,10 @@ export interface ClusterFile {
  * @param signs whether the key of the cluster CA is available
  */
 export function checkCluster(cluster: Cluster, context: RenderContext, signs = true): readonly Diagnostic[] {
-  return uniqueDiagnostics(draftCluster(cluster, context, signs).flatMap((plan) => plan.diagnostics));
+  return uniqueDiagnostics(draftCluster(cluster, context, signs).flatMap(diagnosticsOf));
 }
+
+const diagnosticsOf = (plan: NodeDraft) => [...plan.diagnostics, ...checkExtension(plan)];
 
 /** Lists the settings that cannot be checked before the processes run, such as whether a webhook responds, without duplicates. */
 export function notChecked(cluster: Cluster, context: RenderContext): readonly Diagnostic[] {
@@ -57,7 +59,7 @@ export function renderCluster(cluster: Cluster, pki: Pki, context: RenderContext
   const effectiveCluster = pki.encryption ? encryptedBy(cluster, pki.encryption.settings) : cluster;
   const plans = draftCluster(ca?.chain ? withChainForPods(effectiveCluster) : effectiveCluster, context, signs);
 
-  const found = plans.flatMap((plan) => plan.diagnostics);
+  const found = plans.flatMap(diagnosticsOf);
   const diagnostics = uniqueDiagnostics(context.onlyCertificates ? asWarnings(found) : found);
   if (diagnostics.some((diagnostic) => diagnostic.severity === 'error')) {
     throw new BootstrapError('cluster-file', 'the cluster cannot be rendered', { diagnostics });

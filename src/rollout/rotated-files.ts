@@ -1,9 +1,10 @@
-import { asDesired, fileAt, isOfPki, originalOf, withCertificates } from '../changes/renewal.ts';
+import { asDesired, fileAt, isOfPki, withCertificates } from '../changes/renewal.ts';
 import { ETCD_MANIFEST } from '../health/connect/managed-node.ts';
 import { containerOf, readManifest } from '../kubernetes/api/manifest.ts';
 import { makeNodeFiles, type NodeFile, type NodeFiles, stateOf } from '../node-files/node-files.ts';
 import type { Subject } from '../pki/rotation/phases.ts';
 import { SERVER_TRUST_FILE } from '../render/credentials/pki-files.ts';
+import { originalOf } from '../render/credentials/pki-parts.ts';
 import { manifestPath } from '../render/draft-node.ts';
 import { keepingFirstFlags } from '../render/etcd/initial-cluster.ts';
 import { ENCRYPTION_CONFIG, ENCRYPTION_PROVIDERS, PKI, type PodComponent } from '../render/layout.ts';

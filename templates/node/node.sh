@@ -25,6 +25,8 @@
 #   held-back          etcd's manifest was removed at boot because the data was missing
 #   snapshots/SHA256/  an etcd snapshot while it is verified or restored
 #   backup             scheduled snapshots: time and size of the newest, deadline for the next, error of the last run
+#   extended           the certificate files that the node has extended: an earlier SHA-256, the later one, and the path
+#   extension          the error of the last run that extends them
 #   unrestorable       why the newest of them could not have been restored here while etcd is down
 #   instance           when the cluster was created or recovered; part of the names of its backups (src/workflows/backup/instances.ts)
 #   directory          the newest copy of the cluster directory in the bucket: time, generation, and the files that it lacks
@@ -240,6 +242,7 @@ trap 'exit 143' HUP INT TERM
 . "${0%/*}/parts/damage.sh"
 . "${0%/*}/parts/cgroups.sh"
 . "${0%/*}/parts/repair.sh"
+. "${0%/*}/parts/extend.sh"
 
 # do_await_restore runs the verb `await-restore`.
 run=do_$verb

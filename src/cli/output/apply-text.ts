@@ -9,6 +9,7 @@ import { describeRepairResults, serializeRepair } from '../../workflows/apply/re
 import type { ApplyResult } from '../../workflows/apply/run-tasks.ts';
 import type { Data } from '../io.ts';
 import type { OpenedCluster } from '../workspace.ts';
+import { expiryLines } from './expiry-text.ts';
 import { machinesIn } from './format.ts';
 import { leftBehindLines } from './pool-text.ts';
 import { remainingProblems } from './problem-text.ts';
@@ -40,7 +41,13 @@ function changesText(applied: ApplyResult, opened: OpenedCluster): string {
   const done = parts.join('; ');
   if (io.quiet || plan.mode !== 'first-boot') return done;
   const headline = `The control plane of ${cluster.name} is running: ${done}`;
-  return [headline, '', 'Next', ...stepsForNewCluster(applied, opened)].join('\n');
+  return [
+    headline,
+    ...expiryLines(space, cluster, io.clusterFlags),
+    '',
+    'Next',
+    ...stepsForNewCluster(applied, opened),
+  ].join('\n');
 }
 
 function stepsForNewCluster(

@@ -95,11 +95,12 @@ function* aboutSecrets(contents: Contents, settings: UserDataSettings, io: TextO
 }
 
 function aboutInlineKeys(
-  { authority }: Contents,
+  { authority, allAuthorities }: Contents,
   { provider, format }: UserDataSettings,
   { verbose }: TextOptions,
 ): readonly string[] {
-  const sentences = [`The user-data contains private keys${authority ? ', including the key of the cluster CA' : ''}.`];
+  const ofCas = allAuthorities ? 'the keys of all CAs' : 'the key of the cluster CA';
+  const sentences = [`The user-data contains private keys${authority ? `, including ${ofCas}` : ''}.`];
   if (format === 'tar') return sentences;
 
   sentences.push('--secrets fetch or none leaves them out.');

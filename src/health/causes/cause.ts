@@ -32,6 +32,7 @@ export type ProblemCode =
   | 'certificate-ending'
   | 'certificate-not-yet-valid'
   | 'certificate-in-memory'
+  | 'certificate-extension'
   | 'clock'
   | 'disk'
   | 'backup'

@@ -62,6 +62,18 @@ export const CERTIFICATE_CAUSES = {
     action: (evidence) => (needsExternalCa(evidence) ? undefined : 'plan'),
     breaks: ({ external }) => (external ? ['etcd'] : CERTIFICATE_USERS),
   }),
+  'extension-failed': cause<{ readonly why: string }>({
+    code: 'certificate-extension',
+    what: ({ why }) => `it cannot extend its certificates: ${why}`,
+    repair: (_, { node }) =>
+      `\`systemctl start bootstrap-extend.timer bootstrap-extend\` on ${node} tries again; \`journalctl -u bootstrap-extend\` there shows details`,
+  }),
+  'extension-missing': cause({
+    code: 'certificate-extension',
+    what: () => 'its certificates were issued with spec.pki.extendOnNodes, but it lacks the timer that extends them',
+    repair: () => '`bootstrap apply` installs what the cluster file says',
+    action: 'plan',
+  }),
   'certificate-not-yet-valid': cause<Certificates>({
     code: 'certificate-not-yet-valid',
     what: (evidence) => `${subject(evidence)} ${evidence.names.length === 1 ? 'is' : 'are'} not valid yet`,

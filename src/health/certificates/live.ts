@@ -1,4 +1,4 @@
-import { type LifeState, lifeState, renewalWindow } from '../../pki/checks/life.ts';
+import { type LifeState, lifeState, reportWindow } from '../../pki/checks/life.ts';
 import { type Certificate, certificatesIn, hasCertificate, uniqueCertificates } from '../../pki/x509/certificate.ts';
 import { type CertificateFacts, factsOf } from '../../pki/x509/facts.ts';
 import type { ExternalEtcdCertificate } from '../../render/credentials/external-etcd.ts';
@@ -94,7 +94,7 @@ function rowOfServer(node: string, server: Server, { rows, uses }: LiveInput): C
 function foundCertificate(node: string, certificate: Certificate, input: LiveInput, row?: CertificateRow) {
   const { issuerOf, now, within, certValidity } = input;
   const facts = factsOf(certificate, issuerOf(certificate));
-  return { node, row, facts, state: lifeState(facts, now, within ?? (row && renewalWindow(certValidity))) };
+  return { node, row, facts, state: lifeState(facts, now, row ? reportWindow(facts, certValidity, within) : within) };
 }
 
 /** @param shown the certificate that the process serves, or the reason why none; undefined without such a process */

@@ -27,7 +27,7 @@ import {
   TOKEN_KEYS,
   TRUST_PATHS,
 } from '../../render/credentials/trust-paths.ts';
-import { ENCRYPTION_PROVIDERS, PKI } from '../../render/layout.ts';
+import { ENCRYPTION_PROVIDERS, EXTENSION_TIMER, PKI } from '../../render/layout.ts';
 import { nothingChanged } from '../../util/changed.ts';
 import { BootstrapError, unlessRejected } from '../../util/errors.ts';
 import { HOUR_MS } from '../../util/time-units.ts';
@@ -358,3 +358,10 @@ export function revisionsWithRemovedTrust(
     return [...trustIn(stored), ...signing].some((line) => !trust.has(line));
   });
 }
+
+/**
+ * Stored revisions with the files of spec.pki.extendOnNodes, and so with the keys of all CAs.
+ * @param files see `revisionTrustPaths`
+ */
+export const revisionsWithExtension = (files: ReadonlyMap<string, Buffer>, revisions: readonly number[]) =>
+  revisions.filter((revision) => files.get(revisionPath(revision, 'index'))?.includes(`\t${EXTENSION_TIMER}\n`));

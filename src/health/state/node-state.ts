@@ -104,6 +104,7 @@ export interface ManifestSeen extends ManifestPod {
 
 export interface CertificateSeen extends Pick<Certificate, 'notBefore' | 'notAfter' | 'fingerprint'> {
   readonly path: string;
+  readonly isExtendable?: boolean;
 }
 
 export interface NodeParts {
@@ -252,7 +253,13 @@ export function unreachableNode(node: string, error: unknown): NodeState {
 export function certificatesSeen(files: ReadonlyMap<string, Buffer>): readonly CertificateSeen[] {
   return [...files].flatMap(([path, content]) => {
     const certificates = certificatesIn(content.toString());
-    return certificates.map(({ notBefore, notAfter, fingerprint }) => ({ path, notBefore, notAfter, fingerprint }));
+    return certificates.map(({ notBefore, notAfter, fingerprint, isExtendable }) => ({
+      path,
+      notBefore,
+      notAfter,
+      fingerprint,
+      ...(isExtendable && { isExtendable }),
+    }));
   });
 }
 

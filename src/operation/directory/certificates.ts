@@ -38,7 +38,7 @@ import type { ClusterDirectory } from '../cluster-directory.ts';
 import { isCloneWithoutPki, protectKeysFromCheckouts, warningsAboutGit } from '../gitignore.ts';
 import type { CheckedCluster, Workspace } from '../load-cluster.ts';
 import { rejectOutsidePaths } from '../own-files.ts';
-import { forgottenEndpoint, type KnownEndpoints, knownEndpoints } from './endpoints.ts';
+import { forgottenEndpoint, type KnownEndpoints, knownEndpoints, mayHaveMachines } from './endpoints.ts';
 import { guardPki, NEW_CAS_IN_CLONE } from './guard-pki.ts';
 import { trackNewKeys } from './new-keys.ts';
 import { trackRenewals } from './renewals.ts';
@@ -160,6 +160,7 @@ export async function ensureCertificates(
     ...options,
     now,
     isRequested: Boolean(renewal || renewBefore),
+    isNew: !mayHaveMachines(space),
   });
   const sources = { now, randomBytes, generateKey, reproducibleAt };
   const ensured = await ensurePki(inventory, renewals.store, { ...sources, renewBefore, renewal });

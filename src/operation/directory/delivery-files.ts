@@ -147,7 +147,8 @@ const asLines = (lines: readonly string[]): string => lines.map((line) => `${lin
 const isManifest = (path: string): boolean => path.startsWith(`${MANIFESTS}/`);
 
 const isReadByKubelet = ({ path, effect }: NodeFile): boolean =>
-  effectWord(effect).includes('kubelet') || /^\/(?:etc\/systemd|var\/lib\/kubelet)\//.test(path);
+  effectWord(effect).includes('kubelet') ||
+  (/^\/(?:etc\/systemd|var\/lib\/kubelet)\//.test(path) && !path.includes('/bootstrap-extend.'));
 
 const WORLD_READABLE = 0o004;
 

@@ -19,6 +19,8 @@ interface TrackingOptions {
   /** The user has asked for a renewal. */
   readonly isRequested: boolean;
   readonly byUserData?: boolean | undefined;
+  /** No files have left the cluster directory yet. */
+  readonly isNew?: boolean;
 }
 
 /** A certificate of a node that is about to be overwritten. */
@@ -88,8 +90,11 @@ const issuerKeyOf = ({ extensions }: Certificate) => extensions.get(AUTHORITY_KE
 const hasNewIssuer = ({ before, after }: Overwritten): boolean => issuerKeyOf(before) !== issuerKeyOf(after);
 
 /** False for a reissue that hardly changes the expiry date, for example with another name on the certificate's first day. */
-function isRenewal({ before, after }: Overwritten, { now, isRequested }: TrackingOptions): boolean {
-  if (isRequested) return true;
+function isRenewal({ before, after }: Overwritten, { now, isRequested, isNew }: TrackingOptions): boolean {
+  // the node does not depend on the delivery
+  if (before.isExtendable) return false;
+  // until the delivery, the node lacks the timer too
+  if (isRequested || (after.isExtendable && !isNew)) return true;
 
   const wasDue = lifeState(before, now.getTime()) !== 'ok';
   const isExtended = after.notAfter - before.notAfter > DAY_MS;

@@ -65,6 +65,7 @@ interface Content {
   readonly groups: readonly string[];
   readonly names: readonly AltName[];
   readonly algorithm: string | undefined;
+  readonly isExtendable: boolean;
 }
 
 type AltName = readonly [comparable: string, description: string];
@@ -75,6 +76,7 @@ const contentOf = (leaf: Certificate): Content => ({
   groups: attributeValues(leaf.subject, ORGANIZATION),
   names: namesIn(leaf.extensions.get(SUBJECT_ALT_NAME)),
   algorithm: keyAlgorithm(leaf.publicKey),
+  isExtendable: leaf.isExtendable,
 });
 
 /** The content of a certificate that was issued for this entry. */
@@ -84,6 +86,7 @@ export const issuedContent = (entry: LeafEntry, algorithm: KeyAlgorithm): Conten
   groups: entry.subject.organization === undefined ? [] : [entry.subject.organization],
   names: requiredNames(entry),
   algorithm,
+  isExtendable: entry.isExtendable ?? false,
 });
 
 /** The mismatches that an edit of the cluster file can cause. */
@@ -92,6 +95,7 @@ export function contentMismatches(content: Content, entry: LeafEntry, algorithm:
     subjectMismatch(content, entry),
     ...nameMismatches(content, entry),
     algorithmMismatch(content, algorithm),
+    extendableMismatch(content, entry),
   ];
   return found.filter((mismatch) => mismatch !== undefined);
 }
@@ -219,6 +223,11 @@ function describeName(name: Buffer): string {
 
 function algorithmMismatch({ algorithm: actual }: Content, wanted: KeyAlgorithm): Mismatch | undefined {
   return actual === wanted ? undefined : harmless('algorithm', `has a key of type ${actual} instead of ${wanted}`);
+}
+
+function extendableMismatch({ isExtendable }: Content, entry: LeafEntry): Mismatch | undefined {
+  if (isExtendable === (entry.isExtendable ?? false)) return undefined;
+  return harmless('usage', `was issued ${isExtendable ? 'with' : 'without'} spec.pki.extendOnNodes`);
 }
 
 function lifeMismatch(leaf: Certificate, issuer: Certificate, demands: CertificateRequirements): Mismatch | undefined {

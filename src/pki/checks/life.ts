@@ -1,5 +1,5 @@
 import { count, timeInWords } from '../../util/text.ts';
-import { DAY_MS } from '../../util/time-units.ts';
+import { DAY_MS, MINUTE_MS } from '../../util/time-units.ts';
 
 /** The validity period of a certificate. */
 export interface Life {
@@ -21,6 +21,31 @@ const TOLERANCE_MS = 60_000;
  */
 export function renewalWindow(validity: number): number {
   return Math.min(MONTH, validity / 3);
+}
+
+/**
+ * When a node extends its own certificates, in milliseconds.
+ * @param validity `spec.pki.certValidity`
+ */
+export function extensionSchedule(validity: number) {
+  const margin = renewalWindow(validity) / 2;
+  const interval = Math.min(15 * MINUTE_MS, margin / 10);
+  return {
+    /** How long before the expiration: halfway through the time in which the cluster directory renews them. */
+    margin,
+    /** How often it checks. */
+    interval,
+    /** With less time left, the extension has failed. */
+    overdue: margin - 2 * interval,
+  };
+}
+
+/**
+ * How long before its expiration a certificate on a node is reported, if the cluster directory has issued it.
+ * @param within the user's own limit. It does not apply to a certificate that its node extends
+ */
+export function reportWindow({ isExtendable }: { readonly isExtendable?: boolean }, validity: number, within?: number) {
+  return isExtendable ? extensionSchedule(validity).overdue : (within ?? renewalWindow(validity));
 }
 
 /**

@@ -75,5 +75,6 @@ function identityOf(certificate: Certificate) {
     names: new Set([commonNameOf(certificate), ...dnsNames, ...addresses]),
     usages: new Set(keyUsage),
     algorithm: keyAlgorithm(certificate.publicKey),
+    isExtendable: certificate.isExtendable,
   };
 }

@@ -1,7 +1,7 @@
 import { BootstrapError, type Diagnostic, warning } from '../../util/errors.ts';
 import { listed } from '../../util/text.ts';
 import { isNamed } from '../checks/fit.ts';
-import { AUTHORITY_PATHS, type AuthorityEntry, type PkiInventory } from '../inventory.ts';
+import { AUTHORITY_PATHS, type AuthorityEntry, checkExternalCa, type PkiInventory } from '../inventory.ts';
 import type { PkiStore } from '../store.ts';
 import { failWith, readGivenAuthority } from '../stored.ts';
 import { CHAIN, findIssuers } from '../trust/chain.ts';
@@ -61,6 +61,7 @@ export function readNewAuthority(
 
   const given = { name: entry.name, file: certificates.name, certificate, key, issuers };
   failWith(checkGivenAuthority(given, inventory, new Date()), given.file);
+  if (!key) failWith(checkExternalCa(inventory, entry.name, given.file), given.file);
   return given;
 }
 

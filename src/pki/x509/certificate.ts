@@ -17,7 +17,17 @@ export interface Certificate extends CertificateFields {
   readonly notAfter: number;
   /** SHA-256 of the DER in hex; equal for identical certificates. */
   readonly fingerprint: string;
+  /** It has the comment `EXTENDABLE`. */
+  readonly isExtendable: boolean;
 }
+
+/**
+ * The comment in certificates that are issued with spec.pki.extendOnNodes. It is delivered together with the timer, so it shows without
+ * SSH that a machine has the timer, and not only the cluster file the field. Kubernetes ignores it.
+ */
+export const EXTENDABLE = 'extended by its node';
+/** The OID of the extension "Netscape Comment" in DER. */
+const COMMENT = '6086480186f842010d';
 
 /** The PEM label of a certificate with OpenSSL's trust settings. Go skips such blocks. */
 export const TRUST_ANCHOR = 'TRUSTED CERTIFICATE';
@@ -32,12 +42,11 @@ export function readCertificates(text: string): readonly Certificate[] {
 
   return blocks.map(({ label, pem, der }) => {
     if (label !== 'CERTIFICATE') throw new PemError(`contains a block "${label}" instead of a certificate`);
-    return cached(pem, () => ({
-      pem: pem as Pem,
-      fingerprint: sha256(der),
-      ...parsed(der),
-      ...certificateFields(der),
-    }));
+    return cached(pem, () => {
+      const fields = { ...parsed(der), ...certificateFields(der) };
+      const isExtendable = fields.extensions.get(COMMENT)?.includes(EXTENDABLE) ?? false;
+      return { pem: pem as Pem, fingerprint: sha256(der), ...fields, isExtendable };
+    });
   });
 }
 

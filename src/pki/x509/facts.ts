@@ -19,6 +19,8 @@ export interface CertificateFacts extends Life {
   readonly serial: string;
   /** SHA-256 of the DER, hex. */
   readonly fingerprint: string;
+  /** Its node extends it. */
+  readonly isExtendable?: true;
 }
 
 type IssuedBy = 'itself' | { readonly ca: string; readonly age: 'old' | 'new' | undefined };
@@ -37,6 +39,7 @@ export function factsOf(certificate: Certificate, issuer?: IssuerFacts): Certifi
     notAfter: certificate.notAfter,
     serial: serialNumber.toLowerCase(),
     fingerprint: certificate.fingerprint,
+    ...(certificate.isExtendable && { isExtendable: true }),
   };
 }
 

@@ -5,7 +5,7 @@ import { BootstrapError } from '../../util/errors.ts';
 import type { Pem, SecretPem } from '../../util/secret.ts';
 import type { AuthorityEntry, DistinguishedName, LeafEntry } from '../inventory.ts';
 import type { KeyPair } from '../pki.ts';
-import { type Certificate, readCertificate, SUBJECT_KEY_ID } from './certificate.ts';
+import { type Certificate, EXTENDABLE, readCertificate, SUBJECT_KEY_ID } from './certificate.ts';
 import { derContent, derElements } from './der.ts';
 import { generateKey, ownPublicKeyInfo, privateKey, signatureDigest } from './keys.ts';
 import { pemOf } from './pem-blocks.ts';
@@ -28,7 +28,7 @@ export interface Issuing {
 }
 
 /** The identity and usages in a certificate. */
-type LeafContents = Pick<LeafEntry, 'subject' | 'usages' | 'dnsNames' | 'addresses'>;
+type LeafContents = Pick<LeafEntry, 'subject' | 'usages' | 'dnsNames' | 'addresses' | 'isExtendable'>;
 
 /** A CA with its parsed key. */
 export interface Signer {
@@ -116,12 +116,13 @@ export async function issueLeaf(entry: LeafContents, key: SecretPem, signer: Sig
 }
 
 /** The usages and names of a leaf certificate, as extensions for forge. */
-function leafExtensions({ usages, dnsNames, addresses }: LeafContents): readonly object[] {
+function leafExtensions({ usages, dnsNames, addresses, isExtendable }: LeafContents): readonly object[] {
   return [
     { name: 'keyUsage', critical: true, digitalSignature: true, keyEncipherment: true },
     { name: 'extKeyUsage', ...Object.fromEntries(usages.map((usage) => [usage, true])) },
     { name: 'basicConstraints', critical: true, cA: false },
     ...(dnsNames.length + addresses.length ? [subjectAltName(dnsNames, addresses)] : []),
+    ...(isExtendable ? [{ name: 'nsComment', comment: EXTENDABLE }] : []),
   ];
 }
 

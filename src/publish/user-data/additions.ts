@@ -156,6 +156,7 @@ const DROP_IN = KUBELET_DROP_IN.replace(/[^/]*$/, '30-user-data.conf');
 interface FileAdditions {
   /** Set if the node takes etcd snapshots: the cluster's history, whose first generation is used in the names of snapshots. */
   readonly backup: readonly Generation[] | undefined;
+  readonly extendsCertificates?: boolean;
   /** Addresses that pods must not connect to. */
   readonly blocked: readonly string[];
   /** Pods have IPv6 addresses. */
@@ -171,15 +172,17 @@ interface FileAdditions {
 const ETCD_DATA_SERVICE = 'bootstrap-etcd-data.service';
 const ETCD_DATA_SCRIPT = `${NODE_STATE}/etcd-data.sh`;
 
-/** The files that start the backup timer and the check for etcd data with the kubelet, block the metadata service, forward IPv6, and find the address. */
+/** The files that start the timers and the check for etcd data with the kubelet, block the metadata service, forward IPv6, and find the address. */
 export function additionalFiles(
-  { backup, blocked, forwardsIpv6, etcdData, nodeSubnets, hasProviderId }: FileAdditions,
+  { backup, extendsCertificates, blocked, forwardsIpv6, etcdData, nodeSubnets, hasProviderId }: FileAdditions,
   scripts: InstallScripts,
 ): readonly RecordFile[] {
   const texts = new Map<string, string>();
   const dropIn: string[] = [];
 
-  if (backup || etcdData) dropIn.push('[Unit]');
+  if (backup || etcdData || extendsCertificates) dropIn.push('[Unit]');
+  // the first boot has begun before the drop-in that starts the timer was installed
+  if (extendsCertificates) dropIn.push('Wants=bootstrap-extend.timer');
   if (backup) {
     dropIn.push('Wants=bootstrap-backup.timer');
     texts.set(`${NODE_STATE}/node.sh`, scripts.backup);

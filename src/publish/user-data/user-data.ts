@@ -3,7 +3,7 @@ import type { Cluster, ClusterNode } from '../../config/cluster.ts';
 import { makeNodeFiles, type NodeFile, type NodeFiles, nodeFilesDigest } from '../../node-files/node-files.ts';
 import { CHECKSUMS_FILE, openOfflineBundle } from '../../offline/bundle.ts';
 import type { Generation } from '../../pki/records/generation.ts';
-import { BACKUP_SERVICE, BACKUP_TIMER, BUCKET_DIR } from '../../render/layout.ts';
+import { BACKUP_SERVICE, BACKUP_TIMER, BUCKET_DIR, EXTENSION_TIMER } from '../../render/layout.ts';
 import { prepareArguments, rejectsSwap } from '../../render/machine/machine-options.ts';
 import { hasApi } from '../../render/view/common.ts';
 import { BootstrapError } from '../../util/errors.ts';
@@ -165,6 +165,7 @@ export async function buildUserData(
 
   const additional = {
     backup: has('backup') ? generations : undefined,
+    extendsCertificates: files.some(({ path }) => path === EXTENSION_TIMER),
     blocked: has('metadata') ? metadata : [],
     forwardsIpv6: hasApi(cluster) && cluster.networking.podSubnets.some((subnet) => subnet.includes(':')),
     etcdData: has('etcd-check') ? etcdDataMarkerOf(withoutAdditions) : undefined,

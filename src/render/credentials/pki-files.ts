@@ -1,4 +1,5 @@
 import { type Cluster, type ClusterNode, hasKubeVip, runsHaproxy } from '../../config/cluster.ts';
+import { AUTHORITY_PATHS } from '../../pki/inventory.ts';
 import type { NodeLeaf } from '../../pki/pki.ts';
 import { endpointsText } from '../../pki/records/endpoints.ts';
 import { providersText } from '../../pki/secrets/encryption.ts';
@@ -36,8 +37,8 @@ export function withChainForPods(cluster: Cluster): Cluster {
 }
 
 /**
- * The certificates and keys of one node. The keys of the etcd CA and the front-proxy CA are never on a node. The key of the cluster CA is
- * on control-plane nodes, because the controller-manager signs with it. A worker only has those of its kubelet.
+ * The certificates and keys of one node. The key of the cluster CA is on control-plane nodes, because the controller-manager signs with
+ * it. They get the keys of the other CAs only to extend their own certificates. A worker only has the certificates of its kubelet.
  */
 export function pkiFiles(cluster: Cluster, node: ClusterNode): readonly DraftFile[] {
   const pair = (leaf: NodeLeaf): readonly DraftFile[] => [
@@ -49,6 +50,11 @@ export function pkiFiles(cluster: Cluster, node: ClusterNode): readonly DraftFil
     ...pair(component),
     bundle(`${PKI}/${component}/ca-bundle.crt`),
   ];
+
+  const keyOfCa = (name: 'etcd' | 'front-proxy'): readonly DraftFile[] =>
+    cluster.pki.extendOnNodes
+      ? [secretFile(`${PKI}/${AUTHORITY_PATHS[name]}.key`, (pki) => authorityOf(pki, name).key?.reveal())]
+      : [];
 
   const kubelet = [...pair('kubelet'), ...(node.kubelet.serverCertificates ? pair('kubelet-server') : [])];
   const serverCaBundles: DraftFile[] = [];
@@ -69,6 +75,7 @@ export function pkiFiles(cluster: Cluster, node: ClusterNode): readonly DraftFil
     }),
     secretFile(`${PKI}/ca.key`, (pki) => authorityOf(pki, 'kubernetes').key?.reveal()),
     ...authority(`${PKI}/front-proxy-ca`, 'front-proxy'),
+    ...keyOfCa('front-proxy'),
     secretFile(`${PKI}/sa.key`, (pki) => pki.serviceAccount.key.reveal()),
     publicFile(`${PKI}/sa.pub`, (pki) => pki.serviceAccount.publicKeys),
     ...pair('apiserver'),
@@ -85,6 +92,7 @@ export function pkiFiles(cluster: Cluster, node: ClusterNode): readonly DraftFil
     ...(cluster.etcd.kind === 'local'
       ? [
           ...authority(`${ETCD_PKI}/ca`, 'etcd'),
+          ...keyOfCa('etcd'),
           ...pair('apiserver-etcd-client'),
           ...pair('etcd/server'),
           ...pair('etcd/peer'),

@@ -3,7 +3,7 @@ import { pathsInFlag } from '../../kubernetes/flags/file-flags.ts';
 import { type Mount, mountsOf, onHost } from '../check/mounts.ts';
 import type { PlannedPod } from '../context.ts';
 import { etcdOwner } from '../etcd/etcd-user.ts';
-import { ETCD_PART, ETCD_PKI, PKI_PARTS } from '../layout.ts';
+import { ETCD_PART, ETCD_PKI, PKI, PKI_PARTS } from '../layout.ts';
 import { filesNamedIn, type ReadData } from '../manifests/named-files.ts';
 import type { DraftFile } from '../node-files.ts';
 import { isWithin } from '../view/common.ts';
@@ -40,4 +40,11 @@ function pathsUsedBy(pod: PlannedPod, mounts: readonly Mount[], read: ReadData):
     for (const other of filesNamedIn(document)) named.add(resolve(dirname(path), other));
   }
   return named;
+}
+
+/** With spec.leastPrivilege, each component has its own copies of PKI files. Returns the path of the original in `PKI`. */
+export function originalOf(path: string): string {
+  return isWithin(path, ETCD_PART)
+    ? path.replace(ETCD_PART, ETCD_PKI)
+    : path.replace(new RegExp(`^${PKI_PARTS}/[^/]+`), PKI);
 }

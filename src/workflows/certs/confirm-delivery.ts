@@ -9,12 +9,15 @@ import { acquireLock } from '../../util/lock.ts';
  */
 export function isDelivered(
   { node, certificates }: Undelivered,
-  { agreements }: Pick<LiveView, 'agreements'>,
+  { agreements, served }: Pick<LiveView, 'agreements' | 'served'>,
 ): boolean {
+  // a node that extends its own certificates needs no delivery
+  if (served.some((each) => each.node === node && each.facts.isExtendable)) return true;
+
   const renewed = [...agreements].filter(([row]) => row.node === node && certificates.includes(row.name));
-  const states = renewed.map(([, { node: onDisk, process: served }]) => {
+  const states = renewed.map(([, { node: onDisk, process: shown }]) => {
     const isFileUnknown = onDisk === 'unseen' || onDisk === 'unreachable';
-    return isFileUnknown ? served : onDisk;
+    return isFileUnknown ? shown : onDisk;
   });
 
   // `silent`: the server did not respond

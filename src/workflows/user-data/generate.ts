@@ -43,6 +43,8 @@ export interface Contents {
   readonly secrets: boolean;
   /** The key of the cluster CA. */
   readonly authority: boolean;
+  /** The keys of the other CAs too. */
+  readonly allAuthorities?: boolean;
   /** The bootstrap token with which any number of workers can join. */
   readonly token: CreatedToken | undefined;
   /** The files with secrets that these workers get in addition to the token. */
@@ -168,6 +170,7 @@ function contentsOf(
     replacement: nodes.has(rendered.identities.replacement?.node ?? ''),
     secrets: files.some(({ sensitive }) => sensitive),
     authority: files.some(({ path }) => path === `${PKI}/ca.key`),
+    allAuthorities: files.some(({ path }) => path === `${PKI}/front-proxy-ca.key`),
     token,
     sharedSecrets: token ? secretPaths(files) : [],
   };

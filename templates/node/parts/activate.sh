@@ -55,6 +55,7 @@ do_activate() {
   fi
   load_kernel_settings || abort_activation 'the kernel settings cannot be applied'
   schedule_backup || abort_activation "the timer that takes snapshots of etcd cannot be started: $said"
+  schedule_extension && try_extension || abort_activation 'the node cannot extend its certificates'
   link_kubelet_identity || fail "revision $2 is installed, but $(describe_error "$(shown "$identity") cannot become a link" "${identity%/*}")"
   if [ "$action" = "$4" ] && [ ! -e "$tx/kubelet-done" ]; then
     [ -e "$tx/kubelet-begun" ] || try mv -T -- "$tx/kubelet-due" "$tx/kubelet-begun" ||

@@ -65,7 +65,7 @@ find_changes() {
         paths=$paths$path$nl
         if [ -n "$have" ]; then
           case $guards in *"${nl}keep:$path$nl"*) continue ;; esac
-          case $nl$unlike in *"$nl$target$nl"*) have= ;; esac
+          case $nl$unlike in *"$nl$target$nl"*) is_extension_of "$sha" "$target" || have= ;; esac
           case $path:$changes in
             # reinstalling the manifest corrects the owner of the data
             */manifests/etcd.yaml:*) ! cannot_read_data "$target" || have= ;;
@@ -86,6 +86,9 @@ find_changes() {
   words
   [ -z "$current" ] || ! read_index "$state/revisions/$current" || for which in manifest other; do find_removed "$which"; done
 }
+
+# SHA256 FILE: whether the node has made this file from that one, by extending its certificate.
+is_extension_of() { [ -f "$state/extended" ] && grep -q "^$1$tab$(sha256sum <"$2" | cut -c -64)$tab" "$state/extended"; }
 
 # manifest|other: adds the files of the current revision ($index) that the new one lacks. Pods are removed before the files that they read.
 find_removed() {

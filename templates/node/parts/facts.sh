@@ -18,6 +18,7 @@ do_facts() {
   facts_manifests "$root$2"
   facts_state "$1"
   [ -n "$current" ] || facts_kubelet_command
+  facts_extension
   facts_cpus
   facts_index
   facts_etcd "$1" "$2"
@@ -121,6 +122,14 @@ facts_state() {
   done
   [ ! -f "$BUCKET/url" ] || printf 'upload\t%s\n' "$(print_files "$state/upload")"
   [ ! -f "$state/restore" ] || facts_restore "$1"
+}
+
+# Prints the states of the timer and the service that extend certificates, their last error, and what they have extended.
+facts_extension() {
+  [ ! -f "$state/extended" ] || sed "s/^/extended$tab/" "$state/extended"
+  [ -f "$units/bootstrap-extend.timer" ] && find_tool systemctl || return 0
+  printf 'extension\t%s\t%s\t%s\n' "$("$tool" is-active bootstrap-extend.timer)" "$("$tool" is-active bootstrap-extend.service)" \
+    "$(cat -- "$state/extension" 2>/dev/null)"
 }
 
 # Prints the index of the current revision, and adds its files to $kept.

@@ -83,6 +83,7 @@ roll_back() {
   remove_hidden && remove_parents && sync_places || return 1
   restore_runtime
   schedule_backup || say "the timer for etcd snapshots could not be restarted: $said"
+  schedule_extension || say "the timer that extends certificates could not be restarted: $said"
   if [ -z "$restart_first" ] && { [ ! -e "$tx/kubelet-due" ] || [ -n "$at_boot" ]; }; then tell_kubelet_back "$tx_action" || kubelet_error=$said; fi
   note_rollback "$tx_to" "$reason_code" "$reason" # ignored on a full disk
   { : >"$state/revisions/$tx_to/taken-back"; } 2>/dev/null || :

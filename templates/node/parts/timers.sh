@@ -88,6 +88,28 @@ schedule_backup() {
   fi
 }
 
+# Starts, restarts or stops the timer of spec.pki.extendOnNodes if its files have changed.
+schedule_extension() {
+  case $changes in *"$tab/etc/systemd/system/bootstrap-extend."*) ;; *) return 0 ;; esac
+  find_tool systemctl || return 0
+  if [ -f "$units/bootstrap-extend.timer" ]; then
+    systemd daemon-reload && systemd restart --no-block bootstrap-extend.timer
+  else
+    systemd stop bootstrap-extend.timer # fails if it is unknown
+    systemd reset-failed bootstrap-extend.service
+    rm -f -- "$state/extension"
+    systemd daemon-reload
+  fi
+}
+
+# Runs the service of a new timer once, so that a node that cannot extend its certificates does not get it.
+try_extension() {
+  printf '%s\n' "$changes" | grep -q '^new.*/bootstrap-extend.timer$' && find_tool systemctl || return 0
+  systemd start bootstrap-extend.service && return
+  [ ! -s "$state/extension" ] || said=$(cat -- "$state/extension")
+  return 1
+}
+
 read_backup() {
   taken=0 size=0 due=0 problem=
   [ ! -f "$state/backup" ] || IFS=$tab read -r taken size due problem <"$state/backup"

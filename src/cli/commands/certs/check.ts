@@ -152,7 +152,7 @@ function problemText({ state, facts, row, where, fault }: CertificateFinding, no
 function allValidText({ rows, now, live, expiresWithin }: Overview): string {
   const onlyLive = (live?.externalEtcd ?? []).map((each) => ({ ...each, isOfExternalEtcd: true }));
   const [first] = [...rows, ...onlyLive]
-    .flatMap(({ facts, ...row }) => (facts ? [{ ...row, facts }] : []))
+    .flatMap(({ facts, ...row }) => (facts && !facts.isExtendable ? [{ ...row, facts }] : []))
     .sort((a, b) => a.facts.notAfter - b.facts.notAfter);
   if (!first) return 'there are no certificates';
 
@@ -274,7 +274,7 @@ function fixForAuthority(row: CertificateRow, issuer: CertificateRow | undefined
 function fixForLeaf(
   row: CertificateRow,
   issuer: CertificateRow | undefined,
-  { clusterFlags, expiresWithin }: Overview,
+  { cluster, clusterFlags, expiresWithin }: Overview,
 ): Fix {
   const requestFromCa = { command: `bootstrap certs csr${clusterFlags}`, advice: 'its CA is external' };
   if (row.rejections.length)
@@ -287,7 +287,8 @@ function fixForLeaf(
 
   if (issuer && !issuer.hasKey) return requestFromCa;
   if (!row.facts) return { command: `bootstrap render${clusterFlags}` };
-  return { command: `bootstrap certs renew --expires-within ${expiresWithin} --apply${clusterFlags}` };
+  const command = `bootstrap certs renew --expires-within ${expiresWithin} --apply${clusterFlags}`;
+  return cluster.pki.extendOnNodes ? { command, advice: 'without SSH, leave out --apply' } : { command };
 }
 
 const isOwnRoot = ({ hasKey, isIntermediate }: CertificateRow) => hasKey && !isIntermediate;

@@ -5,9 +5,11 @@ import { ignoreSecretFiles } from '../../../operation/gitignore.ts';
 import type { Workspace } from '../../../operation/load-cluster.ts';
 import { type ExportedAuthority, exportAuthorities, renderedKeys } from '../../../pki/external/export.ts';
 import type { PkiInventory } from '../../../pki/inventory.ts';
+import { checkExternalCa } from '../../../pki/inventory.ts';
 import type { AuthorityName } from '../../../pki/pki.ts';
 import { rejectDuringRotation } from '../../../pki/rotation/journal.ts';
 import { isEncrypted, openPkiStore } from '../../../pki/store.ts';
+import { failWith } from '../../../pki/stored.ts';
 import { removeFiles } from '../../../util/atomic-file.ts';
 import { BootstrapError } from '../../../util/errors.ts';
 import { didYouMean } from '../../../util/text.ts';
@@ -29,6 +31,11 @@ export async function certsExport(options: ExportOptions, ...names: readonly str
   const chosen = authorityNames(inventory, names);
   const out = resolve(options.out);
   const removesKeys = options.removeKey === true;
+  if (removesKeys)
+    failWith(
+      chosen.flatMap((name) => checkExternalCa(inventory, name, '--remove-key')),
+      '--remove-key',
+    );
 
   const exportAndRemove = async () => {
     const store = openPkiStore(space.dir);

@@ -173,7 +173,8 @@ function certificateTable(overview: Overview, color: TextOptions['color']): stri
 function cellsOf(row: CertificateRow, { now, live }: Overview): readonly string[] {
   const { facts, state } = row;
   const time = facts ? [day(facts.notAfter), `${daysLeft(facts.notAfter, now.getTime())}d`] : ['-', '-'];
-  const common = [`  ${labelOf(row)}`, ...time, STATES[state]];
+  const isExtended = state === 'ok' && facts?.isExtendable && facts.notAfter < now.getTime();
+  const common = [`  ${labelOf(row)}`, ...time, isExtended ? 'extended on node' : STATES[state]];
 
   if (live) return [...common, live.agreements.get(row)?.text ?? '-'];
   if (row.isOfExternalEtcd) return [...common, '-', 'external'];

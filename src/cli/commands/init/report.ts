@@ -12,6 +12,7 @@ import { defaultNameNotes, overrideNotes } from '../../../workflows/init/inherit
 import type { InitResult } from '../../../workflows/init/init.ts';
 import { diagnosticsAsWritten } from '../../../workflows/init/settings.ts';
 import type { Data, Io, TextOptions } from '../../io.ts';
+import { expiryLines } from '../../output/expiry-text.ts';
 import { list, machinesIn, placeData, reportDiagnostics } from '../../output/format.ts';
 import { renderedData, renderedLines } from '../../output/render-text.ts';
 import { balancerNote, nextSteps, nodeNames, settingsToReview } from './next-steps.ts';
@@ -99,7 +100,7 @@ function initText(result: InitResult, io: TextOptions): readonly string[] {
   const lines = [`${whatWasDone(result)} in ${io.color.bold(where)} (${summary})`];
   if (io.quiet) return lines;
   lines.push('', fileTable(result), ...settingsToReview(result, io));
-  if (!dryRun) lines.push('', 'Next', ...nextSteps(result, io));
+  if (!dryRun) lines.push(...expiryLines(space, loaded.cluster, io.clusterFlags), '', 'Next', ...nextSteps(result, io));
   return lines;
 }
 

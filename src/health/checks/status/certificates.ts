@@ -1,4 +1,4 @@
-import { daysLeft, lifeState, renewalWindow } from '../../../pki/checks/life.ts';
+import { daysLeft, lifeState, reportWindow } from '../../../pki/checks/life.ts';
 import { CHAIN } from '../../../pki/trust/chain.ts';
 import { hasCertificate } from '../../../pki/x509/certificate.ts';
 import { PKI } from '../../../render/layout.ts';
@@ -41,7 +41,11 @@ export function certificateStatuses(
       nodes: [...new Set(before?.nodes).add(node)],
       notAfter: isoTime(seen.notAfter),
       daysLeft: daysLeft(seen.notAfter, now),
-      state: lifeState(seen, now, isIssuedHere && certValidity ? renewalWindow(certValidity) : undefined),
+      state: lifeState(
+        seen,
+        now,
+        (isIssuedHere || seen.isExtendable) && certValidity ? reportWindow(seen, certValidity) : undefined,
+      ),
       servedBy,
       ...(externalRenewal && { externalRenewal }),
     });
@@ -95,7 +99,7 @@ export function certificateFindings(
     ...commonExpiry,
     ...ofOwners,
     ...ofExternalEtcd,
-    ...nodes.flatMap((node) => staleInMemoryFindings(node, now)),
+    ...nodes.flatMap((node) => [...staleInMemoryFindings(node, now), ...extensionFindings(node)]),
   ];
 }
 
@@ -167,4 +171,18 @@ function staleInMemoryFindings({ node, certificates, served }: NodeState, now: n
     const on = { node, component: SERVING[server].component };
     return [finding(evidence.leftMs > 0 ? 'warning' : 'error', 'certificate-in-memory', evidence, on)];
   });
+}
+
+/** A node that should extend its certificates, but does not. */
+function extensionFindings({ node, contact, certificates }: NodeState): readonly Finding[] {
+  if (contact.kind !== 'reached') return [];
+
+  const { extension } = contact.facts;
+  if (!extension)
+    return certificates.some(({ isExtendable }) => isExtendable)
+      ? [finding('warning', 'extension-missing', undefined, { node })]
+      : [];
+
+  const why = extension.isScheduled ? oneLine(extension.problem, 400) : 'its timer is stopped';
+  return why ? [finding('warning', 'extension-failed', { why }, { node })] : [];
 }

@@ -1,6 +1,8 @@
+import { fileAt } from '../../../changes/renewal.ts';
 import type { ManagedNode } from '../../../health/connect/managed-node.ts';
-import { revisionsWithRemovedTrust } from '../../../health/state/generations.ts';
+import { revisionsWithExtension, revisionsWithRemovedTrust } from '../../../health/state/generations.ts';
 import { withNodeLocks } from '../../../machines/node-locks.ts';
+import { EXTENSION_TIMER } from '../../../render/layout.ts';
 import { runOrSkip, type SkipNode } from '../../../rollout/take-steps.ts';
 import { MACHINES_AT_ONCE, mapConcurrent } from '../../../util/concurrency.ts';
 import { count, groupByKey } from '../../../util/text.ts';
@@ -12,16 +14,24 @@ export const deleteRevisionsWithOldKeys: Task = (input) => planRevisionDeletion(
 
 /** @param skip called for each worker on which the deletion fails; without it, the task fails */
 export function planRevisionDeletion(
-  { rendered, surveyed, changing, connections }: TaskInput,
+  { loaded, rendered, surveyed, changing, connections }: TaskInput,
   skip?: SkipNode,
 ): PlannedTask | undefined {
   const updated = new Set(changing.map(({ node }) => node.name));
+  // a rotation changes no other files, so the node keeps its timer, whatever the cluster file says
+  const keepsCaKeys = (name: string) =>
+    loaded.cluster.pki.extendOnNodes !== undefined ||
+    connections.controlPlane.some((node) => node.name === name && fileAt(node.fileSet, EXTENSION_TIMER));
   const revisionsByNode = new Map<string, readonly number[]>();
   for (const [name, { facts, contents }] of surveyed) {
     // the current revision may only be deleted if this run replaces it
     const stored = facts.revisions.map(({ number }) => number);
     const deletable = updated.has(name) ? stored : stored.filter((number) => number !== facts.current);
-    const untrusted = revisionsWithRemovedTrust(contents, deletable, rendered.trust.trust);
+    const withRemovedKeys = [
+      ...revisionsWithRemovedTrust(contents, deletable, rendered.trust.trust),
+      ...(keepsCaKeys(name) ? [] : revisionsWithExtension(contents, deletable)),
+    ];
+    const untrusted = deletable.filter((number) => withRemovedKeys.includes(number));
     if (untrusted.length) revisionsByNode.set(name, untrusted);
   }
   if (!revisionsByNode.size) return undefined;
