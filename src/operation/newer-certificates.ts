@@ -2,7 +2,7 @@ import { type ManagedNode, readReachable } from '../health/connect/managed-node.
 import { REVISIONS } from '../machines/revisions.ts';
 import { keyMismatch } from '../pki/checks/fit.ts';
 import { expiresWithCa, lifeState } from '../pki/checks/life.ts';
-import { findRenewed, isCutShort, judgeInstalled } from '../pki/checks/newer.ts';
+import { findRenewed, isCutShort, isExtensionOf, judgeInstalled } from '../pki/checks/newer.ts';
 import { AUTHORITY_PATHS, type LeafEntry, pkiInventory } from '../pki/inventory.ts';
 import type { Authority, AuthorityName, KeyPair, NodeLeaf, Pki } from '../pki/pki.ts';
 import { type Certificate, certificatesIn, hasSameKey, joinPem } from '../pki/x509/certificate.ts';
@@ -139,8 +139,7 @@ function compareLeaf(node: string, entry: LeafEntry, pki: Pki, search: Search) {
   // with a shorter validity, the newer certificate is due before the one in the directory
   const within = search.renewal?.paths.has(entry.path) ? search.renewal.within : search.renewBefore;
   const isDue = canBeIssued && lifeState(installed, now, within) !== 'ok' && !expiresWithCa(installed, issuer);
-  const isExtended = installed.isExtendable && installed.notBefore === own.notBefore;
-  return { ...newer, isExtended, isKept: verdict === 'keep' && !isDue };
+  return { ...newer, isExtended: isExtensionOf(installed, own), isKept: verdict === 'keep' && !isDue };
 }
 
 /** A directory that lacks the renewal of a CA issues certificates that end early. Only an unconditional renewal installs them. */

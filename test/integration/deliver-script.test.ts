@@ -3,6 +3,7 @@ import { join } from 'node:path';
 import { describe, expect, test } from 'vitest';
 import { snapshot } from '../support/cli.ts';
 import { RSYNC, deliverySite as site, ZX } from '../support/delivery-site.ts';
+import { runExtension } from '../support/extension.ts';
 import { needTool } from '../support/tools.ts';
 
 // @module-tag slow: 25 s
@@ -10,7 +11,7 @@ const KEY = '/etc/kubernetes/pki/kubelet/client.key';
 const CERTIFICATE = '/etc/kubernetes/pki/kubelet/client.crt';
 const MANIFEST = '/etc/kubernetes/manifests/etcd.yaml';
 
-describe.runIf(process.platform === 'linux' && needTool('rsync')).each([
+describe.runIf(process.platform === 'linux' && needTool('rsync') && needTool('openssl')).each([
   ['rsync', RSYNC],
   ['zx', `${ZX} files`],
   ['rsync of release 0.6.0', 'sh old/deliver.sh'],
@@ -32,6 +33,20 @@ describe.runIf(process.platform === 'linux' && needTool('rsync')).each([
     expect(installed('cp1')).toEqual(snapshot(join(dir, 'nodes/cp1')));
     expect(stat(MANIFEST)).toMatchObject({ ino, ctimeMs });
     expect(readFileSync(join(dir, 'calls'), 'utf8').match(/restart kubelet/g)).toHaveLength(2);
+  });
+
+  test('starts the timer that extends certificates, and deletes it with the keys of the CAs if it is turned off', async () => {
+    const { dir, run, sh, installed } = await site({ pki: { extendOnNodes: true } });
+    expect(sh(`${recipe} cp1`)).toMatchObject({ status: 0 });
+    expect(readFileSync(join(dir, 'calls'), 'utf8')).toContain('start bootstrap-extend.timer');
+    expect(runExtension(join(dir, 'machines/cp1'), 360)).toMatchObject({ status: 0 });
+    expect(sh(`${recipe} cp1`)).toMatchObject({ status: 0 });
+
+    run(0, 'render', '--set', 'spec.pki.extendOnNodes=false');
+    expect(sh(`${recipe} cp1`)).toMatchObject({ status: 0 });
+    expect(
+      Object.keys(installed('cp1')).filter((path) => /bootstrap-extend|extend-|(etcd\/|-)ca\.key/.test(path)),
+    ).toEqual([]);
   });
 
   test('starts no second etcd cluster, even if only the new machines are selected', async () => {

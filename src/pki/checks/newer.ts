@@ -47,6 +47,10 @@ export function isCutShort({ installed, own, issuer, now }: Comparison): boolean
   return isIssuedBy(installed, issuer) && isValid(installed, now) && hasSameIdentity(installed, own);
 }
 
+/** Whether a node has made the installed certificate from the directory's, by extending it. */
+export const isExtensionOf = (installed: Certificate, own: Certificate): boolean =>
+  installed.isExtendable && installed.notBefore === own.notBefore && hasSameKey(installed, own);
+
 /** Whether a node has a renewed certificate of the same CA. A CA with another key is a rotation, not a renewal. */
 export function isRenewedAuthority({ installed, own, now }: Omit<Comparison, 'issuer'>): boolean {
   const isSameCa = hasSameKey(installed, own) && installed.subject.equals(own.subject);

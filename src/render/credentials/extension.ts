@@ -1,11 +1,20 @@
 import { join } from 'node:path';
+import { relative } from 'node:path/posix';
 import type { Cluster, ClusterNode } from '../../config/cluster.ts';
 import { extensionSchedule } from '../../pki/checks/life.ts';
 import { AUTHORITY_PATHS, leavesOfNode } from '../../pki/inventory.ts';
 import { readAsset } from '../../util/assets.ts';
 import { INCLUDE, onlyFunctions } from '../../util/shell-script.ts';
 import { HOUR_MS } from '../../util/time-units.ts';
-import { EXTENSION_SCRIPT, EXTENSION_SERVICE, EXTENSION_START, EXTENSION_TIMER, NODE_STATE, PKI } from '../layout.ts';
+import {
+  EXTENSION_SCRIPT,
+  EXTENSION_SERVICE,
+  EXTENSION_START,
+  EXTENSION_TIMER,
+  KUBERNETES,
+  NODE_STATE,
+  PKI,
+} from '../layout.ts';
 import { emitUnit } from '../machine/systemd-unit.ts';
 import { ADMIN_KUBECONFIG, type DraftFile, draftFile } from '../node-files.ts';
 import { leafPath } from './pki-files.ts';
@@ -16,7 +25,9 @@ import { originalOf } from './pki-parts.ts';
 /** The script for nodes with only the verb `extend`. Nodes that get their files without `apply` lack the complete one. */
 export function readExtensionScript(packageDir: string): string {
   const read = (name: string) => String(readAsset(join(packageDir, 'templates', 'node', name)));
-  const script = read('node.sh').replace(INCLUDE, (_, name: string) => (/\/(lock|extend)\.sh$/.test(name) ? read(name) : ''));
+  const script = read('node.sh').replace(INCLUDE, (_, name: string) =>
+    /\/(lock|extend)\.sh$/.test(name) ? read(name) : '',
+  );
   return onlyFunctions(script, ['do_extend']).replace(/^ *(?:#(?!!).*)?\n/gm, '');
 }
 
@@ -54,13 +65,14 @@ export function extensionFiles(
   const validity = pki.certValidityHours * HOUR_MS;
   const { margin, interval } = extensionSchedule(validity);
   const seconds = (milliseconds: number) => String(Math.floor(milliseconds / 1000));
+  const files = [...paths].flat(2).map((path) => relative(KUBERNETES, path));
 
   const service = emitUnit({
     before: [
       HEADER,
       '[Unit]',
       'Description=Extends the certificates of this node before they expire',
-      `RequiresMountsFor=${NODE_STATE} /etc/kubernetes`,
+      `RequiresMountsFor=${NODE_STATE} ${KUBERNETES}`,
       'After=bootstrap-recover.service',
       'Before=kubelet.service',
       'StartLimitIntervalSec=0',
@@ -68,7 +80,7 @@ export function extensionFiles(
       'Type=oneshot',
       'TimeoutStartSec=5min',
     ],
-    command: ['/bin/sh', EXTENSION_SCRIPT, 'extend', seconds(validity), seconds(margin), ...[...paths].flat(2)],
+    command: ['/bin/sh', EXTENSION_SCRIPT, 'extend', seconds(validity), seconds(margin), ...files],
     after: [],
   });
   // these times do not depend on the clock, which may be corrected only after the boot

@@ -3,7 +3,8 @@
 # With spec.pki.extendOnNodes, a timer runs a copy of the script with only this verb (src/render/credentials/extension.ts).
 
 # VALIDITY MARGIN KEY FILE… [KEY FILE…]…: makes each certificate that expires within MARGIN seconds valid for VALIDITY seconds from now.
-# KEY belongs to the CA of the files after it. Each run signs with each key, so that a fault shows long before one is due.
+# KEY belongs to the CA of the files after it. All paths are below /etc/kubernetes.
+# Each run signs with each key, so that a fault shows long before one is due.
 do_extend() {
   [ $# -ge 3 ] && is_number "$1" && is_number "$2" || usage
   validity=$1 margin=$2 problem='' give_up_at='' latest=''
@@ -13,6 +14,7 @@ do_extend() {
   staging=$said
   cd "$staging" || exit 1
   for file; do
+    file=/etc/kubernetes/$file
     case $file in *.key) ca=$root${file%.key} latest='' && continue ;; esac
     extend_file "$root$file" || { say "$file: $said" && problem=${problem:-$file: $said}; }
   done

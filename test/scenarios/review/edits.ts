@@ -150,7 +150,7 @@ const VALUES: Readonly<Record<keyof typeof FIELD_CHANGES, Edit | string | number
   'spec.pki.serviceAccountAlgorithm': 'ECDSA-P256',
   'spec.pki.caValidity': '80000h',
   'spec.pki.certValidity': '8000h',
-  'spec.pki.extendOnNodes': { 'spec.pki.extendOnNodes': true },
+  'spec.pki.extendOnNodes': true,
   'spec.pki.encryption': 'age',
   'spec.timeouts': { 'spec.timeouts.controlPlaneComponentHealthCheck': '5m' },
   'spec.leastPrivilege': true,
