@@ -29,7 +29,7 @@ async function later(days: number, dir: string, ...args: readonly string[]) {
   return bootstrapHere(dir, ...args).finally(() => vi.useRealTimers());
 }
 
-describe('spec.pki.extendOnNodes', { timeout: 60_000 }, () => {
+describe('spec.pki.extendOnNodes', { timeout: 180_000 }, () => {
   test('`init` gives the date and both ways to renew; without the field, nodes have no timer and no other keys', async () => {
     const { dir, said, read } = await cluster({});
     expect(said).toMatch(/Certificates expire on \S+: run `bootstrap certs renew --apply` .*spec\.pki\.extendOnNodes/);

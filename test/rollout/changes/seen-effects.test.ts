@@ -31,6 +31,7 @@ const TESTS: readonly (readonly [file: string, title: string, ...fields: readonl
   ['scenarios/rotation/encryption', 'are not encrypted by `apply`', 'spec.encryption'],
   ['scenarios/rotation/there-and-back', 'the service-account key is replaced', 'spec.pki.serviceAccountAlgorithm'],
   ['scenarios/rotation/there-and-back', 'CAs are replaced on workers too', 'spec.pki.caValidity'],
+  ['scenarios/rotation/extension', 'gets the keys of the CAs', 'spec.pki.extendOnNodes'],
   ['scenarios/workers/standalone', 'gets its pods by URL', 'spec.staticPods', 'spec.serve'],
   ['e2e/changes/rolling-change', 'a changed API server flag', 'spec.apiServer'],
   ['e2e/changes/rolling-change', 'behind a cloud-style load balancer', 'spec.loadBalancer.shutdownDelay'],
