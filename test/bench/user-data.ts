@@ -35,7 +35,7 @@ async function sizesOf(algorithm: string, serviceAccount: string): Promise<Sizes
   const [fileSet] = await realBundles(spec);
   if (!node || !fileSet) throw new Error('the spec has no nodes');
   return async (provider, format) => {
-    const wish = { provider, format, compress: 'auto', secrets: { kind: 'inline' }, own: undefined } as const;
+    const wish = { provider, format, compress: 'auto', secrets: { kind: 'inline' }, own: [] } as const;
     try {
       const { document } = await userDataFor(cluster, node, fileSet, wish);
       return { bytes: document.counted, fits: true };

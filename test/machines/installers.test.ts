@@ -143,7 +143,7 @@ async function installAtFirstBoot(machine: Machine, cluster: Cluster, smallestFo
     provider: 'none',
     compress: 'none',
     secrets: { kind: 'inline' },
-    own: undefined,
+    own: [],
     distribution,
   } as const;
   const additions = ADDITIONS.filter((each) => !smallestFor || each !== 'custom-images');

@@ -39,8 +39,7 @@ const COMMAND = 'bootstrap user-data';
 
 /** `user-data`: writes user-data for the first boot of each machine. */
 export async function userData(given: UserDataOptions): Promise<number> {
-  const mergedFile = given.merge === undefined ? undefined : readOwnFile(given.merge);
-  const settings = settingsOf(given, mergedFile);
+  const settings = settingsOf(given, given.merge?.map(readOwnFile) ?? []);
   const first = await readCompared(given);
 
   const selected = given.workers === undefined ? given : withGroup(given, given.workers);
@@ -167,12 +166,12 @@ function readOwnFile(file: string): Own {
 }
 
 /** @throws BootstrapError `usage` if options cannot be used together */
-function settingsOf(options: UserDataOptions, mergedFile: Own | undefined): UserDataSettings {
+function settingsOf(options: UserDataOptions, own: readonly Own[]): UserDataSettings {
   const { format, provider, compress, secrets, url, workers } = options;
   const layout = (['readable', 'packed'] as const).find((name) => options[name]);
 
   checkUrl(options);
-  if (mergedFile) requireCloudConfig('--merge', options);
+  if (own.length) requireCloudConfig('--merge', options);
   if (layout) requireCloudConfig(`--${layout}`, options);
   if (format === 'tar' && provider !== 'none')
     reject(`--provider ${provider} cannot be used with --format tar`, 'remove one of them');
@@ -186,7 +185,7 @@ function settingsOf(options: UserDataOptions, mergedFile: Own | undefined): User
     provider,
     compress,
     secrets: secrets === 'fetch' ? { kind: 'fetch', url: url ?? '' } : { kind: secrets },
-    own: mergedFile,
+    own,
     layout,
     distribution: options.distribution,
     required: options.require?.map(partNamed) ?? [],

@@ -108,7 +108,7 @@ export const USER_DATA_OPTIONS = {
     conflicts: ['node', 'iso'],
   },
   '--ttl <time>': 'with --workers: lifetime of the bootstrap token; 0 = never expires (default: at least 7d)',
-  '--merge <file>': 'your own cloud-config or script, added for every machine',
+  '--merge <file>': { text: 'your own cloud-config or script, added for every machine (repeatable)', list: collect },
   '--out <dir>':
     'directory for the files; - for stdout, in base64 with -o json (default: user-data in the cluster directory)',
   '--dry-run': 'write no file, and neither create nor extend a token',

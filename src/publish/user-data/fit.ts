@@ -46,16 +46,18 @@ export async function userDataOf(
 /** No real script shrinks more than this. */
 const MAX_COMPRESSION = 32;
 
-/** Rejects a file that cannot fit by itself, before the slow compression of the user-data. */
+/** Rejects files of `--merge` that alone exceed the limit, before the slow compression of the user-data. */
 function checkOwnSize({ own, provider }: UserDataSettings): void {
   const { title, limit } = PROVIDERS[provider];
-  if (!own || limit === undefined) return;
+  if (!own.length || limit === undefined) return;
 
-  const bytes = Buffer.byteLength(own.content);
+  const content = own.map((file) => file.content).join('');
+  const bytes = Buffer.byteLength(content);
   // `compressFully` saves a few percent more
-  const mayFit = bytes <= MAX_COMPRESSION * limit && deflateSync(own.content).length * 0.9 <= limit;
+  const mayFit = bytes <= MAX_COMPRESSION * limit && deflateSync(content).length * 0.9 <= limit;
   if (mayFit) return;
-  throw new BootstrapError('cluster-file', `--merge: the file has ${bytes} bytes, but ${title} allows ${limit}`, {
+  const what = own.length > 1 ? 'the files have' : 'the file has';
+  throw new BootstrapError('cluster-file', `--merge: ${what} ${bytes} bytes, but ${title} allows ${limit}`, {
     hint: DOWNLOAD_HINT,
   });
 }
@@ -180,7 +182,7 @@ async function tooLarge(input: UserDataInput, nodes: readonly RenderedNode[], ov
 function waysToFit({ pki }: Cluster, settings: UserDataSettings, helpsFetch: boolean): readonly string[] {
   const { limit = 0, gzip } = PROVIDERS[settings.provider];
   const { own, secrets, format, compress, isGroup } = settings;
-  const isOwnTooLarge = own !== undefined && own.content.length > limit;
+  const isOwnTooLarge = own.some(({ content }) => content.length > limit);
 
   const ways: string[] = [];
   if (isOwnTooLarge) ways.push('a smaller --merge');
@@ -190,7 +192,7 @@ function waysToFit({ pki }: Cluster, settings: UserDataSettings, helpsFetch: boo
     if (helpsFetch && !isGroup && format !== 'tar')
       ways.push('--secrets fetch --url URL: the machine downloads its files');
   }
-  if (own && !isOwnTooLarge) ways.push('a smaller --merge');
+  if (own.length && !isOwnTooLarge) ways.push('a smaller --merge');
   ways.push('a provider with a higher limit');
   return ways;
 }

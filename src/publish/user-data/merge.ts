@@ -1,11 +1,18 @@
 import { closeSync, openSync, readSync } from 'node:fs';
 import { posix } from 'node:path';
 import { show } from '../../config/edit/masked.ts';
-import { asList, asText, at, locate, type MapTree, type Tree } from '../../config/tree.ts';
+import { asList, asText, at, entriesOf, locate, type MapTree, type Tree, toJson } from '../../config/tree.ts';
 import { NODE_STATE } from '../../render/layout.ts';
 import { isWithin } from '../../render/view/common.ts';
-import { BootstrapError, type Diagnostic, errorAt, type Located, warningAt } from '../../util/errors.ts';
-import type { Json } from '../../util/json.ts';
+import {
+  BootstrapError,
+  type Diagnostic,
+  describeOrigin,
+  errorAt,
+  type Located,
+  warningAt,
+} from '../../util/errors.ts';
+import { type Json, sameJson } from '../../util/json.ts';
 import { bytesInWords, oneOf } from '../../util/text.ts';
 import { CLOUD_CONFIG, cloudConfigText } from './cloud-config.ts';
 import { FIRST_BOOT_DIR, INSTALL } from './first-boot.ts';
@@ -43,7 +50,7 @@ const MAX_BYTES = 4 * 1024 * 1024;
 export const DOWNLOAD_HINT = 'let the machine download large files, with a command in `runcmd`';
 
 /**
- * Reads the file of `--merge`, which can be a pipe.
+ * Reads a file of `--merge`, which can be a pipe.
  * @throws BootstrapError `usage` if it is too large; an error of the system if it cannot be read
  */
 export function readOwnBytes(file: string): Buffer {
@@ -184,15 +191,34 @@ export function checkOwn(
 }
 
 /**
- * Combines bootstrap's cloud-config with the user's file. The user's commands run before the installation, so that they can install what
+ * Combines bootstrap's cloud-config with the user's files. The user's commands run before the installation, so that they can install what
  * it needs. A script replaces bootstrap's `runcmd`: see {@link withParts}.
  */
-export function mergeOwn(config: CloudConfig, own: Own): string {
+export function mergeOwn(config: CloudConfig, own: readonly Own[]): string {
   const ours: Record<string, Json> = { ...config };
   delete ours['runcmd'];
   // the user's fqdn takes precedence: any domain works, because a flag sets the node name of the kubelet
-  if (at(own.config, ['fqdn'])) delete ours['fqdn'];
-  return withParts(cloudConfigText(ours), [own]);
+  if (own.some((file) => at(file.config, ['fqdn']))) delete ours['fqdn'];
+  return withParts(cloudConfigText(ours), own);
+}
+
+/** The warnings of each file, and of settings that are lost when the files are merged. */
+export function ownWarnings(own: readonly Own[]): readonly Diagnostic[] {
+  const configs = own.flatMap(({ config }) => config ?? []);
+  const lost = configs.flatMap((later, i) => configs.slice(0, i).flatMap((earlier) => lostSettings(earlier, later)));
+  return [...own.flatMap(({ warnings }) => warnings), ...lost];
+}
+
+/** With {@link mergeType}, a later text replaces an earlier one, but an earlier boolean or number is kept (cloudinit/mergers/m_dict.py). */
+function lostSettings(earlier: Tree | undefined, later: Tree): readonly Diagnostic[] {
+  if (!earlier || (earlier.kind === 'list' && later.kind === 'list')) return [];
+  if (earlier.kind === 'map' && later.kind === 'map')
+    return entriesOf(later).flatMap(([key, value]) => lostSettings(at(earlier, [key]), value));
+
+  const values = [toJson(earlier), toJson(later)] as const;
+  if (sameJson(...values)) return [];
+  const [lost, used] = values.every((value) => typeof value === 'string') ? [earlier, later] : [later, earlier];
+  return [warningAt(lost, `cloud-init uses the value in ${describeOrigin(used.origin)} instead`, 'set it in one file')];
 }
 
 /** Directories that are reserved for bootstrap. */

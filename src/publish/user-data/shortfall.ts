@@ -45,7 +45,7 @@ function alternativesTo({ secrets, isGroup, distribution, own }: UserDataSetting
   const alternatives = new Map<string, Alternative>();
   if (secrets.kind === 'inline' && !isGroup) alternatives.set('fetch', { settings: { secrets: FETCH } });
   if (!distribution) for (const name of DISTRIBUTIONS) alternatives.set(name, { settings: { distribution: name } });
-  if (own) alternatives.set('merge', { settings: { own: undefined } });
+  if (own.length) alternatives.set('merge', { settings: { own: [] } });
   if (nodes.some(({ node }) => node.files.length || node.staticPods.length))
     alternatives.set('files', { nodes: nodes.map(withoutUsersFiles) });
   return alternatives;

@@ -39,8 +39,8 @@ export interface UserDataSettings {
   readonly compress: Compress;
   /** `url`: see `urlFor`. */
   readonly secrets: { readonly kind: 'inline' | 'none' } | { readonly kind: 'fetch'; readonly url: string };
-  /** The file of `--merge`, which is added to the user-data of all machines. */
-  readonly own: Own | undefined;
+  /** The files of `--merge`, which are added to the user-data of all machines, in this order. */
+  readonly own: readonly Own[];
   /** The same user-data is used for any number of machines, which keep their own host names. */
   readonly isGroup?: boolean;
   /** Pods on control-plane nodes can connect to the metadata service, although it returns their keys. */
@@ -92,7 +92,8 @@ export function checkSettings({ cluster, settings }: UserDataInput, { node, file
     throw new BootstrapError('usage', `spec.bundle.url has no effect with --format ${format}`, {
       hint: 'add the packages and images to the image of the machines, and use --set spec.bundle.url=null',
     });
-  if (own) checkOwn(own, hostnameOf(node, isGroup), new Set(fileSet.files.map(({ path }) => path)), isGroup);
+  for (const file of own)
+    checkOwn(file, hostnameOf(node, isGroup), new Set(fileSet.files.map(({ path }) => path)), isGroup);
 }
 
 const isBackup = ({ path }: NodeFile) => path === BACKUP_SERVICE || path === BACKUP_TIMER;
@@ -149,8 +150,9 @@ export async function buildUserData(
   const hasProviderId = findsProviderId(cluster, settings);
   const installed = hasProviderId ? withProviderIdVariable(included) : included;
   const withoutAdditions = machineOf(cluster, node, installed, settings.isGroup);
-  const ufw = settings.own && ufwScript(cluster, node, settings.own.lines, addressesOf(node, settings.isGroup));
-  const replacesRuntime = mayReplaceContainerd(settings.own?.lines ?? []);
+  const ownLines = settings.own.flatMap(({ lines }) => lines);
+  const ufw = ufwScript(cluster, node, ownLines, addressesOf(node, settings.isGroup));
+  const replacesRuntime = mayReplaceContainerd(ownLines);
 
   const features = {
     ...featuresOf(withoutAdditions, settings.secrets.kind, has('containerd')),
@@ -222,7 +224,7 @@ async function documentOf(
       const files = layout === 'readable' && secrets.kind !== 'fetch' ? plainFiles(fileSet) : payload;
       const all = firstBootFiles(machine, secrets, files, scripts);
       const ours = cloudConfig(machine.hostname, layout === 'compressed' ? withCompressedScripts(all) : all);
-      return encoded(Buffer.from(settings.own ? mergeOwn(ours, settings.own) : cloudConfigText(ours)));
+      return encoded(Buffer.from(settings.own.length ? mergeOwn(ours, settings.own) : cloudConfigText(ours)));
     }
     case 'ignition': {
       const ignition = (packed: boolean) =>

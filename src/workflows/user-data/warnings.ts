@@ -8,6 +8,7 @@ import { sameEndpoint } from '../../pki/records/endpoints.ts';
 import { readStored } from '../../pki/store.ts';
 import { unsupportedSettings } from '../../publish/user-data/additions.ts';
 import { rebootWarnings } from '../../publish/user-data/ignition.ts';
+import { ownWarnings } from '../../publish/user-data/merge.ts';
 import { containerdWarnings } from '../../publish/user-data/merge-containerd.ts';
 import { firewallWarnings } from '../../publish/user-data/merge-firewall.ts';
 import type { Addition } from '../../publish/user-data/parts.ts';
@@ -66,16 +67,17 @@ function bootWarnings(
 ): readonly Diagnostic[] {
   const { own, format } = request.settings;
   if (format === 'ignition') return rebootWarnings(nodes);
-  if (!own) return [];
+  if (!own.length) return [];
 
   // `custom-images` applies only to user-data that installs packages from repositories
   const installsPackages = made.every(
     ({ added, leftOut }) => added.includes('packages') && [...added, ...leftOut].includes('custom-images'),
   );
+  const lines = own.flatMap((file) => file.lines);
   return [
-    ...own.warnings,
-    ...firewallWarnings(cluster, nodes, own.lines),
-    ...containerdWarnings(cluster, own.lines, installsPackages),
+    ...ownWarnings(own),
+    ...firewallWarnings(cluster, nodes, lines),
+    ...containerdWarnings(cluster, lines, installsPackages),
   ];
 }
 

@@ -50,7 +50,7 @@ async function userData(
   const [first] = of.fileSets;
   if (!node || !first) throw new Error('no node');
   const all: UserDataSettings = {
-    ...{ format: 'cloud-config', provider: 'nocloud', compress: 'gzip', secrets: { kind: 'inline' }, own: undefined },
+    ...{ format: 'cloud-config', provider: 'nocloud', compress: 'gzip', secrets: { kind: 'inline' }, own: [] },
     ...wish,
   };
   return userDataFor(of.cluster, node, first, all);
@@ -90,7 +90,7 @@ json.dump([part.get_payload(decode=True).decode() for part in email.message_from
     for (const secrets of SECRETS)
       for (const compress of ['gzip', 'none'] as const)
         for (const added of [undefined, own(OWN_CONFIG), own(OWN_SCRIPT)]) {
-          const { document } = await userData({ secrets, compress, own: added });
+          const { document } = await userData({ secrets, compress, own: added ? [added] : [] });
           expect(document.content[0] === 0x1f).toBe(compress === 'gzip');
           for (const text of configsIn(document.content)) texts.add(text);
         }
@@ -301,7 +301,7 @@ describe.runIf(canBoot())('a machine with the real cloud-init', { timeout: 240_0
 
   test("repeats the user's commands after a power failure during them, and then starts correctly", async () => {
     const commands = '#cloud-config\nruncmd: ["echo run >>/etc/theirs", "[ -e /etc/power ] || kill -KILL $PPID $$"]\n';
-    const machine = machineWith(await userData({ own: own(commands) }));
+    const machine = machineWith(await userData({ own: [own(commands)] }));
     expect(machine.boot()).toMatchObject({ systemctl: [] });
     machine.write('etc/power', '');
     expect(machine.boot()).toMatchObject({ errors: [], systemctl: START });
@@ -311,7 +311,7 @@ describe.runIf(canBoot())('a machine with the real cloud-init', { timeout: 240_0
   });
 
   test("applies the user's cloud-config before it becomes a control-plane node", async () => {
-    const machine = machineWith(await userData({ own: own(OWN_CONFIG) }));
+    const machine = machineWith(await userData({ own: [own(OWN_CONFIG)] }));
     expect(machine.boot()).toMatchObject({
       statuses: 'local: 0, init: 0, config: 0, final: 0',
       errors: [],
@@ -326,13 +326,13 @@ describe.runIf(canBoot())('a machine with the real cloud-init', { timeout: 240_0
 
   test("becomes a control-plane node even if the owner of a user's file does not exist", async () => {
     const theirs = own('#cloud-config\nwrite_files: [{path: /etc/theirs, owner: "newcomer:newcomer"}]\n');
-    const machine = machineWith(await userData({ own: theirs }));
+    const machine = machineWith(await userData({ own: [theirs] }));
     expect(machine.boot().errors.join()).toContain('newcomer');
     expectMaster(machine);
   });
 
   test("becomes a control-plane node even if the user's script fails, and reports the failure", async () => {
-    const machine = machineWith(await userData({ own: own(OWN_SCRIPT), compress: 'none' }));
+    const machine = machineWith(await userData({ own: [own(OWN_SCRIPT)], compress: 'none' }));
     const { output, errors, systemctl } = machine.boot();
     expect(output).toMatch(/theirs ran before: ls: cannot access.*\n(?:.*\n)*bootstrap: all files are installed/);
     expect(errors.join('\n')).toContain('part-001');

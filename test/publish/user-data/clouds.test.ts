@@ -84,7 +84,7 @@ test.each(['hostname: "{{ v1.local_hostname }}"', 'fqdn: "w-{{ ds.meta_data.inst
   'a pool rejects a merged file with %s',
   async (line) => {
     const own = readOwn('own.yaml', Buffer.from(`#cloud-config\n${line}\n`));
-    await expect(poolUserData(SINGLE, { own })).rejects.toMatchObject({
+    await expect(poolUserData(SINGLE, { own: [own] })).rejects.toMatchObject({
       code: 'usage',
       diagnostics: [{ message: expect.stringMatching(/not replaced, so all machines .* the same Node/) }],
     });

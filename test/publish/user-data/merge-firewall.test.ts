@@ -97,7 +97,7 @@ describe('a merged file with ufw', () => {
     ['10.0.0.0/24', {}, false],
   ])('lets the workers of a pool reach each other if it allows %s, with %j', async (sources, pool, needsRule) => {
     const rules = sources.split(' ').map((source) => `ufw allow from ${source}`);
-    const made = await poolUserData({ ...SPEC, ...{ nodeGroups: { pool } } }, { own: own(`runcmd: [${rules}]`) });
+    const made = await poolUserData({ ...SPEC, ...{ nodeGroups: { pool } } }, { own: [own(`runcmd: [${rules}]`)] });
     expect(String(made).includes('port 8472')).toBe(needsRule);
   });
 
@@ -106,7 +106,7 @@ describe('a merged file with ufw', () => {
 
     const forPool = (pool: object) => {
       const spec = { ...SPEC, nodeGroups: { pool } };
-      return poolUserData(spec, { own: own('packages: [ufw]') }).then(String);
+      return poolUserData(spec, { own: [own('packages: [ufw]')] }).then(String);
     };
     expect(await forPool({ nodeSubnet: '10.0.0.0/24' })).toContain('ufw allow to 10.0.0.0/24 port 8472');
     expect(await forPool({})).toContain('ufw allow to any port 8472');

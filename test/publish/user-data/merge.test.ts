@@ -2,7 +2,14 @@ import { readFileSync } from 'node:fs';
 import { gzipSync } from 'node:zlib';
 import { describe, expect, it } from 'vitest';
 import { cloudConfigText } from '../../../src/publish/user-data/cloud-config.ts';
-import { checkOwn, mergeOwn, type Own, readOwn, readOwnBytes } from '../../../src/publish/user-data/merge.ts';
+import {
+  checkOwn,
+  mergeOwn,
+  type Own,
+  ownWarnings,
+  readOwn,
+  readOwnBytes,
+} from '../../../src/publish/user-data/merge.ts';
 import { BootstrapError, describeDiagnostic } from '../../../src/util/errors.ts';
 import { needTool } from '../../support/tools.ts';
 import { handled } from './python.ts';
@@ -20,7 +27,7 @@ const cloudConfig = (body: string): Own => read(`#cloud-config\n${body}`);
 
 function merged(body: string, ours: Parameters<typeof mergeOwn>[0] = OURS): string {
   checkOwn(cloudConfig(body), ours['hostname']?.toString(), PATHS);
-  return mergeOwn(ours, cloudConfig(body));
+  return mergeOwn(ours, [cloudConfig(body)]);
 }
 
 /** The errors for the user, or the message with its hint. */
@@ -62,6 +69,27 @@ describe.runIf(needTool('cloud-init'))('cloud-init', () => {
     const { config, scripts } = handled(merged('runcmd: [exit 0]\n', { ...OURS, runcmd: [['sh', 'install.sh']] }));
     expect(config?.['runcmd']).toEqual(['exit 0']);
     expect(scripts).toEqual({ start: '#!/bin/sh\nsh /etc/bootstrap/install.sh' });
+  });
+
+  it('joins the lists of several files in their order, and keeps each script', () => {
+    const files = ['#cloud-config\nruncmd: [a]\nssh_authorized_keys: [k]\n', '#!/bin/sh\none', '#!/bin/sh\ntwo'];
+    const own = [...files.map(read), cloudConfig('runcmd: [b]\nfqdn: cp1.example.com\n')];
+    const { config, scripts } = handled(mergeOwn({ ...OURS, fqdn: 'cp1' }, own));
+    expect(config).toEqual({ ...OURS, runcmd: ['a', 'b'], ssh_authorized_keys: ['k'], fqdn: 'cp1.example.com' });
+    expect(scripts).toMatchObject({ 'part-002': files[1], 'part-003': files[2] });
+  });
+
+  it('uses the value that the warning names, if two files have the same setting', () => {
+    const own = [
+      readOwn('a.yaml', Buffer.from('#cloud-config\ntimezone: UTC\nntp: {enabled: true, pools: [a]}\nlocale: C\n')),
+      readOwn('b.yaml', Buffer.from('#cloud-config\ntimezone: CET\nntp: {enabled: false, pools: [b]}\nlocale: C\n')),
+    ];
+    expect(ownWarnings(own).map(describeDiagnostic)).toEqual([
+      'a.yaml:2:11: timezone: cloud-init uses the value in b.yaml:2:11 instead; set it in one file',
+      'b.yaml:3:16: ntp.enabled: cloud-init uses the value in a.yaml:3:16 instead; set it in one file',
+    ]);
+    const expected = { timezone: 'CET', ntp: { enabled: true, pools: ['a', 'b'] } };
+    expect(handled(mergeOwn(OURS, own)).config).toMatchObject(expected);
   });
 
   it("keeps the user's domain and host name settings", () => {
@@ -230,7 +258,7 @@ describe('a user-supplied file', () => {
   ])("is included unchanged before bootstrap's part if it begins with %j", (content, type) => {
     const own = read(content);
     expect(own).toMatchObject({ type, content });
-    const document = mergeOwn(OURS, own);
+    const document = mergeOwn(OURS, [own]);
     expect(document).toContain(cloudConfigText(OURS));
     expect(document.indexOf(content)).toBeLessThan(document.indexOf('#cloud-config'));
   });

@@ -8,7 +8,7 @@ export const PLAIN: UserDataSettings = {
   provider: 'none',
   compress: 'none',
   secrets: { kind: 'inline' },
-  own: undefined,
+  own: [],
 };
 
 /** The user-data of `--workers pool`. */

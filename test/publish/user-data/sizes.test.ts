@@ -45,7 +45,7 @@ const WISH: UserDataSettings = {
   provider: 'aws',
   compress: 'auto',
   secrets: { kind: 'inline' },
-  own: undefined,
+  own: [],
 };
 
 async function made(keys: Keys, wish: Partial<UserDataSettings>) {
@@ -97,10 +97,10 @@ describe('user-data that is too large', () => {
     );
     const script = `#!/bin/sh\n# ${randomBytes(14_500).toString('base64')}\n`;
     const own = { kind: 'part', type: 'text/x-shellscript', content: script, warnings: [], lines: [] } as const;
-    expect((await refused('ecdsa', { own })).hint).toBe(
+    expect((await refused('ecdsa', { own: [own] })).hint).toBe(
       'most effective: a smaller --merge, or a provider with a higher limit',
     );
-    expect((await refused('rsa', { own, secrets: fetch })).hint).toBe(
+    expect((await refused('rsa', { own: [own], secrets: fetch })).hint).toBe(
       'most effective: a smaller --merge, or a provider with a higher limit',
     );
   });
@@ -109,7 +109,7 @@ describe('user-data that is too large', () => {
     'is blamed on a merged file that cannot fit by itself (%#)',
     async (data) => {
       const { message, hint } = await refused('ecdsa', {
-        own: readOwn('own.sh', Buffer.from(`#!/bin/sh\n# ${data}\n`)),
+        own: [readOwn('own.sh', Buffer.from(`#!/bin/sh\n# ${data}\n`))],
       });
       expect(`${message}; ${hint}`).toMatch(/^--merge: the file has \d+ bytes, but AWS EC2 allows 16384; .*download/);
     },
