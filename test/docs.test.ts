@@ -114,7 +114,10 @@ describe('commands', () => {
 
   /** The commands that can print the messages of a file. The first match applies; none for flags of other programs. */
   const PRINTED_BY: readonly (readonly [file: RegExp, commands: readonly string[]])[] = [
-    [/cli\/(?:definitions|shared-options|habits|program)|kubernetes\/|render\/|config\/field-changes/, []],
+    [
+      /cli\/(?:definitions|shared-options|habits|program|ignored-options)|kubernetes\/|render\/|config\/field-changes/,
+      [],
+    ],
     [/from-kubeadm|(?:commands|workflows)\/init|read-kubeadm/, ['init']],
     // a flag of kubelogin
     [/sections\/access/, []],
@@ -144,7 +147,7 @@ describe('commands', () => {
     [/nodes\/(?:maintain|update-tests)/, ['nodes reboot', 'nodes update']],
     [/each-cluster|operation\/reader/, ['plan', 'status', 'certs list']],
     // every command that reads the cluster file has the same options
-    [/config\/|operation\/|output\/format|commands\/pki/, ['config validate']],
+    [/config\/|operation\/|output\/format|watch-nodes|commands\/pki/, ['config validate']],
   ];
 
   /** An option that a message recommends without naming a command. */

@@ -18,9 +18,9 @@ import { endOnClosedStreams, hasLostOutput } from './streams.ts';
 export async function main(typed: readonly string[], keyPool?: KeyPool): Promise<void> {
   const argv = commandFirst(typed);
   const io = processIo({
-    output: (['json', 'yaml'] as const).find((format) => format === readOption(argv, 'o', 'output')[0]),
-    dir: readOption(argv, 'd', 'dir')[0],
-    file: readOption(argv, 'f', 'file')[0],
+    output: (['json', 'yaml'] as const).find((format) => format === readOption(argv, 'o', 'output').at(-1)),
+    dir: readOption(argv, 'd', 'dir').at(-1),
+    file: readOption(argv, 'f', 'file').at(-1),
     // `init` writes the profiles to the cluster file, so suggested commands do not need them
     profile: argv[0] === 'init' ? [] : readOption(argv, 'p', 'profile'),
     color: !argv.includes('--no-color'),

@@ -11,7 +11,7 @@ import { reportRenewal, warnOfUndelivered } from './output/undelivered-text.ts';
 type WatchOptions = CommonOptions & { readonly apply?: boolean; readonly renewBefore?: string };
 
 /**
- * Tracks what a command writes to `nodes/`, to report outdated user-data and undelivered certificates once, at its end. Until then, the
+ * Tracks what a command writes to `nodes/`, to report outdated user-data, undelivered certificates and unsaved settings once, at its end. Until then, the
  * command may write the files several times, undo that, or fail half way.
  */
 export function watchNodes(command: string, options: WatchOptions) {
@@ -20,6 +20,8 @@ export function watchNodes(command: string, options: WatchOptions) {
   // set if the user-data must be checked at the end
   let spaceToCheck: Workspace | undefined;
   const changedPaths = new Set<string>();
+  // `init` writes --set and --profile to a new cluster file
+  const hadClusterFile = existsSync(options.file ?? join(options.dir ?? '.', 'cluster.yaml'));
 
   return {
     onNodesWritten(space: Workspace, paths: readonly string[]): void {
@@ -48,6 +50,21 @@ export function watchNodes(command: string, options: WatchOptions) {
       const files = (await findOutdatedUserData(spaceToCheck, options, [...changedPaths])).map(spaceToCheck.show);
       if (files.length)
         processIo(options).warn(`user-data is now outdated: ${shortList(files)}; regenerate or delete it`);
+    },
+
+    async noteOverrides(): Promise<void> {
+      // `user-data` does not save the effects of these options
+      if (!renderedSpace || !changedPaths.size || !hadClusterFile || command === 'user-data') return;
+
+      const io = processIo(options);
+      const file = renderedSpace.show(renderedSpace.clusterFile);
+      if (options.set) io.note(`note: --set applies to this run only; to keep its settings, add them to ${file}`);
+      if (!options.profile) return;
+
+      const { unsavedProfiles } = await import('../operation/unsaved-profiles.ts');
+      const line = unsavedProfiles(renderedSpace, options.profile)?.join(', ');
+      if (line)
+        io.note(`note: --profile applies to this run only; to keep it, add \`profiles: [${line}]\` to spec in ${file}`);
     },
   };
 }

@@ -4,7 +4,6 @@ import { parse } from 'yaml';
 import { controlPlaneTrees, isWorker } from '../../config/cluster.ts';
 import { clusterFileError } from '../../config/load.ts';
 import { parsePath } from '../../config/merge/set-option.ts';
-import { profilesForFile } from '../../config/profiles/find.ts';
 import { readTextFile } from '../../config/read/read-file.ts';
 import { readYaml } from '../../config/read/read-yaml.ts';
 import { asList, asStrings, asText, at, type Tree, toJson } from '../../config/tree.ts';
@@ -47,7 +46,7 @@ export function draftFromFile(space: Workspace, description: ClusterDescription)
   const conflicting = differing.find(({ source }) => !source.startsWith('--nodes '));
   if (conflicting) throw conflict(shown, `${conflicting.source} does not match its ${conflicting.path}`);
 
-  const notes = [...temporaryProfileNotes(tree, shown, profilesForFile(description.profile ?? [], space))];
+  const notes: string[] = [];
   const paths = differing.map(({ path }) => path);
   if (paths.length) notes.push(`note: --nodes sets ${listed(paths)} for this run only; to keep that, edit ${shown}`);
   return { file: existingFile(text, settings, description), origin, settings, notes };
@@ -135,13 +134,4 @@ function findDifference(tree: Tree, options: ClusterDescription): string | undef
 
 function nodeList(nodes: readonly Tree[]): string {
   return nodes.map((node) => `${asText(at(node, ['name']))}=${asStrings(at(node, ['addresses'])).join(',')}`).join(' ');
-}
-
-/** `--profile` only applies to one run; without it in the file, the next run would render something else. */
-function temporaryProfileNotes(tree: Tree, shown: string, profile: readonly string[]): readonly string[] {
-  const named = asStrings(at(tree, ['spec', 'profiles']));
-  if (!profile.length || profile.join() === named.join()) return [];
-  return [
-    `note: --profile applies to this run only; to keep it, add \`profiles: [${profile.join(', ')}]\` to spec in ${shown}`,
-  ];
 }

@@ -4,7 +4,13 @@ import { minorFacts } from '../../../kubernetes/versions/facts.ts';
 import { ignoreImportedKeys } from '../../../operation/gitignore.ts';
 import { type CheckedCluster, loadChecked, type Workspace } from '../../../operation/load-cluster.ts';
 import type { Run } from '../../../operation/run.ts';
-import { beginRollback, currentRecord, isNotDeployed, type Journal } from '../../../pki/rotation/journal.ts';
+import {
+  beginRollback,
+  currentRecord,
+  isNotDeployed,
+  type Journal,
+  resumeOption,
+} from '../../../pki/rotation/journal.ts';
 import { rebuildJournal, rejectLostJournal } from '../../../pki/rotation/lost-journal.ts';
 import { readJournal } from '../../../pki/rotation/overlay.ts';
 import { CAS, commandOf, kindOf, type Phase, phasesOf, type Subject } from '../../../pki/rotation/phases.ts';
@@ -150,7 +156,12 @@ async function beginOrResume(rotation: RotationRun, options: RotationOptions, io
   const journal = await begin();
   if (isNotDeployed(journal) && !options.rollback)
     warnAboutUserKubeconfigs(rotation, '`--pause-before issue` and `--pause-before distrust` give users time for this');
-  return options.apply ? rotateOverSsh(rotation, journal, options, io) : showJournal(journal, io);
+  if (options.apply) return rotateOverSsh(rotation, journal, options, io);
+
+  showJournal(journal, io);
+  const rollback = `${commandOf(journal.subjects)} --rollback ${resumeOption(journal)}`;
+  if (options.rollback) io.warn(`nothing was rolled back; to roll back, run \`${rollback}\``);
+  return 0;
 }
 
 async function rotateOverSsh(

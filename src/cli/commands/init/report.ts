@@ -22,8 +22,15 @@ type UnusedInventory = readonly NotCarried[] | undefined;
 
 export function reportInit(result: InitResult, unused: UnusedInventory, io: Io): void {
   reportDiagnostics(warningsOf(result), io);
-  for (const note of notesOf(result, unused)) io.note(note);
+  const printNotes = () => {
+    for (const note of notesOf(result, unused)) io.note(note);
+  };
+
+  // the text for an existing cluster file can list hundreds of files, which would hide earlier notes
+  const isExisting = result.draft.file.kind === 'existing';
+  if (!isExisting) printNotes();
   io.result(initData(result, unused), () => initText(result, io));
+  if (isExisting) printNotes();
 }
 
 /** The short report for `init --apply`. It leaves out the result and most warnings, because `apply` prints those. */
