@@ -44,14 +44,14 @@ test('--help has at most 13 options in one list', () => {
   expect(LISTS.filter(({ options }) => options.length > 13)).toEqual([]);
 });
 
-test('`init --help` lists its own options before those of `apply` and those of all commands', () => {
+test('`init --help` lists its own options before those of all commands, and those of `apply` last', () => {
   expect(LISTS.filter(({ command }) => command === 'bootstrap init')).toMatchObject([
     { heading: 'Options:', options: expect.arrayContaining(['--name', '--apply']) },
     { heading: 'Machines:', options: expect.arrayContaining(['--node', '--ssh-user']) },
     { heading: 'Network:', options: expect.arrayContaining(['--endpoint']) },
     { heading: 'Existing cluster or CAs:', options: expect.arrayContaining(['--pki']) },
-    { heading: 'Rollout:', options: expect.arrayContaining(['--timeout', '--retry']) },
-    { heading: 'Cluster file and output:', options: expect.arrayContaining(['--dir', '--profile']) },
+    { heading: 'Cluster file and output:', options: expect.arrayContaining(['--dir', '--set']) },
     { heading: 'Global Options:' },
+    { heading: expect.stringMatching(/^Rollout/) },
   ]);
 });

@@ -8,7 +8,7 @@ const HEAD = `# All commands
 
 <!-- Generated from src/cli/definitions. Do not edit: see CONTRIBUTING.md. -->
 
-\`bootstrap COMMAND --help\` prints the same texts. See also [output and exit statuses](commands.md), and the [global options](#global-options).`;
+\`bootstrap help --all COMMAND\` prints the same texts. See also [output and exit statuses](commands.md), and the [global options](#global-options).`;
 
 /** Options that are described once, by their headings. */
 const SHARED = Object.entries({

@@ -14,6 +14,11 @@ import { APPLYING, BUNDLE, NEW_MACHINES, NODES, nodeOption, RENEW, YES } from '.
 const CONVERTING = ['fromKubeadm', 'config', 'fromCluster'];
 
 export const INIT_OPTIONS = {
+  '-p, --profile <name>': {
+    text: 'single: one control-plane node; ha: 3, 5 or 7; ha-external-etcd: 2 or more, with your own etcd. Add hardened, small or rhel, as in ha,small, or use your own, by name or path (repeatable; default: single or ha, by the number of nodes)',
+    list: collectList,
+    group: 'Options:',
+  },
   '--name <name>': 'name of the cluster',
   '--kubernetes-version <version>': 'such as v1.34.3',
   '--image-repository <registry>': 'registry of the control-plane images',
