@@ -166,6 +166,7 @@ describe.runIf(needTool('script'))('the prompts of init', () => {
     );
     expect(ran, ran.printed).toMatchObject({ status: 0, unasked: [] });
     expect(ran.printed).toContain('You must provide a load balancer at 10.0.0.10:6443');
+    expect(ran.printed.trimEnd().split('\n').at(-1)).toContain('ordinary pods can run on the control-plane nodes');
     expect(specIn(dir)).toMatchObject({
       controlPlaneEndpoint: '10.0.0.10',
       packages: PACKAGES,

@@ -227,7 +227,7 @@ describe('init', () => {
       '--name A B: "A B" is not a cluster name',
       '--endpoint http://foo: "http://foo" is a URL',
       '--node cp1: must have the form name=address',
-      '--node cp2=abc: "abc" is not an IP address',
+      '--node cp2=abc: "abc" is not an IP address; use the address that `getent hosts abc` prints. For SSH, the node\'s ssh.host can have a name',
       '--node cp3=10.0.0.3: a node "cp3" exists already',
       '--node cp3=10.0.0.3: "10.0.0.3" is already the address of cp3',
       '--node 10.0.0.9=10.0.0.9: "10.0.0.9" is an IP address, not a node name',

@@ -35,5 +35,11 @@ describe.runIf(needTool('ssh'))('commands that read a cluster', { timeout: 120_0
         status: 69,
         stdout: expect.stringMatching(stdout),
       });
+
+    const status = bootstrap(dir, 'status');
+    expect([status.status, status.stdout.match(/\bcp1\b/g)]).toEqual([2, ['cp1']]);
+    expect(status.stderr).toContain('Nothing was applied from this directory yet');
+    expect(bootstrap(dir, 'user-data').status).toBe(0);
+    expect(bootstrap(dir, 'status').stderr).not.toContain('Nothing was applied');
   });
 });

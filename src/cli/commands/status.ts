@@ -4,6 +4,7 @@ import type { NodeStatus, Status } from '../../health/checks/status/status.ts';
 import { statusOf } from '../../health/checks/status/status-of.ts';
 import { endpointData } from '../../health/endpoints/report.ts';
 import type { RenderedDirectory } from '../../operation/cluster-directory.ts';
+import { mayHaveMachines } from '../../operation/directory/endpoints.ts';
 import { loadChecked } from '../../operation/load-cluster.ts';
 import { selectNodes } from '../../operation/nodes.ts';
 import type { OpenRequest } from '../../operation/open-cluster.ts';
@@ -14,7 +15,7 @@ import type { STATUS_OPTIONS } from '../definitions/operate.ts';
 import { type Data, pick } from '../io.ts';
 import { reportDiagnostics } from '../output/format.ts';
 import { metricsText } from '../output/status-metrics.ts';
-import { statusText } from '../output/status-text.ts';
+import { isUnknown, statusText } from '../output/status-text.ts';
 import { withRun } from '../run.ts';
 import { givenIdentity, unlock } from '../unlock.ts';
 import { openCluster } from '../workspace.ts';
@@ -51,6 +52,8 @@ export async function status(options: OptionsOf<typeof STATUS_OPTIONS>): Promise
   io.result(statusData(found), () =>
     options.output === 'prometheus' ? metricsText(found, now) : statusText(found, io),
   );
+  if (isUnknown(found) && !mayHaveMachines(space))
+    io.note('Nothing was applied from this directory yet. `bootstrap apply` installs the cluster over SSH.');
   return found.problems.length ? EXIT_STATUS.difference : 0;
 }
 

@@ -24,7 +24,7 @@ export function statusText(status: Status, io: TextOptions): string {
     return wrap(`${status.cluster.name}: ${firstProblem.what}; ${firstProblem.hint}`, io).join('\n');
 
   const lines = [...labelled(status.cluster.name, header(status), columns)];
-  if (status.applied) lines.push(...statusTable(status, color));
+  if (status.applied && !isUnknown(status)) lines.push(...statusTable(status, color));
   if (verbose) lines.push(...detailLines(status.nodes).flatMap((line) => wrap(line, columns, '  ', 4)));
   lines.push(...topicLines(status, io));
 
@@ -33,6 +33,11 @@ export function statusText(status: Status, io: TextOptions): string {
   else lines.push(color.green('No problems found.'));
   return lines.join('\n');
 }
+
+/** Whether nothing is known about any node. The problems then list each node with the reason. */
+export const isUnknown = ({ nodes }: Status): boolean =>
+  nodes.length > 0 &&
+  nodes.every(({ unreachable, components }) => unreachable && components.every(({ state }) => state === 'unknown'));
 
 const labelled = (label: string, text: string, columns: number): readonly string[] =>
   wrap(text, columns, label ? `${label}  ` : '', 2);
@@ -50,7 +55,7 @@ function topicLines(status: Status, io: TextOptions): readonly string[] {
   add('pool', ...pools.map(poolText));
   if (otherNodes) add('other nodes', otherNodes);
 
-  if (status.etcd) add('etcd', etcdLine(status.etcd));
+  if (status.etcd && !isUnknown(status)) add('etcd', etcdLine(status.etcd));
   if (status.externalEtcd) add('etcd', status.externalEtcd.endpoints.join(', '));
   if (verbose && status.etcd) lines.push(...memberTable(status.etcd, columns));
   add('snapshots', ...backupLines(status));

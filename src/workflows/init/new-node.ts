@@ -81,6 +81,8 @@ export function nodeNameProblem(name: string, taken: ReadonlySet<string>): strin
   return taken.has(name) ? `a node "${name}" exists already` : undefined;
 }
 
+const HOST_NAME = /^[a-z][\w.-]*$/i;
+
 /** @param owners names of other nodes by their addresses */
 export function addressProblems(
   { addresses, ssh }: Pick<NewNode, 'addresses' | 'ssh'>,
@@ -88,6 +90,8 @@ export function addressProblems(
 ): readonly string[] {
   const problems = addresses.map((address) => {
     const formatProblem = FORMATS['ip']?.(address);
+    if (formatProblem !== undefined && HOST_NAME.test(address))
+      return `${formatProblem}; use the address that \`getent hosts ${address}\` prints. For SSH, the node's ssh.host can have a name`;
     if (formatProblem !== undefined) return formatProblem;
 
     const owner = owners.get(address);

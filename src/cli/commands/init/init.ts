@@ -44,12 +44,14 @@ export async function init(given: InitOptions): Promise<number> {
 
   io.progress('');
   reportDiagnostics(sshKeyProblems(options), io);
-  if (options.apply) {
-    reportBeforeApply(result, options.notCarried, io);
-    return applyNewCluster(result, source, options);
-  }
-  reportInit(result, options.notCarried, io);
-  return 0;
+  if (options.apply) reportBeforeApply(result, options.notCarried, io);
+  else reportInit(result, options.notCarried, io);
+  // the prompts choose this by default, unlike the options
+  if (source.description.schedulable && !options.schedulable)
+    io.note(
+      `note: ordinary pods can run on the control-plane nodes; to prevent that, remove \`taints: []\` from ${space.show(space.clusterFile)}`,
+    );
+  return options.apply ? applyNewCluster(result, source, options) : 0;
 }
 
 function checkApplyOptions(options: InitOptions): void {

@@ -1,6 +1,5 @@
 import { join } from 'node:path';
 import { allNodes, type Cluster } from '../../../config/cluster.ts';
-import { PUBLIC_PACKAGES } from '../../../config/merge/defaults.ts';
 import { isSchedulable } from '../../../kubernetes/api/schedulable.ts';
 import { formatHostPort, isAddress } from '../../../kubernetes/values/addresses.ts';
 import type { AuthorityName } from '../../../pki/pki.ts';
@@ -85,8 +84,6 @@ function editingSteps({ space, loaded }: InitResult, flags: string, verbose = fa
   return steps;
 }
 
-const PACKAGES_EXAMPLE = `packages: {repository: "${PUBLIC_PACKAGES.repository}", containerd: {aptRepository: "${PUBLIC_PACKAGES.containerd.aptRepository}"}}`;
-
 function installationSteps(
   { space, loaded: { cluster }, rendered }: InitResult,
   flags: string,
@@ -97,7 +94,7 @@ function installationSteps(
 
   const steps = [`  Install it on ${targetOf(cluster, isHere)}:`];
   if (!cluster.packages && !cluster.bundle)
-    steps.push(`    To let \`apply\` install containerd and the kubelet, add to spec: ${PACKAGES_EXAMPLE}`);
+    steps.push('    `apply` can install both programs: see spec.packages in docs/guides/preparation.md');
   if (verbose) {
     steps.push(`    ${sudo}bootstrap preflight${flags}   checks the machines`);
     steps.push(`    ${sudo}bootstrap plan${flags}        shows the changes of each file`);

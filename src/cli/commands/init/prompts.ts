@@ -154,7 +154,7 @@ async function askForVersion(ask: Prompts, soFar: InitOptions, errorsOf: AnswerC
 function defaultsText({ machines = [], ...given }: InitOptions, isSingle: boolean): string {
   const defaults: string[] = [];
   if (!isSingle && !machines.some(isControlPlane)) defaults.push('3 control-plane nodes');
-  if (machines.every(isControlPlane)) defaults.push('no workers');
+  if (machines.every(isControlPlane)) defaults.push('no workers, so ordinary pods run on control-plane nodes');
   if (!isSingle && !given.loadBalancer) defaults.push('your own load balancer');
   if (!given.sshUser && !given.sshKey) defaults.push("your ssh's settings");
   defaults.push('install containerd and the kubelet (on Red Hat: open firewalld, make SELinux permissive)');
