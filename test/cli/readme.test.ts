@@ -1,14 +1,17 @@
 import { execFileSync, spawnSync } from 'node:child_process';
-import { cpSync, existsSync, readFileSync, symlinkSync } from 'node:fs';
+import { cpSync, existsSync, readFileSync, symlinkSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { expect, test } from 'vitest';
-import { emptyDir } from '../support/cli.ts';
+import { bootstrap, emptyDir, filesOf, HA_OPTIONS } from '../support/cli.ts';
 import { blocksOf, ROOT, read } from '../support/manual.ts';
 import { leftOut, needTool } from '../support/tools.ts';
 import { run as runIn, TIMEOUT_MS } from '../world/commands.ts';
 import { startWorld } from '../world/world.ts';
 
-const [[INIT = ''] = [], TESTS, FOR_CLOUD = [], ROTATION = []] = blocksOf('README.md', 'sh').map((block) =>
+const [[INIT = ''] = [], TESTS, [ZX = ''] = [], FOR_CLOUD = [], ROTATION = [], , PODS = []] = blocksOf(
+  'README.md',
+  'sh',
+).map((block) =>
   block
     .trim()
     .replace(/\s*\\\n\s*/g, ' ')
@@ -69,17 +72,24 @@ function listChanges(clone: string, line: string): readonly string[] {
 
 function expectDemo(clone: string): void {
   expect(listChanges(clone, INIT.replace('npm ci && ', ''))).toEqual([CERTIFICATE, MANIFEST]);
-  const [listing = ''] = blocksOf('README.md', 'text');
+  const [listing = '', excerpts = ''] = blocksOf('README.md', 'text');
   const shown = runShell(clone, `echo ${listing.replaceAll('\n', ' ')}`)
     .trim()
     .split(' ');
   expect(shown).toContain(`demo/${MANIFEST}`);
   expect(shown.filter((path) => !existsSync(join(clone, path)))).toEqual([]);
+  let file = '';
+  for (const [, name, line = ''] of excerpts.matchAll(/^(\S*) +(.+)/gm)) {
+    if (name) file = shown.find((path) => path.includes('/cp1/') && path.endsWith(`/${name}`)) ?? name;
+    expect(readFileSync(join(clone, file), 'utf8')).toContain(`${line}\n`);
+  }
   expect(FOR_CLOUD.flatMap((line) => listChanges(clone, line))).toEqual([USER_DATA]);
   expect(readFileSync(join(clone, 'demo/user-data/cp3.yaml'), 'utf8')).toContain('--advertise-address=192.0.2.13');
   const readCas = () => readFileSync(join(clone, 'demo/nodes/cp3/etc/kubernetes/pki/ca-bundle.crt'), 'utf8');
   const oldCa = readCas();
-  expect(ROTATION.map((line) => listChanges(clone, line))).toEqual([
+  // without a terminal, --yes answers the question of the later runs
+  const runs = [...ROTATION, ...Array(3).fill(`${ROTATION.at(-1)} --yes`)];
+  expect(runs.map((line) => listChanges(clone, line))).toEqual([
     [CERTIFICATE],
     [MANIFEST],
     [CERTIFICATE],
@@ -145,6 +155,42 @@ test.runIf(needTool('etcd') && needTool('sshd') && needTool('openssl'))(
     expect(changedBy(`${CERTIFICATES[1]} --settle 2s`)).toEqual([certificate, ca, manifest]);
   },
 );
+
+test.runIf(canRunOffline())(
+  'the zx script accepts its command, and connects to the nodes',
+  { timeout: TIMEOUT_MS },
+  () => {
+    const clone = emptyDir();
+    symlinkSync(join(ROOT, 'dist'), join(clone, 'dist'));
+    runOffline(clone, INIT.replace('npm ci && ', ''));
+    const zx = ZX.replace('npx zx', join(ROOT, 'node_modules/.bin/zx')).replace(
+      "'ssh root@{}'",
+      "'echo {} >>asked; false'",
+    );
+    runOffline(clone, `${zx} || true`);
+    expect(readFileSync(join(clone, 'asked'), 'utf8')).toBe('cp1\ncp2\ncp3\n');
+  },
+);
+
+test('the commands for static pods add a file to one node, and a URL to all', () => {
+  const dir = emptyDir();
+  const run = (line = '', ...more: readonly string[]) =>
+    expect(bootstrap(dir, ...line.split(' ').slice(1), ...more)).toMatchObject({ status: 0 });
+  for (const name of ['web', 'agent']) {
+    const pod = `{apiVersion: v1, kind: Pod, metadata: {name: ${name}}, spec: {containers: [{name: a, image: nginx}]}}`;
+    writeFileSync(join(dir, `${name}.yaml`), pod);
+  }
+  run('bootstrap init --dir prod --set spec.serve.endpoint=10.0.0.5:8443', ...HA_OPTIONS);
+  run(PODS[0], '--no-apply');
+  run(PODS[1], '--no-apply');
+  run('bootstrap render --dir prod --publish');
+  run(PODS[2], '--unit');
+  expect(filesOf(join(dir, 'prod/nodes')).filter((path) => /manifests.*(?:web|agent)/.test(path))).toEqual([
+    expect.stringMatching(/^cp1.*web/),
+  ]);
+  const kubelet = readFileSync(join(dir, 'prod/nodes/cp3/var/lib/kubelet/config.yaml'), 'utf8');
+  expect(kubelet).toMatch(/^staticPodURL: "?https:\/\/10\.0\.0\.5:8443/m);
+});
 
 test.runIf(canRunOffline())('the profile example runs as printed, and adds its flag', { timeout: TIMEOUT_MS }, () => {
   const clone = emptyDir();
