@@ -387,7 +387,7 @@ const SITUATIONS: Readonly<Record<string, Situation>> = {
     typed: 'bootstrap init --profile ha,small',
     says: /--profile applies to this run only; to keep it, add `profiles: \[ha, small\]` to spec/,
     byHand: (dir, said) => {
-      const [line = ''] = linesIn(said);
+      const line = linesIn(said).at(-1) ?? '';
       edit(join(dir, CLUSTER), (text) => text.replace(/profiles: .*/, line));
     },
     after: async (dir) => {

@@ -28,7 +28,7 @@ staticPods: [{via: ${via}, manifest: ${pod}}]`),
       settings: {
         isGroup: true,
         compress: 'auto',
-        own: undefined,
+        own: [],
         format: 'cloud-config',
         provider: 'none',
         secrets: { kind: 'inline' },
