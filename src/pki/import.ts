@@ -1,6 +1,7 @@
-import { statSync } from 'node:fs';
+import { readdirSync, statSync } from 'node:fs';
 import { join } from 'node:path';
 import { BootstrapError, type Diagnostic, error } from '../util/errors.ts';
+import { shellQuoted } from '../util/posix-quote.ts';
 import { Secret } from '../util/secret.ts';
 import { lifeProblems } from './checks/assess.ts';
 import type { PkiInventory } from './inventory.ts';
@@ -13,6 +14,7 @@ import {
   type Certificate,
   certificatesIn,
   hasCertificate,
+  isAuthority,
   isIssuedBy,
   isSelfIssued,
   issuerText,
@@ -42,13 +44,38 @@ export interface PkiSource {
   readonly leaves?: readonly PkiFile[];
 }
 
-/** @throws BootstrapError `usage` if the directory does not exist */
+/** @throws BootstrapError `usage` if the directory does not exist; `failed` if its CA has the file names of another tool */
 export function pkiDirectory(directory: string): PkiSource {
   if (!statSync(directory, { throwIfNoEntry: false })?.isDirectory()) {
     throw new BootstrapError('usage', `${directory}: directory not found`);
   }
   const shown = (file: string) => join(directory, file);
-  return { name: directory, shown, read: (file) => readStored(shown(file))?.text };
+  const source: PkiSource = { name: directory, shown, read: (file) => readStored(shown(file))?.text };
+  if (!source.read('ca.key')) rejectOtherFileNames(source);
+  return source;
+}
+
+/** cert-manager writes tls.crt and tls.key, next to a ca.crt with the root, which looks like an external CA. cfssl writes NAME.pem and NAME-key.pem. */
+function rejectOtherFileNames({ name, shown, read }: PkiSource): void {
+  const hasCa = read('ca.crt') !== undefined;
+  const ofCfssl = readdirSync(name)
+    .filter((file) => (hasCa ? file === 'ca-key.pem' : file.endsWith('-key.pem')))
+    .map((key) => ['cfssl', key.replace(/-key\.pem$/, '.pem'), key] as const);
+  const pairs = [['cert-manager', 'tls.crt', 'tls.key'] as const, ...ofCfssl].flatMap(([tool, file, key]) => {
+    const [ca] = certificatesIn(read(file) ?? '');
+    return ca && isAuthority(ca) && read(key) ? { tool, file, key, isRoot: isSelfIssued(ca) } : [];
+  });
+  // next to an intermediate CA, a root is only its issuer
+  const found = pairs.find(({ isRoot }) => !isRoot) ?? pairs[0];
+  if (!found) return;
+
+  const { tool, file, key } = found;
+  const chain = new Set([file, ...pairs.filter(({ isRoot }) => isRoot && !found.isRoot).map((each) => each.file)]);
+  if (hasCa) chain.add('ca.crt');
+  const quoted = (each: string) => shellQuoted(shown(each));
+  const command = `mkdir -m 700 ${quoted('cluster')} && awk 1 ${[...chain].map(quoted).join(' ')} >${quoted('cluster/ca.crt')} && cp ${quoted(key)} ${quoted('cluster/ca.key')}`;
+  const message = `${name}: has the file names of ${tool} (${file}, ${key}), but --pki reads ca.crt and ca.key`;
+  throw new BootstrapError('failed', message, { hint: `run \`${command}\`, and pass --pki ${quoted('cluster')}` });
 }
 
 /**

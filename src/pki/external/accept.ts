@@ -98,7 +98,10 @@ export function acceptGiven(
   // unused CA certificates are errors only if the files contain nothing else
   const unused = cas.flatMap((ca) => explainUnusedAuthority(ca, stored));
   const isEverythingUnused = unused.length === certificates.length + keys.length;
-  if (isEverythingUnused) report.diagnostics.push(...unused);
+  // a file with a chain also contains known certificates, which must not hide that the new one is ignored
+  const isReissueIgnored =
+    !renewed.length && !signed.length && !keys.length && cas.some(({ content }) => isReissued(content, stored));
+  if (isEverythingUnused || isReissueIgnored) report.diagnostics.push(...unused);
   else report.notes.push(...unused.map(({ message }) => message));
 
   const demands = { algorithm: inventory.algorithm, certValidity: inventory.certValidity, now };
@@ -114,20 +117,28 @@ export function acceptGiven(
   return { leaves, authorities, renewed, renewedFiles, notes: report.notes, warnings: report.warnings };
 }
 
+const knownAuthorities = ({ authorities }: ParsedPki): readonly Certificate[] =>
+  [...authorities.values()].flatMap(({ bundle, chain }) => [...bundle, ...chain]);
+
+/** Whether the cluster directory has this CA, but only with older certificates. */
+function isReissued(ca: Certificate, stored: ParsedPki): boolean {
+  const same = knownAuthorities(stored).filter((each) => hasSameKey(each, ca));
+  return same.length > 0 && !hasCertificate(same, ca) && same.every(({ notBefore }) => notBefore <= ca.notBefore);
+}
+
 /** Why a CA certificate is not imported; empty if the cluster directory has it. */
-function explainUnusedAuthority(
-  { file, content }: Given<Certificate>,
-  { authorities }: ParsedPki,
-): readonly Diagnostic[] {
-  const known = [...authorities.values()].flatMap(({ bundle, chain }) => [...bundle, ...chain]);
+function explainUnusedAuthority({ file, content }: Given<Certificate>, stored: ParsedPki): readonly Diagnostic[] {
+  const known = knownAuthorities(stored);
   if (hasCertificate(known, content)) return [];
 
   const ignored = `${file.name}: ignored the CA certificate ${subjectText(content)}`;
   const current = known.find((each) => hasSameKey(each, content));
   if (!current)
     return [error(`${ignored}, which is not a CA of this cluster`, `to replace a CA, run ${ROTATE_COMMAND}`)];
-  if (current.notAfter >= content.notAfter)
-    return [error(`${ignored}, because the current one is valid until ${day(current.notAfter)}`)];
+  if (current.notAfter >= content.notAfter) {
+    const hint = 'to use it anyway, replace that certificate in the files of pki/ that contain it';
+    return [error(`${ignored}, because the current one is valid until ${day(current.notAfter)}`, hint)];
+  }
   return [error(`${ignored}; to renew that CA, import it without signed certificates`)];
 }
 

@@ -21,7 +21,7 @@ export interface GivenCertificate {
   readonly certificate: Certificate;
 }
 
-/** A longer-lived certificate for the key of a CA, or a certificate of one of its issuers. */
+/** A new certificate for the key of a CA, or a certificate of one of its issuers. */
 export interface RenewedAuthority extends GivenCertificate {
   readonly entry: AuthorityEntry;
   readonly role: 'authority' | 'issuer';
@@ -48,7 +48,7 @@ export function acceptRenewedAuthorities(
     if (!current) continue;
 
     // the CA itself
-    const next = renewalOf(current);
+    const next = findReissued(current, longestFirst);
     const newest = next?.certificate ?? current;
     if (next) {
       diagnostics.push(...checkSameIdentity(next, current));
@@ -77,6 +77,16 @@ export function acceptRenewedAuthorities(
   }
 
   return { renewed, files, diagnostics };
+}
+
+/** A CA can also be reissued with a shorter life, for example before its current certificate is revoked. */
+function findReissued(current: Certificate, longestFirst: readonly GivenCertificate[]): GivenCertificate | undefined {
+  // files with both certificates must not alternate between them
+  const isCurrentGiven = longestFirst.some(({ certificate }) => certificate.fingerprint === current.fingerprint);
+  return longestFirst.find(({ certificate }) => {
+    if (certificate.notBefore > current.notBefore) return hasSameKey(certificate, current);
+    return isRenewalOf(certificate, current) && !(isCurrentGiven && certificate.notBefore < current.notBefore);
+  });
 }
 
 /** Finds the longest-lived certificate of each issuer of a CA. `added` are the ones that were not known before. */

@@ -146,7 +146,7 @@ function importedLines(accepted: Accepted, verb: string, { columns }: TextOption
   const leaves = accepted.leaves.filter(({ isThere }) => !isThere);
   const caKeys = accepted.authorities.filter(({ isThere }) => !isThere);
   if (!leaves.length && !caKeys.length && !accepted.renewed.length)
-    return ['nothing to import: all files have been imported already'];
+    return [`nothing to import${accepted.notes.length ? '' : ': all files have been imported already'}`];
 
   const until = daySpan(leaves.map(({ certificate }) => certificate.notAfter));
   const entries = leaves.map(({ entry }) => entry);
