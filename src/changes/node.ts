@@ -1,5 +1,7 @@
 import type { RejectedField } from '../config/field-changes.ts';
 import { valuesByName } from '../kubernetes/flags/command-line.ts';
+import { parseCsvRecord } from '../kubernetes/values/go-values.ts';
+import { findHiddenName, SNI_ADVICE, SNI_FLAG } from '../render/check/sni.ts';
 import { isTaken, type ProcessChange, type Rejection, type Rule } from './rejection.ts';
 import type { Running } from './running.ts';
 
@@ -64,9 +66,41 @@ export const serviceTokens: Rule<ProcessChange> = (change) =>
     return rejections;
   });
 
+/** A token has all audiences of the kube-apiserver that has issued it, and is accepted if one of them is still listed. */
+export const tokenAudiences: Rule<ProcessChange> = (change) =>
+  change.controlPlane.flatMap(({ node, now, wanted }): readonly Rejection[] => {
+    const before = audiences(now);
+    const after = audiences(wanted);
+    // without the flag, only the issuers change, which `serviceTokens` judges
+    const hasFlag = [now, wanted].some((each) => givenAudiences(each).length);
+    const isAccepted = !before.length || !after.length || before.some((each) => after.includes(each));
+    if (!hasFlag || isAccepted || change.acceptsNewTokens) return [];
+    if (isTaken(change, (running) => audiences(running).join() === after.join())) return [];
+
+    // the values are left out, because they may come from secret values of a profile
+    const what = `${node} would reject the tokens of all running pods, because none of its current audiences is left`;
+    return [{ field: 'spec.apiServer.extraArgs.api-audiences', what }];
+  });
+
+/** Workers cannot verify such a certificate, but notice that only when they reconnect: after the node has passed its checks. */
+export const servedCertificate: Rule<ProcessChange> = (change) =>
+  change.controlPlane.flatMap(({ node, wanted }) => {
+    const hosts = [change.endpointHost ?? [], apiServerFlagValues(wanted, 'advertise-address')].flat();
+    return wanted.untrustedSni.flatMap((sni): readonly Rejection[] => {
+      const name = findHiddenName(sni, hosts);
+      if (!name || isTaken(change, (running) => apiServerFlagValues(running, SNI_FLAG).includes(sni.value))) return [];
+
+      const what = `${node} would serve ${sni.path} for ${name}, but the cluster's own clients do not trust its CA`;
+      return [{ field: `spec.apiServer.extraArgs.${SNI_FLAG}`, what, way: SNI_ADVICE }];
+    });
+  });
+
 const apiServerFlagValues = ({ processes }: Running, name: string): readonly string[] =>
   valuesByName(processes.get('kube-apiserver')?.flags ?? []).get(name) ?? [];
 const issuers = (running: Running) => apiServerFlagValues(running, 'service-account-issuer');
+const givenAudiences = (running: Running) =>
+  apiServerFlagValues(running, 'api-audiences').flatMap((value) => parseCsvRecord(value) ?? []);
+const audiences = (running: Running) => (givenAudiences(running).length ? givenAudiences(running) : issuers(running));
 const keyFiles = (running: Running) => apiServerFlagValues(running, 'service-account-key-file');
 
 /** The files that verify newly signed tokens: the one that belongs to the signing key, or all if there is no such file. */

@@ -3,7 +3,7 @@ import { nothingChanged } from '../util/changed.ts';
 import { BootstrapError } from '../util/errors.ts';
 import { dataDirectory, storedData } from './etcd.ts';
 import { apiPort, endpoints, heldAddress } from './network.ts';
-import { containerRuntime, nodeName, serviceTokens } from './node.ts';
+import { containerRuntime, nodeName, servedCertificate, serviceTokens, tokenAudiences } from './node.ts';
 import {
   type AskingRule,
   type ControlPlaneNodeChange,
@@ -34,6 +34,8 @@ export const PROCESS_RULES = [
   onceConfirmed(dataDirectory),
   onceServed(storedData),
   onceServed(serviceTokens),
+  onceConfirmed(tokenAudiences),
+  onceConfirmed(servedCertificate),
   onceConfirmed(apiPort),
   onceConfirmed(heldAddress),
   onceConfirmed(containerRuntime),

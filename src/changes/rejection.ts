@@ -45,6 +45,10 @@ export interface ProcessChange {
   readonly readyApis: ReadonlySet<string>;
   /** Whether an API server responds at spec.controlPlaneEndpoint; false without such an endpoint. Undefined if that was not checked. */
   readonly endpointAnswers?: () => Promise<boolean>;
+  /** The host with which workers and users connect to the API, if it is known. */
+  readonly endpointHost?: string | undefined;
+  /** The user accepts that running pods need new tokens. */
+  readonly acceptsNewTokens?: boolean | undefined;
 }
 
 /** Adds what the rules about stored data need: the encryption keys, and whether the change is a rollback. */

@@ -41,7 +41,7 @@ export function readSettings(read: FileReader): NodeSettings {
     if (content?.length) contents.set(path, content);
   }
 
-  const running = runningBy(contents);
+  const running = runningBy(contents, read);
   const keys = contents.get(findKeyFile(running) ?? '');
   return { ...running, contents, ownKeys: keys && parseOwnKeys(keys) };
 }

@@ -23,7 +23,8 @@ export interface ComparedNode {
 }
 
 /** A change that reaches the machines without `apply`: as copied files, or as user-data. */
-export interface FileComparison extends Partial<Pick<DataChange, 'kubelets' | 'endpointAnswers' | 'retired'>> {
+export interface FileComparison
+  extends Partial<Pick<DataChange, 'kubelets' | 'endpointAnswers' | 'endpointHost' | 'retired'>> {
   /** All control-plane nodes, and the workers that may change. */
   readonly nodes: readonly ComparedNode[];
   /** Nodes that are known to have an etcd member, including removed ones. */

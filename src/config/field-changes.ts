@@ -313,6 +313,21 @@ export const FIELD_CHANGES = {
       ],
     },
   },
+  'spec.apiServer.extraArgs.api-audiences': {
+    restarts: ['kube-apiserver'],
+    refused: {
+      when: 'kube-apiserver would no longer accept any audience of the existing service account tokens',
+      why: LOSES_ACCESS,
+      instead: [
+        'list a current audience too. Without the flag, that is the value of service-account-issuer: by default, https://kubernetes.default.svc.cluster.local',
+        'wait one day, so that all pods have new tokens. Then you can remove the old audience. To skip these steps and restart all pods yourself, run `bootstrap apply --skip-work-checks`',
+      ],
+    },
+  },
+  'spec.apiServer.extraArgs.tls-sni-cert-key': {
+    restarts: ['kube-apiserver'],
+    note: 'rejected if kube-apiserver would serve a certificate of an untrusted CA for the API endpoint, its address or the Service `kubernetes`',
+  },
   'spec.apiServer.extraArgs.service-account-key-file': {
     restarts: ['kube-apiserver'],
     refused: {

@@ -47,6 +47,7 @@ import { type ValuesEditor, withEditedValues } from './edit-values.ts';
 import { inputDigest } from './input-digest.ts';
 import { loadAddons, loadCharts } from './load-addons.ts';
 import { findPartials } from './partials.ts';
+import { findPoolBypasses } from './pools.ts';
 import { fillProfile } from './profile-template.ts';
 import { renderCharts } from './render-charts.ts';
 import {
@@ -214,6 +215,9 @@ export async function loadUnchecked(
     broken.push({ kind: 'bundle', changesFiles: false, diagnostics: diagnosticsOf(error), error });
   }
 
+  const isValid = !broken.length && ![...diagnostics, ...warnings].some(({ severity }) => severity === 'error');
+  const ofPools = isValid ? await findPoolBypasses(space, { cluster, context }) : [];
+
   return {
     cluster: { ...cluster, packages },
     context: {
@@ -228,6 +232,7 @@ export async function loadUnchecked(
       ...(broken.length ? [] : overridesWithoutEffect(cluster, templateNames, context)),
       ...diagnostics,
       ...warnings,
+      ...ofPools.map(({ warning }) => warning),
     ],
     input: inputDigest(space, document, unfilled),
     inputOfBytes: () => inputDigest(space, document, unfilled, (bytes) => bytes),

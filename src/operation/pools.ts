@@ -2,19 +2,22 @@ import { createHmac } from 'node:crypto';
 import { dirname, resolve } from 'node:path';
 import type { DesiredPool } from '../changes/pools.ts';
 import { buildCluster } from '../config/build-cluster.ts';
-import type { Cluster, ClusterNode } from '../config/cluster.ts';
+import { allNodes, type Cluster, type ClusterNode } from '../config/cluster.ts';
 import { withGroups } from '../config/merge/node-groups.ts';
 import { type GivenSources, readContents } from '../config/read/contents.ts';
-import { asList, asText, at, fromJson, type MapTree, setAt } from '../config/tree.ts';
+import { asList, asText, at, entriesOf, fromJson, type MapTree, setAt } from '../config/tree.ts';
 import type { Pki } from '../pki/pki.ts';
 import { certificatesIn } from '../pki/x509/certificate.ts';
-import { groupEntry, lacksGroup } from '../publish/user-data/worker-group.ts';
+import { BOOTSTRAP_KUBECONFIG, groupEntry, lacksGroup } from '../publish/user-data/worker-group.ts';
+import type { TrustBypass } from '../render/check/trust.ts';
+import { draftNode } from '../render/draft-node.ts';
 import { fillSources } from '../render/template/sources.ts';
 import type { Partials } from '../render/template/template.ts';
 import { BootstrapError, type Diagnostic, describeDiagnostic } from '../util/errors.ts';
 import { sha256 } from '../util/sha256.ts';
 import { compareTexts } from '../util/text.ts';
 import type { ClusterDirectory } from './cluster-directory.ts';
+import type { CheckedCluster, Workspace } from './load-cluster.ts';
 import { findPartials } from './partials.ts';
 import { Confidential, LOOKS_SECRET, poolSettings } from './pool-settings.ts';
 import { templateFinder } from './template-files.ts';
@@ -45,7 +48,7 @@ export async function desiredPools(
     installsKubelet: packages !== undefined,
   };
 
-  const { workers, sourceTemplates } = placeholders(directory, unique);
+  const { workers, sourceTemplates } = placeholders(space, loaded.cluster, unique);
   const partials = sourceTemplates.length ? findPartials(space, loaded.cluster.layers) : undefined;
   for (const unfilled of workers) {
     const { name } = unfilled;
@@ -66,8 +69,39 @@ export async function desiredPools(
   return pools;
 }
 
+/** The node groups that no listed node is in: only `user-data --workers` uses them. */
+export function unlistedGroups(cluster: Cluster): readonly string[] {
+  const used = new Set(allNodes(cluster).map(({ group }) => group));
+  return entriesOf(at(cluster.spec, ['nodeGroups'])).flatMap(([name]) => (used.has(name) ? [] : name));
+}
+
+/** A worker for each of the {@link unlistedGroups} that has its own files or kubelet settings. No rendered file shows these. */
+export async function poolWorkers(space: Workspace, cluster: Cluster): Promise<readonly ClusterNode[]> {
+  const hasSettings = (name: string) => ['kubelet', 'files'].some((key) => at(cluster.spec, ['nodeGroups', name, key]));
+  const names = unlistedGroups(cluster).filter(hasSettings);
+  if (!names.length || !cluster.controlPlaneNodes.length) return [];
+
+  const { workers, sourceTemplates } = placeholders(space, cluster, names);
+  const partials = sourceTemplates.length ? findPartials(space, cluster.layers) : undefined;
+  const filled = await Promise.all(workers.map((each) => withWorker({ ...cluster, sourceTemplates }, each, partials)));
+  return filled.map(({ node }) => node);
+}
+
+/** The settings of the {@link poolWorkers} that a rotation would not update. */
+export async function findPoolBypasses(
+  space: Workspace,
+  { cluster, context }: Pick<CheckedCluster, 'cluster' | 'context'>,
+): Promise<readonly TrustBypass[]> {
+  const joins = { name: 'bootstrap-kubeconfig', values: [BOOTSTRAP_KUBECONFIG], at: cluster.spec };
+  return (await poolWorkers(space, cluster)).flatMap((worker) => {
+    // as in `groupEntry`
+    const kubelet = { ...worker.kubelet, serverCertificates: false, extraArgs: [...worker.kubelet.extraArgs, joins] };
+    return draftNode({ ...context, cluster, node: { ...worker, kubelet } }, true).bypasses;
+  });
+}
+
 /** A worker for each pool, built from the settings that are already merged. A pool without a group has the settings of an empty one. */
-function placeholders({ space, loaded: { cluster } }: ClusterDirectory, names: readonly string[]) {
+function placeholders(space: Workspace, cluster: Cluster, names: readonly string[]) {
   const entries = names.map((name) => ({ name, group: name, role: 'worker', addresses: ['192.0.2.1'] }));
   const nodes = fromJson(entries, 'spec.nodes', cluster.spec.origin);
   // files without `nodes` go to the control-plane nodes, but to all nodes if there are none

@@ -21,6 +21,7 @@ import {
 import { checkOtherNodes } from './check/other-nodes.ts';
 import { checkPodUrl } from './check/pod-url.ts';
 import { checkKubeletRules, checkPodRules, knownFiles } from './check/rules.ts';
+import { findTrustBypasses, type TrustBypass } from './check/trust.ts';
 import { inSettings, type NodeInput, narrowWorkers, type PlannedPod, type RenderContext } from './context.ts';
 import { extendedPaths, extensionFiles } from './credentials/extension.ts';
 import { type ProcessKubeconfig, processKubeconfigs } from './credentials/kubeconfig.ts';
@@ -60,6 +61,8 @@ export interface NodeDraft {
   readonly pkiFiles: readonly DraftFile[];
   /** All files except manifests and those of the user. */
   readonly files: readonly DraftFile[];
+  /** `diagnostics` contains their warnings too. */
+  readonly bypasses: readonly TrustBypass[];
   readonly diagnostics: readonly Diagnostic[];
 }
 
@@ -134,6 +137,7 @@ function draftParts(
     ...checkPorts([...listeners, ...staticPodListeners(staticPods)]),
   ];
 
+  const bypasses = findTrustBypasses(input, { processes, documents, rendered: renderedPaths });
   const installed = signs ? renderedPaths : renderedPaths.filter((path) => path !== `${PKI}/ca.key`);
   return {
     input,
@@ -145,12 +149,14 @@ function draftParts(
     pkiFiles: pki,
     files,
     staticPods,
+    bypasses,
     diagnostics: [
       ...(isControlPlaneNode ? [...checkDataDir(input), ...checkEtcdImage(input)] : checkWorker(input)),
       ...checkLabels(input),
       ...checkRuntimeSettings(input),
       ...diagnostics,
       ...inSettings(input, withoutConsequences(ofOtherNodes, ofSettings)),
+      ...bypasses.map(({ warning }) => warning),
       // a policy whose template has an error is not missing
       ...checkDelivered(input, pods, [...renderedPaths, ...policyTemplates(node).keys()]),
       ...checkFiles(node.files, renderedPaths),

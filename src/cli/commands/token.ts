@@ -1,7 +1,10 @@
 import { randomBytes } from 'node:crypto';
 import type { ApiClient } from '../../clients/api-client.ts';
 import { beginApiChange, type ConnectedCluster, withApi } from '../../operation/open-cluster.ts';
+import { CLUSTER_INFO_PATH } from '../../render/check/cluster-rules.ts';
+import { hidesClusterInfo } from '../../render/check/rules.ts';
 import { authorityOf } from '../../render/credentials/kubeconfig.ts';
+import { draftCluster } from '../../render/draft-node.ts';
 import { caHashes, createToken, deleteToken, joinCommand, listTokens, workerGroupOf } from '../../rollout/token.ts';
 import type { CommonOptions, OptionsOf } from '../command-parts.ts';
 import type { TOKEN_CREATE_OPTIONS } from '../definitions/nodes.ts';
@@ -33,6 +36,10 @@ export function tokenCreate(options: TokenCreateOptions): Promise<number> {
     if (cluster.loadBalancer.type === 'local')
       io.note(
         'note: use `bootstrap nodes add` for workers of this cluster: a worker that joins with a token gets no local load balancer, so Services do not work on it',
+      );
+    if (draftCluster(cluster, opened.loaded.context, true).some(hidesClusterInfo))
+      io.warn(
+        `\`kubeadm join\` will fail, because kube-apiserver rejects anonymous requests for cluster-info. Add {path: ${CLUSTER_INFO_PATH}} to anonymous.conditions in your AuthenticationConfiguration, and run \`bootstrap apply\`. \`bootstrap nodes add\` and \`bootstrap user-data --workers\` need no anonymous access`,
       );
     requireCompleteOutput();
     io.result({ id, token, expires, caCertHashes: hashes, command }, () => command);

@@ -23,7 +23,19 @@ const ROWS: Readonly<Partial<Record<Component, readonly Row[]>>> = {
 };
 
 /** Rules that list the dependencies that cannot be checked offline. Their findings are notes, not problems. */
-export const unknownsOf = (component: Component): readonly FlagRules[] =>
+export const unknownsOf = (component: Component): readonly FlagRules[] => [...dependenciesOf(component), AUDIENCES];
+
+/** Only the running cluster shows whether this is a change. */
+const AUDIENCES: FlagRules = {
+  'pkg/kubeapiserver/options/authentication.go, ToAuthenticationConfig': {
+    'api-audiences': (value, settings, flag) =>
+      value !== '' &&
+      !settings.list(flag).some((audience) => settings.all('service-account-issuer').includes(audience)) &&
+      'whether running pods have tokens for the default audience, the issuer, which is not in this list',
+  },
+};
+
+const dependenciesOf = (component: Component): readonly FlagRules[] =>
   (ROWS[component] ?? []).map(([flag, path, what]) => ({
     'the reader of each document in files.ts': {
       [flag]: (value, settings) => {

@@ -175,6 +175,7 @@ export function compareSettings(
     members: previous.filter(([, { processes }]) => processes.has('etcd')).map(([node]) => node),
     isInstalled: false,
     endpointAnswers: async () => cluster.endpoint !== undefined,
+    endpointHost: cluster.endpoint?.host,
     retired: rendered.identities.encryption?.retired ?? new Set(),
   };
 }

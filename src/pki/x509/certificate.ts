@@ -4,7 +4,7 @@ import { newCache } from '../../util/cache.ts';
 import type { Pem } from '../../util/secret.ts';
 import { sha256 } from '../../util/sha256.ts';
 import { type CertificateFields, certificateFields, derContent, derElements } from './der.ts';
-import { PemError, pemBlocks, unlessDamaged } from './pem-blocks.ts';
+import { PemError, pemBlocks, pemOf, unlessDamaged } from './pem-blocks.ts';
 
 /** A parsed certificate. */
 export interface Certificate extends CertificateFields {
@@ -89,6 +89,18 @@ export function noCertificate(text: string): PemError {
 /** Like `readCertificates`, but returns an empty list if the text is damaged or contains anything else. */
 export function certificatesIn(text: string): readonly Certificate[] {
   return unlessDamaged(() => readCertificates(text)) ?? [];
+}
+
+/** A PEM block, also indented or with escaped line ends; or a PEM text in base64, as in a kubeconfig. */
+const EMBEDDED = /-----BEGIN CERTIFICATE-----([^-]+)-----END|LS0tLS1CRUdJTiBDRVJUSUZJQ0FURS0tLS0t[\w+/]+/g;
+
+/** The valid certificates in any file, in order. It may also contain keys, or be a document that embeds them. */
+export function certificatesAnywhere(content: Buffer | undefined): readonly Certificate[] {
+  if (!content) return [];
+  return [...content.toString().matchAll(EMBEDDED)].flatMap(([match, body]) => {
+    if (body === undefined) return certificatesAnywhere(Buffer.from(match, 'base64'));
+    return certificatesIn(pemOf('CERTIFICATE', Buffer.from(body.replace(/\\[rn]/g, ''), 'base64')));
+  });
 }
 
 /**

@@ -21,7 +21,7 @@ import { didYouMean } from '../../util/text.ts';
 import { emitYaml } from '../../util/yaml-emit.ts';
 
 /** The same path as with `kubeadm join`. */
-const BOOTSTRAP_KUBECONFIG = `${KUBERNETES}/bootstrap-kubelet.conf`;
+export const BOOTSTRAP_KUBECONFIG = `${KUBERNETES}/bootstrap-kubelet.conf`;
 
 /** The user in it, also as with kubeadm (discovery.go, TokenUser). */
 const USER = 'tls-bootstrap-token-user';
@@ -165,6 +165,7 @@ export function withToken(fileSet: NodeFiles, token: string): NodeFiles {
       case KUBELET_KUBECONFIG:
         return [{ ...file, path: BOOTSTRAP_KUBECONFIG, sensitive: true, content: Buffer.from(emitYaml(kubeconfig)) }];
       case KUBELET_CONFIG:
+      case KUBELET_DROP_IN:
         return [{ ...file, content: Buffer.from(file.content.toString().replaceAll(BUNDLE, KUBEADM_CA)) }];
       case BUNDLE:
         return [{ ...file, path: KUBEADM_CA }];

@@ -1,3 +1,4 @@
+import { PATHS } from '../../kubernetes/api/objects.ts';
 import type { Component } from '../../kubernetes/component.ts';
 import { lastFlag } from '../../kubernetes/flags/command-line.ts';
 import type { ValueProblem } from '../../kubernetes/problem.ts';
@@ -227,27 +228,33 @@ export const anonymousProbes = (pod: PlannedPod): FlagRules => ({
     'anonymous-auth': (_, settings, flag) => {
       if (pod.component !== 'kube-apiserver') return undefined;
 
-      const { data } = settings.file(settings.text('authentication-config')) ?? {};
-      const anonymous = below(data, 'anonymous') ?? undefined;
-      if (settings.has(flag) && anonymous !== undefined)
+      if (settings.has(flag) && anonymousIn(settings) !== undefined)
         return `--${flag} and "anonymous" in the file of --authentication-config cannot be used together; remove one of them`;
 
       const probes = probesOf(pod).filter((probe) => probe.kind === 'httpGet' && !probe.hasHeaders);
       const paths = [...new Set(probes.map((probe) => probe.path))];
-      const refused = paths.filter((path) =>
-        anonymous === undefined ? !settings.isOn(flag, true) : !allows(anonymous, path),
-      );
+      const refused = paths.filter((path) => !allowsAnonymous(settings, path));
       if (!refused.length) return undefined;
 
       const { authenticationConfigVersion } = minorFacts(settings.minor);
-      const conditions = paths.map((path) => `{path: ${path}}`).join(', ');
-      const problem = `the kubelet's probes of ${refused.join(' and ')} would be rejected, so the kubelet would restart kube-apiserver repeatedly; allow only these paths, with --authentication-config and an AuthenticationConfiguration (${authenticationConfigVersion}): anonymous: {enabled: true, conditions: [${conditions}]}`;
+      const conditions = [...paths, CLUSTER_INFO_PATH].map((path) => `{path: ${path}}`).join(', ');
+      const problem = `the kubelet's probes of ${refused.join(' and ')} would be rejected, so the kubelet would restart kube-apiserver repeatedly; allow only these paths and the one for \`kubeadm join\`, with --authentication-config and an AuthenticationConfiguration (${authenticationConfigVersion}): anonymous: {enabled: true, conditions: [${conditions}]}`;
       return { ...violation([], problem), flag: settings.has(flag) ? flag : 'authentication-config' };
     },
   },
 });
 
-function allows(anonymous: Json, path: string): boolean {
+/** `kubeadm join` reads it anonymously. */
+export const CLUSTER_INFO_PATH = PATHS.configMaps.named('kube-public', 'cluster-info');
+
+const anonymousIn = (settings: Settings): Json | undefined =>
+  below(settings.file(settings.text('authentication-config'))?.data, 'anonymous') ?? undefined;
+
+/** @param settings of kube-apiserver */
+export function allowsAnonymous(settings: Settings, path: string): boolean {
+  const anonymous = anonymousIn(settings);
+  if (anonymous === undefined) return settings.isOn('anonymous-auth', true);
+
   const conditions = listAt(anonymous, 'conditions');
   return (
     below(anonymous, 'enabled') === true &&

@@ -19,12 +19,12 @@ import type { Diagnostic, Located } from '../../util/errors.ts';
 import type { JsonMap } from '../../util/json.ts';
 import { policyTemplates } from '../api-server/policies.ts';
 import type { NodeInput, PlannedPod } from '../context.ts';
-import type { PlannedKubelet } from '../draft-node.ts';
+import type { NodeDraft, PlannedKubelet } from '../draft-node.ts';
 import { KUBERNETES, MANIFESTS } from '../layout.ts';
 import type { DraftFile } from '../node-files.ts';
 import { placeOfField } from '../template/fill.ts';
 import { isWithin } from '../view/common.ts';
-import { anonymousProbes, clusterRules } from './cluster-rules.ts';
+import { allowsAnonymous, anonymousProbes, CLUSTER_INFO_PATH, clusterRules } from './cluster-rules.ts';
 import { type Mount, mountFor, mountsOf, onHost } from './mounts.ts';
 import { placedAtField, placeOfFlag } from './place.ts';
 
@@ -68,6 +68,13 @@ export const checkPodRules = (input: NodeInput, pod: PlannedPod, files: KnownFil
     clusterRules(input, pod.component, pod.flags),
     anonymousProbes(pod),
   ]);
+
+/** Whether the API server of this node rejects the first request of `kubeadm join` with a token. */
+export function hidesClusterInfo({ input, pods, pkiFiles, policies }: NodeDraft): boolean {
+  const pod = pods.find(({ component }) => component === 'kube-apiserver');
+  const settings = pod && settingsOf(input, pod, mountsOf(pod), knownFiles(input, pkiFiles, policies), undefined);
+  return settings !== undefined && !allowsAnonymous(settings, CLUSTER_INFO_PATH);
+}
 
 /** Reports the settings that cannot be checked before the processes of a node run. */
 export const findUnknowns = (

@@ -1,12 +1,12 @@
 import type { Cluster } from '../../config/cluster.ts';
 import {
   type Certificate,
-  certificatesIn,
+  certificatesAnywhere,
   hasSameKey,
+  isAuthority,
   isIssuedBy,
   uniqueCertificates,
 } from '../../pki/x509/certificate.ts';
-import { pemBlocks, unlessDamaged } from '../../pki/x509/pem-blocks.ts';
 import { PKI } from '../layout.ts';
 import { normalPath } from '../view/common.ts';
 
@@ -67,7 +67,7 @@ export function externalEtcdFiles({ etcd, controlPlaneNodes }: Cluster): readonl
     const desired = new Map<string, readonly Certificate[]>();
     for (const { name, files } of controlPlaneNodes) {
       const file = files.find((each) => each.path === path);
-      if (file) desired.set(name, parseCertificates(file.content));
+      if (file) desired.set(name, certificatesAnywhere(file.content));
     }
     return { role, path, hasKey: path === normalPath(etcd.keyFile), desired };
   });
@@ -117,7 +117,7 @@ export function certificatesOf(
     const select = (all: readonly Certificate[]) => (role === 'ca' ? authorityOf(all, evidence) : byExpiry(all)[0]);
     const content = installed.get(path);
     const inSpec = select(desired.get(node) ?? []);
-    const certificate = content ? select(parseCertificates(content)) : inSpec;
+    const certificate = content ? select(certificatesAnywhere(content)) : inSpec;
     if (!certificate) return [];
 
     return { node, role, name: `external-etcd/${role}`, path, certificate, renewal: renewalOf(certificate, inSpec) };
@@ -134,6 +134,13 @@ function authorityOf(bundle: readonly Certificate[], { members, now }: Evidence)
   return issuer ?? cas.find(({ notAfter }) => notAfter > now) ?? cas.at(-1);
 }
 
+/** The certificate of a file that expires first, without CAs that are probably unused. */
+export function firstToExpire(content: Buffer, now: number): Certificate | undefined {
+  const all = certificatesAnywhere(content);
+  const ca = authorityOf(all.filter(isAuthority), { members: [], now });
+  return byExpiry(all.filter((each) => each === ca || !isAuthority(each)))[0];
+}
+
 /** Leaves out each CA certificate that a renewed one with the same name and key replaces. */
 export function longestPerKey(all: readonly Certificate[]): readonly Certificate[] {
   const replaces = (next: Certificate, old: Certificate) =>
@@ -147,9 +154,3 @@ function renewalOf(installed: Certificate, desired: Certificate | undefined): Ex
 }
 
 const byExpiry = (all: readonly Certificate[]) => all.toSorted((a, b) => a.notAfter - b.notAfter);
-
-/** The certificates in a PEM file, which may also contain a key. */
-function parseCertificates(content: Buffer): readonly Certificate[] {
-  const blocks = unlessDamaged(() => pemBlocks(content.toString())) ?? [];
-  return blocks.filter(({ label }) => label === 'CERTIFICATE').flatMap(({ pem }) => certificatesIn(pem));
-}

@@ -22,6 +22,7 @@ import { lacksDataForQuorum } from './quorum-data.ts';
 /** The input of a plan, except for what is read from the nodes. */
 export interface RolloutRequest
   extends Surveyed,
+    Pick<ClusterChange, 'endpointHost' | 'acceptsNewTokens'>,
     Pick<ClusterChange, 'workers' | 'served' | 'networking' | 'retired' | 'isStored' | 'endpointAnswers' | 'rollback'> {
   readonly cluster: string;
   /** Nodes that are updated. */

@@ -1,4 +1,4 @@
-import { existsSync } from 'node:fs';
+import { existsSync, readFileSync } from 'node:fs';
 import { subnetRejections } from '../../changes/network.ts';
 import { rejectAll } from '../../changes/reject-changes.ts';
 import { type NodeSettings, readSettings } from '../../changes/settings.ts';
@@ -28,6 +28,7 @@ import { retiredIn } from '../../pki/secrets/encryption.ts';
 import { openPkiStore, type PkiStore } from '../../pki/store.ts';
 import { certificatesIn, isIssuedBy } from '../../pki/x509/certificate.ts';
 import { factsIn } from '../../pki/x509/facts.ts';
+import { serverIn } from '../../render/credentials/kubeconfig.ts';
 import { MANIFESTS, PKI } from '../../render/layout.ts';
 import { MANIFEST_DIGEST } from '../../render/manifests/stamp.ts';
 import { nothingChanged } from '../../util/changed.ts';
@@ -87,6 +88,7 @@ export async function checkCopy(run: Run, request: CopyRequest): Promise<readonl
     isInstalled: Boolean(api?.record.generations.length) || [...reports.values()].some((each) => each.hasWorkloads),
     kubelets: api && kubeletVersionsIn(api.view),
     endpointAnswers: async () => api !== undefined,
+    endpointHost: hasControlPlane ? serverIn(readFileSync(request.kubeconfig, 'utf8'))?.host : undefined,
     retired: new Set(retiredIn(store).map(({ provider }) => provider)),
   };
   // only kubelets that have run are protected from changes, so that a setting with which one never started can be corrected

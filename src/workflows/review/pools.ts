@@ -1,16 +1,14 @@
 import { OUTDATED_REASONS, type OutdatedReason } from '../../changes/pools.ts';
-import { allNodes, type Cluster } from '../../config/cluster.ts';
-import { asText, at, entriesOf } from '../../config/tree.ts';
+import type { Cluster } from '../../config/cluster.ts';
+import { asText, at } from '../../config/tree.ts';
 import type { ClusterDirectory } from '../../operation/cluster-directory.ts';
-import { desiredPools, type PoolPki } from '../../operation/pools.ts';
+import { desiredPools, type PoolPki, unlistedGroups } from '../../operation/pools.ts';
 import { type Pem, SecretPem, SecretText } from '../../util/secret.ts';
 
 export interface OutdatedPool {
   readonly name: string;
   readonly reasons: readonly OutdatedReason[];
 }
-
-const groupsOf = ({ spec }: Cluster): readonly string[] => entriesOf(at(spec, ['nodeGroups'])).map(([name]) => name);
 
 /**
  * Compares the node groups that no listed node is in: only `user-data --workers` uses them, so no rendered file shows their changes.
@@ -22,10 +20,7 @@ export async function findOutdatedPools(
   hasSecrets: boolean,
 ): Promise<readonly OutdatedPool[]> {
   const { cluster } = head.loaded;
-  const hasListedNodes = (name: string) => allNodes(cluster).some(({ group }) => group === name);
-  const names = groupsOf(cluster).filter(
-    (name) => groupsOf(base.loaded.cluster).includes(name) && !hasListedNodes(name),
-  );
+  const names = unlistedGroups(cluster).filter((name) => at(base.loaded.cluster.spec, ['nodeGroups', name]));
 
   const before = await desiredPools(base, placeholders(base.loaded.cluster), names);
   const after = await desiredPools(head, placeholders(cluster), names);

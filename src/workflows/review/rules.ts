@@ -36,6 +36,7 @@ export function compareSettings(
     members: base.etcd.kind === 'local' ? base.controlPlaneNodes.map(({ name }) => name) : [],
     isInstalled: true,
     endpointAnswers: async () => head.endpoint !== undefined,
+    endpointHost: head.endpoint?.host,
     retired: pki.encryption?.retired ?? new Set(),
   };
 }

@@ -38,6 +38,7 @@ import { findIssuers } from '../../pki/trust/chain.ts';
 import { describeIntermediate } from '../../pki/trust/given-authority.ts';
 import { warnAboutIssuers } from '../../pki/trust/issuer-limits.ts';
 import { BootstrapError, type Diagnostic } from '../../util/errors.ts';
+import { rejectTrustBypasses } from './bypasses.ts';
 import type { RotationRun } from './context.ts';
 import { prepareEncryption } from './encryption.ts';
 import { settingsDigest } from './phase-files.ts';
@@ -65,6 +66,7 @@ export async function beginRotation(
   if (rollback) return checkFiles(run, rejectIrreversible(store, journal), true);
   if (journal && !isNotDeployed(journal)) return checkFiles(run, rejectOtherAuthority(run, journal), false);
 
+  await rejectTrustBypasses(run);
   for (const given of settings.given) rejectSameTrust(given, store);
   const isResumed = journal !== undefined && !isOutdated(journal, loaded.cluster) && !isInUse(store, journal);
   const begun = isResumed ? journal : await prepareJournal(run, listsFiles);

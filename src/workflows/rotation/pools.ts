@@ -6,7 +6,7 @@ import { annotateRecord, GENERATIONS_PATH, isUpToDate, readApiRecord } from '../
 import { nameOf } from '../../kubernetes/api/manifest.ts';
 import { type Node, uidOf } from '../../kubernetes/api/objects.ts';
 import type { RenderedCluster } from '../../operation/cluster-directory.ts';
-import { desiredPools } from '../../operation/pools.ts';
+import { desiredPools, unlistedGroups } from '../../operation/pools.ts';
 import type { Run } from '../../operation/run.ts';
 import {
   changesSigner,
@@ -23,7 +23,8 @@ import { openPlainStore } from '../../pki/store.ts';
 import { BootstrapError, unlessRejected } from '../../util/errors.ts';
 import { listAt, parseJson, textAt } from '../../util/json.ts';
 import { count, groupByKey, listed } from '../../util/text.ts';
-import { apiOf, type ContextWithApi } from './context.ts';
+import { readSources } from '../user-data/outdated.ts';
+import { apiOf, type ContextWithApi, type PhaseContext } from './context.ts';
 import { listNodesForRotation, type RotationFinding, sortFindings } from './findings.ts';
 import { nodeObject } from './survey.ts';
 
@@ -160,6 +161,14 @@ export async function rejectUndeliveredPhase(opened: OpenedCluster): Promise<voi
 
 /** What a rotation needs of a pool, as text that follows its name. */
 export const REPLACED_TWICE = 'its workers must be replaced twice, after the phases `trust` and `issue`';
+
+/** The pools that the cluster directory shows: its node groups without nodes, and those with user-data. Empty for other CAs. */
+export function knownPools({ run: { space, loaded }, journal }: PhaseContext): readonly string[] {
+  if (!journal.subjects.includes('kubernetes')) return [];
+
+  const withUserData = [...readSources(space.dir).values()].filter(({ isGroup }) => isGroup).map(({ name }) => name);
+  return [...new Set([...unlistedGroups(loaded.cluster), ...withUserData])];
+}
 
 /** At the start of a rotation. */
 export function announcePools({ warn }: Pick<Run, 'warn'>, pools: Iterable<string>): void {

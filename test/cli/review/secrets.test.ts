@@ -65,7 +65,7 @@ const TEMPLATES = [
     'apiVersion: v1\nkind: Pod\nmetadata: {name: a}\nspec:\n  containers:\n  - name: a\n    image: a:1\n    args:\n    - {{flag "x" V}}\n    - {{yaml V}}\n',
   ],
   ['patch', ANY, 'metadata:\n  annotations:\n    a: {{yaml V}}\n'],
-  ['profile', WORD, 'spec:\n  apiServer:\n    extraArgs:\n      api-audiences: {{yaml "a" V}}\n'],
+  ['profile', WORD, 'spec:\n  apiServer:\n    extraArgs:\n      api-audiences: {{yaml "kept,a" V}}\n'],
 ] as const;
 
 /** The ways to make a value secret. Only `marked…` is in the schema. */

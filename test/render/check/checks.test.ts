@@ -256,7 +256,7 @@ describe('probes', () => {
   it('API server probes need anonymous requests, and the hint shows how to allow only these', async () => {
     expect(await diagnostics({ apiServer: { extraArgs: { 'anonymous-auth': false } } })).toEqual([
       expect.stringMatching(
-        /^error spec\.apiServer\.extraArgs\.anonymous-auth: --anonymous-auth: the kubelet's probes of \/livez and \/readyz would be rejected.*AuthenticationConfiguration \(apiserver\.config\.k8s\.io\/v1\): anonymous: \{enabled: true, conditions: \[\{path: \/livez\}, \{path: \/readyz\}\]\}$/,
+        /^error spec\.apiServer\.extraArgs\.anonymous-auth: --anonymous-auth: the kubelet's probes of \/livez and \/readyz would be rejected.*AuthenticationConfiguration \(apiserver\.config\.k8s\.io\/v1\): anonymous: \{enabled: true, conditions: \[\{path: \/livez\}, \{path: \/readyz\}, \{path: \/api\/v1\/namespaces\/kube-public\/configmaps\/cluster-info\}\]\}$/,
       ),
     ]);
     expect(await diagnostics(authn('anonymous: {enabled: true, conditions: [{path: /livez}]}'))).toEqual([

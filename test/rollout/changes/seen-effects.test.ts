@@ -49,6 +49,12 @@ const TESTS: readonly (readonly [file: string, title: string, ...fields: readonl
   ['e2e/upgrade/packages', 'are upgraded with one command', 'spec.packages'],
   ['integration/access', 'a second issuer works without a restart', 'spec.access.oidc'],
   ['integration/access', 'until its name is removed', 'spec.access.admins'],
+  [
+    'scenarios/rotation/trust-settings',
+    'apply rejects settings that would lock out running clients',
+    'spec.apiServer.extraArgs.api-audiences',
+    'spec.apiServer.extraArgs.tls-sni-cert-key',
+  ],
   ['integration/charts', 'does not become ready is rolled back', 'spec.charts'],
   ['integration/node-marks', 'a worker that has joined gets them', 'spec.nodes[].labels', 'spec.nodes[].taints'],
   ['integration/published-charts', 'upgraded with the same CA', 'spec.networking.cilium'],

@@ -30,6 +30,7 @@ function runs(text: string, images: Partial<Record<PodComponent, string>> = {}):
     nodeName: undefined,
     held: undefined,
     hasOwnBalancer: false,
+    untrustedSni: [],
     encryption: new Map(),
     reachable: { names: [], endpoints: undefined },
   };

@@ -97,6 +97,9 @@ const VALUES: Readonly<Record<keyof typeof FIELD_CHANGES, Edit | string | number
   'spec.apiServer.extraArgs.etcd-prefix': '/other',
   'spec.apiServer.extraArgs.service-account-issuer': 'https://tokens.example.com',
   'spec.apiServer.extraArgs.service-account-key-file': '/etc/kubernetes/pki/apiserver.crt',
+  'spec.apiServer.extraArgs.api-audiences': 'sts.example.com',
+  'spec.apiServer.extraArgs.tls-sni-cert-key':
+    '/etc/kubernetes/pki/apiserver.crt,/etc/kubernetes/pki/apiserver.key:public.example.com',
   'spec.controllerManager': { 'spec.controllerManager.extraArgs.v': 2 },
   'spec.scheduler': { 'spec.scheduler.extraEnvs': [{ name: 'GOGC', value: '77' }] },
   'spec.etcd.local': { 'spec.etcd.local.extraArgs.snapshot-count': 777 },

@@ -1,6 +1,9 @@
 import { relative } from 'node:path';
+import { allNodes } from '../../../config/cluster.ts';
 import type { CertificateRow } from '../../../health/certificates/inventory.ts';
 import type { LiveView } from '../../../health/certificates/live.ts';
+import { chosenNodes } from '../../../operation/nodes.ts';
+import { poolWorkers } from '../../../operation/pools.ts';
 import { findKeyFaults } from '../../../pki/checks/keys.ts';
 import {
   day,
@@ -8,14 +11,15 @@ import {
   EXPIRED_CA_ADVICE,
   expiresWithCa,
   lifeInWords,
+  lifeState,
   RENEWED_CA_ADVICE,
 } from '../../../pki/checks/life.ts';
 import { authorityLabel, type ListedState } from '../../../pki/list.ts';
 import { readReplaced, type Undelivered, undeliveredByNode } from '../../../pki/records/undelivered.ts';
 import { rejectLostJournal } from '../../../pki/rotation/lost-journal.ts';
 import { openPlainStore } from '../../../pki/store.ts';
-import type { CertificateFacts } from '../../../pki/x509/facts.ts';
-import { externalEtcdFiles, externalRenewalAdvice } from '../../../render/credentials/external-etcd.ts';
+import { type CertificateFacts, factsOf } from '../../../pki/x509/facts.ts';
+import { externalEtcdFiles, externalRenewalAdvice, firstToExpire } from '../../../render/credentials/external-etcd.ts';
 import { BootstrapError, EXIT_STATUS } from '../../../util/errors.ts';
 import { count, groupByKey, listed } from '../../../util/text.ts';
 import { isDelivered, recordDelivery } from '../../../workflows/certs/confirm-delivery.ts';
@@ -37,7 +41,9 @@ export async function certsCheck(options: OverviewOptions): Promise<number> {
   const { io, found: overview } = await collectOverview(options);
   rejectLostJournal(openPlainStore(overview.space.dir), overview.cluster);
   // with --kubeconfig, the user has no access to the keys
-  const findings = [...(options.kubeconfig === undefined ? keyFindings(overview) : []), ...findingsOf(overview)];
+  const ofKeys = options.kubeconfig === undefined ? keyFindings(overview) : [];
+  const inFiles = await certificatesInFiles(overview, options.node);
+  const findings = [...ofKeys, ...findingsOf(overview, inFiles)];
   const undelivered = await findUndelivered(overview, io);
   // Undelivered certificates fail the check only if `user-data` renewed them, because no delivery follows that command.
   // After `certs renew` or `render`, a script may have delivered the files without a record, and expects status 0.
@@ -46,7 +52,7 @@ export async function certsCheck(options: OverviewOptions): Promise<number> {
 
   const data = { ...checkData(overview, findings, hasProblems), undelivered: undeliveredData(undelivered), notSeen };
   io.result(data, () => [
-    checkText(overview, findings, io, undelivered),
+    checkText(overview, findings, io, undelivered, inFiles),
     ...notSeen.flatMap((text) => wrap(`not seen: ${text}`, io, '', 2)),
   ]);
   reportRenewal(io, undelivered);
@@ -111,9 +117,10 @@ function checkText(
   findings: readonly CertificateFinding[],
   { columns, color }: Io,
   undelivered: readonly Undelivered[],
+  inFiles: readonly CertificateFinding[],
 ): string {
   const heading = undelivered.some(isUrgent) ? ['renewed certificates must be delivered; pki/ contains'] : [];
-  if (!findings.length) return [...heading, ...wrap(allValidText(overview), columns)].join('\n');
+  if (!findings.length) return [...heading, ...wrap(allValidText(overview, inFiles), columns)].join('\n');
 
   const now = overview.now.getTime();
   const label = ({ node, name }: CertificateFinding) => onNode(node, name);
@@ -149,9 +156,9 @@ function problemText({ state, facts, row, where, fault }: CertificateFinding, no
   }
 }
 
-function allValidText({ rows, now, live, expiresWithin }: Overview): string {
-  const onlyLive = (live?.externalEtcd ?? []).map((each) => ({ ...each, isOfExternalEtcd: true }));
-  const [first] = [...rows, ...onlyLive]
+function allValidText({ rows, now, live, expiresWithin }: Overview, inFiles: readonly CertificateFinding[]): string {
+  const external = [...(live?.externalEtcd ?? []), ...inFiles].map((each) => ({ ...each, isOfExternalEtcd: true }));
+  const [first] = [...rows, ...external]
     .flatMap(({ facts, ...row }) => (facts && !facts.isExtendable ? [{ ...row, facts }] : []))
     .sort((a, b) => a.facts.notAfter - b.facts.notAfter);
   if (!first) return 'there are no certificates';
@@ -161,7 +168,7 @@ function allValidText({ rows, now, live, expiresWithin }: Overview): string {
   const where = isUnreachable(live) ? 'no node could be checked; in the cluster directory: ' : '';
   // by default, the lifetime of an external certificate decides when it is due
   const verdict = first.isOfExternalEtcd ? 'none is due for renewal' : `none expires within ${expiresWithin}`;
-  return `${where}${count(rows.length, 'certificate')}, ${verdict}: ${end}`;
+  return `${where}${count(rows.length + inFiles.length, 'certificate')}, ${verdict}: ${end}`;
 }
 
 function checkData(
@@ -174,11 +181,11 @@ function checkData(
     ok: !hasProblems && !isUnreachable(live),
     expiresWithin,
     certificates: findings.map(
-      ({ node, name, row, fault, state, facts, where = 'in the cluster directory', command, advice }) => ({
+      ({ node, name, row, fault, path, state, facts, where = 'in the cluster directory', command, advice }) => ({
         name,
         node,
         where,
-        path: row?.path ?? fault?.path,
+        path: row?.path ?? fault?.path ?? path,
         state,
         problems: fault ? [fault.problem] : (row?.problems ?? []),
         ...factsData(facts, now),
@@ -206,6 +213,8 @@ interface CertificateFinding extends Fix {
   readonly facts: CertificateFacts | undefined;
   /** Where it was found, unless in the cluster directory: `on the node`, `shown on port 6443`. */
   readonly where?: string;
+  /** For a file of `spec.files`: its path on the nodes. */
+  readonly path?: string;
   /** A key or another file that has no row; its path is relative to the cluster directory. */
   readonly fault?: { readonly path: string; readonly problem: string };
 }
@@ -221,9 +230,36 @@ function keyFindings({ space: { dir } }: Overview): readonly CertificateFinding[
   }));
 }
 
+/** One certificate for each of the user's files that has any, also if it is valid. Those for an external etcd have their own rows. */
+async function certificatesInFiles(
+  { space, cluster, now, within, clusterFlags }: Overview,
+  chosen: readonly string[] | undefined,
+): Promise<readonly CertificateFinding[]> {
+  const names = chosenNodes(cluster, chosen);
+  const pools = chosen?.length ? [] : await poolWorkers(space, cluster);
+  const nodes = [...allNodes(cluster).filter(({ name }) => names.has(name)), ...pools];
+  const ofEtcd = externalEtcdFiles(cluster).map(({ path }) => path);
+
+  const found = new Map<string, CertificateFinding>();
+  for (const { path, content, at } of nodes.flatMap(({ files }) => files)) {
+    const certificate = ofEtcd.includes(path) ? undefined : firstToExpire(content, now.getTime());
+    if (!certificate) continue;
+
+    const state = lifeState(certificate, now.getTime(), within);
+    const advice = `get a new certificate from its issuer, replace it in the source of that file, and run \`bootstrap apply${clusterFlags}\``;
+    const finding = { node: undefined, name: path, path, state, facts: factsOf(certificate), advice };
+    found.set(path + certificate.fingerprint, { ...finding, where: `in ${at.path}` });
+  }
+  return [...found.values()];
+}
+
 /** All expired and expiring certificates, the first to expire on top. */
-function findingsOf(overview: Overview): readonly CertificateFinding[] {
-  const all = [...overview.rows.flatMap((row) => findingsInDirectory(row, overview)), ...findingsOnNodes(overview)];
+function findingsOf(overview: Overview, inFiles: readonly CertificateFinding[]): readonly CertificateFinding[] {
+  const all = [
+    ...overview.rows.flatMap((row) => findingsInDirectory(row, overview)),
+    ...inFiles.filter(({ state }) => state !== 'ok'),
+    ...findingsOnNodes(overview),
+  ];
   return all.sort((a, b) => (a.facts?.notAfter ?? 0) - (b.facts?.notAfter ?? 0));
 }
 

@@ -71,6 +71,8 @@ async function buildRolloutRequest(input: NodePlanningInput): Promise<RolloutReq
     retired,
     isStored: stillStored({ nodeClients }, cluster),
     endpointAnswers: () => canReachEndpoint([...nodeClients.values()], cluster.endpoint),
+    endpointHost: cluster.endpoint?.host,
+    acceptsNewTokens: input.skipWorkChecks,
     api: async ({ readyApis: [node] }) => (node === undefined ? undefined : state.nodeClients.get(node)?.api()),
     networking: cluster.networking,
     isOutdated: generations.outdated !== undefined,

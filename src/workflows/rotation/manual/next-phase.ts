@@ -28,7 +28,7 @@ import { checkClientsDirectly } from '../cas.ts';
 import { type DirectContext, type PhaseContext, type RotationRun, workersBehind, workersOf } from '../context.ts';
 import { reportFindings } from '../findings.ts';
 import { settingsDigest } from '../phase-files.ts';
-import { announceNextReplacement, warnOfOutdatedPools } from '../pools.ts';
+import { announceNextReplacement, announcePools, knownPools, warnOfOutdatedPools } from '../pools.ts';
 import { recordRollback } from '../rotate.ts';
 import { checkOldTokens, pauseForOldTokens } from '../service-account.ts';
 import { checkServingCertificates } from '../serving-certificates.ts';
@@ -162,6 +162,7 @@ async function checkDelivery(context: PhaseContext) {
         hint: 'wait until the cluster is healthy again. If it is, and only this machine cannot connect to it, add --force',
       });
 
+    if (isNotDeployed(context.journal)) announcePools(run, knownPools(context));
     const what = isNotDeployed(context.journal)
       ? 'that the cluster is healthy and has the files in nodes/'
       : `any step of the phase ${currentRecord(context.journal).phase}`;

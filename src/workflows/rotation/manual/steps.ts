@@ -22,6 +22,7 @@ import { count, groupByKey, isoSeconds, listed } from '../../../util/text.ts';
 import type { PhaseContext } from '../context.ts';
 import type { PhaseChanges } from '../phase-changes.ts';
 import { pollingNodes } from '../pod-server.ts';
+import { knownPools } from '../pools.ts';
 import { listRequestingKubelets, signsRequests } from '../serving-certificates.ts';
 import { listAffectedPods } from '../static-pods.ts';
 import { describeUserKubeconfigs } from '../user-kubeconfigs.ts';
@@ -95,6 +96,7 @@ export function listDeliverySteps(
 
   if (isFirstPhase && journal.subjects.includes('kubernetes')) steps.push(...updateTrustOfClients(context));
   if (needsKubeletRenewal) steps.push(...replaceOtherCertificates(context));
+  if (isFirstPhase || needsKubeletRenewal) steps.push(...knownPools(context).map(replacePool));
   return steps;
 }
 
@@ -316,6 +318,9 @@ function updateObjects(context: PhaseContext, applyFlags: string): readonly Plan
 }
 
 const POOL_STEPS = replaceAdvice({ name: 'NAME' });
+
+const replacePool = (name: string): PlannedStep =>
+  step('manual', `Replace the workers of the pool ${name}: ${replaceAdvice({ name })}`);
 
 function updateTrustOfClients(context: PhaseContext): readonly PlannedStep[] {
   const { run, rendered } = context;

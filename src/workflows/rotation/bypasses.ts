@@ -1,0 +1,50 @@
+import { findPoolBypasses } from '../../operation/pools.ts';
+import { AUTHORITY_PATHS } from '../../pki/inventory.ts';
+import { subjectsText } from '../../pki/rotation/phases.ts';
+import { CHAIN, findIssuers } from '../../pki/trust/chain.ts';
+import { certificatesIn, hasCertificate, shareAuthority } from '../../pki/x509/certificate.ts';
+import type { TrustBypass } from '../../render/check/trust.ts';
+import { draftCluster } from '../../render/draft-node.ts';
+import { BootstrapError, describeDiagnostic, uniqueDiagnostics } from '../../util/errors.ts';
+import type { RotationRun } from './context.ts';
+
+/**
+ * Call it only before the first phase: a rotation in progress must be able to finish, and only warns of these settings.
+ * @throws BootstrapError `refused` if a component would keep using the old CA or key, or lose it too early
+ */
+export async function rejectTrustBypasses(run: RotationRun): Promise<void> {
+  const { cluster, context } = run.loaded;
+  const { subjects, acceptLosses } = run.settings;
+  const all = [
+    ...draftCluster(cluster, context, true).flatMap(({ bypasses }) => bypasses),
+    ...(await findPoolBypasses(run.space, run.loaded)),
+  ];
+  // users can update their own files in each phase
+  const breaking = all.filter(
+    (each) => each.subject && subjects.includes(each.subject) && (!each.own || (!acceptLosses && isBound(run, each))),
+  );
+  if (!breaking.length) return;
+
+  const lines = uniqueDiagnostics(breaking.map(({ warning }) => warning)).map(describeDiagnostic);
+  const title = `the rotation of ${subjectsText(subjects)} was not started, because these settings would break it:`;
+  const fix = 'change them, run `bootstrap apply` or deliver the new files, and run the same command again';
+  const isOwn = breaking.every(({ own }) => own);
+  throw new BootstrapError('refused', [title, ...lines].join('\n  '), {
+    hint: isOwn ? `${fix}. If these files need no update, or you update them yourself, add --accept-losses` : fix,
+  });
+}
+
+/** Whether a file of the user may depend on the rotated CA. */
+function isBound({ store }: RotationRun, { subject, own }: TrustBypass): boolean {
+  if (!own?.certificates.length || !subject || subject === 'service-account') return true;
+
+  const read = (file: string) => certificatesIn(store.read(file)?.text ?? '');
+  const ca = read(`${AUTHORITY_PATHS[subject]}.crt`);
+  if (shareAuthority(own.certificates, ca) || findIssuers(own.certificates, ca).length) return true;
+
+  // the rotation keeps the CAs that the user has added to the bundle, except for the issuers of the old CA
+  const bundle = read(`${AUTHORITY_PATHS[subject]}-bundle.crt`);
+  const removed = findIssuers(ca, [...bundle, ...read(CHAIN)]);
+  const kept = bundle.filter((each) => !hasCertificate(removed, each));
+  return own.isVital && !findIssuers(own.certificates, kept).length;
+}
