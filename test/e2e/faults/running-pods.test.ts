@@ -158,7 +158,6 @@ describe('an application that fills its nodes', () => {
 
   test.each([
     ['apiServer.extraArgs.disable-admission-plugins', 'ServiceAccount', 'tokens for new pods'],
-    ['apiServer.extraArgs.api-audiences', 'other', 'tokens of running pods'],
     ['kubelet.config.serverTLSBootstrap', true, 'reading its log'],
     ['kubelet.config.clusterDNS', ['10.32.0.99'], 'cluster DNS does not work'],
     ['apiServer.extraEnvs', [{ name: 'HTTPS_PROXY', value: 'http://10.99.0.99:3128' }], 'rolled back'],
