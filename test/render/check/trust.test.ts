@@ -114,7 +114,7 @@ test('a kubeconfig of a component that embeds its CA is reported', async () => {
 test("the bundle in a kubelet's flag is also found on the workers of a pool, where it has a different path", async () => {
   const { fileSets } = await render(specOf(1, args('kubelet', { 'client-ca-file': `${PKI}/ca-bundle.crt` })));
   const files = fileSets.flatMap((each) => withToken(each, 'token').files);
-  const path = /--client-ca-file=(\S+)/.exec(files.map(({ content }) => content).join())?.[1];
+  const path = /^ +--client-ca-file=(\S+)/m.exec(files.map(({ content }) => content).join())?.[1];
   expect(files.map((file) => file.path)).toContain(path);
 });
 
