@@ -90,7 +90,7 @@ export interface Reverted {
   readonly revision: number;
   readonly at: string;
   readonly why: string;
-  /** Left out if an earlier release wrote the record, or a later one with a code that this one does not know. */
+  /** Left out if it is unknown. */
   readonly code?: RollbackCode;
 }
 
@@ -290,11 +290,20 @@ function readExtension(fields: Fields | undefined): Pick<NodeFacts, 'extension'>
 
 const readUpload = ([taken, problem = '']: Fields) => ({ taken: timeOf(taken), problem });
 
+/** How the reasons of interruptions begin. Earlier releases recorded no code, and a later one may record a code that this one lacks. */
+const CODES_OF_REASONS = [
+  ['it was not confirmed', 'not-confirmed'],
+  ['the node stopped', 'node-stopped'],
+  ['the etcd data is missing', 'etcd-data-missing'],
+  ['a different revision is desired', 'not-desired'],
+] as const;
+
 function readReverted(fields: Fields | undefined, [storedCode]: Fields = []): Reverted | undefined {
   if (!fields) return undefined;
 
   const [revision, at = '', why = ''] = fields;
-  const code = ROLLBACK_CODES.find((each) => each === storedCode);
+  const [, codeOfReason] = CODES_OF_REASONS.find(([words]) => why.startsWith(words)) ?? [];
+  const code = ROLLBACK_CODES.find((each) => each === storedCode) ?? codeOfReason;
   return { revision: Number(revision), at, why, ...(code && { code }) };
 }
 

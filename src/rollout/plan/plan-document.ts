@@ -28,9 +28,8 @@ export const planDocument = (plan: Plan, { clusterDigest, at, by }: PlanOrigin):
 export interface PlanDocument
   extends PlanOrigin,
     Pick<ReturnType<typeof planData>, 'cluster' | 'mode' | 'nodes' | 'objects'> {
-  /** Missing in plan files of older versions. */
-  readonly packages?: readonly { readonly node: string }[];
-  readonly repairs?: readonly { readonly node: string; readonly cause?: string }[];
+  readonly packages: readonly { readonly node: string }[];
+  readonly repairs: readonly { readonly node: string; readonly cause?: string }[];
 }
 
 type DocumentNode = PlanDocument['nodes'][number];
@@ -54,7 +53,8 @@ export async function readPlanDocument(text: string, shown = 'the plan file'): P
     );
 
   const { validatePlan } = await import('../../generated/validate-plan.ts');
-  if (validatePlan(data)) return data as unknown as PlanDocument;
+  // plan files of earlier releases lack these lists
+  if (validatePlan(data)) return { packages: [], repairs: [], ...(data as object) } as unknown as PlanDocument;
   const [error] = (validatePlan as unknown as { readonly errors: readonly { readonly instancePath: string }[] }).errors;
   throw invalidPlan(`is damaged at ${error?.instancePath || '/'}`);
 }
@@ -76,9 +76,7 @@ export function changesSincePlan(document: PlanDocument, plan: Plan, clusterDige
   const packages = differing(packagesIn(document), packagesIn(now));
   if (packages.length) differences.push(`package changes differ on ${listed(packages, 6)}`);
 
-  const newRepairs = (now.repairs ?? []).filter(
-    (repair) => !document.repairs?.some((each) => isDeepStrictEqual(each, repair)),
-  );
+  const newRepairs = now.repairs.filter((repair) => !document.repairs.some((each) => isDeepStrictEqual(each, repair)));
   for (const node of new Set(newRepairs.map((repair) => repair.node)))
     differences.push(`${node}: needs a repair that is not in the plan`);
 
@@ -89,7 +87,7 @@ export function changesSincePlan(document: PlanDocument, plan: Plan, clusterDige
 }
 
 /** The repairs of a saved plan whose cause is gone. */
-export const repairsNoLongerDue = ({ repairs = [] }: PlanDocument, plan: Plan) =>
+export const repairsNoLongerDue = ({ repairs }: PlanDocument, plan: Plan) =>
   repairs.filter((repair) => !planData(plan).repairs.some((each) => isDeepStrictEqual(each, repair)));
 
 function compareNodes(then: PlanDocument, now: PlanDocument): readonly string[] {
@@ -137,7 +135,7 @@ const objectsIn = (objects: NonNullable<PlanDocument['objects']>, listsAddedAndR
     object,
     [kind, fields, listsAddedAndRemoved && [added, removed]],
   ]);
-const packagesIn = ({ packages = [] }: PlanDocument): Entries => packages.map((each) => [each.node, each]);
+const packagesIn = ({ packages }: PlanDocument): Entries => packages.map((each) => [each.node, each]);
 
 /** Names that only one of the plans has, or whose content differs. */
 function differing(then: Entries, now: Entries): readonly string[] {

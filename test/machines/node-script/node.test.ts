@@ -540,6 +540,7 @@ const onNodeWith = (shell: string) => () => {
         revision: 2,
         at: '2026-12-01T00:00:00Z',
         why: 'the node stopped',
+        code: 'node-stopped',
       });
     }
   });

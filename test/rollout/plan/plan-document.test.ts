@@ -1,6 +1,11 @@
 import fc from 'fast-check';
 import { describe, expect, test } from 'vitest';
-import { changesSincePlan, planDocument, readPlanDocument } from '../../../src/rollout/plan/plan-document.ts';
+import {
+  changesSincePlan,
+  planDocument,
+  readPlanDocument,
+  repairsNoLongerDue,
+} from '../../../src/rollout/plan/plan-document.ts';
 import type { Plan } from '../../../src/rollout/plan/types.ts';
 import { BootstrapError } from '../../../src/util/errors.ts';
 import { edited, type FakeNode, MANIFESTS, nodeWith, planOf } from '../../support/plan-fixtures.ts';
@@ -24,6 +29,13 @@ describe('a plan file', () => {
     expect(data).toMatchObject({ kind: 'Plan', format: 1, ...ORIGIN, cluster: 'prod', mode: 'rolling', changes: true });
     expect(data.nodes[0].files[0]).toMatchObject({ kind: 'change', effect: 'manifest', sensitive: false });
     expect(data.nodes[0].files[0].diff).toContain('+    - --v=4');
+  });
+
+  test('of an earlier release, without packages and repairs, is still valid', async () => {
+    const old = { ...JSON.parse(planDocument(plan, ORIGIN)), packages: undefined, repairs: undefined };
+    const document = await readPlanDocument(JSON.stringify(old));
+    expect(changesSincePlan(document, plan, ORIGIN.clusterDigest)).toEqual([]);
+    expect(repairsNoLongerDue(document, plan)).toEqual([]);
   });
 
   test('is still valid if nothing has changed', async () => {

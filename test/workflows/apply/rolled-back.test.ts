@@ -1,4 +1,5 @@
 import { expect, test } from 'vitest';
+import { parseFacts } from '../../../src/machines/node-facts.ts';
 import { createChangeProgress } from '../../../src/workflows/apply/change.ts';
 import { wasInterrupted } from '../../../src/workflows/apply/check/rolled-back.ts';
 import {
@@ -7,6 +8,17 @@ import {
   rememberRolledBackChange,
 } from '../../../src/workflows/apply/rollback/memory.ts';
 import { render, specOf } from '../../support/render-fixtures.ts';
+
+/** Whether `apply` resumes on a node that reports this record of a rollback. */
+function resumesAfter(why: string, code?: string): boolean {
+  const lines = ['node\tcp1\t0\tboot', 'kubelet\tactive\tenabled', 'disk\t1\tyes', 'owners\tyes'];
+  lines.push(`reverted\t2\t2026-12-01T00:00:00Z\t${why}`);
+  if (code) lines.push(`reverted-code\t${code}`);
+
+  const { reverted } = parseFacts(`${lines.join('\n')}\nend\n`);
+  if (!reverted) throw new Error('the record was not read');
+  return wasInterrupted(reverted);
+}
 
 test.each([
   ['not-confirmed', true],
@@ -18,7 +30,7 @@ test.each([
   ['etcd-data-damaged', false],
   ['reset', false],
 ] as const)('after a rollback with the code %s, apply resumes: %s, whatever the reason says', (code, resumes) => {
-  for (const why of ['the node stopped', 'other words']) expect(wasInterrupted({ code, why })).toBe(resumes);
+  for (const why of ['the node stopped', 'other words']) expect(resumesAfter(why, code)).toBe(resumes);
 });
 
 test.each([
@@ -30,7 +42,7 @@ test.each([
   ['kubelet: the node stopped', false],
   ['', false],
 ])('after the record "%s" of an earlier release, apply resumes: %s', (why, resumes) => {
-  expect(wasInterrupted({ why })).toBe(resumes);
+  expect(resumesAfter(why)).toBe(resumes);
 });
 
 const OTHER_FLAG = specOf(3, { scheduler: { extraArgs: { v: 2 } } });

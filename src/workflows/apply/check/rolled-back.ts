@@ -13,21 +13,10 @@ import { forgetRolledBackChange, isChangeCorrected, rememberRolledBackChange } f
 import type { PhaseListBuilder, Task } from '../task.ts';
 import { definePhase } from '../task.ts';
 
-/** The reasons for a rollback that are not the fault of the revision, with the words that earlier releases record for them. */
-const INTERRUPTION_REASONS: ReadonlyMap<RollbackCode, string> = new Map([
-  ['not-confirmed', 'it was not confirmed'],
-  ['node-stopped', 'the node stopped'],
-  ['etcd-data-missing', 'the etcd data is missing'],
-  ['not-desired', 'a different revision is desired'],
-]);
-
-/** Records of earlier releases have no code. */
-const isLegacyInterruptionText = (why: string): boolean =>
-  [...INTERRUPTION_REASONS.values()].some((words) => why.startsWith(words));
+const INTERRUPTIONS: readonly RollbackCode[] = ['not-confirmed', 'node-stopped', 'etcd-data-missing', 'not-desired'];
 
 /** Whether the revision may work, although it was rolled back. */
-export const wasInterrupted = ({ code, why }: Pick<Reverted, 'code' | 'why'>): boolean =>
-  code ? INTERRUPTION_REASONS.has(code) : isLegacyInterruptionText(why);
+export const wasInterrupted = ({ code }: Pick<Reverted, 'code'>) => INTERRUPTIONS.some((each) => each === code);
 
 export const ROLLED_BACK_HINT = 'correct the cluster file. If you have fixed the cause elsewhere, add --retry';
 
