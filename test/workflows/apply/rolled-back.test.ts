@@ -46,12 +46,20 @@ test.each([
 });
 
 const OTHER_FLAG = specOf(3, { scheduler: { extraArgs: { v: 2 } } });
+const WITH_WORKER = specOf(3, {
+  nodes: [1, 2, 3, 4].map((n) => ({
+    name: n < 4 ? `cp${n}` : 'w1',
+    addresses: [`10.0.0.${10 + n}`],
+    role: n < 4 ? 'control-plane' : 'worker',
+  })),
+});
 
 test.each([
   ['the same cluster file', false, specOf(3), '2000'],
   ['another flag', true, OTHER_FLAG, '2000'],
   ['another flag, after a later rollback that the API has not recorded', false, OTHER_FLAG, '2999'],
   ['more control-plane nodes', false, specOf(5), '2000'],
+  ['an added worker', false, WITH_WORKER, '2000'],
 ])('%s corrects a change that was rolled back: %s', async (_, expected, spec, rolledBackAt) => {
   let stored: unknown;
   const request = async (_method: string, _path: string, { body = stored }) => {

@@ -237,7 +237,7 @@ function planApply({ settings, unconfirmed }: ScriptedCluster, desired: string, 
   }));
   vi.spyOn(testPlan, 'planTestsForReconfiguredNodes').mockReturnValue(planned);
   vi.spyOn(testPlan, 'listPostponedTestSteps').mockReturnValue([]);
-  vi.spyOn(testPlan, 'computeSettingsDigest').mockReturnValue(desired);
+  vi.spyOn(testPlan, 'digestForTestRecord').mockReturnValue(desired);
 
   const changing = machines.map((node) => ({
     node,

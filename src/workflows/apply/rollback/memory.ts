@@ -22,8 +22,11 @@ import { alwaysRun, type Task } from '../task.ts';
  */
 const CHANGE_ANNOTATION = 'rolled-back-change';
 
-/** The digests of each node's files, and of the other settings. They exclude the PKI, so a certificate renewal does not change them. */
-function computeChangeDigests({ loaded, rendered }: TaskInput): Map<string, string> {
+/**
+ * The digests of each node's files, and of the other settings. Unlike with `digestForTestRecord`, each part is compared separately, and
+ * no renewal changes one: a new node or certificate must not allow a change that has broken a node.
+ */
+function digestsForRollbackRecord({ loaded, rendered }: TaskInput): Map<string, string> {
   const { cluster, context } = loaded;
   const describeFile = ({ content, effect }: NodeFile) => {
     const pod = effect.kind === 'manifest' ? readManifest(content) : undefined;
@@ -59,7 +62,7 @@ export async function isChangeCorrected(input: TaskInput, rolledBackAt: readonly
   if (textAt(record, 'members') !== describeMembers(input)) return false;
   if (rolledBackAt.some((at) => at > textAt(record, 'at'))) return false;
 
-  return [...computeChangeDigests(input)].some(([part, digest]) => {
+  return [...digestsForRollbackRecord(input)].some(([part, digest]) => {
     const recorded = textAt(record, 'digests', part);
     return recorded !== '' && recorded !== digest;
   });
@@ -94,7 +97,7 @@ export const rememberRolledBackChange: Task = (input) => {
  * @param aheadMs how far the clocks of the nodes are ahead
  */
 async function describeChange(input: TaskInput, aheadMs: number): Promise<string> {
-  const digests = computeChangeDigests(input);
+  const digests = digestsForRollbackRecord(input);
   const addons = await input.read.addons().catch(unlessRejected);
   // addons count only if they were part of the change; otherwise, any routine addon update would look like a correction
   if (!addons?.plan?.changes.length) digests.delete('addons');

@@ -206,8 +206,12 @@ export function listPostponedTestSteps(
   return steps;
 }
 
-/** A digest that is equal for all runs with the same settings, also after a renewal of certificates that restarts nothing. */
-export function computeSettingsDigest({ loaded: { cluster, context }, rendered }: TaskInput): string {
+/**
+ * Identifies the files of a run, so that the next run knows whether it resumes that one, and may use its test results. An added node
+ * changes it, and so does a renewal that restarts a pod. `isChangeCorrected` asks something else: whether the user has edited a part.
+ * Running clusters store this digest. With another formula, their failed tests would no longer stop the change.
+ */
+export function digestForTestRecord({ loaded: { cluster, context }, rendered }: TaskInput): string {
   const files = rendered.fileSets.flatMap((each) => each.files.filter(({ path }) => !isOfPki(path)));
   const objects = workloads(cluster, context).map(({ data }) => data);
   const contents = [...new Set(files.map((file) => sha256(file.content)))].sort();

@@ -24,7 +24,7 @@ import { describeRegressions, FAILED_TEST_HINT } from '../rollback/report.ts';
 import { readSettingsConfigMaps } from '../rollback/settings.ts';
 import { alwaysRun, type Task } from '../task.ts';
 import {
-  computeSettingsDigest,
+  digestForTestRecord,
   listPostponedTestSteps,
   listUnannouncedStops,
   type PlannedTest,
@@ -99,7 +99,7 @@ async function runBaselineTest(
     hasUnknown: unknown.length > 0,
     untouched: input.changing.filter(({ plan }) => !plan.unfinished).map(({ node }) => node.name),
     unconfirmed: input.changing.filter(({ plan }) => hasActivationStarted(plan)).map(({ node }) => node.name),
-    change: computeSettingsDigest(input),
+    change: digestForTestRecord(input),
     readySeconds: times.readySeconds,
   });
 }
@@ -116,7 +116,7 @@ async function hasRecordedFailure(input: TaskInput): Promise<boolean> {
   const record = api && (await readTestRecord(api).catch(unlessRejected));
   if (!record) return false;
 
-  const digest = computeSettingsDigest(input);
+  const digest = digestForTestRecord(input);
   return record.failures.some(({ change }) => change === digest);
 }
 
