@@ -2,7 +2,7 @@ import { spawnSync } from 'node:child_process';
 import { readFileSync } from 'node:fs';
 import { join } from 'node:path';
 
-export const EXTENSION_SERVICE = '/etc/systemd/system/bootstrap-extend.service';
+const EXTENSION_SERVICE = '/etc/systemd/system/bootstrap-extend.service';
 
 /**
  * Runs the command of a node's service that extends certificates, with the files below `root`.
