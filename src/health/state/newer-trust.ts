@@ -1,5 +1,5 @@
 import type { Generation, Trust } from '../../pki/records/generation.ts';
-import type { Rotated } from '../../pki/rotation/phases.ts';
+import { parseRecordedPhase, type Rotated } from '../../pki/rotation/phases.ts';
 
 /** A CA or service-account key that a node trusts. */
 export interface TrustedKey {
@@ -75,7 +75,7 @@ function mayHaveRemoved(generation: Generation, subject: Rotated, key: TrustedKe
   // the user has edited pki/ or the cluster file
   if (!step) return true;
   if (!step.subjects.includes(subject)) return false;
-  return step.isRollback ? step.phase === 'prepare' : step.phase === 'distrust' && !isAfterKnown;
+  return step.direction === 'back' ? step.phase === 'prepare' : step.phase === 'distrust' && !isAfterKnown;
 }
 
 /** Whether the node has completed a phase after the one that the directory is in. */
@@ -92,20 +92,11 @@ function laterPhase(
 
   if (trusted.some((line) => !keys.some((key) => key.line === line))) return 'removed';
   const issuesWithFresh = own.trust.has(fresh.line.replace(' trusts ', ' issues '));
-  const isBeforeIssue = step.phase === 'trust' && !step.isRollback && !issuesWithFresh;
+  const isBeforeIssue = step.phase === 'trust' && step.direction === 'forward' && !issuesWithFresh;
   return fresh.issues && isBeforeIssue ? 'issuing' : undefined;
 }
 
-/** The phase of a rotation that a generation records. Its description is the only record of it, in all releases. */
-function rotationStep({ what }: Generation) {
-  const [, rollback, subjects = '', phase] = /^(rollback of the )?rotation of the (.+), phase (\w+)$/.exec(what) ?? [];
-  if (!phase) return undefined;
-  return {
-    phase,
-    isRollback: Boolean(rollback),
-    subjects: subjects.startsWith('encryption') ? [] : subjects.split(/,? /),
-  };
-}
+const rotationStep = ({ what }: Generation) => parseRecordedPhase(what);
 
 /** A continuation of a node's name. */
 export function newerTrustText({ subject, kind }: NewerTrust): string {

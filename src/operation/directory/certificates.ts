@@ -23,7 +23,7 @@ import {
 import type { Undelivered } from '../../pki/records/undelivered.ts';
 import { currentRecord } from '../../pki/rotation/journal.ts';
 import { readJournal } from '../../pki/rotation/overlay.ts';
-import { subjectsText } from '../../pki/rotation/phases.ts';
+import { formatRecordedPhase } from '../../pki/rotation/phases.ts';
 import { readBucketKeys } from '../../pki/secrets/bucket-keys.ts';
 import { ensureEncryption } from '../../pki/secrets/encryption.ts';
 import { readLogins } from '../../pki/secrets/logins.ts';
@@ -282,11 +282,7 @@ function whatHasChanged(store: PkiStore, removedKeys: readonly string[]): string
   if (removedKeys.length) return removedKeys.map((file) => `${file} was removed`).join(', ');
 
   const journal = readJournal(store);
-  if (journal) {
-    const { direction, subjects } = journal;
-    const what = direction === 'back' ? 'rollback of the rotation' : 'rotation';
-    return `${what} of ${subjectsText(subjects)}, phase ${currentRecord(journal).phase}`;
-  }
+  if (journal) return formatRecordedPhase({ ...journal, phase: currentRecord(journal).phase });
   return store.read(GENERATIONS) ? 'CAs, keys or control-plane nodes were changed' : 'first noted';
 }
 

@@ -1,3 +1,4 @@
+import { isRemoval } from './phases.ts';
 import { BootstrapError } from '../../util/errors.ts';
 import { parseJson } from '../../util/json.ts';
 import type { ResourceEncryption } from '../secrets/encryption.ts';
@@ -273,7 +274,7 @@ export function placedAt({ records }: Journal, phase: Phase): number {
 
 /** Whether this phase removes trust: in the old CA or key, or in the new one during a rollback. */
 export function removesTrust(journal: Journal, phase: Phase): boolean {
-  return phase === 'distrust' || (isRollback(journal) && phase === 'prepare');
+  return isRemoval({ phase, direction: journal.direction });
 }
 
 /** During a rotation, the files of a CA are not in their usual places. */

@@ -20,27 +20,21 @@ import {
 import { fingerprintsIn, readRendered } from './key-file.ts';
 import { knownCertificates, readJournal } from './overlay.ts';
 import { type KeyChange, possibleStates, shortened, stateIn } from './phase-state.ts';
-import { CAS, commandOf, type Phase, phasesOf, type Rotated, subjectsText } from './phases.ts';
+import { CAS, commandOf, type Phase, parseRecordedPhase, type RecordedPhase, type Rotated, rotatedIn, subjectsText } from './phases.ts';
 
 /** Detects and rebuilds a lost or outdated journal. Each phase that was rendered has added a generation that names it. */
 
 /** A phase of a rotation of CAs or the service-account key. */
-interface RenderedPhase extends Pick<Journal, 'direction'> {
+interface RenderedPhase extends RecordedPhase {
   readonly subjects: readonly Rotated[];
-  readonly phase: Phase;
   readonly since: Date;
 }
 
-/** Parses the description that `ensureCertificates` gives a generation during a rotation. */
 function phaseOf({ what, since }: Generation): RenderedPhase | undefined {
-  const [, rollback, names = '', name] = /^(rollback of the )?rotation of (.+), phase (\w+)$/.exec(what) ?? [];
-  const isOfTokens = names === subjectsText(['service-account']);
-  const subjects: readonly Rotated[] = isOfTokens ? ['service-account'] : CAS.filter((ca) => names.includes(ca));
-  if (!subjects.length || names !== subjectsText(subjects) || Number.isNaN(Date.parse(since))) return undefined;
-
-  // earlier versions rotated CAs with a separate phase `sign`
-  const phase = phasesOf(subjects).find((each) => each === (name === 'sign' && !isOfTokens ? 'issue' : name));
-  return phase && { subjects, phase, direction: rollback ? 'back' : 'forward', since: new Date(since) };
+  const recorded = parseRecordedPhase(what);
+  const subjects = rotatedIn(recorded?.subjects ?? []);
+  if (!recorded || !subjects.length || Number.isNaN(Date.parse(since))) return undefined;
+  return { ...recorded, subjects, since: new Date(since) };
 }
 
 /** Whether the last change was the end of a rollback. */

@@ -74,3 +74,32 @@ export function commandOf(subjects: readonly Subject[]): string {
   if (subjects.includes('service-account')) return 'bootstrap certs rotate-sa-key';
   return `bootstrap certs rotate-ca ${subjects.length > 2 ? 'all' : subjects.join()}`;
 }
+
+/** A phase of a rotation, as a generation records it. */
+export interface RecordedPhase {
+  readonly subjects: readonly Subject[];
+  readonly phase: Phase;
+  readonly direction: 'forward' | 'back';
+}
+
+/** The description of a generation. It is the only record of the phase, and all releases parse it, so its words must not change. */
+export function formatRecordedPhase({ subjects, phase, direction }: RecordedPhase): string {
+  return `${direction === 'back' ? 'rollback of the ' : ''}rotation of ${subjectsText(subjects)}, phase ${phase}`;
+}
+
+/** The reverse of {@link formatRecordedPhase}; undefined for a generation that records another change. */
+export function parseRecordedPhase(what: string): RecordedPhase | undefined {
+  const [, rollback, names = '', name] = /^(rollback of the )?rotation of (.+), phase (\w+)$/.exec(what) ?? [];
+  const named = names.split(/,? /).flatMap((word) => SUBJECTS.filter((subject) => subject === word));
+  const kind = kindOf(named);
+  const subjects = kind === 'cas' ? named : [kind];
+  if (!subjects.length || names !== subjectsText(subjects)) return undefined;
+
+  // earlier versions rotated CAs with a separate phase `sign`
+  const phase = phasesOf(subjects).find((each) => each === (name === 'sign' && kind === 'cas' ? 'issue' : name));
+  return phase && { subjects, phase, direction: rollback ? 'back' : 'forward' };
+}
+
+/** Whether the phase removes trust: in the old CA or key, or in the new one during a rollback. */
+export const isRemoval = ({ phase, direction }: Omit<RecordedPhase, 'subjects'>): boolean =>
+  phase === 'distrust' || (direction === 'back' && phase === 'prepare');

@@ -25,7 +25,7 @@ import {
 import { lastRotationIn } from './lost-journal.ts';
 import { knownCertificates, publicTokenKey, readJournal } from './overlay.ts';
 import { type KeyChange, stateIn } from './phase-state.ts';
-import { hasReached, type Phase, phasesOf, type Rotated, subjectsText } from './phases.ts';
+import { hasReached, type Phase, phasesOf, type Rotated, formatRecordedPhase } from './phases.ts';
 
 /** The state of a rotation on the control-plane nodes. */
 export interface TrustOnNodes {
@@ -84,7 +84,7 @@ export function restoreJournal(store: PkiStore, own: Trust, onNodes: TrustOnNode
     const origin = {
       since: now.toISOString(),
       by: 'a lost copy',
-      what: `rotation of ${subjectsText(subjects)}, phase ${each}`,
+      what: formatRecordedPhase({ subjects, phase: each, direction: 'forward' }),
     };
     generations = withPresent(generations, stateIn(each, own, pairs), origin);
   }
