@@ -1,6 +1,7 @@
 import { posix } from 'node:path';
 import { RUNNING_PATHS, type Running, runningBy } from '../changes/running.ts';
 import type { UnifiedDiff } from '../config/edit/unified-diff.ts';
+import { findUntrustedOnNode, hasOldMember } from '../health/certificates/held.ts';
 import { ETCD_MANIFEST, type ManagedNode } from '../health/connect/managed-node.ts';
 import { isEtcdStuck, readContainers } from '../health/pods/containers.ts';
 import { manifestsOf } from '../health/pods/desired.ts';
@@ -11,6 +12,7 @@ import { revisionTrustPaths } from '../health/state/generations.ts';
 import { readNodeState } from '../health/state/node-state.ts';
 import type { NodeFacts } from '../machines/node-facts.ts';
 import { revisionFiles } from '../machines/revisions.ts';
+import type { ClusterTrust } from '../pki/trust/retired.ts';
 import { COMPONENT_MANIFESTS, KUBELET_UNIT } from '../render/layout.ts';
 import { fileTexts } from '../render/manifests/process.ts';
 import { loadOwnKeys } from './changes/cluster-change.ts';
@@ -39,6 +41,8 @@ export interface Surveyed {
   /** All control-plane nodes in the order of the cluster file. */
   readonly nodes: readonly string[];
   readonly hasOwnEtcd: boolean;
+  /** Without it, members with a removed CA count as members that do not respond. */
+  readonly trust?: ClusterTrust;
 }
 
 /**
@@ -46,7 +50,7 @@ export interface Surveyed {
  * @throws BootstrapError if a node cannot be read
  */
 export async function survey(
-  { controlPlane, nodes: allNames, hasOwnEtcd }: Surveyed,
+  { controlPlane, nodes: allNames, hasOwnEtcd, trust = new Map() }: Surveyed,
   observer: Observer,
   state?: ClusterState,
 ): Promise<Survey> {
@@ -67,7 +71,10 @@ export async function survey(
     const seen = surveyedByName.get(node);
     return { node, facts: seen?.facts ?? FACTS_OF_UNREACHABLE_NODE, expired: seen?.expired ?? NONE_EXPIRED };
   });
-  const situation: Situation = { nodes: situations, etcd: hasOwnEtcd ? { ...etcd, stuck } : undefined, readyApis };
+  const isOld = ([, { contents }]: readonly [string, SurveyedNode]) =>
+    hasOldMember(findUntrustedOnNode({ contents, kubeletIdentity: '' }, trust));
+  const old = new Set([...surveyedByName].filter(isOld).map(([name]) => name));
+  const situation: Situation = { nodes: situations, etcd: hasOwnEtcd ? { ...etcd, stuck, old } : undefined, readyApis };
   return {
     nodes: surveyedByName,
     running: new Map([...surveyedByName].map(([name, { running }]) => [name, running])),

@@ -11,7 +11,7 @@ when=--before-copy
 reports=$(cat)
 if ! command -v bootstrap >/dev/null; then
   # an installation: all machines have responded, and have no files. Any other delivery has stopped before --after
-  [ $when = --before-copy ] && printf '%s\n' "$reports" | grep -qvE '^(end .* 0)?$' || exit 0
+  [ $when = --before-copy ] && printf '%s\n' "$reports" | grep -qvE '^(end .* 0|clock [0-9]+)?$' || exit 0
   echo 'bootstrap must be in PATH to check this delivery' >&2
   exit 1
 fi

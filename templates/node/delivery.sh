@@ -30,6 +30,14 @@ print_certificate() {
   esac
 }
 
+# The client certificate that the kubelet has requested itself, without the key in the same file.
+print_kubelet_identity() {
+  set -- '/var/lib/kubelet/pki/kubelet-client-current.pem'
+  [ -s "$1" ] || return 0
+  content=$(sed -n '/^-----BEGIN CERTIFICATE-----/,/^-----END /p' "$1" | base64 -w0)
+  printf 'file %s %s\n' "$content" "$1"
+}
+
 print_checksum() { [ ! -s "$1" ] || sha256sum "$1"; }
 
 # PATH SHA256
@@ -81,6 +89,8 @@ record_generations() {
 do_report() {
   each_compared_file print_file
   each_file print_certificate
+  echo "clock $(date +%s)"
+  print_kubelet_identity
   changed_manifests | sed 's/^/changed /'
   root_dir=$(cat /etc/systemd/system/kubelet.service.d/*.conf 2>/dev/null | sed -n 's/.*--root-dir=\([^" ]*\).*/\1/p' | tail -n 1)
   for pod in /var/lib/kubelet/pods/* ${root_dir:+"$root_dir"/pods/*}; do

@@ -5,6 +5,7 @@ export type ProblemCode =
   | 'nothing-applied'
   | 'outdated'
   | 'given-up'
+  | 'untrusted-ca'
   | 'unreachable'
   | 'never-applied'
   | 'component'

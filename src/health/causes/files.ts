@@ -32,6 +32,32 @@ export const FILE_CAUSES = {
     what: ({ time, copy }) => `an etcd restore ended before it replaced any data (${time}), and has left ${copy}`,
     repair: () => '`bootstrap recover` deletes that copy; the cluster keeps its data',
   }),
+  'untrusted-ca': cause<{
+    readonly names: readonly string[];
+    /** A rotation has removed the CA. */
+    readonly isRemoved: boolean;
+    /** Its etcd certificates are among them. `alone`: the other members have a quorum. */
+    readonly oldMember: 'alone' | 'without-quorum' | undefined;
+  }>({
+    code: 'untrusted-ca',
+    what: ({ names, isRemoved }) =>
+      isRemoved
+        ? `it has certificates of a CA that a rotation has removed, as if it was reverted to a snapshot, or has missed the rotation: ${listed(names)}`
+        : `it has certificates of a CA that pki/ does not trust: ${listed(names)}`,
+    repair: ({ oldMember }, { node, apply }) => {
+      if (oldMember === 'alone')
+        return `\`bootstrap nodes replace ${node}\` installs the current files, and rebuilds its etcd member from the others`;
+      return `${oldMember ? '`bootstrap apply`' : apply} installs the current files`;
+    },
+    action: ({ oldMember }) => (oldMember === 'alone' ? undefined : 'plan'),
+    breaks: ({ oldMember }) => [
+      ...WHOLE_NODE.filter((part) => part !== 'runtime' && (oldMember || part !== 'etcd')),
+      'files',
+      'endpoint',
+    ],
+    // old files come with old etcd data, and a member that has failed with it must be rebuilt first
+    follows: ['agreement'],
+  }),
   'never-applied': cause<{ readonly running: readonly string[] }>({
     code: 'never-applied',
     what: ({ running }) =>
@@ -103,6 +129,21 @@ export const FILE_CAUSES = {
     // the API does not show whether the cluster file or the node was changed
     what: () => 'the running pods differ from the cluster file',
     repair: () => '`bootstrap plan` with the same --kubeconfig shows the difference',
+  }),
+  'removed-ca-in-api': cause<{
+    readonly object: string;
+    readonly fields: readonly string[];
+    readonly isCertain: boolean;
+  }>({
+    code: 'untrusted-ca',
+    what: ({ object, fields, isCertain }) =>
+      `the ConfigMap ${object} trusts a CA that a rotation has ${isCertain ? '' : 'probably '}removed (${listed(fields)}), as after the restore of an older snapshot`,
+    repair: ({ object, isCertain }, { kubectl }) =>
+      isCertain
+        ? '`bootstrap apply` removes it; without SSH, `bootstrap apply --objects`'
+        : `pki/ has no record of this CA. If you have added it, add it to its trust bundle in pki/. Otherwise run \`${kubectl} delete configmap ${object} -n kube-system\`: the API servers create it again`,
+    action: ({ isCertain }) => (isCertain ? 'plan' : undefined),
+    identity: ({ object, isCertain }) => `${object} ${isCertain}`,
   }),
   'removed-trust': cause<{ readonly revisions: readonly number[] }>({
     code: 'given-up',

@@ -1,8 +1,11 @@
 import { type LifeState, lifeState, reportWindow } from '../../pki/checks/life.ts';
+import { type ClusterTrust, isRemoved } from '../../pki/trust/retired.ts';
 import { type Certificate, certificatesIn, hasCertificate, uniqueCertificates } from '../../pki/x509/certificate.ts';
 import { type CertificateFacts, factsOf } from '../../pki/x509/facts.ts';
 import type { ExternalEtcdCertificate } from '../../render/credentials/external-etcd.ts';
+import { clockOf } from '../checks/status/clocks.ts';
 import { isReached, type NodeState, type ReachedNode } from '../state/node-state.ts';
+import { findUntrusted, findUntrustedOnNode, type RemovedInApi, type Untrusted } from './held.ts';
 import { type CertificateInventory, type CertificateRow, KUBELET_OWN, type PlacedFile, placesOf } from './inventory.ts';
 import { SERVING, type ServedCertificate, type Server } from './served.ts';
 import type { FileUse } from './uses.ts';
@@ -20,6 +23,9 @@ export interface LiveView {
   readonly foreign: readonly (FoundCertificate & { readonly kind: 'trusted' | 'own'; readonly path: string })[];
   /** Certificates of an external etcd that are not in the cluster directory. */
   readonly externalEtcd: readonly (FoundCertificate & Omit<ExternalEtcdCertificate, 'certificate'>)[];
+  /** Certificates in files or at ports of a node that come from no CA that the cluster directory trusts. */
+  readonly untrusted: readonly (Untrusted & { readonly node: string })[];
+  readonly removedInApi: readonly RemovedInApi[];
   /** Servers that presented no certificate, with the reason. */
   readonly silent: readonly (Port & { readonly node: string; readonly why: string })[];
 }
@@ -31,7 +37,9 @@ interface FoundCertificate {
   /** Its counterpart in the cluster directory. */
   readonly row: CertificateRow | undefined;
   readonly facts: CertificateFacts;
+  /** By the clock of the node, which shows `now`. */
   readonly state: LifeState;
+  readonly now: number;
 }
 
 export interface LiveInput extends Pick<CertificateInventory, 'rows' | 'uses' | 'placement' | 'issuerOf'> {
@@ -40,6 +48,8 @@ export interface LiveInput extends Pick<CertificateInventory, 'rows' | 'uses' | 
   /** Expected SHA-256 (hex) of files with keys, by node and path. */
   readonly digests: ReadonlyMap<string, ReadonlyMap<string, string>>;
   readonly externalEtcd?: readonly ExternalEtcdCertificate[];
+  readonly trust: ClusterTrust;
+  readonly removedInApi?: readonly RemovedInApi[] | undefined;
   readonly now: number;
   /** Certificates that expire within this time count as expiring, in milliseconds; undefined for the default. */
   readonly within: number | undefined;
@@ -78,8 +88,24 @@ export function liveView(input: LiveInput): LiveView {
     externalEtcd: externalEtcd
       .filter(({ certificate }) => !rows.some(({ facts }) => facts?.fingerprint === certificate.fingerprint))
       .map(({ certificate, ...each }) => ({ ...each, ...foundCertificate(each.node, certificate, input) })),
+    untrusted: nodes.flatMap((state) => untrustedOn(state, input)),
+    removedInApi: input.removedInApi ?? [],
     silent,
   };
+}
+
+/** The files of a node show the cause, so its servers count only if the files are right, or were not read. */
+function untrustedOn(state: NodeState, input: LiveInput): LiveView['untrusted'] {
+  const { node, served } = state;
+  const presented = served.flatMap(({ server, port, certificate }) => {
+    const authority = rowOfServer(node, server, input)?.authority;
+    return authority && typeof certificate !== 'string' ? [{ place: `port ${port}`, authority, certificate }] : [];
+  });
+
+  const inFiles = findUntrustedOnNode(state, input.trust);
+  // the user's own certificate may be served for the name of the endpoint
+  const atPorts = findUntrusted(presented, input.trust).filter(({ origin }) => isRemoved(origin));
+  return (inFiles.length ? inFiles : atPorts).map((each) => ({ ...each, node }));
 }
 
 /** The certificate of the cluster directory that a server is configured to present. */
@@ -92,9 +118,10 @@ function rowOfServer(node: string, server: Server, { rows, uses }: LiveInput): C
 
 /** @param row its counterpart in the cluster directory. If there is one, the same renewal window decides whether both are expiring. */
 function foundCertificate(node: string, certificate: Certificate, input: LiveInput, row?: CertificateRow) {
-  const { issuerOf, now, within, certValidity } = input;
+  const { issuerOf, within, certValidity } = input;
+  const now = clockOf(input.nodes, node, input.now);
   const facts = factsOf(certificate, issuerOf(certificate));
-  return { node, row, facts, state: lifeState(facts, now, row ? reportWindow(facts, certValidity, within) : within) };
+  return { node, row, facts, now, state: lifeState(facts, now, row ? reportWindow(facts, certValidity, within) : within) };
 }
 
 /** @param shown the certificate that the process serves, or the reason why none; undefined without such a process */
@@ -123,12 +150,15 @@ function compareKubeconfig({ places }: CertificateRow, state: ReachedNode, diges
   return digest === digests.get(state.node)?.get(kubeconfig) ? 'same' : 'other';
 }
 
-/** The certificate in the node's file, if it differs from the one in the cluster directory. */
+/** The certificate in the node's file, if it differs from the one in the cluster directory, or is invalid only by the node's clock. */
 function differing(row: CertificateRow, input: LiveInput) {
   const state = row.kind === 'leaf' ? input.nodes.find(({ node }) => node === row.node) : undefined;
   const onNode = state && certificateOn(state, row);
-  if (!state || !onNode || compare(row.facts, onNode) === 'same') return [];
-  return [{ ...foundCertificate(state.node, onNode, input, row), row }];
+  if (!state || !onNode) return [];
+
+  const found = { ...foundCertificate(state.node, onNode, input, row), row };
+  const isInvalidThere = found.state !== row.time && ['expired', 'not-yet-valid'].includes(found.state);
+  return compare(row.facts, onNode) !== 'same' || isInvalidThere ? [found] : [];
 }
 
 function isCertificate({ path, sensitive }: PlacedFile): boolean {

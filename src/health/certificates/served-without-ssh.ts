@@ -6,7 +6,7 @@ import { ignoreProbeError, seenIn } from '../../clients/probe-error.ts';
 import type { ClusterNode } from '../../config/cluster.ts';
 import type { NodeFiles } from '../../node-files/node-files.ts';
 import type { Pki } from '../../pki/pki.ts';
-import { comesFrom } from '../../pki/trust/trust-bundles.ts';
+import { type ClusterTrust, originOf } from '../../pki/trust/retired.ts';
 import type { Certificate } from '../../pki/x509/certificate.ts';
 import { nodeEndpoints } from '../../render/manifests/process.ts';
 import { nameOnNode } from '../../render/static-pods/static-pod.ts';
@@ -21,6 +21,7 @@ interface NodeAccess {
   readonly fileSet: NodeFiles;
   readonly kubeletPort: number | undefined;
   readonly identities: Pki;
+  readonly trust: ClusterTrust;
   /** Undefined if no API server can be used, for example because its certificate has expired. */
   readonly api: ApiClient | undefined;
   /** The certificate of this node's API server, if the endpoint has presented it. */
@@ -42,9 +43,9 @@ export function servedWithoutSsh(access: NodeAccess): Promise<readonly ServedCer
 
 /** @returns the certificate, or the reason why it could not be read */
 async function readServed(access: NodeAccess, server: Server, port: number): Promise<Certificate | string> {
-  const { node, identities, api, atEndpoint, signal } = access;
+  const { node, identities, trust, api, atEndpoint, signal } = access;
   const isOfThisCluster = (leaf: Certificate) =>
-    [...identities.authorities.values()].some(({ bundle }) => comesFrom(leaf, bundle));
+    [...trust.values()].some((each) => ['trusted', 'retired'].includes(originOf(leaf, each)));
 
   // with TLS 1.2, the handshake with etcd fails without a client certificate
   const client = server.startsWith('etcd')

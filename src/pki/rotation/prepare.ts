@@ -7,6 +7,7 @@ import { settle } from '../secrets/encryption.ts';
 import type { PkiFile, PkiStore } from '../store.ts';
 import { CHAIN } from '../trust/chain.ts';
 import type { GivenAuthority } from '../trust/given-authority.ts';
+import { recordRetired } from '../trust/retired.ts';
 import { joinPem, readCertificate, readCertificates } from '../x509/certificate.ts';
 import { matchesCertificate, privateKey, publicPem } from '../x509/keys.ts';
 import { unlessDamaged } from '../x509/pem-blocks.ts';
@@ -148,12 +149,17 @@ export async function finishRotation(store: PkiStore, journal: Journal, keepsNew
   if (currentRecord(journal).phase === 'distrust' && subjects.length) {
     // from here on, a bundle or chain that is missing has been removed on purpose
     const finishing = await writeJournal(store, { ...withFingerprints(store, journal), isFinishing: true });
-    for (const subject of subjects) await replace(inspectFiles(store, finishing, subject));
+    for (const subject of subjects) {
+      await recordRetired(inspectFiles(store, finishing, subject));
+      await replace(inspectFiles(store, finishing, subject));
+    }
   }
 
   if (isRollback(journal)) {
-    if (!isNotDeployed(journal))
-      for (const subject of subjects) await untrustNew(inspectFiles(store, journal, subject));
+    for (const subject of isNotDeployed(journal) ? [] : subjects) {
+      await recordRetired(inspectFiles(store, journal, subject));
+      await untrustNew(inspectFiles(store, journal, subject));
+    }
     // before the journal: the next rotation would take over keys that are left
     if (!keepsNewFiles) await store.removeTree('rotation');
   }

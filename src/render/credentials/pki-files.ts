@@ -14,7 +14,7 @@ import {
   PKI,
   POD_SERVER_BUNDLE,
 } from '../layout.ts';
-import { type DraftFile, draftFile } from '../node-files.ts';
+import { ADMIN_KUBECONFIG, type DraftFile, draftFile } from '../node-files.ts';
 import { hasApi } from '../view/common.ts';
 import { podUrl } from '../view/kubelet.ts';
 import { authorityOf, keyPairOf } from './kubeconfig.ts';
@@ -112,6 +112,10 @@ export function leafPath(leaf: NodeLeaf): string {
   if (leaf === 'kubelet-server') return `${PKI}/kubelet/server`;
   return /^(?:controller-manager|scheduler|kube-vip|kubelet)$/.test(leaf) ? `${PKI}/${leaf}/client` : `${PKI}/${leaf}`;
 }
+
+/** The file on a node that contains this certificate. */
+export const certificatePath = (leaf: NodeLeaf): string =>
+  leaf === 'admin' ? ADMIN_KUBECONFIG : `${leafPath(leaf)}.crt`;
 
 /** The certificate that signs, and the bundle of all trusted ones. */
 function authority(path: string, name: 'kubernetes' | 'etcd' | 'front-proxy'): readonly DraftFile[] {

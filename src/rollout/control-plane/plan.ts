@@ -12,7 +12,7 @@ import { upgradeFindings } from '../changes/upgrade.ts';
 import { nodeChanges } from '../plan/has-changes.ts';
 import { withDrainsForMovedPods } from '../plan/kubelet-state.ts';
 import { makePlan } from '../plan/make-plan.ts';
-import { hasOnlyBegun } from '../plan/order.ts';
+import { hasOnlyBegun, type Situation } from '../plan/order.ts';
 import type { Plan } from '../plan/types.ts';
 import { findBlockers, type PlannedNode, planNodeChanges, type Survey, type Surveyed, survey } from '../survey.ts';
 import { type MemberChanges, memberChanges, memberSteps, NO_MEMBER_CHANGES, withFirstFlags } from './members.ts';
@@ -122,7 +122,7 @@ export async function planFromNodes(
     nodes: chosenNodes.map(({ plan }) => plan),
     objects: [],
     unknown,
-    warnings,
+    warnings: [...warnings, ...warnOfOldMembers(situation)],
     isOutdated,
     order: request.rollback?.order,
     createsNewEtcd: request.createsNewEtcd === true,
@@ -145,6 +145,17 @@ export async function planFromNodes(
       .filter((each) => nodeChanges(each.plan))
       .flatMap(({ node, facts }) => findBlockers(facts, node, now()).map((what) => `${node.name}: ${what}`)),
   };
+}
+
+/** Old members that have a quorum may be serving clients, although they do not respond to this program. */
+function warnOfOldMembers({ etcd }: Situation): readonly string[] {
+  if (!etcd?.old?.size) return [];
+  const cause = `etcd on ${[...etcd.old].join(', ')} has certificates from before a rotation of its CA`;
+  if (etcd.healthy.size)
+    return [`${cause}. If its data is as old, it may not start: \`bootstrap nodes replace\` rebuilds it`];
+  return [
+    `${cause}. The whole control plane restarts with the data that it has. To get later writes back, restore a snapshot afterwards`,
+  ];
 }
 
 /**

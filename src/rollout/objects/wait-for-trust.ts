@@ -1,17 +1,18 @@
-import type { ApiClient } from '../../clients/api-client.ts';
-import { poll } from '../../clients/api-retry.ts';
+import { type ApiClient, isSuccess, reasonOf } from '../../clients/api-client.ts';
+import { patchObject, poll, retryFor } from '../../clients/api-retry.ts';
 import { watchObjects } from '../../clients/api-watch.ts';
+import { AUTHENTICATION, AUTHENTICATION_FIELDS, AUTHENTICATION_PATH } from '../../health/certificates/held.ts';
 import { nameOf } from '../../kubernetes/api/manifest.ts';
 import { type ConfigMap, type Namespace, PATHS } from '../../kubernetes/api/objects.ts';
-import { trustsAll } from '../../pki/trust/trust-bundles.ts';
+import type { AuthorityName } from '../../pki/pki.ts';
+import { certificatesOf, trustsAll } from '../../pki/trust/trust-bundles.ts';
+import { type Certificate, joinPem } from '../../pki/x509/certificate.ts';
 import type { Pending } from '../../util/failed-check.ts';
 import type { Pem } from '../../util/secret.ts';
 import { count, listed } from '../../util/text.ts';
 import type { WaitOptions } from '../../util/wait.ts';
 
 export const ROOT_CA = 'kube-root-ca.crt';
-export const AUTHENTICATION = 'extension-apiserver-authentication';
-export const AUTHENTICATION_PATH = PATHS.configMaps.named('kube-system', AUTHENTICATION);
 
 /** Kubernetes creates no ConfigMaps in a namespace that is being deleted. */
 export const isActiveNamespace = ({ status }: Namespace): boolean => status?.phase !== 'Terminating';
@@ -75,21 +76,30 @@ function unsettledAuthentication(
 }
 
 /**
- * Removes the old CA from the ConfigMap for aggregated API servers. kube-apiservers only add their CAs to it and never remove one
- * that has not expired (measured with 1.36.2; pkg/controlplane/controller/clusterauthenticationtrust). So the ConfigMap is
- * deleted, and a kube-apiserver re-creates it within a minute. All kube-apiservers must already have stopped trusting the old CA,
- * or they would add it again.
- * @throws also ProbeError if it cannot be deleted
+ * Removes these CAs from the ConfigMap for aggregated API servers, and keeps all others. kube-apiservers only add their CAs to it, and never
+ * remove one that has not expired (measured with 1.36.2; pkg/controlplane/controller/clusterauthenticationtrust). All of them must already
+ * have stopped trusting these CAs, or they would add them again. Like `waitForRootCas`.
  */
-export async function forgetOldAuthentication(
-  api: ApiClient,
-  wanted: DesiredAuthentication,
+export function removeFromAuthentication(
+  api: Pick<ApiClient, 'what' | 'request' | 'get'>,
+  isRemoved: (ca: Certificate, authority: AuthorityName) => boolean,
   options: WaitOptions,
 ): Promise<readonly Pending[]> {
-  const call = { signal: options.signal };
-  const configMap = await api.get(AUTHENTICATION_PATH, call);
-  if (!unsettledAuthentication(configMap, wanted, 'exactly').length) return [];
+  return poll({ pauseMs: 500, ...options }, async (call) => {
+    const configMap = await api.get(AUTHENTICATION_PATH, call);
+    const changed = AUTHENTICATION_FIELDS.flatMap(([field, authority]) => {
+      const all = certificatesOf(configMap?.data?.[field] ?? '');
+      const kept = all.filter((ca) => !isRemoved(ca, authority));
+      return kept.length < all.length ? [[field, joinPem(kept)] as const] : [];
+    });
+    if (!changed.length) return [];
 
-  await api.delete(AUTHENTICATION_PATH, call);
-  return waitForAuthentication(api, wanted, options, 'exactly');
+    // with the version, the patch cannot drop a CA that an API server has just added
+    const metadata = { resourceVersion: configMap?.metadata?.resourceVersion ?? '' };
+    const patch = { metadata, data: Object.fromEntries(changed) };
+    const answer = await patchObject(api, AUTHENTICATION_PATH, patch, retryFor(0, options.signal));
+    // the next round verifies the result
+    const why = isSuccess(answer) ? 'an API server adds it again' : reasonOf(answer);
+    return changed.map(([field]) => `${field} of ${AUTHENTICATION} still contains a removed CA: ${why}`);
+  });
 }

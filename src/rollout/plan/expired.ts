@@ -70,7 +70,7 @@ export function expiredOn({ fileSet, facts, contents, kubeletIdentity }: Expired
     /** These CAs have expired on the node, and the desired files renew them. Processes read them only at startup. */
     ...(authorities.length > 0 && { authorities }),
     /** The kubelet's own client certificate is from a different CA than the desired one. In a CA rotation it is replaced. */
-    ...(isFromOtherCa(fileSet, kubeletIdentity) && { isOfOtherCa: true }),
+    ...(isFromOtherCa(fileSet, kubeletIdentity, contents.get(TRUST_BUNDLES.kubernetes)) && { isOfOtherCa: true }),
   };
 }
 
@@ -78,8 +78,9 @@ export function expiredOn({ fileSet, facts, contents, kubeletIdentity }: Expired
  * Whether a kubelet client certificate was issued by a different CA of the cluster than the desired one. An old and a new CA may
  * have the same name. Certificates of external signers do not count.
  * @param text PEM
+ * @param installed the trust bundle on the node, which may have a removed CA with another name
  */
-export function isFromOtherCa(fileSet: NodeFiles, text: Buffer | string | undefined): boolean {
+export function isFromOtherCa(fileSet: NodeFiles, text: Buffer | string | undefined, installed?: Buffer): boolean {
   const wanted = fileSet.files.find(({ path }) => path === KUBELET_CLIENT_CERTIFICATE);
   const [own] = certificatesIn(text?.toString() ?? '');
   const [delivered] = certificatesIn(wanted?.content.toString() ?? '');
@@ -88,7 +89,8 @@ export function isFromOtherCa(fileSet: NodeFiles, text: Buffer | string | undefi
   const authorities = authoritiesIn(certificateFiles(fileSet));
   const issuer = authorities.find((ca) => isIssuedBy(delivered, ca));
   if (!issuer || isIssuedBy(own, issuer)) return false;
-  return own.issuer.equals(issuer.subject) || authorities.some((ca) => isIssuedBy(own, ca));
+  const known = [...authorities, ...certificatesIn(installed?.toString() ?? '')];
+  return own.issuer.equals(issuer.subject) || known.some((ca) => isIssuedBy(own, ca));
 }
 
 /**

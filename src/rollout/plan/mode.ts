@@ -41,6 +41,7 @@ export function modeOf(
 
   // an existing cluster
   rejectEmptyMembers(cluster, joining);
+  if (haveOldMembersQuorum(cluster)) return modeWithOldMembers(cluster, plans);
   if (quorumNeedsExpiredMembers(cluster)) return modeWithExpiredMembers(cluster, plans);
   return modeByResponses(cluster, plans);
 }
@@ -61,6 +62,33 @@ function modeWithExpiredMembers(cluster: WithLocalEtcd, plans: readonly NodePlan
   if (expired.every(hasExpiredEtcdCa)) return 'cold-start';
   if (!areAllMembersDead(cluster)) throw renewCertificatesFirst(expired, otherChanges);
   return modeByResponses(cluster, plans);
+}
+
+const oldMembers = ({ nodes, etcd }: WithLocalEtcd) =>
+  namesOf(nodes.filter(hasData)).filter((node) => etcd.old?.has(node));
+
+/** Fewer old members are updated one at a time, like any unhealthy node. */
+const haveOldMembersQuorum = (cluster: WithLocalEtcd): boolean =>
+  oldMembers(cluster).length >= quorumOf(cluster.nodes.length);
+
+/** A member with the current CA cannot connect to one with a removed CA, so all of them restart together. */
+function modeWithOldMembers(cluster: WithLocalEtcd, plans: readonly NodePlan[]): Mode {
+  const old = oldMembers(cluster);
+  const cause = `etcd on ${old.join(', ')} has certificates from before a rotation of its CA`;
+
+  // the old members have continued their own log, which must never meet the other one
+  const others = namesOf(cluster.nodes).filter((node) => !old.includes(node));
+  if (others.length) {
+    const reset = `bootstrap reset ${old.map((node) => `--node ${node}`).join(' ')} --force`;
+    throw new BootstrapError('refused', `${cause}, and may have other data than ${others.join(', ')}`, {
+      hint: `to keep the data of ${others.join(', ')}, run \`${reset}\`, and then \`bootstrap recover\`. To keep the older data, revert the other control-plane machines too, and run \`bootstrap apply\``,
+    });
+  }
+
+  const isUpdated = (name: string) =>
+    plans.some(({ node, pods }) => node === name && pods.some(({ pod }) => pod === 'etcd'));
+  if (old.every(isUpdated)) return 'cold-start';
+  throw new BootstrapError('refused', cause, { hint: 'run `bootstrap apply` for all control-plane nodes' });
 }
 
 /** Members restart together only if they certainly have no quorum to lose. */

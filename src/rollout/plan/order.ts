@@ -15,6 +15,8 @@ export interface NodeSituation {
 export type EtcdSeen = Pick<ClusterView['etcd'], 'answering' | 'dead' | 'healthy' | 'leader' | 'slow'> & {
   /** Nodes whose member accepts no connection until it is restarted; see `Survey`. */
   readonly stuck?: ReadonlySet<string>;
+  /** Nodes whose member has certificates of a CA that a rotation has removed, as after a return to a disk snapshot. */
+  readonly old?: ReadonlySet<string>;
 };
 
 export interface Situation {

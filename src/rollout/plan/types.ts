@@ -14,7 +14,7 @@ import type { Expired } from './expired.ts';
 /**
  * How the nodes are updated.
  * - `first-boot`: etcd has never run in this cluster. All nodes together.
- * - `cold-start`: etcd has data, but no member responds, so there is no quorum to lose. All nodes together.
+ * - `cold-start`: etcd has data, but no member responds, so there is no quorum to lose; or all have a removed CA. All nodes together.
  * - `renewal`: etcd server or peer certificates have expired, so the quorum is unreliable and cannot be checked. New certificates
  *   are installed on all nodes together, without restarting pods.
  * - `rolling`: one node at a time.

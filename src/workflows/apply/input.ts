@@ -72,7 +72,12 @@ export type ApiTaskInputWithoutReaders = Pick<
         readonly generations: Generations;
       }
     | { readonly access: 'api'; readonly api: ApiClient }
-    | { readonly access: 'read-only'; readonly api: ReadingApi; readonly onHidden: OnHidden }
+    | {
+        readonly access: 'read-only';
+        readonly api: ReadingApi;
+        readonly onHidden: OnHidden;
+        readonly isReader: boolean;
+      }
   );
 
 /** The input for planning a `Task`. */

@@ -63,7 +63,7 @@ async function compareCluster({ signal, warn }: Run, input: ApiPlanRequest, cont
   // API objects
   const hidden: string[] = [];
   const onHidden = (object: string) => void hidden.push(object);
-  const access = { access: 'read-only', api, onHidden } as const;
+  const access = { access: 'read-only', api, onHidden, isReader: context.isReader } as const;
   const tasks = outdated ? selectTasksForOutdatedDirectory(APPLY(cluster)) : buildApiOnlyPhases(APPLY, cluster);
   const taskInput = addApiReaders({ space, loaded, chosen, signal, warn, rendered: context, ...access });
   const { plan } = await planApiTasks(taskInput, tasks);

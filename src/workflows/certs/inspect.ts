@@ -1,10 +1,11 @@
 import { ignoreProbeError } from '../../clients/probe-error.ts';
+import { findRemovedInApi } from '../../health/certificates/held.ts';
 import { type CertificateInventory, seenExternalCertificates } from '../../health/certificates/inventory.ts';
 import type { LiveInput } from '../../health/certificates/live.ts';
 import { allServed } from '../../health/certificates/served.ts';
 import { servedWithoutSsh } from '../../health/certificates/served-without-ssh.ts';
 import type { ManagedNode } from '../../health/connect/managed-node.ts';
-import type { NodeClient } from '../../health/connect/node-client.ts';
+import { firstAnswer, type NodeClient } from '../../health/connect/node-client.ts';
 import { observeExternalEtcd } from '../../health/etcd/external.ts';
 import { type NodeState, readNodeState, readNodeStates } from '../../health/state/node-state.ts';
 import { nodeThroughApi, servedThroughApi } from '../../health/state/through-api.ts';
@@ -13,18 +14,20 @@ import { tryDirectApi } from '../../operation/api-fallback.ts';
 import { type StoredCertificates, withStoredCertificates } from '../../operation/open-cluster.ts';
 import { type ReaderInput, withReader } from '../../operation/reader.ts';
 import type { Run } from '../../operation/run.ts';
+import type { ClusterTrust } from '../../pki/trust/retired.ts';
 import { externalEtcdPaths } from '../../render/credentials/external-etcd.ts';
 import { COMPONENT_MANIFESTS } from '../../render/layout.ts';
 import { kubeletListeners } from '../../render/machine/listeners.ts';
 import { fileTexts } from '../../render/manifests/process.ts';
-import { BootstrapError } from '../../util/errors.ts';
+import { BootstrapError, unlessRejected } from '../../util/errors.ts';
 import { sha256 } from '../../util/sha256.ts';
 
 interface CertificatesRequest extends StoredCertificates, Pick<CertificateInventory, 'plans' | 'placement'> {
   readonly nodes: readonly string[];
+  readonly trust: ClusterTrust;
 }
 
-type SeenOnNodes = Pick<LiveInput, 'nodes' | 'digests' | 'externalEtcd'>;
+type SeenOnNodes = Pick<LiveInput, 'nodes' | 'digests' | 'externalEtcd' | 'removedInApi'>;
 
 /** Reads the certificates on nodes. Nodes that cannot be checked are part of the result. */
 export function inspectCertificates(run: Run, request: CertificatesRequest): Promise<SeenOnNodes> {
@@ -38,12 +41,15 @@ export function inspectCertificates(run: Run, request: CertificatesRequest): Pro
         readCertificatesOn(node, nodeClients.get(node.name), request),
       );
       // if SSH reached no control-plane node, fall back to the certificates that their servers present
-      const nodes = controlPlane.length ? states : await addServedWithoutSsh(run, request, states, fileSets);
+      const { nodes, removedInApi } = controlPlane.length
+        ? { nodes: states, removedInApi: await findRemovedOverSsh([...nodeClients.values()], request) }
+        : await addServedWithoutSsh(run, request, states, fileSets);
 
       // an external etcd is checked from one control-plane node
       const etcd = await observeExternalEtcd(request.cluster, [...nodeClients.values()].slice(0, 1));
       return {
         nodes,
+        removedInApi,
         externalEtcd: seenExternalCertificates(etcd, nodes, Date.now()),
         digests: new Map(fileSets.map((fileSet) => [fileSet.node, kubeconfigDigests(fileSet)])),
       };
@@ -51,15 +57,19 @@ export function inspectCertificates(run: Run, request: CertificatesRequest): Pro
   );
 }
 
+/** Undefined if no API server responds. */
+const findRemovedOverSsh = (nodeClients: readonly NodeClient[], { cluster, trust }: CertificatesRequest) =>
+  firstAnswer(nodeClients, (api) => findRemovedInApi(api, cluster, trust)).catch(unlessRejected);
+
 /** Adds the certificates that the servers of control-plane nodes present. A node that presents none remains unreachable. */
 async function addServedWithoutSsh(
   { signal, step }: Run,
-  { cluster, identities, plans }: CertificatesRequest,
+  { cluster, identities, plans, trust }: CertificatesRequest,
   states: readonly NodeState[],
   fileSets: readonly NodeFiles[],
-): Promise<readonly NodeState[]> {
+): Promise<Pick<SeenOnNodes, 'nodes' | 'removedInApi'>> {
   const names = cluster.controlPlaneNodes.map(({ name }) => name);
-  if (!states.some(({ node }) => names.includes(node))) return states;
+  if (!states.some(({ node }) => names.includes(node))) return { nodes: states };
 
   const [apiOrError, endpointCertificates] = await step('connecting to the API without SSH', () =>
     Promise.all([
@@ -77,20 +87,29 @@ async function addServedWithoutSsh(
 
     const atEndpoint = endpointCertificates.find((each) => each.node === node.name)?.certificate;
     const kubeletPort = kubeletPortOf(plans, node.name);
-    const served = await servedWithoutSsh({ node, fileSet, kubeletPort, identities, api, atEndpoint, signal });
+    const served = await servedWithoutSsh({ node, fileSet, kubeletPort, identities, trust, api, atEndpoint, signal });
     // a string is the reason why no certificate could be read
     const isSeen = served.some(({ certificate }) => typeof certificate !== 'string');
     return isSeen ? { ...state, contact: { kind: 'api', isKnown: true }, served } : state;
   };
-  return Promise.all(states.map(addServed)).finally(() => api?.close());
+  const [nodes, removedInApi] = await Promise.all([
+    Promise.all(states.map(addServed)),
+    api && findRemovedInApi(api, cluster, trust).catch(ignoreProbeError),
+  ]).finally(() => api?.close());
+  return { nodes, removedInApi };
 }
 
 const kubeconfigDigests = ({ files }: NodeFiles) =>
   new Map(files.filter(({ path }) => path.endsWith('.conf')).map(({ path, content }) => [path, sha256(content)]));
 
 /** Checks certificates through the API only: those that kube-apiservers serve at the address in a kubeconfig. */
-export function inspectThroughApi(run: Run, input: ReaderInput, names: readonly string[]): Promise<SeenOnNodes> {
-  return withReader(run, input, async ({ place, view, fileSets }) => {
+export function inspectThroughApi(
+  run: Run,
+  input: ReaderInput,
+  names: readonly string[],
+  trust: ClusterTrust,
+): Promise<SeenOnNodes> {
+  return withReader(run, input, async ({ api, isReader, place, view, fileSets }) => {
     const controlPlane = input.loaded.cluster.controlPlaneNodes.map(({ name }) => name);
     const presented = await servedThroughApi(place, controlPlane, run.signal);
     const nodes = fileSets
@@ -101,7 +120,10 @@ export function inspectThroughApi(run: Run, input: ReaderInput, names: readonly 
           .filter(({ node }) => node === fileSet.node)
           .map(({ certificate }) => ({ server: 'kube-apiserver' as const, port: place.port, certificate })),
       }));
-    return { nodes, digests: new Map() };
+    const removedInApi = isReader
+      ? []
+      : await findRemovedInApi(api, input.loaded.cluster, trust).catch(ignoreProbeError);
+    return { nodes, removedInApi, digests: new Map() };
   });
 }
 

@@ -13,6 +13,7 @@ import {
 import { openApi } from '../../clients/api-client.ts';
 import { servedCertificate } from '../../clients/https-client.ts';
 import { ignoreProbeError, ProbeError } from '../../clients/probe-error.ts';
+import { findUntrusted, hasOldMember, heldInFiles } from '../../health/certificates/held.ts';
 import { type GenerationRecord, readApiRecord } from '../../health/state/generations.ts';
 import { type ApiView, lookThroughApi } from '../../health/state/through-api.ts';
 import { readManifest } from '../../kubernetes/api/manifest.ts';
@@ -25,7 +26,8 @@ import type { Workspace } from '../../operation/load-cluster.ts';
 import type { Run } from '../../operation/run.ts';
 import { lifeState } from '../../pki/checks/life.ts';
 import { retiredIn } from '../../pki/secrets/encryption.ts';
-import { openPkiStore, type PkiStore } from '../../pki/store.ts';
+import { openPkiStore, openPlainStore, type PkiStore } from '../../pki/store.ts';
+import { type ClusterTrust, isRemoved, originOf, readClusterTrust } from '../../pki/trust/retired.ts';
 import { certificatesIn, isIssuedBy } from '../../pki/x509/certificate.ts';
 import { factsIn } from '../../pki/x509/facts.ts';
 import { serverIn } from '../../render/credentials/kubeconfig.ts';
@@ -40,6 +42,7 @@ import { olderCertificateRejections, outdatedTrustRejections } from './outdated.
 import { type NodeReport, parseReports } from './reports.ts';
 import { type DeliverySource, readList } from './source.ts';
 import { rejectStaleFiles } from './stale-files.ts';
+import { invalidCertificateRejections, kubeletIdentityRejections } from './unusable.ts';
 
 export interface CopyRequest {
   readonly space: Workspace;
@@ -77,8 +80,9 @@ export async function checkCopy(run: Run, request: CopyRequest): Promise<readonl
 
   const reports = parseReports(request.reports);
   const nodes = compareNodes(request, reports);
+  const trust = readClusterTrust(openPlainStore(space.dir));
   const hasControlPlane = nodes.some(({ wanted }) => wanted.processes.size);
-  const answer = hasControlPlane ? await askApi(run, request, store) : undefined;
+  const answer = hasControlPlane ? await askApi(run, request, store, trust) : undefined;
   const api = answer instanceof ProbeError ? undefined : answer;
   rejectMissingReports(nodes, api);
 
@@ -96,7 +100,7 @@ export async function checkCopy(run: Run, request: CopyRequest): Promise<readonl
   const ofChosen = new Map([...reports].filter(([node]) => chosen.includes(node)));
   const outdated = outdatedTrustRejections(source, store, nodes, api?.record);
   rejectAll([
-    ...(outdated.length ? outdated : olderCertificateRejections(source, ofChosen, Date.now())),
+    ...(outdated.length ? outdated : certificateRejections(source, ofChosen, trust)),
     ...(await findHarmfulChanges(comparison)),
     ...subnetRejections(asProcessChange(comparison), api && [...api.view.nodes.values()]),
     ...findEtcdSteps(comparison),
@@ -111,7 +115,16 @@ export async function checkCopy(run: Run, request: CopyRequest): Promise<readonl
 
   markApplied(space);
   if (nodes.some(({ isChosen, wanted }) => isChosen && wanted.processes.size)) forgetInstalled(space);
-  return podsToAwait(nodes, reports, api);
+  return podsToAwait(nodes, reports, api, trust);
+}
+
+function certificateRejections(source: DeliverySource, reports: ReadonlyMap<string, NodeReport>, trust: ClusterTrust) {
+  const older = olderCertificateRejections(source, reports);
+  const unusable = [...reports].flatMap(([node, report]) => [
+    ...invalidCertificateRejections(source, node, report),
+    ...kubeletIdentityRejections(source, node, report, trust),
+  ]);
+  return [...older, ...unusable];
 }
 
 function compareNodes(
@@ -139,7 +152,12 @@ function listMembers(nodes: readonly ComparedNode[], api: ApiFacts | undefined):
  * Returns the error if the API cannot be used, as before an installation or with expired certificates.
  * @throws BootstrapError `refused` if it runs with a CA that the directory does not know
  */
-async function askApi({ signal }: Run, request: CopyRequest, store: PkiStore): Promise<ApiFacts | ProbeError> {
+async function askApi(
+  { signal }: Run,
+  request: CopyRequest,
+  store: PkiStore,
+  trust: ClusterTrust,
+): Promise<ApiFacts | ProbeError> {
   const { space, kubeconfig } = request;
   const readStored = (path: string) => store.read(path)?.text;
   const hint = '`bootstrap render` writes it';
@@ -151,7 +169,7 @@ async function askApi({ signal }: Run, request: CopyRequest, store: PkiStore): P
     return { view: await lookThroughApi(api, { signal }), record: await readApiRecord(api) };
   } catch (error) {
     if (!(error instanceof ProbeError)) throw error;
-    if (error.problem === 'tls') await rejectUnknownApi(server, { ...access, signal });
+    if (error.problem === 'tls') await rejectUnknownApi(server, { ...access, signal }, trust);
     return error;
   } finally {
     api.close();
@@ -162,10 +180,14 @@ async function askApi({ signal }: Run, request: CopyRequest, store: PkiStore): P
 async function rejectUnknownApi(
   server: string,
   { reach, identity, ca, signal }: Omit<ReturnType<typeof readKubeconfig>, 'server'> & Pick<Run, 'signal'>,
+  trust: ClusterTrust,
 ): Promise<void> {
   const served = await servedCertificate('the API', { reach, name: identity, signal }).catch(ignoreProbeError);
   if (!served || lifeState(served, Date.now(), 0) !== 'ok') return;
   if (certificatesIn(ca).some((each) => isIssuedBy(served, each))) return;
+  // a reverted machine is behind this directory
+  const own = trust.get('kubernetes');
+  if (own && isRemoved(originOf(served, own))) return;
 
   const message = `the API at ${server} has a certificate of a CA that this cluster directory does not know, so ${nothingChanged()}`;
   throw new BootstrapError('refused', message, {
@@ -193,17 +215,22 @@ function podsToAwait(
   nodes: readonly ComparedNode[],
   reports: ReadonlyMap<string, NodeReport>,
   api: ApiFacts | undefined,
+  trust: ClusterTrust,
 ): readonly AwaitedPod[] {
+  const isCutOff = (each: ComparedNode) => {
+    const held = heldInFiles((path) => reports.get(each.node)?.certificatesIn(path) ?? []);
+    return hasExpired(each) || hasOldMember(findUntrusted(held, trust));
+  };
   const chosen = nodes.filter(({ isChosen, wanted }) => isChosen && wanted.processes.size);
   // a new member is not awaited, because it becomes ready only after the others have their files
   const running = chosen.filter(({ now }) => now?.processes.size);
-  // the same applies to members with expired certificates
-  const needsOthers = running.length < chosen.length || running.some(hasExpired);
+  // the same applies to members with expired certificates, or with those of a removed CA
+  const needsOthers = running.length < chosen.length || running.some(isCutOff);
 
   // Without a restart, an API that is down will not come back. But a change that has failed on one node must not reach the next
   const isUnconfirmed = ({ node }: ComparedNode) => Boolean(reports.get(node)?.changed.size);
   const isAwaited = (each: ComparedNode) =>
-    restartsPods(each) ? !hasExpired(each) : isUnconfirmed(each) && !needsOthers && running.some(restartsPods);
+    restartsPods(each) ? !isCutOff(each) : isUnconfirmed(each) && !needsOthers && running.some(restartsPods);
 
   return running
     .filter((each) => api || isAwaited(each))

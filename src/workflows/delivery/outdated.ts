@@ -22,14 +22,16 @@ import {
 import { possibleStates } from '../../pki/rotation/phase-state.ts';
 import type { PkiStore } from '../../pki/store.ts';
 import { CHAIN } from '../../pki/trust/chain.ts';
+import { trustedIn } from '../../pki/trust/retired.ts';
 import { type Certificate, certificatesIn, isIssuedBy, joinPem } from '../../pki/x509/certificate.ts';
 import { unlessDamaged } from '../../pki/x509/pem-blocks.ts';
 import { DELIVERY } from '../../publish/directory.ts';
+import { certificatePath } from '../../render/credentials/pki-files.ts';
 import { KUBELET_CONFIG, PKI } from '../../render/layout.ts';
 import { listed } from '../../util/text.ts';
 import type { NodeReport } from './reports.ts';
 import type { DeliverySource } from './source.ts';
-import { certificatePath, renderedCertificates, trustedIn } from './stale-files.ts';
+import { renderedCertificates } from './stale-files.ts';
 
 /** Rejects a directory that predates a change of the CAs, the keys or the control-plane nodes. */
 export function outdatedTrustRejections(
@@ -103,7 +105,6 @@ const CA_FILES = [...Object.values(AUTHORITY_PATHS).map((path) => `${path}-bundl
 export function olderCertificateRejections(
   source: DeliverySource,
   reports: ReadonlyMap<string, NodeReport>,
-  now: number,
 ): readonly Rejection[] {
   const { renderCommand } = source;
   const getNewer = `copy pki/ from the directory that has renewed them (for example with \`git pull\`), and run \`${renderCommand}\``;
@@ -116,6 +117,7 @@ export function olderCertificateRejections(
 
   return [...reports].flatMap(([node, report]) => {
     const rendered = (path: string) => renderedCertificates(path, source.read(node, path));
+    const now = report.clock;
     const authorities = CA_FILES.flatMap((file) => rendered(`${PKI}/${file}`));
 
     const leaves = NODE_LEAVES.filter((leaf) => {

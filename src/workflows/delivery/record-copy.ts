@@ -7,7 +7,9 @@ import type { Run } from '../../operation/run.ts';
 import { NODE_LEAVES } from '../../pki/pki.ts';
 import { readReplaced } from '../../pki/records/undelivered.ts';
 import { openPlainStore, type PkiStore } from '../../pki/store.ts';
+import { readClusterTrust } from '../../pki/trust/retired.ts';
 import { certificatesIn } from '../../pki/x509/certificate.ts';
+import { certificatePath } from '../../render/credentials/pki-files.ts';
 import { nameOnNode } from '../../render/static-pods/static-pod.ts';
 import { BootstrapError } from '../../util/errors.ts';
 import { listed } from '../../util/text.ts';
@@ -15,12 +17,12 @@ import { recordDelivery } from '../certs/confirm-delivery.ts';
 import type { AwaitedPod, CopyRequest } from './check-copy.ts';
 import { type NodeReport, parseReports } from './reports.ts';
 import { readList } from './source.ts';
-import { certificatePath } from './stale-files.ts';
+import { kubeletIdentityRejections } from './unusable.ts';
 
 /**
  * After a recipe has copied the files: records which nodes have their renewed certificates.
  * @returns the pods that this delivery, or an unfinished earlier one, has changed
- * @throws BootstrapError `unreachable` if a report is missing
+ * @throws BootstrapError `unreachable` if a report is missing; `failed` if a kubelet still has a certificate of a removed CA
  */
 export async function recordCopy(run: Run, request: CopyRequest): Promise<readonly AwaitedPod[]> {
   const { space, source, chosen } = request;
@@ -31,6 +33,13 @@ export async function recordCopy(run: Run, request: CopyRequest): Promise<readon
   if (missing.length)
     throw new BootstrapError('unreachable', `the files were copied, but cannot be read on ${listed(missing)}`, {
       hint: 'check the connection, and repeat the recipe',
+    });
+
+  const trust = readClusterTrust(openPlainStore(space.dir));
+  const stale = [...reports].flatMap(([node, report]) => kubeletIdentityRejections(source, node, report, trust));
+  if (stale.length)
+    throw new BootstrapError('failed', `the files were copied, but ${stale.map(({ what }) => what).join('; ')}`, {
+      hint: stale.map(({ way }) => way).join('; '),
     });
 
   const hasApi = readList(source, CONTROL_PLANE_LIST).length > 0;

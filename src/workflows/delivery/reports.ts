@@ -7,6 +7,8 @@ export interface NodeReport {
   readonly settings: NodeSettings;
   /** Also for admin.conf. The scripts of release 0.6.0 report only the CAs and the certificate of the API server. */
   certificatesIn(path: string): readonly Certificate[];
+  /** The time on the node, in milliseconds since 1970. The scripts of release 0.7.0 do not report it, so it is this machine's. */
+  readonly clock: number;
   /** The manifests that this delivery changes, and those whose pods an earlier one has not seen ready. */
   readonly changed: ReadonlySet<string>;
   /** Its kubelet has run pods, including static ones. */
@@ -35,7 +37,7 @@ export function parseReports(text: string): ReadonlyMap<string, NodeReport> {
   return reports;
 }
 
-/** @param lines `file BASE64 PATH`, `admin BASE64`, `changed PATH` and `pod UID`, as words */
+/** @param lines `file BASE64 PATH`, `admin BASE64`, `clock SECONDS`, `changed PATH` and `pod UID`, as words */
 function reportOf(lines: readonly (readonly string[])[]): NodeReport {
   const valuesOf = (wanted: string) => lines.filter(([kind]) => kind === wanted).map((words) => words.slice(1));
   const files = new Map(valuesOf('file').map(([data = '', ...path]) => [path.join(' '), Buffer.from(data, 'base64')]));
@@ -45,6 +47,7 @@ function reportOf(lines: readonly (readonly string[])[]): NodeReport {
   return {
     settings: readSettings((path) => files.get(path)),
     certificatesIn: (path) => certificatesIn(String((path === ADMIN_KUBECONFIG ? admin : files.get(path)) ?? '')),
+    clock: Number(valuesOf('clock')[0]?.[0]) * 1000 || Date.now(),
     changed: new Set(valuesOf('changed').map((path) => path.join(' '))),
     hasPods: pods.length > 0,
     // only pods from the API have dashes in their UIDs

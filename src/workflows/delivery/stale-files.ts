@@ -4,13 +4,14 @@ import { isOfPki } from '../../changes/renewal.ts';
 import { COPY_OF, generationsLine } from '../../operation/directory/delivery-files.ts';
 import type { Workspace } from '../../operation/load-cluster.ts';
 import { AUTHORITY_PATHS } from '../../pki/inventory.ts';
-import { NODE_LEAVES, type NodeLeaf } from '../../pki/pki.ts';
+import { NODE_LEAVES } from '../../pki/pki.ts';
 import { GENERATIONS } from '../../pki/records/generation.ts';
 import type { PkiStore } from '../../pki/store.ts';
-import { type Certificate, certificatesIn, uniqueCertificates } from '../../pki/x509/certificate.ts';
+import { trustedIn } from '../../pki/trust/retired.ts';
+import { type Certificate, certificatesIn } from '../../pki/x509/certificate.ts';
 import { pemBlocks, unlessDamaged } from '../../pki/x509/pem-blocks.ts';
 import { DELIVERY, digestOfRendered } from '../../publish/directory.ts';
-import { leafPath } from '../../render/credentials/pki-files.ts';
+import { certificatePath } from '../../render/credentials/pki-files.ts';
 import { PKI } from '../../render/layout.ts';
 import { ADMIN_KUBECONFIG } from '../../render/node-files.ts';
 import { nothingChanged } from '../../util/changed.ts';
@@ -79,12 +80,6 @@ export function renderedCertificates(path: string, content: Buffer | undefined):
   return certificatesIn(Buffer.from(data, 'base64').toString());
 }
 
-/** The CAs that the directory trusts for one purpose. */
-export function trustedIn(store: PkiStore, authorityPath: string): readonly Certificate[] {
-  const files = [`${authorityPath}-bundle.crt`, `${authorityPath}.crt`];
-  return uniqueCertificates(files.flatMap((file) => certificatesIn(store.read(file)?.text ?? '')));
-}
-
 /** The certificates in `pki/` that belong into this file of a node; empty for other files. */
 function storedCertificates(store: PkiStore, node: string, path: string): readonly Certificate[] {
   const firstIn = (file: string) => certificatesIn(store.read(file)?.text ?? '').slice(0, 1);
@@ -96,7 +91,3 @@ function storedCertificates(store: PkiStore, node: string, path: string): readon
   const leaf = NODE_LEAVES.find((each) => certificatePath(each) === path);
   return leaf ? firstIn(`nodes/${node}/${leaf}.crt`) : [];
 }
-
-/** The file on a node that contains this certificate. */
-export const certificatePath = (leaf: NodeLeaf): string =>
-  leaf === 'admin' ? ADMIN_KUBECONFIG : `${leafPath(leaf)}.crt`;

@@ -1,13 +1,17 @@
 import { basename } from 'node:path';
 import { desiredMembers } from '../../changes/desired-members.ts';
 import type { Cluster } from '../../config/cluster.ts';
+import { findUntrustedOnNode, hasOldMember, hasRotated, PEER_CERTIFICATE } from '../../health/certificates/held.ts';
 import { ETCD_MANIFEST, factsRequest, type ManagedNode } from '../../health/connect/managed-node.ts';
 import { findDamage, reportOf } from '../../health/etcd/data/members.ts';
 import type { DataVerdict } from '../../health/etcd/data/verdict.ts';
 import { readMembership } from '../../health/etcd/data/voters.ts';
 import { begunRestore, type NodeFacts } from '../../machines/node-facts.ts';
 import { type Connections, refreshAll } from '../../operation/connections.ts';
+import type { Workspace } from '../../operation/load-cluster.ts';
 import type { Run } from '../../operation/run.ts';
+import { openPlainStore } from '../../pki/store.ts';
+import { readClusterTrust } from '../../pki/trust/retired.ts';
 import { surveyMove } from '../../rollout/changes/addresses.ts';
 import { type Survey, survey } from '../../rollout/survey.ts';
 import { markChanged } from '../../util/changed.ts';
@@ -102,4 +106,14 @@ export async function startLateMembers(
     await Promise.all(late.map(({ agent }) => agent.moveManifests('show', [ETCD_MANIFEST])));
     await awaitQuorum(run, connections, names);
   });
+}
+
+/** The nodes whose etcd certificates are from before a rotation. */
+export async function findOldMembers(nodes: readonly ManagedNode[], { dir }: Workspace): Promise<readonly string[]> {
+  const trust = readClusterTrust(openPlainStore(dir));
+  const nameIfOld = async ({ name, agent }: ManagedNode) => {
+    const contents = await agent.read([PEER_CERTIFICATE]);
+    return hasOldMember(findUntrustedOnNode({ contents, kubeletIdentity: '' }, trust)) ? [name] : [];
+  };
+  return hasRotated(trust) ? (await Promise.all(nodes.map(nameIfOld))).flat() : [];
 }

@@ -18,7 +18,7 @@ import { scaled } from '../../util/timeouts.ts';
 import { checkResult, waitFor } from '../../util/wait.ts';
 import { timeInName } from '../backup/snapshot.ts';
 import { membersToDiscard } from './data-state.ts';
-import { awaitQuorum, judgeData, observeMembers } from './observe-data.ts';
+import { awaitQuorum, findOldMembers, judgeData, observeMembers } from './observe-data.ts';
 
 export interface RebuildRequest extends ClusterDirectory {
   /** Default: all control-plane nodes. */
@@ -35,6 +35,7 @@ export interface RebuildRequest extends ClusterDirectory {
 }
 
 const REMOVED: Damage = { kind: 'removed', evidence: 'the quorum does not list it' };
+const REVERTED: Damage = { kind: 'outdated', evidence: 'its certificates are from before a rotation of the etcd CA' };
 
 /**
  * Stops damaged etcd members and moves their data aside, so that `apply` adds new members on the same machines. Then starts the intact
@@ -78,7 +79,7 @@ interface RebuildPlan {
 
 /** @param onlyNode the only node whose data may be discarded; undefined for all */
 async function planRebuild(
-  { cluster, connections, rendered }: ConnectedCluster,
+  { space, cluster, connections, rendered }: ConnectedCluster,
   onlyNode: string | undefined,
 ): Promise<RebuildPlan> {
   const observed = await observeMembers(cluster, connections);
@@ -88,7 +89,11 @@ async function planRebuild(
   const judged = await judgeData(connections, observed);
   const replaced = rendered.identities.replacement?.node;
   const removed = outsiders(connections.controlPlane, observed.found, replaced).map((name) => [name, REMOVED] as const);
-  const verdict = { ...judged, damaged: new Map([...judged.damaged, ...removed]) };
+  // such a member cannot connect to the leader, so it has not noticed yet that it lacks acknowledged writes
+  const withData = connections.controlPlane.filter(({ name }) => observed.facts.get(name)?.etcdData.length);
+  const old = observed.leader === undefined ? [] : await findOldMembers(withData, space);
+  const reverted = old.map((name) => [name, REVERTED] as const);
+  const verdict = { ...judged, damaged: new Map([...reverted, ...judged.damaged, ...removed]) };
   const damaged = membersToDiscard(verdict, observed.members, observed.nodes.length, onlyNode);
 
   const lacksQuorum = observed.leader === undefined;

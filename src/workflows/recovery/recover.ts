@@ -46,7 +46,7 @@ import { createEmptyCluster } from './empty-cluster.ts';
 import { finishRecovery, withoutInterimProblems } from './finish-recovery.ts';
 import { warnOfLostNodes } from './lost-nodes.ts';
 import { readBegunMove } from './move-files.ts';
-import { judgeData, observeMembers, startLateMembers } from './observe-data.ts';
+import { findOldMembers, judgeData, observeMembers, startLateMembers } from './observe-data.ts';
 import { restorePointOf } from './prepare-restore.ts';
 import { discardDamaged, discardMembers, type RebuildRequest } from './rebuild-members.ts';
 import { type RestorePoint, restore, statusesOf } from './restore.ts';
@@ -421,7 +421,8 @@ async function restoreChosen(
 
 /**
  * Restoring in place keeps the workloads running, because kubelets never see an empty cluster. That is impossible if the API servers
- * need old keys first, or a node has no confirmed revision: no change can be confirmed without etcd. Then the data is moved aside.
+ * need old keys first, or a node has a removed etcd CA or no confirmed revision: no change can be confirmed without etcd. Then the data is
+ * moved aside.
  * @returns by node: where its data was moved; undefined if nothing was moved, because the snapshot can be restored in place
  */
 function discardUnlessRestorable(
@@ -435,7 +436,8 @@ function discardUnlessRestorable(
     const unread = await unreadable(loaded.cluster, rendered, checked.snapshot, await providersOn(nodes));
     const facts = [...(await recordsOn(nodes)).values()];
     const lacksConfirmedRevision = facts.some((each) => each.current === undefined || (!move && unconfirmedIn(each)));
-    if (!unread.length && !lacksConfirmedRevision) return undefined;
+    const oldMembers = move ? [] : await findOldMembers(nodes, space);
+    if (!unread.length && !lacksConfirmedRevision && !oldMembers.length) return undefined;
 
     run.warn(
       'the nodes need other files first, so a new etcd cluster is created; pods may restart until the snapshot is restored to it',

@@ -1,6 +1,7 @@
 import { retryFor } from '../../clients/api-retry.ts';
 import { disarmWhere, endpointStatus, etcdMembers } from '../../clients/etcd-client.ts';
 import { allNodes } from '../../config/cluster.ts';
+import { CLUSTER_INFO_PATH } from '../../health/certificates/held.ts';
 import { unhealthyComponents } from '../../health/components/failing-processes.ts';
 import { ETCD_MANIFEST, factsRequest, type ManagedNode } from '../../health/connect/managed-node.ts';
 import { manifestsOf } from '../../health/pods/desired.ts';
@@ -11,6 +12,8 @@ import type { ClusterDirectory } from '../../operation/cluster-directory.ts';
 import { type Connections, readyApi, refreshAll, withDesiredFiles } from '../../operation/connections.ts';
 import { type ConnectedCluster, withChange } from '../../operation/open-cluster.ts';
 import type { Run } from '../../operation/run.ts';
+import { openPlainStore } from '../../pki/store.ts';
+import { readClusterTrust } from '../../pki/trust/retired.ts';
 import { clusterObjects } from '../../render/cluster/cluster-objects.ts';
 import { COMPONENT_MANIFESTS, MANIFESTS, POD_COMPONENTS, type PodComponent } from '../../render/layout.ts';
 import { shutdownDelay } from '../../render/manifests/process.ts';
@@ -19,6 +22,7 @@ import { withoutGates } from '../../rollout/disrupt-node.ts';
 import { removeOtherSubjects } from '../../rollout/objects/apply-objects.ts';
 import { BootstrapError } from '../../util/errors.ts';
 import { anyTimedOut, type Pending, pendingLine } from '../../util/failed-check.ts';
+import { type Json, textAt } from '../../util/json.ts';
 import { listed } from '../../util/text.ts';
 import { scaled } from '../../util/timeouts.ts';
 import { checkResult, waitFor } from '../../util/wait.ts';
@@ -29,13 +33,18 @@ import {
   VERIFYING,
   verifyNetwork,
 } from '../apply/finish/restored-network.ts';
+import { removeRetiredFromApi, warnOfUnrecorded } from '../apply/finish/retired-cas.ts';
+import { applyAndReportObjects } from '../apply/objects/api-objects.ts';
+import { warnOfPodsWithOldCa } from '../apply/objects/restored-trust.ts';
 import { noteOf, objectsIn, readSnapshotFile } from '../backup/check-snapshot.ts';
 import { beganEmpty, instanceOn, newInstance } from '../backup/instances.ts';
 import { originOf } from '../backup/snapshot.ts';
+import { objectsOf } from '../desired/objects.ts';
 import { rejectMovedMembers } from './check-move.ts';
 import { findUnfinishedRestore } from './data-state.ts';
 import { findLostNodes, readKeptNodes, warnOfLostNodes } from './lost-nodes.ts';
 import { commitMovedFiles, installMovedFiles, settleRevision } from './move-files.ts';
+import { findOldMembers } from './observe-data.ts';
 import { allEnded, prepareRestore } from './prepare-restore.ts';
 
 export interface RestoreRequest extends ClusterDirectory {
@@ -77,7 +86,7 @@ interface Restored {
   readonly lostNodes: readonly string[];
 }
 
-/** `etcd restore`: like `restore`, and then resets the network of all nodes, which `recover` leaves to its `apply`. */
+/** `etcd restore`: like `restore`, and then removes old CAs from the API and resets the network, which `recover` leaves to its `apply`. */
 export async function restoreCluster(run: Run, request: RestoreRequest): Promise<ReadonlyMap<string, string>> {
   const { space, loaded } = request;
   const { kept, lostNodes } = await restore(run, request);
@@ -92,6 +101,7 @@ export async function restoreCluster(run: Run, request: RestoreRequest): Promise
       );
 
     await refreshAll(opened.connections);
+    await removeRestoredCas(run, opened);
     await run.step(RESETTING, () => resetNetwork(run, opened, withoutGates('restore')));
     await run.step(VERIFYING, () => verifyNetwork(run, opened));
 
@@ -126,6 +136,7 @@ export async function restore(run: Run, request: RestoreRequest): Promise<Restor
     const connections = withDesiredFiles(opened.connections, movedFiles ?? []);
     const nodes = connections.controlPlane;
     if (!request.nodes) await rejectMovedMembers(connections);
+    await rejectOldMembers(request, nodes);
 
     // the desired manifests supply the addresses and ports, in case an earlier run has removed the installed ones
     await Promise.all(nodes.map((node) => connections.observer.refresh(node, manifestsOf(node.fileSet))));
@@ -180,6 +191,16 @@ export async function restore(run: Run, request: RestoreRequest): Promise<Restor
   });
 }
 
+/** Their restored members could not be checked, so the restore would stop half way. */
+async function rejectOldMembers({ space, movedFiles }: RestoreRequest, nodes: readonly ManagedNode[]): Promise<void> {
+  // a move installs the current files with the data
+  const names = movedFiles ? [] : await findOldMembers(nodes, space);
+  if (names.length)
+    throw new BootstrapError('refused', `etcd on ${listed(names)} has certificates from before a rotation of its CA`, {
+      hint: 'run `bootstrap apply` first, which installs the current ones',
+    });
+}
+
 /** The snapshot may contain admins that were removed since. A failure is only a warning: the restore itself is complete. */
 async function removeRestoredAccess(
   run: Run,
@@ -197,6 +218,29 @@ async function removeRestoredAccess(
       `admins that were removed after the snapshot may have access again: ${error.message}`,
       'run `bootstrap apply`',
     );
+  }
+}
+
+/** The snapshot may contain CAs that a rotation has removed since. A failure is only a warning: the restore itself is complete. */
+async function removeRestoredCas(run: Run, { space, loaded, rendered, connections }: ConnectedCluster): Promise<void> {
+  try {
+    const api = await readyApi(connections);
+    const found = await removeRetiredFromApi(run, api, loaded.cluster, readClusterTrust(openPlainStore(space.dir)));
+    warnOfUnrecorded(run, found);
+    if (!found.some(({ object }) => object === 'cluster-info')) return;
+
+    // a new endpoint is published only by `apply`, which checks it first
+    const serverIn = (info: Json | undefined) => /server: .*/.exec(textAt(info, 'data', 'kubeconfig'))?.[0];
+    const server = serverIn(await api.get(CLUSTER_INFO_PATH));
+    const objects = objectsOf(loaded, rendered).objects.filter(
+      ({ name, data }) => name === 'cluster-info' && serverIn(data) === server,
+    );
+    await applyAndReportObjects(run, api, { objects, nodes: [] });
+    // the reset of the network restarts the built-in workloads
+    warnOfPodsWithOldCa(run);
+  } catch (error) {
+    if (run.signal.aborted || !(error instanceof BootstrapError)) throw error;
+    run.warn(`the API may trust CAs that were removed after the snapshot: ${error.message}`, 'run `bootstrap apply`');
   }
 }
 

@@ -2,12 +2,23 @@ import { allNodes, type Cluster } from '../../config/cluster.ts';
 import { parseDuration } from '../../kubernetes/values/duration.ts';
 import { readyApi } from '../../operation/connections.ts';
 import type { AuthorityName } from '../../pki/pki.ts';
-import { changesSigner, currentRecord, isRollback, type Journal, lastDeployed } from '../../pki/rotation/journal.ts';
+import { inspectFiles, keepsKey } from '../../pki/rotation/files.ts';
+import {
+  changesSigner,
+  currentRecord,
+  isRollback,
+  type Journal,
+  lastDeployed,
+  sidesOf,
+} from '../../pki/rotation/journal.ts';
 import { serverTrustOf } from '../../pki/trust/chain.ts';
+import { removedByRotation } from '../../pki/trust/retired.ts';
+import { type Certificate, shareAuthority } from '../../pki/x509/certificate.ts';
+import { keyFingerprint } from '../../pki/x509/keys.ts';
 import { authorityOf } from '../../render/credentials/kubeconfig.ts';
 import { argValue } from '../../render/manifests/flag-use.ts';
 import {
-  forgetOldAuthentication,
+  removeFromAuthentication,
   waitForAuthentication,
   waitForRootCas,
 } from '../../rollout/objects/wait-for-trust.ts';
@@ -176,10 +187,7 @@ function signingDuration({ controlPlaneNodes: nodes }: Cluster): number {
 }
 
 /** Waits until pods and aggregated API servers can read the trusted CAs in the API. */
-export async function awaitPublishedCas(
-  { run, journal, rendered, connections }: RotationContext,
-  wait = waitForAuthentication,
-): Promise<void> {
+export async function awaitPublishedCas({ run, journal, rendered, connections }: RotationContext): Promise<void> {
   const bundle = (name: AuthorityName) =>
     journal.subjects.includes(name) ? rendered.identities.authorities.get(name)?.bundle : undefined;
   const clientCas = bundle('kubernetes');
@@ -191,10 +199,21 @@ export async function awaitPublishedCas(
   if (clientCas !== undefined) await awaitPhaseChecks(run, (options) => waitForRootCas(api, forPods, options));
 
   const wanted = { 'client-ca-file': clientCas, 'requestheader-client-ca-file': frontProxy };
-  await awaitPhaseChecks(run, (options) => wait(api, wanted, options));
+  await awaitPhaseChecks(run, (options) => waitForAuthentication(api, wanted, options));
 }
 
 /** Like `awaitPublishedCas`, and removes the old CA from the API. */
-export function awaitOldCaUnpublished(context: RotationContext): Promise<void> {
-  return awaitPublishedCas(context, forgetOldAuthentication);
+export async function awaitOldCaUnpublished(context: RotationContext): Promise<void> {
+  const { run, journal, connections } = context;
+  await awaitPublishedCas(context);
+
+  const isRemoved = (ca: Certificate, name: AuthorityName) => {
+    if (!journal.subjects.includes(name)) return false;
+    const files = inspectFiles(run.store, journal, name);
+    // the journal has the fingerprint even if the certificate is lost
+    const isOld = !keepsKey(files) && keyFingerprint(ca.publicKey) === files.keys[sidesOf(journal).removed].fingerprint;
+    return isOld || shareAuthority([ca], removedByRotation(files));
+  };
+  const api = await readyApi(connections);
+  await awaitPhaseChecks(run, (options) => removeFromAuthentication(api, isRemoved, options));
 }

@@ -1,10 +1,10 @@
 import { askKubelet, type KubeletLook, REFUSED } from '../../clients/kubelet-client.ts';
+import { AUTHENTICATION } from '../../health/certificates/held.ts';
 import { fullName, nameOf } from '../../kubernetes/api/manifest.ts';
 import { type CertificateSigningRequest, decodeBase64, PATHS } from '../../kubernetes/api/objects.ts';
 import { day } from '../../pki/checks/life.ts';
 import { type CaPair, certificatesOf, comesFrom } from '../../pki/trust/trust-bundles.ts';
 import { commonNameOf } from '../../pki/x509/certificate.ts';
-import { AUTHENTICATION } from '../../rollout/objects/wait-for-trust.ts';
 import { mapConcurrent } from '../../util/concurrency.ts';
 import { isoSeconds } from '../../util/text.ts';
 import {

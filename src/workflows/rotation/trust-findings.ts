@@ -1,4 +1,5 @@
-import { fullName, nameOf, readManifest } from '../../kubernetes/api/manifest.ts';
+import { AUTHENTICATION, AUTHENTICATION_PATH, bundlesInClusterInfo } from '../../health/certificates/held.ts';
+import { fullName, nameOf } from '../../kubernetes/api/manifest.ts';
 import {
   type ApiObject,
   type ConfigMap,
@@ -8,13 +9,7 @@ import {
   type WebhookConfiguration,
 } from '../../kubernetes/api/objects.ts';
 import { type CaPair, trustsOnlyOld } from '../../pki/trust/trust-bundles.ts';
-import {
-  AUTHENTICATION,
-  AUTHENTICATION_PATH,
-  isActiveNamespace,
-  ROOT_CA,
-} from '../../rollout/objects/wait-for-trust.ts';
-import { listAt, textAt } from '../../util/json.ts';
+import { isActiveNamespace, ROOT_CA } from '../../rollout/objects/wait-for-trust.ts';
 import { listed } from '../../util/text.ts';
 import { type ApiReader, listForRotation, type RotationFinding } from './findings.ts';
 
@@ -113,11 +108,6 @@ function checkRootCa(namespace: string, configMap: ConfigMap | undefined, pair: 
 
   const hint = `kube-controller-manager re-creates it: \`kubectl delete configmap ${ROOT_CA} -n ${namespace}\``;
   return checkPlace({ ...common, bundles: { 'ca.crt': configMap.data?.['ca.crt'] }, detail: '', hint }, pair);
-}
-
-export function bundlesInClusterInfo(configMap: ConfigMap | undefined): readonly string[] {
-  const clusters = listAt(readManifest(configMap?.data?.['kubeconfig'] ?? ''), 'clusters');
-  return clusters.map((each) => decodeBase64(textAt(each, 'cluster', 'certificate-authority-data')));
 }
 
 /** The CA for joining machines. */

@@ -4,11 +4,13 @@ import type { ObjectApi } from '../../clients/api-retry.ts';
 import { ignoreProbeError } from '../../clients/probe-error.ts';
 import { type Cluster, nodeNames, s3Of } from '../../config/cluster.ts';
 import { type Finding, finding } from '../../health/causes/table.ts';
+import { findRemovedInApi } from '../../health/certificates/held.ts';
 import { addonFindings } from '../../health/checks/addons.ts';
 import { checkAggregatedApis } from '../../health/checks/api-checks.ts';
 import { observePodNetwork } from '../../health/checks/network/findings.ts';
 import { unenforcedPolicies } from '../../health/checks/network/policies.ts';
 import { findRecordedTestFailures } from '../../health/checks/smoke-test-record.ts';
+import { removedInApiFindings } from '../../health/checks/status/certificates.ts';
 import type { ClusterObservation, EtcdObservation } from '../../health/checks/status/observe.ts';
 import { staticPodFindingsThroughApi } from '../../health/checks/status/static-pods.ts';
 import { checkWorkloads } from '../../health/checks/work/workloads.ts';
@@ -35,6 +37,7 @@ import { sameEndpoint } from '../../pki/records/endpoints.ts';
 import { currentRecord } from '../../pki/rotation/journal.ts';
 import { readJournal } from '../../pki/rotation/overlay.ts';
 import { openPlainStore } from '../../pki/store.ts';
+import { type ClusterTrust, readClusterTrust } from '../../pki/trust/retired.ts';
 import { API_SERVER_CERTIFICATE } from '../../render/layout.ts';
 import { listTokens } from '../../rollout/token.ts';
 import { valueIfKnown } from '../../util/fact.ts';
@@ -87,12 +90,15 @@ export function observeCluster(run: Run, request: OpenRequest & Omit<NodeSelecti
     ]);
 
     const ofKubelets = [...(uncertified ?? [])].map(([node, why]) => kubeletCertificateFinding(node, why));
-    // An outdated directory does not know which objects should exist, so missing ones are not reported.
-    const healthFindings = (health.findings ?? []).filter(({ cause }) => !outdated || cause !== 'objects-missing');
+    // An outdated directory does not know which objects should exist and which CAs are trusted, so these findings are left out.
+    const healthFindings = (health.findings ?? []).filter(
+      ({ cause }) => !outdated || !['objects-missing', 'untrusted-ca'].includes(cause),
+    );
     const replacedNode = api && (await findReplacedNode(space, api));
     const ofPods = await observeStaticPodHealth({ space, loaded, rendered }, connections, api, health.nodes);
     const ofWorkers = await observeUnlisted({ space, loaded, rendered }, chosen, api, { ...health, outdated });
     const upgradedFrom = await findPreviousVersion(health.nodes, rendered.fileSets, connections.controlPlane);
+    const trust = trustUnlessOutdated(space, outdated);
 
     return {
       ...health,
@@ -108,6 +114,7 @@ export function observeCluster(run: Run, request: OpenRequest & Omit<NodeSelecti
       findings: [
         ...findUnfinishedReplacement(replacedNode, health),
         ...healthFindings,
+        ...(await findRemovedCas(api, cluster, trust)),
         ...addons,
         ...ofKubelets,
         ...ofPods.findings,
@@ -135,6 +142,14 @@ async function observeUnlisted(
 /** With `--node`, other Nodes are not reported. */
 const isWholeCluster = (cluster: Cluster, chosen: ReadonlySet<string>): boolean =>
   nodeNames(cluster).every((name) => chosen.has(name));
+
+/** An outdated directory does not know which CAs are trusted. */
+const trustUnlessOutdated = ({ dir }: Workspace, outdated: ClusterObservation['outdated']): ClusterTrust =>
+  outdated ? new Map() : readClusterTrust(openPlainStore(dir));
+
+async function findRemovedCas(api: ReadingApi | undefined, cluster: Cluster, trust: ClusterTrust) {
+  return removedInApiFindings((api && (await findRemovedInApi(api, cluster, trust).catch(ignoreProbeError))) ?? []);
+}
 
 function kubeletCertificateFinding(node: string, why: string): Finding {
   const on = { node: oneLine(node, 63), component: 'kubelet' };
@@ -234,6 +249,8 @@ export function observeThroughApi(run: Run, input: ReaderInput & Pick<NodeSelect
       .map(({ node }) => node);
     const userPods = declaredPods(cluster, [], []).filter(({ node }) => reporting.includes(node));
     const unlisted = isWholeCluster(cluster, chosen) ? await observePoolsAsReader(input, context) : undefined;
+    // a read-only user may not read the CAs of aggregated API servers
+    const trust = context.isReader ? new Map() : trustUnlessOutdated(space, outdated);
     const ofWorkers = unlisted ? await observeWorkers(context, [...view.nodes.values()]) : NO_WORKERS;
 
     return {
@@ -254,6 +271,7 @@ export function observeThroughApi(run: Run, input: ReaderInput & Pick<NodeSelect
         ...(await addonFindings(api, cluster)),
         ...(await staticPodFindingsThroughApi(api, userPods, run.signal)),
         ...(await checkAggregatedApis(api, run.signal)),
+        ...(await findRemovedCas(api, cluster, trust)),
         ...((await findRecordedTestFailures(api).catch(ignoreProbeError)) ?? []),
         ...((await checkWorkloads({ cluster, api, signal: run.signal }).catch(ignoreProbeError)) ?? []),
         ...ofWorkers.findings,

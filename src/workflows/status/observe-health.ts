@@ -7,6 +7,7 @@ import type { Finding } from '../../health/causes/table.ts';
 import { checkAggregatedApis, checkWrites } from '../../health/checks/api-checks.ts';
 import { observePodNetwork, type PodNetwork } from '../../health/checks/network/findings.ts';
 import { FLANNEL_PODS } from '../../health/checks/network/pods.ts';
+import { untrustedFindings } from '../../health/checks/status/certificates.ts';
 import { holderOf, isEndpointDown } from '../../health/checks/status/endpoint.ts';
 import {
   type ClusterObservation,
@@ -29,6 +30,8 @@ import { conditionOf, isServing, nodeNameOf } from '../../kubernetes/api/objects
 import type { RenderedDirectory } from '../../operation/cluster-directory.ts';
 import { type Connections, newClusterState } from '../../operation/connections.ts';
 import type { CheckedCluster, Workspace } from '../../operation/load-cluster.ts';
+import { openPlainStore } from '../../pki/store.ts';
+import { readClusterTrust } from '../../pki/trust/retired.ts';
 import type { ClusterObject } from '../../render/cluster/object.ts';
 import { apiEndpoint } from '../../render/view/common.ts';
 import { MACHINES_AT_ONCE, mapConcurrent } from '../../util/concurrency.ts';
@@ -82,6 +85,7 @@ export async function observeHealth(input: HealthInput): Promise<ClusterObservat
   const symptoms = { etcd, nodes, looks: endpointProbes, podNetwork, work };
   const causes = depth === 'thorough' ? await findCauses(input, objects, symptoms) : undefined;
   const { data: etcdData, balancerError, needsRecovery = false, moved = [], drifted = [] } = causes ?? {};
+  const untrusted = untrustedFindings({ nodes, etcd }, readClusterTrust(openPlainStore(space.dir)));
 
   return {
     name: cluster.name,
@@ -98,7 +102,7 @@ export async function observeHealth(input: HealthInput): Promise<ClusterObservat
     balancerError,
     ...(endpointProbes && { looks: endpointProbes }),
     needsRecovery,
-    findings: [...moved, ...(writes?.findings ?? []), ...work, ...missing, ...drifted],
+    findings: [...moved, ...untrusted, ...(writes?.findings ?? []), ...work, ...missing, ...drifted],
     notes: writes?.denials.map((text) => ({ topic: 'admission', text })) ?? [],
     unchecked: [...describeUnreadMachines(nodes), ...state.listUnknown()],
   };

@@ -6,6 +6,7 @@ import { readerOf, readSettings } from '../../changes/settings.ts';
 import { asProcessChange, type FileComparison } from '../../changes/without-apply.ts';
 import type { ApiClient } from '../../clients/api-client.ts';
 import { ignoreProbeError } from '../../clients/probe-error.ts';
+import { CLUSTER_INFO_PATH } from '../../health/certificates/held.ts';
 import {
   findOutdatedDirectory,
   type GenerationRecord,
@@ -30,7 +31,6 @@ import { hasApi, loopback } from '../../render/view/common.ts';
 import { networkRejections } from '../../rollout/changes/network-objects.ts';
 import { BootstrapError } from '../../util/errors.ts';
 import { etcdNodesIn } from '../apply/needs-apply.ts';
-import { CLUSTER_INFO_PATH } from '../apply/objects/api-objects.ts';
 import { buildNodeApiView } from '../apply/plan-through-api.ts';
 import { endpointOf, type FirstSettings } from './first-settings.ts';
 

@@ -4,6 +4,8 @@ import type { CertificateRow } from '../../../health/certificates/inventory.ts';
 import type { LiveView } from '../../../health/certificates/live.ts';
 import { chosenNodes } from '../../../operation/nodes.ts';
 import { poolWorkers } from '../../../operation/pools.ts';
+import { diagnose } from '../../../health/causes/diagnose.ts';
+import { removedInApiFindings } from '../../../health/checks/status/certificates.ts';
 import { findKeyFaults } from '../../../pki/checks/keys.ts';
 import {
   day,
@@ -20,6 +22,7 @@ import { rejectLostJournal } from '../../../pki/rotation/lost-journal.ts';
 import { openPlainStore } from '../../../pki/store.ts';
 import { type CertificateFacts, factsOf } from '../../../pki/x509/facts.ts';
 import { externalEtcdFiles, externalRenewalAdvice, firstToExpire } from '../../../render/credentials/external-etcd.ts';
+import { isRemoved } from '../../../pki/trust/retired.ts';
 import { BootstrapError, EXIT_STATUS } from '../../../util/errors.ts';
 import { count, groupByKey, listed } from '../../../util/text.ts';
 import { isDelivered, recordDelivery } from '../../../workflows/certs/confirm-delivery.ts';
@@ -139,7 +142,8 @@ function checkText(
   return lines.join('\n');
 }
 
-function problemText({ state, facts, row, where, fault }: CertificateFinding, now: number): string {
+function problemText(found: CertificateFinding, localTime: number): string {
+  const { state, facts, row, where, fault, now = localTime } = found;
   if (fault) return `${fault.path}: ${fault.problem}`;
 
   const place = where ? ` (${where})` : '';
@@ -215,7 +219,9 @@ interface CertificateFinding extends Fix {
   readonly where?: string;
   /** For a file of `spec.files`: its path on the nodes. */
   readonly path?: string;
-  /** A key or another file that has no row; its path is relative to the cluster directory. */
+  /** The time on its node. */
+  readonly now?: number;
+  /** A key or another file that has no row; its path is relative to the cluster directory, unless `where` is set. */
   readonly fault?: { readonly path: string; readonly problem: string };
 }
 
@@ -349,17 +355,45 @@ function findingsOnNodes({ live, clusterFlags }: Overview): readonly Certificate
   const apply = { command: `bootstrap apply${clusterFlags}` };
   const files: readonly CertificateFinding[] = live.differing
     .filter(({ state }) => state !== 'ok')
-    .map(({ node, row, facts, state }) => ({ node, name: row.name, state, facts, where: 'on the node', ...apply }));
+    .map(({ node, row, facts, state, now }) => {
+      const isDueToClock = state === 'not-yet-valid' || facts.fingerprint === row.facts?.fingerprint;
+      const fix = isDueToClock ? { ...apply, advice: 'first check the clocks of the node and of this machine' } : apply;
+      return { node, name: row.name, state, facts, now, where: 'on the node', ...fix };
+    });
 
   const isReported = ({ node, facts }: CertificateFinding) =>
     files.some((file) => file.node === node && file.facts?.fingerprint === facts?.fingerprint);
   const served = servedFindings(live, apply).filter((finding) => !isReported(finding));
-  return [...files, ...served, ...kubeletFindings(live, apply), ...externalEtcdFindings(live, apply)];
+  const ofCas = [...untrustedFindings(live, apply), ...apiFindings(live)];
+  return [...ofCas, ...files, ...served, ...kubeletFindings(live, apply), ...externalEtcdFindings(live, apply)];
+}
+
+/** One finding for each CA of a node. */
+function untrustedFindings({ untrusted }: LiveView, apply: Fix): readonly CertificateFinding[] {
+  const groups = groupByKey(untrusted.map((each) => [`${each.node} ${each.authority}`, each]));
+  return [...groups.values()].flatMap(([first]): readonly CertificateFinding[] => {
+    if (!first) return [];
+
+    const { node, authority, place: path, certificate, origin } = first;
+    const problem = `has a certificate of a CA that ${isRemoved(origin) ? 'a rotation has removed' : 'pki/ does not trust'}`;
+    const advice = 'for a reverted machine, or without SSH, see docs/guides/disaster-recovery.md#a-reverted-machine';
+    const found = { node, name: `${authority} CA`, facts: factsOf(certificate), fault: { path, problem } };
+    return [{ ...found, state: 'misfit', where: 'on the node', ...apply, advice }];
+  });
+}
+
+function apiFindings({ removedInApi }: LiveView): readonly CertificateFinding[] {
+  return removedInApi.flatMap((each) =>
+    diagnose(removedInApiFindings([each])).map(({ what, hint }): CertificateFinding => {
+      const found = { name: `${each.authority} CA`, facts: factsOf(each.certificate), where: 'in the API' };
+      return { ...found, node: undefined, state: 'misfit', fault: { path: each.place, problem: what }, advice: hint };
+    }),
+  );
 }
 
 function servedFindings(live: LiveView, apply: Fix): readonly CertificateFinding[] {
   const findings: CertificateFinding[] = [];
-  for (const { node, server, port, facts, state, row } of live.served) {
+  for (const { node, server, port, facts, state, now, row } of live.served) {
     const isInDirectory = row?.facts?.fingerprint === facts.fingerprint;
     // clients do not verify self-signed certificates of a process, and the process regenerates them
     if (state === 'ok' || facts.issuedBy === 'itself' || isInDirectory) continue;
@@ -369,7 +403,7 @@ function servedFindings(live: LiveView, apply: Fix): readonly CertificateFinding
     if (fileOnNode === 'unseen') fix = { ...apply, advice: WITHOUT_SSH };
     if (fileOnNode === 'same')
       fix = { advice: `${server} reloads the new file within minutes; if it does not, restart it` };
-    findings.push({ node, name: row?.name ?? server, state, facts, where: `shown on port ${port}`, ...fix });
+    findings.push({ node, name: row?.name ?? server, state, facts, now, where: `shown on port ${port}`, ...fix });
   }
   return findings;
 }
@@ -378,10 +412,10 @@ function servedFindings(live: LiveView, apply: Fix): readonly CertificateFinding
 function kubeletFindings(live: LiveView, apply: Fix): readonly CertificateFinding[] {
   return live.foreign
     .filter(({ kind, state }) => kind === 'own' && state !== 'ok')
-    .map(({ node, facts, state }) => {
+    .map(({ node, facts, state, now }) => {
       const advice = `the kubelet renews it automatically; if it does not, see \`journalctl -u kubelet\` on ${node}`;
       const fix = state === 'expired' ? apply : { advice };
-      return { node, name: 'kubelet', state, facts, where: 'its own, on the node', ...fix };
+      return { node, name: 'kubelet', state, facts, now, where: 'its own, on the node', ...fix };
     });
 }
 

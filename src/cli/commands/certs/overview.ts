@@ -16,6 +16,7 @@ import { availablePki, type ListedCertificate, type ListedPki, listPki } from '.
 import { openPkiStore, openPlainStore, readStored, withoutKeys } from '../../../pki/store.ts';
 import { warnAboutIssuers } from '../../../pki/trust/issuer-limits.ts';
 import { warnAboutOtherTrust } from '../../../pki/trust/other-trust.ts';
+import { readClusterTrust } from '../../../pki/trust/retired.ts';
 import { factsIn } from '../../../pki/x509/facts.ts';
 import { CERTIFICATE } from '../../../publish/serve/published.ts';
 import { warnOfExpiredExternalCas } from '../../../render/credentials/expiring.ts';
@@ -90,15 +91,16 @@ export async function collectOverview(
     .map(({ name }) => name)
     .filter((name) => chosen.has(name));
   const { inspectThroughApi, inspectCertificates } = await import('../../../workflows/certs/inspect.ts');
+  const trust = readClusterTrust(openPlainStore(space.dir));
   const seen = await withRun(io, { command: 'bootstrap certs' }, (run) => {
-    if (isReader) return inspectThroughApi(run, { space, loaded, kubeconfig }, nodes);
+    if (isReader) return inspectThroughApi(run, { space, loaded, kubeconfig }, nodes, trust);
     const identities = availablePki(inventory, store);
-    return inspectCertificates(run, { ...found, space, cluster, context, identities, nodes });
+    return inspectCertificates(run, { ...found, space, cluster, context, identities, nodes, trust });
   });
   io.progress('');
 
   const { certValidity } = inventory;
-  const live = liveView({ ...found, ...seen, now: now.getTime(), within, certValidity });
+  const live = liveView({ ...found, ...seen, trust, now: now.getTime(), within, certValidity });
   return { io, found: { ...common, live } };
 }
 

@@ -1,12 +1,15 @@
 import { daysLeft, lifeState, reportWindow } from '../../../pki/checks/life.ts';
 import { CHAIN } from '../../../pki/trust/chain.ts';
+import { type ClusterTrust, isRemoved } from '../../../pki/trust/retired.ts';
 import { hasCertificate } from '../../../pki/x509/certificate.ts';
 import { PKI } from '../../../render/layout.ts';
 import { compareTexts, groupByKey, isoTime, oneLine } from '../../../util/text.ts';
 import { type Finding, finding } from '../../causes/table.ts';
+import { findUntrustedOnNode, hasOldMember, type RemovedInApi } from '../../certificates/held.ts';
 import { certificateName, KUBELET_OWN, seenExternalCertificates } from '../../certificates/inventory.ts';
 import { SERVING } from '../../certificates/served.ts';
 import type { CertificateSeen, NodeState } from '../../state/node-state.ts';
+import { clockOf } from './clocks.ts';
 import type { ClusterObservation } from './observe.ts';
 import type { CertificateStatus } from './status.ts';
 
@@ -32,20 +35,19 @@ export function certificateStatuses(
     // the same certificate may also be in a bundle
     const key = `${seen.fingerprint} ${servedBy ?? ''}`;
     const before = found.get(key);
+    const clock = clockOf(nodes, node, now);
     // a certificate that `render` issues counts as expiring within its renewal window
     const isIssuedHere =
       !externalRenewal && seen.path.startsWith(`${PKI}/`) && !AUTHORITY_NAME.test(certificateName(seen.path));
+    const state = lifeState(seen, clock, (isIssuedHere || seen.isExtendable) && certValidity ? reportWindow(seen, certValidity) : undefined);
     found.set(key, {
       name: before?.name ?? name,
       path: before?.path ?? oneLine(seen.path),
       nodes: [...new Set(before?.nodes).add(node)],
       notAfter: isoTime(seen.notAfter),
-      daysLeft: daysLeft(seen.notAfter, now),
-      state: lifeState(
-        seen,
-        now,
-        (isIssuedHere || seen.isExtendable) && certValidity ? reportWindow(seen, certValidity) : undefined,
-      ),
+      daysLeft: before?.daysLeft ?? daysLeft(seen.notAfter, clock),
+      // a node with a wrong clock has its own finding, so a shared certificate is judged by the first node
+      state: before?.state ?? state,
       servedBy,
       ...(externalRenewal && { externalRenewal }),
     });
@@ -93,13 +95,14 @@ export function certificateFindings(
   const groups = groupByKey(statuses.map((each) => [ownerOf(each), each]));
   // `undefined` is the owner of the certificates that several nodes share.
   const ofOwners = [undefined, ...nodes.map(({ node }) => node)]
-    .flatMap((node) => validityFindings(node, groups.get(node) ?? [], caExpiries, now))
+    .flatMap((node) => validityFindings(node, groups.get(node) ?? [], caExpiries, clockOf(nodes, node, now)))
     .filter(({ cause }) => cause !== 'certificate-expired' || !commonExpiry.length);
   return [
     ...commonExpiry,
     ...ofOwners,
     ...ofExternalEtcd,
-    ...nodes.flatMap((node) => [...staleInMemoryFindings(node, now), ...extensionFindings(node)]),
+    ...nodes.flatMap((node) => staleInMemoryFindings(node, clockOf(nodes, node.node, now))),
+    ...nodes.flatMap(extensionFindings),
   ];
 }
 
@@ -125,7 +128,13 @@ function expiredOnSeveral(
   if (!first || nodes.length < 2 || !expired.every(isExpiredLeaf)) return [];
 
   const names = [...new Set(expired.map(({ name }) => name))].sort();
-  return [finding('error', 'certificates-expired', { nodes, names, agoMs: now - Date.parse(first.notAfter) })];
+  return [
+    finding('error', 'certificates-expired', {
+      nodes,
+      names,
+      agoMs: clockOf(all, first.nodes[0], now) - Date.parse(first.notAfter),
+    }),
+  ];
 }
 
 /**
@@ -185,4 +194,39 @@ function extensionFindings({ node, contact, certificates }: NodeState): readonly
 
   const why = extension.isScheduled ? oneLine(extension.problem, 400) : 'its timer is stopped';
   return why ? [finding('warning', 'extension-failed', { why }, { node })] : [];
+}
+
+/** The nodes that have certificates of a CA that `pki/` does not trust. */
+export function untrustedFindings(
+  { nodes, etcd }: Pick<ClusterObservation, 'nodes' | 'etcd'>,
+  trust: ClusterTrust,
+): readonly Finding[] {
+  const hasQuorum = etcd.kind === 'seen' && etcd.view.healthyVoters > 0;
+  const oldMember = hasQuorum ? ('alone' as const) : ('without-quorum' as const);
+  return nodes.flatMap((state) => {
+    // a CA that the user has added on the node is reported as drift, and one that the user has removed from pki/ as a pending change
+    const untrusted = findUntrustedOnNode(state, trust).filter(
+      ({ place, origin }) => isRemoved(origin) || !place.endsWith('-bundle.crt'),
+    );
+    if (!untrusted.length) return [];
+
+    const evidence = {
+      names: [...new Set(untrusted.map(({ place }) => certificateName(place)))],
+      isRemoved: untrusted.some(({ origin }) => isRemoved(origin)),
+      oldMember: hasOldMember(untrusted) ? oldMember : undefined,
+    };
+    return [finding('error', 'untrusted-ca', evidence, { node: state.node })];
+  });
+}
+
+export function removedInApiFindings(removed: readonly RemovedInApi[]): readonly Finding[] {
+  // `apply` writes all of cluster-info, so it needs no proof there
+  const isCertain = ({ object, origin }: RemovedInApi) => origin === 'retired' || object === 'cluster-info';
+  const groups = groupByKey(removed.map((each) => [`${each.object} ${isCertain(each)}`, each]));
+  return [...groups.values()].flatMap(([first, ...others]) => {
+    if (!first) return [];
+    const fields = [...new Set([first, ...others].map(({ place }) => place))];
+    const evidence = { object: first.object, fields, isCertain: isCertain(first) };
+    return [finding(evidence.isCertain ? 'error' : 'warning', 'removed-ca-in-api', evidence)];
+  });
 }

@@ -20,6 +20,16 @@ export function clockSkew({ contact }: NodeState): ClockSkew | undefined {
   return { milliseconds, uncertainty, isOff };
 }
 
+/**
+ * The time on a node, by which its processes judge certificates.
+ * @param now by this machine's clock, which is used unless the node's is certainly different
+ */
+export function clockOf(nodes: readonly NodeState[], name: string | undefined, now: number): number {
+  const node = nodes.find((each) => each.node === name);
+  const skew = node && clockSkew(node);
+  return skew?.isOff ? now + skew.milliseconds : now;
+}
+
 /** Smaller differences and uncertainties are not shown. */
 const MIN_SHOWN_SKEW_MS = 50;
 const MIN_SHOWN_UNCERTAINTY_MS = 100;

@@ -1,10 +1,11 @@
+import { CLUSTER_INFO_PATH } from '../../../health/certificates/held.ts';
 import { readyApi } from '../../../operation/connections.ts';
 import { errorText } from '../../../util/errors.ts';
 import { log } from '../../../util/log.ts';
 import { checkResult, waitFor } from '../../../util/wait.ts';
 import type { ApiTaskContext } from '../context.ts';
 import type { TaskInput } from '../input.ts';
-import { applyApiObjects, CLUSTER_INFO_PATH } from '../objects/api-objects.ts';
+import { applyApiObjects } from '../objects/api-objects.ts';
 import { awaitNetworkPods, createCoreDns } from '../objects/coredns.ts';
 import { applyKubeVipObjects } from '../objects/kube-vip.ts';
 import type { ApiTask, Task } from '../task.ts';

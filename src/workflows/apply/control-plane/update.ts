@@ -5,6 +5,8 @@ import { findRunningApi } from '../../../health/connect/find-api.ts';
 import type { ManagedNode } from '../../../health/connect/managed-node.ts';
 import type { NodeClient } from '../../../health/connect/node-client.ts';
 import type { Provider } from '../../../pki/secrets/encryption.ts';
+import { openPlainStore } from '../../../pki/store.ts';
+import { readClusterTrust } from '../../../pki/trust/retired.ts';
 import { planFromNodes, type RolloutRequest, rejectSecondCluster } from '../../../rollout/control-plane/plan.ts';
 import { rollOutPlan } from '../../../rollout/control-plane/roll-out.ts';
 import { thisUser } from '../../../util/lock.ts';
@@ -60,6 +62,7 @@ async function buildRolloutRequest(input: NodePlanningInput): Promise<RolloutReq
     controlPlane,
     nodes: cluster.controlPlaneNodes.map(({ name }) => name),
     hasOwnEtcd: cluster.etcd.kind === 'local',
+    trust: readClusterTrust(openPlainStore(input.space.dir)),
     chosen,
     replaced: rendered.identities.replacement?.node,
     diff: await loadUnifiedDiff(),

@@ -5,7 +5,7 @@ import {
 } from '../control-plane/replacement.ts';
 import { updateCoreDns } from '../objects/coredns.ts';
 import { removePolicyEnforcement } from '../objects/network-policy/tasks.ts';
-import { restartPodsAfterCaExpiry } from '../objects/restored-trust.ts';
+import { restartPodsWithUnusableCa } from '../objects/restored-trust.ts';
 import { testCoreDnsCanaryPod, testNetworkPodsOnWorkers } from '../objects/workloads/tasks.ts';
 import { upgradeInstalledPackages } from '../prepare/packages.ts';
 import { uploadDirectoryAfterChange } from '../record/bucket.ts';
@@ -18,6 +18,7 @@ import { deleteRevisionsWithOldKeys } from './old-revisions.ts';
 import { publishStaticPods } from './published-pods.ts';
 import { deleteRemovedNodes } from './removed-nodes.ts';
 import { resetRestoredNetwork } from './restored-network.ts';
+import { removeRetiredCas } from './retired-cas.ts';
 import { storeDirectoryInSecret } from './stored-directory.ts';
 /** Everything that needs the new revisions on all nodes. */
 export const FINISH_PHASE = definePhase('finish', [
@@ -28,7 +29,7 @@ export const FINISH_PHASE = definePhase('finish', [
   updateCoreDns,
   testCoreDnsCanaryPod,
   resetRestoredNetwork,
-  restartPodsAfterCaExpiry,
+  restartPodsWithUnusableCa,
   upgradeInstalledPackages,
   deleteRemovedNodes,
   finishReplacement,
@@ -39,6 +40,7 @@ export const FINISH_PHASE = definePhase('finish', [
   storeDirectoryInSecret,
   uploadDirectoryAfterChange,
   // late: a problem with them must not prevent the tasks above
+  removeRetiredCas,
   installAddons,
   showAndApproveKubeletCsrs,
   enableKubeletTlsVerification,

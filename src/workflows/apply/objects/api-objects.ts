@@ -1,8 +1,8 @@
 import { type ObjectApi, readObject, retryFor } from '../../../clients/api-retry.ts';
 import { ignoreProbeError } from '../../../clients/probe-error.ts';
+import { CLUSTER_INFO_PATH } from '../../../health/certificates/held.ts';
 import { CLUSTER_INFO } from '../../../health/endpoints/clients.ts';
 import { GENERATIONS_PATH, generationsObject } from '../../../health/state/generations.ts';
-import { PATHS } from '../../../kubernetes/api/objects.ts';
 import { isTurnedOff } from '../../../machines/node-facts.ts';
 import { readyApi } from '../../../operation/connections.ts';
 import { type LockedApi, lockedApi } from '../../../operation/object-lock.ts';
@@ -144,9 +144,6 @@ function planObjects(
   return { step: 'API objects', objects: changes ?? 'unknown', when: shouldApplyObjects, run };
 }
 
-/** Every cluster has this ConfigMap, including those of kubeadm, so its absence shows a new cluster. */
-export const CLUSTER_INFO_PATH = PATHS.configMaps.named('kube-public', 'cluster-info');
-
 /** Whether this is the first `apply` over SSH, or the first one has ended before it created the API objects. */
 async function isNewCluster(input: ApiTaskInput): Promise<boolean> {
   if (input.access !== 'ssh') return false;
@@ -155,6 +152,7 @@ async function isNewCluster(input: ApiTaskInput): Promise<boolean> {
 
   const retry = retryFor(scaled(60), connections.signal);
   const api = await readyApi(connections);
+  // every cluster has this ConfigMap, including those of kubeadm
   const clusterInfo = await readObject(api, CLUSTER_INFO_PATH, CLUSTER_INFO, retry);
   return !clusterInfo;
 }

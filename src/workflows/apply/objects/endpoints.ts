@@ -1,4 +1,5 @@
 import { hasKubeVip, holdsAddress } from '../../../config/cluster.ts';
+import { CLUSTER_INFO_PATH } from '../../../health/certificates/held.ts';
 import { rejectUnknownEndpoint } from '../../../health/connect/find-api.ts';
 import { CLUSTER_INFO, PROXY_CONFIG } from '../../../health/endpoints/clients.ts';
 import { endpointFailure, hasClientsToMove, rejectUnreachableEndpoint } from '../../../health/endpoints/reach.ts';
@@ -9,7 +10,6 @@ import { pause } from '../../../util/concurrency.ts';
 import { scaled } from '../../../util/timeouts.ts';
 import type { ApiTaskInput } from '../input.ts';
 import { defineApiTask, type Task } from '../task.ts';
-import { CLUSTER_INFO_PATH } from './api-objects.ts';
 
 /** Timeout in seconds for a control-plane node to take over the virtual IP address. */
 const VIP_TIMEOUT_SECONDS = scaled(60);

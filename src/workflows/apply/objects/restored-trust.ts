@@ -1,9 +1,14 @@
+import { CLUSTER_INFO_PATH, findUntrustedOnNode } from '../../../health/certificates/held.ts';
 import type { Workload } from '../../../health/pods/workload-rollout.ts';
 import { decodeBase64 } from '../../../kubernetes/api/objects.ts';
 import { readyApi } from '../../../operation/connections.ts';
+import type { Run } from '../../../operation/run.ts';
+import { openPlainStore } from '../../../pki/store.ts';
 import { serverTrustOf } from '../../../pki/trust/chain.ts';
+import { isRemoved, readClusterTrust } from '../../../pki/trust/retired.ts';
 import { certificatesIn, shareAuthority } from '../../../pki/x509/certificate.ts';
 import { authorityOf } from '../../../render/credentials/kubeconfig.ts';
+import { API_SERVER_CERTIFICATE } from '../../../render/layout.ts';
 import { withoutGates } from '../../../rollout/disrupt-node.ts';
 import { restartWorkloads } from '../../../rollout/objects/restart-workloads.ts';
 import { waitForRootCas } from '../../../rollout/objects/wait-for-trust.ts';
@@ -11,7 +16,6 @@ import { scaled } from '../../../util/timeouts.ts';
 import type { TaskContext } from '../context.ts';
 import { RESETTING, resetNetwork } from '../finish/restored-network.ts';
 import type { Task } from '../task.ts';
-import { CLUSTER_INFO_PATH } from './api-objects.ts';
 
 /**
  * After the restore of a snapshot from before a CA rotation, pods can start with the old kube-root-ca.crt before it is replaced, and
@@ -43,26 +47,39 @@ export const restartPodsWithOldCa: Task = async (input) => {
     const options = { seconds: scaled(120), signal };
     await waitForRootCas(client, serverTrustOf(authority), options);
     await restartWorkloads(client, workloads, { ...options, since: Date.now() });
-    run.warn(
-      'the restored objects are from before a CA rotation, so pods that have started since may trust only the old CA',
-      'the built-in workloads were restarted. Restart yours that use the API, the network plugin first: `kubectl rollout restart`',
-    );
+    warnOfPodsWithOldCa(run);
   };
   return { step: 'restarting pods that trust the old CA', run };
 };
 
+export function warnOfPodsWithOldCa({ warn }: Pick<Run, 'warn'>): void {
+  warn(
+    'the restored objects are from before a CA rotation, so pods that have started since may trust only the old CA',
+    'the built-in workloads are restarted. Restart yours that use the API, the network plugin first: `kubectl rollout restart`',
+  );
+}
+
 /**
- * Pods read the CA only at startup, and reject the API servers once it has expired. This task must run after the workers are
- * updated, because it needs their kubelets.
+ * Pods read the CA only at startup. They reject the API servers once it has expired, or once a reverted control plane has got the current
+ * one. This task must run after the workers are updated, because it needs their kubelets.
  */
-export const restartPodsAfterCaExpiry: Task = (input) => {
-  const hasExpiredCa = (node: string) => input.surveyed.get(node)?.expired.authorities?.includes('kubernetes');
-  if (!input.changing.some(({ node }) => hasExpiredCa(node.name))) return undefined;
+export const restartPodsWithUnusableCa: Task = (input) => {
+  const surveyed = input.changing.flatMap(({ node }) => input.surveyed.get(node.name) ?? []);
+  const hasExpired = surveyed.some(({ expired }) => expired.authorities?.includes('kubernetes'));
+
+  const trust = readClusterTrust(openPlainStore(input.space.dir));
+  const untrusted = surveyed.flatMap(({ contents }) => findUntrustedOnNode({ contents, kubeletIdentity: '' }, trust));
+  // if an API server with the current CA is ready, the pods have got that CA from it
+  const wasReverted =
+    !input.api && untrusted.some(({ place, origin }) => place === API_SERVER_CERTIFICATE && isRemoved(origin));
+  if (!hasExpired && !wasReverted) return undefined;
 
   const run = async ({ run }: TaskContext) => {
     await resetNetwork(run, input, withoutGates('dead'));
     run.warn(
-      'the cluster CA had expired, and running pods still trust only its old certificate',
+      hasExpired
+        ? 'the cluster CA had expired, and running pods still trust only its old certificate'
+        : 'the control plane had a removed cluster CA, and running pods may still trust only that CA',
       'the built-in workloads were restarted. Restart yours that use the API, the network plugin first: `kubectl rollout restart`',
     );
   };

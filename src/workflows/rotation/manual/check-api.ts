@@ -1,6 +1,7 @@
 import { askKubelet, type KubeletLook } from '../../../clients/kubelet-client.ts';
 import { keyIdOf, mintToken, signedWith } from '../../../clients/service-account-tokens.ts';
 import { allNodes } from '../../../config/cluster.ts';
+import { bundlesInClusterInfo, CLUSTER_INFO_PATH } from '../../../health/certificates/held.ts';
 import { KUBELET_OWN } from '../../../health/certificates/inventory.ts';
 import { desiredPods } from '../../../health/pods/desired.ts';
 import { mirrorPods } from '../../../health/pods/mirror-pod.ts';
@@ -21,14 +22,12 @@ import { mapConcurrent } from '../../../util/concurrency.ts';
 import { pendingText } from '../../../util/failed-check.ts';
 import { listAt, textAt } from '../../../util/json.ts';
 import { isoSeconds, listed } from '../../../util/text.ts';
-import { CLUSTER_INFO_PATH } from '../../apply/objects/api-objects.ts';
 import { signingTime } from '../cas.ts';
 import { caPair, type DirectContext } from '../context.ts';
 import { listNodesForRotation, type RotationFinding } from '../findings.ts';
 import { endsAt, issuerOfKubelet, type SigningTime } from '../kubelet-issuer.ts';
 import { acceptsTokenKey } from '../service-account.ts';
 import { kubeletFinding, lastKubeletCertificates } from '../survey.ts';
-import { bundlesInClusterInfo } from '../trust-findings.ts';
 import type { Evidence } from './evidence.ts';
 
 /**

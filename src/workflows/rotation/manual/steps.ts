@@ -1,6 +1,7 @@
 import { join } from 'node:path';
 import { replaceAdvice } from '../../../changes/pools.ts';
 import { type ClusterNode, s3Of } from '../../../config/cluster.ts';
+import { AUTHENTICATION } from '../../../health/certificates/held.ts';
 import { KUBELET_OWN } from '../../../health/certificates/inventory.ts';
 import { ETCD_MANIFEST } from '../../../health/connect/managed-node.ts';
 import { type DesiredPod, desiredPods } from '../../../health/pods/desired.ts';
@@ -16,7 +17,6 @@ import { ROOT } from '../../../render/node-files.ts';
 import { type MountingPod, restartCommandOf, runtimeNameOf } from '../../../render/static-pods/mounting-pods.ts';
 import { nameOnNode, parsePodName } from '../../../render/static-pods/static-pod.ts';
 import { securePort } from '../../../render/view/common.ts';
-import { AUTHENTICATION } from '../../../rollout/objects/wait-for-trust.ts';
 import { shellQuoted } from '../../../util/posix-quote.ts';
 import { count, groupByKey, isoSeconds, listed } from '../../../util/text.ts';
 import type { PhaseContext } from '../context.ts';

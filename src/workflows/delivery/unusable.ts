@@ -1,0 +1,70 @@
+import type { Rejection } from '../../changes/rejection.ts';
+import { findUntrusted, type Held, heldInFiles } from '../../health/certificates/held.ts';
+import { certificateName, KUBELET_OWN } from '../../health/certificates/inventory.ts';
+import { lifeState } from '../../pki/checks/life.ts';
+import type { ClusterTrust } from '../../pki/trust/retired.ts';
+import { hasCertificate } from '../../pki/x509/certificate.ts';
+import { KUBELET_CLIENT_CERTIFICATE, PKI } from '../../render/layout.ts';
+import { isoSeconds, listed } from '../../util/text.ts';
+import type { NodeReport } from './reports.ts';
+import type { DeliverySource } from './source.ts';
+import { renderedCertificates } from './stale-files.ts';
+
+/** Checks that a node can use its certificates after a recipe has copied its files. */
+
+const heldInSource = (source: DeliverySource, node: string): readonly Held[] =>
+  heldInFiles((path) => renderedCertificates(path, source.read(node, path)));
+
+/** Rejects new certificates that are not valid by the clock of their node. */
+export function invalidCertificateRejections(
+  source: DeliverySource,
+  node: string,
+  { clock, certificatesIn }: NodeReport,
+): readonly Rejection[] {
+  // a bundle may list a CA that is not in use
+  const added = heldInSource(source, node).filter(
+    ({ place, certificate }) => !place.endsWith('-bundle.crt') && !hasCertificate(certificatesIn(place), certificate),
+  );
+
+  const andRender = source.renderCommand.includes('--out') ? ` and \`${source.renderCommand}\`` : '';
+  const problems = [
+    ['expired', 'have expired', `run \`bootstrap certs renew\`${andRender}`],
+    [
+      'not-yet-valid',
+      'are not valid yet',
+      `correct the clock of the machine that has issued them, and run \`bootstrap certs renew\`${andRender}`,
+    ],
+  ] as const;
+
+  return problems.flatMap(([state, problem, fix]) => {
+    const invalid = added.filter(({ certificate }) => lifeState(certificate, clock) === state);
+    if (!invalid.length) return [];
+
+    const names = listed(invalid.map(({ place }) => certificateName(place).replace('/etc/kubernetes/', '')));
+    const what = `certificates for ${node} ${problem} by its clock, which shows ${isoSeconds(clock)}: ${names}`;
+    return [{ field: 'pki/', what, way: `if that time is wrong, correct the node's clock. Otherwise, ${fix}` }];
+  });
+}
+
+/**
+ * Finds a kubelet whose own client certificate is from a CA that the delivered files do not trust. It prefers that to the delivered one.
+ * If the node has missed an entire rotation, this is reported only after the copy: before, the kubelet would restart with an old certificate.
+ */
+export function kubeletIdentityRejections(
+  source: DeliverySource,
+  node: string,
+  report: NodeReport,
+  trust: ClusterTrust,
+): readonly Rejection[] {
+  const trusted = renderedCertificates('', source.read(node, `${PKI}/ca-bundle.crt`));
+  if (!trusted.length) return [];
+
+  const delivered = { retired: [], unrecordedUntil: 0, ...trust.get('kubernetes'), trusted };
+  const untrusted = findUntrusted(heldInFiles(report.certificatesIn), new Map([['kubernetes', delivered]]));
+  const isUntrusted = (path: string) => untrusted.some(({ place }) => place === path);
+  if (!isUntrusted(KUBELET_OWN) || isUntrusted(KUBELET_CLIENT_CERTIFICATE)) return [];
+
+  const what = `the kubelet of ${node} uses ${KUBELET_OWN}, which is from a CA that these files do not trust`;
+  const way = `run \`rm ${KUBELET_OWN} && systemctl restart kubelet\` on ${node}, and repeat the recipe`;
+  return [{ field: 'pki/', what, way }];
+}
