@@ -13,7 +13,6 @@ import {
 import { openApi } from '../../clients/api-client.ts';
 import { servedCertificate } from '../../clients/https-client.ts';
 import { ignoreProbeError, ProbeError } from '../../clients/probe-error.ts';
-import { findUntrusted, hasOldMember, heldInFiles } from '../../health/certificates/held.ts';
 import { type GenerationRecord, readApiRecord } from '../../health/state/generations.ts';
 import { type ApiView, lookThroughApi } from '../../health/state/through-api.ts';
 import { readManifest } from '../../kubernetes/api/manifest.ts';
@@ -42,7 +41,7 @@ import { olderCertificateRejections, outdatedTrustRejections } from './outdated.
 import { type NodeReport, parseReports } from './reports.ts';
 import { type DeliverySource, readList } from './source.ts';
 import { rejectStaleFiles } from './stale-files.ts';
-import { invalidCertificateRejections, kubeletIdentityRejections } from './unusable.ts';
+import { invalidCertificateRejections, isOldMember, kubeletIdentityRejections, oldQuorumRejections } from './unusable.ts';
 
 export interface CopyRequest {
   readonly space: Workspace;
@@ -99,8 +98,10 @@ export async function checkCopy(run: Run, request: CopyRequest): Promise<readonl
   const inUse = nodes.filter(({ node }) => reports.get(node)?.hasPods || api?.view.nodes.has(node.toLowerCase()));
   const ofChosen = new Map([...reports].filter(([node]) => chosen.includes(node)));
   const outdated = outdatedTrustRejections(source, store, nodes, api?.record);
+  const old = nodes.map(({ node }) => node).filter((node) => isOldMember(reports.get(node), trust));
   rejectAll([
     ...(outdated.length ? outdated : certificateRejections(source, ofChosen, trust)),
+    ...oldQuorumRejections(readList(source, CONTROL_PLANE_LIST), old, chosen),
     ...(await findHarmfulChanges(comparison)),
     ...subnetRejections(asProcessChange(comparison), api && [...api.view.nodes.values()]),
     ...findEtcdSteps(comparison),
@@ -115,7 +116,7 @@ export async function checkCopy(run: Run, request: CopyRequest): Promise<readonl
 
   markApplied(space);
   if (nodes.some(({ isChosen, wanted }) => isChosen && wanted.processes.size)) forgetInstalled(space);
-  return podsToAwait(nodes, reports, api, trust);
+  return podsToAwait(nodes, reports, api, old);
 }
 
 function certificateRejections(source: DeliverySource, reports: ReadonlyMap<string, NodeReport>, trust: ClusterTrust) {
@@ -215,12 +216,9 @@ function podsToAwait(
   nodes: readonly ComparedNode[],
   reports: ReadonlyMap<string, NodeReport>,
   api: ApiFacts | undefined,
-  trust: ClusterTrust,
+  old: readonly string[],
 ): readonly AwaitedPod[] {
-  const isCutOff = (each: ComparedNode) => {
-    const held = heldInFiles((path) => reports.get(each.node)?.certificatesIn(path) ?? []);
-    return hasExpired(each) || hasOldMember(findUntrusted(held, trust));
-  };
+  const isCutOff = (each: ComparedNode) => hasExpired(each) || old.includes(each.node);
   const chosen = nodes.filter(({ isChosen, wanted }) => isChosen && wanted.processes.size);
   // a new member is not awaited, because it becomes ready only after the others have their files
   const running = chosen.filter(({ now }) => now?.processes.size);

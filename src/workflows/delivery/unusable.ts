@@ -1,5 +1,6 @@
+import { quorumOf } from '../../health/etcd/quorum.ts';
 import type { Rejection } from '../../changes/rejection.ts';
-import { findUntrusted, type Held, heldInFiles } from '../../health/certificates/held.ts';
+import { findUntrusted, hasOldMember, type Held, heldInFiles } from '../../health/certificates/held.ts';
 import { certificateName, KUBELET_OWN } from '../../health/certificates/inventory.ts';
 import { lifeState } from '../../pki/checks/life.ts';
 import type { ClusterTrust } from '../../pki/trust/retired.ts';
@@ -67,4 +68,17 @@ export function kubeletIdentityRejections(
   const what = `the kubelet of ${node} uses ${KUBELET_OWN}, which is from a CA that these files do not trust`;
   const way = `run \`rm ${KUBELET_OWN} && systemctl restart kubelet\` on ${node}, and repeat the recipe`;
   return [{ field: 'pki/', what, way }];
+}
+
+/** Whether the etcd member of this node is from before a rotation of its CA. */
+export const isOldMember = (report: NodeReport | undefined, trust: ClusterTrust): boolean =>
+  report !== undefined && hasOldMember(findUntrusted(heldInFiles(report.certificatesIn), trust));
+
+/** With the current CA, old members that have had their own quorum would meet members with other data. */
+export function oldQuorumRejections(members: readonly string[], old: readonly string[], chosen: readonly string[]): readonly Rejection[] {
+  const isSplit = old.length >= quorumOf(members.length) && old.length < members.length;
+  if (!isSplit || !old.some((node) => chosen.includes(node))) return [];
+
+  const what = `etcd on ${listed(old)} has certificates from before a rotation of its CA, and may have other data than the other members`;
+  return [{ field: 'pki/', what, way: 'see docs/guides/disaster-recovery.md#a-reverted-machine' }];
 }

@@ -65,6 +65,7 @@ function decide(cluster: string, options: Options = {}): string {
     healthy: named('healthy'),
     dead: named('dead'),
     leader: undefined,
+    old: named('old'),
     ...(named('stuck').size > 0 && { stuck: named('stuck') }),
     ...(named('slow').size > 0 && { slow: [...named('slow')] }),
   };
@@ -126,6 +127,12 @@ test.each<[string, string, Mode | RegExp, Options?]>([
   ['an expired etcd CA', 'responds, expired ca restarts, expired ca', 'cold-start'],
   ['expired certificates and other changes', 'dead, expired ca restarts, expired', /would change too: cp2: etcd/],
   ['expired certificates and other changes while nothing runs', 'dead expired restarts', 'cold-start'],
+
+  ['a single member with a removed CA', 'old restarts', 'cold-start'],
+  ['a minority with a removed CA', 'healthy, old restarts, healthy', 'rolling'],
+  ['a majority with a removed CA', 'old restarts, dead, old restarts', /other data than cp2.*--node cp1 --node cp3/],
+  ['only members with a removed CA', 'old restarts, old restarts, old restarts', 'cold-start'],
+  ['members with a removed CA that would keep it', 'old restarts, old, old', /apply` for all control-plane nodes/],
 
   ['stopped members', 'dead edited, dead new, dead', 'cold-start'],
   ['stuck members', 'stuck, stuck, dead', 'cold-start'],

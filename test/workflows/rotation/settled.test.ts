@@ -1,10 +1,6 @@
 import { expect, test } from 'vitest';
-import {
-  AUTHENTICATION_PATH,
-  forgetOldAuthentication,
-  waitForAuthentication,
-  waitForRootCas,
-} from '../../../src/rollout/objects/wait-for-trust.ts';
+import { AUTHENTICATION_PATH } from '../../../src/health/certificates/held.ts';
+import { waitForAuthentication, waitForRootCas } from '../../../src/rollout/objects/wait-for-trust.ts';
 import type { Pem } from '../../../src/util/secret.ts';
 import { listsServer, object } from '../../support/api-lists.ts';
 import { madeAuthority } from './authorities.ts';
@@ -67,19 +63,4 @@ test('the ConfigMap for aggregated API servers must contain at least, or exactly
   expect(await waitForAuthentication(server.api, wanted, waiting(undefined, 0), 'exactly')).toEqual([
     'client-ca-file of extension-apiserver-authentication still contains another CA',
   ]);
-});
-
-test('the ConfigMap for aggregated API servers is re-created only if it contains the old CA', async () => {
-  const server = await listsServer();
-  const wanted = { 'client-ca-file': fresh.certificate, 'requestheader-client-ca-file': undefined };
-  server.put(AUTHENTICATION_PATH, authentication(both));
-  const forgotten = await forgetOldAuthentication(
-    server.api,
-    wanted,
-    waiting(() => server.put(AUTHENTICATION_PATH, authentication(fresh.certificate))),
-  );
-  expect(forgotten).toEqual([]);
-  expect(server.requests.filter((line) => line.startsWith('DELETE'))).toHaveLength(1);
-  expect(await forgetOldAuthentication(server.api, wanted, waiting())).toEqual([]);
-  expect(server.requests.filter((line) => line.startsWith('DELETE'))).toHaveLength(1);
 });

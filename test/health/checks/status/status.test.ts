@@ -617,3 +617,10 @@ test('the end of life of the Kubernetes version is a note, not a problem', () =>
   const later = statusOf(wellCluster(), BUNDLES, Date.parse(end) + DAY);
   expect([later.notes, later.problems]).toEqual([[{ topic: 'version', text }], []]);
 });
+
+test('certificates are judged by the clock of their node', () => {
+  const codesAt = (clock: number) =>
+    problemsOf(withNode('cp2', { contact: reached({ clock }, 'cp2') })).map(({ code, node }) => `${node} ${code}`);
+  expect(codesAt(NOW + 500 * DAY)).toContain('cp2 certificate-expired');
+  expect(codesAt(NOW - 500 * DAY)).toContain('cp2 certificate-not-yet-valid');
+});
