@@ -1,11 +1,12 @@
 import { join } from 'node:path';
 import { parse } from 'yaml';
 import type { Ran } from '../support/cli.ts';
+import { AUTHENTICATION, publishCas } from './api.ts';
 import { type Copy, readIn } from './directories.ts';
 import type { Purpose } from './invariants.ts';
-import { type Machine, reinstall } from './machines.ts';
+import { type Machine, reinstall, timeOn } from './machines.ts';
 import { recordGenerations, reportOf } from './node-script.ts';
-import { changeNodes, recordingNewest, run, type Team } from './team.ts';
+import { changeNode, recordingNewest, run, type Team } from './team.ts';
 
 /** A step that `--next-phase -o json` prints. */
 interface PrintedStep {
@@ -45,10 +46,10 @@ function interrupted(team: Team, copy: Copy): Ran {
 export function deliverOverSsh(team: Team, copy: Copy, command: string, stopsAfter = Infinity): Promise<Ran> {
   let count = 0;
   let violation: unknown;
-  const onNode = (install: () => void) => {
+  const onNode = (node: string, install: () => void) => {
     if (count++ >= stopsAfter) return false;
     try {
-      changeNodes(team, excuseOf(copy), install);
+      changeNode(team, node, excuseOf(copy), install);
     } catch (error) {
       // the program would report it as its own error
       violation = error;
@@ -96,7 +97,7 @@ async function check(team: Team, copy: Copy, { folder, read }: Source, when: str
   for (const [node, machine] of team.machines) {
     const script = read(`.delivery/${node}.script`);
     if (script === undefined) return failed(team, copy, `${folder}/ lacks its scripts: run \`bootstrap render\``);
-    lines.push(...reportOf(machine, script), `end ${node} 0`);
+    lines.push(...reportOf(machine, script, timeOn(team, node)), `end ${node} 0`);
   }
 
   const from = folder === 'nodes' ? [] : [`--from ${folder}`];
@@ -131,7 +132,7 @@ function copyFiles(team: Team, copy: Copy, source: Source, node: string, paths: 
   if (missing) return failed(team, copy, `${node}${missing}: no such file`);
 
   recordGenerations(machineOf(team, node), source.read(`.delivery/${node}.script`) ?? '');
-  changeNodes(team, excuseOf(copy), () => {
+  changeNode(team, node, excuseOf(copy), () => {
     for (const path of paths) machineOf(team, node).set(path, source.read(node + path) ?? '');
   });
   return undefined;
@@ -165,6 +166,7 @@ export function deliverSteps(
     const begun = new Set<string>();
     for (const { action, nodes, files, commands } of steps) {
       if (commands.some((command) => command.includes('apply --objects'))) recordInApi(team, copy);
+      if (commands.some((command) => command.includes(`delete configmap ${AUTHENTICATION}`))) deleteConfigMap(team);
 
       for (const node of nodes) {
         if (!begun.has(node) && begun.size >= stopsAfter) return interrupted(team, copy);
@@ -187,6 +189,11 @@ function recordInApi({ api }: Team, copy: Copy): void {
   if (api && generations?.startsWith(api.generations)) api.generations = generations;
 }
 
+function deleteConfigMap(team: Team): void {
+  if (team.api) team.api.authentication = {};
+  publishCas(team);
+}
+
 const USER_DATA_FILES = '/etc/bootstrap/files';
 
 /** Replaces the machine of a node with one that boots with new user-data. */
@@ -200,7 +207,7 @@ export function replaceMachine(team: Team, copy: Copy, node: string): Promise<Ra
       .filter(({ path }) => path.startsWith(`${USER_DATA_FILES}/`))
       .map(({ path, content }) => [path.slice(USER_DATA_FILES.length), content] as const);
     team.story.push(`${node} is replaced by a machine with this user-data`);
-    changeNodes(team, { ...excuseOf(copy), isNewMachine: true }, () =>
+    changeNode(team, node, { ...excuseOf(copy), isNewMachine: true }, () =>
       reinstall(machineOf(team, node), new Map(files)),
     );
     return ran;

@@ -1,5 +1,6 @@
 import { createPrivateKey, createPublicKey, type KeyObject, X509Certificate } from 'node:crypto';
-import { type Cluster, type Machine, PKI } from './machines.ts';
+import { blocksIn } from './api.ts';
+import { type Cluster, type Machine, PKI, timeOn } from './machines.ts';
 
 // Judges the files of the nodes with node:crypto only, so that a fault in src/pki cannot hide itself.
 
@@ -8,6 +9,10 @@ type Invariant =
   | 'all nodes trust each other'
   | 'removed trust stays removed'
   | 'a finished rotation has removed the trust'
+  | 'new certificates are valid on their node'
+  | 'a removed CA is reported'
+  | 'the CAs of users stay'
+  | 'the advice repairs a reverted machine'
   | 'git stages no plain key'
   | 'a clone has all keys'
   | 'no internal error'
@@ -142,6 +147,28 @@ function observe(history: History, node: string, machine: Machine): Observation 
   return seen;
 }
 
+/** @throws Violation if a certificate that the node has just got is not valid by its clock */
+export function judgeValidity(history: History, node: string, before: Machine, after: Machine, now: number): void {
+  const earlier = pemFilesOf(before);
+  for (const [path, text] of pemFilesOf(after)) {
+    if (!/(?<!-bundle)\.crt$/.test(path) || text === earlier.get(path) || !blocksIn(text).length) continue;
+
+    const { validFrom, validTo } = once(history, `certificate ${text}`, () => new X509Certificate(text));
+    if (Date.parse(validFrom) <= now && now < Date.parse(validTo)) continue;
+    const evidence = `${node}:${path} is valid from ${validFrom} to ${validTo}, but its clock shows ${new Date(now).toUTCString()}`;
+    throw new Violation('new certificates are valid on their node', evidence);
+  }
+}
+
+/** The CAs in this text that the nodes have trusted, and that none trusts any longer. */
+export function removedCasIn({ signers, last }: History, text: string): readonly string[] {
+  const trusted = [...last.values()].flatMap((seen) => [...seen.trusted.values()].flat());
+  const keys = blocksIn(text).map((block) => createPublicKey(block));
+  return signers
+    .filter((each) => !trusted.includes(each) && keys.some((key) => key.equals(each.key)))
+    .map(({ name }) => name);
+}
+
 /** Why a node may have older files than before. */
 export interface Excuse {
   /** The user has asked for a rollback. */
@@ -151,18 +178,24 @@ export interface Excuse {
 }
 
 /** @throws Violation */
-export function judgeNodes(history: History, { machines }: Cluster, excuse: Excuse): void {
+export function judgeNodes(history: History, cluster: Cluster, excuse: Excuse): void {
+  const { machines } = cluster;
   const now = new Map([...machines].map(([node, machine]) => [node, observe(history, node, machine)]));
   for (const [node, seen] of now) {
     const before = history.last.get(node);
-    if (before) judgeCredentials(node, before, seen, excuse);
+    if (before) judgeCredentials(node, before, seen, { ...excuse, now: timeOn(cluster, node) });
     if (before) judgeTrust(history, node, before, seen, excuse);
     history.last.set(node, seen);
   }
   judgeMutualTrust(now);
 }
 
-function judgeCredentials(node: string, before: Observation, seen: Observation, excuse: Excuse): void {
+function judgeCredentials(
+  node: string,
+  before: Observation,
+  seen: Observation,
+  excuse: Excuse & { now: number },
+): void {
   if (excuse.isRollback) return;
 
   const time = (milliseconds: number) => new Date(milliseconds).toISOString().slice(0, 16);
@@ -173,7 +206,8 @@ function judgeCredentials(node: string, before: Observation, seen: Observation, 
     const wentBack = (from: string, to: string) =>
       new Violation('no node goes back', `${node}:${path} was ${from}, and is now ${to}`);
     if (signer.rank < old.signer.rank) throw wentBack(`of ${old.signer.name}`, `of ${signer.name}`);
-    if (signer === old.signer && issued < old.issued && !excuse.isNewMachine)
+    // a certificate from a clock that was ahead is not valid yet, so an earlier one may replace it
+    if (signer === old.signer && issued < old.issued && old.issued <= excuse.now && !excuse.isNewMachine)
       throw wentBack(`issued at ${time(old.issued)}`, `issued at ${time(issued)}`);
   }
 }

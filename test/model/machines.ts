@@ -14,9 +14,23 @@ export type Machine = Map<string, string>;
 export interface Cluster {
   /** Control-plane nodes first. */
   readonly machines: ReadonlyMap<string, Machine>;
-  /** The data of the ConfigMap kube-system/bootstrap; undefined if the API is not reachable for the users. */
-  readonly api: { generations: string } | undefined;
+  /** Undefined if the API is not reachable for the users. */
+  readonly api: Api | undefined;
+  /** The milliseconds by which clocks are ahead, by the name of the node or `WORKSTATIONS`. */
+  readonly skews: Map<string, number>;
 }
+
+/** The data of the ConfigMaps `bootstrap` and `extension-apiserver-authentication`. */
+export interface Api {
+  generations: string;
+  authentication: Readonly<Record<string, string>>;
+}
+
+/** Their clock is the one of this process. */
+export const WORKSTATIONS = 'the workstations';
+
+export const timeOn = ({ skews }: Cluster, node: string): number =>
+  Date.now() - (skews.get(WORKSTATIONS) ?? 0) + (skews.get(node) ?? 0);
 
 const sha256 = (text: string): string => createHash('sha256').update(text).digest('hex');
 
@@ -46,20 +60,21 @@ export function reinstall(machine: Machine, files: ReadonlyMap<string, string>):
 }
 
 /** The verbs of `node.sh` that a command uses before its tasks begin. */
-export function agentOf(node: string, machine: Machine): Partial<NodeAgent> {
+export function agentOf(node: string, machine: Machine, clock: number): Partial<NodeAgent> {
   return {
     node,
     lock: async () => {},
     keepLock: async () => {},
     unlock: async () => {},
-    facts: async () => factsOf(node, machine),
+    facts: async () => factsOf(node, machine, clock),
+    kubeletIdentity: async () => '',
     claim: async (generations) => void machine.set(`${STATE}/generations`, generationsText(generations)),
     read: async (paths) =>
       new Map(paths.filter((path) => machine.has(path)).map((path) => [path, Buffer.from(machine.get(path) ?? '')])),
   };
 }
 
-function factsOf(hostname: string, machine: Machine): NodeFacts {
+export function factsOf(hostname: string, machine: Machine, clock: number): NodeFacts {
   const lines = machine.get(`${STATE}/revisions/1/index`)?.split('\n') ?? [];
   const index = lines.flatMap((line) => readIndexLine(line) ?? []);
   const files = [...machine]
@@ -71,7 +86,7 @@ function factsOf(hostname: string, machine: Machine): NodeFacts {
 
   return {
     hostname,
-    clock: Date.now(),
+    clock,
     bootId: '1',
     needsReboot: false,
     kubelet: { active: 'active', enabled: 'enabled' },

@@ -20,8 +20,9 @@ const PRINTERS: Readonly<Record<string, (path: string, text: string) => readonly
 };
 
 /** The output of the verb `report`, for the paths that this script lists. */
-export function reportOf(machine: Machine, script: string): readonly string[] {
+export function reportOf(machine: Machine, script: string, clock: number): readonly string[] {
   const lines = machine.size ? ['pod 0-0'] : [];
+  if (bodyOf(script, 'do_report').includes('echo "clock ')) lines.push(`clock ${Math.floor(clock / 1000)}`);
   for (const [, list = '', printer = ''] of bodyOf(script, 'do_report').matchAll(/^ {2}(each_\w+) (\w+)/gm)) {
     const print = PRINTERS[printer];
     if (!print) throw new Error(`the model does not know ${printer} of the recipes' script`);

@@ -3,6 +3,8 @@ import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { vi } from 'vitest';
 import type { Ran } from '../support/cli.ts';
+import { madeAuthority } from '../workflows/rotation/authorities.ts';
+import { restoreSnapshot, revertMachine, type Snapshot, takeSnapshot } from './accidents.ts';
 import { DONE, deliverFiles, deliverOverSsh, replaceMachine } from './deliveries.ts';
 import {
   type Backup,
@@ -18,13 +20,31 @@ import {
 import { judgeStaging } from './git.ts';
 import { type Purpose, Violation } from './invariants.ts';
 import { cacheKeys } from './key-cache.ts';
+import { WORKSTATIONS } from './machines.ts';
 import type { Sequence, Step } from './sequence.ts';
-import { clone, errorIn, found, mustSucceed, newTeam, passTime, pull, push, run, type Team } from './team.ts';
+import {
+  clone,
+  correctClocks,
+  errorIn,
+  found,
+  mustSucceed,
+  newTeam,
+  passTime,
+  pull,
+  push,
+  run,
+  setSkew,
+  type Team,
+} from './team.ts';
 import { finishRotation, nextPhase, persist } from './user.ts';
 
 const START = '2027-01-04T09:00:00Z';
 const SERVING_CERTIFICATE = '/etc/kubernetes/pki/apiserver.crt';
-const MONTH = 30 * 24 * 3600 * 1000;
+const HOUR = 3600 * 1000;
+const MONTH = 30 * 24 * HOUR;
+
+/** After these steps, git has nothing new to stage. */
+const KEEP_DIRECTORY: readonly Step['kind'][] = ['job', 'months', 'back up', 'clock', 'correct clocks', 'snapshot'];
 
 interface Failure {
   readonly violation: Violation;
@@ -34,7 +54,7 @@ interface Failure {
 /** Plays a sequence until it violates an invariant. */
 export async function play(sequence: Sequence): Promise<Failure | undefined> {
   const root = mkdtempSync(join(tmpdir(), 'bootstrap-model-'));
-  const team = newTeam(root, sequence.setup);
+  const team = newTeam(root, sequence.setup, (await madeAuthority('front-proxy')).certificate);
   vi.useFakeTimers({ toFake: ['Date'], now: new Date(START) });
   const endCache = cacheKeys();
   try {
@@ -52,7 +72,8 @@ export async function play(sequence: Sequence): Promise<Failure | undefined> {
   }
 }
 
-async function playWith(team: Team, { setup, installation, subjects, steps, finisher }: Sequence): Promise<void> {
+async function playWith(team: Team, sequence: Sequence): Promise<void> {
+  const { setup, installation, subjects, steps, finisher, afterwards } = sequence;
   const ann = await found(team, 'ann', setup);
   mustSucceed(await (installation === 'ssh' ? deliverOverSsh(team, ann, 'apply') : deliverFiles(team, ann)));
   const bob = await clone(team, 'bob');
@@ -60,20 +81,26 @@ async function playWith(team: Team, { setup, installation, subjects, steps, fini
 
   const copies = { ann, bob };
   const backups = new Map([ann, bob].map((copy) => [copy, backUp(copy, entriesOf(copy))]));
-  for (const step of steps) {
+  const snapshots = [takeSnapshot(team)];
+  const perform = async (step: Step) => {
     const copy = copies[step.who];
     await persist(
       team,
       copy,
-      async () => (await take(step, { team, copy, subjects, backups })) ?? DONE,
+      async () => (await take(step, { team, copy, subjects, backups, snapshots })) ?? DONE,
       step.persists ? 2 : 0,
     );
-    if (step.kind !== 'job' && step.kind !== 'months') await judgeStaging(team, copy);
-  }
+    if (!KEEP_DIRECTORY.includes(step.kind)) await judgeStaging(team, copy);
+  };
+  for (const step of steps) await perform(step);
 
+  // a CA from a clock that was ahead must become valid first
+  correctClocks(team);
+  passTime(3 * HOUR);
   team.story.push(`${finisher} sets out to finish a rotation`);
   await finishRotation(team, copies[finisher], subjects);
   await judgeStaging(team, copies[finisher]);
+  for (const step of afterwards) await perform(step);
   if (team.usesGitCrypt) await renewInClone(team, copies[finisher], installation);
 }
 
@@ -102,12 +129,16 @@ interface Scene {
   readonly subjects: readonly Purpose[];
   /** Of the complete directories. */
   readonly backups: Map<Copy, Backup>;
+  /** Of the cluster, the latest first. */
+  readonly snapshots: Snapshot[];
 }
 
 const at = <T>(items: readonly T[], place: number): T | undefined => items[Math.floor(place * items.length)];
 
 /** @returns the result of the step's last command, if the user can react to it */
-async function take(step: Step, { team, copy, subjects, backups }: Scene): Promise<Ran | undefined> {
+async function take(step: Step, { team, copy, subjects, backups, snapshots }: Scene): Promise<Ran | undefined> {
+  const [snapshot = takeSnapshot(team)] = snapshots;
+  const nodeAt = (place: number) => at([...team.machines.keys()], place) ?? '';
   const tell = (text: string): undefined => void team.story.push(text);
   switch (step.kind) {
     case 'local':
@@ -121,7 +152,7 @@ async function take(step: Step, { team, copy, subjects, backups }: Scene): Promi
     case 'job':
       return runJob(team, step);
     case 'replace':
-      return replace(team, copy, at([...team.machines.keys()], step.place) ?? '');
+      return replace(team, copy, nodeAt(step.place));
     case 'push':
       return push(team, copy);
     case 'pull':
@@ -149,6 +180,20 @@ async function take(step: Step, { team, copy, subjects, backups }: Scene): Promi
     case 'months':
       passTime(step.count * MONTH);
       return tell(`${step.count} months pass`);
+    case 'clock': {
+      const clock = step.place === undefined ? WORKSTATIONS : nodeAt(step.place);
+      setSkew(team, clock, step.hours * HOUR);
+      return tell(`the clock of ${clock} jumps by ${step.hours} hours`);
+    }
+    case 'correct clocks':
+      return void correctClocks(team);
+    case 'snapshot':
+      snapshots.unshift(takeSnapshot(team));
+      return tell('snapshots of etcd and of the machines are taken');
+    case 'restore snapshot':
+      return restoreSnapshot(team, copy, snapshot);
+    case 'revert':
+      return revertMachine(team, copy, { ...step, node: nodeAt(step.place), snapshot });
   }
 }
 

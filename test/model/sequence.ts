@@ -18,7 +18,11 @@ type Action =
   /** `place` is from 0 to 1, and selects among the nodes or files that exist then. */
   | { readonly kind: 'replace'; readonly place: number }
   | { readonly kind: 'injure'; readonly harm: keyof typeof HARMS; readonly among: RegExp; readonly place: number }
-  | { readonly kind: 'months'; readonly count: number };
+  | { readonly kind: 'months'; readonly count: number }
+  /** Without `place`, the clock of the workstations. */
+  | { readonly kind: 'clock'; readonly hours: number; readonly place: number | undefined }
+  | { readonly kind: 'correct clocks' | 'snapshot' | 'restore snapshot' }
+  | { readonly kind: 'revert'; readonly place: number; readonly repair: 'ssh' | 'recipe' };
 
 type Person = 'ann' | 'bob';
 
@@ -36,6 +40,8 @@ export interface Sequence {
   readonly steps: readonly Step[];
   /** Who finishes a rotation at the end. */
   readonly finisher: Person;
+  /** The steps of that person after the rotation. */
+  readonly afterwards: readonly Step[];
 }
 
 const SUBJECTS: readonly (readonly Purpose[])[] = [
@@ -140,7 +146,31 @@ export function sequenceOf(seed: number): Sequence {
     const who = chance(0.6) ? 'ann' : 'bob';
     steps.push(...any(weighted)().map((action) => ({ ...action, who, persists: chance(0.6) }) as const));
   }
-  return { setup, subjects, steps, installation: any(['ssh', 'ssh', 'recipe']), finisher: any(['ann', 'ann', 'bob']) };
+
+  const installation = any(['ssh', 'ssh', 'recipe'] as const);
+  const finisher = any(['ann', 'ann', 'bob'] as const);
+
+  // these are drawn last, so that a seed keeps the steps with which it has once found a fault
+  const insert = (...actions: readonly Action[]) => {
+    const who = chance(0.6) ? 'ann' : 'bob';
+    const added = actions.map((action) => ({ ...action, who, persists: false }) as const);
+    steps.splice(Math.floor(random() * (steps.length + 1)), 0, ...added);
+  };
+  const jump = (): Action =>
+    chance(0.6)
+      ? { kind: 'clock', hours: any([2, 2, -2]), place: undefined }
+      : { kind: 'clock', hours: any([2, -2, 400 * 24, -400 * 24]), place: random() };
+  const revert = (): Action => ({ kind: 'revert', place: random(), repair: chance(0.5) ? 'ssh' : 'recipe' });
+  const restore: Action = { kind: 'restore snapshot' };
+
+  if (chance(0.5))
+    insert(jump(), ...(chance(0.7) ? [local('certs renew'), delivery()] : [phase()]), { kind: 'correct clocks' });
+  if (chance(0.3)) insert({ kind: 'snapshot' });
+  if (chance(0.2)) insert(restore);
+  if (chance(0.2)) insert(revert());
+  const last = chance(0.7) ? [chance(0.5) ? restore : revert()] : [];
+  const afterwards = last.map((action) => ({ ...action, who: finisher, persists: true }));
+  return { setup, subjects, steps, installation, finisher, afterwards };
 }
 
 /** The same steps for a team that encrypts its keys with git-crypt instead of age. */

@@ -10,12 +10,14 @@ import * as agents from '../../src/machines/open-agent.ts';
 import * as transports from '../../src/machines/open-transport.ts';
 import { generationsText } from '../../src/pki/records/generation.ts';
 import { emptyPlan } from '../../src/rollout/plan/make-plan.ts';
+import { findBlockers } from '../../src/rollout/survey.ts';
 import { BootstrapError } from '../../src/util/errors.ts';
 import * as tasks from '../../src/workflows/apply/run-tasks.ts';
 import { bootstrapHere, type Ran } from '../support/cli.ts';
+import { json, type Request, type Scratch, serveObject } from './api.ts';
 import { type Backup, backUp, type Copy, entriesOf, restore } from './directories.ts';
 import { Violation } from './invariants.ts';
-import { agentOf, type Cluster, installRevision, type Machine, PKI } from './machines.ts';
+import { agentOf, type Cluster, factsOf, installRevision, type Machine, PKI, timeOn } from './machines.ts';
 
 // The program runs in this process. This file replaces its ends: SSH, HTTPS, and the tasks that roll the desired files out.
 
@@ -24,7 +26,7 @@ export interface Conditions {
   /** The command is killed before it renames or deletes a file for the nth time. */
   readonly killAt?: number | undefined;
   /** Called for each node that gets its files over SSH, with the function that installs them. False loses the connection. */
-  readonly onNode?: (install: () => void) => boolean;
+  readonly onNode?: (node: string, install: () => void) => boolean;
 }
 
 const KILLED = 137;
@@ -72,16 +74,22 @@ function beforeDiskChange(nth: number | undefined, act: () => void) {
   });
 }
 
-function simulateSsh({ machines, api }: Cluster, { onNode }: Conditions) {
+function simulateSsh(cluster: Cluster, { onNode }: Conditions) {
+  const { machines, api } = cluster;
   const machineOf = (node: string): Machine => machines.get(node) ?? new Map();
 
   const runTasks: typeof tasks.runTasks = async (_, { chosen }, __, { connections, rendered }) => {
     const { generations } = rendered.trust;
-    for (const { agent } of connections.controlPlane) await agent.claim(generations);
-
     const nodes = [...connections.controlPlane, ...connections.workers].filter(({ name }) => chosen.has(name));
+    for (const node of nodes) {
+      const facts = factsOf(node.name, machineOf(node.name), timeOn(cluster, node.name));
+      const [blocker] = findBlockers(facts, node, Date.now());
+      if (blocker) throw new BootstrapError('refused', blocker, { node: node.name });
+    }
+
+    for (const { agent } of connections.controlPlane) await agent.claim(generations);
     for (const { name, fileSet } of nodes)
-      if (!onNode?.(() => installRevision(machineOf(name), fileSet)))
+      if (!onNode?.(name, () => installRevision(machineOf(name), fileSet)))
         throw new BootstrapError('unreachable', 'the connection was lost', { node: name });
 
     if (api) api.generations = generationsText(generations);
@@ -90,7 +98,9 @@ function simulateSsh({ machines, api }: Cluster, { onNode }: Conditions) {
 
   return [
     vi.spyOn(tasks, 'runTasks').mockImplementation(runTasks),
-    vi.spyOn(agents, 'openAgent').mockImplementation(({ node }) => agentOf(node, machineOf(node)) as never),
+    vi
+      .spyOn(agents, 'openAgent')
+      .mockImplementation(({ node }) => agentOf(node, machineOf(node), timeOn(cluster, node)) as never),
     vi.spyOn(transports, 'openTransport').mockImplementation(({ name }) => ({
       node: name,
       target: name,
@@ -106,9 +116,10 @@ function simulateSsh({ machines, api }: Cluster, { onNode }: Conditions) {
 type Target = Parameters<typeof https.openHttp>[0];
 
 function simulateNetwork(cluster: Cluster) {
+  const scratch: Scratch = new Map();
   const openHttp = (target: Target) => ({
     what: target.what,
-    request: async ({ path }: { readonly path: string }) => respond(cluster, target, path.replace(/\?.*/, '')),
+    request: async (request: Request) => respond(cluster, scratch, target, request),
     connect: () => new Socket(),
     close: () => {},
   });
@@ -125,23 +136,21 @@ function simulateNetwork(cluster: Cluster) {
 
 const socketError = (code: string): Error => Object.assign(new Error(code), { code });
 
-/** The API server of the first node: it checks certificates, has the record of generations, and no other objects. */
-function respond({ machines, api }: Cluster, target: Target, path: string): https.HttpAnswer {
+/** The API server of the first node: it checks certificates, and has the objects of `api.ts`. */
+function respond(cluster: Cluster, scratch: Scratch, target: Target, request: Request): https.HttpAnswer {
+  const { machines, api } = cluster;
   const [machine] = machines.values();
   const code = api && machine?.size ? handshakeError(machine, target) : 'ECONNREFUSED';
-  if (code) {
+  if (code || !api) {
     const progress = { reach: target.reach, identity: undefined, ready: false, bytesRead: 0 };
-    const { problem, seen } = failureOf(socketError(code), progress);
+    const { problem, seen } = failureOf(socketError(code ?? ''), progress);
     throw new ProbeError(target.what, problem, seen);
   }
 
-  const json = (status: number, body: object) => ({ status, text: JSON.stringify(body) });
   if (verifyError(target.tls?.client?.certificate ?? '', machine?.get(`${PKI}/ca-bundle.crt`) ?? ''))
     return json(401, { kind: 'Status', reason: 'Unauthorized', message: 'Unauthorized', code: 401 });
-  if (/^\/(readyz|livez|healthz)/.test(path)) return { status: 200, text: 'ok' };
-  if (path.endsWith('/configmaps/bootstrap') && api?.generations) return json(200, { data: api });
-  if (/\/[a-z]+s$/.test(path)) return json(200, { items: [] });
-  return json(404, { kind: 'Status', reason: 'NotFound', code: 404 });
+  if (/^\/(readyz|livez|healthz)/.test(request.path)) return { status: 200, text: 'ok' };
+  return serveObject({ ...cluster, api }, scratch, request);
 }
 
 function handshakeError(machine: Machine, { reach, tls }: Target): string | undefined {

@@ -2,10 +2,11 @@ import { mkdirSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { vi } from 'vitest';
 import type { Ran } from '../support/cli.ts';
+import { publishCas } from './api.ts';
 import { type Backup, backUp, type Copy, restore, SOURCES } from './directories.ts';
 import { openShell, type Shell } from './git.ts';
-import { type Excuse, type History, judgeNodes, newHistory } from './invariants.ts';
-import type { Cluster } from './machines.ts';
+import { type Excuse, type History, judgeNodes, judgeValidity, newHistory } from './invariants.ts';
+import { type Cluster, timeOn, WORKSTATIONS } from './machines.ts';
 import { type Conditions, runCommand } from './simulation.ts';
 
 export interface Setup {
@@ -30,9 +31,13 @@ export interface Team extends Cluster {
   newest?: Backup;
   /** The journal of the phase whose steps were carried out, as long as no other delivery has changed a node. */
   deliveredJournal?: string | undefined;
+  /** A reverted node that has not got its files yet. No invariant holds for it. */
+  reverted?: string | undefined;
+  /** A CA with the name of the front-proxy CA, which a user has added in the API. */
+  readonly caOfUser: string;
 }
 
-export function newTeam(root: string, { controlPlaneNodes, hasApi, gitCrypt }: Setup): Team {
+export function newTeam(root: string, { controlPlaneNodes, hasApi, gitCrypt }: Setup, caOfUser: string): Team {
   const names = controlPlaneNodes === 1 ? ['cp1', 'w1'] : ['cp1', 'cp2', 'cp3'];
   const machines = new Map(names.map((name) => [name, new Map<string, string>()]));
   return {
@@ -40,7 +45,9 @@ export function newTeam(root: string, { controlPlaneNodes, hasApi, gitCrypt }: S
     shell: openShell(),
     usesGitCrypt: gitCrypt !== undefined,
     machines,
-    api: hasApi ? { generations: '' } : undefined,
+    api: hasApi ? { generations: '', authentication: { 'requestheader-client-ca-file': caOfUser } } : undefined,
+    caOfUser,
+    skews: new Map(),
     history: newHistory(),
     story: [],
   };
@@ -90,6 +97,18 @@ export function passTime(milliseconds: number): void {
   vi.setSystemTime(Date.now() + milliseconds);
 }
 
+/** @param clock of a node, or of `WORKSTATIONS` */
+export function setSkew({ skews }: Team, clock: string, milliseconds: number): void {
+  if (clock === WORKSTATIONS) passTime(milliseconds - (skews.get(clock) ?? 0));
+  skews.set(clock, milliseconds);
+}
+
+export function correctClocks(team: Team): void {
+  for (const clock of team.skews.keys()) setSkew(team, clock, 0);
+  if (team.skews.size) team.story.push('the clocks are corrected');
+  team.skews.clear();
+}
+
 /** Runs `bootstrap` some minutes after the previous command. */
 export async function run(team: Team, copy: Copy, command: string, conditions: Conditions = {}): Promise<Ran> {
   passTime(10 * MINUTE);
@@ -109,19 +128,22 @@ export const errorIn = ({ stderr }: Ran): string =>
     .replace(/\s+/g, ' ')
     .trim();
 
-const filesOfNodes = ({ machines }: Team): string =>
-  JSON.stringify(
-    [...machines.values()].map((machine) => [...machine].filter(([path]) => path.startsWith('/etc/')).sort()),
-  );
-
-/** Changes machines with the files of a copy, and judges the result. */
-export function changeNodes(team: Team, excuse: Excuse, change: () => void): void {
-  const before = filesOfNodes(team);
+/** Changes a machine with the files of a copy, and judges the result. */
+export function changeNode(team: Team, node: string, excuse: Excuse, change: () => void): void {
+  const machine = team.machines.get(node) ?? new Map<string, string>();
+  const before = new Map(machine);
   change();
-  if (filesOfNodes(team) === before) return;
+  const isReverted = team.reverted === node;
+  if (isReverted) team.reverted = undefined;
+  const paths = [...before.keys(), ...machine.keys()].filter((path) => path.startsWith('/etc/'));
+  if (!isReverted && paths.every((path) => machine.get(path) === before.get(path))) return;
 
   team.deliveredJournal = undefined;
-  judgeNodes(team.history, team, excuse);
+  publishCas(team);
+  // `user-data` cannot know the clock of a new machine
+  if (!excuse.isNewMachine) judgeValidity(team.history, node, before, machine, timeOn(team, node));
+  const machines = new Map([...team.machines].filter(([name]) => name !== team.reverted));
+  judgeNodes(team.history, { ...team, machines }, { ...excuse, ...(isReverted && { isNewMachine: true }) });
 }
 
 /** Runs a delivery, and remembers the sources of its copy if it has changed the cluster. */
