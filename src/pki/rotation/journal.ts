@@ -1,9 +1,8 @@
-import { isRemoval } from './phases.ts';
 import { BootstrapError } from '../../util/errors.ts';
 import { parseJson } from '../../util/json.ts';
 import type { ResourceEncryption } from '../secrets/encryption.ts';
 import type { PkiStore } from '../store.ts';
-import { type Phase, phasesOf, phaseText, type Rotated, SUBJECTS, type Subject } from './phases.ts';
+import { isRemoval, type Phase, phasesOf, phaseText, type Rotated, SUBJECTS, type Subject } from './phases.ts';
 
 /** The progress of a phase, with times in ISO 8601. */
 interface PhaseRecord {

@@ -20,7 +20,16 @@ import {
 import { fingerprintsIn, readRendered } from './key-file.ts';
 import { knownCertificates, readJournal } from './overlay.ts';
 import { type KeyChange, possibleStates, shortened, stateIn } from './phase-state.ts';
-import { CAS, commandOf, type Phase, parseRecordedPhase, type RecordedPhase, type Rotated, rotatedIn, subjectsText } from './phases.ts';
+import {
+  CAS,
+  commandOf,
+  type Phase,
+  parseRecordedPhase,
+  type RecordedPhase,
+  type Rotated,
+  rotatedIn,
+  subjectsText,
+} from './phases.ts';
 
 /** Detects and rebuilds a lost or outdated journal. Each phase that was rendered has added a generation that names it. */
 

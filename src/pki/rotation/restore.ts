@@ -25,7 +25,7 @@ import {
 import { lastRotationIn } from './lost-journal.ts';
 import { knownCertificates, publicTokenKey, readJournal } from './overlay.ts';
 import { type KeyChange, stateIn } from './phase-state.ts';
-import { hasReached, type Phase, phasesOf, type Rotated, formatRecordedPhase } from './phases.ts';
+import { formatRecordedPhase, hasReached, type Phase, phasesOf, type Rotated } from './phases.ts';
 
 /** The state of a rotation on the control-plane nodes. */
 export interface TrustOnNodes {

@@ -41,7 +41,12 @@ import { olderCertificateRejections, outdatedTrustRejections } from './outdated.
 import { type NodeReport, parseReports } from './reports.ts';
 import { type DeliverySource, readList } from './source.ts';
 import { rejectStaleFiles } from './stale-files.ts';
-import { invalidCertificateRejections, isOldMember, kubeletIdentityRejections, oldQuorumRejections } from './unusable.ts';
+import {
+  invalidCertificateRejections,
+  isOldMember,
+  kubeletIdentityRejections,
+  oldQuorumRejections,
+} from './unusable.ts';
 
 export interface CopyRequest {
   readonly space: Workspace;

@@ -124,7 +124,9 @@ export function olderCertificateRejections(
       const [own] = rendered(certificatePath(leaf));
       const [installed] = report.certificatesIn(certificatePath(leaf));
       const issuer = own && authorities.find((each) => isIssuedBy(own, each));
-      return own && installed && issuer && judgeInstalled({ own, installed, issuer, now }) !== 'replace';
+      // one from a clock that is ahead is not older, and has its own rejection
+      if (!own || own.notBefore > now) return false;
+      return installed && issuer && judgeInstalled({ own, installed, issuer, now }) !== 'replace';
     });
     const caFiles = CA_FILES.filter(
       (file) => findRenewed(report.certificatesIn(`${PKI}/${file}`), authorities, now).length,

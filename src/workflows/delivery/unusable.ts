@@ -1,7 +1,7 @@
-import { quorumOf } from '../../health/etcd/quorum.ts';
 import type { Rejection } from '../../changes/rejection.ts';
-import { findUntrusted, hasOldMember, type Held, heldInFiles } from '../../health/certificates/held.ts';
+import { findUntrusted, type Held, hasOldMember, heldInFiles } from '../../health/certificates/held.ts';
 import { certificateName, KUBELET_OWN } from '../../health/certificates/inventory.ts';
+import { quorumOf } from '../../health/etcd/quorum.ts';
 import { lifeState } from '../../pki/checks/life.ts';
 import type { ClusterTrust } from '../../pki/trust/retired.ts';
 import { hasCertificate } from '../../pki/x509/certificate.ts';
@@ -75,7 +75,11 @@ export const isOldMember = (report: NodeReport | undefined, trust: ClusterTrust)
   report !== undefined && hasOldMember(findUntrusted(heldInFiles(report.certificatesIn), trust));
 
 /** With the current CA, old members that have had their own quorum would meet members with other data. */
-export function oldQuorumRejections(members: readonly string[], old: readonly string[], chosen: readonly string[]): readonly Rejection[] {
+export function oldQuorumRejections(
+  members: readonly string[],
+  old: readonly string[],
+  chosen: readonly string[],
+): readonly Rejection[] {
   const isSplit = old.length >= quorumOf(members.length) && old.length < members.length;
   if (!isSplit || !old.some((node) => chosen.includes(node))) return [];
 

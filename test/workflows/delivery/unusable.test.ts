@@ -20,6 +20,7 @@ test('a recipe installs no certificates that are not valid yet on the node, and 
   onDay(1.1);
   await run(ann, 'certs renew');
   expect(await verdict(ann, report)).toMatch(/for cp1 are not valid yet by its clock.*`bootstrap certs renew`/s);
+  expect(await verdict(ann, report)).not.toContain('is behind');
 
   onDay(1);
   await run(ann, 'certs renew');
