@@ -30,11 +30,7 @@ export function invalidCertificateRejections(
   const andRender = source.renderCommand.includes('--out') ? ` and \`${source.renderCommand}\`` : '';
   const problems = [
     ['expired', 'have expired', `run \`bootstrap certs renew\`${andRender}`],
-    [
-      'not-yet-valid',
-      'are not valid yet',
-      `correct the clock of the machine that has issued them, and run \`bootstrap certs renew\`${andRender}`,
-    ],
+    ['not-yet-valid', 'are not valid yet', `check this machine's clock, and run \`bootstrap certs renew\`${andRender}`],
   ] as const;
 
   return problems.flatMap(([state, problem, fix]) => {

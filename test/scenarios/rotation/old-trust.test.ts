@@ -159,7 +159,7 @@ describe.runIf(HAS_TOOLS)('three control-plane nodes after a rotation of the etc
   test('`apply` updates all reverted machines together', async () => {
     const world = shared();
     await revert(...world.names);
-    expect(await done(apply(world))).toContain('from before a rotation of its CA');
+    expect(await done(apply(world))).toMatch(/order +in parallel: cp1, cp2, cp3.*before a rotation/s);
     await healthy(world);
     expect(await world.api().request(LATER)).toMatchObject({ status: 404 });
   });

@@ -1,16 +1,20 @@
 import { readFileSync, rmSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { expect, test } from 'vitest';
-import { diagnose } from '../../../src/health/causes/diagnose.ts';
-import { AUTHENTICATION_PATH, findRemovedInApi, findUntrustedOnNode } from '../../../src/health/certificates/held.ts';
-import { removedInApiFindings } from '../../../src/health/checks/status/certificates.ts';
-import { openPlainStore } from '../../../src/pki/store.ts';
-import { readClusterTrust } from '../../../src/pki/trust/retired.ts';
-import { removeRetiredFromApi } from '../../../src/workflows/apply/finish/retired-cas.ts';
-import { filesOf } from '../../support/cli.ts';
-import { objectsServer } from '../../support/objects-server.ts';
-import { copies } from '../../workflows/delivery/copies.ts';
-import { madeAuthority } from '../../workflows/rotation/authorities.ts';
+import { diagnose } from '../../../../src/health/causes/diagnose.ts';
+import {
+  AUTHENTICATION_PATH,
+  findRemovedInApi,
+  findUntrustedOnNode,
+} from '../../../../src/health/certificates/held.ts';
+import { removedInApiFindings } from '../../../../src/health/checks/status/certificates.ts';
+import { openPlainStore } from '../../../../src/pki/store.ts';
+import { readClusterTrust } from '../../../../src/pki/trust/retired.ts';
+import { removeRetiredFromApi } from '../../../../src/workflows/apply/finish/retired-cas.ts';
+import { filesOf } from '../../../support/cli.ts';
+import { objectsServer } from '../../../support/objects-server.ts';
+import { copies } from '../../delivery/copies.ts';
+import { madeAuthority } from '../../rotation/authorities.ts';
 
 const FIELD = 'requestheader-client-ca-file';
 const QUIET = { signal: new AbortController().signal, onEvent: () => {} };
