@@ -12,7 +12,7 @@ const BUNDLES = {
 };
 
 export const blocksIn = (text = ''): readonly string[] =>
-  text.match(/-----BEGIN[^-]+-----[^-]+-----END[^-]+-----\n/g) ?? [];
+  text.match(/-----BEGIN[^-]+-----[^-]+-----END[^-]+-----\n?/g) ?? [];
 
 /** API servers add their CAs to the ConfigMap for aggregated API servers, and never remove one. */
 export function publishCas({ machines, api }: Cluster): void {

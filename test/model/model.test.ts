@@ -5,9 +5,9 @@ import { seedsIn } from '../world/faults/sequence.ts';
 import { play, shorten } from './play.ts';
 import { type Sequence, sequenceOf, withGitCrypt } from './sequence.ts';
 
-// @module-tag slow: 45 s
-/** On commit 5d319f60, the first four fail in different ways. The others have found later faults. */
-const SEEDS = seedsIn(process.env['MODEL_SEEDS'] || '3,10,20,53,128,151,430');
+// @module-tag slow: 55 s
+/** On commit 5d319f60, the first four fail in different ways, and on c1bb7c5c the last two. The others have found later faults. */
+const SEEDS = seedsIn(process.env['MODEL_SEEDS'] || '3,10,20,53,128,151,430,5,8');
 
 beforeAll(async () => void vi.stubEnv('BOOTSTRAP_AGE_IDENTITY', (await newIdentity()).secret.reveal()));
 afterAll(() => void vi.unstubAllEnvs());

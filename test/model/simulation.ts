@@ -14,7 +14,7 @@ import { findBlockers } from '../../src/rollout/survey.ts';
 import { BootstrapError } from '../../src/util/errors.ts';
 import * as tasks from '../../src/workflows/apply/run-tasks.ts';
 import { bootstrapHere, type Ran } from '../support/cli.ts';
-import { json, type Request, type Scratch, serveObject } from './api.ts';
+import { blocksIn, json, type Request, type Scratch, serveObject } from './api.ts';
 import { type Backup, backUp, type Copy, entriesOf, restore } from './directories.ts';
 import { Violation } from './invariants.ts';
 import { agentOf, type Cluster, factsOf, installRevision, type Machine, PKI, timeOn } from './machines.ts';
@@ -158,15 +158,21 @@ function handshakeError(machine: Machine, { reach, tls }: Target): string | unde
   return tls?.server && verifyError(machine.get(`${PKI}/apiserver.crt`) ?? '', tls.server.ca);
 }
 
+/** Every request is verified, and OpenSSL needs a millisecond for each certificate. */
+const verified = new Map<string, number | undefined>();
+
 /** OpenSSL's code, but for the simulated date. */
 function verifyError(pem: string, bundle: string): string | undefined {
-  const [leaf] = certificatesIn(pem);
-  if (!leaf || !certificatesIn(bundle).some(({ publicKey }) => leaf.verify(publicKey)))
-    return 'UNABLE_TO_VERIFY_LEAF_SIGNATURE';
-  return Date.parse(leaf.validTo) < Date.now() ? 'CERT_HAS_EXPIRED' : undefined;
+  const key = `${pem} ${bundle}`;
+  if (!verified.has(key)) verified.set(key, endIfTrusted(pem, bundle));
+
+  const end = verified.get(key);
+  if (end === undefined) return 'UNABLE_TO_VERIFY_LEAF_SIGNATURE';
+  return end < Date.now() ? 'CERT_HAS_EXPIRED' : undefined;
 }
 
-const certificatesIn = (text: string): readonly X509Certificate[] =>
-  (text.match(/-----BEGIN CERTIFICATE-----[^-]+-----END CERTIFICATE-----/g) ?? []).map(
-    (pem) => new X509Certificate(pem),
-  );
+function endIfTrusted(pem: string, bundle: string): number | undefined {
+  const [leaf] = blocksIn(pem).map((block) => new X509Certificate(block));
+  const isTrusted = blocksIn(bundle).some((ca) => leaf?.verify(new X509Certificate(ca).publicKey));
+  return leaf && isTrusted ? Date.parse(leaf.validTo) : undefined;
+}
