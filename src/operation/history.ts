@@ -1,6 +1,6 @@
 import { type ApiClient, bodyOf, isSuccess, messageOf } from '../clients/api-client.ts';
 import { firstAnswer, type NodeClient } from '../health/connect/node-client.ts';
-import { GENERATIONS_PATH } from '../health/state/generations.ts';
+import { CONFIG_MAP_PATH, KEYS } from '../health/state/bootstrap-config-map.ts';
 import type { ConfigMap } from '../kubernetes/api/objects.ts';
 import { markChanged } from '../util/changed.ts';
 import { errorText } from '../util/errors.ts';
@@ -40,8 +40,6 @@ export interface HistoryEntry extends Changes {
   readonly modified?: boolean;
   readonly error?: string;
 }
-
-const PREFIX = 'change-';
 
 /** Number of changes that are kept. */
 const MAX_ENTRIES = 50;
@@ -111,14 +109,14 @@ async function saveIn(api: Pick<ApiClient, 'request'>, entry: HistoryEntry): Pro
       query: { fieldManager: 'bootstrap-history' },
       seconds: 5,
     };
-    const answer = await api.request('PATCH', GENERATIONS_PATH, { ...request, body: { data } });
+    const answer = await api.request('PATCH', CONFIG_MAP_PATH, { ...request, body: { data } });
     if (!isSuccess(answer)) throw new Error(messageOf(answer));
     return bodyOf<ConfigMap>(answer);
   };
 
-  const object = await patch({ [PREFIX + entry.begun.replaceAll(':', '.')]: JSON.stringify(entry) });
+  const object = await patch({ [KEYS.historyPrefix + entry.begun.replaceAll(':', '.')]: JSON.stringify(entry) });
 
-  const names = Object.keys(object?.data ?? {}).filter((name) => name.startsWith(PREFIX));
+  const names = Object.keys(object?.data ?? {}).filter((name) => name.startsWith(KEYS.historyPrefix));
   const old = names.sort().slice(0, -MAX_ENTRIES);
   // in a merge patch, null deletes a field
   if (old.length) await patch(mapOf(old.map((name) => [name, null])));
@@ -137,7 +135,7 @@ async function commitIn({ dir }: Pick<Workspace, 'dir'>): Promise<Pick<HistoryEn
  * @param object the ConfigMap `kube-system/bootstrap`
  */
 export function historyIn(object: ConfigMap | undefined): readonly HistoryEntry[] {
-  const fields = Object.entries(object?.data ?? {}).filter(([name]) => name.startsWith(PREFIX));
+  const fields = Object.entries(object?.data ?? {}).filter(([name]) => name.startsWith(KEYS.historyPrefix));
   fields.sort(([a], [b]) => (a < b ? -1 : 1));
 
   const entries = fields.map(([, text]) => parseJson(text));

@@ -1,7 +1,7 @@
 import { type DesiredPool, labelOf, type OutdatedReason, poolLabels, workerState } from '../changes/pools.ts';
 import { isSuccess, messageOf } from '../clients/api-client.ts';
 import { type ObjectApi, patchObject, readObject, retryFor } from '../clients/api-retry.ts';
-import { GENERATIONS_PATH } from '../health/state/generations.ts';
+import { CONFIG_MAP_PATH, KEYS } from '../health/state/bootstrap-config-map.ts';
 import { below, isList, isMap, numberAt, parseJson } from '../util/json.ts';
 import { thisUser } from '../util/lock.ts';
 import { log } from '../util/log.ts';
@@ -24,14 +24,14 @@ const SETTINGS: readonly OutdatedReason[] = ['version', 'kubelet', 'machine', 's
 const MAX_VERSIONS = 10;
 const RETRY = retryFor(30);
 
-const keyOf = (pool: string) => `pool-${pool}`;
+const keyOf = (pool: string) => KEYS.poolPrefix + pool;
 
 const haveSameSettings = (a: Labels, b: Labels): boolean =>
   SETTINGS.map(labelOf).every((label) => a[label] === b[label]);
 
 /** @returns the versions, oldest first */
 export async function readPoolHistory(api: ObjectApi, pool: string): Promise<readonly PoolVersion[]> {
-  const object = await readObject(api, GENERATIONS_PATH, 'ConfigMap kube-system/bootstrap', RETRY);
+  const object = await readObject(api, CONFIG_MAP_PATH, 'ConfigMap kube-system/bootstrap', RETRY);
   const stored = parseJson(object?.data?.[keyOf(pool)] ?? '');
   const valid = (isList(stored) ? stored : []).filter((each) => isMap(below(each, 'labels')) && numberAt(each, 'time'));
   return valid as unknown as readonly PoolVersion[];
@@ -74,7 +74,7 @@ export async function recordPoolVersion(api: ObjectApi, directory: ClusterDirect
   const versions = [...(isSame ? history.slice(0, -1) : history), version].slice(-MAX_VERSIONS);
   const answer = await patchObject(
     api,
-    GENERATIONS_PATH,
+    CONFIG_MAP_PATH,
     { data: { [keyOf(desired.name)]: JSON.stringify(versions) } },
     RETRY,
   );

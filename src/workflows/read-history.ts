@@ -1,6 +1,6 @@
 import { factsRequest, readReachable } from '../health/connect/managed-node.ts';
 import { firstAnswer } from '../health/connect/node-client.ts';
-import { GENERATIONS_PATH } from '../health/state/generations.ts';
+import { CONFIG_MAP_PATH } from '../health/state/bootstrap-config-map.ts';
 import { apisOf, refreshAll, rejectUnreachable } from '../operation/connections.ts';
 import type { HistoryEntry } from '../operation/history.ts';
 import { historyIn } from '../operation/history.ts';
@@ -44,7 +44,7 @@ function asOneChange(revisions: readonly NodeRevision[]): HistoryEntry {
 
 /** The changes of a cluster in the API, for read-only access. */
 export function readHistoryThroughApi(run: Run, input: ReaderInput): Promise<readonly HistoryEntry[]> {
-  return withReader(run, input, async ({ api }) => historyIn(await api.get(GENERATIONS_PATH)));
+  return withReader(run, input, async ({ api }) => historyIn(await api.get(CONFIG_MAP_PATH)));
 }
 
 /**
@@ -55,7 +55,7 @@ export function readHistoryThroughApi(run: Run, input: ReaderInput): Promise<rea
 export function readHistory(run: Run, request: OpenRequest) {
   return withCluster(run, request, async ({ connections }) => {
     await refreshAll(connections);
-    const inApi = firstAnswer(apisOf(connections), (api) => api.get(GENERATIONS_PATH, { seconds: 5 }));
+    const inApi = firstAnswer(apisOf(connections), (api) => api.get(CONFIG_MAP_PATH, { seconds: 5 }));
     const [recordOrError, { found, unreachable }] = await Promise.all([
       inApi.catch((error: unknown) => (error instanceof Error ? error : new Error(String(error)))),
       readReachable(connections.controlPlane, async (node) => {

@@ -7,7 +7,7 @@ import { type JsonMap, textAt } from '../../util/json.ts';
 import { groupByKey, listed, oneLine } from '../../util/text.ts';
 import { type Admission, admissionText } from '../causes/api.ts';
 import { type Finding, finding } from '../causes/table.ts';
-import { GENERATIONS_PATH } from '../state/generations.ts';
+import { CONFIG_MAP_PATH } from '../state/bootstrap-config-map.ts';
 import { leasePath } from '../state/node-objects.ts';
 
 export interface WriteChecks {
@@ -47,7 +47,7 @@ const testWrites = (node: string): readonly Write[] => [
   { resource: 'leases', path: leasePath(node) },
   { resource: 'nodes', path: PATHS.nodes.named(node.toLowerCase()) },
   { resource: 'pods', path: PATHS.pods.in('default'), object: TEST_POD },
-  { resource: 'configmaps', path: GENERATIONS_PATH },
+  { resource: 'configmaps', path: CONFIG_MAP_PATH },
   {
     resource: 'configmaps',
     path: PATHS.configMaps.in('default'),

@@ -5,10 +5,7 @@ import type { ConfigMap } from '../../kubernetes/api/objects.ts';
 import { below, isMap, type Json, jsonText, listAt, parseJson, textAt } from '../../util/json.ts';
 import { oneLine } from '../../util/text.ts';
 import { type Finding, finding } from '../causes/table.ts';
-import { annotateRecord, GENERATIONS_PATH } from '../state/generations.ts';
-
-/** Annotates the ConfigMap `kube-system/bootstrap` while a change has not passed its tests. */
-export const RECORD_ANNOTATION = 'smoke-test';
+import { annotateRecord, annotationIn, CONFIG_MAP_PATH } from '../state/bootstrap-config-map.ts';
 
 export interface RecordedFailure {
   readonly key: string;
@@ -46,7 +43,7 @@ export interface TestRecord {
 }
 
 export function parseTestRecord(configMap: ConfigMap | undefined): TestRecord | undefined {
-  const text = configMap?.metadata?.annotations?.[`bootstrap/${RECORD_ANNOTATION}`];
+  const text = annotationIn(configMap, 'smoke-test');
   return text === undefined ? undefined : parseTestRecordText(text);
 }
 
@@ -77,14 +74,14 @@ export function parseTestRecordText(text: string): TestRecord {
 
 /** @throws ProbeError */
 export const readTestRecord = async (api: Pick<ReadingApi, 'get'>): Promise<TestRecord | undefined> =>
-  parseTestRecord(await api.get(GENERATIONS_PATH));
+  parseTestRecord(await api.get(CONFIG_MAP_PATH));
 
 /**
  * @param record undefined removes it.
  * @throws ProbeError
  */
 export async function writeTestRecord(api: ObjectApi, record: TestRecord | undefined): Promise<void> {
-  await annotateRecord(api, RECORD_ANNOTATION, record && jsonText(record), retryFor(10));
+  await annotateRecord(api, 'smoke-test', record && jsonText(record), retryFor(10));
 }
 
 /** @throws ProbeError */

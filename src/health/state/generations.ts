@@ -1,7 +1,5 @@
-import { type ApiClient, apiFailure, bodyOf, isMissing, isSuccess } from '../../clients/api-client.ts';
-import { type ObjectApi, requestWithRetry, retryFor } from '../../clients/api-retry.ts';
+import { type ApiClient, bodyOf, isSuccess } from '../../clients/api-client.ts';
 import type { ConfigMap } from '../../kubernetes/api/objects.ts';
-import { PATHS } from '../../kubernetes/api/objects.ts';
 import type { NodeAgent } from '../../machines/agent.ts';
 import { REVISIONS } from '../../machines/revisions.ts';
 import {
@@ -32,6 +30,7 @@ import { nothingChanged } from '../../util/changed.ts';
 import { BootstrapError, unlessRejected } from '../../util/errors.ts';
 import { HOUR_MS } from '../../util/time-units.ts';
 import { readReachable } from '../connect/managed-node.ts';
+import { CONFIG_MAP, CONFIG_MAP_PATH, KEYS } from './bootstrap-config-map.ts';
 import { findNewerTrust, newerTrustText, type TrustedKey, type TrustedKeys } from './newer-trust.ts';
 
 /** The trusted CAs and keys according to the cluster directory. */
@@ -85,56 +84,18 @@ export async function readGenerationRecords(nodes: readonly { readonly agent: No
   return { records: new Map(found), unreachable };
 }
 
-export const GENERATIONS_OBJECT = {
-  apiVersion: 'v1',
-  kind: 'ConfigMap',
-  namespace: 'kube-system',
-  name: 'bootstrap',
-} as const;
-
 /** The record for the API, for commands without access to the nodes. */
 export function generationsObject({ generations }: DirectoryTrust): ClusterObject {
-  const { apiVersion, kind, ...metadata } = GENERATIONS_OBJECT;
+  const { apiVersion, kind, ...metadata } = CONFIG_MAP;
   return {
-    ...GENERATIONS_OBJECT,
-    data: { apiVersion, kind, metadata, data: { generations: generationsText(generations) } },
+    ...CONFIG_MAP,
+    data: { apiVersion, kind, metadata, data: { [KEYS.generations]: generationsText(generations) } },
   };
-}
-
-export const GENERATIONS_PATH = PATHS.configMaps.named(GENERATIONS_OBJECT.namespace, GENERATIONS_OBJECT.name);
-
-/**
- * Sets or removes an annotation of the ConfigMap `kube-system/bootstrap`. Each annotation has its own field manager.
- * @param name without `bootstrap/`
- * @throws ProbeError if the API does not respond, or rejects it
- */
-export async function annotateRecord(api: ObjectApi, name: string, value: string | undefined, retry = retryFor(0)) {
-  const { apiVersion, kind, ...object } = GENERATIONS_OBJECT;
-  const metadata = { ...object, ...(value !== undefined && { annotations: { [`bootstrap/${name}`]: value } }) };
-  const request = {
-    body: { apiVersion, kind, metadata },
-    contentType: 'application/apply-patch+yaml',
-    query: { fieldManager: `bootstrap-${name}` },
-  };
-
-  const answer = await requestWithRetry(api, 'PATCH', GENERATIONS_PATH, request, retry);
-  if (!isSuccess(answer)) throw apiFailure(api.what, `PATCH ${GENERATIONS_PATH}`, answer);
-  return bodyOf<ConfigMap>(answer);
-}
-
-/**
- * Reads an annotation of the ConfigMap `kube-system/bootstrap`; '' if it is not set.
- * @throws ProbeError if the API does not respond
- */
-export async function recordAnnotation(api: ObjectApi, name: string, retry = retryFor(0)): Promise<string> {
-  const answer = await requestWithRetry(api, 'GET', GENERATIONS_PATH, {}, retry);
-  if (!isSuccess(answer) && !isMissing(answer)) throw apiFailure(api.what, `GET ${GENERATIONS_PATH}`, answer);
-  return bodyOf<ConfigMap>(answer)?.metadata?.annotations?.[`bootstrap/${name}`] ?? '';
 }
 
 /** @throws ProbeError if the API does not respond */
 export async function readApiRecord(api: Pick<ApiClient, 'get'>): Promise<GenerationRecord> {
-  return recordIn(await api.get(GENERATIONS_PATH));
+  return recordIn(await api.get(CONFIG_MAP_PATH));
 }
 
 /** Seconds for an API server to respond from its cache. */
@@ -149,7 +110,7 @@ export async function readCachedApiRecords(
     servers.map((server) =>
       server
         .api()
-        .then((api) => api.request('GET', GENERATIONS_PATH, request))
+        .then((api) => api.request('GET', CONFIG_MAP_PATH, request))
         .catch(unlessRejected),
     ),
   );
@@ -157,7 +118,7 @@ export async function readCachedApiRecords(
 }
 
 function recordIn(object: ConfigMap | undefined): GenerationRecord {
-  const generations = readGenerations(object?.data?.['generations'] ?? '');
+  const generations = readGenerations(object?.data?.[KEYS.generations] ?? '');
   return { name: 'the API', generations, trust: new Set() };
 }
 

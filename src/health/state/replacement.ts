@@ -2,13 +2,7 @@ import type { ObjectApi, RetryOptions } from '../../clients/api-retry.ts';
 import { GENERATIONS, readGenerations } from '../../pki/records/generation.ts';
 import { lastReplacementId, REPLACEMENT, type Replacement, readReplacement } from '../../pki/records/replacement.ts';
 import type { PkiStore } from '../../pki/store.ts';
-import { annotateRecord, recordAnnotation } from './generations.ts';
-
-/**
- * This annotation of the ConfigMap `kube-system/bootstrap` has the ID of the last finished node replacement. Finishing does not add
- * a generation: if a pipeline then discarded its copy of the cluster directory, all remaining copies would be out of date.
- */
-export const FINISHED_ANNOTATION = 'finished-replacement';
+import { annotateRecord, recordAnnotation } from './bootstrap-config-map.ts';
 
 type Store = Pick<PkiStore, 'read' | 'shown'>;
 
@@ -22,15 +16,16 @@ export async function readOpenReplacement(api: ObjectApi, store: Store): Promise
   const recorded = readReplacement(store);
   if (!recorded) return undefined;
 
-  const finished = await recordAnnotation(api, FINISHED_ANNOTATION);
+  const finished = await recordAnnotation(api, 'finished-replacement');
   return finished === replacementIdIn(store) ? undefined : recorded;
 }
 
 /**
- * Marks the replacement as finished: first in the cluster, then in this directory.
+ * Marks the replacement as finished: first in the cluster, then in this directory. This adds no generation: if a pipeline then
+ * discarded its copy of the cluster directory, all remaining copies would be out of date.
  * @throws ProbeError if the API does not accept it
  */
 export async function endReplacement(api: ObjectApi, store: PkiStore, retry: RetryOptions): Promise<void> {
-  await annotateRecord(api, FINISHED_ANNOTATION, replacementIdIn(store), retry);
+  await annotateRecord(api, 'finished-replacement', replacementIdIn(store), retry);
   if (store.read(REPLACEMENT)) await store.remove([REPLACEMENT]);
 }

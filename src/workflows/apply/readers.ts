@@ -1,11 +1,10 @@
 import type { ApiClient } from '../../clients/api-client.ts';
 import type { Problem } from '../../health/causes/diagnose.ts';
-import { GENERATIONS_PATH } from '../../health/state/generations.ts';
+import { annotationIn, CONFIG_MAP_PATH, type RecordAnnotation } from '../../health/state/bootstrap-config-map.ts';
 import { anyApi } from '../../operation/connections.ts';
 import type { ClusterObjects } from '../../render/cluster/object.ts';
 import { once } from '../../util/cache.ts';
 import { unlessRejected } from '../../util/errors.ts';
-import { textAt } from '../../util/json.ts';
 import { compareAddons } from './finish/addons.ts';
 import { planLabelsAndTaints } from './finish/node-marks.ts';
 import type { ApiTaskInput, ApiTaskInputWithoutReaders, TaskInput } from './input.ts';
@@ -23,8 +22,8 @@ export interface ApiReaders {
   /** Undefined if the run uses SSH, and no control-plane node is chosen: then no API objects change. */
   desiredObjects(): ClusterObjects | undefined;
   objectDiff(): ReturnType<typeof compareObjects>;
-  /** An annotation of the ConfigMap `kube-system/bootstrap`, without `bootstrap/`; '' if it is not set, or unknown. */
-  annotation(name: string): Promise<string>;
+  /** An annotation of the ConfigMap `kube-system/bootstrap`; '' if it is not set, or unknown. */
+  annotation(name: RecordAnnotation): Promise<string>;
   workloads(): Promise<readonly WorkloadPlan[]>;
   addons(): ReturnType<typeof compareAddons>;
   marks(): ReturnType<typeof planLabelsAndTaints>;
@@ -44,11 +43,11 @@ export interface ClusterReaders extends ApiReaders {
 
 /** @param getInput a function, because the input contains these readers and does not exist yet */
 function createApiReaders(getInput: () => ApiTaskInput): ApiReaders {
-  const readRecord = once(async () => getInput().api?.get(GENERATIONS_PATH).catch(unlessRejected));
+  const readRecord = once(async () => getInput().api?.get(CONFIG_MAP_PATH).catch(unlessRejected));
   return {
     desiredObjects: once(() => buildDesiredObjects(getInput())),
     objectDiff: once(() => compareObjects(getInput())),
-    annotation: async (name) => textAt(await readRecord(), 'metadata', 'annotations', `bootstrap/${name}`),
+    annotation: async (name) => annotationIn(await readRecord(), name) ?? '',
     workloads: once(() => planWorkloads(getInput())),
     addons: once(() => compareAddons(getInput())),
     marks: once(() => planLabelsAndTaints(getInput())),

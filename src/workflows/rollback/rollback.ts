@@ -1,5 +1,5 @@
 import type { ManagedNode, WorkerNode } from '../../health/connect/managed-node.ts';
-import { GENERATIONS_PATH } from '../../health/state/generations.ts';
+import { CONFIG_MAP_PATH } from '../../health/state/bootstrap-config-map.ts';
 import type { NodeFacts } from '../../machines/node-facts.ts';
 import { newestRevision } from '../../machines/node-facts.ts';
 import { historyIn } from '../../operation/history.ts';
@@ -92,7 +92,7 @@ const warnOfOlderChanges: Task = async ({ changing, surveyed, read }) => {
   });
 
   const api = await read.anyApi();
-  const recorded = historyIn(await api?.get(GENERATIONS_PATH).catch(unlessRejected));
+  const recorded = historyIn(await api?.get(CONFIG_MAP_PATH).catch(unlessRejected));
   // for each change, the nodes that still have its revision
   const changes = withRevisions(recorded, current).map(({ revisions }) =>
     current.filter(({ node, number }) => revisions?.[node] === number).map(({ node }) => node),

@@ -2,7 +2,8 @@ import { type DesiredPool, type OutdatedReason, poolOf, replaceAdvice, workerSta
 import type { ApiClient } from '../../clients/api-client.ts';
 import { retryFor } from '../../clients/api-retry.ts';
 import { type Cluster, nodeNames } from '../../config/cluster.ts';
-import { annotateRecord, GENERATIONS_PATH, isUpToDate, readApiRecord } from '../../health/state/generations.ts';
+import { annotateRecord, annotationIn, CONFIG_MAP_PATH } from '../../health/state/bootstrap-config-map.ts';
+import { isUpToDate, readApiRecord } from '../../health/state/generations.ts';
 import { nameOf } from '../../kubernetes/api/manifest.ts';
 import { type Node, uidOf } from '../../kubernetes/api/objects.ts';
 import type { RenderedCluster } from '../../operation/cluster-directory.ts';
@@ -109,12 +110,9 @@ export function mergePoolFindings(findings: readonly RotationFinding[], pools: r
 }
 
 /**
- * The annotation that lists the workers for which a phase waits. Labels are not enough for `nodes replace --group`: a machine from new
- * user-data can have joined before the control plane had the files of the phase.
+ * Like `mergePoolFindings`, and records the workers in the API, so that the advised command replaces them. Labels are not enough for
+ * that: a machine from new user-data can have joined before the control plane had the files of the phase.
  */
-const AWAITED = 'awaited-workers';
-
-/** Like `mergePoolFindings`, and records the workers in the API, so that the advised command replaces them. */
 export async function adviseOnPools(context: ContextWithApi, found: readonly RotationFinding[]) {
   const { run, journal } = context;
   const pools = await readPools(context);
@@ -122,7 +120,7 @@ export async function adviseOnPools(context: ContextWithApi, found: readonly Rot
 
   const { findings, awaited } = mergePoolFindings(found, pools, !isRollback(journal));
   const value = awaited.length ? JSON.stringify({ phase: currentRecord(journal).begun, uids: awaited }) : undefined;
-  await annotateRecord(await apiOf(context), AWAITED, value, retryFor(30, run.signal));
+  await annotateRecord(await apiOf(context), 'awaited-workers', value, retryFor(30, run.signal));
   return findings;
 }
 
@@ -138,8 +136,8 @@ export async function readAwaitedWorkers(opened: OpenedCluster): Promise<Readonl
   const journal = readCaRotation(opened);
   if (!journal) return new Set();
 
-  const object = await opened.api.get(GENERATIONS_PATH, { signal: opened.run.signal });
-  const recorded = parseJson(object?.metadata?.annotations?.[`bootstrap/${AWAITED}`] ?? '');
+  const object = await opened.api.get(CONFIG_MAP_PATH, { signal: opened.run.signal });
+  const recorded = parseJson(annotationIn(object, 'awaited-workers') ?? '');
   const isOfThisPhase = textAt(recorded, 'phase') === currentRecord(journal).begun;
   return new Set(isOfThisPhase ? listAt(recorded, 'uids').map(String) : []);
 }

@@ -1,6 +1,6 @@
 import { execFileSync } from 'node:child_process';
 import { expect, test } from 'vitest';
-import { recordAnnotation } from '../../../src/health/state/generations.ts';
+import { recordAnnotation } from '../../../src/health/state/bootstrap-config-map.ts';
 import { createGitCommitTasks } from '../../../src/workflows/apply/prepare/commit.ts';
 import { emptyDir } from '../../support/cli.ts';
 import { objectsServer } from '../../support/objects-server.ts';

@@ -2,7 +2,7 @@ import { expect, test } from 'vitest';
 import { openCluster } from '../../../src/cli/workspace.ts';
 import type { ApiClient } from '../../../src/clients/api-client.ts';
 import type { NodeClient } from '../../../src/health/connect/node-client.ts';
-import { GENERATIONS_PATH } from '../../../src/health/state/generations.ts';
+import { CONFIG_MAP_PATH } from '../../../src/health/state/bootstrap-config-map.ts';
 import { renderInMemory } from '../../../src/operation/cluster-directory.ts';
 import { type Connections, readyApi } from '../../../src/operation/connections.ts';
 import { startRun } from '../../../src/operation/run.ts';
@@ -46,7 +46,7 @@ test('a run does not wait for a cluster that has been down from the start', asyn
 async function requestsCheck(existing: readonly string[]): Promise<boolean> {
   let mark = '';
   const request: ApiClient['request'] = async (method, path, { body } = {}) => {
-    if (path === GENERATIONS_PATH) mark ||= textAt(body as JsonMap, 'metadata', 'annotations', 'bootstrap/pod-network');
+    if (path === CONFIG_MAP_PATH) mark ||= textAt(body as JsonMap, 'metadata', 'annotations', 'bootstrap/pod-network');
     const isThere = method !== 'GET' || existing.includes(path);
     return { status: isThere ? 200 : 404, text: '', body: isThere ? {} : { kind: 'Status', reason: 'NotFound' } };
   };
@@ -72,6 +72,6 @@ async function requestsCheck(existing: readonly string[]): Promise<boolean> {
 
 test('the pod network is checked if the first apply has ended before it created the API objects', async () => {
   expect(await requestsCheck([])).toBe(true);
-  expect(await requestsCheck([GENERATIONS_PATH])).toBe(true);
+  expect(await requestsCheck([CONFIG_MAP_PATH])).toBe(true);
   expect(await requestsCheck(['/api/v1/namespaces/kube-public/configmaps/cluster-info'])).toBe(false);
 });

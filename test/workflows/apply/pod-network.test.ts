@@ -1,6 +1,6 @@
 import { expect, onTestFinished, test, vi } from 'vitest';
 import * as findings from '../../../src/health/checks/network/findings.ts';
-import * as generations from '../../../src/health/state/generations.ts';
+import * as configMap from '../../../src/health/state/bootstrap-config-map.ts';
 import * as connecting from '../../../src/operation/connections.ts';
 import { awaitClusterReadyForPods } from '../../../src/workflows/apply/verify/pod-network.ts';
 
@@ -15,7 +15,7 @@ test.each([
   onTestFinished(() => void vi.useRealTimers().restoreAllMocks());
   const dnsPods = [{ metadata: { name: 'coredns-1' }, status: { containerStatuses: [container] } }];
   vi.spyOn(connecting, 'readyApi').mockResolvedValue({ list: async () => [] } as never);
-  vi.spyOn(generations, 'annotateRecord').mockResolvedValue(undefined as never);
+  vi.spyOn(configMap, 'annotateRecord').mockResolvedValue(undefined as never);
   vi.spyOn(findings, 'readNetworkInput').mockResolvedValue({ dnsPods } as never);
   const began = performance.now();
   const checkedAfter: number[] = [];

@@ -5,7 +5,7 @@ import { downNodeHint, finishReplacementHint } from '../../../health/causes/mach
 import { withEtcdThroughApi } from '../../../health/etcd/etcd-through-api.ts';
 import { readApiRecord } from '../../../health/state/generations.ts';
 import { listNodes } from '../../../health/state/node-objects.ts';
-import { endReplacement, FINISHED_ANNOTATION, readOpenReplacement } from '../../../health/state/replacement.ts';
+import { endReplacement, readOpenReplacement } from '../../../health/state/replacement.ts';
 import { hasStoppedReporting, lookThroughApi } from '../../../health/state/through-api.ts';
 import { nameOf } from '../../../kubernetes/api/manifest.ts';
 import { readyApi } from '../../../operation/connections.ts';
@@ -169,7 +169,7 @@ export const forgetFinishedReplacement = defineApiTask(async (input) => {
 export const finishReplacementOverSsh: Task = async ({ space, loaded, rendered, connections, read, signal }) => {
   // a restored directory lacks the record of the replacement, but its list of generations still contains the ID
   const id = lastReplacementId(rendered.trust.generations);
-  const isOpen = id !== undefined && id !== (await read.annotation(FINISHED_ANNOTATION));
+  const isOpen = id !== undefined && id !== (await read.annotation('finished-replacement'));
   if (!isOpen && !rendered.identities.replacement) return undefined;
 
   const run = async () => {

@@ -9,7 +9,7 @@ import { outdatedRange } from '../../../health/checks/status/flannel.ts';
 import { registersNode } from '../../../health/checks/status/nodes.ts';
 import { factsRequest, type ManagedNode, readReachable } from '../../../health/connect/managed-node.ts';
 import { questionsFor } from '../../../health/preflight/probes.ts';
-import { annotateRecord } from '../../../health/state/generations.ts';
+import { annotateRecord } from '../../../health/state/bootstrap-config-map.ts';
 import { listNodes } from '../../../health/state/node-objects.ts';
 import { nameOf } from '../../../kubernetes/api/manifest.ts';
 import { isReady, type Node, nodeNameOf, uidOf } from '../../../kubernetes/api/objects.ts';
@@ -31,16 +31,13 @@ import { checkResult, waitFor } from '../../../util/wait.ts';
 import type { TaskInput } from '../input.ts';
 import type { Task } from '../task.ts';
 
-/** Annotates the ConfigMap `kube-system/bootstrap` from a restore until `resetNetwork` has run, so that `apply` continues an interrupted run. */
-const RESTORED = 'restored';
-
 /** Seconds for each of the waits. A restored Node is ready for 50 s, even if its machine is gone. */
 const WAIT_SECONDS = scaled(90);
 
 export async function scheduleNetworkReset({ signal }: Run, connections: Connections): Promise<void> {
   const api = await readyApi(connections);
   // a cluster from kubeadm may not have the ConfigMap yet; this creates it
-  await annotateRecord(api, RESTORED, 'pending', retryFor(scaled(30), signal));
+  await annotateRecord(api, 'restored', 'pending', retryFor(scaled(30), signal));
 }
 
 type NetworkInput = Pick<ConnectedCluster, 'loaded' | 'rendered' | 'connections'>;
@@ -73,7 +70,7 @@ export async function resetNetwork(
     await restartWorkloads(api, [coreDns], { ...options, since: Date.now() });
   }
 
-  await annotateRecord(api, RESTORED, undefined, retryFor(scaled(30), signal));
+  await annotateRecord(api, 'restored', undefined, retryFor(scaled(30), signal));
 }
 
 /** Restarts all pods at once: routes and rules are kept meanwhile, and a rolling update would stop at a node that is down. */
@@ -237,7 +234,7 @@ export const VERIFYING = 'checking that pods can use the cluster';
 /** Whether this run resets the network after a restore. */
 export async function isRestored({ loaded, chosen, read }: TaskInput): Promise<boolean> {
   const areAllChosen = allNodes(loaded.cluster).every(({ name }) => chosen.has(name));
-  return areAllChosen && (await read.annotation(RESTORED)) !== '';
+  return areAllChosen && (await read.annotation('restored')) !== '';
 }
 
 /** Must run after the API objects are applied, because those of the snapshot may contain an old endpoint. */

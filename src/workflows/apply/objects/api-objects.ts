@@ -2,7 +2,8 @@ import { type ObjectApi, readObject, retryFor } from '../../../clients/api-retry
 import { ignoreProbeError } from '../../../clients/probe-error.ts';
 import { CLUSTER_INFO_PATH } from '../../../health/certificates/held.ts';
 import { CLUSTER_INFO } from '../../../health/endpoints/clients.ts';
-import { GENERATIONS_PATH, generationsObject } from '../../../health/state/generations.ts';
+import { CONFIG_MAP_PATH } from '../../../health/state/bootstrap-config-map.ts';
+import { generationsObject } from '../../../health/state/generations.ts';
 import { isTurnedOff } from '../../../machines/node-facts.ts';
 import { readyApi } from '../../../operation/connections.ts';
 import { type LockedApi, lockedApi } from '../../../operation/object-lock.ts';
@@ -131,7 +132,7 @@ function planObjects(
 
     // a new cluster gets the ConfigMap `kube-system/bootstrap` first, and the pending check of the pod network is recorded in it.
     // That way the next run still does the check if any later step fails
-    const recordObjects = isNew ? objects.filter((each) => objectPath(each) === GENERATIONS_PATH) : [];
+    const recordObjects = isNew ? objects.filter((each) => objectPath(each) === CONFIG_MAP_PATH) : [];
     if (isNew) {
       await applyObjectsWithLock(context, input, { objects: recordObjects, nodes: [] });
       await schedulePodNetworkCheck(await openApiWithObjectLock(input), retryFor(scaled(60), context.signal));

@@ -1,5 +1,5 @@
 import type { ApiClient } from '../../../clients/api-client.ts';
-import { GENERATIONS_PATH } from '../../../health/state/generations.ts';
+import { CONFIG_MAP_PATH } from '../../../health/state/bootstrap-config-map.ts';
 import { type ApiEvent, PATHS } from '../../../kubernetes/api/objects.ts';
 import { anyApi, readyApi } from '../../../operation/connections.ts';
 import { type HistoryEntry, historyIn } from '../../../operation/history.ts';
@@ -40,7 +40,7 @@ export function wasCordoned(
 }
 
 async function findPreviouslyCordonedNodes(api: ApiClient, nodes: readonly string[]): Promise<readonly string[]> {
-  const history = historyIn(await api.get(GENERATIONS_PATH).catch(unlessRejected));
+  const history = historyIn(await api.get(CONFIG_MAP_PATH).catch(unlessRejected));
   const found = nodes.map(async (node) => {
     const query = { fieldSelector: `involvedObject.kind=Node,involvedObject.name=${node.toLowerCase()}` };
     const events = await api.list(PATHS.events.in('default'), { query }).catch(unlessRejected);

@@ -1,6 +1,6 @@
 import { isOfPki, withoutDigests } from '../../../changes/renewal.ts';
 import { allNodes } from '../../../config/cluster.ts';
-import { annotateRecord, recordAnnotation } from '../../../health/state/generations.ts';
+import { annotateRecord, type RecordAnnotation, recordAnnotation } from '../../../health/state/bootstrap-config-map.ts';
 import { readManifest } from '../../../kubernetes/api/manifest.ts';
 import type { NodeFile } from '../../../node-files/node-files.ts';
 import { readyApi } from '../../../operation/connections.ts';
@@ -12,15 +12,12 @@ import { sha256 } from '../../../util/sha256.ts';
 import { isoSeconds } from '../../../util/text.ts';
 import { isAboutStoppedPods } from '../../smoke-test/running-pods.ts';
 import type { TaskInput } from '../input.ts';
-import { REVERTED_ANNOTATION } from '../objects/workloads/plan.ts';
 import { alwaysRun, type Task } from '../task.ts';
 
 /**
- * Nodes and workloads record what they have rolled back, so that `apply` does not repeat a failed change. This annotation of the
- * ConfigMap `kube-system/bootstrap` describes that change as a whole: its digests, the control-plane nodes, and the time. Once the user
- * corrects any part of the change, the records of the nodes and workloads no longer block it.
+ * Nodes and workloads record what they have rolled back, so that `apply` does not repeat a failed change. The annotation
+ * `rolled-back-change` describes that change as a whole. Once the user corrects any part of it, their records no longer block it.
  */
-const CHANGE_ANNOTATION = 'rolled-back-change';
 
 /**
  * The digests of each node's files, and of the other settings. Unlike with `digestForTestRecord`, each part is compared separately, and
@@ -55,7 +52,7 @@ const describeMembers = ({ loaded }: TaskInput): string =>
  */
 export async function isChangeCorrected(input: TaskInput, rolledBackAt: readonly string[]): Promise<boolean> {
   const api = input.loaded.cluster.controlPlaneNodes.length ? await input.read.anyApi() : undefined;
-  const text = api && (await recordAnnotation(api, CHANGE_ANNOTATION).catch(unlessRejected));
+  const text = api && (await recordAnnotation(api, 'rolled-back-change').catch(unlessRejected));
   const record = parseJson(text ?? '');
 
   // a new or removed member changes the files of the other nodes, but corrects nothing
@@ -69,7 +66,7 @@ export async function isChangeCorrected(input: TaskInput, rolledBackAt: readonly
 }
 
 /** Sets or removes an annotation. An unavailable API is ignored, because the nodes have their own records. Never throws. */
-async function annotate({ connections }: TaskInput, name: string, value: string | undefined): Promise<void> {
+async function annotate({ connections }: TaskInput, name: RecordAnnotation, value: string | undefined): Promise<void> {
   await readyApi(connections, 0)
     .then((api) => annotateRecord(api, name, value))
     .catch(unlessRejected);
@@ -86,14 +83,14 @@ export const rememberRolledBackChange: Task = (input) => {
       rollback.rememberWith(async () => {
         // if a restart has stopped a node's pods, only different files on that node are a correction, so the overall record is removed
         const record = rollback.failures.some(isAboutStoppedPods) ? undefined : await describeChange(input, aheadMs);
-        await annotate(input, CHANGE_ANNOTATION, record);
+        await annotate(input, 'rolled-back-change', record);
       });
     },
   };
 };
 
 /**
- * The value of `CHANGE_ANNOTATION`.
+ * The value of the annotation.
  * @param aheadMs how far the clocks of the nodes are ahead
  */
 async function describeChange(input: TaskInput, aheadMs: number): Promise<string> {
@@ -113,10 +110,10 @@ async function describeChange(input: TaskInput, aheadMs: number): Promise<string
 export const forgetRolledBackChange: Task = async (input) => {
   const { machines, surveyed, loaded, read } = input;
   const coversAllNodes = machines.length === allNodes(loaded.cluster).length;
-  const annotations = coversAllNodes ? [CHANGE_ANNOTATION] : [];
+  const annotations: RecordAnnotation[] = coversAllNodes ? ['rolled-back-change'] : [];
   // a run on some nodes shows nothing about a change of a workload, unless it has repeated that change
   if (coversAllNodes || (await read.workloads()).some(({ wasRolledBack }) => wasRolledBack))
-    annotations.push(REVERTED_ANNOTATION);
+    annotations.push('reverted');
   const values = await Promise.all(annotations.map(read.annotation));
   const existing = annotations.filter((_, i) => values[i]);
 

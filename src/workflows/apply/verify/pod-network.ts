@@ -13,7 +13,7 @@ import { diagnose, type Problem, withSubject } from '../../../health/causes/diag
 import { observePodNetwork, readNetworkInput } from '../../../health/checks/network/findings.ts';
 import { DNS_PODS, hasFailed, isUp } from '../../../health/checks/network/pods.ts';
 import { withoutPodNetwork } from '../../../health/checks/network/probe.ts';
-import { annotateRecord, recordAnnotation } from '../../../health/state/generations.ts';
+import { annotateRecord, recordAnnotation } from '../../../health/state/bootstrap-config-map.ts';
 import { listNodes } from '../../../health/state/node-objects.ts';
 import { hasSchedulableNode, isSchedulable } from '../../../kubernetes/api/schedulable.ts';
 import { type Connections, readyApi } from '../../../operation/connections.ts';
@@ -33,12 +33,9 @@ const ERROR_GRACE_SECONDS = scaled(120);
 /** Seconds after which the nodes probe the network, although no pod of cluster DNS is up. */
 const DNS_START_SECONDS = 20;
 
-/** Annotates the ConfigMap `kube-system/bootstrap` until pods can use a new cluster: the next `apply` continues to wait. */
-const PENDING_CHECK_ANNOTATION = 'pod-network';
-
 /** Makes every `apply` check the pod network, until the check has passed. */
 export async function schedulePodNetworkCheck(api: ObjectApi, retry: RetryOptions): Promise<void> {
-  await annotateRecord(api, PENDING_CHECK_ANNOTATION, 'pending', retry);
+  await annotateRecord(api, 'pod-network', 'pending', retry);
 }
 
 async function isPodNetworkMissing(api: ObjectApi, retry: RetryOptions): Promise<boolean> {
@@ -86,13 +83,13 @@ async function awaitPodNetwork(context: TaskContext, input: TaskInput): Promise<
   });
   if (!api) return false;
 
-  const isDue = isFirstBoot || (await recordAnnotation(api, PENDING_CHECK_ANNOTATION, retry).catch(ignoreProbeError));
+  const isDue = isFirstBoot || (await recordAnnotation(api, 'pod-network', retry).catch(ignoreProbeError));
   if (!isDue) return false;
 
   // a network that the user installs later is checked by `status`
   const installsNoNetwork = cluster.networking.plugin === 'none' && !loaded.addons()?.length && !cluster.charts.length;
   if (installsNoNetwork && (await isPodNetworkMissing(api, retry))) {
-    await annotateRecord(api, PENDING_CHECK_ANNOTATION, undefined, retry);
+    await annotateRecord(api, 'pod-network', undefined, retry);
     return true;
   }
 
@@ -102,7 +99,7 @@ async function awaitPodNetwork(context: TaskContext, input: TaskInput): Promise<
     const secondsLeft = context.times.bootSeconds - (performance.now() - began) / 1000;
 
     await pollPodNetwork(context, input, api, secondsLeft);
-    await annotateRecord(api, PENDING_CHECK_ANNOTATION, undefined, retry);
+    await annotateRecord(api, 'pod-network', undefined, retry);
   });
   return false;
 }

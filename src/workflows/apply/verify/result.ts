@@ -1,6 +1,5 @@
 import { runningWith } from '../../../changes/running.ts';
 import { type Problem, withSubject } from '../../../health/causes/diagnose.ts';
-import { RECORD_ANNOTATION } from '../../../health/checks/smoke-test-record.ts';
 import { refreshAll } from '../../../operation/connections.ts';
 import { relievesAlarm } from '../../../rollout/changes/quota.ts';
 import { planChanges } from '../../../rollout/plan/has-changes.ts';
@@ -110,7 +109,7 @@ async function planFinalHealthCheck(
 export const finishRepairsIfTestIsPending: Task = async (input) => {
   const repairs = await input.read.repairs();
   if (!repairs.length) return undefined;
-  const pendingTest = await input.read.annotation(RECORD_ANNOTATION);
+  const pendingTest = await input.read.annotation('smoke-test');
   if (!pendingTest) return undefined;
 
   const unrepaired = (await input.read.problems()).filter((each) => !isRepairedByPlan(input, each));

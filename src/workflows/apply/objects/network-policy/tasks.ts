@@ -2,7 +2,7 @@ import type { ApiClient } from '../../../../clients/api-client.ts';
 import { deleteObject, retryFor } from '../../../../clients/api-retry.ts';
 import { KUBE_ROUTER, lacksImage } from '../../../../health/checks/network/pods.ts';
 import { targetOf } from '../../../../health/checks/work/rollout.ts';
-import { annotateRecord } from '../../../../health/state/generations.ts';
+import { annotateRecord } from '../../../../health/state/bootstrap-config-map.ts';
 import { isServing, type Pod } from '../../../../kubernetes/api/objects.ts';
 import { objectName, objectPath } from '../../../../render/cluster/object.ts';
 import { deletionOf } from '../../../../rollout/objects/diff-objects.ts';
@@ -18,9 +18,6 @@ import { buildCleanupDaemonSet, isCleanupDaemonSet } from './cleanup.ts';
 import { describePolicies, readKubeRouter } from './plan.ts';
 import { awaitKubeRouterPods } from './pods.ts';
 
-/** Annotates the ConfigMap `kube-system/bootstrap` until the nodes have their rules: the next `apply` continues to wait. */
-const PENDING_CHECK_ANNOTATION = 'network-policy';
-
 /** When `spec.networking.networkPolicy` is turned on, waits until the nodes have their rules. `applyApiObjects` creates kube-router. */
 export const awaitPolicyEnforcement = defineApiTask(async (input) => {
   if (!input.loaded.cluster.networking.networkPolicy || !input.read.desiredObjects()) return undefined;
@@ -29,11 +26,11 @@ export const awaitPolicyEnforcement = defineApiTask(async (input) => {
   const run = async (context: ApiTaskContext) => {
     const api = await openApiWithObjectLock(input);
     const retry = () => retryFor(scaled(60), context.signal);
-    await annotateRecord(api, PENDING_CHECK_ANNOTATION, 'pending', retry());
+    await annotateRecord(api, 'network-policy', 'pending', retry());
 
     const { failures } = await awaitKubeRouterPods(api, context, isServing);
     if (!failures.length) {
-      await annotateRecord(api, PENDING_CHECK_ANNOTATION, undefined, retry());
+      await annotateRecord(api, 'network-policy', undefined, retry());
       return;
     }
 
@@ -47,7 +44,7 @@ export const awaitPolicyEnforcement = defineApiTask(async (input) => {
   if (live === 'unknown') return { step, run, when: ({ mode }) => mode === 'first-boot' };
   if (live === 'absent' || isCleanupDaemonSet(live)) return { step, run, part: await describePolicies(input) };
 
-  const isPending = (await input.read.annotation(PENDING_CHECK_ANNOTATION)) !== '';
+  const isPending = (await input.read.annotation('network-policy')) !== '';
   return isPending ? { step, run, when: alwaysRun } : undefined;
 });
 
@@ -70,7 +67,7 @@ export const removePolicyEnforcement = defineApiTask(async (input) => {
   const run = async (context: ApiTaskContext) => {
     const api = await openApiWithObjectLock(input);
     const retry = () => retryFor(scaled(60), context.signal);
-    await annotateRecord(api, PENDING_CHECK_ANNOTATION, undefined, retry());
+    await annotateRecord(api, 'network-policy', undefined, retry());
     await writeRolloutAnnotation(api, KUBE_ROUTER, undefined);
     await applyOne(api, buildCleanupDaemonSet(live, input.space.packageDir), retry(), { overrides: 'all' });
     if (!(await awaitCleanup(api, context))) {

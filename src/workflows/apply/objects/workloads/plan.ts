@@ -1,6 +1,6 @@
 import type { ObjectApi } from '../../../../clients/api-retry.ts';
 import { type OwnWorkload, ownWorkloads } from '../../../../health/checks/network/pods.ts';
-import { annotateRecord } from '../../../../health/state/generations.ts';
+import { annotateRecord } from '../../../../health/state/bootstrap-config-map.ts';
 import { type ClusterObject, objectName } from '../../../../render/cluster/object.ts';
 import { below, isMap, type JsonMap, jsonText, listAt, parseJson, textAt } from '../../../../util/json.ts';
 import { sha256 } from '../../../../util/sha256.ts';
@@ -31,9 +31,7 @@ export interface UnfinishedRollout extends Pick<WorkloadPlan, 'digest' | 'needsR
   readonly previous: readonly JsonMap[];
 }
 
-/** An annotation of the ConfigMap `kube-system/bootstrap` with the digests of the changes that were rolled back last. */
-export const REVERTED_ANNOTATION = 'reverted';
-const getRolloutAnnotationKey = ({ name }: OwnWorkload): string => `rollout-${name}`;
+const getRolloutAnnotationKey = ({ name }: OwnWorkload) => `rollout-${name}` as const;
 
 /**
  * Records a rollout in the API, so that a later run can resume it.
@@ -65,7 +63,7 @@ export async function planWorkloads(input: ApiTaskInput): Promise<readonly Workl
   const { changes } = diff;
 
   const workloads = ownWorkloads(input.loaded.cluster);
-  const reverted = await input.read.annotation(REVERTED_ANNOTATION);
+  const reverted = await input.read.annotation('reverted');
   const records = await Promise.all(workloads.map((own) => input.read.annotation(getRolloutAnnotationKey(own))));
   const changesField = (object: string, prefix: string) =>
     changes.some((each) => each.object === object && each.fields.some((field) => field.startsWith(prefix)));

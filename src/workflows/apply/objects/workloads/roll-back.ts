@@ -1,7 +1,7 @@
 import { type ApiClient, isSuccess } from '../../../../clients/api-client.ts';
 import { patchObject, rejection, retryFor } from '../../../../clients/api-retry.ts';
 import type { OwnWorkload } from '../../../../health/checks/network/pods.ts';
-import { annotateRecord } from '../../../../health/state/generations.ts';
+import { annotateRecord } from '../../../../health/state/bootstrap-config-map.ts';
 import { objectName, objectPath } from '../../../../render/cluster/object.ts';
 import { PORTS } from '../../../../render/layout.ts';
 import { applyOne } from '../../../../rollout/objects/server-side-apply.ts';
@@ -13,7 +13,7 @@ import type { WorkloadChange } from '../../change.ts';
 import type { ApiTaskContext } from '../../context.ts';
 import type { ApiTaskInput } from '../../input.ts';
 import { openApiWithObjectLock } from '../api-objects.ts';
-import { REVERTED_ANNOTATION, type WorkloadPlan, writeRolloutAnnotation } from './plan.ts';
+import { type WorkloadPlan, writeRolloutAnnotation } from './plan.ts';
 import { awaitAllPods } from './pods.ts';
 
 /** Restarts the pods of a workload, like `kubectl rollout restart`. */
@@ -56,7 +56,7 @@ export async function rollBackWorkloads(
   try {
     const api = await openApiWithObjectLock(input);
     rollback.onRollback(changes);
-    await annotateRecord(api, REVERTED_ANNOTATION, rollback.revertedDigests.join()).catch(unlessRejected);
+    await annotateRecord(api, 'reverted', rollback.revertedDigests.join()).catch(unlessRejected);
 
     for (const each of changes) {
       await restoreObjects(api, each, signal);
