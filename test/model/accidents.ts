@@ -5,6 +5,7 @@ import { type Copy, readIn } from './directories.ts';
 import { removedCasIn, Violation } from './invariants.ts';
 import type { Api, Machine } from './machines.ts';
 import { correctClocks, errorIn, run, type Team } from './team.ts';
+import { runTimers } from './timers.ts';
 import { persist } from './user.ts';
 
 // The cluster goes back in time, while the cluster directory does not.
@@ -76,6 +77,7 @@ export async function revertMachine(team: Team, copy: Copy, { node, snapshot, re
   correctClocks(team);
   team.story.push(`${node} is reverted to its snapshot`);
   putBack(team, snapshot, what);
+  runTimers(team);
   await expectReport(team, copy, node);
 
   team.reverted = node;

@@ -10,6 +10,8 @@ type Invariant =
   | 'removed trust stays removed'
   | 'a finished rotation has removed the trust'
   | 'new certificates are valid on their node'
+  | 'a node that extends its certificates never expires'
+  | 'an extension only moves the end'
   | 'a removed CA is reported'
   | 'the CAs of users stay'
   | 'the advice repairs a reverted machine'
@@ -75,7 +77,7 @@ function once<T>({ parsed }: History, key: string, parse: () => T): T {
 }
 
 /** The files of a machine, and those that its admin.conf embeds. */
-function pemFilesOf(machine: Machine): ReadonlyMap<string, string> {
+export function pemFilesOf(machine: Machine): ReadonlyMap<string, string> {
   const files = new Map([...machine].filter(([path]) => path.startsWith(PKI)));
   const fields = {
     'certificate-authority': 'ca-bundle.crt',

@@ -8,6 +8,8 @@ import { generationsText } from '../../src/pki/records/generation.ts';
 export const PKI = '/etc/kubernetes/pki';
 export const STATE = '/var/lib/bootstrap';
 
+export const EXTENDED = `${STATE}/extended`;
+
 /** The files of a machine by their absolute paths. */
 export type Machine = Map<string, string>;
 
@@ -34,12 +36,21 @@ export const timeOn = ({ skews }: Cluster, node: string): number =>
 
 const sha256 = (text: string): string => createHash('sha256').update(text).digest('hex');
 
+/** Whether the node has made its file from the one with this checksum, by extending its certificate. */
+const isExtensionOf = (machine: Machine, path: string, earlier: string): boolean =>
+  machine.get(EXTENDED)?.includes(`${earlier}\t${sha256(machine.get(path) ?? '')}\t`) === true;
+
+function findFile(machine: Machine, path: string, checksum: string): string {
+  const inRevision = machine.get(`${STATE}/revisions/1/files${path}`) ?? '';
+  return sha256(inRevision) === checksum ? inRevision : (machine.get(path) ?? '');
+}
+
 /** Installs a file set as `node.sh` does, but keeps only the current revision. */
 export function installRevision(machine: Machine, fileSet: NodeFiles): void {
   for (const { path, content, sha256: known } of fileSet.files) {
     // a file without content is one that the node keeps
-    const text = known !== undefined && !content.length ? (machine.get(path) ?? '') : content.toString();
-    machine.set(path, text);
+    const text = known !== undefined && !content.length ? findFile(machine, path, known) : content.toString();
+    if (!isExtensionOf(machine, path, sha256(text))) machine.set(path, text);
     machine.set(`${STATE}/revisions/1/files${path}`, text);
   }
   machine.set(`${STATE}/revisions/1/index`, revisionIndex(fileSet));
@@ -80,8 +91,13 @@ export function factsOf(hostname: string, machine: Machine, clock: number): Node
   const files = [...machine]
     .filter(([path]) => !path.startsWith(STATE))
     .map(([path, text]) => {
-      const { mode = 0o600, owner = 'root:root' } = index.find((entry) => entry.path === path) ?? {};
-      return [path, { type: 'file', sha256: sha256(text), mode, owner }] as const;
+      const {
+        mode = 0o600,
+        owner = 'root:root',
+        sha256: recorded = '',
+      } = index.find((entry) => entry.path === path) ?? {};
+      const checksum = recorded && isExtensionOf(machine, path, recorded) ? recorded : sha256(text);
+      return [path, { type: 'file', sha256: checksum, mode, owner }] as const;
     });
 
   return {

@@ -12,8 +12,10 @@ const SEEDS = seedsIn(process.env['MODEL_SEEDS'] || '3,10,20,53,128,151,430,5,8'
 beforeAll(async () => void vi.stubEnv('BOOTSTRAP_AGE_IDENTITY', (await newIdentity()).secret.reveal()));
 afterAll(() => void vi.unstubAllEnvs());
 
-test.for(SEEDS)('certificates only move forward with the seed %i', { timeout: 600_000 }, (seed) =>
-  check(seed, sequenceOf(seed)),
+test.skipIf(!needTool('openssl')).for(SEEDS)(
+  'certificates only move forward with the seed %i',
+  { timeout: 600_000 },
+  (seed) => check(seed, sequenceOf(seed)),
 );
 
 test.skipIf(!needTool('git-crypt')).for(SEEDS.filter((seed) => seed % 5 === 0))(

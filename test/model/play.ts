@@ -36,12 +36,12 @@ import {
   setSkew,
   type Team,
 } from './team.ts';
+import { passDays, runTimers } from './timers.ts';
 import { finishRotation, nextPhase, persist } from './user.ts';
 
 const START = '2027-01-04T09:00:00Z';
 const SERVING_CERTIFICATE = '/etc/kubernetes/pki/apiserver.crt';
 const HOUR = 3600 * 1000;
-const MONTH = 30 * 24 * HOUR;
 
 /** After these steps, git has nothing new to stage. */
 const KEEP_DIRECTORY: readonly Step['kind'][] = ['job', 'months', 'back up', 'clock', 'correct clocks', 'snapshot'];
@@ -90,6 +90,7 @@ async function playWith(team: Team, sequence: Sequence): Promise<void> {
       async () => (await take(step, { team, copy, subjects, backups, snapshots })) ?? DONE,
       step.persists ? 2 : 0,
     );
+    runTimers(team);
     if (!KEEP_DIRECTORY.includes(step.kind)) await judgeStaging(team, copy);
   };
   for (const step of steps) await perform(step);
@@ -178,8 +179,8 @@ async function take(step: Step, { team, copy, subjects, backups, snapshots }: Sc
       return tell(`${copy.name}: ${step.harm} ${path}`);
     }
     case 'months':
-      passTime(step.count * MONTH);
-      return tell(`${step.count} months pass`);
+      tell(`${step.count} months pass`);
+      return void passDays(team, step.count * 30);
     case 'clock': {
       const clock = step.place === undefined ? WORKSTATIONS : nodeAt(step.place);
       setSkew(team, clock, step.hours * HOUR);

@@ -170,7 +170,9 @@ export function sequenceOf(seed: number): Sequence {
   if (chance(0.2)) insert(revert());
   const last = chance(0.7) ? [chance(0.5) ? restore : revert()] : [];
   const afterwards = last.map((action) => ({ ...action, who: finisher, persists: true }));
-  return { setup, subjects, steps, installation, finisher, afterwards };
+  const extendsOnNodes = chance(0.3);
+  if (extendsOnNodes) insert({ kind: 'months', count: any([12, 13]) });
+  return { setup: { ...setup, extendsOnNodes }, subjects, steps, installation, finisher, afterwards };
 }
 
 /** The same steps for a team that encrypts its keys with git-crypt instead of age. */

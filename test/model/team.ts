@@ -13,6 +13,8 @@ export interface Setup {
   readonly controlPlaneNodes: 1 | 3;
   readonly isEncrypted: boolean;
   readonly hasApi: boolean;
+  /** spec.pki.extendOnNodes */
+  readonly extendsOnNodes?: boolean;
   /** The team commits `pki/` with git-crypt, which it sets up at this time. */
   readonly gitCrypt?: 'before init' | 'after init';
 }
@@ -54,7 +56,7 @@ export function newTeam(root: string, { controlPlaneNodes, hasApi, gitCrypt }: S
 }
 
 /** Creates the cluster directory in the first clone. */
-export async function found(team: Team, name: string, { isEncrypted, gitCrypt }: Setup): Promise<Copy> {
+export async function found(team: Team, name: string, { isEncrypted, gitCrypt, extendsOnNodes }: Setup): Promise<Copy> {
   const copy = { name, dir: join(team.root, name), injuries: [] };
   mkdirSync(copy.dir);
   await team.shell.run(
@@ -67,7 +69,11 @@ export async function found(team: Team, name: string, { isEncrypted, gitCrypt }:
     addresses: [`192.0.2.1${i}`],
     ...(node.startsWith('w') && { role: 'worker' }),
   }));
-  const spec = { controlPlaneEndpoint: 'api.example.com:6443', nodes };
+  const spec = {
+    controlPlaneEndpoint: 'api.example.com:6443',
+    nodes,
+    ...(extendsOnNodes && { pki: { extendOnNodes: true } }),
+  };
   writeFileSync(
     join(copy.dir, 'cluster.yaml'),
     JSON.stringify({ apiVersion: 'bootstrap/v1alpha1', kind: 'Cluster', spec }),

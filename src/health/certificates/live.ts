@@ -121,7 +121,13 @@ function foundCertificate(node: string, certificate: Certificate, input: LiveInp
   const { issuerOf, within, certValidity } = input;
   const now = clockOf(input.nodes, node, input.now);
   const facts = factsOf(certificate, issuerOf(certificate));
-  return { node, row, facts, now, state: lifeState(facts, now, row ? reportWindow(facts, certValidity, within) : within) };
+  return {
+    node,
+    row,
+    facts,
+    now,
+    state: lifeState(facts, now, row ? reportWindow(facts, certValidity, within) : within),
+  };
 }
 
 /** @param shown the certificate that the process serves, or the reason why none; undefined without such a process */

@@ -1,11 +1,11 @@
 import { relative } from 'node:path';
 import { allNodes } from '../../../config/cluster.ts';
+import { diagnose } from '../../../health/causes/diagnose.ts';
 import type { CertificateRow } from '../../../health/certificates/inventory.ts';
 import type { LiveView } from '../../../health/certificates/live.ts';
+import { removedInApiFindings } from '../../../health/checks/status/certificates.ts';
 import { chosenNodes } from '../../../operation/nodes.ts';
 import { poolWorkers } from '../../../operation/pools.ts';
-import { diagnose } from '../../../health/causes/diagnose.ts';
-import { removedInApiFindings } from '../../../health/checks/status/certificates.ts';
 import { findKeyFaults } from '../../../pki/checks/keys.ts';
 import {
   day,
@@ -20,9 +20,9 @@ import { authorityLabel, type ListedState } from '../../../pki/list.ts';
 import { readReplaced, type Undelivered, undeliveredByNode } from '../../../pki/records/undelivered.ts';
 import { rejectLostJournal } from '../../../pki/rotation/lost-journal.ts';
 import { openPlainStore } from '../../../pki/store.ts';
+import { isRemoved } from '../../../pki/trust/retired.ts';
 import { type CertificateFacts, factsOf } from '../../../pki/x509/facts.ts';
 import { externalEtcdFiles, externalRenewalAdvice, firstToExpire } from '../../../render/credentials/external-etcd.ts';
-import { isRemoved } from '../../../pki/trust/retired.ts';
 import { BootstrapError, EXIT_STATUS } from '../../../util/errors.ts';
 import { count, groupByKey, listed } from '../../../util/text.ts';
 import { isDelivered, recordDelivery } from '../../../workflows/certs/confirm-delivery.ts';

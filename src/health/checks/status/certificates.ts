@@ -39,7 +39,11 @@ export function certificateStatuses(
     // a certificate that `render` issues counts as expiring within its renewal window
     const isIssuedHere =
       !externalRenewal && seen.path.startsWith(`${PKI}/`) && !AUTHORITY_NAME.test(certificateName(seen.path));
-    const state = lifeState(seen, clock, (isIssuedHere || seen.isExtendable) && certValidity ? reportWindow(seen, certValidity) : undefined);
+    const state = lifeState(
+      seen,
+      clock,
+      (isIssuedHere || seen.isExtendable) && certValidity ? reportWindow(seen, certValidity) : undefined,
+    );
     found.set(key, {
       name: before?.name ?? name,
       path: before?.path ?? oneLine(seen.path),
