@@ -1,5 +1,5 @@
 import { textOf } from '../config/read/read-file.ts';
-import { writeGitignore } from '../operation/gitignore.ts';
+import { protectKeysFromCheckouts, warningsAboutGit, writeGitignore } from '../operation/gitignore.ts';
 import { AGE_SUFFIX, isEncrypted, openPlainStore } from '../pki/store.ts';
 import { BootstrapError } from '../util/errors.ts';
 import { SecretText } from '../util/secret.ts';
@@ -7,6 +7,7 @@ import { capitalized } from '../util/text.ts';
 import { readCurrent } from '../workflows/change-cluster-file.ts';
 import type { CommonOptions } from './command-parts.ts';
 import { type Io, processIo, readStdin } from './io.ts';
+import { reportDiagnostics } from './output/format.ts';
 import { promptSecret, unlock } from './unlock.ts';
 import { withLock, workspace } from './workspace.ts';
 
@@ -41,6 +42,8 @@ export async function storeLogin(options: CommonOptions, command: string, login:
   await withLock(space.dir, `bootstrap ${command}`, io, async () => {
     await writeGitignore(space.dir);
     await store.write([{ path, content: new SecretText(`${user}:${password}\n`) }]);
+    const inGit = await protectKeysFromCheckouts(space.dir, isEncrypted(store.directory));
+    reportDiagnostics(await warningsAboutGit(space, inGit), io);
   });
 
   const file = space.show(store.shown(path)) + (isEncrypted(store.directory) ? AGE_SUFFIX : '');

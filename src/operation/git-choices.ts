@@ -27,6 +27,8 @@ interface FolderChoice {
   readonly hasException?: boolean;
   /** .gitattributes has a filter for the keys, which this clone may lack. */
   readonly hasFilter?: boolean;
+  /** This clone has that filter. */
+  readonly filterWorks?: boolean;
   /** The endings of the secrets that this filter leaves out, and that git does not have yet. */
   readonly unfiltered?: readonly string[];
 }
@@ -91,7 +93,7 @@ async function readChoice(folder: Folder, tracked: readonly string[], facts: Fac
 
   const endings = uncovered.map((path) => extname(path));
   const unfiltered = endings.filter((ending) => !tracked.some((file) => file.endsWith(ending)));
-  const details = { hasException, hasFilter: filter !== undefined, unfiltered };
+  const details = { hasException, hasFilter: filter !== undefined, filterWorks, unfiltered };
 
   const overridesOurRule = hasException && lines.slice(0, exception).includes('pki/**/*.key');
   const withKeys = isChosen && (tracksKey || filterWorks || (await wantsPlainKeys(dir, tracked, overridesOurRule)));

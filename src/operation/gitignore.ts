@@ -15,11 +15,12 @@ import type { Workspace } from './load-cluster.ts';
 const HOW_TO_COMMIT = '# these folders contain unencrypted keys; to commit one anyway, put ! before its line';
 
 /**
- * For a team with a filter, removing `/pki/` takes effect at once, whereas a checkout that removes the whole file leaves the keys
- * excluded. The brackets keep the line from being removed with those that name the folder. It must come before `/pki/`.
+ * For a team with a filter, removing `/pki/` takes effect immediately, whereas a checkout that removes the whole file leaves the keys
+ * excluded. It must come before `/pki/`. Without the brackets, a script that deletes all lines with `pki` would delete this one too, and
+ * silently commit a cluster without its CAs.
  */
 const OVERRIDE_OF_EXCLUDE = [
-  '# overrides .git/info/exclude once you remove the rule for this folder below',
+  '# keep the next line: with it, git stages the keys as soon as you delete their rule below. Set up your filter first',
   '!/pk[i]/',
 ];
 
@@ -109,7 +110,7 @@ export async function warningsAboutGit(
   protection: Protection | undefined,
 ): Promise<readonly Diagnostic[]> {
   if (!protection) return [];
-  const ignored = await warnOfIgnoredKeys(space, protection);
+  const ignored = [...(await warnOfIgnoredKeys(space, protection)), ...warnOfMissingFilter(space, protection)];
   if (!protection.removedRules.length) return ignored;
 
   const files = `${space.show(join(space.dir, '.gitignore'))} or .git/info/exclude`;
@@ -119,18 +120,28 @@ export async function warningsAboutGit(
   return [warning(message, hint), ...ignored];
 }
 
-/** Warns if the user seems to commit `pki/`, but git ignores unencrypted keys in it. */
+/** The choice to commit the keys may come from another clone, which has the filter. */
+function warnOfMissingFilter({ dir, show }: Pick<Workspace, 'dir' | 'show'>, { pki }: Choices): readonly Diagnostic[] {
+  if (pki.commits !== 'with keys' || !pki.hasFilter || pki.filterWorks) return [];
+  const message = `git would store the keys in ${show(join(dir, 'pki'))} in plain text, because this clone lacks the filter that .gitattributes sets for them`;
+  return [warning(message, 'set it up before `git add`, for example with `git-crypt unlock`')];
+}
+
+/** Warns if the user seems to commit `pki/`, but git ignores keys in it. */
 async function warnOfIgnoredKeys(
   { dir, show }: Pick<Workspace, 'dir' | 'show'>,
   choices: Choices,
 ): Promise<readonly Diagnostic[]> {
   const { commits, hasFilter } = choices.pki;
-  if (commits === 'encrypted' || !existsSync(join(dir, 'pki'))) return [];
+  if (!existsSync(join(dir, 'pki'))) return [];
   const hasOurRule = linesOf(textOf(join(dir, '.gitignore'))).includes('/pki/');
   if (commits === 'nothing' && hasOurRule && !hasFilter) return [];
+  // a stash or merge can restore our rule; it is right only while there are unencrypted keys
+  if (commits === 'encrypted' && (!hasOurRule || existsSync(join(dir, 'nodes/.gitignore')))) return [];
 
+  const isKey = commits === 'encrypted' ? /\.age$/ : /\.(key|token|login)$/;
   const names = readdirSync(join(dir, 'pki'), { recursive: true, encoding: 'utf8' });
-  const keys = names.filter((name) => /\.(key|token|login)$/.test(name)).map((name) => `pki/${name}`);
+  const keys = names.filter((name) => isKey.test(name)).map((name) => `pki/${name}`);
   const rules = (await ignoringRules(dir, keys.sort())).filter(
     // otherwise the user's own rule is the choice
     ({ source, pattern }) =>
@@ -140,6 +151,14 @@ async function warnOfIgnoredKeys(
   if (!first) return [];
 
   const files = rules.map(({ path }) => show(join(dir, path)));
+  const message = `git does not have ${listed(files, 3)}, so a clone lacks these keys: ${first.source}:${first.line} ignores ${first.pattern}`;
+  return [warning(message, howToCommit({ dir, show }, choices, hasOurRule))];
+}
+
+function howToCommit({ dir, show }: Pick<Workspace, 'dir' | 'show'>, choices: Choices, hasOurRule: boolean): string {
+  const { commits, hasFilter } = choices.pki;
+  if (commits === 'encrypted') return 'they are encrypted: remove that line, and commit them';
+
   const gitignore = shellQuoted(show(join(dir, '.gitignore')));
   const checkFilter = 'first check that your filter, such as git-crypt, is set up and covers all of pki/';
   const add = `run \`echo '!/pki/' >>${gitignore}\` and \`git add --force ${shellQuoted(show(join(dir, 'pki')))}\`, and then \`bootstrap render\``;
@@ -147,12 +166,9 @@ async function warnOfIgnoredKeys(
     commits === 'nothing'
       ? `to keep the folder out of git, run \`echo /pki/ >>${gitignore}\``
       : `to commit only the certificates, add the lines *.key, *.token and *.login to ${gitignore}`;
-  const hint =
-    commits === 'with keys' || (commits === 'nothing' && hasOurRule)
-      ? `to commit them, ${checkFilter}. Then remove that line, and run \`bootstrap render\``
-      : `to commit them, ${hasFilter ? `${checkFilter}. Then` : 'in plain text,'} ${add}; ${keepOut}`;
-  const message = `git does not have ${listed(files, 3)}, so a clone lacks these keys: ${first.source}:${first.line} ignores ${first.pattern}`;
-  return [warning(message, hint)];
+  return commits === 'with keys' || (commits === 'nothing' && hasOurRule)
+    ? `to commit them, ${checkFilter}. Then remove that line, and run \`bootstrap render\``
+    : `to commit them, ${hasFilter ? `${checkFilter}. Then` : 'in plain text,'} ${add}; ${keepOut}`;
 }
 
 /**

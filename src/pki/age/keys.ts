@@ -63,6 +63,7 @@ const SECRET = /\.(key|token|login)(\.tmp-[0-9a-f]+)?$/;
  * @throws BootstrapError if a secret file is not encrypted, or if no identity can decrypt a file
  */
 export async function unlockKeys(root: string, unlocking: Unlocking): Promise<void> {
+  rejectLockedClone(root, unlocking);
   const recipients = readRecipients(root);
   if (!recipients) {
     // every cluster has these two: if neither is encrypted, there is no need to list the files of thousands of nodes
@@ -74,6 +75,14 @@ export async function unlockKeys(root: string, unlocking: Unlocking): Promise<vo
   rejectUnencrypted(plain, unlocking);
   await openAll(root, encrypted, unlocking);
   rejectChangedRecipients(root, encrypted, recipients, unlocking);
+}
+
+/** Git would stage new keys of such a clone in plain text, and `pki encrypt` would take the ciphertext for keys. */
+function rejectLockedClone(root: string, { show }: Unlocking): void {
+  if (!readAsItIs(join(root, 'sa.key'))?.text.startsWith('\0GITCRYPT\0')) return;
+  throw new BootstrapError('failed', `the keys in ${show(root)} are encrypted by git-crypt`, {
+    hint: 'run `git-crypt unlock` first',
+  });
 }
 
 /**
@@ -100,6 +109,7 @@ export async function encryptKeys(
   options: EncryptionOptions,
   earlierCopies?: (files: readonly string[]) => Promise<ReadonlyMap<string, string>>,
 ): Promise<EncryptedKeys> {
+  rejectLockedClone(root, options);
   await checkRecipients(options.recipients);
   await makeDirectory(root, 0o700);
   removeStaleTemps(root);

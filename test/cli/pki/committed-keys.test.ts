@@ -3,7 +3,7 @@ import { mkdirSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { describe, expect, test } from 'vitest';
 import { newIdentity } from '../../../src/pki/age/age.ts';
-import { bootstrapWith, emptyDir } from '../../support/cli.ts';
+import { BOOTSTRAP, bootstrapWith, emptyDir } from '../../support/cli.ts';
 import { file } from '../../support/spec.ts';
 import { needTool } from '../../support/tools.ts';
 
@@ -15,6 +15,7 @@ const WITH_WORKER = SPEC.replace(']}]', ']}, {name: w1, role: worker, addresses:
 const WARNING = 'git does not have';
 
 const REMOVED = 'git can now stage keys';
+const IN_PLAIN_TEXT = 'in plain text, because this clone lacks the filter';
 
 const KEY_RULES = ['pki/**/*.key', 'pki/**/*.token', 'pki/**/*.login'];
 const ALL_RULES = [
@@ -76,6 +77,40 @@ describe.skipIf(!needTool('git-crypt'))('with git-crypt', () => {
     expect(run('render')).toContain(`${WARNING} pki/s3.login`);
     expect(staged()).not.toContain('pki/s3.login');
     expect(plainKeys()).toBe('');
+  });
+
+  test('for only some secrets, a script that deletes all lines with `pki` commits the keys, and a new login is reported', () => {
+    const { sh, run, staged, plainKeys } = repository(filter('*.key'));
+    run('init');
+    sh('sed -i /pki/d .gitignore');
+    expect(staged()).toContain('pki/ca.key');
+    expect(plainKeys()).toBe('');
+
+    const output = sh(`echo password | node ${BOOTSTRAP} images login harbor --username pull 2>&1`);
+    expect(output).toContain(`${WARNING} pki/registries/harbor.login`);
+    expect(staged().join()).not.toContain('.login');
+  });
+
+  test('a locked clone gets no new keys, and the advice works', () => {
+    const { dir, sh, run, plainKeys } = repository(filter('pki/**'));
+    run('init');
+    sh('git add -A && git commit -qm cluster && git-crypt export-key ../.git/key && git-crypt lock');
+    for (const command of ['certs rotate-ca etcd', 'pki encrypt', 'render']) {
+      const { status, stderr } = bootstrapWith(identity, dir, ...command.split(' '));
+      expect(stderr).toContain('run `git-crypt unlock` first');
+      expect(status).toBe(1);
+      expect(sh('git status --porcelain')).toBe('');
+    }
+    sh('git-crypt unlock ../.git/key');
+    run('certs rotate-ca etcd');
+    expect(plainKeys()).toBe('');
+  });
+
+  test('a clone without the filter is warned if it has plain keys', () => {
+    const { sh, run } = repository(filter('pki/**'));
+    expect(run('init')).not.toContain(IN_PLAIN_TEXT);
+    sh('git config --remove-section filter.git-crypt');
+    expect(run('render')).toContain(IN_PLAIN_TEXT);
   });
 
   test('on one branch, `/pki/` stays, and protects the keys on the others', () => {
@@ -250,6 +285,18 @@ test('`render` removes the rules for whole folders that `pki encrypt` of the pre
   sh('cp ../.git/before ../.git/info/exclude');
   run('render');
   expect(staged()).toEqual(expect.arrayContaining(['pki/ca.key.age', 'nodes/cp1/etc/kubernetes/manifests/etcd.yaml']));
+});
+
+test('`render` warns if a stash has restored the rule that keeps encrypted keys out of git', () => {
+  const { sh, run, staged } = repository();
+  run('init');
+  sh('git add -A && git commit -qm cluster');
+  expect(run('pki encrypt')).not.toContain(WARNING);
+  sh('git stash -q');
+  const [, line] = /git does not have .*\.key\.age.*\.gitignore:(\d+) .* remove that line/.exec(run('render')) ?? [];
+  sh(`sed -i ${line}d .gitignore`);
+  expect(run('render')).not.toContain(WARNING);
+  expect(staged()).toContain('pki/ca.key.age');
 });
 
 test('a work tree with unencrypted keys does not hide the encrypted ones of another', () => {

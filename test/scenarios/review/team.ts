@@ -62,7 +62,7 @@ export async function startTeam(machines: number, first: Settings = {}) {
   /** Reviews the working tree, applies it, and compares. */
   async function compare(title: string) {
     const args = ['plan', '--base', 'HEAD', '-o', 'json'];
-    const review = run(world.dir, args);
+    const review = await begin(world.dir, args).ended;
     const other = OTHER_BUILD && spawnSync('node', [OTHER_BUILD, ...args], { cwd: world.dir, encoding: 'utf8' });
     const { applied, effects } = await observeApply(world, names);
 
@@ -77,7 +77,8 @@ export async function startTeam(machines: number, first: Settings = {}) {
     writeSettings(world, settings);
     const results = [await compare(title)];
     const needsRender = results[0]?.observed.includes(NEEDS_KEYS);
-    if (needsRender && run(world.dir, ['render']).status === 0) results.push(await compare(`${title}, rendered`));
+    if (needsRender && (await begin(world.dir, ['render']).ended).status === 0)
+      results.push(await compare(`${title}, rendered`));
 
     const isApplied = results.at(-1)?.status === 0;
     if (isApplied) commit();
@@ -86,7 +87,10 @@ export async function startTeam(machines: number, first: Settings = {}) {
       repo.git('clean', '-qfdx', 'pki');
     }
     // a failed rollout may have changed some nodes
-    if (results.at(-1)?.status === 1) run(world.dir, ['apply', '--frozen', '--yes'], { status: 0 });
+    if (results.at(-1)?.status === 1) {
+      const { status, stderr } = await begin(world.dir, ['apply', '--frozen', '--yes']).ended;
+      expect(status, stderr).toBe(0);
+    }
     // `apply` checks the keys first, so it only rejects the change itself after `render`
     const isRejectedLater = results[0]?.predicted.includes(REJECTED) && results[1]?.observed.includes(REJECTED);
     const compared = results.slice(isRejectedLater ? 1 : 0).filter(({ said }) => !NOT_IN_GIT.test(said.apply));
