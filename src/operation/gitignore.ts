@@ -136,16 +136,19 @@ async function warnOfIgnoredKeys(
   if (!existsSync(join(dir, 'pki'))) return [];
   const hasOurRule = linesOf(textOf(join(dir, '.gitignore'))).includes('/pki/');
   if (commits === 'nothing' && hasOurRule && !hasFilter) return [];
-  // a stash or merge can restore our rule; it is right only while there are unencrypted keys
-  if (commits === 'encrypted' && (!hasOurRule || existsSync(join(dir, 'nodes/.gitignore')))) return [];
+  // while there are unencrypted keys next to encrypted ones, our rule is right
+  if (commits === 'encrypted' && hasOurRule && existsSync(join(dir, 'nodes/.gitignore'))) return [];
 
-  const isKey = commits === 'encrypted' ? /\.age$/ : /\.(key|token|login)$/;
+  const isKey = commits === 'encrypted' ? /\.(key|token|login)\.age$/ : /\.(key|token|login)$/;
   const names = readdirSync(join(dir, 'pki'), { recursive: true, encoding: 'utf8' });
   const keys = names.filter((name) => isKey.test(name)).map((name) => `pki/${name}`);
-  const rules = (await ignoringRules(dir, keys.sort())).filter(
+  const ignored = await ignoringRules(dir, keys.sort());
+  // a rule such as `nodes/` also matches in `pki/`
+  const needsAll = commits === 'with keys' || (commits === 'encrypted' && ignored.length < keys.length);
+  const rules = ignored.filter(
     // otherwise the user's own rule is the choice
     ({ source, pattern }) =>
-      commits === 'with keys' || source.endsWith('info/exclude') || ['/pki/', ...PLAIN_KEYS.pki].includes(pattern),
+      needsAll || source.endsWith('info/exclude') || ['/pki/', ...PLAIN_KEYS.pki].includes(pattern),
   );
   const [first] = rules;
   if (!first) return [];
@@ -157,7 +160,8 @@ async function warnOfIgnoredKeys(
 
 function howToCommit({ dir, show }: Pick<Workspace, 'dir' | 'show'>, choices: Choices, hasOurRule: boolean): string {
   const { commits, hasFilter } = choices.pki;
-  if (commits === 'encrypted') return 'they are encrypted: remove that line, and commit them';
+  if (commits === 'encrypted')
+    return 'they are encrypted: remove that line, or make it match no file in pki/, and commit them';
 
   const gitignore = shellQuoted(show(join(dir, '.gitignore')));
   const checkFilter = 'first check that your filter, such as git-crypt, is set up and covers all of pki/';

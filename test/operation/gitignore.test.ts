@@ -20,6 +20,10 @@ test.each([
     { '.gitattributes': 'pki/** filter=git-crypt\n', '.gitignore': '!/pki/\n', 'pki/sa.key': 'key' },
   ],
   ['git does not have pki/sa.key.age', { '.gitignore': '/pki/\n', 'pki/recipients.txt': '', 'pki/sa.key.age': 'key' }],
+  [
+    'git does not have pki/nodes/w1/kubelet.key.age',
+    { '.gitignore': 'nodes/\n', 'pki/recipients.txt': '', 'pki/sa.key.age': '', 'pki/nodes/w1/kubelet.key.age': '' },
+  ],
 ])('commands warn that %s', async (message, files) => {
   const { root: dir } = repository(files);
   const space = { dir, show: (path: string) => relative(dir, path) };
