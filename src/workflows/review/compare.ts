@@ -111,7 +111,9 @@ export async function compareClusters(input: ComparisonInput): Promise<Compariso
   // like `apply`, which plans the two kinds of nodes separately
   const withDrains = (group: readonly NodePlan[]) =>
     withDrainsForMovedPods(group.map((plan) => ({ plan }))).map(({ plan }) => plan);
-  const emulationEnd = findEmulationEnd(asProcessChange(settings));
+  const end = findEmulationEnd(asProcessChange(settings));
+  // manifests show only the minor version that they emulate
+  const emulationEnd = end && { ...end, from: (!end.untried.length && clusters.base.upgradedFrom?.text) || end.from };
   const plan = {
     ...emptyPlan(clusters.head.name),
     nodes: withDrains(plans.filter(({ node }) => controlPlane.has(node))),

@@ -44,7 +44,7 @@ describe('the commits of an upgrade in a profile', () => {
   test('the second one cannot be undone, and drains every node', () => {
     const repo = history(OLD, NEW, FINISHED);
     expect(summaryOf(repo.plan())).toMatch(
-      /^cannot be undone: finishes the upgrade from v1.35.\d+; drains cp1, cp2, cp3 and w1; installs kubelet 1.36.2;.* etcd(?!.*nothing else)/,
+      /^cannot be undone: finishes the upgrade from v1.35.3; drains cp1, cp2, cp3 and w1; installs kubelet 1.36.2;.* etcd(?!.*nothing else)/,
     );
     expect(JSON.parse(repo.plan('-o', 'json').stdout).packages[3]).toMatchObject({
       ...{ node: 'w1', drains: true },
