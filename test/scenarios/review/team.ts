@@ -94,8 +94,11 @@ export async function startTeam(machines: number, first: Settings = {}) {
     // `apply` checks the keys first, so it only rejects the change itself after `render`
     const isRejectedLater = results[0]?.predicted.includes(REJECTED) && results[1]?.observed.includes(REJECTED);
     const compared = results.slice(isRejectedLater ? 1 : 0).filter(({ said }) => !NOT_IN_GIT.test(said.apply));
+    // only the nodes record that their certificates still have the name of the previous endpoint
+    const returnsToEndpoint = title.includes('-spec.controlPlaneEndpoint');
+    const known = (lines: Effects) => lines.filter((line) => !(returnsToEndpoint && line.includes('pki/apiserver.')));
     for (const { title, predicted, observed, said } of compared)
-      expect.soft(predicted, `${title}\n${said.review}${said.apply}`).toEqual(observed);
+      expect.soft(known(predicted), `${title}\n${said.review}${said.apply}`).toEqual(known(observed));
     return { effects: results.at(-1)?.observed, isApplied };
   }
 
