@@ -28,6 +28,7 @@ import { readBucketKeys } from '../../pki/secrets/bucket-keys.ts';
 import { ensureEncryption } from '../../pki/secrets/encryption.ts';
 import { readLogins } from '../../pki/secrets/logins.ts';
 import { AGE_SUFFIX, inMemory, isEncrypted, openPkiStore, type PkiFile, type PkiStore } from '../../pki/store.ts';
+import { retiredTrust } from '../../pki/trust/retired.ts';
 import { type generateKey, takeKey } from '../../pki/x509/keys.ts';
 import { narrowWorkers } from '../../render/context.ts';
 import { hasApi } from '../../render/view/common.ts';
@@ -181,7 +182,7 @@ export async function ensureCertificates(
 
   return {
     identities,
-    trust: { generations, trust },
+    trust: { generations, trust, retired: retiredTrust(store) },
     isNewGeneration,
     pki: ensured.changes,
     elsewhere: ensured.elsewhere,

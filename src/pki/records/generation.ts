@@ -145,6 +145,9 @@ export function authoritiesIn(bundle: string, name: string): readonly string[] {
   return keysIn(bundle).map((key) => `${name} trusts ${key}`);
 }
 
+/** The line for one trusted CA. */
+export const trustLine = (name: string, key: KeyObject): string => `${name} trusts ${keyDigest(key)}`;
+
 /**
  * The lines for `sa.pub`.
  * @throws PemError if it contains anything else

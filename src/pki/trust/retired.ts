@@ -1,7 +1,7 @@
 import { createPublicKey, type KeyObject } from 'node:crypto';
 import { AUTHORITY_PATHS } from '../inventory.ts';
 import type { AuthorityName } from '../pki.ts';
-import { GENERATIONS, readGenerations } from '../records/generation.ts';
+import { GENERATIONS, readGenerations, type Trust, trustLine } from '../records/generation.ts';
 import { inspectFiles, type RotationFiles } from '../rotation/files.ts';
 import { isRollback } from '../rotation/journal.ts';
 import { readJournal, trustedBundle } from '../rotation/overlay.ts';
@@ -76,6 +76,10 @@ function readRetired(store: PkiStore, name: AuthorityName): readonly RetiredCa[]
     }
   });
 }
+
+/** The lines that the retired CAs had while they were trusted. */
+export const retiredTrust = (store: PkiStore): Trust =>
+  new Set(CAS.flatMap((name) => readRetired(store, name).map(({ publicKey }) => trustLine(name, publicKey))));
 
 /** The CAs in the trust bundle for one purpose. */
 export function trustedIn(store: PkiStore, authorityPath: string): readonly Certificate[] {

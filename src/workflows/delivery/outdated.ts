@@ -22,7 +22,7 @@ import {
 import { possibleStates } from '../../pki/rotation/phase-state.ts';
 import type { PkiStore } from '../../pki/store.ts';
 import { CHAIN } from '../../pki/trust/chain.ts';
-import { trustedIn } from '../../pki/trust/retired.ts';
+import { retiredTrust, trustedIn } from '../../pki/trust/retired.ts';
 import { type Certificate, certificatesIn, isIssuedBy, joinPem } from '../../pki/x509/certificate.ts';
 import { unlessDamaged } from '../../pki/x509/pem-blocks.ts';
 import { DELIVERY } from '../../publish/directory.ts';
@@ -56,7 +56,8 @@ export function outdatedTrustRejections(
   });
 
   const records = generations.length ? [...ofNodes, ...(ofApi ? [ofApi] : [])] : ofNodes.map(withoutGenerations);
-  const outdated = findOutdatedDirectory({ generations, trust: trustIn(store, nodes) }, records);
+  const own = { generations, trust: trustIn(store, nodes), retired: retiredTrust(store) };
+  const outdated = findOutdatedDirectory(own, records);
   if (!outdated) return [];
   if (outdated.kind === 'unrelated' && hasLostHistory(store, ofNodes)) {
     const way = `copy /var/lib/bootstrap/generations from a control-plane node to pki/, and run \`${source.renderCommand}\``;

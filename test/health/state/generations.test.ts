@@ -64,6 +64,12 @@ describe('a cluster directory', () => {
     });
   });
 
+  test('owns a machine without generations that has only a CA which it has retired', () => {
+    const reverted = [older('kubernetes trusts old')];
+    expect(findOutdatedDirectory(OWN, reverted)?.kind).toBe('unrelated');
+    expect(findOutdatedDirectory({ ...OWN, retired: new Set(['kubernetes trusts old']) }, reverted)).toBeUndefined();
+  });
+
   test('is identified by its CAs if the cluster has no recorded generations', () => {
     expect(findOutdatedDirectory(OWN, [older('kubernetes trusts a', 'etcd trusts e')])).toBeUndefined();
     expect(findOutdatedDirectory(OWN, [older('kubernetes trusts a', 'front-proxy trusts f')])).toBeUndefined();
