@@ -118,7 +118,7 @@ describe('commands', () => {
       /cli\/(?:definitions|shared-options|habits|program|ignored-options)|kubernetes\/|render\/|config\/field-changes/,
       [],
     ],
-    [/from-kubeadm|(?:commands|workflows)\/init|read-kubeadm/, ['init']],
+    [/from-kubeadm|(?:commands|workflows)\/init|read-kubeadm|pki\/import/, ['init']],
     // a flag of kubelogin
     [/sections\/access/, []],
     [/merge-kubeconfig/, ['kubeconfig']],
@@ -132,7 +132,7 @@ describe('commands', () => {
     [/reset\.ts/, ['reset']],
     [/check-snapshot/, ['etcd restore']],
     [/recover\.ts|check-cluster-file|backup\/directory|stored-directory/, ['recover']],
-    [/rotation\/(?:prepare|restarts-ahead)/, ['certs rotate-ca']],
+    [/rotation\/(?:prepare|restarts-ahead|bypasses)/, ['certs rotate-ca']],
     [/rotation\/(?:findings|manual)|certs\/(?:rotate|next-phase)/, ROTATIONS],
     // the second one names `bootstrap apply` before its options
     [/prepare\/commit|changes\/network/, ['apply']],

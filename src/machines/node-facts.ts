@@ -37,6 +37,8 @@ export interface NodeFacts {
   /** The last committed revision and its content. */
   readonly current: number | undefined;
   readonly index: readonly IndexEntry[];
+  /** The files of that revision whose certificates the node has extended; left out if there are none. */
+  readonly extended?: readonly string[];
   /** A revision that is being installed or is not confirmed yet. */
   readonly transaction: TransactionFacts | undefined;
   readonly lock: LockFacts | undefined;
@@ -112,7 +114,7 @@ export type RollbackCode = (typeof ROLLBACK_CODES)[number];
 /** What a plan is made from. */
 export type PlanFacts = Pick<
   NodeFacts,
-  'kubelet' | 'kubeletCommand' | 'files' | 'manifests' | 'current' | 'index' | 'transaction' | 'shutOut'
+  'kubelet' | 'kubeletCommand' | 'files' | 'manifests' | 'current' | 'index' | 'extended' | 'transaction' | 'shutOut'
 >;
 
 interface RevisionFacts {
@@ -217,10 +219,10 @@ export function parseFacts(output: string): NodeFacts {
 
   const index = records('index').flatMap((fields) => readIndexLine(fields.join('\t')) ?? []);
   const owners = new Map(index.map(({ path, owner }) => [path, owner]));
-  for (const [earlier = '', later, path = ''] of records('extended')) {
-    const isInstalled = index.some((entry) => entry.path === path && entry.sha256 === earlier);
-    if (isInstalled && hashes.get(path) === later) hashes.set(path, earlier);
-  }
+  const extended = index.filter(({ path, sha256 }) =>
+    records('extended').some(([earlier, later]) => earlier === sha256 && later === hashes.get(path)),
+  );
+  for (const { path, sha256 } of extended) hashes.set(path, sha256);
   const mayChown = requiredRecord('owners')[0] === 'yes';
 
   const [current] = firstRecord('current') ?? [];
@@ -249,6 +251,7 @@ export function parseFacts(output: string): NodeFacts {
       .sort((a, b) => a.number - b.number),
     current: current === undefined ? undefined : Number(current),
     index,
+    ...(extended.length > 0 && { extended: extended.map(({ path }) => path) }),
     transaction: readTransaction(firstRecord('transaction')),
     lock: readLock(firstRecord('lock')),
     backup: readBackup(firstRecord('backup')),

@@ -296,6 +296,7 @@ else
   cd "$work"
   unpack
   check_user # if etcd-user
+  openssl version 2>&1 | grep -q '^OpenSSL [3-9]' || untouched 'spec.pki.extendOnNodes needs OpenSSL 3: install it in the image' # if extension
   check_learner # if learner
   place
   save_provider_id # if provider-id

@@ -1,8 +1,10 @@
+import { execSync } from 'node:child_process';
 import { X509Certificate } from 'node:crypto';
 import { cpSync, existsSync, readFileSync, rmSync, statSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { describe, expect, onTestFinished, test, vi } from 'vitest';
 import { makeNodeFiles } from '../../src/node-files/node-files.ts';
+import { expiredOn } from '../../src/rollout/plan/expired.ts';
 import { bootstrapHere, emptyDir, snapshot } from '../support/cli.ts';
 import { runExtension } from '../support/extension.ts';
 import { apply, facts, file, makeBox, program } from '../support/node-box.ts';
@@ -73,6 +75,25 @@ describe('spec.pki.extendOnNodes', { timeout: 180_000 }, () => {
     added.run(0, 'user-data');
     expect(await undelivered(added.dir)).toEqual(['cp1']);
     expect(await later(400, added.dir, 'certs', 'check')).toMatchObject({ status: 2 });
+  });
+
+  test('a rotation without SSH does not start before the timer is delivered', async () => {
+    const { run, set } = await cluster({});
+    run(0, 'user-data');
+    set(ON);
+    run(0, 'user-data');
+    expect(run(76, 'certs', 'rotate-ca', 'all', '--next-phase', '--yes')).toContain('were not delivered to cp1');
+  });
+
+  test('the review says that nodes get the keys, and user-data stops without OpenSSL 3', async () => {
+    const { dir, run, set } = await cluster({});
+    execSync('git init -q && git add -A && git -c user.name=a -c user.email=a@example.com commit -qm a', { cwd: dir });
+    expect(run(0, 'user-data', '--node', 'cp1', '--readable', '--out', '-')).not.toContain('openssl version');
+    set(ON);
+    expect(run(2, 'plan', '--base', 'HEAD')).toContain(
+      'installs the keys of the etcd CA and the front-proxy CA on cp1',
+    );
+    expect(run(0, 'user-data', '--node', 'cp1', '--readable', '--out', '-')).toMatch(/openssl version.*\|\| untouched/);
   });
 
   test('is rejected for an external CA, and no CA becomes external while it is on', async () => {
@@ -203,6 +224,34 @@ describe.runIf(needTool('openssl') && process.platform === 'linux')(
       for (const [i, name] of names.entries()) box.write(`${PKI}/${name}`, original[i] ?? '');
       expect(extend(days)).toMatchObject({ status: 0 });
       expect((await facts(box.agent())).extension?.problem).toBe('');
+    });
+
+    test('a revision with other certificates removes the timer and the keys, also if a recipe has installed them', async () => {
+      const { box } = await machine();
+      const path = `${PKI}/apiserver.crt`;
+      const left = () => Object.keys(snapshot(box.at('/etc'))).filter((each) => /extend|(etcd\/|-)ca\.key/.test(each));
+      await apply(box.agent(), makeNodeFiles('cp1', [], [file(path, box.read(path))]));
+      expect(left()).toHaveLength(6);
+
+      const { read } = await cluster({});
+      await apply(box.agent(), makeNodeFiles('cp1', [], [file(path, read(`nodes/cp1${path}`))]));
+      expect(left()).toEqual([]);
+    });
+
+    test('a desired certificate that has expired is no obstacle if the node has extended it', async () => {
+      const { box, extend } = await machine();
+      const files = ['peer.crt', 'ca.crt'].map((name) => file(`${PKI}/etcd/${name}`, box.read(`${PKI}/etcd/${name}`)));
+      const fileSet = makeNodeFiles('cp1', [], files);
+      await apply(box.agent(), fileSet);
+      const expired = async () => {
+        const seen = { ...(await facts(box.agent())), clock: Date.now() + 400 * DAY };
+        const { certificates, wanted } = expiredOn({ fileSet, facts: seen, contents: new Map(), kubeletIdentity: '' });
+        return [certificates.length, wanted.length];
+      };
+
+      expect(await expired()).toEqual([1, 1]);
+      extend(360);
+      expect(await expired()).toEqual([0, 0]);
     });
 
     test('an extended certificate is no drift, and outlives a revision with the same certificate', async () => {

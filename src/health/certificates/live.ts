@@ -3,8 +3,10 @@ import { type ClusterTrust, isRemoved } from '../../pki/trust/retired.ts';
 import { type Certificate, certificatesIn, hasCertificate, uniqueCertificates } from '../../pki/x509/certificate.ts';
 import { type CertificateFacts, factsOf } from '../../pki/x509/facts.ts';
 import type { ExternalEtcdCertificate } from '../../render/credentials/external-etcd.ts';
+import type { Finding } from '../causes/table.ts';
 import { clockOf } from '../checks/status/clocks.ts';
 import { isReached, type NodeState, type ReachedNode } from '../state/node-state.ts';
+import { extensionFindings } from './extension.ts';
 import { findUntrusted, findUntrustedOnNode, type RemovedInApi, type Untrusted } from './held.ts';
 import { type CertificateInventory, type CertificateRow, KUBELET_OWN, type PlacedFile, placesOf } from './inventory.ts';
 import { SERVING, type ServedCertificate, type Server } from './served.ts';
@@ -26,6 +28,8 @@ export interface LiveView {
   /** Certificates in files or at ports of a node that come from no CA that the cluster directory trusts. */
   readonly untrusted: readonly (Untrusted & { readonly node: string })[];
   readonly removedInApi: readonly RemovedInApi[];
+  /** Nodes that should extend their certificates, but do not. */
+  readonly notExtending: readonly Finding[];
   /** Servers that presented no certificate, with the reason. */
   readonly silent: readonly (Port & { readonly node: string; readonly why: string })[];
 }
@@ -90,6 +94,7 @@ export function liveView(input: LiveInput): LiveView {
       .map(({ certificate, ...each }) => ({ ...each, ...foundCertificate(each.node, certificate, input) })),
     untrusted: nodes.flatMap((state) => untrustedOn(state, input)),
     removedInApi: input.removedInApi ?? [],
+    notExtending: nodes.flatMap(extensionFindings),
     silent,
   };
 }

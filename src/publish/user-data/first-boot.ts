@@ -1,6 +1,12 @@
 import { isUtf8 } from 'node:buffer';
 import { relative } from 'node:path/posix';
-import { CONTAINERD_DROP_IN, KUBELET_DROP_IN, MODULES_FILE, SYSCTLS_FILE } from '../../render/layout.ts';
+import {
+  CONTAINERD_DROP_IN,
+  EXTENSION_TIMER,
+  KUBELET_DROP_IN,
+  MODULES_FILE,
+  SYSCTLS_FILE,
+} from '../../render/layout.ts';
 import { posixQuoted } from '../../util/posix-quote.ts';
 import { compressFully } from './gzip.ts';
 import type { Payload, PlainFiles } from './payload.ts';
@@ -179,6 +185,7 @@ type Feature =
   | 'root-dir'
   | 'restart'
   | 'etcd-user'
+  | 'extension'
   | 'containerd'
   | 'registry'
   | 'cgroupfs'
@@ -208,6 +215,7 @@ export function featuresOf(
     'root-dir': fileSet.files.some(({ path, content }) => path === KUBELET_DROP_IN && content.includes('--root-dir')),
     restart: READERS.some(([file]) => has(file)),
     'etcd-user': has('/etc/sysusers.d/'),
+    extension: has(EXTENSION_TIMER),
     containerd,
     registry: containerd && (prepares('mirrors') || prepares('pause')),
     cgroupfs: prepares('cgroupfs'),

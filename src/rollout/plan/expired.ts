@@ -1,4 +1,5 @@
 import { certificateName } from '../../health/certificates/inventory.ts';
+import { isOnNode } from '../../health/checks/drift.ts';
 import type { NodeFacts } from '../../machines/node-facts.ts';
 import type { NodeFile, NodeFiles } from '../../node-files/node-files.ts';
 import { lifeState } from '../../pki/checks/life.ts';
@@ -18,7 +19,7 @@ export const NONE_EXPIRED: Expired = { certificates: [], etcd: false, kubelet: u
 
 export interface ExpiredInput {
   readonly fileSet: NodeFiles;
-  readonly facts: Pick<NodeFacts, 'files' | 'clock'>;
+  readonly facts: Pick<NodeFacts, 'files' | 'clock' | 'extended'>;
   /** Must include the certificate files that differ from the desired ones, as `pathsToRead` does. */
   readonly contents: ReadonlyMap<string, Buffer>;
   /** The client certificate that the kubelet has obtained by renewing its own, as PEM; '' if it has none. */
@@ -36,7 +37,9 @@ const authoritiesIn = (files: readonly NodeFile[]): readonly Certificate[] =>
   files.flatMap(({ content }) => certificatesIn(content.toString())).filter(({ x509 }) => x509.ca);
 
 export function expiredOn({ fileSet, facts, contents, kubeletIdentity }: ExpiredInput) {
-  const files = certificateFiles(fileSet);
+  // the node keeps its extension of a desired certificate, which may have expired long ago
+  const isExtended = (file: NodeFile) => facts.extended?.includes(file.path) && isOnNode(file, facts);
+  const files = certificateFiles(fileSet).filter((file) => !isExtended(file));
   const expiredAt = expiryReader(files, facts.clock);
   const wanted = files.filter(({ content }) => expiredAt(content) !== undefined).map(({ path }) => path);
   const certificates = files.flatMap(({ path, content }) => {

@@ -1,5 +1,6 @@
-import { isOfPki } from '../../changes/renewal.ts';
+import { fileAt, isOfPki } from '../../changes/renewal.ts';
 import type { NodeFiles } from '../../node-files/node-files.ts';
+import { EXTENSION_TIMER } from '../../render/layout.ts';
 import { allPlans } from '../../rollout/plan/has-changes.ts';
 import type { Plan } from '../../rollout/plan/types.ts';
 import type { DesiredState } from '../desired/endpoints.ts';
@@ -29,6 +30,9 @@ export function listDeliveredNodes(
 
 function hasCertificatesOf(installed: NodeFiles, renewed: NodeFiles): boolean {
   const contents = new Map(installed.files.map(({ path, content }) => [path, content]));
+  // a renewal installs the certificates of spec.pki.extendOnNodes, but not its timer
+  if (fileAt(renewed, EXTENSION_TIMER) && !contents.has(EXTENSION_TIMER)) return false;
+
   const certificates = renewed.files.filter(({ path }) => isOfPki(path) && path.endsWith('.crt'));
   return certificates.every(({ path, content }) => {
     const onNode = contents.get(path);

@@ -9,8 +9,9 @@ import { acquireLock } from '../../util/lock.ts';
  */
 export function isDelivered(
   { node, certificates }: Undelivered,
-  { agreements, served }: Pick<LiveView, 'agreements' | 'served'>,
+  { agreements, served, notExtending }: Pick<LiveView, 'agreements' | 'served' | 'notExtending'>,
 ): boolean {
+  if (notExtending.some((each) => each.node === node)) return false;
   // a node that extends its own certificates needs no delivery
   if (served.some((each) => each.node === node && each.facts.isExtendable)) return true;
 

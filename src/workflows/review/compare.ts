@@ -24,6 +24,7 @@ import { emptyPlan } from '../../rollout/plan/make-plan.ts';
 import type { NodePlan, Plan, PlanPart } from '../../rollout/plan/types.ts';
 import { sameJson } from '../../util/json.ts';
 import { count, listed, textsByName } from '../../util/text.ts';
+import { describeNewCaKeys } from '../apply/check/ca-keys.ts';
 import { describeNodeRemovals } from '../apply/finish/removed-nodes.ts';
 import { describePackages, type PlannedPackages } from '../apply/prepare/packages.ts';
 import type { BaseFiles } from './base-files.ts';
@@ -122,7 +123,10 @@ export async function compareClusters(input: ComparisonInput): Promise<Compariso
     fileOrder: allNodes(clusters.head).map(({ name }) => name),
     objects,
     emulationEnd,
-    notes: kept.length ? [`apply no longer manages ${listed(kept, 10)}, but does not delete them`] : [],
+    notes: [
+      ...(kept.length ? [`apply no longer manages ${listed(kept, 10)}, but does not delete them`] : []),
+      ...describeNewCaKeys(clusters.head, plans),
+    ],
     needsApply: summarizeRejections(needsApply),
     warnings: [
       ...summarizeRejections(doubtful).map((text) => `unless a rotation has made this change, apply rejects ${text}`),

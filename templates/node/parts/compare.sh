@@ -85,6 +85,18 @@ find_changes() {
   done
   words
   [ -z "$current" ] || ! read_index "$state/revisions/$current" || for which in manifest other; do find_removed "$which"; done
+  find_unused_extension
+}
+
+# If a recipe has installed the files of spec.pki.extendOnNodes, they are in no revision. They go with the certificates that they extend.
+find_unused_extension() {
+  [ -f "$units/bootstrap-extend.timer" ] && [ -f "$from/etc/kubernetes/pki/apiserver.crt" ] || return 0
+  ! grep -v '^-' "$from/etc/kubernetes/pki/apiserver.crt" | base64 -d | grep -q 'extended by its node' || return 0
+  for path in kubernetes/pki/etcd/ca.key kubernetes/pki/front-proxy-ca.key kubernetes/extend-certificates.sh \
+    systemd/system/multi-user.target.d/bootstrap-extend.conf systemd/system/bootstrap-extend.service systemd/system/bootstrap-extend.timer; do
+    case $paths$changes in *"/etc/$path$nl"*) continue ;; esac
+    [ ! -f "$root/etc/$path" ] || add_change remove none - - - "/etc/$path"
+  done
 }
 
 # SHA256 FILE: whether the node has made this file from that one, by extending its certificate.

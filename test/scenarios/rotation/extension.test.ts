@@ -18,12 +18,24 @@ describe.runIf(HAS_TOOLS)('a node that extends its certificates', { timeout: TIM
   const caKeys = () =>
     readdirSync(root(), { recursive: true, encoding: 'utf8' }).filter((path) => /(etcd\/|proxy-)ca\.key$/.test(path));
 
+  const expectProblem = async (text: RegExp) => {
+    for (const command of ['status', 'certs check --live']) {
+      const run = bootstrap(...command.split(' '));
+      expect([(await run.ended).status, run.said()]).toEqual([2, expect.stringMatching(text)]);
+    }
+  };
+
   test('gets the keys of the CAs without a restart, and the plan says so', async () => {
     const world = shared();
     expect(await done(apply(world))).toContain('spec.pki.extendOnNodes');
     const before = starts(world);
 
     world.clusterFile({ pki: { extendOnNodes: true } });
+    // a scheduled renewal may come first
+    await done(bootstrap('certs', 'renew', '--apply', '--yes'));
+    await expectProblem(/lacks\s+the\s+timer/);
+    expect(readFileSync(join(world.dir, 'pki/undelivered.json'), 'utf8')).toContain('cp1');
+
     expect(await done(apply(world))).toMatch(/installs the keys of the etcd CA and the\s+front-proxy CA on cp1/);
     expect([startsSince(world, before), caKeys().length]).toEqual([{}, 4]);
   });
@@ -38,14 +50,13 @@ describe.runIf(HAS_TOOLS)('a node that extends its certificates', { timeout: TIM
     expect(daysLeft()).toBe(725);
   });
 
-  test('is reported by `status` if its timer fails', async () => {
+  test('is reported by `status` and `certs check --live` if its timer fails', async () => {
     const key = join(root(), 'etc/kubernetes/pki/etcd/ca.key');
     renameSync(key, `${key}.away`);
     runExtension(root(), 0);
     renameSync(`${key}.away`, key);
 
-    const status = bootstrap('status');
-    expect([(await status.ended).status, status.said()]).toEqual([2, expect.stringContaining('cannot extend its')]);
+    await expectProblem(/cannot\s+extend\s+its/);
     runExtension(root(), 0);
   });
 

@@ -23,6 +23,7 @@ import { openPlainStore } from '../../../pki/store.ts';
 import { isRemoved } from '../../../pki/trust/retired.ts';
 import { type CertificateFacts, factsOf } from '../../../pki/x509/facts.ts';
 import { externalEtcdFiles, externalRenewalAdvice, firstToExpire } from '../../../render/credentials/external-etcd.ts';
+import { EXTENSION_TIMER } from '../../../render/layout.ts';
 import { BootstrapError, EXIT_STATUS } from '../../../util/errors.ts';
 import { count, groupByKey, listed } from '../../../util/text.ts';
 import { isDelivered, recordDelivery } from '../../../workflows/certs/confirm-delivery.ts';
@@ -172,7 +173,9 @@ function allValidText({ rows, now, live, expiresWithin }: Overview, inFiles: rea
   const where = isUnreachable(live) ? 'no node could be checked; in the cluster directory: ' : '';
   // by default, the lifetime of an external certificate decides when it is due
   const verdict = first.isOfExternalEtcd ? 'none is due for renewal' : `none expires within ${expiresWithin}`;
-  return `${where}${count(rows.length + inFiles.length, 'certificate')}, ${verdict}: ${end}`;
+  const extended = rows.filter(({ facts }) => facts?.isExtendable).length;
+  const others = extended ? `, apart from ${extended} that nodes extend` : '';
+  return `${where}${count(rows.length + inFiles.length, 'certificate')}, ${verdict}${others}: ${end}`;
 }
 
 function checkData(
@@ -364,7 +367,7 @@ function findingsOnNodes({ live, clusterFlags }: Overview): readonly Certificate
   const isReported = ({ node, facts }: CertificateFinding) =>
     files.some((file) => file.node === node && file.facts?.fingerprint === facts?.fingerprint);
   const served = servedFindings(live, apply).filter((finding) => !isReported(finding));
-  const ofCas = [...untrustedFindings(live, apply), ...apiFindings(live)];
+  const ofCas = [...untrustedFindings(live, apply), ...apiFindings(live), ...timerFindings(live)];
   return [...ofCas, ...files, ...served, ...kubeletFindings(live, apply), ...externalEtcdFindings(live, apply)];
 }
 
@@ -391,17 +394,26 @@ function apiFindings({ removedInApi }: LiveView): readonly CertificateFinding[] 
   );
 }
 
+function timerFindings({ notExtending }: LiveView): readonly CertificateFinding[] {
+  return diagnose(notExtending).map(({ node, what, hint }) => ({
+    ...{ node, name: 'timer', state: 'misfit', facts: undefined, where: 'on the node' },
+    fault: { path: EXTENSION_TIMER, problem: what },
+    advice: hint,
+  }));
+}
+
 function servedFindings(live: LiveView, apply: Fix): readonly CertificateFinding[] {
   const findings: CertificateFinding[] = [];
   for (const { node, server, port, facts, state, now, row } of live.served) {
-    const isInDirectory = row?.facts?.fingerprint === facts.fingerprint;
+    // the row of the directory reports it, unless that relies on the node to extend it
+    const isInDirectory = row?.facts?.fingerprint === facts.fingerprint && !facts.isExtendable;
     // clients do not verify self-signed certificates of a process, and the process regenerates them
     if (state === 'ok' || facts.issuedBy === 'itself' || isInDirectory) continue;
 
     const fileOnNode = row && live.agreements.get(row)?.node;
     let fix = apply;
     if (fileOnNode === 'unseen') fix = { ...apply, advice: WITHOUT_SSH };
-    if (fileOnNode === 'same')
+    if (fileOnNode === 'same' && row?.facts?.fingerprint !== facts.fingerprint)
       fix = { advice: `${server} reloads the new file within minutes; if it does not, restart it` };
     findings.push({ node, name: row?.name ?? server, state, facts, now, where: `shown on port ${port}`, ...fix });
   }

@@ -174,7 +174,7 @@ function cellsOf(row: CertificateRow, { now, live }: Overview): readonly string[
   const { facts, state } = row;
   const time = facts ? [day(facts.notAfter), `${daysLeft(facts.notAfter, now.getTime())}d`] : ['-', '-'];
   const isExtended = state === 'ok' && facts?.isExtendable && facts.notAfter < now.getTime();
-  const common = [`  ${labelOf(row)}`, ...time, isExtended ? 'extended on node' : STATES[state]];
+  const common = [`  ${labelOf(row)}`, ...time, isExtended ? 'left to the node' : STATES[state]];
 
   if (live) return [...common, live.agreements.get(row)?.text ?? '-'];
   if (row.isOfExternalEtcd) return [...common, '-', 'external'];

@@ -5,6 +5,7 @@ import { hasCertificate } from '../../../pki/x509/certificate.ts';
 import { PKI } from '../../../render/layout.ts';
 import { compareTexts, groupByKey, isoTime, oneLine } from '../../../util/text.ts';
 import { type Finding, finding } from '../../causes/table.ts';
+import { extensionFindings } from '../../certificates/extension.ts';
 import { findUntrustedOnNode, hasOldMember, type RemovedInApi } from '../../certificates/held.ts';
 import { certificateName, KUBELET_OWN, seenExternalCertificates } from '../../certificates/inventory.ts';
 import { SERVING } from '../../certificates/served.ts';
@@ -184,20 +185,6 @@ function staleInMemoryFindings({ node, certificates, served }: NodeState, now: n
     const on = { node, component: SERVING[server].component };
     return [finding(evidence.leftMs > 0 ? 'warning' : 'error', 'certificate-in-memory', evidence, on)];
   });
-}
-
-/** A node that should extend its certificates, but does not. */
-function extensionFindings({ node, contact, certificates }: NodeState): readonly Finding[] {
-  if (contact.kind !== 'reached') return [];
-
-  const { extension } = contact.facts;
-  if (!extension)
-    return certificates.some(({ isExtendable }) => isExtendable)
-      ? [finding('warning', 'extension-missing', undefined, { node })]
-      : [];
-
-  const why = extension.isScheduled ? oneLine(extension.problem, 400) : 'its timer is stopped';
-  return why ? [finding('warning', 'extension-failed', { why }, { node })] : [];
 }
 
 /** The nodes that have certificates of a CA that `pki/` does not trust. */

@@ -1,15 +1,22 @@
+import type { Cluster } from '../../../config/cluster.ts';
 import { EXTENSION_TIMER } from '../../../render/layout.ts';
+import type { NodePlan } from '../../../rollout/plan/types.ts';
 import { listed } from '../../../util/text.ts';
 import type { Task } from '../task.ts';
 
 /** Says that nodes get more keys than before. */
-export const warnOfCaKeysOnNodes: Task = ({ loaded: { cluster }, changing }) => {
-  const nodes = changing
-    .filter(({ plan }) => plan.changes.some(({ kind, path }) => kind === 'create' && path === EXTENSION_TIMER))
-    .map(({ node }) => node.name);
-  if (!nodes.length) return undefined;
+export function describeNewCaKeys({ etcd }: Cluster, plans: readonly NodePlan[]): readonly string[] {
+  const nodes = plans
+    .filter(({ changes }) => changes.some(({ kind, path }) => kind === 'create' && path === EXTENSION_TIMER))
+    .map(({ node }) => node);
+  const keys = etcd.kind === 'local' ? 'keys of the etcd CA and the front-proxy CA' : 'key of the front-proxy CA';
+  return nodes.length ? [`spec.pki.extendOnNodes installs the ${keys} on ${listed(nodes, 5)}`] : [];
+}
 
-  const keys =
-    cluster.etcd.kind === 'local' ? 'keys of the etcd CA and the front-proxy CA' : 'key of the front-proxy CA';
-  return { notes: [`spec.pki.extendOnNodes installs the ${keys} on ${listed(nodes, 5)}`] };
+export const noteNewCaKeys: Task = ({ loaded, changing }) => {
+  const notes = describeNewCaKeys(
+    loaded.cluster,
+    changing.map(({ plan }) => plan),
+  );
+  return notes.length ? { notes } : undefined;
 };

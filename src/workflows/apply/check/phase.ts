@@ -1,7 +1,7 @@
 import { lockObjects } from '../objects/api-objects.ts';
 import { checkForEarlierCluster } from '../record/bucket.ts';
 import { definePhase } from '../task.ts';
-import { warnOfCaKeysOnNodes } from './ca-keys.ts';
+import { noteNewCaKeys } from './ca-keys.ts';
 import { rejectPartialFirstBoot } from './first-boot.ts';
 import { checkOidcIssuers } from './issuers.ts';
 import { warnOfCidrMismatch } from './networks.ts';
@@ -27,7 +27,7 @@ export const CHECK_PHASE = definePhase('check', [
   rejectLossOfPods,
   warnOfPodsThatNeedOldLabels,
   warnOfVolumesOnOldMachines,
-  warnOfCaKeysOnNodes,
+  noteNewCaKeys,
   checkOidcIssuers,
   comparePools,
 ]);

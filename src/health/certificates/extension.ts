@@ -1,0 +1,17 @@
+import { oneLine } from '../../util/text.ts';
+import { type Finding, finding } from '../causes/table.ts';
+import type { NodeState } from '../state/node-state.ts';
+
+/** A node that should extend its certificates, but does not. */
+export function extensionFindings({ node, contact, certificates }: NodeState): readonly Finding[] {
+  if (contact.kind !== 'reached') return [];
+
+  const { extension } = contact.facts;
+  if (!extension)
+    return certificates.some(({ isExtendable }) => isExtendable)
+      ? [finding('warning', 'extension-missing', undefined, { node })]
+      : [];
+
+  const why = extension.isScheduled ? oneLine(extension.problem, 400) : 'its timer is stopped';
+  return why ? [finding('warning', 'extension-failed', { why }, { node })] : [];
+}
