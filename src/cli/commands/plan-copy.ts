@@ -22,7 +22,7 @@ export async function planCopy(options: CopyOptions): Promise<number> {
   const { node: chosen = [], kubeconfig, afterCopy } = options;
   if (kubeconfig === undefined || !chosen.length || process.stdin.isTTY) {
     const message = `--${afterCopy ? 'after' : 'before'}-copy needs --kubeconfig, --node and the reports of the nodes`;
-    throw new BootstrapError('usage', message, { hint: 'the recipes in docs/guides/deliver-files.md run it for you' });
+    throw new BootstrapError('usage', message, { hint: 'the scripts in docs/guides/deliver-files.md run it for you' });
   }
 
   const io = processIo(options);

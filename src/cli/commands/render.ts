@@ -105,7 +105,7 @@ async function renderText(
   } else if (copy) {
     lines.push(
       '',
-      'Next, run a recipe (docs/guides/deliver-files.md), such as',
+      'Next, run a delivery script (docs/guides/deliver-files.md), such as',
       `  sh ${shellQuoted(`${copy}/.delivery/deliver.sh`)} NODE...`,
     );
   } else if (!published && (rendered.nodes.changes.length || rendered.objects?.length)) {

@@ -127,7 +127,7 @@ export function ownToolsStep({ placed, fileSets }: RenderedDirectory): readonly 
   const isComplete = placed.every(({ files }, i) => files.length === fileSets[i]?.files.length);
   return isComplete
     ? ['  Or deliver nodes/ with your own tools: see docs/guides/deliver-files.md']
-    : ['  Or deliver the files with a recipe: see docs/guides/deliver-files.md#encrypted-keys'];
+    : ['  Or deliver the files with a script: see docs/guides/deliver-files.md#encrypted-keys'];
 }
 
 /** Lists the files that changed in the cluster directory, if any. */

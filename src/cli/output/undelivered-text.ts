@@ -26,7 +26,7 @@ function undeliveredText(undelivered: readonly Undelivered[]): string {
 
 const HOW_TO_DELIVER = [
   'over SSH, run `bootstrap certs renew --apply`. Without SSH, see docs/guides/certs.md#renew-without-ssh',
-  `the recipes record their delivery, and \`bootstrap certs check --live\` confirms any other; without access to the nodes, delete pki/${UNDELIVERED}`,
+  `the scripts in nodes/.delivery record their delivery, and \`bootstrap certs check --live\` confirms any other; without access to the nodes, delete pki/${UNDELIVERED}`,
 ];
 
 /** Warns if installed certificates expire soon, also with --quiet. */

@@ -63,7 +63,7 @@ export async function readCompleteFiles(directory: ClusterDirectory): Promise<Re
   const outdated = [...rendered.unsaved, ...changes.map(({ path }) => space.show(join(space.dir, 'nodes', path)))];
   if (outdated.length || rendered.pki.length)
     throw new BootstrapError('refused', `nodes/ does not match the cluster file and pki/: ${listed(outdated, 3)}`, {
-      hint: 'run `bootstrap render` first. If you render with --set or --file, add --out DIR, and run the recipe in DIR/.delivery',
+      hint: 'run `bootstrap render` first. If you render with --set or --file, add --out DIR, and run the script in DIR/.delivery',
     });
 
   const fileSets = completeFileSets({ ...directory, rendered });

@@ -32,7 +32,7 @@ export async function recordCopy(run: Run, request: CopyRequest): Promise<readon
   const missing = chosen.filter((node) => !reports.has(node));
   if (missing.length)
     throw new BootstrapError('unreachable', `the files were copied, but cannot be read on ${listed(missing)}`, {
-      hint: 'check the connection, and repeat the recipe',
+      hint: 'check the connection, and repeat the delivery',
     });
 
   const trust = readClusterTrust(openPlainStore(space.dir));

@@ -25,7 +25,7 @@ import { type DeliverySource, readList } from './source.ts';
  * @throws BootstrapError `refused`
  */
 export function rejectStaleFiles(space: Workspace, source: DeliverySource, store: PkiStore, nodes: readonly string[]) {
-  const hint = `run \`${source.renderCommand}\`, and repeat the recipe`;
+  const hint = `run \`${source.renderCommand}\`, and repeat the delivery`;
   if (isOutdatedCopy(space, source)) {
     const message = `nodes/ has changed since ${source.shown} was written, so ${nothingChanged()}`;
     throw new BootstrapError('refused', message, { hint });

@@ -62,7 +62,7 @@ export function kubeletIdentityRejections(
   if (!isUntrusted(KUBELET_OWN) || isUntrusted(KUBELET_CLIENT_CERTIFICATE)) return [];
 
   const what = `the kubelet of ${node} uses ${KUBELET_OWN}, which is from a CA that these files do not trust`;
-  const way = `run \`rm ${KUBELET_OWN} && systemctl restart kubelet\` on ${node}, and repeat the recipe`;
+  const way = `run \`rm ${KUBELET_OWN} && systemctl restart kubelet\` on ${node}, and repeat the delivery`;
   return [{ field: 'pki/', what, way }];
 }
 

@@ -15,10 +15,10 @@ export function describeUserKubeconfigs({ space, store, loaded: { cluster } }: R
   const file = space.show(join(space.dir, 'nodes', cluster.controlPlaneNodes[0]?.name ?? '', PKI, bundle));
   return {
     file,
-    need: "users' kubeconfigs and copies of admin.conf need both CAs: otherwise they stop working in the phase issue",
-    trust: `From the phase trust on, ${file} has both. Users add them with \`kubectl config set-cluster ${shellQuoted(cluster.name)} --embed-certs --certificate-authority ${bundle}\``,
+    need: "users' kubeconfigs and copies of admin.conf need both CAs: otherwise they stop working in the issue phase",
+    trust: `From the trust phase on, ${file} has both. Users add them with \`kubectl config set-cluster ${shellQuoted(cluster.name)} --embed-certs --certificate-authority ${bundle}\``,
     certificates:
-      'Client certificates of the old CA stop working in the phase distrust. From the phase issue on, `bootstrap kubeconfig NAME` creates new ones; for admins, run `bootstrap kubeconfig NAME --admin`',
+      'Client certificates of the old CA stop working in the distrust phase. From the issue phase on, `bootstrap kubeconfig NAME` creates new ones; for admins, run `bootstrap kubeconfig NAME --admin`',
   };
 }
 

@@ -117,7 +117,7 @@ test('a renewal names only the ways of delivery that work', async () => {
   run(0, 'render');
   const encrypt = ['pki', 'encrypt', '--recipient', await identityToRecipient(identity)];
   expect(bootstrapWith({ BOOTSTRAP_AGE_IDENTITY: identity }, dir, ...encrypt)).toMatchObject({ status: 0 });
-  expect(renew()).toMatch(/Over SSH: bootstrap apply\n.*with a recipe.*#encrypted-keys\n$/);
+  expect(renew()).toMatch(/Over SSH: bootstrap apply\n.*with a script.*#encrypted-keys\n$/);
 });
 
 describe('render', () => {

@@ -341,7 +341,7 @@ function updateTrustOfClients(context: PhaseContext): readonly PlannedStep[] {
     step(
       'manual',
       `Restart your own pods that use the API, and give both CAs to kubelets that the cluster file does not list. For a pool, ${POOL_STEPS}. The next run lists what is left`,
-      { summary: 'Restart your pods that use the API, and give both CAs to unlisted kubelets' },
+      { summary: 'Restart your pods that use the API, and give both CAs to workers outside the cluster file' },
     ),
     step('manual', `Before you continue, ${need}. ${trust}`, {
       summary: `Add ${file} to users' kubeconfigs and copies of admin.conf, or they stop working in the next phase`,
@@ -354,7 +354,10 @@ function replaceOtherCertificates({ run, journal }: PhaseContext): readonly Plan
     step(
       'manual',
       `Replace copies of admin.conf, and the kubeconfigs of users with client certificates (\`bootstrap kubeconfig NAME\`; for admins, \`bootstrap kubeconfig NAME --admin\`). Let nodes that the cluster file does not list join again. For a pool, ${POOL_STEPS}`,
-      { summary: "Replace copies of admin.conf and users' client certificates, and let unlisted nodes join again" },
+      {
+        summary:
+          "Replace copies of admin.conf and users' client certificates, and let workers outside the cluster file join again",
+      },
     ),
   ];
   if (pollingNodes(run.loaded.cluster, journal.subjects).length)
