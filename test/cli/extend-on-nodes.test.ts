@@ -4,6 +4,8 @@ import { cpSync, existsSync, readFileSync, rmSync, statSync, writeFileSync } fro
 import { join } from 'node:path';
 import { describe, expect, onTestFinished, test, vi } from 'vitest';
 import { makeNodeFiles } from '../../src/node-files/node-files.ts';
+import { isSameOrExtended } from '../../src/pki/checks/newer.ts';
+import { readCertificate } from '../../src/pki/x509/certificate.ts';
 import { expiredOn } from '../../src/rollout/plan/expired.ts';
 import { bootstrapHere, emptyDir, snapshot } from '../support/cli.ts';
 import { runExtension } from '../support/extension.ts';
@@ -236,6 +238,15 @@ describe.runIf(needTool('openssl') && process.platform === 'linux')(
       const { read } = await cluster({});
       await apply(box.agent(), makeNodeFiles('cp1', [], [file(path, read(`nodes/cp1${path}`))]));
       expect(left()).toEqual([]);
+    });
+
+    test('a process that serves the extension of a certificate has loaded that one, and no renewed one', async () => {
+      const { dir, box, extend } = await machine();
+      const read = (root: string) => readCertificate(readFileSync(join(root, PKI, 'etcd/peer.crt'), 'utf8'));
+      extend(360);
+      expect(isSameOrExtended(read(box.root), read(join(dir, 'nodes/cp1')))).toBe(true);
+      await later(1, dir, 'certs', 'renew', '--keep-keys');
+      expect(isSameOrExtended(read(box.root), read(join(dir, 'nodes/cp1')))).toBe(false);
     });
 
     test('a desired certificate that has expired is no obstacle if the node has extended it', async () => {

@@ -6,6 +6,7 @@ import { forwardToPod, type PortForward } from '../../clients/port-forward.ts';
 import { ignoreProbeError } from '../../clients/probe-error.ts';
 import type { NodeFiles } from '../../node-files/node-files.ts';
 import type { Pki } from '../../pki/pki.ts';
+import type { Certificate } from '../../pki/x509/certificate.ts';
 import { nodeEndpoints } from '../../render/manifests/process.ts';
 import { nameOnNode } from '../../render/static-pods/static-pod.ts';
 import { BootstrapError } from '../../util/errors.ts';
@@ -22,8 +23,8 @@ export interface EtcdThroughApi {
   /** In the order of the cluster file. No member is reported as dead: a port-forward also fails if only its kubelet is down. */
   reports(): Promise<readonly MemberReport[]>;
   client(node: string): HttpClient;
-  /** The fingerprint of the certificate that a member serves; undefined if that is unknown. */
-  servedFingerprint(node: string): Promise<string | undefined>;
+  /** The certificate that a member serves; undefined if that is unknown. */
+  servedCertificate(node: string): Promise<Certificate | undefined>;
 }
 
 interface ForwardedMember {
@@ -76,10 +77,10 @@ export async function withEtcdThroughApi<T>(
 
     return await work({
       reports: () => Promise.all([...members].map(report)),
-      servedFingerprint: async (node) => {
+      servedCertificate: async (node) => {
         const handshake = members.get(node)?.handshake;
         if (!handshake) return undefined;
-        return (await servedLeaf(`etcd of ${node}`, handshake).catch(ignoreProbeError))?.fingerprint;
+        return await servedLeaf(`etcd of ${node}`, handshake).catch(ignoreProbeError);
       },
       client: (node) => {
         const found = members.get(node);

@@ -51,6 +51,10 @@ export function isCutShort({ installed, own, issuer, now }: Comparison): boolean
 export const isExtensionOf = (installed: Certificate, own: Certificate): boolean =>
   installed.isExtendable && installed.notBefore === own.notBefore && hasSameKey(installed, own);
 
+/** Whether a process that serves this certificate has loaded the desired one. */
+export const isSameOrExtended = (served: Certificate, desired: Certificate): boolean =>
+  served.fingerprint === desired.fingerprint || isExtensionOf(served, desired);
+
 /** Whether a node has a renewed certificate of the same CA. A CA with another key is a rotation, not a renewal. */
 export function isRenewedAuthority({ installed, own, now }: Omit<Comparison, 'issuer'>): boolean {
   const isSameCa = hasSameKey(installed, own) && installed.subject.equals(own.subject);

@@ -21,7 +21,8 @@ import { runtimeOf } from '../../health/state/node-state.ts';
 import { nameOf } from '../../kubernetes/api/manifest.ts';
 import type { PodRun } from '../../machines/agent.ts';
 import { foundFile, makeNodeFiles, manifestEffect } from '../../node-files/node-files.ts';
-import { factsIn } from '../../pki/x509/facts.ts';
+import { isSameOrExtended } from '../../pki/checks/newer.ts';
+import { certificatesIn } from '../../pki/x509/certificate.ts';
 import { COMPONENT_MANIFESTS, KUBELET_CONFIG, POD_COMPONENTS, type PodComponent } from '../../render/layout.ts';
 import { fileTexts, type ManifestText } from '../../render/manifests/process.ts';
 import { getOrCreate } from '../../util/cache.ts';
@@ -351,10 +352,10 @@ function checkEtcd({ members, disagreements, slowNodes }: EtcdView, node: string
 async function checkCertificates({ fileSet }: ManagedNode, nodeClient: NodeClient): Promise<readonly FailedCheck[]> {
   const served = await servedToClients(fileSet, nodeClient);
   return served.flatMap(({ server, path = '', certificate }) => {
-    const [wanted] = factsIn(fileSet.files.find((file) => file.path === path)?.content);
+    const [wanted] = certificatesIn(String(fileSet.files.find((file) => file.path === path)?.content ?? ''));
     if (!wanted) return [];
     if (typeof certificate === 'string') return blame(server, { code: 'certificate', text: 'shows no certificate' });
-    if (wanted.fingerprint === certificate.fingerprint) return [];
+    if (isSameOrExtended(certificate, wanted)) return [];
     return blame(server, { code: 'certificate', text: `serves another certificate than ${posix.basename(path)}` });
   });
 }

@@ -122,7 +122,7 @@ describe('a cluster from user-data extends its own certificates', { timeout: 40 
     expect(nodes.map(({ drift }: { drift: unknown }) => drift)).toEqual([[], [], []]);
 
     must(await bootstrap('apply', '--yes'));
-    must(await bootstrap('certs', 'rotate-ca', 'all', '--apply', '--yes'));
+    must(await bootstrap('certs', 'rotate-ca', 'all', '--apply', '--restart-workloads', '--yes'));
     const etcdCa = readFileSync(join(CLUSTER, 'pki/etcd/ca.crt'), 'utf8');
     expect(isSignedBy(await servedCertificate('cp1', 2380), etcdCa)).toBe(true);
     // the service signs with the new keys

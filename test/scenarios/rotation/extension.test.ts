@@ -47,6 +47,7 @@ describe.runIf(HAS_TOOLS)('a node that extends its certificates', { timeout: TIM
 
     await done(apply(shared(), { 'scheduler.extraArgs.v': '3' }));
     await done(bootstrap('rollback', '--yes'));
+    await done(apply(shared()));
     expect(daysLeft()).toBe(725);
   });
 

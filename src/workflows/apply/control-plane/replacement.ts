@@ -9,9 +9,10 @@ import { endReplacement, readOpenReplacement } from '../../../health/state/repla
 import { hasStoppedReporting, lookThroughApi } from '../../../health/state/through-api.ts';
 import { nameOf } from '../../../kubernetes/api/manifest.ts';
 import { readyApi } from '../../../operation/connections.ts';
+import { isSameOrExtended } from '../../../pki/checks/newer.ts';
 import { lastReplacementId, REPLACEMENT } from '../../../pki/records/replacement.ts';
 import { openPkiStore } from '../../../pki/store.ts';
-import { factsIn } from '../../../pki/x509/facts.ts';
+import { certificatesIn } from '../../../pki/x509/certificate.ts';
 import { renderCluster } from '../../../render/render.ts';
 import { nextPromotionStep } from '../../../rollout/control-plane/replacement.ts';
 import { BootstrapError } from '../../../util/errors.ts';
@@ -114,13 +115,13 @@ export const finishReplacement = defineApiTask(async (input) => {
     const outdated = outdatedPods(objects, fileSet).map((pod) => `the manifest of ${pod}`);
 
     // the certificate is compared too, because a renewal changes no manifest
-    const served = await withEtcdThroughApi(api, replacement, signal, (etcd) => etcd.servedFingerprint(node));
-    const [issued] = factsIn(store.read(`nodes/${node}/etcd/server.crt`)?.text);
+    const served = await withEtcdThroughApi(api, replacement, signal, (etcd) => etcd.servedCertificate(node));
+    const [issued] = certificatesIn(store.read(`nodes/${node}/etcd/server.crt`)?.text ?? '');
     if (!served)
       context.run.warn(
         `not checked: whether ${node} serves its current certificates, because the port-forward to its etcd fails`,
       );
-    else if (served !== issued?.fingerprint) outdated.push('the certificate of etcd');
+    else if (!issued || !isSameOrExtended(served, issued)) outdated.push('the certificate of etcd');
 
     await endReplacement(api, store, retryFor(scaled(60), signal));
     if (outdated.length)
