@@ -1,11 +1,12 @@
 import type { ReadingApi } from '../../clients/api-client.ts';
-import type { Cluster } from '../../config/cluster.ts';
+import { allNodes, type Cluster } from '../../config/cluster.ts';
 import { readManifest } from '../../kubernetes/api/manifest.ts';
 import { type ConfigMap, decodeBase64, PATHS } from '../../kubernetes/api/objects.ts';
 import { type AuthorityName, NODE_LEAVES } from '../../pki/pki.ts';
 import { type ClusterTrust, isRemoved, type Origin, originOf } from '../../pki/trust/retired.ts';
 import { certificatesOf } from '../../pki/trust/trust-bundles.ts';
 import { type Certificate, isIssuedBy, shareAuthority } from '../../pki/x509/certificate.ts';
+import { externalEtcdPaths } from '../../render/credentials/external-etcd.ts';
 import { certificatePath } from '../../render/credentials/pki-files.ts';
 import { BUNDLES } from '../../render/credentials/trust-paths.ts';
 import { ETCD_PKI } from '../../render/layout.ts';
@@ -71,6 +72,17 @@ export function findUntrustedOnNode(
   const pemAt = (path: string) => (path === KUBELET_OWN ? kubeletIdentity : String(contents.get(path) ?? ''));
   const held = heldInFiles((path) => certificatesOf(pemAt(path)));
   return findUntrusted(held, trust);
+}
+
+/** Like `findUntrustedOnNode`, without the user's files. These may have kubeadm's paths, and `apply` would not repair them. */
+export function findUntrustedInRendered(
+  state: Pick<NodeState, 'node' | 'contents' | 'kubeletIdentity'>,
+  cluster: Cluster,
+  trust: ClusterTrust,
+): readonly Untrusted[] {
+  const files = allNodes(cluster).find(({ name }) => name === state.node)?.files ?? [];
+  const ofUser = [...files.map(({ path }) => path), ...externalEtcdPaths(cluster)];
+  return findUntrustedOnNode(state, trust).filter(({ place }) => !ofUser.includes(place));
 }
 
 export const PEER_CERTIFICATE = `${ETCD_PKI}/peer.crt`;

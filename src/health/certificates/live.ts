@@ -1,3 +1,4 @@
+import type { Cluster } from '../../config/cluster.ts';
 import { type LifeState, lifeState, reportWindow } from '../../pki/checks/life.ts';
 import { type ClusterTrust, isRemoved } from '../../pki/trust/retired.ts';
 import { type Certificate, certificatesIn, hasCertificate, uniqueCertificates } from '../../pki/x509/certificate.ts';
@@ -7,7 +8,7 @@ import type { Finding } from '../causes/table.ts';
 import { clockOf } from '../checks/status/clocks.ts';
 import { isReached, type NodeState, type ReachedNode } from '../state/node-state.ts';
 import { extensionFindings } from './extension.ts';
-import { findUntrusted, findUntrustedOnNode, type RemovedInApi, type Untrusted } from './held.ts';
+import { findUntrusted, findUntrustedInRendered, type RemovedInApi, type Untrusted } from './held.ts';
 import { type CertificateInventory, type CertificateRow, KUBELET_OWN, type PlacedFile, placesOf } from './inventory.ts';
 import { SERVING, type ServedCertificate, type Server } from './served.ts';
 import type { FileUse } from './uses.ts';
@@ -52,6 +53,7 @@ export interface LiveInput extends Pick<CertificateInventory, 'rows' | 'uses' | 
   /** Expected SHA-256 (hex) of files with keys, by node and path. */
   readonly digests: ReadonlyMap<string, ReadonlyMap<string, string>>;
   readonly externalEtcd?: readonly ExternalEtcdCertificate[];
+  readonly cluster: Cluster;
   readonly trust: ClusterTrust;
   readonly removedInApi?: readonly RemovedInApi[] | undefined;
   readonly now: number;
@@ -107,7 +109,7 @@ function untrustedOn(state: NodeState, input: LiveInput): LiveView['untrusted'] 
     return authority && typeof certificate !== 'string' ? [{ place: `port ${port}`, authority, certificate }] : [];
   });
 
-  const inFiles = findUntrustedOnNode(state, input.trust);
+  const inFiles = findUntrustedInRendered(state, input.cluster, input.trust);
   // the user's own certificate may be served for the name of the endpoint
   const atPorts = findUntrusted(presented, input.trust).filter(({ origin }) => isRemoved(origin));
   return (inFiles.length ? inFiles : atPorts).map((each) => ({ ...each, node }));

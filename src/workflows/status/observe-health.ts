@@ -85,7 +85,7 @@ export async function observeHealth(input: HealthInput): Promise<ClusterObservat
   const symptoms = { etcd, nodes, looks: endpointProbes, podNetwork, work };
   const causes = depth === 'thorough' ? await findCauses(input, objects, symptoms) : undefined;
   const { data: etcdData, balancerError, needsRecovery = false, moved = [], drifted = [] } = causes ?? {};
-  const untrusted = untrustedFindings({ nodes, etcd }, readClusterTrust(openPlainStore(space.dir)));
+  const untrusted = untrustedFindings({ nodes, etcd }, cluster, readClusterTrust(openPlainStore(space.dir)));
 
   return {
     name: cluster.name,

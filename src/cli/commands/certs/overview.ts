@@ -100,7 +100,7 @@ export async function collectOverview(
   io.progress('');
 
   const { certValidity } = inventory;
-  const live = liveView({ ...found, ...seen, trust, now: now.getTime(), within, certValidity });
+  const live = liveView({ ...found, ...seen, cluster, trust, now: now.getTime(), within, certValidity });
   return { io, found: { ...common, live } };
 }
 

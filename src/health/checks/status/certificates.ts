@@ -1,3 +1,4 @@
+import type { Cluster } from '../../../config/cluster.ts';
 import { daysLeft, lifeState, reportWindow } from '../../../pki/checks/life.ts';
 import { CHAIN } from '../../../pki/trust/chain.ts';
 import { type ClusterTrust, isRemoved } from '../../../pki/trust/retired.ts';
@@ -6,7 +7,7 @@ import { PKI } from '../../../render/layout.ts';
 import { compareTexts, groupByKey, isoTime, oneLine } from '../../../util/text.ts';
 import { type Finding, finding } from '../../causes/table.ts';
 import { extensionFindings } from '../../certificates/extension.ts';
-import { findUntrustedOnNode, hasOldMember, type RemovedInApi } from '../../certificates/held.ts';
+import { findUntrustedInRendered, hasOldMember, type RemovedInApi } from '../../certificates/held.ts';
 import { certificateName, KUBELET_OWN, seenExternalCertificates } from '../../certificates/inventory.ts';
 import { SERVING } from '../../certificates/served.ts';
 import type { CertificateSeen, NodeState } from '../../state/node-state.ts';
@@ -190,13 +191,14 @@ function staleInMemoryFindings({ node, certificates, served }: NodeState, now: n
 /** The nodes that have certificates of a CA that `pki/` does not trust. */
 export function untrustedFindings(
   { nodes, etcd }: Pick<ClusterObservation, 'nodes' | 'etcd'>,
+  cluster: Cluster,
   trust: ClusterTrust,
 ): readonly Finding[] {
   const hasQuorum = etcd.kind === 'seen' && etcd.view.healthyVoters > 0;
   const oldMember = hasQuorum ? ('alone' as const) : ('without-quorum' as const);
   return nodes.flatMap((state) => {
     // a CA that the user has added on the node is reported as drift, and one that the user has removed from pki/ as a pending change
-    const untrusted = findUntrustedOnNode(state, trust).filter(
+    const untrusted = findUntrustedInRendered(state, cluster, trust).filter(
       ({ place, origin }) => isRemoved(origin) || !place.endsWith('-bundle.crt'),
     );
     if (!untrusted.length) return [];

@@ -1,4 +1,4 @@
-import { readFileSync, rmSync, writeFileSync } from 'node:fs';
+import { existsSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { expect, test } from 'vitest';
 import { diagnose } from '../../../../src/health/causes/diagnose.ts';
@@ -7,12 +7,14 @@ import {
   findRemovedInApi,
   findUntrustedOnNode,
 } from '../../../../src/health/certificates/held.ts';
-import { removedInApiFindings } from '../../../../src/health/checks/status/certificates.ts';
+import { removedInApiFindings, untrustedFindings } from '../../../../src/health/checks/status/certificates.ts';
+import { unreachableNode } from '../../../../src/health/state/node-state.ts';
 import { openPlainStore } from '../../../../src/pki/store.ts';
 import { readClusterTrust } from '../../../../src/pki/trust/retired.ts';
 import { removeRetiredFromApi } from '../../../../src/workflows/apply/finish/retired-cas.ts';
 import { filesOf } from '../../../support/cli.ts';
 import { objectsServer } from '../../../support/objects-server.ts';
+import { clusterOf } from '../../../support/render-fixtures.ts';
 import { copies } from '../../delivery/copies.ts';
 import { madeAuthority } from '../../rotation/authorities.ts';
 
@@ -108,4 +110,25 @@ test('a node may have other certificates of a trusted CA, and those of the old C
     'front-proxy-client.crt retired',
   ]);
   expect(untrustedWith(ann)).toEqual([]);
+});
+
+test("`status` ignores the user's files at kubeadm's paths, such as those for an external etcd", async () => {
+  const { ann, trust } = await rotatable();
+  const pki = '/etc/kubernetes/pki';
+  const content = (await madeAuthority('etcd')).certificate;
+  const found = (spec: object, path: string) => {
+    const nodes = [{ ...unreachableNode('cp1', ''), contents: new Map([[path, Buffer.from(content)]]) }];
+    const cluster = clusterOf({ nodes: [{ name: 'cp1', addresses: ['192.0.2.11'] }], ...spec });
+    return untrustedFindings({ nodes, etcd: { kind: 'none' } } as never, cluster, trust());
+  };
+  const caFile = `${pki}/etcd/ca.crt`;
+  const client = { certFile: `${pki}/apiserver-etcd-client.crt`, keyFile: `${pki}/apiserver-etcd-client.key` };
+
+  // `init` has created this CA before the user has edited the cluster file
+  expect(existsSync(join(ann, 'pki/etcd/ca.crt'))).toBe(true);
+  expect(found({}, caFile)).toHaveLength(1);
+  expect(found({ etcd: { external: { endpoints: ['https://192.0.2.5:2379'], caFile, ...client } } }, caFile)).toEqual(
+    [],
+  );
+  expect(found({ files: [{ path: caFile, content }] }, caFile)).toEqual([]);
 });
