@@ -20,10 +20,19 @@ export const isActiveNamespace = ({ status }: Namespace): boolean => status?.pha
 /**
  * Waits until kube-root-ca.crt contains exactly these CAs in every namespace. The leading kube-controller-manager writes it, and
  * reads its --root-ca-file only at startup.
+ * @param isAllowed the additional CAs that it may contain
  * @returns what is still pending after the timeout; empty on success
  * @throws BootstrapError `failed` if interrupted
  */
-export function waitForRootCas(api: ApiClient, wanted: Pem, options: WaitOptions): Promise<readonly Pending[]> {
+export function waitForRootCas(
+  api: ApiClient,
+  wanted: Pem,
+  options: WaitOptions,
+  isAllowed: (ca: Certificate) => boolean = () => false,
+): Promise<readonly Pending[]> {
+  const isRight = (bundle: string) =>
+    trustsAll(bundle, wanted, 'at-least') &&
+    certificatesOf(bundle).every((ca) => isAllowed(ca) || trustsAll(wanted, ca.pem, 'at-least'));
   const path = PATHS.configMaps.all;
   const fieldSelector = `metadata.name=${ROOT_CA}`;
 
@@ -33,7 +42,7 @@ export function waitForRootCas(api: ApiClient, wanted: Pem, options: WaitOptions
       api.list(path, { ...call, query: { fieldSelector } }),
     ]);
 
-    const upToDate = configMaps.filter((one) => trustsAll(one.data?.['ca.crt'] ?? '', wanted, 'exactly'));
+    const upToDate = configMaps.filter((one) => isRight(one.data?.['ca.crt'] ?? ''));
     const upToDateNamespaces = new Set(upToDate.map((one) => one.metadata?.namespace));
     const outdated = namespaces
       .filter((one) => isActiveNamespace(one) && !upToDateNamespaces.has(nameOf(one)))
@@ -53,25 +62,19 @@ export function waitForAuthentication(
   api: ApiClient,
   wanted: DesiredAuthentication,
   options: WaitOptions,
-  how: 'at-least' | 'exactly' = 'at-least',
 ): Promise<readonly Pending[]> {
   return poll({ ...options, watch: watchObjects(api, [AUTHENTICATION_PATH]) }, async (call) =>
-    unsettledAuthentication(await api.get(AUTHENTICATION_PATH, call), wanted, how),
+    unsettledAuthentication(await api.get(AUTHENTICATION_PATH, call), wanted),
   );
 }
 
-function unsettledAuthentication(
-  configMap: ConfigMap | undefined,
-  wanted: DesiredAuthentication,
-  how: 'at-least' | 'exactly',
-): readonly string[] {
+function unsettledAuthentication(configMap: ConfigMap | undefined, wanted: DesiredAuthentication): readonly string[] {
   if (!configMap) return [`${AUTHENTICATION} does not exist`];
 
   return Object.entries(wanted).flatMap(([field, ca]) => {
     const bundle = configMap.data?.[field] ?? '';
-    if (ca === undefined || trustsAll(bundle, ca, how)) return [];
-    const problem = trustsAll(bundle, ca, 'at-least') ? 'still contains another CA' : 'lacks a trusted CA';
-    return [`${field} of ${AUTHENTICATION} ${problem}`];
+    if (ca === undefined || trustsAll(bundle, ca, 'at-least')) return [];
+    return [`${field} of ${AUTHENTICATION} lacks a trusted CA`];
   });
 }
 

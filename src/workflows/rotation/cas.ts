@@ -1,3 +1,4 @@
+import type { ApiClient } from '../../clients/api-client.ts';
 import { allNodes, type Cluster } from '../../config/cluster.ts';
 import { parseDuration } from '../../kubernetes/values/duration.ts';
 import { readyApi } from '../../operation/connections.ts';
@@ -9,26 +10,32 @@ import {
   isRollback,
   type Journal,
   lastDeployed,
+  removesTrust,
   sidesOf,
 } from '../../pki/rotation/journal.ts';
 import { serverTrustOf } from '../../pki/trust/chain.ts';
 import { removedByRotation } from '../../pki/trust/retired.ts';
+import { certificatesOf } from '../../pki/trust/trust-bundles.ts';
 import { type Certificate, shareAuthority } from '../../pki/x509/certificate.ts';
 import { keyFingerprint } from '../../pki/x509/keys.ts';
 import { authorityOf } from '../../render/credentials/kubeconfig.ts';
+import { SERVER_TRUST_FILE } from '../../render/credentials/pki-files.ts';
+import { manifestPath } from '../../render/draft-node.ts';
+import { PKI } from '../../render/layout.ts';
 import { argValue } from '../../render/manifests/flag-use.ts';
 import {
   removeFromAuthentication,
   waitForAuthentication,
   waitForRootCas,
 } from '../../rollout/objects/wait-for-trust.ts';
-import { checkResult, waitFor } from '../../util/wait.ts';
+import { checkResult, type WaitOptions, waitFor } from '../../util/wait.ts';
 import { findMissingServingCertificates } from '../desired/kubelet-certificates.ts';
 import {
   apiOf,
   type ContextWithApi,
   caPair,
   type DirectContext,
+  type PhaseContext,
   type RotationContext,
   workersBehind,
 } from './context.ts';
@@ -187,7 +194,8 @@ function signingDuration({ controlPlaneNodes: nodes }: Cluster): number {
 }
 
 /** Waits until pods and aggregated API servers can read the trusted CAs in the API. */
-export async function awaitPublishedCas({ run, journal, rendered, connections }: RotationContext): Promise<void> {
+export async function awaitPublishedCas(context: RotationContext): Promise<void> {
+  const { run, journal, rendered, connections } = context;
   const bundle = (name: AuthorityName) =>
     journal.subjects.includes(name) ? rendered.identities.authorities.get(name)?.bundle : undefined;
   const clientCas = bundle('kubernetes');
@@ -195,18 +203,36 @@ export async function awaitPublishedCas({ run, journal, rendered, connections }:
   if (clientCas === undefined && frontProxy === undefined) return;
 
   const api = await readyApi(connections);
-  const forPods = serverTrustOf(authorityOf(rendered.identities, 'kubernetes'));
-  if (clientCas !== undefined) await awaitPhaseChecks(run, (options) => waitForRootCas(api, forPods, options));
+  if (clientCas !== undefined) await awaitPhaseChecks(run, (options) => waitForPodCas(context, api, options));
 
   const wanted = { 'client-ca-file': clientCas, 'requestheader-client-ca-file': frontProxy };
   await awaitPhaseChecks(run, (options) => waitForAuthentication(api, wanted, options));
 }
 
+/** Waits until pods get the cluster CAs of this phase. A `--root-ca-file` of the user may have more CAs, and may lack the issuers. */
+export function waitForPodCas(context: PhaseContext, api: ApiClient, options: WaitOptions) {
+  const { journal, rendered } = context;
+  const authority = authorityOf(rendered.identities, 'kubernetes');
+  const defaultFlag = `--root-ca-file=${authority.chain ? SERVER_TRUST_FILE : `${PKI}/ca-bundle.crt`}`;
+  const hasOwnFile = rendered.fileSets
+    .flatMap(({ files }) => files)
+    .some(({ path, content }) => path === manifestPath('kube-controller-manager') && !content.includes(defaultFlag));
+  if (!hasOwnFile) return waitForRootCas(api, serverTrustOf(authority), options);
+
+  const isRemoval = removesTrust(journal, currentRecord(journal).phase);
+  const removed = certificatesOf(isRemoval ? (caPair(context, 'kubernetes')?.old ?? '') : '');
+  return waitForRootCas(api, authority.bundle, options, (ca) => !shareAuthority([ca], removed));
+}
+
 /** Like `awaitPublishedCas`, and removes the old CA from the API. */
 export async function awaitOldCaUnpublished(context: RotationContext): Promise<void> {
-  const { run, journal, connections } = context;
   await awaitPublishedCas(context);
+  const api = await readyApi(context.connections);
+  await awaitPhaseChecks(context.run, (options) => unpublishOldCas(context, api, options));
+}
 
+/** Removes the CAs that this phase no longer trusts from the ConfigMap for aggregated API servers. */
+export function unpublishOldCas({ run, journal }: PhaseContext, api: ApiClient, options: WaitOptions) {
   const isRemoved = (ca: Certificate, name: AuthorityName) => {
     if (!journal.subjects.includes(name)) return false;
     const files = inspectFiles(run.store, journal, name);
@@ -214,6 +240,5 @@ export async function awaitOldCaUnpublished(context: RotationContext): Promise<v
     const isOld = !keepsKey(files) && keyFingerprint(ca.publicKey) === files.keys[sidesOf(journal).removed].fingerprint;
     return isOld || shareAuthority([ca], removedByRotation(files));
   };
-  const api = await readyApi(connections);
-  await awaitPhaseChecks(run, (options) => removeFromAuthentication(api, isRemoved, options));
+  return removeFromAuthentication(api, isRemoved, options);
 }

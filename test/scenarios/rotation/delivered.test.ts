@@ -1,14 +1,48 @@
-import { copyFileSync, cpSync, renameSync } from 'node:fs';
+import { copyFileSync, cpSync, readFileSync, renameSync } from 'node:fs';
 import { dirname, join } from 'node:path';
 import { expect, test } from 'vitest';
+import { AUTHENTICATION_PATH } from '../../../src/health/certificates/held.ts';
 import type { DeliveryStep } from '../../../src/workflows/rotation/manual/steps.ts';
 import { bootstrap, emptyDir } from '../../support/cli.ts';
 import { done, HAS_TOOLS } from '../../support/rollout-faults.ts';
 import { now, rotate } from '../../support/rotation.ts';
-import { eventually, startWorld } from '../../world/world.ts';
+import { madeAuthority } from '../../workflows/rotation/authorities.ts';
+import { textAt } from '../../world/json.ts';
+import { eventually, startWorld, type World } from '../../world/world.ts';
 
-// @module-tag slow: 40 s
+// @module-tag slow: 70 s
 const COMMAND = ['rotate-ca', 'etcd,front-proxy'];
+
+/** @returns all steps of the phase */
+function copyFilesOfPhase(world: World): readonly DeliveryStep[] {
+  const { root } = world.node('cp1');
+  const { steps } = JSON.parse(bootstrap(world.dir, 'certs', 'rotate-ca', '--status', '-o', 'json').stdout);
+  for (const path of steps.flatMap(({ action, files }: DeliveryStep) => (action === 'copy' ? files : []))) {
+    const hidden = join(root, dirname(path), '.new');
+    copyFileSync(join(world.dir, 'nodes/cp1', path), hidden);
+    renameSync(hidden, join(root, path));
+  }
+  return steps;
+}
+
+test.runIf(HAS_TOOLS)('a rotation keeps the CA that a user has added to the API', { timeout: 600_000 }, async () => {
+  const world = await startWorld({ nodes: 1 });
+  expect(bootstrap(world.dir, 'init', '--apply', '--yes')).toMatchObject({ status: 0 });
+  const field = 'requestheader-client-ca-file';
+  const trusted = async () => textAt((await world.api().request(AUTHENTICATION_PATH)).body, 'data', field);
+  const ofUser = (await madeAuthority('front-proxy')).certificate;
+  const body = { data: { [field]: (await trusted()) + ofUser } };
+  await world.api().request(AUTHENTICATION_PATH, { method: 'PATCH', type: 'application/merge-patch+json', body });
+
+  const next = () => bootstrap(world.dir, 'certs', 'rotate-ca', 'front-proxy', '--next-phase', '--yes').status === 0;
+  for (const phase of ['trust', 'issue', 'distrust']) {
+    await eventually(`the phase ${phase} begins`, next);
+    expect(JSON.stringify(copyFilesOfPhase(world))).not.toContain('delete configmap');
+    await eventually('the record', () => bootstrap(world.dir, 'apply', '--objects', '--yes').status === 0);
+  }
+  await eventually('the end of the rotation', next);
+  expect(await trusted()).toBe(ofUser + readFileSync(join(world.dir, 'pki/front-proxy-ca.crt'), 'utf8'));
+});
 
 test.runIf(HAS_TOOLS)(
   'the next phase begins only after the delivery, and --apply can roll it back',
@@ -23,14 +57,7 @@ test.runIf(HAS_TOOLS)(
       cpSync(join(world.dir, name), join(outdated, name), { recursive: true });
     const next = (dir = world.dir) =>
       bootstrap(dir, 'certs', ...COMMAND, '--next-phase', '--yes', '--trust-cluster-file');
-    const deliver = () => {
-      const { steps } = JSON.parse(bootstrap(world.dir, 'certs', 'rotate-ca', '--status', '-o', 'json').stdout);
-      for (const path of steps.flatMap(({ action, files }: DeliveryStep) => (action === 'copy' ? files : []))) {
-        const hidden = join(node.root, dirname(path), '.new');
-        copyFileSync(join(world.dir, 'nodes/cp1', path), hidden);
-        renameSync(hidden, join(node.root, path));
-      }
-    };
+    const deliver = () => copyFilesOfPhase(world);
 
     expect(next()).toMatchObject({ status: 0 });
     expect(next()).toMatchObject({

@@ -11,18 +11,17 @@ import { nameOf, readManifest } from '../../../kubernetes/api/manifest.ts';
 import { conditionOf, PATHS } from '../../../kubernetes/api/objects.ts';
 import type { NodeFiles } from '../../../node-files/node-files.ts';
 import { changesSigner, currentRecord, isNotDeployed, removesTrust, sidesOf } from '../../../pki/rotation/journal.ts';
-import { serverTrustOf } from '../../../pki/trust/chain.ts';
 import { type CaPair, trustsAll } from '../../../pki/trust/trust-bundles.ts';
 import { readCertificate } from '../../../pki/x509/certificate.ts';
 import { publicKeyOf } from '../../../pki/x509/keys.ts';
 import { authorityOf, keyPairOf } from '../../../render/credentials/kubeconfig.ts';
 import { INPUTS_DIGEST, MANIFEST_DIGEST } from '../../../render/manifests/stamp.ts';
-import { ROOT_CA, waitForAuthentication, waitForRootCas } from '../../../rollout/objects/wait-for-trust.ts';
+import { ROOT_CA, waitForAuthentication } from '../../../rollout/objects/wait-for-trust.ts';
 import { mapConcurrent } from '../../../util/concurrency.ts';
 import { pendingText } from '../../../util/failed-check.ts';
 import { listAt, textAt } from '../../../util/json.ts';
 import { isoSeconds, listed } from '../../../util/text.ts';
-import { signingTime } from '../cas.ts';
+import { signingTime, waitForPodCas } from '../cas.ts';
 import { caPair, type DirectContext } from '../context.ts';
 import { listNodesForRotation, type RotationFinding } from '../findings.ts';
 import { endsAt, issuerOfKubelet, type SigningTime } from '../kubelet-issuer.ts';
@@ -96,12 +95,9 @@ async function checkTokenKeys(context: DirectContext, { unverified }: Evidence):
   return isAccepted === mustBeAccepted ? [] : [`${api.what}: does not have the sa.pub of this phase`];
 }
 
-async function checkPublishedCas({
-  run: { signal },
-  journal,
-  rendered,
-  api,
-}: DirectContext): Promise<readonly string[]> {
+async function checkPublishedCas(context: DirectContext): Promise<readonly string[]> {
+  const { run, journal, rendered, api } = context;
+  const { signal } = run;
   const ifRotated = (name: 'kubernetes' | 'front-proxy') =>
     journal.subjects.includes(name) ? authorityOf(rendered.identities, name) : undefined;
   const clusterCa = ifRotated('kubernetes');
@@ -110,11 +106,10 @@ async function checkPublishedCas({
 
   const withoutWaiting = { seconds: 0, signal };
   const wanted = { 'client-ca-file': clusterCa?.bundle, 'requestheader-client-ca-file': frontProxy?.bundle };
-  const how = removesTrust(journal, currentRecord(journal).phase) ? 'exactly' : 'at-least';
-  const problems = (await waitForAuthentication(api, wanted, withoutWaiting, how)).map(pendingText);
+  const problems = (await waitForAuthentication(api, wanted, withoutWaiting)).map(pendingText);
   if (!clusterCa) return problems;
 
-  const pendingRootCas = await waitForRootCas(api, serverTrustOf(clusterCa), withoutWaiting);
+  const pendingRootCas = await waitForPodCas(context, api, withoutWaiting);
   problems.push(...pendingRootCas.map(pendingText));
 
   const published = bundlesInClusterInfo(await api.get(CLUSTER_INFO_PATH, { signal }));

@@ -23,8 +23,10 @@ import { withRotation } from '../../../pki/rotation/overlay.ts';
 import { commandOf, hasReached } from '../../../pki/rotation/phases.ts';
 import { writeJournal } from '../../../pki/rotation/prepare.ts';
 import { BootstrapError } from '../../../util/errors.ts';
+import { pendingText } from '../../../util/failed-check.ts';
 import { count, listed } from '../../../util/text.ts';
-import { checkClientsDirectly } from '../cas.ts';
+import { scaled } from '../../../util/timeouts.ts';
+import { checkClientsDirectly, unpublishOldCas } from '../cas.ts';
 import { type DirectContext, type PhaseContext, type RotationRun, workersBehind, workersOf } from '../context.ts';
 import { reportFindings } from '../findings.ts';
 import { settingsDigest } from '../phase-files.ts';
@@ -210,6 +212,7 @@ async function checkCluster(opened: DirectContext, evidence: Evidence): Promise<
   await checkTrustedCas(opened, evidence);
   await checkServedPods(opened, evidence);
   if (evidence.problems.length) throw notDelivered(opened, evidence.problems);
+  await removeOldCas(opened);
 
   const context = { ...opened, journal: await recordSeen(opened) };
   if (changesSigner(context.journal)) await checkServingCertificates(context, evidence);
@@ -228,6 +231,15 @@ async function checkCluster(opened: DirectContext, evidence: Evidence): Promise<
   else if (removesTrust(journal, next)) await checkOldTokens(delivered);
   await announceNextReplacement(delivered);
   return journal;
+}
+
+/** Call it when all API servers have the files of the phase: otherwise they add the old CAs again. */
+async function removeOldCas(context: DirectContext): Promise<void> {
+  const { run, journal, api } = context;
+  if (isNotDeployed(journal) || !removesTrust(journal, currentRecord(journal).phase)) return;
+
+  const pending = await unpublishOldCas(context, api, { seconds: scaled(10), signal: run.signal });
+  if (pending.length) throw notDelivered(context, pending.map(pendingText));
 }
 
 /** @param podsUpdated when pods got both CAs, if that is known */

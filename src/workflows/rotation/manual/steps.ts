@@ -305,10 +305,11 @@ function updateObjects(context: PhaseContext, applyFlags: string): readonly Plan
   ];
 
   const isForClients = journal.subjects.some((name) => name === 'kubernetes' || name === 'front-proxy');
-  if (isForClients && removesTrust(journal, currentRecord(journal).phase)) {
+  // if this machine can connect to the API, the next run removes only the old CAs, and keeps those that the user has added
+  if (isForClients && !journal.hasSeenApi && removesTrust(journal, currentRecord(journal).phase)) {
     const commands = [`${kubectlOf(context)} delete configmap ${AUTHENTICATION} -n kube-system`];
     steps.push(
-      step('run', 'Delete this ConfigMap; the API servers create it again without the removed CA', {
+      step('run', 'Delete this ConfigMap; the API servers create it again, only with the CAs in their files', {
         commands,
         summary: `Delete the ConfigMap kube-system/${AUTHENTICATION}`,
       }),
