@@ -78,7 +78,8 @@ const clientRows = (name: string, bundle = `${PKI}/${name}/ca-bundle.crt`): read
 const ROLES: Readonly<Record<Component, readonly Row[]>> = {
   'kube-apiserver': [
     [/^client-ca-file$/, trusts('kubernetes', true)],
-    ...SERVER,
+    // a rotation waits until kube-apiserver has published its CAs from this file
+    [/^requestheader-client-ca-file$/, trusts('front-proxy', true)],
     [/^(kubelet-certificate-authority|peer-ca-file)$/, trusts('kubernetes', false)],
     [/^etcd-cafile$/, trusts('etcd', true)],
     [/^tls-cert-file$/, presents('kubernetes', 'apiserver', true)],
@@ -286,7 +287,7 @@ function ownFileBypass(view: View, setting: Setting, role: Role, content: Buffer
   if (setting.value === path) advice = `remove the volume that replaces ${path}`;
   else if (kind === 'identity') advice += ', and change the setting of its key too';
   if (kind === 'trust' && subject !== 'service-account')
-    advice += `. To trust more CAs, list them and the cluster's own in pki/${AUTHORITY_PATHS[subject]}-bundle.crt of the cluster directory`;
+    advice += `. To trust more CAs, list them and the cluster's own in pki/${AUTHORITY_PATHS[subject]}-bundle.crt of the cluster directory. The cluster then also accepts their client certificates`;
   if (path === API_SERVER_CERTIFICATE) {
     problem += `. ${ONLY_CLUSTER_CA}`;
     advice += `. For a public certificate, use --${SNI_FLAG} with a different name than the API endpoint`;

@@ -1,6 +1,6 @@
 import { findPoolBypasses } from '../../operation/pools.ts';
 import { AUTHORITY_PATHS } from '../../pki/inventory.ts';
-import { subjectsText } from '../../pki/rotation/phases.ts';
+import { commandOf, subjectsText } from '../../pki/rotation/phases.ts';
 import { CHAIN, findIssuers } from '../../pki/trust/chain.ts';
 import { certificatesIn, hasCertificate, shareAuthority } from '../../pki/x509/certificate.ts';
 import type { TrustBypass } from '../../render/check/trust.ts';
@@ -28,10 +28,16 @@ export async function rejectTrustBypasses(run: RotationRun): Promise<void> {
   const lines = uniqueDiagnostics(breaking.map(({ warning }) => warning)).map(describeDiagnostic);
   const title = `the rotation of ${subjectsText(subjects)} was not started, because these settings would break it:`;
   const fix = 'change them, run `bootstrap apply` or deliver the new files, and run the same command again';
-  const isOwn = breaking.every(({ own }) => own);
-  throw new BootstrapError('refused', [title, ...lines].join('\n  '), {
-    hint: isOwn ? `${fix}. If these files need no update, or you update them yourself, add --accept-losses` : fix,
-  });
+  const hints = [fix];
+  // without the pause, --accept-losses would also skip the checks for clients that lose access
+  const start = `--accept-losses --pause-before ${subjects.includes('service-account') ? 'sign' : 'issue'}`;
+  if (breaking.every(({ own }) => own))
+    hints.push(
+      `If these files need no update, or you update them yourself, start with ${start}, and resume without these options`,
+    );
+  const others = subjects.filter((subject) => !breaking.some((each) => each.subject === subject));
+  if (others.length) hints.push(`To rotate only the other CAs, run \`${commandOf(others)}\``);
+  throw new BootstrapError('refused', [title, ...lines].join('\n  '), { hint: hints.join('. ') });
 }
 
 /** Whether a file of the user may depend on the rotated CA. */

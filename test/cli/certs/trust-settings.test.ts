@@ -75,6 +75,32 @@ describe('a rotation', () => {
     expect(read(`nodes/cp1${PKI}/ca-bundle.crt`)).toBe(read('company.crt') + read('pki/ca.crt'));
   });
 
+  test('does not start if the API would never publish the new front-proxy CA, and names the other CAs', async () => {
+    const { edit, run, read, company } = await initialized();
+    company.issue('company');
+    const files = [{ path: `${PKI}/own.crt`, content: read('company.crt') }];
+    edit({ 'requestheader-client-ca-file': `${PKI}/own.crt` }, { files });
+
+    const error = run(76, ...rotate('all'));
+    expect(error).toContain('also accepts their client certificates');
+    run(0, ...rotate(/certs rotate-ca (\S+)`/.exec(error)?.[1] ?? ''));
+    expect(JSON.parse(read('pki/rotation.json')).subjects).toEqual(['kubernetes', 'etcd']);
+  });
+
+  test.each([
+    [['certs', 'rotate-ca', 'kubernetes'], 'client-ca-file'],
+    [['certs', 'rotate-sa-key'], 'service-account-signing-key-file'],
+  ])('(%s) with an own file needs --accept-losses only to start', async (command, flag) => {
+    const { edit, run, read } = await initialized();
+    const content = read(flag === 'client-ca-file' ? 'pki/ca.crt' : 'pki/sa.key');
+    edit({ [flag]: `${PKI}/own.pem` }, { files: [{ path: `${PKI}/own.pem`, content }] });
+
+    const advised = /start with (.*?),/.exec(run(76, ...command, ...NEXT))?.[1] ?? '';
+    run(0, ...command, ...NEXT, ...advised.split(' '));
+    run(0, ...command, ...NEXT);
+    expect(JSON.parse(read('pki/rotation.json')).records).toHaveLength(3);
+  });
+
   test('checks the settings of a pool, and lists the pools in its steps', async () => {
     const { edit, run } = await initialized();
     const pool = (clientCAFile: string) => ({
