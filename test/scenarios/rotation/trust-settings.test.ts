@@ -44,8 +44,10 @@ describe.runIf(HAS_TOOLS)('on a running cluster', { timeout: TIMEOUT_MS }, () =>
     expect(marks(shared(), 'cp1')).toEqual(before);
   });
 
-  test('--skip-work-checks accepts that pods need new tokens', async () => {
+  test('--skip-work-checks accepts that pods need new tokens, and `rollback` undoes that', async () => {
     await done(apply(shared(), { 'apiServer.extraArgs.api-audiences': 'sts' }, '--skip-work-checks'));
+    run(shared().dir, ['rollback', '--yes'], { status: 0 });
+    expect(shared().node('cp1').read('/etc/kubernetes/manifests/kube-apiserver.yaml')).not.toContain('api-audiences');
   });
 
   test('token create warns if kubeadm join cannot read cluster-info', () => {

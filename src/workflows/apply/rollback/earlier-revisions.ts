@@ -113,8 +113,10 @@ export function rollbackTasks(
   skip?: SkipNode,
 ): readonly Phase[] {
   const deliver = async ({ name }: ManagedNode) => revisionOf(name);
+  // a change of the audiences that has locked out the pods must be reversible
+  const overrides = { ...FILES_ONLY_ROLLOUT_OPTIONS, deliver, rollback, acceptsNewTokens: true };
   const nodePhases = [
-    definePhase('control-plane', [createControlPlaneTask({ ...FILES_ONLY_ROLLOUT_OPTIONS, deliver, rollback })]),
+    definePhase('control-plane', [createControlPlaneTask(overrides)]),
     definePhase('workers', [createWorkerUpdateTask({ deliver, ...(skip && { skip }) })]),
   ];
 
