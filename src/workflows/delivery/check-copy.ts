@@ -104,9 +104,10 @@ export async function checkCopy(run: Run, request: CopyRequest): Promise<readonl
   const ofChosen = new Map([...reports].filter(([node]) => chosen.includes(node)));
   const outdated = outdatedTrustRejections(source, store, nodes, api?.record);
   const old = nodes.map(({ node }) => node).filter((node) => isOldMember(reports.get(node), trust));
+  const members = readList(source, CONTROL_PLANE_LIST);
   rejectAll([
     ...(outdated.length ? outdated : certificateRejections(source, ofChosen, trust)),
-    ...oldQuorumRejections(readList(source, CONTROL_PLANE_LIST), old, chosen),
+    ...oldQuorumRejections(members, old, chosen),
     ...(await findHarmfulChanges(comparison)),
     ...subnetRejections(asProcessChange(comparison), api && [...api.view.nodes.values()]),
     ...findEtcdSteps(comparison),
@@ -121,6 +122,8 @@ export async function checkCopy(run: Run, request: CopyRequest): Promise<readonl
 
   markApplied(space);
   if (nodes.some(({ isChosen, wanted }) => isChosen && wanted.processes.size)) forgetInstalled(space);
+  // the first member with the current CA cannot become ready before the second has it, although their API still responds
+  if (old.length === members.length) return [];
   return podsToAwait(nodes, reports, api, old);
 }
 

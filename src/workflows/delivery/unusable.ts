@@ -70,15 +70,20 @@ export function kubeletIdentityRejections(
 export const isOldMember = (report: NodeReport | undefined, trust: ClusterTrust): boolean =>
   report !== undefined && hasOldMember(findUntrusted(heldInFiles(report.certificatesIn), trust));
 
-/** With the current CA, old members that have had their own quorum would meet members with other data. */
+/** Old members that have had their own quorum must get the current CA together, and must not meet members with other data. */
 export function oldQuorumRejections(
   members: readonly string[],
   old: readonly string[],
   chosen: readonly string[],
 ): readonly Rejection[] {
-  const isSplit = old.length >= quorumOf(members.length) && old.length < members.length;
-  if (!isSplit || !old.some((node) => chosen.includes(node))) return [];
+  if (old.length < quorumOf(members.length) || !old.some((node) => chosen.includes(node))) return [];
 
-  const what = `etcd on ${listed(old)} has certificates from before a rotation of its CA, and may have other data than the other members`;
-  return [{ field: 'pki/', what, way: 'see docs/guides/disaster-recovery.md#a-reverted-machine' }];
+  const cause = `etcd on ${listed(old)} has certificates from before a rotation of its CA`;
+  const together = `run the recipe for ${members.join(' ')} together`;
+  const others = members.filter((node) => !old.includes(node));
+  if (!others.length)
+    return old.every((node) => chosen.includes(node)) ? [] : [{ field: 'pki/', what: cause, way: together }];
+
+  const way = `to keep the older data, revert ${listed(others)} too, and ${together}. To keep the newer data, see docs/guides/disaster-recovery.md#a-reverted-machine`;
+  return [{ field: 'pki/', what: `${cause}, and may have other data than the other members`, way }];
 }

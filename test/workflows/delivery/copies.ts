@@ -31,10 +31,11 @@ export function reportOf(dir: string, node = 'cp1'): string {
   return [...files, `admin ${admin?.[1] ?? ''}`, `end ${node} 0`].join('\n');
 }
 
+/** @param node several names are separated by spaces */
 export async function verdict(dir: string, reports: string, node = 'cp1', from = 'nodes'): Promise<string> {
   const space = workspace({ dir });
   const source = sourceOnDisk(space, join(dir, from));
-  const request = { space, source, kubeconfig: join(dir, 'super-admin.conf'), chosen: [node] };
+  const request = { space, source, kubeconfig: join(dir, 'super-admin.conf'), chosen: node.split(' ') };
   try {
     await checkCopy({ warn() {}, note() {} } as never, { ...request, reports });
     return 'accepted';

@@ -1,7 +1,9 @@
 import { cpSync, readFileSync } from 'node:fs';
+import { createServer } from 'node:https';
 import { join } from 'node:path';
-import { afterEach, expect, test, vi } from 'vitest';
+import { afterEach, expect, onTestFinished, test, vi } from 'vitest';
 import { workspace } from '../../../src/cli/workspace.ts';
+import { checkCopy } from '../../../src/workflows/delivery/check-copy.ts';
 import { recordCopy } from '../../../src/workflows/delivery/record-copy.ts';
 import { sourceOnDisk } from '../../../src/workflows/delivery/source.ts';
 import { emptyDir } from '../../support/cli.ts';
@@ -69,10 +71,36 @@ test('a recipe repairs reverted control-plane machines, unless they have had a q
   const generations = readFileSync(join(job, 'pki/generations'), 'base64');
   for (let phase = 0; phase < 4; phase++) await run(ann, 'certs rotate-ca etcd --next-phase --yes');
   const reverted = (name: string) => `file ${generations} /var/lib/bootstrap/generations\n${reportOf(job, name)}`;
-  const withReverted = (count: number) =>
-    verdict(ann, names.map((name, i) => (i < count ? reverted(name) : reportOf(ann, name))).join('\n'));
+  const withReverted = (count: number, chosen = 'cp1') =>
+    verdict(ann, names.map((name, i) => (i < count ? reverted(name) : reportOf(ann, name))).join('\n'), chosen);
 
   expect(await withReverted(1)).toBe('accepted');
-  expect(await withReverted(2)).toContain('may have other data than the other members');
-  expect(await withReverted(3)).toBe('accepted');
+  expect(await withReverted(2)).toMatch(/may have other data than the other members.*revert cp3 too/s);
+  // afterwards, the two others would be rejected
+  expect(await withReverted(3)).toContain('run the recipe for cp1 cp2 cp3 together');
+  expect(await withReverted(3, 'cp1 cp2 cp3')).toBe('accepted');
+});
+
+test('a recipe does not wait between reverted control-plane machines, even if their API responds', async () => {
+  const names = ['cp1', 'cp2', 'cp3'];
+  const { ann, job, run } = await copies({ nodes: names.map((name, i) => ({ name, addresses: [`192.0.2.1${i}`] })) });
+  for (let phase = 0; phase < 4; phase++) await run(ann, 'certs rotate-ca etcd --next-phase --yes');
+
+  const read = (path: string) => readFileSync(join(job, path));
+  const server = createServer(
+    { cert: read('pki/nodes/cp1/apiserver.crt'), key: read('pki/nodes/cp1/apiserver.key') },
+    (_, response) => response.end(JSON.stringify({ metadata: {}, items: [] })),
+  );
+  server.listen(JSON.parse(`${read('cluster.yaml')}`).spec.apiServer.bindPort, '127.0.0.1');
+  onTestFinished(() => void server.close());
+
+  const generations = `file ${read('pki/generations').toString('base64')} /var/lib/bootstrap/generations`;
+  const space = workspace({ dir: ann });
+  const awaited = (dir: string) =>
+    checkCopy({ warn: expect.unreachable, note() {} } as never, {
+      ...{ space, source: sourceOnDisk(space), kubeconfig: join(ann, 'super-admin.conf'), chosen: names },
+      reports: names.map((name) => `${generations}\n${reportOf(dir, name)}`).join('\n'),
+    });
+  expect(await awaited(ann)).toHaveLength(12);
+  expect(await awaited(job)).toEqual([]);
 });
