@@ -1,7 +1,7 @@
 import { join } from 'node:path';
 import type { ApiClient } from '../../clients/api-client.ts';
 import { openEtcd } from '../../clients/etcd-client.ts';
-import { type HttpClient, type LeafOptions, servedLeaf } from '../../clients/https-client.ts';
+import { type HttpClient, type LeafOptions, servedCertificate } from '../../clients/https-client.ts';
 import { forwardToPod, type PortForward } from '../../clients/port-forward.ts';
 import { ignoreProbeError } from '../../clients/probe-error.ts';
 import type { NodeFiles } from '../../node-files/node-files.ts';
@@ -80,7 +80,7 @@ export async function withEtcdThroughApi<T>(
       servedCertificate: async (node) => {
         const handshake = members.get(node)?.handshake;
         if (!handshake) return undefined;
-        return await servedLeaf(`etcd of ${node}`, handshake).catch(ignoreProbeError);
+        return await servedCertificate(`etcd of ${node}`, handshake).catch(ignoreProbeError);
       },
       client: (node) => {
         const found = members.get(node);
