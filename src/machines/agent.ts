@@ -181,9 +181,9 @@ interface Disruptions {
    *   etcd data. `+everywhere` if all control-plane nodes are reset, see `moveManifests`
    */
   reset(
-    what: `${'pods' | `${'all' | 'keep-data'}${'' | '+flannel'}`}${'' | '+everywhere'}`,
+    what: `${'pods' | `${'all' | 'keep-data'}${'' | '+flannel' | '+cilium'}`}${'' | '+everywhere'}`,
     etcdDataDir?: string,
-  ): Promise<void>;
+  ): Promise<{ readonly needsReboot: boolean }>;
   /**
    * Terminates the processes of these static pods in this order. Then restarts the kubelet, which ends its back-off.
    * @param pods `POD:OTHER` is only terminated if the node finds, at that moment, that OTHER is frozen or has exited

@@ -268,7 +268,11 @@ export function openAgent(transport: Transport, options: AgentOptions): Complete
 
     remains: (etcdDataDir) =>
       callAndParse('remains', parseInstalledFiles, etcdDataDir === undefined ? [] : [etcdDataDir]),
-    reset: (what, etcdDataDir) => change('reset', what, ...(etcdDataDir === undefined ? [] : [etcdDataDir])),
+
+    async reset(what, etcdDataDir) {
+      const output = await call('reset', [token, what, ...(etcdDataDir === undefined ? [] : [etcdDataDir])]);
+      return { needsReboot: recordsIn(output)('reboot').length > 0 };
+    },
 
     async pods() {
       const records = recordsIn(await call('pods', []));

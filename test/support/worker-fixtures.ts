@@ -207,7 +207,7 @@ export function fakeHost(name: string, wanted: NodeFiles, current?: NodeFiles) {
       renewKubelet: () => act('renew-kubelet', () => undefined),
       reboot: () => act('reboot', () => undefined),
       remains: () => act('remains', () => undefined),
-      reset: () => act('reset', () => undefined),
+      reset: () => act('reset', () => ({ needsReboot: false })),
       pods: () =>
         act('pods', () =>
           runs().map(({ namespace, name: pod, uid, containers }) => ({

@@ -153,6 +153,7 @@ function foundText(name: string, found: FoundOnNode, keepData: boolean, io: Text
   for (const [path, bytes] of found.data)
     add('etcd', `${path}: ${bytesInWords(bytes)} of data${keepData ? ', kept' : ''}`);
   if (found.kubelet) add('kubelet', 'stopped and disabled; its own certificates are deleted');
+  if (found.hasCilium) add('Cilium', 'its CNI files, interfaces, routes, BPF objects and iptables chains');
 
   const folders = [...groupByKey(found.files.map((path) => [dirname(path), path]))];
   add('files', folders.map(([folder, files]) => `${files.length} in ${folder}`).join(', ') || 'none');

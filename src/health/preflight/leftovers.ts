@@ -38,7 +38,7 @@ function checkEarlierPodNetwork({ has, all, warn }: CheckContext): void {
   if (first && first < FLANNEL_CNI_FILE)
     warn(
       `pods would get the network of /etc/cni/net.d/${first}, which takes precedence over ${FLANNEL_CNI_FILE}`,
-      `\`rm /etc/cni/net.d/${first}\``,
+      `\`rm /etc/cni/net.d/${first}\`${first.includes('cilium') ? ', and reboot, which removes the rest of Cilium' : ''}`,
     );
 
   if (has('bridge')) warn('there is a bridge cni0 of an earlier pod network', '`ip link delete cni0`');

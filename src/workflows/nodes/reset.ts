@@ -41,6 +41,8 @@ export interface FoundOnNode extends InstalledFiles {
   readonly pods: readonly string[];
   /** Without crictl, only the kubelet can stop pods. */
   readonly hasCrictl: boolean;
+  /** The cluster file installs Cilium, which is removed with the kubelet. */
+  readonly hasCilium?: boolean;
   /** Why the machine should not be reset: the cluster needs the node, or it belongs to another cluster. */
   readonly needs: readonly string[];
 }
@@ -143,7 +145,8 @@ async function resetMachines(
   const resetsAllControlPlane = isAll || cluster.controlPlaneNodes.every(({ name }) => names.includes(name));
   // the mode tells the script on the node what to remove, such as `keep-data+flannel`
   const data = keepData ? 'keep-data' : 'all';
-  const network = cluster.networking.plugin === 'flannel' ? '+flannel' : '';
+  const { plugin } = cluster.networking;
+  const network = plugin === 'none' ? '' : (`+${plugin}` as const);
   const resetMode = `${data}${network}` as const;
 
   const onEach = (step: string, work: (machine: MachineToReset) => Promise<unknown>) =>
@@ -152,11 +155,13 @@ async function resetMachines(
     await onEach('stopping the static pods of', ({ agent, found }) =>
       endPods(run, agent, found, resetsAllControlPlane),
     );
-    await onEach('removing files from', (machine) =>
-      withoutGates('reset')
+    await onEach('removing files from', async (machine) => {
+      const { needsReboot } = await withoutGates('reset')
         .use(machine.agent)
-        .reset(resetsAllControlPlane ? `${resetMode}+everywhere` : resetMode, dataDirOf(machine)),
-    );
+        .reset(resetsAllControlPlane ? `${resetMode}+everywhere` : resetMode, dataDirOf(machine));
+      if (needsReboot)
+        run.warn(`parts of Cilium may be left in the kernel of ${machine.name}`, 'reboot it before you use it again');
+    });
   };
 
   await refreshAll(connections);
@@ -211,7 +216,14 @@ async function inspect(
 
   const { pods, source } = await agent.runtimePods();
   const running = pods.filter(hasRunningContainer).map((pod) => podNameOf(pod.namespace, pod.name));
-  return { ...installed, pods: installed.kubelet ? running.sort() : [], hasCrictl: source === 'crictl', needs };
+  const hasCilium = installed.kubelet && cluster.networking.plugin === 'cilium';
+  return {
+    ...installed,
+    pods: installed.kubelet ? running.sort() : [],
+    hasCrictl: source === 'crictl',
+    hasCilium,
+    needs,
+  };
 }
 
 /** Empty if the API does not respond. */

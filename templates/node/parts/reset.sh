@@ -1,4 +1,4 @@
-# Uses: etcd-data facts pods transaction kubelet kubelet-dir apiserver manifests runtime rollback etcd-programs policy-rules
+# Uses: etcd-data facts pods transaction kubelet kubelet-dir apiserver manifests runtime rollback etcd-programs policy-rules cilium
 
 # [ETCD_DATA_DIR]: prints what `reset` would remove.
 do_remains() {
@@ -102,8 +102,8 @@ is_our_data() {
 is_in_use() (cd -- "$root$1" && has_etcd any)
 
 # TOKEN pods|all|keep-data [ETCD_DATA_DIR]: removes everything that was installed, and nothing else. `pods` only removes the manifests. `all`
-# removes the rest, the records last, so that an interrupted reset can be repeated. The suffix `+flannel` also removes the pod network, and
-# `+everywhere` after that means that all control-plane nodes are reset.
+# removes the rest, the records last, so that an interrupted reset can be repeated. The suffix `+flannel` or `+cilium` also removes the pod
+# network, and `+everywhere` after that means that all control-plane nodes are reset.
 do_reset() {
   [ $# = 2 ] || [ $# = 3 ] || usage
   wanted_data=${3:-}
@@ -115,16 +115,19 @@ do_reset() {
   how=in-order short_grace=0
   case $2 in keep-data*) short_grace=5 ;; esac # that of etcd's manifest
   case $2 in *+everywhere) how=together && set -- "$1" "${2%+everywhere}" ;; esac
-  case ${2%+flannel} in
+  case ${2%+*} in
     pods) remove_manifests ;;
     all | keep-data)
       [ -z "$own_kubelet" ] || end_kubelet
-      case $own_kubelet,$2 in yes,*+flannel) remove_flannel ;; esac
+      case $own_kubelet,$2 in
+        yes,*+flannel) remove_flannel ;;
+        yes,*+cilium) remove_cilium || fail "$(describe_error 'the files of Cilium cannot be removed' "$root/etc")" ;;
+      esac
       # systemctl fails for a unit whose file is gone
       remove_installed manifest && remove_units && remove_installed && reload_units && remove_generated ||
         fail "$(describe_error 'the installed files cannot be removed' "$root/etc")"
       case $nl$installed in *"${nl}runtime$tab"*) restart_runtime || say "containerd could not be restarted: $said" ;; esac
-      [ "${2%+flannel}" = keep-data ] || remove_data || fail "$(describe_error "the etcd data cannot be removed" "$root/var/lib")"
+      [ "${2%+*}" = keep-data ] || remove_data || fail "$(describe_error "the etcd data cannot be removed" "$root/var/lib")"
       remove_folders
       unmount_images
       # sync before the records are removed

@@ -10,6 +10,7 @@ import {
   makeBox,
   manifest,
   nodeFiles,
+  program,
   put,
   sample,
   tree,
@@ -99,6 +100,61 @@ test('the etcd data can be kept, and an uncommitted revision is removed too', as
   expect(Object.keys(tree(box)).sort()).toEqual(
     [...Object.keys(OTHERS), '/srv/log/0-0.wal', '/var/lib/etcd/member/snap/db'].sort(),
   );
+});
+
+/** Gives the node the files of Cilium's agent, and programs that record their calls. */
+async function withCilium(programs: Readonly<Record<string, string>>) {
+  const box = await copied();
+  rmSync(box.at('/etc/cni/net.d/10-flannel.conflist'));
+  for (const path of [
+    '/etc/cni/net.d/10-flannel.conflist.cilium_bak',
+    '/etc/cni/net.d/05-cilium.conflist',
+    '/etc/sysctl.d/99-zzz-override_cilium.conf',
+    '/opt/cni/bin/cilium-cni',
+    '/run/cilium/state/globals',
+    '/sys/fs/bpf/cilium/socketlb/links/cgroup/cil_sock4_connect',
+    '/sys/fs/bpf/tc/globals/cilium_lxc',
+    '/sys/fs/bpf/tc/globals/other',
+    '/sys/class/net/cilium_host',
+    '/sys/class/net/eth0',
+    '/sys/class/net/lxcbr0',
+    '/usr/bin/calls',
+  ])
+    box.write(path, '{}\n');
+  for (const [name, text] of Object.entries(programs))
+    program(box.at(`/usr/bin/${name}`), `echo "${name} $*" >>'${box.at('/usr/bin/calls')}'\n${text}`);
+
+  const agent = box.agent({}, HOLDER);
+  await agent.lock(WHO);
+  return { box, ...(await agent.reset('all+cilium')) };
+}
+
+test('Cilium is removed, and nothing of other programs', async () => {
+  const { box, needsReboot } = await withCilium({
+    ip: '[ "$1" != link ] || rm "$BOOTSTRAP_NODE_ROOT/sys/class/net/$3"',
+    tc: `[ "$2 $4 $5" != 'show eth0 ingress' ] || printf 'filter protocol all pref %s bpf chain 0 handle 0x1 %s direct-action\\n' 1 cil_from_netdev-eth0 2 other`,
+    'iptables-nft-save': `printf '%s\\n' '*nat' ':CILIUM_POST_nat - [0:0]' ':OTHER - [0:0]' '-A POSTROUTING -j CILIUM_POST_nat' '-A POSTROUTING -j OTHER' COMMIT`,
+    'iptables-nft-restore': 'grep . >"$BOOTSTRAP_NODE_ROOT/usr/bin/restored"',
+  });
+
+  expect(needsReboot).toBe(false);
+  expect(
+    Object.keys(tree(box))
+      .filter((path) => !path.startsWith('/usr/bin/') && !(path in OTHERS))
+      .sort(),
+  ).toEqual(['/sys/class/net/eth0', '/sys/class/net/lxcbr0', '/sys/fs/bpf/tc/globals/other']);
+  expect(box.has('/etc/cni/net.d/10-flannel.conflist')).toBe(true);
+  expect(box.read('/usr/bin/calls').match(/^tc filter delete.*/gm)).toEqual([
+    'tc filter delete dev eth0 ingress pref 1',
+  ]);
+  expect(box.read('/usr/bin/restored')).toBe(
+    '*nat\n:CILIUM_POST_nat - [0:0]\n-D POSTROUTING -j CILIUM_POST_nat\n-X CILIUM_POST_nat\nCOMMIT\n',
+  );
+});
+
+test('without the programs that remove Cilium from the kernel, a reboot is needed', async () => {
+  const { box, needsReboot } = await withCilium({});
+  expect([needsReboot, box.has('/etc/cni/net.d/05-cilium.conflist')]).toEqual([true, false]);
 });
 
 const OURS = '/registry/configmaps/kube-system/bootstrap';
