@@ -20,7 +20,7 @@ import { shellQuoted } from '../util/posix-quote.ts';
 import { runHelm } from '../util/run-helm.ts';
 import { makeRunDir, removeRunDir } from '../util/run-program.ts';
 import { sha256 } from '../util/sha256.ts';
-import { unpackFiles } from '../util/tar.ts';
+import { findFile, unpackFiles } from '../util/tar.ts';
 
 /** The file next to a downloaded archive. Its first line is the `sourceLine`, its second the digest in the format of `sha256sum`. */
 const digestFile = (archive: string): string => `${archive}.sha256`;
@@ -155,6 +155,17 @@ export async function openChart(chart: LoadedChart) {
     throw placedError(locate(chart.at, ['version']), `${name} contains version ${archiveVersion}`);
 
   return { files, kubeVersion: textAt(metadata, 'kubeVersion') };
+}
+
+/** The version of a local archive; '' if it is not a chart, which `openChart` reports. */
+export function readChartVersion({ chart }: Chart, archive: string): string {
+  const content = readBytes(archive, chart, MAX_ADDON_BYTES);
+  try {
+    const tar = gunzipSync(content, { maxOutputLength: MAX_UNPACKED_BYTES });
+    return textAt(readManifest(findFile(tar, /^[^/]+\/Chart\.yaml$/) ?? ''), 'version');
+  } catch {
+    return '';
+  }
 }
 
 /** Helm's own limit. */

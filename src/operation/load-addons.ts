@@ -15,7 +15,7 @@ import { BootstrapError, type Diagnostic, diagnosticsOf, placedError, warning } 
 import { isList, isMap, type Json, type JsonMap, jsonText } from '../util/json.ts';
 import { sha256 } from '../util/sha256.ts';
 import { listed } from '../util/text.ts';
-import { storedDigest } from './chart-archives.ts';
+import { readChartVersion, storedDigest } from './chart-archives.ts';
 import type { CheckedCluster, Workspace } from './load-cluster.ts';
 import { filesIn, rejectOutsidePaths } from './own-files.ts';
 
@@ -112,6 +112,7 @@ export function loadCharts(space: Workspace, cluster: Cluster, isRetried = false
 
     return {
       ...chart,
+      version: chart.version || readChartVersion(chart, archive),
       archive,
       isStored: archiveDigest !== '',
       values: valuesWith(files),

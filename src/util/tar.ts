@@ -33,6 +33,21 @@ export async function packEntries(entries: readonly TarEntry[]): Promise<Buffer>
   return Buffer.from(tar.buffer, tar.byteOffset, tar.byteLength);
 }
 
+const BLOCK_BYTES = 512;
+
+/** The first file whose path matches, for callers that cannot await `unpackFiles`. Only paths of up to 100 bytes are found. */
+export function findFile(tar: Buffer, path: RegExp): Buffer | undefined {
+  for (let at = 0; at + BLOCK_BYTES <= tar.length; ) {
+    // the name and the octal size in a ustar header
+    const name = tar.toString('utf8', at, at + 100).replace(/\0.*/s, '');
+    const size = Math.max(0, Number.parseInt(tar.toString('latin1', at + 124, at + 136), 8) || 0);
+    at += BLOCK_BYTES;
+    if (path.test(name)) return tar.subarray(at, at + size);
+    at += Math.ceil(size / BLOCK_BYTES) * BLOCK_BYTES;
+  }
+  return undefined;
+}
+
 /**
  * Unpacks the files in a tar, by path without a leading `./`. Empty for an empty buffer.
  * @throws Error if it is damaged or truncated

@@ -204,3 +204,15 @@ describe.runIf(needTool('helm'))('with the real Helm', { tags: ['slow'] }, () =>
     },
   );
 });
+
+test('only a local archive needs no version', async () => {
+  const local = directory('charts: [{name: app, namespace: a, chart: app.tgz}]', { 'app.tgz': await showing('1') });
+  expect(bootstrap(local, 'init')).toMatchObject({ status: 0 });
+  expect(bootstrap(local, 'config', 'validate')).toMatchObject({ status: 0 });
+
+  const remote = directory('charts: [{name: app, namespace: a, chart: "oci://example.com/app"}]', {});
+  expect(bootstrap(remote, 'config', 'validate')).toMatchObject({
+    status: 65,
+    stderr: expect.stringContaining('"version"'),
+  });
+});

@@ -31,6 +31,7 @@ export interface Chart {
   readonly chart: string;
   /** '' if `chart` needs none. */
   readonly repository: string;
+  /** '' if it is left to a local archive. */
   readonly version: string;
   readonly values: JsonMap;
   readonly valuesFiles: readonly Tree[];
@@ -197,6 +198,8 @@ export function* checkCharts(spec: Tree): Generator<Diagnostic> {
 function* checkSource({ chart, repository, at: entry }: Chart): Generator<Diagnostic> {
   const field = (name: string) => locate(entry, [name]);
   const isName = chart !== '' && !isArchive(chart) && !chart.startsWith('oci://');
+  if (!at(entry, ['version']) && !isArchive(chart))
+    yield errorAt(entry, 'needs "version", the exact version of the chart');
   if (isName && !repository) yield errorAt(field('chart'), 'needs "repository", the URL of its Helm repository');
   if (repository && !isName) yield errorAt(field('repository'), 'has no effect with an archive or an oci:// URL');
 }
