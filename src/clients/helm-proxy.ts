@@ -3,7 +3,7 @@ import { once } from 'node:events';
 import { createServer, type IncomingMessage, request, type ServerResponse } from 'node:http';
 import type { AddressInfo } from 'node:net';
 import { pipeline } from 'node:stream';
-import { type Json, type JsonMap, jsonText, parseJson, textAt } from '../util/json.ts';
+import { below, isMap, type Json, type JsonMap, jsonText, parseJson, textAt, withEntries } from '../util/json.ts';
 import type { ApiClient } from './api-client.ts';
 
 /** Decides on the requests with which Helm changes a cluster. */
@@ -17,6 +17,8 @@ export interface HelmGuard {
   readonly keeps: (live: JsonMap) => Promise<boolean>;
   /** API paths of objects that Helm must regard as deleted from the start. */
   readonly hidden?: readonly string[];
+  /** The API path of a DaemonSet that gets the update strategy `OnDelete` with Helm's patch, so that it keeps its pods. */
+  readonly paused?: string | undefined;
 }
 
 /** A response of the proxy itself, to a request that must not reach the API. */
@@ -31,6 +33,16 @@ const failure = (code: number, reason: string, message: string): OwnResponse => 
 });
 
 const NOT_FOUND = failure(404, 'NotFound', 'not found');
+
+function withOnDeleteStrategy(body: Buffer): Buffer {
+  const patch = parseJson(body.toString());
+  if (!isMap(patch)) return body;
+
+  const spec = below(patch, 'spec');
+  const strategy = below(spec, 'updateStrategy');
+  const updateStrategy = withEntries(isMap(strategy) ? strategy : {}, { type: 'OnDelete' });
+  return Buffer.from(jsonText(withEntries(patch, { spec: withEntries(isMap(spec) ? spec : {}, { updateStrategy }) })));
+}
 
 /**
  * Starts a proxy on loopback through which Helm uses the connection and the credentials of `api`, so that no key is written to disk.
@@ -91,6 +103,10 @@ export async function startProxy(api: ApiClient, guard: HelmGuard | undefined) {
       return;
     }
 
+    const isPaused = method === 'PATCH' && pathWithoutQuery === guard?.paused;
+    const sent = isPaused ? withOnDeleteStrategy(body) : body;
+    if (isPaused) headers['content-length'] = String(sent.length);
+
     const forwarded = request({ method, headers, path, createConnection: api.connect });
     forwarded.on('response', (answer) => {
       outgoing.writeHead(answer.statusCode ?? 502, answer.headers).flushHeaders();
@@ -98,7 +114,7 @@ export async function startProxy(api: ApiClient, guard: HelmGuard | undefined) {
     });
     forwarded.on('error', () => outgoing.destroy());
     outgoing.on('close', () => forwarded.destroy());
-    forwarded.end(body);
+    forwarded.end(sent);
   }
 
   const server = createServer((incoming, outgoing) => void handle(incoming, outgoing).catch(() => outgoing.destroy()));

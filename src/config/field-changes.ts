@@ -196,7 +196,10 @@ export const FIELD_CHANGES = {
     restarts: ['kubelet'],
     note: 'bootstrap rejects the new network plugin until you remove the old one, because the two pod networks would conflict',
   },
-  'spec.networking.cilium': { restarts: [], note: CHART_CHANGE },
+  'spec.networking.cilium': {
+    restarts: [],
+    note: `${CHART_CHANGE}. If Cilium's configuration or version changes, its agents restart, first on one node of each kind`,
+  },
   'spec.charts': {
     restarts: [],
     note: `${CHART_CHANGE}. If you remove a chart from the list, its release is uninstalled only when you run \`bootstrap apply --prune\``,

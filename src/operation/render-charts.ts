@@ -3,7 +3,7 @@ import { join } from 'node:path';
 import { gzipSync } from 'node:zlib';
 import type { Cluster } from '../config/cluster.ts';
 import { type Addon, type AddonObject, isDefinition, readAddon } from '../render/cluster/addons.ts';
-import { type LoadedChart, type RenderedChart, releaseName } from '../render/cluster/charts.ts';
+import { type LoadedChart, type RenderedChart, releaseName, valuesForHelm } from '../render/cluster/charts.ts';
 import { mapConcurrent } from '../util/concurrency.ts';
 import { BootstrapError } from '../util/errors.ts';
 import { below, listAt, textAt } from '../util/json.ts';
@@ -77,11 +77,12 @@ async function helmTemplate(
   apis: readonly string[],
   includesDefinitions: boolean,
 ): Promise<Pick<RenderedChart, 'definitions' | 'objects' | 'failure'>> {
-  const { archive, release, namespace, values, secrets } = chart;
+  const { archive, release, namespace, secrets } = chart;
   const options = [`--namespace=${namespace}`, `--kube-version=${version.text}`, '--skip-tests'];
   for (const api of apis) options.push(`--api-versions=${api}`);
   if (includesDefinitions) options.push('--include-crds');
   const what = `${releaseName(chart)} cannot be rendered`;
+  const values = valuesForHelm(chart);
 
   try {
     const output = await runHelm(['template', release, archive, ...options], { what, values, secrets });

@@ -19,6 +19,11 @@
   differences:
     - "packages-merge: user-data/merged/*/install.sh bytes: * → *"
 
+- changelog: "A changed value of Cilium restarts its agents"
+  releases: [c1bb7c5c]
+  differences:
+    - 'cilium-ipv6: values/cilium {rollOutCiliumPods,*.rollOutPods}: added true'
+
 # 0.7.0
 
 - changelog: user-data of clusters with IPv6 pods now turns on IPv6 forwarding

@@ -164,6 +164,26 @@ export const NETWORK_CAUSES = {
     repair: ({ range, address }, { node }) =>
       `restore the default route of ${node}, or run \`ip route replace ${range} via ${address}\` there`,
   }),
+  /** `pod` is '' if the node has none. */
+  'cilium-agent': cause<PodError & { readonly pod: string }>({
+    code: 'pod-network',
+    what: ({ why, isStarting, pod }) => {
+      if (!pod) return `Cilium's agent is missing${isStarting ? '' : ': its DaemonSet leaves this node out'}`;
+      return `Cilium's agent ${isStarting ? 'is starting' : 'fails'}: ${why}`;
+    },
+    repair: ({ pod, hasNoLog, isStarting }, { kubectl }) => {
+      const inNamespace = `${kubectl} --namespace kube-system`;
+      if (!pod) return `\`${inNamespace} describe daemonset cilium\` shows its placement and events`;
+
+      const more = `\`${inNamespace} ${hasNoLog ? 'describe pod' : 'logs'} ${pod}\` shows more`;
+      if (isStarting) return `wait for it; ${more}`;
+      return `if a setting causes this, correct spec.networking.cilium and run \`bootstrap apply\`; ${more}`;
+    },
+    breaks: POD_NETWORK_USERS,
+    follows: [...POD_NEEDS, 'scheduling', 'controllers', 'pod-network'],
+    isTransient,
+    mayBeCausedBySettings: ({ isStarting }) => !isStarting,
+  }),
   'no-pod-network': cause<PodError & { readonly plugin: Plugin; readonly isEverywhere: boolean }>({
     code: 'pod-network',
     crashedWorkload: 'flannel',

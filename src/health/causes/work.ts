@@ -2,9 +2,9 @@ import { count, listed, timeInWords } from '../../util/text.ts';
 import { cause, type Part, type ProblemPlace } from './cause.ts';
 import { type PodError, podHint } from './network.ts';
 
-/** kube-proxy, flannel, kube-router or CoreDNS. */
+/** kube-proxy, flannel, kube-router, Cilium or CoreDNS. */
 interface OfWorkload {
-  readonly workload: 'kube-proxy' | 'flannel' | 'kube-router' | 'CoreDNS';
+  readonly workload: 'kube-proxy' | 'flannel' | 'kube-router' | 'Cilium' | 'CoreDNS';
   /** `daemonset kube-proxy`. */
   readonly object: string;
   readonly namespace: string;
@@ -14,6 +14,7 @@ const WORKLOAD_CODES = {
   'kube-proxy': 'service-network',
   flannel: 'pod-network',
   'kube-router': 'pod-network',
+  Cilium: 'pod-network',
   CoreDNS: 'cluster-dns',
 } as const;
 
@@ -22,6 +23,7 @@ const BROKEN_BY: Readonly<Record<OfWorkload['workload'], readonly Part[]>> = {
   'kube-proxy': ['services', 'dns'],
   flannel: ['pod-network', 'services', 'dns', 'workloads'],
   'kube-router': ['policies'],
+  Cilium: ['pod-network', 'services', 'dns', 'workloads'],
   CoreDNS: ['dns'],
 };
 

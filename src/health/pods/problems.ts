@@ -192,7 +192,7 @@ const GO_LOG = /^\d{4}\/\d\d\/\d\d [\d:.]+ ([A-Z]+) (.*)$/;
 
 /** The message in a line of a log, without time, source and other fields. */
 function parseLine(line: string): Line {
-  return klogEntry(line) ?? etcdEntry(line) ?? entryWithLevel(line) ?? plainEntry(line);
+  return klogEntry(line) ?? etcdEntry(line) ?? entryWithLevel(line) ?? logfmtEntry(line) ?? plainEntry(line);
 }
 
 function klogEntry(line: string): Line | undefined {
@@ -210,6 +210,19 @@ function entryWithLevel(line: string): Line | undefined {
 
   if (level === 'FATAL') return { text, level: 'fatal' };
   return { text, level: level === 'ERROR' ? 'error' : 'other' };
+}
+
+/** Cilium: `time=2026-03-01T10:00:00Z level=fatal msg="unable to run agent" error="…"`. */
+function logfmtEntry(line: string): Line | undefined {
+  const field = (name: string) => {
+    const [, value = ''] = new RegExp(`(?:^| )${name}=("(?:[^"\\\\]|\\\\.)*"|\\S+)`).exec(line) ?? [];
+    return value.startsWith('"') ? unquote(value) : value;
+  };
+  if (!/^(time=\S+ )?level=\w+ msg=/.test(line)) return undefined;
+
+  const text = [field('msg'), field('error')].filter(Boolean).join(': ');
+  const level = field('level');
+  return { text, level: level === 'fatal' || level === 'error' ? level : 'other' };
 }
 
 function plainEntry(line: string): Line {

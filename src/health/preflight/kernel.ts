@@ -46,6 +46,8 @@ const willConfigureKernel = (context: CheckContext): boolean =>
 
 function checkIpv4Forwarding(context: CheckContext): void {
   const { value, warn } = context;
+  // Cilium's agent enables it
+  if (context.cluster.networking.plugin === 'cilium') return;
   if (value('forward') === '0' && !willConfigureKernel(context))
     warn('IP forwarding is disabled, but most pod networks need it', '`sysctl -w net.ipv4.ip_forward=1`', 'settings');
 }

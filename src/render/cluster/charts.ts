@@ -74,6 +74,18 @@ export function ciliumValues(cluster: Cluster): JsonMap {
   };
 }
 
+/** With these, Cilium's chart replaces the pods whose ConfigMap changes. They read it only at startup. */
+const CILIUM_RESTARTS = {
+  rollOutCiliumPods: true,
+  operator: { rollOutPods: true },
+  envoy: { rollOutPods: true },
+  hubble: { relay: { rollOutPods: true }, ui: { rollOutPods: true } },
+};
+
+/** The values for Helm. `CILIUM_RESTARTS` is in no digest, so a release that lacks it stays unchanged until its next upgrade. */
+export const valuesForHelm = ({ isCilium, values }: Pick<Chart, 'isCilium' | 'values'>): JsonMap =>
+  isCilium ? mergeValues(CILIUM_RESTARTS, values) : values;
+
 /** The files in `addons/` of the cluster directory, and the charts of the cluster file. */
 export interface OwnAddons {
   /** Loaded on first use, since they may be megabytes. Undefined if the directory is missing or empty. */

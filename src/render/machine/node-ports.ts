@@ -61,6 +61,9 @@ export function kubeletPort({ kubelet: { config } }: ClusterNode): number {
   return typeof port === 'number' ? port : PORTS.kubelet;
 }
 
+/** The health checks between Cilium's agents, and Hubble. */
+const CILIUM_PORTS = [4240, 4244];
+
 /** What a node's firewall must let in (docs/guides/network.md), in the syntax of firewall-cmd: `port=6443/tcp`, `protocol=vrrp`. */
 export function inboundTraffic(cluster: Cluster, node: ClusterNode): readonly string[] {
   const { networking, monitoring, loadBalancer } = cluster;
@@ -72,6 +75,7 @@ export function inboundTraffic(cluster: Cluster, node: ClusterNode): readonly st
     const [forClients] = haproxyPlaces({ cluster, node });
     tcp.push(forClients.port);
   }
+  if (networking.plugin === 'cilium') tcp.push(...CILIUM_PORTS);
   if (monitoring) tcp.push(PORTS.nodeMetricsProxy, ...controllers);
   if (monitoring && hasMember) tcp.push(PORTS.etcdMetricsProxy);
 

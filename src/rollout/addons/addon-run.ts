@@ -19,6 +19,7 @@ import { listed } from '../../util/text.ts';
 import { checkResult, waitFor } from '../../util/wait.ts';
 import { applyOne, type KeptField } from '../objects/server-side-apply.ts';
 import type { ObjectChange } from '../plan/types.ts';
+import type { BrokenRelease } from './release-pods.ts';
 
 /** The steps that files in `addons/` and charts share. */
 
@@ -48,6 +49,8 @@ export interface AddonsPlan {
   readonly changes: readonly ObjectChange[];
   /** Interrupted upgrades whose rollback the plan announces. */
   readonly rollbacks: ReadonlySet<string>;
+  /** By name: the releases that change, and already fail. */
+  readonly broken: ReadonlyMap<string, BrokenRelease>;
   /** Lines of the inventory whose objects are kept, and are left to the user from now on. */
   readonly released: readonly string[];
   /** The inventory must be written, even if nothing changes. */
@@ -61,6 +64,8 @@ export interface AddonsRun extends AddonsContext {
   /** Timeout for a file or chart to become ready. */
   readonly seconds: number;
   readonly retry: RetryOptions;
+  /** The caller replaces and tests Cilium's agents, and then calls `finishCilium`. Until then, they keep running. */
+  readonly pausesCilium: boolean;
   /**
    * Call this before a change that bypasses `api.request`, such as one by Helm.
    * @throws if this run no longer holds the lock for API objects

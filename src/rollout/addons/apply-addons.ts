@@ -40,8 +40,8 @@ export async function applyAddons(run: AddonsRun): Promise<void> {
 
   const applied = new Set<string>();
   for (const each of inApplyOrder(run)) {
-    if (isChart(each)) await applyChart(run, each, true);
-    else for (const key of await applyFile(run, each)) applied.add(key);
+    if (!isChart(each)) for (const key of await applyFile(run, each)) applied.add(key);
+    else if (!each.isCilium || !run.pausesCilium) await applyChart(run, each, true);
   }
 
   // stop early if nothing is to be deleted: `resolveObject` below would fail for any object whose API group is unavailable

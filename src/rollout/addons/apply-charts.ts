@@ -1,5 +1,8 @@
-import { type HelmRelease, listRevisions } from '../../clients/helm.ts';
+import { type HelmRelease, listRevisions, readRelease } from '../../clients/helm.ts';
 import { type AddonRecord, warningEvents, workloadKind } from '../../health/checks/addons.ts';
+import { CILIUM } from '../../health/checks/network/pods.ts';
+import { listNodes } from '../../health/state/node-objects.ts';
+import { isReady } from '../../kubernetes/api/objects.ts';
 import { type RenderedChart, releaseName } from '../../render/cluster/charts.ts';
 import type { ClusterObject } from '../../render/cluster/object.ts';
 import { BootstrapError, errorText, isTimeout } from '../../util/errors.ts';
@@ -21,13 +24,17 @@ import {
 import { deleteUnfinishedRevisions, runRollback, runUninstall, runUpgrade } from './change-release.ts';
 import { compareRelease, dryRunRevision, releaseObjects } from './compare-release.ts';
 import { failedBefore, formerReleases, planRelease, RETRY_HINT, warnOfKept } from './plan-charts.ts';
+import { replaceFailingPods } from './release-pods.ts';
 import { type ChartState, needsHelm, type ReleaseState, releaseState, versionOf } from './release-state.ts';
 
-/** One chart in one run. */
-interface ChartRun {
+interface ReleaseRun {
   readonly run: AddonsRun;
   readonly chart: RenderedChart;
   readonly name: string;
+}
+
+/** One chart in one run. */
+interface ChartRun extends ReleaseRun {
   /** The state of the release before the first step. */
   readonly found: ReleaseState;
   /** Whether to wait for a release that has no revision to roll back to. */
@@ -55,7 +62,7 @@ const STATES: Readonly<Record<ChartState, StateSteps>> = {
   unready: { steps: [awaitWorkloads], rollback: 'never' },
   // no rollback, because uninstalling the release could remove the network plugin
   new: { steps: [upgrade, awaitWorkloads], rollback: 'never' },
-  changed: { steps: [upgrade, awaitWorkloads], rollback: 'always' },
+  changed: { steps: [upgrade, restartFailingPods, awaitWorkloads], rollback: 'always' },
   interrupted: { steps: [removeUnfinished, upgrade, awaitWorkloads], rollback: 'if-announced' },
   'rolled-back': { steps: [rejectRepeat], rollback: 'never' },
   busy: { steps: [rejectBusy], rollback: 'never' },
@@ -71,7 +78,8 @@ export const isDue = (run: AddonsRun, release: string): boolean =>
  */
 export async function applyChart(run: AddonsRun, chart: RenderedChart, awaitsNew: boolean): Promise<void> {
   const name = releaseName(chart);
-  const found = await releaseState(run, chart);
+  const state = await releaseState(run, chart);
+  const found = run.plan?.broken.has(name) ? withoutFallback(state) : state;
   if (found.state !== 'ready' && !isDue(run, name)) return;
   if (needsHelm(found.state) && chart.lacksHelm) return run.onHelmMissing(name);
 
@@ -86,6 +94,13 @@ export async function applyChart(run: AddonsRun, chart: RenderedChart, awaitsNew
     throw error;
   }
 }
+
+/** A release that was already broken is no target of a rollback, also not for a run that resumes this one. */
+const withoutFallback = (found: ReleaseState): ReleaseState => ({
+  ...found,
+  fallback: undefined,
+  record: { ...found.record, fallback: undefined },
+});
 
 function shouldRollBack({ run, name, found, started }: ChartRun): boolean {
   // with --timeout 0, the pods have had no time to fail
@@ -104,7 +119,7 @@ function redactError(error: BootstrapError, { secrets }: RenderedChart): Bootstr
   return new BootstrapError(error.code, message, { cause: error, ...(error.hint && { hint: error.hint }) });
 }
 
-function updateRecord({ run, chart: { namespace, release, isInstalledOnce }, name }: ChartRun, fields: AddonRecord) {
+function updateRecord({ run, chart: { namespace, release, isInstalledOnce }, name }: ReleaseRun, fields: AddonRecord) {
   return writeRecord(run, name, {
     ...run.inventory.records.get(name),
     helm: { namespace, release },
@@ -113,16 +128,45 @@ function updateRecord({ run, chart: { namespace, release, isInstalledOnce }, nam
   });
 }
 
-function recordReady(chartRun: ChartRun): Promise<void> {
+function recordReady(chartRun: ReleaseRun): Promise<void> {
   const { publicDigest: digest, version, isStored } = chartRun.chart;
   return updateRecord(chartRun, { ...(isStored && { digest }), version, awaited: undefined, fallback: undefined });
 }
 
 async function awaitWorkloads(chartRun: ChartRun): Promise<void> {
-  const { run, name, found, awaitsNew } = chartRun;
+  const { run, chart, name, found, awaitsNew } = chartRun;
   if (!found.fallback && !awaitsNew) return;
-  await awaitReady(run, name, run.inventory.records.get(name)?.awaited ?? []);
+
+  const awaited = run.inventory.records.get(name)?.awaited ?? [];
+  // new agents need the new operator, which creates their CustomResourceDefinitions. The other workloads may need the new agents
+  const operator = awaited.filter((each) => each.name === 'cilium-operator');
+  if (chart.isCilium && run.pausesCilium) return awaitReady(run, name, operator);
+
+  await awaitReady(run, name, awaited);
   await recordReady(chartRun);
+}
+
+/**
+ * Waits for the other workloads of Cilium's release, once its agents are replaced.
+ * @throws BootstrapError `failed`, without a rollback
+ */
+export async function finishCilium(run: AddonsRun, chart: RenderedChart): Promise<void> {
+  const name = releaseName(chart);
+  // no DaemonSet becomes ready while a node is down
+  const isNodeDown = !(await listNodes(run.api)).every(isReady);
+  const awaited = (run.inventory.records.get(name)?.awaited ?? []).filter(
+    (each) => each.kind !== 'DaemonSet' || (each.name !== CILIUM.name && !isNodeDown),
+  );
+
+  await awaitReady(run, name, awaited).catch((error: unknown) => {
+    throw error instanceof BootstrapError ? redactError(error, chart) : error;
+  });
+  await recordReady({ run, chart, name });
+}
+
+async function restartFailingPods({ run, name }: ChartRun): Promise<void> {
+  const broken = run.plan?.broken.get(name);
+  if (broken) await replaceFailingPods(run, broken);
 }
 
 function removeUnfinished({ run, chart }: ChartRun): Promise<void> {
@@ -217,18 +261,38 @@ async function rollBack(chartRun: ChartRun, target: HelmRelease, cause: Bootstra
   }
 
   const awaited = workloadsIn(await releaseObjects(run.api, chart.namespace, target.manifest));
-  const restored = { digest: found.record?.digest, version: versionOf(target), awaited };
-  await updateRecord(chartRun, { ...restored, isUnfinished: undefined, rolledBack: chart.sourceDigest });
+  await recordRollback(chartRun, target, { digest: found.record?.digest, awaited });
 
-  const isReady = await awaitReady(run, name, awaited).then(
+  const hasRecovered = await awaitReady(run, name, awaited).then(
     () => true,
     () => false,
   );
-  if (isReady) await updateRecord(chartRun, { awaited: undefined, fallback: undefined });
+  if (hasRecovered) await updateRecord(chartRun, { awaited: undefined, fallback: undefined });
 
   const outcome = isUnchanged ? 'is unchanged' : `was rolled back to revision ${target.version}`;
-  const message = `${cause.message}\n${name} ${outcome}${isReady ? '' : ', but is not ready'}`;
+  const message = `${cause.message}\n${name} ${outcome}${hasRecovered ? '' : ', but is not ready'}`;
   return new BootstrapError('failed', message, { hint: RETRY_HINT, cause });
+}
+
+function recordRollback(releaseRun: ReleaseRun, target: HelmRelease, fields: AddonRecord): Promise<void> {
+  const rolledBack = releaseRun.chart.sourceDigest;
+  return updateRecord(releaseRun, { ...fields, version: versionOf(target), isUnfinished: undefined, rolledBack });
+}
+
+/**
+ * Takes a chart whose upgrade has ended to `rolled-back`. The caller waits for the pods.
+ * @throws BootstrapError `failed`
+ */
+export async function rollBackChart(run: AddonsRun, chart: RenderedChart, to: NonNullable<AddonRecord['fallback']>) {
+  const releaseRun = { run, chart, name: releaseName(chart) };
+  const stored = (await listRevisions(run.api, chart)).find(({ number }) => number === to.revision);
+  const target = await readRelease(run.api, stored);
+  if (!target) throw new BootstrapError('failed', `Helm no longer has revision ${to.revision}`);
+
+  await updateRecord(releaseRun, { isUnfinished: true });
+  await deleteUnfinishedRevisions(run, chart);
+  await runRollback(run, chart, target, [], releaseRun.name);
+  await recordRollback(releaseRun, target, { digest: to.digest, awaited: undefined, fallback: undefined });
 }
 
 /** Uninstalls the releases whose deletion the user has confirmed, in the reverse order of their installation. */

@@ -8,6 +8,7 @@ import {
   runHelmOnCluster,
 } from '../../clients/helm.ts';
 import type { HelmGuard } from '../../clients/helm-proxy.ts';
+import { CILIUM } from '../../health/checks/network/pods.ts';
 import { type ApiObject, PATHS } from '../../kubernetes/api/objects.ts';
 import { isDefinition, isHook } from '../../render/cluster/addons.ts';
 import { type LoadedChart, mergeValues, releaseName } from '../../render/cluster/charts.ts';
@@ -105,7 +106,8 @@ export async function runUpgrade(
 
   // definitions that would lose fields are hidden from Helm, so that it does not change them
   const hidden = frozen.map(objectPath);
-  const guard = { ...guardFor(run, releaseName(chart), await handOverAndListSpared(run, removed)), hidden };
+  const paused = chart.isCilium && run.pausesCilium ? objectPath(CILIUM) : undefined;
+  const guard = { ...guardFor(run, releaseName(chart), await handOverAndListSpared(run, removed)), hidden, paused };
   const { manifest } = await upgradeRelease(api, chart, { change: { guard, timeoutOption: timeoutOf(run) }, signal });
 
   const resources = new Set(custom.filter((each) => !isDefinition(each)).map(keyOf));

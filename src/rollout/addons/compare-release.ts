@@ -4,7 +4,7 @@ import { clientSide, type HelmRelease, listRevisions, runHelmOnCluster } from '.
 import type { HelmGuard } from '../../clients/helm-proxy.ts';
 import { type ApiObject, isTerminating } from '../../kubernetes/api/objects.ts';
 import { type AddonObject, isDefinition, isHook, readAddon } from '../../render/cluster/addons.ts';
-import { type LoadedChart, type RenderedChart, releaseName } from '../../render/cluster/charts.ts';
+import { type LoadedChart, type RenderedChart, releaseName, valuesForHelm } from '../../render/cluster/charts.ts';
 import { type ClusterObject, objectName, objectPath } from '../../render/cluster/object.ts';
 import { mapConcurrent } from '../../util/concurrency.ts';
 import { BootstrapError } from '../../util/errors.ts';
@@ -16,6 +16,7 @@ import type { ObjectChange } from '../plan/types.ts';
 import { type AddonsContext, isInInventory, keyOf, owningRelease, owningReleaseRef } from './addon-run.ts';
 import { leftAlone, losesFields, rejectRivals, WOULD_LOSE_FIELDS } from './chart-definitions.ts';
 import { openProtection } from './protected-objects.ts';
+import { describeUnreadSettings } from './release-pods.ts';
 import { descriptionOf, type ReleaseState, versionChange, versionOf } from './release-state.ts';
 
 interface UpgradeOptions {
@@ -30,7 +31,8 @@ export async function upgradeRelease(
   chart: LoadedChart,
   { change, signal }: UpgradeOptions = {},
 ): Promise<HelmRelease> {
-  const { release, namespace, archive, values, secrets } = chart;
+  const { release, namespace, archive, secrets } = chart;
+  const values = valuesForHelm(chart);
   const what = releaseName(chart);
   const args = [
     ...['upgrade', release, archive, `--namespace=${namespace}`, `--description=${descriptionOf(chart)}`],
@@ -147,6 +149,7 @@ export async function compareRelease(
   await rejectForeignObjects(context, chart, adopted);
 
   if (frozen.length) context.warn(leftAlone(chart, frozen.map(objectName), WOULD_LOSE_FIELDS));
+  for (const warning of describeUnreadSettings(next.objects, before)) context.warn(...warning);
   for (const object of next.objects) before.delete(keyOf(object));
   const removed = await removalsFrom(context, releaseName(chart), [...before.values()]);
 

@@ -29,8 +29,16 @@ import {
 } from './addon-run.ts';
 import { ownDefinitions } from './chart-definitions.ts';
 import { releaseObjects } from './compare-release.ts';
-import { notCompared, planByDigest, planRelease, planReleaseObjects, planUninstalls } from './plan-charts.ts';
+import {
+  notCompared,
+  planByDigest,
+  planCorrection,
+  planRelease,
+  planReleaseObjects,
+  planUninstalls,
+} from './plan-charts.ts';
 import { keptObjectWarning, openProtection } from './protected-objects.ts';
+import type { BrokenRelease } from './release-pods.ts';
 import { isUpgrade, needsHelm, releaseState, runsHelm } from './release-state.ts';
 
 /**
@@ -98,6 +106,7 @@ export async function planAddons(
   });
 
   const changes = [...fileChanges];
+  const broken = new Map<string, BrokenRelease>();
   const definitionChanges = charts.flatMap(({ definitions }) => definitions);
   for (const { chart, found, definitions } of charts) {
     if (!needsHelm(found.state)) {
@@ -109,7 +118,11 @@ export async function planAddons(
     // two charts can contain the same definition; list it only once
     const isListed = ({ object }: ObjectChange) => changes.some((each) => each.object === object);
     changes.push(planRelease(chart, found), ...definitions.filter((each) => !isListed(each)));
-    if (!chart.lacksHelm) changes.push(...(await planReleaseObjects(planning, chart, found, createsBefore)));
+    if (chart.lacksHelm) continue;
+
+    changes.push(...(await planReleaseObjects(planning, chart, found, createsBefore)));
+    const failure = await planCorrection(planning, chart, found);
+    if (failure) broken.set(releaseName(chart), failure);
   }
 
   // without Helm, it is not known which objects a changed chart takes over, or which ones an earlier version created for a chart
@@ -131,6 +144,7 @@ export async function planAddons(
   return {
     changes: [...changes, ...deleted, ...uninstalls],
     rollbacks: new Set(resumed.map(({ chart }) => releaseName(chart))),
+    broken,
     released,
     isInventoryOutdated: isOutdated || released.length > 0,
   };

@@ -23,6 +23,7 @@ import {
   renderedRevision,
 } from './compare-release.ts';
 import { keptObjectWarning } from './protected-objects.ts';
+import { checkRelease } from './release-pods.ts';
 import { isPending, type ReleaseState, versionChange, versionOf } from './release-state.ts';
 
 export const RETRY_HINT =
@@ -130,6 +131,24 @@ export async function planReleaseObjects(
   // the dry run may omit objects whose kind the API does not have yet; this run may create their definitions first
   const later = rendered.objects.filter(({ resource }) => createsBefore && !resource);
   return compare({ ...next, objects: [...next.objects, ...later] });
+}
+
+/**
+ * Finds out whether a release fails before its upgrade, and warns about that. This is not checked later, because other steps of the
+ * run can disturb its pods. After an interrupted upgrade, the pods show nothing about the deployed revision.
+ */
+export async function planCorrection({ api, warn }: AddonsContext, chart: LoadedChart, { state, base }: ReleaseState) {
+  if (state !== 'changed') return undefined;
+  const broken = await checkRelease(api, await releaseObjects(api, chart.namespace, base?.manifest));
+  if (!broken) return undefined;
+
+  const pods = broken.failing.map(({ name }) => name);
+  const restarts = pods.length ? `. Its failing pods restart: ${listed(pods, 5)}` : '';
+  warn(
+    `${releaseName(chart)} is already broken: ${broken.why}`,
+    `the change is kept even if it does not help${restarts}`,
+  );
+  return broken;
 }
 
 export const failedBefore = (chart: LoadedChart): string =>

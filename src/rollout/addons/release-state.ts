@@ -3,7 +3,7 @@ import valid from 'semver/functions/valid.js';
 import type { ApiClient } from '../../clients/api-client.ts';
 import { type HelmRelease, listRevisions, readRelease, type StoredRevision } from '../../clients/helm.ts';
 import type { AddonRecord } from '../../health/checks/addons.ts';
-import { type LoadedChart, releaseName } from '../../render/cluster/charts.ts';
+import { type LoadedChart, releaseName, valuesForHelm } from '../../render/cluster/charts.ts';
 import { sameJson } from '../../util/json.ts';
 import type { InstalledAddons } from './addon-run.ts';
 
@@ -139,7 +139,8 @@ async function matchesChart(
   if (chart.isStored) return (await readOriginalDescription(api, release, revisions)) === descriptionOf(chart);
 
   // without its archive, the digest of the chart is unknown
-  return !versionChange(versionOf(release), chart.version) && sameJson(release.config ?? {}, chart.values);
+  const hasValues = [chart.values, valuesForHelm(chart)].some((values) => sameJson(release.config ?? {}, values));
+  return hasValues && !versionChange(versionOf(release), chart.version);
 }
 
 /** A rollback has its own description, so this follows rollbacks to the revision that they have restored. */

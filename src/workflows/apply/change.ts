@@ -10,6 +10,8 @@ import { createRollbackState, type RollbackState } from './rollback/state.ts';
 export interface WorkloadChange extends WorkloadPlan, UnfinishedRollout {
   /** The nodes on which it worked before. */
   readonly workingNodes: ReadonlySet<string>;
+  /** A node on which it already fails. If no rollback is possible, the change must repair this node before it reaches the canary. */
+  readonly failingNode?: string | undefined;
 }
 
 /** What a run has done so far. Tasks fill it in for later tasks. */

@@ -24,7 +24,7 @@ import {
 } from '../apply/record/bucket.ts';
 import { recordGeneration } from '../apply/record/generation.ts';
 import { alwaysRun, type PhaseListBuilder, type Task } from '../apply/task.ts';
-import { awaitClusterReadyForPods } from '../apply/verify/pod-network.ts';
+import { awaitClusterReadyForPods, awaitNetworkOfNewNodes } from '../apply/verify/pod-network.ts';
 import { checkRemainingProblems } from '../apply/verify/result.ts';
 import { testAfterChange, testBeforeChange } from '../apply/verify/tests.ts';
 import { timeInName } from '../backup/snapshot.ts';
@@ -57,6 +57,7 @@ export function emptyClusterTasks(sha256: string): PhaseListBuilder {
     removeTask(createCoreDns),
     removeTask(updateCoreDns),
     removeTask(awaitClusterReadyForPods),
+    removeTask(awaitNetworkOfNewNodes),
     removeTask(awaitPolicyEnforcement),
     removeTask(testBeforeChange),
     removeTask(testAfterChange),

@@ -4,7 +4,8 @@ import { BootstrapError, replaceHint } from '../../util/errors.ts';
 import { type ApplyClusterRequest, applyCluster } from '../apply/apply.ts';
 import { announceLossOfPods, rejectLossOfPods } from '../apply/check/pod-capacity.ts';
 import { editTasks, removeTask, replaceTask } from '../apply/edit-tasks.ts';
-import { failIfChartsSkipped, installAddons, installCilium, installOnlyCilium } from '../apply/finish/addons.ts';
+import { failIfChartsSkipped, installAddons } from '../apply/finish/addons.ts';
+import { installCilium, installOnlyCilium } from '../apply/objects/workloads/cilium.ts';
 import {
   downloadAndInstallPackages,
   installPackagesOnlyIfMissing,

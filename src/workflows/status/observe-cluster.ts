@@ -7,6 +7,7 @@ import { type Finding, finding } from '../../health/causes/table.ts';
 import { findRemovedInApi } from '../../health/certificates/held.ts';
 import { addonFindings } from '../../health/checks/addons.ts';
 import { checkAggregatedApis } from '../../health/checks/api-checks.ts';
+import { readAgentNotes } from '../../health/checks/network/cilium.ts';
 import { observePodNetwork } from '../../health/checks/network/findings.ts';
 import { unenforcedPolicies } from '../../health/checks/network/policies.ts';
 import { findRecordedTestFailures } from '../../health/checks/smoke-test-record.ts';
@@ -80,13 +81,13 @@ export function observeCluster(run: Run, request: OpenRequest & Omit<NodeSelecti
     // without a ready kube-apiserver, only the machines are checked
     const state = newClusterState(connections);
     const api = valueIfKnown(await state.readyApi());
-    const [health, endpoints, addons = [], uncertified, withoutChecks, policyNotes = []] = await Promise.all([
+    const [health, endpoints, addons = [], uncertified, withoutChecks, networkNotes = []] = await Promise.all([
       observeHealth({ space, loaded, rendered, connections, chosen, state, api, depth: 'thorough' }),
       api && reachable && endpointsOf({ cluster, rendered, signal }, reachable, api),
       api && addonFindings(api, cluster),
       api && missingCertificates(cluster, connections, rendered.identities, state).catch(() => undefined),
       withoutEarlyChecks(loaded, { rendered, connections, endpoints: undefined }, state).catch(() => undefined),
-      api && readPolicyNotes(api, cluster, signal),
+      api && readNetworkNotes(api, cluster, signal),
     ]);
 
     const ofKubelets = [...(uncertified ?? [])].map(([node, why]) => kubeletCertificateFinding(node, why));
@@ -109,7 +110,7 @@ export function observeCluster(run: Run, request: OpenRequest & Omit<NodeSelecti
       generationForBucket: s3Of(cluster) && !outdated ? rendered.trust.generations.at(-1)?.id : undefined,
       commandsWithoutSsh: commandsWithoutSsh(space, cluster, connections),
       endpoints,
-      notes: [...(health.notes ?? []), ...policyNotes, ...ofWorkers.notes],
+      notes: [...(health.notes ?? []), ...networkNotes, ...ofWorkers.notes],
       unchecked: [...(health.unchecked ?? []), ...ofWorkers.unchecked],
       findings: [
         ...findUnfinishedReplacement(replacedNode, health),
@@ -156,11 +157,12 @@ function kubeletCertificateFinding(node: string, why: string): Finding {
   return finding('warning', 'kubelet-certificate', { why: oneLine(why), hint: SERVING_CERTIFICATE_HINT }, on);
 }
 
-async function readPolicyNotes(api: ReadingApi, cluster: Cluster, signal: AbortSignal) {
+async function readNetworkNotes(api: ReadingApi, cluster: Cluster, signal: AbortSignal) {
   const warnings = await unenforcedPolicies(api, cluster, signal);
-  return warnings.map(
+  const ofPolicies = warnings.map(
     ({ message, hint }) => ({ topic: 'policies', text: oneLine(`${message}; ${hint}`, 600) }) as const,
   );
+  return [...ofPolicies, ...((await readAgentNotes(api, cluster, signal).catch(ignoreProbeError)) ?? [])];
 }
 
 /** Undefined unless SSH has failed and no machine is connected. */
@@ -276,7 +278,7 @@ export function observeThroughApi(run: Run, input: ReaderInput & Pick<NodeSelect
         ...((await checkWorkloads({ cluster, api, signal: run.signal }).catch(ignoreProbeError)) ?? []),
         ...ofWorkers.findings,
       ],
-      notes: [...(await readPolicyNotes(api, cluster, run.signal)), ...ofWorkers.notes],
+      notes: [...(await readNetworkNotes(api, cluster, run.signal)), ...ofWorkers.notes],
       unchecked: [
         ...unseen,
         ...(unlisted?.unchecked ?? []),

@@ -1,7 +1,8 @@
 import { describe, expect, test, vi } from 'vitest';
 import { objectsAlone } from '../../../src/cli/rollout/apply-objects.ts';
 import { editTasks, insertAfter, removeTask, replaceTask } from '../../../src/workflows/apply/edit-tasks.ts';
-import { installAddons, installCilium, installOnlyCilium } from '../../../src/workflows/apply/finish/addons.ts';
+import { installAddons } from '../../../src/workflows/apply/finish/addons.ts';
+import { installCilium, installOnlyCilium } from '../../../src/workflows/apply/objects/workloads/cilium.ts';
 import { APPLY } from '../../../src/workflows/apply/phases.ts';
 import { alwaysRun, defineApiTask } from '../../../src/workflows/apply/task.ts';
 import { deployment } from '../../support/charts.ts';

@@ -20,6 +20,7 @@ import type { PodError } from '../../causes/network.ts';
 import { type Finding, finding } from '../../causes/table.ts';
 import type { ManagedNode } from '../../connect/managed-node.ts';
 import { listNodes } from '../../state/node-objects.ts';
+import { agentFindings } from './cilium.ts';
 import { findOutsiders, type Outsider } from './outsiders.ts';
 import {
   DNS_PODS,
@@ -93,7 +94,8 @@ async function networkFindings(input: NetworkInput, nodes: readonly NodeNetwork[
   // '' means that the check has passed. Nodes where it was not possible (undefined) are included: kube-proxy may fail there too.
   const withoutApi = nodes.filter(({ api }) => api !== '');
   const isFlannel = networking.plugin === 'flannel';
-  const [sandboxErrors, flannelErrors, proxyErrors] = await Promise.all([
+  const [ofAgents, sandboxErrors, flannelErrors, proxyErrors] = await Promise.all([
+    agentFindings(input, missingOn),
     podsWithoutSandbox(input),
     missingOn.length && isFlannel ? errorsByNode(input, FLANNEL_PODS) : NO_ERRORS,
     withoutApi.length && !proxy.disabled ? errorsByNode(input, PROXY_PODS) : NO_ERRORS,
@@ -111,14 +113,19 @@ async function networkFindings(input: NetworkInput, nodes: readonly NodeNetwork[
   const withoutServices = withoutApi.flatMap((each) =>
     serviceFindings(cluster, each, proxyErrors.get(each.node.toLowerCase())),
   );
-  const found = [...withoutNetwork, ...withoutSandbox, ...withoutServices];
+  const withoutAgent = new Set(ofAgents.map(({ node }) => node));
+  const hasAgent = (node = '') => !withoutAgent.has(node.toLowerCase());
+  const ofOtherNodes = [...withoutNetwork, ...withoutSandbox, ...withoutServices].filter(({ node }) => hasAgent(node));
+  const found = [...ofAgents, ...ofOtherNodes];
   const explained = new Set(found.map(({ node = '' }) => node.toLowerCase()));
 
   const uninitialized = objects.filter(isUninitialized).map(nameOf);
   if (uninitialized.length)
     found.push(finding('error', 'cloud-provider', { nodes: uninitialized.map((node) => oneLine(node, 63)) }));
 
-  const nodesLosingPackets = nodes.filter(({ pods }) => [...pods.values()].some(Boolean));
+  const nodesLosingPackets = nodes.filter(
+    ({ node, pods }) => hasAgent(node) && [...pods].some(([peer, error]) => error && hasAgent(peer)),
+  );
   const canAnyNodeRunDns = new Set([...missingOn, ...uninitialized]).size < objects.length;
   if (canAnyNodeRunDns) found.push(...(await dnsFindings(input, nodes, explained, nodesLosingPackets)));
   if (nodesLosingPackets.length) found.push(lostPackets(cluster, nodesLosingPackets));

@@ -15,7 +15,7 @@ import { STARTING_REASONS } from '../../pods/verdict.ts';
 import { listNodes } from '../../state/node-objects.ts';
 import { type NetworkInput, withoutPodNetwork } from './probe.ts';
 
-/** The state of the pods of CoreDNS, kube-proxy, flannel and kube-router, according to the API. */
+/** The state of the pods of CoreDNS, kube-proxy, flannel, kube-router and Cilium, according to the API. */
 
 const KUBE_SYSTEM = PATHS.pods.in('kube-system');
 
@@ -37,6 +37,15 @@ export const KUBE_ROUTER = {
   pods: { path: KUBE_SYSTEM, labelSelector: 'k8s-app=kube-router-firewall' },
 } as const;
 
+/** Cilium's agents. Their objects belong to its Helm release. */
+export const CILIUM = {
+  ...WORKLOAD_DEFAULTS,
+  workload: 'Cilium',
+  name: 'cilium',
+  config: 'cilium-config',
+  pods: { path: KUBE_SYSTEM, labelSelector: 'k8s-app=cilium' },
+} as const;
+
 const OWN_WORKLOADS = [
   { ...WORKLOAD_DEFAULTS, workload: 'kube-proxy', name: 'kube-proxy', config: 'kube-proxy', pods: PROXY_PODS },
   {
@@ -48,6 +57,7 @@ const OWN_WORKLOADS = [
     pods: FLANNEL_PODS,
   },
   KUBE_ROUTER,
+  CILIUM,
   { ...WORKLOAD_DEFAULTS, workload: 'CoreDNS', kind: 'Deployment', name: 'coredns', config: 'coredns', pods: DNS_PODS },
 ] as const;
 
@@ -59,6 +69,7 @@ export function ownWorkloads({ proxy, networking, dns }: Cluster): readonly OwnW
     'kube-proxy': !proxy.disabled,
     flannel: networking.plugin === 'flannel',
     'kube-router': networking.networkPolicy,
+    Cilium: networking.plugin === 'cilium',
     CoreDNS: !dns.disabled,
   };
   return OWN_WORKLOADS.filter(({ workload }) => isUsed[workload]);
@@ -147,6 +158,10 @@ async function startingPodsOf(input: PodsInput, own: OwnWorkload, nodes: readonl
   };
   return nodes.filter(isStartingOn).map((node) => `${own.workload} on ${node}`);
 }
+
+/** Whether the node should have the pods of DaemonSets. A node that is not ready has its own finding, unless it only lacks the pod network. */
+export const runsPods = (node: Node): boolean =>
+  node.metadata?.labels?.['kubernetes.io/os'] !== 'windows' && (isReady(node) || withoutPodNetwork([node]).length > 0);
 
 export const isUninitialized = ({ spec }: Node): boolean =>
   spec?.taints?.some(({ key }) => key === UNINITIALIZED) === true;
@@ -245,13 +260,18 @@ async function errorBeforeStart(input: PodsInput, pod: Pod): Promise<PodError> {
   return { why, isStarting: !warning, hasNoLog: true };
 }
 
+/** containerd reports this reason for a container that has disappeared while containerd was not running. */
+const wasStoppedByReboot = (pod: Pod): boolean => mirrorPodOf(pod).lastTermination?.reason === 'Unknown';
+
 async function errorAfterStart(input: PodsInput, pod: Pod, container: ContainerStatus): Promise<PodError> {
   const { api, signal } = input;
   const { restarts } = mirrorPodOf(pod);
   const running = container.state?.running;
   // a restarted kubelet reports running containers as not ready until it has probed them
-  const isCrashing = restarts > 0 && !isLongAgo(running?.startedAt);
-  const isStarting = !isCrashing && !isOverdue(pod);
+  const isCrashing = restarts > 0 && !isLongAgo(running?.startedAt) && !wasStoppedByReboot(pod);
+  // a startup probe has its own time limit
+  const awaitsStartupProbe = running !== undefined && container.started === false;
+  const isStarting = !isCrashing && (awaitsStartupProbe || !isOverdue(pod));
 
   const path = `${PATHS.pods.named(namespaceOf(pod), nameOf(pod))}/log`;
   // a container that has just been restarted has not failed again yet, so the error is in its previous log

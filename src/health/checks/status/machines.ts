@@ -1,4 +1,6 @@
 import { allNodes, type Cluster } from '../../../config/cluster.ts';
+import { nameOf } from '../../../kubernetes/api/manifest.ts';
+import { isReady } from '../../../kubernetes/api/objects.ts';
 import { sameAddress } from '../../../kubernetes/values/addresses.ts';
 import { startsAtBoot } from '../../../machines/node-facts.ts';
 import type { Records } from '../../../machines/node-script.ts';
@@ -186,7 +188,7 @@ function settingFindings(seen: ReachedNode, observed: ClusterObservation): reado
   const found = [
     ...addressFindings(machine, address),
     ...brokenRequirements(cluster, node, machine),
-    ...forwardingFindings(seen, cluster),
+    ...(awaitsCilium(seen, observed) ? [] : forwardingFindings(seen, cluster)),
     ...flannelFindings(seen, observed),
   ];
   if (lacksServiceRoute(machine, observed))
@@ -201,6 +203,17 @@ function addressFindings(machine: Records, address: string): readonly Finding[] 
 
   const others = actual.filter(({ device }) => device === first.device).map((each) => each.address);
   return [finding('warning', 'address-missing', { address, others })];
+}
+
+/** Cilium's agent enables IP forwarding, so that only explains a problem once the agent is known to run. */
+function awaitsCilium({ node }: ReachedNode, { cluster, podNetwork }: ClusterObservation): boolean {
+  if (cluster?.networking.plugin !== 'cilium') return false;
+
+  const name = node.toLowerCase();
+  const isNodeReady = podNetwork?.objects?.some((each) => nameOf(each) === name && isReady(each));
+  return (
+    !isNodeReady || podNetwork?.findings.some((each) => each.cause === 'cilium-agent' && each.node === name) === true
+  );
 }
 
 function forwardingFindings({ machine, contact }: ReachedNode, cluster: Cluster): readonly Finding[] {

@@ -2,7 +2,7 @@ import type { ReadingApi } from '../../../clients/api-client.ts';
 import { ignoreProbeError } from '../../../clients/probe-error.ts';
 import type { Cluster } from '../../../config/cluster.ts';
 import { nameOf } from '../../../kubernetes/api/manifest.ts';
-import type { Node, Pod } from '../../../kubernetes/api/objects.ts';
+import type { Pod } from '../../../kubernetes/api/objects.ts';
 import { isFinished, isReady, isTerminating } from '../../../kubernetes/api/objects.ts';
 import { type ClusterObject, objectPath } from '../../../render/cluster/object.ts';
 import { below, listAt, sameJson } from '../../../util/json.ts';
@@ -10,8 +10,7 @@ import { oneLine } from '../../../util/text.ts';
 import { type Finding, finding } from '../../causes/table.ts';
 import type { WorkloadObject } from '../../pods/workload-rollout.ts';
 import { listNodes } from '../../state/node-objects.ts';
-import { errorOf, MAX_PODS, newestWarning, type OwnWorkload, ownWorkloads } from '../network/pods.ts';
-import { withoutPodNetwork } from '../network/probe.ts';
+import { CILIUM, errorOf, MAX_PODS, newestWarning, type OwnWorkload, ownWorkloads, runsPods } from '../network/pods.ts';
 import { listBlockingNodes, listWaitingPods, readRollout, targetOf } from './rollout.ts';
 
 export interface WorkloadInput {
@@ -38,7 +37,7 @@ async function podsOf({ api, signal }: Pick<WorkloadInput, 'api' | 'signal'>, { 
 }
 
 /**
- * Whether kube-proxy, flannel and CoreDNS have their pods. The pods are only read if some are not ready or their placement was changed.
+ * Whether kube-proxy, flannel, Cilium and CoreDNS have their pods. The pods are only read if some are not ready or their placement was changed.
  * @throws ProbeError
  */
 export async function checkWorkloads(input: WorkloadInput): Promise<readonly Finding[]> {
@@ -74,14 +73,13 @@ async function daemonSetFindings(
   if (isExcluded)
     found.push(finding('error', 'pods-excluded', { ...evidenceOf(own), nodes: withoutPod, field: changedField }));
 
+  // the checks of the network find agents that fail
+  if (own === CILIUM) return found;
+
   const failing = pods.filter((pod) => !isReady(pod) && nodes.includes(targetOf(pod))).slice(0, MAX_PODS);
   const ofPods = await Promise.all(failing.map((pod) => podFindings(input, own, pod)));
   return [...found, ...ofPods.flat()];
 }
-
-/** Whether the node should have these pods. A node that is not ready has its own finding, unless it only lacks the pod network. */
-const runsPods = (node: Node): boolean =>
-  node.metadata?.labels?.['kubernetes.io/os'] !== 'windows' && (isReady(node) || withoutPodNetwork([node]).length > 0);
 
 /** Empty if the pod is only starting. */
 async function podFindings(input: WorkloadInput, own: OwnWorkload, pod: Pod): Promise<readonly Finding[]> {

@@ -1,7 +1,6 @@
 import { retryFor } from '../../../clients/api-retry.ts';
-import { storeCharts } from '../../../operation/chart-archives.ts';
+import { CILIUM } from '../../../health/checks/network/pods.ts';
 import { rejectLocked } from '../../../operation/load-addons.ts';
-import { renderCharts } from '../../../operation/render-charts.ts';
 import { addonWarnings, isDefinition } from '../../../render/cluster/addons.ts';
 import type { OwnAddons } from '../../../render/cluster/charts.ts';
 import { policiesWithoutEffect } from '../../../render/cluster/network-addons.ts';
@@ -13,12 +12,12 @@ import {
   type DesiredAddons,
   writeInventory,
 } from '../../../rollout/addons/addon-run.ts';
-import { applyAddons, applyCilium } from '../../../rollout/addons/apply-addons.ts';
+import { applyAddons } from '../../../rollout/addons/apply-addons.ts';
 import { rejectRivals } from '../../../rollout/addons/chart-definitions.ts';
 import { planAddons, planAddonsAsReader, rejectSharedObjects } from '../../../rollout/addons/plan-addons.ts';
 import { keptWarning } from '../../../rollout/objects/apply-objects.ts';
 import { BootstrapError, describeDiagnostic } from '../../../util/errors.ts';
-import { hasHelm, INSTALL_HELM } from '../../../util/run-helm.ts';
+import { INSTALL_HELM } from '../../../util/run-helm.ts';
 import { listed } from '../../../util/text.ts';
 import type { ApiTaskContext } from '../context.ts';
 import type { ApiTaskInput } from '../input.ts';
@@ -108,43 +107,6 @@ export const installAddons = defineApiTask(async (input) => {
   };
 });
 
-/**
- * Installs Cilium before the other addons, because workers need the pod network, and Cilium needs the current API endpoint.
- * Its changes are shown in the plan of `installAddons`.
- */
-export const installCilium = defineApiTask(async (input) => {
-  if (input.loaded.cluster.networking.plugin !== 'cilium') return undefined;
-  const planned = await input.read.addons();
-  if (!planned) return undefined;
-
-  return {
-    step: 'Cilium',
-    when: shouldApplyObjects,
-    run: async (context) => applyCilium(await lockAndPrepareAddonInstall(input, context, planned)),
-  };
-});
-
-/** For a recovery: ignores all other addons, which may be invalid. If Cilium fails too, that is only a warning. */
-export const installOnlyCilium = defineApiTask(async (input) => {
-  const { loaded, warn } = input;
-  if (loaded.cluster.networking.plugin !== 'cilium' || !(await hasHelm())) return undefined;
-
-  const install = async (context: ApiTaskContext) => {
-    const cilium = loaded.charts().filter(({ isCilium }) => isCilium);
-    // false: not frozen, so a missing chart may be downloaded
-    await storeCharts(cilium, loaded.cluster, false);
-    const desired = { files: [], charts: await renderCharts(cilium, [], loaded.cluster), prunes: () => false, warn };
-    await applyCilium(await lockAndPrepareAddonInstall(input, context, { desired, plan: undefined }));
-  };
-
-  const run = (context: ApiTaskContext) =>
-    install(context).catch((error: unknown) => {
-      if (context.signal.aborted || !(error instanceof BootstrapError)) throw error;
-      warn(`Cilium was not updated: ${error.message}`, error.hint);
-    });
-  return { step: 'Cilium', when: alwaysRun, run };
-});
-
 /** Fails if a chart has changed and Helm is missing, after the tasks that do not need it. */
 export const failIfChartsSkipped = defineApiTask(() => {
   const run = async ({ change: { skippedCharts: skipped } }: ApiTaskContext) => {
@@ -156,7 +118,7 @@ export const failIfChartsSkipped = defineApiTask(() => {
 });
 
 /** Locks the objects, and updates the inventory, which records in the API what was installed as an addon. */
-async function lockAndPrepareAddonInstall(
+export async function lockAndPrepareAddonInstall(
   input: ApiTaskInput,
   { run: { onEvent, waiting }, signal, results, change, readySeconds: seconds }: ApiTaskContext,
   { desired, plan }: AddonsComparison,
@@ -173,6 +135,7 @@ async function lockAndPrepareAddonInstall(
     seconds,
     // webhooks among the addons respond only when their pods run
     retry: retryFor(seconds, signal),
+    pausesCilium: change.rollback.workloads.has(CILIUM),
     holdLock: api.holdLock,
     onObject: (object, what, { isDetail = false } = {}) => {
       results.objects.push(object);

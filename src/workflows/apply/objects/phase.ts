@@ -1,4 +1,3 @@
-import { installCilium } from '../finish/addons.ts';
 import { checkThatDaemonsCanStart } from '../prepare/pod-starts.ts';
 import { definePhase } from '../task.ts';
 import { applyApiObjects, labelAndTaintControlPlane } from './api-objects.ts';
@@ -6,7 +5,8 @@ import { createCoreDns } from './coredns.ts';
 import { awaitVirtualIp, checkNewEndpoint } from './endpoints.ts';
 import { applyKubeVipObjects, removeKubeVipObjects } from './kube-vip.ts';
 import { restartPodsWithOldCa } from './restored-trust.ts';
-import { saveWorkloadsForRollback, testNetworkCanaryPods } from './workloads/tasks.ts';
+import { installCilium } from './workloads/cilium.ts';
+import { saveWorkloadsForRollback, testCiliumCanaryPod, testNetworkCanaryPods } from './workloads/tasks.ts';
 /** Applies the API objects that nodes and pods need. */
 export const OBJECTS_PHASE = definePhase('objects', [
   applyKubeVipObjects,
@@ -22,4 +22,5 @@ export const OBJECTS_PHASE = definePhase('objects', [
   removeKubeVipObjects,
   awaitVirtualIp,
   installCilium,
+  testCiliumCanaryPod,
 ]);

@@ -3,7 +3,7 @@ import { verifyRestoredNetwork } from '../finish/restored-network.ts';
 import { awaitPolicyEnforcement } from '../objects/network-policy/tasks.ts';
 import { finishRollouts } from '../objects/workloads/tasks.ts';
 import type { Phase } from '../task.ts';
-import { awaitClusterReadyForPods } from './pod-network.ts';
+import { awaitClusterReadyForPods, awaitNetworkOfNewNodes } from './pod-network.ts';
 import { deferRejectedWriteError } from './rejected-writes.ts';
 import { checkRemainingProblems, finishRepairsIfTestIsPending } from './result.ts';
 import { testAfterChange } from './tests.ts';
@@ -13,6 +13,7 @@ export const VERIFY_PHASE: Phase = {
   tasks: [
     finishRollouts,
     awaitClusterReadyForPods,
+    awaitNetworkOfNewNodes,
     awaitPolicyEnforcement,
     verifyRestoredNetwork,
     finishRepairsIfTestIsPending,

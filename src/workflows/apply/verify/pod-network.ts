@@ -10,6 +10,7 @@ import { watchObjects } from '../../../clients/api-watch.ts';
 import { ignoreProbeError } from '../../../clients/probe-error.ts';
 import { allNodes, type Cluster } from '../../../config/cluster.ts';
 import { diagnose, type Problem, withSubject } from '../../../health/causes/diagnose.ts';
+import type { Finding } from '../../../health/causes/table.ts';
 import { observePodNetwork, readNetworkInput } from '../../../health/checks/network/findings.ts';
 import { DNS_PODS, hasFailed, isUp } from '../../../health/checks/network/pods.ts';
 import { withoutPodNetwork } from '../../../health/checks/network/probe.ts';
@@ -20,7 +21,7 @@ import { type Connections, readyApi } from '../../../operation/connections.ts';
 import { MIN_READY_MS } from '../../../rollout/step.ts';
 import { BootstrapError } from '../../../util/errors.ts';
 import { anyTimedOut, type Pending, pendingText } from '../../../util/failed-check.ts';
-import { count } from '../../../util/text.ts';
+import { count, listed } from '../../../util/text.ts';
 import { scaled } from '../../../util/timeouts.ts';
 import { type CheckResult, checkResult, waitFor } from '../../../util/wait.ts';
 import type { TaskContext } from '../context.ts';
@@ -50,6 +51,22 @@ export const awaitClusterReadyForPods: Task = (input) => ({
     context.results.lacksSchedulableNode = await hasNoSchedulableNode(input.loaded.cluster, input.connections);
   },
 });
+
+/** Waits until the nodes that join a running cluster have the pod network that the cluster file installs. */
+export const awaitNetworkOfNewNodes: Task = (input) => {
+  const { loaded, newMachines, controlPlane, connections } = input;
+  const { cluster } = loaded;
+  const isNewCluster = controlPlane?.plan.mode === 'first-boot';
+  if (!newMachines.size || isNewCluster || cluster.networking.plugin === 'none' || !cluster.controlPlaneNodes.length)
+    return undefined;
+
+  const names = [...newMachines];
+  const run = async (context: TaskContext) => {
+    const api = await readyApi(connections);
+    await pollPodNetwork(context, input, api, context.times.bootSeconds, names);
+  };
+  return { step: `waiting for the pod network on ${listed(names, 5)}`, run };
+};
 
 /** Whether all nodes have taints, also those that are not in the cluster file; false if that is unknown. */
 async function hasNoSchedulableNode(cluster: Cluster, connections: Connections): Promise<boolean> {
@@ -120,28 +137,34 @@ async function awaitDnsPod({ run, times }: TaskContext, cluster: Cluster, api: A
   });
 }
 
-/** @throws BootstrapError `failed` with each problem */
+/**
+ * @param only the nodes whose problems count, according to the API
+ * @throws BootstrapError `failed` with each problem
+ */
 async function pollPodNetwork(
   { run }: TaskContext,
   { loaded, connections }: TaskInput,
   api: ApiClient,
   seconds: number,
+  only?: readonly string[],
 ): Promise<void> {
   const { cluster } = loaded;
+  const counts = ({ severity, node }: Finding) =>
+    severity === 'error' && (!only || only.some((name) => name.toLowerCase() === node));
   let problems: readonly Problem[] = [];
   const firstSeen = new Map<string, number>();
 
   const check = async (): Promise<CheckResult<Pending>> => {
-    const nodes = [...connections.controlPlane, ...connections.workers];
+    const nodes = only ? [] : [...connections.controlPlane, ...connections.workers];
     const request = { cluster, api, settleMs: MIN_READY_MS, signal: run.signal };
     const found = await observePodNetwork(request, nodes).catch(pendingIfSilent);
     // the API does not respond, and `pendingIfSilent` has returned a pending result
     if ('kind' in found) return found;
 
     // diagnose each finding separately, so that a starting pod does not make a permanent error look transient
-    problems = found.findings.filter(({ severity }) => severity === 'error').flatMap((each) => diagnose([each]));
+    problems = found.findings.filter(counts).flatMap((each) => diagnose([each]));
     if (!problems.length) {
-      if (found.unchecked.length) run.warn(`not checked: ${found.unchecked.join('; ')}`);
+      if (found.unchecked.length && !only) run.warn(`not checked: ${found.unchecked.join('; ')}`);
       return { kind: 'good' };
     }
 
@@ -157,7 +180,7 @@ async function pollPodNetwork(
     watch: watchObjects(api, [DNS_PODS]),
     onPending: (texts) => run.onEvent({ kind: 'progress', text: describeProgress(texts) }),
   });
-  if (pending.length) throw buildNetworkError(cluster, problems, pending);
+  if (pending.length) throw buildNetworkError(cluster, problems, pending, only);
 }
 
 /** Updates `firstSeen`, so that it has the `performance.now()` at which each current non-transient error first appeared. */
@@ -178,12 +201,17 @@ function buildNetworkError(
   cluster: Cluster,
   problems: readonly Problem[],
   pending: readonly Pending[],
+  newNodes: readonly string[] | undefined,
 ): BootstrapError {
   const lines = problems.length
     ? problems.flatMap((each) => [`  ${withSubject(each)}`, `    ${each.hint}`])
     : pending.map(pendingText);
-  const problem = `the control plane of ${cluster.name} runs, but pods cannot use the cluster`;
+  const problem = newNodes
+    ? `${listed(newNodes, 5)} joined the cluster, but pods cannot run there`
+    : `the control plane of ${cluster.name} runs, but pods cannot use the cluster`;
   const message = [`${problem}: ${count(problems.length, 'problem')}`, ...lines].join('\n');
-  const hint = 'fix this, then run `bootstrap apply` again: it repeats the check';
+  const hint = newNodes
+    ? 'fix this, then check it with `bootstrap status`'
+    : 'fix this, then run `bootstrap apply` again: it repeats the check';
   return new BootstrapError('failed', message, { hint, timedOut: anyTimedOut(pending) });
 }

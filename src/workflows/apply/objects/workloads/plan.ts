@@ -1,16 +1,22 @@
 import type { ObjectApi } from '../../../../clients/api-retry.ts';
-import { type OwnWorkload, ownWorkloads } from '../../../../health/checks/network/pods.ts';
+import { readAddonInventory } from '../../../../health/checks/addons.ts';
+import { CILIUM, type OwnWorkload, ownWorkloads } from '../../../../health/checks/network/pods.ts';
 import { annotateRecord } from '../../../../health/state/bootstrap-config-map.ts';
+import type { LoadedChart } from '../../../../render/cluster/charts.ts';
 import { type ClusterObject, objectName } from '../../../../render/cluster/object.ts';
+import { releaseState, runsHelm } from '../../../../rollout/addons/release-state.ts';
+import { unlessRejected } from '../../../../util/errors.ts';
 import { below, isMap, type JsonMap, jsonText, listAt, parseJson, textAt } from '../../../../util/json.ts';
 import { sha256 } from '../../../../util/sha256.ts';
 import type { ApiTaskInput } from '../../input.ts';
 
-/** A change of kube-proxy, flannel or CoreDNS that replaces their pods. */
+/** A change of kube-proxy, flannel, Cilium or CoreDNS that replaces their pods. */
 export interface WorkloadPlan {
   readonly own: OwnWorkload;
   /** The desired ConfigMap, and the DaemonSet or Deployment. */
   readonly objects: readonly ClusterObject[];
+  /** Set for Cilium, which has no `objects`. */
+  readonly chart?: LoadedChart;
   /** Identifies the desired `objects`, so that a later run recognizes the same change. */
   readonly digest: string;
   /** Only the ConfigMap of CoreDNS changes. Without a restart, all its pods would load it at once, minutes later and untested. */
@@ -27,7 +33,7 @@ export interface UnfinishedRollout extends Pick<WorkloadPlan, 'digest' | 'needsR
   readonly canary: string;
   /** The nodes on which the workload did not work before. Earlier releases did not record them. */
   readonly deadNodes: readonly string[] | undefined;
-  /** The objects that a rollback applies. */
+  /** The objects that a rollback applies; for Cilium, the Helm revision. */
   readonly previous: readonly JsonMap[];
 }
 
@@ -62,13 +68,13 @@ export async function planWorkloads(input: ApiTaskInput): Promise<readonly Workl
   if (!diff) return [];
   const { changes } = diff;
 
-  const workloads = ownWorkloads(input.loaded.cluster);
+  const workloads = ownWorkloads(input.loaded.cluster).filter((own) => own !== CILIUM);
   const reverted = await input.read.annotation('reverted');
   const records = await Promise.all(workloads.map((own) => input.read.annotation(getRolloutAnnotationKey(own))));
   const changesField = (object: string, prefix: string) =>
     changes.some((each) => each.object === object && each.fields.some((field) => field.startsWith(prefix)));
 
-  return workloads.flatMap((own, i) => {
+  const planned = workloads.flatMap((own, i) => {
     const workload = objectName(own);
     const config = objectName({ ...own, kind: 'ConfigMap', name: own.config });
     const isNew = changes.some(({ kind, object }) => kind === 'create' && object === workload);
@@ -87,4 +93,37 @@ export async function planWorkloads(input: ApiTaskInput): Promise<readonly Workl
     const splitsNetwork = own.workload === 'flannel' && hasNewConfig;
     return hasNewPods || needsRestart ? [{ ...common, needsRestart, splitsNetwork }] : [];
   });
+
+  // the task of the addons reports their errors
+  const cilium = await planCilium(input).catch(unlessRejected);
+  return cilium ? [...planned, cilium] : planned;
+}
+
+/** The changes of a DaemonSet that replace its pods. One that moves into a release may get any change. */
+const REPLACES_PODS = /^(spec\.template|spec\.updateStrategy\.type|moves into)/;
+
+/** Undefined if no agent restarts. */
+async function planCilium(input: ApiTaskInput): Promise<WorkloadPlan | undefined> {
+  if (input.loaded.cluster.networking.plugin !== 'cilium' || input.access === 'read-only' || !input.api)
+    return undefined;
+  const { api, loaded, read } = input;
+  const unfinished = parseRollout(await read.annotation(getRolloutAnnotationKey(CILIUM)));
+
+  // this needs no Helm, unlike the plan of the addons
+  const loadedChart = loaded.charts().find(({ isCilium }) => isCilium);
+  const found = loadedChart && (await releaseState({ api, inventory: await readAddonInventory(api) }, loadedChart));
+  if (!found || !(unfinished || runsHelm(found.state))) return undefined;
+
+  const { desired, plan } = (await read.addons()) ?? {};
+  const chart = desired?.charts.find(({ isCilium }) => isCilium);
+  const daemonSet = chart?.objects.find((each) => objectName(each) === objectName(CILIUM));
+  const isManual = textAt(daemonSet?.data, 'spec', 'updateStrategy', 'type') === 'OnDelete';
+  if (!chart || chart.lacksHelm || isManual) return undefined;
+
+  const change = plan?.changes.find(({ kind, object }) => kind === 'change' && object === objectName(CILIUM));
+  if (!unfinished && !change?.fields.some((field) => REPLACES_PODS.test(field))) return undefined;
+
+  // the release records its own rollbacks. A change that disconnects old and new agents fails its test
+  const traits = { wasRolledBack: false, needsRestart: false, splitsNetwork: false };
+  return { own: CILIUM, objects: [], chart, digest: chart.sourceDigest.slice(0, 16), unfinished, ...traits };
 }

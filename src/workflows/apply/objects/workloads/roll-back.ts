@@ -13,6 +13,7 @@ import type { WorkloadChange } from '../../change.ts';
 import type { ApiTaskContext } from '../../context.ts';
 import type { ApiTaskInput } from '../../input.ts';
 import { openApiWithObjectLock } from '../api-objects.ts';
+import { rollBackCilium } from './cilium.ts';
 import { type WorkloadPlan, writeRolloutAnnotation } from './plan.ts';
 import { awaitAllPods } from './pods.ts';
 
@@ -21,6 +22,18 @@ export async function restartPods(api: ApiClient, own: OwnWorkload, signal: Abor
   const annotations = { 'kubectl.kubernetes.io/restartedAt': isoSeconds(Date.now()) };
   const patch = { spec: { template: { metadata: { annotations } } } };
   const answer = await patchObject(api, objectPath(own), patch, retryFor(scaled(60), signal));
+  if (!isSuccess(answer)) throw rejection(answer, `change ${objectName(own)}`);
+}
+
+/** Lets Kubernetes replace the remaining pods of a DaemonSet. */
+export async function resumeRollout(api: ApiClient, { own, objects, chart }: WorkloadPlan, signal: AbortSignal) {
+  const retry = retryFor(scaled(60), signal);
+  // applying the desired DaemonSet removes the `OnDelete` strategy that has paused it
+  for (const object of objects.filter(({ kind }) => kind === 'DaemonSet')) await applyOne(api, object, retry);
+  if (!chart) return;
+
+  const patch = { spec: { updateStrategy: { type: 'RollingUpdate' } } };
+  const answer = await patchObject(api, objectPath(own), patch, retry);
   if (!isSuccess(answer)) throw rejection(answer, `change ${objectName(own)}`);
 }
 
@@ -59,7 +72,7 @@ export async function rollBackWorkloads(
     await annotateRecord(api, 'reverted', rollback.revertedDigests.join()).catch(unlessRejected);
 
     for (const each of changes) {
-      await restoreObjects(api, each, signal);
+      await (each.chart ? rollBackCilium(input, context, each) : restoreObjects(api, each, signal));
       await writeRolloutAnnotation(api, each.own, undefined);
       rollback.onWorkloadRolledBack(each.own);
       run.onEvent({ kind: 'object', object: objectName(each.own), what: 'rolled back' });

@@ -1,12 +1,11 @@
 import type { ApiClient } from '../../../../clients/api-client.ts';
-import { retryFor } from '../../../../clients/api-retry.ts';
 import { fixFor } from '../../../../health/causes/network.ts';
 import type { OwnWorkload } from '../../../../health/checks/network/pods.ts';
 import { listReadyNodes, type Rollout, readRollout, targetOf } from '../../../../health/checks/work/rollout.ts';
 import { rolloutOf } from '../../../../health/pods/workload-rollout.ts';
 import { nameOf } from '../../../../kubernetes/api/manifest.ts';
 import { isServing, nodeNameOf } from '../../../../kubernetes/api/objects.ts';
-import { applyOne } from '../../../../rollout/objects/server-side-apply.ts';
+import { RETRY_HINT } from '../../../../rollout/addons/plan-charts.ts';
 import type { PlanPart } from '../../../../rollout/plan/types.ts';
 import { BootstrapError } from '../../../../util/errors.ts';
 import { groupByKey, listed } from '../../../../util/text.ts';
@@ -18,26 +17,29 @@ import type { ApiTaskContext } from '../../context.ts';
 import type { ApiTaskInput } from '../../input.ts';
 import { defineApiTask } from '../../task.ts';
 import { openApiWithObjectLock } from '../api-objects.ts';
+import { awaitCiliumRelease, listNodesWithFailedAgent, readRevisionForRollback } from './cilium.ts';
 import { type WorkloadPlan, writeRolloutAnnotation } from './plan.ts';
 import { awaitAllPods, awaitCanaryPod, awaitHeartbeats, readUpdatedNodes } from './pods.ts';
-import { readObjectsForRollback, restartPods, rollBackWorkloads } from './roll-back.ts';
+import { readObjectsForRollback, restartPods, resumeRollout, rollBackWorkloads } from './roll-back.ts';
 
 /**
- * Changes of kube-proxy, flannel and CoreDNS are tested with their first new pods, and rolled back if these fail. A node that gets
+ * Changes of kube-proxy, flannel, Cilium and CoreDNS are tested with their first new pods, and rolled back if these fail. A node that gets
  * such a first pod is a canary.
  */
 
+/** Undefined if the changes of the objects already show the restart. */
+function describeRestart({ own, digest, unfinished, chart, needsRestart }: WorkloadPlan): string | undefined {
+  if (unfinished?.digest === digest) return `${own.workload}: an earlier run has not finished its rollout`;
+  if (chart) return 'Cilium: its agents restart, first on one node of each kind';
+  return needsRestart ? 'CoreDNS: its Corefile changes, so its pods are replaced one at a time' : undefined;
+}
+
 function describeRestarts(planned: readonly WorkloadPlan[]): PlanPart | undefined {
-  const resumed = planned.filter(({ digest, unfinished }) => unfinished?.digest === digest);
-  const shown = planned.filter((each) => each.needsRestart || resumed.includes(each));
+  const shown = planned.filter(describeRestart);
   if (!shown.length) return undefined;
 
   const restarts = shown.map(({ own }) => own.workload);
-  const rows = shown.map((each) =>
-    resumed.includes(each)
-      ? `${each.own.workload}: an earlier run has not finished its rollout`
-      : 'CoreDNS: its Corefile changes, so its pods are replaced one at a time',
-  );
+  const rows = shown.flatMap((each) => describeRestart(each) ?? []);
   return { label: 'restart', rows, summary: restarts.map((name) => `${name} restarts`), restarts, data: {} };
 }
 
@@ -93,7 +95,7 @@ async function chooseCanaryAndRollbackTarget(
   planned: WorkloadPlan,
 ): Promise<WorkloadChange | undefined> {
   const { run, change } = context;
-  const { own, digest, unfinished } = planned;
+  const { own, digest, unfinished, chart } = planned;
   const testNodes = change.test?.listCanaries().map((node) => node.toLowerCase()) ?? [];
   const rollout = await awaitPodOnTestNode(api, context, own, unfinished ? [] : testNodes);
   if (!rollout) return undefined;
@@ -103,7 +105,7 @@ async function chooseCanaryAndRollbackTarget(
   // an earlier run also sets `OnDelete` while its change is untested. Keep its rollback target, even if the change differs now
   const resumed = unfinished?.digest === digest || isManual ? unfinished : undefined;
   const state = rolloutOf(own.kind, rollout.live);
-  if (isManual && !resumed && state.kind !== 'good') {
+  if (isManual && !resumed && !chart && state.kind !== 'good') {
     run.warn(`${own.workload} keeps its pods, because it ${state.pending[0]}`);
     return undefined;
   }
@@ -119,8 +121,11 @@ async function chooseCanaryAndRollbackTarget(
   const deadNodes =
     own.kind === 'DaemonSet' ? rollout.nodes.map(nameOf).filter((node) => !workingNodes.has(node)) : undefined;
 
-  const previous = resumed?.previous ?? (await readObjectsForRollback(api, planned));
-  return { ...planned, canary, workingNodes, deadNodes, previous };
+  const readPrevious = () =>
+    chart ? readRevisionForRollback(api, chart, rollout) : readObjectsForRollback(api, planned);
+  const previous = resumed?.previous ?? (await readPrevious());
+  const [failingNode] = chart ? listNodesWithFailedAgent(rollout) : [];
+  return { ...planned, canary, workingNodes, deadNodes, previous, failingNode };
 }
 
 /** Before the API objects change: keeps their previous versions, also for a run that resumes this one. */
@@ -143,6 +148,8 @@ export const saveWorkloadsForRollback = defineApiTask(async (input) => {
       };
       if (record || each.unfinished) await writeRolloutAnnotation(api, own, record);
       if (change) context.change.rollback.saveWorkload(change);
+      // Helm may not run again, which would end the pause
+      else if (each.chart && each.unfinished) await resumeRollout(api, each, context.signal);
     }
   };
 
@@ -176,7 +183,8 @@ async function rollBackAndFail(
 
   const { own } = workload;
   const hint =
-    fixFor(evidence.join('\n'), workload.canary) ??
+    // the other fixes are for flannel and kube-proxy
+    (workload.chart ? undefined : fixFor(evidence.join('\n'), workload.canary)) ??
     `correct the settings of ${own.workload}, and run \`bootstrap apply\` again`;
   throw new BootstrapError('failed', message.join('\n'), { hint });
 }
@@ -262,24 +270,25 @@ async function testWorkersAndRelease(
     }
   }
 
-  // applying the desired DaemonSet removes the `OnDelete` strategy that has paused it
   change.rollback.onWorkloadPassed(workload.own);
-  for (const object of workload.objects.filter(({ kind }) => kind === 'DaemonSet'))
-    await applyOne(await openApiWithObjectLock(input), object, retryFor(scaled(60), signal));
+  await resumeRollout(await openApiWithObjectLock(input), workload, signal);
 }
 
 async function testFirstPod(input: ApiTaskInput, context: ApiTaskContext, workload: WorkloadChange): Promise<void> {
-  const pending = await testCanaryOrRollBack(input, context, workload, workload.canary);
+  const { failingNode, canary, previous } = workload;
+  if (failingNode && !previous.length) await testCanaryOrRollBack(input, context, workload, failingNode);
+
+  const pending = await testCanaryOrRollBack(input, context, workload, canary);
   if (pending) context.change.undelivered.push(pending.text);
   else if (workload.own.kind === 'Deployment') context.change.rollback.onWorkloadPassed(workload.own);
   // a split network must not last while the workers are updated
   else if (workload.splitsNetwork) await testWorkersAndRelease(input, context, workload);
 }
 
-/** A task that tests the first new pod of each workload of this kind, after its objects have changed. */
-const createCanaryTestTask = (kind: OwnWorkload['kind']) =>
+/** A task that tests the first new pod of each selected workload, after its objects have changed. */
+const createCanaryTestTask = (isSelected: (planned: WorkloadPlan) => boolean) =>
   defineApiTask(async (input) => {
-    const planned = (await input.read.workloads()).filter(({ own }) => own.kind === kind);
+    const planned = (await input.read.workloads()).filter(isSelected);
     if (!planned.length) return undefined;
 
     const run = async (context: ApiTaskContext) => {
@@ -292,8 +301,9 @@ const createCanaryTestTask = (kind: OwnWorkload['kind']) =>
     return { step: `the first new pod of ${listed(planned.map(({ own }) => own.workload))}`, run };
   });
 
-export const testNetworkCanaryPods = createCanaryTestTask('DaemonSet');
-export const testCoreDnsCanaryPod = createCanaryTestTask('Deployment');
+export const testNetworkCanaryPods = createCanaryTestTask(({ own, chart }) => own.kind === 'DaemonSet' && !chart);
+export const testCiliumCanaryPod = createCanaryTestTask(({ chart }) => chart !== undefined);
+export const testCoreDnsCanaryPod = createCanaryTestTask(({ own }) => own.kind === 'Deployment');
 
 /** Must run after the workers are updated, because the new pods may need their new files, such as a list of kernel modules. */
 export const testNetworkPodsOnWorkers = defineApiTask(async (input) => {
@@ -310,6 +320,18 @@ export const testNetworkPodsOnWorkers = defineApiTask(async (input) => {
   };
   return { step: `${listed(planned.map(({ own }) => own.workload))} on the first workers`, run };
 });
+
+/** @throws BootstrapError `failed` if another workload of Cilium's release is not ready, after a rollback if that has worked before */
+async function endRollout(input: ApiTaskInput, context: ApiTaskContext, workload: WorkloadChange): Promise<void> {
+  const failure = workload.chart && (await awaitCiliumRelease(input, context));
+  if (failure?.isRegression) {
+    const lines = await rollBackWorkloads(input, context, [workload]);
+    throw new BootstrapError('failed', [failure.error.message, ...lines].join('\n'), { hint: RETRY_HINT });
+  }
+
+  await writeRolloutAnnotation(await openApiWithObjectLock(input), workload.own, undefined);
+  if (failure) throw failure.error;
+}
 
 /** Waits until the workloads that have passed their tests have replaced their other pods. */
 export const finishRollouts = defineApiTask(async (input) => {
@@ -330,7 +352,7 @@ export const finishRollouts = defineApiTask(async (input) => {
 
       if (change.test) change.test.markNetworkChanged(await readUpdatedNodes(job));
       if (pending) change.undelivered.push(pending.text);
-      else await writeRolloutAnnotation(api, workload.own, undefined);
+      else await endRollout(input, context, workload);
     }
 
     if (!change.undelivered.length) return;

@@ -1,0 +1,137 @@
+import type { ApiClient } from '../../../../clients/api-client.ts';
+import { readAddonInventory } from '../../../../health/checks/addons.ts';
+import { listOutdatedAgents } from '../../../../health/checks/network/cilium.ts';
+import { CILIUM, hasFailed } from '../../../../health/checks/network/pods.ts';
+import { listReadyNodes, type Rollout, targetOf } from '../../../../health/checks/work/rollout.ts';
+import { isServing } from '../../../../kubernetes/api/objects.ts';
+import { storeCharts } from '../../../../operation/chart-archives.ts';
+import { renderCharts } from '../../../../operation/render-charts.ts';
+import { type LoadedChart, releaseName } from '../../../../render/cluster/charts.ts';
+import { objectName } from '../../../../render/cluster/object.ts';
+import type { AddonsRun } from '../../../../rollout/addons/addon-run.ts';
+import { applyCilium } from '../../../../rollout/addons/apply-addons.ts';
+import { finishCilium, rollBackChart } from '../../../../rollout/addons/apply-charts.ts';
+import { releaseState } from '../../../../rollout/addons/release-state.ts';
+import { BootstrapError } from '../../../../util/errors.ts';
+import { type JsonMap, numberAt, textAt } from '../../../../util/json.ts';
+import { hasHelm } from '../../../../util/run-helm.ts';
+import type { WorkloadChange } from '../../change.ts';
+import type { ApiTaskContext } from '../../context.ts';
+import { lockAndPrepareAddonInstall } from '../../finish/addons.ts';
+import type { ApiTaskInput } from '../../input.ts';
+import { alwaysRun, defineApiTask } from '../../task.ts';
+import { shouldApplyObjects } from '../api-objects.ts';
+import { writeRolloutAnnotation } from './plan.ts';
+
+/** Cilium's agents are replaced and tested like the pods of flannel. But Helm changes their objects, and rolls them back. */
+
+async function upgradeCilium({ change: { rollback }, results }: ApiTaskContext, run: AddonsRun): Promise<void> {
+  try {
+    await applyCilium(run);
+    if (run.pausesCilium) results.objects.push(objectName(CILIUM));
+  } catch (error) {
+    // if Helm or the operator has failed, the release is rolled back before any agent has changed
+    const isRolledBack = run.charts.some((each) => each.isCilium && recordOf(run, each)?.rolledBack);
+    if (run.pausesCilium && isRolledBack) {
+      rollback.onWorkloadRolledBack(CILIUM);
+      await writeRolloutAnnotation(run.api, CILIUM, undefined);
+    }
+    throw error;
+  }
+}
+
+const recordOf = ({ inventory }: Pick<AddonsRun, 'inventory'>, chart: LoadedChart) =>
+  inventory.records.get(releaseName(chart));
+
+/**
+ * Installs Cilium before the other addons, because workers need the pod network, and Cilium needs the current API endpoint.
+ * Its changes are shown in the plan of `installAddons`.
+ */
+export const installCilium = defineApiTask(async (input) => {
+  if (input.loaded.cluster.networking.plugin !== 'cilium') return undefined;
+  const planned = await input.read.addons();
+  if (!planned) return undefined;
+
+  return {
+    step: 'Cilium',
+    when: shouldApplyObjects,
+    run: async (context) => upgradeCilium(context, await lockAndPrepareAddonInstall(input, context, planned)),
+  };
+});
+
+/** For a recovery: ignores all other addons, which may be invalid. If Cilium fails too, that is only a warning. */
+export const installOnlyCilium = defineApiTask(async (input) => {
+  const { loaded, warn } = input;
+  if (loaded.cluster.networking.plugin !== 'cilium' || !(await hasHelm())) return undefined;
+
+  const install = async (context: ApiTaskContext) => {
+    const cilium = loaded.charts().filter(({ isCilium }) => isCilium);
+    // false: not frozen, so a missing chart may be downloaded
+    await storeCharts(cilium, loaded.cluster, false);
+    const desired = { files: [], charts: await renderCharts(cilium, [], loaded.cluster), prunes: () => false, warn };
+    await upgradeCilium(context, await lockAndPrepareAddonInstall(input, context, { desired, plan: undefined }));
+  };
+
+  const run = (context: ApiTaskContext) =>
+    install(context).catch((error: unknown) => {
+      if (context.signal.aborted || !(error instanceof BootstrapError)) throw error;
+      warn(`Cilium was not updated: ${error.message}`, error.hint);
+    });
+  return { step: 'Cilium', when: alwaysRun, run };
+});
+
+/** The ready nodes whose agent crashes, or cannot be started. */
+export function listNodesWithFailedAgent(rollout: Rollout): readonly string[] {
+  const ready = listReadyNodes(rollout);
+  const failed = [...rollout.current, ...rollout.outdated].filter((pod) => !isServing(pod) && hasFailed(pod));
+  return failed.map(targetOf).filter((node) => ready.has(node));
+}
+
+/** The Helm revision to roll back to. There is none if agents fail, and those that work have not read the installed configuration. */
+export async function readRevisionForRollback(
+  api: ApiClient,
+  chart: LoadedChart,
+  rollout: Rollout,
+): Promise<readonly JsonMap[]> {
+  const inventory = await readAddonInventory(api);
+  const { base, record } = await releaseState({ api, inventory }, chart);
+  if (base?.info.status !== 'deployed') return [];
+
+  if (listNodesWithFailedAgent(rollout).length) {
+    const working = rollout.current.filter(isServing);
+    if ((await listOutdatedAgents(api, rollout.live, working)).length === working.length) return [];
+  }
+  return [{ revision: base.version, digest: record?.digest ?? '' }];
+}
+
+async function openRelease(input: ApiTaskInput, context: ApiTaskContext) {
+  const planned = await input.read.addons();
+  const chart = planned?.desired.charts.find(({ isCilium }) => isCilium);
+  if (!planned || !chart) throw new Error('Cilium changes without its chart');
+  return { chart, run: await lockAndPrepareAddonInstall(input, context, planned) };
+}
+
+/** @throws BootstrapError `failed` */
+export async function rollBackCilium(input: ApiTaskInput, context: ApiTaskContext, { previous }: WorkloadChange) {
+  const [target] = previous;
+  if (!target) throw new BootstrapError('failed', 'it has no previous release that works');
+
+  const { run, chart } = await openRelease(input, context);
+  await rollBackChart(run, chart, { revision: numberAt(target, 'revision'), digest: textAt(target, 'digest') });
+}
+
+/**
+ * Waits for the rest of the release, such as Hubble's relay.
+ * @returns why it is not ready, and whether it has worked before
+ */
+export async function awaitCiliumRelease(input: ApiTaskInput, context: ApiTaskContext) {
+  const { run, chart } = await openRelease(input, context);
+  try {
+    await finishCilium(run, chart);
+    return undefined;
+  } catch (error) {
+    if (context.signal.aborted || !(error instanceof BootstrapError)) throw error;
+    // with --timeout 0, the pods have had no time to fail
+    return { error, isRegression: run.seconds > 0 && recordOf(run, chart)?.fallback !== undefined };
+  }
+}
