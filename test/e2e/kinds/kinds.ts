@@ -3,6 +3,7 @@ import { parse } from 'yaml';
 import { blocksOf } from '../../support/manual.ts';
 import { bootstrap } from '../support/bootstrap.ts';
 import { shelveAge } from '../support/bucket.ts';
+import { whyCiliumIsMissing, withCilium } from '../support/cilium.ts';
 import { ENDPOINT, edit, must, NAMES, sshToRig } from '../support/cluster.ts';
 import { bootWith, OUT } from '../support/first-boot.ts';
 import { etcdMembers } from '../support/kube.ts';
@@ -21,6 +22,8 @@ export interface Kind {
   readonly enforcesPolicies?: true;
   /** The machines of an external etcd. */
   readonly etcdHosts?: readonly string[];
+  /** The reason to skip a kind whose optional programs are missing. */
+  whySkipped?(): string | undefined;
   /** Starts the hosts, and creates the cluster from an empty directory. */
   create(): Promise<unknown>;
   /** Prepares a new machine. */
@@ -123,5 +126,17 @@ export const KINDS: readonly Kind[] = [
       await apply();
     },
     ownSteps: { 'grows as the guide says': grow },
+  },
+  {
+    name: 'Cilium instead of kube-proxy',
+    families: ['IPv4'],
+    enforcesPolicies: true,
+    whySkipped: whyCiliumIsMissing,
+    async create() {
+      await rig('up', '3');
+      await init(NAMES, this.families, `--profile ha --endpoint ${ENDPOINT}`);
+      edit({ 'spec.loadBalancer.shutdownDelay': '6s', 'spec.proxy': { disabled: true }, ...withCilium() });
+      await apply();
+    },
   },
 ];

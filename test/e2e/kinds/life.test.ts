@@ -104,7 +104,9 @@ describe.for(KINDS.map((kind) => [kind.name, kind] as const))('%s:', { timeout: 
   let failedStep: string | undefined;
 
   function step(title: string, act: (kind: Kind) => Promise<unknown>) {
-    test(title, async () => {
+    test(title, async ({ skip }) => {
+      const reason = kind.whySkipped?.();
+      if (reason) skip(reason);
       if (failedStep) throw new Error(`not run, because an earlier step failed: ${failedStep}`);
       failedStep = title;
       await act(kind);
@@ -115,8 +117,8 @@ describe.for(KINDS.map((kind) => [kind.name, kind] as const))('%s:', { timeout: 
   }
 
   beforeAll(() => {
-    needNetworkImages();
-    if (kind.enforcesPolicies) needNetworkImages(['kube-router']);
+    if (!kind.whySkipped) needNetworkImages();
+    if (!kind.whySkipped && kind.enforcesPolicies) needNetworkImages(['kube-router']);
     vi.stubEnv('RIG_NO_CNI', '1');
     vi.stubEnv('RIG_IPV6', kind.ipv6);
   });

@@ -23,9 +23,14 @@ const CALLS = join(HOME, 'replaced-machines');
 
 /**
  * Creates a cluster of one control-plane node with flannel, and serves the packages of both kubelets.
+ * @param create installs the cluster file
  * @returns a function that stops the hosts and that server
  */
-export async function clusterForPool(version: string, changes: Parameters<typeof edit>[0] = {}) {
+export async function clusterForPool(
+  version: string,
+  changes: Parameters<typeof edit>[0] = {},
+  create: () => Promise<unknown> = async () => must(await bootstrap('apply', '--yes')),
+) {
   needNetworkImages(['flannel', 'flannel-cni-plugin']);
   await rig('down');
   process.env['RIG_NO_CNI'] = '1';
@@ -50,7 +55,7 @@ export async function clusterForPool(version: string, changes: Parameters<typeof
     'spec.nodeGroups': { [POOL]: {} },
     ...changes,
   });
-  must(await bootstrap('apply', '--yes'));
+  await create();
   return async () => {
     delete process.env['RIG_NO_CNI'];
     server.kill();
@@ -155,9 +160,12 @@ while not select.select([sys.stdin], [], [], 0.2)[0]:
     except Exception as error: failed.append(time.strftime('%T ') + repr(error))
 print(json.dumps({'sent': sent, 'failed': failed}))`;
 
-/** Sends requests from the control-plane node to a Service while `action` runs. */
-export async function countRequests(address: string, action: () => Promise<unknown>) {
-  const customer = startRig(['exec', 'cp1', 'python3', '-c', CUSTOMER, address], 'pipe');
+/**
+ * Sends requests to an address while `action` runs.
+ * @param from the host, and optionally a command that runs the client there
+ */
+export async function countRequests(address: string, action: () => Promise<unknown>, from = ['cp1']) {
+  const customer = startRig(['exec', ...from, 'python3', '-c', CUSTOMER, address], 'pipe');
   const result = ended(customer);
   try {
     await action();
