@@ -1,7 +1,7 @@
 import { existsSync, readdirSync, readFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { setTimeout as delay } from 'node:timers/promises';
-import { beforeAll, describe, expect, test } from 'vitest';
+import { afterAll, beforeAll, describe, expect, test } from 'vitest';
 import { chartArchive, deployment } from '../support/charts.ts';
 import { hasChartTools, realApi } from '../support/real-api.ts';
 import { eventually } from '../world/world.ts';
@@ -70,11 +70,11 @@ describe.runIf(hasChartTools())('Cilium with the real API server, controllers an
   /** Like the real agent, it crashes with native routing, for which it lacks a range. */
   async function start({ metadata: { name, uid, labels }, spec }: Pod): Promise<void> {
     const isAgent = labels['k8s-app'] === 'cilium';
-    const { data: config } = await get('/api/v1/namespaces/kube-system/configmaps/cilium-config');
+    const config = isAgent ? (await get('/api/v1/namespaces/kube-system/configmaps/cilium-config')).data : {};
     if (isAgent) starts.push({ node: spec.nodeName ?? '', uid, config });
     startedPods.add(uid);
 
-    const ready = !isAgent || config['routing-mode'] !== 'native';
+    const ready = config['routing-mode'] !== 'native';
     const crashed = { state: { waiting: { reason: 'CrashLoopBackOff' } }, lastState: { terminated: { exitCode: 1 } } };
     const state = ready
       ? { state: { running: { startedAt: '2020-01-01T00:00:00Z' } } }
@@ -100,6 +100,8 @@ describe.runIf(hasChartTools())('Cilium with the real API server, controllers an
     await start(items[0]);
   }
 
+  const stopped = new AbortController();
+  let kubelets: Promise<void> | undefined;
   beforeAll(async () => {
     const allocatable = { pods: '110', cpu: '8', memory: '8Gi' };
     for (const name of NODES) {
@@ -110,13 +112,11 @@ describe.runIf(hasChartTools())('Cilium with the real API server, controllers an
       await send('PATCH', `/api/v1/nodes/${name}/status`, { status });
     }
     write('cilium.tgz', await ciliumChart());
-
-    const stopped = new AbortController();
-    const kubelets = runKubelets(stopped.signal);
-    return async () => {
-      stopped.abort();
-      await kubelets;
-    };
+    kubelets = runKubelets(stopped.signal);
+  });
+  afterAll(() => {
+    stopped.abort();
+    return kubelets;
   });
 
   test('a changed value restarts one agent of each kind, and then the others', async () => {

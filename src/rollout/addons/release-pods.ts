@@ -1,7 +1,7 @@
 import type { ApiClient } from '../../clients/api-client.ts';
 import { deleteObject, retryFor } from '../../clients/api-retry.ts';
 import { unready, workloadKind } from '../../health/checks/addons.ts';
-import { errorOf, hasFailed, MAX_PODS, runsPods } from '../../health/checks/network/pods.ts';
+import { CILIUM, errorOf, hasFailed, MAX_PODS, runsPods } from '../../health/checks/network/pods.ts';
 import { listNodes } from '../../health/state/node-objects.ts';
 import { nameOf } from '../../kubernetes/api/manifest.ts';
 import type { Pod } from '../../kubernetes/api/objects.ts';
@@ -91,6 +91,10 @@ const contentOf = ({ data }: ClusterObject): Json => ({
   ...(isMap(data['stringData']) && data['stringData']),
 });
 
+/** Cilium's agents read their ConfigMap through the API. */
+const CILIUM_CONFIG = { configMap: { name: CILIUM.config } };
+const isAgents = (workload: ClusterObject): boolean => keyOf(workload) === keyOf(CILIUM);
+
 /** Whether a part of a pod's spec refers to data that differs between two versions of a ConfigMap or Secret. */
 function usesChange(value: Json | undefined, old: ClusterObject, next: ClusterObject): boolean {
   if (isList(value)) return value.some((item) => usesChange(item, old, next));
@@ -119,7 +123,7 @@ export function describeUnreadSettings(objects: readonly ClusterObject[], before
   return existing.filter(keepsPods).flatMap((workload): readonly [what: string, hint: string][] => {
     const changed = objects.filter((each) => {
       const old = REFERENCES.has(each.kind) && each.namespace === workload.namespace && before.get(keyOf(each));
-      return old && usesChange(templateOf(workload), old, each);
+      return old && usesChange([templateOf(workload) ?? {}, isAgents(workload) ? CILIUM_CONFIG : {}], old, each);
     });
     if (!changed.length) return [];
 

@@ -63,6 +63,12 @@ describe('a changed ConfigMap or Secret', () => {
     ]);
   });
 
+  test("is reported for Cilium's agents, which do not mount theirs", () => {
+    const config = (a: string) => ({ ...settings('ConfigMap', a), name: CILIUM.config });
+    const before = new Map([config('old'), daemonSet()].map((each) => [keyOf(each), each]));
+    expect(describeUnreadSettings([config('new'), daemonSet()], before)).toHaveLength(1);
+  });
+
   test('is not reported if the pods restart, or use other data', () => {
     const template = { metadata: { annotations: { checksum: 'new' } }, spec: mounted };
     expect(warnings('ConfigMap', mounted, { template })).toEqual([]);

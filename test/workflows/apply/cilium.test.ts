@@ -10,6 +10,7 @@ import { ciliumValues, type LoadedChart, valuesForHelm } from '../../../src/rend
 import { inboundTraffic } from '../../../src/render/machine/node-ports.ts';
 import type { JsonMap } from '../../../src/util/json.ts';
 import { readRevisionForRollback } from '../../../src/workflows/apply/objects/workloads/cilium.ts';
+import { awaitNetworkOfNewNodes } from '../../../src/workflows/apply/verify/pod-network.ts';
 import { agent, apiWith, configChanged, node } from '../../support/cilium-pods.ts';
 import { clusterOf, specOf } from '../../support/render-fixtures.ts';
 
@@ -62,6 +63,23 @@ test.each([
 
   const targets = await readRevisionForRollback(api, cluster.charts[0] as LoadedChart, rollout);
   expect(targets.map((each) => each['revision'])).toEqual(isTarget ? [4] : []);
+});
+
+test('a run waits for the agents of its new nodes, and of no others', async () => {
+  async function addWorker(name: string) {
+    const directApi = apiWith({
+      nodes: [node('w1', 'no-network'), node('w2')],
+      pods: [agent('w1', 'starting'), agent('w2', 'ready')],
+      cilium: { status: { desiredNumberScheduled: 2, numberReady: 1 } },
+    });
+    const input = { loaded: { cluster }, newMachines: new Set([name]), connections: { directApi } };
+    const run = { signal: new AbortController().signal, onEvent() {} };
+    const task = await awaitNetworkOfNewNodes(input as never);
+    await task?.run?.({ run, times: { bootSeconds: 0 } } as never);
+  }
+
+  await expect(addWorker('w1')).rejects.toThrow(/w1 joined the cluster, but .*\n.*Cilium's agent is starting/);
+  await expect(addWorker('w2')).resolves.toBeUndefined();
 });
 
 test("firewalls must accept Cilium's tunnel, health checks and Hubble", () => {

@@ -1,10 +1,13 @@
 import { describe, expect, test } from 'vitest';
 import { diagnose, withSubject } from '../../../../src/health/causes/diagnose.ts';
+import { finding } from '../../../../src/health/causes/table.ts';
 import { readAgentNotes } from '../../../../src/health/checks/network/cilium.ts';
 import { observePodNetwork } from '../../../../src/health/checks/network/findings.ts';
+import { statusOf } from '../../../../src/health/checks/status/status-of.ts';
 import type { JsonMap } from '../../../../src/util/json.ts';
 import { agent, apiWith, configChanged, node } from '../../../support/cilium-pods.ts';
 import { clusterOf, specOf } from '../../../support/render-fixtures.ts';
+import { BUNDLES, NOW, withNode } from '../../../support/status-fixtures.ts';
 
 const cluster = clusterOf(
   specOf(1, { networking: { plugin: 'cilium', cilium: { version: '1.20.0' } }, dns: { disabled: true } }),
@@ -48,6 +51,20 @@ describe('the agent is named as the only cause', () => {
     expect(await problemsOn(node('w1', 'down'), [agent('w1', 'crashing')])).toEqual([]);
     expect(await problemsOn(node('w1'), [], 1)).toEqual([]);
   });
+});
+
+test('IP forwarding is only blamed once the agent runs, because it enables that', async () => {
+  async function causesWith(state: 'ready' | 'crashing') {
+    const status = { desiredNumberScheduled: 1, numberReady: 0 };
+    const api = apiWith({ nodes: [node('cp1')], pods: [agent('cp1', state)], cilium: { status }, log: LOG });
+    const podNetwork = await observePodNetwork({ cluster, api, signal }, []);
+    const findings = [finding('error', 'no-sandbox', { why: '', isStarting: false }, { node: 'cp1' })];
+    const observed = withNode('cp1', { machine: new Map([['forward', [['0']]]]) }, { cluster, podNetwork, findings });
+    return statusOf(observed, BUNDLES, NOW).problems.map(({ cause }) => cause);
+  }
+
+  expect(await causesWith('crashing')).toEqual(['cilium-agent', 'no-sandbox']);
+  expect(await causesWith('ready')).toEqual(['forwarding-off', 'no-sandbox']);
 });
 
 describe('agents that are older than their configuration', () => {
