@@ -41,7 +41,7 @@ export async function applyAddons(run: AddonsRun): Promise<void> {
   const applied = new Set<string>();
   for (const each of inApplyOrder(run)) {
     if (!isChart(each)) for (const key of await applyFile(run, each)) applied.add(key);
-    else if (!each.isCilium || !run.pausesCilium) await applyChart(run, each, true);
+    else if (!each.isCilium || !run.pausesCilium) await applyChart(run, each, 'always');
   }
 
   // stop early if nothing is to be deleted: `resolveObject` below would fail for any object whose API group is unavailable
@@ -65,14 +65,17 @@ function inApplyOrder({ files, charts }: AddonsRun) {
   return [...files, ...charts].sort((a, b) => (sortKey(a) < sortKey(b) ? -1 : 1));
 }
 
-/** Applies only Cilium, if it changes. A new release is not awaited, because its pods may need nodes that join later. */
-export async function applyCilium(run: AddonsRun): Promise<void> {
+/**
+ * Applies only Cilium, if it changes. A new release is not awaited, because its pods may need nodes that join later.
+ * @param addsWorkers the same holds for an upgrade: the second node of a cluster gets the second replica of the operator
+ */
+export async function applyCilium(run: AddonsRun, addsWorkers: boolean): Promise<void> {
   const cilium = run.charts.find(({ isCilium }) => isCilium);
   if (!cilium || cilium.lacksHelm || !isDue(run, releaseName(cilium))) return;
   if (!needsHelm((await releaseState(run, cilium)).state)) return;
 
   await applyDefinitions(run);
-  await applyChart(run, cilium, false);
+  await applyChart(run, cilium, addsWorkers ? 'never' : 'if-revertible');
 }
 
 /** Applies the CustomResourceDefinitions of files, and those in `crds/` of changed charts, which Helm never upgrades. */

@@ -37,8 +37,8 @@ interface ReleaseRun {
 interface ChartRun extends ReleaseRun {
   /** The state of the release before the first step. */
   readonly found: ReleaseState;
-  /** Whether to wait for a release that has no revision to roll back to. */
-  readonly awaitsNew: boolean;
+  /** When to wait for its workloads. Otherwise, a later step does. */
+  readonly waits: 'always' | 'if-revertible' | 'never';
   /**
    * Set when this run starts Helm. `adopted`: existing objects that move into the release. `ofFiles`: the adopted objects that were
    * created from `addons/`.
@@ -76,7 +76,7 @@ export const isDue = (run: AddonsRun, release: string): boolean =>
  * Takes a chart from its state to `ready`.
  * @throws BootstrapError `failed`, after a rollback if its state has one
  */
-export async function applyChart(run: AddonsRun, chart: RenderedChart, awaitsNew: boolean): Promise<void> {
+export async function applyChart(run: AddonsRun, chart: RenderedChart, waits: ChartRun['waits']): Promise<void> {
   const name = releaseName(chart);
   const state = await releaseState(run, chart);
   const found = run.plan?.broken.has(name) ? withoutFallback(state) : state;
@@ -84,7 +84,7 @@ export async function applyChart(run: AddonsRun, chart: RenderedChart, awaitsNew
   if (needsHelm(found.state) && chart.lacksHelm) return run.onHelmMissing(name);
 
   const { steps } = STATES[found.state];
-  const chartRun: ChartRun = { run, chart, name, found, awaitsNew };
+  const chartRun: ChartRun = { run, chart, name, found, waits };
   try {
     for (const step of steps) await step(chartRun);
   } catch (thrown) {
@@ -134,8 +134,8 @@ function recordReady(chartRun: ReleaseRun): Promise<void> {
 }
 
 async function awaitWorkloads(chartRun: ChartRun): Promise<void> {
-  const { run, chart, name, found, awaitsNew } = chartRun;
-  if (!found.fallback && !awaitsNew) return;
+  const { run, chart, name, found, waits } = chartRun;
+  if (waits === 'never' || (waits === 'if-revertible' && !found.fallback)) return;
 
   const awaited = run.inventory.records.get(name)?.awaited ?? [];
   // new agents need the new operator, which creates their CustomResourceDefinitions. The other workloads may need the new agents

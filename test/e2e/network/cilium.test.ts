@@ -1,6 +1,7 @@
 import { mkdirSync, rmSync } from 'node:fs';
 import { afterAll, beforeAll, describe, expect, test, vi } from 'vitest';
 import { mergeValues } from '../../../src/render/cluster/charts.ts';
+import { once } from '../../../src/util/cache.ts';
 import type { JsonMap } from '../../../src/util/json.ts';
 import { EXAMPLES } from '../../support/examples.ts';
 import { deployWeb, expectTraffic } from '../kinds/traffic.ts';
@@ -18,6 +19,9 @@ const SCENARIO = 'Cilium instead of kube-proxy';
 const NODES = ['cp1', 'w1', 'w2'];
 /** The last release whose changes of values restarted no agent. */
 const EARLIER = 'c1bb7c5c';
+
+const buildEarlier = once(() => earlierRelease(EARLIER));
+const earlier: typeof bootstrap = (...args) => buildEarlier()(...args);
 
 const output = ({ stdout, stderr }: Ran) => `${stdout}${stderr}`.replaceAll(/\s+/g, ' ');
 const setValues = (values: JsonMap) => edit(withCilium(mergeValues(RIG_VALUES, values)));
@@ -71,10 +75,7 @@ describe(SCENARIO, { timeout: 30 * 60_000 }, () => {
     if (!KEEP) await rig('down');
   });
 
-  let earlier = bootstrap;
-
   step('of an earlier release keeps its agents when bootstrap is updated', async () => {
-    earlier = earlierRelease(EARLIER);
     await rig('down');
     await rig('up', '1');
     await rig('new', 'w1');
@@ -97,12 +98,11 @@ describe(SCENARIO, { timeout: 30 * 60_000 }, () => {
     await rig('start', 'w2');
     must(await bootstrap('nodes', 'add', 'w2=10.99.0.102', '--role', 'worker', '--yes'));
     must(await bootstrap('status'));
-
-    await deployWeb();
-    await expectTraffic(NODES, ['IPv4']);
   });
 
   step('is repaired after the earlier release has installed a value with which no agent can start', async () => {
+    await deployWeb();
+    await expectTraffic(NODES, ['IPv4']);
     setValues({ routingMode: 'native' });
     must(await earlier('apply', '--yes'));
     expect(output(await bootstrap('status'))).toContain('agents on cp1, w1, w2 are older than their configuration');

@@ -36,7 +36,7 @@ export async function loadDesiredAddons(loaded: OwnAddons, builtin: readonly Clu
   return { files, charts };
 }
 
-interface AddonsComparison {
+export interface AddonsComparison {
   readonly desired: DesiredAddons;
   /** Undefined without an API server that responds. */
   readonly plan: AddonsPlan | undefined;

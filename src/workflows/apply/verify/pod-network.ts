@@ -14,6 +14,7 @@ import type { Finding } from '../../../health/causes/table.ts';
 import { observePodNetwork, readNetworkInput } from '../../../health/checks/network/findings.ts';
 import { DNS_PODS, hasFailed, isUp } from '../../../health/checks/network/pods.ts';
 import { withoutPodNetwork } from '../../../health/checks/network/probe.ts';
+import type { ManagedNode } from '../../../health/connect/managed-node.ts';
 import { annotateRecord, recordAnnotation } from '../../../health/state/bootstrap-config-map.ts';
 import { listNodes } from '../../../health/state/node-objects.ts';
 import { hasSchedulableNode, isSchedulable } from '../../../kubernetes/api/schedulable.ts';
@@ -63,7 +64,15 @@ export const awaitNetworkOfNewNodes: Task = (input) => {
   const names = [...newMachines];
   const run = async (context: TaskContext) => {
     const api = await readyApi(connections);
-    await pollPodNetwork(context, input, api, context.times.bootSeconds, names);
+    await pollPodNetwork(context, input, api, context.times.bootSeconds, { names, probing: [] });
+    if (cluster.networking.plugin !== 'cilium') return;
+
+    // an agent is ready before it has compiled its programs. What still fails afterwards may be the fault of other nodes
+    const probing = [...connections.controlPlane, ...connections.workers].filter(({ name }) => newMachines.has(name));
+    await pollPodNetwork(context, input, api, ERROR_GRACE_SECONDS, { names, probing }).catch((error: unknown) => {
+      if (context.signal.aborted || !(error instanceof BootstrapError)) throw error;
+      context.run.warn(error.message, error.hint);
+    });
   };
   return { step: `waiting for the pod network on ${listed(names, 5)}`, run };
 };
@@ -137,8 +146,14 @@ async function awaitDnsPod({ run, times }: TaskContext, cluster: Cluster, api: A
   });
 }
 
+interface NewNodes {
+  readonly names: readonly string[];
+  /** Those that also test their connections. */
+  readonly probing: readonly ManagedNode[];
+}
+
 /**
- * @param only the nodes whose problems count, according to the API
+ * @param only ignores the problems of other nodes
  * @throws BootstrapError `failed` with each problem
  */
 async function pollPodNetwork(
@@ -146,16 +161,17 @@ async function pollPodNetwork(
   { loaded, connections }: TaskInput,
   api: ApiClient,
   seconds: number,
-  only?: readonly string[],
+  only?: NewNodes,
 ): Promise<void> {
   const { cluster } = loaded;
-  const counts = ({ severity, node }: Finding) =>
-    severity === 'error' && (!only || only.some((name) => name.toLowerCase() === node));
+  const counts = ({ severity, cause, node = '' }: Finding) =>
+    severity === 'error' &&
+    (!only || cause === 'packets-lost' || only.names.some((name) => name.toLowerCase() === node.toLowerCase()));
   let problems: readonly Problem[] = [];
   const firstSeen = new Map<string, number>();
 
   const check = async (): Promise<CheckResult<Pending>> => {
-    const nodes = only ? [] : [...connections.controlPlane, ...connections.workers];
+    const nodes = only?.probing ?? [...connections.controlPlane, ...connections.workers];
     const request = { cluster, api, settleMs: MIN_READY_MS, signal: run.signal };
     const found = await observePodNetwork(request, nodes).catch(pendingIfSilent);
     // the API does not respond, and `pendingIfSilent` has returned a pending result
@@ -180,7 +196,7 @@ async function pollPodNetwork(
     watch: watchObjects(api, [DNS_PODS]),
     onPending: (texts) => run.onEvent({ kind: 'progress', text: describeProgress(texts) }),
   });
-  if (pending.length) throw buildNetworkError(cluster, problems, pending, only);
+  if (pending.length) throw buildNetworkError(cluster, problems, pending, only?.names);
 }
 
 /** Updates `firstSeen`, so that it has the `performance.now()` at which each current non-transient error first appeared. */

@@ -17,7 +17,7 @@ import { type JsonMap, numberAt, textAt } from '../../../../util/json.ts';
 import { hasHelm } from '../../../../util/run-helm.ts';
 import type { WorkloadChange } from '../../change.ts';
 import type { ApiTaskContext } from '../../context.ts';
-import { lockAndPrepareAddonInstall } from '../../finish/addons.ts';
+import { type AddonsComparison, lockAndPrepareAddonInstall } from '../../finish/addons.ts';
 import type { ApiTaskInput } from '../../input.ts';
 import { alwaysRun, defineApiTask } from '../../task.ts';
 import { shouldApplyObjects } from '../api-objects.ts';
@@ -25,9 +25,13 @@ import { writeRolloutAnnotation } from './plan.ts';
 
 /** Cilium's agents are replaced and tested like the pods of flannel. But Helm changes their objects, and rolls them back. */
 
-async function upgradeCilium({ change: { rollback }, results }: ApiTaskContext, run: AddonsRun): Promise<void> {
+async function upgradeCilium(input: ApiTaskInput, context: ApiTaskContext, addons: AddonsComparison): Promise<void> {
+  const { change: { rollback }, results } = context;
+  const run = await lockAndPrepareAddonInstall(input, context, addons);
+  const addsWorkers = input.access === 'ssh' && input.workers.some(({ node }) => input.newMachines.has(node.name));
+
   try {
-    await applyCilium(run);
+    await applyCilium(run, addsWorkers);
     if (run.pausesCilium) results.objects.push(objectName(CILIUM));
   } catch (error) {
     // if Helm or the operator has failed, the release is rolled back before any agent has changed
@@ -55,7 +59,7 @@ export const installCilium = defineApiTask(async (input) => {
   return {
     step: 'Cilium',
     when: shouldApplyObjects,
-    run: async (context) => upgradeCilium(context, await lockAndPrepareAddonInstall(input, context, planned)),
+    run: (context) => upgradeCilium(input, context, planned),
   };
 });
 
@@ -69,7 +73,7 @@ export const installOnlyCilium = defineApiTask(async (input) => {
     // false: not frozen, so a missing chart may be downloaded
     await storeCharts(cilium, loaded.cluster, false);
     const desired = { files: [], charts: await renderCharts(cilium, [], loaded.cluster), prunes: () => false, warn };
-    await upgradeCilium(context, await lockAndPrepareAddonInstall(input, context, { desired, plan: undefined }));
+    await upgradeCilium(input, context, { desired, plan: undefined });
   };
 
   const run = (context: ApiTaskContext) =>
