@@ -52,7 +52,13 @@ async function applyDuringRequests(what: string): Promise<Ran> {
   const apply = async () => {
     ran = await bootstrap('apply', '--yes');
   };
-  const { sent, failed } = await countRequests(`${web['w1']?.address}:8080/page`, apply, ['w2', 'nsenter', '-nt', pid]);
+  const { sent, failed } = await countRequests(`${web['w1']?.address}:8080/page`, apply, [
+    'w2',
+    'nsenter',
+    '-n',
+    '-t',
+    pid,
+  ]);
   if (!ran) throw new Error('apply has not run');
 
   figure(SCENARIO, `${what}: time`, ran.seconds, 's');
@@ -105,7 +111,7 @@ describe(SCENARIO, { timeout: 30 * 60_000 }, () => {
     await expectTraffic(NODES, ['IPv4']);
     setValues({ routingMode: 'native' });
     must(await earlier('apply', '--yes'));
-    expect(output(await bootstrap('status'))).toContain('agents on cp1, w1, w2 are older than their configuration');
+    expect(output(await bootstrap('status'))).toContain('agents on cp1, w1 and w2 are older than their configuration');
 
     await rig('kill', 'w2');
     await rig('start', 'w2');

@@ -72,7 +72,11 @@ test('a run waits for the agents of its new nodes, and of no others', async () =
       pods: [agent('w1', 'starting'), agent('w2', 'ready')],
       cilium: { status: { desiredNumberScheduled: 2, numberReady: 1 } },
     });
-    const input = { loaded: { cluster }, newMachines: new Set([name]), connections: { directApi, controlPlane: [], workers: [] } };
+    const input = {
+      loaded: { cluster },
+      newMachines: new Set([name]),
+      connections: { directApi, controlPlane: [], workers: [] },
+    };
     const run = { signal: new AbortController().signal, onEvent() {} };
     const task = await awaitNetworkOfNewNodes(input as never);
     await task?.run?.({ run, times: { bootSeconds: 0 } } as never);

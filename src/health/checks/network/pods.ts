@@ -265,7 +265,7 @@ const wasStoppedByReboot = (pod: Pod): boolean => mirrorPodOf(pod).lastTerminati
 
 async function errorAfterStart(input: PodsInput, pod: Pod, container: ContainerStatus): Promise<PodError> {
   const { api, signal } = input;
-  const { restarts } = mirrorPodOf(pod);
+  const { restarts, lastTermination } = mirrorPodOf(pod);
   const running = container.state?.running;
   // a restarted kubelet reports running containers as not ready until it has probed them
   const isCrashing = restarts > 0 && !isLongAgo(running?.startedAt) && !wasStoppedByReboot(pod);
@@ -278,7 +278,10 @@ async function errorAfterStart(input: PodsInput, pod: Pod, container: ContainerS
   const previous = isCrashing && running !== undefined;
   const query = { container: container.name ?? '', tailLines: 20, previous };
   const log = await api.request('GET', path, { query, seconds: 5, signal }).catch(() => undefined);
-  const message = log && isSuccess(log) ? lastMessage(log.text.replace(HARMLESS_PROXY_ERROR, '')) : '';
+  // the kubelet returns this text for a container that it has just removed. Cilium's pods keep the end of their log in their status
+  const hasLog = log && isSuccess(log) && !log.text.startsWith('unable to retrieve container logs');
+  const text = hasLog ? log.text : (isCrashing && lastTermination?.message) || '';
+  const message = lastMessage(text.replace(HARMLESS_PROXY_ERROR, ''));
 
   const state = isCrashing ? `crashes (${count(restarts, 'restart')})` : 'is not ready';
   const evidence = message ? `"${message}"` : await newestWarning(input, pod);

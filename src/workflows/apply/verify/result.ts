@@ -33,6 +33,15 @@ function isRepairedByPlan(input: TaskInput, problem: Problem): boolean {
   return action !== undefined && (node === undefined || input.chosen.has(node));
 }
 
+async function listUnrepairedProblems(input: TaskInput): Promise<readonly Problem[]> {
+  const unrepaired = (await input.read.problems()).filter((each) => !isRepairedByPlan(input, each));
+  const others = unrepaired.filter((each) => (each.causedBy ?? each).cause !== 'cilium-agent');
+  if (others.length === unrepaired.length) return unrepaired;
+
+  const replacesAgents = (await input.read.workloads()).some(({ own }) => own.workload === 'Cilium');
+  return replacesAgents ? others : unrepaired;
+}
+
 /** Nodes with the problem `runtime-lost` must not change: the change would fail there, and be blamed for it. */
 function findRolloutBlockers({ changing }: TaskInput, problems: readonly Problem[]): readonly string[] {
   const lost = problems.filter(
@@ -94,7 +103,7 @@ async function planFinalHealthCheck(
   { mustBeHealthy }: Pick<HealthGoal, 'mustBeHealthy'>,
 ): Promise<PlannedTask> {
   const problemsBefore = await input.read.problems();
-  const unrepaired = problemsBefore.filter((each) => !isRepairedByPlan(input, each));
+  const unrepaired = await listUnrepairedProblems(input);
 
   return {
     ...((mustBeHealthy || problemsBefore.length > 0) && { step: 'checking the result' }),
@@ -112,7 +121,7 @@ export const finishRepairsIfTestIsPending: Task = async (input) => {
   const pendingTest = await input.read.annotation('smoke-test');
   if (!pendingTest) return undefined;
 
-  const unrepaired = (await input.read.problems()).filter((each) => !isRepairedByPlan(input, each));
+  const unrepaired = await listUnrepairedProblems(input);
   return {
     step: 'finishing the repairs',
     run: (context) => awaitRepairsAndRunFollowUps(input, context, { mustBeHealthy: false, unrepaired }),

@@ -4,6 +4,7 @@ import { listOutdatedAgents } from '../../../../health/checks/network/cilium.ts'
 import { CILIUM, hasFailed } from '../../../../health/checks/network/pods.ts';
 import { listReadyNodes, type Rollout, targetOf } from '../../../../health/checks/work/rollout.ts';
 import { isServing } from '../../../../kubernetes/api/objects.ts';
+import { isUnprovisioned } from '../../../../machines/node-facts.ts';
 import { storeCharts } from '../../../../operation/chart-archives.ts';
 import { renderCharts } from '../../../../operation/render-charts.ts';
 import { type LoadedChart, releaseName } from '../../../../render/cluster/charts.ts';
@@ -26,9 +27,12 @@ import { writeRolloutAnnotation } from './plan.ts';
 /** Cilium's agents are replaced and tested like the pods of flannel. But Helm changes their objects, and rolls them back. */
 
 async function upgradeCilium(input: ApiTaskInput, context: ApiTaskContext, addons: AddonsComparison): Promise<void> {
-  const { change: { rollback }, results } = context;
+  const {
+    change: { rollback },
+    results,
+  } = context;
   const run = await lockAndPrepareAddonInstall(input, context, addons);
-  const addsWorkers = input.access === 'ssh' && input.workers.some(({ node }) => input.newMachines.has(node.name));
+  const addsWorkers = input.access === 'ssh' && input.workers?.some(({ facts }) => isUnprovisioned(facts)) === true;
 
   try {
     await applyCilium(run, addsWorkers);
