@@ -68,7 +68,7 @@ export async function releaseState({ api, inventory }: InstalledAddons, chart: L
   const revisions = await listRevisions(api, chart);
   const deployedRevision = revisions.find(({ status }) => status === 'deployed');
   const deployed = await readRelease(api, deployedRevision);
-  const isDesired = deployed !== undefined && (await matchesChart(api, chart, deployed, revisions));
+  const isDesired = deployed !== undefined && (await matchesChart(api, chart, deployed, { revisions, record }));
   const facts = { chart, record, revisions, deployed, isDesired };
 
   const state = decideState(facts);
@@ -134,11 +134,16 @@ async function matchesChart(
   api: ApiClient,
   chart: LoadedChart,
   release: HelmRelease,
-  revisions: readonly StoredRevision[],
+  { revisions, record }: Pick<ReleaseState, 'revisions' | 'record'>,
 ): Promise<boolean> {
-  if (chart.isStored) return (await readOriginalDescription(api, release, revisions)) === descriptionOf(chart);
+  if (chart.isStored) {
+    const description = await readOriginalDescription(api, release, revisions);
+    if (description !== undefined) return description === descriptionOf(chart);
+    // Helm keeps ten revisions, so the original one is deleted after five rollbacks
+    if (!record?.digest || record.digest !== chart.publicDigest) return false;
+  }
 
-  // without its archive, the digest of the chart is unknown
+  // the digest of the chart or of the release is unknown
   const hasValues = [chart.values, valuesForHelm(chart)].some((values) => sameJson(release.config ?? {}, values));
   return hasValues && !versionChange(versionOf(release), chart.version);
 }

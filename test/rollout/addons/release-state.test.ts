@@ -110,6 +110,12 @@ test.each<[string, readonly string[], Given, string]>([
     'ready, base 12',
   ],
   ['was rolled back to a deleted revision', ['deployed: Rollback to 0'], {}, 'changed, base 1, fallback 1'],
+  [
+    'was rolled back to a deleted revision whose digest is recorded',
+    ['deployed: Rollback to 0'],
+    { record: { digest: 'public' }, chart: { publicDigest: 'public' } },
+    'ready, base 1',
+  ],
   ['claims a rollback to itself', ['deployed: Rollback to 1'], {}, 'changed, base 1, fallback 1'],
   [
     'only mentions a rollback',
