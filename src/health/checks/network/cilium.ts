@@ -8,7 +8,7 @@ import { objectPath } from '../../../render/cluster/object.ts';
 import { below, type Json, listAt, textAt } from '../../../util/json.ts';
 import { listed, oneLine } from '../../../util/text.ts';
 import { type Finding, finding } from '../../causes/table.ts';
-import { GENERATIONS_PATH } from '../../state/generations.ts';
+import { CONFIG_MAP_PATH } from '../../state/bootstrap-config-map.ts';
 import type { Note } from '../status/status.ts';
 import { targetOf } from '../work/rollout.ts';
 import { CILIUM, errorOf, MAX_PODS, runsPods } from './pods.ts';
@@ -90,7 +90,7 @@ export async function readAgentNotes(api: Api, { charts }: Cluster, signal: Abor
   const [first] = outdated;
   if (!first) return [];
 
-  const record = await api.get(GENERATIONS_PATH, { signal });
+  const record = await api.get(CONFIG_MAP_PATH, { signal });
   const hasChecksum = checksumOf(below(daemonSet, 'spec', 'template')) !== '';
   const isManual = daemonSet.spec?.updateStrategy?.type === 'OnDelete' || chart.isInstalledOnce;
 
