@@ -6,7 +6,6 @@ import { describe, expect, onTestFinished, test, vi } from 'vitest';
 import { makeNodeFiles } from '../../src/node-files/node-files.ts';
 import { isSameOrExtended } from '../../src/pki/checks/newer.ts';
 import { readCertificate } from '../../src/pki/x509/certificate.ts';
-import { expiredOn } from '../../src/rollout/plan/expired.ts';
 import { bootstrapHere, emptyDir, snapshot } from '../support/cli.ts';
 import { runExtension } from '../support/extension.ts';
 import { apply, facts, file, makeBox, program } from '../support/node-box.ts';
@@ -249,22 +248,6 @@ describe.runIf(needTool('openssl') && process.platform === 'linux')(
       expect(isSameOrExtended(read(box.root), read(join(dir, 'nodes/cp1')))).toBe(false);
     });
 
-    test('a desired certificate that has expired is no obstacle if the node has extended it', async () => {
-      const { box, extend } = await machine();
-      const files = ['peer.crt', 'ca.crt'].map((name) => file(`${PKI}/etcd/${name}`, box.read(`${PKI}/etcd/${name}`)));
-      const fileSet = makeNodeFiles('cp1', [], files);
-      await apply(box.agent(), fileSet);
-      const expired = async () => {
-        const seen = { ...(await facts(box.agent())), clock: Date.now() + 400 * DAY };
-        const { certificates, wanted } = expiredOn({ fileSet, facts: seen, contents: new Map(), kubeletIdentity: '' });
-        return [certificates.length, wanted.length];
-      };
-
-      expect(await expired()).toEqual([1, 1]);
-      extend(360);
-      expect(await expired()).toEqual([0, 0]);
-    });
-
     test('an extended certificate is no drift, and outlives a revision with the same certificate', async () => {
       const { box, extend, daysLeft } = await machine();
       const path = `${PKI}/etcd/peer.crt`;
@@ -277,6 +260,7 @@ describe.runIf(needTool('openssl') && process.platform === 'linux')(
 
       for (const days of [360, 720]) extend(days);
       expect([daysLeft(), await isDrift()]).toEqual([1085, false]);
+      expect((await facts(box.agent())).extended).toEqual([path]);
       await apply(box.agent(), makeNodeFiles('cp1', [], [issued, file('/etc/other', '')]));
       expect([daysLeft(), await isDrift()]).toEqual([1085, false]);
 

@@ -1,7 +1,7 @@
 import type { Ran } from '../support/cli.ts';
 import { AUTHENTICATION, blocksIn, publishCas } from './api.ts';
 import { deliverFiles, deliverOverSsh, rotationIn } from './deliveries.ts';
-import { type Copy, readIn } from './directories.ts';
+import { type Copy, readIn, restore } from './directories.ts';
 import { removedCasIn, Violation } from './invariants.ts';
 import type { Api, Machine } from './machines.ts';
 import { correctClocks, errorIn, run, type Team } from './team.ts';
@@ -28,10 +28,17 @@ function putBack(team: Team, { machines, api }: Snapshot, what: { node?: string;
   team.deliveredJournal = undefined;
 }
 
+/** With the etcd data, the record is lost that rejects an outdated copy. So the user takes the sources that were used last. */
+function takeNewest(team: Team, copy: Copy): void {
+  if (team.newest) restore(copy, team.newest);
+  team.story.push(`${copy.name}: copies cluster.yaml and pki/ from the copy that was used last`);
+}
+
 /** The etcd data is restored with any tool, and the user applies the API objects, as the manual says. */
 export function restoreSnapshot(team: Team, copy: Copy, snapshot: Snapshot): Promise<Ran | undefined> {
   team.story.push('the etcd snapshot is restored');
   putBack(team, snapshot, { hasEtcd: true });
+  takeNewest(team, copy);
   return applyObjects(team, copy);
 }
 
@@ -77,6 +84,7 @@ export async function revertMachine(team: Team, copy: Copy, { node, snapshot, re
   correctClocks(team);
   team.story.push(`${node} is reverted to its snapshot`);
   putBack(team, snapshot, what);
+  if (what.hasEtcd) takeNewest(team, copy);
   runTimers(team);
   await expectReport(team, copy, node);
 

@@ -38,9 +38,11 @@ interface CheckResult {
   readonly kubeletIdentity?: string;
   /** Days by which the node's clock is ahead of the local one. */
   readonly ahead?: number;
+  /** Files that the node has extended. */
+  readonly extended?: readonly string[];
 }
 
-function expired({ onNode = {}, wanted = {}, kubeletIdentity = '', ahead = 0 }: CheckResult) {
+function expired({ onNode = {}, wanted = {}, kubeletIdentity = '', ahead = 0, extended = [] }: CheckResult) {
   const fileSet: NodeFiles = makeNodeFiles(
     'cp1',
     [],
@@ -50,7 +52,7 @@ function expired({ onNode = {}, wanted = {}, kubeletIdentity = '', ahead = 0 }: 
   const states = fileSet.files.map(
     (each) => [each.path, { type: 'file', sha256: sha256(text(each)), mode: 0o644, owner: 'root:root' }] as const,
   );
-  const facts: ExpiredInput['facts'] = { files: new Map(states), clock: Date.now() + ahead * 86_400_000 };
+  const facts: ExpiredInput['facts'] = { files: new Map(states), extended, clock: Date.now() + ahead * 86_400_000 };
   const kubelet = { active: 'active', enabled: 'enabled' };
   const paths = pathsToRead(fileSet, {
     ...facts,
@@ -71,6 +73,11 @@ function expired({ onNode = {}, wanted = {}, kubeletIdentity = '', ahead = 0 }: 
 
 const everywhere = (content: string) => Object.fromEntries(PATHS.map((path) => [path, content]));
 const nothing = { certificates: [], etcd: false, kubelet: undefined, wanted: [] };
+
+test('an expired certificate of a revision is no obstacle if the node has extended it', () => {
+  expect(expired({ wanted: everywhere(old) }).wanted).toHaveLength(PATHS.length);
+  expect(expired({ wanted: everywhere(old), extended: PATHS })).toMatchObject(nothing);
+});
 
 describe('the client certificate that a kubelet has renewed itself', () => {
   test('is discarded if it is from a different CA than the desired one', async () => {

@@ -342,7 +342,7 @@ function updateTrustOfClients(context: PhaseContext): readonly PlannedStep[] {
     step(
       'manual',
       `Restart your own pods that use the API, and give both CAs to kubelets that the cluster file does not list. For a pool, ${POOL_STEPS}. The next run lists what is left`,
-      { summary: 'Restart your pods that use the API, and give both CAs to workers outside the cluster file' },
+      { summary: 'Restart your pods that use the API, and give both CAs to other workers' },
     ),
     step('manual', `Before you continue, ${need}. ${trust}`, {
       summary: `Add ${file} to users' kubeconfigs and copies of admin.conf, or they stop working in the next phase`,
