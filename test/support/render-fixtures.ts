@@ -1,3 +1,4 @@
+import { fileURLToPath } from 'node:url';
 import { parse } from 'yaml';
 import { allNodes, type Cluster } from '../../src/config/cluster.ts';
 import { loadCluster } from '../../src/config/load.ts';
@@ -5,6 +6,7 @@ import { loadCatalogue } from '../../src/kubernetes/catalogue.ts';
 import type { NodeFile, NodeFiles } from '../../src/node-files/node-files.ts';
 import type { Authority, AuthorityName, KeyPair, NodeLeaf, Pki } from '../../src/pki/pki.ts';
 import type { RenderContext } from '../../src/render/context.ts';
+import { readExtensionScript } from '../../src/render/credentials/extension.ts';
 import type { PodComponent, ServedNode } from '../../src/render/layout.ts';
 import { checkCluster, renderCluster } from '../../src/render/render.ts';
 import { builtinTemplates } from '../../src/render/template/builtin.ts';
@@ -95,7 +97,10 @@ export async function contextFor(
   cluster: Cluster,
   templates: TemplateSet = builtinTemplates(),
 ): Promise<RenderContext> {
-  return { catalogue: await loadCatalogue(cluster.version.minor), templates };
+  const extension = cluster.pki.extendOnNodes && {
+    extensionScript: readExtensionScript(fileURLToPath(new URL('../..', import.meta.url))),
+  };
+  return { catalogue: await loadCatalogue(cluster.version.minor), templates, ...extension };
 }
 
 export interface Output {

@@ -109,13 +109,16 @@ describe('a custom template', () => {
   });
 
   it('has its fields, names, flags and YAML syntax checked like a built-in template', async () => {
+    const aboutKubeconfig = expect.stringContaining(`${FILE}:11:1: --kubeconfig: kube-scheduler uses scheduler.conf`);
     expect((await problemsOf(() => rendered(minimal('    imagePolicy: x\n')))).diagnostics).toEqual([
+      aboutKubeconfig,
       `${FILE}:13:5: kube-scheduler: spec.containers[0].imagePolicy: unknown field; the kubelet would silently ignore it`,
     ]);
     expect(
       (await problemsOf(() => rendered(minimal().replace('name: kube-scheduler, ', 'name: x, ')))).diagnostics,
-    ).toEqual([`${FILE}:3:12: kube-scheduler: metadata.name must stay "kube-scheduler"`]);
+    ).toEqual([`${FILE}:3:12: kube-scheduler: metadata.name must stay "kube-scheduler"`, aboutKubeconfig]);
     expect((await problemsOf(() => rendered(minimal('    - --leader-elekt=true\n')))).diagnostics).toEqual([
+      aboutKubeconfig,
       `${FILE}:13:1: kube-scheduler 1.36 has no flag --leader-elekt; did you mean "leader-elect"?`,
     ]);
     expect((await problemsOf(() => rendered(minimal('    name: twice\n')))).diagnostics[0]).toMatch(
