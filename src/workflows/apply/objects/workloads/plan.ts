@@ -116,7 +116,7 @@ async function planCilium(input: ApiTaskInput): Promise<WorkloadPlan | undefined
 
   const { desired, plan } = (await read.addons()) ?? {};
   const chart = desired?.charts.find(({ isCilium }) => isCilium);
-  const daemonSet = chart?.objects.find((each) => objectName(each) === objectName(CILIUM));
+  const daemonSet = chart?.objects.find(({ kind, name }) => kind === CILIUM.kind && name === CILIUM.name);
   const isManual = textAt(daemonSet?.data, 'spec', 'updateStrategy', 'type') === 'OnDelete';
   if (!chart || chart.lacksHelm || isManual) return undefined;
 
