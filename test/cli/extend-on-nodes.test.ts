@@ -258,11 +258,12 @@ describe.runIf(needTool('openssl') && process.platform === 'linux')(
         return files.get(path)?.sha256 !== index[0]?.sha256;
       };
 
-      for (const days of [360, 720]) extend(days);
-      expect([daysLeft(), await isDrift()]).toEqual([1085, false]);
+      for (const days of [355, 710, 1065, 1420]) extend(days);
+      expect(box.read('/var/lib/bootstrap/extended').trim().split('\n')).toHaveLength(3);
+      expect([daysLeft(), await isDrift()]).toEqual([1785, false]);
       expect((await facts(box.agent())).extended).toEqual([path]);
       await apply(box.agent(), makeNodeFiles('cp1', [], [issued, file('/etc/other', '')]));
-      expect([daysLeft(), await isDrift()]).toEqual([1085, false]);
+      expect([daysLeft(), await isDrift()]).toEqual([1785, false]);
 
       rmSync(box.at(path));
       box.write(path, 'edited');

@@ -3,7 +3,7 @@ import { existsSync, mkdirSync, mkdtempSync, readFileSync, rmSync, writeFileSync
 import { dirname, join } from 'node:path';
 import { runExtension } from '../support/extension.ts';
 import { pemFilesOf, Violation } from './invariants.ts';
-import { EXTENDED, type Machine, timeOn } from './machines.ts';
+import { EXTENDED, type Machine, STATE, timeOn } from './machines.ts';
 import { passTime, type Team } from './team.ts';
 
 // The timers of spec.pki.extendOnNodes, with the real script.
@@ -55,7 +55,12 @@ export function runTimers(team: Team): void {
 /** @returns its error, for the story */
 function runScript(team: Team, machine: Machine, now: number): string {
   const root = mkdtempSync(join(team.root, 'machine-'));
-  const paths = [EXTENDED, SERVICE, ...[...machine.keys()].filter((path) => path.startsWith('/etc/kubernetes/'))];
+  const paths = [
+    EXTENDED,
+    `${STATE}/revisions/1/index`,
+    SERVICE,
+    ...[...machine.keys()].filter((path) => path.startsWith('/etc/kubernetes/')),
+  ];
   for (const path of paths.filter((each) => machine.has(each))) {
     mkdirSync(dirname(root + path), { recursive: true });
     writeFileSync(root + path, machine.get(path) ?? '');

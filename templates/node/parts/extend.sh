@@ -116,8 +116,12 @@ install_extended() {
   new_sum=$(sha256sum <"$2" | cut -c -64)
   record=$old_sum$tab$new_sum$tab$file
   [ ! -f "$state/extended" ] || while IFS=$tab read -r earlier later path; do
-    [ "$path" = "$file" ] && [ "$later" != "$old_sum" ] || record=$record$nl$earlier$tab$later$tab$path
-    [ "$path" != "$file" ] || [ "$later" != "$old_sum" ] || record=$record$nl$earlier$tab$new_sum$tab$path
+    if [ "$path" = "$file" ]; then
+      # only the files of revisions are compared with it
+      [ "$later" = "$old_sum" ] && grep -qs "$earlier" "$state"/revisions/*/index || continue
+      record=$record$nl$earlier$tab$new_sum$tab$path
+    fi
+    record=$record$nl$earlier$tab$later$tab$path
   done <"$state/extended"
 
   set_hidden "$1"
