@@ -1,6 +1,6 @@
 import { execSync } from 'node:child_process';
 import { X509Certificate } from 'node:crypto';
-import { cpSync, existsSync, readFileSync, rmSync, statSync, writeFileSync } from 'node:fs';
+import { cpSync, existsSync, readFileSync, renameSync, rmSync, statSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { describe, expect, onTestFinished, test, vi } from 'vitest';
 import { makeNodeFiles } from '../../src/node-files/node-files.ts';
@@ -201,6 +201,18 @@ describe.runIf(needTool('openssl') && process.platform === 'linux')(
       expect([extend(360).stderr, daysLeft()]).toEqual([expect.stringContaining('the node is being changed'), 365]);
       await agent.unlock();
       expect([extend(360).status, daysLeft()]).toEqual([0, 725]);
+    });
+
+    test('a certificate that is extended while the node is read is no drift', async () => {
+      const { box, extend } = await machine();
+      const path = `${PKI}/etcd/peer.crt`;
+      await apply(box.agent(), makeNodeFiles('cp1', [], [file(path, box.read(path))]));
+      extend(360);
+      // the record appears only when the files are read
+      const record = box.state('extended');
+      renameSync(record, `${record}.later`);
+      program(join(box.dir, 'bin/sha256sum'), `mv '${record}.later' '${record}'; PATH=\${PATH#*:} exec sha256sum "$@"`);
+      expect((await facts(box.agent())).extended).toEqual([path]);
     });
 
     test('does not overwrite a certificate that was delivered while it signed the old one', async () => {

@@ -37,8 +37,8 @@ import { findNewerTrust, newerTrustText, type TrustedKey, type TrustedKeys } fro
 export interface DirectoryTrust {
   readonly generations: readonly Generation[];
   readonly trust: Trust;
-  /** The CAs that its rotations have removed. */
-  readonly retired?: Trust;
+  /** Also the CAs that its rotations have removed. */
+  readonly known?: Trust;
 }
 
 /** Why this cluster directory is out of date and must not change the cluster. */
@@ -164,10 +164,11 @@ export function findOutdatedByApi(
 
 const namesOf = (records: readonly { readonly name: string }[]) => [...new Set(records.map(({ name }) => name))];
 
-function compareRecord({ generations, trust, retired = new Set() }: DirectoryTrust, record: GenerationRecord) {
+function compareRecord({ generations, trust, known = new Set() }: DirectoryTrust, record: GenerationRecord) {
   if (record.generations.length) return compareGenerations(generations, record.generations);
   // workers and machines from user-data have no generations, also not if they are reverted to a snapshot
-  if ([...retired].some((line) => record.trust.has(line))) return { kind: 'ahead' } as const;
+  const hasRemovedCa = [...record.trust].some((line) => known.has(line) && !trust.has(line));
+  if (hasRemovedCa) return { kind: 'ahead' } as const;
 
   // Without recorded generations, the directory must know at least one trusted CA for each purpose.
   // A `Trust` has lines such as `etcd trusts …`, whose first word is the purpose.

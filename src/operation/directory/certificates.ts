@@ -27,8 +27,16 @@ import { formatRecordedPhase } from '../../pki/rotation/phases.ts';
 import { readBucketKeys } from '../../pki/secrets/bucket-keys.ts';
 import { ensureEncryption } from '../../pki/secrets/encryption.ts';
 import { readLogins } from '../../pki/secrets/logins.ts';
-import { AGE_SUFFIX, inMemory, isEncrypted, openPkiStore, type PkiFile, type PkiStore } from '../../pki/store.ts';
-import { retiredTrust } from '../../pki/trust/retired.ts';
+import {
+  AGE_SUFFIX,
+  inMemory,
+  isEncrypted,
+  openPkiStore,
+  openPlainStore,
+  type PkiFile,
+  type PkiStore,
+} from '../../pki/store.ts';
+import { knownCas } from '../../pki/trust/retired.ts';
 import { type generateKey, takeKey } from '../../pki/x509/keys.ts';
 import { narrowWorkers } from '../../render/context.ts';
 import { hasApi } from '../../render/view/common.ts';
@@ -182,7 +190,7 @@ export async function ensureCertificates(
 
   return {
     identities,
-    trust: { generations, trust, retired: retiredTrust(store) },
+    trust: { generations, trust, known: knownCas(openPlainStore(space.dir)) },
     isNewGeneration,
     pki: ensured.changes,
     elsewhere: ensured.elsewhere,

@@ -77,9 +77,15 @@ function readRetired(store: PkiStore, name: AuthorityName): readonly RetiredCa[]
   });
 }
 
-/** The lines that the retired CAs had while they were trusted. */
-export const retiredTrust = (store: PkiStore): Trust =>
-  new Set(CAS.flatMap((name) => readRetired(store, name).map(({ publicKey }) => trustLine(name, publicKey))));
+/**
+ * The lines of all CAs that the cluster trusts or has trusted, as far as `pki/` records them.
+ * @param plainStore without the overlay of a rotation
+ */
+export function knownCas(plainStore: PkiStore): Trust {
+  const linesFor = (name: AuthorityName, { trusted, retired }: CaTrust) =>
+    [...trusted, ...retired].map(({ publicKey }) => trustLine(name, publicKey));
+  return new Set([...readClusterTrust(plainStore)].flatMap((each) => linesFor(...each)));
+}
 
 /** The CAs in the trust bundle for one purpose. */
 export function trustedIn(store: PkiStore, authorityPath: string): readonly Certificate[] {

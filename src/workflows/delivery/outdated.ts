@@ -1,3 +1,4 @@
+import { dirname } from 'node:path';
 import type { Rejection } from '../../changes/rejection.ts';
 import type { ComparedNode } from '../../changes/without-apply.ts';
 import {
@@ -21,8 +22,9 @@ import {
 } from '../../pki/records/generation.ts';
 import { possibleStates } from '../../pki/rotation/phase-state.ts';
 import type { PkiStore } from '../../pki/store.ts';
+import { openPlainStore } from '../../pki/store.ts';
 import { CHAIN } from '../../pki/trust/chain.ts';
-import { retiredTrust, trustedIn } from '../../pki/trust/retired.ts';
+import { knownCas, trustedIn } from '../../pki/trust/retired.ts';
 import { type Certificate, certificatesIn, isIssuedBy, joinPem } from '../../pki/x509/certificate.ts';
 import { unlessDamaged } from '../../pki/x509/pem-blocks.ts';
 import { DELIVERY } from '../../publish/directory.ts';
@@ -56,7 +58,7 @@ export function outdatedTrustRejections(
   });
 
   const records = generations.length ? [...ofNodes, ...(ofApi ? [ofApi] : [])] : ofNodes.map(withoutGenerations);
-  const own = { generations, trust: trustIn(store, nodes), retired: retiredTrust(store) };
+  const own = { generations, trust: trustIn(store, nodes), known: knownCas(openPlainStore(dirname(store.directory))) };
   const outdated = findOutdatedDirectory(own, records);
   if (!outdated) return [];
   if (outdated.kind === 'unrelated' && hasLostHistory(store, ofNodes)) {

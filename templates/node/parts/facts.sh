@@ -18,13 +18,14 @@ do_facts() {
   facts_manifests "$root$2"
   facts_state "$1"
   [ -n "$current" ] || facts_kubelet_command
-  facts_extension
   facts_cpus
   facts_index
   facts_etcd "$1" "$2"
   ! cannot_read_data "$root$2/etcd.yaml" || printf 'shut-out\t%s\t%s\n' "$whose" "${foreign%%"$nl"*}"
   ! needs_reboot || printf 'reboot\tyes\n'
   facts_files
+  # after the files, because the timer writes its record before it replaces one
+  facts_extension
   printf 'end\n'
 }
 

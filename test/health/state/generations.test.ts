@@ -67,7 +67,7 @@ describe('a cluster directory', () => {
   test('owns a machine without generations that has only a CA which it has retired', () => {
     const reverted = [older('kubernetes trusts old')];
     expect(findOutdatedDirectory(OWN, reverted)?.kind).toBe('unrelated');
-    expect(findOutdatedDirectory({ ...OWN, retired: new Set(['kubernetes trusts old']) }, reverted)).toBeUndefined();
+    expect(findOutdatedDirectory({ ...OWN, known: new Set(['kubernetes trusts old']) }, reverted)).toBeUndefined();
   });
 
   test('is identified by its CAs if the cluster has no recorded generations', () => {
