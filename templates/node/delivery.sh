@@ -127,19 +127,19 @@ print_path() { echo "$1"; }
 
 # Starts the timer of spec.pki.extendOnNodes. If the field was turned off, deletes the timer and the keys that it needs.
 schedule_extension() {
-  unit=/etc/systemd/system/bootstrap-extend
-  [ -f $unit.timer ] || return 0
+  unit='/etc/systemd/system/bootstrap-extend'
+  [ -f "$unit.timer" ] || return 0
   case $(each_file print_path) in
-    *$unit.timer*)
+    *"$unit.timer"*)
       systemctl daemon-reload
-      systemctl start bootstrap-extend.timer bootstrap-extend.service || { cat /var/lib/bootstrap/extension >&2 && exit 1; }
+      systemctl start bootstrap-extend.timer bootstrap-extend.service || { cat '/var/lib/bootstrap/extension' >&2 && exit 1; }
       return ;;
   esac
   systemctl stop bootstrap-extend.timer bootstrap-extend.service || :
-  for dir in /var/lib/bootstrap/revisions/*/files ''; do
-    rm -f "$dir/etc/kubernetes/pki/etcd/ca.key" "$dir/etc/kubernetes/pki/front-proxy-ca.key"
+  for pki in '/etc/kubernetes/pki' '/var/lib/bootstrap/revisions'/*/files/etc/kubernetes/pki; do
+    rm -f "$pki/etcd/ca.key" "$pki/front-proxy-ca.key"
   done
-  rm -f /etc/kubernetes/extend-certificates.sh /etc/systemd/system/multi-user.target.d/bootstrap-extend.conf $unit.service $unit.timer
+  rm -f '/etc/kubernetes/extend-certificates.sh' '/etc/systemd/system/multi-user.target.d/bootstrap-extend.conf' "$unit.service" "$unit.timer"
   systemctl daemon-reload
 }
 

@@ -85,7 +85,7 @@ describe.runIf(needTool('etcd') && needTool('sshd') && needTool('openssl'))(
       const { stderr } = run(given().dir, ['token', 'create'], { status: 69 });
       expect(stderr).toMatch(/no apiserver .*\nSSH fails too: cp1: .+\n {2}`bootstrap status` shows more/s);
       const { stdout } = run(given().dir, ['status'], { status: 2 });
-      expect(stdout.replaceAll(/\s+/g, ' ')).toMatch(/cp1.* cannot be reached/);
+      expect(stdout.replaceAll(/\s+/g, ' ')).toMatch(/cp1: it is unreachable/);
     });
   },
 );
