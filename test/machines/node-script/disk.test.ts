@@ -35,7 +35,7 @@ describe.runIf(canMount())('on a small disk', () => {
   let disk: string;
   let box: Box;
   beforeEach(() => {
-    disk = smallDisk('1m');
+    disk = smallDisk('1200k');
   });
   afterEach(() => box.remove());
 
