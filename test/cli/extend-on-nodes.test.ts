@@ -203,7 +203,7 @@ describe.runIf(needTool('openssl') && process.platform === 'linux')(
       expect([extend(360).status, daysLeft()]).toEqual([0, 725]);
     });
 
-    test('a certificate that is extended while the node is read is no drift', async () => {
+    test('a certificate that is extended while the node is read is not reported as drift', async () => {
       const { box, extend } = await machine();
       const path = `${PKI}/etcd/peer.crt`;
       await apply(box.agent(), makeNodeFiles('cp1', [], [file(path, box.read(path))]));
@@ -260,7 +260,7 @@ describe.runIf(needTool('openssl') && process.platform === 'linux')(
       expect(isSameOrExtended(read(box.root), read(join(dir, 'nodes/cp1')))).toBe(false);
     });
 
-    test('an extended certificate is no drift, and outlives a revision with the same certificate', async () => {
+    test('an extended certificate is not drift, and a revision with the original does not replace it', async () => {
       const { box, extend, daysLeft } = await machine();
       const path = `${PKI}/etcd/peer.crt`;
       const issued = file(path, box.read(path));

@@ -95,7 +95,7 @@ export async function applyChart(run: AddonsRun, chart: RenderedChart, waits: Ch
   }
 }
 
-/** A release that was already broken is no target of a rollback, also not for a run that resumes this one. */
+/** Never roll back to a release that was already broken, even in a run that resumes this one. */
 const withoutFallback = (found: ReleaseState): ReleaseState => ({
   ...found,
   fallback: undefined,

@@ -74,7 +74,7 @@ function expired({ onNode = {}, wanted = {}, kubeletIdentity = '', ahead = 0, ex
 const everywhere = (content: string) => Object.fromEntries(PATHS.map((path) => [path, content]));
 const nothing = { certificates: [], etcd: false, kubelet: undefined, wanted: [] };
 
-test('an expired certificate of a revision is no obstacle if the node has extended it', () => {
+test('an expired certificate in a revision is accepted if the node has extended it', () => {
   expect(expired({ wanted: everywhere(old) }).wanted).toHaveLength(PATHS.length);
   expect(expired({ wanted: everywhere(old), extended: PATHS })).toMatchObject(nothing);
 });

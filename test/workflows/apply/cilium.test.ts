@@ -16,7 +16,7 @@ import { clusterOf, specOf } from '../../support/render-fixtures.ts';
 
 const cluster = clusterOf(specOf(1, { networking: { plugin: 'cilium', cilium: { version: '1.20.0' } } }));
 
-test('Helm restarts the agents unless the user says otherwise, but that alone is no reason to run it', () => {
+test('Helm restarts the agents unless the user says otherwise, but does not run only to restart them', () => {
   expect(valuesForHelm({ isCilium: true, values: { operator: { replicas: 1 } } })).toMatchObject({
     rollOutCiliumPods: true,
     operator: { replicas: 1, rollOutPods: true },
