@@ -8,8 +8,10 @@ import { sourceOnDisk } from '../../../src/workflows/delivery/source.ts';
 import { emptyDir, filesOf, snapshot } from '../../support/cli.ts';
 import { companyPki } from '../../support/company-ca.ts';
 import { offlineCluster } from '../../support/offline-cluster.ts';
+import { needTool } from '../../support/tools.ts';
 
 const PKI = '/etc/kubernetes/pki';
+const withOpenSsl = test.runIf(needTool('openssl'));
 const NEXT = ['--next-phase', '--yes'];
 const rotate = (ca: string) => ['certs', 'rotate-ca', ca, ...NEXT];
 
@@ -54,7 +56,7 @@ describe('a rotation', () => {
     expect(existsSync(join(dir, 'pki/rotation.json'))).toBe(false);
   });
 
-  test("stops for a user's file that has the cluster CA, but not for a separate PKI", async () => {
+  withOpenSsl("stops for a user's file that has the cluster CA, but not for a separate PKI", async () => {
     const { edit, run, read, company } = await initialized();
     company.issue('company');
     const withFile = (content: string) =>
@@ -75,17 +77,20 @@ describe('a rotation', () => {
     expect(read(`nodes/cp1${PKI}/ca-bundle.crt`)).toBe(read('company.crt') + read('pki/ca.crt'));
   });
 
-  test('does not start if the API would never publish the new front-proxy CA, and names the other CAs', async () => {
-    const { edit, run, read, company } = await initialized();
-    company.issue('company');
-    const files = [{ path: `${PKI}/own.crt`, content: read('company.crt') }];
-    edit({ 'requestheader-client-ca-file': `${PKI}/own.crt` }, { files });
+  withOpenSsl(
+    'does not start if the API would never publish the new front-proxy CA, and names the other CAs',
+    async () => {
+      const { edit, run, read, company } = await initialized();
+      company.issue('company');
+      const files = [{ path: `${PKI}/own.crt`, content: read('company.crt') }];
+      edit({ 'requestheader-client-ca-file': `${PKI}/own.crt` }, { files });
 
-    const error = run(76, ...rotate('all'));
-    expect(error).toContain('also accepts their client certificates');
-    run(0, ...rotate(/certs rotate-ca (\S+)`/.exec(error)?.[1] ?? ''));
-    expect(JSON.parse(read('pki/rotation.json')).subjects).toEqual(['kubernetes', 'etcd']);
-  });
+      const error = run(76, ...rotate('all'));
+      expect(error).toContain('also accepts their client certificates');
+      run(0, ...rotate(/certs rotate-ca (\S+)`/.exec(error)?.[1] ?? ''));
+      expect(JSON.parse(read('pki/rotation.json')).subjects).toEqual(['kubernetes', 'etcd']);
+    },
+  );
 
   test.each([
     [['certs', 'rotate-ca', 'kubernetes'], 'client-ca-file'],
@@ -133,29 +138,33 @@ test('render warns of audiences that running pods lack, unless an old one stays'
   expect(edit({})).toContain('would reject');
 });
 
-test('a new SNI certificate for the endpoint is a harmful change, unless the cluster trusts its CA', async () => {
-  const { edit, company, dir, read } = await initialized();
-  const installed = filesOf(join(dir, 'nodes/cp1')).map((path) => `file ${btoa(read(`nodes/cp1/${path}`))} /${path}`);
-  const space = workspace({ dir });
-  const checkRecipe = () =>
-    checkCopy({ warn() {}, note() {} } as never, {
-      ...{ space, source: sourceOnDisk(space), kubeconfig: join(dir, 'super-admin.conf'), chosen: ['cp1'] },
-      reports: [...installed, 'pod 0', 'end cp1 0'].join('\n'),
-    });
-  company.issue('root');
-  company.issue('public', { by: 'root', extensions: ['subjectAltName=DNS:localhost'] });
-  const files = [{ path: `${PKI}/public.pem`, content: company.read('public.crt', 'public.key') }];
-  const sni = (names: string) => edit({ 'tls-sni-cert-key': `${PKI}/public.pem,${PKI}/public.pem${names}` }, { files });
+withOpenSsl(
+  'a new SNI certificate for the endpoint is a harmful change, unless the cluster trusts its CA',
+  async () => {
+    const { edit, company, dir, read } = await initialized();
+    const installed = filesOf(join(dir, 'nodes/cp1')).map((path) => `file ${btoa(read(`nodes/cp1/${path}`))} /${path}`);
+    const space = workspace({ dir });
+    const checkRecipe = () =>
+      checkCopy({ warn() {}, note() {} } as never, {
+        ...{ space, source: sourceOnDisk(space), kubeconfig: join(dir, 'super-admin.conf'), chosen: ['cp1'] },
+        reports: [...installed, 'pod 0', 'end cp1 0'].join('\n'),
+      });
+    company.issue('root');
+    company.issue('public', { by: 'root', extensions: ['subjectAltName=DNS:localhost'] });
+    const files = [{ path: `${PKI}/public.pem`, content: company.read('public.crt', 'public.key') }];
+    const sni = (names: string) =>
+      edit({ 'tls-sni-cert-key': `${PKI}/public.pem,${PKI}/public.pem${names}` }, { files });
 
-  expect(sni('')).toContain(`cp1 would serve ${PKI}/public.pem for localhost`);
-  await expect(checkRecipe()).rejects.toThrow('would serve');
-  expect(sni(':public.example.com')).not.toContain('public.pem');
-  await checkRecipe();
-  company.concat('pki/ca-bundle.crt', 'pki/ca.crt', 'root.crt');
-  expect(sni('')).not.toContain('would serve');
-});
+    expect(sni('')).toContain(`cp1 would serve ${PKI}/public.pem for localhost`);
+    await expect(checkRecipe()).rejects.toThrow('would serve');
+    expect(sni(':public.example.com')).not.toContain('public.pem');
+    await checkRecipe();
+    company.concat('pki/ca-bundle.crt', 'pki/ca.crt', 'root.crt');
+    expect(sni('')).not.toContain('would serve');
+  },
+);
 
-test('certs check covers the certificates in the files of nodes and pools', async () => {
+withOpenSsl('certs check covers the certificates in the files of nodes and pools', async () => {
   const { edit, run, company } = await initialized();
   company.issue('root');
   company.issue('expired-root', { days: 0 });
@@ -177,7 +186,7 @@ test('certs check covers the certificates in the files of nodes and pools', asyn
   expect(run(2, 'certs', 'check')).toContain('/etc/hook.conf expired');
 });
 
-describe("a company's CA", () => {
+describe.runIf(needTool('openssl'))("a company's CA", () => {
   async function company() {
     const pki = companyPki(emptyDir());
     pki.issue('root');

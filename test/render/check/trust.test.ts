@@ -7,6 +7,7 @@ import { describeDiagnostic } from '../../../src/util/errors.ts';
 import { emptyDir } from '../../support/cli.ts';
 import { companyPki } from '../../support/company-ca.ts';
 import { clusterOf, contextFor, diagnosticsOf, render, specOf } from '../../support/render-fixtures.ts';
+import { needTool } from '../../support/tools.ts';
 
 const PKI = '/etc/kubernetes/pki';
 
@@ -135,7 +136,7 @@ test.each([
   expect(await bypasses(spec)).toEqual([]);
 });
 
-test.each([
+test.runIf(needTool('openssl')).each([
   ['DNS:lb.example.com', '', 'lb.example.com'],
   ['DNS:*.example.com', '', 'lb.example.com'],
   ['DNS:public.example.com', ':other.example.com, lb.example.com', 'lb.example.com'],
