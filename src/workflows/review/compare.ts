@@ -15,6 +15,7 @@ import { describePodChanges, servedData } from '../../operation/served-pods.ts';
 import type { Pki } from '../../pki/pki.ts';
 import { JOURNAL } from '../../pki/rotation/journal.ts';
 import { podChanges } from '../../publish/serve/published.ts';
+import { releaseName } from '../../render/cluster/charts.ts';
 import { clusterObjects } from '../../render/cluster/cluster-objects.ts';
 import type { ServedNode } from '../../render/layout.ts';
 import { renderCluster } from '../../render/render.ts';
@@ -145,6 +146,9 @@ export async function compareClusters(input: ComparisonInput): Promise<Compariso
   const unchecked: string[] = [];
   if (logins.length)
     unchecked.push(`whether ${listed(logins)} has a new password; for a registry, containerd would restart`);
+  const cilium = clusters.head.charts.find(({ isCilium }) => isCilium);
+  if (cilium && ofUser.some(({ kind, object }) => kind === 'change' && object === releaseName(cilium)))
+    unchecked.push("whether Cilium's agents restart on all nodes: they do if their configuration or version changes");
   if (emulationEnd && clusters.head.upgradeSoak)
     unchecked.push('whether spec.upgrade.soak has passed: until then, apply rejects this change');
 

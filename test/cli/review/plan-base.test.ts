@@ -13,6 +13,7 @@ function planEdit(before: object, after: object, ...args: readonly string[]) {
 }
 
 const flag = (v: number) => ({ scheduler: { extraArgs: { v } } });
+const cilium = (MTU: number) => ({ networking: { plugin: 'cilium', cilium: { version: '1.20.0', values: { MTU } } } });
 const WORKER = { name: 'w1', role: 'worker', addresses: ['10.0.0.21'] };
 
 describe('the plan for one cluster', () => {
@@ -112,7 +113,8 @@ describe('the plan for one cluster', () => {
     ['a drain', {}, cpuPolicy, /kubelet restarts: .* the node is drained.*pods are evicted/],
     ['a new admin', {}, { access: { admins: { users: ['ann'] } } }, /\+ User ann/],
     ['a pod by URL', pod('a:1'), pod('a:2'), /by URL cp1, cp2, cp3: default\/web is replaced/],
-    ['a chart', chart('1.0.0'), chart('1.1.0'), /Helm release \S+: version 1.0.0 → 1.1.0/],
+    ['a chart', chart('1.0.0'), chart('1.1.0'), /Helm release \S+: version 1.0.0 → 1.1.0(?!.*agents)/],
+    ['a value of Cilium', cilium(1500), cilium(1400), /values.MTU.*whether Cilium's agents restart on all nodes/],
     [
       'objects that `apply` leaves in the cluster',
       {},
