@@ -44,10 +44,10 @@ export const INIT_OPTIONS = {
     '--schedulable': { text: 'run ordinary pods on the control-plane nodes too', conflicts: [...CONVERTING] },
   }),
   ...inGroup('Network:', {
-    '--endpoint <host[:port]>': 'address of the API: your load balancer, or an unused IP for the nodes',
+    '--endpoint <host[:port]>': 'address of the API: your load balancer, or an unused virtual IP',
     '--control-plane-endpoint <address>': { text: 'same as --endpoint', conflicts: ['endpoint'] },
     '--load-balancer <type>': {
-      text: 'external: your own; kube-vip, haproxy-keepalived: on the control-plane nodes, which hold the endpoint address; local: one on each node',
+      text: 'external: your own; kube-vip, haproxy-keepalived: on the control-plane nodes, which hold the endpoint address; local: a proxy on each node',
       choices: ['external', 'kube-vip', 'haproxy-keepalived', 'local'],
     },
     '--apiserver-cert-extra-sans <names>': {
