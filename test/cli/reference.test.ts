@@ -28,6 +28,12 @@ test('the reference describes a shared option once, and again if a command gives
   expect(text).toContain('| `--force` | also reset a node that is still needed');
 });
 
+test('the reference links to the first command with a long text, instead of repeating it', () => {
+  const text = commandReference();
+  expect(text.match(/use only the API, with the permissions/g)).toHaveLength(1);
+  expect(text).toContain('| `--kubeconfig <file>` | as for [plan](#plan) |');
+});
+
 /** Each list of options in the help of each command. */
 const LISTS = runnableBelow(program(() => {})).flatMap((command) =>
   helpOf(command)

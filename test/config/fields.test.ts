@@ -21,5 +21,6 @@ test('the reference has the type and default of fields, and the effect of every 
   const withEffect = Object.entries<FieldChange>(FIELD_CHANGES).filter(
     ([, { restarts, note, refused }]) => restarts.length || note || refused,
   );
-  expect(withEffect.filter(([field]) => !text.includes(`\n- \`${field.replace(/\[\]$/, '')}\`: `))).toEqual([]);
+  const listed = [...text.matchAll(/^- `(.*?)`: /gm)].flatMap(([, fields = '']) => fields.split('`, `'));
+  expect(withEffect.filter(([field]) => !listed.includes(field.replace(/\[\]$/, '')))).toEqual([]);
 });

@@ -45,7 +45,22 @@ const optionTable = (options: readonly Option[]) => table('Option | Meaning', op
 /** A shared option with a different text counts as the command's own. */
 const isAmong = (options: readonly Option[], option: Option) => options.map(optionRow).includes(optionRow(option));
 
-function describeOptions(command: Command): readonly string[] {
+/** For each long row of an option, the first command that has it. */
+type Described = Map<string, string>;
+
+/** A shorter text is quicker to read again than to look up. */
+const LONG_TEXT = 85;
+
+/** Refers to an earlier command instead of repeating a long text. */
+function ownRow(command: Command, option: Option, described: Described): string {
+  const text = optionRow(option);
+  const first = described.get(text);
+  if (first) return row(option.flags, `as for ${link(first)}`);
+  if (option.description.length > LONG_TEXT) described.set(text, nameOf(command));
+  return text;
+}
+
+function describeOptions(command: Command, described: Described): readonly string[] {
   const visible = command.options.filter(({ hidden }) => !hidden);
   const own = visible.filter((option) => !SHARED.some(([, shared]) => isAmong(shared, option)));
   const links = SHARED.flatMap(([heading, shared]) => {
@@ -53,10 +68,11 @@ function describeOptions(command: Command): readonly string[] {
     if (!flags.length) return [];
     return `${link(heading)}: ${flags.length === shared.length ? 'all' : flags.join(', ')}.`;
   });
-  return [...optionTable(own), links.join('\n')];
+  const rows = own.map((option) => ownRow(command, option, described));
+  return [...table('Option | Meaning', rows), links.join('\n')];
 }
 
-function describeCommand(command: Command): readonly string[] {
+function describeCommand(command: Command, described: Described): readonly string[] {
   const summary = escaped(command.description()).replace(/^./, (first) => first.toUpperCase());
   const alias = command.alias() ? ` Alias: \`${command.alias()}\`.` : '';
   const [, examples] = helpOf(command).split('\nExamples:\n');
@@ -66,7 +82,7 @@ function describeCommand(command: Command): readonly string[] {
     `\`${nameOf(command)} ${command.usage()}\`: ${summary}.${alias}`,
     examples ? `\`\`\`sh\n${examples.replace(/^ {2}[$ ] /gm, '')}\`\`\`` : '',
     ...table('Argument | Meaning', argumentRows),
-    ...describeOptions(command),
+    ...describeOptions(command, described),
   ];
 }
 
@@ -77,10 +93,12 @@ export function commandReference(): string {
   const tasks = [...groups].map(([task, commands]) => ({ task, commands: commands.flatMap(runnableBelow) }));
   const index = tasks.map(({ task, commands }) => `| ${task} | ${commands.map(nameOf).map(link).join(', ')} |`);
 
+  const described: Described = new Map();
+  const describe = (command: Command) => describeCommand(command, described);
   const paragraphs = [
     HEAD,
     ...table('Task | Commands', index),
-    ...tasks.flatMap(({ task, commands }) => [`## ${task}`, ...commands.flatMap(describeCommand)]),
+    ...tasks.flatMap(({ task, commands }) => [`## ${task}`, ...commands.flatMap(describe)]),
     ...SHARED.flatMap(([heading, options]) => [`## ${heading}`, ...optionTable(options)]),
     '## Global options',
     ...optionTable(help.visibleOptions(root)),

@@ -57,11 +57,17 @@ function section(path: string, table: readonly string[]): string {
   const changes = Object.entries(FIELD_CHANGES).filter(([field]) =>
     `${field.replace('[]', '')}.`.startsWith(`${path}.`),
   );
+
+  // fields with the same effect share an entry
+  const fieldsWith = new Map<string, readonly string[]>();
+  for (const [field, change] of changes) {
+    const text = effect(change);
+    fieldsWith.set(text, [...(fieldsWith.get(text) ?? []), `\`${field.replace(/\[\]$/, '')}\``]);
+  }
   const effects = changes.some(([, change]) => effect(change))
-    ? changes.map(
-        ([field, change]) => `- \`${field.replace(/\[\]$/, '')}\`: ${effect(change) || 'Nothing restarts.'}\n`,
-      )
+    ? [...fieldsWith].map(([text, fields]) => `- ${fields.join(', ')}: ${text || 'Nothing restarts.'}\n`)
     : [];
+
   const head = `## ${path}\n\n| Field | Type | Default | Description |\n|---|---|---|---|`;
   return [head, ...table, '', ...(effects.length ? [effects.join('')] : [])].join('\n');
 }
