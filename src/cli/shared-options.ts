@@ -118,7 +118,7 @@ export const rotationOptions = (settle: string) =>
     '--apply': 'carry out the rotation; without it, only creates the new keys and shows the steps',
     '--status': 'show the progress, change nothing',
     '--pause-before <phase>': 'stop before this phase: trust, issue (CAs), sign (key) or distrust',
-    '--rollback': 'return to the old CA or key; possible until the phase distrust begins',
+    '--rollback': 'return to the old CA or key; possible until the phase "distrust" begins',
     '--settle <time>': `how long each phase waits for processes to read their new files (default: ${settle})`,
     '--restart-workloads': 'restart pods that trust only the old CA, like `kubectl rollout restart`',
     '--accept-losses': 'continue even if the listed clients lose access',

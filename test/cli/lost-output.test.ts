@@ -68,7 +68,7 @@ describe('output that cannot be written', { timeout: 300_000 }, () => {
 
   test('is printed again by the next run of a rotation, also its end', async () => {
     const { dir, run, expectFailure } = await cluster();
-    for (const text of ['Phase trust', 'Phase issue', 'Phase distrust', 'The rotation is finished']) {
+    for (const text of ['Phase "trust"', 'Phase "issue"', 'Phase "distrust"', 'The rotation is finished']) {
       expectFailure(`${NEXT} -o json >/dev/full`, NO_SPACE);
       expect(run(0, ...NEXT.split(' '))).toContain(text);
     }

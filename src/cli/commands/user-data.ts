@@ -234,7 +234,7 @@ function reject(message: string, hint: string): never {
 function partNamed(name: string): Addition {
   const part = ADDITIONS.find((each) => each === name);
   if (part) return part;
-  throw new BootstrapError('usage', `--require ${name}: is not a part of user-data`, {
+  throw new BootstrapError('usage', `--require ${name}: is not a feature of user-data`, {
     hint: `use ${oneOf(ADDITIONS)}`,
   });
 }

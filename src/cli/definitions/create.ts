@@ -137,8 +137,8 @@ export const USER_DATA_OPTIONS = {
       text: 'of the machines, or the one it derives from; saves the space of the other package manager',
       choices: Object.keys(PACKAGE_MANAGERS) as readonly Distribution[],
     },
-    '--require <part>': {
-      text: 'fail if this part does not fit, instead of leaving it out (repeatable)',
+    '--require <name>': {
+      text: 'fail if this feature does not fit, instead of leaving it out (repeatable)',
       choices: ADDITIONS,
       list: collectList,
     },

@@ -141,7 +141,7 @@ export const FILE_CAUSES = {
     repair: ({ object, isCertain }, { kubectl }) =>
       isCertain
         ? '`bootstrap apply` removes it; without SSH, `bootstrap apply --objects`'
-        : `pki/ has no record of this CA. If you have added it, add it to its trust bundle in pki/. Otherwise run \`${kubectl} delete configmap ${object} -n kube-system\`: the API servers create it again`,
+        : `pki/ has no record of this CA. If you have added it, add it to the matching ca-bundle.crt in pki/. Otherwise run \`${kubectl} delete configmap ${object} -n kube-system\`: the API servers create it again`,
     action: ({ isCertain }) => (isCertain ? 'plan' : undefined),
     identity: ({ object, isCertain }) => `${object} ${isCertain}`,
   }),

@@ -181,6 +181,6 @@ export function rejectUnrecordedRotation(store: PkiStore): void {
 
 export function lostJournalText(store: PkiStore, { subjects, records }: Journal): string {
   const problem = store.read(JOURNAL) ? 'is out of date' : 'is missing';
-  const rotation = `a rotation of ${subjectsText(subjects)} in the phase ${records.at(-1)?.phase}`;
+  const rotation = `a rotation of ${subjectsText(subjects)} in the phase "${records.at(-1)?.phase}"`;
   return `${store.shown(JOURNAL)}: ${problem}: ${store.shown(GENERATIONS)} shows ${rotation}`;
 }

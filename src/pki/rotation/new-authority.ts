@@ -123,13 +123,13 @@ export function warnAboutNewAuthority(
   const isGenerated = (ca: Certificate) => isSelfIssued(ca) && isNamed(ca.subject, subject);
   if (!isGenerated(old) && isGenerated(fresh)) {
     const text = `a self-signed CA will replace your own CA ${subjectText(old)}`;
-    warnings.push(warning(text, `to use your next CA instead, pass it before the phase trust: ${options}`));
+    warnings.push(warning(text, `to use your next CA instead, pass it before the phase "trust": ${options}`));
   }
 
   if (store.read(`${path}.key`) && !store.read(`${NEW}/${path}.key`)) {
     const kubelets = name === 'kubernetes' ? ', and kubelets can no longer renew their own' : '';
     const text = `the new CA ${name} has no key here: you must sign all its certificates${kubelets}`;
-    warnings.push(warning(text, `to let bootstrap sign them, pass the key before the phase trust: ${options}`));
+    warnings.push(warning(text, `to let bootstrap sign them, pass the key before the phase "trust": ${options}`));
   }
 
   const others = readAll(store, `${path}-bundle.crt`).filter((ca) => !hasSameKey(ca, old) && !hasSameKey(ca, fresh));
@@ -138,7 +138,7 @@ export function warnAboutNewAuthority(
   const removed = others.filter((ca) => !kept.includes(ca));
   const bundle = store.shown(`${path}-bundle.crt`);
   if (removed.length) {
-    const text = `the phase distrust also removes the issuer ${listed(removed.map(subjectText))} from ${bundle}`;
+    const text = `the phase "distrust" also removes the issuer ${listed(removed.map(subjectText))} from ${bundle}`;
     warnings.push(warning(text, 'if clients of another CA below it need access, add that CA to this file'));
   }
   if (kept.length) {

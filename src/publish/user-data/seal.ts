@@ -95,7 +95,7 @@ function urlProblem(url: string): Pick<Diagnostic, 'message' | 'hint'> | undefin
   if (!hasLogin) return undefined;
   return {
     message: 'must not contain a user name or password',
-    hint: 'anyone who can read the user-data could use it too. The bundle is encrypted and can be public, or use a presigned URL',
+    hint: 'anyone who can read the user-data could use it too. The file is encrypted and can be public, or use a presigned URL',
   };
 }
 

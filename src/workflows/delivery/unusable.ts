@@ -79,7 +79,7 @@ export function oldQuorumRejections(
   if (old.length < quorumOf(members.length) || !old.some((node) => chosen.includes(node))) return [];
 
   const cause = `etcd on ${listed(old)} has certificates from before a rotation of its CA`;
-  const together = `run the recipe for ${members.join(' ')} together`;
+  const together = `run the delivery script for ${members.join(' ')} together`;
   const others = members.filter((node) => !old.includes(node));
   if (!others.length)
     return old.every((node) => chosen.includes(node)) ? [] : [{ field: 'pki/', what: cause, way: together }];

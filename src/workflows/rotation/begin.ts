@@ -200,7 +200,7 @@ function rejectOtherRotation(journal: Journal | undefined, subjects: readonly Su
   const same =
     journal.subjects.length === subjects.length && subjects.every((subject) => journal.subjects.includes(subject));
   if (!same) {
-    const message = `a rotation of ${subjectsText(journal.subjects)} is in progress (phase ${currentRecord(journal).phase})`;
+    const message = `a rotation of ${subjectsText(journal.subjects)} is in progress (phase "${currentRecord(journal).phase}")`;
     const hint = `finish it first: ${commandOf(journal.subjects)} ${resumeOption(journal)}`;
     throw new BootstrapError('refused', message, { hint });
   }

@@ -133,7 +133,7 @@ export function rejectBlocking({ run, journal }: PhaseContext, findings: readonl
   const restart = canRestart ? '; --restart-workloads restarts the pods' : '';
   const next = nextPhase(journal);
   const title = next
-    ? `phase ${next} was not started, because these would lose access:`
+    ? `phase "${next}" was not started, because these would lose access:`
     : 'the rotation was not finished, because these lack its last phase:';
   const message = [title, ...lines].join('\n');
   const hint = `fix this and run the same command again${restart}; --accept-losses continues anyway`;

@@ -152,7 +152,7 @@ export async function rejectUndeliveredPhase(opened: OpenedCluster): Promise<voi
 
   const command = commandOf(journal.subjects);
   const resume = `${command}${isRollback(journal) ? ' --rollback' : ''} ${resumeOption(journal)}`;
-  throw new BootstrapError('refused', `the control plane does not have the phase ${phase} of the rotation yet`, {
+  throw new BootstrapError('refused', `the control plane does not have the phase "${phase}" of the rotation yet`, {
     hint: printed ? `first follow the steps of \`${command} --status\`` : `first run \`${resume}\``,
   });
 }
@@ -198,7 +198,7 @@ export async function warnOfOutdatedPools(context: ContextWithApi): Promise<void
   for (const pool of (await readPools(context).catch(unlessRejected)) ?? []) {
     const { length } = workersWithout(pool, changesSigner(journal) ? 'signer' : 'trust');
     const what = next
-      ? `${count(length, 'worker')} must be replaced before the phase ${next}`
+      ? `${count(length, 'worker')} must be replaced before the phase "${next}"`
       : `${count(length, 'worker still trusts', 'workers still trust')} the ${removed} CA, so certificates of that CA can still access their kubelets`;
     if (length) run.warn(`pool ${pool.desired.name}: ${what}`, replaceAdvice(pool.desired));
   }

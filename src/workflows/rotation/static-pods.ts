@@ -173,7 +173,7 @@ function outdatedFinding({ journal }: PhaseContext, pod: MountingPod, isPausing:
     kind: 'static-pod',
     severity: wouldLoseAccess && entersNextPhase ? 'error' : 'warning',
     object: staticPodLabel(pod),
-    message: `has not restarted since the phase ${currentRecord(journal).phase} changed files that it mounts`,
+    message: `has not restarted since the phase "${currentRecord(journal).phase}" changed files that it mounts`,
     hint: `on ${pod.node}: \`${restartCommandOf(pod)}\``,
   };
 }

@@ -241,7 +241,7 @@ test('a rejected command keeps the new keys that it has not created', async () =
   remove('nodes');
   run(76, ...CAS);
   writeFileSync(join(dir, 'pki/generations'), generations);
-  expect(run(0, 'certs', 'rotate-ca', 'all')).toContain('in the phase issue. It was rebuilt');
+  expect(run(0, 'certs', 'rotate-ca', 'all')).toContain('in the phase "issue". It was rebuilt');
   expect(read('pki/rotation/new/ca.key')).toBe(key);
 });
 

@@ -96,7 +96,7 @@ test('a phase is not left without a confirmation, its printed steps, or with oth
 }, async () => {
   const { json, run, read, dir } = await deliveredCluster();
   const { steps } = json(...ALL, '--next-phase');
-  expect(run(64, ...ALL, '--next-phase')).toContain('confirm that the phase trust was delivered');
+  expect(run(64, ...ALL, '--next-phase')).toContain('confirm that the phase "trust" was delivered');
   expect(run(76, ...ALL, ...NEXT, '--set', 'spec.scheduler.extraArgs.v=4')).toContain('kube-scheduler.yaml');
   expect(json(...ALL, ...NEXT, '--pause-before', 'issue').steps).toEqual(steps);
   expect(json('certs', 'rotate-ca', '--status').steps).toEqual(steps);

@@ -229,7 +229,7 @@ describe('static-web by URL while the cluster CA is rotated', { timeout: 15 * 60
   test('keeps running; the old CA stays trusted until the copy of serve/ is updated', async () => {
     const { status, stderr } = await bootstrap(...ROTATE);
     expect(status, stderr).toBe(76);
-    expect(stderr).toMatch(/phase distrust was not started[\s\S]*cp1\s+and\s+node01[\s\S]*copy\s+serve\/\s+there/);
+    expect(stderr).toMatch(/phase "distrust" was not started[\s\S]*cp1\s+and\s+node01[\s\S]*copy\s+serve\/\s+there/);
     await polled();
     copyServed();
     must(await bootstrap(...ROTATE));

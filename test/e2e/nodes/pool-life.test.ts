@@ -78,7 +78,7 @@ describe(`${SCENARIO} with two networks and without an SSH key`, { timeout: 60 *
       must(await bootstrap(...rotate, '--pause-before', 'issue'));
       for (const phase of ['issue', 'distrust']) {
         const { stderr } = await bootstrap(...rotate);
-        expect(stderr).toContain(`phase ${phase} was not started`);
+        expect(stderr).toContain(`phase "${phase}" was not started`);
         await followAdvice(stderr, program);
       }
       const ran = must(await bootstrap(...rotate));

@@ -78,7 +78,7 @@ describe(SCENARIO, { timeout: 20 * 60_000 }, () => {
 
     const { status, stderr } = await bootstrap(...ROTATE);
     expect(status, stderr).toBe(76);
-    expect(stderr).toContain('phase distrust was not started');
+    expect(stderr).toContain('phase "distrust" was not started');
     expect(stderr).toContain(`${EARLY}: the client certificate of its kubelet was issued by the old CA`);
     expect(stderr).toContain('bootstrap nodes replace --group pool1 --with PROGRAM');
     // the second one may have got its certificate before the controller-manager had the new key

@@ -193,7 +193,7 @@ describe('all CAs are rotated to the end, and the CLI is killed in each phase', 
     const ran = await bootstrap(...ALL);
     figure(SCENARIO, `rejected before \`${phase}\` because of the worker, after`, ran.seconds, 's');
     expect(ran.status, ran.stderr).toBe(76);
-    expect(ran.stderr).toContain(`phase ${phase} was not started`);
+    expect(ran.stderr).toContain(`phase "${phase}" was not started`);
     expect(ran.stderr).toContain(`Node ${WORKER}`);
     return ran;
   }

@@ -89,7 +89,7 @@ describe.runIf(HAS_TOOLS)('in a running cluster', { timeout: TIMEOUT_MS }, () =>
     );
     const other = running(world.dir, 'certs', 'rotate-sa-key');
     expect(await other.ended).toMatchObject({ status: 76 });
-    expect(other.said()).toContain('a rotation of the CA etcd is in progress (phase prepare)');
+    expect(other.said()).toContain('a rotation of the CA etcd is in progress (phase "prepare")');
     expect(await done(rotate(world, ['rotate-ca', 'etcd'], '--rollback'))).toContain('was rolled back');
     expect(now(world)).toBeUndefined();
   });
@@ -153,7 +153,7 @@ describe.runIf(HAS_TOOLS)('in a running cluster', { timeout: TIMEOUT_MS }, () =>
       expect((await command.ended).status, command.said()).toBe(76);
       return command.said().replace(/\s+/g, ' ');
     };
-    expect(await rejected()).toMatch(/trust was not started.* bootstrap serve at .* cp1 would get no .* start it/);
+    expect(await rejected()).toMatch(/"trust" was not started.* bootstrap serve at .* cp1 would get no .* start it/);
     const copy = emptyDir();
     const copyServed = () => cpSync(join(world.dir, 'serve'), copy, { recursive: true });
     copyServed();
@@ -171,7 +171,9 @@ describe.runIf(HAS_TOOLS)('in a running cluster', { timeout: TIMEOUT_MS }, () =>
 
     expect(await poll(world, 'cp1')).toBe(200);
     copyServed();
-    expect(await rejected('--rollback')).toMatch(/prepare was not started.* being removed.* copy serve\/ there again/);
+    expect(await rejected('--rollback')).toMatch(
+      /"prepare" was not started.* being removed.* copy serve\/ there again/,
+    );
     expect(await poll(world, 'cp1')).toBe(200);
     copyServed();
     const back = await done(rotate(world, ALL, '--rollback'));
@@ -258,7 +260,7 @@ describe.runIf(HAS_TOOLS)('in a running cluster', { timeout: TIMEOUT_MS }, () =>
     const refused = rotate(world, KUBERNETES);
     expect((await refused.ended).status, refused.said()).toBe(76);
     expect(refused.said()).toMatch(
-      /issue was not started, because these would lose access:\s+Node w2: is unreachable over SSH/,
+      /"issue" was not started, because these would lose access:\s+Node w2: is unreachable over SSH/,
     );
     expect(refused.said()).toContain('w2 was not updated: ');
     expect(now(world)).toMatchObject({ phase: 'trust', workers: ['w1'] });

@@ -77,7 +77,7 @@ test('a recipe repairs reverted control-plane machines, unless they have had a q
   expect(await withReverted(1)).toBe('accepted');
   expect(await withReverted(2)).toMatch(/may have other data than the other members.*revert cp3 too/s);
   // afterwards, the two others would be rejected
-  expect(await withReverted(3)).toContain('run the recipe for cp1 cp2 cp3 together');
+  expect(await withReverted(3)).toContain('run the delivery script for cp1 cp2 cp3 together');
   expect(await withReverted(3, 'cp1 cp2 cp3')).toBe('accepted');
 });
 

@@ -273,7 +273,7 @@ describe.runIf(needTool('etcd') && needTool('kube-apiserver'))('`nodes replace -
     await api.run(0, 'render');
     const trusting = await cloud.generate();
     await cloud.start({ w1: fresh, w2: trusting, w3: trusting });
-    expect(await replace(76)).toContain('the control plane does not have the phase trust');
+    expect(await replace(76)).toContain('the control plane does not have the phase "trust"');
 
     const journal = await writeJournal(store, markPlaced(begun, new Date()));
     const clientCas = async () => (await api.get(AUTHENTICATION)).data['client-ca-file'].match(/BEGIN/g).length;

@@ -91,7 +91,7 @@ async function confirmDelivery(
   if (!io.interactive)
     throw new BootstrapError(
       'usage',
-      `you must confirm that the phase ${phase} was delivered, but stdin or stderr is not a terminal`,
+      `you must confirm that the phase "${phase}" was delivered, but stdin or stderr is not a terminal`,
       {
         hint: `\`${commandOf(journal.subjects)} --status\` prints its steps. When all are done, add --yes`,
       },
@@ -99,7 +99,7 @@ async function confirmDelivery(
 
   io.err(unverifiedLines(unverified, io).join('\n'));
   const deletion = nextPhase(journal) ? '' : ' The keys that are no longer trusted will be deleted.';
-  await confirm(io, `Have you finished all steps of the phase ${phase}?${deletion}`, { yes });
+  await confirm(io, `Have you finished all steps of the phase "${phase}"?${deletion}`, { yes });
 }
 
 /** Mentions only the cluster directory: which keys the nodes trust depends on the user's delivery. */
@@ -138,7 +138,7 @@ function describeDelivery(context: PhaseContext, io: Io, isDetailed: boolean) {
   const order = isRollback(journal) ? 'begin with a control-plane node that is down' : 'stop if a step fails';
 
   const lines = [
-    ...wrap(`Phase ${phase} (${progress}): ${currentPhaseText(journal)}.`, io),
+    ...wrap(`Phase "${phase}" (${progress}): ${currentPhaseText(journal)}.`, io),
     ...wrap(regeneratedText(changes, directory), io),
     '',
     `Next, deliver them (docs/guides/deliver-files.md); ${order}:`,

@@ -180,7 +180,7 @@ async function checkDelivery(context: PhaseContext) {
     if (isNotDeployed(context.journal)) announcePools(run, knownPools(context));
     const what = isNotDeployed(context.journal)
       ? 'that the cluster is healthy and has the files in nodes/'
-      : `any step of the phase ${currentRecord(context.journal).phase}`;
+      : `any step of the phase "${currentRecord(context.journal).phase}"`;
     return {
       journal: markDelivered(context, undefined),
       unverified: [`${what}, because no API server responds to this machine`],
@@ -283,7 +283,7 @@ function notDelivered({ journal }: PhaseContext, problems: readonly string[]): B
       'fix this, and run the same command again',
     );
   return reject(
-    `the phase ${currentRecord(journal).phase} is not complete:`,
+    `the phase "${currentRecord(journal).phase}" is not complete:`,
     `\`${commandOf(journal.subjects)} --status\` prints its steps. If you have just finished them, try again in a minute`,
   );
 }
