@@ -193,7 +193,10 @@ export async function expectEveryRule(): Promise<void> {
   await setPolicies(denyAll());
   await expectTraffic(() => false);
 
-  for (const rule of [BY_POD, BY_NAMESPACE, BY_PORT, byAddressBlock(await readTestPods())])
+  // with Cilium, an ipBlock selects no pods
+  const hasCilium = await kubectl('get', 'daemonset/cilium', '-n', 'kube-system', '--ignore-not-found');
+  const byAddress = hasCilium ? [] : [byAddressBlock(await readTestPods())];
+  for (const rule of [BY_POD, BY_NAMESPACE, BY_PORT, ...byAddress])
     for (const limited of DIRECTIONS) {
       await setPolicies(allow(rule, [limited]));
       await expectTraffic((peer, port, direction) => direction !== limited || rule.allows(peer, port, direction));
