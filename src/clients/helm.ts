@@ -48,6 +48,8 @@ export interface StoredRevision {
   readonly number: number;
   /** Such as `deployed`, `failed` or `pending-upgrade`. */
   readonly status: string;
+  /** When Helm began it, in RFC 3339. */
+  readonly createdAt: string;
   /** The API path of the Secret that stores the revision. */
   readonly path: string;
 }
@@ -57,9 +59,10 @@ export async function listRevisions(api: ApiClient, { namespace, release }: Rele
   const query = { labelSelector: `owner=helm,name=${release}` };
   const secrets = await api.list(PATHS.secrets.in(namespace), { query, metadataOnly: true });
   return secrets
-    .map(({ metadata: { name = '', labels = {} } = {} }) => ({
+    .map(({ metadata: { name = '', labels = {}, creationTimestamp = '' } = {} }) => ({
       number: Number(labels['version']),
       status: labels['status'] ?? '',
+      createdAt: creationTimestamp,
       path: PATHS.secrets.named(namespace, name),
     }))
     .sort((a, b) => b.number - a.number);

@@ -2,11 +2,12 @@ import { existsSync, readdirSync, readFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { setTimeout as delay } from 'node:timers/promises';
 import { afterAll, beforeAll, describe, expect, test } from 'vitest';
+import { isoSeconds } from '../../src/util/text.ts';
 import { chartArchive, deployment } from '../support/charts.ts';
 import { hasChartTools, realApi } from '../support/real-api.ts';
 import { eventually } from '../world/world.ts';
 
-// @module-tag slow: 60 s
+// @module-tag slow: 150 s
 
 const CONFIG = `apiVersion: v1
 kind: ConfigMap
@@ -32,6 +33,21 @@ spec:
       containers: [{name: cilium-agent, image: cilium, envFrom: [{configMapRef: {name: cilium-config}}]}]
 `;
 
+const ENVOY = `{{- if .Values.envoy.enabled }}
+apiVersion: apps/v1
+kind: DaemonSet
+metadata: {name: cilium-envoy}
+spec:
+  selector: {matchLabels: {k8s-app: cilium-envoy}}
+  updateStrategy: {rollingUpdate: {maxUnavailable: 2}}
+  template:
+    metadata: {labels: {k8s-app: cilium-envoy}}
+    spec:
+      tolerations: [{operator: Exists}]
+      containers: [{name: cilium-envoy, image: "envoy:{{ .Values.envoy.image.tag }}"}]
+{{- end }}
+`;
+
 /** Cilium's chart if CHARTS has it, otherwise the parts of it that matter here. */
 async function ciliumChart(): Promise<Buffer> {
   const dir = process.env['CHARTS'] ?? '';
@@ -39,10 +55,12 @@ async function ciliumChart(): Promise<Buffer> {
   if (archive) return readFileSync(join(dir, archive));
 
   return chartArchive('cilium', '1.20.0', {
-    'values.yaml': 'routingMode: tunnel\nMTU: 0\nupdateStrategy: {type: RollingUpdate}\n',
+    'values.yaml':
+      'routingMode: tunnel\nMTU: 0\nupdateStrategy: {type: RollingUpdate}\nenvoy: {enabled: true, image: {tag: a}}\noperator: {image: {tag: a}}\n',
+    'templates/envoy.yaml': ENVOY,
     'templates/config.yaml': CONFIG,
     'templates/agents.yaml': AGENTS,
-    'templates/operator.yaml': deployment('cilium-operator', '{{ .Values.operator.image | toJson | sha256sum }}'),
+    'templates/operator.yaml': deployment('cilium-operator', 'operator:{{ .Values.operator.image.tag }}'),
   });
 }
 
@@ -51,11 +69,11 @@ const PODS = '/api/v1/namespaces/kube-system/pods';
 
 interface Pod {
   readonly metadata: { name: string; uid: string; deletionTimestamp?: string; labels: Record<string, string> };
-  readonly spec: { nodeName?: string };
+  readonly spec: { nodeName?: string; containers: { image: string }[] };
 }
 
 describe.runIf(hasChartTools())('Cilium with the real API server, controllers and Helm', { timeout: 300_000 }, () => {
-  const { write, setSpec, get, send, apply, plan, history } = realApi({
+  const { write, setSpec, get, send, apply, plan, interrupt } = realApi({
     controllers: ['daemonset', 'deployment', 'replicaset', 'serviceaccount'],
   });
   const setValues = (values: object) =>
@@ -67,14 +85,14 @@ describe.runIf(hasChartTools())('Cilium with the real API server, controllers an
   const agentOn = (node: string) => starts.findLast((each) => each.node === node);
   const nodesStartedSince = (count: number) => starts.slice(count).map(({ node }) => node);
 
-  /** Like the real agent, it crashes with native routing, for which it lacks a range. */
+  /** Like the real agent, it crashes with native routing, for which it lacks a range. So does an image with the tag `wrong`. */
   async function start({ metadata: { name, uid, labels }, spec }: Pod): Promise<void> {
     const isAgent = labels['k8s-app'] === 'cilium';
     const config = isAgent ? (await get('/api/v1/namespaces/kube-system/configmaps/cilium-config')).data : {};
     if (isAgent) starts.push({ node: spec.nodeName ?? '', uid, config });
     startedPods.add(uid);
 
-    const ready = config['routing-mode'] !== 'native';
+    const ready = config['routing-mode'] !== 'native' && !spec.containers[0]?.image.includes(':wrong');
     const crashed = { state: { waiting: { reason: 'CrashLoopBackOff' } }, lastState: { terminated: { exitCode: 1 } } };
     const state = ready
       ? { state: { running: { startedAt: '2020-01-01T00:00:00Z' } } }
@@ -82,16 +100,20 @@ describe.runIf(hasChartTools())('Cilium with the real API server, controllers an
     const status = {
       phase: 'Running',
       conditions: [{ type: 'Ready', status: ready ? 'True' : 'False' }],
+      initContainerStatuses: [
+        { name: 'config', ready: true, state: { terminated: { exitCode: 0, finishedAt: isoSeconds(Date.now()) } } },
+      ],
       containerStatuses: [{ name: 'main', ready, ...state }],
     };
     await send('PATCH', `${PODS}/${name}/status`, { status });
   }
 
+  let isStalled = false;
   async function runKubelets(signal: AbortSignal): Promise<void> {
     for (; !signal.aborted; await delay(200))
       for (const pod of ((await get(PODS))?.items ?? []) as Pod[]) {
         if (pod.metadata.deletionTimestamp) await send('DELETE', `${PODS}/${pod.metadata.name}?gracePeriodSeconds=0`);
-        else if (pod.spec.nodeName && !startedPods.has(pod.metadata.uid)) await start(pod);
+        else if (!isStalled && pod.spec.nodeName && !startedPods.has(pod.metadata.uid)) await start(pod);
       }
   }
 
@@ -99,6 +121,30 @@ describe.runIf(hasChartTools())('Cilium with the real API server, controllers an
     const { items } = await get(`${PODS}?labelSelector=k8s-app=cilium&fieldSelector=spec.nodeName=${node}`);
     await start(items[0]);
   }
+
+  /** Kills `apply` after Helm has run, before any agent has restarted. */
+  async function applyAndKill(values: object): Promise<void> {
+    // the API records times in whole seconds
+    await delay(1100);
+    isStalled = true;
+    setValues(values);
+    const killed = apply(null);
+    await eventually('Helm has ended', async () => {
+      const { data } = await get('/api/v1/namespaces/kube-system/configmaps/bootstrap-addons');
+      const [record] = Object.values<{ awaited?: unknown; isUnfinished?: true }>(JSON.parse(data.records));
+      return record?.awaited !== undefined && !record.isUnfinished;
+    });
+    interrupt();
+    await killed;
+    isStalled = false;
+  }
+
+  async function newestRevision(): Promise<number> {
+    const { items } = await get('/api/v1/namespaces/kube-system/secrets?labelSelector=owner=helm');
+    return Math.max(...items.map(({ metadata }: Pod) => Number(metadata.labels['version'])));
+  }
+
+  const configs = (key: string) => NODES.map((node) => agentOn(node)?.config[key]);
 
   const stopped = new AbortController();
   let kubelets: Promise<void> | undefined;
@@ -147,6 +193,33 @@ describe.runIf(hasChartTools())('Cilium with the real API server, controllers an
     expect(await plan(0)).toContain('nothing to do');
   });
 
+  test('a failing operator is not rolled back to the untested value of a killed run', async () => {
+    await applyAndKill({ MTU: 1111 });
+    const before = starts.length;
+
+    setValues({ MTU: 1400, operator: { image: { tag: 'wrong' } } });
+    expect(await apply(1, '--timeout=5s')).toContain('was rolled back');
+    expect(nodesStartedSince(before)).toEqual([]);
+    setValues({ MTU: 1400 });
+    expect(await plan(0)).toContain('nothing to do');
+  });
+
+  test('a rollback repairs an agent that a reboot has given the value of a killed run', async () => {
+    await applyAndKill({ MTU: 1400, routingMode: 'native' });
+    await reboot('w2');
+    expect(agentOn('w2')?.config['routing-mode']).toBe('native');
+
+    expect(await apply(1)).toContain('Cilium was rolled back');
+    await eventually('no agent has the value', async () => !configs('routing-mode').includes('native'));
+  });
+
+  test('a failing DaemonSet of the release is rolled back while a node is down', async () => {
+    await send('POST', '/api/v1/nodes', { metadata: { name: 'down' } });
+    setValues({ MTU: 1350, envoy: { image: { tag: 'wrong' } } });
+    expect(await apply(1, '--timeout=5s')).toMatch(/cilium-envoy.*Cilium was rolled back/);
+    await send('DELETE', '/api/v1/nodes/down');
+  });
+
   test('a value that the agents do not read restarts none', async () => {
     const before = starts.length;
     setValues({ MTU: 1400, operator: { image: { tag: 'other' } } });
@@ -173,15 +246,27 @@ describe.runIf(hasChartTools())('Cilium with the real API server, controllers an
     expect(nodesStartedSince(before)).toEqual([]);
   });
 
+  test('the advised restart of such agents is rolled back to the values that they have read', async () => {
+    const before = starts.length;
+    setValues({ rollOutCiliumPods: true, routingMode: 'native' });
+    expect(await apply(1)).toMatch(/Cilium was rolled back(?!;)/);
+    expect(new Set(nodesStartedSince(before)).size).toBe(1);
+    expect(configs('routing-mode')).not.toContain('native');
+
+    await delay(1100);
+    setValues({ rollOutCiliumPods: false, routingMode: 'native' });
+    await apply();
+  });
+
   test('a wrong correction of a broken release is not rolled back, and reaches no working agent', async () => {
     await reboot('w2');
     const before = starts.length;
-    const revisions = history('kube-system', 'cilium').length;
+    const newest = await newestRevision();
 
     setValues({ routingMode: 'native', MTU: 1200 });
     expect(await apply(1)).toMatch(/is already broken.*could not be rolled back/);
     expect(new Set(nodesStartedSince(before))).toEqual(new Set(['w2']));
-    expect(history('kube-system', 'cilium')).toHaveLength(revisions + 1);
+    expect(await newestRevision()).toBe(newest + 1);
   });
 
   test('a correction repairs the failing agent, and then reaches the others', async () => {

@@ -1,7 +1,7 @@
 import { type ApiClient, buildApi } from '../../src/clients/api-client.ts';
 import type { JsonMap } from '../../src/util/json.ts';
 
-const ago = (seconds: number): string => new Date(Date.now() - seconds * 1000).toISOString();
+export const ago = (seconds: number): string => new Date(Date.now() - seconds * 1000).toISOString();
 
 export function node(name: string, state: 'ready' | 'down' | 'no-network' = 'ready') {
   const message = state === 'no-network' ? 'NetworkReady=false reason:NetworkPluginNotReady' : '';

@@ -134,7 +134,7 @@ export function realApi({ spec = () => ({}), flags = {}, controllers }: ApiOptio
   });
 
   /** Runs `bootstrap`, and returns its output in one line. */
-  const run = async (status: number, ...args: readonly string[]) => {
+  const run = async (status: number | null, ...args: readonly string[]) => {
     onTestFinished(program.interrupt);
     const result = await program.run(args);
     expect(result.status, result.output).toBe(status);
@@ -142,6 +142,8 @@ export function realApi({ spec = () => ({}), flags = {}, controllers }: ApiOptio
   };
   return {
     ...{ dir, write, setSpec, get, send, run },
+    /** Kills the commands that are running. */
+    interrupt: program.interrupt,
     /** For example SIGSTOP, after which etcd hangs. */
     signalEtcd: (signal: NodeJS.Signals) => servers.at(-1)?.kill(signal),
     /** Writes the archive of a chart. @returns its entry for `spec.charts` */
@@ -160,7 +162,8 @@ export function realApi({ spec = () => ({}), flags = {}, controllers }: ApiOptio
       const status = workloadStatus(isReady ? '' : BROKEN, 1, (await get(path))?.metadata.generation);
       await send('PATCH', `${path}/status`, { status });
     },
-    apply: (status = 0, ...more: readonly string[]) => run(status, 'apply', '--objects', '--yes', ...more),
+    apply: (status: number | null = 0, ...more: readonly string[]) =>
+      run(status, 'apply', '--objects', '--yes', ...more),
     plan: (status: number, ...more: readonly string[]) => run(status, 'apply', '--objects', '--dry-run', ...more),
     /** The status of each revision of a release, according to Helm. */
     history(namespace: string, release: string): readonly string[] {

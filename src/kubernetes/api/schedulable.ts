@@ -4,8 +4,8 @@ import type { Node, NodeTaint, Toleration } from './objects.ts';
 export const NO_SCHEDULABLE_NODE =
   'No node runs ordinary pods, because all have taints. Add a worker with `bootstrap nodes add w1=ADDRESS --role worker`, or run `kubectl taint nodes --all node-role.kubernetes.io/control-plane-`.';
 
-/** Taints that Kubernetes sets temporarily: while a node starts, is cordoned or has a problem. */
-export const TEMPORARY_TAINT = /^node\.(?:cloudprovider\.)?kubernetes\.io\//;
+/** Taints that Kubernetes or Cilium sets temporarily: while a node starts, is cordoned or has a problem. */
+export const TEMPORARY_TAINT = /^node\.(?:(?:cloudprovider\.)?kubernetes|cilium)\.io\//;
 
 /** The taint of a node until the cloud controller has initialized it. */
 export const UNINITIALIZED = 'node.cloudprovider.kubernetes.io/uninitialized';

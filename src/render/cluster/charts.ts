@@ -83,8 +83,11 @@ const CILIUM_RESTARTS = {
 };
 
 /** The values for Helm. `CILIUM_RESTARTS` is in no digest, so a release that lacks it stays unchanged until its next upgrade. */
-export const valuesForHelm = ({ isCilium, values }: Pick<Chart, 'isCilium' | 'values'>): JsonMap =>
-  isCilium ? mergeValues(CILIUM_RESTARTS, values) : values;
+export function valuesForHelm({ isCilium, values }: Pick<Chart, 'isCilium' | 'values'>): JsonMap {
+  // agents with another name or namespace cannot be paused, so they would restart untested
+  const agents = `${values['namespaceOverride'] || 'kube-system'}/${values['name'] || 'cilium'}`;
+  return isCilium && agents === 'kube-system/cilium' ? mergeValues(CILIUM_RESTARTS, values) : values;
+}
 
 /** The files in `addons/` of the cluster directory, and the charts of the cluster file. */
 export interface OwnAddons {

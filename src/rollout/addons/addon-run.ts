@@ -64,8 +64,11 @@ export interface AddonsRun extends AddonsContext {
   /** Timeout for a file or chart to become ready. */
   readonly seconds: number;
   readonly retry: RetryOptions;
-  /** The caller replaces and tests Cilium's agents, and then calls `finishCilium`. Until then, they keep running. */
-  readonly pausesCilium: boolean;
+  /**
+   * Set if the caller replaces and tests Cilium's agents, and then calls `finishCilium`. Until then, they keep running. A rollback ends
+   * the pause, so it may only go to `fallback`, which they have run.
+   */
+  readonly pausedCilium: Pick<AddonRecord, 'fallback'> | undefined;
   /**
    * Call this before a change that bypasses `api.request`, such as one by Helm.
    * @throws if this run no longer holds the lock for API objects

@@ -41,7 +41,7 @@ export async function applyAddons(run: AddonsRun): Promise<void> {
   const applied = new Set<string>();
   for (const each of inApplyOrder(run)) {
     if (!isChart(each)) for (const key of await applyFile(run, each)) applied.add(key);
-    else if (!each.isCilium || !run.pausesCilium) await applyChart(run, each, 'always');
+    else if (!each.isCilium || !run.pausedCilium) await applyChart(run, each, 'always');
   }
 
   // stop early if nothing is to be deleted: `resolveObject` below would fail for any object whose API group is unavailable

@@ -1,14 +1,16 @@
 import { type HelmRelease, listRevisions, readRelease } from '../../clients/helm.ts';
+import type { ObjectRef } from '../../health/checks/addons.ts';
 import { type AddonRecord, warningEvents, workloadKind } from '../../health/checks/addons.ts';
 import { CILIUM } from '../../health/checks/network/pods.ts';
 import { listNodes } from '../../health/state/node-objects.ts';
 import { isReady } from '../../kubernetes/api/objects.ts';
 import { type RenderedChart, releaseName } from '../../render/cluster/charts.ts';
-import type { ClusterObject } from '../../render/cluster/object.ts';
+import { type ClusterObject, objectName } from '../../render/cluster/object.ts';
 import { BootstrapError, errorText, isTimeout } from '../../util/errors.ts';
 import { hasHelm } from '../../util/run-helm.ts';
 import { withoutSecrets } from '../../util/secret.ts';
 import { listed } from '../../util/text.ts';
+import { scaled } from '../../util/timeouts.ts';
 import type { ObjectChange } from '../plan/types.ts';
 import {
   type AddonsRun,
@@ -17,6 +19,7 @@ import {
   inventoryLinesOf,
   isInInventory,
   isPlanned,
+  keyOf,
   owningRelease,
   withoutData,
   writeRecord,
@@ -24,7 +27,7 @@ import {
 import { deleteUnfinishedRevisions, runRollback, runUninstall, runUpgrade } from './change-release.ts';
 import { compareRelease, dryRunRevision, releaseObjects } from './compare-release.ts';
 import { failedBefore, formerReleases, planRelease, RETRY_HINT, warnOfKept } from './plan-charts.ts';
-import { replaceFailingPods } from './release-pods.ts';
+import { checkRelease, replaceFailingPods } from './release-pods.ts';
 import { type ChartState, needsHelm, type ReleaseState, releaseState, versionOf } from './release-state.ts';
 
 interface ReleaseRun {
@@ -78,8 +81,7 @@ export const isDue = (run: AddonsRun, release: string): boolean =>
  */
 export async function applyChart(run: AddonsRun, chart: RenderedChart, waits: ChartRun['waits']): Promise<void> {
   const name = releaseName(chart);
-  const state = await releaseState(run, chart);
-  const found = run.plan?.broken.has(name) ? withoutFallback(state) : state;
+  const found = await withSafeFallback(run, chart, await releaseState(run, chart));
   if (found.state !== 'ready' && !isDue(run, name)) return;
   if (needsHelm(found.state) && chart.lacksHelm) return run.onHelmMissing(name);
 
@@ -95,12 +97,19 @@ export async function applyChart(run: AddonsRun, chart: RenderedChart, waits: Ch
   }
 }
 
-/** Never roll back to a release that was already broken, even in a run that resumes this one. */
-const withoutFallback = (found: ReleaseState): ReleaseState => ({
-  ...found,
-  fallback: undefined,
-  record: { ...found.record, fallback: undefined },
-});
+/** Never roll back to a release that was already broken, even in a run that resumes this one, or that Cilium's agents have not run. */
+async function withSafeFallback(run: AddonsRun, chart: RenderedChart, found: ReleaseState): Promise<ReleaseState> {
+  const isBroken = run.plan?.broken.has(releaseName(chart));
+  const paused = chart.isCilium ? run.pausedCilium : undefined;
+  if (!isBroken && !paused) return found;
+
+  const target = isBroken ? undefined : paused?.fallback;
+  if (!target) return { ...found, fallback: undefined, record: { ...found.record, fallback: undefined } };
+  if (!found.fallback) return found;
+
+  const stored = found.revisions.find(({ number }) => number === target.revision);
+  return { ...found, fallback: await readRelease(run.api, stored), record: { ...found.record, digest: target.digest } };
+}
 
 function shouldRollBack({ run, name, found, started }: ChartRun): boolean {
   // with --timeout 0, the pods have had no time to fail
@@ -140,7 +149,7 @@ async function awaitWorkloads(chartRun: ChartRun): Promise<void> {
   const awaited = run.inventory.records.get(name)?.awaited ?? [];
   // new agents need the new operator, which creates their CustomResourceDefinitions. The other workloads may need the new agents
   const operator = awaited.filter((each) => each.name === 'cilium-operator');
-  if (chart.isCilium && run.pausesCilium) return awaitReady(run, name, operator);
+  if (chart.isCilium && run.pausedCilium) return awaitReady(run, name, operator);
 
   await awaitReady(run, name, awaited);
   await recordReady(chartRun);
@@ -152,16 +161,34 @@ async function awaitWorkloads(chartRun: ChartRun): Promise<void> {
  */
 export async function finishCilium(run: AddonsRun, chart: RenderedChart): Promise<void> {
   const name = releaseName(chart);
-  // no DaemonSet becomes ready while a node is down
-  const isNodeDown = !(await listNodes(run.api)).every(isReady);
-  const awaited = (run.inventory.records.get(name)?.awaited ?? []).filter(
-    (each) => each.kind !== 'DaemonSet' || (each.name !== CILIUM.name && !isNodeDown),
-  );
+  const awaited = run.inventory.records.get(name)?.awaited ?? [];
+  const daemonSets = awaited.filter((each) => each.kind === 'DaemonSet' && each.name !== CILIUM.name);
+  const others = awaited.filter(({ kind }) => kind !== 'DaemonSet');
 
-  await awaitReady(run, name, awaited).catch((error: unknown) => {
+  try {
+    await awaitReady(run, name, others);
+    await awaitDaemonSets(run, chart, daemonSets);
+  } catch (error) {
     throw error instanceof BootstrapError ? redactError(error, chart) : error;
-  });
+  }
   await recordReady({ run, chart, name });
+}
+
+/** A rollout on many nodes can outlast the timeout, and none ends while a node is down. So only a failing pod counts against it. */
+async function awaitDaemonSets(run: AddonsRun, chart: RenderedChart, daemonSets: readonly ObjectRef[]): Promise<void> {
+  const { api } = run;
+  const name = releaseName(chart);
+  const isNodeDown = !(await listNodes(api)).every(isReady);
+  const seconds = isNodeDown ? Math.min(run.seconds, scaled(90)) : run.seconds;
+
+  await awaitReady({ ...run, seconds }, name, daemonSets).catch(async (error: unknown) => {
+    if (run.signal.aborted || !seconds) throw error;
+    const { base } = await releaseState(run, chart);
+    const objects = await releaseObjects(api, chart.namespace, base?.manifest);
+    const awaited = objects.filter((each) => daemonSets.map(keyOf).includes(keyOf(each)));
+    if (await checkRelease(api, awaited)) throw error;
+    run.warn(`${listed(daemonSets.map(objectName))} has not reached all nodes yet, but none of its pods fails`);
+  });
 }
 
 async function restartFailingPods({ run, name }: ChartRun): Promise<void> {
@@ -252,7 +279,7 @@ async function rollBack(chartRun: ChartRun, target: HelmRelease, cause: Bootstra
   // no rollback is needed if Helm failed before it changed any object
   const [newest] = await listRevisions(run.api, chart);
   const hasStoppedEarly = newest?.number === target.version || cause.message.includes('pre-upgrade hooks failed');
-  const isUnchanged = found.state === 'changed' && hasStoppedEarly;
+  const isUnchanged = found.state === 'changed' && hasStoppedEarly && found.base?.version === target.version;
   if (!isUnchanged) {
     run.onPending(name, [`rolling back to revision ${target.version}`]);
     await addToInventory(run, started?.ofFiles ?? []);

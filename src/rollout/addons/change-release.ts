@@ -106,7 +106,7 @@ export async function runUpgrade(
 
   // definitions that would lose fields are hidden from Helm, so that it does not change them
   const hidden = frozen.map(objectPath);
-  const paused = chart.isCilium && run.pausesCilium ? objectPath(CILIUM) : undefined;
+  const paused = chart.isCilium && run.pausedCilium ? objectPath(CILIUM) : undefined;
   const guard = { ...guardFor(run, releaseName(chart), await handOverAndListSpared(run, removed)), hidden, paused };
   const { manifest } = await upgradeRelease(api, chart, { change: { guard, timeoutOption: timeoutOf(run) }, signal });
 

@@ -9,9 +9,11 @@ import type { Rollout } from '../../../src/health/checks/work/rollout.ts';
 import { ciliumValues, type LoadedChart, valuesForHelm } from '../../../src/render/cluster/charts.ts';
 import { inboundTraffic } from '../../../src/render/machine/node-ports.ts';
 import type { JsonMap } from '../../../src/util/json.ts';
+import { resetRestoredNetwork } from '../../../src/workflows/apply/finish/restored-network.ts';
 import { readRevisionForRollback } from '../../../src/workflows/apply/objects/workloads/cilium.ts';
+import { planWorkloads } from '../../../src/workflows/apply/objects/workloads/plan.ts';
 import { awaitNetworkOfNewNodes } from '../../../src/workflows/apply/verify/pod-network.ts';
-import { agent, apiWith, configChanged, node } from '../../support/cilium-pods.ts';
+import { agent, ago, apiWith, configChanged, node } from '../../support/cilium-pods.ts';
 import { clusterOf, specOf } from '../../support/render-fixtures.ts';
 
 const cluster = clusterOf(specOf(1, { networking: { plugin: 'cilium', cilium: { version: '1.20.0' } } }));
@@ -22,6 +24,8 @@ test('Helm restarts the agents unless the user says otherwise, but does not run 
     operator: { replicas: 1, rollOutPods: true },
   });
   expect(valuesForHelm({ isCilium: true, values: { rollOutCiliumPods: false } })['rollOutCiliumPods']).toBe(false);
+  for (const values of [{ name: 'agent' }, { namespaceOverride: 'cilium' }])
+    expect(valuesForHelm({ isCilium: true, values })).toEqual(values);
   expect(valuesForHelm({ isCilium: false, values: {} })).toEqual({});
   // these values are part of the digest that decides whether Helm runs
   expect(JSON.stringify(ciliumValues(cluster))).not.toContain('rollOut');
@@ -47,14 +51,23 @@ test("Helm's patch pauses only the DaemonSet of the agents", async () => {
 });
 
 test.each([
-  ['all agents work', 'ready', 60, true],
-  ['one fails, and the others have not read the configuration', 'crashing', 60, false],
-  ['one fails, but another works with the same configuration', 'crashing', 7200, true],
-] as const)('the installed release as the target of a rollback: %s', async (_, w1, configAge, isTarget) => {
+  ['all agents have read the installed release', 'ready', 7200, [4]],
+  ['no agent has read it', 'ready', 60, [2]],
+  ['one fails, and the others have not read it', 'crashing', 60, []],
+  ['one fails, but another works with it', 'crashing', 7200, [4]],
+] as const)('the target of a rollback if %s', async (_, w1, configAge, revisions) => {
   const release = { version: 4, info: { status: 'deployed' }, chart: { metadata: { version: '1.20.0' } } };
   const stored = Buffer.from(gzipSync(JSON.stringify(release)).toString('base64')).toString('base64');
+  const revision = (version: string, status: string, age: number) => ({
+    metadata: { name: `v${version}`, labels: { version, status }, creationTimestamp: ago(age) },
+  });
   const api = apiWith({
-    secrets: [{ metadata: { name: 'v4', labels: { version: '4', status: 'deployed' } } }],
+    secrets: [
+      revision('1', 'superseded', 9000),
+      revision('2', 'superseded', 8000),
+      revision('3', 'failed', 7500),
+      revision('4', 'deployed', configAge),
+    ],
     v4: { data: { release: stored } },
     'cilium-config': configChanged('helm', configAge),
   });
@@ -62,7 +75,7 @@ test.each([
   const rollout = { live: {}, nodes: [node('cp1'), node('w1')], current, outdated: [] } as Rollout;
 
   const targets = await readRevisionForRollback(api, cluster.charts[0] as LoadedChart, rollout);
-  expect(targets.map((each) => each['revision'])).toEqual(isTarget ? [4] : []);
+  expect(targets.map((each) => each['revision'])).toEqual(revisions);
 });
 
 test('a run waits for the agents of its new nodes, and of no others', async () => {
@@ -84,6 +97,28 @@ test('a run waits for the agents of its new nodes, and of no others', async () =
 
   await expect(addWorker('w1')).rejects.toThrow(/w1 joined the cluster, but .*\n.*Cilium's agent is starting/);
   await expect(addWorker('w2')).resolves.toBeUndefined();
+});
+
+test('a restore restarts no agent', async () => {
+  const chosen = new Set(cluster.controlPlaneNodes.map(({ name }) => name));
+  const input = { loaded: { cluster }, chosen, read: { annotation: async () => 'pending' } };
+  expect((await resetRestoredNetwork(input as never))?.part?.restarts).toEqual(['kube-proxy', 'CoreDNS']);
+});
+
+test.each([
+  [{}, true],
+  [{ updateStrategy: { type: 'OnDelete' } }, false],
+])('with the values %j and a chart that only the cluster can render, agents restart: %s', async (values, restarts) => {
+  const chart = { ...cluster.charts[0], values, objects: [], sourceDigest: 'a' };
+  const changes = [{ kind: 'change', object: 'DaemonSet kube-system/cilium', fields: ['spec.template.metadata'] }];
+  const read = {
+    objectDiff: async () => ({ changes: [] }),
+    desiredObjects: () => undefined,
+    annotation: async () => '',
+    addons: async () => ({ desired: { charts: [chart] }, plan: { changes } }),
+  };
+  const planned = await planWorkloads({ api: apiWith({}), loaded: { cluster, charts: () => [chart] }, read } as never);
+  expect(planned.map(({ own }) => own.workload)).toEqual(restarts ? ['Cilium'] : []);
 });
 
 test("firewalls must accept Cilium's tunnel, health checks and Hubble", () => {

@@ -3,11 +3,12 @@ import { ignoreProbeError } from '../../../clients/probe-error.ts';
 import type { Cluster } from '../../../config/cluster.ts';
 import { nameOf } from '../../../kubernetes/api/manifest.ts';
 import type { DaemonSet, Pod } from '../../../kubernetes/api/objects.ts';
-import { isFinished, isServing, isTerminating, PATHS } from '../../../kubernetes/api/objects.ts';
+import { conditionOf, isFinished, isServing, isTerminating, PATHS } from '../../../kubernetes/api/objects.ts';
 import { objectPath } from '../../../render/cluster/object.ts';
 import { below, type Json, listAt, textAt } from '../../../util/json.ts';
 import { listed, oneLine } from '../../../util/text.ts';
 import { type Finding, finding } from '../../causes/table.ts';
+import { mirrorPodOf } from '../../pods/mirror-pod.ts';
 import { CONFIG_MAP_PATH } from '../../state/bootstrap-config-map.ts';
 import type { Note } from '../status/status.ts';
 import { targetOf } from '../work/rollout.ts';
@@ -18,7 +19,7 @@ import type { NetworkInput } from './probe.ts';
 
 type Api = Pick<ReadingApi, 'get' | 'list'>;
 
-const listAgents = (api: Api, signal: AbortSignal) =>
+export const listAgents = (api: Api, signal: AbortSignal) =>
   api.list(CILIUM.pods.path, { query: { labelSelector: CILIUM.pods.labelSelector }, signal });
 
 /**
@@ -49,9 +50,16 @@ export async function agentFindings(input: NetworkInput, withoutNetwork: readonl
     }
 
     const error = i < MAX_PODS ? await errorOf(input, pod) : { why: 'it is not ready', isStarting: true };
+    if (error?.isStarting && awaitsProbe(pod)) return [];
     return error ? [finding('error', 'cilium-agent', { ...error, pod: oneLine(nameOf(pod), 253) }, { node })] : [];
   });
   return (await Promise.all(found)).flat();
+}
+
+/** After a restart of the kubelet, a running agent counts as not ready until its next probe, for up to 30 s. */
+function awaitsProbe(pod: Pod): boolean {
+  const unreadySince = Date.parse(conditionOf(pod, 'Ready')?.lastTransitionTime ?? '');
+  return Date.parse(mirrorPodOf(pod).startedAt ?? '') < unreadySince && Date.now() - unreadySince < 45_000;
 }
 
 /** With `rollOutCiliumPods`, the chart puts the checksum of its ConfigMap into this annotation of the pods. */
@@ -59,7 +67,7 @@ const checksumOf = (pod: Json | undefined): string =>
   textAt(pod, 'metadata', 'annotations', 'cilium.io/cilium-configmap-checksum');
 
 /** An init container copies the configuration. It only runs again for a new pod, or after a reboot. */
-const configuredAt = (pod: Pod): string =>
+export const configuredAt = (pod: Pod): string =>
   textAt(pod, 'status', 'initContainerStatuses', 0, 'state', 'terminated', 'finishedAt') ||
   textAt(pod, 'metadata', 'creationTimestamp');
 

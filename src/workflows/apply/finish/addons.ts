@@ -17,8 +17,10 @@ import { rejectRivals } from '../../../rollout/addons/chart-definitions.ts';
 import { planAddons, planAddonsAsReader, rejectSharedObjects } from '../../../rollout/addons/plan-addons.ts';
 import { keptWarning } from '../../../rollout/objects/apply-objects.ts';
 import { BootstrapError, describeDiagnostic } from '../../../util/errors.ts';
+import { numberAt, textAt } from '../../../util/json.ts';
 import { INSTALL_HELM } from '../../../util/run-helm.ts';
 import { listed } from '../../../util/text.ts';
+import type { WorkloadChange } from '../change.ts';
 import type { ApiTaskContext } from '../context.ts';
 import type { ApiTaskInput } from '../input.ts';
 import { openApiWithObjectLock, shouldApplyObjects } from '../objects/api-objects.ts';
@@ -117,6 +119,11 @@ export const failIfChartsSkipped = defineApiTask(() => {
   return { when: alwaysRun, run };
 });
 
+/** The Helm revision that Cilium's rollout has recorded for its rollback. */
+function rollbackTargetOf({ previous: [target] }: WorkloadChange) {
+  return target && { revision: numberAt(target, 'revision'), digest: textAt(target, 'digest') };
+}
+
 /** Locks the objects, and updates the inventory, which records in the API what was installed as an addon. */
 export async function lockAndPrepareAddonInstall(
   input: ApiTaskInput,
@@ -125,6 +132,7 @@ export async function lockAndPrepareAddonInstall(
 ): Promise<AddonsRun> {
   const api = await openApiWithObjectLock(input);
   const { inventory, isOutdated } = await currentInventory(api, desired);
+  const cilium = change.rollback.workloads.get(CILIUM);
 
   const run: AddonsRun = {
     ...desired,
@@ -135,7 +143,7 @@ export async function lockAndPrepareAddonInstall(
     seconds,
     // webhooks among the addons respond only when their pods run
     retry: retryFor(seconds, signal),
-    pausesCilium: change.rollback.workloads.has(CILIUM),
+    pausedCilium: cilium && { fallback: rollbackTargetOf(cilium) },
     holdLock: api.holdLock,
     onObject: (object, what, { isDetail = false } = {}) => {
       results.objects.push(object);

@@ -3,7 +3,14 @@ import { pendingIfSilent, retryFor } from '../../../clients/api-retry.ts';
 import { allNodes, type Cluster } from '../../../config/cluster.ts';
 import { diagnose, type Problem, withSubject } from '../../../health/causes/diagnose.ts';
 import { observePodNetwork } from '../../../health/checks/network/findings.ts';
-import { DNS_PODS, deletePods, ownWorkloads, startingNetworkPods } from '../../../health/checks/network/pods.ts';
+import {
+  CILIUM,
+  DNS_PODS,
+  deletePods,
+  type OwnWorkload,
+  ownWorkloads,
+  startingNetworkPods,
+} from '../../../health/checks/network/pods.ts';
 import { withoutPodNetwork } from '../../../health/checks/network/probe.ts';
 import { outdatedRange } from '../../../health/checks/status/flannel.ts';
 import { registersNode } from '../../../health/checks/status/nodes.ts';
@@ -42,6 +49,10 @@ export async function scheduleNetworkReset({ signal }: Run, connections: Connect
 
 type NetworkInput = Pick<ConnectedCluster, 'loaded' | 'rendered' | 'connections'>;
 
+/** Cilium's agents follow the restored objects, and a restart could give all of them an untested configuration. */
+const restartedByRestore = (cluster: Cluster): readonly OwnWorkload[] =>
+  ownWorkloads(cluster).filter((own) => own !== CILIUM);
+
 /**
  * Makes the pod network and Services match the restored objects on every node. kube-proxy, CoreDNS and the network pods are
  * restarted: their caches may be newer than the restored API, and flannel ignores a Node whose pod range has changed.
@@ -51,6 +62,7 @@ export async function resetNetwork(
   run: Run,
   { loaded: { cluster }, rendered, connections }: NetworkInput,
   permit: Permit,
+  workloads = restartedByRestore(cluster),
 ) {
   const api = await readyApi(connections);
   const { signal } = run;
@@ -62,7 +74,7 @@ export async function resetNetwork(
   const nodeObjects = await registerNodes(run, api, connections, isFlannel, permit);
   if (isFlannel) await resetRanges(run, cluster, connections, nodeObjects, permit);
 
-  await restartDaemonSets(run, api, cluster, permit);
+  await restartDaemonSets(run, api, cluster, workloads, permit);
 
   const dnsPods = await api.list(DNS_PODS.path, { query: { labelSelector: DNS_PODS.labelSelector }, signal });
   if (!cluster.dns.disabled && dnsPods.some(({ status }) => status?.phase === 'Running')) {
@@ -74,11 +86,15 @@ export async function resetNetwork(
 }
 
 /** Restarts all pods at once: routes and rules are kept meanwhile, and a rolling update would stop at a node that is down. */
-async function restartDaemonSets(run: Run, api: ApiClient, cluster: Cluster, permit: Permit): Promise<void> {
+async function restartDaemonSets(
+  run: Run,
+  api: ApiClient,
+  cluster: Cluster,
+  workloads: readonly OwnWorkload[],
+  permit: Permit,
+): Promise<void> {
   const { signal } = run;
-  const podSelectors = ownWorkloads(cluster)
-    .filter(({ kind }) => kind === 'DaemonSet')
-    .map(({ pods }) => pods);
+  const podSelectors = workloads.filter(({ kind }) => kind === 'DaemonSet').map(({ pods }) => pods);
   const deleted = await Promise.all(podSelectors.map((pods) => deletePods(permit, api, pods, () => true)));
   const deletedUids = deleted.flat().map(uidOf);
 
@@ -241,7 +257,7 @@ export async function isRestored({ loaded, chosen, read }: TaskInput): Promise<b
 export const resetRestoredNetwork: Task = async (input) => {
   if (!(await isRestored(input))) return undefined;
 
-  const restarts = ownWorkloads(input.loaded.cluster).map(({ workload }) => workload);
+  const restarts = restartedByRestore(input.loaded.cluster).map(({ workload }) => workload);
   const what = 'the network of the nodes is reset to the restored objects';
   const part = {
     label: 'restored',

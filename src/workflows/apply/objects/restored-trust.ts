@@ -1,4 +1,5 @@
 import { CLUSTER_INFO_PATH, findUntrustedOnNode } from '../../../health/certificates/held.ts';
+import { ownWorkloads } from '../../../health/checks/network/pods.ts';
 import type { Workload } from '../../../health/pods/workload-rollout.ts';
 import { decodeBase64 } from '../../../kubernetes/api/objects.ts';
 import { readyApi } from '../../../operation/connections.ts';
@@ -75,7 +76,7 @@ export const restartPodsWithUnusableCa: Task = (input) => {
   if (!hasExpired && !wasReverted) return undefined;
 
   const run = async ({ run }: TaskContext) => {
-    await resetNetwork(run, input, withoutGates('dead'));
+    await resetNetwork(run, input, withoutGates('dead'), ownWorkloads(input.loaded.cluster));
     run.warn(
       hasExpired
         ? 'the cluster CA had expired, and running pods still trust only its old certificate'

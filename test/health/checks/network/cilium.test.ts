@@ -4,8 +4,9 @@ import { finding } from '../../../../src/health/causes/table.ts';
 import { readAgentNotes } from '../../../../src/health/checks/network/cilium.ts';
 import { observePodNetwork } from '../../../../src/health/checks/network/findings.ts';
 import { statusOf } from '../../../../src/health/checks/status/status-of.ts';
+import { isSchedulable } from '../../../../src/kubernetes/api/schedulable.ts';
 import type { JsonMap } from '../../../../src/util/json.ts';
-import { agent, apiWith, configChanged, node } from '../../../support/cilium-pods.ts';
+import { agent, ago, apiWith, configChanged, node } from '../../../support/cilium-pods.ts';
 import { clusterOf, specOf } from '../../../support/render-fixtures.ts';
 import { BUNDLES, NOW, withNode } from '../../../support/status-fixtures.ts';
 
@@ -45,6 +46,18 @@ describe('the agent is named as the only cause', () => {
     const problems = await problemsOn(node('w1', state), pods);
     expect(problems.map(withSubject)).toEqual([expect.stringContaining(text)]);
     expect(problems[0]?.isTransient).toBe(isTransient);
+  });
+
+  test('but not while a restarted kubelet has not probed it yet', async () => {
+    const unreadyFor = (seconds: number) => {
+      const pod = agent('w1', 'ready');
+      const conditions = [{ type: 'Ready', status: 'False', lastTransitionTime: ago(seconds) }];
+      const containerStatuses = pod.status.containerStatuses.map((each) => ({ ...each, ready: false }));
+      return problemsOn(node('w1'), [{ ...pod, status: { ...pod.status, conditions, containerStatuses } }]);
+    };
+    expect(await unreadyFor(20)).toEqual([]);
+    expect(await unreadyFor(50)).toHaveLength(1);
+    expect(isSchedulable([{ key: 'node.cilium.io/agent-not-ready', effect: 'NoSchedule' }])).toBe(true);
   });
 
   test('but not on a node that is down, or that has another pod network', async () => {

@@ -1,10 +1,13 @@
 import type { ApiClient } from '../../../../clients/api-client.ts';
+import { deleteObject } from '../../../../clients/api-retry.ts';
+import { listRevisions } from '../../../../clients/helm.ts';
 import { readAddonInventory } from '../../../../health/checks/addons.ts';
-import { listOutdatedAgents } from '../../../../health/checks/network/cilium.ts';
+import { configuredAt, listAgents, listOutdatedAgents } from '../../../../health/checks/network/cilium.ts';
 import { CILIUM, hasFailed } from '../../../../health/checks/network/pods.ts';
 import { listReadyNodes, type Rollout, targetOf } from '../../../../health/checks/work/rollout.ts';
 import { isUnprovisioned } from '../../../../health/preflight/checks.ts';
-import { isServing } from '../../../../kubernetes/api/objects.ts';
+import { nameOf } from '../../../../kubernetes/api/manifest.ts';
+import { isServing, isTerminating, PATHS, type Pod } from '../../../../kubernetes/api/objects.ts';
 import { storeCharts } from '../../../../operation/chart-archives.ts';
 import { renderCharts } from '../../../../operation/render-charts.ts';
 import { type LoadedChart, releaseName } from '../../../../render/cluster/charts.ts';
@@ -12,11 +15,10 @@ import { objectName } from '../../../../render/cluster/object.ts';
 import type { AddonsRun } from '../../../../rollout/addons/addon-run.ts';
 import { applyCilium } from '../../../../rollout/addons/apply-addons.ts';
 import { finishCilium, rollBackChart } from '../../../../rollout/addons/apply-charts.ts';
-import { releaseState } from '../../../../rollout/addons/release-state.ts';
+import { releaseState, wasInstalled } from '../../../../rollout/addons/release-state.ts';
 import { BootstrapError } from '../../../../util/errors.ts';
-import { type JsonMap, numberAt, textAt } from '../../../../util/json.ts';
+import { type JsonMap, textAt } from '../../../../util/json.ts';
 import { hasHelm } from '../../../../util/run-helm.ts';
-import type { WorkloadChange } from '../../change.ts';
 import type { ApiTaskContext } from '../../context.ts';
 import { type AddonsComparison, lockAndPrepareAddonInstall } from '../../finish/addons.ts';
 import type { ApiTaskInput } from '../../input.ts';
@@ -36,11 +38,12 @@ async function upgradeCilium(input: ApiTaskInput, context: ApiTaskContext, addon
 
   try {
     await applyCilium(run, addsWorkers);
-    if (run.pausesCilium) results.objects.push(objectName(CILIUM));
+    if (run.pausedCilium) results.objects.push(objectName(CILIUM));
   } catch (error) {
     // if Helm or the operator has failed, the release is rolled back before any agent has changed
-    const isRolledBack = run.charts.some((each) => each.isCilium && recordOf(run, each)?.rolledBack);
-    if (run.pausesCilium && isRolledBack) {
+    const rolledBack = run.charts.find((each) => each.isCilium && recordOf(run, each)?.rolledBack);
+    if (run.pausedCilium && rolledBack) {
+      await replaceRebootedAgents(run, rolledBack);
       rollback.onWorkloadRolledBack(CILIUM);
       await writeRolloutAnnotation(run.api, CILIUM, undefined);
     }
@@ -95,21 +98,45 @@ export function listNodesWithFailedAgent(rollout: Rollout): readonly string[] {
   return failed.map(targetOf).filter((node) => ready.has(node));
 }
 
-/** The Helm revision to roll back to. There is none if agents fail, and those that work have not read the installed configuration. */
+/**
+ * The Helm revision to roll back to: the one that working agents have read. That may be older than the installed one, whose values
+ * nothing has tested. There is none if these values have already broken an agent.
+ */
 export async function readRevisionForRollback(
   api: ApiClient,
   chart: LoadedChart,
   rollout: Rollout,
 ): Promise<readonly JsonMap[]> {
   const inventory = await readAddonInventory(api);
-  const { base, record } = await releaseState({ api, inventory }, chart);
+  const { base, record, revisions } = await releaseState({ api, inventory }, chart);
   if (base?.info.status !== 'deployed') return [];
 
-  if (listNodesWithFailedAgent(rollout).length) {
-    const working = rollout.current.filter(isServing);
-    if ((await listOutdatedAgents(api, rollout.live, working)).length === working.length) return [];
+  const current = rollout.current.filter(isServing);
+  const isTested = (await listOutdatedAgents(api, rollout.live, current)).length < current.length;
+  if (isTested) return [{ revision: base.version, digest: record?.digest ?? '' }];
+  if (listNodesWithFailedAgent(rollout).length) return [];
+
+  const times = [...current, ...rollout.outdated.filter(isServing)].map(configuredAt);
+  const read = revisions.find((each) => wasInstalled([each]) && times.some((time) => each.createdAt <= time));
+  // only the digest of the installed revision is recorded
+  return read ? [{ revision: read.number, digest: 'unknown' }] : [];
+}
+
+/**
+ * Deletes the old agents that a reboot has given the untested configuration of this rollout. If the old template returns, their
+ * DaemonSet would keep them.
+ */
+async function replaceRebootedAgents({ api, retry, signal, pausedCilium, onObject }: AddonsRun, chart: LoadedChart) {
+  const target = pausedCilium?.fallback?.revision;
+  const began = target && (await listRevisions(api, chart)).findLast(({ number }) => number > target)?.createdAt;
+  if (!began) return;
+
+  const isRebooted = (pod: Pod) => textAt(pod, 'metadata', 'creationTimestamp') < began && began <= configuredAt(pod);
+  for (const pod of (await listAgents(api, signal)).filter((each) => isRebooted(each) && !isTerminating(each))) {
+    const name = `Pod ${CILIUM.namespace}/${nameOf(pod)}`;
+    await deleteObject(api, PATHS.pods.named(CILIUM.namespace, nameOf(pod)), name, retry);
+    onObject(name, 'deleted');
   }
-  return [{ revision: base.version, digest: record?.digest ?? '' }];
 }
 
 async function openRelease(input: ApiTaskInput, context: ApiTaskContext) {
@@ -120,12 +147,13 @@ async function openRelease(input: ApiTaskInput, context: ApiTaskContext) {
 }
 
 /** @throws BootstrapError `failed` */
-export async function rollBackCilium(input: ApiTaskInput, context: ApiTaskContext, { previous }: WorkloadChange) {
-  const [target] = previous;
+export async function rollBackCilium(input: ApiTaskInput, context: ApiTaskContext) {
+  const { run, chart } = await openRelease(input, context);
+  const target = run.pausedCilium?.fallback;
   if (!target) throw new BootstrapError('failed', 'it has no previous release that works');
 
-  const { run, chart } = await openRelease(input, context);
-  await rollBackChart(run, chart, { revision: numberAt(target, 'revision'), digest: textAt(target, 'digest') });
+  await rollBackChart(run, chart, target);
+  await replaceRebootedAgents(run, chart);
 }
 
 /**
@@ -135,6 +163,7 @@ export async function rollBackCilium(input: ApiTaskInput, context: ApiTaskContex
 export async function awaitCiliumRelease(input: ApiTaskInput, context: ApiTaskContext) {
   const { run, chart } = await openRelease(input, context);
   try {
+    await replaceRebootedAgents(run, chart);
     await finishCilium(run, chart);
     return undefined;
   } catch (error) {

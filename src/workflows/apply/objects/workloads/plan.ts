@@ -116,8 +116,7 @@ async function planCilium(input: ApiTaskInput): Promise<WorkloadPlan | undefined
 
   const { desired, plan } = (await read.addons()) ?? {};
   const chart = desired?.charts.find(({ isCilium }) => isCilium);
-  const daemonSet = chart?.objects.find(({ kind, name }) => kind === CILIUM.kind && name === CILIUM.name);
-  const isManual = textAt(daemonSet?.data, 'spec', 'updateStrategy', 'type') === 'OnDelete';
+  const isManual = textAt(chart?.values, 'updateStrategy', 'type') === 'OnDelete';
   if (!chart || chart.lacksHelm || isManual) return undefined;
 
   const change = plan?.changes.find(({ kind, object }) => kind === 'change' && object === objectName(CILIUM));

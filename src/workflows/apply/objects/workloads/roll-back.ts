@@ -72,7 +72,7 @@ export async function rollBackWorkloads(
     await annotateRecord(api, 'reverted', rollback.revertedDigests.join()).catch(unlessRejected);
 
     for (const each of changes) {
-      await (each.chart ? rollBackCilium(input, context, each) : restoreObjects(api, each, signal));
+      await (each.chart ? rollBackCilium(input, context) : restoreObjects(api, each, signal));
       await writeRolloutAnnotation(api, each.own, undefined);
       rollback.onWorkloadRolledBack(each.own);
       run.onEvent({ kind: 'object', object: objectName(each.own), what: 'rolled back' });
