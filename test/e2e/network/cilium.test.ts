@@ -5,9 +5,10 @@ import { once } from '../../../src/util/cache.ts';
 import type { JsonMap } from '../../../src/util/json.ts';
 import { EXAMPLES } from '../../support/examples.ts';
 import { deployWeb, expectTraffic } from '../kinds/traffic.ts';
+import { readmeCluster } from '../support/bare-hosts.ts';
 import { bootstrap, earlierRelease } from '../support/bootstrap.ts';
-import { ciliumImage, RIG_VALUES, whyCiliumIsMissing, withCilium } from '../support/cilium.ts';
-import { addRigSettings, edit, must, waitUntilHealthy } from '../support/cluster.ts';
+import { ciliumImage, RIG_VALUES, whyCiliumIsMissing, withCilium, withNextCilium } from '../support/cilium.ts';
+import { addRigSettings, edit, must, NAMES, waitUntilHealthy } from '../support/cluster.ts';
 import { figure } from '../support/figures.ts';
 import { kubectl, kubeJson } from '../support/kube.ts';
 import { CLUSTER, KEEP } from '../support/places.ts';
@@ -113,6 +114,13 @@ describe(SCENARIO, { timeout: 30 * 60_000 }, () => {
     must(await earlier('apply', '--yes'));
     expect(output(await bootstrap('status'))).toContain('agents on cp1, w1 and w2 are older than their configuration');
 
+    // the advice
+    setValues({ routingMode: 'native', rollOutCiliumPods: true });
+    expect(output(await bootstrap('apply', '--yes'))).toMatch(/Cilium was rolled back(?!;)/);
+    await expectTraffic(NODES, ['IPv4']);
+    setValues({ routingMode: 'native' });
+    must(await earlier('apply', '--yes'));
+
     await rig('kill', 'w2');
     await rig('start', 'w2');
     const status = await until(
@@ -167,12 +175,20 @@ describe(SCENARIO, { timeout: 30 * 60_000 }, () => {
       await expectTraffic(NODES, ['IPv4']);
     });
 
-  async function resetAll(): Promise<void> {
-    const ran = must(await bootstrap('reset', '--all', '--confirm', 'kubernetes'));
+  step('gets a new version on all nodes', async () => {
+    edit(withNextCilium('1.20.1'));
+    expect(output(must(await applyDuringRequests('a new version')))).toMatch(/→ 1\.20\.1.*its agents restart/);
+    const images = ['-n', 'kube-system', '-l', 'k8s-app=cilium', '-o', 'jsonpath={.items[*].spec.containers[0].image}'];
+    expect((await kubectl('get', 'pods', ...images)).match(/:next/g)).toHaveLength(NODES.length);
+    await expectTraffic(NODES, ['IPv4']);
+  });
+
+  async function resetAll(name = 'kubernetes', nodes: readonly string[] = NODES): Promise<void> {
+    const ran = must(await bootstrap('reset', '--all', '--confirm', name));
     expect(output(ran)).not.toContain('reboot');
     const leftovers =
       'ls -R /etc/cni /opt/cni /sys/fs/bpf; ls /run /etc/sysctl.d; ip link; iptables-save; tc filter show dev eth0 ingress';
-    for (const node of NODES) expect(await inHost(node, leftovers)).not.toMatch(/cilium|cil_|lxc/i);
+    for (const node of nodes) expect(await inHost(node, leftovers)).not.toMatch(/cilium|cil_|lxc/i);
   }
 
   step('is removed by `reset`, and flannel then works without a reboot', async () => {
@@ -200,5 +216,25 @@ describe(SCENARIO, { timeout: 30 * 60_000 }, () => {
     await kubectl('rollout', 'status', '-n', 'kube-system', 'deployment/hubble-relay', '--timeout=300s');
     await deployWeb();
     await expectTraffic(['cp1', 'w1'], ['IPv4']);
+  });
+
+  step("runs the manual's example on the README's cluster", async () => {
+    const { networking, proxy } = EXAMPLES.get('Cilium')?.spec ?? {};
+    const example = () => ({ ...withCilium(mergeValues(RIG_VALUES, networking.cilium.values)), 'spec.proxy': proxy });
+    await readmeCluster(example, async () => {});
+    must(await bootstrap('status'));
+    await kubectl('wait', '-n', 'kube-system', 'deployment/hubble-relay', '--for=condition=Available', '--timeout=0');
+    await deployWeb();
+    await expectTraffic(NAMES, ['IPv4']);
+  });
+
+  step('runs it there again, without schedulable nodes', async () => {
+    await resetAll('prod', NAMES);
+    edit({ 'spec.nodes': NAMES.map((name, i) => ({ name, addresses: [`10.99.0.${11 + i}`] })) });
+    expect(output(must(await bootstrap('apply', '--yes')))).toContain('No node runs ordinary pods');
+    must(await bootstrap('status'));
+    must(await bootstrap('plan'));
+    await deployWeb();
+    await expectTraffic(NAMES, ['IPv4']);
   });
 });

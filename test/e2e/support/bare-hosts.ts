@@ -37,13 +37,15 @@ export async function bareHosts(): Promise<void> {
   }
 }
 
+type Changes = Parameters<typeof edit>[0];
+
 /**
  * Creates the cluster of the README's quick start, with kube-vip and flannel, in the directory of the scenarios.
- * @param changes of its cluster file
+ * @param changes of its cluster file; a function may also add files to the directory
  * @param prepare changes the running hosts before
  */
 export async function readmeCluster(
-  changes: Parameters<typeof edit>[0],
+  changes: Changes | (() => Changes),
   prepare: () => Promise<unknown>,
 ): Promise<void> {
   needNetworkImages();
@@ -56,6 +58,6 @@ export async function readmeCluster(
     .replace('--dir prod ', '')
     .split(/[\s\\]+/);
   must(await bootstrap(...init));
-  edit({ 'spec.ssh': { ...sshToRig(), user: 'ubuntu' }, ...changes });
+  edit({ 'spec.ssh': { ...sshToRig(), user: 'ubuntu' }, ...(typeof changes === 'function' ? changes() : changes) });
   must(await bootstrap('apply', '--yes'));
 }

@@ -1,4 +1,6 @@
-import { copyFileSync, existsSync, readdirSync } from 'node:fs';
+import { execFileSync } from 'node:child_process';
+import { copyFileSync, existsSync, mkdtempSync, readdirSync, rmSync } from 'node:fs';
+import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { imageLayout } from './network-images.ts';
 import { CLUSTER } from './places.ts';
@@ -33,6 +35,17 @@ export const RIG_VALUES = {
   envoy: { enabled: false },
   securityContext: { capabilities: CAPABILITIES },
 };
+
+/** Like `withCilium`, with the same chart as another version, and the same agent with the tag `next`. */
+export function withNextCilium(version: string) {
+  const dir = mkdtempSync(join(tmpdir(), 'cilium-'));
+  execFileSync('tar', ['-xzf', join(CHARTS, CHART ?? ''), '-C', dir]);
+  execFileSync('helm', ['package', join(dir, 'cilium'), '--version', version, '--destination', CLUSTER]);
+  rmSync(dir, { recursive: true });
+
+  const values = { ...RIG_VALUES, image: ciliumImage('cilium', 'next') };
+  return { 'spec.networking.cilium': { chart: `cilium-${version}.tgz`, values } };
+}
 
 /** Copies the chart into the cluster directory. @returns the changes for `edit` */
 export function withCilium(values: object = RIG_VALUES) {
