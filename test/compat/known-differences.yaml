@@ -20,7 +20,7 @@
     - "packages-merge: user-data/merged/*/install.sh bytes: * → *"
 
 - changelog: "A changed value of Cilium restarts its agents"
-  releases: [c1bb7c5c]
+  releases: [c781eeff, 564c1ee7, 9c30d526, 4ed19357, a7540a9a, 5d319f60, c1bb7c5c]
   differences:
     - 'cilium-ipv6: values/cilium {rollOutCiliumPods,*.rollOutPods}: added true'
 
