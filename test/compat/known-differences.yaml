@@ -12,7 +12,7 @@
 #   values/RELEASE                 the values of a chart in a new cluster
 #   update, update/values/RELEASE  the exit status and the values after `apply` in the cluster of the earlier release
 
-# Unreleased
+# 0.8.0
 
 - changelog: user-data changes with `--provider hetzner`
   releases: [c1bb7c5c]
