@@ -188,7 +188,7 @@ function settingFindings(seen: ReachedNode, observed: ClusterObservation): reado
   const found = [
     ...addressFindings(machine, address),
     ...brokenRequirements(cluster, node, machine),
-    ...(awaitsCilium(seen, observed) ? [] : forwardingFindings(seen, cluster)),
+    ...blameCilium(forwardingFindings(seen, cluster), seen, observed),
     ...flannelFindings(seen, observed),
   ];
   if (lacksServiceRoute(machine, observed))
@@ -205,15 +205,22 @@ function addressFindings(machine: Records, address: string): readonly Finding[] 
   return [finding('warning', 'address-missing', { address, others })];
 }
 
-/** Cilium's agent enables IP forwarding, so that only explains a problem once the agent is known to run. */
-function awaitsCilium({ node }: ReachedNode, { cluster, podNetwork }: ClusterObservation): boolean {
-  if (cluster?.networking.plugin !== 'cilium') return false;
+/** Cilium's agent enables IP forwarding, so `forwarding` only explains a problem once the agent is known to run. */
+function blameCilium(
+  forwarding: readonly Finding[],
+  { node, machine }: ReachedNode,
+  { cluster, podNetwork }: ClusterObservation,
+): readonly Finding[] {
+  if (cluster?.networking.plugin !== 'cilium' || !forwarding.length) return forwarding;
 
   const name = node.toLowerCase();
   const isNodeReady = podNetwork?.objects?.some((each) => nameOf(each) === name && isReady(each));
-  return (
-    !isNodeReady || podNetwork?.findings.some((each) => each.cause === 'cilium-agent' && each.node === name) === true
-  );
+  const isReported = podNetwork?.findings.some((each) => each.cause === 'cilium-agent' && each.node === name);
+  if (!isNodeReady || isReported) return [];
+
+  // just after a reboot, the API still shows the previous agent as ready
+  const hasStarted = addressesOf(machine).some(({ device }) => device === 'cilium_host');
+  return hasStarted ? forwarding : [finding('error', 'cilium-agent', { why: '', isStarting: true, pod: '' })];
 }
 
 function forwardingFindings({ machine, contact }: ReachedNode, cluster: Cluster): readonly Finding[] {

@@ -67,17 +67,24 @@ describe('the agent is named as the only cause', () => {
 });
 
 test('IP forwarding is only blamed once the agent runs, because it enables that', async () => {
-  async function causesWith(state: 'ready' | 'crashing') {
+  async function causesWith(state: 'ready' | 'crashing', device = 'cilium_host') {
     const status = { desiredNumberScheduled: 1, numberReady: 0 };
     const api = apiWith({ nodes: [node('cp1')], pods: [agent('cp1', state)], cilium: { status }, log: LOG });
     const podNetwork = await observePodNetwork({ cluster, api, signal }, []);
     const findings = [finding('error', 'no-sandbox', { why: '', isStarting: false }, { node: 'cp1' })];
-    const observed = withNode('cp1', { machine: new Map([['forward', [['0']]]]) }, { cluster, podNetwork, findings });
+    const addresses = [
+      ['eth0', '10.0.0.11/24'],
+      [device, '10.244.0.9/32'],
+    ];
+    const machine = new Map(Object.entries({ forward: [['0']], address: addresses }));
+    const observed = withNode('cp1', { machine }, { cluster, podNetwork, findings });
     return statusOf(observed, BUNDLES, NOW).problems.map(({ cause }) => cause);
   }
 
   expect(await causesWith('crashing')).toEqual(['cilium-agent', 'no-sandbox']);
   expect(await causesWith('ready')).toEqual(['forwarding-off', 'no-sandbox']);
+  // after a reboot, before the kubelet has updated the pod
+  expect(await causesWith('ready', 'eth1')).toEqual(['cilium-agent', 'no-sandbox']);
 });
 
 describe('agents that are older than their configuration', () => {
