@@ -5,8 +5,9 @@ import { CILIUM } from '../../health/checks/network/pods.ts';
 import { listNodes } from '../../health/state/node-objects.ts';
 import { isReady } from '../../kubernetes/api/objects.ts';
 import { type RenderedChart, releaseName } from '../../render/cluster/charts.ts';
-import { type ClusterObject, objectName } from '../../render/cluster/object.ts';
+import { type ClusterObject, objectName, objectPath } from '../../render/cluster/object.ts';
 import { BootstrapError, errorText, isTimeout } from '../../util/errors.ts';
+import { numberAt } from '../../util/json.ts';
 import { hasHelm } from '../../util/run-helm.ts';
 import { withoutSecrets } from '../../util/secret.ts';
 import { listed } from '../../util/text.ts';
@@ -19,7 +20,6 @@ import {
   inventoryLinesOf,
   isInInventory,
   isPlanned,
-  keyOf,
   owningRelease,
   withoutData,
   writeRecord,
@@ -27,7 +27,7 @@ import {
 import { deleteUnfinishedRevisions, runRollback, runUninstall, runUpgrade } from './change-release.ts';
 import { compareRelease, dryRunRevision, releaseObjects } from './compare-release.ts';
 import { failedBefore, formerReleases, planRelease, RETRY_HINT, warnOfKept } from './plan-charts.ts';
-import { checkRelease, replaceFailingPods } from './release-pods.ts';
+import { replaceFailingPods } from './release-pods.ts';
 import { type ChartState, needsHelm, type ReleaseState, releaseState, versionOf } from './release-state.ts';
 
 interface ReleaseRun {
@@ -167,27 +167,26 @@ export async function finishCilium(run: AddonsRun, chart: RenderedChart): Promis
 
   try {
     await awaitReady(run, name, others);
-    await awaitDaemonSets(run, chart, daemonSets);
+    for (const each of daemonSets) await awaitDaemonSet(run, name, each);
   } catch (error) {
     throw error instanceof BootstrapError ? redactError(error, chart) : error;
   }
   await recordReady({ run, chart, name });
 }
 
-/** A rollout on many nodes can outlast the timeout, and none ends while a node is down. So only a failing pod counts against it. */
-async function awaitDaemonSets(run: AddonsRun, chart: RenderedChart, daemonSets: readonly ObjectRef[]): Promise<void> {
+/** A rollout on many nodes can outlast the timeout, and none ends while a node is down. Neither counts against it. */
+async function awaitDaemonSet(run: AddonsRun, name: string, daemonSet: ObjectRef): Promise<void> {
   const { api } = run;
-  const name = releaseName(chart);
-  const isNodeDown = !(await listNodes(api)).every(isReady);
-  const seconds = isNodeDown ? Math.min(run.seconds, scaled(90)) : run.seconds;
+  const countNodesDown = async () => (await listNodes(api)).filter((node) => !isReady(node)).length;
+  const readCount = async (field: string) => numberAt(await api.get(objectPath(daemonSet)), 'status', field);
 
-  await awaitReady({ ...run, seconds }, name, daemonSets).catch(async (error: unknown) => {
+  const seconds = (await countNodesDown()) ? Math.min(run.seconds, scaled(90)) : run.seconds;
+  const updatedBefore = await readCount('updatedNumberScheduled');
+  await awaitReady({ ...run, seconds }, name, [daemonSet]).catch(async (error: unknown) => {
     if (run.signal.aborted || !seconds) throw error;
-    const { base } = await releaseState(run, chart);
-    const objects = await releaseObjects(api, chart.namespace, base?.manifest);
-    const awaited = objects.filter((each) => daemonSets.map(keyOf).includes(keyOf(each)));
-    if (await checkRelease(api, awaited)) throw error;
-    run.warn(`${listed(daemonSets.map(objectName))} has not reached all nodes yet, but none of its pods fails`);
+    const hasProgressed = (await readCount('updatedNumberScheduled')) > updatedBefore;
+    if (!hasProgressed && (await readCount('numberUnavailable')) > (await countNodesDown())) throw error;
+    run.warn(`${objectName(daemonSet)} has not reached all nodes yet`);
   });
 }
 

@@ -2,12 +2,15 @@ import { once } from 'node:events';
 import { createServer } from 'node:http';
 import { type AddressInfo, connect } from 'node:net';
 import { gzipSync } from 'node:zlib';
-import { expect, onTestFinished, test } from 'vitest';
+import { describe, expect, onTestFinished, test } from 'vitest';
 import type { ApiClient } from '../../../src/clients/api-client.ts';
+import { retryFor } from '../../../src/clients/api-retry.ts';
 import { startProxy } from '../../../src/clients/helm-proxy.ts';
+import { CILIUM } from '../../../src/health/checks/network/pods.ts';
 import type { Rollout } from '../../../src/health/checks/work/rollout.ts';
 import { ciliumValues, type LoadedChart, valuesForHelm } from '../../../src/render/cluster/charts.ts';
 import { inboundTraffic } from '../../../src/render/machine/node-ports.ts';
+import { finishCilium } from '../../../src/rollout/addons/apply-charts.ts';
 import type { JsonMap } from '../../../src/util/json.ts';
 import { resetRestoredNetwork } from '../../../src/workflows/apply/finish/restored-network.ts';
 import { readRevisionForRollback } from '../../../src/workflows/apply/objects/workloads/cilium.ts';
@@ -50,32 +53,90 @@ test("Helm's patch pauses only the DaemonSet of the agents", async () => {
   expect(await send('/other')).toEqual(patch);
 });
 
-test.each([
-  ['all agents have read the installed release', 'ready', 7200, [4]],
-  ['no agent has read it', 'ready', 60, [2]],
-  ['one fails, and the others have not read it', 'crashing', 60, []],
-  ['one fails, but another works with it', 'crashing', 7200, [4]],
-] as const)('the target of a rollback if %s', async (_, w1, configAge, revisions) => {
-  const release = { version: 4, info: { status: 'deployed' }, chart: { metadata: { version: '1.20.0' } } };
-  const stored = Buffer.from(gzipSync(JSON.stringify(release)).toString('base64')).toString('base64');
-  const revision = (version: string, status: string, age: number) => ({
-    metadata: { name: `v${version}`, labels: { version, status }, creationTimestamp: ago(age) },
-  });
-  const api = apiWith({
-    secrets: [
-      revision('1', 'superseded', 9000),
-      revision('2', 'superseded', 8000),
-      revision('3', 'failed', 7500),
-      revision('4', 'deployed', configAge),
-    ],
-    v4: { data: { release: stored } },
-    'cilium-config': configChanged('helm', configAge),
-  });
-  const current: readonly JsonMap[] = [agent('cp1', 'ready'), agent('w1', w1)];
-  const rollout = { live: {}, nodes: [node('cp1'), node('w1')], current, outdated: [] } as Rollout;
+describe('the target of a rollback', () => {
+  const RELAY = 'apiVersion: v1\nkind: Service\nmetadata: {name: hubble-relay}\n';
+  const rebooted = (name: string, secondsAgo: number) => {
+    const pod = agent(name, 'ready');
+    const initContainerStatuses = [{ state: { terminated: { finishedAt: ago(secondsAgo) } } }];
+    return { ...pod, status: { ...pod.status, initContainerStatuses } };
+  };
 
-  const targets = await readRevisionForRollback(api, cluster.charts[0] as LoadedChart, rollout);
-  expect(targets.map((each) => each['revision'])).toEqual(revisions);
+  /** @param ages of the revisions in seconds; the last one is installed. The agents have started 3600 s ago */
+  async function targetFor(ages: readonly number[], w1: JsonMap = agent('w1', 'ready'), manifest = '') {
+    const secrets = ages.map((age, i) => {
+      const isInstalled = i === ages.length - 1;
+      const labels = { version: `${i + 1}`, status: isInstalled ? 'deployed' : 'superseded' };
+      const chart = { metadata: { version: '1.20.0' } };
+      const release = { version: i + 1, info: labels, chart, manifest: isInstalled ? manifest : '' };
+      const stored = btoa(gzipSync(JSON.stringify(release)).toString('base64'));
+      return { metadata: { name: `r${i + 1}`, labels, creationTimestamp: ago(age) }, data: { release: stored } };
+    });
+    const api = apiWith({
+      secrets,
+      ...Object.fromEntries(secrets.map((each) => [each.metadata.name, each])),
+      v1: { resources: [{ name: 'services', kind: 'Service', namespaced: true }] },
+      'cilium-config': configChanged('helm', ages.at(-1) ?? 0),
+    });
+    const current: readonly JsonMap[] = [agent('cp1', 'ready'), w1, agent('w2', 'ready')];
+    const rollout = {
+      live: {},
+      nodes: ['cp1', 'w1', 'w2'].map((name) => node(name)),
+      current,
+      outdated: [],
+    } as Rollout;
+
+    const hints: unknown[] = [];
+    const chart = cluster.charts[0] as LoadedChart;
+    const targets = await readRevisionForRollback(api, chart, rollout, (_, hint) => hints.push(hint));
+    return [...targets.map((each) => each['revision']), ...hints];
+  }
+
+  test('is the installed revision if an agent works with it', async () => {
+    expect(await targetFor([9000, 7200])).toEqual([2]);
+    expect(await targetFor([9000, 7200], agent('w1', 'crashing'))).toEqual([2]);
+  });
+
+  test('is missing if that revision has only been read by an agent that fails', async () => {
+    expect(await targetFor([9000, 60], agent('w1', 'crashing'))).toEqual([]);
+  });
+
+  test('is otherwise the one that most agents have read', async () => {
+    const older = [2, 'a rollback goes to revision 2, which they run'];
+    expect(await targetFor([9000, 8000, 600, 60])).toEqual(older);
+    expect(await targetFor([9000, 8000, 600, 60], rebooted('w1', 300))).toEqual(older);
+  });
+
+  test('unless Helm will not have it, or it lacks objects', async () => {
+    const keeps = 'a rollback keeps these values';
+    expect(await targetFor([600, 60])).toEqual([2, keeps]);
+    expect(await targetFor([9000, 800, 700, 600, 500, 400, 300, 200, 100])).toEqual([9, keeps]);
+    expect(await targetFor([9000, 60], undefined, RELAY)).toEqual([2, keeps]);
+  });
+});
+
+test.each([
+  ['fails if it is stuck', [0, 0], 'ready', false],
+  ['passes if it progresses', [4, 6], 'ready', true],
+  ['passes if it waits for a node that is down', [2, 2], 'down', true],
+] as const)('after the timeout, the rollout of Envoy %s', async (_, updated, w1, passes) => {
+  let hasWaited = false;
+  const status = { desiredNumberScheduled: 9, numberUnavailable: 1 };
+  const envoy = {
+    get status() {
+      return { ...status, updatedNumberScheduled: updated[hasWaited ? 1 : 0] };
+    },
+  };
+  const api = apiWith({ nodes: [node('w1', w1)], 'cilium-envoy': envoy });
+  const awaited = [{ ...CILIUM, name: 'cilium-envoy' }];
+  const inventory = { objects: new Set(), records: new Map([['Helm release kube-system/cilium', { awaited }]]) };
+  const { signal } = new AbortController();
+  const onPending = () => {
+    hasWaited = true;
+  };
+  const run = { api, inventory, signal, seconds: 0.2, retry: retryFor(0), onPending, warn() {} };
+
+  const finished = finishCilium(run as never, { ...cluster.charts[0], secrets: [] } as never);
+  await (passes ? expect(finished).resolves.toBeUndefined() : expect(finished).rejects.toThrow('is not ready'));
 });
 
 test('a run waits for the agents of its new nodes, and of no others', async () => {

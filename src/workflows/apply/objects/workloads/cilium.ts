@@ -1,21 +1,23 @@
 import type { ApiClient } from '../../../../clients/api-client.ts';
 import { deleteObject } from '../../../../clients/api-retry.ts';
-import { listRevisions } from '../../../../clients/helm.ts';
+import { listRevisions, readRelease } from '../../../../clients/helm.ts';
 import { readAddonInventory } from '../../../../health/checks/addons.ts';
 import { configuredAt, listAgents, listOutdatedAgents } from '../../../../health/checks/network/cilium.ts';
 import { CILIUM, hasFailed } from '../../../../health/checks/network/pods.ts';
-import { listReadyNodes, type Rollout, targetOf } from '../../../../health/checks/work/rollout.ts';
+import { listReadyNodes, type Rollout, readRollout, targetOf } from '../../../../health/checks/work/rollout.ts';
 import { isUnprovisioned } from '../../../../health/preflight/checks.ts';
 import { nameOf } from '../../../../kubernetes/api/manifest.ts';
 import { isServing, isTerminating, PATHS, type Pod } from '../../../../kubernetes/api/objects.ts';
 import { storeCharts } from '../../../../operation/chart-archives.ts';
 import { renderCharts } from '../../../../operation/render-charts.ts';
+import type { Run } from '../../../../operation/run.ts';
 import { type LoadedChart, releaseName } from '../../../../render/cluster/charts.ts';
 import { objectName } from '../../../../render/cluster/object.ts';
-import type { AddonsRun } from '../../../../rollout/addons/addon-run.ts';
+import { type AddonsRun, keyOf } from '../../../../rollout/addons/addon-run.ts';
 import { applyCilium } from '../../../../rollout/addons/apply-addons.ts';
 import { finishCilium, rollBackChart } from '../../../../rollout/addons/apply-charts.ts';
-import { releaseState, wasInstalled } from '../../../../rollout/addons/release-state.ts';
+import { releaseObjects } from '../../../../rollout/addons/compare-release.ts';
+import { type ReleaseState, releaseState, wasInstalled } from '../../../../rollout/addons/release-state.ts';
 import { BootstrapError } from '../../../../util/errors.ts';
 import { type JsonMap, textAt } from '../../../../util/json.ts';
 import { hasHelm } from '../../../../util/run-helm.ts';
@@ -98,41 +100,65 @@ export function listNodesWithFailedAgent(rollout: Rollout): readonly string[] {
   return failed.map(targetOf).filter((node) => ready.has(node));
 }
 
+/** Helm keeps ten revisions, and the upgrade and its rollback add two. */
+const LASTING_REVISIONS = 8;
+
+/** The revision that most of these agents have read, unless a rollback to it would delete objects of the installed one. */
+async function findRevisionOfAgents(api: ApiClient, { base, revisions }: ReleaseState, agents: readonly Pod[]) {
+  const median = agents.map(configuredAt).sort()[Math.floor(agents.length / 2)] ?? '';
+  const stored = revisions.slice(0, LASTING_REVISIONS).find((each) => wasInstalled([each]) && each.createdAt <= median);
+  const release = await readRelease(api, stored);
+  if (!release) return undefined;
+
+  const keysIn = async (manifest?: string) => (await releaseObjects(api, CILIUM.namespace, manifest)).map(keyOf);
+  const [installed, kept] = await Promise.all([keysIn(base?.manifest), keysIn(release.manifest)]);
+  return installed.every((key) => kept.includes(key)) ? release.version : undefined;
+}
+
 /**
- * The Helm revision to roll back to: the one that working agents have read. That may be older than the installed one, whose values
- * nothing has tested. There is none if these values have already broken an agent.
+ * The Helm revision to roll back to. If no agent has read the installed one, its values are untested, so that of the agents is better.
+ * There is none if such values have already broken an agent.
  */
 export async function readRevisionForRollback(
   api: ApiClient,
   chart: LoadedChart,
   rollout: Rollout,
+  warn: Run['warn'],
 ): Promise<readonly JsonMap[]> {
-  const inventory = await readAddonInventory(api);
-  const { base, record, revisions } = await releaseState({ api, inventory }, chart);
+  const found = await releaseState({ api, inventory: await readAddonInventory(api) }, chart);
+  const { base, record } = found;
   if (base?.info.status !== 'deployed') return [];
 
+  const installed = { revision: base.version, digest: record?.digest ?? '' };
   const current = rollout.current.filter(isServing);
-  const isTested = (await listOutdatedAgents(api, rollout.live, current)).length < current.length;
-  if (isTested) return [{ revision: base.version, digest: record?.digest ?? '' }];
+  if ((await listOutdatedAgents(api, rollout.live, current)).length < current.length) return [installed];
   if (listNodesWithFailedAgent(rollout).length) return [];
 
-  const times = [...current, ...rollout.outdated.filter(isServing)].map(configuredAt);
-  const read = revisions.find((each) => wasInstalled([each]) && times.some((time) => each.createdAt <= time));
+  const agents = [...current, ...rollout.outdated.filter(isServing)];
+  const revision = (await findRevisionOfAgents(api, found, agents)) ?? base.version;
+  const isOlder = revision < base.version;
+  warn(
+    `Cilium's agents have not read the installed revision ${base.version}, so its values are tested too`,
+    isOlder ? `a rollback goes to revision ${revision}, which they run` : 'a rollback keeps these values',
+  );
   // only the digest of the installed revision is recorded
-  return read ? [{ revision: read.number, digest: 'unknown' }] : [];
+  return [isOlder ? { revision, digest: 'unknown' } : installed];
 }
 
 /**
  * Deletes the old agents that a reboot has given the untested configuration of this rollout. If the old template returns, their
  * DaemonSet would keep them.
  */
-async function replaceRebootedAgents({ api, retry, signal, pausedCilium, onObject }: AddonsRun, chart: LoadedChart) {
+async function replaceRebootedAgents(run: AddonsRun, chart: LoadedChart, agents?: readonly Pod[]) {
+  const { api, retry, signal, pausedCilium, onObject } = run;
   const target = pausedCilium?.fallback?.revision;
   const began = target && (await listRevisions(api, chart)).findLast(({ number }) => number > target)?.createdAt;
   if (!began) return;
 
   const isRebooted = (pod: Pod) => textAt(pod, 'metadata', 'creationTimestamp') < began && began <= configuredAt(pod);
-  for (const pod of (await listAgents(api, signal)).filter((each) => isRebooted(each) && !isTerminating(each))) {
+  for (const pod of (agents ?? (await listAgents(api, signal))).filter(
+    (each) => isRebooted(each) && !isTerminating(each),
+  )) {
     const name = `Pod ${CILIUM.namespace}/${nameOf(pod)}`;
     await deleteObject(api, PATHS.pods.named(CILIUM.namespace, nameOf(pod)), name, retry);
     onObject(name, 'deleted');
@@ -163,7 +189,8 @@ export async function rollBackCilium(input: ApiTaskInput, context: ApiTaskContex
 export async function awaitCiliumRelease(input: ApiTaskInput, context: ApiTaskContext) {
   const { run, chart } = await openRelease(input, context);
   try {
-    await replaceRebootedAgents(run, chart);
+    // Kubernetes replaces the outdated ones
+    await replaceRebootedAgents(run, chart, (await readRollout(run.api, CILIUM))?.current ?? []);
     await finishCilium(run, chart);
     return undefined;
   } catch (error) {

@@ -122,7 +122,7 @@ async function chooseCanaryAndRollbackTarget(
     own.kind === 'DaemonSet' ? rollout.nodes.map(nameOf).filter((node) => !workingNodes.has(node)) : undefined;
 
   const readPrevious = () =>
-    chart ? readRevisionForRollback(api, chart, rollout) : readObjectsForRollback(api, planned);
+    chart ? readRevisionForRollback(api, chart, rollout, run.warn) : readObjectsForRollback(api, planned);
   const previous = resumed?.previous ?? (await readPrevious());
   const [failingNode] = chart ? listNodesWithFailedAgent(rollout) : [];
   return { ...planned, canary, workingNodes, deadNodes, previous, failingNode };
