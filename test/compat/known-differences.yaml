@@ -24,6 +24,12 @@
   differences:
     - 'cilium-ipv6: values/cilium {rollOutCiliumPods,*.rollOutPods}: added true'
 
+# its release is upgraded anyway, for `underlayProtocol`
+- changelog: "A changed value of Cilium restarts its agents"
+  releases: [c781eeff]
+  differences:
+    - 'cilium-ipv6: update/values/cilium {rollOutCiliumPods,*.rollOutPods}: added true'
+
 # 0.7.0
 
 - changelog: user-data of clusters with IPv6 pods now turns on IPv6 forwarding

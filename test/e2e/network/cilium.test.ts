@@ -177,7 +177,7 @@ describe(SCENARIO, { timeout: 30 * 60_000 }, () => {
 
   step('gets a new version on all nodes', async () => {
     edit(withNextCilium('1.20.1'));
-    expect(output(must(await applyDuringRequests('a new version')))).toMatch(/→ 1\.20\.1.*its agents restart/);
+    expect(output(must(await applyDuringRequests('a new version')))).toMatch(/its agents restart.*→ 1\.20\.1/);
     const images = ['-n', 'kube-system', '-l', 'k8s-app=cilium', '-o', 'jsonpath={.items[*].spec.containers[0].image}'];
     expect((await kubectl('get', 'pods', ...images)).match(/:next/g)).toHaveLength(NODES.length);
     await expectTraffic(NODES, ['IPv4']);
