@@ -97,7 +97,7 @@ export async function applyChart(run: AddonsRun, chart: RenderedChart, waits: Ch
   }
 }
 
-/** Never roll back to a release that was already broken, even in a run that resumes this one, or that Cilium's agents have not run. */
+/** Never roll back to a release that was already broken, even in a run that resumes this one. A paused Cilium has its own target. */
 async function withSafeFallback(run: AddonsRun, chart: RenderedChart, found: ReleaseState): Promise<ReleaseState> {
   const isBroken = run.plan?.broken.has(releaseName(chart));
   const paused = chart.isCilium ? run.pausedCilium : undefined;

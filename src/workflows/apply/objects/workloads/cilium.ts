@@ -116,8 +116,8 @@ async function findRevisionOfAgents(api: ApiClient, { base, revisions }: Release
 }
 
 /**
- * The Helm revision to roll back to. If no agent has read the installed one, its values are untested, so that of the agents is better.
- * There is none if such values have already broken an agent.
+ * The Helm revision to roll back to. If no agent has read the installed one, its values are untested, so this returns the
+ * revision that the agents run. It returns nothing if such values have already broken an agent.
  */
 export async function readRevisionForRollback(
   api: ApiClient,
@@ -156,9 +156,8 @@ async function replaceRebootedAgents(run: AddonsRun, chart: LoadedChart, agents?
   if (!began) return;
 
   const isRebooted = (pod: Pod) => textAt(pod, 'metadata', 'creationTimestamp') < began && began <= configuredAt(pod);
-  for (const pod of (agents ?? (await listAgents(api, signal))).filter(
-    (each) => isRebooted(each) && !isTerminating(each),
-  )) {
+  const pods = agents ?? (await listAgents(api, signal));
+  for (const pod of pods.filter((each) => isRebooted(each) && !isTerminating(each))) {
     const name = `Pod ${CILIUM.namespace}/${nameOf(pod)}`;
     await deleteObject(api, PATHS.pods.named(CILIUM.namespace, nameOf(pod)), name, retry);
     onObject(name, 'deleted');
