@@ -7,13 +7,15 @@ import { chartArchive, deployment } from '../support/charts.ts';
 import { hasChartTools, realApi } from '../support/real-api.ts';
 import { eventually } from '../world/world.ts';
 
-// @module-tag slow: 150 s
+// @module-tag slow: 90 s
 
 const CONFIG = `apiVersion: v1
 kind: ConfigMap
 metadata: {name: cilium-config}
 data: {routing-mode: "{{ .Values.routingMode }}", mtu: "{{ .Values.MTU }}"}
 `;
+
+const CHECKSUM = '{{ include (print $.Template.BasePath "/config.yaml") . | sha256sum }}';
 
 const AGENTS = `apiVersion: apps/v1
 kind: DaemonSet
@@ -26,9 +28,10 @@ spec:
       labels: {k8s-app: cilium}
       {{- if .Values.rollOutCiliumPods }}
       annotations:
-        cilium.io/cilium-configmap-checksum: {{ include (print $.Template.BasePath "/config.yaml") . | sha256sum | quote }}
+        cilium.io/cilium-configmap-checksum: "${CHECKSUM}"
       {{- end }}
     spec:
+      nodeSelector: {kubernetes.io/os: linux}
       tolerations: [{operator: Exists}]
       containers: [{name: cilium-agent, image: cilium, envFrom: [{configMapRef: {name: cilium-config}}]}]
 `;
@@ -43,6 +46,7 @@ spec:
   template:
     metadata: {labels: {k8s-app: cilium-envoy}}
     spec:
+      nodeSelector: {kubernetes.io/os: linux}
       tolerations: [{operator: Exists}]
       containers: [{name: cilium-envoy, image: "envoy:{{ .Values.envoy.image.tag }}"}]
 {{- end }}
@@ -60,7 +64,8 @@ async function ciliumChart(): Promise<Buffer> {
     'templates/envoy.yaml': ENVOY,
     'templates/config.yaml': CONFIG,
     'templates/agents.yaml': AGENTS,
-    'templates/operator.yaml': deployment('cilium-operator', 'operator:{{ .Values.operator.image.tag }}'),
+    // the real operator also restarts if the ConfigMap changes
+    'templates/operator.yaml': deployment('cilium-operator', `operator:{{ .Values.operator.image.tag }}-${CHECKSUM}`),
   });
 }
 
