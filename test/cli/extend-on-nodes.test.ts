@@ -5,10 +5,11 @@ import { join } from 'node:path';
 import { describe, expect, onTestFinished, test, vi } from 'vitest';
 import { makeNodeFiles } from '../../src/node-files/node-files.ts';
 import { isSameOrExtended } from '../../src/pki/checks/newer.ts';
+import { JOURNAL } from '../../src/pki/rotation/journal.ts';
 import { readCertificate } from '../../src/pki/x509/certificate.ts';
 import { bootstrapHere, emptyDir, snapshot } from '../support/cli.ts';
 import { runExtension } from '../support/extension.ts';
-import { apply, facts, file, makeBox, program } from '../support/node-box.ts';
+import { apply, type Box, facts, file, makeBox, program } from '../support/node-box.ts';
 import { offlineCluster } from '../support/offline-cluster.ts';
 import { needTool } from '../support/tools.ts';
 
@@ -84,6 +85,37 @@ describe('spec.pki.extendOnNodes', { timeout: 180_000 }, () => {
     set(ON);
     run(0, 'user-data');
     expect(run(76, 'certs', 'rotate-ca', 'all', '--next-phase', '--yes')).toContain('were not delivered to cp1');
+  });
+
+  describe('turned on during a rotation without SSH', () => {
+    const NEXT = ['certs', 'rotate-ca', 'etcd', '--next-phase', '--yes'];
+
+    async function turnedOnAfter(phases: number) {
+      const made = await cluster({});
+      made.run(0, 'user-data');
+      for (let done = 0; done < phases; done++) made.run(0, ...NEXT);
+      made.set(ON);
+      made.run(0, 'render');
+      return made;
+    }
+
+    test('it stops the rotation, which finishes once the field is off again', async () => {
+      const { dir, run, set } = await turnedOnAfter(1);
+      expect(run(76, ...NEXT)).toMatch(/were not delivered to cp1.*turn\s+the\s+field\s+off/s);
+
+      set({ pki: {} });
+      run(0, 'render');
+      for (let left = 3; left > 0; left--) run(0, ...NEXT);
+      expect(existsSync(join(dir, 'pki', JOURNAL))).toBe(false);
+    });
+
+    test('`certs check` still reports the node without a timer after a rollback of the phase', async () => {
+      const { dir, run } = await turnedOnAfter(2);
+      run(0, ...NEXT, '--rollback');
+      const { undelivered } = JSON.parse((await later(400, dir, 'certs', 'check', '-o', 'json')).stdout);
+      expect(undelivered[0]).toMatchObject({ node: 'cp1', state: 'expired' });
+      expect(undelivered[0].certificates).toContain('etcd/peer');
+    });
   });
 
   test('the review says that nodes get the keys, and user-data stops without OpenSSL 3', async () => {
@@ -239,16 +271,30 @@ describe.runIf(needTool('openssl') && process.platform === 'linux')(
       expect((await facts(box.agent())).extension?.problem).toBe('');
     });
 
+    const extensionFiles = (box: Box) =>
+      Object.keys(snapshot(box.at('/etc'))).filter((each) => /extend|(etcd\/|-)ca\.key/.test(each));
+
     test('a revision with other certificates removes the timer and the keys, also if a recipe has installed them', async () => {
       const { box } = await machine();
       const path = `${PKI}/apiserver.crt`;
-      const left = () => Object.keys(snapshot(box.at('/etc'))).filter((each) => /extend|(etcd\/|-)ca\.key/.test(each));
       await apply(box.agent(), makeNodeFiles('cp1', [], [file(path, box.read(path))]));
-      expect(left()).toHaveLength(6);
+      expect(extensionFiles(box)).toHaveLength(6);
 
       const { read } = await cluster({});
       await apply(box.agent(), makeNodeFiles('cp1', [], [file(path, read(`nodes/cp1${path}`))]));
-      expect(left()).toEqual([]);
+      expect(extensionFiles(box)).toEqual([]);
+    });
+
+    test('a reset removes the timer and the keys, also if a recipe has installed them', async () => {
+      const { box } = await machine();
+      const path = `${PKI}/apiserver.crt`;
+      await apply(box.agent(), makeNodeFiles('cp1', [], [file(path, box.read(path))]));
+
+      const agent = box.agent();
+      await agent.lock('bootstrap reset by ann@desk (process 1)');
+      await agent.reset('all');
+      expect(extensionFiles(box)).toEqual([]);
+      expect(box.systemctl().join('\n')).toMatch(/disable --now .*bootstrap-extend\.timer/);
     });
 
     test('a process that serves the extension of a certificate has loaded that one, and no renewed one', async () => {

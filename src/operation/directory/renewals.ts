@@ -51,7 +51,8 @@ export function trackRenewals(store: PkiStore, loaded: CheckedCluster, options: 
     const key = keyOf(overwritten);
     // a CA rotation is in progress. It verifies the delivery of its certificates itself, so they need no record
     if (hasNewIssuer(overwritten) && store.read(JOURNAL)) {
-      replaced.delete(key);
+      // the record of an extendable certificate means that its node lacks the timer, which no rotation delivers
+      if (!before.isExtendable) replaced.delete(key);
       return;
     }
 

@@ -1,4 +1,4 @@
-# Uses: etcd-data facts pods transaction kubelet kubelet-dir apiserver manifests runtime rollback etcd-programs policy-rules cilium
+# Uses: etcd-data compare facts pods transaction kubelet kubelet-dir apiserver manifests runtime rollback etcd-programs policy-rules cilium
 
 # [ETCD_DATA_DIR]: prints what `reset` would remove.
 do_remains() {
@@ -42,6 +42,14 @@ find_installed() {
       esac
     done
   done
+  words
+  # the script shows that the keys are ours, and is removed after them
+  if [ $# -gt 0 ] && [ -f "$root/etc/kubernetes/extend-certificates.sh" ]; then
+    for path in $EXTENSION; do
+      case $installed in *"$tab/etc/$path$nl"*) continue ;; esac
+      [ ! -f "$root/etc/$path" ] || installed=${installed}none$tab/etc/$path$nl
+    done
+  fi
   places=$nl
   manifest=/etc/kubernetes/manifests/etcd.yaml
   case $installed in *"$tab$manifest$nl"*) manifest= ;; esac

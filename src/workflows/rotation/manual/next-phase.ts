@@ -78,7 +78,7 @@ export async function advanceOnePhase(run: RotationRun, from: Journal, confirm: 
   const rendered = await renderClusterDirectory(run.space, run.loaded, { dryRun: true });
   const context = { run, journal: from, rendered };
   rejectOutdatedFiles(context);
-  if (isNotDeployed(from)) rejectUndeliveredTimer(context);
+  rejectUndeliveredTimer(context);
   const { journal, unverified } = await checkDelivery(context);
   if (!isNotDeployed(from)) await confirm(from, unverified);
   if (run.signal.aborted) throw new BootstrapError('failed', 'interrupted');
@@ -153,7 +153,7 @@ function rejectUndeliveredTimer({ run: { loaded }, rendered }: PhaseContext): vo
 
   const message = `the files of spec.pki.extendOnNodes were not delivered to ${listed(nodes.map(({ name }) => name))}`;
   throw new BootstrapError('refused', message, {
-    hint: 'deliver them, and run the same command again. If the nodes have them, `bootstrap certs check --live` records that',
+    hint: 'deliver them, or turn the field off until the rotation has finished and run `bootstrap render`. Then run the same command again. If the nodes have them, `bootstrap certs check --live` records that',
   });
 }
 
