@@ -1,13 +1,13 @@
-import { existsSync, readdirSync, readFileSync } from 'node:fs';
+import { existsSync, readdirSync, readFileSync, rmSync } from 'node:fs';
 import { join } from 'node:path';
 import { setTimeout as delay } from 'node:timers/promises';
-import { afterAll, beforeAll, describe, expect, test } from 'vitest';
+import { afterAll, afterEach, beforeAll, describe, expect, test } from 'vitest';
 import { isoSeconds } from '../../src/util/text.ts';
 import { chartArchive, deployment } from '../support/charts.ts';
 import { hasChartTools, realApi } from '../support/real-api.ts';
 import { eventually } from '../world/world.ts';
 
-// @module-tag slow: 90 s
+// @module-tag slow: 150 s
 
 const CONFIG = `apiVersion: v1
 kind: ConfigMap
@@ -52,6 +52,11 @@ spec:
 {{- end }}
 `;
 
+const MASQUERADING = `{{- if .Values.ipMasqAgent }}
+{apiVersion: v1, kind: ConfigMap, metadata: {name: ip-masq-agent}, data: {config: '{{ toJson .Values.ipMasqAgent.config }}'}}
+{{- end }}
+`;
+
 /** Cilium's chart if CHARTS has it, otherwise the parts of it that matter here. */
 async function ciliumChart(): Promise<Buffer> {
   const dir = process.env['CHARTS'] ?? '';
@@ -63,6 +68,7 @@ async function ciliumChart(): Promise<Buffer> {
       'routingMode: tunnel\nMTU: 0\nupdateStrategy: {type: RollingUpdate}\nenvoy: {enabled: true, image: {tag: a}}\noperator: {image: {tag: a}}\n',
     'templates/envoy.yaml': ENVOY,
     'templates/config.yaml': CONFIG,
+    'templates/masquerading.yaml': MASQUERADING,
     'templates/agents.yaml': AGENTS,
     // the real operator also restarts if the ConfigMap changes
     'templates/operator.yaml': deployment('cilium-operator', `operator:{{ .Values.operator.image.tag }}-${CHECKSUM}`),
@@ -78,7 +84,7 @@ interface Pod {
 }
 
 describe.runIf(hasChartTools())('Cilium with the real API server, controllers and Helm', { timeout: 300_000 }, () => {
-  const { write, setSpec, get, send, apply, plan, interrupt } = realApi({
+  const { dir, write, setSpec, get, send, apply, plan, interrupt } = realApi({
     controllers: ['daemonset', 'deployment', 'replicaset', 'serviceaccount'],
   });
   const setValues = (values: object) =>
@@ -90,14 +96,23 @@ describe.runIf(hasChartTools())('Cilium with the real API server, controllers an
   const agentOn = (node: string) => starts.findLast((each) => each.node === node);
   const nodesStartedSince = (count: number) => starts.slice(count).map(({ node }) => node);
 
+  const never = (_: Pod, _config?: Record<string, string>) => false;
+  /** Faults that last for one test. */
+  const faults = { crashes: never, isDelayed: never };
+  afterEach(() => void Object.assign(faults, { crashes: never, isDelayed: never }));
+  const appOf = (pod: Pod) => pod.metadata.labels['k8s-app'];
+
   /** Like the real agent, it crashes with native routing, for which it lacks a range. So does an image with the tag `wrong`. */
-  async function start({ metadata: { name, uid, labels }, spec }: Pod): Promise<void> {
-    const isAgent = labels['k8s-app'] === 'cilium';
+  async function start(pod: Pod): Promise<void> {
+    const { metadata, spec } = pod;
+    const { name, uid } = metadata;
+    const isAgent = appOf(pod) === 'cilium';
     const config = isAgent ? (await get('/api/v1/namespaces/kube-system/configmaps/cilium-config')).data : {};
     if (isAgent) starts.push({ node: spec.nodeName ?? '', uid, config });
     startedPods.add(uid);
 
-    const ready = config['routing-mode'] !== 'native' && !spec.containers[0]?.image.includes(':wrong');
+    const isWrong = config['routing-mode'] === 'native' || spec.containers[0]?.image.includes(':wrong');
+    const ready = !isWrong && !faults.crashes(pod, config);
     const crashed = { state: { waiting: { reason: 'CrashLoopBackOff' } }, lastState: { terminated: { exitCode: 1 } } };
     const state = ready
       ? { state: { running: { startedAt: '2020-01-01T00:00:00Z' } } }
@@ -118,7 +133,8 @@ describe.runIf(hasChartTools())('Cilium with the real API server, controllers an
     for (; !signal.aborted; await delay(200))
       for (const pod of ((await get(PODS))?.items ?? []) as Pod[]) {
         if (pod.metadata.deletionTimestamp) await send('DELETE', `${PODS}/${pod.metadata.name}?gracePeriodSeconds=0`);
-        else if (!isStalled && pod.spec.nodeName && !startedPods.has(pod.metadata.uid)) await start(pod);
+        else if (!isStalled && !faults.isDelayed(pod) && pod.spec.nodeName && !startedPods.has(pod.metadata.uid))
+          await start(pod);
       }
   }
 
@@ -225,6 +241,82 @@ describe.runIf(hasChartTools())('Cilium with the real API server, controllers an
     await send('DELETE', '/api/v1/nodes/down');
   });
 
+  test('a DaemonSet of the release is rolled back if its last pod fails after the others have started', async () => {
+    setValues({ MTU: 1400 });
+    await apply();
+    const before = starts.length;
+    let envoys = 0;
+    faults.isDelayed = (pod) => appOf(pod) === 'cilium-envoy';
+    faults.crashes = ({ spec }) => spec.containers[0]?.image.includes(':late') === true && ++envoys === NODES.length;
+
+    setValues({ MTU: 1360, envoy: { image: { tag: 'late' } } });
+    const applying = apply(1, '--timeout=25s');
+    await eventually('all agents have restarted', async () => starts.length >= before + NODES.length, 200);
+    await delay(12_000);
+    faults.isDelayed = never;
+    expect(await applying).toMatch(/cilium-envoy.*Cilium was rolled back/);
+  });
+
+  test('a rollback returns an object that has moved into the release to addons/', async () => {
+    const path = '/api/v1/namespaces/kube-system/configmaps/ip-masq-agent';
+    const metadata = { name: 'ip-masq-agent', namespace: 'kube-system' };
+    write('addons/masquerading.yaml', JSON.stringify({ apiVersion: 'v1', kind: 'ConfigMap', metadata }));
+    setValues({ MTU: 1400 });
+    await apply();
+    const { uid } = (await get(path)).metadata;
+
+    rmSync(join(dir, 'addons/masquerading.yaml'));
+    setValues({ MTU: 1400, routingMode: 'native', ipMasqAgent: { enabled: true, config: { masqLinkLocal: true } } });
+    expect(await apply(1)).toContain('Cilium was rolled back');
+    expect((await get(path))?.metadata.uid).toBe(uid);
+
+    // only objects of addons/ are pruned, and only if that folder has a file
+    write('addons/other.yaml', '{apiVersion: v1, kind: ConfigMap, metadata: {name: other, namespace: default}}');
+    setValues({ MTU: 1400 });
+    await apply(0, '--prune');
+    expect(await get(path)).toBeUndefined();
+  });
+
+  test('agents that have read the value of a killed run restart one at a time', async () => {
+    await applyAndKill({ MTU: 1222 });
+    await delay(1100);
+    for (const node of NODES) await reboot(node);
+    const agents = async () => (await get(`${PODS}?labelSelector=k8s-app=cilium`)).items as Pod[];
+    const countRunning = async () => (await agents()).filter(({ metadata }) => startedPods.has(metadata.uid)).length;
+    faults.isDelayed = (pod) => appOf(pod) === 'cilium';
+
+    setValues({ MTU: 1400 });
+    const applying = apply();
+    await eventually('an agent is deleted', async () => (await countRunning()) < NODES.length, 200);
+    await delay(3000);
+    const running = await countRunning();
+    faults.isDelayed = never;
+    await applying;
+    expect(running).toBe(NODES.length - 1);
+    expect(configs('mtu')).toEqual(['1400', '1400', '1400']);
+  });
+
+  test('a node that fails long after an unfinished run does not cause a rollback', async () => {
+    const setReady = (status: string, lastTransitionTime: string) =>
+      send('PATCH', '/api/v1/nodes/w2/status', {
+        status: { conditions: [{ type: 'Ready', status, lastTransitionTime }] },
+      });
+    write('addons/app.yaml', deployment('app', 'app:wrong', 'kube-system'));
+    setValues({ MTU: 1370 });
+    await apply(1, '--timeout=5s');
+    await eventually('all agents have the value', async () => configs('mtu').every((mtu) => mtu === '1370'));
+
+    rmSync(join(dir, 'addons/app.yaml'));
+    await setReady('Unknown', isoSeconds(Date.now() + 3_600_000));
+    const output = await apply(0, '--timeout=5s');
+    await setReady('True', isoSeconds(Date.now()));
+    expect(output).not.toContain('rolled back');
+    expect(configs('mtu')).toEqual(['1370', '1370', '1370']);
+
+    setValues({ MTU: 1400 });
+    await apply();
+  });
+
   test('a value that the agents do not read restarts none', async () => {
     const before = starts.length;
     setValues({ MTU: 1400, operator: { image: { tag: 'other' } } });
@@ -237,6 +329,33 @@ describe.runIf(hasChartTools())('Cilium with the real API server, controllers an
     setValues({ MTU: 1300, updateStrategy: { type: 'OnDelete', rollingUpdate: null } });
     expect(await apply()).toContain('no pod of DaemonSet kube-system/cilium restarts');
     expect(nodesStartedSince(before)).toEqual([]);
+  });
+
+  test('a rollback to the strategy OnDelete repairs the tested agent', async () => {
+    setValues({ MTU: 1400 });
+    await apply();
+    await delay(1100);
+    setValues({ MTU: 1400, updateStrategy: { type: 'OnDelete', rollingUpdate: null } });
+    await apply();
+
+    setValues({ MTU: 1400, routingMode: 'native' });
+    expect(await apply(1)).toMatch(/Cilium was rolled back(?!;)/);
+    expect(configs('routing-mode')).not.toContain('native');
+  });
+
+  test('a value that only one rebooted agent has read is not the target of a rollback', async () => {
+    setValues({ rollOutCiliumPods: false });
+    await apply();
+    await delay(1100);
+    faults.crashes = ({ spec }, config) => config?.['mtu'] === '9000' && spec.nodeName !== 'w2';
+    setValues({ rollOutCiliumPods: false, MTU: 9000 });
+    await apply();
+    await delay(1100);
+    await reboot('w2');
+
+    setValues({ rollOutCiliumPods: true, MTU: 9000 });
+    expect(await apply(1)).toMatch(/only 1 of 3 agents.*Cilium was rolled back(?!;)/);
+    expect(configs('mtu')).not.toContain('9000');
   });
 
   test('with `rollOutCiliumPods: false`, no agent restarts, and the plan says so', async () => {

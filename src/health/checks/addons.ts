@@ -48,6 +48,10 @@ export interface AddonRecord {
   readonly isUnfinished?: boolean | undefined;
   /** The revision before an upgrade that has not been seen ready. Later runs only conclude that the release has worked before. */
   readonly fallback?: { readonly revision: number; readonly digest: string | undefined } | undefined;
+  /** Objects that existed before that upgrade, as lines of the inventory. A rollback does not delete them. */
+  readonly adopted?: readonly string[] | undefined;
+  /** The adopted objects that were created from `addons/`. A rollback returns them to the inventory. */
+  readonly adoptedFromFiles?: readonly string[] | undefined;
   /** The `sourceDigest` of the last upgrade, if that was rolled back. */
   readonly rolledBack?: string | undefined;
   /** It is left to another tool after its installation. */

@@ -7,7 +7,7 @@ import { isReady } from '../../kubernetes/api/objects.ts';
 import { type RenderedChart, releaseName } from '../../render/cluster/charts.ts';
 import { type ClusterObject, objectName, objectPath } from '../../render/cluster/object.ts';
 import { BootstrapError, errorText, isTimeout } from '../../util/errors.ts';
-import { numberAt } from '../../util/json.ts';
+import { isMap, numberAt } from '../../util/json.ts';
 import { hasHelm } from '../../util/run-helm.ts';
 import { withoutSecrets } from '../../util/secret.ts';
 import { listed } from '../../util/text.ts';
@@ -15,11 +15,11 @@ import { scaled } from '../../util/timeouts.ts';
 import type { ObjectChange } from '../plan/types.ts';
 import {
   type AddonsRun,
-  addToInventory,
   awaitReady,
   inventoryLinesOf,
   isInInventory,
   isPlanned,
+  lineOf,
   owningRelease,
   withoutData,
   writeRecord,
@@ -27,7 +27,7 @@ import {
 import { deleteUnfinishedRevisions, runRollback, runUninstall, runUpgrade } from './change-release.ts';
 import { compareRelease, dryRunRevision, releaseObjects } from './compare-release.ts';
 import { failedBefore, formerReleases, planRelease, RETRY_HINT, warnOfKept } from './plan-charts.ts';
-import { replaceFailingPods } from './release-pods.ts';
+import { checkRelease, replaceFailingPods } from './release-pods.ts';
 import { type ChartState, needsHelm, type ReleaseState, releaseState, versionOf } from './release-state.ts';
 
 interface ReleaseRun {
@@ -42,11 +42,7 @@ interface ChartRun extends ReleaseRun {
   readonly found: ReleaseState;
   /** When to wait for its workloads. Otherwise, a later step does. */
   readonly waits: 'always' | 'if-revertible' | 'never';
-  /**
-   * Set when this run starts Helm. `adopted`: existing objects that move into the release. `ofFiles`: the adopted objects that were
-   * created from `addons/`.
-   */
-  started?: { readonly adopted: readonly ClusterObject[]; readonly ofFiles: readonly ClusterObject[] };
+  hasStartedHelm?: boolean;
 }
 
 /** @throws BootstrapError if the chart cannot continue */
@@ -111,9 +107,9 @@ async function withSafeFallback(run: AddonsRun, chart: RenderedChart, found: Rel
   return { ...found, fallback: await readRelease(run.api, stored), record: { ...found.record, digest: target.digest } };
 }
 
-function shouldRollBack({ run, name, found, started }: ChartRun): boolean {
+function shouldRollBack({ run, name, found, hasStartedHelm }: ChartRun): boolean {
   // with --timeout 0, the pods have had no time to fail
-  const hasUpgradeFailed = started !== undefined && !run.signal.aborted && run.seconds > 0;
+  const hasUpgradeFailed = hasStartedHelm && !run.signal.aborted && run.seconds > 0;
   if (!hasUpgradeFailed) return false;
 
   const { rollback } = STATES[found.state];
@@ -137,9 +133,12 @@ function updateRecord({ run, chart: { namespace, release, isInstalledOnce }, nam
   });
 }
 
+/** Removes what a record keeps for a rollback. */
+const NO_ROLLBACK: AddonRecord = { fallback: undefined, adopted: undefined, adoptedFromFiles: undefined };
+
 function recordReady(chartRun: ReleaseRun): Promise<void> {
   const { publicDigest: digest, version, isStored } = chartRun.chart;
-  return updateRecord(chartRun, { ...(isStored && { digest }), version, awaited: undefined, fallback: undefined });
+  return updateRecord(chartRun, { ...(isStored && { digest }), version, awaited: undefined, ...NO_ROLLBACK });
 }
 
 async function awaitWorkloads(chartRun: ChartRun): Promise<void> {
@@ -174,7 +173,7 @@ export async function finishCilium(run: AddonsRun, chart: RenderedChart): Promis
   await recordReady({ run, chart, name });
 }
 
-/** A rollout on many nodes can outlast the timeout, and none ends while a node is down. Neither counts against it. */
+/** A rollout on many nodes can outlast the timeout, and none ends while a node is down. Neither counts against it, but a failing pod does. */
 async function awaitDaemonSet(run: AddonsRun, name: string, daemonSet: ObjectRef): Promise<void> {
   const { api } = run;
   const countNodesDown = async () => (await listNodes(api)).filter((node) => !isReady(node)).length;
@@ -184,6 +183,9 @@ async function awaitDaemonSet(run: AddonsRun, name: string, daemonSet: ObjectRef
   const updatedBefore = await readCount('updatedNumberScheduled');
   await awaitReady({ ...run, seconds }, name, [daemonSet]).catch(async (error: unknown) => {
     if (run.signal.aborted || !seconds) throw error;
+    const data = await api.get(objectPath(daemonSet));
+    if (!isMap(data) || (await checkRelease(api, [{ ...daemonSet, data }]))) throw error;
+
     const hasProgressed = (await readCount('updatedNumberScheduled')) > updatedBefore;
     if (!hasProgressed && (await readCount('numberUnavailable')) > (await countNodesDown())) throw error;
     run.warn(`${objectName(daemonSet)} has not reached all nodes yet`);
@@ -201,6 +203,9 @@ function removeUnfinished({ run, chart }: ChartRun): Promise<void> {
 
 const workloadsIn = (objects: readonly ClusterObject[]) => objects.filter(workloadKind).map(withoutData);
 
+const addLines = (lines: readonly string[] | undefined, added: readonly { readonly object: ObjectRef }[]) =>
+  added.length ? [...new Set([...(lines ?? []), ...added.map(({ object }) => lineOf(object))])] : lines;
+
 async function upgrade(chartRun: ChartRun): Promise<void> {
   const { run, chart, name, found } = chartRun;
   const { api, inventory } = run;
@@ -212,17 +217,18 @@ async function upgrade(chartRun: ChartRun): Promise<void> {
   rejectUnplanned(chartRun, changes);
   warnOfKept(run, name, removed);
 
-  await updateRecord(chartRun, {
-    isUnfinished: true,
-    fallback: fallback ? { revision: fallback.version, digest: before?.digest } : before?.fallback,
-    awaited: workloadsIn(objects),
-    rolledBack: undefined,
-  });
-
   const ofFiles = adopted.filter(({ object }) => isInInventory(inventory, object));
   // leaves out the objects that an interrupted run has created for this release
   const ofOthers = adopted.filter((each) => ofFiles.includes(each) || owningRelease(each.live) !== name);
-  chartRun.started = { adopted: ofOthers.map(({ object }) => object), ofFiles: ofFiles.map(({ object }) => object) };
+  await updateRecord(chartRun, {
+    isUnfinished: true,
+    fallback: fallback ? { revision: fallback.version, digest: before?.digest } : before?.fallback,
+    adopted: addLines(before?.adopted, ofOthers),
+    adoptedFromFiles: addLines(before?.adoptedFromFiles, ofFiles),
+    awaited: workloadsIn(objects),
+    rolledBack: undefined,
+  });
+  chartRun.hasStartedHelm = true;
 
   run.onPending(name, ['Helm is running']);
   await runUpgrade(run, chart, { ...comparison, objects }).catch(async (error: unknown) => {
@@ -271,7 +277,7 @@ async function rejectBusy({ chart, name, found }: ChartRun): Promise<void> {
  * @returns the error of the run
  */
 async function rollBack(chartRun: ChartRun, target: HelmRelease, cause: BootstrapError): Promise<BootstrapError> {
-  const { run, chart, name, found, started } = chartRun;
+  const { run, chart, name, found } = chartRun;
   await updateRecord(chartRun, { isUnfinished: true });
   await deleteUnfinishedRevisions(run, chart);
 
@@ -281,9 +287,8 @@ async function rollBack(chartRun: ChartRun, target: HelmRelease, cause: Bootstra
   const isUnchanged = found.state === 'changed' && hasStoppedEarly && found.base?.version === target.version;
   if (!isUnchanged) {
     run.onPending(name, [`rolling back to revision ${target.version}`]);
-    await addToInventory(run, started?.ofFiles ?? []);
     const what = `${cause.message}\nthe rollback to revision ${target.version} failed too`;
-    await runRollback(run, chart, target, started?.adopted ?? [], what);
+    await runRollback(run, chart, target, what);
   }
 
   const awaited = workloadsIn(await releaseObjects(run.api, chart.namespace, target.manifest));
@@ -293,7 +298,7 @@ async function rollBack(chartRun: ChartRun, target: HelmRelease, cause: Bootstra
     () => true,
     () => false,
   );
-  if (hasRecovered) await updateRecord(chartRun, { awaited: undefined, fallback: undefined });
+  if (hasRecovered) await updateRecord(chartRun, { awaited: undefined, ...NO_ROLLBACK });
 
   const outcome = isUnchanged ? 'is unchanged' : `was rolled back to revision ${target.version}`;
   const message = `${cause.message}\n${name} ${outcome}${hasRecovered ? '' : ', but is not ready'}`;
@@ -317,8 +322,8 @@ export async function rollBackChart(run: AddonsRun, chart: RenderedChart, to: No
 
   await updateRecord(releaseRun, { isUnfinished: true });
   await deleteUnfinishedRevisions(run, chart);
-  await runRollback(run, chart, target, [], releaseRun.name);
-  await recordRollback(releaseRun, target, { digest: to.digest, awaited: undefined, fallback: undefined });
+  await runRollback(run, chart, target, releaseRun.name);
+  await recordRollback(releaseRun, target, { digest: to.digest, awaited: undefined, ...NO_ROLLBACK });
 }
 
 /** Uninstalls the releases whose deletion the user has confirmed, in the reverse order of their installation. */

@@ -15,7 +15,7 @@ import { type LoadedChart, mergeValues, releaseName } from '../../render/cluster
 import { type ClusterObject, objectName, objectPath } from '../../render/cluster/object.ts';
 import { mapConcurrent } from '../../util/concurrency.ts';
 import { applyOne } from '../objects/server-side-apply.ts';
-import { type AddonsRun, addToInventory, keyOf, releaseAnnotations } from './addon-run.ts';
+import { type AddonsRun, addToInventory, keyOf, refIn, releaseAnnotations } from './addon-run.ts';
 import { leftAlone, losesFields, WOULD_LOSE_FIELDS } from './chart-definitions.ts';
 import {
   type compareRelease,
@@ -130,15 +130,13 @@ export async function deleteUnfinishedRevisions({ api, retry }: AddonsRun, chart
 }
 
 /**
- * Runs `helm rollback` to the `target` revision.
- * @param adopted objects that existed before the upgrade, and are not deleted
+ * Runs `helm rollback` to the `target` revision. Objects that existed before the upgrade are not deleted.
  * @param what the start of the error message if Helm fails
  */
 export async function runRollback(
   run: AddonsRun,
   chart: LoadedChart,
   target: HelmRelease,
-  adopted: readonly ClusterObject[],
   what: string,
 ): Promise<void> {
   const { api, signal } = run;
@@ -146,7 +144,8 @@ export async function runRollback(
 
   const revisions = await listRevisions(api, chart);
   const newest = await readRelease(api, revisions[0]);
-  const current = new Set((await releaseObjects(api, namespace, newest?.manifest)).map(keyOf));
+  const installed = await releaseObjects(api, namespace, newest?.manifest);
+  const current = new Set(installed.map(keyOf));
   const objects = (await releaseObjects(api, namespace, target.manifest)).filter(({ resource }) => resource);
   // objects that the rollback adds to the release again are hidden from Helm. If one still exists, Helm 3 would fail, and Helm 4
   // would overwrite it even if it has moved to a file or another chart
@@ -158,6 +157,13 @@ export async function runRollback(
   const frozen = lossy.flat();
   if (frozen.length) run.warn(leftAlone(chart, frozen.map(objectName), WOULD_LOSE_FIELDS));
   const hidden = [...returning, ...frozen].map(objectPath);
+
+  const record = run.inventory.records.get(releaseName(chart));
+  const kept = new Set(objects.map(keyOf));
+  const leaving = (lines: readonly string[] = []) => lines.map(refIn).filter((each) => !kept.has(keyOf(each)));
+  await addToInventory(run, leaving(record?.adoptedFromFiles));
+  const adoptedKeys = new Set(leaving(record?.adopted).map(keyOf));
+  const adopted = installed.filter((each) => adoptedKeys.has(keyOf(each)));
 
   const protection = openProtection(api);
   // protected objects are left out here: the guard keeps them anyway, and then also prints a warning

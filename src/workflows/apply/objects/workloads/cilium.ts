@@ -1,13 +1,11 @@
 import type { ApiClient } from '../../../../clients/api-client.ts';
-import { deleteObject } from '../../../../clients/api-retry.ts';
-import { listRevisions, readRelease } from '../../../../clients/helm.ts';
+import { readRelease } from '../../../../clients/helm.ts';
 import { readAddonInventory } from '../../../../health/checks/addons.ts';
-import { configuredAt, listAgents, listOutdatedAgents } from '../../../../health/checks/network/cilium.ts';
+import { configuredAt, listOutdatedAgents } from '../../../../health/checks/network/cilium.ts';
 import { CILIUM, hasFailed } from '../../../../health/checks/network/pods.ts';
-import { listReadyNodes, type Rollout, readRollout, targetOf } from '../../../../health/checks/work/rollout.ts';
+import { listReadyNodes, type Rollout, targetOf } from '../../../../health/checks/work/rollout.ts';
 import { isUnprovisioned } from '../../../../health/preflight/checks.ts';
-import { nameOf } from '../../../../kubernetes/api/manifest.ts';
-import { isServing, isTerminating, PATHS, type Pod } from '../../../../kubernetes/api/objects.ts';
+import { isServing, type Pod } from '../../../../kubernetes/api/objects.ts';
 import { storeCharts } from '../../../../operation/chart-archives.ts';
 import { renderCharts } from '../../../../operation/render-charts.ts';
 import type { Run } from '../../../../operation/run.ts';
@@ -18,8 +16,8 @@ import { applyCilium } from '../../../../rollout/addons/apply-addons.ts';
 import { finishCilium, rollBackChart } from '../../../../rollout/addons/apply-charts.ts';
 import { releaseObjects } from '../../../../rollout/addons/compare-release.ts';
 import { type ReleaseState, releaseState, wasInstalled } from '../../../../rollout/addons/release-state.ts';
-import { BootstrapError } from '../../../../util/errors.ts';
-import { type JsonMap, textAt } from '../../../../util/json.ts';
+import { BootstrapError, errorText } from '../../../../util/errors.ts';
+import type { JsonMap } from '../../../../util/json.ts';
 import { hasHelm } from '../../../../util/run-helm.ts';
 import type { ApiTaskContext } from '../../context.ts';
 import { type AddonsComparison, lockAndPrepareAddonInstall } from '../../finish/addons.ts';
@@ -27,6 +25,7 @@ import type { ApiTaskInput } from '../../input.ts';
 import { alwaysRun, defineApiTask } from '../../task.ts';
 import { shouldApplyObjects } from '../api-objects.ts';
 import { writeRolloutAnnotation } from './plan.ts';
+import { RESUME_HINT, replaceUntestedAgents } from './untested-agents.ts';
 
 /** Cilium's agents are replaced and tested like the pods of flannel. But Helm changes their objects, and rolls them back. */
 
@@ -45,7 +44,9 @@ async function upgradeCilium(input: ApiTaskInput, context: ApiTaskContext, addon
     // if Helm or the operator has failed, the release is rolled back before any agent has changed
     const rolledBack = run.charts.find((each) => each.isCilium && recordOf(run, each)?.rolledBack);
     if (run.pausedCilium && rolledBack) {
-      await replaceRebootedAgents(run, rolledBack);
+      await replaceUntestedAgents(run, rolledBack).catch((also: unknown) => {
+        throw new BootstrapError('failed', `${errorText(error)}\n${errorText(also)}`, { hint: RESUME_HINT });
+      });
       rollback.onWorkloadRolledBack(CILIUM);
       await writeRolloutAnnotation(run.api, CILIUM, undefined);
     }
@@ -105,7 +106,7 @@ const LASTING_REVISIONS = 8;
 
 /** The revision that most of these agents have read, unless a rollback to it would delete objects of the installed one. */
 async function findRevisionOfAgents(api: ApiClient, { base, revisions }: ReleaseState, agents: readonly Pod[]) {
-  const median = agents.map(configuredAt).sort()[Math.floor(agents.length / 2)] ?? '';
+  const median = agents.map(configuredAt).sort()[Math.floor((agents.length - 1) / 2)] ?? '';
   const stored = revisions.slice(0, LASTING_REVISIONS).find((each) => wasInstalled([each]) && each.createdAt <= median);
   const release = await readRelease(api, stored);
   if (!release) return undefined;
@@ -116,7 +117,7 @@ async function findRevisionOfAgents(api: ApiClient, { base, revisions }: Release
 }
 
 /**
- * The Helm revision to roll back to. If no agent has read the installed one, its values are untested, so this returns the
+ * The Helm revision to roll back to. Unless most agents have read the installed one, its values are untested, so this returns the
  * revision that the agents run. It returns nothing if such values have already broken an agent.
  */
 export async function readRevisionForRollback(
@@ -131,37 +132,19 @@ export async function readRevisionForRollback(
 
   const installed = { revision: base.version, digest: record?.digest ?? '' };
   const current = rollout.current.filter(isServing);
-  if ((await listOutdatedAgents(api, rollout.live, current)).length < current.length) return [installed];
+  const agents = [...current, ...rollout.outdated.filter(isServing)];
+  const upToDate = current.length - (await listOutdatedAgents(api, rollout.live, current)).length;
+  if (upToDate > agents.length / 2) return [installed];
   if (listNodesWithFailedAgent(rollout).length) return [];
 
-  const agents = [...current, ...rollout.outdated.filter(isServing)];
   const revision = (await findRevisionOfAgents(api, found, agents)) ?? base.version;
   const isOlder = revision < base.version;
   warn(
-    `Cilium's agents have not read the installed revision ${base.version}, so its values are tested too`,
-    isOlder ? `a rollback goes to revision ${revision}, which they run` : 'a rollback keeps these values',
+    `only ${upToDate} of ${agents.length} agents of Cilium have read the installed revision ${base.version}, so its values are tested too`,
+    isOlder ? `a rollback goes to revision ${revision}, which the others run` : 'a rollback keeps these values',
   );
   // only the digest of the installed revision is recorded
   return [isOlder ? { revision, digest: 'unknown' } : installed];
-}
-
-/**
- * Deletes the old agents that a reboot has given the untested configuration of this rollout. If the old template returns, their
- * DaemonSet would keep them.
- */
-async function replaceRebootedAgents(run: AddonsRun, chart: LoadedChart, agents?: readonly Pod[]) {
-  const { api, retry, signal, pausedCilium, onObject } = run;
-  const target = pausedCilium?.fallback?.revision;
-  const began = target && (await listRevisions(api, chart)).findLast(({ number }) => number > target)?.createdAt;
-  if (!began) return;
-
-  const isRebooted = (pod: Pod) => textAt(pod, 'metadata', 'creationTimestamp') < began && began <= configuredAt(pod);
-  const pods = agents ?? (await listAgents(api, signal));
-  for (const pod of pods.filter((each) => isRebooted(each) && !isTerminating(each))) {
-    const name = `Pod ${CILIUM.namespace}/${nameOf(pod)}`;
-    await deleteObject(api, PATHS.pods.named(CILIUM.namespace, nameOf(pod)), name, retry);
-    onObject(name, 'deleted');
-  }
 }
 
 async function openRelease(input: ApiTaskInput, context: ApiTaskContext) {
@@ -178,18 +161,18 @@ export async function rollBackCilium(input: ApiTaskInput, context: ApiTaskContex
   if (!target) throw new BootstrapError('failed', 'it has no previous release that works');
 
   await rollBackChart(run, chart, target);
-  await replaceRebootedAgents(run, chart);
+  await replaceUntestedAgents(run, chart);
 }
 
 /**
  * Waits for the rest of the release, such as Hubble's relay.
  * @returns why it is not ready, and whether it has worked before
+ * @throws BootstrapError `failed` if an agent that had to restart is not ready
  */
 export async function awaitCiliumRelease(input: ApiTaskInput, context: ApiTaskContext) {
   const { run, chart } = await openRelease(input, context);
+  await replaceUntestedAgents(run, chart);
   try {
-    // Kubernetes replaces the outdated ones
-    await replaceRebootedAgents(run, chart, (await readRollout(run.api, CILIUM))?.current ?? []);
     await finishCilium(run, chart);
     return undefined;
   } catch (error) {

@@ -250,7 +250,9 @@ async function advanceDaemonSetRollout(
   mayLeaveToKubernetes: () => boolean,
 ): Promise<TestOutcome> {
   const { run, own, workingNodes } = job;
-  const state = rolloutOf(own.kind, rollout.live);
+  const { live, outdated } = rollout;
+  // once no old pod is left, the strategy `OnDelete` blocks nothing
+  const state = rolloutOf(own.kind, outdated.length ? live : { ...live, spec: { ...live.spec, updateStrategy: {} } });
   if (state.kind === 'good') return PASSED;
 
   const runningNodes = new Set([...listReadyNodes(rollout)].filter((node) => workingNodes.has(node)));

@@ -4,11 +4,20 @@ import type { OwnWorkload } from '../../../../health/checks/network/pods.ts';
 import { listReadyNodes, type Rollout, readRollout, targetOf } from '../../../../health/checks/work/rollout.ts';
 import { rolloutOf } from '../../../../health/pods/workload-rollout.ts';
 import { nameOf } from '../../../../kubernetes/api/manifest.ts';
-import { isServing, nodeNameOf } from '../../../../kubernetes/api/objects.ts';
+import {
+  conditionOf,
+  isReady,
+  isServing,
+  type Node,
+  nodeNameOf,
+  type Pod,
+} from '../../../../kubernetes/api/objects.ts';
 import { RETRY_HINT } from '../../../../rollout/addons/plan-charts.ts';
 import type { PlanPart } from '../../../../rollout/plan/types.ts';
 import { BootstrapError } from '../../../../util/errors.ts';
+import { textAt } from '../../../../util/json.ts';
 import { groupByKey, listed } from '../../../../util/text.ts';
+import { MINUTE_MS } from '../../../../util/time-units.ts';
 import { scaled } from '../../../../util/timeouts.ts';
 import { checkResult, waitFor } from '../../../../util/wait.ts';
 import { type CheckWithVerdict, describeChecks } from '../../../smoke-test/await-verdict.ts';
@@ -80,12 +89,25 @@ function lacksPodOn(rollout: Rollout, nodes: readonly string[]): boolean {
   return served.length > 0 && nodes.some((node) => ready.has(node) && !served.includes(node));
 }
 
+/** A new pod that cuts its node off does so within this time, which includes pulling its image. */
+const CUT_OFF_WITHIN_MS = 15 * MINUTE_MS;
+
+function hasFailedLongAfter(node: Node | undefined, pod: Pod): boolean {
+  const since = Date.parse(textAt(conditionOf(node, 'Ready'), 'lastTransitionTime'));
+  return !isReady(node) && since - Date.parse(textAt(pod, 'metadata', 'creationTimestamp')) > CUT_OFF_WITHIN_MS;
+}
+
 /** The nodes that worked before an interrupted run gave them a new pod, which may have broken them. */
-function listNodesOfInterruptedRun({ current }: Rollout, { digest, unfinished }: WorkloadPlan): readonly string[] {
+function listNodesOfInterruptedRun(
+  { current, nodes }: Rollout,
+  { digest, unfinished }: WorkloadPlan,
+): readonly string[] {
   if (unfinished?.digest !== digest || !unfinished.deadNodes) return [];
 
   const { deadNodes } = unfinished;
-  return current.map(targetOf).filter((node) => !deadNodes.includes(node));
+  const nodeOf = new Map(nodes.map((node) => [nameOf(node), node]));
+  const suspects = current.filter((pod) => !hasFailedLongAfter(nodeOf.get(targetOf(pod)), pod));
+  return suspects.map(targetOf).filter((node) => !deadNodes.includes(node));
 }
 
 /** @returns undefined if the workload has no pod that could break, or if its users replace its pods themselves */

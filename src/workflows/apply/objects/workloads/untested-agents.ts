@@ -1,0 +1,69 @@
+import { deleteObject } from '../../../../clients/api-retry.ts';
+import { listRevisions } from '../../../../clients/helm.ts';
+import { ignoreProbeError } from '../../../../clients/probe-error.ts';
+import { configuredAt, listAgents } from '../../../../health/checks/network/cilium.ts';
+import { CILIUM } from '../../../../health/checks/network/pods.ts';
+import { listReadyNodes, readRollout, targetOf } from '../../../../health/checks/work/rollout.ts';
+import { nameOf } from '../../../../kubernetes/api/manifest.ts';
+import { isServing, isTerminating, PATHS, type Pod } from '../../../../kubernetes/api/objects.ts';
+import type { LoadedChart } from '../../../../render/cluster/charts.ts';
+import type { AddonsRun } from '../../../../rollout/addons/addon-run.ts';
+import { BootstrapError } from '../../../../util/errors.ts';
+import { textAt } from '../../../../util/json.ts';
+import { listed } from '../../../../util/text.ts';
+import { scaled } from '../../../../util/timeouts.ts';
+import { checkResult, waitFor } from '../../../../util/wait.ts';
+
+export const RESUME_HINT = '`bootstrap status` shows why. Once that is fixed, `bootstrap apply` restarts the others';
+
+const MIN_START_SECONDS = scaled(90);
+
+async function deleteAgents({ api, retry, onObject }: AddonsRun, agents: readonly Pod[]): Promise<void> {
+  for (const pod of agents) {
+    const name = `Pod ${CILIUM.namespace}/${nameOf(pod)}`;
+    await deleteObject(api, PATHS.pods.named(CILIUM.namespace, nameOf(pod)), name, retry);
+    onObject(name, 'deleted');
+  }
+}
+
+/** @throws BootstrapError `failed` unless each of these deleted agents gets a ready successor */
+async function awaitSuccessors({ api, seconds, signal }: AddonsRun, deleted: readonly Pod[]): Promise<void> {
+  const look = async () => {
+    const agents = (await listAgents(api, signal).catch(ignoreProbeError)) ?? [];
+    const served = new Set(agents.filter(isServing).map(targetOf));
+    return checkResult(deleted.map(targetOf).filter((node) => !served.has(node)));
+  };
+
+  const nodes = await waitFor(look, { seconds: Math.max(MIN_START_SECONDS, seconds), signal });
+  if (!nodes.length) return;
+  throw new BootstrapError('failed', `Cilium's agent on ${listed(nodes, 5)} is not ready after its restart`, {
+    hint: RESUME_HINT,
+  });
+}
+
+/**
+ * Restarts the agents that have read an untested configuration of this rollout, and that their DaemonSet would keep. A reboot gives
+ * that configuration to an old pod, whose template may return. Agents that work restart one at a time.
+ * @throws BootstrapError `failed`
+ */
+export async function replaceUntestedAgents(run: AddonsRun, chart: LoadedChart): Promise<void> {
+  const target = run.pausedCilium?.fallback?.revision;
+  const began = target && (await listRevisions(run.api, chart)).findLast(({ number }) => number > target)?.createdAt;
+  const rollout = began && (await readRollout(run.api, CILIUM));
+  if (!began || !rollout) return;
+
+  const isOld = (pod: Pod) => textAt(pod, 'metadata', 'creationTimestamp') < began;
+  const isManual = rollout.live.spec?.updateStrategy?.type === 'OnDelete';
+  const kept = [...rollout.current, ...rollout.outdated].filter((pod) => isManual || isOld(pod));
+  const untested = kept.filter((pod) => began <= configuredAt(pod) && !isTerminating(pod));
+
+  const ready = listReadyNodes(rollout);
+  const failing = untested.filter((pod) => !isServing(pod));
+  for (const batch of [failing, ...untested.filter(isServing).map((pod) => [pod])]) {
+    await deleteAgents(run, batch);
+    await awaitSuccessors(
+      run,
+      batch.filter((pod) => ready.has(targetOf(pod))),
+    );
+  }
+}
