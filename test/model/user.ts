@@ -2,7 +2,7 @@ import { rmSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import type { Ran } from '../support/cli.ts';
 import { deliverFiles, deliverOverSsh, deliverSteps, JOURNAL, rotationIn } from './deliveries.ts';
-import { type Copy, heal, injuriesOf, readIn, restore } from './directories.ts';
+import { backUp, type Copy, heal, injuriesOf, readIn, restore, SOURCES } from './directories.ts';
 import { judgeFinished, type Purpose, Violation } from './invariants.ts';
 import { STATE } from './machines.ts';
 import { errorIn, run, type Team } from './team.ts';
@@ -43,6 +43,8 @@ export async function nextPhase(team: Team, copy: Copy, request: PhaseRequest): 
   if (outcome) team.story.push(`${team.story.pop()}   # ${outcome} ${JSON.parse(ran.stdout).rotation?.phase ?? ''}`);
 
   if (outcome === 'done') judgeFinished(team.history, subjects, false);
+  // the last step changes only the directory, which then lists the removed CAs
+  if (outcome === 'done' && wasDelivered) team.newest = backUp(copy, SOURCES);
   if (outcome === 'taken-back' && wasDelivered) judgeFinished(team.history, subjects, true);
   if (outcome !== 'deliver' || request.stopsAfter === 0) return ran;
   return deliverSteps(team, copy, JSON.parse(ran.stdout).steps, request.stopsAfter);
