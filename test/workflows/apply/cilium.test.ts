@@ -101,7 +101,7 @@ describe('the target of a rollback', () => {
   });
 
   test('is otherwise the one that most agents have read', async () => {
-    const older = [2, 'a rollback goes to revision 2, which they run'];
+    const older = [2, 'a rollback goes to revision 2, which the others run'];
     expect(await targetFor([9000, 8000, 600, 60])).toEqual(older);
     expect(await targetFor([9000, 8000, 600, 60], rebooted('w1', 300))).toEqual(older);
   });
@@ -115,10 +115,11 @@ describe('the target of a rollback', () => {
 });
 
 test.each([
-  ['fails if it is stuck', [0, 0], 'ready', false],
-  ['passes if it progresses', [4, 6], 'ready', true],
-  ['passes if it waits for a node that is down', [2, 2], 'down', true],
-] as const)('after the timeout, the rollout of Envoy %s', async (_, updated, w1, passes) => {
+  ['fails if it is stuck', [0, 0], 'ready', 'starting', false],
+  ['passes if it progresses', [4, 6], 'ready', 'starting', true],
+  ['fails if it has progressed to a pod that crashes', [4, 6], 'ready', 'crashing', false],
+  ['passes if it waits for a node that is down', [2, 2], 'down', 'starting', true],
+] as const)('after the timeout, the rollout of Envoy %s', async (_, updated, w1, podState, passes) => {
   let hasWaited = false;
   const status = { desiredNumberScheduled: 9, numberUnavailable: 1 };
   const envoy = {
@@ -126,7 +127,9 @@ test.each([
       return { ...status, updatedNumberScheduled: updated[hasWaited ? 1 : 0] };
     },
   };
-  const api = apiWith({ nodes: [node('w1', w1)], 'cilium-envoy': envoy });
+  const pod = agent('w1', podState);
+  pod.metadata.ownerReferences = [{ controller: true, name: 'cilium-envoy' }];
+  const api = apiWith({ nodes: [node('w1', w1)], pods: [pod], 'cilium-envoy': envoy });
   const awaited = [{ ...CILIUM, name: 'cilium-envoy' }];
   const inventory = { objects: new Set(), records: new Map([['Helm release kube-system/cilium', { awaited }]]) };
   const { signal } = new AbortController();
