@@ -1,9 +1,5 @@
 # Uses: etcd-data revisions
 
-# The files of spec.pki.extendOnNodes, below /etc. If a recipe has installed them, they are in no revision.
-EXTENSION='kubernetes/pki/etcd/ca.key kubernetes/pki/front-proxy-ca.key kubernetes/extend-certificates.sh
-  systemd/system/multi-user.target.d/bootstrap-extend.conf systemd/system/bootstrap-extend.service systemd/system/bootstrap-extend.timer'
-
 # Sets $changes: what is different on this node from $index. Revisions of earlier releases can contain a `seed`: a file that is only
 # created if it does not exist, and then belongs to the node.
 find_changes() {
@@ -92,11 +88,17 @@ find_changes() {
   find_unused_extension
 }
 
-# The files in $EXTENSION are removed with the certificates that they extend.
+# Prints the files of spec.pki.extendOnNodes, below /etc. If a delivery script has installed them, they are in no revision.
+extension_files() {
+  printf '%s\n' kubernetes/pki/etcd/ca.key kubernetes/pki/front-proxy-ca.key kubernetes/extend-certificates.sh \
+    systemd/system/multi-user.target.d/bootstrap-extend.conf systemd/system/bootstrap-extend.service systemd/system/bootstrap-extend.timer
+}
+
+# These files are removed with the certificates that they extend.
 find_unused_extension() {
   [ -f "$units/bootstrap-extend.timer" ] && [ -f "$from/etc/kubernetes/pki/apiserver.crt" ] || return 0
   ! grep -v '^-' "$from/etc/kubernetes/pki/apiserver.crt" | base64 -d | grep -q 'extended by its node' || return 0
-  for path in $EXTENSION; do
+  for path in $(extension_files); do
     case $paths$changes in *"/etc/$path$nl"*) continue ;; esac
     [ ! -f "$root/etc/$path" ] || add_change remove none - - - "/etc/$path"
   done

@@ -45,7 +45,7 @@ find_installed() {
   words
   # the script shows that the keys are ours, and is removed after them
   if [ $# -gt 0 ] && [ -f "$root/etc/kubernetes/extend-certificates.sh" ]; then
-    for path in $EXTENSION; do
+    for path in $(extension_files); do
       case $installed in *"$tab/etc/$path$nl"*) continue ;; esac
       [ ! -f "$root/etc/$path" ] || installed=${installed}none$tab/etc/$path$nl
     done
