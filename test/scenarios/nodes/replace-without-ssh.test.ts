@@ -136,9 +136,17 @@ describe.runIf(needTool('etcd') && needTool('sshd') && needTool('openssl') && ne
       await createMachine('cp2');
       // as the node controller would
       const body = { status: { conditions: [{ type: 'Ready', status: 'Unknown' }] } };
-      await world
-        .api('cp1')
-        .request('/api/v1/nodes/cp2/status', { method: 'PATCH', type: 'application/merge-patch+json', body });
+      const patch = { method: 'PATCH', type: 'application/merge-patch+json', body };
+      // if cp2 was etcd's leader, writes are lost until there is a new one
+      await eventually('the Node is not ready', () =>
+        world
+          .api('cp1')
+          .request('/api/v1/nodes/cp2/status', patch)
+          .then(
+            ({ status }) => status === 200,
+            () => false,
+          ),
+      );
       const advice = '`bootstrap nodes replace cp2 --user-data`';
       expect(causes('status --kubeconfig admin.conf')).toMatchObject([
         { node: 'cp2', hint: expect.stringContaining(advice) },
