@@ -17,7 +17,7 @@ import {
 } from './component-checks.ts';
 import { reportPassed, reportUntested } from './report.ts';
 import { markNetworkChanged, markNodeChanged, type NodeChange, type TestSession } from './session.ts';
-import { runApiServerChecks, runChecksWithoutPod, runSmokeTest, testEndpoint } from './smoke-test.ts';
+import { checkConnections, runApiServerChecks, runChecksWithoutPod, runSmokeTest, testEndpoint } from './smoke-test.ts';
 import { delayedOutcome } from './steps/steps.ts';
 import { isInChangeScope } from './verdict.ts';
 import { buildRetestOptions, buildVerdictOptions, type RolloutStage, withoutOwnBaseline } from './verdict-options.ts';
@@ -131,10 +131,40 @@ async function testNodesInParallel(test: TestSession, verdictOptions: VerdictOpt
   return (await Promise.all(tests)).flat();
 }
 
-/** Tests a node that is among the first to use a new kube-proxy, flannel or CoreDNS. */
+/** More than one, because any node may fail for reasons of its own. */
+const MAX_WITNESSES = 3;
+
+/** Tests the connections to a node from witnesses: nodes that could connect before, and do not have the change. One is enough. */
+function testConnectionsTo(test: TestSession, target: string): Promise<readonly CheckWithVerdict[]> {
+  const { inputs, baseline, progress } = test;
+  const isWitness = (node: string) =>
+    !progress.requiredPeers.has(node.toLowerCase()) &&
+    baseline.record.passed.includes(formatCheckKey({ kind: 'step', node, step: 'pod-network' }));
+  const witnesses = inputs.changing.filter(isWitness).slice(0, MAX_WITNESSES);
+
+  const options = buildVerdictOptions(test, 'midway');
+  const describe: VerdictOptions['describe'] = (check) => ({
+    ...options.describe(check),
+    isOnChangedNode: check.peers?.includes(target.toLowerCase()) === true,
+  });
+  return awaitVerdicts({ ...options, describe }, async () => {
+    const checks = await checkConnections(test, witnesses);
+    return checks.some(({ state }) => state === 'passed') ? [] : checks;
+  });
+}
+
+/** Tests a node that is among the first to use a new kube-proxy, flannel, Cilium or CoreDNS. */
 export function testNetworkChange(test: TestSession, node: string): Promise<Failures> {
   markNetworkChanged(test.progress, [node]);
-  return runTestsUntilRegression(test, [() => testNodesInParallel(test, buildVerdictOptions(test, 'midway'), [node])]);
+
+  let hasNoPeer = false;
+  const testOnNode = async () => {
+    const checks = await testNodesInParallel(test, buildVerdictOptions(test, 'midway'), [node]);
+    // a node that runs all pods of cluster DNS has no address on other nodes to connect to
+    hasNoPeer = checks.some(({ step, state }) => step === 'pod-network' && state === 'blocked');
+    return checks;
+  };
+  return runTestsUntilRegression(test, [testOnNode, async () => (hasNoPeer ? testConnectionsTo(test, node) : [])]);
 }
 
 /** @param awaitedKeys the problems that must disappear, even if they existed before the change */

@@ -194,6 +194,16 @@ export function runChecksWithoutPod(
   });
 }
 
+/** Checks once whether each of these nodes can connect to pods on other nodes. */
+export async function checkConnections(tester: SmokeTestContext, nodes: readonly string[]) {
+  const state = newClusterState(tester.inputs.connections);
+  const checkNode = async (node: string) => {
+    const machine = await readMachineWithInstalledFiles(tester.inputs, node);
+    return runStage(tester, NETWORK_STAGE, { node, machine, name: '' }, state);
+  };
+  return (await Promise.all(nodes.map(checkNode))).flat().filter(({ step }) => step === 'pod-network');
+}
+
 /** Switches from `pause` to the image of CoreDNS if the change has repaired CoreDNS. */
 async function chooseTestImageAgain({ image, connections, loaded: { cluster } }: TestInputs): Promise<TestPodImage> {
   if (image.kind === 'coredns' || cluster.dns.disabled) return image;

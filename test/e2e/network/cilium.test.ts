@@ -140,6 +140,16 @@ describe(SCENARIO, { timeout: 30 * 60_000 }, () => {
     expect(output(must(await bootstrap('status')))).not.toContain('older than their configuration');
   });
 
+  // the first node to get a change then has no address on other nodes to connect to
+  step('works with all pods of CoreDNS on the control-plane node', async () => {
+    await kubectl('cordon', 'w1', 'w2');
+    await kubectl('delete', 'pods', '-n', 'kube-system', '-l', 'k8s-app=kube-dns');
+    await kubectl('rollout', 'status', '-n', 'kube-system', 'deployment/coredns', '--timeout=120s');
+    await kubectl('uncordon', 'w1', 'w2');
+    expect(Object.keys(await podsOf('kube-system', 'k8s-app=kube-dns'))).toEqual(['cp1']);
+    await expectTraffic(NODES, ['IPv4']);
+  });
+
   const HARMFUL: readonly JsonMap[] = [
     { policyEnforcementMode: 'always' },
     { routingMode: 'native' },

@@ -20,6 +20,8 @@ import * as testPlan from '../../../src/workflows/apply/verify/test-plan.ts';
 import { testAfterChange, testBeforeChange } from '../../../src/workflows/apply/verify/tests.ts';
 import * as maintain from '../../../src/workflows/nodes/maintain-nodes.ts';
 import { updateNodes } from '../../../src/workflows/nodes/update-nodes.ts';
+import { describeChecks } from '../../../src/workflows/smoke-test/await-verdict.ts';
+import { beginTests } from '../../../src/workflows/smoke-test/begin-tests.ts';
 import * as admission from '../../../src/workflows/smoke-test/steps/admission.ts';
 import * as network from '../../../src/workflows/smoke-test/steps/network.ts';
 import * as objects from '../../../src/workflows/smoke-test/steps/objects.ts';
@@ -73,6 +75,8 @@ export interface ScriptedCluster {
 interface ApplyOptions {
   readonly hasNewThresholds?: boolean;
   readonly skipWorkChecks?: boolean;
+  /** An earlier run has begun to roll out a new pod network. */
+  readonly resumesNetworkChange?: boolean;
   readonly killedAfter?: `${'installing' | 'confirming'} ${string}`;
 }
 
@@ -243,7 +247,9 @@ function planApply({ settings, unconfirmed }: ScriptedCluster, desired: string, 
     node,
     plan: { currentRevision: 1, unfinished: unconfirmed.has(node.name) ? {} : undefined },
   }));
-  const read = { workloads: async () => [], packages: ignore, desiredObjects: ignore, anyApi: async () => ({}) };
+  vi.spyOn(testPlan, 'planWorkloadTests').mockReturnValue([]);
+  const workloads = async () => (options.resumesNetworkChange ? [{ unfinished: {} }] : []);
+  const read = { workloads, packages: ignore, desiredObjects: ignore, anyApi: async () => ({}) };
   return { ...CONNECTED, changing, read, skipWorkChecks: options.skipWorkChecks } as never;
 }
 
@@ -303,6 +309,23 @@ export async function apply(cluster: ScriptedCluster, desired: string, options: 
   };
 
   return { error: await runToEnd(change().catch(handleFailure)), rolledBack };
+}
+
+/**
+ * Gives cp1 the new pod of a network plugin, and tests it.
+ * @returns the failures; '' if it has passed
+ */
+export function changeNetwork({ settings }: ScriptedCluster, canaries: readonly string[]): Promise<string> {
+  const plan = { change: 'new', candidates: canaries.map((node) => [node]), changing: NODES, postponed: [] };
+  const request = { ...CONNECTED, ...plan, readySeconds: 300, problems: [], unconfirmed: [], untouched: [] };
+  const change = async () => {
+    const tests = await beginTests(RUN as never, request as never);
+    if (!tests) throw new Error('the tests have not begun');
+    settings.set('cp1', 'new');
+    const failures = await tests.testNetworkChange('cp1');
+    if (failures.length) throw new Error(describeChecks(failures).join('\n'));
+  };
+  return runToEnd(change());
 }
 
 interface UpdateOptions {

@@ -92,12 +92,16 @@ async function runBaselineTest(
   // etcd rejects writes while it is over its quota, so the smoke test cannot run
   if (problems.some(({ cause }) => cause === 'quota-exceeded')) return undefined;
 
+  // a new pod of the network on one node can break any other node
+  const hasNetworkChanged = (await input.read.workloads()).some(({ unfinished }) => unfinished);
+  const untouched = hasNetworkChanged ? [] : input.changing.filter(({ plan }) => !plan.unfinished);
+
   return beginTests(run, {
     ...input,
     ...request,
     problems,
     hasUnknown: unknown.length > 0,
-    untouched: input.changing.filter(({ plan }) => !plan.unfinished).map(({ node }) => node.name),
+    untouched: untouched.map(({ node }) => node.name),
     unconfirmed: input.changing.filter(({ plan }) => hasActivationStarted(plan)).map(({ node }) => node.name),
     change: digestForTestRecord(input),
     readySeconds: times.readySeconds,
