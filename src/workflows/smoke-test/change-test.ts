@@ -131,16 +131,16 @@ async function testNodesInParallel(test: TestSession, verdictOptions: VerdictOpt
   return (await Promise.all(tests)).flat();
 }
 
-/** More than one, because any node may fail for reasons of its own. */
-const MAX_WITNESSES = 3;
+/** Several nodes connect, so that an unrelated failure of one of them causes no rollback. */
+const MAX_SOURCE_NODES = 3;
 
-/** Tests the connections to a node from witnesses: nodes that could connect before, and do not have the change. One is enough. */
+/** Connects to a node from unchanged nodes that could connect before. It passes if one of them still can. */
 function testConnectionsTo(test: TestSession, target: string): Promise<readonly CheckWithVerdict[]> {
   const { inputs, baseline, progress } = test;
-  const isWitness = (node: string) =>
+  const canBeSource = (node: string) =>
     !progress.requiredPeers.has(node.toLowerCase()) &&
     baseline.record.passed.includes(formatCheckKey({ kind: 'step', node, step: 'pod-network' }));
-  const witnesses = inputs.changing.filter(isWitness).slice(0, MAX_WITNESSES);
+  const sources = inputs.changing.filter(canBeSource).slice(0, MAX_SOURCE_NODES);
 
   const options = buildVerdictOptions(test, 'midway');
   const describe: VerdictOptions['describe'] = (check) => ({
@@ -148,7 +148,7 @@ function testConnectionsTo(test: TestSession, target: string): Promise<readonly 
     isOnChangedNode: check.peers?.includes(target.toLowerCase()) === true,
   });
   return awaitVerdicts({ ...options, describe }, async () => {
-    const checks = await checkConnections(test, witnesses);
+    const checks = await checkConnections(test, sources);
     return checks.some(({ state }) => state === 'passed') ? [] : checks;
   });
 }

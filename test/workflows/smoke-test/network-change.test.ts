@@ -45,6 +45,14 @@ describe('a new pod network on the node that runs all pods of cluster DNS', () =
     expect(await changeNetwork(cluster, ['cp1', 'w1'])).toBe('');
   });
 
+  test('is not blamed if no node could connect to it before', async () => {
+    cluster.outcomeOf = (node, step) => {
+      if (step !== 'pod-network') return undefined;
+      return node === 'cp1' ? NO_PEER : lostTo('cp1');
+    };
+    expect(await changeNetwork(cluster, ['cp1', 'w1'])).toBe('');
+  });
+
   test('is not blamed for a connection between two unchanged nodes', async () => {
     afterChange(() => lostTo('w3'));
     expect(await changeNetwork(cluster, ['cp1', 'w1'])).toBe('');
