@@ -40,6 +40,12 @@ describe('a new pod network on the node that runs all pods of cluster DNS', () =
     expect(await changeNetwork(cluster, ['cp1', 'w1'])).toMatch(/^w2: /);
   });
 
+  test('also fails if only a node with the same change can connect', async () => {
+    cluster.settings.set('w1', 'new');
+    afterChange((node) => (node === 'w1' ? undefined : lostTo('cp1')));
+    expect(await changeNetwork(cluster, ['cp1', 'w1'])).toMatch(/^w2: /);
+  });
+
   test('passes if only one of the other nodes has lost its network', async () => {
     afterChange((node) => (node === 'w1' ? lostTo('cp1') : undefined));
     expect(await changeNetwork(cluster, ['cp1', 'w1'])).toBe('');

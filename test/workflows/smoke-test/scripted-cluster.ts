@@ -322,6 +322,7 @@ export function changeNetwork({ settings }: ScriptedCluster, canaries: readonly 
     const tests = await beginTests(RUN as never, request as never);
     if (!tests) throw new Error('the tests have not begun');
     settings.set('cp1', 'new');
+    tests.markNetworkChanged([...settings.keys()].filter((node) => settings.get(node) === 'new'));
     const failures = await tests.testNetworkChange('cp1');
     if (failures.length) throw new Error(describeChecks(failures).join('\n'));
   };
