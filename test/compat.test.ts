@@ -3,7 +3,8 @@ import { once } from 'node:events';
 import { existsSync, readdirSync, readFileSync, rmSync } from 'node:fs';
 import { join } from 'node:path';
 import { setTimeout as delay } from 'node:timers/promises';
-import { describe, expect, test } from 'vitest';
+import { beforeAll, describe, expect, test } from 'vitest';
+import { COMMIT } from './compat/earlier.ts';
 import { hasBucketTools, loseSite, sharedBucket } from './support/bucket.ts';
 import { buildCommit } from './support/build-commit.ts';
 import { claim, deployment, documents, hookJob, notesDefinition } from './support/charts.ts';
@@ -16,9 +17,6 @@ import { damage, dataOf, mark, marksOn, takeScheduledSnapshot } from './world/da
 import { eventually, startWorld } from './world/world.ts';
 
 // @module-tag slow: 825 s
-
-/** The earlier version, set by `npm run compat -- COMMIT`. */
-const COMMIT = process.env['COMPAT'] ?? '';
 
 /** Starts machines, and creates the cluster directory with the earlier version. */
 async function started(nodes: number) {
@@ -50,68 +48,72 @@ const pendingBeforeTrust = (dir: string) =>
 
 const hasTools = needTool('etcd') && needTool('sshd') && needTool('openssl');
 
-describe.runIf(hasTools)(`the version of commit ${COMMIT} and this one`, { timeout: 1_800_000 }, () => {
-  test('can change the same cluster in turns', async () => {
-    const { earlier, world, run, read } = await started(3);
-    const applied = (program: string, verbosity: string) => {
-      world.clusterFile({ apiServer: { extraArgs: { v: verbosity } } });
-      run(program, 'apply', '--yes');
-      run(program, 'plan');
-      for (const name of world.names) expect(read(name, API_SERVER)).toContain(`--v=${verbosity}`);
-    };
-    applied(earlier, '2');
-    applied(BOOTSTRAP, '3');
-    applied(earlier, '4');
+/** One node that the earlier version has installed. */
+async function applied() {
+  const cluster = await started(1);
+  const { earlier, world, run, read } = cluster;
+  run(earlier, 'apply', '--yes');
+  return {
+    ...cluster,
+    settings: () => read('cp1', API_SERVER).replace(/bootstrap\/.*-digest: .*/g, ''),
+    trusted: (name: string) => read('cp1', `etc/kubernetes/pki/${name}-bundle.crt`),
+    stored: (name: string) => readFileSync(join(world.dir, `pki/${name}.crt`), 'utf8'),
+  };
+}
+
+describe.runIf(hasTools)(`a cluster of commit ${COMMIT}`, { timeout: 1_800_000 }, () => {
+  test('keeps its data and its history, and returns to a revision of that version', async () => {
+    const { earlier, world, attempt, run, read } = await started(3);
+    world.clusterFile({ apiServer: { extraArgs: { v: '2' } } });
+    run(earlier, 'apply', '--yes');
+    await mark(world, 'a');
+
+    world.clusterFile({ apiServer: { extraArgs: { v: '3' } } });
+    run(BOOTSTRAP, 'apply', '--yes');
+    run(BOOTSTRAP, 'plan');
+    for (const name of world.names) expect(read(name, API_SERVER)).toContain('--v=3');
+
+    run(BOOTSTRAP, 'rollback', '--yes');
+    for (const name of world.names) expect(read(name, API_SERVER)).toContain('--v=2');
+    expect(await marksOn(world)).toEqual(['a']);
+    const hadHistory = attempt(earlier, '--help').stdout.includes('history');
+    expect(attempt(BOOTSTRAP, 'history').stdout.match(/\bapply\b/g)).toHaveLength(hadHistory ? 2 : 1);
   });
 
-  test('can share a rotation: this one renews, continues and rolls back what the other has applied or paused', async () => {
-    const { earlier, world, attempt, run, read } = await started(1);
-    const settings = () => world.names.map((name) => read(name, API_SERVER).replace(/bootstrap\/.*-digest: .*/g, ''));
-    const trusted = (bundle: string) => world.names.map((name) => read(name, `etc/kubernetes/pki/${bundle}`));
-    const everywhere = (ca: string) => world.names.map(() => readFileSync(join(world.dir, 'pki', ca), 'utf8'));
-    const afterPause = (subject: string, phase: string, work: (command: readonly string[]) => void) => {
-      const command = ['certs', 'rotate-ca', subject, ...NO_WAIT];
-      world.clusterFile({});
-      run(earlier, ...command, '--pause-before', phase);
-      world.clusterFile(phase === 'trust' ? pendingBeforeTrust(world.dir) : PENDING);
-      work(command);
-      expect(existsSync(join(world.dir, 'pki/rotation.json'))).toBe(false);
-      expect(settings()).toEqual(before);
-      // the next rotation starts only if the nodes have the files of that version
-      world.clusterFile({});
-      run(earlier, 'apply', '--yes');
-    };
-    run(earlier, 'apply', '--yes');
-    const before = settings();
-
-    const served = read('cp1', 'etc/kubernetes/pki/apiserver.crt');
+  test('is renewed without other changes', async () => {
+    const { run, read, settings } = await applied();
+    const [before, served] = [settings(), read('cp1', 'etc/kubernetes/pki/apiserver.crt')];
     run(BOOTSTRAP, 'certs', 'renew', ...APPLY);
     expect(read('cp1', 'etc/kubernetes/pki/apiserver.crt')).not.toBe(served);
     expect(settings()).toEqual(before);
-    run(earlier, 'apply', '--yes');
+  });
 
-    const first = everywhere('front-proxy-ca.crt');
-    afterPause('front-proxy', 'distrust', (command) => run(BOOTSTRAP, ...command, '--rollback'));
-    expect(trusted('front-proxy-ca-bundle.crt')).toEqual(first);
+  test.for([
+    { subject: 'front-proxy', ca: 'front-proxy-ca', phase: 'distrust', rollback: ['--rollback'] },
+    { subject: 'front-proxy', ca: 'front-proxy-ca', phase: 'trust', rollback: [] },
+    { subject: 'all', ca: 'ca', phase: 'distrust', rollback: [] },
+  ])('ends a rotation of $subject that has paused before $phase, with $rollback', async (row) => {
+    const { earlier, world, attempt, run, settings, trusted, stored } = await applied();
+    const [before, first] = [settings(), stored(row.ca)];
+    const command = ['certs', 'rotate-ca', row.subject, ...NO_WAIT];
+    run(earlier, ...command, '--pause-before', row.phase);
+    world.clusterFile(row.phase === 'trust' ? pendingBeforeTrust(world.dir) : PENDING);
 
-    afterPause('front-proxy', 'trust', (command) => run(BOOTSTRAP, ...command));
-    expect(trusted('front-proxy-ca-bundle.crt')).toEqual(everywhere('front-proxy-ca.crt'));
-    expect(trusted('front-proxy-ca-bundle.crt')).not.toEqual(first);
+    // a rollback that reaches no node leaves the journal as it was
+    const stranger = ['--set', 'spec.nodes[0].ssh.user=no-such-user'];
+    if (row.subject === 'all') expect(attempt(BOOTSTRAP, ...command, '--rollback', ...stranger).status).toBe(69);
+    run(BOOTSTRAP, ...command, ...row.rollback);
+    expect(existsSync(join(world.dir, 'pki/rotation.json'))).toBe(false);
+    expect(settings()).toEqual(before);
+    expect(trusted(row.ca)).toBe(stored(row.ca));
+    expect(trusted(row.ca) === first).toBe(row.rollback.length > 0);
 
-    const old = everywhere('ca.crt');
-    afterPause('all', 'distrust', (command) => {
-      const stranger = ['--set', 'spec.nodes[0].ssh.user=no-such-user'];
-      expect(attempt(BOOTSTRAP, ...command, '--rollback', ...stranger).status).toBe(69);
-      run(BOOTSTRAP, ...command);
-    });
-    expect(trusted('ca-bundle.crt')).toEqual(everywhere('ca.crt'));
-    expect(trusted('ca-bundle.crt')).not.toEqual(old);
     run(BOOTSTRAP, 'apply', '--yes');
     run(BOOTSTRAP, 'plan');
   });
 
   test.for(['prepared', 'placed'])(
-    'this one handles a restore that the other was killed in, when it was %s',
+    'is recovered from a restore that was killed when it was %s',
     async (step, { skip }) => {
       const { earlier, world, attempt, run } = await started(3);
       skip(!attempt(earlier, '--help').stdout.includes('recover'), 'that version has no recovery');
@@ -142,7 +144,7 @@ describe.runIf(hasTools)(`the version of commit ${COMMIT} and this one`, { timeo
     },
   );
 
-  test('need no other options for a rotation if a static pod mounts a certificate', async () => {
+  test('needs no other options for a rotation if a static pod mounts a certificate', async () => {
     const { earlier, world, run } = await started(1);
     const spec = {
       hostNetwork: true,
@@ -161,19 +163,18 @@ describe.runIf(hasTools)(`the version of commit ${COMMIT} and this one`, { timeo
     expect(world.node('cp1').pods()['tunnel']).not.toEqual(before);
   });
 
-  test('can share a rotation of the service-account key', async () => {
+  test('ends a paused rotation of the service-account key', async () => {
     const { earlier, world, run } = await started(1);
     const key = ['certs', 'rotate-sa-key', ...APPLY, '--tokens-last', '0s'];
     run(earlier, 'apply', '--yes');
     run(earlier, ...key, '--pause-before', 'sign');
     world.clusterFile(PENDING);
     run(BOOTSTRAP, ...key);
-    world.clusterFile({});
-    run(earlier, 'apply', '--yes');
+    run(BOOTSTRAP, 'apply', '--yes');
     expect(existsSync(join(world.dir, 'pki/rotation.json'))).toBe(false);
   });
 
-  test('can share a rotation that enables encryption', async ({ skip }) => {
+  test('ends a paused rotation that enables encryption', async ({ skip }) => {
     const { earlier, world, attempt, run, read } = await started(1);
     const command = ['encryption', 'rotate', ...APPLY];
     skip(attempt(earlier, 'encryption', 'status').stderr.includes('unknown command'), 'that version has no encryption');
@@ -192,22 +193,28 @@ describe.runIf(hasTools)(`the version of commit ${COMMIT} and this one`, { timeo
 describe.runIf(hasTools && hasBucketTools())(`the backups of commit ${COMMIT}`, { timeout: 1_800_000 }, () => {
   const bucket = sharedBucket();
 
-  test('are restored from a node, and from the bucket also after an interrupted removal of a node', async ({
-    skip,
-  }) => {
-    const { earlier, world, attempt, run } = await started(3);
+  async function withBucket(prefix: string, skip: (condition: boolean, why: string) => void) {
+    const cluster = await started(3);
+    const { earlier, world, attempt, run } = cluster;
     skip(!attempt(earlier, 'etcd', '--help').stdout.includes('login'), 'that version has no bucket');
-    const etcd = bucket.connect(world, 'earlier', { program: earlier, isCreateOnly: false });
+    const etcd = bucket.connect(world, prefix, { program: earlier, isCreateOnly: false });
     world.clusterFile({ etcd });
     run(earlier, 'apply', '--yes');
     await mark(world, 'a');
+    return { ...cluster, etcd };
+  }
+
+  test('are restored from a node', async ({ skip }) => {
+    const { world } = await withBucket('node', skip);
     takeScheduledSnapshot(world.node('cp2'));
     await mark(world, 'lost');
     await damage(world.names.map(world.node));
-    run(BOOTSTRAP, 'recover', '--yes');
+    runIn(world.dir, ['recover', '--yes'], { env: bucket.env(), status: 0 });
     expect(await marksOn(world)).toEqual(['a']);
+  });
 
-    run(earlier, 'apply', '--yes');
+  test('are restored from the bucket, also after an interrupted removal of a node', async ({ skip }) => {
+    const { earlier, world, etcd } = await withBucket('earlier', skip);
     await mark(world, 'b');
     world.clusterFile({ etcd, profiles: [], nodes: { cp2: null, cp3: null } });
     const removal = spawn(process.execPath, [earlier, 'apply', '--yes'], { cwd: world.dir });
@@ -223,8 +230,10 @@ describe.runIf(hasTools && hasBucketTools())(`the backups of commit ${COMMIT}`, 
 const hasCharts =
   spawnSync('git', ['grep', '-q', '"charts":', COMMIT, '--', ':/src/config/cluster.schema.json']).status === 0;
 
-describe.runIf(hasCharts && hasChartTools())(`the charts of commit ${COMMIT}`, { timeout: 900_000 }, () => {
-  const { dir, setSpec, chart, get, apply, plan, history, uidOf, setReady } = realApi();
+/** An API server for one `describe` block, on which the earlier version has installed a chart. */
+function withChart() {
+  const api = realApi();
+  const { dir, setSpec, chart, get } = api;
   const start = (...more: string[]) =>
     spawn(process.execPath, [buildCommit(COMMIT), 'apply', '--objects', '--yes', ...more], {
       cwd: dir,
@@ -245,42 +254,61 @@ describe.runIf(hasCharts && hasChartTools())(`the charts of commit ${COMMIT}`, {
     setSpec({ charts: [await chart('app', version, files)] });
   };
   const records = async () => (await get('/api/v1/namespaces/kube-system/configmaps/bootstrap-addons')).data.records;
-  const DEFINITION = '/apis/apiextensions.k8s.io/v1/customresourcedefinitions/notes.example.com';
-
-  test('are unchanged, keep their definitions, and can be upgraded by both versions', async () => {
+  beforeAll(async () => {
     await use('1.0.0', 'web:1');
     expect(await earlier()).toBe(0);
-    await plan(0, '--prune');
-    await use('2.0.0', 'web:2');
-    await apply();
-    expect(JSON.stringify((await get(DEFINITION)).spec)).toContain('field2');
-    expect(await earlier('--dry-run')).toBe(0);
+  }, 300_000);
+  return { ...api, earlier, killedWhen, use, records };
+}
+
+describe.runIf(hasCharts && hasChartTools())(`a chart of commit ${COMMIT}`, { timeout: 900_000 }, () => {
+  describe('that works', () => {
+    const { get, apply, plan, use } = withChart();
+    const DEFINITION = '/apis/apiextensions.k8s.io/v1/customresourcedefinitions/notes.example.com';
+
+    test('is unchanged, keeps its definitions, and can be upgraded', async () => {
+      await plan(0, '--prune');
+      await use('2.0.0', 'web:2');
+      await apply();
+      expect(JSON.stringify((await get(DEFINITION)).spec)).toContain('field2');
+    });
   });
 
-  test('are not rolled back to the fallback of an upgrade that it did not await', async () => {
-    await use('3.0.0', BROKEN, claim('data'));
-    await killedWhen('it waits for the pods', async () => /^(?!.*isUnfinished).*fallback/.test(await records()));
-    expect(await apply(1, '--timeout=2s')).toContain('is awaited');
-    expect(history('default', 'app')).toHaveLength(3);
-    expect(await uidOf('/api/v1/namespaces/default/persistentvolumeclaims/data')).toBeDefined();
-    await setReady('web', true);
-    await apply();
+  describe('whose upgrade was not awaited', () => {
+    const { apply, history, uidOf, setReady, killedWhen, use, records } = withChart();
+
+    test('is not rolled back to its fallback', async () => {
+      await use('2.0.0', BROKEN, claim('data'));
+      await killedWhen('it waits for the pods', async () => /^(?!.*isUnfinished).*fallback/.test(await records()));
+      expect(await apply(1, '--timeout=2s')).toContain('is awaited');
+      expect(history('default', 'app')).toHaveLength(2);
+      expect(await uidOf('/api/v1/namespaces/default/persistentvolumeclaims/data')).toBeDefined();
+      await setReady('web', true);
+      await apply();
+    });
   });
 
-  test('are resumed after it was killed, with an announced rollback', async () => {
-    await use('4.0.0', 'web:4', hookJob('migrate', ENDLESS));
-    await killedWhen('the hook runs', async () => Boolean(await get('/apis/batch/v1/namespaces/default/jobs/migrate')));
-    expect(await apply(1, '--timeout=3s')).toMatch(
-      /resumed; rolled back to revision 3 if .* was rolled back to revision 3/,
-    );
+  describe('whose upgrade was killed', () => {
+    const { get, apply, killedWhen, use } = withChart();
+
+    test('is resumed, with an announced rollback', async () => {
+      await use('2.0.0', 'web:2', hookJob('migrate', ENDLESS));
+      await killedWhen('the hook runs', async () =>
+        Boolean(await get('/apis/batch/v1/namespaces/default/jobs/migrate')),
+      );
+      expect(await apply(1, '--timeout=3s')).toMatch(
+        /resumed; rolled back to revision 1 if .* was rolled back to revision 1/,
+      );
+    });
   });
 
-  test('are not upgraded again after its rollback', async () => {
-    await setReady('web', true);
-    await use('5.0.0', 'web:5');
-    await apply();
-    await use('6.0.0', BROKEN);
-    expect(await earlier('--timeout=3s')).toBe(1);
-    expect(await apply(76)).toContain('has failed before');
+  describe('that was rolled back', () => {
+    const { apply, earlier, use } = withChart();
+
+    test('is not upgraded again', async () => {
+      await use('2.0.0', BROKEN);
+      expect(await earlier('--timeout=3s')).toBe(1);
+      expect(await apply(76)).toContain('has failed before');
+    });
   });
 });

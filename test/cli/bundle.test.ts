@@ -5,27 +5,10 @@ import { expect, test } from 'vitest';
 import { minorFacts } from '../../src/kubernetes/versions/facts.ts';
 import { openOfflineBundle } from '../../src/offline/bundle.ts';
 import { bootstrap, bootstrapWith, emptyDir, filesOf } from '../support/cli.ts';
+import { SKOPEO } from '../support/skopeo.ts';
 import { file } from '../support/spec.ts';
 
 // @module-tag slow: 5 s
-
-/** Writes an image with one layer, like `skopeo copy … oci:DIR`. Its content depends on the name and architecture. */
-const SKOPEO = `#!/bin/sh
-[ ! -f offline ] || { echo 'time="now" level=fatal msg="no route to host"' >&2; exit 1; }
-for to; do from=$image; image=$to; case $to in arm64 | amd64) arch=$to ;; esac; [ "$last" != --dest-shared-blob-dir ] || blobs=$to; last=$to; done
-add() {
-  printf %s "$1" >blob.$$; sum=$(sha256sum <blob.$$); sum=\${sum%% *}
-  mkdir -p "$blobs/sha256"; mv blob.$$ "$blobs/sha256/$sum"
-  descriptor="{\\"digest\\":\\"sha256:$sum\\",\\"size\\":\${#1}}"
-}
-case $from in *only-amd64*) built=amd64 ;; *) built=$arch ;; esac
-add "{\\"architecture\\":\\"$built\\",\\"name\\":\\"$from\\"}"; config=$descriptor
-add "layer of $from for $arch"
-add "{\\"config\\":$config,\\"layers\\":[$descriptor]}"
-mkdir -p "\${to#oci:}"
-echo "{\\"manifests\\":[$descriptor]}" >"\${to#oci:}/index.json"
-echo "$from $arch" >>copied
-`;
 
 const podman = (script: string) => `#!/bin/sh\n${script}\n`;
 

@@ -1,5 +1,6 @@
 // @module-tag slow: 100 s
-import { execFile, execFileSync, spawnSync } from 'node:child_process';
+
+import { execFile, execFileSync } from 'node:child_process';
 import { mkdtempSync, rmSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
@@ -7,33 +8,28 @@ import { promisify } from 'node:util';
 import { beforeAll, describe, expect, test } from 'vitest';
 import { buildCommit } from '../support/build-commit.ts';
 import { BOOTSTRAP, emptyDir, HA_OPTIONS } from '../support/cli.ts';
-import { ROOT, read } from '../support/manual.ts';
+import { ROOT } from '../support/manual.ts';
 import { needTool } from '../support/tools.ts';
 import { CLUSTERS } from './clusters.ts';
+import { COMMIT, contains, IS_LAST_RELEASE } from './earlier.ts';
 import { differencesOf } from './effects.ts';
-import { missingQuotes, patternsFor, RELEASES, unlisted, unused } from './known-differences.ts';
+import { PATTERNS, unlisted, unused } from './known-differences.ts';
 import type { Observed } from './observe.ts';
-
-/** The earlier version, set by `npm run compat -- COMMIT`. */
-const COMMIT = process.env['COMPAT'] ?? '';
-
-const hashOf = (commit: string) => execFileSync('git', ['rev-parse', `${commit}^{commit}`], { cwd: ROOT }).toString();
-const contains = (commit: string) =>
-  spawnSync('git', ['merge-base', '--is-ancestor', commit, COMMIT], { cwd: ROOT }).status === 0;
-
-/** A commit that was not released has no known differences. */
-const RELEASE = RELEASES.find((each) => hashOf(each) === hashOf(COMMIT)) ?? COMMIT;
 
 const READABLE = Object.entries(CLUSTERS).flatMap(([name, { since }]) => (!since || contains(since) ? name : []));
 
+interface Comparison extends Pick<Observed, 'replaced'> {
+  readonly differences: readonly string[];
+}
+
 /** Runs both programs in a network namespace, in which the addresses of the cluster file are those of the recording API server. */
-async function compare(cluster: string, earlier: string, later: string): Promise<readonly string[]> {
+async function compare(cluster: string, earlier: string, later: string): Promise<Comparison> {
   const dir = mkdtempSync(join(tmpdir(), 'bootstrap-compat-'));
   const observe = [process.execPath, '--import', 'tsx', 'test/compat/observe.ts', cluster, dir, earlier, later];
   try {
     const { stdout } = await promisify(execFile)('unshare', ['-rn', ...observe], { cwd: ROOT, maxBuffer: 2 ** 26 });
-    const { before, after }: Observed = JSON.parse(stdout);
-    return differencesOf(before, after).map((difference) => `${cluster}: ${difference}`);
+    const { before, after, replaced }: Observed = JSON.parse(stdout);
+    return { replaced, differences: differencesOf(before, after).map((difference) => `${cluster}: ${difference}`) };
   } finally {
     rmSync(dir, { recursive: true, force: true });
   }
@@ -42,26 +38,29 @@ async function compare(cluster: string, earlier: string, later: string): Promise
 const hasTools = needTool('unshare') && needTool('ip') && needTool('openssl');
 const hasHelm = needTool('helm');
 
-describe.runIf(hasTools)(`the effects of commit ${COMMIT} and this one`, { timeout: 900_000 }, () => {
-  const found = new Map<string, Promise<readonly string[]>>();
-  const differencesIn = (cluster: string) => {
-    const differences = found.get(cluster) ?? compare(cluster, buildCommit(COMMIT), BOOTSTRAP);
-    found.set(cluster, differences);
-    return differences;
+describe.runIf(hasTools)(`the clusters of commit ${COMMIT}`, { timeout: 900_000 }, () => {
+  const found = new Map<string, Promise<Comparison>>();
+  const comparisonOf = (cluster: string) => {
+    const comparison = found.get(cluster) ?? compare(cluster, buildCommit(COMMIT), BOOTSTRAP);
+    found.set(cluster, comparison);
+    return comparison;
   };
   const canRun = (cluster: string) => hasHelm || !CLUSTERS[cluster]?.charts;
   beforeAll(() => void buildCommit(COMMIT), 900_000);
 
-  test.concurrent.for(Object.keys(CLUSTERS))('differ only as listed for %s', async (cluster, { expect, skip }) => {
-    skip(!READABLE.includes(cluster), 'that version cannot read this cluster file');
-    skip(!canRun(cluster), 'needs Helm');
-    const differences = unlisted(await differencesIn(cluster), patternsFor(RELEASE));
-    expect(differences, 'fix these, or add them to CHANGELOG.md and test/compat/known-differences.yaml').toEqual([]);
-  });
+  test.concurrent.for(READABLE)(
+    'keep their keys, and their API records open: %s',
+    async (cluster, { expect, skip }) => {
+      skip(!canRun(cluster), 'needs Helm');
+      expect((await comparisonOf(cluster)).replaced).toEqual([]);
+    },
+  );
 
-  test.runIf(READABLE.every(canRun))('have all differences that are listed', async () => {
-    const differences = (await Promise.all(READABLE.map(differencesIn))).flat();
-    expect(unused(differences, patternsFor(RELEASE))).toEqual([]);
+  test.runIf(IS_LAST_RELEASE && READABLE.every(canRun))('differ exactly as listed', async () => {
+    const differences = (await Promise.all(READABLE.map(comparisonOf))).flatMap((each) => each.differences);
+    const advice = 'fix these, or add them to CHANGELOG.md and test/compat/known-differences.yaml';
+    expect(unlisted(differences, PATTERNS.effects), advice).toEqual([]);
+    expect(unused(differences, PATTERNS.effects)).toEqual([]);
   });
 
   test.runIf(contains('4ed19357'))('keep the default user-data within the limit of AWS after gzip', () => {
@@ -72,13 +71,9 @@ describe.runIf(hasTools)(`the effects of commit ${COMMIT} and this one`, { timeo
     expect(leftOut).toEqual([]);
     expect(execFileSync('gzip', ['-nc', file], options).length).toBeLessThanOrEqual(16_384);
   });
-
-  test('are listed with words of the changelog', () => {
-    expect(missingQuotes(read('CHANGELOG.md'))).toEqual([]);
-  });
 });
 
-describe.runIf(hasTools && hasHelm && RELEASE === '564c1ee7')(
+describe.runIf(hasTools && hasHelm && COMMIT.startsWith('564c1ee7'))(
   'the regressions of 564c1ee7',
   { timeout: 900_000 },
   () => {
@@ -90,8 +85,8 @@ describe.runIf(hasTools && hasHelm && RELEASE === '564c1ee7')(
       ['aws-small-encrypted', LOST_PACKAGES],
       ['chart-values', 'update/values/db appendonly: "yes" → true', 'update/values/db mode: 750 → 488'],
     ])('are found in its effects for %s, and not listed', async ([cluster = '', ...regressions], { expect }) => {
-      const differences = await compare(cluster, buildCommit('c781eeff'), buildCommit(COMMIT));
-      expect(unlisted(differences, RELEASES.flatMap(patternsFor))).toEqual(
+      const { differences } = await compare(cluster, buildCommit('c781eeff'), buildCommit(COMMIT));
+      expect(unlisted(differences, PATTERNS.effects)).toEqual(
         expect.arrayContaining(regressions.map((each) => `${cluster}: ${each}`)),
       );
     });

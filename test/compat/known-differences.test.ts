@@ -2,25 +2,31 @@ import { expect, test } from 'vitest';
 import { read } from '../support/manual.ts';
 import { CLUSTERS } from './clusters.ts';
 import { differencesOf, fieldsOfFile } from './effects.ts';
-import { KNOWN, missingQuotes, RELEASES, unlisted, unused } from './known-differences.ts';
+import { missingQuotes, RELEASES, unlisted, unused } from './known-differences.ts';
 
-const WITH_REASON = KNOWN.filter(({ reason }) => reason);
-
-test('each known difference quotes the changelog or has a reason', () => {
+test('each known difference quotes an upgrade step of the changelog', () => {
   expect(missingQuotes(read('CHANGELOG.md'))).toEqual([]);
-  expect(missingQuotes('# Changelog')).toHaveLength(KNOWN.length - WITH_REASON.length);
 });
 
-test('a new difference cannot have a reason instead of a line in the changelog', () => {
-  expect(WITH_REASON.flatMap(({ releases }) => releases)).not.toContain(RELEASES.at(-1));
-  // raise this number only when you shorten the changelog of a released version
-  expect(WITH_REASON.flatMap(({ differences }) => differences)).toHaveLength(63);
+test('a remark, or an upgrade step of an earlier version, announces no difference', () => {
+  const changelog = `## 2.0.0
+### What you must do
+- [Add](a.md) a flag
+### What you will notice
+- It is faster
+## 1.0.0
+### What you must do
+- Remove a field`;
+  const known = ['Add a flag', 'It is faster', 'Remove a field'].map((quote) => ({
+    changelog: quote,
+    differences: [],
+  }));
+  expect(missingQuotes(changelog, known)).toEqual(['It is faster', 'Remove a field']);
 });
 
-test('known differences and cluster files name only releases', () => {
+test('cluster files name only releases', () => {
   const since = Object.values(CLUSTERS).flatMap((cluster) => cluster.since ?? []);
-  const named = [...KNOWN.flatMap(({ releases }) => releases), ...since];
-  expect(named.filter((each) => !RELEASES.includes(each))).toEqual([]);
+  expect(since.filter((each) => !RELEASES.includes(each))).toEqual([]);
 });
 
 const MANIFEST = 'spec:\n  containers:\n    - {name: etcd, command: [etcd, --a=1, --b=2], tty: "yes"}\n';

@@ -13,22 +13,19 @@ export const RELEASES = [
   'a7540a9a',
   '5d319f60',
   'c1bb7c5c',
+  '96309297',
 ];
 
 export const LAST_RELEASE = RELEASES.at(-1) ?? '';
 
 /** An entry of known-differences.yaml. */
 export interface Known {
-  readonly changelog?: string;
-  readonly reason?: string;
-  readonly releases: readonly string[];
+  readonly changelog: string;
   readonly differences: readonly string[];
 }
 
-export const KNOWN: readonly Known[] = parse(readFileSync(new URL('known-differences.yaml', import.meta.url), 'utf8'), {
-  // a commit can look like a number
-  schema: 'failsafe',
-});
+export const KNOWN: readonly Known[] =
+  parse(readFileSync(new URL('known-differences.yaml', import.meta.url), 'utf8')) ?? [];
 
 /** `*` matches text without spaces, `**` any text, and `{a,b}` one of the alternatives. */
 function matches(pattern: string, difference: string): boolean {
@@ -39,8 +36,13 @@ function matches(pattern: string, difference: string): boolean {
   return new RegExp(`^${source}$`).test(difference);
 }
 
-export const patternsFor = (release: string): readonly string[] =>
-  KNOWN.filter(({ releases }) => releases.includes(release)).flatMap(({ differences }) => differences);
+const ALL_PATTERNS = KNOWN.flatMap(({ differences }) => differences);
+
+/** The patterns for the manual, and those for the effects of cluster files. */
+export const PATTERNS = {
+  manual: ALL_PATTERNS.filter((pattern) => pattern.startsWith('manual: ')),
+  effects: ALL_PATTERNS.filter((pattern) => !pattern.startsWith('manual: ')),
+};
 
 export const unlisted = (differences: readonly string[], patterns: readonly string[]): readonly string[] =>
   differences.filter((each) => !patterns.some((pattern) => matches(pattern, each)));
@@ -48,9 +50,9 @@ export const unlisted = (differences: readonly string[], patterns: readonly stri
 export const unused = (differences: readonly string[], patterns: readonly string[]): readonly string[] =>
   patterns.filter((pattern) => !differences.some((each) => matches(pattern, each)));
 
-/** The quotes that are in no line of this changelog. Links count as their text. */
-export function missingQuotes(changelog: string): readonly string[] {
-  const text = changelog.replaceAll(/\[([^\]]*)\]\([^)]*\)/g, '$1');
-  const quotes = KNOWN.filter(({ reason }) => !reason).map((each) => each.changelog ?? '');
-  return quotes.filter((quote) => !quote || !text.includes(quote));
+/** The quotes that are not among the upgrade steps of the newest version in this changelog. Links count as their text. */
+export function missingQuotes(changelog: string, known = KNOWN): readonly string[] {
+  const [, newest = ''] = changelog.replaceAll(/\[([^\]]*)\]\([^)]*\)/g, '$1').split(/^## /m);
+  const steps = newest.split(/^### /m).find((section) => section.startsWith('What you must do')) ?? '';
+  return known.map((each) => each.changelog).filter((quote) => !quote || !steps.includes(quote));
 }

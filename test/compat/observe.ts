@@ -13,6 +13,8 @@ import { unpackUserData } from './user-data.ts';
 export interface Observed {
   readonly before: Effects;
   readonly after: Effects;
+  /** The files of the earlier `pki/` that the later program has changed or deleted. */
+  readonly replaced: readonly string[];
 }
 
 const [name = '', root = '', earlier = '', later = ''] = process.argv.slice(2);
@@ -140,13 +142,15 @@ async function effectsOf(side: Side) {
   return { objects, effects: { ...effects, ...apiObjects(objects), ...chartValues(objects, 'values') } };
 }
 
-/** What `apply` does to the releases that the earlier program has installed. */
+/** Applies the objects to the cluster of the earlier program. @returns the values of its releases afterwards */
 async function update(side: Side, installed: Objects): Promise<Effects> {
-  if (!cluster.charts) return {};
   const objects = new Map(installed);
-  const { status } = await withApi(side, objects, () => attempt(side, ...APPLY));
-  return { update: { status: String(status) }, ...chartValues(objects, 'update/values') };
+  await withApi(side, objects, () => run(side, ...APPLY));
+  return chartValues(objects, 'update/values');
 }
+
+const pkiOf = ({ dir }: Side) =>
+  new Map(filesBelow(join(dir, 'pki')).map((path) => [path, readFileSync(join(dir, 'pki', path), 'utf8')]));
 
 execFileSync('ip', ['link', 'set', 'lo', 'up']);
 for (const address of nodes.flatMap(({ addresses }) => addresses))
@@ -161,9 +165,12 @@ await run(old, 'init');
 // with the same keys and certificates, like a user who updates the program
 cpSync(old.dir, next.dir, { recursive: true });
 await run(next, 'render');
+const kept = pkiOf(next);
+const replaced = [...pkiOf(old)].flatMap(([path, text]) => (kept.get(path)?.startsWith(text) ? [] : path));
 const [before, after] = [await effectsOf(old), await effectsOf(next)];
 const observed: Observed = {
   before: { ...before.effects, ...(await update(old, before.objects)) },
   after: { ...after.effects, ...(await update(next, before.objects)) },
+  replaced,
 };
 console.log(JSON.stringify(observed));

@@ -29,7 +29,7 @@ export default defineConfig({
       ...configDefaults.exclude,
       'test/e2e/**',
       // needs the history of the repository: npm run compat
-      ...(process.env['COMPAT'] ? [] : ['test/compat.test.ts', 'test/compat/effects.test.ts']),
+      ...(process.env['COMPAT'] ? [] : ['test/compat.test.ts', 'test/compat/{directories,effects,manual}.test.ts']),
       // needs charts that are not in the repository
       ...(process.env['CHARTS'] ? [] : ['test/integration/published-charts.test.ts']),
       ...provenBefore,

@@ -3,7 +3,7 @@ import { basename, dirname, join } from 'node:path';
 import { rootCertificates } from 'node:tls';
 import { parse, parseAllDocuments, parseDocument } from 'yaml';
 import { bootstrapHere, emptyDir } from './cli.ts';
-import { blocksOf, read } from './manual.ts';
+import { blocksIn, read } from './manual.ts';
 
 const PAGE = read('docs/guides/common-addons.md');
 
@@ -22,7 +22,8 @@ export const EXAMPLES = new Map(
 
 export interface Example {
   readonly text: string;
-  readonly page?: string;
+  /** The text of its page. */
+  readonly markdown?: string;
   /** The path in its first comment, or the file that a here-document writes. */
   readonly file?: string | undefined;
 }
@@ -34,6 +35,7 @@ const HERE_DOCUMENT = /^( *)(?=.*(?:\.ya?ml(?!\.hbs)|-f -)).*<<-? ?['"]?(\w+).*\
 export function yamlExamplesOf(page: string): readonly (Example & { readonly line: number })[] {
   return [...page.matchAll(CODE_BLOCK), ...page.matchAll(HERE_DOCUMENT)].map(
     ({ 0: all, 1: indent, groups, index }) => ({
+      markdown: page,
       line: page.slice(0, index).split('\n').length,
       text: (groups?.['body'] ?? '').replace(new RegExp(`^${indent}`, 'gm'), ''),
       file: /^.*(?:> ?|\n *# )(\S+\.ya?ml)/.exec(all)?.[1],
@@ -82,21 +84,21 @@ function clusterFile(text: string): string {
 }
 
 /** The templates of a profile that a page shows, each with its path in a first comment. */
-const templatesOf = (profile: string, page?: string): Files =>
+const templatesOf = (profile: string, markdown = ''): Files =>
   Object.fromEntries(
-    (page ? blocksOf(page, 'handlebars') : [])
+    blocksIn(markdown, 'handlebars')
       .map((text) => [/^\{\{! (\S+)/.exec(text)?.[1] ?? '', text] as const)
       .filter(([path]) => path.startsWith(`profiles/${profile}/`)),
   );
 
 /** The cluster directory that uses an example; empty for YAML of other programs, undefined if its kind is unknown. */
-function directoryFor({ text, file, page }: Example): Files | undefined {
+function directoryFor({ text, file, markdown }: Example): Files | undefined {
   const first = parseAllDocuments(text)[0]?.toJS() ?? {};
   const withSpec = (spec: string) => ({ 'cluster.yaml': clusterFile(`spec: ${spec}`) });
   if (text.startsWith('#cloud-config\n') || first[0]?.alert || first[0]?.hosts) return {};
   if (first.kind === 'Profile') {
     const name = basename(file ?? 'example', '.yaml');
-    return { ...withSpec(`{profiles: [${name}]}`), [`profiles/${name}.yaml`]: text, ...templatesOf(name, page) };
+    return { ...withSpec(`{profiles: [${name}]}`), [`profiles/${name}.yaml`]: text, ...templatesOf(name, markdown) };
   }
   if (first.kind === 'Cluster' || (first.spec && !first.kind)) return { 'cluster.yaml': clusterFile(text) };
   // an indented example continues the `spec` of the previous one

@@ -11,7 +11,9 @@ export const read = (path: string) => readFileSync(join(ROOT, path), 'utf8');
 export const PAGES = ['README.md', 'CHANGELOG.md', 'CONTRIBUTING.md', 'SECURITY.md', ...below('docs', '.md')];
 
 /** The code blocks of a page. @param language a regular expression */
-export const blocksOf = (page: string, language: string) =>
-  [...read(page).matchAll(new RegExp(`^( *)\`\`\`(?:${language})\\n(.*?)^\\1\`\`\``, 'gms'))].map(
-    ([, indent, text = '']) => text.replace(new RegExp(`^${indent}`, 'gm'), ''),
+export const blocksOf = (page: string, language: string) => blocksIn(read(page), language);
+
+export const blocksIn = (page: string, language: string) =>
+  [...page.matchAll(new RegExp(`^( *)\`\`\`(?:${language})\\n(.*?)^\\1\`\`\``, 'gms'))].map(([, indent, text = '']) =>
+    text.replace(new RegExp(`^${indent}`, 'gm'), ''),
   );

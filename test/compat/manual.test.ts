@@ -1,0 +1,85 @@
+// @module-tag slow: 40 s
+import { mkdirSync, writeFileSync } from 'node:fs';
+import { dirname, join } from 'node:path';
+import { describe, expect, test } from 'vitest';
+import { bootstrap, emptyDir } from '../support/cli.ts';
+import { problemsIn, problemsInPage, wordsOf } from '../support/commands-in-text.ts';
+import { problemsOfExample, yamlExamplesOf } from '../support/examples.ts';
+import { blocksIn, read } from '../support/manual.ts';
+import { COMMIT, earlierFiles, IS_LAST_RELEASE, readEarlier } from './earlier.ts';
+import { PATTERNS, unlisted, unused } from './known-differences.ts';
+
+const PAGES = earlierFiles('README.md', 'docs').filter((path) => path.endsWith('.md'));
+const [CLI, FIELDS] = ['docs/reference/cli.md', 'docs/reference/fields.md'];
+
+const commandsInPages = () => PAGES.flatMap((page) => problemsInPage(page, readEarlier(page)));
+
+const commandsInPipelines = () =>
+  earlierFiles('docs/deploy')
+    .filter((path) => /\.(?:ya?ml|sh|tf)$/.test(path))
+    .flatMap((path) => problemsIn(path, readEarlier(path), /(?:^ *|- |run: |\$\(|\| )bootstrap ([a-z].*)/gm, false));
+
+/** Each option in the table of a command. */
+function options() {
+  const commands = [...readEarlier(CLI).matchAll(/^### ([a-z].*)\n((?:(?!^#).*\n)*)/gm)].flatMap(
+    ([, name, text = '']) =>
+      [...text.matchAll(/^\| `(?:-\w, )?(--[\w-]+)/gm)].map(([, option]) => `bootstrap ${name} ${option}`),
+  );
+  expect(commands.length).toBeGreaterThan(150);
+  return problemsIn(CLI, commands.join('\n'), /^bootstrap (.*)/gm, false);
+}
+
+function fields() {
+  const namesIn = (text: string) => [...text.matchAll(/^\| `([^`]+)`/gm)].map(([, name]) => name);
+  const [before, now] = [namesIn(readEarlier(FIELDS)), namesIn(read(FIELDS))];
+  expect(before.length).toBeGreaterThan(150);
+  return before.filter((name) => !now.includes(name)).map((name) => `${FIELDS}: ${name} is removed`);
+}
+
+async function yamlExamples() {
+  const examples = PAGES.flatMap((page) => yamlExamplesOf(readEarlier(page)).map((each) => ({ page, ...each })));
+  expect(examples.length).toBeGreaterThan(40);
+  const problems: string[] = [];
+  for (const example of examples)
+    for (const problem of await problemsOfExample(example)) problems.push(`${example.page}: ${problem}`);
+  return problems;
+}
+
+function failures(page: string, dir: string, commands: readonly (readonly string[])[]) {
+  expect(commands.length).toBeGreaterThan(2);
+  return commands.flatMap((words) => {
+    const { status, stderr } = bootstrap(dir, ...words);
+    return status === 0 ? [] : `${page}: bootstrap ${words.join(' ')}: exit status ${status}: ${stderr.split('\n')[0]}`;
+  });
+}
+
+/** Runs the commands of the README that need no machine. */
+function readme() {
+  const lines = blocksIn(readEarlier('README.md'), 'sh').join('');
+  const commands = [...lines.matchAll(/node dist\/bootstrap\.cjs (.*)/g)].map(([, line = '']) => wordsOf(line));
+  return failures('README.md', emptyDir(), commands);
+}
+
+function exampleRepository() {
+  const dir = emptyDir();
+  const files = earlierFiles('docs/examples');
+  for (const path of files) {
+    mkdirSync(dirname(join(dir, path)), { recursive: true });
+    writeFileSync(join(dir, path), readEarlier(path));
+  }
+  const clusters = files.filter((path) => path.endsWith('/cluster.yaml')).map(dirname);
+  const commands = clusters.map((cluster) => ['init', '--dir', cluster, '--trust-cluster-file']);
+  return failures('docs/examples', dir, commands);
+}
+
+describe.runIf(IS_LAST_RELEASE)(`the manual of commit ${COMMIT}`, { timeout: 600_000 }, () => {
+  test('works, except as listed', async () => {
+    const checks = [commandsInPages, commandsInPipelines, options, fields, yamlExamples, readme, exampleRepository];
+    const differences: string[] = [];
+    for (const check of checks) for (const problem of await check()) differences.push(`manual: ${problem}`);
+
+    const advice = 'fix these, or add them to CHANGELOG.md and test/compat/known-differences.yaml';
+    expect(unlisted(differences, PATTERNS.manual), advice).toEqual([]);
+    expect(unused(differences, PATTERNS.manual)).toEqual([]);
+  });
+});
