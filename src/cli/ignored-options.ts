@@ -57,7 +57,12 @@ const ROTATING = ['--apply', '--rollback', '--new-ca', '--new-ca-key', '--lost-k
 /** Scripts may pass `--yes` to every command, and a dry run takes the options of the real one, so neither has a rule. */
 export const IGNORED_OPTIONS: readonly Rule[] = [
   { commands: /^(?:init|certs renew)$/, without: ['--apply'], ignored: APPLYING, instead: 'apply' },
-  { commands: /^(?:upgrade|nodes |pods )/, with: '--no-apply', ignored: APPLYING, instead: 'apply' },
+  {
+    commands: /^(?:upgrade|nodes |pods )/,
+    with: '--no-apply',
+    ignored: [...APPLYING, '--accept-losses'],
+    instead: 'apply',
+  },
   {
     commands: /^upgrade$/,
     without: ['--to', '--finish', '--undo'],

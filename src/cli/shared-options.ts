@@ -89,10 +89,15 @@ export const ROLLOUT = {
     'how many workers to update at the same time, such as 5 or 20% (default: 10%, at least 4)',
 } as const;
 
+export const ACCEPT_LOSSES = {
+  '--accept-losses': 'continue even if data would lose its only copy, or the snapshot before the change fails',
+} as const;
+
 /** Options of `apply`, and of all commands that run its tasks. */
 export const APPLYING = {
   ...BUNDLE,
   '--force': 'evict pods that have no controller or use an emptyDir; ignore failed checks of machines and capacity',
+  ...ACCEPT_LOSSES,
   '--retry': 'repeat a rolled-back change or a failed repair; with --force, implies --skip-work-checks',
   '--skip-work-checks': 'skip the smoke test; the health checks of each node still apply',
   ...ROLLOUT,
@@ -121,7 +126,7 @@ export const rotationOptions = (settle: string) =>
     '--rollback': 'return to the old CA or key; possible until the phase "distrust" begins',
     '--settle <time>': `how long each phase waits for processes to read their new files (default: ${settle})`,
     '--restart-workloads': 'restart pods that trust only the old CA, like `kubectl rollout restart`',
-    '--accept-losses': 'continue even if the listed clients lose access',
+    '--accept-losses': 'continue even if the listed clients lose access, or the snapshot before the rotation fails',
     ...NEW_KEYS,
     ...ROLLOUT,
   }) as const;

@@ -11,7 +11,9 @@ import { acquireLock, acquireLockInTurn } from '../util/lock.ts';
 import { forRenewal, loadForCertificates } from '../workflows/certs/load.ts';
 import type { CommonOptions, ReaderOptions } from './command-parts.ts';
 import { type Io, onSignal, processIo } from './io.ts';
+import type { Parsed } from './option-table.ts';
 import { shownPath } from './output/format.ts';
+import type { ACCEPT_LOSSES } from './shared-options.ts';
 import { needsKeys, unlock, unlockCopies, userIdentities } from './unlock.ts';
 
 /** Files of the package that the program needs. */
@@ -39,10 +41,12 @@ export function workspace({
   file,
   profile = [],
   trustClusterFile = process.env['BOOTSTRAP_TRUST_CLUSTER_FILE'] === '1',
+  acceptLosses,
   keyPool,
   onNodesWritten,
 }: Pick<CommonOptions, 'dir' | 'file' | 'profile' | 'trustClusterFile'> &
-  Pick<Workspace, 'keyPool' | 'onNodesWritten'>): Workspace {
+  Pick<Workspace, 'keyPool' | 'onNodesWritten'> &
+  Parsed<typeof ACCEPT_LOSSES>): Workspace {
   const root = resolve(dir);
   if (isNonDirectory(root)) throw new BootstrapError('usage', `--dir ${dir}: is not a directory`);
   const clusterFile = file === undefined ? join(root, 'cluster.yaml') : resolve(file);
@@ -68,6 +72,7 @@ export function workspace({
     packageDir,
     profileFolders,
     trusted: trustClusterFile,
+    acceptsLosses: acceptLosses,
     // no option affects the prompt for a passphrase
     ageIdentities: userIdentities(processIo({}), { dir: root, show: shownPath }),
     keyPool,

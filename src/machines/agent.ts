@@ -107,13 +107,24 @@ export interface NodeAgent extends Guarded<Disruptions> {
    * @throws BootstrapError with the reason if this fails
    */
   trySnapshot(sha256: string): Promise<TriedSnapshot>;
-  /** The scheduled snapshots in this directory. */
+  /**
+   * Takes a snapshot of the node's etcd member, and keeps it there.
+   * @param url the client URL of the member
+   * @param kept how many files stay in the directory of `path`
+   */
+  keepSnapshot(url: string, path: string, kept: number): Promise<void>;
+  /** The snapshots in this directory. */
   backups(directory: string): Promise<readonly { readonly path: string; readonly bytes: number }[]>;
   /**
    * Uploads the file `data` to the bucket, with the settings in the other files.
    * @param name below the prefix
    */
   upload(name: string, filter: 'encrypt' | 'cat', files: readonly TarFile[]): Promise<void>;
+  /**
+   * Like `upload`, but it replaces no object.
+   * @returns false if the object exists. A bucket without conditional writes never reports that
+   */
+  uploadOnce(name: string, files: readonly TarFile[]): Promise<boolean>;
   /**
    * Records that a copy of the cluster directory is in the bucket.
    * @param pending if the copy is not in the bucket yet: the node keeps it, and uploads it later
@@ -184,6 +195,11 @@ interface Disruptions {
     what: `${'pods' | `${'all' | 'keep-data'}${'' | '+flannel' | '+cilium'}`}${'' | '+everywhere'}`,
     etcdDataDir?: string,
   ): Promise<{ readonly needsReboot: boolean }>;
+  /**
+   * Stops all pods of a machine that has left the cluster, and disables its kubelet. Its files and data stay.
+   * @param address the API's virtual IP, which the machine must release
+   */
+  leave(address: string | undefined): Promise<void>;
   /**
    * Terminates the processes of these static pods in this order. Then restarts the kubelet, which ends its back-off.
    * @param pods `POD:OTHER` is only terminated if the node finds, at that moment, that OTHER is frozen or has exited

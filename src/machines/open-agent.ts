@@ -47,6 +47,7 @@ const TIMEOUT_SECONDS = {
   remains: 60,
   // half a minute for each pod that the kubelet has not terminated
   reset: 600,
+  leave: STOPPING_SECONDS,
   pods: 30,
   runtime: 60,
   ends: 60,
@@ -70,8 +71,10 @@ const TIMEOUT_SECONDS = {
   'container-logs': 30,
   'take-snapshot': 600,
   'try-snapshot': 900,
+  'keep-snapshot': 900,
   'list-backups': 60,
   upload: 300,
+  'upload-once': 300,
   'note-directory': 300,
   instance: 150,
   open: 60,
@@ -274,6 +277,8 @@ export function openAgent(transport: Transport, options: AgentOptions): Complete
       return { needsReboot: recordsIn(output)('reboot').length > 0 };
     },
 
+    leave: (address = '') => change('leave', address),
+
     async pods() {
       const records = recordsIn(await call('pods', []));
       return records('pod').map(([pod = '', uid = '', , restarts]) => ({ pod, uid, restarts: Number(restarts) }));
@@ -332,6 +337,8 @@ export function openAgent(transport: Transport, options: AgentOptions): Complete
 
     trySnapshot: (sha256) => callAndParse('try-snapshot', parseTriedSnapshot, [sha256]),
 
+    keepSnapshot: (url, path, kept) => change('keep-snapshot', url, path, String(kept)),
+
     async backups(directory) {
       const records = recordsIn(await call('list-backups', [directory]));
       return records('snapshot').map(([bytes, path = '']) => ({ path, bytes: Number(bytes) }));
@@ -340,6 +347,8 @@ export function openAgent(transport: Transport, options: AgentOptions): Complete
     async upload(name, filter, files) {
       await call('upload', [name, filter], await packFiles(files));
     },
+
+    uploadOnce: async (name, files) => !(await call('upload-once', [name], await packFiles(files))).length,
 
     async noteDirectory({ time, generation, missing }, pending) {
       const args = [String(Math.floor(time / 1000)), generation, missing];

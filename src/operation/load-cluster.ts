@@ -376,6 +376,8 @@ export interface Workspace {
    * programs on this machine or change it, unless the user allows it on the command line or in the environment.
    */
   readonly trusted: boolean;
+  /** The user lets the command destroy the only copy of data: see `rejectLosses`. */
+  readonly acceptsLosses?: boolean | undefined;
   /** The user's identities, which decrypt the snapshots and addons of this directory. */
   readonly ageIdentities: IdentitySource;
   /** Only in a review. */

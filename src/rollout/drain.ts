@@ -194,7 +194,11 @@ export async function setTaint(
 
 const MAX_CONFLICTS = 10;
 
-export async function evictablePods(api: ApiClient, node: string, signal: AbortSignal): Promise<readonly Pod[]> {
+export async function evictablePods(
+  api: Pick<ApiClient, 'list'>,
+  node: string,
+  signal: AbortSignal,
+): Promise<readonly Pod[]> {
   return (await listPodsOn(api, node, signal)).filter(isEvictable);
 }
 

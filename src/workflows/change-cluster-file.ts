@@ -15,6 +15,7 @@ import {
   type Workspace,
   withHint,
 } from '../operation/load-cluster.ts';
+import { LossError } from '../operation/losses.ts';
 import { chosenNodes } from '../operation/nodes.ts';
 import type { Run } from '../operation/run.ts';
 import { type AtomicFile, makeDirectory, removeFiles, writeFilesAtomic } from '../util/atomic-file.ts';
@@ -201,7 +202,7 @@ export async function applyChange(run: Run, request: ApplyClusterRequest, change
 function isKeptDespite(error: unknown, { staysWanted = false, isEdit }: CheckedChange): boolean {
   // after such an error, the edit is still right: the user can fix the cause and apply it
   const isObstacle = error instanceof BootstrapError && ['refused', 'unreachable'].includes(error.code);
-  return staysWanted && isEdit && isObstacle;
+  return staysWanted && isEdit && isObstacle && !(error instanceof LossError);
 }
 
 function resumeText({ current, next = 'bootstrap apply', undo }: CheckedChange): string {

@@ -1,4 +1,5 @@
 // @module-tag slow: 15 s
+
 import { execFileSync } from 'node:child_process';
 import { mkdirSync, readFileSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
@@ -6,8 +7,9 @@ import { generateIdentity } from 'age-encryption';
 import { describe, expect, test } from 'vitest';
 import { openOfflineBundle } from '../../src/offline/bundle.ts';
 import { buildCommit } from '../support/build-commit.ts';
-import { bootstrapWith, emptyDir, HA_OPTIONS, snapshot } from '../support/cli.ts';
+import { BOOTSTRAP, bootstrapWith, emptyDir, HA_OPTIONS, snapshot } from '../support/cli.ts';
 import { SKOPEO } from '../support/skopeo.ts';
+import { needTool } from '../support/tools.ts';
 import { COMMIT, contains } from './earlier.ts';
 
 function directory(env: NodeJS.ProcessEnv) {
@@ -35,12 +37,14 @@ describe(`the files of commit ${COMMIT}`, { timeout: 900_000 }, () => {
     expect(snapshot(join(dir, 'pki'))).toMatchObject(plain);
   });
 
-  test('keep the new CA of a rotation that was only prepared', () => {
-    const { dir, earlier, current } = directory({});
+  test.runIf(needTool('unshare'))('keep the new CA of a rotation that was only prepared', () => {
+    const { dir, earlier } = directory({});
     earlier('certs', 'rotate-ca', 'etcd');
     const prepared = snapshot(join(dir, 'pki/rotation'));
 
-    current('certs', 'rotate-ca', 'etcd', '--next-phase', '--yes');
+    // the addresses are made up
+    const nextPhase = [BOOTSTRAP, 'certs', 'rotate-ca', 'etcd', '--next-phase', '--yes'];
+    execFileSync('unshare', ['-rn', process.execPath, ...nextPhase], { cwd: dir, stdio: 'pipe' });
     expect(snapshot(join(dir, 'pki/rotation'))).toMatchObject(prepared);
     const trusted = readFileSync(join(dir, 'nodes/cp1/etc/kubernetes/pki/etcd/ca-bundle.crt'), 'utf8');
     expect(trusted.match(/BEGIN CERTIFICATE/g)).toHaveLength(2);

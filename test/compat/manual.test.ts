@@ -1,11 +1,13 @@
 // @module-tag slow: 40 s
+import { spawnSync } from 'node:child_process';
 import { mkdirSync, writeFileSync } from 'node:fs';
 import { dirname, join } from 'node:path';
 import { describe, expect, test } from 'vitest';
-import { bootstrap, emptyDir } from '../support/cli.ts';
-import { problemsIn, problemsInPage, wordsOf } from '../support/commands-in-text.ts';
+import { BOOTSTRAP, bootstrap, emptyDir } from '../support/cli.ts';
+import { problemsIn, problemsInPage } from '../support/commands-in-text.ts';
 import { problemsOfExample, yamlExamplesOf } from '../support/examples.ts';
 import { blocksIn, read } from '../support/manual.ts';
+import { needTool } from '../support/tools.ts';
 import { COMMIT, earlierFiles, IS_LAST_RELEASE, readEarlier } from './earlier.ts';
 import { PATTERNS, unlisted, unused } from './known-differences.ts';
 
@@ -16,7 +18,7 @@ const commandsInPages = () => PAGES.flatMap((page) => problemsInPage(page, readE
 
 const commandsInPipelines = () =>
   earlierFiles('docs/deploy')
-    .filter((path) => /\.(?:ya?ml|sh|tf)$/.test(path))
+    .filter((path) => /\.(?:ya?ml|sh)$/.test(path))
     .flatMap((path) => problemsIn(path, readEarlier(path), /(?:^ *|- |run: |\$\(|\| )bootstrap ([a-z].*)/gm, false));
 
 /** Each option in the table of a command. */
@@ -45,19 +47,16 @@ async function yamlExamples() {
   return problems;
 }
 
-function failures(page: string, dir: string, commands: readonly (readonly string[])[]) {
-  expect(commands.length).toBeGreaterThan(2);
-  return commands.flatMap((words) => {
-    const { status, stderr } = bootstrap(dir, ...words);
-    return status === 0 ? [] : `${page}: bootstrap ${words.join(' ')}: exit status ${status}: ${stderr.split('\n')[0]}`;
-  });
-}
-
-/** Runs the commands of the README that need no machine. */
+/** Runs the blocks of the README that need no machine. Their addresses are made up, so they get no network. */
 function readme() {
-  const lines = blocksIn(readEarlier('README.md'), 'sh').join('');
-  const commands = [...lines.matchAll(/node dist\/bootstrap\.cjs (.*)/g)].map(([, line = '']) => wordsOf(line));
-  return failures('README.md', emptyDir(), commands);
+  const blocks = blocksIn(readEarlier('README.md'), 'sh').filter((block) => block.includes('node dist/bootstrap.cjs'));
+  expect(blocks.length).toBeGreaterThan(3);
+  const cwd = emptyDir();
+  return blocks.flatMap((block) => {
+    const script = block.replace('npm ci && ', '').replaceAll('node dist/bootstrap.cjs', '"$0" "$1"');
+    const { status, stderr } = spawnSync('unshare', ['-rn', 'sh', '-ec', script, process.execPath, BOOTSTRAP], { cwd });
+    return status === 0 ? [] : `README.md: ${block.split('\n')[0]}: exit status ${status}: ${stderr}`;
+  });
 }
 
 function exampleRepository() {
@@ -68,11 +67,14 @@ function exampleRepository() {
     writeFileSync(join(dir, path), readEarlier(path));
   }
   const clusters = files.filter((path) => path.endsWith('/cluster.yaml')).map(dirname);
-  const commands = clusters.map((cluster) => ['init', '--dir', cluster, '--trust-cluster-file']);
-  return failures('docs/examples', dir, commands);
+  expect(clusters.length).toBeGreaterThan(2);
+  return clusters.flatMap((cluster) => {
+    const { status, stderr } = bootstrap(dir, 'init', '--dir', cluster, '--trust-cluster-file');
+    return status === 0 ? [] : `${cluster}: exit status ${status}: ${stderr}`;
+  });
 }
 
-describe.runIf(IS_LAST_RELEASE)(`the manual of commit ${COMMIT}`, { timeout: 600_000 }, () => {
+describe.runIf(IS_LAST_RELEASE && needTool('unshare'))(`the manual of commit ${COMMIT}`, { timeout: 600_000 }, () => {
   test('works, except as listed', async () => {
     const checks = [commandsInPages, commandsInPipelines, options, fields, yamlExamples, readme, exampleRepository];
     const differences: string[] = [];

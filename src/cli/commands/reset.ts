@@ -96,7 +96,7 @@ function noteWhatRemains({ found }: ResetResult, isAll: boolean, { io, space, cl
 }
 
 const NOTE_AFTER_FULL_RESET =
-  'The machines keep their packages, images, volumes and etcd snapshots, and until they restart, the iptables rules of Services. The cluster directory is unchanged: `bootstrap apply` creates a new cluster with the same CAs, so existing kubeconfigs work there too.';
+  'The machines keep their packages, images, volumes and etcd snapshots, and until they restart, the iptables rules of Services. The cluster directory keeps its keys, and records the reset in pki/: `bootstrap apply` creates a new cluster with the same CAs, so existing kubeconfigs work there too.';
 
 /** @throws BootstrapError `usage` if the options select no machine, or contradict each other */
 function selectedNames({ node = [], all, address, confirm: name }: ResetOptions): readonly string[] {

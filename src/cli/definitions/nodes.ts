@@ -39,7 +39,6 @@ export const NODES_REPLACE_OPTIONS = {
   },
   '--retry': `${FILE_CHANGE['--retry']}. With --group, only repeats the program for a missing or failed new worker`,
   '--with <program>': 'for --group: program to run with the name of each drained worker; it replaces that machine',
-  '--accept-losses': 'for --group: also destroy the local PersistentVolumes that the plan names',
   '--timeout <time>':
     'time for a control-plane node to become healthy (default: 5m); with --group, for each drain, program, new worker and the evicted pods (default: 15m)',
   '--max-unavailable <number>':

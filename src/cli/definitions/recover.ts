@@ -1,6 +1,6 @@
 import type { CliCommand } from '../command-parts.ts';
 import { collect, type OptionTable } from '../option-table.ts';
-import { APPLYING, CONTROL_PLANE_ROLLOUT, NEW_MACHINES, nodeOption, YES } from '../shared-options.ts';
+import { ACCEPT_LOSSES, APPLYING, CONTROL_PLANE_ROLLOUT, NEW_MACHINES, nodeOption, YES } from '../shared-options.ts';
 
 export const RECOVER_OPTIONS = {
   '--from <file>':
@@ -37,6 +37,7 @@ export const RESET_OPTIONS = {
   '--keep-data': 'keep the etcd data',
   '--skip-unreachable': 'reset the other machines if some are unreachable',
   '--force': 'also reset a node that is still needed, or that belongs to a different cluster',
+  ...ACCEPT_LOSSES,
   '--dry-run': 'show what would be removed, change nothing',
   ...YES,
   ...NEW_MACHINES,

@@ -5,7 +5,6 @@ import { matchesTerm, type SelectedNode } from '../../kubernetes/api/node-select
 import type { NodeSelectorTerm, PersistentVolume, Pod } from '../../kubernetes/api/objects.ts';
 import { controllerOf, isTerminating, namespaceOf, PATHS } from '../../kubernetes/api/objects.ts';
 import { mapConcurrent } from '../../util/concurrency.ts';
-import { unlessRejected } from '../../util/errors.ts';
 import { listNodes } from './node-objects.ts';
 
 /** A PersistentVolume whose data is lost with the machine of a node. A type, so that it can be printed as data. */
@@ -55,10 +54,6 @@ export async function readLocalVolumes(
   );
   return kept.flat();
 }
-
-/** For the plans of commands that only name the volumes: empty if they cannot be read. */
-export const tryLocalVolumes: typeof readLocalVolumes = async (api, names, signal) =>
-  (await readLocalVolumes(api, names, signal).catch(unlessRejected)) ?? [];
 
 /** Of a deleted Node, only the labels with its name are known. */
 function deletedNode(name: string, volumes: readonly PersistentVolume[]): SelectedNode {

@@ -6,6 +6,7 @@ import {
 } from '../../operation/cluster-directory.ts';
 import { newClusterState } from '../../operation/connections.ts';
 import type { CheckedCluster, Workspace } from '../../operation/load-cluster.ts';
+import { howToSave, lossLines } from '../../operation/losses.ts';
 import type { NodeSelection } from '../../operation/nodes.ts';
 import type { ConnectedCluster } from '../../operation/open-cluster.ts';
 import {
@@ -122,6 +123,10 @@ function warnOfPlan({ warn }: Run, planned: PlanWithTasks, unreachable: Readonly
     if (!planned.input.unreached.has(node)) warn(`${node}: ${errorTextOn(node, error)}`, withSlowHint(error.timedOut));
   }
   for (const obstacle of [...planned.obstacles, ...planned.failedChecks]) warn(obstacle);
+  if (planned.losses.length && !planned.input.space.acceptsLosses) {
+    const lines = ['this change needs --accept-losses:', ...lossLines(planned.losses)];
+    warn(lines.join('\n  '), howToSave(planned.losses).join('\n  '));
+  }
 
   const failing = planned.plan.problems.filter(({ causedBy }) => !causedBy).length;
   if (failing) warn(`the cluster has ${count(failing, 'problem')} that this plan does not repair`);

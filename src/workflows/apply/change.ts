@@ -22,6 +22,8 @@ export interface ChangeProgress {
   /** Waits for the API objects that a new cluster gets in the background. */
   finishEarlyObjects?: () => Promise<void>;
   hasUploadedDirectory?: boolean;
+  /** A new cluster is created, and its bucket could not be listed. */
+  isBucketUnread?: boolean;
   /** The releases that were skipped, because Helm is not installed. */
   readonly skippedCharts: Set<string>;
   /** `verify/tests.ts` sets it from the first test until the last one has found nothing to roll back. */

@@ -17,4 +17,5 @@ export function rejectBlockedPlan(tasks: readonly PlanContribution[]): void {
 export const collectPlanBlockers = (tasks: readonly PlanContribution[]) => ({
   obstacles: tasks.flatMap((task) => task.obstacles ?? []),
   failedChecks: tasks.flatMap((task) => task.failedChecks ?? []),
+  losses: tasks.flatMap((task) => task.losses ?? []),
 });

@@ -3,7 +3,6 @@ import { hasKubeVip } from '../../config/cluster.ts';
 import { rejectChangedNetworks } from './check/networks.ts';
 import { CHECK_PHASE } from './check/phase.ts';
 import { CONTROL_PLANE_PHASE } from './control-plane/phase.ts';
-import { takeEtcdSnapshot, takeSnapshotIfDirExists } from './control-plane/snapshot.ts';
 import { editTasks, insertAfter, replaceTask } from './edit-tasks.ts';
 import { installAddons } from './finish/addons.ts';
 import { showAndApproveKubeletCsrs } from './finish/kubelet-certificates.ts';
@@ -17,6 +16,7 @@ import { OBJECTS_PHASE } from './objects/phase.ts';
 import { createGitCommitTasks } from './prepare/commit.ts';
 import { prePullImages } from './prepare/images.ts';
 import { PREPARE_PHASE } from './prepare/phase.ts';
+import { takeEtcdSnapshot, takeEtcdSnapshotInPipeline } from './prepare/snapshot.ts';
 import { RECORD_IDENTITY_PHASE } from './record/phase.ts';
 import { REPAIR_PHASE } from './repair/phase.ts';
 import type { AnyTask, Phase } from './task.ts';
@@ -55,7 +55,7 @@ export function buildFrozenApplyPhases(options: { readonly allowOlder: boolean }
   return editTasks(
     APPLY,
     insertAfter(prePullImages, commitBefore),
-    replaceTask(takeEtcdSnapshot, takeSnapshotIfDirExists),
+    replaceTask(takeEtcdSnapshot, takeEtcdSnapshotInPipeline),
     replaceTask(publishStaticPods, publishPodsToExistingDir),
     insertAfter(publishPodsToExistingDir, commitAfter),
   );

@@ -8,12 +8,12 @@ import { type EmulationEnd, findEmulationEnd, versions } from '../../changes/ver
 import { allNodes, type Cluster } from '../../config/cluster.ts';
 import { loadUnifiedDiff, type UnifiedDiff } from '../../config/edit/unified-diff.ts';
 import { ETCD_MANIFEST } from '../../health/connect/managed-node.ts';
-import { tryLocalVolumes } from '../../health/state/local-volumes.ts';
 import { isOfControlPlane, nodeThroughApi } from '../../health/state/through-api.ts';
 import { nodeNameOf } from '../../kubernetes/api/objects.ts';
 import { foundFile, manifestEffect, type NodeFile, type NodeFiles, stateOf } from '../../node-files/node-files.ts';
 import { inventoryOf } from '../../operation/directory/certificates.ts';
 import { removedNodeNames } from '../../operation/directory/files.ts';
+import { NO_MACHINE_DATA, readMachineData } from '../../operation/machine-losses.ts';
 import { observePoolsAsReader } from '../../operation/observe-pools.ts';
 import { type ReaderContext, type ReaderInput, withReader } from '../../operation/reader.ts';
 import type { Run } from '../../operation/run.ts';
@@ -24,6 +24,7 @@ import { INPUTS_DIGEST } from '../../render/manifests/stamp.ts';
 import { factsOfFiles } from '../../rollout/plan/file-changes.ts';
 import { planNode } from '../../rollout/plan/make-plan.ts';
 import type { FileChange, NodePlan, Plan } from '../../rollout/plan/types.ts';
+import { unlessRejected } from '../../util/errors.ts';
 import { listed } from '../../util/text.ts';
 import { describeNodeRemovals, listRemovedNodes } from './finish/removed-nodes.ts';
 import { compareKubeletConfig, kubeletVersionsIn, listApplyOnlyChanges, listRestartRisks } from './needs-apply.ts';
@@ -58,7 +59,7 @@ async function compareCluster({ signal, warn }: Run, input: ApiPlanRequest, cont
   const knowsFormer = existsSync(join(space.dir, 'pki/nodes'));
   const former = knowsFormer ? removedNodeNames(space, cluster) : findRemovedControlPlaneNodes(cluster, context);
   const removed = await listRemovedNodes(api, former);
-  const volumes = removed.length && !context.isReader ? await tryLocalVolumes(api, removed, signal) : undefined;
+  const data = context.isReader ? undefined : await readMachineData(api, removed, signal).catch(unlessRejected);
 
   // API objects
   const hidden: string[] = [];
@@ -76,7 +77,7 @@ async function compareCluster({ signal, warn }: Run, input: ApiPlanRequest, cont
   const { pools, unchecked: ofPools } = await observePoolsAsReader(input, context);
   const unchecked = [...listUnchecked(cluster, context, { knowsFormer }), ...ofPools];
   if (emulationEnd) unchecked.push(`flags with which \`apply\` keeps a downgrade to ${emulationEnd.from} possible`);
-  if (removed.length && !volumes) unchecked.push('the local volumes of the removed nodes');
+  if (removed.length && !data) unchecked.push('the local volumes of the removed nodes');
   if (hidden.length) unchecked.push(listed(hidden, 4));
 
   const isControlPlaneNode = ({ node }: NodePlan) => cluster.controlPlaneNodes.some(({ name }) => name === node);
@@ -88,7 +89,7 @@ async function compareCluster({ signal, warn }: Run, input: ApiPlanRequest, cont
     pools,
     warnings: [...plan.warnings, ...listRestartRisks(nodesSeen, chosen)],
     needsApply: outdated ? [] : summarizeRejections(applyOnly),
-    parts: removed.length ? [...plan.parts, describeNodeRemovals(removed, volumes ?? [])] : plan.parts,
+    parts: removed.length ? [...plan.parts, describeNodeRemovals(removed, data ?? NO_MACHINE_DATA)] : plan.parts,
     unchecked,
   };
 }

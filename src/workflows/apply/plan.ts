@@ -4,6 +4,7 @@ import type { ClusterState } from '../../health/state/cluster-state.ts';
 import { type NodeFiles, nodeFilesDigest } from '../../node-files/node-files.ts';
 import { newClusterState, rejectUnreachable } from '../../operation/connections.ts';
 import type { CheckedCluster } from '../../operation/load-cluster.ts';
+import type { Loss } from '../../operation/losses.ts';
 import type { Run } from '../../operation/run.ts';
 import { nodeChanges } from '../../rollout/plan/has-changes.ts';
 import { emptyPlan, expiredIn } from '../../rollout/plan/make-plan.ts';
@@ -24,9 +25,10 @@ export interface PlanWithTasks {
   readonly plan: Plan;
   readonly input: TaskInput;
   readonly tasks: readonly TaskInPhase[];
-  /** `obstacles` and `failedChecks` are collected from all tasks. */
+  /** `obstacles`, `failedChecks` and `losses` are collected from all tasks. */
   readonly obstacles: readonly string[];
   readonly failedChecks: readonly string[];
+  readonly losses: readonly Loss[];
 }
 
 /**

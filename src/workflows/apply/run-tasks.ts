@@ -2,6 +2,7 @@ import type { ClusterState } from '../../health/state/cluster-state.ts';
 import { readNode } from '../../health/state/node-objects.ts';
 import type { RenderedDirectory } from '../../operation/cluster-directory.ts';
 import { readyApi } from '../../operation/connections.ts';
+import { rejectLosses } from '../../operation/losses.ts';
 import { withMoreWorkers } from '../../operation/more-workers.ts';
 import type { OpenedChange } from '../../operation/open-cluster.ts';
 import type { RolloutTimes, Run } from '../../operation/run.ts';
@@ -222,6 +223,8 @@ async function confirmPlan(request: ApplyRequest, planned: PlanWithTasks): Promi
   if (!planChanges(plan)) return;
 
   request.show(plan, input.unreached);
+  // before the obstacles, which do not keep an edit of the cluster file from being written
+  rejectLosses(request.space, planned.losses);
   rejectBlockedPlan(planned.tasks);
   await request.confirm();
 }

@@ -1,6 +1,7 @@
 import type { Cluster } from '../../config/cluster.ts';
 import type { Problem } from '../../health/causes/diagnose.ts';
 import type { PoolStatus } from '../../health/checks/status/pools.ts';
+import type { Loss } from '../../operation/losses.ts';
 import type { ObjectChange, Plan, PlanPart } from '../../rollout/plan/types.ts';
 import type { ApiTaskContext, TaskContext } from './context.ts';
 import type { ApiTaskInput, NodePlanningInput, NodePlans, TaskInput } from './input.ts';
@@ -39,6 +40,8 @@ export interface PlanContribution {
   readonly obstacles?: readonly string[];
   /** Like `obstacles`, but `--force` ignores them. */
   readonly failedChecks?: readonly string[];
+  /** What it would destroy. The task also names that in its `part` or its `warnings`. */
+  readonly losses?: readonly Loss[];
   readonly warnings?: readonly string[];
   /** What is not changed, although the cluster file differs; and how the change is tested. */
   readonly notes?: readonly string[];

@@ -21,6 +21,15 @@ const byStart = (a: Instance, b: Instance): number => startOf(a).localeCompare(s
 /** Whether `one` began before `other`. */
 export const isEarlier = (one: Instance, other: Instance): boolean => byStart(one, other) < 0;
 
+/**
+ * Whether a snapshot is of a cluster that the user has removed.
+ * @param lastReset ISO 8601
+ */
+export function wasRemoved({ instance, time }: Dated, lastReset: string | undefined): boolean {
+  if (lastReset === undefined) return false;
+  return instance ? isEarlier(instance, newInstance('created', Date.parse(lastReset))) : time <= lastReset;
+}
+
 /** `created empty at 2026-12-29 06:42 UTC`. */
 function instanceText(instance: Instance): string {
   if (!instance) return 'the first one';

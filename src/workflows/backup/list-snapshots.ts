@@ -2,9 +2,11 @@ import { statSync } from 'node:fs';
 import type { ManagedNode } from '../../health/connect/managed-node.ts';
 import type { ClusterDirectory, RenderedCluster } from '../../operation/cluster-directory.ts';
 import type { Connections } from '../../operation/connections.ts';
+import { mayHaveMachines } from '../../operation/directory/endpoints.ts';
 import { withCluster } from '../../operation/open-cluster.ts';
 import type { Run } from '../../operation/run.ts';
-import { BootstrapError } from '../../util/errors.ts';
+import { AUTOMATIC_SNAPSHOTS } from '../../render/layout.ts';
+import { BootstrapError, unlessRejected } from '../../util/errors.ts';
 import { clusterIdOf, listBackups } from './bucket.ts';
 import { type Instance, originIn } from './instances.ts';
 import { originOf, readNote, takenAt } from './snapshot.ts';
@@ -36,19 +38,25 @@ export async function listSnapshots(run: Reading, own: ClusterDirectory, connect
     return [];
   };
 
-  const listOnNodes = async ({ controlPlane, unreachable }: Connections, directory: string) => {
-    failures.push(...unreachable.values());
-    const lists = await Promise.all(controlPlane.map((node) => listOnNode(node, directory).catch(recordFailure)));
+  const directories = backup ? [backup.directory, AUTOMATIC_SNAPSHOTS] : [AUTOMATIC_SNAPSHOTS];
+  const listOnNodes = async ({ controlPlane, unreachable }: Connections) => {
+    if (backup) failures.push(...unreachable.values());
+    const lists = await Promise.all(controlPlane.map((node) => listOnNode(node, directories).catch(recordFailure)));
     return lists.flat();
   };
-  const connectAndList = (directory: string) => {
-    if (connected) return listOnNodes(connected, directory);
-    return withCluster(run, own, ({ connections }) => listOnNodes(connections, directory));
+  const connectAndList = async () => {
+    if (connected) return listOnNodes(connected);
+    if (backup) return withCluster(run, own, ({ connections }) => listOnNodes(connections));
+
+    // without scheduled snapshots, the list must also work for users without SSH
+    if (cluster.etcd.kind !== 'local' || !mayHaveMachines(own.space)) return [];
+    const listing = withCluster(run, own, ({ connections }) => listOnNodes(connections));
+    return (await listing.catch(unlessRejected)) ?? [];
   };
 
   const local = listInDirectory(own);
   const [onNodes, inBucket] = await Promise.all([
-    backup ? connectAndList(backup.directory) : [],
+    connectAndList(),
     backup?.s3 ? listInBucket(run, own).catch(recordFailure) : [],
   ]);
   const snapshots = [...local, ...onNodes, ...inBucket].sort((a, b) => a.time.localeCompare(b.time));
@@ -64,9 +72,12 @@ function listInDirectory({ space }: ClusterDirectory): readonly ListedSnapshot[]
   });
 }
 
-async function listOnNode({ name, agent }: ManagedNode, directory: string): Promise<readonly ListedSnapshot[]> {
-  const files = await agent.backups(directory);
-  return files.map(({ path, bytes }) => {
+async function listOnNode(
+  { name, agent }: ManagedNode,
+  directories: readonly string[],
+): Promise<readonly ListedSnapshot[]> {
+  const files = await Promise.all(directories.map((directory) => agent.backups(directory)));
+  return files.flat().map(({ path, bytes }) => {
     const instance = originIn(path)?.instance ?? '';
     return { time: takenAt(path), bytes, place: 'node', source: `${name}:${path}`, instance };
   });

@@ -1,5 +1,5 @@
 import { createHash } from 'node:crypto';
-import { readdirSync, readFileSync } from 'node:fs';
+import { readFileSync } from 'node:fs';
 import { dirname, join } from 'node:path';
 import { etcdRead, readSnapshot } from '../../clients/etcd-client.ts';
 import type { HttpClient } from '../../clients/https-client.ts';
@@ -19,12 +19,11 @@ import { encrypting, readDecrypted, type Take } from '../../pki/age/stream.ts';
 import { tokenKeysIn } from '../../pki/records/generation.ts';
 import { AGE_SUFFIX, isEncrypted, readRecipients } from '../../pki/store.ts';
 import { factsIn } from '../../pki/x509/facts.ts';
-import { makeDirectory, removeFiles, streamFileAtomic, writeFileAtomic } from '../../util/atomic-file.ts';
+import { makeDirectory, streamFileAtomic, writeFileAtomic } from '../../util/atomic-file.ts';
 import { BootstrapError, errorTextOn } from '../../util/errors.ts';
 import { bytesInWords, isoSeconds } from '../../util/text.ts';
-import { withSlowHint } from '../../util/timeouts.ts';
 import { type BackupOrigin, type Instance, instanceOn, originIn } from './instances.ts';
-import { AUTOMATIC, ENDING, FOLDER } from './snapshot-files.ts';
+import { ENDING, FOLDER } from './snapshot-files.ts';
 
 /** The JSON metadata next to a snapshot: its cluster, and what is needed to restore it. */
 export interface SnapshotNote {
@@ -55,9 +54,9 @@ export interface SnapshotNote {
   readonly why: string | null;
 }
 
-type SnapshotInput = RenderedCluster & Pick<ConnectedCluster, 'connections'>;
+export type SnapshotInput = RenderedCluster & Pick<ConnectedCluster, 'connections'>;
 
-type ApiSnapshotInput = RenderedCluster & { readonly etcd: EtcdThroughApi };
+export type ApiSnapshotInput = RenderedCluster & { readonly etcd: EtcdThroughApi };
 
 /** `why` is the reason why the snapshot is not verified; null if it is. */
 type Verification = Partial<TriedSnapshot> & Pick<SnapshotNote, 'why'>;
@@ -68,40 +67,6 @@ interface SnapshotAccess {
   client(node: string): HttpClient | Promise<HttpClient>;
   verify(node: string, snapshot: SnapshotFile): Promise<Verification>;
   instance(): Promise<Instance | null>;
-}
-
-const KEPT_SNAPSHOTS = 5;
-
-/** Takes an etcd snapshot before a change that could damage the data. If that fails, it only warns. Keeps the newest five. */
-export async function takeSnapshot(run: Run, input: SnapshotInput): Promise<void> {
-  if (input.loaded.cluster.etcd.kind === 'external') {
-    run.note('etcd is external: no snapshot is taken');
-    return;
-  }
-
-  await run.step('taking a snapshot of etcd', async () => {
-    try {
-      await saveAutomaticSnapshot(run, input);
-    } catch (error) {
-      if (run.signal.aborted || !(error instanceof BootstrapError)) throw error;
-      run.warn(
-        `no etcd snapshot was taken before this change: ${error.message}`,
-        withSlowHint(error.timedOut, error.hint),
-      );
-    }
-  });
-}
-
-/**
- * Like `takeSnapshot`.
- * @throws BootstrapError if that fails
- */
-export async function saveAutomaticSnapshot(run: Run, input: SnapshotInput | ApiSnapshotInput): Promise<void> {
-  const file = snapshotFile(input, AUTOMATIC);
-  const access = 'connections' in input ? overSsh(run, input) : throughApi(input.etcd);
-  const note = await downloadSnapshot(run, input, access, file);
-  run.note(`snapshot of etcd: ${input.space.show(file)}, ${snapshotText(note)}`);
-  await removeOld(dirname(file));
 }
 
 /** A timestamp for file names: `2026-12-21T000412Z`. */
@@ -152,7 +117,13 @@ export function snapshotText({ bytes, revision, keys, proven, why }: SnapshotNot
  * Saves an etcd snapshot, encrypted if the directory's keys are. Verifies that it can be restored, and writes its metadata.
  * @throws BootstrapError if no member responds, or the snapshot is incomplete
  */
-export async function saveSnapshot(run: Run, input: SnapshotInput, file: string): Promise<SnapshotNote> {
+export async function saveSnapshot(
+  run: Run,
+  input: SnapshotInput | ApiSnapshotInput,
+  file: string,
+): Promise<SnapshotNote> {
+  if ('etcd' in input) return downloadSnapshot(run, input, throughApi(input.etcd), file);
+
   const { directApi } = input.connections;
   if (!directApi) return downloadSnapshot(run, input, overSsh(run, input), file);
   return withEtcdThroughApi(directApi, input.rendered, run.signal, (etcd) =>
@@ -160,15 +131,18 @@ export async function saveSnapshot(run: Run, input: SnapshotInput, file: string)
   );
 }
 
-function overSsh(run: Run, { loaded, connections }: SnapshotInput): SnapshotAccess {
+/** The members from which a snapshot can be read over SSH. */
+export async function reportsOverSsh({ loaded, connections }: SnapshotInput): Promise<readonly MemberReport[]> {
+  await refreshAll(connections);
+  const names = loaded.cluster.controlPlaneNodes.map(({ name }) => name);
+  const reports = await etcdReports(names, connections.nodeClients, 'answers');
+  return reports.filter(({ node }) => connections.nodeClients.has(node));
+}
+
+function overSsh(run: Run, input: SnapshotInput): SnapshotAccess {
+  const { connections } = input;
   return {
-    reports: async () => {
-      await refreshAll(connections);
-      const names = loaded.cluster.controlPlaneNodes.map(({ name }) => name);
-      // the reports can include members without a connected node, from which no snapshot can be read
-      const reports = await etcdReports(names, connections.nodeClients, 'answers');
-      return reports.filter(({ node }) => connections.nodeClients.has(node));
-    },
+    reports: () => reportsOverSsh(input),
     client: (node) => clientOf(connections, node).etcdClient(),
     verify: (node, snapshot) => verifyByRestoring(run, connections, node, snapshot),
     instance: async () => (await instanceOn(connections.controlPlane)) ?? '',
@@ -176,23 +150,25 @@ function overSsh(run: Run, { loaded, connections }: SnapshotInput): SnapshotAcce
 }
 
 function throughApi(etcd: EtcdThroughApi): SnapshotAccess {
-  const verify: SnapshotAccess['verify'] = async (node, snapshot) => {
-    try {
-      const { revision, values } = await contentsOf(snapshot);
-      return {
-        revision,
-        keys: values.size,
-        why: 'its checksum and its records are intact, but a trial restore needs SSH',
-      };
-    } catch (error) {
-      if (!(error instanceof DamagedDatabase)) throw error;
-      throw new BootstrapError('failed', `the snapshot from ${node} is damaged: ${error.message}`, {
-        hint: 'do not use it. With SSH, `bootstrap status` checks the data of the members',
-      });
-    }
-  };
-
+  const verify: SnapshotAccess['verify'] = (node, snapshot) =>
+    verifyByReading(node, snapshot, 'its checksum and its records are intact, but a trial restore needs SSH');
   return { ...etcd, verify, instance: async () => null };
+}
+
+/**
+ * @param why why it is not restored for a trial
+ * @throws BootstrapError if it is damaged
+ */
+async function verifyByReading(node: string, snapshot: SnapshotFile, why: string): Promise<Verification> {
+  try {
+    const { revision, values } = await contentsOf(snapshot);
+    return { revision, keys: values.size, why };
+  } catch (error) {
+    if (!(error instanceof DamagedDatabase)) throw error;
+    throw new BootstrapError('failed', `the snapshot from ${node} is damaged: ${error.message}`, {
+      hint: 'do not use it. With SSH, `bootstrap status` checks the data of the members',
+    });
+  }
 }
 
 async function downloadSnapshot(
@@ -313,13 +289,13 @@ async function verifyByRestoring(
   snapshot: SnapshotFile,
 ): Promise<Verification> {
   const agent = controlPlane.find(({ name }) => name === node)?.agent;
-  if (!agent) return { why: `${node} cannot be reached` };
+  if (!agent) return verifyByReading(node, snapshot, `${node} cannot be reached`);
 
   try {
     return { ...(await trySnapshot(run, agent, snapshot)), why: null };
   } catch (error) {
     if (run.signal.aborted || !(error instanceof BootstrapError)) throw error;
-    return { why: `${node}: ${errorTextOn(node, error)}` };
+    return verifyByReading(node, snapshot, `${node}: ${errorTextOn(node, error)}`);
   }
 }
 
@@ -343,10 +319,4 @@ export const sentTo =
 export function takenAt(name: string): string {
   const [, withoutColons = ''] = /-(\d{4}-\d\d-\d\dT\d{6}Z)\.(?:db|tar\.gz)(?:\.age)?$/.exec(name) ?? [];
   return withoutColons.replace(/T(..)(..)/, 'T$1:$2:');
-}
-
-async function removeOld(folder: string): Promise<void> {
-  const all = readdirSync(folder).filter(takenAt);
-  const old = all.toSorted((a, b) => takenAt(b).localeCompare(takenAt(a))).slice(KEPT_SNAPSHOTS);
-  await removeFiles(old.flatMap((name) => [join(folder, name), noteFile(join(folder, name))]));
 }

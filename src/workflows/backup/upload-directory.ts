@@ -17,16 +17,18 @@ import { fieldsOfOptions } from './directory-files.ts';
 import { instanceIn, originText } from './instances.ts';
 import { timeInName } from './snapshot.ts';
 
-/**
- * Uploads through a node, with the bucket settings of its desired files.
- * @param filter `encrypt`: the node encrypts the data. `cat`: it uploads the data unchanged
- */
-export function upload({ agent, fileSet }: ManagedNode, name: string, data: Buffer, filter: 'encrypt' | 'cat') {
-  const settings = fileSet.files
+/** The settings of the bucket in the desired files of a node. */
+export const bucketSettings = ({ fileSet }: ManagedNode): readonly TarFile[] =>
+  fileSet.files
     .filter(({ path }) => path.startsWith(`${BUCKET_DIR}/`))
     .map(({ path, content }) => ({ path: path.slice(BUCKET_DIR.length + 1), content }));
-  return agent.upload(name, filter, [...settings, { path: 'data', content: data }]);
-}
+
+/**
+ * Uploads through a node.
+ * @param filter `encrypt`: the node encrypts the data. `cat`: it uploads the data unchanged
+ */
+export const upload = (node: ManagedNode, name: string, data: Buffer, filter: 'encrypt' | 'cat') =>
+  node.agent.upload(name, filter, [...bucketSettings(node), { path: 'data', content: data }]);
 
 /**
  * The facts of the reachable nodes, by name.

@@ -20,7 +20,6 @@ import { BootstrapError } from '../../util/errors.ts';
 import { mapInOrderOf } from '../../util/order.ts';
 import { listed } from '../../util/text.ts';
 import { rejectPartialFirstBoot } from '../apply/check/first-boot.ts';
-import { takeEtcdSnapshot } from '../apply/control-plane/snapshot.ts';
 import { updateControlPlaneFiles } from '../apply/control-plane/update.ts';
 import { approveKubeletCsrs } from '../apply/finish/kubelet-certificates.ts';
 import { planRevisionDeletion } from '../apply/finish/old-revisions.ts';
@@ -69,7 +68,7 @@ const renewalTasks = (skip: SkipNode): readonly Phase[] => [
   definePhase('check', [() => ({ check: rejectOtherChanges }), rejectPartialFirstBoot]),
   definePhase('prepare', [prePullControlPlaneImages]),
   definePhase('record', [recordGeneration]),
-  definePhase('control-plane', [takeEtcdSnapshot, updateControlPlaneFiles]),
+  definePhase('control-plane', [updateControlPlaneFiles]),
   definePhase('workers', [createWorkerUpdateTask({ skip, findObstacles: describeOtherChanges })]),
   definePhase('finish', [(input) => planRevisionDeletion(input, skip), renewPodServerCertificate, approveKubeletCsrs]),
 ];

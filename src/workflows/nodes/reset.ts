@@ -22,6 +22,8 @@ import {
   withChange,
 } from '../../operation/open-cluster.ts';
 import type { Run } from '../../operation/run.ts';
+import { recordReset } from '../../pki/records/last-reset.ts';
+import { openPlainStore } from '../../pki/store.ts';
 import { MANIFESTS, POD_COMPONENTS } from '../../render/layout.ts';
 import { shutdownDelay, shutdownDelayText } from '../../render/manifests/process.ts';
 import { podNameOf, podOfFile } from '../../render/static-pods/static-pod.ts';
@@ -32,7 +34,7 @@ import { MACHINES_AT_ONCE, mapConcurrent } from '../../util/concurrency.ts';
 import { BootstrapError } from '../../util/errors.ts';
 import { listed } from '../../util/text.ts';
 import { checkResult, waitFor } from '../../util/wait.ts';
-import { takeSnapshot } from '../backup/snapshot.ts';
+import { takeSnapshot } from '../backup/automatic-snapshot.ts';
 import { asRead, readCurrent } from '../change-cluster-file.ts';
 
 /** What was found on a machine that will be reset. */
@@ -118,7 +120,11 @@ export function reset(run: Run, request: ResetRequest): Promise<ResetResult> {
       unreachable: new Map([...connections.unreachable].filter(([name]) => names.has(name))),
       unmanaged: isAll ? await unmanagedNodes(connections, names) : [],
     };
-    if (dryRun || !toReset.length) return result;
+    if (dryRun) return result;
+    if (!toReset.length) {
+      if (isAll) await giveUpData(request);
+      return result;
+    }
 
     request.show(result);
     await request.confirm(result);
@@ -132,7 +138,7 @@ type MachineToReset = ManagedNode & { readonly found: FoundOnNode };
 
 async function resetMachines(
   run: Run,
-  { space, loaded, isAll = false, keepData }: ResetRequest,
+  request: ResetRequest,
   machines: readonly MachineToReset[],
   {
     connections,
@@ -140,6 +146,7 @@ async function resetMachines(
     record,
   }: Pick<ConnectedCluster, 'connections' | 'rendered'> & { readonly record: RecordChange },
 ): Promise<void> {
+  const { space, loaded, isAll = false, keepData } = request;
   const { cluster } = loaded;
   const names = machines.map(({ name }) => name);
   const resetsAllControlPlane = isAll || cluster.controlPlaneNodes.every(({ name }) => names.includes(name));
@@ -165,8 +172,8 @@ async function resetMachines(
   };
 
   await refreshAll(connections);
-  const deletesAllData = isAll && !keepData && machines.some(({ found }) => found.data.size);
-  if (deletesAllData) await takeSnapshot(run, { space, loaded, rendered, connections });
+  if (!keepData && (await deletesLastCopy(run, machines, connections)))
+    await takeSnapshot(run, { space, loaded, rendered, connections });
 
   await withNodeLocks(machines, run.who, async () => {
     if (!resetsAllControlPlane) return record(remove);
@@ -174,7 +181,24 @@ async function resetMachines(
     // no API is left afterwards, so success is recorded in advance; an error replaces it while the API still works
     await record(async () => {}, { onFailure: connections.onFailure });
     await remove();
+    await giveUpData(request);
   });
+}
+
+/** Whether these are the last members that respond. A cluster whose etcd does not respond can be removed without a snapshot. */
+async function deletesLastCopy(run: Run, machines: readonly MachineToReset[], { observer }: Connections) {
+  const deleted = machines.filter(({ found }) => found.data.size).map(({ name }) => name);
+  if (!deleted.length) return false;
+
+  const { answering } = (await observer.cluster()).etcd;
+  if (answering.size) return [...answering].every((name) => deleted.includes(name));
+  run.note('etcd does not respond: no snapshot is taken');
+  return false;
+}
+
+/** From now on, the backups of this cluster do not keep `apply` from creating an empty one. */
+async function giveUpData({ space, keepData }: ResetRequest): Promise<void> {
+  if (!keepData) await recordReset(openPlainStore(space.dir), Date.now());
 }
 
 const dataDirOf = ({ fileSet, node }: ManagedNode): string | undefined =>

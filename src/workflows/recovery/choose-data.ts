@@ -45,8 +45,9 @@ export function chooseData(candidates: readonly Candidate[], own: Instance | und
   const mayBeNewer = ({ data }: Candidate) =>
     data.kind === 'unreadable' && (data.atMost ?? Infinity) > (best?.data.revision ?? 0);
   const unread = ours.filter(mayBeNewer);
-  // write-only bucket credentials are recommended, so denied access must not prevent a recovery from other intact data
-  if (unread.some((each) => !best || !isDenied(each))) return { kind: 'unreadable', unread, best };
+  // write-only bucket credentials are recommended, so denied access must not prevent a recovery from the data of a member
+  const hasOwnData = ours.some((each) => each.member !== undefined && isIntact(each));
+  if (unread.some((each) => !hasOwnData || !isDenied(each))) return { kind: 'unreadable', unread, best };
   if (!best) return { kind: 'nothing' };
 
   const rivals = others.filter((other) => contradicts(other, best));

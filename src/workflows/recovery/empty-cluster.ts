@@ -2,6 +2,7 @@ import type { Run } from '../../operation/run.ts';
 import { type ResourceEncryption, readAlso } from '../../pki/secrets/encryption.ts';
 import { openPkiStore } from '../../pki/store.ts';
 import { type ApplyClusterRequest, applyCluster } from '../apply/apply.ts';
+import { checkForEarlierCluster } from '../apply/check/earlier-cluster.ts';
 import { preflightTask, runPreflightChecks } from '../apply/check/preflight.ts';
 import { startCreatingObjects } from '../apply/control-plane/early-objects.ts';
 import { createControlPlaneTask, updateControlPlane } from '../apply/control-plane/update.ts';
@@ -15,13 +16,7 @@ import {
   installPackagesOnlyIfMissing,
   upgradeInstalledPackages,
 } from '../apply/prepare/packages.ts';
-import {
-  checkForEarlierCluster,
-  instanceTask,
-  planBucketTest,
-  recordInstance,
-  testBucket,
-} from '../apply/record/bucket.ts';
+import { instanceTask, planBucketTest, recordInstance, testBucket } from '../apply/record/bucket.ts';
 import { recordGeneration } from '../apply/record/generation.ts';
 import { alwaysRun, type PhaseListBuilder, type Task } from '../apply/task.ts';
 import { awaitClusterReadyForPods, awaitNetworkOfNewNodes } from '../apply/verify/pod-network.ts';

@@ -2,9 +2,11 @@ import type { Run } from '../../operation/run.ts';
 import { markChanged } from '../../util/changed.ts';
 import { BootstrapError, replaceHint } from '../../util/errors.ts';
 import { type ApplyClusterRequest, applyCluster } from '../apply/apply.ts';
+import { findDataOnOldMachines } from '../apply/check/old-volumes.ts';
 import { announceLossOfPods, rejectLossOfPods } from '../apply/check/pod-capacity.ts';
 import { editTasks, removeTask, replaceTask } from '../apply/edit-tasks.ts';
 import { failIfChartsSkipped, installAddons } from '../apply/finish/addons.ts';
+import { deleteRemovedNodes } from '../apply/finish/removed-nodes.ts';
 import { installCilium, installOnlyCilium } from '../apply/objects/workloads/cilium.ts';
 import {
   downloadAndInstallPackages,
@@ -12,8 +14,10 @@ import {
   upgradeInstalledPackages,
 } from '../apply/prepare/packages.ts';
 import { checkThatDaemonsCanStart, checkThatPodsCanStart, warnIfPodsCannotStart } from '../apply/prepare/pod-starts.ts';
+import { takeEtcdSnapshot } from '../apply/prepare/snapshot.ts';
 import { planBucketTest, testBucket } from '../apply/record/bucket.ts';
 import type { ApplyResult } from '../apply/run-tasks.ts';
+import type { PhaseListBuilder, Task } from '../apply/task.ts';
 import { requireHealthyClusterAtEnd } from '../apply/verify/result.ts';
 
 /** Leaves out what a recovery does not need, and what cannot be checked before it. */
@@ -22,6 +26,7 @@ const WITHOUT_OPTIONAL_TASKS = [
   replaceTask(downloadAndInstallPackages, installPackagesOnlyIfMissing),
   removeTask(upgradeInstalledPackages),
   removeTask(installAddons),
+  removeTask(deleteRemovedNodes),
   replaceTask(installCilium, installOnlyCilium),
   removeTask(failIfChartsSkipped),
 ];
@@ -31,6 +36,21 @@ export const withoutInterimProblems = (request: ApplyClusterRequest): ApplyClust
   ...request,
   show: (plan, unreached) => request.show({ ...plan, problems: [] }, unreached),
 });
+
+const acceptingLosses =
+  (task: Task): Task =>
+  async (input) => {
+    const planned = await task({ ...input, space: { ...input.space, acceptsLosses: true } });
+    return planned && { ...planned, losses: [] };
+  };
+
+/** Neither a snapshot that fails nor the volumes of a lost machine may keep a cluster down. */
+export const withoutDelays = (tasks: PhaseListBuilder): PhaseListBuilder =>
+  editTasks(
+    tasks,
+    replaceTask(takeEtcdSnapshot, acceptingLosses(takeEtcdSnapshot)),
+    replaceTask(findDataOnOldMachines, acceptingLosses(findDataOnOldMachines)),
+  );
 
 /**
  * The `apply` that follows a change of the etcd data: it adds the missing members, and updates workers and API objects. If it cannot
@@ -51,7 +71,7 @@ export async function finishRecovery(run: Run, request: ApplyClusterRequest): Pr
   const complete = await applyUnlessBlocked(run, { ...request, tasks });
   if (!(complete instanceof BootstrapError)) return complete;
 
-  run.warn(complete.message, 'the recovery continues without addons and package upgrades');
+  run.warn(complete.message, 'the recovery continues without addons, package upgrades and the removal of nodes');
   const required = editTasks(tasks, ...WITHOUT_OPTIONAL_TASKS);
   const partial = await applyUnlessBlocked(run, { ...request, tasks: required });
   if (partial instanceof BootstrapError)

@@ -43,7 +43,7 @@ import {
   type Unfinished,
 } from './decide.ts';
 import { createEmptyCluster } from './empty-cluster.ts';
-import { finishRecovery, withoutInterimProblems } from './finish-recovery.ts';
+import { finishRecovery, withoutDelays, withoutInterimProblems } from './finish-recovery.ts';
 import { warnOfLostNodes } from './lost-nodes.ts';
 import { readBegunMove } from './move-files.ts';
 import { findOldMembers, judgeData, observeMembers, startLateMembers } from './observe-data.ts';
@@ -122,10 +122,12 @@ export async function recover(run: Run, userRequest: RecoverRequest): Promise<Ap
   if (rejectedSnapshot !== undefined) throw await snapshotRejectedError(run, request, found, rejectedSnapshot, []);
   request.tell(state, found.move ?? found.observed.move);
 
-  if (needsData(state)) return restoreAndFinish(run, request, found, state);
+  const isDown = needsData(state) || hasBegun || found.observed.found.view.etcd.leader === undefined;
+  const repairing = isDown ? { ...request, tasks: withoutDelays(tasks) } : request;
+  if (needsData(state)) return restoreAndFinish(run, repairing, found, state);
 
-  const kept = await rebuildFromOtherMembers(run, request, found, state);
-  const applied = await finish(run, request, hasBegun ? finishRecovery : applyUntilHealthy);
+  const kept = await rebuildFromOtherMembers(run, repairing, found, state);
+  const applied = await finish(run, repairing, hasBegun ? finishRecovery : applyUntilHealthy);
   return { ...applied, kept };
 }
 

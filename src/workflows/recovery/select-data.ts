@@ -1,6 +1,7 @@
 import { resolve } from 'node:path';
 import { isIntact, readDataOf, withHashes } from '../../health/etcd/data/compare.ts';
 import type { RenderedCluster } from '../../operation/cluster-directory.ts';
+import { rejectLosses } from '../../operation/losses.ts';
 import type { ConnectedCluster } from '../../operation/open-cluster.ts';
 import type { Run } from '../../operation/run.ts';
 import { nothingChanged } from '../../util/changed.ts';
@@ -54,7 +55,21 @@ export async function fetchChecked(run: Run, cluster: RenderedCluster, source: s
 export async function selectNewest(run: Run, selecting: Selecting): Promise<Selected> {
   const { opened, members, instance, fetched } = selecting;
   const candidates = await withSnapshots(run, opened, members, instance, fetched);
-  const choice = chooseData(candidates, instance);
+  let choice = chooseData(candidates, instance);
+  if (choice.kind === 'unreadable' && choice.best) {
+    const { unread, best } = choice;
+    const save = `fix that, and run this command again; or choose the data yourself: ${optionLine(best)}`;
+    const what = (each: Candidate) =>
+      `the newest etcd data may be in a place that cannot be read: ${candidateLine(each)}`;
+    rejectLosses(
+      opened.space,
+      unread.map((each) => ({ what: what(each), save })),
+    );
+    choice = chooseData(
+      candidates.filter((each) => !unread.includes(each)),
+      instance,
+    );
+  }
   if (choice.kind !== 'chosen') throw noChoiceError(choice, candidates);
 
   const { best } = choice;
@@ -162,7 +177,7 @@ function noChoiceError(choice: Exclude<Choice, { kind: 'chosen' }>, candidates: 
           ...choice.unread.map(candidateLine),
         ],
         'fix that, and run this command again. To go on without that data:',
-        choice.best ? optionLine(choice.best) : '`bootstrap recover --from FILE`, with a snapshot from elsewhere',
+        '`bootstrap recover --from FILE`, with a snapshot from elsewhere',
       );
     case 'disputed':
       return refused(

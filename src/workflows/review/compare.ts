@@ -10,6 +10,7 @@ import { describeRestartRisks } from '../../kubernetes/kubelet/restart-risks.ts'
 import type { NodeFile } from '../../node-files/node-files.ts';
 import type { Workspace } from '../../operation/load-cluster.ts';
 import type { ReviewedCluster } from '../../operation/load-for-review.ts';
+import { NO_MACHINE_DATA } from '../../operation/machine-losses.ts';
 import { objectChanges, objectTexts } from '../../operation/rendered-objects.ts';
 import { describePodChanges, servedData } from '../../operation/served-pods.ts';
 import type { Pki } from '../../pki/pki.ts';
@@ -134,7 +135,7 @@ export async function compareClusters(input: ComparisonInput): Promise<Compariso
       ...describeRestartRisks(settings.nodes),
     ],
     parts: [
-      ...(removed.length ? [describeNodeRemovals(removed, [])] : []),
+      ...(removed.length ? [describeNodeRemovals(removed, NO_MACHINE_DATA)] : []),
       ...servedPart(before.served, after.served, chosen),
       ...poolsPart(base.pools),
       ...(packages.length ? [describePackages(packages, () => '')] : packageSettingsPart(clusters.base, clusters.head)),

@@ -10,7 +10,6 @@ import {
 } from '../../operation/open-cluster.ts';
 import { nodeChanges, plansInFileOrder } from '../../rollout/plan/has-changes.ts';
 import { BootstrapError } from '../../util/errors.ts';
-import { takeEtcdSnapshot } from '../apply/control-plane/snapshot.ts';
 import { updateControlPlane, updateControlPlaneFiles } from '../apply/control-plane/update.ts';
 import { deleteRevisionsWithOldKeys } from '../apply/finish/old-revisions.ts';
 import { renewPodServerCertificate } from '../apply/finish/published-pods.ts';
@@ -58,7 +57,7 @@ const TASKS_OF_PHASE: ReturnType<PhaseListBuilder> = [
   { name: 'prepare', tasks: [prePullStaticPodImages, checkPodStartsForRotation] },
   // the directory is uploaded before the nodes take snapshots that need the new keys
   { name: 'record', tasks: [uploadDirectoryAfterChange, recordGeneration] },
-  { name: 'control-plane', tasks: [takeEtcdSnapshot, updateControlPlaneFiles] },
+  { name: 'control-plane', tasks: [updateControlPlaneFiles] },
   { name: 'objects', tasks: [publishTrustedCasAndKeys] },
   { name: 'workers', tasks: [updateWorkerNodes] },
   { name: 'finish', tasks: [deleteRevisionsWithOldKeys, renewPodServerCertificate, storeDirectoryInSecret] },

@@ -27,7 +27,7 @@ import {
 } from '../../util/errors.ts';
 import { mapInOrderOf } from '../../util/order.ts';
 import { withSlowHint } from '../../util/timeouts.ts';
-import { takeSnapshot } from '../backup/snapshot.ts';
+import { takeSnapshot } from '../backup/automatic-snapshot.ts';
 import { applyPhase, rejectOtherChanges, withControlPlane } from './apply-phase.ts';
 import { type RotationContext, type RotationRun, workersBehind, workersOf } from './context.ts';
 import { rejectOtherPhase, settingsDigest } from './phase-files.ts';

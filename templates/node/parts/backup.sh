@@ -124,6 +124,28 @@ start_upload() {
     -p 'RestartPreventExitStatus=2 127' /bin/sh "$@" || say "$said"
 }
 
+# TOKEN URL FILE KEEP: takes a snapshot before a change, and then deletes the oldest files next to it.
+do_keep_snapshot() {
+  [ $# = 4 ] && is_number "$4" || usage
+  begin_change "$1"
+  url=$2 file=$root$3 keep=$4
+  staging=${file%/*}/.new
+  new=$staging/db
+  find_etcd
+  query_member endpoint status -w fields || fail "its member of etcd does not answer: $said"
+  bytes=$(printf '%s\n' "$said" | sed -n 's/^"DBSize" : //p')
+  # a full disk would stop etcd
+  has_room "${bytes:-0}" "${bytes:-0}" || fail "$said"
+  try mkdir -p -- "$staging" && query_member snapshot save "$new" || fail "$(describe_error 'no snapshot could be taken' "$state")"
+  ends_with_checksum "$new" || discard_backup 'it does not end with its SHA-256'
+  try replace "$new" "$file" || fail "$(describe_error 'the snapshot cannot be kept' "$state")"
+  set -- "${file%/*}"/*.db
+  while [ $# -gt "$keep" ]; do
+    [ "$1" = "$file" ] || rm -f -- "$1"
+    shift
+  done
+}
+
 # DIRECTORY: prints size and path of the snapshots there.
 do_list_backups() {
   [ $# = 1 ] || usage

@@ -42,6 +42,18 @@ do_upload() {
   send_file "$2" "$staging/data" || fail "$said"
 }
 
+# NAME: like `upload`, but prints `exists` instead of replacing an object. That needs no right to read.
+do_upload_once() {
+  [ $# = 1 ] || usage
+  begin_upload
+  target=$url/$1
+  echo 'header = "If-None-Match: *"' >>"$settings/curlrc"
+  request PUT '' "$staging/data" || case $said in
+    'HTTP 412 '*) echo exists ;;
+    *) fail "$target cannot be uploaded: $said" ;;
+  esac
+}
+
 # TIME GENERATION MISSING [NAME ERROR]: records a copy of the cluster directory that is in the bucket. With a name, its upload has
 # failed, and this node repeats it; on standard input a tar with its encrypted files.
 do_note_directory() {

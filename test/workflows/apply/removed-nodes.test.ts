@@ -1,14 +1,10 @@
 import { expect, test } from 'vitest';
-import { buildCleanupWarning } from '../../../src/workflows/apply/finish/removed-nodes.ts';
+import { stillRunningWarning } from '../../../src/workflows/apply/finish/old-machines.ts';
 
-test('for a control-plane node that was not reset, a warning says that it may take over the API address', () => {
-  const labels = { 'node-role.kubernetes.io/control-plane': '' };
-  const cp3 = { metadata: { labels }, status: { addresses: [{ type: 'InternalIP', address: '10.0.0.13' }] } };
-  const [what, hint] = buildCleanupWarning('cp3', cp3, { hasKeepalived: true });
+test('a warning says that an unreachable control-plane machine may take over the API address', () => {
+  const cp3 = { name: 'cp3', ssh: { host: '10.0.0.13' }, addresses: ['10.0.0.13'] } as never;
+  const [what, hint] = stillRunningWarning(cp3, { loadBalancer: { type: 'haproxy-keepalived' } } as never);
   expect(what).toContain('its keepalived may take the API address');
   expect(hint).toContain('bootstrap reset --node cp3 --address 10.0.0.13');
-  expect(buildCleanupWarning('cp3', cp3, { hasKeepalived: false })[0]).not.toContain('keepalived');
-  expect(buildCleanupWarning('w1', { metadata: { labels: {} } }, { hasKeepalived: true })[0]).not.toContain(
-    'keepalived',
-  );
+  expect(stillRunningWarning(cp3, { loadBalancer: { type: 'external' } } as never)[0]).not.toContain('keepalived');
 });

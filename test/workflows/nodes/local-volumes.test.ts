@@ -1,6 +1,6 @@
 import { describe, expect, test } from 'vitest';
 import { readLocalVolumes } from '../../../src/health/state/local-volumes.ts';
-import { warnOfVolumesOnOldMachines } from '../../../src/workflows/apply/check/old-volumes.ts';
+import { findDataOnOldMachines } from '../../../src/workflows/apply/check/old-volumes.ts';
 import { deleteRemovedNodes } from '../../../src/workflows/apply/finish/removed-nodes.ts';
 
 const { signal } = new AbortController();
@@ -18,6 +18,7 @@ function cluster(spec: object, { claim = {} as object | null, isMounted = false,
     metadata: { name, labels: { [HOST]: name, zone: `zone-${name}`, 'openebs.io/nodeid': `id-${name}` } },
     status: {
       conditions: [{ type: 'Ready', status: ready }],
+      nodeInfo: { machineID: 'old' },
       addresses: [{ type: 'InternalIP', address: '192.0.2.21' }],
     },
   }));
@@ -66,7 +67,7 @@ describe('the plan of `apply`', () => {
   const text = 'w1 has the only copy of the claim shop/data (PersistentVolume pv1)';
   const loadedWith = (...workers: readonly object[]) => ({ cluster: { controlPlaneNodes: [], workers } });
 
-  test('names the volumes of a node that is removed, and is not rejected', async () => {
+  test('names the volumes of a node that is removed, as losses', async () => {
     const input = {
       api: cluster(volume),
       loaded: loadedWith(),
@@ -76,25 +77,25 @@ describe('the plan of `apply`', () => {
     };
     const planned = await deleteRemovedNodes(input as never);
     expect(planned?.part?.rows).toContain(text);
-    expect([planned?.obstacles, planned?.check]).toEqual([undefined, undefined]);
+    expect(planned?.losses).toMatchObject([{ what: text }]);
   });
 
   test.for([
-    ['an empty machine at a new address', '192.0.2.22', 'True', [], true],
-    ['an empty machine whose Node is down', '192.0.2.21', 'Unknown', [], true],
-    ['a running machine of kubeadm', '192.0.2.21', 'True', [], false],
-    ['the same machine, which is down', '192.0.2.21', 'Unknown', [{ number: 1 }], false],
-  ] as const)('warns of lost volumes for %s', async ([, address, ready, revisions, warns]) => {
-    const surveyed = new Map([['w1', { facts: { revisions } }]]);
+    ['an empty machine at a new address', '192.0.2.22', 'True', 'old', [], true],
+    ['a reinstalled machine whose Node still seems ready', '192.0.2.21', 'True', 'new', [], true],
+    ['an empty machine without an ID whose Node is down', '192.0.2.21', 'Unknown', '', [], true],
+    ['a running machine of kubeadm', '192.0.2.21', 'True', 'old', [], false],
+    ['the same machine after `reset`', '192.0.2.21', 'Unknown', 'old', [], false],
+    ['the same machine, which is down', '192.0.2.21', 'Unknown', '', [{ number: 1 }], false],
+  ] as const)('finds lost volumes for %s', async ([, address, ready, id, revisions, isLost]) => {
+    const agent = { read: async () => new Map([['/etc/machine-id', `${id}\n`]]) };
     const input = {
       api: cluster(volume, { ready }),
-      loaded: loadedWith({ name: 'w1', addresses: [address] }),
-      chosen: new Set(['w1']),
-      surveyed,
+      machines: [{ name: 'w1', node: { addresses: [address] }, agent }],
+      surveyed: new Map([['w1', { facts: { revisions } }]]),
       signal,
     };
-    expect((await warnOfVolumesOnOldMachines(input as never))?.warnings).toEqual(
-      warns ? [`the old machine of ${text}`] : undefined,
-    );
+    const { losses = [] } = (await findDataOnOldMachines(input as never)) ?? {};
+    expect(losses.map(({ what }) => what)).toEqual(isLost ? [`the old machine of ${text}`] : []);
   });
 });

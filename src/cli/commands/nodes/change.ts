@@ -74,7 +74,6 @@ export async function replace(options: ReplaceOptions, ...names: readonly string
   const [name, second] = names;
   const hint = 'for the workers of a pool, use `bootstrap nodes replace --group NAME --with PROGRAM`';
   if (options.with !== undefined) throw new BootstrapError('usage', '--with only works with --group', { hint });
-  if (options.acceptLosses) throw new BootstrapError('usage', '--accept-losses only works with --group', { hint });
   if (name === undefined) throw new BootstrapError('usage', "missing required argument 'name'", { hint });
   if (second !== undefined)
     throw new BootstrapError('usage', 'too many arguments: nodes of the cluster file are replaced one at a time', {

@@ -1,6 +1,6 @@
 import { reasonsText } from '../../../changes/pools.ts';
-import { localVolumeText } from '../../../health/state/local-volumes.ts';
 import { isDnsLabel } from '../../../kubernetes/values/names.ts';
+import { machineDataLines } from '../../../operation/machine-losses.ts';
 import { checkoutText, versionText } from '../../../operation/pool-history.ts';
 import { BootstrapError, EXIT_STATUS } from '../../../util/errors.ts';
 import { count, listed, oneLine } from '../../../util/text.ts';
@@ -57,15 +57,7 @@ export async function replacePool(options: ReplaceOptions, pool: string, given: 
 
 /** @throws BootstrapError `usage` */
 function settingsOf(options: ReplaceOptions, pool: string) {
-  const {
-    dryRun,
-    gate,
-    force = false,
-    acceptLosses = false,
-    retry = false,
-    skipWorkChecks = false,
-    timeout = `${scaled(15)}m`,
-  } = options;
+  const { dryRun, gate, force = false, retry = false, skipWorkChecks = false, timeout = `${scaled(15)}m` } = options;
   if (!isDnsLabel(pool))
     throw new BootstrapError('usage', `--group ${pool}: is not a valid name for a pool`, {
       hint: 'use the name from `bootstrap user-data --workers NAME`',
@@ -85,7 +77,6 @@ function settingsOf(options: ReplaceOptions, pool: string) {
     maxUnavailable: limit,
     seconds,
     force,
-    acceptLosses,
     retry,
     skipWorkChecks,
     gate,
@@ -110,7 +101,7 @@ function planLines(plan: ReplacementPlan, pool: string, program: string, io: Io)
   return [
     table(['NODE', 'STATE', 'REASON'], rows),
     ...changeLines(plan, io),
-    ...[...losses.volumes.map(localVolumeText), ...losses.directories].flatMap((text) => wrap(text, io, 'loses   ')),
+    ...machineDataLines(losses).flatMap((text) => wrap(text, io, 'loses   ')),
     '',
     ...wrap(
       `${count(rows.length, 'worker')} of ${pool} to replace${rows.length > 1 ? `, ${pace}` : ''}. ${steps}${outage}${stale}`,

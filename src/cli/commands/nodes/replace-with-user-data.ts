@@ -1,7 +1,7 @@
 import type { Cluster } from '../../../config/cluster.ts';
 import { quorumOf } from '../../../health/etcd/quorum.ts';
-import { localVolumeText } from '../../../health/state/local-volumes.ts';
 import { load } from '../../../operation/load-cluster.ts';
+import { machineDataLines } from '../../../operation/machine-losses.ts';
 import { readReplacement } from '../../../pki/records/replacement.ts';
 import { openPlainStore } from '../../../pki/store.ts';
 import { EXIT_STATUS } from '../../../util/errors.ts';
@@ -68,7 +68,7 @@ export async function replaceWithUserData(
     changed: plan.change.isEdit,
     prepared: !isPending,
     needsMachine: needsMachine(plan),
-    ...(plan.volumes.length && { volumes: plan.volumes }),
+    ...(plan.data.volumes.length && { volumes: plan.data.volumes }),
   };
   const lines = isPending ? await describe(plan) : nextLines(plan, io);
   io.result(data, () => lines);
@@ -81,7 +81,7 @@ function needsMachine({ step }: ReplacementPlan): boolean {
 }
 
 function planLines(
-  { step, drains, observed, volumes }: PlanWithChange,
+  { step, drains, observed, data }: PlanWithChange,
   { loadBalancer }: Cluster,
   io: TextOptions,
 ): readonly string[] {
@@ -111,7 +111,7 @@ function planLines(
   return [
     `To prepare a new machine for ${node}:`,
     ...actions.flatMap((action) => wrap(action, io, '  - ')),
-    ...volumes.flatMap((volume) => wrap(localVolumeText(volume), io, 'loses ')),
+    ...machineDataLines(data).flatMap((line) => wrap(line, io, 'loses ')),
     ...wrap(notes.join(' '), io),
   ];
 }

@@ -1,28 +1,37 @@
-import { allNodes } from '../../../config/cluster.ts';
-import { localVolumeText, tryLocalVolumes } from '../../../health/state/local-volumes.ts';
+import type { ManagedNode } from '../../../health/connect/managed-node.ts';
 import { findNode } from '../../../health/state/node-objects.ts';
 import { hasStoppedReporting } from '../../../health/state/through-api.ts';
-import { nodeAddresses } from '../../../kubernetes/api/objects.ts';
+import { type Node, nodeAddresses } from '../../../kubernetes/api/objects.ts';
+import { machineDataLines, machineLosses, readMachineData } from '../../../operation/machine-losses.ts';
 import { mapConcurrent } from '../../../util/concurrency.ts';
-import { unlessRejected } from '../../../util/errors.ts';
 import type { Task } from '../task.ts';
 
+const MACHINE_ID = '/etc/machine-id';
+
 /** A new machine takes over the Node of the old one, but not the data of its local volumes. */
-export const warnOfVolumesOnOldMachines: Task = async ({ api, loaded, chosen, surveyed, signal }) => {
-  const empty = allNodes(loaded.cluster).filter(
-    ({ name }) => chosen.has(name) && surveyed.get(name)?.facts.revisions.length === 0,
-  );
+export const findDataOnOldMachines: Task = async ({ api, machines, surveyed, force, signal }) => {
+  const empty = machines.filter(({ name }) => surveyed.get(name)?.facts.revisions.length === 0);
   if (!api || !empty.length) return undefined;
 
-  const replaced = await mapConcurrent(empty, async ({ name, addresses }) => {
-    const object = await findNode(api, name).catch(unlessRejected);
-    const registered = nodeAddresses(object, 'InternalIP');
-    const hasMoved = registered.length > 0 && !addresses.some((address) => registered.includes(address));
-    // a machine that is taken over from kubeadm has no revisions either, but its kubelet reports
-    return object && (hasMoved || hasStoppedReporting(object)) ? name : [];
+  const replaced = await mapConcurrent(empty, async (machine) => {
+    const object = await findNode(api, machine.name);
+    return object && (await isOtherMachine(machine, object)) ? machine.name : [];
   });
-  if (!replaced.flat().length) return undefined;
-
-  const volumes = await tryLocalVolumes(api, replaced.flat(), signal);
-  return { warnings: volumes.map((volume) => `the old machine of ${localVolumeText(volume)}`) };
+  const data = await readMachineData(api, replaced.flat(), signal);
+  const ofOldMachine = (text: string) => `the old machine of ${text}`;
+  return {
+    warnings: machineDataLines(data).map(ofOldMachine),
+    losses: machineLosses(data, force).map((loss) => ({ ...loss, what: ofOldMachine(loss.what) })),
+  };
 };
+
+/** A machine that was reset, or that is taken over from kubeadm, has no revisions either. But it still has its volumes. */
+async function isOtherMachine({ node, agent }: ManagedNode, object: Node): Promise<boolean> {
+  const registered = nodeAddresses(object, 'InternalIP');
+  // clones of one image can have the same ID
+  if (registered.length > 0 && !node.addresses.some((address) => registered.includes(address))) return true;
+
+  const oldId = object.status?.nodeInfo?.machineID;
+  const id = oldId && (await agent.read([MACHINE_ID])).get(MACHINE_ID)?.toString().trim();
+  return id ? id !== oldId : hasStoppedReporting(object);
+}

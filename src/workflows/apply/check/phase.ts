@@ -1,11 +1,11 @@
 import { lockObjects } from '../objects/api-objects.ts';
-import { checkForEarlierCluster } from '../record/bucket.ts';
 import { definePhase } from '../task.ts';
 import { noteNewCaKeys } from './ca-keys.ts';
+import { checkForEarlierCluster } from './earlier-cluster.ts';
 import { rejectPartialFirstBoot } from './first-boot.ts';
 import { checkOidcIssuers } from './issuers.ts';
 import { warnOfCidrMismatch } from './networks.ts';
-import { warnOfVolumesOnOldMachines } from './old-volumes.ts';
+import { findDataOnOldMachines } from './old-volumes.ts';
 import { rejectLossOfPods } from './pod-capacity.ts';
 import { rejectInvalidPods } from './pod-dry-run.ts';
 import { comparePools } from './pools.ts';
@@ -26,7 +26,7 @@ export const CHECK_PHASE = definePhase('check', [
   rejectInvalidPods,
   rejectLossOfPods,
   warnOfPodsThatNeedOldLabels,
-  warnOfVolumesOnOldMachines,
+  findDataOnOldMachines,
   noteNewCaKeys,
   checkOidcIssuers,
   comparePools,

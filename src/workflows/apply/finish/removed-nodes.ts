@@ -2,28 +2,42 @@ import type { ApiClient } from '../../../clients/api-client.ts';
 import { allNodes, type ClusterNode } from '../../../config/cluster.ts';
 import { ETCD_MANIFEST } from '../../../health/connect/managed-node.ts';
 import type { EtcdMemberView } from '../../../health/etcd/quorum.ts';
-import { type LocalVolume, localVolumeText, tryLocalVolumes } from '../../../health/state/local-volumes.ts';
 import { listNodes, readNode } from '../../../health/state/node-objects.ts';
 import { nameOf } from '../../../kubernetes/api/manifest.ts';
 import { type Node, nodeAddresses } from '../../../kubernetes/api/objects.ts';
-import { parseEtcdUrl } from '../../../kubernetes/values/addresses.ts';
 import type { NodeAgent } from '../../../machines/agent.ts';
 import { withNodeLocks } from '../../../machines/node-locks.ts';
-import { openAgent } from '../../../machines/open-agent.ts';
 import type { Permit } from '../../../machines/permit.ts';
-import { readyApi, withTransports } from '../../../operation/connections.ts';
+import { readyApi } from '../../../operation/connections.ts';
+import { type Loss, rejectUnplannedLosses } from '../../../operation/losses.ts';
+import {
+  type MachineData,
+  machineDataLines,
+  machineLosses,
+  NO_MACHINE_DATA,
+  readMachineData,
+} from '../../../operation/machine-losses.ts';
 import type { Run } from '../../../operation/run.ts';
-import { CONTROL_PLANE_LABEL } from '../../../render/cluster/object.ts';
 import { etcdSetting, processOf } from '../../../render/manifests/process.ts';
 import { removeEtcdMember } from '../../../rollout/control-plane/change-members.ts';
 import { disruptNode, only } from '../../../rollout/disrupt-node.ts';
 import { type DrainOptions, drainNode, removeNodeObject } from '../../../rollout/drain.ts';
 import type { PlanPart } from '../../../rollout/plan/types.ts';
-import { shellQuoted } from '../../../util/posix-quote.ts';
+import { mapConcurrent } from '../../../util/concurrency.ts';
 import { secondsText } from '../../../util/text.ts';
 import type { TaskContext } from '../context.ts';
 import type { TaskInput } from '../input.ts';
 import type { Task } from '../task.ts';
+import {
+  isControlPlaneNode,
+  listOldMachines,
+  machineOfMember,
+  removedMembers,
+  resetHint,
+  stillRunningWarning,
+  stopOldMachine,
+  withOldMachine,
+} from './old-machines.ts';
 
 interface NodeRemovalOptions {
   /** Nodes that were just removed from the cluster file, with their SSH settings. */
@@ -36,16 +50,18 @@ interface NodeRemovalOptions {
 export const createNodeRemovalTask =
   (removal: NodeRemovalOptions): Task =>
   async (input) => {
-    const { api, controlPlane, loaded, chosen, rendered } = input;
+    const { api, loaded, chosen, rendered } = input;
     const areAllChosen = allNodes(loaded.cluster).every(({ name }) => chosen.has(name));
     const names = api && areAllChosen ? await listRemovedNodes(api, rendered.former) : [];
-    if (!names.length && !controlPlane?.members.leaving.length) return undefined;
+    if (!names.length && !removedMembers(input).length) return undefined;
 
-    const volumes = api && names.length ? await tryLocalVolumes(api, names, input.signal) : [];
+    const data = api ? await readMachineData(api, names, input.signal) : NO_MACHINE_DATA;
+    const losses = machineLosses(data, input.force);
     return {
       step: 'removing nodes from the cluster',
-      ...(names.length && { part: describeNodeRemovals(names, volumes) }),
-      run: (context) => removeNodes(context, { ...input, ...removal }, names),
+      ...(names.length && { part: describeNodeRemovals(names, data) }),
+      losses,
+      run: (context) => removeNodes(context, { ...input, ...removal }, names, losses),
     };
   };
 
@@ -53,13 +69,13 @@ export const deleteRemovedNodes = createNodeRemovalTask({ removed: [], willReset
 
 const NODE_REMOVAL_TEXT = 'which is not in the cluster file: its pods are evicted, and its Node object is deleted';
 
-export const describeNodeRemovals = (nodes: readonly string[], volumes: readonly LocalVolume[]): PlanPart => ({
+export const describeNodeRemovals = (nodes: readonly string[], data: MachineData): PlanPart => ({
   label: 'removes',
-  rows: [...nodes.map((node) => `${node}, ${NODE_REMOVAL_TEXT}`), ...volumes.map(localVolumeText)],
+  rows: [...nodes.map((node) => `${node}, ${NODE_REMOVAL_TEXT}`), ...machineDataLines(data)],
   summary: nodes.map((node) => `${node} is removed from the cluster`),
   restarts: ['pods'],
   done: `${nodes.join(', ')} ${nodes.length === 1 ? 'is' : 'are'} removed from the cluster`,
-  data: { departs: nodes, ...(volumes.length && { volumes }) },
+  data: { departs: nodes, ...(data.volumes.length && { volumes: data.volumes }) },
 });
 
 /**
@@ -79,11 +95,13 @@ async function removeNodes(
   context: TaskContext,
   input: TaskInput & NodeRemovalOptions,
   nodes: readonly string[],
+  losses: readonly Loss[],
 ): Promise<void> {
   const { run, times } = context;
-  const { connections, controlPlane, force = false, loaded, willReset } = input;
+  const { connections, controlPlane, force = false, willReset } = input;
   const { signal } = run;
   const api = await readyApi(connections);
+  rejectUnplannedLosses(losses, machineLosses(await readMachineData(api, nodes, signal), force));
 
   for (const node of nodes) {
     const drain = async (permit: Permit) => {
@@ -102,12 +120,19 @@ async function removeNodes(
     await disruptNode({ ...context, gate }, { node: member.name || member.id, begin });
   }
 
-  for (const node of nodes) {
-    const object = await readNode(api, node).catch(() => undefined);
+  // before the Node objects are deleted: the next run finds the machines by them
+  const objects = await mapConcurrent(nodes, (node) => readNode(api, node).catch(() => undefined));
+  const stopped = new Set<string>();
+  for (const machine of listOldMachines(input, objects)) {
+    if (await stopOldMachine(run, input, machine)) stopped.add(machine.name);
+    else run.warn(...stillRunningWarning(machine, input.loaded.cluster));
+  }
+
+  for (const [i, node] of nodes.entries()) {
     await removeNodeObject(api, node, signal);
     run.note('was drained, and its Node object was deleted', node);
-    const hasKeepalived = loaded.cluster.loadBalancer.type === 'haproxy-keepalived';
-    if (!willReset) run.warn(...buildCleanupWarning(node, object, { hasKeepalived }));
+    const isWorker = !stopped.has(node) && !isControlPlaneNode(objects[i]);
+    if (!willReset && isWorker) run.warn(...buildCleanupWarning(node, objects[i]));
   }
 }
 
@@ -119,16 +144,11 @@ async function removeMember(
   permit: Permit,
 ): Promise<void> {
   const { run } = context;
-  const node = member.healthy ? findEtcdMemberNode(input, member) : undefined;
+  const node = member.healthy ? machineOfMember(input, member) : undefined;
   if (!node) return removeEtcdMember(context, member);
 
   const { name } = node;
-  // the node is no longer in the cluster file, so the connection uses a copy of the cluster that contains only this node
-  const cluster = { ...input.loaded.cluster, nodes: [], workers: [node] };
-  const wanted = { cluster, machines: new Set([name]), needed: new Set<string>() };
-  await withTransports(run, wanted, async (transports, unreachable) => {
-    const transport = unreachable.has(name) ? undefined : transports.get(name);
-    const agent = transport && openAgent(transport, { packageDir: input.space.packageDir, signal: run.signal });
+  await withOldMachine(run, input, node, async (agent) => {
     if (!agent || !(await isEtcdMemberHost(agent, member))) {
       const what = `${name} cannot be reached at ${node.ssh.host}, so requests to its API server fail until load balancers notice that it has no etcd`;
       run.warn(what, '`bootstrap nodes remove` connects with the SSH settings of the removed node');
@@ -147,19 +167,7 @@ async function removeMember(
   });
 }
 
-/** If the settings of a removed node are no longer known, it is reached like the first node, at the address of its member. */
-function findEtcdMemberNode(
-  { removed, loaded }: TaskInput & NodeRemovalOptions,
-  { name, peerUrls: [url = ''] }: EtcdMemberView,
-) {
-  const [first] = loaded.cluster.controlPlaneNodes;
-  const host = parseEtcdUrl(url)?.host;
-  const isMemberNode = (node: ClusterNode) => node.name === name || node.addresses.some((address) => address === host);
-  if (!first || !host) return undefined;
-  return removed.find(isMemberNode) ?? { ...first, name, transport: 'ssh' as const, ssh: { ...first.ssh, host } };
-}
-
-/** Whether the machine really runs this member. Its address may be only a guess of `findEtcdMemberNode`. */
+/** Whether the machine really runs this member. Its address may be only a guess of `machineOfMember`. */
 async function isEtcdMemberHost(agent: NodeAgent, { peerUrls }: EtcdMemberView): Promise<boolean> {
   const files = await agent.read([ETCD_MANIFEST]).catch(() => undefined);
   const process = processOf(String(files?.get(ETCD_MANIFEST) ?? ''), 'etcd');
@@ -191,19 +199,10 @@ export function drainAndReport(
 }
 
 /**
- * A warning about what a removed machine may still do, and how to reset it.
+ * A warning about what a removed worker may still do, and how to reset it.
  * @param object its Node, if the API had one
  */
-export function buildCleanupWarning(
-  node: string,
-  object: Node | undefined,
-  { hasKeepalived }: { hasKeepalived: boolean },
-): readonly [what: string, hint: string] {
+export function buildCleanupWarning(node: string, object: Node | undefined): readonly [what: string, hint: string] {
   const [address] = nodeAddresses(object, 'InternalIP');
-  const mayTakeAddress = hasKeepalived && CONTROL_PLANE_LABEL in (object?.metadata?.labels ?? {});
-  const also = mayTakeAddress ? ', and its keepalived may take the API address from the other nodes at any time' : '';
-  return [
-    `if a kubelet still runs on ${node}, it registers the node again when it restarts${also}`,
-    `\`bootstrap reset --node ${shellQuoted(node)}${address ? ` --address ${address}` : ''}\` cleans the machine`,
-  ];
+  return [`if a kubelet still runs on ${node}, it registers the node again when it restarts`, resetHint(node, address)];
 }

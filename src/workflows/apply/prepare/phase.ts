@@ -4,6 +4,7 @@ import { definePhase } from '../task.ts';
 import { prePullImages } from './images.ts';
 import { downloadAndInstallPackages } from './packages.ts';
 import { checkThatPodsCanStart } from './pod-starts.ts';
+import { takeEtcdSnapshot } from './snapshot.ts';
 /** Gets everything onto the machines that could be unavailable later. */
 export const PREPARE_PHASE = definePhase('prepare', [
   repairContainerRuntimes,
@@ -11,4 +12,5 @@ export const PREPARE_PHASE = definePhase('prepare', [
   downloadAndInstallPackages,
   prePullImages,
   checkThatPodsCanStart,
+  takeEtcdSnapshot,
 ]);

@@ -9,10 +9,10 @@ import { BUCKET_DIR } from '../../../render/layout.ts';
 import { nothingChanged } from '../../../util/changed.ts';
 import { mapConcurrent } from '../../../util/concurrency.ts';
 import { BootstrapError, errorText, isTimeout } from '../../../util/errors.ts';
-import { scaled, withSlowHint } from '../../../util/timeouts.ts';
+import { withSlowHint } from '../../../util/timeouts.ts';
 import { instanceIn, newInstance } from '../../backup/instances.ts';
-import { listOwnSnapshots } from '../../backup/list-snapshots.ts';
 import { recordsOn, upload, uploadDirectory } from '../../backup/upload-directory.ts';
+import { markBucket } from '../check/earlier-cluster.ts';
 import type { TaskContext } from '../context.ts';
 import type { TaskInput } from '../input.ts';
 import { alwaysRun, type PlannedTask, type Task } from '../task.ts';
@@ -115,32 +115,6 @@ export function instanceTask(how: 'created' | 'recovered'): Task {
 
 export const recordInstance = instanceTask('created');
 
-/** Seconds for listing the bucket, which may be reachable only from the nodes. */
-const LISTING_SECONDS = 10;
-
-/** Warns before a new cluster is created if snapshots of an earlier one exist, because the user may want its data back. */
-export const checkForEarlierCluster: Task = async (input) => {
-  if (input.controlPlane?.plan.mode !== 'first-boot' || input.loaded.cluster.etcd.kind !== 'local') return undefined;
-
-  const signal = AbortSignal.any([input.signal, AbortSignal.timeout(scaled(LISTING_SECONDS) * 1000)]);
-  const withoutProgress = { signal, step: <T>(_: string, work: () => Promise<T>) => work() };
-  const { snapshots, failures } = await listOwnSnapshots(withoutProgress, input, input.connections);
-  input.signal.throwIfAborted();
-
-  const newest = snapshots.at(-1);
-  const what = 'this creates a new, empty cluster';
-  if (newest) {
-    const found = `there are snapshots of an earlier one, such as ${newest.source}`;
-    return { warnings: [`${what}, although ${found}. To get its data back, run \`bootstrap recover\` instead`] };
-  }
-
-  if (!failures.length || !s3Of(input.loaded.cluster)) return undefined;
-  const unknown = 'The bucket could not be checked for snapshots of an earlier one';
-  return {
-    warnings: [`${what}. ${unknown}: to get the data of a lost cluster back, run \`bootstrap recover\` instead`],
-  };
-};
-
 /** Snapshots are useless without the cluster directory, so each run uploads it once. */
 function planUpload(input: TaskInput): PlannedTask | undefined {
   const { login, recipients = [] } = input.rendered.identities.bucket ?? {};
@@ -149,7 +123,7 @@ function planUpload(input: TaskInput): PlannedTask | undefined {
   const run = async ({ run, change }: TaskContext) => {
     if (change.hasUploadedDirectory) return;
     change.hasUploadedDirectory = true;
-    await uploadDirectory(run, input);
+    await Promise.all([uploadDirectory(run, input), markBucket(input)]);
   };
   return { step: 'uploading the cluster directory', when: alwaysRun, run };
 }

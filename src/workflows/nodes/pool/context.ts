@@ -23,8 +23,6 @@ export interface PoolSettings {
   readonly seconds: number;
   /** Also evicts pods that lose data or have no controller. */
   readonly force: boolean;
-  /** Also destroys the PersistentVolumes in the plan. */
-  readonly acceptLosses: boolean;
   readonly skipWorkChecks: boolean;
   readonly gate: string | undefined;
 }

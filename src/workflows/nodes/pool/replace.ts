@@ -2,6 +2,8 @@ import { poolLabels, replacementTaint } from '../../../changes/pools.ts';
 import { EMPTY_RECORD, readPoolRecord, writePoolRecord } from '../../../health/state/pool-record.ts';
 import { type Checkout, readCheckout } from '../../../operation/checkout.ts';
 import { type ClusterDirectory, renderInMemory } from '../../../operation/cluster-directory.ts';
+import { LossError } from '../../../operation/losses.ts';
+import { type MachineData, machineLosses } from '../../../operation/machine-losses.ts';
 import { lockedApi, POOLS, withObjectLock } from '../../../operation/object-lock.ts';
 import { type RecordChange, withDirectApiChange } from '../../../operation/open-cluster.ts';
 import {
@@ -36,7 +38,7 @@ import {
 } from './checks.ts';
 import { type OpenedPool, type PoolContext, type PoolSettings, readWorkers, withSignal } from './context.ts';
 import { type Batch, nextBatch, type PoolPlan, planPool } from './decide.ts';
-import { type Losses, lossError, readLosses, rejectLostVolumes, rejectStrandedPods } from './losses.ts';
+import { readLosses, rejectLostVolumes, rejectStrandedPods } from './losses.ts';
 import type { ReplacementProgram } from './program.ts';
 import { removeWorkers } from './remove.ts';
 import { returnUnreplaced } from './return-to-service.ts';
@@ -63,7 +65,7 @@ export interface ReplacementPlan extends PoolPlan {
   readonly workers: readonly Worker[];
   /** How many workers of the pool may be unavailable. */
   readonly limit: number;
-  readonly losses: Losses;
+  readonly losses: MachineData;
   /** Where the settings of the targets came from, if that is known. */
   readonly from: readonly PoolVersion[];
   readonly to: Checkout;
@@ -122,10 +124,11 @@ async function findObstacles(pool: OpenedPool, settings: PoolSettings, plan: Rep
   await rejectIfNoWorkerCanJoin(pool);
   // the machines of an earlier run come first, and their program may create the token
   const first = plan.record.removals.length ? [] : plan.targets.slice(0, 1).map(({ worker }) => worker);
+  const losses = pool.space.acceptsLosses ? [] : machineLosses(plan.losses, settings.force);
   const found = [
     await endpointError(pool),
     await tokenError(pool, membersOf(plan.workers, plan), first, true),
-    lossError(plan.losses, settings),
+    losses.length ? new LossError(losses) : undefined,
   ];
   return found.filter((error) => error !== undefined);
 }
@@ -208,7 +211,7 @@ function contextOf(
   settings: PoolSettings & Pick<PoolContext, 'program'>,
   plan: ReplacementPlan,
 ): PoolContext {
-  const { seconds, force, acceptLosses, skipWorkChecks, gate, program } = settings;
+  const { seconds, force, skipWorkChecks, gate, program } = settings;
   let stored = plan.record;
   const save: PoolContext['save'] = async (record) => {
     stored = record;
@@ -218,7 +221,7 @@ function contextOf(
   const counted = new Set(knownAtReturn.length ? knownAtReturn : plan.workers.map(({ uid }) => uid));
   const acceptedClaims = new Set(plan.losses.volumes.map(({ claim }) => claim));
   const state = { counted, acceptedClaims, record: () => stored, save };
-  return { ...pool, seconds, force, acceptLosses, skipWorkChecks, gate, program, ...state };
+  return { ...pool, seconds, force, skipWorkChecks, gate, program, ...state };
 }
 
 async function carryOut(context: PoolContext, plan: ReplacementPlan): Promise<ReplacementResult> {

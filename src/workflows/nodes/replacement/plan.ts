@@ -1,5 +1,5 @@
-import type { LocalVolume } from '../../../health/state/local-volumes.ts';
 import { hasStoppedReporting } from '../../../health/state/through-api.ts';
+import type { MachineData } from '../../../operation/machine-losses.ts';
 import type { LockedApi } from '../../../operation/object-lock.ts';
 import type { Run } from '../../../operation/run.ts';
 import { type Blocked, nextPreparationStep, type PreparationStep } from '../../../rollout/control-plane/replacement.ts';
@@ -25,8 +25,8 @@ export interface ReplacementPlan {
 export interface PlanWithChange extends ReplacementPlan {
   /** The edit of the cluster file that this plan was made for. */
   readonly change: CheckedChange;
-  /** They are lost with the old machine. */
-  readonly volumes: readonly LocalVolume[];
+  /** It is lost with the old machine. */
+  readonly data: MachineData;
 }
 
 /** Access for changes: its API holds the lock of the cluster. */

@@ -1,11 +1,12 @@
 import type { ApiClient } from '../../../clients/api-client.ts';
 import type { Cluster } from '../../../config/cluster.ts';
 import { type EtcdThroughApi, withEtcdThroughApi } from '../../../health/etcd/etcd-through-api.ts';
-import { tryLocalVolumes } from '../../../health/state/local-volumes.ts';
 import { readOpenReplacement } from '../../../health/state/replacement.ts';
 import type { Permit } from '../../../machines/permit.ts';
 import { type RenderedCluster, renderInMemory } from '../../../operation/cluster-directory.ts';
 import type { Workspace } from '../../../operation/load-cluster.ts';
+import { rejectLosses, rejectUnplannedLosses } from '../../../operation/losses.ts';
+import { machineLosses, readMachineData } from '../../../operation/machine-losses.ts';
 import { lockedApi, type ObjectLock } from '../../../operation/object-lock.ts';
 import { beginApiChange, type RecordChange, withDirectApiChange } from '../../../operation/open-cluster.ts';
 import type { RolloutTimes, Run } from '../../../operation/run.ts';
@@ -16,7 +17,7 @@ import { BootstrapError, replaceHint } from '../../../util/errors.ts';
 import { scaled } from '../../../util/timeouts.ts';
 import { withNewConnections } from '../../apply/control-plane/observe-replacement.ts';
 import { drainAndReport } from '../../apply/finish/removed-nodes.ts';
-import { saveAutomaticSnapshot } from '../../backup/snapshot.ts';
+import { takeSnapshot } from '../../backup/automatic-snapshot.ts';
 import type { CheckedChange } from '../../change-cluster-file.ts';
 import { checkWorkerBalancers } from './balancers.ts';
 import { LOST_QUORUM_HINT, rejectUnsuitableNode } from './checks.ts';
@@ -28,6 +29,7 @@ import {
   PATIENCE_SECONDS,
   type PlanWithChange,
   planReplacement,
+  type ReplacementPlan,
   rejectUnconfirmed,
 } from './plan.ts';
 import { recordReplacement } from './record.ts';
@@ -120,9 +122,10 @@ async function planAndPrepare(
 
   const access = { node, api, etcd, store, fileSets: directory.rendered.fileSets, signal };
   const ofEtcd = await run.step('checking etcd', () => planReplacement(run, access));
-  const plan = { ...ofEtcd, change, volumes: await tryLocalVolumes(api, [node], signal) };
+  const plan = { ...ofEtcd, change, data: await readOldData(api, ofEtcd, signal) };
   await rejectHarmfulSettings(access, directory, plan.observed);
   checkWorkerBalancers(run, plan, request.force);
+  rejectLosses(space, machineLosses(plan.data, request.force));
   if (plan.drains && !request.force) await rejectLossesOn(api, [node], signal);
   // a dry run ends here
   if (!locked) return plan;
@@ -137,6 +140,10 @@ async function planAndPrepare(
   return plan;
 }
 
+/** Once its member is removed, the user has decided about the old machine. */
+const readOldData = (api: ApiClient, { step, observed }: ReplacementPlan, signal: AbortSignal) =>
+  readMachineData(api, step.kind === 'remove' ? [observed.own.node] : [], signal);
+
 async function replaceMember(
   run: Run,
   { force, times }: PrepareRequest,
@@ -150,7 +157,10 @@ async function replaceMember(
     const current = await planReplacement(run, access);
     rejectUnconfirmed(current.step, plan);
 
-    await run.step('taking a snapshot of etcd', () => saveAutomaticSnapshot(run, { ...directory, etcd }));
+    const data = await readOldData(api, current, run.signal);
+    rejectUnplannedLosses(machineLosses(plan.data, force), machineLosses(data, force));
+
+    await takeSnapshot(run, { ...directory, etcd });
     if (current.drains) await drainAndReport(run, api, node, { permit, force, seconds: times.readySeconds });
     await recordReplacement(run, access, directory, plan);
     await run.step('changing the etcd members', () => changeMembers(run, access, plan));

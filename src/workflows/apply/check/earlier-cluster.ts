@@ -1,0 +1,78 @@
+import { s3Of } from '../../../config/cluster.ts';
+import { type Loss, rejectLosses } from '../../../operation/losses.ts';
+import { readLastReset } from '../../../pki/records/last-reset.ts';
+import { openPlainStore } from '../../../pki/store.ts';
+import { unlessRejected } from '../../../util/errors.ts';
+import { scaled } from '../../../util/timeouts.ts';
+import { clusterIdOf } from '../../backup/bucket.ts';
+import { beganEmpty, instanceIn, wasRemoved } from '../../backup/instances.ts';
+import { listOwnSnapshots } from '../../backup/list-snapshots.ts';
+import { bucketSettings, recordsOn } from '../../backup/upload-directory.ts';
+import type { TaskInput } from '../input.ts';
+import type { Task } from '../task.ts';
+
+/** Seconds for listing the bucket, which may be reachable only from the nodes. */
+const LISTING_SECONDS = 10;
+
+const earlierCluster = (evidence: string): Loss => ({
+  what: `this creates a new, empty cluster, although ${evidence}`,
+  save: 'to get its data back, run `bootstrap recover` instead. If it was reset from another copy of this directory, get pki/ from there',
+});
+
+/** False for a first `apply` that is resumed: it has passed these checks, and has recorded its instance. */
+async function createsCluster({ controlPlane, loaded, connections, surveyed }: TaskInput): Promise<boolean> {
+  if (controlPlane?.plan.mode !== 'first-boot' || loaded.cluster.etcd.kind !== 'local') return false;
+  const facts = await recordsOn(connections.controlPlane, surveyed);
+  return !beganEmpty(instanceIn([...facts.values()]) ?? '');
+}
+
+const lastResetOf = ({ space }: TaskInput) => readLastReset(openPlainStore(space.dir));
+
+/** Machines without data may be those of a lost cluster. Its backups count until the user removes it with `reset`. */
+export const checkForEarlierCluster: Task = async (input) => {
+  if (!(await createsCluster(input))) return undefined;
+
+  const signal = AbortSignal.any([input.signal, AbortSignal.timeout(scaled(LISTING_SECONDS) * 1000)]);
+  const withoutProgress = { signal, step: <T>(_: string, work: () => Promise<T>) => work() };
+  const { snapshots, failures } = await listOwnSnapshots(withoutProgress, input, input.connections);
+  input.signal.throwIfAborted();
+
+  const lastReset = lastResetOf(input);
+  const newest = snapshots.findLast((snapshot) => !wasRemoved(snapshot, lastReset));
+  if (newest) {
+    const loss = earlierCluster(`there are snapshots of an earlier one, such as ${newest.source}`);
+    return { losses: [loss], warnings: input.space.acceptsLosses ? [loss.what] : [] };
+  }
+
+  if (!failures.length || !s3Of(input.loaded.cluster)) return undefined;
+  return {
+    run: async ({ change }) => {
+      change.isBucketUnread = true;
+    },
+  };
+};
+
+/**
+ * The recommended key cannot list the bucket, but it can find out whether an object exists. This must run just before the nodes record
+ * their instance, because it leaves the mark of the new cluster.
+ */
+export const checkMarkInBucket: Task = (input) => ({
+  run: async ({ change }) => {
+    if (!change.isBucketUnread || (await markBucket(input)) !== 'exists') return;
+    rejectLosses(input.space, [earlierCluster('an earlier one has uploaded its backups to the bucket')]);
+  },
+});
+
+/** Leaves an object in the bucket whose name depends only on the cluster directory and its last reset. */
+export async function markBucket(input: TaskInput): Promise<'exists' | undefined> {
+  const [node] = input.connections.controlPlane;
+  if (!node) return undefined;
+
+  const name = ['cluster', clusterIdOf(input.rendered), lastResetOf(input)?.replaceAll(':', '')]
+    .filter(Boolean)
+    .join('-');
+  const data = { path: 'data', content: Buffer.from('A cluster keeps its backups here.\n') };
+  // the uploads of backups report a bucket that does not work
+  const isNew = await node.agent.uploadOnce(`test/${name}`, [...bucketSettings(node), data]).catch(unlessRejected);
+  return isNew === false ? 'exists' : undefined;
+}

@@ -1,0 +1,134 @@
+import { flagsInDropIn } from '../../../changes/running.ts';
+import { allNodes, type Cluster, type ClusterNode } from '../../../config/cluster.ts';
+import type { EtcdMemberView } from '../../../health/etcd/quorum.ts';
+import { nameOf } from '../../../kubernetes/api/manifest.ts';
+import { type Node, nodeAddresses } from '../../../kubernetes/api/objects.ts';
+import { parseEtcdUrl } from '../../../kubernetes/values/addresses.ts';
+import type { NodeAgent } from '../../../machines/agent.ts';
+import { withNodeLocks } from '../../../machines/node-locks.ts';
+import { openAgent } from '../../../machines/open-agent.ts';
+import { withTransports } from '../../../operation/connections.ts';
+import { compareWithNodeRecords } from '../../../operation/open-cluster.ts';
+import type { Run } from '../../../operation/run.ts';
+import { CONTROL_PLANE_LABEL } from '../../../render/cluster/object.ts';
+import { KUBELET_DROP_IN } from '../../../render/layout.ts';
+import { withoutGates } from '../../../rollout/disrupt-node.ts';
+import { BootstrapError, replaceHint, unlessRejected } from '../../../util/errors.ts';
+import { shellQuoted } from '../../../util/posix-quote.ts';
+import type { TaskInput } from '../input.ts';
+
+/** `removed`: the nodes that were just removed from the cluster file, with their SSH settings. */
+type Input = TaskInput & { readonly removed: readonly ClusterNode[] };
+
+export const isControlPlaneNode = (object: Node | undefined): boolean =>
+  CONTROL_PLANE_LABEL in (object?.metadata?.labels ?? {});
+
+/** The members that this run removes, without those whose machine gets a new member. */
+export function removedMembers({ controlPlane, loaded }: TaskInput): readonly EtcdMemberView[] {
+  const { dead = [], leaving = [], joining = [] } = controlPlane?.members ?? {};
+  const isRebuilt = (member: EtcdMemberView) =>
+    joining.some(
+      ({ replaces, peerUrls }) => replaces === member && peerUrls.some((url) => member.peerUrls.includes(url)),
+    );
+  return loaded.cluster.controlPlaneNodes.length ? [...dead.filter((member) => !isRebuilt(member)), ...leaving] : [];
+}
+
+/** If the settings of a removed node are no longer known, it is reached like the first node, at its old address. */
+function machineAt({ removed, loaded }: Input, name: string, host: string | undefined): ClusterNode | undefined {
+  const known = removed.find(
+    (node) => node.name.toLowerCase() === name.toLowerCase() || node.addresses.includes(host ?? ''),
+  );
+  const [first] = loaded.cluster.controlPlaneNodes;
+  if (known || !first || !host) return known;
+  return { ...first, name, addresses: [host], transport: 'ssh', ssh: { ...first.ssh, host } };
+}
+
+export const machineOfMember = (input: Input, { name, peerUrls: [url = ''] }: EtcdMemberView) =>
+  machineAt(input, name, parseEtcdUrl(url)?.host);
+
+/**
+ * The control-plane machines that leave the cluster, or that a new machine at another address replaces.
+ * @param objects the Nodes that are removed
+ */
+export function listOldMachines(input: Input, objects: readonly (Node | undefined)[]): readonly ClusterNode[] {
+  const ofNodes = objects.map((object) => {
+    const [address] = nodeAddresses(object, 'InternalIP');
+    return object && isControlPlaneNode(object) ? machineAt(input, nameOf(object), address) : undefined;
+  });
+  // a member without a name has never started
+  const ofMembers = removedMembers(input).flatMap((member) => (member.name ? machineOfMember(input, member) : []));
+  const machines = [...ofNodes, ...ofMembers].filter((machine) => machine !== undefined);
+  return [...new Map(machines.map((machine) => [machine.name.toLowerCase(), machine])).values()];
+}
+
+/** @param work gets no agent if the machine is unreachable */
+export function withOldMachine<T>(
+  run: Run,
+  { space, loaded }: TaskInput,
+  machine: ClusterNode,
+  work: (agent: NodeAgent | undefined) => Promise<T>,
+): Promise<T> {
+  const { name } = machine;
+  // it is not in the cluster file, so the connection uses a copy of the cluster that contains only this node
+  const cluster = { ...loaded.cluster, controlPlaneNodes: [], workers: [machine] };
+  return withTransports(run, { cluster, machines: new Set([name]), needed: new Set() }, (transports, unreachable) => {
+    const transport = unreachable.has(name) ? undefined : transports.get(name);
+    return work(transport && openAgent(transport, { packageDir: space.packageDir, signal: run.signal }));
+  });
+}
+
+/**
+ * Stops the pods and the kubelet of an old control-plane machine, so that it cannot take the API's address or register again.
+ * @returns false if it is unreachable, or another machine has its address
+ * @throws BootstrapError if it responds, but cannot be stopped
+ */
+export function stopOldMachine(run: Run, input: TaskInput, machine: ClusterNode): Promise<boolean> {
+  return withOldMachine(run, input, machine, async (agent) => {
+    if (!agent || !(await isStillThatMachine(agent, input, machine))) return false;
+
+    const address = virtualAddress(input.loaded.cluster);
+    const stop = () => withoutGates('reset').use(agent).leave(address);
+    await withNodeLocks([{ agent }], run.who, stop).catch((error: unknown) => {
+      if (run.signal.aborted || !(error instanceof BootstrapError)) throw error;
+      throw replaceHint(error, `turn the machine at ${machine.ssh.host} off, and run \`bootstrap apply\``);
+    });
+    run.note(
+      `its old machine has no pods, and its kubelet is disabled. ${resetHint(machine.name, machine.addresses[0])}`,
+      machine.name,
+    );
+    return true;
+  });
+}
+
+/** Its address may now belong to a node of this cluster, or of another cluster with the same node names. */
+async function isStillThatMachine(agent: NodeAgent, { loaded, rendered }: TaskInput, { name }: ClusterNode) {
+  const files = await agent.read([KUBELET_DROP_IN]).catch(unlessRejected);
+  const flags = flagsInDropIn(files?.get(KUBELET_DROP_IN));
+  if (flags?.get('hostname-override')?.at(-1)?.toLowerCase() !== name.toLowerCase()) return false;
+
+  const inUse = allNodes(loaded.cluster).flatMap(({ addresses }) => addresses);
+  const own = flags.get('node-ip')?.at(-1)?.split(',') ?? [];
+  if (own.some((address) => inUse.includes(address))) return false;
+
+  const { outdated, unreachable } = await compareWithNodeRecords([{ agent }], rendered);
+  return !outdated && !unreachable.size;
+}
+
+/** The address that the load balancer on one of the control-plane nodes holds. */
+const virtualAddress = ({ loadBalancer, endpoint }: Cluster): string | undefined =>
+  ['kube-vip', 'haproxy-keepalived'].includes(loadBalancer.type) ? endpoint?.host : undefined;
+
+export const resetHint = (node: string, address: string | undefined): string =>
+  `\`bootstrap reset --node ${shellQuoted(node)}${address ? ` --address ${address}` : ''}\` cleans the machine`;
+
+export function stillRunningWarning(
+  { name, ssh, addresses }: ClusterNode,
+  cluster: Cluster,
+): readonly [what: string, hint: string] {
+  const hasKeepalived = cluster.loadBalancer.type === 'haproxy-keepalived';
+  const also = hasKeepalived ? ', and its keepalived may take the API address from the other nodes' : '';
+  return [
+    `the old machine of ${name} was not found at ${ssh.host}. If it starts, its kubelet registers the node again${also}`,
+    `keep it off until ${resetHint(name, addresses[0])}`,
+  ];
+}

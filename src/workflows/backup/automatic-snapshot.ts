@@ -1,0 +1,107 @@
+import { existsSync, readdirSync } from 'node:fs';
+import { dirname, join } from 'node:path';
+import { etcdRead } from '../../clients/etcd-client.ts';
+import { clientOf } from '../../operation/connections.ts';
+import { rejectLosses } from '../../operation/losses.ts';
+import type { Run } from '../../operation/run.ts';
+import { AUTOMATIC_SNAPSHOTS } from '../../render/layout.ts';
+import { etcdClientURL } from '../../render/view/common.ts';
+import { removeFiles } from '../../util/atomic-file.ts';
+import { BootstrapError } from '../../util/errors.ts';
+import { withSlowHint } from '../../util/timeouts.ts';
+import { clusterIdOf } from './bucket.ts';
+import { instanceOn, originText } from './instances.ts';
+import {
+  type ApiSnapshotInput,
+  noteFile,
+  reportsOverSsh,
+  type SnapshotInput,
+  saveSnapshot,
+  snapshotFile,
+  snapshotText,
+  sourceOf,
+  takenAt,
+  timeInName,
+} from './snapshot.ts';
+import { AUTOMATIC, FOLDER } from './snapshot-files.ts';
+
+const KEPT_SNAPSHOTS = 5;
+
+/**
+ * Takes an etcd snapshot before a change that could damage the data, and keeps the newest five.
+ * @throws LossError if that fails
+ */
+export const takeSnapshot = (run: Run, input: SnapshotInput | ApiSnapshotInput): Promise<void> =>
+  takeFirstThatWorks(run, input, [() => saveInDirectory(run, input)]);
+
+/** Like `takeSnapshot`, for a directory that may be deleted after the run. It is used only if the user has created the folder. */
+export function takeSnapshotInPipeline(run: Run, input: SnapshotInput): Promise<void> {
+  const inDirectory = existsSync(join(input.space.dir, FOLDER)) ? [() => saveInDirectory(run, input)] : [];
+  return takeFirstThatWorks(run, input, [...inDirectory, () => saveOnNode(run, input)]);
+}
+
+/** @param ways each returns where the snapshot is */
+async function takeFirstThatWorks(
+  run: Run,
+  { space, loaded }: SnapshotInput | ApiSnapshotInput,
+  ways: readonly (() => Promise<string>)[],
+): Promise<void> {
+  if (loaded.cluster.etcd.kind === 'external') return run.note('etcd is external: no snapshot is taken');
+
+  const errors: BootstrapError[] = [];
+  for (const way of ways) {
+    try {
+      return run.note(`snapshot of etcd: ${await run.step('taking a snapshot of etcd', way)}`);
+    } catch (error) {
+      if (run.signal.aborted || !(error instanceof BootstrapError)) throw error;
+      errors.push(error);
+    }
+  }
+
+  const losses = errors.map(({ message, hint, timedOut }) => ({
+    what: `no snapshot of the etcd data could be taken: ${message}`,
+    save: withSlowHint(timedOut, hint ?? 'correct this, and run the same command again'),
+  }));
+  rejectLosses(space, losses);
+  for (const { what } of losses) run.warn(what);
+}
+
+async function saveInDirectory(run: Run, input: SnapshotInput | ApiSnapshotInput): Promise<string> {
+  const file = snapshotFile(input, AUTOMATIC);
+  const note = await saveSnapshot(run, input, file);
+
+  const folder = dirname(file);
+  const all = readdirSync(folder).filter(takenAt);
+  // the clock of an earlier run may have been ahead
+  const others = all.filter((name) => join(folder, name) !== file);
+  const old = others.toSorted((a, b) => takenAt(b).localeCompare(takenAt(a))).slice(KEPT_SNAPSHOTS - 1);
+  await removeFiles(old.flatMap((name) => [join(folder, name), noteFile(join(folder, name))]));
+  return `${input.space.show(file)}, ${snapshotText(note)}`;
+}
+
+/** If the best member has no room for it, the next one is tried. */
+async function saveOnNode(run: Run, input: SnapshotInput): Promise<string> {
+  const { connections, rendered } = input;
+  const origin = originText({
+    clusterId: clusterIdOf(rendered),
+    instance: (await instanceOn(connections.controlPlane)) ?? '',
+  });
+  const path = `${AUTOMATIC_SNAPSHOTS}/before-${origin}-${timeInName(Date.now())}.db`;
+
+  for (let reports = await reportsOverSsh(input); ; ) {
+    const source = sourceOf(reports);
+    const machine = connections.controlPlane.find(({ name }) => name === source.node);
+    if (!machine) throw new Error(`${source.node} is not connected`);
+
+    try {
+      // a linearizable read: afterwards the member has all writes that were confirmed before
+      if (source.serves) await etcdRead(await clientOf(connections, source.node).etcdClient(), { signal: run.signal });
+      const [url = ''] = etcdClientURL(machine.node, machine.node).split(',');
+      await machine.agent.keepSnapshot(url, path, KEPT_SNAPSHOTS);
+      return `${source.node}:${path}`;
+    } catch (error) {
+      reports = reports.filter((each) => each !== source && each.serves);
+      if (run.signal.aborted || !reports.length) throw error;
+    }
+  }
+}
