@@ -1,4 +1,5 @@
 import { textOf } from '../config/read/read-file.ts';
+import { rejectSecondPki } from '../operation/directory/guard-pki.ts';
 import { protectKeysFromCheckouts, warningsAboutGit, writeGitignore } from '../operation/gitignore.ts';
 import { AGE_SUFFIX, isEncrypted, openPlainStore } from '../pki/store.ts';
 import { BootstrapError } from '../util/errors.ts';
@@ -31,6 +32,7 @@ export async function storeLogin(options: CommonOptions, command: string, login:
   const { file: path, name, user, secret: secretLabel, isValid = () => true } = login;
   // throws if the cluster file cannot be read
   readCurrent(space);
+  rejectSecondPki(space);
   await unlock(io, space);
 
   const password = await readSecret(login, io);

@@ -1,6 +1,7 @@
 import { setMaxListeners } from 'node:events';
 import { join } from 'node:path';
 import type { Workspace } from '../operation/load-cluster.ts';
+import { VERSION_FILE } from '../operation/own-files.ts';
 import { type Run, startRun } from '../operation/run.ts';
 import { writeFileAtomic } from '../util/atomic-file.ts';
 import { BootstrapError } from '../util/errors.ts';
@@ -10,7 +11,7 @@ import { type Io, onSignal } from './io.ts';
 import { Interrupted } from './output/format.ts';
 import { showProgress } from './output/progress.ts';
 import { outlivingStreams } from './streams.ts';
-import { packageVersion, VERSION_FILE } from './workspace.ts';
+import { packageVersion } from './workspace.ts';
 
 interface RunOptions {
   /** Shown to others while it holds the locks, such as `bootstrap apply`. */

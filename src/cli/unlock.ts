@@ -4,6 +4,7 @@ import type { Cluster } from '../config/cluster.ts';
 import { ignoreSecretFiles, protectKeysFromCheckouts } from '../operation/gitignore.ts';
 import { usesStoredKey } from '../operation/kubeconfig.ts';
 import type { Workspace } from '../operation/load-cluster.ts';
+import { watchEncryptedKeys } from '../operation/tracked-keys.ts';
 import { lacksKeys } from '../operation/without-keys.ts';
 import { encryptedAddonFiles, openAddonFiles } from '../pki/age/addon-files.ts';
 import { type IdentityCache, identitySource } from '../pki/age/identities.ts';
@@ -41,6 +42,7 @@ export async function unlock(io: Io, space: Pick<Workspace, 'dir' | 'show'>, clu
   });
   await unlockAddons(io, space);
   if (!isEncrypted(root)) return;
+  await watchEncryptedKeys(space.dir);
   await hideIdentity(space);
   await warnOfPlainSnapshots(io, space);
 }

@@ -110,7 +110,8 @@ export async function openCluster(
 export async function openForRenewal(options: CommonOptions) {
   const io = processIo(options);
   const space = workspace(options);
-  const loaded = forRenewal(await loadForCertificates(space, options));
+  const found = forRenewal(await loadForCertificates(space, options));
+  const loaded = { ...found, context: { ...found.context, isRenewal: true } };
   await unlock(io, space, loaded.cluster);
   return { io, space, loaded, cluster: loaded.cluster };
 }
@@ -123,9 +124,6 @@ function isNonDirectory(path: string): boolean {
     return false;
   }
 }
-
-/** Contains the version that last changed the nodes. It belongs in git, like the cluster file. */
-export const VERSION_FILE = '.bootstrap-version';
 
 export function packageVersion(): string {
   const { version } = JSON.parse(String(readAsset(join(findPackageDir(), 'package.json')))) as { version: string };

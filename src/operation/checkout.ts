@@ -1,8 +1,8 @@
 import { statSync } from 'node:fs';
 import { relative } from 'node:path';
+import { git } from '../util/git.ts';
 import { sha256 } from '../util/sha256.ts';
 import type { ClusterDirectory } from './cluster-directory.ts';
-import { git } from './git.ts';
 import { inputPaths } from './input-digest.ts';
 
 /** Which version of the user's files a command has run with. A type, so that it can be stored as JSON. */

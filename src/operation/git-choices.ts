@@ -1,6 +1,7 @@
 import { extname, join } from 'node:path';
 import { isEncrypted, RECIPIENTS } from '../pki/store.ts';
-import { filtersOf, git, ignoringRules, trackedFiles } from './git.ts';
+import { git, ignoringRules, trackedFiles } from '../util/git.ts';
+import { isFilterInstalled, secretFilters } from '../util/git-secrets.ts';
 
 /**
  * What the user has chosen to commit of `pki/` and `nodes/`. A checkout, stash or pull can replace .gitignore, so a missing rule is a
@@ -52,7 +53,7 @@ export async function readChoices(dir: string, lines: readonly string[]): Promis
   if (isEncrypted(join(dir, 'pki'))) return { pki: { commits: 'encrypted' }, nodes: { commits: 'encrypted' } };
 
   const [filters, inPki, inNodes] = await Promise.all([
-    keyFilters(dir),
+    secretFilters(dir, [...SAMPLES.pki, ...SAMPLES.nodes]),
     trackedFiles(join(dir, 'pki')),
     trackedFiles(join(dir, 'nodes')),
   ]);
@@ -77,7 +78,7 @@ async function readChoice(folder: Folder, tracked: readonly string[], facts: Fac
   const { dir, lines, filters } = facts;
   const filter = filters.get(SAMPLES[folder][0]);
   const uncovered = SAMPLES[folder].filter((path) => filters.get(path) !== filter);
-  const filterWorks = filter !== undefined && (await isInstalled(dir, filter));
+  const filterWorks = filter !== undefined && (await isFilterInstalled(dir, filter));
   const exception = lines.findLastIndex((line) => EXCEPTIONS[folder].test(line));
   const hasException = exception > lines.lastIndexOf(`/${folder}/`);
   const tracksKey = tracked.some((file) => /\/[cs]a\.key$/.test(file));
@@ -103,20 +104,6 @@ async function readChoice(folder: Folder, tracked: readonly string[], facts: Fac
 /** For a team that commits `pki/` without a filter. If git has certificates but no key, that may be all that the team wants. */
 async function wantsPlainKeys(dir: string, tracked: readonly string[], overridesOurRule: boolean): Promise<boolean> {
   return !tracked.includes(join(dir, 'pki/ca.crt')) && (overridesOurRule || !(await ignoresKeys(dir)));
-}
-
-/** The filters of {@link SAMPLES}, without those that are not meant for secrets. */
-async function keyFilters(dir: string): Promise<ReadonlyMap<string, string>> {
-  const filters = await filtersOf(dir, ['cluster.yaml', ...SAMPLES.pki, ...SAMPLES.nodes]);
-  // Git LFS is often set for `*.key`, the files of Keynote. A filter for all files may only format them
-  const isForSecrets = (name: string) => /crypt/.test(name) || (name !== 'lfs' && name !== filters.get('cluster.yaml'));
-  return new Map([...filters].filter(([, name]) => isForSecrets(name)));
-}
-
-/** Git silently skips a filter that the configuration of the clone does not define. */
-async function isInstalled(dir: string, filter: string): Promise<boolean> {
-  const get = async (key: string) => String((await git(dir, ['config', `filter.${filter}.${key}`])) ?? '').trim();
-  return Boolean((await get('clean')) || (await get('process')));
 }
 
 /** Whether the user has overridden or removed our rule for a folder. */

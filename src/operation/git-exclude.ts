@@ -1,10 +1,11 @@
 import { appendFileSync, existsSync, mkdirSync, readFileSync, writeFileSync } from 'node:fs';
 import { dirname, join } from 'node:path';
-import { pathBelow } from '../config/read/allowed-paths.ts';
+import { pathBelow, realPath } from '../config/read/allowed-paths.ts';
 import { isEncrypted } from '../pki/store.ts';
 import { BUCKET_LOGIN_FILE, CONTAINERD_LOGINS, KUBERNETES } from '../render/layout.ts';
 import { systemErrorCode } from '../util/errors.ts';
-import { git, type WorkTree, workTreeOf } from './git.ts';
+import { git, type WorkTree, workTreeOf, workTreeRoot } from '../util/git.ts';
+import { groupByKey } from '../util/text.ts';
 import { type Choices, FOLDERS, type Folder } from './git-choices.ts';
 
 /**
@@ -92,10 +93,12 @@ function misplacedRules(tree: WorkTree, roots: readonly string[]): readonly stri
   return roots.some((root) => secrets.some((name) => existsSync(join(root, name)))) ? [] : rules;
 }
 
-/** Excludes those files that are in the same work tree as `dir`. */
-export async function addToExcludeFile(dir: string, files: readonly string[]): Promise<void> {
-  const tree = files.length ? await workTreeOf(dir) : undefined;
-  if (tree) addRules(tree, files.flatMap((file) => pathBelow(tree.root, file) ?? []).map(patternFor));
+/** Excludes files, each in its own work tree. */
+export async function addToExcludeFile(files: readonly string[]): Promise<void> {
+  for (const [root, paths] of groupByKey(files.map((file) => [workTreeRoot(realPath(dirname(file))), file]))) {
+    const tree = root === undefined ? undefined : await workTreeOf(root);
+    if (tree) addRules(tree, paths.flatMap((file) => pathBelow(tree.root, file) ?? []).map(patternFor));
+  }
 }
 
 /** The lines above our heading are the user's. */

@@ -1,8 +1,7 @@
 import { dirname, join, relative } from 'node:path';
-import { workTreeRoot } from '../config/read/allowed-paths.ts';
+import { readingGit, workTreeRoot } from '../util/git.ts';
 import { runProgram } from '../util/run-program.ts';
 import { groupByKey } from '../util/text.ts';
-import { readingGit } from './git.ts';
 
 /** Those of these absolute paths that have LF in the index, and whose CRLF git would convert back when it adds them. */
 export async function convertedAmong(paths: readonly string[]): Promise<ReadonlySet<string>> {

@@ -4,10 +4,10 @@ import { pathBelow } from '../config/read/allowed-paths.ts';
 import { isEncrypted } from '../pki/store.ts';
 import { makeDirectory, writeFileAtomic } from '../util/atomic-file.ts';
 import { type Diagnostic, warning } from '../util/errors.ts';
+import { ignoringRules, workTreeOf } from '../util/git.ts';
 import { shellQuoted } from '../util/posix-quote.ts';
 import { holdsKey } from '../util/secret.ts';
 import { listed } from '../util/text.ts';
-import { ignoringRules, workTreeOf } from './git.ts';
 import { type Choices, FOLDERS, MADE_BY_INIT, readChoices } from './git-choices.ts';
 import { addToExcludeFile, PLAIN_KEYS, patternFor, rulesForUnfiltered, updateExcludeFile } from './git-exclude.ts';
 import type { Workspace } from './load-cluster.ts';
@@ -189,10 +189,7 @@ export async function writeGitignore(
 
   const plainKeyFiles = encrypted ? ['pki', 'nodes'].flatMap((name) => plainKeysIn(join(dir, name))) : [];
   const choices = await protectKeysFromCheckouts(dir, encrypted);
-  await addToExcludeFile(
-    dir,
-    plainKeyFiles.filter((file) => pathBelow(join(dir, 'pki'), file)),
-  );
+  await addToExcludeFile(plainKeyFiles.filter((file) => pathBelow(join(dir, 'pki'), file)));
 
   const path = join(dir, '.gitignore');
   const before = textOf(path);
@@ -251,7 +248,7 @@ export async function ignoreSecretFiles(dir: string, ...files: readonly string[]
   const present = rulesInEffect(before);
   if (present.includes('*') && patterns.length === files.length) return;
 
-  await addToExcludeFile(dir, files);
+  await addToExcludeFile(files);
   const missing = patterns.filter((line) => !present.includes(line));
   if (missing.length) await writeFileAtomic(path, appendLines(before, missing), 0o644);
 }

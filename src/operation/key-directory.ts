@@ -4,8 +4,8 @@ import { pathBelow } from '../config/read/allowed-paths.ts';
 import { wasRendered } from '../publish/directory.ts';
 import { makeDirectory, writeFileAtomic } from '../util/atomic-file.ts';
 import { BootstrapError } from '../util/errors.ts';
+import { trackedFiles } from '../util/git.ts';
 import { count } from '../util/text.ts';
-import { trackedFiles } from './git.ts';
 import type { Workspace } from './load-cluster.ts';
 
 type Space = Pick<Workspace, 'dir' | 'clusterFile' | 'show'>;

@@ -1,5 +1,5 @@
-import { existsSync } from 'node:fs';
-import { resolve } from 'node:path';
+import { existsSync, readdirSync } from 'node:fs';
+import { join, resolve } from 'node:path';
 import { allNodes, type Cluster, type PackageSettings } from '../config/cluster.ts';
 import {
   clusterFileError,
@@ -20,6 +20,8 @@ import { loadCatalogue } from '../kubernetes/catalogue.ts';
 import { openOfflineBundle } from '../offline/bundle.ts';
 import type { IdentitySource } from '../pki/age/stream.ts';
 import type { KeyPool } from '../pki/x509/keys.ts';
+import { renderedFile, wasRendered } from '../publish/directory.ts';
+import { withNewSettingsAsErrors } from '../render/check/new-settings.ts';
 import { type Addon, addonWarnings } from '../render/cluster/addons.ts';
 import { lockedFiles, type OwnAddons, type RenderedChart } from '../render/cluster/charts.ts';
 import { missingProxy, policiesWithoutEffect } from '../render/cluster/network-addons.ts';
@@ -43,6 +45,7 @@ import { renewLocksInThread } from '../util/lock.ts';
 import { shellQuoted } from '../util/posix-quote.ts';
 import { HelmMissing, hasHelm } from '../util/run-helm.ts';
 import { checkArchives, storeCharts } from './chart-archives.ts';
+import { hasKeysElsewhere } from './directory/guard-pki.ts';
 import { type ValuesEditor, withEditedValues } from './edit-values.ts';
 import { inputDigest } from './input-digest.ts';
 import { loadAddons, loadCharts } from './load-addons.ts';
@@ -76,6 +79,8 @@ export interface ClusterOptions {
   readonly frozen?: boolean | undefined;
   /** Repeat upgrades of charts that were rolled back. */
   readonly retry?: boolean | undefined;
+  /** The cluster file describes what a cluster already runs, so none of its settings is new. */
+  readonly isRunning?: boolean;
 }
 
 /** A cluster file that is not on disk yet. */
@@ -154,7 +159,7 @@ export async function loadChecked(
     ...checkCluster(loaded.cluster, loaded.context),
   ];
   const all = uniqueDiagnostics(
-    found.map((diagnostic) =>
+    (purpose === 'keep' || options.isRunning ? found : checkNewSettings(space, found)).map((diagnostic) =>
       purpose === 'validate' && diagnostic.dependsOnNode ? { ...diagnostic, severity: 'error' } : diagnostic,
     ),
   );
@@ -170,6 +175,19 @@ export async function loadChecked(
     throw clusterFileError(space.show(space.clusterFile), [...all, ...templateDiagnostics]);
 
   return { ...loaded, warnings: [...all, ...asWarnings(templateDiagnostics)] };
+}
+
+/** Makes errors of the unsafe settings that `nodes/` lacks. A checkout with keys, but without `nodes/`, cannot tell which are new. */
+export function checkNewSettings({ dir }: Workspace, diagnostics: readonly Diagnostic[]): readonly Diagnostic[] {
+  if (!diagnostics.some(({ isInstalledBy }) => isInstalledBy)) return diagnostics;
+
+  const root = join(dir, 'nodes');
+  if (!wasRendered(root) && (existsSync(join(dir, 'pki/sa.pub')) || hasKeysElsewhere(dir))) return diagnostics;
+  const nodes = wasRendered(root) ? readdirSync(root) : [];
+  return withNewSettingsAsErrors(
+    diagnostics,
+    nodes.map((node) => (path) => renderedFile(root, node, path)?.toString()),
+  );
 }
 
 /** @throws BootstrapError with the error of the bundle, or with the errors in all templates */

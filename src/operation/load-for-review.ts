@@ -6,7 +6,7 @@ import { readBytes } from '../config/read/read-file.ts';
 import { asText, at, type Tree } from '../config/tree.ts';
 import { checkCluster } from '../render/render.ts';
 import { BootstrapError, type Diagnostic, uniqueDiagnostics, unlessRejected, warning } from '../util/errors.ts';
-import { ignoredAmong } from './git.ts';
+import { ignoredAmong } from '../util/git.ts';
 import {
   type CheckedCluster,
   type ClusterOptions,

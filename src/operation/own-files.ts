@@ -9,6 +9,9 @@ import type { Workspace } from './load-cluster.ts';
 /** The default folder of `bootstrap user-data` in the cluster directory. */
 export const USER_DATA = 'user-data';
 
+/** Contains the version that last changed the nodes. It belongs in git, like the cluster file. */
+export const VERSION_FILE = '.bootstrap-version';
+
 /**
  * Rejects paths and links that lead out of an untrusted cluster directory. Otherwise, a pull request could add a link to a secret file,
  * and the plan would print its content.

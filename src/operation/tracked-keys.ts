@@ -1,14 +1,37 @@
 import { existsSync } from 'node:fs';
-import { join } from 'node:path';
-import { AGE_SUFFIX } from '../pki/store.ts';
+import { basename, join, relative, resolve } from 'node:path';
+import { AGE_SUFFIX, RECIPIENTS } from '../pki/store.ts';
 import { BootstrapError, type Diagnostic, warning } from '../util/errors.ts';
+import { git, trackedFiles } from '../util/git.ts';
+import { gitStates } from '../util/git-secrets.ts';
 import { shellQuoted } from '../util/posix-quote.ts';
 import { count, listed } from '../util/text.ts';
 import { renderIfPossible } from './cluster-directory.ts';
-import { trackedFiles } from './git.ts';
+import { ignoreSecretFiles } from './gitignore.ts';
 import type { CheckedCluster, Workspace } from './load-cluster.ts';
 
-/** What `pki decrypt` does to the files that git tracks. No ignore rule applies to them. */
+/** Secrets in files that git tracks. No ignore rule applies to those. */
+
+function trackedError(files: readonly string[]): BootstrapError {
+  return new BootstrapError('refused', `git tracks files that would get unencrypted secrets: ${listed(files, 5)}`, {
+    hint: `run \`git rm --cached -- ${files.map(shellQuoted).join(' ')}\`, commit, and run this command again`,
+  });
+}
+
+/**
+ * Call this before secrets are written to files that the user has named. git ignores them afterwards, in whichever repository they
+ * are, unless the user commits them with a filter or a `!` line.
+ * @param dir its .gitignore gets the rules for the files in it
+ * @throws BootstrapError `refused` if git tracks one of them
+ */
+export async function prepareSecretFiles(dir: string, files: readonly string[]): Promise<void> {
+  const states = await gitStates(files);
+  const tracked = states.filter(({ isTracked, choice }) => isTracked && !choice);
+  if (tracked.length) throw trackedError(tracked.map(({ path }) => relative('.', path)));
+
+  const chosen = new Set(states.filter(({ choice }) => choice).map(({ path }) => path));
+  await ignoreSecretFiles(dir, ...files.filter((file) => !chosen.has(file)));
+}
 
 /**
  * Call this when the keys are decrypted in memory.
@@ -28,19 +51,44 @@ export async function rejectTrackedSecrets(space: Workspace, loaded: CheckedClus
     ['pki/', 'serve/', 'snapshots/'].some((folder) => file.startsWith(join(dir, folder))) &&
     existsSync(file + AGE_SUFFIX);
   const files = tracked.filter((file) => secrets.has(file) || isDecrypted(file)).map(show);
-  if (!files.length) return;
-
-  throw new BootstrapError('refused', `git tracks files that would get unencrypted secrets: ${listed(files, 5)}`, {
-    hint: `run \`git rm --cached -- ${files.map(shellQuoted).join(' ')}\`, commit, and run this command again`,
-  });
+  if (files.length) throw trackedError(files);
 }
 
-/** The encrypted files cannot stay next to the decrypted ones: every release takes that for an interrupted run. */
-export async function warnOfDeletedKeys({ dir }: Workspace): Promise<readonly Diagnostic[]> {
-  const tracked = await trackedFiles(join(dir, 'pki'));
-  const deleted = tracked.filter((file) => file.endsWith(AGE_SUFFIX) && !existsSync(file));
-  if (!deleted.length) return [];
+/**
+ * `pki decrypt` removes the encrypted keys, and a commit must not remove them from the branch. git does not notice the absence of a file
+ * that is marked as unchanged; `git rm --cached` still removes it.
+ */
+export async function keepEncryptedKeysInGit({ dir }: Workspace): Promise<readonly Diagnostic[]> {
+  const removed = (await trackedEncryptedFiles(dir)).filter((file) => !existsSync(file));
+  if (!removed.length || (await markFiles(dir, '--assume-unchanged', removed))) return [];
 
-  const message = `git shows ${count(deleted.length, 'encrypted key')} as deleted: a commit now would remove them from the branch`;
+  const message = `git shows ${count(removed.length, 'encrypted file')} as deleted: a commit now would remove them from the branch`;
   return [warning(message, 'run `bootstrap pki encrypt` before you commit; it restores the files of unchanged keys')];
 }
+
+/**
+ * Undoes {@link keepEncryptedKeysInGit}, so that git sees changes again.
+ * @throws BootstrapError if git fails
+ */
+export async function watchEncryptedKeys(dir: string): Promise<void> {
+  const listing = String((await git(dir, ['ls-files', '-z', '-v', '--', 'pki'])) ?? '');
+  const marked = listing.split('\0').flatMap((line) => (line.startsWith('h ') ? line.slice(2) : []));
+  if (!marked.length || (await markFiles(dir, '--no-assume-unchanged', marked))) return;
+  throw new BootstrapError(
+    'failed',
+    'git does not notice changes of the keys in pki/, and its index cannot be changed',
+    {
+      hint: 'when no other git command runs, run this command again',
+    },
+  );
+}
+
+const trackedEncryptedFiles = async (dir: string): Promise<readonly string[]> =>
+  (await trackedFiles(join(dir, 'pki'))).filter((file) => file.endsWith(AGE_SUFFIX) || basename(file) === RECIPIENTS);
+
+const markFiles = async (dir: string, option: string, files: readonly string[]): Promise<boolean> =>
+  (await git(
+    dir,
+    ['update-index', option, '-z', '--stdin'],
+    files.map((file) => `${relative(dir, resolve(dir, file))}\0`).join(''),
+  )) !== undefined;

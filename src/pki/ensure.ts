@@ -35,7 +35,7 @@ export interface PkiChange {
 export type EnsuredPki = Awaited<ReturnType<typeof ensurePki>>;
 
 const MISSING_CA_KEY_HINT =
-  '`bootstrap certs csr` creates signing requests for them, `bootstrap certs import` imports the signed certificates; or copy the CA key there for this run. If it is lost, `bootstrap certs rotate-ca CA --lost-key --apply` replaces the CA';
+  '`bootstrap certs csr` creates signing requests for them, `bootstrap certs import` imports the signed certificates; or copy the CA key there, and later remove it with `bootstrap certs export --remove-key`. If it is lost, `bootstrap certs rotate-ca CA --lost-key --apply` replaces the CA';
 
 /**
  * Generates all missing, expired or mismatched files of the inventory and keeps the rest. CAs, the service account key and tokens are

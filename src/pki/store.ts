@@ -14,6 +14,7 @@ import { lenientText } from '../config/read/read-file.ts';
 import { type AtomicFile, isTemporaryName, makeDirectory, removeFiles, writeFilesAtomic } from '../util/atomic-file.ts';
 import { BootstrapError, systemErrorCode } from '../util/errors.ts';
 import { fileError } from '../util/file-error.ts';
+import { rejectMissingFilter } from '../util/git-secrets.ts';
 import { Secret } from '../util/secret.ts';
 import { encryptTexts, openedText } from './age/age.ts';
 import { withRotation } from './rotation/overlay.ts';
@@ -160,6 +161,9 @@ export function openPlainStore(directory: string): PkiStore {
     async write(files) {
       const outside = files.find(({ path }) => path.startsWith('/') || path.split('/').includes('..'));
       if (outside) throw new BootstrapError('internal', `${outside.path} is not under ${root}`);
+
+      const secrets = files.filter(({ content }) => content instanceof Secret).map(({ path }) => shown(path));
+      if (!isEncrypted(root)) await rejectMissingFilter(secrets);
 
       for (const parent of new Set(files.map(({ path }) => dirname(shown(path))))) await makeDirectory(parent, 0o700);
       const withFullPaths = files.map(({ path, content }) => ({ path: shown(path), content }));

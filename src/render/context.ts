@@ -21,6 +21,8 @@ export interface RenderContext {
   readonly onlyWorkers?: readonly string[] | undefined;
   /** Errors in settings are warnings, because the command does not install any: a cluster that runs with them must stay manageable. */
   readonly keepsSettings?: boolean;
+  /** The user has asked for a renewal. */
+  readonly isRenewal?: boolean;
   /** Invalid static pods of the user are warnings, because the command must work despite them, as a recovery must. */
   readonly keepsPods?: boolean;
   /** All errors are warnings, because the command uses only the rendered certificates and keys. Other files may be wrong. */
@@ -44,6 +46,10 @@ export interface NodeInput extends RenderContext {
   readonly cluster: Cluster;
   readonly node: ClusterNode;
 }
+
+/** False for commands that only read or renew, or that recover what is installed. Nothing may delay those. */
+export const installsSettings = (context: RenderContext): boolean =>
+  !context.keepsSettings && !context.keepsPods && !context.onlyCertificates && !context.isRenewal;
 
 /** Marks problems as errors in the settings of a component: with `keepsSettings`, they become warnings. */
 export function inSettings(

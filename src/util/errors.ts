@@ -86,6 +86,8 @@ export interface Diagnostic {
   readonly hint?: string;
   /** The node may have what is missing in the cluster file, such as a file or an address. Only `config validate` treats this as an error. */
   readonly dependsOnNode?: true;
+  /** For an unsafe setting, which is an error unless a node already has it: whether these earlier files of a node do. */
+  readonly isInstalledBy?: (read: (path: string) => string | undefined) => boolean;
 }
 
 /** The message of anything that was thrown. */

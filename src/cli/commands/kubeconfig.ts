@@ -6,7 +6,7 @@ import type { Cluster } from '../../config/cluster.ts';
 import { CLIENT_SECRET_HINT } from '../../config/sections/access.ts';
 import { readManifest } from '../../kubernetes/api/manifest.ts';
 import { type RenderedCluster, type RenderedDirectory, renderInMemory } from '../../operation/cluster-directory.ts';
-import { ignoreSecretFiles } from '../../operation/gitignore.ts';
+import { prepareSecretFiles } from '../../operation/tracked-keys.ts';
 import { day } from '../../pki/checks/life.ts';
 import type { Authority } from '../../pki/pki.ts';
 import { issueUserCertificate, READERS, readerUser } from '../../pki/reader.ts';
@@ -42,12 +42,14 @@ export async function kubeconfig(options: KubeconfigOptions, name?: string): Pro
   const { text, data, what, advice } =
     name === undefined ? forOidcLogin(opened) : await forPerson(opened, name, options);
   if (merge) {
-    const { file, context, next } = await mergeIntoDefault(text, io);
+    const file = join(homedir(), '.kube', 'config');
+    if (!oidc) await prepareSecretFiles(space.dir, [file]);
+    const { context, next } = await mergeIntoDefault(file, text, io);
     io.result({ file, context, ...data }, () => `${file}: ${what}\nnext: ${next}`);
   } else if (out !== undefined) {
     rejectForeignFile(out, text);
     // an OIDC kubeconfig contains no secret
-    if (!oidc) await ignoreSecretFiles(space.dir, resolve(out));
+    if (!oidc) await prepareSecretFiles(space.dir, [resolve(out)]);
     await writeFileAtomic(resolve(out), text, oidc ? 0o644 : 0o600);
     io.result({ file: out, ...data }, () => `${out}: ${what}`);
   } else {
@@ -73,8 +75,7 @@ function checkOptions({ out, merge, oidc, admin }: KubeconfigOptions, name: stri
  * Adds a kubeconfig to `~/.kube/config`.
  * @returns the file, the added context, and in `next` the command that selects that context
  */
-async function mergeIntoDefault(text: string, io: Io) {
-  const file = join(homedir(), '.kube', 'config');
+async function mergeIntoDefault(file: string, text: string, io: Io) {
   const added = readManifest(text) ?? {};
   for (const warning of await mergeKubeconfig(file, added)) io.warn(warning);
 
@@ -84,7 +85,7 @@ async function mergeIntoDefault(text: string, io: Io) {
 
   const context = textAt(added, 'current-context');
   const select = `kubectl config use-context ${context}`;
-  return { file, context, next: isReadByKubectl ? select : `unset KUBECONFIG; ${select}` };
+  return { context, next: isReadByKubectl ? select : `unset KUBECONFIG; ${select}` };
 }
 
 const GOOGLE = 'https://accounts.google.com';

@@ -115,6 +115,7 @@ export const RENDER_OPTIONS = {
     text: 'also write a copy of nodes/ with all keys, which git ignores; - prints what was last rendered as JSON, and writes nothing',
     conflicts: ['node', 'dryRun'],
   },
+  '--accept-losses': 'continue although the key of a CA is missing; that CA then counts as external',
   '--dry-run': 'show what would change, write nothing',
 } as const satisfies OptionTable;
 

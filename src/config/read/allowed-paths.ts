@@ -1,5 +1,6 @@
 import { existsSync, lstatSync, realpathSync, statSync } from 'node:fs';
 import { basename, dirname, join, relative, sep } from 'node:path';
+import { workTreeRoot } from '../../util/git.ts';
 
 /** The hint for settings that a shared cluster file must not decide on its own. */
 export const TRUST_HINT = 'allow it with --trust-cluster-file, if you trust everyone who can edit the cluster file';
@@ -38,12 +39,6 @@ export function whyNotProfile(path: string, dir: string, base: string) {
 
   if (path.toLowerCase().split(sep).includes('.git')) return { why: 'is in .git', hint: TRUST_HINT };
   return isSecret(path, realPath(dir)) ? { why: OWN_SECRET, hint: TRUST_HINT } : undefined;
-}
-
-/** The root of the git work tree that contains a path. Found without git, which may be missing, and whose configuration can start programs. */
-export function workTreeRoot(dir: string): string | undefined {
-  if (existsSync(join(dir, '.git'))) return dir;
-  return dir === dirname(dir) ? undefined : workTreeRoot(dirname(dir));
 }
 
 /**

@@ -15,6 +15,8 @@ export interface FileFlag {
   readonly isReadOnce: (minor: number, flags: ReadonlyMap<string, readonly string[]>) => boolean;
   /** The process creates the file if it is missing, and works without its content. */
   readonly isOptional?: boolean;
+  /** What the process writes there has no other copy. */
+  readonly holds?: 'database' | 'audit log';
 }
 
 /** Space-separated flag names, and how they differ from the default: the path of a file that is read once, at startup. */
@@ -55,7 +57,7 @@ const ROWS: Readonly<Record<Component, readonly Row[]>> = {
       },
     ],
     ['service-account-signing-endpoint', { access: 'connect', is: 'socket', form: 'endpoint' }],
-    ['audit-log-path', { access: 'write' }],
+    ['audit-log-path', { access: 'write', holds: 'audit log' }],
     ['debug-socket-path', { access: 'write', is: 'socket' }],
   ],
   'kube-controller-manager': [
@@ -89,7 +91,7 @@ const ROWS: Readonly<Record<Component, readonly Row[]>> = {
     ['peer-cert-file peer-key-file peer-client-cert-file peer-client-key-file peer-crl-file', RELOADED],
     ['trusted-ca-file peer-trusted-ca-file config-file discovery-cacert discovery-cert discovery-key'],
     ['auth-token', { form: 'token-options' }],
-    ['data-dir wal-dir', { access: 'write', is: 'directory' }],
+    ['data-dir wal-dir', { access: 'write', is: 'directory', holds: 'database' }],
     ['log-outputs', { access: 'write', form: 'list' }],
   ],
 };

@@ -31,10 +31,13 @@ type Confidential = (typeof CONFIDENTIAL)[number];
 
 /**
  * Reports the rules of an audit policy that write credentials into the log. The first rule that matches a request sets its level
- * (staging/src/k8s.io/apiserver/pkg/audit/policy/checker.go).
+ * (staging/src/k8s.io/apiserver/pkg/audit/policy/checker.go). A policy that names Secrets may log them on purpose.
  */
 export function loggedCredentials(value: Json | undefined): readonly Violation[] {
   const rules = listAt(value);
+  const namesSecrets = rules.some((rule) =>
+    listAt(rule, 'resources').some((entry) => listAt(entry, 'resources').includes('secrets')),
+  );
   return rules.flatMap((rule, i) => {
     const logged = CONFIDENTIAL.filter((each) => logs(rule, rules.slice(0, i), each));
     if (!logged.length) return [];
@@ -42,7 +45,9 @@ export function loggedCredentials(value: Json | undefined): readonly Violation[]
     const resources = logged.map(({ group, resource }) => `{group: "${group}", resources: [${resource}]}`);
     const what = listed(logged.map(({ content }) => content));
     const fix = `put this rule before it: {level: Metadata, resources: [${resources.join(', ')}]}`;
-    return violation([i], `writes ${what} into the audit log; ${fix}`);
+    const found = violation([i], `writes ${what} into the audit log; ${fix}`);
+    const isAccident = !namesSecrets && logged.some(({ resource }) => resource === 'secrets');
+    return isAccident ? { ...found, isUnsafe: true } : { ...found, isHarmless: true };
   });
 }
 

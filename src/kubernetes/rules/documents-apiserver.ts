@@ -8,7 +8,7 @@ import { loggedCredentials } from './audit-secrets.ts';
 import { celProblem } from './cel.ts';
 import { gated, isSet, type Reading, text, unique } from './documents.ts';
 import { checkKubeconfig, hasCertificates, missing } from './kubeconfig.ts';
-import { type FieldCheck, type FieldChecks, valuesAt, violation, warns } from './rule.ts';
+import { type FieldCheck, type FieldChecks, valuesAt, violation } from './rule.ts';
 import { endpointProblem } from './shared.ts';
 import { findUrlMistake } from './urls.ts';
 
@@ -275,7 +275,7 @@ const EGRESS_SELECTOR: FieldChecks = {
 
 /** staging/src/k8s.io/apiserver/pkg/apis/audit/validation/validation.go, ValidatePolicy. */
 const AUDIT: FieldChecks = {
-  rules: warns(loggedCredentials),
+  rules: loggedCredentials,
   'rules[].nonResourceURLs[]': (url) => {
     if (typeof url !== 'string' || url === '*') return undefined;
     if (!url.startsWith('/')) return `${quote(url)} does not begin with /`;

@@ -13,6 +13,7 @@ import {
   REQUIRED,
   required,
   since,
+  violation,
   warns,
 } from './rule.ts';
 import type { Settings } from './settings.ts';
@@ -226,10 +227,13 @@ export const ETCD_RULES: FlagRules = {
     'auth-token': tokenProblem,
   },
   [`${LISTENER}, ServerConfig; server/etcdserver/bootstrap.go, bootstrapWALFromSnapshot`]: {
-    'force-new-cluster': warns(
-      (_, settings, flag) =>
-        settings.isOn(flag) && `--${flag}=true: every start removes all other members; remove the flag after one start`,
-    ),
+    'force-new-cluster': (_, settings, flag) => {
+      if (!settings.isOn(flag)) return undefined;
+      const effect = `--${flag}=true: every start removes all other members`;
+      if (settings.controlPlane > 1)
+        return `${effect}, so each node would form its own cluster; remove the flag: \`bootstrap recover\` restores a lost quorum`;
+      return { ...violation([], `${effect}; remove the flag after one start`), isHarmless: true };
+    },
     'client-cert-auth peer-client-cert-auth': warns(
       (_, settings, flag) =>
         !settings.isOn(flag) &&

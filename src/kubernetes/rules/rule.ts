@@ -19,6 +19,8 @@ export interface Violation extends Pick<Diagnostic, 'message' | 'hint' | 'depend
   readonly at: Path;
   /** The program starts anyway. */
   readonly isHarmless?: boolean;
+  /** It starts, but loses or leaks data. Only clusters that already have this setting may keep it. */
+  readonly isUnsafe?: true;
   /** The flag where it is reported, if it is not the checked one. */
   readonly flag?: string;
   /** The file that it is about, by its path in the container. */
@@ -43,7 +45,7 @@ export type FieldCheck = Check<Json | undefined, JsonMap>;
 export type FieldChecks = Readonly<Record<string, FieldCheck | readonly FieldCheck[]>>;
 
 /** What is wrong, reported where the flag or the field is set. */
-export interface RuleFinding extends Diagnostic {
+export interface RuleFinding extends Diagnostic, Pick<Violation, 'isUnsafe'> {
   readonly flag: string;
   /** For the kubelet: the field of KubeletConfiguration, if the value comes from there. */
   readonly field?: Path;
@@ -54,7 +56,7 @@ export interface RuleFinding extends Diagnostic {
 
 const diagnosticOf = ({ at, isHarmless, ...violation }: Violation): Diagnostic => ({
   ...violation,
-  severity: isHarmless || violation.dependsOnNode ? 'warning' : 'error',
+  severity: isHarmless || violation.isUnsafe || violation.dependsOnNode ? 'warning' : 'error',
 });
 
 /** Applies tables to the flags of a process. */

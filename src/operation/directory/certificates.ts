@@ -38,17 +38,19 @@ import {
 } from '../../pki/store.ts';
 import { knownCas } from '../../pki/trust/retired.ts';
 import { type generateKey, takeKey } from '../../pki/x509/keys.ts';
-import { narrowWorkers } from '../../render/context.ts';
+import { installsSettings, narrowWorkers } from '../../render/context.ts';
 import { hasApi } from '../../render/view/common.ts';
 import { BootstrapError, type Diagnostic, warning } from '../../util/errors.ts';
 import { thisUser } from '../../util/lock.ts';
 import { Secret } from '../../util/secret.ts';
+import { listed } from '../../util/text.ts';
 import type { ClusterDirectory } from '../cluster-directory.ts';
-import { isCloneWithoutPki, protectKeysFromCheckouts, warningsAboutGit } from '../gitignore.ts';
+import { protectKeysFromCheckouts, warningsAboutGit } from '../gitignore.ts';
 import type { CheckedCluster, Workspace } from '../load-cluster.ts';
+import { LossError } from '../losses.ts';
 import { rejectOutsidePaths } from '../own-files.ts';
 import { forgottenEndpoint, type KnownEndpoints, knownEndpoints, mayHaveMachines } from './endpoints.ts';
-import { guardPki, NEW_CAS_IN_CLONE } from './guard-pki.ts';
+import { guardPki } from './guard-pki.ts';
 import { trackNewKeys } from './new-keys.ts';
 import { trackRenewals } from './renewals.ts';
 
@@ -83,8 +85,6 @@ interface CertificatePlan {
   readonly inventory: PkiInventory;
   readonly known: KnownEndpoints;
   readonly onDisk: PkiStore;
-  /** The cluster may already have CAs, in another copy of the directory. */
-  readonly isClone: boolean;
 }
 
 /** The state of `pki/` after a run. */
@@ -137,7 +137,7 @@ export async function planCertificates(
   guardPki(space, cluster, inventory, trial, founding);
   rejectOutsidePaths(space, join(space.dir, 'nodes'));
 
-  return { options, inventory, known, onDisk, isClone: isCloneWithoutPki(space.dir) };
+  return { options, inventory, known, onDisk };
 }
 
 /** Imports, issues and renews certificates and keys. Except in a dry run, the caller must hold the lock of the directory. */
@@ -175,17 +175,16 @@ export async function ensureCertificates(
   const ensured = await ensurePki(inventory, renewals.store, { ...sources, renewBefore, renewal });
   const identities = await withOtherSecrets(ensured.pki, loaded, created.store, plan);
 
-  const trust = trustOf(identities);
-  const state = new Set([...trust, ...rosterOf(loaded.cluster)]);
-  const removedKeys = findRemovedCaKeys(plan, state);
+  const roster = rosterOf(loaded.cluster);
+  const { state, removedKeys, warnings: ofMissingKeys } = checkCaKeys({ space, loaded }, plan, trustOf(identities));
+  const trust = new Set([...state].filter((line) => !roster.includes(line)));
   const change = { since: new Date().toISOString(), by: thisUser(), what: whatHasChanged(onDisk, removedKeys) };
   const isNewGeneration = differsFromRecord(store, state);
   const generations = await noteGeneration(store, state, change);
 
   const newKeys = options.dryRun || isFirstInit ? [] : created.warnings(space);
-  const warnings = [...ensured.warnings, ...newKeys, ...warnOfRemovedKeys(removedKeys, options)];
+  const warnings = [...ensured.warnings, ...newKeys, ...ofMissingKeys];
   warnings.push(...(await warningsAboutGit(space, inGit)));
-  if (plan.isClone && !importFrom && !options.dryRun) warnings.push(NEW_CAS_IN_CLONE);
   if (known.forgotten && ensured.changes.length) warnings.push(forgottenEndpoint(known.forgotten));
 
   return {
@@ -209,21 +208,30 @@ function differsFromRecord(store: PkiStore, state: Trust): boolean {
   return recorded.length > 0 && !endsWithState(recorded, state);
 }
 
-/** The files of CA keys that have disappeared since the last run. A rotation and an import report these themselves. */
-function findRemovedCaKeys({ onDisk, inventory, options }: CertificatePlan, state: Trust): readonly string[] {
-  if (options.importFrom || readJournal(onDisk)) return [];
-
-  const names = newlyExternal(readGenerations(onDisk.read(GENERATIONS)?.text ?? ''), state);
+/**
+ * Finds CA keys that have disappeared since the last run. A rotation and an import report these themselves. A renewal or a recovery
+ * continues without them, but only the user makes a CA external.
+ * @returns `state`: the generation to record
+ * @throws LossError
+ */
+function checkCaKeys(
+  { space, loaded }: ClusterDirectory,
+  { onDisk, inventory, options }: CertificatePlan,
+  trust: Trust,
+) {
+  const state = new Set([...trust, ...rosterOf(loaded.cluster)]);
+  const isExpected = options.importFrom || readJournal(onDisk);
+  const { names, before } = newlyExternal(readGenerations(onDisk.read(GENERATIONS)?.text ?? ''), state);
   const suffix = isEncrypted(onDisk.directory) ? AGE_SUFFIX : '';
-  return inventory.authorities.filter(({ name }) => names.includes(name)).map(({ path }) => `pki/${path}.key${suffix}`);
-}
+  const missing = inventory.authorities.filter(({ name }) => !isExpected && names.includes(name));
+  const removedKeys = missing.map(({ path }) => `pki/${path}.key${suffix}`);
+  if (!missing.length || options.removesKeys || space.acceptsLosses) return { state, removedKeys, warnings: [] };
 
-function warnOfRemovedKeys(files: readonly string[], { removesKeys }: CertificateOptions): readonly Diagnostic[] {
-  if (removesKeys) return [];
-
-  const hint =
-    'if you did not intend this, restore that file and pki/generations before you deliver files. Otherwise other copies of this directory are rejected as outdated';
-  return files.map((file) => warning(`${file} is missing, so this CA now counts as external`, hint));
+  const what = `the key of a CA is missing, so its certificates cannot be renewed: ${listed(removedKeys)}`;
+  const save = `restore it with git, or from a backup. If it is lost: \`bootstrap certs rotate-ca ${names.join()} --lost-key --apply\``;
+  if (installsSettings(loaded.context))
+    throw new LossError([{ what, save }], 'if you keep it elsewhere on purpose: `bootstrap render --accept-losses`');
+  return { state: before, removedKeys: [], warnings: [warning(what, save)] };
 }
 
 async function saveEndpoints(

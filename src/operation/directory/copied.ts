@@ -8,11 +8,13 @@ import { AUTHORITY_PATHS } from '../../pki/inventory.ts';
 import { authoritiesIn, tokenKeysIn } from '../../pki/records/generation.ts';
 import { isEncrypted, openPlainStore, type PkiStore, readStored } from '../../pki/store.ts';
 import { unlessDamaged } from '../../pki/x509/pem-blocks.ts';
+import { installsSettings } from '../../render/context.ts';
 import { API_SERVER_CERTIFICATE } from '../../render/layout.ts';
 import { hasApi } from '../../render/view/common.ts';
-import { type Diagnostic, warning } from '../../util/errors.ts';
+import { BootstrapError, warning } from '../../util/errors.ts';
 import { shellQuoted } from '../../util/posix-quote.ts';
 import type { ClusterDirectory } from '../cluster-directory.ts';
+import { VERSION_FILE } from '../own-files.ts';
 import type { Certificates } from './certificates.ts';
 
 /**
@@ -30,8 +32,9 @@ interface Owner {
 }
 
 /**
- * Runs `issue`, and adds a warning if the directory was copied for another cluster. The warning stays until the keys are replaced, or
- * the user records the new name. Except in a dry run, the caller must hold the lock of the directory.
+ * Runs `issue`, unless the directory was copied for another cluster. That lasts until the keys are replaced, or the user records the
+ * new name; meanwhile, renewals and rotations only get a warning. Except in a dry run, the caller must hold the lock of the directory.
+ * @throws BootstrapError `refused`
  */
 export async function withCopyCheck(
   directory: ClusterDirectory,
@@ -43,9 +46,11 @@ export async function withCopyCheck(
 
   const store = openPlainStore(space.dir);
   const recorded = readOwner(store);
-  const before = recorded ?? { name: renderedName(space.dir), sharedKeys: [] };
-  const owner = ownerNow(before, loaded.cluster, store);
+  const owner = ownerNow(space.dir, loaded.cluster);
   const isCopy = owner.sharedKeys.length > 0;
+  const finding = describeCopy(loaded.cluster, owner);
+  if (isCopy && installsSettings(loaded.context))
+    throw new BootstrapError('refused', finding, { hint: howToSeparate(directory) });
 
   // recorded first, because the new certificates replace the only evidence of the previous addresses
   const isChanged = recorded ? ownerText(owner) !== ownerText(recorded) : isCopy;
@@ -55,11 +60,23 @@ export async function withCopyCheck(
   if (!recorded && !isChanged && certificates.pki.length && !dryRun) await writeOwner(store, owner);
 
   if (!isCopy) return certificates;
-  return { ...certificates, warnings: [...certificates.warnings, copyWarning(directory, owner)] };
+  // the message includes the advice, because `-o json` lists only the messages of warnings
+  return {
+    ...certificates,
+    warnings: [...certificates.warnings, warning(`${finding}\n  ${howToSeparate(directory)}`)],
+  };
+}
+
+/** Why `pki/` seems to belong to another cluster; undefined if it does not. No key is read. */
+export function whyTakenForCopy(dir: string, cluster: Cluster): string | undefined {
+  const owner = hasApi(cluster) ? ownerNow(dir, cluster) : undefined;
+  return owner?.sharedKeys.length ? describeCopy(cluster, owner) : undefined;
 }
 
 /** A cluster can get a new name or new machines. If it gets both at the same time, it is taken for another cluster. */
-function ownerNow(before: Owner, cluster: Cluster, store: PkiStore): Owner {
+function ownerNow(dir: string, cluster: Cluster): Owner {
+  const store = openPlainStore(dir);
+  const before = readOwner(store) ?? { name: renderedName(dir), sharedKeys: [] };
   const same = { name: cluster.name, sharedKeys: [] };
   if (before.name === cluster.name) return same;
 
@@ -132,23 +149,22 @@ function moveKeysCommand(dir: string, show: (name: string) => string): string {
   let folder = 'old-keys';
   for (let i = 2; existsSync(join(dir, folder)); i++) folder = `old-keys-${i}`;
 
-  const generated = ['pki', 'nodes', 'user-data', 'admin.conf', 'super-admin.conf'].map(show).join(' ');
+  const generated = ['pki', 'nodes', 'user-data', 'admin.conf', 'super-admin.conf', VERSION_FILE].map(show).join(' ');
   const move = `for f in ${generated}; do [ ! -e "$f" ] || mv "$f" ${show(folder)}; done`;
-  return `mkdir -m 700 ${show(folder)} && echo '*' >${show(`${folder}/.gitignore`)} && ${move}`;
+  return `mkdir -m 700 ${show(folder)} && echo '*' >${show(`${folder}/.gitignore`)} && ${move} && mkdir -m 700 ${show('pki')}`;
 }
 
-/** The message includes the advice, because `-o json` lists only the messages of warnings. */
-function copyWarning({ space, loaded: { cluster } }: ClusterDirectory, owner: Owner): Diagnostic {
+const describeCopy = ({ name }: Cluster, owner: Owner): string =>
+  owner.name
+    ? `${name} seems to be a copy of another cluster, ${owner.name}: with the same CAs and keys, each cluster trusts the other's admins`
+    : `the keys of ${name} were used with another endpoint and other addresses: if another cluster has the same keys, each trusts the other's admins`;
+
+function howToSeparate({ space, loaded: { cluster } }: ClusterDirectory): string {
   const show = (name: string) => shellQuoted(space.show(join(space.dir, name)));
   const encrypt = isEncrypted(join(space.dir, 'pki')) ? '`bootstrap pki encrypt` and ' : '';
-  const finding = owner.name
-    ? `${cluster.name} seems to be a copy of another cluster, ${owner.name}: with the same CAs and keys, each cluster trusts the other's admins`
-    : `the keys of ${cluster.name} were used with another endpoint and other addresses: if another cluster has the same keys, each trusts the other's admins`;
-  const lines = [
-    finding,
+  return [
     `if it is the same cluster, keep its keys: \`echo ${shellQuoted(cluster.name)} >${show(`pki/${CLUSTER_NAME}`)}\``,
     `if ${cluster.name} is new, and the other cluster keeps its own directory, move the keys away: \`${moveKeysCommand(space.dir, show)}\`, then run ${encrypt}\`bootstrap init\``,
     'if both already run: `bootstrap certs rotate-ca all --apply`, then `bootstrap certs rotate-sa-key --apply`',
-  ];
-  return warning(lines.join('\n  '));
+  ].join('\n  ');
 }

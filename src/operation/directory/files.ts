@@ -19,6 +19,7 @@ import { clusterKubeconfigs, renderCluster } from '../../render/render.ts';
 import { apiPlace, hasApi } from '../../render/view/common.ts';
 import { type AtomicFile, removeStaleTemps, writeFilesAtomic } from '../../util/atomic-file.ts';
 import { BootstrapError, type Diagnostic, errorAt, warningAt } from '../../util/errors.ts';
+import { rejectMissingFilter } from '../../util/git-secrets.ts';
 import { listed } from '../../util/text.ts';
 import type { ClusterDirectory, RenderedDirectory } from '../cluster-directory.ts';
 import type { Workspace } from '../load-cluster.ts';
@@ -85,6 +86,9 @@ export async function renderFiles(
     ],
   };
   if (options.dryRun) return rendered;
+
+  const secrets = nodesPlan.changes.filter(({ sensitive, after }) => sensitive && after);
+  await rejectMissingFilter([...secrets.map(({ path }) => join(root, path)), ...kubeconfigs.map(({ path }) => path)]);
 
   removeStaleTemps(space.dir);
   await keepInstalled({ space, loaded, rendered }, objects);

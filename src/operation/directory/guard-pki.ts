@@ -6,9 +6,12 @@ import { JOURNAL, NEW } from '../../pki/rotation/journal.ts';
 import { rejectLostJournal } from '../../pki/rotation/lost-journal.ts';
 import { openPlainStore, type PkiStore } from '../../pki/store.ts';
 import { wasRendered } from '../../publish/directory.ts';
-import { BootstrapError, warning } from '../../util/errors.ts';
+import { BootstrapError } from '../../util/errors.ts';
 import { shellQuoted } from '../../util/posix-quote.ts';
+import { isCloneWithoutPki } from '../gitignore.ts';
 import type { Workspace } from '../load-cluster.ts';
+import { LossError } from '../losses.ts';
+import { VERSION_FILE } from '../own-files.ts';
 
 /**
  * Prevents the creation of new CAs after `pki/` was lost: rendering would overwrite the last copies of the running cluster's
@@ -47,7 +50,7 @@ export function guardPki(
     const keyCopies = [...renderedCopies('ca.key'), ...renderedCopies('sa.key')].map(space.show);
     const message = `${absentFiles} ${absent.length > 1 ? 'are' : 'is'} missing, but ${space.show(nodesDir)} was rendered with it`;
     const copiesHint = keyCopies.length ? `; ${keyCopies.join(', ')} contain some of its keys` : '';
-    const hint = `restore pki/ from a backup, from the nodes with \`bootstrap init --from-cluster\`, or import it with \`bootstrap init --pki DIR\`${copiesHint}. To create a new cluster here, remove nodes/ too`;
+    const hint = `restore pki/ from a backup, from the nodes with \`bootstrap init --from-cluster\`, or import it with \`bootstrap init --pki DIR\`${copiesHint}. To create a new cluster here, remove nodes/ too, and run \`bootstrap init --accept-losses\``;
     throw new BootstrapError('refused', message, { hint });
   }
 
@@ -74,10 +77,22 @@ export const missingPkiHint = (space: Workspace): string =>
   otherPkiHint(space) ??
   `if the cluster already exists, ${GET_PKI}.\n  Only for a new cluster: \`bootstrap init\` creates new CAs, and \`bootstrap init --pki DIR\` imports yours`;
 
-export const NEW_CAS_IN_CLONE = warning(
-  'this directory was initialized before, but had no pki/: no existing cluster trusts its new CAs',
-  `if the cluster already exists, remove pki/, nodes/ and both kubeconfigs. Then ${GET_PKI}`,
-);
+/** Whether this cluster has keys, but in another copy of its directory. */
+export const hasKeysElsewhere = (dir: string): boolean =>
+  isCloneWithoutPki(dir) || (existsSync(join(dir, VERSION_FILE)) && !existsSync(join(dir, 'pki/ca.crt')));
+
+/**
+ * Call this before a command starts a new `pki/`.
+ * @throws LossError if this is a clone that lacks the keys of its cluster
+ */
+export function rejectSecondPki(space: Workspace): void {
+  if (space.acceptsLosses || !hasKeysElsewhere(space.dir)) return;
+
+  const [pki, version] = ['pki', VERSION_FILE].map((name) => shellQuoted(space.show(join(space.dir, name))));
+  const what = `${pki} lacks the keys that were generated for this cluster: its machines and clients would not trust new ones`;
+  const save = otherPkiHint(space) ?? `${GET_PKI}. \`bootstrap init --from-cluster\` restores it from the nodes`;
+  throw new LossError([{ what, save }], `to start a new cluster here: \`mkdir -p ${pki} && rm -f ${version}\``);
+}
 
 /** A hint if the keys are next to the cluster file. */
 function otherPkiHint({ dir, clusterFile, show }: Workspace): string | undefined {

@@ -11,6 +11,7 @@ import type { NodeInput, PlannedPod } from '../context.ts';
 import { BLOCK_OF, KUBERNETES, PKI, SSL_CERTS } from '../layout.ts';
 import type { FlagUse } from '../manifests/flag-use.ts';
 import { isWithin, normalPath } from '../view/common.ts';
+import { errorIfNew } from './new-settings.ts';
 import { isSystemDirectory } from './node.ts';
 import { placeOfFlag, settingPath } from './place.ts';
 
@@ -98,6 +99,10 @@ function checkMount(
   const { component } = pod;
   if (MOUNTED_BY_RUNTIME.some((dir) => isWithin(path, dir))) return undefined;
   if (!mount) return flag.isOptional ? undefined : notMounted(input, pod, use, path);
+  if (flag.holds === 'database' && mount.hostPath === undefined) {
+    const message = `--${use.name}: etcd would lose its data with its pod, because the volume "${mount.name}" is not a directory of the node`;
+    return errorAt(placeOfFlag(input, component, use), message, 'use a hostPath volume');
+  }
 
   const isReloaded =
     flag.access === 'read' && !readsFileOnlyAtStart(component, use.name, input.cluster.version.minor, values);
@@ -164,7 +169,7 @@ export function placeOfVolume({ node }: NodeInput, { component }: PlannedPod, na
 }
 
 function notMounted(input: NodeInput, { component }: PlannedPod, use: FlagUse, path: string): Diagnostic {
-  const { access, is } = fileFlag(component, use.name) ?? {};
+  const { access, is, holds } = fileFlag(component, use.name) ?? {};
   const at = placeOfFlag(input, component, use);
   const directory = is === 'directory' ? path : dirname(path);
   const name = volumeNameFor(directory);
@@ -174,7 +179,10 @@ function notMounted(input: NodeInput, { component }: PlannedPod, use: FlagUse, p
 
   if (access === 'write') {
     const message = `what ${component} writes to ${path} is lost when its container terminates, because no volume is mounted there`;
-    return warningAt(at, message, hintFor('pathType: DirectoryOrCreate'));
+    const hint = hintFor('pathType: DirectoryOrCreate');
+    if (use.name === 'data-dir') return errorAt(at, message, 'set spec.etcd.local.dataDir instead of --data-dir');
+    if (holds === 'database') return errorAt(at, message, hint);
+    return holds ? errorIfNew(warningAt(at, message, hint), component, use) : warningAt(at, message, hint);
   }
 
   const needsFile = access === 'read' && is !== 'directory' && !separateDirectoryHint(use, directory);

@@ -26,6 +26,7 @@ import { placeOfField } from '../template/fill.ts';
 import { isWithin } from '../view/common.ts';
 import { allowsAnonymous, anonymousProbes, CLUSTER_INFO_PATH, clusterRules } from './cluster-rules.ts';
 import { type Mount, mountFor, mountsOf, onHost } from './mounts.ts';
+import { errorIfNew } from './new-settings.ts';
 import { placedAtField, placeOfFlag } from './place.ts';
 
 /** The files of a node that flags can refer to: path on the host → what is known about it. */
@@ -149,11 +150,13 @@ function checkProcess(
     ...(config ? checkFieldRules([...FIELD_RULES, FIXED], settings) : []),
   ];
 
-  return found.map(({ flag, field, file = '', inFile = [], ...finding }) => {
+  return found.map(({ flag, field, file = '', inFile = [], isUnsafe, ...rest }) => {
+    const use = lastFlag(flags, flag);
+    const document = file ? { path: onHost(mounts, file), data: settings.file(file)?.data } : undefined;
+    const finding = isUnsafe && use ? errorIfNew(rest, component, use, document) : rest;
     if (process.component === 'kubelet' && field) return placedAtField(input, process, { ...finding, path: field });
 
-    const at =
-      placeInFile(input, onHost(mounts, file), inFile) ?? placeOfFlag(input, component, lastFlag(flags, flag), flag);
+    const at = placeInFile(input, onHost(mounts, file), inFile) ?? placeOfFlag(input, component, use, flag);
     return { ...finding, at };
   });
 }

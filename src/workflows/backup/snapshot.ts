@@ -12,9 +12,10 @@ import { type EtcdThroughApi, withEtcdThroughApi } from '../../health/etcd/etcd-
 import type { NodeAgent, SnapshotFile, TriedSnapshot } from '../../machines/agent.ts';
 import type { ClusterDirectory, RenderedCluster } from '../../operation/cluster-directory.ts';
 import { type Connections, clientOf, refreshAll } from '../../operation/connections.ts';
-import { ignoreSecretFiles, ignoreWholeFolder } from '../../operation/gitignore.ts';
+import { ignoreWholeFolder } from '../../operation/gitignore.ts';
 import type { ConnectedCluster } from '../../operation/open-cluster.ts';
 import type { Run } from '../../operation/run.ts';
+import { prepareSecretFiles } from '../../operation/tracked-keys.ts';
 import { encrypting, readDecrypted, type Take } from '../../pki/age/stream.ts';
 import { tokenKeysIn } from '../../pki/records/generation.ts';
 import { AGE_SUFFIX, isEncrypted, readRecipients } from '../../pki/store.ts';
@@ -237,7 +238,7 @@ export async function makeFolderOf(file: string, dir: string): Promise<void> {
   await makeDirectory(dirname(file), 0o700);
   const own = join(dir, FOLDER);
   if (file.startsWith(`${own}/`)) await ignoreWholeFolder(own);
-  else await ignoreSecretFiles(dir, file, noteFile(file));
+  else await prepareSecretFiles(dir, [file, noteFile(file)]);
 }
 
 type Source = MemberReport & { readonly status: NonNullable<MemberReport['status']> };

@@ -3,6 +3,7 @@ import { inventoryOf } from '../../operation/directory/certificates.ts';
 import {
   type CheckedCluster,
   type ClusterOptions,
+  checkNewSettings,
   loadUnchecked,
   type UncheckedCluster,
   type Workspace,
@@ -41,7 +42,7 @@ export async function loadForCertificates(space: Workspace, options: ClusterOpti
   const { cluster, input, inputOfBytes, addons, charts, renderCharts, prunes } = unchecked;
   const store = openPkiStore(space.dir);
   const hasCaKey = store.read('ca.key') !== undefined;
-  const check = (context: RenderContext) => checkCluster(cluster, context, hasCaKey);
+  const check = (context: RenderContext) => checkNewSettings(space, checkCluster(cluster, context, hasCaKey));
   const found = uniqueDiagnostics([
     ...unchecked.diagnostics,
     ...check(unchecked.context),

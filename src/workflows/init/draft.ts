@@ -73,17 +73,17 @@ interface Conversion {
  * Validates the cluster file and all its flags.
  * @throws BootstrapError with all errors, at the places that the user wrote
  */
-export function loadDraft(space: Workspace, { file, settings }: Draft): Promise<CheckedCluster> {
+export function loadDraft(space: Workspace, { file, settings }: Draft, isRunning = false): Promise<CheckedCluster> {
   return withDiagnosticsAsWritten(settings, () => {
-    if (file.kind === 'generated') return loadGenerated(space, file);
-    return loadChecked(space, file.overrides, { text: file.text });
+    if (file.kind === 'generated') return loadGenerated(space, file, isRunning);
+    return loadChecked(space, { ...file.overrides, isRunning }, { text: file.text });
   });
 }
 
-async function loadGenerated(space: Workspace, file: GeneratedFile): Promise<CheckedCluster> {
+async function loadGenerated(space: Workspace, file: GeneratedFile, isRunning: boolean): Promise<CheckedCluster> {
   let found: readonly Diagnostic[];
   try {
-    const loaded = await loadChecked(space, {}, { text: file.text });
+    const loaded = await loadChecked(space, { isRunning }, { text: file.text });
     if (!file.sourceErrors.length) return loaded;
     found = loaded.warnings;
   } catch (error) {

@@ -8,6 +8,7 @@ import {
 } from '../../operation/directory/certificates.ts';
 import { withCopyCheck } from '../../operation/directory/copied.ts';
 import { renderFiles } from '../../operation/directory/files.ts';
+import { rejectSecondPki } from '../../operation/directory/guard-pki.ts';
 import { ignoreImportedKeys } from '../../operation/gitignore.ts';
 import type { Workspace } from '../../operation/load-cluster.ts';
 import { pkiDirectory } from '../../pki/import.ts';
@@ -47,7 +48,9 @@ export async function initCluster(
 
   // configuration
   const draft = await draftClusterFile(space, request);
-  const loaded = await loadDraft(space, draft);
+  const keys = keysToImport(draft, request);
+  const isRunning = pkiDir === undefined ? keys.importFrom !== undefined : hasKeysOfCluster(space, pkiDir);
+  const loaded = await loadDraft(space, draft, isRunning);
   const directory = { space, loaded };
   const originalKeys = pkiDir === undefined ? [] : keysIn(pkiDir);
   await access.decryptKeys(loaded.cluster);
@@ -55,7 +58,8 @@ export async function initCluster(
 
   return access.withLock(async () => {
     // certificates
-    const plan = await planCertificates(directory, { ...request, ...keysToImport(draft, request), founding: true });
+    const plan = await planCertificates(directory, { ...request, ...keys, founding: true });
+    if (!keys.importFrom) rejectSecondPki(space);
     // saved only after the keys were imported: if the file existed after a failed import, the next run would create new CAs
     if (!dryRun) await saveDraft(space, draft);
     if (!dryRun && pkiDir !== undefined) await ignoreImportedKeys(space.dir, [pkiDir, ...originalKeys]);

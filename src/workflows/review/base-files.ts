@@ -4,11 +4,11 @@ import { commonDir } from '../../config/read/allowed-paths.ts';
 import { lenientText } from '../../config/read/read-file.ts';
 import { readYaml } from '../../config/read/read-yaml.ts';
 import { asText, at, type Tree } from '../../config/tree.ts';
-import { ignoredAmong } from '../../operation/git.ts';
 import { convertedAmong } from '../../operation/git-line-ends.ts';
 import type { Workspace } from '../../operation/load-cluster.ts';
 import { isFilterOutput, MAX_FILE_BYTES, readIfPossible } from '../../operation/load-for-review.ts';
 import { BootstrapError } from '../../util/errors.ts';
+import { ignoredAmong } from '../../util/git.ts';
 import { withCrlf } from '../../util/line-ends.ts';
 import type { Revision } from './revision.ts';
 

@@ -1,13 +1,15 @@
 import { reasonsText } from '../../changes/pools.ts';
 import { summarizeRejections } from '../../changes/reject-changes.ts';
 import type { Rejection } from '../../changes/rejection.ts';
+import { readerOf } from '../../changes/settings.ts';
 import { type EmulationEnd, findEmulationEnd } from '../../changes/versions.ts';
 import { asProcessChange } from '../../changes/without-apply.ts';
 import { allNodes, type Cluster } from '../../config/cluster.ts';
 import { loadDiffWithoutSecrets } from '../../config/edit/hide-secrets.ts';
+import { clusterFileError } from '../../config/load.ts';
 import { at, toJson } from '../../config/tree.ts';
 import { describeRestartRisks } from '../../kubernetes/kubelet/restart-risks.ts';
-import type { NodeFile } from '../../node-files/node-files.ts';
+import type { NodeFile, NodeFiles } from '../../node-files/node-files.ts';
 import type { Workspace } from '../../operation/load-cluster.ts';
 import type { ReviewedCluster } from '../../operation/load-for-review.ts';
 import { NO_MACHINE_DATA } from '../../operation/machine-losses.ts';
@@ -16,6 +18,7 @@ import { describePodChanges, servedData } from '../../operation/served-pods.ts';
 import type { Pki } from '../../pki/pki.ts';
 import { JOURNAL } from '../../pki/rotation/journal.ts';
 import { podChanges } from '../../publish/serve/published.ts';
+import { withNewSettingsAsErrors } from '../../render/check/new-settings.ts';
 import { releaseName } from '../../render/cluster/charts.ts';
 import { clusterObjects } from '../../render/cluster/cluster-objects.ts';
 import type { ServedNode } from '../../render/layout.ts';
@@ -76,6 +79,7 @@ export async function compareClusters(input: ComparisonInput): Promise<Compariso
   const pki = await comparePki(clusters.base, clusters.head, stores);
   const before = { cluster: clusters.base, ...renderCluster(clusters.base, pki.before, base.loaded.context) };
   const after = { cluster: clusters.head, ...renderCluster(clusters.head, pki.after, head.context) };
+  rejectNewUnsafeSettings(space, head, before.fileSets);
   const { pairs, removed: unlisted } = pairNodes(before, after);
   const borrowed = [...files.borrowed].flatMap((path) => files.read(path) ?? []);
   const isPrivate = ({ content }: NodeFile) => content.length > 0 && borrowed.some((each) => each.equals(content));
@@ -162,6 +166,13 @@ export async function compareClusters(input: ComparisonInput): Promise<Compariso
     emulationEnd,
     unchecked,
   };
+}
+
+/** A pipeline has no `nodes/`, so only its review can tell that a setting is new. */
+function rejectNewUnsafeSettings(space: Workspace, { warnings }: ReviewedCluster, base: readonly NodeFiles[]): void {
+  const earlier = base.map((fileSet) => (path: string) => readerOf(fileSet)(path)?.toString());
+  const errors = withNewSettingsAsErrors(warnings, earlier).filter(({ severity }) => severity === 'error');
+  if (errors.length) throw clusterFileError(space.show(space.clusterFile), errors);
 }
 
 /** `apply` finishes an upgrade only after all control-plane nodes have run the new version. */

@@ -1,9 +1,8 @@
 import { dirname, relative } from 'node:path';
 import type { Cluster } from '../../config/cluster.ts';
-import { workTreeRoot } from '../../config/read/allowed-paths.ts';
 import type { ClusterDirectory } from '../../operation/cluster-directory.ts';
-import { readingGit } from '../../operation/git.ts';
 import { BootstrapError } from '../../util/errors.ts';
+import { readingGit, workTreeRoot } from '../../util/git.ts';
 import { runProgram } from '../../util/run-program.ts';
 import { readBaseFiles } from './base-files.ts';
 import { loadBase, type OpenWorkspace } from './load-base.ts';

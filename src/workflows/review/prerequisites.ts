@@ -3,6 +3,7 @@ import { type Cluster, s3Of } from '../../config/cluster.ts';
 import { asText } from '../../config/tree.ts';
 import { needsDownload } from '../../operation/chart-archives.ts';
 import { mustBeKept, rosterOf } from '../../operation/directory/certificates.ts';
+import { whyTakenForCopy } from '../../operation/directory/copied.ts';
 import { isCloneWithoutPki } from '../../operation/gitignore.ts';
 import type { Workspace } from '../../operation/load-cluster.ts';
 import { isFilterOutput, type ReviewedCluster } from '../../operation/load-for-review.ts';
@@ -47,7 +48,9 @@ export async function findPrerequisites(
 ): Promise<readonly Prerequisite[]> {
   const { cluster } = head;
   const needs: Need[] = [];
-  if (store.read('sa.key') && isReadable(store)) needs.push(...(await missingFromPki(cluster, store)));
+  const copied = isReadable(store) && whyTakenForCopy(space.dir, cluster);
+  if (copied) needs.push([`${copied}. This command says how to get new keys, or to confirm a move`, 'render']);
+  else if (store.read('sa.key') && isReadable(store)) needs.push(...(await missingFromPki(cluster, store)));
   else if (base === 'new' && !store.read('ca.crt')) needs.push(...firstKeys(space, cluster, store));
   else if (base !== 'new') needs.push(...newSince(base, cluster, store));
 

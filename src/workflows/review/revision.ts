@@ -1,9 +1,8 @@
 import { dirname, join, relative, sep } from 'node:path';
-import { workTreeRoot } from '../../config/read/allowed-paths.ts';
-import { readingGit } from '../../operation/git.ts';
 import { MAX_FILE_BYTES } from '../../operation/load-for-review.ts';
 import { getOrCreate } from '../../util/cache.ts';
 import { BootstrapError } from '../../util/errors.ts';
+import { readingGit, workTreeRoot } from '../../util/git.ts';
 import { shellQuoted } from '../../util/posix-quote.ts';
 import { PROGRAM_STATUS, runProgram, startProgram } from '../../util/run-program.ts';
 import { bytesInWords, oneLine, quote } from '../../util/text.ts';

@@ -19,7 +19,7 @@ import type { UserDataRequest } from './request.ts';
 import { checkRequired } from './required.ts';
 import { type Review, reviewOf } from './review.ts';
 import { userDataWarnings } from './warnings.ts';
-import { type Written, warnOfTracked, writeUserData } from './write-files.ts';
+import { type Written, writeUserData } from './write-files.ts';
 
 export interface UserDataResult {
   readonly made: readonly UserData[];
@@ -91,7 +91,6 @@ export async function generateUserData(
   if (!dryRun) rendered.markApplied?.();
   const replaced = replacedFiles(space, request, made);
   const written = await writeUserData(source, request, made);
-  const tracked = await warnOfTracked(source, request, written);
   // with --set, the keys were created by another rendering than that of the user-data
   const newKeys = (saved?.newKeys ?? []).filter((each) => !rendered.warnings.includes(each));
   return {
@@ -109,7 +108,6 @@ export async function generateUserData(
       ...unsavedToken(source, group),
       ...(await warnOfPoolOverrides(desired, group)),
       ...replaced,
-      ...tracked,
     ],
   };
 }

@@ -1,18 +1,15 @@
 import { existsSync } from 'node:fs';
 import { join, resolve } from 'node:path';
 import type { RenderedCluster } from '../../operation/cluster-directory.ts';
-import { trackedFiles } from '../../operation/git.ts';
 import { ignoreSecretFiles, ignoreWholeFolder } from '../../operation/gitignore.ts';
 import { hasFiles, prepareKeyDirectory } from '../../operation/key-directory.ts';
+import { prepareSecretFiles } from '../../operation/tracked-keys.ts';
 import { instanceId, metaData, writeIso } from '../../publish/user-data/cloud-config.ts';
 import type { UserData } from '../../publish/user-data/user-data.ts';
 import { type AtomicFile, makeDirectory, removeStaleTemps, writeFilesAtomic } from '../../util/atomic-file.ts';
-import { type Diagnostic, warning } from '../../util/errors.ts';
-import { shellQuoted } from '../../util/posix-quote.ts';
-import { listed } from '../../util/text.ts';
 import { nameWithoutMerge } from './earlier-files.ts';
 import { readSources, recordUserData } from './outdated.ts';
-import { isNoCloudSeed, storesDecryptedKeys, storesKeys, type UserDataRequest } from './request.ts';
+import { isNoCloudSeed, storesDecryptedKeys, type UserDataRequest } from './request.ts';
 
 export const TO_STDOUT = '-';
 
@@ -53,27 +50,14 @@ export async function writeUserData(
 
   const images = output === 'iso' ? all.map(({ node }) => join(folder, `${node}.iso`)) : [];
   // in an existing folder, only exclude these files from git
-  await ignoreSecretFiles(folder, ...files.map(({ path }) => path), ...images);
+  const paths = [...files.map(({ path }) => path), ...images];
+  if (request.settings.secrets.kind === 'none') await ignoreSecretFiles(folder, ...paths);
+  else await prepareSecretFiles(folder, paths);
   await writeFilesAtomic(files, { durable: false });
   for (const image of images) await writeIso(image.replace(/\.iso$/, ''), image);
 
   await recordUserData(source, nodesByPath(written), settings);
   return written;
-}
-
-/** No ignore rule applies to a file that git already tracks. With encrypted keys, such a folder was rejected. */
-export async function warnOfTracked(
-  { space }: RenderedCluster,
-  request: UserDataRequest,
-  written: readonly Written[],
-): Promise<readonly Diagnostic[]> {
-  if (!storesKeys(request) || request.dryRun) return [];
-  const paths = nodesByPath(written);
-  const tracked = (await trackedFiles(request.folder)).filter((file) => paths.has(file)).map(space.show);
-  if (!tracked.length) return [];
-
-  const hint = `before you commit, run \`git rm --cached -- ${tracked.map(shellQuoted).join(' ')}\``;
-  return [warning(`git tracks user-data that now contains unencrypted keys: ${listed(tracked, 5)}`, hint)];
 }
 
 /** The files to write, and their paths for the user. */

@@ -1,8 +1,8 @@
 import { join, resolve } from 'node:path';
 import { renderClusterDirectory } from '../../../operation/cluster-directory.ts';
 import { inventoryOf } from '../../../operation/directory/certificates.ts';
-import { ignoreSecretFiles } from '../../../operation/gitignore.ts';
 import type { Workspace } from '../../../operation/load-cluster.ts';
+import { prepareSecretFiles } from '../../../operation/tracked-keys.ts';
 import { type ExportedAuthority, exportAuthorities, renderedKeys } from '../../../pki/external/export.ts';
 import type { PkiInventory } from '../../../pki/inventory.ts';
 import { checkExternalCa } from '../../../pki/inventory.ts';
@@ -42,7 +42,10 @@ export async function certsExport(options: ExportOptions, ...names: readonly str
     rejectDuringRotation(store, 'exported');
 
     const authorities = inventory.authorities.filter(({ name }) => chosen.includes(name));
-    await ignoreSecretFiles(space.dir, ...authorities.map(({ path }) => join(out, `${path}.key`)));
+    await prepareSecretFiles(
+      space.dir,
+      authorities.map(({ path }) => join(out, `${path}.key`)),
+    );
     const exported = await exportAuthorities(inventory, store, chosen, out);
     if (!removesKeys) return { exported, warnings: [] };
 

@@ -1,12 +1,12 @@
 import { existsSync, readdirSync } from 'node:fs';
 import { dirname, join } from 'node:path';
 import { renderClusterDirectory } from '../../../operation/cluster-directory.ts';
-import { lastVersions } from '../../../operation/git.ts';
+import { rejectSecondPki } from '../../../operation/directory/guard-pki.ts';
 import { ignoreSecretFiles, protectKeysFromCheckouts, writeGitignore } from '../../../operation/gitignore.ts';
 import { findKeyCopies } from '../../../operation/key-copies.ts';
 import { loadChecked, type Workspace } from '../../../operation/load-cluster.ts';
 import { USER_DATA } from '../../../operation/own-files.ts';
-import { rejectTrackedSecrets, warnOfDeletedKeys } from '../../../operation/tracked-keys.ts';
+import { keepEncryptedKeysInGit, rejectTrackedSecrets, watchEncryptedKeys } from '../../../operation/tracked-keys.ts';
 import { encryptedAddonFiles, openAddonFiles, rekeyAddonFiles } from '../../../pki/age/addon-files.ts';
 import { identitySource } from '../../../pki/age/identities.ts';
 import { KEPT_RECIPIENTS } from '../../../pki/age/kept-recipients.ts';
@@ -16,6 +16,7 @@ import { AGE_SUFFIX, isEncrypted, RECIPIENTS, readRecipients } from '../../../pk
 import { wasRendered } from '../../../publish/directory.ts';
 import { convertServedKey, KEY } from '../../../publish/serve/published.ts';
 import { BootstrapError, errorAt, warningAt } from '../../../util/errors.ts';
+import { lastVersions } from '../../../util/git.ts';
 import { shellQuoted } from '../../../util/posix-quote.ts';
 import { count, listed } from '../../../util/text.ts';
 import { type ConvertedSnapshots, convertSnapshots } from '../../../workflows/backup/convert-snapshots.ts';
@@ -33,6 +34,7 @@ type EncryptOptions = OptionsOf<typeof RECIPIENT>;
 export async function encrypt(options: EncryptOptions, ...fileNames: readonly string[]): Promise<number> {
   if (fileNames.length) return encryptFiles(options, fileNames);
   const { io, space, ageOptions, snapshots: rewriteSnapshots, change } = await prepareKeyChange(options);
+  rejectSecondPki(space);
   const result = await change(
     'encrypt',
     (root) => encryptKeys(root, ageOptions, (files) => lastVersions(root, RECIPIENTS, files)),
@@ -118,7 +120,7 @@ export async function decrypt(options: CommonOptions, ...fileNames: readonly str
 
   const all = [...files, ...snapshotResult.written].map(space.show);
   const done = all.length ? `${countedFiles(files, snapshotResult)} decrypted` : 'all keys are unencrypted';
-  const warnings = await warnOfDeletedKeys(space);
+  const warnings = await keepEncryptedKeysInGit(space);
   reportDiagnostics(warnings, io);
   io.result({ files: all, warnings: warnings.map(({ message }) => message) }, () => `${done}: do not add them to git`);
   const kept = join(space.dir, 'pki', KEPT_RECIPIENTS);
@@ -211,6 +213,7 @@ async function prepareKeyChange(options: EncryptOptions) {
       const addons = name === 'rekey' ? encryptedAddonFiles(space.dir) : [];
       const undecryptable = await openAddonFiles(addons, identitySource(root, ageOptions));
 
+      if (name !== 'decrypt') await watchEncryptedKeys(space.dir);
       const done = await changeKeys(root);
 
       await rekeyAddonFiles(addons, readRecipients(root) ?? []);

@@ -1,8 +1,7 @@
 import { existsSync, realpathSync, statSync } from 'node:fs';
 import { dirname, join, relative, resolve } from 'node:path';
-import { workTreeRoot } from '../config/read/allowed-paths.ts';
-import { runProgram } from '../util/run-program.ts';
-import { groupByKey } from '../util/text.ts';
+import { runProgram } from './run-program.ts';
+import { groupByKey } from './text.ts';
 
 /** Queries about the git repository that contains a directory. Without a repository, or without git, they find nothing. */
 
@@ -19,6 +18,12 @@ export const readingGit = (root: string): readonly string[] => [
   ...['GIT_NO_LAZY_FETCH=1', 'GIT_ALLOW_PROTOCOL=', 'GIT_OPTIONAL_LOCKS=0'],
   ...['git', '-c', 'core.fsmonitor=', '-C', root],
 ];
+
+/** The root of the git work tree that contains a path. Found without git, which may be missing, and whose configuration can start programs. */
+export function workTreeRoot(dir: string): string | undefined {
+  if (existsSync(join(dir, '.git'))) return dir;
+  return dir === dirname(dir) ? undefined : workTreeRoot(dirname(dir));
+}
 
 /** Those of these absolute paths that git ignores: a rule matches them, and they are not tracked. They need not exist. */
 export async function ignoredAmong(paths: readonly string[]): Promise<ReadonlySet<string>> {
@@ -52,20 +57,17 @@ export interface IgnoringRule {
 }
 
 /** The rules that ignore these paths, which are relative to `dir`. Paths that git tracks or would stage are left out. */
-export async function ignoringRules(dir: string, paths: readonly string[]): Promise<readonly IgnoringRule[]> {
-  const input = Buffer.from(paths.map((path) => `${path}\0`).join(''));
-  const command = [...readingGit(dir), 'check-ignore', '--stdin', '-z', '--verbose'];
-  const { stdout } = await runProgram(command, { input, maxBytes: MAX_BYTES });
-  return [...String(stdout).matchAll(/(.*?)\0(.*?)\0(.*?)\0(.*?)\0/gs)]
-    .map(([, source = '', line = '', pattern = '', path = '']) => ({ source, line, pattern, path }))
-    .filter(({ pattern }) => !pattern.startsWith('!'));
-}
+export const ignoringRules = async (dir: string, paths: readonly string[]): Promise<readonly IgnoringRule[]> =>
+  (await matchingRules(dir, paths)).filter(({ pattern }) => !pattern.startsWith('!'));
 
-/** The names of the filters that .gitattributes sets for these paths, which are relative to `dir` and need not exist. */
-export async function filtersOf(dir: string, paths: readonly string[]): Promise<ReadonlyMap<string, string>> {
-  const output = String((await git(dir, ['check-attr', '-z', 'filter', '--', ...paths])) ?? '');
-  const all = [...output.matchAll(/(.*?)\0filter\0(.*?)\0/gs)].map(([, path = '', name = '']) => [path, name] as const);
-  return new Map(all.filter(([, name]) => !['', 'unspecified', 'unset', 'set'].includes(name)));
+/** The last rule that matches each path, including `!` lines. */
+export async function matchingRules(dir: string, paths: readonly string[], ...options: readonly string[]) {
+  const input = Buffer.from(paths.map((path) => `${path}\0`).join(''));
+  const command = [...readingGit(dir), 'check-ignore', '--stdin', '-z', '--verbose', ...options];
+  const { stdout } = await runProgram(command, { input, maxBytes: MAX_BYTES });
+  return [...String(stdout).matchAll(/(.*?)\0(.*?)\0(.*?)\0(.*?)\0/gs)].map(
+    ([, source = '', line = '', pattern = '', path = '']): IgnoringRule => ({ source, line, pattern, path }),
+  );
 }
 
 /** The files at or below a path that git tracks, even if they were deleted, as absolute paths. No ignore rule applies to them. */
