@@ -4,6 +4,7 @@ import { constants } from 'node:os';
 import { pipeline } from 'node:stream/promises';
 import { createColors } from 'picocolors';
 import type { Json } from '../util/json.ts';
+import { hideSecrets } from '../util/known-secrets.ts';
 import { emitYaml } from '../util/yaml-emit.ts';
 import type { CommonOptions } from './command-parts.ts';
 import { startedAs } from './entry/started-as.ts';
@@ -28,10 +29,12 @@ export interface TextOptions {
 /** Data for `-o json` and `-o yaml`; undefined is printed as null. */
 export type Data = Json | undefined | readonly Data[] | { readonly [key: string]: Data };
 
-/** Output of a command: results on stdout, everything else on stderr. Control characters in texts are escaped. */
+/** Output of a command: results on stdout, everything else on stderr. Control characters are escaped, and secrets hidden. */
 export interface Io extends Required<TextOptions> {
   /** Prints the result: the data with `-o json` and `-o yaml`, otherwise the text or its lines, unless it is empty. */
   result(data: Data, text: () => string | readonly string[]): void;
+  /** Like `result`, for output that delivers a secret or that a program runs: nothing in it is hidden. */
+  exactResult(data: Data, text: () => string | readonly string[]): void;
   readonly isData: boolean;
   /** Prints lines of the result in text format. */
   out(text: string): void;
@@ -88,17 +91,22 @@ export function processIo(options: IoOptions, proc: ProcessLike = process): Io {
   const painter = (name: (typeof COLORS)[number]) => (text: string) =>
     colors[name](printable(text)).replaceAll('\x1b', ESC_PLACEHOLDER);
 
-  const out = (text: string) => void stdout.write(`${escapeOutput(text)}\n`);
-  const err = (text: string) => void stderr.write(`${escapeOutput(adaptSuggestions(text))}\n`);
+  const print = (text: string) => void stdout.write(`${escapeOutput(text)}\n`);
+  const out = (text: string) => print(hideSecrets(text));
+  const err = (text: string) => void stderr.write(`${escapeOutput(hideSecrets(adaptSuggestions(text)))}\n`);
+  const printResult = (data: Data, text: () => string | readonly string[], hide: (text: string) => string) => {
+    const shown = () => JSON.parse(jsonText(data), (_, value) => (typeof value === 'string' ? hide(value) : value));
+    if (output === 'json') print(jsonText(shown()));
+    else if (output === 'yaml') print(yamlText(shown()));
+    else {
+      const lines = adaptSuggestions([text()].flat().join('\n'));
+      if (lines) print(hide(lines));
+    }
+  };
+
   return {
-    result: (data, text) => {
-      if (output === 'json') out(jsonText(data));
-      else if (output === 'yaml') out(yamlText(data));
-      else {
-        const lines = adaptSuggestions([text()].flat().join('\n'));
-        if (lines) out(lines);
-      }
-    },
+    result: (data, text) => printResult(data, text, hideSecrets),
+    exactResult: (data, text) => printResult(data, text, String),
     isData: output === 'json' || output === 'yaml',
     out,
     document: (content) => {
@@ -115,7 +123,7 @@ export function processIo(options: IoOptions, proc: ProcessLike = process): Io {
       if (!quiet) err(text);
     },
     progress: (text) => {
-      if (stderr.isTTY && !quiet) stderr.write(`${CLEAR_LINE}${escapeOutput(text)}`);
+      if (stderr.isTTY && !quiet) stderr.write(`${CLEAR_LINE}${escapeOutput(hideSecrets(text))}`);
     },
     color: Object.fromEntries(COLORS.map((name) => [name, painter(name)])) as TextOptions['color'],
     // a getter, because accessing process.stdin takes 3 ms

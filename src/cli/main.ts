@@ -4,6 +4,7 @@ import type { KeyPool } from '../pki/x509/keys.ts';
 import { forgetChanges } from '../util/changed.ts';
 import { BootstrapError, EXIT_STATUS } from '../util/errors.ts';
 import { convertFileError } from '../util/file-error.ts';
+import { forgetSecrets } from '../util/known-secrets.ts';
 import { logFile } from '../util/log.ts';
 import { commandFirst } from './habits.ts';
 import { type Io, processIo } from './io.ts';
@@ -28,6 +29,7 @@ export async function main(typed: readonly string[], keyPool?: KeyPool): Promise
 
   let status = 0;
   forgetChanges();
+  forgetSecrets();
   endOnClosedStreams(() => status);
   // the exit status if the event loop becomes empty before the command has finished
   process.exitCode = EXIT_STATUS.internal;

@@ -6,14 +6,15 @@ import { usesStoredKey } from '../operation/kubeconfig.ts';
 import type { Workspace } from '../operation/load-cluster.ts';
 import { watchEncryptedKeys } from '../operation/tracked-keys.ts';
 import { lacksKeys } from '../operation/without-keys.ts';
-import { encryptedAddonFiles, openAddonFiles } from '../pki/age/addon-files.ts';
 import { type IdentityCache, identitySource } from '../pki/age/identities.ts';
 import { type EncryptionOptions, openCopies, unlockKeys } from '../pki/age/keys.ts';
 import type { IdentitySource } from '../pki/age/stream.ts';
+import { encryptedAddonFiles, openUserFiles } from '../pki/age/user-files.ts';
 import { rejectUndecryptable } from '../pki/rotation/faults.ts';
 import { readJournal } from '../pki/rotation/overlay.ts';
 import { isEncrypted, openPlainStore } from '../pki/store.ts';
-import { BootstrapError, warningAt } from '../util/errors.ts';
+import { encryptedServedFiles } from '../publish/serve/published.ts';
+import { BootstrapError, unlessRejected, warningAt } from '../util/errors.ts';
 import { holdsKey, SecretText } from '../util/secret.ts';
 import { plainSnapshots } from '../workflows/backup/snapshot-files.ts';
 import type { Io } from './io.ts';
@@ -43,6 +44,8 @@ export async function unlock(io: Io, space: Pick<Workspace, 'dir' | 'show'>, clu
   await unlockAddons(io, space);
   if (!isEncrypted(root)) return;
   await watchEncryptedKeys(space.dir);
+  // `apply` replaces a file that cannot be decrypted
+  await unlockCopies(io, space, encryptedServedFiles(join(space.dir, 'serve'))).catch(unlessRejected);
   await hideIdentity(space);
   await warnOfPlainSnapshots(io, space);
 }
@@ -57,7 +60,7 @@ export const needsKeys = ({ show }: Pick<Workspace, 'show'>, kubeconfig: string 
 
 /** Decrypts the encrypted addons and values files. If one cannot be decrypted, only commands that need it fail. */
 export async function unlockAddons(io: Io, space: Pick<Workspace, 'dir' | 'show'>): Promise<void> {
-  await openAddonFiles(encryptedAddonFiles(space.dir), userIdentities(io, space));
+  await openUserFiles(encryptedAddonFiles(space.dir), userIdentities(io, space));
 }
 
 /** Keeps the age identity out of git if it is in the cluster directory. */

@@ -14,7 +14,7 @@ import { type Io, onSignal, processIo } from './io.ts';
 import type { Parsed } from './option-table.ts';
 import { shownPath } from './output/format.ts';
 import type { ACCEPT_LOSSES } from './shared-options.ts';
-import { needsKeys, unlock, unlockCopies, userIdentities } from './unlock.ts';
+import { givenIdentity, hasNoKeys, needsKeys, unlock, unlockCopies, userIdentities } from './unlock.ts';
 
 /** Files of the package that the program needs. */
 const OWN_FILES = ['package.json', 'profiles', 'templates/node/node.sh'];
@@ -42,10 +42,12 @@ export function workspace({
   profile = [],
   trustClusterFile = process.env['BOOTSTRAP_TRUST_CLUSTER_FILE'] === '1',
   acceptLosses,
+  kubeconfig,
   keyPool,
   onNodesWritten,
 }: Pick<CommonOptions, 'dir' | 'file' | 'profile' | 'trustClusterFile'> &
   Pick<Workspace, 'keyPool' | 'onNodesWritten'> &
+  Pick<ReaderOptions, 'kubeconfig'> &
   Parsed<typeof ACCEPT_LOSSES>): Workspace {
   const root = resolve(dir);
   if (isNonDirectory(root)) throw new BootstrapError('usage', `--dir ${dir}: is not a directory`);
@@ -75,6 +77,9 @@ export function workspace({
     acceptsLosses: acceptLosses,
     // no option affects the prompt for a passphrase
     ageIdentities: userIdentities(processIo({}), { dir: root, show: shownPath }),
+    decryptsSources: () =>
+      givenIdentity() !== undefined ||
+      (needsKeys({ show: shownPath }, kubeconfig) && !hasNoKeys(processIo({}), { dir: root })),
     keyPool,
     onNodesWritten,
   };

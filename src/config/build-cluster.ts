@@ -35,6 +35,7 @@ import {
 import { groupOf } from './merge/node-groups.ts';
 import { sysctlText } from './read/numbers.ts';
 import { parseJumpHost } from './schema/formats.ts';
+import { findSecrets, schemasOf } from './secrets.ts';
 import { buildAccess } from './sections/access.ts';
 import { hostCACertDirs } from './sections/ca-directories.ts';
 import { buildCharts } from './sections/charts.ts';
@@ -75,6 +76,7 @@ export interface SpecContents {
   readonly patches: readonly (Patch & ForNodes)[];
   readonly files: readonly (NodeFile & ForNodes)[];
   readonly staticPods: readonly StaticPodEntry[];
+  readonly sources: Cluster['sources'];
   /** Checked contents of ssh configuration files by absolute path. ssh uses them instead of the files. */
   readonly sshConfigs: ReadonlyMap<string, string>;
   readonly packages: {
@@ -146,6 +148,8 @@ export function buildCluster(
     etcd: buildEtcd(at(spec, ['etcd']), name, contents),
     encryption: buildEncryption(at(spec, ['encryption'])),
     bundle: contents.bundle === undefined ? undefined : { file: contents.bundle, url: text('bundle', 'url') },
+    sources: contents.sources,
+    secrets: findSecrets(spec, schemasOf(layers)).values,
     sourceTemplates: sourceTemplates(contents),
     charts: buildCharts(spec),
     access: buildAccess(spec, contents.cas),

@@ -8,6 +8,7 @@ import type { ValuesSchema } from './profiles/values-schema.ts';
 import type { Access } from './sections/access.ts';
 import type { Chart } from './sections/charts.ts';
 import type { Registries } from './sections/registries.ts';
+import type { ScalarTree } from './tree.ts';
 import { asList, asText, at, type MapTree, type Segment, type Tree } from './tree.ts';
 
 /** A profile as a part of a cluster. */
@@ -65,6 +66,10 @@ export interface Cluster {
   /** How kubelet and containerd are installed; undefined if bootstrap does not install them. */
   readonly packages: PackageSettings | undefined;
   readonly access: Access;
+  /** The files that `files` and `staticPods` name, also those that no node gets. */
+  readonly sources: readonly SourceFile[];
+  /** The secret texts and numbers in `values`. */
+  readonly secrets: readonly ScalarTree[];
   /** The templates of all files, static pods and patches, also of those that no node gets. */
   readonly sourceTemplates: readonly { readonly template: SourceTemplate; readonly path?: string }[];
   readonly charts: readonly Chart[];
@@ -382,11 +387,24 @@ export type PatchTarget = Exclude<Component, 'kubelet'> | 'kubeletconfiguration'
 
 /** A `source` that ends in `.hbs`. `fillSources` replaces the content of its entry for each node. */
 export interface SourceTemplate {
+  /** Set if it was found in a template folder. */
+  readonly path?: string;
   /** For messages. */
   readonly file: string;
   readonly text: string;
   /** Whether bootstrap fills in the template. False if it may be meant for another program. */
   readonly isFilled: boolean;
+}
+
+export interface SourceFile {
+  /** Absolute, without `.age`. */
+  readonly path: string;
+  /** `locked`: it is encrypted, and was not decrypted. `copy`: the user has decrypted it to edit it, and that copy is used. */
+  readonly state: 'plain' | 'decrypted' | 'locked' | 'copy';
+  readonly isSecret: boolean;
+  /** If it is locked, the ciphertext. */
+  readonly content: Buffer;
+  readonly at: Tree;
 }
 
 /** A patch for this node: a JSON merge patch (RFC 7386) or a JSON patch (RFC 6902). */
@@ -422,6 +440,8 @@ export interface StaticPodSource {
     /** Written in the cluster file itself. */
     | { readonly kind: 'manifest'; readonly tree: Tree };
   readonly template?: SourceTemplate | undefined;
+  /** Set if its file is encrypted. A locked one has no pods. */
+  readonly encrypted?: SourceFile | undefined;
   /** Overrides the pod name. */
   readonly name: Tree | undefined;
   /** How the kubelet gets them: from its manifests directory, or from the URL that it polls. */
@@ -435,7 +455,11 @@ export interface NodeFile {
   readonly content: Buffer;
   readonly mode: number;
   readonly owner: string;
+  /** The user has not set `mode`. */
+  readonly hasDefaultMode?: boolean;
   readonly sensitive: boolean;
+  /** Its source is encrypted, and `content` is the ciphertext. */
+  readonly isLocked?: boolean;
   readonly template?: SourceTemplate | undefined;
   /** For a filled template: the place in the template that a field of the content comes from. */
   readonly placeOf?: (path: readonly Segment[]) => Located;

@@ -7,6 +7,7 @@ import {
   type Origin,
   uniqueDiagnostics,
 } from '../util/errors.ts';
+import { noteSecrets } from '../util/known-secrets.ts';
 import { count, listed } from '../util/text.ts';
 import { buildCluster } from './build-cluster.ts';
 import { checkNetworking } from './checks/networking.ts';
@@ -21,14 +22,16 @@ import { applySet, parsePath } from './merge/set-option.ts';
 import type { ProfileFolder, ProfileRequest, ProfileSearch } from './profiles/find.ts';
 import { withValueDefaults } from './profiles/values-schema.ts';
 import { checkDeclaredValues, type FilledProfiles, type FillProfile, fillProfiles } from './profiles/with-values.ts';
-import { type GivenSources, readContents, type SourceFinder } from './read/contents.ts';
+import { readContents } from './read/contents.ts';
 import { wrongFileKind } from './read/mistaken-file.ts';
 import { checkNumbers, withFileModes } from './read/numbers.ts';
 import { checkNewClusterFile, readTextFile } from './read/read-file.ts';
 import { readYaml } from './read/read-yaml.ts';
+import type { GivenSources, SourceFinder } from './read/sources.ts';
 import { checkTags } from './read/template-tags.ts';
 import { validateDocument } from './schema/validate-document.ts';
 import { withoutInvalid } from './schema/without-invalid.ts';
+import { findSecrets, schemasOf, secretsInFile, textsOf } from './secrets.ts';
 import { checkCertificateLinks } from './sections/ca-directories.ts';
 import { checkCharts, withHelmValues } from './sections/charts.ts';
 import { checkRegistries } from './sections/registries.ts';
@@ -121,6 +124,9 @@ export function inspectCluster(options: LoadOptions): InspectedCluster {
     ? withDefaults(mergedSpec(filled, withoutInvalid(document, schemaProblems)))
     : spec;
 
+  const { values, others } = findSecrets(spec, schemasOf(profiles));
+  noteSecrets(values.flatMap(textsOf), others.flatMap(textsOf));
+
   const valueProblems = checkDeclaredValues(document, spec, profiles);
   const hasInvalidValues = valueProblems.some(({ severity }) => severity === 'error');
 
@@ -131,6 +137,15 @@ export function inspectCluster(options: LoadOptions): InspectedCluster {
     given: options.sources,
     finder: options.findTemplates?.(profiles),
   });
+
+  const secretFiles = [
+    ...contents.files.filter(({ sensitive, isLocked, template }) => sensitive && !isLocked && !template),
+    ...contents.sources.filter(({ state }) => state === 'decrypted' || state === 'copy'),
+  ];
+  noteSecrets(
+    [],
+    secretFiles.flatMap(({ content }) => secretsInFile(content)),
+  );
 
   // the schema reports values of the wrong type; the other checks ignore them
   const diagnostics = [

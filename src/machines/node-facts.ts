@@ -1,5 +1,5 @@
 import type { CpuLayout } from '../kubernetes/kubelet/reserved-cpus.ts';
-import { type IndexEntry, readIndexLine } from '../node-files/revision-index.ts';
+import { type IndexEntry, readIndex } from '../node-files/revision-index.ts';
 import { recordsIn } from './node-script.ts';
 
 /** The state of a node, read in one call without changing anything. */
@@ -217,7 +217,7 @@ export function parseFacts(output: string): NodeFacts {
   // every word is followed by a tab, so an empty last field is not a word; other words may be empty
   const kubeletCommand = firstRecord('kubelet-command')?.filter((word, i, words) => word || i < words.length - 1);
 
-  const index = records('index').flatMap((fields) => readIndexLine(fields.join('\t')) ?? []);
+  const index = readIndex(records('index').map((fields) => fields.join('\t')));
   const owners = new Map(index.map(({ path, owner }) => [path, owner]));
   const extended = index.filter(({ path, sha256 }) =>
     records('extended').some(([earlier, later]) => earlier === sha256 && later === hashes.get(path)),

@@ -1,5 +1,5 @@
 import { type FileEffect, makeNodeFiles, type NodeFile, type NodeFiles } from '../node-files/node-files.ts';
-import { type IndexEntry, readDirectoryLine, readIndexLine } from '../node-files/revision-index.ts';
+import { type IndexEntry, readDirectoryLine, readIndex } from '../node-files/revision-index.ts';
 import { KUBELET_CONFIG } from '../render/layout.ts';
 import { podOfFile } from '../render/static-pods/static-pod.ts';
 import type { NodeAgent } from './agent.ts';
@@ -18,7 +18,7 @@ export async function revisionFiles(agent: NodeAgent, revision: number): Promise
   if (!index) return undefined;
 
   const lines = index.toString().split('\n');
-  const entries = lines.flatMap((line) => readIndexLine(line) ?? []);
+  const entries = readIndex(lines);
   const directories = lines.flatMap((line) => readDirectoryLine(line) ?? []);
 
   const storedPath = ({ path }: IndexEntry) => `${base}/files${path}`;
@@ -30,8 +30,8 @@ export async function revisionFiles(agent: NodeAgent, revision: number): Promise
 }
 
 function fileOf(entry: IndexEntry, content: Buffer | undefined): NodeFile {
-  const { path, sha256, mode, owner } = entry;
-  const common = { path, mode, owner, effect: effectOf(entry) };
+  const { path, sha256, mode, owner, secrets } = entry;
+  const common = { path, mode, owner, effect: effectOf(entry), ...(secrets && { secrets }) };
 
   // the kubelet's configuration contains a secret only if it sets staticPodURLHeader
   const isPlainConfig = path === KUBELET_CONFIG && !content?.includes('staticPodURLHeader');
@@ -39,7 +39,7 @@ function fileOf(entry: IndexEntry, content: Buffer | undefined): NodeFile {
   return { ...common, content: content ?? Buffer.alloc(0), sha256, sensitive: true };
 }
 
-/** Whether the content may leave the node: it is readable by other users, or a manifest, which contains no secrets. */
+/** Whether the content may leave the node: it is readable by other users, or a manifest, which health checks need. */
 const mayLeaveNode = ({ mode, effect }: IndexEntry): boolean => effect === 'manifest' || (mode & 0o004) !== 0;
 
 function effectOf({ effect, path }: IndexEntry): FileEffect {

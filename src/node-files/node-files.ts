@@ -34,6 +34,12 @@ export interface NodeFile {
   readonly owner: string;
   /** Whether it contains a private key, a token or similar: its content is never shown. */
   readonly sensitive: boolean;
+  /** How often it contains a secret value; see `secret-files.ts`. */
+  readonly secrets?: number | undefined;
+  /** It comes from `files` or `staticPods`. Only set for a file with secrets. */
+  readonly isOfUser?: true;
+  /** It has no `mode` and gets 0600 for its secrets, but stays 0644 where it is already installed so. */
+  readonly hasAutomaticMode?: true;
   readonly effect: FileEffect;
 }
 

@@ -14,12 +14,13 @@ export interface IndexEntry {
   readonly owner: string;
   /** The kind of its `FileEffect`; `pods+kubelet` if both pods and the kubelet read the file at startup. */
   readonly effect: string;
+  readonly secrets?: number | undefined;
 }
 
 /**
  * The content of a revision in the format of the node script: a line for each directory, then one for each file in installation order.
- * The tab-separated fields are: type (d, f, s for the script), SHA-256, mode (octal), owner, effect, path. The last line is `end`, to
- * detect a truncated file.
+ * The tab-separated fields are: type (d, f, s for the script), SHA-256, mode (octal), owner, effect, path. A line `x` has the number of
+ * secrets in a file instead of its mode. The last line is `end`, to detect a truncated file.
  * @param script undefined for the first revision of a node created with user-data
  * @throws BootstrapError `refused` for a path that the format cannot represent
  */
@@ -37,6 +38,8 @@ export function revisionIndex(fileSet: NodeFiles, script?: Buffer): string {
   ];
   for (const line of lines) checkLine(fileSet.node, line);
 
+  const secret = script ? fileSet.files.filter(({ secrets }) => secrets) : [];
+  lines.push(...secret.map(({ path, secrets }) => ['x', '-', String(secrets), '-', '-', path]));
   if (script) lines.push(['s', sha256(script), '700', '-', '-', SCRIPT_FILE]);
   return `${lines.map((line) => line.join('\t')).join('\n')}\nend\n`;
 }
@@ -64,6 +67,15 @@ export function readIndexLine(line: string): IndexEntry | undefined {
   const [type, hash = '', mode = '', owner = '', kind = '', path = ''] = line.split('\t');
   if (type !== 'f' || kind === 'seed') return undefined;
   return { path, sha256: hash, mode: Number.parseInt(mode, 8), owner, effect: kind };
+}
+
+/** The files of an index. */
+export function readIndex(lines: readonly string[]): readonly IndexEntry[] {
+  const marks = lines.map((line) => line.split('\t')).filter(([type]) => type === 'x');
+  const secrets = new Map(marks.map(([, , number, , , path]) => [path, Number(number)]));
+  return lines
+    .flatMap((line) => readIndexLine(line) ?? [])
+    .map((entry) => (secrets.has(entry.path) ? { ...entry, secrets: secrets.get(entry.path) } : entry));
 }
 
 /** Parses the line of a directory; undefined for all others. */

@@ -1,6 +1,6 @@
 import type { Cluster, ClusterNode } from '../config/cluster.ts';
-import type { Profile } from '../config/merge/profiles.ts';
 import type { ValuesSchema } from '../config/profiles/values-schema.ts';
+import { schemasOf } from '../config/secrets.ts';
 import { at, entriesOf, type MapTree, setAt, type Tree } from '../config/tree.ts';
 import { getOrCreate } from '../util/cache.ts';
 
@@ -10,9 +10,6 @@ export interface ValuesEditor {
   /** See {@link Cluster.originalValues}. */
   readonly originals?: ReadonlyMap<string, string>;
 }
-
-export const schemasOf = (profiles: readonly Pick<Profile, 'schema'>[]): readonly ValuesSchema[] =>
-  profiles.flatMap(({ schema }) => schema ?? []);
 
 /** Edits the values of the cluster, its node groups and its nodes. */
 export function withEditedValues(cluster: Cluster, editor: ValuesEditor | undefined): Cluster {

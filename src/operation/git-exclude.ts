@@ -101,6 +101,17 @@ export async function addToExcludeFile(files: readonly string[]): Promise<void> 
   }
 }
 
+/** @returns the files for which we had added a rule */
+export async function removeFromExcludeFile(dir: string, files: readonly string[]): Promise<readonly string[]> {
+  const tree = files.length ? await workTreeOf(dir) : undefined;
+  if (!tree) return [];
+
+  const ruleOf = (file: string) => patternFor(pathBelow(tree.root, file) ?? '');
+  const before = readRules(tree);
+  removeRules(tree, (line) => files.map(ruleOf).includes(line));
+  return files.filter((file) => before.includes(ruleOf(file)) && !readRules(tree).includes(ruleOf(file)));
+}
+
 /** The lines above our heading are the user's. */
 function removeRules(tree: WorkTree, isObsolete: (line: string) => boolean): void {
   editRules(tree, (lines) => {

@@ -9,7 +9,14 @@ import { shellQuoted } from '../util/posix-quote.ts';
 import { holdsKey } from '../util/secret.ts';
 import { listed } from '../util/text.ts';
 import { type Choices, FOLDERS, MADE_BY_INIT, readChoices } from './git-choices.ts';
-import { addToExcludeFile, PLAIN_KEYS, patternFor, rulesForUnfiltered, updateExcludeFile } from './git-exclude.ts';
+import {
+  addToExcludeFile,
+  PLAIN_KEYS,
+  patternFor,
+  removeFromExcludeFile,
+  rulesForUnfiltered,
+  updateExcludeFile,
+} from './git-exclude.ts';
 import type { Workspace } from './load-cluster.ts';
 
 const HOW_TO_COMMIT = '# these folders contain unencrypted keys; to commit one anyway, put ! before its line';
@@ -251,6 +258,14 @@ export async function ignoreSecretFiles(dir: string, ...files: readonly string[]
   await addToExcludeFile(files);
   const missing = patterns.filter((line) => !present.includes(line));
   if (missing.length) await writeFileAtomic(path, appendLines(before, missing), 0o644);
+}
+
+/** Undoes {@link ignoreSecretFiles}. The user's own rules stay. */
+export async function stopIgnoring(dir: string, files: readonly string[]): Promise<void> {
+  const ours = await removeFromExcludeFile(dir, files);
+  const path = join(dir, '.gitignore');
+  const after = withoutLines(textOf(path), ours.flatMap((file) => pathBelow(dir, file) ?? []).map(patternFor));
+  if (ours.length && after !== textOf(path)) await writeFileAtomic(path, after, 0o644);
 }
 
 /** The lines after the last exception, which could undo any rule before it. */

@@ -5,6 +5,7 @@ import type { ConfigMap } from '../kubernetes/api/objects.ts';
 import { markChanged } from '../util/changed.ts';
 import { errorText } from '../util/errors.ts';
 import { isMap, type JsonMap, mapOf, parseJson, textAt } from '../util/json.ts';
+import { hideSecrets } from '../util/known-secrets.ts';
 import { thisUser } from '../util/lock.ts';
 import { log, loggedCommand } from '../util/log.ts';
 import { runProgram } from '../util/run-program.ts';
@@ -82,7 +83,7 @@ export async function recordInHistory<T>(
   };
 
   const recordEnd = (error?: unknown) => {
-    const failure = error === undefined ? {} : { error: oneLine(errorText(error), 300) };
+    const failure = error === undefined ? {} : { error: oneLine(hideSecrets(errorText(error)), 300) };
     return save({ ...startEntry, ended: new Date().toISOString(), ...changes(), ...failure });
   };
 

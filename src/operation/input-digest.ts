@@ -4,6 +4,7 @@ import type { Cluster } from '../config/cluster.ts';
 import { whyNotRead } from '../config/read/allowed-paths.ts';
 import { readBytes } from '../config/read/read-file.ts';
 import { type Tree, toJson } from '../config/tree.ts';
+import { AGE_SUFFIX } from '../pki/store.ts';
 import { BootstrapError } from '../util/errors.ts';
 import { withLf } from '../util/line-ends.ts';
 import { sha256 } from '../util/sha256.ts';
@@ -58,7 +59,9 @@ function* otherInputs(space: Workspace, cluster: Cluster) {
   for (const [field, name] of referencesIn(cluster.spec)) {
     if (field === 'chart' || field === 'valuesFiles') continue;
     const path = resolve(base, name);
-    yield { name, path, isAllowed: space.trusted || whyNotRead(path, space.dir, base) === undefined };
+    const isAllowed = (file: string) => space.trusted || whyNotRead(file, space.dir, base) === undefined;
+    yield { name, path, isAllowed: isAllowed(path) };
+    if (existsSync(path + AGE_SUFFIX)) yield { name, path: path + AGE_SUFFIX, isAllowed: isAllowed(path + AGE_SUFFIX) };
   }
 }
 

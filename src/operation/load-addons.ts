@@ -2,16 +2,23 @@ import { existsSync, readFileSync } from 'node:fs';
 import { dirname, join } from 'node:path';
 import type { Cluster } from '../config/cluster.ts';
 import { commonDir } from '../config/read/allowed-paths.ts';
-import { referencedPath } from '../config/read/contents.ts';
-import { readBytes } from '../config/read/read-file.ts';
+import { lenientText, readBytes } from '../config/read/read-file.ts';
+import { referencedPath } from '../config/read/sources.ts';
 import { chartName, isArchive } from '../config/sections/charts.ts';
 import { asText, at, type Tree } from '../config/tree.ts';
-import { openedAddonFile } from '../pki/age/addon-files.ts';
+import { openedUserFile } from '../pki/age/user-files.ts';
 import { AGE_SUFFIX, isEncrypted } from '../pki/store.ts';
 import { type Addon, MAX_ADDON_BYTES, readAddon, readValues } from '../render/cluster/addons.ts';
 import { ciliumValues, type LoadedChart, lockedFiles, mergeValues, type OwnAddons } from '../render/cluster/charts.ts';
 import { checkNetworkAddons } from '../render/cluster/network-addons.ts';
-import { BootstrapError, type Diagnostic, diagnosticsOf, placedError, warning } from '../util/errors.ts';
+import {
+  BootstrapError,
+  type Diagnostic,
+  diagnosticsOf,
+  placedError,
+  unlessRejected,
+  warning,
+} from '../util/errors.ts';
 import { isList, isMap, type Json, type JsonMap, jsonText } from '../util/json.ts';
 import { sha256 } from '../util/sha256.ts';
 import { listed } from '../util/text.ts';
@@ -70,17 +77,34 @@ function readFile({ dir }: Workspace, name: string, path: string, file: string):
     const misplaced = `${file}: an encrypted file must be in addons/ of the cluster directory`;
     if (!path.startsWith(join(dir, 'addons'))) throw new BootstrapError('cluster-file', misplaced);
 
-    const content = openedAddonFile(path);
+    const content = openedUserFile(path);
     return content ? readAddon(name, file, content) : { name, objects: [], warnings: [], locked: file };
   }
 
   const addon = readAddon(name, file, readBytes(path, file, MAX_ADDON_BYTES));
-  const secrets = addon.objects.filter(({ kind, data }) => kind === 'Secret' && (data['data'] || data['stringData']));
+  const secrets = secretsIn(addon);
   if (!secrets.length || !isEncrypted(join(dir, 'pki'))) return addon;
 
   const message = `${file} is not encrypted, although the keys are, and contains Secrets: ${listed(secrets.map((each) => each.name))}`;
   const unencrypted = warning(message, `run \`bootstrap pki encrypt ${file}\``);
   return { ...addon, warnings: [...addon.warnings, unencrypted] };
+}
+
+const secretsIn = ({ objects }: Addon) =>
+  objects.filter(({ kind, data }) => kind === 'Secret' && (data['data'] || data['stringData']));
+
+/** The paths of the unencrypted files in `addons/` that have Secrets. Invalid files are left out. */
+export function plainSecretAddons(space: Workspace): readonly string[] {
+  return filesIn(space, 'addons', /\.(?:ya?ml|json)$/).flatMap(({ name, path, file }) => {
+    try {
+      const content = readBytes(path, file, MAX_ADDON_BYTES);
+      // most files need not be parsed
+      const hasSecret = /kind["']?: *["']?Secret\b/.test(lenientText(content));
+      return hasSecret && secretsIn(readAddon(name, file, content)).length ? path : [];
+    } catch (error) {
+      return unlessRejected(error) ?? [];
+    }
+  });
 }
 
 /**
@@ -143,7 +167,7 @@ function readValuesFile(place: Tree, path: string): ValuesFile {
     throw placedError(place, `file ${JSON.stringify(name)} not found`, hint);
   }
 
-  const content = found.endsWith(AGE_SUFFIX) ? openedAddonFile(found) : readBytes(found, name, MAX_ADDON_BYTES);
+  const content = found.endsWith(AGE_SUFFIX) ? openedUserFile(found) : readBytes(found, name, MAX_ADDON_BYTES);
   return { name, values: content && readValues(name, content).reduce(mergeValues, {}) };
 }
 

@@ -14,13 +14,13 @@ import {
 import { findProfile, type ProfileFolder } from '../config/profiles/find.ts';
 import type { FillProfile } from '../config/profiles/with-values.ts';
 import { OUTSIDE } from '../config/read/allowed-paths.ts';
-import type { GivenSources } from '../config/read/contents.ts';
+import type { GivenSources } from '../config/read/sources.ts';
 import { mergeTrees, type Tree } from '../config/tree.ts';
 import { loadCatalogue } from '../kubernetes/catalogue.ts';
 import { openOfflineBundle } from '../offline/bundle.ts';
 import type { IdentitySource } from '../pki/age/stream.ts';
 import type { KeyPool } from '../pki/x509/keys.ts';
-import { renderedFile, wasRendered } from '../publish/directory.ts';
+import { recordedOpenFiles, renderedFile, wasRendered } from '../publish/directory.ts';
 import { withNewSettingsAsErrors } from '../render/check/new-settings.ts';
 import { type Addon, addonWarnings } from '../render/cluster/addons.ts';
 import { lockedFiles, type OwnAddons, type RenderedChart } from '../render/cluster/charts.ts';
@@ -53,6 +53,7 @@ import { findPartials } from './partials.ts';
 import { findPoolBypasses } from './pools.ts';
 import { fillProfile } from './profile-template.ts';
 import { renderCharts } from './render-charts.ts';
+import { checkEncryptedSources, decryptSources } from './secret-sources.ts';
 import {
   checkSourceFiles,
   misnamedFiles,
@@ -214,9 +215,14 @@ export async function loadUnchecked(
   newFile?: NewClusterFile,
 ): Promise<UncheckedCluster> {
   const loadingOptions = loadOptions(space, options, newFile);
-  const inspected = withHint(space, () => inspectCluster(loadingOptions));
-  const { cluster: unfilled, document, diagnostics, omitted, templateNames, hasInvalidValues } = inspected;
-  if (!unfilled) throw clusterFileError(loadingOptions.shown, diagnostics);
+  const inspect = () => withHint(space, () => inspectCluster(loadingOptions));
+  // only the loaded cluster shows which files must be decrypted
+  const first = inspect();
+  const failures = await decryptSources(space, first.cluster);
+  const inspected = failures ? inspect() : first;
+  const { cluster: unfilled, document, omitted, templateNames, hasInvalidValues } = inspected;
+  if (!unfilled) throw clusterFileError(loadingOptions.shown, inspected.diagnostics);
+  const diagnostics = [...inspected.diagnostics, ...checkEncryptedSources(space, unfilled, failures)];
   renewLocksInThread(allNodes(unfilled).length > MANY_NODES);
 
   const { cluster, context, broken, warnings } = await loadRendering(
@@ -242,6 +248,7 @@ export async function loadUnchecked(
       ...context,
       sourceNames: [...(context.sourceNames ?? []), ...templateNames],
       onlyWorkers: options.onlyWorkers,
+      openFiles: hasSecrets(cluster) ? recordedOpenFiles(join(space.dir, 'nodes')) : undefined,
     },
     diagnostics: [
       ...warnAboutOtherSpelling(space),
@@ -260,6 +267,9 @@ export async function loadUnchecked(
     ...lazyAddons(space, cluster, options),
   };
 }
+
+const hasSecrets = ({ secrets, sources }: Cluster): boolean =>
+  secrets.length > 0 || sources.some(({ state }) => state !== 'plain');
 
 /** Most commands need neither `addons/` nor charts, so they are read on first use. */
 function lazyAddons(space: Workspace, cluster: Cluster, options: ClusterOptions): OwnAddons {
@@ -398,6 +408,8 @@ export interface Workspace {
   readonly acceptsLosses?: boolean | undefined;
   /** The user's identities, which decrypt the snapshots and addons of this directory. */
   readonly ageIdentities: IdentitySource;
+  /** Whether encrypted sources are decrypted with them, which may prompt. */
+  readonly decryptsSources?: (() => boolean) | undefined;
   /** Only in a review. */
   readonly valuesEditor?: ValuesEditor | undefined;
   readonly keyPool?: KeyPool | undefined;

@@ -3,7 +3,7 @@ import { retryFor } from '../clients/api-retry.ts';
 import { ignoreProbeError } from '../clients/probe-error.ts';
 import type { Cluster, ClusterNode } from '../config/cluster.ts';
 import { findApi, type SeenApi } from '../health/connect/find-api.ts';
-import type { ManagedNode } from '../health/connect/managed-node.ts';
+import { factsRequest, type ManagedNode } from '../health/connect/managed-node.ts';
 import {
   findOutdatedByApi,
   findOutdatedDirectory,
@@ -15,11 +15,13 @@ import {
   rejectOutdatedDirectory,
 } from '../health/state/generations.ts';
 import { withNodeLocks } from '../machines/node-locks.ts';
-import { makeNodeFiles, type NodeFiles } from '../node-files/node-files.ts';
+import { makeNodeFiles, type NodeFile, type NodeFiles } from '../node-files/node-files.ts';
+import { keepOpen, openFilesIn, PRIVATE_MODE } from '../node-files/secret-files.ts';
 import type { Pki } from '../pki/pki.ts';
 import type { RenderContext } from '../render/context.ts';
 import { renderCluster } from '../render/render.ts';
-import { BootstrapError } from '../util/errors.ts';
+import { MACHINES_AT_ONCE, mapConcurrent } from '../util/concurrency.ts';
+import { BootstrapError, unlessRejected } from '../util/errors.ts';
 import { tryDirectApi, withApiFallback } from './api-fallback.ts';
 import type {
   ClusterDirectory,
@@ -35,6 +37,7 @@ import {
   readyApi,
   refreshAll,
   withConnections,
+  withDesiredFiles,
 } from './connections.ts';
 import { type RecordOptions, recordInHistory } from './history.ts';
 import { keepNewerCertificates } from './keep-newer.ts';
@@ -143,10 +146,33 @@ export async function withCluster<T>(
   const workers = [...cluster.workers, ...removed];
   const input = { ...request, cluster: { ...cluster, workers }, rendered: { ...rendered, fileSets } };
 
-  const workWith = (connections: Connections) => work({ space, loaded, cluster, rendered, connections, renderWith });
+  const workWith = async (connected: Connections) => {
+    const open = await findOpenFiles(connected);
+    const withModes = (each: RenderedDirectory) => ({
+      ...each,
+      fileSets: each.fileSets.map((set) => keepOpen(set, open)),
+    });
+    const kept = open ? withModes(rendered) : rendered;
+    const connections = open ? withDesiredFiles(connected, kept.fileSets) : connected;
+    const renderAgain = (known: RenderDirectoryOptions) => renderWith(known).then(withModes);
+    return work({ space, loaded, cluster, rendered: kept, connections, renderWith: renderAgain });
+  };
   return withConnections(run, input, (connections) =>
     request.fallsBackToApi ? withApiFallback(run, input, connections, workWith) : workWith(connections),
   );
+}
+
+/** A pipeline has no `nodes/`, so only the nodes know which files with secrets are already installed for all users. */
+async function findOpenFiles({ controlPlane, workers }: Connections): Promise<ReadonlySet<string> | undefined> {
+  const isUndecided = ({ hasAutomaticMode, mode }: NodeFile) => hasAutomaticMode && mode === PRIVATE_MODE;
+  const nodes = [...controlPlane, ...workers].filter(({ fileSet }) => fileSet.files.some(isUndecided));
+  if (!nodes.length) return undefined;
+
+  // the command reports a node that fails
+  const indexOf = (node: ManagedNode) =>
+    node.agent.facts(factsRequest(node)).then(({ index }) => index, unlessRejected);
+  const indexes = await mapConcurrent(nodes, indexOf, MACHINES_AT_ONCE);
+  return openFilesIn(indexes.flatMap((index) => index ?? []));
 }
 
 /** Like `withCluster`, but with the certificates as they are stored: none is issued, even if it is missing or has expired. */

@@ -129,10 +129,10 @@ function machineSettings(input: PoolInput): object {
 }
 
 /** A manifest as data, so that its comments do not count. Its environment variables can be passwords. */
-function podData({ from }: StaticPodSource): object {
+function podData({ from, encrypted }: StaticPodSource): object {
   const documents = from.kind === 'manifest' ? [from.tree] : readYaml({ file: from.file, text: from.text }).documents;
   const whole = documents.map(toJson);
-  const masked = whole.map(maskedJson);
+  const masked = encrypted ? [] : whole.map(maskedJson);
   return { masked, whole: sameJson(masked, whole) ? undefined : new Confidential(whole) };
 }
 

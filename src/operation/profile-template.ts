@@ -1,13 +1,13 @@
 import type { ProfileText } from '../config/profiles/find.ts';
 import { placeOfVariable, variablesByLine } from '../config/profiles/uses.ts';
 import type { FilledProfile, ProfileView } from '../config/profiles/with-values.ts';
+import { schemasOf } from '../config/secrets.ts';
 import { asText, type MapTree, setAt } from '../config/tree.ts';
 import { compileTemplate } from '../render/template/compile.ts';
 import { fillTemplate } from '../render/template/fill.ts';
 import { sharedNamesOf } from '../render/template/scope.ts';
 import { type TemplateText, templatePlace } from '../render/template/template.ts';
 import { BootstrapError, errorAt } from '../util/errors.ts';
-import { schemasOf } from './edit-values.ts';
 import type { Workspace } from './load-cluster.ts';
 import { findPartials } from './partials.ts';
 

@@ -2,6 +2,7 @@ import { readManifest } from '../kubernetes/api/manifest.ts';
 import type { Pki } from '../pki/pki.ts';
 import { clusterObjects } from '../render/cluster/cluster-objects.ts';
 import { objectName } from '../render/cluster/object.ts';
+import { withSecretDigests } from '../render/secret-values.ts';
 import { hasApi } from '../render/view/common.ts';
 import { BootstrapError } from '../util/errors.ts';
 import { isMap, type Json, type JsonMap, mapOf, withEntries } from '../util/json.ts';
@@ -31,7 +32,8 @@ export function objectTexts(
     return new Map(
       objects.map((object) => {
         const text = emitYaml(object.kind === 'ConfigMap' ? expanded(object.data) : object.data);
-        return [objectName(object), object.kind === 'Secret' ? `(secret: ${sha256(text).slice(0, 8)})\n` : text];
+        if (object.kind === 'Secret') return [objectName(object), `(secret: ${sha256(text).slice(0, 8)})\n`];
+        return [objectName(object), withSecretDigests(cluster, text)];
       }),
     );
   } catch (error) {

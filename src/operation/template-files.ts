@@ -2,9 +2,11 @@ import { existsSync, readdirSync, statSync } from 'node:fs';
 import { basename, dirname, join, relative, resolve, sep } from 'node:path';
 import type { Cluster } from '../config/cluster.ts';
 import { commonDir, pathBelow, TRUST_HINT, whyNotInProfile, whyNotRead } from '../config/read/allowed-paths.ts';
-import type { SourceFinder } from '../config/read/contents.ts';
 import { readTextFile } from '../config/read/read-file.ts';
+import type { SourceFinder } from '../config/read/sources.ts';
 import { asText, type Tree } from '../config/tree.ts';
+import { openedUserFile } from '../pki/age/user-files.ts';
+import { AGE_SUFFIX } from '../pki/store.ts';
 import { checkUnrecordedCopy } from '../render/template/omissions.ts';
 import { checkOrigin, digestOf, type Version } from '../render/template/origin.ts';
 import { TEMPLATE_NAMES } from '../render/template/template.ts';
@@ -118,7 +120,7 @@ export function templateFinder(space: Workspace, profiles: Cluster['layers']): S
     const exists = existsSync(path);
     const found = files.findLast((each) => (exists ? each.path === path : each.name === nameOfSource(source)));
     if (found && !exists) rejectSharedName(field, found.name, files, profiles);
-    if (found) return { file: found.file, text: found.read(), isFilled: true };
+    if (found) return { file: found.file, path: found.path, text: found.read(), isFilled: true };
     if (exists) return undefined;
 
     const known = files.map(({ name }) => `${name}.hbs`);
@@ -130,7 +132,24 @@ export function templateFinder(space: Workspace, profiles: Cluster['layers']): S
     });
   };
 
-  return { template, plainFile: (field) => findPlainFile(space, profiles, field) };
+  return {
+    template,
+    plainFile: (field) => findPlainFile(space, profiles, field),
+    encryptedFile: (field) => findEncryptedFile(space, profiles, field),
+    decrypted: space.decryptsSources?.() ? openedUserFile : undefined,
+  };
+}
+
+function findEncryptedFile(space: Workspace, profiles: Cluster['layers'], field: Tree): string | undefined {
+  const name = (asText(field) ?? '').replace(/^(?:\.\/)?(?:templates\/)?|\.age$/g, '');
+  const pathIn = ({ dir, path }: TemplateFolder) => join(dir, path, name);
+  const folder = templateFolders(space, profiles).findLast((each) =>
+    [pathIn(each), pathIn(each) + AGE_SUFFIX].some(existsSync),
+  );
+  if (!folder || !existsSync(pathIn(folder) + AGE_SUFFIX)) return undefined;
+
+  rejectForbidden(space, folder, pathIn(folder) + AGE_SUFFIX);
+  return pathIn(folder) + AGE_SUFFIX;
 }
 
 function findPlainFile(space: Workspace, profiles: Cluster['layers'], field: Tree): string {
@@ -238,7 +257,7 @@ export function checkSourceFiles(
  */
 export function unusedFiles(
   space: Workspace,
-  { layers, spec }: Cluster,
+  { layers, spec, sources }: Cluster,
   omitted: readonly string[],
 ): readonly Diagnostic[] {
   if (omitted.includes('spec.profiles')) return [];
@@ -250,6 +269,8 @@ export function unusedFiles(
     for (const { dir, path } of templateFolders(space, layers))
       referencedPaths.add(join(dir, path, nameOfSource(source)));
   }
+
+  for (const { path } of sources) referencedPaths.add(path).add(path + AGE_SUFFIX);
 
   const byPath = layers.filter(({ isByPath }) => isByPath);
   const isOfProfileByPath = (path: string) =>

@@ -1,5 +1,6 @@
 import { existsSync } from 'node:fs';
 import { basename, join, relative, resolve } from 'node:path';
+import { isOmitted } from '../node-files/secret-files.ts';
 import { AGE_SUFFIX, RECIPIENTS } from '../pki/store.ts';
 import { BootstrapError, type Diagnostic, warning } from '../util/errors.ts';
 import { git, trackedFiles } from '../util/git.ts';
@@ -45,7 +46,7 @@ export async function rejectTrackedSecrets(space: Workspace, loaded: CheckedClus
   const rendered = loaded && (await renderIfPossible({ space, loaded }, { dryRun: true, renewBefore: 0 }));
   const secrets = new Set([join(dir, 'admin.conf'), join(dir, 'super-admin.conf')]);
   for (const { node, files } of rendered?.fileSets ?? [])
-    for (const { path, sensitive } of files) if (sensitive) secrets.add(join(dir, 'nodes', node, path));
+    for (const { path } of files.filter(isOmitted)) secrets.add(join(dir, 'nodes', node, path));
 
   const isDecrypted = (file: string) =>
     ['pki/', 'serve/', 'snapshots/'].some((folder) => file.startsWith(join(dir, folder))) &&

@@ -2,6 +2,8 @@ import { existsSync } from 'node:fs';
 import { join } from 'node:path';
 import type { Cluster } from '../config/cluster.ts';
 import { readManifest } from '../kubernetes/api/manifest.ts';
+import type { NodeFile } from '../node-files/node-files.ts';
+import { isOmitted } from '../node-files/secret-files.ts';
 import { OWN_IDENTITY } from '../pki/age/identities.ts';
 import type { LeafEntry, PkiInventory } from '../pki/inventory.ts';
 import { availablePki } from '../pki/list.ts';
@@ -118,7 +120,7 @@ export function renderWithoutKeys(
   const knownDigest = (node: string, pod: string): string | undefined => {
     const files = fileSets.find((fileSet) => fileSet.node === node)?.files ?? [];
     const startupFiles = files.filter(({ effect }) => effect.kind === 'pods' && effect.pods.includes(pod));
-    const isPublic = ({ sensitive, content }: (typeof files)[number]) => !sensitive && content.length > 0;
+    const isPublic = (file: NodeFile) => !isOmitted(file) && file.content.length > 0;
     if (startupFiles.every(isPublic)) return undefined;
 
     const renderedDigest = inputsDigestOf(readManifest(rendered(node, manifestPath(pod)) ?? ''));

@@ -10,6 +10,7 @@ import {
 } from 'node:fs';
 import { basename, dirname, join } from 'node:path';
 import type { NodeFile, NodeFiles } from '../node-files/node-files.ts';
+import { hasUnknownSecrets } from '../node-files/secret-files.ts';
 import {
   type AtomicFile,
   isTemporaryName,
@@ -33,11 +34,15 @@ export const INSTALLED = '.installed.json';
 /** The folder with the scripts and lists for copying the files to the nodes. */
 export const DELIVERY = '.delivery';
 
-/** Path of a file (`cp1/etc/kubernetes/…`) → SHA-256 of its rendered content. The two constants below describe the other keys. */
+/** Path of a file (`cp1/etc/kubernetes/…`) → SHA-256 of its rendered content. The constants below describe the other keys. */
 type Index = Readonly<Record<string, string>>;
 
 /** With the name of an API object, the key for its text. The colon prevents a clash with the name of a node. */
 const OBJECT_PREFIX = 'api:';
+/** With the path of a file, the key for the number of its secrets. */
+const SECRETS_PREFIX = 'secrets:';
+/** With a path on the nodes, the key for a file that has secrets, and keeps the mode 0644. */
+const OPEN_PREFIX = 'open:';
 /** The key for the digest of the input. */
 const INPUT_KEY = 'input:';
 
@@ -49,8 +54,17 @@ export const recordedDigests = (root: string): Index => readIndex(root);
 
 /** One digest for the files of the last run, and for its input, which has the secrets that `nodes/` may omit. Undefined without a record. */
 export function digestOfRendered(root: string): string | undefined {
-  const files = Object.entries(readIndex(root)).filter(([key]) => !key.startsWith(OBJECT_PREFIX));
+  const files = Object.entries(readIndex(root)).filter(([key]) => key === INPUT_KEY || !nodeOf(key).includes(':'));
   return files.length ? sha256(files.map(String).sort().join('\n')) : undefined;
+}
+
+/** The paths on the nodes of files that were rendered without secrets, or have kept their mode since then. */
+export function recordedOpenFiles(root: string): ReadonlySet<string> {
+  const index = readIndex(root);
+  const keys = Object.keys(index);
+  const plain = keys.filter((key) => !nodeOf(key).includes(':') && index[SECRETS_PREFIX + key] === undefined);
+  const kept = keys.filter((key) => key.startsWith(OPEN_PREFIX));
+  return new Set([...plain, ...kept].map((key) => key.slice(key.indexOf('/'))));
 }
 
 /** The API objects of the last run by their names; empty if none are recorded. */
@@ -216,7 +230,9 @@ function stateOf(
 }
 
 function planWrite(path: string, file: NodeFile, before: Buffer | undefined, index: Index): DirectoryChange {
-  const { sensitive, content: after } = file;
+  const { content: after } = file;
+  const recorded = index[SECRETS_PREFIX + path];
+  const sensitive = file.sensitive || hasUnknownSecrets(before, recorded === undefined ? undefined : Number(recorded));
   if (!before) return { kind: 'create', path, sensitive, after, edited: false };
 
   const edited = index[path] !== undefined && index[path] !== sha256(before);
@@ -269,21 +285,27 @@ const nodeOf = (path: string): string => path.split('/')[0] ?? '';
 
 const modeOf = (path: string): number => lstatSync(path).mode & 0o7777;
 
+/** Each replaces the previous record. */
+interface Records {
+  readonly objects?: ReadonlyMap<string, string> | undefined;
+  /** See {@link recordedInput}. */
+  readonly input?: string | undefined;
+  /** See {@link recordedOpenFiles}. */
+  readonly open?: ReadonlySet<string> | undefined;
+}
+
 /**
  * Writes the file sets to the directory: each file atomically, and manifests after the files they need. Deletes rendered files that
  * are no longer desired; unmanaged files are kept. The caller must hold the lock of the directory.
  * Only the index is flushed to disk (fsync). After a power failure, the next run uses it to render damaged files again.
  * @param fileSets of the chosen nodes
- * @param objects API objects to record instead of the previous ones
- * @param input the digest to record as {@link recordedInput}
  * @throws BootstrapError if a file cannot be written; a later run resumes from there
  */
 export async function writeDirectory(
   root: string,
   fileSets: readonly NodeFiles[],
   plan: DirectoryPlan,
-  objects?: ReadonlyMap<string, string>,
-  input?: string,
+  { objects, input, open }: Records = {},
 ): Promise<void> {
   await makeDirectory(root, 0o700);
   const changedNodes = new Set([...plan.changes, ...plan.restored].map(({ path }) => nodeOf(path)));
@@ -291,7 +313,7 @@ export async function writeDirectory(
   for (const fileSet of fileSets) if (changedNodes.has(fileSet.node)) makeDirectories(root, fileSet, umask);
 
   // new files are recorded before they are written, so that the next run recognizes the files of an interrupted one
-  await recordNewFiles(root, plan);
+  await recordNewFiles(root, fileSets, plan);
   await writeFilesAtomic(writesInOrder(root, fileSets, plan), { durable: false });
 
   const removals = plan.changes.filter(({ kind }) => kind === 'remove');
@@ -302,15 +324,18 @@ export async function writeDirectory(
   }
 
   const index = nextIndex(readIndex(root), fileSets, plan, objects);
+  for (const key of open ? Object.keys(index) : []) if (key.startsWith(OPEN_PREFIX)) delete index[key];
+  for (const path of open ?? []) index[OPEN_PREFIX + path] = '';
   await writeIndex(root, input === undefined ? index : { ...index, [INPUT_KEY]: input });
 }
 
-async function recordNewFiles(root: string, { changes }: DirectoryPlan): Promise<void> {
-  const digests = new Map<string, string>();
-  for (const { kind, path, after } of changes) {
-    if (kind === 'create' && after) digests.set(path, sha256(after));
-  }
-  if (digests.size) await writeIndex(root, { ...readIndex(root), ...Object.fromEntries(digests) });
+async function recordNewFiles(root: string, fileSets: readonly NodeFiles[], { changes }: DirectoryPlan): Promise<void> {
+  const created = new Set(changes.filter(({ kind }) => kind === 'create').map(({ path }) => path));
+  const added = fileSets.map((each) => ({
+    ...each,
+    files: each.files.filter(({ path }) => created.has(each.node + path)),
+  }));
+  if (created.size) await writeIndex(root, nextIndex(readIndex(root), added, { changes: [] }));
 }
 
 /** Manifests come last. */
@@ -375,13 +400,21 @@ function removeEmptyDirectories(dir: string): void {
 function nextIndex(
   index: Index,
   fileSets: readonly NodeFiles[],
-  plan: DirectoryPlan,
+  plan: Pick<DirectoryPlan, 'changes'>,
   objects?: ReadonlyMap<string, string>,
-): Index {
+): Record<string, string> {
   const next = Object.fromEntries(Object.entries(index).filter(([key]) => !objects || !key.startsWith(OBJECT_PREFIX)));
   for (const [name, text] of objects ?? []) next[OBJECT_PREFIX + name] = text;
-  for (const { kind, path } of plan.changes) if (kind === 'remove') delete next[path];
-  for (const fileSet of fileSets)
-    for (const file of fileSet.files) next[fileSet.node + file.path] = sha256(file.content);
+  for (const { path } of plan.changes.filter(({ kind }) => kind === 'remove')) {
+    delete next[path];
+    delete next[SECRETS_PREFIX + path];
+  }
+  for (const { node, files } of fileSets) {
+    for (const { path, content, secrets } of files) {
+      next[node + path] = sha256(content);
+      if (secrets) next[SECRETS_PREFIX + node + path] = String(secrets);
+      else delete next[SECRETS_PREFIX + node + path];
+    }
+  }
   return next;
 }

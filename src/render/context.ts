@@ -21,6 +21,8 @@ export interface RenderContext {
   readonly onlyWorkers?: readonly string[] | undefined;
   /** Errors in settings are warnings, because the command does not install any: a cluster that runs with them must stay manageable. */
   readonly keepsSettings?: boolean;
+  /** Files that nodes already have with the mode 0644; see `keepOpen`. */
+  readonly openFiles?: ReadonlySet<string> | undefined;
   /** The user has asked for a renewal. */
   readonly isRenewal?: boolean;
   /** Invalid static pods of the user are warnings, because the command must work despite them, as a recovery must. */

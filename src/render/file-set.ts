@@ -11,6 +11,7 @@ import {
   type NodeFile,
   type NodeFiles,
 } from '../node-files/node-files.ts';
+import { keepOpen, OPEN_MODE, PRIVATE_MODE } from '../node-files/secret-files.ts';
 import type { Pki } from '../pki/pki.ts';
 import { type Diagnostic, errorAt } from '../util/errors.ts';
 import type { Json, JsonMap } from '../util/json.ts';
@@ -38,6 +39,7 @@ import type { FlagUse } from './manifests/flag-use.ts';
 import { AUTHORITY, dataReader, filesNamedIn, RELOADED, type ReadData } from './manifests/named-files.ts';
 import { inputsDigest, isStartFile, stampPod } from './manifests/stamp.ts';
 import { ROOT } from './node-files.ts';
+import { hasSecretValue, markSecrets, markUserFile } from './secret-values.ts';
 import { stampStaticPods } from './static-pods/plan-static-pods.ts';
 import { manifestFile, stoppedFile } from './static-pods/static-pod.ts';
 import { isWithin } from './view/common.ts';
@@ -50,6 +52,8 @@ interface NodeOutput {
   readonly fileSet: NodeFiles;
   /** Pods that its kubelet gets by URL. */
   readonly served: readonly JsonMap[];
+  /** One of them is secret, or has a secret value. */
+  readonly servesSecrets: boolean;
 }
 
 /** The digest of the files that a pod reads at startup, if known from other sources. */
@@ -97,7 +101,7 @@ export function checkExtension(plan: NodeDraft): readonly Diagnostic[] {
 
 /** Adds certificates and digests to a node's plan, and returns its files and the pods that are served by URL. */
 export function nodeOutput(plan: NodeDraft, pki: Pki, knownDigest: KnownInputs = () => undefined): NodeOutput {
-  const { node } = plan.input;
+  const { cluster, node, openFiles } = plan.input;
   const files = [...draftContents(plan, pki), ...userFiles(plan)];
 
   const userPods = stampStaticPods(plan.staticPods, node.files);
@@ -107,6 +111,9 @@ export function nodeOutput(plan: NodeDraft, pki: Pki, knownDigest: KnownInputs =
   const { byPod, ofKubelet: startFilesOfKubelet } = startFilesOf(plan);
   const startFilesByPod = new Map([...byPod, ...running.map((pod) => [pod.podName, pod.starts] as const)]);
 
+  const userManifest = ({ data, isSecret = false }: (typeof userPods)[number], path: string, pod?: string) =>
+    markUserFile(cluster, { ...manifest(path, emitYaml(data), pod), sensitive: isSecret });
+
   const pods = [...plan.pods, ...plan.balancer.pods.map(({ name, data }) => ({ component: name, data }))];
   const manifests = [
     ...pods.map(({ component, data }) => {
@@ -114,7 +121,7 @@ export function nodeOutput(plan: NodeDraft, pki: Pki, knownDigest: KnownInputs =
         knownDigest(node.name, component) ?? inputsDigest(startFilesByPod.get(component) ?? new Set(), files);
       return manifest(manifestPath(component), emitYaml(stampPod(data, digest)), component);
     }),
-    ...running.map(({ pod, podName, data }) => manifest(manifestFile(pod), emitYaml(data), podName)),
+    ...running.map((each) => userManifest(each, manifestFile(each.pod), each.podName)),
   ];
   const withEffects = [
     ...files.map(
@@ -123,15 +130,15 @@ export function nodeOutput(plan: NodeDraft, pki: Pki, knownDigest: KnownInputs =
         effect: file.effect ?? effectOf(file.path, startFilesByPod, startFilesOfKubelet),
       }),
     ),
-    ...stopped.map(({ pod, data }) => manifest(stoppedFile(pod), emitYaml(data))),
+    ...stopped.map((each) => userManifest(each, stoppedFile(each.pod))),
   ];
 
+  const all = [...withEffects, ...manifests].map((file) => markSecrets(cluster, file));
+  const served = userPods.filter(({ via, isStopped }) => via === 'http' && !isStopped);
   return {
-    fileSet: makeNodeFiles(node.name, directories(plan), [...withEffects, ...manifests]),
-    served: userPods
-      .filter(({ via, isStopped }) => via === 'http' && !isStopped)
-      .sort((a, b) => (a.podName < b.podName ? -1 : 1))
-      .map(({ data }) => data),
+    fileSet: keepOpen(makeNodeFiles(node.name, directories(plan), all), openFiles),
+    served: served.toSorted((a, b) => (a.podName < b.podName ? -1 : 1)).map(({ data }) => data),
+    servesSecrets: served.some(({ data, isSecret }) => isSecret || hasSecretValue(cluster, data)),
   };
 }
 
@@ -194,8 +201,12 @@ function draftContents({ files }: NodeDraft, pki: Pki): readonly PlainFile[] {
   });
 }
 
-function userFiles({ input: { node } }: NodeDraft): readonly PlainFile[] {
-  return node.files.map(({ path, content, mode, owner, sensitive }) => ({ path, content, mode, owner, sensitive }));
+function userFiles({ input: { cluster, node } }: NodeDraft): readonly PlainFile[] {
+  return node.files.map(({ path, content, mode, owner, sensitive, hasDefaultMode }) => {
+    const file = markUserFile(cluster, { path, content, mode, owner, sensitive });
+    const becomesPrivate = file.secrets && hasDefaultMode && mode === OPEN_MODE;
+    return becomesPrivate ? { ...file, mode: PRIVATE_MODE, hasAutomaticMode: true } : file;
+  });
 }
 
 /**

@@ -106,6 +106,8 @@ export interface ServedNode {
   readonly node: string;
   /** With their digests, sorted by namespace and name. Never empty. */
   readonly pods: readonly JsonMap[];
+  /** The list is stored encrypted if the keys are. */
+  readonly isSecret?: true;
   /** The kubelet would reject one of the pods, and with it the entire list. Such a list must not be published. */
   readonly isInvalid?: true;
 }

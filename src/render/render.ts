@@ -79,9 +79,10 @@ export function renderCluster(cluster: Cluster, pki: Pki, context: RenderContext
     ),
     served: nodes
       .filter(({ served }) => served.length)
-      .map(({ fileSet, served }) => ({
+      .map(({ fileSet, served, servesSecrets }) => ({
         node: fileSet.node,
         pods: served,
+        ...(servesSecrets && { isSecret: true as const }),
         ...(withInvalidList.includes(fileSet.node) && { isInvalid: true as const }),
       })),
     warnings: diagnostics,

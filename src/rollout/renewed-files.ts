@@ -67,10 +67,16 @@ async function readFilesOf(node: ManagedNode, facts: NodeFacts, revision: NodeFi
     const onNode = fileFacts.get(file.path);
     const { mode, owner, sha256: digest } = isSettled && onNode?.type === 'file' ? onNode : stateOf(file);
     const content = [file.content, contents.get(file.path)].find((each) => each && sha256(each) === digest);
-    const { path, effect } = file;
-    if (content) return { path, effect, mode, owner, content, sensitive: file.sensitive };
+    const common = {
+      path: file.path,
+      effect: file.effect,
+      mode,
+      owner,
+      ...(file.secrets && { secrets: file.secrets }),
+    };
+    if (content) return { ...common, content, sensitive: file.sensitive };
     // only the node has the content
-    return { path, effect, mode, owner, content: Buffer.alloc(0), sha256: digest, sensitive: true };
+    return { ...common, content: Buffer.alloc(0), sha256: digest, sensitive: true };
   });
   const current = makeNodeFiles(node.name, revision.directories, actualFiles);
 

@@ -2,8 +2,8 @@ import { chownSync, existsSync, readdirSync, readFileSync, realpathSync, rmdirSy
 import { dirname, join, resolve } from 'node:path';
 import type { Cluster } from '../config/cluster.ts';
 import type { ClusterFileText } from '../config/edit/edit-lists.ts';
-import type { GivenSources } from '../config/read/contents.ts';
 import { readTextFile } from '../config/read/read-file.ts';
+import type { GivenSources } from '../config/read/sources.ts';
 import { asList, asText, at } from '../config/tree.ts';
 import { renderClusterDirectory } from '../operation/cluster-directory.ts';
 import {

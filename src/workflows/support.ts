@@ -9,6 +9,7 @@ import type { Run } from '../operation/run.ts';
 import { MACHINES_AT_ONCE, mapConcurrent } from '../util/concurrency.ts';
 import { errorText } from '../util/errors.ts';
 import { isList, isMap, type Json, mapOf } from '../util/json.ts';
+import { hideSecrets } from '../util/known-secrets.ts';
 import { Secret } from '../util/secret.ts';
 
 const MAX_LOG_LINES = 2000;
@@ -125,5 +126,5 @@ export function redactor(secrets: readonly string[]): (text: string) => string {
     .filter(({ length }) => length >= MIN_SECRET_LENGTH)
     .sort((a, b) => b.length - a.length);
   return (text) =>
-    [...SECRET_PATTERNS, ...known].reduce<string>((left, secret) => left.replaceAll(secret, HIDDEN), text);
+    [...SECRET_PATTERNS, ...known].reduce<string>((left, secret) => left.replaceAll(secret, HIDDEN), hideSecrets(text));
 }

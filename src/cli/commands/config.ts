@@ -1,7 +1,7 @@
 import type { Cluster } from '../../config/cluster.ts';
-import { maskSecrets } from '../../config/edit/masked.ts';
 import { withCompleteLists } from '../../config/merge/layers.ts';
 import { editorSchemaText } from '../../config/schema/editor-schema.ts';
+import { withHiddenSecrets } from '../../config/secrets.ts';
 import { toJson } from '../../config/tree.ts';
 import { load, loadChecked, withAddonWarnings } from '../../operation/load-cluster.ts';
 import { notChecked } from '../../render/render.ts';
@@ -10,12 +10,14 @@ import { count } from '../../util/text.ts';
 import type { CommonOptions } from '../command-parts.ts';
 import { processIo } from '../io.ts';
 import { diagnosticData, machinesIn, placeData, reportDiagnostics } from '../output/format.ts';
+import { givenIdentity } from '../unlock.ts';
 import { workspace } from '../workspace.ts';
 
 /** `config validate`: finds all errors that can be found without keys or nodes. */
 export async function validate(options: CommonOptions): Promise<number> {
   const io = processIo(options);
-  const space = workspace(options);
+  // it never prompts for a passphrase
+  const space = { ...workspace(options), decryptsSources: () => givenIdentity() !== undefined };
   const found = await loadChecked(space, options, undefined, 'validate')
     .then(withAddonWarnings)
     .catch((error: unknown) => {
@@ -60,7 +62,7 @@ export function showConfig(options: CommonOptions): number {
     apiVersion: 'bootstrap/v1alpha1',
     kind: 'Cluster',
     metadata: { name: cluster.name },
-    spec: toJson(withCompleteLists(maskSecrets(cluster.spec))),
+    spec: toJson(withCompleteLists(withHiddenSecrets(cluster.spec, cluster))),
   };
   io.result(data, () => '');
   return 0;

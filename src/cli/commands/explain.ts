@@ -1,10 +1,11 @@
 import { allNodes, type Cluster } from '../../config/cluster.ts';
-import { maskSecrets } from '../../config/edit/masked.ts';
+import { isNamedLikeSecret, reasonWithoutSecrets } from '../../config/edit/hide-secrets.ts';
 import { changeClass, type FieldChange, fieldChange, insteadLines } from '../../config/field-changes.ts';
 import { isTemplateValue, withCompleteLists } from '../../config/merge/layers.ts';
 import { parsePath } from '../../config/merge/set-option.ts';
 import { declarationIn, declarationOf, keywordOf } from '../../config/profiles/values-schema.ts';
 import { CLUSTER_SCHEMA, type SchemaNode, schemaAt } from '../../config/schema/schema.ts';
+import { withHiddenSecrets } from '../../config/secrets.ts';
 import { asText, at, itemsOf, type Segment, type Tree, toJson } from '../../config/tree.ts';
 import { COMPONENTS } from '../../kubernetes/component.ts';
 import { load, prepareRendering, type Workspace } from '../../operation/load-cluster.ts';
@@ -20,6 +21,7 @@ import {
 import { KUBELET_CONFIG } from '../../render/layout.ts';
 import { BootstrapError, describeOrigin, type Located, type Origin } from '../../util/errors.ts';
 import type { Json, JsonMap } from '../../util/json.ts';
+import { HIDDEN } from '../../util/known-secrets.ts';
 import { shellQuoted } from '../../util/posix-quote.ts';
 import { didYouMean } from '../../util/text.ts';
 import type { CommonOptions } from '../command-parts.ts';
@@ -134,7 +136,7 @@ function descriptionOf({ layers }: Cluster, specPath: readonly Segment[]): strin
 }
 
 async function explainValue(space: Workspace, cluster: Cluster, path: string, specPath: readonly Segment[]) {
-  const tree = at(withCompleteLists(maskSecrets(cluster.spec)), specPath);
+  const tree = at(withCompleteLists(withHiddenSecrets(cluster.spec, cluster)), specPath);
   const description = descriptionOf(cluster, specPath);
   const descriptionLines = description ? [`  ${description}`] : [];
 
@@ -224,7 +226,9 @@ async function explainRendered(space: Workspace, options: CommonOptions, what: r
     const what = `${component} ${cluster.version.text} has no flag --${flag}`;
     throw new BootstrapError('usage', what, hint ? { hint } : {});
   }
-  return flagExplanation(node.name, found);
+  const hide = (value: string) =>
+    isNamedLikeSecret(flag) && !/^(?:true|false)$/.test(value) ? HIDDEN : reasonWithoutSecrets(value);
+  return flagExplanation(node.name, { ...found, values: found.values.map(hide) });
 }
 
 function flagExplanation(node: string, found: FlagExplanation): Explanation {

@@ -42,7 +42,7 @@ export function tokenCreate(options: TokenCreateOptions): Promise<number> {
         `\`kubeadm join\` will fail, because kube-apiserver rejects anonymous requests for cluster-info. Add {path: ${CLUSTER_INFO_PATH}} to anonymous.conditions in your AuthenticationConfiguration, and run \`bootstrap apply\`. \`bootstrap nodes add\` and \`bootstrap user-data --workers\` need no anonymous access`,
       );
     requireCompleteOutput();
-    io.result({ id, token, expires, caCertHashes: hashes, command }, () => command);
+    io.exactResult({ id, token, expires, caCertHashes: hashes, command }, () => command);
     if (cluster.common.kubelet.serverCertificates)
       io.note(`when the worker has joined, run \`bootstrap apply\` to approve the serving certificate of its kubelet`);
     return 0;

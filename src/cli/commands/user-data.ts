@@ -120,7 +120,7 @@ function print(result: UserDataResult, { settings, output }: UserDataRequest, { 
 
   if (output === 'stdout') requireCompleteOutput();
   if (output === 'stdout' && !io.isData) io.document(made[0]?.document.content ?? Buffer.alloc(0));
-  else io.result(userDataData(result, settings), () => userDataText(written, settings));
+  else io.exactResult(userDataData(result, settings), () => userDataText(written, settings));
 
   if (result.review) {
     if (result.review.needsRun) io.warn(NEEDS_RUN);

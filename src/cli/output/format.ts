@@ -10,6 +10,7 @@ import {
   uniqueDiagnostics,
 } from '../../util/errors.ts';
 import type { Json } from '../../util/json.ts';
+import { hideSecrets } from '../../util/known-secrets.ts';
 import { shellQuoted } from '../../util/posix-quote.ts';
 import { capitalized, count } from '../../util/text.ts';
 import { DAY_MS } from '../../util/time-units.ts';
@@ -237,10 +238,19 @@ export function paintedDiff(lines: readonly string[], color: TextOptions['color'
   });
 }
 
+/** Messages quote values, so even a secret that is an ordinary word is recognized there. */
+function withoutSecrets(diagnostic: Diagnostic): Diagnostic {
+  const message = diagnostic.message.replace(/"[^"]*"/g, (quoted) => hideSecrets(quoted, 'asValues'));
+  const origin = diagnostic.at?.origin;
+  if (origin?.kind !== 'option') return { ...diagnostic, message };
+  const at = { path: diagnostic.at?.path ?? '', origin: { ...origin, text: hideSecrets(origin.text, 'asValues') } };
+  return { ...diagnostic, message, at };
+}
+
 export function reportDiagnostics(diagnostics: readonly Diagnostic[], io: Io): void {
   for (const diagnostic of uniqueDiagnostics(diagnostics)) {
     const label = diagnostic.severity === 'warning' ? io.color.yellow('warning:') : io.color.red('error:');
-    const text = `${label} ${describeDiagnostic(diagnostic)}`;
+    const text = `${label} ${describeDiagnostic(withoutSecrets(diagnostic))}`;
     if (isNews(io, text)) io.err(text);
   }
 }
@@ -249,7 +259,7 @@ export function reportDiagnostics(diagnostics: readonly Diagnostic[], io: Io): v
 export function reportError(error: BootstrapError, io: Io): void {
   // without a prefix, like compilers, so that editors can find the place
   for (const diagnostic of uniqueDiagnostics(error.diagnostics)) {
-    const text = describeDiagnostic(diagnostic);
+    const text = describeDiagnostic(withoutSecrets(diagnostic));
     io.err(diagnostic.severity === 'warning' ? `${text} (warning)` : text);
   }
 
@@ -280,7 +290,8 @@ export function placeData({ path, origin }: Located): { readonly [key: string]: 
   return { ...(path && { path }), ...where };
 }
 
-export function diagnosticData(diagnostic: Diagnostic): { readonly [key: string]: Json } {
+export function diagnosticData(found: Diagnostic): { readonly [key: string]: Json } {
+  const diagnostic = withoutSecrets(found);
   return {
     severity: diagnostic.severity,
     message: diagnostic.message,

@@ -1,4 +1,4 @@
-import { loadDiffWithoutSecrets } from '../../config/edit/hide-secrets.ts';
+import { loadUnifiedDiff } from '../../config/edit/unified-diff.ts';
 import type { RenderedCluster, RenderedDirectory } from '../../operation/cluster-directory.ts';
 import { PLACEHOLDER } from '../../operation/without-keys.ts';
 import { type CertificateFacts, factsIn } from '../../pki/x509/facts.ts';
@@ -142,7 +142,7 @@ export async function renderedDiff(
   { nodes, fileSets, objects = [] }: RenderedDirectory,
   color: Io['color'],
 ): Promise<string> {
-  const diff = await loadDiffWithoutSecrets();
+  const diff = await loadUnifiedDiff();
   const currentNodes = new Set(fileSets.map((fileSet) => fileSet.node));
   const block = (path: string, before: Buffer | string | undefined, after: Buffer | string | undefined) => {
     const [old = '', next = ''] = [before, after].map((content) =>

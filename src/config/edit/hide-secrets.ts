@@ -1,8 +1,7 @@
-import { HIDDEN } from '../read/read-yaml.ts';
-import { withoutLogin } from './masked.ts';
-import { loadUnifiedDiff, type UnifiedDiff } from './unified-diff.ts';
+import { countSecrets, HIDDEN, HIDDEN_OTHER, hideSecrets } from '../../util/known-secrets.ts';
+import { maskedTexts, withoutLogin } from './masked.ts';
 
-/** For output that is posted in reviews: hides the values of flags and settings that are named like secrets, and passwords in URLs. */
+/** Hides secrets in the texts of files: the values of flags and settings that are named like secrets, passwords in URLs, and known secrets. */
 
 /** Matches `discovery-password` and `clientSecret`, but not `token-auth-file`. */
 const NAME = String.raw`[\w.-]{0,60}(?:password|passwd|passphrase|[_-]pass|[_-]pwd|secret|token|credentials?|url-header|(?:api|access|secret)[-_]?key)`;
@@ -47,23 +46,44 @@ function replaceSecrets(text: string, placeholderOf: (secret: string) => string)
   return lines.map((line) => (/\/\/\S*@/.test(line) ? hideLogin(line) : line)).join('\n');
 }
 
-/** Like `loadUnifiedDiff`. A changed secret is shown as `[another secret]`. */
-export async function loadDiffWithoutSecrets(): Promise<UnifiedDiff> {
-  const diff = await loadUnifiedDiff();
-  return (before, after, names) => {
-    const known = new Set<string>();
-    const old = replaceSecrets(before, (secret) => {
-      known.add(secret);
-      return HIDDEN;
-    });
-    const next = replaceSecrets(after, (secret) => (known.has(secret) || !known.size ? HIDDEN : '[another secret]'));
-    return diff(old, next, names);
-  };
+export const settingWithoutSecrets = (text: string): string => replaceSecrets(text, () => HIDDEN);
+
+/** The start of a line up to its value: `  - --dsn=`. */
+const KEY = /^\s*(?:- )?["']?[\w.-]+["']?\s*[:=]\s*/;
+
+/**
+ * Hides the secrets in two texts that will be compared. A changed secret is shown as `[another secret]`.
+ * @returns undefined if a text that may contain secrets cannot be parsed
+ */
+export function textsWithoutSecrets(before: string, after: string): readonly [string, string] | undefined {
+  const masked = maskedTexts(before, after);
+  if (!masked) return undefined;
+
+  const known = new Set<string>();
+  const hide = (text: string, placeholderOf: (secret: string) => string) =>
+    hideSecrets(replaceSecrets(text, placeholderOf), 'asValues', placeholderOf);
+  const old = hide(masked[0], (secret) => {
+    known.add(secret);
+    return HIDDEN;
+  });
+  const hasEarlierSecret = before !== '' && countSecrets(before) < countSecrets(after);
+  const isFirst = !known.size && !hasEarlierSecret;
+  const next = hide(masked[1], (secret) => (known.has(secret) || isFirst ? HIDDEN : HIDDEN_OTHER));
+  if (!hasEarlierSecret) return [old, next];
+
+  // any line that disappears may have the value that a secret had before
+  const kept = new Set(next.split('\n'));
+  const keys = new Set([...kept].map((line) => KEY.exec(line)?.[0]));
+  const lines = old.split('\n').map((line) => {
+    const key = KEY.exec(line)?.[0];
+    return kept.has(line) || !line ? line : `${key && keys.has(key) ? key : ''}${HIDDEN}`;
+  });
+  return [lines.join('\n'), next];
 }
 
 /** The reason for a restart, which may quote the old and the new value of a flag. */
 export function reasonWithoutSecrets(reason: string): string {
   const flag = SECRET_FLAG.exec(reason);
   if (flag) return `${reason.slice(0, flag.index)}${flag[0]} changes`;
-  return replaceSecrets(reason, () => HIDDEN);
+  return hideSecrets(settingWithoutSecrets(reason), 'asValues');
 }

@@ -1,7 +1,8 @@
 import type { Located } from '../../util/errors.ts';
 import type { Json } from '../../util/json.ts';
+import { HIDDEN, HIDDEN_OTHER } from '../../util/known-secrets.ts';
 import { quote } from '../../util/text.ts';
-import { HIDDEN, readYaml } from '../read/read-yaml.ts';
+import { readYaml } from '../read/read-yaml.ts';
 import {
   asBoolean,
   asText,
@@ -13,9 +14,6 @@ import {
   type Tree,
   toJson,
 } from '../tree.ts';
-
-/** In a comparison of two texts, marks a secret whose value has changed. */
-const HIDDEN_OTHER = '[another secret]';
 
 /** Whether an entry of `files` is marked as sensitive or contains a private key. */
 export function isSensitiveFile(file: Tree): boolean {

@@ -1,4 +1,4 @@
-import { maskedTexts } from './masked.ts';
+import { textsWithoutSecrets } from './hide-secrets.ts';
 
 /**
  * Compares two texts: hunks with three lines of context, after `---` and `+++` lines if `names` is given. Secrets such as values of
@@ -25,7 +25,7 @@ export async function loadUnifiedDiff(): Promise<UnifiedDiff> {
     if (before === after && !names) return '';
     if (before.length + after.length > MAX_LENGTH) return undefined;
 
-    const shown = maskedTexts(before, after);
+    const shown = textsWithoutSecrets(before, after);
     if (!shown) return undefined;
     return createTwoFilesPatch(names?.path ?? '', names?.path ?? '', ...shown, names?.before, names?.after, {
       context: CONTEXT_LINES,

@@ -1,9 +1,10 @@
 import { type Document, isMap, isSeq, parseDocument } from 'yaml';
 import { BootstrapError, type Origin } from '../../util/errors.ts';
+import { HIDDEN } from '../../util/known-secrets.ts';
 import { nearest } from '../../util/text.ts';
 import { NUMBERS_AS_WRITTEN } from '../../util/yaml-document.ts';
 import { isSecretName, withoutLogin } from '../edit/masked.ts';
-import { HIDDEN, readYaml } from '../read/read-yaml.ts';
+import { readYaml } from '../read/read-yaml.ts';
 import { definition, fieldPaths } from '../schema/schema.ts';
 import {
   asList,

@@ -2,58 +2,31 @@ import { existsSync, statSync } from 'node:fs';
 import { resolve } from 'node:path';
 import { BootstrapError, type Diagnostic, errorAt, type Located, placedError } from '../../util/errors.ts';
 import type { SpecContents } from '../build-cluster.ts';
-import { controlPlaneTrees, type Patch, type PatchTarget, type SourceTemplate } from '../cluster.ts';
+import { controlPlaneTrees, type Patch, type PatchTarget } from '../cluster.ts';
 import { isSensitiveFile } from '../edit/masked.ts';
 import { groupOf } from '../merge/node-groups.ts';
 import { readCaFile, readContainerdConfig } from '../sections/registries.ts';
 import { asBoolean, asList, asStrings, asText, at, entriesOf, type Tree, toJson } from '../tree.ts';
-import { OUTSIDE, TRUST_HINT, whyNotRead } from './allowed-paths.ts';
+import { TRUST_HINT } from './allowed-paths.ts';
 import { checkNumbers, withFileModes } from './numbers.ts';
-import { asUtf8, lenientText, readBytes, readTextFile } from './read-file.ts';
+import { asUtf8, readTextFile } from './read-file.ts';
 import { readYaml, type YamlSource } from './read-yaml.ts';
+import {
+  type Reading,
+  readFileSource,
+  readManifests,
+  readPlain,
+  readTemplate,
+  referencedPath,
+  type Sources,
+} from './sources.ts';
 import { sshLineProblem } from './ssh-config.ts';
-import { checkTagsInFile, hasOwnTags, isOwnTemplate, USE_TEMPLATE, unfilledTags } from './template-tags.ts';
-
-/** etcd's own limit for a value, and far more than fits into user-data. */
-const MAX_FILE_BYTES = 1024 * 1024;
+import { checkTagsInFile, hasOwnTags, USE_TEMPLATE, unfilledTags } from './template-tags.ts';
 
 /** Policies and configuration files of Kubernetes, which are converted to UTF-8. All other files keep their encoding. */
 const POLICY = /^\/etc\/kubernetes\/.*\.(?:ya?ml|json|conf)$/;
 
 const EMPTY_FILE = '/dev/null';
-
-/** Contents of files that are not written to disk yet, by absolute path, each with its name for messages. */
-export type GivenSources = ReadonlyMap<string, { readonly file: string; readonly text: string }>;
-
-/** Searches the template folders. Both functions throw a BootstrapError if the file must not be read, or exists nowhere. */
-export interface SourceFinder {
-  /** Finds a template by its absolute path, or by its name in a template folder. */
-  readonly template: (source: Tree, path: string) => SourceTemplate | undefined;
-  /** Returns the path of a file that is not a template. */
-  readonly plainFile: (source: Tree) => string;
-}
-
-/** Whether a YAML source is a template. A line that starts with `{{#` or `{{!` is enough, because YAML cannot have one. */
-const isYamlTemplate = (text: string): boolean => isOwnTemplate(text) || /^\{\{[#!]/m.test(text);
-
-/** Which files the cluster file may refer to. */
-interface Sources {
-  /** The directory of the cluster file. Paths are relative to it, also those in profiles. */
-  readonly base: string;
-  /** The cluster directory, if it is a different one. */
-  readonly dir?: string | undefined;
-  /** Allow files outside of these directories, with any content (`--trust-cluster-file`). */
-  readonly trusted?: boolean | undefined;
-  /** Manifests of static pods that are not read from disk. */
-  readonly given?: GivenSources | undefined;
-  readonly finder?: SourceFinder | undefined;
-}
-
-/** One run of `readContents`. */
-interface Reading extends Sources {
-  /** Filled while it runs. */
-  readonly diagnostics: Diagnostic[];
-}
 
 /** An entry of `patches`, `files` or `staticPods`. */
 interface ListEntry {
@@ -64,29 +37,13 @@ interface ListEntry {
   readonly source: string | undefined;
 }
 
-/**
- * The path of a file that the cluster file refers to.
- * @throws BootstrapError if reading it is not allowed
- */
-export function referencedPath(name: Tree, { base, dir = base, trusted }: Sources): string {
-  const text = asText(name) ?? '';
-  const path = resolve(base, text);
-  if (trusted) return path;
-
-  const why = text.startsWith('~/') ? OUTSIDE : whyNotRead(path, dir, base);
-  if (why === undefined) return path;
-
-  const hint = why === OUTSIDE ? `copy it to the directory of the cluster file, or ${TRUST_HINT}` : TRUST_HINT;
-  throw placedError(name, `${JSON.stringify(text)} ${why}`, hint);
-}
-
 /** Reads the files that `patches`, `files`, `staticPods` and `packages` refer to, and the ssh configuration. */
 export function readContents(
   spec: Tree,
   sources: Sources,
 ): SpecContents & { readonly diagnostics: readonly Diagnostic[] } {
   const diagnostics: Diagnostic[] = [];
-  const reading = { ...sources, diagnostics };
+  const reading: Reading = { ...sources, diagnostics, sources: [] };
 
   const patches = readPatches(spec, reading);
   const files = readFiles(spec, reading);
@@ -98,7 +55,8 @@ export function readContents(
   const cas = readNamed(caFileFields(spec), readCaFile, reading);
   const containerdConfigs = readNamed(containerdConfigFields(spec), readContainerdConfig, reading);
 
-  return { patches, files, staticPods, diagnostics, sshConfigs, packages, cas, containerdConfigs, bundle };
+  const ofUser = { patches, files, staticPods, sources: reading.sources };
+  return { ...ofUser, diagnostics, sshConfigs, packages, cas, containerdConfigs, bundle };
 }
 
 function readPatches(spec: Tree, reading: Reading): SpecContents['patches'] {
@@ -140,25 +98,28 @@ function readNodeFile(
   reading: Reading,
 ): SpecContents['files'][number] {
   const path = asText(at(file, ['path'])) ?? '';
-  // a file that keeps the extension is a template for a program on the node
-  const isForOtherProgram = path.endsWith('.hbs');
-  const template = isForOtherProgram ? undefined : readTemplate(content, source, reading, isOwnTemplate);
-
-  const read =
-    source === undefined || template?.isFilled
-      ? Buffer.from(template?.text ?? asText(content) ?? '')
-      : readBytes(findFile(content, reading), source, MAX_FILE_BYTES);
-  if (!template && !isForOtherProgram && hasOwnTags(read.toString()))
+  const {
+    content: read,
+    template,
+    encrypted,
+  } = source === undefined
+    ? { content: Buffer.from(asText(content) ?? ''), template: undefined, encrypted: undefined }
+    : readFileSource(content, path, isSensitiveFile(file), reading);
+  if (!template && !path.endsWith('.hbs') && hasOwnTags(read.toString()))
     reading.diagnostics.push(unfilledTags(content, USE_TEMPLATE));
 
-  const bytes = source !== undefined && POLICY.test(path) ? asUtf8(read, source) : read;
-  const sensitive = isSensitiveFile(file) || bytes.includes('PRIVATE KEY');
+  const isLocked = encrypted?.state === 'locked';
+  const bytes = source !== undefined && POLICY.test(path) && !isLocked ? asUtf8(read, source) : read;
+  const isMarked = isSensitiveFile(file) || bytes.includes('PRIVATE KEY');
+  const mode = asText(at(file, ['mode']));
   return {
     path,
     content: bytes,
-    mode: Number.parseInt(asText(at(file, ['mode'])) ?? (sensitive ? '0600' : '0644'), 8),
+    mode: Number.parseInt(mode ?? (isMarked ? '0600' : '0644'), 8),
+    hasDefaultMode: mode === undefined,
     owner: asText(at(file, ['owner'])) ?? 'root:root',
-    sensitive,
+    sensitive: isMarked || encrypted !== undefined,
+    ...(isLocked && { isLocked }),
     ...(template && { template }),
     nodes: nodesOf(file) ?? defaultNodes,
     at: file,
@@ -167,16 +128,10 @@ function readNodeFile(
 
 function readStaticPods(spec: Tree, reading: Reading): SpecContents['staticPods'] {
   return readEntries(at(spec, ['staticPods']), 'manifest', reading, ({ entry, content, source }) => {
-    const path = source === undefined ? '' : referencedPath(content, reading);
-    const given = reading.given?.get(path);
-    const template = given ? undefined : readTemplate(content, source, reading);
-    const fromFile = () => given ?? template ?? readPlain(content, reading, USE_TEMPLATE);
-
     const stopped = at(entry, ['stopped']);
     return {
       source: {
-        from: source === undefined ? { kind: 'manifest', tree: content } : { kind: 'file', ...fromFile() },
-        ...(template && { template }),
+        ...(source === undefined ? { from: { kind: 'manifest', tree: content } } : readManifests(content, reading)),
         name: at(entry, ['name']),
         via: asText(at(entry, ['via'])) === 'http' ? 'http' : 'file',
         at: entry,
@@ -308,37 +263,6 @@ function readNamed(fields: readonly Tree[], parse: (text: string, field: Tree) =
     if (content !== undefined) contents.set(asText(field) ?? '', content);
   }
   return contents;
-}
-
-function findFile(name: Tree, sources: Sources): string {
-  const path = referencedPath(name, sources);
-  return sources.finder && !existsSync(path) ? sources.finder.plainFile(name) : path;
-}
-
-/** Reads a file that is not a template, and warns about template tags in it. Only fields that also accept templates pass `hint`. */
-function readPlain(name: Tree, reading: Reading, hint?: string): YamlSource {
-  const file = asText(name) ?? '';
-  const text = readTextFile(findFile(name, reading), file);
-  // `fillSources` reports a .hbs source that is not filled
-  if (!hint || !file.endsWith('.hbs')) reading.diagnostics.push(...checkTagsInFile(file, text, hint));
-  return { file, text };
-}
-
-function readTemplate(
-  name: Tree,
-  source: string | undefined,
-  sources: Sources,
-  isOwn = isYamlTemplate,
-): SourceTemplate | undefined {
-  if (!source?.endsWith('.hbs')) return undefined;
-
-  const path = referencedPath(name, sources);
-  const found = sources.finder?.template(name, path);
-  if (found) return found;
-
-  const lenient = lenientText(readBytes(path, source, MAX_FILE_BYTES));
-  const isFilled = isOwn(lenient);
-  return { file: source, text: isFilled ? readTextFile(path, source) : lenient, isFilled };
 }
 
 /** Reports template tags in the values files of charts. Only commands that need a chart report the errors of these files. */

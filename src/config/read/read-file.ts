@@ -49,7 +49,7 @@ export function checkNewClusterFile(text: string, shown: string): void {
   throw invalid(shown, `would have ${bytes} bytes, more than the limit of ${bytesInWords(MAX_BYTES)}`, hint);
 }
 
-function checkSize(bytes: number, shown: string, limit: number): void {
+export function checkSize(bytes: number, shown: string, limit: number): void {
   if (bytes <= limit) return;
 
   const size = bytesInWords(bytes);

@@ -28,6 +28,7 @@ import {
   placedError,
   warningAt,
 } from '../../util/errors.ts';
+import { HIDDEN } from '../../util/known-secrets.ts';
 import { bytesInWords, quote } from '../../util/text.ts';
 import { fieldPaths } from '../schema/schema.ts';
 import { childPath, copyToPath, type MapTree, type ScalarTree, type Tree } from '../tree.ts';
@@ -221,9 +222,6 @@ function spaceProblem(line: string, place: (index: number) => Located): Diagnost
   const name = code === 'U+00A0' ? `a no-break space (${code})` : `the character ${code}, which is not a space`;
   return errorAt(place(index), `contains ${name}`, 'replace it with a normal space');
 }
-
-/** Replaces secrets in all output. */
-export const HIDDEN = '[secret]';
 
 export const NO_SPACE = 'a space is missing after the colon';
 

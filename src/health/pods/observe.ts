@@ -58,6 +58,8 @@ export interface DeclaredPod {
   readonly source: string | undefined;
   /** The manifest as the kubelet gets it, with digest annotations; as the user wrote it if no kubelet gets it. */
   readonly manifest: JsonMap;
+  /** Its source is encrypted, so its manifest is not shown. */
+  readonly isSecret?: boolean;
   /** The digest in the manifest; undefined if the pod is not delivered to any kubelet. */
   readonly digest: string | undefined;
   /** Its file on the node, also if the pod is stopped, with the SHA-256 (hex); undefined for a pod by URL. */
@@ -104,6 +106,7 @@ function podsOfEntry(
       isStopped,
       at: source.at,
       source: source.from.kind === 'file' ? source.from.file : undefined,
+      isSecret: source.encrypted !== undefined,
       manifest: delivered ?? pod.manifest,
       digest: delivered && manifestPod(delivered).digest,
       file: source.via === 'file' ? { path, sha256: content ? sha256(content) : '' } : undefined,

@@ -49,6 +49,7 @@ import { protectKeysFromCheckouts, warningsAboutGit } from '../gitignore.ts';
 import type { CheckedCluster, Workspace } from '../load-cluster.ts';
 import { LossError } from '../losses.ts';
 import { rejectOutsidePaths } from '../own-files.ts';
+import { rejectLockedSources } from '../secret-sources.ts';
 import { forgottenEndpoint, type KnownEndpoints, knownEndpoints, mayHaveMachines } from './endpoints.ts';
 import { guardPki } from './guard-pki.ts';
 import { trackNewKeys } from './new-keys.ts';
@@ -123,6 +124,7 @@ export async function planCertificates(
   const { cluster, context } = loaded;
   const { endpoints, importFrom, renewBefore = 0, founding = false } = options;
 
+  if (!context.onlyCertificates) rejectLockedSources(space, cluster);
   const onDisk = openPkiStore(space.dir);
   const known = endpoints ? { endpoints } : knownEndpoints(space, cluster, onDisk, new Date());
   const inventory = pkiInventory(narrowWorkers(cluster, context), known.endpoints);

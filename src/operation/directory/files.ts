@@ -3,6 +3,7 @@ import { join } from 'node:path';
 import { withCertificates } from '../../changes/renewal.ts';
 import { allNodes, type Cluster } from '../../config/cluster.ts';
 import { makeNodeFiles, type NodeFiles } from '../../node-files/node-files.ts';
+import { isOmitted, openFilesIn } from '../../node-files/secret-files.ts';
 import type { Pki } from '../../pki/pki.ts';
 import { markDelivered } from '../../pki/records/undelivered.ts';
 import { isEncrypted, openPlainStore } from '../../pki/store.ts';
@@ -19,11 +20,13 @@ import { clusterKubeconfigs, renderCluster } from '../../render/render.ts';
 import { apiPlace, hasApi } from '../../render/view/common.ts';
 import { type AtomicFile, removeStaleTemps, writeFilesAtomic } from '../../util/atomic-file.ts';
 import { BootstrapError, type Diagnostic, errorAt, warningAt } from '../../util/errors.ts';
-import { rejectMissingFilter } from '../../util/git-secrets.ts';
+import { gitStates, rejectMissingFilter } from '../../util/git-secrets.ts';
 import { listed } from '../../util/text.ts';
 import type { ClusterDirectory, RenderedDirectory } from '../cluster-directory.ts';
 import type { Workspace } from '../load-cluster.ts';
 import { type ObjectChange, objectChanges, objectTexts } from '../rendered-objects.ts';
+import { ignorePlainSources } from '../secret-sources.ts';
+import { prepareSecretFiles } from '../tracked-keys.ts';
 import type { CertificateOptions, Certificates } from './certificates.ts';
 import { writeDeliveryFiles } from './delivery-files.ts';
 import { markApplied, recordUnapplied } from './endpoints.ts';
@@ -89,6 +92,8 @@ export async function renderFiles(
 
   const secrets = nodesPlan.changes.filter(({ sensitive, after }) => sensitive && after);
   await rejectMissingFilter([...secrets.map(({ path }) => join(root, path)), ...kubeconfigs.map(({ path }) => path)]);
+  await ignoreSecretSettings(directory, toWrite, nodesPlan);
+  const ofSources = await ignorePlainSources(space, cluster);
 
   removeStaleTemps(space.dir);
   await keepInstalled({ space, loaded, rendered }, objects);
@@ -97,8 +102,10 @@ export async function renderFiles(
 
   // the input digest is recorded only if the input was checked and rendered completely
   const input = objects && !context.keepsSettings ? loaded.input : undefined;
+  const automatic = fileSets.flatMap(({ files }) => files.filter(({ hasAutomaticMode }) => hasAutomaticMode));
+  const open = isComplete ? openFilesIn(automatic) : undefined;
   if (!context.onlyCertificates || nodesPlan.changes.length || nodesPlan.restored.length)
-    await writeDirectory(root, toWrite, nodesPlan, objects, input);
+    await writeDirectory(root, toWrite, nodesPlan, { objects, input, open });
   const chosen = placed.filter(({ node }) => options.nodes?.has(node) ?? true);
   await writeDeliveryFiles(directory, chosen);
   await writeFilesAtomic(kubeconfigs, { durable: false });
@@ -108,12 +115,42 @@ export async function renderFiles(
 
   return {
     ...rendered,
+    warnings: [...rendered.warnings, ...ofSources],
     markApplied: () => markApplied(space),
     markDelivered(names, toControlPlane) {
       if (toControlPlane && !context.onlyCertificates) forgetInstalled(space);
       return markDelivered(openPlainStore(space.dir), names);
     },
   };
+}
+
+/**
+ * Keeps files of the control plane out of git if they get secret values. Those that git tracks stay tracked, unless a secret comes from
+ * the command line, and so is not in git anyway.
+ * @throws BootstrapError `refused`
+ */
+async function ignoreSecretSettings(
+  { space, loaded }: ClusterDirectory,
+  fileSets: readonly NodeFiles[],
+  { changes }: DirectoryPlan,
+) {
+  const root = join(space.dir, 'nodes');
+  const written = new Set(changes.map(({ path }) => path));
+  const paths = fileSets.flatMap(({ node, files }) =>
+    files.flatMap(({ path, secrets, isOfUser }) =>
+      secrets && !isOfUser && written.has(node + path) ? join(root, node, path) : [],
+    ),
+  );
+  if (!paths.length || !isEncrypted(join(space.dir, 'pki'))) return;
+
+  const isOnlyHere = loaded.cluster.secrets.some(({ origin }) => origin.kind === 'option');
+  const states = (await gitStates(paths)).filter(
+    ({ isIgnored, isTracked }) => !isIgnored && (isOnlyHere || !isTracked),
+  );
+  await prepareSecretFiles(
+    space.dir,
+    states.map(({ path }) => path),
+  );
 }
 
 /**
@@ -166,11 +203,11 @@ function limitToCertificates(root: string, desired: readonly NodeFiles[], comple
 
 const withoutSecrets = (fileSet: NodeFiles): NodeFiles => ({
   ...fileSet,
-  files: fileSet.files.filter(({ sensitive }) => !sensitive),
+  files: fileSet.files.filter((file) => !isOmitted(file)),
 });
 
 const secretPaths = (fileSets: readonly NodeFiles[]): ReadonlySet<string> =>
-  new Set(fileSets.flatMap(({ files }) => files.filter(({ sensitive }) => sensitive).map(({ path }) => path)));
+  new Set(fileSets.flatMap(({ files }) => files.filter(isOmitted).map(({ path }) => path)));
 
 /** Undefined if this run or the last one has no API objects to compare. */
 function changedObjects(

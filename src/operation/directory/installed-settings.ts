@@ -14,10 +14,12 @@ import {
 } from '../../changes/without-apply.ts';
 import { allNodes } from '../../config/cluster.ts';
 import type { NodeFiles } from '../../node-files/node-files.ts';
+import { isOmitted } from '../../node-files/secret-files.ts';
 import { endsWithState, rosterEntry } from '../../pki/records/generation.ts';
 import { readStored } from '../../pki/store.ts';
 import { INSTALLED, readerOfRendered, recordedObjects, wasRendered } from '../../publish/directory.ts';
 import { manifestPath } from '../../render/draft-node.ts';
+import { withSecretDigests } from '../../render/secret-values.ts';
 import { makeDirectory, writeFileAtomic } from '../../util/atomic-file.ts';
 import { below, isMap, type Json, listAt, parseJson, textAt } from '../../util/json.ts';
 import type { RenderedCluster } from '../cluster-directory.ts';
@@ -221,14 +223,16 @@ export async function findBootObstacles(
 }
 
 /** The settings of the control plane as JSON. It may be committed, so it lacks all files with secrets. */
-export function settingsData({ nodes, objects }: InstalledSettings, { rendered }: RenderedCluster) {
+export function settingsData({ nodes, objects }: InstalledSettings, { loaded, rendered }: RenderedCluster) {
   const secret = new Set(
-    rendered.fileSets.flatMap(({ files }) => files.flatMap((file) => (file.sensitive ? file.path : []))),
+    rendered.fileSets.flatMap(({ files }) => files.flatMap((file) => (isOmitted(file) ? file.path : []))),
   );
   const nodeData = (settings: NodeSettings) => {
     const files = [...settings.contents].filter(([path]) => !secret.has(path) && path !== findKeyFile(settings));
     return {
-      files: Object.fromEntries(files.map(([path, content]) => [path, content.toString()])),
+      files: Object.fromEntries(
+        files.map(([path, content]) => [path, withSecretDigests(loaded.cluster, content.toString())]),
+      ),
       ownKeys: [...(settings.ownKeys ?? [])],
     };
   };

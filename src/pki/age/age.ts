@@ -47,6 +47,12 @@ export async function encryptTexts(
   );
 }
 
+/** Like {@link encryptTexts}, for any content. */
+export async function encryptBytes(content: Buffer, recipients: readonly string[]): Promise<string> {
+  const { armor } = await loadAge();
+  return armor.encode(await (await encrypterFor(recipients)).encrypt(content));
+}
+
 /** A header stanza that lists all recipients of the file. Other age programs ignore unknown stanzas. */
 const RECIPIENTS_STANZA = 'bootstrap/recipients';
 

@@ -15,7 +15,7 @@ import {
 } from '../../util/atomic-file.ts';
 import { BootstrapError } from '../../util/errors.ts';
 import { isMap, type Json, type JsonMap, listAt, textAt } from '../../util/json.ts';
-import { SecretPem, type SecretText } from '../../util/secret.ts';
+import { type Secret, SecretText } from '../../util/secret.ts';
 import { sha256 } from '../../util/sha256.ts';
 
 /** Paths in the directory that `bootstrap serve` reads. */
@@ -23,11 +23,28 @@ export const INDEX = 'index.json';
 export const CERTIFICATE = 'tls/server.crt';
 export const KEY = 'tls/server.key';
 const LISTS = 'nodes';
+/** For lists with secrets, if the keys are encrypted. */
+const ENCRYPTED_LISTS = 'encrypted';
 
 /** JSON, because twenty thousand lists must be parsed quickly. The kubelet accepts both JSON and YAML. */
 export function listFile(node: string): string {
   return `${LISTS}/${node}.json`;
 }
+
+const encryptedListFile = (node: string): string => `${ENCRYPTED_LISTS}/${node}.json`;
+
+/** What must be decrypted before the directory is read: a file, and a folder. */
+export const encryptedServedFiles = (dir: string): readonly string[] => [
+  join(dir, KEY + AGE_SUFFIX),
+  join(dir, ENCRYPTED_LISTS),
+];
+
+/**
+ * The list of a node, if it is stored encrypted.
+ * @throws BootstrapError if it was not decrypted
+ */
+export const readEncryptedList = (dir: string, node: string): string | undefined =>
+  existsSync(join(dir, listFile(node))) ? undefined : readStored(join(dir, encryptedListFile(node)))?.text;
 
 /**
  * The index of that directory. It is written last and contains the hashes of all other files. If they do not match, the directory
@@ -145,20 +162,32 @@ export async function publishServed(
   const kept = [...publishedLists(dir)].filter(([node]) => !isChosen(node, chosen) && wanted.tokens.has(node));
   const lists = new Map(kept);
   for (const { node, pods } of wanted.served) if (isChosen(node, chosen)) lists.set(node, pods);
-  const files = filesOf(dir, wanted, lists);
+  const isSecret = (node: string) =>
+    isChosen(node, chosen)
+      ? wanted.served.some((each) => each.node === node && each.isSecret)
+      : !existsSync(join(dir, listFile(node)));
+  const secret = new Set(wanted.recipients ? [...lists.keys()].filter(isSecret) : []);
+  const files = filesOf(dir, wanted, lists, secret);
 
   await makeDirectory(dir, 0o700);
-  for (const name of ['tls', LISTS]) await makeDirectory(join(dir, name), 0o700);
-  for (const name of ['', 'tls', LISTS]) removeStaleTemps(join(dir, name));
+  const folders = ['tls', LISTS, ...(secret.size ? [ENCRYPTED_LISTS] : [])];
+  for (const name of folders) await makeDirectory(join(dir, name), 0o700);
+  for (const name of ['', ...folders]) removeStaleTemps(join(dir, name));
 
-  const changed = [...(await keyFiles(dir, wanted)), ...files].filter(differsOnDisk);
-  const leftovers = readdirSync(join(dir, LISTS)).filter(
-    (name) => name.endsWith('.json') && !lists.has(name.slice(0, -'.json'.length)),
+  const encrypted = [...secret].map((node) => ({
+    path: join(dir, encryptedListFile(node)),
+    content: new SecretText(listText(node, lists.get(node) ?? [])),
+  }));
+  const secretFiles = await changedSecrets([{ path: join(dir, KEY), content: wanted.tls.key }, ...encrypted], wanted);
+  const changed = [...secretFiles, ...files].filter(differsOnDisk);
+  const current = new Set(
+    [...lists.keys()].map((node) => (secret.has(node) ? encryptedListFile(node) + AGE_SUFFIX : listFile(node))),
   );
+  const leftovers = listFiles(dir).filter((file) => !current.has(file));
 
   // the index is written last: until then, the server sees hashes that do not match, and waits
   if (changed.length) await writeFilesAtomic(changed);
-  for (const name of leftovers) rmSync(join(dir, LISTS, name), { force: true });
+  for (const file of leftovers) rmSync(join(dir, file), { force: true });
   removeUnusedKey(dir, wanted);
   return changed.length > 0;
 }
@@ -169,7 +198,7 @@ export async function publishServed(
  */
 export async function publishCertificate(dir: string, index: ServedIndex, wanted: WantedServed): Promise<void> {
   await writeFilesAtomic([
-    ...(await keyFiles(dir, wanted)),
+    ...(await changedSecrets([{ path: join(dir, KEY), content: wanted.tls.key }], wanted)),
     servedFile(dir, CERTIFICATE, wanted.tls.certificate),
     indexFile(dir, { ...index, tls: hashKeyPair(wanted.tls) }),
   ]);
@@ -198,6 +227,7 @@ function filesOf(
   dir: string,
   { cluster, endpoint, pollSeconds, tls, tokens }: WantedServed,
   lists: ReadonlyMap<string, readonly JsonMap[]>,
+  secret: ReadonlySet<string>,
 ): readonly AtomicFile[] {
   const texts = new Map([...lists].map(([node, pods]) => [node, listText(node, pods)]));
   const sorted = [...tokens].sort(([a], [b]) => (a < b ? -1 : 1));
@@ -210,7 +240,7 @@ function filesOf(
 
   return [
     servedFile(dir, CERTIFICATE, tls.certificate),
-    ...[...texts].map(([node, text]) => servedFile(dir, listFile(node), text)),
+    ...[...texts].flatMap(([node, text]) => (secret.has(node) ? [] : servedFile(dir, listFile(node), text))),
     indexFile(dir, {
       version: 1,
       cluster,
@@ -222,31 +252,39 @@ function filesOf(
   ];
 }
 
-/** The server's key file; empty if it is already stored encrypted. */
-async function keyFiles(dir: string, { tls, recipients }: WantedServed): Promise<readonly AtomicFile[]> {
-  const path = join(dir, KEY);
-  const encrypted = recipients && readAsItIs(path + AGE_SUFFIX)?.text;
-  if (encrypted !== undefined && openedText(encrypted) === tls.key.reveal()) return [];
-  return filesToWrite([{ path, content: tls.key }], recipients);
+const listFiles = (dir: string, folders = [LISTS, ENCRYPTED_LISTS]): readonly string[] =>
+  folders
+    .filter((folder) => existsSync(join(dir, folder)))
+    .flatMap((folder) => readdirSync(join(dir, folder)).map((name) => `${folder}/${name}`))
+    .filter((file) => /\.json(?:\.age)?$/.test(file));
+
+/** Leaves out the files that are already stored encrypted. */
+function changedSecrets(files: readonly { path: string; content: Secret }[], { recipients }: WantedServed) {
+  const changed = files.filter(({ path, content }) => {
+    const encrypted = recipients && readAsItIs(path + AGE_SUFFIX)?.text;
+    return encrypted === undefined || openedText(encrypted) !== content.reveal();
+  });
+  return filesToWrite(changed, recipients);
 }
 
-/** Encrypts or decrypts the server's key, like the keys in `pki/`. */
-export async function convertServedKey(dir: string, recipients: readonly string[] | undefined): Promise<void> {
-  const path = join(dir, KEY);
-  const stored = readStored(path);
-  // `apply` replaces a key that cannot be decrypted
-  if (!stored || stored.isLocked) return;
+/** Encrypts or decrypts the server's key and its lists with secrets, like the keys in `pki/`. */
+export async function convertServedFiles(dir: string, recipients: readonly string[] | undefined): Promise<void> {
+  const lists = listFiles(dir, [ENCRYPTED_LISTS]).map((file) => file.replace(/\.age$/, ''));
+  for (const path of [KEY, ...lists].map((file) => join(dir, file))) {
+    const stored = readStored(path);
+    // `apply` replaces a file that cannot be decrypted
+    if (!stored || stored.isLocked) continue;
 
-  await writeFilesAtomic(await filesToWrite([{ path, content: new SecretPem(stored.text) }], recipients), {
-    readBack: true,
-  });
-  await removeFiles([recipients ? path : path + AGE_SUFFIX]);
+    const files = await filesToWrite([{ path, content: new SecretText(stored.text) }], recipients);
+    await writeFilesAtomic(files, { readBack: true });
+    await removeFiles([recipients ? path : path + AGE_SUFFIX]);
+  }
 }
 
 /** Deletes everything that is published. A server that still runs then reports an error. */
 function withdraw(dir: string): boolean {
   if (!existsSync(join(dir, INDEX))) return false;
-  for (const name of [INDEX, LISTS, 'tls']) rmSync(join(dir, name), { recursive: true, force: true });
+  for (const name of [INDEX, LISTS, ENCRYPTED_LISTS, 'tls']) rmSync(join(dir, name), { recursive: true, force: true });
   return true;
 }
 
@@ -263,15 +301,16 @@ export function publishedIndex(dir: string): ServedIndex | undefined {
 function publishedLists(dir: string): ReadonlyMap<string, readonly JsonMap[]> {
   const lists = new Map<string, readonly JsonMap[]>();
   for (const [node, { list }] of Object.entries(publishedIndex(dir)?.nodes ?? {})) {
-    const pods = list ? readList(join(dir, listFile(node))) : [];
+    const pods = list ? readList(dir, node) : [];
     if (pods.length) lists.set(node, pods);
   }
   return lists;
 }
 
-function readList(path: string): readonly JsonMap[] {
+function readList(dir: string, node: string): readonly JsonMap[] {
   try {
-    return listAt(JSON.parse(readFileSync(path, 'utf8')) as Json, 'items').filter(isMap);
+    const text = readEncryptedList(dir, node) ?? readFileSync(join(dir, listFile(node)), 'utf8');
+    return listAt(JSON.parse(text) as Json, 'items').filter(isMap);
   } catch {
     return [];
   }

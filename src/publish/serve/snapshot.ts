@@ -5,7 +5,7 @@ import { readStored } from '../../pki/store.ts';
 import { errorText } from '../../util/errors.ts';
 import { below, type Json, listAt, textAt } from '../../util/json.ts';
 import { sha256 } from '../../util/sha256.ts';
-import { CERTIFICATE, INDEX, KEY, listFile, parseIndex, type ServedIndex } from './published.ts';
+import { CERTIFICATE, INDEX, KEY, listFile, parseIndex, readEncryptedList, type ServedIndex } from './published.ts';
 import type { ServeState } from './server.ts';
 
 /** All published files, read and verified together. Immutable: a change creates a new snapshot. */
@@ -74,7 +74,8 @@ function listOf(dir: string, node: string, digest: string, last: Snapshot | unde
   if (known?.sha256 === digest) return known;
 
   const file = listFile(node);
-  const body = readVerified(dir, file, digest);
+  const decrypted = readEncryptedList(dir, node);
+  const body = readVerified(dir, file, digest, decrypted === undefined ? undefined : Buffer.from(decrypted));
   withFileInError(file, () => checkList(body));
   return { body, sha256: digest };
 }
@@ -92,8 +93,7 @@ function checkList(body: Buffer): void {
   if (!items.every(isPod)) throw new Error('contains an invalid Pod');
 }
 
-function readVerified(dir: string, file: string, digest: string): Buffer {
-  const content = read(dir, file);
+function readVerified(dir: string, file: string, digest: string, content = read(dir, file)): Buffer {
   if (sha256(content) !== digest) throw new Error(`${file} does not match ${INDEX}`);
   return content;
 }

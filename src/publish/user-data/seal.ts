@@ -141,6 +141,8 @@ export const BY = 'user-data';
  * kubelet would run them without their keys.
  */
 export function withoutSecretFiles({ node, directories, files }: NodeFiles): NodeFiles {
-  const publicFiles = files.filter(({ sensitive, effect }) => !sensitive && effect.kind !== 'manifest');
+  const publicFiles = files.filter(
+    ({ sensitive, secrets, effect }) => !sensitive && !secrets && effect.kind !== 'manifest',
+  );
   return makeNodeFiles(node, directories, publicFiles);
 }

@@ -47,6 +47,7 @@ export function knownFiles(
       },
     }));
   }
+  for (const { path } of node.files.filter(({ isLocked }) => isLocked)) files.set(path, () => ({ is: 'other' }));
   for (const { path } of pki) files.set(path, () => pkiFile(path));
   for (const { path, data } of documents) files.set(path, () => ({ is: 'other', data }));
 

@@ -22,8 +22,11 @@ const cache = new WeakMap<StaticPodSource, ReadPods>();
  */
 export function planStaticPods(input: NodeInput, rendered: readonly string[], balancers: readonly string[]) {
   const { cluster, node } = input;
-  const read = node.staticPods.map(({ source, isStopped }) => ({ ...readCached(source), via: source.via, isStopped }));
-  const pods = read.flatMap(({ pods: found, via, isStopped }) => found.map((pod) => ({ pod, via, isStopped })));
+  const read = node.staticPods.map(({ source, isStopped }) => ({
+    ...readCached(source),
+    placement: { via: source.via, isStopped, isSecret: source.encrypted !== undefined },
+  }));
+  const pods = read.flatMap(({ pods: found, placement }) => found.map((pod) => ({ pod, ...placement })));
   if (!read.length) return { value: pods, diagnostics: [] };
 
   const where = { node: node.name, minor: cluster.version.minor, standsAlone: !hasApi(cluster) };
@@ -91,7 +94,8 @@ function readCached(source: StaticPodSource): ReadPods {
   return known;
 }
 
-function readSource({ from, name }: StaticPodSource): ReadPods {
+function readSource({ from, name, encrypted }: StaticPodSource): ReadPods {
+  if (encrypted?.state === 'locked') return { pods: [], diagnostics: [] };
   const read = from.kind === 'file' ? readPods(from) : readPodTrees([from.tree]);
   if (!name) return read;
 

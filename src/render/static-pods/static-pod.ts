@@ -26,6 +26,8 @@ export interface PlannedStaticPod {
   readonly via: Via;
   /** Stored on the node, but not running. */
   readonly isStopped: boolean;
+  /** Its source is encrypted. */
+  readonly isSecret?: boolean;
   /** The kubelet would reject it. Only commands that keep the settings render such a pod. */
   readonly isInvalid?: boolean;
 }

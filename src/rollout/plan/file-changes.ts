@@ -1,9 +1,11 @@
+import { reasonWithoutSecrets } from '../../config/edit/hide-secrets.ts';
 import type { UnifiedDiff } from '../../config/edit/unified-diff.ts';
 import { readManifest } from '../../kubernetes/api/manifest.ts';
 import { flagsIn, valuesByName, wordsOf } from '../../kubernetes/flags/command-line.ts';
 import type { FileFacts, PlanFacts } from '../../machines/node-facts.ts';
 import { type FileEffect, type NodeFile, type NodeFiles, stateOf } from '../../node-files/node-files.ts';
 import { effectWord, type IndexEntry } from '../../node-files/revision-index.ts';
+import { hasUnknownSecrets } from '../../node-files/secret-files.ts';
 import { factsIn } from '../../pki/x509/facts.ts';
 import { INPUTS_DIGEST, withoutDigests } from '../../render/manifests/stamp.ts';
 import { podOfFile } from '../../render/static-pods/static-pod.ts';
@@ -52,7 +54,12 @@ export function leftovers(fileSet: NodeFiles, facts: PlanFacts): readonly IndexE
 
 /** The facts of a node with these files. The state of its kubelet and other files in the manifests directory are unknown. */
 export function factsOfFiles(files: readonly NodeFile[], { isKnown }: { isKnown: boolean }): PlanFacts {
-  const index = files.map((file) => ({ path: file.path, effect: effectWord(file.effect), ...stateOf(file) }));
+  const index = files.map((file) => ({
+    path: file.path,
+    effect: effectWord(file.effect),
+    secrets: file.secrets,
+    ...stateOf(file),
+  }));
   return {
     kubelet: { active: 'unknown', enabled: 'unknown' },
     files: new Map(index.map(({ path, sha256, mode, owner }) => [path, { type: 'file', sha256, mode, owner }])),
@@ -72,7 +79,9 @@ function planWrite(input: FileChangesInput, file: NodeFile, installed: FileFacts
   const rewritten = before?.sha256 !== after.sha256;
   const old = rewritten ? inOurForm(input, file) : file.content;
   const oldContent = before ? (old ?? 'unknown') : undefined;
-  const isSecret = file.sensitive || isRootOnly(input, file, installed);
+  const recorded = input.facts.index.find(({ path }) => path === file.path);
+  const hasOtherSecrets = hasUnknownSecrets(file.content, file.secrets) || hasUnknownSecrets(old, recorded?.secrets);
+  const isSecret = file.sensitive || hasOtherSecrets || isRootOnly(input, file, installed);
   const { path, effect, content } = file;
   return {
     kind: before ? 'change' : 'create',
@@ -114,8 +123,8 @@ function planRemoval(input: FileChangesInput, entry: IndexEntry): FileChange {
     rewritten: true,
     before: installed && seenState(installed),
     after: undefined,
-    // nothing records whether it was secret: files that were not read count as secret
-    ...describeContent(input, old === undefined, old, undefined),
+    // revisions of earlier releases record no secrets, so files that were not read count as secret
+    ...describeContent(input, old === undefined || hasUnknownSecrets(old, entry.secrets), old, undefined),
   };
 }
 
@@ -184,7 +193,7 @@ export function manifestReasons(
   changes: readonly FileChange[],
 ): readonly string[] {
   const inputs = (manifest: JsonMap) => below(manifest, 'metadata', 'annotations', INPUTS_DIGEST);
-  const reasons = [...fieldReasons(before, after)];
+  const reasons = fieldReasons(before, after).map(reasonWithoutSecrets);
   if (!sameJson(inputs(before), inputs(after))) reasons.push(...inputReasons(pod, changes));
   return reasons.length ? reasons : ['its manifest changes'];
 }

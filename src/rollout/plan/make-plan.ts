@@ -8,6 +8,7 @@ import type { KubeletAction } from '../../machines/agent.ts';
 import type { PlanFacts } from '../../machines/node-facts.ts';
 import { isTurnedOff } from '../../machines/node-facts.ts';
 import { type NodeFile, type NodeFiles, nodeFilesDigest, stateOf } from '../../node-files/node-files.ts';
+import { hasUnknownSecrets } from '../../node-files/secret-files.ts';
 import { KUBELET_CLIENT_CERTIFICATE, KUBELET_CONFIG, KUBELET_DROP_IN, MANIFESTS } from '../../render/layout.ts';
 import { fileTexts, shutdownDelay } from '../../render/manifests/process.ts';
 import { type JsonMap, sameJson, withEntries } from '../../util/json.ts';
@@ -212,7 +213,8 @@ function writtenPod(
   if (!change.before) return { pod, kind: 'start', why: ['its manifest is new'] };
   if (old && sameManifest(old, file.content)) return undefined;
   // a secret manifest must not be shown by listing its flags
-  if (!old || change.sensitive) return { pod, kind: 'restart', why: ['its manifest changes'] };
+  if (!old || change.sensitive || hasUnknownSecrets(old, file.secrets))
+    return { pod, kind: 'restart', why: ['its manifest changes'] };
 
   const before = readManifest(old);
   const after = readManifest(file.content);

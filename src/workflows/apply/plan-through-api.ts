@@ -11,6 +11,7 @@ import { ETCD_MANIFEST } from '../../health/connect/managed-node.ts';
 import { isOfControlPlane, nodeThroughApi } from '../../health/state/through-api.ts';
 import { nodeNameOf } from '../../kubernetes/api/objects.ts';
 import { foundFile, manifestEffect, type NodeFile, type NodeFiles, stateOf } from '../../node-files/node-files.ts';
+import { isOmitted } from '../../node-files/secret-files.ts';
 import { inventoryOf } from '../../operation/directory/certificates.ts';
 import { removedNodeNames } from '../../operation/directory/files.ts';
 import { NO_MACHINE_DATA, readMachineData } from '../../operation/machine-losses.ts';
@@ -213,7 +214,7 @@ function inferCurrentFiles(
       const content = manifests.get(file.path);
       return content ? [{ ...file, content }] : [];
     }
-    if (file.sensitive || !file.content.length || !isRendered(node)) return [file];
+    if (isOmitted(file) || !file.content.length || !isRendered(node)) return [file];
     const content = rendered(node, file.path);
     return content ? [{ ...file, content }] : [];
   });

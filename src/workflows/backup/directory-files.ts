@@ -104,7 +104,7 @@ function readWithClusterFile(
 const isFile = (path: string): boolean => existsSync(path) && statSync(path).isFile();
 
 const profileEntries = (space: Workspace, cluster: Cluster): readonly Entry[] =>
-  filesOfProfiles(space, cluster).filter(({ path }) => isFile(path));
+  filesOfProfiles(space, cluster).filter(({ path }) => isFile(path) && !existsSync(`${path}.age`));
 
 /** The files in these folders, following symbolic links. A file next to its `.age` file is a decrypted copy, and is left out. */
 function entriesBelow(dir: string, folders: readonly string[], ancestors: readonly string[] = []): readonly Entry[] {
@@ -138,8 +138,9 @@ function namedEntries({ dir, clusterFile }: Workspace, { spec }: Cluster): reado
   };
 
   return [...referencesIn(spec)].flatMap(([key, text]) => {
-    const path = resolve(base, text);
-    return isFile(path) ? [{ name: nameOf(text, path), path, isOptional: key === 'configFile' }] : [];
+    const suffix = key === 'source' && isFile(`${resolve(base, text)}.age`) ? '.age' : '';
+    const path = resolve(base, text) + suffix;
+    return isFile(path) ? [{ name: nameOf(text + suffix, path), path, isOptional: key === 'configFile' }] : [];
   });
 }
 

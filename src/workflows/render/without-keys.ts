@@ -1,5 +1,6 @@
 import { join } from 'node:path';
 import type { NodeFiles } from '../../node-files/node-files.ts';
+import { isOmitted } from '../../node-files/secret-files.ts';
 import type { RenderedCluster, RenderedDirectory } from '../../operation/cluster-directory.ts';
 import { knownEndpoints } from '../../operation/directory/endpoints.ts';
 import type { Workspace } from '../../operation/load-cluster.ts';
@@ -47,7 +48,7 @@ export async function previewWithoutKeys(
   const { fileSets, served, warnings } = renderWithoutKeys(loaded, identities, lastRendered);
   const placed = fileSets.map((fileSet) => ({
     ...fileSet,
-    files: fileSet.files.filter(({ path, sensitive, content }) => !sensitive && (content.length || !isOfPki(path))),
+    files: fileSet.files.filter((file) => !isOmitted(file) && (file.content.length || !isOfPki(file.path))),
   }));
 
   const recorded = recordedObjects(root);

@@ -5,15 +5,17 @@ import { readerOf } from '../../changes/settings.ts';
 import { type EmulationEnd, findEmulationEnd } from '../../changes/versions.ts';
 import { asProcessChange } from '../../changes/without-apply.ts';
 import { allNodes, type Cluster } from '../../config/cluster.ts';
-import { loadDiffWithoutSecrets } from '../../config/edit/hide-secrets.ts';
+import { loadUnifiedDiff } from '../../config/edit/unified-diff.ts';
 import { clusterFileError } from '../../config/load.ts';
 import { at, toJson } from '../../config/tree.ts';
 import { describeRestartRisks } from '../../kubernetes/kubelet/restart-risks.ts';
 import type { NodeFile, NodeFiles } from '../../node-files/node-files.ts';
+import { openFilesIn } from '../../node-files/secret-files.ts';
 import type { Workspace } from '../../operation/load-cluster.ts';
-import type { ReviewedCluster } from '../../operation/load-for-review.ts';
+import { type ReviewedCluster, readIfPossible } from '../../operation/load-for-review.ts';
 import { NO_MACHINE_DATA } from '../../operation/machine-losses.ts';
 import { objectChanges, objectTexts } from '../../operation/rendered-objects.ts';
+import { encryptedSources } from '../../operation/secret-sources.ts';
 import { describePodChanges, servedData } from '../../operation/served-pods.ts';
 import type { Pki } from '../../pki/pki.ts';
 import { JOURNAL } from '../../pki/rotation/journal.ts';
@@ -34,6 +36,7 @@ import { describeNodeRemovals } from '../apply/finish/removed-nodes.ts';
 import { describePackages, type PlannedPackages } from '../apply/prepare/packages.ts';
 import type { BaseFiles } from './base-files.ts';
 import { comparePki, type Reissued, type Stores } from './certificates.ts';
+import { compareEncryptedPods } from './encrypted-pods.ts';
 import type { BaseCluster } from './load-base.ts';
 import { pairNodes, planMembers, planPackages, planPair, withRecreatedPods } from './nodes.ts';
 import {
@@ -73,12 +76,14 @@ export interface Comparison {
 export async function compareClusters(input: ComparisonInput): Promise<Comparison> {
   const { space, base, head, files, stores, chosen } = input;
   const clusters = { base: base.loaded.cluster, head: head.cluster };
-  const diff = await loadDiffWithoutSecrets();
+  const diff = await loadUnifiedDiff();
 
   // files of the nodes
   const pki = await comparePki(clusters.base, clusters.head, stores);
-  const before = { cluster: clusters.base, ...renderCluster(clusters.base, pki.before, base.loaded.context) };
-  const after = { cluster: clusters.head, ...renderCluster(clusters.head, pki.after, head.context) };
+  const encrypted = compareEncryptedPods(clusters.base, clusters.head, chosen);
+  const before = { cluster: encrypted.base, ...renderCluster(encrypted.base, pki.before, base.loaded.context) };
+  const headContext = { ...head.context, openFiles: openFilesIn(before.fileSets.flatMap(({ files }) => files)) };
+  const after = { cluster: encrypted.head, ...renderCluster(encrypted.head, pki.after, headContext) };
   rejectNewUnsafeSettings(space, head, before.fileSets);
   const { pairs, removed: unlisted } = pairNodes(before, after);
   const borrowed = [...files.borrowed].flatMap((path) => files.read(path) ?? []);
@@ -140,6 +145,7 @@ export async function compareClusters(input: ComparisonInput): Promise<Compariso
     ],
     parts: [
       ...(removed.length ? [describeNodeRemovals(removed, NO_MACHINE_DATA)] : []),
+      ...encrypted.parts,
       ...servedPart(before.served, after.served, chosen),
       ...poolsPart(base.pools),
       ...(packages.length ? [describePackages(packages, () => '')] : packageSettingsPart(clusters.base, clusters.head)),
@@ -151,6 +157,10 @@ export async function compareClusters(input: ComparisonInput): Promise<Compariso
   const unchecked: string[] = [];
   if (logins.length)
     unchecked.push(`whether ${listed(logins)} has a new password; for a registry, containerd would restart`);
+  const sources = encryptedSources(clusters.head).filter(
+    (path) => !isSameContent(files.read(path), readIfPossible(path)),
+  );
+  if (sources.length) unchecked.push(`the new content of ${listed(sources.map(space.show), 6)}, which is encrypted`);
   const cilium = clusters.head.charts.find(({ isCilium }) => isCilium);
   if (cilium && ofUser.some(({ kind, object }) => kind === 'change' && object === releaseName(cilium)))
     unchecked.push("whether Cilium's agents restart on all nodes: they do if their configuration or version changes");
@@ -167,6 +177,8 @@ export async function compareClusters(input: ComparisonInput): Promise<Compariso
     unchecked,
   };
 }
+
+const isSameContent = (one: Buffer | undefined, other: Buffer | undefined) => one && other?.equals(one);
 
 /** A pipeline has no `nodes/`, so only its review can tell that a setting is new. */
 function rejectNewUnsafeSettings(space: Workspace, { warnings }: ReviewedCluster, base: readonly NodeFiles[]): void {

@@ -1,8 +1,8 @@
 import { lstatSync, mkdirSync, symlinkSync, truncateSync, writeFileSync } from 'node:fs';
 import { basename, dirname, join, resolve } from 'node:path';
 import { allNodes, type Cluster, type ClusterNode } from '../../config/cluster.ts';
-import type { GivenSources } from '../../config/read/contents.ts';
 import { lenientText } from '../../config/read/read-file.ts';
+import type { GivenSources } from '../../config/read/sources.ts';
 import { asText, at, type Tree } from '../../config/tree.ts';
 import type { Workspace } from '../../operation/load-cluster.ts';
 import { referencesIn } from '../../operation/own-files.ts';
@@ -41,6 +41,9 @@ type Treatment = 'empty' | 'copied' | 'withheld';
 function treatmentOf(path: string, content: Buffer, uses: FileUses): Treatment {
   // these are compared in memory, so only their names are needed
   if (path === uses.clusterFile || uses.ofCharts.has(path) || uses.isAddon(path)) return 'empty';
+  if (uses.decryptedCopies.has(path)) return 'empty';
+
+  if (path.endsWith('.age')) return 'copied';
 
   // the loader must parse these, so it cannot do with a placeholder
   const text = content.toString('latin1');
@@ -65,6 +68,7 @@ interface FileUses {
   readonly markedSensitive: ReadonlySet<string>;
   /** Ignored or encrypted files, which were taken from the working tree. */
   readonly notInGit: ReadonlySet<string>;
+  readonly decryptedCopies: ReadonlySet<string>;
 }
 
 function fileUses({ space, files, head }: CopyInput): FileUses {
@@ -84,6 +88,9 @@ function fileUses({ space, files, head }: CopyInput): FileUses {
     patchesAndSettings: new Set([...pathsIn(at(head.spec, ['patches'])), ...pathsIn(head.spec, /^(?:caFile|config)$/)]),
     markedSensitive: new Set(sensitiveFiles.flatMap((file) => sourceOf(file.at)).map(toPath)),
     notInGit: files.borrowed,
+    decryptedCopies: new Set(
+      [...files.borrowed].filter((path) => head.sources.some((each) => each.path === path && each.state !== 'plain')),
+    ),
   };
 }
 

@@ -41,7 +41,9 @@ export function namedFiles(space: Workspace, { spec }: Cluster): readonly string
   const named = [...referencesIn(withoutPackages(spec))].filter(
     ([field, name]) => field !== 'chart' || /\.tgz$/.test(name),
   );
-  return [...new Set(named.map(([, name]) => resolve(base, name)))].filter(
+  // a source may be encrypted in the revision, in the working tree, or in both
+  const names = named.flatMap(([field, name]) => (field === 'source' ? [name, `${name}.age`] : name));
+  return [...new Set(names.map((name) => resolve(base, name)))].filter(
     (path) => space.trusted || !whyNotRead(path, space.dir, base),
   );
 }

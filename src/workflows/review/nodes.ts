@@ -1,7 +1,6 @@
 import { type DesiredMember, desiredMembers } from '../../changes/desired-members.ts';
 import { readerOf } from '../../changes/settings.ts';
 import { allNodes, type Cluster } from '../../config/cluster.ts';
-import { reasonWithoutSecrets } from '../../config/edit/hide-secrets.ts';
 import type { UnifiedDiff } from '../../config/edit/unified-diff.ts';
 import { ETCD_MANIFEST } from '../../health/connect/managed-node.ts';
 import type { EtcdMemberView } from '../../health/etcd/quorum.ts';
@@ -116,11 +115,15 @@ interface Hiding {
 
 /** The plan of `apply` for a healthy node that has the files of the revision. */
 export function planPair({ before, after }: NodePair, { diff, isPrivate }: Hiding): NodePlan {
-  const installed = before?.files ?? [];
+  // `reviewWithoutSecrets` hides secret values more exactly
+  const installed = before?.files.map(({ secrets: _, ...file }) => file) ?? [];
   const secrets = new Set(
     [...installed, ...after.files].filter((file) => file.sensitive || isPrivate(file)).map(({ path }) => path),
   );
-  const fileSet = { ...after, files: after.files.map((file) => ({ ...file, sensitive: secrets.has(file.path) })) };
+  const fileSet = {
+    ...after,
+    files: after.files.map(({ secrets: _, ...file }) => ({ ...file, sensitive: secrets.has(file.path) })),
+  };
 
   const facts = factsOfFiles(installed, { isKnown: before !== undefined });
   const toRead = new Set(pathsToRead(fileSet, facts).filter((path) => !secrets.has(path)));
@@ -138,7 +141,6 @@ export function planPair({ before, after }: NodePair, { diff, isPrivate }: Hidin
     observed: '',
     currentRevision: undefined,
     changes: plan.changes.map((change) => withoutPlaceholders(change, certificates.has(change.path))),
-    pods: plan.pods.map((pod) => ({ ...pod, why: pod.why.map(reasonWithoutSecrets) })),
   };
 }
 

@@ -1,13 +1,11 @@
 import { isSecretValue } from '../../config/profiles/secret-values.ts';
-import { HIDDEN } from '../../config/read/read-yaml.ts';
-import { mapValues, type ScalarTree, type Segment, type Tree } from '../../config/tree.ts';
+import { MIN_COPY_LENGTH, mapScalars } from '../../config/secrets.ts';
+import type { ScalarTree } from '../../config/tree.ts';
 import type { ValuesEditor } from '../../operation/edit-values.ts';
 import { getOrCreate } from '../../util/cache.ts';
+import { HIDDEN, HIDDEN_OTHER } from '../../util/known-secrets.ts';
 
 type Side = 'base' | 'head';
-
-/** Shorter texts, such as `eu` or `80`, are equal by chance. */
-const MIN_COPY_LENGTH = 6;
 
 /** A placeholder is a number for a number, and otherwise a word that every format accepts unchanged. */
 const FIRST_PLACEHOLDER = 1_987_600_000;
@@ -68,19 +66,9 @@ export function newSecretValues() {
     labelPlaceholders: (text: string): string =>
       text.replace(PLACEHOLDERS, (found, inWord, alone) => {
         if (!originals.has(found)) return found;
-        return !numbersInBase.size || numbersInBase.has(Number(inWord ?? alone)) ? HIDDEN : '[another secret]';
+        return !numbersInBase.size || numbersInBase.has(Number(inWord ?? alone)) ? HIDDEN : HIDDEN_OTHER;
       }),
   };
-}
-
-/** Changes the texts and numbers. `true`, `false` and empty values hide nothing, and conditions depend on them. */
-function mapScalars(
-  tree: Tree,
-  change: (scalar: ScalarTree, path: readonly Segment[]) => Tree,
-  path: readonly Segment[] = [],
-): Tree {
-  if (tree.kind !== 'scalar') return mapValues(tree, (item, segment) => mapScalars(item, change, [...path, segment]));
-  return tree.value === null || tree.value === '' || typeof tree.value === 'boolean' ? tree : change(tree, path);
 }
 
 /** A message can quote a part of a value, such as its start or an item of a list. */

@@ -19,8 +19,13 @@ export async function reviewWithoutSecrets(revision: Revision, space: Workspace,
     const openWorkspace: ReviewRequest['openWorkspace'] = (paths) => ({
       ...request.openWorkspace(paths),
       valuesEditor: base,
+      decryptsSources: undefined,
     });
-    const review = reviewCluster(revision, { ...space, valuesEditor: head }, { ...request, openWorkspace, purpose });
+    const review = reviewCluster(
+      revision,
+      { ...space, valuesEditor: head, decryptsSources: undefined },
+      { ...request, openWorkspace, purpose },
+    );
     return review.catch(asResult);
   };
 

@@ -49,7 +49,7 @@ check_staged() {
         expected=$expected$staging/files$path$nl
         copy_unsent "$sha" "$path" ;;
       s) expected=$expected$staging/$path$nl ;;
-      end) ;;
+      x | end) ;;
       *) fail 'the received index is invalid' ;;
     esac
   done

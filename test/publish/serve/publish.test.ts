@@ -2,7 +2,7 @@ import { readdirSync, readFileSync, statSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { describe, expect, test } from 'vitest';
 import { newIdentity } from '../../../src/pki/age/age.ts';
-import { convertServedKey, planServed, publishServed } from '../../../src/publish/serve/published.ts';
+import { convertServedFiles, planServed, publishServed } from '../../../src/publish/serve/published.ts';
 import { loadSnapshot } from '../../../src/publish/serve/snapshot.ts';
 import { SecretText } from '../../../src/util/secret.ts';
 import { emptyDir, filesOf } from '../../support/cli.ts';
@@ -49,7 +49,7 @@ describe('the published files', () => {
     expect(readFileSync(join(dir, 'tls/server.key.age'), 'utf8')).toMatch(/^-----BEGIN AGE ENCRYPTED FILE-----/);
     expect(await publishServed(dir, wanted)).toBe(false);
     expect(loadSnapshot(dir).tls.key.toString()).toBe(tls.key.reveal());
-    await convertServedKey(dir, undefined);
+    await convertServedFiles(dir, undefined);
     expect(readFileSync(join(dir, 'tls/server.key'), 'utf8')).toBe(tls.key.reveal());
     expect(filesOf(dir)).not.toContain('tls/server.key.age');
   });

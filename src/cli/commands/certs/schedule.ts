@@ -111,14 +111,14 @@ function clusterArguments(space: Workspace, { file, profile = [], set = [] }: Ce
 
 function printCrontab(jobs: readonly Job[], user: string, io: Io): void {
   const lines = cronLines(jobs);
-  io.result({ user, crontab: lines }, () => lines.join('\n'));
+  io.exactResult({ user, crontab: lines }, () => lines.join('\n'));
   note(io, `add ${lines.length > 1 ? 'these lines' : 'this line'} to the crontab of ${user} with \`crontab -e\``);
 }
 
 function printUnits(jobs: readonly Job[], cluster: string, user: string, io: Io): void {
   const units = unitsFor(jobs, cluster, user);
   const texts = units.map(({ path, content }) => `# ${path}\n${content}`);
-  io.result({ user, units }, () => texts.join('\n').trimEnd());
+  io.exactResult({ user, units }, () => texts.join('\n').trimEnd());
 
   const timers = units.filter(({ path }) => path.endsWith('.timer')).map(({ path }) => path.split('/').at(-1));
   note(

@@ -7,14 +7,14 @@ import { findKeyCopies } from '../../../operation/key-copies.ts';
 import { loadChecked, type Workspace } from '../../../operation/load-cluster.ts';
 import { USER_DATA } from '../../../operation/own-files.ts';
 import { keepEncryptedKeysInGit, rejectTrackedSecrets, watchEncryptedKeys } from '../../../operation/tracked-keys.ts';
-import { encryptedAddonFiles, openAddonFiles, rekeyAddonFiles } from '../../../pki/age/addon-files.ts';
 import { identitySource } from '../../../pki/age/identities.ts';
 import { KEPT_RECIPIENTS } from '../../../pki/age/kept-recipients.ts';
 import { decryptKeys, type EncryptedKeys, encryptKeys, openCopies, rekeyKeys } from '../../../pki/age/keys.ts';
 import { recipientCommand } from '../../../pki/age/recipients.ts';
-import { AGE_SUFFIX, isEncrypted, RECIPIENTS, readRecipients } from '../../../pki/store.ts';
+import { openUserFiles, rekeyUserFiles } from '../../../pki/age/user-files.ts';
+import { isEncrypted, RECIPIENTS, readRecipients } from '../../../pki/store.ts';
 import { wasRendered } from '../../../publish/directory.ts';
-import { convertServedKey, KEY } from '../../../publish/serve/published.ts';
+import { convertServedFiles, encryptedServedFiles } from '../../../publish/serve/published.ts';
 import { BootstrapError, errorAt, warningAt } from '../../../util/errors.ts';
 import { lastVersions } from '../../../util/git.ts';
 import { shellQuoted } from '../../../util/posix-quote.ts';
@@ -26,7 +26,7 @@ import { type Io, processIo } from '../../io.ts';
 import { reportDiagnostics, wrap } from '../../output/format.ts';
 import { hideIdentity, unlocking } from '../../unlock.ts';
 import { withLock, workspace } from '../../workspace.ts';
-import { decryptFiles, encryptFiles } from './addon-files.ts';
+import { decryptFiles, encryptedUserFiles, encryptFiles } from './user-files.ts';
 
 type EncryptOptions = OptionsOf<typeof RECIPIENT>;
 
@@ -81,7 +81,8 @@ export async function rekey(options: EncryptOptions): Promise<number> {
     ({ recipients }) => rewriteSnapshots(recipients, 'all'),
   );
 
-  const advice = `Previous recipients can still decrypt older copies, and files in the git history. To make those keys useless, run \`bootstrap certs rotate-ca all\`, \`certs rotate-sa-key\` and \`encryption rotate\`, each with \`--apply${io.clusterFlags}\`. Older etcd snapshots remain readable.`;
+  const advice =
+    'Previous recipients can still decrypt older copies, snapshots, and files in the git history. To end their access, follow docs/guides/security.md#after-a-theft';
   const heading = `encrypted ${countedFiles(result.done.files, result.after)} again`;
   const hasRemoved = result.done.before.some((recipient) => !result.done.recipients.includes(recipient));
   return report(io, space, result, heading, hasRemoved ? [advice] : []);
@@ -207,23 +208,23 @@ async function prepareKeyChange(options: EncryptOptions) {
     return withLock(space.dir, `bootstrap pki ${name}`, io, async () => {
       await protectKeysFromCheckouts(space.dir, isEncrypted(root));
       const serveDir = join(space.dir, 'serve');
-      // decrypts the key of the static pod server; a failure is ignored here, because `changeKeys` then fails too and reports why
-      await openCopies(root, [join(serveDir, KEY + AGE_SUFFIX)], ageOptions).catch(() => {});
+      // decrypts the files of the static pod server; a failure is ignored here, because `changeKeys` then fails too and reports why
+      await openCopies(root, encryptedServedFiles(serveDir), ageOptions).catch(() => {});
 
-      const addons = name === 'rekey' ? encryptedAddonFiles(space.dir) : [];
-      const undecryptable = await openAddonFiles(addons, identitySource(root, ageOptions));
+      const ofUser = name === 'rekey' ? encryptedUserFiles(space, loaded?.cluster) : [];
+      const undecryptable = await openUserFiles(ofUser, identitySource(root, ageOptions));
 
       if (name !== 'decrypt') await watchEncryptedKeys(space.dir);
       const done = await changeKeys(root);
 
-      await rekeyAddonFiles(addons, readRecipients(root) ?? []);
+      await rekeyUserFiles(ofUser, readRecipients(root) ?? []);
       reportDiagnostics(
-        undecryptable.map((file) =>
+        [...undecryptable.keys()].map((file) =>
           warningAt(undefined, `${space.show(file)} cannot be decrypted, and keeps its recipients`),
         ),
         io,
       );
-      await convertServedKey(serveDir, readRecipients(root));
+      await convertServedFiles(serveDir, readRecipients(root));
 
       if (loaded && isRendered) {
         // rewrites the copies of the keys; `renewBefore: 0` avoids renewing certificates that are still valid

@@ -1,4 +1,5 @@
-import { maskedJson } from '../../../config/edit/masked.ts';
+import { withHiddenSecrets } from '../../../config/secrets.ts';
+import { fromJson, toJson } from '../../../config/tree.ts';
 import { digestIn } from '../../../health/pods/manifest.ts';
 import { comparePods, type PodComparison, type PodProblem, type PodRow } from '../../../health/pods/state.ts';
 import { isReached } from '../../../health/state/node-state.ts';
@@ -6,6 +7,7 @@ import { renderInMemory } from '../../../operation/cluster-directory.ts';
 import { chosenNodes } from '../../../operation/nodes.ts';
 import { parsePodName } from '../../../render/static-pods/static-pod.ts';
 import { describeOrigin, EXIT_STATUS } from '../../../util/errors.ts';
+import { HIDDEN } from '../../../util/known-secrets.ts';
 import { count, groupByKey, timeInWords } from '../../../util/text.ts';
 import { podOfName } from '../../../workflows/static-pods/entries.ts';
 import { observeStaticPods, type PodsContext, podsContext } from '../../../workflows/static-pods/inspect.ts';
@@ -173,7 +175,9 @@ export async function showPod(options: NodeOptions, name: string): Promise<numbe
       state: isStopped ? 'stopped' : 'running',
     })),
     notes: comparison.notes,
-    manifest: manifest && maskedJson(manifest),
+    manifest: example?.isSecret
+      ? HIDDEN
+      : manifest && toJson(withHiddenSecrets(fromJson(manifest, '', example.at.origin), { layers: [] })),
   };
 
   // keys are stable; unknown values are null

@@ -1,11 +1,10 @@
 import { statSync } from 'node:fs';
 import { createServer } from 'node:http';
-import { dirname, join, resolve } from 'node:path';
+import { dirname, resolve } from 'node:path';
 import { formatHostPort, type HostPort, parseEndpoint } from '../../../kubernetes/values/addresses.ts';
 import { openCopies } from '../../../pki/age/keys.ts';
-import { AGE_SUFFIX } from '../../../pki/store.ts';
 import { type ServeMetrics, serveMetrics } from '../../../publish/serve/metrics.ts';
-import { INDEX, KEY, publishedIndex } from '../../../publish/serve/published.ts';
+import { encryptedServedFiles, INDEX, publishedIndex } from '../../../publish/serve/published.ts';
 import { answer, listen, type PodServer, type ServeState, startServer } from '../../../publish/serve/server.ts';
 import { type DirectoryWatcher, loadTls, watchServeDirectory } from '../../../publish/serve/snapshot.ts';
 import { BootstrapError } from '../../../util/errors.ts';
@@ -40,8 +39,8 @@ async function serveUntilStopped(options: ServeOptions, io: Io): Promise<number>
   const place = listenAt(options, index?.endpoint);
 
   const ageOptions = unlocking(io, { show: (path) => path });
-  // decrypts the key of the server, if it is encrypted
-  const openKey = () => openCopies(resolve(dir, '../pki'), [join(dir, KEY + AGE_SUFFIX)], ageOptions);
+  // decrypts the key of the server and the lists with secrets, if they are encrypted
+  const openKey = () => openCopies(resolve(dir, '../pki'), encryptedServedFiles(dir), ageOptions);
   await openKey();
 
   const writer = logWriter(STDOUT, (why) => io.warn(`dropping lines of the access log: ${why}`));

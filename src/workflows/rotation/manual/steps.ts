@@ -6,6 +6,7 @@ import { KUBELET_OWN } from '../../../health/certificates/inventory.ts';
 import { ETCD_MANIFEST } from '../../../health/connect/managed-node.ts';
 import { type DesiredPod, desiredPods } from '../../../health/pods/desired.ts';
 import type { NodeFile, NodeFiles } from '../../../node-files/node-files.ts';
+import { isOmitted } from '../../../node-files/secret-files.ts';
 import { nodeNamed } from '../../../operation/nodes.ts';
 import { changesSigner, currentRecord, isRollback, removesTrust } from '../../../pki/rotation/journal.ts';
 import { isEncrypted } from '../../../pki/store.ts';
@@ -167,7 +168,7 @@ function copyCertificates(
   changed: readonly NodeFile[],
 ): readonly PlannedStep[] {
   const files = changed.filter((file) => !isManifest(file));
-  const lacksKeys = isEncrypted(run.store.directory) && files.some(({ sensitive }) => sensitive);
+  const lacksKeys = isEncrypted(run.store.directory) && files.some(isOmitted);
   // keys come first, so that a script that copies from nodes/ fails before it has installed a certificate without its key
   if (lacksKeys) files.sort((a, b) => Number(b.sensitive) - Number(a.sensitive));
 

@@ -4,10 +4,10 @@ import { buffer } from 'node:stream/consumers';
 import { removeFiles, writeFilesAtomic } from '../../util/atomic-file.ts';
 import { BootstrapError } from '../../util/errors.ts';
 import { AGE_SUFFIX } from '../store.ts';
-import { encryptTexts } from './age.ts';
+import { encryptBytes } from './age.ts';
 import { type IdentitySource, readDecrypted } from './stream.ts';
 
-/** The user's encrypted manifests and values files. If one cannot be decrypted, addons cannot be applied, but the rest still works. */
+/** The user's encrypted files: addons, values files, and the sources of files and static pods. */
 
 /** The folders of the cluster directory that can contain encrypted addon files. */
 export const ADDON_FOLDERS: readonly string[] = ['addons', 'charts'];
@@ -16,7 +16,7 @@ export const ADDON_FOLDERS: readonly string[] = ['addons', 'charts'];
 const opened = new Map<string, Buffer>();
 
 /** Undefined if the file was not decrypted. */
-export const openedAddonFile = (path: string): Buffer | undefined => opened.get(path);
+export const openedUserFile = (path: string): Buffer | undefined => opened.get(path);
 
 /** The absolute paths of the encrypted addon files of a cluster directory. */
 export function encryptedAddonFiles(dir: string): readonly string[] {
@@ -29,41 +29,50 @@ export function encryptedAddonFiles(dir: string): readonly string[] {
 
 /**
  * Decrypts these files into memory.
- * @returns those that cannot be decrypted
+ * @returns the errors of those that cannot be decrypted
  */
-export async function openAddonFiles(paths: readonly string[], identities: IdentitySource): Promise<readonly string[]> {
+export async function openUserFiles(paths: readonly string[], identities: IdentitySource) {
+  const failures = new Map<string, BootstrapError>();
+  // if the user has no identity or gives a wrong passphrase, all files fail without another prompt
+  let mine: ReturnType<IdentitySource> | undefined;
+  const once = () => {
+    mine ??= identities();
+    return mine;
+  };
+
   for (const path of paths) {
     try {
-      opened.set(path, await buffer(readDecrypted(path, identities)));
+      opened.set(path, await buffer(readDecrypted(path, once)));
     } catch (error) {
       if (!(error instanceof BootstrapError)) throw error;
+      opened.delete(path);
+      failures.set(path, error);
     }
   }
-  return paths.filter((path) => !opened.has(path));
+  return failures;
 }
 
 /** Encrypts the decrypted files among these for other recipients. */
-export async function rekeyAddonFiles(paths: readonly string[], recipients: readonly string[]): Promise<void> {
+export async function rekeyUserFiles(paths: readonly string[], recipients: readonly string[]): Promise<void> {
   for (const [path, content] of opened) if (paths.includes(path)) await writeEncrypted(path, content, recipients);
 }
 
 /** Replaces a file by an encrypted one. */
-export async function encryptAddonFile(
+export async function encryptUserFile(
   path: string,
-  text: string,
+  content: Buffer,
   recipients: readonly string[],
   identities: IdentitySource,
 ): Promise<void> {
-  await writeEncrypted(path + AGE_SUFFIX, Buffer.from(text), recipients);
+  await writeEncrypted(path + AGE_SUFFIX, content, recipients);
 
-  await openAddonFiles([path + AGE_SUFFIX], identities);
-  if (opened.get(path + AGE_SUFFIX)?.toString() !== text)
+  await openUserFiles([path + AGE_SUFFIX], identities);
+  if (!opened.get(path + AGE_SUFFIX)?.equals(content))
     throw new BootstrapError('failed', `${path}${AGE_SUFFIX}: cannot be decrypted again, so ${path} is kept`);
 
   await removeFiles([path]);
 }
 
 async function writeEncrypted(path: string, content: Buffer, recipients: readonly string[]): Promise<void> {
-  const [encrypted = ''] = await encryptTexts([content.toString()], recipients);
-  await writeFilesAtomic([{ path, content: encrypted, mode: 0o600 }], { readBack: true });
+  await writeFilesAtomic([{ path, content: await encryptBytes(content, recipients), mode: 0o600 }], { readBack: true });
 }

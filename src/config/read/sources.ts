@@ -1,0 +1,186 @@
+import { existsSync, lstatSync } from 'node:fs';
+import { resolve } from 'node:path';
+import { type Diagnostic, placedError } from '../../util/errors.ts';
+import type { SourceFile, SourceTemplate, StaticPodSource } from '../cluster.ts';
+import { asText, fromJson, type Tree } from '../tree.ts';
+import { OUTSIDE, TRUST_HINT, whyNotRead } from './allowed-paths.ts';
+import { checkSize, lenientText, readBytes, readTextFile, textOf } from './read-file.ts';
+import type { YamlSource } from './read-yaml.ts';
+import { checkTagsInFile, isOwnTemplate, USE_TEMPLATE } from './template-tags.ts';
+
+/** Finds and reads the files that a cluster file names: next to it or in a template folder, as templates or encrypted. */
+
+/** etcd's own limit for a value, and far more than fits into user-data. */
+const MAX_FILE_BYTES = 1024 * 1024;
+
+/** Contents of files that are not written to disk yet, by absolute path, each with its name for messages. */
+export type GivenSources = ReadonlyMap<string, { readonly file: string; readonly text: string }>;
+
+/** Searches the template folders. Both functions throw a BootstrapError if the file must not be read, or exists nowhere. */
+export interface SourceFinder {
+  /** Finds a template by its absolute path, or by its name in a template folder. */
+  readonly template: (source: Tree, path: string) => SourceTemplate | undefined;
+  /** Returns the path of a file that is not a template. */
+  readonly plainFile: (source: Tree) => string;
+  /** Like `plainFile`, if the file or template is encrypted; with `.age`. */
+  readonly encryptedFile: (source: Tree) => string | undefined;
+  /** The content of a file with `.age`. Without this function, nothing is decrypted, and decrypted copies are not used. */
+  readonly decrypted?: ((path: string) => Buffer | undefined) | undefined;
+}
+
+/** Whether a YAML source is a template. A line that starts with `{{#` or `{{!` is enough, because YAML cannot have one. */
+const isYamlTemplate = (text: string): boolean => isOwnTemplate(text) || /^\{\{[#!]/m.test(text);
+
+/** Which files the cluster file may refer to. */
+export interface Sources {
+  /** The directory of the cluster file. Paths are relative to it, also those in profiles. */
+  readonly base: string;
+  /** The cluster directory, if it is a different one. */
+  readonly dir?: string | undefined;
+  /** Allow files outside of these directories, with any content (`--trust-cluster-file`). */
+  readonly trusted?: boolean | undefined;
+  /** Manifests of static pods that are not read from disk. */
+  readonly given?: GivenSources | undefined;
+  readonly finder?: SourceFinder | undefined;
+}
+
+/** One run of `readContents`. */
+export interface Reading extends Sources {
+  /** Filled while it runs. */
+  readonly diagnostics: Diagnostic[];
+  readonly sources: SourceFile[];
+}
+
+/**
+ * The path of a file that the cluster file refers to.
+ * @throws BootstrapError if reading it is not allowed
+ */
+export function referencedPath(name: Tree, { base, dir = base, trusted }: Sources): string {
+  const text = asText(name) ?? '';
+  const path = resolve(base, text);
+  if (trusted) return path;
+
+  const why = text.startsWith('~/') ? OUTSIDE : whyNotRead(path, dir, base);
+  if (why === undefined) return path;
+
+  const hint = why === OUTSIDE ? `copy it to the directory of the cluster file, or ${TRUST_HINT}` : TRUST_HINT;
+  throw placedError(name, `${JSON.stringify(text)} ${why}`, hint);
+}
+
+function findFile(name: Tree, sources: Sources): string {
+  const path = referencedPath(name, sources);
+  return sources.finder && !existsSync(path) ? sources.finder.plainFile(name) : path;
+}
+
+/** Reads a file that is not a template, and warns about template tags in it. Only fields that also accept templates pass `hint`. */
+export function readPlain(name: Tree, reading: Reading, hint?: string): YamlSource {
+  const file = asText(name) ?? '';
+  const text = readTextFile(findFile(name, reading), file);
+  // `fillSources` reports a .hbs source that is not filled
+  if (!hint || !file.endsWith('.hbs')) reading.diagnostics.push(...checkTagsInFile(file, text, hint));
+  return { file, text };
+}
+
+export function readTemplate(
+  name: Tree,
+  source: string | undefined,
+  sources: Sources,
+  isOwn = isYamlTemplate,
+): SourceTemplate | undefined {
+  if (!source?.endsWith('.hbs')) return undefined;
+
+  const path = referencedPath(name, sources);
+  const found = sources.finder?.template(name, path);
+  if (found) return found;
+
+  const lenient = lenientText(readBytes(path, source, MAX_FILE_BYTES));
+  const isFilled = isOwn(lenient);
+  return { file: source, text: isFilled ? readTextFile(path, source) : lenient, isFilled };
+}
+
+export function readManifests(name: Tree, reading: Reading): Pick<StaticPodSource, 'from' | 'template' | 'encrypted'> {
+  const file = asText(name) ?? '';
+  const given = reading.given?.get(referencedPath(name, reading));
+  const encrypted = readEncrypted(name, reading);
+  if (encrypted) {
+    const template = templateIn(encrypted, isYamlTemplate);
+    const text = encrypted.state === 'locked' ? '' : textOf(encrypted.content, file);
+    return { from: { kind: 'file', file, text }, ...(template && { template }), encrypted };
+  }
+  if (given) return { from: { kind: 'file', ...given } };
+
+  const template = readTemplate(name, file, reading);
+  const read = template ?? readPlain(name, reading, USE_TEMPLATE);
+  notePlain(name, template, Buffer.from(read.text), read.text.includes('PRIVATE KEY-----'), reading);
+  return { from: { kind: 'file', ...read }, ...(template && { template }) };
+}
+
+/**
+ * Reads the source of a file for the nodes.
+ * @param target its path there. With the extension `.hbs` or `.age`, a program on the node fills or decrypts it
+ * @param isMarked the user has marked it as sensitive
+ */
+export function readFileSource(name: Tree, target: string, isMarked: boolean, reading: Reading) {
+  const source = asText(name) ?? '';
+  const mayBeTemplate = !target.endsWith('.hbs');
+  const encrypted = target.endsWith('.age') ? undefined : readEncrypted(name, reading);
+  if (encrypted) {
+    const template = mayBeTemplate ? templateIn(encrypted, isOwnTemplate) : undefined;
+    return { content: template?.isFilled ? Buffer.from(template.text) : encrypted.content, template, encrypted };
+  }
+
+  const template = mayBeTemplate ? readTemplate(name, source, reading, isOwnTemplate) : undefined;
+  const content = template?.isFilled
+    ? Buffer.from(template.text)
+    : readBytes(findFile(name, reading), source, MAX_FILE_BYTES);
+  notePlain(name, template, content, isMarked || content.includes('PRIVATE KEY'), reading);
+  return { content, template, encrypted };
+}
+
+function notePlain(
+  name: Tree,
+  template: SourceTemplate | undefined,
+  content: Buffer,
+  isMarked: boolean,
+  reading: Reading,
+) {
+  const path = template ? (template.path ?? referencedPath(name, reading)) : findFile(name, reading);
+  // a template of a sensitive file may only insert its secrets
+  const isSecret = template?.isFilled ? content.includes('PRIVATE KEY-----') : isMarked;
+  reading.sources.push({ path, state: 'plain', isSecret, content, at: name });
+}
+
+/** Reads a source that exists with the extension `.age`, whether the cluster file names it with or without that. */
+function readEncrypted(name: Tree, reading: Reading): SourceFile | undefined {
+  const { finder } = reading;
+  const source = asText(name) ?? '';
+  const plainName = source.replace(/\.age$/, '');
+  const besides = referencedPath(fromJson(`${plainName}.age`, name.path, name.origin), reading);
+  const isInFolder = !existsSync(besides) && !existsSync(referencedPath(name, reading));
+  const file = isInFolder ? finder?.encryptedFile(name) : besides;
+  if (file === undefined || !existsSync(file)) return undefined;
+
+  const path = file.replace(/\.age$/, '');
+  const read = (): Pick<SourceFile, 'state' | 'content'> => {
+    // a link must not lead to a file that the cluster file may not read
+    if (finder?.decrypted && existsSync(path) && !lstatSync(path).isSymbolicLink())
+      return { state: 'copy', content: readBytes(path, plainName, MAX_FILE_BYTES) };
+
+    const content = finder?.decrypted?.(file);
+    if (content) checkSize(content.length, source, MAX_FILE_BYTES);
+    return content
+      ? { state: 'decrypted', content }
+      : { state: 'locked', content: readBytes(file, `${plainName}.age`, 2 * MAX_FILE_BYTES) };
+  };
+
+  const found = { path, isSecret: true, at: name, ...read() };
+  reading.sources.push(found);
+  return found;
+}
+
+function templateIn({ path, state, content, at: name }: SourceFile, isOwn: (text: string) => boolean) {
+  if (!path.endsWith('.hbs') || state === 'locked') return undefined;
+  const file = asText(name) ?? '';
+  const isFilled = path.includes('/templates/') || isOwn(lenientText(content));
+  return { file, text: isFilled ? textOf(content, file) : lenientText(content), isFilled };
+}
