@@ -135,6 +135,7 @@ test('only disrupt-node.ts issues a permit, and nothing stops or restarts withou
   expect(filesWith(/\bwithoutGates\(/).sort()).toEqual([
     'src/rollout/control-plane/all-at-once.ts',
     'src/rollout/control-plane/roll-out.ts',
+    'src/workflows/apply/finish/old-machines.ts',
     'src/workflows/apply/finish/restored-network.ts',
     'src/workflows/apply/objects/restored-trust.ts',
     'src/workflows/apply/prepare/packages.ts',

@@ -1,10 +1,11 @@
 import { existsSync, readdirSync, readFileSync, rmSync, statSync } from 'node:fs';
-import { join, resolve } from 'node:path';
+import { join, relative, resolve } from 'node:path';
 import { pathBelow } from '../config/read/allowed-paths.ts';
 import { isEncrypted } from '../pki/store.ts';
 import { makeDirectory, writeFileAtomic } from '../util/atomic-file.ts';
-import { type Diagnostic, warning } from '../util/errors.ts';
+import { BootstrapError, type Diagnostic, warning } from '../util/errors.ts';
 import { ignoringRules, workTreeOf } from '../util/git.ts';
+import { gitStates } from '../util/git-secrets.ts';
 import { shellQuoted } from '../util/posix-quote.ts';
 import { holdsKey } from '../util/secret.ts';
 import { listed } from '../util/text.ts';
@@ -258,6 +259,27 @@ export async function ignoreSecretFiles(dir: string, ...files: readonly string[]
   await addToExcludeFile(files);
   const missing = patterns.filter((line) => !present.includes(line));
   if (missing.length) await writeFileAtomic(path, appendLines(before, missing), 0o644);
+}
+
+export function trackedError(files: readonly string[]): BootstrapError {
+  return new BootstrapError('refused', `git tracks files that would get unencrypted secrets: ${listed(files, 5)}`, {
+    hint: `run \`git rm --cached -- ${files.map(shellQuoted).join(' ')}\`, commit, and run this command again`,
+  });
+}
+
+/**
+ * Call this before secrets are written to files that the user has named. git ignores them afterwards, in whichever repository they
+ * are, unless the user commits them with a filter or a `!` line.
+ * @param dir its .gitignore gets the rules for the files in it
+ * @throws BootstrapError `refused` if git tracks one of them
+ */
+export async function prepareSecretFiles(dir: string, files: readonly string[]): Promise<void> {
+  const states = await gitStates(files);
+  const tracked = states.filter(({ isTracked, choice }) => isTracked && !choice);
+  if (tracked.length) throw trackedError(tracked.map(({ path }) => relative('.', path)));
+
+  const chosen = new Set(states.filter(({ choice }) => choice).map(({ path }) => path));
+  await ignoreSecretFiles(dir, ...files.filter((file) => !chosen.has(file)));
 }
 
 /** Undoes {@link ignoreSecretFiles}. The user's own rules stay. */

@@ -147,7 +147,7 @@ export async function withCluster<T>(
   const input = { ...request, cluster: { ...cluster, workers }, rendered: { ...rendered, fileSets } };
 
   const workWith = async (connected: Connections) => {
-    const open = await findOpenFiles(connected);
+    const open = await findOpenFiles(rendered, connected);
     const withModes = (each: RenderedDirectory) => ({
       ...each,
       fileSets: each.fileSets.map((set) => keepOpen(set, open)),
@@ -163,9 +163,13 @@ export async function withCluster<T>(
 }
 
 /** A pipeline has no `nodes/`, so only the nodes know which files with secrets are already installed for all users. */
-async function findOpenFiles({ controlPlane, workers }: Connections): Promise<ReadonlySet<string> | undefined> {
+async function findOpenFiles(
+  { fileSets }: RenderedDirectory,
+  { controlPlane, workers }: Connections,
+): Promise<ReadonlySet<string> | undefined> {
   const isUndecided = ({ hasAutomaticMode, mode }: NodeFile) => hasAutomaticMode && mode === PRIVATE_MODE;
-  const nodes = [...controlPlane, ...workers].filter(({ fileSet }) => fileSet.files.some(isUndecided));
+  const names = new Set(fileSets.filter(({ files }) => files.some(isUndecided)).map(({ node }) => node));
+  const nodes = [...controlPlane, ...workers].filter(({ name }) => names.has(name));
   if (!nodes.length) return undefined;
 
   // the command reports a node that fails

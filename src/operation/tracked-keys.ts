@@ -4,35 +4,12 @@ import { isOmitted } from '../node-files/secret-files.ts';
 import { AGE_SUFFIX, RECIPIENTS } from '../pki/store.ts';
 import { BootstrapError, type Diagnostic, warning } from '../util/errors.ts';
 import { git, trackedFiles } from '../util/git.ts';
-import { gitStates } from '../util/git-secrets.ts';
-import { shellQuoted } from '../util/posix-quote.ts';
-import { count, listed } from '../util/text.ts';
+import { count } from '../util/text.ts';
 import { renderIfPossible } from './cluster-directory.ts';
-import { ignoreSecretFiles } from './gitignore.ts';
+import { trackedError } from './gitignore.ts';
 import type { CheckedCluster, Workspace } from './load-cluster.ts';
 
 /** Secrets in files that git tracks. No ignore rule applies to those. */
-
-function trackedError(files: readonly string[]): BootstrapError {
-  return new BootstrapError('refused', `git tracks files that would get unencrypted secrets: ${listed(files, 5)}`, {
-    hint: `run \`git rm --cached -- ${files.map(shellQuoted).join(' ')}\`, commit, and run this command again`,
-  });
-}
-
-/**
- * Call this before secrets are written to files that the user has named. git ignores them afterwards, in whichever repository they
- * are, unless the user commits them with a filter or a `!` line.
- * @param dir its .gitignore gets the rules for the files in it
- * @throws BootstrapError `refused` if git tracks one of them
- */
-export async function prepareSecretFiles(dir: string, files: readonly string[]): Promise<void> {
-  const states = await gitStates(files);
-  const tracked = states.filter(({ isTracked, choice }) => isTracked && !choice);
-  if (tracked.length) throw trackedError(tracked.map(({ path }) => relative('.', path)));
-
-  const chosen = new Set(states.filter(({ choice }) => choice).map(({ path }) => path));
-  await ignoreSecretFiles(dir, ...files.filter((file) => !chosen.has(file)));
-}
 
 /**
  * Call this when the keys are decrypted in memory.

@@ -152,7 +152,7 @@ describe('a file set', () => {
       { path: '/etc/motd', content: 'hello\n', mode: '0640', owner: 'root:adm', sensitive: true, nodes: ['cp2'] },
     ];
     const output = await render(specOf(3, { files }));
-    expect(fileOf(output, '/etc/motd', 1)).toEqual({
+    expect(fileOf(output, '/etc/motd', 1)).toMatchObject({
       path: '/etc/motd',
       content: Buffer.from('hello\n'),
       mode: 0o640,

@@ -6,7 +6,7 @@ import type { Cluster } from '../../config/cluster.ts';
 import { CLIENT_SECRET_HINT } from '../../config/sections/access.ts';
 import { readManifest } from '../../kubernetes/api/manifest.ts';
 import { type RenderedCluster, type RenderedDirectory, renderInMemory } from '../../operation/cluster-directory.ts';
-import { prepareSecretFiles } from '../../operation/tracked-keys.ts';
+import { prepareSecretFiles } from '../../operation/gitignore.ts';
 import { day } from '../../pki/checks/life.ts';
 import type { Authority } from '../../pki/pki.ts';
 import { issueUserCertificate, READERS, readerUser } from '../../pki/reader.ts';

@@ -155,8 +155,10 @@ function readEncrypted(name: Tree, reading: Reading): SourceFile | undefined {
   const { finder } = reading;
   const source = asText(name) ?? '';
   const plainName = source.replace(/\.age$/, '');
-  const besides = referencedPath(fromJson(`${plainName}.age`, name.path, name.origin), reading);
-  const isInFolder = !existsSync(besides) && !existsSync(referencedPath(name, reading));
+  const named = referencedPath(name, reading);
+  const besides = `${named.replace(/\.age$/, '')}.age`;
+  if (existsSync(besides)) referencedPath(fromJson(`${plainName}.age`, name.path, name.origin), reading);
+  const isInFolder = !existsSync(besides) && !existsSync(named);
   const file = isInFolder ? finder?.encryptedFile(name) : besides;
   if (file === undefined || !existsSync(file)) return undefined;
 

@@ -23,10 +23,10 @@ import { BootstrapError, type Diagnostic, errorAt, warningAt } from '../../util/
 import { gitStates, rejectMissingFilter } from '../../util/git-secrets.ts';
 import { listed } from '../../util/text.ts';
 import type { ClusterDirectory, RenderedDirectory } from '../cluster-directory.ts';
+import { prepareSecretFiles } from '../gitignore.ts';
 import type { Workspace } from '../load-cluster.ts';
 import { type ObjectChange, objectChanges, objectTexts } from '../rendered-objects.ts';
 import { ignorePlainSources } from '../secret-sources.ts';
-import { prepareSecretFiles } from '../tracked-keys.ts';
 import type { CertificateOptions, Certificates } from './certificates.ts';
 import { writeDeliveryFiles } from './delivery-files.ts';
 import { markApplied, recordUnapplied } from './endpoints.ts';

@@ -12,10 +12,9 @@ import { type EtcdThroughApi, withEtcdThroughApi } from '../../health/etcd/etcd-
 import type { NodeAgent, SnapshotFile, TriedSnapshot } from '../../machines/agent.ts';
 import type { ClusterDirectory, RenderedCluster } from '../../operation/cluster-directory.ts';
 import { type Connections, clientOf, refreshAll } from '../../operation/connections.ts';
-import { ignoreWholeFolder } from '../../operation/gitignore.ts';
+import { ignoreWholeFolder, prepareSecretFiles } from '../../operation/gitignore.ts';
 import type { ConnectedCluster } from '../../operation/open-cluster.ts';
 import type { Run } from '../../operation/run.ts';
-import { prepareSecretFiles } from '../../operation/tracked-keys.ts';
 import { encrypting, readDecrypted, type Take } from '../../pki/age/stream.ts';
 import { tokenKeysIn } from '../../pki/records/generation.ts';
 import { AGE_SUFFIX, isEncrypted, readRecipients } from '../../pki/store.ts';

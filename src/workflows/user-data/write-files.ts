@@ -1,9 +1,8 @@
 import { existsSync } from 'node:fs';
 import { join, resolve } from 'node:path';
 import type { RenderedCluster } from '../../operation/cluster-directory.ts';
-import { ignoreSecretFiles, ignoreWholeFolder } from '../../operation/gitignore.ts';
+import { ignoreSecretFiles, ignoreWholeFolder, prepareSecretFiles } from '../../operation/gitignore.ts';
 import { hasFiles, prepareKeyDirectory } from '../../operation/key-directory.ts';
-import { prepareSecretFiles } from '../../operation/tracked-keys.ts';
 import { instanceId, metaData, writeIso } from '../../publish/user-data/cloud-config.ts';
 import type { UserData } from '../../publish/user-data/user-data.ts';
 import { type AtomicFile, makeDirectory, removeStaleTemps, writeFilesAtomic } from '../../util/atomic-file.ts';

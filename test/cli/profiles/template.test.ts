@@ -134,7 +134,8 @@ test('an unused value gets a suggestion only if a similar one is used', async ()
 test.each([
   ['spec.values.ttl=3h', false],
   ['spec.apiServer.extraArgs.kube-api-content-type=a', false],
-  ['spec.apiServer.extraArgs.use-service-account-credentials=a', false],
+  ['spec.apiServer.extraArgs.use-service-account-credentials=true', false],
+  ['spec.apiServer.extraArgs.webhook-token=a', true],
   ['spec.values.clientSecret=a', true],
   ['spec.values.login={name: a}', true],
 ])('--set %s is hidden: %s', async (set, isHidden) => {

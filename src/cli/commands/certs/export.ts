@@ -1,8 +1,8 @@
 import { join, resolve } from 'node:path';
 import { renderClusterDirectory } from '../../../operation/cluster-directory.ts';
 import { inventoryOf } from '../../../operation/directory/certificates.ts';
+import { prepareSecretFiles } from '../../../operation/gitignore.ts';
 import type { Workspace } from '../../../operation/load-cluster.ts';
-import { prepareSecretFiles } from '../../../operation/tracked-keys.ts';
 import { type ExportedAuthority, exportAuthorities, renderedKeys } from '../../../pki/external/export.ts';
 import type { PkiInventory } from '../../../pki/inventory.ts';
 import { checkExternalCa } from '../../../pki/inventory.ts';

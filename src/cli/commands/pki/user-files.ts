@@ -3,11 +3,11 @@ import { join, resolve, sep } from 'node:path';
 import type { Cluster } from '../../../config/cluster.ts';
 import { pathBelow, realPath } from '../../../config/read/allowed-paths.ts';
 import { readBytes, textOf } from '../../../config/read/read-file.ts';
+import { prepareSecretFiles } from '../../../operation/gitignore.ts';
 import { inputPaths } from '../../../operation/input-digest.ts';
 import { loadUnchecked, type Workspace } from '../../../operation/load-cluster.ts';
 import { filesIn } from '../../../operation/own-files.ts';
 import { encryptedSources } from '../../../operation/secret-sources.ts';
-import { prepareSecretFiles } from '../../../operation/tracked-keys.ts';
 import {
   ADDON_FOLDERS,
   encryptedAddonFiles,
